@@ -11,31 +11,35 @@ import (
 	"github.com/karstlog/karst/security/quota"
 )
 
-// A mirror adds the source's ACLs and quotas, and removes them when the source does. It lists what
-// it has made, and touches nothing else: a rule that was here before, or a quota that somebody has
-// changed here, is the operator's. What the source does not reveal stays as it is.
+// A mirror adds the source's ACLs and quotas to this cluster, and removes them when the source
+// does. Making the two clusters equal would delete the rules that this cluster has of its own. So
+// the mirror stores a list of the rules that it has created (Made), and changes or removes no
+// others: a rule that was here before, or a quota that somebody has changed here, belongs to the
+// operator. If the source does not list its ACLs or quotas, as when a permission is missing, the
+// copied ones stay as they are.
 
 // SourceAccess is what the source says about its ACLs, quotas and users.
 type SourceAccess struct {
 	ACLs        []acl.Binding
-	ACLsKnown   bool // false: the source did not list them
+	ACLsKnown   bool // false if the source did not list its ACLs
 	Quotas      []quota.Rule
 	QuotasKnown bool
-	Users       []string // topicsWhere with a SCRAM credential
+	Users       []string // the users that have a SCRAM credential
 }
 
-// AccessPlan is one round of changes.
+// AccessPlan is the change that brings this cluster's ACLs and quotas up to date with the source.
 type AccessPlan struct {
 	Change  metadata.AlterSecurity
-	Made    []metadata.Record // the mirror's list after the change
-	Differs bool              // Change or Made has to be written
+	Made    []metadata.Record // the rules that the mirror has created, after the change
+	Differs bool              // Change is not empty or Made has changed, so the plan must be proposed
 
-	ACLs, Quotas int      // topicsWhere of the source that are here after the change
-	Users        []string // names that have no SCRAM credential here, sorted
-	Skipped      []string // whole sentences
+	ACLs, Quotas int      // how many of the source's rules exist here after the change
+	Users        []string // the source's users that have no SCRAM credential here, sorted
+	Skipped      []string // a sentence for each rule that is not copied
 }
 
-// PlanAccess compares the source with this cluster. A new mirror is the zero Mirror.
+// PlanAccess compares the source's ACLs and quotas with this cluster's. For a mirror that does not
+// exist yet, m is the zero Mirror.
 func PlanAccess(source SourceAccess, filter Filter, m *metadata.Mirror, here *metadata.Security) AccessPlan {
 	p := accessPlanner{mirror: m, here: here, users: map[string]bool{}}
 	for _, user := range source.Users {
@@ -77,7 +81,7 @@ func (p *accessPlanner) planACLs(source SourceAccess, filter Filter) {
 		if !wanted[b] || p.isCutOver(b) {
 			continue
 		}
-		wanted[b] = false // a source may list one twice
+		wanted[b] = false // the source may list an ACL twice
 		if err := b.Check(); err != nil {
 			p.Skipped = append(p.Skipped, fmt.Sprintf("The ACL %.200q is not copied: %s.", b, err))
 			continue
@@ -90,14 +94,16 @@ func (p *accessPlanner) planACLs(source SourceAccess, filter Filter) {
 	}
 }
 
-// isCutOver reports whether an ACL is about one topic that was cut over. Tidying up at the source
-// must not lock out the clients that have moved.
+// isCutOver reports whether an ACL names exactly one topic, and that topic's copy has ended. Such
+// an ACL no longer follows the source, so that cleaning up there does not lock out the clients that
+// have moved here.
 func (p *accessPlanner) isCutOver(b acl.Binding) bool {
 	t, ok := p.mirror.Topic(b.Name)
 	return ok && b.Type == acl.Topic && b.Pattern == acl.Literal && t.State.Ended()
 }
 
-// addUser leaves out principals that have no password: everybody, nobody, and certificates.
+// addUser notes the user of an ACL as one who may need a password here. It leaves out the
+// principals that have none: the wildcard, the anonymous user, and the subjects of certificates.
 func (p *accessPlanner) addUser(principal string) {
 	name, ok := strings.CutPrefix(principal, "User:")
 	if ok && name != acl.Wildcard && name != "ANONYMOUS" && !strings.Contains(name, "=") {
@@ -105,6 +111,7 @@ func (p *accessPlanner) addUser(principal string) {
 	}
 }
 
+// add creates a rule here. listed says that Made already has the rule.
 func (p *accessPlanner) add(r metadata.Record, listed bool) {
 	p.Change.Put, p.Change.IfAbsent = append(p.Change.Put, r), append(p.Change.IfAbsent, r)
 	if !listed {
@@ -121,7 +128,7 @@ func (p *accessPlanner) planQuotas(source SourceAccess) {
 	for _, r := range p.mirror.Made {
 		q, ok := r.(metadata.Quota)
 		switch now, _ := p.here.Quotas.Get(q); {
-		case !ok || now != q: // somebody has changed or removed it
+		case !ok || now != q: // not a quota, or somebody has changed or removed it here
 		case !source.QuotasKnown:
 			p.Made = append(p.Made, q)
 		case wanted[keyOf(quota.Rule(q))]:

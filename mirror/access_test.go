@@ -40,7 +40,7 @@ func (r *accessRig) mirror() *metadata.Mirror {
 	return m
 }
 
-// round applies a plan, and checks the cluster's rules and that a second round has nothing to do.
+// round applies a plan. It checks the cluster's rules, and that a second plan changes nothing.
 func (r *accessRig) round(source SourceAccess, want ...metadata.Record) AccessPlan {
 	r.t.Helper()
 	p := PlanAccess(source, r.filter, r.mirror(), r.im.Security())

@@ -9,27 +9,31 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Each request of a user is one decision on the image and one command. It may be repeated: a topic
-// that is already where the request wants it is left alone.
+// This file decides the requests that change a mirror: pause, resume, alter, cut-over, cancel,
+// failover, recover and delete. Each is decided on one image and yields one command, which changes
+// the mirror and its partitions together or not at all. The command applies only if the mirror has
+// not changed since that image, so any broker can serve a request. A dry run is the same decision
+// without the command. A request may be repeated, as after a lost answer: a topic that is already
+// in the requested state is left alone.
 
-// Target is the part of a mirror that a request names.
+// Target is a mirror together with those of its topics that a request is about.
 type Target struct {
 	Image  *metadata.Image
 	Mirror *metadata.Mirror
 	Topics []*metadata.MirrorTopic
-	Whole  bool // no topics were named
+	Whole  bool // the request named no topics, so it is about the whole mirror
 
-	settings Settings // set by TargetOf
+	settings Settings // the mirror's filters; only TargetOf sets them
 }
 
-// Action is what a request changes, and what its user is told.
+// Action is the result of deciding a request: the change to propose, and the answer for the user.
 type Action struct {
 	Change metadata.AlterMirror
 	Answer private.MirrorChanged
 }
 
-// TargetOf finds a mirror and the topics that patterns match. A pattern that matches nothing is an
-// error, since a misspelt topic would else be left behind.
+// TargetOf finds a mirror and those of its topics that the patterns match. A pattern that matches
+// nothing is an error, because a topic with a misspelt name would otherwise be left out unnoticed.
 func TargetOf(im *metadata.Image, name string, patterns []string) (Target, error) {
 	m, ok := metadata.MirrorsOf(im).Get(name)
 	if !ok {
@@ -37,7 +41,7 @@ func TargetOf(im *metadata.Image, name string, patterns []string) (Target, error
 	}
 	all := slices.Collect(m.Topics())
 	t := Target{Image: im, Mirror: m, Topics: all, Whole: len(patterns) == 0}
-	t.settings, _ = ParseSettings(m.Settings) // they were checked before they were stored
+	t.settings, _ = ParseSettings(m.Settings) // the settings were validated before they were stored
 	for _, list := range patterns {
 		if len(SplitPatterns(list)) == 0 {
 			return Target{}, badRequest("the list of topics is empty")
@@ -86,8 +90,9 @@ func Names(topics []*metadata.MirrorTopic) []string {
 	return names
 }
 
-// setState puts topics into a state in which nothing of an earlier cut-over or stop is left but the
-// record of a freeze, which the controller lifts.
+// setState puts topics into a state, and clears what an earlier cut-over or failover has stored
+// about them. Only the note that a topic is frozen stays, until the controller has lifted the
+// freeze.
 func (t Target) setState(topics []*metadata.MirrorTopic, state metadata.MirrorState) Action {
 	c := Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { reset(mt, state) })
 	return Action{Change: c, Answer: private.MirrorChanged{Topics: Names(topics)}}
@@ -124,8 +129,9 @@ func (t Target) Pause() (Action, error) {
 	return a, nil
 }
 
-// Resume goes on after Pause. It also copies a stopped topic again that was deleted here, as after
-// a rehearsal. It never touches a stopped topic that exists: that one is in use.
+// Resume continues the copying after Pause. If a topic's copy has ended and the topic was then
+// deleted here, as after a rehearsal, Resume copies it again. A topic whose copy has ended and that
+// still exists is left alone, because clients may be using it.
 func (t Target) Resume() (Action, error) {
 	a := t.setState(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return (mt.State == metadata.MirrorPaused || mt.State.Ended() && t.deleted(mt)) && t.settings.Selects(mt.Name)
@@ -143,8 +149,8 @@ func (t Target) Resume() (Action, error) {
 	return a, nil
 }
 
-// Alter stores new settings, whose secrets are sealed. A topic that they no longer select is
-// paused, and one that they select again goes on.
+// Alter stores the mirror's new settings, in which the caller has already encrypted the secrets. A
+// topic that the new filters no longer select is paused, and one that they select again is resumed.
 func (t Target) Alter(values map[string]string) (Action, error) {
 	after, err := ParseSettings(values)
 	if err != nil {
@@ -169,7 +175,8 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 	return a, nil
 }
 
-// Cutover begins to wait for the source to stand still. The controller does the rest.
+// Cutover starts a cut-over: it stores the deadline and whether to freeze the source. The
+// controller then waits for the source to stop growing, and ends the copy.
 func (t Target) Cutover(deadline time.Time, freeze bool) (Action, error) {
 	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return mt.State.Fetches() || mt.State == metadata.MirrorPaused && !t.deleted(mt)
@@ -204,7 +211,7 @@ func (t Target) Cutover(deadline time.Time, freeze bool) (Action, error) {
 	return a, nil
 }
 
-// Cancel ends the wait of a cut-over, and the topics are mirrored as before.
+// Cancel gives up a cut-over that is still waiting. Its topics are mirrored as before.
 func (t Target) Cancel() Action {
 	a := t.setState(t.inState(metadata.MirrorStopping), metadata.MirrorMirroring)
 	if t.Mirror.State == metadata.MirrorStopping && len(a.Answer.Topics) > 0 {
@@ -213,8 +220,8 @@ func (t Target) Cancel() Action {
 	return a
 }
 
-// Failover ends the copy at once. Pending deletions are dropped: they may be why the user fails
-// over.
+// Failover ends the copy at once, without the source. Deletions that are waiting for the delete
+// delay are dropped, because a mistaken deletion may be the reason for the failover.
 func (t Target) Failover(now time.Time) Action {
 	a := Action{Change: t.end(t.notEnded(), now, nil)}
 	a.Answer.Topics = Names(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
@@ -226,13 +233,14 @@ func (t Target) Failover(now time.Time) Action {
 	return a
 }
 
-// leavesStopping reports whether a cut-over has topics that the target does not.
+// leavesStopping reports whether a cut-over is under way for topics outside the target.
 func (t Target) leavesStopping() bool {
 	all := Target{Topics: slices.Collect(t.Mirror.Topics())}
 	return len(all.inState(metadata.MirrorStopping)) > len(t.inState(metadata.MirrorStopping))
 }
 
-// end stops topics. ends is nil for a failover.
+// end returns the change that ends the copy of topics. ends has the source's end offsets at a
+// cut-over, and is nil for a failover.
 func (t Target) end(topics []*metadata.MirrorTopic, now time.Time, ends map[string][]SourceEnd) metadata.AlterMirror {
 	var steps []metadata.CopyChange
 	c := Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
@@ -255,7 +263,8 @@ func (t Target) owns(mt *metadata.MirrorTopic) bool {
 	return exists && ownedBy(topic, t.Mirror.Name)
 }
 
-// Delete forgets a mirror that copies nothing any more. The topics, ACLs and quotas stay.
+// Delete removes a mirror whose copies have all ended. The topics, ACLs and quotas that it has
+// created stay.
 func (t Target) Delete() (Action, error) {
 	if !t.Whole {
 		return Action{}, badRequest("a mirror is deleted as a whole")
@@ -283,8 +292,9 @@ func (t Target) Delete() (Action, error) {
 	return a, nil
 }
 
-// Recover gives up the records of failed partitions that the source does not have. It refuses
-// unless it can say what is lost, and the source has something to copy in their place.
+// Recover truncates the failed partitions to what they share with the source, so that copying can
+// go on. It refuses if it cannot say which records would be lost, or if the source no longer has
+// the topic.
 func (t Target) Recover(source []SourceTopic, progress Progresses) (Action, error) {
 	var a Action
 	var rewinds []metadata.CopyChange
@@ -327,8 +337,9 @@ func (t Target) Recover(source []SourceTopic, progress Progresses) (Action, erro
 
 func hasFailed(p metadata.MirrorPartition) bool { return p.Cause != 0 }
 
-// lossOf says what a recovery removes from a partition. All partitions of a replaced topic begin
-// anew, and so does one whose archive, which ends at archived, has records that must go.
+// lossOf returns the offsets that a recovery removes from a partition. The whole partition is
+// copied again if the topic was replaced at the source, or if some of those offsets are in the
+// archive. archived is the offset at which the partition's archive ends.
 func lossOf(t *metadata.MirrorTopic, partition int32, replaced bool, archived int64, progress Progresses,
 ) (loss private.MirrorLoss, lost bool, err error) {
 	record := t.Partition(partition)

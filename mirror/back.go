@@ -8,11 +8,15 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// kctl sends the records back by itself. The cluster only keeps the topics still meanwhile, and
-// stores what a later run needs to resume.
+// `kctl mirror back` undoes a move: it sends the records that were written here after a cut-over or
+// failover back to the source. kctl does the sending, as a client of both clusters. This cluster
+// only keeps the topics read-only meanwhile, and stores a mark for each partition: the batch that
+// is on its way to the source. With the marks, a later run of kctl can resume where an interrupted
+// one stopped. A mark is replaced only by a request that names the stored mark, so two runs at once
+// cannot both advance a partition.
 
-// Back returns the command for a step of `kctl mirror back`. It is empty if the step was
-// taken before, or if the stored mark is not the one that the request replaces.
+// Back returns the command for one step of `kctl mirror back`. The command is empty if the step was
+// already taken, or if the request replaces another mark than the stored one.
 func (t Target) Back(q private.BackRequest) (metadata.AlterMirror, error) {
 	cmd := t.Mirror.Alter()
 	var copies []metadata.CopyChange
@@ -35,6 +39,7 @@ func (t Target) Back(q private.BackRequest) (metadata.AlterMirror, error) {
 	return withCopies(cmd, copies), nil
 }
 
+// backTopic returns the mirror's entry for a topic and the local topic, if the copy has ended.
 func backTopic(im *metadata.Image, m *metadata.Mirror, name string) (*metadata.MirrorTopic, *metadata.Topic, error) {
 	stored, ok := m.Topic(name)
 	if !ok {
@@ -52,6 +57,7 @@ func backTopic(im *metadata.Image, m *metadata.Mirror, name string) (*metadata.M
 	return stored, local, nil
 }
 
+// stepBack returns the mirror's entry for a topic after one step of `kctl mirror back`.
 func stepBack(t metadata.MirrorTopic, local *metadata.Topic, q private.BackRequest,
 ) (_ metadata.MirrorTopic, changed bool, _ error) {
 	before := t
@@ -61,7 +67,7 @@ func stepBack(t metadata.MirrorTopic, local *metadata.Topic, q private.BackReque
 		t.State = max(t.State, metadata.MirrorReturning)
 	case q.Step == private.BackCancel:
 		t.State = metadata.MirrorStopped
-	case q.Step == private.BackStore && q.Prev == q.Next: // only asks
+	case q.Step == private.BackStore && q.Prev == q.Next: // the request only reads the stored mark
 	case t.State == metadata.MirrorStopped:
 		return t, false, refused("topic %s takes writes: the way back was cancelled, or has not begun", t.Name)
 	case q.Step == private.BackThaw:
@@ -84,8 +90,8 @@ func stepBack(t metadata.MirrorTopic, local *metadata.Topic, q private.BackReque
 	return t, t.State != before.State || t.Frozen != before.Frozen, nil
 }
 
-// backCopyChange gives the partitions the role that belongs to the topic's state. Retention and
-// compaction wait until the source has the records.
+// backCopyChange makes a topic's partitions read-only or writable, as the topic's state requires.
+// Retention and compaction are suspended until the source has received the records.
 func backCopyChange(m *metadata.Mirror, t metadata.MirrorTopic) metadata.CopyChange {
 	change := metadata.CopyChange{TopicID: t.ID, Partition: metadata.AllPartitions, Step: metadata.EndCopy}
 	if t.State != metadata.MirrorStopped {
@@ -96,7 +102,8 @@ func backCopyChange(m *metadata.Mirror, t metadata.MirrorTopic) metadata.CopyCha
 	return change
 }
 
-// BackState is the answer to a step that has been taken.
+// BackState returns the answer to a step of `kctl mirror back`: the leader epochs and marks of the
+// partitions that the request names.
 func (t Target) BackState(q private.BackRequest) (state private.BackState, err error) {
 	for _, name := range q.Topics {
 		stored, local, err := backTopic(t.Image, t.Mirror, name)

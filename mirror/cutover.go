@@ -10,39 +10,48 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// A cut-over loses nothing or refuses. It may end the copy only when the source stands still and
-// the copy has all of it. The request is in the image, and what the controller has seen is not: a
-// new controller watches the source afresh.
+// A cut-over is the planned end of a copy, after which clients write to this cluster. It must lose
+// no record, so it ends the copy only when the source has stopped growing and the copy has all of
+// it; otherwise it waits, and gives up at its deadline. Equal end offsets at one moment would not
+// prove that, because a producer may still be running. So the source's ends must not move for
+// StillFor, no transaction may be open there, and the copy must be on the disks here. The request
+// for a cut-over is stored in the image. What the controller has seen of the source is not stored,
+// so a new controller observes the source from the beginning.
 
 const (
-	// StillFor is how long the source's ends must not move.
+	// StillFor is how long the source's end offsets must stay the same before a cut-over goes on.
 	StillFor = 2 * time.Second
-	// FreezeSettles is how long a freeze needs to reach the source's leaders once it is shown.
+	// FreezeSettles is how long a cut-over waits, after one broker of the source shows the freeze, for
+	// the freeze to reach the source's other brokers.
 	FreezeSettles = 500 * time.Millisecond
-	// LateWatch is how long after a cut-over the controller looks for late writes.
+	// LateWatch is how long after a cut-over the controller checks the source for records that a
+	// forgotten producer has written there.
 	LateWatch = 24 * time.Hour
 )
 
-// PartitionName names a partition on both sides.
+// PartitionName identifies a partition, which has the same topic name and number in both clusters.
 type PartitionName struct {
 	Topic     string
 	Partition int32
 }
 
-// Progresses are the reports of the leaders. A partition is missing if its leader did not answer.
+// Progresses has each partition's progress as its local leader reported it. A partition is missing
+// if its leader did not answer.
 type Progresses map[PartitionName]Progress
 
-// SourceEnd is where a partition of the source ends.
+// SourceEnd has the end offsets and the leader epoch of a partition at the source.
 type SourceEnd struct {
-	Known                 bool // false: the source did not answer
+	Known bool // false if the source did not report the offsets
+	// Stable is the last stable offset. It is below HighWatermark while a transaction is open.
 	Stable, HighWatermark int64
-	// End is above HighWatermark while the source has not replicated records that it may have
-	// acknowledged. It is 0 if the source does not tell.
+	// End is the log end offset. It is above HighWatermark while the source has records that it may
+	// have acknowledged and has not replicated yet. It is 0 if the source does not report it.
 	End   int64
 	Epoch int32
 }
 
-// Stillness remembers since when each of the source's ends has not moved. The zero value is ready.
+// Stillness remembers since when the end offset of each partition at the source has stayed the
+// same. The zero value is ready to use.
 type Stillness struct{ seen map[PartitionName]stillEnd }
 
 type stillEnd struct {
@@ -50,7 +59,8 @@ type stillEnd struct {
 	since  time.Time
 }
 
-// stillFor notes an end, and returns for how long it has been the same at least.
+// stillFor notes a partition's end offset, and returns the time for which that offset has certainly
+// stayed the same.
 func (s *Stillness) stillFor(at PartitionName, offset int64, observed Look) time.Duration {
 	if s.seen == nil {
 		s.seen = map[PartitionName]stillEnd{}
@@ -63,9 +73,10 @@ func (s *Stillness) stillFor(at PartitionName, offset int64, observed Look) time
 	return observed.Asked.Sub(last.since)
 }
 
-// Look is one look at both sides.
+// Look is one observation of both clusters: the source's end offsets and the local leaders'
+// reports.
 type Look struct {
-	// Asked and Answered enclose the moment at which the source's ends were read.
+	// The source's end offsets were read at some moment between Asked and Answered.
 	Asked, Answered time.Time
 	Ends            map[string][]SourceEnd // by topic and partition
 	Gathered
@@ -73,8 +84,9 @@ type Look struct {
 
 // Verdict says whether a cut-over may go on.
 type Verdict struct {
-	Waiting []private.MirrorNote // none: the source stands still, and the copy has all of it
-	// Untrimmed says that a log start of the source has not been applied yet.
+	Waiting []private.MirrorNote // empty if the source has stopped growing and the copy is complete
+	// Untrimmed says that some partition still has records below the source's log start, whose
+	// deletion is waiting for the delete delay.
 	Untrimmed bool
 }
 
@@ -85,7 +97,7 @@ func (s *Stillness) Judge(t Target, observed Look) (v Verdict) {
 		local, exists := t.Image.TopicByID(mt.ID)
 		ends, reason := observed.Ends[mt.Name], ""
 		switch {
-		case !exists && len(ends) == 0: // it was deleted on both sides
+		case !exists && len(ends) == 0: // the topic was deleted in both clusters
 			continue
 		case len(ends) == 0:
 			reason = fmt.Sprintf("the source does not show the topic %s", mt.Name)
@@ -106,6 +118,7 @@ func (s *Stillness) Judge(t Target, observed Look) (v Verdict) {
 	return v
 }
 
+// waitsFor returns why one partition is not ready for the cut-over, or "" if it is ready.
 func (s *Stillness) waitsFor(at PartitionName, t *metadata.MirrorTopic, end SourceEnd, observed Look) string {
 	if !end.Known {
 		return "the source does not report its end offset"
@@ -129,7 +142,7 @@ func (s *Stillness) waitsFor(at PartitionName, t *metadata.MirrorTopic, end Sour
 	case !p.Verified:
 		return "the copy has not been checked against the source's leader yet" + p.problemSuffix()
 	case t.State == metadata.MirrorStopping && observed.Synced[at] < end.HighWatermark:
-		return "the copy is not on the disks yet" // what a power cut takes later is not copied again
+		return "the copy is not on the disks yet" // after the cut-over, nothing lost to a power cut is copied again
 	}
 	return ""
 }
@@ -141,8 +154,9 @@ func (p Progress) problemSuffix() string {
 	return ": " + p.Problem
 }
 
-// Cutovers returns the cut-overs that wait. The topics of one request share their deadline, and
-// stop together or not at all. Whole says that the mirror stops with them.
+// Cutovers returns a Target for each cut-over that is under way. The topics of one request are
+// recognised by their common deadline, and their copies end together or not at all. Whole is set if
+// the mirror itself stops with those topics.
 func Cutovers(im *metadata.Image, m *metadata.Mirror) (all []Target) {
 	byDeadline := map[int64][]*metadata.MirrorTopic{}
 	for t := range m.Topics() {
@@ -157,7 +171,8 @@ func Cutovers(im *metadata.Image, m *metadata.Mirror) (all []Target) {
 	return all
 }
 
-// RecordFreeze stores the values that a freeze is about to replace.
+// RecordFreeze returns the change that marks the topics as frozen and stores the max.message.bytes
+// that each has at the source, so that a thaw can restore it.
 func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 	own := map[string]string{}
 	for _, s := range source {
@@ -172,14 +187,15 @@ func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 	})
 	return Edit(t.Image, t.Mirror, unrecorded, func(mt *metadata.MirrorTopic) {
 		mt.Frozen, mt.ThawTo = true, own[mt.Name]
-		if mt.ThawTo == FrozenBytes { // by a mirror that is gone
+		if mt.ThawTo == FrozenBytes { // an earlier mirror left the topic frozen, so use the copy's value
 			mt.ThawTo = t.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: mt.Name})[MaxMessageBytes]
 		}
 	})
 }
 
-// Stop ends a cut-over whose Verdict has nothing to wait for. It applies the pending settings: the
-// user moves to the source as it is now.
+// Stop returns the change that completes a cut-over whose Verdict has nothing to wait for. It also
+// applies the settings that were waiting for the delete delay, because the copy is to be like the
+// source as it is now.
 func (t Target) Stop(now time.Time, ends map[string][]SourceEnd) metadata.AlterMirror {
 	c := t.end(t.Topics, now, ends)
 	for _, mt := range t.Topics {
@@ -198,24 +214,27 @@ func (t Target) Stop(now time.Time, ends map[string][]SourceEnd) metadata.AlterM
 	return c
 }
 
-// ToThaw lists the topics that are frozen although their cut-over has been given up.
+// ToThaw lists the topics that are still frozen at the source although their cut-over was cancelled
+// or has timed out.
 func ToThaw(m *metadata.Mirror) []*metadata.MirrorTopic {
 	return slices.DeleteFunc(slices.Collect(m.Topics()), func(t *metadata.MirrorTopic) bool {
 		return !t.Frozen || t.Freeze || t.State.Ended()
 	})
 }
 
-// Watched lists the topics whose source is still watched for late writes.
+// Watched lists the topics that were cut over so recently that the controller still checks the
+// source for late writes.
 func Watched(m *metadata.Mirror, now time.Time) []*metadata.MirrorTopic {
 	return slices.DeleteFunc(slices.Collect(m.Topics()), func(t *metadata.MirrorTopic) bool {
-		wentBack := len(t.Marks) > 0 // then the new records there are ours
+		wentBack := len(t.Marks) > 0 // then `kctl mirror back` wrote the source's new records
 		return t.State != metadata.MirrorStopped || t.Ends == nil || wentBack ||
 			now.Sub(time.UnixMilli(t.EndedMillis)) > LateWatch
 	})
 }
 
-// LateRecords counts the offsets that the source has gained since the cut-over, in new partitions
-// too. A source whose epochs have jumped like the local ones is now a copy of this cluster.
+// LateRecords counts the offsets that a topic has gained at the source since the cut-over, in new
+// partitions too. It returns 0 if the source's leader epochs have caught up with the local ones,
+// which jumped at the cut-over: the source is then a copy of this cluster.
 func LateRecords(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) (late int64) {
 	local, exists := im.TopicByID(t.ID)
 	for i, end := range ends {

@@ -13,7 +13,7 @@ import (
 
 var a0 = PartitionName{"a", 0}
 
-// quietLook shows a source that ends at 10 and a complete copy.
+// quietLook is an observation of a source that ends at offset 10, and of a complete copy.
 func quietLook(at time.Time) Look {
 	return Look{
 		Asked: at, Answered: at,

@@ -12,23 +12,26 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// The controller polls the source and proposes only what differs: new topics, new partitions and
-// changed settings. It never removes anything. A topic that is gone at the source, or has another
-// id there, is left to its leaders, which mark it as failed.
+// The controller polls the source for its topics, and proposes only what differs here: new topics,
+// new partitions and changed settings. Each poll compares the whole state and remembers nothing, so
+// the next poll makes up for a lost proposal, and a new controller needs no handover. A poll never
+// removes anything, because the copy may be the last one. If a topic is gone at the source, or has
+// another id there, the local leaders of its partitions notice that and mark them as failed.
 
 // SourceTopic is a topic as the source describes it.
 type SourceTopic struct {
 	Name   string
 	ID     uuid.UUID // zero if the source has no topic ids
 	Epochs []int32   // the leader epoch of each partition; -1: unknown
-	// Settings is nil if they have not been read. The topic is then checked, but not created yet.
+	// Settings is nil if the topic's settings have not been read. The topic is then checked for
+	// conflicts with local topics, but not created yet.
 	Settings map[string]SourceSetting
-	// Problem says why its partitions or settings are unknown. Such a topic is not created, because
-	// it would get this cluster's retention.
+	// Problem says why the topic's partitions or settings are unknown. Such a topic is not created,
+	// because it would get this cluster's default retention.
 	Problem string
 }
 
-// Poll is one look at the source, with what is needed to act on it.
+// Poll is the source's topics as they were read once, with the local state to compare them with.
 type Poll struct {
 	View     controller.View
 	Mirror   *metadata.Mirror
@@ -37,33 +40,37 @@ type Poll struct {
 	Now      time.Time
 	Delay    time.Duration // karst.mirror.delete.delay.ms
 	Draw     func() controller.Draw
-	// Adopt lets a local topic with the source's id become a copy. Only a user's request sets it:
-	// two mirrors in opposite directions would else make each other's live topics read-only.
+	// Adopt lets an existing local topic become a copy if it has the id of the source's topic. Only a
+	// user's request sets it. Otherwise two mirrors in opposite directions would make each other's
+	// live topics read-only.
 	Adopt bool
 }
 
 // Differences is the outcome of a Poll.
 type Differences struct {
 	Change metadata.AlterMirror
-	// More says that Change is full. Decide again when it has been applied.
+	// More says that Change creates as many partitions as one command may, and that more are missing.
+	// The caller applies Change and then asks for the differences again.
 	More bool
-	// Refused are the selected topics that cannot be copied, with the reason as Text.
+	// Refused has a note for each selected topic that cannot be copied. Its Text is only the reason.
 	Refused []private.MirrorNote
-	Skipped []private.MirrorNote // settings
+	Skipped []private.MirrorNote // the topic settings that are not copied, and why
 	Adopted []string
 }
 
-// Owner is the name that a mirror's partitions give to producers.
+// Owner is how a mirror is named as the owner of its partitions, as in the error that refuses a
+// producer.
 func Owner(mirror string) string { return fmt.Sprintf("mirror %q", mirror) }
 
-// ownedBy reports whether a topic is a mirror's copy. Its id alone does not tell: after a deletion,
-// another mirror may have brought a topic with the same id.
+// ownedBy reports whether a local topic is a copy that the named mirror owns. The topic's id does
+// not prove that: after the topic was deleted, another mirror may have created one with the same
+// id.
 func ownedBy(t *metadata.Topic, mirror string) bool {
 	c := metadata.CopyOf(t)
 	return c != nil && c.Owner == Owner(mirror)
 }
 
-// Selects reports whether a mirror is to have a topic of the source.
+// Selects reports whether the mirror's filters choose a topic of the source for copying.
 func (s Settings) Selects(topic string) bool {
 	return s.Topics.Match(topic) && !metadata.IsInternal(topic)
 }
@@ -93,19 +100,21 @@ func (p Poll) Differences() Differences {
 	return d.Differences
 }
 
+// differ builds the Differences of one Poll.
 type differ struct {
 	Poll
 	Differences
-	partitionsLeft int // partitions that the change may still create
+	partitionsLeft int // how many more partitions the change may create
 }
 
-// add creates or adopts a topic. deleted is its record if the local topic was deleted, else nil.
+// add creates the copy of a topic, or adopts the local topic of that name. If the mirror had a copy
+// that was deleted here, deleted is the mirror's entry for it, and else nil.
 func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 	mt := metadata.MirrorTopic{Name: s.Name, SourceID: s.ID, State: d.Mirror.State}
 	if deleted != nil {
 		mt.Frozen, mt.ThawTo = deleted.Frozen, deleted.ThawTo
 	}
-	if mt.State == metadata.MirrorStopping { // it joins the cut-over of the whole mirror
+	if mt.State == metadata.MirrorStopping { // the new topic joins the cut-over of the whole mirror
 		for other := range d.Mirror.Topics() {
 			if other.DeadlineMillis > mt.DeadlineMillis {
 				mt.DeadlineMillis, mt.Freeze = other.DeadlineMillis, other.Freeze
@@ -150,7 +159,8 @@ func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 	return nil
 }
 
-// adopt makes a local topic the copy of the topic that was once copied from it.
+// adopt turns an existing local topic into a copy. The source's topic must have the same id, which
+// means that one of the two was once copied from the other.
 func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topic) error {
 	switch now := metadata.CopyOf(t); {
 	case now.Foreign():
@@ -173,7 +183,7 @@ func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topi
 	return nil
 }
 
-// follow brings the partitions and settings of a copy up to date.
+// follow adds the partitions that a copy lacks, and brings its settings up to date.
 func (d *differ) follow(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topic) {
 	if !mt.State.Fetches() || s.Replaces(&mt) {
 		return
@@ -233,12 +243,14 @@ func (d *differ) skip(topic string, reasons []string) {
 	}
 }
 
-// Replaces reports whether s is another topic than the one that t has copied.
+// Replaces reports whether the source's topic was deleted and created again since t was copied from
+// it, as far as topic ids show that.
 func (s *SourceTopic) Replaces(t *metadata.MirrorTopic) bool {
 	return !s.ID.IsZero() && !t.SourceID.IsZero() && s.ID != t.SourceID
 }
 
-// epoch is the highest leader epoch that can be copied. The leaders report a higher one.
+// epoch returns the highest leader epoch among the topic's partitions, capped at the highest that
+// can be copied.
 func (s *SourceTopic) epoch() (highest metadata.LeaderEpoch) {
 	for _, e := range s.Epochs {
 		highest = max(highest, min(metadata.LeaderEpoch(e), metadata.MaxSourceEpoch))
@@ -246,8 +258,9 @@ func (s *SourceTopic) epoch() (highest metadata.LeaderEpoch) {
 	return highest
 }
 
-// copyState is the role that follows from a topic's record. A failed partition may have the last
-// copy of its records, so retention and compaction leave it alone.
+// copyState returns the copy state that a partition should have, given the mirror's entry for its
+// topic. A failed partition may have the last copy of its records, so Hold suspends its retention
+// and compaction.
 func copyState(mirror string, t *metadata.MirrorTopic, partition int32) metadata.Copy {
 	c := metadata.Copy{Phase: metadata.CopyRunning, Owner: Owner(mirror), Hold: t.Partition(partition).Cause != 0}
 	if t.State == metadata.MirrorStopping {
@@ -256,7 +269,7 @@ func copyState(mirror string, t *metadata.MirrorTopic, partition int32) metadata
 	return c
 }
 
-// roleChanges returns what gives each partition of a topic the role that its record calls for.
+// roleChanges returns the changes that give each partition of a topic its copyState.
 func roleChanges(im *metadata.Image, mirror string, mt *metadata.MirrorTopic) (changes []metadata.CopyChange) {
 	t, exists := im.TopicByID(mt.ID)
 	if !exists || mt.State.Ended() {
@@ -272,7 +285,8 @@ func roleChanges(im *metadata.Image, mirror string, mt *metadata.MirrorTopic) (c
 	return changes
 }
 
-// Roles returns the change that holds the records of partitions that have failed.
+// Roles returns the change that brings the copy state of all partitions up to date. In practice it
+// suspends retention and compaction on the partitions that have failed.
 func Roles(im *metadata.Image, m *metadata.Mirror) metadata.AlterMirror {
 	var roles []metadata.CopyChange
 	for t := range m.Topics() {
@@ -281,8 +295,8 @@ func Roles(im *metadata.Image, m *metadata.Mirror) metadata.AlterMirror {
 	return withCopies(m.Alter(), roles)
 }
 
-// Edit returns the change that edits copies of some records, and gives their partitions the roles
-// that follow from them.
+// Edit returns the change that applies edit to the mirror's entries for some topics, and updates
+// the copy state of their partitions to match. edit gets a copy of each entry.
 func Edit(im *metadata.Image, m *metadata.Mirror, topics []*metadata.MirrorTopic, edit func(*metadata.MirrorTopic),
 ) metadata.AlterMirror {
 	c := m.Alter()

@@ -30,7 +30,8 @@ func newControlled(t *testing.T, source ...SourceTopic) *controlled {
 	return c
 }
 
-// sourceTopic has the id {name[0]}. Settings are name=value, with a * before those of the brokers.
+// sourceTopic makes a topic whose id is the first byte of its name. Each setting is name=value,
+// with a leading * if the value is a default of the source's brokers.
 func sourceTopic(name string, partitions int, settings ...string) SourceTopic {
 	s := SourceTopic{Name: name, ID: uuid.UUID{name[0]}, Epochs: make([]int32, partitions)}
 	s.Settings = map[string]SourceSetting{}
@@ -171,7 +172,7 @@ func TestSettingsThatDeleteWaitForTheDelay(t *testing.T) {
 		t.Errorf("pending: %+v", p)
 	}
 	change(time.Second, "retention.ms=2", "retention.bytes=200", "cleanup.policy=delete")
-	c.wantSettings("a", "retention.ms=-1", "cleanup.policy=delete") // another value began to wait anew
+	c.wantSettings("a", "retention.ms=-1", "cleanup.policy=delete") // a new value starts a new delay
 	change(testDelay, "retention.ms=-1", "retention.bytes=200", "cleanup.policy=delete")
 	c.wantSettings("a", "retention.ms=-1")
 	if len(c.record("a").Pending) > 0 {
@@ -231,7 +232,7 @@ func TestLocalTopicsAreNotTakenOver(t *testing.T) {
 	if a := c.partitions("a"); !slices.Equal(d.Adopted, []string{"a"}) || len(a) != 2 || !a[0].Copying.TakesBatches() {
 		t.Errorf("adopted %v: %+v", d.Adopted, a)
 	}
-	c.wantSettings("a", "retention.ms=") // it has records already, so the shorter retention waits
+	c.wantSettings("a", "retention.ms=") // an adopted topic has records, so the shorter retention waits
 }
 
 func TestDeletedCopyReturnsUnlessItHadStopped(t *testing.T) {

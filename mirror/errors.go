@@ -13,14 +13,15 @@ func (e *UnknownError) Error() string {
 	return fmt.Sprintf("there is no mirror %q; `kctl mirror list` shows the mirrors", e.Name)
 }
 
-// ExistsError refuses to create a mirror again.
+// ExistsError means that a mirror of this name exists already.
 type ExistsError struct{ Name string }
 
 func (e *ExistsError) Error() string {
 	return fmt.Sprintf("the mirror %s exists already; `kctl mirror status %[1]s` shows it", e.Name)
 }
 
-// RefusedError refuses a well-formed request because of the state of the mirror or its source.
+// RefusedError means that a valid request cannot be served in the present state of the mirror or
+// its source.
 type RefusedError struct{ Reason string }
 
 func (e *RefusedError) Error() string { return e.Reason }

@@ -8,10 +8,11 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// A copying leader follows its source as a consumer, and a consumer is not told when the source
-// loses records. A replica would truncate to its leader. A mirror must not: its records may be the
-// last copy. So a Follower verifies that its log is a prefix of the source's before the first fetch
-// and in every new epoch of the source, and fails the partition otherwise:
+// The local leader of a mirrored partition reads the source as a consumer, and a consumer is not
+// told when the source loses records. A replica would truncate its log to match its leader. A
+// mirror must not, because its records may be the last copy. So a Follower verifies that the local
+// log is a prefix of the source's, before the first fetch and in every new leader epoch of the
+// source, and fails the partition otherwise. It goes through these phases:
 //
 //	checking   OffsetForLeaderEpoch says where the log's last epoch ends at the source (KIP-320).
 //	comparing  The log's last record is fetched again and compared. Epochs alone miss a source with
@@ -25,19 +26,20 @@ const (
 	copying
 )
 
-// LogState is the local log of a copying leader.
+// LogState describes the local log of a partition that this broker leads and copies into.
 type LogState struct {
 	Start, End, HighWatermark int64
-	LastEpoch                 int32 // of the last batch; -1 for none
+	LastEpoch                 int32 // the leader epoch of the last batch; -1 for none
 	Compacted                 bool
 	DeleteRetention           time.Duration // delete.retention.ms
 }
 
-// LocalLog is what a Follower reads. Only State is called for every response. After an error
-// the step is repeated.
+// LocalLog is the local partition's log as a Follower reads it. Only State is called for every
+// response. If another method fails, the Follower asks its caller to wait and try again.
 type LocalLog interface {
 	State() LogState
-	// EndOf returns the largest epoch at or below the given one, and its end; -1, -1 for none.
+	// EndOf returns the log's largest leader epoch at or below the given one, and the offset at which
+	// that epoch ends. It returns -1, -1 if there is no such epoch.
 	EndOf(epoch int32) (found int32, end int64, err error)
 	// Last returns the last batch of a log that is not empty.
 	Last() (batch.Batch, error)
@@ -45,48 +47,58 @@ type LocalLog interface {
 	LastAppend() time.Time
 }
 
-// Follower decides what one partition asks its source, and what becomes of the answers. It lives
-// for one local leadership. Nothing in it must survive: the log's end is the progress.
+// Follower decides which request one partition sends to the source next, and what is done with each
+// response. It lives for one leader epoch of the local partition. None of its state needs to be
+// stored, because a new Follower resumes from the end of the local log.
 type Follower struct {
+	// grace is how long the source may report a leader epoch that is too old before that counts as a
+	// divergence.
 	grace time.Duration
 	phase phase
-	// sourceEpoch is the source's leader epoch, which fences every request; -1 if it has none.
+	// sourceEpoch is the partition's current leader epoch at the source; -1 if the source has no
+	// epochs. Every request carries it, so that a leader in another epoch refuses the request.
 	sourceEpoch int32
 	search      search
-	// outOfRangeAt is the offset that the source last called out of range; -1 for none.
+	// outOfRangeAt is the fetch offset that the source last refused as out of range; -1 for none.
 	outOfRangeAt int64
-	// checkedStart is the source's log start at the last check. Fetches begin there if the log ends
-	// below.
+	// checkedStart is the source's log start at the last check. If the local log ends below that
+	// offset, fetches begin at checkedStart.
 	checkedStart int64
-	// firstStart is the source's first log start if nothing had been copied by then, or 0. Records below
-	// it were gone before the mirror began, so they are not missed.
+	// firstStart is the source's log start at the first check if nothing had been copied by then, and
+	// else 0. Records below it were gone before the mirror began, so they do not count as missed.
 	firstStart int64
-	// startWhileEmpty is a log start of the source that was seen while the local log was empty.
+	// startWhileEmpty is the highest log start of the source that was seen while the local log was
+	// empty. The local log has no records below it, so its start may move there without a delay.
 	startWhileEmpty int64
-	// After an absence of that length, a gap below tombstoneRiskBelow may have held a tombstone.
+	// idleFor is how long nothing was appended, if that was longer than delete.retention.ms. The
+	// source may then have removed tombstones from the offsets below tombstoneRiskBelow.
 	idleFor            time.Duration
 	tombstoneRiskBelow int64
 	source             sourceEnds
 }
 
-// search is the state of a check that takes several rounds (KIP-279).
+// search is the state of the search for the last leader epoch that the local log and the source
+// share. The search can take several requests (KIP-279).
 type search struct {
-	// below is the highest epoch that both logs may still share; -1 in the first round.
+	// below is the highest leader epoch that the two logs may still share; -1 before the first answer.
 	below int32
-	// suspectedAt is where the log diverges if the comparison finds an older epoch; -1 for no
-	// suspicion.
+	// suspectedAt is the offset at which the logs diverge if the comparison of the last record finds
+	// an older leader epoch at the source; -1 if no divergence is suspected.
 	suspectedAt int64
-	// staleSince is when the source's epoch was first seen below the log's; zero if it is not.
+	// staleSince is when the source first reported a leader epoch below that of the local log's last
+	// batch; zero while it does not.
 	staleSince time.Time
 }
 
-// NewFollower returns a follower that has not checked its log. A source that seems to have gone
-// back in time is given grace to correct its metadata.
+// NewFollower returns a follower that has yet to check the local log against the source. If the
+// source reports a leader epoch that is too old, the follower waits for the time grace, in case the
+// metadata is only stale, before it fails the partition.
 func NewFollower(grace time.Duration) *Follower {
 	return &Follower{grace: grace, sourceEpoch: -1, outOfRangeAt: -1, search: search{below: -1, suspectedAt: -1}}
 }
 
-// SetSourceEpoch takes the leader epoch from the source's metadata. A new one needs a new check.
+// SetSourceEpoch tells the follower the leader epoch in the source's metadata. If the epoch has
+// changed, the local log is checked against the source again.
 func (f *Follower) SetSourceEpoch(epoch int32) {
 	if epoch != f.sourceEpoch {
 		f.sourceEpoch, f.outOfRangeAt = epoch, -1
@@ -94,21 +106,22 @@ func (f *Follower) SetSourceEpoch(epoch int32) {
 	}
 }
 
-// Recheck makes the next request a check. Call it after any error or lost connection: the source
-// may have restarted and lost records without an election.
+// Recheck makes the follower verify the local log against the source again before it copies more.
+// Call it after any error or lost connection, because the source may have restarted and lost
+// records without an election.
 func (f *Follower) Recheck() { f.phase, f.search.below, f.search.suspectedAt = checking, -1, -1 }
 
-// Verified reports whether the log is known to be a prefix of the source's.
+// Verified reports whether the local log is known to be a prefix of the source's log.
 func (f *Follower) Verified() bool { return f.phase == copying }
 
 // Request is what a partition asks the source's leader.
 type Request struct {
-	// Check asks for the end of Epoch (unless that is -1), then for the log start and the high
-	// watermark. Otherwise the request is a fetch.
+	// Check says that the request is a check and not a fetch. A check asks where the leader epoch
+	// Epoch ends (unless Epoch is -1), and then for the log start and the high watermark.
 	Check       bool
 	Epoch       int32
-	From        int64 // of a fetch
-	SourceEpoch int32 // the current leader epoch of each request
+	From        int64 // the offset to fetch from
+	SourceEpoch int32 // the source's current leader epoch, sent with every request
 }
 
 // Next returns the request to send.
@@ -131,28 +144,31 @@ func (f *Follower) Next(log LogState) Request {
 	return q
 }
 
-// Step is the reaction to a response. Afterwards the shell sends the next request.
+// Step is what the caller must do after a response of the source, before it sends the next request.
 type Step struct {
-	// Batches are to be appended. They may be a part of the response's bytes. If the append fails,
-	// the next request asks for them again.
+	// Batches are to be appended to the local log. They may share memory with the response. If the
+	// append fails, the next request asks for them again.
 	Batches []byte
-	// Epoch is the highest leader epoch in Batches. The partition's must be raised above it first.
+	// Epoch is the highest leader epoch in Batches. The local partition's leader epoch must be raised
+	// above it before the append.
 	Epoch int32
 	// Missed is the number of offsets before Batches that the source deleted before they were
 	// copied. It counts once the append has succeeded.
 	Missed int64
-	// Failure ends the copying. It must be recorded, because a later check may not find it again.
+	// Failure, if not nil, ends the copying of the partition. The caller must store it, because a
+	// later check may not detect the same problem again.
 	Failure *Failure
-	// Wait says why the next request should follow only after a pause. Batches come first.
+	// Wait, if not nil, is the reason to pause before the next request. Batches are appended all the
+	// same.
 	Wait error
 }
 
 // FailureReason says why a partition cannot follow its source.
 type FailureReason string
 
-// The reasons.
+// The reasons why a partition fails.
 const (
-	// Diverged: the log has records that the source has lost or replaced.
+	// Diverged: the local log has records that the source has lost or replaced.
 	Diverged FailureReason = "diverged"
 	// SourceDeleted: the source's topic was deleted, or has another id.
 	SourceDeleted FailureReason = "deleted"
@@ -160,32 +176,34 @@ const (
 	TombstonesMissed FailureReason = "tombstones"
 )
 
-// Failure is what an operator needs to recover a partition.
+// Failure says why a partition has stopped copying, and what `kctl mirror recover` must give up.
 type Failure struct {
 	Reason FailureReason
 	// At is where the log must be truncated to follow the source again.
 	At int64
-	// Anew says that no part of the log can be kept.
+	// Anew says that no part of the local log can be kept, so everything must be copied again.
 	Anew bool
-	Text string // a clause for people
+	Text string // the reason in words, for the status and the log
 }
 
 // CheckResponse is the source's answer to a check.
 type CheckResponse struct {
-	To         Request
-	Epoch      int32 // the largest at or below To.Epoch; -1 if the source does not know
+	To    Request
+	Epoch int32 // the source's largest leader epoch at or below To.Epoch; -1 if it does not know
+	// EpochEnd is the offset at which Epoch ends at the source.
 	EpochEnd   int64
-	Start, End int64 // log start and high watermark, read after the epoch's end
+	Start, End int64 // the source's log start and high watermark, read after EpochEnd
 }
 
 // errSourceBehind is the reason to wait while the source names an epoch older than the log's.
 var errSourceBehind = errors.New("the source's leader epoch is older than the copied records")
 
-// maxStaleEpochs is less than the jump of the epochs at the end of a copy, and more than a stale
-// leader is ever behind.
+// maxStaleEpochs is more leader epochs than a stale leader is ever behind, and fewer than the jump
+// that the epochs make when a copy ends (metadata.EpochGap). So it tells these two cases apart.
 const maxStaleEpochs = 5000
 
-// Checked reacts to the answer to a check.
+// Checked decides what follows from the source's answer to a check. It ignores the answer to a
+// request that is out of date.
 func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step {
 	log := local.State()
 	if r.To != f.Next(log) {
@@ -211,20 +229,21 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 		f.firstStart = r.Start
 	}
 	f.phase, f.outOfRangeAt, f.checkedStart = comparing, -1, r.Start
-	if log.Start == log.End || log.End <= r.Start { // no record is on both sides
+	if log.Start == log.End || log.End <= r.Start { // the logs do not overlap, so nothing can be compared
 		f.phase = copying
 	}
 	f.observe(now, r.Start, r.End, log)
 	if r.Start < r.End || r.Start <= log.End {
 		return Step{}
 	}
-	a := f.arrival(log, r.End) // the source is empty, so no batch will cover the gap
+	a := f.arrival(log, r.End) // the source has no records, so only an empty batch can reach its start
 	a.fill(r.Start)
 	return f.deliver(now, &a, log, local)
 }
 
-// waitsForStaleLeader reports whether the source's epoch is below the log's last one for a reason
-// that may pass: a deposed leader answers, and the metadata came from a broker as stale as it.
+// waitsForStaleLeader reports whether the follower should wait because the source's leader epoch is
+// below that of the last copied batch. That can be harmless: stale metadata may have led to a
+// deposed leader. The wait ends after the grace period.
 func (f *Follower) waitsForStaleLeader(now time.Time, log LogState) bool {
 	if f.sourceEpoch < 0 || f.sourceEpoch >= log.LastEpoch || log.LastEpoch-f.sourceEpoch > maxStaleEpochs {
 		f.search.staleSince = time.Time{}
@@ -236,15 +255,16 @@ func (f *Follower) waitsForStaleLeader(now time.Time, log LogState) bool {
 	return now.Sub(f.search.staleSince) < f.grace
 }
 
-// sharedEnd returns up to where the epochs of both logs agree. again says that the source has
-// named an epoch that this log lacks, and must be asked about an earlier one.
+// sharedEnd returns the offset up to which the leader epochs of the local log and the source agree.
+// again says that the source has named an epoch that the local log lacks, and must be asked about
+// an earlier one.
 func (f *Follower) sharedEnd(r CheckResponse, log LogState, local LocalLog) (end int64, again bool, err error) {
 	switch {
 	case f.sourceEpoch < 0 || log.LastEpoch < 0:
 		return log.End, false, nil
 	case r.Epoch < 0 && r.To.Epoch >= 0 && r.To.Epoch < log.LastEpoch:
 		return log.Start, false, nil
-	case r.Epoch < 0 || r.To.Epoch < 0: // the comparison decides
+	case r.Epoch < 0 || r.To.Epoch < 0: // no epochs to go by: the last records are compared instead
 		return log.End, false, nil
 	case r.Epoch >= log.LastEpoch && (r.EpochEnd >= log.End || log.End <= r.Start):
 		return log.End, false, nil
@@ -255,7 +275,8 @@ func (f *Follower) sharedEnd(r CheckResponse, log LogState, local LocalLog) (end
 		case err != nil:
 			return 0, false, err
 		case log.Compacted && r.To.Epoch == log.LastEpoch && r.EpochEnd >= log.End:
-			// A replica that copied a compacted log knows only the epochs whose records were left.
+			// The source may merely have forgotten the last epoch: a replica that copied a compacted log
+			// knows only the epochs that still had records. The comparison of records decides.
 			f.search.suspectedAt = max(end, log.Start)
 			return log.End, false, nil
 		case found < 0:
@@ -266,8 +287,8 @@ func (f *Follower) sharedEnd(r CheckResponse, log LogState, local LocalLog) (end
 		}
 		return min(end, r.EpochEnd), false, nil
 	}
-	// An empty batch that covers a gap at the end carries the epoch before the gap, not the
-	// source's.
+	// The local log may end with an empty batch that fills a gap in the offsets. Such a batch has the
+	// leader epoch from before the gap, so it is no divergence if that epoch ends inside it.
 	last, err := local.Last()
 	if err != nil {
 		return 0, false, err
@@ -278,15 +299,16 @@ func (f *Follower) sharedEnd(r CheckResponse, log LogState, local LocalLog) (end
 	return r.EpochEnd, false, nil
 }
 
-// isFiller tells a batch.Empty from a batch that compaction has emptied, which keeps its timestamp.
+// isFiller reports whether b was made by batch.Empty to fill a gap in the offsets. A batch that
+// compaction has emptied has no records either, but it keeps its timestamp.
 func isFiller(b batch.Batch) bool { return b.RecordCount() == 0 && b.MaxTimestamp() < 0 }
 
 const replacedFrom = "the source has lost or replaced the records from offset %d on"
 
 func diverged(at int64, log LogState, format string, args ...any) Step {
 	at = max(at, log.Start)
-	// On any replica of either side, compaction may have dropped earlier records because of later
-	// values or markers that are lost now.
+	// A compacted log must be copied again as a whole. On any replica of either cluster, compaction
+	// may have dropped earlier records because of later values or markers that are lost now.
 	anew := at == log.Start || log.Compacted
 	return Step{Failure: &Failure{Reason: Diverged, At: at, Anew: anew, Text: fmt.Sprintf(format, args...)}}
 }

@@ -10,32 +10,34 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// FetchResponse is one partition of the source's answer to a fetch. After any error but
-// OFFSET_OUT_OF_RANGE the shell calls Recheck instead.
+// FetchResponse is the source's answer to a fetch, for one partition. After any error other than
+// OFFSET_OUT_OF_RANGE, the caller calls Recheck instead of Fetched.
 type FetchResponse struct {
 	To         Request
 	OutOfRange bool
-	Start, End int64  // log start and high watermark
-	Records    []byte // the last batch may be cut
-	// Alone says that the request named no other partition, was not throttled and needed no tiered
-	// storage. A broker then sends at least one batch if it has one (KIP-74).
+	Start, End int64  // the source's log start and high watermark
+	Records    []byte // the last batch may be incomplete
+	// Alone says that the fetch named no other partition, was not throttled and needed no tiered
+	// storage. A broker then sends at least one batch if it has one (KIP-74), so a response without
+	// records proves that there are none.
 	Alone bool
 }
 
-// Fetched reacts to the answer to a fetch.
+// Fetched decides what follows from the source's answer to a fetch. It ignores the answer to a
+// request that is out of date.
 func (f *Follower) Fetched(now time.Time, r FetchResponse, local LocalLog) Step {
 	log := local.State()
 	if r.To != f.Next(log) {
 		return Step{}
 	}
-	if r.OutOfRange { // such an answer has no offsets, so the next check must say which end it was
+	if r.OutOfRange { // the next check finds out whether the offset was too low or too high
 		f.Recheck()
 		f.outOfRangeAt = r.To.From
 		return Step{}
 	}
-	// Compaction in Kafka before 3.9 can remove the last batches of a log (KAFKA-17076). An empty
-	// answer proves that only where no remote read can have timed out: compacted logs are not
-	// tiered.
+	// Compaction in Kafka before 3.9 can remove the last batches of a log (KAFKA-17076), so the source
+	// may have no batch from the fetch offset up to emptyTo. An empty response proves that only for a
+	// compacted log: in a tiered log, a remote read may have timed out instead.
 	emptyTo := r.To.From
 	if r.Alone && log.Compacted && len(r.Records) == 0 {
 		emptyTo = min(f.source.end, r.End)
@@ -60,17 +62,21 @@ func (f *Follower) Fetched(now time.Time, r FetchResponse, local LocalLog) Step 
 	return s
 }
 
-// deliver returns the step that appends a's batches, unless tombstones may be missing between them.
-// The source keeps a tombstone for delete.retention.ms. So none is gone if the copy was complete
-// within that time. A copy that is catching up only has to keep appending, or a large log could
-// never be copied.
+// deliver returns the step that appends the collected batches, or a failure if the copy may have
+// missed tombstones.
+//
+// A missed tombstone would leave a deleted key in the copy for ever. The source keeps a tombstone
+// for delete.retention.ms, so none was missed if the copy was complete within that time. A copy
+// that is still catching up only has to have appended within that time, or else a large log could
+// never be copied. After a longer interruption, a gap among the offsets that the source had by then
+// fails the partition, because the gap may have held a tombstone.
 func (f *Follower) deliver(now time.Time, a *arrival, log LogState, local LocalLog) Step {
 	if len(a.out) == 0 {
 		return Step{}
 	}
 	if log.Compacted && log.Start < log.End && now.Sub(f.source.completeAt) > log.DeleteRetention {
 		if idle := now.Sub(local.LastAppend()); idle > log.DeleteRetention {
-			f.idleFor, f.tombstoneRiskBelow = idle, f.source.end // this append renews LastAppend
+			f.idleFor, f.tombstoneRiskBelow = idle, f.source.end // remembered, since this append resets LastAppend
 		}
 	}
 	if a.gaps && log.End < f.tombstoneRiskBelow {
@@ -87,18 +93,24 @@ func tombstonesMissed(idle time.Duration, log LogState) Step {
 		log.End, idle.Round(time.Millisecond))}}
 }
 
-// arrival collects the batches of one response that continue the log.
+// arrival collects the batches of one fetch response that continue the local log.
+//
+// Batches are copied byte for byte, with their offsets, leader epochs and producer ids, so the
+// result is usually a slice of the response. Bytes are copied only to convert an old message
+// format, to drop the part of a batch that the log already has, or to put an empty batch in place
+// of offsets that the source has deleted. Each batch is validated first, because its checksum
+// covers neither its offset nor its leader epoch.
 type arrival struct {
-	next        int64 // the offset after out
-	epoch       int32 // of the last batch; a batch without one gets it, so that replicas can compare
+	next        int64 // the offset that follows the collected batches
+	epoch       int32 // the last batch's leader epoch; converted messages get it too
 	sourceStart int64
 	sourceEnd   int64
 	sourceEpoch int32
 
 	out    []byte
-	owned  bool  // out is not a part of the response
-	gaps   bool  // an offset has no record
-	newest int64 // the largest timestamp
+	owned  bool  // out is a copy, and not a slice of the response
+	gaps   bool  // some offset among the collected batches has no record
+	newest int64 // the largest timestamp among the collected batches
 }
 
 func (f *Follower) arrival(log LogState, sourceEnd int64) arrival {
@@ -108,7 +120,7 @@ func (f *Follower) arrival(log LogState, sourceEnd int64) arrival {
 	}
 }
 
-// take adds the whole batches of p, up to the first that is wrong.
+// take adds the complete batches of p. It stops with an error at the first invalid batch.
 func (a *arrival) take(p []byte) error {
 	for {
 		b, rest, converted, err := nextBatch(p, a.next)
@@ -117,7 +129,7 @@ func (a *arrival) take(p []byte) error {
 			return nil
 		case err != nil:
 			return err
-		case b == nil || b.NextOffset() <= a.next && len(a.out) == 0: // the log has it
+		case b == nil || b.NextOffset() <= a.next && len(a.out) == 0: // the local log already has this batch
 		default:
 			if err := a.add(b, p, converted); err != nil {
 				return err
@@ -127,7 +139,8 @@ func (a *arrival) take(p []byte) error {
 	}
 }
 
-// nextBatch cuts a verified batch off p. It converts messages of formats 0 and 1 from an offset on.
+// nextBatch returns the first batch of p, with its checksum verified, and the rest of p. Messages
+// of formats 0 and 1 are converted into a batch, without those below the offset from.
 func nextBatch(p []byte, from int64) (b batch.Batch, rest []byte, converted bool, err error) {
 	if batch.IsLegacy(p) {
 		b, rest, err = batch.Upgrade(p, from)
@@ -139,7 +152,8 @@ func nextBatch(p []byte, from int64) (b batch.Batch, rest []byte, converted bool
 	return b, rest, false, err
 }
 
-// add appends b, which was read from the start of p. No checksum covers its offset and its epoch.
+// add validates the offsets and the leader epoch of b, which no checksum covers, and appends b to
+// the collected batches. Unless b was converted, it is the first batch of p.
 func (a *arrival) add(b batch.Batch, p []byte, converted bool) (err error) {
 	if converted {
 		b.SetLeaderEpoch(a.epoch)
@@ -152,13 +166,15 @@ func (a *arrival) add(b batch.Batch, p []byte, converted bool) (err error) {
 		return fmt.Errorf("a batch has leader epoch %d, which is not between the last one, %d, and the source's, %d",
 			epoch, a.epoch, a.sourceEpoch)
 	}
-	if b.BaseOffset() < a.next { // the source cuts its batches elsewhere since an election
+	if b.BaseOffset() < a.next { // the source's new leader has other batch boundaries
 		if b, err = batch.Tail(b, a.next); err != nil {
 			return err
 		}
 		converted = true
 	}
-	if a.next < min(a.sourceStart, b.BaseOffset()) { // so that a replica drops what it has there
+	// The source has deleted the offsets before b. An empty batch takes their place, so that a replica
+	// here drops what it has at those offsets.
+	if a.next < min(a.sourceStart, b.BaseOffset()) {
 		a.fill(b.BaseOffset())
 	}
 	switch {
@@ -176,13 +192,15 @@ func (a *arrival) add(b batch.Batch, p []byte, converted bool) (err error) {
 	return nil
 }
 
-// fill begins with an empty batch for offsets that the source no longer has.
+// fill starts the collected batches with an empty batch that covers the offsets below to, which the
+// source no longer has.
 func (a *arrival) fill(to int64) {
 	a.out, a.owned, a.next, a.gaps = batch.Empty(a.next, to, a.epoch), true, to, true
 }
 
-// compare looks for the log's last record in the response. Unless the source has another one there,
-// or has not sent anything yet, copying begins.
+// compare checks the local log's last record against the record at the same offset in the response.
+// If they differ, the partition fails. If the source has sent nothing yet, the comparison is
+// repeated with the next response. Otherwise copying begins.
 func (f *Follower) compare(r FetchResponse, emptyTo int64, log LogState, local LocalLog) Step {
 	at := r.To.From
 	theirs, _, _, err := nextBatch(r.Records, at)
@@ -213,8 +231,8 @@ func (f *Follower) compare(r FetchResponse, emptyTo int64, log LogState, local L
 	return Step{}
 }
 
-// sameRecord is false if both batches have a record at an offset, and the two differ. Either side
-// may have compacted it away.
+// sameRecord returns false if both batches have a record at the offset and the two records differ.
+// A missing record is no difference, because either cluster may have compacted it away.
 func sameRecord(ours, theirs batch.Batch, offset int64) (bool, error) {
 	sameEpoch := theirs.LeaderEpoch() < 0 || ours.LeaderEpoch() == theirs.LeaderEpoch()
 	if sameEpoch && ours.BaseOffset() == theirs.BaseOffset() && ours.CRC() == theirs.CRC() {
@@ -228,7 +246,7 @@ func sameRecord(ours, theirs batch.Batch, offset int64) (bool, error) {
 	return *a == *b && sameEpoch, nil
 }
 
-// fingerprint tells records apart.
+// fingerprint is enough of a record to tell it from another record at the same offset.
 type fingerprint struct {
 	timestamp int64
 	key       string

@@ -2,21 +2,27 @@ package mirror
 
 import "time"
 
-// sourceEnds is what a follower has learned about the source's log.
+// sourceEnds is what a follower has learned about the source's log, and when.
+//
+// It gives the lag in time: for how long the source may have had records that the copy lacks. The
+// timestamps of records do not suffice for that, because producers choose them. So the follower
+// notes the source's end and the time as a goal. Once the local log reaches the goal, the copy is
+// known to be complete up to that time, and the source's end becomes the next goal. This also works
+// for a copy of a busy topic, which never quite reaches the source's end.
 type sourceEnds struct {
 	known      bool
 	start, end int64
 	answeredAt time.Time
 
-	// completeAt is the last moment up to which everything that the source had is copied. It moves
-	// to goalAt when the log reaches goal, so it also advances in a copy that is always a little
-	// behind.
+	// completeAt is the latest time at which the source had nothing that is still missing here. It
+	// moves to goalAt when the local log reaches the offset goal.
 	completeAt time.Time
 	goal       int64
 	goalAt     time.Time
 	newest     int64 // the largest copied timestamp in ms; 0 for none
 }
 
+// updateCompleteAt advances completeAt as far as the end of the local log allows.
 func (s *sourceEnds) updateCompleteAt(logEnd int64) {
 	switch {
 	case !s.known:
@@ -27,6 +33,7 @@ func (s *sourceEnds) updateCompleteAt(logEnd int64) {
 	}
 }
 
+// observe notes the log start and the high watermark that the source has just reported.
 func (f *Follower) observe(now time.Time, start, end int64, log LogState) {
 	s := &f.source
 	s.updateCompleteAt(log.End)
@@ -39,8 +46,8 @@ func (f *Follower) observe(now time.Time, start, end int64, log LogState) {
 	}
 }
 
-// Unchanged says that the source answered a fetch at that time and left this partition out, because
-// it had no news about it (KIP-227).
+// Unchanged tells the follower that the source answered a fetch at the given time and left this
+// partition out. In a fetch session (KIP-227), that means that the partition has not changed.
 func (f *Follower) Unchanged(at time.Time) {
 	if f.source.known && at.After(f.source.answeredAt) {
 		f.source.answeredAt = at
@@ -52,39 +59,41 @@ func (f *Follower) Behind(log LogState) bool {
 	return f.phase != checking && f.source.end > f.Next(log).From
 }
 
-// Progress is how far one partition is copied, as its leader knows it.
+// Progress says how far one partition has been copied, as its local leader knows it.
 type Progress struct {
 	Topic     string
 	Partition int32
 
 	Start, End, HighWatermark int64 // of the local log
 
-	// Known is false until the source has answered this leader. The fields up to BytesLeft are then
-	// unknown, not 0.
+	// Known is false until the source has answered this leader. Until then, the fields from here to
+	// BytesLeft mean nothing.
 	Known                  bool
 	SourceStart, SourceEnd int64
 	AnsweredAt             time.Time
-	LagRecords             int64         // offsets, so markers and compacted records count
+	LagRecords             int64         // in offsets, so markers and compacted records count
 	Lag                    time.Duration // for how long the source may have had uncopied records; -1 unknown
 	BytesLeft              int64         // an estimate; -1 unknown
 
-	// Verified says that the log is a prefix of the source's in its current epoch.
+	// Verified says that the local log is known to be a prefix of the source's log, in the source's
+	// current leader epoch.
 	Verified                         bool
-	BytesCopied                      int64 // by this leader
+	BytesCopied                      int64 // since this broker became the leader
 	BytesPerSecond, RecordsPerSecond float64
 	Missed                           int64 // offsets that the source deleted before they were copied
 
-	// PendingStart is the source's log start while the local one is lower and will follow, or 0.
-	// The first of those records are deleted at PendingDue.
+	// PendingStart is the source's log start if the local log start is lower and will follow it, and
+	// else 0. PendingDue is when the first records below PendingStart are deleted here.
 	PendingStart int64
 	PendingDue   time.Time
-	Problem      string // why copying does not go on, if it should
+	Problem      string // why the partition is not being copied; "" if all is well
 }
 
-// silentAfter is how old the source's last answer may be for a complete copy to have no lag.
+// silentAfter is how long the source may give no answer before a copy that was complete no longer
+// reports a lag of zero.
 const silentAfter = 15 * time.Second
 
-// Progress returns the offsets and the lag.
+// Progress returns the offsets of the local log and the source, and the lag between them.
 func (f *Follower) Progress(now time.Time, log LogState) Progress {
 	s := &f.source
 	s.updateCompleteAt(log.End)
@@ -114,15 +123,16 @@ func (f *Follower) Progress(now time.Time, log LogState) Progress {
 // meterWindow is the time over which a Meter takes its rates.
 const meterWindow = 5 * time.Second
 
-// Meter measures the rate of a copy, over the current window and the one before it.
+// Meter measures how many bytes and records a partition copies per second. It averages over the
+// current window of time and the one before it.
 type Meter struct {
 	total, current, previous amount
-	since, before            time.Time // the starts of the two windows
+	since, before            time.Time // when the current and the previous window began
 }
 
 type amount struct{ bytes, records int64 }
 
-// Add counts an append.
+// Add counts the bytes and records of one append.
 func (m *Meter) Add(now time.Time, bytes, records int64) {
 	m.rotate(now)
 	for _, a := range []*amount{&m.total, &m.current} {
@@ -130,6 +140,7 @@ func (m *Meter) Add(now time.Time, bytes, records int64) {
 	}
 }
 
+// rotate begins a new window if the current one is over.
 func (m *Meter) rotate(now time.Time) {
 	switch age := now.Sub(m.since); {
 	case m.since.IsZero(), m.current == amount{} && age >= meterWindow:
@@ -139,7 +150,8 @@ func (m *Meter) rotate(now time.Time) {
 	}
 }
 
-// Describe sets the rates of p, and estimates the bytes left from the size of the records so far.
+// Describe fills in the rates of p. It estimates the bytes that are left to copy from the average
+// size of the records copied so far.
 func (m *Meter) Describe(now time.Time, p *Progress) {
 	m.rotate(now)
 	seconds := max(now.Sub(m.before).Seconds(), 1)

@@ -2,13 +2,15 @@ package mirror
 
 import "time"
 
-// The log start follows the source's, but one mistake there must not empty the standby. So a new
-// start is first recorded with the time at which it was seen, and applied after the delay. The
-// record is in the metadata, where a restart or an election neither loses nor renews it. A
-// partition has one at a time, so that a start which moves all day costs one write a day. Records
-// are thus deleted between one and two delays after the source has deleted them.
+// The local log start follows the source's, but one mistaken deletion at the source must not empty
+// the copy too. So a new log start of the source is first stored with the time at which it was
+// seen, and is applied only after karst.mirror.delete.delay.ms. It is stored in the metadata, so
+// that a restart or an election neither loses it nor restarts its delay. A partition has one
+// pending start at a time, so a log start that moves all day costs one metadata write per delay.
+// Records are thus deleted here between one and two delays after the source has deleted them.
 
-// PendingStart is a log start of the source that waits for its delay. The zero value is none.
+// PendingStart is a log start of the source that is applied here once the delete delay has passed.
+// The zero value means that none is pending.
 type PendingStart struct {
 	Offset int64
 	Since  time.Time
@@ -20,14 +22,14 @@ type StartRules struct {
 	Delay   time.Duration // karst.mirror.delete.delay.ms, or 0 during a cut-over
 }
 
-// Trim returns the offset to which the log start may rise now, and what should be recorded in place
-// of pending. Only a recorded start is ever applied after a delay.
+// Trim returns the offset to which the local log start may rise now, and the pending start that the
+// caller should store in place of pending. The delay counts only for a start that was stored.
 func (f *Follower) Trim(now time.Time, rules StartRules, pending PendingStart, log LogState) (int64, PendingStart) {
 	if f.phase != copying {
 		return log.Start, pending
 	}
 	start := f.source.start
-	pending.Offset = min(pending.Offset, start) // an election can take a start back
+	pending.Offset = min(pending.Offset, start) // after an election, the source's start can be lower again
 	to := min(f.startWhileEmpty, start)
 	switch {
 	case !rules.Follows:
@@ -48,7 +50,8 @@ func (f *Follower) Trim(now time.Time, rules StartRules, pending PendingStart, l
 	return max(log.Start, min(to, log.HighWatermark)), pending
 }
 
-// TrimsLater reports whether Trim may still move the log start, without any news from the source.
+// TrimsLater reports whether a later call of Trim may move the log start even if nothing changes at
+// the source.
 func (f *Follower) TrimsLater(rules StartRules, log LogState) bool {
 	return f.source.start > log.Start && (rules.Follows || f.startWhileEmpty > log.Start)
 }

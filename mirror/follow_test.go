@@ -69,7 +69,7 @@ func (l *memLog) remove(from, to int64) {
 func (l *memLog) truncate(to int64) { l.remove(to, l.end); l.end = to }
 func (l *memLog) trim(to int64)     { l.remove(0, to); l.start = to }
 
-// following is a follower between two logs.
+// following is a Follower under test, with the source's log and the local log.
 type following struct {
 	*Follower
 	t             *testing.T
@@ -77,7 +77,7 @@ type following struct {
 	now           time.Time
 	missed        int64
 	noEpochs      bool // the source answers as one with old message formats
-	crowded       bool // no fetch is alone
+	crowded       bool // every fetch names other partitions too, so Alone is false
 }
 
 func newFollowing(t *testing.T) *following {
@@ -398,7 +398,7 @@ func TestFollowerConvertsWhatKafkaSends(t *testing.T) {
 		}
 		c, name := newFollowing(t), filepath.Base(path)
 		c.source.end, c.noEpochs = 6, true
-		for range 2 { // the second time it compares
+		for range 2 { // the second follower compares the last record
 			c.restart(100)
 			c.step()
 			c.apply(c.Fetched(c.now, FetchResponse{To: c.Next(c.local.State()), End: 6, Records: set}, &c.local))
@@ -433,7 +433,7 @@ func TestLogStartFollowsAfterTheDelay(t *testing.T) {
 	after := func(d time.Duration, rules StartRules, start, next int64) {
 		t.Helper()
 		c.now = c.now.Add(d)
-		c.restart(0) // only what is recorded may count
+		c.restart(0) // only the stored pending start may count
 		c.catchUp()
 		for range 2 {
 			c.local.start, pending = c.Trim(c.now, rules, pending, c.local.State())

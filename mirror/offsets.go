@@ -1,27 +1,29 @@
 package mirror
 
-// Records keep their offsets, so a group's offset is copied as it is. The question is only when.
+// Records keep their offsets in the copy, so a group's committed offset needs no translation. What
+// has to be decided is whether it may replace the offset that the group has here.
 //
-// An offset that a mirror has written follows the source, also backwards. An offset that a client
-// of this cluster has committed belongs to a reader that has moved here already. It gives way only
-// to a source that has moved since, or that is ahead. The shell writes nothing at all while the
-// group has members here, or once the topic's copy has ended.
+// An offset that a mirror has written follows the source's, also backwards. An offset that a client
+// has committed here belongs to a consumer that has already moved to this cluster. It is replaced
+// only if the source's offset is higher or has changed since the last copy. The caller writes
+// nothing at all while the group has members here, or once the topic's copy has ended.
 
-// Position is where a group goes on in one partition.
+// Position is a group's committed offset in one partition, with what was committed along with it.
 type Position struct {
 	Offset      int64
-	LeaderEpoch int32 // of the record before the offset; -1: not known
+	LeaderEpoch int32 // the epoch of the record before Offset; -1 if unknown
 	Metadata    string
 }
 
 // SourceOffset is a group's position at the source.
 type SourceOffset struct {
 	Position
-	// Changed says that the position has moved since the coordinator last decided on it.
+	// Changed says that the position has changed at the source since the local group coordinator last
+	// decided whether to copy it.
 	Changed bool
 }
 
-// Next returns the state after another read.
+// Next returns s updated with a position that was just read from the source.
 func (s SourceOffset) Next(read Position) SourceOffset {
 	return SourceOffset{Position: read, Changed: s.Changed || read != s.Position}
 }
@@ -30,18 +32,18 @@ func (s SourceOffset) Next(read Position) SourceOffset {
 type LocalOffset struct {
 	Position
 	Exists bool
-	Copied bool // a mirror wrote it. Share groups do not record that
-	Aging  bool // half of its retention has passed
+	Copied bool // a mirror wrote the offset, not a client; always false for share groups
+	Aging  bool // half of the offset's retention time has passed, so a copied one is renewed
 }
 
-// OffsetRange is the local partition that an offset points into.
+// OffsetRange describes the local partition to which a group's offset refers.
 type OffsetRange struct {
 	Start, HighWatermark int64
 	LeaderEpoch          int32
 }
 
-// MayWrite reports whether DecideOffset can say yes. It spares the question to the partition's
-// leader.
+// MayWrite reports whether DecideOffset could decide to commit the source's offset. If not, the
+// caller need not ask the partition's leader for an OffsetRange.
 func MayWrite(source SourceOffset, local LocalOffset) bool {
 	switch {
 	case !local.Exists:
@@ -53,7 +55,7 @@ func MayWrite(source SourceOffset, local LocalOffset) bool {
 }
 
 // LeftBehind reports whether a group would skip or repeat records if the source's offset were never
-// copied. A group that has committed here has chosen its own position.
+// copied. It is false once the group has committed here, because the group then chose its position.
 func LeftBehind(source SourceOffset, local LocalOffset) bool {
 	return !local.Exists || local.Copied && local.Offset != source.Offset
 }
@@ -72,9 +74,9 @@ func DecideOffset(source SourceOffset, local LocalOffset, log OffsetRange) (_ Po
 	return p, p.Offset > local.Offset
 }
 
-// fit caps an offset until its records have arrived, since a reader beyond the end would be reset.
-// It drops an epoch that the log cannot confirm: a client would wait for a leader of that epoch, or
-// report a truncation.
+// fit adapts a position to the local log. It caps the offset at the high watermark, because a
+// consumer beyond the end of the log would be reset. It drops a leader epoch that the log cannot
+// confirm, because a client would wait for a leader with that epoch, or report a truncation.
 func (l OffsetRange) fit(p Position) Position {
 	if p.Offset > l.HighWatermark || p.Offset <= l.Start || p.LeaderEpoch > l.LeaderEpoch {
 		p.LeaderEpoch = -1

@@ -2,8 +2,8 @@ package mirror
 
 import "strings"
 
-// Overwrites reports whether a mirror puts the source's value of a topic setting back after
-// somebody has changed it here.
+// Overwrites reports whether the mirror copies the named topic setting, and so restores the
+// source's value after somebody has changed the setting on this cluster.
 func (s Settings) Overwrites(name string) bool {
 	return s.Properties.Match(name) && !aboutReplicas(name) && !aboutTiering(name) && !strings.HasPrefix(name, "karst.")
 }

@@ -31,11 +31,11 @@ var filterDefaults = map[string]string{
 type Settings struct {
 	Topics, Groups Filter
 	ACLs           Filter // by the name of the resource
-	Properties     Filter // the names of topic settings
+	Properties     Filter // by the name of the topic setting
 }
 
-// ParseSettings reads the filters among a mirror's settings. It refuses a name that is neither a
-// filter nor about the connection.
+// ParseSettings compiles the filters among a mirror's settings. It refuses any setting that is
+// neither a filter nor about the connection to the source.
 func ParseSettings(values map[string]string) (Settings, error) {
 	compiled := map[string]*regexp.Regexp{}
 	all := maps.Clone(filterDefaults)
@@ -75,8 +75,9 @@ func checkOtherName(name string) error {
 	return fmt.Errorf("a mirror has no setting %q; it has %s, sasl.* and ssl.*", name, strings.Join(names, ", "))
 }
 
-// FollowsStart reports whether the log start follows the source's. It does not where the user keeps
-// a retention setting local, since the copy is then meant to outlive the source's records.
+// FollowsStart reports whether the local log start follows the source's. It does not if the user
+// has excluded a retention setting from copying, because the copy is then meant to keep records for
+// longer than the source.
 func (s Settings) FollowsStart() bool {
 	return s.Properties.Match("retention.ms") && s.Properties.Match("retention.bytes")
 }
@@ -84,8 +85,8 @@ func (s Settings) FollowsStart() bool {
 // Filter selects names. The zero Filter selects all.
 type Filter struct{ include, exclude *regexp.Regexp }
 
-// NewFilter selects the names that one of the patterns matches as a whole; without patterns, all.
-// Each argument may be a list with commas.
+// NewFilter returns a filter for the names that one of the regular expressions matches in full.
+// Without patterns it selects all names. Each argument may be a comma-separated list of patterns.
 func NewFilter(patterns ...string) (Filter, error) {
 	include, err := compile(SplitPatterns(strings.Join(patterns, ",")))
 	return Filter{include: include}, err
@@ -117,7 +118,7 @@ func SplitPatterns(list string) (patterns []string) {
 	return slices.DeleteFunc(patterns, func(p string) bool { return p == "" })
 }
 
-// compile returns nil for no patterns.
+// compile joins patterns into one regular expression for whole names. It returns nil for none.
 func compile(patterns []string) (*regexp.Regexp, error) {
 	if len(patterns) == 0 {
 		return nil, nil

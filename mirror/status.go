@@ -9,12 +9,13 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Gathered is what the brokers know of a mirror beyond the image.
+// Gathered is what the brokers have reported about a mirror: the state that is not in the image.
 type Gathered struct {
 	Progress Progresses
-	// Synced is the end of what all in-sync replicas have on their disks, during a cut-over; else -1.
+	// Synced has, for each partition, the offset up to which all in-sync replicas have the log on
+	// their disks. It is reported during a cut-over or with OpenTxns, and is -1 otherwise.
 	Synced   map[PartitionName]int64
-	OpenTxns map[PartitionName][]private.OpenTxn // only if they were asked for
+	OpenTxns map[PartitionName][]private.OpenTxn // open transactions, if they were asked for
 	// Findings is nil if the controller did not answer, or has not begun to poll.
 	Findings *Findings
 }
@@ -22,10 +23,10 @@ type Gathered struct {
 // Findings are what the controller has seen at the source.
 type Findings struct {
 	SourceError string
-	PolledMs    int64 // the age of the last poll that succeeded; -1: none
+	PolledMs    int64 // milliseconds since the last poll that succeeded; -1 if none has
 	Extras      private.MirrorExtras
 	Waiting     []private.MirrorNote
-	Late        map[string]int64 // by topic
+	Late        map[string]int64 // the offsets that the source has gained since the cut-over, by topic
 }
 
 // StatusOptions say how Status shows a mirror.
@@ -40,7 +41,8 @@ var stateNames = [...]string{
 	metadata.MirrorReturning: private.Returning, metadata.MirrorReturned: private.Returned,
 }
 
-// Status joins the image with the brokers' reports. The caller adds the settings and the address.
+// Status builds a mirror's status from the image and the brokers' reports. The caller adds the
+// mirror's settings and this cluster's address.
 func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions) private.Mirror {
 	s := private.Mirror{
 		Name: m.Name, State: stateNames[m.State], SourceID: m.SourceID, PolledMs: -1, Topics: []private.MirrorTopic{},
@@ -49,7 +51,7 @@ func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions)
 	s.SourceError, s.PolledMs, s.Waiting = found.SourceError, found.PolledMs, found.Waiting
 	s.MirrorExtras = found.Extras
 	states := map[string]int{}
-	settings, _ := ParseSettings(m.Settings) // they were checked before they were stored
+	settings, _ := ParseSettings(m.Settings) // the settings were validated before they were stored
 	for mt := range m.Topics() {
 		t := topicStatus(im, m, mt, g, o)
 		t.LateRecords = found.Late[mt.Name]
@@ -70,15 +72,16 @@ func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions)
 	return s
 }
 
-// markStale keeps a source that does not answer from looking caught up: its leaders know only the
-// ends that it last told them. It runs on the sums, so that a known lag above 0 stays a number.
+// markStale keeps a mirror from looking caught up while its source does not answer. The local
+// leaders know only the end offsets that the source last reported, so a lag of 0 becomes "unknown".
+// It runs after the lags were added up, so that a sum above 0 stays a number, as a lower bound.
 func markStale(s *private.Mirror) {
 	mark := func(l *private.MirrorLag) {
 		age := s.PolledMs
 		switch {
 		case l.LagRecords < 0:
 			return
-		case l.LagRecords == 0 && l.LagMs > 0: // a leader has had no answer for silentAfter
+		case l.LagRecords == 0 && l.LagMs > 0: // the source has not answered a leader for silentAfter
 			age = l.LagMs
 		case s.SourceError == "":
 			return
@@ -155,7 +158,7 @@ func partitionStatus(mt *metadata.MirrorTopic, at PartitionName, g Gathered) pri
 	s.MirrorLag = unknownLag
 	if p, reported := g.Progress[at]; reported {
 		s.Start, s.HighWatermark, s.Error, s.Missed = p.Start, p.HighWatermark, p.Problem, max(s.Missed, p.Missed)
-		if p.Known && mt.State.Fetches() && !hasFailed(record) { // else nobody asks the source
+		if p.Known && mt.State.Fetches() && !hasFailed(record) { // otherwise the last known lag is stale
 			s.SourceEnd, s.MirrorLag = p.SourceEnd, p.statusLag()
 		}
 		s.Records = p.HighWatermark - p.Start
@@ -178,7 +181,7 @@ func (p Progress) statusLag() private.MirrorLag {
 	return lag
 }
 
-// addLag adds a part to a sum, which is unknown if one part is.
+// addLag adds the lag of a partition or topic to a sum. The sum is unknown (-1) if any part is.
 func addLag(sum *private.MirrorLag, part private.MirrorLag) {
 	if sum.LagRecords < 0 || part.LagRecords < 0 {
 		sum.LagRecords = -1
@@ -196,7 +199,7 @@ func addLag(sum *private.MirrorLag, part private.MirrorLag) {
 	sum.LeftMs = timeLeft(*sum)
 }
 
-// timeLeft is how long the present lag takes at the present rate.
+// timeLeft returns the milliseconds that catching up takes at the present rate; -1 if unknown.
 func timeLeft(lag private.MirrorLag) int64 {
 	switch {
 	case lag.LagRecords == 0:
@@ -207,6 +210,7 @@ func timeLeft(lag private.MirrorLag) int64 {
 	return int64(1000 * float64(lag.LagRecords) / lag.RecordsPerSecond)
 }
 
+// pendingOf lists a topic's settings and log starts that are waiting for the delete delay.
 func pendingOf(mt *metadata.MirrorTopic, delay time.Duration) (pending []private.MirrorPending) {
 	for _, p := range mt.Pending {
 		pending = append(pending, private.MirrorPending{
@@ -223,7 +227,8 @@ func pendingOf(mt *metadata.MirrorTopic, delay time.Duration) (pending []private
 	return pending
 }
 
-// FailoverLosses lists the last known lag and the open transactions of each partition that copies.
+// FailoverLosses lists what a failover would lose in each partition that is still being copied: the
+// last known lag, and the open transactions, which are aborted.
 func (t Target) FailoverLosses(g Gathered) (losses []private.MirrorLoss) {
 	for _, mt := range t.notEnded() {
 		local, exists := t.Image.TopicByID(mt.ID)

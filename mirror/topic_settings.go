@@ -14,44 +14,50 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// A topic's settings are copied as they are in force, the defaults of the source's brokers
-// included. Otherwise this cluster's seven days would delete what the source keeps for ever. A
-// value that would delete more than the present one waits for the delay, so that one mistake at the
-// source does not empty the copy too.
+// A copy gets the settings that are in effect for the topic at the source, including those that
+// come from the defaults of the source's brokers. If only the topic's own settings were copied,
+// this cluster's default retention of seven days would delete what the source keeps for ever. A new
+// value that would delete more records than the present one is applied only after
+// karst.mirror.delete.delay.ms, so that one mistake at the source does not empty the copy too. A
+// value that is not valid here is skipped and reported, and does not stop the copy.
 
 const (
-	// MaxMessageBytes set to FrozenBytes freezes a topic: only markers and tiny records fit. With a
-	// smaller value, Kafka could not end a transaction.
+	// A cut-over freezes a topic at the source by setting MaxMessageBytes to FrozenBytes. Only
+	// transaction markers and tiny records fit then. With a smaller value, Kafka could not end a
+	// transaction.
 	MaxMessageBytes = "max.message.bytes"
 	FrozenBytes     = "78"
 
 	cleanupPolicy  = "cleanup.policy"
 	retentionMs    = "retention.ms"
 	retentionBytes = "retention.bytes"
-	// oldDifference is what Kafka before 4.0 has in place of the two limits for timestamps.
+	// oldDifference is the setting that Kafka before 4.0 has in place of timestampAfter and
+	// timestampBefore.
 	oldDifference   = "message.timestamp.difference.max.ms"
 	timestampAfter  = "message.timestamp.after.max.ms"
 	timestampBefore = "message.timestamp.before.max.ms"
 )
 
-// alwaysCopied are copied even if they come from the source's brokers. The others are copied if the
-// topic has a value of its own on either side.
+// alwaysCopied lists the settings that are copied even if their values are defaults of the source's
+// brokers. Any other setting is copied only if it is set on the topic in one of the two clusters.
 var alwaysCopied = []string{
 	cleanupPolicy, retentionMs, retentionBytes, "delete.retention.ms", "min.compaction.lag.ms",
 	"max.compaction.lag.ms", "min.cleanable.dirty.ratio", "message.timestamp.type", timestampAfter,
 	timestampBefore, MaxMessageBytes, "segment.bytes", "segment.ms", "compression.type",
 }
 
-// keepAll replaces a policy that the source does not tell, or that is not valid here.
+// keepAll has the values with which a topic keeps all its records. A copy gets them if the source
+// does not report one of these settings, or reports a value that is not valid here.
 var keepAll = map[string]string{cleanupPolicy: "delete", retentionMs: "-1", retentionBytes: "-1"}
 
-// SourceSetting is a topic's setting as it is in force at the source.
+// SourceSetting is the value that is in effect for a topic's setting at the source.
 type SourceSetting struct {
 	Value string
-	Own   bool // set on the topic itself
+	Own   bool // set on the topic itself, and not a default of the brokers
 }
 
-// aboutReplicas reports whether a setting describes this cluster and not the records.
+// aboutReplicas reports whether a setting is about how a cluster operates the topic, such as its
+// replication or backup, and not about the records. Such settings are never copied.
 func aboutReplicas(name string) bool {
 	return name == "min.insync.replicas" || name == "unclean.leader.election.enable" ||
 		name == "karst.backup" || name == config.RegistryOwner || strings.HasSuffix(name, ".throttled.replicas")
@@ -61,8 +67,8 @@ func aboutTiering(name string) bool {
 	return strings.HasPrefix(name, "remote.") || strings.HasPrefix(name, "local.retention.")
 }
 
-// wantedSettings returns the values that the copy should have, and the reason for each one that it
-// skips. local.Topic are the copy's own settings now.
+// wantedSettings returns the settings that the copy should have, and a reason for each of the
+// source's settings that is skipped. local.Topic has the settings that are set on the copy now.
 func wantedSettings(source map[string]SourceSetting, names Filter, local config.Layers,
 ) (want map[string]string, skipped []string) {
 	want = map[string]string{}
@@ -90,8 +96,9 @@ func wantedSettings(source map[string]SourceSetting, names Filter, local config.
 	return want, append(skipped, dropConflicts(want, local)...)
 }
 
-// liftIneffectiveLimits lifts the limits that have no effect under the source's policy, but would under
-// the copy's. The two differ if the source's is excluded or not valid here.
+// liftIneffectiveLimits sets the retention in want to unlimited if the source's cleanup policy
+// ignores retention and the copy's policy does not. The two policies differ if the source's is
+// excluded from copying or is not valid here.
 func liftIneffectiveLimits(want map[string]string, source map[string]SourceSetting, local config.Layers,
 ) (skipped []string) {
 	policy, copied := want[cleanupPolicy]
@@ -119,12 +126,12 @@ func isLimit(name, value string) bool {
 		return false
 	}
 	option, _ := config.Lookup(config.ScopeTopic, name)
-	value, _ = option.Canonical(value) // it has passed Spelling
+	value, _ = option.Canonical(value) // localValue has validated the value
 	return retentionLimit(value) < math.MaxInt64
 }
 
-// withTimestampLimits translates the old limit where the new ones are missing or unlimited, as
-// Kafka 3.6 to 3.9 do.
+// withTimestampLimits replaces oldDifference by the two newer settings that limit timestamps. Like
+// Kafka 3.6 to 3.9, it uses the old value where a newer setting is missing or unlimited.
 func withTimestampLimits(source map[string]SourceSetting) map[string]SourceSetting {
 	old, ok := source[oldDifference]
 	if !ok {
@@ -140,6 +147,7 @@ func withTimestampLimits(source map[string]SourceSetting) map[string]SourceSetti
 	return source
 }
 
+// localValue returns a value of the source as this cluster writes it, or why it cannot be copied.
 func localValue(name, value string) (string, error) {
 	o, ok := config.Lookup(config.ScopeTopic, name)
 	switch {
@@ -151,7 +159,8 @@ func localValue(name, value string) (string, error) {
 	return o.Spelling(value)
 }
 
-// dropConflicts removes from want the values that are valid alone, but not with the others.
+// dropConflicts removes from want the values that are valid on their own but conflict with the
+// topic's other settings.
 func dropConflicts(want map[string]string, local config.Layers) (skipped []string) {
 	set := map[string]string{}
 	maps.Copy(set, local.Topic)
@@ -175,17 +184,19 @@ func dropConflicts(want map[string]string, local config.Layers) (skipped []strin
 	return skipped
 }
 
-// dueSettings divides the differences into those to set now and those that wait. A waiting value
-// keeps its time for as long as the source keeps the value.
+// dueSettings divides the wanted values that differ here into those to set now and those that wait
+// for the delete delay. The delay of a value runs from when it was first seen, as long as the
+// source keeps that value.
 //
-// While a policy without retention waits, the old one must not delete what the source now keeps. So
-// the limits are lifted at once, and return with the policy.
+// If the source changes to a cleanup policy without retention, the old policy stays here during the
+// delay, and must not delete what the source now keeps. So retention becomes unlimited at once, and
+// the source's limits are applied together with the new policy.
 func dueSettings(want map[string]string, local config.Layers, before []metadata.PendingSetting,
 	now time.Time, delay time.Duration,
 ) (set map[string]string, pending []metadata.PendingSetting) {
 	set = map[string]string{}
 	suspendLimits := false
-	for _, name := range slices.Sorted(maps.Keys(want)) { // the policy comes before the limits
+	for _, name := range slices.Sorted(maps.Keys(want)) { // cleanup.policy sorts before retention.*
 		value := want[name]
 		own, ok := local.Topic[name]
 		lifted := suspendLimits && isLimit(name, value)
@@ -214,14 +225,15 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 	return set, pending
 }
 
-// deletesMore reports whether a value is a shorter retention than the local one, or another policy.
+// deletesMore reports whether a new value may delete records that the local one keeps: it is a
+// shorter or smaller retention, or another cleanup policy.
 func deletesMore(name, value string, local config.Layers) bool {
 	if _, policy := keepAll[name]; !policy {
 		return false
 	}
 	have, _ := local.TopicValue(name)
 	option, _ := config.Lookup(config.ScopeTopic, name)
-	value, _ = option.Canonical(value) // it has passed Spelling
+	value, _ = option.Canonical(value) // localValue has validated the value
 	if name == cleanupPolicy {
 		return !slices.Equal(policies(value), policies(have.Value))
 	}

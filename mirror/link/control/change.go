@@ -21,7 +21,7 @@ const (
 	maxCutoverTimeout     = 30 * 24 * time.Hour
 )
 
-// decision is a request's change of the topics that it names.
+// decision works out how a request changes the topics that it names.
 type decision func(mirror.Target) (mirror.Action, error)
 
 // Change serves a request that changes a mirror.
@@ -54,7 +54,8 @@ func (s *Service) Change(ctx context.Context, q private.ChangeMirrorRequest) (pr
 	return private.MirrorChanged{}, badRequest("a mirror has no action %q", q.Action)
 }
 
-// act makes a decision, and proposes it unless the request is a dry run.
+// act runs a decision on the request's topics, and proposes its change unless the request is a dry
+// run.
 func (s *Service) act(ctx context.Context, q private.ChangeMirrorRequest, decide decision,
 ) (private.MirrorChanged, error) {
 	var a mirror.Action
@@ -73,7 +74,8 @@ func (s *Service) act(ctx context.Context, q private.ChangeMirrorRequest, decide
 	return a.Answer, nil
 }
 
-// alter refuses settings with which the source cannot be reached, or that lead to another cluster.
+// alter changes a mirror's settings. It refuses new connection settings with which the source
+// cannot be reached, or that lead to another cluster. Filters can be changed without the source.
 func (s *Service) alter(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror,
 ) (private.MirrorChanged, error) {
 	settings, err := s.seal(m.Settings, q.Settings)
@@ -100,7 +102,8 @@ func (s *Service) alter(ctx context.Context, q private.ChangeMirrorRequest, m *m
 	return s.addTopics(ctx, q.Name, found, answer)
 }
 
-// addTopics adds the topics that a request has selected, so that they exist when it returns.
+// addTopics creates or adopts the source's topics that the mirror now selects, so that they exist
+// when the user's request returns.
 func (s *Service) addTopics(ctx context.Context, name string, found listing, answer private.MirrorChanged,
 ) (private.MirrorChanged, error) {
 	d, err := s.follow(ctx, name, found.topics, true)
@@ -116,7 +119,8 @@ func (s *Service) addTopics(ctx context.Context, name string, found listing, ans
 	return answer, err
 }
 
-// resume works without the source too. The controller then adds the topics when it answers.
+// resume resumes a mirror or some of its topics. It succeeds even if the source is unreachable; the
+// poller then adds the missing topics once the source answers.
 func (s *Service) resume(ctx context.Context, q private.ChangeMirrorRequest) (private.MirrorChanged, error) {
 	answer, err := s.act(ctx, q, mirror.Target.Resume)
 	m, exists := metadata.MirrorsOf(s.o.Quorum.Image()).Get(q.Name)
@@ -132,8 +136,8 @@ func (s *Service) resume(ctx context.Context, q private.ChangeMirrorRequest) (pr
 	return s.addTopics(ctx, q.Name, found, answer)
 }
 
-// cutover refuses at once what waiting cannot mend. It looks at the source first, so that it knows
-// the topics that were created there a moment ago.
+// cutover starts a cut-over, or refuses it at once if waiting could not help. It reads the source's
+// topics first, so that the cut-over includes topics that were created there a moment ago.
 func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror,
 ) (private.MirrorChanged, error) {
 	if q.TimeoutMs < 0 || q.TimeoutMs > maxCutoverTimeout.Milliseconds() {
@@ -156,7 +160,8 @@ func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m 
 	return answer, err
 }
 
-// wouldWait says what a cut-over would wait for now. It compares two looks that are a moment apart.
+// wouldWait returns what a cut-over would have to wait for now, for a dry run. It observes the
+// source twice, a little more than mirror.StillFor apart, to see whether the source still grows.
 func (s *Service) wouldWait(ctx context.Context, t mirror.Target) []private.MirrorNote {
 	t.Topics = slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return !mt.State.Fetches() })
 	source, err := connect(s.o.Config.Key, t.Mirror.MirrorHead)
@@ -181,10 +186,12 @@ func (s *Service) wouldWait(ctx context.Context, t mirror.Target) []private.Mirr
 	return append(active, verdict.Waiting...)
 }
 
+// prepareCutover adds the source's newest topics to the mirror. It returns an error if a topic of a
+// whole-mirror cut-over cannot be copied, or if the source would refuse the requested freeze.
 func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror) error {
 	source, found, err := s.describeSource(ctx, m, false)
 	if err != nil {
-		return nil // the cut-over waits for the source, and says so
+		return nil // the cut-over itself waits for the source, and reports that it is unreachable
 	}
 	defer source.client.Close()
 	d := s.differences(s.o.Cluster.View(), m, found.topics, false)
@@ -210,7 +217,8 @@ func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequ
 	return nil
 }
 
-// failover asks the leaders first: they forget the source when the copy ends.
+// failover ends the copy at once. It first asks the local leaders for the lag and the open
+// transactions, because they forget what they know of the source when the copy ends.
 func (s *Service) failover(ctx context.Context, q private.ChangeMirrorRequest, whole mirror.Target,
 ) (private.MirrorChanged, error) {
 	gathered, _ := s.gather(ctx, whole.Image, whole.Mirror, true)
@@ -224,7 +232,7 @@ func (s *Service) failover(ctx context.Context, q private.ChangeMirrorRequest, w
 func (s *Service) recoverFailed(ctx context.Context, q private.ChangeMirrorRequest, whole mirror.Target,
 ) (private.MirrorChanged, error) {
 	source, found, err := s.describeSource(ctx, whole.Mirror, false)
-	if err != nil { // without the source, the records would be lost for nothing
+	if err != nil { // recovery deletes records, which is pointless if nothing can be copied
 		return private.MirrorChanged{}, err
 	}
 	source.client.Close()

@@ -1,6 +1,6 @@
-// Package control runs mirrors apart from their records. On the controller it polls each source and
-// carries out cut-overs. On every broker it serves the requests of users, and gathers the status
-// from the leaders. Package mirror makes the decisions.
+// Package control does a mirror's work other than copying records. On the controller it polls each
+// mirror's source and carries out cut-overs. On every broker it serves the requests of users, and
+// gathers the status from the partitions' leaders. Package mirror makes the decisions.
 package control
 
 import (
@@ -25,7 +25,7 @@ import (
 	"github.com/karstlog/karst/mirror/link/extras"
 )
 
-// Options names the parts that a Service uses.
+// Options has the parts of the broker that a Service uses.
 type Options struct {
 	Self     metadata.BrokerID
 	Config   config.Mirror
@@ -41,16 +41,17 @@ type Options struct {
 	Failures *failing.Tracker
 }
 
-// Service is one broker's part. Without a mirror it only waits for images.
+// Service serves the requests for mirrors on one broker, and runs their pollers while that broker
+// is the controller. Without a mirror it only waits for changes of the metadata.
 type Service struct {
 	o  Options
 	mu struct {
 		sync.Mutex
-		pollers map[string]*poller // by the mirror's name; only Run changes it
+		pollers map[string]*poller // by the mirror's name; only Run changes the map
 	}
 }
 
-// New starts nothing; Run does.
+// New returns a Service that polls no source until Run is called.
 func New(o Options) *Service {
 	s := &Service{o: o}
 	s.mu.pollers = map[string]*poller{}
@@ -87,6 +88,7 @@ func (s *Service) Run(ctx context.Context) error {
 	}
 }
 
+// notify wakes the goroutine that receives from c, without blocking.
 func notify(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -121,7 +123,9 @@ func (s *Service) assign(ctx context.Context, all *sync.WaitGroup) {
 	}
 }
 
-// change decides about a mirror on the current image, and proposes the result unless it is empty.
+// change calls decide with the named mirror and topics as the current metadata has them, and
+// proposes the command that it returns, unless that is empty. After a conflict with another change,
+// decide is called again.
 func (s *Service) change(ctx context.Context, name string, topics []string,
 	decide func(controller.View, mirror.Target) (metadata.AlterMirror, error),
 ) error {
@@ -138,17 +142,18 @@ func (s *Service) change(ctx context.Context, name string, topics []string,
 	})
 }
 
-// differences compares a mirror with its source.
+// differences compares a mirror's topics with the source's. adopt is mirror.Poll.Adopt.
 func (s *Service) differences(v controller.View, m *metadata.Mirror, topics []mirror.SourceTopic, adopt bool,
 ) mirror.Differences {
-	settings, _ := mirror.ParseSettings(m.Settings) // they were checked before they were stored
+	settings, _ := mirror.ParseSettings(m.Settings) // the settings were validated before they were stored
 	return mirror.Poll{
 		View: v, Mirror: m, Settings: settings, Source: topics, Now: s.o.Wall(), Delay: s.o.Config.DeleteDelay,
 		Draw: randomDraw, Adopt: adopt,
 	}.Differences()
 }
 
-// follow proposes the differences until none is left, and returns the last of them.
+// follow makes the mirror's topics like the given topics of the source. That can take several
+// commands, and it returns the differences that the last one was made from.
 func (s *Service) follow(ctx context.Context, name string, topics []mirror.SourceTopic, adopt bool,
 ) (d mirror.Differences, err error) {
 	for d.More = true; d.More && err == nil; {
@@ -160,7 +165,8 @@ func (s *Service) follow(ctx context.Context, name string, topics []mirror.Sourc
 	return d, err
 }
 
+// randomDraw returns the random inputs for creating a topic: its id, and where placement starts.
 func randomDraw() controller.Draw {
-	id, _ := uuid.New(rand.Reader) // it does not fail
+	id, _ := uuid.New(rand.Reader) // crypto/rand never fails
 	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(id[8:])}
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/karstlog/karst/security/dial"
 )
 
-// A request has private.Timeout. These parts of it leave time for the metadata log.
+// These timeouts for calls to the source are well below private.Timeout, which bounds the user's
+// whole request, so that time is left to write to the metadata log.
 const (
 	sourceTimeout = 5 * time.Second
 	surveyTimeout = 3 * time.Second
@@ -29,8 +30,9 @@ func refused(format string, args ...any) error {
 	return &mirror.RefusedError{Reason: fmt.Sprintf(format, args...)}
 }
 
-// Create looks at the source and, unless it is a dry run, creates the mirror with its topics. It
-// creates nothing if one selected topic cannot be copied. The plan is filled in as far as it got.
+// Create reads the source and, unless the request is a dry run, creates the mirror with its topics.
+// It creates nothing if any selected topic cannot be copied. With an error it also returns as much
+// of the plan as is known.
 func (s *Service) Create(ctx context.Context, q private.CreateMirrorRequest) (private.MirrorPlan, error) {
 	plan := private.MirrorPlan{Topics: []private.PlannedTopic{}}
 	m, err := s.newMirror(q)
@@ -52,7 +54,7 @@ func (s *Service) Create(ctx context.Context, q private.CreateMirrorRequest) (pr
 	proposed := false
 	err = s.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
 		if other, exists := metadata.MirrorsOf(v.Image).Get(m.Name); exists {
-			if proposed && maps.Equal(other.Settings, m.Settings) { // only the answer was lost
+			if proposed && maps.Equal(other.Settings, m.Settings) { // our own earlier proposal was applied
 				return nil, nil
 			}
 			return nil, &mirror.ExistsError{Name: m.Name}
@@ -68,7 +70,8 @@ func (s *Service) Create(ctx context.Context, q private.CreateMirrorRequest) (pr
 	return plan, err
 }
 
-// newMirror checks what can be checked without the source, and seals the secrets.
+// newMirror validates a request as far as that is possible without the source, and returns the
+// mirror with its secrets encrypted.
 func (s *Service) newMirror(q private.CreateMirrorRequest) (*metadata.Mirror, error) {
 	if metadata.CheckTopicName(q.Name) != nil {
 		return nil, badRequest("the name of a mirror has 1 to 249 letters, digits, dots, underscores or hyphens")
@@ -84,9 +87,12 @@ func (s *Service) newMirror(q private.CreateMirrorRequest) (*metadata.Mirror, er
 	return &metadata.Mirror{Name: q.Name, MirrorHead: metadata.MirrorHead{Settings: settings}}, err
 }
 
-// maxSettingsBytes is room for long lists of topics and chains of certificates.
+// maxSettingsBytes limits the total size of a mirror's settings. It leaves room for long lists of
+// topics and for certificate chains.
 const maxSettingsBytes = 1 << 20
 
+// seal applies changes to a mirror's stored settings, encrypts the secrets and validates the
+// result.
 func (s *Service) seal(stored, changes map[string]string) (map[string]string, error) {
 	sealed, err := dial.Seal(s.o.Config.Key, stored, changes)
 	if err == nil {
@@ -105,10 +111,10 @@ func (s *Service) seal(stored, changes map[string]string) (map[string]string, er
 	return sealed, nil
 }
 
-// describeSource connects to a mirror's source for one request. Without an error, the caller closes
-// the client. It reads the settings of the topics that are not copied yet, as far as the time
-// allows; the controller creates the others. With rights, a topic that may not be read has a
-// Problem.
+// describeSource connects to a mirror's source for one request of a user, and lists its topics.
+// Unless it returns an error, the caller closes the client. It reads the settings of the topics
+// that have no copy yet, as many as sourceTimeout allows; the controller's poller adds the rest
+// later. With checkPermissions, it sets Problem on each topic that the mirror's user may not read.
 func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkPermissions bool,
 ) (*source, listing, error) {
 	source, err := connect(s.o.Config.Key, m.MirrorHead)
@@ -130,7 +136,7 @@ func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkP
 		}
 		return known
 	})
-	_ = source.describe(ctx, added) // the controller tries again, and reports an error that stays
+	_ = source.describe(ctx, added) // the poller tries again, and reports a lasting error
 	for _, t := range added {
 		listed, _ := found.topic(t.Name)
 		*listed = t
@@ -145,7 +151,7 @@ func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkP
 	return source, found, nil
 }
 
-// survey adds how much there is to copy, and which rights are missing.
+// survey adds to the plan how much there is to copy, and which permissions the mirror's user lacks.
 func (s *Service) survey(ctx context.Context, source *source, m *metadata.Mirror, found listing,
 	plan *private.MirrorPlan,
 ) {
@@ -188,7 +194,7 @@ func (s *Service) survey(ctx context.Context, source *source, m *metadata.Mirror
 	plan.Skipped = append(plan.Skipped, unmatched(m.Settings[mirror.TopicsInclude], names)...)
 }
 
-// total adds up a figure of a topic's partitions; ok is false if one is missing.
+// total adds up the values of a topic's partitions. ok is false if a partition has no value.
 func total(figures map[mirror.PartitionName]int64, t mirror.SourceTopic) (sum int64, ok bool) {
 	for i := range t.Epochs {
 		n, ok := figures[mirror.PartitionName{Topic: t.Name, Partition: int32(i)}]
@@ -200,11 +206,11 @@ func total(figures map[mirror.PartitionName]int64, t mirror.SourceTopic) (sum in
 	return sum, true
 }
 
-// unmatched names the patterns that select nothing. The source hides a topic from a user without
-// Describe, so a missing right looks the same as a misspelt name.
+// unmatched returns a note for each pattern in include that matches none of the topics. The source
+// hides a topic from a user without Describe, so a missing permission looks like a misspelt name.
 func unmatched(include string, topics []string) (notes []private.MirrorNote) {
 	for _, p := range mirror.SplitPatterns(cmp.Or(include, ".*")) {
-		if f, _ := mirror.NewFilter(p); !slices.ContainsFunc(topics, f.Match) { // the pattern was checked
+		if f, _ := mirror.NewFilter(p); !slices.ContainsFunc(topics, f.Match) { // the pattern was validated before
 			notes = append(notes, private.MirrorNote{Text: fmt.Sprintf(
 				"%q selects no topic: the source has none, it is excluded, or the mirror's user lacks Describe on it", p)})
 		}
@@ -225,7 +231,8 @@ func addDifferences(plan *private.MirrorPlan, d mirror.Differences) {
 	plan.Skipped = slices.Concat(d.Skipped, plan.Skipped)
 }
 
-// refusal makes an error of the first of some sentences; nil if there are none.
+// refusal returns an error with the text of the first note and the number of the others, or nil if
+// there are no notes.
 func refusal(notes []private.MirrorNote) error {
 	switch len(notes) {
 	case 0:

@@ -13,32 +13,38 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// A cut-over goes through these steps in every round, and begins again at the first one that is not
-// done. So it does not matter where a controller stopped.
+// The controller carries out a cut-over in rounds. Each round goes through the steps below from the
+// first, and stops at a step that has to wait. The current step is not stored, and every step can
+// be repeated, so it does not matter at which one an earlier controller stopped.
 //
-//  1. The source's topics and settings have been read since the request. The source stands still,
-//     the copy has all of it, and its groups are empty.
-//  2. Pending log starts are applied.
-//  3. With a freeze: the old limits are recorded, the source is changed, and that has settled.
+//  1. The source's topics and settings have been polled since the request. The source has stopped
+//     growing, the copy has all its records, and the groups that read them have no members there.
+//  2. Log starts that were waiting for the delete delay are applied.
+//  3. If a freeze was requested: each topic's max.message.bytes is stored here, then lowered at
+//     the source, and the change is given time to reach all of the source's brokers.
 //  4. Group offsets, ACLs and quotas are copied once more.
-//  5. Step 1 still holds, and one command ends the copy of all topics.
+//  5. The offsets of step 1 are checked again, and one command ends the copy of all topics.
 
 const (
 	cutoverPause = 100 * time.Millisecond
-	// costlyCheckPause spaces the requests that are costly for the source while a cut-over waits.
+	// costlyCheckPause is the time between two checks of the source's groups, or two polls of its
+	// topics, while a cut-over waits. Those requests are expensive for the source.
 	costlyCheckPause = time.Second
-	// thawTimeout bounds how long a silent source delays the end of a cut-over that gives up.
+	// thawTimeout bounds one attempt to lift a freeze, so that a source which does not answer cannot
+	// keep a cut-over from timing out.
 	thawTimeout = 5 * time.Second
 )
 
-// cutovers is what a poller's main goroutine remembers between rounds.
+// cutovers carries out a mirror's cut-overs. It holds what the poller's main goroutine remembers
+// from one round to the next.
 type cutovers struct {
 	*poller
 	stillness mirror.Stillness
-	frozenAt  map[string]time.Time // when the source first showed a topic as frozen
-	// polledFor has the deadlines of the cut-overs for which the source has been polled.
+	frozenAt  map[string]time.Time // by topic, when the source first showed it as frozen
+	// polledFor has the cut-overs for which the source's topics were polled. A cut-over is identified
+	// by its deadline.
 	polledFor map[time.Time]bool
-	// active are the groups that had members at costlyCheckAt.
+	// active has a note for each group that held up the cut-over at the last check, at costlyCheckAt.
 	active        []private.MirrorNote
 	costlyCheckAt time.Time
 }
@@ -47,7 +53,8 @@ func deadline(t mirror.Target) time.Time { return time.UnixMilli(t.Topics[0].Dea
 
 func expired(t mirror.Target) bool { return time.Now().After(deadline(t)) }
 
-// advance takes each cut-over as far as it can go, and reports whether there was one.
+// advance runs one round of each cut-over, gives up those that have timed out, and lifts freezes
+// that are no longer wanted. It returns true if it should be called again soon.
 func (c *cutovers) advance(ctx context.Context) bool {
 	im := c.s.o.Quorum.Image()
 	m, exists := metadata.MirrorsOf(im).Get(c.name)
@@ -56,7 +63,7 @@ func (c *cutovers) advance(ctx context.Context) bool {
 	}
 	if frozen := mirror.ToThaw(m); len(frozen) > 0 && c.thaw(ctx, m, frozen) {
 		c.recordThaw(ctx, frozen)
-		return true // the image is out of date
+		return true // recordThaw has changed the mirror, so m is out of date
 	}
 	all := mirror.Cutovers(im, m)
 	if len(all) == 0 {
@@ -79,7 +86,7 @@ func (c *cutovers) advance(ctx context.Context) bool {
 		waiting, complete = append(waiting, notes...), complete && bounded.Err() == nil
 		cancel()
 	}
-	if complete { // else the last whole round says what was still active
+	if complete { // after an interrupted round, the status keeps the reasons of the last complete one
 		c.setWaiting(waiting)
 	}
 	return len(all) > 0
@@ -87,7 +94,8 @@ func (c *cutovers) advance(ctx context.Context) bool {
 
 func waitFor(text string) []private.MirrorNote { return []private.MirrorNote{{Text: text}} }
 
-// round returns what the cut-over waits for; nothing if it has ended the copy.
+// round goes through the steps of one cut-over. It returns what the cut-over has to wait for, or
+// nothing if the copy has ended.
 func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]private.MirrorNote, error) {
 	verdict, source, err := c.check(ctx, t)
 	if err != nil || len(verdict.Waiting) > 0 {
@@ -111,8 +119,8 @@ func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]private.Mirror
 	return c.stopCopy(ctx, t)
 }
 
-// check is step 1. It looks at the ends before it polls, so that the poll's time counts as
-// stillness.
+// check is step 1 of a cut-over. It reads the source's end offsets before it polls the topics, so
+// that the time of the poll counts towards mirror.StillFor.
 func (c *cutovers) check(ctx context.Context, t mirror.Target) (v mirror.Verdict, source listing, err error) {
 	observed, source, err := c.s.observe(ctx, c.source, t)
 	if err != nil {
@@ -126,7 +134,7 @@ func (c *cutovers) check(ctx context.Context, t mirror.Target) (v mirror.Verdict
 		}
 		c.polledFor[deadline(t)] = true
 	}
-	if costlyCheckDue || len(v.Waiting) == 0 && len(c.active) > 0 { // step 4 asks in any case
+	if costlyCheckDue || len(v.Waiting) == 0 && len(c.active) > 0 { // step 4 checks the groups again
 		c.active, err = c.copier.Active(ctx, c.source.client, mirror.Names(t.Topics))
 		c.costlyCheckAt = time.Now()
 	}
@@ -138,6 +146,7 @@ func (c *cutovers) check(ctx context.Context, t mirror.Target) (v mirror.Verdict
 
 const newAtSource = "the source has new topics or partitions"
 
+// observe reads the source's topics and end offsets, and then the progress of the local leaders.
 func (s *Service) observe(ctx context.Context, source *source, t mirror.Target,
 ) (observed mirror.Look, l listing, err error) {
 	if l, err = source.list(ctx, t.Mirror, false); err != nil {
@@ -150,8 +159,8 @@ func (s *Service) observe(ctx context.Context, source *source, t mirror.Target,
 	return observed, l, nil
 }
 
-// sourceHasMore reports whether the source has topics or partitions that belong to a cut-over and are not
-// here.
+// sourceHasMore reports whether the source has topics or partitions that belong to the cut-over and
+// do not exist here yet.
 func sourceHasMore(t mirror.Target, source listing) bool {
 	return slices.ContainsFunc(source.topics, func(s mirror.SourceTopic) bool {
 		mt, known := t.Mirror.Topic(s.Name)
@@ -173,8 +182,8 @@ func (c *cutovers) refusedOf(t mirror.Target) []private.MirrorNote {
 	})
 }
 
-// changeCutover decides about a cut-over on the current image, unless it has been replaced or
-// cancelled.
+// changeCutover calls decide with the cut-over t as the current metadata has it, and proposes the
+// result. It does nothing if t has been cancelled or replaced by another cut-over.
 func (p *poller) changeCutover(ctx context.Context, t mirror.Target, decide func(mirror.Target) metadata.AlterMirror,
 ) error {
 	return p.s.change(ctx, p.name, nil, func(v controller.View, whole mirror.Target) (metadata.AlterMirror, error) {
@@ -187,6 +196,8 @@ func (p *poller) changeCutover(ctx context.Context, t mirror.Target, decide func
 	})
 }
 
+// applyDeletions is step 2 of a cut-over: it tells the leaders to apply the source's log starts
+// now.
 func (c *cutovers) applyDeletions(ctx context.Context, t mirror.Target) error {
 	return c.changeCutover(ctx, t, func(t mirror.Target) metadata.AlterMirror {
 		topics := slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return mt.ApplyDeletions })
@@ -194,7 +205,9 @@ func (c *cutovers) applyDeletions(ctx context.Context, t mirror.Target) error {
 	})
 }
 
-// freeze is step 3. A topic is changed at the source only when the image has its old limit.
+// freeze is step 3 of a cut-over. It reports whether the source has shown all topics as frozen for
+// mirror.FreezeSettles. A topic's max.message.bytes is changed at the source only after the old
+// value is stored in the metadata, so that any later controller can restore it.
 func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source listing) (settled bool, err error) {
 	topics := slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !mt.Freeze })
 	atSource := source.sourcesOf(topics)
@@ -231,7 +244,8 @@ func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source listing) 
 	return settled && !failpoint.Here("cutover-check", c.name), nil
 }
 
-// stopCopy is step 5. It judges on the very image that the command is conditional on.
+// stopCopy is step 5 of a cut-over. It checks the conditions once more on the same metadata image
+// that the command is built from, so the command fails if the mirror changes in between.
 func (c *cutovers) stopCopy(ctx context.Context, t mirror.Target) (waiting []private.MirrorNote, err error) {
 	observed, source, err := c.s.observe(ctx, c.source, t)
 	if err != nil {
@@ -257,7 +271,8 @@ func (c *cutovers) stopCopy(ctx context.Context, t mirror.Target) (waiting []pri
 	return waiting, err
 }
 
-// giveUp ends a cut-over at its deadline. thawed says that its freeze has been lifted.
+// giveUp cancels a cut-over that has reached its deadline. thawed says that the caller has already
+// lifted the freeze at the source.
 func (p *poller) giveUp(ctx context.Context, t mirror.Target, thawed bool) {
 	p.mu.Lock()
 	if len(p.mu.waiting) == 0 {
@@ -279,8 +294,8 @@ func (p *poller) giveUp(ctx context.Context, t mirror.Target, thawed bool) {
 	}
 }
 
-// thaw lifts the freeze of a cut-over that has been given up. After an error it is tried again at
-// the next refresh.
+// thaw lifts the freeze at the source after a cut-over was cancelled or has timed out, and reports
+// whether that succeeded. If not, the poller tries again in its next round.
 func (c *cutovers) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) bool {
 	bounded, cancel := context.WithTimeout(ctx, thawTimeout)
 	defer cancel()
@@ -295,6 +310,7 @@ func (c *cutovers) thaw(ctx context.Context, m *metadata.Mirror, topics []*metad
 	return err == nil
 }
 
+// recordThaw stores in the metadata that the topics are no longer frozen.
 func (c *cutovers) recordThaw(ctx context.Context, thawed []*metadata.MirrorTopic) {
 	names := mirror.Names(thawed)
 	err := c.s.change(ctx, c.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {

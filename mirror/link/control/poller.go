@@ -23,27 +23,31 @@ const (
 	// pollTimeout bounds one round of requests to a source, which may have thousands of topics. Each
 	// request has the client's own timeout.
 	pollTimeout = 5 * time.Minute
-	// pollPauseFactor keeps a source that is slow to describe its topics from doing nothing else: the
-	// pause after a poll is at least so many times as long as the poll.
+	// pollPauseFactor keeps polls from overloading a source that is slow to describe its topics: the
+	// pause after a poll is at least this many times as long as the poll took.
 	pollPauseFactor = 4
 )
 
-// poller is the controller's work for one mirror with one set of settings. One goroutine follows
-// the topics and carries out cut-overs, so that a freeze and its thaw cannot cross. Another copies
-// group offsets, ACLs and quotas, which can take long at a large source.
+// poller is the controller's work for one mirror. It is replaced when the mirror's settings change.
+//
+// Its main goroutine follows the source's topics and carries out cut-overs. One goroutine does all
+// of that, so that a freeze of the source and its thaw cannot overtake each other. A second
+// goroutine copies group offsets, ACLs and quotas, which can take long at a large source. All that
+// must survive is in the metadata, so the poller of a new controller starts from nothing.
 type poller struct {
 	s      *Service
 	name   string
-	head   metadata.MirrorHead // as it was at the start; only SourceID and Settings still hold
+	head   metadata.MirrorHead // from the poller's start; only SourceID and Settings stay current
 	log    *slog.Logger
 	copier *extras.Copier
 	source *source
 	stop   func()
-	due    time.Time // of the next refresh; only the main goroutine uses it
+	due    time.Time // when the next refresh is due; only the main goroutine uses it
 	// changed and groupsChanged wake the two goroutines when the mirror has changed.
 	changed, groupsChanged chan struct{}
-	// copying lasts while the poller runs and the mirror fetches; thawing, while it has a freeze to
-	// lift.
+	// copying and thawing tell the tracker of failures for how long a reported failure matters:
+	// copying while the mirror fetches, and thawing while it has a freeze to lift. Both end with the
+	// poller.
 	copying, thawing failing.Owner
 
 	mu struct {
@@ -109,8 +113,8 @@ func (p *poller) run(ctx context.Context) {
 	}
 }
 
-// runWithoutSource is for a controller that cannot open the mirror's secrets. A cut-over must still
-// end at its deadline.
+// runWithoutSource replaces the main loop if no client can be created, as when this controller
+// cannot decrypt the mirror's secrets. A cut-over must still time out at its deadline.
 func (p *poller) runWithoutSource(ctx context.Context, reason error) {
 	for m, exists := p.current(); exists && ctx.Err() == nil; m, exists = p.current() {
 		p.suspendCleanupOfFailed(ctx, m)
@@ -149,23 +153,25 @@ func (p *poller) suspendCleanupOfFailed(ctx context.Context, m *metadata.Mirror)
 	}
 }
 
-// refresh follows the source's topics, and watches those that were cut over.
+// refresh polls the source for changes of its topics, and checks the topics that were cut over for
+// late writes.
 func (p *poller) refresh(ctx context.Context, m *metadata.Mirror) {
 	limit := time.Now().Add(pollTimeout)
-	for _, t := range mirror.Cutovers(p.s.o.Quorum.Image(), m) { // a silent source must not delay their end
+	// A source that does not answer must not keep a cut-over from timing out.
+	for _, t := range mirror.Cutovers(p.s.o.Quorum.Image(), m) {
 		limit = slices.MinFunc([]time.Time{limit, deadline(t).Add(time.Second)}, time.Time.Compare)
 	}
 	ctx, cancel := context.WithDeadline(ctx, limit)
 	defer cancel()
 	if m.State.Fetches() {
-		_ = p.poll(ctx, m) // it has recorded the error
+		_ = p.poll(ctx, m) // poll has put the error into the status
 	}
 	if watched := mirror.Watched(m, p.s.o.Wall()); len(watched) > 0 {
 		p.countLateRecords(ctx, m, watched)
 	}
 }
 
-// poll applies the differences between the source and the mirror.
+// poll reads the source's topics and their settings, and applies what differs here.
 func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 	began := time.Now()
 	l, err := p.source.list(ctx, m, false)
@@ -188,7 +194,7 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 	return err
 }
 
-// refusalNotes makes sentences of the reasons why topics are refused.
+// refusalNotes turns each reason why a topic cannot be copied into a sentence that names the topic.
 func refusalNotes(refused []private.MirrorNote) (notes []private.MirrorNote) {
 	for _, r := range refused {
 		r.Text = fmt.Sprintf("topic %s cannot be copied: %s", r.Topic, r.Text)
@@ -197,7 +203,7 @@ func refusalNotes(refused []private.MirrorNote) (notes []private.MirrorNote) {
 	return notes
 }
 
-// polled records the outcome of a poll, and logs when it differs from the last.
+// polled keeps the outcome of a poll for the status, and logs when polls begin or cease to fail.
 func (p *poller) polled(err error) {
 	p.mu.Lock()
 	failed := p.mu.sourceError != ""
@@ -227,15 +233,15 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// countLateRecords looks for records that the source has taken after the cut-over. An unreachable source is no
-// error here: it is meant to be shut down.
+// countLateRecords counts the records that were written at the source after the cut-over of topics.
+// An unreachable source is no error here, because the source is expected to be shut down.
 func (p *poller) countLateRecords(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) {
 	l, err := p.source.list(ctx, m, false)
 	if err != nil {
 		return
 	}
 	ends := p.source.ends(ctx, l.sourcesOf(topics))
-	if now, exists := p.current(); !exists || now.Version != m.Version { // the writes may be those of `back`
+	if now, exists := p.current(); !exists || now.Version != m.Version { // `kctl mirror back` may be writing
 		return
 	}
 	for _, t := range topics {
@@ -250,7 +256,8 @@ func (p *poller) countLateRecords(ctx context.Context, m *metadata.Mirror, topic
 	}
 }
 
-// copyGroupsAndAccess copies group offsets twice in each refresh interval, and ACLs and quotas once.
+// copyGroupsAndAccess copies group offsets twice in each refresh interval, and ACLs and quotas
+// once, until ctx ends.
 func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 	var accessErr error
 	for round := 0; ctx.Err() == nil; round++ {
@@ -282,7 +289,8 @@ func (p *poller) setWaiting(notes []private.MirrorNote) {
 	p.mu.waiting = notes
 }
 
-// findings returns what the poller has seen, as far as it still concerns the mirror.
+// findings returns what the poller has seen at the source, for the status. It leaves out what no
+// longer applies to the mirror in its present state.
 func (p *poller) findings(m *metadata.Mirror) *mirror.Findings {
 	f := &mirror.Findings{PolledMs: -1, Extras: p.copier.Report()}
 	p.mu.Lock()

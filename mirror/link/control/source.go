@@ -23,7 +23,8 @@ const (
 	// one topic.
 	topicsPerRequest = 25
 	retryPause       = 100 * time.Millisecond
-	// newTopicTries is how often settings are asked for that a broker of the source does not know yet.
+	// newTopicTries is how often a topic's settings are requested while the source answers with a
+	// retriable error, as a broker does that has not yet heard of a new topic.
 	newTopicTries = 20
 )
 
@@ -31,11 +32,12 @@ const (
 type source struct {
 	client   *kgo.Client
 	address  string
-	id       string // the pinned cluster id; "" while a mirror is being created
+	id       string // the cluster id that the source must have; "" while a mirror is being created
 	settings mirror.Settings
 }
 
-// connect does no I/O. The caller closes the client.
+// connect creates a client for a mirror's source, without dialling. key decrypts the secrets in the
+// mirror's settings. The caller closes the client.
 func connect(key string, head metadata.MirrorHead) (*source, error) {
 	settings, err := mirror.ParseSettings(head.Settings)
 	if err != nil {
@@ -56,7 +58,7 @@ func connect(key string, head metadata.MirrorHead) (*source, error) {
 	return &source{client: client, address: plain["bootstrap.servers"], id: head.SourceID, settings: settings}, err
 }
 
-// listing is the source's answer to Metadata.
+// listing is the source's cluster id and topics, from one Metadata response.
 type listing struct {
 	clusterID  string
 	topics     []mirror.SourceTopic // sorted by name, without their settings
@@ -73,8 +75,9 @@ func (l *listing) topic(name string) (*mirror.SourceTopic, bool) {
 	return &l.topics[i], true
 }
 
-// list asks for the topics that m has or selects. With rights it also asks what the user may do,
-// which Kafka tells from 2.3 on.
+// list returns the source's topics that m already copies or that its filters select. With
+// checkPermissions it also finds the topics that the mirror's user may not read, which Kafka
+// reports from 2.3 on.
 func (s *source) list(ctx context.Context, m *metadata.Mirror, checkPermissions bool) (l listing, err error) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.IncludeTopicAuthorizedOperations = checkPermissions
@@ -100,7 +103,8 @@ func (s *source) list(ctx context.Context, m *metadata.Mirror, checkPermissions 
 	return l, nil
 }
 
-// metadata refuses the answer of another cluster than the source. The answer has a cluster id.
+// metadata sends a Metadata request. It returns an error if the response has no cluster id, or
+// comes from another cluster than the mirror's source.
 func (s *source) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg.MetadataResponse, error) {
 	resp, err := req.RequestWith(ctx, s.client)
 	switch {
@@ -115,7 +119,7 @@ func (s *source) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg
 	return resp, nil
 }
 
-// checkID returns an error unless the address still leads to the source.
+// checkID returns an error unless the mirror's address still leads to its source cluster.
 func (s *source) checkID(ctx context.Context) error {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{}
@@ -136,8 +140,8 @@ func topicOf(t *kmsg.MetadataResponseTopic) mirror.SourceTopic {
 	return topic
 }
 
-// describe fills in the settings of topics: those with the given names, or all. After an error, the
-// topics that it has not come to are unchanged.
+// describe reads the named settings, or all if none is named, into the topics that have none yet.
+// After an error, the topics that it has not reached are unchanged.
 func (s *source) describe(ctx context.Context, topics []mirror.SourceTopic, names ...string) (err error) {
 	for part := range slices.Chunk(topics, topicsPerRequest) {
 		again := true
@@ -151,14 +155,15 @@ func (s *source) describe(ctx context.Context, topics []mirror.SourceTopic, name
 	return err
 }
 
-// The problems of a topic that are missing rights.
+// The values of mirror.SourceTopic.Problem that stand for missing permissions.
 const (
 	lacksDescribeConfigs = "the mirror's user needs DescribeConfigs on it at the source"
 	lacksRead            = "the mirror's user needs Read on it at the source"
 	lacksBoth            = "the mirror's user needs Read and DescribeConfigs on it at the source"
 )
 
-// readSettings fills in the settings that topics lack. again says that asking again may help.
+// readSettings sends one request for the settings of those topics that have none yet. again says
+// that a topic had a retriable error.
 func (s *source) readSettings(ctx context.Context, topics []mirror.SourceTopic, names []string,
 ) (again bool, err error) {
 	req, asked := kmsg.NewPtrDescribeConfigsRequest(), map[string]*mirror.SourceTopic{}

@@ -13,13 +13,14 @@ import (
 	"github.com/karstlog/karst/mirror"
 )
 
-// sizeLimit is a topic of the source and the max.message.bytes that it is to have; "" removes its own.
+// sizeLimit is the max.message.bytes to set on a topic of the source. The value "" removes the
+// setting from the topic.
 type sizeLimit struct {
 	topic mirror.SourceTopic
 	value string
 }
 
-// toFreeze lists the topics that the source does not show as frozen.
+// toFreeze returns the limits that freeze those topics that the source does not yet show as frozen.
 func toFreeze(topics []mirror.SourceTopic) (limits []sizeLimit) {
 	for _, t := range topics {
 		if t.Settings[mirror.MaxMessageBytes].Value != mirror.FrozenBytes {
@@ -29,8 +30,9 @@ func toFreeze(topics []mirror.SourceTopic) (limits []sizeLimit) {
 	return limits
 }
 
-// thaw gives topics their old limits back. It does not rely on what the source shows, because a
-// freeze may still be on its way to the broker that answered.
+// thaw restores the max.message.bytes that topics had at the source before their freeze. It also
+// does so for topics that do not look frozen, because the freeze may not yet have reached the
+// broker that answered.
 func (s *source) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) error {
 	l, err := s.list(ctx, m, false)
 	if err != nil {
@@ -45,7 +47,8 @@ func (s *source) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadat
 	return s.setLimits(ctx, limits, false)
 }
 
-// setLimits changes max.message.bytes at the source, or only asks whether it could.
+// setLimits changes max.message.bytes at the source. With validateOnly it changes nothing, and only
+// finds out whether the change would be allowed.
 func (s *source) setLimits(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
 	if len(limits) == 0 {
 		return nil
@@ -88,7 +91,8 @@ func (s *source) alterSettings(ctx context.Context, limits []sizeLimit, validate
 	return err
 }
 
-// replaceSettings is for Kafka before 2.3, where a change replaces all of a topic's own settings.
+// replaceSettings sets the limits on Kafka before 2.3, which lacks IncrementalAlterConfigs.
+// AlterConfigs replaces all settings of a topic, so the others are read first and sent along.
 func (s *source) replaceSettings(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
 	req := kmsg.NewPtrAlterConfigsRequest()
 	req.ValidateOnly = validateOnly

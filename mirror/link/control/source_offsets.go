@@ -15,7 +15,8 @@ const (
 	readUncommitted, readCommitted = 0, 1
 )
 
-// sourcesOf returns the source's topics of which topics are copies.
+// sourcesOf returns the source's topic for each of the given copies. It leaves out a topic that was
+// deleted or created again at the source.
 func (l *listing) sourcesOf(topics []*metadata.MirrorTopic) (found []mirror.SourceTopic) {
 	for _, mt := range topics {
 		if t, ok := l.topic(mt.Name); ok && !t.Replaces(mt) {
@@ -25,7 +26,8 @@ func (l *listing) sourcesOf(topics []*metadata.MirrorTopic) (found []mirror.Sour
 	return found
 }
 
-// offsets leaves out the partitions for which the source gives an error.
+// offsets sends ListOffsets for all partitions of topics. It leaves out the partitions for which
+// the source returns an error.
 func (s *source) offsets(ctx context.Context, topics []mirror.SourceTopic, timestamp int64, isolation int8,
 ) map[mirror.PartitionName]int64 {
 	req := kmsg.NewPtrListOffsetsRequest()
@@ -56,8 +58,9 @@ func (s *source) offsets(ctx context.Context, topics []mirror.SourceTopic, times
 	return found
 }
 
-// logEnds asks where the present leader epochs end. That is the only way for a consumer to see
-// records above the high watermark, which producers with acks=1 have been told are written.
+// logEnds returns the log end offsets, by asking where each partition's current leader epoch ends.
+// That is the only way for a consumer to learn of records above the high watermark, which the
+// source has already acknowledged to producers with acks=1.
 func (s *source) logEnds(ctx context.Context, topics []mirror.SourceTopic) map[mirror.PartitionName]int64 {
 	req := kmsg.NewPtrOffsetForLeaderEpochRequest()
 	req.ReplicaID = -1
@@ -87,8 +90,9 @@ func (s *source) logEnds(ctx context.Context, topics []mirror.SourceTopic) map[m
 	return found
 }
 
-// ends reads the lowest of the three ends first, so that a write between the requests shows as one
-// that is under way.
+// ends returns each partition's last stable offset, high watermark and log end offset. It reads
+// them in this order, lowest first, so that a write between two requests makes them differ and the
+// cut-over waits.
 func (s *source) ends(ctx context.Context, topics []mirror.SourceTopic) map[string][]mirror.SourceEnd {
 	stable := s.offsets(ctx, topics, latest, readCommitted)
 	high := s.offsets(ctx, topics, latest, readUncommitted)
@@ -107,8 +111,8 @@ func (s *source) ends(ctx context.Context, topics []mirror.SourceTopic) map[stri
 	return ends
 }
 
-// sizes returns the bytes of each partition's largest replica. It needs Describe on the cluster,
-// and does not count tiered records.
+// sizes returns the size in bytes of each partition's largest replica, without the records in
+// tiered storage. The mirror's user needs Describe on the cluster for that.
 func (s *source) sizes(ctx context.Context) map[mirror.PartitionName]int64 {
 	found := map[mirror.PartitionName]int64{}
 	for _, shard := range s.client.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {

@@ -18,8 +18,8 @@ import (
 // reportTimeout bounds the wait for one broker's report.
 const reportTimeout = 3 * time.Second
 
-// Status returns the status of mirrors, without their Address. It works without a controller. A
-// name that no mirror has gives an empty list.
+// Status returns the status of the mirror that q names, or of all mirrors, with Address left empty.
+// It works without a controller. For an unknown name it returns an empty list.
 func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.Mirrors {
 	im := s.o.Quorum.Image()
 	options := mirror.StatusOptions{Delay: s.o.Config.DeleteDelay, Partitions: q.Partitions}
@@ -38,7 +38,8 @@ func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.
 	return answer
 }
 
-// gather asks all brokers that are not fenced. It takes a partition's report only from its leader.
+// gather asks all brokers that are not fenced what they know about a mirror, and also returns those
+// that did not answer. It accepts a report on a partition only from that partition's leader.
 func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mirror, openTxns bool,
 ) (g mirror.Gathered, unreached []int32) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
@@ -50,7 +51,7 @@ func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mi
 		if b.ID == s.o.Self {
 			answers[i] = s.report(q)
 		} else if !b.Fenced {
-			calls.Go(func() { answers[i], _ = wire.MirrorReport.Call(ctx, s.o.Peers, b.ID, q) }) // nil: unreached
+			calls.Go(func() { answers[i], _ = wire.MirrorReport.Call(ctx, s.o.Peers, b.ID, q) }) // no answer: nil
 		}
 	}
 	calls.Wait()
@@ -75,14 +76,15 @@ func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mi
 	return g, unreached
 }
 
-// API is the row for the cluster port that answers gather.
+// API returns the handler, for the port between brokers, that answers the calls of gather.
 func (s *Service) API() protocol.API {
 	return wire.MirrorReport.Route(func(c *protocol.Call, q *wire.PbMirrorQuery) {
 		wire.MirrorReport.Reply(c, s.report(q))
 	})
 }
 
-// report says what this broker knows.
+// report returns what this broker knows about a mirror: the progress of the partitions that it
+// leads and, on the controller, what the poller has seen at the source.
 func (s *Service) report(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
 	a := &wire.PbMirrorAnswer{}
 	m, exists := metadata.MirrorsOf(s.o.Quorum.Image()).Get(q.GetName())
@@ -125,9 +127,9 @@ func (s *Service) addDetails(to *wire.PbMirrorProgress, t *metadata.MirrorTopic,
 
 func openTxnsOf(p *replica.Partition) (open []*wire.PbMirrorTxn) {
 	if ends, err := p.Ends(-1); err != nil || ends.Stable >= ends.HighWatermark {
-		return nil // Producers would load the log and wait for its writer
+		return nil // no transaction is open; p.Producers would load the log for nothing
 	}
-	producers, _ := p.Producers() // none if the leadership has just moved
+	producers, _ := p.Producers() // an error means that the leadership has just moved
 	for _, s := range producers {
 		if s.TxnFirst >= 0 {
 			open = append(open, &wire.PbMirrorTxn{ProducerId: s.ID, Epoch: int32(s.Epoch), Start: s.TxnFirst})

@@ -21,13 +21,16 @@ import (
 )
 
 const (
-	// maxCopiedRules bounds the list that each change of a mirror's head carries through the metadata log.
+	// maxCopiedRules is the most ACLs and quotas that a mirror may create. Their list is part of the
+	// mirror's settings and state, which each change writes to the metadata log in full.
 	maxCopiedRules = 100_000
-	// maxConflictTries is how often a round plans again after somebody else has changed the mirror or a rule.
+	// maxConflictTries is how often a round tries to apply its change when somebody else keeps
+	// changing the mirror, an ACL or a quota at the same time.
 	maxConflictTries = 10
 )
 
-// CopyAccess brings the ACLs and quotas up to date once. The caller has checked the source's id.
+// CopyAccess brings the ACLs and quotas up to date with the source, once. The caller must have
+// checked that the client is connected to the mirror's source cluster.
 func (c *Copier) CopyAccess(ctx context.Context, source *kgo.Client) error {
 	if err := c.accessLock.lock(ctx); err != nil {
 		return err
@@ -67,7 +70,7 @@ func (c *Copier) applyAccess(ctx context.Context, r accessRead) error {
 			cmd.With = []metadata.Command{plan.Change}
 		}
 		err := c.o.Propose(ctx, cmd)
-		if !controller.IsConflict(err) { // a change that timed out may still commit
+		if !controller.IsConflict(err) { // also log a failed proposal, which may still be committed
 			c.logToAudit(plan.Change, err)
 		}
 		if err != nil {
@@ -80,7 +83,8 @@ func (c *Copier) applyAccess(ctx context.Context, r accessRead) error {
 	return nil
 }
 
-// logToAudit writes changes to the audit log, with the mirror as the one who made them.
+// logToAudit writes changes of ACLs and quotas to the audit log, with the mirror as the principal.
+// err is the outcome of the proposal.
 func (c *Copier) logToAudit(change metadata.AlterSecurity, err error) {
 	for i, r := range slices.Concat(change.Delete, change.Put) {
 		deleted := i < len(change.Delete)
@@ -122,12 +126,13 @@ func (s *Service) accessReport(r accessRead, plan mirror.AccessPlan) private.Mir
 	return e
 }
 
-// accessRead is what the source has revealed.
+// accessRead is the result of reading the source's ACLs, quotas and users.
 type accessRead struct {
 	mirror.SourceAccess
+	// missing has a note for each permission that the mirror's user lacks at the source.
 	missing []private.MirrorNote
 	skipped []string
-	err     error // the first failure that is no refusal
+	err     error // the first error other than a missing permission
 }
 
 func readAccess(ctx context.Context, source *kgo.Client, settings map[string]string) (r accessRead) {
@@ -143,7 +148,7 @@ func readAccess(ctx context.Context, source *kgo.Client, settings map[string]str
 			return k.ApiKey == key.Int16()
 		})
 	}
-	// A source that is asked for nothing logs no refusals.
+	// If all ACLs are excluded, they are not requested, so that the source logs no denied request.
 	if r.ACLsKnown = settings[mirror.ACLsExclude] == ".*"; !r.ACLsKnown && has(kmsg.DescribeACLs) {
 		r.ACLsKnown = r.noteError("ACLs", "Describe", r.readACLs(ctx, source))
 	}
@@ -158,7 +163,9 @@ func readAccess(ctx context.Context, source *kgo.Client, settings map[string]str
 	return r
 }
 
-// noteError files the error of one request, and reports whether there was none.
+// noteError keeps the error of the request for what, and reports whether the request succeeded.
+// operation is the permission on the cluster that the request needs. A feature that the source
+// lacks or has disabled is not kept as an error.
 func (r *accessRead) noteError(what, operation string, err error) bool {
 	switch {
 	case err == nil, errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):

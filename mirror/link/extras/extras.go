@@ -1,8 +1,9 @@
-// Package extras copies what a mirror has beside records: the offsets of groups, ACLs and quotas.
+// Package extras copies what a mirror takes over besides records, its "extras": the committed
+// offsets of groups, ACLs and quotas.
 //
-// The controller reads them from the source. It proposes ACLs and quotas itself, and hands each
+// The controller reads them from the source. It proposes ACLs and quotas itself, and sends each
 // group's offsets to the broker that coordinates the group here. Package mirror decides what is
-// written. Nothing in this package runs by itself: the controller's loop calls it.
+// written. This package has no loop of its own: package control calls it for each round.
 package extras
 
 import (
@@ -26,44 +27,48 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// maxNotes limits each list of a status. A source can have thousands of groups.
+// maxNotes is the most notes that one list in a mirror's status has. A source can have thousands of
+// groups, each with a note.
 const maxNotes = 100
 
-// Options names the parts of a broker that the copies use.
+// Options has the parts of the broker that a Service uses.
 type Options struct {
 	ID      metadata.BrokerID
 	Image   func() *metadata.Image
 	Propose func(context.Context, metadata.Command) error
-	Link    wire.Caller // nil: the broker is alone
+	Link    wire.Caller // calls other brokers; nil if this broker is the only one
 	Wall    func() time.Time
 
 	Replicas    *replica.Set
 	Groups      *coordinator.Coordinator
 	Share       *shareadmin.Admin
 	EnsureTopic func()        // starts creating __consumer_offsets
-	Retention   time.Duration // of offsets
+	Retention   time.Duration // offsets.retention.minutes
 
-	Audit      *audit.Logger          // nil: none
+	Audit      *audit.Logger          // nil if there is no audit log
 	Authorizer bool                   // whether this cluster enforces ACLs
 	HasUser    func(name string) bool // whether a listener's settings define a user
 }
 
-// Service is one broker's part in the copies.
+// Service is one broker's share of the work: on the controller it makes a Copier for each mirror,
+// and on every broker it commits the offsets of the groups that the broker coordinates.
 type Service struct{ o Options }
 
-// New starts nothing.
+// New returns a Service. It starts no goroutine.
 func New(o Options) *Service { return &Service{o} }
 
-// Copier copies for one mirror. Its methods are safe for concurrent use.
+// Copier copies the group offsets, ACLs and quotas of one mirror. Its methods are safe for
+// concurrent use.
 type Copier struct {
 	*Service
 	name string
 
-	// A round holds its turn from the read to the write, so that an older read is never written last.
+	// A round of copying holds its lock from reading the source until it has written here, so that
+	// older values never overwrite newer ones.
 	groupsLock, accessLock contextMutex
-	seen                   map[string]*sourceGroup // by id; guarded by groupsLock
+	seen                   map[string]*sourceGroup // the last read of each group, by id; guarded by groupsLock
 
-	groups, access atomic.Pointer[private.MirrorExtras] // of the last rounds
+	groups, access atomic.Pointer[private.MirrorExtras] // the reports of the last rounds
 }
 
 // Copier returns a Copier that knows nothing of earlier rounds.
@@ -75,10 +80,11 @@ func (s *Service) Copier(name string) *Copier {
 	return c
 }
 
-// Report is what the last rounds have found.
+// Report returns what the last rounds have copied, and what they could not copy.
 func (c *Copier) Report() private.MirrorExtras { return merge(*c.groups.Load(), *c.access.Load()) }
 
-// Survey says what a new mirror would copy for some topics. It writes nothing.
+// Survey counts the groups, ACLs and quotas that a new mirror of the given topics would copy.
+// values are that mirror's settings. It writes nothing.
 func (s *Service) Survey(ctx context.Context, source *kgo.Client, values map[string]string, topics []string,
 ) (private.MirrorExtras, error) {
 	settings, err := mirror.ParseSettings(values)
@@ -111,6 +117,7 @@ func merge(groups, access private.MirrorExtras) private.MirrorExtras {
 	return access
 }
 
+// capNotes shortens a list to maxNotes notes, and one more that says how many were left out.
 func capNotes(notes []private.MirrorNote) []private.MirrorNote {
 	if len(notes) <= maxNotes {
 		return notes
@@ -122,7 +129,7 @@ func notef(format string, args ...any) private.MirrorNote {
 	return private.MirrorNote{Text: strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")}
 }
 
-// groupNotef is a sentence that begins with a group's name.
+// groupNotef returns a note that reads `Group "id" ...`, with the formatted text as its end.
 func groupNotef(id, format string, args ...any) private.MirrorNote {
 	n := notef("Group %.200q %s.", id, fmt.Sprintf(format, args...))
 	n.Group = strings.ToValidUTF8(id, "?")
@@ -137,7 +144,7 @@ func setOf(names []string) map[string]bool {
 	return set
 }
 
-// contextMutex is a lock whose wait ends with a context.
+// contextMutex is a mutex for which a caller stops waiting when its context ends.
 type contextMutex chan struct{}
 
 func (m contextMutex) lock(ctx context.Context) error {

@@ -20,10 +20,12 @@ import (
 )
 
 const (
-	// A round repeats a failed write for a moment, since the first one has to create the local topic.
+	// A failed write of offsets is retried for about a second, because the very first write has to
+	// wait until __consumer_offsets has been created here.
 	writeTries = 10
 	writePause = 100 * time.Millisecond
-	// maxCallBytes splits what one coordinator gets, far below the size of a frame.
+	// maxCallBytes is roughly the most that one call to a coordinator carries. It is far below the
+	// size limit for messages between brokers.
 	maxCallBytes = 1 << 20
 )
 
@@ -33,8 +35,9 @@ func (c *Copier) CopyGroups(ctx context.Context, source *kgo.Client) error {
 	return err
 }
 
-// Finish is the last copy before a cut-over of some topics, whose records must all have arrived.
-// Unless it returns nothing, the cut-over has to wait and call it again.
+// Finish copies group offsets, ACLs and quotas for the last time before the cut-over of some
+// topics. All records of those topics must have been copied. If it returns notes or an error, the
+// cut-over must wait and call Finish again.
 func (c *Copier) Finish(ctx context.Context, source *kgo.Client, topics []string) ([]private.MirrorNote, error) {
 	if len(topics) == 0 {
 		return nil, c.CopyAccess(ctx, source)
@@ -52,8 +55,13 @@ func (c *Copier) Finish(ctx context.Context, source *kgo.Client, topics []string
 	return nil, c.CopyAccess(ctx, source)
 }
 
-// copyGroups is one round for the topics of a cut-over, or for all if last is nil. It names the
-// groups that a cut-over has to wait for.
+// copyGroups reads the groups' offsets at the source and sends them to the local coordinators. It
+// covers cutoverTopics, or all topics that are being copied if that is nil. It returns a note for
+// each group that a cut-over would have to wait for.
+//
+// Every round sends all offsets, and the coordinators skip those that they already have. So a
+// failed write needs no bookkeeping: the next round repeats it. A group that cannot be read or
+// written holds up no other group.
 func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, cutoverTopics []string,
 ) (waiting []private.MirrorNote, _ error) {
 	if err := c.groupsLock.lock(ctx); err != nil {
@@ -81,7 +89,8 @@ func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, cutoverTopi
 			waiting = append(waiting, g.failure())
 			continue
 		}
-		// A reader that assigns itself partitions is no member. Only its commits show it.
+		// A consumer that assigns partitions to itself is not a member of its group. Only a change of its
+		// offsets shows that it is still running.
 		if c.remember(g, q.topics) {
 			waiting = append(waiting, groupNotef(g.id, "has just committed offsets at the source"))
 		}
@@ -109,8 +118,9 @@ func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, cutoverTopi
 	return waiting, r.err
 }
 
-// remember marks the offsets that have changed since they were last written, and reports whether
-// any differs from the last read. What it knows of other topics stays.
+// remember stores a group's offsets in c.seen, and sets Changed on those that have changed since
+// the coordinator last decided on them. It reports whether any offset is new or differs from the
+// last read. The remembered offsets of topics that this round does not cover are kept.
 func (c *Copier) remember(g *sourceGroup, topics map[string]bool) (moved bool) {
 	kept := *g
 	kept.offsets = nil
@@ -137,7 +147,8 @@ func (c *Copier) remember(g *sourceGroup, topics map[string]bool) (moved bool) {
 	return moved
 }
 
-// markDecided notes that the coordinator has decided on a group's offsets.
+// markDecided clears Changed on a group's offsets, once its coordinator has written or skipped
+// them.
 func (c *Copier) markDecided(g *sourceGroup) {
 	for tp, o := range g.offsets {
 		o.Changed = false
@@ -145,7 +156,8 @@ func (c *Copier) markDecided(g *sourceGroup) {
 	}
 }
 
-// write gives each group to its coordinator, and returns the results in order.
+// write sends each group's offsets to the group's local coordinator, and retries for a short time.
+// It returns one result for each group, in the order of groups.
 func (c *Copier) write(ctx context.Context, version uint64, groups []*sourceGroup) []*wire.PbGroupCopied {
 	results := make([]*wire.PbGroupCopied, len(groups))
 	for try := 1; ; try++ {
@@ -189,7 +201,8 @@ func (c *Copier) coordinatorOf(id string) metadata.BrokerID {
 	return t.Partitions[group.PartitionFor(id, int32(len(t.Partitions)))].Leader
 }
 
-// writeTo returns a result for each group.
+// writeTo sends the offsets of groups to one coordinator, in as many calls as their size requires.
+// It returns one result for each group.
 func (c *Copier) writeTo(ctx context.Context, to metadata.BrokerID, version uint64, groups []*sourceGroup,
 ) (results []*wire.PbGroupCopied) {
 	for len(results) < len(groups) {
@@ -222,7 +235,7 @@ func (c *Copier) call(ctx context.Context, to metadata.BrokerID, q *wire.PbCopyO
 	return a, nil
 }
 
-// toProto also returns about how large the message is.
+// toProto returns the group as a message for its coordinator, and the message's approximate size.
 func (g *sourceGroup) toProto() (_ *wire.PbSourceGroup, bytes int) {
 	out := &wire.PbSourceGroup{Id: []byte(g.id), Share: g.kind == "share"}
 	for _, tp := range slices.SortedFunc(maps.Keys(g.offsets), func(a, b group.TopicPartition) int {

@@ -14,9 +14,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Active names the groups that keep a cut-over of some topics waiting: those with members at the
-// source that read one of the topics or have offsets in it, and those that cannot be read. Groups
-// that the filters leave out do not count.
+// Active returns a note for each group that a cut-over of some topics must wait for. These are the
+// groups that have members at the source and read one of the topics or have offsets in one, and the
+// groups that cannot be read. Groups that the mirror's filters exclude do not count.
 func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string) ([]private.MirrorNote, error) {
 	m, settings, err := c.mirror()
 	if m == nil {
@@ -28,7 +28,8 @@ func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string
 		return nil, r.err
 	}
 	var waiting []private.MirrorNote
-	// A user who sees some groups was given those. One who sees none would lose all offsets unawares.
+	// If the mirror's user may describe some groups, those are taken to be the ones to copy. If it may
+	// describe none, the cut-over would silently lose all offsets, so it waits.
 	if r.hidden && len(r.groups) == 0 {
 		waiting = append(waiting, hiddenGroups())
 	}
@@ -52,7 +53,7 @@ func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string
 	return capNotes(waiting), nil
 }
 
-// membership is how many members a group has, and the topics that they ask for.
+// membership is the number of a group's members, and the topics that they subscribe to.
 type membership struct {
 	count  int
 	topics []string
@@ -60,9 +61,10 @@ type membership struct {
 
 type memberships map[string]membership // by group
 
+// reads returns a note, and true, if the group has members and uses one of the topics.
 func (m membership) reads(g *sourceGroup, topics map[string]bool) (private.MirrorNote, bool) {
 	read := slices.DeleteFunc(slices.Clone(m.topics), func(t string) bool { return !topics[t] })
-	for tp := range g.offsets { // during a rebalance, members show no topics
+	for tp := range g.offsets { // offsets count too, as members show no topics during a rebalance
 		read = append(read, tp.Topic)
 	}
 	if m.count == 0 || len(read) == 0 {
@@ -73,15 +75,16 @@ func (m membership) reads(g *sourceGroup, topics map[string]bool) (private.Mirro
 	return n, true
 }
 
-// describeMembers uses the request of each type, since DescribeGroups shows only classic groups.
-// A group that has changed its type since the list is an error, and the next list has it right.
+// describeMembers asks the source for the members of groups. Each type of group has its own
+// request, because DescribeGroups shows only classic groups. If a group has changed its type since
+// it was listed, the call fails, and the next one sees the new type.
 func describeMembers(ctx context.Context, source *kgo.Client, groups []*sourceGroup) (memberships, error) {
 	byKind, found := map[string][]*sourceGroup{}, memberships{}
 	for _, g := range groups {
 		byKind[g.kind] = append(byKind[g.kind], g)
 	}
 	for kind, groups := range byKind {
-		// A group of a type that is not known here fails as a classic one.
+		// A group of an unknown type is described as a classic group, which gives an error.
 		describe := describeClassic
 		switch kind {
 		case "consumer":
@@ -109,7 +112,7 @@ func describeClassic(ctx context.Context, source *kgo.Client, groups []*sourceGr
 func describeConsumer(ctx context.Context, source *kgo.Client, groups []*sourceGroup, found memberships) error {
 	described, err := kadm.NewClient(source).DescribeConsumerGroups(ctx, idsOf(groups)...)
 	for id, d := range described {
-		topics := d.AssignedPartitions().Topics() // of a subscription by pattern
+		topics := d.AssignedPartitions().Topics() // covers subscriptions by regular expression
 		for _, m := range d.Members {
 			topics = append(topics, m.SubscribedTopics...)
 		}
@@ -131,7 +134,7 @@ func describeShare(ctx context.Context, source *kgo.Client, groups []*sourceGrou
 }
 
 func describeStreams(ctx context.Context, source *kgo.Client, groups []*sourceGroup, found memberships) error {
-	for _, g := range groups { // franz-go does not route this request
+	for _, g := range groups { // franz-go does not send this request to the coordinator by itself
 		req := &kmsg.StreamsGroupDescribeRequest{Groups: []string{g.id}}
 		resp, err := req.RequestWith(ctx, source.Broker(int(g.broker)))
 		if err != nil || len(resp.Groups) == 0 {

@@ -22,29 +22,33 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// This file is the coordinator's side. It compares the source's offsets with its groups, asks the
-// leaders for their high watermarks, and commits. It judges by its own image whether a topic is
-// still being copied, so a call that arrives after a cut-over writes nothing.
+// This file is the side of the local group coordinator. It gets the source's offsets from the
+// controller, compares them with those of its groups, asks the partitions' leaders for their high
+// watermarks, and commits. The controller does not decide this, because only the coordinator knows
+// whether a group has members or has committed here. The coordinator judges by its own metadata
+// whether a topic is still being copied, so a call that arrives after a cut-over writes nothing. It
+// reports a group as done only once the group's offsets are on the disks.
 
 const (
-	// maxCommits is how many groups wait for their writes at a time.
+	// maxCommits is the most groups whose offsets are committed at the same time.
 	maxCommits  = 64
 	syncTimeout = 10 * time.Second
 )
 
-// API is the row for the cluster port.
+// API returns the handler, for the port between brokers, with which a coordinator receives offsets
+// from the controller.
 func (s *Service) API() protocol.API {
 	return wire.CopyOffsets.Route(func(c *protocol.Call, q *wire.PbCopyOffsets) {
 		wire.CopyOffsets.Reply(c, s.commit(c.Ctx(), q))
 	})
 }
 
-// groupCopy is one group of a call.
+// groupCopy is the state of copying one group's offsets, during one call from the controller.
 type groupCopy struct {
 	id     string
 	share  bool
-	due    []offsetCopy // those that may have to be written
-	remark string       // about an offset that differs from the source's and stays
+	due    []offsetCopy // the offsets that may have to be written
+	remark string       // for the status, about a local offset that is ahead of the source's and is kept
 	err    error
 }
 
@@ -54,12 +58,15 @@ type offsetCopy struct {
 	local  mirror.LocalOffset
 }
 
-// errInUse is no failure: the group has moved here.
+// errInUse says that the group's consumers have already moved to this cluster. It does not hold up
+// a cut-over.
 var errInUse = errors.New("has members here, so its offsets are not copied")
 
-// errLeftBehind keeps a cut-over waiting: its topic's offsets would never be copied.
+// errLeftBehind holds up a cut-over. The group has members here, so its offsets in the topic that
+// is being cut over cannot be copied, and after the cut-over they never would be.
 var errLeftBehind = errors.New("it has members here, and would not go on where it stopped at the source")
 
+// commit serves one call from the controller, and returns a result for each group in it.
 func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOffsetsCopied {
 	if versionOf(s.o.Image(), q.Mirror) < max(q.Version, 1) {
 		behind := retry(errors.New("its coordinator here has not applied the latest metadata"))
@@ -83,9 +90,10 @@ func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOff
 	return a
 }
 
-// awaitSynced fails the groups whose offsets a power cut could still take. Once the copy has ended,
-// nothing would write them again. It covers groups with nothing due, whose last write may have
-// come from a call that failed here.
+// awaitSynced waits until the groups' offsets are on the disks, and sets an error on the groups for
+// which that fails. After a cut-over, nothing would copy again an offset that a power cut has
+// taken. It also covers groups with nothing to write, because an earlier call may have written
+// their offsets and then failed to sync them.
 func (s *Service) awaitSynced(ctx context.Context, copies []*groupCopy) {
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
@@ -120,8 +128,9 @@ func (s *Service) syncOffsets(ctx context.Context, partition int32) error {
 	return replica.WaitDurable(ctx, part, ends.Epoch, ends.HighWatermark)
 }
 
-// targetTopic returns the local topic of an offset, or nil if the offset is not to be copied. A failed
-// partition no longer has the source's records, so the source's offsets mean nothing in it.
+// targetTopic returns the local topic for an offset of the named mirror, or nil if the offset must
+// not be copied. That includes a failed partition: its records are no longer the source's, so the
+// source's offsets mean nothing in it.
 func targetTopic(im *metadata.Image, name string, tp group.TopicPartition) *metadata.Topic {
 	t, ok := im.Topic(tp.Topic)
 	if !ok || tp.Partition < 0 || int(tp.Partition) >= len(t.Partitions) {
@@ -140,6 +149,7 @@ func targetTopic(im *metadata.Image, name string, tp group.TopicPartition) *meta
 	return t
 }
 
+// compare finds the offsets of one group that may have to be written, or why none can be.
 func (s *Service) compare(ctx context.Context, name string, source *wire.PbSourceGroup) *groupCopy {
 	g, im := &groupCopy{id: string(source.Id), share: source.Share}, s.o.Image()
 	var local map[group.TopicPartition]mirror.LocalOffset
@@ -173,6 +183,7 @@ func (s *Service) compare(ctx context.Context, name string, source *wire.PbSourc
 
 var errOtherType = errors.New("a share group and another kind of group have this name")
 
+// localOffsets returns the offsets that a group has here, and whether it has members here.
 func (s *Service) localOffsets(ctx context.Context, im *metadata.Image, g *groupCopy,
 ) (_ map[group.TopicPartition]mirror.LocalOffset, inUse bool, _ error) {
 	var offsets []group.CommittedOffset
@@ -212,13 +223,16 @@ func (s *Service) localOffsets(ctx context.Context, im *metadata.Image, g *group
 
 type ranges map[group.TopicPartition]mirror.OffsetRange
 
-// offsetRanges asks the leaders about each partition once. It leaves out those that did not answer.
+// offsetRanges asks the local leaders for the log start and the high watermark of each partition
+// with an offset to write. It leaves out the partitions whose leaders did not answer.
 func (s *Service) offsetRanges(ctx context.Context, copies []*groupCopy) ranges {
 	var asked []coordinator.Lag
 	seen := map[group.TopicPartition]bool{}
 	for _, g := range copies {
 		for _, c := range g.due {
-			if !seen[c.TopicPartition] { // at a place beyond the end, the leader reads no record
+			// Each partition is asked about once. The offset in the question is beyond any log's end, so
+			// that the leader need not read a record to answer.
+			if !seen[c.TopicPartition] {
 				at := coordinator.Place{Topic: c.Topic, Partition: c.Partition, Offset: math.MaxInt64}
 				asked, seen[c.TopicPartition] = append(asked, coordinator.Lag{Place: at}), true
 			}
@@ -235,7 +249,8 @@ func (s *Service) offsetRanges(ctx context.Context, copies []*groupCopy) ranges 
 	return logs
 }
 
-// store writes the offsets whose partitions have answered, and fails if one has not.
+// store commits a group's offsets in the partitions that logs has. It returns an error if logs
+// lacks one of the group's partitions, after it has committed the others.
 func (s *Service) store(ctx context.Context, name string, g *groupCopy, logs ranges) (missing error) {
 	im := s.o.Image()
 	var offsets []group.CommitOffset
@@ -266,7 +281,8 @@ func (s *Service) store(ctx context.Context, name string, g *groupCopy, logs ran
 	return cmp.Or(s.commitOffsets(ctx, g.id, offsets), missing)
 }
 
-// commitOffsets commits as a tool does, which the group refuses once it has a member.
+// commitOffsets commits offsets without being a member of the group, as an admin tool does. The
+// group refuses such a commit once it has a member.
 func (s *Service) commitOffsets(ctx context.Context, id string, offsets []group.CommitOffset) error {
 	done := make(chan error, 1)
 	s.o.Groups.Call(id, &group.Commit{Generation: -1, Retention: -1, Offsets: offsets}, func(a group.Answer, err error) {
@@ -297,7 +313,8 @@ func (s *Service) resetShare(ctx context.Context, id string, offsets []group.Com
 	return s.o.Share.Reset(ctx, id, positions)
 }
 
-// result has a reason that goes on after the group's name.
+// result returns the group's outcome for the controller. Its Reason is the end of a sentence that
+// begins with the group's name. name is the mirror's name, or noMirror.
 func (g *groupCopy) result(name string) *wire.PbGroupCopied {
 	refused := func(advice string, err error) *wire.PbGroupCopied {
 		reason := fmt.Sprintf("is not copied: %s", err)

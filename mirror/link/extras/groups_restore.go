@@ -10,10 +10,10 @@ import (
 	"github.com/karstlog/karst/mirror"
 )
 
-// The restore of a topic commits the offsets of its backup in the same way as a mirror those of its
-// source.
+// A restore from a backup commits the backup's group offsets with the same code with which a mirror
+// commits the offsets of its source.
 
-// noMirror as the mirror of a call stands for the restore.
+// noMirror, in place of a mirror's name, says that the offsets come from a restore.
 const noMirror = ""
 
 // RestoredGroup is the offsets of one group in a backup, under the restored topic's name.
@@ -23,8 +23,9 @@ type RestoredGroup struct {
 	Offsets map[group.TopicPartition]mirror.Position
 }
 
-// CommitRestored commits the offsets of groups without members, capped at the ends of the logs. It
-// returns a result for each group. version is that of the restore.
+// CommitRestored commits the offsets of a backup, capped at the ends of the logs. It skips groups
+// that have members, and returns one result for each group. version is the restore's version in the
+// metadata, which each coordinator must have seen.
 func (s *Service) CommitRestored(ctx context.Context, version uint64, groups []RestoredGroup) []*wire.PbGroupCopied {
 	all := make([]*sourceGroup, len(groups))
 	for i, g := range groups {
@@ -39,7 +40,8 @@ func (s *Service) CommitRestored(ctx context.Context, version uint64, groups []R
 	return s.Copier(noMirror).write(ctx, version, all)
 }
 
-// versionOf returns the version of a mirror or of the restore; 0 if there is none.
+// versionOf returns the version that the metadata has of the named mirror, or of the restore for
+// noMirror. It returns 0 if there is no such mirror or restore.
 func versionOf(im *metadata.Image, name string) uint64 {
 	if r := metadata.RestoreOf(im); name == noMirror && r != nil {
 		return r.Version
@@ -50,7 +52,7 @@ func versionOf(im *metadata.Image, name string) uint64 {
 	return 0
 }
 
-// restoredTarget returns t if the restore has yet to open it, and else nil.
+// restoredTarget returns t if a restore is still copying into that topic, and else nil.
 func restoredTarget(im *metadata.Image, t *metadata.Topic) *metadata.Topic {
 	r := metadata.RestoreOf(im)
 	if !r.UnderWay() || r.Phase != metadata.RestoreCopying ||

@@ -20,33 +20,37 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// probeGroup is a group that nobody has. A right on it is a right on all groups.
+// probeGroup is the id of a group that does not exist. A user who may describe it is taken to have
+// that permission for all groups.
 const probeGroup = "karst-mirror-probe"
 
 // sourceGroup is one group at the source.
 type sourceGroup struct {
 	id      string
 	kind    string // "classic", "consumer", "share" or "streams"
-	state   string // "": the source did not list one
-	broker  int32  // that listed it
+	state   string // "" if the source did not report a state
+	broker  int32  // the source's broker that listed the group
 	offsets map[group.TopicPartition]mirror.SourceOffset
 	err     error // why the offsets could not be read
 }
 
+// groupQuery says which groups to read at the source, and for which topics.
 type groupQuery struct {
 	filter mirror.Filter
 	topics map[string]bool
-	// known are asked for even if no broker lists them, as happens while their coordinator moves.
+	// known has the groups of earlier rounds. They are read even if no broker lists them, as happens
+	// while their coordinator moves.
 	known map[string]*sourceGroup
-	// stable fails for offsets that an open transaction is about to replace.
+	// stable makes the read fail for offsets that an open transaction is about to replace (KIP-447).
 	stable bool
 }
 
-// groupsRead is what could be read. A group that fails holds up no other.
+// groupsRead is the result of reading the source's groups. An error of one group is in that group,
+// and does not affect the others.
 type groupsRead struct {
-	groups []*sourceGroup // by id
-	hidden bool           // the source may have groups that it does not list
-	err    error          // some groups may be missing
+	groups []*sourceGroup // sorted by id
+	hidden bool           // the user may not describe all groups, so some may be unlisted
+	err    error          // if not nil, some groups may be missing
 }
 
 func readGroups(ctx context.Context, source *kgo.Client, q groupQuery) (r groupsRead) {
@@ -90,7 +94,8 @@ func listGroups(ctx context.Context, source *kgo.Client) (listed map[string]*sou
 				listed[g.Group] = &sourceGroup{id: g.Group, kind: kind, state: g.GroupState, broker: shard.Meta.NodeID}
 			}
 		}
-		// Early releases list groups only for a user who may describe the cluster; see hidesGroups.
+		// Early Kafka releases refuse the list to a user who may not describe the cluster. That is no
+		// error here, because hidesGroups reports the missing permission.
 		if err != nil && failure == nil && !errors.Is(err, kerr.ClusterAuthorizationFailed) {
 			failure = fmt.Errorf("list the groups at the source: %w", err)
 		}
@@ -98,8 +103,10 @@ func listGroups(ctx context.Context, source *kgo.Client) (listed map[string]*sou
 	return listed, failure
 }
 
-// hidesGroups asks whether the user may describe every group, because a broker leaves the others
-// out of its list without a word. Any broker checks the right before it looks for the coordinator.
+// hidesGroups reports whether the source may hide groups from the mirror's user. A broker silently
+// leaves out of its list the groups that the user may not describe, so this describes probeGroup to
+// see whether that is refused. Any broker can be asked, because it checks the permission before it
+// checks whether it is the coordinator.
 func hidesGroups(ctx context.Context, source *kgo.Client) (bool, error) {
 	err := errors.New("no broker is known")
 	for _, b := range source.DiscoveredBrokers() {
@@ -111,8 +118,9 @@ func hidesGroups(ctx context.Context, source *kgo.Client) (bool, error) {
 	return false, fmt.Errorf("check the permission to describe groups at the source: %w", err)
 }
 
-// checkCoordinators fails while a partition of the source's offsets has no leader: no broker lists
-// its groups then. A user who may not describe that topic cannot tell.
+// checkCoordinators returns an error while a partition of the source's __consumer_offsets has no
+// leader, because no broker lists that partition's groups then. It finds nothing if the mirror's
+// user may not describe that topic.
 func checkCoordinators(ctx context.Context, source *kgo.Client) error {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: new(metadata.OffsetsTopic)}}
@@ -151,7 +159,8 @@ func (q groupQuery) fetchOffsets(ctx context.Context, source *kgo.Client, groups
 	}
 }
 
-// fetchShareStarts asks for one group at a time, since kadm drops a whole response over one refusal.
+// fetchShareStarts reads the start offsets of share groups. It asks for one group at a time,
+// because kadm discards a whole response if one group in it is refused.
 func (q groupQuery) fetchShareStarts(ctx context.Context, source *kgo.Client, groups []*sourceGroup) {
 	for _, g := range groups {
 		described, err := kadm.NewClient(source).DescribeShareGroupOffsets(ctx, g.id)
@@ -164,7 +173,8 @@ func (q groupQuery) fetchShareStarts(ctx context.Context, source *kgo.Client, gr
 	}
 }
 
-// firstShardError returns the first error of a request that went to several brokers.
+// firstShardError returns the first broker's error if err comes from a request that went to several
+// brokers, and else err.
 func firstShardError(err error) error {
 	if shards, ok := errors.AsType[*kadm.ShardErrors](err); ok && len(shards.Errs) > 0 {
 		return shards.Errs[0].Err
@@ -182,7 +192,8 @@ func (q groupQuery) add(g *sourceGroup, topic string, partition int32, p mirror.
 	}
 }
 
-// fail keeps the first error. A group that was deleted meanwhile simply has no offsets.
+// fail keeps the first error in reading the group. It is no error if the group was deleted since it
+// was listed: the group then has no offsets.
 func (g *sourceGroup) fail(err error) {
 	if g.err == nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		g.err = err

@@ -12,21 +12,22 @@ import (
 
 var errDeposed = errors.New("the local leader epoch has changed")
 
-// localLog implements mirror.LocalLog for one moment of a leadership.
+// localLog implements mirror.LocalLog. Its state is a snapshot from when partition.log was called.
 type localLog struct {
 	copier  replica.Copier
 	state   mirror.LogState
-	blocked error // why it takes no batches now
+	blocked error // why the log refuses appends now; nil if it takes them
 }
 
-// log returns the partition's log, unless its leadership is over or its disk has failed.
+// log returns the partition's local log. It fails if this broker no longer leads the partition in
+// the same epoch, or if the log is offline.
 func (p *partition) log() (*localLog, error) {
 	copier := replica.CopierOf(p.local)
 	s, err := copier.State()
 	if err != nil {
 		return nil, err
 	}
-	if errors.As(s.Blocked, new(*replica.AwaitsArchiveError)) { // the log is still being replaced
+	if errors.As(s.Blocked, new(*replica.AwaitsArchiveError)) { // the leader still lacks archived records
 		return nil, s.Blocked
 	}
 	if s.Epoch != p.epoch {

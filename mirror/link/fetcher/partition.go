@@ -17,10 +17,11 @@ import (
 )
 
 const (
+	// firstPause and longestPause bound the backoff after a partition's failed attempts.
 	firstPause   = 25 * time.Millisecond
 	longestPause = 2 * time.Second
-	// attemptsUntilShown is how many attempts in a row must fail before the error is shown. An election at
-	// the source takes fewer.
+	// attemptsUntilShown is how many attempts in a row must fail before the status and the log show
+	// the error. An ordinary election at the source causes fewer failures than that.
 	attemptsUntilShown = 4
 )
 
@@ -33,29 +34,31 @@ func (k key) compare(o key) int {
 	return cmp.Or(strings.Compare(k.topic, o.topic), cmp.Compare(k.index, o.index))
 }
 
-// partition is a copying partition in one local leader epoch.
+// partition is the state of copying one partition during one local leader epoch. A new epoch, a
+// pause or a failure ends it, and source.update makes a new one. The router or one session drives
+// it; the recorder and Set.Progress use it at the same time, under mu.
 type partition struct {
 	key     key
 	source  *source
 	topic   *topic
 	local   *replica.Partition
 	epoch   metadata.LeaderEpoch
-	fetches bool // it is neither paused nor failed
+	fetches bool // the partition is neither paused nor failed
 
-	ended   atomic.Bool             // the image has moved on; whoever holds it drops it
-	moved   atomic.Bool             // the router has newer metadata, and wants it back
-	session atomic.Pointer[session] // nil while it is with the router
+	ended   atomic.Bool             // this state is obsolete; the router or session drops it
+	moved   atomic.Bool             // the source's leader has changed; the router wants it back
+	session atomic.Pointer[session] // nil while the partition waits in the router
 
 	mu struct {
 		sync.Mutex
 		follower *mirror.Follower
-		sourceID uuid.UUID // of the topic, as the router last saw it
+		sourceID uuid.UUID // the topic's id at the source, as the router last saw it
 		meter    mirror.Meter
 		missed   int64
-		failure  *mirror.Failure // until the image has it
+		failure  *mirror.Failure // kept here until the recorder has stored it
 
-		// After attempts failures in a row, the last being problem, the router tries again at
-		// retryAt.
+		// attempts counts the failures in a row, and problem is the last of them. The router tries the
+		// partition again at retryAt.
 		attempts int
 		problem  error
 		retryAt  time.Time
@@ -70,7 +73,7 @@ func newPartition(s *source, t *topic, local *replica.Partition, epoch metadata.
 	return p
 }
 
-// record is what the image remembers of the partition.
+// record returns what the metadata stores about the partition.
 func (p *partition) record() metadata.MirrorPartition {
 	return p.topic.view.Load().mirrored.Partition(p.key.index)
 }
@@ -86,7 +89,8 @@ func (p *partition) notifySession() {
 	}
 }
 
-// take passes the partition from the router to a session.
+// assignTo notes that the router has given the partition to a session, with its leader at the
+// source.
 func (p *partition) assignTo(s *session, to route) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -96,7 +100,7 @@ func (p *partition) assignTo(s *session, to route) {
 	p.session.Store(s)
 }
 
-// release ends the session's hold.
+// release notes that no session holds the partition any more.
 func (p *partition) release() {
 	p.withFollower(func(*mirror.Follower) { p.session.Store(nil) })
 }
@@ -113,7 +117,8 @@ func (p *partition) next(log *localLog) mirror.Request {
 	return p.mu.follower.Next(log.state)
 }
 
-// withFollower calls f with the follower, which knows of the session's last answer.
+// withFollower calls f with the partition's follower, under the lock. It first tells the follower
+// when the source last answered the session.
 func (p *partition) withFollower(f func(*mirror.Follower)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -121,8 +126,9 @@ func (p *partition) withFollower(f func(*mirror.Follower)) {
 	f(p.mu.follower)
 }
 
-// passAnswerTimeLocked passes on the time of the session's last answer. That is done on demand, so that an
-// answer costs nothing for the partitions that it leaves out.
+// passAnswerTimeLocked tells the follower when the source last answered the partition's session.
+// This is done on demand and not after each response, so that a response costs nothing for the idle
+// partitions that it leaves out.
 func (p *partition) passAnswerTimeLocked() {
 	if s := p.session.Load(); s != nil && p.mu.follower.Verified() {
 		if at := s.answeredAt.Load(); at != nil {
@@ -131,7 +137,7 @@ func (p *partition) passAnswerTimeLocked() {
 	}
 }
 
-// append writes the batches of a step.
+// append writes the batches of a step to the local log, and counts them.
 func (p *partition) append(step mirror.Step, log *localLog) error {
 	if err := log.copier.AppendCopied(p.epoch, step.Batches); err != nil {
 		return err
@@ -139,7 +145,7 @@ func (p *partition) append(step mirror.Step, log *localLog) error {
 	var offsets int64
 	for rest := step.Batches; len(rest) > 0; {
 		var b batch.Batch
-		if b, rest, _ = batch.Next(rest); b.RecordCount() > 0 { // the follower gives whole batches
+		if b, rest, _ = batch.Next(rest); b.RecordCount() > 0 { // a step has only complete batches
 			offsets += b.NextOffset() - b.BaseOffset()
 		}
 	}
@@ -155,7 +161,8 @@ func (p *partition) append(step mirror.Step, log *localLog) error {
 	return nil
 }
 
-// backOff counts a failed attempt.
+// backOff counts a failed attempt and sets the time of the next one, which begins with a check of
+// the local log against the source.
 func (p *partition) backOff(now time.Time, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -171,10 +178,12 @@ func (p *partition) report(err error) {
 	}, err)
 }
 
-// Ended reports whether nobody will try to copy the partition again.
+// Ended implements failing.Owner. It reports whether this state is obsolete, so that its last error
+// no longer matters.
 func (p *partition) Ended() bool { return p.ended.Load() || p.source.stopped.Load() }
 
-// lastingProblem returns the error that keeps recurring, or nil.
+// lastingProblem returns the last error if attemptsUntilShown attempts in a row have failed, and
+// else nil.
 func (p *partition) lastingProblem() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -190,7 +199,7 @@ func (p *partition) retryAt() time.Time {
 	return p.mu.retryAt
 }
 
-// succeeded ends a row of failed attempts.
+// succeeded resets the backoff and clears the problem, if the local log has been verified.
 func (p *partition) succeeded() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -200,13 +209,14 @@ func (p *partition) succeeded() {
 	}
 }
 
-// fail stops the copying for good. The caller must not pass the partition on.
+// fail stops copying the partition until an operator recovers it. The caller must not give the
+// partition to the router or a session again.
 func (p *partition) fail(f *mirror.Failure) {
 	p.mu.Lock()
 	p.mu.follower.Recheck()
 	p.mu.failure = f
 	p.mu.Unlock()
-	p.report(nil) // it is no longer retried, and the mirror's state says so
+	p.report(nil) // the partition is no longer retried; its state shows the failure
 	p.source.logger.Error("mirrored partition has failed and keeps its records; see kctl mirror recover",
 		"topic", p.key.topic, "partition", p.key.index, "offset", f.At, "err", f.Text)
 	p.source.recorder.notify(p)

@@ -11,29 +11,32 @@ import (
 )
 
 const (
-	// recordEvery is how often partitions with a pending start or an unstored finding are looked
-	// at.
+	// recordEvery is how often the recorder checks again the partitions that have a pending log start
+	// or state that is not stored yet.
 	recordEvery = time.Second
-	// recordPause lets the findings of many partitions gather for one command.
+	// recordPause lets the changes of many partitions accumulate, so that one command stores them.
 	recordPause    = 20 * time.Millisecond
 	proposeTimeout = 10 * time.Second
-	maxReports     = 2000 // in one command
+	maxReports     = 2000 // partitions in one command
 )
 
-// recorder moves the log starts of one mirror, and stores in the image what must outlive this
-// leader: failures, missed records and pending starts. It compares what a partition should have
-// there with what it has, so a lost proposal is simply made again. No fetch waits for it.
+// recorder moves the local log starts of one mirror's partitions, and stores in the metadata what
+// must outlive this leader: failures, the count of missed records, and pending log starts.
+//
+// It has its own goroutine, so that no fetch waits for the metadata log. It keeps no queue of
+// changes. Instead it compares what the metadata should say about a partition with what it says,
+// and checks the partition again until the two agree. So a lost proposal is simply made again.
 type recorder struct {
 	source    *source
 	inbox     *inbox
-	unsettled map[*partition]struct{} // they must be looked at again
+	unsettled map[*partition]struct{} // the partitions to check again every recordEvery
 }
 
 func newRecorder(s *source) *recorder {
 	return &recorder{source: s, inbox: newInbox(), unsettled: map[*partition]struct{}{}}
 }
 
-// notify says that a partition's start, findings or record may have changed.
+// notify asks the recorder to check a partition whose log start or stored state may have to change.
 func (r *recorder) notify(p *partition) { r.inbox.put(p) }
 
 func (r *recorder) run(ctx context.Context) {
@@ -65,7 +68,8 @@ func (r *recorder) run(ctx context.Context) {
 	}
 }
 
-// reconcile moves a partition's log start, and returns its record if the image has another.
+// reconcile moves a partition's log start if that is due. It returns the state that the metadata
+// should have for the partition, and whether the stored state differs from it.
 func (r *recorder) reconcile(now time.Time, p *partition) (report metadata.MirrorReport, differs bool) {
 	if p.ended.Load() || !p.fetches {
 		delete(r.unsettled, p)
@@ -96,6 +100,7 @@ func (r *recorder) reconcile(now time.Time, p *partition) (report metadata.Mirro
 	return metadata.MirrorReport{TopicID: p.local.TopicID(), LeaderEpoch: p.epoch, MirrorPartition: want}, want != has
 }
 
+// recordOf builds the state of a partition in the form that the metadata stores.
 func recordOf(index int32, pending mirror.PendingStart, missed int64, f *mirror.Failure) metadata.MirrorPartition {
 	record := metadata.MirrorPartition{Partition: index, Missed: missed}
 	if pending.Offset > 0 {

@@ -18,28 +18,37 @@ import (
 )
 
 const (
-	// firstTrustedEpochs is the first version of Metadata whose leader epochs are right during a
-	// reassignment (KAFKA-9212). With an older source, only the comparison of records finds a loss.
+	// firstTrustedEpochs is the first version of the Metadata request whose leader epochs are correct
+	// during a reassignment (KAFKA-9212). The epochs of an older source are ignored, so that only the
+	// comparison of records can detect a divergence.
 	firstTrustedEpochs = 9
-	// warnEvery bounds the warnings of one mirror.
+	// warnEvery is the shortest time between two warnings about one mirror's partitions.
 	warnEvery = 30 * time.Second
 )
 
-// route is where a partition is at the source.
+// route is a partition's leader at the source, as the source's metadata names it.
 type route struct {
 	broker int32
-	epoch  int32     // -1 if the source has none
+	epoch  int32     // the leader epoch; -1 if the source has none
 	id     uuid.UUID // of the topic; zero if the source has none
 }
 
-// router finds the leaders at the source and gives each partition to a session. It also refreshes
-// the metadata of the others, because a deposed leader may go on answering without records.
+// router finds the leader of each partition at the source, and gives the partition to the fetch
+// session for that leader.
+//
+// A partition is either waiting in the router or held by one session, never both. Sessions do not
+// retry: after any error they hand the partition back, and the router assigns it again after a
+// backoff, with fresh metadata. The router also refreshes the metadata of the partitions that
+// sessions hold, and recalls those whose leader has changed. Waiting for an error would not be
+// enough, because a deposed leader may go on answering fetches without records.
 type router struct {
 	source *source
 	inbox  *inbox // new partitions, and those that sessions hand back
 
-	waiting  map[*partition]time.Time // the time since which the source lacks it; zero if it does not
-	routes   map[*partition]route     // of those that sessions have
+	// waiting has the partitions that no session holds. The value is when the source's metadata first
+	// lacked the partition, or zero if the metadata has it.
+	waiting  map[*partition]time.Time
+	routes   map[*partition]route // of the partitions that sessions hold
 	sessions map[sessionKey]*session
 	warnedAt time.Time
 }
@@ -68,11 +77,12 @@ func (r *router) run(ctx context.Context) {
 			continue
 		}
 		r.route(ctx, due)
-		tick.Sleep(ctx.Done(), firstPause) // the next request serves all that come back meanwhile
+		tick.Sleep(ctx.Done(), firstPause) // partitions handed back meanwhile share the next request
 	}
 }
 
-// due returns the waiting partitions whose pause is over, and when the next one's is.
+// due returns the waiting partitions whose backoff is over, and the time at which the next backoff
+// ends, or latest if that is earlier.
 func (r *router) due(now, latest time.Time) (due []*partition, next time.Time) {
 	next = latest
 	for p := range r.waiting {
@@ -88,6 +98,8 @@ func (r *router) due(now, latest time.Time) (due []*partition, next time.Time) {
 	return due, next
 }
 
+// appendRouted appends the partitions that sessions hold to parts, and forgets those that have
+// ended.
 func (r *router) appendRouted(parts []*partition) []*partition {
 	for p := range r.routes {
 		if p.ended.Load() {
@@ -99,7 +111,8 @@ func (r *router) appendRouted(parts []*partition) []*partition {
 	return parts
 }
 
-// route asks the source where the partitions are.
+// route asks the source for the leaders of parts. It assigns the waiting partitions to sessions,
+// and recalls from their sessions those that have a new leader or are gone.
 func (r *router) route(ctx context.Context, parts []*partition) {
 	leaders, err := r.lookUp(ctx, parts)
 	now := time.Now()
@@ -118,8 +131,8 @@ func (r *router) route(ctx context.Context, parts []*partition) {
 	}
 }
 
-// retryOrFail delays a partition that has no route. It fails once the source has lacked it for so long
-// that stale metadata is no explanation.
+// retryOrFail schedules another attempt for a partition whose leader was not found. If the source
+// has lacked the partition for longer than stale metadata can explain, the partition fails instead.
 func (r *router) retryOrFail(now time.Time, p *partition, err error) {
 	switch since := r.waiting[p]; {
 	case !isGone(err):
@@ -135,7 +148,7 @@ func (r *router) retryOrFail(now time.Time, p *partition, err error) {
 	r.warn(now, p)
 }
 
-// warn logs why a partition keeps failing, unless another one was logged a moment ago.
+// warn logs why a partition keeps failing, unless the mirror has logged a warning within warnEvery.
 func (r *router) warn(now time.Time, p *partition) {
 	if err := p.lastingProblem(); err != nil && now.Sub(r.warnedAt) >= warnEvery {
 		r.warnedAt = now
@@ -144,6 +157,7 @@ func (r *router) warn(now time.Time, p *partition) {
 	}
 }
 
+// assign gives a partition to the session for its leader, and starts that session if it is new.
 func (r *router) assign(ctx context.Context, p *partition, to route) {
 	clients := r.source.clients
 	spread := crc32.ChecksumIEEE([]byte(p.key.topic)) + uint32(p.key.index)
@@ -166,7 +180,7 @@ func (r *router) assign(ctx context.Context, p *partition, to route) {
 type sourceTopic struct {
 	err        error
 	id         uuid.UUID
-	partitions map[int32]route // without those that do not exist
+	partitions map[int32]route // by partition number
 }
 
 type sourceTopics map[string]sourceTopic
@@ -213,7 +227,8 @@ var (
 
 func isGone(err error) bool { return errors.Is(err, errDeleted) || errors.Is(err, errReplaced) }
 
-// find returns a partition's route. failed is the error of the request.
+// find returns a partition's route, or why it has none. failed is the error of the Metadata
+// request, if there was one.
 func (ts sourceTopics) find(p *partition, failed error) (route, error) {
 	t, pinned := ts[p.key.topic], p.topic.view.Load().mirrored.SourceID
 	to, exists := t.partitions[p.key.index]

@@ -14,35 +14,45 @@ import (
 )
 
 const (
-	// fetchWait is how long the source may hold a fetch. A partition that joins waits as long.
+	// fetchWait is how long the source may hold a fetch while it has no records. A partition that
+	// joins the session may have to wait that long for its first fetch.
 	fetchWait = 500 * time.Millisecond
-	// blockedWait replaces it while a partition waits for its followers.
+	// blockedWait replaces fetchWait while a partition of the session cannot be fetched yet, as when
+	// its local log refuses appends until its followers catch up.
 	blockedWait = 5 * time.Millisecond
-	// maxBlockedTime is how long it may do so before it goes back to the router, which shows the
-	// reason.
+	// maxBlockedTime is how long a local log may refuse appends before its partition is handed back to
+	// the router. That counts as a failed attempt, so the status comes to show the reason.
 	maxBlockedTime = 250 * time.Millisecond
 )
 
-// sessionKey names a session.
+// sessionKey identifies a session by the source's broker and the client that connects to it.
 type sessionKey struct {
 	broker int32
 	client int
-	byName bool // the source has no topic ids
+	byName bool // fetches name the topics, because the topics have no ids
 }
 
-// session copies the partitions of one lane. Each round looks only at those in todo.
+// session copies the partitions that one broker of the source leads, in one goroutine and with one
+// fetch session (KIP-227).
+//
+// Each round verifies the local logs of newly assigned partitions against the source, sends one
+// fetch, and appends what arrives. The source remembers each partition's last request, so a fetch
+// names only the partitions whose request has changed, and a round visits only the entries in todo.
+// An idle partition therefore costs nothing. An error of one partition hands that partition back to
+// the router, and an error of a whole request hands back all of them.
 type session struct {
 	source     *source
 	sessionKey sessionKey
 	client     *kgo.Client
-	inbox      *inbox // partitions that join, or may have to leave
-	// answeredAt is when the last fetch that the source answered was sent.
+	inbox      *inbox // partitions that join the session, or may have to leave it
+	// answeredAt is the time at which the session sent the latest fetch that the source has answered.
 	answeredAt atomic.Pointer[time.Time]
 
 	entries map[key]*entry
 	names   map[uuid.UUID]string
-	todo    map[*entry]struct{} // their next request may differ from the one that the source has
-	// starved got no records although the source has some, since the given time; see probe.
+	todo    map[*entry]struct{} // the entries whose request may have changed since the last fetch
+	// starved has the compacted partitions that have received no records since the given time,
+	// although the source's end is ahead of them; see probe.
 	starved map[*entry]time.Time
 	remote  remoteSession
 }
@@ -51,10 +61,10 @@ type session struct {
 type entry struct {
 	*partition
 	id           uuid.UUID
-	request      mirror.Request // the last one sent
-	listed       bool           // the source's side of the session has request
+	request      mirror.Request // the last request that was sent for the partition
+	listed       bool           // the source's fetch session has the partition, with this request
 	blockedSince time.Time
-	seenStart    int64 // the source's log start that the recorder was told of
+	seenStart    int64 // the source's log start when the recorder was last notified
 }
 
 func newSession(s *source, k sessionKey) *session {
@@ -88,7 +98,8 @@ func (s *session) run(ctx context.Context) {
 
 var errMoved = errors.New("the partition has moved at the source")
 
-// admit takes in new partitions, and lets go of those that have ended or moved.
+// admit adds the partitions that the router has assigned, and removes those that have ended or
+// whose leader has changed.
 func (s *session) admit() {
 	for p := range s.inbox.take() {
 		e := s.entries[p.key]
@@ -98,11 +109,12 @@ func (s *session) admit() {
 		case has && p.moved.Load():
 			s.handBack(e, errMoved)
 		case !has && !p.ended.Load() && p.session.Load() == s:
-			if e != nil { // of an earlier local epoch
+			if e != nil { // the same partition, from an earlier local leader epoch
 				s.remove(e)
 			}
 			e = &entry{partition: p, id: p.sourceID()}
-			if id, ok := s.remote.forget[p.key]; ok && id != e.id { // one request cannot drop and add a name
+			// One fetch cannot both remove a topic and add another of the same name.
+			if id, ok := s.remote.forget[p.key]; ok && id != e.id {
 				s.remote.restart()
 			}
 			s.entries[p.key], s.names[e.id], s.todo[e] = e, p.key.topic, struct{}{}
@@ -118,13 +130,15 @@ func (s *session) remove(e *entry) {
 	e.release()
 }
 
+// handBack returns a partition to the router, which tries it again after a backoff.
 func (s *session) handBack(e *entry, err error) {
 	s.remove(e)
 	e.backOff(time.Now(), err)
 	s.source.router.inbox.put(e.partition)
 }
 
-// logOf returns a partition's log, or hands the partition back.
+// logOf returns a partition's local log. If the log is not available, it hands the partition back
+// to the router and returns false.
 func (s *session) logOf(e *entry) (*localLog, bool) {
 	log, err := e.log()
 	if err != nil {
@@ -133,13 +147,15 @@ func (s *session) logOf(e *entry) (*localLog, bool) {
 	return log, err == nil
 }
 
+// unlist makes the next fetch remove a partition from the source's fetch session.
 func (s *session) unlist(e *entry) {
 	if e.listed {
 		e.listed, s.remote.forget[e.key] = false, e.id
 	}
 }
 
-// round sends the checks that are due, and one fetch. An error concerns the whole session.
+// round waits for the rate limit, and then sends the checks and probes that are due, and one fetch.
+// It returns only errors that concern the whole session.
 func (s *session) round(ctx context.Context) error {
 	if err := s.source.set.throttle.Wait(ctx, 0); err != nil {
 		return err
@@ -155,7 +171,7 @@ func (s *session) round(ctx context.Context) error {
 	if len(s.todo) > 0 {
 		wait = blockedWait
 	}
-	if len(s.todo) == len(s.entries) { // nothing is listed
+	if len(s.todo) == len(s.entries) { // no partition can be fetched now
 		s.remote.restart()
 		tick.Sleep(ctx.Done(), blockedWait)
 		return nil
@@ -163,8 +179,9 @@ func (s *session) round(ctx context.Context) error {
 	return s.fetch(ctx, changed, wait)
 }
 
-// plan lists the partitions in todo that can be fetched, and returns those with a new request. The
-// others are taken out of the source's session and stay in todo.
+// plan decides which entries in todo take part in the next fetch, and returns those whose request
+// has changed. An entry that needs a check, or whose local log refuses appends, is removed from the
+// source's fetch session and stays in todo.
 func (s *session) plan(now time.Time) (changed []*entry) {
 	for e := range s.todo {
 		log, ok := s.logOf(e)
@@ -191,7 +208,8 @@ func (s *session) plan(now time.Time) (changed []*entry) {
 	return changed
 }
 
-// take executes a step. It returns false if the partition has left the session.
+// applyStep does what the follower has decided: it appends the batches, and fails the partition or
+// hands it back if need be. It returns false if the partition has left the session.
 func (s *session) applyStep(e *entry, step mirror.Step, log *localLog) bool {
 	s.todo[e] = struct{}{}
 	var err error

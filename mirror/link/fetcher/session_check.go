@@ -18,16 +18,18 @@ import (
 // The timestamps with which ListOffsets asks for the log start and the high watermark.
 const earliest, latest = -2, -1
 
-// answer collects the three responses of one partition's check.
+// answer collects the responses to one partition's check: the end of its leader epoch, the log
+// start and the high watermark.
 type answer struct {
 	mirror.CheckResponse
-	missing int // responses
+	missing int // how many responses have not arrived
 	err     error
 }
 
 type answers map[key]*answer
 
-// got counts a response. It returns nil for a partition that was not asked for.
+// got counts one response for a partition, keeps its error code, and returns the partition's
+// answer. It returns nil for a partition that was not asked about.
 func (as answers) got(k key, code int16) *answer {
 	a := as[k]
 	if a != nil {
@@ -36,7 +38,8 @@ func (as answers) got(k key, code int16) *answer {
 	return a
 }
 
-// check sends the checks of all partitions that need one, in three requests.
+// check verifies the local logs of all partitions that need it against the source. One
+// OffsetForLeaderEpoch and two ListOffsets requests serve all of them.
 func (s *session) check(ctx context.Context) error {
 	var due []*entry
 	for e := range s.todo {
@@ -66,6 +69,8 @@ func (s *session) check(ctx context.Context) error {
 	return nil
 }
 
+// checked passes the source's complete answer to the partition's follower, and applies its
+// decision.
 func (s *session) checked(e *entry, a *answer) {
 	if a.err == nil && (a.missing != 0 || a.Start < 0 || a.End < 0) {
 		a.err = errors.New("its response is incomplete")

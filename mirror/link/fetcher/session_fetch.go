@@ -15,25 +15,31 @@ import (
 	"github.com/karstlog/karst/mirror"
 )
 
-// A fetch that may wait at the source must hold no memory that others need, and the size of a
-// response is known only when it has arrived. So there are two kinds. A session that keeps up asks
-// for little, and is charged for what arrives. One that is behind first claims a large response,
-// and asks the source not to wait.
+// Fetch responses count against the broker's memory budget. A fetch that waits at the source must
+// not hold memory that others need meanwhile, but the size of a response is known only when it has
+// arrived. So there are two kinds of fetch. A session that keeps up asks for smallFetchBytes, may
+// wait at the source, and is charged for the response when it arrives. A session that is behind
+// first reserves up to largeFetchBytes, and asks the source to answer without waiting, so that it
+// holds the reservation only briefly.
 const (
 	smallFetchBytes = 256 << 10
 	largeFetchBytes = 4 << 20
 	// lastNamedFetch is the last version of Fetch that has topic names instead of ids (KIP-516).
 	lastNamedFetch = 12
 
+	// probeAfter is how long a partition must have been starved before it is probed.
 	probeAfter = time.Second
-	maxProbes  = 16 // in one round
+	maxProbes  = 16 // the most probes in one round of a session
 )
 
-// remoteSession is the source's side of a fetch session (KIP-227).
+// remoteSession tracks the state that the source keeps for a fetch session (KIP-227).
 type remoteSession struct {
-	id, epoch int32 // epoch 0 lists every partition, and replaces the session id if there is one
-	forget    map[key]uuid.UUID
-	behind    bool // the last response was large
+	// A fetch with epoch 0 names every partition and opens a new session. It also closes the session
+	// id, unless id is 0.
+	id, epoch int32
+	// forget has the partitions that the next fetch removes from the session, with their topic ids.
+	forget map[key]uuid.UUID
+	behind bool // the last response was large, so the source probably has more
 }
 
 func (r *remoteSession) restart() {
@@ -41,7 +47,8 @@ func (r *remoteSession) restart() {
 	clear(r.forget)
 }
 
-// advance follows a response. The source answers with id 0 while it has no room for a session.
+// advance moves to the next epoch after a response with the given session id. The id is 0 if the
+// source has no room for a session, and then the next fetch names every partition again.
 func (r *remoteSession) advance(id int32) {
 	clear(r.forget)
 	r.id, r.epoch = id, r.epoch%math.MaxInt32+1
@@ -78,17 +85,18 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 	s.remote.advance(resp.SessionID)
 	s.remote.behind = size >= smallFetchBytes/2
 	s.handle(resp, false)
-	if resp.ThrottleMillis == 0 { // a throttled response is empty, whatever has changed
+	if resp.ThrottleMillis == 0 { // a throttled response is empty even if partitions have changed
 		s.answeredAt.Store(&sentAt)
 	}
 	return nil
 }
 
-// fetchBytes is the size of the next response. Under a throttle it lasts a quarter of a second.
+// fetchBytes returns the size limit for the next fetch response. Under a rate limit, that is at
+// most the bytes that are allowed in a quarter of a second.
 func (s *Set) fetchBytes(behind bool) int32 {
 	size := int64(smallFetchBytes)
 	if behind {
-		size = min(largeFetchBytes, s.o.Memory.Size()/4) // a slow source leaves room for others
+		size = min(largeFetchBytes, s.o.Memory.Size()/4) // so that one slow source cannot hold all the memory
 	}
 	return int32(max(1, min(size, s.rate.Load()/4)))
 }
@@ -123,7 +131,8 @@ func (s *session) forgotten() (topics []kmsg.FetchRequestForgottenTopic) {
 	return topics
 }
 
-// fetchRequest returns a fetch that has no session and does not wait.
+// fetchRequest returns a fetch for entries that uses no fetch session and does not wait for
+// records.
 func fetchRequest(entries []*entry, maxBytes int32) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.ReplicaID, req.SessionEpoch, req.MinBytes, req.MaxBytes = -1, -1, 1, maxBytes
@@ -140,12 +149,14 @@ func fetchRequest(entries []*entry, maxBytes int32) *kmsg.FetchRequest {
 	return req
 }
 
-// namedFetch is a fetch for a source whose brokers know topic ids while its topics have none.
+// namedFetch caps the version of a fetch so that it names topics and does not use their ids. That
+// is for a source whose brokers support topic ids while its topics have none.
 type namedFetch struct{ *kmsg.FetchRequest }
 
 func (namedFetch) MaxVersion() int16 { return lastNamedFetch }
 
-// send returns a response and the bytes of its records, which it charges to the throttle.
+// send sends a fetch, and returns the response and the size of its records in bytes. It charges
+// those bytes to the rate limit.
 func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.FetchResponse, int, error) {
 	var sent kmsg.Request = req
 	if s.sessionKey.byName {
@@ -169,6 +180,7 @@ func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.Fetch
 	return resp, size, nil
 }
 
+// handle passes each partition of a response to fetched. alone is mirror.FetchResponse.Alone.
 func (s *session) handle(resp *kmsg.FetchResponse, alone bool) {
 	for _, t := range resp.Topics {
 		if resp.Version > lastNamedFetch {
@@ -185,7 +197,7 @@ func (s *session) handle(resp *kmsg.FetchResponse, alone bool) {
 }
 
 func (s *session) fetched(e *entry, p *kmsg.FetchResponseTopicPartition, alone bool) {
-	if e.ended.Load() { // it may have been paused while the fetch waited
+	if e.ended.Load() { // the partition may have been paused while the fetch waited
 		s.remove(e)
 		return
 	}
@@ -206,14 +218,14 @@ func (s *session) fetched(e *entry, p *kmsg.FetchResponseTopicPartition, alone b
 	var step mirror.Step
 	var behind bool
 	e.withFollower(func(f *mirror.Follower) { step, behind = f.Fetched(now, r, log), f.Behind(log.state) })
-	if r.OutOfRange { // the pause keeps a source that goes on saying so from being asked in a loop
+	if r.OutOfRange { // back off, in case the source keeps refusing the offset
 		step.Wait = fmt.Errorf("fetch offset %d from the source: %w", r.To.From, err)
 	}
 	if !s.applyStep(e, step, log) {
 		return
 	}
-	// After an error the copy's last batch is fetched again. That proves nothing about the next
-	// one.
+	// After an error, the last copied batch is fetched again for comparison. Receiving only that batch
+	// does not end the backoff, because the next batch may be the one that fails.
 	if onlyOld := len(r.Records) > 0 && len(step.Batches) == 0; !onlyOld || !behind {
 		e.succeeded()
 	}
@@ -229,8 +241,13 @@ func (s *session) fetched(e *entry, p *kmsg.FetchResponseTopicPartition, alone b
 	}
 }
 
-// probe fetches starved partitions one by one. Others may have filled the responses, or compaction
-// has left nothing up to the source's end. Only a fetch of one partition tells the two apart.
+// probe fetches each starved partition in a request of its own.
+//
+// A compacted partition can get no records although the source's end is ahead, for two reasons.
+// Other partitions may have filled the responses, and then the records are still to come. Or
+// compaction has removed every batch up to the source's end, and then the copy must fill the gap or
+// it never catches up. A broker always returns a batch, if it has one, to a fetch of a single
+// partition, so only such a fetch tells the two cases apart.
 func (s *session) probe(ctx context.Context) error {
 	now, probes := time.Now(), 0
 	for e, since := range s.starved {
@@ -252,9 +269,10 @@ func (s *session) probe(ctx context.Context) error {
 	return nil
 }
 
-// onSourceDisk reports whether the offset just fetched is known not to be in tiered storage,
-// whose slowness also gives empty responses. The copy is still compacted for a while after the
-// source has changed from compaction to tiering.
+// onSourceDisk reports whether the offset that was just fetched is known to be on the source's
+// disks and not only in its tiered storage. A slow read from tiered storage gives an empty response
+// too. Compacted topics are not tiered, but after the source has changed a topic from compaction to
+// tiering, the copy stays compacted for a while.
 func (s *session) onSourceDisk(ctx context.Context, e *entry) bool {
 	const earliestLocal, firstVersionWithLocal = -4, 8
 	req := kmsg.NewPtrListOffsetsRequest()

@@ -4,14 +4,15 @@
 // It fetches as a plain consumer at read_uncommitted, with one fetch session (KIP-227) for each
 // broker of a source, so an idle partition costs nothing. A partition belongs to one goroutine at a
 // time. The router finds its leader at the source and gives it to that broker's session. After any
-// error the session hands it back, and the router tries again after a pause. So one failing
-// partition holds up no other, and every way back begins with fresh metadata and a check.
+// error the session hands the partition back, and the router tries again after a pause. So one
+// failing partition holds up no other, and every retry begins with fresh metadata and a check of
+// the local log against the source.
 //
-//	set.go        follows the image: which partitions are led here, and for which mirror
+//	set.go        follows the local metadata: which mirrored partitions this broker leads
 //	source.go     one mirror's clients and goroutines
-//	router.go     the source's metadata
-//	session*.go   checks and fetches
-//	recorder.go   log starts, and what must be stored in the image
+//	router.go     finds the leaders at the source
+//	session*.go   checks the local logs against the source, and fetches
+//	recorder.go   moves log starts, and stores failures in the metadata
 //	partition.go  one partition's state
 package fetcher
 
@@ -44,27 +45,29 @@ type Options struct {
 	Failures  *failing.Tracker
 }
 
-// Set is the fetchers of all mirrors on this broker. Without a mirror it only waits for images.
+// Set runs the fetchers of all mirrors on this broker. Without a mirror it only waits for changes
+// of the metadata.
 type Set struct {
 	o        Options
 	throttle pace.Pacer   // mirror.replication.throttled.rate, for all mirrors together
-	rate     atomic.Int64 // the same, in bytes per second
+	rate     atomic.Int64 // the throttle's rate, in bytes per second
 	settings config.Mirror
 
 	mu struct {
 		sync.Mutex
-		sources map[string]*source // by the mirror's name; only Run changes it
+		sources map[string]*source // by the mirror's name; only Run changes the map
 	}
 }
 
-// New starts nothing; Run does.
+// New returns a Set that does nothing until Run is called.
 func New(o Options) *Set {
 	s := &Set{o: o, throttle: pace.Pacer{Burst: 100 * time.Millisecond}}
 	s.mu.sources = map[string]*source{}
 	return s
 }
 
-// Run copies until ctx ends.
+// Run follows the metadata, and copies into the mirrored partitions that this broker leads, until
+// ctx ends.
 func (s *Set) Run(ctx context.Context) error {
 	defer func() {
 		for name := range s.mu.sources {
@@ -88,7 +91,8 @@ func (s *Set) Run(ctx context.Context) error {
 	}
 }
 
-// apply starts, updates and stops the sources.
+// apply keeps one running source for each mirror of which this broker leads a partition. It
+// restarts the source of a mirror whose settings have changed.
 func (s *Set) apply(ctx context.Context, im *metadata.Image) {
 	s.settings = config.MirrorOf(s.o.Replicas.Layers(im, ""))
 	s.throttle.SetRate(float64(s.settings.ThrottledRate))
@@ -125,7 +129,7 @@ func (s *Set) stop(name string) {
 	src.stop()
 }
 
-// ledTopics returns the mirror's topics of which this broker copies a partition.
+// ledTopics returns the mirror's topics that have a partition which this broker leads and copies.
 func (s *Set) ledTopics(im *metadata.Image, m *metadata.Mirror) (topics []topicView) {
 	for mt := range m.Topics() {
 		t, ok := im.TopicByID(mt.ID)
@@ -141,8 +145,8 @@ func (s *Set) leadsCopy(p metadata.Partition) bool {
 	return p.Leader == s.o.Self && p.Copying.TakesBatches()
 }
 
-// Progress describes the partitions of a mirror that this broker leads, by topic and number. A
-// partition whose leadership has only just begun, or that is offline, is missing.
+// Progress reports on the partitions of a mirror that this broker leads, sorted by topic and
+// number. It leaves out a partition that is offline or whose leadership has only just begun.
 func (s *Set) Progress(name string) []mirror.Progress {
 	s.mu.Lock()
 	src := s.mu.sources[name]

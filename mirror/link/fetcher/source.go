@@ -21,28 +21,29 @@ import (
 const (
 	// requestTimeout is how long a broker of the source may take to answer, as request.timeout.ms.
 	requestTimeout = 30 * time.Second
-	// maxResponseBytes admits any batch that a source can hold: a fetch brings its first one whole.
+	// maxResponseBytes is large enough for any batch that a source can hold. A fetch response has its
+	// first batch in full, whatever size was asked for.
 	maxResponseBytes = 1 << 30
-	// minGrace is the shortest time for which a source's metadata must show a loss before it
-	// counts.
+	// minGrace is the shortest grace period; see source.grace.
 	minGrace = 2 * time.Second
 )
 
-// source is one mirror on this broker. It is replaced when the mirror's settings change.
+// source has this broker's clients and goroutines for the source cluster of one mirror. It is
+// replaced when the mirror's settings change.
 type source struct {
 	set          *Set
 	name         string
 	clusterID    string
-	rawSettings  map[string]string // the mirror's settings
-	settings     config.Mirror     // its read-only fields
+	rawSettings  map[string]string // the mirror's settings as the metadata stores them
+	settings     config.Mirror     // the broker's settings; only those fixed at startup are used
 	followsStart bool
 	logger       *slog.Logger
 
 	router     *router
 	recorder   *recorder
-	connectErr error // why there are no clients
-	// clients has one for each of mirror.num.replica.fetchers, because a client has one connection
-	// for fetches to a broker.
+	connectErr error // why the clients could not be created; nil if they were
+	// clients has mirror.num.replica.fetchers entries. More connections need more clients, because a
+	// client keeps only one fetch connection to each broker.
 	clients []*kgo.Client
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -50,15 +51,15 @@ type source struct {
 
 	mu struct {
 		sync.Mutex
-		topics map[string]*topic // only Set.Run changes it and its topics' partitions
+		topics map[string]*topic // by name; only Set.Run changes this map and each topic's parts
 	}
 }
 
-// topicView is a topic in the newest image.
+// topicView is a mirrored topic as the newest metadata image describes it.
 type topicView struct {
 	local    *metadata.Topic
 	mirrored *metadata.MirrorTopic
-	fetches  bool // it is not paused
+	fetches  bool // neither the topic nor its mirror is paused
 }
 
 type topic struct {
@@ -125,7 +126,8 @@ func (s *source) stop() {
 	s.running.Wait()
 }
 
-// grace is how long the source's metadata may be stale.
+// grace is how long the source's metadata may be stale. A missing topic or a leader epoch that is
+// too old fails a partition only after it has lasted that long.
 func (s *source) grace() time.Duration { return max(s.settings.Refresh, minGrace) }
 
 func (s *source) startRules(p *partition) mirror.StartRules {
@@ -135,7 +137,7 @@ func (s *source) startRules(p *partition) mirror.StartRules {
 	return mirror.StartRules{Follows: s.followsStart, Delay: s.settings.DeleteDelay}
 }
 
-// update takes the topics of a new image.
+// update brings the source's topics and partitions in line with a new metadata image.
 func (s *source) update(views []topicView) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -161,7 +163,9 @@ func (s *source) update(views []topicView) {
 	}
 }
 
-// updatePartitionsLocked replaces each partition whose leadership, pause or failure has changed.
+// updatePartitionsLocked creates the state of each partition that this broker now leads. It
+// replaces the state if the local leader epoch has changed, or if the partition was paused,
+// resumed, failed or recovered.
 func (s *source) updatePartitionsLocked(t *topic, v *topicView) {
 	for i, meta := range v.local.Partitions {
 		index := int32(i)
@@ -179,7 +183,7 @@ func (s *source) updatePartitionsLocked(t *topic, v *topicView) {
 			continue
 		}
 		local, err := s.set.o.Replicas.ByID(v.local.ID, index)
-		if err != nil { // the replicas are at a newer image, which comes next
+		if err != nil { // the replicas have applied a newer image, which update gets next
 			continue
 		}
 		p := newPartition(s, t, local, meta.LeaderEpoch)
@@ -199,7 +203,8 @@ func (s *source) partitions() (all []*partition) {
 	return all
 }
 
-// inbox passes partitions to a goroutine without blocking. It holds each at most once.
+// inbox is a queue that passes partitions to a goroutine without blocking the sender. It holds each
+// partition at most once.
 type inbox struct {
 	wake chan struct{}
 	mu   struct {

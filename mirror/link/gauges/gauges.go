@@ -36,7 +36,8 @@ var (
 	late    = desc("late_records", "Offsets written at the source after the cut-over.", "topic")
 )
 
-// Collector is a function that returns the mirrors to report: none, on all brokers but one.
+// Collector is a Prometheus collector made from a function that returns the status of the mirrors.
+// The function should return none on every broker but the one that reports them.
 type Collector func(context.Context) []private.Mirror
 
 // Describe implements prometheus.Collector.
@@ -65,7 +66,7 @@ func (status Collector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// gauge reports a value of one mirror, unless it is negative.
+// gauge reports one value of a mirror. It drops a negative value, which stands for "unknown".
 type gauge func(d *prometheus.Desc, value float64, labels ...string)
 
 func (g gauge) mirror(m private.Mirror) {
