@@ -261,6 +261,7 @@ func TestFailoverNeedsNoSource(t *testing.T) {
 }
 
 func TestRecoverGivesUpWhatTheSourceHasLost(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		lose func(*linktest.State)
 		from int64

@@ -69,6 +69,7 @@ func TestFreezeWithoutPermissionIsRefusedAtOnce(t *testing.T) {
 }
 
 func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		settings map[string]string
 		oldKafka bool // it lacks IncrementalAlterConfigs

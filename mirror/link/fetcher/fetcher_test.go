@@ -260,6 +260,7 @@ func TestRateLimitBoundsTheSizeOfFetches(t *testing.T) {
 }
 
 func TestMissingPermissionIsShownUntilItIsGranted(t *testing.T) {
+	t.Parallel()
 	for _, op := range []kmsg.ACLOperation{kmsg.ACLOperationRead, kmsg.ACLOperationDescribe} {
 		t.Run(op.String(), func(t *testing.T) {
 			r := newRig(t, nil, nil)
