@@ -95,7 +95,7 @@ func TestBackReplacesOnlyTheMarkThatARunKnows(t *testing.T) {
 			t.Errorf("request %d leaves %+v", i, got)
 		}
 	}
-	r.refuses(store(none, private.BackMark{Partition: 2}), "one partition that exists")
+	r.refuses(store(none, private.BackMark{Partition: 2}), "an existing partition")
 	r.step(private.BackRequest{Step: private.BackCancel})
 	r.refuses(store(first, second), "cancelled")
 	if got := r.step(private.BackRequest{Step: private.BackBegin}).Mark; got != first {
