@@ -140,10 +140,7 @@ func targetTopic(im *metadata.Image, name string, tp group.TopicPartition) *meta
 		return restoredTarget(im, t)
 	}
 	m, mt, ok := metadata.MirrorsOf(im).Of(t)
-	if !ok || m.Name != name || !mt.State.Fetches() {
-		return nil
-	}
-	if mt.Partition(tp.Partition).Cause != 0 {
+	if !ok || m.Name != name || !mt.State.Fetches() || mt.Partition(tp.Partition).Cause != 0 {
 		return nil
 	}
 	return t
