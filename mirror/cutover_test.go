@@ -57,7 +57,7 @@ func TestCutoverWaitsForEachCondition(t *testing.T) {
 		"stop its producers":    func(_ *Look, e *SourceEnd, _ *Progress) { e.Stable, e.HighWatermark = 11, 11 },
 		"transaction is open":   func(_ *Look, e *SourceEnd, _ *Progress) { e.Stable = 9 },
 		"not replicated":        func(_ *Look, e *SourceEnd, _ *Progress) { e.End = 11 },
-		"does not report":         func(_ *Look, e *SourceEnd, _ *Progress) { e.Known = false },
+		"does not report":       func(_ *Look, e *SourceEnd, _ *Progress) { e.Known = false },
 		"does not show":         func(l *Look, _ *SourceEnd, _ *Progress) { l.Ends = nil },
 		"source's 2 partitions": func(l *Look, e *SourceEnd, _ *Progress) { l.Ends["a"] = []SourceEnd{*e, {}} },
 		"does not answer":       func(l *Look, _ *SourceEnd, _ *Progress) { l.Progress = Progresses{} },
