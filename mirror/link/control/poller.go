@@ -23,37 +23,41 @@ const (
 	// pollTimeout bounds one round of requests to a source, which may have thousands of topics. Each
 	// request has the client's own timeout.
 	pollTimeout = 5 * time.Minute
-	// restFactor keeps a source that is slow to describe its topics from doing nothing else: the
-	// pause after a poll is at least so many times as long as the poll.
-	restFactor = 4
+	// pollPauseFactor keeps polls from overloading a source that is slow to describe its topics: the
+	// pause after a poll is at least this many times as long as the poll took.
+	pollPauseFactor = 4
 )
 
-// poller is the controller's work for one mirror with one set of settings. One goroutine follows
-// the topics and carries out cut-overs, so that a freeze and its thaw cannot cross. Another copies
-// group offsets, ACLs and quotas, which can take long at a large source.
+// poller is the controller's work for one mirror. It is replaced when the mirror's settings change.
+//
+// Its main goroutine follows the source's topics and carries out cut-overs. One goroutine does all
+// of that, so that a freeze of the source and its thaw cannot overtake each other. A second
+// goroutine copies group offsets, ACLs and quotas, which can take long at a large source. All that
+// must survive is in the metadata, so the poller of a new controller starts from nothing.
 type poller struct {
 	s      *Service
 	name   string
-	head   metadata.MirrorHead // as it was at the start; only SourceID and Settings still hold
+	head   metadata.MirrorHead // from the poller's start; only SourceID and Settings stay current
 	log    *slog.Logger
 	copier *extras.Copier
 	source *source
 	stop   func()
-	due    time.Time // of the next refresh; only the main goroutine uses it
+	due    time.Time // when the next refresh is due; only the main goroutine uses it
 	// changed and groupsChanged wake the two goroutines when the mirror has changed.
 	changed, groupsChanged chan struct{}
-	// copying lasts while the poller runs and the mirror fetches; thawing, while it has a freeze to
-	// lift.
+	// copying and thawing tell the tracker of failures for how long a reported failure matters:
+	// copying while the mirror fetches, and thawing while it has a freeze to lift. Both end with the
+	// poller.
 	copying, thawing failing.Owner
 
 	mu struct {
 		sync.Mutex
-		polledAt         time.Time
-		sourceError      string
-		extrasError      string
-		refused, skipped []private.MirrorNote
-		waiting          []private.MirrorNote
-		late             map[string]int64
+		polledAt          time.Time
+		sourceError       string
+		groupsAccessError string
+		refused, skipped  []private.MirrorNote
+		waiting           []private.MirrorNote
+		late              map[string]int64
 	}
 }
 
@@ -84,14 +88,14 @@ func (p *poller) run(ctx context.Context) {
 	defer p.source.client.Close()
 	var groups sync.WaitGroup
 	defer groups.Wait()
-	groups.Go(func() { p.runExtras(ctx) })
-	cutovers := cutovers{poller: p, frozenAt: map[string]time.Time{}, described: map[time.Time]bool{}}
+	groups.Go(func() { p.copyGroupsAndAccess(ctx) })
+	cutovers := cutovers{poller: p, frozenAt: map[string]time.Time{}, polledFor: map[time.Time]bool{}}
 	for ctx.Err() == nil {
 		m, exists := p.current()
 		if !exists {
 			return
 		}
-		p.holdFailed(ctx, m)
+		p.suspendCleanupOfFailed(ctx, m)
 		waits := cutovers.advance(ctx)
 		if !time.Now().Before(p.due) {
 			p.due = time.Now().Add(p.s.o.Config.Refresh)
@@ -103,17 +107,17 @@ func (p *poller) run(ctx context.Context) {
 		case m.State.Fetches() || len(mirror.Watched(m, p.s.o.Wall()))+len(mirror.ToThaw(m)) > 0:
 			tick.SleepOr(ctx.Done(), p.changed, time.Until(p.due))
 		default:
-			await(ctx, p.changed)
+			waitForNotice(ctx, p.changed)
 			p.due = time.Time{}
 		}
 	}
 }
 
-// runWithoutSource is for a controller that cannot open the mirror's secrets. A cut-over must still
-// end at its deadline.
+// runWithoutSource replaces the main loop if no client can be created, as when this controller
+// cannot decrypt the mirror's secrets. A cut-over must still time out at its deadline.
 func (p *poller) runWithoutSource(ctx context.Context, reason error) {
 	for m, exists := p.current(); exists && ctx.Err() == nil; m, exists = p.current() {
-		p.holdFailed(ctx, m)
+		p.suspendCleanupOfFailed(ctx, m)
 		for _, t := range mirror.Cutovers(p.s.o.Quorum.Image(), m) {
 			p.setWaiting([]private.MirrorNote{{Text: reason.Error()}})
 			if expired(t) {
@@ -124,7 +128,7 @@ func (p *poller) runWithoutSource(ctx context.Context, reason error) {
 	}
 }
 
-func await(ctx context.Context, c <-chan struct{}) {
+func waitForNotice(ctx context.Context, c <-chan struct{}) {
 	select {
 	case <-ctx.Done():
 	case <-c:
@@ -135,8 +139,8 @@ func (p *poller) current() (*metadata.Mirror, bool) {
 	return metadata.MirrorsOf(p.s.o.Quorum.Image()).Get(p.name)
 }
 
-// holdFailed stops retention and compaction on the partitions that have failed.
-func (p *poller) holdFailed(ctx context.Context, m *metadata.Mirror) {
+// suspendCleanupOfFailed stops retention and compaction on the partitions that have failed.
+func (p *poller) suspendCleanupOfFailed(ctx context.Context, m *metadata.Mirror) {
 	var err error
 	if !mirror.Roles(p.s.o.Quorum.Image(), m).IsEmpty() {
 		err = p.s.change(ctx, p.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
@@ -149,23 +153,25 @@ func (p *poller) holdFailed(ctx context.Context, m *metadata.Mirror) {
 	}
 }
 
-// refresh follows the source's topics, and watches those that were cut over.
+// refresh polls the source for changes of its topics, and checks the topics that were cut over for
+// late writes.
 func (p *poller) refresh(ctx context.Context, m *metadata.Mirror) {
 	limit := time.Now().Add(pollTimeout)
-	for _, t := range mirror.Cutovers(p.s.o.Quorum.Image(), m) { // a silent source must not delay their end
+	// A source that does not answer must not keep a cut-over from timing out.
+	for _, t := range mirror.Cutovers(p.s.o.Quorum.Image(), m) {
 		limit = slices.MinFunc([]time.Time{limit, deadline(t).Add(time.Second)}, time.Time.Compare)
 	}
 	ctx, cancel := context.WithDeadline(ctx, limit)
 	defer cancel()
 	if m.State.Fetches() {
-		_ = p.poll(ctx, m) // it has recorded the error
+		_ = p.poll(ctx, m) // poll has put the error into the status
 	}
 	if watched := mirror.Watched(m, p.s.o.Wall()); len(watched) > 0 {
-		p.watch(ctx, m, watched)
+		p.countLateRecords(ctx, m, watched)
 	}
 }
 
-// poll applies the differences between the source and the mirror.
+// poll reads the source's topics and their settings, and applies what differs here.
 func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 	began := time.Now()
 	l, err := p.source.list(ctx, m, false)
@@ -177,9 +183,9 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 		d, err = p.s.follow(ctx, p.name, l.topics, false)
 	}
 	if err == nil {
-		p.due = time.Now().Add(max(p.s.o.Config.Refresh, restFactor*time.Since(began)))
+		p.due = time.Now().Add(max(p.s.o.Config.Refresh, pollPauseFactor*time.Since(began)))
 		p.mu.Lock()
-		p.mu.refused, p.mu.skipped = explained(d.Refused), d.Skipped
+		p.mu.refused, p.mu.skipped = refusalNotes(d.Refused), d.Skipped
 		p.mu.Unlock()
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
@@ -188,8 +194,8 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 	return err
 }
 
-// explained makes sentences of the reasons why topics are refused.
-func explained(refused []private.MirrorNote) (notes []private.MirrorNote) {
+// refusalNotes turns each reason why a topic cannot be copied into a sentence that names the topic.
+func refusalNotes(refused []private.MirrorNote) (notes []private.MirrorNote) {
 	for _, r := range refused {
 		r.Text = fmt.Sprintf("topic %s cannot be copied: %s", r.Topic, r.Text)
 		notes = append(notes, r)
@@ -197,7 +203,7 @@ func explained(refused []private.MirrorNote) (notes []private.MirrorNote) {
 	return notes
 }
 
-// polled records the outcome of a poll, and logs when it differs from the last.
+// polled keeps the outcome of a poll for the status, and logs when polls begin or cease to fail.
 func (p *poller) polled(err error) {
 	p.mu.Lock()
 	failed := p.mu.sourceError != ""
@@ -227,15 +233,15 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-// watch looks for records that the source has taken after the cut-over. An unreachable source is no
-// error here: it is meant to be shut down.
-func (p *poller) watch(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) {
+// countLateRecords counts the records that were written at the source after the cut-over of topics.
+// An unreachable source is no error here, because the source is expected to be shut down.
+func (p *poller) countLateRecords(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) {
 	l, err := p.source.list(ctx, m, false)
 	if err != nil {
 		return
 	}
-	ends := p.source.ends(ctx, l.originals(topics))
-	if now, exists := p.current(); !exists || now.Version != m.Version { // the writes may be those of `back`
+	ends := p.source.ends(ctx, l.sourcesOf(topics))
+	if now, exists := p.current(); !exists || now.Version != m.Version { // `kctl mirror back` may be writing
 		return
 	}
 	for _, t := range topics {
@@ -245,31 +251,32 @@ func (p *poller) watch(ctx context.Context, m *metadata.Mirror, topics []*metada
 		p.mu.late[t.Name] = max(before, late)
 		p.mu.Unlock()
 		if late > 0 && before == 0 {
-			p.log.Warn("the source has taken records after the cut-over, and they are not here", "topic", t.Name)
+			p.log.Warn("records were written at the source after the cut-over, and are not copied", "topic", t.Name)
 		}
 	}
 }
 
-// runExtras copies group offsets twice in each refresh interval, and ACLs and quotas once.
-func (p *poller) runExtras(ctx context.Context) {
+// copyGroupsAndAccess copies group offsets twice in each refresh interval, and ACLs and quotas
+// once, until ctx ends.
+func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 	var accessErr error
 	for round := 0; ctx.Err() == nil; round++ {
 		if m, exists := p.current(); !exists || !m.State.Fetches() {
-			await(ctx, p.groupsChanged)
+			waitForNotice(ctx, p.groupsChanged)
 			round = -1
 			continue
 		}
-		limited, cancel := context.WithTimeout(ctx, pollTimeout)
-		err := p.source.checkID(limited)
+		bounded, cancel := context.WithTimeout(ctx, pollTimeout)
+		err := p.source.checkID(bounded)
 		if err == nil {
 			if round%2 == 0 {
-				accessErr = p.copier.CopyAccess(limited, p.source.client)
+				accessErr = p.copier.CopyAccess(bounded, p.source.client)
 			}
-			err = errors.Join(accessErr, p.copier.CopyGroups(limited, p.source.client))
+			err = errors.Join(accessErr, p.copier.CopyGroups(bounded, p.source.client))
 		}
 		cancel()
 		p.mu.Lock()
-		p.mu.extrasError = errorText(err)
+		p.mu.groupsAccessError = errorText(err)
 		p.mu.Unlock()
 		p.report("group offsets, ACLs and quotas", p.copying, err)
 		tick.Sleep(ctx.Done(), p.s.o.Config.Refresh/2)
@@ -282,7 +289,8 @@ func (p *poller) setWaiting(notes []private.MirrorNote) {
 	p.mu.waiting = notes
 }
 
-// findings returns what the poller has seen, as far as it still concerns the mirror.
+// findings returns what the poller has seen at the source, for the status. It leaves out what no
+// longer applies to the mirror in its present state.
 func (p *poller) findings(m *metadata.Mirror) *mirror.Findings {
 	f := &mirror.Findings{PolledMs: -1, Extras: p.copier.Report()}
 	p.mu.Lock()
@@ -293,8 +301,8 @@ func (p *poller) findings(m *metadata.Mirror) *mirror.Findings {
 	f.Extras.Skipped = slices.Concat(p.mu.refused, p.mu.skipped, f.Extras.Skipped)
 	if m.State.Fetches() {
 		f.SourceError, f.Waiting = p.mu.sourceError, p.mu.waiting
-		if p.mu.extrasError != "" && p.mu.sourceError == "" {
-			f.Extras.Skipped = append(f.Extras.Skipped, private.MirrorNote{Text: p.mu.extrasError})
+		if p.mu.groupsAccessError != "" && p.mu.sourceError == "" {
+			f.Extras.Skipped = append(f.Extras.Skipped, private.MirrorNote{Text: p.mu.groupsAccessError})
 		}
 	}
 	maps.DeleteFunc(p.mu.late, func(name string, _ int64) bool {

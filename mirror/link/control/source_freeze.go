@@ -13,40 +13,43 @@ import (
 	"github.com/karstlog/karst/mirror"
 )
 
-// limit is a topic of the source and the max.message.bytes that it is to have; "" removes its own.
-type limit struct {
+// sizeLimit is the max.message.bytes to set on a topic of the source. The value "" removes the
+// setting from the topic.
+type sizeLimit struct {
 	topic mirror.SourceTopic
 	value string
 }
 
-// toFreeze lists the topics that the source does not show as frozen.
-func toFreeze(topics []mirror.SourceTopic) (limits []limit) {
+// toFreeze returns the limits that freeze those topics that the source does not yet show as frozen.
+func toFreeze(topics []mirror.SourceTopic) (limits []sizeLimit) {
 	for _, t := range topics {
 		if t.Settings[mirror.MaxMessageBytes].Value != mirror.FrozenBytes {
-			limits = append(limits, limit{t, mirror.FrozenBytes})
+			limits = append(limits, sizeLimit{t, mirror.FrozenBytes})
 		}
 	}
 	return limits
 }
 
-// thaw gives topics their old limits back. It does not rely on what the source shows, because a
-// freeze may still be on its way to the broker that answered.
+// thaw restores the max.message.bytes that topics had at the source before their freeze. It also
+// does so for topics that do not look frozen, because the freeze may not yet have reached the
+// broker that answered.
 func (s *source) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) error {
 	l, err := s.list(ctx, m, false)
 	if err != nil {
 		return err
 	}
-	var limits []limit
+	var limits []sizeLimit
 	for _, mt := range topics {
 		if t, ok := l.topic(mt.Name); ok && !t.Replaces(mt) {
-			limits = append(limits, limit{*t, mt.ThawTo})
+			limits = append(limits, sizeLimit{*t, mt.ThawTo})
 		}
 	}
 	return s.setLimits(ctx, limits, false)
 }
 
-// setLimits changes max.message.bytes at the source, or only asks whether it could.
-func (s *source) setLimits(ctx context.Context, limits []limit, validateOnly bool) error {
+// setLimits changes max.message.bytes at the source. With validateOnly it changes nothing, and only
+// finds out whether the change would be allowed.
+func (s *source) setLimits(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
 	if len(limits) == 0 {
 		return nil
 	}
@@ -68,7 +71,7 @@ func (s *source) setLimits(ctx context.Context, limits []limit, validateOnly boo
 	return nil
 }
 
-func (s *source) alterSettings(ctx context.Context, limits []limit, validateOnly bool) error {
+func (s *source) alterSettings(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.ValidateOnly = validateOnly
 	for _, l := range limits {
@@ -88,8 +91,9 @@ func (s *source) alterSettings(ctx context.Context, limits []limit, validateOnly
 	return err
 }
 
-// replaceSettings is for Kafka before 2.3, where a change replaces all of a topic's own settings.
-func (s *source) replaceSettings(ctx context.Context, limits []limit, validateOnly bool) error {
+// replaceSettings sets the limits on Kafka before 2.3, which lacks IncrementalAlterConfigs.
+// AlterConfigs replaces all settings of a topic, so the others are read first and sent along.
+func (s *source) replaceSettings(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
 	req := kmsg.NewPtrAlterConfigsRequest()
 	req.ValidateOnly = validateOnly
 	for _, l := range limits {

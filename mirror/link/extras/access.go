@@ -21,24 +21,27 @@ import (
 )
 
 const (
-	// maxMade bounds the list that each change of a mirror's head carries through the metadata log.
-	maxMade = 100_000
-	// maxPlans is how often a round plans again after somebody else has changed the mirror or a rule.
-	maxPlans = 10
+	// maxCopiedRules is the most ACLs and quotas that a mirror may create. Their list is part of the
+	// mirror's settings and state, which each change writes to the metadata log in full.
+	maxCopiedRules = 100_000
+	// maxConflictTries is how often a round tries to apply its change when somebody else keeps
+	// changing the mirror, an ACL or a quota at the same time.
+	maxConflictTries = 10
 )
 
-// CopyAccess brings the ACLs and quotas up to date once. The caller has checked the source's id.
+// CopyAccess brings the ACLs and quotas up to date with the source, once. The caller must have
+// checked that the client is connected to the mirror's source cluster.
 func (c *Copier) CopyAccess(ctx context.Context, source *kgo.Client) error {
-	if err := c.accessTurn.take(ctx); err != nil {
+	if err := c.accessLock.lock(ctx); err != nil {
 		return err
 	}
-	defer c.accessTurn.release()
+	defer c.accessLock.unlock()
 	m, _, err := c.mirror()
 	if m == nil || !m.State.Fetches() {
 		return err
 	}
 	r := readAccess(ctx, source, m.Settings)
-	for range maxPlans {
+	for range maxConflictTries {
 		if err = c.applyAccess(ctx, r); !controller.IsConflict(err) {
 			break
 		}
@@ -57,8 +60,8 @@ func (c *Copier) applyAccess(ctx context.Context, r accessRead) error {
 		return err
 	}
 	plan := mirror.PlanAccess(r.SourceAccess, settings.ACLs, m, c.o.Image().Security())
-	if len(plan.Made) > maxMade {
-		return fmt.Errorf("a mirror copies at most %d ACLs and quotas; narrow acls.include", maxMade)
+	if len(plan.Made) > maxCopiedRules {
+		return fmt.Errorf("a mirror copies at most %d ACLs and quotas; narrow acls.include", maxCopiedRules)
 	}
 	if plan.Differs {
 		cmd, head := m.Alter(), m.MirrorHead
@@ -67,8 +70,8 @@ func (c *Copier) applyAccess(ctx context.Context, r accessRead) error {
 			cmd.With = []metadata.Command{plan.Change}
 		}
 		err := c.o.Propose(ctx, cmd)
-		if !controller.IsConflict(err) { // a change that timed out may still commit
-			c.record(plan.Change, err)
+		if !controller.IsConflict(err) { // also log a failed proposal, which may still be committed
+			c.logToAudit(plan.Change, err)
 		}
 		if err != nil {
 			return err
@@ -80,8 +83,9 @@ func (c *Copier) applyAccess(ctx context.Context, r accessRead) error {
 	return nil
 }
 
-// record writes changes to the audit log, with the mirror as the one who made them.
-func (c *Copier) record(change metadata.AlterSecurity, err error) {
+// logToAudit writes changes of ACLs and quotas to the audit log, with the mirror as the principal.
+// err is the outcome of the proposal.
+func (c *Copier) logToAudit(change metadata.AlterSecurity, err error) {
 	for i, r := range slices.Concat(change.Delete, change.Put) {
 		deleted := i < len(change.Delete)
 		e := audit.Event{Kind: audit.Change, Allowed: true, Principal: "Mirror:" + c.name}
@@ -122,12 +126,13 @@ func (s *Service) accessReport(r accessRead, plan mirror.AccessPlan) private.Mir
 	return e
 }
 
-// accessRead is what the source has revealed.
+// accessRead is the result of reading the source's ACLs, quotas and users.
 type accessRead struct {
 	mirror.SourceAccess
+	// missing has a note for each permission that the mirror's user lacks at the source.
 	missing []private.MirrorNote
 	skipped []string
-	err     error // the first failure that is no refusal
+	err     error // the first error other than a missing permission
 }
 
 func readAccess(ctx context.Context, source *kgo.Client, settings map[string]string) (r accessRead) {
@@ -135,7 +140,7 @@ func readAccess(ctx context.Context, source *kgo.Client, settings map[string]str
 	if err == nil {
 		err = kerr.ErrorForCode(versions.ErrorCode)
 	}
-	if !r.check("versions", "", err) {
+	if !r.noteError("versions", "", err) {
 		return r
 	}
 	has := func(key kmsg.Key) bool {
@@ -143,27 +148,30 @@ func readAccess(ctx context.Context, source *kgo.Client, settings map[string]str
 			return k.ApiKey == key.Int16()
 		})
 	}
-	// A source that is asked for nothing logs no refusals.
+	// If all ACLs are excluded, they are not requested, so that the source logs no denied request.
 	if r.ACLsKnown = settings[mirror.ACLsExclude] == ".*"; !r.ACLsKnown && has(kmsg.DescribeACLs) {
-		r.ACLsKnown = r.check("ACLs", "Describe", r.readACLs(ctx, source))
+		r.ACLsKnown = r.noteError("ACLs", "Describe", r.readACLs(ctx, source))
 	}
 	if has(kmsg.DescribeClientQuotas) {
-		r.QuotasKnown = r.check("quotas", "DescribeConfigs", r.readQuotas(ctx, source))
+		r.QuotasKnown = r.noteError("quotas", "DescribeConfigs", r.readQuotas(ctx, source))
 	} else {
 		r.skipped = append(r.skipped, "Quotas are not copied, because the source cannot list them.")
 	}
 	if has(kmsg.DescribeUserSCRAMCredentials) {
-		r.check("users", "Describe", r.readUsers(ctx, source))
+		r.noteError("users", "Describe", r.readUsers(ctx, source))
 	}
 	return r
 }
 
-// check files the error of one request, and reports whether there was none.
-func (r *accessRead) check(what, right string, err error) bool {
+// noteError keeps the error of the request for what, and reports whether the request succeeded.
+// operation is the permission on the cluster that the request needs. A feature that the source
+// lacks or has disabled is not kept as an error.
+func (r *accessRead) noteError(what, operation string, err error) bool {
 	switch {
 	case err == nil, errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
-		r.missing = append(r.missing, notef("The source's %s cannot be read: grant %s on the cluster there.", what, right))
+		r.missing = append(r.missing,
+			notef("The source's %s cannot be read: grant %s on the cluster there.", what, operation))
 	case r.err == nil:
 		r.err = fmt.Errorf("read the source's %s: %w", what, err)
 	}

@@ -17,33 +17,38 @@ import (
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol"
 )
 
-// This file is the coordinator's side. It compares the source's offsets with its groups, asks the
-// leaders for their high watermarks, and commits. It judges by its own image whether a topic is
-// still being copied, so a call that arrives after a cut-over writes nothing.
+// This file is the side of the local group coordinator. It gets the source's offsets from the
+// controller, compares them with those of its groups, asks the partitions' leaders for their high
+// watermarks, and commits. The controller does not decide this, because only the coordinator knows
+// whether a group has members or has committed here. The coordinator judges by its own metadata
+// whether a topic is still being copied, so a call that arrives after a cut-over writes nothing. It
+// reports a group as done only once the group's offsets are on the disks.
 
 const (
-	// maxCommits is how many groups wait for their writes at a time.
+	// maxCommits is the most groups whose offsets are committed at the same time.
 	maxCommits  = 64
 	syncTimeout = 10 * time.Second
 )
 
-// API is the row for the cluster port.
+// API returns the handler, for the port between brokers, with which a coordinator receives offsets
+// from the controller.
 func (s *Service) API() protocol.API {
 	return wire.CopyOffsets.Route(func(c *protocol.Call, q *wire.PbCopyOffsets) {
 		wire.CopyOffsets.Reply(c, s.commit(c.Ctx(), q))
 	})
 }
 
-// groupCopy is one group of a call.
+// groupCopy is the state of copying one group's offsets, during one call from the controller.
 type groupCopy struct {
 	id     string
 	share  bool
-	due    []offsetCopy // those that may have to be written
-	remark string       // about an offset that differs from the source's and stays
+	due    []offsetCopy // the offsets that may have to be written
+	remark string       // for the status, about a local offset that is ahead of the source's and is kept
 	err    error
 }
 
@@ -53,34 +58,30 @@ type offsetCopy struct {
 	local  mirror.LocalOffset
 }
 
-// errInUse is no failure: the group has moved here.
+// errInUse says that the group's consumers have already moved to this cluster. It does not hold up
+// a cut-over.
 var errInUse = errors.New("has members here, so its offsets are not copied")
 
-// errStranded keeps a cut-over waiting: its topic's offsets would never be copied.
-var errStranded = errors.New("it has members here, and would not go on where it stopped at the source")
+// errLeftBehind holds up a cut-over. The group has members here, so its offsets in the topic that
+// is being cut over cannot be copied, and after the cut-over they never would be.
+var errLeftBehind = errors.New("it has members here, and would not go on where it stopped at the source")
 
+// commit serves one call from the controller, and returns a result for each group in it.
 func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOffsetsCopied {
 	if versionOf(s.o.Image(), q.Mirror) < max(q.Version, 1) {
-		behind := retry(errors.New("its coordinator does not have the copy's last change"))
+		behind := retry(errors.New("its coordinator here has not applied the latest metadata"))
 		return &wire.PbOffsetsCopied{Groups: slices.Repeat([]*wire.PbGroupCopied{behind}, len(q.Groups))}
 	}
 	copies := make([]*groupCopy, len(q.Groups))
 	for i, g := range q.Groups {
 		copies[i] = s.compare(ctx, q.Mirror, g)
 	}
-	logs := s.measure(ctx, copies)
-	var writes sync.WaitGroup
-	slots := make(turn, maxCommits)
-	for _, g := range copies {
-		if g.err == nil && len(g.due) > 0 {
-			slots <- struct{}{}
-			writes.Go(func() {
-				defer slots.release()
-				g.err = s.store(ctx, q.Mirror, g, logs)
-			})
+	logs := s.offsetRanges(ctx, copies)
+	tasks.Each(maxCommits, len(copies), func(i int) {
+		if g := copies[i]; g.err == nil && len(g.due) > 0 {
+			g.err = s.store(ctx, q.Mirror, g, logs)
 		}
-	}
-	writes.Wait()
+	})
 	s.awaitSynced(ctx, copies)
 	a := &wire.PbOffsetsCopied{}
 	for _, g := range copies {
@@ -89,9 +90,10 @@ func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOff
 	return a
 }
 
-// awaitSynced fails the groups whose offsets a power cut could still take. Once the copy has ended,
-// nothing would write them again. It covers groups with nothing due, whose last write may have
-// come from a call that failed here.
+// awaitSynced waits until the groups' offsets are on the disks, and sets an error on the groups for
+// which that fails. After a cut-over, nothing would copy again an offset that a power cut has
+// taken. It also covers groups with nothing to write, because an earlier call may have written
+// their offsets and then failed to sync them.
 func (s *Service) awaitSynced(ctx context.Context, copies []*groupCopy) {
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
@@ -126,9 +128,10 @@ func (s *Service) syncOffsets(ctx context.Context, partition int32) error {
 	return replica.WaitDurable(ctx, part, ends.Epoch, ends.HighWatermark)
 }
 
-// target returns the local topic of an offset, or nil if the offset is not to be copied. A failed
-// partition no longer has the source's records, so the source's offsets mean nothing in it.
-func target(im *metadata.Image, name string, tp group.TopicPartition) *metadata.Topic {
+// targetTopic returns the local topic for an offset of the named mirror, or nil if the offset must
+// not be copied. That includes a failed partition: its records are no longer the source's, so the
+// source's offsets mean nothing in it.
+func targetTopic(im *metadata.Image, name string, tp group.TopicPartition) *metadata.Topic {
 	t, ok := im.Topic(tp.Topic)
 	if !ok || tp.Partition < 0 || int(tp.Partition) >= len(t.Partitions) {
 		return nil
@@ -137,15 +140,13 @@ func target(im *metadata.Image, name string, tp group.TopicPartition) *metadata.
 		return restoredTarget(im, t)
 	}
 	m, mt, ok := metadata.MirrorsOf(im).Of(t)
-	if !ok || m.Name != name || !mt.State.Fetches() {
-		return nil
-	}
-	if mt.Partition(tp.Partition).Cause != 0 {
+	if !ok || m.Name != name || !mt.State.Fetches() || mt.Partition(tp.Partition).Cause != 0 {
 		return nil
 	}
 	return t
 }
 
+// compare finds the offsets of one group that may have to be written, or why none can be.
 func (s *Service) compare(ctx context.Context, name string, source *wire.PbSourceGroup) *groupCopy {
 	g, im := &groupCopy{id: string(source.Id), share: source.Share}, s.o.Image()
 	var local map[group.TopicPartition]mirror.LocalOffset
@@ -160,12 +161,12 @@ func (s *Service) compare(ctx context.Context, name string, source *wire.PbSourc
 		c := offsetCopy{TopicPartition: group.TopicPartition{Topic: o.Topic, Partition: o.Partition}}
 		c.source.Position = mirror.Position{Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: string(o.Metadata)}
 		c.source.Changed, c.local = o.Changed, local[c.TopicPartition]
-		switch t := target(im, name, c.TopicPartition); {
+		switch t := targetTopic(im, name, c.TopicPartition); {
 		case t == nil:
 		case inUse:
 			_, mt, mirrored := metadata.MirrorsOf(im).Of(t)
 			if mirrored && mt.State == metadata.MirrorStopping && mirror.LeftBehind(c.source, c.local) {
-				g.err = errStranded
+				g.err = errLeftBehind
 			}
 		case mirror.MayWrite(c.source, c.local):
 			g.due = append(g.due, c)
@@ -179,6 +180,7 @@ func (s *Service) compare(ctx context.Context, name string, source *wire.PbSourc
 
 var errOtherType = errors.New("a share group and another kind of group have this name")
 
+// localOffsets returns the offsets that a group has here, and whether it has members here.
 func (s *Service) localOffsets(ctx context.Context, im *metadata.Image, g *groupCopy,
 ) (_ map[group.TopicPartition]mirror.LocalOffset, inUse bool, _ error) {
 	var offsets []group.CommittedOffset
@@ -218,13 +220,16 @@ func (s *Service) localOffsets(ctx context.Context, im *metadata.Image, g *group
 
 type ranges map[group.TopicPartition]mirror.OffsetRange
 
-// measure asks the leaders about each partition once. It leaves out those that did not answer.
-func (s *Service) measure(ctx context.Context, copies []*groupCopy) ranges {
+// offsetRanges asks the local leaders for the log start and the high watermark of each partition
+// with an offset to write. It leaves out the partitions whose leaders did not answer.
+func (s *Service) offsetRanges(ctx context.Context, copies []*groupCopy) ranges {
 	var asked []coordinator.Lag
 	seen := map[group.TopicPartition]bool{}
 	for _, g := range copies {
 		for _, c := range g.due {
-			if !seen[c.TopicPartition] { // at a place beyond the end, the leader reads no record
+			// Each partition is asked about once. The offset in the question is beyond any log's end, so
+			// that the leader need not read a record to answer.
+			if !seen[c.TopicPartition] {
 				at := coordinator.Place{Topic: c.Topic, Partition: c.Partition, Offset: math.MaxInt64}
 				asked, seen[c.TopicPartition] = append(asked, coordinator.Lag{Place: at}), true
 			}
@@ -241,12 +246,13 @@ func (s *Service) measure(ctx context.Context, copies []*groupCopy) ranges {
 	return logs
 }
 
-// store writes the offsets whose partitions have answered, and fails if one has not.
+// store commits a group's offsets in the partitions that logs has. It returns an error if logs
+// lacks one of the group's partitions, after it has committed the others.
 func (s *Service) store(ctx context.Context, name string, g *groupCopy, logs ranges) (missing error) {
 	im := s.o.Image()
 	var offsets []group.CommitOffset
 	for _, c := range g.due {
-		t := target(im, name, c.TopicPartition)
+		t := targetTopic(im, name, c.TopicPartition)
 		if t == nil {
 			continue
 		}
@@ -272,7 +278,8 @@ func (s *Service) store(ctx context.Context, name string, g *groupCopy, logs ran
 	return cmp.Or(s.commitOffsets(ctx, g.id, offsets), missing)
 }
 
-// commitOffsets commits as a tool does, which the group refuses once it has a member.
+// commitOffsets commits offsets without being a member of the group, as an admin tool does. The
+// group refuses such a commit once it has a member.
 func (s *Service) commitOffsets(ctx context.Context, id string, offsets []group.CommitOffset) error {
 	done := make(chan error, 1)
 	s.o.Groups.Call(id, &group.Commit{Generation: -1, Retention: -1, Offsets: offsets}, func(a group.Answer, err error) {
@@ -303,7 +310,8 @@ func (s *Service) resetShare(ctx context.Context, id string, offsets []group.Com
 	return s.o.Share.Reset(ctx, id, positions)
 }
 
-// result has a reason that goes on after the group's name.
+// result returns the group's outcome for the controller. Its Reason is the end of a sentence that
+// begins with the group's name. name is the mirror's name, or noMirror.
 func (g *groupCopy) result(name string) *wire.PbGroupCopied {
 	refused := func(advice string, err error) *wire.PbGroupCopied {
 		reason := fmt.Sprintf("is not copied: %s", err)
@@ -320,7 +328,7 @@ func (g *groupCopy) result(name string) *wire.PbGroupCopied {
 		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_DONE, Reason: g.remark}
 	case is(errInUse, group.ErrUnknownMember, group.ErrNonEmpty):
 		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_DONE, Reason: errInUse.Error()}
-	case is(errStranded):
+	case is(errLeftBehind):
 		return refused("stop its members here", g.err)
 	case is(group.ErrMetadataTooLarge):
 		return refused("raise offset.metadata.max.bytes", g.err)

@@ -11,51 +11,54 @@ import (
 )
 
 const (
-	// recordEvery is how often partitions with a pending start or an unstored finding are looked
-	// at.
+	// recordEvery is how often the recorder checks again the partitions that have a pending log start
+	// or state that is not stored yet.
 	recordEvery = time.Second
-	// recordPause lets the findings of many partitions gather for one command.
+	// recordPause lets the changes of many partitions accumulate, so that one command stores them.
 	recordPause    = 20 * time.Millisecond
 	proposeTimeout = 10 * time.Second
-	maxReports     = 2000 // in one command
+	maxReports     = 2000 // partitions in one command
 )
 
-// recorder moves the log starts of one mirror, and stores in the image what must outlive this
-// leader: failures, missed records and pending starts. It compares what a partition should have
-// there with what it has, so a lost proposal is simply made again. No fetch waits for it.
+// recorder moves the local log starts of one mirror's partitions, and stores in the metadata what
+// must outlive this leader: failures, the count of missed records, and pending log starts.
+//
+// It has its own goroutine, so that no fetch waits for the metadata log. It keeps no queue of
+// changes. Instead it compares what the metadata should say about a partition with what it says,
+// and checks the partition again until the two agree. So a lost proposal is simply made again.
 type recorder struct {
-	source *source
-	inbox  *inbox
-	open   map[*partition]struct{} // they must be looked at again
+	source    *source
+	inbox     *inbox
+	unsettled map[*partition]struct{} // the partitions to check again every recordEvery
 }
 
 func newRecorder(s *source) *recorder {
-	return &recorder{source: s, inbox: newInbox(), open: map[*partition]struct{}{}}
+	return &recorder{source: s, inbox: newInbox(), unsettled: map[*partition]struct{}{}}
 }
 
-// touch says that a partition's start, findings or record may have changed.
-func (r *recorder) touch(p *partition) { r.inbox.put(p) }
+// notify asks the recorder to check a partition whose log start or stored state may have to change.
+func (r *recorder) notify(p *partition) { r.inbox.put(p) }
 
 func (r *recorder) run(ctx context.Context) {
-	var passAt time.Time
+	var recheckAt time.Time
 	for ctx.Err() == nil {
 		now, parts := time.Now(), r.inbox.take()
 		var reports []metadata.MirrorReport
-		if !now.Before(passAt) {
+		if !now.Before(recheckAt) {
 			for p := range parts {
-				r.open[p] = struct{}{}
+				r.unsettled[p] = struct{}{}
 			}
-			parts, passAt = r.open, now.Add(tick.Until(now, recordEvery))
+			parts, recheckAt = r.unsettled, now.Add(tick.Until(now, recordEvery))
 		}
 		for p := range parts {
-			if report, differs := r.tend(now, p); differs {
+			if report, differs := r.reconcile(now, p); differs {
 				reports = append(reports, report)
 			}
 		}
 		r.propose(ctx, reports)
 		tick.Sleep(ctx.Done(), recordPause)
-		if len(r.open) > 0 {
-			tick.SleepOr(ctx.Done(), r.inbox.wake, time.Until(passAt))
+		if len(r.unsettled) > 0 {
+			tick.SleepOr(ctx.Done(), r.inbox.wake, time.Until(recheckAt))
 			continue
 		}
 		select {
@@ -65,15 +68,16 @@ func (r *recorder) run(ctx context.Context) {
 	}
 }
 
-// tend moves a partition's log start, and returns its record if the image has another.
-func (r *recorder) tend(now time.Time, p *partition) (report metadata.MirrorReport, differs bool) {
+// reconcile moves a partition's log start if that is due. It returns the state that the metadata
+// should have for the partition, and whether the stored state differs from it.
+func (r *recorder) reconcile(now time.Time, p *partition) (report metadata.MirrorReport, differs bool) {
 	if p.ended.Load() || !p.fetches {
-		delete(r.open, p)
+		delete(r.unsettled, p)
 		return report, false
 	}
 	local, err := p.log()
 	if err != nil {
-		r.open[p] = struct{}{}
+		r.unsettled[p] = struct{}{}
 		return report, false
 	}
 	has, log, rules := p.record(), local.state, r.source.startRules(p)
@@ -89,13 +93,14 @@ func (r *recorder) tend(now time.Time, p *partition) (report metadata.MirrorRepo
 		}
 	}
 	if waits || want != has || pending.Offset > 0 {
-		r.open[p] = struct{}{}
+		r.unsettled[p] = struct{}{}
 	} else {
-		delete(r.open, p)
+		delete(r.unsettled, p)
 	}
 	return metadata.MirrorReport{TopicID: p.local.TopicID(), LeaderEpoch: p.epoch, MirrorPartition: want}, want != has
 }
 
+// recordOf builds the state of a partition in the form that the metadata stores.
 func recordOf(index int32, pending mirror.PendingStart, missed int64, f *mirror.Failure) metadata.MirrorPartition {
 	record := metadata.MirrorPartition{Partition: index, Missed: missed}
 	if pending.Offset > 0 {
@@ -122,7 +127,7 @@ func (r *recorder) propose(ctx context.Context, reports []metadata.MirrorReport)
 	slices.SortFunc(reports, func(a, b metadata.MirrorReport) int { return int(a.Partition - b.Partition) })
 	for some := range slices.Chunk(reports, maxReports) {
 		if err := r.source.set.o.Propose(ctx, metadata.ReportMirror{Name: r.source.name, Reports: some}); err != nil {
-			r.source.logger.Debug("findings of the mirror not stored yet", "err", err)
+			r.source.logger.Debug("cannot store the state of partitions yet", "err", err)
 		}
 	}
 }

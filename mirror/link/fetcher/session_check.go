@@ -18,16 +18,18 @@ import (
 // The timestamps with which ListOffsets asks for the log start and the high watermark.
 const earliest, latest = -2, -1
 
-// answer collects the three responses of one partition's check.
+// answer collects the responses to one partition's check: the end of its leader epoch, the log
+// start and the high watermark.
 type answer struct {
 	mirror.CheckResponse
-	missing int // responses
+	missing int // how many responses have not arrived
 	err     error
 }
 
 type answers map[key]*answer
 
-// got counts a response. It returns nil for a partition that was not asked for.
+// got counts one response for a partition, keeps its error code, and returns the partition's
+// answer. It returns nil for a partition that was not asked about.
 func (as answers) got(k key, code int16) *answer {
 	a := as[k]
 	if a != nil {
@@ -36,7 +38,8 @@ func (as answers) got(k key, code int16) *answer {
 	return a
 }
 
-// check sends the checks of all partitions that need one, in three requests.
+// check verifies the local logs of all partitions that need it against the source. One
+// OffsetForLeaderEpoch and two ListOffsets requests serve all of them.
 func (s *session) check(ctx context.Context) error {
 	var due []*entry
 	for e := range s.todo {
@@ -53,11 +56,11 @@ func (s *session) check(ctx context.Context) error {
 		as[e.key] = &answer{CheckResponse: mirror.CheckResponse{To: e.request, Epoch: -1, EpochEnd: -1}, missing: 2}
 	}
 	if err := s.askEpochs(ctx, due, as); err != nil {
-		return fmt.Errorf("ask broker %d of the source for leader epochs: %w", s.lane.broker, err)
+		return fmt.Errorf("ask broker %d of the source for leader epochs: %w", s.sessionKey.broker, err)
 	}
 	for _, which := range []int64{earliest, latest} {
 		if err := s.askOffsets(ctx, due, as, which); err != nil {
-			return fmt.Errorf("ask broker %d of the source for offsets: %w", s.lane.broker, err)
+			return fmt.Errorf("ask broker %d of the source for offsets: %w", s.sessionKey.broker, err)
 		}
 	}
 	for _, e := range due {
@@ -66,12 +69,14 @@ func (s *session) check(ctx context.Context) error {
 	return nil
 }
 
+// checked passes the source's complete answer to the partition's follower, and applies its
+// decision.
 func (s *session) checked(e *entry, a *answer) {
 	if a.err == nil && (a.missing != 0 || a.Start < 0 || a.End < 0) {
 		a.err = errors.New("its response is incomplete")
 	}
 	if a.err != nil {
-		s.handBack(e, fmt.Errorf("check the log against broker %d of the source: %w", s.lane.broker, a.err))
+		s.handBack(e, fmt.Errorf("check the log against broker %d of the source: %w", s.sessionKey.broker, a.err))
 		return
 	}
 	log, ok := s.logOf(e)
@@ -79,9 +84,9 @@ func (s *session) checked(e *entry, a *answer) {
 		return
 	}
 	var step mirror.Step
-	e.decide(func(f *mirror.Follower) { step = f.Checked(time.Now(), a.CheckResponse, log) })
-	if s.take(e, step, log) {
-		s.source.recorder.touch(e.partition)
+	e.withFollower(func(f *mirror.Follower) { step = f.Checked(time.Now(), a.CheckResponse, log) })
+	if s.applyStep(e, step, log) {
+		s.source.recorder.notify(e.partition)
 	}
 }
 
@@ -146,7 +151,7 @@ func (s *session) askOffsets(ctx context.Context, due []*entry, as answers, whic
 	return nil
 }
 
-func (s *session) broker() kmsg.Requestor { return s.client.Broker(int(s.lane.broker)) }
+func (s *session) broker() kmsg.Requestor { return s.client.Broker(int(s.sessionKey.broker)) }
 
 // byTopic groups entries by their topic, and otherwise keeps their order. That order is random, so
 // a source without fetch sessions does not serve the same partitions first each time.
