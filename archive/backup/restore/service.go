@@ -24,10 +24,8 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/objects"
-	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/tick"
@@ -35,14 +33,33 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
+// Quorum is the metadata log. *quorum.Quorum implements it.
+type Quorum interface {
+	Image() *metadata.Image
+	Propose(context.Context, ...metadata.Command) error
+	Barrier(context.Context) error
+	IsLeader() bool
+}
+
+// Decider proposes a command that is computed from the current metadata. *cluster.Cluster
+// implements it.
+type Decider interface {
+	Decide(context.Context, func(controller.View) (metadata.Command, error)) error
+}
+
+// Groups commits the offsets of groups in a restored topic. *extras.Service implements it.
+type Groups interface {
+	CommitRestored(ctx context.Context, version uint64, groups []extras.RestoredGroup) []*wire.PbGroupCopied
+}
+
 // Options names the parts that a Service uses.
 type Options struct {
 	Self     metadata.BrokerID
-	Quorum   *quorum.Quorum
-	Cluster  *cluster.Cluster
+	Quorum   Quorum
+	Cluster  Decider
 	Replicas *replica.Set
 	Peers    wire.Caller
-	Groups   *extras.Service
+	Groups   Groups
 
 	Store    objects.Store // the cluster's own; nil: it has none
 	StoreURL string
