@@ -134,14 +134,14 @@ func (n *Needed) AddRoot(p *Point) {
 func (n *Needed) Recent(k Key) bool {
 	return k.Kind == KindPoint || k.Name.Generation > n.generation ||
 		slices.ContainsFunc(n.horizons, func(h *Point) bool {
-			return k.Name.Generation == h.Name.Generation && k.Name.Compare(floor(h, k.Partition)) >= 0
+			return k.Name.Generation == h.Name.Generation && k.Name.Compare(lowestNewStamp(h, k.Partition)) >= 0
 		})
 }
 
-// floor is the lowest stamp that an object can have which a pointer after h adds to a partition.
+// lowestNewStamp is the lowest stamp that an object can have which a pointer after h adds to a partition.
 // The point's own stamp would not do for a partition that it has: an upload may have begun before
 // the point, and be committed after it.
-func floor(h *Point, id metadata.PartitionID) metadata.Stamp {
+func lowestNewStamp(h *Point, id metadata.PartitionID) metadata.Stamp {
 	if t, ok := h.Image.TopicByID(id.Topic); ok && int(id.Partition) < len(t.Partitions) {
 		return h.Pointer(id).Committed
 	}

@@ -84,7 +84,7 @@ func (p *Policy) Copies() bool { return p.Backup || p.Tiered && !p.CopyDisabled 
 // Decide plans the periodic work. Its error says why the archive cannot go on.
 func (l *Leader) Decide(now time.Time) (Plan, error) {
 	switch {
-	case l.clears():
+	case l.shouldClear():
 		return Plan{Clear: true}, nil
 	case l.Diverged:
 		return Plan{}, errDiverged
@@ -116,8 +116,8 @@ func (l *Leader) DecideCut(cut int64) (Plan, error) {
 	return l.plan(end, end, false)
 }
 
-// clears never gives up the only copy of records that clients can see.
-func (l *Leader) clears() bool {
+// shouldClear never gives up the only copy of records that clients can see.
+func (l *Leader) shouldClear() bool {
 	if !l.Pointer.Exists() || l.Start < l.LocalStart {
 		return false
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// adoptAtATime is the number of pointers in one command.
-const adoptAtATime = 1000
+// adoptionsPerCommand is the number of pointers in one command.
+const adoptionsPerCommand = 1000
 
 // claimEmpty claims a prefix in which nobody has stored anything.
 func (t *term) claimEmpty(ctx context.Context) error {
@@ -49,7 +49,7 @@ func (t *term) claim(ctx context.Context, dry bool, a *private.Claimed) error {
 	if err := points.Seize(ctx, t.o.Store, plan.Previous, plan.Next); err != nil {
 		return err
 	}
-	for entries := range slices.Chunk(plan.Adopt, adoptAtATime) {
+	for entries := range slices.Chunk(plan.Adopt, adoptionsPerCommand) {
 		adopt := metadata.AdoptArchives{Generation: pending.Generation, Entries: entries}
 		if err := t.o.Quorum.Propose(ctx, adopt); err != nil {
 			return err

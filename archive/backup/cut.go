@@ -60,7 +60,7 @@ func newCut(t *term, im *metadata.Image) *cut {
 
 // take returns the point without its name and expiry, and the reasons why it is partial.
 func (c *cut) take(ctx context.Context, from *metadata.Image) (*archive.Point, []private.Note, error) {
-	c.ask(ctx, stepBegin, from.Index())
+	c.runStep(ctx, stepBegin, from.Index())
 	im, disturbed := c.window(ctx)
 	point := &archive.Point{Image: im, PointHead: archive.PointHead{TimeMillis: c.t.o.Wall().UnixMilli()}}
 	var notes []private.Note
@@ -68,7 +68,7 @@ func (c *cut) take(ctx context.Context, from *metadata.Image) (*archive.Point, [
 		notes = append(notes, private.Note{Text: "no consistent cut was possible: " + disturbed.Error()})
 	}
 	c.t.progress("leaders upload to the cut", -1)
-	c.ask(ctx, stepUpload, im.Index())
+	c.runStep(ctx, stepUpload, im.Index())
 	if ctx.Err() != nil {
 		return nil, nil, ctx.Err()
 	}
@@ -92,7 +92,7 @@ func (c *cut) window(ctx context.Context) (*metadata.Image, error) {
 		for _, step := range []int32{stepInternal, stepOthers} {
 			// A leader that does not answer leaves time for the others, and for the barrier.
 			asking, cancel := context.WithTimeout(ctx, holdTime*2/5)
-			c.ask(asking, step, metadata.LastEnding(before))
+			c.runStep(asking, step, metadata.LastEnding(before))
 			cancel()
 		}
 		after, err = c.t.image(ctx)
@@ -105,8 +105,8 @@ func (c *cut) window(ctx context.Context) (*metadata.Image, error) {
 	return after, nil
 }
 
-// ask takes all brokers through a step, side by side.
-func (c *cut) ask(ctx context.Context, step int32, index uint64) {
+// runStep takes all brokers through a step, side by side.
+func (c *cut) runStep(ctx context.Context, step int32, index uint64) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	for _, b := range c.brokers {
@@ -144,7 +144,7 @@ func (c *cut) abandon(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, holdTime)
 	defer cancel()
-	c.ask(ctx, stepAbandon, 0)
+	c.runStep(ctx, stepAbandon, 0)
 }
 
 // collect gives the point a cut of each partition that is backed up, and names those that lag.
@@ -160,7 +160,7 @@ func (c *cut) collect(point *archive.Point) (notes []private.Note) {
 			id := metadata.PartitionID{Topic: t.ID, Partition: int32(i)}
 			r, ok := reports[id]
 			if !ok {
-				r.PartitionID, r.Failure = id, silence(t.Partitions[i].Leader, failures)
+				r.PartitionID, r.Failure = id, whyUnreported(t.Partitions[i].Leader, failures)
 			}
 			part, reason := r.Cut(im)
 			point.Cuts = append(point.Cuts, part)
@@ -196,8 +196,8 @@ func (c *cut) reports() (
 	return reports, topics, failures
 }
 
-// silence says why a leader has not reported a partition.
-func silence(leader metadata.BrokerID, failures map[metadata.BrokerID]error) string {
+// whyUnreported says why a leader has not reported a partition.
+func whyUnreported(leader metadata.BrokerID, failures map[metadata.BrokerID]error) string {
 	switch {
 	case leader == metadata.NoBroker:
 		return "it has no leader"

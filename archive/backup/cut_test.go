@@ -138,7 +138,7 @@ func TestRecordsPurgedBeforeTheirUploadMakeThePointPartial(t *testing.T) {
 }
 
 func TestDeletionWaitsForTheUploadOfACutButNotForEver(t *testing.T) {
-	for upload, partial := range map[time.Duration]bool{0: false, deletionPatience + time.Second: true} {
+	for upload, partial := range map[time.Duration]bool{0: false, maxDeletionDelay + time.Second: true} {
 		inBubble(t, func(r *rig) {
 			r.write(data, false)
 			r.write(data, false)

@@ -11,9 +11,9 @@ import (
 // thread. If that takes records between a cut and their upload, a restored application would miss
 // them, and the cut is taken again. A large application would spoil every cut. So deletions wait.
 
-// deletionPatience is how long after the beginning of a cut they go ahead all the same. It stays
+// maxDeletionDelay is how long after the beginning of a cut they go ahead all the same. It stays
 // below the timeouts of clients, and a store that is away must keep nobody from making room.
-const deletionPatience = 10 * time.Second
+const maxDeletionDelay = 10 * time.Second
 
 // purgeable holds for a backed-up partition that loses records only by DeleteRecords. Where
 // retention may take them, they were due to go.

@@ -24,7 +24,7 @@ type Gate struct {
 
 // Pass proposes commands, after waiting for the gate if one of them ends a transaction.
 func (g *Gate) Pass(ctx context.Context, cs []metadata.Command, propose Proposer) []error {
-	if !slices.ContainsFunc(cs, ends) {
+	if !slices.ContainsFunc(cs, endsTxn) {
 		return propose(ctx, cs)
 	}
 	for opened := g.enter(); opened != nil; opened = g.enter() {
@@ -38,7 +38,7 @@ func (g *Gate) Pass(ctx context.Context, cs []metadata.Command, propose Proposer
 	return propose(ctx, cs)
 }
 
-func ends(c metadata.Command) bool {
+func endsTxn(c metadata.Command) bool {
 	switch c.(type) {
 	case metadata.PrepareTxn, metadata.CompleteTxn:
 		return true

@@ -28,8 +28,8 @@ const (
 const (
 	// lease is how long a broker keeps its uploads paused without a call from the controller.
 	lease = 15 * time.Second
-	// pollTime is how long stepUpload waits before it answers.
-	pollTime = time.Second
+	// uploadWait is how long stepUpload waits before it answers.
+	uploadWait = time.Second
 	// uploadTime is the most that a leader uploads for one cut.
 	uploadTime = 30 * time.Minute
 )
@@ -84,15 +84,15 @@ func (l *leader) run(ctx context.Context) {
 	for {
 		select {
 		case c := <-l.begun:
-			l.see(ctx, c)
+			l.runCut(ctx, c)
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// see waits until a cut is uploaded or given up, and then lets the uploads go on.
-func (l *leader) see(ctx context.Context, c *leaderCut) {
+// runCut waits until a cut is uploaded or given up, and then lets the uploads go on.
+func (l *leader) runCut(ctx context.Context, c *leaderCut) {
 	defer close(c.done)
 	defer c.resume()
 	var watching sync.WaitGroup
@@ -113,7 +113,7 @@ func (l *leader) see(ctx context.Context, c *leaderCut) {
 		}
 	})
 	watching.Go(func() {
-		tick.Sleep(ctx.Done(), deletionPatience)
+		tick.Sleep(ctx.Done(), maxDeletionDelay)
 		c.deletions.release()
 	})
 	select {
@@ -169,7 +169,7 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 			if c.reports == nil {
 				return errNoCut
 			}
-		case <-time.After(pollTime):
+		case <-time.After(uploadWait):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -182,7 +182,7 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 // begin replaces the cut before, whose controller may be gone.
 func (l *leader) begin(ctx context.Context, id uint64) error {
 	c := &leaderCut{
-		id: id, resume: l.o.Uploads.Pause(), parts: l.led(), called: make(chan struct{}, 1),
+		id: id, resume: l.o.Uploads.Pause(), parts: l.ledPartitions(), called: make(chan struct{}, 1),
 		upload: make(chan struct{}), abandoned: make(chan struct{}), done: make(chan struct{}),
 	}
 	c.startUpload, c.abandon = sync.OnceFunc(func() { close(c.upload) }), sync.OnceFunc(func() { close(c.abandoned) })
@@ -204,8 +204,8 @@ func (l *leader) begin(ctx context.Context, id uint64) error {
 	}
 }
 
-// led returns the backed-up partitions that this broker leads.
-func (l *leader) led() (parts []cutPart) {
+// ledPartitions returns the backed-up partitions that this broker leads.
+func (l *leader) ledPartitions() (parts []cutPart) {
 	im := l.o.Set.Image()
 	skip := beingRestored(im)
 	for t := range im.Topics() {

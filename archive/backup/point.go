@@ -20,8 +20,8 @@ const (
 	// begin at firstPause and grow fourfold, which outlasts the election of new leaders.
 	attempts   = 4
 	firstPause = 250 * time.Millisecond
-	// backlogPatience is how long a cut waits for a large backlog that does not shrink.
-	backlogPatience = time.Minute
+	// backlogTimeout is how long a cut waits for a large backlog that does not shrink.
+	backlogTimeout = time.Minute
 	// minInterimTime lets an interim point outlast the sweep that needs it, however short the
 	// retention.
 	minInterimTime = time.Hour
@@ -32,10 +32,10 @@ func (t *term) create(ctx context.Context, keep bool, a *private.CreatedBackup) 
 	if err := t.prepare(ctx); err != nil {
 		return err
 	}
-	switch im, err := t.owned(ctx); {
+	switch im, err := t.imageIfOwner(ctx); {
 	case err != nil:
 		return err
-	case replacing(im):
+	case restoringCluster(im):
 		return archive.Refusedf("the cluster is being restored")
 	case !t.enabled(im):
 		return archive.Refusedf("no topic is backed up: set karst.backup=true on the brokers, or on a topic")
@@ -54,8 +54,8 @@ func (t *term) create(ctx context.Context, keep bool, a *private.CreatedBackup) 
 	}
 }
 
-// owned returns a current image, if the cluster may write to the store.
-func (t *term) owned(ctx context.Context) (*metadata.Image, error) {
+// imageIfOwner returns a current image, if the cluster may write to the store.
+func (t *term) imageIfOwner(ctx context.Context) (*metadata.Image, error) {
 	im, err := t.image(ctx)
 	if err != nil {
 		return nil, err
@@ -70,13 +70,13 @@ func (t *term) awaitBacklog(ctx context.Context) error {
 	for {
 		im := t.o.Quorum.Image()
 		c := newCut(t, im)
-		c.ask(ctx, stepBacklog, 0)
+		c.runStep(ctx, stepBacklog, 0)
 		total, largest := c.backlog()
 		if total < least {
 			least, since = total, time.Now()
 		}
 		t.progress("leaders upload their backlog", total)
-		if largest <= t.settings(im).PieceBytes || time.Since(since) > backlogPatience {
+		if largest <= t.settings(im).PieceBytes || time.Since(since) > backlogTimeout {
 			return nil
 		}
 		if !tick.Sleep(ctx.Done(), firstPause) {
@@ -115,7 +115,7 @@ func (t *term) attempt(ctx context.Context, keep, last bool, a *private.CreatedB
 	if point.Partial {
 		a.Point.Lagging = notes
 	}
-	if t.exposes(point.Image) {
+	if t.exposesPasswords(point.Image) {
 		a.Notes = append(a.Notes, private.Note{Text: unsealedWarning})
 	}
 	return nil
@@ -137,19 +137,19 @@ func (t *term) writeInterim(ctx context.Context) error {
 
 // write names a point and stores it. The caller holds t.writing.
 func (t *term) write(ctx context.Context, p *archive.Point, keep bool) error {
-	im, err := t.owned(ctx)
+	im, err := t.imageIfOwner(ctx)
 	if err != nil {
 		return err
 	} else if metadata.ArchivesOf(im).Claim() != metadata.ArchivesOf(p.Image).Claim() {
 		return archive.Refusedf("the store was claimed anew during the backup")
 	}
 	p.Name, p.Cluster, p.Defaults = archive.NewName(p.Image, rand.Uint64()), im.ClusterID(), t.defaults(p.Image)
-	lasts := t.settings(im).BackupRetention
+	retention := t.settings(im).BackupRetention
 	if p.Interim {
-		lasts = max(lasts, minInterimTime)
+		retention = max(retention, minInterimTime)
 	}
 	if !keep {
-		p.ExpiresMillis = t.o.Steady().UnixMilli() + lasts.Milliseconds()
+		p.ExpiresMillis = t.o.Steady().UnixMilli() + retention.Milliseconds()
 	}
 	object, err := p.Encode()
 	if err != nil {
@@ -161,9 +161,9 @@ func (t *term) write(ctx context.Context, p *archive.Point, keep bool) error {
 	}
 	t.sweeper.Know(p.Name)
 	t.mu.Lock()
-	t.noteLocked(p.PointHead)
+	t.recordPointLocked(p.PointHead)
 	t.mu.Unlock()
-	if t.exposes(im) && !t.warned.Swap(true) {
+	if t.exposesPasswords(im) && !t.warned.Swap(true) {
 		t.o.Logger.Warn(unsealedWarning)
 	}
 	if !p.Interim {

@@ -116,7 +116,7 @@ func (s *Service) control(ctx context.Context) {
 	defer s.term.Store(nil)
 	running.Go(func() { t.backUp(ctx) })
 	running.Go(func() { t.sweep(ctx) })
-	for changed := s.o.Quorum.LeadershipChanged(); ctx.Err() == nil && t.lasts(); {
+	for changed := s.o.Quorum.LeadershipChanged(); ctx.Err() == nil && t.isCurrent(); {
 		select {
 		case <-changed:
 			changed = s.o.Quorum.LeadershipChanged()
@@ -165,7 +165,7 @@ func (s *Service) Status() private.BackupStatus {
 		status = t.status()
 	}
 	status.Enabled, status.IntervalMs = s.enabled(im), s.settings(im).BackupInterval.Milliseconds()
-	status.Unsealed = s.exposes(im)
+	status.Unsealed = s.exposesPasswords(im)
 	return status
 }
 
@@ -185,7 +185,7 @@ func (s *Service) Create(ctx context.Context, q private.CreateBackupRequest) (a 
 	if err != nil {
 		return a, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*pollTime)
+	ctx, cancel := context.WithTimeout(ctx, 2*uploadWait)
 	defer cancel()
 	if done, err := t.await(ctx, j); done {
 		return j.created, err

@@ -48,7 +48,7 @@ func (s *Service) defaults(im *metadata.Image) map[string]string {
 
 const unsealedWarning = "backups hold the password hashes of users and are not encrypted: set karst.store.key"
 
-// exposes reports whether a point of this image would show password hashes to the store.
-func (s *Service) exposes(im *metadata.Image) bool {
+// exposesPasswords reports whether a point of this image would show password hashes to the store.
+func (s *Service) exposesPasswords(im *metadata.Image) bool {
 	return !s.o.Sealed && im.Security().Users.Len() > 0
 }

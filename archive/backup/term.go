@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// lookInterval is how often the controller looks whether a backup is due; settings may change.
-	lookInterval = time.Second
-	// maxRetryPause bounds the pause after a failure, which begins at lookInterval and doubles.
+	// pollInterval is how often the controller looks whether a backup is due; settings may change.
+	pollInterval = time.Second
+	// maxRetryPause bounds the pause after a failure, which begins at pollInterval and doubles.
 	maxRetryPause = time.Minute
 	// firstSweep bounds the wait for a controller's first sweep. A point that its predecessor was
 	// writing has landed by then.
@@ -79,7 +79,7 @@ func newTerm(s *Service, ended <-chan struct{}) *term {
 	return t
 }
 
-func (t *term) lasts() bool { return t.o.Quorum.IsLeader() && t.o.Quorum.Term() == t.number }
+func (t *term) isCurrent() bool { return t.o.Quorum.IsLeader() && t.o.Quorum.Term() == t.number }
 
 // image passes a barrier, and fails if the term has ended.
 func (t *term) image(ctx context.Context) (*metadata.Image, error) {
@@ -87,7 +87,7 @@ func (t *term) image(ctx context.Context) (*metadata.Image, error) {
 		return nil, err
 	}
 	im := t.o.Quorum.Image()
-	if !t.lasts() {
+	if !t.isCurrent() {
 		return nil, &quorum.NotLeaderError{}
 	}
 	return im, nil
@@ -95,8 +95,8 @@ func (t *term) image(ctx context.Context) (*metadata.Image, error) {
 
 // backUp claims the store and makes the backups, and runs the jobs in between.
 func (t *term) backUp(ctx context.Context) {
-	look := time.NewTimer(0)
-	defer look.Stop()
+	poll := time.NewTimer(0)
+	defer poll.Stop()
 	var retry struct { // after a failure; a change of the claim may have mended it
 		at       time.Time
 		failures int
@@ -107,21 +107,21 @@ func (t *term) backUp(ctx context.Context) {
 		case j := <-t.jobs:
 			j.err = j.run(ctx, j)
 			close(j.done)
-		case <-look.C:
+		case <-poll.C:
 			claim := metadata.ArchivesOf(t.o.Quorum.Image()).Claim()
 			if left := time.Until(retry.at); left > 0 && claim == retry.claim {
-				look.Reset(min(left, lookInterval))
+				poll.Reset(min(left, pollInterval))
 				continue
 			}
-			wait, err := t.tend(ctx)
-			look.Reset(wait)
+			wait, err := t.backUpIfDue(ctx)
+			poll.Reset(wait)
 			if err == nil || ctx.Err() != nil {
 				retry.at, retry.failures = time.Time{}, 0
 				continue
 			}
 			t.fail([]private.Note{{Text: err.Error()}})
 			// Two clusters that step back from one prefix must not meet again.
-			backoff := tick.Backoff{First: lookInterval, Max: maxRetryPause, Jitter: true}
+			backoff := tick.Backoff{First: pollInterval, Max: maxRetryPause, Jitter: true}
 			retry.at, retry.claim = time.Now().Add(backoff.Pause(retry.failures)), claim
 			retry.failures++
 		case <-ctx.Done():
@@ -130,8 +130,8 @@ func (t *term) backUp(ctx context.Context) {
 	}
 }
 
-// tend does what is due, and returns when to look again.
-func (t *term) tend(ctx context.Context) (time.Duration, error) {
+// backUpIfDue does what is due, and returns when to look again.
+func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 	im := t.o.Quorum.Image()
 	if t.o.Level() < metadata.ArchiveLevel || im.ClusterID().IsZero() {
 		return tick.Base, nil
@@ -144,14 +144,14 @@ func (t *term) tend(ctx context.Context) (time.Duration, error) {
 	if !enabled {
 		t.fail(nil)
 	}
-	if interval == 0 || !enabled || replacing(im) {
-		return tick.Until(time.Now(), lookInterval), nil
+	if interval == 0 || !enabled || restoringCluster(im) {
+		return tick.Until(time.Now(), pollInterval), nil
 	}
 	t.mu.Lock()
 	age := time.Duration(t.o.Wall().UnixMilli()-t.mu.last.TimeMillis) * time.Millisecond
 	t.mu.Unlock()
 	if age < interval && age > -interval { // a clock that was set back must not stop the backups
-		return min(interval-age, tick.Until(time.Now(), lookInterval)), nil
+		return min(interval-age, tick.Until(time.Now(), pollInterval)), nil
 	}
 	return 0, t.create(ctx, false, new(private.CreatedBackup))
 }
@@ -173,8 +173,8 @@ func (t *term) prepare(ctx context.Context) error {
 	return err
 }
 
-// replacing reports whether the cluster is being restored as a whole. A point would be of no use.
-func replacing(im *metadata.Image) bool {
+// restoringCluster reports whether the cluster is being restored as a whole. A point would be of no use.
+func restoringCluster(im *metadata.Image) bool {
 	r := metadata.RestoreOf(im)
 	return r.UnderWay() && r.Whole
 }
@@ -191,15 +191,15 @@ func (t *term) scan(ctx context.Context) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, h := range l.Heads {
-		t.noteLocked(h)
+		t.recordPointLocked(h)
 	}
 	t.mu.scanned = true
 	t.setFailedLocked(points.Describe(t.mu.last).Lagging)
 	return nil
 }
 
-// noteLocked takes a point that is newer than those before.
-func (t *term) noteLocked(h archive.PointHead) {
+// recordPointLocked takes a point that is newer than those before.
+func (t *term) recordPointLocked(h archive.PointHead) {
 	if h.Interim || h.Cluster != t.o.Quorum.Image().ClusterID() {
 		return
 	}
@@ -266,7 +266,7 @@ func (t *term) setFailedLocked(notes []private.Note) {
 }
 
 // Ended reports whether the term is over.
-func (t *term) Ended() bool { return !t.lasts() }
+func (t *term) Ended() bool { return !t.isCurrent() }
 
 func (t *term) status() private.BackupStatus {
 	t.mu.Lock()
@@ -319,7 +319,7 @@ func (t *term) forget(j *job) {
 func (t *term) await(ctx context.Context, j *job) (done bool, err error) {
 	select {
 	case <-j.done:
-		if j.err == nil || t.lasts() {
+		if j.err == nil || t.isCurrent() {
 			return true, j.err
 		}
 	case <-t.ended:

@@ -98,9 +98,9 @@ func TestCreateShowsTheBacklogAndWaitsWhileItShrinks(t *testing.T) {
 			if a, err := r.controller().Create(r.t.Context(), q); err != nil || a.Point != nil || a.LeftBytes != left {
 				t.Fatalf("with %d bytes left, got %+v, %v", left, a, err)
 			}
-			r.wantBackups(backlogPatience*2/3, 0)
+			r.wantBackups(backlogTimeout*2/3, 0)
 		}
-		r.wantBackups(backlogPatience, 1)
+		r.wantBackups(backlogTimeout, 1)
 		if a, err := r.controller().Create(r.t.Context(), q); err != nil || a.Point == nil || len(r.backups()) != 1 {
 			t.Errorf("the ticket got %+v, %v", a, err)
 		}
@@ -179,7 +179,7 @@ func TestBackupsBeginAsSoonAsTheClaimIsBack(t *testing.T) {
 		r.wantBackups(10*time.Minute, 1)
 		_, err := r.controller().Claim(r.t.Context(), private.ClaimRequest{})
 		r.must(err)
-		r.wantBackups(lookInterval, 2)
+		r.wantBackups(pollInterval, 2)
 	}, "karst.backup.interval.ms", "60000")
 }
 

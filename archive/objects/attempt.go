@@ -27,7 +27,7 @@ type attempt struct {
 	}
 }
 
-const step = 256 << 10
+const progressBytes = 256 << 10
 
 var errEnded = errors.New("the request has ended")
 
@@ -56,7 +56,7 @@ func (a *attempt) end(err error) error {
 }
 
 func (a *attempt) progressLocked(n int) {
-	if a.mu.pending += n; a.mu.pending >= step {
+	if a.mu.pending += n; a.mu.pending >= progressBytes {
 		a.mu.pending = 0
 		a.timer.Reset(a.timeout)
 	}

@@ -24,7 +24,7 @@ type Options struct {
 }
 
 // Requests in flight. Each kind has slots of its own, so that stuck uploads delay no reader.
-const readSlots, uploadSlots, upkeepSlots = 64, 16, 4
+const readSlots, uploadSlots, listDeleteSlots = 64, 16, 4
 
 // backoff gives the pauses between the attempts of one request.
 var backoff = tick.Backoff{First: 150 * time.Millisecond, Factor: 4, Jitter: true}
@@ -39,9 +39,9 @@ type Client struct {
 // New makes no request.
 func New(b Backend, o Options) *Client {
 	o.Timeout, o.Attempts = cmp.Or(o.Timeout, 20*time.Second), cmp.Or(o.Attempts, 3)
-	upkeep := make(chan struct{}, upkeepSlots)
+	listDelete := make(chan struct{}, listDeleteSlots)
 	return &Client{backend: b, o: o, slots: map[Op]chan struct{}{
-		Get: make(chan struct{}, readSlots), Put: make(chan struct{}, uploadSlots), List: upkeep, Delete: upkeep,
+		Get: make(chan struct{}, readSlots), Put: make(chan struct{}, uploadSlots), List: listDelete, Delete: listDelete,
 	}}
 }
 

@@ -27,12 +27,12 @@ import (
 // A call into a network file system can hang and cannot be interrupted. So files are touched only
 // by goroutines that have buffers of their own, and that the caller can leave behind.
 type Dir struct {
-	fs      vfs.FS
-	root    string
-	calls   chan struct{} // one element for each such goroutine
-	buffers sync.Pool
-	cleaned atomic.Int64 // when leftovers were last removed, in Unix seconds
-	used    atomic.Bool  // an object was written or found
+	fs        vfs.FS
+	root      string
+	calls     chan struct{} // one element for each such goroutine
+	buffers   sync.Pool
+	cleanedAt atomic.Int64 // when leftovers were last removed, in Unix seconds
+	used      atomic.Bool  // an object was written or found
 }
 
 const (
@@ -40,7 +40,7 @@ const (
 	// leftoverAge is when an upload that is not written to counts as that of a crashed broker.
 	leftoverAge = time.Hour
 	pageObjects = 1000
-	maxDirCalls = 2 * (readSlots + uploadSlots + upkeepSlots)
+	maxDirCalls = 2 * (readSlots + uploadSlots + listDeleteSlots)
 )
 
 var errVanished = errors.New("the directory had objects, and is empty or missing now: " +
@@ -49,7 +49,7 @@ var errVanished = errors.New("the directory had objects, and is empty or missing
 // NewDir does not touch root, which the first upload creates.
 func NewDir(root string) *Dir {
 	d := &Dir{fs: vfs.OS(), root: filepath.Clean(root), calls: make(chan struct{}, maxDirCalls)}
-	d.buffers.New = func() any { return new([step]byte) }
+	d.buffers.New = func() any { return new([progressBytes]byte) }
 	return d
 }
 
@@ -84,7 +84,7 @@ func wait(ctx context.Context, done <-chan error) error {
 func (d *Dir) file(name string) string { return filepath.Join(d.root, filepath.FromSlash(name)) }
 
 func (d *Dir) copy(w io.Writer, r io.Reader) error {
-	buffer := d.buffers.Get().(*[step]byte)
+	buffer := d.buffers.Get().(*[progressBytes]byte)
 	defer d.buffers.Put(buffer)
 	_, err := io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, buffer[:]) // no ReadFrom: it has 32 KiB
 	return err
@@ -116,7 +116,7 @@ func (d *Dir) write(tmp string, body Body) error {
 	}
 	f, err := d.fs.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640)
 	if errors.Is(err, fs.ErrNotExist) {
-		d.cleaned.Store(0) // the directory was removed or unmounted; the next attempt prepares it again
+		d.cleanedAt.Store(0) // the directory was removed or unmounted; the next attempt prepares it again
 	}
 	if err != nil {
 		return err
@@ -130,7 +130,7 @@ func (d *Dir) write(tmp string, body Body) error {
 // prepare creates the root and removes leftovers, at the first upload and then once in a while.
 func (d *Dir) prepare() error {
 	now, tmp := time.Now(), filepath.Join(d.root, tmpDir)
-	if now.Sub(time.Unix(d.cleaned.Load(), 0)) < leftoverAge {
+	if now.Sub(time.Unix(d.cleanedAt.Load(), 0)) < leftoverAge {
 		return nil
 	}
 	// An upload to the bare mount point would be out of sight once the directory is back.
@@ -149,7 +149,7 @@ func (d *Dir) prepare() error {
 			_ = d.fs.Remove(filepath.Join(tmp, e.Name())) // another broker may be faster
 		}
 	}
-	d.cleaned.Store(now.Unix())
+	d.cleanedAt.Store(now.Unix())
 	return err
 }
 

@@ -66,7 +66,7 @@ func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image) (Cl
 	case owner != archive.Owner{} && owner.Cluster != im.ClusterID():
 		return ClaimPlan{}, stored.Foreign(owner)
 	}
-	s := survey{store: store, im: im, generation: max(claim.Generation, owner.Generation)}
+	s := inventory{store: store, im: im, generation: max(claim.Generation, owner.Generation)}
 	if err := s.readPoints(ctx, owner); err != nil {
 		return ClaimPlan{}, err
 	}
@@ -87,8 +87,8 @@ func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image) (Cl
 	return plan, s.adopt(ctx, &plan)
 }
 
-// survey is what a claim finds in the store.
-type survey struct {
+// inventory is what a claim finds in the store.
+type inventory struct {
 	store      objects.Store
 	im         *metadata.Image
 	generation uint32         // the highest in use
@@ -98,7 +98,7 @@ type survey struct {
 	catalogs   map[metadata.PartitionID][]metadata.ObjectName
 }
 
-func (s *survey) readPoints(ctx context.Context, owner archive.Owner) error {
+func (s *inventory) readPoints(ctx context.Context, owner archive.Owner) error {
 	l, err := Scan(ctx, s.store)
 	if err != nil {
 		return err
@@ -125,7 +125,7 @@ func (s *survey) readPoints(ctx context.Context, owner archive.Owner) error {
 	return err
 }
 
-func (s *survey) list(ctx context.Context) error {
+func (s *inventory) list(ctx context.Context) error {
 	s.sizes, s.catalogs = map[archive.Key]int64{}, map[metadata.PartitionID][]metadata.ObjectName{}
 	return Walk(ctx, s.store, archive.TopicsPrefix, func(k archive.Key, size int64) error {
 		s.sizes[k], s.generation = size, max(s.generation, k.Name.Generation)
@@ -138,7 +138,7 @@ func (s *survey) list(ctx context.Context) error {
 
 // unrestored reports whether the cluster is a new one that lacks the store's topics, although the
 // owner object names it: it got the old karst.cluster.id, or its take-over was cancelled.
-func (s *survey) unrestored(claim metadata.Claim) (lacks bool) {
+func (s *inventory) unrestored(claim metadata.Claim) (lacks bool) {
 	r := metadata.RestoreOf(s.im)
 	cancelled := r != nil && r.Phase == metadata.RestoreCancelled && r.Generation == claim.Generation
 	if claim.State != metadata.ClaimNone && !cancelled {
@@ -155,7 +155,7 @@ func (s *survey) unrestored(claim metadata.Claim) (lacks bool) {
 }
 
 // adopt fills the plan's adoptions and notes.
-func (s *survey) adopt(ctx context.Context, plan *ClaimPlan) error {
+func (s *inventory) adopt(ctx context.Context, plan *ClaimPlan) error {
 	var ids []metadata.PartitionID
 	for t := range s.im.Topics() {
 		for i := range t.Partitions {
@@ -185,7 +185,7 @@ func (s *survey) adopt(ctx context.Context, plan *ClaimPlan) error {
 			Text: fmt.Sprintf("the store lacks the backups of %d partitions; they are uploaded again", cleared),
 		})
 	}
-	plan.Notes = append(plan.Notes, s.unknown()...)
+	plan.Notes = append(plan.Notes, s.notesOnMissingTopics()...)
 	return nil
 }
 
@@ -194,7 +194,7 @@ func (s *survey) adopt(ctx context.Context, plan *ClaimPlan) error {
 // The last pointer that is known to have been committed is the image's or the newest point's. Each
 // catalog named after it may have been committed too, and local segments deleted because of that.
 // So the one that ends highest wins. An earlier name is garbage, which a sweep may be deleting.
-func (s *survey) newestWhole(ctx context.Context, id metadata.PartitionID) (metadata.Pointer, error) {
+func (s *inventory) newestWhole(ctx context.Context, id metadata.PartitionID) (metadata.Pointer, error) {
 	known := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
 	if s.newest != nil && s.newest.Pointer(id).Committed.Compare(known.Committed) > 0 {
 		known = s.newest.Pointer(id)
@@ -228,14 +228,14 @@ func (s *survey) newestWhole(ctx context.Context, id metadata.PartitionID) (meta
 	return best, nil
 }
 
-func (s *survey) hasPieces(id metadata.PartitionID, c *archive.Catalog) bool {
+func (s *inventory) hasPieces(id metadata.PartitionID, c *archive.Catalog) bool {
 	return !slices.ContainsFunc(c.Pieces, func(p archive.Piece) bool {
 		return s.sizes[archive.Key{Kind: archive.KindPiece, Partition: id, Name: p.Name}] != p.ObjectBytes()
 	})
 }
 
-// unknown names the topics of the newest point with partitions that are left in s.catalogs.
-func (s *survey) unknown() (notes []private.Note) {
+// notesOnMissingTopics names the topics of the newest point with partitions that are left in s.catalogs.
+func (s *inventory) notesOnMissingTopics() (notes []private.Note) {
 	if s.newest == nil {
 		return nil
 	}

@@ -46,7 +46,7 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (
 	}
 	v.answer.Point = describeWhole(point)
 	for until := time.Now().Add(stepTime); v.part < len(parts); {
-		if err := v.wave(ctx); err != nil {
+		if err := v.checkNextSpans(ctx); err != nil {
 			return private.Verified{}, err
 		}
 		if v.part < len(parts) && (time.Now().After(until) || len(v.answer.Problems) >= maxProblems) {
@@ -128,8 +128,8 @@ type span struct {
 	problems       []error
 }
 
-// wave checks the next spans in parallel.
-func (v *verifier) wave(ctx context.Context) error {
+// checkNextSpans checks the next spans in parallel.
+func (v *verifier) checkNextSpans(ctx context.Context) error {
 	if ahead := v.parts[v.part:min(v.part+parallel, len(v.parts))]; ahead[0].spans == nil {
 		if err := Each(len(ahead), func(i int) error { return v.load(ctx, ahead[i]) }); err != nil {
 			return err
@@ -165,7 +165,7 @@ func (v *verifier) load(ctx context.Context, p *part) error {
 	first := span{part: p, objects: 1, bytes: p.pointer.Bytes}
 	c, err := p.Catalog(ctx, p.pointer.Catalog)
 	if err == nil {
-		err = agrees(c, p)
+		err = checkAgainstPointer(c, p)
 	}
 	if err != nil {
 		first.problems = []error{err}
@@ -227,7 +227,7 @@ func CheckPieces(ctx context.Context, store objects.Store, id metadata.Partition
 	return problems, nil
 }
 
-func agrees(c *archive.Catalog, p *part) error {
+func checkAgainstPointer(c *archive.Catalog, p *part) error {
 	have, want := c.Pointer(p.pointer.Catalog, 0), p.pointer
 	if have.End == want.End && have.Bytes == want.Bytes && have.LastEpoch == want.LastEpoch {
 		return nil

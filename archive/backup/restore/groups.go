@@ -52,7 +52,7 @@ func (a *attempt) openWithGroups(ctx context.Context, r *metadata.Restore, im *m
 }
 
 // groups returns the offsets that groups had in a topic, under its new name.
-func (s *source) groups(ctx context.Context, restored metadata.RestoredTopic) ([]extras.RestoredGroup, error) {
+func (s *backupReader) groups(ctx context.Context, restored metadata.RestoredTopic) ([]extras.RestoredGroup, error) {
 	topic, ok := s.Main().Image.TopicByID(restored.Source)
 	if !ok {
 		topic, _ = s.Last().Image.TopicByID(restored.Source)
@@ -80,7 +80,7 @@ func (s *source) groups(ctx context.Context, restored metadata.RestoredTopic) ([
 }
 
 // replay calls each with the batches that a restored log would have, without its aborts.
-func (s *source) replay(ctx context.Context, part plan.Part, each func(batch.Batch) error) error {
+func (s *backupReader) replay(ctx context.Context, part plan.Part, each func(batch.Batch) error) error {
 	producers := producer.NewState(math.MaxInt)
 	for _, span := range []plan.Span{part.Cut, part.Later} {
 		if _, err := s.scan(ctx, part.ID, span, 0, func(batches []byte) error {

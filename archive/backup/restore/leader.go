@@ -114,7 +114,7 @@ func (a *attempt) readSource(ctx context.Context) error {
 	}
 	src, err := a.reopen(ctx, a.first)
 	if err != nil {
-		a.unread.Store(new(err.Error()))
+		a.sourceError.Store(new(err.Error()))
 		a.failIfLasting(ctx, "", err)
 	}
 	a.source.Store(src)
@@ -148,7 +148,7 @@ func (a *attempt) try(ctx context.Context, j job) outcome {
 type copier struct {
 	job
 	replica.Copier
-	source *source
+	source *backupReader
 	part   plan.Part
 }
 
@@ -271,15 +271,15 @@ func (s *Service) report(q *wire.PbRestoreQuery) *wire.PbRestoreAnswer {
 	if a == nil || a.first.ID != string(q.GetId()) || a.first.Attempt != q.GetAttempt() {
 		return answer
 	}
-	src, unread := a.source.Load(), a.unread.Load()
+	src, sourceError := a.source.Load(), a.sourceError.Load()
 	for j := range a.jobs() {
 		o := a.leaders.get(j)
 		p := &wire.PbRestoreProgress{
 			Topic: int32(j.topic), Partition: j.local.Index(), LeaderEpoch: int32(j.epoch), LeftBytes: -1,
 		}
 		switch state, err := replica.CopierOf(j.local).State(); {
-		case src == nil && unread != nil:
-			o.problem = *unread
+		case src == nil && sourceError != nil:
+			o.problem = *sourceError
 		case err != nil || src == nil || state.Epoch != j.epoch:
 		case o.copied:
 			p.Copied, p.Synced, p.LeftBytes = true, state.Synced >= state.End, 0

@@ -109,13 +109,13 @@ func (s *Service) Run(ctx context.Context) error {
 // attempt is the work on a restore until it ends or fails.
 type attempt struct {
 	*Service
-	first   *metadata.Restore // as it was when this broker began
-	source  atomic.Pointer[source]
-	unread  atomic.Pointer[string] // why there is no source yet
-	leaders leaders
+	first       *metadata.Restore // as it was when this broker began
+	source      atomic.Pointer[backupReader]
+	sourceError atomic.Pointer[string] // why there is no source yet
+	leaders     leaders
 	// These two are the controller's. Only steer uses groups, which is nil until they are read.
-	view   atomic.Pointer[progress]
-	groups *[]extras.RestoredGroup
+	lastProgress atomic.Pointer[progress]
+	groups       *[]extras.RestoredGroup
 }
 
 // The pauses between two looks at the partitions, and after an error.
@@ -128,9 +128,9 @@ func (a *attempt) run(ctx context.Context) {
 	ctx, stop := context.WithCancel(ctx)
 	a.running.Store(a)
 	var all sync.WaitGroup
-	all.Go(func() { a.steer(ctx) })
+	all.Go(func() { a.coordinate(ctx) })
 	all.Go(func() { a.lead(ctx) })
-	for ctx.Err() == nil && a.in(a.o.Quorum.Image()) != nil {
+	for ctx.Err() == nil && a.current(a.o.Quorum.Image()) != nil {
 		select {
 		case <-ctx.Done():
 		case <-a.changed:
@@ -145,7 +145,7 @@ func (a *attempt) run(ctx context.Context) {
 }
 
 // in returns the image's restore if the attempt is still at work on it, and else nil.
-func (a *attempt) in(im *metadata.Image) *metadata.Restore {
+func (a *attempt) current(im *metadata.Image) *metadata.Restore {
 	if r := metadata.RestoreOf(im); r.Runs() && r.ID == a.first.ID && r.Attempt == a.first.Attempt {
 		return r
 	}
@@ -169,7 +169,7 @@ func repeat(ctx context.Context, round func() error) {
 // alter changes the restore, unless the attempt is over or change returns an error.
 func (a *attempt) alter(ctx context.Context, change func(*metadata.Image, *metadata.AlterRestore) error) error {
 	return a.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
-		r := a.in(v.Image)
+		r := a.current(v.Image)
 		if r == nil {
 			return nil, nil
 		}

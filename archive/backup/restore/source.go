@@ -18,30 +18,30 @@ import (
 )
 
 // source is an open store with the points that a restore reads.
-type source struct {
+type backupReader struct {
 	plan.Source
 	store objects.Store
 	close func()
 }
 
 // open opens a foreign prefix, or the cluster's own store if from is empty.
-func (s *Service) open(from string) (*source, error) {
+func (s *Service) open(from string) (*backupReader, error) {
 	switch {
 	case from != "":
 		client, err := s.o.Open(from)
 		if err != nil {
 			return nil, archive.Refusedf("%s cannot be opened: %v", from, err)
 		}
-		return &source{store: client, close: client.Close}, nil
+		return &backupReader{store: client, close: client.Close}, nil
 	case s.o.Store == nil:
 		return nil, archive.Refusedf("broker %d has no store: start every broker with the same --store, "+
 			"or name the backup's with --from", s.o.Self)
 	}
-	return &source{store: s.o.Store, close: func() {}}, nil
+	return &backupReader{store: s.o.Store, close: func() {}}, nil
 }
 
 // reopen returns the source of a restore that has begun.
-func (s *Service) reopen(ctx context.Context, r *metadata.Restore) (*source, error) {
+func (s *Service) reopen(ctx context.Context, r *metadata.Restore) (*backupReader, error) {
 	src, err := s.open(r.From)
 	if err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func (s *Service) reopen(ctx context.Context, r *metadata.Restore) (*source, err
 	return src, nil
 }
 
-func (s *source) read(ctx context.Context, c plan.Choice, untilMillis int64) (err error) {
+func (s *backupReader) read(ctx context.Context, c plan.Choice, untilMillis int64) (err error) {
 	s.Source = plan.Source{UntilMillis: untilMillis}
 	if c.Point != (metadata.ObjectName{}) {
 		s.Point, err = points.Read(ctx, s.store, c.Point)
@@ -69,10 +69,10 @@ func (s *source) read(ctx context.Context, c plan.Choice, untilMillis int64) (er
 
 // choose reads the points that a request asks for. The restore of a topic goes back until a point
 // has it, since it may have been deleted a while ago.
-func (s *source) choose(ctx context.Context, l points.Listing, q private.RestoreRequest) error {
+func (s *backupReader) choose(ctx context.Context, l points.Listing, q private.RestoreRequest) error {
 	choices, err := plan.Choices(l.Heads, q)
 	if err != nil {
-		return unreadable(l, q, metadata.Stamp{}, err)
+		return refuseUnreadable(l, q, metadata.Stamp{}, err)
 	}
 	for _, c := range choices {
 		if err := s.read(ctx, c, q.AtMs); errors.Is(err, context.DeadlineExceeded) && c != choices[0] {
@@ -81,16 +81,16 @@ func (s *source) choose(ctx context.Context, l points.Listing, q private.Restore
 			return err
 		}
 		if t, ok := s.Topic(q.Topic); q.Topic == "" || ok && t.Stored() {
-			return unreadable(l, q, s.Main().Name.Stamp, nil)
+			return refuseUnreadable(l, q, s.Main().Name.Stamp, nil)
 		}
 	}
-	return unreadable(l, q, metadata.Stamp{}, plan.NoTopic(l.Heads, q))
+	return refuseUnreadable(l, q, metadata.Stamp{}, plan.NoTopic(l.Heads, q))
 }
 
-// namesake returns the time of an older point in which another topic had the name, or 0. Clients
+// earlierTopicMillis returns the time of an older point in which another topic had the name, or 0. Clients
 // create a topic anew as soon as it is deleted, and then the newest points have the wrong one. It
 // looks 1, 2, 4 and more points back, and passes over those that it cannot read.
-func (s *source) namesake(ctx context.Context, heads []archive.PointHead, name string) (millis int64) {
+func (s *backupReader) earlierTopicMillis(ctx context.Context, heads []archive.PointHead, name string) (millis int64) {
 	ctx, cancel := context.WithTimeout(ctx, private.Timeout/4)
 	defer cancel()
 	chosen, _ := s.Topic(name)
@@ -105,20 +105,21 @@ func (s *source) namesake(ctx context.Context, heads []archive.PointHead, name s
 	return 0
 }
 
-// unreadable refuses to pass over a point that cannot be read and may be the one asked for.
+// refuseUnreadable refuses to pass over a point that cannot be read and may be the one asked for.
 // If there is none, it returns otherwise.
-func unreadable(l points.Listing, q private.RestoreRequest, chosen metadata.Stamp, otherwise error) error {
+func refuseUnreadable(l points.Listing, q private.RestoreRequest, chosen metadata.Stamp, otherwise error) error {
 	for _, u := range l.Unreadable {
 		name := archive.FormatName(u.Name)
-		if q.Point == name || q.Point == "" && u.Name.Compare(chosen) >= 0 && !later(l.Heads, u.Name, q.AtMs) {
+		mayBeMeant := u.Name.Compare(chosen) >= 0 && !followsTooLatePoint(l.Heads, u.Name, q.AtMs)
+		if q.Point == name || q.Point == "" && mayBeMeant {
 			return archive.Refusedf("the backup %s cannot be read (%v): mend that, or name another one", name, u.Err)
 		}
 	}
 	return otherwise
 }
 
-// later reports whether a point follows one that is already too late.
-func later(heads []archive.PointHead, name metadata.ObjectName, atMillis int64) bool {
+// followsTooLatePoint reports whether a point follows one that is already too late.
+func followsTooLatePoint(heads []archive.PointHead, name metadata.ObjectName, atMillis int64) bool {
 	for _, h := range heads {
 		if atMillis != 0 && h.TimeMillis > atMillis && h.Name.Compare(name.Stamp) < 0 {
 			return true
@@ -129,7 +130,8 @@ func later(heads []archive.PointHead, name metadata.ObjectName, atMillis int64) 
 
 // scan calls each with a span's batches from an offset on, many at a time. It reports whether a
 // batch was too late.
-func (s *source) scan(ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, each func([]byte) error,
+func (s *backupReader) scan(
+	ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, each func([]byte) error,
 ) (stopped bool, _ error) {
 	if from = max(from, span.Start); from >= span.End {
 		return false, nil
@@ -162,7 +164,7 @@ func (s *source) scan(ctx context.Context, id metadata.PartitionID, span plan.Sp
 }
 
 // checkPieces finds a piece that cannot be read in a span that stays in the store.
-func (s *source) checkPieces(ctx context.Context, id metadata.PartitionID, span plan.Span) error {
+func (s *backupReader) checkPieces(ctx context.Context, id metadata.PartitionID, span plan.Span) error {
 	catalog, err := stored.Partition{Store: s.store, ID: id}.Catalog(ctx, span.Pointer.Catalog)
 	if err != nil {
 		return err

@@ -19,7 +19,7 @@ import (
 
 // Start begins a restore, or joins the one that asks for the same, and returns its plan.
 func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (a private.RestorePlan, err error) {
-	if q.From, err = s.foreign(q.From); err != nil {
+	if q.From, err = s.foreignURL(q.From); err != nil {
 		return a, err
 	}
 	if err := plan.Check(q); err != nil {
@@ -37,8 +37,8 @@ func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (a privat
 	return a, err
 }
 
-// foreign checks the URL of a request, and returns "" if it is that of the cluster's own store.
-func (s *Service) foreign(url string) (string, error) {
+// foreignURL checks the URL of a request, and returns "" if it is that of the cluster's own store.
+func (s *Service) foreignURL(url string) (string, error) {
 	if url == "" {
 		return "", nil
 	}
@@ -66,7 +66,7 @@ func (s *Service) begin(ctx context.Context, q private.RestoreRequest) (private.
 	var p plan.Plan
 	err = s.o.Cluster.Decide(ctx, func(v controller.View) (_ metadata.Command, err error) {
 		if last := metadata.RestoreOf(v.Image); last.UnderWay() {
-			return nil, busy(last)
+			return nil, refuseAsBusy(last)
 		}
 		in.View = v
 		if p, err = plan.Make(in); err != nil || q.DryRun {
@@ -82,7 +82,7 @@ func (s *Service) begin(ctx context.Context, q private.RestoreRequest) (private.
 }
 
 // fill reads what a plan needs to know of the store.
-func (s *source) fill(ctx context.Context, in *plan.Input) error {
+func (s *backupReader) fill(ctx context.Context, in *plan.Input) error {
 	l, err := points.Scan(ctx, s.store)
 	if err != nil {
 		return err
@@ -92,7 +92,7 @@ func (s *source) fill(ctx context.Context, in *plan.Input) error {
 	}
 	in.Source, in.Heads, in.Newest = s.Source, l.Heads, s.Last().Image
 	if in.Request.Topic != "" {
-		in.NamesakeMillis = s.namesake(ctx, l.Heads, in.Request.Topic)
+		in.NamesakeMillis = s.earlierTopicMillis(ctx, l.Heads, in.Request.Topic)
 	}
 	newest := l.Heads[len(l.Heads)-1].Name
 	if newest != s.Last().Name && in.Request.Topic == "" { // a single topic gets a new id
@@ -114,7 +114,7 @@ func (s *source) fill(ctx context.Context, in *plan.Input) error {
 	return err
 }
 
-func readOwner(ctx context.Context, s *source) (archive.Owner, error) {
+func readOwner(ctx context.Context, s *backupReader) (archive.Owner, error) {
 	owner, err := stored.ReadOwner(ctx, s.store)
 	if points.Lost(err) {
 		err = archive.Refusedf("%v; delete that object, and the take-over writes a new one", err)
@@ -127,7 +127,7 @@ func draw() controller.Draw {
 	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(id[8:])}
 }
 
-func busy(r *metadata.Restore) error {
+func refuseAsBusy(r *metadata.Restore) error {
 	what, state := "the cluster", "is under way: wait for it"
 	if !r.Whole {
 		what = "the topic " + r.Topics[0].Name
@@ -146,8 +146,8 @@ func (s *Service) join(ctx context.Context, r *metadata.Restore, q private.Resto
 		return private.RestorePlan{}, err
 	}
 	defer src.close()
-	if r.ID != q.ID && !src.answers(ctx, r, q) {
-		return private.RestorePlan{}, busy(r)
+	if r.ID != q.ID && !src.matches(ctx, r, q) {
+		return private.RestorePlan{}, refuseAsBusy(r)
 	}
 	a := private.RestorePlan{ID: r.ID, Point: points.Describe(src.Last().PointHead), Resumed: r.ID != q.ID}
 	a.Topics, a.Notes = src.Describe(r, s.o.Quorum.Image()), notesOf(r.Notes...)
@@ -160,7 +160,7 @@ func (s *Service) join(ctx context.Context, r *metadata.Restore, q private.Resto
 }
 
 // answers reports whether r, which reads s, is what q asks for. Newer points do not count.
-func (s *source) answers(ctx context.Context, r *metadata.Restore, q private.RestoreRequest) bool {
+func (s *backupReader) matches(ctx context.Context, r *metadata.Restore, q private.RestoreRequest) bool {
 	if r.Whole != (q.Topic == "") || (r.Generation != 0) != q.TakeOver || r.From != q.From {
 		return false
 	}
@@ -171,7 +171,7 @@ func (s *source) answers(ctx context.Context, r *metadata.Restore, q private.Res
 	if q.Point == "" && q.AtMs == 0 {
 		return r.Next == ""
 	}
-	asked := source{store: s.store}
+	asked := backupReader{store: s.store}
 	l, err := points.Scan(ctx, s.store)
 	return err == nil && asked.choose(ctx, l, q) == nil && asked.Names(q.From) == r.RestoreSource
 }
@@ -239,8 +239,8 @@ func (s *Service) Status() *private.Restore {
 		a.State, a.Errors, a.LeftBytes, a.Copying = private.RestoreFailed, notesOf(r.Failure), -1, a.Partitions
 	default:
 		a.State, a.Step, a.LeftBytes, a.Copying = private.RestoreRunning, stepCopy, -1, a.Partitions
-		if at := s.running.Load(); at != nil && at.in(im) != nil {
-			at.view.Load().fill(a)
+		if at := s.running.Load(); at != nil && at.current(im) != nil {
+			at.lastProgress.Load().fill(a)
 		}
 	}
 	return a

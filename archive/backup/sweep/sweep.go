@@ -46,13 +46,13 @@ type Sweeper struct {
 	clean map[metadata.PartitionID]uint64
 	mu    struct {
 		sync.Mutex
-		known   map[metadata.ObjectName]bool // points that were written or seen, and not deleted
-		doubted []doubted                    // oldest first
+		known       map[metadata.ObjectName]bool // points that were written or seen, and not deleted
+		unconfirmed []unconfirmed                // oldest first
 	}
 }
 
-// doubted is the image of a point whose PUT has failed.
-type doubted struct {
+// unconfirmed is the image of a point whose PUT has failed.
+type unconfirmed struct {
 	image *metadata.Image
 	until time.Time
 }
@@ -77,17 +77,17 @@ func (s *Sweeper) Doubt(p *archive.Point) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.known[p.Name] = true
-	s.mu.doubted = append(s.mu.doubted, doubted{p.Image, s.o.Now().Add(s.o.Interval)})
+	s.mu.unconfirmed = append(s.mu.unconfirmed, unconfirmed{p.Image, s.o.Now().Add(s.o.Interval)})
 }
 
-// addDoubted needs only the oldest image of a generation, which is a horizon for the others.
-func (s *Sweeper) addDoubted(needed *archive.Needed) {
+// addUnconfirmed needs only the oldest image of a generation, which is a horizon for the others.
+func (s *Sweeper) addUnconfirmed(needed *archive.Needed) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.o.Now()
-	s.mu.doubted = slices.DeleteFunc(s.mu.doubted, func(d doubted) bool { return !now.Before(d.until) })
+	s.mu.unconfirmed = slices.DeleteFunc(s.mu.unconfirmed, func(d unconfirmed) bool { return !now.Before(d.until) })
 	var generation uint32
-	for _, d := range s.mu.doubted {
+	for _, d := range s.mu.unconfirmed {
 		if g := metadata.StampOf(d.image).Generation; g != generation {
 			generation = g
 			needed.AddImage(d.image)
@@ -120,20 +120,20 @@ func (s *Sweeper) Scan(ctx context.Context) (points.Listing, error) {
 
 // Sweep runs once.
 func (s *Sweeper) Sweep(ctx context.Context) error {
-	im, err := s.permit(ctx, 0)
+	im, err := s.checkMayDelete(ctx, 0)
 	if err != nil {
 		return err
 	}
 	generation := metadata.StampOf(im).Generation
 	// A store that is full takes no interim point, and needs the sweep most.
-	used, unwritten := s.renewInterim(ctx, generation)
+	used, interimErr := s.renewInterim(ctx, generation)
 	if !used {
-		return unwritten
+		return interimErr
 	}
 	needed := archive.NeededBy(im)
-	s.addDoubted(needed)
+	s.addUnconfirmed(needed)
 	if err := s.expire(ctx, generation, needed); err != nil {
-		return errors.Join(unwritten, err)
+		return errors.Join(interimErr, err)
 	}
 	old := map[metadata.PartitionID][]archive.Key{}
 	if err := points.Walk(ctx, s.o.Store, archive.TopicsPrefix, func(k archive.Key, _ int64) error {
@@ -144,16 +144,16 @@ func (s *Sweeper) Sweep(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	garbage, unread := s.garbage(ctx, needed, old)
+	garbage, readErr := s.garbage(ctx, needed, old)
 	if err := s.remove(ctx, generation, garbage); err != nil {
 		return err
 	}
-	return errors.Join(unwritten, unread)
+	return errors.Join(interimErr, readErr)
 }
 
-// permit returns the current image if objects may be deleted now. generation is 0, or the one in
+// checkMayDelete returns the current image if objects may be deleted now. generation is 0, or the one in
 // which that was decided.
-func (s *Sweeper) permit(ctx context.Context, generation uint32) (*metadata.Image, error) {
+func (s *Sweeper) checkMayDelete(ctx context.Context, generation uint32) (*metadata.Image, error) {
 	im, err := s.o.Image(ctx)
 	if err != nil {
 		return nil, err
@@ -197,7 +197,7 @@ func (s *Sweeper) expire(ctx context.Context, generation uint32, needed *archive
 	} else if len(l.Unreadable) > 0 {
 		return unreadable(l.Unreadable[0].Name, l.Unreadable[0].Err)
 	}
-	im, err := s.permit(ctx, generation)
+	im, err := s.checkMayDelete(ctx, generation)
 	if err != nil {
 		return err
 	}
@@ -288,7 +288,7 @@ func digest(catalogs []metadata.ObjectName, old []archive.Key) uint64 {
 // remove deletes objects, and asks before each batch whether it still may.
 func (s *Sweeper) remove(ctx context.Context, generation uint32, keys []string) error {
 	for batch := range slices.Chunk(keys, objects.DeleteBatch) {
-		if _, err := s.permit(ctx, generation); err != nil {
+		if _, err := s.checkMayDelete(ctx, generation); err != nil {
 			return err
 		}
 		if err := s.o.Store.Delete(ctx, batch...); err != nil {
@@ -322,7 +322,7 @@ func (s *Sweeper) Delete(ctx context.Context, q private.DeleteBackupRequest) (pr
 		return private.Point{}, err
 	}
 	if q.DryRun {
-		_, err := s.permit(ctx, 0)
+		_, err := s.checkMayDelete(ctx, 0)
 		return p, err
 	}
 	return p, s.remove(ctx, 0, []string{archive.PointKey(name)})

@@ -74,7 +74,7 @@ func New(o Options) (*Bucket, error) {
 	if o.Transport == nil {
 		b.connect(o.CA)
 	}
-	b.credentials = credentials.New(newLogin(o.Store, b.region, b.transport))
+	b.credentials = credentials.New(newCredentialChain(o.Store, b.region, b.transport))
 	return b, nil
 }
 
@@ -113,7 +113,7 @@ func (b *Bucket) CloseIdleConnections() {
 func (b *Bucket) core(ctx context.Context) (*minio.Core, error) {
 	c, err := minio.NewCore(b.endpoint.Host, &minio.Options{
 		Creds: b.credentials, Secure: b.endpoint.Scheme == "https", Region: b.region, MaxRetries: 1,
-		Transport: within{ctx, b.transport()},
+		Transport: contextTransport{ctx, b.transport()},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", objects.ErrRefused, err)
@@ -122,12 +122,12 @@ func (b *Bucket) core(ctx context.Context) (*minio.Core, error) {
 	return c, nil
 }
 
-type within struct {
+type contextTransport struct {
 	ctx  context.Context
 	next http.RoundTripper
 }
 
-func (w within) RoundTrip(r *http.Request) (*http.Response, error) {
+func (w contextTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.next.RoundTrip(r.WithContext(w.ctx))
 }
 

@@ -25,7 +25,7 @@ const (
 // errSuperseded ends a load that is not needed. Its readers, if it has any, ask again.
 var errSuperseded = errors.New("the load is not needed")
 
-func errHole(end, localStart int64) error {
+func errGap(end, localStart int64) error {
 	return fmt.Errorf("the archive ends at offset %d, below the first local offset %d", end, localStart)
 }
 
@@ -47,18 +47,18 @@ func (r *Reader) load(ctx context.Context, s *span, from int64) {
 	if err == nil {
 		got, err = r.loadFrom(ctx, c, s, from)
 	}
-	retry := r.outdated(s.id, old, err)
+	retry := r.dropStaleCatalog(s.id, old, err)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case s.dropped:
 	case err == nil:
-		kept := keepTime
-		if time.Since(s.used) > keepTime { // a fetch that still waits comes at once
-			kept = returnTime
+		pinned := pinTime
+		if time.Since(s.used) > pinTime { // a fetch that still waits comes at once
+			pinned = shortPinTime
 		}
 		s.batches, s.aborted, s.through = &got.batches, got.aborted, got.through
-		r.blocks.shelve(&s.entry, int64(cap(got.batches)+txnBytes*cap(got.aborted)), kept)
+		r.spanCache.markLoaded(&s.entry, int64(cap(got.batches)+txnBytes*cap(got.aborted)), pinned)
 	case retry || !s.wanted || errors.Is(err, errSuperseded) || ctx.Err() != nil:
 		r.dropLocked(s)
 	default:
@@ -80,14 +80,14 @@ func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 		r.o.Logger.Error("cannot read archived records; consumers retry",
 			"topic_id", s.id.Topic, "partition", s.id.Partition, "offset", s.from, "err", err)
 	}
-	r.blocks.resize(&s.entry, 0)
-	r.blocks.wake()
+	r.spanCache.resize(&s.entry, 0)
+	r.spanCache.wake()
 	time.AfterFunc(delay, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		s.err = err
 		if !s.dropped {
-			r.blocks.shelve(&s.entry, 0, returnTime)
+			r.spanCache.markLoaded(&s.entry, 0, shortPinTime)
 		}
 	})
 }
@@ -98,7 +98,7 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 	}
 	i := c.Find(from)
 	if i == len(c.Pieces) {
-		r.place(s, []archive.Block{{Start: from, End: c.End, Bytes: 1}})
+		r.setRange(s, []archive.Block{{Start: from, End: c.End, Bytes: 1}})
 		return loaded{through: math.MaxInt64}, nil
 	}
 	piece := c.Pieces[i]
@@ -111,7 +111,7 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 	if end <= c.Stable {
 		got.through = math.MaxInt64
 	} else if c.End < s.localStart {
-		return got, errHole(c.End, s.localStart)
+		return got, errGap(c.End, s.localStart)
 	}
 	for p := range c.Aborting(start, end) {
 		index, err := r.index(ctx, s.id, p)
@@ -121,7 +121,7 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 		got.aborted = overlapping(got.aborted, index.Aborted, start, end)
 	}
 	_, size := stored.Leading(blocks, math.MaxInt64)
-	if err := r.admit(ctx, s, size+txnBytes*int64(cap(got.aborted))); err != nil {
+	if err := r.reserveMemory(ctx, s, size+txnBytes*int64(cap(got.aborted))); err != nil {
 		return got, err
 	}
 	if err := r.rate.Wait(ctx, size); err != nil {
@@ -146,7 +146,7 @@ func (r *Reader) plan(ctx context.Context, s *span, piece archive.Piece, from in
 		limit = rangeBytes
 	}
 	r.mu.Unlock()
-	limit = min(limit, r.blocks.size/8)
+	limit = min(limit, r.spanCache.size/8)
 	blocks = []archive.Block{{Start: piece.Start, End: piece.End, Bytes: piece.ObjectBytes()}}
 	if whole = piece.ObjectBytes() <= limit; !whole {
 		index, err := r.index(ctx, s.id, piece)
@@ -155,21 +155,21 @@ func (r *Reader) plan(ctx context.Context, s *span, piece archive.Piece, from in
 		}
 		blocks, _ = stored.Leading(index.Blocks[index.Find(from):], limit)
 	}
-	if blocks = r.place(s, blocks); blocks == nil {
+	if blocks = r.setRange(s, blocks); blocks == nil {
 		return nil, false, errSuperseded
 	}
 	return blocks, whole, nil
 }
 
-// admit waits for room if a reader wants the span. Read-ahead takes only what is spare.
-func (r *Reader) admit(ctx context.Context, s *span, size int64) error {
+// reserveMemory waits for room if a reader wants the span. Read-ahead takes only what is spare.
+func (r *Reader) reserveMemory(ctx context.Context, s *span, size int64) error {
 	r.mu.Lock()
 	wanted := s.wanted
-	taken := !wanted && r.blocks.hasSpare(size) && r.blocks.take(&s.entry, size) == 0
+	taken := !wanted && r.spanCache.hasSpare(size) && r.spanCache.tryReserve(&s.entry, size) == 0
 	r.mu.Unlock()
 	switch {
 	case wanted:
-		return r.blocks.admit(ctx, &s.entry, size)
+		return r.spanCache.reserve(ctx, &s.entry, size)
 	case !taken:
 		return errSuperseded
 	}

@@ -63,26 +63,26 @@ type Reader struct {
 	tasks           *tasks.Group
 	loads, searches *workers
 
-	mu      sync.Mutex // guards what follows, and the entries
-	spans   map[replica.RemoteLog]spanList
-	listing map[listingKey]*listing
+	mu     sync.Mutex // guards what follows, and the entries
+	spans  map[replica.RemoteLog]spanList
+	tables map[tableKey]*table
 	// blocks has the spans, and listings the catalogs and indexes. They are apart so that a crowd of
 	// readers does not push out what each of its loads needs.
-	blocks, listings *shelf
-	expiry           *time.Timer // nil while both are empty
-	pause            context.Context
-	warned           time.Time
+	spanCache, tableCache *cache
+	expiry                *time.Timer // nil while both are empty
+	pause                 context.Context
+	warned                time.Time
 }
 
 // New makes a Reader, which works until Run ends.
 func New(o Options) *Reader {
 	r := &Reader{
-		o: o, tasks: tasks.New(), spans: map[replica.RemoteLog]spanList{}, listing: map[listingKey]*listing{},
+		o: o, tasks: tasks.New(), spans: map[replica.RemoteLog]spanList{}, tables: map[tableKey]*table{},
 	}
 	r.rate.Burst = time.Second
 	r.loads, r.searches = newWorkers(r.tasks, loadWorkers, maxLoads), newWorkers(r.tasks, searchWorkers, maxSearches)
 	pool := o.Memory.StoreCache
-	r.blocks, r.listings = newShelf(&r.mu, pool, pool.Size()/4*3), newShelf(&r.mu, pool, pool.Size()/4)
+	r.spanCache, r.tableCache = newCache(&r.mu, pool, pool.Size()/4*3), newCache(&r.mu, pool, pool.Size()/4)
 	r.metrics = newMetrics(o.Registry, r)
 	return r
 }
@@ -107,8 +107,8 @@ func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.Remot
 	if s == nil {
 		return replica.RemoteResult{Pending: pending}, err
 	}
-	short := r.o.Memory.Clients.Responses.Full() && (q.WholeFirst || q.MaxBytes > smallBytes)
-	if short {
+	lowMemory := r.o.Memory.Clients.Responses.Full() && (q.WholeFirst || q.MaxBytes > smallBytes)
+	if lowMemory {
 		q.MaxBytes, q.WholeFirst = min(q.MaxBytes, smallBytes), false
 	}
 	res, last, err := s.serve(q.ReadOptions)
@@ -123,11 +123,11 @@ func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.Remot
 	defer r.mu.Unlock()
 	switch {
 	case last:
-		r.blocks.keep(&s.entry, time.Time{})
+		r.spanCache.pin(&s.entry, time.Time{})
 		r.readAheadLocked(s, res.End, q.LocalStart)
 	case res.Slice.Len() > 0:
-		r.blocks.keep(&s.entry, time.Now().Add(returnTime))
-	case short:
+		r.spanCache.pin(&s.entry, time.Now().Add(shortPinTime))
+	case lowMemory:
 		return replica.RemoteResult{Pending: r.pauseLocked()}, nil
 	}
 	return res, nil
@@ -156,7 +156,7 @@ func (r *Reader) find(id replica.RemoteLog, q replica.RemoteRead) (*span, contex
 		r.metrics.misses.Inc()
 		return nil, s.ended, nil
 	}
-	r.blocks.touch(&s.entry)
+	r.spanCache.touch(&s.entry)
 	return s, nil, nil
 }
 

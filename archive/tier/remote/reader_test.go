@@ -149,7 +149,7 @@ func TestReadersThatLeaveHoldTheCacheForTenSecondsAtMost(t *testing.T) {
 		synctest.Wait()
 		began := time.Now()
 		next.consume(next.request(0, 1), func() {})
-		if took := time.Since(began); took != keepTime {
+		if took := time.Since(began); took != pinTime {
 			t.Errorf("the next reader waited %v", took)
 		}
 	})

@@ -49,11 +49,11 @@ func (r *Reader) firstRecord(ctx context.Context, q replica.RemoteRange, block a
 		if found || b.MaxTimestamp() < ts {
 			return nil
 		}
-		claim, err := r.o.Memory.Reading.WaitToWork(ctx, batch.StoredDecodeBytes, len(b))
+		reservation, err := r.o.Memory.Reading.WaitToWork(ctx, batch.StoredDecodeBytes, len(b))
 		if err != nil {
 			return err
 		}
-		defer claim.Release()
+		defer reservation.Release()
 		at, found, err = commitlog.FirstRecord(b, ts, q.Start, q.Before)
 		return err
 	})
@@ -95,7 +95,7 @@ func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor 
 func (r *Reader) search(ctx context.Context, q replica.RemoteRange, ts int64, f func(*archive.Catalog) error) error {
 	switch p := r.o.Pointer(q.PartitionID); {
 	case p.Exists() && p.End < q.LocalStart:
-		return errHole(p.End, q.LocalStart)
+		return errGap(p.End, q.LocalStart)
 	case p.Exists() && p.NewestMillis < ts:
 		return nil
 	}
@@ -104,7 +104,7 @@ func (r *Reader) search(ctx context.Context, q replica.RemoteRange, ts int64, f 
 		if err == nil {
 			err = f(c)
 		}
-		if !r.outdated(q.RemoteLog, old, err) {
+		if !r.dropStaleCatalog(q.RemoteLog, old, err) {
 			return err
 		}
 	}
@@ -128,7 +128,7 @@ func (r *Reader) walk(ctx context.Context, q replica.RemoteRange, block archive.
 			}
 		}
 		r.mu.Lock()
-		r.blocks.keep(&s.entry, time.Time{})
+		r.spanCache.pin(&s.entry, time.Time{})
 		r.mu.Unlock()
 		rest, err := stored.From(*s.batches, read.From)
 		for read.From = s.end; err == nil && len(rest) > 0; {

@@ -24,9 +24,9 @@ const (
 // entry and wanted change afterwards.
 type span struct {
 	entry
-	id        replica.RemoteLog
-	from, end int64
-	placed    int64 // the bytes of its blocks, at least 1; 0: not placed yet
+	id           replica.RemoteLog
+	from, end    int64
+	plannedBytes int64 // the bytes of its blocks, at least 1; 0: not placed yet
 
 	localStart int64 // of the log whose reader caused the load
 	window     int64 // bytes to read ahead, this span included; 0: it is no read-ahead
@@ -66,7 +66,7 @@ func (r *Reader) startLocked(s *span) *span {
 
 // dropLocked forgets a span, and has its readers ask again.
 func (r *Reader) dropLocked(s *span) {
-	if !r.blocks.remove(&s.entry) {
+	if !r.spanCache.remove(&s.entry) {
 		return
 	}
 	i := r.spans[s.id].after(s.from)
@@ -75,10 +75,10 @@ func (r *Reader) dropLocked(s *span) {
 	}
 }
 
-// place widens a span to the blocks that it will load, and returns those that no later span has, or
+// setRange widens a span to the blocks that it will load, and returns those that no later span has, or
 // at least the first. Loads for single offsets in them are dropped, so their readers come to this
 // one.
-func (r *Reader) place(s *span, blocks []archive.Block) []archive.Block {
+func (r *Reader) setRange(s *span, blocks []archive.Block) []archive.Block {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if s.dropped {
@@ -90,9 +90,9 @@ func (r *Reader) place(s *span, blocks []archive.Block) []archive.Block {
 		if o.from >= end {
 			break
 		}
-		if o.placed > 0 && o.from < s.from {
+		if o.plannedBytes > 0 && o.from < s.from {
 			from = o.end
-		} else if o.placed > 0 && o != s {
+		} else if o.plannedBytes > 0 && o != s {
 			end = o.from
 		}
 	}
@@ -105,9 +105,9 @@ func (r *Reader) place(s *span, blocks []archive.Block) []archive.Block {
 	for len(blocks) > 1 && blocks[len(blocks)-1].Start >= end {
 		blocks = blocks[:len(blocks)-1]
 	}
-	s.from, s.end, s.placed = from, min(end, blocks[len(blocks)-1].End), 0
+	s.from, s.end, s.plannedBytes = from, min(end, blocks[len(blocks)-1].End), 0
 	for _, b := range blocks {
-		s.placed += b.Bytes
+		s.plannedBytes += b.Bytes
 	}
 	r.fillWindowLocked(s.id, s.from, s.localStart, s.window)
 	return blocks
@@ -130,15 +130,15 @@ func (r *Reader) fillWindowLocked(id replica.RemoteLog, from, localStart, window
 		s := r.spans[id].at(from)
 		switch {
 		case s == nil:
-			if r.loads.hasSpare() && r.blocks.hasSpare(0) {
+			if r.loads.hasSpare() && r.spanCache.hasSpare(0) {
 				r.startLocked(&span{id: id, from: from, localStart: localStart, window: window})
 			}
 			return
-		case s.placed == 0:
+		case s.plannedBytes == 0:
 			s.window = max(s.window, window)
 			return
 		}
-		from, window = s.end, window-max(s.placed, leastAheadBytes)
+		from, window = s.end, window-max(s.plannedBytes, leastAheadBytes)
 	}
 }
 
@@ -165,9 +165,9 @@ func (r *Reader) beginLocked(e *entry, drop func()) {
 func (r *Reader) expire() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.blocks.expire()
-	r.listings.expire()
-	if len(r.spans)+len(r.listing) == 0 {
+	r.spanCache.expire()
+	r.tableCache.expire()
+	if len(r.spans)+len(r.tables) == 0 {
 		r.expiry = nil
 	} else {
 		r.expiry.Reset(idleTime / 2)

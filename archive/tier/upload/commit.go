@@ -16,9 +16,9 @@ import (
 // commitInterval keeps uploads from filling the metadata log, however many partitions there are.
 const commitInterval = time.Second
 
-// errRefused ends a job that was overtaken. That is no failure: the next one starts from the new
+// errSuperseded ends a job that was overtaken. That is no failure: the next one starts from the new
 // state.
-var errRefused = errors.New("the partition's leader, pointer or log changed during the upload")
+var errSuperseded = errors.New("the partition's leader, pointer or log changed during the upload")
 
 // committer proposes the pointers of all jobs in one command.
 type committer struct {
@@ -135,7 +135,7 @@ func (e *commit) outcome(im *metadata.Image, err error) error {
 	case exists && p.Committed != e.Previous && p.Catalog == e.Pointer.Catalog:
 		return nil
 	case !exists || p.Committed != e.Previous || t.Partitions[e.Partition].LeaderEpoch != e.LeaderEpoch, e.outdated(im):
-		return errRefused
+		return errSuperseded
 	case err != nil:
 		return err
 	}

@@ -23,9 +23,9 @@ func (u *Uploader) UploadTo(ctx context.Context, targets []archive.Target) []err
 	errs := make([]error, len(targets))
 	var g sync.WaitGroup
 	for i, t := range targets {
-		if errs[i] = u.jobs.take(ctx); errs[i] == nil {
+		if errs[i] = u.jobs.acquire(ctx); errs[i] == nil {
 			g.Go(func() {
-				defer u.jobs.give()
+				defer u.jobs.release()
 				errs[i] = u.uploadTo(ctx, t)
 			})
 		}
@@ -37,7 +37,7 @@ func (u *Uploader) UploadTo(ctx context.Context, targets []archive.Target) []err
 // uploadTo runs jobs until one finds nothing to do.
 func (u *Uploader) uploadTo(ctx context.Context, t archive.Target) error {
 	for ctx.Err() == nil {
-		v, err := u.look(t.PartitionID, t.Epoch)
+		v, err := u.currentView(t.PartitionID, t.Epoch)
 		if err != nil {
 			return err
 		}
@@ -51,7 +51,7 @@ func (u *Uploader) uploadTo(ctx context.Context, t archive.Target) error {
 		j := job{u: u, id: t.PartitionID, epoch: t.Epoch, cut: t.End}
 		err = j.run(ctx)
 		u.end(ctx, v, &j, err)
-		if err != nil && !errors.Is(err, errRefused) || err == nil && !j.committed {
+		if err != nil && !errors.Is(err, errSuperseded) || err == nil && !j.committed {
 			return err
 		}
 	}
@@ -61,7 +61,7 @@ func (u *Uploader) uploadTo(ctx context.Context, t archive.Target) error {
 // Backlog estimates the bytes that wait in the backed-up partitions that this broker leads, and in
 // the one of them that has most.
 func (u *Uploader) Backlog() (total, largest int64) {
-	for v := range u.led(u.o.Replicas.Image()) {
+	for v := range u.ledPartitions(u.o.Replicas.Image()) {
 		if v.Backup {
 			lag := u.status(v).LagBytes
 			total, largest = total+lag, max(largest, lag)

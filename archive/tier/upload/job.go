@@ -82,15 +82,15 @@ func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 		j.complete = true
 		return nil, nil
 	}
-	if err := j.u.writers.take(ctx); err != nil {
+	if err := j.u.writers.acquire(ctx); err != nil {
 		return nil, err
 	}
-	defer j.u.writers.give()
-	claim, err := j.u.o.Memory.StoreUpload.Wait(ctx, int(jobBytes+catalogFactor*j.Pointer.CatalogBytes))
+	defer j.u.writers.release()
+	reservation, err := j.u.o.Memory.StoreUpload.Wait(ctx, int(jobBytes+catalogFactor*j.Pointer.CatalogBytes))
 	if err != nil {
 		return nil, err
 	}
-	defer claim.Release()
+	defer reservation.Release()
 	if err := j.u.o.Owner.await(ctx); err != nil {
 		return nil, err
 	}
@@ -116,9 +116,9 @@ func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 // decide looks at the partition and makes the plan. A repeated call must find the same pointer,
 // since the job has its catalog.
 func (j *job) decide(ctx context.Context) error {
-	v, err := j.u.look(j.id, j.epoch)
+	v, err := j.u.currentView(j.id, j.epoch)
 	if err != nil || j.view != nil && v.Pointer != j.Pointer {
-		return errors.Join(errRefused, err)
+		return errors.Join(errSuperseded, err)
 	}
 	j.view, j.plan = v, archive.Plan{}
 	if j.cut != noCut {
@@ -134,7 +134,7 @@ func (j *job) decide(ctx context.Context) error {
 	// The high watermark was read before this check, so a cut that follows a Pause lies at or above
 	// it.
 	if v.Backup && j.u.pauses.Load() > 0 {
-		return errRefused
+		return errSuperseded
 	}
 	limited, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
@@ -181,7 +181,7 @@ func (j *job) pauseCompaction(ctx context.Context) error {
 			if err := j.decide(ctx); err != nil || j.plan.Whole {
 				return err
 			}
-			return errRefused
+			return errSuperseded
 		}
 		if !tick.Sleep(ctx.Done(), tick.Base) {
 			return ctx.Err()
@@ -198,7 +198,7 @@ func (j *job) write(ctx context.Context, previous *archive.Catalog) (*metadata.P
 		return nil, err
 	}
 	if j.log.Start() > j.plan.From {
-		return nil, errRefused
+		return nil, errSuperseded
 	}
 	producers := j.continueProducers(previous)
 	end, failed := j.writePieces(ctx, producers)

@@ -21,8 +21,9 @@ const recheckAfter = 12
 
 var (
 	errUnclaimed = errors.New("the cluster has not claimed the store yet")
-	errReleased  = errors.New("the cluster gave up its claim on the store when it was recovered: run kctl store claim")
-	errUnread    = errors.New("this broker has not yet read who owns the store")
+	errReleased  = errors.New(
+		"the cluster gave up its claim on the store when it was recovered: run kctl store claim")
+	errOwnerUnchecked = errors.New("this broker has not yet read who owns the store")
 )
 
 // Owner compares the store's owner object with the cluster's claim. Unless they are known to agree,
@@ -34,11 +35,11 @@ type Owner struct {
 	Interval time.Duration // remote.log.manager.task.interval.ms
 	Logger   *slog.Logger
 
-	last   atomic.Pointer[verdict]
+	last   atomic.Pointer[ownerCheck]
 	hasKey atomic.Bool // it has read a catalog; its keys do not change while it runs
 }
 
-type verdict struct {
+type ownerCheck struct {
 	want archive.Owner
 	at   time.Time
 	err  error
@@ -51,7 +52,7 @@ func (o *Owner) Halted() error {
 	case err != nil:
 		return err
 	case last == nil || last.want != archive.OwnerOf(im):
-		return errUnread
+		return errOwnerUnchecked
 	}
 	return last.err
 }
@@ -83,7 +84,7 @@ func (o *Owner) Run(ctx context.Context) error {
 
 // await is Halted, but reads the owner object if the claim is new.
 func (o *Owner) await(ctx context.Context) error {
-	if err := o.Halted(); !errors.Is(err, errUnread) {
+	if err := o.Halted(); !errors.Is(err, errOwnerUnchecked) {
 		return err
 	}
 	return o.check(ctx)
@@ -95,7 +96,7 @@ func (o *Owner) check(ctx context.Context) error {
 	if err := unclaimed(im); err != nil {
 		return err
 	}
-	v := &verdict{want: archive.OwnerOf(im), at: time.Now()}
+	v := &ownerCheck{want: archive.OwnerOf(im), at: time.Now()}
 	if v.err = stored.CheckOwner(ctx, o.Store, im); v.err == nil {
 		v.err = o.checkKey(ctx, im)
 	}

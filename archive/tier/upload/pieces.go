@@ -20,8 +20,8 @@ import (
 // A piece is never held in memory. One pass over the file verifies its batches and builds the
 // index, and the store then reads the file again.
 
-// draft is a piece that is verified and not yet uploaded. It holds its segment's file open.
-type draft struct {
+// pendingPiece is a piece that is verified and not yet uploaded. It holds its segment's file open.
+type pendingPiece struct {
 	archive.Piece
 	batches commitlog.Slice
 	sum     uint32 // of the batches
@@ -39,7 +39,7 @@ func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64
 				return at, err
 			}
 		}
-		d, err := j.draft(ctx, at, j.plan.End, producers)
+		d, err := j.preparePiece(ctx, at, j.plan.End, producers)
 		if err != nil {
 			return at, err
 		}
@@ -54,19 +54,19 @@ func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64
 	return at, nil
 }
 
-// draft verifies the next piece below before. It returns nil if there is no batch.
-func (j *job) draft(ctx context.Context, from, before int64, producers *producer.State) (*draft, error) {
-	if err := j.u.verifying.take(ctx); err != nil {
+// pendingPiece verifies the next piece below before. It returns nil if there is no batch.
+func (j *job) preparePiece(ctx context.Context, from, before int64, producers *producer.State) (*pendingPiece, error) {
+	if err := j.u.verifying.acquire(ctx); err != nil {
 		return nil, err
 	}
-	defer j.u.verifying.give()
-	claim, err := j.u.o.Memory.Reading.Wait(ctx, j.part.Rules().MaxBytes)
+	defer j.u.verifying.release()
+	reservation, err := j.u.o.Memory.Reading.Wait(ctx, j.part.Rules().MaxBytes)
 	if err != nil {
 		return nil, err
 	}
-	defer claim.Release()
+	defer reservation.Release()
 
-	d, w := &draft{}, archive.PieceBuilder{BlockBytes: j.u.o.Config.BlockBytes}
+	d, w := &pendingPiece{}, archive.PieceBuilder{BlockBytes: j.u.o.Config.BlockBytes}
 	now, table, end := j.u.o.Now().UnixMilli(), crc32.MakeTable(crc32.Castagnoli), from
 	o := commitlog.ReadOptions{From: from, Before: before, MaxBytes: int(j.PieceBytes)}
 	d.batches, err = j.log.Verify(o, func(b batch.Batch) error {
@@ -81,7 +81,7 @@ func (j *job) draft(ctx context.Context, from, before int64, producers *producer
 	}
 	aborted, err := j.log.AbortedTxns(from, end)
 	if err == nil && j.log.LocalStart() > from { // the segment may have left before they were read
-		err = errRefused
+		err = errSuperseded
 	}
 	if err != nil {
 		d.batches.Release()
@@ -94,13 +94,13 @@ func (j *job) draft(ctx context.Context, from, before int64, producers *producer
 }
 
 // put uploads and releases a draft.
-func (j *job) put(ctx context.Context, d *draft) error {
+func (j *job) put(ctx context.Context, d *pendingPiece) error {
 	defer d.batches.Release()
 	if err := j.u.rate.Wait(ctx, d.ObjectBytes()); err != nil {
 		return err
 	}
 	body := objects.Body{Size: d.ObjectBytes(), Open: func() io.Reader {
-		batches := &sameBytes{r: io.NewSectionReader(&d.batches, 0, d.Bytes), want: d.sum}
+		batches := &checkedReader{r: io.NewSectionReader(&d.batches, 0, d.Bytes), want: d.sum}
 		return io.MultiReader(batches, bytes.NewReader(d.index))
 	}}
 	err := j.u.o.Store.Put(ctx, archive.PieceKey(j.id, d.Name), body)
@@ -111,14 +111,14 @@ func (j *job) put(ctx context.Context, d *draft) error {
 	return err
 }
 
-// sameBytes fails at its end unless it has read what was verified. The local copy is deleted on the
+// checkedReader fails at its end unless it has read what was verified. The local copy is deleted on the
 // strength of these bytes.
-type sameBytes struct {
+type checkedReader struct {
 	r         io.Reader
 	sum, want uint32
 }
 
-func (s *sameBytes) Read(p []byte) (int, error) {
+func (s *checkedReader) Read(p []byte) (int, error) {
 	n, err := s.r.Read(p)
 	s.sum = crc32.Update(s.sum, crc32.MakeTable(crc32.Castagnoli), p[:n])
 	if err == io.EOF && s.sum != s.want {
@@ -142,7 +142,7 @@ func (j *job) merge(ctx context.Context, c *archive.Catalog) error {
 		if !ok {
 			break
 		}
-		d, err := j.draft(ctx, c.Pieces[first].Start, c.Pieces[first+archive.MergeCount-1].End, nil)
+		d, err := j.preparePiece(ctx, c.Pieces[first].Start, c.Pieces[first+archive.MergeCount-1].End, nil)
 		if err != nil || d == nil { // retention or compaction came first; a merge is never needed
 			break
 		}

@@ -47,7 +47,7 @@ func (u *Uploader) topicStatus(im *metadata.Image, t *metadata.Topic, c config.T
 	for i := range int32(len(t.Partitions)) {
 		s.ArchivedBytes += metadata.ArchivesOf(im).Pointer(t.ID, i).Bytes
 	}
-	for v := range u.ledOf(im, t) {
+	for v := range u.ledPartitionsOf(im, t) {
 		p := private.ArchivedPartition{
 			Partition: v.id.Partition, LocalStart: v.LocalStart, ArchivedEnd: -1, ArchivedBytes: v.Pointer.Bytes,
 			Upload: u.status(v),
@@ -69,9 +69,9 @@ func (u *Uploader) status(v *view) private.Upload {
 	if v.err != nil {
 		return private.Upload{Error: v.err.Error()}
 	}
-	var t track
+	var t partitionState
 	u.mu.Lock()
-	if known := u.mu.tracks[v.id]; known != nil && known.epoch == v.epoch {
+	if known := u.mu.states[v.id]; known != nil && known.epoch == v.epoch {
 		t = *known
 	}
 	u.mu.Unlock()

@@ -62,15 +62,15 @@ type Uploader struct {
 	pauses  atomic.Int32
 	wake    chan struct{}
 
-	jobs, writers slots
+	jobs, writers semaphore
 	// verifying lets one job at a time read from the disks, so that it takes little from clients.
-	verifying slots
+	verifying semaphore
 
 	mu struct {
 		sync.Mutex
-		// tracks has the led partitions with records that wait, a job or a failure. Idle ones cost
+		// states has the led partitions with records that wait, a job or a failure. Idle ones cost
 		// nothing.
-		tracks map[metadata.PartitionID]*track
+		states map[metadata.PartitionID]*partitionState
 	}
 }
 
@@ -78,10 +78,10 @@ type Uploader struct {
 func New(o Options) *Uploader {
 	u := &Uploader{
 		o: o, metrics: newMetrics(o.Registry), wake: make(chan struct{}, 1),
-		jobs: make(slots, maxJobs), writers: make(slots, maxWriters), verifying: make(slots, 1),
+		jobs: make(semaphore, maxJobs), writers: make(semaphore, maxWriters), verifying: make(semaphore, 1),
 	}
 	u.commits = committer{o: &u.o, queue: make(chan commit, maxJobs), proposals: u.metrics.commits}
-	u.mu.tracks = map[metadata.PartitionID]*track{}
+	u.mu.states = map[metadata.PartitionID]*partitionState{}
 	u.SetRate(o.Config.CopyBytesPerSecond)
 	return u
 }
@@ -104,24 +104,26 @@ func (u *Uploader) Run(ctx context.Context) error {
 // scan starts a job for each partition that needs one, and forgets those that need nothing.
 func (u *Uploader) scan(ctx context.Context, g *sync.WaitGroup) {
 	tracked := map[metadata.PartitionID]bool{}
-	for v := range u.led(u.o.Replicas.Image()) {
+	for v := range u.ledPartitions(u.o.Replicas.Image()) {
 		if v.err != nil || v.idle(u.o.Now()) {
 			continue
 		}
 		tracked[v.id] = true
-		if u.needsJob(v) && u.jobs.take(ctx) == nil {
+		if u.needsJob(v) && u.jobs.acquire(ctx) == nil {
 			u.start(ctx, g, v)
 		}
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	maps.DeleteFunc(u.mu.tracks, func(id metadata.PartitionID, t *track) bool { return !tracked[id] && t.job == nil })
+	maps.DeleteFunc(u.mu.states, func(id metadata.PartitionID, t *partitionState) bool {
+		return !tracked[id] && t.job == nil
+	})
 }
 
 // needsJob also records why a partition that needs one cannot have it.
 func (u *Uploader) needsJob(v *view) bool {
 	now := time.Now()
-	if t := u.track(v, func(*track) {}); t.job != nil || v.Backup && u.pauses.Load() > 0 {
+	if t := u.updateState(v, func(*partitionState) {}); t.job != nil || v.Backup && u.pauses.Load() > 0 {
 		return false
 	}
 	var plan archive.Plan
@@ -133,7 +135,7 @@ func (u *Uploader) needsJob(v *view) bool {
 	if due && err == nil && !plan.Clear {
 		err = u.o.Owner.Halted()
 	}
-	t := u.track(v, func(t *track) { t.decided(now, due, err) })
+	t := u.updateState(v, func(t *partitionState) { t.decided(now, due, err) })
 	u.report(v, t.err)
 	return due && err == nil && !now.Before(t.retryAt)
 }
@@ -141,31 +143,31 @@ func (u *Uploader) needsJob(v *view) bool {
 // report allows for the moment in which a broker has not yet read who owns the store.
 func (u *Uploader) report(v *view, err error) {
 	u.o.Failures.Report(failing.Work{
-		Part: failing.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: trackedID{u, v.id},
+		Part: failing.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: partitionWork{u, v.id},
 		Grace: failing.Failover,
 	}, err)
 }
 
-// trackedID lasts while the uploader has work for a partition.
-type trackedID struct {
+// partitionWork lasts while the uploader has work for a partition.
+type partitionWork struct {
 	u  *Uploader
 	id metadata.PartitionID
 }
 
-func (t trackedID) Ended() bool {
+func (t partitionWork) Ended() bool {
 	t.u.mu.Lock()
 	defer t.u.mu.Unlock()
-	return t.u.mu.tracks[t.id] == nil
+	return t.u.mu.states[t.id] == nil
 }
 
 // start runs the job for which the caller has taken a place in u.jobs.
 func (u *Uploader) start(ctx context.Context, g *sync.WaitGroup, v *view) {
 	if u.begin(v) != nil { // a cut came first
-		u.jobs.give()
+		u.jobs.release()
 		return
 	}
 	g.Go(func() {
-		defer u.jobs.give()
+		defer u.jobs.release()
 		j := job{u: u, id: v.id, epoch: v.epoch, cut: noCut}
 		u.end(ctx, v, &j, j.run(ctx))
 		if j.committed && !j.complete {
@@ -180,7 +182,7 @@ func (u *Uploader) start(ctx context.Context, g *sync.WaitGroup, v *view) {
 // begin marks a partition as having a job. If it has one already, begin returns the channel that is
 // closed at its end.
 func (u *Uploader) begin(v *view) (running <-chan struct{}) {
-	u.track(v, func(t *track) {
+	u.updateState(v, func(t *partitionState) {
 		running = t.job
 		if t.job == nil {
 			t.job = make(chan struct{})
@@ -191,11 +193,11 @@ func (u *Uploader) begin(v *view) (running <-chan struct{}) {
 
 // end records the outcome of a job.
 func (u *Uploader) end(ctx context.Context, v *view, j *job, err error) {
-	if ctx.Err() != nil || errors.Is(err, errRefused) {
+	if ctx.Err() != nil || errors.Is(err, errSuperseded) {
 		j.complete, err = false, nil // nothing is wrong with the partition or the store
 	}
 	u.mu.Lock()
-	t := u.mu.tracks[v.id]
+	t := u.mu.states[v.id]
 	close(t.job)
 	t.job = nil
 	t.ended(time.Now(), j, err, u.o.Config.TaskInterval)
@@ -212,10 +214,10 @@ func (u *Uploader) end(ctx context.Context, v *view, j *job, err error) {
 	}
 }
 
-// slots is a counting semaphore.
-type slots chan struct{}
+// semaphore is a counting semaphore.
+type semaphore chan struct{}
 
-func (s slots) take(ctx context.Context) error {
+func (s semaphore) acquire(ctx context.Context) error {
 	select {
 	case s <- struct{}{}:
 		return nil
@@ -224,7 +226,7 @@ func (s slots) take(ctx context.Context) error {
 	}
 }
 
-func (s slots) give() { <-s }
+func (s semaphore) release() { <-s }
 
 type metrics struct{ pieces, merges, commits, failures prometheus.Counter }
 

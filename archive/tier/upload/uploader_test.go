@@ -166,8 +166,9 @@ func TestCommitsAreSharedAndIdlePartitionsCostNothing(t *testing.T) {
 		pass(3 * time.Minute)
 		gets = r.store.Requests(objects.Get) - gets
 		if r.store.Requests(objects.Put) != puts || gets != 3 ||
-			len(r.proposals) != proposals || len(r.Uploader.mu.tracks) != 0 {
-			t.Errorf("three idle minutes took %d GETs, or a PUT or commit; %d are tracked", gets, len(r.Uploader.mu.tracks))
+			len(r.proposals) != proposals || len(r.Uploader.mu.states) != 0 {
+			t.Errorf("three idle minutes took %d GETs, or a PUT or commit; %d are tracked",
+				gets, len(r.Uploader.mu.states))
 		}
 	})
 }

@@ -29,10 +29,10 @@ type view struct {
 
 // led yields the partitions that im gives this broker to lead, and that are or were archived. Each
 // view is a new one.
-func (u *Uploader) led(im *metadata.Image) iter.Seq[*view] {
+func (u *Uploader) ledPartitions(im *metadata.Image) iter.Seq[*view] {
 	return func(yield func(*view) bool) {
 		for t := range im.Topics() {
-			for v := range u.ledOf(im, t) {
+			for v := range u.ledPartitionsOf(im, t) {
 				if !yield(v) {
 					return
 				}
@@ -41,7 +41,7 @@ func (u *Uploader) led(im *metadata.Image) iter.Seq[*view] {
 	}
 }
 
-func (u *Uploader) ledOf(im *metadata.Image, t *metadata.Topic) iter.Seq[*view] {
+func (u *Uploader) ledPartitionsOf(im *metadata.Image, t *metadata.Topic) iter.Seq[*view] {
 	return func(yield func(*view) bool) {
 		for i := range int32(len(t.Partitions)) {
 			if t.Partitions[i].Leader != u.o.Self {
@@ -60,8 +60,8 @@ func (u *Uploader) ledOf(im *metadata.Image, t *metadata.Topic) iter.Seq[*view] 
 	}
 }
 
-// look returns the current view of a partition that this broker must lead in that epoch.
-func (u *Uploader) look(id metadata.PartitionID, epoch metadata.LeaderEpoch) (*view, error) {
+// currentView returns the current view of a partition that this broker must lead in that epoch.
+func (u *Uploader) currentView(id metadata.PartitionID, epoch metadata.LeaderEpoch) (*view, error) {
 	im := u.o.Replicas.Image()
 	t, ok := im.TopicByID(id.Topic)
 	if !ok || int(id.Partition) >= len(t.Partitions) {
@@ -119,7 +119,7 @@ func (v *view) continues() bool {
 // measure completes a view. It loads the log only if records wait, and reads it only if they
 // changed.
 func (u *Uploader) measure(v *view) error {
-	t := u.track(v, func(*track) {})
+	t := u.updateState(v, func(*partitionState) {})
 	v.Diverged = !v.continues()
 	v.GaveUp = max(v.Start, v.Pointer.End) < v.LocalStart && v.log.GaveUp(v.LocalStart)
 	from, spans, last := v.Unarchived(), t.spans, len(t.spans)-1
@@ -133,7 +133,7 @@ func (u *Uploader) measure(v *view) error {
 			return err
 		}
 	}
-	t = u.track(v, func(t *track) {
+	t = u.updateState(v, func(t *partitionState) {
 		t.spans, t.waitingSince = spans, cmp.Or(t.waitingSince, time.Now())
 		if spans == nil {
 			t.waitingSince = time.Time{}

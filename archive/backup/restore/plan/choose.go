@@ -92,9 +92,9 @@ func checkNotEmptied(usable []archive.PointHead, q private.RestoreRequest) error
 	return nil
 }
 
-// passedOver returns the newest point that a request could mean, if it and all others after chosen
+// skippedPartial returns the newest point that a request could mean, if it and all others after chosen
 // are partial, and were not allowed. One partition without a leader makes them so, for days.
-func passedOver(heads []archive.PointHead, chosen metadata.ObjectName, q private.RestoreRequest,
+func skippedPartial(heads []archive.PointHead, chosen metadata.ObjectName, q private.RestoreRequest,
 ) (newest archive.PointHead, ok bool) {
 	for _, h := range slices.Backward(heads) {
 		switch {

@@ -75,7 +75,7 @@ func Make(in Input) (Plan, error) {
 	if err != nil {
 		return Plan{}, err
 	}
-	if h, ok := passedOver(in.Heads, in.Source.Last().Name, q); ok {
+	if h, ok := skippedPartial(in.Heads, in.Source.Last().Name, q); ok {
 		p.warnf("", "The store has a later state, of %s, but only in partial backups. --partial restores that.",
 			timeOf(h.TimeMillis))
 	}
@@ -314,7 +314,7 @@ func (p *planner) create(t Topic, name string) (metadata.CreateTopic, error) {
 	c.Configs = map[string]string{}
 	maps.Copy(c.Configs, defaults)
 	maps.Copy(c.Configs, topicSettings(t, p.View.Layers(), p.HasStore, p.ageMillis))
-	p.keepOrDropMark(t, name, c.Configs)
+	p.setRegistryOwnership(t, name, c.Configs)
 	c.Copy, c.LeaderEpoch = new(Copy(metadata.CopyRunning)), p.highestEpoch(t)+metadata.EpochGap
 	return c, nil
 }

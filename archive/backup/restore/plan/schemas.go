@@ -5,9 +5,9 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// keepOrDropMark lets the schema registry write a restored topic only if that has all schemas. An
+// setRegistryOwnership lets the schema registry write a restored topic only if that has all schemas. An
 // empty one would give the ids of restored records to other schemas.
-func (p *planner) keepOrDropMark(t Topic, name string, configs map[string]string) {
+func (p *planner) setRegistryOwnership(t Topic, name string, configs map[string]string) {
 	switch {
 	case !controller.OwnedByRegistry(t.In.Image, t.Name):
 	case name != t.Name:

@@ -41,7 +41,7 @@ type Topic struct {
 func (s Source) Topic(name string) (Topic, bool) {
 	for _, p := range s.points() {
 		t, ok := p.Image.Topic(name)
-		if !ok || held(t) {
+		if !ok || beingRestored(t) {
 			continue
 		}
 		if later, ok := s.Last().Image.TopicByID(t.ID); ok { // it may have gained partitions
@@ -54,7 +54,7 @@ func (s Source) Topic(name string) (Topic, bool) {
 	return Topic{}, false
 }
 
-func held(t *metadata.Topic) bool {
+func beingRestored(t *metadata.Topic) bool {
 	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return p.Copying != nil && p.Copying.Hold })
 }
 
@@ -116,7 +116,7 @@ type Part struct {
 func (s Source) Part(topic uuid.UUID, partition int32) Part {
 	p := Part{ID: metadata.PartitionID{Topic: topic, Partition: partition}}
 	p.Cut, p.Later = spanOf(s.Point, p.ID, math.MaxInt64), spanOf(s.Next, p.ID, s.UntilMillis)
-	if s.Point == nil || passesOver(s.Point, p.ID) {
+	if s.Point == nil || savedNothing(s.Point, p.ID) {
 		p.Cut.Start, p.Cut.End = p.Later.Start, p.Later.Start
 	}
 	if p.Later.Pointer.Exists() { // it may still have what DeleteRecords has hidden since
@@ -130,8 +130,8 @@ func (s Source) Part(topic uuid.UUID, partition int32) Part {
 	return p
 }
 
-// passesOver reports whether a point knows a topic, and has saved nothing of this partition of it.
-func passesOver(p *archive.Point, id metadata.PartitionID) bool {
+// savedNothing reports whether a point knows a topic, and has saved nothing of this partition of it.
+func savedNothing(p *archive.Point, id metadata.PartitionID) bool {
 	t, ok := p.Image.TopicByID(id.Topic)
 	return ok && !(Topic{t, p}).BackedUp() && !p.Pointer(id).Exists()
 }

@@ -15,14 +15,14 @@ const decodedRatio = 4
 
 var errNoPointer = errors.New("the cluster's metadata names no catalog for the partition")
 
-// listingKey names a piece's index, or with the zero name a partition's catalog.
-type listingKey struct {
+// tableKey names a piece's index, or with the zero name a partition's catalog.
+type tableKey struct {
 	id    replica.RemoteLog
 	piece metadata.ObjectName
 }
 
-// listing is a catalog or an index.
-type listing struct {
+// table is a catalog or an index.
+type table struct {
 	entry
 	pointer metadata.Pointer // of a catalog
 	catalog *archive.Catalog
@@ -37,12 +37,12 @@ func (r *Reader) catalog(ctx context.Context, id replica.RemoteLog, localStart i
 	if !pointer.Exists() {
 		return nil, false, errNoPointer
 	}
-	l, err := r.list(ctx, listingKey{id: id}, listingLoad{
+	l, err := r.getTable(ctx, tableKey{id: id}, tableLoad{
 		objectBytes: pointer.CatalogBytes, pointer: pointer,
 		serves: func(p metadata.Pointer) bool {
 			return p.Catalog == pointer.Catalog || p.End >= localStart && p.Start <= pointer.Start && p.End <= pointer.End
 		},
-		read: func(ctx context.Context, l *listing) (err error) {
+		read: func(ctx context.Context, l *table) (err error) {
 			if l.catalog, err = r.partition(id.PartitionID).Catalog(ctx, pointer.Catalog); err == nil {
 				l.catalog.Producers = nil
 			}
@@ -55,24 +55,24 @@ func (r *Reader) catalog(ctx context.Context, id replica.RemoteLog, localStart i
 	return l.catalog, l.pointer.Catalog != pointer.Catalog, nil
 }
 
-// outdated forgets a partition's catalog if an object is missing, which a merge may have replaced.
+// dropStaleCatalog forgets a partition's catalog if an object is missing, which a merge may have replaced.
 // It reports whether the current pointer is worth another attempt.
-func (r *Reader) outdated(id replica.RemoteLog, old bool, err error) bool {
+func (r *Reader) dropStaleCatalog(id replica.RemoteLog, old bool, err error) bool {
 	if !old || !errors.Is(err, objects.ErrNotFound) {
 		return false
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if l := r.listing[listingKey{id: id}]; l != nil && l.place != nil {
+	if l := r.tables[tableKey{id: id}]; l != nil && l.lruElement != nil {
 		l.drop()
 	}
 	return true
 }
 
 func (r *Reader) index(ctx context.Context, id replica.RemoteLog, piece archive.Piece) (*archive.Index, error) {
-	l, err := r.list(ctx, listingKey{id, piece.Name}, listingLoad{
+	l, err := r.getTable(ctx, tableKey{id, piece.Name}, tableLoad{
 		objectBytes: piece.IndexBytes,
-		read: func(ctx context.Context, l *listing) (err error) {
+		read: func(ctx context.Context, l *table) (err error) {
 			l.index, err = r.partition(id.PartitionID).Index(ctx, piece)
 			return err
 		},
@@ -83,29 +83,29 @@ func (r *Reader) index(ctx context.Context, id replica.RemoteLog, piece archive.
 	return l.index, nil
 }
 
-// listingLoad says how to get a listing that the cache lacks.
-type listingLoad struct {
+// tableLoad says how to get a listing that the cache lacks.
+type tableLoad struct {
 	objectBytes int64
 	pointer     metadata.Pointer
 	serves      func(metadata.Pointer) bool // whether a cached catalog will do; nil for an index
-	read        func(context.Context, *listing) error
+	read        func(context.Context, *table) error
 }
 
 // list returns a listing from the cache, or waits for its load. The load has a goroutine of its
 // own, because others may wait for it after this caller's deadline.
-func (r *Reader) list(ctx context.Context, key listingKey, how listingLoad) (*listing, error) {
+func (r *Reader) getTable(ctx context.Context, key tableKey, how tableLoad) (*table, error) {
 	for {
 		r.mu.Lock()
-		l := r.listing[key]
+		l := r.tables[key]
 		serves := l == nil || how.serves == nil || how.serves(l.pointer)
-		if !serves && l.place != nil {
+		if !serves && l.lruElement != nil {
 			l.drop()
 			l, serves = nil, true
 		}
 		if l == nil {
-			l = r.startListingLocked(key, how)
+			l = r.startTableLoadLocked(key, how)
 		}
-		r.listings.touch(&l.entry)
+		r.tableCache.touch(&l.entry)
 		r.mu.Unlock()
 		select {
 		case <-l.ended.Done():
@@ -118,17 +118,17 @@ func (r *Reader) list(ctx context.Context, key listingKey, how listingLoad) (*li
 	}
 }
 
-func (r *Reader) startListingLocked(key listingKey, how listingLoad) *listing {
-	l := &listing{pointer: how.pointer}
-	r.listing[key] = l
+func (r *Reader) startTableLoadLocked(key tableKey, how tableLoad) *table {
+	l := &table{pointer: how.pointer}
+	r.tables[key] = l
 	r.beginLocked(&l.entry, func() {
-		if r.listings.remove(&l.entry) {
-			delete(r.listing, key)
+		if r.tableCache.remove(&l.entry) {
+			delete(r.tables, key)
 		}
 	})
 	size := decodedRatio * how.objectBytes
 	started := r.tasks.Go(func(ctx context.Context) {
-		err := r.listings.admit(ctx, &l.entry, size)
+		err := r.tableCache.reserve(ctx, &l.entry, size)
 		if err == nil {
 			err = how.read(ctx, l)
 		}
@@ -138,7 +138,7 @@ func (r *Reader) startListingLocked(key listingKey, how listingLoad) *listing {
 		if err != nil {
 			l.drop()
 		} else {
-			r.listings.shelve(&l.entry, size, 0)
+			r.tableCache.markLoaded(&l.entry, size, 0)
 		}
 	})
 	if !started {

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// track is what the uploader remembers of a partition between scans. None of it needs to survive.
-type track struct {
+// partitionState is what the uploader remembers of a partition between scans. None of it needs to survive.
+type partitionState struct {
 	epoch metadata.LeaderEpoch
 	job   chan struct{} // closed when the running job ends; nil without one
 
@@ -25,14 +25,14 @@ type track struct {
 	retryAt  time.Time
 }
 
-// track changes a partition's track under the lock, and returns a copy.
-func (u *Uploader) track(v *view, change func(*track)) track {
+// partitionState changes a partition's track under the lock, and returns a copy.
+func (u *Uploader) updateState(v *view, change func(*partitionState)) partitionState {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	t := u.mu.tracks[v.id]
+	t := u.mu.states[v.id]
 	if t == nil {
-		t = &track{epoch: v.epoch}
-		u.mu.tracks[v.id] = t
+		t = &partitionState{epoch: v.epoch}
+		u.mu.states[v.id] = t
 	}
 	if t.epoch != v.epoch { // the log may have been truncated in between
 		t.epoch, t.spans = v.epoch, nil
@@ -42,7 +42,7 @@ func (u *Uploader) track(v *view, change func(*track)) track {
 }
 
 // decided records whether work is due, and what keeps a job from starting.
-func (t *track) decided(now time.Time, due bool, err error) {
+func (t *partitionState) decided(now time.Time, due bool, err error) {
 	if !due {
 		t.dueSince = time.Time{}
 		t.succeeded()
@@ -55,7 +55,7 @@ func (t *track) decided(now time.Time, due bool, err error) {
 }
 
 // ended records the outcome of a job. Retries back off from one interval to sixteen, with jitter.
-func (t *track) ended(now time.Time, j *job, err error, interval time.Duration) {
+func (t *partitionState) ended(now time.Time, j *job, err error, interval time.Duration) {
 	switch {
 	case err != nil:
 		pause := tick.Backoff{First: interval, Max: 16 * interval, Jitter: true}.Pause(t.failures)
@@ -72,7 +72,7 @@ func (t *track) ended(now time.Time, j *job, err error, interval time.Duration) 
 	}
 }
 
-func (t *track) succeeded() {
+func (t *partitionState) succeeded() {
 	t.err, t.failures, t.failingSince, t.retryAt = nil, 0, time.Time{}, time.Time{}
 }
 

@@ -56,8 +56,8 @@ func (p *progress) fill(a *private.Restore) {
 	}
 }
 
-// steer makes the controller's steps while this broker is the controller.
-func (a *attempt) steer(ctx context.Context) {
+// coordinate makes the controller's steps while this broker is the controller.
+func (a *attempt) coordinate(ctx context.Context) {
 	repeat(ctx, func() (err error) {
 		for acted := true; acted && err == nil; {
 			acted, err = a.step(ctx)
@@ -68,17 +68,17 @@ func (a *attempt) steer(ctx context.Context) {
 
 func (a *attempt) step(ctx context.Context) (acted bool, _ error) {
 	im := a.o.Quorum.Image()
-	r := a.in(im)
+	r := a.current(im)
 	if r == nil || !a.o.Quorum.IsLeader() {
-		a.view.Store(nil)
+		a.lastProgress.Store(nil)
 		return false, nil
 	}
-	p := a.gather(ctx, r, im)
+	p := a.collectProgress(ctx, r, im)
 	step, topics := plan.Next(r, im, p.Counts)
 	p.step = describe(step, r.Whole)
 	waits := step == plan.AwaitCopies || step == plan.AwaitSyncs || step == plan.AwaitOpening
-	if last := a.view.Load(); waits || last == nil || last.step != p.step { // an error stays in sight
-		a.view.Store(new(p))
+	if last := a.lastProgress.Load(); waits || last == nil || last.step != p.step { // an error stays in sight
+		a.lastProgress.Store(new(p))
 	}
 	if waits {
 		return false, nil
@@ -88,7 +88,7 @@ func (a *attempt) step(ctx context.Context) (acted bool, _ error) {
 		p.problems = append(slices.Clip(p.problems), private.Note{Text: err.Error()})
 		a.failIfLasting(ctx, "", err)
 	}
-	a.view.Store(&p)
+	a.lastProgress.Store(&p)
 	return true, err
 }
 
@@ -96,7 +96,7 @@ func (a *attempt) step(ctx context.Context) (acted bool, _ error) {
 func (a *attempt) act(ctx context.Context, step plan.Step, im *metadata.Image, topics []metadata.RestoredTopic) error {
 	switch r := metadata.RestoreOf(im); {
 	case step == plan.Seize:
-		return a.seize(ctx)
+		return a.takeOverStore(ctx)
 	case step == plan.Drain:
 		return a.drain(ctx, topics)
 	case step == plan.Open && r.Whole:
@@ -109,8 +109,8 @@ func (a *attempt) act(ctx context.Context, step plan.Step, im *metadata.Image, t
 	return a.finish(ctx)
 }
 
-// gather asks all brokers. It takes a partition's report only from its present leadership.
-func (a *attempt) gather(ctx context.Context, r *metadata.Restore, im *metadata.Image) (p progress) {
+// collectProgress asks all brokers. It takes a partition's report only from its present leadership.
+func (a *attempt) collectProgress(ctx context.Context, r *metadata.Restore, im *metadata.Image) (p progress) {
 	reports := a.reports(ctx, im)
 	for at, partition := range plan.Unopened(r, im) {
 		report, problem := reports[leadership{at, partition.Leader, partition.LeaderEpoch}], "it has no leader"
@@ -174,8 +174,8 @@ func (a *attempt) reports(ctx context.Context, im *metadata.Image) map[leadershi
 	return reports
 }
 
-// seize writes the owner object, which stops the old cluster's uploads and sweeps.
-func (a *attempt) seize(ctx context.Context) error {
+// takeOverStore writes the owner object, which stops the old cluster's uploads and sweeps.
+func (a *attempt) takeOverStore(ctx context.Context) error {
 	src, err := a.open("")
 	if err != nil {
 		return err

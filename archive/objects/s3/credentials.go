@@ -15,28 +15,30 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// login finds credentials: in the settings, the variables and the shared file, and with
+// credentialChain finds credentials: in the settings, the variables and the shared file, and with
 // karst.store.credentials=role at a service. Unlike minio-go's chain, it says why it found none,
 // and never goes on anonymously.
-type login struct {
+type credentialChain struct {
 	store     config.Store
 	region    string
 	transport func() http.RoundTripper
 	found     credentials.Provider
 }
 
-func newLogin(s config.Store, region string, transport func() http.RoundTripper) *login {
-	return &login{store: s, region: region, transport: transport}
+func newCredentialChain(s config.Store, region string, transport func() http.RoundTripper) *credentialChain {
+	return &credentialChain{store: s, region: region, transport: transport}
 }
 
 // roleTimeout bounds a request for credentials, which outlives the request that has caused it.
 const roleTimeout = 5 * time.Second
 
-func (l *login) IsExpired() bool { return l.found == nil || l.found.IsExpired() }
+func (l *credentialChain) IsExpired() bool { return l.found == nil || l.found.IsExpired() }
 
-func (l *login) Retrieve() (credentials.Value, error) { return l.RetrieveWithCredContext(nil) }
+func (l *credentialChain) Retrieve() (credentials.Value, error) {
+	return l.RetrieveWithCredContext(nil)
+}
 
-func (l *login) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
+func (l *credentialChain) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
 	l.found = nil
 	cc := &credentials.CredContext{Client: &http.Client{Transport: l, Timeout: roleTimeout}}
 	for _, p := range []credentials.Provider{
@@ -59,7 +61,7 @@ func (l *login) RetrieveWithCredContext(*credentials.CredContext) (credentials.V
 	return l.assumeRole(cc)
 }
 
-func (l *login) assumeRole(cc *credentials.CredContext) (credentials.Value, error) {
+func (l *credentialChain) assumeRole(cc *credentials.CredContext) (credentials.Value, error) {
 	ofInstance := os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") == "" &&
 		os.Getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") == "" && os.Getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI") == ""
 	switch {
@@ -84,7 +86,7 @@ func noCredentials(reason string) error {
 }
 
 // RoundTrip lets only role ask a service. A profile in the shared file can name one too.
-func (l *login) RoundTrip(r *http.Request) (*http.Response, error) {
+func (l *credentialChain) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !l.store.Role {
 		return nil, errors.New("karst.store.credentials is static")
 	}
