@@ -46,7 +46,7 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64) (SweepPl
 	for i, h := range points {
 		stale := !h.Kept() && h.ExpiresMillis <= nowMillis
 		switch {
-		case h != complete && (stale || replaced(h, points[i+1:])):
+		case h != complete && (stale || h.replacedBy(points[i+1:])):
 			plan.Expired = append(plan.Expired, h.Name)
 		case h.Kept() || stale:
 			plan.Roots = append(plan.Roots, h.Name)
@@ -75,9 +75,9 @@ func checkPoints(im *metadata.Image, points []PointHead) error {
 	return nil
 }
 
-// replaced reports whether h is an interim point with a successor. The last one of a generation
+// replacedBy reports whether h is an interim point with a successor. The last one of a generation
 // lasts like a backup, since it may have topics that the next generation lacks.
-func replaced(h PointHead, later []PointHead) bool {
+func (h PointHead) replacedBy(later []PointHead) bool {
 	return h.Interim && slices.ContainsFunc(later, func(l PointHead) bool {
 		return l.Name.Generation == h.Name.Generation && !l.Kept()
 	})
@@ -134,18 +134,18 @@ func (n *Needed) AddRoot(p *Point) {
 func (n *Needed) Recent(k Key) bool {
 	return k.Kind == KindPoint || k.Name.Generation > n.generation ||
 		slices.ContainsFunc(n.horizons, func(h *Point) bool {
-			return k.Name.Generation == h.Name.Generation && k.Name.Compare(lowestNewStamp(h, k.Partition)) >= 0
+			return k.Name.Generation == h.Name.Generation && k.Name.Compare(h.lowestNewStamp(k.Partition)) >= 0
 		})
 }
 
 // lowestNewStamp is the lowest stamp that an object can have which a pointer after h adds to a partition.
 // The point's own stamp would not do for a partition that it has: an upload may have begun before
 // the point, and be committed after it.
-func lowestNewStamp(h *Point, id metadata.PartitionID) metadata.Stamp {
-	if t, ok := h.Image.TopicByID(id.Topic); ok && int(id.Partition) < len(t.Partitions) {
-		return h.Pointer(id).Committed
+func (p *Point) lowestNewStamp(id metadata.PartitionID) metadata.Stamp {
+	if t, ok := p.Image.TopicByID(id.Topic); ok && int(id.Partition) < len(t.Partitions) {
+		return p.Pointer(id).Committed
 	}
-	return h.Name.Stamp
+	return p.Name.Stamp
 }
 
 // Catalogs are those of a partition that stay with all their pieces. Do not modify.

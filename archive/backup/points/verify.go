@@ -165,7 +165,7 @@ func (v *verifier) load(ctx context.Context, p *part) error {
 	first := span{part: p, objects: 1, bytes: p.pointer.Bytes}
 	c, err := p.Catalog(ctx, p.pointer.Catalog)
 	if err == nil {
-		err = checkAgainstPointer(c, p)
+		err = p.checkCatalog(c)
 	}
 	if err != nil {
 		first.problems = []error{err}
@@ -227,7 +227,7 @@ func CheckPieces(ctx context.Context, store objects.Store, id metadata.Partition
 	return problems, nil
 }
 
-func checkAgainstPointer(c *archive.Catalog, p *part) error {
+func (p *part) checkCatalog(c *archive.Catalog) error {
 	have, want := c.Pointer(p.pointer.Catalog, 0), p.pointer
 	if have.End == want.End && have.Bytes == want.Bytes && have.LastEpoch == want.LastEpoch {
 		return nil

@@ -181,7 +181,7 @@ func (a *attempt) takeOverStore(ctx context.Context) error {
 		return err
 	}
 	mine := archive.Owner{Cluster: a.o.Quorum.Image().ClusterID(), Generation: a.first.Generation}
-	owner, err := readOwner(ctx, src)
+	owner, err := src.readOwner(ctx)
 	if err != nil {
 		return err
 	}

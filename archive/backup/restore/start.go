@@ -106,7 +106,7 @@ func (s *backupReader) fill(ctx context.Context, in *plan.Input) error {
 	if !in.Request.TakeOver {
 		return nil
 	}
-	owner, err := readOwner(ctx, s)
+	owner, err := s.readOwner(ctx)
 	in.Generation = max(owner.Generation, newest.Generation)
 	for _, u := range l.Unreadable {
 		in.Generation = max(in.Generation, u.Name.Generation)
@@ -114,7 +114,7 @@ func (s *backupReader) fill(ctx context.Context, in *plan.Input) error {
 	return err
 }
 
-func readOwner(ctx context.Context, s *backupReader) (archive.Owner, error) {
+func (s *backupReader) readOwner(ctx context.Context) (archive.Owner, error) {
 	owner, err := stored.ReadOwner(ctx, s.store)
 	if points.Lost(err) {
 		err = archive.Refusedf("%v; delete that object, and the take-over writes a new one", err)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // ErrAway is an error that may pass.
@@ -115,12 +116,8 @@ func (f *Faults) arrive(r Request) Fault {
 }
 
 func (f Fault) wait(ctx context.Context) error {
-	if f.Delay > 0 {
-		select {
-		case <-time.After(f.Delay):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	if f.Delay > 0 && !tick.Sleep(ctx.Done(), f.Delay) {
+		return ctx.Err()
 	}
 	if f.Hold != nil {
 		select {

@@ -313,7 +313,7 @@ func (p *planner) create(t Topic, name string) (metadata.CreateTopic, error) {
 	defaults := c.Configs
 	c.Configs = map[string]string{}
 	maps.Copy(c.Configs, defaults)
-	maps.Copy(c.Configs, topicSettings(t, p.View.Layers(), p.HasStore, p.ageMillis))
+	maps.Copy(c.Configs, t.restoredSettings(p.View.Layers(), p.HasStore, p.ageMillis))
 	p.setRegistryOwnership(t, name, c.Configs)
 	c.Copy, c.LeaderEpoch = new(Copy(metadata.CopyRunning)), p.highestEpoch(t)+metadata.EpochGap
 	return c, nil

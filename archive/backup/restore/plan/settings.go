@@ -22,8 +22,8 @@ var inherited = []string{
 // needsStore reports whether a setting of a topic or of all brokers is refused without a store.
 func needsStore(name string) bool { return name == "remote.storage.enable" || name == "karst.backup" }
 
-// topicSettings returns the settings of a restored topic. here are those around it in this cluster.
-func topicSettings(t Topic, here config.Layers, hasStore bool, ageMillis int64) map[string]string {
+// restoredSettings returns the settings of a restored topic. here are those around it in this cluster.
+func (t Topic) restoredSettings(here config.Layers, hasStore bool, ageMillis int64) map[string]string {
 	set := map[string]string{}
 	maps.Copy(set, t.In.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}))
 	maps.DeleteFunc(set, func(name, _ string) bool { // the replicas that a throttle names were others
