@@ -10,8 +10,12 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Catalog is all that the archive knows of a partition at one pointer. With it, an empty replica
-// can go on at End. Do not modify a decoded one: readers share it.
+// Catalog lists the pieces that hold a partition's archived records, with the leader epochs and the
+// producer state that an empty replica needs to continue the log at End.
+//
+// Each upload writes a whole new catalog under a new name, and the cluster's metadata keeps only a
+// pointer to the current one. So the metadata does not grow with the archive, and a backup can go
+// on naming an older catalog. Do not modify a decoded catalog: readers share it.
 //
 // Invariants, checked when it is encoded and decoded:
 //
@@ -21,7 +25,8 @@ import (
 type Catalog struct {
 	Start, End int64
 	Pieces     []Piece
-	// Epochs is the leader epoch history below End. It has the epoch of End-1 even without pieces.
+	// Epochs is the leader epoch history below End. It has the epoch of offset End-1 even if the
+	// catalog has no pieces.
 	Epochs []files.EpochStart
 	// Producers is the producer state at End, from producer.EncodeSnapshot.
 	Producers []byte
@@ -29,13 +34,13 @@ type Catalog struct {
 	Stable int64
 }
 
-// Find returns the number of the first piece that ends above offset, or len(Pieces).
+// Find returns the index of the first piece that ends above offset, or len(Pieces).
 func (c *Catalog) Find(offset int64) int {
 	return sort.Search(len(c.Pieces), func(i int) bool { return c.Pieces[i].End > offset })
 }
 
-// FindTime returns the number of the first piece that ends above from and has a timestamp of at
-// least millis, or len(Pieces). That timestamp may belong to a record below from.
+// FindTime returns the index of the first piece that ends above the offset from and has a timestamp
+// of at least millis, or len(Pieces). That timestamp may belong to a record below that offset.
 func (c *Catalog) FindTime(from, millis int64) int {
 	i := c.Find(from)
 	for i < len(c.Pieces) && c.Pieces[i].MaxMillis < millis {
@@ -44,8 +49,9 @@ func (c *Catalog) FindTime(from, millis int64) int {
 	return i
 }
 
-// Aborting yields the pieces whose indexes may list a transaction with records in [from, end). One
-// that is open at c.End is in none of them: if end is above c.Stable, ask the local log too.
+// Aborting yields the pieces whose indexes may list an aborted transaction with records in [from,
+// end). A transaction that is still open at c.End is in no piece's index. So if end is above
+// c.Stable, the caller must ask the local log too.
 func (c *Catalog) Aborting(from, end int64) iter.Seq[Piece] {
 	return func(yield func(Piece) bool) {
 		for _, p := range c.Pieces[c.Find(from):] {
@@ -56,8 +62,8 @@ func (c *Catalog) Aborting(from, end int64) iter.Seq[Piece] {
 	}
 }
 
-// Encode returns the object, and the pointer to commit once it is stored. It refuses a catalog that
-// breaks an invariant, since nobody could read it.
+// Encode returns the catalog's bytes, and the pointer to commit to the metadata once they are
+// stored. It refuses a catalog that breaks an invariant, because DecodeCatalog would reject it.
 func (c *Catalog) Encode(id metadata.PartitionID, name metadata.ObjectName) ([]byte, metadata.Pointer, error) {
 	if reason := c.check(); reason != "" {
 		return nil, metadata.Pointer{}, fmt.Errorf("catalog %s is not written: %s", CatalogKey(id, name), reason)
@@ -81,7 +87,7 @@ func (c *Catalog) Encode(id metadata.PartitionID, name metadata.ObjectName) ([]b
 	return object, c.Pointer(name, int64(len(object))), nil
 }
 
-// Pointer is the pointer to c, stored under name in an object of that size.
+// Pointer returns the metadata's summary of the catalog, given the name and size of its object.
 func (c *Catalog) Pointer(name metadata.ObjectName, objectBytes int64) metadata.Pointer {
 	p := metadata.Pointer{
 		Catalog: name, CatalogBytes: objectBytes, Start: c.Start, End: c.End,
@@ -96,7 +102,8 @@ func (c *Catalog) Pointer(name metadata.ObjectName, objectBytes int64) metadata.
 	return p
 }
 
-// DecodeCatalog returns a *DamageError unless p is the catalog of this name. It keeps none of p.
+// DecodeCatalog returns a *DamageError unless p is the catalog of this name. The result does not
+// refer to p.
 func DecodeCatalog(id metadata.PartitionID, name metadata.ObjectName, p []byte) (*Catalog, error) {
 	d := openFrame(magicCatalog, CatalogKey(id, name), p)
 	c := &Catalog{Start: d.int(), End: d.int(), Stable: d.int()}

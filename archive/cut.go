@@ -7,11 +7,13 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A cut is consistent if every transaction is either undecided, or has all its records below the
-// cut, and if no group's offset lies above it. The controller gets one in a window between two
-// barriers, in which no PrepareTxn and no CompleteTxn takes effect (Undisturbed). In that window
-// each leader picks an offset between its high watermark and its log's end (Position.CutAt), first
-// for the internal topics and then for the others. Why that is enough:
+// A backup's cut is the offset at which the backup ends in each partition. The cut is consistent if
+// every transaction is either undecided or has all its records below the cut, and if no group's
+// committed offset lies above the cut. The controller gets such a cut without stopping producers.
+// It opens a short window, between two Raft barriers, in which no PrepareTxn and no CompleteTxn
+// takes effect (Undisturbed). In that window each leader picks an offset between its high watermark
+// and its log's end (Position.CutAt), first for the internal topics and then for the others. Why
+// that is enough:
 //
 //   - A producer asks for a commit only when all its records and offsets are acknowledged. So those
 //     of a decided transaction were below the high watermarks before the window.
@@ -26,20 +28,22 @@ import (
 //     before it was written, and so before the other topics were cut.
 //   - A leader that still has its epoch in the image after the window had no successor within it.
 //
-// The transactions in a mirror's partitions are decided by another cluster, and no cut orders them.
+// The guarantee does not cover transactions in mirrored partitions, which another cluster decides.
 
-// Position is a leader's log within the window.
+// Position is the state of a leader's log at the moment when a backup's cut is taken.
 type Position struct {
 	HighWatermark, End int64
 	// Behind says that an earlier leader may have had a higher high watermark.
 	Behind bool
-	// Kept says that the image keeps a decision for the partition, whose marker may have been written
-	// again and may not be committed yet.
+	// Kept says that the metadata still keeps the outcome of a completed transaction for this
+	// partition. The transaction's marker may have been lost and written again, and may then still
+	// be above the high watermark.
 	Kept bool
 }
 
-// CutAt is the offset of the cut. It prefers the high watermark, because the upload must wait until
-// the cut is committed, and the log's end may not get there while replicas are missing.
+// CutAt returns the offset at which the backup ends in this partition. It prefers the high
+// watermark, because the upload must wait until all records below the cut are replicated, and the
+// last records of the log may not be while replicas are missing.
 func (p Position) CutAt() int64 {
 	if p.Behind || p.Kept {
 		return p.End
@@ -47,8 +51,9 @@ func (p Position) CutAt() int64 {
 	return p.HighWatermark
 }
 
-// Undisturbed reports whether no transaction was decided or completed between two images of one
-// broker. The controller holds these commands back, but a deposed one can still forward them.
+// Undisturbed reports whether no transaction was decided or completed between two metadata images
+// of one broker. During a cut the controller holds back the commands that do so, but a deposed
+// controller can still forward such a command.
 func Undisturbed(before, after *metadata.Image) bool {
 	return metadata.LastEnding(before) == metadata.LastEnding(after)
 }
@@ -60,16 +65,19 @@ type Target struct {
 	End   int64
 }
 
-// Report is a leader's part in a cut, after its upload.
+// Report is what a leader tells the controller about one partition, after it has uploaded the
+// partition up to a backup's cut.
 type Report struct {
 	Target
-	Start   int64 // of the log, within the window
+	Start   int64 // the log start offset when the cut was taken
 	Pointer metadata.Pointer
 	Failure string // why the leader could not cut or upload
 }
 
-// Cut judges a report by the image after the window. reason is empty unless the cut is Lagging. A
-// partition whose leader has not reported needs a Report with only its id and a Failure.
+// Cut turns a leader's report into the partition's entry in a backup. im is the metadata image
+// taken right after all leaders chose their offsets. If the entry is Lagging, reason says why. For
+// a partition whose leader has not reported, use a Report with only the partition's id and a
+// Failure.
 func (r Report) Cut(im *metadata.Image) (c Cut, reason string) {
 	p := metadata.ArchivesOf(im).Pointer(r.Topic, r.Partition)
 	if r.Pointer.Committed.Compare(p.Committed) > 0 {
@@ -90,10 +98,11 @@ func (r Report) Cut(im *metadata.Image) (c Cut, reason string) {
 	return Cut{PartitionID: r.PartitionID, Start: p.Start, End: p.End, Pointer: p, Lagging: true}, reason
 }
 
-// Commits reports whether a restore commits the transaction that a producer has open, with records
-// of that epoch, at a partition's cut. It aborts every other one.
+// Commits reports whether a restore must commit the transaction that a producer has open in a
+// partition at the backup's end. epoch is the producer epoch of the transaction's records. The
+// restore aborts every other open transaction.
 func (p *Point) Commits(id metadata.PartitionID, producerID int64, epoch int16) bool {
-	if c, ok := p.Cut(id); !ok || c.Lagging { // what is open there may be an earlier transaction
+	if c, ok := p.Cut(id); !ok || c.Lagging { // the log ends early, so it may have an earlier transaction open
 		return false
 	}
 	for t := range p.Image.BusyTxns() {
@@ -104,8 +113,8 @@ func (p *Point) Commits(id metadata.PartitionID, producerID int64, epoch int16) 
 	return false
 }
 
-// ChoosePoint returns the newest point up to atMillis, or the newest of all if that is 0. It passes
-// over partial points unless they are allowed.
+// ChoosePoint returns the newest backup that was made at or before atMillis, or the newest of all
+// if atMillis is 0. It skips partial backups unless partial is true.
 func ChoosePoint(points []PointHead, atMillis int64, partial bool) (PointHead, bool) {
 	fit := slices.DeleteFunc(slices.Clone(points), func(h PointHead) bool {
 		return h.Partial && !partial || atMillis != 0 && h.TimeMillis > atMillis

@@ -141,7 +141,7 @@ func TestChoosePoint(t *testing.T) {
 		name := metadata.ObjectName{Stamp: metadata.Stamp{Generation: 1, Index: index}}
 		return PointHead{Name: name, TimeMillis: millis, Partial: partial}
 	}
-	// The clock was set back before the third.
+	// The clock was set back before the third backup.
 	heads := []PointHead{head(4, 40, true), head(1, 10, false), head(2, 30, false), head(3, 20, false)}
 	for _, c := range []struct {
 		at      int64

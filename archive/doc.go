@@ -1,7 +1,22 @@
-// Package archive has the formats of the objects in a store, and the decisions about them: what to
-// upload, merge, expire and sweep. It does no I/O, so the simulator runs it as the broker does.
+// Package archive has the formats of the objects that tiering and backups keep in an object store,
+// and the decisions about them: what to upload, merge, expire and delete. It does no I/O, so the
+// simulator runs the same code as the broker. docs/format.md has the bytes.
 //
-// A piece holds batches of one partition. A catalog lists a partition's pieces, and the metadata
-// image points to it. A point is a backup: an image, and a pointer for each partition. The owner
-// object says which cluster may write. docs/format.md has the bytes.
+// All packages in this folder use these terms:
+//
+//   - The store is a directory, or a prefix in an S3 bucket. A partition's archive is the part of
+//     its log that is in the store.
+//   - The image is the cluster's metadata at one index of the Raft log (metadata.Image).
+//   - A piece is an object with consecutive batches of one partition.
+//   - A catalog is an object that lists the pieces of one partition.
+//   - A pointer is the image's entry that names a partition's current catalog (metadata.Pointer).
+//   - A cut is the set of offsets, one for each partition, at which a backup ends.
+//   - A point, short for restore point, is the object that makes up one backup. It holds an image,
+//     and for each backed-up partition the offset of the cut and a pointer.
+//   - The owner object names the one cluster that may write to the store. The claim is that
+//     cluster's own record of its ownership (metadata.Claim). The generation is a number that rises
+//     each time a cluster takes the ownership.
+//   - A stamp is a generation and a Raft index. It is part of the name of every piece, catalog and
+//     point, and orders them without a clock.
+//   - The sweep is the garbage collection of the store.
 package archive

@@ -2,12 +2,15 @@ package archive
 
 import "time"
 
-// A tiered partition is its pieces, followed by the spans that are not archived yet. Retention goes
-// through these, so each offset counts once, however many copies it has. It only raises the log
-// start, as DeleteRecords does. The next catalog then lacks the pieces below it, and the sweep
-// deletes them.
+// This file applies retention.ms and retention.bytes to tiered partitions. The local log cannot do
+// that alone, because most records are only in the object store, and some are in both places. So
+// retention goes through the archived pieces and then through the local records that are not
+// archived yet, and each offset counts once. Retention deletes no object. It only raises the log
+// start offset, as DeleteRecords does. The next catalog then lacks the pieces below that offset,
+// and garbage collection deletes them once no backup needs them.
 
-// MayExpire reports whether Expire would raise the start. It needs no catalog.
+// MayExpire reports whether Expire would raise the log start offset. Unlike Expire, it does not
+// need the partition's catalog from the object store.
 func (l *Leader) MayExpire(now time.Time) bool {
 	if l.Pointer.Bytes == 0 {
 		return l.Expire(now, nil) > l.Start
@@ -16,8 +19,8 @@ func (l *Leader) MayExpire(now time.Time) bool {
 	return l.expires() && l.expired(now, first, l.Pointer.Bytes+SpanBytes(l.Waiting)-first.Bytes)
 }
 
-// Expire returns the log start that retention.ms and retention.bytes call for. pieces are those of
-// the pointer's catalog.
+// Expire returns the log start offset that retention.ms and retention.bytes call for. pieces are
+// those of the partition's current catalog.
 func (l *Leader) Expire(now time.Time, pieces []Piece) (start int64) {
 	if !l.expires() {
 		return l.Start
@@ -39,13 +42,15 @@ func (l *Leader) Expire(now time.Time, pieces []Piece) (start int64) {
 	return start
 }
 
-// expires is false for a topic that is only backed up: its log applies retention by itself.
+// expires reports whether Expire applies retention to the partition. It does not for a topic that
+// is backed up but not tiered, whose local log applies retention by itself.
 func (l *Leader) expires() bool {
 	return l.Tiered && l.Retention.Delete && !l.Hold && !l.Diverged && l.End >= l.Pointer.End
 }
 
-// expired has the rules for local segments. rest is the bytes after s: retention.bytes leaves at
-// least its own size, and never deletes the newest records.
+// expired reports whether retention deletes s, by the same rules as for local segments. rest is the
+// number of bytes that follow s. retention.bytes leaves at least that setting's number of bytes,
+// and never deletes the newest records.
 func (l *Leader) expired(now time.Time, s Span, rest int64) bool {
 	r := l.Retention
 	return r.Bytes >= 0 && rest >= max(1, r.Bytes) || r.Age >= 0 && older(s.Millis, r.Age, now)

@@ -94,7 +94,8 @@ func (s samples) decode(kind string, p []byte) (err error) {
 	return err
 }
 
-// TestFormatsStay holds the bytes that later releases must read. KARST_REWRITE=1 writes the file.
+// TestFormatsStay compares the formats with a golden file, whose bytes later releases must be able
+// to read. KARST_REWRITE=1 writes the file.
 func TestFormatsStay(t *testing.T) {
 	s := newSamples(t)
 	var got strings.Builder
@@ -274,7 +275,8 @@ func TestOnlyOurKeysParse(t *testing.T) {
 	}
 }
 
-// FuzzObjects mends the checksum of what it draws, so that the bodies' decoders see it.
+// FuzzObjects corrects the checksum of each fuzzed input, so that the input reaches the decoders of
+// the frames' bodies.
 func FuzzObjects(f *testing.F) {
 	s := newSamples(f)
 	head := s.objects["point"][:PointHeadBytes:PointHeadBytes]

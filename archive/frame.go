@@ -13,8 +13,9 @@ import (
 //
 //	magic (8 bytes), version uint16, the object's key, body, length of the frame uint32, CRC-32C
 //
-// The key shows an object that was stored under another name. The length at the end lets a tool
-// find a piece's index without the catalog. A body is a sequence of varints and byte strings.
+// Because a frame repeats its object's key, a reader detects an object that was copied to another
+// key. The length at the end lets a tool find a piece's index without the catalog. A body is a
+// sequence of varints and byte strings.
 const (
 	formatVersion = 1
 	frameHead     = 8 + 2
@@ -118,7 +119,7 @@ func (d *decoder) fail(format string, args ...any) {
 	}
 }
 
-// finish returns the first error.
+// finish returns the first decoding error. Bytes that were left unread are an error too.
 func (d *decoder) finish() error {
 	if len(d.p) > 0 {
 		d.fail("%d bytes follow its last field", len(d.p))
@@ -136,8 +137,8 @@ func (d *decoder) int() int64 {
 	return v
 }
 
-// count reads the length of a list whose entries take at least entryBytes, so that memory grows
-// with the object and not with what it claims.
+// count reads the length of a list whose entries take at least entryBytes each. It refuses a length
+// that the remaining bytes cannot hold, so a damaged length cannot cause a huge allocation.
 func (d *decoder) count(entryBytes int) int {
 	n := d.int()
 	if n < 0 || n > int64(len(d.p)/entryBytes) {

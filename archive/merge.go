@@ -6,10 +6,14 @@ import "slices"
 // otherwise fill its catalog with tiny pieces, and a reader would need a request for each.
 const MergeCount = 16
 
-// Mergeable returns the number of the first of MergeCount pieces that are to be uploaded again as
-// one. They follow each other in one of the segments, which must be local and uncompacted. Each is
-// under a MergeCount'th of pieceBytes. They were merged equally often, so a record is uploaded only
-// a logarithmic number of times.
+// Mergeable finds MergeCount consecutive small pieces that should be uploaded again as one piece,
+// and returns the index of the first.
+//
+// The merged piece is read from the disk and not from the store, so the pieces must lie within one
+// of the given segments, which must be local and uncompacted. A piece is small if it has less than
+// pieceBytes/MergeCount. The pieces must all have been merged equally often. Otherwise one growing
+// piece would be uploaded again with every few new ones; this way a record is uploaded only a
+// logarithmic number of times.
 func (c *Catalog) Mergeable(segments []Span, pieceBytes int64) (first int, ok bool) {
 	for _, s := range segments {
 		first = c.Find(s.Start)
@@ -27,8 +31,8 @@ func (c *Catalog) Mergeable(segments []Span, pieceBytes int64) (first int, ok bo
 	return 0, false
 }
 
-// Merge replaces the pieces that Mergeable has found. It changes nothing and returns false unless
-// merged has exactly their offsets and bytes.
+// Merge replaces the MergeCount pieces from index first on by merged. It changes nothing and
+// returns false unless merged has exactly their offsets and their total size.
 func (c *Catalog) Merge(first int, merged Piece) bool {
 	parts := c.Pieces[first : first+MergeCount]
 	bytes, last := int64(0), parts[MergeCount-1]

@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Keys are relative to the store's prefix, so a prefix can be copied to another place.
+// Object keys are relative to the store's prefix, so all objects can be copied to another bucket or
+// prefix.
 const (
 	OwnerKey     = "owner"
 	TopicsPrefix = "topics/"
@@ -19,19 +20,20 @@ const (
 // Kind is the type of an object.
 type Kind string
 
-// The kinds. They are the endings of keys.
+// The kinds of objects. Each is the file extension of its object keys.
 const (
 	KindPiece   Kind = "piece"
 	KindCatalog Kind = "catalog"
 	KindPoint   Kind = "point"
 )
 
-// NewName names an object whose content was decided on im. random must be drawn anew for each.
+// NewName returns the name for a new object. im is the metadata image on which its content was
+// decided. random must be a new random number for each object.
 func NewName(im *metadata.Image, random uint64) metadata.ObjectName {
 	return metadata.ObjectName{Stamp: metadata.StampOf(im), Random: random}
 }
 
-// FormatName writes a name so that texts sort like stamps.
+// FormatName returns a name as text. The texts sort by generation, and then by Raft index.
 func FormatName(n metadata.ObjectName) string {
 	return fmt.Sprintf("%08x-%016x-%016x", n.Generation, n.Index, n.Random)
 }
@@ -49,28 +51,28 @@ func ParseName(s string) (metadata.ObjectName, bool) {
 	return n, FormatName(n) == s
 }
 
-// PartitionPrefix is how the keys of a partition's pieces and catalogs begin.
+// PartitionPrefix returns the common prefix of the keys of a partition's pieces and catalogs.
 func PartitionPrefix(id metadata.PartitionID) string {
 	return TopicsPrefix + id.Topic.String() + "/" + strconv.Itoa(int(id.Partition)) + "/"
 }
 
-// PieceKey is the key of a piece.
+// PieceKey returns the object key of a piece: an object with batches of a partition.
 func PieceKey(id metadata.PartitionID, n metadata.ObjectName) string {
 	return Key{KindPiece, id, n}.String()
 }
 
-// CatalogKey is the key of a catalog.
+// CatalogKey returns the object key of a catalog: the list of a partition's pieces.
 func CatalogKey(id metadata.PartitionID, n metadata.ObjectName) string {
 	return Key{KindCatalog, id, n}.String()
 }
 
-// PointKey is the key of a point.
+// PointKey returns the object key of a backup.
 func PointKey(n metadata.ObjectName) string { return Key{Kind: KindPoint, Name: n}.String() }
 
 // Key is the parsed key of a piece, a catalog or a point.
 type Key struct {
 	Kind      Kind
-	Partition metadata.PartitionID // zero for a point
+	Partition metadata.PartitionID // zero if Kind is KindPoint
 	Name      metadata.ObjectName
 }
 
@@ -82,7 +84,8 @@ func (k Key) String() string {
 	return prefix + FormatName(k.Name) + "." + string(k.Kind)
 }
 
-// ParseKey accepts only what Key.String writes. Any other object is not Karst's to delete.
+// ParseKey accepts only what Key.String writes. An object with any other key may belong to somebody
+// else, so Karst never deletes it.
 func ParseKey(s string) (Key, bool) {
 	parts := strings.Split(s, "/")
 	name, kind, _ := strings.Cut(parts[len(parts)-1], ".")

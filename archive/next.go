@@ -6,17 +6,17 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Next returns the catalog that follows c, which is the zero Catalog if the archive begins anew. It
-// covers [start, end), adds the uploaded pieces, and drops those below start. epochs is the log's
-// history. Producers and Stable are still those of c: the caller replaces them if the end has
-// moved.
+// Next returns the catalog that replaces c after an upload. c is the zero Catalog if the
+// partition's archive starts over. The result covers the offsets [start, end): it has the pieces of
+// c and the uploaded ones, without those below start. epochs is the log's leader epoch history.
+// Producers and Stable are copied from c, so the caller must replace them if the end has moved.
 func (c *Catalog) Next(start, end int64, uploaded []Piece, epochs []files.EpochStart) *Catalog {
 	next := &Catalog{Start: start, End: end, Producers: c.Producers, Stable: c.Stable}
 	next.Pieces = slices.Concat(c.Pieces, uploaded)
 	next.Pieces = next.Pieces[next.Find(start):]
 
-	// The older history comes from c, because a log that has lost its epoch file knows only the epochs
-	// of its local batches.
+	// The older leader epochs are taken from the previous catalog, because a log that has lost its
+	// epoch file knows only the epochs of its local batches.
 	all := slices.Clone(c.Epochs)
 	for _, e := range epochs {
 		if n := len(all); e.Start < end && (n == 0 || e.Epoch > all[n-1].Epoch) {

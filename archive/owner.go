@@ -5,13 +5,15 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Owner says which cluster may write to a prefix. It is the only object that is overwritten.
+// Owner is the content of the owner object, which names the one cluster that may write to a store.
+// It is the only object that is ever overwritten.
 type Owner struct {
 	Cluster    uuid.UUID
 	Generation uint32
 }
 
-// OwnerOf is what the owner object must say while the cluster of this image uses the prefix.
+// OwnerOf returns what the owner object must say for the cluster with this metadata to use the
+// store.
 func OwnerOf(im *metadata.Image) Owner {
 	return Owner{im.ClusterID(), metadata.ArchivesOf(im).Claim().Generation}
 }
@@ -31,8 +33,8 @@ func DecodeOwner(p []byte) (Owner, error) {
 	return o, d.finish()
 }
 
-// NewestCatalog returns the key of the catalog that was written last, and so with the newest
-// encryption key; "" if the image names none.
+// NewestCatalog returns the object key of the catalog that the cluster has written last, or "" if
+// it has no catalog. That catalog is the one most likely to have the newest encryption key.
 func NewestCatalog(im *metadata.Image) string {
 	newest := Key{Kind: KindCatalog}
 	for id, p := range metadata.ArchivesOf(im).Pointers() {

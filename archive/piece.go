@@ -10,24 +10,28 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// A piece is batches, byte for byte as in a segment file, and then one frame with their index. The
-// index divides the batches into blocks, which readers load and check one by one.
+// A piece is an object with batches of one partition, byte for byte as in a segment file, followed
+// by one frame with their index. It covers a range of offsets and not a segment, because replicas
+// roll their segments at different offsets, and a backup cannot wait for a roll. A piece never
+// changes. The index divides the batches into blocks with a checksum each, so a reader can load and
+// verify a part of a piece with one range request. A batch's own checksum would not be enough: it
+// leaves out the batch's offset and leader epoch.
 
-// BlockBytes is the most that a block holds, unless it is one larger batch.
+// BlockBytes is the largest size of a block, unless the block consists of one larger batch.
 const BlockBytes = 1 << 20
 
-// Piece is what a catalog says about a piece. A piece is never empty.
+// Piece is a catalog's entry for one object of batches. A piece is never empty.
 type Piece struct {
 	Name metadata.ObjectName
-	// Start is the first batch's base offset, and End follows the last batch. Compaction may have left
-	// gaps, also between pieces.
+	// Start is the first batch's base offset, and End the offset after the last batch. Compaction
+	// may have left gaps in the offsets, also between pieces.
 	Start, End int64
-	// The batches are the object's first Bytes, and the index is the IndexBytes after them.
+	// The object has Bytes bytes of batches, followed by IndexBytes bytes of index.
 	Bytes, IndexBytes int64
 	MaxMillis         int64 // the largest timestamp; -1 if no batch has one
 	UploadedMillis    int64
-	// AbortedFrom is the lowest first offset of the transactions whose abort marker is in this piece,
-	// or -1. It may lie in an earlier piece.
+	// AbortedFrom is the lowest first offset of the transactions whose abort marker is in this
+	// piece, or -1 if there are none. That offset may lie in an earlier piece.
 	AbortedFrom int64
 	Merges      int32 // how often its batches were uploaded again in a larger piece
 }
@@ -35,8 +39,8 @@ type Piece struct {
 // ObjectBytes is the size of the object.
 func (p Piece) ObjectBytes() int64 { return p.Bytes + p.IndexBytes }
 
-// AgeMillis is the time from which retention counts: the largest timestamp, or the upload if there
-// is none or it lies in the future.
+// AgeMillis returns the time from which retention counts the piece's age. That is its largest
+// timestamp, or the time of its upload if it has no timestamp or a later one.
 func (p Piece) AgeMillis() int64 {
 	if p.MaxMillis < 0 || p.MaxMillis > p.UploadedMillis {
 		return p.UploadedMillis
@@ -52,7 +56,8 @@ type Block struct {
 	CRC             uint32 // CRC-32C of its bytes
 }
 
-// Check returns a *DamageError unless p is the block. key is its piece's.
+// Check returns a *DamageError unless p has the block's size and checksum. key is the object key of
+// the block's piece, for the error message.
 func (b Block) Check(key string, p []byte) error {
 	if sum := addChecksum(0, p); int64(len(p)) != b.Bytes || sum != b.CRC {
 		return damaged(key, "the block at byte %d (offsets %d to %d) is damaged: %d bytes with checksum %08x, "+
@@ -61,13 +66,14 @@ func (b Block) Check(key string, p []byte) error {
 	return nil
 }
 
-// Index is the end of a piece. Do not modify a decoded one: readers share it.
+// Index is the table of contents that follows a piece's batches. Do not modify a decoded index:
+// readers share it.
 type Index struct {
 	Blocks  []Block
-	Aborted []files.AbortedTxn // those whose marker is in the piece, in the order of the markers
+	Aborted []files.AbortedTxn // the transactions aborted in this piece, in the order of their markers
 }
 
-// Find returns the number of the first block that ends above offset, or len(Blocks).
+// Find returns the position in Blocks of the first block that ends above offset, or len(Blocks).
 func (x *Index) Find(offset int64) int {
 	return sort.Search(len(x.Blocks), func(i int) bool { return x.Blocks[i].End > offset })
 }
@@ -107,8 +113,8 @@ func (w *PieceBuilder) Bytes() int64 {
 	return last.Position + last.Bytes
 }
 
-// Finish returns the piece and the bytes of its index. It needs at least one batch. aborted is as
-// in Index. The caller fills UploadedMillis and Merges.
+// Finish returns the piece's catalog entry and the bytes of its index. At least one batch must have
+// been added. aborted becomes Index.Aborted. The caller fills UploadedMillis and Merges.
 func (w *PieceBuilder) Finish(
 	id metadata.PartitionID, name metadata.ObjectName, aborted []files.AbortedTxn,
 ) (Piece, []byte) {

@@ -11,64 +11,78 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// PointHeadBytes is the size of the frame with which a point begins. A listing reads only that.
+// PointHeadBytes is the size of the header with which a backup's object begins. Listing the backups
+// reads only these headers.
 const PointHeadBytes = 256
 
-// PointHead is what a listing shows of a point.
+// PointHead is the header of a backup: what a list of backups shows.
 type PointHead struct {
-	Name       metadata.ObjectName // stamped with the point's image
+	Name       metadata.ObjectName // has the generation and Raft index of the backup's metadata image
 	Cluster    uuid.UUID
 	TimeMillis int64
 	// ExpiresMillis is 0 for a point made with --keep, which stays until somebody deletes it.
 	ExpiresMillis int64
-	Partial       bool // not a consistent cut of all that is backed up
-	// Interim marks a partial point without cuts. It only records the image's pointers, so that the
-	// sweep has a horizon and tiered topics can be restored. The next point replaces it.
+	Partial       bool // some partition lacks records, or transactions may be split
+	// Interim marks a point that is no real backup, and is always Partial. It has no Cuts, and only
+	// records what had been uploaded. Garbage collection needs a recent point to go by (see
+	// PlanSweep), and tiered topics can be restored from it. The next point replaces it.
 	Interim bool
 
-	// Encode fills the rest. LastCommit is the newest Committed of the point's pointers. It lies
-	// after the point's own stamp if leaders had to upload for the cut.
+	// Point.Encode fills the remaining fields. LastCommit is when the newest of the backup's
+	// archive pointers was committed. That is later than the stamp in Name if leaders had to upload
+	// records for this backup.
 	LastCommit metadata.Stamp
-	// These count what has a cut or a pointer. Topics and Partitions leave out the internal topics.
+	// Topics, Partitions, Lagging and Bytes count the partitions that are backed up or have data in
+	// the store. Topics and Partitions leave out the internal topics.
 	Topics, Partitions, Lagging, Bytes int64
 }
 
-// Kept reports whether the point never expires.
+// Kept reports whether the backup never expires, because it was made with --keep.
 func (h PointHead) Kept() bool { return h.ExpiresMillis == 0 }
 
-// ComparePoints orders points by their images. Clocks decide only between points of one image.
+// ComparePoints orders backups by the generation and Raft index of their metadata. Their wall-clock
+// times only break ties.
 func ComparePoints(a, b PointHead) int {
 	return cmp.Or(a.Name.Compare(b.Name.Stamp), cmp.Compare(a.TimeMillis, b.TimeMillis),
 		cmp.Compare(a.Name.Random, b.Name.Random))
 }
 
-// Point is a backup.
+// Point is a backup: a restore point.
+//
+// It holds no records. It is a snapshot of the metadata, and for each partition a range of offsets
+// and a pointer to the catalog that lists those records. Tiering and all backups share the same
+// pieces, so a record is not uploaded again for each backup, as it would be if a backup were a
+// copy. The point is written last, in one PUT, after all that it names is in the store. So a backup
+// that was interrupted leaves no point.
 type Point struct {
 	PointHead
 	Image *metadata.Image
 	// Cuts has the partitions that are backed up, in the order of PartitionID.Compare. A topic that
-	// is only tiered, or was being restored, has none; the image has its pointers.
+	// is only tiered, or was being restored, has no entries here. Its archive pointers are in
+	// Image.
 	Cuts []Cut
-	// Defaults are the topic settings that a topic without its own had, by their names for topics.
-	// They include brokers' static settings, which the image lacks.
+	// Defaults are the values that applied to a topic without settings of its own, by the names of
+	// the topic settings. They include values from the brokers' configuration files, which Image
+	// lacks.
 	Defaults map[string]string
 }
 
-// Cut is one partition in a point.
+// Cut is the range of offsets that a backup has of one partition.
 type Cut struct {
 	metadata.PartitionID
-	// Start and End are the log start and the high watermark at the cut. A restore gives these
-	// records.
+	// Start and End are the log start offset and the high watermark at the time of the backup. A
+	// restore brings back the records in [Start, End).
 	Start, End int64
-	// Pointer is a committed one, no older than the image's. It ends at End, unless Start equals End:
-	// then it may end anywhere, or not exist.
+	// Pointer names the catalog that has these records. It is committed in the metadata log, and at
+	// least as new as the pointer in the backup's Image. Pointer.End equals End, unless the range
+	// is empty: then the pointer may end anywhere, or not exist.
 	Pointer metadata.Pointer
-	// Lagging says that the archive did not reach the cut, so the point is partial. Start and End are
-	// then those of the pointer.
+	// Lagging says that the partition's upload did not reach the offset chosen for the backup,
+	// which makes the backup partial. Start and End are then those of Pointer.
 	Lagging bool
 }
 
-// Cut finds a partition that is backed up.
+// Cut returns the backup's entry for a partition, or false if the partition is not backed up.
 func (p *Point) Cut(id metadata.PartitionID) (Cut, bool) {
 	i, ok := slices.BinarySearchFunc(p.Cuts, id, Cut.Compare)
 	if !ok {
@@ -77,7 +91,8 @@ func (p *Point) Cut(id metadata.PartitionID) (Cut, bool) {
 	return p.Cuts[i], true
 }
 
-// Pointer is a partition's pointer in this point: that of its cut, or else that of the image.
+// Pointer returns the archive pointer that this backup has for a partition: the one in Cuts if the
+// partition is backed up, and otherwise the one in the backup's metadata image.
 func (p *Point) Pointer(id metadata.PartitionID) metadata.Pointer {
 	if c, ok := p.Cut(id); ok {
 		return c.Pointer
@@ -85,7 +100,8 @@ func (p *Point) Pointer(id metadata.PartitionID) metadata.Pointer {
 	return metadata.ArchivesOf(p.Image).Pointer(id.Topic, id.Partition)
 }
 
-// Pointers walks the pointers that name a catalog, by topic name and partition.
+// Pointers yields the archive pointer of each partition that has a catalog, ordered by topic name
+// and partition.
 func (p *Point) Pointers() iter.Seq2[metadata.PartitionID, metadata.Pointer] {
 	return func(yield func(metadata.PartitionID, metadata.Pointer) bool) {
 		for t := range p.Image.Topics() {
@@ -99,7 +115,7 @@ func (p *Point) Pointers() iter.Seq2[metadata.PartitionID, metadata.Pointer] {
 	}
 }
 
-// summarize fills the fields of the head that follow from the rest.
+// summarize computes the header's counts and LastCommit from the metadata image and the cuts.
 func (p *Point) summarize() {
 	p.LastCommit, p.Topics, p.Partitions, p.Lagging, p.Bytes = metadata.Stamp{}, 0, 0, 0, 0
 	for t := range p.Image.Topics() {

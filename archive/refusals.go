@@ -2,8 +2,8 @@ package archive
 
 import "fmt"
 
-// UnknownError means that a request names a point, a topic of a point or a restore that does not
-// exist. Reason is the whole message.
+// UnknownError means that a request names something that does not exist: a backup, a topic in a
+// backup, or a restore. Reason is the whole message.
 type UnknownError struct{ Reason string }
 
 func (e *UnknownError) Error() string { return e.Reason }

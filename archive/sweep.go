@@ -8,33 +8,38 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// The sweep is the only code that deletes pieces and catalogs. It cannot read the catalogs of all
-// points, so it goes by one point of each generation, its horizon: the oldest that stays and is
-// not kept for ever. Every later pointer of that generation lists only
+// The sweep is the garbage collection of the object store, and the only code that deletes pieces
+// and catalogs. Reading the catalogs of all backups (points) would take too long. So the sweep goes
+// by one point of each generation, called its horizon: the oldest point that has not expired and
+// was not made with --keep. Every later pointer of that generation lists only
 //
 //   - objects that the horizon's pointer for that partition lists, and
 //   - objects of that generation whose stamp is at least that pointer's Committed,
 //
-// because each upload is named after an image that has the pointer which it replaces. So the
-// horizon protects the later points, the cluster itself, and uploads and points that are under way.
-// What it does not protect can never be needed again, which makes a DELETE harmless however late
-// it lands.
+// because the name of each uploaded object has the stamp of a metadata image that already holds the
+// pointer which the upload replaces. So keeping these two sets of objects protects the later
+// points, the cluster itself, and the uploads and backups that are under way. Any other object can
+// never be needed again, which makes its DELETE harmless however late the store carries it out.
 //
-// Pointers of another generation are adopted only before the first point of a generation. So any
-// point can be deleted at any time: the next one becomes the horizon.
+// A cluster adopts pointers from another generation only before it writes the first point of its
+// own generation. So any point can be deleted at any time: the next one becomes the horizon.
 
-// SweepPlan says what a sweep does with the points.
+// SweepPlan says which backups a garbage collection deletes, and which it must read to learn what
+// is still needed.
 type SweepPlan struct {
-	// Expired must be gone from the store before any other object is deleted.
+	// Expired are the backups to delete. They must be gone from the store before any other object
+	// is deleted.
 	Expired []metadata.ObjectName
-	// Horizons go to Needed.AddHorizon, and Roots to Needed.AddRoot. Unless all can be read, nothing
-	// else is deleted.
+	// Horizons are the backups to pass to Needed.AddHorizon, and Roots those to pass to
+	// Needed.AddRoot. If one of them cannot be read, no piece or catalog may be deleted.
 	Horizons, Roots []metadata.ObjectName
 }
 
-// PlanSweep decides on all points of a store. im is the controller's image, which holds the claim
-// and is not older than the listing. The plan is refused if another cluster has been at work, or
-// the generation has no horizon; see NeedsInterim.
+// PlanSweep plans a garbage collection from the headers of all backups in a store. im is the
+// controller's metadata image. It must show that the cluster owns the store, and must not be older
+// than the list of backups. PlanSweep fails if another cluster has written a backup in this
+// generation, if a backup is newer than im, or if the generation has no backup that can be its
+// horizon; see NeedsInterim.
 func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64) (SweepPlan, error) {
 	points = slices.SortedFunc(slices.Values(points), ComparePoints)
 	if err := checkPoints(im, points); err != nil {
@@ -52,11 +57,13 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64) (SweepPl
 			plan.Roots = append(plan.Roots, h.Name)
 		case h.Name.Generation != horizon.Name.Generation:
 			horizon, plan.Horizons = h, append(plan.Horizons, h.Name)
-		case h.Name.Compare(horizon.LastCommit) < 0: // of another controller, so its pointers may be older
+		case h.Name.Compare(horizon.LastCommit) < 0:
+			// A deposed controller may have written this point, with older pointers than the
+			// horizon has.
 			plan.Roots = append(plan.Roots, h.Name)
 		}
 	}
-	if horizon.Name.Generation != metadata.StampOf(im).Generation { // nothing protects a point under way
+	if horizon.Name.Generation != metadata.StampOf(im).Generation { // a backup in progress would be unprotected
 		return SweepPlan{}, errors.New("this generation has no point that can be its horizon")
 	}
 	return plan, nil
@@ -75,16 +82,18 @@ func checkPoints(im *metadata.Image, points []PointHead) error {
 	return nil
 }
 
-// replacedBy reports whether h is an interim point with a successor. The last one of a generation
-// lasts like a backup, since it may have topics that the next generation lacks.
+// replacedBy reports whether h is an interim point that one of the later points makes unnecessary.
+// The last interim point of a generation is never replaced, and expires like a backup: it may have
+// topics that the next generation lacks.
 func (h PointHead) replacedBy(later []PointHead) bool {
 	return h.Interim && slices.ContainsFunc(later, func(l PointHead) bool {
 		return l.Name.Generation == h.Name.Generation && !l.Kept()
 	})
 }
 
-// NeedsInterim reports whether the sweep must first write an interim point: the generation has no
-// point that is younger than maxAgeMillis and can be its horizon.
+// NeedsInterim reports whether garbage collection must first write an interim point (see
+// PointHead.Interim). That is so unless the generation has a real backup that is younger than
+// maxAgeMillis and will expire in the future.
 func NeedsInterim(generation uint32, points []PointHead, nowMillis, maxAgeMillis int64) bool {
 	return !slices.ContainsFunc(points, func(h PointHead) bool {
 		age := nowMillis - h.TimeMillis
@@ -93,15 +102,15 @@ func NeedsInterim(generation uint32, points []PointHead, nowMillis, maxAgeMillis
 	})
 }
 
-// Needed tells which pieces and catalogs must stay.
+// Needed is the set of pieces and catalogs that garbage collection must keep.
 type Needed struct {
 	generation uint32
 	horizons   []*Point
 	catalogs   map[metadata.PartitionID][]metadata.ObjectName
 }
 
-// NeededBy begins with what the cluster needs. im must be taken before the points are listed: a
-// point that the listing misses because it is new is then protected too.
+// NeededBy returns the objects that the running cluster needs. im must be taken before the backups
+// are listed. Then the objects of a backup that is too new for the list are protected too.
 func NeededBy(im *metadata.Image) *Needed {
 	n := &Needed{
 		generation: metadata.StampOf(im).Generation, catalogs: map[metadata.PartitionID][]metadata.ObjectName{},
@@ -110,18 +119,19 @@ func NeededBy(im *metadata.Image) *Needed {
 	return n
 }
 
-// AddImage is AddHorizon for an image that is in no point.
+// AddImage is like AddHorizon, for a metadata image that is not part of a stored backup.
 func (n *Needed) AddImage(im *metadata.Image) {
 	n.AddHorizon(&Point{PointHead: PointHead{Name: NewName(im, 0)}, Image: im})
 }
 
-// AddHorizon keeps what a point and all later pointers of its generation need.
+// AddHorizon keeps the objects that a backup needs, and all that later uploads of the same
+// generation have added or will add.
 func (n *Needed) AddHorizon(p *Point) {
 	n.horizons = append(n.horizons, p)
 	n.AddRoot(p)
 }
 
-// AddRoot keeps what a point lists.
+// AddRoot keeps only the catalogs that a backup names, and their pieces.
 func (n *Needed) AddRoot(p *Point) {
 	for id, pointer := range p.Pointers() {
 		if !slices.Contains(n.catalogs[id], pointer.Catalog) {
@@ -130,7 +140,8 @@ func (n *Needed) AddRoot(p *Point) {
 	}
 }
 
-// Recent reports whether an object stays whatever the catalogs list.
+// Recent reports whether an object must be kept even if no known catalog lists it: it is a backup,
+// or so new that a later catalog may list it.
 func (n *Needed) Recent(k Key) bool {
 	return k.Kind == KindPoint || k.Name.Generation > n.generation ||
 		slices.ContainsFunc(n.horizons, func(h *Point) bool {
@@ -138,9 +149,9 @@ func (n *Needed) Recent(k Key) bool {
 		})
 }
 
-// lowestNewStamp is the lowest stamp that an object can have which a pointer after h adds to a partition.
-// The point's own stamp would not do for a partition that it has: an upload may have begun before
-// the point, and be committed after it.
+// lowestNewStamp returns the lowest stamp that an object can have if it is added to a partition's
+// archive after the backup p. For a partition that p has, the backup's own stamp would be too high:
+// an upload may have begun before the backup, and be committed after it.
 func (p *Point) lowestNewStamp(id metadata.PartitionID) metadata.Stamp {
 	if t, ok := p.Image.TopicByID(id.Topic); ok && int(id.Partition) < len(t.Partitions) {
 		return p.Pointer(id).Committed
@@ -148,11 +159,12 @@ func (p *Point) lowestNewStamp(id metadata.PartitionID) metadata.Stamp {
 	return p.Name.Stamp
 }
 
-// Catalogs are those of a partition that stay with all their pieces. Do not modify.
+// Catalogs returns the catalogs of a partition that must be kept, with all their pieces. Do not
+// modify the result.
 func (n *Needed) Catalogs(id metadata.PartitionID) []metadata.ObjectName { return n.catalogs[id] }
 
-// Garbage returns the objects that may be deleted, out of some of one partition. If read fails for
-// a catalog, there are none.
+// Garbage returns those of the given objects of a partition that may be deleted. read loads a
+// catalog. If it fails, Garbage returns its error and no objects.
 func (n *Needed) Garbage(
 	id metadata.PartitionID, objects []Key, read func(metadata.ObjectName) (*Catalog, error),
 ) ([]Key, error) {

@@ -14,63 +14,77 @@ const GiveUpAfter = 6 * time.Hour
 
 var errDiverged = errors.New("the log does not continue the archive")
 
-// Span is the part of one local segment that is not archived yet.
+// Span is the part of one local segment that is not uploaded to the object store yet.
 type Span struct {
 	Start, End int64
 	Bytes      int64
 	Millis     int64 // the time from which retention counts the segment's age
-	Closed     bool  // it reaches the end of a closed segment
+	Closed     bool  // the span ends where its segment ends, and the segment has been rolled
 }
 
-// Policy is a topic's settings, and the broker's limits.
+// Policy holds the topic settings and the broker's limits that govern uploads.
 type Policy struct {
 	config.TopicArchive
 	Retention  config.Retention
 	PieceBytes int64
-	MaxWait    time.Duration // the longest that records wait for a full piece
+	MaxWait    time.Duration // how long records may wait for a piece to fill before they are uploaded
 }
 
-// Leader is what a partition's leader knows when it decides about its archive.
+// Leader is what a partition's leader knows when it decides what to upload to the object store.
+//
+// The decisions are functions of this struct and the time, so a new leader needs nothing from its
+// predecessor but the committed Pointer. Only records that are committed and synced are uploaded: a
+// log that was truncated below the archive's end would go on with other records at the same
+// offsets. Uploads wait for a full piece where they can, because a store charges for each request.
+// Normally an upload appends to the archive. A compacted log is uploaded again from its start if
+// compaction has passed the archive's end, or if the archive has grown to more than twice the log's
+// size.
 type Leader struct {
 	Policy
 	Pointer metadata.Pointer
 
 	Start, LocalStart int64
-	End               int64  // of the records that are committed and synced
+	End               int64  // the end of the records that are committed and synced
 	Bytes             int64  // of all local segments
-	Waiting           []Span // from Unarchived to End
-	// Reach is the offset below which compaction may have removed records in favour of later ones.
+	Waiting           []Span // the records to upload: from Unarchived() to End
+	// Reach is how far compaction has got: below this offset it may have removed records in favour
+	// of later ones.
 	Reach int64
-	// Diverged says that the log does not continue the archive. A leader checks that when it is
-	// elected, but not while tiering and backup are off.
+	// Diverged says that the local log does not continue the archived records: it lacks their last
+	// offset or leader epoch. A newly elected leader mends that, but not while tiering and backup
+	// are turned off.
 	Diverged bool
-	// GaveUp says that a repair has accepted the loss of the records between the archive's end and
-	// LocalStart. The archive then goes on after them.
+	// GaveUp says that a repair of the log has accepted the loss of the records between the
+	// archive's end and LocalStart. Uploads then continue at LocalStart.
 	GaveUp bool
 	// Hold is set while a restore keeps retention from deleting anything.
 	Hold     bool
 	DiskFull bool
 
-	Waited  time.Duration // since the leader first saw records that still wait
-	Failing time.Duration // since the first of an unbroken row of failures; 0 after a success
+	Waited  time.Duration // how long the leader has known of records that are not uploaded
+	Failing time.Duration // how long uploads have been failing; 0 after a success
 }
 
 // Plan is the next change of a partition's archive. The zero Plan changes nothing.
 type Plan struct {
-	// Clear commits the zero pointer. It needs no store.
+	// Clear drops the partition's archive, by committing an empty pointer to the metadata. That
+	// needs no request to the object store.
 	Clear bool
-	// Write uploads the pieces from From on, and commits a catalog that begins at the log start.
+	// Write uploads records from offset From on, and commits a new catalog that begins at the log
+	// start offset.
 	Write bool
-	// All records below Due are uploaded, and from there up to End those that fill a piece.
+	// All records in [From, Due) are uploaded. Those in [Due, End) are uploaded only as far as they
+	// fill whole pieces.
 	From, Due, End int64
-	// Anew drops the previous catalog, because the log does not continue it.
+	// Anew starts the archive over: the new catalog keeps nothing of the previous one.
 	Anew bool
-	// Whole is an upload of a compacted log. Compaction pauses until it is committed, and no part of
-	// it may be: a part would have records whose tombstones compaction can still remove.
+	// Whole uploads a compacted log from its start. Compaction pauses until the upload is
+	// committed. The upload must be committed completely or not at all: a part would have records
+	// whose tombstones compaction can still remove before they are uploaded.
 	Whole bool
 }
 
-// Unarchived is the first offset that an upload has to look at.
+// Unarchived returns the offset at which the next upload continues the archive.
 func (l *Leader) Unarchived() int64 {
 	if l.GaveUp {
 		return l.LocalStart
@@ -78,10 +92,12 @@ func (l *Leader) Unarchived() int64 {
 	return max(l.Start, l.Pointer.End)
 }
 
-// Copies reports whether records are uploaded. A backup overrides remote.log.copy.disable.
+// Copies reports whether the topic's records are uploaded. For a topic that is backed up they are,
+// even with remote.log.copy.disable.
 func (p *Policy) Copies() bool { return p.Backup || p.Tiered && !p.CopyDisabled }
 
-// Decide plans the periodic work. Its error says why the archive cannot go on.
+// Decide plans the partition's next periodic upload. An error says why nothing more can be
+// uploaded.
 func (l *Leader) Decide(now time.Time) (Plan, error) {
 	switch {
 	case l.shouldClear():
@@ -97,8 +113,8 @@ func (l *Leader) Decide(now time.Time) (Plan, error) {
 	return l.plan(due, end, l.Retention.Compact && l.Pointer.Bytes > 2*l.Bytes)
 }
 
-// DecideCut plans an upload that ends exactly at a backup's cut. If the log starts above the cut,
-// the archive is left empty.
+// DecideCut plans an upload that ends exactly at cut, the offset at which a backup ends. If the log
+// starts above that offset, the plan leaves the archive empty.
 func (l *Leader) DecideCut(cut int64) (Plan, error) {
 	end := max(cut, l.Start)
 	switch {
@@ -116,7 +132,9 @@ func (l *Leader) DecideCut(cut int64) (Plan, error) {
 	return l.plan(end, end, false)
 }
 
-// shouldClear never gives up the only copy of records that clients can see.
+// shouldClear reports whether to drop the partition's archive: it is no longer wanted, the log has
+// diverged from it, or failing uploads hold back compaction. The archive is never dropped while it
+// has the only copy of records that clients can read.
 func (l *Leader) shouldClear() bool {
 	if !l.Pointer.Exists() || l.Start < l.LocalStart {
 		return false
@@ -125,7 +143,8 @@ func (l *Leader) shouldClear() bool {
 	return !l.Tiered && !l.Backup || l.Diverged || l.Retention.Compact && stuck
 }
 
-// plan uploads all records below due, and full pieces up to end.
+// plan returns the plan that uploads all records below the offset due, and full pieces up to the
+// offset end. bloated says that the archive of a compacted log is much larger than the log.
 func (l *Leader) plan(due, end int64, bloated bool) (Plan, error) {
 	p := Plan{From: l.Unarchived(), Due: due, End: end, Anew: !l.Pointer.Exists() || l.Start > l.Pointer.End}
 	if l.Retention.Compact && (p.Anew || bloated || min(l.Reach, l.End) > l.Pointer.End) {
@@ -144,26 +163,27 @@ func (l *Leader) plan(due, end int64, bloated bool) (Plan, error) {
 	return p, nil
 }
 
-// due returns the offset below which records must be uploaded now, and the end of those that may
-// be.
+// due returns two offsets. The records below the first must be uploaded now, and those below the
+// second may be.
 func (l *Leader) due(now time.Time) (due, end int64) {
 	due, end = l.Unarchived(), l.Unarchived()
 	for _, s := range l.eligible(now) {
 		end = s.End
-		// An active segment is rolled and deleted only once it is archived.
+		// Local retention rolls and deletes an active segment only once it is archived, so an
+		// expired segment is uploaded at once.
 		asked := l.Tiered && l.LocalAge >= 0 && older(s.Millis, l.LocalAge, now)
 		switch {
 		case s.Closed || asked || l.Waited >= l.MaxWait:
 			due = s.End
 		case s.Bytes >= l.PieceBytes:
-			due = s.Start + 1 // at least one piece, which is full
+			due = s.Start + 1 // makes the job upload one piece, which will be full
 		}
 	}
 	return due, end
 }
 
-// eligible returns the spans that remote.copy.lag.* does not delay (KIP-1241). A backup is not
-// delayed.
+// eligible returns the waiting spans whose upload remote.copy.lag.* does not delay (KIP-1241).
+// Those settings do not apply to a topic that is backed up.
 func (l *Leader) eligible(now time.Time) []Span {
 	if l.Backup || l.CopyLag == 0 && l.CopyLagBytes == 0 {
 		return l.Waiting
@@ -178,7 +198,7 @@ func (l *Leader) eligible(now time.Time) []Span {
 	return l.Waiting
 }
 
-// SpanBytes adds up spans.
+// SpanBytes returns the total size of the spans.
 func SpanBytes(spans []Span) (bytes int64) {
 	for _, s := range spans {
 		bytes += s.Bytes

@@ -10,10 +10,10 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// adoptionsPerCommand is the number of pointers in one command.
+// adoptionsPerCommand is how many partitions' archive pointers go into one metadata command.
 const adoptionsPerCommand = 1000
 
-// claimEmpty claims a prefix in which nobody has stored anything.
+// claimEmpty makes the cluster the owner of an object store that holds no data yet.
 func (t *term) claimEmpty(ctx context.Context) error {
 	im, err := t.image(ctx)
 	if err != nil || metadata.ArchivesOf(im).Claim().State != metadata.ClaimNone {
@@ -25,8 +25,9 @@ func (t *term) claimEmpty(ctx context.Context) error {
 	return t.o.Quorum.Propose(ctx, metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
 }
 
-// claim begins a new generation with the newest catalogs in the store. Nothing is uploaded or
-// deleted until its last step, so after a crash it is simply run again.
+// claim makes the cluster the owner of its object store again, in a new generation, and points each
+// partition to its newest catalog there. No broker uploads or deletes anything until the last step
+// is committed, so after a crash claim can simply be run again.
 func (t *term) claim(ctx context.Context, dry bool, a *private.Claimed) error {
 	im, err := t.image(ctx)
 	if err != nil {

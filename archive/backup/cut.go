@@ -19,22 +19,31 @@ import (
 )
 
 const (
-	// holdTime is the longest that a cut holds back the ends of transactions.
+	// holdTime is the longest time for which a backup keeps transactions from committing or
+	// aborting.
 	holdTime = time.Second
-	// callTime is the deadline of a step outside the hold.
+	// callTime is the timeout of one call to a leader. Calls during holdTime have a shorter one.
 	callTime = 5 * time.Second
-	// maxNotes is how many lagging partitions are named.
+	// maxNotes is how many lagging partitions the result of a backup names.
 	maxNotes = 10
 )
 
-// cut is one attempt at a consistent cut, on the controller. Package archive says why it is one.
+// cut is one attempt of the controller to find the offsets at which a backup ends.
+//
+// The controller takes all partition leaders through the same steps. They pause their uploads,
+// choose an offset in each partition while no transaction can end, and then upload up to those
+// offsets. Only the choice needs transactions to wait, for holdTime at most; producers are never
+// stopped. A leader that fails or is too slow does not block the others: its partitions are marked
+// as lagging, which makes the backup partial. archive/cut.go explains why the offsets are
+// consistent with each other.
 type cut struct {
 	t       *term
 	id      uint64
 	brokers []*cutBroker
 }
 
-// cutBroker is a leader in a cut. After a failure it is asked nothing more.
+// cutBroker is the controller's record of one broker that takes part in a cut. After a failure the
+// broker is left out of the remaining steps.
 type cutBroker struct {
 	id            metadata.BrokerID
 	failure       error
@@ -42,7 +51,7 @@ type cutBroker struct {
 	reports       []*wire.PbCutReport
 }
 
-// newCut involves every broker that leads a partition.
+// newCut prepares a cut in which every broker that leads a partition takes part.
 func newCut(t *term, im *metadata.Image) *cut {
 	leaders := map[metadata.BrokerID]bool{}
 	for topic := range im.Topics() {
@@ -58,7 +67,8 @@ func newCut(t *term, im *metadata.Image) *cut {
 	return c
 }
 
-// take returns the point without its name and expiry, and the reasons why it is partial.
+// take runs all steps of the cut. It returns the backup, still without a name and an expiry, and
+// notes that say why the backup is partial, if it is.
 func (c *cut) take(ctx context.Context, from *metadata.Image) (*archive.Point, []private.Note, error) {
 	c.runStep(ctx, stepBegin, from.Index())
 	im, disturbed := c.window(ctx)
@@ -77,8 +87,8 @@ func (c *cut) take(ctx context.Context, from *metadata.Image) (*archive.Point, [
 	return point, notes, nil
 }
 
-// window has the leaders cut their partitions while no transaction ends. It returns the image for
-// the point, and an error if the cut may not be consistent.
+// window makes the leaders choose the backup's offsets while no transaction can end. It returns the
+// metadata image for the backup, and an error if the offsets may not be consistent.
 func (c *cut) window(ctx context.Context) (*metadata.Image, error) {
 	ctx, release := context.WithTimeout(ctx, holdTime)
 	defer release()
@@ -90,7 +100,8 @@ func (c *cut) window(ctx context.Context) (*metadata.Image, error) {
 	}
 	if err == nil {
 		for _, step := range []int32{stepInternal, stepOthers} {
-			// A leader that does not answer leaves time for the others, and for the barrier.
+			// Each step gets only a part of holdTime, so that a leader that does not answer leaves
+			// time for the next step and for the Raft barrier after it.
 			asking, cancel := context.WithTimeout(ctx, holdTime*2/5)
 			c.runStep(asking, step, metadata.LastEnding(before))
 			cancel()
@@ -105,7 +116,8 @@ func (c *cut) window(ctx context.Context) (*metadata.Image, error) {
 	return after, nil
 }
 
-// runStep takes all brokers through a step, side by side.
+// runStep sends a step to all brokers in parallel, and waits for their answers. A broker first
+// waits until it has applied the metadata log up to index.
 func (c *cut) runStep(ctx context.Context, step int32, index uint64) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -136,7 +148,8 @@ func (c *cut) backlog() (total, largest int64) {
 	return total, largest
 }
 
-// abandon lets the brokers that have failed go on uploading before their lease ends.
+// abandon tells the brokers that failed in a step that the cut is over. They then resume their
+// uploads at once, and not only when their lease expires.
 func (c *cut) abandon(ctx context.Context) {
 	c.brokers = slices.DeleteFunc(c.brokers, func(b *cutBroker) bool { return b.failure == nil })
 	for _, b := range c.brokers {
@@ -147,7 +160,8 @@ func (c *cut) abandon(ctx context.Context) {
 	c.runStep(ctx, stepAbandon, 0)
 }
 
-// collect gives the point a cut of each partition that is backed up, and names those that lag.
+// collect adds an entry to point.Cuts for each partition that is backed up. The notes name the
+// partitions whose upload did not reach the cut.
 func (c *cut) collect(point *archive.Point) (notes []private.Note) {
 	im, lagging := point.Image, 0
 	reports, reported, failures := c.reports()
@@ -178,7 +192,8 @@ func (c *cut) collect(point *archive.Point) (notes []private.Note) {
 	return notes
 }
 
-// reports returns what the leaders have reported, the topics of that, and who has failed.
+// reports returns the leaders' reports by partition, the topics that occur in them, and the error
+// of each broker that has failed.
 func (c *cut) reports() (
 	reports map[metadata.PartitionID]archive.Report, topics map[uuid.UUID]bool, failures map[metadata.BrokerID]error,
 ) {
@@ -207,7 +222,7 @@ func whyUnreported(leader metadata.BrokerID, failures map[metadata.BrokerID]erro
 	return fmt.Sprintf("broker %d began to lead it during the cut, or does not back it up", leader)
 }
 
-// beingRestored returns the topics that a restore is filling. No point has them.
+// beingRestored returns the topics that a restore is still filling. Backups leave them out.
 func beingRestored(im *metadata.Image) map[uuid.UUID]bool {
 	topics := map[uuid.UUID]bool{}
 	if r := metadata.RestoreOf(im); r.UnderWay() {

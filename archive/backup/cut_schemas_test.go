@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Each record has a new schema, and both are written before every step of the data's leader.
+// Before each step of the data topic's leader, the test writes a new schema and a record that uses
+// it.
 func TestSchemasAreCutAfterTheirRecords(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		schemas := metadata.PartitionID{Topic: uuid.UUID{3}}

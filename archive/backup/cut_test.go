@@ -22,7 +22,7 @@ func endOf(p *archive.Point, id metadata.PartitionID) int64 {
 	return c.End
 }
 
-// A consumer commits each record as soon as it is written, and both happen before every call.
+// Before each call to a leader, the test writes a record and commits a group's offset for it.
 func TestOffsetsAreCutBeforeTheirRecords(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.onStep(func(_ context.Context, to metadata.BrokerID, _ int32) error {
@@ -62,8 +62,9 @@ func TestCommitWaitsForTheCut(t *testing.T) {
 	})
 }
 
-// Each of these happens in the first attempt, after "t" was cut or instead of it. A point of that
-// attempt would lack the record that comes with it.
+// Each of these events disturbs the first attempt at a backup, during or after the step that
+// chooses the offset in "t". A record is written with the event, and a backup from that attempt
+// would lack it.
 func TestCutIsTakenAgain(t *testing.T) {
 	for name, happen := range map[string]func(*rig, metadata.Command) error{
 		"a deposed controller commits": func(r *rig, commit metadata.Command) error { return r.propose(commit) },
@@ -106,7 +107,8 @@ func TestTopicDeletedDuringTheCutIsLeftOut(t *testing.T) {
 	})
 }
 
-// The transaction is complete, so a restore would abort what the log has of it.
+// The metadata shows the transaction as complete. So if the backup lacked its marker, a restore
+// would abort its records.
 func TestLogThatHasLostAMarkerIsNotCut(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.apply(r.begin())

@@ -7,22 +7,26 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 )
 
-// Kafka Streams deletes what it has consumed from its repartition topics, every 30 s in each
-// thread. If that takes records between a cut and their upload, a restored application would miss
-// them, and the cut is taken again. A large application would spoil every cut. So deletions wait.
+// Kafka Streams calls DeleteRecords on its repartition topics for what it has consumed, every 30 s
+// in each thread. If that removes records after a backup has chosen its offsets and before they are
+// uploaded, a restored application would miss them, so the backup must be tried again. A large
+// application would make every attempt fail. Therefore DeleteRecords is delayed while a backup's
+// cut is under way, for the partitions that lose records in no other way.
 
-// maxDeletionDelay is how long after the beginning of a cut they go ahead all the same. It stays
-// below the timeouts of clients, and a store that is away must keep nobody from making room.
+// maxDeletionDelay is how long DeleteRecords is delayed at most, counted from the beginning of a
+// backup's cut. It is below the timeouts of clients. Without a limit, an unreachable object store
+// would keep users from freeing disk space.
 const maxDeletionDelay = 10 * time.Second
 
-// purgeable holds for a backed-up partition that loses records only by DeleteRecords. Where
-// retention may take them, they were due to go.
+// purgeable reports whether a partition is backed up and loses records only through DeleteRecords.
+// Partitions with retention or compaction do not count, because their records are expected to
+// disappear.
 func purgeable(p *replica.Partition) bool {
 	t := &p.Settings().Topic
 	return t.Archive.Backup && t.Retention.Age < 0 && t.Retention.Bytes < 0 && !t.Retention.Compact
 }
 
-// deletions are those that wait for one cut.
+// deletions holds the DeleteRecords requests that are delayed by one backup's cut.
 type deletions struct {
 	mu       sync.Mutex
 	waiting  []func()
@@ -48,7 +52,8 @@ func (d *deletions) release() {
 	}
 }
 
-// Postpone reports whether a cut needs the records of p. Then it calls deletion later.
+// Postpone delays a DeleteRecords request if a running backup still needs the records of p. It then
+// returns true, and calls deletion later. If it returns false, the caller deletes at once.
 func (s *Service) Postpone(p *replica.Partition, deletion func()) bool {
 	s.leader.mu.Lock()
 	c := s.leader.active

@@ -11,8 +11,13 @@ import (
 // Proposer appends commands to the metadata log.
 type Proposer func(context.Context, []metadata.Command) []error
 
-// Gate stands between the transaction coordinator and the metadata log. During a cut it holds back
-// the commands that decide or complete a transaction. The zero Gate is open.
+// Gate stands between the transaction coordinator and the metadata log.
+//
+// While a backup chooses its offsets, the gate is closed and holds back the commands that decide or
+// complete a transaction. Otherwise a backup could have a transaction's commit marker in one
+// partition and lack its records in another. Producers and all other commands go on. The gate opens
+// when the context of hold ends, and not by a call, so a backup that hangs cannot block
+// transactions. The zero Gate is open.
 type Gate struct {
 	mu struct {
 		sync.Mutex
@@ -22,7 +27,8 @@ type Gate struct {
 	}
 }
 
-// Pass proposes commands, after waiting for the gate if one of them ends a transaction.
+// Pass proposes commands to the metadata log. If one of them ends a transaction, it first waits
+// until the gate is open.
 func (g *Gate) Pass(ctx context.Context, cs []metadata.Command, propose Proposer) []error {
 	if !slices.ContainsFunc(cs, endsTxn) {
 		return propose(ctx, cs)
@@ -46,7 +52,8 @@ func endsTxn(c metadata.Command) bool {
 	return false
 }
 
-// enter returns nil if the caller has passed, or else what it must wait for.
+// enter counts the caller as passing and returns nil if the gate is open. Otherwise it returns the
+// channel that is closed when the gate opens.
 func (g *Gate) enter() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -65,8 +72,8 @@ func (g *Gate) leave() {
 	}
 }
 
-// hold closes the gate until ctx ends, whatever its caller is doing then. It returns when the
-// proposals that had passed are answered.
+// hold closes the gate until ctx ends, even if the caller is stuck by then. It returns once all
+// proposals that passed the gate earlier have been answered.
 func (g *Gate) hold(ctx context.Context) error {
 	opened, drained := make(chan struct{}), make(chan struct{})
 	g.mu.Lock()
@@ -81,7 +88,7 @@ func (g *Gate) hold(ctx context.Context) error {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		close(opened)
-		if g.mu.opened == opened { // the next hold may have begun
+		if g.mu.opened == opened { // otherwise a later call of hold has closed the gate again
 			g.mu.opened = nil
 		}
 	})

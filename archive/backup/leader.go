@@ -14,23 +14,24 @@ import (
 	"github.com/karstlog/karst/txn"
 )
 
-// The steps through which the controller takes each broker. Their values are sent. A leader keeps
-// its offsets until the last step, so the steps within the hold carry nothing per partition.
+// The steps of a backup's cut, which the controller sends to each broker. The numbers are part of
+// the protocol between brokers. A leader reports its offsets only in stepUpload, so the messages
+// stay small while transactions are held back.
 const (
-	stepBacklog  = 1 // only asks; it belongs to no cut
-	stepBegin    = 2 // pauses the uploads, so that none passes the cut
-	stepInternal = 3 // cuts the internal topics
-	stepOthers   = 4
-	stepUpload   = 5 // cuts the schemas, and is repeated until the answer has the reports
-	stepAbandon  = 6
+	stepBacklog  = 1 // asks how many bytes wait for upload; it is not part of a cut
+	stepBegin    = 2 // pauses the periodic uploads, so that none goes beyond the cut
+	stepInternal = 3 // chooses the offsets in the internal topics
+	stepOthers   = 4 // chooses the offsets in the users' topics
+	stepUpload   = 5 // chooses the schema topic's offsets and uploads; repeated until that is done
+	stepAbandon  = 6 // gives the cut up, and resumes the periodic uploads
 )
 
 const (
 	// lease is how long a broker keeps its uploads paused without a call from the controller.
 	lease = 15 * time.Second
-	// uploadWait is how long stepUpload waits before it answers.
+	// uploadWait is how long a leader waits for its uploads in one stepUpload before it answers.
 	uploadWait = time.Second
-	// uploadTime is the most that a leader uploads for one cut.
+	// uploadTime is the longest time for which a leader uploads for one backup.
 	uploadTime = 30 * time.Minute
 )
 
@@ -38,29 +39,39 @@ var errNoCut = errors.New("it has given up this cut")
 
 // Uploads is the uploader of the partitions that this broker leads.
 type Uploads interface {
-	// Backlog is how many bytes of backed-up partitions are not archived, in all and at most in one.
+	// Backlog returns how many bytes of backed-up partitions wait for upload: in total, and in the
+	// partition that has most.
 	Backlog() (total, largest int64)
-	// Pause starts no upload of a backed-up partition until resume is called.
+	// Pause keeps periodic uploads of backed-up partitions from starting until resume is called.
 	Pause() (resume func())
-	// UploadTo returns when each partition's pointer ends at its target, or cannot.
+	// UploadTo uploads each partition exactly up to its target offset. It returns an error, or nil,
+	// for each target.
 	UploadTo(context.Context, []archive.Target) []error
 }
 
-// leader is a broker's part in cuts, as the leader of partitions.
+// leader does a broker's part of a backup's cut, for the partitions that the broker leads.
+//
+// It serves one cut at a time, and a new cut replaces the previous one. From stepBegin on, the
+// periodic uploads are paused, because an archive that has passed the chosen offset could no longer
+// end there. The controller may die at any step, so the pause is only a lease, which each of the
+// controller's calls renews. The upload can take minutes. It therefore runs in the background, and
+// the controller polls for its result.
 type leader struct {
 	o      *Options
 	begun  chan *leaderCut
 	mu     sync.Mutex
-	active *leaderCut // or the last one
+	active *leaderCut // the current cut, or the last one if none is running
 }
 
-// leaderCut is one cut on one broker. mu guards parts until upload is closed.
+// leaderCut is the state of one backup's cut on one broker. mu guards parts until the channel
+// upload is closed.
 type leaderCut struct {
 	id     uint64
 	resume func()
-	called chan struct{} // renews the lease
-	// The first two are closed when the upload is to begin, and when the cut is abandoned. done is
-	// closed when the uploads go on again; reports is then set, unless the cut was given up.
+	called chan struct{} // signals a call from the controller, which renews the lease
+	// upload is closed when the upload is to begin, and abandoned when the cut is given up. done is
+	// closed when the periodic uploads have resumed. By then reports is set, unless the cut was
+	// given up.
 	upload, abandoned, done chan struct{}
 	startUpload, abandon    func()
 	cutSchemas              sync.Once
@@ -75,11 +86,11 @@ type leaderCut struct {
 type cutPart struct {
 	archive.Report
 	partition *replica.Partition
-	step      int32 // that cuts it
+	step      int32 // the step in which this partition's offset is chosen
 	purgeable bool
 }
 
-// run uploads for one cut after the other.
+// run serves the cuts that the controller begins, one after the other.
 func (l *leader) run(ctx context.Context) {
 	for {
 		select {
@@ -91,7 +102,8 @@ func (l *leader) run(ctx context.Context) {
 	}
 }
 
-// runCut waits until a cut is uploaded or given up, and then lets the uploads go on.
+// runCut waits for the order to upload and carries it out, unless the cut is abandoned or its lease
+// expires. Then it resumes the periodic uploads.
 func (l *leader) runCut(ctx context.Context, c *leaderCut) {
 	defer close(c.done)
 	defer c.resume()
@@ -123,7 +135,8 @@ func (l *leader) runCut(ctx context.Context, c *leaderCut) {
 	}
 }
 
-// serve takes one step. It waits for a second or so at most.
+// serve carries out one step of a cut for the controller. It does not wait for a long upload, but
+// answers that the upload is not finished.
 func (l *leader) serve(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer {
 	a := &wire.PbCutAnswer{}
 	ctx, cancel := context.WithTimeout(ctx, callTime)
@@ -179,7 +192,7 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 	return nil
 }
 
-// begin replaces the cut before, whose controller may be gone.
+// begin starts a cut on this broker. It abandons the previous cut, whose controller may be gone.
 func (l *leader) begin(ctx context.Context, id uint64) error {
 	c := &leaderCut{
 		id: id, resume: l.o.Uploads.Pause(), parts: l.ledPartitions(), called: make(chan struct{}, 1),
@@ -224,8 +237,9 @@ func (l *leader) ledPartitions() (parts []cutPart) {
 	return parts
 }
 
-// stepOf says when a partition is cut. The registry's topic comes last, so that the point has the
-// schema of each of its records. No transaction writes to it, so it needs no hold.
+// stepOf returns the step in which a partition's offset is chosen. The schema registry's topic
+// comes last, so that the backup has the schema of every record in it. No transaction writes to
+// that topic, so transactions need not be held back for it.
 func stepOf(p *replica.Partition) int32 {
 	switch {
 	case metadata.IsInternal(p.Topic()):
@@ -236,8 +250,9 @@ func stepOf(p *replica.Partition) int32 {
 	return stepOthers
 }
 
-// read cuts the topics of a step. It loads no log but those with kept decisions, which their leader
-// looks at anyway.
+// read chooses the backup's offset in each partition that belongs to step. Idle logs stay unloaded,
+// except those for which the metadata keeps a transaction's outcome: their markers must be checked,
+// and their leader loads them for that anyway.
 func (c *leaderCut) read(image func() *metadata.Image, step int32) {
 	kept := map[metadata.PartitionID][]txn.Log{}
 	for k := range metadata.LedgerOf(image()).All() {
@@ -278,15 +293,18 @@ func (p *cutPart) read(image func() *metadata.Image, kept []txn.Log) (err error)
 	return err
 }
 
-// uploadTo returns the reports, or nil if the cut was given up.
+// uploadTo uploads the partitions up to their chosen offsets. It returns a report for each
+// partition, or nil if the cut was given up.
 func (l *leader) uploadTo(ctx context.Context, c *leaderCut) []*wire.PbCutReport {
 	c.mu.Lock()
 	parts := c.parts
-	c.parts = nil // a late step finds nothing to change
+	c.parts = nil // so that a step that arrives late cannot change the offsets
 	c.mu.Unlock()
 	var targets []archive.Target
 	var of []*cutPart
-	for _, first := range []bool{true, false} { // deletions do not wait for long
+	for _, first := range []bool{true, false} {
+		// Purgeable partitions go first, because their DeleteRecords requests are delayed only
+		// briefly.
 		for i := range parts {
 			if parts[i].Failure == "" && parts[i].purgeable == first {
 				targets, of = append(targets, parts[i].Target), append(of, &parts[i])
@@ -315,7 +333,7 @@ func (l *leader) uploadTo(ctx context.Context, c *leaderCut) []*wire.PbCutReport
 	return reports
 }
 
-// purged reports whether DeleteRecords has taken records of the cut.
+// purged reports whether DeleteRecords has removed records of the backup before they were uploaded.
 func (p *cutPart) purged() bool {
 	return p.purgeable && p.Start < p.End && p.Pointer.Start > p.Start
 }

@@ -16,18 +16,21 @@ import (
 )
 
 const (
-	// attempts is how many cuts are tried before a partial point is written. The pauses between them
-	// begin at firstPause and grow fourfold, which outlasts the election of new leaders.
+	// attempts is how often a consistent cut is tried before a partial backup is accepted. The
+	// pauses between the attempts begin at firstPause and grow fourfold, so that together they
+	// outlast the election of new leaders.
 	attempts   = 4
 	firstPause = 250 * time.Millisecond
-	// backlogTimeout is how long a cut waits for a large backlog that does not shrink.
+	// backlogTimeout is how long a backup waits for a large backlog of uploads that does not
+	// shrink.
 	backlogTimeout = time.Minute
-	// minInterimTime lets an interim point outlast the sweep that needs it, however short the
-	// retention.
+	// minInterimTime is the least retention of an interim point. The point must outlast the garbage
+	// collection that needs it, however short the retention of backups is.
 	minInterimTime = time.Hour
 )
 
-// create makes a backup. It is an error only if no point is written.
+// create makes a backup. It returns an error only if nothing was written: a partial backup is no
+// error.
 func (t *term) create(ctx context.Context, keep bool, a *private.CreatedBackup) error {
 	if err := t.prepare(ctx); err != nil {
 		return err
@@ -54,7 +57,8 @@ func (t *term) create(ctx context.Context, keep bool, a *private.CreatedBackup) 
 	}
 }
 
-// imageIfOwner returns a current image, if the cluster may write to the store.
+// imageIfOwner returns the current metadata image, and an error unless the cluster owns the object
+// store.
 func (t *term) imageIfOwner(ctx context.Context) (*metadata.Image, error) {
 	im, err := t.image(ctx)
 	if err != nil {
@@ -63,8 +67,8 @@ func (t *term) imageIfOwner(ctx context.Context) (*metadata.Image, error) {
 	return im, stored.CheckOwner(ctx, t.o.Store, im)
 }
 
-// awaitBacklog waits until no partition has more than a piece to upload. A cut pauses the other
-// uploads and fails with each change of a leader, so it must not take long.
+// awaitBacklog waits until no partition has more than one piece left to upload. A backup's cut
+// pauses the periodic uploads and fails if any leader changes, so its own uploads must be short.
 func (t *term) awaitBacklog(ctx context.Context) error {
 	least, since := int64(math.MaxInt64), time.Now()
 	for {
@@ -85,7 +89,8 @@ func (t *term) awaitBacklog(ctx context.Context) error {
 	}
 }
 
-// attempt takes a cut, and writes its point unless that is partial and another attempt follows.
+// attempt takes one cut and writes it as a backup. If the backup would be partial and this is not
+// the last attempt, it writes nothing and leaves a.Point nil.
 func (t *term) attempt(ctx context.Context, keep, last bool, a *private.CreatedBackup) error {
 	unlock, err := t.lock(ctx)
 	if err != nil {
@@ -135,7 +140,8 @@ func (t *term) writeInterim(ctx context.Context) error {
 	return t.write(ctx, &archive.Point{PointHead: head, Image: im}, false)
 }
 
-// write names a point and stores it. The caller holds t.writing.
+// write gives a backup its name and expiry, and puts it into the object store. The caller holds
+// t.writing.
 func (t *term) write(ctx context.Context, p *archive.Point, keep bool) error {
 	im, err := t.imageIfOwner(ctx)
 	if err != nil {

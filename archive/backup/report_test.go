@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/archive"
 )
 
-// The report is drawn field by field, so a new field of a pointer fails this test until it is sent.
+// The report's fields are filled at random, so a new field of metadata.Pointer fails this test
+// until the protobuf message carries it.
 func TestReportSurvivesTheWire(t *testing.T) {
 	v, _ := quick.Value(reflect.TypeFor[archive.Report](), rand.New(rand.NewSource(1)))
 	sent := v.Interface().(archive.Report)

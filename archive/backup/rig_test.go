@@ -30,13 +30,13 @@ import (
 	"github.com/karstlog/karst/test/logkit"
 )
 
-// rig is three brokers in a bubble, with real logs and one image. Broker 1 is the controller at
-// first, 2 leads the groups' topic and 3 the topic "t".
+// rig is three brokers in a synctest bubble, with real logs and one shared metadata image. Broker 1
+// is the controller at first. Broker 2 leads __consumer_offsets, and broker 3 the topic "t".
 type rig struct {
 	t       *testing.T
 	store   *objectstest.Memory
 	brokers map[metadata.BrokerID]*broker
-	jump    atomic.Int64 // of the wall clock
+	jump    atomic.Int64 // how far the wall clock has been set forward
 
 	mu struct {
 		sync.Mutex
@@ -44,7 +44,8 @@ type rig struct {
 		controller metadata.BrokerID
 		term       uint64
 		changed    chan struct{}
-		// onStep runs before a broker gets a step from another. Its error is the call's.
+		// onStep runs before a broker receives a backup's step from another broker. If it returns
+		// an error, the call fails with it.
 		onStep func(ctx context.Context, to metadata.BrokerID, step int32) error
 	}
 }
@@ -54,7 +55,7 @@ var (
 	data   = metadata.PartitionID{Topic: uuid.UUID{2}}
 )
 
-// broker is a Quorum, Peers and Uploads.
+// broker runs a Service, and is its Quorum, Peers and Uploads.
 type broker struct {
 	*Service
 	rig     *rig
@@ -205,7 +206,7 @@ func (r *rig) begin() metadata.Command {
 	return metadata.PrepareTxn{ID: "x", Revision: r.txn().Revision, Commit: true, Epoch: 1, NextProducerID: -1}
 }
 
-// create asks the controller for a backup until it has one.
+// create polls the controller until it has made a backup.
 func (r *rig) create(keep bool) (a private.CreatedBackup, err error) {
 	q := private.CreateBackupRequest{Ticket: archive.FormatName(archive.NewName(r.image(), rand.Uint64())), Keep: keep}
 	for a.Point == nil && err == nil {
@@ -224,7 +225,7 @@ func (r *rig) backUp() (*archive.Point, private.CreatedBackup) {
 	return p, a
 }
 
-// backups are the points that are not interim ones.
+// backups returns the headers of the backups in the store, without interim points.
 func (r *rig) backups() (heads []archive.PointHead) {
 	r.t.Helper()
 	synctest.Wait()

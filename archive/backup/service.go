@@ -1,9 +1,10 @@
-// Package backup makes the backups of a cluster. The controller claims the store, takes consistent
-// cuts on a schedule or on request, writes them as points, and sweeps. Every broker takes part in
-// cuts as the leader of partitions.
+// Package backup makes the backups of a cluster. The controller takes ownership of the object
+// store, makes backups on a schedule or on request, and collects the store's garbage. For each
+// backup, every broker chooses an end offset in the partitions that it leads, and uploads up to it.
+// Package archive defines the terms, such as cut and point.
 //
-// A controller keeps nothing that its successor needs: the store has the points, and the image the
-// claim.
+// A controller keeps nothing that its successor needs: the backups are in the store, and the
+// ownership is in the metadata.
 package backup
 
 import (
@@ -28,7 +29,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Quorum is the metadata log. *quorum.Quorum is one.
+// Quorum is the metadata log. *quorum.Quorum implements it.
 type Quorum interface {
 	Image() *metadata.Image
 	Propose(context.Context, ...metadata.Command) error
@@ -42,14 +43,15 @@ type Quorum interface {
 type Options struct {
 	Self    metadata.BrokerID
 	Quorum  Quorum
-	Level   func() metadata.Level // in force
+	Level   func() metadata.Level // the feature level that the cluster has enabled
 	Set     *replica.Set
 	Peers   wire.Caller
-	Gate    *Gate // through which the transaction coordinator proposes
+	Gate    *Gate // the transaction coordinator proposes its commands through this gate
 	Uploads Uploads
 	Store   objects.Store
 	Sealed  bool // the store's objects are encrypted
-	// Wall gives a point its time. Steady is the same clock without its jumps, for expiry.
+	// Wall is the clock for a backup's time. Steady is the same clock without its jumps, so that a
+	// clock that is set forward expires no backups.
 	Wall, Steady func() time.Time
 	Logger       *slog.Logger
 	Failures     *failing.Tracker
@@ -86,7 +88,8 @@ func New(o Options) *Service {
 	return s
 }
 
-// Run takes part in cuts, and does the controller's work in each term in which this broker is that.
+// Run serves the controller's backup steps until ctx ends. Whenever this broker is the controller,
+// Run also makes the backups and collects garbage.
 func (s *Service) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -105,7 +108,8 @@ func (s *Service) Run(ctx context.Context) error {
 	return nil
 }
 
-// control returns when the term has ended, and all its work.
+// control does the controller's work for one Raft term. It returns when the term has ended and all
+// that work has stopped.
 func (s *Service) control(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -125,14 +129,15 @@ func (s *Service) control(ctx context.Context) {
 	}
 }
 
-// API is the row for the cluster port.
+// API returns the handler through which this broker receives a backup's steps from the controller,
+// on the cluster port.
 func (s *Service) API() protocol.API {
 	return wire.CutStep.Route(func(c *protocol.Call, q *wire.PbCutStep) {
 		wire.CutStep.Reply(c, s.leader.serve(c.Ctx(), q))
 	})
 }
 
-// call takes a broker, which may be this one, through a step of a cut.
+// call sends one step of a backup's cut to a broker, which may be this one.
 func (s *Service) call(ctx context.Context, to metadata.BrokerID, q *wire.PbCutStep) (a *wire.PbCutAnswer, err error) {
 	if to == s.o.Self {
 		a = s.leader.serve(ctx, q)
@@ -147,17 +152,17 @@ func (s *Service) call(ctx context.Context, to metadata.BrokerID, q *wire.PbCutS
 	return a, err
 }
 
-// List returns the points in the store.
+// List returns the backups in the object store.
 func (s *Service) List(ctx context.Context) ([]private.Point, error) {
 	return points.List(ctx, s.o.Store)
 }
 
-// Verify is points.Verify.
+// Verify checks that a backup's objects are intact; see points.Verify.
 func (s *Service) Verify(ctx context.Context, q private.VerifyRequest) (private.Verified, error) {
 	return points.Verify(ctx, s.o.Store, q)
 }
 
-// Status does not wait.
+// Status reports the state of backups from memory. It makes no request to the object store.
 func (s *Service) Status() private.BackupStatus {
 	im := s.o.Quorum.Image()
 	status := private.BackupStatus{LastGoodMs: -1}
@@ -169,7 +174,8 @@ func (s *Service) Status() private.BackupStatus {
 	return status
 }
 
-// Create begins a backup, or says how far the one with that ticket is.
+// Create begins a backup, and waits briefly for it. The client repeats the request with the same
+// q.Ticket to get the progress, and finally the result.
 func (s *Service) Create(ctx context.Context, q private.CreateBackupRequest) (a private.CreatedBackup, err error) {
 	t, err := s.controlling()
 	if err != nil {
@@ -178,7 +184,8 @@ func (s *Service) Create(ctx context.Context, q private.CreateBackupRequest) (a 
 	j, err := t.submit("create "+q.Ticket, func(ctx context.Context, j *job) error {
 		err := t.create(ctx, q.Keep, &j.created)
 		if err != nil && ctx.Err() == nil && !errors.As(err, new(*archive.RefusedError)) {
-			t.fail([]private.Note{{Text: err.Error()}}) // a script may have asked, and not looked
+			// Show the failure in the status too, in case a script has ignored the error.
+			t.fail([]private.Note{{Text: err.Error()}})
 		}
 		return err
 	})
@@ -195,8 +202,8 @@ func (s *Service) Create(ctx context.Context, q private.CreateBackupRequest) (a 
 	return t.waiting(), nil
 }
 
-// Claim makes the cluster the owner of its store again. If it takes longer than ctx allows, it goes
-// on, and the next call gets its result.
+// Claim makes the cluster the owner of its object store again. If ctx ends first, the work
+// continues in the background, and the next call gets its result.
 func (s *Service) Claim(ctx context.Context, q private.ClaimRequest) (a private.Claimed, err error) {
 	t, err := s.controlling()
 	if err != nil {
@@ -219,7 +226,7 @@ func (s *Service) Claim(ctx context.Context, q private.ClaimRequest) (a private.
 	return a, &archive.LateError{Reason: "the claim goes on; ask again for its result"}
 }
 
-// Delete removes a point.
+// Delete removes a backup.
 func (s *Service) Delete(ctx context.Context, q private.DeleteBackupRequest) (private.Point, error) {
 	t, err := s.controlling()
 	if err != nil {
@@ -232,7 +239,8 @@ func (s *Service) Delete(ctx context.Context, q private.DeleteBackupRequest) (pr
 	return p, err
 }
 
-// WriteInterim writes a point of what has been uploaded, without a cut.
+// WriteInterim writes an interim point: a partial backup of whatever has been uploaded so far. The
+// leaders are not asked to upload anything for it.
 func (s *Service) WriteInterim(ctx context.Context) error {
 	t, err := s.controlling()
 	if err != nil {

@@ -5,13 +5,13 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// settings are those in force on this broker.
+// settings returns the tiering and backup settings that are in force on this broker.
 func (s *Service) settings(im *metadata.Image) config.Archive {
 	return config.ArchiveOf(s.o.Set.Layers(im, ""))
 }
 
-// backedUp returns the test whether a topic is backed up, also one that has no replica here. The
-// name "" stands for the default.
+// backedUp returns a function that reports whether a topic has karst.backup=true. It also works for
+// topics without a replica on this broker. For the name "" it reports the brokers' default.
 func (s *Service) backedUp(im *metadata.Image) func(topic string) bool {
 	l := s.o.Set.Layers(im, "")
 	return func(topic string) bool {
@@ -21,7 +21,7 @@ func (s *Service) backedUp(im *metadata.Image) func(topic string) bool {
 	}
 }
 
-// enabled reports whether a topic is backed up, or will be by default.
+// enabled reports whether any topic is backed up, or new topics will be by default.
 func (s *Service) enabled(im *metadata.Image) bool {
 	backedUp := s.backedUp(im)
 	if backedUp("") {
@@ -35,7 +35,7 @@ func (s *Service) enabled(im *metadata.Image) bool {
 	return false
 }
 
-// defaults are the settings of a topic that has none of its own.
+// defaults returns the settings that apply to a topic which sets none itself.
 func (s *Service) defaults(im *metadata.Image) map[string]string {
 	l, values := s.o.Set.Layers(im, ""), map[string]string{}
 	for _, o := range config.Options(config.ScopeTopic) {
@@ -48,7 +48,8 @@ func (s *Service) defaults(im *metadata.Image) map[string]string {
 
 const unsealedWarning = "backups hold the password hashes of users and are not encrypted: set karst.store.key"
 
-// exposesPasswords reports whether a point of this image would show password hashes to the store.
+// exposesPasswords reports whether a backup of this metadata would put password hashes into the
+// object store unencrypted.
 func (s *Service) exposesPasswords(im *metadata.Image) bool {
 	return !s.o.Sealed && im.Security().Users.Len() > 0
 }

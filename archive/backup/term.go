@@ -19,42 +19,53 @@ import (
 )
 
 const (
-	// pollInterval is how often the controller looks whether a backup is due; settings may change.
+	// pollInterval is how often the controller checks whether a backup is due. It polls because the
+	// settings may change at any time.
 	pollInterval = time.Second
 	// maxRetryPause bounds the pause after a failure, which begins at pollInterval and doubles.
 	maxRetryPause = time.Minute
-	// firstSweep bounds the wait for a controller's first sweep. A point that its predecessor was
-	// writing has landed by then.
+	// firstSweep is the longest that a new controller waits before its first garbage collection.
+	// The wait lets a backup that the previous controller was still writing arrive in the store.
 	firstSweep = 10 * time.Minute
-	// maxJobs is how many requests are remembered. A quarter of them may wait.
+	// maxJobs is how many users' requests are remembered with their results. A quarter as many may
+	// be queued.
 	maxJobs = 64
 )
 
-// term is the work of one controller in one term of the metadata log.
+// term is the backup work of the controller during one Raft term.
+//
+// One goroutine makes the scheduled backups and runs users' requests, one at a time; a second
+// collects garbage. Nothing is handed to the next controller. It lists the backups in the store,
+// and the time of the newest tells it when the next is due, so the schedule survives elections
+// without any entry in the metadata log. A broker can be deposed without knowing it yet, so before
+// it writes or deletes it passes a Raft barrier and checks that its term still lasts (see image).
 type term struct {
 	*Service
 	number  uint64
 	ended   <-chan struct{}
 	sweeper *sweep.Sweeper
 	jobs    chan *job
-	// writing is held from a point's image to its PUT, so that no later point is in the store first.
+	// writing is a lock that is held from reading a backup's metadata image until its PUT returns,
+	// so that backups reach the store in the order of their images.
 	writing chan struct{}
-	stale   atomic.Bool // the points must be read again
-	warned  atomic.Bool // of password hashes
+	stale   atomic.Bool // the backups must be listed again
+	warned  atomic.Bool // the warning about unencrypted password hashes has been logged
 
 	mu struct {
 		sync.Mutex
 		jobs []*job // oldest first
-		// last is the newest point of the schedule, and good the newest complete one of this cluster.
+		// last is this cluster's newest backup, from which the schedule counts. good is its newest
+		// backup that is not partial.
 		last, good archive.PointHead
-		scanned    bool // they are known
+		scanned    bool // last and good have been read from the store
 		failed     []private.Note
 		sweepError string
 		progress   private.CreatedBackup
 	}
 }
 
-// job is a request that outlasts one call. Its results are valid once done is closed.
+// job is a user's request that may take longer than one call, so the client polls for its result.
+// The results are valid once done is closed.
 type job struct {
 	key     string
 	run     func(context.Context, *job) error
@@ -81,7 +92,8 @@ func newTerm(s *Service, ended <-chan struct{}) *term {
 
 func (t *term) isCurrent() bool { return t.o.Quorum.IsLeader() && t.o.Quorum.Term() == t.number }
 
-// image passes a barrier, and fails if the term has ended.
+// image returns the current metadata image, after a Raft barrier. It fails if this broker is no
+// longer the controller of this term.
 func (t *term) image(ctx context.Context) (*metadata.Image, error) {
 	if err := t.o.Quorum.Barrier(ctx); err != nil {
 		return nil, err
@@ -93,11 +105,14 @@ func (t *term) image(ctx context.Context) (*metadata.Image, error) {
 	return im, nil
 }
 
-// backUp claims the store and makes the backups, and runs the jobs in between.
+// backUp is the controller's loop. It takes ownership of an empty store, makes the scheduled
+// backups, and runs users' requests in between.
 func (t *term) backUp(ctx context.Context) {
 	poll := time.NewTimer(0)
 	defer poll.Stop()
-	var retry struct { // after a failure; a change of the claim may have mended it
+	var retry struct {
+		// The backoff after a failure. It ends early if the ownership of the store changes, which
+		// may have mended the failure.
 		at       time.Time
 		failures int
 		claim    metadata.Claim
@@ -120,7 +135,8 @@ func (t *term) backUp(ctx context.Context) {
 				continue
 			}
 			t.fail([]private.Note{{Text: err.Error()}})
-			// Two clusters that step back from one prefix must not meet again.
+			// Two clusters that compete for one store both give up. The jitter keeps them from
+			// colliding again.
 			backoff := tick.Backoff{First: pollInterval, Max: maxRetryPause, Jitter: true}
 			retry.at, retry.claim = time.Now().Add(backoff.Pause(retry.failures)), claim
 			retry.failures++
@@ -130,7 +146,8 @@ func (t *term) backUp(ctx context.Context) {
 	}
 }
 
-// backUpIfDue does what is due, and returns when to look again.
+// backUpIfDue makes a backup if the schedule calls for one. It returns how long to wait before the
+// next check.
 func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 	im := t.o.Quorum.Image()
 	if t.o.Level() < metadata.ArchiveLevel || im.ClusterID().IsZero() {
@@ -156,7 +173,8 @@ func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 	return 0, t.create(ctx, false, new(private.CreatedBackup))
 }
 
-// prepare claims an empty store, and reads the points once.
+// prepare takes ownership of the object store if that is still empty, and lists its backups unless
+// they are known already.
 func (t *term) prepare(ctx context.Context) error {
 	if im := t.o.Quorum.Image(); metadata.ArchivesOf(im).Claim().State == metadata.ClaimNone {
 		if err := t.claimEmpty(ctx); err != nil {
@@ -173,7 +191,8 @@ func (t *term) prepare(ctx context.Context) error {
 	return err
 }
 
-// restoringCluster reports whether the cluster is being restored as a whole. A point would be of no use.
+// restoringCluster reports whether a restore of the whole cluster is under way. A backup made then
+// would be of no use.
 func restoringCluster(im *metadata.Image) bool {
 	r := metadata.RestoreOf(im)
 	return r.UnderWay() && r.Whole
@@ -198,7 +217,8 @@ func (t *term) scan(ctx context.Context) error {
 	return nil
 }
 
-// recordPointLocked takes a point that is newer than those before.
+// recordPointLocked records a backup as the newest one. It ignores interim points and other
+// clusters' backups.
 func (t *term) recordPointLocked(h archive.PointHead) {
 	if h.Interim || h.Cluster != t.o.Quorum.Image().ClusterID() {
 		return
@@ -218,7 +238,7 @@ func (t *term) lock(ctx context.Context) (unlock func(), err error) {
 	}
 }
 
-// sweep deletes at intervals.
+// sweep collects the object store's garbage periodically, until ctx ends.
 func (t *term) sweep(ctx context.Context) {
 	interval := t.settings(t.o.Quorum.Image()).SweepInterval
 	for wait := min(interval, firstSweep); tick.Sleep(ctx.Done(), wait); wait = interval {
@@ -241,7 +261,7 @@ func (t *term) sweep(ctx context.Context) {
 	}
 }
 
-// fail records why there is no new complete point; nil if there is one.
+// fail records why the last attempt gave no complete backup. nil clears the failure.
 func (t *term) fail(notes []private.Note) {
 	t.mu.Lock()
 	repeated := slices.Equal(t.mu.failed, notes)
@@ -259,7 +279,7 @@ func (t *term) setFailedLocked(notes []private.Note) {
 	case len(notes) == 0:
 	case notes[0].Topic == "":
 		err = errors.New(notes[0].Text)
-	default: // the note is only for those who may describe its topic
+	default: // The note names a topic, which only users with the Describe permission on it may see.
 		err = errors.New("the last backup is partial; `kctl backup status` names the partitions")
 	}
 	t.o.Failures.Report(failing.Work{Part: failing.Backups, Owner: t}, err)
@@ -292,7 +312,8 @@ func (t *term) waiting() private.CreatedBackup {
 	return t.mu.progress
 }
 
-// submit returns the job with that key, which is new unless it is remembered.
+// submit queues a job under key. If a job with that key is still remembered, it returns that job
+// and queues nothing.
 func (t *term) submit(key string, run func(context.Context, *job) error) (*job, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -315,7 +336,8 @@ func (t *term) forget(j *job) {
 	t.mu.jobs = slices.DeleteFunc(t.mu.jobs, func(o *job) bool { return o == j })
 }
 
-// await waits for a job until ctx ends. The error is the job's, or says that the term has ended.
+// await waits until a job is done or ctx ends. It returns the job's error, or a
+// *quorum.NotLeaderError if this broker has stopped being the controller.
 func (t *term) await(ctx context.Context, j *job) (done bool, err error) {
 	select {
 	case <-j.done:

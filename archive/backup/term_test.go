@@ -51,7 +51,7 @@ func TestIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 		r.wantBackups(time.Minute, 1)
 		r.set("karst.backup.retention.ms", "25000")
 		r.set("karst.backup.interval.ms", "10000")
-		r.jump.Store(int64(24 * time.Hour)) // it expires nothing
+		r.jump.Store(int64(24 * time.Hour)) // a jump of the clock expires no backup
 		r.wantBackups(25*time.Second, 1+3)
 		r.wantBackups(100*time.Second, 1+3)
 		r.set("karst.backup.interval.ms", "0")
@@ -172,7 +172,8 @@ func TestClaimAfterARecovery(t *testing.T) {
 	})
 }
 
-// A take-over changes the claim, after the controller has failed to claim the prefix for long.
+// The controller has long failed to take ownership of the store, and is backing off, when a
+// take-over changes the ownership.
 func TestBackupsBeginAsSoonAsTheClaimIsBack(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.apply(metadata.ReleaseClaim{})

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Collector is a function that returns this broker's report. It describes no metrics in advance,
-// so a broker without a store does no work for it at its start.
+// Collector exports the metrics of the status report that the function returns. It describes no
+// metrics in advance, so a broker without an object store builds none of them when it starts.
 type Collector func() private.Archive
 
 // Describe implements prometheus.Collector.
@@ -41,7 +41,7 @@ func (report Collector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// gauges reports values, unless they are negative.
+// gauges sends metrics to Prometheus. It skips negative values, which mean "unknown".
 type gauges chan<- prometheus.Metric
 
 func (g gauges) set(name, help string, value float64) {
@@ -50,8 +50,9 @@ func (g gauges) set(name, help string, value float64) {
 	}
 }
 
-// topics reports what this broker leads, so that a sum over the brokers is right. All brokers know
-// the archived bytes, and only the controller reports them.
+// topics exports the metrics of each topic. A broker counts only the partitions that it leads, so
+// the sum over all brokers is right. Every broker knows a topic's archived bytes, so only the
+// controller exports those.
 func (g gauges) topics(a private.Archive) {
 	byTopic := func(name, help string) func(string, float64) {
 		d := prometheus.NewDesc("karst_archive_"+name, help, []string{"topic"}, nil)

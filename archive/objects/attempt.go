@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// attempt is one try of a request. Its deadline moves with every step of bytes that it transfers,
-// so a large object may take long, and a store that hangs or trickles is noticed soon.
+// attempt is one try of a request. Its timeout restarts each time it has transferred progressBytes.
+// So a large object may take long, while a store that hangs or only trickles is noticed soon.
 type attempt struct {
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
@@ -18,7 +18,8 @@ type attempt struct {
 	timeout time.Duration
 	bytes   int64 // transferred, for the metrics
 
-	// An HTTP transport may read a body after its request has returned. mu is held during each read.
+	// An HTTP transport may still read a request's body after the request has returned. mu is held
+	// during each read, so that no read reaches the caller's reader once ended is set.
 	mu struct {
 		sync.Mutex
 		ended   bool
@@ -38,7 +39,8 @@ func begin(ctx context.Context, timeout time.Duration) *attempt {
 	return a
 }
 
-// end returns the cause of the request's error.
+// end finishes the attempt, whose request has returned err. If the caller's reader has failed or
+// the timeout has expired, end returns that cause in place of err.
 func (a *attempt) end(err error) error {
 	timedOut := context.Cause(a.ctx)
 	a.cancel(nil)
@@ -62,7 +64,8 @@ func (a *attempt) progressLocked(n int) {
 	}
 }
 
-// bodyError is a failure of the caller's reader, and none of the store.
+// bodyError is an error from reading the caller's Body. It does not count as a failure of the
+// store.
 type bodyError struct{ error }
 
 func (e bodyError) Unwrap() error { return e.error }
@@ -71,7 +74,8 @@ func (a *attempt) watchBody(b Body) Body {
 	return Body{Size: b.Size, Open: func() io.Reader { return &upload{a: a, open: b.Open, left: b.Size} }}
 }
 
-// upload reads the caller's body while its attempt lasts. It fails unless the size is right.
+// upload reads the caller's Body for one attempt. It fails once the attempt has ended, or if the
+// body does not have exactly the announced size.
 type upload struct {
 	a    *attempt
 	open func() io.Reader
@@ -94,7 +98,8 @@ func (u *upload) Read(p []byte) (int, error) {
 	u.left -= int64(n)
 	u.a.progressLocked(n)
 	if u.left == 0 && err == nil {
-		// The reader may verify its content at the end, and the last bytes must wait for that.
+		// The caller's reader may report a bad checksum only at its end. Read to that end before
+		// the last bytes are passed on, so that the store never gets a complete bad object.
 		if _, err = io.ReadFull(u.r, make([]byte, 1)); err == nil {
 			err = errors.New("the content is longer than announced")
 		}

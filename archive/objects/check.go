@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// CheckDir holds the objects of checks. Nothing else reads them.
+// CheckDir is the folder for the test objects that Client.Check writes. Nothing else reads them.
 const CheckDir = "checks/"
 
 // Step is the outcome of one kind of request in a check.
@@ -17,14 +17,16 @@ type Step struct {
 	Op      Op
 	Took    time.Duration
 	Err     error
-	Skipped bool // it needs a step that failed
+	Skipped bool // the step was not tried, because an earlier step failed
 }
 
-// stepTimeout lets all steps of a check end within one request of kctl.
+// stepTimeout is the timeout of each step of a check. It is short so that the whole check ends
+// before kctl's request times out.
 const stepTimeout = 4 * time.Second
 
-// Check tries each kind of request once, and waits behind no other request. It writes and deletes
-// one object with the given name, so a store that denies deletions collects no more than that.
+// Check tests the store by trying each kind of request once. It does not queue behind the client's
+// other requests. It writes and deletes one object with the given name, so repeated checks leave at
+// most that one object in a store that denies deletions.
 func (c *Client) Check(ctx context.Context, name string) (steps []Step) {
 	o := c.o
 	o.Attempts, o.Timeout = 1, min(o.Timeout, stepTimeout)

@@ -19,24 +19,31 @@ type Options struct {
 	Keys     Keys
 	ReadOnly bool          // Put and Delete fail without a request
 	Timeout  time.Duration // how long a request may make no progress; 0: 20 s
-	Attempts int           // of a request whose error may pass; 0: 3
+	Attempts int           // how often a request is tried if its error may be temporary; 0: 3
 	Metrics  *Metrics      // nil: none
 }
 
-// Requests in flight. Each kind has slots of its own, so that stuck uploads delay no reader.
+// These are the limits on concurrent requests. Each kind of request has its own limit, so that
+// stuck uploads delay no reader.
 const readSlots, uploadSlots, listDeleteSlots = 64, 16, 4
 
 // backoff gives the pauses between the attempts of one request.
 var backoff = tick.Backoff{First: 150 * time.Millisecond, Factor: 4, Jitter: true}
 
-// Client is the Store over a Backend. It starts nothing in the background.
+// Client implements Store on top of a Backend.
+//
+// It adds what every kind of store needs, so that a Backend only makes single requests: retries of
+// temporary errors, limits on concurrent requests, encryption and metrics. Its timeout applies to a
+// request that makes no progress, and not to the whole request, because no fixed deadline suits
+// both a small catalog and a large piece. Permanent errors, such as ErrNotFound, are returned at
+// once. A Client starts nothing in the background.
 type Client struct {
 	backend Backend
 	o       Options
 	slots   map[Op]chan struct{}
 }
 
-// New makes no request.
+// New returns a Client for a backend. It makes no request.
 func New(b Backend, o Options) *Client {
 	o.Timeout, o.Attempts = cmp.Or(o.Timeout, 20*time.Second), cmp.Or(o.Attempts, 3)
 	listDelete := make(chan struct{}, listDeleteSlots)
@@ -45,7 +52,7 @@ func New(b Backend, o Options) *Client {
 	}}
 }
 
-// Close ends the connections that wait for another request.
+// Close closes the backend's idle connections.
 func (c *Client) Close() {
 	if b, ok := c.backend.(interface{ CloseIdleConnections() }); ok {
 		b.CloseIdleConnections()
@@ -120,8 +127,9 @@ func (c *Client) GetRange(ctx context.Context, name string, offset int64, p []by
 
 func errShort(end int64) error { return fmt.Errorf("%w: it has fewer than %d bytes", ErrDamaged, end) }
 
-// read looks for an object in the form in which this client would write it, and then in the other.
-// So a key can be added later, and a missing key is told from a missing object.
+// read first tries an object's encrypted name if this client has a key, and its plain name if not.
+// If no such object exists, it tries the other name. So objects from before a key was added stay
+// readable, and a missing key is not mistaken for a missing object.
 func (c *Client) read(ctx context.Context, name string, get func(a *attempt, sealed bool) error) error {
 	return c.do(ctx, Get, name, func(a *attempt) error {
 		err := get(a, c.seals(name))
@@ -185,13 +193,14 @@ func (c *Client) Delete(ctx context.Context, names ...string) error {
 
 var errName = fmt.Errorf("%w: not the name of an object", ErrRefused)
 
-// isName leaves out what could leave the prefix, the markers that some tools make for folders, and
-// hidden files: those of a directory's uploads in progress, and of file systems.
+// isName reports whether name is valid for an object. It rejects paths that could escape the
+// store's prefix, the folder markers that some S3 tools create, and hidden files, such as Dir's
+// temporary files and those that file systems create.
 func isName(name string) bool {
 	return fs.ValidPath(name) && !strings.HasPrefix(name, ".") && !strings.Contains(name, "/.")
 }
 
-// do makes one request, in as many attempts as it takes.
+// do makes one request, and retries it after temporary errors, up to Options.Attempts tries in all.
 func (c *Client) do(ctx context.Context, op Op, name string, request func(*attempt) error) (err error) {
 	switch {
 	case c.o.ReadOnly && (op == Put || op == Delete):
@@ -229,7 +238,7 @@ func (c *Client) try(ctx context.Context, op Op, request func(*attempt) error) e
 	began, a := time.Now(), begin(ctx, c.o.Timeout)
 	err := a.end(request(a))
 	if ctx.Err() != nil && err != nil {
-		return ctx.Err() // no failure of the store
+		return ctx.Err() // the caller gave up, which the metrics must not count as a store error
 	}
 	c.o.Metrics.observe(op, time.Since(began), a.bytes, err)
 	return err

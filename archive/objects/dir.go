@@ -21,23 +21,25 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// Dir is the Backend of a directory, which several brokers may share. An upload is written to .tmp,
-// synced, and renamed.
+// Dir is the Backend for a directory, which several brokers may share. An upload is written to a
+// file in the folder .tmp, synced, and then renamed, so an object appears completely or not at all.
 //
-// A call into a network file system can hang and cannot be interrupted. So files are touched only
-// by goroutines that have buffers of their own, and that the caller can leave behind.
+// A call into a network file system can hang, and cannot be interrupted. So all file operations run
+// in separate goroutines with buffers of their own. When its context ends, the caller returns and
+// leaves the goroutine behind. The number of these goroutines is bounded.
 type Dir struct {
 	fs        vfs.FS
 	root      string
-	calls     chan struct{} // one element for each such goroutine
+	calls     chan struct{} // a semaphore for the goroutines that do file operations
 	buffers   sync.Pool
-	cleanedAt atomic.Int64 // when leftovers were last removed, in Unix seconds
+	cleanedAt atomic.Int64 // when stale temporary files were last removed, in Unix seconds
 	used      atomic.Bool  // an object was written or found
 }
 
 const (
 	tmpDir = ".tmp"
-	// leftoverAge is when an upload that is not written to counts as that of a crashed broker.
+	// leftoverAge is how long a temporary file must be unchanged to count as left behind by a
+	// crashed broker.
 	leftoverAge = time.Hour
 	pageObjects = 1000
 	maxDirCalls = 2 * (readSlots + uploadSlots + listDeleteSlots)
@@ -46,7 +48,8 @@ const (
 var errVanished = errors.New("the directory had objects, and is empty or missing now: " +
 	"mount it again, or restart the broker to begin an empty one")
 
-// NewDir does not touch root, which the first upload creates.
+// NewDir returns the Backend for the directory root. It does no I/O: the first upload creates the
+// directory.
 func NewDir(root string) *Dir {
 	d := &Dir{fs: vfs.OS(), root: filepath.Clean(root), calls: make(chan struct{}, maxDirCalls)}
 	d.buffers.New = func() any { return new([progressBytes]byte) }
@@ -86,11 +89,13 @@ func (d *Dir) file(name string) string { return filepath.Join(d.root, filepath.F
 func (d *Dir) copy(w io.Writer, r io.Reader) error {
 	buffer := d.buffers.Get().(*[progressBytes]byte)
 	defer d.buffers.Put(buffer)
-	_, err := io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, buffer[:]) // no ReadFrom: it has 32 KiB
+	// The wrappers hide ReadFrom and WriteTo, which would use a buffer of only 32 KiB.
+	_, err := io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, buffer[:])
 	return err
 }
 
-// Put implements Backend. It relies on the Client to end the reads of body when it has returned.
+// Put implements Backend. Its goroutine may still read body after Put has returned; the Client
+// makes those reads fail.
 func (d *Dir) Put(ctx context.Context, name string, body Body) error {
 	return wait(ctx, d.start(ctx, func() error {
 		tmp := filepath.Join(d.root, tmpDir, rand.Text())
@@ -127,13 +132,15 @@ func (d *Dir) write(tmp string, body Body) error {
 	return errors.Join(err, f.Close())
 }
 
-// prepare creates the root and removes leftovers, at the first upload and then once in a while.
+// prepare creates the root directory and removes stale temporary files. It does so at the first
+// upload, and then once in each leftoverAge.
 func (d *Dir) prepare() error {
 	now, tmp := time.Now(), filepath.Join(d.root, tmpDir)
 	if now.Sub(time.Unix(d.cleanedAt.Load(), 0)) < leftoverAge {
 		return nil
 	}
-	// An upload to the bare mount point would be out of sight once the directory is back.
+	// A root that had objects and is empty now is probably an unmounted mount point. An upload to
+	// it would be hidden once the file system is mounted again.
 	if entries, err := d.fs.ReadDir(d.root); d.used.Load() && len(entries) == 0 {
 		return cmp.Or(ignoreMissing(err), errVanished)
 	}
@@ -141,20 +148,21 @@ func (d *Dir) prepare() error {
 		return err
 	}
 	for dir := d.root; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		_ = vfs.SyncDirIfPossible(d.fs, filepath.Dir(dir)) // one that cannot be opened was not made here
+		// a parent that cannot be opened was not created by this broker
+		_ = vfs.SyncDirIfPossible(d.fs, filepath.Dir(dir))
 	}
 	entries, err := d.fs.ReadDir(tmp)
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil && now.Sub(info.ModTime()) > leftoverAge {
-			_ = d.fs.Remove(filepath.Join(tmp, e.Name())) // another broker may be faster
+			_ = d.fs.Remove(filepath.Join(tmp, e.Name())) // another broker may have removed the file already
 		}
 	}
 	d.cleanedAt.Store(now.Unix())
 	return err
 }
 
-// publish syncs every directory up to the root: another upload may have created one and not synced
-// it yet.
+// publish renames a temporary file to its object's name. It then syncs every directory up to the
+// root, because a concurrent upload may have created one of them and not synced it yet.
 func (d *Dir) publish(tmp, name string) error {
 	if err := d.fs.MkdirAll(d.file(path.Dir(name)), 0o750); err != nil {
 		return err
@@ -211,8 +219,8 @@ func (d *Dir) openFile(name string) (vfs.File, int64, error) {
 	return f, size, nil
 }
 
-// List implements Backend. The token is the last directory of the previous page, in the order of
-// the walk.
+// List implements Backend. The token is the path of the last directory that the previous page
+// covered.
 func (d *Dir) List(ctx context.Context, dir, token string) ([]Object, string, error) {
 	w := walk{d: d}
 	if token != "" {
@@ -224,7 +232,8 @@ func (d *Dir) List(ctx context.Context, dir, token string) ([]Object, string, er
 	return w.page, w.next, nil
 }
 
-// walk collects one page. It takes a directory's files before its subdirectories, and all at once.
+// walk collects one page of a listing. It lists a directory's files before its subdirectories, and
+// never splits one directory's files between pages.
 type walk struct {
 	d     *Dir
 	after []string
@@ -239,7 +248,7 @@ func (w *walk) visit(dir string) error {
 	}
 	listed := w.after != nil && slices.Compare(parts, w.after) <= 0
 	if listed && !slices.Equal(parts, w.after[:min(len(parts), len(w.after))]) {
-		return nil // and so was everything below it
+		return nil // earlier pages have covered this directory and everything below it
 	}
 	entries, err := w.d.fs.ReadDir(w.d.file(dir))
 	if err != nil {
@@ -275,8 +284,8 @@ func ignoreMissing(err error) error {
 	return err
 }
 
-// Delete implements Backend. It also removes the directories that it empties; an upload that loses
-// its directory that way is retried.
+// Delete implements Backend. It also removes the directories that become empty. If that makes a
+// concurrent upload fail, the Client retries the upload.
 func (d *Dir) Delete(ctx context.Context, names []string) error {
 	return wait(ctx, d.start(ctx, func() error {
 		for _, name := range names {

@@ -18,18 +18,20 @@ import (
 	"strings"
 )
 
-// An encrypted object is a row of chunks, each with 64 KiB of content but for the last. A chunk
-// carries all that is needed to open it, so a range takes one request:
+// An encrypted ("sealed") object is a sequence of chunks. Each has 64 KiB of content, except the
+// last. A chunk carries all that is needed to decrypt it, so reading a range takes one request:
 //
 //	| version 1 | last 1 | key id 4 | random 8 | AES-256-GCM of the content | tag 16 |
 //
-// The AES key is derived from the user's key and the object's name, so an object cannot pass for
-// another. The nonce is the random number and the chunk's position, so chunks cannot be moved. The
-// number is drawn for each attempt: no nonce repeats even if a name were given two contents. The
-// first two bytes are authenticated, so an object cannot be cut short.
+// The AES key is derived from the user's key and the object's name, so one object cannot be
+// substituted for another. The nonce consists of the random number and the chunk's position, so
+// chunks cannot be reordered. Each upload attempt draws a new random number, so no nonce repeats
+// even if one name were written with two contents. The first two bytes, with the flag for the last
+// chunk, are authenticated, so an object cannot be truncated unnoticed.
 //
-// NAME.piece is stored as NAME.sealed.piece, which tells a listing the size of the content. A name
-// without an extension is never encrypted, since an object that is overwritten must have one form.
+// An encrypted NAME.piece is stored as NAME.sealed.piece, so the size of the plain content can be
+// computed from a listing. A name without an extension, such as that of the owner object, is never
+// encrypted: an object that is overwritten must always be stored under the same name.
 const (
 	sealVersion = 1
 	chunkBytes  = 64 << 10
@@ -39,7 +41,8 @@ const (
 	sealedMark  = ".sealed"
 )
 
-// Keys are the user's keys. The first encrypts, and all decrypt.
+// Keys are the user's encryption keys. New objects are encrypted with the first key, and any of
+// them can decrypt.
 type Keys []Key
 
 // Key is a secret of 32 bytes. It prints as its id.
@@ -48,11 +51,12 @@ type Key struct {
 	id     [4]byte
 }
 
-// String returns the id that objects name the key by. It tells nothing about the secret.
+// String returns the key's id, which encrypted objects carry. The id reveals nothing about the
+// secret.
 func (k Key) String() string { return hex.EncodeToString(k.id[:]) }
 
-// ParseKeys reads keys in base64 or hex, one a line or separated by commas. A line that begins with
-// # is a comment. The error repeats nothing of text.
+// ParseKeys reads keys in base64 or hex, one on each line or separated by commas. A # begins a
+// comment. Errors never quote the text, which is secret.
 func ParseKeys(text string) (keys Keys, err error) {
 	for _, line := range strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
 		line, _, _ = strings.Cut(line, "#")
@@ -116,7 +120,8 @@ func chunksOf(size, each int64) int64 { return max(1, (size+each-1)/each) }
 
 func plainSize(sealed int64) int64 { return max(0, sealed-chunksOf(sealed, sealedChunk)*sealBytes) }
 
-// sealedRange returns the whole chunks that hold a range of the content.
+// sealedRange returns the byte range of the encrypted chunks that hold a given range of the plain
+// content.
 func sealedRange(offset, length int64) (from, n int64) {
 	from = offset / chunkBytes * sealedChunk
 	return from, chunksOf(offset+length, chunkBytes)*sealedChunk - from
@@ -167,10 +172,11 @@ func (s *sealer) Read(p []byte) (int, error) {
 type span struct {
 	offset int64
 	p      []byte
-	toEnd  bool // the object must end with it
+	toEnd  bool // the span must be the end of the object
 }
 
-// open fills want from the size bytes of r, which begin with the chunk that has want's first byte.
+// open decrypts chunks from r into want.p. r has size bytes, and begins with the chunk that holds
+// the first wanted byte.
 func (keys Keys) open(name string, r io.Reader, size int64, want span) error {
 	if len(keys) == 0 {
 		return ErrNoKey
@@ -216,8 +222,8 @@ func errAltered(position int64) error {
 		"another name", ErrDamaged, position*sealedChunk)
 }
 
-// of finds the key of a chunk. If an unknown id comes with content that a key opens, the id is
-// damaged.
+// of returns the key whose id a chunk carries. If the id is unknown but one of the keys decrypts
+// the chunk anyway, the error says that the object is damaged, and not that a key is missing.
 func (keys Keys) of(name string, chunk []byte, position int64) (Key, error) {
 	id := [4]byte(chunk[2:])
 	if i := slices.IndexFunc(keys, func(k Key) bool { return k.id == id }); i >= 0 {

@@ -82,7 +82,7 @@ func TestEveryChangeOfAnEncryptedObjectIsDamage(t *testing.T) {
 	}
 }
 
-// Objects outlive releases, so these bytes must always open.
+// Stored objects outlive releases, so these bytes must always decrypt.
 func TestAnObjectOfTheFirstFormatOpens(t *testing.T) {
 	raw, err := hex.DecodeString("0101e491d353e981ea2691bd8ae042e15211eeb050b5dfc7f2b0fa6fc52a5acd88653f")
 	must(t, err)

@@ -12,21 +12,24 @@ import (
 	"io"
 )
 
-// Store is what tiering, backup and restore see of a store. Names are relative to its prefix and
-// separated by slashes. Sizes and offsets are those of the content, also if it is encrypted.
+// Store is the object store as tiering, backup and restore use it. Names are relative to the
+// store's prefix, and their parts are separated by slashes. Sizes and offsets refer to the plain
+// content, even if the object is encrypted.
 //
 // Every method ends when ctx does, and has a deadline and retries of its own. It keeps no buffer or
 // reader of the caller's after it has returned.
 type Store interface {
-	// Put writes a whole object, which is durable when Put returns nil. After an error the object may
-	// still appear, even much later, but never a part of it. An error of body is returned, wrapped.
+	// Put writes a whole object, which is durable when Put returns nil. After an error the object
+	// may still appear, even much later, but never in part. If reading body fails, Put returns that
+	// error, wrapped.
 	Put(ctx context.Context, name string, body Body) error
 	// Get reads a whole object.
 	Get(ctx context.Context, name string) ([]byte, error)
-	// GetRange fills p from offset on. An object that ends earlier is ErrDamaged.
+	// GetRange fills p with the object's bytes from offset on. If the object is too short, the
+	// error is ErrDamaged.
 	GetRange(ctx context.Context, name string, offset int64, p []byte) error
-	// List calls each for the objects below dir, which is empty or ends in a slash, in any order. each
-	// may use the store; its error ends the listing.
+	// List calls the function each for the objects below dir, in any order. dir is empty or ends in
+	// a slash. The function may use the store, and an error from it ends the listing.
 	List(ctx context.Context, dir string, each func(Object) error) error
 	// Delete removes any number of objects, in batches. A missing one is no error.
 	Delete(ctx context.Context, names ...string) error
@@ -35,8 +38,9 @@ type Store interface {
 // Body is the content of an upload.
 type Body struct {
 	Size int64
-	// Open returns a reader of exactly Size bytes. It is called for the checksum and for each attempt,
-	// and must give the same bytes every time. So a rate limit belongs before Put, not in the reader.
+	// Open returns a reader of exactly Size bytes. It is called once for the checksum and again for
+	// each attempt, and must give the same bytes every time. So apply a rate limit before Put: in
+	// the reader it would count the bytes several times.
 	Open func() io.Reader
 }
 
@@ -51,7 +55,8 @@ type Object struct {
 	Size int64
 }
 
-// The errors that no retry mends; test for them with errors.Is. Any other error may pass.
+// These errors are permanent, so a retry does not help. Test for them with errors.Is. Any other
+// error may be temporary.
 var (
 	ErrNotFound = errors.New("no such object")
 	ErrDenied   = errors.New("access denied")
@@ -74,13 +79,16 @@ const (
 	Delete Op = "delete"
 )
 
-// Backend is one kind of store. Each call is one attempt, and returns when ctx ends.
+// Backend is the driver for one kind of object store, such as S3. Each call makes one attempt,
+// without retries, and returns when ctx ends at the latest.
 type Backend interface {
 	Put(ctx context.Context, name string, body Body) error
-	// Open reads up to length bytes from offset on, or all of them if length is negative. It returns
-	// how many there are, which is 0 beyond the end.
+	// Open reads up to length bytes of an object from offset on, or all the rest if length is
+	// negative. n is the number of bytes that r has, which is 0 if offset is beyond the object's
+	// end.
 	Open(ctx context.Context, name string, offset, length int64) (r io.ReadCloser, n int64, err error)
-	// List returns a page and the token of the next one. The first and the last token are empty.
+	// List returns one page of a listing, and the token for the next page. Pass an empty token for
+	// the first page. next is empty after the last page.
 	List(ctx context.Context, dir, token string) (page []Object, next string, err error)
 	// Delete removes at most DeleteBatch objects.
 	Delete(ctx context.Context, names []string) error

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// ReadOwner returns the zero Owner if the store has none.
+// ReadOwner reads which cluster owns the store. It returns the zero Owner if there is no owner
+// object.
 func ReadOwner(ctx context.Context, store Store) (archive.Owner, error) {
 	object, err := store.Get(ctx, archive.OwnerKey)
 	if errors.Is(err, objects.ErrNotFound) {
@@ -21,8 +22,9 @@ func ReadOwner(ctx context.Context, store Store) (archive.Owner, error) {
 	return archive.DecodeOwner(object)
 }
 
-// CheckOwner returns an *archive.RefusedError unless the cluster of an image holds the store.
-// Uploads, backups and the sweep all go by it.
+// CheckOwner returns an *archive.RefusedError unless the store's owner object and the metadata
+// image agree that this cluster owns the store. Uploads, backups and garbage collection all make
+// this check.
 func CheckOwner(ctx context.Context, store Store, im *metadata.Image) error {
 	switch have, err := ReadOwner(ctx, store); {
 	case err != nil:
@@ -39,14 +41,14 @@ func CheckOwner(ctx context.Context, store Store, im *metadata.Image) error {
 	return nil
 }
 
-// Foreign is the *archive.RefusedError for a store of another cluster.
+// Foreign returns the *archive.RefusedError which says that the store belongs to another cluster.
 func Foreign(owner archive.Owner) error {
 	return archive.Refusedf("the store belongs to cluster %s in generation %d: give this cluster another prefix, "+
 		"or replace that one with kctl backup restore --take-over", owner.Cluster, owner.Generation)
 }
 
-// ReadNewest reads a byte of the catalog that the cluster has committed last, which shows whether
-// the reader has its key. It reports false if there is none.
+// ReadNewest reads one byte of the catalog that the cluster has written last. That shows whether
+// this broker has the right encryption key. exists is false if the cluster has no catalog.
 func ReadNewest(ctx context.Context, store Store, im *metadata.Image) (exists bool, err error) {
 	key := archive.NewestCatalog(im)
 	if key == "" {

@@ -18,7 +18,7 @@ type Store interface {
 	GetRange(ctx context.Context, name string, offset int64, p []byte) error
 }
 
-// Partition is the objects of one partition in a store.
+// Partition reads the catalogs and pieces of one partition from a store.
 type Partition struct {
 	Store Store
 	ID    metadata.PartitionID
@@ -51,7 +51,8 @@ func Leading(blocks []archive.Block, maxBytes int64) ([]archive.Block, int64) {
 	return blocks[:n], size
 }
 
-// Blocks reads consecutive blocks of a piece in one request. It uses buffer if that has room.
+// Blocks reads consecutive blocks of a piece in one request, and verifies their checksums. It reads
+// into buffer if that is large enough.
 func (p Partition) Blocks(ctx context.Context, piece archive.Piece, blocks []archive.Block, buffer []byte,
 ) ([]byte, error) {
 	key, from, last := archive.PieceKey(p.ID, piece.Name), blocks[0].Position, blocks[len(blocks)-1]
@@ -65,7 +66,7 @@ func (p Partition) Blocks(ctx context.Context, piece archive.Piece, blocks []arc
 	return checked(key, blocks, buffer[:size])
 }
 
-// Whole reads all batches of a piece, in one request with their index.
+// Whole returns all batches of a piece. It reads the batches and their index in one request.
 func (p Partition) Whole(ctx context.Context, piece archive.Piece) ([]byte, error) {
 	key, object := archive.PieceKey(p.ID, piece.Name), make([]byte, piece.ObjectBytes())
 	if err := p.Store.GetRange(ctx, key, 0, object); err != nil {
@@ -87,7 +88,7 @@ func checked(key string, blocks []archive.Block, batches []byte) ([]byte, error)
 	return batches, nil
 }
 
-// From returns batches from the first one that ends above offset.
+// From drops the leading batches that lie entirely below offset, and returns the rest.
 func From(batches []byte, offset int64) ([]byte, error) {
 	for len(batches) > 0 {
 		b, rest, err := batch.Next(batches)
@@ -104,17 +105,19 @@ func From(batches []byte, offset int64) ([]byte, error) {
 
 // Cursor reads a catalog's batches in order.
 type Cursor struct {
-	// RangeBytes is the most that Next reads, unless one block is larger. It may be changed.
+	// RangeBytes is the most bytes that one call of Next reads, unless a single block is larger.
+	// The caller may change it.
 	RangeBytes int64
 
 	of     Partition
-	pieces []archive.Piece // those not read to their end
-	blocks []archive.Block // what is left of pieces[0]; empty: its index is not read yet
+	pieces []archive.Piece // the pieces that are not completely read yet
+	blocks []archive.Block // the unread blocks of pieces[0]; empty until its index is read
 	from   int64
 	buffer []byte
 }
 
-// Open returns a cursor at the batch that holds from, or at the next one. It makes no request.
+// Open returns a cursor that starts at the batch with the offset from, or at the next batch if
+// there is a gap. It makes no request.
 func (p Partition) Open(c *archive.Catalog, from int64) *Cursor {
 	return &Cursor{RangeBytes: 4 << 20, of: p, pieces: c.Pieces[c.Find(from):], from: from}
 }

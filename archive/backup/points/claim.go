@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ClaimEmpty makes a cluster the owner of a prefix in generation 1, unless Karst has stored
-// anything there. It also succeeds if that was done before, and nothing was uploaded since.
+// ClaimEmpty makes a cluster the first owner of an object store, in generation 1. It refuses a
+// store that already has Karst's data. It may be repeated as long as nothing was uploaded.
 func ClaimEmpty(ctx context.Context, store objects.Store, cluster uuid.UUID) error {
 	first := archive.Owner{Cluster: cluster, Generation: 1}
 	owner, err := stored.ReadOwner(ctx, store)
@@ -47,16 +47,22 @@ func ClaimEmpty(ctx context.Context, store objects.Store, cluster uuid.UUID) err
 var errOwnerless = archive.Refusedf(
 	"the store has no owner object, but holds data that may be another cluster's: give this cluster an empty prefix")
 
-// ClaimPlan is how a cluster gets its store back.
+// ClaimPlan says what a cluster must do to become the owner of its object store again.
 type ClaimPlan struct {
-	Held           bool // it has the store, so nothing is to be done
+	Held           bool // the cluster owns the store already, so nothing is to be done
 	Previous, Next archive.Owner
 	Adopt          []metadata.ArchiveAdoption
 	Notes          []private.Note
 }
 
-// PlanClaim finds the newest whole catalog of each partition whose pointer in im may be old. It
-// refuses another cluster's store, and one that lacks the records of a tiered topic.
+// PlanClaim plans how a cluster becomes the owner of its object store again.
+//
+// A cluster gives the ownership up when its metadata is recovered from an older copy. Its archive
+// pointers may then be out of date: the catalogs that they name may be deleted, and newer ones may
+// have the only copy of tiered records. So the pointers in im cannot just be kept. PlanClaim lists
+// the whole store, and finds each partition's newest catalog whose pieces all exist. It changes
+// nothing. It refuses a store that belongs to another cluster, or that lacks the records of a
+// tiered topic.
 func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image) (ClaimPlan, error) {
 	claim := metadata.ArchivesOf(im).Claim()
 	owner, err := stored.ReadOwner(ctx, store)
@@ -87,13 +93,13 @@ func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image) (Cl
 	return plan, s.adopt(ctx, &plan)
 }
 
-// inventory is what a claim finds in the store.
+// inventory is what PlanClaim has found in the object store.
 type inventory struct {
 	store      objects.Store
 	im         *metadata.Image
-	generation uint32         // the highest in use
-	newest     *archive.Point // of this cluster; nil: there is none
-	ahead      bool           // newest is newer than im
+	generation uint32         // the highest generation in the metadata, the owner object or any object's name
+	newest     *archive.Point // this cluster's newest backup; nil: there is none
+	ahead      bool           // that backup is newer than the cluster's metadata
 	sizes      map[archive.Key]int64
 	catalogs   map[metadata.PartitionID][]metadata.ObjectName
 }
@@ -136,8 +142,9 @@ func (s *inventory) list(ctx context.Context) error {
 	})
 }
 
-// unrestored reports whether the cluster is a new one that lacks the store's topics, although the
-// owner object names it: it got the old karst.cluster.id, or its take-over was cancelled.
+// unrestored reports whether this is a new cluster that has none of the topics in the store,
+// although the store's owner object names it. That happens if it was started with a lost cluster's
+// karst.cluster.id, or if its take-over was cancelled.
 func (s *inventory) unrestored(claim metadata.Claim) (lacks bool) {
 	r := metadata.RestoreOf(s.im)
 	cancelled := r != nil && r.Phase == metadata.RestoreCancelled && r.Generation == claim.Generation
@@ -154,7 +161,8 @@ func (s *inventory) unrestored(claim metadata.Claim) (lacks bool) {
 	return lacks
 }
 
-// adopt fills the plan's adoptions and notes.
+// adopt adds to the plan the partitions whose archive pointer must change, and notes for the
+// operator.
 func (s *inventory) adopt(ctx context.Context, plan *ClaimPlan) error {
 	var ids []metadata.PartitionID
 	for t := range s.im.Topics() {
@@ -189,11 +197,12 @@ func (s *inventory) adopt(ctx context.Context, plan *ClaimPlan) error {
 	return nil
 }
 
-// newestWhole returns the pointer that a partition is to have.
+// newestWhole returns the pointer to a partition's newest catalog whose pieces all exist.
 //
-// The last pointer that is known to have been committed is the image's or the newest point's. Each
-// catalog named after it may have been committed too, and local segments deleted because of that.
-// So the one that ends highest wins. An earlier name is garbage, which a sweep may be deleting.
+// The last pointer that is known to have been committed is in the metadata image or in the newest
+// backup. Any catalog that was written later may have been committed too, and brokers may have
+// deleted local segments because of it. So among those catalogs the one with the highest end offset
+// wins. Earlier catalogs are garbage, which may be being deleted right now.
 func (s *inventory) newestWhole(ctx context.Context, id metadata.PartitionID) (metadata.Pointer, error) {
 	known := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
 	if s.newest != nil && s.newest.Pointer(id).Committed.Compare(known.Committed) > 0 {
@@ -234,7 +243,8 @@ func (s *inventory) hasPieces(id metadata.PartitionID, c *archive.Catalog) bool 
 	})
 }
 
-// notesOnMissingTopics names the topics of the newest point with partitions that are left in s.catalogs.
+// notesOnMissingTopics returns a note for each topic of the newest backup that has partitions which
+// the cluster lacks. adopt has left only such partitions in s.catalogs.
 func (s *inventory) notesOnMissingTopics() (notes []private.Note) {
 	if s.newest == nil {
 		return nil

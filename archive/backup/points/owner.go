@@ -12,20 +12,24 @@ import (
 	"github.com/karstlog/karst/archive/stored"
 )
 
-// claimsPrefix holds a flag for each cluster that is about to write the owner object.
+// claimsPrefix holds the flags of Seize: each cluster that is about to write the owner object first
+// puts an object here.
 const claimsPrefix = "claims/"
 
-// Seize replaces the owner, if it is still previous. It succeeds if it is next already. Of clusters
-// that try at the same time, at most one succeeds; the others get an *archive.RefusedError.
+// Seize changes the store's owner from previous to next, like a compare-and-swap. It also succeeds
+// if the owner is next already. If several clusters try at the same time, at most one succeeds, and
+// the others get an *archive.RefusedError.
 //
-// Stores may ignore conditional writes, so this is Dekker's rule: raise a flag, look for those of
-// others, and only then read the owner. The flag stays until the owner is written for certain,
-// since a PUT that failed may still land.
+// Some stores ignore conditional writes, so Seize follows Dekker's algorithm. It writes a flag
+// object, lists the flags of other clusters, and only then reads the owner. The flag stays until
+// the owner is written for certain, because a PUT that has failed may still take effect.
 func Seize(ctx context.Context, store objects.Store, previous, next archive.Owner) error {
-	// A flag is for one previous owner, so that of a dead cluster does not outlast a take-over.
+	// Flags are kept by the generation of the previous owner, so the flag of a cluster that died
+	// here blocks nobody after the next change of owner.
 	dir := fmt.Sprintf("%s%d/", claimsPrefix, previous.Generation)
 	own := dir + next.Cluster.String() + "."
-	flag := own + rand.Text() + ".claim" // a new name, which no late DELETE of an earlier try hits
+	// Each try has a new name, so that a delayed DELETE of an earlier try cannot remove this flag.
+	flag := own + rand.Text() + ".claim"
 	if err := store.Put(ctx, flag, objects.Bytes(next.Encode())); err != nil {
 		return err
 	}
@@ -48,7 +52,8 @@ func Seize(ctx context.Context, store objects.Store, previous, next archive.Owne
 	case owner != previous:
 		err = archive.Refusedf("cluster %s has just claimed the store", owner.Cluster)
 	case rival != "":
-		// Earlier flags stay: they may stand for a PUT that is still on its way.
+		// The flags of this cluster's earlier tries stay, because their PUT of the owner object may
+		// still take effect.
 		flags, err = flags[:1], archive.Refusedf(
 			"another cluster is claiming the store; if there is none, delete the object %s", rival)
 	default:
@@ -56,11 +61,11 @@ func Seize(ctx context.Context, store objects.Store, previous, next archive.Owne
 			return err
 		}
 	}
-	_ = store.Delete(ctx, flags...) // a flag that stays can only make somebody wait
+	_ = store.Delete(ctx, flags...) // a leftover flag can only hold up another cluster
 	return err
 }
 
-// Occupied reports whether there is an object of Karst below dir.
+// Occupied reports whether the store has a piece, a catalog or a backup below dir.
 func Occupied(ctx context.Context, store objects.Store, dir string) (bool, error) {
 	found := errors.New("found")
 	err := Walk(ctx, store, dir, func(archive.Key, int64) error { return found })

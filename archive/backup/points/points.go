@@ -1,5 +1,5 @@
-// Package points reads the backups in a store, verifies them, and reads and writes its owner. It
-// needs no cluster.
+// Package points lists, reads and verifies the backups (restore points) in an object store, and
+// changes the store's owner. It needs no running cluster.
 package points
 
 import (
@@ -18,20 +18,20 @@ import (
 // parallel is how many requests one operation has in flight.
 const parallel = 16
 
-// Listing is the points of a store.
+// Listing has the headers of the backups in a store.
 type Listing struct {
 	Heads      []archive.PointHead // oldest first
 	Unreadable []Unreadable
 }
 
-// Unreadable is a point that is damaged, or sealed with another key.
+// Unreadable is a backup that is damaged, or encrypted with a key that this reader lacks.
 type Unreadable struct {
 	Name metadata.ObjectName
 	Err  error
 }
 
-// Scan reads the head of every point. It also looks for those in known, which a stale listing may
-// lack.
+// Scan reads the header of every backup in the store. It also tries the names in known, because a
+// store's listing may lack objects that were written recently.
 func Scan(ctx context.Context, store objects.Store, known ...metadata.ObjectName) (Listing, error) {
 	names := slices.Clone(known)
 	if err := Walk(ctx, store, archive.PointsPrefix, func(k archive.Key, _ int64) error {
@@ -63,7 +63,7 @@ func Scan(ctx context.Context, store objects.Store, known ...metadata.ObjectName
 	return l, nil
 }
 
-// Walk calls each for Karst's objects below dir, with their sizes, in any order.
+// Walk calls each with the key and size of every piece, catalog and backup below dir, in any order.
 func Walk(ctx context.Context, store objects.Store, dir string, each func(archive.Key, int64) error) error {
 	return store.List(ctx, dir, func(o objects.Object) error {
 		if k, ok := archive.ParseKey(o.Name); ok {
@@ -73,7 +73,7 @@ func Walk(ctx context.Context, store objects.Store, dir string, each func(archiv
 	})
 }
 
-// ReadHead reads only the beginning of a point.
+// ReadHead reads only the header of a backup.
 func ReadHead(ctx context.Context, store objects.Store, name metadata.ObjectName) (archive.PointHead, error) {
 	head := make([]byte, archive.PointHeadBytes)
 	if err := store.GetRange(ctx, archive.PointKey(name), 0, head); err != nil {
@@ -82,7 +82,7 @@ func ReadHead(ctx context.Context, store objects.Store, name metadata.ObjectName
 	return archive.DecodePointHead(name, head)
 }
 
-// Read reads a whole point.
+// Read reads a backup's object: its header, its metadata image and its partitions' offsets.
 func Read(ctx context.Context, store objects.Store, name metadata.ObjectName) (*archive.Point, error) {
 	object, err := store.Get(ctx, archive.PointKey(name))
 	if err != nil {
@@ -91,7 +91,8 @@ func Read(ctx context.Context, store objects.Store, name metadata.ObjectName) (*
 	return archive.DecodePoint(name, object)
 }
 
-// Lost reports whether an error is about the object itself, so that no retry helps.
+// Lost reports whether an error means that an object is missing, damaged or cannot be decrypted, so
+// that no retry helps.
 func Lost(err error) bool {
 	return errors.As(err, new(*archive.DamageError)) || errors.Is(err, objects.ErrNotFound) ||
 		errors.Is(err, objects.ErrDamaged) || errors.Is(err, objects.ErrNoKey) || errors.Is(err, objects.ErrWrongKey)
@@ -104,10 +105,10 @@ func unlessLost(err error) error {
 	return err
 }
 
-// Each calls do for 0 to n-1, several at a time. It stops at the first error.
+// Each calls do for the numbers 0 to n-1, several at a time. It stops at the first error.
 func Each(n int, do func(i int) error) error { return tasks.UntilError(parallel, n, do) }
 
-// List returns the points of a store, oldest first, and then those that cannot be read.
+// List returns the backups in a store, oldest first, followed by those that cannot be read.
 func List(ctx context.Context, store objects.Store) ([]private.Point, error) {
 	l, err := Scan(ctx, store)
 	list := make([]private.Point, 0, len(l.Heads))
@@ -120,7 +121,7 @@ func List(ctx context.Context, store objects.Store) ([]private.Point, error) {
 	return list, err
 }
 
-// Describe shows a point to people.
+// Describe converts a backup's header into the form that kctl and the console show.
 func Describe(h archive.PointHead) private.Point {
 	p := private.Point{
 		Name: archive.FormatName(h.Name), TimeMs: h.TimeMillis, ExpiresMs: h.ExpiresMillis, ClusterID: h.Cluster.String(),
@@ -138,7 +139,7 @@ func Describe(h archive.PointHead) private.Point {
 	return p
 }
 
-// ParseName reads the name of a point that somebody has typed. Its error is an
+// ParseName parses the name of a backup that a user has typed. Its error is an
 // *archive.UnknownError.
 func ParseName(text string) (metadata.ObjectName, error) {
 	name, ok := archive.ParseName(text)
@@ -148,7 +149,7 @@ func ParseName(text string) (metadata.ObjectName, error) {
 	return name, nil
 }
 
-// NoSuch is the *archive.UnknownError for a point.
+// NoSuch returns the *archive.UnknownError for a backup that does not exist.
 func NoSuch(name string) error {
 	return archive.Unknownf("the store has no backup %q; kctl backup list shows the names", name)
 }

@@ -209,7 +209,7 @@ func TestDamagedNewestPointIsListedAndNotPassedOver(t *testing.T) {
 	}
 }
 
-// turns is a store that makes each request only when the test says so.
+// turns is a store that holds each request until the test lets it proceed.
 type turns struct {
 	objects.Store
 	turn chan struct{}
@@ -235,7 +235,8 @@ func (s turns) Delete(ctx context.Context, names ...string) error {
 	return s.Store.Delete(ctx, names...)
 }
 
-// Seize makes up to five requests. The bits of order say whose turn it is.
+// Seize makes up to five requests. Each bit of order says which of two clusters makes the next
+// request.
 func TestOfTwoClustersAtMostOneGetsThePrefixInAnyOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for order := range 1 << 9 {
@@ -257,7 +258,7 @@ func TestOfTwoClustersAtMostOneGetsThePrefixInAnyOrder(t *testing.T) {
 				close(c)
 				synctest.Wait()
 			}
-			if errs[0] != nil && errs[1] != nil { // both have stepped back, so the next try wins
+			if errs[0] != nil && errs[1] != nil { // both clusters have given up, so the next try wins
 				errs[0] = ClaimEmpty(t.Context(), store, ours)
 			}
 			owner, err := stored.ReadOwner(t.Context(), store)
@@ -317,7 +318,7 @@ func TestClaimAdoptsTheWholeCatalogThatEndsHighest(t *testing.T) {
 	old := r.im
 	r.upload(0)
 	want := r.pointer(0)
-	r.store.SetRaw(r.upload(0), nil) // its catalog has landed, and the piece not
+	r.store.SetRaw(r.upload(0), nil) // the catalog was written, but its piece was not
 	r.im = old
 	r.apply(metadata.ReleaseClaim{})
 	plan, err := PlanClaim(t.Context(), r.store, r.im)

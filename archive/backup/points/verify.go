@@ -16,18 +16,24 @@ import (
 )
 
 const (
-	// stepTime is how long Verify begins new work.
+	// stepTime is how long one call of Verify keeps starting new checks.
 	stepTime = 2 * time.Second
-	// spanBytes is how much of a piece one request reads. With parallel it bounds the memory.
+	// spanBytes is about how much of a piece one request reads. Multiplied by the constant
+	// parallel, it bounds the memory of a check.
 	spanBytes = 1 << 20
-	// maxProblems ends a step early, which bounds the answer.
+	// maxProblems is the number of problems at which Verify returns early, which bounds the size of
+	// its answer.
 	maxProblems = 100
 )
 
-// Verify checks a point for a few seconds: that each catalog is whole and agrees with its pointer,
-// and that its pieces pass CheckPieces. With Deep it also reads every batch. Call it again with the
-// answer's point and Next, until that is empty. What is missing or damaged is in Problems; an error
-// means that the check could not be made.
+// Verify checks that a backup's objects exist and are intact.
+//
+// Each catalog must decode and agree with the backup's pointer to it, and its pieces must pass
+// CheckPieces. With q.Deep, every batch is read too. A large backup takes longer than one request
+// may, so Verify works for a few seconds and returns its position in Next. Call it again with the
+// answer's backup and Next, until Next is empty. Nothing is remembered between calls, so any broker
+// can continue. Missing or damaged objects are reported in Problems. An error means that the check
+// could not be made.
 func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (private.Verified, error) {
 	point, err := find(ctx, store, q.Point)
 	if err != nil {
@@ -54,7 +60,8 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (
 			break
 		}
 	}
-	if len(v.answer.Problems) > 0 { // a sweep deletes a point before its objects
+	if len(v.answer.Problems) > 0 {
+		// The backup may have expired meanwhile: garbage collection deletes it before its objects.
 		if _, err := ReadHead(ctx, store, point.Name); errors.Is(err, objects.ErrNotFound) {
 			return private.Verified{}, NoSuch(v.answer.Point.Name)
 		}
@@ -62,7 +69,7 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (
 	return v.answer, nil
 }
 
-// find reads the point of that name, or the newest complete one.
+// find reads the backup that text names. If text is empty, it reads the newest complete backup.
 func find(ctx context.Context, store objects.Store, text string) (*archive.Point, error) {
 	if text == "" {
 		l, err := Scan(ctx, store)
@@ -71,7 +78,7 @@ func find(ctx context.Context, store objects.Store, text string) (*archive.Point
 		}
 		h, ok := archive.ChoosePoint(l.Heads, 0, false)
 		if n := len(l.Unreadable) - 1; n >= 0 && l.Unreadable[n].Name.Compare(h.Name.Stamp) >= 0 {
-			return nil, l.Unreadable[n].Err // it may be the newest complete one
+			return nil, l.Unreadable[n].Err // the unreadable backup may be the newest complete one
 		} else if !ok {
 			return nil, archive.Unknownf("the store has no complete backup")
 		}
@@ -101,7 +108,8 @@ func describeWhole(p *archive.Point) private.Point {
 	return d
 }
 
-// verifier is one step of Verify. Its position is a partition, and a span in it.
+// verifier is the state of one call of Verify. The fields part and span are its position: the index
+// of a partition, and of a span in that partition.
 type verifier struct {
 	store      objects.Store
 	deep       bool
@@ -110,7 +118,7 @@ type verifier struct {
 	answer     private.Verified
 }
 
-// part is a partition of the point.
+// part is one partition of the backup that is being verified.
 type part struct {
 	stored.Partition
 	topic   string
@@ -118,8 +126,9 @@ type part struct {
 	spans   []span // nil until its catalog is read; then at least one
 }
 
-// span is a unit of work: the blocks of a piece that begin in [from, from+spanBytes). The first
-// span of a partition stands for its catalog, and has what the comparison with the listing found.
+// span is a unit of verification: the blocks of a piece that begin at the bytes [from,
+// from+spanBytes). The first span of each partition is special. It has no piece, and carries the
+// problems that were found in the catalog and by CheckPieces.
 type span struct {
 	part           *part
 	piece          archive.Piece
@@ -152,7 +161,7 @@ func (v *verifier) checkNextSpans(ctx context.Context) error {
 		v.answer.Objects, v.answer.Bytes = v.answer.Objects+s.objects, v.answer.Bytes+s.bytes
 		for _, err := range s.problems[:min(len(s.problems), maxProblems)] {
 			n := private.Note{Topic: s.part.topic, Text: fmt.Sprintf("%s-%d: %v", s.part.topic, s.part.ID.Partition, err)}
-			if !slices.Contains(v.answer.Problems, n) { // the spans of a piece share its index
+			if !slices.Contains(v.answer.Problems, n) { // each span of a piece reports its damaged index
 				v.answer.Problems = append(v.answer.Problems, n)
 			}
 		}
@@ -160,7 +169,8 @@ func (v *verifier) checkNextSpans(ctx context.Context) error {
 	return nil
 }
 
-// load reads a partition's catalog, and compares it with the pointer and with the listing.
+// load reads a partition's catalog, compares it with the backup's pointer and with the objects in
+// the store, and divides the remaining work into spans.
 func (v *verifier) load(ctx context.Context, p *part) error {
 	first := span{part: p, objects: 1, bytes: p.pointer.Bytes}
 	c, err := p.Catalog(ctx, p.pointer.Catalog)
@@ -192,12 +202,13 @@ func (v *verifier) load(ctx context.Context, p *part) error {
 	return nil
 }
 
-// samples is how many pieces of a partition CheckPieces opens.
+// samples is the most pieces of a partition from which CheckPieces reads a byte.
 const samples = 4
 
-// CheckPieces returns for each piece nil, or why it is Lost. It compares all with a listing, and
-// opens the oldest and a few more: a catalog is written with the newest key, so it does not show
-// that the key of older pieces is gone.
+// CheckPieces returns for each piece nil, or why it cannot be read. It compares the names and sizes
+// of all pieces with a listing of the store. It also reads a byte of the oldest piece and of a few
+// more, to test their encryption keys: the catalog has the newest key, so reading the catalog does
+// not show that an older key is gone.
 func CheckPieces(ctx context.Context, store objects.Store, id metadata.PartitionID, pieces []archive.Piece,
 ) (problems []error, _ error) {
 	sizes := map[archive.Key]int64{}
@@ -235,7 +246,8 @@ func (p *part) checkCatalog(c *archive.Catalog) error {
 	return &archive.DamageError{Key: archive.CatalogKey(p.ID, want.Catalog), Reason: "it is not what the backup names"}
 }
 
-// check reads a span's batches.
+// check reads and verifies a span's batches. It records damage in s.problems, and returns other
+// errors.
 func (s *span) check(ctx context.Context) error {
 	if s.piece.Bytes == 0 {
 		return nil

@@ -16,9 +16,16 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
+// This file has the controller's part of a restore. In each round the controller asks all brokers
+// how far their partitions are, lets plan.Next choose a step, and carries it out. It polls, and
+// keeps the reports out of the metadata log, so a new controller just asks again. A report counts
+// only if it comes from the partition's current leader in the current leader epoch, because a new
+// leader may lack records that the former one had. For the same reason the command that opens the
+// topics is proposed only if no leader epoch has changed since the reports.
+
 const stepCopy = "copying records"
 
-// describe names a step for people.
+// describe returns the text for a step that the status of a restore shows.
 func describe(step plan.Step, whole bool) string {
 	switch step {
 	case plan.Seize:
@@ -41,7 +48,7 @@ const (
 	maxProblems   = 20
 )
 
-// progress is what the controller has found in one round.
+// progress is what the controller has learnt from one round of the brokers' reports.
 type progress struct {
 	step      string
 	leftBytes int64 // -1: unknown
@@ -49,14 +56,15 @@ type progress struct {
 	problems []private.Note
 }
 
-// fill adds to a status. p may be nil.
+// fill copies the progress into the status of a restore. p may be nil.
 func (p *progress) fill(a *private.Restore) {
 	if p != nil {
 		a.Step, a.LeftBytes, a.Copying, a.Errors = p.step, min(p.leftBytes, a.Bytes), p.Copying, slices.Clone(p.problems)
 	}
 }
 
-// coordinate makes the controller's steps while this broker is the controller.
+// coordinate carries out the steps of the restore whenever this broker is the controller, until ctx
+// ends.
 func (a *attempt) coordinate(ctx context.Context) {
 	repeat(ctx, func() (err error) {
 		for acted := true; acted && err == nil; {
@@ -77,7 +85,8 @@ func (a *attempt) step(ctx context.Context) (acted bool, _ error) {
 	step, topics := plan.Next(r, im, p.Counts)
 	p.step = describe(step, r.Whole)
 	waits := step == plan.AwaitCopies || step == plan.AwaitSyncs || step == plan.AwaitOpening
-	if last := a.lastProgress.Load(); waits || last == nil || last.step != p.step { // an error stays in sight
+	if last := a.lastProgress.Load(); waits || last == nil || last.step != p.step {
+		// While a failed step is retried, the status keeps showing its last error.
 		a.lastProgress.Store(new(p))
 	}
 	if waits {
@@ -92,7 +101,7 @@ func (a *attempt) step(ctx context.Context) (acted bool, _ error) {
 	return true, err
 }
 
-// act carries out a step that was decided on im.
+// act carries out a step. im is the metadata image from which the step was chosen.
 func (a *attempt) act(ctx context.Context, step plan.Step, im *metadata.Image, topics []metadata.RestoredTopic) error {
 	switch r := metadata.RestoreOf(im); {
 	case step == plan.Seize:
@@ -109,7 +118,8 @@ func (a *attempt) act(ctx context.Context, step plan.Step, im *metadata.Image, t
 	return a.finish(ctx)
 }
 
-// collectProgress asks all brokers. It takes a partition's report only from its present leadership.
+// collectProgress asks all brokers for their reports, and adds them up. It accepts a partition's
+// report only from its current leader, in the current leader epoch.
 func (a *attempt) collectProgress(ctx context.Context, r *metadata.Restore, im *metadata.Image) (p progress) {
 	reports := a.reports(ctx, im)
 	for at, partition := range plan.Unopened(r, im) {
@@ -129,7 +139,7 @@ func (a *attempt) collectProgress(ctx context.Context, r *metadata.Restore, im *
 	return p
 }
 
-// add counts a partition. report may be nil.
+// add counts one partition's report. A nil report counts as neither copied nor synced.
 func (p *progress) add(report *wire.PbRestoreProgress) {
 	if p.leftBytes < 0 || report == nil || report.GetLeftBytes() < 0 {
 		p.leftBytes = -1
@@ -160,7 +170,8 @@ func (a *attempt) reports(ctx context.Context, im *metadata.Image) map[leadershi
 		if b.ID == a.o.Self {
 			answers[i] = a.report(q)
 		} else if !b.Fenced {
-			calls.Go(func() { answers[i], _ = wire.RestoreReport.Call(ctx, a.o.Peers, b.ID, q) }) // nil: unreached
+			// A broker that does not answer leaves nil, and is asked again in the next round.
+			calls.Go(func() { answers[i], _ = wire.RestoreReport.Call(ctx, a.o.Peers, b.ID, q) })
 		}
 	}
 	calls.Wait()
@@ -174,7 +185,8 @@ func (a *attempt) reports(ctx context.Context, im *metadata.Image) map[leadershi
 	return reports
 }
 
-// takeOverStore writes the owner object, which stops the old cluster's uploads and sweeps.
+// takeOverStore makes this cluster the owner of the object store. The old cluster, if it still
+// runs, then stops uploading and deleting objects.
 func (a *attempt) takeOverStore(ctx context.Context) error {
 	src, err := a.open("")
 	if err != nil {
@@ -209,7 +221,7 @@ func copyChanges(topics []metadata.RestoredTopic, change metadata.CopyChange) []
 	return []metadata.Command{c}
 }
 
-// drain makes the replicas sync at once.
+// drain puts the topics into the phase in which their replicas sync to disk without delay.
 func (a *attempt) drain(ctx context.Context, topics []metadata.RestoredTopic) error {
 	return a.alter(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
 		c.With = copyChanges(topics, metadata.CopyChange{Step: metadata.UpdateCopy, Copy: plan.Copy(metadata.CopyDraining)})
@@ -219,8 +231,9 @@ func (a *attempt) drain(ctx context.Context, topics []metadata.RestoredTopic) er
 
 var errElection = errors.New("a leader has changed, and checks its log again")
 
-// openTopics ends the copies, if their leaders are still those of the image then, who have
-// reported. Nothing is copied after that.
+// openTopics ends the copying and opens the topics to producers. then is the metadata image for
+// which the leaders reported complete logs. If a leader epoch has changed since, openTopics returns
+// errElection: the new leader may lack records, and nothing is copied once a topic is open.
 func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics []metadata.RestoredTopic, notes []string,
 ) error {
 	return a.alter(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
@@ -242,8 +255,9 @@ func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics [
 	})
 }
 
-// writePoint records the adopted pointers in a point of the new generation. Until then only the old
-// cluster's points keep their objects from the sweep.
+// writePoint ends a take-over by writing the new owner's first backup, which records the archive
+// pointers adopted from the old cluster. Until then, only the old cluster's backups protect the
+// adopted objects from garbage collection.
 func (a *attempt) writePoint(ctx context.Context, r *metadata.Restore) error {
 	if r.Phase != metadata.RestorePoint {
 		if err := a.alter(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {

@@ -22,9 +22,14 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// The restore of a topic cannot replace the internal topics. The controller reads the topic's
-// offsets out of the backup's, and commits them before it opens the topic.
+// Groups' offsets are records in __consumer_offsets and __share_group_state. The restore of a whole
+// cluster copies those topics like any other. The restore of a single topic cannot, because they
+// also hold the live offsets of all other topics. So the controller replays the backup's copies of
+// them in memory, picks out the offsets in the restored topic, and commits those through the group
+// coordinators. It does so before it opens the topic to clients. Offsets that were committed in a
+// transaction count only if that transaction was committed.
 
+// openWithGroups commits the groups' offsets in a restored topic, and then opens the topic.
 func (a *attempt) openWithGroups(ctx context.Context, r *metadata.Restore, im *metadata.Image) error {
 	if a.groups == nil {
 		src := a.source.Load()
@@ -32,7 +37,7 @@ func (a *attempt) openWithGroups(ctx context.Context, r *metadata.Restore, im *m
 			return errors.New("the controller has not read the backup yet")
 		}
 		groups, err := src.groups(ctx, r.Topics[0])
-		if points.Lost(err) && r.Partial { // the records may be worth more than the offsets
+		if points.Lost(err) && r.Partial { // with --partial, restore the records anyway
 			return a.openTopics(ctx, im, r.Topics, []string{fmt.Sprintf("No group gets its offsets: %v.", err)})
 		} else if err != nil {
 			return fmt.Errorf("read the offsets of groups (--partial goes on without them): %w", err)
@@ -51,7 +56,8 @@ func (a *attempt) openWithGroups(ctx context.Context, r *metadata.Restore, im *m
 	return a.openTopics(ctx, im, r.Topics, notes)
 }
 
-// groups returns the offsets that groups had in a topic, under its new name.
+// groups reads from the backup the offsets that groups had in a topic. The result uses the name
+// under which the topic is restored.
 func (s *backupReader) groups(ctx context.Context, restored metadata.RestoredTopic) ([]extras.RestoredGroup, error) {
 	topic, ok := s.Main().Image.TopicByID(restored.Source)
 	if !ok {
@@ -79,7 +85,8 @@ func (s *backupReader) groups(ctx context.Context, restored metadata.RestoredTop
 	return groups, nil
 }
 
-// replay calls each with the batches that a restored log would have, without its aborts.
+// replay calls each with the batches of a partition in the backup, and then with a commit marker
+// for each open transaction that was decided to commit. The other open transactions get no marker.
 func (s *backupReader) replay(ctx context.Context, part plan.Part, each func(batch.Batch) error) error {
 	producers := producer.NewState(math.MaxInt)
 	for _, span := range []plan.Span{part.Cut, part.Later} {
@@ -110,7 +117,7 @@ type groupKey struct {
 
 // offsets collects the positions of groups in one topic.
 type offsets struct {
-	name    string // the new one
+	name    string // the name under which the topic is restored
 	mu      sync.Mutex
 	byGroup map[groupKey]map[group.TopicPartition]mirror.Position
 }
@@ -138,7 +145,8 @@ func (o *offsets) readCommitted(t *metadata.Topic, scan func(func(batch.Batch) e
 // maxStateBytes bounds what a batch of share states may decompress to.
 const maxStateBytes = 128 << 20
 
-// readShared takes only the start offsets. What was acknowledged beyond them is delivered again.
+// readShared reads the start offsets of share groups. It ignores acknowledgements above a start
+// offset, so those records are delivered again.
 func (o *offsets) readShared(t *metadata.Topic, scan func(func(batch.Batch) error) error) error {
 	states, reader := map[share.Key]*share.State{}, batch.NewReader(maxStateBytes)
 	defer reader.Close()

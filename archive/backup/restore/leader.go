@@ -19,25 +19,27 @@ import (
 )
 
 const (
-	// copiers is how many partitions a broker copies at a time. Each holds 4 MiB.
+	// copiers is how many partitions a broker copies at a time. Each copy has a buffer of 4 MiB.
 	copiers = 8
-	// A copier waits this long for its followers before another partition gets its turn.
+	// A copier waits up to followerWait for its followers to catch up, and checks every
+	// followerPoll. After that it yields to another partition.
 	followerWait, followerPoll = time.Second, 2 * time.Millisecond
 )
 
-// leaders is what a broker remembers of its partitions. It can all be found again from their logs.
+// leaders remembers how the copy of each partition that this broker leads has fared. It is only a
+// cache: after a restart, the copiers find their progress in the logs.
 type leaders struct {
 	sync.Mutex
 	outcomes map[*replica.Partition]outcome
 }
 
-// outcome is the result of the last try in one leadership.
+// outcome is the result of the last try to copy a partition, in one leader epoch.
 type outcome struct {
 	epoch   metadata.LeaderEpoch
 	busy    bool
 	copied  bool
 	problem string
-	retry   time.Time // not before
+	retry   time.Time // the earliest time for the next try
 }
 
 func (l *leaders) get(j job) outcome {
@@ -59,15 +61,15 @@ func (l *leaders) set(j job, o outcome) {
 	l.outcomes[j.local] = o
 }
 
-// job is one partition in one leadership of this broker.
+// job is a partition that this broker must copy, as its leader in one leader epoch.
 type job struct {
-	topic int // its place in the restore
+	topic int // the index of the partition's topic in the restore's Topics
 	local *replica.Partition
 	epoch metadata.LeaderEpoch
 	copy  *metadata.Copy
 }
 
-// jobs walks the partitions that this broker leads and that take batches.
+// jobs yields the restore's partitions that this broker leads and that still accept copied batches.
 func (a *attempt) jobs() iter.Seq[job] {
 	return func(yield func(job) bool) {
 		im := a.o.Replicas.Image()
@@ -83,7 +85,7 @@ func (a *attempt) jobs() iter.Seq[job] {
 	}
 }
 
-// lead reads the points, and then copies until ctx ends.
+// lead reads the backup, and then copies the partitions that this broker leads until ctx ends.
 func (a *attempt) lead(ctx context.Context) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -97,7 +99,7 @@ func (a *attempt) lead(ctx context.Context) {
 			if o.busy || o.copied || time.Now().Before(o.retry) {
 				continue
 			}
-			slots <- struct{}{} // copiers end with ctx
+			slots <- struct{}{} // needs no select on ctx: running copiers free their slots when ctx ends
 			a.leaders.set(j, outcome{busy: true, problem: o.problem})
 			all.Go(func() {
 				a.leaders.set(j, a.try(ctx, j))
@@ -121,7 +123,8 @@ func (a *attempt) readSource(ctx context.Context) error {
 	return err
 }
 
-// errWaits is no problem: the followers are at work, or the leader reads an adopted archive.
+// errWaits means that a copy must be tried again later, and is not a failure. The followers are
+// catching up, or the leader is still loading the state of an archive that a take-over has adopted.
 var errWaits = errors.New("the partition takes no batches yet")
 
 func (a *attempt) try(ctx context.Context, j job) outcome {
@@ -144,7 +147,13 @@ func (a *attempt) try(ctx context.Context, j job) outcome {
 	return outcome{problem: err.Error(), retry: time.Now().Add(errorPause)}
 }
 
-// copier completes one log. Each step looks at the log first, so it can be repeated by any leader.
+// copier restores one partition on its leader.
+//
+// It appends the backup's batches with their original offsets and leader epochs, raises the log
+// start offset, and writes markers for the transactions that are still open. Followers replicate
+// all that as usual. The copier stores no progress of its own, because a checkpoint could be ahead
+// of the log after a crash or an election. Each step looks at the log to see what is left to do, so
+// any leader can repeat all steps at any time.
 type copier struct {
 	job
 	replica.Copier
@@ -158,12 +167,14 @@ func (c *copier) run(ctx context.Context, a *attempt) error {
 		return err
 	}
 	adopted := a.first.Generation != 0 && c.local.Settings().Log.Archive.Tiered && c.part.Cut.Pointer.Exists()
-	if adopted { // nobody reads them now, and a reader would find the gap too late
+	if adopted {
+		// The adopted pieces stay in the store and are not copied. Check them now, or a missing
+		// piece would show only when a consumer reads it.
 		if err := c.source.checkPieces(ctx, c.part.ID, c.part.Cut); err != nil {
 			return err
 		}
 	}
-	if s.LastEpoch <= c.part.LastEpoch() { // otherwise the markers have begun
+	if s.LastEpoch <= c.part.LastEpoch() { // a later epoch means that all batches are copied
 		for _, span := range []plan.Span{c.part.Cut, c.part.Later} {
 			if err := c.copySpan(ctx, span); err != nil {
 				return err
@@ -176,7 +187,7 @@ func (c *copier) run(ctx context.Context, a *attempt) error {
 	return c.close(ctx, a.o.Replicas.Image().NextProducerID(), a.o.Wall().UnixMilli())
 }
 
-// ready returns the log's state once it takes batches.
+// ready waits briefly until the log accepts copied batches, and returns the log's state.
 func (c *copier) ready(ctx context.Context) (replica.CopyState, error) {
 	for until := time.Now().Add(followerWait); ; {
 		s, err := c.State()
@@ -194,7 +205,8 @@ func (c *copier) ready(ctx context.Context) (replica.CopyState, error) {
 	}
 }
 
-// append appends what batches makes for the log's state.
+// append waits until the log is ready, and appends what the function batches returns for the log's
+// state.
 func (c *copier) append(ctx context.Context, batches func(replica.CopyState) []byte) error {
 	s, err := c.ready(ctx)
 	if err != nil {
@@ -221,12 +233,14 @@ func (c *copier) copySpan(ctx context.Context, span plan.Span) error {
 		if s.End >= span.End {
 			return nil
 		}
-		// The last offsets were deleted or compacted. New records must not take them again.
+		// The backup has no records at its last offsets, which were deleted or compacted. An empty
+		// batch covers those offsets, so that new records do not get them again.
 		return batch.Empty(s.End, span.End, int32(max(0, s.LastEpoch, span.Pointer.LastEpoch)))
 	})
 }
 
-// advanceStart hides what was deleted before the cut. The start cannot pass the high watermark.
+// advanceStart raises the log start offset to where it was at the time of the backup. The start
+// cannot pass the high watermark, so this may have to wait for the followers.
 func (c *copier) advanceStart(ctx context.Context) error {
 	for until := time.Now().Add(followerWait); ; {
 		switch s, err := c.ready(ctx); {
@@ -240,7 +254,10 @@ func (c *copier) advanceStart(ctx context.Context) error {
 	}
 }
 
-// close ends the open transactions. No other leader has written in the epoch before this one's.
+// close appends commit or abort markers for the transactions that are open at the end of the
+// restored log. The markers get the leader epoch just below the current one, in which no other
+// leader has written. That epoch is above those of all copied batches, which tells a later leader
+// that the copying is finished.
 func (c *copier) close(ctx context.Context, nextProducerID, nowMillis int64) error {
 	producers, err := c.local.Producers()
 	if err != nil {
@@ -259,7 +276,8 @@ func (c *copier) mark(ctx context.Context, markers []batch.Batch) error {
 	return c.append(ctx, func(s replica.CopyState) []byte { return plan.Stamp(markers, s.End, c.epoch-1) })
 }
 
-// API is the row for the cluster port that answers the controller.
+// API returns the handler that reports this broker's progress to the controller, on the cluster
+// port.
 func (s *Service) API() protocol.API {
 	return wire.RestoreReport.Route(func(c *protocol.Call, q *wire.PbRestoreQuery) {
 		wire.RestoreReport.Reply(c, s.report(q))

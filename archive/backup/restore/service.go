@@ -1,15 +1,16 @@
 // Package restore brings topics back from a backup. Package plan makes the decisions.
 //
-// A restore begins with one command, which creates its topics as copies (metadata.Copy). Each
-// leader then appends the batches of its partition's catalog, and ends their transactions. The
-// controller asks the leaders how far they are, and opens the topics once all logs are complete and
-// synced. Every step follows from the image and the logs, so any broker may be killed at any time.
+// A restore begins with one metadata command, which creates its topics in a state that refuses
+// producers (metadata.Copy). Each leader then appends its partition's batches from the object
+// store, and ends the transactions that are open in them. The controller asks the leaders how far
+// they are, and opens the topics once all logs are complete and synced. Every step follows from the
+// metadata and the logs, so any broker may be killed at any time.
 //
-//	start.go   the requests of users
-//	source.go  finds and reads the points
-//	leader.go  copies the partitions that this broker leads
-//	steer.go   the controller's steps
-//	groups.go  the offsets of groups, for the restore of a topic
+//	start.go       the requests of users
+//	source.go      finds and reads the backups
+//	leader.go      copies the partitions that this broker leads
+//	controller.go  the controller's steps
+//	groups.go      the offsets of groups, for the restore of a single topic
 package restore
 
 import (
@@ -61,19 +62,20 @@ type Options struct {
 	Peers    wire.Caller
 	Groups   Groups
 
-	Store    objects.Store // the cluster's own; nil: it has none
+	Store    objects.Store // the cluster's own object store; nil: it has none
 	StoreURL string
-	// Open opens another prefix for reading. It takes the endpoint and the keys from the broker's
-	// settings, so no request can send them elsewhere.
+	// Open opens another object store for reading. It takes the endpoint and the credentials from
+	// the broker's settings, so a user's request cannot send the credentials to another server.
 	Open func(url string) (*objects.Client, error)
-	// WritePoint records the image's pointers in the store. It is called on the controller.
+	// WritePoint writes a partial backup that records the cluster's archive pointers. The
+	// controller calls it at the end of a take-over.
 	WritePoint func(context.Context) error
 
 	Wall   func() time.Time
 	Logger *slog.Logger
 }
 
-// Service is one broker's part in restores. Without one it does nothing.
+// Service is one broker's part in restores. It is idle while no restore runs.
 type Service struct {
 	o       Options
 	changed chan struct{}
@@ -83,7 +85,7 @@ type Service struct {
 // New starts nothing; Run does.
 func New(o Options) *Service { return &Service{o: o, changed: make(chan struct{}, 1)} }
 
-// Changed must be called when the image's restore has changed.
+// Changed must be called whenever the state of the restore changes in the metadata.
 func (s *Service) Changed() {
 	select {
 	case s.changed <- struct{}{}:
@@ -106,19 +108,22 @@ func (s *Service) Run(ctx context.Context) error {
 	return nil
 }
 
-// attempt is the work on a restore until it ends or fails.
+// attempt is this broker's work on a restore, until the restore ends or fails. Resuming a failed
+// restore begins a new attempt.
 type attempt struct {
 	*Service
-	first       *metadata.Restore // as it was when this broker began
+	first       *metadata.Restore // the restore's state when this broker began the attempt
 	source      atomic.Pointer[backupReader]
-	sourceError atomic.Pointer[string] // why there is no source yet
+	sourceError atomic.Pointer[string] // why the backup could not be read yet
 	leaders     leaders
-	// These two are the controller's. Only steer uses groups, which is nil until they are read.
+	// lastProgress and groups are used only on the controller. groups belongs to the goroutine of
+	// coordinate, and is nil until the groups' offsets have been read from the backup.
 	lastProgress atomic.Pointer[progress]
 	groups       *[]extras.RestoredGroup
 }
 
-// The pauses between two looks at the partitions, and after an error.
+// minPause is the shortest pause between two rounds of repeat, and errorPause the pause after an
+// error.
 const (
 	minPause   = 20 * time.Millisecond
 	errorPause = 500 * time.Millisecond
@@ -144,7 +149,8 @@ func (a *attempt) run(ctx context.Context) {
 	}
 }
 
-// in returns the image's restore if the attempt is still at work on it, and else nil.
+// current returns the restore in a metadata image if that is still running as this attempt, and
+// otherwise nil.
 func (a *attempt) current(im *metadata.Image) *metadata.Restore {
 	if r := metadata.RestoreOf(im); r.Runs() && r.ID == a.first.ID && r.Attempt == a.first.Attempt {
 		return r
@@ -152,7 +158,8 @@ func (a *attempt) current(im *metadata.Image) *metadata.Restore {
 	return nil
 }
 
-// repeat calls round until ctx ends. The pause grows with its time, to bound its share of a core.
+// repeat calls round until ctx ends. After a slow round it pauses longer, so that polling many
+// partitions takes only a small share of a CPU.
 func repeat(ctx context.Context, round func() error) {
 	for {
 		began := time.Now()
@@ -166,7 +173,8 @@ func repeat(ctx context.Context, round func() error) {
 	}
 }
 
-// alter changes the restore, unless the attempt is over or change returns an error.
+// alter proposes a change of the restore's state to the metadata log. It proposes nothing if the
+// attempt is over, or if change returns an error.
 func (a *attempt) alter(ctx context.Context, change func(*metadata.Image, *metadata.AlterRestore) error) error {
 	return a.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
 		r := a.current(v.Image)
@@ -179,14 +187,16 @@ func (a *attempt) alter(ctx context.Context, change func(*metadata.Image, *metad
 	})
 }
 
-// failIfLasting stops the restore if no retry can mend err. topic is the one that it names.
+// failIfLasting marks the restore as failed if no retry can mend err. topic is the topic that the
+// error is about, or "".
 func (a *attempt) failIfLasting(ctx context.Context, topic string, err error) {
 	if !points.Lost(err) && !errors.Is(err, objects.ErrDenied) && !errors.Is(err, objects.ErrRefused) &&
 		!errors.As(err, new(*archive.RefusedError)) && !errors.As(err, new(*commitlog.ContinuityError)) {
 		return
 	}
 	a.o.Logger.Error("restore has failed", "topic", topic, "err", err)
-	_ = a.alter(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error { // the next try fails again
+	_ = a.alter(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
+		// If this proposal fails, the next try meets the same error and proposes again.
 		c.Restore.Failure = metadata.RestoreNote{Topic: topic, Text: fmt.Sprintf("broker %d: %v", a.o.Self, err)}
 		return nil
 	})

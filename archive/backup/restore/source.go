@@ -17,14 +17,14 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// source is an open store with the points that a restore reads.
+// backupReader is an open object store, with the one or two backups in it that a restore reads.
 type backupReader struct {
 	plan.Source
 	store objects.Store
 	close func()
 }
 
-// open opens a foreign prefix, or the cluster's own store if from is empty.
+// open opens the object store at the URL from, or the cluster's own store if that URL is empty.
 func (s *Service) open(from string) (*backupReader, error) {
 	switch {
 	case from != "":
@@ -40,14 +40,14 @@ func (s *Service) open(from string) (*backupReader, error) {
 	return &backupReader{store: s.o.Store, close: func() {}}, nil
 }
 
-// reopen returns the source of a restore that has begun.
+// reopen opens the store and reads the backups of a restore that has already begun.
 func (s *Service) reopen(ctx context.Context, r *metadata.Restore) (*backupReader, error) {
 	src, err := s.open(r.From)
 	if err != nil {
 		return nil, err
 	}
 	var c plan.Choice
-	c.Point, _ = archive.ParseName(r.Point) // an empty one gives the zero name
+	c.Point, _ = archive.ParseName(r.Point) // an empty text gives the zero name
 	c.Next, _ = archive.ParseName(r.Next)
 	if err := src.read(ctx, c, r.UntilMillis); err != nil {
 		src.close()
@@ -67,8 +67,8 @@ func (s *backupReader) read(ctx context.Context, c plan.Choice, untilMillis int6
 	return err
 }
 
-// choose reads the points that a request asks for. The restore of a topic goes back until a point
-// has it, since it may have been deleted a while ago.
+// choose finds and reads the backups that a request asks for. For the restore of a single topic it
+// goes back through older backups until one has the topic, which may have been deleted a while ago.
 func (s *backupReader) choose(ctx context.Context, l points.Listing, q private.RestoreRequest) error {
 	choices, err := plan.Choices(l.Heads, q)
 	if err != nil {
@@ -87,9 +87,11 @@ func (s *backupReader) choose(ctx context.Context, l points.Listing, q private.R
 	return refuseUnreadable(l, q, metadata.Stamp{}, plan.NoTopic(l.Heads, q))
 }
 
-// earlierTopicMillis returns the time of an older point in which another topic had the name, or 0. Clients
-// create a topic anew as soon as it is deleted, and then the newest points have the wrong one. It
-// looks 1, 2, 4 and more points back, and passes over those that it cannot read.
+// earlierTopicMillis returns the time of an older backup in which a different topic had the same
+// name, or 0 if it finds none. Clients often create a topic again as soon as it is deleted, and
+// then the newest backups have the new topic and not the one that the user wants. To stay fast, it
+// tries only the backups that are 1, 2, 4, 8 and so on before the chosen one. It skips unreadable
+// backups.
 func (s *backupReader) earlierTopicMillis(ctx context.Context, heads []archive.PointHead, name string) (millis int64) {
 	ctx, cancel := context.WithTimeout(ctx, private.Timeout/4)
 	defer cancel()
@@ -105,8 +107,9 @@ func (s *backupReader) earlierTopicMillis(ctx context.Context, heads []archive.P
 	return 0
 }
 
-// refuseUnreadable refuses to pass over a point that cannot be read and may be the one asked for.
-// If there is none, it returns otherwise.
+// refuseUnreadable returns a refusal if one of the unreadable backups may be the one that the
+// request means, so that an older backup is not silently restored in its place. Without such a
+// backup it returns the error otherwise, which may be nil.
 func refuseUnreadable(l points.Listing, q private.RestoreRequest, chosen metadata.Stamp, otherwise error) error {
 	for _, u := range l.Unreadable {
 		name := archive.FormatName(u.Name)
@@ -118,7 +121,8 @@ func refuseUnreadable(l points.Listing, q private.RestoreRequest, chosen metadat
 	return otherwise
 }
 
-// followsTooLatePoint reports whether a point follows one that is already too late.
+// followsTooLatePoint reports whether the named backup is newer than one that was made after
+// atMillis. Then it is too late as well, even if its own time cannot be read.
 func followsTooLatePoint(heads []archive.PointHead, name metadata.ObjectName, atMillis int64) bool {
 	for _, h := range heads {
 		if atMillis != 0 && h.TimeMillis > atMillis && h.Name.Compare(name.Stamp) < 0 {
@@ -128,8 +132,9 @@ func followsTooLatePoint(heads []archive.PointHead, name metadata.ObjectName, at
 	return false
 }
 
-// scan calls each with a span's batches from an offset on, many at a time. It reports whether a
-// batch was too late.
+// scan reads a span's batches from the object store, starting at the offset from, and passes them
+// to each, many at a time. stopped reports that it ended early, at a batch whose timestamp is after
+// span.UntilMillis.
 func (s *backupReader) scan(
 	ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, each func([]byte) error,
 ) (stopped bool, _ error) {
@@ -163,7 +168,8 @@ func (s *backupReader) scan(
 	return stopped, nil
 }
 
-// checkPieces finds a piece that cannot be read in a span that stays in the store.
+// checkPieces returns an error if one of a span's pieces is missing or cannot be read. It is for
+// tiered records, which a take-over leaves in the object store and does not copy.
 func (s *backupReader) checkPieces(ctx context.Context, id metadata.PartitionID, span plan.Span) error {
 	catalog, err := stored.Partition{Store: s.store, ID: id}.Catalog(ctx, span.Pointer.Catalog)
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Start begins a restore, or joins the one that asks for the same, and returns its plan.
+// Start begins a restore and returns its plan. If the same restore is already running or has
+// failed, Start joins or resumes it.
 func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (a private.RestorePlan, err error) {
 	if q.From, err = s.foreignURL(q.From); err != nil {
 		return a, err
@@ -37,7 +38,8 @@ func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (a privat
 	return a, err
 }
 
-// foreignURL checks the URL of a request, and returns "" if it is that of the cluster's own store.
+// foreignURL validates the URL of the store that a request names. It returns the URL, or "" if that
+// is the cluster's own store.
 func (s *Service) foreignURL(url string) (string, error) {
 	if url == "" {
 		return "", nil
@@ -81,7 +83,7 @@ func (s *Service) begin(ctx context.Context, q private.RestoreRequest) (private.
 	return p.RestorePlan, err
 }
 
-// fill reads what a plan needs to know of the store.
+// fill reads from the object store what planning a restore needs, and puts it into in.
 func (s *backupReader) fill(ctx context.Context, in *plan.Input) error {
 	l, err := points.Scan(ctx, s.store)
 	if err != nil {
@@ -95,11 +97,14 @@ func (s *backupReader) fill(ctx context.Context, in *plan.Input) error {
 		in.NamesakeMillis = s.earlierTopicMillis(ctx, l.Heads, in.Request.Topic)
 	}
 	newest := l.Heads[len(l.Heads)-1].Name
-	if newest != s.Last().Name && in.Request.Topic == "" { // a single topic gets a new id
+	if newest != s.Last().Name && in.Request.Topic == "" {
+		// Only a whole cluster needs the newest backup's leader epochs. A single topic gets a new
+		// id.
 		p, err := points.Read(ctx, s.store, newest)
 		if err == nil {
 			in.Newest = p.Image
-		} else if !points.Lost(err) { // a damaged one must not keep an older one from being restored
+		} else if !points.Lost(err) {
+			// A damaged newest backup must not keep an older backup from being restored.
 			return err
 		}
 	}
@@ -123,7 +128,7 @@ func (s *backupReader) readOwner(ctx context.Context) (archive.Owner, error) {
 }
 
 func draw() controller.Draw {
-	id, _ := uuid.New(rand.Reader) // it does not fail
+	id, _ := uuid.New(rand.Reader) // crypto/rand does not fail
 	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(id[8:])}
 }
 
@@ -138,7 +143,8 @@ func refuseAsBusy(r *metadata.Restore) error {
 	return archive.Refusedf("the restore of %s %s, or cancel it", what, state)
 }
 
-// join answers a request that asks for the restore r again, and resumes r if it has failed.
+// join handles a request that arrives when the restore r exists. If the request asks for the same
+// restore, join returns its plan, and resumes it if it has failed. Any other request is refused.
 func (s *Service) join(ctx context.Context, r *metadata.Restore, q private.RestoreRequest,
 ) (private.RestorePlan, error) {
 	src, err := s.reopen(ctx, r)
@@ -159,7 +165,8 @@ func (s *Service) join(ctx context.Context, r *metadata.Restore, q private.Resto
 	return a, s.o.Quorum.Propose(ctx, metadata.AlterRestore{Restore: next})
 }
 
-// answers reports whether r, which reads s, is what q asks for. Newer points do not count.
+// matches reports whether the request q asks for the restore r, whose backups s has read. A request
+// that names no backup or time still matches if newer backups have been made since r began.
 func (s *backupReader) matches(ctx context.Context, r *metadata.Restore, q private.RestoreRequest) bool {
 	if r.Whole != (q.Topic == "") || (r.Generation != 0) != q.TakeOver || r.From != q.From {
 		return false
@@ -176,13 +183,15 @@ func (s *backupReader) matches(ctx context.Context, r *metadata.Restore, q priva
 	return err == nil && asked.choose(ctx, l, q) == nil && asked.Names(q.From) == r.RestoreSource
 }
 
-// Cancel ends a restore that has opened no topic yet, and deletes its topics. A take-over gives up
-// the store: this cluster's backups would otherwise displace the ones that are still needed.
+// Cancel ends a restore that has opened no topic yet, and deletes its topics. Cancelling a
+// take-over also gives up the ownership of the object store. Otherwise the backups of this empty
+// cluster would replace the old cluster's, which are still needed.
 func (s *Service) Cancel(ctx context.Context, q private.CancelRestoreRequest) (a private.CancelledRestore, err error) {
 	err = s.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
 		r := metadata.RestoreOf(v.Image)
 		switch named := r != nil && (q.ID == "" || q.ID == r.ID); {
-		case named && q.ID != "" && r.Phase == metadata.RestoreCancelled: // the answer was lost
+		case named && q.ID != "" && r.Phase == metadata.RestoreCancelled:
+			// the client repeats a request that succeeded
 			return nil, nil
 		case !named || !r.UnderWay():
 			return nil, archive.Unknownf("no such restore is under way")
@@ -205,13 +214,16 @@ func (s *Service) Cancel(ctx context.Context, q private.CancelRestoreRequest) (a
 		}
 		return c, nil
 	})
-	if err == nil { // so that this broker's clients see the topics no more; a timeout undoes nothing
+	if err == nil {
+		// Wait until this broker's clients no longer see the topics. The restore is cancelled even
+		// if the wait times out.
 		_ = s.o.Replicas.WaitApplied(ctx, s.o.Quorum.Image().Index())
 	}
 	return a, err
 }
 
-// Status describes the last restore. It is nil if there is none, or this is not the controller.
+// Status describes the last restore. It returns nil if there has been none, or if this broker is
+// not the controller.
 func (s *Service) Status() *private.Restore {
 	im := s.o.Quorum.Image()
 	r := metadata.RestoreOf(im)

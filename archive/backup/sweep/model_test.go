@@ -13,9 +13,10 @@ import (
 
 var seeds = flag.Int("seeds", 60, "how many worlds the model runs")
 
-// The real sweep, image and claim run in a world in which everything else happens at random, also
-// between the sweep's requests. Nothing that a point, a restore or the cluster needs may ever be
-// missing, and when the world has calmed down, two sweeps leave nothing else.
+// This test runs the real garbage collection, metadata and ownership code in a simulated world, in
+// which all other events happen at random, even between the sweep's requests. No object that a
+// backup, a restore or the cluster needs may ever be missing. Once the events stop, two sweeps must
+// leave no other object.
 func TestSweepLosesNothingAndLeavesNoGarbage(t *testing.T) {
 	removed := 0
 	for seed := range *seeds {
@@ -77,7 +78,8 @@ func (w *world) checkDeletion(names []string) {
 	}
 }
 
-// doomedComplete returns the newer complete points that an operator's late DELETE is about to take.
+// doomedComplete returns the newer complete backups that an operator's delayed DELETE is about to
+// remove.
 func (w *world) doomedComplete(than *archive.Point) []*archive.Point {
 	var newer []*archive.Point
 	for key, p := range w.points {

@@ -14,8 +14,9 @@ import (
 
 var errAway = errors.New("the store is away")
 
-// store is the world's store as a controller sees it. The world goes on before each request that is
-// not made in parallel with others, so that a seed gives one run.
+// store is the simulated object store as a controller sees it. Random events happen before each
+// request, except before requests that are made in parallel, so that a seed always gives the same
+// run.
 type store struct{ *world }
 
 func (s store) Put(_ context.Context, name string, body objects.Body) (err error) {
@@ -24,7 +25,8 @@ func (s store) Put(_ context.Context, name string, body objects.Body) (err error
 }
 
 func (s store) Get(_ context.Context, name string) ([]byte, error) {
-	// Not before the owner is read: a restore that begins just then may lose a point that has expired.
+	// No events happen before the owner object is read: a restore that began just then could lose a
+	// backup that has expired.
 	if strings.HasPrefix(name, archive.PointsPrefix) {
 		s.interfere()
 	}
@@ -48,8 +50,8 @@ func (s store) GetRange(_ context.Context, name string, offset int64, p []byte) 
 	return err
 }
 
-// List is unordered, and stale: it may show what was deleted, and lack what was written under this
-// controller. Earlier objects have settled by the time of its first sweep.
+// List is unordered and stale: it may show deleted objects, and lack objects that were written
+// under the current controller. Objects from before that controller's term are always listed.
 func (s store) List(_ context.Context, dir string, each func(objects.Object) error) error {
 	s.interfere()
 	names := slices.Sorted(maps.Keys(s.objects))
@@ -73,7 +75,7 @@ func (s store) List(_ context.Context, dir string, each func(objects.Object) err
 	return nil
 }
 
-// Delete may fail, also after a part, and may take effect much later.
+// Delete may fail, even after deleting some of the objects, and may take effect much later.
 func (s store) Delete(_ context.Context, names ...string) error {
 	s.checkDeletion(names)
 	for _, name := range names {

@@ -1,6 +1,6 @@
-// Package sweep deletes expired points, and the pieces and catalogs that nothing needs. No other
-// code deletes them. archive.PlanSweep and archive.Needed have the rule; whatever a sweep cannot
-// read or confirm, it keeps.
+// Package sweep is the garbage collection of the object store. It deletes expired backups (points),
+// and the pieces and catalogs that nothing needs. No other code deletes them. archive.PlanSweep and
+// archive.Needed decide what is garbage.
 package sweep
 
 import (
@@ -20,38 +20,48 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ErrRestoring ends a sweep, because a restore may read any point.
+// ErrRestoring stops garbage collection during a restore, because the restore may read any backup.
 var ErrRestoring error = &archive.RefusedError{Reason: "nothing in the store is deleted while a restore is under way"}
 
 // Options configures a Sweeper.
 type Options struct {
 	Store objects.Store
-	// Image returns an image that is not older than the call, if this broker is still the controller.
+	// Image returns a metadata image with all changes committed before the call. It fails if this
+	// broker is no longer the controller.
 	Image func(context.Context) (*metadata.Image, error)
-	// WriteInterim writes an interim point, after any point that is being written.
+	// WriteInterim writes an interim point (see archive.PointHead). It first waits for any backup
+	// that is being written.
 	WriteInterim func(context.Context) error
 	Now          func() time.Time // a clock that ignores jumps
 	Interval     time.Duration    // between two sweeps
 	Deleted      func(objects int)
 }
 
-// Sweeper deletes for one controller in one term. Sweep must not run twice at a time.
+// Sweeper collects garbage for one controller in one Raft term.
+//
+// A wrong deletion is a loss that no replica can repair, so whatever a sweep cannot read or
+// confirm, it keeps. Expired backups are deleted before their pieces and catalogs, so an
+// interrupted sweep leaves no backup that lacks objects. A store's listing may be stale, so the
+// Sweeper also remembers the backups that it has seen or that this controller has written. Before
+// each batch of deletions it checks again that this broker is the controller, that the cluster owns
+// the store, and that no restore is under way. Sweep must not be called concurrently.
 type Sweeper struct {
 	o Options
-	// removing is held from the listing of points to the deletion of some. Otherwise a sweep and an
-	// operator could each delete one of the last two complete ones.
+	// removing is a lock that is held from listing the backups until some of them are deleted.
+	// Otherwise a sweep and an operator could each delete one of the last two complete backups.
 	removing chan struct{}
-	// clean has a digest of each partition's old objects and needed catalogs, if there was no garbage
-	// among them. The next sweep then reads nothing of an idle partition.
+	// clean has the partitions in which the last sweep found no garbage, with a digest of their old
+	// objects and needed catalogs. While the digest stays the same, later sweeps need not read the
+	// partition's catalogs.
 	clean map[metadata.PartitionID]uint64
 	mu    struct {
 		sync.Mutex
-		known       map[metadata.ObjectName]bool // points that were written or seen, and not deleted
+		known       map[metadata.ObjectName]bool // backups that were written or seen, and not deleted
 		unconfirmed []unconfirmed                // oldest first
 	}
 }
 
-// unconfirmed is the image of a point whose PUT has failed.
+// unconfirmed is the metadata image of a backup whose PUT has failed but may still take effect.
 type unconfirmed struct {
 	image *metadata.Image
 	until time.Time
@@ -64,15 +74,16 @@ func New(o Options) *Sweeper {
 	return s
 }
 
-// Know names a point that is in the store. A sweep looks for it even if the listing lacks it.
+// Know records that a backup is in the store. Sweeps then look for it even if the store's listing
+// lacks it.
 func (s *Sweeper) Know(name metadata.ObjectName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.known[name] = true
 }
 
-// Doubt names a point whose PUT has failed. It may still land, so what it needs stays for an
-// interval.
+// Doubt records a backup whose PUT has failed. The PUT may still take effect, so the objects that
+// the backup needs are kept for Options.Interval.
 func (s *Sweeper) Doubt(p *archive.Point) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,7 +91,8 @@ func (s *Sweeper) Doubt(p *archive.Point) {
 	s.mu.unconfirmed = append(s.mu.unconfirmed, unconfirmed{p.Image, s.o.Now().Add(s.o.Interval)})
 }
 
-// addUnconfirmed needs only the oldest image of a generation, which is a horizon for the others.
+// addUnconfirmed keeps the objects of backups whose PUT may still take effect. It adds only the
+// oldest image of each generation, which also protects the objects of all later images.
 func (s *Sweeper) addUnconfirmed(needed *archive.Needed) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +107,7 @@ func (s *Sweeper) addUnconfirmed(needed *archive.Needed) {
 	}
 }
 
-// Scan lists the points.
+// Scan lists the backups in the store, and remembers their names.
 func (s *Sweeper) Scan(ctx context.Context) (points.Listing, error) {
 	s.mu.Lock()
 	known := slices.Collect(maps.Keys(s.mu.known))
@@ -118,14 +130,15 @@ func (s *Sweeper) Scan(ctx context.Context) (points.Listing, error) {
 	return l, nil
 }
 
-// Sweep runs once.
+// Sweep runs one garbage collection.
 func (s *Sweeper) Sweep(ctx context.Context) error {
 	im, err := s.checkMayDelete(ctx, 0)
 	if err != nil {
 		return err
 	}
 	generation := metadata.StampOf(im).Generation
-	// A store that is full takes no interim point, and needs the sweep most.
+	// The sweep goes on if the interim point cannot be written: the store may be full, and then it
+	// needs the sweep most.
 	used, interimErr := s.renewInterim(ctx, generation)
 	if !used {
 		return interimErr
@@ -151,8 +164,9 @@ func (s *Sweeper) Sweep(ctx context.Context) error {
 	return errors.Join(interimErr, readErr)
 }
 
-// checkMayDelete returns the current image if objects may be deleted now. generation is 0, or the one in
-// which that was decided.
+// checkMayDelete returns the current metadata image, and an error unless objects may be deleted
+// now. generation is the ownership generation in which the deletion was planned, or 0 to accept
+// any.
 func (s *Sweeper) checkMayDelete(ctx context.Context, generation uint32) (*metadata.Image, error) {
 	im, err := s.o.Image(ctx)
 	if err != nil {
@@ -167,7 +181,8 @@ func (s *Sweeper) checkMayDelete(ctx context.Context, generation uint32) (*metad
 	return im, stored.CheckOwner(ctx, s.o.Store, im)
 }
 
-// renewInterim writes an interim point if one is due. A store that was never used gets none.
+// renewInterim writes an interim point if archive.NeedsInterim asks for one. In a store without any
+// data it writes nothing, and returns false.
 func (s *Sweeper) renewInterim(ctx context.Context, generation uint32) (used bool, err error) {
 	l, err := s.Scan(ctx)
 	if err != nil {
@@ -184,7 +199,8 @@ func (s *Sweeper) renewInterim(ctx context.Context, generation uint32) (used boo
 	return true, err
 }
 
-// expire adds what the points need, and deletes those that have expired.
+// expire deletes the backups that have expired, and adds to needed the objects of the backups that
+// stay.
 func (s *Sweeper) expire(ctx context.Context, generation uint32, needed *archive.Needed) error {
 	unlock, err := s.lock(ctx)
 	if err != nil {
@@ -235,8 +251,9 @@ func (s *Sweeper) lock(ctx context.Context) (unlock func(), err error) {
 	}
 }
 
-// garbage returns the keys of those old objects that no needed catalog lists. The error is about
-// the partitions that it had to leave alone.
+// garbage returns the keys of those objects in old that no needed catalog lists. It skips a
+// partition if one of its needed catalogs is missing or damaged, and then returns an error along
+// with the other partitions' keys.
 func (s *Sweeper) garbage(
 	ctx context.Context, needed *archive.Needed, old map[metadata.PartitionID][]archive.Key,
 ) (keys []string, err error) {
@@ -273,7 +290,8 @@ func (s *Sweeper) garbage(
 	return keys, err
 }
 
-// digest does not depend on the order. A collision only keeps garbage.
+// digest hashes the names of a partition's catalogs and objects, regardless of their order. A
+// collision is harmless: it only leaves some garbage undeleted.
 func digest(catalogs []metadata.ObjectName, old []archive.Key) uint64 {
 	sum := uint64(1)
 	for _, name := range catalogs {
@@ -285,7 +303,7 @@ func digest(catalogs []metadata.ObjectName, old []archive.Key) uint64 {
 	return sum
 }
 
-// remove deletes objects, and asks before each batch whether it still may.
+// remove deletes objects in batches, and calls checkMayDelete before each batch.
 func (s *Sweeper) remove(ctx context.Context, generation uint32, keys []string) error {
 	for batch := range slices.Chunk(keys, objects.DeleteBatch) {
 		if _, err := s.checkMayDelete(ctx, generation); err != nil {
@@ -299,8 +317,8 @@ func (s *Sweeper) remove(ctx context.Context, generation uint32, keys []string) 
 	return nil
 }
 
-// Delete removes one point, also one that cannot be read. The next sweep removes what only it
-// needed.
+// Delete removes one backup, even an unreadable one. The next sweep removes the objects that only
+// this backup needed.
 func (s *Sweeper) Delete(ctx context.Context, q private.DeleteBackupRequest) (private.Point, error) {
 	name, err := points.ParseName(q.Point)
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// calmWorld has no faults, two backups, and garbage that the first of them still needs.
+// calmWorld returns a world without faults. It has two backups, and objects that only the first
+// backup still needs.
 func calmWorld(t *testing.T) (w *world, first, second *archive.Point) {
 	w = newWorld(t, 1)
 	w.faults = false
@@ -114,7 +115,8 @@ func TestSweepWritesNothingToAnUnusedStore(t *testing.T) {
 	}
 }
 
-// It may be the only record of topics that the next generation lacks.
+// The last interim point of a generation may be the only record of topics that the next generation
+// lacks.
 func TestLastInterimPointOfAGenerationLasts(t *testing.T) {
 	w := newWorld(t, 1)
 	w.faults = false
@@ -167,7 +169,8 @@ func TestPointWhosePUTHasFailedStaysWhole(t *testing.T) {
 	w.land(late)
 }
 
-// The leaders report to a deposed controller after its successor has written a point.
+// The leaders report their offsets to a deposed controller after its successor has written a
+// backup.
 func TestLaterPointWithOlderPointersStaysWhole(t *testing.T) {
 	w := newWorld(t, 1)
 	w.faults = false

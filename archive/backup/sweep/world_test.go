@@ -36,31 +36,32 @@ type world struct {
 	rand   *rand.Rand
 	now    int64
 	faults bool
-	busy   bool // in a step, or in something that takes no interference
+	busy   bool // an event is running, or something else that no event may interrupt
 
 	objects     map[string][]byte
 	unreadable  map[string]error
-	fresh       map[string]bool // written under this controller
-	doomed      map[string]bool // a DELETE was sent
+	fresh       map[string]bool // objects that were written under the current controller
+	doomed      map[string]bool // objects for which a DELETE was sent
 	removed     []string
 	lateDeletes [][]string
-	pieces      map[string][]archive.Piece // of each catalog that was ever begun
-	points      map[string]*archive.Point  // that were ever stored
+	pieces      map[string][]archive.Piece // the pieces of each catalog whose upload was ever begun
+	points      map[string]*archive.Point  // all backups that were ever stored
 
 	*cluster
 	uploads   []*upload
-	cut       *archive.Point   // under way on this controller
-	deposed   []*archive.Point // under way on earlier ones
-	late      []*archive.Point // whose PUT has failed; they land within an interval
+	cut       *archive.Point   // the backup that the current controller is making
+	deposed   []*archive.Point // the backups that earlier controllers are still making
+	late      []*archive.Point // backups whose PUT has failed, and takes effect within an interval
 	lateSince int64
 	restored  string // the point that a restore reads
 	operator  bool   // backup delete is running
 }
 
-// cluster is replaced by a take-over. The one before goes on with its sweep.
+// cluster is the state of one cluster. A take-over replaces it, but the old cluster goes on with a
+// sweep that it has begun.
 type cluster struct {
 	im      *metadata.Image
-	history []*metadata.Image // of this generation
+	history []*metadata.Image // the metadata images of this generation
 	term    int
 	sweeper *Sweeper
 }
@@ -69,7 +70,7 @@ type upload struct {
 	of      *cluster
 	commit  metadata.CommitArchives
 	objects map[string][]byte // not stored yet
-	givenUp bool              // its PUTs still land
+	givenUp bool              // the upload was abandoned, but its PUTs still take effect
 }
 
 func newWorld(t *testing.T, seed uint64) *world {
@@ -153,11 +154,11 @@ func (w *world) elect() {
 	clear(w.fresh)
 }
 
-// step is one event. A sweep and a recovery happen only between the others.
+// step makes one random event happen. A sweep or a recovery never starts inside another event.
 func (w *world) step() {
 	switch n := w.rand.IntN(100); {
 	case n < 8:
-		_ = w.sweep() // faults fail it
+		_ = w.sweep() // injected faults may make the sweep fail
 	case n == 8 && w.chance(3):
 		w.recover()
 	default:
@@ -291,7 +292,8 @@ func (w *world) commitOf(id metadata.PartitionID, next metadata.Pointer) metadat
 	}}}
 }
 
-// beginUpload appends, merges, expires or clears.
+// beginUpload begins a random change of a partition's archive: it appends, merges or expires
+// pieces, or clears the archive.
 func (w *world) beginUpload() {
 	id, _ := w.anyPartition()
 	old := w.pointer(id)
@@ -326,7 +328,8 @@ func (w *world) beginUpload() {
 	w.uploads = append(w.uploads, u)
 }
 
-// continueUpload prefers the newest upload, so that some take very long.
+// continueUpload advances one upload. It prefers the newest, so that some older uploads take very
+// long.
 func (w *world) continueUpload() {
 	if len(w.uploads) == 0 {
 		return
@@ -358,7 +361,7 @@ func (w *world) newPoint() *archive.Point {
 	}}
 }
 
-// beginCut begins a point, or lets a leader report to the one under way.
+// beginCut begins a backup, or lets a leader report to the backup that is under way.
 func (w *world) beginCut() {
 	if w.cut == nil {
 		w.cut = w.newPoint()
@@ -370,7 +373,8 @@ func (w *world) beginCut() {
 	w.report(w.cut)
 }
 
-// report adds cuts with the pointers of now, which are newer than those of the point's image.
+// report adds partitions to a backup with their current pointers, which may be newer than those in
+// the backup's metadata image.
 func (w *world) report(p *archive.Point) {
 	for _, id := range w.partitions(p.Image) {
 		_, cut := p.Cut(id)
@@ -479,7 +483,7 @@ func (w *world) damage() {
 	}
 }
 
-// restore begins or ends one.
+// restore begins a restore, or ends the one that is under way.
 func (w *world) restore() {
 	r := metadata.Restore{ID: "r", Phase: metadata.RestoreDone}
 	if last := metadata.RestoreOf(w.im); last != nil {
@@ -494,7 +498,7 @@ func (w *world) restore() {
 	w.must(w.apply(metadata.AlterRestore{Restore: r}))
 }
 
-// takeOver makes a new cluster of any point, with most of its topics.
+// takeOver restores a new cluster from a random backup, with most of the backup's topics.
 func (w *world) takeOver() {
 	p := w.anyPoint()
 	if p == nil {
@@ -551,7 +555,7 @@ func (w *world) recover() {
 	w.history = nil
 }
 
-// settle lets the late requests for points, and the late DELETEs, land.
+// settle makes the delayed PUTs of backups and the delayed DELETEs take effect.
 func (w *world) settle() {
 	for clear(w.unreadable); len(w.deposed)+len(w.lateDeletes) > 0; w.landDelete() {
 		w.landDeposed()

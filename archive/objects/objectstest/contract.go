@@ -20,7 +20,8 @@ func Content(seed byte, n int) []byte {
 	return b
 }
 
-// Contract checks what objects.Store promises, on an empty store. It lists many objects.
+// Contract tests that a store keeps the promises of objects.Store. The store must be empty. The
+// parameter many is the number of objects for the test of listings.
 func Contract(t *testing.T, s objects.Store, many int) {
 	t.Run("contents and ranges", func(t *testing.T) { contents(t, s) })
 	t.Run("failing bodies", func(t *testing.T) { failingBodies(t, s) })
@@ -86,7 +87,8 @@ func failingBodies(t *testing.T, s objects.Store) {
 func listAndDelete(t *testing.T, s objects.Store, many int) {
 	want, names := map[string]int64{}, []string{"topics/none.piece"}
 	for i := range many {
-		// In the order of names, t-1 stands between t and t/0.
+		// When names are sorted, t-1 comes between t and t/0, which can confuse a listing by
+		// directories.
 		name := fmt.Sprintf("topics/%s/%d/%d.catalog", []string{"t", "t-1", "u"}[i%3], i%7, i)
 		want[name], names = int64(i%5), append(names, name)
 		must(t, s.Put(t.Context(), name, objects.Bytes(make([]byte, i%5))))

@@ -11,22 +11,24 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// ErrAway is an error that may pass.
+// ErrAway is a temporary error, as from a store that cannot be reached.
 var ErrAway = errors.New("the store is away")
 
-// Request is what a rule knows of a request. Name is as stored; for Delete it is the first one.
+// Request describes a request to the rule of SetFaults. Name is the object's name as stored. For a
+// Delete it is the first of the names.
 type Request struct {
 	Op   objects.Op
 	Name string
 }
 
-// Fault is what happens to one request, in the order of the fields. The zero value is no fault.
+// Fault says what happens to one request. The fields apply in their order. The zero value is no
+// fault.
 type Fault struct {
 	Delay time.Duration   // the request waits this long
-	Hold  <-chan struct{} // and until this is closed
-	Late  bool            // it then takes effect even if its caller has given up
-	Err   error           // it fails without effect, as with ErrAway or objects.ErrDenied
-	Lose  bool            // it takes effect, and its answer is lost
+	Hold  <-chan struct{} // the request then waits until this channel is closed
+	Late  bool            // the request takes effect even if its caller has given up meanwhile
+	Err   error           // the request fails without effect, for example with ErrAway
+	Lose  bool            // the request takes effect, but the caller gets ErrLost
 }
 
 // Faults counts requests and applies a rule to them.
@@ -69,7 +71,9 @@ func (f *Faults) Bytes(op objects.Op) int64 {
 	return f.bytes[op]
 }
 
-// Do is for stores: it runs effect, which returns the bytes that it moved, as the rule says.
+// Do is called by a test store for each request. It applies the rule's fault, and runs effect
+// unless the fault prevents that. effect carries out the request, and returns the number of bytes
+// that it moved.
 func (f *Faults) Do(ctx context.Context, r Request, effect func() int64) error {
 	fault := f.arrive(r)
 	run := func(ctx context.Context) error {

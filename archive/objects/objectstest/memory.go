@@ -1,5 +1,6 @@
-// Package objectstest has a store in memory that counts, fails, hangs and answers late. Package
-// s3test serves the same faults over HTTP, for whole brokers.
+// Package objectstest has an object store in memory, for tests. It counts requests, and can make
+// them fail, hang or take effect late. Package s3test serves the same faults over HTTP, for tests
+// of whole brokers.
 package objectstest
 
 import (
@@ -29,10 +30,12 @@ func NewMemory() *Memory {
 	return m
 }
 
-// Backend is for another client of the same objects, such as one with keys or retries.
+// Backend returns the store's backend, so that a test can make another client for the same objects,
+// for example with encryption keys or retries.
 func (m *Memory) Backend() objects.Backend { return backend{m} }
 
-// Names returns the names as they are stored, in order. Like Raw and SetRaw, it is no request.
+// Names returns the names of all objects as they are stored, sorted. Like Raw and SetRaw, it is not
+// counted as a request and meets no fault.
 func (m *Memory) Names() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -89,7 +92,7 @@ func (b backend) Open(ctx context.Context, name string, offset, length int64) (i
 	return io.NopCloser(bytes.NewReader(content)), int64(len(content)), nil
 }
 
-// List answers in reverse order, since callers must not rely on one.
+// List returns the objects in reverse order, to catch callers that rely on a sorted listing.
 func (b backend) List(ctx context.Context, dir, _ string) (page []objects.Object, next string, err error) {
 	var found []objects.Object
 	err = b.m.Do(ctx, Request{Op: objects.List, Name: dir}, func() int64 {

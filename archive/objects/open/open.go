@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/internal/textfile"
 )
 
-// Store reads the files that the settings name, and makes no request. It fills in o.Keys and
-// o.Timeout. Close the client when it is no longer needed.
+// Store returns a client for the object store that c describes. It reads the key and certificate
+// files that c names, but makes no request. It sets o.Keys and o.Timeout from c. Close the client
+// when it is no longer needed.
 func Store(c config.Store, o objects.Options) (*objects.Client, error) {
 	at, err := config.ParseLocation(c.URL)
 	if err != nil {
@@ -42,8 +43,8 @@ func Store(c config.Store, o objects.Options) (*objects.Client, error) {
 	return objects.New(bucket, o), nil
 }
 
-// From opens another store for reading. settings are options such as karst.store.endpoint; those
-// that are not about a store are ignored.
+// From opens the object store at url for reading only. settings are broker options such as
+// karst.store.endpoint. Options that are not about a store are ignored.
 func From(url string, settings map[string]string) (*objects.Client, error) {
 	all := map[string]string{}
 	maps.Copy(all, settings)
@@ -55,7 +56,8 @@ func From(url string, settings map[string]string) (*objects.Client, error) {
 	return Store(c, objects.Options{ReadOnly: true})
 }
 
-// readKeys takes the keys themselves or the path of their file. No error repeats the value.
+// readKeys parses value as encryption keys, or as the path of a file with keys. Errors never quote
+// value, which may be secret.
 func readKeys(value string) (objects.Keys, error) {
 	if value == "" {
 		return nil, nil

@@ -15,9 +15,10 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// credentialChain finds credentials: in the settings, the variables and the shared file, and with
-// karst.store.credentials=role at a service. Unlike minio-go's chain, it says why it found none,
-// and never goes on anonymously.
+// credentialChain finds S3 credentials. It tries the broker's settings, the AWS_* environment
+// variables and the shared AWS credentials file. Only with karst.store.credentials=role does it
+// also ask a service for a role's credentials. Unlike minio-go's own chain, it says why it found
+// none, and never falls back to anonymous access.
 type credentialChain struct {
 	store     config.Store
 	region    string
@@ -29,7 +30,8 @@ func newCredentialChain(s config.Store, region string, transport func() http.Rou
 	return &credentialChain{store: s, region: region, transport: transport}
 }
 
-// roleTimeout bounds a request for credentials, which outlives the request that has caused it.
+// roleTimeout is the timeout for fetching a role's credentials. That fetch does not end with the
+// context of the store request that caused it.
 const roleTimeout = 5 * time.Second
 
 func (l *credentialChain) IsExpired() bool { return l.found == nil || l.found.IsExpired() }
@@ -54,7 +56,7 @@ func (l *credentialChain) RetrieveWithCredContext(*credentials.CredContext) (cre
 			return v, nil
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !l.store.Role {
-			// The parser's message may quote a line with a secret.
+			// Leave out the parser's error, which may quote a line with a secret.
 			return v, noCredentials("the shared AWS file cannot be read, or has no keys for the profile")
 		}
 	}
@@ -67,14 +69,16 @@ func (l *credentialChain) assumeRole(cc *credentials.CredContext) (credentials.V
 	switch {
 	case !l.store.Role:
 		return credentials.Value{}, noCredentials("there are none in the settings, AWS_* variables or the shared AWS file")
-	case ofInstance && strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true"): // minio-go ignores it
+	case ofInstance && strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true"):
+		// minio-go does not honour this variable itself
 		return credentials.Value{}, fmt.Errorf("%w: no credentials: there is no web identity or container role, "+
 			"and AWS_EC2_METADATA_DISABLED forbids asking for the instance's", objects.ErrRefused)
 	}
 	role := &credentials.IAM{Region: l.region}
 	v, err := role.RetrieveWithCredContext(cc)
 	if err != nil {
-		return v, fmt.Errorf("get the credentials of the role: %s", err) // not wrapped: it is no error of the store
+		// Not wrapped, so that the error is not mistaken for an answer of the object store.
+		return v, fmt.Errorf("get the credentials of the role: %s", err)
 	}
 	l.found = role
 	return v, nil
@@ -85,7 +89,8 @@ func noCredentials(reason string) error {
 		"or karst.store.credentials=role", objects.ErrRefused, reason)
 }
 
-// RoundTrip lets only role ask a service. A profile in the shared file can name one too.
+// RoundTrip refuses all requests to credential services unless karst.store.credentials is "role".
+// Without this guard, a profile in the shared AWS file could also cause such a request.
 func (l *credentialChain) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !l.store.Role {
 		return nil, errors.New("karst.store.credentials is static")

@@ -32,7 +32,8 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// Options configures a Bucket. What Store leaves open comes from the AWS_* variables.
+// Options configures a Bucket. Settings that are empty in Store are taken from the AWS_*
+// environment variables.
 type Options struct {
 	Store     config.Store
 	Location  config.Location
@@ -40,7 +41,7 @@ type Options struct {
 	Transport http.RoundTripper // nil: the network
 }
 
-// Bucket is a prefix in a bucket.
+// Bucket is the objects.Backend for one prefix in an S3 bucket.
 type Bucket struct {
 	name, prefix string // prefix is empty or ends in a slash
 	endpoint     *url.URL
@@ -51,7 +52,7 @@ type Bucket struct {
 	network      *http.Transport          // nil with Options.Transport
 }
 
-// New makes no request.
+// New returns the Bucket that the options describe. It makes no request.
 func New(o Options) (*Bucket, error) {
 	endpoint := cmp.Or(o.Store.Endpoint, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"),
 		"https://s3.amazonaws.com")
@@ -63,7 +64,8 @@ func New(o Options) (*Bucket, error) {
 	b.region = cmp.Or(o.Store.Region, s3utils.GetRegionFromURL(*u), os.Getenv("AWS_REGION"),
 		os.Getenv("AWS_DEFAULT_REGION"), "us-east-1")
 	if key, kms := strings.CutPrefix(o.Store.SSE, "aws:kms"); kms {
-		b.sse, _ = encrypt.NewSSEKMS(strings.TrimPrefix(key, ":"), nil) // fails only with a context
+		// fails only if given a KMS encryption context
+		b.sse, _ = encrypt.NewSSEKMS(strings.TrimPrefix(key, ":"), nil)
 	} else if o.Store.SSE != "" {
 		b.sse = encrypt.NewSSE()
 	}
@@ -78,7 +80,8 @@ func New(o Options) (*Bucket, error) {
 	return b, nil
 }
 
-// connect prepares the transport. The system's authorities are slow to load, so that waits.
+// connect prepares the HTTP transport. The system's certificate authorities are slow to load, so
+// they are loaded only at the first request.
 func (b *Bucket) connect(ca []byte) {
 	b.network = &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
@@ -92,7 +95,7 @@ func (b *Bucket) connect(ca []byte) {
 	}
 	b.transport = sync.OnceValue(func() http.RoundTripper {
 		if ca != nil {
-			roots, _ := x509.SystemCertPool() // without one, ca stands alone
+			roots, _ := x509.SystemCertPool() // if the system has no pool, only ca is trusted
 			roots = cmp.Or(roots, x509.NewCertPool())
 			roots.AppendCertsFromPEM(ca)
 			b.network.TLSClientConfig.RootCAs = roots
@@ -108,8 +111,9 @@ func (b *Bucket) CloseIdleConnections() {
 	}
 }
 
-// core returns a client for one request. It is a small struct over the shared transport and
-// credentials, and the only way to give a page of a listing a context.
+// core returns a minio-go client for one request. Such a client is cheap, because the transport and
+// the credentials are shared. minio-go's call for one page of a listing takes no context, so ctx is
+// passed through the client's transport.
 func (b *Bucket) core(ctx context.Context) (*minio.Core, error) {
 	c, err := minio.NewCore(b.endpoint.Host, &minio.Options{
 		Creds: b.credentials, Secure: b.endpoint.Scheme == "https", Region: b.region, MaxRetries: 1,
@@ -118,7 +122,8 @@ func (b *Bucket) core(ctx context.Context) (*minio.Core, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", objects.ErrRefused, err)
 	}
-	c.SetS3EnableDualstack(false) // private endpoints and firewalls know the plain names
+	// private endpoints and firewalls know only the host names without "dualstack"
+	c.SetS3EnableDualstack(false)
 	return c, nil
 }
 
@@ -187,7 +192,9 @@ func (b *Bucket) List(ctx context.Context, dir, token string) (page []objects.Ob
 	if err != nil {
 		return nil, "", b.explain(err)
 	}
-	if result.Name == "" { // any XML decodes, and a web page must not pass for an empty bucket
+	if result.Name == "" {
+		// Any XML decodes without an error, and a web page must not be mistaken for an empty
+		// bucket.
 		return nil, "", fmt.Errorf("%s does not answer as an S3 server does", b.endpoint.Host)
 	}
 	for _, o := range result.Contents {
@@ -217,7 +224,7 @@ func (b *Bucket) Delete(ctx context.Context, names []string) error {
 	if err != nil {
 		return b.explain(err)
 	}
-	for r := range results { // to the end: minio-go may yield again after a break
+	for r := range results { // Read all results, even after an error: minio-go may yield again after a break.
 		if err == nil && minio.ToErrorResponse(r.Err).Code != minio.NoSuchKey {
 			err = b.explain(r.Err)
 		}
@@ -225,7 +232,8 @@ func (b *Bucket) Delete(ctx context.Context, names []string) error {
 	return cmp.Or(err, ctx.Err())
 }
 
-// explain gives an error its kind, and names the setting that mends it.
+// explain translates an error from minio-go into one of the errors of package objects, where one
+// fits. Its message names the setting that mends the problem.
 func (b *Bucket) explain(err error) error {
 	if failure, ok := errors.AsType[*url.Error](err); ok {
 		if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
@@ -241,12 +249,13 @@ func (b *Bucket) explain(err error) error {
 		return fmt.Errorf("%w: %s", objects.ErrRefused, fmt.Sprintf(format, args...))
 	}
 	if e.StatusCode == http.StatusForbidden || e.Code == "ExpiredToken" {
-		b.credentials.Expire() // the file may have newer ones
+		b.credentials.Expire() // the credentials file may have newer credentials by now
 	}
 	said := e.Code + ": " + strings.Join(strings.Fields(e.Message), " ")
 	switch {
 	case e.StatusCode == http.StatusNotFound && e.XMLName.Local == "":
-		// A proxy without a server behind it says that of every object.
+		// A proxy whose backend is gone answers 404 for every object, which must not count as a
+		// missing object.
 		return fmt.Errorf("%s answers 404, but not as an S3 server does", b.endpoint.Host)
 	case e.Code == minio.NoSuchKey:
 		return objects.ErrNotFound

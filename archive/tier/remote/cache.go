@@ -10,42 +10,48 @@ import (
 )
 
 const (
-	// pinTime is how long a span waits for its reader. Without that, a crowd of readers would push
-	// out each other's spans before any was read.
+	// pinTime is how long a loaded span is protected from eviction while it waits for its reader.
+	// Without that, many concurrent readers would evict each other's spans before any was read.
 	pinTime = 10 * time.Second
-	// shortPinTime is how much of pinTime is left for a reader that has had a part, or is probably
-	// gone.
+	// shortPinTime replaces pinTime once a reader has read a part of the span, or has probably gone
+	// away.
 	shortPinTime = 2 * time.Second
-	// idleTime is how long an entry stays unused when no other needs its room.
+	// idleTime is how long an unused entry stays in the cache if no other entry needs its memory.
 	idleTime = 30 * time.Second
 	// entryBytes is added to each entry's size for its bookkeeping.
 	entryBytes = 4 << 10
 )
 
-// entry is something in the cache, from the start of its load.
+// entry is the cache's bookkeeping for a span, a catalog or an index. It exists from the start of
+// the load.
 type entry struct {
 	ended   context.Context // done when the load has ended, or the entry was dropped
 	finish  context.CancelFunc
-	err     error  // of the load
-	drop    func() // removes it from its owner, and from its shelf
+	err     error  // the error of the load
+	drop    func() // removes the entry from the cache and from the Reader's maps
 	dropped bool
 
-	bytes       int64         // what its shelf counts
-	lruElement  *list.Element // nil until it is loaded; it cannot be evicted before
+	bytes       int64         // the size that the cache counts for the entry
+	lruElement  *list.Element // nil until the entry is loaded; only then can it be evicted
 	used        time.Time
-	pinnedUntil time.Time // it is not evicted before
-	pinLimit    time.Time // of pinnedUntil
+	pinnedUntil time.Time // the entry is not evicted before this time
+	pinLimit    time.Time // the latest time to which pinnedUntil may be moved
 }
 
-// cache bounds the bytes of some entries, loads in flight included. An entry that is larger than
-// the shelf gets it alone. All methods but admit need mu held.
+// cache is an LRU cache with a limit in bytes.
+//
+// A load reserves its bytes before it reads from the object store, so the limit also covers the
+// loads in flight, however many readers there are. Unlike in a plain LRU cache, a loaded entry can
+// be pinned for a short time, and a load that finds only pinned entries waits. So under pressure
+// readers take turns, and do not evict each other's data unread. An entry that is larger than the
+// whole cache is admitted once the cache is empty. All methods but reserve need mu held.
 type cache struct {
 	mu          *sync.Mutex
 	account     memory.Account
 	size, used  int64
 	loaded      list.List     // of *entry, the least recently used first
-	firstWaiter chan struct{} // held by the first load that waits for room
-	freed       chan struct{} // wakes that load
+	firstWaiter chan struct{} // a lock, held by the load that is first in line for memory
+	freed       chan struct{} // wakes that load when memory may have become free
 }
 
 func newCache(mu *sync.Mutex, pool *memory.Pool, size int64) *cache {
@@ -55,7 +61,8 @@ func newCache(mu *sync.Mutex, pool *memory.Pool, size int64) *cache {
 	}
 }
 
-// reserve waits until n bytes are counted for e. Loads get room in the order of their calls.
+// reserve waits until the cache has room for n bytes, and reserves them for e. Loads get room in
+// the order of their calls.
 func (c *cache) reserve(ctx context.Context, e *entry, n int64) error {
 	select {
 	case c.firstWaiter <- struct{}{}:
@@ -79,7 +86,8 @@ func (c *cache) reserve(ctx context.Context, e *entry, n int64) error {
 	}
 }
 
-// tryReserve evicts entries and counts n bytes for e. If that is not possible yet, it says when to retry.
+// tryReserve evicts entries as needed, reserves n bytes for e, and returns 0. If too much is pinned
+// or still loading, it returns how long to wait before the next try.
 func (c *cache) tryReserve(e *entry, n int64) (wait time.Duration) {
 	now, wait := time.Now(), pinTime
 	for at := c.loaded.Front(); c.used > 0 && c.used+n+entryBytes > c.size; {
@@ -98,7 +106,8 @@ func (c *cache) tryReserve(e *entry, n int64) (wait time.Duration) {
 	return 0
 }
 
-// hasSpare reports whether n more bytes leave half of the shelf to loads that a reader waits for.
+// hasSpare reports whether read-ahead may take n more bytes. Half of the cache must remain free or
+// evictable, for the loads that readers wait for.
 func (c *cache) hasSpare(n int64) bool {
 	now, needed := time.Now(), c.used+n
 	for at := c.loaded.Front(); at != nil && needed > c.size/2; at = at.Next() {
@@ -115,7 +124,8 @@ func (c *cache) resize(e *entry, n int64) {
 	e.bytes = n
 }
 
-// markLoaded ends the load of e, which has n bytes now and is kept for a time.
+// markLoaded ends the load of e and wakes its readers. n is the entry's final size, and pinned is
+// how long it is protected from eviction.
 func (c *cache) markLoaded(e *entry, n int64, pinned time.Duration) {
 	c.resize(e, n+entryBytes)
 	e.lruElement, e.used = c.loaded.PushBack(e), time.Now()
@@ -124,7 +134,8 @@ func (c *cache) markLoaded(e *entry, n int64, pinned time.Duration) {
 	e.finish()
 }
 
-// pin changes how long e is kept. Once that time has passed, it is never kept again.
+// pin protects e from eviction until the given time, but not beyond the limit that markLoaded has
+// set. The zero time unpins the entry for good.
 func (c *cache) pin(e *entry, until time.Time) {
 	if until.After(e.pinLimit) {
 		until = e.pinLimit
@@ -143,7 +154,7 @@ func (c *cache) touch(e *entry) {
 	}
 }
 
-// remove reports false if e was removed before.
+// remove takes e out of the cache and frees its bytes. It returns false if e was removed before.
 func (c *cache) remove(e *entry) bool {
 	if e.dropped {
 		return false

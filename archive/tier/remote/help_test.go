@@ -24,7 +24,7 @@ type rig struct {
 	*Reader
 	t      testing.TB
 	store  objects.Store
-	faults *objectstest.Memory // nil if the store is another
+	faults *objectstest.Memory // nil if the test uses another kind of store
 	budget *memory.Budget
 
 	guard    sync.Mutex
@@ -139,7 +139,7 @@ func (p *part) commit(stable int64) {
 	p.pointers[p.id] = pointer
 }
 
-// request is a consumer's read of a log that has nothing local.
+// request returns a consumer's read of a partition whose records are all in the object store.
 func (p *part) request(from int64, maxBytes int) replica.RemoteRead {
 	return replica.RemoteRead{
 		ReadOptions: commitlog.ReadOptions{From: from, Before: math.MaxInt64, MaxBytes: maxBytes, WholeFirst: true},

@@ -15,28 +15,31 @@ import (
 )
 
 const (
-	// errorInterval is the least time from the start of a load to its error. Clients retry at once,
-	// and an error also ends the wait of the fetch's other partitions.
+	// errorInterval is the least time between the start of a load and the report of its error. The
+	// delay keeps clients from retrying in a tight loop. Each error also makes the fetch return
+	// early for all its other partitions.
 	errorInterval = time.Second
 	warnInterval  = time.Minute
-	txnBytes      = 24 // of a files.AbortedTxn
+	txnBytes      = 24 // the size of a files.AbortedTxn in memory
 )
 
-// errSuperseded ends a load that is not needed. Its readers, if it has any, ask again.
+// errSuperseded ends a load that is no longer needed, or a read-ahead for which the cache has no
+// room. Readers that wait for the load repeat their read.
 var errSuperseded = errors.New("the load is not needed")
 
 func errGap(end, localStart int64) error {
 	return fmt.Errorf("the archive ends at offset %d, below the first local offset %d", end, localStart)
 }
 
-// loaded is the outcome of a load; see span.
+// loaded is the result of a load. Its fields become those of the span.
 type loaded struct {
 	batches []byte
 	aborted []files.AbortedTxn
 	through int64
 }
 
-// load ends a span, which was started for the offset from.
+// load reads a span's batches from the object store, and wakes the readers that wait for them. The
+// span was started for the offset from.
 func (r *Reader) load(ctx context.Context, s *span, from int64) {
 	if s.ended.Err() != nil {
 		return
@@ -54,7 +57,9 @@ func (r *Reader) load(ctx context.Context, s *span, from int64) {
 	case s.dropped:
 	case err == nil:
 		pinned := pinTime
-		if time.Since(s.used) > pinTime { // a fetch that still waits comes at once
+		if time.Since(s.used) > pinTime {
+			// Nobody has asked for the span for long. A fetch that still waits for it will read it
+			// at once.
 			pinned = shortPinTime
 		}
 		s.batches, s.aborted, s.through = &got.batches, got.aborted, got.through
@@ -66,10 +71,13 @@ func (r *Reader) load(ctx context.Context, s *span, from int64) {
 	}
 }
 
-// failLocked gives a span's error to its next reader, after a delay.
+// failLocked records that a span's load has failed. After the delay, the span's next reader gets
+// the error.
 func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 	r.metrics.failures.Inc()
-	if r.o.Failures != nil { // a read of other offsets proves nothing, so only the expiry ends it
+	if r.o.Failures != nil {
+		// A successful read of other offsets does not show that these are readable again, so the
+		// reported failure ends only by its Expiry.
 		r.o.Failures.Report(failing.Work{
 			Part: failing.ArchiveReads, Topic: r.o.Topic(s.id.Topic), Partition: s.id.Partition,
 			Grace: failing.Failover, Expiry: failing.Recent,
@@ -136,8 +144,9 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 	return got, err
 }
 
-// plan chooses a span's blocks and places it. A small piece counts as one block and is read whole,
-// so it needs no request for its index, and read-ahead goes on to the next piece at once.
+// plan chooses which blocks of a piece a span loads, and sets the span's range. A small piece is
+// treated as one block and read whole. That saves the request for its index, and lets read-ahead go
+// on to the next piece at once.
 func (r *Reader) plan(ctx context.Context, s *span, piece archive.Piece, from int64,
 ) (blocks []archive.Block, whole bool, err error) {
 	r.mu.Lock()
@@ -161,7 +170,8 @@ func (r *Reader) plan(ctx context.Context, s *span, piece archive.Piece, from in
 	return blocks, whole, nil
 }
 
-// reserveMemory waits for room if a reader wants the span. Read-ahead takes only what is spare.
+// reserveMemory reserves room in the cache for a span. If a reader waits for the span, it waits for
+// room. A read-ahead takes only spare room, and is given up if there is none.
 func (r *Reader) reserveMemory(ctx context.Context, s *span, size int64) error {
 	r.mu.Lock()
 	wanted := s.wanted

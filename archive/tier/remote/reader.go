@@ -1,9 +1,11 @@
 // Package remote serves archived records to a broker's readers, through one cache in memory.
 //
-// A read never waits. It finds a span, a run of a partition's batches that was loaded by one range
-// request, or it starts a load and says when to come back. A span has all that a reader needs, its
-// aborted transactions included. Only loads use catalogs and indexes, so a reader makes progress
-// even if the cache holds nothing but its span, and however often the pointer changes.
+// A read never waits for the object store, so a slow store does not delay the local partitions of
+// the same fetch. The cache holds spans: runs of a partition's batches, each loaded by one range
+// request. A read either finds its span, or starts a load and tells the caller when to try again. A
+// span has all that a reader needs, including its aborted transactions. Only loads use catalogs and
+// indexes. So a reader makes progress even if the cache holds nothing but its span, and however
+// often the partition gets a new catalog.
 package remote
 
 import (
@@ -32,25 +34,30 @@ import (
 )
 
 const (
-	// Loads and searches together fit into the store's slots for reads.
+	// Together, the workers for loads and for timestamp searches do not exceed the number of reads
+	// that the store's client runs at once.
 	loadWorkers, searchWorkers = 48, 16
-	maxLoads, maxSearches      = 4096, 1 << 16 // that wait for a worker
+	maxLoads, maxSearches      = 4096, 1 << 16 // how many of each may be queued
 
-	// smallBytes of records are served even while unread responses fill their pool.
+	// smallBytes is how much a read may still return while the broker's memory for unsent responses
+	// is used up.
 	smallBytes = 32 << 10
-	// pauseTime is how long a reader waits when there is no load that it could wait for.
+	// pauseTime is how long a reader waits before it tries again, if the queue of loads is full or
+	// memory is short.
 	pauseTime = 50 * time.Millisecond
 )
 
 // Options configures a Reader.
 type Options struct {
 	Store objects.Store
-	// Pointer returns a partition's pointer. It must be at least as new as the one that its log has.
+	// Pointer returns a partition's archive pointer from the metadata. The result must be at least
+	// as new as the pointer that the partition's log has applied.
 	Pointer  func(metadata.PartitionID) metadata.Pointer
-	Memory   *memory.Budget // with a StoreCache
+	Memory   *memory.Budget // its StoreCache must be set
 	Logger   *slog.Logger
 	Failures *failing.Tracker
-	// Topic names a topic in a failure. It must not block, and may be nil without Failures.
+	// Topic returns a topic's name, for reports of failures. It must not block. It may be nil if
+	// Failures is nil.
 	Topic    func(uuid.UUID) string
 	Registry prometheus.Registerer // nil: metrics are not registered
 }
@@ -63,13 +70,13 @@ type Reader struct {
 	tasks           *tasks.Group
 	loads, searches *workers
 
-	mu     sync.Mutex // guards what follows, and the entries
+	mu     sync.Mutex // guards the fields below, both caches and their entries
 	spans  map[replica.RemoteLog]spanList
 	tables map[tableKey]*table
-	// blocks has the spans, and listings the catalogs and indexes. They are apart so that a crowd of
-	// readers does not push out what each of its loads needs.
+	// spanCache holds the batches, and tableCache the catalogs and indexes. They are separate so
+	// that the batches of many readers do not evict the catalogs and indexes that every load needs.
 	spanCache, tableCache *cache
-	expiry                *time.Timer // nil while both are empty
+	expiry                *time.Timer // drops idle entries; nil while both caches are empty
 	pause                 context.Context
 	warned                time.Time
 }
@@ -98,7 +105,8 @@ func (r *Reader) Run(ctx context.Context) error {
 	return err
 }
 
-// SetRate sets remote.log.manager.fetch.max.bytes.per.second, which limits what readers load.
+// SetRate applies remote.log.manager.fetch.max.bytes.per.second, which limits how fast batches are
+// loaded for readers.
 func (r *Reader) SetRate(bytesPerSecond int64) { r.rate.SetRate(float64(bytesPerSecond)) }
 
 // Read implements replica.Remote.
@@ -133,13 +141,17 @@ func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.Remot
 	return res, nil
 }
 
-// find returns the loaded span that has q.From, or what to wait for, or why its load has failed.
+// find returns one of three things: the loaded span that has the offset q.From, a context that is
+// done when the caller should try again, or the error of the span's load. It starts the load if
+// necessary.
 func (r *Reader) find(id replica.RemoteLog, q replica.RemoteRead) (*span, context.Context, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.spans[id].at(q.From)
 	if s != nil && s.batches != nil && q.Committed && s.through < q.LocalStart {
-		r.dropLocked(s) // the abort markers that it left to the log have left the log
+		// The span knows the aborted transactions only below s.through, and relied on the local log
+		// for later ones. The local log no longer reaches back that far, so load the span again.
+		r.dropLocked(s)
 		s = nil
 	}
 	if s == nil {
@@ -150,7 +162,9 @@ func (r *Reader) find(id replica.RemoteLog, q replica.RemoteRead) (*span, contex
 	s.wanted, s.used = true, time.Now()
 	switch {
 	case s.err != nil:
-		r.dropLocked(s) // so each error takes another load, and errorInterval
+		// The next read starts a new load, so a reader gets at most one error in each
+		// errorInterval.
+		r.dropLocked(s)
 		return nil, nil, s.err
 	case s.batches == nil:
 		r.metrics.misses.Inc()
@@ -160,7 +174,8 @@ func (r *Reader) find(id replica.RemoteLog, q replica.RemoteRead) (*span, contex
 	return s, nil, nil
 }
 
-// serve cuts whole batches out of a loaded span. last reports that none is left after them.
+// serve returns the whole batches of a loaded span that a read asks for. last reports that the span
+// has no batches after them.
 func (s *span) serve(o commitlog.ReadOptions) (res replica.RemoteResult, last bool, err error) {
 	all, err := stored.From(*s.batches, o.From)
 	if err != nil || len(all) == 0 {
@@ -180,7 +195,7 @@ func (s *span) serve(o commitlog.ReadOptions) (res replica.RemoteResult, last bo
 	switch {
 	case n > cap(*s.batches)/4:
 		res.Slice = commitlog.MemorySlice(s.batches, len(*s.batches)-len(all), n)
-	case n > 0: // a small response must not hold the whole span
+	case n > 0: // Copy a small response, so that it does not keep the whole span in memory.
 		res.Slice = commitlog.MemorySlice(new(bytes.Clone(all[:n])), 0, n)
 	}
 	return res, n == len(all), nil
@@ -219,8 +234,8 @@ func (r *Reader) Newer(ctx context.Context, id metadata.PartitionID, than metada
 	return found, err
 }
 
-// Batches implements replica.Remote. It bypasses the cache and the rate limit: a partition has no
-// leader until it returns.
+// Batches implements replica.Remote. It bypasses the cache and the rate limit, because the new
+// leader that calls it serves no clients until it returns.
 func (r *Reader) Batches(ctx context.Context, id metadata.PartitionID, at metadata.Pointer, from int64,
 	f func([]byte) error,
 ) error {

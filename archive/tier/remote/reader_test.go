@@ -179,7 +179,7 @@ func TestReadAheadHidesTheStoresLatency(t *testing.T) {
 				p.faults.SetFault(objectstest.Fault{Delay: 30 * time.Millisecond})
 				q := p.request(0, 1<<20)
 				q.LocalStart = 200
-				for q.From < 200 { // it has sped up by then
+				for q.From < 200 { // read-ahead has reached its full window by then
 					res, err := p.await(q)
 					p.must(err)
 					q.From = res.End
@@ -269,7 +269,7 @@ func TestAMissingPieceIsLookedForInTheCurrentCatalog(t *testing.T) {
 		p := newRig(t, 1<<20).part(0, 0).fill(3, 2, 10)
 		_, err := p.await(p.request(0, 1))
 		p.must(err)
-		for _, piece := range p.catalog.Pieces { // merged, and swept
+		for _, piece := range p.catalog.Pieces { // as if the pieces were merged and then deleted
 			p.faults.SetRaw(p.key(piece), nil)
 		}
 		p.catalog.Pieces = nil

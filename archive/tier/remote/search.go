@@ -16,7 +16,8 @@ func (r *Reader) Queue(search func()) bool {
 	return r.searches.add(func(context.Context) { search() })
 }
 
-// OffsetForTime implements replica.Remote. A time after all archived records needs no request.
+// OffsetForTime implements replica.Remote. If ts is later than all archived records, it makes no
+// request to the object store.
 func (r *Reader) OffsetForTime(ctx context.Context, q replica.RemoteRange, ts int64,
 ) (at commitlog.TimeOffset, found bool, err error) {
 	err = r.search(ctx, q, ts, func(c *archive.Catalog) error {
@@ -60,7 +61,8 @@ func (r *Reader) firstRecord(ctx context.Context, q replica.RemoteRange, block a
 	return at, found, err
 }
 
-// MaxTimestamp implements replica.Remote. It reads a piece only if the log starts inside it.
+// MaxTimestamp implements replica.Remote. The catalog has each piece's largest timestamp, so a
+// piece is read only if the log start offset lies inside it.
 func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor int64) (int64, error) {
 	err := r.search(ctx, q, floor+1, func(c *archive.Catalog) error {
 		pieces := c.Pieces[c.Find(q.Start):]
@@ -91,7 +93,8 @@ func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor 
 	return floor, err
 }
 
-// search runs f on the catalog, unless the pointer shows that all timestamps are below ts.
+// search calls f with the partition's catalog, and again with a newer catalog if the cached one was
+// stale. It does not call f if the metadata shows that all archived timestamps are below ts.
 func (r *Reader) search(ctx context.Context, q replica.RemoteRange, ts int64, f func(*archive.Catalog) error) error {
 	switch p := r.o.Pointer(q.PartitionID); {
 	case p.Exists() && p.End < q.LocalStart:
@@ -110,7 +113,8 @@ func (r *Reader) search(ctx context.Context, q replica.RemoteRange, ts int64, f 
 	}
 }
 
-// walk passes a block's batches from q.Start on to f. It waits for their load.
+// walk calls f for each batch of a block, from offset q.Start on. Unlike Read, it waits for the
+// batches to be loaded.
 func (r *Reader) walk(ctx context.Context, q replica.RemoteRange, block archive.Block, f func(batch.Batch) error,
 ) error {
 	read := replica.RemoteRead{LocalStart: q.LocalStart}

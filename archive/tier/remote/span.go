@@ -12,24 +12,29 @@ import (
 )
 
 const (
-	// aheadBytes is the most that is loaded ahead of a reader, in requests of up to rangeBytes.
+	// aheadBytes is the most that is read ahead for one reader, in requests of up to rangeBytes
+	// each.
 	aheadBytes, rangeBytes = 8 << 20, 2 << 20
-	// leastAheadBytes is what a span counts for in aheadBytes. It bounds the requests for small
-	// pieces.
+	// leastAheadBytes is the least that one span counts towards aheadBytes. That bounds the number
+	// of read-ahead requests when pieces are small.
 	leastAheadBytes = 512 << 10
 )
 
-// span answers the reads at the offsets [from, end) of a partition. It begins as a load for one
-// offset, and is placed once its blocks are known. It ends with batches or with err, and only its
-// entry and wanted change afterwards.
+// span is a cached run of a partition's batches, which serves reads at the offsets [from, end).
+//
+// A read cannot wait for the catalog and the index, which say where blocks begin. So a span starts
+// out covering only the one offset that was asked for, and its load widens it with setRange once
+// the blocks are known. A partition's spans never overlap, so readers at nearby offsets share one
+// load. The load ends by setting either batches or err. After that only the embedded entry and
+// wanted change, so readers use the batches without a lock.
 type span struct {
 	entry
 	id           replica.RemoteLog
 	from, end    int64
-	plannedBytes int64 // the bytes of its blocks, at least 1; 0: not placed yet
+	plannedBytes int64 // the size of the blocks to load, at least 1; 0 until setRange is called
 
-	localStart int64 // of the log whose reader caused the load
-	window     int64 // bytes to read ahead, this span included; 0: it is no read-ahead
+	localStart int64 // the first local offset of the log when the load was started
+	window     int64 // bytes to read ahead, this span included; 0 if the span is no read-ahead
 	wanted     bool  // a reader has asked for it
 
 	batches *[]byte // may reach beyond [from, end); empty if compaction has left none
@@ -40,7 +45,7 @@ type span struct {
 // spanList is a partition's spans, in order and without overlap.
 type spanList []*span
 
-// after returns the number of the first span that ends above offset.
+// after returns the index of the first span that ends above offset.
 func (l spanList) after(offset int64) int {
 	return sort.Search(len(l), func(i int) bool { return l[i].end > offset })
 }
@@ -52,7 +57,8 @@ func (l spanList) at(offset int64) *span {
 	return nil
 }
 
-// startLocked queues the load of an offset that no span has. It returns nil if the queue is full.
+// startLocked queues the load of a new span, whose offset no other span covers. It returns nil if
+// the queue is full.
 func (r *Reader) startLocked(s *span) *span {
 	from := s.from
 	s.end = from + 1
@@ -64,7 +70,8 @@ func (r *Reader) startLocked(s *span) *span {
 	return s
 }
 
-// dropLocked forgets a span, and has its readers ask again.
+// dropLocked removes a span from the cache. Readers that wait for it are woken, and repeat their
+// read.
 func (r *Reader) dropLocked(s *span) {
 	if !r.spanCache.remove(&s.entry) {
 		return
@@ -75,9 +82,10 @@ func (r *Reader) dropLocked(s *span) {
 	}
 }
 
-// setRange widens a span to the blocks that it will load, and returns those that no later span has, or
-// at least the first. Loads for single offsets in them are dropped, so their readers come to this
-// one.
+// setRange widens a span from its single offset to the blocks that it will load. It returns those
+// blocks, without the ones that a later span already covers, but always with the first. Other spans
+// in the range that still cover only a single offset are dropped, so that their readers use this
+// span. setRange returns nil if s itself has been dropped.
 func (r *Reader) setRange(s *span, blocks []archive.Block) []archive.Block {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -113,8 +121,9 @@ func (r *Reader) setRange(s *span, blocks []archive.Block) []archive.Block {
 	return blocks
 }
 
-// readAheadLocked follows a reader that has had all of a span. The first time it loads one more
-// span, since many readers want only a few records.
+// readAheadLocked starts read-ahead for a reader that has reached the end of a span. The first time
+// it loads only one more span, because many readers want just a few records. After that it loads up
+// to aheadBytes.
 func (r *Reader) readAheadLocked(had *span, next, localStart int64) {
 	window := int64(rangeBytes)
 	if had.window > 0 {
@@ -123,8 +132,9 @@ func (r *Reader) readAheadLocked(had *span, next, localStart int64) {
 	r.fillWindowLocked(had.id, next, localStart, window)
 }
 
-// fillWindowLocked starts the first load that is missing within window bytes from an offset. That
-// load starts the next one when it is placed.
+// fillWindowLocked starts the first load that is missing in a read-ahead window. The window begins
+// at the offset from, and its size is in bytes. That load starts the next one as soon as its own
+// range is known.
 func (r *Reader) fillWindowLocked(id replica.RemoteLog, from, localStart, window int64) {
 	for window >= rangeBytes && from < localStart {
 		s := r.spans[id].at(from)
@@ -142,7 +152,8 @@ func (r *Reader) fillWindowLocked(id replica.RemoteLog, from, localStart, window
 	}
 }
 
-// overlapping appends the transactions that may have records in [from, end).
+// overlapping appends to the slice to those aborted transactions that may have records in [from,
+// end).
 func overlapping(to, aborted []files.AbortedTxn, from, end int64) []files.AbortedTxn {
 	for _, t := range aborted {
 		if t.First < end && t.Last >= from {
@@ -152,7 +163,8 @@ func overlapping(to, aborted []files.AbortedTxn, from, end int64) []files.Aborte
 	return to
 }
 
-// beginLocked makes an entry ready for its load, and sees to it that it expires.
+// beginLocked initializes a cache entry before its load, and starts the timer that drops idle
+// entries if it is not running.
 func (r *Reader) beginLocked(e *entry, drop func()) {
 	e.ended, e.finish = context.WithCancel(context.Background())
 	e.drop, e.used = drop, time.Now()
@@ -161,7 +173,7 @@ func (r *Reader) beginLocked(e *entry, drop func()) {
 	}
 }
 
-// expire drops what nobody has used for idleTime.
+// expire drops the cache entries that nobody has used for idleTime.
 func (r *Reader) expire() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -10,27 +10,30 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 )
 
-// decodedRatio is about the most memory that a catalog or an index takes, per byte of its object.
+// decodedRatio estimates how much larger a decoded catalog or index is in memory than in the object
+// store, at most.
 const decodedRatio = 4
 
 var errNoPointer = errors.New("the cluster's metadata names no catalog for the partition")
 
-// tableKey names a piece's index, or with the zero name a partition's catalog.
+// tableKey identifies the index of a piece in the cache. With a zero piece, it identifies the
+// partition's catalog.
 type tableKey struct {
 	id    replica.RemoteLog
 	piece metadata.ObjectName
 }
 
-// table is a catalog or an index.
+// table is a cached lookup table: either a partition's catalog or a piece's index.
 type table struct {
 	entry
-	pointer metadata.Pointer // of a catalog
+	pointer metadata.Pointer // the pointer for which the catalog was read; zero for an index
 	catalog *archive.Catalog
 	index   *archive.Index
 }
 
-// catalog returns a catalog that reaches localStart, if any does. The pointer of a busy partition
-// changes every second, so a cached one serves for as long as it can. old reports such a one.
+// catalog returns a partition's catalog for reading offsets below localStart. A busy partition gets
+// a new catalog every second, so an older cached catalog is used for as long as it reaches
+// localStart. old reports that the result is such an older catalog.
 func (r *Reader) catalog(ctx context.Context, id replica.RemoteLog, localStart int64,
 ) (c *archive.Catalog, old bool, err error) {
 	pointer := r.o.Pointer(id.PartitionID)
@@ -55,8 +58,9 @@ func (r *Reader) catalog(ctx context.Context, id replica.RemoteLog, localStart i
 	return l.catalog, l.pointer.Catalog != pointer.Catalog, nil
 }
 
-// dropStaleCatalog forgets a partition's catalog if an object is missing, which a merge may have replaced.
-// It reports whether the current pointer is worth another attempt.
+// dropStaleCatalog handles a read that has used an old cached catalog and found an object missing.
+// A merge may have replaced that object. It then drops the catalog from the cache and returns true,
+// and the caller tries again with the current catalog.
 func (r *Reader) dropStaleCatalog(id replica.RemoteLog, old bool, err error) bool {
 	if !old || !errors.Is(err, objects.ErrNotFound) {
 		return false
@@ -83,7 +87,7 @@ func (r *Reader) index(ctx context.Context, id replica.RemoteLog, piece archive.
 	return l.index, nil
 }
 
-// tableLoad says how to get a listing that the cache lacks.
+// tableLoad says how to load a catalog or an index that is not in the cache.
 type tableLoad struct {
 	objectBytes int64
 	pointer     metadata.Pointer
@@ -91,8 +95,8 @@ type tableLoad struct {
 	read        func(context.Context, *table) error
 }
 
-// list returns a listing from the cache, or waits for its load. The load has a goroutine of its
-// own, because others may wait for it after this caller's deadline.
+// getTable returns a catalog or an index from the cache, or waits for its load. The load runs in a
+// goroutine of its own, because other callers may still wait for it after this caller's deadline.
 func (r *Reader) getTable(ctx context.Context, key tableKey, how tableLoad) (*table, error) {
 	for {
 		r.mu.Lock()

@@ -23,7 +23,7 @@ func newWorkers(group *tasks.Group, limit, maxQueued int) *workers {
 	return &workers{tasks: group, limit: limit, maxQueued: maxQueued}
 }
 
-// add reports false if the queue is full or the group has ended.
+// add runs or queues a job. It returns false if the queue is full or the task group has ended.
 func (w *workers) add(job func(context.Context)) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -46,7 +46,8 @@ func (w *workers) add(job func(context.Context)) bool {
 	return true
 }
 
-// next returns nil if the worker must end.
+// next takes the next job from the queue. If the queue is empty it returns nil, and the calling
+// worker must end.
 func (w *workers) next() func(context.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -13,14 +13,21 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// commitInterval keeps uploads from filling the metadata log, however many partitions there are.
+// commitInterval is the least pause between two commits of archive pointers. It keeps uploads from
+// flooding the metadata log, however many partitions there are.
 const commitInterval = time.Second
 
-// errSuperseded ends a job that was overtaken. That is no failure: the next one starts from the new
-// state.
+// errSuperseded ends a job whose partition has changed while the job ran. It does not count as a
+// failure: the next job starts from the new state.
 var errSuperseded = errors.New("the partition's leader, pointer or log changed during the upload")
 
-// committer proposes the pointers of all jobs in one command.
+// committer commits the new archive pointers of all jobs to the metadata log.
+//
+// An upload counts only once its pointer is committed. Each entry names the leader epoch and the
+// pointer that it replaces, and the metadata log refuses it if either has changed. That fences a
+// deposed leader without conditional writes, which some object stores ignore: its objects are only
+// garbage. The committer collects the entries of many jobs into one command, and reads the store's
+// owner object once for all of them.
 type committer struct {
 	o         *Options
 	queue     chan commit
@@ -30,13 +37,16 @@ type committer struct {
 type commit struct {
 	metadata.ArchiveCommit
 	decidedOn *metadata.Image
-	// usedStore makes the commit depend on the owner object. A pointer lets replicas delete segments,
-	// so it must not name objects in a prefix that was taken over, or below a mount that has gone.
+	// usedStore says that the job has used the object store, so the store's owner is checked before
+	// the commit. A committed pointer lets replicas delete local segments. It must therefore not
+	// name objects in a store that another cluster has taken over, or in a directory that is no
+	// longer mounted.
 	usedStore bool
 	done      chan error
 }
 
-// commit returns nil once this broker's partitions have the pointer.
+// commit queues a new archive pointer. It returns nil once the pointer is committed and this
+// broker's replica has applied it.
 func (c *committer) commit(ctx context.Context, e commit) error {
 	e.done = make(chan error, 1)
 	for queue := c.queue; ; queue = nil {
@@ -73,7 +83,8 @@ func (c *committer) pause(ctx context.Context) bool {
 	return tick.Sleep(ctx.Done(), min(commitInterval, c.o.Config.TaskInterval))
 }
 
-// checkOwner fails the commits that need the store unless it is still ours, and returns the others.
+// checkOwner checks that the cluster still owns the object store. If it does not, the commits with
+// usedStore get the error. checkOwner returns the commits that may go ahead.
 func (c *committer) checkOwner(ctx context.Context, all []commit) []commit {
 	if !slices.ContainsFunc(all, func(e commit) bool { return e.usedStore }) {
 		return all
@@ -87,8 +98,9 @@ func (c *committer) checkOwner(ctx context.Context, all []commit) []commit {
 	})
 }
 
-// propose repeats the command until its outcome is known. Each entry names the pointer that it
-// replaces, so a repetition changes nothing, and the image shows which entries were taken.
+// propose proposes the commits as one command, and repeats it until its outcome is known. Each
+// entry names the pointer that it replaces, so a repetition changes nothing. The metadata then
+// shows which entries were accepted.
 func (c *committer) propose(ctx context.Context, all []commit) {
 	var err error
 	for again := true; again; again = undecided(err) && c.pause(ctx) {
@@ -103,7 +115,7 @@ func (c *committer) propose(ctx context.Context, all []commit) {
 		err = c.o.Propose(ctx, cmd)
 	}
 	if c.o.Replicas.WaitApplied(ctx, c.o.Image().Index()) != nil {
-		return // the jobs have ended too
+		return // ctx has ended, so no job waits for an answer
 	}
 	im := c.o.Replicas.Image()
 	for _, e := range all {
@@ -111,8 +123,9 @@ func (c *committer) propose(ctx context.Context, all []commit) {
 	}
 }
 
-// outdated holds for the clearing of a pointer once the topic's settings have changed. The metadata
-// log refuses that if the topic is tiered now.
+// outdated reports whether e clears a partition's archive pointer, and the topic's settings have
+// changed since that was decided. The metadata log refuses such an entry if the topic is tiered
+// now.
 func (e *commit) outdated(im *metadata.Image) bool {
 	t, ok := im.TopicByID(e.Topic)
 	if !ok || e.Pointer.Exists() {
@@ -127,7 +140,8 @@ func undecided(err error) bool {
 		errors.As(err, new(*quorum.BusyError))
 }
 
-// outcome reads from im what became of an entry. err is the command's error.
+// outcome returns nil if the metadata image shows that the entry was accepted, and otherwise the
+// reason why it was not. err is the error of the whole command.
 func (e *commit) outcome(im *metadata.Image, err error) error {
 	p := metadata.ArchivesOf(im).Pointer(e.Topic, e.Partition)
 	t, exists := im.TopicByID(e.Topic)

@@ -8,17 +8,17 @@ import (
 	"github.com/karstlog/karst/archive"
 )
 
-// Pause keeps new uploads of backed-up partitions from starting until resume is called. Those under
-// way end at or below high watermarks that were read before, so no archive passes a cut that is
-// taken now.
+// Pause keeps periodic uploads of backed-up partitions from starting until resume is called.
+// Uploads that are already running end at or below a high watermark that was read before the pause.
+// So no archive grows beyond an offset that a backup chooses during the pause.
 func (u *Uploader) Pause() (resume func()) {
 	u.pauses.Add(1)
 	return sync.OnceFunc(func() { u.pauses.Add(-1) })
 }
 
-// UploadTo makes the archives end exactly at the targets, and returns an error for each. Call it
-// during a Pause. An archive is empty instead if its log starts above the target, and a partition
-// without a pointer gets none unless it has records.
+// UploadTo uploads each partition exactly up to its target offset, and returns an error or nil for
+// each target. Call it during a Pause. If a log starts above its target, its archive is left empty.
+// A partition that was never archived and has no records gets no archive.
 func (u *Uploader) UploadTo(ctx context.Context, targets []archive.Target) []error {
 	errs := make([]error, len(targets))
 	var g sync.WaitGroup
@@ -34,7 +34,7 @@ func (u *Uploader) UploadTo(ctx context.Context, targets []archive.Target) []err
 	return errs
 }
 
-// uploadTo runs jobs until one finds nothing to do.
+// uploadTo runs upload jobs for one partition until a job finds nothing left to do.
 func (u *Uploader) uploadTo(ctx context.Context, t archive.Target) error {
 	for ctx.Err() == nil {
 		v, err := u.currentView(t.PartitionID, t.Epoch)
@@ -58,8 +58,8 @@ func (u *Uploader) uploadTo(ctx context.Context, t archive.Target) error {
 	return ctx.Err()
 }
 
-// Backlog estimates the bytes that wait in the backed-up partitions that this broker leads, and in
-// the one of them that has most.
+// Backlog estimates how many bytes wait for upload in the backed-up partitions that this broker
+// leads: in total, and in the partition that has most.
 func (u *Uploader) Backlog() (total, largest int64) {
 	for v := range u.ledPartitions(u.o.Replicas.Image()) {
 		if v.Backup {

@@ -57,7 +57,7 @@ func TestNoUploadPassesACut(t *testing.T) {
 	})
 }
 
-// table is what a restore of the archive would hold.
+// table returns the keys and values that a restore of the archive would hold.
 func (p *part) table() map[string]string {
 	table, reader := map[string]string{}, batch.NewReader(1<<20)
 	defer reader.Close()
@@ -133,7 +133,7 @@ func TestCompactionWaitsForAWholeUpload(t *testing.T) {
 			p.append(batch.BuilderOptions{}, fmt.Sprint(i), make([]byte, 960))
 		}
 		time.Sleep(2 * time.Second)
-		p.append(batch.BuilderOptions{}, "0", nil) // it follows a piece that has the key
+		p.append(batch.BuilderOptions{}, "0", nil) // a tombstone for a key that an uploaded piece has
 		time.Sleep(2 * time.Second)
 		p.write(1)
 		for !p.pointer().Exists() {

@@ -17,37 +17,47 @@ import (
 
 const (
 	noCut = -1
-	// maxPieces ends a job, so that its progress is committed and other partitions get their turn.
+	// maxPieces is the most pieces that one job uploads, unless it uploads a whole compacted log.
+	// The job then commits its progress, and other partitions get their turn.
 	maxPieces = 16
 	// syncTimeout is how long a job waits for the disk before it uploads only what is synced already.
 	syncTimeout = 5 * time.Second
-	// A job claims jobBytes for its buffers, and catalogFactor times the size of the stored catalog
-	// for the previous and the next one, each encoded and decoded.
+	// A job reserves memory: jobBytes for its buffers, and catalogFactor times the size of the
+	// stored catalog. The latter holds the previous and the next catalog, each both encoded and
+	// decoded.
 	jobBytes, catalogFactor = 128 << 10, 8
 )
 
-// job is one step of a partition's archive, from a pointer to the commit of the next.
+// job is one upload of one partition.
+//
+// It reads the partition's current catalog, writes new pieces, writes a new catalog that lists the
+// old and the new pieces, and commits a pointer to that catalog. Every object gets a new name and
+// nothing is overwritten, so readers see no change until the commit, and a PUT that takes effect
+// late does no harm. A job that fails therefore cleans nothing up. Garbage collection deletes what
+// it has left, and the next job starts from the committed pointer. A partition has at most one job
+// at a time on a broker.
 type job struct {
 	u     *Uploader
 	id    metadata.PartitionID
 	epoch metadata.LeaderEpoch
-	cut   int64 // where a backup wants the archive to end, or noCut
+	cut   int64 // the offset up to which a backup needs the partition uploaded, or noCut
 
 	*view
 	plan   archive.Plan
-	pieces []archive.Piece // the new ones
+	pieces []archive.Piece // the pieces that this job has uploaded
 	wrote  bool            // the store may have objects of this job
 	resume func()          // ends the pause of compaction; nil without one
 
 	committed bool // the pointer has changed
-	complete  bool // nothing is left of what was due
+	complete  bool // all that was due has been uploaded
 }
 
-// run commits what it has uploaded also if a later piece fails, and then returns that error.
+// run carries out the job. If the upload of a piece fails, run still commits the earlier pieces,
+// and then returns the error.
 func (j *job) run(ctx context.Context) error {
 	defer func() {
 		if j.resume != nil {
-			j.resume() // the log has the new pointer by now, and compaction stops there
+			j.resume() // The log knows the new end of the archive by now, and does not compact beyond it.
 		}
 	}()
 	next, err := j.prepare(ctx)
@@ -57,8 +67,9 @@ func (j *job) run(ctx context.Context) error {
 		j.committed = refused == nil
 		return cmp.Or(err, refused)
 	case err != nil && j.wrote:
-		// The sweep keeps every object that is newer than the pointer. Committing the old pointer again
-		// releases those of this job, which would otherwise pile up for as long as the failure lasts.
+		// Garbage collection keeps every object that is newer than the partition's last commit.
+		// Committing the old pointer again makes this job's objects collectable. They would
+		// otherwise pile up for as long as the failure lasts.
 		_ = j.commit(ctx, j.Pointer)
 	}
 	return err
@@ -69,7 +80,8 @@ func (j *job) commit(ctx context.Context, p metadata.Pointer) error {
 	return j.u.commits.commit(ctx, commit{ArchiveCommit: e, decidedOn: j.im, usedStore: !j.plan.Clear})
 }
 
-// prepare returns the pointer to commit, if there is one.
+// prepare plans the job and uploads its objects. It returns the archive pointer to commit, or nil
+// if there is nothing to commit.
 func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 	if err := j.decide(ctx); err != nil {
 		return nil, err
@@ -95,7 +107,9 @@ func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 		return nil, err
 	}
 	previous, err := j.previous(ctx)
-	if lost(err) && !j.Tiered && j.Start >= j.LocalStart { // the log has everything, so it begins anew
+	if lost(err) && !j.Tiered && j.Start >= j.LocalStart {
+		// The catalog is lost, but the local log still has all records. Clear the pointer, so that
+		// the next job uploads them again.
 		return &metadata.Pointer{}, err
 	}
 	if err == nil {
@@ -113,8 +127,8 @@ func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 	return j.write(ctx, previous)
 }
 
-// decide looks at the partition and makes the plan. A repeated call must find the same pointer,
-// since the job has its catalog.
+// decide takes a new view of the partition and makes the job's plan. A repeated call fails if the
+// archive pointer has changed, because the job has already read the old pointer's catalog.
 func (j *job) decide(ctx context.Context) error {
 	v, err := j.u.currentView(j.id, j.epoch)
 	if err != nil || j.view != nil && v.Pointer != j.Pointer {
@@ -131,8 +145,8 @@ func (j *job) decide(ctx context.Context) error {
 		}
 		return err
 	}
-	// The high watermark was read before this check, so a cut that follows a Pause lies at or above
-	// it.
+	// The high watermark was read before this check. So if a Pause begins after the check, the
+	// backup chooses an offset at or above the end of this upload.
 	if v.Backup && j.u.pauses.Load() > 0 {
 		return errSuperseded
 	}
@@ -147,7 +161,8 @@ func (j *job) decide(ctx context.Context) error {
 	return err
 }
 
-// previous reads the pointer's catalog. Keeping it instead would cost memory for every partition.
+// previous reads the partition's current catalog from the object store. Caching it between jobs
+// would cost memory for every partition.
 func (j *job) previous(ctx context.Context) (*archive.Catalog, error) {
 	if !j.Pointer.Exists() || j.plan.Anew {
 		return &archive.Catalog{}, nil
@@ -160,7 +175,7 @@ func lost(err error) bool {
 		errors.As(err, new(*archive.DamageError))
 }
 
-// expire raises the log start as retention asks, and then plans again.
+// expire raises the log start offset as far as retention asks, and then plans the job again.
 func (j *job) expire(ctx context.Context, c *archive.Catalog) error {
 	start := j.Expire(j.u.o.Now(), c.Pieces)
 	if start == j.Start {
@@ -173,7 +188,8 @@ func (j *job) expire(ctx context.Context, c *archive.Catalog) error {
 	return j.decide(ctx)
 }
 
-// pauseCompaction waits for a running pass, and plans again because that may have reached further.
+// pauseCompaction pauses the log's compaction, after waiting for a running pass to end. It then
+// plans the job again, because that pass may have compacted more of the log.
 func (j *job) pauseCompaction(ctx context.Context) error {
 	for {
 		if resume, ok := j.log.Compactor().Pause(); ok {
@@ -189,9 +205,10 @@ func (j *job) pauseCompaction(ctx context.Context) error {
 	}
 }
 
-// write uploads the pieces and the catalog that follows previous.
+// write uploads the new pieces, and then a catalog that extends the catalog previous by them.
 func (j *job) write(ctx context.Context, previous *archive.Catalog) (*metadata.Pointer, error) {
-	// The log forgets the epochs below its start. A pointer with a wrong last epoch would make the
+	// Read the leader epochs before the upload, because the log forgets those below its start
+	// offset, which may rise meanwhile. An archive pointer with a wrong last epoch would make the
 	// next leader drop its records.
 	epochs, err := j.log.Epochs()
 	if err != nil {
@@ -207,7 +224,7 @@ func (j *job) write(ctx context.Context, previous *archive.Catalog) (*metadata.P
 	}
 	next := previous.Next(j.Start, end, j.pieces, epochs)
 	if j.plan.Anew || end != previous.End {
-		if failed != nil { // they include batches of the piece that failed
+		if failed != nil { // the producer state includes batches of the piece that failed
 			producers = nil
 		}
 		err = j.setProducers(next, producers)

@@ -30,7 +30,8 @@ func TestLogThatIsEmptiedDuringAnUpload(t *testing.T) {
 	})
 }
 
-// Its uploads would be unreadable once the key is corrected.
+// A broker with a wrong encryption key must not upload: its objects would be unreadable once the
+// key is corrected.
 func TestBrokerWithAnotherKeyIsHalted(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		withKeys := func(digits ...string) *objects.Client {
@@ -61,7 +62,8 @@ func TestBrokerWithAnotherKeyIsHalted(t *testing.T) {
 	})
 }
 
-// The first local segments are lost, with the end of the archive and the start of its last epoch.
+// The first local segments are lost. They held the archive's end offset, and the start of the
+// archive's last leader epoch.
 func TestArchiveGoesOnAfterRecordsThatARepairGaveUp(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.create(1, tiered, keepsNone, rolling)

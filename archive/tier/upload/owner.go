@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// recheckAfter is the number of task intervals between two reads of an owner object that was right:
-// a minute by default.
+// recheckAfter is how many task intervals pass between two reads of the store's owner object while
+// the check succeeds. That is a minute by default.
 const recheckAfter = 12
 
 var (
@@ -26,17 +26,24 @@ var (
 	errOwnerUnchecked = errors.New("this broker has not yet read who owns the store")
 )
 
-// Owner compares the store's owner object with the cluster's claim. Unless they are known to agree,
-// a broker neither uploads nor deletes local segments: the objects may be another cluster's to
-// delete, or in a place that the other brokers cannot see. Its key must fit, too.
+// Owner checks periodically that the object store belongs to this cluster.
+//
+// It compares the store's owner object with the ownership in the cluster's metadata. Until they are
+// known to agree, the broker is halted: it neither uploads nor deletes local segments. Otherwise it
+// could rely on objects that another cluster's garbage collection deletes, or that lie in a
+// directory which the other brokers cannot see. A check by the controller alone would miss the
+// second case, so every broker makes its own. The broker must also be able to decrypt what the
+// cluster has written.
 type Owner struct {
 	Store    objects.Store
 	Image    func() *metadata.Image
 	Interval time.Duration // remote.log.manager.task.interval.ms
 	Logger   *slog.Logger
 
-	last   atomic.Pointer[ownerCheck]
-	hasKey atomic.Bool // it has read a catalog; its keys do not change while it runs
+	last atomic.Pointer[ownerCheck]
+	// hasKey says that this broker has read a catalog, so it has the right encryption key. Keys do
+	// not change while a broker runs.
+	hasKey atomic.Bool
 }
 
 type ownerCheck struct {
@@ -45,7 +52,8 @@ type ownerCheck struct {
 	err  error
 }
 
-// Halted returns nil if the store is this cluster's, and otherwise the reason. It does not wait.
+// Halted returns why this broker must not use the object store, or nil if it may. It answers from
+// the last check, and makes no request.
 func (o *Owner) Halted() error {
 	im, last := o.Image(), o.last.Load()
 	switch err := unclaimed(im); {
@@ -67,22 +75,24 @@ func unclaimed(im *metadata.Image) error {
 	return errUnclaimed
 }
 
-// Run reads the owner object from time to time, and in each interval while the broker is halted.
+// Run checks the store's owner object until ctx ends: once in each Interval while the broker is
+// halted, and otherwise less often.
 func (o *Owner) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		pause := o.Interval
 		switch {
-		case unclaimed(o.Image()) != nil: // looking for the claim costs no request
+		case unclaimed(o.Image()) != nil: // polling the metadata costs no request to the store
 			pause = min(pause, tick.Base)
 		case o.Halted() != nil || time.Since(o.last.Load().at) >= recheckAfter*o.Interval:
-			_ = o.check(ctx) // Halted has the result
+			_ = o.check(ctx) // check saves its result for Halted
 		}
 		tick.Sleep(ctx.Done(), tick.Until(time.Now(), pause))
 	}
 	return nil
 }
 
-// await is Halted, but reads the owner object if the claim is new.
+// await is like Halted, but reads the owner object at once if it has not been checked since the
+// cluster took the ownership.
 func (o *Owner) await(ctx context.Context) error {
 	if err := o.Halted(); !errors.Is(err, errOwnerUnchecked) {
 		return err
@@ -113,15 +123,16 @@ func (o *Owner) check(ctx context.Context) error {
 	return v.err
 }
 
-// checkKey keeps a broker with a wrong key from beginning archives that nobody can read once its
-// setting is corrected.
+// checkKey verifies that this broker can decrypt the cluster's newest catalog. A broker with a
+// wrong encryption key would otherwise upload objects that nobody can read once its key is
+// corrected.
 func (o *Owner) checkKey(ctx context.Context, im *metadata.Image) error {
 	if o.hasKey.Load() {
 		return nil
 	}
 	exists, err := stored.ReadNewest(ctx, o.Store, im)
 	o.hasKey.Store(exists && err == nil)
-	if err == nil || lost(err) { // a loss concerns only its partition
+	if err == nil || lost(err) { // a missing or damaged catalog must not halt the other partitions
 		return nil
 	}
 	return fmt.Errorf("cannot read what the cluster has written last: %w", err)

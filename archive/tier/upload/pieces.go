@@ -17,25 +17,29 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// A piece is never held in memory. One pass over the file verifies its batches and builds the
-// index, and the store then reads the file again.
+// A piece is never held in memory, because pieces are large and several are uploaded at once. Its
+// part of the segment file is read more than once instead. The first pass verifies each batch's
+// checksum and builds the index, so damage on the disk does not reach the object store. The upload
+// then streams the same bytes from the file. It compares their checksum with that of the first
+// pass, and fails before its last bytes are sent if they differ (checkedReader).
 
 // pendingPiece is a piece that is verified and not yet uploaded. It holds its segment's file open.
 type pendingPiece struct {
 	archive.Piece
 	batches commitlog.Slice
-	sum     uint32 // of the batches
+	sum     uint32 // the CRC-32C of all its batches
 	index   []byte
 }
 
-// writePieces uploads what the plan asks for, and returns the offset that it has reached. It
-// applies the batches to producers, unless that is nil.
+// writePieces uploads the pieces that the job's plan asks for, and returns the offset that it has
+// reached. It also replays their batches into the producer state, unless producers is nil.
 func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64, error) {
 	at := j.plan.From
 	for at < j.plan.End && (j.plan.Whole || len(j.pieces) < maxPieces) {
-		if at >= j.plan.Due { // only full pieces
+		if at >= j.plan.Due { // beyond Due, only full pieces are uploaded
 			spans, err := spansOf(j.log, at, j.plan.End)
-			if err != nil || len(spans) == 0 || spans[0].Bytes < j.PieceBytes { // none: all are deleted
+			if err != nil || len(spans) == 0 || spans[0].Bytes < j.PieceBytes {
+				// no spans: the records were deleted
 				return at, err
 			}
 		}
@@ -43,7 +47,7 @@ func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64
 		if err != nil {
 			return at, err
 		}
-		if d == nil { // compaction has left nothing
+		if d == nil { // compaction has removed all remaining records
 			return j.plan.End, nil
 		}
 		if err := j.put(ctx, d); err != nil {
@@ -54,7 +58,8 @@ func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64
 	return at, nil
 }
 
-// pendingPiece verifies the next piece below before. It returns nil if there is no batch.
+// preparePiece reads and verifies the batches of the next piece, within the offsets [from, before),
+// and builds its index. It returns nil if that range has no batch.
 func (j *job) preparePiece(ctx context.Context, from, before int64, producers *producer.State) (*pendingPiece, error) {
 	if err := j.u.verifying.acquire(ctx); err != nil {
 		return nil, err
@@ -80,7 +85,8 @@ func (j *job) preparePiece(ctx context.Context, from, before int64, producers *p
 		return nil, err
 	}
 	aborted, err := j.log.AbortedTxns(from, end)
-	if err == nil && j.log.LocalStart() > from { // the segment may have left before they were read
+	if err == nil && j.log.LocalStart() > from {
+		// The segment may have been deleted before its aborted transactions were read.
 		err = errSuperseded
 	}
 	if err != nil {
@@ -93,7 +99,7 @@ func (j *job) preparePiece(ctx context.Context, from, before int64, producers *p
 	return d, nil
 }
 
-// put uploads and releases a draft.
+// put uploads a prepared piece, and releases its segment file.
 func (j *job) put(ctx context.Context, d *pendingPiece) error {
 	defer d.batches.Release()
 	if err := j.u.rate.Wait(ctx, d.ObjectBytes()); err != nil {
@@ -111,8 +117,9 @@ func (j *job) put(ctx context.Context, d *pendingPiece) error {
 	return err
 }
 
-// checkedReader fails at its end unless it has read what was verified. The local copy is deleted on the
-// strength of these bytes.
+// checkedReader returns an error in place of io.EOF unless the bytes that it has read have the
+// checksum want. The upload must hold exactly the verified bytes, because the local segment may be
+// deleted afterwards.
 type checkedReader struct {
 	r         io.Reader
 	sum, want uint32
@@ -127,7 +134,8 @@ func (s *checkedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// merge uploads runs of small pieces again as one, and puts those into c.
+// merge uploads runs of small pieces again, each run as one piece, and replaces the runs in the
+// catalog c.
 func (j *job) merge(ctx context.Context, c *archive.Catalog) error {
 	from := max(j.log.LocalStart(), j.log.Compactor().Reach())
 	if len(c.Pieces) < archive.MergeCount || from >= c.End {
@@ -143,7 +151,9 @@ func (j *job) merge(ctx context.Context, c *archive.Catalog) error {
 			break
 		}
 		d, err := j.preparePiece(ctx, c.Pieces[first].Start, c.Pieces[first+archive.MergeCount-1].End, nil)
-		if err != nil || d == nil { // retention or compaction came first; a merge is never needed
+		if err != nil || d == nil {
+			// The records may have been deleted or compacted meanwhile. Merging is optional, so
+			// that is no error.
 			break
 		}
 		if !c.Merge(first, d.Piece) {
@@ -158,8 +168,9 @@ func (j *job) merge(ctx context.Context, c *archive.Catalog) error {
 	return nil
 }
 
-// continueProducers returns the state to which the new batches are applied. It is nil if they do
-// not continue one: the marker of a transaction that is open in it may be compacted away, or lost.
+// continueProducers returns the previous catalog's producer state, into which the new batches are
+// replayed. It returns nil if the new batches do not directly continue that state. A transaction
+// that is open in it might then never end, because its marker may be compacted away or lost.
 func (j *job) continueProducers(previous *archive.Catalog) *producer.State {
 	if j.plan.Anew || j.GaveUp || j.log.Compactor().Reach() > j.plan.From {
 		return nil
@@ -168,7 +179,8 @@ func (j *job) continueProducers(previous *archive.Catalog) *producer.State {
 	return ps
 }
 
-// setProducers gives c the producers at its end. If ps is nil, the log replays them.
+// setProducers stores in the catalog c the producer state at its end offset. If ps is nil, that
+// state is rebuilt from the log.
 func (j *job) setProducers(c *archive.Catalog, ps *producer.State) (err error) {
 	if ps == nil {
 		if ps, err = j.log.ProducersAt(c.End); err != nil {

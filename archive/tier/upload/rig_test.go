@@ -60,7 +60,7 @@ type rig struct {
 	mu        sync.Mutex
 	im        *metadata.Image
 	proposals []time.Time
-	// around, if set, stands between the uploader and the metadata log.
+	// around, if set, wraps each proposal of the uploader, so that a test can delay or fail it.
 	around func(propose func() error) error
 }
 
@@ -120,7 +120,7 @@ func (r *rig) must(err error) {
 
 func (r *rig) image() *metadata.Image { return r.set.Image() }
 
-// apply is the metadata log.
+// apply stands in for the metadata log: it applies a command to the image and to the replicas.
 func (r *rig) apply(c metadata.Command) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -278,7 +278,8 @@ func (p *part) checkArchived() {
 	}
 }
 
-// strays are the objects that the pointer does not need, but which are too new for a sweep.
+// strays returns the objects that the current catalog does not need, but that are too new for
+// garbage collection to delete.
 func (p *part) strays() (names []string) {
 	pointer := p.pointer()
 	needed := map[metadata.ObjectName]bool{pointer.Catalog: true}
@@ -301,7 +302,7 @@ func (p *part) state() private.ArchivedPartition {
 	return p.Status(private.ArchiveRequest{Topic: "t"}).Topics[0].Partitions[p.id.Partition]
 }
 
-// pass lets time pass, and ends between two scans.
+// pass lets at least d of the bubble's time pass, and returns between two scans of the uploader.
 func pass(d time.Duration) {
 	time.Sleep(d)
 	time.Sleep(interval*3/2 - time.Duration(time.Now().UnixNano())%interval)

@@ -9,23 +9,28 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// partitionState is what the uploader remembers of a partition between scans. None of it needs to survive.
+// partitionState is what the uploader remembers of a partition between scans. It is kept only in
+// memory, and losing it does no harm.
 type partitionState struct {
 	epoch metadata.LeaderEpoch
 	job   chan struct{} // closed when the running job ends; nil without one
 
-	// spans are the waiting records as last measured. They are replaced, never changed.
+	// spans are the records that waited for upload at the last measurement. Copies of the state
+	// share the slice, so it is replaced and never modified.
 	spans []archive.Span
 
-	// These are zero unless records wait, an upload is due, or uploads fail.
+	// waitingSince is since when records have waited for upload, dueSince since when an upload has
+	// been due, and failingSince since when uploads have failed. Each is zero while that is not the
+	// case.
 	waitingSince, dueSince, failingSince time.Time
 
 	err      error
-	failures int // of jobs in a row
+	failures int // how many jobs in a row have failed
 	retryAt  time.Time
 }
 
-// partitionState changes a partition's track under the lock, and returns a copy.
+// updateState applies change to a partition's upload state under the lock, and returns a copy of
+// the state.
 func (u *Uploader) updateState(v *view, change func(*partitionState)) partitionState {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -34,14 +39,15 @@ func (u *Uploader) updateState(v *view, change func(*partitionState)) partitionS
 		t = &partitionState{epoch: v.epoch}
 		u.mu.states[v.id] = t
 	}
-	if t.epoch != v.epoch { // the log may have been truncated in between
+	if t.epoch != v.epoch { // the log may have been truncated under another leader
 		t.epoch, t.spans = v.epoch, nil
 	}
 	change(t)
 	return *t
 }
 
-// decided records whether work is due, and what keeps a job from starting.
+// decided records the result of a scan: whether an upload is due, and the error that keeps it from
+// starting, if any.
 func (t *partitionState) decided(now time.Time, due bool, err error) {
 	if !due {
 		t.dueSince = time.Time{}
@@ -54,7 +60,8 @@ func (t *partitionState) decided(now time.Time, due bool, err error) {
 	}
 }
 
-// ended records the outcome of a job. Retries back off from one interval to sixteen, with jitter.
+// ended records the outcome of a job. After failures, the pause before the next job grows from one
+// interval to sixteen, with jitter.
 func (t *partitionState) ended(now time.Time, j *job, err error, interval time.Duration) {
 	switch {
 	case err != nil:
@@ -76,7 +83,8 @@ func (t *partitionState) succeeded() {
 	t.err, t.failures, t.failingSince, t.retryAt = nil, 0, time.Time{}, time.Time{}
 }
 
-// since is 0 for the zero time.
+// since returns the time that has passed since t, which is always positive, or 0 if t is the zero
+// time.
 func since(t time.Time) time.Duration {
 	if t.IsZero() {
 		return 0

@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Status fills Halted and Topics. It touches neither a disk nor the store.
+// Status reports the uploads of this broker, in the fields Halted and Topics. It touches neither a
+// disk nor the object store.
 func (u *Uploader) Status(q private.ArchiveRequest) (a private.Archive) {
 	if err := u.o.Owner.Halted(); err != nil {
 		a.Halted = err.Error()
@@ -31,13 +32,14 @@ func (u *Uploader) Status(q private.ArchiveRequest) (a private.Archive) {
 	return a
 }
 
-// settingsOf parses the settings only of a topic that has no replica here.
+// settingsOf returns a topic's tiering and backup settings. It takes them from a local replica if
+// there is one, which saves parsing them.
 func (u *Uploader) settingsOf(im *metadata.Image, t *metadata.Topic) config.TopicArchive {
 	i := slices.IndexFunc(t.Partitions, func(p metadata.Partition) bool { return slices.Contains(p.Replicas, u.o.Self) })
 	if p, err := u.o.Replicas.ByID(t.ID, int32(i)); err == nil {
 		return p.Settings().Topic.Archive
 	}
-	c, _ := config.ParseTopic(u.o.Replicas.Layers(im, t.Name)) // its replicas log an error
+	c, _ := config.ParseTopic(u.o.Replicas.Layers(im, t.Name)) // the brokers with replicas log invalid settings
 	return c.Archive
 }
 
@@ -64,7 +66,8 @@ func (u *Uploader) topicStatus(im *metadata.Image, t *metadata.Topic, c config.T
 	return s
 }
 
-// status estimates the size of the records that came after the last scan by the log's average.
+// status reports how far a partition's uploads are behind. The size of the records that were
+// appended after the last scan is estimated from the log's average record size.
 func (u *Uploader) status(v *view) private.Upload {
 	if v.err != nil {
 		return private.Upload{Error: v.err.Error()}
@@ -92,7 +95,7 @@ func (u *Uploader) status(v *view) private.Upload {
 	return s
 }
 
-// share is the part of bytes that n of so many offsets have.
+// share estimates the size of n offsets in a range that has the given bytes and number of offsets.
 func share(bytes, n, offsets int64) int64 {
 	return int64(float64(bytes) * min(1, float64(n)/float64(max(1, offsets))))
 }

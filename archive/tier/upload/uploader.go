@@ -1,9 +1,11 @@
-// Package upload copies the partitions that a broker leads into the store. Package archive decides
-// what to do; this one reads the logs, writes the objects and commits the pointers.
+// Package upload copies the partitions that a broker leads into the object store. Package archive
+// decides what to upload, and defines the terms. This package reads the logs, writes the objects,
+// and commits the archive pointers to the metadata log.
 //
 // A periodic scan starts a job for each partition that has work. A job writes pieces and a catalog,
-// and hands the pointer to the committer, which proposes those of all jobs together. A job that
-// fails at any step leaves only garbage: the next one starts from the pointer in the image.
+// and hands the new pointer to the committer, which proposes the pointers of all jobs together. A
+// job that fails at any step leaves only garbage: the next job starts from the pointer in the
+// metadata.
 package upload
 
 import (
@@ -29,8 +31,8 @@ import (
 )
 
 const (
-	// maxJobs bounds the jobs under way, and so the entries of a commit. Most of them wait for a slot
-	// or for the commit.
+	// maxJobs bounds the jobs under way, and with that the entries of one commit. Most jobs only
+	// wait, for their turn at the object store or for the commit.
 	maxJobs = 1024
 	// maxWriters is how many jobs use the store at once: Kafka's default number of copier threads.
 	maxWriters = 10
@@ -43,7 +45,8 @@ type Options struct {
 	Store    objects.Store
 	Owner    *Owner
 	Replicas *replica.Set
-	// Propose returns once the command is applied to Image, as quorum.Quorum does.
+	// Propose appends a command to the metadata log. It must return only once Image shows the
+	// command's effect, as quorum.Quorum does.
 	Propose  func(context.Context, metadata.Command) error
 	Image    func() *metadata.Image
 	Memory   *memory.Budget
@@ -63,13 +66,14 @@ type Uploader struct {
 	wake    chan struct{}
 
 	jobs, writers semaphore
-	// verifying lets one job at a time read from the disks, so that it takes little from clients.
+	// verifying lets only one job at a time verify batches on the disks, so that uploads take
+	// little disk bandwidth from clients.
 	verifying semaphore
 
 	mu struct {
 		sync.Mutex
-		// states has the led partitions with records that wait, a job or a failure. Idle ones cost
-		// nothing.
+		// states has the partitions that this broker leads and that have records to upload, a
+		// running job or a failure. Idle partitions have no entry.
 		states map[metadata.PartitionID]*partitionState
 	}
 }
@@ -120,7 +124,8 @@ func (u *Uploader) scan(ctx context.Context, g *sync.WaitGroup) {
 	})
 }
 
-// needsJob also records why a partition that needs one cannot have it.
+// needsJob reports whether to start an upload job for a partition now. If an upload is due but
+// cannot start, it records the reason.
 func (u *Uploader) needsJob(v *view) bool {
 	now := time.Now()
 	if t := u.updateState(v, func(*partitionState) {}); t.job != nil || v.Backup && u.pauses.Load() > 0 {
@@ -140,7 +145,8 @@ func (u *Uploader) needsJob(v *view) bool {
 	return due && err == nil && !now.Before(t.retryAt)
 }
 
-// report allows for the moment in which a broker has not yet read who owns the store.
+// report tells the failure tracker how a partition's uploads fare. The grace period covers the
+// short time in which a broker has not yet read who owns the store.
 func (u *Uploader) report(v *view, err error) {
 	u.o.Failures.Report(failing.Work{
 		Part: failing.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: partitionWork{u, v.id},
@@ -148,7 +154,8 @@ func (u *Uploader) report(v *view, err error) {
 	}, err)
 }
 
-// partitionWork lasts while the uploader has work for a partition.
+// partitionWork identifies a partition's uploads to the failure tracker. It counts as ended once
+// the uploader has no work left for the partition.
 type partitionWork struct {
 	u  *Uploader
 	id metadata.PartitionID
@@ -160,9 +167,10 @@ func (t partitionWork) Ended() bool {
 	return t.u.mu.states[t.id] == nil
 }
 
-// start runs the job for which the caller has taken a place in u.jobs.
+// start runs an upload job in the background. The caller must have acquired the semaphore u.jobs,
+// which start releases.
 func (u *Uploader) start(ctx context.Context, g *sync.WaitGroup, v *view) {
-	if u.begin(v) != nil { // a cut came first
+	if u.begin(v) != nil { // a backup has started a job for this partition meanwhile
 		u.jobs.release()
 		return
 	}
@@ -179,8 +187,8 @@ func (u *Uploader) start(ctx context.Context, g *sync.WaitGroup, v *view) {
 	})
 }
 
-// begin marks a partition as having a job. If it has one already, begin returns the channel that is
-// closed at its end.
+// begin marks a partition as having a running job, and returns nil. If the partition has a job
+// already, begin returns the channel that is closed when that job ends.
 func (u *Uploader) begin(v *view) (running <-chan struct{}) {
 	u.updateState(v, func(t *partitionState) {
 		running = t.job

@@ -31,7 +31,8 @@ func (p *part) endTxn(id int64, commit bool) int64 {
 	return a.First
 }
 
-// Transactions, rolls and elections, while requests fail, land late and lose their answers.
+// The log gets transactions, segment rolls and elections, while requests to the store fail, take
+// effect late or lose their answers.
 func TestArchiveEqualsTheLogWhateverFails(t *testing.T) {
 	for seed := range uint64(4) {
 		withRig(t, func(t *testing.T, r *rig) {

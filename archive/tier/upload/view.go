@@ -14,21 +14,22 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// view is a led partition at one moment. Making one neither loads the log nor touches a disk;
-// measure adds the rest.
+// view is a snapshot of a partition that this broker leads, with what is needed to decide on an
+// upload. Every scan makes one for each partition, so making it neither loads an idle log nor
+// touches a disk. Uploader.measure fills in the fields that do need the log.
 type view struct {
 	archive.Leader
 	id    metadata.PartitionID
 	topic string
 	epoch metadata.LeaderEpoch
-	im    *metadata.Image // has the pointer, and names the new objects
+	im    *metadata.Image // the metadata that Pointer is from; new objects are named after it
 	part  *replica.Partition
 	log   commitlog.Source
-	err   error // why it is not served here; then the log's offsets are not set
+	err   error // why this broker cannot serve the partition; the log's offsets are then not set
 }
 
-// led yields the partitions that im gives this broker to lead, and that are or were archived. Each
-// view is a new one.
+// ledPartitions yields a new view of each partition that this broker leads according to im, if the
+// partition is tiered, is backed up, or still has an archive.
 func (u *Uploader) ledPartitions(im *metadata.Image) iter.Seq[*view] {
 	return func(yield func(*view) bool) {
 		for t := range im.Topics() {
@@ -60,7 +61,8 @@ func (u *Uploader) ledPartitionsOf(im *metadata.Image, t *metadata.Topic) iter.S
 	}
 }
 
-// currentView returns the current view of a partition that this broker must lead in that epoch.
+// currentView returns a new view of a partition. It fails unless this broker leads the partition in
+// that leader epoch.
 func (u *Uploader) currentView(id metadata.PartitionID, epoch metadata.LeaderEpoch) (*view, error) {
 	im := u.o.Replicas.Image()
 	t, ok := im.TopicByID(id.Topic)
@@ -86,7 +88,8 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 	if v.log, v.err = replica.LeaderLog(p, e); v.err != nil {
 		return v
 	}
-	// LocalStart comes first: read after Start, it could seem above a start that has moved with it.
+	// Read LocalStart before Start. If both rise between the two reads, the other order would show
+	// a LocalStart above Start, as if some records were only in the object store.
 	v.LocalStart = v.log.LocalStart()
 	v.Start, v.End, v.Bytes = max(v.log.Start(), v.Pointer.Start), v.log.HighWatermark(), v.log.Size()
 	_, v.DiskFull = errors.AsType[*files.FullError](v.log.Unwritable())
@@ -96,7 +99,7 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 	return v
 }
 
-// idle reports whether no record waits and nothing else is to be done.
+// idle reports whether the partition has nothing to upload, expire or clear.
 func (v *view) idle(now time.Time) bool {
 	if v.End > v.Unarchived() || !v.continues() {
 		return false
@@ -105,19 +108,22 @@ func (v *view) idle(now time.Time) bool {
 	return err == nil && plan == archive.Plan{} && !v.MayExpire(now)
 }
 
-// continues reports whether the log has the archive's last epoch and end. It loads the log only if
-// that has records of a later epoch.
+// continues reports whether the local log continues the archive: it reaches the archive's end
+// offset, and has the same leader epoch there. It loads an idle log only if the log has records of
+// a later epoch.
 func (v *view) continues() bool {
 	a := partition.Archived{Start: v.Pointer.Start, End: v.Pointer.End, LastEpoch: v.Pointer.LastEpoch}
 	log := partition.LogState{
 		Start: v.Start, LocalStart: v.LocalStart, End: v.log.End(), LastEpoch: metadata.LeaderEpoch(v.log.LastEpoch()),
 	}
-	// A log that cannot be read knows no epoch, which must not count against the archive.
+	// An unreadable log knows no leader epochs. That must not count as divergence, which could drop
+	// the archive.
 	return a.HeldBy(log, v.part.EpochAt) || v.log.Err() != nil
 }
 
-// measure completes a view. It loads the log only if records wait, and reads it only if they
-// changed.
+// measure fills in the fields of a view that need the log or the partition's upload state. It loads
+// an idle log only if records wait for upload, and reads the log only if those records have changed
+// since the last call.
 func (u *Uploader) measure(v *view) error {
 	t := u.updateState(v, func(*partitionState) {})
 	v.Diverged = !v.continues()

@@ -1,5 +1,5 @@
-// Package plan makes the decisions of a restore: which points it reads, what it creates, what each
-// partition copies, and how the transactions in it end.
+// Package plan makes the decisions of a restore: which backups (points) it reads, which topics it
+// creates, what each partition copies, and how open transactions end.
 package plan
 
 import (
@@ -32,11 +32,12 @@ func Check(q private.RestoreRequest) error {
 	return &controller.RequestError{Reason: reason}
 }
 
-// Choice names the points of a Source. The zero name stands for none.
+// Choice names the one or two backups that a restore reads; see Source. The zero name stands for
+// none.
 type Choice struct{ Point, Next metadata.ObjectName }
 
-// Choices lists what a request may restore, the best first. The restore of a topic takes the first
-// that has it. heads are those of all points, oldest first.
+// Choices lists the backups that fit a request, the best first. The restore of a single topic takes
+// the first choice that has the topic. heads are the headers of all backups, oldest first.
 func Choices(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, error) {
 	if q.Point != "" && !q.Exact {
 		return named(heads, q)
@@ -51,7 +52,9 @@ func Choices(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, err
 					"run `kctl backup create` on its cluster, or leave --exact out", timeOf(h.TimeMillis))
 			}
 			choices = append(choices, Choice{Point: h.Name})
-			if q.Exact && next.Generation == h.Name.Generation { // a take-over may begin another history
+			if q.Exact && next.Generation == h.Name.Generation {
+				// Backups of different generations are not combined: after a take-over, the same
+				// offsets may hold other records.
 				choices[len(choices)-1].Next = next
 			}
 		}
@@ -75,8 +78,10 @@ func Choices(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, err
 	return nil, archive.Unknownf("the store has no backup")
 }
 
-// checkNotEmptied refuses to restore a cluster without its topics, unless that point is asked for.
-// Backups go on after somebody has deleted them all.
+// checkNotEmptied refuses to restore a whole cluster from the newest backup if that has no topics
+// and an older backup has some. Scheduled backups go on after somebody has deleted all topics, so
+// the newest is probably not the one that the user wants. The user can still ask for it by name or
+// time.
 func checkNotEmptied(usable []archive.PointHead, q private.RestoreRequest) error {
 	if q.Topic != "" || q.AtMs != 0 {
 		return nil
@@ -92,8 +97,9 @@ func checkNotEmptied(usable []archive.PointHead, q private.RestoreRequest) error
 	return nil
 }
 
-// skippedPartial returns the newest point that a request could mean, if it and all others after chosen
-// are partial, and were not allowed. One partition without a leader makes them so, for days.
+// skippedPartial returns the newest backup that fits the request's time, if it was skipped only
+// because it is partial, as were all others after the chosen one. The user is then warned, because
+// a single partition without a leader can make all backups partial for days.
 func skippedPartial(heads []archive.PointHead, chosen metadata.ObjectName, q private.RestoreRequest,
 ) (newest archive.PointHead, ok bool) {
 	for _, h := range slices.Backward(heads) {
@@ -110,7 +116,8 @@ func skippedPartial(heads []archive.PointHead, chosen metadata.ObjectName, q pri
 	return newest, false
 }
 
-// NoTopic is the error for a topic that none of the Choices has. It says where nobody has looked.
+// NoTopic returns the error for a topic that none of the backups from Choices has. The message says
+// which backups were not searched.
 func NoTopic(heads []archive.PointHead, q private.RestoreRequest) error {
 	if q.Point != "" && !q.Exact {
 		return archive.Unknownf("the backup %s lacks the topic %s", q.Point, q.Topic)

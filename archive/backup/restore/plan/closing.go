@@ -6,12 +6,15 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// At a cut, each transaction is undecided, or has all its records below the cut. But only some of
-// its markers may be. So a restore commits what the point has decided to commit, and aborts what
-// else is open.
+// In a consistent backup, each transaction is either undecided or has all its records in the
+// backup. But a decided transaction may have its markers in only some of its partitions, and a
+// restored log with an open transaction would block read_committed consumers for ever. Aborting all
+// that is open would split such a transaction. So a restore looks at the transaction states in the
+// backup's metadata. It commits the open transactions that the coordinator had decided to commit,
+// and aborts all other open ones.
 
-// Commits returns the markers for those producers of a restored log whose open transaction was
-// committed.
+// Commits returns a commit marker for each producer of a restored log whose open transaction had
+// been decided to commit when the backup was made.
 func (s Source) Commits(part Part, producers []producer.Info, nowMillis int64) (markers []batch.Batch) {
 	for _, p := range producers {
 		beforeCut := p.TxnFirst >= 0 && p.TxnFirst < part.Cut.End
@@ -25,12 +28,14 @@ func (s Source) Commits(part Part, producers []producer.Info, nowMillis int64) (
 	return markers
 }
 
-// nearIDs is how far from the counter a producer id counts as one of this cluster's.
+// nearIDs is the distance from this cluster's next producer id within which an id may be one that
+// this cluster gives out.
 const nearIDs = 1 << 36
 
-// Aborts returns the markers that end all open transactions, and make the log forget its producers
-// if one of them can be a producer of this cluster. That is so for the ids that it gave out before
-// its first copy, and for those around its counter, which a backup of its own has.
+// Aborts returns abort markers for all open transactions of a restored log. If one of the log's
+// producer ids may also belong to a producer of this cluster, it adds a marker that makes the log
+// forget its producers. Such ids are those that this cluster gave out before it first restored or
+// mirrored a topic, and those near its next id, which occur in the cluster's own backups.
 func Aborts(producers []producer.Info, c *metadata.Copy, nextProducerID, nowMillis int64) []batch.Batch {
 	below := c.LocalIDsBelow
 	for _, p := range producers {
@@ -41,8 +46,9 @@ func Aborts(producers []producer.Info, c *metadata.Copy, nextProducerID, nowMill
 	return producer.ClosingMarkers(producers, below, nowMillis)
 }
 
-// Stamp joins markers for a log that ends at end. epoch must be one that the backed-up cluster
-// never had, because that went on with other records at these offsets.
+// Stamp gives the markers consecutive offsets, starting at end, and a leader epoch, and
+// concatenates them. The backed-up cluster must never have used that epoch, because it went on to
+// write other records at these offsets.
 func Stamp(markers []batch.Batch, end int64, epoch metadata.LeaderEpoch) (batches []byte) {
 	for i, b := range markers {
 		b.SetBaseOffset(end + int64(i))

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Copy is the state of a partition that is being restored. Nothing in it is deleted or compacted.
+// Copy returns the metadata state of a partition that is being restored. In that state, retention
+// and compaction remove nothing.
 func Copy(phase metadata.CopyPhase) metadata.Copy {
 	return metadata.Copy{Phase: phase, Owner: "a restore", Hold: true}
 }
@@ -24,25 +25,34 @@ type Input struct {
 	View    controller.View
 	Request private.RestoreRequest
 	Source  Source
-	Heads   []archive.PointHead // of all points, oldest first
-	// NamesakeMillis is the time of an older point with another topic of the requested name, or 0.
+	Heads   []archive.PointHead // the headers of all backups in the store, oldest first
+	// NamesakeMillis is the time of an older backup in which a different topic had the requested
+	// name, or 0 if none was found.
 	NamesakeMillis int64
-	// Newest is the image of the store's newest point. Clients may have seen its leader epochs.
+	// Newest is the metadata of the newest backup in the store. Clients may have seen its leader
+	// epochs, so the restored topics get higher ones.
 	Newest *metadata.Image
-	// Generation is the highest one that the store's owner object and points have.
+	// Generation is the highest ownership generation in the store's owner object and backups.
 	Generation uint32
 	HasStore   bool // this cluster has a store of its own
 	NowMillis  int64
 	Draw       func() controller.Draw
 }
 
-// Plan is the command that begins a restore, and what it will do.
+// Plan has the metadata command that begins a restore, and a description of the restore for the
+// user.
 type Plan struct {
 	Begin metadata.AlterRestore
 	private.RestorePlan
 }
 
-// planner applies each command to its View, so that the next decision sees the result.
+// planner builds the one metadata command that begins a restore.
+//
+// That command carries all others: those that create the topics, and for a whole cluster those that
+// add settings and users. They take effect together, so a crash cannot leave half of the topics
+// created. The planner applies each command to its own copy of the metadata, in View. Later
+// decisions then see the effect of earlier ones, such as restored defaults, and a command that
+// would be refused fails the plan, also in a dry run.
 type planner struct {
 	Input
 	Plan
@@ -52,7 +62,8 @@ type planner struct {
 	fewerReplicas int
 }
 
-// Make plans a restore. The request has passed Check, and the source has the topic that it names.
+// Make plans a restore. The request must have passed Check. If it names a topic, in.Source must
+// have that topic.
 func Make(in Input) (Plan, error) {
 	p := planner{Input: in, ageMillis: max(0, in.NowMillis-in.Source.Main().TimeMillis)}
 	q, r := in.Request, &p.Begin.Restore
@@ -92,7 +103,8 @@ func Make(in Input) (Plan, error) {
 	return p.Plan, nil
 }
 
-// Names returns what the image keeps of a source.
+// Names returns the names of the backups and the URL of their store, as the metadata records them
+// for a restore.
 func (s Source) Names(from string) metadata.RestoreSource {
 	names := metadata.RestoreSource{From: from}
 	if s.Point != nil {
@@ -118,16 +130,17 @@ func (p *planner) notef(topic, format string, args ...any) {
 	p.Notes = append(p.Notes, private.Note{Topic: topic, Text: fmt.Sprintf(format, args...)})
 }
 
-// warnf is notef for what the result lacks. It stays in the restore's status.
+// warnf is like notef, for something that the restored data will lack. The warning is also saved in
+// the metadata, so the restore's status shows it.
 func (p *planner) warnf(topic, format string, args ...any) {
 	p.notef(topic, format, args...)
 	AddNote(&p.Begin.Restore, topic, fmt.Sprintf(format, args...))
 }
 
-// maxNotes bounds the notes in the image.
+// maxNotes bounds the notes of a restore that are saved in the metadata.
 const maxNotes = 100
 
-// AddNote adds a note to r, which must be a copy of the image's restore.
+// AddNote adds a note to r. r must be a copy, because the restore in a metadata image is shared.
 func AddNote(r *metadata.Restore, topic, text string) {
 	if len(r.Notes) == maxNotes {
 		topic, text = "", "Further notes are left out."
@@ -193,7 +206,8 @@ func (p *planner) cluster() error {
 		p.Source.Main().Defaults["karst.backup"] == "true" {
 		p.warnf("", "This cluster's default is not karst.backup=true, so the backups do not go on.")
 	}
-	// The controller writes the owner object before it makes this a held claim.
+	// The ownership starts as pending. The controller confirms it after it has written the store's
+	// owner object.
 	generation := max(p.Generation, claim.Generation) + 1
 	p.Begin.Restore.Generation = generation
 	return p.add(
@@ -212,7 +226,8 @@ func checkEmpty(im *metadata.Image) error {
 	return nil
 }
 
-// alreadyDone is for somebody who repeats the command of a restore that has ended meanwhile.
+// alreadyDone returns a hint if the last restore has created the topic t, and otherwise "". The
+// hint is for a user who repeats the command of a restore that has finished meanwhile.
 func alreadyDone(im *metadata.Image, t *metadata.Topic) string {
 	r := metadata.RestoreOf(im)
 	if r == nil || !slices.ContainsFunc(r.Topics, func(made metadata.RestoredTopic) bool { return made.ID == t.ID }) {
@@ -233,7 +248,7 @@ func (p *planner) clusterTopic(name string) error {
 	case metadata.IsOwn(name) && !t.Stored():
 		return nil
 	}
-	if old, exists := p.View.Image.Topic(name); exists { // an internal one
+	if old, exists := p.View.Image.Topic(name); exists { // only an internal topic can exist already
 		if err := p.add(metadata.DeleteTopic{ID: old.ID}); err != nil {
 			return err
 		}
@@ -288,13 +303,14 @@ func (p *planner) warnAbout(t Topic, name string, part Part) {
 	}
 }
 
-// create places a topic. Only the topics of a whole cluster keep their ids. An internal topic gets
-// a new one even then, because the topic that it replaces may have the old one.
+// create returns the command that creates a restored topic, with its replicas assigned to brokers.
+// Topics keep their ids only in the restore of a whole cluster. An internal topic gets a new id
+// even then, because the topic that it replaces may have the old id.
 func (p *planner) create(t Topic, name string) (metadata.CreateTopic, error) {
 	first := &t.Partitions[0]
 	had := len(first.Replicas) - len(first.Adding)
 	factor := min(had, len(p.View.Image.Brokers()))
-	if factor < had && !metadata.IsOwn(name) { // those gain replicas as brokers join
+	if factor < had && !metadata.IsOwn(name) { // internal topics gain replicas as brokers join
 		p.fewerReplicas++
 	}
 	c, err := p.View.CreateTopic(controller.NewTopic{
@@ -319,7 +335,9 @@ func (p *planner) create(t Topic, name string) (metadata.CreateTopic, error) {
 	return c, nil
 }
 
-// highestEpoch covers the newest point too: the old cluster went on after the one that is restored.
+// highestEpoch returns the highest leader epoch that the topic is known to have had. It also looks
+// at the newest backup, because the old cluster went on electing leaders after the backup that is
+// restored.
 func (p *planner) highestEpoch(t Topic) (epoch metadata.LeaderEpoch) {
 	partitions := t.Partitions
 	if newest, ok := p.Newest.TopicByID(t.ID); ok {

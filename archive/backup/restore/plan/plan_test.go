@@ -39,7 +39,8 @@ func nameOf(generation uint32, index uint64) metadata.ObjectName {
 	return metadata.ObjectName{Stamp: metadata.Stamp{Generation: generation, Index: index}}
 }
 
-// pointWith is made at 1,000 ms, and has the offsets [start, end) of the topic orders in epoch 3.
+// pointWith returns a backup made at 1,000 ms, with the offsets [start, end) of the topic "orders"
+// in leader epoch 3.
 func pointWith(t *testing.T, start, end int64, configs map[string]string) *archive.Point {
 	im := apply(t, emptyCluster(t), metadata.CreateTopic{
 		ID: ordersID, Name: "orders", Partitions: [][]metadata.BrokerID{{1, 2, 3}}, Configs: configs, LeaderEpoch: 3,
@@ -152,7 +153,7 @@ func TestChoices(t *testing.T) {
 func TestExactGoesOnFromTheEarlierPoint(t *testing.T) {
 	for _, c := range []struct {
 		nextStart, wantEnd int64
-	}{{0, 30}, {10, 30}, {11, 10}} { // the last would leave a hole
+	}{{0, 30}, {10, 30}, {11, 10}} { // the last case would leave a gap in the offsets
 		p := Source{pointWith(t, 5, 10, nil), pointWith(t, c.nextStart, 30, nil), 500}.Part(ordersID, 0)
 		if p.Cut.Start != 5 || p.Cut.End != 10 || p.Cut.UntilMillis != math.MaxInt64 ||
 			p.Later.Start != 10 || p.Later.End != c.wantEnd || p.Later.UntilMillis != 500 {

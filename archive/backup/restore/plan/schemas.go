@@ -5,8 +5,9 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// setRegistryOwnership lets the schema registry write a restored topic only if that has all schemas. An
-// empty one would give the ids of restored records to other schemas.
+// setRegistryOwnership removes the setting that makes a topic the schema registry's own, unless the
+// topic is restored under its own name and with all its schemas. A registry that could write to an
+// empty topic would give new schemas the ids that restored records use.
 func (p *planner) setRegistryOwnership(t Topic, name string, configs map[string]string) {
 	switch {
 	case !controller.OwnedByRegistry(t.In.Image, t.Name):
@@ -19,7 +20,8 @@ func (p *planner) setRegistryOwnership(t Topic, name string, configs map[string]
 	}
 }
 
-// warnOfOtherRegistry is for one topic that is restored into a cluster with other schemas, or none.
+// warnOfOtherRegistry adds a note if a single topic is restored into a cluster that lacks the
+// backup's schema registry topic. The schema ids in the records then mean other schemas, or none.
 func (p *planner) warnOfOtherRegistry(t Topic) {
 	from, here := t.In.Image, p.View.Image
 	if from.ClusterID() == here.ClusterID() {

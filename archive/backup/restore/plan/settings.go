@@ -12,21 +12,24 @@ import (
 
 const retentionMs = "retention.ms"
 
-// inherited are the settings that a topic keeps even if it had them from its brokers. Those may be
-// gone with their files, and this cluster's seven days would delete what was kept for ever.
+// inherited lists the settings that a restored topic keeps even if they were only defaults of the
+// old brokers. This cluster may have other defaults: its retention of seven days, for example,
+// would delete records that the old cluster kept for ever.
 var inherited = []string{
 	"cleanup.policy", retentionMs, "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms",
 	"max.message.bytes", "message.timestamp.type",
 }
 
-// needsStore reports whether a setting of a topic or of all brokers is refused without a store.
+// needsStore reports whether a setting is one that a cluster without an object store refuses.
 func needsStore(name string) bool { return name == "remote.storage.enable" || name == "karst.backup" }
 
-// restoredSettings returns the settings of a restored topic. here are those around it in this cluster.
+// restoredSettings returns the settings for the restored topic. here has this cluster's defaults.
+// ageMillis is the backup's age, which is added to retention.ms so that no record expires on
+// arrival.
 func (t Topic) restoredSettings(here config.Layers, hasStore bool, ageMillis int64) map[string]string {
 	set := map[string]string{}
 	maps.Copy(set, t.In.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}))
-	maps.DeleteFunc(set, func(name, _ string) bool { // the replicas that a throttle names were others
+	maps.DeleteFunc(set, func(name, _ string) bool { // a throttle names the old cluster's brokers
 		return strings.HasSuffix(name, ".throttled.replicas") || !hasStore && needsStore(name)
 	})
 	if metadata.IsOwn(t.Name) {
@@ -47,8 +50,9 @@ func (t Topic) restoredSettings(here config.Layers, hasStore bool, ageMillis int
 	return set
 }
 
-// clusterSettings returns the commands that add the settings of all brokers, of groups and of
-// metrics, and the revocations. What this cluster has set stays.
+// clusterSettings returns the commands that restore the cluster-wide broker settings, the settings
+// of groups and of client metrics, and the revoked logins. from is the backup's metadata, and here
+// is this cluster's. A setting that this cluster already has keeps its value.
 func clusterSettings(from, here *metadata.Image, hasStore bool) (cs []metadata.Command) {
 	for r := range from.ConfigResources() {
 		_, noID := strconv.Atoi(r.Name)
@@ -65,7 +69,8 @@ func clusterSettings(from, here *metadata.Image, hasStore bool) (cs []metadata.C
 		}
 	}
 	cs = append(cs, metadata.LoginsOf(from).MissingFrom(here)...)
-	// Older releases cannot read what these have left in the internal topics and the settings.
+	// Mark the features that the old cluster used as in use here too. Older releases cannot read
+	// the data that those features have written to the internal topics and the settings.
 	for _, f := range []metadata.Feature{
 		metadata.ConsumerGroups, metadata.ShareGroups, metadata.StreamsGroups, metadata.Revocations,
 	} {
@@ -76,8 +81,8 @@ func clusterSettings(from, here *metadata.Image, hasStore bool) (cs []metadata.C
 	return cs
 }
 
-// addSecurity adds the users, ACLs, quotas and tokens that this cluster lacks. A user that it has
-// gets no old password, also not for another mechanism.
+// addSecurity adds the backup's users, ACLs, quotas and tokens that this cluster lacks. A user who
+// already exists here gets none of the backup's passwords, not even for another SASL mechanism.
 func (p *planner) addSecurity(from, here *metadata.Security) error {
 	users, kept := map[string]bool{}, map[string]bool{}
 	for c := range here.Users.All() {

@@ -11,33 +11,40 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Source is what a restore reads: all of Point, and with --exact what Next has beyond it, up to the
-// first batch that is later than UntilMillis. Either point may be nil.
+// Source is the one or two backups that a restore reads.
 //
-// Timestamps are the producers' own. So they are not asked about what Point has: one record from
-// the future would cut off everything after it. Point also has what was deleted before Next.
+// Point is restored completely. Next is set only with --exact, which restores to a time between two
+// backups. Of Next, each partition gets the records that follow those of Point, up to the first
+// batch whose timestamp is after UntilMillis. Either backup may be nil.
+//
+// Reading only Next and stopping by timestamp would not do. Producers choose the timestamps, so one
+// old record with a timestamp in the future would cut off everything after it. Point also has the
+// records that were deleted before Next was made.
 type Source struct {
 	Point, Next *archive.Point
 	UntilMillis int64
 }
 
-// Main is the point whose settings, users and rights are restored.
+// Main returns the backup whose settings, users and ACLs are restored.
 func (s Source) Main() *archive.Point { return cmp.Or(s.Point, s.Next) }
 
-// Last is the newer point.
+// Last returns the newer of the two backups.
 func (s Source) Last() *archive.Point { return cmp.Or(s.Next, s.Point) }
 
 func (s Source) points() []*archive.Point {
 	return slices.DeleteFunc([]*archive.Point{s.Point, s.Next}, func(p *archive.Point) bool { return p == nil })
 }
 
-// Topic is a topic of a source.
+// Topic is a topic as a backup has it.
 type Topic struct {
 	*metadata.Topic
-	In *archive.Point // the first point that has it, or the one with which its backup began
+	// In is the older of the backups that has the topic, or the newer if only that one backs the
+	// topic up.
+	In *archive.Point
 }
 
-// Topic finds a topic by its name. One that was itself being restored does not count.
+// Topic finds a topic by its name. It ignores a topic that was itself still being restored when the
+// backup was made.
 func (s Source) Topic(name string) (Topic, bool) {
 	for _, p := range s.points() {
 		t, ok := p.Image.Topic(name)
@@ -58,7 +65,7 @@ func beingRestored(t *metadata.Topic) bool {
 	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return p.Copying != nil && p.Copying.Hold })
 }
 
-// names lists the topics of both points.
+// names returns the sorted names of the topics in both backups.
 func (s Source) names() (names []string) {
 	for _, p := range s.points() {
 		for t := range p.Image.Topics() {
@@ -69,8 +76,8 @@ func (s Source) names() (names []string) {
 	return slices.Compact(names)
 }
 
-// BackedUp reports whether the topic was part of the cut. Otherwise the source has only what had
-// been uploaded, if anything.
+// BackedUp reports whether the backup covers the topic, which needs karst.backup=true. For any
+// other topic, the backup has only the records that tiering had uploaded, if any.
 func (t Topic) BackedUp() bool {
 	_, ok := t.In.Cut(metadata.PartitionID{Topic: t.ID})
 	return ok
@@ -86,7 +93,7 @@ func (t Topic) Stored() bool {
 	return t.BackedUp()
 }
 
-// Span is a range of offsets in one catalog.
+// Span is a range of offsets to copy from the catalog that Pointer names.
 type Span struct {
 	Pointer    metadata.Pointer
 	Start, End int64
@@ -94,7 +101,8 @@ type Span struct {
 	UntilMillis int64
 }
 
-// Take returns the batches up to the first that is too late, and whether there is such a one.
+// Take returns the batches before the first one whose timestamp is after UntilMillis. stopped
+// reports whether there is such a batch.
 func (s Span) Take(batches []byte) (taken []byte, stopped bool) {
 	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
 		if b.MaxTimestamp() > s.UntilMillis {
@@ -104,11 +112,13 @@ func (s Span) Take(batches []byte) (taken []byte, stopped bool) {
 	return batches, false
 }
 
-// Part is what one partition copies: Cut, and then Later. Each may be empty.
+// Part is what one partition copies: first Cut, from the backup Source.Point, and then Later, from
+// Source.Next. Each may be empty.
 type Part struct {
-	ID         metadata.PartitionID // in the backup
+	ID         metadata.PartitionID // the partition's id in the backup
 	Cut, Later Span
-	// Broken says that records between the two were deleted, so that Later is left empty.
+	// Broken says that the records right after Cut were deleted before the next backup was made.
+	// Later is then left empty, so that the restored log has no gap.
 	Broken bool
 }
 
@@ -119,7 +129,9 @@ func (s Source) Part(topic uuid.UUID, partition int32) Part {
 	if s.Point == nil || savedNothing(s.Point, p.ID) {
 		p.Cut.Start, p.Cut.End = p.Later.Start, p.Later.Start
 	}
-	if p.Later.Pointer.Exists() { // it may still have what DeleteRecords has hidden since
+	if p.Later.Pointer.Exists() {
+		// The later catalog may still have records that DeleteRecords had hidden by the time of its
+		// backup.
 		p.Later.Start = p.Later.Pointer.Start
 	}
 	p.Broken = p.Later.Start > p.Cut.End
@@ -130,7 +142,8 @@ func (s Source) Part(topic uuid.UUID, partition int32) Part {
 	return p
 }
 
-// savedNothing reports whether a point knows a topic, and has saved nothing of this partition of it.
+// savedNothing reports whether a backup's metadata has the partition's topic, but the topic was not
+// backed up and nothing of the partition had been uploaded.
 func savedNothing(p *archive.Point, id metadata.PartitionID) bool {
 	t, ok := p.Image.TopicByID(id.Topic)
 	return ok && !(Topic{t, p}).BackedUp() && !p.Pointer(id).Exists()
@@ -145,7 +158,7 @@ func spanOf(p *archive.Point, id metadata.PartitionID, until int64) Span {
 	if c, ok := p.Cut(id); ok {
 		s.Start, s.End = c.Start, c.End
 	}
-	if s.Start >= s.End { // the pointer may end anywhere
+	if s.Start >= s.End { // an empty range needs no catalog
 		return Span{Start: s.End, End: s.End, UntilMillis: until}
 	}
 	return s
@@ -156,7 +169,7 @@ func (p Part) LastEpoch() metadata.LeaderEpoch {
 	return max(0, p.Cut.Pointer.LastEpoch, p.Later.Pointer.LastEpoch)
 }
 
-// LeftBytes estimates what a log that ends at end has yet to copy.
+// LeftBytes estimates how many bytes remain to be copied into a log whose end offset is end.
 func (p Part) LeftBytes(end int64) (bytes int64) {
 	for _, s := range []Span{p.Cut, p.Later} {
 		if left, all := s.End-max(end, s.Start), s.Pointer.End-s.Pointer.Start; left > 0 && all > 0 {

@@ -7,13 +7,13 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Place is a partition of a restore.
+// Place identifies a partition within a restore.
 type Place struct {
-	Topic     int // its place in Restore.Topics
+	Topic     int // the index in Restore.Topics
 	Partition int32
 }
 
-// Unopened walks the partitions that a restore has not opened for producers yet.
+// Unopened yields the partitions that a restore has not opened for producers yet.
 func Unopened(r *metadata.Restore, im *metadata.Image) iter.Seq2[Place, *metadata.Partition] {
 	return func(yield func(Place, *metadata.Partition) bool) {
 		for n := range r.Topics {
@@ -32,26 +32,28 @@ type Step int8
 
 // The steps, in their order.
 const (
-	Seize       Step = iota // write the owner object of a take-over
-	AwaitCopies             // leaders append batches and markers
+	Seize       Step = iota // take over the ownership of the object store
+	AwaitCopies             // wait while the leaders append batches and markers
 	Drain                   // make the replicas sync at once
 	AwaitSyncs
-	Open // end the copies; the restore of a topic first commits the offsets of groups
+	Open // open the topics; the restore of a single topic first commits the groups' offsets
 	AwaitOpening
-	WritePoint // of a take-over
+	WritePoint // write the first backup of the store's new owner
 	Finish
 )
 
-// Counts are about the partitions that take batches. One whose leader has not reported is in both.
+// Counts counts the partitions that are still being restored. A partition whose leader has not
+// reported counts in both fields.
 type Counts struct {
-	Copying  int // its log is not complete
-	Unsynced int // it is not complete on the disks of all in-sync replicas
+	Copying  int // partitions whose log is not complete
+	Unsynced int // partitions that are not complete on the disks of all in-sync replicas
 }
 
-// Next returns the controller's step, and the topics that it concerns.
+// Next returns the controller's next step, and the topics that the step applies to.
 //
-// Nothing is copied again after Open, so that waits until no power cut can take a record. The
-// internal topics are opened last, so that coordinators load their groups after all other topics.
+// Nothing is copied once a topic is open, so Open waits until all records are synced and a power
+// cut cannot lose any. The internal topics are opened last, so that coordinators load their groups
+// only after all other topics are open.
 func Next(r *metadata.Restore, im *metadata.Image, c Counts) (Step, []metadata.RestoredTopic) {
 	var users, internal []metadata.RestoredTopic
 	var running, usersEnd, anyEnds bool
@@ -60,7 +62,7 @@ func Next(r *metadata.Restore, im *metadata.Image, c Counts) (Step, []metadata.R
 		switch t := r.Topics[at.Topic]; {
 		case p.Copying.Ending():
 			usersEnd, anyEnds = usersEnd || !metadata.IsOwn(t.Name), true
-		case at.Partition > 0: // all partitions of a topic end with one command
+		case at.Partition > 0: // one command opens all partitions, so list each topic once
 		case metadata.IsOwn(t.Name):
 			internal = append(internal, t)
 		default:

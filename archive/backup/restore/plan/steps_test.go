@@ -18,7 +18,8 @@ func TestTopicsOpenWhenSyncedAndGroupsLast(t *testing.T) {
 			ID: topic.ID, Name: topic.Name, Partitions: [][]metadata.BrokerID{{1}}, Copy: new(Copy(metadata.CopyRunning)),
 		})
 	}
-	// next checks a step, and then changes the copies that it names.
+	// next checks the controller's next step, and then changes the copy state of that step's
+	// topics.
 	next := func(c Counts, want Step, names string, steps ...metadata.CopyStep) (topics []metadata.RestoredTopic) {
 		t.Helper()
 		step, topics := Next(r, im, c)

@@ -22,7 +22,7 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// The store on the server.
+// These constants describe the object store that the server offers.
 const (
 	Bucket = "acme"
 	URL    = "s3://" + Bucket + "/" + prefix
@@ -35,7 +35,8 @@ const (
 // objects.ErrDenied with 403, and any other error with 500.
 var ErrThrottled = errors.New("slow down")
 
-// Server has one bucket. A rule sees names without the prefix of URL, and none for a Delete.
+// Server is an S3 server with one bucket. A fault rule sees object names without the store's
+// prefix, and no name for a Delete.
 type Server struct {
 	*objectstest.Faults
 	Endpoint string
@@ -75,8 +76,8 @@ func settings(endpoint string) map[string]string {
 	}
 }
 
-// Store returns a client for the test itself: its requests meet no fault and are not counted. more
-// replaces settings, such as karst.store.key.
+// Store returns a client for the test's own use: its requests meet no fault and are not counted.
+// The settings in the parameter more, such as karst.store.key, override the defaults.
 func (s *Server) Store(more map[string]string) objects.Store {
 	s.t.Helper()
 	all := settings(listen(s.t, s.s3))
@@ -88,7 +89,7 @@ func (s *Server) Store(more map[string]string) objects.Store {
 func (s *Server) SetRaw(name string, content []byte) {
 	s.t.Helper()
 	if s.raw == nil {
-		c, _ := config.StoreOf(settings(listen(s.t, s.s3))) // they are valid
+		c, _ := config.StoreOf(settings(listen(s.t, s.s3))) // these settings are always valid
 		s.raw, _ = s3.New(s3.Options{Store: c, Location: config.Location{Bucket: Bucket, Path: prefix}})
 		s.t.Cleanup(s.raw.CloseIdleConnections)
 	}
@@ -112,7 +113,7 @@ func Open(t testing.TB, settings map[string]string) *objects.Client {
 	return store
 }
 
-// ServeHTTP passes a request to the bucket, as the rule says.
+// ServeHTTP applies the fault rule to a request, and passes the request on to the bucket.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {

@@ -21,8 +21,8 @@ import (
 	"github.com/karstlog/karst/archive/objects/objectstest"
 )
 
-// StartReal is Start with SeaweedFS behind the faults, if the variable WEED names its program, as
-// it does under `make interop`. That server checks signatures and checksums.
+// StartReal is like Start, but uses SeaweedFS as the server if the environment variable WEED names
+// its program, as it does under `make interop`. SeaweedFS checks signatures and checksums.
 func StartReal(t testing.TB) *Server {
 	t.Helper()
 	program := os.Getenv("WEED")
@@ -37,7 +37,7 @@ func StartReal(t testing.TB) *Server {
 		Transport: transport,
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(&url.URL{Scheme: "http", Host: addr})
-			r.Out.Host = r.In.Host // it is signed
+			r.Out.Host = r.In.Host // the signature covers the Host header
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 	}
@@ -49,7 +49,8 @@ func StartReal(t testing.TB) *Server {
 // startSeaweed returns the address of its S3 port once the bucket takes uploads. A new master
 // then pauses about 13 s before it adds more volumes, and one upload may wait for that.
 func startSeaweed(t testing.TB, program string) (addr string) {
-	// No client's socket gets a port on this host, so the free ones stay free.
+	// Outgoing connections do not use this loopback address, so a port that is free on it stays
+	// free.
 	dir, host := t.TempDir(), fmt.Sprintf("127.250.%d.%d", os.Getpid()/250%250, 1+os.Getpid()%250)
 	args := []string{
 		"server", "-dir=" + dir, "-ip=" + host, "-ip.bind=" + host, "-master.telemetry=false", "-master.peers=none",
