@@ -17,23 +17,25 @@ import (
 //
 //   - A producer asks for a commit only when all its records and offsets are acknowledged. So those
 //     of a decided transaction were below the high watermarks before the window.
-//   - A marker is written only after PrepareTxn. So no transaction that is undecided in the point's
-//     image has a marker below the cut.
+//   - A marker is written only after PrepareTxn. So no transaction that is undecided in the backup's
+//     metadata has a marker below the cut.
 //   - A completed transaction had its markers committed before the window. A power cut may have
-//     taken one since; then the image keeps its decision, and the leader takes no part until it has
-//     written the marker again.
+//     lost a marker since. The metadata then still has the outcome, and the leader chooses no
+//     offset until it has written the marker again.
 //   - A prepared transaction may lack markers. Its producer cannot begin the next one before
-//     CompleteTxn, so what is open under its id is that transaction (Point.Commits).
+//     CompleteTxn, so the open transaction with that producer id is the prepared one
+//     (Point.Commits).
 //   - An offset or a share group's state in an internal topic refers to records that were committed
 //     before it was written, and so before the other topics were cut.
-//   - A leader that still has its epoch in the image after the window had no successor within it.
+//   - If a partition's leader epoch is unchanged after the window, no other broker led it meanwhile.
 //
 // The guarantee does not cover transactions in mirrored partitions, which another cluster decides.
 
 // Position is the state of a leader's log at the moment when a backup's cut is taken.
 type Position struct {
 	HighWatermark, End int64
-	// Behind says that an earlier leader may have had a higher high watermark.
+	// Behind says that this leader is new, and an earlier leader may have had a higher high
+	// watermark.
 	Behind bool
 	// Kept says that the metadata still keeps the outcome of a completed transaction for this
 	// partition. The transaction's marker may have been lost and written again, and may then still
@@ -58,10 +60,10 @@ func Undisturbed(before, after *metadata.Image) bool {
 	return metadata.LastEnding(before) == metadata.LastEnding(after)
 }
 
-// Target asks a leader to archive a partition up to End exactly.
+// Target asks a leader to upload a partition exactly up to the offset End.
 type Target struct {
 	metadata.PartitionID
-	Epoch metadata.LeaderEpoch // of the leader that chose End
+	Epoch metadata.LeaderEpoch // the epoch of the leader that chose End
 	End   int64
 }
 
@@ -71,7 +73,7 @@ type Report struct {
 	Target
 	Start   int64 // the log start offset when the cut was taken
 	Pointer metadata.Pointer
-	Failure string // why the leader could not cut or upload
+	Failure string // why the leader could not choose an offset or upload up to it
 }
 
 // Cut turns a leader's report into the partition's entry in a backup. im is the metadata image

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Everything but a piece's batches is stored in frames:
+// All data in the object store, except the record batches themselves, is wrapped in frames:
 //
 //	magic (8 bytes), version uint16, the object's key, body, length of the frame uint32, CRC-32C
 //
@@ -39,7 +39,7 @@ func damaged(key, format string, args ...any) error {
 	return &DamageError{key, fmt.Sprintf(format, args...)}
 }
 
-// addChecksum continues a CRC-32C. MakeTable builds its table at the first call only.
+// addChecksum extends a CRC-32C by the bytes p. crc32.MakeTable is cheap after its first call.
 func addChecksum(sum uint32, p []byte) uint32 {
 	return crc32.Update(sum, crc32.MakeTable(crc32.Castagnoli), p)
 }

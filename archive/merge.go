@@ -2,8 +2,9 @@ package archive
 
 import "slices"
 
-// MergeCount is how many small pieces become one. Frequent backups of a slow partition would
-// otherwise fill its catalog with tiny pieces, and a reader would need a request for each.
+// MergeCount is how many small pieces (objects of batches) are merged into one. Without merging,
+// frequent backups of a slow partition would fill its catalog with tiny pieces, and a reader would
+// need a request for each.
 const MergeCount = 16
 
 // Mergeable finds MergeCount consecutive small pieces that should be uploaded again as one piece,

@@ -43,7 +43,7 @@ func ParseName(s string) (metadata.ObjectName, bool) {
 	if len(s) != 8+1+16+1+16 {
 		return metadata.ObjectName{}, false
 	}
-	// The comparison below finds what does not parse.
+	// Parse errors can be ignored: the result is formatted again and compared with s.
 	generation, _ := strconv.ParseUint(s[:8], 16, 32)
 	index, _ := strconv.ParseUint(s[9:25], 16, 64)
 	random, _ := strconv.ParseUint(s[26:], 16, 64)
@@ -69,7 +69,7 @@ func CatalogKey(id metadata.PartitionID, n metadata.ObjectName) string {
 // PointKey returns the object key of a backup.
 func PointKey(n metadata.ObjectName) string { return Key{Kind: KindPoint, Name: n}.String() }
 
-// Key is the parsed key of a piece, a catalog or a point.
+// Key is the parsed object key of a piece, a catalog or a backup.
 type Key struct {
 	Kind      Kind
 	Partition metadata.PartitionID // zero if Kind is KindPoint
@@ -94,7 +94,7 @@ func ParseKey(s string) (Key, bool) {
 	switch {
 	case k.Kind == KindPoint:
 	case (k.Kind == KindPiece || k.Kind == KindCatalog) && len(parts) == 4:
-		// The comparison below finds what does not parse.
+		// Parse errors can be ignored: the result is formatted again and compared with s.
 		topic, _ := uuid.Parse(parts[1])
 		partition, _ := strconv.ParseUint(parts[2], 10, 31)
 		k.Partition = metadata.PartitionID{Topic: topic, Partition: int32(partition)}

@@ -33,7 +33,7 @@ type Piece struct {
 	// AbortedFrom is the lowest first offset of the transactions whose abort marker is in this
 	// piece, or -1 if there are none. That offset may lie in an earlier piece.
 	AbortedFrom int64
-	Merges      int32 // how often its batches were uploaded again in a larger piece
+	Merges      int32 // how often the batches were uploaded again, merged into a larger piece
 }
 
 // ObjectBytes is the size of the object.
@@ -51,7 +51,7 @@ func (p Piece) AgeMillis() int64 {
 // Block is a run of whole batches in a piece.
 type Block struct {
 	Start, End      int64 // offsets, as in Piece
-	Position, Bytes int64 // in the object
+	Position, Bytes int64 // the block's position and size in the piece's object
 	MaxMillis       int64
 	CRC             uint32 // CRC-32C of its bytes
 }
@@ -132,7 +132,8 @@ func (w *PieceBuilder) Finish(
 	return x.describe(Piece{Name: name, IndexBytes: int64(len(index))}), index
 }
 
-// describe returns p with the fields that follow from the index.
+// describe returns p with its offsets, size, largest timestamp and AbortedFrom computed from the
+// index.
 func (x *Index) describe(p Piece) Piece {
 	last := x.Blocks[len(x.Blocks)-1]
 	p.Start, p.End, p.Bytes = x.Blocks[0].Start, last.End, last.Position+last.Bytes
@@ -148,8 +149,8 @@ func (x *Index) describe(p Piece) Piece {
 	return p
 }
 
-// DecodeIndex reads the piece.IndexBytes that follow a piece's batches. It returns a *DamageError
-// unless they agree with what the catalog says.
+// DecodeIndex decodes p, the index that follows a piece's batches. It returns a *DamageError unless
+// the index is intact and agrees with the catalog's entry for the piece.
 func DecodeIndex(id metadata.PartitionID, piece Piece, p []byte) (*Index, error) {
 	d := openFrame(magicIndex, PieceKey(id, piece.Name), p)
 	x := &Index{Blocks: make([]Block, d.count(5))}

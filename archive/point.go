@@ -20,7 +20,8 @@ type PointHead struct {
 	Name       metadata.ObjectName // has the generation and Raft index of the backup's metadata image
 	Cluster    uuid.UUID
 	TimeMillis int64
-	// ExpiresMillis is 0 for a point made with --keep, which stays until somebody deletes it.
+	// ExpiresMillis is when the backup expires. It is 0 for a backup made with --keep, which stays
+	// until somebody deletes it.
 	ExpiresMillis int64
 	Partial       bool // some partition lacks records, or transactions may be split
 	// Interim marks a point that is no real backup, and is always Partial. It has no Cuts, and only
@@ -141,7 +142,8 @@ func (p *Point) summarize() {
 	}
 }
 
-// Encode sorts the cuts, fills the head's counts, and returns the object for PointKey(p.Name).
+// Encode returns the backup's bytes, to be stored under PointKey(p.Name). It also sorts p.Cuts and
+// fills the counts in the header.
 func (p *Point) Encode() ([]byte, error) {
 	var image bytes.Buffer
 	if err := p.Image.WriteSnapshot(&image); err != nil {
@@ -196,7 +198,8 @@ func (d *decoder) cut() Cut {
 	}
 }
 
-// DecodePointHead needs only the first PointHeadBytes of a point. Its error is a *DamageError.
+// DecodePointHead decodes a backup's header, for which p needs only the first PointHeadBytes of the
+// object. Its error is a *DamageError.
 func DecodePointHead(name metadata.ObjectName, p []byte) (PointHead, error) {
 	d := openFrame(magicPointHead, PointKey(name), p[:min(len(p), PointHeadBytes)])
 	h := PointHead{
@@ -207,7 +210,8 @@ func DecodePointHead(name metadata.ObjectName, p []byte) (PointHead, error) {
 	return h, d.err // the rest is padding
 }
 
-// DecodePoint returns a *DamageError unless p is the point of this name.
+// DecodePoint decodes a backup. It returns a *DamageError unless p is the intact backup of this
+// name.
 func DecodePoint(name metadata.ObjectName, p []byte) (*Point, error) {
 	head, err := DecodePointHead(name, p)
 	if err != nil {

@@ -45,7 +45,7 @@ type Leader struct {
 
 	Start, LocalStart int64
 	End               int64  // the end of the records that are committed and synced
-	Bytes             int64  // of all local segments
+	Bytes             int64  // the size of all local segments
 	Waiting           []Span // the records to upload: from Unarchived() to End
 	// Reach is how far compaction has got: below this offset it may have removed records in favour
 	// of later ones.

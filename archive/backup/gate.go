@@ -22,7 +22,7 @@ type Gate struct {
 	mu struct {
 		sync.Mutex
 		opened  chan struct{} // nil while the gate is open; closed when it opens
-		passing int           // proposals that have passed and are not answered yet
+		passing int           // proposals that have passed the gate and are not answered yet
 		drained chan struct{} // closed when passing falls to 0; nil: nobody waits for that
 	}
 }

@@ -59,7 +59,7 @@ type Options struct {
 }
 
 // Service is one broker's part in backups. List and Verify work on any broker. The other requests
-// fail with *quorum.NotLeaderError unless it is the controller.
+// fail with *quorum.NotLeaderError unless this broker is the controller.
 type Service struct {
 	o       Options
 	metrics *metrics

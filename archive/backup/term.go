@@ -167,7 +167,9 @@ func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 	t.mu.Lock()
 	age := time.Duration(t.o.Wall().UnixMilli()-t.mu.last.TimeMillis) * time.Millisecond
 	t.mu.Unlock()
-	if age < interval && age > -interval { // a clock that was set back must not stop the backups
+	if age < interval && age > -interval {
+		// Not due yet. A last backup far in the future does not count: the clock was set back,
+		// which must not stop the backups.
 		return min(interval-age, tick.Until(time.Now(), pollInterval)), nil
 	}
 	return 0, t.create(ctx, false, new(private.CreatedBackup))

@@ -33,7 +33,7 @@ type Dir struct {
 	calls     chan struct{} // a semaphore for the goroutines that do file operations
 	buffers   sync.Pool
 	cleanedAt atomic.Int64 // when stale temporary files were last removed, in Unix seconds
-	used      atomic.Bool  // an object was written or found
+	used      atomic.Bool  // this Dir has written or opened an object, so the root must not be empty
 }
 
 const (

@@ -141,7 +141,7 @@ func (keys Keys) seal(name string, b Body) Body {
 // sealer encrypts what it reads.
 type sealer struct {
 	r              io.Reader
-	left, position int64 // bytes of content to read; the number of the next chunk
+	left, position int64 // the plain bytes still to read, and the index of the next chunk
 	aead           cipher.AEAD
 	header         [headerBytes]byte
 	buffer, ready  []byte

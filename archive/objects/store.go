@@ -1,8 +1,8 @@
 // Package objects keeps named, immutable objects in a directory or a bucket.
 //
-// A Backend makes one request at a time to one kind of store. A Client makes a Store of it: it adds
-// deadlines, retries, limits on concurrent requests, encryption and metrics. Package open builds
-// both from a broker's settings.
+// A Backend makes single requests to one kind of store. A Client turns a Backend into a Store, by
+// adding timeouts, retries, limits on concurrent requests, encryption and metrics. Package open
+// builds both from a broker's settings.
 package objects
 
 import (

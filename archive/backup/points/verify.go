@@ -95,7 +95,8 @@ func find(ctx context.Context, store objects.Store, text string) (*archive.Point
 	return point, err
 }
 
-// describeWhole is Describe with the names of the first partitions that lag.
+// describeWhole is like Describe, and also names the first partitions that lack their newest
+// records.
 func describeWhole(p *archive.Point) private.Point {
 	d := Describe(p.PointHead)
 	for _, c := range p.Cuts {
@@ -274,7 +275,8 @@ func (s *span) read(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The builder checks each batch's checksum, and that the offsets rise.
+	// A PieceBuilder is used only for its checks: of each batch's checksum, and that the offsets
+	// rise.
 	var builder archive.PieceBuilder
 	for len(batches) > 0 && err == nil {
 		var b batch.Batch

@@ -205,8 +205,7 @@ func (c *copier) ready(ctx context.Context) (replica.CopyState, error) {
 	}
 }
 
-// append waits until the log is ready, and appends what the function batches returns for the log's
-// state.
+// append waits until the log is ready, and appends the batches that the given function returns.
 func (c *copier) append(ctx context.Context, batches func(replica.CopyState) []byte) error {
 	s, err := c.ready(ctx)
 	if err != nil {

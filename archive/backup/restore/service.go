@@ -82,7 +82,7 @@ type Service struct {
 	running atomic.Pointer[attempt]
 }
 
-// New starts nothing; Run does.
+// New returns a Service, which does nothing until Run is called.
 func New(o Options) *Service { return &Service{o: o, changed: make(chan struct{}, 1)} }
 
 // Changed must be called whenever the state of the restore changes in the metadata.

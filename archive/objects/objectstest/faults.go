@@ -47,7 +47,8 @@ func (f *Faults) SetFaults(rule func(Request) Fault) {
 	f.rule = rule
 }
 
-// SetFault gives all requests of the kinds in ops the same fault, or all requests without ops.
+// SetFault gives the same fault to all requests of the kinds in ops. Without ops, it applies to
+// every request.
 func (f *Faults) SetFault(fault Fault, ops ...objects.Op) {
 	f.SetFaults(func(r Request) Fault {
 		if len(ops) == 0 || slices.Contains(ops, r.Op) {

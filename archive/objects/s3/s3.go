@@ -37,7 +37,7 @@ import (
 type Options struct {
 	Store     config.Store
 	Location  config.Location
-	CA        []byte            // PEM; further authorities beside those of the system
+	CA        []byte            // PEM certificates to trust in addition to the system's
 	Transport http.RoundTripper // nil: the network
 }
 
@@ -49,7 +49,7 @@ type Bucket struct {
 	sse          encrypt.ServerSide
 	credentials  *credentials.Credentials
 	transport    func() http.RoundTripper // made at the first use
-	network      *http.Transport          // nil with Options.Transport
+	network      *http.Transport          // nil if Options.Transport is set
 }
 
 // New returns the Bucket that the options describe. It makes no request.

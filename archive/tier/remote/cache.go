@@ -49,7 +49,7 @@ type cache struct {
 	mu          *sync.Mutex
 	account     memory.Account
 	size, used  int64
-	loaded      list.List     // of *entry, the least recently used first
+	loaded      list.List     // the loaded entries (*entry), the least recently used first
 	firstWaiter chan struct{} // a lock, held by the load that is first in line for memory
 	freed       chan struct{} // wakes that load when memory may have become free
 }

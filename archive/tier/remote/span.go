@@ -37,9 +37,9 @@ type span struct {
 	window     int64 // bytes to read ahead, this span included; 0 if the span is no read-ahead
 	wanted     bool  // a reader has asked for it
 
-	batches *[]byte // may reach beyond [from, end); empty if compaction has left none
+	batches *[]byte // may include offsets outside [from, end); empty if compaction left no batch
 	aborted []files.AbortedTxn
-	through int64 // as in replica.RemoteResult
+	through int64 // aborted is complete for the transactions that were aborted below this offset
 }
 
 // spanList is a partition's spans, in order and without overlap.

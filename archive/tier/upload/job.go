@@ -46,9 +46,9 @@ type job struct {
 	plan   archive.Plan
 	pieces []archive.Piece // the pieces that this job has uploaded
 	wrote  bool            // the store may have objects of this job
-	resume func()          // ends the pause of compaction; nil without one
+	resume func()          // resumes the log's compaction; nil if this job has not paused it
 
-	committed bool // the pointer has changed
+	committed bool // the job has committed a new archive pointer
 	complete  bool // all that was due has been uploaded
 }
 

@@ -50,7 +50,7 @@ type Options struct {
 	Propose  func(context.Context, metadata.Command) error
 	Image    func() *metadata.Image
 	Memory   *memory.Budget
-	Now      func() time.Time // the clock of retention
+	Now      func() time.Time // the clock by which records expire
 	Logger   *slog.Logger
 	Failures *failing.Tracker
 	Registry prometheus.Registerer
@@ -202,7 +202,7 @@ func (u *Uploader) begin(v *view) (running <-chan struct{}) {
 // end records the outcome of a job.
 func (u *Uploader) end(ctx context.Context, v *view, j *job, err error) {
 	if ctx.Err() != nil || errors.Is(err, errSuperseded) {
-		j.complete, err = false, nil // nothing is wrong with the partition or the store
+		j.complete, err = false, nil // the job was cancelled or superseded, which is no failure
 	}
 	u.mu.Lock()
 	t := u.mu.states[v.id]

@@ -51,7 +51,8 @@ func (s Source) Topic(name string) (Topic, bool) {
 		if !ok || beingRestored(t) {
 			continue
 		}
-		if later, ok := s.Last().Image.TopicByID(t.ID); ok { // it may have gained partitions
+		if later, ok := s.Last().Image.TopicByID(t.ID); ok {
+			// the topic may have more partitions in the newer backup
 			if t = later; !(Topic{t, p}).BackedUp() && (Topic{t, s.Last()}).BackedUp() {
 				p = s.Last()
 			}

@@ -2,5 +2,6 @@ package s3test
 
 import "syscall"
 
-// diesWithTest ends a program also when the test is killed or times out, and runs no cleanup.
+// diesWithTest makes the kernel end a child process when the test process ends. That also covers a
+// test that is killed or times out, and so runs no cleanup.
 func diesWithTest() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }

@@ -46,8 +46,9 @@ func StartReal(t testing.TB) *Server {
 	return s
 }
 
-// startSeaweed returns the address of its S3 port once the bucket takes uploads. A new master
-// then pauses about 13 s before it adds more volumes, and one upload may wait for that.
+// startSeaweed starts SeaweedFS, and returns its S3 address once the bucket accepts uploads. A new
+// SeaweedFS master then pauses for about 13 s before it adds more volumes, and one upload may have
+// to wait for that.
 func startSeaweed(t testing.TB, program string) (addr string) {
 	// Outgoing connections do not use this loopback address, so a port that is free on it stays
 	// free.
