@@ -64,7 +64,7 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64) (SweepPl
 		}
 	}
 	if horizon.Name.Generation != metadata.StampOf(im).Generation { // a backup in progress would be unprotected
-		return SweepPlan{}, errors.New("this generation has no point that can be its horizon")
+		return SweepPlan{}, errors.New("the store has no recent backup that shows which objects are needed")
 	}
 	return plan, nil
 }

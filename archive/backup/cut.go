@@ -111,7 +111,7 @@ func (c *cut) window(ctx context.Context) (*metadata.Image, error) {
 	if err != nil {
 		return c.t.o.Quorum.Image(), fmt.Errorf("the metadata log did not answer within %v: %w", holdTime, err)
 	} else if !archive.Undisturbed(before, after) {
-		return after, errors.New("an earlier controller ended a transaction meanwhile")
+		return after, errors.New("a former controller ended a transaction while the offsets were chosen")
 	}
 	return after, nil
 }
@@ -217,9 +217,9 @@ func whyUnreported(leader metadata.BrokerID, failures map[metadata.BrokerID]erro
 	case leader == metadata.NoBroker:
 		return "it has no leader"
 	case failures[leader] != nil:
-		return fmt.Sprintf("broker %d took no part in the cut: %v", leader, failures[leader])
+		return fmt.Sprintf("broker %d took no part in the backup: %v", leader, failures[leader])
 	}
-	return fmt.Sprintf("broker %d began to lead it during the cut, or does not back it up", leader)
+	return fmt.Sprintf("broker %d became its leader during the backup, or does not back it up", leader)
 }
 
 // beingRestored returns the topics that a restore is still filling. Backups leave them out.

@@ -35,7 +35,7 @@ const (
 	uploadTime = 30 * time.Minute
 )
 
-var errNoCut = errors.New("it has given up this cut")
+var errNoCut = errors.New("the broker has given up this attempt at a backup")
 
 // Uploads is the uploader of the partitions that this broker leads.
 type Uploads interface {
@@ -229,7 +229,7 @@ func (l *leader) ledPartitions() (parts []cutPart) {
 			if p, err := l.o.Set.ByID(t.ID, int32(i)); err == nil && p.Settings().Topic.Archive.Backup {
 				part := cutPart{partition: p, step: stepOf(p), purgeable: purgeable(p)}
 				part.Topic, part.Partition, part.Epoch = t.ID, int32(i), t.Partitions[i].LeaderEpoch
-				part.Failure = "its leader was not asked in time"
+				part.Failure = "its leader was not asked for its offset in time"
 				parts = append(parts, part)
 			}
 		}

@@ -147,7 +147,7 @@ func (t *term) write(ctx context.Context, p *archive.Point, keep bool) error {
 	if err != nil {
 		return err
 	} else if metadata.ArchivesOf(im).Claim() != metadata.ArchivesOf(p.Image).Claim() {
-		return archive.Refusedf("the store was claimed anew during the backup")
+		return archive.Refusedf("the ownership of the store changed during the backup")
 	}
 	p.Name, p.Cluster, p.Defaults = archive.NewName(p.Image, rand.Uint64()), im.ClusterID(), t.defaults(p.Image)
 	retention := t.settings(im).BackupRetention

@@ -244,7 +244,10 @@ func (p *part) checkCatalog(c *archive.Catalog) error {
 	if have.End == want.End && have.Bytes == want.Bytes && have.LastEpoch == want.LastEpoch {
 		return nil
 	}
-	return &archive.DamageError{Key: archive.CatalogKey(p.ID, want.Catalog), Reason: "it is not what the backup names"}
+	return &archive.DamageError{
+		Key:    archive.CatalogKey(p.ID, want.Catalog),
+		Reason: "its end offset, size or leader epoch differs from what the backup has recorded",
+	}
 }
 
 // check reads and verifies a span's batches. It records damage in s.problems, and returns other

@@ -229,7 +229,7 @@ func (a *attempt) drain(ctx context.Context, topics []metadata.RestoredTopic) er
 	})
 }
 
-var errElection = errors.New("a leader has changed, and checks its log again")
+var errElection = errors.New("a partition has a new leader, which must check its restored log first")
 
 // openTopics ends the copying and opens the topics to producers. then is the metadata image for
 // which the leaders reported complete logs. If a leader epoch has changed since, openTopics returns

@@ -125,7 +125,7 @@ func (a *attempt) readSource(ctx context.Context) error {
 
 // errWaits means that a copy must be tried again later, and is not a failure. The followers are
 // catching up, or the leader is still loading the state of an archive that a take-over has adopted.
-var errWaits = errors.New("the partition takes no batches yet")
+var errWaits = errors.New("the partition does not accept restored batches yet")
 
 func (a *attempt) try(ctx context.Context, j job) outcome {
 	src := a.source.Load()

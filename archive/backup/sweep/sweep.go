@@ -176,7 +176,7 @@ func (s *Sweeper) checkMayDelete(ctx context.Context, generation uint32) (*metad
 		return nil, ErrRestoring
 	}
 	if generation != 0 && metadata.StampOf(im).Generation != generation {
-		return nil, archive.Refusedf("the store was claimed anew during the sweep")
+		return nil, archive.Refusedf("the ownership of the store changed during the sweep")
 	}
 	return im, stored.CheckOwner(ctx, s.o.Store, im)
 }

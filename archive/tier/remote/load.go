@@ -25,7 +25,7 @@ const (
 
 // errSuperseded ends a load that is no longer needed, or a read-ahead for which the cache has no
 // room. Readers that wait for the load repeat their read.
-var errSuperseded = errors.New("the load is not needed")
+var errSuperseded = errors.New("the load of archived records is no longer needed")
 
 func errGap(end, localStart int64) error {
 	return fmt.Errorf("the archive ends at offset %d, below the first local offset %d", end, localStart)

@@ -153,5 +153,5 @@ func (e *commit) outcome(im *metadata.Image, err error) error {
 	case err != nil:
 		return err
 	}
-	return errors.New("the metadata log refused the new pointer")
+	return errors.New("the metadata log refused to record the upload")
 }
