@@ -17,8 +17,8 @@ import (
 //
 //   - A producer asks for a commit only when all its records and offsets are acknowledged. So those
 //     of a decided transaction were below the high watermarks before the window.
-//   - A marker is written only after PrepareTxn. So no transaction that is undecided in the backup's
-//     metadata has a marker below the cut.
+//   - A marker is written only after PrepareTxn. So no transaction that is undecided in the
+//     backup's metadata has a marker below the cut.
 //   - A completed transaction had its markers committed before the window. A power cut may have
 //     lost a marker since. The metadata then still has the outcome, and the leader chooses no
 //     offset until it has written the marker again.
@@ -27,7 +27,7 @@ import (
 //     (Point.Commits).
 //   - An offset or a share group's state in an internal topic refers to records that were committed
 //     before it was written, and so before the other topics were cut.
-//   - If a partition's leader epoch is unchanged after the window, no other broker led it meanwhile.
+//   - If a partition's leader epoch is unchanged after the window, it has had no other leader.
 //
 // The guarantee does not cover transactions in mirrored partitions, which another cluster decides.
 

@@ -191,7 +191,7 @@ func (s *Service) Cancel(ctx context.Context, q private.CancelRestoreRequest) (a
 		r := metadata.RestoreOf(v.Image)
 		switch named := r != nil && (q.ID == "" || q.ID == r.ID); {
 		case named && q.ID != "" && r.Phase == metadata.RestoreCancelled:
-			// the client repeats a request that succeeded
+			// The client repeats a request that succeeded, because the answer was lost.
 			return nil, nil
 		case !named || !r.UnderWay():
 			return nil, archive.Unknownf("no such restore is under way")

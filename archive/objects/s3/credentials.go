@@ -70,7 +70,7 @@ func (l *credentialChain) assumeRole(cc *credentials.CredContext) (credentials.V
 	case !l.store.Role:
 		return credentials.Value{}, noCredentials("there are none in the settings, AWS_* variables or the shared AWS file")
 	case ofInstance && strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true"):
-		// minio-go does not honour this variable itself
+		// minio-go does not honour this variable itself.
 		return credentials.Value{}, fmt.Errorf("%w: no credentials: there is no web identity or container role, "+
 			"and AWS_EC2_METADATA_DISABLED forbids asking for the instance's", objects.ErrRefused)
 	}

@@ -39,7 +39,7 @@ func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64
 		if at >= j.plan.Due { // beyond Due, only full pieces are uploaded
 			spans, err := spansOf(j.log, at, j.plan.End)
 			if err != nil || len(spans) == 0 || spans[0].Bytes < j.PieceBytes {
-				// no spans: the records were deleted
+				// No full piece is left. There are no spans at all if the records have been deleted.
 				return at, err
 			}
 		}

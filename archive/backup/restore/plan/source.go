@@ -52,7 +52,7 @@ func (s Source) Topic(name string) (Topic, bool) {
 			continue
 		}
 		if later, ok := s.Last().Image.TopicByID(t.ID); ok {
-			// the topic may have more partitions in the newer backup
+			// The topic may have more partitions in the newer backup.
 			if t = later; !(Topic{t, p}).BackedUp() && (Topic{t, s.Last()}).BackedUp() {
 				p = s.Last()
 			}
