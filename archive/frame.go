@@ -9,12 +9,13 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Everything but a piece's batches is stored in frames:
+// All data in the object store, except the record batches themselves, is wrapped in frames:
 //
 //	magic (8 bytes), version uint16, the object's key, body, length of the frame uint32, CRC-32C
 //
-// The key shows an object that was stored under another name. The length at the end lets a tool
-// find a piece's index without the catalog. A body is a sequence of varints and byte strings.
+// Because a frame repeats its object's key, a reader detects an object that was copied to another
+// key. The length at the end lets a tool find a piece's index without the catalog. A body is a
+// sequence of varints and byte strings.
 const (
 	formatVersion = 1
 	frameHead     = 8 + 2
@@ -38,7 +39,7 @@ func damaged(key, format string, args ...any) error {
 	return &DamageError{key, fmt.Sprintf(format, args...)}
 }
 
-// addChecksum continues a CRC-32C. MakeTable builds its table at the first call only.
+// addChecksum extends a CRC-32C by the bytes p. crc32.MakeTable is cheap after its first call.
 func addChecksum(sum uint32, p []byte) uint32 {
 	return crc32.Update(sum, crc32.MakeTable(crc32.Castagnoli), p)
 }
@@ -118,7 +119,7 @@ func (d *decoder) fail(format string, args ...any) {
 	}
 }
 
-// finish returns the first error.
+// finish returns the first decoding error. Bytes that were left unread are an error too.
 func (d *decoder) finish() error {
 	if len(d.p) > 0 {
 		d.fail("%d bytes follow its last field", len(d.p))
@@ -136,8 +137,8 @@ func (d *decoder) int() int64 {
 	return v
 }
 
-// count reads the length of a list whose entries take at least entryBytes, so that memory grows
-// with the object and not with what it claims.
+// count reads the length of a list whose entries take at least entryBytes each. It refuses a length
+// that the remaining bytes cannot hold, so a damaged length cannot cause a huge allocation.
 func (d *decoder) count(entryBytes int) int {
 	n := d.int()
 	if n < 0 || n > int64(len(d.p)/entryBytes) {

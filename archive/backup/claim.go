@@ -10,10 +10,10 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// adoptAtATime is the number of pointers in one command.
-const adoptAtATime = 1000
+// adoptionsPerCommand is how many partitions' archive pointers go into one metadata command.
+const adoptionsPerCommand = 1000
 
-// claimEmpty claims a prefix in which nobody has stored anything.
+// claimEmpty makes the cluster the owner of an object store that holds no data yet.
 func (t *term) claimEmpty(ctx context.Context) error {
 	im, err := t.image(ctx)
 	if err != nil || metadata.ArchivesOf(im).Claim().State != metadata.ClaimNone {
@@ -25,8 +25,9 @@ func (t *term) claimEmpty(ctx context.Context) error {
 	return t.o.Quorum.Propose(ctx, metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
 }
 
-// claim begins a new generation with the newest catalogs in the store. Nothing is uploaded or
-// deleted until its last step, so after a crash it is simply run again.
+// claim makes the cluster the owner of its object store again, in a new generation, and points each
+// partition to its newest catalog there. No broker uploads or deletes anything until the last step
+// is committed, so after a crash claim can simply be run again.
 func (t *term) claim(ctx context.Context, dry bool, a *private.Claimed) error {
 	im, err := t.image(ctx)
 	if err != nil {
@@ -49,7 +50,7 @@ func (t *term) claim(ctx context.Context, dry bool, a *private.Claimed) error {
 	if err := points.Seize(ctx, t.o.Store, plan.Previous, plan.Next); err != nil {
 		return err
 	}
-	for entries := range slices.Chunk(plan.Adopt, adoptAtATime) {
+	for entries := range slices.Chunk(plan.Adopt, adoptionsPerCommand) {
 		adopt := metadata.AdoptArchives{Generation: pending.Generation, Entries: entries}
 		if err := t.o.Quorum.Propose(ctx, adopt); err != nil {
 			return err

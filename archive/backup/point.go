@@ -16,26 +16,29 @@ import (
 )
 
 const (
-	// attempts is how many cuts are tried before a partial point is written. The pauses between them
-	// begin at firstPause and grow fourfold, which outlasts the election of new leaders.
+	// attempts is how often a consistent cut is tried before a partial backup is accepted. The
+	// pauses between the attempts begin at firstPause and grow fourfold, so that together they
+	// outlast the election of new leaders.
 	attempts   = 4
 	firstPause = 250 * time.Millisecond
-	// backlogPatience is how long a cut waits for a large backlog that does not shrink.
-	backlogPatience = time.Minute
-	// minInterimTime lets an interim point outlast the sweep that needs it, however short the
-	// retention.
+	// backlogTimeout is how long a backup waits for a large backlog of uploads that does not
+	// shrink.
+	backlogTimeout = time.Minute
+	// minInterimTime is the least retention of an interim point. The point must outlast the garbage
+	// collection that needs it, however short the retention of backups is.
 	minInterimTime = time.Hour
 )
 
-// create makes a backup. It is an error only if no point is written.
+// create makes a backup. It returns an error only if nothing was written: a partial backup is no
+// error.
 func (t *term) create(ctx context.Context, keep bool, a *private.CreatedBackup) error {
 	if err := t.prepare(ctx); err != nil {
 		return err
 	}
-	switch im, err := t.owned(ctx); {
+	switch im, err := t.imageIfOwner(ctx); {
 	case err != nil:
 		return err
-	case replacing(im):
+	case restoringCluster(im):
 		return archive.Refusedf("the cluster is being restored")
 	case !t.enabled(im):
 		return archive.Refusedf("no topic is backed up: set karst.backup=true on the brokers, or on a topic")
@@ -54,8 +57,9 @@ func (t *term) create(ctx context.Context, keep bool, a *private.CreatedBackup) 
 	}
 }
 
-// owned returns a current image, if the cluster may write to the store.
-func (t *term) owned(ctx context.Context) (*metadata.Image, error) {
+// imageIfOwner returns the current metadata image, and an error unless the cluster owns the object
+// store.
+func (t *term) imageIfOwner(ctx context.Context) (*metadata.Image, error) {
 	im, err := t.image(ctx)
 	if err != nil {
 		return nil, err
@@ -63,20 +67,20 @@ func (t *term) owned(ctx context.Context) (*metadata.Image, error) {
 	return im, stored.CheckOwner(ctx, t.o.Store, im)
 }
 
-// awaitBacklog waits until no partition has more than a piece to upload. A cut pauses the other
-// uploads and fails with each change of a leader, so it must not take long.
+// awaitBacklog waits until no partition has more than one piece left to upload. A backup's cut
+// pauses the periodic uploads and fails if any leader changes, so its own uploads must be short.
 func (t *term) awaitBacklog(ctx context.Context) error {
 	least, since := int64(math.MaxInt64), time.Now()
 	for {
 		im := t.o.Quorum.Image()
 		c := newCut(t, im)
-		c.ask(ctx, stepBacklog, 0)
+		c.runStep(ctx, stepBacklog, 0)
 		total, largest := c.backlog()
 		if total < least {
 			least, since = total, time.Now()
 		}
 		t.progress("leaders upload their backlog", total)
-		if largest <= t.settings(im).PieceBytes || time.Since(since) > backlogPatience {
+		if largest <= t.settings(im).PieceBytes || time.Since(since) > backlogTimeout {
 			return nil
 		}
 		if !tick.Sleep(ctx.Done(), firstPause) {
@@ -85,7 +89,8 @@ func (t *term) awaitBacklog(ctx context.Context) error {
 	}
 }
 
-// attempt takes a cut, and writes its point unless that is partial and another attempt follows.
+// attempt takes one cut and writes it as a backup. If the backup would be partial and this is not
+// the last attempt, it writes nothing and leaves a.Point nil.
 func (t *term) attempt(ctx context.Context, keep, last bool, a *private.CreatedBackup) error {
 	unlock, err := t.lock(ctx)
 	if err != nil {
@@ -115,7 +120,7 @@ func (t *term) attempt(ctx context.Context, keep, last bool, a *private.CreatedB
 	if point.Partial {
 		a.Point.Lagging = notes
 	}
-	if t.exposes(point.Image) {
+	if t.exposesPasswords(point.Image) {
 		a.Notes = append(a.Notes, private.Note{Text: unsealedWarning})
 	}
 	return nil
@@ -135,21 +140,22 @@ func (t *term) writeInterim(ctx context.Context) error {
 	return t.write(ctx, &archive.Point{PointHead: head, Image: im}, false)
 }
 
-// write names a point and stores it. The caller holds t.writing.
+// write gives a backup its name and expiry, and puts it into the object store. The caller holds
+// t.writing.
 func (t *term) write(ctx context.Context, p *archive.Point, keep bool) error {
-	im, err := t.owned(ctx)
+	im, err := t.imageIfOwner(ctx)
 	if err != nil {
 		return err
 	} else if metadata.ArchivesOf(im).Claim() != metadata.ArchivesOf(p.Image).Claim() {
-		return archive.Refusedf("the store was claimed anew during the backup")
+		return archive.Refusedf("the ownership of the store changed during the backup")
 	}
 	p.Name, p.Cluster, p.Defaults = archive.NewName(p.Image, rand.Uint64()), im.ClusterID(), t.defaults(p.Image)
-	lasts := t.settings(im).BackupRetention
+	retention := t.settings(im).BackupRetention
 	if p.Interim {
-		lasts = max(lasts, minInterimTime)
+		retention = max(retention, minInterimTime)
 	}
 	if !keep {
-		p.ExpiresMillis = t.o.Steady().UnixMilli() + lasts.Milliseconds()
+		p.ExpiresMillis = t.o.Steady().UnixMilli() + retention.Milliseconds()
 	}
 	object, err := p.Encode()
 	if err != nil {
@@ -161,9 +167,9 @@ func (t *term) write(ctx context.Context, p *archive.Point, keep bool) error {
 	}
 	t.sweeper.Know(p.Name)
 	t.mu.Lock()
-	t.noteLocked(p.PointHead)
+	t.recordPointLocked(p.PointHead)
 	t.mu.Unlock()
-	if t.exposes(im) && !t.warned.Swap(true) {
+	if t.exposesPasswords(im) && !t.warned.Swap(true) {
 		t.o.Logger.Warn(unsealedWarning)
 	}
 	if !p.Interim {

@@ -51,7 +51,7 @@ func TestIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 		r.wantBackups(time.Minute, 1)
 		r.set("karst.backup.retention.ms", "25000")
 		r.set("karst.backup.interval.ms", "10000")
-		r.jump.Store(int64(24 * time.Hour)) // it expires nothing
+		r.jump.Store(int64(24 * time.Hour)) // a jump of the clock expires no backup
 		r.wantBackups(25*time.Second, 1+3)
 		r.wantBackups(100*time.Second, 1+3)
 		r.set("karst.backup.interval.ms", "0")
@@ -98,9 +98,9 @@ func TestCreateShowsTheBacklogAndWaitsWhileItShrinks(t *testing.T) {
 			if a, err := r.controller().Create(r.t.Context(), q); err != nil || a.Point != nil || a.LeftBytes != left {
 				t.Fatalf("with %d bytes left, got %+v, %v", left, a, err)
 			}
-			r.wantBackups(backlogPatience*2/3, 0)
+			r.wantBackups(backlogTimeout*2/3, 0)
 		}
-		r.wantBackups(backlogPatience, 1)
+		r.wantBackups(backlogTimeout, 1)
 		if a, err := r.controller().Create(r.t.Context(), q); err != nil || a.Point == nil || len(r.backups()) != 1 {
 			t.Errorf("the ticket got %+v, %v", a, err)
 		}
@@ -172,14 +172,15 @@ func TestClaimAfterARecovery(t *testing.T) {
 	})
 }
 
-// A take-over changes the claim, after the controller has failed to claim the prefix for long.
+// The controller has long failed to take ownership of the store, and is backing off, when a
+// take-over changes the ownership.
 func TestBackupsBeginAsSoonAsTheClaimIsBack(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.apply(metadata.ReleaseClaim{})
 		r.wantBackups(10*time.Minute, 1)
 		_, err := r.controller().Claim(r.t.Context(), private.ClaimRequest{})
 		r.must(err)
-		r.wantBackups(lookInterval, 2)
+		r.wantBackups(pollInterval, 2)
 	}, "karst.backup.interval.ms", "60000")
 }
 

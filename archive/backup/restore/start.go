@@ -17,9 +17,10 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Start begins a restore, or joins the one that asks for the same, and returns its plan.
+// Start begins a restore and returns its plan. If the same restore is already running or has
+// failed, Start joins or resumes it.
 func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (a private.RestorePlan, err error) {
-	if q.From, err = s.foreign(q.From); err != nil {
+	if q.From, err = s.foreignURL(q.From); err != nil {
 		return a, err
 	}
 	if err := plan.Check(q); err != nil {
@@ -37,8 +38,9 @@ func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (a privat
 	return a, err
 }
 
-// foreign checks the URL of a request, and returns "" if it is that of the cluster's own store.
-func (s *Service) foreign(url string) (string, error) {
+// foreignURL validates the URL of the store that a request names. It returns the URL, or "" if that
+// is the cluster's own store.
+func (s *Service) foreignURL(url string) (string, error) {
 	if url == "" {
 		return "", nil
 	}
@@ -66,7 +68,7 @@ func (s *Service) begin(ctx context.Context, q private.RestoreRequest) (private.
 	var p plan.Plan
 	err = s.o.Cluster.Decide(ctx, func(v controller.View) (_ metadata.Command, err error) {
 		if last := metadata.RestoreOf(v.Image); last.UnderWay() {
-			return nil, busy(last)
+			return nil, refuseAsBusy(last)
 		}
 		in.View = v
 		if p, err = plan.Make(in); err != nil || q.DryRun {
@@ -81,8 +83,8 @@ func (s *Service) begin(ctx context.Context, q private.RestoreRequest) (private.
 	return p.RestorePlan, err
 }
 
-// fill reads what a plan needs to know of the store.
-func (s *source) fill(ctx context.Context, in *plan.Input) error {
+// fill reads from the object store what planning a restore needs, and puts it into in.
+func (s *backupReader) fill(ctx context.Context, in *plan.Input) error {
 	l, err := points.Scan(ctx, s.store)
 	if err != nil {
 		return err
@@ -92,21 +94,24 @@ func (s *source) fill(ctx context.Context, in *plan.Input) error {
 	}
 	in.Source, in.Heads, in.Newest = s.Source, l.Heads, s.Last().Image
 	if in.Request.Topic != "" {
-		in.NamesakeMillis = s.namesake(ctx, l.Heads, in.Request.Topic)
+		in.NamesakeMillis = s.earlierTopicMillis(ctx, l.Heads, in.Request.Topic)
 	}
 	newest := l.Heads[len(l.Heads)-1].Name
-	if newest != s.Last().Name && in.Request.Topic == "" { // a single topic gets a new id
+	if newest != s.Last().Name && in.Request.Topic == "" {
+		// Only a whole cluster needs the newest backup's leader epochs. A single topic gets a new
+		// id.
 		p, err := points.Read(ctx, s.store, newest)
 		if err == nil {
 			in.Newest = p.Image
-		} else if !points.Lost(err) { // a damaged one must not keep an older one from being restored
+		} else if !points.Lost(err) {
+			// A damaged newest backup must not keep an older backup from being restored.
 			return err
 		}
 	}
 	if !in.Request.TakeOver {
 		return nil
 	}
-	owner, err := readOwner(ctx, s)
+	owner, err := s.readOwner(ctx)
 	in.Generation = max(owner.Generation, newest.Generation)
 	for _, u := range l.Unreadable {
 		in.Generation = max(in.Generation, u.Name.Generation)
@@ -114,7 +119,7 @@ func (s *source) fill(ctx context.Context, in *plan.Input) error {
 	return err
 }
 
-func readOwner(ctx context.Context, s *source) (archive.Owner, error) {
+func (s *backupReader) readOwner(ctx context.Context) (archive.Owner, error) {
 	owner, err := stored.ReadOwner(ctx, s.store)
 	if points.Lost(err) {
 		err = archive.Refusedf("%v; delete that object, and the take-over writes a new one", err)
@@ -123,11 +128,11 @@ func readOwner(ctx context.Context, s *source) (archive.Owner, error) {
 }
 
 func draw() controller.Draw {
-	id, _ := uuid.New(rand.Reader) // it does not fail
+	id, _ := uuid.New(rand.Reader) // crypto/rand does not fail
 	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(id[8:])}
 }
 
-func busy(r *metadata.Restore) error {
+func refuseAsBusy(r *metadata.Restore) error {
 	what, state := "the cluster", "is under way: wait for it"
 	if !r.Whole {
 		what = "the topic " + r.Topics[0].Name
@@ -138,7 +143,8 @@ func busy(r *metadata.Restore) error {
 	return archive.Refusedf("the restore of %s %s, or cancel it", what, state)
 }
 
-// join answers a request that asks for the restore r again, and resumes r if it has failed.
+// join handles a request that arrives when the restore r exists. If the request asks for the same
+// restore, join returns its plan, and resumes it if it has failed. Any other request is refused.
 func (s *Service) join(ctx context.Context, r *metadata.Restore, q private.RestoreRequest,
 ) (private.RestorePlan, error) {
 	src, err := s.reopen(ctx, r)
@@ -146,8 +152,8 @@ func (s *Service) join(ctx context.Context, r *metadata.Restore, q private.Resto
 		return private.RestorePlan{}, err
 	}
 	defer src.close()
-	if r.ID != q.ID && !src.answers(ctx, r, q) {
-		return private.RestorePlan{}, busy(r)
+	if r.ID != q.ID && !src.matches(ctx, r, q) {
+		return private.RestorePlan{}, refuseAsBusy(r)
 	}
 	a := private.RestorePlan{ID: r.ID, Point: points.Describe(src.Last().PointHead), Resumed: r.ID != q.ID}
 	a.Topics, a.Notes = src.Describe(r, s.o.Quorum.Image()), notesOf(r.Notes...)
@@ -159,8 +165,9 @@ func (s *Service) join(ctx context.Context, r *metadata.Restore, q private.Resto
 	return a, s.o.Quorum.Propose(ctx, metadata.AlterRestore{Restore: next})
 }
 
-// answers reports whether r, which reads s, is what q asks for. Newer points do not count.
-func (s *source) answers(ctx context.Context, r *metadata.Restore, q private.RestoreRequest) bool {
+// matches reports whether the request q asks for the restore r, whose backups s has read. A request
+// that names no backup or time still matches if newer backups have been made since r began.
+func (s *backupReader) matches(ctx context.Context, r *metadata.Restore, q private.RestoreRequest) bool {
 	if r.Whole != (q.Topic == "") || (r.Generation != 0) != q.TakeOver || r.From != q.From {
 		return false
 	}
@@ -171,18 +178,20 @@ func (s *source) answers(ctx context.Context, r *metadata.Restore, q private.Res
 	if q.Point == "" && q.AtMs == 0 {
 		return r.Next == ""
 	}
-	asked := source{store: s.store}
+	asked := backupReader{store: s.store}
 	l, err := points.Scan(ctx, s.store)
 	return err == nil && asked.choose(ctx, l, q) == nil && asked.Names(q.From) == r.RestoreSource
 }
 
-// Cancel ends a restore that has opened no topic yet, and deletes its topics. A take-over gives up
-// the store: this cluster's backups would otherwise displace the ones that are still needed.
+// Cancel ends a restore that has opened no topic yet, and deletes its topics. Cancelling a
+// take-over also gives up the ownership of the object store. Otherwise the backups of this empty
+// cluster would replace the old cluster's, which are still needed.
 func (s *Service) Cancel(ctx context.Context, q private.CancelRestoreRequest) (a private.CancelledRestore, err error) {
 	err = s.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
 		r := metadata.RestoreOf(v.Image)
 		switch named := r != nil && (q.ID == "" || q.ID == r.ID); {
-		case named && q.ID != "" && r.Phase == metadata.RestoreCancelled: // the answer was lost
+		case named && q.ID != "" && r.Phase == metadata.RestoreCancelled:
+			// The client repeats a request that succeeded, because the answer was lost.
 			return nil, nil
 		case !named || !r.UnderWay():
 			return nil, archive.Unknownf("no such restore is under way")
@@ -205,13 +214,16 @@ func (s *Service) Cancel(ctx context.Context, q private.CancelRestoreRequest) (a
 		}
 		return c, nil
 	})
-	if err == nil { // so that this broker's clients see the topics no more; a timeout undoes nothing
+	if err == nil {
+		// Wait until this broker's clients no longer see the topics. The restore is cancelled even
+		// if the wait times out.
 		_ = s.o.Replicas.WaitApplied(ctx, s.o.Quorum.Image().Index())
 	}
 	return a, err
 }
 
-// Status describes the last restore. It is nil if there is none, or this is not the controller.
+// Status describes the last restore. It returns nil if there has been none, or if this broker is
+// not the controller.
 func (s *Service) Status() *private.Restore {
 	im := s.o.Quorum.Image()
 	r := metadata.RestoreOf(im)
@@ -239,8 +251,8 @@ func (s *Service) Status() *private.Restore {
 		a.State, a.Errors, a.LeftBytes, a.Copying = private.RestoreFailed, notesOf(r.Failure), -1, a.Partitions
 	default:
 		a.State, a.Step, a.LeftBytes, a.Copying = private.RestoreRunning, stepCopy, -1, a.Partitions
-		if at := s.running.Load(); at != nil && at.in(im) != nil {
-			at.view.Load().fill(a)
+		if at := s.running.Load(); at != nil && at.current(im) != nil {
+			at.lastProgress.Load().fill(a)
 		}
 	}
 	return a

@@ -15,28 +15,31 @@ import (
 )
 
 const (
-	// errorInterval is the least time from the start of a load to its error. Clients retry at once,
-	// and an error also ends the wait of the fetch's other partitions.
+	// errorInterval is the least time between the start of a load and the report of its error. The
+	// delay keeps clients from retrying in a tight loop. Each error also makes the fetch return
+	// early for all its other partitions.
 	errorInterval = time.Second
 	warnInterval  = time.Minute
-	txnBytes      = 24 // of a files.AbortedTxn
+	txnBytes      = 24 // the size of a files.AbortedTxn in memory
 )
 
-// errSuperseded ends a load that is not needed. Its readers, if it has any, ask again.
-var errSuperseded = errors.New("the load is not needed")
+// errSuperseded ends a load that is no longer needed, or a read-ahead for which the cache has no
+// room. Readers that wait for the load repeat their read.
+var errSuperseded = errors.New("the load of archived records is no longer needed")
 
-func errHole(end, localStart int64) error {
+func errGap(end, localStart int64) error {
 	return fmt.Errorf("the archive ends at offset %d, below the first local offset %d", end, localStart)
 }
 
-// loaded is the outcome of a load; see span.
+// loaded is the result of a load. Its fields become those of the span.
 type loaded struct {
 	batches []byte
 	aborted []files.AbortedTxn
 	through int64
 }
 
-// load ends a span, which was started for the offset from.
+// load reads a span's batches from the object store, and wakes the readers that wait for them. The
+// span was started for the offset from.
 func (r *Reader) load(ctx context.Context, s *span, from int64) {
 	if s.ended.Err() != nil {
 		return
@@ -47,18 +50,20 @@ func (r *Reader) load(ctx context.Context, s *span, from int64) {
 	if err == nil {
 		got, err = r.loadFrom(ctx, c, s, from)
 	}
-	retry := r.outdated(s.id, old, err)
+	retry := r.dropStaleCatalog(s.id, old, err)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case s.dropped:
 	case err == nil:
-		kept := keepTime
-		if time.Since(s.used) > keepTime { // a fetch that still waits comes at once
-			kept = returnTime
+		pinned := pinTime
+		if time.Since(s.used) > pinTime {
+			// Nobody has asked for the span for long. A fetch that still waits for it will read it
+			// at once.
+			pinned = shortPinTime
 		}
 		s.batches, s.aborted, s.through = &got.batches, got.aborted, got.through
-		r.blocks.shelve(&s.entry, int64(cap(got.batches)+txnBytes*cap(got.aborted)), kept)
+		r.spanCache.markLoaded(&s.entry, int64(cap(got.batches)+txnBytes*cap(got.aborted)), pinned)
 	case retry || !s.wanted || errors.Is(err, errSuperseded) || ctx.Err() != nil:
 		r.dropLocked(s)
 	default:
@@ -66,10 +71,13 @@ func (r *Reader) load(ctx context.Context, s *span, from int64) {
 	}
 }
 
-// failLocked gives a span's error to its next reader, after a delay.
+// failLocked records that a span's load has failed. After the delay, the span's next reader gets
+// the error.
 func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 	r.metrics.failures.Inc()
-	if r.o.Failures != nil { // a read of other offsets proves nothing, so only the expiry ends it
+	if r.o.Failures != nil {
+		// A successful read of other offsets does not show that these are readable again, so the
+		// reported failure ends only by its Expiry.
 		r.o.Failures.Report(failing.Work{
 			Part: failing.ArchiveReads, Topic: r.o.Topic(s.id.Topic), Partition: s.id.Partition,
 			Grace: failing.Failover, Expiry: failing.Recent,
@@ -80,14 +88,14 @@ func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 		r.o.Logger.Error("cannot read archived records; consumers retry",
 			"topic_id", s.id.Topic, "partition", s.id.Partition, "offset", s.from, "err", err)
 	}
-	r.blocks.resize(&s.entry, 0)
-	r.blocks.wake()
+	r.spanCache.resize(&s.entry, 0)
+	r.spanCache.wake()
 	time.AfterFunc(delay, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		s.err = err
 		if !s.dropped {
-			r.blocks.shelve(&s.entry, 0, returnTime)
+			r.spanCache.markLoaded(&s.entry, 0, shortPinTime)
 		}
 	})
 }
@@ -98,7 +106,7 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 	}
 	i := c.Find(from)
 	if i == len(c.Pieces) {
-		r.place(s, []archive.Block{{Start: from, End: c.End, Bytes: 1}})
+		r.setRange(s, []archive.Block{{Start: from, End: c.End, Bytes: 1}})
 		return loaded{through: math.MaxInt64}, nil
 	}
 	piece := c.Pieces[i]
@@ -111,7 +119,7 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 	if end <= c.Stable {
 		got.through = math.MaxInt64
 	} else if c.End < s.localStart {
-		return got, errHole(c.End, s.localStart)
+		return got, errGap(c.End, s.localStart)
 	}
 	for p := range c.Aborting(start, end) {
 		index, err := r.index(ctx, s.id, p)
@@ -121,7 +129,7 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 		got.aborted = overlapping(got.aborted, index.Aborted, start, end)
 	}
 	_, size := stored.Leading(blocks, math.MaxInt64)
-	if err := r.admit(ctx, s, size+txnBytes*int64(cap(got.aborted))); err != nil {
+	if err := r.reserveMemory(ctx, s, size+txnBytes*int64(cap(got.aborted))); err != nil {
 		return got, err
 	}
 	if err := r.rate.Wait(ctx, size); err != nil {
@@ -136,8 +144,9 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 	return got, err
 }
 
-// plan chooses a span's blocks and places it. A small piece counts as one block and is read whole,
-// so it needs no request for its index, and read-ahead goes on to the next piece at once.
+// plan chooses which blocks of a piece a span loads, and sets the span's range. A small piece is
+// treated as one block and read whole. That saves the request for its index, and lets read-ahead go
+// on to the next piece at once.
 func (r *Reader) plan(ctx context.Context, s *span, piece archive.Piece, from int64,
 ) (blocks []archive.Block, whole bool, err error) {
 	r.mu.Lock()
@@ -146,7 +155,7 @@ func (r *Reader) plan(ctx context.Context, s *span, piece archive.Piece, from in
 		limit = rangeBytes
 	}
 	r.mu.Unlock()
-	limit = min(limit, r.blocks.size/8)
+	limit = min(limit, r.spanCache.size/8)
 	blocks = []archive.Block{{Start: piece.Start, End: piece.End, Bytes: piece.ObjectBytes()}}
 	if whole = piece.ObjectBytes() <= limit; !whole {
 		index, err := r.index(ctx, s.id, piece)
@@ -155,21 +164,22 @@ func (r *Reader) plan(ctx context.Context, s *span, piece archive.Piece, from in
 		}
 		blocks, _ = stored.Leading(index.Blocks[index.Find(from):], limit)
 	}
-	if blocks = r.place(s, blocks); blocks == nil {
+	if blocks = r.setRange(s, blocks); blocks == nil {
 		return nil, false, errSuperseded
 	}
 	return blocks, whole, nil
 }
 
-// admit waits for room if a reader wants the span. Read-ahead takes only what is spare.
-func (r *Reader) admit(ctx context.Context, s *span, size int64) error {
+// reserveMemory reserves room in the cache for a span. If a reader waits for the span, it waits for
+// room. A read-ahead takes only spare room, and is given up if there is none.
+func (r *Reader) reserveMemory(ctx context.Context, s *span, size int64) error {
 	r.mu.Lock()
 	wanted := s.wanted
-	taken := !wanted && r.blocks.hasSpare(size) && r.blocks.take(&s.entry, size) == 0
+	taken := !wanted && r.spanCache.hasSpare(size) && r.spanCache.tryReserve(&s.entry, size) == 0
 	r.mu.Unlock()
 	switch {
 	case wanted:
-		return r.blocks.admit(ctx, &s.entry, size)
+		return r.spanCache.reserve(ctx, &s.entry, size)
 	case !taken:
 		return errSuperseded
 	}

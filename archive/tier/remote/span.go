@@ -12,35 +12,40 @@ import (
 )
 
 const (
-	// aheadBytes is the most that is loaded ahead of a reader, in requests of up to rangeBytes.
+	// aheadBytes is the most that is read ahead for one reader, in requests of up to rangeBytes
+	// each.
 	aheadBytes, rangeBytes = 8 << 20, 2 << 20
-	// leastAheadBytes is what a span counts for in aheadBytes. It bounds the requests for small
-	// pieces.
+	// leastAheadBytes is the least that one span counts towards aheadBytes. That bounds the number
+	// of read-ahead requests when pieces are small.
 	leastAheadBytes = 512 << 10
 )
 
-// span answers the reads at the offsets [from, end) of a partition. It begins as a load for one
-// offset, and is placed once its blocks are known. It ends with batches or with err, and only its
-// entry and wanted change afterwards.
+// span is a cached run of a partition's batches, which serves reads at the offsets [from, end).
+//
+// A read cannot wait for the catalog and the index, which say where blocks begin. So a span starts
+// out covering only the one offset that was asked for, and its load widens it with setRange once
+// the blocks are known. A partition's spans never overlap, so readers at nearby offsets share one
+// load. The load ends by setting either batches or err. After that only the embedded entry and
+// wanted change, so readers use the batches without a lock.
 type span struct {
 	entry
-	id        replica.RemoteLog
-	from, end int64
-	placed    int64 // the bytes of its blocks, at least 1; 0: not placed yet
+	id           replica.RemoteLog
+	from, end    int64
+	plannedBytes int64 // the size of the blocks to load, at least 1; 0 until setRange is called
 
-	localStart int64 // of the log whose reader caused the load
-	window     int64 // bytes to read ahead, this span included; 0: it is no read-ahead
+	localStart int64 // the first local offset of the log when the load was started
+	window     int64 // bytes to read ahead, this span included; 0 if the span is no read-ahead
 	wanted     bool  // a reader has asked for it
 
-	batches *[]byte // may reach beyond [from, end); empty if compaction has left none
+	batches *[]byte // may include offsets outside [from, end); empty if compaction left no batch
 	aborted []files.AbortedTxn
-	through int64 // as in replica.RemoteResult
+	through int64 // aborted is complete for the transactions that were aborted below this offset
 }
 
 // spanList is a partition's spans, in order and without overlap.
 type spanList []*span
 
-// after returns the number of the first span that ends above offset.
+// after returns the index of the first span that ends above offset.
 func (l spanList) after(offset int64) int {
 	return sort.Search(len(l), func(i int) bool { return l[i].end > offset })
 }
@@ -52,7 +57,8 @@ func (l spanList) at(offset int64) *span {
 	return nil
 }
 
-// startLocked queues the load of an offset that no span has. It returns nil if the queue is full.
+// startLocked queues the load of a new span, whose offset no other span covers. It returns nil if
+// the queue is full.
 func (r *Reader) startLocked(s *span) *span {
 	from := s.from
 	s.end = from + 1
@@ -64,9 +70,10 @@ func (r *Reader) startLocked(s *span) *span {
 	return s
 }
 
-// dropLocked forgets a span, and has its readers ask again.
+// dropLocked removes a span from the cache. Readers that wait for it are woken, and repeat their
+// read.
 func (r *Reader) dropLocked(s *span) {
-	if !r.blocks.remove(&s.entry) {
+	if !r.spanCache.remove(&s.entry) {
 		return
 	}
 	i := r.spans[s.id].after(s.from)
@@ -75,10 +82,11 @@ func (r *Reader) dropLocked(s *span) {
 	}
 }
 
-// place widens a span to the blocks that it will load, and returns those that no later span has, or
-// at least the first. Loads for single offsets in them are dropped, so their readers come to this
-// one.
-func (r *Reader) place(s *span, blocks []archive.Block) []archive.Block {
+// setRange widens a span from its single offset to the blocks that it will load. It returns those
+// blocks, without the ones that a later span already covers, but always with the first. Other spans
+// in the range that still cover only a single offset are dropped, so that their readers use this
+// span. setRange returns nil if s itself has been dropped.
+func (r *Reader) setRange(s *span, blocks []archive.Block) []archive.Block {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if s.dropped {
@@ -90,9 +98,9 @@ func (r *Reader) place(s *span, blocks []archive.Block) []archive.Block {
 		if o.from >= end {
 			break
 		}
-		if o.placed > 0 && o.from < s.from {
+		if o.plannedBytes > 0 && o.from < s.from {
 			from = o.end
-		} else if o.placed > 0 && o != s {
+		} else if o.plannedBytes > 0 && o != s {
 			end = o.from
 		}
 	}
@@ -105,16 +113,17 @@ func (r *Reader) place(s *span, blocks []archive.Block) []archive.Block {
 	for len(blocks) > 1 && blocks[len(blocks)-1].Start >= end {
 		blocks = blocks[:len(blocks)-1]
 	}
-	s.from, s.end, s.placed = from, min(end, blocks[len(blocks)-1].End), 0
+	s.from, s.end, s.plannedBytes = from, min(end, blocks[len(blocks)-1].End), 0
 	for _, b := range blocks {
-		s.placed += b.Bytes
+		s.plannedBytes += b.Bytes
 	}
 	r.fillWindowLocked(s.id, s.from, s.localStart, s.window)
 	return blocks
 }
 
-// readAheadLocked follows a reader that has had all of a span. The first time it loads one more
-// span, since many readers want only a few records.
+// readAheadLocked starts read-ahead for a reader that has reached the end of a span. The first time
+// it loads only one more span, because many readers want just a few records. After that it loads up
+// to aheadBytes.
 func (r *Reader) readAheadLocked(had *span, next, localStart int64) {
 	window := int64(rangeBytes)
 	if had.window > 0 {
@@ -123,26 +132,28 @@ func (r *Reader) readAheadLocked(had *span, next, localStart int64) {
 	r.fillWindowLocked(had.id, next, localStart, window)
 }
 
-// fillWindowLocked starts the first load that is missing within window bytes from an offset. That
-// load starts the next one when it is placed.
+// fillWindowLocked starts the first load that is missing in a read-ahead window. The window begins
+// at the offset from, and its size is in bytes. That load starts the next one as soon as its own
+// range is known.
 func (r *Reader) fillWindowLocked(id replica.RemoteLog, from, localStart, window int64) {
 	for window >= rangeBytes && from < localStart {
 		s := r.spans[id].at(from)
 		switch {
 		case s == nil:
-			if r.loads.hasSpare() && r.blocks.hasSpare(0) {
+			if r.loads.hasSpare() && r.spanCache.hasSpare(0) {
 				r.startLocked(&span{id: id, from: from, localStart: localStart, window: window})
 			}
 			return
-		case s.placed == 0:
+		case s.plannedBytes == 0:
 			s.window = max(s.window, window)
 			return
 		}
-		from, window = s.end, window-max(s.placed, leastAheadBytes)
+		from, window = s.end, window-max(s.plannedBytes, leastAheadBytes)
 	}
 }
 
-// overlapping appends the transactions that may have records in [from, end).
+// overlapping appends to the slice to those aborted transactions that may have records in [from,
+// end).
 func overlapping(to, aborted []files.AbortedTxn, from, end int64) []files.AbortedTxn {
 	for _, t := range aborted {
 		if t.First < end && t.Last >= from {
@@ -152,7 +163,8 @@ func overlapping(to, aborted []files.AbortedTxn, from, end int64) []files.Aborte
 	return to
 }
 
-// beginLocked makes an entry ready for its load, and sees to it that it expires.
+// beginLocked initializes a cache entry before its load, and starts the timer that drops idle
+// entries if it is not running.
 func (r *Reader) beginLocked(e *entry, drop func()) {
 	e.ended, e.finish = context.WithCancel(context.Background())
 	e.drop, e.used = drop, time.Now()
@@ -161,13 +173,13 @@ func (r *Reader) beginLocked(e *entry, drop func()) {
 	}
 }
 
-// expire drops what nobody has used for idleTime.
+// expire drops the cache entries that nobody has used for idleTime.
 func (r *Reader) expire() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.blocks.expire()
-	r.listings.expire()
-	if len(r.spans)+len(r.listing) == 0 {
+	r.spanCache.expire()
+	r.tableCache.expire()
+	if len(r.spans)+len(r.tables) == 0 {
 		r.expiry = nil
 	} else {
 		r.expiry.Reset(idleTime / 2)

@@ -17,33 +17,37 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// A piece is never held in memory. One pass over the file verifies its batches and builds the
-// index, and the store then reads the file again.
+// A piece is never held in memory, because pieces are large and several are uploaded at once. Its
+// part of the segment file is read more than once instead. The first pass verifies each batch's
+// checksum and builds the index, so damage on the disk does not reach the object store. The upload
+// then streams the same bytes from the file. It compares their checksum with that of the first
+// pass, and fails before its last bytes are sent if they differ (checkedReader).
 
-// draft is a piece that is verified and not yet uploaded. It holds its segment's file open.
-type draft struct {
+// pendingPiece is a piece that is verified and not yet uploaded. It holds its segment's file open.
+type pendingPiece struct {
 	archive.Piece
 	batches commitlog.Slice
-	sum     uint32 // of the batches
+	sum     uint32 // the CRC-32C of all its batches
 	index   []byte
 }
 
-// writePieces uploads what the plan asks for, and returns the offset that it has reached. It
-// applies the batches to producers, unless that is nil.
+// writePieces uploads the pieces that the job's plan asks for, and returns the offset that it has
+// reached. It also replays their batches into the producer state, unless producers is nil.
 func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64, error) {
 	at := j.plan.From
 	for at < j.plan.End && (j.plan.Whole || len(j.pieces) < maxPieces) {
-		if at >= j.plan.Due { // only full pieces
+		if at >= j.plan.Due { // beyond Due, only full pieces are uploaded
 			spans, err := spansOf(j.log, at, j.plan.End)
-			if err != nil || len(spans) == 0 || spans[0].Bytes < j.PieceBytes { // none: all are deleted
+			if err != nil || len(spans) == 0 || spans[0].Bytes < j.PieceBytes {
+				// No full piece is left. There are no spans at all if the records have been deleted.
 				return at, err
 			}
 		}
-		d, err := j.draft(ctx, at, j.plan.End, producers)
+		d, err := j.preparePiece(ctx, at, j.plan.End, producers)
 		if err != nil {
 			return at, err
 		}
-		if d == nil { // compaction has left nothing
+		if d == nil { // compaction has removed all remaining records
 			return j.plan.End, nil
 		}
 		if err := j.put(ctx, d); err != nil {
@@ -54,19 +58,20 @@ func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64
 	return at, nil
 }
 
-// draft verifies the next piece below before. It returns nil if there is no batch.
-func (j *job) draft(ctx context.Context, from, before int64, producers *producer.State) (*draft, error) {
-	if err := j.u.verifying.take(ctx); err != nil {
+// preparePiece reads and verifies the batches of the next piece, within the offsets [from, before),
+// and builds its index. It returns nil if that range has no batch.
+func (j *job) preparePiece(ctx context.Context, from, before int64, producers *producer.State) (*pendingPiece, error) {
+	if err := j.u.verifying.acquire(ctx); err != nil {
 		return nil, err
 	}
-	defer j.u.verifying.give()
-	claim, err := j.u.o.Memory.Reading.Wait(ctx, j.part.Rules().MaxBytes)
+	defer j.u.verifying.release()
+	reservation, err := j.u.o.Memory.Reading.Wait(ctx, j.part.Rules().MaxBytes)
 	if err != nil {
 		return nil, err
 	}
-	defer claim.Release()
+	defer reservation.Release()
 
-	d, w := &draft{}, archive.PieceBuilder{BlockBytes: j.u.o.Config.BlockBytes}
+	d, w := &pendingPiece{}, archive.PieceBuilder{BlockBytes: j.u.o.Config.BlockBytes}
 	now, table, end := j.u.o.Now().UnixMilli(), crc32.MakeTable(crc32.Castagnoli), from
 	o := commitlog.ReadOptions{From: from, Before: before, MaxBytes: int(j.PieceBytes)}
 	d.batches, err = j.log.Verify(o, func(b batch.Batch) error {
@@ -80,8 +85,9 @@ func (j *job) draft(ctx context.Context, from, before int64, producers *producer
 		return nil, err
 	}
 	aborted, err := j.log.AbortedTxns(from, end)
-	if err == nil && j.log.LocalStart() > from { // the segment may have left before they were read
-		err = errRefused
+	if err == nil && j.log.LocalStart() > from {
+		// The segment may have been deleted before its aborted transactions were read.
+		err = errSuperseded
 	}
 	if err != nil {
 		d.batches.Release()
@@ -93,14 +99,14 @@ func (j *job) draft(ctx context.Context, from, before int64, producers *producer
 	return d, nil
 }
 
-// put uploads and releases a draft.
-func (j *job) put(ctx context.Context, d *draft) error {
+// put uploads a prepared piece, and releases its segment file.
+func (j *job) put(ctx context.Context, d *pendingPiece) error {
 	defer d.batches.Release()
 	if err := j.u.rate.Wait(ctx, d.ObjectBytes()); err != nil {
 		return err
 	}
 	body := objects.Body{Size: d.ObjectBytes(), Open: func() io.Reader {
-		batches := &sameBytes{r: io.NewSectionReader(&d.batches, 0, d.Bytes), want: d.sum}
+		batches := &checkedReader{r: io.NewSectionReader(&d.batches, 0, d.Bytes), want: d.sum}
 		return io.MultiReader(batches, bytes.NewReader(d.index))
 	}}
 	err := j.u.o.Store.Put(ctx, archive.PieceKey(j.id, d.Name), body)
@@ -111,23 +117,25 @@ func (j *job) put(ctx context.Context, d *draft) error {
 	return err
 }
 
-// sameBytes fails at its end unless it has read what was verified. The local copy is deleted on the
-// strength of these bytes.
-type sameBytes struct {
+// checkedReader returns an error in place of io.EOF unless the bytes that it has read have the
+// checksum want. The upload must hold exactly the verified bytes, because the local segment may be
+// deleted afterwards.
+type checkedReader struct {
 	r         io.Reader
 	sum, want uint32
 }
 
-func (s *sameBytes) Read(p []byte) (int, error) {
+func (s *checkedReader) Read(p []byte) (int, error) {
 	n, err := s.r.Read(p)
 	s.sum = crc32.Update(s.sum, crc32.MakeTable(crc32.Castagnoli), p[:n])
 	if err == io.EOF && s.sum != s.want {
-		err = errors.New("the disk returned other bytes than a moment before")
+		err = errors.New("the bytes read for the upload differ from those just verified on the disk")
 	}
 	return n, err
 }
 
-// merge uploads runs of small pieces again as one, and puts those into c.
+// merge uploads runs of small pieces again, each run as one piece, and replaces the runs in the
+// catalog c.
 func (j *job) merge(ctx context.Context, c *archive.Catalog) error {
 	from := max(j.log.LocalStart(), j.log.Compactor().Reach())
 	if len(c.Pieces) < archive.MergeCount || from >= c.End {
@@ -142,8 +150,10 @@ func (j *job) merge(ctx context.Context, c *archive.Catalog) error {
 		if !ok {
 			break
 		}
-		d, err := j.draft(ctx, c.Pieces[first].Start, c.Pieces[first+archive.MergeCount-1].End, nil)
-		if err != nil || d == nil { // retention or compaction came first; a merge is never needed
+		d, err := j.preparePiece(ctx, c.Pieces[first].Start, c.Pieces[first+archive.MergeCount-1].End, nil)
+		if err != nil || d == nil {
+			// The records may have been deleted or compacted meanwhile. Merging is optional, so
+			// that is no error.
 			break
 		}
 		if !c.Merge(first, d.Piece) {
@@ -158,8 +168,9 @@ func (j *job) merge(ctx context.Context, c *archive.Catalog) error {
 	return nil
 }
 
-// continueProducers returns the state to which the new batches are applied. It is nil if they do
-// not continue one: the marker of a transaction that is open in it may be compacted away, or lost.
+// continueProducers returns the previous catalog's producer state, into which the new batches are
+// replayed. It returns nil if the new batches do not directly continue that state. A transaction
+// that is open in it might then never end, because its marker may be compacted away or lost.
 func (j *job) continueProducers(previous *archive.Catalog) *producer.State {
 	if j.plan.Anew || j.GaveUp || j.log.Compactor().Reach() > j.plan.From {
 		return nil
@@ -168,7 +179,8 @@ func (j *job) continueProducers(previous *archive.Catalog) *producer.State {
 	return ps
 }
 
-// setProducers gives c the producers at its end. If ps is nil, the log replays them.
+// setProducers stores in the catalog c the producer state at its end offset. If ps is nil, that
+// state is rebuilt from the log.
 func (j *job) setProducers(c *archive.Catalog, ps *producer.State) (err error) {
 	if ps == nil {
 		if ps, err = j.log.ProducersAt(c.End); err != nil {

@@ -1,9 +1,11 @@
-// Package upload copies the partitions that a broker leads into the store. Package archive decides
-// what to do; this one reads the logs, writes the objects and commits the pointers.
+// Package upload copies the partitions that a broker leads into the object store. Package archive
+// decides what to upload, and defines the terms. This package reads the logs, writes the objects,
+// and commits the archive pointers to the metadata log.
 //
 // A periodic scan starts a job for each partition that has work. A job writes pieces and a catalog,
-// and hands the pointer to the committer, which proposes those of all jobs together. A job that
-// fails at any step leaves only garbage: the next one starts from the pointer in the image.
+// and hands the new pointer to the committer, which proposes the pointers of all jobs together. A
+// job that fails at any step leaves only garbage: the next job starts from the pointer in the
+// metadata.
 package upload
 
 import (
@@ -29,8 +31,8 @@ import (
 )
 
 const (
-	// maxJobs bounds the jobs under way, and so the entries of a commit. Most of them wait for a slot
-	// or for the commit.
+	// maxJobs bounds the jobs under way, and with that the entries of one commit. Most jobs only
+	// wait, for their turn at the object store or for the commit.
 	maxJobs = 1024
 	// maxWriters is how many jobs use the store at once: Kafka's default number of copier threads.
 	maxWriters = 10
@@ -43,11 +45,12 @@ type Options struct {
 	Store    objects.Store
 	Owner    *Owner
 	Replicas *replica.Set
-	// Propose returns once the command is applied to Image, as quorum.Quorum does.
+	// Propose appends a command to the metadata log. It must return only once Image shows the
+	// command's effect, as quorum.Quorum does.
 	Propose  func(context.Context, metadata.Command) error
 	Image    func() *metadata.Image
 	Memory   *memory.Budget
-	Now      func() time.Time // the clock of retention
+	Now      func() time.Time // the clock by which records expire
 	Logger   *slog.Logger
 	Failures *failing.Tracker
 	Registry prometheus.Registerer
@@ -62,15 +65,16 @@ type Uploader struct {
 	pauses  atomic.Int32
 	wake    chan struct{}
 
-	jobs, writers slots
-	// verifying lets one job at a time read from the disks, so that it takes little from clients.
-	verifying slots
+	jobs, writers semaphore
+	// verifying lets only one job at a time verify batches on the disks, so that uploads take
+	// little disk bandwidth from clients.
+	verifying semaphore
 
 	mu struct {
 		sync.Mutex
-		// tracks has the led partitions with records that wait, a job or a failure. Idle ones cost
-		// nothing.
-		tracks map[metadata.PartitionID]*track
+		// states has the partitions that this broker leads and that have records to upload, a
+		// running job or a failure. Idle partitions have no entry.
+		states map[metadata.PartitionID]*partitionState
 	}
 }
 
@@ -78,10 +82,10 @@ type Uploader struct {
 func New(o Options) *Uploader {
 	u := &Uploader{
 		o: o, metrics: newMetrics(o.Registry), wake: make(chan struct{}, 1),
-		jobs: make(slots, maxJobs), writers: make(slots, maxWriters), verifying: make(slots, 1),
+		jobs: make(semaphore, maxJobs), writers: make(semaphore, maxWriters), verifying: make(semaphore, 1),
 	}
 	u.commits = committer{o: &u.o, queue: make(chan commit, maxJobs), proposals: u.metrics.commits}
-	u.mu.tracks = map[metadata.PartitionID]*track{}
+	u.mu.states = map[metadata.PartitionID]*partitionState{}
 	u.SetRate(o.Config.CopyBytesPerSecond)
 	return u
 }
@@ -104,24 +108,27 @@ func (u *Uploader) Run(ctx context.Context) error {
 // scan starts a job for each partition that needs one, and forgets those that need nothing.
 func (u *Uploader) scan(ctx context.Context, g *sync.WaitGroup) {
 	tracked := map[metadata.PartitionID]bool{}
-	for v := range u.led(u.o.Replicas.Image()) {
+	for v := range u.ledPartitions(u.o.Replicas.Image()) {
 		if v.err != nil || v.idle(u.o.Now()) {
 			continue
 		}
 		tracked[v.id] = true
-		if u.needsJob(v) && u.jobs.take(ctx) == nil {
+		if u.needsJob(v) && u.jobs.acquire(ctx) == nil {
 			u.start(ctx, g, v)
 		}
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	maps.DeleteFunc(u.mu.tracks, func(id metadata.PartitionID, t *track) bool { return !tracked[id] && t.job == nil })
+	maps.DeleteFunc(u.mu.states, func(id metadata.PartitionID, t *partitionState) bool {
+		return !tracked[id] && t.job == nil
+	})
 }
 
-// needsJob also records why a partition that needs one cannot have it.
+// needsJob reports whether to start an upload job for a partition now. If an upload is due but
+// cannot start, it records the reason.
 func (u *Uploader) needsJob(v *view) bool {
 	now := time.Now()
-	if t := u.track(v, func(*track) {}); t.job != nil || v.Backup && u.pauses.Load() > 0 {
+	if t := u.updateState(v, func(*partitionState) {}); t.job != nil || v.Backup && u.pauses.Load() > 0 {
 		return false
 	}
 	var plan archive.Plan
@@ -133,39 +140,42 @@ func (u *Uploader) needsJob(v *view) bool {
 	if due && err == nil && !plan.Clear {
 		err = u.o.Owner.Halted()
 	}
-	t := u.track(v, func(t *track) { t.decided(now, due, err) })
+	t := u.updateState(v, func(t *partitionState) { t.decided(now, due, err) })
 	u.report(v, t.err)
 	return due && err == nil && !now.Before(t.retryAt)
 }
 
-// report allows for the moment in which a broker has not yet read who owns the store.
+// report tells the failure tracker how a partition's uploads fare. The grace period covers the
+// short time in which a broker has not yet read who owns the store.
 func (u *Uploader) report(v *view, err error) {
 	u.o.Failures.Report(failing.Work{
-		Part: failing.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: trackedID{u, v.id},
+		Part: failing.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: partitionWork{u, v.id},
 		Grace: failing.Failover,
 	}, err)
 }
 
-// trackedID lasts while the uploader has work for a partition.
-type trackedID struct {
+// partitionWork identifies a partition's uploads to the failure tracker. It counts as ended once
+// the uploader has no work left for the partition.
+type partitionWork struct {
 	u  *Uploader
 	id metadata.PartitionID
 }
 
-func (t trackedID) Ended() bool {
+func (t partitionWork) Ended() bool {
 	t.u.mu.Lock()
 	defer t.u.mu.Unlock()
-	return t.u.mu.tracks[t.id] == nil
+	return t.u.mu.states[t.id] == nil
 }
 
-// start runs the job for which the caller has taken a place in u.jobs.
+// start runs an upload job in the background. The caller must have acquired the semaphore u.jobs,
+// which start releases.
 func (u *Uploader) start(ctx context.Context, g *sync.WaitGroup, v *view) {
-	if u.begin(v) != nil { // a cut came first
-		u.jobs.give()
+	if u.begin(v) != nil { // a backup has started a job for this partition meanwhile
+		u.jobs.release()
 		return
 	}
 	g.Go(func() {
-		defer u.jobs.give()
+		defer u.jobs.release()
 		j := job{u: u, id: v.id, epoch: v.epoch, cut: noCut}
 		u.end(ctx, v, &j, j.run(ctx))
 		if j.committed && !j.complete {
@@ -177,10 +187,10 @@ func (u *Uploader) start(ctx context.Context, g *sync.WaitGroup, v *view) {
 	})
 }
 
-// begin marks a partition as having a job. If it has one already, begin returns the channel that is
-// closed at its end.
+// begin marks a partition as having a running job, and returns nil. If the partition has a job
+// already, begin returns the channel that is closed when that job ends.
 func (u *Uploader) begin(v *view) (running <-chan struct{}) {
-	u.track(v, func(t *track) {
+	u.updateState(v, func(t *partitionState) {
 		running = t.job
 		if t.job == nil {
 			t.job = make(chan struct{})
@@ -191,11 +201,11 @@ func (u *Uploader) begin(v *view) (running <-chan struct{}) {
 
 // end records the outcome of a job.
 func (u *Uploader) end(ctx context.Context, v *view, j *job, err error) {
-	if ctx.Err() != nil || errors.Is(err, errRefused) {
-		j.complete, err = false, nil // nothing is wrong with the partition or the store
+	if ctx.Err() != nil || errors.Is(err, errSuperseded) {
+		j.complete, err = false, nil // the job was cancelled or superseded, which is no failure
 	}
 	u.mu.Lock()
-	t := u.mu.tracks[v.id]
+	t := u.mu.states[v.id]
 	close(t.job)
 	t.job = nil
 	t.ended(time.Now(), j, err, u.o.Config.TaskInterval)
@@ -212,10 +222,10 @@ func (u *Uploader) end(ctx context.Context, v *view, j *job, err error) {
 	}
 }
 
-// slots is a counting semaphore.
-type slots chan struct{}
+// semaphore is a counting semaphore.
+type semaphore chan struct{}
 
-func (s slots) take(ctx context.Context) error {
+func (s semaphore) acquire(ctx context.Context) error {
 	select {
 	case s <- struct{}{}:
 		return nil
@@ -224,7 +234,7 @@ func (s slots) take(ctx context.Context) error {
 	}
 }
 
-func (s slots) give() { <-s }
+func (s semaphore) release() { <-s }
 
 type metrics struct{ pieces, merges, commits, failures prometheus.Counter }
 

@@ -31,7 +31,8 @@ func (p *part) endTxn(id int64, commit bool) int64 {
 	return a.First
 }
 
-// Transactions, rolls and elections, while requests fail, land late and lose their answers.
+// The log gets transactions, segment rolls and elections, while requests to the store fail, take
+// effect late or lose their answers.
 func TestArchiveEqualsTheLogWhateverFails(t *testing.T) {
 	for seed := range uint64(4) {
 		withRig(t, func(t *testing.T, r *rig) {
@@ -166,8 +167,9 @@ func TestCommitsAreSharedAndIdlePartitionsCostNothing(t *testing.T) {
 		pass(3 * time.Minute)
 		gets = r.store.Requests(objects.Get) - gets
 		if r.store.Requests(objects.Put) != puts || gets != 3 ||
-			len(r.proposals) != proposals || len(r.Uploader.mu.tracks) != 0 {
-			t.Errorf("three idle minutes took %d GETs, or a PUT or commit; %d are tracked", gets, len(r.Uploader.mu.tracks))
+			len(r.proposals) != proposals || len(r.Uploader.mu.states) != 0 {
+			t.Errorf("three idle minutes took %d GETs, or a PUT or commit; %d are tracked",
+				gets, len(r.Uploader.mu.states))
 		}
 	})
 }

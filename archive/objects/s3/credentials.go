@@ -15,28 +15,32 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// login finds credentials: in the settings, the variables and the shared file, and with
-// karst.store.credentials=role at a service. Unlike minio-go's chain, it says why it found none,
-// and never goes on anonymously.
-type login struct {
+// credentialChain finds S3 credentials. It tries the broker's settings, the AWS_* environment
+// variables and the shared AWS credentials file. Only with karst.store.credentials=role does it
+// also ask a service for a role's credentials. Unlike minio-go's own chain, it says why it found
+// none, and never falls back to anonymous access.
+type credentialChain struct {
 	store     config.Store
 	region    string
 	transport func() http.RoundTripper
 	found     credentials.Provider
 }
 
-func newLogin(s config.Store, region string, transport func() http.RoundTripper) *login {
-	return &login{store: s, region: region, transport: transport}
+func newCredentialChain(s config.Store, region string, transport func() http.RoundTripper) *credentialChain {
+	return &credentialChain{store: s, region: region, transport: transport}
 }
 
-// roleTimeout bounds a request for credentials, which outlives the request that has caused it.
+// roleTimeout is the timeout for fetching a role's credentials. That fetch does not end with the
+// context of the store request that caused it.
 const roleTimeout = 5 * time.Second
 
-func (l *login) IsExpired() bool { return l.found == nil || l.found.IsExpired() }
+func (l *credentialChain) IsExpired() bool { return l.found == nil || l.found.IsExpired() }
 
-func (l *login) Retrieve() (credentials.Value, error) { return l.RetrieveWithCredContext(nil) }
+func (l *credentialChain) Retrieve() (credentials.Value, error) {
+	return l.RetrieveWithCredContext(nil)
+}
 
-func (l *login) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
+func (l *credentialChain) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
 	l.found = nil
 	cc := &credentials.CredContext{Client: &http.Client{Transport: l, Timeout: roleTimeout}}
 	for _, p := range []credentials.Provider{
@@ -52,27 +56,29 @@ func (l *login) RetrieveWithCredContext(*credentials.CredContext) (credentials.V
 			return v, nil
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !l.store.Role {
-			// The parser's message may quote a line with a secret.
+			// Leave out the parser's error, which may quote a line with a secret.
 			return v, noCredentials("the shared AWS file cannot be read, or has no keys for the profile")
 		}
 	}
 	return l.assumeRole(cc)
 }
 
-func (l *login) assumeRole(cc *credentials.CredContext) (credentials.Value, error) {
+func (l *credentialChain) assumeRole(cc *credentials.CredContext) (credentials.Value, error) {
 	ofInstance := os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") == "" &&
 		os.Getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") == "" && os.Getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI") == ""
 	switch {
 	case !l.store.Role:
 		return credentials.Value{}, noCredentials("there are none in the settings, AWS_* variables or the shared AWS file")
-	case ofInstance && strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true"): // minio-go ignores it
+	case ofInstance && strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true"):
+		// minio-go does not honour this variable itself.
 		return credentials.Value{}, fmt.Errorf("%w: no credentials: there is no web identity or container role, "+
 			"and AWS_EC2_METADATA_DISABLED forbids asking for the instance's", objects.ErrRefused)
 	}
 	role := &credentials.IAM{Region: l.region}
 	v, err := role.RetrieveWithCredContext(cc)
 	if err != nil {
-		return v, fmt.Errorf("get the credentials of the role: %s", err) // not wrapped: it is no error of the store
+		// Not wrapped, so that the error is not mistaken for an answer of the object store.
+		return v, fmt.Errorf("get the credentials of the role: %s", err)
 	}
 	l.found = role
 	return v, nil
@@ -83,8 +89,9 @@ func noCredentials(reason string) error {
 		"or karst.store.credentials=role", objects.ErrRefused, reason)
 }
 
-// RoundTrip lets only role ask a service. A profile in the shared file can name one too.
-func (l *login) RoundTrip(r *http.Request) (*http.Response, error) {
+// RoundTrip refuses all requests to credential services unless karst.store.credentials is "role".
+// Without this guard, a profile in the shared AWS file could also cause such a request.
+func (l *credentialChain) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !l.store.Role {
 		return nil, errors.New("karst.store.credentials is static")
 	}

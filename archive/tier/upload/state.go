@@ -1,0 +1,93 @@
+package upload
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
+)
+
+// partitionState is what the uploader remembers of a partition between scans. It is kept only in
+// memory, and losing it does no harm.
+type partitionState struct {
+	epoch metadata.LeaderEpoch
+	job   chan struct{} // closed when the running job ends; nil without one
+
+	// spans are the records that waited for upload at the last measurement. Copies of the state
+	// share the slice, so it is replaced and never modified.
+	spans []archive.Span
+
+	// waitingSince is since when records have waited for upload, dueSince since when an upload has
+	// been due, and failingSince since when uploads have failed. Each is zero while that is not the
+	// case.
+	waitingSince, dueSince, failingSince time.Time
+
+	err      error
+	failures int // how many jobs in a row have failed
+	retryAt  time.Time
+}
+
+// updateState applies change to a partition's upload state under the lock, and returns a copy of
+// the state.
+func (u *Uploader) updateState(v *view, change func(*partitionState)) partitionState {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	t := u.mu.states[v.id]
+	if t == nil {
+		t = &partitionState{epoch: v.epoch}
+		u.mu.states[v.id] = t
+	}
+	if t.epoch != v.epoch { // the log may have been truncated under another leader
+		t.epoch, t.spans = v.epoch, nil
+	}
+	change(t)
+	return *t
+}
+
+// decided records the result of a scan: whether an upload is due, and the error that keeps it from
+// starting, if any.
+func (t *partitionState) decided(now time.Time, due bool, err error) {
+	if !due {
+		t.dueSince = time.Time{}
+		t.succeeded()
+		return
+	}
+	t.dueSince = cmp.Or(t.dueSince, now)
+	if err != nil {
+		t.err, t.failingSince = err, cmp.Or(t.failingSince, now)
+	}
+}
+
+// ended records the outcome of a job. After failures, the pause before the next job grows from one
+// interval to sixteen, with jitter.
+func (t *partitionState) ended(now time.Time, j *job, err error, interval time.Duration) {
+	switch {
+	case err != nil:
+		pause := tick.Backoff{First: interval, Max: 16 * interval, Jitter: true}.Pause(t.failures)
+		t.err, t.failingSince = err, cmp.Or(t.failingSince, now)
+		t.failures, t.retryAt = t.failures+1, now.Add(pause)
+	case j.complete:
+		t.dueSince = time.Time{}
+		if len(j.pieces) > 0 {
+			t.waitingSince = time.Time{}
+		}
+		fallthrough
+	case j.committed:
+		t.succeeded()
+	}
+}
+
+func (t *partitionState) succeeded() {
+	t.err, t.failures, t.failingSince, t.retryAt = nil, 0, time.Time{}, time.Time{}
+}
+
+// since returns the time that has passed since t, which is always positive, or 0 if t is the zero
+// time.
+func since(t time.Time) time.Duration {
+	if t.IsZero() {
+		return 0
+	}
+	return max(1, time.Since(t))
+}
