@@ -107,7 +107,6 @@ func segmentCannotBeOpened(s *site) {
 }
 
 func TestLogThatCannotBeLoadedIsAFinding(t *testing.T) {
-	t.Parallel()
 	s := &site{T: t}
 	s.start(1)
 	s.restartWithout(0)
@@ -132,7 +131,8 @@ func (s *site) breakAppends(topic string) {
 }
 
 func followerCannotWrite(s *site) {
-	s.start(2)
+	// On a slow machine the follower would leave the ISR, which makes the cluster unhealthy.
+	s.start(2, "replica.lag.time.max.ms=3600000")
 	s.MustKctl("topic", "create", "t", "--assignments", "0:1,2", "-c", "min.insync.replicas=1")
 	s.breakAppends("t")
 	cl := s.client(kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite())
