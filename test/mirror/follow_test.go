@@ -336,12 +336,7 @@ func TestThrottleHoldsTheCopyBackUntilItIsLifted(t *testing.T) {
 		_, _ = rand.Read(r.Value) // it never fails
 		source.Must(source.Client.ProduceSync(source.Ctx(), r).FirstErr())
 	}
-	alter := func(c kadm.AlterConfig) {
-		altered, err := local.Admin.AlterBrokerConfigs(local.Ctx(), []kadm.AlterConfig{c})
-		local.Must(err)
-		local.Must(altered[0].Err)
-	}
-	alter(kadm.AlterConfig{Name: rate, Value: new("100")})
+	local.Alter("", rate+"=100")
 	local.create("old", source)
 	local.awaitFirst("t", "one batch", func(p private.MirrorPartition) bool {
 		return p.HighWatermark == 1 && p.LagRecords == batches-1
@@ -349,7 +344,7 @@ func TestThrottleHoldsTheCopyBackUntilItIsLifted(t *testing.T) {
 	local.awaitFirst("t", "time to pass without a second batch", func(p private.MirrorPartition) bool {
 		return p.HighWatermark == 1 && p.BytesPerSecond < 250<<10
 	})
-	alter(kadm.AlterConfig{Op: kadm.DeleteConfig, Name: rate})
+	local.Alter("", rate)
 	local.awaitEnd("old", "t", 0, batches)
 }
 
