@@ -47,15 +47,20 @@ func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Li
 	}
 	next := server.Handler
 	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		served := r
 		if c, ok := r.Context().Value(connKey{}).(*Conn); ok {
 			defer c.handling.Store(false)
 			if r.ContentLength == 0 {
 				c.handle()
 			} else if r.Method == http.MethodPost {
-				r.Body = form{r.Body, c}
+				// In a copy, because net/http looks at the type of its own request's body. With
+				// another type it would wait for a body that it has not asked the client to send.
+				served = new(*r)
+				served.Body = form{r.Body, c}
 			}
 		}
-		next.ServeHTTP(w, r)
+		next.ServeHTTP(w, served)
+		r.MultipartForm = served.MultipartForm // net/http removes its temporary files
 		if r.ContentLength != 0 {
 			// net/http keeps a request whose body is missing, for half a second even after an eviction.
 			r.Header = nil

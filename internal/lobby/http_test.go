@@ -121,3 +121,14 @@ func TestExemptStreamsTakeNoRoom(t *testing.T) {
 		}
 	})
 }
+
+func TestRequestThatWaitsForContinueIsAnsweredAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		send, start := serveHTTP(t, New(Options{Seats: 10})), time.Now()
+		response := send("POST / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 8\r\n\r\n")
+		status, err := response.ReadString('\n') // the handler does not ask for the body
+		if took := time.Since(start); !strings.Contains(status, "200") || took != 0 {
+			t.Errorf("%q, %v after %v", status, err, took)
+		}
+	})
+}
