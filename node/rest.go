@@ -160,7 +160,8 @@ func httpIdentity(principal string, host netip.Addr) protocol.Identity {
 func (n *Node) startRecordsAPI(parts *stages) {
 	n.api.records = rest.New(rest.Options{
 		ID: n.id, Dial: n.relay.Dial, Image: n.set.Image, Layers: n.set.Layers, Decide: n.guard.Decide,
-		Audit: n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, descriptors()/16)),
+		Security: n.cluster.Security().State,
+		Audit:    n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, descriptors()/16)),
 		Schemas: func(ctx context.Context, u rest.User, q private.SchemaCall) private.SchemaAnswer {
 			return n.schemas.Serve(ctx, httpIdentity(u.Principal, u.Host), q)
 		},

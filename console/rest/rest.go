@@ -43,13 +43,15 @@ const (
 type Options struct {
 	ID metadata.BrokerID
 	// Dial connects to a broker as a user.
-	Dial    func(ctx context.Context, principal string, host netip.Addr, to metadata.BrokerID) (net.Conn, error)
-	Image   func() *metadata.Image
-	Layers  func(im *metadata.Image, topic string) config.Layers
-	Decide  func(acl.Request) acl.Decision
-	Audit   *audit.Logger // nil: none
-	Memory  *memory.Budget
-	Readers int // at most MaxReaders
+	Dial   func(ctx context.Context, principal string, host netip.Addr, to metadata.BrokerID) (net.Conn, error)
+	Image  func() *metadata.Image
+	Layers func(im *metadata.Image, topic string) config.Layers
+	// Security has every change that this broker has acknowledged; Image may be older.
+	Security func() *metadata.Security
+	Decide   func(acl.Request) acl.Decision
+	Audit    *audit.Logger // nil: none
+	Memory   *memory.Budget
+	Readers  int // at most MaxReaders
 	// Schemas answers a call of the schema registry, with the rights of a user.
 	Schemas func(context.Context, User, private.SchemaCall) private.SchemaAnswer
 }

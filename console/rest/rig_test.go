@@ -51,8 +51,9 @@ func withRig(t *testing.T, test func(*rig)) {
 		r.must(err)
 		r.service = New(Options{
 			ID: 1, Image: func() *metadata.Image { return im }, Readers: 4, Memory: memory.New(memory.Options{Limit: 128 << 20}),
-			Layers: func(*metadata.Image, string) config.Layers { return config.Layers{} },
-			Decide: func(acl.Request) acl.Decision { return acl.Decision{Allowed: true} },
+			Layers:   func(*metadata.Image, string) config.Layers { return config.Layers{} },
+			Security: im.Security,
+			Decide:   func(acl.Request) acl.Decision { return acl.Decision{Allowed: true} },
 			Dial: func(context.Context, string, netip.Addr, metadata.BrokerID) (net.Conn, error) {
 				near, far := net.Pipe()
 				go r.serveKafka(far)

@@ -33,7 +33,7 @@ func (s *Service) throttle(principal string, request kmsg.Key, pause time.Durati
 	if request != kmsg.Produce && request != kmsg.Fetch {
 		request = anyRequest
 	}
-	t, now, quotas := &s.throttles, time.Now(), s.o.Image().Security().Quotas
+	t, now, quotas := &s.throttles, time.Now(), s.o.Security().Quotas
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.until == nil || t.quotas != quotas {
@@ -47,7 +47,7 @@ func (s *Service) throttle(principal string, request kmsg.Key, pause time.Durati
 
 // pause is how long the user must wait before a request.
 func (c *call) pause(request kmsg.Key) time.Duration {
-	t, quotas := &c.s.throttles, c.s.o.Image().Security().Quotas
+	t, quotas := &c.s.throttles, c.s.o.Security().Quotas
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.quotas != quotas {

@@ -136,7 +136,6 @@ func TestEveryHTTPRouteObeysItsQuota(t *testing.T) {
 	root.expect("POST "+path, strings.Repeat("x", 5000), 200)
 	s.grant("ann", "t", kadm.OpAll)
 	s.allowGroup("ann")
-	changes := 0
 	setQuota := func(key string, remove bool) {
 		entity := kadm.ClientQuotaEntity{{Type: "user", Name: new("ann")}, {Type: "client-id", Name: new("karst-http")}}
 		op := kadm.AlterClientQuotaOp{Key: key, Value: 1, Remove: remove}
@@ -147,10 +146,6 @@ func TestEveryHTTPRouteObeysItsQuota(t *testing.T) {
 			[]kadm.AlterClientQuotaEntry{{Entity: entity, Ops: []kadm.AlterClientQuotaOp{op}}})
 		s.Must(err)
 		s.Must(done[0].Err)
-		// The HTTP API reads quotas from the image that the replicas have applied, and the response
-		// does not wait for that image. Once the API knows a later topic, it knows the change too.
-		changes++
-		root.newTopic(fmt.Sprint("after-change-", changes), 1)
 	}
 	for _, r := range httpRoutes(root) {
 		ann := ann.typed(r.contentType)
