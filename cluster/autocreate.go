@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 const (
@@ -64,10 +65,7 @@ func (a *autoCreator) add(t controller.NewTopic) bool {
 	}
 	a.mu.known[t.Name] = struct{}{}
 	a.mu.waiting = append(a.mu.waiting, t)
-	select {
-	case a.wake <- struct{}{}:
-	default:
-	}
+	tick.Wake(a.wake)
 	return true
 }
 

@@ -71,10 +71,7 @@ func (l *Lease) Renew(since time.Time) { l.want(max(1, int64(since.Sub(l.begin))
 func (l *Lease) want(at int64) {
 	for old := l.wanted.Load(); at > max(old, l.confirmed.Load()); old = l.wanted.Load() {
 		if l.wanted.CompareAndSwap(old, at) {
-			select {
-			case l.wake <- struct{}{}:
-			default:
-			}
+			tick.Wake(l.wake)
 		}
 	}
 }

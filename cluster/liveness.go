@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // liveness tracks the other brokers' processes. Every broker keeps it, so that a new controller does not start from nothing.
@@ -101,10 +102,7 @@ func (s *liveness) gone(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	s.mu.live.Gone(m, now)
 	s.mu.Unlock()
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	tick.Wake(s.wake)
 }
 
 func (s *liveness) tick(now time.Time, brokers []*metadata.Broker, self metadata.Member) []controller.Verdict {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 const (
@@ -103,10 +104,7 @@ func (p *producerIDs) get() (int64, <-chan error) {
 	}
 	left := p.mu.end - p.mu.next
 	if left <= producerIDsLow && p.mu.ahead.Count == 0 {
-		select {
-		case p.want <- struct{}{}:
-		default:
-		}
+		tick.Wake(p.want)
 	}
 	if left == 0 {
 		wait := make(chan error, 1)

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // maxPendingBytes bounds a connection's unsent responses. At the limit, the connection stops reading requests.
@@ -84,7 +86,7 @@ func (r *replies) finish(c *Call, p *Parts) {
 	wake := c == r.mu.head && c != r.mu.serving
 	r.mu.Unlock()
 	if wake {
-		signal(r.wake)
+		tick.Wake(r.wake)
 	}
 }
 
@@ -95,7 +97,7 @@ func (r *replies) fail(reason error) {
 		r.mu.failed = reason
 	}
 	r.mu.Unlock()
-	signal(r.wake)
+	tick.Wake(r.wake)
 }
 
 func (r *replies) later(f func()) {
@@ -104,7 +106,7 @@ func (r *replies) later(f func()) {
 		r.mu.laters = append(r.mu.laters, f)
 	}
 	r.mu.Unlock()
-	signal(r.wake)
+	tick.Wake(r.wake)
 }
 
 // flush writes the completed responses. If the other goroutine is already writing, it writes these too.
@@ -127,7 +129,7 @@ func (r *replies) flush() error {
 		b := &r.mu.backlog
 		if !r.mu.ended {
 			if b.responses.Charged() > 0 {
-				signal(r.room)
+				tick.Wake(r.room)
 			}
 			b.responses.Add(-charged)
 			b.since = now
@@ -167,7 +169,7 @@ func (r *replies) takeLocked() (batch *Call, bytes int) {
 // write sends a list of finished calls. It returns the bytes that they were charged to the backlog,
 // and the time at which the write ended.
 func (r *replies) write(batch *Call, bytes int) (charged int, now time.Duration, err error) {
-	signal(r.room)
+	tick.Wake(r.room)
 	r.sent.Add(int64(bytes))
 	if bytes > chunkBytes {
 		r.heavyQueue.beginWrite()
@@ -261,12 +263,4 @@ func (r *replies) end() (answered bool) {
 	r.metrics.inFlight.Sub(float64(r.mu.count))
 	r.mu.head, r.mu.tail, r.mu.count, r.mu.laters = nil, nil, 0, nil
 	return r.mu.answered
-}
-
-// signal does a non-blocking send on a channel of capacity 1.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // A cached value counts as recent for ten times as long as it took to compute, within these bounds.
@@ -72,10 +74,7 @@ func (c *cached[T]) since(ctx context.Context, t time.Time) (*T, error) {
 		if value != nil && !asOf.Before(t) {
 			return value, nil
 		}
-		select {
-		case c.wake <- struct{}{}:
-		default:
-		}
+		tick.Wake(c.wake)
 		select {
 		case <-changed:
 		case <-c.stopped:

@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -57,10 +58,7 @@ func (m *Model) serveEnds(ctx context.Context, topics []uuid.UUID) (ends, error)
 }
 
 func (m *Model) allEnds(ctx context.Context, _ time.Time) (*ends, time.Time) {
-	select {
-	case <-time.After(endsPause):
-	case <-ctx.Done():
-	}
+	tick.Sleep(ctx.Done(), endsPause)
 	at, led := time.Now(), ends{}
 	for t := range m.o.Set.Image().Topics() {
 		led[t.ID] = replica.LeaderStats(m.o.Set, t)

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -58,7 +59,7 @@ func (p *syncProgress) add(n int64) {
 	if p.bytes.Add(n) < recoveryPointBytes {
 		return
 	}
-	notify(p.wake)
+	tick.Wake(p.wake)
 }
 
 // take resets the count and returns true if at least n bytes were synced. Otherwise it returns

@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/pace"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
@@ -37,7 +38,7 @@ func (o CleanerOptions) withDefaults() *CleanerOptions {
 // SetCleaner replaces the cleaner's options: the rate at once, the others from the next pass on.
 func (d *Dirs) SetCleaner(o CleanerOptions) {
 	d.cleaner.configure(o.withDefaults())
-	notify(d.cleaner.wake)
+	tick.Wake(d.cleaner.wake)
 }
 
 // cleaner chooses the logs to compact and runs the passes; commitlog.Compactor does the compaction

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -170,14 +171,14 @@ func (r *reaper) add(x deletedDir) {
 	r.mu.Lock()
 	r.mu.dirs = append(r.mu.dirs, x)
 	r.mu.Unlock()
-	notify(r.wake)
+	tick.Wake(r.wake)
 }
 
 func (r *reaper) postpone(tp files.TopicPartition) {
 	r.mu.Lock()
 	r.mu.postponed = append(r.mu.postponed, tp)
 	r.mu.Unlock()
-	notify(r.wake)
+	tick.Wake(r.wake)
 }
 
 func (r *reaper) takePostponed() (all []files.TopicPartition) {

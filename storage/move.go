@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/pace"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -111,7 +112,7 @@ func (mv *mover) add(j moveJob) {
 	mv.mu.Lock()
 	mv.mu.waiting = append(mv.mu.waiting, j)
 	mv.mu.Unlock()
-	notify(mv.wake)
+	tick.Wake(mv.wake)
 }
 
 // drop cancels a queued or running move of tp.

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -82,7 +83,7 @@ type DirsLimits struct {
 // SetLimits replaces the limits at run time. A new reserve applies within two seconds, a new flush interval within ten.
 func (d *Dirs) SetLimits(l DirsLimits) {
 	d.storeLimits(l)
-	notify(d.limitsChanged)
+	tick.Wake(d.limitsChanged)
 }
 
 func (d *Dirs) storeLimits(l DirsLimits) {

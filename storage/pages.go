@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
@@ -48,7 +49,7 @@ func (p *pageWindow) grew(s *slot, n int64) {
 	defer p.mu.Unlock()
 	p.mu.grown[s] = struct{}{}
 	if p.mu.written += n; p.mu.written >= p.mu.dueAt {
-		notify(p.wake)
+		tick.Wake(p.wake)
 	}
 }
 

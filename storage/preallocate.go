@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
@@ -88,7 +89,7 @@ func (p *preallocator) grew(s *slot, n int64) {
 		now := p.o.Mono()
 		p.mu.watched[s] = &writeRate{bytes: total, at: now, busyAt: now}
 		if len(p.mu.watched) == 1 {
-			notify(p.wake)
+			tick.Wake(p.wake)
 		}
 	}
 }
@@ -99,7 +100,7 @@ func (p *preallocator) trackSync(n int64, sync func() error) error {
 	p.syncing.Add(n)
 	err := sync()
 	if left := p.syncing.Add(-n); left < quietBytes && left+n >= quietBytes {
-		notify(p.wake)
+		tick.Wake(p.wake)
 	}
 	return err
 }

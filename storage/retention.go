@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
@@ -27,7 +28,7 @@ type trimQueue struct {
 
 func (q *trimQueue) add(l *commitlog.Log) {
 	q.logs.Store(l, nil)
-	notify(q.wake)
+	tick.Wake(q.wake)
 }
 
 func (q *trimQueue) take() (logs []*commitlog.Log) {

@@ -98,11 +98,3 @@ func (dir *directory) close() error {
 	}
 	return dirstate.WriteShutdownMarkers(dir.fs, dir.path, &dir.start, clean)
 }
-
-// notify wakes the goroutine that waits on a channel of capacity 1, unless a wake-up is pending.
-func notify(wake chan<- struct{}) {
-	select {
-	case wake <- struct{}{}:
-	default:
-	}
-}

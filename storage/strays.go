@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -92,7 +93,7 @@ func (dir *directory) addStray(path string, recent bool) {
 	}
 	s.Expires = s.Since.Add(dir.o.StrayKeep)
 	dir.strays.add(s)
-	notify(dir.reaper.wake)
+	tick.Wake(dir.reaper.wake)
 }
 
 // strayAge returns how long ago the stray at path was set aside, according to its strayFile. If

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
@@ -203,7 +204,7 @@ func (s *slot) markDirty() {
 			break
 		}
 	}
-	notify(st.wake)
+	tick.Wake(st.wake)
 }
 
 // runFlusher limits the age of unsynced bytes in one directory. It requests a sync half a flush

@@ -166,10 +166,7 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 	if c == nil || c.id != q.GetCut() {
 		return errNoCut
 	}
-	select {
-	case c.called <- struct{}{}:
-	default:
-	}
+	tick.Wake(c.called)
 	switch q.GetStep() {
 	case stepInternal, stepOthers:
 		c.read(l.o.Quorum.Image, q.GetStep())

@@ -15,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/gossip"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 )
@@ -257,9 +258,7 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 			return *cmp.Or(out, &Outcome{}), err
 		}
 		said.report(f.o, reason)
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
+		if !tick.Sleep(ctx.Done(), pollInterval) {
 			return Outcome{}, ctx.Err()
 		}
 	}
@@ -516,9 +515,7 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 				return err
 			}
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
+		if !tick.Sleep(ctx.Done(), pollInterval) {
 			return ctx.Err()
 		}
 	}

@@ -310,10 +310,7 @@ func (g *Gossip) SetMeta(m Meta) error {
 		return err
 	}
 	g.view.setOwn(m)
-	select {
-	case g.renew <- struct{}{}:
-	default:
-	}
+	tick.Wake(g.renew)
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -216,10 +217,7 @@ func (v *view) NotifyLeave(n *memberlist.Node) {
 func (v *view) push(e event) {
 	v.mu.events = slices.DeleteFunc(v.mu.events, func(old event) bool { return old.member.Name == e.member.Name && e.member.Name != "" })
 	v.mu.events = append(v.mu.events, e)
-	select {
-	case v.wake <- struct{}{}:
-	default:
-	}
+	tick.Wake(v.wake)
 }
 
 func memberOf(n *memberlist.Node) (Member, error) {

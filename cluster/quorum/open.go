@@ -14,6 +14,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 )
@@ -116,12 +117,7 @@ func (q *Quorum) newMachine(snap restored) error {
 	}
 	m.applied, m.snapshot, m.self = q.applied, q.newestMembers, q.serverID
 	m.removed = q.wasRemoved
-	m.stuck = func() {
-		select {
-		case q.restart <- struct{}{}:
-		default:
-		}
-	}
+	m.stuck = func() { tick.Wake(q.restart) }
 	var b [8]byte
 	if _, err := io.ReadFull(q.o.Random, b[:]); err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 const (
@@ -67,10 +68,7 @@ func (q *queue) add(p *proposal) error {
 	}
 	q.mu.commands += p.weight()
 	q.mu.list = append(q.mu.list, p)
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	tick.Wake(q.wake)
 	return nil
 }
 

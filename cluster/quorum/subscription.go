@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // Subscription delivers metadata changes to one subscriber. Changes are merged while the subscriber is busy, so memory is bounded
@@ -41,10 +42,7 @@ func (s *Subscription) add(im *metadata.Image, d metadata.Delta) {
 	s.mu.pending.Add(d)
 	s.mu.some = true
 	s.mu.Unlock()
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	tick.Wake(s.wake)
 }
 
 // Next waits for a change and returns the newest image with all that changed since the last Next, or ctx's error.

@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // spanBytes is how many bytes of entries a trimmer lets pass between two of its snapshots.
@@ -33,10 +35,7 @@ func (t *trimmer) add(logs []*raft.Log) {
 		t.bytes.Add(int64(len(l.Data)))
 	}
 	if t.full() && !waits {
-		select {
-		case t.due <- struct{}{}:
-		default:
-		}
+		tick.Wake(t.due)
 	}
 }
 

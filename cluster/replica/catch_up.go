@@ -108,7 +108,7 @@ func (q *catchUpQueue) add(c *catchUp) {
 	q.mu.Lock()
 	q.mu.waiting = append(q.mu.waiting, c)
 	q.mu.Unlock()
-	notify(q.more)
+	tick.Wake(q.more)
 }
 
 // take waits for the next job. It returns nil once ctx has ended.
@@ -119,7 +119,7 @@ func (q *catchUpQueue) take(ctx context.Context) *catchUp {
 			c := q.mu.waiting[0]
 			q.mu.waiting[0], q.mu.waiting = nil, q.mu.waiting[1:]
 			q.mu.Unlock()
-			notify(q.more) // for the next worker
+			tick.Wake(q.more) // for the next worker
 			return c
 		}
 		q.mu.Unlock()
@@ -159,7 +159,7 @@ func (s *Set) restartFollower(ctx context.Context, c *catchUp) {
 		return
 	}
 	d.f.refetch(d)
-	notify(d.f.wake)
+	tick.Wake(d.f.wake)
 }
 
 func (c *catchUp) skipToArchive(ctx context.Context) error {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 )
@@ -60,10 +61,8 @@ func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum)
 		}
 		return
 	}
-	select {
-	case <-ctx.Done():
+	if !tick.Sleep(ctx.Done(), comparePause) {
 		return
-	case <-time.After(comparePause):
 	}
 	mine, err := l.Sum(ctx, mine.From, mine.To)
 	if err != nil {

@@ -41,7 +41,7 @@ type copyQueue struct {
 
 func (q *copyQueue) raise(p *Partition, source metadata.LeaderEpoch) {
 	q.put(p, source)
-	notify(q.more)
+	tick.Wake(q.more)
 }
 
 func (q *copyQueue) end(p *Partition) { q.raise(p, -1) }

@@ -135,7 +135,7 @@ func (a *fetchers) follow(p *Partition, leader metadata.BrokerID, epoch metadata
 		f.mu.parts = map[partitionKey]*followedPartition{}
 		a.mu.bySource[leader] = f
 		a.mu.fresh = append(a.mu.fresh, f)
-		notify(a.more)
+		tick.Wake(a.more)
 	}
 	d := &followedPartition{
 		p: p, f: f, key: partitionKey{p.TopicID(), p.Index()}, machine: partition.Follower{Epoch: epoch}, synced: -1,
@@ -149,7 +149,7 @@ func (a *fetchers) follow(p *Partition, leader metadata.BrokerID, epoch metadata
 	f.mu.parts[d.key] = d
 	f.dirtyLocked(d)
 	f.mu.Unlock()
-	notify(f.wake)
+	tick.Wake(f.wake)
 }
 
 // drop stops fetching for p.
@@ -204,7 +204,7 @@ func (a *fetchers) report(p *Partition, news func(*followedPartition) (fresh, ur
 	}
 	d.f.mu.Unlock()
 	if urgent {
-		notify(d.f.wake)
+		tick.Wake(d.f.wake)
 	}
 }
 
@@ -251,7 +251,7 @@ func (f *fetcher) remove(d *followedPartition) {
 		f.mu.forgotten = append(f.mu.forgotten, d.key)
 	}
 	f.mu.Unlock()
-	notify(f.wake)
+	tick.Wake(f.wake)
 }
 
 // idle reports whether the fetcher has no partitions.
@@ -291,7 +291,7 @@ func (f *fetcher) pauseLocked(d *followedPartition, pause time.Duration) {
 	d.backoffs++
 	d.until = time.Now().Add(pause)
 	f.mu.delayed = append(f.mu.delayed, d)
-	notify(f.wake)
+	tick.Wake(f.wake)
 }
 
 // due marks partitions dirty whose delay has expired. It returns the time until the next expiry, or 0 if there is none.

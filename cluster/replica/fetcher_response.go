@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -151,7 +152,7 @@ func (s *session) failed(d *followedPartition, err error) {
 	case errors.As(err, &stale): // another leadership has begun; or the leader sends what is older than the log
 	case isTransient(err): // storage logs it once for the directory
 		if !d.refused.Swap(true) {
-			notify(s.f.all.set.broken)
+			tick.Wake(s.f.all.set.broken)
 		}
 	case errors.As(err, &bad):
 		log.Error("leader sent a damaged batch", "err", err)

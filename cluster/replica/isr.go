@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // changeTimeout bounds one batch of ISR changes. After it the outcome is unknown, and the leaders propose again.
@@ -50,7 +51,7 @@ func (q *isrQueue) add(p *Partition, c *partition.Proposal) {
 	q.mu.Lock()
 	q.mu.waiting = append(q.mu.waiting, pendingChange{p, c})
 	q.mu.Unlock()
-	notify(q.more)
+	tick.Wake(q.more)
 }
 
 // run proposes queued changes in batches until ctx ends. Several goroutines may run it at once.
@@ -76,7 +77,7 @@ func (q *isrQueue) take() []pendingChange {
 	if len(q.mu.waiting) == 0 {
 		q.mu.waiting = nil
 	} else {
-		notify(q.more)
+		tick.Wake(q.more)
 	}
 	return batch
 }
@@ -133,12 +134,4 @@ func outcome(err error) partition.Outcome {
 		return partition.Refused
 	}
 	return partition.Unknown
-}
-
-// notify signals a channel of capacity 1 without blocking.
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -33,7 +33,7 @@ func (q *startSaver) add(p *Partition) {
 	q.mu.Lock()
 	q.unsaved[p] = true
 	q.mu.Unlock()
-	notify(q.wake)
+	tick.Wake(q.wake)
 }
 
 func (q *startSaver) take() []*Partition {

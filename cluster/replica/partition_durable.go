@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 const (
@@ -84,9 +85,7 @@ func (p *Partition) pollCommitted(ctx context.Context, epoch metadata.LeaderEpoc
 		if err := WaitCommitted(ctx, p, epoch, end); err != nil || done {
 			return err
 		}
-		select {
-		case <-time.After(durablePoll):
-		case <-ctx.Done():
+		if !tick.Sleep(ctx.Done(), durablePoll) {
 			return ctx.Err()
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage"
@@ -78,7 +79,7 @@ func (a *fetchers) reportOutdated(d *followedPartition) {
 		a.mu.outdated = append(a.mu.outdated, d)
 	}
 	a.mu.Unlock()
-	notify(a.set.broken)
+	tick.Wake(a.set.broken)
 }
 
 // recopyOutdated replaces the logs that fetchers have reported. Replicas that may still be elected

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -155,7 +156,7 @@ func (p *Partition) Offline() bool { return p.role.Load().err != nil && !p.Gone(
 
 // Damaged tells the set that a log was found to be damaged. It is called by
 // storage.DirsOptions.OnDamaged.
-func (s *Set) Damaged(*commitlog.Log, commitlog.Damage) { notify(s.broken) }
+func (s *Set) Damaged(*commitlog.Log, commitlog.Damage) { tick.Wake(s.broken) }
 
 // rebuild sets a damaged log aside and begins a new one, which the leader fills.
 func (s *Set) rebuild(ctx context.Context, p *Partition) error {
@@ -201,6 +202,6 @@ func (s *Set) onPartitionFailed(_ *Partition, err error) {
 	var gone *metadata.UnknownTopicIDError
 	var moved *RemovedError
 	if !errors.As(err, &gone) && !errors.As(err, &moved) {
-		notify(s.broken)
+		tick.Wake(s.broken)
 	}
 }

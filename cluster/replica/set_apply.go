@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -101,7 +102,7 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 		}
 	}
 	if p.isBroken() {
-		notify(s.broken)
+		tick.Wake(s.broken)
 	}
 	switch {
 	case r.leads && old.leads: // it led before, so no fetcher has it
@@ -243,7 +244,7 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 		s.become(p, im, m.Partitions[tp.Partition])
 		p.publish(s.fetchers)
 		if err != nil {
-			notify(s.broken)
+			tick.Wake(s.broken)
 		}
 	})
 }
@@ -271,7 +272,7 @@ func (s *Set) leave(im *metadata.Image, t *topic, index int32, m metadata.Partit
 	}
 	s.strays.departures.addMoved(partitionID(t.id, index))
 	s.end(p, why, func(tp files.TopicPartition) error { return s.dirs.Stray(tp) })
-	notify(s.strays.more)
+	tick.Wake(s.strays.more)
 }
 
 func (s *Set) fencedIn(im *metadata.Image) bool {

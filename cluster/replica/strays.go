@@ -55,7 +55,7 @@ func (s *Set) SetStraysAside() error {
 		strays = append(strays, f.TopicPartition)
 	}
 	s.strays.departures.caughtUp()
-	defer notify(s.strays.more)
+	defer tick.Wake(s.strays.more)
 	return s.dirs.Stray(strays...)
 }
 

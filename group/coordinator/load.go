@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -34,9 +35,7 @@ func (s *shard) load(ctx context.Context) {
 		s.c.failures.Report(work, err)
 		s.c.metrics.loadFailures.Inc()
 		s.c.logger.Error("cannot load the groups of a partition", "topic", Topic, "partition", s.part.Index(), "err", err)
-		select {
-		case <-time.After(loadRetryDelay):
-		case <-ctx.Done():
+		if !tick.Sleep(ctx.Done(), loadRetryDelay) {
 			return
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // schedule runs the timers of all shards on one goroutine.
@@ -67,10 +68,7 @@ func (s *shard) planLocked() {
 	}
 	s.next.Store(next)
 	if next < s.c.sleeping.Load() {
-		select {
-		case s.c.wake <- struct{}{}:
-		default:
-		}
+		tick.Wake(s.c.wake)
 	}
 }
 

@@ -1,5 +1,6 @@
-// Package tick has aligned timers for periodic work, and a sleep that can be interrupted. Periodic work runs at multiples
-// of its interval on the wall clock, so that an idle process wakes once for all of it.
+// Package tick has aligned timers for periodic work, a sleep that can be interrupted, and the call
+// that wakes a waiting goroutine. Periodic work runs at multiples of its interval on the wall
+// clock, so that an idle process wakes once for all of it.
 package tick
 
 import "time"
@@ -37,4 +38,13 @@ func SleepOr(stop, wake <-chan struct{}, d time.Duration) bool {
 	case <-wake:
 	}
 	return false
+}
+
+// Wake wakes the goroutine that receives from c, a channel of capacity 1. It never blocks: if a
+// wake-up is already pending, that one serves for both.
+func Wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
 }

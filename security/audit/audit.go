@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // Kind is the kind of an event.
@@ -132,10 +133,7 @@ func (l *Logger) Log(e Event) {
 	} else if !l.drop(who, e) {
 		return
 	}
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
+	tick.Wake(l.wake)
 }
 
 // callKey is equal for the events of a request that share a line.

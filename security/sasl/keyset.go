@@ -187,9 +187,6 @@ func (k *KeySet) Verify(token string) ([]byte, error) {
 	if known {
 		return nil, errors.New("the token's signature is wrong")
 	}
-	select {
-	case k.unknown <- struct{}{}:
-	default:
-	}
+	tick.Wake(k.unknown)
 	return nil, errors.New("the token's key is not in the key set")
 }

@@ -86,12 +86,7 @@ type Service struct {
 func New(o Options) *Service { return &Service{o: o, changed: make(chan struct{}, 1)} }
 
 // Changed must be called whenever the state of the restore changes in the metadata.
-func (s *Service) Changed() {
-	select {
-	case s.changed <- struct{}{}:
-	default:
-	}
-}
+func (s *Service) Changed() { tick.Wake(s.changed) }
 
 // Run works on each restore until ctx ends.
 func (s *Service) Run(ctx context.Context) error {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 const (
@@ -144,7 +145,7 @@ func (c *cache) pin(e *entry, until time.Time) {
 	if until.IsZero() {
 		e.pinLimit = until
 	}
-	c.wake()
+	tick.Wake(c.freed)
 }
 
 func (c *cache) touch(e *entry) {
@@ -164,16 +165,9 @@ func (c *cache) remove(e *entry) bool {
 		c.loaded.Remove(e.lruElement)
 	}
 	c.resize(e, 0)
-	c.wake()
+	tick.Wake(c.freed)
 	e.finish()
 	return true
-}
-
-func (c *cache) wake() {
-	select {
-	case c.freed <- struct{}{}:
-	default:
-	}
 }
 
 func (c *cache) expire() {

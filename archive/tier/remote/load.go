@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -89,7 +90,7 @@ func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 			"topic_id", s.id.Topic, "partition", s.id.Partition, "offset", s.from, "err", err)
 	}
 	r.spanCache.resize(&s.entry, 0)
-	r.spanCache.wake()
+	tick.Wake(r.spanCache.freed)
 	time.AfterFunc(delay, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()

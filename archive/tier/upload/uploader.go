@@ -179,10 +179,7 @@ func (u *Uploader) start(ctx context.Context, g *sync.WaitGroup, v *view) {
 		j := job{u: u, id: v.id, epoch: v.epoch, cut: noCut}
 		u.end(ctx, v, &j, j.run(ctx))
 		if j.committed && !j.complete {
-			select {
-			case u.wake <- struct{}{}:
-			default:
-			}
+			tick.Wake(u.wake)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // fetchedPartition is a partition during one attempt of a fetch.
@@ -26,7 +27,7 @@ func (x *exchange) fetch(ctx context.Context) {
 		}
 	}
 	wake := make(signal, 1)
-	appends := replica.Waiter{Wake: wake.fire}
+	appends := replica.Waiter{Wake: func() { tick.Wake(wake) }}
 	deadline := time.NewTimer(time.Until(x.Fetch.Deadline))
 	defer deadline.Stop()
 	for done := false; !done; {
@@ -121,7 +122,7 @@ func (x *exchange) attempt(ctx context.Context, fetchable []fetchedPartition, wa
 		case err != nil:
 			x.result(src.key.TopicPartition).Err, answer = err, true
 		case more:
-			wake.fire()
+			tick.Wake(wake)
 		}
 	}
 	x.flushAcks()

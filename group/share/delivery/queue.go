@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/group/share"
 	"github.com/karstlog/karst/group/share/store"
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 const (
@@ -72,20 +73,13 @@ func (w *save) wait(ctx context.Context) error {
 // signal wakes a waiting fetch. It is a channel with capacity 1.
 type signal chan struct{}
 
-func (c signal) fire() {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // watch registers c to be signalled when records become available again, and starts loading the
 // state. It reports whether records can be acquired.
 func (q *queue) watch(c signal) (ready bool, failure error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closed.Load() {
-		c.fire()
+		tick.Wake(c)
 		return false, nil
 	}
 	if q.waiters == nil {
@@ -106,7 +100,7 @@ func (q *queue) unwatch(c signal) {
 
 func (q *queue) wakeLocked() {
 	for c := range q.waiters {
-		c.fire()
+		tick.Wake(c)
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/extras"
@@ -72,7 +73,7 @@ func (s *Service) Run(ctx context.Context) error {
 				return
 			}
 			if delta.Mirrors {
-				notify(changed)
+				tick.Wake(changed)
 			}
 		}
 	})
@@ -85,14 +86,6 @@ func (s *Service) Run(ctx context.Context) error {
 		case <-elected:
 		case <-changed:
 		}
-	}
-}
-
-// notify wakes the goroutine that receives from c, without blocking.
-func notify(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }
 
@@ -112,8 +105,8 @@ func (s *Service) assign(ctx context.Context, all *sync.WaitGroup) {
 	}
 	for m := range mirrors.All() {
 		if p, ok := s.mu.pollers[m.Name]; ok {
-			notify(p.changed)
-			notify(p.groupsChanged)
+			tick.Wake(p.changed)
+			tick.Wake(p.groupsChanged)
 			continue
 		}
 		ctx, stop := context.WithCancel(ctx)

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/security/dial"
 )
@@ -222,10 +223,7 @@ func (b *inbox) put(p *partition) {
 	}
 	b.mu.parts[p] = struct{}{}
 	b.mu.Unlock()
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	tick.Wake(b.wake)
 }
 
 func (b *inbox) take() map[*partition]struct{} {
