@@ -21,6 +21,7 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/collect"
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
@@ -103,14 +104,14 @@ func New(o Options) (*Cluster, error) {
 	m := newMember(o, lease, counts)
 	loop := newControllerLoop(o, m, counts)
 	c := &Cluster{Member: m, Admin: newAdmin(o, loop, counts), loop: loop, metrics: counts, registry: o.Registry}
-	return c, counts.register(o.Registry)
+	return c, collect.Register(o.Registry, counts.collectors()...)
 }
 
 // Run creates topics and loads producer ids in the background until ctx ends. With Peers it also
 // sends heartbeats, and acts as the controller while it leads the metadata log. After
 // *ReplacedError or *MetadataDivergedError the process must stop.
 func (c *Cluster) Run(ctx context.Context) error {
-	defer c.metrics.unregister(c.registry)
+	defer collect.Unregister(c.registry, c.metrics.collectors()...)
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	var wg sync.WaitGroup

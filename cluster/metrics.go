@@ -48,24 +48,3 @@ func (m *metrics) collectors() []prometheus.Collector {
 		m.autoCreateDropped, m.producerIDBlocks, m.fenced, m.unclean, m.recovered, m.behind, m.pauses, m.pausedFor,
 	}
 }
-
-func (m *metrics) register(r prometheus.Registerer) error {
-	if r == nil {
-		return nil
-	}
-	for _, c := range m.collectors() {
-		if err := r.Register(c); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (m *metrics) unregister(r prometheus.Registerer) {
-	if r == nil {
-		return
-	}
-	for _, c := range m.collectors() {
-		r.Unregister(c)
-	}
-}

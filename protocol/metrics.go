@@ -149,19 +149,6 @@ func (a *apiMetrics) done(c *Call, n int, now time.Duration) {
 	a.out.Add(float64(n))
 }
 
-// register adds the metrics to a registry.
-func (m *metrics) register(r prometheus.Registerer) error {
-	if r == nil {
-		return nil
-	}
-	for _, c := range m.collectors {
-		if err := r.Register(c); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // endLabel is the label value for why a connection ended.
 func endLabel(reason error) string {
 	var size *FrameSizeError

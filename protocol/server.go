@@ -14,6 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/internal/collect"
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/memory"
 )
@@ -153,7 +154,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 	}
 	s.metrics = newMetrics(s)
 	s.versionFallback = s.newVersionFallback()
-	if err := s.metrics.register(o.Registry); err != nil {
+	if err := collect.Register(o.Registry, s.metrics.collectors...); err != nil {
 		return nil, err
 	}
 	if err := s.listen(); err != nil {

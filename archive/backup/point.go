@@ -92,11 +92,10 @@ func (t *term) awaitBacklog(ctx context.Context) error {
 // attempt takes one cut and writes it as a backup. If the backup would be partial and this is not
 // the last attempt, it writes nothing and leaves a.Point nil.
 func (t *term) attempt(ctx context.Context, keep, last bool, a *private.CreatedBackup) error {
-	unlock, err := t.lock(ctx)
-	if err != nil {
+	if err := t.writing.Acquire(ctx); err != nil {
 		return err
 	}
-	defer unlock()
+	defer t.writing.Release()
 	im, err := t.image(ctx)
 	if err != nil {
 		return err
@@ -127,11 +126,10 @@ func (t *term) attempt(ctx context.Context, keep, last bool, a *private.CreatedB
 }
 
 func (t *term) writeInterim(ctx context.Context) error {
-	unlock, err := t.lock(ctx)
-	if err != nil {
+	if err := t.writing.Acquire(ctx); err != nil {
 		return err
 	}
-	defer unlock()
+	defer t.writing.Release()
 	im, err := t.image(ctx)
 	if err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -47,7 +48,7 @@ type term struct {
 	jobs    chan *job
 	// writing is a lock that is held from reading a backup's metadata image until its PUT returns,
 	// so that backups reach the store in the order of their images.
-	writing chan struct{}
+	writing tasks.Semaphore
 	stale   atomic.Bool // the backups must be listed again
 	warned  atomic.Bool // the warning about unencrypted password hashes has been logged
 
@@ -78,7 +79,7 @@ type job struct {
 func newTerm(s *Service, ended <-chan struct{}) *term {
 	t := &term{
 		Service: s, number: s.o.Quorum.Term(), ended: ended, jobs: make(chan *job, maxJobs/4),
-		writing: make(chan struct{}, 1),
+		writing: make(tasks.Semaphore, 1),
 	}
 	t.sweeper = sweep.New(sweep.Options{
 		Store: s.o.Store, Image: t.image, WriteInterim: t.writeInterim, Now: s.o.Steady,
@@ -228,15 +229,6 @@ func (t *term) recordPointLocked(h archive.PointHead) {
 	t.mu.last = h
 	if !h.Partial {
 		t.mu.good = h
-	}
-}
-
-func (t *term) lock(ctx context.Context) (unlock func(), err error) {
-	select {
-	case t.writing <- struct{}{}:
-		return func() { <-t.writing }, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/internal/collect"
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
@@ -73,16 +74,16 @@ type Options struct {
 // Gossip is this process's membership in the gossip pool. Its methods may be called from any
 // goroutine once Opened is closed.
 type Gossip struct {
-	o       Options
-	name    string // random per process, so an old address never conflicts with a new one
-	opened  chan struct{}
-	list    *memberlist.Memberlist // set before opened is closed
-	addr    string                 // set before opened is closed
-	view    *view
-	metrics *metrics
-	renew   chan struct{}            // capacity 1: own metadata has changed
-	tune    func(*memberlist.Config) // set only by tests, before Run
-	lookup  func(ctx context.Context, network, host string) ([]net.IP, error)
+	o      Options
+	name   string // random per process, so an old address never conflicts with a new one
+	opened chan struct{}
+	list   *memberlist.Memberlist // set before opened is closed
+	addr   string                 // set before opened is closed
+	view   *view
+	alive  prometheus.GaugeFunc
+	renew  chan struct{}            // capacity 1: own metadata has changed
+	tune   func(*memberlist.Config) // set only by tests, before Run
+	lookup func(ctx context.Context, network, host string) ([]net.IP, error)
 
 	keyring         *memberlist.Keyring // nil: plain text
 	failures        failures
@@ -121,7 +122,7 @@ func New(o Options) (*Gossip, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &Gossip{o: o, name: id.String(), opened: make(chan struct{}), renew: make(chan struct{}, 1), metrics: newMetrics()}
+	g := &Gossip{o: o, name: id.String(), opened: make(chan struct{}), renew: make(chan struct{}, 1)}
 	if len(o.Keys) > 0 {
 		if g.keyring, err = memberlist.NewKeyring(o.Keys[1:], o.Keys[0]); err != nil {
 			return nil, err
@@ -129,7 +130,10 @@ func New(o Options) (*Gossip, error) {
 	}
 	g.lookup = net.DefaultResolver.LookupIP
 	g.view = newView(g.name, o.Meta, o.Logger)
-	return g, g.metrics.register(o.Registry, g.view)
+	g.alive = prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "karst_gossip_members", Help: "Other brokers that gossip reports as alive.",
+	}, func() float64 { return float64(len(g.view.members())) })
+	return g, collect.Register(o.Registry, g.alive)
 }
 
 // Opened is closed when the port is open.
@@ -138,7 +142,7 @@ func (g *Gossip) Opened() <-chan struct{} { return g.opened }
 // Run opens the port, delivers changes and redials missing brokers until ctx ends. It does not announce its end; see Leave. It
 // fails if the port cannot be opened, or with *ForeignClusterError if it finds only another cluster.
 func (g *Gossip) Run(ctx context.Context) error {
-	defer g.metrics.unregister(g.o.Registry)
+	defer collect.Unregister(g.o.Registry, g.alive)
 	conf, err := g.config(ctx)
 	if err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/collect"
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
@@ -111,10 +112,10 @@ func New(o Options) *Link {
 
 // Run accepts and maintains connections until ctx ends. It then closes all except those that it has handed out.
 func (l *Link) Run(ctx context.Context) error {
-	if err := l.metrics.register(l.o.Registry); err != nil {
+	if err := collect.Register(l.o.Registry, l.metrics.collectors...); err != nil {
 		return errors.Join(err, l.o.Listener.Close())
 	}
-	defer l.metrics.unregister(l.o.Registry)
+	defer collect.Unregister(l.o.Registry, l.metrics.collectors...)
 	accepting := make(chan error, 1)
 	l.spawn(func() { accepting <- l.accept(ctx) })
 	var err error

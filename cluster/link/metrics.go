@@ -34,24 +34,3 @@ func newMetrics() *metrics {
 }
 
 func (m *metrics) turnedAway(reason string) { m.refused.WithLabelValues(reason).Inc() }
-
-func (m *metrics) register(r prometheus.Registerer) error {
-	if r == nil {
-		return nil
-	}
-	for _, c := range m.collectors {
-		if err := r.Register(c); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (m *metrics) unregister(r prometheus.Registerer) {
-	if r == nil {
-		return
-	}
-	for _, c := range m.collectors {
-		r.Unregister(c)
-	}
-}

@@ -6,6 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/bbolt"
+
+	"github.com/karstlog/karst/internal/collect"
 )
 
 // metrics holds this package's metrics. Those of the store are read at scrape time.
@@ -88,24 +90,7 @@ func (m *metrics) register(r prometheus.Registerer, q *Quorum) error {
 		gauge("file_free_list_bytes", "Memory used by the free-page list of the metadata log's file.",
 			func() float64 { return float64(m.bolt().FreelistInuse) })
 	}
-	if r == nil {
-		return nil
-	}
-	for _, c := range m.collectors {
-		if err := r.Register(c); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (m *metrics) unregister(r prometheus.Registerer) {
-	if r == nil {
-		return
-	}
-	for _, c := range m.collectors {
-		r.Unregister(c)
-	}
+	return collect.Register(r, m.collectors...)
 }
 
 func (q *Quorum) applyLag() float64 {

@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/collect"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -330,7 +331,7 @@ func (q *Quorum) Close() error {
 		if q.log != nil {
 			q.closeErr = q.log.close()
 		}
-		q.metrics.unregister(q.o.Registry)
+		collect.Unregister(q.o.Registry, q.metrics.collectors...)
 	})
 	return q.closeErr
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -49,7 +50,7 @@ type Sweeper struct {
 	o Options
 	// removing is a lock that is held from listing the backups until some of them are deleted.
 	// Otherwise a sweep and an operator could each delete one of the last two complete backups.
-	removing chan struct{}
+	removing tasks.Semaphore
 	// clean has the partitions in which the last sweep found no garbage, with a digest of their old
 	// objects and needed catalogs. While the digest stays the same, later sweeps need not read the
 	// partition's catalogs.
@@ -69,7 +70,7 @@ type unconfirmed struct {
 
 // New makes a Sweeper.
 func New(o Options) *Sweeper {
-	s := &Sweeper{o: o, removing: make(chan struct{}, 1)}
+	s := &Sweeper{o: o, removing: make(tasks.Semaphore, 1)}
 	s.mu.known = map[metadata.ObjectName]bool{}
 	return s
 }
@@ -202,11 +203,10 @@ func (s *Sweeper) renewInterim(ctx context.Context, generation uint32) (used boo
 // expire deletes the backups that have expired, and adds to needed the objects of the backups that
 // stay.
 func (s *Sweeper) expire(ctx context.Context, generation uint32, needed *archive.Needed) error {
-	unlock, err := s.lock(ctx)
-	if err != nil {
+	if err := s.removing.Acquire(ctx); err != nil {
 		return err
 	}
-	defer unlock()
+	defer s.removing.Release()
 	l, err := s.Scan(ctx)
 	if err != nil {
 		return err
@@ -240,15 +240,6 @@ func (s *Sweeper) expire(ctx context.Context, generation uint32, needed *archive
 
 func unreadable(name metadata.ObjectName, err error) error {
 	return fmt.Errorf("nothing is deleted until backup %s can be read, or is deleted: %w", archive.FormatName(name), err)
-}
-
-func (s *Sweeper) lock(ctx context.Context) (unlock func(), err error) {
-	select {
-	case s.removing <- struct{}{}:
-		return func() { <-s.removing }, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
 }
 
 // garbage returns the keys of those objects in old that no needed catalog lists. It skips a
@@ -324,11 +315,10 @@ func (s *Sweeper) Delete(ctx context.Context, q private.DeleteBackupRequest) (pr
 	if err != nil {
 		return private.Point{}, err
 	}
-	unlock, err := s.lock(ctx)
-	if err != nil {
+	if err := s.removing.Acquire(ctx); err != nil {
 		return private.Point{}, err
 	}
-	defer unlock()
+	defer s.removing.Release()
 	h, err := points.ReadHead(ctx, s.o.Store, name)
 	p := points.Describe(h)
 	switch {

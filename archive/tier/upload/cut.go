@@ -23,9 +23,9 @@ func (u *Uploader) UploadTo(ctx context.Context, targets []archive.Target) []err
 	errs := make([]error, len(targets))
 	var g sync.WaitGroup
 	for i, t := range targets {
-		if errs[i] = u.jobs.acquire(ctx); errs[i] == nil {
+		if errs[i] = u.jobs.Acquire(ctx); errs[i] == nil {
 			g.Go(func() {
-				defer u.jobs.release()
+				defer u.jobs.Release()
 				errs[i] = u.uploadTo(ctx, t)
 			})
 		}

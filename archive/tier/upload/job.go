@@ -94,10 +94,10 @@ func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 		j.complete = true
 		return nil, nil
 	}
-	if err := j.u.writers.acquire(ctx); err != nil {
+	if err := j.u.writers.Acquire(ctx); err != nil {
 		return nil, err
 	}
-	defer j.u.writers.release()
+	defer j.u.writers.Release()
 	reservation, err := j.u.o.Memory.StoreUpload.Wait(ctx, int(jobBytes+catalogFactor*j.Pointer.CatalogBytes))
 	if err != nil {
 		return nil, err

@@ -61,10 +61,10 @@ func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64
 // preparePiece reads and verifies the batches of the next piece, within the offsets [from, before),
 // and builds its index. It returns nil if that range has no batch.
 func (j *job) preparePiece(ctx context.Context, from, before int64, producers *producer.State) (*pendingPiece, error) {
-	if err := j.u.verifying.acquire(ctx); err != nil {
+	if err := j.u.verifying.Acquire(ctx); err != nil {
 		return nil, err
 	}
-	defer j.u.verifying.release()
+	defer j.u.verifying.Release()
 	reservation, err := j.u.o.Memory.Reading.Wait(ctx, j.part.Rules().MaxBytes)
 	if err != nil {
 		return nil, err

@@ -27,6 +27,7 @@ import (
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/pace"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -65,10 +66,10 @@ type Uploader struct {
 	pauses  atomic.Int32
 	wake    chan struct{}
 
-	jobs, writers semaphore
+	jobs, writers tasks.Semaphore
 	// verifying lets only one job at a time verify batches on the disks, so that uploads take
 	// little disk bandwidth from clients.
-	verifying semaphore
+	verifying tasks.Semaphore
 
 	mu struct {
 		sync.Mutex
@@ -82,7 +83,8 @@ type Uploader struct {
 func New(o Options) *Uploader {
 	u := &Uploader{
 		o: o, metrics: newMetrics(o.Registry), wake: make(chan struct{}, 1),
-		jobs: make(semaphore, maxJobs), writers: make(semaphore, maxWriters), verifying: make(semaphore, 1),
+		jobs: make(tasks.Semaphore, maxJobs), writers: make(tasks.Semaphore, maxWriters),
+		verifying: make(tasks.Semaphore, 1),
 	}
 	u.commits = committer{o: &u.o, queue: make(chan commit, maxJobs), proposals: u.metrics.commits}
 	u.mu.states = map[metadata.PartitionID]*partitionState{}
@@ -113,7 +115,7 @@ func (u *Uploader) scan(ctx context.Context, g *sync.WaitGroup) {
 			continue
 		}
 		tracked[v.id] = true
-		if u.needsJob(v) && u.jobs.acquire(ctx) == nil {
+		if u.needsJob(v) && u.jobs.Acquire(ctx) == nil {
 			u.start(ctx, g, v)
 		}
 	}
@@ -171,11 +173,11 @@ func (t partitionWork) Ended() bool {
 // which start releases.
 func (u *Uploader) start(ctx context.Context, g *sync.WaitGroup, v *view) {
 	if u.begin(v) != nil { // a backup has started a job for this partition meanwhile
-		u.jobs.release()
+		u.jobs.Release()
 		return
 	}
 	g.Go(func() {
-		defer u.jobs.release()
+		defer u.jobs.Release()
 		j := job{u: u, id: v.id, epoch: v.epoch, cut: noCut}
 		u.end(ctx, v, &j, j.run(ctx))
 		if j.committed && !j.complete {
@@ -218,20 +220,6 @@ func (u *Uploader) end(ctx context.Context, v *view, j *job, err error) {
 			"failures", failures, "err", err)
 	}
 }
-
-// semaphore is a counting semaphore.
-type semaphore chan struct{}
-
-func (s semaphore) acquire(ctx context.Context) error {
-	select {
-	case s <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (s semaphore) release() { <-s }
 
 type metrics struct{ pieces, merges, commits, failures prometheus.Counter }
 

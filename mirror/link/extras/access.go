@@ -32,10 +32,10 @@ const (
 // CopyAccess brings the ACLs and quotas up to date with the source, once. The caller must have
 // checked that the client is connected to the mirror's source cluster.
 func (c *Copier) CopyAccess(ctx context.Context, source *kgo.Client) error {
-	if err := c.accessLock.lock(ctx); err != nil {
+	if err := c.accessLock.Acquire(ctx); err != nil {
 		return err
 	}
-	defer c.accessLock.unlock()
+	defer c.accessLock.Release()
 	m, _, err := c.mirror()
 	if m == nil || !m.State.Fetches() {
 		return err

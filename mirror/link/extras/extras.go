@@ -22,6 +22,7 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/group/coordinator"
 	shareadmin "github.com/karstlog/karst/group/share/admin"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/audit"
@@ -65,7 +66,7 @@ type Copier struct {
 
 	// A round of copying holds its lock from reading the source until it has written here, so that
 	// older values never overwrite newer ones.
-	groupsLock, accessLock contextMutex
+	groupsLock, accessLock tasks.Semaphore
 	seen                   map[string]*sourceGroup // the last read of each group, by id; guarded by groupsLock
 
 	groups, access atomic.Pointer[private.MirrorExtras] // the reports of the last rounds
@@ -73,7 +74,7 @@ type Copier struct {
 
 // Copier returns a Copier that knows nothing of earlier rounds.
 func (s *Service) Copier(name string) *Copier {
-	c := &Copier{Service: s, name: name, groupsLock: make(contextMutex, 1), accessLock: make(contextMutex, 1)}
+	c := &Copier{Service: s, name: name, groupsLock: make(tasks.Semaphore, 1), accessLock: make(tasks.Semaphore, 1)}
 	c.seen = map[string]*sourceGroup{}
 	c.groups.Store(&private.MirrorExtras{})
 	c.access.Store(&private.MirrorExtras{})
@@ -143,17 +144,3 @@ func setOf(names []string) map[string]bool {
 	}
 	return set
 }
-
-// contextMutex is a mutex for which a caller stops waiting when its context ends.
-type contextMutex chan struct{}
-
-func (m contextMutex) lock(ctx context.Context) error {
-	select {
-	case m <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (m contextMutex) unlock() { <-m }

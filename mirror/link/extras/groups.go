@@ -64,10 +64,10 @@ func (c *Copier) Finish(ctx context.Context, source *kgo.Client, topics []string
 // written holds up no other group.
 func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, cutoverTopics []string,
 ) (waiting []private.MirrorNote, _ error) {
-	if err := c.groupsLock.lock(ctx); err != nil {
+	if err := c.groupsLock.Acquire(ctx); err != nil {
 		return nil, err
 	}
-	defer c.groupsLock.unlock()
+	defer c.groupsLock.Release()
 	m, settings, err := c.mirror()
 	if m == nil {
 		return nil, err

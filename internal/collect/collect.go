@@ -1,0 +1,28 @@
+// Package collect adds the Prometheus collectors of a component to a registry, and removes them.
+// A nil registry means that the component's metrics are not exported.
+package collect
+
+import "github.com/prometheus/client_golang/prometheus"
+
+// Register adds the collectors to r. It stops at the first collector that r refuses.
+func Register(r prometheus.Registerer, collectors ...prometheus.Collector) error {
+	if r == nil {
+		return nil
+	}
+	for _, c := range collectors {
+		if err := r.Register(c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Unregister removes the collectors from r.
+func Unregister(r prometheus.Registerer, collectors ...prometheus.Collector) {
+	if r == nil {
+		return
+	}
+	for _, c := range collectors {
+		r.Unregister(c)
+	}
+}
