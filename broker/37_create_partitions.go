@@ -61,7 +61,7 @@ func morePartitions(t kmsg.CreatePartitionsRequestTopic) controller.MorePartitio
 		m.Assignment = [][]metadata.BrokerID{}
 	}
 	for _, as := range t.Assignment {
-		m.Assignment = append(m.Assignment, brokers(as.Replicas))
+		m.Assignment = append(m.Assignment, brokerIDs(as.Replicas))
 	}
 	return m
 }

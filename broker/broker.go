@@ -6,6 +6,7 @@
 package broker
 
 import (
+	"cmp"
 	"log/slog"
 	"slices"
 	"sync"
@@ -124,9 +125,7 @@ func (o *Options) setDefaults() {
 	if o.FetchMaxBytes <= 0 {
 		o.FetchMaxBytes = 55 << 20
 	}
-	if o.SessionSlots == 0 {
-		o.SessionSlots = 1000
-	}
+	o.SessionSlots = cmp.Or(o.SessionSlots, 1000)
 }
 
 // InternalOptions configures the handlers of the cluster port.

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"maps"
 	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
@@ -86,11 +87,7 @@ func (t *controllerTerm) trackBrokerStates(now time.Time) {
 		delete(t.activeSince, id)
 	}
 	for _, times := range []map[metadata.BrokerID]time.Time{t.activeSince, t.fencedSince} {
-		for id := range times {
-			if !seen[id] {
-				delete(times, id)
-			}
-		}
+		maps.DeleteFunc(times, func(id metadata.BrokerID, _ time.Time) bool { return !seen[id] })
 	}
 }
 
@@ -101,7 +98,7 @@ func (t *controllerTerm) raiseReplication(ctx context.Context, now time.Time) {
 		return
 	}
 	t.raisedAt = im.Index()
-	raiseRegistryTopic(ctx, t, now)
+	t.raiseRegistryTopic(ctx, now)
 	offsets, share := t.offsetsSize.shrank(im, metadata.OffsetsTopic, now), t.shareSize.shrank(im, metadata.ShareStateTopic, now)
 	if offsets || share {
 		t.raisedAt = 0

@@ -69,7 +69,7 @@ func (a *Admin) backUpRegistryTopic(ctx context.Context) {
 
 // raiseRegistryTopic raises the replication factor of the registry's topic to that of
 // __consumer_offsets, if the registry owns the topic.
-func raiseRegistryTopic(ctx context.Context, t *controllerTerm, now time.Time) {
+func (t *controllerTerm) raiseRegistryTopic(ctx context.Context, now time.Time) {
 	v, name := t.log.view(), t.config.RegistryTopic
 	if !controller.OwnedByRegistry(v.Image, name) {
 		return

@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -81,7 +82,7 @@ func (p *brokerParser) conflict(reason string, names ...string) {
 
 // checkAll checks every known option that is set, whether or not something reads it.
 func (p *brokerParser) checkAll(static map[string]string) {
-	for _, name := range sortedKeys(static) {
+	for _, name := range slices.Sorted(maps.Keys(static)) {
 		o, ok := Lookup(ScopeBroker, name)
 		if ok && o.Treatment != Hidden {
 			p.fail(o.Check(static[name]))
@@ -321,12 +322,8 @@ func (p *brokerParser) cluster(listeners []Listener) Cluster {
 	if len(listeners) > 0 {
 		host = listeners[0].Host
 	}
-	if t.ClusterAddr == "" {
-		t.ClusterAddr = joinHostPort(host, DefaultClusterPort)
-	}
-	if t.GossipAddr == "" {
-		t.GossipAddr = joinHostPort(host, DefaultGossipPort)
-	}
+	t.ClusterAddr = cmp.Or(t.ClusterAddr, joinHostPort(host, DefaultClusterPort))
+	t.GossipAddr = cmp.Or(t.GossipAddr, joinHostPort(host, DefaultGossipPort))
 	if t.Bootstrap && t.BootstrapExpect > 1 {
 		p.conflict("karst.bootstrap and karst.bootstrap.expect: the first begins a cluster with this broker alone, the second with several: give one of them",
 			"karst.bootstrap", "karst.bootstrap.expect")
@@ -375,13 +372,4 @@ func (p *brokerParser) directories(b *Broker) {
 	case !p.isSet("karst.data"):
 		b.Data = strings.TrimRight(b.LogDirs[0], "/") + "/.karst"
 	}
-}
-
-func sortedKeys[V any](m map[string]V) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
 }

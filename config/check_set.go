@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strconv"
@@ -30,7 +31,7 @@ func CheckTopic(l Layers, set map[string]string) error {
 }
 
 func checkKnown(s Scope, set map[string]string) error {
-	for _, name := range sortedKeys(set) {
+	for _, name := range slices.Sorted(maps.Keys(set)) {
 		o, ok := find(s, name)
 		if !ok || o.Treatment == Hidden && s != ScopeGroup { // Kafka takes its internal group options
 			return &UnknownError{Scope: s, Name: name, Suggest: Suggest(s, name)}
@@ -56,7 +57,7 @@ func CheckGroup(l Layers, set map[string]string) error {
 		return &ValueError{Name: assignor, Value: name, Reason: "The only assignor is sticky"}
 	}
 	l.Group = set
-	for _, name := range sortedKeys(set) {
+	for _, name := range slices.Sorted(maps.Keys(set)) {
 		if err := l.checkBounds(name); err != nil {
 			return err
 		}
@@ -216,7 +217,7 @@ func (l *Layers) DescribeBroker() []Value {
 func (l *Layers) DescribeClusterDefault() []Value {
 	only := Layers{ClusterDefault: l.ClusterDefault, Brokers: l.Brokers}
 	var out []Value
-	for _, n := range sortedKeys(l.ClusterDefault) {
+	for _, n := range slices.Sorted(maps.Keys(l.ClusterDefault)) {
 		v, ok := only.BrokerValue(n)
 		if !ok {
 			v, ok = only.unknownValue(n)
@@ -239,9 +240,7 @@ func (l *Layers) unknownValue(name string) (Value, bool) {
 		if _, set := layer.values[name]; !set {
 			continue
 		}
-		if v.Source == 0 {
-			v.Source = layer.source
-		}
+		v.Source = cmp.Or(v.Source, layer.source)
 		v.Synonyms = append(v.Synonyms, Synonym{Name: name, Null: true, Source: layer.source})
 	}
 	return v, v.Source != 0

@@ -195,18 +195,9 @@ func (p *brokerParser) advertise(b *Broker, given []Listener) {
 		b.Advertised = append(b.Advertised, told)
 	}
 	for _, a := range given {
-		if !hasListener(b.Listeners, a.Name) {
+		if !slices.ContainsFunc(b.Listeners, func(l Listener) bool { return l.Name == a.Name }) {
 			p.conflict("advertised.listeners: there is no listener "+a.Name+"; add "+isWildcardHost([]Listener{a})[0].String()+" to listeners",
 				"advertised.listeners", "listeners")
 		}
 	}
-}
-
-func hasListener(list []Listener, name string) bool {
-	for _, l := range list {
-		if l.Name == name {
-			return true
-		}
-	}
-	return false
 }

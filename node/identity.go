@@ -4,7 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"sort"
+	"slices"
 	"strings"
 
 	"github.com/karstlog/karst/cluster"
@@ -93,7 +93,7 @@ func foreignError(dirs []string, found inspect.Import) error {
 	for _, t := range found.Topics {
 		names = append(names, t.Name)
 	}
-	sort.Strings(names)
+	slices.Sort(names)
 	if len(names) > 5 {
 		names = append(names[:5], "...")
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"slices"
@@ -30,10 +31,7 @@ func (n *Node) endpoints() []metadata.Endpoint {
 		if !open {
 			continue
 		}
-		port := a.Port
-		if port == 0 {
-			port = int32(bound.Port)
-		}
+		port := cmp.Or(a.Port, int32(bound.Port))
 		out = append(out, metadata.Endpoint{Name: a.Name, Host: a.Host, Port: port, Security: a.Protocol})
 	}
 	return out

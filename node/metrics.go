@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -11,10 +12,7 @@ import (
 
 // registerMetrics registers the process-wide and node-wide metrics.
 func (n *Node) registerMetrics() {
-	version := n.o.Version
-	if version == "" {
-		version = "unknown"
-	}
+	version := cmp.Or(n.o.Version, "unknown")
 	build := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "karst_build_info", Help: "Always 1; the label version says which build this is.", ConstLabels: prometheus.Labels{"version": version},
 	})

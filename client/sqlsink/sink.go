@@ -13,6 +13,7 @@
 package sqlsink
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -102,9 +103,7 @@ func New(o Options) (*Sink, error) {
 	case o.Group == "" || len(o.Topics) == 0:
 		return nil, errors.New("sqlsink: Group and Topics are needed")
 	}
-	if o.Table == "" {
-		o.Table = "karst_offsets"
-	}
+	o.Table = cmp.Or(o.Table, "karst_offsets")
 	if o.MaxRecords <= 0 {
 		o.MaxRecords = 500
 	}

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
@@ -68,15 +69,9 @@ func (p *Promise) find(directory uuid.UUID) (Candidate, bool) {
 
 // same reports whether two promises are about the same cluster; addresses may have changed.
 func (p *Promise) same(q *Promise) bool {
-	if p.ClusterID != q.ClusterID || len(p.Members) != len(q.Members) {
-		return false
-	}
-	for i, c := range p.Members {
-		if c.Directory != q.Members[i].Directory || c.Node != q.Members[i].Node {
-			return false
-		}
-	}
-	return true
+	return p.ClusterID == q.ClusterID && slices.EqualFunc(p.Members, q.Members, func(a, b Candidate) bool {
+		return a.Directory == b.Directory && a.Node == b.Node
+	})
 }
 
 // fileRecord is the JSON form of Record, with ids as readable text.

@@ -8,7 +8,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"log/slog"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -139,10 +141,7 @@ func (l *Link) end() {
 		return
 	}
 	l.mu.stopped = true
-	conns := make([]net.Conn, 0, len(l.mu.conns))
-	for c := range l.mu.conns {
-		conns = append(conns, c)
-	}
+	conns := slices.Collect(maps.Keys(l.mu.conns))
 	l.mu.Unlock()
 	close(l.stop)
 	for _, k := range l.kinds {

@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 
@@ -163,12 +164,7 @@ func (as *attempts) restored(index uint64) {
 
 // openLocked returns the open attempts in the order of proposing.
 func (as *attempts) openLocked() []*attempt {
-	list := make([]*attempt, 0, len(as.mu.open))
-	for _, a := range as.mu.open {
-		list = append(list, a)
-	}
-	slices.SortFunc(list, func(a, b *attempt) int { return int(a.first) - int(b.first) })
-	return list
+	return slices.SortedFunc(maps.Values(as.mu.open), func(a, b *attempt) int { return int(a.first) - int(b.first) })
 }
 
 // olderThan reports whether an attempt of an older term is open.

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -181,10 +183,7 @@ func (s *streams) loop() (net.Conn, error) {
 // Close implements raft.StreamLayer: it ends all streams, so that no goroutine of Raft waits for a peer.
 func (s *streams) Close() error {
 	s.mu.Lock()
-	list := make([]net.Conn, 0, len(s.mu.open))
-	for c := range s.mu.open {
-		list = append(list, c)
-	}
+	list := slices.Collect(maps.Keys(s.mu.open))
 	clear(s.mu.open)
 	first := !s.mu.closed
 	s.mu.closed = true

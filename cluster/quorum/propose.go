@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -46,7 +47,7 @@ func (q *Quorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error
 		end := at + fitting(encoded[at:])
 		answers, err := q.propose(ctx, encoded[at:end])
 		if err != nil {
-			answers = repeat(err, end-at)
+			answers = slices.Repeat([]error{err}, end-at)
 		}
 		for n, answer := range answers {
 			errs[of[at+n]] = answer
@@ -93,14 +94,6 @@ func (q *Quorum) Barrier(ctx context.Context) error {
 			return err
 		}
 	}
-}
-
-func repeat(err error, n int) []error {
-	errs := make([]error, n)
-	for i := range errs {
-		errs[i] = err
-	}
-	return errs
 }
 
 // propose retries with the current leader until an attempt has a final verdict.

@@ -7,6 +7,7 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -112,9 +113,7 @@ func Open(o Options) (*Quorum, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	if o.StoreTimeout == 0 {
-		o.StoreTimeout = defaultStoreTimeout
-	}
+	o.StoreTimeout = cmp.Or(o.StoreTimeout, defaultStoreTimeout)
 	if o.Random == nil {
 		o.Random = rand.Reader
 	}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,9 +59,7 @@ type comparison struct {
 // NewTables returns a Tables for the replicas of s. It starts no goroutine; call Run.
 func NewTables(s *Set, o TableOptions) *Tables {
 	setDefault(&o.Interval, 7*24*time.Hour)
-	if o.keyBytes == 0 {
-		o.keyBytes = tableKeyBytes
-	}
+	o.keyBytes = cmp.Or(o.keyBytes, tableKeyBytes)
 	t := &Tables{set: s, o: o}
 	t.jobs.requests, t.jobs.answers = make(chan TableRequest, 1), map[TableRequest]TableAnswer{}
 	return t

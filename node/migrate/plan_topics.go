@@ -146,8 +146,7 @@ func (p *Plan) planPartitions(t topic) (count int32, epoch metadata.LeaderEpoch)
 // too few, groups would hash to other partitions and lose their offsets. A gap shows that other
 // brokers had some, and then the configured count is the best evidence.
 func (p *Plan) offsetsPartitions(t topic, found int32) int32 {
-	v, _ := (&config.Layers{Static: p.o.Static}).BrokerValue("offsets.topic.num.partitions")
-	configured, _ := strconv.ParseInt(v.Value, 10, 32) // checked when it was loaded
+	configured := (&config.Layers{Static: p.o.Static}).BrokerInt("offsets.topic.num.partitions")
 	if int(found) > len(t.Partitions) {
 		return max(found, int32(configured))
 	}

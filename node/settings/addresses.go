@@ -214,7 +214,7 @@ func (p *placement) ownHosts() (hosts []string) {
 	for _, l := range p.b.Advertised {
 		names = append(names, l.Host)
 	}
-	for _, name := range append(names, certificateHosts(leaf)...) {
+	for _, name := range append(names, certs.Hosts(leaf)...) {
 		if name == "" || strings.HasPrefix(name, "*") || p.remote && IsLoopback(name) {
 			continue
 		}
@@ -272,15 +272,7 @@ func Uncovered(leaf *x509.Certificate, host string) string {
 }
 
 func describeHosts(leaf *x509.Certificate) string {
-	return cmp.Or(strings.Join(certificateHosts(leaf), ", "), "no host")
-}
-
-func certificateHosts(leaf *x509.Certificate) []string {
-	hosts := slices.Clone(leaf.DNSNames)
-	for _, ip := range leaf.IPAddresses {
-		hosts = append(hosts, ip.String())
-	}
-	return hosts
+	return cmp.Or(strings.Join(certs.Hosts(leaf), ", "), "no host")
 }
 
 func hostOf(addr string) string {

@@ -119,9 +119,7 @@ func (c *checker) malformed(why string) error {
 
 func (c *checker) record(h head) {
 	ts := c.baseTimestamp + h.timestampDelta
-	if ts > c.maxTimestamp {
-		c.maxTimestamp = ts
-	}
+	c.maxTimestamp = max(c.maxTimestamp, ts)
 	if h.offsetDelta != c.index || h.nullKey && c.compacted || !c.bounds.admit(ts) {
 		c.refuse(h.offsetDelta != c.index, h.nullKey && c.compacted, ts)
 	}

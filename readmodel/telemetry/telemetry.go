@@ -3,6 +3,7 @@
 package telemetry
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -143,9 +144,7 @@ func (r *Receiver) Subscription(c Client) (s Subscription) {
 			}
 		}
 	}
-	if s.Interval == 0 {
-		s.Interval = defaultInterval
-	}
+	s.Interval = cmp.Or(s.Interval, defaultInterval)
 	slices.Sort(s.Metrics)
 	if s.Metrics = slices.Compact(s.Metrics); slices.Contains(s.Metrics, "*") {
 		s.Metrics = []string{""} // franz-go does not know "*"

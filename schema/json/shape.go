@@ -1,6 +1,7 @@
 package jsonschema
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/karstlog/karst/schema/internal/jsontree"
@@ -97,12 +98,7 @@ func (all shapes) parts(n *node) (parts []*shape) {
 }
 
 func (n *node) hasBound(of jsontree.Kind) bool {
-	for _, b := range n.bounds {
-		if b.of == of {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(n.bounds, func(b bound) bool { return b.of == of })
 }
 
 func (s *shape) isCombined() bool {

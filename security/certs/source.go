@@ -130,15 +130,16 @@ func (c Config) checkRenewal(old, renewed *x509.Certificate, now time.Time) erro
 	case !c.AllowDNChanges && old.Subject.String() != renewed.Subject.String():
 		return fmt.Errorf("the subject changes from %q to %q; set ssl.allow.dn.changes=true or restart", old.Subject, renewed.Subject)
 	}
-	for _, host := range hosts(old) {
-		if !c.AllowSANChanges && !slices.Contains(hosts(renewed), host) {
+	for _, host := range Hosts(old) {
+		if !c.AllowSANChanges && !slices.Contains(Hosts(renewed), host) {
 			return fmt.Errorf("the new certificate lacks %s; set ssl.allow.san.changes=true or restart", host)
 		}
 	}
 	return nil
 }
 
-func hosts(cert *x509.Certificate) []string {
+// Hosts returns the DNS names and IP addresses for which a certificate is valid.
+func Hosts(cert *x509.Certificate) []string {
 	all := slices.Clone(cert.DNSNames)
 	for _, ip := range cert.IPAddresses {
 		all = append(all, ip.String())

@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"time"
@@ -74,10 +75,7 @@ func (w *outputWriter) add(base int64, b batch.Batch) error {
 }
 
 func (w *outputWriter) write(b batch.Batch) error {
-	maximum := w.p.o.maxFile
-	if maximum == 0 {
-		maximum = files.MaxSegmentBytes
-	}
+	maximum := cmp.Or(w.p.o.maxFile, files.MaxSegmentBytes)
 	if o := w.cur; o.size > 0 && (o.size+int64(len(b)) > maximum || b.LastOffset()-o.segment.base > files.MaxRelOffset) {
 		if err := w.begin(b.BaseOffset()); err != nil {
 			return err

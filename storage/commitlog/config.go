@@ -66,9 +66,7 @@ func (c Config) withDefaults() Config {
 	if c.SegmentIndexBytes <= 0 {
 		c.SegmentIndexBytes = defaultIndexBytes
 	}
-	if c.IndexIntervalBytes < 0 {
-		c.IndexIntervalBytes = 0
-	}
+	c.IndexIntervalBytes = max(c.IndexIntervalBytes, 0)
 	if c.SegmentAge <= 0 {
 		c.SegmentAge = math.MaxInt64
 	}

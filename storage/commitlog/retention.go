@@ -327,18 +327,9 @@ func (r *retention) findExpired(l limits, now time.Time) (x expired, err error) 
 }
 
 func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {
-	t, _, err := s.maxTime()
+	t, err := s.ageMillis(now.UnixMilli())
 	if err != nil {
 		return false, err
-	}
-	if t < 0 || t > now.UnixMilli() {
-		written, err := s.modified()
-		if err != nil {
-			return false, err
-		}
-		if t < 0 || written < t {
-			t = written
-		}
 	}
 	return now.UnixMilli()-t > age.Milliseconds(), nil
 }

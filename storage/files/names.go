@@ -22,10 +22,7 @@ func (tp TopicPartition) String() string { return tp.Topic + "-" + strconv.Itoa(
 
 // Compare orders by topic, then partition.
 func (tp TopicPartition) Compare(o TopicPartition) int {
-	if c := strings.Compare(tp.Topic, o.Topic); c != 0 {
-		return c
-	}
-	return cmp.Compare(tp.Partition, o.Partition)
+	return cmp.Or(strings.Compare(tp.Topic, o.Topic), cmp.Compare(tp.Partition, o.Partition))
 }
 
 // ValidTopic reports whether name is a legal topic name: 1 to 249 letters, digits, dots, underscores and dashes, except

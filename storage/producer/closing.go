@@ -1,6 +1,7 @@
 package producer
 
 import (
+	"maps"
 	"math"
 
 	"github.com/karstlog/karst/protocol/batch"
@@ -40,9 +41,5 @@ func ClosingMarkers(producers []Info, localIDsBelow, nowMs int64) (markers []bat
 // whose outcome readers still need. Only a log that was copied from another copy can have an open
 // transaction at this marker.
 func (ps *State) forget() {
-	for id, p := range ps.byID {
-		if p.txnFirst < 0 {
-			delete(ps.byID, id)
-		}
-	}
+	maps.DeleteFunc(ps.byID, func(_ int64, p *entry) bool { return p.txnFirst < 0 })
 }

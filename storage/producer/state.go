@@ -2,6 +2,7 @@ package producer
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -200,11 +201,9 @@ func (ps *State) Touch(nowMs int64) {
 // a retry may still be in flight.
 func (ps *State) Expire(now time.Time, age time.Duration, keepBelow int64) {
 	limit := now.UnixMilli() - age.Milliseconds()
-	for id, p := range ps.byID {
-		if p.txnFirst < 0 && p.touched < limit && id >= keepBelow {
-			delete(ps.byID, id)
-		}
-	}
+	maps.DeleteFunc(ps.byID, func(id int64, p *entry) bool {
+		return p.txnFirst < 0 && p.touched < limit && id >= keepBelow
+	})
 }
 
 // evict removes the least recently used tenth of the producers when the limit of ids is reached.

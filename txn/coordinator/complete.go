@@ -219,23 +219,23 @@ func (c *Coordinator) send(ctx context.Context, broker metadata.BrokerID, m Mark
 		case errs := <-answer:
 			return errs
 		case <-ctx.Done():
-			return repeat(ctx.Err(), len(m.Partitions))
+			return slices.Repeat([]error{ctx.Err()}, len(m.Partitions))
 		}
 	}
 	if c.o.Peers == nil {
-		return repeat(ErrNotAvailable, len(m.Partitions))
+		return slices.Repeat([]error{ErrNotAvailable}, len(m.Partitions))
 	}
 	calls := c.callsTo(broker)
 	select {
 	case calls <- struct{}{}:
 		defer func() { <-calls }()
 	case <-ctx.Done():
-		return repeat(ctx.Err(), len(m.Partitions))
+		return slices.Repeat([]error{ctx.Err()}, len(m.Partitions))
 	}
 	errs, err := c.o.Peers.Mark(ctx, broker, m)
 	if err != nil {
 		c.o.Logger.Debug("markers were not written", "txn", m.ID, "broker", int32(broker), "err", err)
-		return repeat(err, len(m.Partitions))
+		return slices.Repeat([]error{err}, len(m.Partitions))
 	}
 	return errs
 }

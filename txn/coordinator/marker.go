@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -89,7 +90,7 @@ func (m *marker) mark(q Marks, done func([]error), until time.Time) {
 	t, ok := m.set.Image().Txn(q.ID)
 	if !ok || t.Revision < q.Revision {
 		if !m.wait(q, done, until) {
-			done(repeat(ErrNotAvailable, len(q.Partitions)))
+			done(slices.Repeat([]error{ErrNotAvailable}, len(q.Partitions)))
 		}
 		return
 	}
@@ -126,7 +127,7 @@ func (m *marker) advance() {
 	now := time.Now()
 	for _, e := range early {
 		if now.After(e.until) {
-			e.done(repeat(ErrNotAvailable, len(e.marks.Partitions)))
+			e.done(slices.Repeat([]error{ErrNotAvailable}, len(e.marks.Partitions)))
 			continue
 		}
 		m.mark(e.marks, e.done, e.until)
@@ -140,7 +141,7 @@ func (m *marker) stop() {
 	m.mu.early, m.mu.stopped = nil, true
 	m.mu.Unlock()
 	for _, e := range early {
-		e.done(repeat(ErrNotAvailable, len(e.marks.Partitions)))
+		e.done(slices.Repeat([]error{ErrNotAvailable}, len(e.marks.Partitions)))
 	}
 }
 
@@ -256,7 +257,7 @@ type markWait struct {
 
 func newMarkWait(partitions int, done func([]error)) *markWait {
 	w := &markWait{}
-	w.mu.open, w.mu.errs, w.mu.done = partitions, repeat(ErrNotCommitted, partitions), done
+	w.mu.open, w.mu.errs, w.mu.done = partitions, slices.Repeat([]error{ErrNotCommitted}, partitions), done
 	w.timer = time.AfterFunc(answerWait, w.answer)
 	return w
 }
@@ -314,14 +315,6 @@ func (w *committed) Committed(_ *replica.CommitWait, err error) {
 		err = nil
 	}
 	w.done(err)
-}
-
-func repeat(err error, n int) []error {
-	errs := make([]error, n)
-	for i := range errs {
-		errs[i] = err
-	}
-	return errs
 }
 
 // Write writes a marker that an admin asked for, whatever the image says about the transaction. done is called once, when

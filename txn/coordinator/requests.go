@@ -68,12 +68,12 @@ func (c *Coordinator) Verify(ctx context.Context, id string, p txn.Producer, par
 	errs := c.verify(id, p, partitions)
 	if slices.ContainsFunc(errs, func(err error) bool { return err != nil }) {
 		if err := c.confirm(ctx); err != nil {
-			return repeat(err, len(partitions))
+			return slices.Repeat([]error{err}, len(partitions))
 		}
 		errs = c.verify(id, p, partitions)
 	}
 	if err := c.awaitApplied(ctx, id); err != nil {
-		return repeat(err, len(partitions))
+		return slices.Repeat([]error{err}, len(partitions))
 	}
 	return errs
 }
