@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -105,10 +106,7 @@ func (g txnGate) addOrVerify(ctx context.Context, id string, p txn.Producer, at 
 	errs := make([]error, len(at))
 	switch {
 	case begin:
-		err := g.txns.Begin(ctx, id, p, at)
-		for i := range errs {
-			errs[i] = err
-		}
+		errs = slices.Repeat([]error{g.txns.Begin(ctx, id, p, at)}, len(at))
 	case g.verify.Load():
 		errs = g.txns.Verify(ctx, id, p, at)
 	}

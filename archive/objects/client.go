@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -40,15 +41,15 @@ var backoff = tick.Backoff{First: 150 * time.Millisecond, Factor: 4, Jitter: tru
 type Client struct {
 	backend Backend
 	o       Options
-	slots   map[Op]chan struct{}
+	slots   map[Op]tasks.Semaphore
 }
 
 // New returns a Client for a backend. It makes no request.
 func New(b Backend, o Options) *Client {
 	o.Timeout, o.Attempts = cmp.Or(o.Timeout, 20*time.Second), cmp.Or(o.Attempts, 3)
-	listDelete := make(chan struct{}, listDeleteSlots)
-	return &Client{backend: b, o: o, slots: map[Op]chan struct{}{
-		Get: make(chan struct{}, readSlots), Put: make(chan struct{}, uploadSlots), List: listDelete, Delete: listDelete,
+	listDelete := make(tasks.Semaphore, listDeleteSlots)
+	return &Client{backend: b, o: o, slots: map[Op]tasks.Semaphore{
+		Get: make(tasks.Semaphore, readSlots), Put: make(tasks.Semaphore, uploadSlots), List: listDelete, Delete: listDelete,
 	}}
 }
 
@@ -229,12 +230,10 @@ func (c *Client) try(ctx context.Context, op Op, request func(*attempt) error) e
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	select {
-	case c.slots[op] <- struct{}{}:
-		defer func() { <-c.slots[op] }()
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := c.slots[op].Acquire(ctx); err != nil {
+		return err
 	}
+	defer c.slots[op].Release()
 	began, a := time.Now(), begin(ctx, c.o.Timeout)
 	err := a.end(request(a))
 	if ctx.Err() != nil && err != nil {

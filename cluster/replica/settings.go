@@ -2,6 +2,7 @@ package replica
 
 import (
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -65,12 +66,9 @@ func newSettings(c *config.TopicConfig, producerExpiry time.Duration) *Settings 
 
 // reconfigure replaces the settings of the topics that the changed resources touch; logs and rules take them at once.
 func (s *Set) reconfigure(im *metadata.Image, changed []metadata.Resource) {
-	all := false
-	for _, r := range changed {
-		if r.Type == metadata.ResourceBroker && (r.Name == "" || r.Name == strconv.Itoa(int(s.self))) {
-			all = true
-		}
-	}
+	all := slices.ContainsFunc(changed, func(r metadata.Resource) bool {
+		return r.Type == metadata.ResourceBroker && (r.Name == "" || r.Name == strconv.Itoa(int(s.self)))
+	})
 	if all {
 		s.rates(im)
 		for t := range s.byID.all() {

@@ -24,6 +24,7 @@ import (
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/share/store"
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -77,7 +78,7 @@ type Coordinator struct {
 	shards   atomic.Pointer[[]*shard] // by partition; nil where another broker leads
 	wake     chan struct{}            // capacity 1: wakes the scheduler
 	sleeping atomic.Int64             // the scheduler's next wake-up, on the monotonic clock
-	loading  chan struct{}            // a slot for each shard that may be loaded at a time
+	loading  tasks.Semaphore          // a slot for each shard that may be loaded at a time
 	metrics  *metrics
 }
 
@@ -105,7 +106,8 @@ func New(o Options) *Coordinator {
 			MinSession: o.Config.MinSession, MaxSession: o.Config.MaxSession, InitialDelay: max(o.Config.InitialDelay, minInitialDelay),
 			Retention: o.Config.Retention, MaxSize: o.Config.MaxSize, MaxMetadataLength: o.Config.MaxMetadataBytes,
 		},
-		states: o.ShareStates, steady: o.Steady, start: time.Now(), wake: make(chan struct{}, 1), loading: make(chan struct{}, maxLoading),
+		states: o.ShareStates, steady: o.Steady, start: time.Now(), wake: make(chan struct{}, 1),
+		loading: make(tasks.Semaphore, maxLoading),
 	}
 	c.failures = o.Failures
 	c.settings = NewSettings(o.BrokerID, o.Static)

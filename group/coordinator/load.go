@@ -56,12 +56,10 @@ func (s *shard) loadOnce(ctx context.Context) error {
 	if err := replica.WaitCommitted(ctx, s.part, s.epoch, ends.End); err != nil {
 		return err
 	}
-	select {
-	case s.c.loading <- struct{}{}:
-		defer func() { <-s.c.loading }()
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := s.c.loading.Acquire(ctx); err != nil {
+		return err
 	}
+	defer s.c.loading.Release()
 	began := time.Now()
 	l := newLoader(s.c.groups)
 	defer l.reader.Close()

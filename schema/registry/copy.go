@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/schema/registry/state"
@@ -46,7 +47,7 @@ type localCopy struct {
 	// Requests share a round of catching up, but only a round that began after they arrived. An
 	// earlier round may lack a write that was acknowledged meanwhile.
 	begun atomic.Uint64
-	turn  turn // guards the rest
+	turn  tasks.Semaphore // guards the rest
 	// The numbers of the last successful rounds, without and with a confirmed leadership.
 	done, doneStrict uint64
 
@@ -58,30 +59,17 @@ type localCopy struct {
 	epoch    metadata.LeaderEpoch
 }
 
-// turn is a mutex whose waiters can give up, and are served in order of arrival.
-type turn chan struct{}
-
-func newTurn() turn { return make(turn, 1) }
-
-func (t turn) take(ctx context.Context) error {
-	select {
-	case t <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return errors.New("earlier requests still wait for the leader of the schemas topic")
-	}
-}
-
-func (t turn) give() { <-t }
+// errLeaderBusy is the error of a request that gave up waiting for the requests before it.
+var errLeaderBusy = errors.New("earlier requests still wait for the leader of the schemas topic")
 
 // catchUp returns a copy with every write that was acknowledged before the call. Without strict, a
 // leader that has just been cut off may answer, which is good enough to find a schema by its id.
 func (c *localCopy) catchUp(ctx context.Context, strict bool) (*snapshot, error) {
 	arrived := c.begun.Load()
-	if err := c.turn.take(ctx); err != nil {
-		return nil, err
+	if c.turn.Acquire(ctx) != nil {
+		return nil, errLeaderBusy
 	}
-	defer c.turn.give()
+	defer c.turn.Release()
 	if c.doneStrict > arrived || !strict && c.done > arrived {
 		return c.shown.Load(), nil
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/schema/registry/state"
@@ -35,7 +36,7 @@ var (
 type leader struct {
 	o       *Options
 	copy    *localCopy
-	writing turn
+	writing tasks.Semaphore
 }
 
 // partition returns the local replica if its high watermark covers all that was ever acknowledged.
@@ -143,10 +144,10 @@ func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Re
 	if err := json.Unmarshal(q.GetChange(), &change); err != nil {
 		return none, err
 	}
-	if err := w.writing.take(ctx); err != nil {
-		return none, err
+	if w.writing.Acquire(ctx) != nil {
+		return none, errLeaderBusy
 	}
-	defer w.writing.give()
+	defer w.writing.Release()
 	if err := w.settle(ctx, q.GetTopic()); err != nil {
 		return none, err
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/schema/registry/state"
@@ -86,8 +87,8 @@ type Service struct {
 func New(o Options) *Service {
 	s := &Service{o: &o}
 	s.leader = &leaderClient{o: s.o}
-	s.copy = &localCopy{leader: s.leader, turn: newTurn()}
-	s.leader.local = &leader{o: s.o, copy: s.copy, writing: newTurn()}
+	s.copy = &localCopy{leader: s.leader, turn: make(tasks.Semaphore, 1)}
+	s.leader.local = &leader{o: s.o, copy: s.copy, writing: make(tasks.Semaphore, 1)}
 	o.Registry.MustRegister(s)
 	return s
 }

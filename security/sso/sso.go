@@ -21,6 +21,8 @@ import (
 	"time"
 
 	"golang.org/x/oauth2"
+
+	"github.com/karstlog/karst/internal/tasks"
 )
 
 const (
@@ -46,7 +48,7 @@ type Attempt struct {
 // Provider talks to one OpenID provider.
 type Provider struct {
 	o     Options
-	calls chan struct{}
+	calls tasks.Semaphore
 	known atomic.Pointer[endpoints]
 }
 
@@ -61,7 +63,7 @@ type endpoints struct {
 }
 
 // New returns a Provider. It does not contact the provider yet.
-func New(o Options) *Provider { return &Provider{o: o, calls: make(chan struct{}, maxCalls)} }
+func New(o Options) *Provider { return &Provider{o: o, calls: make(tasks.Semaphore, maxCalls)} }
 
 // CheckURL returns an error unless secrets may be sent to an address.
 func CheckURL(address string) error {
@@ -129,13 +131,11 @@ func (p *Provider) config(ctx context.Context, a Attempt) (*oauth2.Config, error
 }
 
 func (p *Provider) call(ctx context.Context, do func() error) error {
-	select {
-	case p.calls <- struct{}{}:
-		defer func() { <-p.calls }()
-		return do()
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := p.calls.Acquire(ctx); err != nil {
+		return err
 	}
+	defer p.calls.Release()
+	return do()
 }
 
 func (p *Provider) discover(ctx context.Context) error {

@@ -1,6 +1,9 @@
 package coordinator
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+)
 
 // metrics are karst_txn_*, of the transactions that this broker coordinates or writes markers for.
 type metrics struct {
@@ -10,18 +13,10 @@ type metrics struct {
 
 func newMetrics(r prometheus.Registerer) *metrics {
 	counter := func(name, help string) prometheus.Counter {
-		c := prometheus.NewCounter(prometheus.CounterOpts{Name: "karst_txn_" + name, Help: help})
-		if r != nil {
-			r.MustRegister(c)
-		}
-		return c
+		return promauto.With(r).NewCounter(prometheus.CounterOpts{Name: "karst_txn_" + name, Help: help})
 	}
 	gauge := func(name, help string) prometheus.Gauge {
-		g := prometheus.NewGauge(prometheus.GaugeOpts{Name: "karst_txn_" + name, Help: help})
-		if r != nil {
-			r.MustRegister(g)
-		}
-		return g
+		return promauto.With(r).NewGauge(prometheus.GaugeOpts{Name: "karst_txn_" + name, Help: help})
 	}
 	return &metrics{
 		parked:    gauge("parked", "Decided transactions that wait for a partition that cannot take their marker."),

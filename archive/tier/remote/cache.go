@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -50,27 +51,25 @@ type cache struct {
 	mu          *sync.Mutex
 	account     memory.Account
 	size, used  int64
-	loaded      list.List     // the loaded entries (*entry), the least recently used first
-	firstWaiter chan struct{} // a lock, held by the load that is first in line for memory
-	freed       chan struct{} // wakes that load when memory may have become free
+	loaded      list.List       // the loaded entries (*entry), the least recently used first
+	firstWaiter tasks.Semaphore // a lock, held by the load that is first in line for memory
+	freed       chan struct{}   // wakes that load when memory may have become free
 }
 
 func newCache(mu *sync.Mutex, pool *memory.Pool, size int64) *cache {
 	return &cache{
 		mu: mu, account: memory.Account{Pool: pool}, size: size,
-		firstWaiter: make(chan struct{}, 1), freed: make(chan struct{}, 1),
+		firstWaiter: make(tasks.Semaphore, 1), freed: make(chan struct{}, 1),
 	}
 }
 
 // reserve waits until the cache has room for n bytes, and reserves them for e. Loads get room in
 // the order of their calls.
 func (c *cache) reserve(ctx context.Context, e *entry, n int64) error {
-	select {
-	case c.firstWaiter <- struct{}{}:
-		defer func() { <-c.firstWaiter }()
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := c.firstWaiter.Acquire(ctx); err != nil {
+		return err
 	}
+	defer c.firstWaiter.Release()
 	for {
 		c.mu.Lock()
 		wait := c.tryReserve(e, n)
