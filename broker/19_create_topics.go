@@ -79,7 +79,8 @@ func (a *adminAPI) partitionsToCreate(t *kmsg.CreateTopicsRequestTopic) int {
 func newTopic(t *kmsg.CreateTopicsRequestTopic) controller.NewTopic {
 	n := controller.NewTopic{Name: t.Topic, Partitions: t.NumPartitions, ReplicationFactor: t.ReplicationFactor}
 	for _, r := range t.ReplicaAssignment {
-		n.Assignment = append(n.Assignment, controller.Assignment{Partition: r.Partition, Brokers: brokerIDs(r.Replicas)})
+		n.Assignment = append(n.Assignment,
+			controller.Assignment{Partition: r.Partition, Brokers: brokerIDs(r.Replicas)})
 	}
 	for _, s := range t.Configs {
 		n.Configs = append(n.Configs, controller.ConfigValue{Name: s.Name, Value: s.Value})

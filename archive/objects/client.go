@@ -49,7 +49,8 @@ func New(b Backend, o Options) *Client {
 	o.Timeout, o.Attempts = cmp.Or(o.Timeout, 20*time.Second), cmp.Or(o.Attempts, 3)
 	listDelete := make(tasks.Semaphore, listDeleteSlots)
 	return &Client{backend: b, o: o, slots: map[Op]tasks.Semaphore{
-		Get: make(tasks.Semaphore, readSlots), Put: make(tasks.Semaphore, uploadSlots), List: listDelete, Delete: listDelete,
+		Get: make(tasks.Semaphore, readSlots), Put: make(tasks.Semaphore, uploadSlots),
+		List: listDelete, Delete: listDelete,
 	}}
 }
 

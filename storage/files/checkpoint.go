@@ -34,15 +34,7 @@ const MaxCheckpointBytes = 512 << 20
 // or does not match the checksum that Karst adds, is a *CorruptError, which callers treat like a missing file
 // (fs.ErrNotExist): a checkpoint only saves work.
 func ReadCheckpoint(fs vfs.FS, path string) (map[TopicPartition]int64, error) {
-	b, err := Read(fs, path, MaxCheckpointBytes)
-	if err != nil {
-		return nil, err
-	}
-	m, err := parseCheckpoint(b)
-	if err != nil {
-		return nil, &CorruptError{Path: path, Pos: -1, Reason: err.Error()}
-	}
-	return m, nil
+	return readParsed(fs, path, MaxCheckpointBytes, parseCheckpoint)
 }
 
 // WriteCheckpoint replaces the file atomically and durably.
@@ -138,15 +130,7 @@ func EpochAt(es []EpochStart, offset int64) int32 {
 // ReadEpochFile reads a leader-epoch-checkpoint: epochs and starts, both strictly increasing. An empty file has none.
 // Damage is a *CorruptError; callers then rebuild the list from the batch headers, which carry the epoch.
 func ReadEpochFile(fs vfs.FS, path string) ([]EpochStart, error) {
-	b, err := Read(fs, path, MaxCheckpointBytes)
-	if err != nil {
-		return nil, err
-	}
-	es, err := parseEpochs(b)
-	if err != nil {
-		return nil, &CorruptError{Path: path, Pos: -1, Reason: err.Error()}
-	}
-	return es, nil
+	return readParsed(fs, path, MaxCheckpointBytes, parseEpochs)
 }
 
 // WriteEpochFile replaces the file atomically and durably.

@@ -100,3 +100,17 @@ func MakeDir(fsys vfs.FS, path string) error {
 func isUnwritableParent(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EINVAL)
 }
+
+// readParsed reads a small file whole and parses it. An error of parse becomes a *CorruptError.
+func readParsed[T any](fs vfs.FS, path string, maxBytes int64, parse func([]byte) (T, error)) (T, error) {
+	var none T
+	b, err := Read(fs, path, maxBytes)
+	if err != nil {
+		return none, err
+	}
+	parsed, err := parse(b)
+	if err != nil {
+		return none, &CorruptError{Path: path, Pos: -1, Reason: err.Error()}
+	}
+	return parsed, nil
+}

@@ -30,16 +30,7 @@ type PartitionMetadata struct{ TopicID uuid.UUID }
 // ReadPartitionMetadata reads dir's partition.metadata. It is missing (fs.ErrNotExist) in directories of Kafka before
 // 2.8 and in one whose creation was interrupted; damage is a *CorruptError and treated alike.
 func ReadPartitionMetadata(fs vfs.FS, dir string) (PartitionMetadata, error) {
-	path := filepath.Join(dir, PartitionMetadataFile)
-	b, err := Read(fs, path, MaxMetaBytes)
-	if err != nil {
-		return PartitionMetadata{}, err
-	}
-	m, err := parsePartitionMetadata(string(b))
-	if err != nil {
-		return PartitionMetadata{}, &CorruptError{Path: path, Pos: -1, Reason: err.Error()}
-	}
-	return m, nil
+	return readParsed(fs, filepath.Join(dir, PartitionMetadataFile), MaxMetaBytes, parsePartitionMetadata)
 }
 
 // WritePartitionMetadata replaces dir's partition.metadata atomically and durably.
@@ -52,10 +43,10 @@ func (m PartitionMetadata) Encode() []byte {
 	return []byte("version: 0\ntopic_id: " + m.TopicID.String())
 }
 
-func parsePartitionMetadata(s string) (PartitionMetadata, error) {
-	text, ok := strings.CutPrefix(strings.TrimSuffix(s, "\n"), "version: 0\ntopic_id: ")
+func parsePartitionMetadata(b []byte) (PartitionMetadata, error) {
+	text, ok := strings.CutPrefix(strings.TrimSuffix(string(b), "\n"), "version: 0\ntopic_id: ")
 	if !ok {
-		return PartitionMetadata{}, fmt.Errorf("unexpected content %.60q", s)
+		return PartitionMetadata{}, fmt.Errorf("unexpected content %.60q", string(b))
 	}
 	id, err := ParseID(text)
 	if err != nil {
@@ -87,16 +78,7 @@ type MetaProperties struct {
 
 // ReadMetaProperties reads the meta.properties of a log directory.
 func ReadMetaProperties(fs vfs.FS, dir string) (MetaProperties, error) {
-	path := filepath.Join(dir, MetaPropertiesFile)
-	b, err := Read(fs, path, MaxMetaBytes)
-	if err != nil {
-		return MetaProperties{}, err
-	}
-	m, err := parseMetaProperties(b)
-	if err != nil {
-		return MetaProperties{}, &CorruptError{Path: path, Pos: -1, Reason: err.Error()}
-	}
-	return m, nil
+	return readParsed(fs, filepath.Join(dir, MetaPropertiesFile), MaxMetaBytes, parseMetaProperties)
 }
 
 // WriteMetaProperties replaces the meta.properties of a log directory atomically and durably. now goes into the comment.

@@ -81,7 +81,7 @@ func TestDamagedPartitionMetadataIsNoticed(t *testing.T) {
 	for i := range len(good) * 8 {
 		bad := append([]byte(nil), good...)
 		bad[i/8] ^= 1 << (i % 8)
-		got, err := parsePartitionMetadata(string(bad))
+		got, err := parsePartitionMetadata(bad)
 		if err == nil && (got.TopicID == id || !IsDamagedID(got.TopicID, id)) {
 			t.Errorf("bit %d: %q passes as another topic", i, bad)
 		}
@@ -90,7 +90,7 @@ func TestDamagedPartitionMetadataIsNoticed(t *testing.T) {
 		"", "version: 0", "version: 1\ntopic_id: OVz3UowMR8u_lC0Ktg94OQ", "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAA",
 		strings.Repeat("\x00", 43),
 	} {
-		if m, err := parsePartitionMetadata(text); err == nil {
+		if m, err := parsePartitionMetadata([]byte(text)); err == nil {
 			t.Errorf("%q: %v", text, m)
 		}
 	}
@@ -119,7 +119,7 @@ func FuzzMetaProperties(f *testing.F) {
 func FuzzPartitionMetadata(f *testing.F) {
 	f.Add("version: 0\ntopic_id: OVz3UowMR8u_lC0Ktg94OQ")
 	f.Fuzz(func(t *testing.T, s string) {
-		if m, err := parsePartitionMetadata(s); err == nil && string(m.Encode()) != strings.TrimSuffix(s, "\n") {
+		if m, err := parsePartitionMetadata([]byte(s)); err == nil && string(m.Encode()) != strings.TrimSuffix(s, "\n") {
 			t.Fatalf("%q is read as %v", s, m)
 		}
 	})
