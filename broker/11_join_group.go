@@ -72,8 +72,7 @@ func millis(n int32) time.Duration { return time.Duration(n) * time.Millisecond 
 func (h *groupAPI) joinRefused(c *protocol.Call, req *kmsg.JoinGroupRequest, err error) {
 	resp := kmsg.NewPtrJoinGroupResponse()
 	resp.ErrorCode, resp.Generation, resp.MemberID = codeOf(err), -1, req.MemberID
-	var required *group.MemberIDRequiredError
-	if errors.As(err, &required) {
+	if required, ok := errors.AsType[*group.MemberIDRequiredError](err); ok {
 		resp.MemberID = required.MemberID
 	}
 	if req.Version < 7 {

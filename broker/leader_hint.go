@@ -14,12 +14,10 @@ type leaderHint struct{ set *replica.Set }
 
 // leader returns the leader hint for err, or nil if err is not a leadership error or the partition has no leader.
 func (h leaderHint) leader(err error) *protocol.Leader {
-	var not *replica.NotLeaderError
-	if errors.As(err, &not) && not.Leader >= 0 {
+	if not, ok := errors.AsType[*replica.NotLeaderError](err); ok && not.Leader >= 0 {
 		return &protocol.Leader{ID: int32(not.Leader), Epoch: int32(not.Epoch)}
 	}
-	var fenced *replica.FencedEpochError
-	if errors.As(err, &fenced) && fenced.Leader >= 0 {
+	if fenced, ok := errors.AsType[*replica.FencedEpochError](err); ok && fenced.Leader >= 0 {
 		return &protocol.Leader{ID: int32(fenced.Leader), Epoch: int32(fenced.Current)}
 	}
 	return nil

@@ -225,8 +225,7 @@ func (c *checkpointer) run(ctx context.Context) {
 			c.dir.measureSpace()
 			space.Reset(c.dir.nextMeasure())
 		}
-		var offline *files.OfflineError
-		if errors.As(err, &offline) {
+		if errors.As(err, new(*files.OfflineError)) {
 			return
 		}
 		if err != nil {

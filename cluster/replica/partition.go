@@ -270,8 +270,7 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 
 // offlineError wraps err in a *files.OfflineError, unless it already contains one.
 func (p *Partition) offlineError(err error) *files.OfflineError {
-	var off *files.OfflineError
-	if errors.As(err, &off) {
+	if off, ok := errors.AsType[*files.OfflineError](err); ok {
 		return off
 	}
 	return &files.OfflineError{Dir: fmt.Sprintf("%s-%d", p.topic.name, p.index), Err: err}

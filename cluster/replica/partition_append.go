@@ -101,12 +101,10 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 
 // appendFailed maps a stale epoch to *NotLeaderError, and takes the partition offline if its directory has failed.
 func (p *Partition) appendFailed(err error) error {
-	var stale *commitlog.StaleEpochError
-	if errors.As(err, &stale) {
+	if errors.As(err, new(*commitlog.StaleEpochError)) {
 		return p.role.Load().notLeader()
 	}
-	var off *files.OfflineError
-	if errors.As(err, &off) {
+	if off, ok := errors.AsType[*files.OfflineError](err); ok {
 		p.fail(off)
 	}
 	return err

@@ -280,8 +280,7 @@ func (p *Partition) readFailed(err error) error {
 	if _, remote := err.(*RemoteError); remote { // an error of the object store says nothing about the local log
 		return err
 	}
-	var outside *commitlog.OffsetRangeError
-	if errors.As(err, &outside) { // retention moved the start meanwhile
+	if outside, ok := errors.AsType[*commitlog.OffsetRangeError](err); ok { // retention moved the start meanwhile
 		return &commitlog.OffsetRangeError{Start: outside.Start, End: outside.End}
 	}
 	var off *files.OfflineError

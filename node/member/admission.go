@@ -59,8 +59,7 @@ func (m *Member) serveForm(c *protocol.Call, q *wire.PbForm) {
 	}
 	a := &wire.PbFormed{}
 	err := m.forming.Promise(p)
-	var promised *forming.PromisedError
-	if errors.As(err, &promised) {
+	if promised, ok := errors.AsType[*forming.PromisedError](err); ok {
 		a.Promised = fromID(promised.ClusterID)
 	}
 	if err != nil {

@@ -129,8 +129,7 @@ func (d *downConverter) wrapper(b Batch) error {
 	if err != nil {
 		pack.drop()
 		d.dst = d.dst[:start]
-		var large *TooLargeError
-		if errors.As(err, &large) && !capped && d.r.Err() == nil {
+		if errors.As(err, new(*TooLargeError)) && !capped && d.r.Err() == nil {
 			return errFull
 		}
 		return err

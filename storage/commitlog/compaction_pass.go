@@ -156,8 +156,7 @@ func (p *compactionPass) batches(s *segment, from int64, visit func(batch.Batch)
 			return err
 		}
 		err = visit(h)
-		var bad *batch.InvalidError
-		if errors.As(err, &bad) {
+		if bad, ok := errors.AsType[*batch.InvalidError](err); ok {
 			return sc.bad(bad.Error(), 0, 0)
 		}
 		if err == nil {
