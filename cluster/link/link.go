@@ -8,7 +8,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"log/slog"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/collect"
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
@@ -111,10 +114,10 @@ func New(o Options) *Link {
 
 // Run accepts and maintains connections until ctx ends. It then closes all except those that it has handed out.
 func (l *Link) Run(ctx context.Context) error {
-	if err := l.metrics.register(l.o.Registry); err != nil {
+	if err := collect.Register(l.o.Registry, l.metrics.collectors...); err != nil {
 		return errors.Join(err, l.o.Listener.Close())
 	}
-	defer l.metrics.unregister(l.o.Registry)
+	defer collect.Unregister(l.o.Registry, l.metrics.collectors...)
 	accepting := make(chan error, 1)
 	l.spawn(func() { accepting <- l.accept(ctx) })
 	var err error
@@ -138,10 +141,7 @@ func (l *Link) end() {
 		return
 	}
 	l.mu.stopped = true
-	conns := make([]net.Conn, 0, len(l.mu.conns))
-	for c := range l.mu.conns {
-		conns = append(conns, c)
-	}
+	conns := slices.Collect(maps.Keys(l.mu.conns))
 	l.mu.Unlock()
 	close(l.stop)
 	for _, k := range l.kinds {

@@ -7,6 +7,7 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -22,6 +23,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/collect"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -111,9 +113,7 @@ func Open(o Options) (*Quorum, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	if o.StoreTimeout == 0 {
-		o.StoreTimeout = defaultStoreTimeout
-	}
+	o.StoreTimeout = cmp.Or(o.StoreTimeout, defaultStoreTimeout)
 	if o.Random == nil {
 		o.Random = rand.Reader
 	}
@@ -330,7 +330,7 @@ func (q *Quorum) Close() error {
 		if q.log != nil {
 			q.closeErr = q.log.close()
 		}
-		q.metrics.unregister(q.o.Registry)
+		collect.Unregister(q.o.Registry, q.metrics.collectors...)
 	})
 	return q.closeErr
 }
