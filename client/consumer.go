@@ -105,7 +105,7 @@ func NewConsumer(o ConsumerOptions) (*Consumer, error) {
 	if c.report == nil {
 		c.report = func(error) {}
 	}
-	c.mu.seeks.to = map[place]int64{}
+	c.mu.seeks.to = map[topicPartition]int64{}
 	c.mu.assigned, c.mu.changed = map[string]map[int32]bool{}, make(chan struct{})
 	c.mu.starts = groupstart.Offsets{}
 	start := o.Start.offset()
@@ -152,7 +152,7 @@ func (c *Consumer) groupOpts(o ConsumerOptions) []kgo.Opt {
 			c.unassign(lost)
 		}),
 	}
-	opts = append(opts, groupstart.Hook(c.positioned)...)
+	opts = append(opts, groupstart.Hook(c.onStartOffsets)...)
 	if o.Member != "" {
 		opts = append(opts, kgo.InstanceID(o.Member))
 	}
@@ -162,9 +162,9 @@ func (c *Consumer) groupOpts(o ConsumerOptions) []kgo.Opt {
 	return append(opts, kgo.DisableAutoCommit())
 }
 
-// positioned commits where the consumer starts in partitions without an offset, or leaves that to Commit. Poll reports
+// onStartOffsets commits where the consumer starts in partitions without an offset, or leaves that to Commit. Poll reports
 // partitions that cannot be read.
-func (c *Consumer) positioned(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, _ error) {
+func (c *Consumer) onStartOffsets(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, _ error) {
 	if c.delivery != Manual && groupstart.Commit(ctx, cl, starts) == nil {
 		return
 	}
@@ -222,7 +222,7 @@ func (c *Consumer) change(partitions map[string][]int32, have bool) {
 			} else {
 				delete(c.mu.assigned[topic], p)
 				delete(c.mu.starts[topic], p)
-				delete(c.mu.seeks.to, place{topic, p})
+				delete(c.mu.seeks.to, topicPartition{topic, p})
 			}
 		}
 	}
@@ -271,7 +271,7 @@ func (c *Consumer) poll(ctx context.Context, limit int) (records []*Record, errs
 // fetch polls the client until it has records or errors, or ctx ends.
 func (c *Consumer) fetch(ctx context.Context, limit int) (records []*Record, errs []error) {
 	for {
-		wait, cancel := c.untilSeeksAreDue(ctx)
+		wait, cancel := c.pollContext(ctx)
 		fetches := c.cl.PollRecords(wait, limit)
 		interrupted := wait.Err()
 		cancel()
@@ -306,7 +306,7 @@ const rejoinPause = 100 * time.Millisecond
 func (c *Consumer) Run(ctx context.Context, handle func(context.Context, []*Record) error) error {
 	for {
 		records, errs := c.poll(ctx, 0)
-		pollErr := c.lasting(ctx, errs)
+		pollErr := c.fatalErrors(ctx, errs)
 		if errors.Is(pollErr, kgo.ErrClientClosed) {
 			return pollErr
 		}
@@ -333,8 +333,8 @@ func (c *Consumer) Run(ctx context.Context, handle func(context.Context, []*Reco
 	}
 }
 
-// lasting returns the errors of a poll that end Run, and reports the others.
-func (c *Consumer) lasting(ctx context.Context, errs []error) (lasting error) {
+// fatalErrors returns the errors of a poll that end Run, and reports the others.
+func (c *Consumer) fatalErrors(ctx context.Context, errs []error) (lasting error) {
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -350,9 +350,9 @@ func (c *Consumer) lasting(ctx context.Context, errs []error) (lasting error) {
 
 // redeliver seeks back to the first of records in each partition.
 func (c *Consumer) redeliver(records []*Record) {
-	first := map[place]int64{}
+	first := map[topicPartition]int64{}
 	for _, r := range slices.Backward(records) {
-		first[placeOf(r)] = r.Offset
+		first[partitionOf(r)] = r.Offset
 	}
 	c.cl.SetOffsets(epochOffsets(first))
 }

@@ -64,14 +64,14 @@ func (c *Consumer) Rewind(ctx context.Context, to Position) error {
 	if err != nil {
 		return err
 	}
-	lists, err := c.list(ctx, to, slices.Collect(maps.Keys(partitions)))
+	lists, err := c.listOffsets(ctx, to, slices.Collect(maps.Keys(partitions)))
 	if err != nil {
 		return err
 	}
-	offsets := map[place]int64{}
+	offsets := map[topicPartition]int64{}
 	for topic, ps := range partitions {
 		for _, p := range ps {
-			at := place{topic, p}
+			at := topicPartition{topic, p}
 			offsets[at] = to.value
 			if to.kind == offset {
 				continue
@@ -85,9 +85,9 @@ func (c *Consumer) Rewind(ctx context.Context, to Position) error {
 	return nil
 }
 
-// list asks for a position. Of several lists, the lowest offset counts: a reader of committed
+// listOffsets asks for a position. Of several lists, the lowest offset counts: a reader of committed
 // records must not start behind the last stable offset, where it would get half a transaction.
-func (c *Consumer) list(ctx context.Context, to Position, topics []string) ([]kadm.ListedOffsets, error) {
+func (c *Consumer) listOffsets(ctx context.Context, to Position, topics []string) ([]kadm.ListedOffsets, error) {
 	adm := kadm.NewClient(c.cl)
 	var listed kadm.ListedOffsets
 	var err error
@@ -108,7 +108,7 @@ func (c *Consumer) list(ctx context.Context, to Position, topics []string) ([]ka
 	return []kadm.ListedOffsets{listed, stable}, err
 }
 
-func lowest(lists []kadm.ListedOffsets, at place) (int64, error) {
+func lowest(lists []kadm.ListedOffsets, at topicPartition) (int64, error) {
 	least := int64(math.MaxInt64)
 	for _, listed := range lists {
 		l, ok := listed.Lookup(at.topic, at.partition)

@@ -147,7 +147,7 @@ func (p *Producer) Send(ctx context.Context, records ...*Record) error {
 	}
 	errs := make(chan error, len(records))
 	for _, r := range records {
-		p.of(r).Produce(ctx, r, func(_ *Record, err error) { errs <- err })
+		p.clientFor(r).Produce(ctx, r, func(_ *Record, err error) { errs <- err })
 	}
 	var first error
 	for range records {
@@ -162,7 +162,7 @@ func (p *Producer) Send(ctx context.Context, records ...*Record) error {
 // record is acknowledged or fails; it may be nil and must not block. ctx cancels a record that is not sent yet.
 func (p *Producer) SendAsync(ctx context.Context, r *Record, done func(*Record, error)) {
 	ctx, cancel := context.WithTimeout(ctx, p.limit)
-	p.of(r).Produce(ctx, r, func(r *Record, err error) {
+	p.clientFor(r).Produce(ctx, r, func(r *Record, err error) {
 		cancel()
 		if done != nil {
 			done(r, err)
@@ -170,8 +170,8 @@ func (p *Producer) SendAsync(ctx context.Context, r *Record, done func(*Record, 
 	})
 }
 
-// of returns the client with the right compression for a record's topic.
-func (p *Producer) of(r *Record) *kgo.Client {
+// clientFor returns the client with the right compression for a record's topic.
+func (p *Producer) clientFor(r *Record) *kgo.Client {
 	if p.plain == nil || slices.Contains(p.topics, r.Topic) {
 		return p.packed
 	}

@@ -11,13 +11,13 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// place is a partition of a topic.
-type place struct {
+// topicPartition is a partition of a topic.
+type topicPartition struct {
 	topic     string
 	partition int32
 }
 
-func placeOf(r *Record) place { return place{r.Topic, r.Partition} }
+func partitionOf(r *Record) topicPartition { return topicPartition{r.Topic, r.Partition} }
 
 // pendingSeeks are the positions that the client may not have taken yet.
 //
@@ -26,7 +26,7 @@ func placeOf(r *Record) place { return place{r.Topic, r.Partition} }
 // partition arrives. It is also set again at growing intervals, because a consumer that starts at
 // the end may get no record.
 type pendingSeeks struct {
-	to      map[place]int64
+	to      map[topicPartition]int64
 	due     time.Time // of the next repetition
 	repeats int       // so far; the pauses double, since each repetition cancels the fetches in flight
 }
@@ -38,14 +38,14 @@ const firstSeekPause = 50 * time.Millisecond
 // without partitions keeps the offset for its next assignment. A negative offset is ignored.
 func (c *Consumer) Seek(topic string, partition int32, o int64) {
 	if o >= 0 {
-		c.seek(map[place]int64{{topic, partition}: o})
+		c.seek(map[topicPartition]int64{{topic, partition}: o})
 	}
 }
 
 // seek does not allow a rebalance: a revoke must not run beside SetOffsets. The next Poll does.
-func (c *Consumer) seek(offsets map[place]int64) {
+func (c *Consumer) seek(offsets map[topicPartition]int64) {
 	moves := func(r *Record) bool {
-		_, ok := offsets[placeOf(r)]
+		_, ok := offsets[partitionOf(r)]
 		return ok
 	}
 	c.handled = slices.DeleteFunc(slices.Clone(c.handled), moves) // the caller still reads its slice
@@ -58,7 +58,7 @@ func (c *Consumer) seek(offsets map[place]int64) {
 	c.setOffsets(offsets)
 }
 
-func (c *Consumer) setOffsets(offsets map[place]int64) {
+func (c *Consumer) setOffsets(offsets map[topicPartition]int64) {
 	set := epochOffsets(offsets)
 	c.dropStarts(set)
 	c.cl.SetOffsets(set)
@@ -69,14 +69,16 @@ func (c *Consumer) setOffsets(offsets map[place]int64) {
 func (c *Consumer) dropForeignSeeksLocked() {
 	for _, partitions := range c.mu.assigned {
 		if len(partitions) > 0 {
-			maps.DeleteFunc(c.mu.seeks.to, func(at place, _ int64) bool { return !c.mu.assigned[at.topic][at.partition] })
+			maps.DeleteFunc(c.mu.seeks.to, func(at topicPartition, _ int64) bool {
+				return !c.mu.assigned[at.topic][at.partition]
+			})
 			return
 		}
 	}
 }
 
-// untilSeeksAreDue is the context for one poll of the client.
-func (c *Consumer) untilSeeksAreDue(ctx context.Context) (context.Context, context.CancelFunc) {
+// pollContext is the context for one poll of the client.
+func (c *Consumer) pollContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.mu.seeks.to) == 0 {
@@ -89,11 +91,11 @@ func (c *Consumer) untilSeeksAreDue(ctx context.Context) (context.Context, conte
 // confirmSeeks ends the pending seeks of the partitions that have delivered records. It drops the
 // records of those that began elsewhere, and moves them now.
 func (c *Consumer) confirmSeeks(records []*Record) []*Record {
-	missed := map[place]int64{}
+	missed := map[topicPartition]int64{}
 	c.mu.Lock()
 	seeks := &c.mu.seeks
 	for i := 0; i < len(records) && len(seeks.to) > 0; i++ {
-		at := placeOf(records[i])
+		at := partitionOf(records[i])
 		if o, ok := seeks.to[at]; ok && o != records[i].Offset {
 			missed[at] = o
 		}
@@ -113,7 +115,7 @@ func (c *Consumer) confirmSeeks(records []*Record) []*Record {
 	}
 	c.setOffsets(missed)
 	return slices.DeleteFunc(records, func(r *Record) bool {
-		_, ok := missed[placeOf(r)]
+		_, ok := missed[partitionOf(r)]
 		return ok
 	})
 }
@@ -125,7 +127,7 @@ func (c *Consumer) repeatSeeks() {
 	c.setOffsets(pending)
 }
 
-func epochOffsets(offsets map[place]int64) map[string]map[int32]kgo.EpochOffset {
+func epochOffsets(offsets map[topicPartition]int64) map[string]map[int32]kgo.EpochOffset {
 	out := map[string]map[int32]kgo.EpochOffset{}
 	for at, o := range offsets {
 		if out[at.topic] == nil {

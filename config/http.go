@@ -61,7 +61,7 @@ func (b *Broker) HTTPS() bool { return b.Logins[HTTPListener].TLS != nil && !b.H
 
 // http reads the addresses and the security of the HTTP ports. The listeners have been read.
 func (p *brokerParser) http(b *Broker) {
-	s := prefixed{p, []string{ListenerPrefix(HTTPListener)}}
+	s := prefixedOptions{p, []string{ListenerPrefix(HTTPListener)}}
 	var login Login
 	var secure bool
 	b.HTTPAddr, secure = CutHTTPScheme(p.string("karst.http.addr"))
@@ -79,7 +79,7 @@ func (p *brokerParser) http(b *Broker) {
 		login.SASL = s.httpTokens()
 	}
 	if login.TLS != nil || login.SASL != nil {
-		put(&b.Logins, HTTPListener, login)
+		putInMap(&b.Logins, HTTPListener, login)
 	}
 }
 
@@ -117,7 +117,7 @@ func (b *Broker) acceptsTokens() bool {
 
 // httpTokens reads the OAUTHBEARER settings of an HTTP port that has a token issuer of its
 // own. Its tokens are always signed.
-func (s prefixed) httpTokens() *SASL {
+func (s prefixedOptions) httpTokens() *SASL {
 	tokens, m := s.sasl(), Mechanism{Name: oauthBearer}
 	m.JAAS, m.JAASOption = s.mechanism(oauthBearer).lookup("sasl.jaas.config")
 	tokens.Mechanisms, tokens.OAuth.Unsecured = []Mechanism{m}, false
@@ -129,7 +129,7 @@ func (s prefixed) httpTokens() *SASL {
 // ssl.client.auth never makes one mandatory. And a certificate logs its owner in, so that
 // setting applies only if a listener already maps the same certificates to the same
 // principals.
-func (s prefixed) httpTLS(b *Broker) *TLS {
+func (s prefixedOptions) httpTLS(b *Broker) *TLS {
 	const clientAuth = "ssl.client.auth"
 	t := s.stores()
 	trusts := t.TrustStore != "" || t.TrustPEM != ""

@@ -78,7 +78,7 @@ func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 	v := Value{Option: *o}
 	v.Value, v.Null, v.Source = l.effective(o)
 	v.Text = v.Value
-	if own, set := l.own(s)[name]; set {
+	if own, set := l.resourceLayer(s)[name]; set {
 		v.Text = o.shownText(own)
 		v.Synonyms = append(v.Synonyms, Synonym{Name: name, Value: v.Value, Source: ownSource(s)})
 	}
@@ -178,12 +178,12 @@ func (l *Layers) synonym(name, raw string, src Source) Synonym {
 // effective returns the effective value without building the list of synonyms.
 func (l *Layers) effective(o *Option) (value string, null bool, src Source) {
 	if o.Scope != ScopeBroker {
-		if raw, set := l.own(o.Scope)[o.Name]; set {
+		if raw, set := l.resourceLayer(o.Scope)[o.Name]; set {
 			return o.canonicalOrRaw(raw), false, ownSource(o.Scope)
 		}
 	}
 	for _, layer := range l.brokerLayers() {
-		if raw, set := l.pick(o, layer.values); set {
+		if raw, set := l.valueInLayer(o, layer.values); set {
 			return raw, false, layer.source
 		}
 	}
@@ -193,8 +193,8 @@ func (l *Layers) effective(o *Option) (value string, null bool, src Source) {
 	return o.Default, o.Null, SourceDefault
 }
 
-// pick finds the option's value in one layer of a broker, under the first of its names that is set.
-func (l *Layers) pick(o *Option, layer map[string]string) (string, bool) {
+// valueInLayer finds the option's value in one layer of a broker, under the first of its names that is set.
+func (l *Layers) valueInLayer(o *Option, layer map[string]string) (string, bool) {
 	if len(layer) == 0 {
 		return "", false
 	}
@@ -212,7 +212,7 @@ func (l *Layers) pick(o *Option, layer map[string]string) (string, bool) {
 		raw, set := layer[n]
 		from, ok := find(ScopeBroker, n)
 		if set && ok {
-			return convert(from.canonicalOrRaw(raw), from.Unit, o.Unit), true
+			return convertUnit(from.canonicalOrRaw(raw), from.Unit, o.Unit), true
 		}
 	}
 	return "", false
@@ -229,7 +229,7 @@ func (l *Layers) brokerLayers() [3]brokerLayer {
 	}
 }
 
-func (l *Layers) own(s Scope) map[string]string {
+func (l *Layers) resourceLayer(s Scope) map[string]string {
 	switch s {
 	case ScopeGroup:
 		return l.Group
@@ -270,8 +270,8 @@ func (o *Option) canonicalOrRaw(raw string) string {
 	return raw
 }
 
-// convert converts a time between units. It preserves "no limit" and saturates on overflow.
-func convert(v string, from, to Unit) string {
+// convertUnit converts a time between units. It preserves "no limit" and saturates on overflow.
+func convertUnit(v string, from, to Unit) string {
 	if from == to || from <= Bytes || to <= Bytes {
 		return v
 	}

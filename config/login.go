@@ -94,14 +94,14 @@ func (l *Layers) BrokerOptions() []Option {
 	return slices.CompactFunc(options, func(a, b Option) bool { return a.Name == b.Name })
 }
 
-// prefixed reads options under the first of several prefixes that sets them, or else in their general form.
-type prefixed struct {
+// prefixedOptions reads options under the first of several prefixes that sets them, or else in their general form.
+type prefixedOptions struct {
 	p        *brokerParser
 	prefixes []string
 }
 
 // lookup returns the value in force and the name under which it is set.
-func (s prefixed) lookup(option string) (value, name string) {
+func (s prefixedOptions) lookup(option string) (value, name string) {
 	for _, prefix := range s.prefixes {
 		for _, layer := range s.p.layers.brokerLayers() {
 			if raw, set := layer.values[prefix+option]; set {
@@ -112,30 +112,30 @@ func (s prefixed) lookup(option string) (value, name string) {
 	return s.p.string(option), option
 }
 
-func (s prefixed) overrides(option string) bool {
+func (s prefixedOptions) overrides(option string) bool {
 	_, name := s.lookup(option)
 	return name != option
 }
 
-func (s prefixed) string(option string) string {
+func (s prefixedOptions) string(option string) string {
 	value, _ := s.lookup(option)
 	return value
 }
 
-func (s prefixed) bool(option string) bool { return s.string(option) == "true" }
+func (s prefixedOptions) bool(option string) bool { return s.string(option) == "true" }
 
-func (s prefixed) int(option string) int {
+func (s prefixedOptions) int(option string) int {
 	n, _ := strconv.Atoi(s.string(option)) // checked already
 	return n
 }
 
-func (s prefixed) duration(option string, unit time.Duration) time.Duration {
+func (s prefixedOptions) duration(option string, unit time.Duration) time.Duration {
 	return min(time.Duration(max(0, s.int(option))), century/unit) * unit
 }
 
-// unless reads an option for a listener. It returns "" if the listener only inherits the
+// unlessOverridden reads an option for a listener. It returns "" if the listener only inherits the
 // option from the broker and sets one of the alternatives itself.
-func (s prefixed) unless(option string, alternatives ...string) string {
+func (s prefixedOptions) unlessOverridden(option string, alternatives ...string) string {
 	for _, other := range alternatives {
 		if s.overrides(other) && s.string(other) != "" && !s.overrides(option) {
 			return ""
@@ -147,14 +147,14 @@ func (s prefixed) unless(option string, alternatives ...string) string {
 // logins reads the settings of each listener into b.
 func (p *brokerParser) logins(b *Broker) {
 	for _, l := range b.Listeners {
-		s := prefixed{p, []string{ListenerPrefix(l.Name)}}
+		s := prefixedOptions{p, []string{ListenerPrefix(l.Name)}}
 		if s.overrides("max.connections") {
-			put(&b.Network.PerListener, l.Name, s.int("max.connections"))
+			putInMap(&b.Network.PerListener, l.Name, s.int("max.connections"))
 		}
 		var login Login
-		class := func(s prefixed, option string) {
+		class := func(s prefixedOptions, option string) {
 			if value, name := s.lookup(option); value != "" && value != p.option(option).Default {
-				put(&login.Classes, name, value)
+				putInMap(&login.Classes, name, value)
 			}
 		}
 		if strings.HasPrefix(l.Protocol, "SASL_") {
@@ -167,12 +167,12 @@ func (p *brokerParser) logins(b *Broker) {
 		}
 		if login.TLS != nil || login.SASL != nil {
 			class(s, "principal.builder.class")
-			put(&b.Logins, l.Name, login)
+			putInMap(&b.Logins, l.Name, login)
 		}
 	}
 }
 
-func put[V any](m *map[string]V, key string, value V) {
+func putInMap[V any](m *map[string]V, key string, value V) {
 	if *m == nil {
 		*m = map[string]V{}
 	}
@@ -180,14 +180,14 @@ func put[V any](m *map[string]V, key string, value V) {
 }
 
 // stores reads a listener's ssl.* settings. It opens no key store or trust store.
-func (s prefixed) stores() *TLS {
+func (s prefixedOptions) stores() *TLS {
 	const store, chain = "ssl.keystore.location", "ssl.keystore.certificate.chain"
 	const keyFile, key = "karst.ssl.key.location", "ssl.keystore.key"
 	const trustStore, trusted, clientAuth = "ssl.truststore.location", "ssl.truststore.certificates", "ssl.client.auth"
 	return &TLS{
-		KeyStore: s.unless(store, chain), ChainPEM: s.unless(chain, store),
-		KeyFile: s.unless(keyFile, key, store), KeyPEM: s.unless(key, keyFile, store),
-		TrustStore: s.unless(trustStore, trusted), TrustPEM: s.unless(trusted, trustStore),
+		KeyStore: s.unlessOverridden(store, chain), ChainPEM: s.unlessOverridden(chain, store),
+		KeyFile: s.unlessOverridden(keyFile, key, store), KeyPEM: s.unlessOverridden(key, keyFile, store),
+		TrustStore: s.unlessOverridden(trustStore, trusted), TrustPEM: s.unlessOverridden(trusted, trustStore),
 
 		CRL:                s.string("karst.ssl.crl.location"),
 		KeyStoreType:       s.string("ssl.keystore.type"),
@@ -204,7 +204,7 @@ func (s prefixed) stores() *TLS {
 	}
 }
 
-func (s prefixed) tls(withSASL bool) *TLS {
+func (s prefixedOptions) tls(withSASL bool) *TLS {
 	const trustStore, clientAuth = "ssl.truststore.location", "ssl.client.auth"
 	t := s.stores()
 	if withSASL && t.ClientAuth != "none" && !s.overrides(clientAuth) { // KIP-684
@@ -217,11 +217,11 @@ func (s prefixed) tls(withSASL bool) *TLS {
 	return t
 }
 
-func (s prefixed) mechanism(name string) prefixed {
-	return prefixed{s.p, []string{s.prefixes[0] + strings.ToLower(name) + ".", s.prefixes[0]}}
+func (s prefixedOptions) mechanism(name string) prefixedOptions {
+	return prefixedOptions{s.p, []string{s.prefixes[0] + strings.ToLower(name) + ".", s.prefixes[0]}}
 }
 
-func (s prefixed) sasl() *SASL {
+func (s prefixedOptions) sasl() *SASL {
 	o := s.mechanism("OAUTHBEARER")
 	out := &SASL{
 		JAASFile:        s.string("karst.sasl.jaas.file"),

@@ -36,11 +36,11 @@ type Outdated struct {
 // Error names the option, says how its value is read, and says what to write in its place.
 func (o Outdated) Error() string { return o.Name + ": " + o.Reason + "; " + o.Fix }
 
-// written returns the setting that gives an option its value, as it is stored.
-func (p *parser) written(name string) Synonym {
+// storedSetting returns the setting that gives an option its value, as it is stored.
+func (p *parser) storedSetting(name string) Synonym {
 	names := []string{name}
 	if p.scope != ScopeBroker {
-		if raw, set := p.layers.own(p.scope)[name]; set {
+		if raw, set := p.layers.resourceLayer(p.scope)[name]; set {
 			return Synonym{Name: name, Value: raw, Source: ownSource(p.scope)}
 		}
 		names = p.option(name).Synonyms
@@ -55,15 +55,15 @@ func (p *parser) written(name string) Synonym {
 	return Synonym{Name: name, Source: SourceDefault}
 }
 
-// oldZero reports whether an option is 0 in the sense of earlier releases.
-func (p *parser) oldZero(name string) bool {
-	return p.int64(name) == 0 && p.written(name).Value != exactZero
+// isLegacyZero reports whether an option is 0 in the sense of earlier releases.
+func (p *parser) isLegacyZero(name string) bool {
+	return p.int64(name) == 0 && p.storedSetting(name).Value != exactZero
 }
 
 // maxBatchBytes reads max.message.bytes. It never returns 0, which package batch takes for no
 // limit: a literal 0 becomes 1, into which no batch fits either.
 func (p *parser) maxBatchBytes() int32 {
-	if p.oldZero("max.message.bytes") {
+	if p.isLegacyZero("max.message.bytes") {
 		return math.MaxInt32
 	}
 	return max(1, p.int32("max.message.bytes"))
@@ -76,7 +76,7 @@ func (p *parser) retentionLimits() (bytes int64, age time.Duration) {
 	switch {
 	case bytes != 0 || age != 0:
 		return bytes, age
-	case p.oldZero("retention.bytes") && p.oldZero("retention.ms"):
+	case p.isLegacyZero("retention.bytes") && p.isLegacyZero("retention.ms"):
 		return -1, -1
 	}
 	return 0, time.Millisecond
@@ -84,7 +84,7 @@ func (p *parser) retentionLimits() (bytes int64, age time.Duration) {
 
 // maxConnectionsPerIP returns -1 if only the addresses of the overrides may connect.
 func (p *parser) maxConnectionsPerIP() int32 {
-	if p.written(perIPOption).Value == exactZero && p.string(overridesOption) != "" {
+	if p.storedSetting(perIPOption).Value == exactZero && p.string(overridesOption) != "" {
 		return -1
 	}
 	return p.int32(perIPOption)
@@ -104,22 +104,22 @@ func (l *Layers) Outdated() (found []Outdated) {
 		found = append(found, Outdated{Name: s.Name, Source: s.Source, Reason: reason, Fix: fix, Set: set})
 	}
 	const noLimit = "set it to 2147483647 for no limit"
-	if topic.oldZero("max.message.bytes") {
-		add(topic.written("max.message.bytes"), "0 is read as no limit, but Kafka refuses every batch", noLimit)
+	if topic.isLegacyZero("max.message.bytes") {
+		add(topic.storedSetting("max.message.bytes"), "0 is read as no limit, but Kafka refuses every batch", noLimit)
 	}
-	if topic.oldZero("retention.bytes") && topic.oldZero("retention.ms") {
-		s := topic.written("retention.bytes")
-		if other := topic.written("retention.ms"); other.Source < s.Source {
+	if topic.isLegacyZero("retention.bytes") && topic.isLegacyZero("retention.ms") {
+		s := topic.storedSetting("retention.bytes")
+		if other := topic.storedSetting("retention.ms"); other.Source < s.Source {
 			s = other
 		}
 		add(s, "a retention of 0 bytes and 0 ms is read as no limit, but Kafka deletes all records",
 			"set both to -1 for no limit")
 	}
-	if broker.oldZero("max.connections") {
-		add(broker.written("max.connections"), "0 is read as no limit, but Kafka admits no client", noLimit)
+	if broker.isLegacyZero("max.connections") {
+		add(broker.storedSetting("max.connections"), "0 is read as no limit, but Kafka admits no client", noLimit)
 	}
-	if broker.oldZero(perIPOption) {
-		add(broker.written(perIPOption), "0 is read as no limit, but Kafka admits only the addresses of the overrides",
+	if broker.isLegacyZero(perIPOption) {
+		add(broker.storedSetting(perIPOption), "0 is read as no limit, but Kafka admits only the addresses of the overrides",
 			noLimit+", or set the 0 with kctl config set for Kafka's meaning")
 	}
 	return found

@@ -15,7 +15,7 @@ import (
 // action offers a form, and runs do if this request submits it. After a failure the form keeps its
 // contents.
 func (v *visit) action(f page.Form, do func() error) {
-	if !v.open(v.site.Write) {
+	if !v.featureAllowed(v.site.Write) {
 		if note := (page.Note{Tone: page.Info, Text: readOnly}); !slices.Contains(v.Notes, note) {
 			v.Notes = append(v.Notes, note)
 		}
@@ -30,13 +30,13 @@ func (v *visit) action(f page.Form, do func() error) {
 		}
 		if err != nil {
 			v.fail(err)
-			v.redirect, f = "", v.refilled(f)
+			v.redirect, f = "", v.withSubmittedValues(f)
 		}
 	}
 	v.Forms = append(v.Forms, f)
 }
 
-func (v *visit) refilled(f page.Form) page.Form {
+func (v *visit) withSubmittedValues(f page.Form) page.Form {
 	f.Open, f.Fields = true, slices.Clone(f.Fields)
 	for i, field := range f.Fields {
 		if field.Type != "password" && field.Type != "hidden" {
@@ -46,12 +46,12 @@ func (v *visit) refilled(f page.Form) page.Form {
 	return f
 }
 
-func hidden(name, value string) page.Field {
+func hiddenField(name, value string) page.Field {
 	return page.Field{Name: name, Value: value, Type: "hidden"}
 }
 
-// destructive is an action that the user confirms by typing a word.
-func (v *visit) destructive(f page.Form, word string, do func() error) {
+// destructiveAction is an action that the user confirms by typing a word.
+func (v *visit) destructiveAction(f page.Form, word string, do func() error) {
 	v.action(confirmed(f, word), func() error {
 		if v.input("confirm") != word {
 			return invalid("Nothing was changed. Type %s to confirm.", word)
@@ -68,14 +68,14 @@ func confirmed(f page.Form, word string) page.Form {
 // inRow returns a table cell whose button opens the form f in place, or an empty cell if the
 // console may not change anything. The action with the same title receives the submitted form.
 func (v *visit) inRow(label string, f page.Form) any {
-	if !v.open(v.site.Write) {
+	if !v.featureAllowed(v.site.Write) {
 		return ""
 	}
 	return v.InRow(label, f)
 }
 
-// done sets the message that the next page shows if the current action succeeds.
-func (v *visit) done(format string, args ...any) {
+// setSuccessMessage sets the message that the next page shows if the current action succeeds.
+func (v *visit) setSuccessMessage(format string, args ...any) {
 	v.said = page.Clip(fmt.Sprintf(format, args...), 1000)
 }
 
@@ -96,7 +96,7 @@ func (v *visit) signMessage(text string) string {
 	return v.site.sessions.sign("said", v.cookie, text)[:24]
 }
 
-func (v *visit) noteDone() {
+func (v *visit) showSuccessMessage() {
 	switch said := v.param("said"); {
 	case said != "" && hmac.Equal([]byte(v.param("seal")), []byte(v.signMessage(said))):
 		v.Note(page.Good, said)

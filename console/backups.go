@@ -113,7 +113,7 @@ func showPoints(v *visit) {
 
 // showArchivedTopic completes a topic's page for a user who may describe the cluster.
 func showArchivedTopic(v *visit, name string) {
-	if !v.healthCluster().HasArchive() || !v.operator() {
+	if !v.healthCluster().HasArchive() || !v.mayDescribeCluster() {
 		return
 	}
 	ctx, cancel := v.shortContext()
@@ -129,7 +129,7 @@ func showArchivedTopic(v *visit, name string) {
 	var rows [][]any
 	for _, p := range t.Partitions {
 		rows = append(rows, []any{
-			page.ID(p.Partition), page.ID(p.LocalStart), optional(p.ArchivedEnd), page.Bytes(p.LocalBytes),
+			page.ID(p.Partition), page.ID(p.LocalStart), offsetCell(p.ArchivedEnd), page.Bytes(p.LocalBytes),
 			page.Bytes(p.ArchivedBytes), page.Bytes(p.LagBytes), page.Millis(p.LagMs), p.Error,
 		})
 	}

@@ -58,7 +58,7 @@ func warnOfAbsentBrokers(v *visit) {
 	if len(v.view.Silent) == 0 {
 		return
 	}
-	if v.Leading == nil && v.operator() {
+	if v.Leading == nil && v.mayDescribeCluster() {
 		v.Lead(page.Bad, health.Headline(v.healthCluster(), v.firstOffline(), time.Now()))
 	}
 	missing := "No report from " + health.BrokerList(v.view.Silent) +
@@ -134,14 +134,14 @@ func brokerPage(v *visit) error {
 		if v.Format() == "" { // exports keep the label of the metrics
 			r.API = v.RequestName(r.API)
 		}
-		rows = append(rows, []any{r.API, r.Total, latency(r.P50), latency(r.P99)})
+		rows = append(rows, []any{r.API, r.Total, latencyCell(r.P50), latencyCell(r.P99)})
 	}
 	v.Table("Requests", "API, Total, p50, p99", rows).Empty = "No client has sent a request yet."
 	v.Live = v.Live && v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) // each refusal is audited
 	ctx, cancel := v.shortContext()
 	defer cancel()
 	described, err := v.admin.DescribeBrokerConfigs(ctx, b.ID)
-	v.partial(cmp.Or(err, settingsTable(v, ops.BrokerResource(b.ID), described), logLevel(ctx, v, b.ID)))
+	v.warnIfIncomplete(cmp.Or(err, settingsTable(v, ops.BrokerResource(b.ID), described), logLevel(ctx, v, b.ID)))
 	return nil
 }
 
@@ -153,7 +153,7 @@ func drainForm(v *visit, b readmodel.Broker) {
 		answer = "Broker %d may lead again."
 	}
 	v.action(f, func() error {
-		v.done(answer, b.ID)
+		v.setSuccessMessage(answer, b.ID)
 		done, err := private.Drain.Call(v.ctx, v.controller(), private.DrainRequest{Broker: b.ID, Undo: !f.Danger})
 		return cmp.Or(err, done.Err())
 	})

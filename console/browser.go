@@ -38,7 +38,7 @@ type browser struct {
 }
 
 func partitionOf(t *metadata.Topic, text string) (int32, error) {
-	p, err := number[int32]("Partition", text)
+	p, err := parseNumber[int32]("Partition", text)
 	if int(p) >= len(t.Partitions) {
 		return 0, invalid("%s has the partitions 0 to %d.", t.Name, len(t.Partitions)-1)
 	}
@@ -52,14 +52,14 @@ func newCodec(v *visit) *recordops.Codec {
 // mayBrowse returns an error unless the console shows records and the user has the permission
 // to read the topic.
 func (v *visit) mayBrowse(t *metadata.Topic) error {
-	if !v.open(v.site.Records) {
+	if !v.featureAllowed(v.site.Records) {
 		return refuse(http.StatusForbidden,
 			"Records are hidden here. To show them, turn on security or set karst.console.records=true")
 	}
 	if err := v.require(acl.Read, acl.Topic, t.Name); err != nil {
 		return err
 	}
-	v.record(acl.Read, acl.Topic, t.Name, true) // the brokers audit only refused fetches
+	v.auditAccess(acl.Read, acl.Topic, t.Name, true) // the brokers audit only refused fetches
 	return nil
 }
 
@@ -152,9 +152,9 @@ func (b browser) scan(c records.Cursor, backward bool, bytes int) ([]*records.Re
 	return s.Run(b.v.ctx, c)
 }
 
-// place finds the partitions to which producers would have written the key that the user
+// keyPartitions finds the partitions to which producers would have written the key that the user
 // searches for. bounds has the first and last offsets of each whole partition.
-func (b browser) place(bounds records.Cursor) recordops.Place {
+func (b browser) keyPartitions(bounds records.Cursor) recordops.Place {
 	_, release, err := b.reserve(0)
 	if err != nil {
 		return recordops.Place{}

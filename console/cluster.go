@@ -45,9 +45,9 @@ func (v *visit) visiblePartitions() iter.Seq2[string, readmodel.Partition] {
 
 func address(e metadata.Endpoint) string { return net.JoinHostPort(e.Host, fmt.Sprint(e.Port)) }
 
-// latency returns the cell for a request latency. The cell is empty for 0, which an API
+// latencyCell returns the cell for a request latency. The cell is empty for 0, which an API
 // without recent requests reports.
-func latency(d time.Duration) any {
+func latencyCell(d time.Duration) any {
 	if d == 0 {
 		return nil
 	}
@@ -97,7 +97,8 @@ func directoriesTable(v *visit, brokers ...readmodel.Broker) {
 					state = badge(page.Bad, problem.Kind)
 				}
 			}
-			rows = append(rows, []any{brokerLink(b.ID), d.Path, state, used(d), page.Bytes(d.Usable), page.Bytes(d.Total)})
+			rows = append(rows, []any{brokerLink(b.ID), d.Path, state, usedPercent(d), page.Bytes(d.Usable),
+				page.Bytes(d.Total)})
 		}
 	}
 	v.Table("Log directories", "Broker, Path, State, Used, Free, Capacity", rows)
@@ -127,7 +128,7 @@ func quorumPage(v *visit) error {
 	defer cancel()
 	c, err := private.DescribeCluster.Call(ctx, v.controller(), private.Empty{})
 	if err != nil {
-		v.partial(fmt.Errorf("the controller does not answer: %w", err))
+		v.warnIfIncomplete(fmt.Errorf("the controller does not answer: %w", err))
 		c, err = private.DescribeCluster.Call(v.ctx, v.requester(v.ID), private.Empty{})
 	}
 	if err != nil {

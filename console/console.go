@@ -72,7 +72,7 @@ func (o Options) endpoints() endpoints {
 // read the metrics, and to probes on this machine.
 func (o Options) ready(w http.ResponseWriter, r *http.Request) {
 	shown := func(reasons []string) []string {
-		if len(reasons) > 0 && o.needsLogin(r) && !direct(r) {
+		if len(reasons) > 0 && o.needsLogin(r) && !isLocalRequest(r) {
 			if _, verdict := o.Authorize(r, acl.Describe); verdict != http.StatusOK {
 				return []string{"log in to see the reasons"}
 			}
@@ -106,7 +106,7 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 // port, a scraper on this machine need not be. A request through a proxy must, and so must one
 // with an unknown Host header, which a web page may have sent through DNS rebinding.
 func (o Options) needsLogin(r *http.Request) bool {
-	return o.Authorize != nil && !o.PublicMetrics && (!o.Loopback || !direct(r) || !knownHost(r, nil))
+	return o.Authorize != nil && !o.PublicMetrics && (!o.Loopback || !isLocalRequest(r) || !knownHost(r, nil))
 }
 
 // profile wraps a pprof handler in stricter access checks than the metrics have, because a
@@ -120,7 +120,7 @@ func (o Options) profile(serve http.HandlerFunc) http.HandlerFunc {
 			return
 		case o.Authorize != nil:
 			r, status = o.Authorize(r, acl.Alter)
-		case !direct(r):
+		case !isLocalRequest(r):
 			http.Error(w, "without security, profiles are not served through a proxy", http.StatusForbidden)
 			return
 		}

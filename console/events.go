@@ -27,9 +27,9 @@ var effects = []struct {
 	{": the ISR grew", "Replicas caught up in", false, true},
 }
 
-// story is an event together with the partition changes that it caused: topics[i] lists the
+// eventWithEffects is an event together with the partition changes that it caused: topics[i] lists the
 // topics that underwent effects[i].
-type story struct {
+type eventWithEffects struct {
 	readmodel.Event
 	topics [4][]string
 }
@@ -41,37 +41,38 @@ func (v *visit) visibleEvents() []readmodel.Event {
 	})
 }
 
-func (s story) coming() bool {
+func (s eventWithEffects) isBrokerReturn() bool {
 	return strings.HasSuffix(s.Text, " is alive") || strings.HasSuffix(s.Text, " started")
 }
 
-// fold attaches each partition change to the nearest broker event that explains it, and
+// groupByCause attaches each partition change to the nearest broker event that explains it, and
 // returns the events that remain.
-func fold(events []readmodel.Event) (kept []*story) {
-	var all, causes []*story
+func groupByCause(events []readmodel.Event) (kept []*eventWithEffects) {
+	var all, causes []*eventWithEffects
 	for _, e := range events {
-		all = append(all, &story{Event: e})
+		all = append(all, &eventWithEffects{Event: e})
 		if e.Kind == "broker" {
 			causes = append(causes, all[len(all)-1])
 		}
 	}
 	for _, s := range all {
-		if !explain(s.Event, causes) {
+		if !attachToCause(s.Event, causes) {
 			kept = append(kept, s)
 		}
 	}
 	return kept
 }
 
-func explain(e readmodel.Event, causes []*story) bool {
+func attachToCause(e readmodel.Event, causes []*eventWithEffects) bool {
 	for i, effect := range effects {
 		if !strings.Contains(e.Text, effect.words) {
 			continue
 		}
-		var cause *story
+		var cause *eventWithEffects
 		nearest := foldWithin
 		for _, c := range causes {
-			if gap := c.At.Sub(e.At).Abs(); gap < nearest && (c.coming() && effect.coming || !c.coming() && effect.going) {
+			if gap := c.At.Sub(e.At).Abs(); gap < nearest &&
+				(c.isBrokerReturn() && effect.coming || !c.isBrokerReturn() && effect.going) {
 				cause, nearest = c, gap
 			}
 		}
@@ -85,7 +86,7 @@ func explain(e readmodel.Event, causes []*story) bool {
 
 // consequences describes the effects of an event, and names up to three topics for each. It
 // gives no number of topics, because the oldest events may have been dropped.
-func (s story) consequences() string {
+func (s eventWithEffects) consequences() string {
 	var sentences []string
 	for i, topics := range s.topics {
 		slices.SortFunc(topics, func(a, b string) int { // the internal ones last
@@ -100,11 +101,11 @@ func (s story) consequences() string {
 	return strings.Join(sentences, " ")
 }
 
-func (s story) told() (page.Tone, string) {
+func (s eventWithEffects) toneAndText() (page.Tone, string) {
 	switch name, down := strings.CutSuffix(s.Text, " is fenced"); {
 	case s.Kind == "broker" && down:
 		return page.Bad, name + " is down"
-	case s.Kind == "broker" && s.coming():
+	case s.Kind == "broker" && s.isBrokerReturn():
 		return page.Good, s.Text
 	case strings.Contains(s.Text, effects[0].words):
 		return page.Bad, s.Text
@@ -124,22 +125,22 @@ func eventsTable(v *visit) {
 			rows = append(rows, []any{e.At, e.Kind, e.Text})
 		}
 	} else {
-		for _, s := range fold(events) {
-			tone, text := s.told()
+		for _, s := range groupByCause(events) {
+			tone, text := s.toneAndText()
 			rows = append(rows, []any{s.At, badge(tone, s.Kind), page.Hinted{Value: text, Hint: s.consequences()}})
 		}
 	}
 	v.Table("Recent events", "Time, Kind, Event", rows).Empty = "Nothing has happened since this broker started."
 }
 
-// marks returns the events to mark on the chart of a series, because they may explain its
+// chartMarks returns the events to mark on the chart of a series, because they may explain its
 // shape.
-func marks(v *visit, of readmodel.Series) (all []page.Mark) {
-	operator := v.operator()
-	for _, s := range fold(v.visibleEvents()) {
+func chartMarks(v *visit, of readmodel.Series) (all []page.Mark) {
+	operator := v.mayDescribeCluster()
+	for _, s := range groupByCause(v.visibleEvents()) {
 		own := of.Of != readmodel.Lag && s.Topic == of.Name
 		if s.Topic == "" && operator || s.Topic != "" && (own || of.Cluster && s.Kind == "config") {
-			tone, text := s.told()
+			tone, text := s.toneAndText()
 			all = append(all, page.Mark{At: s.At, Tone: tone, Text: text})
 		}
 	}

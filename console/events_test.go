@@ -13,7 +13,7 @@ func TestEventsFoldIntoTheBrokerThatCausedThem(t *testing.T) {
 		return readmodel.Event{At: time.Unix(second, 0), Kind: kind, Topic: topic, Text: text}
 	}
 	var got []string
-	for _, s := range fold([]readmodel.Event{
+	for _, s := range groupByCause([]readmodel.Event{
 		at(500, "isr", "a", "topic a: the ISR shrank in 1 of 3 partitions"),
 		at(13, "isr", "a", "topic a: the ISR shrank in 1 of 3 partitions"),
 		at(12, "isr", "a", "topic a: the ISR grew in 1 of 3 partitions"),
@@ -23,7 +23,7 @@ func TestEventsFoldIntoTheBrokerThatCausedThem(t *testing.T) {
 		at(1, "isr", "__x", "topic __x: the ISR shrank in 3 of 3 partitions"),
 		at(1, "election", "b", "topic b: no leader for 1 of 3 partitions"),
 	}) {
-		_, text := s.told()
+		_, text := s.toneAndText()
 		got = append(got, text+"|"+s.consequences())
 	}
 	if !slices.Equal(got, []string{

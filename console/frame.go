@@ -12,7 +12,7 @@ import (
 
 // menu lists the sections that the user may open.
 func menu(v *visit) (groups []page.MenuGroup) {
-	all, operator := routes(), v.operator()
+	all, operator := routes(), v.mayDescribeCluster()
 	for _, names := range [][]string{
 		{"", "Overview"},
 		{"Data", "Topics", "Groups", "Schemas", "Transactions", "Clients"},
@@ -33,10 +33,10 @@ func menu(v *visit) (groups []page.MenuGroup) {
 	return groups
 }
 
-// refreshes reports whether the browser reloads a page by itself. Pages do not reload if they
+// autoRefreshes reports whether the browser reloads a page by itself. Pages do not reload if they
 // are expensive (they read records, make a plan, ask every broker or list the object store),
 // or if they change only by their user's actions.
-func refreshes(path string) bool {
+func autoRefreshes(path string) bool {
 	return !slices.Contains([]string{
 		"/topic/messages", "/topic/record", "/topic/settings", "/group/reset", "/config", "/doctor", "/jump",
 		"/moves/rebalance", "/backups", "/users", "/acls", "/quotas",
@@ -57,7 +57,7 @@ const maxMatches = 12
 // jumpPage finds pages, topics, groups and brokers by a part of their name. Whole names come
 // first, then beginnings, then short names.
 func jumpPage(v *visit) error {
-	v.query("Find", page.Field{Name: "q", Label: "Name", Type: "search", Hint: "topic, group, broker or page"})
+	v.addQueryForm("Find", page.Field{Name: "q", Label: "Name", Type: "search", Hint: "topic, group, broker or page"})
 	type match struct {
 		name, kind string
 		at         int
@@ -86,7 +86,7 @@ func jumpPage(v *visit) error {
 		}
 	}
 	for _, b := range v.view.Brokers {
-		if v.operator() {
+		if v.mayDescribeCluster() {
 			try(fmt.Sprint("Broker ", b.ID), "broker", func(name string) page.Link { return link(name, brokerAddress(b.ID)) })
 		}
 	}

@@ -61,7 +61,7 @@ func (g Gate) Admit(w http.ResponseWriter, r *http.Request) (_ Login, ok bool) {
 		return Login{}, false
 	case !g.Ready():
 		return refuse(http.StatusServiceUnavailable, "the broker is starting; /readyz says what it is waiting for")
-	case g.Logins == nil && g.OwnPort != "" && (!g.Loopback || g.Forwarded || !direct(r)):
+	case g.Logins == nil && g.OwnPort != "" && (!g.Loopback || g.Forwarded || !isLocalRequest(r)):
 		return refuse(http.StatusForbidden, "without security, this port serves the API only on a loopback address, "+
 			"with the console on and not through a proxy; turn on logins, or set %s", g.OwnPort)
 	case g.checksHost(r) && !knownHost(r, nil) && !knownHost(r, g.Hosts()):

@@ -85,10 +85,10 @@ func offsetsTable(v *visit, g readmodel.Group, members []readmodel.Member) {
 		reads := v.may(acl.Read, acl.Topic, t.Topic)
 		for i, p := range t.Positions {
 			at := ops.TopicPartition{Topic: t.Topic, Partition: int32(i)}
-			committed, bar := optional(int64(p.Committed)), page.Bar{Value: p.Lag, Of: int64(most)}
+			committed, bar := offsetCell(int64(p.Committed)), page.Bar{Value: p.Lag, Of: int64(most)}
 			if reads && p.Committed.Known() && p.Committed < p.End {
 				query := fmt.Sprintf("&partition=%d&offset=%d", i, p.Committed)
-				committed = link(committed, named("/topic/record", t.Topic)+query)
+				committed = link(committed, addressByName("/topic/record", t.Topic)+query)
 			}
 			if marks[at] != "" {
 				committed, bar.Tone = page.Hinted{Value: committed, Hint: marks[at]}, page.Warn

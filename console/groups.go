@@ -108,7 +108,7 @@ func groupTab(tab string, show func(*visit, *readmodel.GroupDetail) error) func(
 		} else if err != nil {
 			return err
 		}
-		v.Title, v.Tab, v.Tabs = id, tab, []page.Link{link("Overview", byID("/group", id)), link("Reset offsets", byID("/group/reset", id))}
+		v.Title, v.Tab, v.Tabs = id, tab, []page.Link{link("Overview", addressByID("/group", id)), link("Reset offsets", addressByID("/group/reset", id))}
 		return show(v, g)
 	}
 }
@@ -155,9 +155,9 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 	}
 	v.Table("Members", "Member, Instance, Client, Host, Assignment", members)
 	v.Table("Rebalances", "Time, Generation, Cause, Reason, Members, Duration", rebalances)
-	v.destructive(page.Form{Title: "Delete group", Help: "Its committed offsets are lost."}, "delete", func() error {
+	v.destructiveAction(page.Form{Title: "Delete group", Help: "Its committed offsets are lost."}, "delete", func() error {
 		v.redirect = "/groups?done=1"
-		return refused(groupops.Delete(v.ctx, v.ops(), g.ID)[g.ID])
+		return httpErrorOf(groupops.Delete(v.ctx, v.ops(), g.ID)[g.ID])
 	})
 	return nil
 }
@@ -171,7 +171,7 @@ func resetPage(v *visit, detail *readmodel.GroupDetail) error {
 	for _, t := range g.Topics {
 		topics = append(topics, t.Topic)
 	}
-	v.query("Preview", nameField, page.Field{Name: "topic", Label: "Topic", Options: topics}, partitionField,
+	v.addQueryForm("Preview", nameField, page.Field{Name: "topic", Label: "Topic", Options: topics}, partitionField,
 		page.Field{Name: "to", Label: "Move to", Options: []string{"oldest", "newest", "offset", "time", "shift"}},
 		page.Field{Name: "at", Label: "Offset, time or shift", Hint: "42, -2h, 2026-01-31, -100"})
 	if g.Members > 0 {
@@ -193,7 +193,7 @@ func resetPage(v *visit, detail *readmodel.GroupDetail) error {
 	var rows [][]any
 	var plan strings.Builder
 	for _, m := range moves {
-		from := optional(*cmp.Or(m.From, new(int64(-1))))
+		from := offsetCell(*cmp.Or(m.From, new(int64(-1))))
 		rows = append(rows, []any{m.Topic, page.ID(m.Partition), from, page.ID(m.To), lags[m.TopicPartition], m.End - m.To})
 		fmt.Fprintf(&plan, "%s %d %d\n", m.Topic, m.Partition, m.To)
 	}
@@ -234,7 +234,7 @@ func planReset(v *visit, g readmodel.Group) ([]groupops.OffsetMove, error) {
 		return nil, nil
 	}
 	moves, err := groupops.PlanReset(v.ctx, v.ops(), r)
-	return moves, refused(err)
+	return moves, httpErrorOf(err)
 }
 
 // resetTarget translates the form into groupops.TargetGrammar.
@@ -275,6 +275,6 @@ func applyReset(v *visit, g readmodel.Group) error {
 	if g.Type == groupops.Share {
 		groupops.AsShare(moves)
 	}
-	v.redirect = byID("/group", g.ID) + "&done=1"
-	return refused(groupops.CommitMoves(v.ctx, v.ops(), moves))
+	v.redirect = addressByID("/group", g.ID) + "&done=1"
+	return httpErrorOf(groupops.CommitMoves(v.ctx, v.ops(), moves))
 }

@@ -19,10 +19,10 @@ var tones = map[health.Severity]page.Tone{health.Critical: page.Bad, health.Warn
 // showFindings shows findings, the most urgent first. Exports also have the column ID, because their
 // column Finding keeps the names that the console has released.
 func showFindings(v *visit, c health.Cluster, found []health.Finding) {
-	verdict(v, c, found)
+	leadWithHealth(v, c, found)
 	var rows [][]any
 	for _, f := range found {
-		f = v.censored(f)
+		f = v.redactFinding(f)
 		rows = append(rows, append(findingRow(f, releasedName(v, f)), f.ID))
 	}
 	findingsTable(v, ", ID", rows)
@@ -33,7 +33,7 @@ func showFindings(v *visit, c health.Cluster, found []health.Finding) {
 func showSomeFindings(v *visit, found []health.Finding) {
 	var rows [][]any
 	for _, f := range found {
-		rows = append(rows, findingRow(v.censored(f), f.ID))
+		rows = append(rows, findingRow(v.redactFinding(f), f.ID))
 	}
 	findingsTable(v, "", rows)
 }
@@ -76,8 +76,8 @@ func releasedName(v *visit, f health.Finding) string {
 	return f.ID
 }
 
-// censored removes from a finding what the user's ACLs hide on other pages.
-func (v *visit) censored(f health.Finding) health.Finding {
+// redactFinding removes from a finding what the user's ACLs hide on other pages.
+func (v *visit) redactFinding(f health.Finding) health.Finding {
 	kind, name := acl.Cluster, acl.ClusterName
 	if f.Topic != "" {
 		kind, name = acl.Topic, f.Topic
@@ -101,11 +101,11 @@ func subjectLink(f health.Finding) any {
 	case err == nil:
 		return link(f.Subject, brokerAddress(id))
 	case f.Group != "":
-		return link(f.Subject, byID("/group", f.Group))
+		return link(f.Subject, addressByID("/group", f.Group))
 	case f.Mirror != "":
 		return mirrorLink(f.Subject, f.Mirror)
 	case f.Topic != "":
-		return link(f.Subject, named("/topic", f.Topic))
+		return link(f.Subject, addressByName("/topic", f.Topic))
 	case f.Subject == "backups" || f.Subject == "restore":
 		return link(f.Subject, "/backups")
 	case f.ID == "no-controller":
@@ -166,7 +166,7 @@ func certificateState(c readmodel.Certificate) page.Badge {
 	}
 }
 
-func used(d private.Directory) page.Percent {
+func usedPercent(d private.Directory) page.Percent {
 	if d.Total <= 0 {
 		return -1
 	}

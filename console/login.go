@@ -62,7 +62,7 @@ func (v *visit) admit(rt route) error {
 		return signOn(v, rt)
 	}
 	known, limit := v.authenticate(), int64(maxLoginBytes)
-	if known && v.open(v.site.Write) {
+	if known && v.featureAllowed(v.site.Write) {
 		limit = maxFormBytes
 	}
 	if v.posted() {

@@ -45,11 +45,11 @@ func messagesPage(v *visit, t *metadata.Topic) error {
 	}
 	err = s.run()
 	if len(s.found) > 0 {
-		v.partial(err)
+		v.warnIfIncomplete(err)
 		err = nil
 	}
 	if doubt := b.filter.Doubt(); doubt != "" {
-		v.partial(errors.New(doubt))
+		v.warnIfIncomplete(errors.New(doubt))
 	}
 	return cmp.Or(err, s.show(err != nil))
 }
@@ -84,7 +84,7 @@ func (b browser) plan() (s *search, err error) {
 		}
 		s.start, missing = "--start "+s.start, cmp.Or(missing, err)
 	}
-	v.partial(missing)
+	v.warnIfIncomplete(missing)
 	if text := v.param("cursor"); text != "" {
 		floor := s.cursor
 		if s.cursor, err = records.ParseCursor(text, len(b.Partitions)); err != nil {
@@ -97,7 +97,7 @@ func (b browser) plan() (s *search, err error) {
 			s.where = "only the key's partition"
 		}
 	} else if s.narrow {
-		place := b.place(bounds)
+		place := b.keyPartitions(bounds)
 		s.where, s.narrow, s.others = place.Why, place.Partitions != nil, records.Cursor{}
 		for p, r := range s.cursor {
 			if s.narrow && !slices.Contains(place.Partitions, p) {
@@ -230,7 +230,7 @@ func recordPage(v *visit, t *metadata.Topic) error {
 	if err := v.mayBrowse(t); err != nil {
 		return err
 	}
-	v.query("Show", nameField,
+	v.addQueryForm("Show", nameField,
 		page.Field{Name: "partition", Label: "Partition"}, page.Field{Name: "offset", Label: "Offset"},
 		page.Field{Name: "as", Label: "Show as", Options: []string{"json", "text", "hex"}})
 	b, err := newBrowser(v, t)
@@ -247,8 +247,8 @@ func recordPage(v *visit, t *metadata.Topic) error {
 	resendForm(v, t, &r.Record)
 	v.Tile("Time", r.Timestamp)
 	v.Tile("Compression", batch.Codec(r.Attrs.CompressionType()))
-	v.Tile("Producer", optional(r.ProducerID))
-	v.Tile("Leader epoch", optional(int64(r.LeaderEpoch)))
+	v.Tile("Producer", offsetCell(r.ProducerID))
+	v.Tile("Leader epoch", offsetCell(int64(r.LeaderEpoch)))
 	v.Tile("Transactional", r.Attrs.IsTransactional())
 	if r.State != "" {
 		v.Tile("State", badge(page.Warn, string(r.State)))

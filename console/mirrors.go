@@ -59,7 +59,7 @@ func (v *visit) mirrorStatus(q private.MirrorsRequest) ([]private.Mirror, error)
 func addMirrors(v *visit, s *health.Snapshot) {
 	var err error
 	s.MirrorStatus, err = v.mirrorStatus(private.MirrorsRequest{})
-	v.partial(err)
+	v.warnIfIncomplete(err)
 }
 
 func mirrorsPage(v *visit) error {

@@ -58,12 +58,12 @@ func reassign(v *visit, brokers []int32) error {
 	}
 	move := partitionops.ReplicaMove{TopicPartition: ops.TopicPartition{Topic: topic, Partition: partition}, To: brokers}
 	if brokers == nil {
-		return refused(partitionops.RequestCancel(v.ctx, v.ops(), []partitionops.ReplicaMove{move}))
+		return httpErrorOf(partitionops.RequestCancel(v.ctx, v.ops(), []partitionops.ReplicaMove{move}))
 	}
 	if err := throttleNewMove(v, move); err != nil {
 		return fmt.Errorf("nothing was moved, because the throttle could not be set: %w", err)
 	}
-	return refused(partitionops.StartMoves(v.ctx, v.ops(), []partitionops.ReplicaMove{move}))
+	return httpErrorOf(partitionops.StartMoves(v.ctx, v.ops(), []partitionops.ReplicaMove{move}))
 }
 
 // throttleNewMove adds the replicas of a move to the topic's throttled replicas, if a throttle
@@ -82,7 +82,7 @@ func throttleNewMove(v *visit, move partitionops.ReplicaMove) error {
 	if len(copies[move.TopicPartition].To) == 0 {
 		return nil
 	}
-	return listReplicas(v, move.Topic, copies)
+	return addThrottledReplicas(v, move.Topic, copies)
 }
 
 // copyOf returns the brokers that already have a partition (From), and those to which a
@@ -98,8 +98,8 @@ func copyOf(p *metadata.Partition) (c partitionops.Copy) {
 	return c
 }
 
-// listReplicas adds to a topic's lists of throttled replicas. A list that is * covers them already.
-func listReplicas(v *visit, topic string, copies partitionops.Copies) error {
+// addThrottledReplicas adds to a topic's lists of throttled replicas. A list that is * covers them already.
+func addThrottledReplicas(v *visit, topic string, copies partitionops.Copies) error {
 	changes := slices.DeleteFunc(copies.Lists(kmsg.IncrementalAlterConfigOpAppend), func(a ops.Alteration) bool {
 		return v.topicSetting(topic, a.Key) == "*"
 	})
@@ -113,7 +113,7 @@ func listReplicas(v *visit, topic string, copies partitionops.Copies) error {
 // -1 if none is set.
 func (v *visit) throttleRate() int64 {
 	defaults := v.Image().Configs(metadata.Resource{Type: metadata.ResourceBroker})
-	rate, _ := number[int64](partitionops.LeaderRate, defaults[partitionops.LeaderRate]) // validated when set
+	rate, _ := parseNumber[int64](partitionops.LeaderRate, defaults[partitionops.LeaderRate]) // validated when set
 	return rate
 }
 
@@ -152,7 +152,7 @@ func setThrottle(v *visit) error {
 				copies[ops.TopicPartition{Topic: t.Name, Partition: int32(i)}] = c
 			}
 		}
-		switch failure := listReplicas(v, t.Name, copies); {
+		switch failure := addThrottledReplicas(v, t.Name, copies); {
 		case failure == nil || err != nil:
 		case v.seesTopic(t.Name):
 			err = fmt.Errorf("topic %s is moving without the throttle: %w", t.Name, failure)

@@ -27,11 +27,11 @@ var faultStatuses = map[fault.Kind]int{
 	fault.Precondition: http.StatusConflict, fault.Timeout: http.StatusServiceUnavailable,
 }
 
-// refused turns the error of an operation into an error with an HTTP status and a text for the
+// httpErrorOf turns the error of an operation into an error with an HTTP status and a text for the
 // page. It returns nil for nil.
-func refused(err error) error {
+func httpErrorOf(err error) error {
 	if several, ok := errors.AsType[*fault.Several](err); ok {
-		return refusal{statusOf(refused(several.First())), err.Error()}
+		return refusal{statusOf(httpErrorOf(several.First())), err.Error()}
 	}
 	for e := err; e != nil; {
 		f, ok := errors.AsType[*fault.Error](e)
@@ -55,5 +55,5 @@ func (v *visit) alter(changes []ops.Alteration) error {
 		return nil
 	}
 	_, err := ops.AlterConfigs(v.ctx, v.ops(), changes, ops.AlterOptions{NoWait: true})
-	return refused(err)
+	return httpErrorOf(err)
 }

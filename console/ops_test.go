@@ -20,11 +20,11 @@ func TestFaultsOfOperationsGetTheirStatus(t *testing.T) {
 		"409 2 errors:\n  busy\n  closed": fault.All(busy, errors.New("closed")),
 		"503 closed":                      errors.New("closed"),
 	} {
-		if got := fmt.Sprint(statusOf(refused(err)), " ", refused(err)); got != want {
+		if got := fmt.Sprint(statusOf(httpErrorOf(err)), " ", httpErrorOf(err)); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
-	if err := refused(nil); err != nil {
+	if err := httpErrorOf(nil); err != nil {
 		t.Error(err)
 	}
 }

@@ -17,8 +17,8 @@ func proxied(r *http.Request) bool {
 		slices.ContainsFunc(proxyHeaders, func(name string) bool { return r.Header.Get(name) != "" })
 }
 
-// direct reports whether a request comes from a program on this machine.
-func direct(r *http.Request) bool { return remoteHost(r).IsLoopback() && !proxied(r) }
+// isLocalRequest reports whether a request comes from a program on this machine.
+func isLocalRequest(r *http.Request) bool { return remoteHost(r).IsLoopback() && !proxied(r) }
 
 func remoteHost(r *http.Request) netip.Addr {
 	from, _ := netip.ParseAddrPort(r.RemoteAddr) // the zero value is not loopback, and matches no ACL's host

@@ -56,9 +56,9 @@ func lastKnown(v *visit, n int) any {
 	return page.Shown{As: shown, Export: n}
 }
 
-// stored returns the cell for a size that is summed over all brokers. While brokers do not
+// totalSizeCell returns the cell for a size that is summed over all brokers. While brokers do not
 // answer, a hint says that their share is missing.
-func stored(v *visit, size readmodel.Count) any {
+func totalSizeCell(v *visit, size readmodel.Count) any {
 	if size.Known() && len(v.view.Silent) > 0 {
 		return page.Hinted{Value: page.Bytes(size), Hint: "on live brokers"}
 	}
@@ -78,7 +78,7 @@ func overviewPage(v *visit) error {
 		groups = readmodel.Count(len(view.Groups))
 	}
 	v.Tile("Groups", groups)
-	v.Tile("Stored", stored(v, view.Size))
+	v.Tile("Stored", totalSizeCell(v, view.Size))
 	if snapshot.Archive.Store() != "" {
 		v.Tile("Last good backup", link(health.LastBackupText(snapshot.Archive.Backups(), snapshot.Taken), "/backups"))
 	}
@@ -95,13 +95,13 @@ func overviewPage(v *visit) error {
 	return nil
 }
 
-// verdict sets the page's lead sentence to the health of the cluster.
-func verdict(v *visit, c health.Cluster, found []health.Finding) {
+// leadWithHealth sets the page's lead sentence to the health of the cluster.
+func leadWithHealth(v *visit, c health.Cluster, found []health.Finding) {
 	if len(found) == 0 || found[0].Severity == health.Info {
 		v.Lead(page.Good, "Healthy: all brokers report, and every partition has a leader and all replicas in sync.")
 		return
 	}
-	first := v.censored(found[0])
+	first := v.redactFinding(found[0])
 	text := health.Headline(c, v.firstOffline(), time.Now())
 	v.Lead(tones[first.Severity], cmp.Or(text, fmt.Sprintf("Look at %s: %s.", first.Subject, first.Evidence)))
 	switch { // the notes that scripts know

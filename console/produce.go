@@ -53,7 +53,7 @@ func suggestSchemas(v *visit, like *recordops.View) {
 
 func produce(v *visit, t *metadata.Topic) error {
 	partition, badPartition := partitionOf(t, v.input("partition"))
-	headers, err := pairs(v.input("headers"))
+	headers, err := parsePairs(v.input("headers"))
 	if err := cmp.Or(badPartition, err); err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func produce(v *visit, t *metadata.Topic) error {
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: h[0], Value: []byte(h[1])})
 	}
 	if err := encodeBySchemas(v, r); err != nil {
-		return refused(err)
+		return httpErrorOf(err)
 	}
 	return sendRecord(v, r)
 }
@@ -137,8 +137,8 @@ func sendRecord(v *visit, r *kgo.Record) error {
 	producer.Produce(v.ctx, r, func(_ *kgo.Record, err error) { result <- err })
 	select {
 	case err := <-result:
-		v.redirect = named("/topic/messages", r.Topic)
-		v.done("Wrote offset %d in partition %d of %s.", r.Offset, r.Partition, r.Topic)
+		v.redirect = addressByName("/topic/messages", r.Topic)
+		v.setSuccessMessage("Wrote offset %d in partition %d of %s.", r.Offset, r.Partition, r.Topic)
 		return err
 	case <-v.ctx.Done():
 		return errors.New("the record was not acknowledged in time; it may still be written")

@@ -58,11 +58,11 @@ func rebalancePage(v *visit) error {
 	rate := cmp.Or(v.param("throttle"), "50MiB/s")
 	throttle, err := partitionops.ParseThrottle(rate)
 	if err != nil {
-		return refused(err)
+		return httpErrorOf(err)
 	}
 	plan, err := partitionops.PlanRebalance(v.ctx, v.ops())
 	if err != nil {
-		return refused(err)
+		return httpErrorOf(err)
 	}
 	var brokers, moves [][]any
 	for _, b := range plan.Brokers {
@@ -95,7 +95,7 @@ func rebalancePage(v *visit) error {
 func startRebalance(v *visit, plan partitionops.Plan) error {
 	throttle, err := partitionops.ParseThrottle(v.input("throttle"))
 	if err != nil {
-		return refused(err)
+		return httpErrorOf(err)
 	}
 	seen, err := requiredNumber[int64]("copies", v.input("copies"))
 	switch {
@@ -107,9 +107,9 @@ func startRebalance(v *visit, plan partitionops.Plan) error {
 		return refuse(http.StatusConflict, "The cluster has changed, and the plan with it. Check it, and start again.")
 	}
 	if err := partitionops.StartThrottled(v.ctx, v.ops(), plan.Moves, throttle); err != nil {
-		return refused(err)
+		return httpErrorOf(err)
 	}
-	v.done("Started: %s.", partitionops.Describe(plan.Plan, throttle))
+	v.setSuccessMessage("Started: %s.", partitionops.Describe(plan.Plan, throttle))
 	v.redirect = "/moves"
 	return nil
 }

@@ -46,14 +46,14 @@ func schemaRefusal(err error) error {
 	if errors.Is(err, fault.ErrDenied) {
 		return refusal{http.StatusForbidden, err.Error()}
 	}
-	return refused(err)
+	return httpErrorOf(err)
 }
 
 func subjectAddress(subject string, version int32) string {
 	if version <= 0 {
-		return byID("/schemas/subject", subject)
+		return addressByID("/schemas/subject", subject)
 	}
-	return fmt.Sprint(byID("/schemas/subject", subject), "&version=", version)
+	return fmt.Sprint(addressByID("/schemas/subject", subject), "&version=", version)
 }
 
 func subjectsPage(v schemaVisit) error {
@@ -75,7 +75,7 @@ func subjectsPage(v schemaVisit) error {
 	v.Command = "kctl schema list"
 	v.Tile("Subjects", len(names))
 	v.offerSchema(state.Version{})
-	v.partial(v.settings(""))
+	v.warnIfIncomplete(v.settings(""))
 	v.noteForeignTopic()
 	v.subjectsTable("Subjects", names, false).Empty = "No schema is registered yet. Serializers register theirs at " +
 		"/registry on this port."
@@ -171,16 +171,16 @@ func subjectPage(v schemaVisit) error {
 	v.Title, v.Command = shown.Subject, getCommand(shown)
 	v.versionTiles(shown)
 	v.offerSchema(shown)
-	v.partial(v.settings(shown.Subject))
+	v.warnIfIncomplete(v.settings(shown.Subject))
 	v.offerDeletion(shown, len(live) == 0)
 	if i := slices.Index(all, shown.Version); against == 0 && i > 0 {
 		against = all[i-1]
 	}
 	if against != 0 {
-		v.partial(v.showChanges(shown, against))
+		v.warnIfIncomplete(v.showChanges(shown, against))
 	}
 	v.Code(fmt.Sprint("Version ", shown.Version), formats.Indent(shown.Text)).Key = "schema"
-	v.partial(v.showReferences(shown))
+	v.warnIfIncomplete(v.showReferences(shown))
 	v.versionsTable(shown, all, live)
 	return nil
 }

@@ -42,7 +42,7 @@ func (v schemaVisit) offerSchema(from state.Version) {
 		}}, f.Fields...)
 	}
 	if v.input("do") == f.Title {
-		f = v.visit.refilled(f) // after a comparison, the user goes on with the same text
+		f = v.visit.withSubmittedValues(f) // after a comparison, the user goes on with the same text
 	}
 	v.action(f, func() error { return v.submitSchema(cmp.Or(from.Subject, strings.TrimSpace(v.input("subject")))) })
 }
@@ -75,9 +75,9 @@ func (v schemaVisit) submitSchema(subject string) error {
 	case err != nil:
 		return schemaRefusal(err)
 	case isNew:
-		v.done("Registered version %d of %s, with the id %d.", made.Version, made.Subject, made.ID)
+		v.setSuccessMessage("Registered version %d of %s, with the id %d.", made.Version, made.Subject, made.ID)
 	default:
-		v.done("Nothing was changed: version %d of %s is this schema.", made.Version, made.Subject)
+		v.setSuccessMessage("Nothing was changed: version %d of %s is this schema.", made.Version, made.Subject)
 	}
 	v.redirect = subjectAddress(made.Subject, made.Version)
 	return nil
@@ -168,7 +168,7 @@ func (v schemaVisit) setCompatibility(subject string, now schemaops.Settings) er
 	if err == nil {
 		now, err = v.registry.Settings(v.ctx, subject)
 	}
-	v.done("The compatibility of %s is now %s, %s.", cmp.Or(subject, "the registry"), now.Level, now.Policy)
+	v.setSuccessMessage("The compatibility of %s is now %s, %s.", cmp.Or(subject, "the registry"), now.Level, now.Policy)
 	return err
 }
 
@@ -183,7 +183,7 @@ func (v schemaVisit) setMode(subject string, own bool) (err error) {
 	if err == nil {
 		mode, _, err = v.registry.ModeInForce(v.ctx, subject)
 	}
-	v.done("The mode of %s is now %s.", cmp.Or(subject, "the registry"), mode)
+	v.setSuccessMessage("The mode of %s is now %s.", cmp.Or(subject, "the registry"), mode)
 	return err
 }
 
@@ -195,15 +195,15 @@ func (v schemaVisit) offerDeletion(s state.Version, subjectDeleted bool) {
 		if permanent {
 			title, verb = title+" permanently", "Permanently deleted"
 		}
-		v.destructive(page.Form{Title: title, Help: schemaops.Consequence(permanent)}, s.Subject, func() error {
+		v.destructiveAction(page.Form{Title: title, Help: schemaops.Consequence(permanent)}, s.Subject, func() error {
 			_, err := v.registry.Delete(v.ctx, s.Subject, version, permanent)
 			v.redirect = subjectAddress(s.Subject, version)
 			if permanent {
 				v.redirect = "/schemas"
 			}
-			v.done("%s %s of %s.", verb, what, s.Subject)
+			v.setSuccessMessage("%s %s of %s.", verb, what, s.Subject)
 			if version == 0 {
-				v.done("%s %s.", verb, s.Subject)
+				v.setSuccessMessage("%s %s.", verb, s.Subject)
 			}
 			return schemaRefusal(err)
 		})

@@ -100,7 +100,7 @@ func aclsPage(v *visit) error {
 		return nil
 	}
 	if err != nil {
-		return refused(err)
+		return httpErrorOf(err)
 	}
 	var rows [][]any
 	for _, b := range all.Sorted() { // in Kafka's words, as the forms take them
@@ -118,7 +118,7 @@ func aclsPage(v *visit) error {
 	t.Add("Remove", func(row []any) any {
 		f := page.Form{Title: "Remove ACL", Danger: true}
 		for i, name := range strings.Fields("principal permission operation type resource pattern host") {
-			f.Fields = append(f.Fields, hidden(name, page.Text(row[i])))
+			f.Fields = append(f.Fields, hiddenField(name, page.Text(row[i])))
 		}
 		return v.inRow("Remove", f)
 	})
@@ -126,7 +126,7 @@ func aclsPage(v *visit) error {
 		page.Field{Name: "permission", Label: "Permission", Options: []string{"ALLOW", "DENY"}})
 	v.action(page.Form{Title: "Add ACL", Fields: fields}, func() error { return addACL(v) })
 	v.action(page.Form{Title: "Remove ACL", Fields: fields, Danger: true}, func() error { return removeACL(v) })
-	v.query("Check access", accessFields()...)
+	v.addQueryForm("Check access", accessFields()...)
 	if v.param("operation") == "" {
 		return nil
 	}
@@ -174,8 +174,8 @@ func addACL(v *visit) error {
 	if err != nil {
 		return err
 	}
-	v.done("Added: %s.", aclInWords(a))
-	return refused(v.ops().CreateACLs(v.ctx, []acl.Binding{bindingOf(a)})[0])
+	v.setSuccessMessage("Added: %s.", aclInWords(a))
+	return httpErrorOf(v.ops().CreateACLs(v.ctx, []acl.Binding{bindingOf(a)})[0])
 }
 
 func removeACL(v *visit) error {
@@ -183,18 +183,18 @@ func removeACL(v *visit) error {
 	if err != nil {
 		return err
 	}
-	v.done("Removed: %s.", aclInWords(a))
+	v.setSuccessMessage("Removed: %s.", aclInWords(a))
 	err = v.ops().DeleteACL(v.ctx, bindingOf(a))
 	if errors.Is(err, ops.ErrNoSuchACL) {
 		return refuse(http.StatusNotFound, "There is no such ACL.")
 	}
-	return refused(err)
+	return httpErrorOf(err)
 }
 
 func quotasPage(v *visit) error {
 	quotas, err := v.ops().Quotas(v.ctx, nil)
 	if err != nil {
-		return refused(err)
+		return httpErrorOf(err)
 	}
 	var rows [][]any
 	for _, q := range quotas {
@@ -232,10 +232,10 @@ func setQuota(v *visit) error {
 		return invalid("Value: a quota must be above 0. An empty value removes it.")
 	}
 	whose := v.input("type") + " " + cmp.Or(v.input("entity"), "(default)")
-	v.done("%s of %s is now %s.", v.input("quota"), whose, text)
+	v.setSuccessMessage("%s of %s is now %s.", v.input("quota"), whose, text)
 	if text == "" {
-		v.done("%s of %s was removed.", v.input("quota"), whose)
+		v.setSuccessMessage("%s of %s was removed.", v.input("quota"), whose)
 	}
 	q := ops.Quota{Entity: entity, Values: map[string]float64{v.input("quota"): value}}
-	return refused(v.ops().AlterQuota(v.ctx, q, false))
+	return httpErrorOf(v.ops().AlterQuota(v.ctx, q, false))
 }

@@ -67,7 +67,7 @@ func settingsTable(v *visit, target ops.Resource, described kadm.ResourceConfigs
 			value.Value, value.Type = "", "password"
 		}
 		return v.inRow("Edit", page.Form{
-			Title: changeSetting, Button: "Save", Fields: []page.Field{hidden("setting", name), value},
+			Title: changeSetting, Button: "Save", Fields: []page.Field{hiddenField("setting", name), value},
 		})
 	})
 	return nil
@@ -86,7 +86,7 @@ func settingForm(v *visit, scope string, r ops.Resource) {
 	}
 	f := page.Form{Title: changeSetting, Help: scope + emptyValue}
 	f.Fields = []page.Field{{Name: "setting", Label: "Name"}, value}
-	v.action(f, func() error { return change(v, r, key, strings.TrimSpace(v.input("value"))) })
+	v.action(f, func() error { return applySetting(v, r, key, strings.TrimSpace(v.input("value"))) })
 }
 
 // ownSettings asks this broker, which answers even if others do not. It returns nothing to a user
@@ -113,26 +113,26 @@ func (v *visit) ownSettings(r ops.Resource, keys ...string) map[string]string {
 	return values
 }
 
-// change sets a setting, or resets it if text is empty. The success message gives the new
+// applySetting sets a setting, or resets it if text is empty. The success message gives the new
 // value with a readable unit.
-func change(v *visit, r ops.Resource, key, text string) error {
+func applySetting(v *visit, r ops.Resource, key, text string) error {
 	whose := r.String()
 	if r == ops.BrokerDefaults() {
 		whose = "all brokers"
 	}
 	if text == "" {
-		v.done("%s of %s is back at its default.", key, whose)
+		v.setSuccessMessage("%s of %s is back at its default.", key, whose)
 		return v.alter(r.Unset(key))
 	}
 	value := r.FromWords(key, text)
 	old, known := v.ownSettings(r, key)[key]
 	switch now, before := r.Explain(key, value), r.Explain(key, old); {
 	case now.Secret || before.Secret:
-		v.done("%s of %s was changed.", key, whose)
+		v.setSuccessMessage("%s of %s was changed.", key, whose)
 	case known && old != "" && old != value:
-		v.done("%s of %s is now %s; it was %s.", key, whose, now.Words, before.Words)
+		v.setSuccessMessage("%s of %s is now %s; it was %s.", key, whose, now.Words, before.Words)
 	default:
-		v.done("%s of %s is now %s.", key, whose, now.Words)
+		v.setSuccessMessage("%s of %s is now %s.", key, whose, now.Words)
 	}
 	return v.alter(r.Set(value, key))
 }
@@ -156,7 +156,7 @@ func logLevel(ctx context.Context, v *visit, id int32) error {
 	v.action(page.Form{Title: "Set log level", Help: "It lasts until the broker restarts.", Fields: []page.Field{
 		{Name: "level", Label: "Level", Value: *root.Value, Options: []string{"DEBUG", "INFO", "WARN", "ERROR"}},
 	}}, func() error {
-		v.done("Broker %d logs at level %s until it restarts.", id, v.input("level"))
+		v.setSuccessMessage("Broker %d logs at level %s until it restarts.", id, v.input("level"))
 		resp, err := (&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
 			ResourceType: kind, ResourceName: fmt.Sprint(id),
 			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: root.Name, Value: new(v.input("level"))}},
@@ -177,7 +177,7 @@ func configPage(v *visit) error {
 	if len(described) == 0 {
 		return err
 	}
-	v.partial(err)
+	v.warnIfIncomplete(err)
 	slices.SortFunc(described, func(a, b kadm.ResourceConfig) int { return cmp.Compare(a.Name, b.Name) })
 	brokers := map[string]map[string][]string{} // by setting and value
 	for _, r := range described {

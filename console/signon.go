@@ -45,7 +45,7 @@ func signOn(v *visit, rt route) error {
 
 func startSignOn(v *visit) (err error) {
 	deadline := strconv.FormatInt(time.Now().Add(signOnLifetime).Unix(), 10)
-	next := base64.RawURLEncoding.EncodeToString([]byte(ownPage(v.param("next"))))
+	next := base64.RawURLEncoding.EncodeToString([]byte(safeReturnAddress(v.param("next"))))
 	v.redirect, err = v.site.Logins.StartSignOn(v.r.WithContext(v.ctx), v.attemptOf(rand.Text(), deadline, next))
 	if err != nil {
 		return refuse(http.StatusBadGateway, "Single sign-on is not available: %v", err)
@@ -74,7 +74,7 @@ func finishSignOn(v *visit) error {
 	if err != nil {
 		return refuse(http.StatusUnauthorized, "The login failed: %v", err)
 	}
-	v.startSession(login, ownPage(string(next)))
+	v.startSession(login, safeReturnAddress(string(next)))
 	return nil
 }
 
@@ -90,8 +90,8 @@ func (v *visit) attemptOf(parts ...string) sso.Attempt {
 	}
 }
 
-// ownPage returns an address if it is a page of the console, so that a login never leads elsewhere.
-func ownPage(address string) string {
+// safeReturnAddress returns an address if it is a page of the console, so that a login never leads elsewhere.
+func safeReturnAddress(address string) string {
 	path, _, _ := strings.Cut(address, "?")
 	if len(address) <= maxReturnBytes && slices.ContainsFunc(routes(), func(rt route) bool { return rt.path == path }) {
 		return address

@@ -167,7 +167,7 @@ func (s *site) handler(rt route) http.HandlerFunc {
 			}
 		}
 		if err == nil {
-			err = show(v, rt)
+			err = servePage(v, rt)
 		}
 		switch {
 		case errors.Is(err, errStreamed):
@@ -184,29 +184,29 @@ func (s *site) handler(rt route) http.HandlerFunc {
 	}
 }
 
-// operator reports whether the user may describe the cluster.
-func (v *visit) operator() bool { return v.may(acl.Describe, acl.Cluster, acl.ClusterName) }
+// mayDescribeCluster reports whether the user may describe the cluster.
+func (v *visit) mayDescribeCluster() bool { return v.may(acl.Describe, acl.Cluster, acl.ClusterName) }
 
-func show(v *visit, rt route) (err error) {
+func servePage(v *visit, rt route) (err error) {
 	v.Menu, v.Cluster = menu(v), v.Name
-	if rt.cluster && !v.operator() {
+	if rt.cluster && !v.mayDescribeCluster() {
 		if v.URL.Path == "/" {
 			v.redirect = "/topics"
 			return nil
 		}
 		return v.require(acl.Describe, acl.Cluster, acl.ClusterName)
 	}
-	if v.posted() && !v.open(v.site.Write) {
+	if v.posted() && !v.featureAllowed(v.site.Write) {
 		return refuse(http.StatusForbidden, readOnly)
 	}
 	if v.view, err = v.Model.View(v.ctx); err != nil {
 		return err
 	}
-	v.Measured, v.MeasuredBy, v.Version, v.Live = v.view.At, v.ID, ownVersion(v), !v.posted() && refreshes(v.URL.Path)
+	v.Measured, v.MeasuredBy, v.Version, v.Live = v.view.At, v.ID, ownVersion(v), !v.posted() && autoRefreshes(v.URL.Path)
 	if old := time.Since(v.view.At); old > staleView {
 		v.Note(page.Info, fmt.Sprintf("Health, sizes and lag were measured %v ago. Reload for newer values.", old.Round(time.Second)))
 	}
-	v.noteDone()
+	v.showSuccessMessage()
 	defer warnOfAbsentBrokers(v)
 	if v.client, err = v.Relay.Client(v.principal, v.host); err != nil {
 		return err

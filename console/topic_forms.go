@@ -72,7 +72,7 @@ func retentionForm(v *visit, topic string, settings map[string]string) {
 		if err != nil {
 			return err
 		}
-		return change(v, r, retentionTime, text)
+		return applySetting(v, r, retentionTime, text)
 	})
 }
 
@@ -88,9 +88,9 @@ func createTopicForm(v *visit) {
 }
 
 func createTopic(v *visit) error {
-	partitions, badPartitions := number[int32]("Partitions", v.input("partitions"))
-	replicas, badReplicas := number[int16]("Replicas", v.input("replicas"))
-	settings, badSettings := pairs(v.input("settings"))
+	partitions, badPartitions := parseNumber[int32]("Partitions", v.input("partitions"))
+	replicas, badReplicas := parseNumber[int16]("Replicas", v.input("replicas"))
+	settings, badSettings := parsePairs(v.input("settings"))
 	kept, badRetention := typedRetention(v)
 	if err := cmp.Or(badPartitions, badReplicas, badSettings, badRetention); err != nil {
 		return err
@@ -118,15 +118,15 @@ func createTopic(v *visit) error {
 func createAs(v *visit, t kmsg.CreateTopicsRequestTopic) error {
 	t.Topic = strings.TrimSpace(v.input("topic"))
 	if err := ops.AllTopics(v.ops().CreateTopics(v.ctx, false, t)); err != nil {
-		return refused(err)
+		return httpErrorOf(err)
 	}
-	v.done("Topic %s was created.", t.Topic)
+	v.setSuccessMessage("Topic %s was created.", t.Topic)
 	v.redirect = "/topics"
 	ctx, cancel := v.shortContext()
 	defer cancel()
 	for v.seesTopic(t.Topic) { // this broker may learn of it a moment after the controller
 		if _, known := v.Image().Topic(t.Topic); known {
-			v.redirect = named("/topic", t.Topic)
+			v.redirect = addressByName("/topic", t.Topic)
 			break
 		} else if !tick.Sleep(ctx.Done(), 10*time.Millisecond) {
 			break
@@ -138,7 +138,7 @@ func createAs(v *visit, t kmsg.CreateTopicsRequestTopic) error {
 func cloneTopic(v *visit, t *metadata.Topic) error {
 	rows, err := v.ops().ConfigRows(v.ctx, ops.TopicResource(t.Name), nil)
 	if err != nil {
-		return refused(err)
+		return httpErrorOf(err)
 	}
 	first := t.Partitions[0]
 	clone := kmsg.CreateTopicsRequestTopic{
@@ -162,15 +162,15 @@ func topicForms(v *visit, t *metadata.Topic) {
 		if err != nil {
 			return err
 		}
-		v.done("%s now has %d partitions; it had %d.", t.Name, total, len(t.Partitions))
+		v.setSuccessMessage("%s now has %d partitions; it had %d.", t.Name, total, len(t.Partitions))
 		grown := kmsg.CreatePartitionsRequestTopic{Topic: t.Name, Count: total}
-		return refused(ops.AllTopics(v.ops().AddPartitions(v.ctx, false, grown)))
+		return httpErrorOf(ops.AllTopics(v.ops().AddPartitions(v.ctx, false, grown)))
 	})
 	v.action(page.Form{
 		Title: "Clone topic", Help: "Creates an empty topic with the same settings and numbers of partitions and replicas.",
 		Fields: []page.Field{{Name: "topic", Label: "New name"}},
 	}, func() error { return cloneTopic(v, t) })
-	v.destructive(page.Form{Title: "Delete records", Help: "This cannot be undone.", Fields: []page.Field{
+	v.destructiveAction(page.Form{Title: "Delete records", Help: "This cannot be undone.", Fields: []page.Field{
 		{Name: "partition", Label: "Partition"}, {Name: "before", Label: "Before offset"},
 	}}, t.Name, func() error {
 		partition, badPartition := requiredNumber[int32]("Partition", v.input("partition"))
@@ -180,14 +180,14 @@ func topicForms(v *visit, t *metadata.Topic) {
 		}
 		var offsets kadm.Offsets
 		offsets.AddOffset(t.Name, partition, before, -1)
-		v.done("%s/%d has no records before offset %d now.", t.Name, partition, before)
+		v.setSuccessMessage("%s/%d has no records before offset %d now.", t.Name, partition, before)
 		trimmed, err := v.ops().DeleteRecords(v.ctx, offsets)
-		return refused(cmp.Or(err, trimmed[ops.TopicPartition{Topic: t.Name, Partition: partition}].Err))
+		return httpErrorOf(cmp.Or(err, trimmed[ops.TopicPartition{Topic: t.Name, Partition: partition}].Err))
 	})
 	deletion := page.Form{Title: "Delete topic", Help: "All its records are deleted. This cannot be undone."}
-	v.destructive(deletion, t.Name, func() error {
+	v.destructiveAction(deletion, t.Name, func() error {
 		v.redirect = "/topics"
-		v.done("Topic %s was deleted.", t.Name)
-		return refused(ops.AllTopics(v.ops().DeleteTopics(v.ctx, t.Name)))
+		v.setSuccessMessage("Topic %s was deleted.", t.Name)
+		return httpErrorOf(ops.AllTopics(v.ops().DeleteTopics(v.ctx, t.Name)))
 	})
 }

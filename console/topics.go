@@ -65,7 +65,7 @@ func topicsPage(v *visit) error {
 	v.Table("Topics", "Topic, Health, Partitions, Replicas, Records, Size, In, Out, Slowest group, Lag", rows).
 		Empty = "No topics yet."
 	createTopicForm(v)
-	if v.hasNoTopics() && v.operator() {
+	if v.hasNoTopics() && v.mayDescribeCluster() {
 		howToConnect(v)
 	}
 	return nil
@@ -81,9 +81,9 @@ func topicTab(tab string, show func(*visit, *metadata.Topic) error) func(*visit)
 		if !ok {
 			return refuse(http.StatusNotFound, "There is no topic %q.", name)
 		}
-		v.Title, v.Tab, v.Tabs = name, tab, []page.Link{link("Overview", named("/topic", name))}
+		v.Title, v.Tab, v.Tabs = name, tab, []page.Link{link("Overview", addressByName("/topic", name))}
 		for _, other := range []string{"Messages", "Producers", "Settings"} {
-			v.Tabs = append(v.Tabs, link(other, named("/topic/"+strings.ToLower(other), name)))
+			v.Tabs = append(v.Tabs, link(other, addressByName("/topic/"+strings.ToLower(other), name)))
 		}
 		return show(v, t)
 	}
@@ -108,7 +108,7 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 	v.Tile("Replicas", t.ReplicationFactor)
 	v.Tile("Records", t.Records)
 	v.Tile("Size", page.Bytes(t.Size))
-	v.Tile("On all disks", stored(v, t.DiskSize))
+	v.Tile("On all disks", totalSizeCell(v, t.DiskSize))
 	if len(kept) > 0 {
 		v.Tile("Retention", retention(ops.TopicResource(t.Name), kept))
 	}
@@ -193,7 +193,7 @@ func partitionsTable(v *visit, topic string) {
 	var rows [][]any
 	for _, p := range all {
 		rows = append(rows, []any{
-			link(page.ID(p.Index), fmt.Sprint(named("/topic/messages", topic), "&partition=", p.Index)), leaderOf(v, p),
+			link(page.ID(p.Index), fmt.Sprint(addressByName("/topic/messages", topic), "&partition=", p.Index)), leaderOf(v, p),
 			replicasOf(v, p), p.ISR, p.ELR, page.ID(p.Start), toneIf(p.Stable < p.HighWatermark, page.Warn, page.ID(p.Stable)),
 			page.ID(p.HighWatermark),
 			page.Bar{Value: page.Bytes(p.Size), Of: largest},
@@ -217,13 +217,13 @@ func producersPage(v *visit, t *metadata.Topic) error {
 		}
 	}
 	if away := len(t.Partitions) - len(set[t.Name]); away > 0 {
-		v.partial(fmt.Errorf("partitions without a leader: %d of %d", away, len(t.Partitions)))
+		v.warnIfIncomplete(fmt.Errorf("partitions without a leader: %d of %d", away, len(t.Partitions)))
 	}
 	var rows [][]any
 	for _, p := range producersOf(v, set) {
 		rows = append(rows, []any{
-			page.ID(p.Partition), page.ID(p.ProducerID), page.ID(p.ProducerEpoch), optional(int64(p.LastSequence)),
-			optional(p.CurrentTxnStartOffset), time.UnixMilli(p.LastTimestamp),
+			page.ID(p.Partition), page.ID(p.ProducerID), page.ID(p.ProducerEpoch), offsetCell(int64(p.LastSequence)),
+			offsetCell(p.CurrentTxnStartOffset), time.UnixMilli(p.LastTimestamp),
 		})
 	}
 	v.Table("Producers", "Partition, Producer, Epoch, Sequence, Open transaction at, Last write", rows).
@@ -236,7 +236,7 @@ func producersOf(v *visit, set kadm.TopicsSet) []kadm.DescribedProducer {
 	ctx, cancel := v.shortContext()
 	defer cancel()
 	producers, err := v.ops().Producers(ctx, set)
-	v.partial(err)
+	v.warnIfIncomplete(err)
 	return producers
 }
 

@@ -32,7 +32,8 @@ func transactionsPage(v *visit) error {
 	for t := range v.Image().BusyTxns() {
 		if v.may(acl.Describe, acl.TransactionalID, t.ID) {
 			open = append(open, []any{
-				link(t.ID, byID("/transaction", t.ID)), stateBadge(t.State.String()), page.ID(t.ProducerID), len(t.Partitions),
+				link(t.ID, addressByID("/transaction", t.ID)), stateBadge(t.State.String()), page.ID(t.ProducerID),
+				len(t.Partitions),
 				age(t.StartedMillis), page.Millis(t.TimeoutMillis),
 			})
 		}
@@ -44,13 +45,14 @@ func transactionsPage(v *visit) error {
 		}
 		if p.Stable.Known() && p.Stable < p.HighWatermark {
 			waiting = append(waiting, waitingPartition{topic, p})
-			producers := link(topic, named("/topic/producers", topic))
+			producers := link(topic, addressByName("/topic/producers", topic))
 			held = append(held, []any{producers, page.ID(p.Index), page.ID(p.Stable), p.HighWatermark - p.Stable})
 		}
 	}
 	v.Table("Open transactions", "Transactional ID, State, Producer, Partitions, Age, Timeout", open)
 	v.Table("Waiting partitions", "Topic, Partition, Last stable, Records held back", held).Empty = empty
-	v.Table("Hanging transactions", "Topic, Partition, Producer, Start offset, Last write, Outcome", hanging(v, waiting)).
+	v.Table("Hanging transactions", "Topic, Partition, Producer, Start offset, Last write, Outcome",
+		hangingRows(v, waiting)).
 		Empty = empty
 	v.Command = "kctl txn find-hanging"
 	return nil
@@ -64,9 +66,9 @@ type waitingPartition struct {
 	readmodel.Partition
 }
 
-// hanging lists the transactions that a partition holds open and no coordinator will end. This
+// hangingRows lists the transactions that a partition holds open and no coordinator will end. This
 // broker's metadata may be behind, so a transaction counts only if the view already had its start.
-func hanging(v *visit, waiting []waitingPartition) (rows [][]any) {
+func hangingRows(v *visit, waiting []waitingPartition) (rows [][]any) {
 	slices.SortFunc(waiting, func(a, b waitingPartition) int {
 		return cmp.Compare(b.HighWatermark-b.Stable, a.HighWatermark-a.Stable)
 	})
@@ -95,7 +97,7 @@ func hanging(v *visit, waiting []waitingPartition) (rows [][]any) {
 		},
 		Consult: func(open []private.OpenTxn) ([]private.OpenTxn, error) { return health.Consult(v.Image(), open), nil },
 	}.Run(set)
-	v.partial(err)
+	v.warnIfIncomplete(err)
 	for _, t := range found {
 		outcome := string(health.OutcomeOf(t))
 		t.Coordinator = nil
@@ -130,7 +132,7 @@ func transactionPage(v *visit) error {
 		return nil
 	}
 	started := fmt.Sprint(t.StartTimestamp)
-	v.destructive(page.Form{
+	v.destructiveAction(page.Form{
 		Title: "Abort transaction", Help: "Its records in the partitions below are aborted, and its producer is fenced.",
 		Fields: []page.Field{{Name: "started", Type: "hidden", Value: started}},
 	}, "abort", func() error {
@@ -138,7 +140,7 @@ func transactionPage(v *visit) error {
 			return refuse(http.StatusConflict, "That transaction has ended, and another one has begun.")
 		}
 		timeout := time.Duration(t.TimeoutMillis) * time.Millisecond
-		return refused(txnops.Fence(v.ctx, v.ops(), txnops.Transaction{ID: id, Timeout: timeout}))
+		return httpErrorOf(txnops.Fence(v.ctx, v.ops(), txnops.Transaction{ID: id, Timeout: timeout}))
 	})
 	return nil
 }

@@ -37,7 +37,7 @@ func TestGroupPageNamesNoHiddenTransaction(t *testing.T) {
 func TestExportsSayWhatIsMissing(t *testing.T) {
 	for format, want := range map[string]string{"json": `[{"idle":null}]`, "csv": "karst-values-incomplete.csv"} {
 		p, w := page.Page{URL: &url.URL{RawQuery: "format=" + format}, Status: 200}, httptest.NewRecorder()
-		p.Table("Values", "Idle", [][]any{{latency(0)}})
+		p.Table("Values", "Idle", [][]any{{latencyCell(0)}})
 		p.Incomplete("A broker is away.")
 		p.Write(w)
 		if got := w.Header().Get("Content-Disposition") + w.Body.String(); !strings.Contains(got, want) {

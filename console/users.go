@@ -31,12 +31,12 @@ const (
 func usersPage(v *visit) error {
 	users, err := v.ops().Users(v.ctx)
 	if err != nil {
-		return refused(err)
+		return httpErrorOf(err)
 	}
 	acls, err := v.ops().ACLs(v.ctx)
 	open := errors.Is(err, kerr.SecurityDisabled)
 	if !open {
-		v.partial(err)
+		v.warnIfIncomplete(err)
 	}
 	v.action(addUserForm(open), func() error { return addUser(v, users, acls) })
 	user, field := v.input("user"), page.Field{Name: "user", Label: "User"}
@@ -44,21 +44,21 @@ func usersPage(v *visit) error {
 		if v.input("password") == "" {
 			return invalid("A password is needed.")
 		}
-		v.done("%s has a new password.", user)
+		v.setSuccessMessage("%s has a new password.", user)
 		return setPassword(v, user, v.input("password"))
 	})
-	v.destructive(deleteUserForm(field), "delete", func() error {
+	v.destructiveAction(deleteUserForm(field), "delete", func() error {
 		if len(users[user]) == 0 {
 			return refuse(http.StatusNotFound, "There is no SCRAM user %q.", user)
 		}
-		v.done("User %s was deleted. Its ACLs stay.", user)
+		v.setSuccessMessage("User %s was deleted. Its ACLs stay.", user)
 		return revokeUser(v, private.RevokeRequest{Principal: "User:" + user, Delete: true})
 	})
-	v.destructive(page.Form{
+	v.destructiveAction(page.Form{
 		Title: "Revoke user", Fields: []page.Field{field},
 		Help: endsLogins + "A valid password or certificate, or a new OAuth token, can log in again.",
 	}, "revoke", func() error {
-		v.done("The connections, sessions and tokens of %s have ended.", user)
+		v.setSuccessMessage("The connections, sessions and tokens of %s have ended.", user)
 		return revokeUser(v, private.RevokeRequest{Principal: "User:" + user})
 	})
 	usersTable(v, users, func(name string) any {
@@ -68,7 +68,7 @@ func usersPage(v *visit) error {
 		case err != nil:
 			return page.ID(-1)
 		}
-		return rightsOf(acls, "User:"+name)
+		return permissionsOf(acls, "User:"+name)
 	})
 	return nil
 }
@@ -89,14 +89,14 @@ func usersTable(v *visit, users map[string]ops.Credentials, rights func(name str
 	t := v.Table("SCRAM users", "User, Mechanism, Iterations", rows)
 	t.Empty = "No user has a password in the cluster yet."
 	t.Hide("Iterations")
-	user := func(row []any) page.Field { return hidden("user", page.Text(row[0])) }
+	user := func(row []any) page.Field { return hiddenField("user", page.Text(row[0])) }
 	t.Add("Own ACLs", func(row []any) any { return rights(page.Text(row[0])) })
 	t.Add("Password", func(row []any) any { return v.inRow("Change", passwordForm(user(row))) })
 	t.Add("Delete", func(row []any) any { return v.inRow("Delete", confirmed(deleteUserForm(user(row)), "delete")) })
 }
 
-// rightsOf sums up a principal's ACLs by resource.
-func rightsOf(acls ops.ACLs, principal string) any {
+// permissionsOf sums up a principal's ACLs by resource.
+func permissionsOf(acls ops.ACLs, principal string) any {
 	operations := map[string][]string{}
 	for b := range acls {
 		if b.Principal != principal {
@@ -174,7 +174,7 @@ func addUser(v *visit, users map[string]ops.Credentials, acls ops.ACLs) error {
 	v.Lead(page.Good, fmt.Sprintf("User %s was added. Copy its password now: it is not shown again.", name))
 	for i, err := range v.ops().CreateACLs(v.ctx, bindings) {
 		if err != nil {
-			v.Note(page.Bad, "It lacks some of its rights. Add them under ACLs. "+refused(err).Error())
+			v.Note(page.Bad, "It lacks some of its rights. Add them under ACLs. "+httpErrorOf(err).Error())
 			break
 		}
 		if acls != nil {
@@ -228,7 +228,7 @@ func setPassword(v *visit, user, password string) (err error) {
 	for _, m := range scram.Mechanisms {
 		err = cmp.Or(err, v.ops().SetPassword(v.ctx, user, m, scramIterations, password))
 	}
-	return refused(err)
+	return httpErrorOf(err)
 }
 
 func revokeUser(v *visit, q private.RevokeRequest) error {

@@ -86,9 +86,9 @@ func (v *visit) fail(err error) {
 	}
 }
 
-// partial shows a non-nil error as a warning that the page is incomplete. The rest of the page
+// warnIfIncomplete shows a non-nil error as a warning that the page is incomplete. The rest of the page
 // is still shown.
-func (v *visit) partial(err error) {
+func (v *visit) warnIfIncomplete(err error) {
 	if err != nil {
 		v.Incomplete("This page is incomplete: " + page.Clip(fault.Plain(err.Error()), 1000))
 	}
@@ -118,26 +118,26 @@ func (v *visit) require(op acl.Operation, t acl.ResourceType, name string) error
 	if v.may(op, t, name) {
 		return nil
 	}
-	v.record(op, t, name, false)
+	v.auditAccess(op, t, name, false)
 	return refuse(http.StatusForbidden, "%s lacks the right %s on %s %q.", v.principal, op, t, name)
 }
 
-// record writes an access to the audit log.
-func (v *visit) record(op acl.Operation, t acl.ResourceType, name string, allowed bool) {
+// auditAccess writes an access to the audit log.
+func (v *visit) auditAccess(op acl.Operation, t acl.ResourceType, name string, allowed bool) {
 	v.Audit.Log(audit.Event{
 		Kind: audit.Access, Allowed: allowed, Principal: v.principal, Host: v.host.String(), Listener: "http",
 		Request: v.URL.Path, Operation: op.String(), ResourceType: t.String(), Resource: page.Clip(name, 1000),
 	})
 }
 
-// open reports whether a guarded feature, such as reading records, is available: its setting
+// featureAllowed reports whether a guarded feature, such as reading records, is available: its setting
 // is on, security is on, or the port is on loopback and the request has passed no proxy.
-func (v *visit) open(setting bool) bool {
+func (v *visit) featureAllowed(setting bool) bool {
 	return setting || v.site.secured() || v.site.Loopback && !proxied(v.r)
 }
 
-// query adds the form that chooses what the page shows.
-func (v *visit) query(title string, fields ...page.Field) {
+// addQueryForm adds the form that chooses what the page shows.
+func (v *visit) addQueryForm(title string, fields ...page.Field) {
 	for i, f := range fields {
 		fields[i].Value = v.param(f.Name)
 	}
@@ -167,7 +167,7 @@ func (v *visit) charts(series []readmodel.Series, now ...readmodel.Count) {
 		}
 	}
 	start, trends := v.history(span, series...)
-	v.Marks = marks(v, series[0])
+	v.Marks = chartMarks(v, series[0])
 	for i, s := range series {
 		switch s.Of {
 		case readmodel.BytesIn:
@@ -180,8 +180,8 @@ func (v *visit) charts(series []readmodel.Series, now ...readmodel.Count) {
 	}
 }
 
-// number reads a whole number that is not negative. Empty text gives -1.
-func number[N int16 | int32 | int64](label, text string) (N, error) {
+// parseNumber reads a whole number that is not negative. Empty text gives -1.
+func parseNumber[N int16 | int32 | int64](label, text string) (N, error) {
 	if text = strings.TrimSpace(text); text == "" {
 		return -1, nil
 	}
@@ -193,7 +193,7 @@ func number[N int16 | int32 | int64](label, text string) (N, error) {
 }
 
 func requiredNumber[N int32 | int64](label, text string) (N, error) {
-	n, err := number[N](label, text)
+	n, err := parseNumber[N](label, text)
 	if n < 0 {
 		return 0, invalid("%s: a number is needed.", label)
 	}
@@ -219,8 +219,8 @@ func parseTime(text string) (time.Time, error) {
 	return time.Time{}, invalid("%q is not a time after 1970.", text)
 }
 
-// pairs reads lines of the form name=value.
-func pairs(text string) (all [][2]string, _ error) {
+// parsePairs reads lines of the form name=value.
+func parsePairs(text string) (all [][2]string, _ error) {
 	for line := range strings.Lines(text) {
 		if name, value, ok := strings.Cut(line, "="); ok {
 			all = append(all, [2]string{strings.TrimSpace(name), strings.TrimSpace(value)})
@@ -235,13 +235,13 @@ func link(value any, href string) page.Link { return page.Link{Value: value, Hre
 
 func badge(tone page.Tone, text string) page.Badge { return page.Badge{Tone: tone, Text: text} }
 
-func named(path, name string) string { return path + "?name=" + url.QueryEscape(name) }
+func addressByName(path, name string) string { return path + "?name=" + url.QueryEscape(name) }
 
-func topicLink(name string) page.Link { return link(name, named("/topic", name)) }
+func topicLink(name string) page.Link { return link(name, addressByName("/topic", name)) }
 
-// byID is the address of a group or transaction. The id is escaped twice, because browsers rewrite line breaks and invalid
+// addressByID is the address of a group or transaction. The id is escaped twice, because browsers rewrite line breaks and invalid
 // UTF-8 in the hidden fields of forms.
-func byID(path, id string) string { return named(path, url.PathEscape(id)) }
+func addressByID(path, id string) string { return addressByName(path, url.PathEscape(id)) }
 
 func (v *visit) idParam() string {
 	if id, err := url.PathUnescape(v.param("name")); err == nil {
@@ -250,7 +250,7 @@ func (v *visit) idParam() string {
 	return v.param("name")
 }
 
-func groupLink(id string) page.Link { return link(id, byID("/group", id)) }
+func groupLink(id string) page.Link { return link(id, addressByID("/group", id)) }
 
 func brokerLink(id int32) any {
 	if id < 0 {
@@ -261,9 +261,9 @@ func brokerLink(id int32) any {
 
 func brokerAddress(id int32) string { return fmt.Sprint("/broker?id=", id) }
 
-// optional returns the cell for an offset. A negative offset gives an empty cell, not
+// offsetCell returns the cell for an offset. A negative offset gives an empty cell, not
 // "unknown".
-func optional(offset int64) any {
+func offsetCell(offset int64) any {
 	if offset < 0 {
 		return nil
 	}

@@ -58,7 +58,7 @@ func bundledValue(s kmsg.DescribeConfigsResponseResourceConfig) string {
 
 // bundleSettings returns values by resource and name.
 func (c Client) bundleSettings(ctx context.Context, s *health.Snapshot) (map[string]map[string]string, error) {
-	ids := responsive(s)
+	ids := responsiveBrokers(s)
 	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (*kmsg.DescribeConfigsResponse, error) {
 		req := kmsg.NewPtrDescribeConfigsRequest()
 		req.Resources = []kmsg.DescribeConfigsRequestResource{
@@ -105,9 +105,10 @@ type bundledReplica struct {
 }
 
 func (c Client) bundleReplicas(ctx context.Context, s *health.Snapshot) (all []bundledReplica, _ error) {
-	answers, errs := askEach(ctx, responsive(s), func(ctx context.Context, id int32) (kadm.DescribedLogDirs, error) {
-		return kadm.NewClient(c.Kafka).DescribeBrokerLogDirs(ctx, id, nil)
-	})
+	answers, errs := askEach(ctx, responsiveBrokers(s),
+		func(ctx context.Context, id int32) (kadm.DescribedLogDirs, error) {
+			return kadm.NewClient(c.Kafka).DescribeBrokerLogDirs(ctx, id, nil)
+		})
 	for _, dirs := range answers {
 		errs = append(errs, dirs.Error())
 		for _, p := range dirs.SortedPartitions() {

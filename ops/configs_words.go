@@ -42,8 +42,8 @@ var (
 	unitMillis = [...]int64{config.Milliseconds: 1, config.Seconds: 1000, config.Minutes: 60_000, config.Hours: 3_600_000}
 )
 
-// endless returns the value with which a setting sets no limit, and the word for that.
-func endless(o config.Option) (value, word string) {
+// unlimitedValue returns the value with which a setting sets no limit, and the word for that.
+func unlimitedValue(o config.Option) (value, word string) {
 	name := strings.TrimPrefix(o.Name, "log.")
 	switch largest := strconv.FormatInt(math.MaxInt64, 10); {
 	case name == "retention.bytes":
@@ -71,7 +71,7 @@ func (r Resource) Explain(name, value string) Explained {
 		e.Choices = strings.Split(list, ", ")
 	}
 	n, err := strconv.ParseInt(value, 10, 64)
-	switch without, word := endless(o); {
+	switch without, word := unlimitedValue(o); {
 	case word != "" && value == without:
 		e.Words, e.Typed = word, word
 	case err != nil || n <= 0 || o.Unit == config.NoUnit:
@@ -112,7 +112,7 @@ func timeInWords(ms int64) (words string, exact bool) {
 func (r Resource) FromWords(name, text string) string {
 	o, _ := config.Lookup(r.Scope(), name)
 	lower := strings.ToLower(text)
-	without, _ := endless(o)
+	without, _ := unlimitedValue(o)
 	if lower == "forever" || lower == "never" || lower == "no limit" {
 		return cmp.Or(without, text)
 	}

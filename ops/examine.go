@@ -71,11 +71,11 @@ func GapOf(what string, err error) health.Gap {
 	}
 }
 
-// failures collects the errors of single topics, so that a thousand topics with the same error are
+// topicFailures collects the errors of single topics, so that a thousand topics with the same error are
 // reported as one health.Gap.
-type failures map[int16][]string // by error code
+type topicFailures map[int16][]string // by error code
 
-func (f failures) gaps(what string) (gaps []health.Gap) {
+func (f topicFailures) gaps(what string) (gaps []health.Gap) {
 	for _, code := range slices.Sorted(maps.Keys(f)) {
 		gaps = append(gaps, GapOf(what+" of "+humanize.Count(len(f[code]), "topic"),
 			fault.About(f[code][0], kerr.ErrorForCode(code))))
@@ -84,7 +84,7 @@ func (f failures) gaps(what string) (gaps []health.Gap) {
 }
 
 // add ignores success, and a topic that has been deleted meanwhile.
-func (f failures) add(topic string, code int16) {
+func (f topicFailures) add(topic string, code int16) {
 	if code != 0 && code != kerr.UnknownTopicOrPartition.Code {
 		f[code] = append(f[code], topic)
 	}
@@ -113,10 +113,10 @@ func (c Client) LookAgain(ctx context.Context, s *health.Snapshot, checks []heal
 	}
 }
 
-// ask returns the receiver for requests that any broker can answer. It prefers the controller if
+// preferController returns the receiver for requests that any broker can answer. It prefers the controller if
 // that has answered the survey: its metadata then matches the survey's, and it is known not to
 // hang.
-func (c Client) ask(s *health.Snapshot) kmsg.Requestor {
+func (c Client) preferController(s *health.Snapshot) kmsg.Requestor {
 	if _, ok := s.Nodes[s.Controller]; ok {
 		return fallback{c.Kafka.Broker(int(s.Controller)), c.Kafka}
 	}
@@ -134,14 +134,14 @@ func (f fallback) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 }
 
 func (c Client) gatherTopics(ctx context.Context, s *health.Snapshot) error {
-	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, c.ask(s))
+	resp, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, c.preferController(s))
 	if err != nil {
 		return err
 	}
 	for _, b := range resp.Brokers {
 		s.Live = append(s.Live, health.Listener{Broker: b.NodeID, Host: b.Host, Port: b.Port})
 	}
-	failed := failures{}
+	failed := topicFailures{}
 	for _, t := range resp.Topics {
 		if t.Topic == nil {
 			continue
@@ -185,12 +185,12 @@ func (c Client) gatherSettings(ctx context.Context, s *health.Snapshot) {
 	if len(req.Resources) == 0 {
 		return
 	}
-	resp, err := req.RequestWith(ctx, c.ask(s))
+	resp, err := req.RequestWith(ctx, c.preferController(s))
 	if err != nil {
 		s.Gaps = append(s.Gaps, GapOf("settings of topics", err))
 		return
 	}
-	failed := failures{}
+	failed := topicFailures{}
 	for _, r := range resp.Resources {
 		failed.add(r.ResourceName, r.ErrorCode)
 		t := topicIn(s, r.ResourceName)
@@ -249,8 +249,8 @@ func askEach[B, A any](ctx context.Context, ids []B, ask func(context.Context, B
 	return answers, errs
 }
 
-// responsive are the live brokers without those that did not answer the survey.
-func responsive(s *health.Snapshot) (ids []int32) {
+// responsiveBrokers are the live brokers without those that did not answer the survey.
+func responsiveBrokers(s *health.Snapshot) (ids []int32) {
 	for _, l := range s.Live {
 		if _, responded := s.Nodes[l.Broker]; responded || len(s.Nodes) == 0 {
 			ids = append(ids, l.Broker)
@@ -260,7 +260,7 @@ func responsive(s *health.Snapshot) (ids []int32) {
 }
 
 func (c Client) gatherDisks(ctx context.Context, s *health.Snapshot) {
-	ids := responsive(s)
+	ids := responsiveBrokers(s)
 	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (*kmsg.DescribeLogDirsResponse, error) {
 		req := kmsg.NewPtrDescribeLogDirsRequest()
 		req.Topics = []kmsg.DescribeLogDirsRequestTopic{}
@@ -289,7 +289,7 @@ func (c Client) gatherLogs(ctx context.Context, s *health.Snapshot) {
 	if len(s.Nodes) == 0 {
 		return // Apache Kafka does not have the request
 	}
-	ids := responsive(s)
+	ids := responsiveBrokers(s)
 	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Logs, error) {
 		logs, err := private.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
 		return logs, cmp.Or(err, logs.Err())
@@ -312,7 +312,7 @@ func (c Client) gatherLogs(ctx context.Context, s *health.Snapshot) {
 func (c Client) gatherMirrors(ctx context.Context, s *health.Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the broker waits for others
 	defer cancel()
-	status, err := private.DescribeMirrors.Call(ctx, c.ask(s), private.MirrorsRequest{})
+	status, err := private.DescribeMirrors.Call(ctx, c.preferController(s), private.MirrorsRequest{})
 	if err = cmp.Or(err, status.Err()); err != nil {
 		s.Gaps = append(s.Gaps, GapOf("mirrors", err))
 	}
@@ -328,9 +328,9 @@ func gatherGroups(ctx context.Context, c Client, s *health.Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout) // the broker waits for others
 	defer cancel()
 	q := private.LagsRequest{Progress: true, Trouble: true}
-	lags, err := private.GroupLags.Call(ctx, c.ask(s), q)
+	lags, err := private.GroupLags.Call(ctx, c.preferController(s), q)
 	if lags.Partial && tick.Sleep(ctx.Done(), health.Settle) { // a coordinator that loads for a moment is no finding
-		lags, err = private.GroupLags.Call(ctx, c.ask(s), q)
+		lags, err = private.GroupLags.Call(ctx, c.preferController(s), q)
 	}
 	s.Groups = lags.Progress
 	switch {

@@ -40,7 +40,7 @@ func (c Client) hangingNow(ctx context.Context, topics kadm.TopicDetails) ([]pri
 			errs = append(errs, fmt.Errorf("%s: %w", t.Topic, t.Err))
 		}
 		for _, p := range t.Partitions {
-			addLed(led, p.Leader, t.Topic, p.Partition)
+			addToLeader(led, p.Leader, t.Topic, p.Partition)
 		}
 	}
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(led)), func(id int32) bool { return id < 0 })
@@ -52,7 +52,7 @@ func (c Client) hangingNow(ctx context.Context, topics kadm.TopicDetails) ([]pri
 	return found, errors.Join(append(errs, err)...)
 }
 
-func addLed(led map[int32]kadm.TopicsSet, leader int32, topic string, partition int32) {
+func addToLeader(led map[int32]kadm.TopicsSet, leader int32, topic string, partition int32) {
 	set := led[leader]
 	set.Add(topic, partition)
 	led[leader] = set
@@ -62,13 +62,13 @@ func addLed(led map[int32]kadm.TopicsSet, leader int32, topic string, partition 
 // leader that answers, because other findings report those.
 func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 	led := map[int32]kadm.TopicsSet{}
-	ids := slices.DeleteFunc(responsive(s), func(id int32) bool {
+	ids := slices.DeleteFunc(responsiveBrokers(s), func(id int32) bool {
 		return slices.ContainsFunc(s.Logs, func(l private.Logs) bool { return l.Broker == id && l.TxnsSearched })
 	})
 	for _, t := range s.Topics {
 		for _, p := range t.Partitions {
 			if slices.Contains(ids, p.Leader) {
-				addLed(led, p.Leader, t.Name, p.Index)
+				addToLeader(led, p.Leader, t.Name, p.Index)
 			}
 		}
 	}

@@ -179,7 +179,7 @@ func (sv *survey) merge() {
 			}
 		}
 		sv.sn.Nodes[a.node.ID] = a.node
-		if sv.sn.ClusterID == "" || newer(a.cluster, sv.sn.Cluster) {
+		if sv.sn.ClusterID == "" || isNewerView(a.cluster, sv.sn.Cluster) {
 			sv.sn.Cluster, sv.source = a.cluster, a.from
 		}
 	}
@@ -196,8 +196,8 @@ func (sv *survey) close() {
 	}
 }
 
-// newer prefers the higher Raft term, then the controller's own view, then a view with a controller, then the higher applied index.
-func newer(a, b private.Cluster) bool {
+// isNewerView prefers the higher Raft term, then the controller's own view, then a view with a controller, then the higher applied index.
+func isNewerView(a, b private.Cluster) bool {
 	rank := func(c private.Cluster) int {
 		switch {
 		case c.Controller == c.AnsweredBy:

@@ -138,7 +138,7 @@ func (c Client) WaitForConfigs(ctx context.Context, r Resource, want map[string]
 				return false, nil
 			}
 			for _, c := range res.Configs {
-				if v, asked := want[c.Name]; asked && !c.IsSensitive && !shows(c, v, r) {
+				if v, asked := want[c.Name]; asked && !c.IsSensitive && !configMatches(c, v, r) {
 					return false, nil
 				}
 			}
@@ -156,7 +156,7 @@ func omitsAny(listed []kmsg.DescribeConfigsResponseResourceConfig, want map[stri
 	return false
 }
 
-func shows(c kmsg.DescribeConfigsResponseResourceConfig, want *string, r Resource) bool {
+func configMatches(c kmsg.DescribeConfigsResponseResourceConfig, want *string, r Resource) bool {
 	if want == nil {
 		return c.Source != r.Source()
 	}

@@ -67,7 +67,7 @@ type Sink struct {
 
 	mu struct {
 		sync.Mutex
-		at map[place]progress
+		at map[topicPartition]progress
 		// outdated is set while the last claim met a newer generation. Once, that is a member which
 		// the group dropped meanwhile. Twice in a row, the group has begun to count anew.
 		outdated bool
@@ -88,8 +88,8 @@ type claimError struct{ error }
 
 func (e claimError) Unwrap() error { return e.error }
 
-// place is a partition of a topic.
-type place struct {
+// topicPartition is a partition of a topic.
+type topicPartition struct {
 	topic     string
 	partition int32
 }
@@ -109,7 +109,7 @@ func New(o Options) (*Sink, error) {
 		o.MaxRecords = 500
 	}
 	s := &Sink{o: o, store: store{table: o.Table, group: o.Group, marks: o.Placeholders}, begun: make(chan struct{})}
-	s.mu.at = map[place]progress{}
+	s.mu.at = map[topicPartition]progress{}
 	s.opts = append([]kgo.Opt{
 		kgo.SeedBrokers(o.Bootstrap...), kgo.ConsumerGroup(o.Group), kgo.ConsumeTopics(o.Topics...),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
@@ -158,7 +158,7 @@ func (s *Sink) Run(ctx context.Context) error {
 		var err error
 		fs.EachPartition(func(p kgo.FetchTopicPartition) {
 			if err == nil && len(p.Records) > 0 {
-				err = s.keep(ctx, place{p.Topic, p.Partition}, p.Records)
+				err = s.storeRecords(ctx, topicPartition{p.Topic, p.Partition}, p.Records)
 			}
 		})
 		if err != nil && ctx.Err() == nil {
@@ -168,9 +168,9 @@ func (s *Sink) Run(ctx context.Context) error {
 	}
 }
 
-// keep stores the results of records together with the next offset. It skips a partition that another process has taken
+// storeRecords stores the results of records together with the next offset. It skips a partition that another process has taken
 // over.
-func (s *Sink) keep(ctx context.Context, at place, records []*Record) error {
+func (s *Sink) storeRecords(ctx context.Context, at topicPartition, records []*Record) error {
 	_, generation := s.cl.GroupMetadata()
 	s.mu.Lock()
 	from, ok := s.mu.at[at]
@@ -178,7 +178,7 @@ func (s *Sink) keep(ctx context.Context, at place, records []*Record) error {
 	if !ok {
 		return nil
 	}
-	records, err := from.unstored(records)
+	records, err := from.withoutStored(records)
 	if err != nil {
 		return fmt.Errorf("sqlsink: %s-%d: %w; set next_offset in %s to where it shall continue",
 			at.topic, at.partition, err, s.o.Table)
@@ -189,7 +189,7 @@ func (s *Sink) keep(ctx context.Context, at place, records []*Record) error {
 	last := records[len(records)-1]
 	to := last.Offset + 1
 	err = inTx(ctx, s.o.DB, func(tx *sql.Tx) error {
-		if err := s.store.advance(ctx, tx, at, move{from: from.next, to: to, generation: generation}); err != nil {
+		if err := s.store.advance(ctx, tx, at, offsetUpdate{from: from.next, to: to, generation: generation}); err != nil {
 			return err
 		}
 		return s.o.Handle(ctx, tx, records)
@@ -209,9 +209,9 @@ func (s *Sink) keep(ctx context.Context, at place, records []*Record) error {
 	return nil
 }
 
-// unstored drops the records that are stored already. The client goes back when the log has lost
+// withoutStored drops the records that are stored already. The client goes back when the log has lost
 // its end. A record below the stored offset is then new if a later leader wrote it.
-func (p progress) unstored(records []*Record) ([]*Record, error) {
+func (p progress) withoutStored(records []*Record) ([]*Record, error) {
 	if records[0].Offset >= p.next || p.uncommitted {
 		return records, nil
 	}
@@ -233,7 +233,7 @@ func (s *Sink) claim(ctx context.Context, given map[string]map[int32]kgo.Offset)
 	_, generation := s.cl.GroupMetadata()
 	for topic, partitions := range given {
 		for partition, committed := range partitions {
-			at := place{topic, partition}
+			at := topicPartition{topic, partition}
 			var next int64
 			err := inTx(ctx, s.o.DB, func(tx *sql.Tx) (err error) {
 				next, err = s.store.claim(ctx, tx, at, generation)

@@ -123,23 +123,23 @@ func TestNothingIsClaimedBeforeRun(t *testing.T) {
 func TestZombieIsFenced(t *testing.T) {
 	_, db := newFakeDB()
 	defer func() { _ = db.Close() }()
-	ctx, at := context.Background(), place{"t", 0}
+	ctx, at := context.Background(), topicPartition{"t", 0}
 	s := store{table: "o", group: "g"}
 	do := func(f func(*sql.Tx) error) error { return inTx(ctx, db, f) }
 	claim := func(generation int32) error {
 		return do(func(tx *sql.Tx) error { _, err := s.claim(ctx, tx, at, generation); return err })
 	}
-	advance := func(m move) error { return do(func(tx *sql.Tx) error { return s.advance(ctx, tx, at, m) }) }
+	advance := func(m offsetUpdate) error { return do(func(tx *sql.Tx) error { return s.advance(ctx, tx, at, m) }) }
 	if err := claim(3); err != nil {
 		t.Fatal(err)
 	}
-	if err := advance(move{-1, 10, 3}); err != nil {
+	if err := advance(offsetUpdate{-1, 10, 3}); err != nil {
 		t.Fatal(err)
 	}
 	if err := claim(4); err != nil {
 		t.Fatal(err)
 	}
-	for name, m := range map[string]move{"older generation": {10, 20, 3}, "offset that was moved": {-1, 20, 4}} {
+	for name, m := range map[string]offsetUpdate{"older generation": {10, 20, 3}, "offset that was moved": {-1, 20, 4}} {
 		if err := advance(m); !errors.Is(err, errFenced) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -147,7 +147,7 @@ func TestZombieIsFenced(t *testing.T) {
 	if err := claim(3); !errors.Is(err, errFenced) {
 		t.Errorf("late claim of an older generation: %v", err)
 	}
-	if err := advance(move{10, 20, 4}); err != nil {
+	if err := advance(offsetUpdate{10, 20, 4}); err != nil {
 		t.Error(err)
 	}
 }

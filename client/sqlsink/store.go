@@ -47,7 +47,7 @@ func (s store) create(ctx context.Context, db *sql.DB) error {
 }
 
 // claim writes the generation of the owner, which fences older owners, and returns the offset, -1 for none.
-func (s store) claim(ctx context.Context, tx *sql.Tx, at place, generation int32) (int64, error) {
+func (s store) claim(ctx context.Context, tx *sql.Tx, at topicPartition, generation int32) (int64, error) {
 	res, err := tx.ExecContext(ctx, s.statement(`UPDATE TABLE_ SET generation = ? WHERE sink = ? AND topic = ? AND part = ? AND generation <= ?`),
 		generation, s.group, at.topic, at.partition, generation)
 	if err != nil {
@@ -72,15 +72,15 @@ func (s store) claim(ctx context.Context, tx *sql.Tx, at place, generation int32
 	return next, nil
 }
 
-// move is an update of a stored offset.
-type move struct {
+// offsetUpdate is an update of a stored offset.
+type offsetUpdate struct {
 	from, to   int64
 	generation int32
 }
 
 // advance updates the offset if it still has the value that this process stored and no newer owner exists. Otherwise it
 // returns errFenced.
-func (s store) advance(ctx context.Context, tx *sql.Tx, at place, m move) error {
+func (s store) advance(ctx context.Context, tx *sql.Tx, at topicPartition, m offsetUpdate) error {
 	res, err := tx.ExecContext(ctx, s.statement(`UPDATE TABLE_ SET next_offset = ?, generation = ?
 	WHERE sink = ? AND topic = ? AND part = ? AND next_offset = ? AND generation <= ?`),
 		m.to, m.generation, s.group, at.topic, at.partition, m.from, m.generation)

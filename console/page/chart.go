@@ -48,7 +48,7 @@ func AddChart[U ~int64](p *Page, title string, start time.Time, points []int64, 
 	for len(points) > 2 && points[0] < 0 && !slices.ContainsFunc(p.Marks, marked) { // a young series fills the width
 		points, start = points[1:], start.Add(time.Minute)
 	}
-	points = thinned(points)
+	points = downsample(points)
 	peak := slices.Max(points)
 	_, binary := any(now).(Rate)
 	top := roundUp(peak, binary)
@@ -56,7 +56,7 @@ func AddChart[U ~int64](p *Page, title string, start time.Time, points []int64, 
 	if peak >= 0 {
 		c.Scale = []any{U(top), U(top / 2), U(0)}
 	}
-	c.Line, c.Area = paths(points, top)
+	c.Line, c.Area = svgPaths(points, top)
 	values := make([]string, len(points))
 	for i, point := range points {
 		values[i] = cellOf(U(point)).Text
@@ -96,16 +96,16 @@ func roundUp(n int64, binary bool) int64 {
 	}
 }
 
-// thinned shortens a long series, and keeps its peaks.
-func thinned(all []int64) (points []int64) {
+// downsample shortens a long series, and keeps its peaks.
+func downsample(all []int64) (points []int64) {
 	for chunk := range slices.Chunk(all, 1+len(all)/maxPoints) {
 		points = append(points, slices.Max(chunk))
 	}
 	return points
 }
 
-// paths draws points into a box of 600 by 100. Unknown points leave gaps.
-func paths(points []int64, top int64) (line, area string) {
+// svgPaths draws points into a box of 600 by 100. Unknown points leave gaps.
+func svgPaths(points []int64, top int64) (line, area string) {
 	x := func(i int) int { return chartWidth * i / max(1, len(points)-1) }
 	for i := 0; i < len(points); i++ {
 		var run []string

@@ -167,7 +167,7 @@ func (p *Page) document() map[string]any {
 		doc[t.ID] = t.objects()
 	}
 	for _, t := range p.Tiles {
-		summary[keyOf(t.Label)] = plain(t.Value)
+		summary[keyOf(t.Label)] = exportValue(t.Value)
 	}
 	for _, n := range p.Notes {
 		notes = append(notes, n.Text)

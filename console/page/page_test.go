@@ -41,7 +41,7 @@ func TestTablesAreSearchedSortedAndPaged(t *testing.T) {
 }
 
 func TestUnknownPointsLeaveGaps(t *testing.T) {
-	if line, _ := paths([]int64{0, 10, -1, 5}, 10); line != "M0 100L200 0h0M600 50h0" {
+	if line, _ := svgPaths([]int64{0, 10, -1, 5}, 10); line != "M0 100L200 0h0M600 50h0" {
 		t.Error(line)
 	}
 }

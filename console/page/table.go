@@ -51,7 +51,7 @@ func (p *Page) Table(title, columns string, rows [][]any) *Table {
 	if t.Search = q.Get(t.ID + ".q"); t.Search != "" {
 		wanted := strings.ToLower(strings.TrimSpace(t.Search))
 		rows = slices.DeleteFunc(rows, func(row []any) bool {
-			return !slices.ContainsFunc(row, func(v any) bool { return strings.Contains(strings.ToLower(textOf(plain(v))), wanted) })
+			return !slices.ContainsFunc(row, func(v any) bool { return strings.Contains(strings.ToLower(textOf(exportValue(v))), wanted) })
 		})
 	}
 	for i, title := range strings.Split(columns, ", ") {
@@ -125,7 +125,7 @@ func (t *Table) Add(title string, value func(row []any) any) {
 }
 
 // Text returns a value as exports have it.
-func Text(value any) string { return textOf(plain(value)) }
+func Text(value any) string { return textOf(exportValue(value)) }
 
 func textOf(v any) string {
 	if s, ok := v.(string); ok || v == nil {
@@ -144,7 +144,7 @@ func sortRows(rows [][]any, column, sign int) {
 	all := make([]keyed, len(rows))
 	for i, row := range rows {
 		all[i] = keyed{number: -1, index: i, row: row}
-		switch v := plain(row[column]).(type) {
+		switch v := exportValue(row[column]).(type) {
 		case int64:
 			all[i].number = float64(v)
 		case float64:
@@ -173,7 +173,7 @@ func (t *Table) objects() []map[string]any {
 	for i, row := range t.Rows {
 		all[i] = map[string]any{}
 		for j, key := range keys {
-			all[i][key] = plain(row[j])
+			all[i][key] = exportValue(row[j])
 		}
 	}
 	return all
@@ -184,7 +184,7 @@ func (t *Table) writeCSV(w io.Writer) error {
 	for _, row := range t.Rows {
 		line := make([]string, len(t.Heads))
 		for i := range line {
-			line[i] = withoutFormula(textOf(plain(row[i])))
+			line[i] = withoutFormula(textOf(exportValue(row[i])))
 		}
 		lines = append(lines, line)
 	}

@@ -91,21 +91,21 @@ type cell struct {
 	Form                   *RowForm
 }
 
-// plain returns a value for sorting and export: nil, int64, float64, bool or string.
-func plain(value any) any {
+// exportValue returns a value for sorting and export: nil, int64, float64, bool or string.
+func exportValue(value any) any {
 	switch v := value.(type) {
 	case nil, string, bool, float64:
 		return v
 	case Trend, *RowForm:
 		return nil
 	case Toned:
-		return plain(v.Value)
+		return exportValue(v.Value)
 	case Hinted:
-		return plain(v.Value)
+		return exportValue(v.Value)
 	case Bar:
-		return plain(v.Value)
+		return exportValue(v.Value)
 	case Shown:
-		return plain(v.Export)
+		return exportValue(v.Export)
 	case List:
 		parts := make([]string, len(v))
 		for i, part := range v {
@@ -113,7 +113,7 @@ func plain(value any) any {
 		}
 		return strings.Join(parts, ", ")
 	case Link:
-		return plain(v.Value)
+		return exportValue(v.Value)
 	case Badge:
 		return v.Text
 	case Code:
@@ -164,7 +164,7 @@ func cellOf(value any) (c cell) {
 		c.Hint = Visible(Clip(v.Hint, maxText))
 	case Bar:
 		c = cellOf(v.Value)
-		if n, ok := plain(v.Value).(int64); ok {
+		if n, ok := exportValue(v.Value).(int64); ok {
 			c.Bar, c.BarTone = barLength(n, v.Of), v.Tone
 		}
 	case Shown:
@@ -183,8 +183,8 @@ func cellOf(value any) (c cell) {
 	case Code:
 		return cell{Kind: "code", Text: Visible(v.Text)}
 	case Trend:
-		points := thinned(v)
-		line, _ := paths(points, slices.Max(append(points, 1)))
+		points := downsample(v)
+		line, _ := svgPaths(points, slices.Max(append(points, 1)))
 		return cell{Kind: "trend", Text: line}
 	default:
 		return simpleCell(value)
@@ -224,7 +224,7 @@ func simpleCell(value any) cell {
 	if t, ok := value.(time.Time); ok && t.UnixMilli() != noTimestamp {
 		return cell{Kind: "time", Text: t.UTC().Format(time.DateTime), At: instant(t)}
 	}
-	switch v := plain(value).(type) {
+	switch v := exportValue(value).(type) {
 	case nil:
 		return cell{Kind: "num", Text: "unknown", Unknown: true}
 	case int64:

@@ -103,7 +103,7 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 	}
 	rest = Cursor{}
 	for _, p := range all {
-		s.keep(p, 0)
+		s.keepFirst(p, 0)
 		if p.unread.From < p.unread.To {
 			rest[p.index] = p.unread
 		}
@@ -113,8 +113,8 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 
 func (s *Scan) overBudget() bool { return s.Bytes <= 0 || time.Now().After(s.Until) }
 
-// keep keeps the first n found records, and makes the others part of the unread range again.
-func (s *Scan) keep(p *partition, n int) {
+// keepFirst keeps the first n found records, and makes the others part of the unread range again.
+func (s *Scan) keepFirst(p *partition, n int) {
 	if len(p.found) <= n {
 		return
 	}
@@ -129,7 +129,7 @@ func (s *Scan) keep(p *partition, n int) {
 // load reads the next records of a partition. Logs can only be read forward, so a backward scan
 // reads a window of offsets before the unread end. The window grows as long as one fetch covers it.
 func (s *Scan) load(ctx context.Context, p *partition) (err error) {
-	defer s.keep(p, s.Limit)
+	defer s.keepFirst(p, s.Limit)
 	if !s.Backward {
 		p.found, p.unread.From, err = s.read(ctx, p, p.unread.From)
 		return err

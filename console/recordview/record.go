@@ -40,31 +40,31 @@ type Record struct {
 
 type column struct {
 	Title string
-	Line  []run
+	Line  []textRun
 }
 
-type header struct{ Name, Value []run }
+type header struct{ Name, Value []textRun }
 
 // content is a key or a value. It has a Tree or Text, unless it is null or empty.
 type content struct {
 	Title, Kind, Size string
 	Schema, Failure   string
 	SchemaAddress     string
-	Line, Text        []run
+	Line, Text        []textRun
 	Tree              *node
 	Copy              string // a JSON string, because an attribute loses carriage returns
 	Clipped           bool
 }
 
-// room limits the bytes and the tree nodes that are shown of a key, of a value, or of all
+// displayLimits limits the bytes and the tree nodes that are shown of a key, of a value, or of all
 // headers together.
-type room struct{ bytes, nodes int }
+type displayLimits struct{ bytes, nodes int }
 
-func (s Style) room() room {
+func (s Style) limits() displayLimits {
 	if s.Whole {
-		return room{256 << 10, 20_000}
+		return displayLimits{256 << 10, 20_000}
 	}
-	return room{8 << 10, 200}
+	return displayLimits{8 << 10, 200}
 }
 
 // Address is the page of a record.
@@ -85,16 +85,16 @@ func (s Style) Record(r *records.Record, view *recordops.View) Record {
 	for _, p := range s.Columns {
 		shown.Columns = append(shown.Columns, column{page.Visible(p.String()), s.cell(p.In(view))})
 	}
-	t := tree{mark: s.Mark, bytes: s.room().bytes}
+	t := tree{mark: s.Mark, bytes: s.limits().bytes}
 	for _, h := range r.Headers {
-		if t.bytes <= 0 || len(shown.Headers) == s.room().nodes {
+		if t.bytes <= 0 || len(shown.Headers) == s.limits().nodes {
 			shown.MoreHeaders++
 			continue
 		}
 		name, _ := t.runs([]byte(h.Key))
-		value := []run{{Text: "null", Class: "literal"}}
+		value := []textRun{{Text: "null", Class: "literal"}}
 		if h.Value != nil {
-			value, _ = t.runs(s.textOrHex(h.Value, s.room().bytes))
+			value, _ = t.runs(s.textOrHex(h.Value, s.limits().bytes))
 		}
 		shown.Headers = append(shown.Headers, header{name, value})
 	}
@@ -102,14 +102,14 @@ func (s Style) Record(r *records.Record, view *recordops.View) Record {
 }
 
 // cell shows the values of a chosen field, and strings without their quotes.
-func (s Style) cell(values [][]byte) []run {
+func (s Style) cell(values [][]byte) []textRun {
 	if len(values) == 1 && values[0][0] != '"' {
-		return line(values[0], true, s.Mark)
+		return excerpt(values[0], true, s.Mark)
 	}
 	for i, v := range values {
 		values[i] = recordops.Unquoted(v)
 	}
-	return line(bytes.Join(values, []byte(", ")), false, s.Mark)
+	return excerpt(bytes.Join(values, []byte(", ")), false, s.Mark)
 }
 
 func (s Style) isText(data []byte) bool {
@@ -135,9 +135,9 @@ func (s Style) content(title, topic string, f *recordops.Field) content {
 	}
 	switch {
 	case data == nil:
-		c.Kind, c.Size, c.Line = "null", "", []run{{Text: "null", Class: "literal"}}
+		c.Kind, c.Size, c.Line = "null", "", []textRun{{Text: "null", Class: "literal"}}
 	case len(data) == 0:
-		c.Kind, c.Line = "empty", []run{{Text: "empty", Class: "literal"}}
+		c.Kind, c.Line = "empty", []textRun{{Text: "empty", Class: "literal"}}
 	case s.isText(data):
 		s.fillText(&c, data, f.JSON != nil || isNumber)
 	default:
@@ -156,24 +156,24 @@ func (s Style) content(title, topic string, f *recordops.Field) content {
 
 // fillText makes a tree of objects and arrays, and of whatever is known to be JSON.
 func (s Style) fillText(c *content, text []byte, typed bool) {
-	t := tree{mark: s.Mark, nodes: s.room().nodes, bytes: s.room().bytes}
+	t := tree{mark: s.Mark, nodes: s.limits().nodes, bytes: s.limits().bytes}
 	if doc := recordops.Document(text); doc != nil && s.As != "text" && (typed || classOf(doc[0]) == "") {
 		root, _ := t.node(nil, doc, 0)
-		c.Kind, c.Tree, c.Line = "JSON", &root, line(doc, true, s.Mark)
+		c.Kind, c.Tree, c.Line = "JSON", &root, excerpt(doc, true, s.Mark)
 	} else {
 		c.Text, _ = t.runs(text)
-		c.Kind, c.Line = "text", line(text, false, s.Mark)
+		c.Kind, c.Line = "text", excerpt(text, false, s.Mark)
 	}
 	c.Clipped = t.clipped
-	if len(text) <= s.room().bytes {
+	if len(text) <= s.limits().bytes {
 		c.Copy = string(recordops.AppendString(nil, text))
 	}
 }
 
 func (s Style) fillHex(c *content, data []byte) {
-	head := data[:min(len(data), s.room().bytes/4)]
-	c.Kind, c.Line = "hex", line(fmt.Appendf(nil, "% x", head[:min(len(head), lineBytes)]), false, nil)
-	c.Text = split([]byte(hex.Dump(head)), nil, nil)
+	head := data[:min(len(data), s.limits().bytes/4)]
+	c.Kind, c.Line = "hex", excerpt(fmt.Appendf(nil, "% x", head[:min(len(head), lineBytes)]), false, nil)
+	c.Text = splitIntoRuns([]byte(hex.Dump(head)), nil, nil)
 	if c.Clipped = len(head) < len(data); !c.Clipped {
 		c.Copy = `"` + hex.EncodeToString(data) + `"`
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/ops/recordops"
 )
 
-// run is a piece of text of one colour.
-type run struct {
+// textRun is a piece of text of one colour.
+type textRun struct {
 	Text, Class string
 	Marked      bool
 }
@@ -23,13 +23,13 @@ const (
 	maxMarks    = 100
 )
 
-// line returns a one-line excerpt of text. The excerpt begins at the start of text, or shortly
+// excerpt returns a one-line excerpt of text. The excerpt begins at the start of text, or shortly
 // before the first match of mark if that lies further on.
-func line(text []byte, isJSON bool, mark *regexp.Regexp) (runs []run) {
+func excerpt(text []byte, isJSON bool, mark *regexp.Regexp) (runs []textRun) {
 	from := 0
 	if mark != nil {
 		if at := mark.FindIndex(text[:min(len(text), searchBytes)]); at != nil && at[0] > 2*leadBytes {
-			from, runs = runeStart(text, at[0]-leadBytes), []run{{Text: "…"}}
+			from, runs = runeStart(text, at[0]-leadBytes), []textRun{{Text: "…"}}
 		}
 	}
 	to := runeStart(text, from+lineBytes)
@@ -38,9 +38,9 @@ func line(text []byte, isJSON bool, mark *regexp.Regexp) (runs []run) {
 		colour(text, from, classes)
 	}
 	head := bytes.ReplaceAll(text[from:to], []byte("\r"), []byte(" "))
-	runs = append(runs, split(head, classes, mark)...)
+	runs = append(runs, splitIntoRuns(head, classes, mark)...)
 	if to < len(text) {
-		runs = append(runs, run{Text: "…"})
+		runs = append(runs, textRun{Text: "…"})
 	}
 	return runs
 }
@@ -91,8 +91,8 @@ func classOf(c byte) string {
 	return "number"
 }
 
-// split cuts text where its class changes and where a match begins or ends. classes may be nil.
-func split(text []byte, classes []string, mark *regexp.Regexp) (runs []run) {
+// splitIntoRuns cuts text where its class changes and where a match begins or ends. classes may be nil.
+func splitIntoRuns(text []byte, classes []string, mark *regexp.Regexp) (runs []textRun) {
 	marked := make([]bool, len(text))
 	if mark != nil {
 		for _, at := range mark.FindAllIndex(text, maxMarks) {
@@ -103,7 +103,7 @@ func split(text []byte, classes []string, mark *regexp.Regexp) (runs []run) {
 	}
 	for from, to := 0, 1; from < len(text); to++ {
 		if to == len(text) || marked[to] != marked[from] || classes != nil && classes[to] != classes[from] {
-			r := run{Text: page.Visible(string(text[from:to])), Marked: marked[from]}
+			r := textRun{Text: page.Visible(string(text[from:to])), Marked: marked[from]}
 			if classes != nil {
 				r.Class = classes[from]
 			}
@@ -115,7 +115,7 @@ func split(text []byte, classes []string, mark *regexp.Regexp) (runs []run) {
 
 // node is a value in a JSON tree. It has Children and Brackets, or Value.
 type node struct {
-	Name, Value []run
+	Name, Value []textRun
 	Class       string
 	Brackets    []string
 	Children    []node
@@ -161,17 +161,17 @@ func (t *tree) node(name, doc []byte, depth int) (n node, marked bool) {
 		}
 	}
 	if left := count - len(n.Children); left > 0 {
-		n.Children, t.clipped = append(n.Children, node{Value: []run{{Text: "… " + strconv.Itoa(left) + " more"}}}), true
+		n.Children, t.clipped = append(n.Children, node{Value: []textRun{{Text: "… " + strconv.Itoa(left) + " more"}}}), true
 	}
 	n.Count, n.Open = strconv.Itoa(count), inside || depth == 0 || depth < openDepth && count <= 20
 	return n, marked || inside
 }
 
-func (t *tree) runs(text []byte) (runs []run, marked bool) {
+func (t *tree) runs(text []byte) (runs []textRun, marked bool) {
 	to := runeStart(text, max(t.bytes, lineBytes))
-	runs = split(text[:to], nil, t.mark)
+	runs = splitIntoRuns(text[:to], nil, t.mark)
 	if to < len(text) {
-		runs, t.clipped = append(runs, run{Text: "…"}), true
+		runs, t.clipped = append(runs, textRun{Text: "…"}), true
 	}
 	t.bytes -= to
 	for _, r := range runs {

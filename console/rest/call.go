@@ -82,8 +82,8 @@ func (c *call) recheck(topic string, op acl.Operation) error {
 	return c.require(topic, op)
 }
 
-// current returns the newest state of a topic.
-func (c *call) current(t *metadata.Topic) (*metadata.Topic, error) {
+// currentTopic returns the newest state of a topic.
+func (c *call) currentTopic(t *metadata.Topic) (*metadata.Topic, error) {
 	if now, ok := c.s.o.Image().TopicByID(t.ID); ok {
 		return now, nil
 	}
@@ -95,8 +95,8 @@ func (c *call) retry(step func() error) error {
 	return ops.Retry{Retriable: retriable, Pause: retryPause, Timeout: ops.FailoverTimeout}.Do(c.ctx, step)
 }
 
-// begin sends the status. The content type is JSON unless the handler has set another.
-func (c *call) begin(status int) {
+// sendStatus sends the status. The content type is JSON unless the handler has set another.
+func (c *call) sendStatus(status int) {
 	if c.w.Header().Get("Content-Type") == "" {
 		c.w.Header().Set("Content-Type", "application/json")
 	}
@@ -106,7 +106,7 @@ func (c *call) begin(status int) {
 
 func (c *call) reply(status int, body []byte) error {
 	c.w.Header().Set("Content-Length", strconv.Itoa(len(body)))
-	c.begin(status)
+	c.sendStatus(status)
 	return c.send(body)
 }
 

@@ -63,7 +63,7 @@ type poll struct {
 	leader     metadata.BrokerID
 	partitions []logread.Position
 	cancel     context.CancelFunc
-	link       *link
+	link       *brokerConn
 	err        error
 }
 
@@ -107,7 +107,7 @@ func (f *fetcher) behind() bool {
 // plan lists a fetch for each leader, beginning with the partition whose turn it is. It leaves out
 // the partitions that cannot be read now; complete is true if it has left none out.
 func (f *fetcher) plan() (all []*poll, complete bool, err error) {
-	now, err := f.c.current(f.topic)
+	now, err := f.c.currentTopic(f.topic)
 	if err != nil {
 		return nil, false, err
 	}
@@ -153,19 +153,19 @@ func (f *fetcher) noteFailure(partition int32, err error) {
 func (f *fetcher) request(p *poll, wait time.Duration) *kmsg.FetchRequest {
 	reader := logread.Reader{Committed: f.committed, CheckEpoch: true, MaxBytes: maxFetchBytes, Wait: wait}
 	req := reader.FetchRequest(p.partitions)
-	req.MaxBytes = int32(min(f.out.room(), min(f.out.left, maxFetchBytes/usualRecordBytes)*usualRecordBytes))
+	req.MaxBytes = int32(min(f.out.maxBytes(), min(f.out.left, maxFetchBytes/usualRecordBytes)*usualRecordBytes))
 	return req
 }
 
 // run sends a fetch, and waits for the length of its response.
 func (p *poll) run(ctx context.Context, c *call, req *kmsg.FetchRequest) {
 	if p.link, p.err = c.request(ctx, p.leader, req, time.Duration(req.MaxWaitMillis)*time.Millisecond); p.err == nil {
-		p.err = c.await(p.link)
+		p.err = c.awaitResponseSize(p.link)
 	}
 }
 
-// gather renders the records that the leaders have now, without waiting for new ones.
-func (f *fetcher) gather() error {
+// fetchAvailable renders the records that the leaders have now, without waiting for new ones.
+func (f *fetcher) fetchAvailable() error {
 	for begun := time.Now(); ; {
 		moved, err := f.fetchFromEachLeader()
 		if err != nil || !moved || !f.behind() || f.out.full || time.Since(begun) > leaderWait {
@@ -189,13 +189,13 @@ func (f *fetcher) fetchFromEachLeader() (moved bool, _ error) {
 	return moved, cmp.Or(err, f.c.ctx.Err())
 }
 
-// await keeps a poll open at every leader, and reads the first response that arrives. It returns
+// awaitRecords keeps a poll open at every leader, and reads the first response that arrives. It returns
 // after replanInterval at the latest, also without a response.
-func (f *fetcher) await(wait time.Duration) error {
+func (f *fetcher) awaitRecords(wait time.Duration) error {
 	sleep := replanInterval
 	if pause := f.c.pause(kmsg.Fetch); pause > 0 {
 		sleep = min(sleep, pause)
-	} else if now, _ := f.c.current(f.topic); now != f.topic || !f.polls.complete {
+	} else if now, _ := f.c.currentTopic(f.topic); now != f.topic || !f.polls.complete {
 		if err := f.startPolls(wait); err != nil {
 			return err
 		}
@@ -273,7 +273,7 @@ func (f *fetcher) readResponse(p *poll) (moved bool, _ error) {
 			return false, err
 		}
 		defer work.Release()
-		defer f.out.updateClaim()
+		defer f.out.updateReservation()
 		buffer := f.c.s.buffers.Get().(*[]byte)
 		if *buffer = slices.Grow(*buffer, p.link.size); cap(*buffer) <= 2*maxFetchBytes {
 			defer f.c.s.buffers.Put(buffer)

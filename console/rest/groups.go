@@ -23,13 +23,13 @@ const maxCommitBytes = 256 << 10
 func askCoordinator[R kmsg.Response](c *call, group string, req kmsg.Request, check func(R) error) error {
 	return fault.About("group "+group, c.retry(func() error {
 		find := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: group}
-		found, err := ask[*kmsg.FindCoordinatorResponse](c, c.s.o.ID, find)
+		found, err := askBroker[*kmsg.FindCoordinatorResponse](c, c.s.o.ID, find)
 		if err != nil {
 			return err
 		} else if found.ErrorCode != 0 {
 			return fault.Kafka(found.ErrorCode, found.ErrorMessage)
 		}
-		resp, err := ask[R](c, metadata.BrokerID(found.NodeID), req)
+		resp, err := askBroker[R](c, metadata.BrokerID(found.NodeID), req)
 		if err != nil {
 			return err
 		}

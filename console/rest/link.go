@@ -22,28 +22,28 @@ const (
 	brokerTimeout = 5 * time.Second
 )
 
-type linkKey struct {
+type brokerConnKey struct {
 	principal string
 	host      netip.Addr
 	broker    metadata.BrokerID
 }
 
-// link is one user's connection to a broker. It has at most one request in flight. Versions are not
+// brokerConn is one user's connection to a broker. It has at most one request in flight. Versions are not
 // negotiated: each request has one that every release with the HTTP API speaks.
-type link struct {
+type brokerConn struct {
 	conn         rawconn.Conn
-	key          linkKey
+	key          brokerConnKey
 	stopWatching func() bool // stops the request's context from closing the connection
 	size         int         // the size of the response, once await has read it
 }
 
-func (l *link) drop() { _ = l.conn.Close() } // nothing waits to be written
+func (l *brokerConn) drop() { _ = l.conn.Close() } // nothing waits to be written
 
-// ask sends a request that the broker answers at once, and reads its response.
-func ask[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Request) (resp R, err error) {
+// askBroker sends a request that the broker answers at once, and reads its response.
+func askBroker[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Request) (resp R, err error) {
 	l, err := c.request(c.ctx, broker, req, 0)
 	if err == nil {
-		err = c.await(l)
+		err = c.awaitResponseSize(l)
 	}
 	if err != nil {
 		return resp, err
@@ -54,8 +54,9 @@ func ask[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Request) (
 
 // request sends a request over an idle or a new connection of the user. The broker may hold the
 // request for the duration wait. After an error, the broker has not received the whole request.
-func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Request, wait time.Duration) (*link, error) {
-	key := linkKey{c.user.Principal, c.user.Host, to}
+func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Request, wait time.Duration,
+) (*brokerConn, error) {
+	key := brokerConnKey{c.user.Principal, c.user.Host, to}
 	l, ok := c.s.links.take(key)
 	if !ok {
 		dialing, cancel := context.WithTimeout(ctx, brokerTimeout)
@@ -64,12 +65,12 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 		if err != nil {
 			return nil, unreachable{fmt.Errorf("broker %d cannot be reached: %w", to, err)}
 		}
-		l = &link{conn: rawconn.Conn{Conn: conn, ClientID: clientID}, key: key}
+		l = &brokerConn{conn: rawconn.Conn{Conn: conn, ClientID: clientID}, key: key}
 	}
 	l.stopWatching = context.AfterFunc(ctx, l.drop)
 	_ = l.conn.SetDeadline(time.Now().Add(wait + brokerTimeout)) // the write reports a closed connection
 	_, err := l.conn.Write(l.conn.AppendRequest(frameFor(req), req))
-	return l, c.broken(l, err)
+	return l, c.closeOnError(l, err)
 }
 
 // frameFor returns a buffer that need not grow while it takes the batches of a request.
@@ -84,18 +85,18 @@ func frameFor(req kmsg.Request) []byte {
 	return make([]byte, 0, size)
 }
 
-// await reads only the length of the response, so that the caller can claim memory for the rest.
-func (c *call) await(l *link) (err error) {
+// awaitResponseSize reads only the length of the response, so that the caller can claim memory for the rest.
+func (c *call) awaitResponseSize(l *brokerConn) (err error) {
 	l.size, err = l.conn.ReadSize()
-	return c.broken(l, err)
+	return c.closeOnError(l, err)
 }
 
 // receive reads the response, and keeps the connection for the next request. The response may
 // point into buffer.
-func (c *call) receive(l *link, resp kmsg.Response, buffer []byte) error {
+func (c *call) receive(l *brokerConn, resp kmsg.Response, buffer []byte) error {
 	_ = l.conn.SetDeadline(time.Now().Add(brokerTimeout)) // the read reports a closed connection
 	if err := l.conn.ReadBody(resp, slices.Grow(buffer[:0], l.size)[:l.size]); err != nil {
-		return c.broken(l, err)
+		return c.closeOnError(l, err)
 	}
 	ms, _ := resp.(kmsg.ThrottleResponse).Throttle()
 	switch open := l.stopWatching(); {
@@ -108,15 +109,15 @@ func (c *call) receive(l *link, resp kmsg.Response, buffer []byte) error {
 	return nil
 }
 
-// broken closes a link after an error, and returns nil if there is no error. If the broker has
+// closeOnError closes a link after an error, and returns nil if there is no error. If the broker has
 // closed the link, the idle links to that broker are dead too, and are closed as well.
-func (c *call) broken(l *link, err error) error {
+func (c *call) closeOnError(l *brokerConn, err error) error {
 	if err == nil {
 		return nil
 	}
 	l.drop()
 	if l.stopWatching() && !errors.Is(err, net.ErrClosed) {
-		c.s.links.remove(func(e idleEntry[linkKey, *link]) bool { return e.key.broker == l.key.broker })
+		c.s.links.remove(func(e idleEntry[brokerConnKey, *brokerConn]) bool { return e.key.broker == l.key.broker })
 	}
 	return unreachable{fmt.Errorf("broker %d does not answer: %w", l.key.broker, err)}
 }

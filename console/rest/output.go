@@ -47,10 +47,10 @@ func (o *output) reset() {
 	o.text, o.count, o.full, o.moved = nil, 0, false, false
 }
 
-// room returns how many bytes the text may have. Large texts use only the first quarter of the
+// maxBytes returns how many bytes the text may have. Large texts use only the first quarter of the
 // memory pool, and the limit shrinks as that quarter fills. Clients that stop reading thus still
 // leave each of the others a small share.
-func (o *output) room() int {
+func (o *output) maxBytes() int {
 	pool := o.memory.HTTP.Pages
 	free, share := pool.Size()/4-pool.Used()+int64(cap(o.text)), pool.Size()/32/o.readers.Load()
 	return int(min(max(free/2, share, smallPageBytes), maxPageBytes))
@@ -62,9 +62,9 @@ func (o *output) room() int {
 func (o *output) reserve(ctx context.Context, size int) (memory.Claim, error) {
 	pools := o.memory.HTTP
 	for {
-		work, err := pools.Reading.Wait(ctx, size+min(expansion*size, o.room()))
+		work, err := pools.Reading.Wait(ctx, size+min(expansion*size, o.maxBytes()))
 		if err != nil || o.count > 0 || !pools.Pages.Full() {
-			o.limit = o.room()
+			o.limit = o.maxBytes()
 			return work, err
 		}
 		work.Release()
@@ -76,9 +76,9 @@ func (o *output) reserve(ctx context.Context, size int) (memory.Claim, error) {
 	}
 }
 
-// updateClaim makes the memory pool count the text's present size. A reader without records frees
+// updateReservation makes the memory pool count the text's present size. A reader without records frees
 // its buffer, because it may wait for a long time next.
-func (o *output) updateClaim() {
+func (o *output) updateReservation() {
 	if len(o.text) == 0 {
 		o.text = nil
 	}
@@ -152,7 +152,7 @@ func (o *output) page(at cursor, more bool) []byte {
 		o.text = []byte(pageHead)
 	}
 	o.text = fmt.Appendf(o.text, "],\"cursor\":%q,\"more\":%t}\n", at, more)
-	o.updateClaim()
+	o.updateReservation()
 	return o.text
 }
 
@@ -165,6 +165,6 @@ func (o *output) event(at cursor) []byte {
 	if o.moved {
 		o.text = fmt.Appendf(o.text, "id: %s\n\n", at)
 	}
-	o.updateClaim()
+	o.updateReservation()
 	return o.text
 }

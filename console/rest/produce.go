@@ -52,7 +52,7 @@ func (c *call) encoder(r *schemaops.Client, t *metadata.Topic, choice recordops.
 		if bytes <= smallEncodingBytes {
 			return memory.Claim{}, nil
 		}
-		return c.claim(c.s.o.Memory.HTTP.Reading, bytes)
+		return c.reserveMemory(c.s.o.Memory.HTTP.Reading, bytes)
 	}
 	return codec.Encoder(c.ctx, t.Name, choice)
 }
@@ -192,7 +192,7 @@ func (w *write) answerOffsets() error {
 			break
 		}
 	}
-	return w.answer(status, string(head), "]}", func(b []byte, s slot) []byte {
+	return w.answer(status, string(head), "]}", func(b []byte, s recordRef) []byte {
 		b = strconv.AppendInt(append(b, `{"partition":`...), int64(s.partition), 10)
 		offset, e := s.outcome()
 		if e != nil {

@@ -192,7 +192,7 @@ func (q *requestV2) answer(w *write) error {
 	id := func(n int32) string { return cmp.Or(strings.TrimPrefix(byID(n), "id:"), "null") }
 	tail := `],"key_schema_id":` + id(q.keySchemaID) + `,"value_schema_id":` + id(q.valueSchemaID) + "}"
 	w.c.w.Header().Set("Content-Type", typeV2)
-	return w.answer(http.StatusOK, `{"offsets":[`, tail, func(b []byte, s slot) []byte {
+	return w.answer(http.StatusOK, `{"offsets":[`, tail, func(b []byte, s recordRef) []byte {
 		offset, e := s.outcome()
 		if e == nil {
 			return fmt.Appendf(b, `{"partition":%d,"offset":%d,"error_code":null,"error":null}`, s.partition, offset)

@@ -120,7 +120,7 @@ func (c *call) produceV3() (err error) {
 		}
 		s.body.claim.Release()
 		if !c.answered {
-			c.begin(http.StatusOK)
+			c.sendStatus(http.StatusOK)
 		}
 		if err := c.send(lines); err != nil || lasting != nil {
 			return err
@@ -166,7 +166,7 @@ func (s *streamV3) admit() error {
 	if err := cmp.Or(s.c.s.stopping.Err(), s.c.ctx.Err(), s.c.recheck(s.topic.Name, acl.Write)); err != nil {
 		return err
 	}
-	now, err := s.c.current(s.topic)
+	now, err := s.c.currentTopic(s.topic)
 	s.topic = cmp.Or(now, s.topic)
 	return err
 }
@@ -205,7 +205,7 @@ func (s *streamV3) write(object []byte, limit int) (lines []byte) {
 // outcome returns the response line for a record. A broker refuses a whole batch for one bad
 // record, so a record that was sent with others and is certainly not written gets a second attempt
 // alone.
-func (s *streamV3) outcome(result *resultV3, record slot, hadCompany bool) []byte {
+func (s *streamV3) outcome(result *resultV3, record recordRef, hadCompany bool) []byte {
 	offset, refused := record.outcome()
 	switch {
 	case refused == nil:

@@ -64,7 +64,7 @@ func (c *call) read() error {
 		err = c.checkQuota(kmsg.Fetch)
 	}
 	if err == nil {
-		err = f.locate()
+		err = f.findStart()
 	}
 	switch {
 	case err != nil:
@@ -105,9 +105,9 @@ func (f *fetcher) readOptions() (wait time.Duration, err error) {
 	return wait, err
 }
 
-// locate finds where the read begins: at the request's cursor, else at the group's committed
+// findStart finds where the read begins: at the request's cursor, else at the group's committed
 // offsets, else at the parameter start.
-func (f *fetcher) locate() error {
+func (f *fetcher) findStart() error {
 	c, t := f.c, f.topic
 	wanted, err := f.wantedPartitions()
 	if err != nil {
@@ -223,7 +223,7 @@ func (f *fetcher) offsetsAt(text string, logs []ops.PartitionLog, into map[ops.T
 // other. Only if there are none does it wait, for all leaders at once.
 func (f *fetcher) page(wait time.Duration) error {
 	begun, out := time.Now(), &f.out
-	if err := f.gather(); err != nil {
+	if err := f.fetchAvailable(); err != nil {
 		return err
 	}
 	for out.count == 0 {
@@ -237,7 +237,7 @@ func (f *fetcher) page(wait time.Duration) error {
 		if left <= 0 {
 			break
 		}
-		if err := f.await(left); err != nil {
+		if err := f.awaitRecords(left); err != nil {
 			return err
 		}
 	}
@@ -262,10 +262,10 @@ func (f *fetcher) stream() error {
 	first := "retry: 1000\nid: " + f.at.String() + "\n\n"
 	// Fetch before the status is sent, so that a deleted offset gets an error status. After a mere
 	// error event, a browser would reconnect.
-	if err := f.gather(); err != nil {
+	if err := f.fetchAvailable(); err != nil {
 		return err
 	}
-	c.begin(http.StatusOK)
+	c.sendStatus(http.StatusOK)
 	if err := c.send([]byte(first)); err != nil {
 		return err
 	}
@@ -282,7 +282,7 @@ func (f *fetcher) stream() error {
 		}
 		f.out.reset()
 		f.at.turn = rand.Int32() // a counter could keep step with the leaders, and starve a partition
-		failure := cmp.Or(f.await(streamWait), c.recheck(f.topic.Name, acl.Read))
+		failure := cmp.Or(f.awaitRecords(streamWait), c.recheck(f.topic.Name, acl.Read))
 		switch {
 		case c.ctx.Err() != nil: // the client comes back, here or elsewhere
 			return nil

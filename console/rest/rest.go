@@ -65,7 +65,7 @@ type User struct {
 type Service struct {
 	o Options
 
-	links     idlePool[linkKey, *link]
+	links     idlePool[brokerConnKey, *brokerConn]
 	producers idlePool[struct{}, *producer]
 	throttles throttles
 	buffers   sync.Pool // of *[]byte, for fetch responses
@@ -84,7 +84,7 @@ type Service struct {
 // New starts nothing.
 func New(o Options) *Service {
 	s := &Service{o: o, keyed: kgo.StickyKeyPartitioner(nil).ForTopic("")}
-	s.links.close, s.producers.close = (*link).drop, func(*producer) {}
+	s.links.close, s.producers.close = (*brokerConn).drop, func(*producer) {}
 	s.buffers.New = func() any { return new([]byte) }
 	s.stopping, s.stop = context.WithCancel(context.Background())
 	return s

@@ -44,7 +44,7 @@ func (c *call) askMetadata(topics []kmsg.MetadataRequestTopic) (resp *kmsg.Metad
 		return nil, err
 	}
 	err = c.retry(func() (err error) {
-		resp, err = ask[*kmsg.MetadataResponse](c, c.s.o.ID, &kmsg.MetadataRequest{Version: 12, Topics: topics})
+		resp, err = askBroker[*kmsg.MetadataResponse](c, c.s.o.ID, &kmsg.MetadataRequest{Version: 12, Topics: topics})
 		return err
 	})
 	return resp, err
@@ -121,7 +121,7 @@ func (c *call) logsOf(t *metadata.Topic, partitions []int32, committed bool) (lo
 // listOffsets asks each leader once. With an error, some partitions are missing.
 func (c *call) listOffsets(t *metadata.Topic, partitions []int32, timestamp int64, committed bool,
 ) (map[int32]int64, error) {
-	t, err := c.current(t)
+	t, err := c.currentTopic(t)
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func (c *call) listOffsets(t *metadata.Topic, partitions []int32, timestamp int6
 		logs = append(logs, logread.FromImage(t, p))
 	}
 	send := func(_ context.Context, leader int32, req kmsg.Request) (kmsg.Response, error) {
-		return ask[kmsg.Response](c, metadata.BrokerID(leader), req)
+		return askBroker[kmsg.Response](c, metadata.BrokerID(leader), req)
 	}
 	offsets, err := logread.Reader{Send: send, Committed: committed, CheckEpoch: true}.Offsets(c.ctx, logs, timestamp)
 	failed, ok := errors.AsType[*logread.PartitionError](err)

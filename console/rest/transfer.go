@@ -29,8 +29,8 @@ func (c *call) send(text []byte) error { return stall.Send(c.ctx, c.w, text, c.s
 
 var errNoMemory = &refusal{status: http.StatusServiceUnavailable, text: "the broker has no memory for this request now"}
 
-// claim reserves memory in a pool. It waits for at most writeTimeout.
-func (c *call) claim(pool *memory.Pool, bytes int) (memory.Claim, error) {
+// reserveMemory reserves memory in a pool. It waits for at most writeTimeout.
+func (c *call) reserveMemory(pool *memory.Pool, bytes int) (memory.Claim, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, writeTimeout)
 	defer cancel()
 	claim, err := pool.Wait(ctx, bytes)
@@ -97,7 +97,7 @@ func (b *body) grow() (err error) {
 		size = min(size, told)
 	}
 	b.watchdog.Stop()
-	if b.claim, err = b.c.claim(pool, bodyCost*int(size)); err != nil {
+	if b.claim, err = b.c.reserveMemory(pool, bodyCost*int(size)); err != nil {
 		return err
 	}
 	b.large, b.watchdog = true, stall.Watch(b.c.ctx, http.NewResponseController(b.c.w).SetReadDeadline, pool)

@@ -51,7 +51,7 @@ func (c *call) takeProducer() (p *producer, err error) {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.Version = 4
 	err = c.retry(func() error {
-		resp, err := ask[*kmsg.InitProducerIDResponse](c, c.s.o.ID, req)
+		resp, err := askBroker[*kmsg.InitProducerIDResponse](c, c.s.o.ID, req)
 		if err != nil {
 			return err
 		}
@@ -69,7 +69,7 @@ type write struct {
 	producer *producer
 	keyless  int32
 
-	records []slot             // in the order of the input
+	records []recordRef        // in the order of the input
 	chunks  map[int32][]*chunk // by partition, the batches that have no outcome yet
 	bytes   int
 	failed  bool
@@ -88,8 +88,8 @@ type chunk struct {
 	recordErrors map[int32]string
 }
 
-// slot says where a record is: in which batch, and at which index there.
-type slot struct {
+// recordRef says where a record is: in which batch, and at which index there.
+type recordRef struct {
 	chunk            *chunk
 	partition, index int32
 }
@@ -155,7 +155,7 @@ func (w *write) add(r *kgo.Record) error {
 			"a request may have %d records, which may take 16 MiB when they are encoded", maxRecords)
 	}
 	ch := w.chunkFor(partition, size)
-	w.records = append(w.records, slot{ch, partition, int32(ch.builder.Len())})
+	w.records = append(w.records, recordRef{ch, partition, int32(ch.builder.Len())})
 	w.producer.next[sequenceKey{w.topic.ID, partition}]++
 	w.producer.sent++
 	ch.bytes += size
@@ -194,7 +194,7 @@ func (w *write) send() (err error) {
 	ctx, cancel := context.WithTimeout(w.c.ctx, writeTimeout)
 	defer cancel()
 	for begun := time.Now(); len(w.chunks) > 0; {
-		w.round(ctx)
+		w.sendRound(ctx)
 		retries := false
 		for partition, all := range w.chunks {
 			ch := all[0]
@@ -207,7 +207,7 @@ func (w *write) send() (err error) {
 			case retriable(ch.err) && mayRetry:
 				retries = true
 			default:
-				w.giveUp(partition)
+				w.failPartition(partition)
 			}
 		}
 		if retries {
@@ -217,8 +217,8 @@ func (w *write) send() (err error) {
 	return nil
 }
 
-// giveUp also fails the partition's later batches, so that its records keep their order.
-func (w *write) giveUp(partition int32) {
+// failPartition also fails the partition's later batches, so that its records keep their order.
+func (w *write) failPartition(partition int32) {
 	all := w.chunks[partition]
 	first := classify(all[0].err)
 	if all[0].maybeWritten {
@@ -234,9 +234,9 @@ func (w *write) giveUp(partition int32) {
 	w.failed = true
 }
 
-func (w *write) round(ctx context.Context) {
+func (w *write) sendRound(ctx context.Context) {
 	byLeader := map[metadata.BrokerID][]kmsg.ProduceRequestTopicPartition{}
-	t, gone := w.c.current(w.topic)
+	t, gone := w.c.currentTopic(w.topic)
 	for partition, all := range w.chunks {
 		switch {
 		case gone != nil:
@@ -249,7 +249,7 @@ func (w *write) round(ctx context.Context) {
 				kmsg.ProduceRequestTopicPartition{Partition: partition, Records: all[0].batch})
 		}
 	}
-	links := map[metadata.BrokerID]*link{}
+	links := map[metadata.BrokerID]*brokerConn{}
 	for leader, partitions := range byLeader {
 		l, err := w.c.request(ctx, leader, &kmsg.ProduceRequest{
 			Version: 13, Acks: -1, TimeoutMillis: int32(commitWait.Milliseconds()),
@@ -273,9 +273,9 @@ func noLeader(partition int32) error {
 }
 
 // readOutcomes reads a leader's response, and notes the outcome of each batch that was sent to it.
-func (w *write) readOutcomes(l *link, sent []kmsg.ProduceRequestTopicPartition) {
+func (w *write) readOutcomes(l *brokerConn, sent []kmsg.ProduceRequestTopicPartition) {
 	resp := &kmsg.ProduceResponse{Version: 13}
-	err := w.c.await(l)
+	err := w.c.awaitResponseSize(l)
 	if err == nil {
 		err = w.c.receive(l, resp, nil)
 	}
@@ -304,7 +304,7 @@ func (w *write) readOutcomes(l *link, sent []kmsg.ProduceRequestTopicPartition) 
 }
 
 // outcome returns a record's offset, or why it has none.
-func (s slot) outcome() (int64, *refusal) {
+func (s recordRef) outcome() (int64, *refusal) {
 	if s.chunk.err == nil {
 		return s.chunk.offset + int64(s.index), nil
 	}
@@ -319,7 +319,7 @@ func (s slot) outcome() (int64, *refusal) {
 
 // answer sends the response: head, an entry for each record, and tail. It holds only about
 // pieceBytes of that text at a time.
-func (w *write) answer(status int, head, tail string, entry func([]byte, slot) []byte) error {
+func (w *write) answer(status int, head, tail string, entry func([]byte, recordRef) []byte) error {
 	text := []byte(head)
 	for i, s := range w.records {
 		if i > 0 {
@@ -329,7 +329,7 @@ func (w *write) answer(status int, head, tail string, entry func([]byte, slot) [
 			continue
 		}
 		if !w.c.answered {
-			w.c.begin(status)
+			w.c.sendStatus(status)
 		}
 		if err := w.c.send(text); err != nil {
 			return err

@@ -51,7 +51,7 @@ func TestVerifyTakesEveryStep(t *testing.T) {
 
 func TestOnlyDoneIsSuccess(t *testing.T) {
 	for _, state := range []string{private.RestoreDone, private.RestoreCancelled, private.RestoreFailed, "NEW"} {
-		if err := outcome(private.Restore{State: state}); (err == nil) != (state == private.RestoreDone) {
+		if err := restoreOutcome(private.Restore{State: state}); (err == nil) != (state == private.RestoreDone) {
 			t.Errorf("%s: %v", state, err)
 		}
 	}

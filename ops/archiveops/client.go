@@ -63,7 +63,7 @@ func call[Q any, A answer](ctx context.Context, c *Client, m private.Method[Q, A
 		if err == nil {
 			a, err = m.Call(ctx, c.last, q)
 		}
-		if err = cmp.Or(err, refusal(a.Refusal())); err != nil {
+		if err = cmp.Or(err, refusalError(a.Refusal())); err != nil {
 			c.last = nil
 		}
 		return err
@@ -103,9 +103,9 @@ func retriable(err error) bool {
 	return !fault.IsDenied(err)
 }
 
-// refusal turns a broker's failure into an error of the right kind. The error does not carry the
+// refusalError turns a broker's failure into an error of the right kind. The error does not carry the
 // Kafka code, whose name and advice would mislead: they are not about the object store.
-func refusal(f private.Failure) error {
+func refusalError(f private.Failure) error {
 	if f.Err() == nil {
 		return nil
 	}

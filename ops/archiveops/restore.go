@@ -36,7 +36,7 @@ func (c *Client) FollowRestore(ctx context.Context, id string, progress func(Pro
 		case a.Restore != nil && a.Restore.ID == id:
 			last, seen = *a.Restore, time.Now()
 			if last.State != private.RestoreRunning {
-				return last, outcome(last)
+				return last, restoreOutcome(last)
 			}
 			progress(RestoreProgress(last, c.Now()))
 		case time.Since(seen) > c.Timeout:
@@ -53,7 +53,7 @@ func (c *Client) FollowRestore(ctx context.Context, id string, progress func(Pro
 	}
 }
 
-func outcome(r private.Restore) error {
+func restoreOutcome(r private.Restore) error {
 	switch r.State {
 	case private.RestoreDone:
 		return nil

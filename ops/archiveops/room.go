@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// room is the disk space that a broker can use before it refuses producers.
-type room struct {
+// usableSpace is the disk space that a broker can use before it refuses producers.
+type usableSpace struct {
 	broker int32
 	bytes  int64
 }
@@ -27,9 +27,9 @@ func (c *Client) CheckRoom(ctx context.Context, topics []private.RestoredTopic) 
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
 	ids, err := c.Brokers(ctx)
-	rooms := make([]room, len(ids))
+	rooms := make([]usableSpace, len(ids))
 	for i := 0; i < len(ids) && err == nil; i++ {
-		rooms[i], err = c.roomOf(ctx, ids[i])
+		rooms[i], err = c.usableSpaceOf(ctx, ids[i])
 	}
 	if err != nil {
 		c.Warn("the space on the disks is not checked: %s", err)
@@ -38,8 +38,8 @@ func (c *Client) CheckRoom(ctx context.Context, topics []private.RestoredTopic) 
 	return fits(topics, rooms)
 }
 
-func (c *Client) roomOf(ctx context.Context, id int32) (room, error) {
-	r := room{broker: id}
+func (c *Client) usableSpaceOf(ctx context.Context, id int32) (usableSpace, error) {
+	r := usableSpace{broker: id}
 	q := kmsg.NewPtrDescribeLogDirsRequest()
 	q.Topics = []kmsg.DescribeLogDirsRequestTopic{}
 	a, err := q.RequestWith(ctx, c.Kafka.Broker(int(id)))
@@ -76,7 +76,7 @@ func (c *Client) reserveOf(ctx context.Context, id int32) (reserve config.Reserv
 	return reserve
 }
 
-func fits(topics []private.RestoredTopic, rooms []room) error {
+func fits(topics []private.RestoredTopic, rooms []usableSpace) error {
 	var onEach, inAll, free int64
 	for _, t := range topics {
 		inAll += t.CopyBytes * int64(min(t.Replicas, len(rooms)))

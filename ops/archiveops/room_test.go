@@ -9,7 +9,7 @@ import (
 )
 
 func TestOnlyWhatCannotFitIsRefused(t *testing.T) {
-	rooms := []room{{1, 500}, {2, 100}, {3, 500}}
+	rooms := []usableSpace{{1, 500}, {2, 100}, {3, 500}}
 	for _, c := range []struct {
 		bytes    int64
 		replicas int

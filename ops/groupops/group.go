@@ -91,9 +91,9 @@ func (g *ConsumerGroup) TimeLag() *float64 {
 	return most
 }
 
-// learn merges the coordinator's report into g. The coordinator measures the lag at a single
+// mergeCoordinatorReport merges the coordinator's report into g. The coordinator measures the lag at a single
 // moment, so its figure replaces the one that this client has computed.
-func (g *ConsumerGroup) learn(d private.Group) {
+func (g *ConsumerGroup) mergeCoordinatorReport(d private.Group) {
 	g.Rebalances = d.Rebalances
 	for _, p := range d.Partitions {
 		for i := range g.Partitions {
@@ -226,7 +226,7 @@ func fillHistory(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 		for _, d := range a.Groups {
 			for i := range groups {
 				if groups[i].ID == d.Group {
-					groups[i].learn(d)
+					groups[i].mergeCoordinatorReport(d)
 				}
 			}
 		}

@@ -76,7 +76,7 @@ func PlanImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []st
 			m := newMove(group, tp, have, rows[tp].Offset)
 			m.epoch, m.metadata, m.restored = rows[tp].LeaderEpoch, rows[tp].Metadata, true
 			if g, ok := logs[tp]; ok {
-				m = m.within(g)
+				m = m.clampedTo(g)
 			} else if tp.Partition < counts[tp.Topic] {
 				m.Note = "not checked: no leader answered"
 			} else {

@@ -60,7 +60,7 @@ func fillPartitions(ctx context.Context, c ops.Client, groups []ConsumerGroup) e
 	}
 	oldest := map[nextRecord]time.Time{}
 	for i := range groups {
-		groups[i].Partitions = wholeTopics(groups[i].Partitions, counts)
+		groups[i].Partitions = addMissingPartitions(groups[i].Partitions, counts)
 		for j := range groups[i].Partitions {
 			p := &groups[i].Partitions[j]
 			p.measure(logs)
@@ -69,7 +69,7 @@ func fillPartitions(ctx context.Context, c ops.Client, groups []ConsumerGroup) e
 			}
 		}
 	}
-	timestamps(ctx, c, logs, oldest)
+	fillTimestamps(ctx, c, logs, oldest)
 	for i := range groups {
 		for j := range groups[i].Partitions {
 			groups[i].Partitions[j].age(oldest, c.Now())
@@ -129,9 +129,9 @@ func (g *ConsumerGroup) partitionsOf(fetched kadm.OffsetResponses) []GroupPartit
 	return out
 }
 
-// wholeTopics adds a row for each partition of the same topics that has none yet, and sorts the
+// addMissingPartitions adds a row for each partition of the same topics that has none yet, and sorts the
 // rows.
-func wholeTopics(out []GroupPartition, counts map[string]int32) []GroupPartition {
+func addMissingPartitions(out []GroupPartition, counts map[string]int32) []GroupPartition {
 	have := kadm.TopicsSet{}
 	for i, p := range out {
 		have.Add(p.Topic, p.Partition)
@@ -225,9 +225,9 @@ type nextRecord struct {
 	offset int64
 }
 
-// timestamps fetches the records that are keys of wanted, and stores their timestamps there. The
+// fillTimestamps fetches the records that are keys of wanted, and stores their timestamps there. The
 // timestamp of a record that cannot be read stays zero.
-func timestamps(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
+func fillTimestamps(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
 	wanted map[nextRecord]time.Time,
 ) {
 	// A fetch can name a partition only once, so groups at different offsets of one partition need

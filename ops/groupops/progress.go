@@ -30,7 +30,7 @@ func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 		defer cancel()
 		lags, _ = private.GroupLags.Call(ctx, c.Kafka.Broker(int(groups[0].Coordinator)), q)
 	}
-	explainBy(lags, groups)
+	explainFromLags(lags, groups)
 	for i := range groups {
 		if g := &groups[i]; g.Why == nil {
 			g.Why = health.Explain(g.progress(c.Now()))
@@ -38,7 +38,7 @@ func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	}
 }
 
-func explainBy(lags private.Lags, groups []ConsumerGroup) {
+func explainFromLags(lags private.Lags, groups []ConsumerGroup) {
 	observed := map[string]private.GroupProgress{}
 	for _, p := range lags.Progress {
 		observed[p.Group] = p

@@ -40,8 +40,8 @@ func (m OffsetMove) Delta() *int64 {
 	return &d
 }
 
-// within limits a move to the offsets that the log has.
-func (m OffsetMove) within(g ops.PartitionLog) OffsetMove {
+// clampedTo limits a move to the offsets that the log has.
+func (m OffsetMove) clampedTo(g ops.PartitionLog) OffsetMove {
 	m.End = g.End
 	switch {
 	case m.To < g.Start:
@@ -114,7 +114,7 @@ func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetMove, error)
 	var moves []OffsetMove
 	for _, g := range logs {
 		if want, ok := to[g.TopicPartition]; ok {
-			moves = append(moves, newMove(r.Group, g.TopicPartition, have, want).within(g))
+			moves = append(moves, newMove(r.Group, g.TopicPartition, have, want).clampedTo(g))
 		} else if !explicit {
 			return nil, &fault.Error{
 				Kind: fault.Precondition, Text: fmt.Sprintf("the group has no offset of %s, so there is nothing to count from", g),

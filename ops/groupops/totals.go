@@ -18,7 +18,7 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 	if len(groups) > manyGroups {
 		coordinator := c.Kafka.Broker(int(groups[0].Coordinator))
 		lags, _ = private.GroupLags.Call(ctx, coordinator, private.LagsRequest{Progress: true})
-		explainBy(lags, groups)
+		explainFromLags(lags, groups)
 	}
 	var rest []ConsumerGroup
 	var at []int

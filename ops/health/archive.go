@@ -21,9 +21,9 @@ const (
 	claimStore = "unless another cluster has replaced this one: `kctl store claim --yes`"
 )
 
-// lacksClaim reports whether a broker's reason is that the cluster must take ownership of its
+// needsOwnership reports whether a broker's reason is that the cluster must take ownership of its
 // object store again. Brokers send only the reason's text.
-func lacksClaim(reason string) bool { return strings.Contains(reason, "run kctl store claim") }
+func needsOwnership(reason string) bool { return strings.Contains(reason, "run kctl store claim") }
 
 // ArchiveChecks lists the checks of the store, backups and restores.
 func ArchiveChecks() []Check {
@@ -39,7 +39,7 @@ func ArchiveChecks() []Check {
 			}
 			return rule(s.latest())
 		})
-		c.pause = func(s *Snapshot) time.Duration { return settleIf(len(rule(s)) > 0) }
+		c.pause = func(s *Snapshot) time.Duration { return pauseIf(len(rule(s)) > 0) }
 		return c
 	}
 	return []Check{
@@ -48,10 +48,10 @@ func ArchiveChecks() []Check {
 		lasting("upload-failing", "partitions whose uploads fail", uploadsFailing),
 		check("upload-behind", "uploads that have been due for more than five minutes", uploadsBehind),
 		lasting("backup-differs", "brokers that lack the karst.backup=true of others", backupDiffers),
-		check("backup-overdue", "no complete backup in three intervals", ofBackups(backupOverdue)),
-		check("backup-failing", "the last backup failed or is partial", ofBackups(backupFailing)),
-		check("backup-unencrypted", "backups that hold password hashes in the clear", ofBackups(backupUnencrypted)),
-		check("sweep-failing", "objects that are no longer needed stay in the store", ofBackups(sweepFailing)),
+		check("backup-overdue", "no complete backup in three intervals", backupRule(backupOverdue)),
+		check("backup-failing", "the last backup failed or is partial", backupRule(backupFailing)),
+		check("backup-unencrypted", "backups that hold password hashes in the clear", backupRule(backupUnencrypted)),
+		check("sweep-failing", "objects that are no longer needed stay in the store", backupRule(sweepFailing)),
 		check("restore-unfinished", "a restore that runs or has failed", restoreUnfinished),
 	}
 }
@@ -75,7 +75,7 @@ func storeHalted(s *Snapshot) (out []Finding) {
 		// Otherwise storeMissing reports it.
 		if r.Halted != "" && (r.Store != "" || s.Archive.Store() == "") {
 			fix := checkStore
-			if lacksClaim(r.Halted) {
+			if needsOwnership(r.Halted) {
 				fix = claimStore
 			}
 			out = append(out, Finding{
@@ -119,7 +119,7 @@ func uploadsBehind(s *Snapshot) []Finding {
 		if t.Error != "" || t.LagMs <= uploadLagLimit.Milliseconds() {
 			return ""
 		}
-		return fmt.Sprintf("an upload of topic %s has been due for %s", t.Name, millis(t.LagMs))
+		return fmt.Sprintf("an upload of topic %s has been due for %s", t.Name, millisText(t.LagMs))
 	}, "raise remote.log.manager.copy.max.bytes.per.second, or look at the network to the store")
 }
 
@@ -145,8 +145,8 @@ func andMore(all int) string {
 	return fmt.Sprintf(" (and %d more)", all-1)
 }
 
-// ofBackups applies a rule that returns the zero Finding if all is well.
-func ofBackups(rule func(*private.BackupStatus, time.Time) Finding) func(*Snapshot) []Finding {
+// backupRule applies a rule that returns the zero Finding if all is well.
+func backupRule(rule func(*private.BackupStatus, time.Time) Finding) func(*Snapshot) []Finding {
 	return func(s *Snapshot) []Finding {
 		if b := s.Archive.Backups(); b != nil {
 			if f := rule(b, s.Taken); f.Severity != "" {
@@ -174,7 +174,7 @@ func backupOverdue(b *private.BackupStatus, now time.Time) Finding {
 	case b.IntervalMs > 0 && age/3 > b.IntervalMs && age > time.Minute.Milliseconds():
 		f.Severity = Critical
 		f.Evidence = fmt.Sprintf("the last complete one is %s old, and one is due every %s",
-			millis(age), millis(b.IntervalMs))
+			millisText(age), millisText(b.IntervalMs))
 	default:
 		return Finding{}
 	}

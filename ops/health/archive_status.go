@@ -132,7 +132,7 @@ func UploadText(archivedBytes int64, u private.Upload) string {
 	}
 	text := fmt.Sprintf("local %s, archived %s, to upload %s", size(u.LocalBytes), size(archivedBytes), size(u.LagBytes))
 	if u.LagMs >= time.Minute.Milliseconds() {
-		text += " (due for " + millis(u.LagMs) + ")"
+		text += " (due for " + millisText(u.LagMs) + ")"
 	}
 	return text
 }
@@ -143,7 +143,7 @@ func LastBackupText(b *private.BackupStatus, now time.Time) string {
 	case b == nil || b.LastGoodMs < 0:
 		return "unknown"
 	case b.LastGoodMs > 0:
-		return millis(max(0, now.UnixMilli()-b.LastGoodMs)) + " ago"
+		return millisText(max(0, now.UnixMilli()-b.LastGoodMs)) + " ago"
 	case b.Enabled:
 		return "none yet"
 	}

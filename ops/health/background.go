@@ -119,7 +119,7 @@ func (s *Snapshot) failureFinding(broker int32, p private.FailingPart) Finding {
 	rule := ruleOf(failing.Part(p.Part))
 	f := Finding{
 		Severity: rule.severity, Subject: BrokerSubject(broker) + " " + p.Part, Fix: cmp.Or(rule.fix, retriedFix),
-		Evidence:  fmt.Sprintf("for %s, %s", millis(p.ForMs), rule.effect),
+		Evidence:  fmt.Sprintf("for %s, %s", millisText(p.ForMs), rule.effect),
 		unhealthy: rule.stopsClients, toldBy: rule.toldBy,
 	}
 	switch {

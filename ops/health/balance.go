@@ -15,14 +15,14 @@ func BalanceNote(b private.Balance) string {
 	case b.Paused != "":
 		return pausedText(b)
 	case b.Running+b.Waiting > 0:
-		return fmt.Sprintf("balancing: %s running, %d waiting", humanize.Count(b.Running, "move"), b.Waiting) + because(b)
-	case lacking(b.Plan) != "":
-		return lacking(b.Plan) + ": " + rebalanceFix
+		return fmt.Sprintf("balancing: %s running, %d waiting", humanize.Count(b.Running, "move"), b.Waiting) + causeSuffix(b)
+	case underloadedBrokerText(b.Plan) != "":
+		return underloadedBrokerText(b.Plan) + ": " + rebalanceFix
 	}
 	return ""
 }
 
-func because(b private.Balance) string {
+func causeSuffix(b private.Balance) string {
 	if b.Cause == "" {
 		return ""
 	}
@@ -30,12 +30,12 @@ func because(b private.Balance) string {
 }
 
 func pausedText(b private.Balance) string {
-	return "balancing" + because(b) + " is paused: " + b.Paused
+	return "balancing" + causeSuffix(b) + " is paused: " + b.Paused
 }
 
-// lacking describes the broker that gains most by a plan, if it gains enough to matter: an eighth
+// underloadedBrokerText describes the broker that gains most by a plan, if it gains enough to matter: an eighth
 // of its bytes and a MiB, or a quarter of its replicas and more than two.
-func lacking(p *private.Plan) (text string) {
+func underloadedBrokerText(p *private.Plan) (text string) {
 	if p == nil || p.Estimated > 0 {
 		return ""
 	}
@@ -57,7 +57,7 @@ func lacking(p *private.Plan) (text string) {
 
 func unbalanced(s *Snapshot) []Finding {
 	b := s.Balance
-	if text := lacking(b.Plan); text != "" && b.Cause == "" && b.Running+b.Waiting == 0 {
+	if text := underloadedBrokerText(b.Plan); text != "" && b.Cause == "" && b.Running+b.Waiting == 0 {
 		fix := rebalanceFix + ", and `kctl partition rebalance --yes` carries it out"
 		return []Finding{{Severity: Info, Subject: theCluster, Evidence: text, Fix: fix}}
 	}

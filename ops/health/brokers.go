@@ -61,11 +61,11 @@ func brokersDown(s *Snapshot) (out []Finding) {
 		}
 		if m.State == "dead" {
 			f.Fix = fmt.Sprintf("start it; if its disk is lost, start an empty broker with --id %d; if it stays away, %s",
-				m.ID, s.decommission(m.ID))
-			if heir, ok := s.heirOf(m); ok {
+				m.ID, s.decommissionCommand(m.ID))
+			if heir, ok := s.successorAtAddress(m); ok {
 				f.Evidence += fmt.Sprintf("; broker %d now has its address, but not its replicas", heir)
 				f.Fix = fmt.Sprintf("if broker %d replaces it, %s moves its replicas and removes it; "+
-					"an empty broker takes a dead one's place only with --id %d", heir, s.decommission(m.ID), m.ID)
+					"an empty broker takes a dead one's place only with --id %d", heir, s.decommissionCommand(m.ID), m.ID)
 			}
 		}
 		out = append(out, f)
@@ -73,8 +73,8 @@ func brokersDown(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// heirOf finds the live broker that now has the address of a dead broker.
-func (c Cluster) heirOf(dead Member) (id int32, ok bool) {
+// successorAtAddress finds the live broker that now has the address of a dead broker.
+func (c Cluster) successorAtAddress(dead Member) (id int32, ok bool) {
 	for _, b := range c.Brokers {
 		if _, responded := c.Nodes[b.ID]; responded && b.Addr != "" && b.Addr == dead.Addr {
 			return b.ID, true
@@ -140,7 +140,7 @@ func electionWaits(s *Snapshot) (out []Finding) {
 				Severity: Critical, Subject: BrokerSubject(b.ID), unhealthy: true, brokers: []int32{b.ID}, ownFix: true,
 				Evidence: fmt.Sprintf("the election in %s waits for broker %d, which may have records that no other has",
 					humanize.Count(b.Awaited, "partition"), b.ID),
-				Fix: "start it; if it is lost, " + s.decommission(b.ID) + " goes on without those records",
+				Fix: "start it; if it is lost, " + s.decommissionCommand(b.ID) + " goes on without those records",
 			})
 		}
 	}
@@ -151,7 +151,7 @@ func lagsInMetadata(n private.Node, first *Snapshot) bool { return n.Applied < f
 
 func metadataLagPause(s *Snapshot) time.Duration {
 	lags := func(m Member) bool { return m.Responded && lagsInMetadata(m.Node, s) }
-	return settleIf(slices.ContainsFunc(s.Members(), lags))
+	return pauseIf(slices.ContainsFunc(s.Members(), lags))
 }
 
 // metadataLag finds brokers that in the second snapshot still lack metadata that was applied at the

@@ -32,8 +32,8 @@ func (c Cluster) lostMajority() (ids []int32) {
 	return ids
 }
 
-// missingFrom lists the replicas of some partitions of a topic that are not in sync.
-func missingFrom(t Topic, indexes []int32) (ids []int32) {
+// outOfSyncReplicas lists the replicas of some partitions of a topic that are not in sync.
+func outOfSyncReplicas(t Topic, indexes []int32) (ids []int32) {
 	for _, p := range t.Partitions {
 		if _, listed := slices.BinarySearch(indexes, p.Index); !listed {
 			continue
@@ -47,9 +47,9 @@ func missingFrom(t Topic, indexes []int32) (ids []int32) {
 	return ids
 }
 
-// underCauses moves each finding that follows from dead brokers below the finding about the last of
+// groupUnderCauses moves each finding that follows from dead brokers below the finding about the last of
 // those brokers.
-func underCauses(found []Finding) []Finding {
+func groupUnderCauses(found []Finding) []Finding {
 	var down []int32
 	for _, f := range found {
 		if f.ID == brokerDown {

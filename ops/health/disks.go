@@ -30,7 +30,8 @@ const freeSpaceFix = "add space, move partitions to emptier brokers (`kctl parti
 // writes. The evidence of each names its broker.
 func WriteFailures(c Cluster) []Finding {
 	s := &Snapshot{Cluster: c}
-	return slices.Concat(dirs(private.DirOffline)(s), dirs(private.DirStalled)(s), dirs(private.DirFull)(s),
+	return slices.Concat(dirProblemCheck(private.DirOffline)(s), dirProblemCheck(private.DirStalled)(s),
+		dirProblemCheck(private.DirFull)(s),
 		replicasOffline(s), metadataStalled(s))
 }
 
@@ -48,8 +49,8 @@ func dirProblems(n private.Node) (out []private.Dir) {
 	return out
 }
 
-// dirs makes the check for one kind of problem with log directories.
-func dirs(kind string) func(*Snapshot) []Finding {
+// dirProblemCheck makes the check for one kind of problem with log directories.
+func dirProblemCheck(kind string) func(*Snapshot) []Finding {
 	fix := map[string]string{
 		private.DirOffline: "repair or replace the disk, then restart the broker",
 		private.DirStalled: "check the disk; writes resume when it answers again",

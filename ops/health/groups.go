@@ -94,7 +94,7 @@ func Explain(p private.GroupProgress) []Sentence {
 		return repeated
 	})
 	if len(all) == 0 {
-		all = append(all, untroubled(p))
+		all = append(all, healthySentence(p))
 	}
 	return all
 }
@@ -106,7 +106,7 @@ func oneIf(yes bool) int {
 	return 0
 }
 
-func untroubled(p private.GroupProgress) Sentence {
+func healthySentence(p private.GroupProgress) Sentence {
 	s := Sentence{Reason: UpToDate, Text: "Up to date"}
 	var lag int64
 	shown := true
@@ -147,9 +147,9 @@ type topicProgress struct {
 	several bool // the group has other topics, so sentences name this one
 }
 
-// of returns the preposition and the topic's name, for a sentence about a group with several
+// topicPhrase returns the preposition and the topic's name, for a sentence about a group with several
 // topics. Otherwise it returns "".
-func (t topicProgress) of(preposition string) string {
+func (t topicProgress) topicPhrase(preposition string) string {
 	if !t.several {
 		return ""
 	}
@@ -163,12 +163,13 @@ func (t topicProgress) sentences() (all []Sentence) {
 		all = append(all, Sentence{
 			Reason: NotKnown, Severity: Info, Advice: "`kctl cluster health` says why",
 			Text: fmt.Sprintf("The lag is unknown in %s%s: no leader answers.",
-				humanize.Count(t.Unmeasured, "partition"), t.of("of")),
+				humanize.Count(t.Unmeasured, "partition"), t.topicPhrase("of")),
 		})
 	}
 	// Offsets of a topic that the members have given up stay for a while. They are no trouble.
 	if abandoned := t.members > 0 && !t.Subscribed; !abandoned {
-		all = slices.Concat(all, t.lost(), t.beyond(), t.willLose(), t.held(), t.stuck(), t.throttled())
+		all = slices.Concat(all, t.lostToRetention(), t.committedBeyondEnd(), t.retentionRisk(), t.held(), t.stuck(),
+			t.throttled())
 	}
 	if t.Lag == 0 {
 		return all
@@ -179,10 +180,10 @@ func (t topicProgress) sentences() (all []Sentence) {
 	explained := slices.ContainsFunc(all, func(s Sentence) bool {
 		return s.Reason == Held || s.Reason == Stuck || s.Reason == Throttled
 	})
-	return append(all, t.pace(explained)...)
+	return append(all, t.compareRates(explained)...)
 }
 
-func (t topicProgress) lost() []Sentence {
+func (t topicProgress) lostToRetention() []Sentence {
 	if t.Lost == 0 {
 		return nil
 	}
@@ -194,15 +195,15 @@ func (t topicProgress) lost() []Sentence {
 	return []Sentence{{
 		Reason: Lost, Severity: Warning, weight: float64(t.Lost),
 		Text: fmt.Sprintf("Has lost %s%s, which were deleted beyond its committed offsets.",
-			humanize.Count(t.Lost, "record"), t.of("of")),
+			humanize.Count(t.Lost, "record"), t.topicPhrase("of")),
 		Advice: advice,
 	}}
 }
 
-// beyond reports a committed offset beyond the end of a log that has lost records, as after a
+// committedBeyondEnd reports a committed offset beyond the end of a log that has lost records, as after a
 // replaced disk. The lag then reads 0, and the group never gets the records that are written until
 // the log has reached that offset again.
-func (t topicProgress) beyond() []Sentence {
+func (t topicProgress) committedBeyondEnd() []Sentence {
 	if len(t.Beyond) == 0 {
 		return nil
 	}
@@ -214,14 +215,14 @@ func (t topicProgress) beyond() []Sentence {
 	return []Sentence{{
 		Reason: WillLose, Severity: Warning,
 		Text: fmt.Sprintf("Will skip records: its offset is beyond the end of the log in %s%s.",
-			humanize.Count(len(t.Beyond), "partition"), t.of("of")),
+			humanize.Count(len(t.Beyond), "partition"), t.topicPhrase("of")),
 		Advice: "to read what the log has now, which may repeat records: " + reset,
 	}}
 }
 
-// willLose warns that retention will delete unread records. The time is that of the oldest unread
+// retentionRisk warns that retention will delete unread records. The time is that of the oldest unread
 // record; retention deletes whole segments, so the loss may come later.
-func (t topicProgress) willLose() []Sentence {
+func (t topicProgress) retentionRisk() []Sentence {
 	if t.Lag == 0 || t.Subscribed && t.SpanMs == 0 {
 		return nil // whether it reads is not known yet
 	}
@@ -238,9 +239,9 @@ func (t topicProgress) willLose() []Sentence {
 	if left > lossHorizon.Seconds() {
 		return nil
 	}
-	text := "Can lose records" + t.of("of") + " to retention at any moment."
+	text := "Can lose records" + t.topicPhrase("of") + " to retention at any moment."
 	if left >= 1 {
-		text = fmt.Sprintf("Will lose records%s to retention in %s.", t.of("of"), rounded(left))
+		text = fmt.Sprintf("Will lose records%s to retention in %s.", t.topicPhrase("of"), roundedDuration(left))
 	}
 	return []Sentence{{
 		Reason: WillLose, Severity: Warning, Text: text, weight: -left,
@@ -274,11 +275,11 @@ func (t topicProgress) held() []Sentence {
 	}
 	holder := "an open transaction"
 	if h.Txn != "" {
-		holder = "transaction " + named(h.Txn)
+		holder = "transaction " + displayName(h.Txn)
 		s.Advice = "read_committed consumers wait until its producer ends it, or it times out; see `kctl txn list`"
 	}
-	s.Text = fmt.Sprintf("Held by %s for %s, at offset %d of partition %d%s%s.", holder, rounded(age.Seconds()),
-		h.Offset, h.Partition, t.of("of"), others(h, "is held", "are held"))
+	s.Text = fmt.Sprintf("Held by %s for %s, at offset %d of partition %d%s%s.", holder, roundedDuration(age.Seconds()),
+		h.Offset, h.Partition, t.topicPhrase("of"), otherPartitionsText(h, "is held", "are held"))
 	return []Sentence{s}
 }
 
@@ -289,8 +290,8 @@ func (t topicProgress) stuck() []Sentence {
 	}
 	return []Sentence{{
 		Reason: Stuck, Severity: Warning, Partition: s.Partition, weight: -float64(s.SinceMs),
-		Text: fmt.Sprintf("Partition %d%s has not moved since %s%s.", s.Partition, t.of("of"),
-			clock(time.UnixMilli(s.SinceMs), t.now), others(s, "stands still", "stand still")),
+		Text: fmt.Sprintf("Partition %d%s has not moved since %s%s.", s.Partition, t.topicPhrase("of"),
+			clockTime(time.UnixMilli(s.SinceMs), t.now), otherPartitionsText(s, "stands still", "stand still")),
 		Advice: t.inspectAdvice(s),
 	}}
 }
@@ -308,12 +309,12 @@ func (t topicProgress) throttled() []Sentence {
 	return []Sentence{{
 		Reason: Throttled, Severity: Info, weight: float64(t.Lag),
 		Text: fmt.Sprintf("Is slowed by karst.replay.bytes.per.second in %s%s, whose records come from the disk.",
-			humanize.Count(t.Throttled, "partition"), t.of("of")),
+			humanize.Count(t.Throttled, "partition"), t.topicPhrase("of")),
 		Advice: "wait, raise the limit, or lift it: `kctl config set broker default karst.replay.bytes.per.second=0`",
 	}}
 }
 
-func others(s private.Standing, one, many string) string {
+func otherPartitionsText(s private.Standing, one, many string) string {
 	switch s.Partitions {
 	case 1:
 		return ""
@@ -329,17 +330,17 @@ func (t topicProgress) unread() Sentence {
 	if t.members > 0 {
 		s.Text = fmt.Sprintf("No member reads %s, which has %s to read.", t.Topic, left)
 	} else {
-		s.Text = fmt.Sprintf("Has no members, and %s%s to read.", left, t.of("of"))
+		s.Text = fmt.Sprintf("Has no members, and %s%s to read.", left, t.topicPhrase("of"))
 	}
 	return s
 }
 
-// pace compares the group's rate of reading with the rate of writing. If another sentence already
-// explains the lag, pace adds a sentence only when the lag grows.
-func (t topicProgress) pace(explained bool) []Sentence {
-	behind := t.behind()
+// compareRates compares the group's rate of reading with the rate of writing. If another sentence already
+// explains the lag, it adds a sentence only when the lag grows.
+func (t topicProgress) compareRates(explained bool) []Sentence {
+	behind := t.isBehind()
 	s := Sentence{Reason: Behind, Severity: Info, weight: float64(t.Lag)}
-	distance := humanize.Count(t.Lag, "record") + " behind" + t.of("in")
+	distance := humanize.Count(t.Lag, "record") + " behind" + t.topicPhrase("in")
 	read, arrive := float64(t.Read), float64(t.Arrived)
 	seconds := float64(t.SpanMs) / 1000
 	rates := fmt.Sprintf("%s while %s arrive", Rate(read/seconds), Rate(arrive/seconds))
@@ -358,18 +359,18 @@ func (t topicProgress) pace(explained bool) []Sentence {
 			s.Severity = Warning
 		}
 		if !explained {
-			s.Advice = t.speedUp()
+			s.Advice = t.speedUpAdvice()
 		}
 	case explained, !behind && t.Uncommitted == 0:
 		return nil
 	case !behind:
 		s.Reason, s.Text = NotKnown, fmt.Sprintf("Has committed no offset yet in partitions%s with %s.",
-			t.of("of"), humanize.Count(t.Uncommitted, "record"))
+			t.topicPhrase("of"), humanize.Count(t.Uncommitted, "record"))
 	case t.SpanMs == 0:
 		s.Text = fmt.Sprintf("Is %s; its rate is not known yet.", distance)
 	case t.secondsLeft() > 0:
 		s.Reason, s.Severity, s.weight = CatchingUp, "", t.secondsLeft()
-		s.Text = fmt.Sprintf("Catches up%s in %s: reads %s.", t.of("with"), rounded(s.weight), rates)
+		s.Text = fmt.Sprintf("Catches up%s in %s: reads %s.", t.topicPhrase("with"), roundedDuration(s.weight), rates)
 	case arrive > read*(1+commitNoise):
 		s.Text = growth
 	case arrive > read:
@@ -379,7 +380,7 @@ func (t topicProgress) pace(explained bool) []Sentence {
 	}
 	if outlier && !explained && s.Reason != CatchingUp {
 		s.Text += fmt.Sprintf(" Partition %d is %s behind, most others at most %s.", t.Slowest.Partition,
-			rounded(t.timeLag().Seconds()), rounded(float64(t.OthersTimeLagMs)/1000))
+			roundedDuration(t.timeLag().Seconds()), roundedDuration(float64(t.OthersTimeLagMs)/1000))
 		s.Partition, s.Advice = t.Slowest.Partition, t.inspectAdvice(t.Slowest)
 	}
 	return []Sentence{s}
@@ -390,22 +391,22 @@ func (t topicProgress) hasOutlier() bool {
 	return t.Slowest.Partitions > 0 && t.timeLag() >= behindFrom && t.TimeLagMs >= farBehind*t.OthersTimeLagMs
 }
 
-// speedUp is the advice for a group that falls behind. More members do not help a stuck partition.
-func (t topicProgress) speedUp() string {
+// speedUpAdvice is the advice for a group that falls behind. More members do not help a stuck partition.
+func (t topicProgress) speedUpAdvice() string {
 	switch {
 	case t.Read == 0:
 		return "it has committed nothing lately; read the logs of its members"
 	case t.WatchedMs < private.StuckAfterMs:
 		return "its coordinator cannot tell yet whether a partition is stuck; ask again in " +
-			rounded(float64(private.StuckAfterMs-t.WatchedMs)/1000)
+			roundedDuration(float64(private.StuckAfterMs-t.WatchedMs)/1000)
 	}
 	return "make its members faster, or add members, up to one for each partition"
 }
 
-// behind reports whether the group lags by at least behindFrom. It does not rely on timestamps
+// isBehind reports whether the group lags by at least behindFrom. It does not rely on timestamps
 // alone, which may lie in the future: if more records are unread than have arrived lately, some of
 // them are old.
-func (t topicProgress) behind() bool {
+func (t topicProgress) isBehind() bool {
 	return t.timeLag() >= behindFrom || t.SpanMs > 0 && t.Lag-t.Uncommitted > t.Arrived
 }
 
@@ -433,7 +434,7 @@ func PaceOf(p private.GroupProgress) (pace Pace, known bool) {
 		pace.Read += 1000 * float64(t.Read) / float64(t.SpanMs)
 		pace.Arrive += 1000 * float64(t.Arrived) / float64(t.SpanMs)
 		x := topicProgress{TopicProgress: t}
-		if !x.behind() && followsArrivals(t) || pace.Left < 0 {
+		if !x.isBehind() && followsArrivals(t) || pace.Left < 0 {
 			continue
 		}
 		if left := time.Duration(min(x.secondsLeft(), 1e9) * float64(time.Second)); left < 0 || left > pace.Left {
@@ -451,8 +452,8 @@ func Rate(perSecond float64) string {
 	return strconv.FormatFloat(perSecond, 'g', 2, 64) + "/s"
 }
 
-// rounded writes seconds in one rounded unit: "3 minutes".
-func rounded(seconds float64) string {
+// roundedDuration writes seconds in one rounded unit: "3 minutes".
+func roundedDuration(seconds float64) string {
 	for _, u := range []struct {
 		name       string
 		size, from float64
@@ -464,16 +465,16 @@ func rounded(seconds float64) string {
 	return humanize.Count(max(1, int64(math.Round(seconds))), "second")
 }
 
-// clock writes a past time, with its date unless it is recent.
-func clock(at, now time.Time) string {
+// clockTime writes a past time, with its date unless it is recent.
+func clockTime(at, now time.Time) string {
 	if now.Sub(at) < 20*time.Hour {
 		return at.UTC().Format("15:04 UTC")
 	}
 	return at.UTC().Format("2006-01-02 15:04 UTC")
 }
 
-// named shortens a name that a client has chosen, and quotes it unless it is plain.
-func named(name string) string {
+// displayName shortens a name that a client has chosen, and quotes it unless it is plain.
+func displayName(name string) string {
 	const most = 100
 	if runes := []rune(name); len(runes) > most {
 		name = string(runes[:most]) + "..."
@@ -538,8 +539,9 @@ func groupsInTrouble(s *Snapshot) (out []Finding) {
 			continue
 		}
 		f := Finding{
-			Severity: Warning, Subject: "group " + named(p.Group), Group: p.Group, Topic: first.Topic, Evidence: first.Text,
-			Fix: cmp.Or(first.Advice, commandOn("`kctl group describe %s`", groupArgument(p.Group))+" says more"),
+			Severity: Warning, Subject: "group " + displayName(p.Group), Group: p.Group, Topic: first.Topic,
+			Evidence: first.Text,
+			Fix:      cmp.Or(first.Advice, commandOn("`kctl group describe %s`", groupArgument(p.Group))+" says more"),
 		}
 		if p.Members == 0 || first.Severity != Warning {
 			f.Severity = Info

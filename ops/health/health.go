@@ -66,14 +66,14 @@ func Checks() []Check {
 		{"broker-silent", "live brokers that do not describe their logs", Logs, brokersSilent, nil},
 		{"broker-draining", "brokers that are kept from leading and out of the ISR", 0, draining, nil},
 		{"election-waits", "absent brokers for which leaderless partitions wait", 0, electionWaits, nil},
-		{"dir-offline", "log directories that are not used after an I/O error", 0, dirs(private.DirOffline), nil},
-		{"dir-stalled", "log directories whose disk does not answer", 0, dirs(private.DirStalled), nil},
-		{"dir-full", "log directories that refuse writes for lack of space", 0, dirs(private.DirFull), nil},
+		{"dir-offline", "log directories that are not used after an I/O error", 0, dirProblemCheck(private.DirOffline), nil},
+		{"dir-stalled", "log directories whose disk does not answer", 0, dirProblemCheck(private.DirStalled), nil},
+		{"dir-full", "log directories that refuse writes for lack of space", 0, dirProblemCheck(private.DirFull), nil},
 		{"replicas-offline", "brokers with replicas that they cannot serve", 0, replicasOffline, nil},
 		{"metadata-stalled", "brokers that cannot write their metadata log", 0, metadataStalled, nil},
 		{"metadata-lag", "brokers that stay behind in the metadata log", 0, metadataLag, metadataLagPause},
 		{"several-clusters", "the addresses of the brokers lead to different clusters", 0, severalClusters, nil},
-		{"broker-alone", "a broker is a cluster of its own, although it expects others", 0, alone, nil},
+		{"broker-alone", "a broker is a cluster of its own, although it expects others", 0, brokersAlone, nil},
 		{"foreign-cluster", "another cluster answers at a join address, or gossips to this one", 0, otherCluster, nil},
 		{"cluster-level", "brokers that hold the cluster level back", 0, levelHeldBack, nil},
 		{"certificate-expired", "listeners whose certificate has ended", 0, certificates(Expired), nil},
@@ -91,7 +91,7 @@ func Checks() []Check {
 		{"leader-behind-archive", "leaders that wait for archived records", Logs, leadersBehindArchive, nil},
 		{"background-failing", "coordinators and background work that fail", Logs, backgroundFailures, nil},
 		{"memory-over-limit", "brokers whose memory stays above their limit", Logs, memoryOverLimit, nil},
-		{"retention-held", "logs that are not deleted or compacted although they should be", Logs | Topics, held, nil},
+		{"retention-held", "logs that are not deleted or compacted although they should be", Logs | Topics, logsHeld, nil},
 		{"hanging-transaction", "open transactions that no coordinator will end", Transactions, hanging, hangingPause},
 		{"policy-unknown", "imported topics whose cleanup policy under Kafka is not known", Logs, unknownPolicies, nil},
 		{"setting-outdated", "values that keep the meaning which an earlier release gave them", Logs, outdated, nil},
@@ -123,7 +123,7 @@ func Examine(s *Snapshot, checks []Check) (found []Finding) {
 	}
 	found = append(withoutRepeats(found), s.gapFindings()...)
 	Sort(found)
-	return underCauses(found)
+	return groupUnderCauses(found)
 }
 
 // inHiddenTopic rewrites a finding about a topic that the user may not describe, of which the

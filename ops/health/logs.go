@@ -100,7 +100,7 @@ func replicasAhead(s *Snapshot) []Finding {
 func leadersBehindArchive(s *Snapshot) []Finding {
 	return s.logsOfKind(private.LogAwaits, func(_ int32, l private.Log) Finding {
 		fix := "nothing while the store answers; `kctl store check` shows why it does not"
-		if lacksClaim(l.Reason) {
+		if needsOwnership(l.Reason) {
 			fix = claimStore
 		}
 		return Finding{
@@ -123,7 +123,7 @@ func trimAdvice(t Topic, l private.Log) string {
 		" deletes these records now"
 }
 
-func held(s *Snapshot) []Finding {
+func logsHeld(s *Snapshot) []Finding {
 	out := s.logsOfKind(private.LogHeld, func(_ int32, l private.Log) Finding {
 		f := Finding{
 			Severity: Warning, Evidence: fmt.Sprintf("%s from offset %d on stay: %s", humanize.Size(l.Bytes), l.From, l.Reason),

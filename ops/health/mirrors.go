@@ -22,7 +22,7 @@ func MirrorChecks() []Check {
 		return Check{ID: id, Doc: doc, Needs: Mirrors, run: eachMirror(rule)}
 	}
 	stalled := check("mirror-stalled", "mirrored partitions that cannot fetch from the source", mirrorStalled)
-	stalled.pause = func(s *Snapshot) time.Duration { return settleIf(len(stalled.run(s)) > 0) }
+	stalled.pause = func(s *Snapshot) time.Duration { return pauseIf(len(stalled.run(s)) > 0) }
 	return []Check{
 		check("mirror-failed", "mirrored partitions that no longer match the source", eachTopic(mirrorFailed)),
 		check("mirror-late-writes", "records written at the source after a cut-over", eachTopic(mirrorLateWrites)),
@@ -33,7 +33,7 @@ func MirrorChecks() []Check {
 		check("mirror-missed-records", "records that the source deleted before they were copied", eachTopic(mirrorMissed)),
 		check("mirror-deletion-pending", "settings of the source that will delete mirrored records",
 			eachTopic(mirrorDeletionPending)),
-		check("mirror-rights-missing", "rights that a mirror lacks at its source", mirrorRightsMissing),
+		check("mirror-rights-missing", "rights that a mirror lacks at its source", mirrorPermissionsMissing),
 		check("mirror-incomplete", "what a mirror cannot copy, and the users to create", mirrorIncomplete),
 	}
 }
@@ -66,9 +66,9 @@ func eachTopic(rule func(private.Mirror, private.MirrorTopic) Finding) func(*Sna
 	}
 }
 
-// troubled returns the partitions that have an error, and one of the errors. The parameter failed
+// partitionsWithError returns the partitions that have an error, and one of the errors. The parameter failed
 // chooses between the partitions that have failed and those that have not.
-func troubled(t private.MirrorTopic, failed bool) (ids []int32, first string) {
+func partitionsWithError(t private.MirrorTopic, failed bool) (ids []int32, first string) {
 	for _, p := range t.Partitions {
 		if p.Error != "" && (p.State == private.Failed) == failed {
 			ids = append(ids, p.Partition)
@@ -81,12 +81,12 @@ func troubled(t private.MirrorTopic, failed bool) (ids []int32, first string) {
 }
 
 func mirrorFailed(m private.Mirror, t private.MirrorTopic) Finding {
-	ids, why := troubled(t, true)
+	ids, why := partitionsWithError(t, true)
 	if len(ids) == 0 && t.State != private.Failed { // a hidden topic has only its state
 		return Finding{}
 	}
 	return Finding{
-		Severity: Critical, Evidence: fmt.Sprintf("partitions %s are FAILED and stay readable: %s", some(ids), why),
+		Severity: Critical, Evidence: fmt.Sprintf("partitions %s are FAILED and stay readable: %s", firstTenIDs(ids), why),
 		Fix: fmt.Sprintf("if the source still has the topic, %s shows which records it lacks, and %s removes them here "+
 			"and follows it again. Otherwise, or to keep them, end the copy: %s",
 			commandOn("`kctl mirror recover %s --topics %s --dry-run`", m.Name, onlyTopic(t.Name)),
@@ -118,7 +118,7 @@ func mirrorSourceDown(_ *Snapshot, m private.Mirror) []Finding {
 	}
 	evidence := m.SourceError
 	if m.PolledMs >= 0 {
-		evidence += "; it last answered " + millis(m.PolledMs) + " ago"
+		evidence += "; it last answered " + millisText(m.PolledMs) + " ago"
 	}
 	return []Finding{{
 		Severity: Warning, Evidence: evidence,
@@ -136,13 +136,13 @@ func mirrorStalled(s *Snapshot, m private.Mirror) (out []Finding) {
 	later := map[string]bool{}
 	for _, again := range s.latest().MirrorStatus {
 		for _, t := range again.Topics {
-			if again.Name == m.Name && stall(t) != "" {
+			if again.Name == m.Name && stallReason(t) != "" {
 				later[t.Name] = true
 			}
 		}
 	}
 	for _, t := range m.Topics {
-		if why := stall(t); why != "" && later[t.Name] {
+		if why := stallReason(t); why != "" && later[t.Name] {
 			out = append(out, Finding{
 				Severity: Warning, Topic: t.Name, Evidence: why,
 				Fix: commandOn("`kctl mirror status %s --partitions`", m.Name) + " shows each partition and its leader",
@@ -152,11 +152,11 @@ func mirrorStalled(s *Snapshot, m private.Mirror) (out []Finding) {
 	return out
 }
 
-func stall(t private.MirrorTopic) string {
-	switch ids, why := troubled(t, false); {
+func stallReason(t private.MirrorTopic) string {
+	switch ids, why := partitionsWithError(t, false); {
 	case t.Ended() || t.State == private.Paused:
 	case len(ids) > 0:
-		return fmt.Sprintf("partitions %s do not get records: %s", some(ids), why)
+		return fmt.Sprintf("partitions %s do not get records: %s", firstTenIDs(ids), why)
 	case t.LagRecords < 0 && t.State != private.Failed:
 		return "the lag is unknown, because a leader or the source has not answered"
 	}
@@ -173,9 +173,10 @@ func mirrorBehind(_ *Snapshot, m private.Mirror) []Finding {
 	if worst.LagMs <= mirrorLagLimit.Milliseconds() || m.SourceError != "" {
 		return nil
 	}
-	evidence := fmt.Sprintf("%s and %d records behind, which a failover would lose", millis(worst.LagMs), worst.LagRecords)
+	evidence := fmt.Sprintf("%s and %d records behind, which a failover would lose", millisText(worst.LagMs),
+		worst.LagRecords)
 	if worst.LeftMs > 0 {
-		evidence += "; about " + millis(worst.LeftMs) + " are left"
+		evidence += "; about " + millisText(worst.LeftMs) + " are left"
 	}
 	return []Finding{{
 		Severity: Warning, Topic: worst.Name, Evidence: evidence,
@@ -257,7 +258,7 @@ func mirrorDeletionPending(m private.Mirror, t private.MirrorTopic) Finding {
 	}
 }
 
-func mirrorRightsMissing(_ *Snapshot, m private.Mirror) (out []Finding) {
+func mirrorPermissionsMissing(_ *Snapshot, m private.Mirror) (out []Finding) {
 	if len(m.MissingRights) == 0 || !m.Copies() {
 		return nil
 	}
@@ -287,4 +288,4 @@ func firstNote(m private.Mirror, notes []private.MirrorNote, severity Severity) 
 	}
 }
 
-func millis(ms int64) string { return humanize.Duration(time.Duration(ms) * time.Millisecond) }
+func millisText(ms int64) string { return humanize.Duration(time.Duration(ms) * time.Millisecond) }

@@ -35,9 +35,9 @@ func (s *Snapshot) topicsWhere(bad func(Topic, Partition) bool,
 	return out, n
 }
 
-// unlisted is the finding about n partitions that the brokers count and Topics does not have: they
+// unlistedPartitionsFinding is the finding about n partitions that the brokers count and Topics does not have: they
 // were not gathered, or the user may not describe them.
-func (s *Snapshot) unlisted(n int, severity Severity, one, many, fix string) []Finding {
+func (s *Snapshot) unlistedPartitionsFinding(n int, severity Severity, one, many, fix string) []Finding {
 	if n <= 0 {
 		return nil
 	}
@@ -63,8 +63,8 @@ func (s *Snapshot) unlisted(n int, severity Severity, one, many, fix string) []F
 	return []Finding{f}
 }
 
-// some lists the first ten numbers.
-func some(ids []int32) string {
+// firstTenIDs lists the first ten numbers.
+func firstTenIDs(ids []int32) string {
 	var texts []string
 	for _, id := range ids[:min(10, len(ids))] {
 		texts = append(texts, strconv.Itoa(int(id)))
@@ -78,9 +78,9 @@ func some(ids []int32) string {
 func leaderless(s *Snapshot) []Finding {
 	out, n := s.topicsWhere(func(_ Topic, p Partition) bool { return p.Leader < 0 }, func(t Topic, ids []int32) Finding {
 		f := Finding{
-			Severity: Critical, Evidence: "nobody leads " + some(ids), brokers: missingFrom(t, ids), ownFix: true,
+			Severity: Critical, Evidence: "nobody leads " + firstTenIDs(ids), brokers: outOfSyncReplicas(t, ids), ownFix: true,
 			Fix: "start the brokers that hold them (" + commandOn("`kctl partition list %s`", t.Name) + ")" +
-				s.ifLost(t),
+				s.adviceIfBrokersLost(t),
 		}
 		if s.Controller >= 0 && !slices.ContainsFunc(f.brokers, func(id int32) bool { return !s.alive(id) }) {
 			f.Fix = "all their brokers run, but none is known to have every committed record; " +
@@ -96,23 +96,23 @@ func leaderless(s *Snapshot) []Finding {
 			}
 		}
 		if len(absent) > 0 {
-			f.Evidence += "; the election waits for broker " + some(absent)
+			f.Evidence += "; the election waits for broker " + firstTenIDs(absent)
 		}
 		return f
 	})
 	others := s.Partitions.Leaderless - n
 	const fix = "start the brokers that hold them"
-	return append(out, s.unlisted(others, Critical, "has no leader", "have no leader", fix)...)
+	return append(out, s.unlistedPartitionsFinding(others, Critical, "has no leader", "have no leader", fix)...)
 }
 
-// ifLost says how the leaderless partitions of a topic can get leaders if their brokers never
+// adviceIfBrokersLost says how the leaderless partitions of a topic can get leaders if their brokers never
 // return. An election needs a live replica in each partition.
-func (s *Snapshot) ifLost(t Topic) string {
+func (s *Snapshot) adviceIfBrokersLost(t Topic) string {
 	var down []int32
 	for _, p := range t.Partitions {
 		if p.Leader < 0 && !slices.ContainsFunc(p.Replicas, s.alive) {
 			// A removed broker is unknown once another's decommission has replaced its replicas.
-			holders := slices.DeleteFunc(slices.Clone(p.Replicas), s.removed)
+			holders := slices.DeleteFunc(slices.Clone(p.Replicas), s.isRemoved)
 			if len(holders) == 0 {
 				holders = p.Replicas[:min(1, len(p.Replicas))]
 			}
@@ -129,19 +129,19 @@ func (s *Snapshot) ifLost(t Topic) string {
 	}
 	var commands []string
 	for _, id := range slices.Compact(down) {
-		commands = append(commands, s.decommission(id))
+		commands = append(commands, s.decommissionCommand(id))
 	}
 	return "; if they are lost, " + strings.Join(commands, " and ")
 }
 
-// removed reports whether a replica's broker is not registered, as after `remove --force`.
-func (s *Snapshot) removed(id int32) bool {
+// isRemoved reports whether a replica's broker is not registered, as after `remove --force`.
+func (s *Snapshot) isRemoved(id int32) bool {
 	return len(s.Nodes) > 0 && !slices.ContainsFunc(s.Brokers, func(b private.Broker) bool { return b.ID == id })
 }
 
-// decommission is the command that goes on without a broker that is down. It gives replicas up only
+// decommissionCommand is the command that goes on without a broker that is down. It gives replicas up only
 // if some are known to have no leader to copy from, or no broker to go to.
-func (s *Snapshot) decommission(id int32) string {
+func (s *Snapshot) decommissionCommand(id int32) string {
 	stranded := func(p Partition) bool {
 		spare := func(l Listener) bool { return !slices.Contains(p.Replicas, l.Broker) }
 		return slices.Contains(p.Replicas, id) && (p.Leader < 0 || len(p.Adding) == 0 && !slices.ContainsFunc(s.Live, spare))
@@ -161,9 +161,10 @@ func underMinISR(s *Snapshot) []Finding {
 	bad := func(t Topic, p Partition) bool { return p.Leader >= 0 && len(p.ISR) < t.MinISR }
 	out, n := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		f := Finding{
-			Severity: Critical, Evidence: fmt.Sprintf("fewer than min.insync.replicas=%d in sync: %s", t.MinISR, some(ids)),
+			Severity: Critical, Evidence: fmt.Sprintf("fewer than min.insync.replicas=%d in sync: %s", t.MinISR,
+				firstTenIDs(ids)),
 			Fix:     "bring brokers back; " + commandOn("`kctl partition list %s`", t.Name) + " shows who is missing",
-			brokers: missingFrom(t, ids),
+			brokers: outOfSyncReplicas(t, ids),
 		}
 		if len(f.brokers) == 0 {
 			f.Fix = "it has fewer replicas than that; add some, or run `" + lowerMinISR(t, ids) + "`"
@@ -187,22 +188,23 @@ func underMinISR(s *Snapshot) []Finding {
 	if others <= max(0, doubtful) {
 		return out
 	}
-	return append(out, s.unlisted(others, Critical, "refuses acks=all", "refuse acks=all", "bring brokers back")...)
+	return append(out, s.unlistedPartitionsFinding(others, Critical, "refuses acks=all", "refuse acks=all",
+		"bring brokers back")...)
 }
 
-type place struct {
+type topicPartition struct {
 	topic     string
 	partition int32
 }
 
 // outOfSync lists by broker the replicas outside the ISR that no reassignment is adding.
-func (s *Snapshot) outOfSync() map[int32][]place {
-	out := map[int32][]place{}
+func (s *Snapshot) outOfSync() map[int32][]topicPartition {
+	out := map[int32][]topicPartition{}
 	for _, t := range s.Topics {
 		for _, p := range t.Partitions {
 			for _, id := range p.Replicas {
 				if p.Leader >= 0 && !slices.Contains(p.ISR, id) && !slices.Contains(p.Adding, id) {
-					out[id] = append(out[id], place{t.Name, p.Index})
+					out[id] = append(out[id], topicPartition{t.Name, p.Index})
 				}
 			}
 		}
@@ -221,7 +223,7 @@ func (s *Snapshot) countedOutOfSync() int {
 }
 
 func underReplicatedPause(s *Snapshot) time.Duration {
-	return settleIf(len(s.outOfSync()) > 0 || s.countedOutOfSync() > 0)
+	return pauseIf(len(s.outOfSync()) > 0 || s.countedOutOfSync() > 0)
 }
 
 // underReplicated reports the replicas that are out of sync in both snapshots.
@@ -229,15 +231,15 @@ func underReplicated(s *Snapshot) (out []Finding) {
 	first, second := s.outOfSync(), s.latest().outOfSync()
 	if len(first) == 0 {
 		n := min(s.countedOutOfSync(), s.latest().countedOutOfSync())
-		return s.unlisted(n, Warning, "has replicas out of sync", "have replicas out of sync",
+		return s.unlistedPartitionsFinding(n, Warning, "has replicas out of sync", "have replicas out of sync",
 			"check the followers' disks and network")
 	}
 	for _, id := range slices.Sorted(maps.Keys(first)) {
-		still := map[place]bool{}
+		still := map[topicPartition]bool{}
 		for _, p := range second[id] {
 			still[p] = true
 		}
-		behind := slices.DeleteFunc(first[id], func(p place) bool { return !still[p] })
+		behind := slices.DeleteFunc(first[id], func(p topicPartition) bool { return !still[p] })
 		if len(behind) == 0 {
 			continue
 		}
@@ -249,8 +251,8 @@ func underReplicated(s *Snapshot) (out []Finding) {
 		case s.alive(id):
 			f.Fix = "resolve the other findings about this broker; if there are none, it is still catching up or its " +
 				"log names the cause"
-		case s.removed(id):
-			f.Fix = "the broker was removed; " + s.decommission(id) + " replaces its replicas"
+		case s.isRemoved(id):
+			f.Fix = "the broker was removed; " + s.decommissionCommand(id) + " replaces its replicas"
 		default:
 			f.brokers = []int32{id}
 		}
@@ -259,8 +261,8 @@ func underReplicated(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// selection names some partitions of a topic for kctl, so that the others stay as they are.
-func selection(t Topic, ids []int32) string {
+// partitionSelector names some partitions of a topic for kctl, so that the others stay as they are.
+func partitionSelector(t Topic, ids []int32) string {
 	if len(ids) == len(t.Partitions) {
 		return t.Name
 	}
@@ -290,7 +292,7 @@ func singleReplica(s *Snapshot) []Finding {
 	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		return Finding{
 			Severity: Warning, Evidence: fmt.Sprintf("one replica on %d brokers", len(s.Live)),
-			Fix: commandOn("kctl partition reassign %s -r %d --yes", selection(t, ids), min(3, usable)),
+			Fix: commandOn("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), min(3, usable)),
 		}
 	})
 	return out
@@ -305,7 +307,7 @@ func tooFewBrokers(s *Snapshot) []Finding {
 		return Finding{
 			Severity: Warning, Evidence: "more replicas than the cluster's " + humanize.Count(brokers, "broker"),
 			Fix: "start or add brokers; or keep fewer copies: " +
-				commandOn("`kctl partition reassign %s -r %d --yes`", selection(t, ids), brokers),
+				commandOn("`kctl partition reassign %s -r %d --yes`", partitionSelector(t, ids), brokers),
 		}
 	})
 	return out

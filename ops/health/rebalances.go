@@ -77,11 +77,12 @@ func (d departure) recurring(rs []private.Rebalance, nowMs int64) []Sentence {
 	}
 	why := "members " + d.many
 	if !slices.ContainsFunc(rs, func(r private.Rebalance) bool { return departed(r) != departed(last) }) {
-		why = "member " + named(departed(last)) + " " + d.one
+		why = "member " + displayName(departed(last)) + " " + d.one
 	}
 	s := Sentence{
 		Reason: Rebalancing, Severity: Info, Advice: d.advice, weight: float64(n),
-		Text: fmt.Sprintf("Rebalances every %s because %s.", strings.TrimPrefix(rounded(period.Seconds()), "1 "), why),
+		Text: fmt.Sprintf("Rebalances every %s because %s.", strings.TrimPrefix(roundedDuration(period.Seconds()), "1 "),
+			why),
 	}
 	if span >= d.troubleFrom {
 		s.Severity = Warning

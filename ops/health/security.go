@@ -15,19 +15,21 @@ import (
 // loopback cause none, so a developer's broker has nothing to do.
 func securityChecks() []Check {
 	return []Check{
-		protection("listener-open", "listeners that other machines use without a login", listenersOpen),
-		protection("listener-unencrypted", "listeners with logins but without TLS", listenersUnencrypted),
-		protection("password-in-clear", "listeners that take passwords or tokens without TLS", passwordsInClear),
-		protection("token-unverified", "OAuth tokens whose signature, issuer or audience is not checked", tokensUnverified),
-		protection("no-authorizer", "users log in, or ACLs are stored, but no ACL is enforced", noAuthorizer),
-		protection("allow-everyone", "settings and ACLs that give rights to everybody", allowEveryone),
-		protection("cluster-port-plain", "the cluster port takes connections without a certificate", clusterPortPlain),
-		protection("no-gossip-key", "gossip is neither encrypted nor authenticated", noGossipKey),
-		protection("http-plain", "the console takes logins over plain HTTP", httpPlain),
-		protection("http-open", "the console or the metrics are served without a login", httpOpen),
-		protection("no-audit-log", "users log in, but nothing records it", noAuditLog),
-		protection("data-readable", "records that every user of a broker's machine can read", dataReadable),
-		protection("secret-readable", "keys and passwords that every user of a broker's machine can read", secretsReadable),
+		securityCheck("listener-open", "listeners that other machines use without a login", listenersOpen),
+		securityCheck("listener-unencrypted", "listeners with logins but without TLS", listenersUnencrypted),
+		securityCheck("password-in-clear", "listeners that take passwords or tokens without TLS", passwordsInClear),
+		securityCheck("token-unverified", "OAuth tokens whose signature, issuer or audience is not checked",
+			tokensUnverified),
+		securityCheck("no-authorizer", "users log in, or ACLs are stored, but no ACL is enforced", noAuthorizer),
+		securityCheck("allow-everyone", "settings and ACLs that give rights to everybody", allowEveryone),
+		securityCheck("cluster-port-plain", "the cluster port takes connections without a certificate", clusterPortPlain),
+		securityCheck("no-gossip-key", "gossip is neither encrypted nor authenticated", noGossipKey),
+		securityCheck("http-plain", "the console takes logins over plain HTTP", httpPlain),
+		securityCheck("http-open", "the console or the metrics are served without a login", httpOpen),
+		securityCheck("no-audit-log", "users log in, but nothing records it", noAuditLog),
+		securityCheck("data-readable", "records that every user of a broker's machine can read", dataReadable),
+		securityCheck("secret-readable", "keys and passwords that every user of a broker's machine can read",
+			secretsReadable),
 		{"security-unknown", "brokers that do not report their security", Logs, securityUnknown, nil},
 	}
 }
@@ -42,9 +44,9 @@ func AboutSecurity(id string) bool {
 // weakness is a finding without its brokers.
 type weakness struct{ evidence, fix string }
 
-// protection makes a check from a rule that judges one broker. Brokers mostly have the same
+// securityCheck makes a check from a rule that judges one broker. Brokers mostly have the same
 // settings, so brokers with the same weakness share a finding.
-func protection(id, doc string, rule func(*private.Security) []weakness) Check {
+func securityCheck(id, doc string, rule func(*private.Security) []weakness) Check {
 	return Check{ID: id, Doc: doc, Needs: Logs, run: func(s *Snapshot) (out []Finding) {
 		var order []weakness
 		brokers := map[weakness][]string{}
@@ -73,26 +75,26 @@ func protection(id, doc string, rule func(*private.Security) []weakness) Check {
 	}}
 }
 
-func when(holds bool, evidence, fix string) []weakness {
+func weaknessIf(holds bool, evidence, fix string) []weakness {
 	if !holds {
 		return nil
 	}
 	return []weakness{{evidence, fix}}
 }
 
-// listeners applies a rule to the listeners that other machines can reach.
-func listeners(s *private.Security, weak func(private.Port) bool, evidence, fix string) (out []weakness) {
+// weakListeners applies a rule to the listeners that other machines can reach.
+func weakListeners(s *private.Security, weak func(private.Port) bool, evidence, fix string) (out []weakness) {
 	for _, l := range s.Listeners {
 		subject, fix := "listener "+l.Name, fix
 		if strings.HasPrefix(l.Name, "karst.") { // a further HTTP port, by its setting
 			subject, fix = l.Name, "turn logins on and begin "+l.Name+" with https://, or bind it to 127.0.0.1"
 		}
-		out = append(out, when(l.Exposed && weak(l), subject+" "+evidence, fix)...)
+		out = append(out, weaknessIf(l.Exposed && weak(l), subject+" "+evidence, fix)...)
 	}
 	return out
 }
 
-func exposed(s *private.Security) bool {
+func hasExposedListener(s *private.Security) bool {
 	return slices.ContainsFunc(s.Listeners, func(l private.Port) bool { return l.Exposed })
 }
 
@@ -105,45 +107,45 @@ const secureIt = "docs/security.md has the steps"
 func listenersOpen(s *private.Security) []weakness {
 	const fix = "use SASL_SSL, or SSL with ssl.client.auth=required; " + secureIt
 	return append(
-		listeners(s, func(l private.Port) bool { return !l.Login && !l.Encrypted },
+		weakListeners(s, func(l private.Port) bool { return !l.Login && !l.Encrypted },
 			"serves other machines without a login and without TLS", fix),
-		listeners(s, func(l private.Port) bool { return !l.Login && l.Encrypted },
+		weakListeners(s, func(l private.Port) bool { return !l.Login && l.Encrypted },
 			"has TLS, but serves other machines without a login", fix)...)
 }
 
 func listenersUnencrypted(s *private.Security) []weakness {
-	return listeners(s, func(l private.Port) bool { return l.Login && !l.Encrypted },
+	return weakListeners(s, func(l private.Port) bool { return l.Login && !l.Encrypted },
 		"has no TLS: records can be read and changed on the network", "use SASL_SSL instead of SASL_PLAINTEXT")
 }
 
 func passwordsInClear(s *private.Security) []weakness {
-	return listeners(s, func(l private.Port) bool { return l.Cleartext && !l.Encrypted },
+	return weakListeners(s, func(l private.Port) bool { return l.Cleartext && !l.Encrypted },
 		"offers PLAIN or OAUTHBEARER without TLS: passwords and tokens can be read on the network",
 		"use SASL_SSL, or list only SCRAM in sasl.enabled.mechanisms; then change the passwords")
 }
 
 func tokensUnverified(s *private.Security) []weakness {
-	return listeners(s, func(l private.Port) bool { return l.AnyToken },
+	return weakListeners(s, func(l private.Port) bool { return l.AnyToken },
 		"takes OAuth tokens that are unsigned, from any issuer or for any audience",
 		"set sasl.oauthbearer.jwks.endpoint.url, sasl.oauthbearer.expected.issuer and sasl.oauthbearer.expected.audience")
 }
 
 func noAuthorizer(s *private.Security) []weakness {
-	return when(!s.Authorizer && (exposedLogins(s) || exposed(s) && s.ACLs > 0),
+	return weaknessIf(!s.Authorizer && (exposedLogins(s) || hasExposedListener(s) && s.ACLs > 0),
 		"no ACL is enforced: every client may do everything",
 		"create ACLs for the users, then set authorizer.class.name=karst")
 }
 
 func allowEveryone(s *private.Security) []weakness {
-	if !s.Authorizer || !exposed(s) {
+	if !s.Authorizer || !hasExposedListener(s) {
 		return nil
 	}
 	return slices.Concat(
-		when(s.AllowIfNoACL, "every client may do everything with a resource that has no ACL",
+		weaknessIf(s.AllowIfNoACL, "every client may do everything with a resource that has no ACL",
 			"create ACLs for the users, then remove allow.everyone.if.no.acl.found"),
-		when(s.AnonymousSuper, "User:ANONYMOUS is a super user: clients without a login may do everything",
+		weaknessIf(s.AnonymousSuper, "User:ANONYMOUS is a super user: clients without a login may do everything",
 			"move those clients to logins, then remove it from super.users"),
-		when(s.OpenACLs > 0, "an ACL lets User:* or User:ANONYMOUS change the cluster",
+		weaknessIf(s.OpenACLs > 0, "an ACL lets User:* or User:ANONYMOUS change the cluster",
 			"find it with `kctl acl list`, and give the right to named users instead"))
 }
 
@@ -169,18 +171,18 @@ func (c Cluster) hosts() string {
 }
 
 func clusterPortPlain(s *private.Security) []weakness {
-	return when(s.Cluster.Exposed && !s.Cluster.Login, "the cluster port gives anybody all records and metadata",
+	return weaknessIf(s.Cluster.Exposed && !s.Cluster.Login, "the cluster port gives anybody all records and metadata",
 		"make certificates with `kctl cluster certs "+allHosts+"`, and start each broker with the settings in its "+
 			"directory; "+secureIt)
 }
 
 func noGossipKey(s *private.Security) []weakness {
-	return when(s.Gossip.Exposed && !s.Gossip.Login, "anybody can take part in gossip and disturb the cluster",
+	return weaknessIf(s.Gossip.Exposed && !s.Gossip.Login, "anybody can take part in gossip and disturb the cluster",
 		"set karst.gossip.key.file; "+secureIt)
 }
 
 func httpPlain(s *private.Security) []weakness {
-	return when(s.HTTP.Exposed && s.HTTP.Cleartext && !s.HTTP.Encrypted,
+	return weaknessIf(s.HTTP.Exposed && s.HTTP.Cleartext && !s.HTTP.Encrypted,
 		"the HTTP port takes passwords without TLS, and they also open the listeners",
 		"begin karst.http.addr with https://, or bind it to 127.0.0.1 behind a proxy with TLS")
 }
@@ -195,12 +197,12 @@ func httpOpen(s *private.Security) []weakness {
 	case !s.HTTP.Login:
 		return []weakness{{"the HTTP port shows topics and groups to anybody", fix}}
 	}
-	return when(s.PublicMetrics, "/metrics shows the names of topics and groups to anybody",
+	return weaknessIf(s.PublicMetrics, "/metrics shows the names of topics and groups to anybody",
 		"give the scraper a user, then remove karst.metrics.public")
 }
 
 func noAuditLog(s *private.Security) []weakness {
-	return when(exposedLogins(s) && !s.Audit, "logins, refusals and changes are not recorded",
+	return weaknessIf(exposedLogins(s) && !s.Audit, "logins, refusals and changes are not recorded",
 		"set karst.audit.log to a path or to stderr")
 }
 

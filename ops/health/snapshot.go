@@ -98,7 +98,7 @@ func (s *Snapshot) SecondLook(checks []Check) (pause time.Duration) {
 // Settle is how long a replica, the metadata or a marker may be late without being reported.
 const Settle = 2 * time.Second
 
-func settleIf(suspect bool) time.Duration {
+func pauseIf(suspect bool) time.Duration {
 	if suspect {
 		return Settle
 	}

@@ -66,7 +66,7 @@ func severalClusters(s *Snapshot) []Finding {
 	}}
 }
 
-func alone(s *Snapshot) (out []Finding) {
+func brokersAlone(s *Snapshot) (out []Finding) {
 	for _, m := range s.Members() {
 		if m.Node.AloneOf > 0 {
 			out = append(out, Finding{

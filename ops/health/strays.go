@@ -36,7 +36,7 @@ func strayFinding(broker int32, severity Severity, strays private.Strays) Findin
 	return Finding{
 		Severity: severity, Subject: fmt.Sprintf("%s on broker %d", strays.Topic, broker), Topic: strays.Topic,
 		Evidence: fmt.Sprintf("%s in %s set aside (partition %s): %s", humanize.Size(strays.Bytes),
-			humanize.Count(len(strays.Partitions), "log"), some(strays.Partitions), strays.Reason),
+			humanize.Count(len(strays.Partitions), "log"), firstTenIDs(strays.Partitions), strays.Reason),
 		Fix: fmt.Sprintf("if the records are not needed, %s deletes them; %s",
 			commandOn(fmt.Sprintf("`kctl broker prune %d %%s%s`", broker, flag), strays.Topic), otherwise),
 	}

@@ -133,7 +133,7 @@ func StillHanging(first, second []private.OpenTxn) []private.OpenTxn {
 
 // hangingPause delays the second snapshot, which leaves time for the markers that a coordinator
 // writes again after a start.
-func hangingPause(s *Snapshot) time.Duration { return settleIf(len(s.Hanging) > 0) }
+func hangingPause(s *Snapshot) time.Duration { return pauseIf(len(s.Hanging) > 0) }
 
 func hanging(s *Snapshot) (out []Finding) {
 	found := s.Hanging

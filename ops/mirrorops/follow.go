@@ -73,7 +73,7 @@ func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress
 	// partitions.
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(q.TimeoutMs)*time.Millisecond+max(c.Timeout, 30*time.Second))
 	defer cancel()
-	watch := ending{failover: q.Action == private.MirrorFailover}
+	watch := endWatch{failover: q.Action == private.MirrorFailover}
 	if watch.named, err = mirror.NewFilter(q.Topics...); err != nil {
 		return e, fault.Invalidf("%s", err)
 	}
@@ -83,7 +83,7 @@ func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress
 	watch.topics = e.Topics
 	e.Mirror, err = c.Follow(ctx, q.Name, func(m private.Mirror) (bool, error) {
 		progress(m)
-		return watch.look(m, c.Now())
+		return watch.update(m, c.Now())
 	})
 	e.Open = watch.open
 	if watch.failed && !watch.failover { // it would wait in vain
@@ -93,7 +93,7 @@ func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = &fault.Error{
-			Kind: fault.Timeout, Text: "the topics are not open for writes yet" + listed(e.Mirror.Waiting),
+			Kind: fault.Timeout, Text: "the topics are not open for writes yet" + noteLines(e.Mirror.Waiting),
 			Advice: "the brokers go on; `kctl cluster health` shows what holds them up, and this command can be run " +
 				"again",
 		}
@@ -101,8 +101,8 @@ func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress
 	return e, err
 }
 
-// ending decides from successive statuses whether the copy of some topics has ended.
-type ending struct {
+// endWatch decides from successive statuses whether the copy of some topics has ended.
+type endWatch struct {
 	failover bool
 	topics   []string // those that the request has changed
 	// named also covers the topics that an earlier, interrupted request has left STOPPING, and
@@ -113,7 +113,7 @@ type ending struct {
 	failed  bool      // a topic has failed meanwhile
 }
 
-func (e *ending) look(m private.Mirror, now time.Time) (done bool, err error) {
+func (e *endWatch) update(m private.Mirror, now time.Time) (done bool, err error) {
 	states, waiting := map[string]string{}, false
 	e.open = nil
 	for _, t := range m.Topics {
@@ -147,7 +147,7 @@ func (e *ending) look(m private.Mirror, now time.Time) (done bool, err error) {
 		return false, hasFailed(m.Name, e.topics[i])
 	}
 	return false, &fault.Error{
-		Kind: fault.Precondition, Text: "the cut-over did not happen, and the mirror goes on" + listed(m.Waiting),
+		Kind: fault.Precondition, Text: "the cut-over did not happen, and the mirror goes on" + noteLines(m.Waiting),
 		Advice: "stop what is active at the source or raise --timeout, then run the command again",
 	}
 }
@@ -159,8 +159,8 @@ func hasFailed(name, topic string) error {
 	}
 }
 
-// listed continues a sentence with the first notes, each on a line of its own.
-func listed(notes []private.MirrorNote) string {
+// noteLines continues a sentence with the first notes, each on a line of its own.
+func noteLines(notes []private.MirrorNote) string {
 	const most = 20
 	var b strings.Builder
 	for _, n := range notes[:min(len(notes), most)] {

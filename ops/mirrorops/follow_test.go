@@ -32,12 +32,12 @@ func TestEndIsReportedOnlyWhenEveryTopicIsOpen(t *testing.T) {
 		{"failed", "a b", "STOPPING FAILED, STOPPING FAILED, STOPPING FAILED", "the copy of b has failed"},
 		{"a topic is gone", "a b", "STOPPED, STOPPED, STOPPED", "did not happen"},
 	} {
-		e, got := ending{topics: strings.Fields(tt.changed)}, "false <nil>"
+		e, got := endWatch{topics: strings.Fields(tt.changed)}, "false <nil>"
 		for i, states := range strings.Split(tt.seen, ",") {
 			if got != "false <nil>" {
 				t.Errorf("%s: %s before status %d", tt.name, got, i)
 			}
-			got = fmt.Sprint(e.look(mirrorIn(states), time.Unix(int64(i), 0)))
+			got = fmt.Sprint(e.update(mirrorIn(states), time.Unix(int64(i), 0)))
 		}
 		if !strings.Contains(got, tt.want) {
 			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
@@ -54,9 +54,9 @@ func TestHiddenTopicsAreNotTakenForOpenOrGivenUp(t *testing.T) {
 		{true, private.Stopping, "false <nil>"},
 		{true, private.Stopped, "true <nil>"},
 	} {
-		e := ending{failover: tt.failover, topics: []string{"a"}}
+		e := endWatch{failover: tt.failover, topics: []string{"a"}}
 		m := private.Mirror{Topics: []private.MirrorTopic{{Name: private.Hidden, State: tt.state}}}
-		if got := fmt.Sprint(e.look(m, time.Unix(0, 0))); !strings.Contains(got, tt.want) {
+		if got := fmt.Sprint(e.update(m, time.Unix(0, 0))); !strings.Contains(got, tt.want) {
 			t.Errorf("%+v: %s", tt, got)
 		}
 	}

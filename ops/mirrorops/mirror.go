@@ -35,7 +35,7 @@ func (c Client) Describe(ctx context.Context, q private.MirrorsRequest) (private
 		return private.DescribeMirrors.Call(ctx, b, q)
 	})
 	if err == nil {
-		err = refusal(answer.Failure)
+		err = refusalError(answer.Failure)
 	}
 	return answer, err
 }
@@ -57,9 +57,9 @@ func (c Client) Status(ctx context.Context, name string, partitions bool) (priva
 
 // Create makes a mirror, or only its plan. A refusal comes with the plan, as far as it is known.
 func (c Client) Create(ctx context.Context, q private.CreateMirrorRequest) (private.MirrorPlan, error) {
-	plan, err := callPatiently(ctx, c, private.CreateMirror, private.CreateMirrorKey, q)
+	plan, err := callWithFullTimeout(ctx, c, private.CreateMirror, private.CreateMirrorKey, q)
 	if err == nil {
-		err = refusal(plan.Failure)
+		err = refusalError(plan.Failure)
 	}
 	return plan, err
 }
@@ -78,17 +78,18 @@ func (c Client) WaitForTopics(ctx context.Context, plan private.MirrorPlan) erro
 // Change sends one action. Every action may be repeated, so it is sent again if a broker is lost.
 func (c Client) Change(ctx context.Context, q private.ChangeMirrorRequest) (private.MirrorChanged, error) {
 	changed, err := ops.RetryLostBroker(ctx, c.Client, func() (private.MirrorChanged, error) {
-		return callPatiently(ctx, c, private.ChangeMirror, private.ChangeMirrorKey, q)
+		return callWithFullTimeout(ctx, c, private.ChangeMirror, private.ChangeMirrorKey, q)
 	})
 	if err == nil {
-		err = refusal(changed.Failure)
+		err = refusalError(changed.Failure)
 	}
 	return changed, err
 }
 
-// callPatiently gives a request the whole timeout, since the broker may have to wait for the
+// callWithFullTimeout gives a request the whole timeout, since the broker may have to wait for the
 // source.
-func callPatiently[Q, A any](ctx context.Context, c Client, m private.Method[Q, A], key int16, q Q) (a A, err error) {
+func callWithFullTimeout[Q, A any](ctx context.Context, c Client, m private.Method[Q, A], key int16, q Q,
+) (a A, err error) {
 	const longest = 15 * time.Minute // the longest timeout that franz-go accepts
 	if c.Kafka, err = c.Derive(kgo.RequestTimeoutOverhead(min(max(c.Timeout, time.Second), longest))); err != nil {
 		return a, err
@@ -103,10 +104,10 @@ func callPatiently[Q, A any](ctx context.Context, c Client, m private.Method[Q, 
 
 const listAdvice = "`kctl mirror list` shows what exists"
 
-// refusal turns a failure into an error. Its code gives only the kind: Kafka's name for the code,
+// refusalError turns a failure into an error. Its code gives only the kind: Kafka's name for the code,
 // and the advice for it, would speak of topics or of this cluster where the mirror or its source is
 // meant.
-func refusal(f private.Failure) error {
+func refusalError(f private.Failure) error {
 	if f.Err() == nil {
 		return nil
 	}

@@ -27,12 +27,12 @@ func Notes(m private.Mirror, now time.Time) (notes []Note) {
 		notes = append(notes, Note{Kind: "source", Text: "the source " + since + ": " + m.SourceError})
 	}
 	for _, t := range m.Topics {
-		notes = append(notes, troubles(t)...)
+		notes = append(notes, problemNotes(t)...)
 	}
 	notes = append(notes, ofKind("waiting", m.Waiting)...)
 	frozen := 0
 	for _, t := range m.Topics {
-		notes = append(notes, pending(t, now)...)
+		notes = append(notes, pendingNotes(t, now)...)
 		if t.Frozen {
 			frozen++
 		}
@@ -44,7 +44,7 @@ func Notes(m private.Mirror, now time.Time) (notes []Note) {
 	return append(notes, Omissions(m.MirrorExtras)...)
 }
 
-func troubles(t private.MirrorTopic) (notes []Note) {
+func problemNotes(t private.MirrorTopic) (notes []Note) {
 	add := func(kind, format string, args ...any) {
 		notes = append(notes, Note{Kind: kind, Topic: t.Name, Text: fmt.Sprintf(format, args...)})
 	}
@@ -66,8 +66,8 @@ func troubles(t private.MirrorTopic) (notes []Note) {
 	return notes
 }
 
-// pending has one note for each setting, and one for the log starts of all partitions.
-func pending(t private.MirrorTopic, now time.Time) (notes []Note) {
+// pendingNotes has one note for each setting, and one for the log starts of all partitions.
+func pendingNotes(t private.MirrorTopic, now time.Time) (notes []Note) {
 	add := func(what string, dueMs int64) {
 		wait := humanize.Duration(max(0, time.UnixMilli(dueMs).Sub(now)))
 		notes = append(notes, Note{Kind: "pending", Topic: t.Name, Text: t.Name + ": " + what + " in " + wait})

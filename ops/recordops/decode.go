@@ -27,16 +27,16 @@ type Codec struct {
 	Claim func(bytes int) (memory.Claim, error)
 
 	registry *schemaops.Client
-	failures map[schemaName]failure
+	failures map[schemaName]failedLookup
 	// guesses counts, by topic, the absent schema ids that 8-byte numbers seemed to name.
 	guesses map[string]int
 	// recent has the last schemas found, which spares most records a call of the registry's client.
-	recent [2]found
+	recent [2]cachedSchema
 }
 
 // NewCodec asks nothing yet.
 func NewCodec(r *schemaops.Client) *Codec {
-	return &Codec{registry: r, failures: map[schemaName]failure{}, guesses: map[string]int{}}
+	return &Codec{registry: r, failures: map[schemaName]failedLookup{}, guesses: map[string]int{}}
 }
 
 type schemaName struct {
@@ -45,14 +45,14 @@ type schemaName struct {
 	topic, part string // an id may be that of the subject's context
 }
 
-type found struct {
+type cachedSchema struct {
 	name schemaName
-	target
+	schemaTarget
 }
 
-// failure is a failed lookup of a schema. It is kept for a moment, so that a million records do not
+// failedLookup is a failed lookup of a schema. It is kept for a moment, so that a million records do not
 // ask the registry a million times.
-type failure struct {
+type failedLookup struct {
 	err   error
 	until time.Time
 }
@@ -91,7 +91,7 @@ type Field struct {
 	JSON []byte // what its schema makes of it; nil if it names none, or with Err
 	Err  error  // why it was not decoded although it names a schema
 
-	by      target
+	by      schemaTarget
 	doc     []byte
 	checked bool // doc is known
 }
@@ -230,22 +230,22 @@ func isAbsent(err error) bool {
 	return code != 0 && code != state.CodeNoLeader || errors.Is(err, schemaops.ErrUnsupported)
 }
 
-func (c *Codec) named(ctx context.Context, f schema.Frame, p part, topic string) (target, error) {
+func (c *Codec) named(ctx context.Context, f schema.Frame, p part, topic string) (schemaTarget, error) {
 	name := schemaName{f.ID, f.GUID, topic, p.name}
 	for i := range c.recent {
 		if c.recent[i].name == name {
-			return c.recent[i].target, nil
+			return c.recent[i].schemaTarget, nil
 		}
 	}
 	if known, ok := c.failures[name]; ok && time.Now().Before(known.until) {
-		return target{}, known.err
+		return schemaTarget{}, known.err
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTime)
 	defer cancel()
 	parsed, err := c.registry.ParsedFrame(ctx, f, p.subject(topic))
 	if err == nil {
-		c.recent = [2]found{{name, target{id: parsed.Version.ID, schema: parsed.Schema}}, c.recent[0]}
-		return c.recent[0].target, nil
+		c.recent = [2]cachedSchema{{name, schemaTarget{id: parsed.Version.ID, schema: parsed.Schema}}, c.recent[0]}
+		return c.recent[0].schemaTarget, nil
 	}
 	if f.ByGUID {
 		err = fmt.Errorf("schema %s: %w", schema.FormatGUID(f.GUID), err)
@@ -255,12 +255,12 @@ func (c *Codec) named(ctx context.Context, f schema.Frame, p part, topic string)
 	if len(c.failures) >= maxFailures {
 		clear(c.failures)
 	}
-	c.failures[name] = failure{err, time.Now().Add(failureTime)}
-	return target{}, err
+	c.failures[name] = failedLookup{err, time.Now().Add(failureTime)}
+	return schemaTarget{}, err
 }
 
-// target is a schema, and the way in which records name it.
-type target struct {
+// schemaTarget is a schema, and the way in which records name it.
+type schemaTarget struct {
 	id       int32
 	schema   schema.Schema
 	message  string
@@ -269,7 +269,7 @@ type target struct {
 }
 
 // decode notes the message and the way of naming in t.
-func (t *target) decode(f schema.Frame, inHeader bool) (doc []byte, err error) {
+func (t *schemaTarget) decode(f schema.Frame, inHeader bool) (doc []byte, err error) {
 	payload, err := f.Payload(t.schema.Type())
 	if err == nil {
 		doc, err = t.schema.Decode(payload)

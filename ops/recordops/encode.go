@@ -33,7 +33,7 @@ type Choice struct {
 type Encoder struct {
 	codec      *Codec
 	topic      string
-	key, value target // without a schema where none is chosen
+	key, value schemaTarget // without a schema where none is chosen
 }
 
 // Encoder looks up the chosen schemas, so that all records get the same version.
@@ -49,7 +49,7 @@ func (c *Codec) Encoder(ctx context.Context, topic string, choice Choice) (e *En
 	return e, nil
 }
 
-func (e *Encoder) choose(ctx context.Context, p part, choice, message string) (t target, err error) {
+func (e *Encoder) choose(ctx context.Context, p part, choice, message string) (t schemaTarget, err error) {
 	digits, byID := strings.CutPrefix(choice, "id:")
 	n, notNumber := strconv.ParseUint(digits, 10, 31)
 	switch {
@@ -82,13 +82,13 @@ func (e *Encoder) EncodesValues() bool { return e.value.schema != nil }
 // The error is fault.Invalid, and names the field.
 func (e *Encoder) Encode(r *kgo.Record) (err error) {
 	if e.key.schema != nil && r.Key != nil {
-		if r.Key, err = e.counted(e.key.encodeKey, r.Key); err != nil {
+		if r.Key, err = e.encodeWithReservation(e.key.encodeKey, r.Key); err != nil {
 			return fault.About("key", err)
 		}
 		keyPart.dropHeader(r)
 	}
 	if e.value.schema != nil && r.Value != nil {
-		if r.Value, err = e.counted(e.value.encode, r.Value); err != nil {
+		if r.Value, err = e.encodeWithReservation(e.value.encode, r.Value); err != nil {
 			return fault.About("value", err)
 		}
 		valuePart.dropHeader(r)
@@ -96,9 +96,9 @@ func (e *Encoder) Encode(r *kgo.Record) (err error) {
 	return nil
 }
 
-// counted calls encode while memory is reserved for it. The registry is not asked meanwhile,
+// encodeWithReservation calls encode while memory is reserved for it. The registry is not asked meanwhile,
 // because it reserves memory too.
-func (e *Encoder) counted(encode func([]byte) ([]byte, error), doc []byte) ([]byte, error) {
+func (e *Encoder) encodeWithReservation(encode func([]byte) ([]byte, error), doc []byte) ([]byte, error) {
 	if e.codec.Claim == nil {
 		return encode(doc)
 	}
@@ -120,7 +120,7 @@ func (p part) dropHeader(r *kgo.Record) {
 	r.Headers = slices.DeleteFunc(r.Headers, func(h kgo.RecordHeader) bool { return h.Key == p.header })
 }
 
-func (t target) encode(doc []byte) (_ []byte, err error) {
+func (t schemaTarget) encode(doc []byte) (_ []byte, err error) {
 	var payload schema.Payload
 	if s, ok := t.schema.(schema.Standard); ok && t.standard {
 		payload, err = s.EncodeStandard(doc)
@@ -137,7 +137,7 @@ func (t target) encode(doc []byte) (_ []byte, err error) {
 }
 
 // encodeKey also takes a string without its quotes, which is how people write a key.
-func (t target) encodeKey(text []byte) ([]byte, error) {
+func (t schemaTarget) encodeKey(text []byte) ([]byte, error) {
 	encoded, err := t.encode(text)
 	if err != nil && bytes.IndexAny(text, `{["`) != 0 && IsText(text) {
 		if quoted, err := t.encode(AppendString(nil, text)); err == nil {
@@ -147,15 +147,15 @@ func (t target) encodeKey(text []byte) ([]byte, error) {
 	return encoded, err
 }
 
-// given is what a line of input says about its key or its value.
-type given struct {
+// inputPart is what a line of input says about its key or its value.
+type inputPart struct {
 	json    json.RawMessage
 	id      *int32 // the part is decoded
 	message string
 	failed  bool // it is raw, because it could not be decoded
 }
 
-func (g *given) set(suffix string, raw json.RawMessage) error {
+func (g *inputPart) set(suffix string, raw json.RawMessage) error {
 	switch suffix {
 	case "":
 		g.json = raw
@@ -195,7 +195,7 @@ func (e *Encoder) ParseJSON(ctx context.Context, line []byte) (*kgo.Record, erro
 	return r, nil
 }
 
-func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p part, g given) (data []byte, err error) {
+func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p part, g inputPart) (data []byte, err error) {
 	t := e.value
 	if p == keyPart {
 		t = e.key
@@ -214,11 +214,11 @@ func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p part, g given) (
 		return nil, err
 	}
 	t.message = cmp.Or(t.message, g.message)
-	return e.counted(t.encode, g.json)
+	return e.encodeWithReservation(t.encode, g.json)
 }
 
 // namedByLine finds the schema as a consumer will: a header wins.
-func (e *Encoder) namedByLine(ctx context.Context, r *kgo.Record, p part, id int32) (t target, err error) {
+func (e *Encoder) namedByLine(ctx context.Context, r *kgo.Record, p part, id int32) (t schemaTarget, err error) {
 	if e.codec == nil {
 		return t, fault.Invalidf("it names schema id %d, and there is no registry", id)
 	}

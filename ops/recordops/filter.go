@@ -64,7 +64,7 @@ func (f *Filter) Doubt() string {
 }
 
 func (f *Filter) match(r *View) bool {
-	if f.Key != nil && !f.Key.matches(r) || f.Text != nil && !r.anywhere(f.Text.in) {
+	if f.Key != nil && !f.Key.matches(r) || f.Text != nil && !r.anywhere(f.Text.occursIn) {
 		return false
 	}
 	if re := f.Regex; re != nil && !r.anywhere(re.Match) && !r.Key().inEncoded(re) && !r.Value().inEncoded(re) {
@@ -122,7 +122,7 @@ func escaped(r rune) (expr string) {
 	return expr
 }
 
-func (t *Text) in(data []byte) bool {
+func (t *Text) occursIn(data []byte) bool {
 	if t.lower == nil {
 		return t.Regex.Match(data)
 	}

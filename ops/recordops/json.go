@@ -154,7 +154,7 @@ func AppendString(b, v []byte) []byte {
 }
 
 // parseLine reads all of a line but key and value, which may need a schema.
-func parseLine(line []byte) (r *kgo.Record, key, value given, err error) {
+func parseLine(line []byte) (r *kgo.Record, key, value inputPart, err error) {
 	r = &kgo.Record{Partition: -1}
 	err = textfile.Fields(line, func(name string, raw json.RawMessage) (err error) {
 		switch name {

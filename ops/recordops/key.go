@@ -64,9 +64,9 @@ func sortedJSON(doc []byte) []byte {
 	return sorted
 }
 
-// like returns the bytes of the key when it is encoded in the same way as a sample key of the
+// encodedLike returns the bytes of the key when it is encoded in the same way as a sample key of the
 // topic, or nil if no key of that kind can match. ok is false if the bytes cannot be known.
-func (k *Key) like(sample *Field) (form []byte, ok bool) {
+func (k *Key) encodedLike(sample *Field) (form []byte, ok bool) {
 	switch {
 	case sample.Err != nil:
 		return nil, false

@@ -64,7 +64,7 @@ func (k *Key) placeAmong(ctx context.Context, codec *Codec, sample []*kgo.Record
 	}
 	var p Place
 	for _, r := range sample {
-		form, ok := k.like(codec.View(ctx, r).Key())
+		form, ok := k.encodedLike(codec.View(ctx, r).Key())
 		if !ok {
 			return Place{Why: "all partitions, because the bytes that the key has under its schema are not known"}
 		}

@@ -46,7 +46,7 @@ func call[A any](ctx context.Context, c *Client, method, uri string, body []byte
 		return answer, err
 	}
 	if a.Status/100 != 2 {
-		return answer, refusal(a)
+		return answer, refusalError(a)
 	}
 	if err := json.Unmarshal(a.Body, &answer); err != nil {
 		return answer, fmt.Errorf("the answer is not that of a schema registry: %w", err)
@@ -54,7 +54,7 @@ func call[A any](ctx context.Context, c *Client, method, uri string, body []byte
 	return answer, nil
 }
 
-func refusal(a private.SchemaAnswer) error {
+func refusalError(a private.SchemaAnswer) error {
 	e := &state.Error{}
 	if json.Unmarshal(a.Body, e) != nil || e.Code == 0 || e.Message == "" {
 		e.Code, e.Message = a.Status, fmt.Sprintf("the registry answers %d %s", a.Status, http.StatusText(a.Status))
@@ -62,7 +62,7 @@ func refusal(a private.SchemaAnswer) error {
 	f := &fault.Error{Err: e}
 	switch {
 	case a.Status == http.StatusUnauthorized || a.Status == http.StatusForbidden:
-		f.Err = denied{e}
+		f.Err = deniedError{e}
 	case e.Code == state.CodeSubjectNotDeleted || e.Code == state.CodeVersionNotDeleted ||
 		e.Code == state.CodeNotPermitted || e.Code == state.CodeReferenced || e.Code == state.CodeIncompatible:
 		f.Kind = fault.Precondition
@@ -76,11 +76,11 @@ func refusal(a private.SchemaAnswer) error {
 	return f
 }
 
-// denied is a refusal that matches fault.ErrDenied.
-type denied struct{ refusal *state.Error }
+// deniedError is a refusal that matches fault.ErrDenied.
+type deniedError struct{ refusal *state.Error }
 
-func (d denied) Error() string   { return d.refusal.Message }
-func (d denied) Unwrap() []error { return []error{d.refusal, fault.ErrDenied} }
+func (d deniedError) Error() string   { return d.refusal.Message }
+func (d deniedError) Unwrap() []error { return []error{d.refusal, fault.ErrDenied} }
 
 // escape encodes a subject for a URL's path. Proxies must not take a subject such as ".." for a
 // relative path.
@@ -111,8 +111,8 @@ func filterQuery(f state.Filter) string {
 		"&latestOnly=" + strconv.FormatBool(f.LatestOnly) + "&subjectPrefix=" + url.QueryEscape(f.Prefix)
 }
 
-// version fills in the type, which other registries leave out for Avro.
-func version(v state.Version, err error) (state.Version, error) {
+// withDefaultType fills in the type, which other registries leave out for Avro.
+func withDefaultType(v state.Version, err error) (state.Version, error) {
 	if v.Type == "" && v.Text != "" {
 		v.Type = schema.Avro
 	}
@@ -128,7 +128,7 @@ func (c *Client) Subjects(ctx context.Context, f state.Filter) ([]string, error)
 func (c *Client) Schemas(ctx context.Context, f state.Filter) ([]state.Version, error) {
 	all, err := call[[]state.Version](ctx, c, http.MethodGet, "/schemas"+filterQuery(f), nil)
 	for i := range all {
-		all[i], _ = version(all[i], nil) // it returns the error that it gets
+		all[i], _ = withDefaultType(all[i], nil) // it returns the error that it gets
 	}
 	return all, err
 }
@@ -140,7 +140,8 @@ func (c *Client) Versions(ctx context.Context, subject string, deleted bool) ([]
 
 // Version returns a version of a subject, or with state.Latest its last one.
 func (c *Client) Version(ctx context.Context, subject string, n int32, deleted bool) (state.Version, error) {
-	return version(call[state.Version](ctx, c, http.MethodGet, versionPath(subject, n)+flag("deleted", deleted), nil))
+	return withDefaultType(call[state.Version](ctx, c, http.MethodGet, versionPath(subject, n)+flag("deleted", deleted),
+		nil))
 }
 
 // ByID returns the schema of an id. hint is the subject that it is expected under, or "". Other
@@ -150,33 +151,33 @@ func (c *Client) ByID(ctx context.Context, id int32, hint string) (state.Version
 	if hint != "" {
 		uri += "?subject=" + url.QueryEscape(hint)
 	}
-	v, err := version(call[state.Version](ctx, c, http.MethodGet, uri, nil))
+	v, err := withDefaultType(call[state.Version](ctx, c, http.MethodGet, uri, nil))
 	v.ID = id
 	return v, err
 }
 
 // ByGUID returns the schema of a GUID, as schema.FormatGUID prints it.
 func (c *Client) ByGUID(ctx context.Context, guid string) (state.Version, error) {
-	return version(call[state.Version](ctx, c, http.MethodGet, "/schemas/guids/"+escape(guid), nil))
+	return withDefaultType(call[state.Version](ctx, c, http.MethodGet, "/schemas/guids/"+escape(guid), nil))
 }
 
 // Register adds v.Schema to v.Subject, unless that has it. v.ID and v.Version are for IMPORT mode.
 // Other registries may answer with the id alone.
 func (c *Client) Register(ctx context.Context, v state.Version, normalize bool) (state.Version, error) {
 	body := state.JSON(state.Version{ID: v.ID, Version: v.Version, Schema: v.Schema})
-	uri := subjectPath(v.Subject) + "/versions" + normalizing(normalize)
-	return version(call[state.Version](ctx, c, http.MethodPost, uri, body))
+	uri := subjectPath(v.Subject) + "/versions" + normalizeQuery(normalize)
+	return withDefaultType(call[state.Version](ctx, c, http.MethodPost, uri, body))
 }
 
 // Lookup returns the live version of a subject that has a schema.
 func (c *Client) Lookup(ctx context.Context, subject string, s state.Schema, normalize bool) (state.Version, error) {
-	uri := subjectPath(subject) + normalizing(normalize)
-	return version(call[state.Version](ctx, c, http.MethodPost, uri, state.JSON(s)))
+	uri := subjectPath(subject) + normalizeQuery(normalize)
+	return withDefaultType(call[state.Version](ctx, c, http.MethodPost, uri, state.JSON(s)))
 }
 
-// normalizing returns the query that asks for normalization if on is true. Otherwise the subject's
+// normalizeQuery returns the query that asks for normalization if on is true. Otherwise the subject's
 // settings decide.
-func normalizing(on bool) string {
+func normalizeQuery(on bool) string {
 	if on {
 		return flag("normalize", true)
 	}

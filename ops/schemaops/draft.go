@@ -59,9 +59,9 @@ func parseReference(text string) (schema.Reference, error) {
 	return r, nil
 }
 
-// unwrap returns the schema inside a saved answer of the API, or else the text itself. If such an
+// unwrapSavedAnswer returns the schema inside a saved answer of the API, or else the text itself. If such an
 // answer were taken for a JSON Schema, it would accept every record.
-func unwrap(text string) state.Schema {
+func unwrapSavedAnswer(text string) state.Schema {
 	var saved struct {
 		state.Schema
 		KctlType    schema.Type     `json:"schema_type"`
@@ -81,7 +81,7 @@ func (c *Client) Complete(ctx context.Context, d Draft) (s state.Schema, err err
 	if !utf8.ValidString(d.Text) { // JSON would carry it with its letters replaced
 		return s, fault.Invalidf("%v", textfile.ErrNotUTF8)
 	}
-	if s = unwrap(strings.ReplaceAll(d.Text, "\r\n", "\n")); strings.TrimSpace(s.Text) == "" {
+	if s = unwrapSavedAnswer(strings.ReplaceAll(d.Text, "\r\n", "\n")); strings.TrimSpace(s.Text) == "" {
 		return s, fault.Invalidf("the schema is empty")
 	}
 	if err := schema.CheckSize(s.Text); err != nil {

@@ -108,13 +108,13 @@ func (j Job) check(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 	for i, t := range topics {
 		for n, local := range t.Local {
 			way := &Partition{
-				Local: local, Source: t.Source[n], Mark: state.Topics[i].Partitions[n].Mark, Store: j.store(t.Name, &storing),
+				Local: local, Source: t.Source[n], Mark: state.Topics[i].Partitions[n].Mark, Store: j.markStore(t.Name, &storing),
 				BatchBytes: batchBytes(t), Patience: j.Source.Timeout,
 			}
 			rows, of = append(rows, Row{TopicPartition: local.TopicPartition, way: way, local: local}), append(of, &topics[i])
 		}
 	}
-	if err := each(rows, func(i int) error { return rows[i].locate(ctx, of[i]) }); err != nil {
+	if err := forEachPartition(rows, func(i int) error { return rows[i].locate(ctx, of[i]) }); err != nil {
 		return nil, nil, err
 	}
 	_, err = j.awaitGroups(ctx)
@@ -197,15 +197,15 @@ func (j Job) move(ctx context.Context, topics []rawlog.Topic, rows []Row) error 
 		}
 	}
 	// The source opens only when nothing can be added here, so only one side takes writes.
-	if err := each(rows, func(i int) error { return rows[i].awaitEnd(ctx, j.Local.Timeout) }); err != nil {
+	if err := forEachPartition(rows, func(i int) error { return rows[i].awaitEnd(ctx, j.Local.Timeout) }); err != nil {
 		return err
 	}
 	failpoint.At("back-thaw", j.Mirror)
-	if err := j.thaw(ctx, topics); err != nil {
+	if err := j.unfreezeSource(ctx, topics); err != nil {
 		return err
 	}
 	oneDone := j.Counter(len(rows))
-	if err := each(rows, func(i int) error {
+	if err := forEachPartition(rows, func(i int) error {
 		defer oneDone()
 		return rows[i].send(ctx, producerID)
 	}); err != nil {
@@ -216,7 +216,7 @@ func (j Job) move(ctx context.Context, topics []rawlog.Topic, rows []Row) error 
 		return err
 	}
 	failpoint.At("back-finish", j.Mirror)
-	if err := each(rows, func(i int) error { return rows[i].way.Locate(ctx) }); err != nil {
+	if err := forEachPartition(rows, func(i int) error { return rows[i].way.Locate(ctx) }); err != nil {
 		return err
 	}
 	_, err = j.step(ctx, private.BackDone)
@@ -257,8 +257,8 @@ func (r *Row) send(ctx context.Context, producerID int64) error {
 	return err
 }
 
-// each runs a step for all partitions. A partition that fails does not stop the others.
-func each(rows []Row, do func(i int) error) error {
+// forEachPartition runs a step for all partitions. A partition that fails does not stop the others.
+func forEachPartition(rows []Row, do func(i int) error) error {
 	tasks.Each(workers, len(rows), func(i int) { rows[i].Err = do(i) })
 	return fault.Each(rows, func(r Row) error { return fault.About(r.String(), r.Err) })
 }
@@ -268,19 +268,19 @@ func (j Job) step(ctx context.Context, step private.BackStep) (private.BackState
 	for _, t := range j.Topics {
 		q.Topics = append(q.Topics, t.Name)
 	}
-	return j.ask(ctx, q)
+	return j.sendRequest(ctx, q)
 }
 
-// store returns the function that stores the progress marks of a topic in the mirror. It sends one
+// markStore returns the function that stores the progress marks of a topic in the mirror. It sends one
 // mark at a time, because concurrent changes of a mirror conflict.
-func (j Job) store(topic string, turn *sync.Mutex) Store {
+func (j Job) markStore(topic string, turn *sync.Mutex) Store {
 	return func(ctx context.Context, prev, next private.BackMark) (private.BackMark, error) {
 		q := private.BackRequest{Name: j.Mirror, Step: private.BackStore, Topics: []string{topic}, Prev: prev, Next: next}
 		if prev != next && prev.To != 0 {
 			failpoint.At("back-sent", j.Mirror)
 		}
 		turn.Lock()
-		state, err := j.ask(ctx, q)
+		state, err := j.sendRequest(ctx, q)
 		turn.Unlock()
 		if err != nil {
 			return prev, err
@@ -290,7 +290,7 @@ func (j Job) store(topic string, turn *sync.Mutex) Store {
 	}
 }
 
-func (j Job) ask(ctx context.Context, q private.BackRequest) (state private.BackState, err error) {
+func (j Job) sendRequest(ctx context.Context, q private.BackRequest) (state private.BackState, err error) {
 	err = rawlog.Retry(ctx, j.Local, func(ctx context.Context) (err error) {
 		if state, err = private.MirrorBack.Call(ctx, j.Local.Kafka, q); err != nil {
 			return err

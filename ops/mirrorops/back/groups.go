@@ -125,7 +125,7 @@ func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 		return err
 	}
 	translated := make([]map[int64]int64, len(rows))
-	if err := each(rows, func(i int) (err error) {
+	if err := forEachPartition(rows, func(i int) (err error) {
 		translated[i], err = j.translate(ctx, &rows[i], groups)
 		return err
 	}); err != nil {

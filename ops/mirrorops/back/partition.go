@@ -93,24 +93,24 @@ func (p *Partition) locate(ctx context.Context) error {
 			Kind: fault.Conflict, Text: fmt.Sprintf("the source has lost records: it ends at %d, not %d", b.End, m.Source),
 		}
 	}
-	n, err := p.arrived(ctx, m, b)
+	n, err := p.countArrived(ctx, m, b)
 	if err != nil {
 		return err
 	}
-	p.at = position{local: m.To, source: b.End, epoch: m.ProducerEpoch, sequence: advance(m.Sequence, n)}
+	p.at = position{local: m.To, source: b.End, epoch: m.ProducerEpoch, sequence: addToSequence(m.Sequence, n)}
 	if n == 0 {
 		p.at.local, p.at.until = m.From, p.Mark.To
 	}
 	return nil
 }
 
-// arrived returns how many records the marked batch has at the source; 0 if it is not there.
-func (p *Partition) arrived(ctx context.Context, m private.BackMark, source rawlog.Bounds) (int64, error) {
+// countArrived returns how many records the marked batch has at the source; 0 if it is not there.
+func (p *Partition) countArrived(ctx context.Context, m private.BackMark, source rawlog.Bounds) (int64, error) {
 	if source.End == m.Source {
 		return 0, nil
 	}
 	if m.From == m.To || source.Stable < source.End {
-		return 0, foreign(m.Source, source.End)
+		return 0, foreignRecordsError(m.Source, source.End)
 	}
 	base, seen, others := m.Source, false, false
 	err := rawlog.NewCursor(p.Source, m.Source, source.End).Each(ctx, func(r *rawlog.Record) {
@@ -123,26 +123,28 @@ func (p *Partition) arrived(ctx context.Context, m private.BackMark, source rawl
 	n := source.End - base
 	if err == nil && !seen { // retention has deleted the records; only their count is known
 		var marked int64
-		marked, err = count(ctx, p.Local, m.From, m.To, nil)
+		marked, err = countCommitted(ctx, p.Local, m.From, m.To, nil)
 		others = marked != n
 	}
 	if err == nil && (others || n > m.To-m.From) {
-		return 0, foreign(m.Source, source.End)
+		return 0, foreignRecordsError(m.Source, source.End)
 	}
 	return n, err
 }
 
 var errForeign = errors.New("somebody else has written to the source")
 
-func foreign(from, end int64) error {
+func foreignRecordsError(from, end int64) error {
 	return &fault.Error{
 		Kind: fault.Conflict, Err: fmt.Errorf("%w, between offsets %d and %d", errForeign, from, end-1),
 		Advice: "each side has records that the other lacks, so they cannot be joined in order; stop that producer",
 	}
 }
 
-// advance adds to a sequence number, which wraps to 0.
-func advance(sequence int32, n int64) int32 { return int32((int64(sequence) + n) & math.MaxInt32) }
+// addToSequence adds to a sequence number, which wraps to 0.
+func addToSequence(sequence int32, n int64) int32 {
+	return int32((int64(sequence) + n) & math.MaxInt32)
+}
 
 // Send sends the committed records below end that have not arrived. Locate must come first.
 func (p *Partition) Send(ctx context.Context, end int64) error {
@@ -175,7 +177,7 @@ func (p *Partition) send(ctx context.Context, end int64) error {
 	for err == nil && next != nil {
 		var records []batch.Record
 		codec, size := next.Codec, 0
-		for err == nil && next != nil && p.takes(next, size) {
+		for err == nil && next != nil && p.fitsInBatch(next, size) {
 			records, size = append(records, next.Record), size+sizeOf(next)
 			next, err = nextCommitted(ctx, in)
 		}
@@ -202,9 +204,9 @@ func nextCommitted(ctx context.Context, in *rawlog.Cursor) (*rawlog.Record, erro
 	}
 }
 
-// takes reports whether a record belongs to a batch that has size bytes so far. A marked range is
+// fitsInBatch reports whether a record belongs to a batch that has size bytes so far. A marked range is
 // sent as it is, because an earlier batch for it may still arrive instead.
-func (p *Partition) takes(r *rawlog.Record, size int) bool {
+func (p *Partition) fitsInBatch(r *rawlog.Record, size int) bool {
 	if p.at.until != 0 {
 		return r.Offset < p.at.until
 	}
@@ -244,9 +246,9 @@ func (p *Partition) sendBatch(ctx context.Context, records []batch.Record, codec
 	case base != m.Source && m.ProducerEpoch > 0 && m.Sequence == 0:
 		return errOvertaken // perhaps by the very batch that this run meant to fence
 	case base != m.Source:
-		return foreign(m.Source, base+n)
+		return foreignRecordsError(m.Source, base+n)
 	}
-	p.at = position{local: m.To, source: m.Source + n, epoch: m.ProducerEpoch, sequence: advance(m.Sequence, n)}
+	p.at = position{local: m.To, source: m.Source + n, epoch: m.ProducerEpoch, sequence: addToSequence(m.Sequence, n)}
 	return nil
 }
 
@@ -303,7 +305,7 @@ func (p *Partition) Translate(ctx context.Context, offsets []int64) (to map[int6
 		return to, true, nil
 	}
 	next, left := p.Cut, within
-	n, err := count(ctx, p.Local, p.Cut, p.at.local, func(offset int64) {
+	n, err := countCommitted(ctx, p.Local, p.Cut, p.at.local, func(offset int64) {
 		for ; len(left) > 0 && left[0] <= offset; left = left[1:] {
 			to[left[0]] = next
 		}
@@ -320,8 +322,8 @@ func (p *Partition) Translate(ctx context.Context, offsets []int64) (to map[int6
 	return to, n == p.Sent(), err
 }
 
-// count counts the committed records of a range, and passes their offsets to visit, if any.
-func count(ctx context.Context, log rawlog.Log, from, end int64, visit func(int64)) (n int64, err error) {
+// countCommitted counts the committed records of a range, and passes their offsets to visit, if any.
+func countCommitted(ctx context.Context, log rawlog.Log, from, end int64, visit func(int64)) (n int64, err error) {
 	err = rawlog.NewCursor(log, from, end).Each(ctx, func(r *rawlog.Record) {
 		if !r.Committed() {
 			return

@@ -101,7 +101,7 @@ func (c *Cursor) decode(ctx context.Context) (err error) {
 	}
 	for raw := firstBatch(c.page.Batches); raw != nil; raw = firstBatch(c.page.Batches) {
 		c.page.Batches = c.page.Batches[len(raw):]
-		if err := c.take(raw); err != nil {
+		if err := c.decodeBatch(raw); err != nil {
 			return fmt.Errorf("decode the batch at offset %d: %w", c.next, err)
 		}
 		if c.next > at {
@@ -125,7 +125,7 @@ func firstBatch(p []byte) []byte {
 // magicAt is where batches and messages have their format.
 const magicAt = 16
 
-func (c *Cursor) take(raw []byte) error {
+func (c *Cursor) decodeBatch(raw []byte) error {
 	decoded, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{KeepControlRecords: true, Offset: c.next},
 		&kmsg.FetchResponseTopicPartition{RecordBatches: raw}, decompressor{raw[magicAt]}, nil)
 	if decoded.Err != nil {

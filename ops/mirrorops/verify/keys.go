@@ -25,36 +25,36 @@ const confirmations = 3
 // digest stands for a key. The seeds are random, so no input collides by design.
 type digest [2]uint64
 
-// share is the part of all digests that one pass handles: those whose lowest bits equal those of
+// digestShard is the part of all digests that one pass handles: those whose lowest bits equal those of
 // value.
-type share struct {
+type digestShard struct {
 	bits  uint
 	value uint64
 }
 
-func (s share) has(d digest) bool { return d[0]&(1<<s.bits-1) == s.value }
+func (s digestShard) has(d digest) bool { return d[0]&(1<<s.bits-1) == s.value }
 
-// last holds the offset of a key's value on both sides, or none.
-type last struct{ source, copy int64 }
+// lastOffsets holds the offset of a key's value on both sides, or none.
+type lastOffsets struct{ source, copy int64 }
 
 const none = -1
 
 type keys struct {
 	seeds    [2]maphash.Seed
 	limit    int
-	current  share
-	later    []share
-	suspects map[digest]last
+	current  digestShard
+	later    []digestShard
+	suspects map[digest]lastOffsets
 }
 
 func newKeys(limit int) *keys {
 	seeds := [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}
-	return &keys{seeds: seeds, limit: limit, suspects: map[digest]last{}}
+	return &keys{seeds: seeds, limit: limit, suspects: map[digest]lastOffsets{}}
 }
 
-// of returns the digest of a record's key. It returns false if there is no record, or if the record
+// digestOf returns the digest of a record's key. It returns false if there is no record, or if the record
 // has no key or is not committed.
-func (k *keys) of(r *rawlog.Record) (digest, bool) {
+func (k *keys) digestOf(r *rawlog.Record) (digest, bool) {
 	if r == nil || r.Key == nil || !r.Committed() {
 		return digest{}, false
 	}
@@ -65,18 +65,18 @@ func (k *keys) track(s step) {
 	if s.source != nil && s.copy != nil && len(k.suspects) == 0 {
 		return
 	}
-	d, counts := k.of(s.either())
+	d, counts := k.digestOf(s.either())
 	switch {
 	case !counts || s.trimmed || !k.current.has(d):
 	case s.source != nil && s.copy != nil:
 		delete(k.suspects, d)
 	default:
-		k.suspects[d] = last{}
+		k.suspects[d] = lastOffsets{}
 	}
 	for len(k.suspects) > k.limit {
-		k.later = append(k.later, share{k.current.bits + 1, k.current.value | 1<<k.current.bits})
+		k.later = append(k.later, digestShard{k.current.bits + 1, k.current.value | 1<<k.current.bits})
 		k.current.bits++
-		maps.DeleteFunc(k.suspects, func(d digest, _ last) bool { return !k.current.has(d) })
+		maps.DeleteFunc(k.suspects, func(d digest, _ lastOffsets) bool { return !k.current.has(d) })
 	}
 }
 
@@ -88,12 +88,12 @@ func (c *Check) compareKeys(ctx context.Context, k *keys) error {
 				return err
 			}
 		}
-		byOffset := func(a, b last) int { return cmp.Compare(max(a.source, a.copy), max(b.source, b.copy)) }
+		byOffset := func(a, b lastOffsets) int { return cmp.Compare(max(a.source, a.copy), max(b.source, b.copy)) }
 		for _, l := range slices.SortedFunc(maps.Values(k.suspects), byOffset) {
 			if l.source > l.copy {
-				c.differ("the source's last value of a key, at offset %d, is missing in the copy", l.source)
+				c.addDifference("the source's last value of a key, at offset %d, is missing in the copy", l.source)
 			} else {
-				c.differ("the copy's last value of a key, at offset %d, is not in the source", l.copy)
+				c.addDifference("the copy's last value of a key, at offset %d, is not in the source", l.copy)
 			}
 		}
 		if len(k.later) == 0 {
@@ -111,18 +111,18 @@ func (c *Check) compareKeys(ctx context.Context, k *keys) error {
 // legitimate reason.
 func (c *Check) clearSuspects(ctx context.Context, k *keys) error {
 	for d := range k.suspects {
-		k.suspects[d] = last{none, none}
+		k.suspects[d] = lastOffsets{none, none}
 	}
 	start, err := c.walk(ctx, func(s step) {
-		d, counts := k.of(s.either())
+		d, counts := k.digestOf(s.either())
 		if l, suspect := k.suspects[d]; counts && suspect {
-			k.suspects[d] = last{after(l.source, s.source), after(l.copy, s.copy)}
+			k.suspects[d] = lastOffsets{valueOffsetAfter(l.source, s.source), valueOffsetAfter(l.copy, s.copy)}
 		}
 	})
 	if err != nil {
 		return err
 	}
-	maps.DeleteFunc(k.suspects, func(_ digest, l last) bool {
+	maps.DeleteFunc(k.suspects, func(_ digest, l lastOffsets) bool {
 		return l.source == l.copy || max(l.source, l.copy) < start
 	})
 	// A record after the compared range lets compaction remove its key's last value within the
@@ -136,7 +136,7 @@ func (c *Check) clearSuspects(ctx context.Context, k *keys) error {
 			return err
 		}
 		err = rawlog.NewCursor(log, c.result.To, b.Stable).Each(ctx, func(r *rawlog.Record) {
-			if d, counts := k.of(r); counts {
+			if d, counts := k.digestOf(r); counts {
 				delete(k.suspects, d)
 			}
 		})
@@ -147,8 +147,8 @@ func (c *Check) clearSuspects(ctx context.Context, k *keys) error {
 	return nil
 }
 
-// after is the offset of a key's value after a record of that key, if there is one.
-func after(offset int64, r *rawlog.Record) int64 {
+// valueOffsetAfter is the offset of a key's value after a record of that key, if there is one.
+func valueOffsetAfter(offset int64, r *rawlog.Record) int64 {
 	switch {
 	case r == nil:
 		return offset

@@ -73,10 +73,10 @@ func Plan(ctx context.Context, p Pair) (*Check, error) {
 	}
 	c := &Check{pair: p, maxKeys: maxKeys, from: source.Start, target: min(source.End, p.CopiedTo)}
 	if end := min(copied.End, p.CopiedTo); end > source.End {
-		c.differ("the copy has offsets %d to %d, which the source does not have", source.End, end-1)
+		c.addDifference("the copy has offsets %d to %d, which the source does not have", source.End, end-1)
 	}
 	if source.End > p.CopiedTo && !p.Returned {
-		c.differ("the source has offsets %d to %d, which were never copied", p.CopiedTo, source.End-1)
+		c.addDifference("the source has offsets %d to %d, which were never copied", p.CopiedTo, source.End-1)
 	}
 	if copied.Start < min(source.Start, copied.End) {
 		c.note("not compared: offsets below %d, which the source has deleted", source.Start)
@@ -163,9 +163,9 @@ func (c *Check) compare(ctx context.Context) error {
 		case c.pair.Compacted:
 			r.Compacted++
 		case s.copy == nil:
-			c.differ("offset %d is missing in the copy", one.Offset)
+			c.addDifference("offset %d is missing in the copy", one.Offset)
 		default:
-			c.differ("offset %d is only in the copy", one.Offset)
+			c.addDifference("offset %d is only in the copy", one.Offset)
 		}
 		if c.pair.Compacted {
 			keys.track(s)
@@ -187,18 +187,18 @@ func (c *Check) compare(ctx context.Context) error {
 func (c *Check) checkDeleted(ctx context.Context, last int64) error {
 	_, source, err := c.pair.bounds(ctx)
 	if err == nil && source.Start <= last {
-		c.differ("the copy has deleted offset %d and those before it, which the source still has", last)
+		c.addDifference("the copy has deleted offset %d and those before it, which the source still has", last)
 	}
 	return err
 }
 
 func (c *Check) compareRecords(source, copied *rawlog.Record) {
-	sameHeader := func(a, b batch.Header) bool { return bytes.Equal(a.Key, b.Key) && same(a.Value, b.Value) }
+	sameHeader := func(a, b batch.Header) bool { return bytes.Equal(a.Key, b.Key) && sameBytes(a.Value, b.Value) }
 	var field string
 	switch {
-	case !same(source.Key, copied.Key):
+	case !sameBytes(source.Key, copied.Key):
 		field = "another key"
-	case !same(source.Value, copied.Value):
+	case !sameBytes(source.Value, copied.Value):
 		field = "another value"
 	case !slices.EqualFunc(source.Headers, copied.Headers, sameHeader):
 		field = "other headers"
@@ -210,13 +210,13 @@ func (c *Check) compareRecords(source, copied *rawlog.Record) {
 		c.result.Records++
 		return
 	}
-	c.differ("offset %d has %s", source.Offset, field)
+	c.addDifference("offset %d has %s", source.Offset, field)
 }
 
-// same compares two keys or values. Null and empty differ.
-func same(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
+// sameBytes compares two keys or values. Null and empty differ.
+func sameBytes(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 
-func (c *Check) differ(format string, args ...any) {
+func (c *Check) addDifference(format string, args ...any) {
 	if c.result.Differences++; c.result.Differences <= maxNamed {
 		c.note(format, args...)
 	}

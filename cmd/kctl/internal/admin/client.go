@@ -167,7 +167,7 @@ func (l *Client) derive(extra ...kgo.Opt) (*kgo.Client, error) {
 // If none answers it returns all, so that the first request reports the cause.
 func (l *Client) responsiveSeeds(ctx context.Context) []string {
 	if len(l.Seeds) == 1 {
-		l.dialer.trust(l.Seeds...)
+		l.dialer.skipProbeFor(l.Seeds...)
 		return l.Seeds
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout, probeTimeout))
@@ -189,7 +189,7 @@ func (l *Client) responsiveSeeds(ctx context.Context) []string {
 		}
 	}
 	if len(responsive) == 0 {
-		l.dialer.trust(l.Seeds...) // they may only be slow
+		l.dialer.skipProbeFor(l.Seeds...) // they may only be slow
 		return l.Seeds
 	}
 	return slices.DeleteFunc(slices.Clone(l.Seeds), func(seed string) bool { return !slices.Contains(responsive, seed) })

@@ -56,11 +56,11 @@ func IsClientProperty(written string) bool {
 
 func isKnownProperty(name string) bool {
 	_, known := ClientProperties[name]
-	return known || foreignProperty(name)
+	return known || isForOtherClients(name)
 }
 
-// isLibrdkafkas reports whether a property holds a secret or a path and does not exist in Java.
-func isLibrdkafkas(name string) bool {
+// isLibrdkafkaOnly reports whether a property holds a secret or a path and does not exist in Java.
+func isLibrdkafkaOnly(name string) bool {
 	return slices.Contains([]string{
 		"sasl.username", "sasl.password", "sasl.oauthbearer.client.id", "sasl.oauthbearer.client.secret",
 		"ssl.ca.location", "ssl.certificate.location", "ssl.key.location",
@@ -101,14 +101,14 @@ func parseClientFile(s *ui.Session, file, text string) (map[string]string, error
 
 // ClientLines parses a file of a Java client or of librdkafka.
 func ClientLines(text string) ([]properties.Property, error) {
-	lines, err := properties.ParseMixed(text, isLibrdkafkas)
+	lines, err := properties.ParseMixed(text, isLibrdkafkaOnly)
 	if err != nil {
 		return nil, err
 	}
 	// A password that both kinds of client know is read as the rest of the file suggests.
-	if slices.ContainsFunc(lines, func(l properties.Property) bool { return isLibrdkafkas(l.Name) }) {
+	if slices.ContainsFunc(lines, func(l properties.Property) bool { return isLibrdkafkaOnly(l.Name) }) {
 		lines, _ = properties.ParseMixed(text, func(name string) bool { // it fails on fewer lines
-			return isLibrdkafkas(name) || strings.HasSuffix(name, ".password")
+			return isLibrdkafkaOnly(name) || strings.HasSuffix(name, ".password")
 		})
 	}
 	return lines, nil
@@ -135,9 +135,9 @@ func ClientValues(s *ui.Session, file string, lines []properties.Property) (map[
 			continue
 		case !isKnownProperty(name):
 			s.Warn("%s: unknown property %s%s", file, l.Name, exit.DidYouMean(name, PropertyNames()))
-		case isLibrdkafkas(l.Name) && l.Written != value:
+		case isLibrdkafkaOnly(l.Name) && l.Written != value:
 			s.Warn("%s: the backslashes in %s are read as Java's escapes; librdkafka would keep them", file, l.Name)
-		case !isLibrdkafkas(l.Name) && !utf8.ValidString(l.Written):
+		case !isLibrdkafkaOnly(l.Name) && !utf8.ValidString(l.Written):
 			value = fromLatin1(l.Written)
 		}
 		values[name] = strings.TrimRight(value, " \t") // Java keeps trailing spaces, which are rarely intended

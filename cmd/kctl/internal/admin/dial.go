@@ -44,8 +44,8 @@ func newDialer(timeout time.Duration, c *tls.Config) *dialer {
 	return d
 }
 
-// trust exempts addresses from the probe.
-func (d *dialer) trust(addrs ...string) {
+// skipProbeFor exempts addresses from the probe.
+func (d *dialer) skipProbeFor(addrs ...string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, a := range addrs {
@@ -92,11 +92,11 @@ func (d *dialer) probe(parent context.Context, network, addr string) error {
 		defer conn.Close()
 		stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // unblocks pending I/O
 		defer stop()
-		err = ask(conn)
+		err = sendAPIVersions(conn)
 	}
 	switch {
 	case err == nil:
-		d.trust(addr)
+		d.skipProbeFor(addr)
 		return nil
 	case parent.Err() != nil:
 		return parent.Err()
@@ -109,9 +109,9 @@ func (d *dialer) probe(parent context.Context, network, addr string) error {
 	return err
 }
 
-// ask sends an ApiVersions request and discards the response. Any response proves that the broker
+// sendAPIVersions sends an ApiVersions request and discards the response. Any response proves that the broker
 // runs.
-func ask(conn net.Conn) error {
+func sendAPIVersions(conn net.Conn) error {
 	c := rawconn.Conn{Conn: conn, ClientID: "kctl"}
 	if _, err := c.Write(c.AppendRequest(nil, kmsg.NewPtrApiVersionsRequest())); err != nil {
 		return err

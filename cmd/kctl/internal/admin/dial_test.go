@@ -77,7 +77,7 @@ func TestSilentBrokersAreConnectionsThatFail(t *testing.T) {
 func TestTrustedBrokersAreNotAsked(t *testing.T) {
 	silent, _ := mutePort(t)
 	d := newDialer(time.Minute, nil)
-	d.trust(silent)
+	d.skipProbeFor(silent)
 	c, err := d.dial(context.Background(), "tcp", silent)
 	if err != nil {
 		t.Fatal(err)

@@ -50,22 +50,22 @@ var ClientProperties = map[string]option{
 
 	"client.id":               textOption(kgo.ClientID),
 	"client.rack":             textOption(func(v string) kgo.Opt { return kgo.Rack(v) }),
-	"linger.ms":               millis(func(d time.Duration) kgo.Opt { return kgo.ProducerLinger(d) }),
-	"request.timeout.ms":      millis(func(d time.Duration) kgo.Opt { return kgo.ProduceRequestTimeout(d) }),
-	"metadata.max.age.ms":     millis(kgo.MetadataMaxAge),
-	"connections.max.idle.ms": millis(kgo.ConnIdleTimeout),
+	"linger.ms":               millisOption(func(d time.Duration) kgo.Opt { return kgo.ProducerLinger(d) }),
+	"request.timeout.ms":      millisOption(func(d time.Duration) kgo.Opt { return kgo.ProduceRequestTimeout(d) }),
+	"metadata.max.age.ms":     millisOption(kgo.MetadataMaxAge),
+	"connections.max.idle.ms": millisOption(kgo.ConnIdleTimeout),
 	"fetch.min.bytes":         bytesOption(func(n int32) kgo.Opt { return kgo.FetchMinBytes(n) }),
 	"fetch.max.bytes":         bytesOption(func(n int32) kgo.Opt { return kgo.FetchMaxBytes(n) }),
 	"max.partition.fetch.bytes": bytesOption(func(n int32) kgo.Opt {
 		return kgo.FetchMaxPartitionBytes(n)
 	}),
-	"fetch.max.wait.ms":      millis(func(d time.Duration) kgo.Opt { return kgo.FetchMaxWait(d) }),
+	"fetch.max.wait.ms":      millisOption(func(d time.Duration) kgo.Opt { return kgo.FetchMaxWait(d) }),
 	setupTimeout:             nil,
 	"default.api.timeout.ms": nil,
 }
 
-// foreignProperty reports whether a property applies only to other clients (serializers, JVM, metrics).
-func foreignProperty(name string) bool {
+// isForOtherClients reports whether a property applies only to other clients (serializers, JVM, metrics).
+func isForOtherClients(name string) bool {
 	for _, p := range []string{
 		"key.", "value.", "metric", "partitioner", "partition.assignment", "schema.registry", "basic.auth", "interceptor", "reconnect.",
 		"retry.", "retries", "retriable", "receive.", "send.",
@@ -87,7 +87,7 @@ func textOption(f func(string) kgo.Opt) option {
 	return func(v string) ([]kgo.Opt, error) { return []kgo.Opt{f(v)}, nil }
 }
 
-func millis(f func(time.Duration) kgo.Opt) option {
+func millisOption(f func(time.Duration) kgo.Opt) option {
 	return func(v string) ([]kgo.Opt, error) {
 		d, err := units.ParseDuration(v)
 		return []kgo.Opt{f(min(d, math.MaxInt32*time.Millisecond))}, err // requests carry some in 32 bits

@@ -46,7 +46,7 @@ func (p *Properties) plainTLS() (dial.Settings, error) {
 }
 
 func (p *Properties) addTrust(s dial.Settings) error {
-	data, from, err := p.store("ssl.truststore.certificates", "ssl.ca.location", "ssl.truststore.location")
+	data, from, err := p.readStore("ssl.truststore.certificates", "ssl.ca.location", "ssl.truststore.location")
 	if err != nil || from == "" {
 		return err
 	}
@@ -63,11 +63,11 @@ func (p *Properties) addTrust(s dial.Settings) error {
 }
 
 func (p *Properties) addCertificate(s dial.Settings) error {
-	data, from, err := p.store("ssl.keystore.certificate.chain", "ssl.certificate.location", "ssl.keystore.location")
+	data, from, err := p.readStore("ssl.keystore.certificate.chain", "ssl.certificate.location", "ssl.keystore.location")
 	if err != nil || from == "" {
 		return err
 	}
-	key, keyFrom, keyErr := p.store("ssl.keystore.key", "ssl.key.location", "ssl.keystore.location")
+	key, keyFrom, keyErr := p.readStore("ssl.keystore.key", "ssl.key.location", "ssl.keystore.location")
 	password, passwordErr := p.secret("ssl.keystore.password")
 	keyPassword, keyPasswordErr := p.secret("ssl.key.password")
 	if err := cmp.Or(keyErr, passwordErr, keyPasswordErr); err != nil {
@@ -83,8 +83,8 @@ func (p *Properties) addCertificate(s dial.Settings) error {
 	return asUsage(s.Present(pair))
 }
 
-// store reads the first property that is set and returns its name, or "". inline holds PEM text, the others name files.
-func (p *Properties) store(inline string, files ...string) (data []byte, from string, err error) {
+// readStore reads the first property that is set and returns its name, or "". inline holds PEM text, the others name files.
+func (p *Properties) readStore(inline string, files ...string) (data []byte, from string, err error) {
 	if v := p.Values[inline]; v != "" {
 		return []byte(strings.ReplaceAll(v, `\n`, "\n")), inline, nil
 	}

@@ -120,7 +120,7 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 		s.Say("nothing to change")
 		return nil, nil
 	}
-	err = p.carryOut()
+	err = p.execute()
 	if err == nil && p.how.Dry && c.Bool("detailed-exitcode") {
 		err = &exit.Error{Status: exit.Changes, Text: humanize.Count(len(p.steps), "change")}
 	}
@@ -199,7 +199,7 @@ type applyPlan struct {
 	ctx      context.Context
 	prune    bool
 	how      ops.AlterOptions
-	accepted map[acceptance]string // with its status
+	accepted map[acceptedChange]string // with its status
 	steps    []step
 	create   []kmsg.CreateTopicsRequestTopic
 	grow     []kmsg.CreatePartitionsRequestTopic
@@ -352,16 +352,16 @@ func (p *applyPlan) planConfigs(r ops.Resource, want map[string]yaml.Node) error
 	return nil
 }
 
-// acceptance is a kind of change to a resource that the brokers accepted.
-type acceptance struct{ resource, action string }
+// acceptedChange is a kind of change to a resource that the brokers accepted.
+type acceptedChange struct{ resource, action string }
 
-// carryOut sends all changes, or has them validated, and sets each step's status from the answers. A failure for one
+// execute sends all changes, or has them validated, and sets each step's status from the answers. A failure for one
 // resource does not stop the others.
-func (p *applyPlan) carryOut() error {
-	p.accepted = map[acceptance]string{}
+func (p *applyPlan) execute() error {
+	p.accepted = map[acceptedChange]string{}
 	err := exit.AllOf(p.createTopics(), p.addPartitions(), p.alterConfigs())
 	for i, s := range p.steps {
-		status, accepted := p.accepted[acceptance{s.resource, s.action}]
+		status, accepted := p.accepted[acceptedChange{s.resource, s.action}]
 		p.steps[i].status = cmp.Or(status, "failed")
 		if !accepted && err == nil {
 			err = exit.About(s.resource, fault.ErrNoAnswer)
@@ -372,12 +372,12 @@ func (p *applyPlan) carryOut() error {
 
 func (p *applyPlan) accept(resource string, actions ...string) {
 	for _, action := range actions {
-		p.accepted[acceptance{resource, action}] = cmdline.Status(p.how.Dry)
+		p.accepted[acceptedChange{resource, action}] = cmdline.Status(p.how.Dry)
 	}
 }
 
-// unconfirm records that some broker does not show the accepted changes of a resource.
-func (p *applyPlan) unconfirm(resource string) {
+// markUnconfirmed records that some broker does not show the accepted changes of a resource.
+func (p *applyPlan) markUnconfirmed(resource string) {
 	for a := range p.accepted {
 		if a.resource == resource {
 			p.accepted[a] = ops.Unconfirmed
@@ -389,7 +389,7 @@ func (p *applyPlan) waitForTopics(names []string, partitions int) error {
 	err := p.l.WaitForTopics(p.ctx, names, partitions)
 	if err != nil {
 		for _, name := range names {
-			p.unconfirm("topic " + name)
+			p.markUnconfirmed("topic " + name)
 		}
 	}
 	return err
@@ -450,7 +450,7 @@ func (p *applyPlan) alterConfigs() error {
 	for _, a := range done {
 		p.accept(a.Resource.String(), "set", "unset")
 		if a.Status == ops.Unconfirmed {
-			p.unconfirm(a.Resource.String())
+			p.markUnconfirmed(a.Resource.String())
 		}
 	}
 	return err

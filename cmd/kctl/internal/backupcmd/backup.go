@@ -31,8 +31,8 @@ func Command(s *ui.Session) *cli.Command {
 
 func flags(own ...cli.Flag) []cli.Flag { return cmdline.FlagSet(own, output.Flags(), admin.Flags()) }
 
-// connected runs do with a client of the cluster.
-func connected[T any](do func(*ui.Session, *cli.Context, *archiveops.Client) (T, error),
+// withCluster runs do with a client of the cluster.
+func withCluster[T any](do func(*ui.Session, *cli.Context, *archiveops.Client) (T, error),
 ) func(*ui.Session, *cli.Context) (T, error) {
 	return func(s *ui.Session, c *cli.Context) (none T, _ error) {
 		if err := checkArguments(c); err != nil {
@@ -86,12 +86,12 @@ func askAtTerminal(s *ui.Session, c *cli.Context, effects []string, word string)
 	return s.Confirm(c, effects, word)
 }
 
-func progress(s *ui.Session) func(archiveops.Progress) {
+func progressPrinter(s *ui.Session) func(archiveops.Progress) {
 	tell := s.Progress()
 	return func(p archiveops.Progress) { tell(p.String()) }
 }
 
-func texts(notes []private.Note) []string {
+func noteTexts(notes []private.Note) []string {
 	all := []string{}
 	for _, n := range notes {
 		all = append(all, n.Text)
@@ -99,8 +99,8 @@ func texts(notes []private.Note) []string {
 	return all
 }
 
-// sayNotes prints the first notes. JSON has them all.
-func sayNotes(s *ui.Session, notes []private.Note) {
+// printNotes prints the first notes. JSON has them all.
+func printNotes(s *ui.Session, notes []private.Note) {
 	const most = 20
 	for _, n := range notes[:min(len(notes), most)] {
 		s.Say("%s", ui.Printable(n.Text))
@@ -110,7 +110,7 @@ func sayNotes(s *ui.Session, notes []private.Note) {
 	}
 }
 
-// notesColumn is not in tables, since sayNotes prints the notes.
+// notesColumn is not in tables, since printNotes prints the notes.
 func notesColumn[T any](key, doc string, notes func(T) []private.Note) output.Column[T] {
-	return output.Column[T]{Key: key, Head: "-", Doc: doc, Value: func(r T) any { return texts(notes(r)) }}
+	return output.Column[T]{Key: key, Head: "-", Doc: doc, Value: func(r T) any { return noteTexts(notes(r)) }}
 }

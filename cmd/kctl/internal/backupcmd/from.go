@@ -29,7 +29,7 @@ func withPoints[T any](do func(*ui.Session, *cli.Context, archiveops.Points) (T,
 			return none, exit.Usagef("--config and --set need --from; brokers use their own settings")
 		}
 		if !c.IsSet("from") {
-			return connected(func(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (T, error) {
+			return withCluster(func(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (T, error) {
 				return do(s, c, cluster)
 			})(s, c)
 		}

@@ -113,7 +113,7 @@ func createCommand(s *ui.Session) *cli.Command {
 			"kctl backup create", "kctl backup create --keep"),
 		Flags: flags(&cli.BoolFlag{Name: "keep", Usage: "keep the point, and its records, until you delete it"},
 			cmdline.DryRunFlag()),
-		Action: output.Listing(s, pointColumns(s), connected(create)),
+		Action: output.Listing(s, pointColumns(s), withCluster(create)),
 	}
 }
 
@@ -121,13 +121,13 @@ func create(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]privat
 	if c.Bool("dry-run") {
 		return nil, previewBackup(s, c, cluster)
 	}
-	made, err := cluster.Create(c.Context, c.Bool("keep"), progress(s))
-	sayNotes(s, made.Notes)
+	made, err := cluster.Create(c.Context, c.Bool("keep"), progressPrinter(s))
+	printNotes(s, made.Notes)
 	if err != nil {
 		return nil, err
 	}
 	if made.Point.Partial {
-		sayNotes(s, made.Point.Lagging)
+		printNotes(s, made.Point.Lagging)
 		err = &exit.Error{
 			Status: exit.Precondition, Text: "the backup is only partial",
 			Advice: "`kctl doctor` shows what holds the partitions up",
@@ -152,7 +152,7 @@ func deleteCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("The next sweep deletes the records that no topic and no other point needs.",
 			`kctl backup delete "$POINT" --dry-run`, `kctl backup delete "$POINT"`),
 		Flags:  flags(ui.YesFlag(), cmdline.DryRunFlag()),
-		Action: output.Listing(s, pointColumns(s), connected(deletePoint)),
+		Action: output.Listing(s, pointColumns(s), withCluster(deletePoint)),
 	}
 }
 

@@ -44,31 +44,31 @@ func restoreCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// restored is the result of a restore: its plan and its status.
-type restored struct {
+// restoreResult is the result of a restore: its plan and its status.
+type restoreResult struct {
 	private.RestorePlan
 	status string
 }
 
-func restoreColumns() []output.Column[restored] {
-	return []output.Column[restored]{
-		{Key: "point", Doc: "the point that is restored", Value: func(r restored) any { return r.Point.Name }},
-		{Key: "time", Doc: "its time", Value: func(r restored) any { return timeOrNull(r.Point.TimeMs) }},
-		{Key: "store", Doc: "where it is", Value: func(r restored) any { return r.Store }},
-		{Key: "status", Doc: "planned, started or done", Value: func(r restored) any { return r.status }},
+func restoreColumns() []output.Column[restoreResult] {
+	return []output.Column[restoreResult]{
+		{Key: "point", Doc: "the point that is restored", Value: func(r restoreResult) any { return r.Point.Name }},
+		{Key: "time", Doc: "its time", Value: func(r restoreResult) any { return timeOrNull(r.Point.TimeMs) }},
+		{Key: "store", Doc: "where it is", Value: func(r restoreResult) any { return r.Store }},
+		{Key: "status", Doc: "planned, started or done", Value: func(r restoreResult) any { return r.status }},
 		{
 			Key: "topics", Doc: "each topic: name, partitions, replication_factor, bytes, and copy_bytes of those",
-			Value: func(r restored) any { return output.NotNil(r.Topics) },
+			Value: func(r restoreResult) any { return output.NotNil(r.Topics) },
 		},
-		{Key: "users", Doc: "number of users that it adds", Value: func(r restored) any { return r.Users }},
-		{Key: "acls", Doc: "likewise", Value: func(r restored) any { return r.ACLs }},
-		{Key: "quotas", Doc: "likewise", Value: func(r restored) any { return r.Quotas }},
-		{Key: "tokens", Doc: "likewise", Value: func(r restored) any { return r.Tokens }},
-		notesColumn("notes", "what differs from the backup", func(r restored) []private.Note { return r.Notes }),
+		{Key: "users", Doc: "number of users that it adds", Value: func(r restoreResult) any { return r.Users }},
+		{Key: "acls", Doc: "likewise", Value: func(r restoreResult) any { return r.ACLs }},
+		{Key: "quotas", Doc: "likewise", Value: func(r restoreResult) any { return r.Quotas }},
+		{Key: "tokens", Doc: "likewise", Value: func(r restoreResult) any { return r.Tokens }},
+		notesColumn("notes", "what differs from the backup", func(r restoreResult) []private.Note { return r.Notes }),
 	}
 }
 
-func printRestored(_ *ui.Session, p *output.Printer, r restored) error {
+func printRestored(_ *ui.Session, p *output.Printer, r restoreResult) error {
 	type row = private.RestoredTopic
 	return output.PrintTable(p, []output.Column[row]{
 		{Key: "topic", Value: func(t row) any { return t.Name }},
@@ -120,12 +120,12 @@ func restoreRequest(s *ui.Session, c *cli.Context) (q private.RestoreRequest, _ 
 	return q, err
 }
 
-func restore(s *ui.Session, c *cli.Context) (*restored, error) {
+func restore(s *ui.Session, c *cli.Context) (*restoreResult, error) {
 	q, err := restoreRequest(s, c)
 	if err != nil {
 		return nil, err
 	}
-	return connected(func(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*restored, error) {
+	return withCluster(func(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*restoreResult, error) {
 		r, err := startRestore(s, c, cluster, q)
 		if err != nil || r.status == "planned" || c.Bool("no-wait") {
 			return r, err
@@ -136,7 +136,7 @@ func restore(s *ui.Session, c *cli.Context) (*restored, error) {
 
 // startRestore shows the plan first, and then asks for the very point that it has shown.
 func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q private.RestoreRequest,
-) (*restored, error) {
+) (*restoreResult, error) {
 	var err error
 	if c.Bool("resume") {
 		if q.ID, err = cluster.UnfinishedRestore(c.Context); err != nil {
@@ -151,14 +151,14 @@ func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q p
 		return nil, err
 	}
 	plan.Resumed = plan.Resumed || q.ID != ""
-	sayPlan(s, plan)
+	printPlan(s, plan)
 	if !plan.Resumed && !c.Bool("force") {
 		if err := cluster.CheckRoom(c.Context, plan.Topics); err != nil {
 			return nil, err
 		}
 	}
 	if c.Bool("dry-run") {
-		return &restored{plan, "planned"}, nil
+		return &restoreResult{plan, "planned"}, nil
 	}
 	if q.TakeOver && !plan.Resumed {
 		effect := fmt.Sprintf("this cluster becomes the owner of %s; cluster %s, if it still runs, makes no more backups",
@@ -171,10 +171,10 @@ func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q p
 	if plan, err = cluster.StartRestore(c.Context, q); err != nil {
 		return nil, err
 	}
-	return &restored{plan, "started"}, nil
+	return &restoreResult{plan, "started"}, nil
 }
 
-func sayPlan(s *ui.Session, p private.RestorePlan) {
+func printPlan(s *ui.Session, p private.RestorePlan) {
 	if p.Resumed {
 		s.Say("this restore has begun before")
 	}
@@ -184,14 +184,14 @@ func sayPlan(s *ui.Session, p private.RestorePlan) {
 			units.Count(p.Quotas, "quota"), units.Count(p.Tokens, "token"))
 	}
 	s.Say("%s in %s: %s", describePoint(p.Point, s.Now()), p.Store, what)
-	sayNotes(s, p.Notes)
+	printNotes(s, p.Notes)
 }
 
 // finishRestore sets the status to done once clients can use the topics on every broker.
-func finishRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, r *restored) error {
-	ended, err := follow(s, c, cluster, r.ID)
+func finishRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, r *restoreResult) error {
+	ended, err := followRestore(s, c, cluster, r.ID)
 	news := slices.DeleteFunc(ended.Notes, func(n private.Note) bool { return slices.Contains(r.Notes, n) })
-	sayNotes(s, news)
+	printNotes(s, news)
 	r.Notes = append(r.Notes, news...)
 	if err != nil {
 		return err
@@ -209,8 +209,8 @@ func finishRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, r 
 	return nil
 }
 
-func follow(s *ui.Session, c *cli.Context, cluster *archiveops.Client, id string) (private.Restore, error) {
-	ended, err := cluster.FollowRestore(c.Context, id, progress(s))
+func followRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, id string) (private.Restore, error) {
+	ended, err := cluster.FollowRestore(c.Context, id, progressPrinter(s))
 	if errors.Is(err, context.Canceled) {
 		s.Say("the brokers go on with it; `kctl backup status --wait` follows it, and `kctl backup cancel` ends it")
 	}
@@ -222,21 +222,21 @@ func cancelCommand(s *ui.Session) *cli.Command {
 		Name: "cancel", Usage: "end a restore that runs or has failed, and delete the topics that it made",
 		Description: cmdline.Describe("The backup stays as it is.", "kctl backup cancel --dry-run", "kctl backup cancel"),
 		Flags:       flags(ui.YesFlag(), cmdline.DryRunFlag()),
-		Action:      output.Listing(s, cancelColumns(), connected(cancelRestore)),
+		Action:      output.Listing(s, cancelColumns(), withCluster(cancelRestore)),
 	}
 }
 
-type cancelled struct{ topic, status string }
+type cancelResult struct{ topic, status string }
 
-func cancelColumns() []output.Column[cancelled] {
-	return []output.Column[cancelled]{
-		{Key: "topic", Doc: "its name", Value: func(r cancelled) any { return r.topic }},
-		{Key: "action", Doc: "always delete", Value: func(cancelled) any { return "delete" }},
-		{Key: "status", Doc: "planned or done", Value: func(r cancelled) any { return r.status }},
+func cancelColumns() []output.Column[cancelResult] {
+	return []output.Column[cancelResult]{
+		{Key: "topic", Doc: "its name", Value: func(r cancelResult) any { return r.topic }},
+		{Key: "action", Doc: "always delete", Value: func(cancelResult) any { return "delete" }},
+		{Key: "status", Doc: "planned or done", Value: func(r cancelResult) any { return r.status }},
 	}
 }
 
-func cancelRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []cancelled, _ error) {
+func cancelRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []cancelResult, _ error) {
 	id, err := cluster.UnfinishedRestore(c.Context) // another restore may begin during the question
 	if err != nil {
 		return nil, err
@@ -252,7 +252,7 @@ func cancelRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (r
 		return nil, err
 	}
 	for _, t := range topics {
-		rows = append(rows, cancelled{t, cmdline.Status(c.Bool("dry-run"))})
+		rows = append(rows, cancelResult{t, cmdline.Status(c.Bool("dry-run"))})
 	}
 	return rows, nil
 }

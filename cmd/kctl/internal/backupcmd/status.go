@@ -23,7 +23,7 @@ func statusCommand(s *ui.Session) *cli.Command {
 			"if one is critical. With --wait, the exit status is that of the restore.",
 			"kctl backup status", "kctl backup status --wait -o json"),
 		Flags:  flags(&cli.BoolFlag{Name: "wait", Usage: "follow the last restore until it has ended"}),
-		Action: output.Report(s, statusColumns(s), connected(backupStatus), nil),
+		Action: output.Report(s, statusColumns(s), withCluster(backupStatus), nil),
 	}
 }
 
@@ -81,8 +81,8 @@ func restoreObject(r *private.Restore, now time.Time) any {
 		{Key: "bytes", Value: r.Bytes},
 		{Key: "left_bytes", Value: output.Known(r.LeftBytes)},
 		{Key: "left_ms", Value: output.Known(archiveops.RestoreProgress(*r, now).LeftMs())},
-		{Key: "errors", Value: texts(r.Errors)},
-		{Key: "notes", Value: texts(r.Notes)},
+		{Key: "errors", Value: noteTexts(r.Errors)},
+		{Key: "notes", Value: noteTexts(r.Notes)},
 	}
 }
 
@@ -111,8 +111,8 @@ func backupStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*h
 	case r == nil && c.Bool("wait"):
 		return &status, &exit.Error{Status: exit.NotFound, Text: "no controller reports a restore to wait for"}
 	case c.Bool("wait"):
-		ended, err := follow(s, c, cluster, r.ID)
-		sayNotes(s, ended.Notes)
+		ended, err := followRestore(s, c, cluster, r.ID)
+		printNotes(s, ended.Notes)
 		if err != nil {
 			return nil, err
 		}
@@ -123,11 +123,11 @@ func backupStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*h
 	case status.Backups() == nil && status.Store() != "":
 		return &status, &exit.Error{Status: exit.Timeout, Text: "no controller reports on backups", Advice: "kctl doctor"}
 	}
-	return &status, sayFindings(s, status)
+	return &status, printFindings(s, status)
 }
 
-// sayFindings prints doctor's findings about the store, and fails if one is critical.
-func sayFindings(s *ui.Session, status health.Archive) (err error) {
+// printFindings prints doctor's findings about the store, and fails if one is critical.
+func printFindings(s *ui.Session, status health.Archive) (err error) {
 	for _, f := range health.Examine(&health.Snapshot{Archive: status, Taken: s.Now()}, health.ArchiveChecks()) {
 		text := ui.Printable(f.Subject + ": " + f.Evidence)
 		if f.Severity == health.Critical && err == nil {

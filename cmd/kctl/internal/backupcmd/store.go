@@ -26,7 +26,7 @@ func StoreCommand(s *ui.Session) *cli.Command {
 				Description: cmdline.Describe("It also prints the findings of `kctl doctor` about the store, and exits "+
 					"with 10 if one is critical.", "kctl store status", "kctl store status -o json"),
 				Flags:  flags(),
-				Action: output.Listing(s, topicColumns(), connected(storeStatus)),
+				Action: output.Listing(s, topicColumns(), withCluster(storeStatus)),
 			},
 			{
 				Name: "check", Usage: "try each operation on the store from every broker",
@@ -34,7 +34,7 @@ func StoreCommand(s *ui.Session) *cli.Command {
 					"with 10 if an operation fails or a broker does not answer, and names a missing permission.",
 					"kctl store check", "kctl store check -o json"),
 				Flags:  flags(),
-				Action: output.Listing(s, checkColumns(), connected(check)),
+				Action: output.Listing(s, checkColumns(), withCluster(check)),
 			},
 			{
 				Name: "claim", Usage: "make the cluster the owner of its store again, after `kctl cluster recover`",
@@ -42,7 +42,7 @@ func StoreCommand(s *ui.Session) *cli.Command {
 					"cluster takes the store of a lost one with `kctl backup restore --take-over` instead.",
 					"kctl store claim --dry-run", "kctl store claim"),
 				Flags:  flags(ui.YesFlag(), cmdline.DryRunFlag()),
-				Action: output.Single(s, claimColumns(), connected(claim)),
+				Action: output.Single(s, claimColumns(), withCluster(claim)),
 			},
 		},
 	}
@@ -80,17 +80,17 @@ func storeStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]p
 		return nil, err
 	}
 	s.Say("%s", status.Summary(s.Now()))
-	return status.Topics(), sayFindings(s, status)
+	return status.Topics(), printFindings(s, status)
 }
 
-// checked is the result of one test operation that one broker ran against the object store.
-type checked struct {
+// checkResult is the result of one test operation that one broker ran against the object store.
+type checkResult struct {
 	broker int32
 	store  string
 	private.StoreStep
 }
 
-func (r checked) result() string {
+func (r checkResult) result() string {
 	switch {
 	case r.Permission != "":
 		return "denied"
@@ -102,23 +102,23 @@ func (r checked) result() string {
 	return "ok"
 }
 
-func checkColumns() []output.Column[checked] {
-	return []output.Column[checked]{
-		{Key: "broker", Right: true, Doc: "its id", Value: func(r checked) any { return r.broker }},
-		{Key: "store", Wide: true, Doc: "its store", Value: func(r checked) any { return output.TextOrNull(r.store) }},
-		{Key: "operation", Doc: "what it tried; null: nothing", Value: func(r checked) any {
+func checkColumns() []output.Column[checkResult] {
+	return []output.Column[checkResult]{
+		{Key: "broker", Right: true, Doc: "its id", Value: func(r checkResult) any { return r.broker }},
+		{Key: "store", Wide: true, Doc: "its store", Value: func(r checkResult) any { return output.TextOrNull(r.store) }},
+		{Key: "operation", Doc: "what it tried; null: nothing", Value: func(r checkResult) any {
 			return output.TextOrNull(r.Operation)
 		}},
-		{Key: "result", Doc: "ok, denied, failed or skipped", Value: func(r checked) any { return r.result() }},
-		{Key: "ms", Right: true, Doc: "milliseconds that it took", Value: func(r checked) any { return r.Ms }},
-		{Key: "permission", Doc: "the permission that is missing", Value: func(r checked) any {
+		{Key: "result", Doc: "ok, denied, failed or skipped", Value: func(r checkResult) any { return r.result() }},
+		{Key: "ms", Right: true, Doc: "milliseconds that it took", Value: func(r checkResult) any { return r.Ms }},
+		{Key: "permission", Doc: "the permission that is missing", Value: func(r checkResult) any {
 			return output.TextOrNull(r.Permission)
 		}},
-		{Key: "error", Doc: "why it failed", Value: func(r checked) any { return output.TextOrNull(r.Error) }},
+		{Key: "error", Doc: "why it failed", Value: func(r checkResult) any { return output.TextOrNull(r.Error) }},
 	}
 }
 
-func check(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []checked, _ error) {
+func check(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []checkResult, _ error) {
 	checks, err := cluster.CheckStore(c.Context)
 	if err != nil {
 		return nil, err
@@ -130,7 +130,7 @@ func check(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []ch
 			k.Steps = append(k.Steps, private.StoreStep{Error: k.Reason})
 		}
 		for _, step := range k.Steps {
-			r := checked{k.Broker, k.Store, step}
+			r := checkResult{k.Broker, k.Store, step}
 			rows = append(rows, r)
 			if r.result() != "ok" {
 				failed = append(failed, k.Broker)
@@ -152,39 +152,42 @@ func check(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []ch
 	return rows, failure
 }
 
-// claimed is the result of taking ownership of the object store, with the status to print.
-type claimed struct {
+// claimResult is the result of taking ownership of the object store, with the status to print.
+type claimResult struct {
 	private.Claimed
 	status string
 }
 
-func claimColumns() []output.Column[claimed] {
-	return []output.Column[claimed]{
-		{Key: "store", Doc: "its URL", Value: func(r claimed) any { return r.Store }},
-		{Key: "generation", Doc: "rises with each claim and take-over", Value: func(r claimed) any { return r.Generation }},
-		{Key: "partitions", Doc: "partitions whose newest catalog is adopted", Value: func(r claimed) any {
+func claimColumns() []output.Column[claimResult] {
+	return []output.Column[claimResult]{
+		{Key: "store", Doc: "its URL", Value: func(r claimResult) any { return r.Store }},
+		{
+			Key: "generation", Doc: "rises with each claim and take-over",
+			Value: func(r claimResult) any { return r.Generation },
+		},
+		{Key: "partitions", Doc: "partitions whose newest catalog is adopted", Value: func(r claimResult) any {
 			return r.Partitions
 		}},
-		{Key: "status", Doc: "planned, done, or unchanged for the owner", Value: func(r claimed) any { return r.status }},
-		notesColumn("notes", "what you should know", func(r claimed) []private.Note { return r.Notes }),
+		{Key: "status", Doc: "planned, done, or unchanged for the owner", Value: func(r claimResult) any { return r.status }},
+		notesColumn("notes", "what you should know", func(r claimResult) []private.Note { return r.Notes }),
 	}
 }
 
-func claim(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (claimed, error) {
+func claim(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (claimResult, error) {
 	plan, err := cluster.Claim(c.Context, true)
-	sayNotes(s, plan.Notes)
+	printNotes(s, plan.Notes)
 	switch {
 	case err != nil:
-		return claimed{}, err
+		return claimResult{}, err
 	case plan.Already:
-		return claimed{plan, "unchanged"}, nil
+		return claimResult{plan, "unchanged"}, nil
 	case c.Bool("dry-run"):
-		return claimed{plan, "planned"}, nil
+		return claimResult{plan, "planned"}, nil
 	}
 	effect := "this cluster becomes the owner of " + plan.Store + ", and brokers of its old quorum stop uploading"
 	if err := askAtTerminal(s, c, []string{effect}, "claim"); err != nil {
-		return claimed{}, err
+		return claimResult{}, err
 	}
 	done, err := cluster.Claim(c.Context, false)
-	return claimed{done, "done"}, err
+	return claimResult{done, "done"}, err
 }

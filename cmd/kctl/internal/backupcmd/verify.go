@@ -51,7 +51,7 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []priva
 	if err != nil {
 		return nil, err
 	}
-	damaged, tell := 0, progress(s)
+	damaged, tell := 0, progressPrinter(s)
 	for i, p := range points {
 		r := private.Verified{Point: p, Problems: []private.Note{{Text: p.Error}}}
 		if p.Error == "" {
@@ -66,7 +66,7 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []priva
 			err = nil
 			continue
 		}
-		sayNotes(s, r.Problems)
+		printNotes(s, r.Problems)
 		if err != nil {
 			return rows, err
 		}

@@ -101,7 +101,7 @@ func (q consumers) workers(ctx context.Context, l *admin.Client, spans []recordi
 	for _, share := range shares {
 		reading := recordio.Reading{Spans: share, Isolation: q.isolation}
 		workers = append(workers, func(ctx context.Context) error {
-			return q.passes(ctx, m, func() error {
+			return q.repeatRead(ctx, m, func() error {
 				return recordio.Read(ctx, l, reading, func(_ *kgo.FetchPartition, r *kgo.Record) (bool, error) {
 					return q.wantsMore(m.count(1, int64(len(r.Key)+len(r.Value)))), nil
 				}, func() error { return nil })
@@ -113,8 +113,8 @@ func (q consumers) workers(ctx context.Context, l *admin.Client, spans []recordi
 
 func (q consumers) wantsMore(read int64) bool { return q.records == 0 || read < q.records }
 
-// passes calls the function read once. With --repeat it calls it again until the run ends.
-func (q consumers) passes(ctx context.Context, m *meter, read func() error) error {
+// repeatRead calls the function read once. With --repeat it calls it again until the run ends.
+func (q consumers) repeatRead(ctx context.Context, m *meter, read func() error) error {
 	for {
 		if err := read(); err != nil || !q.repeat || ctx.Err() != nil || !q.wantsMore(m.records.Load()) {
 			return err
@@ -147,7 +147,7 @@ func benchTail(s *ui.Session, c *cli.Context) (benchResult, error) {
 		return benchResult{}, err
 	}
 	defer remove()
-	spans, err := future(c.Context, l, q.topic)
+	spans, err := futureSpans(c.Context, l, q.topic)
 	if err != nil {
 		return benchResult{}, err
 	}
@@ -163,9 +163,9 @@ func benchTail(s *ui.Session, c *cli.Context) (benchResult, error) {
 	return q.measure(s, c, m, slices.Concat(readers, writers))
 }
 
-// future returns a span for each partition of a topic that covers the records which are yet to be
+// futureSpans returns a span for each partition of a topic that covers the records which are yet to be
 // written.
-func future(ctx context.Context, l *admin.Client, topic string) (spans []recordio.Span, _ error) {
+func futureSpans(ctx context.Context, l *admin.Client, topic string) (spans []recordio.Span, _ error) {
 	logs, err := l.Logs(ctx, []string{topic}, kgo.ReadUncommitted())
 	for _, g := range logs {
 		spans = append(spans, recordio.Span{Log: g, From: g.End, End: recordio.NoEnd})

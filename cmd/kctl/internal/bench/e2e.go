@@ -53,14 +53,14 @@ func benchE2E(s *ui.Session, c *cli.Context) (benchResult, error) {
 	if err != nil {
 		return benchResult{}, err
 	}
-	spans, err := future(c.Context, l, q.topic)
+	spans, err := futureSpans(c.Context, l, q.topic)
 	if err != nil {
 		return benchResult{}, err
 	}
 	r := &e2e{l: l, q: q, begin: time.Now(), m: newMeter()}
 	reporting, stop := context.WithCancel(c.Context)
 	defer stop()
-	go report(reporting, s, r.m, r.begin)
+	go printProgress(reporting, s, r.m, r.begin)
 	reading, cancel := context.WithCancel(c.Context)
 	received := make(chan error, 1)
 	go func() { received <- r.receive(reading, spans) }()
@@ -94,7 +94,7 @@ func (r *e2e) receive(ctx context.Context, spans []recordio.Span) error {
 			return true, nil
 		}
 		sent := time.Duration(binary.BigEndian.Uint64(rec.Headers[0].Value))
-		r.m.took(time.Since(r.begin) - sent)
+		r.m.addLatency(time.Since(r.begin) - sent)
 		r.m.count(1, int64(len(rec.Value)))
 		return true, nil
 	}, func() error { return nil })
@@ -112,7 +112,7 @@ func (r *e2e) send(parent context.Context, l *admin.Client, opts []kgo.Opt) (tim
 	}
 	ctx, cancel := context.WithTimeout(parent, r.q.duration)
 	defer cancel()
-	sending, stop := sendingTime(parent, r.q, r.l.Timeout)
+	sending, stop := sendContext(parent, r.q, r.l.Timeout)
 	defer stop()
 	begin := time.Now()
 	pace := recordio.NewPacer(r.q.limit)

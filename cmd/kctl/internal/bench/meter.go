@@ -84,7 +84,7 @@ func (m *meter) count(records, bytes int64) int64 {
 	return m.records.Add(records)
 }
 
-func (m *meter) took(d time.Duration) { m.latency.Load().Add(d) }
+func (m *meter) addLatency(d time.Duration) { m.latency.Load().Add(d) }
 
 func (m *meter) fail(err error) {
 	m.failed.Add(1)
@@ -139,7 +139,7 @@ func (w window) measure(s *ui.Session, c *cli.Context, m *meter, workers []worke
 		start()
 	}
 	defer time.AfterFunc(w.duration, stop).Stop()
-	running.Go(func() { report(run, s, m, begin) })
+	running.Go(func() { printProgress(run, s, m, begin) })
 	working.Wait()
 	b := m.result(c.Command.Name, c.Args().First(), time.Since(begin))
 	if run.Err() != nil {
@@ -155,8 +155,8 @@ func (w window) measure(s *ui.Session, c *cli.Context, m *meter, workers []worke
 	return b, err
 }
 
-// report prints progress: in place every second on a terminal, otherwise a line every ten seconds.
-func report(ctx context.Context, s *ui.Session, m *meter, begin time.Time) {
+// printProgress prints progress: in place every second on a terminal, otherwise a line every ten seconds.
+func printProgress(ctx context.Context, s *ui.Session, m *meter, begin time.Time) {
 	every, end := 10*time.Second, "\n"
 	if s.ErrTTY {
 		every, end = time.Second, "\r"

@@ -130,8 +130,8 @@ func parseSize(c *cli.Context, flag string, otherwise int64) (int64, error) {
 	return size, err
 }
 
-// share is how many of --records a client sends.
-func (q load) share(client int) int64 {
+// recordsPerClient is how many of --records a client sends.
+func (q load) recordsPerClient(client int) int64 {
 	if q.records == 0 {
 		return recordio.NoEnd
 	}
@@ -139,7 +139,7 @@ func (q load) share(client int) int64 {
 }
 
 func (q load) acknowledged(m *meter, records int64, sent time.Time) {
-	m.took(time.Since(sent))
+	m.addLatency(time.Since(sent))
 	if !q.readersCount {
 		m.count(records, records*q.size)
 	}
@@ -176,7 +176,7 @@ func producers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []wor
 	}
 	opts = append(opts, kgo.ProducerBatchMaxBytes(int32(q.batchSize)), kgo.DefaultProduceTopic(q.topic))
 	for i := range q.clients {
-		p := &producer{load: q, m: m, left: q.share(i), pace: recordio.NewPacer(q.limit)}
+		p := &producer{load: q, m: m, left: q.recordsPerClient(i), pace: recordio.NewPacer(q.limit)}
 		if p.values, err = recordio.NewGenerator(fmt.Sprintf("size=%d seed=%d", q.size, i+1)); err != nil {
 			return nil, err
 		}
@@ -218,7 +218,7 @@ func (p *producer) run(parent, ctx context.Context, l *admin.Client, opts []kgo.
 	if p.transaction > 0 {
 		return p.transact(ctx, cl, l.Timeout)
 	}
-	sending, cancel := sendingTime(parent, p.load, l.Timeout)
+	sending, cancel := sendContext(parent, p.load, l.Timeout)
 	defer cancel()
 	for r := p.next(ctx); r != nil; r = p.next(ctx) {
 		sent := time.Now()
@@ -265,8 +265,8 @@ func commit(ctx context.Context, cl *kgo.Client, records []*kgo.Record, timeout 
 	return cmp.Or(err, cl.EndTransaction(ctx, kgo.TransactionEndTry(err == nil)))
 }
 
-// sendingTime limits how long records may stay in flight: the run's duration plus --timeout.
-func sendingTime(parent context.Context, q load, timeout time.Duration) (context.Context, context.CancelFunc) {
+// sendContext limits how long records may stay in flight: the run's duration plus --timeout.
+func sendContext(parent context.Context, q load, timeout time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(parent, q.warmUp+q.duration+timeout)
 }
 

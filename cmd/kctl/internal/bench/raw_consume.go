@@ -26,8 +26,8 @@ func (q consumers) rawWorkers(ctx context.Context, l *admin.Client, shares [][]r
 		}
 		for _, from := range leaders {
 			workers = append(workers, func(ctx context.Context) error {
-				return withWire(ctx, l, from.addr, func(w *wire) error {
-					return q.passes(ctx, m, func() error { return q.fetchSpans(w, l.Kafka, from, m) })
+				return withRawConn(ctx, l, from.addr, func(w *rawConn) error {
+					return q.repeatRead(ctx, m, func() error { return q.fetchSpans(w, l.Kafka, from, m) })
 				})
 			})
 		}
@@ -37,7 +37,7 @@ func (q consumers) rawWorkers(ctx context.Context, l *admin.Client, shares [][]r
 
 // fetchSpans reads the spans of one leader, one request at a time. It takes the fetch sizes from
 // the options of the client limits.
-func (q consumers) fetchSpans(w *wire, limits *kgo.Client, from leader, m *meter) error {
+func (q consumers) fetchSpans(w *rawConn, limits *kgo.Client, from leader, m *meter) error {
 	request, answer := kmsg.NewPtrFetchRequest(), &kmsg.FetchResponse{}
 	request.MaxWaitMillis = int32(min(w.timeout/2, 500*time.Millisecond).Milliseconds())
 	request.MinBytes, _ = limits.OptValue(kgo.FetchMinBytes).(int32)
@@ -57,7 +57,7 @@ func (q consumers) fetchSpans(w *wire, limits *kgo.Client, from leader, m *meter
 			topic.Partitions = append(topic.Partitions, wanted)
 		}
 		request.Topics = []kmsg.FetchRequestTopic{topic}
-		if err := cmp.Or(w.ask(request, answer), kerr.ErrorForCode(answer.ErrorCode)); err != nil {
+		if err := cmp.Or(w.roundTrip(request, answer), kerr.ErrorForCode(answer.ErrorCode)); err != nil {
 			return err
 		}
 		served := 0

@@ -47,7 +47,7 @@ func rawProducers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []
 	if r.batch, err = prepareBatch(q.size, cmp.Or(q.batchSize, rawBatchSize), codec); err != nil {
 		return nil, err
 	}
-	spans, err := future(c.Context, l, q.topic)
+	spans, err := futureSpans(c.Context, l, q.topic)
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +59,7 @@ func rawProducers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []
 		perSecond := cmp.Or(q.limit.BytesPerSecond, q.limit.RecordsPerSecond*float64(q.size))
 		pace := recordio.NewPacer(units.Rate{BytesPerSecond: perSecond * float64(len(to.spans)) / float64(len(spans))})
 		workers = append(workers, func(ctx context.Context) error {
-			return withWire(c.Context, l, to.addr, func(w *wire) error { return r.run(ctx, w, to, pace) })
+			return withRawConn(c.Context, l, to.addr, func(w *rawConn) error { return r.run(ctx, w, to, pace) })
 		})
 	}
 	return workers, nil
@@ -81,14 +81,14 @@ func prepareBatch(size, limit int64, codec batch.Codec) (batch.Batch, error) {
 	return w.Build()
 }
 
-// prepared is an encoded request.
-type prepared struct {
+// encodedRequest is an encoded request.
+type encodedRequest struct {
 	bytes   []byte
 	records int64
 }
 
 // prepare spreads the leader's partitions evenly over as few requests as fit.
-func (r *rawLoad) prepare(w *wire, to leader) (requests []prepared, version int16) {
+func (r *rawLoad) prepare(w *rawConn, to leader) (requests []encodedRequest, version int16) {
 	divideUp := func(a, b int) int { return (a + b - 1) / b }
 	n := divideUp(len(to.spans), max(1, rawRequestSize/len(r.batch)))
 	for spans := range slices.Chunk(to.spans, divideUp(len(to.spans), n)) {
@@ -100,24 +100,24 @@ func (r *rawLoad) prepare(w *wire, to leader) (requests []prepared, version int1
 		q := &kmsg.ProduceRequest{
 			Acks: r.acks, TimeoutMillis: int32(w.timeout.Milliseconds()), Topics: []kmsg.ProduceRequestTopic{topic},
 		}
-		requests = append(requests, prepared{w.encode(q), int64(len(spans)) * int64(r.batch.RecordCount())})
+		requests = append(requests, encodedRequest{w.encode(q), int64(len(spans)) * int64(r.batch.RecordCount())})
 		version = q.Version
 	}
 	return requests, version
 }
 
-// flight is a request that waits for its answer.
-type flight struct {
+// inFlightRequest is a request that waits for its answer.
+type inFlightRequest struct {
 	records int64
 	sent    time.Time
 }
 
 // run sends until ctx ends, and then waits for the answers.
-func (r *rawLoad) run(ctx context.Context, w *wire, to leader, pace *recordio.Pacer) error {
+func (r *rawLoad) run(ctx context.Context, w *rawConn, to leader, pace *recordio.Pacer) error {
 	requests, version := r.prepare(w, to)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	room, flights := make(chan struct{}, rawInFlight), make(chan flight, rawInFlight)
+	room, flights := make(chan struct{}, rawInFlight), make(chan inFlightRequest, rawInFlight)
 	answered := make(chan error, 1)
 	go func() {
 		defer cancel()
@@ -134,14 +134,14 @@ func (r *rawLoad) run(ctx context.Context, w *wire, to leader, pace *recordio.Pa
 			r.records > 0 && r.sent.Add(q.records)-q.records >= r.records {
 			break
 		}
-		flights <- flight{q.records, time.Now()}
+		flights <- inFlightRequest{q.records, time.Now()}
 		err = w.send(q.bytes)
 	}
 	close(flights)
 	return cmp.Or(<-answered, err)
 }
 
-func (r *rawLoad) await(w *wire, version int16, flights <-chan flight, room <-chan struct{}) error {
+func (r *rawLoad) await(w *rawConn, version int16, flights <-chan inFlightRequest, room <-chan struct{}) error {
 	a := &kmsg.ProduceResponse{Version: version}
 	for f := range flights {
 		if err := w.receive(a); err != nil {

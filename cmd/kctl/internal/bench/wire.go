@@ -48,17 +48,17 @@ func leadersOf(ctx context.Context, l *admin.Client, spans []recordio.Span) (lea
 	return leaders, nil
 }
 
-// wire is a connection of --raw. A client library would encode each request anew, and allocate
+// rawConn is a connection of --raw. A client library would encode each request anew, and allocate
 // each response. One goroutine may send while another receives.
-type wire struct {
+type rawConn struct {
 	conn     rawconn.Conn
 	timeout  time.Duration
 	versions []kmsg.ApiVersionsResponseApiKey
 }
 
-// withWire connects to a broker, logs in as the client l does, and calls the function use. The end
+// withRawConn connects to a broker, logs in as the client l does, and calls the function use. The end
 // of ctx closes the connection.
-func withWire(ctx context.Context, l *admin.Client, addr string, use func(*wire) error) error {
+func withRawConn(ctx context.Context, l *admin.Client, addr string, use func(*rawConn) error) error {
 	dial, _ := l.Kafka.OptValue(kgo.Dialer).(func(context.Context, string, string) (net.Conn, error))
 	logins, _ := l.Kafka.OptValue(kgo.SASL).([]sasl.Mechanism)
 	id, _ := l.Kafka.OptValue(kgo.ClientID).(string)
@@ -69,11 +69,11 @@ func withWire(ctx context.Context, l *admin.Client, addr string, use func(*wire)
 	hangUp := func() { _ = conn.Close() } // every request that is measured has its response
 	defer hangUp()
 	defer context.AfterFunc(ctx, hangUp)()
-	w := &wire{
+	w := &rawConn{
 		conn: rawconn.Conn{Conn: conn, ClientID: id, MaxResponseBytes: recordio.MaxRecordsBytes}, timeout: l.Timeout,
 	}
 	var offered kmsg.ApiVersionsResponse
-	err = w.ask(&kmsg.ApiVersionsRequest{}, &offered)
+	err = w.roundTrip(&kmsg.ApiVersionsRequest{}, &offered)
 	w.versions = offered.ApiKeys
 	if err == nil && len(logins) > 0 {
 		err = w.logIn(ctx, addr, logins[0])
@@ -90,9 +90,9 @@ func withWire(ctx context.Context, l *admin.Client, addr string, use func(*wire)
 	return nil
 }
 
-func (w *wire) logIn(ctx context.Context, addr string, how sasl.Mechanism) error {
+func (w *rawConn) logIn(ctx context.Context, addr string, how sasl.Mechanism) error {
 	var greeted kmsg.SASLHandshakeResponse
-	if err := w.ask(&kmsg.SASLHandshakeRequest{Mechanism: how.Name()}, &greeted); err != nil {
+	if err := w.roundTrip(&kmsg.SASLHandshakeRequest{Mechanism: how.Name()}, &greeted); err != nil {
 		return err
 	}
 	if err := kerr.ErrorForCode(greeted.ErrorCode); err != nil {
@@ -101,7 +101,7 @@ func (w *wire) logIn(ctx context.Context, addr string, how sasl.Mechanism) error
 	session, say, err := how.Authenticate(ctx, addr)
 	for done := false; err == nil && (!done || len(say) > 0); {
 		var said kmsg.SASLAuthenticateResponse
-		if err := w.ask(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: say}, &said); err != nil {
+		if err := w.roundTrip(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: say}, &said); err != nil {
 			return err
 		}
 		if err := kerr.ErrorForCode(said.ErrorCode); err != nil || done {
@@ -113,7 +113,7 @@ func (w *wire) logIn(ctx context.Context, addr string, how sasl.Mechanism) error
 }
 
 // encode gives q the newest version that both sides know, and returns its frame.
-func (w *wire) encode(q kmsg.Request) []byte {
+func (w *rawConn) encode(q kmsg.Request) []byte {
 	for _, v := range w.versions {
 		if v.ApiKey == q.Key() {
 			q.SetVersion(min(v.MaxVersion, q.MaxVersion()))
@@ -122,7 +122,7 @@ func (w *wire) encode(q kmsg.Request) []byte {
 	return w.conn.AppendRequest(nil, q)
 }
 
-func (w *wire) send(request []byte) error {
+func (w *rawConn) send(request []byte) error {
 	if err := w.conn.SetWriteDeadline(time.Now().Add(w.timeout)); err != nil {
 		return err
 	}
@@ -132,14 +132,14 @@ func (w *wire) send(request []byte) error {
 
 // receive reads the next response into a, which must have the version of its request. The bytes
 // that it points to are valid until the next call.
-func (w *wire) receive(a kmsg.Response) error {
+func (w *rawConn) receive(a kmsg.Response) error {
 	if err := w.conn.SetReadDeadline(time.Now().Add(w.timeout)); err != nil {
 		return err
 	}
 	return w.conn.Receive(a)
 }
 
-func (w *wire) ask(q kmsg.Request, a kmsg.Response) error {
+func (w *rawConn) roundTrip(q kmsg.Request, a kmsg.Response) error {
 	if err := w.send(w.encode(q)); err != nil {
 		return err
 	}

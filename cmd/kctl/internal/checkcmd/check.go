@@ -64,7 +64,7 @@ func checkHealthCommand(s *ui.Session) *cli.Command {
 				return AsUnknown(err)
 			}
 			addr, secure := config.CutHTTPScheme(cmp.Or(c.String("http-addr"), s.Getenv("KARST_HTTP_ADDR"), "127.0.0.1:9644"))
-			reasons, err := askReady(ctx, dialable(addr), secure || roots != nil, roots)
+			reasons, err := probeReadiness(ctx, dialableAddr(addr), secure || roots != nil, roots)
 			if err != nil {
 				return &exit.Error{Status: Critical, Text: "CRITICAL: no answer", Err: err}
 			}
@@ -77,17 +77,17 @@ func checkHealthCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// dialable replaces the wildcard host of a listen address with loopback.
-func dialable(addr string) string {
+// dialableAddr replaces the wildcard host of a listen address with loopback.
+func dialableAddr(addr string) string {
 	if host, port, err := net.SplitHostPort(addr); err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
 		return net.JoinHostPort("127.0.0.1", port)
 	}
 	return addr
 }
 
-// askReady returns why a broker is not ready, or what is critical. Without roots it accepts any
+// probeReadiness returns why a broker is not ready, or what is critical. Without roots it accepts any
 // certificate, as the probes of Kubernetes do: a probe dials an address that no certificate names.
-func askReady(ctx context.Context, addr string, secure bool, roots *x509.CertPool) ([]string, error) {
+func probeReadiness(ctx context.Context, addr string, secure bool, roots *x509.CertPool) ([]string, error) {
 	url := "http://" + addr + "/readyz"
 	if secure {
 		url = "https://" + addr + "/readyz"
@@ -106,7 +106,7 @@ func askReady(ctx context.Context, addr string, secure bool, roots *x509.CertPoo
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusBadRequest && !secure { // how a TLS port answers plain text
-		return askReady(ctx, addr, true, roots)
+		return probeReadiness(ctx, addr, true, roots)
 	}
 	var answer struct {
 		Ready    bool     `json:"ready"`

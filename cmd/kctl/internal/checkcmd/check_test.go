@@ -16,7 +16,7 @@ func TestCheckHealthSaysWhatTheBrokerSays(t *testing.T) {
 	}
 	for body, want := range answers {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(body)) }))
-		reasons, err := askReady(t.Context(), server.Listener.Addr().String(), false, nil)
+		reasons, err := probeReadiness(t.Context(), server.Listener.Addr().String(), false, nil)
 		server.Close()
 		if err != nil || strings.Join(reasons, ";") != want {
 			t.Errorf("%s: %v, %v", body, reasons, err)
@@ -24,7 +24,7 @@ func TestCheckHealthSaysWhatTheBrokerSays(t *testing.T) {
 	}
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
-	if _, err := askReady(t.Context(), server.Listener.Addr().String(), false, nil); err == nil {
+	if _, err := probeReadiness(t.Context(), server.Listener.Addr().String(), false, nil); err == nil {
 		t.Error("something that is no broker is healthy")
 	}
 }
@@ -37,14 +37,14 @@ func TestCheckHealthFindsTLS(t *testing.T) {
 	addr, right := server.Listener.Addr().String(), x509.NewCertPool()
 	right.AddCert(server.Certificate())
 	for _, secure := range []bool{false, true} {
-		if reasons, err := askReady(t.Context(), addr, secure, nil); err != nil || reasons != nil {
+		if reasons, err := probeReadiness(t.Context(), addr, secure, nil); err != nil || reasons != nil {
 			t.Errorf("https:// given: %v: %v, %v", secure, reasons, err)
 		}
 	}
-	if _, err := askReady(t.Context(), addr, true, right); err != nil {
+	if _, err := probeReadiness(t.Context(), addr, true, right); err != nil {
 		t.Error(err)
 	}
-	if _, err := askReady(t.Context(), addr, true, x509.NewCertPool()); err == nil {
+	if _, err := probeReadiness(t.Context(), addr, true, x509.NewCertPool()); err == nil {
 		t.Error("a certificate of another CA is accepted")
 	}
 }

@@ -107,8 +107,8 @@ func (a *authority) issue(path, name string, hosts []string, lifetime time.Durat
 	return vfs.WriteUserFile(path, data, 0o600, 0o755)
 }
 
-// keepFile returns the content of a file, which it creates with data if it is missing.
-func keepFile(path string, data []byte) ([]byte, error) {
+// readOrCreateFile returns the content of a file, which it creates with data if it is missing.
+func readOrCreateFile(path string, data []byte) ([]byte, error) {
 	if old, err := os.ReadFile(path); !errors.Is(err, fs.ErrNotExist) {
 		return old, err
 	}

@@ -157,7 +157,7 @@ func openIssuer(dir string, now time.Time) (is issuer, err error) {
 	if is.cluster, err = openAuthority(filepath.Join(dir, "cluster-ca"), "Karst cluster CA", now); err != nil {
 		return is, err
 	}
-	if _, err := keepFile(filepath.Join(dir, gossipKey), newGossipKey()); err != nil {
+	if _, err := readOrCreateFile(filepath.Join(dir, gossipKey), newGossipKey()); err != nil {
 		return is, err
 	}
 	for name, file := range map[string]*[]byte{clusterCAKey: &is.trusted, gossipKey: &is.gossipKeys} {
@@ -184,7 +184,7 @@ func (is issuer) writeBroker(dir, installDir string, hosts []string, lifetime ti
 		"ca.pem": is.clients.certificate(), "cluster-ca.pem": is.trusted, gossipKey: is.gossipKeys,
 		"server.properties": []byte(strings.ReplaceAll(brokerSettings, "DIR", filepath.ToSlash(filepath.Clean(installDir)))),
 	} {
-		if _, err := keepFile(in(name), data); err != nil {
+		if _, err := readOrCreateFile(in(name), data); err != nil {
 			return err
 		}
 	}

@@ -112,7 +112,7 @@ func decommission(s *ui.Session, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		return sayLeft(s, id, p)
+		return printRemainingReplicas(s, id, p)
 	}
 	p, err := ask(private.DecommissionRequest{DryRun: true})
 	switch {
@@ -123,7 +123,7 @@ func decommission(s *ui.Session, c *cli.Context) error {
 	case p.Plan != nil && p.Plan.Partitions > 0:
 		admin.SayPlan(s, *p.Plan, throttle)
 	}
-	sayStranded(s, id, p.Stranded)
+	printStranded(s, id, p.Stranded)
 	var givenUp []private.Stranded
 	if c.Bool("give-up") {
 		givenUp = p.Stranded
@@ -133,9 +133,9 @@ func decommission(s *ui.Session, c *cli.Context) error {
 			return strandedError(id, "dry run: nothing changed; ", p)
 		}
 		s.Say("dry run: nothing changed; broker %d can be decommissioned", id)
-		return sayLeft(s, id, p)
+		return printRemainingReplicas(s, id, p)
 	}
-	if err := s.Confirm(c, losses(id, p, givenUp), strconv.Itoa(int(id))); err != nil {
+	if err := s.Confirm(c, decommissionEffects(id, p, givenUp), strconv.Itoa(int(id))); err != nil {
 		return err
 	}
 	planned := *cmp.Or(p.Plan, &private.Plan{})
@@ -163,7 +163,7 @@ func decommission(s *ui.Session, c *cli.Context) error {
 	return awaitServing(s, c, l, givenUp)
 }
 
-func sayLeft(s *ui.Session, id int32, p private.Progress) error {
+func printRemainingReplicas(s *ui.Session, id int32, p private.Progress) error {
 	if p.Stuck > 0 {
 		s.Say("%s cannot move; --dry-run lists them", humanize.Count(p.Stuck, "replica"))
 	}
@@ -363,7 +363,7 @@ func clusterRecoverCommand(s *ui.Session) *cli.Command {
 				if err != nil {
 					return err
 				}
-				_, err = fmt.Fprintf(s.Out, "%s cluster %s\n", tense(c, "would forget the promise to form", "forgot the promise to form"), cluster)
+				_, err = fmt.Fprintf(s.Out, "%s cluster %s\n", byDryRun(c, "would forget the promise to form", "forgot the promise to form"), cluster)
 				return err
 			}
 			return recoverQuorum(s, c)
@@ -371,7 +371,7 @@ func clusterRecoverCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-func tense(c *cli.Context, would, did string) string {
+func byDryRun(c *cli.Context, would, did string) string {
 	if c.Bool("dry-run") {
 		return would
 	}

@@ -81,7 +81,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 	if _, answers := sn.Nodes[id]; !answers { // another broker may have its address
 		return nil, &exit.Error{Status: exit.Timeout, Text: fmt.Sprintf("broker %d does not answer", id), Advice: "start it"}
 	}
-	all, err := askPrune(ctx, b, id, private.PruneRequest{})
+	all, err := requestPrune(ctx, b, id, private.PruneRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 	}
 	ctx, cancel := l.WithTimeout(c) // the time to confirm does not count
 	defer cancel()
-	deleted, err := askPrune(ctx, b, id, q)
+	deleted, err := requestPrune(ctx, b, id, q)
 	for i, r := range rows {
 		if r.status == "planned" {
 			rows[i].status = "deleted"
@@ -116,7 +116,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 	return rows, err
 }
 
-func askPrune(ctx context.Context, b *kgo.Broker, id int32, q private.PruneRequest) ([]private.Stray, error) {
+func requestPrune(ctx context.Context, b *kgo.Broker, id int32, q private.PruneRequest) ([]private.Stray, error) {
 	a, err := private.Prune.Call(ctx, b, q)
 	return a.Strays, exit.About(fmt.Sprint("broker ", id), refusalError(err, a.Failure))
 }

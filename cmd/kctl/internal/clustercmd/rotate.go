@@ -59,7 +59,7 @@ func rotate(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	command := func(step string) string { return "`kctl cluster rotate " + what + " " + step + "`" }
-	due := state.due()
+	due := state.nextStep()
 	repeated := steps[(slices.Index(steps, step)+1)%3] == due
 	if step != "check" && step != due && !repeated {
 		return &exit.Error{Status: exit.Precondition, Text: "the next step is " + due, Advice: "run " + command(due)}
@@ -77,7 +77,7 @@ func rotate(s *ui.Session, c *cli.Context) error {
 		fmt.Fprintf(s.Out, "the rotation is not finished; every broker is ready for %s\n", command(due))
 		return nil
 	case step == due:
-		if err := state.take(s.Now()); err != nil {
+		if err := state.performNextStep(s.Now()); err != nil {
 			return err
 		}
 	}

@@ -55,8 +55,8 @@ func readSecret(dir, name string) (s secret, err error) {
 
 func (s secret) isCA() bool { return filepath.Base(s.path) == clusterCAKey }
 
-// due returns the step that comes next.
-func (s secret) due() string {
+// nextStep returns the step that comes next.
+func (s secret) nextStep() string {
 	switch {
 	case s.next != nil:
 		return "use"
@@ -66,9 +66,9 @@ func (s secret) due() string {
 	return "add"
 }
 
-// take performs the next step of the rotation (add, use or drop) on the secret's files.
-func (s secret) take(now time.Time) (err error) {
-	switch s.due() {
+// performNextStep performs the next step of the rotation (add, use or drop) on the secret's files.
+func (s secret) performNextStep(now time.Time) (err error) {
+	switch s.nextStep() {
 	case "use":
 		if err := vfs.WriteUserFile(s.path+".old", s.current, 0o600, 0o755); err != nil {
 			return err

@@ -66,10 +66,10 @@ func TestBrokersOneStepApartAcceptEachOther(t *testing.T) {
 	for _, step := range []string{"add", "use", "drop"} {
 		for _, name := range []string{clusterCAKey, gossipKey} {
 			s, err := readSecret(dir, name)
-			if err != nil || s.due() != step {
-				t.Fatalf("%s: %s is due, want %s: %v", name, s.due(), step, err)
+			if err != nil || s.nextStep() != step {
+				t.Fatalf("%s: %s is due, want %s: %v", name, s.nextStep(), step, err)
 			}
-			if err = s.take(now); err == nil {
+			if err = s.performNextStep(now); err == nil {
 				s, err = readSecret(dir, name)
 			}
 			if err == nil {

@@ -18,9 +18,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// sayStranded lists the replicas that cannot move off a broker. Consecutive partitions of a
+// printStranded lists the replicas that cannot move off a broker. Consecutive partitions of a
 // topic share a line if giving them up has the same outcome.
-func sayStranded(s *ui.Session, id int32, all []private.Stranded) {
+func printStranded(s *ui.Session, id int32, all []private.Stranded) {
 	if len(all) == 0 {
 		return
 	}
@@ -68,8 +68,8 @@ var internalState = map[string]string{
 	"_schemas":            "registered schemas, whose ids are then given out again",
 }
 
-// losses describes what the decommission of a broker does, for the confirmation prompt.
-func losses(id int32, p private.Progress, givenUp []private.Stranded) []string {
+// decommissionEffects describes what the decommission of a broker does, for the confirmation prompt.
+func decommissionEffects(id int32, p private.Progress, givenUp []private.Stranded) []string {
 	moves := fmt.Sprintf("broker %d: it hands over %s", id, humanize.Count(p.Left-len(p.Stranded), "replica"))
 	switch {
 	case len(givenUp) > 0:

@@ -59,18 +59,18 @@ func (inv Invocation) Leaf() *cli.Command {
 // Normalise parses argv, without the program's name, against the command tree. A flag may precede its command, and some flags
 // (--partitions) take a value in only some commands. Normalise then tries both readings and keeps the one that fits the command.
 func Normalise(tree []*cli.Command, argv []string) (Invocation, error) {
-	plain, err := attempt(tree, argv, false)
+	plain, err := tryNormalise(tree, argv, false)
 	if err == nil {
 		return plain, nil
 	}
-	valued, err2 := attempt(tree, argv, true)
+	valued, err2 := tryNormalise(tree, argv, true)
 	if err2 == nil || len(valued.Path) > len(plain.Path) {
 		return valued, err2
 	}
 	return plain, err
 }
 
-func attempt(tree []*cli.Command, argv []string, valued bool) (Invocation, error) {
+func tryNormalise(tree []*cli.Command, argv []string, valued bool) (Invocation, error) {
 	n := NewNormaliser(tree, argv)
 	n.valued = valued
 	for len(n.Rest) > 0 {
@@ -115,7 +115,7 @@ func NewNormaliser(tree []*cli.Command, argv []string) *Normaliser {
 func (n *Normaliser) Take(word string) error {
 	switch {
 	case n.plain:
-		return n.word(word)
+		return n.readWord(word)
 	case word == "--":
 		n.plain = true
 		return nil
@@ -123,12 +123,12 @@ func (n *Normaliser) Take(word string) error {
 		n.Inv.help = true
 		return nil
 	case len(word) > 1 && word[0] == '-' && !(n.Level == nil && isNumber(word)):
-		return n.flag(word)
+		return n.readFlag(word)
 	}
-	return n.word(word)
+	return n.readWord(word)
 }
 
-func (n *Normaliser) word(word string) error {
+func (n *Normaliser) readWord(word string) error {
 	if n.Level == nil {
 		n.Inv.Args = append(n.Inv.Args, word)
 		return nil
@@ -156,8 +156,8 @@ func (inv Invocation) Names() []string {
 	return names
 }
 
-// flag reads a word that begins with a dash, and its value from the next word when it needs one.
-func (n *Normaliser) flag(word string) error {
+// readFlag reads a word that begins with a dash, and its value from the next word when it needs one.
+func (n *Normaliser) readFlag(word string) error {
 	name, value, given := strings.Cut(strings.TrimLeft(word, "-"), "=")
 	f := n.Find(name)
 	if f == nil && !strings.HasPrefix(word, "--") && len(word) > 2 { // -n10, -Xkey=value
@@ -219,7 +219,7 @@ type flagNames map[bool]map[string]cli.Flag
 
 func namesOf(tree []*cli.Command) flagNames {
 	names := flagNames{false: {}, true: {}}
-	for _, c := range leaves(tree) {
+	for _, c := range leafCommands(tree) {
 		for _, f := range c.Flags {
 			for _, name := range f.Names() {
 				names[TakesValue(f)][name] = f
@@ -229,14 +229,14 @@ func namesOf(tree []*cli.Command) flagNames {
 	return names
 }
 
-// leaves lists the commands that do something, in the order of the tree.
-func leaves(tree []*cli.Command) []*cli.Command {
+// leafCommands lists the commands that do something, in the order of the tree.
+func leafCommands(tree []*cli.Command) []*cli.Command {
 	var out []*cli.Command
 	for _, c := range tree {
 		if len(c.Subcommands) == 0 {
 			out = append(out, c)
 		}
-		out = append(out, leaves(c.Subcommands)...)
+		out = append(out, leafCommands(c.Subcommands)...)
 	}
 	return out
 }

@@ -39,7 +39,7 @@ func unknownCommand(tree []*cli.Command, inv Invocation, word string) error {
 		meant = Guesses[strings.TrimSuffix(word, "s")]
 	}
 	if meant == nil {
-		meant = elsewhere(tree, word)
+		meant = subcommandsNamed(tree, word)
 	}
 	if len(meant) > 2 && inv.Leaf() != nil { // a common verb, which this noun does not have
 		meant = nil
@@ -55,9 +55,9 @@ func unknownCommand(tree []*cli.Command, inv Invocation, word string) error {
 	return &exit.Error{Status: exit.Usage, Text: "unknown command " + strconv.Quote(given) + hint, Advice: advice}
 }
 
-// elsewhere lists the subcommands that are called word under any top-level command, such as
+// subcommandsNamed lists the subcommands that are called word under any top-level command, such as
 // "topic list" and "group list".
-func elsewhere(tree []*cli.Command, word string) (commands []string) {
+func subcommandsNamed(tree []*cli.Command, word string) (commands []string) {
 	for _, noun := range tree {
 		if c := findCommand(noun.Subcommands, word); c != nil {
 			commands = append(commands, noun.Name+" "+c.Name)

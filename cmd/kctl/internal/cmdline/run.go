@@ -29,7 +29,7 @@ func (inv Invocation) Context(ctx context.Context) (*cli.Context, error) {
 		return nil, exit.Usagef("%s", err)
 	}
 	for _, f := range leaf.Flags {
-		if err := inv.complete(set, f.Names()); err != nil {
+		if err := inv.fixFlagValues(set, f.Names()); err != nil {
 			return nil, err
 		}
 	}
@@ -41,9 +41,9 @@ func (inv Invocation) Context(ctx context.Context) (*cli.Context, error) {
 	return c, nil
 }
 
-// complete gives a flag's value to its other names, and undoes cli's splitting of lists at commas:
+// fixFlagValues gives a flag's value to its other names, and undoes cli's splitting of lists at commas:
 // cleanup.policy=compact,delete is one value.
-func (inv Invocation) complete(set *flag.FlagSet, names []string) error {
+func (inv Invocation) fixFlagValues(set *flag.FlagSet, names []string) error {
 	var given string
 	var values []string
 	for _, f := range inv.Flags {

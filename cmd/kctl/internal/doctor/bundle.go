@@ -21,7 +21,7 @@ import (
 
 // writeBundle writes the archive even if no broker answers: that is when people report bugs.
 func writeBundle(s *ui.Session, c *cli.Context) error {
-	chosen, err := choose(c)
+	chosen, err := chooseChecks(c)
 	if err != nil {
 		return err
 	}

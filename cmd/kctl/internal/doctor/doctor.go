@@ -129,7 +129,7 @@ func Command(s *ui.Session) *cli.Command {
 			}
 			found, err := runDoctor(s, c)
 			for i, f := range found {
-				fmt.Fprint(s.Out, paragraph(f, ui.ReportWidth(s)))
+				fmt.Fprint(s.Out, formatFinding(f, ui.ReportWidth(s)))
 				if i+1 == len(found) || !found[i+1].Below() {
 					fmt.Fprintln(s.Out)
 				}
@@ -139,8 +139,8 @@ func Command(s *ui.Session) *cli.Command {
 	}
 }
 
-// paragraph formats a finding for a terminal.
-func paragraph(f health.Finding, width int) string {
+// formatFinding formats a finding for a terminal.
+func formatFinding(f health.Finding, width int) string {
 	if f.Below() {
 		text := ui.Wrap("      SO  ", f.ID+"  "+f.Subject+"\n"+f.Evidence, width) + "\n"
 		if f.Advice() != "" {
@@ -160,7 +160,7 @@ type checks struct {
 
 func (k checks) count() int { return len(k.cluster) + len(k.local) }
 
-func choose(c *cli.Context) (checks, error) {
+func chooseChecks(c *cli.Context) (checks, error) {
 	only := strings.FieldsFunc(strings.Join(c.StringSlice("only"), ","), func(r rune) bool { return r == ',' })
 	slices.Sort(only)
 	only = slices.Compact(only)
@@ -185,7 +185,7 @@ func choose(c *cli.Context) (checks, error) {
 // run returns the findings, the most urgent first. dir is a data directory on this machine, or
 // empty.
 func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.Snapshot, []health.Finding, error) {
-	snapshot, err := examine(ctx, l, k.cluster)
+	snapshot, err := gatherSnapshot(ctx, l, k.cluster)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -213,7 +213,7 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 }
 
 func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
-	chosen, err := choose(c)
+	chosen, err := chooseChecks(c)
 	if err != nil {
 		return nil, err
 	}
@@ -251,8 +251,8 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 	return found, nil
 }
 
-// examine gathers what the chosen checks of the cluster and of this machine need.
-func examine(ctx context.Context, l *admin.Client, checks []health.Check) (*health.Snapshot, error) {
+// gatherSnapshot gathers what the chosen checks of the cluster and of this machine need.
+func gatherSnapshot(ctx context.Context, l *admin.Client, checks []health.Check) (*health.Snapshot, error) {
 	cluster, unsurveyed := admin.TakeSnapshot(ctx, l)
 	if exit.IsDenied(unsurveyed) {
 		return nil, unsurveyed // otherwise most checks would pass without having looked

@@ -55,8 +55,8 @@ func Usagef(format string, args ...any) error {
 // Classify returns an error's exit status and advice. It tries the outermost Error that has them, then Kafka's error code, then the kind
 // of network failure.
 func Classify(err error) (status int, advice string) {
-	for e := err; e != nil; e = cause(e) {
-		s, a := stated(e)
+	for e := err; e != nil; e = unwrapFirst(e) {
+		s, a := ownStatus(e)
 		status, advice = cmp.Or(status, s), cmp.Or(advice, a)
 	}
 	s, a := ClassifyCause(err)
@@ -72,8 +72,8 @@ func Classify(err error) (status int, advice string) {
 	return status, advice
 }
 
-// stated returns the status and advice that an error itself carries, if any.
-func stated(err error) (status int, advice string) {
+// ownStatus returns the status and advice that an error itself carries, if any.
+func ownStatus(err error) (status int, advice string) {
 	switch f := err.(type) {
 	case *Error:
 		return f.Status, f.Advice
@@ -90,8 +90,8 @@ var kindStatuses = map[fault.Kind]int{
 	fault.Precondition: Precondition,
 }
 
-// cause is like errors.Unwrap, but also returns the first of joined errors.
-func cause(err error) error {
+// unwrapFirst is like errors.Unwrap, but also returns the first of joined errors.
+func unwrapFirst(err error) error {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok && len(joined.Unwrap()) > 0 {
 		return joined.Unwrap()[0]
 	}

@@ -29,8 +29,8 @@ func StorageCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// verdict is what was found in one partition's directory.
-type verdict struct {
+// verifyResult is what was found in one partition's directory.
+type verifyResult struct {
 	dir    string
 	report inspect.Report
 }
@@ -42,27 +42,36 @@ type problemJSON struct {
 	Repairable bool   `json:"repairable"`
 }
 
-func verdictColumns() []output.Column[verdict] {
-	return []output.Column[verdict]{
-		{Key: "directory", Doc: "the partition's directory", Value: func(v verdict) any { return v.dir }},
-		{Key: "segments", Right: true, Doc: "number of .log files", Value: func(v verdict) any { return v.report.Segments }},
-		{Key: "batches", Right: true, Doc: "batches in them", Value: func(v verdict) any { return v.report.Batches }},
-		{Key: "records", Right: true, Doc: "records in them", Value: func(v verdict) any { return v.report.Records }},
-		{Key: "start", Right: true, Doc: "offset of the first batch", Value: func(v verdict) any { return v.report.Start }},
-		{Key: "end", Right: true, Doc: "offset behind the last batch", Value: func(v verdict) any { return v.report.End }},
+func verdictColumns() []output.Column[verifyResult] {
+	return []output.Column[verifyResult]{
+		{Key: "directory", Doc: "the partition's directory", Value: func(v verifyResult) any { return v.dir }},
 		{
-			Key: "size_bytes", Head: "SIZE", Right: true, Doc: "bytes of the .log files", Value: func(v verdict) any { return v.report.Bytes },
-			Text: func(v verdict) string { return units.FormatSize(v.report.Bytes) },
+			Key: "segments", Right: true, Doc: "number of .log files",
+			Value: func(v verifyResult) any { return v.report.Segments },
+		},
+		{Key: "batches", Right: true, Doc: "batches in them", Value: func(v verifyResult) any { return v.report.Batches }},
+		{Key: "records", Right: true, Doc: "records in them", Value: func(v verifyResult) any { return v.report.Records }},
+		{
+			Key: "start", Right: true, Doc: "offset of the first batch",
+			Value: func(v verifyResult) any { return v.report.Start },
+		},
+		{
+			Key: "end", Right: true, Doc: "offset behind the last batch",
+			Value: func(v verifyResult) any { return v.report.End },
+		},
+		{
+			Key: "size_bytes", Head: "SIZE", Right: true, Doc: "bytes of the .log files", Value: func(v verifyResult) any { return v.report.Bytes },
+			Text: func(v verifyResult) string { return units.FormatSize(v.report.Bytes) },
 		},
 		{
 			Key: "problems", Doc: "what is wrong: file, position (-1: all of it), reason, and whether it is made anew from the log by itself",
-			Value: func(v verdict) any {
+			Value: func(v verifyResult) any {
 				out := []problemJSON{}
 				for _, p := range v.report.Problems {
 					out = append(out, problemJSON{p.File, p.Pos, p.Reason, p.Cache})
 				}
 				return out
-			}, Text: func(v verdict) string { return fmt.Sprint(len(v.report.Problems)) },
+			}, Text: func(v verifyResult) string { return fmt.Sprint(len(v.report.Problems)) },
 		},
 	}
 }
@@ -89,13 +98,13 @@ func storageVerifyCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-func storageVerify(s *ui.Session, c *cli.Context) ([]verdict, error) {
+func storageVerify(s *ui.Session, c *cli.Context) ([]verifyResult, error) {
 	dirs, err := dataDirs(c)
 	if err != nil {
 		return nil, err
 	}
 	states := dirStates{}
-	var out []verdict
+	var out []verifyResult
 	var damaged, repairable int
 	for _, dir := range dirs {
 		if c.Context.Err() != nil {
@@ -105,7 +114,7 @@ func storageVerify(s *ui.Session, c *cli.Context) ([]verdict, error) {
 		if err != nil {
 			return out, exit.About(dir, err)
 		}
-		out = append(out, verdict{dir, report})
+		out = append(out, verifyResult{dir, report})
 		for _, p := range report.Problems {
 			kind := s.Paint("31", "damaged:")
 			if p.Cache {

@@ -103,12 +103,12 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 	if err := copyLogs(c, plan, from, to); err != nil {
 		return nil, err
 	}
-	s.Say("start the broker with: %s", serveLine(c, to))
+	s.Say("start the broker with: %s", serveCommandLine(c, to))
 	return plan.Found.Topics, nil
 }
 
-// serveLine is the command that imports the copy with the same settings.
-func serveLine(c *cli.Context, logDir string) string {
+// serveCommandLine is the command that imports the copy with the same settings.
+func serveCommandLine(c *cli.Context, logDir string) string {
 	line := "kctl serve --data " + c.String("data") + " --import"
 	if c.Bool("accept-loss") {
 		line += " --accept-loss"

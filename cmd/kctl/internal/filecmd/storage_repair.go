@@ -17,25 +17,25 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-// repaired is a damaged range of a log that the repair has given up, with the partition's
+// repairedRange is a damaged range of a log that the repair has given up, with the partition's
 // directory.
-type repaired struct {
+type repairedRange struct {
 	dir string
 	commitlog.DamagedRange
 }
 
-func repairColumns() []output.Column[repaired] {
-	return []output.Column[repaired]{
-		{Key: "directory", Doc: "the partition's directory", Value: func(r repaired) any { return r.dir }},
-		{Key: "file", Doc: "name of the damaged file", Value: func(r repaired) any { return r.File }},
-		{Key: "position", Right: true, Doc: "where the damage begins", Value: func(r repaired) any { return r.Pos }},
-		{Key: "bytes", Right: true, Doc: "bytes of it", Value: func(r repaired) any { return r.Bytes }},
-		{Key: "from", Right: true, Doc: "first offset that is given up", Value: func(r repaired) any { return r.From }},
+func repairColumns() []output.Column[repairedRange] {
+	return []output.Column[repairedRange]{
+		{Key: "directory", Doc: "the partition's directory", Value: func(r repairedRange) any { return r.dir }},
+		{Key: "file", Doc: "name of the damaged file", Value: func(r repairedRange) any { return r.File }},
+		{Key: "position", Right: true, Doc: "where the damage begins", Value: func(r repairedRange) any { return r.Pos }},
+		{Key: "bytes", Right: true, Doc: "bytes of it", Value: func(r repairedRange) any { return r.Bytes }},
+		{Key: "from", Right: true, Doc: "first offset that is given up", Value: func(r repairedRange) any { return r.From }},
 		{
 			Key: "to", Right: true, Doc: "first offset behind; the same as from where a torn end is cut off",
-			Value: func(r repaired) any { return r.To },
+			Value: func(r repairedRange) any { return r.To },
 		},
-		{Key: "reason", Doc: "what is wrong", Value: func(r repaired) any { return r.Reason }},
+		{Key: "reason", Doc: "what is wrong", Value: func(r repairedRange) any { return r.Reason }},
 	}
 }
 
@@ -60,7 +60,7 @@ func storageRepairCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-func storageRepair(s *ui.Session, c *cli.Context) ([]repaired, error) {
+func storageRepair(s *ui.Session, c *cli.Context) ([]repairedRange, error) {
 	dirs, err := dataDirs(c)
 	if err != nil {
 		return nil, err
@@ -86,8 +86,8 @@ func storageRepair(s *ui.Session, c *cli.Context) ([]repaired, error) {
 	return found, err
 }
 
-func repairAll(c *cli.Context, dirs []string, check bool) ([]repaired, error) {
-	var out []repaired
+func repairAll(c *cli.Context, dirs []string, check bool) ([]repairedRange, error) {
+	var out []repairedRange
 	states := dirStates{}
 	for _, dir := range dirs {
 		if c.Context.Err() != nil {
@@ -105,7 +105,7 @@ func repairAll(c *cli.Context, dirs []string, check bool) ([]repaired, error) {
 		}
 		rs, err := inspect.Repair(vfs.OS(), dir, check)
 		for _, r := range rs {
-			out = append(out, repaired{dir, r})
+			out = append(out, repairedRange{dir, r})
 		}
 		if err != nil {
 			return out, exit.About(dir, err)

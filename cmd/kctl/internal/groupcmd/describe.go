@@ -304,7 +304,7 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 		}
 		g, now := &groups[0], s.Now()
 		g.Compare(before, now.Sub(at))
-		if err := showLook(s, p, g); err != nil {
+		if err := printWatchSample(s, p, g); err != nil {
 			return err
 		}
 		if n == c.Int("num") {
@@ -317,7 +317,7 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 	}
 }
 
-func showLook(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup) error {
+func printWatchSample(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup) error {
 	if p.Format != "table" && p.Format != "wide" {
 		if err := output.PrintRows(p, groupDetailColumns(), []groupops.ConsumerGroup{*g}); err != nil {
 			return err

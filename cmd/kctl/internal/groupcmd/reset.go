@@ -50,11 +50,11 @@ func moveColumns() []output.Column[groupops.OffsetMove] {
 		},
 		{
 			Key: "records_again", Head: "READ AGAIN", Right: true, Doc: "records that are read a second time",
-			Value: func(m groupops.OffsetMove) any { return max(0, -value(m.Delta())) },
+			Value: func(m groupops.OffsetMove) any { return max(0, -valueOrZero(m.Delta())) },
 		},
 		{
 			Key: "records_skipped", Head: "SKIPPED", Right: true, Doc: "records that are never read",
-			Value: func(m groupops.OffsetMove) any { return max(0, value(m.Delta())) },
+			Value: func(m groupops.OffsetMove) any { return max(0, valueOrZero(m.Delta())) },
 		},
 		{
 			Key: "note", Doc: "what was adjusted or why it failed, else empty",
@@ -67,7 +67,7 @@ func moveColumns() []output.Column[groupops.OffsetMove] {
 	}
 }
 
-func value(n *int64) int64 {
+func valueOrZero(n *int64) int64 {
 	if n == nil {
 		return 0
 	}

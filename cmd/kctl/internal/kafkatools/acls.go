@@ -63,7 +63,7 @@ type aclCall struct {
 }
 
 func runACLs(a *aliasCall) error {
-	action, err := a.only("list", "add", "remove")
+	action, err := a.exactlyOneOf("list", "add", "remove")
 	if err = cmp.Or(err, checkACLOptions(a)); err != nil {
 		return err
 	}
@@ -76,11 +76,11 @@ func runACLs(a *aliasCall) error {
 		if err != nil {
 			return err
 		}
-		r.Bind(q.bindings, acl.Allow, a.trimmed("allow-principal"), a.trimmed("allow-host"), operations)
-		r.Bind(q.bindings, acl.Deny, a.trimmed("deny-principal"), a.trimmed("deny-host"), operations)
+		r.Bind(q.bindings, acl.Allow, a.trimmedValues("allow-principal"), a.trimmedValues("allow-host"), operations)
+		r.Bind(q.bindings, acl.Deny, a.trimmedValues("deny-principal"), a.trimmedValues("deny-host"), operations)
 	}
-	a.orElse("bootstrap-server", a.value("bootstrap-controller"))
-	return a.connected(subcommands{"list": q.list, "add": q.add, "remove": q.remove}[action])
+	a.setDefault("bootstrap-server", a.value("bootstrap-controller"))
+	return a.withClient(subcommands{"list": q.list, "add": q.add, "remove": q.remove}[action])
 }
 
 func checkACLOptions(a *aliasCall) error {
@@ -125,7 +125,7 @@ func aclResources(a *aliasCall) (resources []aclrules.Resource, err error) {
 		"topic": acl.Topic, "group": acl.Group, "transactional-id": acl.TransactionalID, "delegation-token": acl.DelegationToken,
 		"user-principal": acl.User,
 	} {
-		for _, name := range a.trimmed(option) {
+		for _, name := range a.trimmedValues(option) {
 			resources = append(resources, aclrules.Resource{Type: t, Name: name, Pattern: pattern})
 		}
 	}
@@ -143,7 +143,7 @@ func aclResources(a *aliasCall) (resources []aclrules.Resource, err error) {
 
 func aclOperations(a *aliasCall, t acl.ResourceType) ([]acl.Operation, error) {
 	if !a.has("producer") && !a.has("consumer") {
-		a.orElse("operation", "All")
+		a.setDefault("operation", "All")
 	}
 	operations, err := aclrules.ParseOperations(a.values["operation"])
 	for _, op := range operations {
@@ -175,7 +175,7 @@ func (q aclCall) list(ctx context.Context, a *aliasCall, l *admin.Client) error 
 	if !a.has("principal") {
 		printACLs(a, heading, have.Select(selects))
 	}
-	for _, p := range a.trimmed("principal") {
+	for _, p := range a.trimmedValues("principal") {
 		a.print("ACLs for principal `%s`", p)
 		printACLs(a, heading, have.Select(func(b acl.Binding) bool { return b.Principal == p && selects(b) }))
 	}

@@ -220,8 +220,8 @@ func (a *aliasCall) value(name string) string {
 	return v[len(v)-1]
 }
 
-// first is the value of the first of some options that was given.
-func (a *aliasCall) first(names ...string) string {
+// firstValue is the value of the first of some options that was given.
+func (a *aliasCall) firstValue(names ...string) string {
 	for _, n := range names {
 		if a.has(n) {
 			return a.value(n)
@@ -299,8 +299,8 @@ func (a *aliasCall) option(name string) (aliasOption, error) {
 	return aliasOption{}, exit.Usagef("--%s is not an option of %s%s", name, a.tool.name, exit.DidYouMean("--"+name, names))
 }
 
-// only checks that exactly one of some actions was asked for, and returns it.
-func (a *aliasCall) only(actions ...string) (string, error) {
+// exactlyOneOf checks that exactly one of some actions was asked for, and returns it.
+func (a *aliasCall) exactlyOneOf(actions ...string) (string, error) {
 	var given []string
 	for _, n := range actions {
 		if a.has(n) {
@@ -333,14 +333,14 @@ func (a *aliasCall) open() (l *admin.Client, ctx context.Context, closeClient fu
 
 // context builds the cli.Context that native commands get from their flags.
 func (a *aliasCall) context(properties ...string) (*cli.Context, error) {
-	server := a.first("bootstrap-server", "broker-list")
+	server := a.firstValue("bootstrap-server", "broker-list")
 	if server == "" {
 		return nil, exit.Usagef("--bootstrap-server must be specified")
 	}
 	inv := cmdline.Invocation{Path: []*cli.Command{{Name: a.tool.name, Flags: admin.Flags()}}}
 	give := func(name, value string) { inv.Flags = append(inv.Flags, cmdline.FlagValue{Name: name, Value: value}) }
 	give("bootstrap-server", server)
-	if file := a.first("command-config", "admin.config", "producer.config", "consumer.config"); file != "" {
+	if file := a.firstValue("command-config", "admin.config", "producer.config", "consumer.config"); file != "" {
 		give("command-config", file)
 	}
 	if ms := a.value("timeout"); ms != "" && a.tool.name == "kafka-consumer-groups" {

@@ -23,11 +23,11 @@ func (a *aliasCall) dispatch(all subcommands) error {
 	if len(a.operands) != 1 || all[a.operands[0]] == nil {
 		return exit.Usagef("%s takes one of these commands: %s", a.tool.name, strings.Join(slices.Sorted(maps.Keys(all)), ", "))
 	}
-	return a.connected(all[a.operands[0]])
+	return a.withClient(all[a.operands[0]])
 }
 
-// connected runs do with a connection and the call's timeout.
-func (a *aliasCall) connected(do func(context.Context, *aliasCall, *admin.Client) error) error {
+// withClient runs do with a connection and the call's timeout.
+func (a *aliasCall) withClient(do func(context.Context, *aliasCall, *admin.Client) error) error {
 	l, ctx, closeClient, err := a.open()
 	if err != nil {
 		return err
@@ -36,15 +36,15 @@ func (a *aliasCall) connected(do func(context.Context, *aliasCall, *admin.Client
 	return do(ctx, a, l)
 }
 
-// orElse gives an option a value, unless it has one or the value is empty.
-func (a *aliasCall) orElse(name, value string) {
+// setDefault gives an option a value, unless it has one or the value is empty.
+func (a *aliasCall) setDefault(name, value string) {
 	if !a.has(name) && value != "" {
 		a.values[name] = []string{value}
 	}
 }
 
-// need checks that options were given.
-func (a *aliasCall) need(names ...string) error {
+// requireOptions checks that options were given.
+func (a *aliasCall) requireOptions(names ...string) error {
 	for _, n := range names {
 		if a.value(n) == "" {
 			return exit.Usagef("argument --%s is required", n)
@@ -53,9 +53,9 @@ func (a *aliasCall) need(names ...string) error {
 	return nil
 }
 
-// required reads a number that must be given and must fit into T.
-func required[T int16 | int32 | int64](a *aliasCall, name string) (T, error) {
-	if err := a.need(name); err != nil {
+// requiredNumber reads a number that must be given and must fit into T.
+func requiredNumber[T int16 | int32 | int64](a *aliasCall, name string) (T, error) {
+	if err := a.requireOptions(name); err != nil {
 		return 0, err
 	}
 	n, err := strconv.ParseInt(a.value(name), 10, 64)
@@ -77,9 +77,9 @@ func (a *aliasCall) commaList(name string) []string {
 	return out
 }
 
-// padded prints rows with every cell padded to its column's width and followed by sep. least are the smallest widths
+// printPadded prints rows with every cell padded to its column's width and followed by sep. least are the smallest widths
 // of the first columns.
-func (a *aliasCall) padded(rows [][]any, sep string, least ...int) {
+func (a *aliasCall) printPadded(rows [][]any, sep string, least ...int) {
 	widths := make([]int, len(rows[0]))
 	copy(widths, least)
 	for _, row := range rows {
@@ -103,8 +103,8 @@ func readJSONOption[T any](a *aliasCall, option string, v *T) error {
 	return ui.ReadJSONFile(a.s, a.value(option), v)
 }
 
-// trimmed returns all values of an option without surrounding spaces.
-func (a *aliasCall) trimmed(name string) (values []string) {
+// trimmedValues returns all values of an option without surrounding spaces.
+func (a *aliasCall) trimmedValues(name string) (values []string) {
 	for _, v := range a.values[name] {
 		values = append(values, strings.TrimSpace(v))
 	}

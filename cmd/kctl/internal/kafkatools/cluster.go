@@ -24,7 +24,7 @@ func apiVersionsAlias() Alias {
 			"kctl kafka-broker-api-versions --bootstrap-server localhost:9092",
 			"kctl kafka-broker-api-versions --bootstrap-server localhost:9092 | grep Produce",
 		},
-		run: func(a *aliasCall) error { return a.connected(apiVersions) },
+		run: func(a *aliasCall) error { return a.withClient(apiVersions) },
 	}
 }
 
@@ -116,7 +116,7 @@ func clusterAlias() Alias {
 			"kctl kafka-cluster list-endpoints --bootstrap-server localhost:9092",
 		},
 		run: func(a *aliasCall) error {
-			a.orElse("command-config", a.value("config"))
+			a.setDefault("command-config", a.value("config"))
 			return a.dispatch(subcommands{
 				"cluster-id": clusterID, "list-endpoints": listEndpoints, "api-versions": apiVersions,
 				"unregister": unregister, "unregister-controller": votersAreManaged,
@@ -146,12 +146,12 @@ func listEndpoints(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		}
 		rows = append(rows, []any{b.NodeID, b.Host, b.Port, rackOrNull(b.Rack), state, "broker"})
 	}
-	a.padded(rows, " ", 10, 0, 10, 0, 10)
+	a.printPadded(rows, " ", 10, 0, 10, 0, 10)
 	return nil
 }
 
 func unregister(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	id, err := required[int32](a, "id")
+	id, err := requiredNumber[int32](a, "id")
 	if err != nil {
 		return err
 	}

@@ -124,7 +124,7 @@ func (a *aliasCall) namedEntities() ([]entity, error) {
 func (e entity) quota() bool { return e.kind == "clients" || e.kind == "users" || e.kind == "ips" }
 
 func runConfigs(a *aliasCall) error {
-	action, err := a.only("alter", "describe")
+	action, err := a.exactlyOneOf("alter", "describe")
 	if err != nil {
 		return err
 	}
@@ -241,7 +241,7 @@ func alterEntity(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 	if err := ops.CheckLevel(ctx, l.Ops(), req); err != nil {
 		return err
 	}
-	resp, err := askAbout(ctx, l, r, req)
+	resp, err := requestForResource(ctx, l, r, req)
 	if err != nil {
 		return err
 	}
@@ -257,8 +257,8 @@ func alterEntity(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 	return l.WaitForConfigs(ctx, r, want)
 }
 
-// askAbout sends a request about a broker's own settings to that broker.
-func askAbout(ctx context.Context, l *admin.Client, r ops.Resource, req kmsg.Request) (kmsg.Response, error) {
+// requestForResource sends a request about a broker's own settings to that broker.
+func requestForResource(ctx context.Context, l *admin.Client, r ops.Resource, req kmsg.Request) (kmsg.Response, error) {
 	own := r.Kind == kmsg.ConfigResourceTypeBroker || r.Kind == kmsg.ConfigResourceTypeBrokerLogger
 	id, err := strconv.Atoi(r.Name)
 	if !own || r.Name == "" {
@@ -331,7 +331,7 @@ func describeOne(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 	r := ops.Resource{Kind: e.resourceType(), Name: e.name}
 	req := r.Describe(nil)
 	req.IncludeSynonyms = true
-	kresp, err := askAbout(ctx, l, r, req)
+	kresp, err := requestForResource(ctx, l, r, req)
 	if err != nil {
 		return err
 	}

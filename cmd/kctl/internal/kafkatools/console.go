@@ -341,7 +341,7 @@ func runConsoleConsumer(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	if a.has("topic") == (a.first("include", "whitelist") != "") {
+	if a.has("topic") == (a.firstValue("include", "whitelist") != "") {
 		return exit.Usagef("Exactly one of --include/--topic is required.")
 	}
 	most, err := a.int("max-messages", -1)
@@ -418,7 +418,7 @@ func consumerOptions(a *aliasCall, client map[string]string) ([]kgo.Opt, error) 
 	if a.has("topic") {
 		opts = append(opts, kgo.ConsumeTopics(a.value("topic")))
 	} else {
-		opts = append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^(?:"+strings.ReplaceAll(a.first("include", "whitelist"), ",", "|")+")$"))
+		opts = append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^(?:"+strings.ReplaceAll(a.firstValue("include", "whitelist"), ",", "|")+")$"))
 	}
 	if group := cmp.Or(a.value("group"), client["group.id"]); group != "" {
 		opts = append(opts, kgo.ConsumerGroup(group))

@@ -32,7 +32,8 @@ func describeGroupOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 				continue
 			}
 		}
-		line := []string{g.ID, p.Topic, fmt.Sprint(p.Partition), leaderEpoch(p), dash(p.Committed), dash(p.End), dash(p.Lag)}
+		line := []string{g.ID, p.Topic, fmt.Sprint(p.Partition), leaderEpoch(p), numberOrDash(p.Committed),
+			numberOrDash(p.End), numberOrDash(p.Lag)}
 		if p.Member == nil {
 			lines = append(lines, append(line, "-", "-", "-"))
 		} else {
@@ -56,7 +57,7 @@ func describeGroupMembers(a *aliasCall, g *groupops.ConsumerGroup) {
 		static, mixed = static || m.Instance != nil, mixed || m.Protocol != g.Members[0].Protocol
 		lines = append(lines, []string{
 			g.ID, m.ID, cmp.Or(output.OrEmpty(m.Instance), "-"), "/" + m.Host, m.Client, fmt.Sprint(len(m.Assigned)),
-			dash(m.Epoch), assignmentText(m.Topics), dash(g.TargetEpoch),
+			numberOrDash(m.Epoch), assignmentText(m.Topics), numberOrDash(g.TargetEpoch),
 			assignmentText(m.Target), fmt.Sprint(m.Protocol != groupops.Classic),
 		})
 	}

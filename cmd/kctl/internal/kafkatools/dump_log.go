@@ -44,7 +44,7 @@ func dumpLogAlias() Alias {
 			"kctl kafka-dump-log --files karst-data/log/orders-0/00000000000000000000.log --print-data-log",
 		},
 		run: func(a *aliasCall) error {
-			if err := a.need("files"); err != nil {
+			if err := a.requireOptions("files"); err != nil {
 				return err
 			}
 			limit, err := a.int("max-bytes", math.MaxInt)

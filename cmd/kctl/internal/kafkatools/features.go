@@ -73,7 +73,7 @@ func metadataLevel(version string) (int16, error) {
 func describeFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	var to kmsg.Requestor = l.Kafka
 	if a.has("node-id") {
-		id, err := required[int32](a, "node-id")
+		id, err := requiredNumber[int32](a, "node-id")
 		if err != nil {
 			return err
 		}
@@ -110,7 +110,7 @@ func (a *aliasCall) wantedLevels(verb string) (map[string]int16, error) {
 		}
 		levels[name] = int16(level)
 	}
-	if version := a.first("release-version", "metadata"); version != "" && verb != "disable" {
+	if version := a.firstValue("release-version", "metadata"); version != "" && verb != "disable" {
 		level, err := metadataLevel(version)
 		if err != nil {
 			return nil, err

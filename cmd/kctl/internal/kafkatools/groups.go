@@ -64,7 +64,7 @@ func (t groupTool) alias(own []aliasOption, examples ...string) Alias {
 }
 
 func (t groupTool) run(a *aliasCall) error {
-	action, err := a.only("list", "describe", "reset-offsets", "delete", "delete-offsets")
+	action, err := a.exactlyOneOf("list", "describe", "reset-offsets", "delete", "delete-offsets")
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (t groupTool) run(a *aliasCall) error {
 		if err != nil {
 			return err
 		}
-		maps.DeleteFunc(groups, t.foreign)
+		maps.DeleteFunc(groups, t.isForOtherTool)
 		if action == "list" {
 			listGroups(a, groups.Sorted())
 			return nil
@@ -121,8 +121,8 @@ func (t groupTool) change(ctx context.Context, a *aliasCall, l *admin.Client, ac
 	return t.resetOffsets(ctx, a, l, names, topics)
 }
 
-// foreign reports whether a group belongs to one of the other tools.
-func (t groupTool) foreign(_ string, g kadm.ListedGroup) bool {
+// isForOtherTool reports whether a group belongs to one of the other tools.
+func (t groupTool) isForOtherTool(_ string, g kadm.ListedGroup) bool {
 	kind := groupops.TypeOf(g)
 	return kind != t.kind && (kind != groupops.Classic || t.kind != groupops.Consumer)
 }
@@ -250,7 +250,7 @@ func (t groupTool) noteState(a *aliasCall, g *groupops.ConsumerGroup) {
 	}
 }
 
-func dash[T int32 | int64](n *T) string {
+func numberOrDash[T int32 | int64](n *T) string {
 	if n == nil {
 		return "-"
 	}
@@ -270,7 +270,8 @@ func (t groupTool) describeState(ctx context.Context, a *aliasCall, l *admin.Cli
 	}
 	lines := [][]string{
 		{"GROUP", "COORDINATOR (ID)", t.assignor, "STATE", "GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH", "#MEMBERS"},
-		{g.ID, coordinator, cmp.Or(g.Assignor, "-"), g.State, dash(g.Epoch), dash(g.TargetEpoch), fmt.Sprint(len(g.Members))},
+		{g.ID, coordinator, cmp.Or(g.Assignor, "-"), g.State, numberOrDash(g.Epoch), numberOrDash(g.TargetEpoch),
+			fmt.Sprint(len(g.Members))},
 	}
 	if t.kind == groupops.Share {
 		lines[0][5] = "ASSIGNMENT-EPOCH"

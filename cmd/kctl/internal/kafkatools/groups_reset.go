@@ -128,7 +128,7 @@ func refuseActive(ctx context.Context, a *aliasCall, l *admin.Client, group stri
 }
 
 func (a *aliasCall) resetTarget() (string, error) {
-	action, err := a.only("to-offset", "to-datetime", "by-duration", "to-earliest", "to-latest", "shift-by", "from-file", "to-current")
+	action, err := a.exactlyOneOf("to-offset", "to-datetime", "by-duration", "to-earliest", "to-latest", "shift-by", "from-file", "to-current")
 	if err != nil {
 		return "", exit.Usagef("Option --reset-offsets takes one of these options: " +
 			"--to-offset, --to-datetime, --by-duration, --to-earliest, --to-latest, --shift-by, --from-file, --to-current")

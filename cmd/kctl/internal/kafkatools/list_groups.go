@@ -25,13 +25,13 @@ func groupsAlias() Alias {
 			"kctl kafka-groups --bootstrap-server localhost:9092 --list --consumer",
 		},
 		run: func(a *aliasCall) error {
-			if _, err := a.only("list"); err != nil {
+			if _, err := a.exactlyOneOf("list"); err != nil {
 				return err
 			}
 			if kind := a.value("group-type"); kind != "" && !groupops.IsOneOf(kind, groupops.Types) {
 				return exit.Usagef("--group-type %s: want classic, consumer, share or streams", kind)
 			}
-			return a.connected(listAllGroups)
+			return a.withClient(listAllGroups)
 		},
 	}
 }
@@ -52,6 +52,6 @@ func listAllGroups(ctx context.Context, a *aliasCall, l *admin.Client) error {
 			rows = append(rows, []any{g.Group, capitalized(kind), g.ProtocolType})
 		}
 	}
-	a.padded(rows, " ", 24, 24)
+	a.printPadded(rows, " ", 24, 24)
 	return nil
 }

@@ -58,7 +58,7 @@ type mirrorAction struct {
 }
 
 func runMirrors(a *aliasCall) error {
-	name, err := a.only("create", "start", "stop", "pause", "resume", "recover", "delete", "list", "describe")
+	name, err := a.exactlyOneOf("create", "start", "stop", "pause", "resume", "recover", "delete", "list", "describe")
 	if err != nil {
 		return err
 	}
@@ -74,13 +74,13 @@ func runMirrors(a *aliasCall) error {
 		"list":     {nil, listMirrors},
 		"describe": {nil, describeMirrors},
 	}[name]
-	if err := a.need(action.needs...); err != nil {
+	if err := a.requireOptions(action.needs...); err != nil {
 		return err
 	}
 	if a.has("topics") && (!slices.Contains(action.needs, "topics") || len(a.mirrorRequest("").Topics) == 0) {
 		return exit.Usagef("--topics needs a pattern, and one of --start, --stop, --pause, --resume and --recover")
 	}
-	return a.connected(func(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	return a.withClient(func(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		return action.run(ctx, a, mirrorops.Client{Client: l.Ops()})
 	})
 }
@@ -217,7 +217,7 @@ func listMirrors(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
 		rows = append(rows,
 			[]any{one.Name, ui.Printable(one.SourceID), ui.Printable(one.Settings[dial.Bootstrap]), len(one.Topics)})
 	}
-	a.padded(rows, " ")
+	a.printPadded(rows, " ")
 	return nil
 }
 
@@ -260,6 +260,6 @@ func describeMirrors(ctx context.Context, a *aliasCall, m mirrorops.Client) erro
 		rows = append(rows,
 			[]any{p.Mirror, p.Topic, p.Partition, p.Source, p.Destination, p.Lag, p.State, ui.Printable(p.Error)})
 	}
-	a.padded(rows, " ")
+	a.printPadded(rows, " ")
 	return nil
 }

@@ -66,7 +66,8 @@ func moveDirs(ctx context.Context, a *aliasCall, l *admin.Client, to map[partiti
 			return nil
 		}
 		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
-			return toolError("Timed out before log directory move%s could be started for: %s", plural(len(to)), joinReplicas(to))
+			return toolError("Timed out before log directory move%s could be started for: %s", pluralSuffix(len(to)),
+				joinReplicas(to))
 		}
 	}
 }

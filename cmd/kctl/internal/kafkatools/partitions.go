@@ -54,7 +54,7 @@ func reassignAlias(*ui.Session) Alias {
 }
 
 func runReassign(a *aliasCall) error {
-	action, err := a.only("generate", "execute", "verify", "cancel", "list")
+	action, err := a.exactlyOneOf("generate", "execute", "verify", "cancel", "list")
 	if err != nil {
 		return err
 	}
@@ -230,7 +230,7 @@ func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wan
 	if err := partitionops.StartMoves(ctx, l.Ops(), moves); err != nil {
 		return err
 	}
-	a.print("Successfully started partition reassignment%s for %s", plural(len(names)), strings.Join(names, ","))
+	a.print("Successfully started partition reassignment%s for %s", pluralSuffix(len(names)), strings.Join(names, ","))
 	return moveDirs(ctx, a, l, wanted.Dirs)
 }
 
@@ -269,7 +269,7 @@ func verifyReassignment(ctx context.Context, a *aliasCall, l *admin.Client, want
 	return nil
 }
 
-func plural(n int) string {
+func pluralSuffix(n int) string {
 	if n == 1 {
 		return ""
 	}
@@ -297,7 +297,7 @@ func cancelReassignment(ctx context.Context, a *aliasCall, l *admin.Client, want
 		if err := partitionops.CancelMoves(ctx, l.Ops(), moves); err != nil {
 			return err
 		}
-		a.print("Successfully cancelled partition reassignment%s for: %s", plural(len(names)), strings.Join(names, ","))
+		a.print("Successfully cancelled partition reassignment%s for: %s", pluralSuffix(len(names)), strings.Join(names, ","))
 	}
 	if err := cancelDirs(ctx, a, l, wanted.Dirs); err != nil {
 		return err
@@ -379,7 +379,7 @@ func runLeaderElection(a *aliasCall) error {
 // electionSet is the partitions to elect leaders of; nil is all.
 func (a *aliasCall) electionSet() (kadm.TopicsSet, error) {
 	set := kadm.TopicsSet{}
-	_, err := a.only("topic", "all-topic-partitions", "path-to-json-file")
+	_, err := a.exactlyOneOf("topic", "all-topic-partitions", "path-to-json-file")
 	switch {
 	case err != nil:
 	case a.has("all-topic-partitions"):

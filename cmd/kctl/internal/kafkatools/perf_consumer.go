@@ -58,9 +58,9 @@ type readSoFar struct {
 }
 
 func runConsumerPerf(a *aliasCall) error {
-	a.orElse("num-records", a.value("messages"))
+	a.setDefault("num-records", a.value("messages"))
 	p := &consumerPerf{aliasCall: a}
-	records, errRecords := required[int64](a, "num-records")
+	records, errRecords := requiredNumber[int64](a, "num-records")
 	timeout, errTimeout := a.int("timeout", 10_000)
 	report, errReport := a.int("reporting-interval", 5000)
 	opts, errOptions := p.clientOptions()
@@ -87,7 +87,7 @@ func runConsumerPerf(a *aliasCall) error {
 }
 
 func (p *consumerPerf) clientOptions() ([]kgo.Opt, error) {
-	source, errSource := p.only("topic", "include")
+	source, errSource := p.exactlyOneOf("topic", "include")
 	props, err := p.aliasCall.perfProperties()
 	opts := []kgo.Opt{
 		kgo.ConsumerGroup(cmp.Or(p.value("group"), fmt.Sprint("perf-consumer-", rand.Int32()))),
@@ -129,17 +129,17 @@ func (p *consumerPerf) read(cl *kgo.Client, want int64, timeout, report time.Dur
 			now.bytes += int64(len(r.Key) + len(r.Value))
 		})
 		if now.at = time.Now(); p.has("show-detailed-stats") && now.at.Sub(reported.at) >= report && now.records < want {
-			p.line(reported, now)
+			p.printStats(reported, now)
 			reported = now
 		}
 	}
-	p.line(reported, now)
+	p.printStats(reported, now)
 	return nil
 }
 
-// line prints one line of statistics: the totals at the later sample, and the rates between
+// printStats prints one line of statistics: the totals at the later sample, and the rates between
 // the two samples.
-func (p *consumerPerf) line(from, to readSoFar) {
+func (p *consumerPerf) printStats(from, to readSoFar) {
 	stamp := func(t time.Time) string { return strings.Replace(t.Format("2006-01-02 15:04:05.000"), ".", ":", 1) }
 	head := stamp(from.at) + ", " + stamp(to.at)
 	if p.has("show-detailed-stats") {

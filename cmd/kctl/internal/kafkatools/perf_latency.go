@@ -36,11 +36,11 @@ func runLatency(a *aliasCall) error {
 		return exit.Usagef("too many arguments")
 	}
 	for i, word := range a.operands {
-		a.orElse(names[i], word)
+		a.setDefault(names[i], word)
 	}
-	records, errRecords := required[int64](a, "num-records")
+	records, errRecords := requiredNumber[int64](a, "num-records")
 	payload, errPayload := perfValues(a)
-	if err := cmp.Or(a.need(names[:5]...), errRecords, errPayload); err != nil {
+	if err := cmp.Or(a.requireOptions(names[:5]...), errRecords, errPayload); err != nil {
 		return err
 	}
 	acks := a.value("producer-acks")

@@ -59,7 +59,7 @@ func producerPerfAlias() Alias {
 // perfProperties merges the client properties of the file and the command line. It warns of those that would change a
 // measurement of the Java client and do not change this one.
 func (a *aliasCall) perfProperties() (map[string]string, error) {
-	props, err := admin.ReadClientFile(a.s, a.first("command-config", "producer.config", "consumer.config"))
+	props, err := admin.ReadClientFile(a.s, a.firstValue("command-config", "producer.config", "consumer.config"))
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (a *aliasCall) perfProperties() (map[string]string, error) {
 	if a.has("print-metrics") {
 		a.s.Warn("--print-metrics has no effect on this client")
 	}
-	a.orElse("bootstrap-server", cmp.Or(a.value("broker-list"), props["bootstrap.servers"]))
+	a.setDefault("bootstrap-server", cmp.Or(a.value("broker-list"), props["bootstrap.servers"]))
 	return props, err
 }
 
@@ -102,12 +102,12 @@ func randomLetters(size int32) func(int64) []byte {
 
 // perfValues returns the function that gives the value of each record.
 func perfValues(a *aliasCall) (func(i int64) []byte, error) {
-	source, err := a.only("record-size", "payload-file", "payload-monotonic")
+	source, err := a.exactlyOneOf("record-size", "payload-file", "payload-monotonic")
 	switch source {
 	case "payload-monotonic":
 		return func(i int64) []byte { return strconv.AppendInt(nil, i, 10) }, nil
 	case "record-size":
-		size, err := required[int32](a, source)
+		size, err := requiredNumber[int32](a, source)
 		if err != nil || size < 0 || size > 100<<20 {
 			return nil, exit.Usagef("--record-size %s: want 0 to 104857600 bytes", a.value(source))
 		}
@@ -138,12 +138,13 @@ type producerPerf struct {
 }
 
 func newProducerPerf(a *aliasCall) (*producerPerf, error) {
-	records, errRecords := required[int64](a, "num-records")
+	records, errRecords := requiredNumber[int64](a, "num-records")
 	warmup, errWarmup := a.int("warmup-records", 0)
 	report, errReport := a.int("reporting-interval", 5000)
 	txn, errTxn := a.int("transaction-duration-ms", 0)
 	payload, errPayload := perfValues(a)
-	if err := cmp.Or(a.need("topic", "throughput"), errRecords, errWarmup, errReport, errTxn, errPayload); err != nil {
+	if err := cmp.Or(a.requireOptions("topic", "throughput"), errRecords, errWarmup, errReport, errTxn,
+		errPayload); err != nil {
 		return nil, err
 	}
 	perSecond, err := strconv.ParseFloat(a.value("throughput"), 64)

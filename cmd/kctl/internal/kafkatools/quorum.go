@@ -76,7 +76,7 @@ func fetchQuorum(ctx context.Context, l *admin.Client) (*describedQuorum, error)
 }
 
 func describeQuorum(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	view, err := a.only("status", "replication")
+	view, err := a.exactlyOneOf("status", "replication")
 	if err != nil {
 		return err
 	}
@@ -164,5 +164,5 @@ func quorumReplication(a *aliasCall, q *describedQuorum) {
 	for _, r := range q.Observers {
 		add(r, "Observer")
 	}
-	a.padded(rows, "\t")
+	a.printPadded(rows, "\t")
 }

@@ -23,7 +23,7 @@ func describeShareOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 		if p.Committed == nil {
 			p.Lag = nil
 		}
-		lines = append(lines, []string{g.ID, p.Topic, fmt.Sprint(p.Partition), leaderEpoch(p), dash(p.Committed), dash(p.Lag)})
+		lines = append(lines, []string{g.ID, p.Topic, fmt.Sprint(p.Partition), leaderEpoch(p), numberOrDash(p.Committed), numberOrDash(p.Lag)})
 	}
 	a.print("")
 	printGroupTable(a, a.verboseOnly(lines, "LEADER-EPOCH"))
@@ -32,7 +32,7 @@ func describeShareOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 func describeShareMembers(a *aliasCall, g *groupops.ConsumerGroup) {
 	lines := [][]string{{"GROUP", "CONSUMER-ID", "HOST", "CLIENT-ID", "#PARTITIONS", "MEMBER-EPOCH", "ASSIGNMENT"}}
 	for _, m := range g.Members {
-		lines = append(lines, []string{g.ID, m.ID, "/" + m.Host, m.Client, fmt.Sprint(len(m.Assigned)), dash(m.Epoch), assignmentText(m.Topics)})
+		lines = append(lines, []string{g.ID, m.ID, "/" + m.Host, m.Client, fmt.Sprint(len(m.Assigned)), numberOrDash(m.Epoch), assignmentText(m.Topics)})
 	}
 	a.print("")
 	printGroupTable(a, a.verboseOnly(lines, "MEMBER-EPOCH"))

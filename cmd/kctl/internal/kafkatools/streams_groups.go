@@ -94,7 +94,7 @@ func chosenInternalTopics(a *aliasCall, action string, internal []string) ([]str
 func describeStreamsOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 	lines := [][]string{{"GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET", "OFFSET-LAG"}}
 	for _, p := range g.Partitions {
-		lines = append(lines, []string{g.ID, p.Topic, fmt.Sprint(p.Partition), dash(p.Committed), leaderEpoch(p), dash(p.End), dash(p.Lag)})
+		lines = append(lines, []string{g.ID, p.Topic, fmt.Sprint(p.Partition), numberOrDash(p.Committed), leaderEpoch(p), numberOrDash(p.End), numberOrDash(p.Lag)})
 	}
 	printGroupTable(a, a.verboseOnly(lines, "CURRENT-OFFSET", "LEADER-EPOCH", "LOG-END-OFFSET"))
 }
@@ -110,7 +110,7 @@ func describeStreamsMembers(a *aliasCall, g *groupops.ConsumerGroup) {
 			tasks += tasksText("TARGET-", thread.Target)
 		}
 		lines = append(lines, []string{
-			g.ID, dash(g.TargetEpoch), fmt.Sprint(thread.TopologyEpoch), m.ID, m.Protocol, dash(m.Epoch), thread.Process, m.Client, tasks,
+			g.ID, numberOrDash(g.TargetEpoch), fmt.Sprint(thread.TopologyEpoch), m.ID, m.Protocol, numberOrDash(m.Epoch), thread.Process, m.Client, tasks,
 		})
 	}
 	lines = a.verboseOnly(lines, "TARGET-ASSIGNMENT-EPOCH", "TOPOLOGY-EPOCH", "MEMBER-PROTOCOL", "MEMBER-EPOCH")

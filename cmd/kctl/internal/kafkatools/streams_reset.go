@@ -45,15 +45,15 @@ func streamsResetAlias() Alias {
 			"kctl kafka-streams-application-reset --bootstrap-server localhost:9092 --application-id totals --input-topics orders",
 		},
 		run: func(a *aliasCall) error {
-			if err := a.need("application-id"); err != nil {
+			if err := a.requireOptions("application-id"); err != nil {
 				return err
 			}
-			a.orElse("bootstrap-server", cmp.Or(a.value("bootstrap-servers"), admin.DefaultBootstrap))
-			a.orElse("command-config", a.value("config-file"))
+			a.setDefault("bootstrap-server", cmp.Or(a.value("bootstrap-servers"), admin.DefaultBootstrap))
+			a.setDefault("command-config", a.value("config-file"))
 			r := &streamsReset{
 				aliasCall: a, app: a.value("application-id"), input: a.commaList("input-topics"), through: a.commaList("intermediate-topics"),
 			}
-			return a.connected(func(ctx context.Context, _ *aliasCall, l *admin.Client) error { return r.run(ctx, l) })
+			return a.withClient(func(ctx context.Context, _ *aliasCall, l *admin.Client) error { return r.run(ctx, l) })
 		},
 	}
 }

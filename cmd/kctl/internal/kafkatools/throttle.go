@@ -82,12 +82,12 @@ func clearThrottles(ctx context.Context, a *aliasCall, l *admin.Client, wanted m
 		topics[tp.Topic] = true
 	}
 	var changes []ops.Alteration
-	a.print("Clearing broker-level throttles on broker%s %s", plural(len(brokers)), output.JoinInts(brokers))
+	a.print("Clearing broker-level throttles on broker%s %s", pluralSuffix(len(brokers)), output.JoinInts(brokers))
 	for _, id := range brokers {
 		changes = append(changes,
 			ops.BrokerResource(id).Unset(partitionops.LeaderRate, partitionops.FollowerRate, partitionops.DirRate)...)
 	}
-	a.print("Clearing topic-level throttles on topic%s %s", plural(len(topics)), strings.Join(slices.Sorted(maps.Keys(topics)), ","))
+	a.print("Clearing topic-level throttles on topic%s %s", pluralSuffix(len(topics)), strings.Join(slices.Sorted(maps.Keys(topics)), ","))
 	for _, t := range known {
 		if topics[*t.Topic] {
 			changes = append(changes,

@@ -38,27 +38,27 @@ func tokensAlias() Alias {
 			"kctl kafka-delegation-tokens --bootstrap-server localhost:9092 --describe --owner-principal User:app",
 		},
 		run: func(a *aliasCall) error {
-			action, err := a.only("create", "renew", "expire", "describe")
+			action, err := a.exactlyOneOf("create", "renew", "expire", "describe")
 			if err != nil {
 				return err
 			}
-			return a.connected(subcommands{"create": createToken, "renew": changeToken, "expire": changeToken, "describe": describeTokens}[action])
+			return a.withClient(subcommands{"create": createToken, "renew": changeToken, "expire": changeToken, "describe": describeTokens}[action])
 		},
 	}
 }
 
 // requiredPeriod reads milliseconds. Scripts write the largest long for "as long as possible", which overflows a duration.
 func (a *aliasCall) requiredPeriod(option string) (time.Duration, error) {
-	ms, err := required[int64](a, option)
+	ms, err := requiredNumber[int64](a, option)
 	return time.Duration(min(max(ms, -1), math.MaxInt64/int64(time.Millisecond))) * time.Millisecond, err
 }
 
 func createToken(ctx context.Context, a *aliasCall, l *admin.Client) (err error) {
-	req := kadm.CreateDelegationToken{Renewers: aclrules.TokenPrincipals(a.trimmed("renewer-principal")...)}
+	req := kadm.CreateDelegationToken{Renewers: aclrules.TokenPrincipals(a.trimmedValues("renewer-principal")...)}
 	if req.MaxLifetime, err = a.requiredPeriod("max-life-time-period"); err != nil {
 		return err
 	}
-	if owners := aclrules.TokenPrincipals(a.trimmed("owner-principal")...); len(owners) > 0 {
+	if owners := aclrules.TokenPrincipals(a.trimmedValues("owner-principal")...); len(owners) > 0 {
 		req.Owner = &owners[0]
 	}
 	a.print("Calling create token operation with renewers :%s , max-life-time-period :%s",
@@ -94,7 +94,7 @@ func changeToken(ctx context.Context, a *aliasCall, l *admin.Client) error {
 }
 
 func describeTokens(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	owners := aclrules.TokenPrincipals(a.trimmed("owner-principal")...)
+	owners := aclrules.TokenPrincipals(a.trimmedValues("owner-principal")...)
 	if len(owners) == 0 {
 		a.print("Calling describe token operation for current user.")
 	} else {

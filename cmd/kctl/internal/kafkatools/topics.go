@@ -59,7 +59,7 @@ func topicsAlias(*ui.Session) Alias {
 }
 
 func runTopics(a *aliasCall) error {
-	action, err := a.only("create", "list", "describe", "alter", "delete")
+	action, err := a.exactlyOneOf("create", "list", "describe", "alter", "delete")
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func runTopics(a *aliasCall) error {
 	case "create":
 		return createTopic(ctx, a, l)
 	case "list":
-		topics, err := topicsMeant(ctx, a, l, false)
+		topics, err := selectedTopics(ctx, a, l, false)
 		for _, t := range topics {
 			a.print("%s", *t.Topic)
 		}
@@ -161,9 +161,10 @@ func kafkaAssignment(s string) ([]kmsg.CreateTopicsRequestTopicReplicaAssignment
 	return out, nil
 }
 
-// topicsMeant returns the topics selected by --topic (an anchored regular expression) or --topic-id. With must, an empty result is an
+// selectedTopics returns the topics selected by --topic (an anchored regular expression) or --topic-id. With must, an empty result is an
 // error unless --if-exists is given.
-func topicsMeant(ctx context.Context, a *aliasCall, l *admin.Client, must bool) ([]kmsg.MetadataResponseTopic, error) {
+func selectedTopics(ctx context.Context, a *aliasCall, l *admin.Client, must bool,
+) ([]kmsg.MetadataResponseTopic, error) {
 	topics, err := l.Topics(ctx, nil, !a.has("exclude-internal"))
 	if err != nil {
 		return nil, err
@@ -202,7 +203,7 @@ func topicPattern(pattern string) (*regexp.Regexp, error) {
 }
 
 func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	topics, err := topicsMeant(ctx, a, l, true)
+	topics, err := selectedTopics(ctx, a, l, true)
 	if err != nil || len(topics) == 0 {
 		return err
 	}
@@ -313,7 +314,7 @@ func alterTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	if to < 1 {
 		return exit.Usagef("Missing required argument \"[partitions]\"")
 	}
-	topics, err := topicsMeant(ctx, a, l, true)
+	topics, err := selectedTopics(ctx, a, l, true)
 	if err != nil || len(topics) == 0 {
 		return err
 	}
@@ -343,7 +344,7 @@ func alterTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 }
 
 func deleteTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	topics, err := topicsMeant(ctx, a, l, true)
+	topics, err := selectedTopics(ctx, a, l, true)
 	if err != nil || len(topics) == 0 {
 		return err
 	}

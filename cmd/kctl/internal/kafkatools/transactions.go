@@ -43,7 +43,7 @@ func transactionsAlias() Alias {
 			"kctl kafka-transactions --bootstrap-server localhost:9092 find-hanging --topic orders",
 		},
 		run: func(a *aliasCall) error {
-			a.orElse("transactional-id", a.value("transactionalId"))
+			a.setDefault("transactional-id", a.value("transactionalId"))
 			return a.dispatch(subcommands{
 				"list": listTransactions, "describe": describeTransaction, "describe-producers": describeProducers,
 				"find-hanging": findHanging, "abort": abortTransaction, "forceTerminateTransaction": terminateTransaction,
@@ -72,12 +72,12 @@ func listTransactions(ctx context.Context, a *aliasCall, l *admin.Client) error 
 			rows = append(rows, []any{t.TransactionalID, shard.Meta.NodeID, t.ProducerID, t.TransactionState})
 		}
 	}
-	a.padded(rows, "\t")
+	a.printPadded(rows, "\t")
 	return nil
 }
 
 func describeTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	if err := a.need("transactional-id"); err != nil {
+	if err := a.requireOptions("transactional-id"); err != nil {
 		return err
 	}
 	id := a.value("transactional-id")
@@ -92,7 +92,7 @@ func describeTransaction(ctx context.Context, a *aliasCall, l *admin.Client) err
 	if t.StartTimestamp >= 0 {
 		open = max(a.s.Now().UnixMilli()-t.StartTimestamp, 0)
 	}
-	a.padded([][]any{{
+	a.printPadded([][]any{{
 		"CoordinatorId", "TransactionalId", "ProducerId", "ProducerEpoch", "TransactionState", "TransactionTimeoutMs",
 		"CurrentTransactionStartTimeMs", "TransactionDurationMs", "TopicPartitions",
 	}, {
@@ -111,8 +111,8 @@ func numberOrNone(n int64) string {
 
 // namedPartition reads --topic and --partition.
 func (a *aliasCall) namedPartition() (ops.TopicPartition, error) {
-	p, err := required[int32](a, "partition")
-	return ops.TopicPartition{Topic: a.value("topic"), Partition: p}, cmp.Or(a.need("topic"), err)
+	p, err := requiredNumber[int32](a, "partition")
+	return ops.TopicPartition{Topic: a.value("topic"), Partition: p}, cmp.Or(a.requireOptions("topic"), err)
 }
 
 func describeProducers(ctx context.Context, a *aliasCall, l *admin.Client) error {
@@ -135,7 +135,7 @@ func describeProducers(ctx context.Context, a *aliasCall, l *admin.Client) error
 			p.ProducerID, p.ProducerEpoch, p.CoordinatorEpoch, p.LastSequence, p.LastTimestamp, numberOrNone(p.CurrentTxnStartOffset),
 		})
 	}
-	a.padded(rows, "\t")
+	a.printPadded(rows, "\t")
 	return nil
 }
 
@@ -166,7 +166,7 @@ func findHanging(ctx context.Context, a *aliasCall, l *admin.Client) error {
 			})
 		}
 	}
-	a.padded(rows, "\t")
+	a.printPadded(rows, "\t")
 	return nil
 }
 
@@ -192,12 +192,12 @@ func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client,
 ) (p kadm.DescribedProducer, err error) {
 	if a.has("producer-id") && !a.has("start-offset") {
 		var errEpoch, errCoordinator error
-		p.ProducerID, err = required[int64](a, "producer-id")
-		p.ProducerEpoch, errEpoch = required[int16](a, "producer-epoch")
-		p.CoordinatorEpoch, errCoordinator = required[int32](a, "coordinator-epoch")
+		p.ProducerID, err = requiredNumber[int64](a, "producer-id")
+		p.ProducerEpoch, errEpoch = requiredNumber[int16](a, "producer-epoch")
+		p.CoordinatorEpoch, errCoordinator = requiredNumber[int32](a, "coordinator-epoch")
 		return p, cmp.Or(err, errEpoch, errCoordinator)
 	}
-	start, err := required[int64](a, "start-offset")
+	start, err := requiredNumber[int64](a, "start-offset")
 	if err != nil {
 		return p, err
 	}
@@ -211,7 +211,7 @@ func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client,
 }
 
 func terminateTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	if err := a.need("transactional-id"); err != nil {
+	if err := a.requireOptions("transactional-id"); err != nil {
 		return err
 	}
 	found, err := txnops.Describe(ctx, l.Ops(), []string{a.value("transactional-id")})

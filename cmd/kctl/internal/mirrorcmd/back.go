@@ -35,7 +35,7 @@ func backCommand(s *ui.Session) *cli.Command {
 			topicsFlag(), cmdline.DryRunFlag(),
 			&cli.BoolFlag{Name: "cancel", Usage: "open the topics for writes here again; what was sent stays at the source"},
 		}, sourceFlags(), output.Flags(), admin.Flags()),
-		Action: output.Listing(s, backColumns(), withCopy(goBack)),
+		Action: output.Listing(s, backColumns(), withTargetCluster(goBack)),
 	}
 }
 

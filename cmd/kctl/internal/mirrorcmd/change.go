@@ -20,9 +20,9 @@ type change struct {
 	q private.ChangeMirrorRequest
 }
 
-// changing wraps do in a command that connects to the cluster and builds the request for
+// changeAction wraps do in a command that connects to the cluster and builds the request for
 // action from the command line.
-func changing[T any](action private.MirrorAction, do func(*ui.Session, *cli.Context, change) ([]T, error),
+func changeAction[T any](action private.MirrorAction, do func(*ui.Session, *cli.Context, change) ([]T, error),
 ) func(*ui.Session, *cli.Context) ([]T, error) {
 	return func(s *ui.Session, c *cli.Context) ([]T, error) {
 		name, m, closeClient, err := open(s, c)
@@ -72,7 +72,7 @@ func sendOnce(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
 	if err != nil {
 		return nil, err
 	}
-	sayNotes(s, changed.Notes)
+	reportNotes(s, changed.Notes)
 	if len(changed.Topics) == 0 {
 		s.Say("no topic changes its state")
 	}
@@ -85,7 +85,7 @@ func pauseCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("Records that the source deletes meanwhile are never copied.",
 			"kctl mirror pause old", "kctl mirror pause old --topics clicks"),
 		Flags:  cmdline.FlagSet([]cli.Flag{topicsFlag(), cmdline.DryRunFlag()}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, topicChangeColumns(), changing(private.MirrorPause, sendOnce)),
+		Action: output.Listing(s, topicChangeColumns(), changeAction(private.MirrorPause, sendOnce)),
 	}
 }
 
@@ -95,7 +95,7 @@ func resumeCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("A topic that you have deleted here after its copy ended is copied anew.",
 			"kctl mirror resume old", "kctl mirror resume old --topics clicks"),
 		Flags:  cmdline.FlagSet([]cli.Flag{topicsFlag(), cmdline.DryRunFlag()}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, topicChangeColumns(), changing(private.MirrorResume, sendOnce)),
+		Action: output.Listing(s, topicChangeColumns(), changeAction(private.MirrorResume, sendOnce)),
 	}
 }
 
@@ -106,7 +106,7 @@ func deleteCommand(s *ui.Session) *cli.Command {
 			"Afterwards there is no way back with this mirror, and a frozen source stays frozen.",
 			"kctl mirror delete old --dry-run", "kctl mirror delete old"),
 		Flags:  cmdline.FlagSet([]cli.Flag{ui.YesFlag(), cmdline.DryRunFlag()}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, topicChangeColumns(), changing(private.MirrorDelete, deleteMirror)),
+		Action: output.Listing(s, topicChangeColumns(), changeAction(private.MirrorDelete, deleteMirror)),
 	}
 }
 
@@ -115,7 +115,7 @@ func deleteMirror(s *ui.Session, c *cli.Context, ch change) ([]topicChange, erro
 	if err != nil {
 		return nil, err
 	}
-	sayNotes(s, changed.Notes)
+	reportNotes(s, changed.Notes)
 	if !ch.q.DryRun {
 		loss := fmt.Sprintf("mirror %s is forgotten, and with it the way back; its topics stay", ch.q.Name)
 		if err := s.Confirm(c, []string{loss}, ch.q.Name); err != nil {

@@ -225,7 +225,7 @@ func (p plan) total() string {
 	}
 	return fmt.Sprintf("%s (%s, %s), %s from %s",
 		units.Count(topics, "topic"), units.Count(partitions, "partition"), size(bytes),
-		extrasText(p.MirrorExtras), ui.Printable(p.source))
+		groupsACLsQuotasText(p.MirrorExtras), ui.Printable(p.source))
 }
 
 // settingChange is one row of `kctl mirror alter`.
@@ -286,7 +286,7 @@ func alter(s *ui.Session, c *cli.Context) ([]settingChange, error) {
 	if err != nil {
 		return nil, err
 	}
-	sayNotes(s, changed.Notes)
+	reportNotes(s, changed.Notes)
 	var rows []settingChange
 	shown := dial.Settings(q.Settings).Redacted()
 	for _, setting := range slices.Sorted(maps.Keys(shown)) {

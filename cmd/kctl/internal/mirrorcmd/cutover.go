@@ -56,9 +56,9 @@ func cutover(s *ui.Session, c *cli.Context) ([]topicChange, error) {
 		return nil, err
 	}
 	if c.Bool("cancel") {
-		return changing(private.MirrorCancel, sendOnce)(s, c)
+		return changeAction(private.MirrorCancel, sendOnce)(s, c)
 	}
-	return changing(private.MirrorCutover, func(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
+	return changeAction(private.MirrorCutover, func(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
 		ch.q.Freeze, ch.q.TimeoutMs = c.Bool("freeze"), min(max(1, limit.Milliseconds()), math.MaxInt32)
 		return startCutover(s, c, ch)
 	})(s, c)
@@ -70,13 +70,13 @@ func startCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, erro
 	}
 	if c.Bool("no-wait") {
 		changed, err := ch.send(c)
-		sayNotes(s, changed.Notes)
+		reportNotes(s, changed.Notes)
 		if err != nil {
 			return nil, err
 		}
 		return ch.rows(changed.Topics, "started"), nil
 	}
-	ended, err := ch.end(s, c)
+	ended, err := ch.endMirroring(s, c)
 	if err != nil {
 		return nil, err
 	}
@@ -118,9 +118,9 @@ func warnOfOmissions(s *ui.Session, m private.Mirror) {
 	}
 }
 
-// end ends the mirroring by a cut-over or a failover, and waits until the topics accept
+// endMirroring ends the mirroring by a cut-over or a failover, and waits until the topics accept
 // writes. It then prints the address that clients must use.
-func (ch change) end(s *ui.Session, c *cli.Context) (mirrorops.Ended, error) {
+func (ch change) endMirroring(s *ui.Session, c *cli.Context) (mirrorops.Ended, error) {
 	tell := s.Progress()
 	ended, err := ch.End(c.Context, ch.q, func(m private.Mirror) {
 		switch len(m.Waiting) {
@@ -131,7 +131,7 @@ func (ch change) end(s *ui.Session, c *cli.Context) (mirrorops.Ended, error) {
 			tell(fmt.Sprintf("waiting: %s (and %d more)", m.Waiting[0].Text, len(m.Waiting)-1))
 		}
 	})
-	sayNotes(s, ended.Notes)
+	reportNotes(s, ended.Notes)
 	if errors.Is(err, context.Canceled) {
 		s.Say("the brokers go on with it; `kctl mirror status %s` shows the outcome", ch.q.Name)
 	}

@@ -60,7 +60,7 @@ func failoverCommand(s *ui.Session) *cli.Command {
 			"kctl mirror failover old --dry-run", "kctl mirror failover old --topics clicks"),
 		Flags: cmdline.FlagSet([]cli.Flag{topicsFlag(), ui.YesFlag(), cmdline.DryRunFlag()},
 			output.Flags(), admin.Flags()),
-		Action: output.Listing(s, columns, changing(private.MirrorFailover, failover)),
+		Action: output.Listing(s, columns, changeAction(private.MirrorFailover, failover)),
 	}
 }
 
@@ -85,14 +85,14 @@ func failover(s *ui.Session, c *cli.Context, ch change) ([]loss, error) {
 	if ch.q.DryRun || !c.Bool("yes") {
 		planned, err := ch.preview(c)
 		if err != nil || ch.q.DryRun {
-			sayNotes(s, planned.Notes)
+			reportNotes(s, planned.Notes)
 			return losses(planned, "planned"), err
 		}
 		if err := s.Confirm(c, failoverSummary(planned), ch.q.Name); err != nil {
 			return nil, err
 		}
 	}
-	ended, err := ch.end(s, c)
+	ended, err := ch.endMirroring(s, c)
 	if err != nil {
 		return losses(ended.MirrorChanged, "started"), err
 	}
@@ -143,7 +143,7 @@ func recoverCommand(s *ui.Session) *cli.Command {
 			"kctl mirror recover old --dry-run", "kctl mirror recover old --topics clicks"),
 		Flags: cmdline.FlagSet([]cli.Flag{topicsFlag(), ui.YesFlag(), cmdline.DryRunFlag()},
 			output.Flags(), admin.Flags()),
-		Action: output.Listing(s, columns, changing(private.MirrorRecover, recoverPartitions)),
+		Action: output.Listing(s, columns, changeAction(private.MirrorRecover, recoverPartitions)),
 	}
 }
 
@@ -152,7 +152,7 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 	if err != nil {
 		return nil, err
 	}
-	sayNotes(s, planned.Notes)
+	reportNotes(s, planned.Notes)
 	if len(planned.Losses) == 0 {
 		s.Say("no partition has failed")
 	}

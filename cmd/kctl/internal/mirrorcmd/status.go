@@ -295,7 +295,7 @@ func newNotes(before, now []mirrorops.Note) []mirrorops.Note {
 func printStatus(s *ui.Session, p *output.Printer, m status) error {
 	fmt.Fprintf(s.Out, "mirror %s  %s  from %s\n%s; %s, %s\n", m.Name, m.State,
 		ui.Printable(m.Settings[dial.Bootstrap]),
-		m.progress().line(), units.Count(len(m.Topics), "topic"), extrasText(m.MirrorExtras))
+		m.progress().line(), units.Count(len(m.Topics), "topic"), groupsACLsQuotasText(m.MirrorExtras))
 	var errs []error
 	if p.Format == "wide" {
 		lines := [][]string{{"  source cluster id", ui.Printable(m.SourceID)}}

@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func extrasText(x private.MirrorExtras) string {
+func groupsACLsQuotasText(x private.MirrorExtras) string {
 	return fmt.Sprintf("%s, %s and %s",
 		units.Count(x.Groups, "group"), units.Count(x.ACLs, "ACL"), units.Count(x.Quotas, "quota"))
 }
@@ -46,7 +46,7 @@ func noteLines(notes []mirrorops.Note, all bool) (lines [][]string) {
 	return lines
 }
 
-func sayNotes(s *ui.Session, notes []private.MirrorNote) {
+func reportNotes(s *ui.Session, notes []private.MirrorNote) {
 	for _, n := range notes {
 		s.Say("%s", ui.Printable(n.Text))
 	}

@@ -30,7 +30,7 @@ func verifyCommand(s *ui.Session) *cli.Command {
 				Name: "wait", Value: "10s", Usage: "`DURATION` to wait for the copy to catch up and for transactions to end",
 			},
 		}, sourceFlags(), output.Flags(), admin.Flags()),
-		Action: output.Listing(s, verifyColumns(), withCopy(verifyMirror)),
+		Action: output.Listing(s, verifyColumns(), withTargetCluster(verifyMirror)),
 	}
 }
 
@@ -85,11 +85,11 @@ func verifyMirror(s *ui.Session, c *cli.Context, b *bothSides) ([]verify.Row, er
 	if err := c.Context.Err(); err != nil {
 		return nil, err
 	}
-	return rows, sumUp(s, b.status.Name, rows)
+	return rows, summarizeVerification(s, b.status.Name, rows)
 }
 
-// sumUp says what was compared, or returns why the copy cannot be called equal.
-func sumUp(s *ui.Session, name string, rows []verify.Row) error {
+// summarizeVerification says what was compared, or returns why the copy cannot be called equal.
+func summarizeVerification(s *ui.Session, name string, rows []verify.Row) error {
 	var records int64
 	verdicts := map[verify.Verdict]int{}
 	for _, r := range rows {

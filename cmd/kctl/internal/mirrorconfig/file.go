@@ -58,7 +58,7 @@ func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
 		return g, errors.New("this is JSON or YAML; write one NAME=VALUE on each line")
 	}
 	lines, err := admin.ClientLines(text)
-	if g.MirrorMaker = isMirrorMakers(lines); g.MirrorMaker {
+	if g.MirrorMaker = isMirrorMakerFile(lines); g.MirrorMaker {
 		lines, g.Target, err = fromMirrorMaker(lines, mirrorName, remark)
 	}
 	if err != nil {

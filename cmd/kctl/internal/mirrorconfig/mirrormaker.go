@@ -50,7 +50,7 @@ type mirrorMaker struct {
 	remark func(format string, args ...any)
 }
 
-func isMirrorMakers(lines []properties.Property) bool {
+func isMirrorMakerFile(lines []properties.Property) bool {
 	return slices.ContainsFunc(lines, func(l properties.Property) bool {
 		return l.Name == "clusters" || strings.HasPrefix(l.Name, "source.cluster.") ||
 			strings.HasSuffix(l.Name, ".enabled") && strings.Contains(l.Name, "->")
@@ -77,7 +77,7 @@ func fromMirrorMaker(lines []properties.Property, mirrorName string, remark func
 	}
 	own = slices.Concat(m.connection(), m.filters())
 	target = cmp.Or(m.value(m.flow.target+".bootstrap.servers"), m.value("target.cluster.bootstrap.servers"))
-	m.reportRest()
+	m.reportUnused()
 	return own, target, nil
 }
 
@@ -102,7 +102,7 @@ func (m *mirrorMaker) setting(f flow, name string) (properties.Property, bool) {
 	return l, ok
 }
 
-func (m *mirrorMaker) is(f flow, name, value string) bool {
+func (m *mirrorMaker) settingEquals(f flow, name, value string) bool {
 	l, ok := m.setting(f, name)
 	return ok && strings.EqualFold(l.Value, value)
 }
@@ -122,7 +122,7 @@ func (m *mirrorMaker) chooseFlow(mirrorName string) error {
 	var enabled []flow
 	for _, source := range clusters {
 		for _, target := range clusters {
-			if f := (flow{source, target}); source != target && m.is(f, "enabled", "true") {
+			if f := (flow{source, target}); source != target && m.settingEquals(f, "enabled", "true") {
 				enabled = append(enabled, f)
 			}
 		}
@@ -166,7 +166,7 @@ func (m *mirrorMaker) checkRecordsAndNames() error {
 	isDefault := policy.Value == "" || strings.HasSuffix(policy.Value, ".DefaultReplicationPolicy")
 	switch {
 	case strings.HasSuffix(policy.Value, "IdentityReplicationPolicy"):
-	case isDefault && separator.Value == "" && m.is(m.flow, "source.cluster.alias", ""): // an empty prefix
+	case isDefault && separator.Value == "" && m.settingEquals(m.flow, "source.cluster.alias", ""): // an empty prefix
 	case policy.Value == "":
 		m.remark("MirrorMaker would name the copies %s%sTOPIC; a mirror keeps the names", m.flow.source,
 			separator.Value)
@@ -208,16 +208,16 @@ func (m *mirrorMaker) filters() []properties.Property {
 			lines = append(lines, l)
 		}
 	}
-	if m.is(m.flow, "sync.topic.acls.enabled", "false") {
+	if m.settingEquals(m.flow, "sync.topic.acls.enabled", "false") {
 		lines = append(lines, line(mirror.ACLsExclude, ".*"))
 	}
 	// Without the sync, MirrorMaker's consumers find their offsets in its checkpoints. A mirror has
 	// none.
-	if m.is(m.flow, "sync.group.offsets.enabled", "false") {
+	if m.settingEquals(m.flow, "sync.group.offsets.enabled", "false") {
 		m.remark("the offsets of groups are copied in spite of sync.group.offsets.enabled; %s=.* prevents it",
 			mirror.GroupsExclude)
 	}
-	if m.is(m.flow, "sync.topic.configs.enabled", "false") {
+	if m.settingEquals(m.flow, "sync.topic.configs.enabled", "false") {
 		m.remark("the settings of topics are copied in spite of sync.topic.configs.enabled; %s=.* prevents it",
 			mirror.PropertiesExclude)
 	}
@@ -228,8 +228,8 @@ func (m *mirrorMaker) filters() []properties.Property {
 	return lines
 }
 
-// reportRest names the settings of the flow and of its source that were not used.
-func (m *mirrorMaker) reportRest() {
+// reportUnused names the settings of the flow and of its source that were not used.
+func (m *mirrorMaker) reportUnused() {
 	var rest []string
 	for name := range m.lines {
 		otherFlow := strings.Contains(name, "->") && !strings.HasPrefix(name, m.flow.String()+".")

@@ -20,8 +20,8 @@ var minorKeys = []string{
 // uuidTail is the end of a member's id after the eight digits that tell members apart.
 var uuidTail = pattern.Lazy(`(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
-// measure returns the widths of a table and of its columns.
-func measure(lines [][]string) (total int, widths []int) {
+// tableWidths returns the widths of a table and of its columns.
+func tableWidths(lines [][]string) (total int, widths []int) {
 	total, widths = -2, make([]int, len(lines[0]))
 	for i := range widths {
 		for _, l := range lines {
@@ -43,12 +43,12 @@ func (p *Printer) FitTo(width int) {
 // names those that had content. No name is cut, so a table with long ones may stay too wide. lines
 // begin with the headings.
 func (p *Printer) fit(keys []string, lines [][]string) (kept []int, note string) {
-	total, widths := measure(lines)
+	total, widths := tableWidths(lines)
 	if i := slices.IndexFunc(keys, isMember); i >= 0 && p.width > 0 && total > p.width {
 		for _, l := range lines {
 			l[i] = uuidTail().ReplaceAllString(l[i], "…")
 		}
-		total, widths = measure(lines)
+		total, widths = tableWidths(lines)
 	}
 	var empty, minor []int
 	for i := range keys {
@@ -80,8 +80,8 @@ func (p *Printer) fit(keys []string, lines [][]string) (kept []int, note string)
 
 func isMember(key string) bool { return key == "member" || key == "member_id" }
 
-// pick returns the elements at some indexes.
-func pick[T any](all []T, indexes []int) []T {
+// atIndexes returns the elements at some indexes.
+func atIndexes[T any](all []T, indexes []int) []T {
 	picked := make([]T, len(indexes))
 	for to, from := range indexes {
 		picked[to] = all[from]

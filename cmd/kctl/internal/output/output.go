@@ -385,12 +385,12 @@ func PrintTable[T any](p *Printer, cols []Column[T], rows []T) error {
 func (p *Printer) table(keys []string, right []bool, lines [][]string) error {
 	kept, note := p.fit(keys, lines)
 	for i := range lines {
-		lines[i] = pick(lines[i], kept)
+		lines[i] = atIndexes(lines[i], kept)
 	}
 	if p.noHeaders {
 		lines, note = lines[1:], ""
 	}
-	if err := WriteLines(p.W, lines, pick(right, kept)); err != nil || note == "" {
+	if err := WriteLines(p.W, lines, atIndexes(right, kept)); err != nil || note == "" {
 		return err
 	}
 	_, err := fmt.Fprintln(p.W, ui.Wrap("", "("+note+")", p.width))

@@ -67,15 +67,15 @@ func sorted[T any](p *Printer, cols []Column[T], rows []T) ([]T, error) {
 		values[i] = value(r)
 	}
 	out := make([]T, len(rows))
-	for i, from := range order(values, p.reverse) {
+	for i, from := range sortedIndexes(values, p.reverse) {
 		out[i] = rows[from]
 	}
 	return out, nil
 }
 
-// order returns the indexes of values: numbers from the largest, then text from A, then what is not
+// sortedIndexes returns the indexes of values: numbers from the largest, then text from A, then what is not
 // known. reverse leaves the unknown at the end.
-func order(values []any, reverse bool) []int {
+func sortedIndexes(values []any, reverse bool) []int {
 	type key struct {
 		index, kind int
 		number      *big.Rat

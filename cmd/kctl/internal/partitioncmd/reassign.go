@@ -75,7 +75,7 @@ func partitionReassignCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "status", Usage: "list the reassignments that run"},
 			&cli.BoolFlag{Name: "cancel", Usage: "cancel the running moves: replicas stay where they were"},
 		}, moveFlags()...), output.Flags(), admin.Flags()),
-		Action: moving(s, partitionReassign, checkReassign),
+		Action: moveAction(s, partitionReassign, checkReassign),
 	}
 }
 
@@ -119,9 +119,9 @@ type mover struct {
 	dryRun   *partitionops.Plan // the plan that was not carried out, if it has moves
 }
 
-// moving makes the action of a command that prints the moves which run returns. In a dry run
+// moveAction makes the action of a command that prints the moves which run returns. In a dry run
 // the totals are printed after the moves, so that they do not scroll out of sight.
-func moving(s *ui.Session, run func(context.Context, *mover) ([]partitionops.ReplicaMove, error),
+func moveAction(s *ui.Session, run func(context.Context, *mover) ([]partitionops.ReplicaMove, error),
 	check func(*cli.Context) error,
 ) cli.ActionFunc {
 	return func(c *cli.Context) error {
@@ -142,14 +142,14 @@ func moving(s *ui.Session, run func(context.Context, *mover) ([]partitionops.Rep
 		err := output.Listing(s, replicaMoveColumns(), find)(c)
 		if m.dryRun != nil {
 			err = cmp.Or(s.Flush(), err)
-			m.sayPlan(*m.dryRun)
+			m.printPlan(*m.dryRun)
 			s.Say("dry run: nothing changed; add --yes to move")
 		}
 		return err
 	}
 }
 
-func (m *mover) sayPlan(plan partitionops.Plan) {
+func (m *mover) printPlan(plan partitionops.Plan) {
 	if plan.Partitions > 0 {
 		admin.SayPlan(m.Session, plan.Plan, m.throttle)
 	}
@@ -175,7 +175,7 @@ func partitionReassign(ctx context.Context, m *mover) ([]partitionops.ReplicaMov
 	if err != nil {
 		return nil, err
 	}
-	return plan.Moves, m.carryOut(ctx, plan, m.c.Bool("wait"))
+	return plan.Moves, m.execute(ctx, plan, m.c.Bool("wait"))
 }
 
 func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context,
@@ -240,9 +240,9 @@ func movesOfFile(ctx context.Context, l *admin.Client, file string) ([]partition
 	return moves, nil
 }
 
-// carryOut starts the plan's moves if --yes was given. Otherwise it keeps the plan for the
+// execute starts the plan's moves if --yes was given. Otherwise it keeps the plan for the
 // summary of the dry run.
-func (m *mover) carryOut(ctx context.Context, plan partitionops.Plan, wait bool) error {
+func (m *mover) execute(ctx context.Context, plan partitionops.Plan, wait bool) error {
 	switch {
 	case len(plan.Moves) == 0:
 		m.Session.Say("nothing to move")
@@ -255,7 +255,7 @@ func (m *mover) carryOut(ctx context.Context, plan partitionops.Plan, wait bool)
 		}
 		return nil
 	}
-	m.sayPlan(plan)
+	m.printPlan(plan)
 	err := partitionops.StartThrottled(ctx, m.Ops(), plan.Moves, m.throttle)
 	partitionops.MarkLeaderless(ctx, m.Ops(), plan.Moves)
 	if err != nil || !wait {
@@ -276,7 +276,7 @@ func partitionRebalanceCommand(s *ui.Session) *cli.Command {
 			"kctl partition rebalance --detailed-exitcode -o json",
 			"kctl partition rebalance --yes --wait --timeout 1h"),
 		Flags:  cmdline.FlagSet(moveFlags(), output.Flags(), admin.Flags()),
-		Action: moving(s, partitionRebalance, func(c *cli.Context) error { return cmdline.NeedArgs(c, 0, 0, "") }),
+		Action: moveAction(s, partitionRebalance, func(c *cli.Context) error { return cmdline.NeedArgs(c, 0, 0, "") }),
 	}
 }
 
@@ -286,7 +286,7 @@ func partitionRebalance(ctx context.Context, m *mover) ([]partitionops.ReplicaMo
 		return nil, err
 	}
 	follow := m.Session.ErrTTY && m.Session.OutTTY && !m.c.IsSet("wait") && !m.c.IsSet("timeout")
-	if err = m.carryOut(ctx, plan, m.c.Bool("wait")); err != nil || !m.c.Bool("yes") || len(plan.Moves) == 0 {
+	if err = m.execute(ctx, plan, m.c.Bool("wait")); err != nil || !m.c.Bool("yes") || len(plan.Moves) == 0 {
 		return plan.Moves, err
 	}
 	if follow {

@@ -40,8 +40,8 @@ type Reading struct {
 // Silence is the idle time before a hint is printed.
 const Silence = 3 * time.Second
 
-// take handles a record and says whether more are wanted.
-type take func(*kgo.FetchPartition, *kgo.Record) (more bool, err error)
+// recordHandler handles a record and says whether more are wanted.
+type recordHandler func(*kgo.FetchPartition, *kgo.Record) (more bool, err error)
 
 // reader reads spans until all are at their end.
 type reader struct {
@@ -49,7 +49,7 @@ type reader struct {
 	cl      *kgo.Client
 	q       Reading
 	pending map[ops.TopicPartition]*Span // not at their end yet; from is the next offset
-	take    take
+	take    recordHandler
 	pause   func() error // called before waiting
 	quiet   time.Time    // start of the idle period
 	// Whether Hint was called with 0, and with more.
@@ -64,11 +64,13 @@ func (w *throttleWatch) OnBrokerThrottle(kgo.BrokerMetadata, time.Duration, bool
 	w.at.Store(time.Now().UnixMilli())
 }
 
-func (w *throttleWatch) lately() bool { return time.Since(time.UnixMilli(w.at.Load())) < time.Second }
+func (w *throttleWatch) throttledRecently() bool {
+	return time.Since(time.UnixMilli(w.at.Load())) < time.Second
+}
 
 // Read hands every record of the spans to the function each, in order within a partition. It
 // returns when all spans are read, or when that function wants no more.
-func Read(ctx context.Context, l *admin.Client, q Reading, each take, pause func() error) error {
+func Read(ctx context.Context, l *admin.Client, q Reading, each recordHandler, pause func() error) error {
 	r := &reader{l: l, q: q, pending: map[ops.TopicPartition]*Span{}, take: each, pause: pause, quiet: l.Session.Now()}
 	offsets := map[string]map[int32]kgo.Offset{}
 	for _, sp := range q.Spans {
@@ -118,7 +120,7 @@ func (r *reader) run(ctx context.Context) error {
 			r.quiet = r.l.Session.Now()
 			continue
 		}
-		if err := r.lookAhead(ctx); err != nil {
+		if err := r.skipEmptyTails(ctx); err != nil {
 			return err
 		}
 		if err := r.giveHint(ctx); err != nil {
@@ -165,10 +167,10 @@ func (r *reader) deliver(fetches kgo.Fetches) (more bool, err error) {
 	return more, err
 }
 
-// lookAhead finishes spans that end in aborted transactions or in compacted or empty batches. The client skips those silently, so
-// lookAhead fetches the remainder from the leader.
-func (r *reader) lookAhead(ctx context.Context) error {
-	if r.throttle.lately() { // that explains the silence, and more fetches would prolong it
+// skipEmptyTails finishes spans that end in aborted transactions or in compacted or empty batches. The client skips those silently, so
+// skipEmptyTails fetches the remainder from the leader.
+func (r *reader) skipEmptyTails(ctx context.Context) error {
+	if r.throttle.throttledRecently() { // that explains the silence, and more fetches would prolong it
 		return nil
 	}
 	for tp, sp := range r.pending {
@@ -228,7 +230,7 @@ func (r *reader) giveHint(ctx context.Context) error {
 	unread := 0
 	for _, sp := range r.pending {
 		known := Span{Log: sp.Log, From: sp.From, End: min(sp.End, sp.Log.End)}
-		if !r.throttle.lately() {
+		if !r.throttle.throttledRecently() {
 			next, err := SkipEmpty(ctx, r.l, known, r.q.Isolation)
 			if err != nil {
 				return err

@@ -79,8 +79,8 @@ func indentJSON(compact []byte) []byte {
 	return b.Bytes()
 }
 
-// consumption holds the options of one consume command.
-type consumption struct {
+// consumeOptions holds the options of one consume command.
+type consumeOptions struct {
 	topics     []string
 	regex      string
 	start, end *ops.Position
@@ -97,7 +97,7 @@ type consumption struct {
 	hinted    bool
 }
 
-func parseConsumption(s *ui.Session, c *cli.Context) (q consumption, err error) {
+func parseConsumption(s *ui.Session, c *cli.Context) (q consumeOptions, err error) {
 	q.topics, q.regex = slices.Compact(slices.Sorted(slices.Values(c.Args().Slice()))), c.String("regex")
 	if (len(q.topics) == 0) == (q.regex == "") {
 		return q, exit.Usagef("give topics or --regex")
@@ -143,7 +143,7 @@ func parseConsumption(s *ui.Session, c *cli.Context) (q consumption, err error) 
 }
 
 // decideEnds fills in where to begin and whether to stop when the flags do not say.
-func (q *consumption) decideEnds(c *cli.Context, terminal bool) error {
+func (q *consumeOptions) decideEnds(c *cli.Context, terminal bool) error {
 	follow, exitAtEnd := c.Bool("follow"), c.Bool("exit")
 	switch {
 	case follow && exitAtEnd:
@@ -194,7 +194,7 @@ func consume(s *ui.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	defer out.noteDoubt()
+	defer out.warnOfMissedRecords()
 	var others []recordio.Span
 	if q.placing {
 		spans, others = keySpans(c.Context, l, out, spans)
@@ -221,9 +221,9 @@ func read(ctx context.Context, l *admin.Client, spans []recordio.Span, out *reco
 	if out.full() {
 		return nil
 	}
-	hint := func(unread int) { l.Session.Say("%s", out.waiting(spans, unread)) }
+	hint := func(unread int) { l.Session.Say("%s", out.idleHint(spans, unread)) }
 	return recordio.Read(ctx, l, recordio.Reading{Spans: spans, Isolation: q.isolation, Hint: hint},
-		out.take, l.Session.Flush)
+		out.handleRecord, l.Session.Flush)
 }
 
 // noteMoreRecords says that a terminal sees the last records only.
@@ -238,7 +238,7 @@ func noteMoreRecords(s *ui.Session, spans []recordio.Span, shown int) {
 }
 
 // planSpans finds out what to read of each partition.
-func planSpans(l *admin.Client, c *cli.Context, q consumption) ([]recordio.Span, error) {
+func planSpans(l *admin.Client, c *cli.Context, q consumeOptions) ([]recordio.Span, error) {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()
 	topics := q.topics
@@ -303,7 +303,7 @@ func noteOpenTransactions(ctx context.Context, l *admin.Client, isolation kgo.Is
 	}
 }
 
-func makeSpans(l *admin.Client, q consumption, logs []ops.PartitionLog,
+func makeSpans(l *admin.Client, q consumeOptions, logs []ops.PartitionLog,
 	starts, ends map[ops.TopicPartition]int64,
 ) []recordio.Span {
 	var out []recordio.Span
@@ -337,7 +337,7 @@ func makeSpans(l *admin.Client, q consumption, logs []ops.PartitionLog,
 // recordOutput filters, counts and writes records.
 type recordOutput struct {
 	s       *ui.Session
-	q       consumption
+	q       consumeOptions
 	written int
 	buf     []byte
 
@@ -346,15 +346,15 @@ type recordOutput struct {
 	causes []string // of failed decodings, as far as they were printed
 }
 
-func newRecordOutput(l *admin.Client, c *cli.Context, q consumption) (*recordOutput, error) {
+func newRecordOutput(l *admin.Client, c *cli.Context, q consumeOptions) (*recordOutput, error) {
 	registry, err := l.Registry(c)
 	return &recordOutput{s: l.Session, q: q, ctx: c.Context, codec: recordops.NewCodec(registry)}, err
 }
 
 func (o *recordOutput) full() bool { return o.q.num > 0 && o.written >= o.q.num }
 
-// waiting tells the user why nothing is printed, and which flag would change that.
-func (o *recordOutput) waiting(spans []recordio.Span, unread int) string {
+// idleHint tells the user why nothing is printed, and which flag would change that.
+func (o *recordOutput) idleHint(spans []recordio.Span, unread int) string {
 	if unread > 0 {
 		return fmt.Sprintf("waiting for records in %s that the brokers have not sent yet; a quota, "+
 			"karst.replay.bytes.per.second, an open transaction or a missing leader can delay them",
@@ -374,8 +374,8 @@ func (o *recordOutput) waiting(spans []recordio.Span, unread int) string {
 	return text
 }
 
-// take writes a record and says whether more are wanted.
-func (o *recordOutput) take(p *kgo.FetchPartition, r *kgo.Record) (more bool, err error) {
+// handleRecord writes a record and says whether more are wanted.
+func (o *recordOutput) handleRecord(p *kgo.FetchPartition, r *kgo.Record) (more bool, err error) {
 	view, wanted := o.choose(r)
 	switch {
 	case !wanted:
@@ -395,15 +395,15 @@ func (o *recordOutput) take(p *kgo.FetchPartition, r *kgo.Record) (more bool, er
 	return !o.full(), nil
 }
 
-type taken struct {
+type fetchedRecord struct {
 	p *kgo.FetchPartition
 	r *kgo.Record
 }
 
 // tail writes the last records of all partitions together. Markers, compaction and --grep leave gaps, so it looks further
 // back until it has enough or has seen everything.
-func tail(ctx context.Context, l *admin.Client, q consumption, spans []recordio.Span, out *recordOutput) error {
-	var found []taken
+func tail(ctx context.Context, l *admin.Client, q consumeOptions, spans []recordio.Span, out *recordOutput) error {
+	var found []fetchedRecord
 	for back := int64(q.tail); ; back *= 8 {
 		all := true
 		var part []recordio.Span
@@ -416,10 +416,10 @@ func tail(ctx context.Context, l *admin.Client, q consumption, spans []recordio.
 		reading := recordio.Reading{Spans: part, Isolation: q.isolation}
 		err := recordio.Read(ctx, l, reading, func(p *kgo.FetchPartition, r *kgo.Record) (bool, error) {
 			if _, wanted := out.choose(r); wanted {
-				found = append(found, taken{p, r})
+				found = append(found, fetchedRecord{p, r})
 			}
 			if len(found) > 4*q.tail+1024 {
-				found = lastOf(found, q.tail)
+				found = newestRecords(found, q.tail)
 			}
 			return true, nil
 		}, func() error { return nil })
@@ -430,17 +430,17 @@ func tail(ctx context.Context, l *admin.Client, q consumption, spans []recordio.
 			break
 		}
 	}
-	for _, f := range lastOf(found, q.tail) {
-		if more, err := out.take(f.p, f.r); err != nil || !more {
+	for _, f := range newestRecords(found, q.tail) {
+		if more, err := out.handleRecord(f.p, f.r); err != nil || !more {
 			return errors.Join(err, l.Session.Flush())
 		}
 	}
 	return l.Session.Flush()
 }
 
-// lastOf keeps the n newest.
-func lastOf(found []taken, n int) []taken {
-	slices.SortStableFunc(found, func(a, b taken) int {
+// newestRecords keeps the n newest.
+func newestRecords(found []fetchedRecord, n int) []fetchedRecord {
+	slices.SortStableFunc(found, func(a, b fetchedRecord) int {
 		return cmp.Or(a.r.Timestamp.Compare(b.r.Timestamp),
 			ops.TopicPartition{Topic: a.r.Topic, Partition: a.r.Partition}.Compare(ops.TopicPartition{
 				Topic: b.r.Topic, Partition: b.r.Partition,

@@ -71,7 +71,7 @@ func (o *recordOutput) choose(r *kgo.Record) (view *recordops.View, wanted bool)
 	if !q.decode {
 		return nil, q.grep == nil || q.grep.Match(r.Key) || q.grep.Match(r.Value)
 	}
-	o.noteRaw(view)
+	o.warnOfUndecoded(view)
 	shown := view.Decoded()
 	return view, q.grep == nil || q.grep.Match(shown.Key) || q.grep.Match(shown.Value)
 }
@@ -79,8 +79,8 @@ func (o *recordOutput) choose(r *kgo.Record) (view *recordops.View, wanted bool)
 // maxRawNotes is the number of causes that are printed. Many causes hold an offset or a length.
 const maxRawNotes = 10
 
-// noteRaw says why a record is not decoded, once for each cause.
-func (o *recordOutput) noteRaw(view *recordops.View) {
+// warnOfUndecoded says why a record is not decoded, once for each cause.
+func (o *recordOutput) warnOfUndecoded(view *recordops.View) {
 	for i, f := range []*recordops.Field{view.Key(), view.Value()} {
 		if f.Err == nil || len(o.causes) == maxRawNotes || slices.Contains(o.causes, f.Err.Error()) {
 			continue
@@ -95,8 +95,8 @@ func (o *recordOutput) noteRaw(view *recordops.View) {
 	}
 }
 
-// noteDoubt says at the end of a search why the filter may have missed records, if it may have.
-func (o *recordOutput) noteDoubt() {
+// warnOfMissedRecords says at the end of a search why the filter may have missed records, if it may have.
+func (o *recordOutput) warnOfMissedRecords() {
 	if doubt := o.q.filter.Doubt(); doubt != "" {
 		o.s.Warn("%s", doubt)
 	}

@@ -67,7 +67,7 @@ func appendIndented(b, compact []byte) []byte {
 
 func appendHexDump(b []byte, r *kgo.Record, metaOnly bool) []byte {
 	b = fmt.Appendf(b, "%s-%d@%d %s key=%s value=%s\n", r.Topic, r.Partition, r.Offset, units.FormatMillis(r.Timestamp.UnixMilli()),
-		sizeWord(r.Key), sizeWord(r.Value))
+		sizeOrNull(r.Key), sizeOrNull(r.Value))
 	if metaOnly {
 		return b
 	}
@@ -79,7 +79,7 @@ func appendHexDump(b []byte, r *kgo.Record, metaOnly bool) []byte {
 	return b
 }
 
-func sizeWord(v []byte) string {
+func sizeOrNull(v []byte) string {
 	if v == nil {
 		return "null"
 	}

@@ -29,7 +29,7 @@ type groupReading struct {
 	s      *ui.Session
 	l      *admin.Client
 	cl     *kgo.Client
-	q      consumption
+	q      consumeOptions
 	out    *recordOutput
 	commit string                                  // every, end, none
 	logs   map[ops.TopicPartition]ops.PartitionLog // as they were at the beginning; nil: no end
@@ -39,12 +39,12 @@ type groupReading struct {
 		joined   bool
 	}
 	next    map[ops.TopicPartition]int64 // the offset after the last one read, or the group's
-	skipped map[ops.TopicPartition]bool  // next is an end that no record has led to; see lookAhead
+	skipped map[ops.TopicPartition]bool  // next is an end that no record has led to; see skipEmptyTails
 	quiet   time.Time
 }
 
 // checkGroup refuses flags that a group has no use for.
-func (q *consumption) checkGroup(c *cli.Context) error {
+func (q *consumeOptions) checkGroup(c *cli.Context) error {
 	for _, f := range []string{"end", "tail", "partitions"} {
 		if c.IsSet(f) {
 			return exit.Usagef("--%s and --group contradict each other: the group determines the start offsets and the assignment", f)
@@ -65,7 +65,7 @@ func (q *consumption) checkGroup(c *cli.Context) error {
 	return nil
 }
 
-func consumeGroup(s *ui.Session, c *cli.Context, q consumption) error {
+func consumeGroup(s *ui.Session, c *cli.Context, q consumeOptions) error {
 	l, err := admin.Connect(s, c)
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumption) error {
 	if err != nil {
 		return err
 	}
-	defer out.noteDoubt()
+	defer out.warnOfMissedRecords()
 	r := &groupReading{
 		s: s, l: l, q: q, out: out, commit: cmp.Or(c.String("commit"), "every"),
 		next:    map[ops.TopicPartition]int64{},
@@ -100,7 +100,7 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumption) error {
 		kgo.OnPartitionsRevoked(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { r.assign(lost, false) }),
 		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) { r.assign(lost, false) }),
 	}
-	if r.cl, err = l.Derive(append(opts, groupstart.Hook(r.positioned)...)...); err != nil {
+	if r.cl, err = l.Derive(append(opts, groupstart.Hook(r.onStartOffsets)...)...); err != nil {
 		return exit.Usagef("%s", err)
 	}
 	defer r.cl.CloseAllowingRebalance()
@@ -164,8 +164,8 @@ func (r *groupReading) assign(partitions map[string][]int32, have bool) {
 	r.mu.joined = have // a member that lost its partitions has not read them to the end
 }
 
-// positioned runs after each assignment, before fetching begins.
-func (r *groupReading) positioned(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
+// onStartOffsets runs after each assignment, before fetching begins.
+func (r *groupReading) onStartOffsets(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
 	if r.commit != "none" {
 		recordio.CommitStarts(ctx, r.s, cl, starts, err)
 	}
@@ -207,7 +207,7 @@ func (r *groupReading) run(ctx context.Context) error {
 			return nil
 		}
 		if fetches.Empty() {
-			if err := r.lookAhead(ctx); err != nil {
+			if err := r.skipEmptyTails(ctx); err != nil {
 				return err
 			}
 		}
@@ -236,7 +236,7 @@ func (r *groupReading) deliver(fetches kgo.Fetches) (more bool, err error) {
 			tp := ops.TopicPartition{Topic: f.Topic, Partition: f.Partition}
 			r.next[tp], r.skipped[tp] = rec.Offset+1, false
 			if !rec.Attrs.IsControl() {
-				more, err = r.out.take(&f.FetchPartition, rec)
+				more, err = r.out.handleRecord(&f.FetchPartition, rec)
 			}
 		}
 	})
@@ -246,10 +246,10 @@ func (r *groupReading) deliver(fetches kgo.Fetches) (more bool, err error) {
 	return more, err
 }
 
-// lookAhead finishes partitions that end in aborted records or in batches that compaction has
+// skipEmptyTails finishes partitions that end in aborted records or in batches that compaction has
 // emptied. The client skips those silently.
-func (r *groupReading) lookAhead(ctx context.Context) error {
-	for _, tp := range r.owned() {
+func (r *groupReading) skipEmptyTails(ctx context.Context) error {
+	for _, tp := range r.ownedPartitions() {
 		g, ok := r.logs[tp]
 		if !ok || r.next[tp] >= g.End {
 			continue
@@ -266,8 +266,8 @@ func (r *groupReading) lookAhead(ctx context.Context) error {
 	return nil
 }
 
-// owned lists the partitions in which the member has a position.
-func (r *groupReading) owned() (partitions []ops.TopicPartition) {
+// ownedPartitions lists the partitions in which the member has a position.
+func (r *groupReading) ownedPartitions() (partitions []ops.TopicPartition) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for tp, positioned := range r.mu.assigned {
@@ -278,14 +278,14 @@ func (r *groupReading) owned() (partitions []ops.TopicPartition) {
 	return partitions
 }
 
-// commitLast commits what was read, and then what lookAhead has skipped, which would count as lag.
+// commitLast commits what was read, and then what skipEmptyTails has skipped, which would count as lag.
 func (r *groupReading) commitLast(ctx context.Context) error {
 	if err := r.cl.CommitUncommittedOffsets(ctx); err != nil {
 		return err
 	}
 	var last []*kgo.Record
 	committed := r.cl.CommittedOffsets() // another member may have read further
-	for _, tp := range r.owned() {
+	for _, tp := range r.ownedPartitions() {
 		if at := r.next[tp]; r.skipped[tp] && committed[tp.Topic][tp.Partition].Offset < at {
 			last = append(last, &kgo.Record{Topic: tp.Topic, Partition: tp.Partition, Offset: at - 1, LeaderEpoch: -1})
 		}

@@ -46,9 +46,9 @@ func TestFormatsFollowRpkAndKcat(t *testing.T) {
 }
 
 func TestWaitingConsumerSaysWhy(t *testing.T) {
-	out := recordOutput{q: consumption{num: 100}, written: 20}
+	out := recordOutput{q: consumeOptions{num: 100}, written: 20}
 	for from, want := range map[int64]string{0: "20 of 100 so far, --exit stops at the end", 5: "-s start also reads the 5 earlier ones"} {
-		if got := out.waiting([]recordio.Span{
+		if got := out.idleHint([]recordio.Span{
 			{Log: ops.PartitionLog{End: from + 20}, From: from},
 		}, 0); !strings.HasSuffix(got, want) {
 			t.Error(got)

@@ -34,19 +34,19 @@ import (
 	"github.com/karstlog/karst/ops/recordops"
 )
 
-// produced is the result of a produce.
-type produced struct {
+// produceResult is the result of a produce.
+type produceResult struct {
 	topic          string
 	records, bytes int64
 	elapsed        time.Duration
 }
 
-func producedColumns() []output.Column[produced] {
-	return []output.Column[produced]{
-		{Key: "topic", Doc: "where the records went", Value: func(p produced) any { return p.topic }},
-		{Key: "records", Doc: "records that the broker acknowledged", Value: func(p produced) any { return p.records }},
-		{Key: "bytes", Doc: "bytes of their keys and values", Value: func(p produced) any { return p.bytes }},
-		{Key: "seconds", Doc: "time it took", Value: func(p produced) any { return math.Round(p.elapsed.Seconds()*1000) / 1000 }},
+func producedColumns() []output.Column[produceResult] {
+	return []output.Column[produceResult]{
+		{Key: "topic", Doc: "where the records went", Value: func(p produceResult) any { return p.topic }},
+		{Key: "records", Doc: "records that the broker acknowledged", Value: func(p produceResult) any { return p.records }},
+		{Key: "bytes", Doc: "bytes of their keys and values", Value: func(p produceResult) any { return p.bytes }},
+		{Key: "seconds", Doc: "time it took", Value: func(p produceResult) any { return math.Round(p.elapsed.Seconds()*1000) / 1000 }},
 	}
 }
 
@@ -96,8 +96,8 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// production holds the options of one produce command.
-type production struct {
+// produceOptions holds the options of one produce command.
+type produceOptions struct {
 	topic      string
 	src        source
 	fill       func(*kgo.Record) error
@@ -146,7 +146,7 @@ func produce(s *ui.Session, c *cli.Context) error {
 	if err := q.useSchemas(l, c); err != nil {
 		return err
 	}
-	q.src = repeated(q.src, c.Int("repeat"))
+	q.src = repeatingSource(q.src, c.Int("repeat"))
 	if err := checkTarget(l, c, q); err != nil {
 		return err
 	}
@@ -156,14 +156,14 @@ func produce(s *ui.Session, c *cli.Context) error {
 	}
 	done, err := produceAll(c.Context, l, q)
 	if c.String("output") != "" {
-		err = errors.Join(output.PrintRows(p, producedColumns(), []produced{done}), err)
+		err = errors.Join(output.PrintRows(p, producedColumns(), []produceResult{done}), err)
 	} else if err == nil || done.records > 0 {
 		s.Say("%s", done)
 	}
 	return err
 }
 
-func (p produced) String() string {
+func (p produceResult) String() string {
 	records := "records"
 	if p.records == 1 {
 		records = "record"
@@ -177,8 +177,8 @@ func (p produced) String() string {
 	return text
 }
 
-func parseProduction(s *ui.Session, c *cli.Context) (q production, err error) {
-	q = production{topic: c.Args().First(), print: c.Bool("print"), keep: c.Bool("keep-partitions"), closeInput: func() error { return nil }}
+func parseProduction(s *ui.Session, c *cli.Context) (q produceOptions, err error) {
+	q = produceOptions{topic: c.Args().First(), print: c.Bool("print"), keep: c.Bool("keep-partitions"), closeInput: func() error { return nil }}
 	q.retries = &recordio.RetryLog{}
 	q.opts = append(q.opts, kgo.WithLogger(q.retries))
 	if q.limit, err = units.ParseRate(c.String("rate")); err != nil {
@@ -211,7 +211,7 @@ func parseProduction(s *ui.Session, c *cli.Context) (q production, err error) {
 
 func inputName(c *cli.Context) string { return cmp.Or(c.String("file"), "-") }
 
-func openSource(s *ui.Session, c *cli.Context, q *production) (source, error) {
+func openSource(s *ui.Session, c *cli.Context, q *produceOptions) (source, error) {
 	ways := 0
 	for _, f := range []string{"input", "parse", "gen"} {
 		if c.IsSet(f) {
@@ -231,7 +231,7 @@ func openSource(s *ui.Session, c *cli.Context, q *production) (source, error) {
 		if !c.IsSet("key") {
 			return nil, exit.Usagef("--tombstone needs a key: -k KEY, or an input with keys")
 		}
-		return repeated(&onlyOne{}, 1), nil
+		return repeatingSource(&singleRecordSource{}, 1), nil
 	}
 	in := s.In
 	if file := c.String("file"); file != "" && file != "-" {
@@ -248,10 +248,10 @@ func openSource(s *ui.Session, c *cli.Context, q *production) (source, error) {
 	return newSource(c.String("input"), in, warn)
 }
 
-// onlyOne yields one empty record.
-type onlyOne struct{ done bool }
+// singleRecordSource yields one empty record.
+type singleRecordSource struct{ done bool }
 
-func (o *onlyOne) Next() (*kgo.Record, error) {
+func (o *singleRecordSource) Next() (*kgo.Record, error) {
 	if o.done {
 		return nil, io.EOF
 	}
@@ -321,7 +321,7 @@ func recordFiller(c *cli.Context, defaults *kgo.Record, now time.Time, warn text
 }
 
 // checkTarget creates a missing topic or fails at once, instead of after the producer's retries.
-func checkTarget(l *admin.Client, c *cli.Context, q production) error {
+func checkTarget(l *admin.Client, c *cli.Context, q produceOptions) error {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()
 	topics, err := l.Topics(ctx, []string{q.topic}, true)
@@ -366,11 +366,11 @@ func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.Meta
 	}
 }
 
-// writing is the state of a running produce command. Callbacks run on the client's goroutines.
-type writing struct {
+// produceRun is the state of a running produce command. Callbacks run on the client's goroutines.
+type produceRun struct {
 	mu struct {
 		sync.Mutex
-		produced
+		produceResult
 		settled int64 // acknowledged or failed
 		err     error
 	}
@@ -379,22 +379,22 @@ type writing struct {
 }
 
 // produceAll sends everything the source has. It stops at the first error, of the input or of a record.
-func produceAll(ctx context.Context, l *admin.Client, q production) (produced, error) {
+func produceAll(ctx context.Context, l *admin.Client, q produceOptions) (produceResult, error) {
 	begin := l.Session.Now()
 	reading, stop := context.WithCancel(ctx)
 	defer stop()
 	sending, giveUp := context.WithCancelCause(context.WithoutCancel(ctx)) // outlives an interrupt for a moment
 	defer giveUp(nil)
-	w := &writing{stop: stop, retries: q.retries}
+	w := &produceRun{stop: stop, retries: q.retries}
 	w.mu.topic = q.topic
-	go watch(ctx, sending, l, giveUp, w)
-	if err := pump(reading, sending, l, q, w); err != nil && ctx.Err() == nil {
+	go cancelWhenStalled(ctx, sending, l, giveUp, w)
+	if err := sendRecords(reading, sending, l, q, w); err != nil && ctx.Err() == nil {
 		w.fail(err)
 	}
 	err := l.Kafka.Flush(context.WithoutCancel(ctx)) // bounded: watch cancels unacknowledged records
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	done := w.mu.produced
+	done := w.mu.produceResult
 	done.elapsed = l.Session.Now().Sub(begin)
 	switch {
 	case ctx.Err() != nil:
@@ -405,9 +405,9 @@ func produceAll(ctx context.Context, l *admin.Client, q production) (produced, e
 	return done, err
 }
 
-// watch cancels in-flight records after --timeout without an acknowledgement, or two seconds after an interrupt. The client's own
+// cancelWhenStalled cancels in-flight records after --timeout without an acknowledgement, or two seconds after an interrupt. The client's own
 // timeout counts from the record's timestamp, which is arbitrary.
-func watch(ctx, sending context.Context, l *admin.Client, giveUp context.CancelCauseFunc, w *writing) {
+func cancelWhenStalled(ctx, sending context.Context, l *admin.Client, giveUp context.CancelCauseFunc, w *produceRun) {
 	ticker := time.NewTicker(min(l.Timeout/10+1, 100*time.Millisecond))
 	defer ticker.Stop()
 	last, since, timeout := int64(-1), time.Now(), l.Timeout
@@ -432,8 +432,8 @@ func watch(ctx, sending context.Context, l *admin.Client, giveUp context.CancelC
 	}
 }
 
-// pump reads records and hands them to the client until the source ends or something failed.
-func pump(ctx, sending context.Context, l *admin.Client, q production, w *writing) error {
+// sendRecords reads records and hands them to the client until the source ends or something failed.
+func sendRecords(ctx, sending context.Context, l *admin.Client, q produceOptions, w *produceRun) error {
 	pace := recordio.NewPacer(q.limit)
 	for n := int64(1); ; n++ {
 		r, err := q.src.Next()
@@ -457,7 +457,7 @@ func pump(ctx, sending context.Context, l *admin.Client, q production, w *writin
 			if err != nil && sending.Err() != nil {
 				err = context.Cause(sending)
 			}
-			w.settle(l, q, n, r, err)
+			w.recordOutcome(l, q, n, r, err)
 		})
 		if ctx.Err() != nil {
 			return nil
@@ -465,7 +465,7 @@ func pump(ctx, sending context.Context, l *admin.Client, q production, w *writin
 	}
 }
 
-func (w *writing) fail(err error) {
+func (w *produceRun) fail(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.settled++
@@ -475,8 +475,8 @@ func (w *writing) fail(err error) {
 	w.stop()
 }
 
-// settle records the outcome of record n.
-func (w *writing) settle(l *admin.Client, q production, n int64, r *kgo.Record, err error) {
+// recordOutcome records the outcome of record n.
+func (w *produceRun) recordOutcome(l *admin.Client, q produceOptions, n int64, r *kgo.Record, err error) {
 	if err != nil {
 		w.fail(exit.About("record "+strconv.FormatInt(n, 10), produceError(err)))
 		return

@@ -232,8 +232,8 @@ func isWindowsText(br *bufio.Reader) bool {
 	return bytes.HasPrefix(head, []byte("\ufeff")) || bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.Contains(head, []byte("\r\n"))
 }
 
-// repeated yields every record of a source n times in a row; a generator, n records in all. n 0 is without end.
-func repeated(src source, n int) source {
+// repeatingSource yields every record of a source n times in a row; a generator, n records in all. n 0 is without end.
+func repeatingSource(src source, n int) source {
 	if _, ok := src.(*recordio.Generator); ok {
 		made := 0
 		return sourceFunc(func() (*kgo.Record, error) {

@@ -124,7 +124,7 @@ func TestParseFormats(t *testing.T) {
 
 func TestRepeatsAndGenerators(t *testing.T) {
 	src, _ := newSource("lines", strings.NewReader("a\nb"), t.Logf)
-	got, err := readSource(repeated(src, 3))
+	got, err := readSource(repeatingSource(src, 3))
 	if err != nil || len(got) != 6 || string(got[2].Value) != "a" || string(got[3].Value) != "b" {
 		t.Error(got, err)
 	}
@@ -132,7 +132,7 @@ func TestRepeatsAndGenerators(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err = readSource(repeated(g, 100))
+	got, err = readSource(repeatingSource(g, 100))
 	if err != nil || len(got) != 100 {
 		t.Fatal(len(got), err)
 	}

@@ -42,7 +42,7 @@ func schemaChoice(c *cli.Context) (recordops.Choice, error) {
 }
 
 // useSchemas looks up the chosen schemas, and makes the source and -k encode by them.
-func (q *production) useSchemas(l *admin.Client, c *cli.Context) error {
+func (q *produceOptions) useSchemas(l *admin.Client, c *cli.Context) error {
 	registry, err := l.Registry(c)
 	if err != nil {
 		return err
@@ -59,20 +59,21 @@ func (q *production) useSchemas(l *admin.Client, c *cli.Context) error {
 	if src, ok := q.src.(*jsonSource); ok { // its lines may name their schemas
 		src.parse = func(line []byte) (*kgo.Record, error) { return e.ParseJSON(c.Context, line) }
 	} else if q.schemas != (recordops.Choice{}) {
-		q.src = encoded(q.src, e, c.Bool("tombstone"), l.Session.WarnAbout(inputName(c)))
+		q.src = encodingSource(q.src, e, c.Bool("tombstone"), l.Session.WarnAbout(inputName(c)))
 	}
 	return nil
 }
 
-// lined is a source of records that knows on which input line its last record stood.
-type lined interface{ Line() int }
+// lineNumberer is a source of records that knows on which input line its last record stood.
+type lineNumberer interface{ Line() int }
 
-func encoded(src source, e *recordops.Encoder, tombstones bool, warn textfile.Warn) source {
+func encodingSource(src source, e *recordops.Encoder, tombstones bool, warn textfile.Warn) source {
 	_, isLines := src.(*lineSource)
 	return sourceFunc(func() (*kgo.Record, error) {
 		r, err := src.Next()
 		for err == nil && isLines && e.EncodesValues() && len(bytes.TrimSpace(r.Value)) == 0 {
-			warn("line %d is empty and is skipped, like all empty lines; --input jsonl keeps tombstones", src.(lined).Line())
+			warn("line %d is empty and is skipped, like all empty lines; --input jsonl keeps tombstones",
+				src.(lineNumberer).Line())
 			r, err = src.Next()
 		}
 		if err != nil {
@@ -82,7 +83,7 @@ func encoded(src source, e *recordops.Encoder, tombstones bool, warn textfile.Wa
 			r.Value = nil
 		}
 		err = e.Encode(r)
-		if at, ok := src.(lined); ok {
+		if at, ok := src.(lineNumberer); ok {
 			err = exit.About(fmt.Sprint("line ", at.Line()), err)
 		}
 		return r, err

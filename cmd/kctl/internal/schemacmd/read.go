@@ -29,9 +29,9 @@ func columns(more ...output.Column[row]) []output.Column[row] {
 		{Key: "subject", Doc: "its name", Value: func(r row) any { return r.Subject }},
 		{
 			Key: "version", Right: true, Doc: "its number in the subject",
-			Value: func(r row) any { return known(r.Version.Version) },
+			Value: func(r row) any { return nilIfZero(r.Version.Version) },
 		},
-		{Key: "id", Right: true, Doc: "the number that records carry", Value: func(r row) any { return known(r.ID) }},
+		{Key: "id", Right: true, Doc: "the number that records carry", Value: func(r row) any { return nilIfZero(r.ID) }},
 		{Key: "schema_type", Head: "TYPE", Doc: "AVRO, PROTOBUF or JSON", Value: func(r row) any { return string(r.Type) }},
 		{
 			Key: "guid", Wide: true, Doc: "what a record's header may carry in place of the id",
@@ -65,7 +65,7 @@ func list(s *ui.Session, c *cli.Context) ([]row, error) {
 	if subject != "" && c.IsSet("prefix") {
 		return nil, exit.Usagef("give a subject or --prefix, not both")
 	}
-	return with(s, c, func(ctx context.Context, r registry) ([]row, error) {
+	return withRegistry(s, c, func(ctx context.Context, r registry) ([]row, error) {
 		if subject != "" {
 			return r.versions(ctx, subject, c.Bool("deleted"))
 		}
@@ -173,7 +173,7 @@ func get(s *ui.Session, c *cli.Context) (*row, error) {
 	if ways > 1 {
 		return nil, exit.Usagef("give only one of --version, --id and --guid")
 	}
-	v, err := with(s, c, func(ctx context.Context, r registry) (state.Version, error) {
+	v, err := withRegistry(s, c, func(ctx context.Context, r registry) (state.Version, error) {
 		switch {
 		case id != 0:
 			return r.ByID(ctx, id, subject)

@@ -71,7 +71,7 @@ func register(s *ui.Session, c *cli.Context) (row, error) {
 	if err != nil {
 		return row{}, err
 	}
-	return with(s, c, func(ctx context.Context, r registry) (_ row, err error) {
+	return withRegistry(s, c, func(ctx context.Context, r registry) (_ row, err error) {
 		v := state.Version{Subject: d.Subject, Version: version, ID: id}
 		if v.Schema, err = r.Complete(ctx, d); err != nil {
 			return row{}, err
@@ -113,8 +113,8 @@ func (r registry) planRegistration(ctx context.Context, v state.Version, normali
 	return planned, err
 }
 
-// checked is the result of `kctl schema check`.
-type checked struct {
+// checkResult is the result of `kctl schema check`.
+type checkResult struct {
 	subject string
 	schemaops.Verdict
 }
@@ -126,19 +126,19 @@ func checkCommand(s *ui.Session) *cli.Command {
 			"and 2 if it is not valid.",
 			"kctl schema check orders-value -f order.avsc", "kctl schema check orders-value -f order.avsc --version 1 -o json"),
 		Flags: draftFlags(versionFlag("compare only with the version `N` (default: as a registration does)")),
-		Action: output.Report(s, []output.Column[checked]{
-			{Key: "subject", Doc: "its name", Value: func(r checked) any { return r.subject }},
-			{Key: "compatible", Doc: "true or false", Value: func(r checked) any { return r.Err() == nil }},
-			{Key: "summary", Doc: "the result in a sentence", Value: func(r checked) any { return r.Text }},
+		Action: output.Report(s, []output.Column[checkResult]{
+			{Key: "subject", Doc: "its name", Value: func(r checkResult) any { return r.subject }},
+			{Key: "compatible", Doc: "true or false", Value: func(r checkResult) any { return r.Err() == nil }},
+			{Key: "summary", Doc: "the result in a sentence", Value: func(r checkResult) any { return r.Text }},
 			{
 				Key: "reasons", Doc: "each names the rule, the field and the version",
-				Value: func(r checked) any { return output.NotNil(r.Reasons) },
+				Value: func(r checkResult) any { return output.NotNil(r.Reasons) },
 			},
 		}, check, printVerdict),
 	}
 }
 
-func check(s *ui.Session, c *cli.Context) (*checked, error) {
+func check(s *ui.Session, c *cli.Context) (*checkResult, error) {
 	version, err := versionOf(c)
 	if err != nil {
 		return nil, err
@@ -147,7 +147,7 @@ func check(s *ui.Session, c *cli.Context) (*checked, error) {
 	if err != nil {
 		return nil, err
 	}
-	return with(s, c, func(ctx context.Context, r registry) (*checked, error) {
+	return withRegistry(s, c, func(ctx context.Context, r registry) (*checkResult, error) {
 		candidate, err := r.Complete(ctx, d)
 		if err != nil {
 			return nil, err
@@ -156,11 +156,11 @@ func check(s *ui.Session, c *cli.Context) (*checked, error) {
 		if err != nil {
 			return nil, err
 		}
-		return &checked{d.Subject, verdict}, verdict.Err()
+		return &checkResult{d.Subject, verdict}, verdict.Err()
 	})
 }
 
-func printVerdict(s *ui.Session, p *output.Printer, r checked) error {
+func printVerdict(s *ui.Session, p *output.Printer, r checkResult) error {
 	lines := r.Reasons // the error then has the sentence
 	if len(lines) == 0 {
 		lines = []string{r.Text}
@@ -193,7 +193,7 @@ func remove(s *ui.Session, c *cli.Context) (rows []row, _ error) {
 	if err := cmp.Or(badSubject, badVersion); err != nil {
 		return nil, err
 	}
-	d, err := with(s, c, func(ctx context.Context, r registry) (schemaops.Deletion, error) {
+	d, err := withRegistry(s, c, func(ctx context.Context, r registry) (schemaops.Deletion, error) {
 		return r.PlanDeletion(ctx, subject, version, c.Bool("permanent"))
 	})
 	if err != nil {
@@ -209,7 +209,7 @@ func remove(s *ui.Session, c *cli.Context) (rows []row, _ error) {
 		if err := s.Confirm(c, []string{loss, schemaops.Consequence(d.Permanent)}, d.Subject); err != nil {
 			return nil, err
 		}
-		numbers, err = with(s, c, func(ctx context.Context, r registry) ([]int32, error) {
+		numbers, err = withRegistry(s, c, func(ctx context.Context, r registry) ([]int32, error) {
 			return r.Delete(ctx, d.Subject, d.Version, d.Permanent)
 		})
 	}

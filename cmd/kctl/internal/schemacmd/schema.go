@@ -60,8 +60,9 @@ func open(s *ui.Session, c *cli.Context) (r registry, err error) {
 	return r, err
 }
 
-// with runs do on the registry, within --timeout.
-func with[T any](s *ui.Session, c *cli.Context, do func(context.Context, registry) (T, error)) (result T, _ error) {
+// withRegistry runs do on the registry, within --timeout.
+func withRegistry[T any](s *ui.Session, c *cli.Context, do func(context.Context, registry) (T, error),
+) (result T, _ error) {
 	r, err := open(s, c)
 	if err != nil {
 		return result, err
@@ -101,8 +102,8 @@ func idOf(c *cli.Context) (int32, error) {
 	return int32(id), nil
 }
 
-// known returns n, or nil for 0, which means that the registry has not given the number.
-func known(n int32) any {
+// nilIfZero returns n, or nil for 0, which means that the registry has not given the number.
+func nilIfZero(n int32) any {
 	if n == 0 {
 		return nil
 	}

@@ -102,7 +102,7 @@ func configure(s *ui.Session, c *cli.Context) (settings, error) {
 	if sets && reset {
 		return settings{}, exit.Usagef("give --reset or new settings, not both")
 	}
-	return with(s, c, func(ctx context.Context, r registry) (now settings, err error) {
+	return withRegistry(s, c, func(ctx context.Context, r registry) (now settings, err error) {
 		now = settings{subject: subject, status: "unchanged"}
 		if now.Settings, err = r.Settings(ctx, subject); err != nil || !sets && (!reset || !now.Own) {
 			return now, err
@@ -158,7 +158,7 @@ func changeMode(s *ui.Session, c *cli.Context) (settings, error) {
 	case mode != "" && c.Bool("reset"):
 		return settings{}, exit.Usagef("give --reset or --set, not both")
 	}
-	return with(s, c, func(ctx context.Context, r registry) (now settings, err error) {
+	return withRegistry(s, c, func(ctx context.Context, r registry) (now settings, err error) {
 		now = settings{subject: subject, status: "unchanged"}
 		now.mode, now.Own, err = r.ModeInForce(ctx, subject)
 		if err != nil || mode == "" && (!c.Bool("reset") || !now.Own) {

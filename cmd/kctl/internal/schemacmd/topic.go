@@ -26,7 +26,7 @@ func adoptCommand(s *ui.Session) *cli.Command {
 			"read-only. Stop the other registry first: afterwards no client can produce to the topic.",
 			"kctl schema adopt --dry-run", "kctl schema adopt"),
 		Flags:  flags(cmdline.DryRunFlag()),
-		Action: own(s, true),
+		Action: ownershipAction(s, true),
 	}
 }
 
@@ -37,11 +37,11 @@ func releaseCommand(s *ui.Session) *cli.Command {
 			"to the topic again. `kctl schema adopt` undoes it.",
 			"kctl schema release --dry-run", "kctl schema release"),
 		Flags:  flags(cmdline.DryRunFlag()),
-		Action: own(s, false),
+		Action: ownershipAction(s, false),
 	}
 }
 
-func own(s *ui.Session, owned bool) cli.ActionFunc {
+func ownershipAction(s *ui.Session, owned bool) cli.ActionFunc {
 	return output.Single(s, []output.Column[ownership]{
 		{Key: "topic", Doc: "the registry's topic", Value: func(o ownership) any { return o.Name }},
 		{Key: "owned", Doc: "true if the brokers write it", Value: func(o ownership) any { return o.Owned }},
@@ -50,7 +50,7 @@ func own(s *ui.Session, owned bool) cli.ActionFunc {
 		{Key: "skipped_records", Doc: "those that cannot be read", Value: func(o ownership) any { return o.Skipped }},
 		{Key: "status", Doc: "planned, done or unchanged", Value: func(o ownership) any { return o.status }},
 	}, func(s *ui.Session, c *cli.Context) (ownership, error) {
-		t, err := with(s, c, func(ctx context.Context, r registry) (private.RegistryTopic, error) {
+		t, err := withRegistry(s, c, func(ctx context.Context, r registry) (private.RegistryTopic, error) {
 			return r.Own(ctx, owned, c.Bool("dry-run"))
 		})
 		if t.Skipped > 0 {

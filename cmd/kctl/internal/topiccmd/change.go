@@ -20,10 +20,10 @@ import (
 
 func topicCreateCommand(s *ui.Session) *cli.Command {
 	cols := changeColumns(
-		detail("partitions", "", "number of partitions", output.PlainText),
-		detail("replication_factor", "RF", "replicas of each partition", output.PlainText),
-		detail("id", "-", "the id of the topic", nil),
-		detail("configs", "-", "the settings given", nil),
+		detailColumn("partitions", "", "number of partitions", output.PlainText),
+		detailColumn("replication_factor", "RF", "replicas of each partition", output.PlainText),
+		detailColumn("id", "-", "the id of the topic", nil),
+		detailColumn("configs", "-", "the settings given", nil),
 	)
 	return &cli.Command{
 		Name:      "create",
@@ -93,14 +93,14 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 		return nil
 	})
 	if len(made) > 0 && !c.Bool("dry-run") && !c.Bool("no-wait") {
-		err = cmp.Or(err, confirm(done, l.WaitForTopics(ctx, made, 1)))
+		err = cmp.Or(err, markUnconfirmed(done, l.WaitForTopics(ctx, made, 1)))
 	}
 	return done, err
 }
 
-// confirm changes the status of rows from "done" to unconfirmed if waiting for the brokers has
+// markUnconfirmed changes the status of rows from "done" to unconfirmed if waiting for the brokers has
 // failed. It returns waitErr.
-func confirm(rows []change, waitErr error) error {
+func markUnconfirmed(rows []change, waitErr error) error {
 	for i := range rows {
 		if waitErr != nil && rows[i].status == "done" {
 			rows[i].status = ops.Unconfirmed
@@ -153,7 +153,8 @@ func topicAddPartitionsCommand(s *ui.Session) *cli.Command {
 			cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, changeColumns(
-			detail("from", "", "partitions before", output.PlainText), detail("to", "", "partitions after", output.PlainText),
+			detailColumn("from", "", "partitions before", output.PlainText),
+			detailColumn("to", "", "partitions after", output.PlainText),
 		), topicAddPartitions),
 	}
 }
@@ -202,7 +203,7 @@ func topicAddPartitions(s *ui.Session, c *cli.Context) ([]change, error) {
 		return nil
 	})
 	if len(grown) > 0 && !c.Bool("dry-run") && !c.Bool("no-wait") {
-		err = cmp.Or(err, confirm(done, l.WaitForTopics(ctx, grown, to)))
+		err = cmp.Or(err, markUnconfirmed(done, l.WaitForTopics(ctx, grown, to)))
 	}
 	return done, err
 }

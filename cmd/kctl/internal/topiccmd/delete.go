@@ -37,8 +37,8 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 			ui.YesFlag(), cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, changeColumns(
-			detail("partitions", "", "number of partitions", output.PlainText),
-			detail("size_bytes", "SIZE", "bytes on the leaders' disks", sizeText),
+			detailColumn("partitions", "", "number of partitions", output.PlainText),
+			detailColumn("size_bytes", "SIZE", "bytes on the leaders' disks", sizeText),
 			archivedDetail(),
 		), topicDelete),
 	}
@@ -46,7 +46,7 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 
 // archivedDetail is not in the usual table, since most clusters have no store.
 func archivedDetail() output.Column[change] {
-	c := detail("archived_bytes", "ARCHIVED", "bytes of a tiered topic in the store", sizeText)
+	c := detailColumn("archived_bytes", "ARCHIVED", "bytes of a tiered topic in the store", sizeText)
 	c.Wide = true
 	return c
 }
@@ -68,7 +68,7 @@ func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 	}
 	plan, losses, err := deletionPlan(ctx, l, topics, c.Bool("dry-run"))
 	if err != nil || len(plan) == 0 {
-		return unchanged(missing, "delete"), err
+		return unchangedRows(missing, "delete"), err
 	}
 	if c.Bool("dry-run") {
 		refused, err := ops.Undeletable(ctx, l.Ops(), topics)
@@ -78,7 +78,7 @@ func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 		for _, t := range refused {
 			plan = slices.DeleteFunc(plan, func(p change) bool { return p.topic == t.Topic })
 		}
-		return slices.Concat(plan, unchanged(missing, "delete")), exit.Each(refused, ops.TopicOutcome.Failure)
+		return slices.Concat(plan, unchangedRows(missing, "delete")), exit.Each(refused, ops.TopicOutcome.Failure)
 	}
 	name := plan[0].topic
 	if len(plan) > 1 {
@@ -90,10 +90,10 @@ func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
 	defer cancel()
 	done, err := deleteTopics(ctx, l, topics, plan, !c.Bool("no-wait"))
-	return append(done, unchanged(missing, "delete")...), err
+	return append(done, unchangedRows(missing, "delete")...), err
 }
 
-func unchanged(topics []string, action string) []change {
+func unchangedRows(topics []string, action string) []change {
 	var out []change
 	for _, t := range topics {
 		out = append(out, change{topic: t, action: action, status: "unchanged"})
@@ -150,7 +150,7 @@ func deleteTopics(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 		return nil
 	})
 	if wait && len(ids) > 0 {
-		err = cmp.Or(err, confirm(done, l.WaitForAbsence(ctx, ids)))
+		err = cmp.Or(err, markUnconfirmed(done, l.WaitForAbsence(ctx, ids)))
 	}
 	return done, err
 }

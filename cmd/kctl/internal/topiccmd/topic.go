@@ -118,10 +118,10 @@ func topicListCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// movesBehindLag asks for the running moves, which may be why a replica is out of sync. If the
+// runningMoves asks for the running moves, which may be why a replica is out of sync. If the
 // user lacks the permission to ask, or if there is no controller, all replicas that are out of
 // sync count as under-replicated.
-func movesBehindLag(ctx context.Context, l *admin.Client,
+func runningMoves(ctx context.Context, l *admin.Client,
 ) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
 	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout/4, time.Second))
 	defer cancel()
@@ -140,7 +140,7 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 	outdated := (lacking || len(silent) > 0) && l.Stale(ctx) != ""
 	var moving map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse
 	if lacking && !outdated {
-		moving = movesBehindLag(ctx, l)
+		moving = runningMoves(ctx, l)
 	}
 	cleanup := map[string]*string{}
 	if slices.Contains([]string{"wide", "json", "jsonl", "yaml", "csv"}, format) || strings.HasPrefix(format, "go=") {
@@ -258,8 +258,8 @@ func changeColumns(details ...output.Column[change]) []output.Column[change] {
 	})
 }
 
-// detail is a column for one key of change.details.
-func detail(key, head, doc string, format func(any) string) output.Column[change] {
+// detailColumn is a column for one key of change.details.
+func detailColumn(key, head, doc string, format func(any) string) output.Column[change] {
 	get := func(c change) any {
 		for _, m := range c.details {
 			if m.Key == key {

@@ -141,12 +141,12 @@ func txnDescribeCommand(s *ui.Session) *cli.Command {
 func txnDetailColumns() []output.Column[txnops.Transaction] {
 	cols := txnColumns()
 	last := &cols[len(cols)-1]
-	last.Head, last.Text = "IN IT", func(t txnops.Transaction) string { return textOf(t.Partitions) }
+	last.Head, last.Text = "IN IT", func(t txnops.Transaction) string { return partitionsText(t.Partitions) }
 	return cols
 }
 
-// textOf lists partitions as topic-1,2 topic-3.
-func textOf(partitions map[string][]int32) string {
+// partitionsText lists partitions as topic-1,2 topic-3.
+func partitionsText(partitions map[string][]int32) string {
 	var topics []string
 	for topic, ps := range partitions {
 		var list []string
