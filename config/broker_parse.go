@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -81,7 +82,7 @@ func (p *brokerParser) conflict(reason string, names ...string) {
 
 // checkAll checks every known option that is set, whether or not something reads it.
 func (p *brokerParser) checkAll(static map[string]string) {
-	for _, name := range sortedKeys(static) {
+	for _, name := range slices.Sorted(maps.Keys(static)) {
 		o, ok := Lookup(ScopeBroker, name)
 		if ok && o.Treatment != Hidden {
 			p.fail(o.Check(static[name]))
@@ -375,13 +376,4 @@ func (p *brokerParser) directories(b *Broker) {
 	case !p.isSet("karst.data"):
 		b.Data = strings.TrimRight(b.LogDirs[0], "/") + "/.karst"
 	}
-}
-
-func sortedKeys[V any](m map[string]V) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
 }

@@ -30,7 +30,7 @@ func CheckTopic(l Layers, set map[string]string) error {
 }
 
 func checkKnown(s Scope, set map[string]string) error {
-	for _, name := range sortedKeys(set) {
+	for _, name := range slices.Sorted(maps.Keys(set)) {
 		o, ok := find(s, name)
 		if !ok || o.Treatment == Hidden && s != ScopeGroup { // Kafka takes its internal group options
 			return &UnknownError{Scope: s, Name: name, Suggest: Suggest(s, name)}
@@ -56,7 +56,7 @@ func CheckGroup(l Layers, set map[string]string) error {
 		return &ValueError{Name: assignor, Value: name, Reason: "The only assignor is sticky"}
 	}
 	l.Group = set
-	for _, name := range sortedKeys(set) {
+	for _, name := range slices.Sorted(maps.Keys(set)) {
 		if err := l.checkBounds(name); err != nil {
 			return err
 		}
@@ -216,7 +216,7 @@ func (l *Layers) DescribeBroker() []Value {
 func (l *Layers) DescribeClusterDefault() []Value {
 	only := Layers{ClusterDefault: l.ClusterDefault, Brokers: l.Brokers}
 	var out []Value
-	for _, n := range sortedKeys(l.ClusterDefault) {
+	for _, n := range slices.Sorted(maps.Keys(l.ClusterDefault)) {
 		v, ok := only.BrokerValue(n)
 		if !ok {
 			v, ok = only.unknownValue(n)

@@ -208,7 +208,7 @@ func (t topicProgress) committedBeyondEnd() []Sentence {
 		return nil
 	}
 	reset := commandOn("`kctl group reset %s --topic %s:%s --to start --yes`",
-		groupArgument(t.group), t.Topic, commaList(t.Beyond))
+		groupArgument(t.group), t.Topic, humanize.IDs(t.Beyond))
 	if t.members > 0 {
 		reset = "stop its members, then " + reset
 	}

@@ -266,11 +266,7 @@ func partitionSelector(t Topic, ids []int32) string {
 	if len(ids) == len(t.Partitions) {
 		return t.Name
 	}
-	return t.Name + ":" + commaList(ids)
-}
-
-func commaList(ids []int32) string {
-	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
+	return t.Name + ":" + humanize.IDs(ids)
 }
 
 // lowerMinISR is the command after which each of some partitions can lose a replica, if it has two.
