@@ -69,8 +69,8 @@ type ConsumerOptions struct {
 
 	Extra []kgo.Opt // franz-go options, which override those above
 
-	// Report, if set, gets the errors that Run outlives: the member was dropped and joins again, or
-	// the log was truncated and reading continues at its new end (kgo.ErrDataLoss).
+	// Report, if set, gets the errors that do not end Run: the member was dropped and joins again,
+	// or the log was truncated and reading continues at its new end (kgo.ErrDataLoss).
 	Report func(error)
 }
 
@@ -162,8 +162,8 @@ func (c *Consumer) groupOpts(o ConsumerOptions) []kgo.Opt {
 	return append(opts, kgo.DisableAutoCommit())
 }
 
-// onStartOffsets commits where the consumer starts in partitions without an offset, or leaves that to Commit. Poll reports
-// partitions that cannot be read.
+// onStartOffsets commits the start offsets of the partitions for which the group has no offset yet,
+// or leaves that to Commit. Poll reports partitions that cannot be read.
 func (c *Consumer) onStartOffsets(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, _ error) {
 	if c.delivery != Manual && groupstart.Commit(ctx, cl, starts) == nil {
 		return
@@ -296,7 +296,8 @@ func (c *Consumer) fetch(ctx context.Context, limit int) (records []*Record, err
 	}
 }
 
-// rejoinPause keeps a dropped member from repeating its commit until a heartbeat makes it rejoin.
+// rejoinPause is how long a member that the group has dropped waits between failed commits. It
+// would otherwise repeat them in a tight loop until a heartbeat makes it rejoin.
 const rejoinPause = 100 * time.Millisecond
 
 // Run polls and passes the records to handle. It returns nil when ctx ends, or the first error of

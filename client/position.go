@@ -85,8 +85,9 @@ func (c *Consumer) Rewind(ctx context.Context, to Position) error {
 	return nil
 }
 
-// listOffsets asks for a position. Of several lists, the lowest offset counts: a reader of committed
-// records must not start behind the last stable offset, where it would get half a transaction.
+// listOffsets asks the brokers for the offsets of a position. If it returns several lists, the
+// lowest offset of each partition counts: a reader of committed records must not start after the
+// last stable offset, where it would get half a transaction.
 func (c *Consumer) listOffsets(ctx context.Context, to Position, topics []string) ([]kadm.ListedOffsets, error) {
 	adm := kadm.NewClient(c.cl)
 	var listed kadm.ListedOffsets
@@ -120,7 +121,8 @@ func lowest(lists []kadm.ListedOffsets, at topicPartition) (int64, error) {
 	return least, nil
 }
 
-// partitions are those the consumer reads; a member of a group waits until it has some.
+// partitions returns the partitions that the consumer reads. A member of a group waits until it has
+// been assigned some.
 func (c *Consumer) partitions(ctx context.Context) (map[string][]int32, error) {
 	for {
 		c.mu.Lock()

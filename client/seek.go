@@ -42,7 +42,8 @@ func (c *Consumer) Seek(topic string, partition int32, o int64) {
 	}
 }
 
-// seek does not allow a rebalance: a revoke must not run beside SetOffsets. The next Poll does.
+// seek moves partitions to new offsets. It does not allow a rebalance, because partitions must not
+// be revoked while SetOffsets runs. The next Poll allows rebalances again.
 func (c *Consumer) seek(offsets map[topicPartition]int64) {
 	moves := func(r *Record) bool {
 		_, ok := offsets[partitionOf(r)]
@@ -77,7 +78,8 @@ func (c *Consumer) dropForeignSeeksLocked() {
 	}
 }
 
-// pollContext is the context for one poll of the client.
+// pollContext returns the context for one poll of the client. While seeks are pending, it ends when
+// they are due to be repeated.
 func (c *Consumer) pollContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -32,14 +32,15 @@ type Archive struct {
 	TaskInterval   time.Duration // remote.log.manager.task.interval.ms
 	SweepInterval  time.Duration // karst.store.sweep.interval.ms
 
-	// The rest may change at run time; see ArchiveOf.
+	// The following fields may change at run time; see ArchiveOf.
 	CopyBytesPerSecond  int64         // remote.log.manager.copy.max.bytes.per.second; MaxInt64: no limit
 	FetchBytesPerSecond int64         // remote.log.manager.fetch.max.bytes.per.second; likewise
 	BackupInterval      time.Duration // karst.backup.interval.ms; 0: only on request
 	BackupRetention     time.Duration // karst.backup.retention.ms
 }
 
-// TopicArchive says what of a topic goes to the store. Without tiering, only Backup is set.
+// TopicArchive holds a topic's settings for tiering and backup. Without tiering, only Backup is
+// set.
 type TopicArchive struct {
 	Backup       bool // karst.backup
 	Tiered       bool // remote.storage.enable; Retention.Compact is then false

@@ -39,7 +39,8 @@ func errBackupWithoutStore() error {
 	return &ConflictError{Names: []string{backupOption}, Reason: "karst.backup=true needs a store: " + needsStore}
 }
 
-// checkLocalRetention checks the options that end in unit against each other.
+// checkLocalRetention checks retention.UNIT, local.retention.UNIT and remote.copy.lag.UNIT against
+// each other. UNIT is "ms" or "bytes".
 func (p *parser) checkLocalRetention(unit string) error {
 	totalName, localName, lagName := "retention."+unit, "local.retention."+unit, "remote.copy.lag."+unit
 	total, local := p.int64(totalName), p.int64(localName)

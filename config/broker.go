@@ -38,7 +38,8 @@ type Broker struct {
 	Data    string   // karst.data: holds raft/, and log/ unless LogDirs is set
 	LogDirs []string // log.dirs or log.dir, else Data/log
 	Import  bool     // karst.import: take over the topics of Kafka's data directories at the first start
-	// AcceptLoss is karst.import.accept.loss: import although something is lost.
+	// AcceptLoss is karst.import.accept.loss: import Kafka's data even if some of it cannot be
+	// kept.
 	AcceptLoss bool
 
 	InitialTopics []InitialTopic // karst.create.topics
@@ -188,7 +189,7 @@ type Process struct {
 	LogFormat   string // karst.log.format: text, json, or auto for text on a terminal and json elsewhere
 }
 
-// Cluster is about clusters of several brokers.
+// Cluster holds the settings for a cluster of several brokers.
 type Cluster struct {
 	// Enabled reports that a setting below was given, which opens the cluster and gossip ports. Otherwise the broker runs
 	// standalone, unless its data belongs to a multi-broker cluster.

@@ -6,7 +6,7 @@ import (
 )
 
 // HTTPListener is the HTTP port's key in Broker.Logins, and its name in settings, logs and metrics.
-// Client listeners have names in upper case, so it is none of them.
+// The names of client listeners are in upper case, so it cannot collide with one of them.
 const HTTPListener = "http"
 
 // HTTPPort is a further HTTP port. It has the certificates and the logins of HTTPListener.

@@ -25,7 +25,8 @@ func mustFind(s Scope, name string) *Option {
 	return o
 }
 
-// string returns the value in force, empty when there is none. It is checked here, since a file may hold anything.
+// string returns an option's effective value, or "" if it has none. It validates the value, since a
+// file may hold anything.
 func (p *parser) string(name string) string {
 	o := p.option(name)
 	v, null, src := p.layers.effective(o)

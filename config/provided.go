@@ -2,9 +2,10 @@ package config
 
 import "strings"
 
-// A static value that came from a config provider is a secret, whatever its option. The mark stands
-// among the static settings, so it reaches every part that describes them. No option can have its
-// name, which begins with a blank.
+// providedMark is the prefix of an extra key in the map of static settings, which marks a value as
+// coming from a config provider. Such a value is a secret, whatever its option. Keeping the mark in
+// the map brings it to all code that shows the settings. It begins with a blank, so it cannot
+// collide with an option's name.
 const providedMark = " provided "
 
 // MarkProvided records that a static setting is a secret.

@@ -8,7 +8,7 @@ import (
 // RegistryOwner is the topic option that marks the topic of the built-in schema registry.
 const RegistryOwner = "karst.registry.owner"
 
-// TopicSchemas says what a topic has to do with schemas. The zero value is the default.
+// TopicSchemas holds a topic's settings about schemas. The zero value is the default.
 type TopicSchemas struct {
 	Owner      bool // karst.registry.owner
 	Key, Value SchemaRule
@@ -33,7 +33,7 @@ const (
 
 const strategyNames = "TopicNameStrategy, RecordNameStrategy, TopicRecordNameStrategy"
 
-// strategyOf returns -1 for an unknown name.
+// strategyOf returns the subject naming strategy with the given name, or -1 for an unknown name.
 func strategyOf(value string) SubjectStrategy {
 	name := strings.TrimPrefix(value, "io.confluent.kafka.serializers.subject.")
 	return SubjectStrategy(slices.Index(strings.Split(strategyNames, ", "), name))

@@ -122,7 +122,7 @@ func formatDouble(f float64) string {
 	return mantissa + "E" + sign + strings.TrimLeft(strings.TrimLeft(exp, "+-"), "0")
 }
 
-// unitHint ends the message about a number that has a unit.
+// unitHint returns the hint about units that is appended to the error for an invalid number.
 func (o Option) unitHint() string {
 	switch o.Unit {
 	case NoUnit:

@@ -111,7 +111,8 @@ func showPoints(v *visit) {
 	v.Table("Points", "Point, State, Time, Topics, Size, Expires, Error", rows)
 }
 
-// showArchivedTopic completes a topic's page for a user who may describe the cluster.
+// showArchivedTopic adds the status of tiering and backup to a topic's page, if the user may
+// describe the cluster.
 func showArchivedTopic(v *visit, name string) {
 	if !v.healthCluster().HasArchive() || !v.mayDescribeCluster() {
 		return

@@ -20,7 +20,8 @@ type Gate struct {
 	Logins Logins
 	// Loopback says that only this machine can reach the port.
 	Loopback bool
-	// Forwarded says that others may reach it nevertheless, through a forwarder that does not show.
+	// Forwarded says that other machines may reach the port nevertheless, through a port forwarder
+	// that leaves no trace in requests.
 	Forwarded bool
 	// OwnPort is the setting that gives the API a port of its own, or "" on that port. Without
 	// security, only that port serves other machines.

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 )
 
-// command is the kctl line that reads what the page shows.
+// command returns the kctl command line that reads the records which the page shows.
 func (b browser) command(start string) string {
 	words := []string{"kctl consume", start}
 	if self, ok := b.v.Image().Broker(metadata.BrokerID(b.v.ID)); ok && len(self.Endpoints) > 0 {

@@ -17,11 +17,11 @@ import (
 
 const (
 	excerptRows = 5
-	// farBehind is the time lag from which a group is pointed out.
+	// farBehind is the time lag from which the overview highlights a consumer group.
 	farBehind = readmodel.Count(10 * time.Minute / time.Millisecond)
 )
 
-// toneIf colours a value while it means trouble.
+// toneIf colours a value with the tone if the condition is true.
 func toneIf(trouble bool, tone page.Tone, value any) any {
 	if trouble {
 		return page.Toned{Tone: tone, Value: value}

@@ -122,7 +122,8 @@ func resendForm(v *visit, t *metadata.Topic, old *kgo.Record) {
 	})
 }
 
-// sendRecord writes a record, by its key if its partition is negative, and leads to its topic.
+// sendRecord produces a record and redirects to its topic. If the record's partition is negative,
+// its key chooses the partition.
 func sendRecord(v *visit, r *kgo.Record) error {
 	opts := []kgo.Opt{kgo.ProducerBatchMaxBytes(2 * maxFormBytes), kgo.ProducerBatchCompression(kgo.NoCompression())}
 	if r.Partition >= 0 {

@@ -109,7 +109,8 @@ func (v schemaVisit) noteForeignTopic() {
 	}
 }
 
-// subjectsTable asks only about the rows that are shown: a registry may have many thousands.
+// subjectsTable adds a table of subjects. It asks the registry for details only of the rows that
+// are shown, because a registry may have many thousands of subjects.
 func (v schemaVisit) subjectsTable(title string, names []string, deleted bool) *page.Table {
 	rows := make([][]any, len(names))
 	for i, name := range names {

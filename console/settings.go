@@ -89,8 +89,8 @@ func settingForm(v *visit, scope string, r ops.Resource) {
 	v.action(f, func() error { return applySetting(v, r, key, strings.TrimSpace(v.input("value"))) })
 }
 
-// ownSettings asks this broker, which answers even if others do not. It returns nothing to a user
-// who may not describe the settings.
+// ownSettings reads a resource's settings from this broker, which answers even if other brokers do
+// not. It returns nothing if the user may not describe the settings.
 func (v *visit) ownSettings(r ops.Resource, keys ...string) map[string]string {
 	kind, name := acl.Cluster, acl.ClusterName
 	if r.Kind == kmsg.ConfigResourceTypeTopic {

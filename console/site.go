@@ -77,8 +77,8 @@ type route struct {
 	show          func(*visit) error
 }
 
-// routes lists the pages. The first one of each section is in the menu. Names are parameters,
-// because a group may be called "..".
+// routes lists the pages. The first page of each section is in the menu. Names of topics and groups
+// are query parameters and not path segments, because a group may be called "..".
 func routes() []route {
 	return append([]route{
 		{"/", "Overview", true, overviewPage},

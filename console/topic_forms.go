@@ -47,7 +47,8 @@ func retentionField(value string) page.Field {
 	}
 }
 
-// typedRetention refuses a bare number: whoever types 7 does not mean milliseconds.
+// typedRetention returns the retention time that the user has typed. It refuses a number without a
+// unit: whoever types 7 does not mean milliseconds.
 func typedRetention(v *visit) (string, error) {
 	text := strings.TrimSpace(v.input("retention"))
 	if text != "" && strings.Trim(text, "0123456789.") == "" {

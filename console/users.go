@@ -149,7 +149,8 @@ func addUserForm(open bool) page.Form {
 	return f
 }
 
-// addUser answers with a page instead of a redirection, so that the password is in no address.
+// addUser creates a user. It responds with a page instead of a redirect, so that the password
+// appears in no URL.
 func addUser(v *visit, users map[string]ops.Credentials, acls ops.ACLs) error {
 	name := strings.TrimSpace(v.input("user"))
 	if name == "" {

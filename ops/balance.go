@@ -34,7 +34,7 @@ func BalanceOf(ctx context.Context, c Client, cluster health.Cluster) (private.B
 
 // BalanceAt is BalanceOf for a controller that is known to have the request.
 func BalanceAt(ctx context.Context, c Client, controller int32) (private.Balance, []health.Gap) {
-	// The controller first asks other brokers.
+	// The timeout is doubled because the controller queries other brokers before it answers.
 	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout)
 	defer cancel()
 	a, err := private.DescribeBalance.Call(ctx, c.Kafka.Broker(int(controller)), private.BalanceRequest{})

@@ -118,8 +118,8 @@ func (c Client) bundleReplicas(ctx context.Context, s *health.Snapshot) (all []b
 	return all, errors.Join(errs...)
 }
 
-// bundledGroup has neither the metadata of commits nor that of members: applications put anything
-// there.
+// bundledGroup is a consumer group in a bundle. It leaves out the metadata of commits and of
+// members, because applications may put anything there.
 type bundledGroup struct {
 	Coordinator     int32
 	State, Protocol string

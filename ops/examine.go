@@ -83,7 +83,8 @@ func (f topicFailures) gaps(what string) (gaps []health.Gap) {
 	return gaps
 }
 
-// add ignores success, and a topic that has been deleted meanwhile.
+// add records a topic's error code. It ignores success, and a topic that has been deleted
+// meanwhile.
 func (f topicFailures) add(topic string, code int16) {
 	if code != 0 && code != kerr.UnknownTopicOrPartition.Code {
 		f[code] = append(f[code], topic)

@@ -123,7 +123,8 @@ func (c Client) searchByRequests(ctx context.Context) HangingSearch {
 	}
 }
 
-// Run reads its sources in the order that health.Hangs demands.
+// Run returns the hanging transactions. It reads producers and coordinators in the order that
+// health.Hangs requires.
 func (s HangingSearch) Run(partitions kadm.TopicsSet) ([]private.OpenTxn, error) {
 	open, incomplete := s.openTransactions(partitions)
 	if len(open) == 0 {

@@ -186,7 +186,7 @@ func (sv *survey) merge() {
 	sv.sn.Split = health.SplitOf(contacts)
 }
 
-// close waits for the requests, whose context has ended.
+// close waits for the outstanding requests to return. Their context must have ended.
 func (sv *survey) close() {
 	for range sv.pending {
 		<-sv.answers

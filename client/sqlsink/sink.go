@@ -52,8 +52,8 @@ type Options struct {
 	// MaxRecords is how many records are stored in one transaction at most; 0: 500.
 	MaxRecords int
 	Extra      []kgo.Opt // more options of franz-go
-	// Report, if set, gets the errors that Run outlives: the member was dropped and joins again, or
-	// the log was truncated and reading continues at its new end (kgo.ErrDataLoss).
+	// Report, if set, gets the errors that do not end Run: the member was dropped and joins again,
+	// or the log was truncated and reading continues at its new end (kgo.ErrDataLoss).
 	Report func(error)
 }
 
@@ -68,8 +68,9 @@ type Sink struct {
 	mu struct {
 		sync.Mutex
 		at map[topicPartition]progress
-		// outdated is set while the last claim met a newer generation. Once, that is a member which
-		// the group dropped meanwhile. Twice in a row, the group has begun to count anew.
+		// outdated is set if the last claim found a newer generation in the database. If that
+		// happens once, the group has dropped this member meanwhile. If it happens twice in a row,
+		// the group's generations have started again from the beginning.
 		outdated bool
 	}
 }
@@ -125,8 +126,8 @@ func New(o Options) (*Sink, error) {
 	return s, nil
 }
 
-// Run reads and stores until ctx ends, which is not an error. It fails if Handle or the database do,
-// or if the brokers refuse the sink for good, for example for a missing right.
+// Run reads and stores records until ctx ends, which is not an error. It fails if Handle or the
+// database do, or if the brokers refuse the sink permanently, for example for a missing permission.
 func (s *Sink) Run(ctx context.Context) error {
 	err := s.store.create(ctx, s.o.DB)
 	if ctx.Err() != nil {
@@ -265,7 +266,8 @@ func (s *Sink) claim(ctx context.Context, given map[string]map[int32]kgo.Offset)
 	return given, nil
 }
 
-// claimFailed marks an error as one that ends Run, unless joining again may mend it.
+// claimFailed marks an error of a claim as one that ends Run, unless rejoining the group may
+// resolve it.
 func (s *Sink) claimFailed(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

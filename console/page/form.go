@@ -6,12 +6,14 @@ import (
 	"slices"
 )
 
-// Form asks for input. Its title tells it from the page's other forms when it is sent.
+// Form is an HTML form. When it is submitted, its title distinguishes it from the page's other
+// forms.
 type Form struct {
 	Title, Help string
 	Button      string // the title, if empty
 	Fields      []Field
-	// Main makes it the page's main button. Without one, that is the first form that is no Danger.
+	// Main makes this form's button the page's main button. If no form sets it, the first form
+	// without Danger gets that button.
 	Main bool
 	// Open puts it on the page instead of behind a button.
 	Open   bool

@@ -1,6 +1,6 @@
 package page
 
-// icon returns the strokes of a section, a tone or a button in a box of 16 by 16.
+// icon returns the SVG path of the icon for a section, a tone or a button, in a box of 16 by 16.
 func icon(name any) string {
 	const ring = "M8 1.5a6.5 6.5 0 1 0 0 13a6.5 6.5 0 1 0 0-13"
 	switch name {

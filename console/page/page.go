@@ -33,7 +33,7 @@ type Page struct {
 	Command             string // does the same in a shell
 	// Live makes the browser fetch the page every few seconds, and put in what has changed.
 	Live bool
-	// Uses names pairs of further assets: NAME.css and NAME.js.
+	// Uses names further assets to load. Each name stands for NAME.css and NAME.js.
 	Uses []string
 
 	blocks     []block

@@ -31,7 +31,7 @@ type Link struct {
 	Href  string
 }
 
-// Badge is a state.
+// Badge is a state that is shown as a coloured label.
 type Badge struct {
 	Tone Tone
 	Text string
@@ -62,7 +62,8 @@ type Bar struct {
 	Tone  Tone
 }
 
-// Shown is a value that people see in another form than exports, searches and sorting do.
+// Shown is a value with two forms: As is displayed, and Export is used for exports, searches and
+// sorting.
 type Shown struct{ As, Export any }
 
 // Prose is a sentence. It is never cut short, and what stands between backquotes is shown as code.
@@ -288,7 +289,7 @@ func Clip(text string, n int) string {
 	return strings.ToValidUTF8(text[:n], "") + "…"
 }
 
-// Visible spells out the characters that would hide or reorder text.
+// Visible escapes the Unicode characters that would hide or reorder text.
 func Visible(text string) string {
 	var b strings.Builder
 	for _, r := range text {

@@ -53,7 +53,8 @@ type Scan struct {
 	Limit    int // the most records on the page
 	Bytes    int // the scan stops when the records found take this much memory
 	Until    time.Time
-	// Enough replaces the deadline Until once a record is found; zero: it never does.
+	// Enough is the deadline that replaces Until as soon as one record is found. If it is zero,
+	// Until always applies.
 	Enough time.Time
 }
 

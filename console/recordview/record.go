@@ -23,7 +23,7 @@ type Style struct {
 	Whole   bool // the record has a page of its own
 }
 
-// Record is a line, and what it opens into.
+// Record is a record as a list shows it: one line, and the details that appear when it is expanded.
 type Record struct {
 	Partition    int32
 	Offset       int64
@@ -154,7 +154,8 @@ func (s Style) content(title, topic string, f *recordops.Field) content {
 	return c
 }
 
-// fillText makes a tree of objects and arrays, and of whatever is known to be JSON.
+// fillText sets the content from text. JSON objects and arrays, and any text that is known to be
+// JSON, become a tree.
 func (s Style) fillText(c *content, text []byte, typed bool) {
 	t := tree{mark: s.Mark, nodes: s.limits().nodes, bytes: s.limits().bytes}
 	if doc := recordops.Document(text); doc != nil && s.As != "text" && (typed || classOf(doc[0]) == "") {

@@ -56,7 +56,7 @@ type header struct {
 	Listener  string     `json:"listener"`
 }
 
-// New starts nothing.
+// New returns a relay. It serves no streams before Run is called.
 func New(o Options) *Relay { return &Relay{o, make(chan net.Conn)} }
 
 // Run serves streams until ctx ends.
@@ -156,7 +156,8 @@ func (h header) encode() ([]byte, error) {
 	return append(binary.BigEndian.AppendUint16(nil, uint16(len(text))), text...), nil
 }
 
-// widestListener returns the local listener whose advertised addresses tell the most brokers apart.
+// widestListener returns the local listener on which the brokers advertise the most distinct
+// addresses.
 func (r *Relay) widestListener() (name string) {
 	if self, ok := r.o.Image().Broker(r.o.ID); ok {
 		most := 0

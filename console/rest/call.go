@@ -90,7 +90,7 @@ func (c *call) currentTopic(t *metadata.Topic) (*metadata.Topic, error) {
 	return nil, fault.WithMessage(kerr.UnknownTopicOrPartition, "topic "+t.Name+" was deleted")
 }
 
-// retry repeats a step during a change of leaders.
+// retry repeats a step that fails with a retriable error, as during a change of leaders.
 func (c *call) retry(step func() error) error {
 	return ops.Retry{Retriable: retriable, Pause: retryPause, Timeout: ops.FailoverTimeout}.Do(c.ctx, step)
 }

@@ -312,8 +312,9 @@ func (f *fetcher) advance(got *logread.Fetched) error {
 	}
 	switch err := partitionError(got.Partition, got.ErrorCode, nil); {
 	case errors.Is(err, kerr.OffsetOutOfRange) && at.epoch >= 0:
-		// The leader also answers so if it has deleted only the records before the offset, and with
-		// them their epoch. The next fetch names no epoch, which tells the two cases apart.
+		// The leader gives the same answer if it has only deleted the records before the offset,
+		// and their epoch with them. The next fetch names no epoch, which tells the two cases
+		// apart.
 		at.epoch = -1
 		delete(f.ends, got.Partition)
 		return nil

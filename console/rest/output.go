@@ -17,8 +17,8 @@ import (
 const (
 	// maxPageBytes leaves room for the cursor in 4 MiB.
 	maxPageBytes = 4<<20 - 64<<10
-	// smallPageBytes is the smallest limit of a text. The memory pool has room for a text of this
-	// size for every reader.
+	// smallPageBytes is the lowest size limit of a response's text. The memory pool can hold a text
+	// of this size for every reader.
 	smallPageBytes = 4 << 10
 	// expansion is the factor by which decompression and JSON usually grow fetched bytes, at most.
 	expansion = 4
@@ -26,7 +26,7 @@ const (
 	pageHead = `{"records":[`
 )
 
-// output is the text of a page, or of a stream's next events.
+// output buffers the text of a response: one page of records, or a stream's next events.
 type output struct {
 	memory  *memory.Budget
 	readers *atomic.Int64 // the number of the broker's reads and streams, including this one

@@ -67,7 +67,8 @@ func (c *call) writableTopic() (*metadata.Topic, error) {
 	return t, c.checkQuota(kmsg.Produce)
 }
 
-// writeBody reads the body, lets parse add its records, sends them, and lets answer report.
+// writeBody reads the request's body, calls parse to add its records to a write, sends the records,
+// and calls answer to write the response.
 func (c *call) writeBody(t *metadata.Topic, parse func(*write, []byte) error, answer func(*write) error) error {
 	return c.withBody(func(text []byte) error {
 		w, err := newWrite(c, t)

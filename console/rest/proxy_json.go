@@ -32,8 +32,8 @@ func (f format) known() bool {
 	return f == formatJSON || f == formatBinary || f == formatString || f.schemaType() != ""
 }
 
-// bytes returns what valid JSON stands for, and may share its memory. With a schema that is the
-// JSON, which is still to be encoded.
+// bytes decodes a key or value from its valid JSON; the result may share the JSON's memory. For a
+// format with a schema it returns the JSON itself, which is still to be encoded.
 func (f format) bytes(data json.RawMessage) ([]byte, error) {
 	switch {
 	case data == nil || string(data) == "null":

@@ -72,7 +72,7 @@ func (c *call) produceV2() error {
 	return c.writeBody(t, q.add, q.answer)
 }
 
-// read checks the whole text, so the records are valid JSON.
+// read parses the request's body. It validates the whole text, so the records are valid JSON.
 func (q *requestV2) read(text []byte) error {
 	switch text = bytes.TrimPrefix(text, []byte("\ufeff")); {
 	case !utf8.Valid(text): // package json would replace such bytes without a word

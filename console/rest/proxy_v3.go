@@ -37,7 +37,8 @@ func (c *call) listClusters() error {
 	return c.replyJSON(map[string]any{"kind": "KafkaClusterList", "data": []any{cluster}})
 }
 
-// maxGroup bounds the records of a stream that are written together, and so their answers.
+// maxGroup is the most records of a stream that are produced together. It thus also bounds the
+// response lines that are buffered.
 const maxGroup = 256
 
 // dataV3 is a key or a value.
@@ -78,7 +79,7 @@ type writtenV3 struct {
 	Size          int    `json:"size"`
 }
 
-// streamV3 is one request, which may go on for ever.
+// streamV3 is one streaming produce request of the v3 API, whose body may be endless.
 type streamV3 struct {
 	c        *call
 	topic    *metadata.Topic

@@ -258,7 +258,8 @@ func (f *fetcher) stream() error {
 	c := f.c
 	c.w.Header().Set("Content-Type", eventStream)
 	c.w.Header().Set("X-Accel-Buffering", "no")
-	// The start has an id, so that a client which has got no record yet resumes there too.
+	// The first event carries the start cursor as its id, so that a client which has received no
+	// record yet also resumes from there.
 	first := "retry: 1000\nid: " + f.at.String() + "\n\n"
 	// Fetch before the status is sent, so that a deleted offset gets an error status. After a mere
 	// error event, a browser would reconnect.

@@ -72,7 +72,8 @@ type Service struct {
 
 	readers atomic.Int64
 	keyless atomic.Uint32 // counts writes, to choose the partition of records without a key
-	// keyed is Java's murmur2. It keeps no state for records with a key, and gets no others.
+	// keyed partitions by Java's murmur2 hash. It is used only for records with a key, for which it
+	// keeps no state.
 	keyed kgo.TopicPartitioner
 
 	stopping context.Context
@@ -81,7 +82,7 @@ type Service struct {
 	calls    sync.WaitGroup
 }
 
-// New starts nothing.
+// New returns the service. It starts no goroutine and opens no connection.
 func New(o Options) *Service {
 	s := &Service{o: o, keyed: kgo.StickyKeyPartitioner(nil).ForTopic("")}
 	s.links.close, s.producers.close = (*brokerConn).drop, func(*producer) {}
@@ -210,7 +211,8 @@ func match(r *http.Request, pattern string, segments []string) bool {
 	return true
 }
 
-// parseQuery refuses what it does not know: with a mistyped value_schema, JSON would be stored.
+// parseQuery parses the query and refuses unknown parameters. Otherwise a mistyped value_schema
+// would store plain JSON in place of encoded records.
 func (c *call) parseQuery(known string) (err error) {
 	if !IsV1(c.r) {
 		return nil

@@ -217,7 +217,8 @@ func (w *write) send() (err error) {
 	return nil
 }
 
-// failPartition also fails the partition's later batches, so that its records keep their order.
+// failPartition fails a partition's remaining batches, so that no later record is written after an
+// earlier one has failed.
 func (w *write) failPartition(partition int32) {
 	all := w.chunks[partition]
 	first := classify(all[0].err)

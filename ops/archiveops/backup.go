@@ -33,7 +33,7 @@ func (c *Client) VerifyStep(ctx context.Context, q private.VerifyRequest) (priva
 	return call(ctx, c, private.VerifyBackup, q)
 }
 
-// Verify checks a whole point, and returns the sum of the steps.
+// Verify checks a whole backup step by step, and returns the summed results of the steps.
 func Verify(ctx context.Context, from Points, q private.VerifyRequest, progress func(Progress),
 ) (sum private.Verified, _ error) {
 	for began := time.Now(); ; {
@@ -74,7 +74,7 @@ func (c *Client) Create(ctx context.Context, keep bool, progress func(Progress))
 	}
 }
 
-// Delete removes a point.
+// Delete removes a backup from the object store.
 func (c *Client) Delete(ctx context.Context, name string, dryRun bool) (private.Point, error) {
 	a, err := call(ctx, c, private.DeleteBackup, private.DeleteBackupRequest{Point: name, DryRun: dryRun})
 	return a.Point, err

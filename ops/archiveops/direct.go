@@ -19,7 +19,8 @@ const checkFrom = "check --from, and the karst.store.* settings that --config an
 // Direct reads a store without a cluster, with the code that brokers use. It cannot write.
 type Direct struct{ store *objects.Client }
 
-// OpenDirect makes no request. The caller closes the result.
+// OpenDirect returns a reader of an object store. It sends no request. The caller closes the
+// result.
 func OpenDirect(c config.Store) (*Direct, error) {
 	store, err := open.Store(c, objects.Options{ReadOnly: true})
 	if err != nil {
@@ -51,7 +52,8 @@ func (d *Direct) VerifyStep(ctx context.Context, q private.VerifyRequest) (priva
 	return step, storeFault(err)
 }
 
-// storeFault gives an error the kind that it has when a broker reports it.
+// storeFault gives an error of the object store the same fault.Kind as when a broker reports that
+// error.
 func storeFault(err error) error {
 	switch {
 	case err == nil:

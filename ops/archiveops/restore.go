@@ -79,7 +79,7 @@ func (c *Client) UnfinishedRestore(ctx context.Context) (string, error) {
 	return a.Restore.ID, err
 }
 
-// Subject says what a restore brings back.
+// Subject describes in a few words what a restore restores.
 func Subject(r private.Restore) string {
 	if r.Topic == "" {
 		return "the whole cluster"

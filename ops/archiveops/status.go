@@ -55,7 +55,8 @@ func gracePeriod(a health.Archive) time.Duration {
 	return (&health.Snapshot{Archive: a}).SecondLook(health.ArchiveChecks())
 }
 
-// statusOnly asks for a topic that cannot exist, which keeps the answer small.
+// statusOnly requests the status without the details of any topic: it names a topic that cannot
+// exist, which keeps the answer small.
 var statusOnly = private.ArchiveRequest{Topic: private.Hidden}
 
 // Topic is the status of one topic with its partitions. It is nil if the topic is not archived, or
@@ -130,7 +131,7 @@ func (c *Client) Claim(ctx context.Context, dryRun bool) (private.Claimed, error
 	return call(ctx, c, private.ClaimStore, private.ClaimRequest{DryRun: dryRun})
 }
 
-// Use says why a topic is archived.
+// Use returns in words why a topic is in the object store: tiering, backup or both.
 func Use(t private.ArchivedTopic) string {
 	switch {
 	case t.Tiered && t.Backup:

@@ -152,7 +152,7 @@ func Each[T any](things []T, do func(T) error) error {
 // ErrDenied matches a refusal that has no Kafka code, such as that of an OAuth issuer.
 var ErrDenied = errors.New("denied")
 
-// IsDenied reports whether err is a refused login or a missing right.
+// IsDenied reports whether err is a refused login or a missing permission.
 func IsDenied(err error) bool {
 	k, ok := errors.AsType[*kerr.Error](err)
 	denials := []*kerr.Error{

@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Compare computes the rates between two samples.
+// Compare sets the group's rates from the difference to an earlier sample of the same group.
 func (g *ConsumerGroup) Compare(before *ConsumerGroup, took time.Duration) {
 	if before == nil || took <= 0 {
 		return

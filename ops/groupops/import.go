@@ -28,8 +28,9 @@ func (o SavedOffset) Place() ops.TopicPartition {
 // OffsetsFile holds saved offsets by group; "" has the rows that name none.
 type OffsetsFile map[string][]SavedOffset
 
-// Of returns the offsets for a group: its own rows if the file names it, else all rows, which makes
-// it a copy. Two different offsets for one partition are an error.
+// Of returns the offsets to import for a group: its own rows if the file names the group, and
+// otherwise all rows, which copies another group's offsets. Two different offsets for one partition
+// are an error.
 func (f OffsetsFile) Of(group string) (map[ops.TopicPartition]SavedOffset, error) {
 	sources := []string{"", group}
 	if f[group] == nil {

@@ -25,7 +25,7 @@ func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	}
 	var lags private.Lags
 	if len(q.Groups) <= manyGroups { // else FillTotals has asked
-		// The broker first asks other brokers.
+		// The timeout is doubled because the broker queries other brokers before it answers.
 		ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 		defer cancel()
 		lags, _ = private.GroupLags.Call(ctx, c.Kafka.Broker(int(groups[0].Coordinator)), q)

@@ -87,7 +87,9 @@ func storeHalted(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// backupDiffers finds what no backup can: the controller goes by its own default and its leaders'.
+// backupDiffers reports the brokers that lack karst.backup=true while others have it. A backup
+// cannot detect that itself: the controller goes by its own default and those of the partitions'
+// leaders.
 func backupDiffers(s *Snapshot) (out []Finding) {
 	if !slices.ContainsFunc(s.Archive, func(r private.Archive) bool { return r.BackupDefault }) {
 		return nil
@@ -123,8 +125,9 @@ func uploadsBehind(s *Snapshot) []Finding {
 	}, "raise remote.log.manager.copy.max.bytes.per.second, or look at the network to the store")
 }
 
-// perBroker reports the first topic of each broker for which problem has a text. An outage of the
-// store concerns all topics, and a finding for each would bury the others.
+// perBroker makes one finding for each broker, about the first topic for which the function problem
+// returns a text. An outage of the object store affects all topics, and a finding for each would
+// bury the other findings.
 func (s *Snapshot) perBroker(problem func(private.ArchivedTopic) string, fix string) (out []Finding) {
 	for _, r := range s.Archive {
 		topics := slices.DeleteFunc(slices.Clone(r.Topics), func(t private.ArchivedTopic) bool { return problem(t) == "" })
@@ -145,7 +148,8 @@ func andMore(all int) string {
 	return fmt.Sprintf(" (and %d more)", all-1)
 }
 
-// backupRule applies a rule that returns the zero Finding if all is well.
+// backupRule turns a rule about the backup status into a check. The rule returns the zero Finding
+// if all is well.
 func backupRule(rule func(*private.BackupStatus, time.Time) Finding) func(*Snapshot) []Finding {
 	return func(s *Snapshot) []Finding {
 		if b := s.Archive.Backups(); b != nil {

@@ -20,7 +20,8 @@ const (
 	diskCritical  = 0.95
 )
 
-// freeSpaceFix names only what frees space: DeleteRecords is refused on compacted and internal topics.
+// freeSpaceFix is the advice for a full disk. It names only measures that always free space:
+// DeleteRecords is refused on compacted and internal topics.
 const freeSpaceFix = "add space, move partitions to emptier brokers (`kctl partition rebalance --yes`), or lower " +
 	"retention.ms or retention.bytes. `kctl topic list` shows the sizes. " +
 	"`kctl topic trim TOPIC --before TIME --yes` deletes records at once, but not of internal topics or those with " +

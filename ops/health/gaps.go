@@ -20,7 +20,7 @@ type Gap struct {
 	Excused bool `json:",omitempty"`
 }
 
-// Finding is a warning, unless the gap is excused.
+// Finding returns the finding that reports the gap. It is a warning, unless the gap is Excused.
 func (g Gap) Finding() Finding {
 	f := Finding{
 		ID: NotChecked, Severity: Warning, Subject: g.What, Evidence: g.Why, Fix: "remove the cause and check again",

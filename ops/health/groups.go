@@ -34,7 +34,7 @@ const (
 	UpToDate      Reason = "up-to-date"
 )
 
-// Reasons in the order in which they are told, if they are equally urgent.
+// reasonOrder is the order in which equally urgent sentences are listed.
 var reasonOrder = [...]Reason{
 	Lost, WillLose, Held, Rebalancing, Stuck, Throttled, FallingBehind, NotKnown, NoMembers, Behind,
 	CatchingUp, KeepsUp, UpToDate,
@@ -43,14 +43,15 @@ var reasonOrder = [...]Reason{
 const (
 	// behindFrom is the time lag up to which a group keeps up. Clients commit every few seconds.
 	behindFrom = 30 * time.Second
-	// troubleFrom is how long a group may be held, or how far it may fall behind, without a warning.
+	// troubleFrom is how long an open transaction may block a group, or how far the group may fall
+	// behind, before that causes a warning.
 	troubleFrom = time.Minute
 	// lossHorizon is how far ahead a loss to retention is announced.
 	lossHorizon = 24 * time.Hour
-	// steadyBand is by which share two rates may differ and still count as equal.
+	// steadyBand is the fraction by which two rates may differ and still count as equal.
 	steadyBand = 0.1
-	// commitNoise is the share of the arrivals up to which a lag's growth may come from the timing
-	// of commits alone.
+	// commitNoise is a fraction of the rate of new records. A lag that grows more slowly than that
+	// may be an effect of the timing of commits alone.
 	commitNoise = 0.02
 	// A partition is named as far behind if its time lag is farBehind times that of most
 	// partitions.
@@ -132,8 +133,8 @@ func healthySentence(p private.GroupProgress) Sentence {
 	return s
 }
 
-// followsArrivals reports whether the rates show that a short lag is being read. Half is enough,
-// because commits come some seconds after the records.
+// followsArrivals reports whether the rates show that a group with a short lag is reading. Reading
+// at half the rate of new records is enough, because commits come some seconds after the records.
 func followsArrivals(t private.TopicProgress) bool {
 	return t.Lag == 0 || t.SpanMs > 0 && 2*t.Read >= t.Arrived
 }
@@ -166,7 +167,8 @@ func (t topicProgress) sentences() (all []Sentence) {
 				humanize.Count(t.Unmeasured, "partition"), t.topicPhrase("of")),
 		})
 	}
-	// Offsets of a topic that the members have given up stay for a while. They are no trouble.
+	// A group keeps its offsets in a topic for a while after its members have unsubscribed from it.
+	// The lag of such a topic is not a problem.
 	if abandoned := t.members > 0 && !t.Subscribed; !abandoned {
 		all = slices.Concat(all, t.lostToRetention(), t.committedBeyondEnd(), t.retentionRisk(), t.held(), t.stuck(),
 			t.throttled())
@@ -296,7 +298,7 @@ func (t topicProgress) stuck() []Sentence {
 	}}
 }
 
-// inspectAdvice is the advice for a partition in which a group does not get on.
+// inspectAdvice returns the advice for a partition in which a group makes no progress.
 func (t topicProgress) inspectAdvice(s private.Standing) string {
 	return "read its member's log, and the next record: " +
 		commandOn("`kctl consume %s -p %d -s %d -n 1`", t.Topic, s.Partition, s.Offset)
@@ -425,7 +427,8 @@ type Pace struct {
 	Left         time.Duration // until it has caught up in all; 0: it keeps up; negative: never
 }
 
-// PaceOf returns false while a rate is not known.
+// PaceOf sums up a group's rates of reading and of new records. It returns false while a rate is
+// not known.
 func PaceOf(p private.GroupProgress) (pace Pace, known bool) {
 	for _, t := range p.Topics {
 		if t.SpanMs == 0 {
@@ -444,7 +447,7 @@ func PaceOf(p private.GroupProgress) (pace Pace, known bool) {
 	return pace, len(p.Topics) > 0
 }
 
-// Rate writes records per second.
+// Rate formats a number of records per second.
 func Rate(perSecond float64) string {
 	if perSecond >= 10 {
 		return humanize.Number(int64(math.Round(perSecond))) + "/s"

@@ -53,7 +53,8 @@ func eachMirror(rule func(*Snapshot, private.Mirror) []Finding) func(*Snapshot) 
 	}
 }
 
-// eachTopic applies a rule that returns the zero Finding for a sound topic.
+// eachTopic applies a rule to each topic of a mirror. The rule returns the zero Finding for a
+// healthy topic.
 func eachTopic(rule func(private.Mirror, private.MirrorTopic) Finding) func(*Snapshot, private.Mirror) []Finding {
 	return func(_ *Snapshot, m private.Mirror) (out []Finding) {
 		for _, t := range m.Topics {

@@ -63,7 +63,7 @@ func (s *Snapshot) unlistedPartitionsFinding(n int, severity Severity, one, many
 	return []Finding{f}
 }
 
-// firstTenIDs lists the first ten numbers.
+// firstTenIDs formats the first ten numbers of a list.
 func firstTenIDs(ids []int32) string {
 	var texts []string
 	for _, id := range ids[:min(10, len(ids))] {
@@ -269,7 +269,8 @@ func partitionSelector(t Topic, ids []int32) string {
 	return t.Name + ":" + humanize.IDs(ids)
 }
 
-// lowerMinISR is the command after which each of some partitions can lose a replica, if it has two.
+// lowerMinISR returns the command that lowers min.insync.replicas so far that each of the given
+// partitions can lose a replica, if it has at least two.
 func lowerMinISR(t Topic, ids []int32) string {
 	least := t.MinISR
 	for _, p := range t.Partitions {
@@ -294,8 +295,9 @@ func singleReplica(s *Snapshot) []Finding {
 	return out
 }
 
-// tooFewBrokers counts dead brokers too, where they are known: the remedy is to start them, not to
-// lower the number of replicas.
+// tooFewBrokers reports topics that have more replicas than the cluster has brokers. It counts dead
+// brokers too, where they are known: the remedy is to start them, not to lower the number of
+// replicas.
 func tooFewBrokers(s *Snapshot) []Finding {
 	brokers := max(len(s.Live), len(s.Brokers))
 	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) > brokers }

@@ -41,7 +41,8 @@ func AboutSecurity(id string) bool {
 		strings.HasPrefix(id, "certificate-") || slices.Contains([]string{"crl-outdated", "broker-down", "broker-silent"}, id)
 }
 
-// weakness is a finding without its brokers.
+// weakness is the evidence and the fix of a security finding, before the affected brokers are
+// added.
 type weakness struct{ evidence, fix string }
 
 // securityCheck makes a check from a rule that judges one broker. Brokers mostly have the same
@@ -149,10 +150,12 @@ func allowEveryone(s *private.Security) []weakness {
 			"find it with `kctl acl list`, and give the right to named users instead"))
 }
 
-// allHosts stands in a fix for the host names of the brokers, which a rule for one broker lacks.
+// allHosts is a placeholder in a fix's text. It is replaced later by the host names of all brokers,
+// which a rule that sees one broker does not know.
 const allHosts = "HOST..."
 
-// hosts has a word for each broker, with the names under which clients and brokers reach it.
+// hosts returns one shell word for each broker, with the host names under which clients and other
+// brokers reach it.
 func (c Cluster) hosts() string {
 	var words []string
 	for _, b := range c.Brokers {

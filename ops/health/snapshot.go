@@ -7,7 +7,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Parts is a set of the parts of a Snapshot that cost requests. The Cluster is always there.
+// Parts is a set of the optional parts of a Snapshot, each of which costs requests to gather. The
+// field Cluster is always filled.
 type Parts uint8
 
 // The parts.

@@ -180,8 +180,8 @@ func Exactly(topics []string) (patterns []string) {
 	return patterns
 }
 
-// CaughtUp reports whether a mirror lacks at most maxLag records. Waiting is of no use after an
-// error.
+// CaughtUp reports whether a mirror is at most maxLag records behind. An error means that waiting
+// longer would not help.
 func CaughtUp(m private.Mirror, maxLag int64) (bool, error) {
 	for _, t := range m.Topics {
 		switch {
@@ -198,7 +198,8 @@ func CaughtUp(m private.Mirror, maxLag int64) (bool, error) {
 	return HasEnded(m.State) || m.SourceError == "" && m.LagRecords >= 0 && m.LagRecords <= maxLag, nil
 }
 
-// HasEnded reports whether nothing is copied in a state any more.
+// HasEnded reports whether a mirror or topic in the given state no longer copies from its source,
+// as after a cut-over or a failover.
 func HasEnded(state string) bool {
 	return state == private.Stopped || state == private.Returning || state == private.Returned
 }

@@ -23,7 +23,8 @@ func StartMoves(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
 	return alterReplicas(ctx, c, moves, "started", func(m ReplicaMove) []int32 { return m.To })
 }
 
-// RequestCancel is like StartMoves. It returns when the controller has answered.
+// RequestCancel asks the controller to cancel reassignments, and sets each move's status from the
+// answer. It does not wait for the other brokers.
 func RequestCancel(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
 	return alterReplicas(ctx, c, moves, "cancelled", func(ReplicaMove) []int32 { return nil })
 }

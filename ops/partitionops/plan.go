@@ -105,7 +105,8 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 	return makePlan(rows, r, func(i int) bool { return !r.Partitions[i].Fixed })
 }
 
-// makePlan needs the rows in the order of the request's partitions.
+// makePlan runs the planner and converts its result into moves. The rows must be in the order of
+// the request's partitions.
 func makePlan(rows []PartitionRow, r planner.Request, chosen func(row int) bool) (Plan, error) {
 	planned, err := planner.Make(r)
 	if _, ok := errors.AsType[*planner.FitError](err); ok {

@@ -34,7 +34,7 @@ type Codec struct {
 	recent [2]cachedSchema
 }
 
-// NewCodec asks nothing yet.
+// NewCodec returns a codec that uses the given schema registry. It sends no request.
 func NewCodec(r *schemaops.Client) *Codec {
 	return &Codec{registry: r, failures: map[schemaName]failedLookup{}, guesses: map[string]int{}}
 }
@@ -153,7 +153,7 @@ type View struct {
 	hasKey, hasValue bool
 }
 
-// View begins to look at a record. ctx bounds its questions to the registry.
+// View wraps a record for decoding on demand. ctx bounds the view's requests to the registry.
 func (c *Codec) View(ctx context.Context, r *kgo.Record) *View {
 	return &View{ctx: ctx, codec: c, record: r}
 }
@@ -204,7 +204,8 @@ func (v *View) decode(f *Field, p part) {
 	if errors.Is(err, schema.ErrNoFrame) {
 		return
 	}
-	// A 64-bit number below 2^56 looks like a prefix. The first 24 bits of one below 2^24 name id 0.
+	// An 8-byte field may be a plain 64-bit number: below 2^56 it starts with a zero byte, as a
+	// schema prefix does, and below 2^24 it seems to name schema id 0.
 	guess := header == nil && len(f.Raw) == 8
 	if guess && (frame.ID == 0 || v.codec.guesses[v.record.Topic] >= maxGuesses) {
 		return
@@ -268,7 +269,8 @@ type schemaTarget struct {
 	standard bool // see Choice
 }
 
-// decode notes the message and the way of naming in t.
+// decode converts a frame's payload to JSON. It records in t the Protobuf message, and whether a
+// header named the schema.
 func (t *schemaTarget) decode(f schema.Frame, inHeader bool) (doc []byte, err error) {
 	payload, err := f.Payload(t.schema.Type())
 	if err == nil {

@@ -217,7 +217,8 @@ func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p part, g inputPar
 	return e.encodeWithReservation(t.encode, g.json)
 }
 
-// namedByLine finds the schema as a consumer will: a header wins.
+// namedByLine finds the schema that an input line names. As for a consumer, a schema named in a
+// header takes precedence over the id.
 func (e *Encoder) namedByLine(ctx context.Context, r *kgo.Record, p part, id int32) (t schemaTarget, err error) {
 	if e.codec == nil {
 		return t, fault.Invalidf("it names schema id %d, and there is no registry", id)

@@ -32,7 +32,7 @@ func (f *Filter) IsSet() bool {
 	return f.Key != nil || f.Text != nil || f.Regex != nil || f.Where != nil
 }
 
-// Match decodes no more of a record than it needs.
+// Match reports whether a record passes the filter. It decodes no more of the record than it needs.
 func (f *Filter) Match(r *View) bool {
 	if f.match(r) {
 		return true
@@ -89,7 +89,7 @@ func (f *Field) inEncoded(re *regexp.Regexp) bool {
 	return !bytes.Equal(f.Shown(), f.Raw) && re.Match(f.Raw)
 }
 
-// Text is plain text that is sought in any case.
+// Text is plain text to search for, ignoring letter case.
 type Text struct {
 	// Regex finds the text, also where JSON has written a letter as \u00fc.
 	Regex  *regexp.Regexp

@@ -54,7 +54,8 @@ func (k *Key) matches(r *View) bool {
 		k.doc != nil && bytes.Equal(sortedJSON(decoded), k.doc)
 }
 
-// sortedJSON is equal for documents that differ only in blanks, escapes and the order of fields.
+// sortedJSON returns a canonical form of JSON, which is the same for documents that differ only in
+// blanks, escapes and the order of fields.
 func sortedJSON(doc []byte) []byte {
 	var value any
 	d := json.NewDecoder(bytes.NewReader(doc))

@@ -242,7 +242,7 @@ func (c *Client) SetMode(ctx context.Context, subject string, mode state.Mode, f
 	return err
 }
 
-// Topic describes the registry's topic. Only Karst has this call, and the next.
+// Topic describes the registry's topic. Only Karst's registry supports Topic and Own.
 func (c *Client) Topic(ctx context.Context) (private.RegistryTopic, error) {
 	return call[private.RegistryTopic](ctx, c, http.MethodGet, private.RegistryTopicPath, nil)
 }

@@ -116,7 +116,8 @@ func (c *Client) Complete(ctx context.Context, d Draft) (s state.Schema, err err
 // Verdict is the result of a comparison.
 type Verdict struct {
 	Reasons []string // why the schema is not compatible; empty if it is
-	// Text says it in a sentence. It also says if nothing was compared: a misspelt subject passes.
+	// Text states the result in a sentence. It also says if there was nothing to compare with,
+	// because a misspelt subject would otherwise pass unnoticed.
 	Text string
 }
 
@@ -168,7 +169,8 @@ func (c *Client) Existing(ctx context.Context, v state.Version, normalize bool) 
 	return found, err == nil, err
 }
 
-// Add is Register. It also says whether the version is new, and always learns its number.
+// Add registers a schema as Register does. It also reports whether the version is new, and always
+// returns the version's number.
 func (c *Client) Add(ctx context.Context, v state.Version, normalize bool) (_ state.Version, isNew bool, _ error) {
 	before, existed, err := c.Existing(ctx, v, normalize)
 	if err != nil {

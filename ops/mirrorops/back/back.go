@@ -81,7 +81,8 @@ func adviceFor(mirror string, err error) string {
 	return "remove the cause and run the command again: it resumes; " + cancel
 }
 
-// Cancel opens the topics again. What was sent stays at the source, and a later run resumes.
+// Cancel makes the local topics writable again. The records that were sent stay at the source, and
+// a later run continues after them.
 func (j Job) Cancel(ctx context.Context) error {
 	_, err := j.step(ctx, private.BackCancel)
 	return err
@@ -196,7 +197,8 @@ func (j Job) move(ctx context.Context, topics []rawlog.Topic, rows []Row) error 
 			local.Demand(state.Topics[i].Partitions[n].LeaderEpoch)
 		}
 	}
-	// The source opens only when nothing can be added here, so only one side takes writes.
+	// The source becomes writable only after the local logs have their final end, so that the two
+	// clusters never accept writes at the same time.
 	if err := forEachPartition(rows, func(i int) error { return rows[i].awaitEnd(ctx, j.Local.Timeout) }); err != nil {
 		return err
 	}

@@ -33,7 +33,8 @@ type Target interface {
 	Append(ctx context.Context, b batch.Batch) (base int64, err error)
 }
 
-// Store replaces the stored mark if it is prev, and returns what is stored then.
+// Store is a compare-and-swap of the progress mark: it stores next if the stored mark equals prev.
+// It returns the mark that is stored afterwards.
 type Store func(ctx context.Context, prev, next private.BackMark) (private.BackMark, error)
 
 // Partition sends the new records of one partition back to the old source. The local log must be
@@ -47,7 +48,7 @@ type Partition struct {
 	Store      Store
 	ProducerID int64 // from the source, for the first mark
 	BatchBytes int   // before compression; a larger record is sent alone
-	// Patience is how long a batch of another run may take to show at the source.
+	// Patience is how long to wait for a batch that another run has sent to appear at the source.
 	Patience time.Duration
 
 	at position

@@ -75,7 +75,7 @@ func retriable(err error) bool {
 	return (!ok || f.Kind == 0) && !fault.IsDenied(err)
 }
 
-// Demand makes later calls wait for a leader of at least this epoch.
+// Demand makes later calls wait for a leader whose leader epoch is at least the given one.
 func (p *Partition) Demand(epoch int32) {
 	p.minEpoch = epoch
 	if p.Epoch < epoch {

@@ -22,7 +22,8 @@ const maxKeys = 800_000
 // compaction removes its tombstone after the value was read and before the tombstone is.
 const confirmations = 3
 
-// digest stands for a key. The seeds are random, so no input collides by design.
+// digest is a 128-bit hash of a record's key. The seeds are random, so nobody can craft keys that
+// collide.
 type digest [2]uint64
 
 // digestShard is the part of all digests that one pass handles: those whose lowest bits equal those of
@@ -147,7 +148,8 @@ func (c *Check) clearSuspects(ctx context.Context, k *keys) error {
 	return nil
 }
 
-// valueOffsetAfter is the offset of a key's value after a record of that key, if there is one.
+// valueOffsetAfter returns the offset of a key's last value once the record r of that key is
+// applied. The offset is unchanged if r is nil.
 func valueOffsetAfter(offset int64, r *rawlog.Record) int64 {
 	switch {
 	case r == nil:

@@ -64,7 +64,8 @@ type Check struct {
 	result  Result
 }
 
-// Plan fixes the range: all that the source holds now.
+// Plan prepares the comparison of a partition. The range to compare is all that the source holds
+// now.
 func Plan(ctx context.Context, p Pair) (*Check, error) {
 	// The copy is asked first: only then is it never ahead of a healthy source.
 	copied, source, err := p.bounds(ctx)

@@ -82,8 +82,8 @@ func WithoutPing(o *setup) { o.noPing = true }
 // WithoutBrokers is the Option for commands that need only the settings, and send no request.
 func WithoutBrokers(o *setup) { o.noPing, o.noBrokers = true, true }
 
-// WithOwnVerdict is the Option for commands whose result says that the seeds are several clusters,
-// or that the cluster has no controller. They need no warning of that.
+// WithOwnVerdict turns off the warnings that the seeds belong to several clusters or that the
+// cluster has no controller. It is for commands that report these problems in their own result.
 func WithOwnVerdict(o *setup) { o.ownVerdict = true }
 
 // Connect opens a client from the command's connection flags and checks that a broker answers.

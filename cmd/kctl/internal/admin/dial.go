@@ -53,7 +53,7 @@ func (d *dialer) skipProbeFor(addrs ...string) {
 	}
 }
 
-// dial is for kgo.Dialer.
+// dial opens a connection to a broker. It is the function that kgo.Dialer takes.
 func (d *dialer) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	d.mu.Lock()
 	known, silent := d.mu.answers[addr], time.Now().Before(d.mu.silent[addr])

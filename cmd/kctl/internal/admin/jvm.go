@@ -77,7 +77,8 @@ func readClientSection(file, mechanism string, system map[string]string) (map[st
 	if err != nil {
 		return nil, err
 	}
-	// As in Java, the first module with a user name gives it, to PLAIN and SCRAM alike.
+	// As in Java, the user name comes from the first login module that has one, for both PLAIN and
+	// SCRAM.
 	for _, m := range sections["KafkaClient"] {
 		isBearer := strings.HasSuffix(m.Class, ".OAuthBearerLoginModule")
 		if isBearer != (mechanism == "OAUTHBEARER") || !isBearer && m.Options["username"] == "" {
@@ -93,7 +94,7 @@ func readClientSection(file, mechanism string, system map[string]string) (map[st
 	return nil, errors.New("it has no section KafkaClient with a login for this mechanism")
 }
 
-// addJVMTrust makes the JVM's trust store the client's, unless that has one.
+// addJVMTrust uses the JVM's trust store, unless the client's properties name their own.
 func (p *Properties) addJVMTrust() {
 	system := p.systemProperties()
 	store := system["javax.net.ssl.trustStore"]

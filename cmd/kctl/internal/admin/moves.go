@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ThrottleFlag is read with partitionops.ParseThrottle.
+// ThrottleFlag returns the flag --throttle. partitionops.ParseThrottle parses its value.
 func ThrottleFlag() cli.Flag {
 	return &cli.StringFlag{
 		Name: "throttle", Usage: "copy at most `RATE` from and to each broker, such as 50MiB/s; it ends with the moves",

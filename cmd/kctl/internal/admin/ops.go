@@ -47,7 +47,7 @@ func TakeSnapshot(ctx context.Context, l *Client) (health.Cluster, error) {
 	}
 }
 
-// SayStore says in one line how tiering and backups are, if the cluster has a store.
+// SayStore prints a one-line status of tiering and backups, if the cluster has an object store.
 func (l *Client) SayStore(s *health.Snapshot) {
 	if line := s.Archive.Summary(s.Taken); line != "" {
 		l.Session.Say("%s", line)

@@ -29,7 +29,7 @@ type Profile struct {
 	Properties map[string]string `yaml:"properties,omitempty"`
 }
 
-// UserProfiles is where profiles are written.
+// UserProfiles returns the path of the user's file of profiles, to which changes are written.
 func UserProfiles(s *ui.Session) (string, error) {
 	if f := s.Getenv("KCTL_CONFIG"); f != "" {
 		return f, nil

@@ -31,7 +31,7 @@ type Properties struct {
 // option converts a property's value to client options. It is nil for properties that are read elsewhere.
 type option func(value string) ([]kgo.Opt, error)
 
-// ClientProperties are the properties with a meaning here.
+// ClientProperties are the client properties that kctl supports, by name.
 var ClientProperties = map[string]option{
 	"bootstrap.servers": nil,
 	"security.protocol": nil,

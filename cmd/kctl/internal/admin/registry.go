@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/ops/schemaops"
 )
 
-// RegistryFlag is for the commands that use schemas.
+// RegistryFlag returns the flag that gives the address of a schema registry.
 func RegistryFlag() cli.Flag {
 	return &cli.StringFlag{
 		Name: "registry", Category: "Connection",
@@ -19,7 +19,7 @@ func RegistryFlag() cli.Flag {
 	}
 }
 
-// Registry returns the client of the schema registry that the command names. It asks nothing yet.
+// Registry returns a client of the schema registry that the command names. It sends no request.
 func (l *Client) Registry(c *cli.Context) (*schemaops.Client, error) {
 	address := c.String("registry")
 	if !c.IsSet("registry") {

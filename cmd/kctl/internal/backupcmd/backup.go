@@ -110,7 +110,7 @@ func printNotes(s *ui.Session, notes []private.Note) {
 	}
 }
 
-// notesColumn is not in tables, since printNotes prints the notes.
+// notesColumn returns the column of notes. Tables leave it out, since printNotes prints the notes.
 func notesColumn[T any](key, doc string, notes func(T) []private.Note) output.Column[T] {
 	return output.Column[T]{Key: key, Head: "-", Doc: doc, Value: func(r T) any { return noteTexts(notes(r)) }}
 }

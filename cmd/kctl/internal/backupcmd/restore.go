@@ -134,7 +134,8 @@ func restore(s *ui.Session, c *cli.Context) (*restoreResult, error) {
 	})(s, c)
 }
 
-// startRestore shows the plan first, and then asks for the very point that it has shown.
+// startRestore shows the plan first. It then requests the restore of exactly the backup that the
+// plan has shown.
 func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q private.RestoreRequest,
 ) (*restoreResult, error) {
 	var err error

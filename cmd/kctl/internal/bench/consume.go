@@ -36,7 +36,7 @@ func benchConsumeCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// consumers are what the flags of a reading workload ask for.
+// consumers holds the options of a benchmark that reads, parsed from its flags.
 type consumers struct {
 	clients     int
 	records     int64 // 0: all

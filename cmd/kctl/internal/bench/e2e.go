@@ -33,7 +33,8 @@ func benchE2ECommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// e2eHeader names the records of one run; its value is when it was sent, on this process's clock.
+// e2eHeader is the record header that marks the records of one run. Its value is the time at which
+// the record was sent, on this process's clock.
 const e2eHeader = "kctl-bench-e2e"
 
 func benchE2E(s *ui.Session, c *cli.Context) (benchResult, error) {

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 )
 
-// forever is the duration of a run that ends by its records.
+// forever is the duration of a run that is limited by a number of records and not by time.
 const forever = time.Duration(math.MaxInt64 / 2)
 
 func windowFlags() []cli.Flag {
@@ -78,7 +78,7 @@ func (m *meter) restart() {
 	m.latency.Store(&histogram.Histogram{})
 }
 
-// count returns the number of records so far.
+// count adds records and bytes to the totals, and returns the number of records so far.
 func (m *meter) count(records, bytes int64) int64 {
 	m.bytes.Add(bytes)
 	return m.records.Add(records)

@@ -41,7 +41,7 @@ func recordsFlag() cli.Flag {
 	return &cli.IntFlag{Name: "records", Usage: "stop after `N` records, whatever the time"}
 }
 
-// producerFlags are those of produce and tail.
+// producerFlags returns the flags that `kctl bench produce` and `kctl bench tail` share.
 func producerFlags() []cli.Flag {
 	return slices.Concat(loadFlags(), windowFlags(), []cli.Flag{
 		&cli.IntFlag{Name: "clients", Value: 1, Usage: "`N` producers with connections of their own"},
@@ -73,7 +73,7 @@ func benchProduceCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// load is what the flags of a producing workload ask for.
+// load holds the options of a benchmark that produces, parsed from its flags.
 type load struct {
 	window
 	topic           string

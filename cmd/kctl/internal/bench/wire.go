@@ -112,7 +112,8 @@ func (w *rawConn) logIn(ctx context.Context, addr string, how sasl.Mechanism) er
 	return err
 }
 
-// encode gives q the newest version that both sides know, and returns its frame.
+// encode sets the request to the newest version that both kctl and the broker support, and returns
+// the bytes to send.
 func (w *rawConn) encode(q kmsg.Request) []byte {
 	for _, v := range w.versions {
 		if v.ApiKey == q.Key() {

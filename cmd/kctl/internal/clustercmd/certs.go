@@ -143,7 +143,8 @@ func openIssuer(dir string, now time.Time) (is issuer, err error) {
 	if is.dir, err = filepath.Abs(dir); err != nil {
 		return is, err
 	}
-	// A broker's machine has its own directory without the authorities. New ones there would cut it off from the cluster.
+	// A broker's machine has only that broker's directory, without the certificate authorities.
+	// Creating new authorities there would cut the broker off from the cluster.
 	issued, _ := fs.Glob(os.DirFS(dir), "*/cluster.pem")
 	if _, err := os.Stat(filepath.Join(dir, clusterCAKey)); err != nil && len(issued) > 0 {
 		return is, &exit.Error{

@@ -171,7 +171,7 @@ func printRemainingReplicas(s *ui.Session, id int32, p private.Progress) error {
 	return err
 }
 
-// evacuation is the requests of a decommission.
+// evacuation holds what is needed to move all replicas off a broker that is being decommissioned.
 type evacuation struct {
 	ask       func(private.DecommissionRequest) (private.Progress, error)
 	remove    func(context.Context) error

@@ -67,7 +67,8 @@ func orDash(text string) string {
 	return text
 }
 
-// nodeColumns are those of status, members and broker list, which leave out different ones.
+// nodeColumns returns columns about brokers. `kctl cluster status`, `kctl cluster members` and
+// `kctl broker list` each choose their own by key.
 func nodeColumns(keys ...string) []output.Column[health.Member] {
 	all := []output.Column[health.Member]{
 		{Key: "id", Head: "ID", Right: true, Doc: "node id", Value: func(r health.Member) any { return r.ID }},

@@ -93,7 +93,7 @@ func rotate(s *ui.Session, c *cli.Context) error {
 	return nil
 }
 
-// awaitBrokers waits until every registered broker has the files of state in force.
+// awaitBrokers waits until every registered broker reports that it uses the secret's current files.
 func awaitBrokers(s *ui.Session, c *cli.Context, state secret) error {
 	_, want, err := state.forBrokers()
 	if err != nil {
@@ -128,7 +128,7 @@ func awaitBrokers(s *ui.Session, c *cli.Context, state secret) error {
 	}
 }
 
-// brokersBehind says why each broker does not report want.
+// brokersBehind returns a reason for each broker that does not yet report the wanted keys.
 func brokersBehind(sn health.Cluster, ca bool, want private.KeyRing) (reasons []string) {
 	if len(sn.Brokers) == 0 {
 		return []string{"no broker is registered"}

@@ -61,7 +61,7 @@ func outcomeIfGivenUp(r private.Stranded) (text string) {
 	return text
 }
 
-// internalState says what the records of the brokers' own topics are.
+// internalState describes, for each internal topic, what its records hold.
 var internalState = map[string]string{
 	"__consumer_offsets":  "the committed offsets of some groups",
 	"__share_group_state": "the delivery state of some share groups",

@@ -229,7 +229,7 @@ func namesOf(tree []*cli.Command) flagNames {
 	return names
 }
 
-// leafCommands lists the commands that do something, in the order of the tree.
+// leafCommands lists the commands that have no subcommands, in the order of the tree.
 func leafCommands(tree []*cli.Command) []*cli.Command {
 	var out []*cli.Command
 	for _, c := range tree {

@@ -32,7 +32,7 @@ func ConfigPairs(given []string) ([]output.Member, error) {
 	return out, nil
 }
 
-// NeedArgs checks the number of arguments; most < 0 is any number.
+// NeedArgs checks the number of arguments. A negative maximum means that there is no upper limit.
 func NeedArgs(c *cli.Context, least, most int, what string) error {
 	switch n := c.Args().Len(); {
 	case n < least:
@@ -69,7 +69,8 @@ func Status(dryRun bool) string {
 	return "done"
 }
 
-// CheckDryRun is for commands that are dry runs unless --yes is given.
+// CheckDryRun refuses --yes together with --dry-run. It is for commands that are dry runs unless
+// --yes is given.
 func CheckDryRun(c *cli.Context) error {
 	if c.Bool("yes") && c.Bool("dry-run") {
 		return exit.Usagef("--yes and --dry-run contradict each other")

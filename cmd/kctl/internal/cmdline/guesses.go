@@ -9,8 +9,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// Guesses are the words that people try, with the commands that do what they mean. A word that is a
-// command elsewhere in the tree needs an entry only if that is not the one to try first.
+// Guesses maps words that people wrongly try as commands to the commands that they probably mean. A
+// word that is a subcommand elsewhere in the tree needs an entry only if another command should be
+// suggested first.
 var Guesses = map[string][]string{
 	"status": {"cluster status"}, "health": {"cluster health", "doctor"}, "members": {"cluster members", "group members"},
 	"lag": {"group list --sort lag", "group describe GROUP"}, "consumer": {"group list", "consume TOPIC"},
@@ -22,7 +23,8 @@ var Guesses = map[string][]string{
 	"login": {"profile"}, "context": {"profile"}, "purge": {"topic trim"}, "truncate": {"topic trim"},
 }
 
-// unknownCommand is the error for a word that is no command below inv. It leads to the real one.
+// unknownCommand returns the error for a word that is not a subcommand of the command parsed so
+// far. The error suggests the command that was probably meant.
 func unknownCommand(tree []*cli.Command, inv Invocation, word string) error {
 	level := tree
 	if leaf := inv.Leaf(); leaf != nil {

@@ -185,7 +185,7 @@ func FlagGroups(c *cli.Command) []FlagGroup {
 	return slices.DeleteFunc(groups, func(g FlagGroup) bool { return len(g.Flags) == 0 })
 }
 
-// FlagSpelling is "-p, --partitions N".
+// FlagSpelling returns a flag as the help shows it, such as "-p, --partitions N".
 func FlagSpelling(f cli.DocGenerationFlag) string {
 	var names []string
 	for _, n := range f.(cli.Flag).Names() {

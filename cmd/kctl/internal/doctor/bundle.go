@@ -19,7 +19,8 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// writeBundle writes the archive even if no broker answers: that is when people report bugs.
+// writeBundle writes the archive for a bug report. It does so even if no broker answers, because
+// that is when people report bugs.
 func writeBundle(s *ui.Session, c *cli.Context) error {
 	chosen, err := chooseChecks(c)
 	if err != nil {

@@ -204,7 +204,7 @@ func Outcome(err error, success string) string {
 // Changes is the status of a dry run that found something to do, with --detailed-exitcode.
 const Changes = 11
 
-// ErrorsNamed finds Kafka's errors by name or number; all of them without words.
+// ErrorsNamed finds Kafka's errors by name or number. If no words are given, it returns all errors.
 func ErrorsNamed(words []string) []*kerr.Error {
 	var found []*kerr.Error
 	for code := int16(-1); code < LastErrorCode; code++ {
@@ -215,7 +215,8 @@ func ErrorsNamed(words []string) []*kerr.Error {
 	return found
 }
 
-// LastErrorCode bounds the walk over Kafka's error codes, which are dense.
+// LastErrorCode is the upper bound for loops over all of Kafka's error codes, which are consecutive
+// numbers.
 const LastErrorCode = 200
 
 func wantsError(words []string, e *kerr.Error) bool {

@@ -6,7 +6,8 @@ import (
 	"github.com/karstlog/karst/internal/spelling"
 )
 
-// DidYouMean ends a message about an unknown word with the nearest known one, or is empty.
+// DidYouMean returns a suggestion of the most similar known word, to append to an error message. It
+// returns "" if no known word is similar.
 func DidYouMean(word string, known []string) string {
 	best, bestDistance := "", 1+len(word)/3
 	for _, k := range known {

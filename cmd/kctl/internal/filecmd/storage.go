@@ -60,8 +60,9 @@ func verdictColumns() []output.Column[verifyResult] {
 			Value: func(v verifyResult) any { return v.report.End },
 		},
 		{
-			Key: "size_bytes", Head: "SIZE", Right: true, Doc: "bytes of the .log files", Value: func(v verifyResult) any { return v.report.Bytes },
-			Text: func(v verifyResult) string { return units.FormatSize(v.report.Bytes) },
+			Key: "size_bytes", Head: "SIZE", Right: true, Doc: "bytes of the .log files",
+			Value: func(v verifyResult) any { return v.report.Bytes },
+			Text:  func(v verifyResult) string { return units.FormatSize(v.report.Bytes) },
 		},
 		{
 			Key: "problems", Doc: "what is wrong: file, position (-1: all of it), reason, and whether it is made anew from the log by itself",
@@ -155,7 +156,8 @@ func (m dirStates) verify(dir string, deep bool) (_ inspect.Report, err error) {
 	return inspect.Verify(vfs.OS(), dir, inspect.VerifyOptions{Deep: deep, State: m[root]})
 }
 
-// dataDirs are the partitions' directories in what --data and the arguments name.
+// dataDirs returns the partition directories found under the paths that --data and the arguments
+// give.
 func dataDirs(c *cli.Context) ([]string, error) {
 	roots := append(c.StringSlice("data"), c.Args().Slice()...)
 	if len(roots) == 0 {

@@ -74,7 +74,7 @@ func writeManPages(dir string, build ui.Build, tree []*cli.Command) error {
 // roff writes the macros of man(7).
 type roff struct{ w io.Writer }
 
-// RoffText escapes what roff would read as its own.
+// RoffText escapes the characters that roff would interpret as markup.
 func RoffText(s string) string {
 	s = strings.NewReplacer(`\`, `\(rs`, "-", `\-`, "`", "").Replace(strings.ReplaceAll(s, "\n", " "))
 	if strings.HasPrefix(s, ".") || strings.HasPrefix(s, "'") {
@@ -83,7 +83,7 @@ func RoffText(s string) string {
 	return s
 }
 
-// macro is a request with its arguments, each in quotes.
+// macro writes a roff macro with its arguments, each in quotes.
 func (r roff) macro(name string, args ...string) {
 	fmt.Fprint(r.w, "."+name)
 	for _, a := range args {
@@ -94,7 +94,7 @@ func (r roff) macro(name string, args ...string) {
 
 func (r roff) text(s string) { fmt.Fprintln(r.w, RoffText(s)) }
 
-// entry is a term and what it means, on the lines below it.
+// entry writes a term, and its description on the lines below it.
 func (r roff) entry(term, text string) {
 	r.macro("TP")
 	r.macro("B", term)
@@ -168,7 +168,7 @@ func (r roff) subcommands(name string, c *cli.Command) {
 	}
 }
 
-// command is a command's text, flags and examples.
+// command writes a command's description, flags and examples.
 func (r roff) command(c *cli.Command) {
 	text, examples := cmdline.SplitDescription(c)
 	if text != "" {

@@ -49,7 +49,7 @@ func (h *Histogram) Count() int64 {
 	return h.mu.n
 }
 
-// Quantile is a duration that the fraction q of all does not exceed.
+// Quantile returns the q-quantile: the fraction q of the recorded durations is at most that long.
 func (h *Histogram) Quantile(q float64) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()

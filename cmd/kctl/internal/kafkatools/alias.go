@@ -83,7 +83,7 @@ func toolsAlias(s *ui.Session) Alias {
 	}
 }
 
-// commonOptions are those of every tool.
+// commonOptions returns a tool's own options together with those that every tool has.
 func commonOptions(own ...aliasOption) []aliasOption {
 	return append(own,
 		aliasOption{"bootstrap-server", valueOption, "`HOST:PORT` of brokers, separated by commas"},
@@ -114,7 +114,8 @@ func Commands(s *ui.Session) []*cli.Command {
 	return out
 }
 
-// CalledAs gives the arguments that a link's name stands for.
+// CalledAs handles a call through a link that is named after one of Kafka's tools: it returns the
+// arguments with that tool's name in front.
 func CalledAs(argv0 string, args []string) []string {
 	name := strings.TrimSuffix(strings.TrimSuffix(filepath.Base(argv0), ".exe"), ".sh")
 	if strings.HasPrefix(name, "kafka-") {
@@ -123,7 +124,7 @@ func CalledAs(argv0 string, args []string) []string {
 	return args
 }
 
-// Find finds the tool that a command line names; nil: none.
+// Find returns the Kafka tool that a command line names, or nil if it names none.
 func Find(s *ui.Session, argv []string) *Alias {
 	if len(argv) == 0 || !strings.HasPrefix(argv[0], "kafka-") {
 		return nil

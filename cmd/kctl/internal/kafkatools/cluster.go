@@ -28,8 +28,8 @@ func apiVersionsAlias() Alias {
 	}
 }
 
-// apiVersions succeeds even if an advertised address cannot be reached, as Kafka's tool does. Health checks inside
-// containers depend on that.
+// apiVersions runs kafka-broker-api-versions. Like Kafka's tool, it succeeds even if an advertised
+// address cannot be reached. Health checks inside containers depend on that.
 func apiVersions(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	cluster, err := describeCluster(ctx, l, false)
 	if err != nil {
@@ -50,7 +50,8 @@ func apiVersions(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return nil
 }
 
-// apiVersionsRequest names other software than kctl, so that Karst's private APIs are not listed.
+// apiVersionsRequest returns a request whose client software name is not kctl's, so that the broker
+// does not list Karst's private APIs.
 func apiVersionsRequest(s *ui.Session) *kmsg.ApiVersionsRequest {
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.ClientSoftwareName, req.ClientSoftwareVersion = "kctl-alias", admin.SoftwareVersion(s)

@@ -72,7 +72,8 @@ func alterQuotas(ctx context.Context, l *admin.Client, e ops.QuotaEntity, set ma
 		}
 	}
 	for key, text := range set {
-		// The value is not repeated: under a misspelled mechanism it is a password.
+		// The error does not quote the value: if the key is a misspelled SCRAM mechanism, the value
+		// holds a password.
 		if q.Values[key], err = strconv.ParseFloat(text, 64); err != nil || q.Values[key] <= 0 {
 			return toolError("Cannot parse quota configuration value for %s: it must be a number greater than 0", key)
 		}

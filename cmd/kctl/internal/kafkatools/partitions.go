@@ -181,7 +181,8 @@ func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, li
 	return nil
 }
 
-// describeReplicas is a reassignment in Kafka's json; a directory that is not in dirs is any.
+// describeReplicas returns the partitions' replicas in the JSON format of Kafka's reassignment
+// files. A replica that is not in dirs gets the log directory "any".
 func describeReplicas(rows []partitionops.PartitionRow, dirs map[partitionops.ReplicaPlace]replicaDir) string {
 	f := partitionops.ReassignmentFile{Version: 1, Partitions: []partitionops.ReassignmentPartition{}}
 	for _, r := range rows {
@@ -376,7 +377,7 @@ func runLeaderElection(a *aliasCall) error {
 	return nil
 }
 
-// electionSet is the partitions to elect leaders of; nil is all.
+// electionSet returns the partitions whose leaders are to be elected. nil means all partitions.
 func (a *aliasCall) electionSet() (kadm.TopicsSet, error) {
 	set := kadm.TopicsSet{}
 	_, err := a.exactlyOneOf("topic", "all-topic-partitions", "path-to-json-file")

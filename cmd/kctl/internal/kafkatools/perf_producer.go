@@ -88,8 +88,8 @@ func (a *aliasCall) perfConnect(opts ...kgo.Opt) (*admin.Client, error) {
 	return admin.Connect(a.s, c, admin.With(append(opts, kgo.AllowAutoTopicCreation(), kgo.UnknownTopicRetries(10))...))
 }
 
-// randomLetters returns values of one size. They are windows into a pool that is larger than a batch, so that they compress
-// like fresh ones.
+// randomLetters returns a generator of record values of one size. The values are slices of a random
+// buffer that is larger than a batch, so that they compress no better than newly generated ones.
 func randomLetters(size int32) func(int64) []byte {
 	const choices = 16 << 20
 	pool := make([]byte, choices+int(size))
@@ -189,7 +189,7 @@ func runProducerPerf(a *aliasCall) error {
 	return nil
 }
 
-// clientOptions also decides whether the run uses transactions.
+// clientOptions returns the producer's options. It also decides whether the run uses transactions.
 func (p *producerPerf) clientOptions(props map[string]string) ([]kgo.Opt, error) {
 	id := cmp.Or(p.value("transactional-id"), props["transactional.id"])
 	if id == "" && p.txnDuration == 0 {

@@ -117,7 +117,8 @@ func describeStreamsMembers(a *aliasCall, g *groupops.ConsumerGroup) {
 	printGroupTable(a, lines)
 }
 
-// tasksText is "ACTIVE: 0:[0,1]; 1:[0]; STANDBY: 1:[1]; ".
+// tasksText formats a member's tasks as Kafka's tool does: "ACTIVE: 0:[0,1]; 1:[0]; STANDBY: 1:[1];
+// ".
 func tasksText(prefix string, t groupops.Tasks) string {
 	var b strings.Builder
 	for i, tasks := range []groupops.Partitions{t.Active, t.Standby, t.Warmup} {

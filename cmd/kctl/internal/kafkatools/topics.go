@@ -143,7 +143,8 @@ func createTopic(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return l.WaitForTopics(ctx, []string{t.Topic}, 1)
 }
 
-// kafkaAssignment reads 1:2,2:3, a partition between commas, its brokers between colons.
+// kafkaAssignment parses a replica assignment such as 1:2,2:3. Commas separate the partitions, and
+// colons the brokers of one partition.
 func kafkaAssignment(s string) ([]kmsg.CreateTopicsRequestTopicReplicaAssignment, error) {
 	var out []kmsg.CreateTopicsRequestTopicReplicaAssignment
 	for i, part := range strings.Split(s, ",") {

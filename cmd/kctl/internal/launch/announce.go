@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/node"
 )
 
-// banner says what runs and what to type next. Scripts wait for "ready in" in its headline.
+// banner is the message at a broker's start: what is running, and which commands to try next.
+// Scripts wait for "ready in" in its headline.
 type banner struct {
 	headline              string
 	clients               []string

@@ -17,7 +17,8 @@ import (
 	"github.com/karstlog/karst/node/settings"
 )
 
-// LoadBroker reads a broker's settings. With errors it prints the warnings too, so that one round corrects everything.
+// LoadBroker reads a broker's settings. If they have errors, it prints the warnings too, so that
+// the user can correct everything at once.
 func LoadBroker(s *ui.Session, o settings.Options) (*settings.Loaded, error) {
 	loaded, err := settings.Load(o)
 	if err == nil {

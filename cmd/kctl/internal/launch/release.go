@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// releaseAfter is how long no collection must have run before memory is released.
+	// releaseAfter is how long no garbage collection must have run before memory is released.
 	releaseAfter = 5 * time.Second
 	// leastGrowth is the growth of the live heap that makes a release worth its two collections.
 	leastGrowth = 8 << 20

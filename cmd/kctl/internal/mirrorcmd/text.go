@@ -16,7 +16,7 @@ func groupsACLsQuotasText(x private.MirrorExtras) string {
 		units.Count(x.Groups, "group"), units.Count(x.ACLs, "ACL"), units.Count(x.Quotas, "quota"))
 }
 
-// settingText keeps certificates out of tables.
+// settingText returns a setting's value for a table, in which a certificate is not shown in full.
 func settingText(value string) string {
 	if n := strings.Count(value, "-----BEGIN "); n > 0 {
 		return "(" + units.Count(n, "certificate") + ")"
@@ -109,7 +109,8 @@ func (p progress) line() string {
 		output.OrUnknown(p.LagMs, units.FormatSpan), p.rate(), output.OrUnknown(p.LeftMs, units.FormatSpan))
 }
 
-// progressColumns are the columns of a progress in the rows of any type.
+// progressColumns returns the columns about lag and progress, for any type of row that has a
+// progress.
 func progressColumns[T any](of func(T) progress) []output.Column[T] {
 	column := func(key, head, doc string, value func(progress) any, text func(progress) string) output.Column[T] {
 		return output.Column[T]{

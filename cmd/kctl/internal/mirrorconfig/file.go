@@ -25,12 +25,13 @@ var filterNames = []string{
 	mirror.ACLsInclude, mirror.ACLsExclude, mirror.PropertiesExclude,
 }
 
-// Given is what a user has said about a mirror. Its files and variables are not read yet.
+// Given holds the settings that a user has given for a mirror. The files and environment variables
+// that they refer to are not read yet.
 type Given struct {
 	Connection map[string]string // client properties
 	Filters    map[string]string
-	// Whole says that Connection is a file or a profile, so a stored setting that it lacks is
-	// unwanted.
+	// Whole says that Connection comes from a file or a profile and is thus complete: a stored
+	// connection setting that it lacks is to be removed.
 	Whole bool
 	// MirrorMaker says that the file is MirrorMaker's. Target is its address of the cluster that
 	// gets the copy, if any.

@@ -211,8 +211,8 @@ func (m *mirrorMaker) filters() []properties.Property {
 	if m.settingEquals(m.flow, "sync.topic.acls.enabled", "false") {
 		lines = append(lines, line(mirror.ACLsExclude, ".*"))
 	}
-	// Without the sync, MirrorMaker's consumers find their offsets in its checkpoints. A mirror has
-	// none.
+	// Without offset sync, MirrorMaker's consumers find their offsets in its checkpoint topics. A
+	// Karst mirror writes no checkpoints.
 	if m.settingEquals(m.flow, "sync.group.offsets.enabled", "false") {
 		m.remark("the offsets of groups are copied in spite of sync.group.offsets.enabled; %s=.* prevents it",
 			mirror.GroupsExclude)

@@ -92,8 +92,8 @@ func (g Given) Changes(s *ui.Session, stored map[string]string) (map[string]stri
 	return changes, nil
 }
 
-// replaces lists the properties that stand for a stored setting, which would otherwise win over
-// them.
+// replaces lists the client properties that are alternatives to a stored setting. The stored
+// setting would take precedence over them if it were kept.
 var replaces = map[string][]string{
 	dial.Trusted:  {"ssl.ca.location", "ssl.truststore.location"},
 	dial.Chain:    {"ssl.certificate.location", "ssl.keystore.location"},

@@ -106,7 +106,8 @@ func parseOffsetTable(in io.Reader, warn textfile.Warn) (out []groupops.SavedOff
 	}
 }
 
-// offsetColumn also knows the headings of kctl's and Kafka's tables.
+// offsetColumn returns the column that a heading stands for. It also knows the headings of kctl's
+// and Kafka's tables.
 func offsetColumn(heading string) string {
 	switch name := strings.NewReplacer(" ", "_", "-", "_", ".", "_").Replace(strings.ToLower(heading)); {
 	case name == "group_id" || name == "consumer_group":

@@ -42,7 +42,7 @@ func TextOrNull(s string) *string {
 	return &s
 }
 
-// Known turns the -1 of a broker's answer into null.
+// Known returns a pointer to n, or nil for the -1 by which a broker says "unknown".
 func Known(n int64) *int64 {
 	if n < 0 {
 		return nil

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/pattern"
 )
 
-// minorKeys are the columns that a table on a terminal does without when it is too wide, the least
-// useful first. Before these go the columns that are empty in every row.
+// minorKeys are the columns that are dropped from a table that is too wide for the terminal, the
+// least useful first. Columns that are empty in every row are dropped before these.
 var minorKeys = []string{
 	"uptime_ms", "cluster_address", "gossip", "version", "leader_epoch", "producer_epoch", "coordinator", "host",
 	"client_id", "instance_id", "last_timestamp", "stable_end", "timeout_seconds", "type", "rack", "out_of_sync",

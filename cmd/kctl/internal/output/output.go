@@ -31,7 +31,7 @@ type Column[T any] struct {
 	Text  func(T) string // in tables; nil: the value as it is
 }
 
-// Formats are the values of -o. go=TEMPLATE and schema come on top.
+// Formats are the values of -o. It also accepts go=TEMPLATE and schema.
 var Formats = []string{"table", "wide", "json", "jsonl", "yaml", "csv", "name"}
 
 func Flags() []cli.Flag {
@@ -91,7 +91,8 @@ func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
 		strings.Join(Formats, ", "))
 }
 
-// Listing makes an action of a function that finds rows. Rows found before an error are printed, then the error.
+// Listing returns a command's action that prints the rows which find returns. If find also returns
+// an error, the rows are printed first.
 func Listing[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) ([]T, error)) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		p, err := NewPrinter(s, c)
@@ -268,7 +269,8 @@ func blockStyle(n *yaml.Node) {
 	}
 }
 
-// needsQuotes says whether a string would become something else without them ("true", "7", "").
+// needsQuotes reports whether YAML would read a string as another type without quotes ("true", "7",
+// "").
 func needsQuotes(n *yaml.Node) bool {
 	if n.Tag != "!!str" {
 		return false

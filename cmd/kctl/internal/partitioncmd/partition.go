@@ -115,7 +115,8 @@ func partitionListCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// listedPartitions needs the reassignments only for --moving, so that the list works without a controller.
+// listedPartitions returns the rows of `kctl partition list`. It requires the running reassignments
+// only for --moving, so that the list works without a controller.
 func listedPartitions(ctx context.Context, l *admin.Client, c *cli.Context) ([]partitionops.PartitionRow, error) {
 	if c.Bool("moving") {
 		return partitionops.PartitionRows(ctx, l.Ops(), c.Args().Slice(), c.Bool("internal"))

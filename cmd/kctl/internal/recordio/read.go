@@ -52,7 +52,7 @@ type reader struct {
 	take    recordHandler
 	pause   func() error // called before waiting
 	quiet   time.Time    // start of the idle period
-	// Whether Hint was called with 0, and with more.
+	// These record whether Hint was called with 0, and with a number above 0.
 	hintedEnd, hintedUnread bool
 	throttle                throttleWatch
 }

@@ -142,7 +142,8 @@ func parseConsumption(s *ui.Session, c *cli.Context) (q consumeOptions, err erro
 	return q, q.decideEnds(c, s.OutTTY && q.group == "")
 }
 
-// decideEnds fills in where to begin and whether to stop when the flags do not say.
+// decideEnds chooses the defaults for where reading starts and whether it stops at the end of the
+// log, if the flags do not say.
 func (q *consumeOptions) decideEnds(c *cli.Context, terminal bool) error {
 	follow, exitAtEnd := c.Bool("follow"), c.Bool("exit")
 	switch {
@@ -226,7 +227,8 @@ func read(ctx context.Context, l *admin.Client, spans []recordio.Span, out *reco
 		out.handleRecord, l.Session.Flush)
 }
 
-// noteMoreRecords says that a terminal sees the last records only.
+// noteMoreRecords tells the user that only the last records are shown, as is the default on a
+// terminal.
 func noteMoreRecords(s *ui.Session, spans []recordio.Span, shown int) {
 	var all int64
 	for _, sp := range spans {
@@ -290,7 +292,8 @@ func noteOpenTransactions(ctx context.Context, l *admin.Client, isolation kgo.Is
 	for _, g := range logs {
 		set.Add(g.Topic, g.Partition)
 	}
-	// Only a hint, so errors are ignored. The stable offsets come second, or new records would look held back.
+	// The result is only a hint, so errors are ignored. The last stable offsets are fetched after
+	// the end offsets, or new records would seem to be held back by a transaction.
 	ends, _ := l.Admin.ListEndOffsets(ctx, set.Topics()...)
 	stables, _ := l.Admin.ListCommittedOffsets(ctx, set.Topics()...)
 	for _, g := range logs {
@@ -438,7 +441,7 @@ func tail(ctx context.Context, l *admin.Client, q consumeOptions, spans []record
 	return l.Session.Flush()
 }
 
-// newestRecords keeps the n newest.
+// newestRecords returns the n newest of the records.
 func newestRecords(found []fetchedRecord, n int) []fetchedRecord {
 	slices.SortStableFunc(found, func(a, b fetchedRecord) int {
 		return cmp.Or(a.r.Timestamp.Compare(b.r.Timestamp),

@@ -131,8 +131,8 @@ func keySpans(ctx context.Context, l *admin.Client, out *recordOutput, spans []r
 	return own, others
 }
 
-// readKey reads what the key's own partitions hold, and the others if that has no match. Only then
-// does -n wait for new records.
+// readKey first reads the partitions to which the key belongs, and the other partitions only if it
+// finds no match there. Only after that does -n wait for new records.
 func readKey(ctx context.Context, l *admin.Client, own, others []recordio.Span, out *recordOutput) error {
 	var rest []recordio.Span
 	for i, sp := range own {

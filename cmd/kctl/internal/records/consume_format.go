@@ -16,7 +16,7 @@ import (
 // recordWriter appends one record in the form that the user wants.
 type recordWriter func(b []byte, p *kgo.FetchPartition, r *kgo.Record) []byte
 
-// newRecordWriter chooses by -f or -o.
+// newRecordWriter returns the writer for the format that -f or -o selects.
 func newRecordWriter(format, output string, metaOnly bool) (recordWriter, error) {
 	if format != "" {
 		if output != "" {

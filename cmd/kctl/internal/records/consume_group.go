@@ -296,7 +296,7 @@ func (r *groupReading) commitLast(ctx context.Context) error {
 	return r.cl.CommitRecords(ctx, last...)
 }
 
-// finished says whether all assigned partitions are read to where they ended.
+// finished reports whether all assigned partitions are read up to their recorded end offsets.
 func (r *groupReading) finished() bool {
 	if r.logs == nil || r.out.full() {
 		return r.out.full()

@@ -25,7 +25,7 @@ type source interface {
 	Next() (*kgo.Record, error)
 }
 
-// sourceFunc is a source.
+// sourceFunc adapts a function to the interface source.
 type sourceFunc func() (*kgo.Record, error)
 
 func (f sourceFunc) Next() (*kgo.Record, error) { return f() }
@@ -232,7 +232,8 @@ func isWindowsText(br *bufio.Reader) bool {
 	return bytes.HasPrefix(head, []byte("\ufeff")) || bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.Contains(head, []byte("\r\n"))
 }
 
-// repeatingSource yields every record of a source n times in a row; a generator, n records in all. n 0 is without end.
+// repeatingSource yields every record of a source n times in a row. For a generator it yields n
+// records in all. If n is 0, there is no limit.
 func repeatingSource(src source, n int) source {
 	if _, ok := src.(*recordio.Generator); ok {
 		made := 0

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// row is a version, with what a command has done to it.
+// row is one line of output: a schema version, and what the command has done to it.
 type row struct {
 	state.Version
 	status string

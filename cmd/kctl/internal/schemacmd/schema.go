@@ -85,7 +85,8 @@ func subjectOf(c *cli.Context, least, most int) (string, error) {
 	return c.Args().First(), nil
 }
 
-// versionOf reads --version, and gives 0 without it. An empty one must not mean all versions.
+// versionOf reads --version, and returns 0 if the flag is absent. An empty value must not mean all
+// versions.
 func versionOf(c *cli.Context) (int32, error) {
 	if c.IsSet("version") && c.String("version") == "" {
 		return 0, exit.Usagef("--version is empty")

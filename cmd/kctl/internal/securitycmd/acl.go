@@ -184,7 +184,8 @@ func aclDelete(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	return changeACLs(l, c, selected, false)
 }
 
-// changeACLs creates or deletes bindings. Its timeout starts anew, since a person may have been asked before.
+// changeACLs creates or deletes bindings. Its timeout starts here, so the time at a prompt does not
+// count.
 func changeACLs(l *admin.Client, c *cli.Context, bindings []acl.Binding, create bool) ([]aclRow, error) {
 	rows := aclRows(bindings, "planned")
 	if c.Bool("dry-run") {

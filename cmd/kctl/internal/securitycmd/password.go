@@ -26,7 +26,8 @@ func passwordFlags() []cli.Flag {
 	}
 }
 
-// wantedCredentials includes every mechanism that the user has, so that none keeps the old password.
+// wantedCredentials returns the SCRAM credentials to set. They include every mechanism that the
+// user already has, so that none keeps the old password.
 func wantedCredentials(c *cli.Context, have ops.Credentials) (ops.Credentials, error) {
 	iterations := c.Int("iterations")
 	if c.IsSet("iterations") && (iterations < scram.MinIterations || iterations > scram.MaxIterations) {
@@ -63,7 +64,8 @@ func newPassword(s *ui.Session, c *cli.Context) (password string, err error) {
 	return password, err
 }
 
-// writePassword never replaces a file, which may hold the only copy of a password in use.
+// writePassword writes a password to a new file. It never replaces a file, which may hold the only
+// copy of a password in use.
 func writePassword(file, password string) error {
 	if file == "-" {
 		return exit.Usagef("--generate without --password-file prints the password")

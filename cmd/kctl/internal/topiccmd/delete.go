@@ -44,7 +44,8 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// archivedDetail is not in the usual table, since most clusters have no store.
+// archivedDetail returns the column about a topic's data in the object store. The default table
+// leaves it out, since most clusters have no object store.
 func archivedDetail() output.Column[change] {
 	c := detailColumn("archived_bytes", "ARCHIVED", "bytes of a tiered topic in the store", sizeText)
 	c.Wide = true

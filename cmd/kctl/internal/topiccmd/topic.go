@@ -198,7 +198,8 @@ func cleanupPolicies(ctx context.Context, l *admin.Client, topics []kmsg.Metadat
 	return out
 }
 
-// chosenTopics are the topics of a command that changes them: named, or by --regex, never all by accident.
+// chosenTopics returns the topics that a command is to change: those that are named or match
+// --regex. Giving neither does not select all topics.
 func chosenTopics(ctx context.Context, l *admin.Client, c *cli.Context) ([]kmsg.MetadataResponseTopic, []string, error) {
 	names := slices.Compact(slices.Sorted(slices.Values(c.Args().Slice())))
 	regex := c.String("regex")

@@ -96,7 +96,8 @@ func topicTrim(s *ui.Session, c *cli.Context) ([]trimRow, error) {
 	return rows, err
 }
 
-// refuseTrim applies the brokers' rule ahead of them, so that a dry run fails too, and says what frees space instead.
+// refuseTrim returns an error for a topic that the brokers would refuse to trim, so that a dry run
+// fails too. The error says how to free space instead.
 func refuseTrim(t kmsg.MetadataResponseTopic, policy string) error {
 	switch {
 	case t.IsInternal:

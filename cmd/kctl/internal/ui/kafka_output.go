@@ -11,10 +11,11 @@ import (
 )
 
 // People redirect the output of one of Kafka's tools into a file and give that to the next command.
-// Such a file is named, not read: the output of --generate holds two plans, and that of --execute
-// holds the plan which undoes the move.
+// kctl recognises such a file and says what it is, but does not use it: the output of --generate
+// holds two plans, and that of --execute holds the plan which undoes the move.
 
-// kafkaOutputs recognises each by a line. The first that matches wins.
+// kafkaOutputs recognises the output of each of Kafka's tools by a typical line. The first entry
+// that matches wins.
 var kafkaOutputs = []struct {
 	line       func() *regexp.Regexp
 	tool, keep string

@@ -58,7 +58,8 @@ func NewSession(build Build) *Session {
 
 func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 
-// Flush hands what was printed to stdout. A reader that went away (kctl ... | head) is an end, not a failure.
+// Flush writes the buffered output to stdout. A closed pipe (kctl ... | head) ends the command, but
+// is not a failure.
 func (s *Session) Flush() error {
 	if err := s.Out.Flush(); err != nil {
 		return fmt.Errorf("write to stdout: %w", err)
