@@ -193,7 +193,8 @@ func (l *Layers) effective(o *Option) (value string, null bool, src Source) {
 	return o.Default, o.Null, SourceDefault
 }
 
-// valueInLayer finds the option's value in one layer of a broker, under the first of its names that is set.
+// valueInLayer finds the option's value in one layer of a broker, under the first of its names that
+// is set.
 func (l *Layers) valueInLayer(o *Option, layer map[string]string) (string, bool) {
 	if len(layer) == 0 {
 		return "", false

@@ -94,7 +94,8 @@ func (l *Layers) BrokerOptions() []Option {
 	return slices.CompactFunc(options, func(a, b Option) bool { return a.Name == b.Name })
 }
 
-// prefixedOptions reads options under the first of several prefixes that sets them, or else in their general form.
+// prefixedOptions reads options under the first of several prefixes that sets them, or else in
+// their general form.
 type prefixedOptions struct {
 	p        *brokerParser
 	prefixes []string

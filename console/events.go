@@ -27,8 +27,8 @@ var effects = []struct {
 	{": the ISR grew", "Replicas caught up in", false, true},
 }
 
-// eventWithEffects is an event together with the partition changes that it caused: topics[i] lists the
-// topics that underwent effects[i].
+// eventWithEffects is an event together with the partition changes that it caused: topics[i] lists
+// the topics that underwent effects[i].
 type eventWithEffects struct {
 	readmodel.Event
 	topics [4][]string

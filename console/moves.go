@@ -98,7 +98,8 @@ func copyOf(p *metadata.Partition) (c partitionops.Copy) {
 	return c
 }
 
-// addThrottledReplicas adds to a topic's lists of throttled replicas. A list that is * covers them already.
+// addThrottledReplicas adds to a topic's lists of throttled replicas. A list that is * covers them
+// already.
 func addThrottledReplicas(v *visit, topic string, copies partitionops.Copies) error {
 	changes := slices.DeleteFunc(copies.Lists(kmsg.IncrementalAlterConfigOpAppend), func(a ops.Alteration) bool {
 		return v.topicSetting(topic, a.Key) == "*"

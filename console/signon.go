@@ -90,7 +90,8 @@ func (v *visit) attemptOf(parts ...string) sso.Attempt {
 	}
 }
 
-// safeReturnAddress returns an address if it is a page of the console, so that a login never leads elsewhere.
+// safeReturnAddress returns an address if it is a page of the console, so that a login never leads
+// elsewhere.
 func safeReturnAddress(address string) string {
 	path, _, _ := strings.Cut(address, "?")
 	if len(address) <= maxReturnBytes && slices.ContainsFunc(routes(), func(rt route) bool { return rt.path == path }) {

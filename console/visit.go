@@ -86,8 +86,8 @@ func (v *visit) fail(err error) {
 	}
 }
 
-// warnIfIncomplete shows a non-nil error as a warning that the page is incomplete. The rest of the page
-// is still shown.
+// warnIfIncomplete shows a non-nil error as a warning that the page is incomplete. The rest of the
+// page is still shown.
 func (v *visit) warnIfIncomplete(err error) {
 	if err != nil {
 		v.Incomplete("This page is incomplete: " + page.Clip(fault.Plain(err.Error()), 1000))
@@ -130,8 +130,8 @@ func (v *visit) auditAccess(op acl.Operation, t acl.ResourceType, name string, a
 	})
 }
 
-// featureAllowed reports whether a guarded feature, such as reading records, is available: its setting
-// is on, security is on, or the port is on loopback and the request has passed no proxy.
+// featureAllowed reports whether a guarded feature, such as reading records, is available: its
+// setting is on, security is on, or the port is on loopback and the request has passed no proxy.
 func (v *visit) featureAllowed(setting bool) bool {
 	return setting || v.site.secured() || v.site.Loopback && !proxied(v.r)
 }
@@ -239,8 +239,8 @@ func addressByName(path, name string) string { return path + "?name=" + url.Quer
 
 func topicLink(name string) page.Link { return link(name, addressByName("/topic", name)) }
 
-// addressByID is the address of a group or transaction. The id is escaped twice, because browsers rewrite line breaks and invalid
-// UTF-8 in the hidden fields of forms.
+// addressByID is the address of a group or transaction. The id is escaped twice, because browsers
+// rewrite line breaks and invalid UTF-8 in the hidden fields of forms.
 func addressByID(path, id string) string { return addressByName(path, url.PathEscape(id)) }
 
 func (v *visit) idParam() string {

@@ -71,8 +71,8 @@ func GapOf(what string, err error) health.Gap {
 	}
 }
 
-// topicFailures collects the errors of single topics, so that a thousand topics with the same error are
-// reported as one health.Gap.
+// topicFailures collects the errors of single topics, so that a thousand topics with the same error
+// are reported as one health.Gap.
 type topicFailures map[int16][]string // by error code
 
 func (f topicFailures) gaps(what string) (gaps []health.Gap) {
@@ -114,9 +114,9 @@ func (c Client) LookAgain(ctx context.Context, s *health.Snapshot, checks []heal
 	}
 }
 
-// preferController returns the receiver for requests that any broker can answer. It prefers the controller if
-// that has answered the survey: its metadata then matches the survey's, and it is known not to
-// hang.
+// preferController returns the receiver for requests that any broker can answer. It prefers the
+// controller if that has answered the survey: its metadata then matches the survey's, and it is
+// known not to hang.
 func (c Client) preferController(s *health.Snapshot) kmsg.Requestor {
 	if _, ok := s.Nodes[s.Controller]; ok {
 		return fallback{c.Kafka.Broker(int(s.Controller)), c.Kafka}

@@ -196,7 +196,8 @@ func (sv *survey) close() {
 	}
 }
 
-// isNewerView prefers the higher Raft term, then the controller's own view, then a view with a controller, then the higher applied index.
+// isNewerView prefers the higher Raft term, then the controller's own view, then a view with a
+// controller, then the higher applied index.
 func isNewerView(a, b private.Cluster) bool {
 	rank := func(c private.Cluster) int {
 		switch {

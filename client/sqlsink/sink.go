@@ -169,8 +169,8 @@ func (s *Sink) Run(ctx context.Context) error {
 	}
 }
 
-// storeRecords stores the results of records together with the next offset. It skips a partition that another process has taken
-// over.
+// storeRecords stores the results of records together with the next offset. It skips a partition
+// that another process has taken over.
 func (s *Sink) storeRecords(ctx context.Context, at topicPartition, records []*Record) error {
 	_, generation := s.cl.GroupMetadata()
 	s.mu.Lock()
@@ -210,8 +210,8 @@ func (s *Sink) storeRecords(ctx context.Context, at topicPartition, records []*R
 	return nil
 }
 
-// withoutStored drops the records that are stored already. The client goes back when the log has lost
-// its end. A record below the stored offset is then new if a later leader wrote it.
+// withoutStored drops the records that are stored already. The client goes back when the log has
+// lost its end. A record below the stored offset is then new if a later leader wrote it.
 func (p progress) withoutStored(records []*Record) ([]*Record, error) {
 	if records[0].Offset >= p.next || p.uncommitted {
 		return records, nil

@@ -91,7 +91,8 @@ func classOf(c byte) string {
 	return "number"
 }
 
-// splitIntoRuns cuts text where its class changes and where a match begins or ends. classes may be nil.
+// splitIntoRuns cuts text where its class changes and where a match begins or ends. classes may be
+// nil.
 func splitIntoRuns(text []byte, classes []string, mark *regexp.Regexp) (runs []textRun) {
 	marked := make([]bool, len(text))
 	if mark != nil {

@@ -189,8 +189,8 @@ func (f *fetcher) fetchFromEachLeader() (moved bool, _ error) {
 	return moved, cmp.Or(err, f.c.ctx.Err())
 }
 
-// awaitRecords keeps a poll open at every leader, and reads the first response that arrives. It returns
-// after replanInterval at the latest, also without a response.
+// awaitRecords keeps a poll open at every leader, and reads the first response that arrives. It
+// returns after replanInterval at the latest, also without a response.
 func (f *fetcher) awaitRecords(wait time.Duration) error {
 	sleep := replanInterval
 	if pause := f.c.pause(kmsg.Fetch); pause > 0 {

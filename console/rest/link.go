@@ -28,8 +28,8 @@ type brokerConnKey struct {
 	broker    metadata.BrokerID
 }
 
-// brokerConn is one user's connection to a broker. It has at most one request in flight. Versions are not
-// negotiated: each request has one that every release with the HTTP API speaks.
+// brokerConn is one user's connection to a broker. It has at most one request in flight. Versions
+// are not negotiated: each request has one that every release with the HTTP API speaks.
 type brokerConn struct {
 	conn         rawconn.Conn
 	key          brokerConnKey
@@ -85,7 +85,8 @@ func frameFor(req kmsg.Request) []byte {
 	return make([]byte, 0, size)
 }
 
-// awaitResponseSize reads only the length of the response, so that the caller can claim memory for the rest.
+// awaitResponseSize reads only the length of the response, so that the caller can claim memory for
+// the rest.
 func (c *call) awaitResponseSize(l *brokerConn) (err error) {
 	l.size, err = l.conn.ReadSize()
 	return c.closeOnError(l, err)
@@ -109,8 +110,8 @@ func (c *call) receive(l *brokerConn, resp kmsg.Response, buffer []byte) error {
 	return nil
 }
 
-// closeOnError closes a link after an error, and returns nil if there is no error. If the broker has
-// closed the link, the idle links to that broker are dead too, and are closed as well.
+// closeOnError closes a link after an error, and returns nil if there is no error. If the broker
+// has closed the link, the idle links to that broker are dead too, and are closed as well.
 func (c *call) closeOnError(l *brokerConn, err error) error {
 	if err == nil {
 		return nil

@@ -76,8 +76,8 @@ func (o *output) reserve(ctx context.Context, size int) (memory.Claim, error) {
 	}
 }
 
-// updateReservation makes the memory pool count the text's present size. A reader without records frees
-// its buffer, because it may wait for a long time next.
+// updateReservation makes the memory pool count the text's present size. A reader without records
+// frees its buffer, because it may wait for a long time next.
 func (o *output) updateReservation() {
 	if len(o.text) == 0 {
 		o.text = nil

@@ -103,8 +103,8 @@ func retriable(err error) bool {
 	return !fault.IsDenied(err)
 }
 
-// refusalError turns a broker's failure into an error of the right kind. The error does not carry the
-// Kafka code, whose name and advice would mislead: they are not about the object store.
+// refusalError turns a broker's failure into an error of the right kind. The error does not carry
+// the Kafka code, whose name and advice would mislead: they are not about the object store.
 func refusalError(f private.Failure) error {
 	if f.Err() == nil {
 		return nil

@@ -91,8 +91,8 @@ func (g *ConsumerGroup) TimeLag() *float64 {
 	return most
 }
 
-// mergeCoordinatorReport merges the coordinator's report into g. The coordinator measures the lag at a single
-// moment, so its figure replaces the one that this client has computed.
+// mergeCoordinatorReport merges the coordinator's report into g. The coordinator measures the lag
+// at a single moment, so its figure replaces the one that this client has computed.
 func (g *ConsumerGroup) mergeCoordinatorReport(d private.Group) {
 	g.Rebalances = d.Rebalances
 	for _, p := range d.Partitions {

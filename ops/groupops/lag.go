@@ -129,8 +129,8 @@ func (g *ConsumerGroup) partitionsOf(fetched kadm.OffsetResponses) []GroupPartit
 	return out
 }
 
-// addMissingPartitions adds a row for each partition of the same topics that has none yet, and sorts the
-// rows.
+// addMissingPartitions adds a row for each partition of the same topics that has none yet, and
+// sorts the rows.
 func addMissingPartitions(out []GroupPartition, counts map[string]int32) []GroupPartition {
 	have := kadm.TopicsSet{}
 	for i, p := range out {
@@ -225,8 +225,8 @@ type nextRecord struct {
 	offset int64
 }
 
-// fillTimestamps fetches the records that are keys of wanted, and stores their timestamps there. The
-// timestamp of a record that cannot be read stays zero.
+// fillTimestamps fetches the records that are keys of wanted, and stores their timestamps there.
+// The timestamp of a record that cannot be read stays zero.
 func fillTimestamps(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
 	wanted map[nextRecord]time.Time,
 ) {

@@ -33,8 +33,8 @@ func pausedText(b private.Balance) string {
 	return "balancing" + causeSuffix(b) + " is paused: " + b.Paused
 }
 
-// underloadedBrokerText describes the broker that gains most by a plan, if it gains enough to matter: an eighth
-// of its bytes and a MiB, or a quarter of its replicas and more than two.
+// underloadedBrokerText describes the broker that gains most by a plan, if it gains enough to
+// matter: an eighth of its bytes and a MiB, or a quarter of its replicas and more than two.
 func underloadedBrokerText(p *private.Plan) (text string) {
 	if p == nil || p.Estimated > 0 {
 		return ""

@@ -47,8 +47,8 @@ func outOfSyncReplicas(t Topic, indexes []int32) (ids []int32) {
 	return ids
 }
 
-// groupUnderCauses moves each finding that follows from dead brokers below the finding about the last of
-// those brokers.
+// groupUnderCauses moves each finding that follows from dead brokers below the finding about the
+// last of those brokers.
 func groupUnderCauses(found []Finding) []Finding {
 	var down []int32
 	for _, f := range found {

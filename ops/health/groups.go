@@ -148,8 +148,8 @@ type topicProgress struct {
 	several bool // the group has other topics, so sentences name this one
 }
 
-// topicPhrase returns the preposition and the topic's name, for a sentence about a group with several
-// topics. Otherwise it returns "".
+// topicPhrase returns the preposition and the topic's name, for a sentence about a group with
+// several topics. Otherwise it returns "".
 func (t topicProgress) topicPhrase(preposition string) string {
 	if !t.several {
 		return ""
@@ -202,9 +202,9 @@ func (t topicProgress) lostToRetention() []Sentence {
 	}}
 }
 
-// committedBeyondEnd reports a committed offset beyond the end of a log that has lost records, as after a
-// replaced disk. The lag then reads 0, and the group never gets the records that are written until
-// the log has reached that offset again.
+// committedBeyondEnd reports a committed offset beyond the end of a log that has lost records, as
+// after a replaced disk. The lag then reads 0, and the group never gets the records that are
+// written until the log has reached that offset again.
 func (t topicProgress) committedBeyondEnd() []Sentence {
 	if len(t.Beyond) == 0 {
 		return nil
@@ -222,8 +222,8 @@ func (t topicProgress) committedBeyondEnd() []Sentence {
 	}}
 }
 
-// retentionRisk warns that retention will delete unread records. The time is that of the oldest unread
-// record; retention deletes whole segments, so the loss may come later.
+// retentionRisk warns that retention will delete unread records. The time is that of the oldest
+// unread record; retention deletes whole segments, so the loss may come later.
 func (t topicProgress) retentionRisk() []Sentence {
 	if t.Lag == 0 || t.Subscribed && t.SpanMs == 0 {
 		return nil // whether it reads is not known yet
@@ -337,8 +337,8 @@ func (t topicProgress) unread() Sentence {
 	return s
 }
 
-// compareRates compares the group's rate of reading with the rate of writing. If another sentence already
-// explains the lag, it adds a sentence only when the lag grows.
+// compareRates compares the group's rate of reading with the rate of writing. If another sentence
+// already explains the lag, it adds a sentence only when the lag grows.
 func (t topicProgress) compareRates(explained bool) []Sentence {
 	behind := t.isBehind()
 	s := Sentence{Reason: Behind, Severity: Info, weight: float64(t.Lag)}
@@ -393,7 +393,8 @@ func (t topicProgress) hasOutlier() bool {
 	return t.Slowest.Partitions > 0 && t.timeLag() >= behindFrom && t.TimeLagMs >= farBehind*t.OthersTimeLagMs
 }
 
-// speedUpAdvice is the advice for a group that falls behind. More members do not help a stuck partition.
+// speedUpAdvice is the advice for a group that falls behind. More members do not help a stuck
+// partition.
 func (t topicProgress) speedUpAdvice() string {
 	switch {
 	case t.Read == 0:

@@ -67,8 +67,8 @@ func eachTopic(rule func(private.Mirror, private.MirrorTopic) Finding) func(*Sna
 	}
 }
 
-// partitionsWithError returns the partitions that have an error, and one of the errors. The parameter failed
-// chooses between the partitions that have failed and those that have not.
+// partitionsWithError returns the partitions that have an error, and one of the errors. The
+// parameter failed chooses between the partitions that have failed and those that have not.
 func partitionsWithError(t private.MirrorTopic, failed bool) (ids []int32, first string) {
 	for _, p := range t.Partitions {
 		if p.Error != "" && (p.State == private.Failed) == failed {

@@ -35,8 +35,8 @@ func (s *Snapshot) topicsWhere(bad func(Topic, Partition) bool,
 	return out, n
 }
 
-// unlistedPartitionsFinding is the finding about n partitions that the brokers count and Topics does not have: they
-// were not gathered, or the user may not describe them.
+// unlistedPartitionsFinding is the finding about n partitions that the brokers count and Topics
+// does not have: they were not gathered, or the user may not describe them.
 func (s *Snapshot) unlistedPartitionsFinding(n int, severity Severity, one, many, fix string) []Finding {
 	if n <= 0 {
 		return nil
@@ -105,8 +105,8 @@ func leaderless(s *Snapshot) []Finding {
 	return append(out, s.unlistedPartitionsFinding(others, Critical, "has no leader", "have no leader", fix)...)
 }
 
-// adviceIfBrokersLost says how the leaderless partitions of a topic can get leaders if their brokers never
-// return. An election needs a live replica in each partition.
+// adviceIfBrokersLost says how the leaderless partitions of a topic can get leaders if their
+// brokers never return. An election needs a live replica in each partition.
 func (s *Snapshot) adviceIfBrokersLost(t Topic) string {
 	var down []int32
 	for _, p := range t.Partitions {
@@ -139,8 +139,8 @@ func (s *Snapshot) isRemoved(id int32) bool {
 	return len(s.Nodes) > 0 && !slices.ContainsFunc(s.Brokers, func(b private.Broker) bool { return b.ID == id })
 }
 
-// decommissionCommand is the command that goes on without a broker that is down. It gives replicas up only
-// if some are known to have no leader to copy from, or no broker to go to.
+// decommissionCommand is the command that goes on without a broker that is down. It gives replicas
+// up only if some are known to have no leader to copy from, or no broker to go to.
 func (s *Snapshot) decommissionCommand(id int32) string {
 	stranded := func(p Partition) bool {
 		spare := func(l Listener) bool { return !slices.Contains(p.Replicas, l.Broker) }

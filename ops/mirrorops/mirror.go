@@ -104,9 +104,9 @@ func callWithFullTimeout[Q, A any](ctx context.Context, c Client, m private.Meth
 
 const listAdvice = "`kctl mirror list` shows what exists"
 
-// refusalError turns a failure into an error. Its code gives only the kind: Kafka's name for the code,
-// and the advice for it, would speak of topics or of this cluster where the mirror or its source is
-// meant.
+// refusalError turns a failure into an error. Its code gives only the kind: Kafka's name for the
+// code, and the advice for it, would speak of topics or of this cluster where the mirror or its
+// source is meant.
 func refusalError(f private.Failure) error {
 	if f.Err() == nil {
 		return nil

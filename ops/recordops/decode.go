@@ -50,8 +50,8 @@ type cachedSchema struct {
 	schemaTarget
 }
 
-// failedLookup is a failed lookup of a schema. It is kept for a moment, so that a million records do not
-// ask the registry a million times.
+// failedLookup is a failed lookup of a schema. It is kept for a moment, so that a million records
+// do not ask the registry a million times.
 type failedLookup struct {
 	err   error
 	until time.Time

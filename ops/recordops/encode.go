@@ -96,8 +96,8 @@ func (e *Encoder) Encode(r *kgo.Record) (err error) {
 	return nil
 }
 
-// encodeWithReservation calls encode while memory is reserved for it. The registry is not asked meanwhile,
-// because it reserves memory too.
+// encodeWithReservation calls encode while memory is reserved for it. The registry is not asked
+// meanwhile, because it reserves memory too.
 func (e *Encoder) encodeWithReservation(encode func([]byte) ([]byte, error), doc []byte) ([]byte, error) {
 	if e.codec.Claim == nil {
 		return encode(doc)

@@ -65,8 +65,8 @@ func sortedJSON(doc []byte) []byte {
 	return sorted
 }
 
-// encodedLike returns the bytes of the key when it is encoded in the same way as a sample key of the
-// topic, or nil if no key of that kind can match. ok is false if the bytes cannot be known.
+// encodedLike returns the bytes of the key when it is encoded in the same way as a sample key of
+// the topic, or nil if no key of that kind can match. ok is false if the bytes cannot be known.
 func (k *Key) encodedLike(sample *Field) (form []byte, ok bool) {
 	switch {
 	case sample.Err != nil:

@@ -175,8 +175,8 @@ func (c *Client) Lookup(ctx context.Context, subject string, s state.Schema, nor
 	return withDefaultType(call[state.Version](ctx, c, http.MethodPost, uri, state.JSON(s)))
 }
 
-// normalizeQuery returns the query that asks for normalization if on is true. Otherwise the subject's
-// settings decide.
+// normalizeQuery returns the query that asks for normalization if on is true. Otherwise the
+// subject's settings decide.
 func normalizeQuery(on bool) string {
 	if on {
 		return flag("normalize", true)

@@ -59,8 +59,8 @@ func parseReference(text string) (schema.Reference, error) {
 	return r, nil
 }
 
-// unwrapSavedAnswer returns the schema inside a saved answer of the API, or else the text itself. If such an
-// answer were taken for a JSON Schema, it would accept every record.
+// unwrapSavedAnswer returns the schema inside a saved answer of the API, or else the text itself.
+// If such an answer were taken for a JSON Schema, it would accept every record.
 func unwrapSavedAnswer(text string) state.Schema {
 	var saved struct {
 		state.Schema

@@ -273,8 +273,8 @@ func (j Job) step(ctx context.Context, step private.BackStep) (private.BackState
 	return j.sendRequest(ctx, q)
 }
 
-// markStore returns the function that stores the progress marks of a topic in the mirror. It sends one
-// mark at a time, because concurrent changes of a mirror conflict.
+// markStore returns the function that stores the progress marks of a topic in the mirror. It sends
+// one mark at a time, because concurrent changes of a mirror conflict.
 func (j Job) markStore(topic string, turn *sync.Mutex) Store {
 	return func(ctx context.Context, prev, next private.BackMark) (private.BackMark, error) {
 		q := private.BackRequest{Name: j.Mirror, Step: private.BackStore, Topics: []string{topic}, Prev: prev, Next: next}

@@ -205,8 +205,8 @@ func nextCommitted(ctx context.Context, in *rawlog.Cursor) (*rawlog.Record, erro
 	}
 }
 
-// fitsInBatch reports whether a record belongs to a batch that has size bytes so far. A marked range is
-// sent as it is, because an earlier batch for it may still arrive instead.
+// fitsInBatch reports whether a record belongs to a batch that has size bytes so far. A marked
+// range is sent as it is, because an earlier batch for it may still arrive instead.
 func (p *Partition) fitsInBatch(r *rawlog.Record, size int) bool {
 	if p.at.until != 0 {
 		return r.Offset < p.at.until
@@ -323,7 +323,8 @@ func (p *Partition) Translate(ctx context.Context, offsets []int64) (to map[int6
 	return to, n == p.Sent(), err
 }
 
-// countCommitted counts the committed records of a range, and passes their offsets to visit, if any.
+// countCommitted counts the committed records of a range, and passes their offsets to visit, if
+// any.
 func countCommitted(ctx context.Context, log rawlog.Log, from, end int64, visit func(int64)) (n int64, err error) {
 	err = rawlog.NewCursor(log, from, end).Each(ctx, func(r *rawlog.Record) {
 		if !r.Committed() {

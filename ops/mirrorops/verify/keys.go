@@ -26,8 +26,8 @@ const confirmations = 3
 // collide.
 type digest [2]uint64
 
-// digestShard is the part of all digests that one pass handles: those whose lowest bits equal those of
-// value.
+// digestShard is the part of all digests that one pass handles: those whose lowest bits equal those
+// of value.
 type digestShard struct {
 	bits  uint
 	value uint64
@@ -53,8 +53,8 @@ func newKeys(limit int) *keys {
 	return &keys{seeds: seeds, limit: limit, suspects: map[digest]lastOffsets{}}
 }
 
-// digestOf returns the digest of a record's key. It returns false if there is no record, or if the record
-// has no key or is not committed.
+// digestOf returns the digest of a record's key. It returns false if there is no record, or if the
+// record has no key or is not committed.
 func (k *keys) digestOf(r *rawlog.Record) (digest, bool) {
 	if r == nil || r.Key == nil || !r.Committed() {
 		return digest{}, false

@@ -109,8 +109,8 @@ func (d *dialer) probe(parent context.Context, network, addr string) error {
 	return err
 }
 
-// sendAPIVersions sends an ApiVersions request and discards the response. Any response proves that the broker
-// runs.
+// sendAPIVersions sends an ApiVersions request and discards the response. Any response proves that
+// the broker runs.
 func sendAPIVersions(conn net.Conn) error {
 	c := rawconn.Conn{Conn: conn, ClientID: "kctl"}
 	if _, err := c.Write(c.AppendRequest(nil, kmsg.NewPtrApiVersionsRequest())); err != nil {

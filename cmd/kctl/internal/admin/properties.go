@@ -64,7 +64,8 @@ var ClientProperties = map[string]option{
 	"default.api.timeout.ms": nil,
 }
 
-// isForOtherClients reports whether a property applies only to other clients (serializers, JVM, metrics).
+// isForOtherClients reports whether a property applies only to other clients (serializers, JVM,
+// metrics).
 func isForOtherClients(name string) bool {
 	for _, p := range []string{
 		"key.", "value.", "metric", "partitioner", "partition.assignment", "schema.registry", "basic.auth", "interceptor", "reconnect.",

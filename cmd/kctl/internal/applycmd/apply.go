@@ -355,8 +355,8 @@ func (p *applyPlan) planConfigs(r ops.Resource, want map[string]yaml.Node) error
 // acceptedChange is a kind of change to a resource that the brokers accepted.
 type acceptedChange struct{ resource, action string }
 
-// execute sends all changes, or has them validated, and sets each step's status from the answers. A failure for one
-// resource does not stop the others.
+// execute sends all changes, or has them validated, and sets each step's status from the answers. A
+// failure for one resource does not stop the others.
 func (p *applyPlan) execute() error {
 	p.accepted = map[acceptedChange]string{}
 	err := exit.AllOf(p.createTopics(), p.addPartitions(), p.alterConfigs())

@@ -155,7 +155,8 @@ func (w window) measure(s *ui.Session, c *cli.Context, m *meter, workers []worke
 	return b, err
 }
 
-// printProgress prints progress: in place every second on a terminal, otherwise a line every ten seconds.
+// printProgress prints progress: in place every second on a terminal, otherwise a line every ten
+// seconds.
 func printProgress(ctx context.Context, s *ui.Session, m *meter, begin time.Time) {
 	every, end := 10*time.Second, "\n"
 	if s.ErrTTY {

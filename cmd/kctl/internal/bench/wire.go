@@ -56,8 +56,8 @@ type rawConn struct {
 	versions []kmsg.ApiVersionsResponseApiKey
 }
 
-// withRawConn connects to a broker, logs in as the client l does, and calls the function use. The end
-// of ctx closes the connection.
+// withRawConn connects to a broker, logs in as the client l does, and calls the function use. The
+// end of ctx closes the connection.
 func withRawConn(ctx context.Context, l *admin.Client, addr string, use func(*rawConn) error) error {
 	dial, _ := l.Kafka.OptValue(kgo.Dialer).(func(context.Context, string, string) (net.Conn, error))
 	logins, _ := l.Kafka.OptValue(kgo.SASL).([]sasl.Mechanism)

@@ -68,7 +68,8 @@ var internalState = map[string]string{
 	"_schemas":            "registered schemas, whose ids are then given out again",
 }
 
-// decommissionEffects describes what the decommission of a broker does, for the confirmation prompt.
+// decommissionEffects describes what the decommission of a broker does, for the confirmation
+// prompt.
 func decommissionEffects(id int32, p private.Progress, givenUp []private.Stranded) []string {
 	moves := fmt.Sprintf("broker %d: it hands over %s", id, humanize.Count(p.Left-len(p.Stranded), "replica"))
 	switch {

@@ -156,7 +156,8 @@ func (inv Invocation) Names() []string {
 	return names
 }
 
-// readFlag reads a word that begins with a dash, and its value from the next word when it needs one.
+// readFlag reads a word that begins with a dash, and its value from the next word when it needs
+// one.
 func (n *Normaliser) readFlag(word string) error {
 	name, value, given := strings.Cut(strings.TrimLeft(word, "-"), "=")
 	f := n.Find(name)

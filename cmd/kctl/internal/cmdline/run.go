@@ -41,8 +41,8 @@ func (inv Invocation) Context(ctx context.Context) (*cli.Context, error) {
 	return c, nil
 }
 
-// fixFlagValues gives a flag's value to its other names, and undoes cli's splitting of lists at commas:
-// cleanup.policy=compact,delete is one value.
+// fixFlagValues gives a flag's value to its other names, and undoes cli's splitting of lists at
+// commas: cleanup.policy=compact,delete is one value.
 func (inv Invocation) fixFlagValues(set *flag.FlagSet, names []string) error {
 	var given string
 	var values []string

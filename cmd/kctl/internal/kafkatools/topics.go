@@ -162,8 +162,8 @@ func kafkaAssignment(s string) ([]kmsg.CreateTopicsRequestTopicReplicaAssignment
 	return out, nil
 }
 
-// selectedTopics returns the topics selected by --topic (an anchored regular expression) or --topic-id. With must, an empty result is an
-// error unless --if-exists is given.
+// selectedTopics returns the topics selected by --topic (an anchored regular expression) or
+// --topic-id. With must, an empty result is an error unless --if-exists is given.
 func selectedTopics(ctx context.Context, a *aliasCall, l *admin.Client, must bool,
 ) ([]kmsg.MetadataResponseTopic, error) {
 	topics, err := l.Topics(ctx, nil, !a.has("exclude-internal"))

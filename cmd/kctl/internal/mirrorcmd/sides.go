@@ -23,7 +23,8 @@ type bothSides struct {
 	named    mirror.Filter // --topics
 }
 
-// withTargetCluster connects to the cluster that has the copy, and runs do. The source is not connected yet.
+// withTargetCluster connects to the cluster that has the copy, and runs do. The source is not
+// connected yet.
 func withTargetCluster[T any](do func(*ui.Session, *cli.Context, *bothSides) ([]T, error),
 ) func(*ui.Session, *cli.Context) ([]T, error) {
 	return func(s *ui.Session, c *cli.Context) ([]T, error) {

@@ -167,8 +167,8 @@ func (r *reader) deliver(fetches kgo.Fetches) (more bool, err error) {
 	return more, err
 }
 
-// skipEmptyTails finishes spans that end in aborted transactions or in compacted or empty batches. The client skips those silently, so
-// skipEmptyTails fetches the remainder from the leader.
+// skipEmptyTails finishes spans that end in aborted transactions or in compacted or empty batches.
+// The client skips those silently, so skipEmptyTails fetches the remainder from the leader.
 func (r *reader) skipEmptyTails(ctx context.Context) error {
 	if r.throttle.throttledRecently() { // that explains the silence, and more fetches would prolong it
 		return nil

@@ -95,7 +95,8 @@ func (o *recordOutput) warnOfUndecoded(view *recordops.View) {
 	}
 }
 
-// warnOfMissedRecords says at the end of a search why the filter may have missed records, if it may have.
+// warnOfMissedRecords says at the end of a search why the filter may have missed records, if it may
+// have.
 func (o *recordOutput) warnOfMissedRecords() {
 	if doubt := o.q.filter.Doubt(); doubt != "" {
 		o.s.Warn("%s", doubt)

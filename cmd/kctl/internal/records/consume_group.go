@@ -278,7 +278,8 @@ func (r *groupReading) ownedPartitions() (partitions []ops.TopicPartition) {
 	return partitions
 }
 
-// commitLast commits what was read, and then what skipEmptyTails has skipped, which would count as lag.
+// commitLast commits what was read, and then what skipEmptyTails has skipped, which would count as
+// lag.
 func (r *groupReading) commitLast(ctx context.Context) error {
 	if err := r.cl.CommitUncommittedOffsets(ctx); err != nil {
 		return err

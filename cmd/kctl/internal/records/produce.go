@@ -405,8 +405,9 @@ func produceAll(ctx context.Context, l *admin.Client, q produceOptions) (produce
 	return done, err
 }
 
-// cancelWhenStalled cancels in-flight records after --timeout without an acknowledgement, or two seconds after an interrupt. The client's own
-// timeout counts from the record's timestamp, which is arbitrary.
+// cancelWhenStalled cancels in-flight records after --timeout without an acknowledgement, or two
+// seconds after an interrupt. The client's own timeout counts from the record's timestamp, which is
+// arbitrary.
 func cancelWhenStalled(ctx, sending context.Context, l *admin.Client, giveUp context.CancelCauseFunc, w *produceRun) {
 	ticker := time.NewTicker(min(l.Timeout/10+1, 100*time.Millisecond))
 	defer ticker.Stop()

@@ -98,8 +98,8 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 	return done, err
 }
 
-// markUnconfirmed changes the status of rows from "done" to unconfirmed if waiting for the brokers has
-// failed. It returns waitErr.
+// markUnconfirmed changes the status of rows from "done" to unconfirmed if waiting for the brokers
+// has failed. It returns waitErr.
 func markUnconfirmed(rows []change, waitErr error) error {
 	for i := range rows {
 		if waitErr != nil && rows[i].status == "done" {
