@@ -111,9 +111,10 @@ func showPoints(v *visit) {
 	v.Table("Points", "Point, State, Time, Topics, Size, Expires, Error", rows)
 }
 
-// showArchivedTopic completes a topic's page for a user who may describe the cluster.
+// showArchivedTopic adds the status of tiering and backup to a topic's page, if the user may
+// describe the cluster.
 func showArchivedTopic(v *visit, name string) {
-	if !v.healthCluster().HasArchive() || !v.operator() {
+	if !v.healthCluster().HasArchive() || !v.mayDescribeCluster() {
 		return
 	}
 	ctx, cancel := v.shortContext()
@@ -129,7 +130,7 @@ func showArchivedTopic(v *visit, name string) {
 	var rows [][]any
 	for _, p := range t.Partitions {
 		rows = append(rows, []any{
-			page.ID(p.Partition), page.ID(p.LocalStart), optional(p.ArchivedEnd), page.Bytes(p.LocalBytes),
+			page.ID(p.Partition), page.ID(p.LocalStart), offsetCell(p.ArchivedEnd), page.Bytes(p.LocalBytes),
 			page.Bytes(p.ArchivedBytes), page.Bytes(p.LagBytes), page.Millis(p.LagMs), p.Error,
 		})
 	}

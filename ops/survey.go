@@ -179,14 +179,14 @@ func (sv *survey) merge() {
 			}
 		}
 		sv.sn.Nodes[a.node.ID] = a.node
-		if sv.sn.ClusterID == "" || newer(a.cluster, sv.sn.Cluster) {
+		if sv.sn.ClusterID == "" || isNewerView(a.cluster, sv.sn.Cluster) {
 			sv.sn.Cluster, sv.source = a.cluster, a.from
 		}
 	}
 	sv.sn.Split = health.SplitOf(contacts)
 }
 
-// close waits for the requests, whose context has ended.
+// close waits for the outstanding requests to return. Their context must have ended.
 func (sv *survey) close() {
 	for range sv.pending {
 		<-sv.answers
@@ -196,8 +196,9 @@ func (sv *survey) close() {
 	}
 }
 
-// newer prefers the higher Raft term, then the controller's own view, then a view with a controller, then the higher applied index.
-func newer(a, b private.Cluster) bool {
+// isNewerView prefers the higher Raft term, then the controller's own view, then a view with a
+// controller, then the higher applied index.
+func isNewerView(a, b private.Cluster) bool {
 	rank := func(c private.Cluster) int {
 		switch {
 		case c.Controller == c.AnsweredBy:

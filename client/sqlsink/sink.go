@@ -53,8 +53,8 @@ type Options struct {
 	// MaxRecords is how many records are stored in one transaction at most; 0: 500.
 	MaxRecords int
 	Extra      []kgo.Opt // more options of franz-go
-	// Report, if set, gets the errors that Run outlives: the member was dropped and joins again, or
-	// the log was truncated and reading continues at its new end (kgo.ErrDataLoss).
+	// Report, if set, gets the errors that do not end Run: the member was dropped and joins again,
+	// or the log was truncated and reading continues at its new end (kgo.ErrDataLoss).
 	Report func(error)
 }
 
@@ -68,9 +68,10 @@ type Sink struct {
 
 	mu struct {
 		sync.Mutex
-		at map[place]progress
-		// outdated is set while the last claim met a newer generation. Once, that is a member which
-		// the group dropped meanwhile. Twice in a row, the group has begun to count anew.
+		at map[topicPartition]progress
+		// outdated is set if the last claim found a newer generation in the database. If that
+		// happens once, the group has dropped this member meanwhile. If it happens twice in a row,
+		// the group's generations have started again from the beginning.
 		outdated bool
 	}
 }
@@ -89,8 +90,8 @@ type claimError struct{ error }
 
 func (e claimError) Unwrap() error { return e.error }
 
-// place is a partition of a topic.
-type place struct {
+// topicPartition is a partition of a topic.
+type topicPartition struct {
 	topic     string
 	partition int32
 }
@@ -108,7 +109,7 @@ func New(o Options) (*Sink, error) {
 		o.MaxRecords = 500
 	}
 	s := &Sink{o: o, store: store{table: o.Table, group: o.Group, marks: o.Placeholders}, begun: make(chan struct{})}
-	s.mu.at = map[place]progress{}
+	s.mu.at = map[topicPartition]progress{}
 	s.opts = append([]kgo.Opt{
 		kgo.SeedBrokers(o.Bootstrap...), kgo.ConsumerGroup(o.Group), kgo.ConsumeTopics(o.Topics...),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
@@ -124,8 +125,8 @@ func New(o Options) (*Sink, error) {
 	return s, nil
 }
 
-// Run reads and stores until ctx ends, which is not an error. It fails if Handle or the database do,
-// or if the brokers refuse the sink for good, for example for a missing right.
+// Run reads and stores records until ctx ends, which is not an error. It fails if Handle or the
+// database do, or if the brokers refuse the sink permanently, for example for a missing permission.
 func (s *Sink) Run(ctx context.Context) error {
 	err := s.store.create(ctx, s.o.DB)
 	if ctx.Err() != nil {
@@ -157,7 +158,7 @@ func (s *Sink) Run(ctx context.Context) error {
 		var err error
 		fs.EachPartition(func(p kgo.FetchTopicPartition) {
 			if err == nil && len(p.Records) > 0 {
-				err = s.keep(ctx, place{p.Topic, p.Partition}, p.Records)
+				err = s.storeRecords(ctx, topicPartition{p.Topic, p.Partition}, p.Records)
 			}
 		})
 		if err != nil && ctx.Err() == nil {
@@ -167,9 +168,9 @@ func (s *Sink) Run(ctx context.Context) error {
 	}
 }
 
-// keep stores the results of records together with the next offset. It skips a partition that another process has taken
-// over.
-func (s *Sink) keep(ctx context.Context, at place, records []*Record) error {
+// storeRecords stores the results of records together with the next offset. It skips a partition
+// that another process has taken over.
+func (s *Sink) storeRecords(ctx context.Context, at topicPartition, records []*Record) error {
 	_, generation := s.cl.GroupMetadata()
 	s.mu.Lock()
 	from, ok := s.mu.at[at]
@@ -177,7 +178,7 @@ func (s *Sink) keep(ctx context.Context, at place, records []*Record) error {
 	if !ok {
 		return nil
 	}
-	records, err := from.unstored(records)
+	records, err := from.withoutStored(records)
 	if err != nil {
 		return fmt.Errorf("sqlsink: %s-%d: %w; set next_offset in %s to where it shall continue",
 			at.topic, at.partition, err, s.o.Table)
@@ -188,7 +189,7 @@ func (s *Sink) keep(ctx context.Context, at place, records []*Record) error {
 	last := records[len(records)-1]
 	to := last.Offset + 1
 	err = inTx(ctx, s.o.DB, func(tx *sql.Tx) error {
-		if err := s.store.advance(ctx, tx, at, move{from: from.next, to: to, generation: generation}); err != nil {
+		if err := s.store.advance(ctx, tx, at, offsetUpdate{from: from.next, to: to, generation: generation}); err != nil {
 			return err
 		}
 		return s.o.Handle(ctx, tx, records)
@@ -208,9 +209,9 @@ func (s *Sink) keep(ctx context.Context, at place, records []*Record) error {
 	return nil
 }
 
-// unstored drops the records that are stored already. The client goes back when the log has lost
-// its end. A record below the stored offset is then new if a later leader wrote it.
-func (p progress) unstored(records []*Record) ([]*Record, error) {
+// withoutStored drops the records that are stored already. The client goes back when the log has
+// lost its end. A record below the stored offset is then new if a later leader wrote it.
+func (p progress) withoutStored(records []*Record) ([]*Record, error) {
 	if records[0].Offset >= p.next || p.uncommitted {
 		return records, nil
 	}
@@ -232,7 +233,7 @@ func (s *Sink) claim(ctx context.Context, given map[string]map[int32]kgo.Offset)
 	_, generation := s.cl.GroupMetadata()
 	for topic, partitions := range given {
 		for partition, committed := range partitions {
-			at := place{topic, partition}
+			at := topicPartition{topic, partition}
 			var next int64
 			err := inTx(ctx, s.o.DB, func(tx *sql.Tx) (err error) {
 				next, err = s.store.claim(ctx, tx, at, generation)
@@ -264,7 +265,8 @@ func (s *Sink) claim(ctx context.Context, given map[string]map[int32]kgo.Offset)
 	return given, nil
 }
 
-// claimFailed marks an error as one that ends Run, unless joining again may mend it.
+// claimFailed marks an error of a claim as one that ends Run, unless rejoining the group may
+// resolve it.
 func (s *Sink) claimFailed(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

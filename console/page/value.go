@@ -31,7 +31,7 @@ type Link struct {
 	Href  string
 }
 
-// Badge is a state.
+// Badge is a state that is shown as a coloured label.
 type Badge struct {
 	Tone Tone
 	Text string
@@ -62,7 +62,8 @@ type Bar struct {
 	Tone  Tone
 }
 
-// Shown is a value that people see in another form than exports, searches and sorting do.
+// Shown is a value with two forms: As is displayed, and Export is used for exports, searches and
+// sorting.
 type Shown struct{ As, Export any }
 
 // Prose is a sentence. It is never cut short, and what stands between backquotes is shown as code.
@@ -91,21 +92,21 @@ type cell struct {
 	Form                   *RowForm
 }
 
-// plain returns a value for sorting and export: nil, int64, float64, bool or string.
-func plain(value any) any {
+// exportValue returns a value for sorting and export: nil, int64, float64, bool or string.
+func exportValue(value any) any {
 	switch v := value.(type) {
 	case nil, string, bool, float64:
 		return v
 	case Trend, *RowForm:
 		return nil
 	case Toned:
-		return plain(v.Value)
+		return exportValue(v.Value)
 	case Hinted:
-		return plain(v.Value)
+		return exportValue(v.Value)
 	case Bar:
-		return plain(v.Value)
+		return exportValue(v.Value)
 	case Shown:
-		return plain(v.Export)
+		return exportValue(v.Export)
 	case List:
 		parts := make([]string, len(v))
 		for i, part := range v {
@@ -113,7 +114,7 @@ func plain(value any) any {
 		}
 		return strings.Join(parts, ", ")
 	case Link:
-		return plain(v.Value)
+		return exportValue(v.Value)
 	case Badge:
 		return v.Text
 	case Code:
@@ -164,7 +165,7 @@ func cellOf(value any) (c cell) {
 		c.Hint = Visible(Clip(v.Hint, maxText))
 	case Bar:
 		c = cellOf(v.Value)
-		if n, ok := plain(v.Value).(int64); ok {
+		if n, ok := exportValue(v.Value).(int64); ok {
 			c.Bar, c.BarTone = barLength(n, v.Of), v.Tone
 		}
 	case Shown:
@@ -183,8 +184,8 @@ func cellOf(value any) (c cell) {
 	case Code:
 		return cell{Kind: "code", Text: Visible(v.Text)}
 	case Trend:
-		points := thinned(v)
-		line, _ := paths(points, slices.Max(append(points, 1)))
+		points := downsample(v)
+		line, _ := svgPaths(points, slices.Max(append(points, 1)))
 		return cell{Kind: "trend", Text: line}
 	default:
 		return simpleCell(value)
@@ -224,7 +225,7 @@ func simpleCell(value any) cell {
 	if t, ok := value.(time.Time); ok && t.UnixMilli() != noTimestamp {
 		return cell{Kind: "time", Text: t.UTC().Format(time.DateTime), At: instant(t)}
 	}
-	switch v := plain(value).(type) {
+	switch v := exportValue(value).(type) {
 	case nil:
 		return cell{Kind: "num", Text: "unknown", Unknown: true}
 	case int64:
@@ -288,7 +289,7 @@ func Clip(text string, n int) string {
 	return strings.ToValidUTF8(text[:n], "") + "…"
 }
 
-// Visible spells out the characters that would hide or reorder text.
+// Visible escapes the Unicode characters that would hide or reorder text.
 func Visible(text string) string {
 	var b strings.Builder
 	for _, r := range text {

@@ -52,7 +52,7 @@ func (c *call) encoder(r *schemaops.Client, t *metadata.Topic, choice recordops.
 		if bytes <= smallEncodingBytes {
 			return memory.Claim{}, nil
 		}
-		return c.claim(c.s.o.Memory.HTTP.Reading, bytes)
+		return c.reserveMemory(c.s.o.Memory.HTTP.Reading, bytes)
 	}
 	return codec.Encoder(c.ctx, t.Name, choice)
 }
@@ -67,7 +67,8 @@ func (c *call) writableTopic() (*metadata.Topic, error) {
 	return t, c.checkQuota(kmsg.Produce)
 }
 
-// writeBody reads the body, lets parse add its records, sends them, and lets answer report.
+// writeBody reads the request's body, calls parse to add its records to a write, sends the records,
+// and calls answer to write the response.
 func (c *call) writeBody(t *metadata.Topic, parse func(*write, []byte) error, answer func(*write) error) error {
 	return c.withBody(func(text []byte) error {
 		w, err := newWrite(c, t)
@@ -192,7 +193,7 @@ func (w *write) answerOffsets() error {
 			break
 		}
 	}
-	return w.answer(status, string(head), "]}", func(b []byte, s slot) []byte {
+	return w.answer(status, string(head), "]}", func(b []byte, s recordRef) []byte {
 		b = strconv.AppendInt(append(b, `{"partition":`...), int64(s.partition), 10)
 		offset, e := s.outcome()
 		if e != nil {

@@ -72,7 +72,7 @@ func (c *call) produceV2() error {
 	return c.writeBody(t, q.add, q.answer)
 }
 
-// read checks the whole text, so the records are valid JSON.
+// read parses the request's body. It validates the whole text, so the records are valid JSON.
 func (q *requestV2) read(text []byte) error {
 	switch text = bytes.TrimPrefix(text, []byte("\ufeff")); {
 	case !utf8.Valid(text): // package json would replace such bytes without a word
@@ -192,7 +192,7 @@ func (q *requestV2) answer(w *write) error {
 	id := func(n int32) string { return cmp.Or(strings.TrimPrefix(byID(n), "id:"), "null") }
 	tail := `],"key_schema_id":` + id(q.keySchemaID) + `,"value_schema_id":` + id(q.valueSchemaID) + "}"
 	w.c.w.Header().Set("Content-Type", typeV2)
-	return w.answer(http.StatusOK, `{"offsets":[`, tail, func(b []byte, s slot) []byte {
+	return w.answer(http.StatusOK, `{"offsets":[`, tail, func(b []byte, s recordRef) []byte {
 		offset, e := s.outcome()
 		if e == nil {
 			return fmt.Appendf(b, `{"partition":%d,"offset":%d,"error_code":null,"error":null}`, s.partition, offset)

@@ -37,7 +37,8 @@ func (c *call) listClusters() error {
 	return c.replyJSON(map[string]any{"kind": "KafkaClusterList", "data": []any{cluster}})
 }
 
-// maxGroup bounds the records of a stream that are written together, and so their answers.
+// maxGroup is the most records of a stream that are produced together. It thus also bounds the
+// response lines that are buffered.
 const maxGroup = 256
 
 // dataV3 is a key or a value.
@@ -78,7 +79,7 @@ type writtenV3 struct {
 	Size          int    `json:"size"`
 }
 
-// streamV3 is one request, which may go on for ever.
+// streamV3 is one streaming produce request of the v3 API, whose body may be endless.
 type streamV3 struct {
 	c        *call
 	topic    *metadata.Topic
@@ -120,7 +121,7 @@ func (c *call) produceV3() (err error) {
 		}
 		s.body.claim.Release()
 		if !c.answered {
-			c.begin(http.StatusOK)
+			c.sendStatus(http.StatusOK)
 		}
 		if err := c.send(lines); err != nil || lasting != nil {
 			return err
@@ -166,7 +167,7 @@ func (s *streamV3) admit() error {
 	if err := cmp.Or(s.c.s.stopping.Err(), s.c.ctx.Err(), s.c.recheck(s.topic.Name, acl.Write)); err != nil {
 		return err
 	}
-	now, err := s.c.current(s.topic)
+	now, err := s.c.currentTopic(s.topic)
 	s.topic = cmp.Or(now, s.topic)
 	return err
 }
@@ -205,7 +206,7 @@ func (s *streamV3) write(object []byte, limit int) (lines []byte) {
 // outcome returns the response line for a record. A broker refuses a whole batch for one bad
 // record, so a record that was sent with others and is certainly not written gets a second attempt
 // alone.
-func (s *streamV3) outcome(result *resultV3, record slot, hadCompany bool) []byte {
+func (s *streamV3) outcome(result *resultV3, record recordRef, hadCompany bool) []byte {
 	offset, refused := record.outcome()
 	switch {
 	case refused == nil:

@@ -67,14 +67,15 @@ type User struct {
 type Service struct {
 	o Options
 
-	links     idlePool[linkKey, *link]
+	links     idlePool[brokerConnKey, *brokerConn]
 	producers idlePool[struct{}, *producer]
 	throttles throttles
 	buffers   sync.Pool // of *[]byte, for fetch responses
 
 	readers atomic.Int64
 	keyless atomic.Uint32 // counts writes, to choose the partition of records without a key
-	// keyed is Java's murmur2. It keeps no state for records with a key, and gets no others.
+	// keyed partitions by Java's murmur2 hash. It is used only for records with a key, for which it
+	// keeps no state.
 	keyed kgo.TopicPartitioner
 
 	stopping context.Context
@@ -83,10 +84,10 @@ type Service struct {
 	calls    sync.WaitGroup
 }
 
-// New starts nothing.
+// New returns the service. It starts no goroutine and opens no connection.
 func New(o Options) *Service {
 	s := &Service{o: o, keyed: kgo.StickyKeyPartitioner(nil).ForTopic("")}
-	s.links.close, s.producers.close = (*link).drop, func(*producer) {}
+	s.links.close, s.producers.close = (*brokerConn).drop, func(*producer) {}
 	s.buffers.New = func() any { return new([]byte) }
 	s.stopping, s.stop = context.WithCancel(context.Background())
 	return s
@@ -212,7 +213,8 @@ func match(r *http.Request, pattern string, segments []string) bool {
 	return true
 }
 
-// parseQuery refuses what it does not know: with a mistyped value_schema, JSON would be stored.
+// parseQuery parses the query and refuses unknown parameters. Otherwise a mistyped value_schema
+// would store plain JSON in place of encoded records.
 func (c *call) parseQuery(known string) (err error) {
 	if !IsV1(c.r) {
 		return nil

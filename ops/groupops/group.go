@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Compare computes the rates between two samples.
+// Compare sets the group's rates from the difference to an earlier sample of the same group.
 func (g *ConsumerGroup) Compare(before *ConsumerGroup, took time.Duration) {
 	if before == nil || took <= 0 {
 		return
@@ -91,9 +91,9 @@ func (g *ConsumerGroup) TimeLag() *float64 {
 	return most
 }
 
-// learn merges the coordinator's report into g. The coordinator measures the lag at a single
-// moment, so its figure replaces the one that this client has computed.
-func (g *ConsumerGroup) learn(d private.Group) {
+// mergeCoordinatorReport merges the coordinator's report into g. The coordinator measures the lag
+// at a single moment, so its figure replaces the one that this client has computed.
+func (g *ConsumerGroup) mergeCoordinatorReport(d private.Group) {
 	g.Rebalances = d.Rebalances
 	for _, p := range d.Partitions {
 		for i := range g.Partitions {
@@ -226,7 +226,7 @@ func fillHistory(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 		for _, d := range a.Groups {
 			for i := range groups {
 				if groups[i].ID == d.Group {
-					groups[i].learn(d)
+					groups[i].mergeCoordinatorReport(d)
 				}
 			}
 		}

@@ -20,7 +20,8 @@ const (
 	diskCritical  = 0.95
 )
 
-// freeSpaceFix names only what frees space: DeleteRecords is refused on compacted and internal topics.
+// freeSpaceFix is the advice for a full disk. It names only measures that always free space:
+// DeleteRecords is refused on compacted and internal topics.
 const freeSpaceFix = "add space, move partitions to emptier brokers (`kctl partition rebalance --yes`), or lower " +
 	"retention.ms or retention.bytes. `kctl topic list` shows the sizes. " +
 	"`kctl topic trim TOPIC --before TIME --yes` deletes records at once, but not of internal topics or those with " +
@@ -30,7 +31,8 @@ const freeSpaceFix = "add space, move partitions to emptier brokers (`kctl parti
 // writes. The evidence of each names its broker.
 func WriteFailures(c Cluster) []Finding {
 	s := &Snapshot{Cluster: c}
-	return slices.Concat(dirs(private.DirOffline)(s), dirs(private.DirStalled)(s), dirs(private.DirFull)(s),
+	return slices.Concat(dirProblemCheck(private.DirOffline)(s), dirProblemCheck(private.DirStalled)(s),
+		dirProblemCheck(private.DirFull)(s),
 		replicasOffline(s), metadataStalled(s))
 }
 
@@ -48,8 +50,8 @@ func dirProblems(n private.Node) (out []private.Dir) {
 	return out
 }
 
-// dirs makes the check for one kind of problem with log directories.
-func dirs(kind string) func(*Snapshot) []Finding {
+// dirProblemCheck makes the check for one kind of problem with log directories.
+func dirProblemCheck(kind string) func(*Snapshot) []Finding {
 	fix := map[string]string{
 		private.DirOffline: "repair or replace the disk, then restart the broker",
 		private.DirStalled: "check the disk; writes resume when it answers again",

@@ -7,7 +7,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Parts is a set of the parts of a Snapshot that cost requests. The Cluster is always there.
+// Parts is a set of the optional parts of a Snapshot, each of which costs requests to gather. The
+// field Cluster is always filled.
 type Parts uint8
 
 // The parts.
@@ -98,7 +99,7 @@ func (s *Snapshot) SecondLook(checks []Check) (pause time.Duration) {
 // Settle is how long a replica, the metadata or a marker may be late without being reported.
 const Settle = 2 * time.Second
 
-func settleIf(suspect bool) time.Duration {
+func pauseIf(suspect bool) time.Duration {
 	if suspect {
 		return Settle
 	}

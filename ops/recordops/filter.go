@@ -32,7 +32,7 @@ func (f *Filter) IsSet() bool {
 	return f.Key != nil || f.Text != nil || f.Regex != nil || f.Where != nil
 }
 
-// Match decodes no more of a record than it needs.
+// Match reports whether a record passes the filter. It decodes no more of the record than it needs.
 func (f *Filter) Match(r *View) bool {
 	if f.match(r) {
 		return true
@@ -64,7 +64,7 @@ func (f *Filter) Doubt() string {
 }
 
 func (f *Filter) match(r *View) bool {
-	if f.Key != nil && !f.Key.matches(r) || f.Text != nil && !r.anywhere(f.Text.in) {
+	if f.Key != nil && !f.Key.matches(r) || f.Text != nil && !r.anywhere(f.Text.occursIn) {
 		return false
 	}
 	if re := f.Regex; re != nil && !r.anywhere(re.Match) && !r.Key().inEncoded(re) && !r.Value().inEncoded(re) {
@@ -89,7 +89,7 @@ func (f *Field) inEncoded(re *regexp.Regexp) bool {
 	return !bytes.Equal(f.Shown(), f.Raw) && re.Match(f.Raw)
 }
 
-// Text is plain text that is sought in any case.
+// Text is plain text to search for, ignoring letter case.
 type Text struct {
 	// Regex finds the text, also where JSON has written a letter as \u00fc.
 	Regex  *regexp.Regexp
@@ -122,7 +122,7 @@ func escaped(r rune) (expr string) {
 	return expr
 }
 
-func (t *Text) in(data []byte) bool {
+func (t *Text) occursIn(data []byte) bool {
 	if t.lower == nil {
 		return t.Regex.Match(data)
 	}

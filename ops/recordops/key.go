@@ -54,7 +54,8 @@ func (k *Key) matches(r *View) bool {
 		k.doc != nil && bytes.Equal(sortedJSON(decoded), k.doc)
 }
 
-// sortedJSON is equal for documents that differ only in blanks, escapes and the order of fields.
+// sortedJSON returns a canonical form of JSON, which is the same for documents that differ only in
+// blanks, escapes and the order of fields.
 func sortedJSON(doc []byte) []byte {
 	var value any
 	d := json.NewDecoder(bytes.NewReader(doc))
@@ -64,9 +65,9 @@ func sortedJSON(doc []byte) []byte {
 	return sorted
 }
 
-// like returns the bytes of the key when it is encoded in the same way as a sample key of the
-// topic, or nil if no key of that kind can match. ok is false if the bytes cannot be known.
-func (k *Key) like(sample *Field) (form []byte, ok bool) {
+// encodedLike returns the bytes of the key when it is encoded in the same way as a sample key of
+// the topic, or nil if no key of that kind can match. ok is false if the bytes cannot be known.
+func (k *Key) encodedLike(sample *Field) (form []byte, ok bool) {
 	switch {
 	case sample.Err != nil:
 		return nil, false

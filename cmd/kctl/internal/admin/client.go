@@ -82,8 +82,8 @@ func WithoutPing(o *setup) { o.noPing = true }
 // WithoutBrokers is the Option for commands that need only the settings, and send no request.
 func WithoutBrokers(o *setup) { o.noPing, o.noBrokers = true, true }
 
-// WithOwnVerdict is the Option for commands whose result says that the seeds are several clusters,
-// or that the cluster has no controller. They need no warning of that.
+// WithOwnVerdict turns off the warnings that the seeds belong to several clusters or that the
+// cluster has no controller. It is for commands that report these problems in their own result.
 func WithOwnVerdict(o *setup) { o.ownVerdict = true }
 
 // Connect opens a client from the command's connection flags and checks that a broker answers.
@@ -167,7 +167,7 @@ func (l *Client) derive(extra ...kgo.Opt) (*kgo.Client, error) {
 // If none answers it returns all, so that the first request reports the cause.
 func (l *Client) responsiveSeeds(ctx context.Context) []string {
 	if len(l.Seeds) == 1 {
-		l.dialer.trust(l.Seeds...)
+		l.dialer.skipProbeFor(l.Seeds...)
 		return l.Seeds
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout, probeTimeout))
@@ -189,7 +189,7 @@ func (l *Client) responsiveSeeds(ctx context.Context) []string {
 		}
 	}
 	if len(responsive) == 0 {
-		l.dialer.trust(l.Seeds...) // they may only be slow
+		l.dialer.skipProbeFor(l.Seeds...) // they may only be slow
 		return l.Seeds
 	}
 	return slices.DeleteFunc(slices.Clone(l.Seeds), func(seed string) bool { return !slices.Contains(responsive, seed) })

@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 )
 
-// forever is the duration of a run that ends by its records.
+// forever is the duration of a run that is limited by a number of records and not by time.
 const forever = time.Duration(math.MaxInt64 / 2)
 
 func windowFlags() []cli.Flag {
@@ -78,13 +78,13 @@ func (m *meter) restart() {
 	m.latency.Store(&histogram.Histogram{})
 }
 
-// count returns the number of records so far.
+// count adds records and bytes to the totals, and returns the number of records so far.
 func (m *meter) count(records, bytes int64) int64 {
 	m.bytes.Add(bytes)
 	return m.records.Add(records)
 }
 
-func (m *meter) took(d time.Duration) { m.latency.Load().Add(d) }
+func (m *meter) addLatency(d time.Duration) { m.latency.Load().Add(d) }
 
 func (m *meter) fail(err error) {
 	m.failed.Add(1)
@@ -139,7 +139,7 @@ func (w window) measure(s *ui.Session, c *cli.Context, m *meter, workers []worke
 		start()
 	}
 	defer time.AfterFunc(w.duration, stop).Stop()
-	running.Go(func() { report(run, s, m, begin) })
+	running.Go(func() { printProgress(run, s, m, begin) })
 	working.Wait()
 	b := m.result(c.Command.Name, c.Args().First(), time.Since(begin))
 	if run.Err() != nil {
@@ -155,8 +155,9 @@ func (w window) measure(s *ui.Session, c *cli.Context, m *meter, workers []worke
 	return b, err
 }
 
-// report prints progress: in place every second on a terminal, otherwise a line every ten seconds.
-func report(ctx context.Context, s *ui.Session, m *meter, begin time.Time) {
+// printProgress prints progress: in place every second on a terminal, otherwise a line every ten
+// seconds.
+func printProgress(ctx context.Context, s *ui.Session, m *meter, begin time.Time) {
 	every, end := 10*time.Second, "\n"
 	if s.ErrTTY {
 		every, end = time.Second, "\r"

@@ -143,7 +143,8 @@ func openIssuer(dir string, now time.Time) (is issuer, err error) {
 	if is.dir, err = filepath.Abs(dir); err != nil {
 		return is, err
 	}
-	// A broker's machine has its own directory without the authorities. New ones there would cut it off from the cluster.
+	// A broker's machine has only that broker's directory, without the certificate authorities.
+	// Creating new authorities there would cut the broker off from the cluster.
 	issued, _ := fs.Glob(os.DirFS(dir), "*/cluster.pem")
 	if _, err := os.Stat(filepath.Join(dir, clusterCAKey)); err != nil && len(issued) > 0 {
 		return is, &exit.Error{
@@ -157,7 +158,7 @@ func openIssuer(dir string, now time.Time) (is issuer, err error) {
 	if is.cluster, err = openAuthority(filepath.Join(dir, "cluster-ca"), "Karst cluster CA", now); err != nil {
 		return is, err
 	}
-	if _, err := keepFile(filepath.Join(dir, gossipKey), newGossipKey()); err != nil {
+	if _, err := readOrCreateFile(filepath.Join(dir, gossipKey), newGossipKey()); err != nil {
 		return is, err
 	}
 	for name, file := range map[string]*[]byte{clusterCAKey: &is.trusted, gossipKey: &is.gossipKeys} {
@@ -184,7 +185,7 @@ func (is issuer) writeBroker(dir, installDir string, hosts []string, lifetime ti
 		"ca.pem": is.clients.certificate(), "cluster-ca.pem": is.trusted, gossipKey: is.gossipKeys,
 		"server.properties": []byte(strings.ReplaceAll(brokerSettings, "DIR", filepath.ToSlash(filepath.Clean(installDir)))),
 	} {
-		if _, err := keepFile(in(name), data); err != nil {
+		if _, err := readOrCreateFile(in(name), data); err != nil {
 			return err
 		}
 	}

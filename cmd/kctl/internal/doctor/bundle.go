@@ -19,9 +19,10 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// writeBundle writes the archive even if no broker answers: that is when people report bugs.
+// writeBundle writes the archive for a bug report. It does so even if no broker answers, because
+// that is when people report bugs.
 func writeBundle(s *ui.Session, c *cli.Context) error {
-	chosen, err := choose(c)
+	chosen, err := chooseChecks(c)
 	if err != nil {
 		return err
 	}

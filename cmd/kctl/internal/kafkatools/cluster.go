@@ -24,12 +24,12 @@ func apiVersionsAlias() Alias {
 			"kctl kafka-broker-api-versions --bootstrap-server localhost:9092",
 			"kctl kafka-broker-api-versions --bootstrap-server localhost:9092 | grep Produce",
 		},
-		run: func(a *aliasCall) error { return a.connected(apiVersions) },
+		run: func(a *aliasCall) error { return a.withClient(apiVersions) },
 	}
 }
 
-// apiVersions succeeds even if an advertised address cannot be reached, as Kafka's tool does. Health checks inside
-// containers depend on that.
+// apiVersions runs kafka-broker-api-versions. Like Kafka's tool, it succeeds even if an advertised
+// address cannot be reached. Health checks inside containers depend on that.
 func apiVersions(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	cluster, err := describeCluster(ctx, l, false)
 	if err != nil {
@@ -50,7 +50,8 @@ func apiVersions(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return nil
 }
 
-// apiVersionsRequest names other software than kctl, so that Karst's private APIs are not listed.
+// apiVersionsRequest returns a request whose client software name is not kctl's, so that the broker
+// does not list Karst's private APIs.
 func apiVersionsRequest(s *ui.Session) *kmsg.ApiVersionsRequest {
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.ClientSoftwareName, req.ClientSoftwareVersion = "kctl-alias", admin.SoftwareVersion(s)
@@ -116,7 +117,7 @@ func clusterAlias() Alias {
 			"kctl kafka-cluster list-endpoints --bootstrap-server localhost:9092",
 		},
 		run: func(a *aliasCall) error {
-			a.orElse("command-config", a.value("config"))
+			a.setDefault("command-config", a.value("config"))
 			return a.dispatch(subcommands{
 				"cluster-id": clusterID, "list-endpoints": listEndpoints, "api-versions": apiVersions,
 				"unregister": unregister, "unregister-controller": votersAreManaged,
@@ -146,12 +147,12 @@ func listEndpoints(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		}
 		rows = append(rows, []any{b.NodeID, b.Host, b.Port, rackOrNull(b.Rack), state, "broker"})
 	}
-	a.padded(rows, " ", 10, 0, 10, 0, 10)
+	a.printPadded(rows, " ", 10, 0, 10, 0, 10)
 	return nil
 }
 
 func unregister(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	id, err := required[int32](a, "id")
+	id, err := requiredNumber[int32](a, "id")
 	if err != nil {
 		return err
 	}

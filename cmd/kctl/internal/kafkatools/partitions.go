@@ -54,7 +54,7 @@ func reassignAlias(*ui.Session) Alias {
 }
 
 func runReassign(a *aliasCall) error {
-	action, err := a.only("generate", "execute", "verify", "cancel", "list")
+	action, err := a.exactlyOneOf("generate", "execute", "verify", "cancel", "list")
 	if err != nil {
 		return err
 	}
@@ -181,7 +181,8 @@ func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, li
 	return nil
 }
 
-// describeReplicas is a reassignment in Kafka's json; a directory that is not in dirs is any.
+// describeReplicas returns the partitions' replicas in the JSON format of Kafka's reassignment
+// files. A replica that is not in dirs gets the log directory "any".
 func describeReplicas(rows []partitionops.PartitionRow, dirs map[partitionops.ReplicaPlace]replicaDir) string {
 	f := partitionops.ReassignmentFile{Version: 1, Partitions: []partitionops.ReassignmentPartition{}}
 	for _, r := range rows {
@@ -230,7 +231,7 @@ func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wan
 	if err := partitionops.StartMoves(ctx, l.Ops(), moves); err != nil {
 		return err
 	}
-	a.print("Successfully started partition reassignment%s for %s", plural(len(names)), strings.Join(names, ","))
+	a.print("Successfully started partition reassignment%s for %s", pluralSuffix(len(names)), strings.Join(names, ","))
 	return moveDirs(ctx, a, l, wanted.Dirs)
 }
 
@@ -269,7 +270,7 @@ func verifyReassignment(ctx context.Context, a *aliasCall, l *admin.Client, want
 	return nil
 }
 
-func plural(n int) string {
+func pluralSuffix(n int) string {
 	if n == 1 {
 		return ""
 	}
@@ -297,7 +298,7 @@ func cancelReassignment(ctx context.Context, a *aliasCall, l *admin.Client, want
 		if err := partitionops.CancelMoves(ctx, l.Ops(), moves); err != nil {
 			return err
 		}
-		a.print("Successfully cancelled partition reassignment%s for: %s", plural(len(names)), strings.Join(names, ","))
+		a.print("Successfully cancelled partition reassignment%s for: %s", pluralSuffix(len(names)), strings.Join(names, ","))
 	}
 	if err := cancelDirs(ctx, a, l, wanted.Dirs); err != nil {
 		return err
@@ -376,10 +377,10 @@ func runLeaderElection(a *aliasCall) error {
 	return nil
 }
 
-// electionSet is the partitions to elect leaders of; nil is all.
+// electionSet returns the partitions whose leaders are to be elected. nil means all partitions.
 func (a *aliasCall) electionSet() (kadm.TopicsSet, error) {
 	set := kadm.TopicsSet{}
-	_, err := a.only("topic", "all-topic-partitions", "path-to-json-file")
+	_, err := a.exactlyOneOf("topic", "all-topic-partitions", "path-to-json-file")
 	switch {
 	case err != nil:
 	case a.has("all-topic-partitions"):

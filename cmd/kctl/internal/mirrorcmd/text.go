@@ -11,12 +11,12 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func extrasText(x private.MirrorExtras) string {
+func groupsACLsQuotasText(x private.MirrorExtras) string {
 	return fmt.Sprintf("%s, %s and %s",
 		units.Count(x.Groups, "group"), units.Count(x.ACLs, "ACL"), units.Count(x.Quotas, "quota"))
 }
 
-// settingText keeps certificates out of tables.
+// settingText returns a setting's value for a table, in which a certificate is not shown in full.
 func settingText(value string) string {
 	if n := strings.Count(value, "-----BEGIN "); n > 0 {
 		return "(" + units.Count(n, "certificate") + ")"
@@ -46,7 +46,7 @@ func noteLines(notes []mirrorops.Note, all bool) (lines [][]string) {
 	return lines
 }
 
-func sayNotes(s *ui.Session, notes []private.MirrorNote) {
+func reportNotes(s *ui.Session, notes []private.MirrorNote) {
 	for _, n := range notes {
 		s.Say("%s", ui.Printable(n.Text))
 	}
@@ -109,7 +109,8 @@ func (p progress) line() string {
 		output.OrUnknown(p.LagMs, units.FormatSpan), p.rate(), output.OrUnknown(p.LeftMs, units.FormatSpan))
 }
 
-// progressColumns are the columns of a progress in the rows of any type.
+// progressColumns returns the columns about lag and progress, for any type of row that has a
+// progress.
 func progressColumns[T any](of func(T) progress) []output.Column[T] {
 	column := func(key, head, doc string, value func(progress) any, text func(progress) string) output.Column[T] {
 		return output.Column[T]{

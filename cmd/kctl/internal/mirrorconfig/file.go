@@ -25,12 +25,13 @@ var filterNames = []string{
 	mirror.ACLsInclude, mirror.ACLsExclude, mirror.PropertiesExclude,
 }
 
-// Given is what a user has said about a mirror. Its files and variables are not read yet.
+// Given holds the settings that a user has given for a mirror. The files and environment variables
+// that they refer to are not read yet.
 type Given struct {
 	Connection map[string]string // client properties
 	Filters    map[string]string
-	// Whole says that Connection is a file or a profile, so a stored setting that it lacks is
-	// unwanted.
+	// Whole says that Connection comes from a file or a profile and is thus complete: a stored
+	// connection setting that it lacks is to be removed.
 	Whole bool
 	// MirrorMaker says that the file is MirrorMaker's. Target is its address of the cluster that
 	// gets the copy, if any.
@@ -58,7 +59,7 @@ func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
 		return g, errors.New("this is JSON or YAML; write one NAME=VALUE on each line")
 	}
 	lines, err := admin.ClientLines(text)
-	if g.MirrorMaker = isMirrorMakers(lines); g.MirrorMaker {
+	if g.MirrorMaker = isMirrorMakerFile(lines); g.MirrorMaker {
 		lines, g.Target, err = fromMirrorMaker(lines, mirrorName, remark)
 	}
 	if err != nil {

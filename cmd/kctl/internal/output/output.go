@@ -31,7 +31,7 @@ type Column[T any] struct {
 	Text  func(T) string // in tables; nil: the value as it is
 }
 
-// Formats are the values of -o. go=TEMPLATE and schema come on top.
+// Formats are the values of -o. It also accepts go=TEMPLATE and schema.
 var Formats = []string{"table", "wide", "json", "jsonl", "yaml", "csv", "name"}
 
 func Flags() []cli.Flag {
@@ -91,7 +91,8 @@ func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
 		strings.Join(Formats, ", "))
 }
 
-// Listing makes an action of a function that finds rows. Rows found before an error are printed, then the error.
+// Listing returns a command's action that prints the rows which find returns. If find also returns
+// an error, the rows are printed first.
 func Listing[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.Context) ([]T, error)) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		p, err := NewPrinter(s, c)
@@ -268,7 +269,8 @@ func blockStyle(n *yaml.Node) {
 	}
 }
 
-// needsQuotes says whether a string would become something else without them ("true", "7", "").
+// needsQuotes reports whether YAML would read a string as another type without quotes ("true", "7",
+// "").
 func needsQuotes(n *yaml.Node) bool {
 	if n.Tag != "!!str" {
 		return false
@@ -385,12 +387,12 @@ func PrintTable[T any](p *Printer, cols []Column[T], rows []T) error {
 func (p *Printer) table(keys []string, right []bool, lines [][]string) error {
 	kept, note := p.fit(keys, lines)
 	for i := range lines {
-		lines[i] = pick(lines[i], kept)
+		lines[i] = atIndexes(lines[i], kept)
 	}
 	if p.noHeaders {
 		lines, note = lines[1:], ""
 	}
-	if err := WriteLines(p.W, lines, pick(right, kept)); err != nil || note == "" {
+	if err := WriteLines(p.W, lines, atIndexes(right, kept)); err != nil || note == "" {
 		return err
 	}
 	_, err := fmt.Fprintln(p.W, ui.Wrap("", "("+note+")", p.width))

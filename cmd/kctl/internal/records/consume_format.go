@@ -16,7 +16,7 @@ import (
 // recordWriter appends one record in the form that the user wants.
 type recordWriter func(b []byte, p *kgo.FetchPartition, r *kgo.Record) []byte
 
-// newRecordWriter chooses by -f or -o.
+// newRecordWriter returns the writer for the format that -f or -o selects.
 func newRecordWriter(format, output string, metaOnly bool) (recordWriter, error) {
 	if format != "" {
 		if output != "" {
@@ -67,7 +67,7 @@ func appendIndented(b, compact []byte) []byte {
 
 func appendHexDump(b []byte, r *kgo.Record, metaOnly bool) []byte {
 	b = fmt.Appendf(b, "%s-%d@%d %s key=%s value=%s\n", r.Topic, r.Partition, r.Offset, units.FormatMillis(r.Timestamp.UnixMilli()),
-		sizeWord(r.Key), sizeWord(r.Value))
+		sizeOrNull(r.Key), sizeOrNull(r.Value))
 	if metaOnly {
 		return b
 	}
@@ -79,7 +79,7 @@ func appendHexDump(b []byte, r *kgo.Record, metaOnly bool) []byte {
 	return b
 }
 
-func sizeWord(v []byte) string {
+func sizeOrNull(v []byte) string {
 	if v == nil {
 		return "null"
 	}
