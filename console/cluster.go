@@ -97,8 +97,10 @@ func directoriesTable(v *visit, brokers ...readmodel.Broker) {
 					state = badge(page.Bad, problem.Kind)
 				}
 			}
-			rows = append(rows, []any{brokerLink(b.ID), d.Path, state, usedPercent(d), page.Bytes(d.Usable),
-				page.Bytes(d.Total)})
+			rows = append(rows, []any{
+				brokerLink(b.ID), d.Path, state, usedPercent(d), page.Bytes(d.Usable),
+				page.Bytes(d.Total),
+			})
 		}
 	}
 	v.Table("Log directories", "Broker, Path, State, Used, Free, Capacity", rows)

@@ -171,8 +171,11 @@ func TestRecordsBelowTheStoredOffset(t *testing.T) {
 		{"a new topic of the same name", progress{next: 9, epoch: -1, uncommitted: true}, []int64{0, 1, 2}},
 		{"not known", progress{next: 9, epoch: -1}, nil},
 	} {
-		kept, err := c.from.withoutStored([]*Record{{LeaderEpoch: 3}, {Offset: 1, LeaderEpoch: 4},
-			{Offset: 2, LeaderEpoch: 4}})
+		kept, err := c.from.withoutStored([]*Record{
+			{LeaderEpoch: 3},
+			{Offset: 1, LeaderEpoch: 4},
+			{Offset: 2, LeaderEpoch: 4},
+		})
 		var got []int64
 		for _, r := range kept {
 			got = append(got, r.Offset)

@@ -34,7 +34,8 @@ func TestEachKindOfResponseHeaderIsSkipped(t *testing.T) {
 		{"not flexible", &kmsg.HeartbeatRequest{Version: 3}, nil, &kmsg.HeartbeatResponse{Version: 3, ErrorCode: 27}},
 		{"no tags", &kmsg.HeartbeatRequest{Version: 4}, []byte{0}, &kmsg.HeartbeatResponse{Version: 4, ErrorCode: 27}},
 		{
-			"a tag", &kmsg.HeartbeatRequest{Version: 4}, []byte{1, 9, 2, 'x', 'y'},
+			"a tag", &kmsg.HeartbeatRequest{Version: 4},
+			[]byte{1, 9, 2, 'x', 'y'},
 			&kmsg.HeartbeatResponse{Version: 4, ErrorCode: 27},
 		},
 		{

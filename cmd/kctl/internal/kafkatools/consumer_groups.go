@@ -32,8 +32,10 @@ func describeGroupOffsets(a *aliasCall, g *groupops.ConsumerGroup) {
 				continue
 			}
 		}
-		line := []string{g.ID, p.Topic, fmt.Sprint(p.Partition), leaderEpoch(p), numberOrDash(p.Committed),
-			numberOrDash(p.End), numberOrDash(p.Lag)}
+		line := []string{
+			g.ID, p.Topic, fmt.Sprint(p.Partition), leaderEpoch(p), numberOrDash(p.Committed),
+			numberOrDash(p.End), numberOrDash(p.Lag),
+		}
 		if p.Member == nil {
 			lines = append(lines, append(line, "-", "-", "-"))
 		} else {

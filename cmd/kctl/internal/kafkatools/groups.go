@@ -270,8 +270,10 @@ func (t groupTool) describeState(ctx context.Context, a *aliasCall, l *admin.Cli
 	}
 	lines := [][]string{
 		{"GROUP", "COORDINATOR (ID)", t.assignor, "STATE", "GROUP-EPOCH", "TARGET-ASSIGNMENT-EPOCH", "#MEMBERS"},
-		{g.ID, coordinator, cmp.Or(g.Assignor, "-"), g.State, numberOrDash(g.Epoch), numberOrDash(g.TargetEpoch),
-			fmt.Sprint(len(g.Members))},
+		{
+			g.ID, coordinator, cmp.Or(g.Assignor, "-"), g.State, numberOrDash(g.Epoch), numberOrDash(g.TargetEpoch),
+			fmt.Sprint(len(g.Members)),
+		},
 	}
 	if t.kind == groupops.Share {
 		lines[0][5] = "ASSIGNMENT-EPOCH"

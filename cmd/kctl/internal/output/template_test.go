@@ -7,8 +7,11 @@ import (
 
 func TestTemplatesCanComputeWithNumbers(t *testing.T) {
 	row := Object{
-		{"lag", int64(9007199254740993)}, {"rate", 1.5}, {"name", "orders"},
-		{"replicas", []int{1, 2}}, {"headers", map[string]string{"String": "a key"}},
+		{"lag", int64(9007199254740993)},
+		{"rate", 1.5},
+		{"name", "orders"},
+		{"replicas", []int{1, 2}},
+		{"headers", map[string]string{"String": "a key"}},
 	}
 	const fails = "an error"
 	for text, want := range map[string]string{
