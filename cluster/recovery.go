@@ -109,7 +109,7 @@ func (m *Member) askLogEnds(ctx context.Context, of metadata.BrokerID,
 	}
 	peer, ok := memberOf(a.GetBroker(), a.GetIncarnation())
 	if !ok || len(a.GetEnds()) != len(q.GetReplicas()) {
-		return metadata.Member{}, nil, errors.New("the response does not match the request")
+		return metadata.Member{}, nil, errors.New("the broker's list of log end offsets does not match the request")
 	}
 	return peer, a.GetEnds(), nil
 }

@@ -79,7 +79,7 @@ type PromisedError struct {
 }
 
 func (e *PromisedError) Error() string {
-	return fmt.Sprintf("the broker at %s has promised to form cluster %s", e.Addr, e.ClusterID)
+	return fmt.Sprintf("the broker at %s has promised to form cluster %s instead", e.Addr, e.ClusterID)
 }
 
 // Options configures Forming.
@@ -413,7 +413,7 @@ func (f *Forming) collect(ctx context.Context, p Promise) error {
 			ctx, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
 			if err := f.o.Peers.Form(ctx, c.Addr, p); err != nil {
-				errs[i] = fmt.Errorf("broker %d at %s has not agreed yet: %w", c.Node, c.Addr, err)
+				errs[i] = fmt.Errorf("broker %d at %s has not agreed yet to form the cluster: %w", c.Node, c.Addr, err)
 			}
 		})
 	}

@@ -145,7 +145,7 @@ func decodeRecord(b []byte) (Record, error) {
 			r.Promise.Members = append(r.Promise.Members, Candidate{p.id(m.Directory, true), metadata.BrokerID(m.Node), m.Addr})
 		}
 		if _, ok := r.Promise.find(r.Directory); !ok {
-			p.err = errors.Join(p.err, errors.New("the promise leaves this directory out"))
+			p.err = errors.Join(p.err, errors.New("the founding brokers listed in the file do not include this one"))
 		}
 	}
 	return r, p.err

@@ -125,7 +125,7 @@ func (v *view) admit(n *memberlist.Node) error {
 	cluster := v.clusterLocked()
 	if cluster.IsZero() || m.ClusterID.IsZero() || m.ClusterID == cluster {
 		if _, known := v.mu.present[n.Name]; !known && len(v.mu.present) >= maxMembers {
-			return fmt.Errorf("more than %d members", maxMembers)
+			return fmt.Errorf("gossip cannot track more than %d members", maxMembers)
 		}
 		delete(v.mu.refusals, n.Address())
 		return nil

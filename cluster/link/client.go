@@ -141,7 +141,7 @@ func exchange(ctx context.Context, conn net.Conn, x exchanged) (body, in []byte,
 	}
 	correlation, body, err := splitAnswer(in, x.req)
 	if err == nil && correlation != x.correlation {
-		err = fmt.Errorf("%w: to request %d instead of %d", errFrame, correlation, x.correlation)
+		err = fmt.Errorf("%w: it is the response to request %d instead of %d", errFrame, correlation, x.correlation)
 	}
 	return body, in, err
 }

@@ -65,5 +65,5 @@ type BusyError struct {
 }
 
 func (e *BusyError) Error() string {
-	return fmt.Sprintf("%d requests to broker %d wait already", e.Waiting, e.Broker)
+	return fmt.Sprintf("too many requests in flight: %d requests to broker %d wait already", e.Waiting, e.Broker)
 }

@@ -22,7 +22,7 @@ const (
 	keyAPIVersions = 18
 )
 
-var errFrame = errors.New("damaged answer")
+var errFrame = errors.New("damaged answer from another broker")
 
 // appendRequest writes a request in its version, with its size in front.
 func appendRequest(b []byte, req kmsg.Request, correlation int32) []byte {
@@ -37,7 +37,7 @@ func readFrame(r io.Reader, buf []byte, maxBytes int) ([]byte, error) {
 	}
 	n := int(int32(binary.BigEndian.Uint32(size[:])))
 	if n < 4 || n > maxBytes {
-		return buf, fmt.Errorf("%w: frame of %d bytes", errFrame, n)
+		return buf, fmt.Errorf("%w: a frame of %d bytes is too short or too long", errFrame, n)
 	}
 	for got := 0; got < n; {
 		room := min(n, max(cap(buf), got+frameStep, 2*got))

@@ -63,10 +63,10 @@ func (g greeting) append(b []byte) []byte {
 // decodeGreeting decodes a greeting without its length prefix.
 func decodeGreeting(b []byte) (greeting, error) {
 	if len(b) < helloFixed {
-		return greeting{}, fmt.Errorf("greeting of %d bytes", len(b))
+		return greeting{}, fmt.Errorf("the peer's handshake greeting of %d bytes is too short", len(b))
 	}
 	if b[0] == 0 {
-		return greeting{}, errors.New("greeting of version 0")
+		return greeting{}, errors.New("the peer sent a handshake greeting of version 0, which is invalid")
 	}
 	var g greeting
 	copy(g.hello.ClusterID[:], b[1:])
@@ -76,7 +76,7 @@ func decodeGreeting(b []byte) (greeting, error) {
 	g.refused = b[45] != 0
 	n := int(binary.BigEndian.Uint16(b[46:]))
 	if n > maxReason || n > len(b)-helloFixed {
-		return greeting{}, fmt.Errorf("reason of %d bytes in a greeting of %d", n, len(b))
+		return greeting{}, fmt.Errorf("bad handshake: the reason of %d bytes in a greeting of %d is too long", n, len(b))
 	}
 	g.reason = string(b[helloFixed : helloFixed+n])
 	g.hello.Level = metadata.FirstLevel
@@ -94,7 +94,7 @@ func readGreeting(r io.Reader) (greeting, error) {
 	}
 	n := int(binary.BigEndian.Uint16(size[:]))
 	if n > maxHelloBytes {
-		return greeting{}, fmt.Errorf("greeting of %d bytes", n)
+		return greeting{}, fmt.Errorf("the peer's handshake greeting of %d bytes is too long", n)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -113,7 +113,7 @@ func (l *Link) acceptHandshake(c net.Conn) (net.Conn, byte, error) {
 		return nil, 0, err
 	}
 	if l.kinds[kind] == nil {
-		return nil, 0, fmt.Errorf("stream of kind %q", kind)
+		return nil, 0, fmt.Errorf("the peer opened a stream of kind %q, which the cluster port does not serve", kind)
 	}
 	g, err := readGreeting(c)
 	if err != nil {

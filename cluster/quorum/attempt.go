@@ -147,7 +147,8 @@ func (as *attempts) applied(outcomes []outcome, term uint64) {
 	}
 }
 
-var errSnapshot = errors.New("a snapshot replaced the entries that held the outcome")
+var errSnapshot = errors.New(
+	"a snapshot replaced the entries that held the outcome of this metadata change, which may have been applied")
 
 // restored records that a snapshot replaced all entries up to index.
 func (as *attempts) restored(index uint64) {

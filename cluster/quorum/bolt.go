@@ -98,7 +98,7 @@ func guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("read: %v", p)
+			err = fmt.Errorf("reading the database file caused a panic: %v", p)
 		}
 	}()
 	return f()
@@ -111,7 +111,7 @@ func awaitLock(path string, lock func() error) error {
 		case err == nil:
 			return nil
 		case !errors.Is(err, syscall.EWOULDBLOCK):
-			return fmt.Errorf("the file system cannot lock it: %w", err)
+			return fmt.Errorf("the file system cannot lock it against other processes: %w", err)
 		case time.Now().After(deadline):
 			return &LockedError{path}
 		}

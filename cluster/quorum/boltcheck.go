@@ -86,7 +86,7 @@ func (c *boltCheck) readMeta() (boltMeta, error) {
 		}
 	}
 	if best.pageSize == 0 {
-		return best, errors.New("both meta pages are damaged")
+		return best, errors.New("both meta pages are damaged in the bbolt database file")
 	}
 	return best, nil
 }
@@ -115,7 +115,7 @@ type bounds struct{ from, before []byte }
 // page checks the page and all below it.
 func (c *boltCheck) page(id uint64, keys bounds, depth int) error {
 	if depth > boltMaxDepth {
-		return fmt.Errorf("page %d is %d levels deep", id, depth)
+		return fmt.Errorf("database page %d is %d levels deep, which is too deep", id, depth)
 	}
 	b, err := c.read(id)
 	if err != nil {
@@ -127,29 +127,29 @@ func (c *boltCheck) page(id uint64, keys bounds, depth int) error {
 	case boltLeaf:
 		return c.leaf(id, b, keys, depth)
 	default:
-		return fmt.Errorf("page %d has flags %#x", id, flags)
+		return fmt.Errorf("database page %d has flags %#x, which mark neither a branch nor a leaf", id, flags)
 	}
 }
 
 // read returns a page with its overflow.
 func (c *boltCheck) read(id uint64) ([]byte, error) {
 	if id < 2 || id >= c.meta.top {
-		return nil, fmt.Errorf("page %d is outside the range 2 to %d", id, c.meta.top)
+		return nil, fmt.Errorf("database page %d is outside the range 2 to %d of pages in use", id, c.meta.top)
 	}
 	var head [boltHeader]byte
 	if _, err := c.file.ReadAt(head[:], int64(id)*c.meta.pageSize); err != nil {
 		return nil, fmt.Errorf("page %d: %w", id, noEOF(err))
 	}
 	if self := binary.NativeEndian.Uint64(head[:]); self != id {
-		return nil, fmt.Errorf("page %d says it is page %d", id, self)
+		return nil, fmt.Errorf("the header of database page %d says it is page %d", id, self)
 	}
 	pages := uint64(binary.NativeEndian.Uint32(head[12:])) + 1
 	if id+pages > c.meta.top || int64(id+pages)*c.meta.pageSize > c.size {
-		return nil, fmt.Errorf("page %d has %d pages, the file is shorter", id, pages)
+		return nil, fmt.Errorf("truncated database: page %d has %d pages, the file is shorter", id, pages)
 	}
 	for p := id; p < id+pages; p++ {
 		if _, twice := c.seen[p]; twice {
-			return nil, fmt.Errorf("page %d is used twice", p)
+			return nil, fmt.Errorf("database page %d is used twice", p)
 		}
 		c.seen[p] = struct{}{}
 	}
@@ -170,7 +170,7 @@ func noEOF(err error) error {
 func (c *boltCheck) branch(id uint64, b []byte, keys bounds, depth int) error {
 	list, err := elements(b, boltBranch, keys)
 	if err == nil && len(list) == 0 {
-		err = errors.New("no elements")
+		err = errors.New("the database page has no elements")
 	}
 	if err != nil {
 		return fmt.Errorf("branch page %d: %w", id, err)
@@ -207,14 +207,14 @@ func (c *boltCheck) leaf(id uint64, b []byte, keys bounds, depth int) error {
 // leaf.
 func (c *boltCheck) bucket(value []byte, depth int) error {
 	if len(value) < boltHeader {
-		return errors.New("no header")
+		return errors.New("the database bucket is truncated and has no header")
 	}
 	if root := binary.NativeEndian.Uint64(value); root != 0 {
 		return c.page(root, bounds{}, depth+1)
 	}
 	inline := value[boltHeader:]
 	if len(inline) < boltHeader || binary.NativeEndian.Uint16(inline[8:]) != boltLeaf {
-		return errors.New("no page")
+		return errors.New("the inline database bucket is truncated and has no page")
 	}
 	_, err := elements(inline, boltLeaf, bounds{})
 	return err
@@ -232,7 +232,7 @@ func elements(b []byte, kind uint16, keys bounds) ([]boltItem, error) {
 	e := binary.NativeEndian
 	count := int(e.Uint16(b[10:]))
 	if boltHeader+count*boltElement > len(b) {
-		return nil, fmt.Errorf("%d elements in %d bytes", count, len(b))
+		return nil, fmt.Errorf("the database page cannot hold %d elements in %d bytes", count, len(b))
 	}
 	out := make([]boltItem, count)
 	for i := range out {
@@ -252,7 +252,7 @@ func elements(b []byte, kind uint16, keys bounds) ([]boltItem, error) {
 		out[i].key = b[start : start+keySize]
 		out[i].value = b[start+keySize : start+keySize+valueSize]
 		if i > 0 && bytes.Compare(out[i-1].key, out[i].key) >= 0 {
-			return nil, fmt.Errorf("key %d is out of order", i)
+			return nil, fmt.Errorf("database key %d is out of order", i)
 		}
 		if bytes.Compare(out[i].key, keys.from) < 0 || keys.before != nil && bytes.Compare(out[i].key, keys.before) >= 0 {
 			return nil, fmt.Errorf("key %d does not belong on this page", i)

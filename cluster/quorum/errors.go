@@ -97,7 +97,7 @@ func (e *NotLeaderError) Error() string {
 type UnknownOutcomeError struct{ Err error }
 
 func (e *UnknownOutcomeError) Error() string {
-	return "outcome of the proposal not known: " + e.Err.Error()
+	return "the metadata change may still be applied; outcome of the proposal not known: " + e.Err.Error()
 }
 
 func (e *UnknownOutcomeError) Unwrap() error { return e.Err }
@@ -130,7 +130,7 @@ type MembershipError struct {
 }
 
 func (e *MembershipError) Error() string {
-	return fmt.Sprintf("members of the quorum (server %s): %v", e.Server, e.Err)
+	return fmt.Sprintf("cannot change the members of the quorum (server %s): %v", e.Server, e.Err)
 }
 
 func (e *MembershipError) Unwrap() error { return e.Err }

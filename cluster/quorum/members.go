@@ -140,7 +140,7 @@ func (q *Quorum) change(ctx context.Context, server string, do func(*raft.Raft, 
 		return &NotLeaderError{metadata.NoBroker}
 	}
 	if _, ok := nodeOf(raft.ServerID(server)); !ok {
-		return &MembershipError{server, errors.New("it is not a server id")}
+		return &MembershipError{server, errors.New("it is not a server id of the metadata quorum")}
 	}
 	err := within(ctx, func() error { return do(node, raft.ServerID(server)).Error() })
 	leader, _ := q.Leader()
@@ -176,7 +176,7 @@ func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	}
 	to, ok := q.successor(ctx, node)
 	if !ok {
-		return &MembershipError{string(q.serverID), errors.New("no other voter answers")}
+		return &MembershipError{string(q.serverID), errors.New("no other voter answers, so none can become the leader")}
 	}
 	q.flushAppends() // delayed requests would slow the transfer
 	err := within(ctx, func() error { return node.LeadershipTransferToServer(to.ID, to.Address).Error() })

@@ -101,14 +101,14 @@ func (c *stream) check() error {
 		return err
 	}
 	if n[0] > maxServerIDBytes {
-		return fmt.Errorf("server id of %d bytes", n[0])
+		return fmt.Errorf("the Raft peer sent a server id of %d bytes, which is too long", n[0])
 	}
 	id := make([]byte, n[0])
 	if _, err := io.ReadFull(c.Conn, id); err != nil {
 		return err
 	}
 	if raft.ServerID(id) != c.of.self {
-		return fmt.Errorf("stream to server %s, this is %s", id, c.of.self)
+		return fmt.Errorf("a Raft connection meant for server %s has reached server %s", id, c.of.self)
 	}
 	return c.SetReadDeadline(time.Time{})
 }
@@ -160,7 +160,7 @@ func (s *streams) connect(ctx context.Context, id raft.ServerID) (net.Conn, erro
 	}
 	broker, ok := nodeOf(id)
 	if !ok {
-		return nil, fmt.Errorf("%q is not a server id", id)
+		return nil, fmt.Errorf("%q is not a server id of the metadata quorum", id)
 	}
 	return s.dial(ctx, broker)
 }

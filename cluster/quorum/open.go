@@ -103,7 +103,7 @@ func (q *Quorum) checkTerm(last, snapshot uint64) error {
 		newest = max(newest, l.Term)
 	}
 	if term < newest {
-		err := fmt.Errorf("the stored term is %d, but the log has entries of term %d", term, newest)
+		err := fmt.Errorf("the stored term is %d, but the log has entries of term %d, which is later", term, newest)
 		return &DamageError{Path: q.log.path, Err: err}
 	}
 	return nil
@@ -231,7 +231,7 @@ func (q *Quorum) knownServerID() (bool, error) {
 	_, dir, _ := strings.Cut(string(id), "-")
 	node, ok := nodeOf(id)
 	if _, err := uuid.Parse(dir); !ok || err != nil {
-		return false, &DamageError{Path: path, Err: fmt.Errorf("%q is not a server id", id)}
+		return false, &DamageError{Path: path, Err: fmt.Errorf("%q is not a server id of the metadata quorum", id)}
 	}
 	if node != q.o.LocalID {
 		return false, &IdentityError{Dir: q.o.Dir, Want: fmt.Sprint(q.o.LocalID), Have: string(id)}
@@ -288,7 +288,8 @@ func (q *Quorum) restore() (restored, error) {
 		if _, err := os.ReadFile(filepath.Join(path, "meta.json")); err != nil {
 			return restored{}, readFailure(path, err)
 		}
-		return restored{}, &DamageError{Path: path, Err: errors.New("its description cannot be read")}
+		return restored{}, &DamageError{Path: path, Err: errors.New(
+			"the snapshot is listed on disk, but its description cannot be read")}
 	}
 	meta, r, err := q.snaps.Open(newest)
 	if err != nil {
@@ -300,7 +301,8 @@ func (q *Quorum) restore() (restored, error) {
 		return restored{}, readFailure(path, err)
 	}
 	if im.Index() > meta.Index {
-		err := fmt.Errorf("the image has index %d, but its snapshot has index %d", im.Index(), meta.Index)
+		err := fmt.Errorf(
+			"inconsistent metadata snapshot: the image has index %d, but its snapshot has index %d", im.Index(), meta.Index)
 		return restored{}, &DamageError{Path: path, Err: err}
 	}
 	return restored{head, im, meta.Index}, nil

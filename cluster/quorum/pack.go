@@ -247,7 +247,8 @@ func (q *Quorum) send(items []*proposal) {
 			q.answerApplied(items, r, Answer{Outcome: OutcomeApplied, Term: answer.Term, Leader: answer.Leader, Index: future.Index()})
 			return
 		}
-		err = fmt.Errorf("response %v to %d commands", future.Response(), len(commands))
+		err = fmt.Errorf(
+			"the metadata log gave the unexpected response %v to %d commands", future.Response(), len(commands))
 	}
 	if errors.Is(err, raft.ErrLeadershipLost) {
 		err = nil // the next term settles it

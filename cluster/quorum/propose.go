@@ -214,7 +214,7 @@ func (q *Quorum) forward(ctx context.Context, leader metadata.BrokerID, term uin
 	case OutcomeInvalid:
 		q.machine.attempts.settle(a, verdict{err: &metadata.CorruptError{Reason: "the leader does not know such a command"}})
 	}
-	return q.await(ctx, a, errors.New("the leader reported no outcome"))
+	return q.await(ctx, a, errors.New("the controller did not report whether it has applied the metadata change"))
 }
 
 // await waits for the log to settle an attempt. After an inconclusive error it waits at most settleTimeout: if the leader stays, no

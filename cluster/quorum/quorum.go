@@ -194,7 +194,7 @@ func (q *Quorum) serve(ctx context.Context, run func() error) error {
 	}
 }
 
-var errRestart = errors.New("raft must restart")
+var errRestart = errors.New("this broker's Raft node must restart")
 
 // serveNode waits until one Raft instance must stop or restart, and stops it.
 func (q *Quorum) serveNode(ctx context.Context, node *raft.Raft) error {

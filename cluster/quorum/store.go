@@ -95,7 +95,7 @@ func (s *logStore) write(job *storeJob) {
 	}
 	first, last := job.logs[0].Index, job.logs[len(job.logs)-1].Index
 	if err := s.LogStore.DeleteRange(first, last); err != nil {
-		s.watch.fatal(fmt.Errorf("delete entries %d to %d, which were written too late: %w", first, last, err))
+		s.watch.fatal(fmt.Errorf("delete metadata log entries %d to %d after their write timed out: %w", first, last, err))
 	}
 }
 
@@ -247,13 +247,13 @@ func (s *logStore) check(snapshot uint64) error {
 		return err
 	}
 	if last > 0 && first > snapshot+1 {
-		return fmt.Errorf("entries %d to %d are missing", snapshot+1, first-1)
+		return fmt.Errorf("metadata log entries %d to %d are missing", snapshot+1, first-1)
 	}
 	r := &replay{first: snapshot + 1}
 	for i := r.first; i <= last; i++ {
 		var l raft.Log
 		if err := s.GetLog(i, &l); errors.Is(err, raft.ErrLogNotFound) {
-			return fmt.Errorf("entry %d is missing, the last is %d", i, last)
+			return fmt.Errorf("metadata log entry %d is missing, the last is %d", i, last)
 		} else if err != nil {
 			return err
 		}

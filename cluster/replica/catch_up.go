@@ -42,9 +42,9 @@ const (
 )
 
 var (
-	errStopped   = errors.New("the partition no longer waits for its archive")
+	errStopped   = errors.New("catch-up cancelled: the partition no longer waits for its archive")
 	errMore      = errors.New("more archived records remain to be copied")
-	errUnclaimed = errors.New("run kctl store claim")
+	errUnclaimed = errors.New("the object store has a newer archive: run kctl store claim")
 )
 
 // catchUp is the job of bringing one replica up to its archive, in one leader epoch. Only one

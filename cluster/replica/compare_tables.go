@@ -154,7 +154,7 @@ func (t *Tables) compareParts(ctx context.Context, p *Partition, m *metadata.Par
 }
 
 var (
-	errNotComparable = errors.New("the replicas are at different offsets or in different leaderships")
+	errNotComparable = errors.New("cannot compare logs: the replicas are at different offsets or leader epochs")
 	errTooManyKeys   = errors.New("this part of the compacted log has too many keys to compare in memory")
 )
 

@@ -166,7 +166,7 @@ func (c Copier) Last() (batch.Batch, error) {
 		q := ReadRequest{From: end - 1, MaxBytes: 1, WholeFirst: true, CurrentEpoch: -1, FetchedEpoch: -1}
 		res, err = c.p.Read(q)
 		if s = res.Slice; err == nil && s.Len() == 0 {
-			err = &RemoteError{Err: errors.New("the last batch is being loaded")}
+			err = &RemoteError{Err: errors.New("the last batch is being loaded from the object store")}
 		}
 	}
 	if err != nil {

@@ -111,12 +111,16 @@ func (e *CopyEndsError) Error() string {
 // has ended.
 type NotCopyingError struct{}
 
-func (e *NotCopyingError) Error() string { return "the partition is not being copied" }
+func (e *NotCopyingError) Error() string {
+	return "the partition is not being copied by a mirror or a restore"
+}
 
 // CopyBacklogError pauses a copy until the in-sync followers have fetched.
 type CopyBacklogError struct{}
 
-func (e *CopyBacklogError) Error() string { return "the copy waits for its in-sync followers" }
+func (e *CopyBacklogError) Error() string {
+	return "mirror or restore paused: the copy waits for its in-sync followers to catch up"
+}
 
 // AwaitsArchiveError says that an elected leader lacks archived records, and serves nobody until it
 // has them.

@@ -240,7 +240,7 @@ func (s *session) receive() error {
 		return err
 	}
 	if _, err := s.answer.Decode(frame); err != nil {
-		return fmt.Errorf("answer to a fetch: %w", err)
+		return fmt.Errorf("error in the leader's answer to a fetch: %w", err)
 	}
 	if code := s.answer.ErrorCode; code != 0 {
 		return s.refused(kerr.ErrorForCode(code))
@@ -263,7 +263,7 @@ func (s *session) receive() error {
 // fetcher backs off.
 func (s *session) refused(err error) error {
 	if !errors.Is(err, kerr.FetchSessionIDNotFound) && !errors.Is(err, kerr.InvalidFetchSessionEpoch) {
-		return fmt.Errorf("answer to a fetch: %w", err)
+		return fmt.Errorf("error in the leader's answer to a fetch: %w", err)
 	}
 	s.send.Lock()
 	defer s.send.Unlock()
@@ -272,7 +272,7 @@ func (s *session) refused(err error) error {
 		s.send.id, s.send.epoch = 0, 0
 		s.f.begin()
 	} else if s.lost && s.send.waiting == 0 && s.send.epoch > 0 {
-		return fmt.Errorf("answer to a fetch that begins a session: %w", err)
+		return fmt.Errorf("error in the leader's answer to a fetch that begins a session: %w", err)
 	}
 	s.lost = true
 	return nil

@@ -88,5 +88,5 @@ func (e *RemoteError) Unwrap() error { return e.Err }
 
 var (
 	errNoStore         = errors.New("the records are only in the store, and karst.store is not set")
-	errTooManySearches = errors.New("too many searches by time wait for the store")
+	errTooManySearches = errors.New("ListOffsets is overloaded: too many searches by time wait for the store")
 )

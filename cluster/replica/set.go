@@ -258,7 +258,7 @@ func (s *Set) apply(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return nil
 			}
-			return fmt.Errorf("follow the metadata: %w", err)
+			return fmt.Errorf("the broker's replicas cannot follow the metadata: %w", err)
 		}
 		if err := s.Apply(ctx, im, delta); err != nil && ctx.Err() == nil {
 			return err

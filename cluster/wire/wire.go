@@ -90,7 +90,7 @@ func (m Method[Q, A, PQ, PA]) answer(resp kmsg.Response) (*A, error) {
 			return (*A)(a), nil
 		}
 	}
-	return nil, fmt.Errorf("wire: call %d was answered with a %T", m.Key, resp)
+	return nil, fmt.Errorf("wire: internal call %d was answered with a %T, which is the wrong type", m.Key, resp)
 }
 
 // frame implements the methods that kmsg.Request and kmsg.Response share. A frame has a single
