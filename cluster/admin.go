@@ -32,8 +32,8 @@ func newAdmin(o Options, loop *controllerLoop, counts *metrics) *Admin {
 	}
 }
 
-// draw generates the random inputs for placing a new topic: its id and the first broker.
-func (a *Admin) draw() (controller.Draw, error) {
+// randomPlacement generates the random inputs for placing a new topic: its id and the first broker.
+func (a *Admin) randomPlacement() (controller.Draw, error) {
 	id, err := uuid.New(a.random)
 	if err != nil {
 		return controller.Draw{}, err

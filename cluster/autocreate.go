@@ -69,7 +69,7 @@ func (a *autoCreator) add(t controller.NewTopic) bool {
 	return true
 }
 
-func (a *autoCreator) take() []controller.NewTopic {
+func (a *autoCreator) takeQueued() []controller.NewTopic {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	topics := a.mu.waiting
@@ -92,7 +92,7 @@ func (a *Admin) runAutoCreate(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		topics := a.auto.take()
+		topics := a.auto.takeQueued()
 		a.autoCreate(ctx, topics)
 		a.auto.forget(topics)
 	}

@@ -19,8 +19,8 @@ type Balancer interface {
 // UseBalancer sets the Balancer that the controller calls. It must be called before Run.
 func (c *Cluster) UseBalancer(b Balancer) { c.loop.balancer = b }
 
-// balance deletes the throttles of moves that have ended, and lets the balancer take a step.
-func (t *controllerTerm) balance(ctx context.Context) {
+// runBalancer deletes the throttles of moves that have ended, and lets the balancer take a step.
+func (t *controllerTerm) runBalancer(ctx context.Context) {
 	v := t.log.view()
 	t.proposeInTerm(ctx, controller.EndedPaces(v))
 	if t.balancer == nil || !balance.IsOn(v.Layers()) {

@@ -117,7 +117,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { c.runAutoCreate(ctx) })
 	wg.Go(func() { c.runProducerIDs(ctx) })
-	if !c.alone() {
+	if !c.isSingleBroker() {
 		wg.Go(func() { c.lease.run(ctx) })
 		wg.Go(func() { c.runLease(ctx) })
 		wg.Go(func() { c.loop.run(ctx) })
@@ -140,7 +140,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 // APIs returns this package's handlers for the cluster port.
 func (c *Cluster) APIs() []protocol.API {
 	return []protocol.API{
-		wire.Heartbeat.Route(c.heartbeat), wire.LogEnds.Route(c.logEnds),
-		wire.DescribeQuorum.Route(c.loop.serveQuorum), wire.Expel.Route(c.loop.serveExpel),
+		wire.Heartbeat.Route(c.serveHeartbeat), wire.LogEnds.Route(c.serveLogEnds),
+		wire.DescribeQuorum.Route(c.loop.serveQuorum), wire.Expel.Route(c.loop.serveQuorumRemoval),
 	}
 }

@@ -307,7 +307,7 @@ func TestAutoCreateIsBounded(t *testing.T) {
 	for i := range 3000 {
 		c.AutoCreate([]string{fmt.Sprintf("t%d", i)})
 	}
-	if n := len(c.auto.take()); n != maxAutoCreate {
+	if n := len(c.auto.takeQueued()); n != maxAutoCreate {
 		t.Errorf("%d names wait", n)
 	}
 	families, err := registry.Gather()
@@ -355,7 +355,7 @@ func TestProducerIDsAreThereBeforeTheyAreNeeded(t *testing.T) {
 		r := registered(t, "", Options{})
 		for range 3 * producerIDBlock {
 			synctest.Wait()
-			if _, wait := r.ids.get(); wait != nil {
+			if _, wait := r.ids.nextID(); wait != nil {
 				t.Fatal("had to wait")
 			}
 		}
@@ -425,11 +425,11 @@ func TestFarthestBehindInTheMetadataLog(t *testing.T) {
 		}
 	}
 	at := map[metadata.BrokerID]uint64{1: 5, 2: 99_990, 3: 40_000, 4: 7} // 1 is the controller, 4 fenced, 5 was not heard
-	of := func(id metadata.BrokerID) progress {
+	of := func(id metadata.BrokerID) brokerProgress {
 		if index, ok := at[id]; ok {
-			return progress{index: index, at: time.Now()}
+			return brokerProgress{index: index, at: time.Now()}
 		}
-		return progress{}
+		return brokerProgress{}
 	}
 	if id, behind := farthestBehind(im, 1, of); id != 3 || behind != 60_000 {
 		t.Errorf("broker %d is %d behind", id, behind)

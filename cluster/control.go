@@ -38,7 +38,7 @@ type controllerLoop struct {
 	member   *Member
 	liveness *liveness // the member fills it from heartbeats and gossip
 	peers    Peers
-	expelled expulsions
+	expelled quorumRemovalQueue
 	config   *config.Broker
 	mono     func() time.Time
 	logger   *slog.Logger
@@ -61,7 +61,7 @@ func (c *controllerLoop) run(ctx context.Context) {
 	for {
 		changed := c.quorum.LeadershipChanged()
 		if c.quorum.IsLeader() {
-			c.control(ctx, c.quorum.Term())
+			c.runTerm(ctx, c.quorum.Term())
 		}
 		select {
 		case <-changed:
@@ -72,33 +72,33 @@ func (c *controllerLoop) run(ctx context.Context) {
 	}
 }
 
-// control runs one term as controller. It begins with a barrier, so that it sees all decisions of earlier controllers.
-func (c *controllerLoop) control(ctx context.Context, term uint64) {
+// runTerm runs one term as controller. It begins with a barrier, so that it sees all decisions of earlier controllers.
+func (c *controllerLoop) runTerm(ctx context.Context, term uint64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if err := c.quorum.Barrier(ctx); err != nil || !c.leads(term) {
+	if err := c.quorum.Barrier(ctx); err != nil || !c.leadsInTerm(term) {
 		return
 	}
 	c.logger.Info("this broker is the controller", "term", term)
-	c.liveness.begin(c.mono())
+	c.liveness.beginTerm(c.mono())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 	changes := make(chan metadata.Delta)
-	wg.Go(func() { c.watch(ctx, changes) })
+	wg.Go(func() { c.forwardMetadataChanges(ctx, changes) })
 	t := newControllerTerm(c, term, &wg)
 	look, tidy := time.NewTimer(suspectCheckInterval), time.NewTicker(maintenanceInterval)
 	defer look.Stop()
 	defer tidy.Stop()
 	for {
 		changed := c.quorum.LeadershipChanged()
-		if !c.leads(term) {
+		if !c.leadsInTerm(term) {
 			break
 		}
 		select {
 		case <-changed:
 		case d := <-changes:
-			t.repair(ctx, d)
+			t.repairPartitions(ctx, d)
 			if len(d.Brokers) > 0 {
 				t.updateLevel(ctx)
 			}
@@ -112,7 +112,7 @@ func (c *controllerLoop) control(ctx context.Context, term uint64) {
 			look.Reset(pause)
 			t.updateLevel(ctx)
 		case <-tidy.C:
-			t.maintain(ctx)
+			t.runMaintenance(ctx)
 		case <-ctx.Done():
 			return
 		}
@@ -121,12 +121,12 @@ func (c *controllerLoop) control(ctx context.Context, term uint64) {
 	c.logger.Info("this broker is no longer the controller", "term", term)
 }
 
-func (c *controllerLoop) leads(term uint64) bool {
+func (c *controllerLoop) leadsInTerm(term uint64) bool {
 	return c.quorum.IsLeader() && c.quorum.Term() == term
 }
 
-// watch forwards metadata changes. The first delta covers the whole image.
-func (c *controllerLoop) watch(ctx context.Context, changes chan<- metadata.Delta) {
+// forwardMetadataChanges forwards metadata changes. The first delta covers the whole image.
+func (c *controllerLoop) forwardMetadataChanges(ctx context.Context, changes chan<- metadata.Delta) {
 	sub := c.quorum.Subscribe()
 	defer sub.Close()
 	for {
@@ -146,7 +146,7 @@ func (c *controllerLoop) watch(ctx context.Context, changes chan<- metadata.Delt
 }
 
 // controllerTerm is one term as controller. One goroutine calls its methods. It must check liveness often, so it never waits for a
-// single broker: ping and chooseLongest run in the background.
+// single broker: ping and electLongestLogs run in the background.
 type controllerTerm struct {
 	*controllerLoop
 	term                     uint64
@@ -154,8 +154,8 @@ type controllerTerm struct {
 	activeSince, fencedSince map[metadata.BrokerID]time.Time // see trackBrokerStates
 	rebalanced               time.Time
 	raisedAt                 uint64 // image index at which raiseReplication found nothing to do
-	offsetsSize, shareSize   shrinkWatch
-	registrySize             shrinkWatch
+	offsetsSize, shareSize   replicaRemovalTracker
+	registrySize             replicaRemovalTracker
 	warned                   time.Time // last warning about metadata lag
 	unproven                 bool      // some partition may need an election by the longest log
 	recovering, balancing    atomic.Bool
@@ -180,7 +180,7 @@ func newControllerTerm(c *controllerLoop, term uint64, work *sync.WaitGroup) *co
 // proposeInTerm proposes commands unless the term has ended, and logs failures. It does not retry: callers decide again on a newer
 // image.
 func (t *controllerTerm) proposeInTerm(ctx context.Context, cmds []metadata.Command) {
-	if len(cmds) == 0 || !t.leads(t.term) {
+	if len(cmds) == 0 || !t.leadsInTerm(t.term) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -190,26 +190,26 @@ func (t *controllerTerm) proposeInTerm(ctx context.Context, cmds []metadata.Comm
 		if controller.IsConflict(err) {
 			err = nil
 		}
-		t.report(command, err)
+		t.reportOutcome(command, err)
 		if err != nil {
 			t.logger.Warn("controller command failed", "command", command, "err", err)
 		}
 	}
 }
 
-// report passes the outcome of a change that the controller made on its own initiative to the
+// reportOutcome passes the outcome of a change that the controller made on its own initiative to the
 // failure tracker. A failed change is not necessarily tried again.
-func (t *controllerTerm) report(change string, err error) {
+func (t *controllerTerm) reportOutcome(change string, err error) {
 	t.failures.Report(failing.Work{
 		Part: failing.Controller, Name: change, Owner: t, Grace: failing.Failover, Expiry: failing.Recent,
 	}, err)
 }
 
 // Ended reports whether the term is over.
-func (t *controllerTerm) Ended() bool { return !t.leads(t.term) }
+func (t *controllerTerm) Ended() bool { return !t.leadsInTerm(t.term) }
 
-// alter packs partition changes into commands of at most maxChanges each.
-func alter(changes []metadata.PartitionChange) []metadata.Command {
+// alterCommands packs partition changes into commands of at most maxChanges each.
+func alterCommands(changes []metadata.PartitionChange) []metadata.Command {
 	var cmds []metadata.Command
 	for len(changes) > 0 {
 		n := min(len(changes), maxChanges)
@@ -219,8 +219,8 @@ func alter(changes []metadata.PartitionChange) []metadata.Command {
 	return cmds
 }
 
-// repair fixes the leaders and ISRs of changed topics, or of all topics if a broker changed.
-func (t *controllerTerm) repair(ctx context.Context, d metadata.Delta) {
+// repairPartitions fixes the leaders and ISRs of changed topics, or of all topics if a broker changed.
+func (t *controllerTerm) repairPartitions(ctx context.Context, d metadata.Delta) {
 	v := t.log.view()
 	var changes []metadata.PartitionChange
 	if len(d.Brokers) > 0 {
@@ -237,10 +237,10 @@ func (t *controllerTerm) repair(ctx context.Context, d metadata.Delta) {
 	for i := range changes {
 		t.logElection(v, &changes[i])
 	}
-	t.proposeInTerm(ctx, alter(changes))
+	t.proposeInTerm(ctx, alterCommands(changes))
 	if len(d.Brokers) > 0 {
 		t.unproven = true
-		t.recover(ctx)
+		t.recoverLeaderless(ctx)
 	}
 }
 
@@ -266,19 +266,19 @@ func (t *controllerTerm) checkLiveness(ctx context.Context) (silent bool) {
 	now := t.mono()
 	brokers := t.quorum.Image().Brokers()
 	self := metadata.Member{Broker: t.log.self, Incarnation: t.member.Incarnation()}
-	for _, verdict := range t.liveness.tick(now, brokers, self) {
+	for _, verdict := range t.liveness.checkBrokers(now, brokers, self) {
 		cmd, ok := t.log.view().Fence(verdict.Member.Broker)
 		if !ok || cmd.Incarnation != verdict.Member.Incarnation {
 			continue
 		}
 		t.logger.Warn("broker is fenced", "broker", cmd.ID, "reason", string(verdict.Reason),
-			"silence", t.liveness.silence(verdict.Member, now).String(), "partitions", len(cmd.Changes))
+			"silence", t.liveness.silentFor(verdict.Member, now).String(), "partitions", len(cmd.Changes))
 		t.metrics.fenced.Inc()
 		t.proposeInTerm(ctx, []metadata.Command{cmd})
 	}
 	for _, b := range brokers {
 		m := metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}
-		if b.Fenced || b.ID == t.log.self || t.liveness.silence(m, now) < maxPause {
+		if b.Fenced || b.ID == t.log.self || t.liveness.silentFor(m, now) < maxPause {
 			continue
 		}
 		silent = true
@@ -315,7 +315,7 @@ func (t *controllerTerm) ping(ctx context.Context, m metadata.Member) {
 	probe, cancel := context.WithTimeout(ctx, controller.ProbeTimeout)
 	defer cancel()
 	if t.peers.Listens(probe, m.Broker) {
-		t.liveness.listening(m, t.mono())
+		t.liveness.recordOpenPort(m, t.mono())
 	}
 	a, err := t.member.sendHeartbeat(ctx, m.Broker)
 	if err != nil {
@@ -323,6 +323,6 @@ func (t *controllerTerm) ping(ctx context.Context, m metadata.Member) {
 		return
 	}
 	if who, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok && who == m {
-		t.liveness.heard(m, t.mono())
+		t.liveness.recordHeartbeat(m, t.mono())
 	}
 }

@@ -11,8 +11,8 @@ import (
 // has every acknowledged change, and proposes the resulting command. After a conflict it calls
 // decision again. A nil command means that there is nothing to do.
 func (a *Admin) Decide(ctx context.Context, decision func(controller.View) (metadata.Command, error)) error {
-	if err := a.log.catchUp(ctx); err != nil {
+	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return err
 	}
-	return a.log.decide(ctx, decision)
+	return a.log.decideAndPropose(ctx, decision)
 }

@@ -51,24 +51,24 @@ func (m *Member) runHeartbeats(ctx context.Context) error {
 			return nil
 		}
 		timer.Reset(tick.Until(time.Now(), heartbeatInterval))
-		m.log.noteDisks(m.o.BrokerID, m.diskTrouble())
+		m.log.recordDiskTrouble(m.o.BrokerID, m.diskTrouble())
 		if id, ok := m.Leader(); ok {
 			leader = id
 		}
 		if leader == m.o.BrokerID || m.Incarnation().IsZero() {
 			continue
 		}
-		m.liveness.polling(leader, m.o.Mono())
+		m.liveness.recordPingStart(leader, m.o.Mono())
 		a, err := m.sendHeartbeat(ctx, leader)
 		if err != nil {
 			continue
 		}
-		m.lease.hear()
+		m.lease.recordPeerContact()
 		if peer, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok {
-			m.liveness.answered(peer, m.o.Mono())
+			m.liveness.recordPingResponse(peer, m.o.Mono())
 		}
 		if a.GetLeads() {
-			m.adoptDisks(a)
+			m.storeUnwritableBrokers(a)
 		}
 		if a.GetDiverged() {
 			return &MetadataDivergedError{m.Image().Index()}
@@ -81,33 +81,33 @@ func (m *Member) sendHeartbeat(ctx context.Context, to metadata.BrokerID) (*wire
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	self, im, disks := m.Incarnation(), m.Image(), m.diskTrouble()
-	return wire.Heartbeat.Call(ctx, urgent{m.o.Peers}, to, &wire.PbHeartbeat{
+	return wire.Heartbeat.Call(ctx, heartbeatCaller{m.o.Peers}, to, &wire.PbHeartbeat{
 		Broker: int32(m.o.BrokerID), Incarnation: self[:], Index: im.Index(), Checksum: im.Checksum(),
 		Level: int32(metadata.SupportedLevel()), CannotWrite: disks.unwritable, Stuck: disks.stuck,
 	})
 }
 
-// urgent is a wire.Caller that sends heartbeats on a connection of their own. Other calls can wait
+// heartbeatCaller is a wire.Caller that sends heartbeats on a connection of their own. Other calls can wait
 // for a disk or a follower, and a broker whose heartbeats queued behind them would be fenced for
 // being busy.
-type urgent struct{ peers Peers }
+type heartbeatCaller struct{ peers Peers }
 
 // Call implements wire.Caller.
-func (u urgent) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+func (u heartbeatCaller) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 	return u.peers.CallUrgent(ctx, to, req)
 }
 
-// heartbeat handles a heartbeat. Every broker responds, so that the controller can also use it as a ping.
-func (m *Member) heartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
+// serveHeartbeat handles a heartbeat. Every broker responds, so that the controller can also use it as a ping.
+func (m *Member) serveHeartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
 	self := m.Incarnation()
 	a := &wire.PbHeartbeatAnswer{Broker: int32(m.o.BrokerID), Incarnation: self[:], Leads: m.o.Quorum.IsLeader()}
 	if peer, ok := memberOf(q.GetBroker(), q.GetIncarnation()); ok {
-		m.lease.hear()
-		m.liveness.heard(peer, m.o.Mono())
+		m.lease.recordPeerContact()
+		m.liveness.recordHeartbeat(peer, m.o.Mono())
 		if b, registered := m.Image().Broker(peer.Broker); registered && b.Incarnation == peer.Incarnation {
 			level := max(metadata.FirstLevel, metadata.Level(q.GetLevel()))
-			m.liveness.reached(progress{from: peer, level: level, index: q.GetIndex(), at: m.o.Mono()})
-			m.log.noteDisks(peer.Broker, diskTrouble{unwritable: q.GetCannotWrite(), stuck: q.GetStuck()})
+			m.liveness.recordProgress(brokerProgress{from: peer, level: level, index: q.GetIndex(), at: m.o.Mono()})
+			m.log.recordDiskTrouble(peer.Broker, diskTrouble{unwritable: q.GetCannotWrite(), stuck: q.GetStuck()})
 		}
 		if sum, known := m.o.Quorum.ChecksumAt(q.GetIndex()); known && a.GetLeads() {
 			a.Diverged = m.compareChecksum(peer.Broker, q, sum)
@@ -135,7 +135,7 @@ func memberOf(broker int32, incarnation []byte) (metadata.Member, bool) {
 // instead. Neither stops until a third broker has agreed with one of them.
 func (m *Member) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own uint64) bool {
 	same := q.GetChecksum() == own
-	differ, outvoted := m.liveness.compared(id, q.GetIndex(), same)
+	differ, outvoted := m.liveness.recordChecksumMatch(id, q.GetIndex(), same)
 	others := len(m.Image().Brokers()) - 1
 	if same {
 		return false
@@ -154,12 +154,12 @@ func (m *Member) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own 
 // ObserveGossip records whether gossip considers a broker's process alive. Gossip never fences a
 // broker by itself; it only shortens the controller's timeout.
 func (m *Member) ObserveGossip(id metadata.BrokerID, incarnation uuid.UUID, alive bool) {
-	m.liveness.gossip(metadata.Member{Broker: id, Incarnation: incarnation}, alive, m.o.Mono())
+	m.liveness.recordGossipState(metadata.Member{Broker: id, Incarnation: incarnation}, alive, m.o.Mono())
 }
 
-// gone records a process exit. Every broker does so, since any may be the next controller.
-func (m *Member) gone(id metadata.BrokerID, incarnation uuid.UUID) {
-	m.liveness.gone(metadata.Member{Broker: id, Incarnation: incarnation}, m.o.Mono())
+// recordProcessExit records a process exit. Every broker does so, since any may be the next controller.
+func (m *Member) recordProcessExit(id metadata.BrokerID, incarnation uuid.UUID) {
+	m.liveness.recordProcessExit(metadata.Member{Broker: id, Incarnation: incarnation}, m.o.Mono())
 	m.o.Quorum.ReportDead(id)
 }
 
@@ -178,14 +178,14 @@ func (m *Member) runMembership(ctx context.Context) error {
 			continue
 		}
 		m.liveness.noteFenced(im.Brokers(), m.o.Mono())
-		m.o.Peers.Keep(m.others(im))
+		m.o.Peers.Keep(m.otherBrokers(im))
 		if err := m.stayRegistered(ctx); err != nil {
 			return err
 		}
 	}
 }
 
-func (m *Member) others(im *metadata.Image) []metadata.BrokerID {
+func (m *Member) otherBrokers(im *metadata.Image) []metadata.BrokerID {
 	var ids []metadata.BrokerID
 	for _, b := range im.Brokers() {
 		if b.ID != m.o.BrokerID && b.ClusterAddr != "" {

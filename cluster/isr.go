@@ -56,21 +56,21 @@ func epochsChanged(im *metadata.Image, ch *controller.ISRChange) bool {
 // Resign gives up this broker's ISR membership and leadership of partitions whose logs it cannot
 // serve any more, if another replica can take over.
 func (m *Member) Resign(ctx context.Context, partitions []controller.Partition) error {
-	return m.log.decideAll(ctx, func(v controller.View) []metadata.Command {
+	return m.log.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
 		for _, p := range partitions {
 			if ch, ok := v.Resign(m.o.BrokerID, p); ok {
 				changes = append(changes, ch)
 			}
 		}
-		return alter(changes)
+		return alterCommands(changes)
 	})
 }
 
 // LeaveISR takes this broker out of the ISRs of partitions that it follows, if those ISRs are large
 // enough without it.
 func (m *Member) LeaveISR(ctx context.Context, partitions []controller.Partition) error {
-	return m.log.decideAll(ctx, func(v controller.View) []metadata.Command {
-		return alter(v.LeaveISR(m.o.BrokerID, partitions))
+	return m.log.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
+		return alterCommands(v.LeaveISR(m.o.BrokerID, partitions))
 	})
 }

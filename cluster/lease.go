@@ -51,7 +51,7 @@ func (m *Member) Lease() *Lease { return m.lease }
 // Resumed returns when the last process pause ended, or zero if the controller has confirmed this
 // process since. It costs one clock read, so it can be called at each append.
 func (l *Lease) Resumed() time.Time {
-	l.check()
+	l.detectPause()
 	if resumed := l.resumed.Load(); resumed > l.confirmed.Load() {
 		return l.timeOf(resumed)
 	}
@@ -66,9 +66,9 @@ func (l *Lease) Confirmed() time.Time { return l.timeOf(l.confirmed.Load()) }
 func (l *Lease) Heard() time.Time { return l.timeOf(l.heard.Load()) }
 
 // Renew asks the controller for a confirmation, unless Confirmed is at or after since.
-func (l *Lease) Renew(since time.Time) { l.want(max(1, int64(since.Sub(l.begin)))) }
+func (l *Lease) Renew(since time.Time) { l.requestRenewal(max(1, int64(since.Sub(l.begin)))) }
 
-func (l *Lease) want(at int64) {
+func (l *Lease) requestRenewal(at int64) {
 	for old := l.wanted.Load(); at > max(old, l.confirmed.Load()); old = l.wanted.Load() {
 		if l.wanted.CompareAndSwap(old, at) {
 			tick.Wake(l.wake)
@@ -85,12 +85,12 @@ func (l *Lease) timeOf(at int64) time.Time {
 	return l.begin.Add(time.Duration(at))
 }
 
-// hear records that a message from another broker has just arrived.
-func (l *Lease) hear() { l.heard.Store(l.now()) }
+// recordPeerContact records that a message from another broker has just arrived.
+func (l *Lease) recordPeerContact() { l.heard.Store(l.now()) }
 
-// check revokes the lease if the process was paused, and returns the time that it read. Only one
+// detectPause revokes the lease if the process was paused, and returns the time that it read. Only one
 // caller counts each pause.
-func (l *Lease) check() (now int64) {
+func (l *Lease) detectPause() (now int64) {
 	if now = l.now(); l.pauseBefore(now) == 0 {
 		return now
 	}
@@ -101,7 +101,7 @@ func (l *Lease) check() (now int64) {
 		l.lastTick.Store(now)
 		l.pausedFor.Add(pause)
 		l.pauses.Add(1)
-		l.want(now)
+		l.requestRenewal(now)
 	}
 	return now
 }
@@ -126,14 +126,14 @@ func (l *Lease) run(ctx context.Context) {
 			l.lastTick.Store(0) // turns pause detection off
 			return
 		}
-		l.note()
+		l.recordTick()
 		timer.Reset(tick.Until(time.Now(), tickInterval))
 	}
 }
 
-// note records a tick. It stores the time that check has read, because reading the clock again
+// recordTick records a tick. It stores the time that check has read, because reading the clock again
 // could hide a pause between the two reads.
-func (l *Lease) note() { l.lastTick.Store(l.check()) }
+func (l *Lease) recordTick() { l.lastTick.Store(l.detectPause()) }
 
 // runLease renews the lease on demand. After a barrier, the image has all that the controller
 // decided before it. It also logs pauses: that is done here because logging can block, and the
@@ -148,13 +148,13 @@ func (m *Member) runLease(ctx context.Context) {
 			return
 		}
 		for ctx.Err() == nil && l.wanted.Load() > l.confirmed.Load() {
-			began := l.check()
-			if m.confirmed(ctx) {
+			began := l.detectPause()
+			if m.confirmWithController(ctx) {
 				l.confirmed.Store(began)
 			} else {
 				tick.Sleep(ctx.Done(), retryPause)
 			}
-			if now := l.report(); now.pauses > logged.pauses && now.at.Sub(logged.at) >= pauseLogInterval {
+			if now := l.pauseTotals(); now.pauses > logged.pauses && now.at.Sub(logged.at) >= pauseLogInterval {
 				m.o.Logger.Warn("this process was paused: it got no CPU time, or was stopped",
 					"pauses", now.pauses-logged.pauses, "total", (now.total - logged.total).String())
 				logged = now
@@ -170,13 +170,13 @@ type pauseReport struct {
 	total  time.Duration
 }
 
-func (l *Lease) report() pauseReport {
+func (l *Lease) pauseTotals() pauseReport {
 	return pauseReport{at: l.mono(), pauses: l.pauses.Load(), total: time.Duration(l.pausedFor.Load())}
 }
 
-// confirmed runs a barrier through the metadata log, and waits until this broker's partitions have
+// confirmWithController runs a barrier through the metadata log, and waits until this broker's partitions have
 // taken the roles in the resulting image. It reports whether that has confirmed this broker.
-func (m *Member) confirmed(ctx context.Context) bool {
+func (m *Member) confirmWithController(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	if err := m.o.Quorum.Barrier(ctx); err != nil {

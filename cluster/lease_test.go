@@ -51,7 +51,7 @@ func TestStandstillEndsTheLease(t *testing.T) {
 	default:
 		t.Error("nobody is told to renew it")
 	}
-	l.confirmed.Store(l.check())
+	l.confirmed.Store(l.detectPause())
 	if !valid(l) {
 		t.Error("not valid after it was renewed")
 	}
@@ -72,7 +72,7 @@ func TestStandstillWhileTheTimeIsNoted(t *testing.T) {
 		}
 		return now
 	}
-	l.note()
+	l.recordTick()
 	if valid(l) {
 		t.Error("valid after a standstill")
 	}
@@ -132,13 +132,13 @@ func TestPauseDuringTheBarrierNeedsAnother(t *testing.T) {
 	var h hands
 	l := h.lease(true)
 	h.move(time.Second)
-	began := l.check()
+	began := l.detectPause()
 	h.move(time.Second)
 	l.confirmed.Store(began)
 	if valid(l) || l.wanted.Load() <= began {
 		t.Error("a barrier from before the pause has renewed the lease")
 	}
-	if r := l.report(); r.pauses != 2 || r.total != 2*time.Second {
+	if r := l.pauseTotals(); r.pauses != 2 || r.total != 2*time.Second {
 		t.Errorf("report %+v", r)
 	}
 }

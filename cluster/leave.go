@@ -23,7 +23,7 @@ func (m *Member) Leave(ctx context.Context) {
 	m.mu.Lock()
 	m.mu.leaving = true
 	m.mu.Unlock()
-	if m.alone() || len(m.Image().Brokers()) < 2 || !m.controlledShutdown() {
+	if m.isSingleBroker() || len(m.Image().Brokers()) < 2 || !m.controlledShutdown() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
@@ -52,12 +52,12 @@ func (m *Member) controlledShutdown() bool {
 
 // Deregister fences this broker. Call it last, after the partitions are closed.
 func (m *Member) Deregister(ctx context.Context) {
-	if m.alone() || len(m.Image().Brokers()) < 2 || m.Incarnation().IsZero() {
+	if m.isSingleBroker() || len(m.Image().Brokers()) < 2 || m.Incarnation().IsZero() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, deregisterTimeout)
 	defer cancel()
-	err := m.log.decideAll(ctx, func(v controller.View) []metadata.Command {
+	err := m.log.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
 		me, ok := v.Image.Broker(m.o.BrokerID)
 		fence, could := v.Fence(m.o.BrokerID)
 		if !ok || !could || me.Incarnation != m.Incarnation() {
@@ -74,11 +74,11 @@ func (m *Member) Deregister(ctx context.Context) {
 func (l *metadataLog) drain(ctx context.Context, id metadata.BrokerID,
 	on bool,
 ) (stuck []controller.Partition, err error) {
-	if err := l.catchUp(ctx); err != nil {
+	if err := l.awaitLatestImage(ctx); err != nil {
 		return nil, err
 	}
 	var refused error
-	err = l.decideAll(ctx, func(v controller.View) []metadata.Command {
+	err = l.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
 		var cmd metadata.DrainBroker
 		if cmd, stuck, refused = v.Drain(id, on); refused != nil {
 			return nil

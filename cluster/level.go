@@ -19,8 +19,8 @@ func (m *Member) Support() metadata.Support {
 	}
 	for _, b := range m.Image().Brokers() {
 		peer := metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}
-		s[b.ID] = m.liveness.level(peer)
-		if s[b.ID] == metadata.UnknownLevel && !m.alone() { // only the controller receives heartbeats
+		s[b.ID] = m.liveness.reportedLevel(peer)
+		if s[b.ID] == metadata.UnknownLevel && !m.isSingleBroker() { // only the controller receives heartbeats
 			s[b.ID] = m.o.Peers.LevelOf(peer)
 		}
 	}
@@ -28,9 +28,9 @@ func (m *Member) Support() metadata.Support {
 	return s
 }
 
-// admit returns an error if a peer's release is too old for this cluster, so that it must not
+// checkPeerLevel returns an error if a peer's release is too old for this cluster, so that it must not
 // connect.
-func (m *Member) admit(peer metadata.Member, supports metadata.Level) error {
+func (m *Member) checkPeerLevel(peer metadata.Member, supports metadata.Level) error {
 	if supports >= m.Image().Level() {
 		return nil
 	}

@@ -16,15 +16,15 @@ type liveness struct {
 	mu   struct {
 		sync.Mutex
 		live    *controller.Liveness
-		applied map[metadata.BrokerID]progress
+		applied map[metadata.BrokerID]brokerProgress
 		differ  map[metadata.BrokerID]uint64    // the index since which its image checksum differs
 		agreed  map[metadata.BrokerID]uint64    // the highest index at which it matched
 		fenced  map[metadata.BrokerID]time.Time // when it was first seen fenced
 	}
 }
 
-// progress is what a broker's last heartbeat reported.
-type progress struct {
+// brokerProgress is what a broker's last heartbeat reported.
+type brokerProgress struct {
 	from  metadata.Member
 	level metadata.Level // the highest cluster level that the broker supports
 	index uint64         // the last index of the metadata log that it has applied
@@ -34,93 +34,93 @@ type progress struct {
 func newLiveness(now time.Time) *liveness {
 	s := &liveness{wake: make(chan struct{}, 1)}
 	s.mu.live = controller.NewLiveness(now)
-	s.mu.applied = map[metadata.BrokerID]progress{}
+	s.mu.applied = map[metadata.BrokerID]brokerProgress{}
 	s.mu.differ, s.mu.agreed = map[metadata.BrokerID]uint64{}, map[metadata.BrokerID]uint64{}
 	return s
 }
 
-func (s *liveness) begin(now time.Time) {
+func (s *liveness) beginTerm(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.live.Begin(now)
 	clear(s.mu.differ)
 }
 
-func (s *liveness) heard(m metadata.Member, now time.Time) {
+func (s *liveness) recordHeartbeat(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.live.Heard(m, now)
 }
 
-func (s *liveness) answered(m metadata.Member, now time.Time) {
+func (s *liveness) recordPingResponse(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.live.Answered(m, now)
 }
 
-func (s *liveness) polling(id metadata.BrokerID, now time.Time) {
+func (s *liveness) recordPingStart(id metadata.BrokerID, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.live.Polling(id, now)
 }
 
-func (s *liveness) listening(m metadata.Member, now time.Time) {
+func (s *liveness) recordOpenPort(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.live.Listening(m, now)
 }
 
-// reached records a broker's progress. It is called only for registered brokers, which bounds the map.
-func (s *liveness) reached(p progress) {
+// recordProgress records a broker's progress. It is called only for registered brokers, which bounds the map.
+func (s *liveness) recordProgress(p brokerProgress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.applied[p.from.Broker] = p
 }
 
-// level returns the cluster level that this incarnation of a broker has reported. An earlier
+// reportedLevel returns the cluster level that this incarnation of a broker has reported. An earlier
 // incarnation's report does not count, because it may have run another release.
-func (s *liveness) level(m metadata.Member) metadata.Level {
+func (s *liveness) reportedLevel(m metadata.Member) metadata.Level {
 	if p := s.progress(m.Broker); p.from == m {
 		return p.level
 	}
 	return metadata.UnknownLevel
 }
 
-func (s *liveness) progress(id metadata.BrokerID) progress {
+func (s *liveness) progress(id metadata.BrokerID) brokerProgress {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.applied[id]
 }
 
-func (s *liveness) gossip(m metadata.Member, alive bool, now time.Time) {
+func (s *liveness) recordGossipState(m metadata.Member, alive bool, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.live.Gossip(m, alive, now)
 }
 
-func (s *liveness) gone(m metadata.Member, now time.Time) {
+func (s *liveness) recordProcessExit(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	s.mu.live.Gone(m, now)
 	s.mu.Unlock()
 	tick.Wake(s.wake)
 }
 
-func (s *liveness) tick(now time.Time, brokers []*metadata.Broker, self metadata.Member) []controller.Verdict {
+func (s *liveness) checkBrokers(now time.Time, brokers []*metadata.Broker, self metadata.Member) []controller.Verdict {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.live.Tick(now, brokers, self)
 }
 
-func (s *liveness) silence(m metadata.Member, now time.Time) time.Duration {
+func (s *liveness) silentFor(m metadata.Member, now time.Time) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.live.Silence(m, now)
 }
 
-// compared records whether the image of broker id has the same checksum as the local one at index,
+// recordChecksumMatch records whether the image of broker id has the same checksum as the local one at index,
 // and returns how many brokers currently differ. outvoted is set if broker id differs, and a third
 // broker has matched the local image at or after the index where that difference began.
-func (s *liveness) compared(id metadata.BrokerID, index uint64, same bool) (differ int, outvoted bool) {
+func (s *liveness) recordChecksumMatch(id metadata.BrokerID, index uint64, same bool) (differ int, outvoted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if same {

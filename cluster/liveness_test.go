@@ -23,7 +23,7 @@ func TestBrokerIsOutvotedOnlyByAThirdOne(t *testing.T) {
 		{2, 13, true, false},
 		{2, 14, false, false},
 	} {
-		if _, got := s.compared(step.broker, step.index, step.same); got != step.outvoted {
+		if _, got := s.recordChecksumMatch(step.broker, step.index, step.same); got != step.outvoted {
 			t.Errorf("step %d: outvoted is %v", i, got)
 		}
 	}

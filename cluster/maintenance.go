@@ -32,18 +32,18 @@ const (
 	maxVoterSteps = 8
 )
 
-// maintain does the background work: preferred leaders, replicas of internal topics, voters, partitions to recover.
-func (t *controllerTerm) maintain(ctx context.Context) {
+// runMaintenance does the background work: preferred leaders, replicas of internal topics, voters, partitions to recover.
+func (t *controllerTerm) runMaintenance(ctx context.Context) {
 	now := t.mono()
 	t.trackBrokerStates(now)
-	t.recover(ctx)
+	t.recoverLeaderless(ctx)
 	t.moveOffUnwritable(ctx)
 	t.raiseReplication(ctx, now)
-	t.balance(ctx)
-	t.expel(ctx)
-	t.voters(ctx, now)
+	t.runBalancer(ctx)
+	t.removeQueuedServers(ctx)
+	t.adjustVoters(ctx, now)
 	t.reportMetadataLag(now)
-	if pause, on := rebalancing(t.log.view().Layers()); !on || now.Sub(t.rebalanced) < pause {
+	if pause, on := leaderRebalanceSettings(t.log.view().Layers()); !on || now.Sub(t.rebalanced) < pause {
 		return
 	}
 	t.rebalanced = now
@@ -54,13 +54,13 @@ func (t *controllerTerm) maintain(ctx context.Context) {
 	})
 	if len(changes) > 0 {
 		t.logger.Info("leaderships go back to their preferred brokers", "partitions", len(changes))
-		t.proposeInTerm(ctx, alter(changes))
+		t.proposeInTerm(ctx, alterCommands(changes))
 	}
 }
 
-// rebalancing returns leader.imbalance.check.interval.seconds and auto.leader.rebalance.enable. Unless the interval is set
+// leaderRebalanceSettings returns leader.imbalance.check.interval.seconds and auto.leader.rebalance.enable. Unless the interval is set
 // explicitly, it is rebalanceInterval and not Kafka's five minutes.
-func rebalancing(l config.Layers) (pause time.Duration, on bool) {
+func leaderRebalanceSettings(l config.Layers) (pause time.Duration, on bool) {
 	const interval = "leader.imbalance.check.interval.seconds"
 	pause = rebalanceInterval
 	if v, _ := l.BrokerValue(interval); v.Source != config.SourceDefault {
@@ -98,26 +98,26 @@ func (t *controllerTerm) raiseReplication(ctx context.Context, now time.Time) {
 		return
 	}
 	t.raisedAt = im.Index()
-	t.raiseRegistryTopic(ctx, now)
-	offsets, share := t.offsetsSize.shrank(im, metadata.OffsetsTopic, now), t.shareSize.shrank(im, metadata.ShareStateTopic, now)
+	t.addRegistryTopicReplicas(ctx, now)
+	offsets, share := t.offsetsSize.recentlyLostReplica(im, metadata.OffsetsTopic, now), t.shareSize.recentlyLostReplica(im, metadata.ShareStateTopic, now)
 	if offsets || share {
 		t.raisedAt = 0
 		return
 	}
 	brokers := len(im.Brokers())
-	t.raiseTopic(ctx, metadata.OffsetsTopic, int(t.config.Groups.Replicas(brokers)))
-	t.raiseTopic(ctx, metadata.ShareStateTopic, min(int(t.config.Share.ReplicationFactor), brokers))
+	t.addTopicReplicas(ctx, metadata.OffsetsTopic, int(t.config.Groups.Replicas(brokers)))
+	t.addTopicReplicas(ctx, metadata.ShareStateTopic, min(int(t.config.Share.ReplicationFactor), brokers))
 }
 
-// shrinkWatch notices when a partition of a topic loses a replica. An operator removes one to have
+// replicaRemovalTracker notices when a partition of a topic loses a replica. An operator removes one to have
 // it copied anew. If it came back at once, its broker might never see the removal and keep its log.
-type shrinkWatch struct {
+type replicaRemovalTracker struct {
 	seen  *metadata.Topic
 	until time.Time
 }
 
-// shrank reports whether a replica was removed within shrinkGrace.
-func (w *shrinkWatch) shrank(im *metadata.Image, topic string, now time.Time) bool {
+// recentlyLostReplica reports whether a replica was removed within shrinkGrace.
+func (w *replicaRemovalTracker) recentlyLostReplica(im *metadata.Image, topic string, now time.Time) bool {
 	if t, ok := im.Topic(topic); ok && t != w.seen {
 		for i := 0; w.seen != nil && i < min(len(w.seen.Partitions), len(t.Partitions)); i++ {
 			if len(t.Partitions[i].Replicas) < len(w.seen.Partitions[i].Replicas) {
@@ -129,13 +129,13 @@ func (w *shrinkWatch) shrank(im *metadata.Image, topic string, now time.Time) bo
 	return now.Before(w.until)
 }
 
-func (t *controllerTerm) raiseTopic(ctx context.Context, topic string, factor int) {
+func (t *controllerTerm) addTopicReplicas(ctx context.Context, topic string, factor int) {
 	v := t.log.view()
 	changes := v.RaiseReplication(topic, factor, maxRaises)
 	if len(changes) > 0 {
 		t.raisedAt = 0 // look again, in case the proposal fails
 		t.logger.Info("internal topic gets more replicas", "topic", topic, "partitions", len(changes))
-		t.proposeInTerm(ctx, alter(changes))
+		t.proposeInTerm(ctx, alterCommands(changes))
 	}
 	if cmd, ok := v.Safeguard(topic); ok {
 		t.raisedAt = 0
@@ -143,8 +143,8 @@ func (t *controllerTerm) raiseTopic(ctx context.Context, topic string, factor in
 	}
 }
 
-// expel takes servers out of the quorum whose brokers are to be removed.
-func (t *controllerTerm) expel(ctx context.Context) {
+// removeQueuedServers takes servers out of the quorum whose brokers are to be removed.
+func (t *controllerTerm) removeQueuedServers(ctx context.Context) {
 	ids := t.expelled.take()
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -164,17 +164,17 @@ func (t *controllerTerm) expel(ctx context.Context) {
 	}
 }
 
-// voters adjusts the set of voters. It takes the steps back to back, because intermediate states, such as an even number of voters,
+// adjustVoters adjusts the set of voters. It takes the steps back to back, because intermediate states, such as an even number of voters,
 // are worse than the first and the last.
-func (t *controllerTerm) voters(ctx context.Context, now time.Time) {
+func (t *controllerTerm) adjustVoters(ctx context.Context, now time.Time) {
 	for range maxVoterSteps {
-		if !t.voterStep(ctx, now) {
+		if !t.changeOneVoter(ctx, now) {
 			return
 		}
 	}
 }
 
-func (t *controllerTerm) voterStep(ctx context.Context, now time.Time) (done bool) {
+func (t *controllerTerm) changeOneVoter(ctx context.Context, now time.Time) (done bool) {
 	servers, index := t.quorum.Servers()
 	list := make([]controller.Server, len(servers))
 	for i, s := range servers {
@@ -202,7 +202,7 @@ func (t *controllerTerm) voterStep(ctx context.Context, now time.Time) (done boo
 	case controller.Expel:
 		err = t.quorum.Remove(ctx, step.Server, index)
 	}
-	t.report("the voters of the metadata log", err)
+	t.reportOutcome("the voters of the metadata log", err)
 	if err != nil {
 		t.logger.Warn("quorum not changed", "server", step.Server, "action", step.Action.String(), "err", err)
 		return false
@@ -227,7 +227,7 @@ func (t *controllerTerm) reportMetadataLag(now time.Time) {
 }
 
 // farthestBehind returns the unfenced broker with the lowest applied index in its last heartbeat.
-func farthestBehind(im *metadata.Image, self metadata.BrokerID, of func(metadata.BrokerID) progress) (id metadata.BrokerID, behind uint64) {
+func farthestBehind(im *metadata.Image, self metadata.BrokerID, of func(metadata.BrokerID) brokerProgress) (id metadata.BrokerID, behind uint64) {
 	id = metadata.NoBroker
 	for _, b := range im.Brokers() {
 		p := of(b.ID)

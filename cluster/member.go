@@ -44,8 +44,8 @@ func newMember(o Options, lease *Lease, counts *metrics) *Member {
 		diverged: make(chan error, 1), metrics: counts,
 	}
 	if o.Peers != nil {
-		o.Peers.OnGone(m.gone)
-		o.Peers.CheckLevels(m.admit)
+		o.Peers.OnGone(m.recordProcessExit)
+		o.Peers.CheckLevels(m.checkPeerLevel)
 	}
 	o.Quorum.SetSupport(m.Support)
 	return m
@@ -77,8 +77,8 @@ type Start struct {
 // LogEnd returns the last epoch and log end offset of a local replica; false if its log is not open.
 type LogEnd func(topic uuid.UUID, partition int32) (epoch metadata.LeaderEpoch, end int64, ok bool)
 
-// alone reports whether the broker has no cluster port. Such a broker is its own controller and cannot be replaced.
-func (m *Member) alone() bool { return m.o.Peers == nil }
+// isSingleBroker reports whether the broker has no cluster port. Such a broker is its own controller and cannot be replaced.
+func (m *Member) isSingleBroker() bool { return m.o.Peers == nil }
 
 // Image returns the newest metadata image that this node has applied.
 func (m *Member) Image() *metadata.Image { return m.o.Quorum.Image() }
@@ -133,7 +133,7 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 	}
 	m.mu.Unlock()
 	if me, ok := m.Image().Broker(cmd.Broker.ID); ok && me.Incarnation == cmd.Broker.Incarnation {
-		m.ids.put(me.ProducerIDs)
+		m.ids.addBlock(me.ProducerIDs)
 	}
 	if m.o.Confirm != nil {
 		return m.o.Confirm()
@@ -178,7 +178,7 @@ func (m *Member) register(ctx context.Context, cmd metadata.RegisterBroker) erro
 		cmd,
 		metadata.AllocateProducerIDs{Broker: cmd.Broker.ID, Incarnation: cmd.Broker.Incarnation, Count: producerIDBlock},
 	}
-	if m.alone() { // a single broker has no controller loop to store the level
+	if m.isSingleBroker() { // a single broker has no controller loop to store the level
 		cmds = append(cmds, m.levelChange()...)
 	}
 	errs := m.log.propose(ctx, cmds)

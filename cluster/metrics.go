@@ -17,10 +17,10 @@ func newMetrics(l *Lease) *metrics {
 	return &metrics{
 		pauses: prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "karst_cluster_pauses_total", Help: "Times that this process did not run for more than 500 ms.",
-		}, func() float64 { return float64(l.report().pauses) }),
+		}, func() float64 { return float64(l.pauseTotals().pauses) }),
 		pausedFor: prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "karst_cluster_paused_seconds_total", Help: "Total length of this process's pauses of more than 500 ms.",
-		}, func() float64 { return l.report().total.Seconds() }),
+		}, func() float64 { return l.pauseTotals().total.Seconds() }),
 		autoCreateDropped: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_cluster_auto_create_dropped_total", Help: "Automatic topic creations dropped because the queue was full.",
 		}),

@@ -47,7 +47,7 @@ func newProducerIDs() *producerIDs {
 func (m *Member) ProducerID(ctx context.Context) (int64, error) {
 	for {
 		m.ids.dropBelow(m.Image().NextProducerID() - ProducerIDDistance)
-		id, wait := m.ids.get()
+		id, wait := m.ids.nextID()
 		if wait == nil {
 			return id, nil
 		}
@@ -93,8 +93,8 @@ func (p *producerIDs) dropBelow(first int64) {
 	}
 }
 
-// get returns an id, or a channel that says when to try again.
-func (p *producerIDs) get() (int64, <-chan error) {
+// nextID returns an id, or a channel that says when to try again.
+func (p *producerIDs) nextID() (int64, <-chan error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.next == p.mu.end && p.mu.ahead.Count > 0 {
@@ -118,8 +118,8 @@ func (p *producerIDs) get() (int64, <-chan error) {
 	return p.mu.next - 1, nil
 }
 
-// put stores the next block of ids and wakes the callers that wait for one.
-func (p *producerIDs) put(b metadata.ProducerIDBlock) {
+// addBlock stores the next block of ids and wakes the callers that wait for one.
+func (p *producerIDs) addBlock(b metadata.ProducerIDBlock) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if b.Count == 0 || b.First < p.mu.end || p.mu.ahead.Count > 0 {
@@ -150,8 +150,8 @@ func (p *producerIDs) wakeLocked(err error) {
 	p.mu.waiters = nil
 }
 
-// full reports whether an unused block is ready.
-func (p *producerIDs) full() bool {
+// hasSpareBlock reports whether an unused block is ready.
+func (p *producerIDs) hasSpareBlock() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.mu.ahead.Count > 0
@@ -165,7 +165,7 @@ func (m *Member) runProducerIDs(ctx context.Context) {
 			m.ids.stop()
 			return
 		}
-		if m.ids.full() {
+		if m.ids.hasSpareBlock() {
 			continue
 		}
 		if err := m.loadProducerIDs(ctx); err != nil {
@@ -189,6 +189,6 @@ func (m *Member) loadProducerIDs(ctx context.Context) error {
 	if !ok || me.Incarnation != incarnation {
 		return &metadata.StaleIncarnationError{Broker: m.o.BrokerID, Incarnation: incarnation}
 	}
-	m.ids.put(me.ProducerIDs)
+	m.ids.addBlock(me.ProducerIDs)
 	return nil
 }

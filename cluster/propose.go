@@ -122,18 +122,19 @@ func hasConfigs(have map[string]string, cmd metadata.SetConfigs) bool {
 	return maps.Equal(have, want)
 }
 
-// catchUp waits until the image has every change that any broker has acknowledged. The leader of the metadata log needs this too: a
+// awaitLatestImage waits until the image has every change that any broker has acknowledged. The leader of the metadata log needs this too: a
 // follower may apply and acknowledge a committed entry before the leader applies it.
-func (l *metadataLog) catchUp(ctx context.Context) error {
+func (l *metadataLog) awaitLatestImage(ctx context.Context) error {
 	if l.alone {
 		return nil
 	}
 	return l.quorum.Barrier(ctx)
 }
 
-// decide makes a decision on the current image and proposes it. After a conflict it decides again. A nil command means that there
+// decideAndPropose makes a decision on the current image and proposes it. After a conflict it decides again. A nil command means that there
 // is nothing to do.
-func (l *metadataLog) decide(ctx context.Context, decision func(controller.View) (metadata.Command, error)) error {
+func (l *metadataLog) decideAndPropose(ctx context.Context, decision func(controller.View) (metadata.Command, error),
+) error {
 	for n := 0; ; n++ {
 		cmd, err := decision(l.view())
 		if err != nil || cmd == nil {
@@ -146,8 +147,8 @@ func (l *metadataLog) decide(ctx context.Context, decision func(controller.View)
 	}
 }
 
-// decideAll decides and proposes until nothing is left to do, at most maxDecisions times.
-func (l *metadataLog) decideAll(ctx context.Context, decision func(controller.View) []metadata.Command) error {
+// proposeUntilDone decides and proposes until nothing is left to do, at most maxDecisions times.
+func (l *metadataLog) proposeUntilDone(ctx context.Context, decision func(controller.View) []metadata.Command) error {
 	var last error
 	for range maxDecisions {
 		cmds := decision(l.view())
@@ -167,20 +168,20 @@ func (l *metadataLog) decideAll(ctx context.Context, decision func(controller.Vi
 	return last
 }
 
-// decideEach makes n decisions about partitions and proposes them together; after a conflict it decides again.
-func (l *metadataLog) decideEach(ctx context.Context, n int,
+// changePartitions makes n decisions about partitions and proposes them together; after a conflict it decides again.
+func (l *metadataLog) changePartitions(ctx context.Context, n int,
 	decision func(v controller.View, i int) (metadata.PartitionChange, error),
 ) []error {
-	return l.decideThrottled(ctx, n, 0, decision)
+	return l.reassignThrottled(ctx, n, 0, decision)
 }
 
-// decideThrottled is decideEach for reassignments. It also throttles the moves that they begin,
+// reassignThrottled is changePartitions for reassignments. It also throttles the moves that they begin,
 // unless bytesPerSecond is 0.
-func (l *metadataLog) decideThrottled(ctx context.Context, n int, bytesPerSecond int64,
+func (l *metadataLog) reassignThrottled(ctx context.Context, n int, bytesPerSecond int64,
 	decision func(v controller.View, i int) (metadata.PartitionChange, error),
 ) []error {
 	errs := make([]error, n)
-	if err := l.catchUp(ctx); err != nil {
+	if err := l.awaitLatestImage(ctx); err != nil {
 		return fillErrors(err, errs)
 	}
 	open := make([]int, n)
@@ -196,7 +197,7 @@ func (l *metadataLog) decideThrottled(ctx context.Context, n int, bytesPerSecond
 			ch, err := decision(v, i)
 			errs[i] = err
 			if err == nil {
-				cmds, at = append(cmds, alter([]metadata.PartitionChange{ch})...), append(at, i)
+				cmds, at = append(cmds, alterCommands([]metadata.PartitionChange{ch})...), append(at, i)
 				changes = append(changes, ch)
 			}
 		}

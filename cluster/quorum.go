@@ -125,7 +125,7 @@ func (a *Admin) leaveQuorum(ctx context.Context, id metadata.BrokerID) error {
 	}
 }
 
-func (c *controllerLoop) serveExpel(call *protocol.Call, q *wire.PbExpel) {
+func (c *controllerLoop) serveQuorumRemoval(call *protocol.Call, q *wire.PbExpel) {
 	a := &wire.PbExpelled{Leads: c.quorum.IsLeader()}
 	if a.GetLeads() && !c.expelled.add(metadata.BrokerID(q.GetBroker())) {
 		a.Failure = "too many servers are being taken out already"
@@ -133,15 +133,15 @@ func (c *controllerLoop) serveExpel(call *protocol.Call, q *wire.PbExpel) {
 	wire.Expel.Reply(call, a)
 }
 
-// expulsions queues the brokers whose Raft servers this controller was asked to remove from the
+// quorumRemovalQueue queues the brokers whose Raft servers this controller was asked to remove from the
 // quorum.
-type expulsions struct {
+type quorumRemovalQueue struct {
 	sync.Mutex
 	ids []metadata.BrokerID
 }
 
 // add returns false if the queue is full.
-func (e *expulsions) add(id metadata.BrokerID) bool {
+func (e *quorumRemovalQueue) add(id metadata.BrokerID) bool {
 	e.Lock()
 	defer e.Unlock()
 	if slices.Contains(e.ids, id) {
@@ -154,7 +154,7 @@ func (e *expulsions) add(id metadata.BrokerID) bool {
 	return true
 }
 
-func (e *expulsions) take() []metadata.BrokerID {
+func (e *quorumRemovalQueue) take() []metadata.BrokerID {
 	e.Lock()
 	defer e.Unlock()
 	ids := e.ids

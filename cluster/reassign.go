@@ -24,7 +24,7 @@ func (a *Admin) Reassign(ctx context.Context, rs []controller.Reassignment) []er
 // throttle. See metadata.Pace.
 func (a *Admin) Move(ctx context.Context, rs []controller.Reassignment, bytesPerSecond int64) []error {
 	decision := func(v controller.View, i int) (metadata.PartitionChange, error) { return v.Reassign(rs[i]) }
-	return a.log.decideThrottled(ctx, len(rs), bytesPerSecond, decision)
+	return a.log.reassignThrottled(ctx, len(rs), bytesPerSecond, decision)
 }
 
 // Election is the result of ElectLeaders for one partition.
@@ -39,7 +39,7 @@ type Election struct {
 func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unclean bool) []Election {
 	all := of == nil
 	if all {
-		if err := a.log.catchUp(ctx); err != nil {
+		if err := a.log.awaitLatestImage(ctx); err != nil {
 			a.logger.Debug("elections on an image that may be old", "err", err)
 		}
 		im := a.log.quorum.Image()
@@ -55,7 +55,7 @@ func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unc
 			return p.Replicas
 		})
 	}
-	errs := a.log.decideEach(ctx, len(of), func(v controller.View, i int) (metadata.PartitionChange, error) {
+	errs := a.log.changePartitions(ctx, len(of), func(v controller.View, i int) (metadata.PartitionChange, error) {
 		if unclean {
 			return v.ElectLongest(of[i], ends[of[i]])
 		}
@@ -106,13 +106,13 @@ func (e Evacuation) plan(l *metadataLog) (controller.View, planner.Plan, error) 
 // replicas that cannot be moved remain (controller.Stranded), then call GiveUp and RemoveBroker. If
 // CheckDecommission refuses, nothing is changed.
 func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err error) {
-	if err := a.log.catchUp(ctx); err != nil {
+	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return 0, err
 	}
 	var plan planner.Plan
 	v := a.log.view()
 	left, _ = v.Leaving(e.Broker)
-	moving := len(movesOff(v, e.Broker, func(_ metadata.PartitionID, p *metadata.Partition) bool {
+	moving := len(reassignmentsOffBroker(v, e.Broker, func(_ metadata.PartitionID, p *metadata.Partition) bool {
 		return p.Leader != metadata.NoBroker
 	}))
 	if moving == 0 {
@@ -135,7 +135,7 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 	if e.Throttle > 0 { // the command may be run again with another rate
 		v := a.log.view()
 		paces := metadata.PacesOf(v.Image)
-		rs = append(rs, movesOff(v, e.Broker, func(of metadata.PartitionID, p *metadata.Partition) bool {
+		rs = append(rs, reassignmentsOffBroker(v, e.Broker, func(of metadata.PartitionID, p *metadata.Partition) bool {
 			return len(p.Adding) > 0 && paces[of].BytesPerSecond != e.Throttle
 		})...)
 	}
@@ -156,15 +156,15 @@ func (a *Admin) LiveLogEnds(ctx context.Context, of []controller.Stranded,
 // GiveUp abandons the replicas of a dead broker that cannot be moved and that the operator has
 // agreed to lose; see controller.View.GiveUp.
 func (a *Admin) GiveUp(ctx context.Context, id metadata.BrokerID, agreed []controller.Stranded) error {
-	if err := a.log.catchUp(ctx); err != nil {
+	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return err
 	}
 	ends := a.LiveLogEnds(ctx, agreed)
 	var refusal error
-	err := a.log.decideAll(ctx, func(v controller.View) []metadata.Command {
+	err := a.log.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
 		changes, refusal = v.GiveUp(id, agreed, ends)
-		return alter(changes)
+		return alterCommands(changes)
 	})
 	if err = cmp.Or(refusal, err); err == nil {
 		a.logger.Warn("stranded replicas are given up", "broker", id, "partitions", len(agreed))
@@ -172,9 +172,9 @@ func (a *Admin) GiveUp(ctx context.Context, id metadata.BrokerID, agreed []contr
 	return err
 }
 
-// movesOff returns the running reassignments that take a replica off the broker id, limited to
+// reassignmentsOffBroker returns the running reassignments that take a replica off the broker id, limited to
 // those for which chosen is true.
-func movesOff(v controller.View, id metadata.BrokerID,
+func reassignmentsOffBroker(v controller.View, id metadata.BrokerID,
 	chosen func(metadata.PartitionID, *metadata.Partition) bool,
 ) (rs []controller.Reassignment) {
 	for t := range v.Image.Topics() {
@@ -190,7 +190,7 @@ func movesOff(v controller.View, id metadata.BrokerID,
 
 // CancelDecommission cancels the moves off a broker, and lets it lead partitions again.
 func (a *Admin) CancelDecommission(ctx context.Context, id metadata.BrokerID) error {
-	rs := movesOff(a.log.view(), id, func(metadata.PartitionID, *metadata.Partition) bool { return true })
+	rs := reassignmentsOffBroker(a.log.view(), id, func(metadata.PartitionID, *metadata.Partition) bool { return true })
 	for i := range rs {
 		rs[i].Replicas = nil
 	}
@@ -230,7 +230,7 @@ func (a *Admin) checkOtherVoter(id metadata.BrokerID) error {
 // Unregister removes a fenced broker from the image. Partitions keep it in their replica lists.
 // Errors: *metadata.UnknownBrokerError, and *metadata.BrokerInUseError while the broker is alive.
 func (a *Admin) Unregister(ctx context.Context, id metadata.BrokerID) error {
-	if err := a.log.catchUp(ctx); err != nil {
+	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return err
 	}
 	b, ok := a.log.quorum.Image().Broker(id)
@@ -243,7 +243,7 @@ func (a *Admin) Unregister(ctx context.Context, id metadata.BrokerID) error {
 // RemoveBroker removes a broker from the quorum and then from the image. A live broker must have no
 // replicas (*NotEmptyError). A dead broker is removed although it has replicas, and they are lost.
 func (a *Admin) RemoveBroker(ctx context.Context, id metadata.BrokerID) error {
-	if err := a.log.catchUp(ctx); err != nil {
+	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return err
 	}
 	if err := a.CheckRemove(id); err != nil {

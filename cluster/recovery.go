@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// recover elects leaders for partitions whose ISR and ELR all restarted without proof that their logs are intact.
-func (t *controllerTerm) recover(ctx context.Context) {
+// recoverLeaderless elects leaders for partitions whose ISR and ELR all restarted without proof that their logs are intact.
+func (t *controllerTerm) recoverLeaderless(ctx context.Context) {
 	if !t.unproven || !t.recovering.CompareAndSwap(false, true) {
 		return
 	}
@@ -34,12 +34,12 @@ func (t *controllerTerm) recover(ctx context.Context) {
 	}
 	t.work.Go(func() {
 		defer t.recovering.Store(false)
-		t.chooseLongest(ctx, v, lost)
+		t.electLongestLogs(ctx, v, lost)
 	})
 }
 
-// chooseLongest elects the replicas with the longest logs. A partition waits while one of its candidates does not answer.
-func (t *controllerTerm) chooseLongest(ctx context.Context, v controller.View, lost []controller.Partition) {
+// electLongestLogs elects the replicas with the longest logs. A partition waits while one of its candidates does not answer.
+func (t *controllerTerm) electLongestLogs(ctx context.Context, v controller.View, lost []controller.Partition) {
 	ends := t.member.collectLogEnds(ctx, v.Image, lost, func(p *metadata.Partition) []metadata.BrokerID {
 		return p.Replicas
 	})
@@ -52,7 +52,7 @@ func (t *controllerTerm) chooseLongest(ctx context.Context, v controller.View, l
 			changes = append(changes, ch)
 		}
 	}
-	t.proposeInTerm(ctx, alter(changes))
+	t.proposeInTerm(ctx, alterCommands(changes))
 }
 
 // collectLogEnds asks the candidates of leaderless partitions where their logs end, with one request for each broker.
@@ -98,7 +98,7 @@ func (m *Member) askLogEnds(ctx context.Context, of metadata.BrokerID,
 	if of == m.o.BrokerID {
 		return metadata.Member{Broker: of, Incarnation: m.Incarnation()}, m.ownLogEnds(q), nil
 	}
-	if m.alone() {
+	if m.isSingleBroker() {
 		return metadata.Member{}, nil, errors.New("this broker has no cluster port")
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*callTimeout)
@@ -114,8 +114,8 @@ func (m *Member) askLogEnds(ctx context.Context, of metadata.BrokerID,
 	return peer, a.GetEnds(), nil
 }
 
-// logEnds handles another broker's request for the log ends of this broker's replicas.
-func (m *Member) logEnds(call *protocol.Call, q *wire.PbLogEnds) {
+// serveLogEnds handles another broker's request for the log ends of this broker's replicas.
+func (m *Member) serveLogEnds(call *protocol.Call, q *wire.PbLogEnds) {
 	self := m.Incarnation()
 	wire.LogEnds.Reply(call, &wire.PbLogEndsAnswer{
 		Broker: int32(m.o.BrokerID), Incarnation: self[:], Ends: m.ownLogEnds(q),

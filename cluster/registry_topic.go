@@ -21,12 +21,12 @@ func RegistryTopicOf(a *Admin) RegistryTopic { return RegistryTopic{a, a.loop.co
 // Create creates the topic and marks it as owned by the registry, unless a topic of that name
 // exists.
 func (r RegistryTopic) Create(ctx context.Context) error {
-	draw, err := r.admin.draw()
+	draw, err := r.admin.randomPlacement()
 	if err != nil {
 		return err
 	}
 	defer r.admin.backUpRegistryTopic(ctx)
-	return r.admin.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
+	return r.admin.log.decideAndPropose(ctx, func(v controller.View) (metadata.Command, error) {
 		if _, exists := v.Image.Topic(r.config.RegistryTopic); exists {
 			return nil, nil
 		}
@@ -38,13 +38,13 @@ func (r RegistryTopic) Create(ctx context.Context) error {
 // Mark sets or removes the setting that marks the topic as owned by the registry. Errors: those of
 // controller.MarkRegistryTopic and of package quorum.
 func (r RegistryTopic) Mark(ctx context.Context, owned, dryRun bool) error {
-	if err := r.admin.log.catchUp(ctx); err != nil {
+	if err := r.admin.log.awaitLatestImage(ctx); err != nil {
 		return err
 	}
 	if !dryRun {
 		defer r.admin.backUpRegistryTopic(ctx)
 	}
-	return r.admin.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
+	return r.admin.log.decideAndPropose(ctx, func(v controller.View) (metadata.Command, error) {
 		cmd, err := controller.MarkRegistryTopic(v, r.config.RegistryTopic, owned)
 		if err != nil || dryRun || len(cmd.Set)+len(cmd.Delete) == 0 {
 			return nil, err
@@ -57,7 +57,7 @@ func (r RegistryTopic) Mark(ctx context.Context, owned, dryRun bool) error {
 // only logs a failure, because the user's own change has already succeeded.
 func (a *Admin) backUpRegistryTopic(ctx context.Context) {
 	name := a.loop.config.RegistryTopic
-	if err := a.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
+	if err := a.log.decideAndPropose(ctx, func(v controller.View) (metadata.Command, error) {
 		if cmd, ok := controller.BackUpRegistryTopic(v, name); ok {
 			return cmd, nil
 		}
@@ -67,16 +67,16 @@ func (a *Admin) backUpRegistryTopic(ctx context.Context) {
 	}
 }
 
-// raiseRegistryTopic raises the replication factor of the registry's topic to that of
+// addRegistryTopicReplicas raises the replication factor of the registry's topic to that of
 // __consumer_offsets, if the registry owns the topic.
-func (t *controllerTerm) raiseRegistryTopic(ctx context.Context, now time.Time) {
+func (t *controllerTerm) addRegistryTopicReplicas(ctx context.Context, now time.Time) {
 	v, name := t.log.view(), t.config.RegistryTopic
 	if !controller.OwnedByRegistry(v.Image, name) {
 		return
 	}
-	if t.registrySize.shrank(v.Image, name, now) {
+	if t.registrySize.recentlyLostReplica(v.Image, name, now) {
 		t.raisedAt = 0
 		return
 	}
-	t.raiseTopic(ctx, name, int(t.config.Groups.Replicas(len(v.Image.Brokers()))))
+	t.addTopicReplicas(ctx, name, int(t.config.Groups.Replicas(len(v.Image.Brokers()))))
 }

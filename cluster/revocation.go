@@ -106,7 +106,7 @@ func (s Security) ConfirmRevocations(ctx context.Context) map[metadata.BrokerID]
 			level = metadata.RevocationLevel
 		}
 		peers.Go(func() {
-			c := s.confirm(ctx, b.ID, level, im.Index())
+			c := s.confirmRevocationsOn(ctx, b.ID, level, im.Index())
 			mu.Lock()
 			defer mu.Unlock()
 			found[b.ID] = c
@@ -116,9 +116,10 @@ func (s Security) ConfirmRevocations(ctx context.Context) map[metadata.BrokerID]
 	return found
 }
 
-// confirm asks one broker to close the revoked connections. It polls until that broker has applied
+// confirmRevocationsOn asks one broker to close the revoked connections. It polls until that broker has applied
 // index, because a call that waited would delay the other calls on the same connection.
-func (s Security) confirm(ctx context.Context, id metadata.BrokerID, level metadata.Level, index uint64) Confirmation {
+func (s Security) confirmRevocationsOn(ctx context.Context, id metadata.BrokerID, level metadata.Level, index uint64,
+) Confirmation {
 	for {
 		var err error
 		if level >= metadata.RevocationLevel {

@@ -28,7 +28,7 @@ func (a *Admin) Security() Security { return Security{a} }
 func (s Security) State() *metadata.Security { return s.admin.member.Image().Security() }
 
 // Sync waits until this broker has applied every change that any broker has acknowledged.
-func (s Security) Sync(ctx context.Context) error { return s.admin.log.catchUp(ctx) }
+func (s Security) Sync(ctx context.Context) error { return s.admin.log.awaitLatestImage(ctx) }
 
 // Check returns a *metadata.LevelError if the cluster's level does not allow a change.
 func (s Security) Check(cmd metadata.AlterSecurity) error {
@@ -45,7 +45,7 @@ func (s Security) Alter(ctx context.Context, decide func(*metadata.Security) (me
 		return err
 	}
 	proposed := false
-	err := s.admin.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
+	err := s.admin.log.decideAndPropose(ctx, func(v controller.View) (metadata.Command, error) {
 		cmd, err := decide(v.Image.Security())
 		if err != nil || len(cmd.Put)+len(cmd.Delete) == 0 {
 			return nil, err

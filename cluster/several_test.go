@@ -373,7 +373,7 @@ func TestRebalancingFollowsTheSettings(t *testing.T) {
 		{"off", config.Layers{Static: map[string]string{"auto.leader.rebalance.enable": "false"}}, rebalanceInterval, false},
 		{"seldom", config.Layers{Static: map[string]string{"leader.imbalance.check.interval.seconds": "300"}}, 5 * time.Minute, true},
 	} {
-		if pause, on := rebalancing(tt.set); pause != tt.pause || on != tt.on {
+		if pause, on := leaderRebalanceSettings(tt.set); pause != tt.pause || on != tt.on {
 			t.Errorf("%s: every %s, %v", tt.name, pause, on)
 		}
 	}

@@ -26,7 +26,7 @@ type CreateResult struct {
 // has the topics.
 func (a *Admin) CreateTopics(ctx context.Context, topics []controller.NewTopic, o CreateOptions) []CreateResult {
 	results := make([]CreateResult, len(topics))
-	if err := a.log.catchUp(ctx); err != nil {
+	if err := a.log.awaitLatestImage(ctx); err != nil {
 		for i := range results {
 			results[i].Err = err
 		}
@@ -46,7 +46,7 @@ func (a *Admin) CreateTopics(ctx context.Context, topics []controller.NewTopic, 
 		cmds, at = append(cmds, cmd), append(at, i)
 	}
 	if o.ValidateOnly {
-		a.wouldCreate(view.Image, cmds, at, results)
+		a.fillDryRunResults(view.Image, cmds, at, results)
 		return results
 	}
 	for n, err := range a.log.propose(ctx, cmds) {
@@ -76,7 +76,7 @@ func fillErrors(err error, errs []error) []error {
 // createTopic returns the command that creates one topic. budget is the number of partitions that
 // the request may still create.
 func (a *Admin) createTopic(v controller.View, t controller.NewTopic, budget *int64) (metadata.CreateTopic, error) {
-	draw, err := a.draw()
+	draw, err := a.randomPlacement()
 	if err != nil {
 		return metadata.CreateTopic{}, err
 	}
@@ -102,8 +102,8 @@ func (a *Admin) createTopic(v controller.View, t controller.NewTopic, budget *in
 	return cmd, nil
 }
 
-// wouldCreate fills in the results of a dry run, by applying the commands to a throwaway image.
-func (a *Admin) wouldCreate(im *metadata.Image, cmds []metadata.Command, at []int, results []CreateResult) {
+// fillDryRunResults fills in the results of a dry run, by applying the commands to a throwaway image.
+func (a *Admin) fillDryRunResults(im *metadata.Image, cmds []metadata.Command, at []int, results []CreateResult) {
 	for n, cmd := range cmds {
 		r := &results[at[n]]
 		var d metadata.Delta
@@ -116,7 +116,7 @@ func (a *Admin) wouldCreate(im *metadata.Image, cmds []metadata.Command, at []in
 // DeleteTopics deletes topics by id. An unknown id fails with a *metadata.UnknownTopicIDError.
 func (a *Admin) DeleteTopics(ctx context.Context, ids []uuid.UUID) []error {
 	errs := make([]error, len(ids))
-	if err := a.log.catchUp(ctx); err != nil {
+	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return fillErrors(err, errs)
 	}
 	var cmds []metadata.Command
@@ -140,7 +140,7 @@ func (a *Admin) DeleteTopics(ctx context.Context, ids []uuid.UUID) []error {
 // CreatePartitions adds partitions to topics; each succeeds or fails by itself.
 func (a *Admin) CreatePartitions(ctx context.Context, topics []controller.MorePartitions, validateOnly bool) []error {
 	errs := make([]error, len(topics))
-	if err := a.log.catchUp(ctx); err != nil {
+	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return fillErrors(err, errs)
 	}
 	var budget int64 = controller.MaxPartitionsPerRequest
@@ -153,12 +153,12 @@ func (a *Admin) CreatePartitions(ctx context.Context, topics []controller.MorePa
 func (a *Admin) createPartitions(ctx context.Context, t controller.MorePartitions, validateOnly bool,
 	budget *int64,
 ) error {
-	draw, err := a.draw()
+	draw, err := a.randomPlacement()
 	if err != nil {
 		return err
 	}
 	left := *budget
-	return a.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
+	return a.log.decideAndPropose(ctx, func(v controller.View) (metadata.Command, error) {
 		topic, ok := v.Image.Topic(t.Name)
 		if ok && metadata.CopyOf(topic) != nil {
 			return nil, &metadata.CopyingError{Topic: t.Name, Copy: *metadata.CopyOf(topic)}
@@ -191,7 +191,7 @@ func (a *Admin) createPartitions(ctx context.Context, t controller.MorePartition
 // *controller.RequestError.
 func (a *Admin) AlterConfigs(ctx context.Context, changes []controller.ConfigChange, validateOnly bool) []error {
 	errs := make([]error, len(changes))
-	if err := a.log.catchUp(ctx); err != nil {
+	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return fillErrors(err, errs)
 	}
 	times := map[metadata.Resource]int{}
@@ -208,7 +208,7 @@ func (a *Admin) AlterConfigs(ctx context.Context, changes []controller.ConfigCha
 			_, errs[i] = a.alterConfigs(a.log.view(), ch)
 			continue
 		}
-		errs[i] = a.log.decide(ctx, func(v controller.View) (metadata.Command, error) {
+		errs[i] = a.log.decideAndPropose(ctx, func(v controller.View) (metadata.Command, error) {
 			cmd, err := a.alterConfigs(v, ch)
 			if err != nil || len(cmd.Set)+len(cmd.Delete) == 0 {
 				return nil, err

@@ -49,18 +49,18 @@ func (m *Member) diskTrouble() diskTrouble {
 	return diskTrouble{unwritable: stuck || m.o.CannotWrite != nil && m.o.CannotWrite(), stuck: stuck}
 }
 
-func (l *metadataLog) noteDisks(id metadata.BrokerID, t diskTrouble) {
+func (l *metadataLog) recordDiskTrouble(id metadata.BrokerID, t diskTrouble) {
 	l.unwritable.set(id, t.unwritable)
 	l.stuck.set(id, t.stuck)
 }
 
-// adoptDisks stores the controller's lists of unwritable and stuck brokers from a heartbeat
+// storeUnwritableBrokers stores the controller's lists of unwritable and stuck brokers from a heartbeat
 // response. Every broker needs them, because each one chooses leaders, places new partitions and
 // admits followers.
-func (m *Member) adoptDisks(a *wire.PbHeartbeatAnswer) {
+func (m *Member) storeUnwritableBrokers(a *wire.PbHeartbeatAnswer) {
 	for _, b := range m.Image().Brokers() {
 		if b.ID != m.o.BrokerID {
-			m.log.noteDisks(b.ID, diskTrouble{
+			m.log.recordDiskTrouble(b.ID, diskTrouble{
 				unwritable: slices.Contains(a.GetUnwritable(), int32(b.ID)),
 				stuck:      slices.Contains(a.GetStuck(), int32(b.ID)),
 			})
@@ -78,12 +78,12 @@ func (t *controllerTerm) moveOffUnwritable(ctx context.Context) {
 	if changes := v.WritableLeaders(); len(changes) > 0 {
 		t.logger.Warn("leaderships move away from brokers whose disks are full or stalled",
 			"brokers", v.Unwritable, "partitions", len(changes))
-		t.proposeInTerm(ctx, alter(changes))
+		t.proposeInTerm(ctx, alterCommands(changes))
 	}
 	stuck := t.log.stuck.list()
 	if changes := t.log.view().DropStuck(stuck); len(changes) > 0 {
 		t.logger.Warn("brokers that cannot write the metadata log leave in-sync sets",
 			"brokers", stuck, "partitions", len(changes))
-		t.proposeInTerm(ctx, alter(changes))
+		t.proposeInTerm(ctx, alterCommands(changes))
 	}
 }

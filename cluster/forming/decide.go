@@ -18,34 +18,34 @@ type JoinOptions struct {
 	Addr      string            // of this broker's cluster port
 }
 
-// kind is the type of a step.
-type kind int8
+// stepKind is the type of a step.
+type stepKind int8
 
 const (
-	wait   kind = iota // wait for more brokers, or for the initiator
-	begin              // begin a cluster of this broker alone
-	ask                // ask all founding members for their promise
-	follow             // ask the initiator of the promise for the outcome
-	join               // join an existing cluster
-	refuse             // fail with the reason
+	wait   stepKind = iota // wait for more brokers, or for the initiator
+	begin                  // begin a cluster of this broker alone
+	ask                    // ask all founding members for their promise
+	follow                 // ask the initiator of the promise for the outcome
+	join                   // join an existing cluster
+	refuse                 // fail with the reason
 )
 
 // step is what a broker without a cluster does next, as decide returns it.
 type step struct {
-	kind    kind
+	kind    stepKind
 	members []Candidate // for ask: the founding members, in order
 	cluster uuid.UUID   // join
 	addrs   []string    // for join and follow: the cluster ports to ask
 	reason  string      // for wait and refuse
 }
 
-// decide returns the next step of a broker without a cluster, given its stored Record and the
+// nextStep returns the next step of a broker without a cluster, given its stored Record and the
 // gossip members. dialled is set once the addresses of --join were tried.
-func decide(r Record, w JoinOptions, seen []gossip.Member, dialled bool) step {
-	if r.Promise != nil && !r.mine() {
-		return promised(r.Promise, seen)
+func nextStep(r Record, w JoinOptions, seen []gossip.Member, dialled bool) step {
+	if r.Promise != nil && !r.isInitiator() {
+		return pollInitiatorStep(r.Promise, seen)
 	}
-	if cluster, addrs := formed(seen); !cluster.IsZero() {
+	if cluster, addrs := findExistingCluster(seen); !cluster.IsZero() {
 		if w.Bootstrap {
 			return step{
 				kind: refuse, reason: fmt.Sprintf("cluster %s is there already, at %s: leave --bootstrap out to join it, or --join to begin another", cluster, addrs[0]),
@@ -54,7 +54,7 @@ func decide(r Record, w JoinOptions, seen []gossip.Member, dialled bool) step {
 		return step{kind: join, cluster: cluster, addrs: addrs}
 	}
 	switch {
-	case r.mine():
+	case r.isInitiator():
 		return step{kind: ask, members: r.Promise.Members}
 	case w.Bootstrap || w.Expect == 1:
 		if !dialled {
@@ -62,16 +62,16 @@ func decide(r Record, w JoinOptions, seen []gossip.Member, dialled bool) step {
 		}
 		return step{kind: begin}
 	case w.Expect > 1:
-		return expect(r, w, seen)
+		return bootstrapExpectStep(r, w, seen)
 	}
 	return step{kind: wait, reason: "no broker of a cluster answers at the addresses of --join"}
 }
 
-// promised returns the step for a broker that has promised to join a forming cluster: it polls the
+// pollInitiatorStep returns the step for a broker that has promised to join a forming cluster: it polls the
 // initiator, which alone knows the outcome. The initiator's address may have changed since the
 // promise.
-func promised(p *Promise, seen []gossip.Member) step {
-	from, _ := p.find(p.From)
+func pollInitiatorStep(p *Promise, seen []gossip.Member) step {
+	from, _ := p.findMember(p.From)
 	s := step{kind: follow, addrs: []string{from.Addr}}
 	for _, m := range seen {
 		if m.Directory == p.From {
@@ -84,7 +84,7 @@ func promised(p *Promise, seen []gossip.Member) step {
 	return s
 }
 
-func formed(seen []gossip.Member) (cluster uuid.UUID, addrs []string) {
+func findExistingCluster(seen []gossip.Member) (cluster uuid.UUID, addrs []string) {
 	for _, m := range seen {
 		if !m.ClusterID.IsZero() && !m.Leaving && (cluster.IsZero() || m.ClusterID == cluster) {
 			cluster, addrs = m.ClusterID, append(addrs, m.ClusterAddr)
@@ -93,8 +93,8 @@ func formed(seen []gossip.Member) (cluster uuid.UUID, addrs []string) {
 	return cluster, addrs
 }
 
-// expect waits for --bootstrap-expect candidates. The first, in an order that all agree on, becomes the initiator.
-func expect(r Record, w JoinOptions, seen []gossip.Member) step {
+// bootstrapExpectStep waits for --bootstrap-expect candidates. The first, in an order that all agree on, becomes the initiator.
+func bootstrapExpectStep(r Record, w JoinOptions, seen []gossip.Member) step {
 	all := []Candidate{{Directory: r.Directory, Node: w.Node, Addr: w.Addr}}
 	for _, m := range seen {
 		switch {
@@ -110,8 +110,8 @@ func expect(r Record, w JoinOptions, seen []gossip.Member) step {
 			all = append(all, Candidate{Directory: m.Directory, Node: metadata.BrokerID(m.Broker), Addr: m.ClusterAddr})
 		}
 	}
-	order(all)
-	if c, ok := duplicate(all); ok {
+	sortCandidates(all)
+	if c, ok := findDuplicateID(all); ok {
 		return step{kind: refuse, reason: c}
 	}
 	if len(all) < int(w.Expect) {
@@ -121,11 +121,11 @@ func expect(r Record, w JoinOptions, seen []gossip.Member) step {
 	if all[0].Directory != r.Directory {
 		return step{kind: wait, reason: "the broker at " + all[0].Addr + " forms the cluster"}
 	}
-	return step{kind: ask, members: allot(all)}
+	return step{kind: ask, members: assignBrokerIDs(all)}
 }
 
-// order sorts candidates by the id that was given, those without one last, then by directory.
-func order(cs []Candidate) {
+// sortCandidates sorts candidates by the id that was given, those without one last, then by directory.
+func sortCandidates(cs []Candidate) {
 	slices.SortFunc(cs, func(a, b Candidate) int {
 		if (a.Node == metadata.NoBroker) != (b.Node == metadata.NoBroker) {
 			return cmp.Compare(b.Node, a.Node)
@@ -134,7 +134,7 @@ func order(cs []Candidate) {
 	})
 }
 
-func duplicate(sorted []Candidate) (string, bool) {
+func findDuplicateID(sorted []Candidate) (string, bool) {
 	for i, c := range sorted[1:] {
 		if before := sorted[i]; c.Node != metadata.NoBroker && c.Node == before.Node && c.Directory != before.Directory {
 			return fmt.Sprintf("the brokers at %s and %s were both started with --id %d: give one of them another id", before.Addr, c.Addr, c.Node), true
@@ -143,8 +143,8 @@ func duplicate(sorted []Candidate) (string, bool) {
 	return "", false
 }
 
-// allot gives each candidate that has no broker id the lowest free one.
-func allot(sorted []Candidate) []Candidate {
+// assignBrokerIDs gives each candidate that has no broker id the lowest free one.
+func assignBrokerIDs(sorted []Candidate) []Candidate {
 	out := slices.Clone(sorted)
 	next := metadata.BrokerID(1)
 	taken := func(id metadata.BrokerID) bool {

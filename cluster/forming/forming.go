@@ -183,7 +183,7 @@ func (f *Forming) Answer() JoinAnswer {
 
 // Known records the cluster and broker id found in the metadata log.
 func (f *Forming) Known(cluster uuid.UUID, node metadata.BrokerID) error {
-	return f.change(func(r *Record) error {
+	return f.updateRecord(func(r *Record) error {
 		if !r.ClusterID.IsZero() && r.ClusterID != cluster {
 			return fmt.Errorf("%s belongs to cluster %s, the metadata log in it to cluster %s", f.o.Dir, r.ClusterID, cluster)
 		}
@@ -192,8 +192,8 @@ func (f *Forming) Known(cluster uuid.UUID, node metadata.BrokerID) error {
 	})
 }
 
-// change updates and saves the record. The mutex covers the write, so two promises cannot be given concurrently.
-func (f *Forming) change(decide func(*Record) error) error {
+// updateRecord updates and saves the record. The mutex covers the write, so two promises cannot be given concurrently.
+func (f *Forming) updateRecord(decide func(*Record) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r := f.mu.record
@@ -210,14 +210,14 @@ func (f *Forming) change(decide func(*Record) error) error {
 // Promise handles another broker's request to form a cluster. It returns nil once this broker has
 // stored the promise. Errors: *RefusedError, *PromisedError, and those of the disk.
 func (f *Forming) Promise(p Promise) error {
-	return f.change(func(r *Record) error {
-		me, ok := p.find(r.Directory)
+	return f.updateRecord(func(r *Record) error {
+		me, ok := p.findMember(r.Directory)
 		switch {
 		case !ok:
 			return &RefusedError{"the broker at " + f.o.Join.Addr + " has another data directory than gossip reported"}
 		case !r.ClusterID.IsZero() && r.ClusterID != p.ClusterID:
 			return &RefusedError{fmt.Sprintf("the broker at %s belongs to cluster %s already", f.o.Join.Addr, r.ClusterID)}
-		case r.Promise != nil && !r.Promise.same(&p):
+		case r.Promise != nil && !r.Promise.sameCluster(&p):
 			return &PromisedError{f.o.Join.Addr, r.Promise.ClusterID}
 		case r.Promise == nil && int(f.o.Join.Expect) != len(p.Members):
 			return &RefusedError{fmt.Sprintf("the broker at %s was not started with --bootstrap-expect %d", f.o.Join.Addr, len(p.Members))}
@@ -233,13 +233,13 @@ func (f *Forming) Promise(p Promise) error {
 
 // Find returns when this broker knows its cluster. An error other than ctx's tells the operator what to change.
 func (f *Forming) Find(ctx context.Context) (Outcome, error) {
-	var said waiting
+	var said waitReporter
 	var lastDial time.Time
 	dialled := len(f.o.Seeds) == 0
 	for {
 		r := f.Record()
 		if !r.ClusterID.IsZero() {
-			return f.member(r), nil
+			return f.memberOutcome(r), nil
 		}
 		members := f.o.Gossip.Members()
 		pause := dialInterval
@@ -248,12 +248,12 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 		}
 		if len(f.o.Seeds) > 0 && time.Since(lastDial) >= pause {
 			lastDial = time.Now()
-			if err := f.dial(ctx); err != nil {
+			if err := f.dialSeeds(ctx); err != nil {
 				return Outcome{}, err
 			}
 			dialled, members = true, f.o.Gossip.Members()
 		}
-		out, reason, err := f.runStep(ctx, decide(r, f.o.Join, members, dialled))
+		out, reason, err := f.runStep(ctx, nextStep(r, f.o.Join, members, dialled))
 		if err != nil || out != nil {
 			return *cmp.Or(out, &Outcome{}), err
 		}
@@ -264,8 +264,8 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 	}
 }
 
-// dial tries the addresses of --join. It fails only if they belong to another cluster.
-func (f *Forming) dial(ctx context.Context) error {
+// dialSeeds tries the addresses of --join. It fails only if they belong to another cluster.
+func (f *Forming) dialSeeds(ctx context.Context) error {
 	_, err := f.o.Gossip.Join(ctx, f.o.Seeds)
 	if errors.As(err, new(*gossip.ForeignClusterError)) {
 		return err
@@ -279,33 +279,33 @@ func (f *Forming) runStep(ctx context.Context, s step) (*Outcome, string, error)
 	case refuse:
 		return nil, "", errors.New(s.reason)
 	case begin:
-		return f.begin()
+		return f.bootstrapAlone()
 	case ask:
-		return f.ask(ctx, s.members)
+		return f.initiateCluster(ctx, s.members)
 	case join:
 		return f.join(ctx, s.addrs)
 	case follow:
-		return f.follow(ctx, s)
+		return f.pollInitiator(ctx, s)
 	}
 	return nil, s.reason, nil
 }
 
-// follow polls the initiator. If the cluster has formed, this broker is a member. If it was abandoned, the promise is void.
-func (f *Forming) follow(ctx context.Context, s step) (*Outcome, string, error) {
+// pollInitiator polls the initiator. If the cluster has formed, this broker is a member. If it was abandoned, the promise is void.
+func (f *Forming) pollInitiator(ctx context.Context, s step) (*Outcome, string, error) {
 	p := f.Record().Promise
 	a, err := f.callJoin(ctx, s.addrs[0], JoinRequest{Directory: f.Record().Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
 	switch {
 	case err != nil || p == nil || a.Directory != p.From:
 		return nil, s.reason, nil
 	case a.ClusterID == p.ClusterID:
-		return nil, "", f.change(func(r *Record) error {
+		return nil, "", f.updateRecord(func(r *Record) error {
 			r.ClusterID = p.ClusterID
 			return nil
 		})
 	case a.Promise == p.ClusterID:
 		return nil, "the broker at " + s.addrs[0] + " forms the cluster", nil
 	}
-	return nil, "", f.change(func(r *Record) error {
+	return nil, "", f.updateRecord(func(r *Record) error {
 		if r.Promise == p {
 			r.Promise, r.Node = nil, metadata.NoBroker
 		}
@@ -313,14 +313,14 @@ func (f *Forming) follow(ctx context.Context, s step) (*Outcome, string, error) 
 	})
 }
 
-// member is the outcome for a broker that knows its cluster.
-func (f *Forming) member(r Record) Outcome {
+// memberOutcome is the outcome for a broker that knows its cluster.
+func (f *Forming) memberOutcome(r Record) Outcome {
 	out := Outcome{ClusterID: r.ClusterID, Node: r.Node, Directory: r.Directory, Addrs: map[metadata.BrokerID]string{}}
 	if p := r.Promise; p != nil {
 		for _, c := range p.Members {
 			out.Addrs[c.Node] = c.Addr
 		}
-		if r.mine() && !r.Settled {
+		if r.isInitiator() && !r.Settled {
 			out.Bootstrap = p.Members
 		}
 		return out
@@ -329,8 +329,8 @@ func (f *Forming) member(r Record) Outcome {
 	return out
 }
 
-func (f *Forming) begin() (*Outcome, string, error) {
-	id, err := f.newID()
+func (f *Forming) bootstrapAlone() (*Outcome, string, error) {
+	id, err := f.newClusterID()
 	if err != nil {
 		return nil, "", err
 	}
@@ -338,7 +338,7 @@ func (f *Forming) begin() (*Outcome, string, error) {
 	if node == metadata.NoBroker {
 		node = 1
 	}
-	err = f.change(func(r *Record) error {
+	err = f.updateRecord(func(r *Record) error {
 		me := Candidate{Directory: r.Directory, Node: node, Addr: f.o.Join.Addr}
 		r.Promise = &Promise{ClusterID: id, Members: []Candidate{me}, From: r.Directory}
 		r.ClusterID, r.Node = id, node
@@ -347,29 +347,29 @@ func (f *Forming) begin() (*Outcome, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
-	out := f.member(f.Record())
+	out := f.memberOutcome(f.Record())
 	return &out, "", nil
 }
 
-func (f *Forming) newID() (uuid.UUID, error) {
+func (f *Forming) newClusterID() (uuid.UUID, error) {
 	if !f.o.ClusterID.IsZero() {
 		return f.o.ClusterID, nil
 	}
 	return uuid.New(rand.Reader)
 }
 
-// ask collects the founding members' promises. This broker stores its own first, so that after a
+// initiateCluster collects the founding members' promises. This broker stores its own first, so that after a
 // crash it asks for the same cluster again.
-func (f *Forming) ask(ctx context.Context, members []Candidate) (*Outcome, string, error) {
-	id, err := f.newID()
+func (f *Forming) initiateCluster(ctx context.Context, members []Candidate) (*Outcome, string, error) {
+	id, err := f.newClusterID()
 	if err != nil {
 		return nil, "", err
 	}
 	var p Promise
-	err = f.change(func(r *Record) error {
+	err = f.updateRecord(func(r *Record) error {
 		if r.Promise == nil {
 			r.Promise = &Promise{ClusterID: id, Members: members, From: r.Directory}
-			me, _ := r.Promise.find(r.Directory)
+			me, _ := r.Promise.findMember(r.Directory)
 			r.Node = me.Node
 		}
 		p = *r.Promise
@@ -378,10 +378,10 @@ func (f *Forming) ask(ctx context.Context, members []Candidate) (*Outcome, strin
 	if err != nil || p.From != f.Record().Directory {
 		return nil, "", err // this broker has meanwhile promised another initiator
 	}
-	if err := f.collect(ctx, p); err != nil {
-		return nil, err.Error(), f.yield(p, err)
+	if err := f.collectPromises(ctx, p); err != nil {
+		return nil, err.Error(), f.yieldToOtherInitiator(p, err)
 	}
-	err = f.change(func(r *Record) error {
+	err = f.updateRecord(func(r *Record) error {
 		r.ClusterID = p.ClusterID
 		return nil
 	})
@@ -389,12 +389,12 @@ func (f *Forming) ask(ctx context.Context, members []Candidate) (*Outcome, strin
 		return nil, "", err
 	}
 	f.o.Logger.Info("cluster formed", "cluster", p.ClusterID.String(), "brokers", len(p.Members))
-	out := f.member(f.Record())
+	out := f.memberOutcome(f.Record())
 	return &out, "", nil
 }
 
-// collect requests all promises in parallel. The error lists the missing ones.
-func (f *Forming) collect(ctx context.Context, p Promise) error {
+// collectPromises requests all promises in parallel. The error lists the missing ones.
+func (f *Forming) collectPromises(ctx context.Context, p Promise) error {
 	self := f.Record().Directory
 	now := map[uuid.UUID]string{} // addresses change; directories do not
 	for _, m := range f.o.Gossip.Members() {
@@ -421,14 +421,14 @@ func (f *Forming) collect(ctx context.Context, p Promise) error {
 	return errors.Join(errs...)
 }
 
-// yield breaks a deadlock between two initiators. If a member has promised another cluster, the initiator with the larger cluster
+// yieldToOtherInitiator breaks a deadlock between two initiators. If a member has promised another cluster, the initiator with the larger cluster
 // id abandons its own. Its members find out when they poll it.
-func (f *Forming) yield(p Promise, reason error) error {
+func (f *Forming) yieldToOtherInitiator(p Promise, reason error) error {
 	var other *PromisedError
 	if !errors.As(reason, &other) || other.ClusterID.Compare(p.ClusterID) > 0 {
 		return nil
 	}
-	return f.change(func(r *Record) error {
+	return f.updateRecord(func(r *Record) error {
 		if r.Promise != nil && r.Promise.ClusterID == p.ClusterID && r.ClusterID.IsZero() {
 			r.Promise, r.Node = nil, metadata.NoBroker
 		}
@@ -439,12 +439,12 @@ func (f *Forming) yield(p Promise, reason error) error {
 // join asks an existing cluster for a broker id.
 func (f *Forming) join(ctx context.Context, addrs []string) (*Outcome, string, error) {
 	r := f.Record()
-	a, err := f.request(ctx, addrs, JoinRequest{Directory: r.Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
+	a, err := f.sendJoinRequest(ctx, addrs, JoinRequest{Directory: r.Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
 	if err != nil || a.Wait != "" {
 		return nil, a.Wait, err
 	}
-	err = f.change(func(r *Record) error {
-		if r.Promise != nil && !r.mine() {
+	err = f.updateRecord(func(r *Record) error {
+		if r.Promise != nil && !r.isInitiator() {
 			return nil // promised meanwhile; decide again
 		}
 		// Drop any promise: a cluster that this broker itself wanted to form has not begun, and now
@@ -455,8 +455,8 @@ func (f *Forming) join(ctx context.Context, addrs []string) (*Outcome, string, e
 	return nil, "", err
 }
 
-// request asks members in turn, following them to the leader. A refusal is an error.
-func (f *Forming) request(ctx context.Context, addrs []string, q JoinRequest) (JoinAnswer, error) {
+// sendJoinRequest asks members in turn, following them to the leader. A refusal is an error.
+func (f *Forming) sendJoinRequest(ctx context.Context, addrs []string, q JoinRequest) (JoinAnswer, error) {
 	wait := "no member of the cluster answers"
 	tried := map[string]bool{}
 	for len(addrs) > 0 && len(tried) < 16 {
@@ -494,7 +494,7 @@ func (f *Forming) callJoin(ctx context.Context, addr string, q JoinRequest) (Joi
 
 // Admit asks the leader to replicate the metadata log to this broker, until done returns true.
 func (f *Forming) Admit(ctx context.Context, done func() bool) error {
-	var said waiting
+	var said waitReporter
 	for !done() {
 		r := f.Record()
 		var addrs []string
@@ -503,7 +503,8 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 				addrs = append(addrs, m.ClusterAddr)
 			}
 		}
-		a, err := f.request(ctx, addrs, JoinRequest{Directory: r.Directory, Node: r.Node, Addr: f.o.Join.Addr, Admit: true})
+		a, err := f.sendJoinRequest(ctx, addrs,
+			JoinRequest{Directory: r.Directory, Node: r.Node, Addr: f.o.Join.Addr, Admit: true})
 		if err != nil {
 			return err
 		}
@@ -511,7 +512,7 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 			said.report(f.o, a.Wait)
 		}
 		if len(addrs) == 0 {
-			if err := f.dial(ctx); err != nil {
+			if err := f.dialSeeds(ctx); err != nil {
 				return err
 			}
 		}
@@ -522,14 +523,14 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 	return nil
 }
 
-// waiting reports the reason for a wait. It logs a new reason at most once in waitLogDelay, and
+// waitReporter reports the reason for a wait. It logs a new reason at most once in waitLogDelay, and
 // none before the wait has lasted that long.
-type waiting struct {
+type waitReporter struct {
 	since  time.Time // when the wait began, or a reason was last logged
 	logged string
 }
 
-func (w *waiting) report(o Options, reason string) {
+func (w *waitReporter) report(o Options, reason string) {
 	if reason == "" {
 		return
 	}
@@ -541,7 +542,7 @@ func (w *waiting) report(o Options, reason string) {
 		w.since = time.Now()
 	}
 	if reason != w.logged && time.Since(w.since) >= waitLogDelay {
-		*w = waiting{since: time.Now(), logged: reason}
+		*w = waitReporter{since: time.Now(), logged: reason}
 		o.Logger.Info("waiting for the cluster", "reason", reason)
 	}
 }

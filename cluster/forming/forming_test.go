@@ -290,7 +290,7 @@ func TestDecisions(t *testing.T) {
 		wish    JoinOptions
 		seen    []gossip.Member
 		dialled bool
-		want    kind
+		want    stepKind
 		reason  string // part of it
 	}{
 		{"bootstrap alone", me, JoinOptions{Node: none, Bootstrap: true}, nil, true, begin, ""},
@@ -335,7 +335,7 @@ func TestDecisions(t *testing.T) {
 			true, join, "",
 		},
 	} {
-		got := decide(c.record, c.wish, c.seen, c.dialled)
+		got := nextStep(c.record, c.wish, c.seen, c.dialled)
 		if got.kind != c.want || !strings.Contains(got.reason, c.reason) {
 			t.Errorf("%s: %d %q, want %d %q", c.name, got.kind, got.reason, c.want, c.reason)
 		}
@@ -343,7 +343,8 @@ func TestDecisions(t *testing.T) {
 }
 
 func TestIDsAreAllottedWhereNoneIsGiven(t *testing.T) {
-	got := allot([]Candidate{{Directory: id(1), Node: 2}, {Directory: id(2), Node: -1}, {Directory: id(3), Node: -1}})
+	got := assignBrokerIDs([]Candidate{{Directory: id(1), Node: 2}, {Directory: id(2), Node: -1},
+		{Directory: id(3), Node: -1}})
 	want := []Candidate{{Directory: id(2), Node: 1}, {Directory: id(1), Node: 2}, {Directory: id(3), Node: 3}}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)

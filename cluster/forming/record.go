@@ -54,11 +54,11 @@ type Candidate struct {
 	Addr      string            // of its cluster port
 }
 
-// mine reports whether this broker is the initiator of the cluster that it has promised to form.
-func (r Record) mine() bool { return r.Promise != nil && r.Promise.From == r.Directory }
+// isInitiator reports whether this broker is the initiator of the cluster that it has promised to form.
+func (r Record) isInitiator() bool { return r.Promise != nil && r.Promise.From == r.Directory }
 
-// find returns the founding member with the given directory id.
-func (p *Promise) find(directory uuid.UUID) (Candidate, bool) {
+// findMember returns the founding member with the given directory id.
+func (p *Promise) findMember(directory uuid.UUID) (Candidate, bool) {
 	for _, c := range p.Members {
 		if c.Directory == directory {
 			return c, true
@@ -67,8 +67,8 @@ func (p *Promise) find(directory uuid.UUID) (Candidate, bool) {
 	return Candidate{}, false
 }
 
-// same reports whether two promises are about the same cluster; addresses may have changed.
-func (p *Promise) same(q *Promise) bool {
+// sameCluster reports whether two promises are about the same cluster; addresses may have changed.
+func (p *Promise) sameCluster(q *Promise) bool {
 	return p.ClusterID == q.ClusterID && slices.EqualFunc(p.Members, q.Members, func(a, b Candidate) bool {
 		return a.Directory == b.Directory && a.Node == b.Node
 	})
@@ -119,10 +119,10 @@ func (r Record) encode() ([]byte, error) {
 	return append(b, '\n'), err
 }
 
-// parser parses ids and keeps the first error.
-type parser struct{ err error }
+// idParser parses ids and keeps the first error.
+type idParser struct{ err error }
 
-func (p *parser) id(text string, required bool) uuid.UUID {
+func (p *idParser) id(text string, required bool) uuid.UUID {
 	if text == "" && !required {
 		return uuid.UUID{}
 	}
@@ -136,7 +136,7 @@ func decodeRecord(b []byte) (Record, error) {
 	if err := json.Unmarshal(b, &f); err != nil {
 		return Record{}, err
 	}
-	var p parser
+	var p idParser
 	r := Record{Directory: p.id(f.Directory, true), ClusterID: p.id(f.Cluster, false), Node: metadata.BrokerID(f.Node), Settled: f.Settled}
 	r.FromVoters, r.ClusterPort, r.Named = f.FromVoters, f.ClusterPort, f.Named
 	if f.Promise != nil {
@@ -144,7 +144,7 @@ func decodeRecord(b []byte) (Record, error) {
 		for _, m := range f.Promise.Members {
 			r.Promise.Members = append(r.Promise.Members, Candidate{p.id(m.Directory, true), metadata.BrokerID(m.Node), m.Addr})
 		}
-		if _, ok := r.Promise.find(r.Directory); !ok {
+		if _, ok := r.Promise.findMember(r.Directory); !ok {
 			p.err = errors.Join(p.err, errors.New("the founding brokers listed in the file do not include this one"))
 		}
 	}

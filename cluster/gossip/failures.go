@@ -12,15 +12,15 @@ import (
 // maxFailures bounds the addresses that are remembered; brokers come and go.
 const maxFailures = 256
 
-// failures says why the last Join of an address failed. The zero value is empty.
-type failures struct {
+// joinFailures says why the last Join of an address failed. The zero value is empty.
+type joinFailures struct {
 	mu     sync.Mutex
 	byAddr map[string]string
 }
 
 // note records why the members behind one address could not be joined. No reasons means that all of
 // them answered.
-func (f *failures) note(addr string, reasons []string) {
+func (f *joinFailures) note(addr string, reasons []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.byAddr == nil || len(f.byAddr) >= maxFailures {
@@ -44,8 +44,8 @@ func (g *Gossip) Failures(addrs []string) (lines []string) {
 	return lines
 }
 
-// explain gives the reason for a failed exchange with target, which addr resolved to.
-func explain(addr, target string, err error) string {
+// joinFailureReason gives the reason for a failed exchange with target, which addr resolved to.
+func joinFailureReason(addr, target string, err error) string {
 	reason := neterr.Reason(err)
 	// A member with another key or cluster name either closes the stream or sends an error that
 	// cannot be decrypted here.

@@ -79,14 +79,14 @@ type Gossip struct {
 	opened chan struct{}
 	list   *memberlist.Memberlist // set before opened is closed
 	addr   string                 // set before opened is closed
-	view   *view
+	view   *memberTable
 	alive  prometheus.GaugeFunc
 	renew  chan struct{}            // capacity 1: own metadata has changed
 	tune   func(*memberlist.Config) // set only by tests, before Run
 	lookup func(ctx context.Context, network, host string) ([]net.IP, error)
 
 	keyring         *memberlist.Keyring // nil: plain text
-	failures        failures
+	failures        joinFailures
 	foreignClusters atomic.Pointer[map[string]uuid.UUID]
 	// shutdown keeps Leave from running during or after memberlist's Shutdown, where it would
 	// panic.
@@ -129,7 +129,7 @@ func New(o Options) (*Gossip, error) {
 		}
 	}
 	g.lookup = net.DefaultResolver.LookupIP
-	g.view = newView(g.name, o.Meta, o.Logger)
+	g.view = newMemberTable(g.name, o.Meta, o.Logger)
 	g.alive = prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "karst_gossip_members", Help: "Other brokers that gossip reports as alive.",
 	}, func() float64 { return float64(len(g.view.members())) })
@@ -147,7 +147,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if g.list, err = create(conf, g.o.Lobby); err != nil {
+	if g.list, err = newMemberlist(conf, g.o.Lobby); err != nil {
 		return fmt.Errorf("open gossip on %s: %w", g.o.BindAddr, err)
 	}
 	g.addr = g.list.LocalNode().Address() // once: memberlist rewrites its node at each change of metadata
@@ -157,7 +157,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { g.view.deliver(ctx) })
 	wg.Go(func() { fail(g.rejoin(ctx)) })
-	wg.Go(func() { g.publish(ctx) })
+	wg.Go(func() { g.broadcastMetaUpdates(ctx) })
 	<-ctx.Done()
 	g.shutdown.Lock()
 	g.shutdown.done = true
@@ -246,18 +246,18 @@ func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 
 // join dials the members behind one address. It returns how many answered, and why others did not.
 func (g *Gossip) join(ctx context.Context, addr string) (joined int, errs []error) {
-	targets, err := g.targets(ctx, addr)
+	targets, err := g.resolveTargets(ctx, addr)
 	var reasons []string
 	if err != nil {
-		errs, reasons = append(errs, err), append(reasons, explain(addr, addr, err))
+		errs, reasons = append(errs, err), append(reasons, joinFailureReason(addr, addr, err))
 	}
 	for _, target := range targets {
 		if ctx.Err() != nil {
 			return joined, errs
 		}
-		if err := g.exchange(target); err != nil {
+		if err := g.exchangeState(target); err != nil {
 			errs = append(errs, fmt.Errorf("join %s: %w", addr, err))
-			reasons = append(reasons, explain(addr, target, err))
+			reasons = append(reasons, joinFailureReason(addr, target, err))
 		} else {
 			joined++
 		}
@@ -266,8 +266,8 @@ func (g *Gossip) join(ctx context.Context, addr string) (joined int, errs []erro
 	return joined, errs
 }
 
-// targets resolves HOST:PORT to the IP:PORT of each member behind it, without this one.
-func (g *Gossip) targets(ctx context.Context, addr string) (targets []string, err error) {
+// resolveTargets resolves HOST:PORT to the IP:PORT of each member behind it, without this one.
+func (g *Gossip) resolveTargets(ctx context.Context, addr string) (targets []string, err error) {
 	host, port, err := splitAddr(addr)
 	if err != nil {
 		return nil, err
@@ -284,12 +284,13 @@ func (g *Gossip) targets(ctx context.Context, addr string) (targets []string, er
 	return targets, err
 }
 
-// exchange dials one member.
-func (g *Gossip) exchange(target string) error {
+// exchangeState dials one member.
+func (g *Gossip) exchangeState(target string) error {
 	_, err := g.list.Join([]string{target})
 	// memberlist keeps only the text of a refusal. Compare it, because the last refusal may instead
 	// concern a member of another cluster that dialled this one.
-	if refusal := g.view.refusal(); err != nil && refusal != nil && strings.Contains(err.Error(), refusal.Error()) {
+	if refusal := g.view.takeMergeRefusal(); err != nil && refusal != nil &&
+		strings.Contains(err.Error(), refusal.Error()) {
 		return refusal
 	}
 	return err
@@ -313,13 +314,13 @@ func (g *Gossip) SetMeta(m Meta) error {
 	if err := m.check(); err != nil {
 		return err
 	}
-	g.view.setOwn(m)
+	g.view.setOwnMeta(m)
 	tick.Wake(g.renew)
 	return nil
 }
 
-// publish broadcasts the updates of SetMeta.
-func (g *Gossip) publish(ctx context.Context) {
+// broadcastMetaUpdates broadcasts the updates of SetMeta.
+func (g *Gossip) broadcastMetaUpdates(ctx context.Context) {
 	for {
 		select {
 		case <-g.renew:
@@ -333,7 +334,7 @@ func (g *Gossip) publish(ctx context.Context) {
 }
 
 // Meta returns this process's metadata.
-func (g *Gossip) Meta() Meta { return g.view.getOwn() }
+func (g *Gossip) Meta() Meta { return g.view.ownMeta() }
 
 // Leave announces a graceful departure and waits briefly for it to be sent. End Run afterwards. Once Run has ended, Leave does
 // nothing.
@@ -345,7 +346,7 @@ func (g *Gossip) Leave() {
 	}
 	m := g.Meta()
 	m.Leaving = true
-	g.view.setOwn(m)
+	g.view.setOwnMeta(m)
 	update := func() error { return g.list.UpdateNode(leaveTimeout) }
 	leave := func() error { return g.list.Leave(leaveTimeout) }
 	if err := errors.Join(g.broadcast(update), g.broadcast(leave)); err != nil {

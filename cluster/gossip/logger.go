@@ -7,12 +7,12 @@ import (
 )
 
 // libraryLogger logs memberlist's messages at debug level. This package logs what users need itself.
-func libraryLogger(l *slog.Logger) *log.Logger { return log.New(lines{l}, "", 0) }
+func libraryLogger(l *slog.Logger) *log.Logger { return log.New(debugLogWriter{l}, "", 0) }
 
-type lines struct{ log *slog.Logger }
+type debugLogWriter struct{ log *slog.Logger }
 
 // Write takes one line: "[LEVEL] memberlist: text".
-func (w lines) Write(p []byte) (int, error) {
+func (w debugLogWriter) Write(p []byte) (int, error) {
 	text := bytes.TrimSpace(p)
 	if _, rest, ok := bytes.Cut(text, []byte("memberlist: ")); ok {
 		text = rest

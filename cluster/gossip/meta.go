@@ -97,8 +97,8 @@ func decodeMeta(b []byte) (Meta, error) {
 	return m, nil
 }
 
-// who names a process for people: "broker 3 at 10.0.0.7:9093".
-func (m Meta) who() string {
+// describeBroker names a process for people: "broker 3 at 10.0.0.7:9093".
+func (m Meta) describeBroker() string {
 	if m.Broker == NoBroker {
 		return "a new broker at " + m.ClusterAddr
 	}

@@ -39,9 +39,9 @@ const (
 
 var errStream = errors.New("the gossip stream has a header that no Karst broker sends")
 
-// harmlessPacket reports whether a packet is safe to pass to memberlist: it is small, and cannot
+// isSafePacket reports whether a packet is safe to pass to memberlist: it is small, and cannot
 // expand by decompression.
-func harmlessPacket(b []byte, sealed bool) bool {
+func isSafePacket(b []byte, sealed bool) bool {
 	if len(b) > maxPacketBytes {
 		return false
 	}
@@ -49,12 +49,12 @@ func harmlessPacket(b []byte, sealed bool) bool {
 	if len(b) >= 5 && b[0] == checksumMessage {
 		b = b[5:]
 	}
-	return err == nil && (sealed || !compressed(b))
+	return err == nil && (sealed || !isCompressed(b))
 }
 
-// compressed reports whether a message, or a part of it, is compressed. A compound message is a
+// isCompressed reports whether a message, or a part of it, is compressed. A compound message is a
 // count, the length of each part, and the parts.
-func compressed(b []byte) bool {
+func isCompressed(b []byte) bool {
 	if len(b) < 2 || b[0] != compoundMessage {
 		return len(b) > 0 && b[0] == compressedMessage
 	}
@@ -65,7 +65,7 @@ func compressed(b []byte) bool {
 	lengths, parts := b[2:], b[2+2*count:]
 	for i := range count {
 		n := min(int(binary.BigEndian.Uint16(lengths[2*i:])), len(parts))
-		if compressed(parts[:n]) {
+		if isCompressed(parts[:n]) {
 			return true
 		}
 		parts = parts[n:]
@@ -73,22 +73,24 @@ func compressed(b []byte) bool {
 	return false
 }
 
-// stream is a gossip connection that validates its header at the first read, and ends after
+// validatingConn is a gossip connection that validates its header at the first read, and ends after
 // maxStreamBytes.
-type stream struct {
+type validatingConn struct {
 	net.Conn
 	sealed  bool
 	checked io.Reader // nil before the first read
 }
 
-func screened(nc net.Conn, sealed bool) net.Conn { return &stream{Conn: nc, sealed: sealed} }
+func newValidatingConn(nc net.Conn, sealed bool) net.Conn {
+	return &validatingConn{Conn: nc, sealed: sealed}
+}
 
-func (s *stream) Read(b []byte) (int, error) {
+func (s *validatingConn) Read(b []byte) (int, error) {
 	if s.checked == nil {
 		var head bytes.Buffer
 		if !s.sealed {
 			s.checked = &head // empty if the check fails
-			if err := checkHead(io.TeeReader(io.LimitReader(s.Conn, maxHeaderBytes), &head)); err != nil {
+			if err := checkStreamHeader(io.TeeReader(io.LimitReader(s.Conn, maxHeaderBytes), &head)); err != nil {
 				head.Reset()
 				return 0, err
 			}
@@ -98,9 +100,9 @@ func (s *stream) Read(b []byte) (int, error) {
 	return s.checked.Read(b)
 }
 
-// checkHead reads a stream up to the end of its header, and returns an error if no broker would
+// checkStreamHeader reads a stream up to the end of its header, and returns an error if no broker would
 // send that header.
-func checkHead(r io.Reader) error {
+func checkStreamHeader(r io.Reader) error {
 	var kind [1]byte
 	if _, err := io.ReadFull(r, kind[:]); err != nil {
 		return err
@@ -113,7 +115,7 @@ func checkHead(r io.Reader) error {
 		if _, err := io.CopyN(io.Discard, r, int64(kind[0])); err != nil {
 			return err
 		}
-		return checkHead(r)
+		return checkStreamHeader(r)
 	case pingMessage, ackMessage, errorMessage, encryptedMessage: // memberlist reports an unexpected encryption itself
 		return nil
 	case pushPullMessage:

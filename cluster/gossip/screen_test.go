@@ -35,7 +35,7 @@ func TestStreamsThatCostMoreThanTheirSizeAreRefused(t *testing.T) {
 		{"user state", exchange(1, 20<<20), false},
 		{"compressed", []byte{labelMessage, 1, 'k', compressedMessage, 1}, false},
 	} {
-		got, err := io.ReadAll(screened(recorded{bytes: bytes.NewReader(c.sent)}, false))
+		got, err := io.ReadAll(newValidatingConn(recorded{bytes: bytes.NewReader(c.sent)}, false))
 		if c.passes && (err != nil || !bytes.Equal(got, c.sent)) || !c.passes && (err == nil || len(got) > 0) {
 			t.Errorf("%s: %q, %v", c.name, got, err)
 		}
@@ -54,7 +54,7 @@ func TestPacketsThatCostMoreThanTheirSizeAreDropped(t *testing.T) {
 		{"compressed", []byte{labelMessage, 1, 'k', checksumMessage, 0, 0, 0, 0, compressedMessage}, false},
 		{"a compressed part", []byte{compoundMessage, 2, 0, 1, 0, 1, pingMessage, compressedMessage}, false},
 	} {
-		if harmlessPacket(c.packet, false) != c.passes {
+		if isSafePacket(c.packet, false) != c.passes {
 			t.Errorf("%s: want passes %v", c.name, c.passes)
 		}
 	}

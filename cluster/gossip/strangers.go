@@ -68,17 +68,17 @@ func (g *Gossip) Visitors(now time.Time) map[string]uuid.UUID {
 	return found
 }
 
-// refused is the last refusal of a member of another cluster.
-type refused struct {
+// foreignRefusal is the last refusal of a member of another cluster.
+type foreignRefusal struct {
 	cluster uuid.UUID
 	at      time.Time
 }
 
-func (r refused) expired(now time.Time) bool { return now.Sub(r.at) > refusalMemory }
+func (r foreignRefusal) expired(now time.Time) bool { return now.Sub(r.at) > refusalMemory }
 
-func (v *view) noteRefusalLocked(addr string, cluster uuid.UUID, now time.Time) {
-	maps.DeleteFunc(v.mu.refusals, func(a string, r refused) bool { return a == addr || r.expired(now) })
+func (v *memberTable) noteRefusalLocked(addr string, cluster uuid.UUID, now time.Time) {
+	maps.DeleteFunc(v.mu.refusals, func(a string, r foreignRefusal) bool { return a == addr || r.expired(now) })
 	if len(v.mu.refusals) < maxForeignClusters {
-		v.mu.refusals[addr] = refused{cluster, now}
+		v.mu.refusals[addr] = foreignRefusal{cluster, now}
 	}
 }

@@ -37,9 +37,9 @@ type transport struct {
 	once    sync.Once
 }
 
-// create is memberlist.Create with the wrapped transport. If waiting is nil, gossip gets its own
+// newMemberlist is memberlist.Create with the wrapped transport. If waiting is nil, gossip gets its own
 // limits for unauthenticated connections.
-func create(c *memberlist.Config, waiting *lobby.Lobby) (*memberlist.Memberlist, error) {
+func newMemberlist(c *memberlist.Config, waiting *lobby.Lobby) (*memberlist.Memberlist, error) {
 	if c.Transport != nil { // a test has set its own
 		return memberlist.Create(c)
 	}
@@ -89,7 +89,7 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	if err != nil {
 		return nil, err
 	}
-	return screened(nc, t.sealed), nil
+	return newValidatingConn(nc, t.sealed), nil
 }
 
 // Shutdown closes the port. The inner transport stops only after its pending streams and packets
@@ -125,7 +125,7 @@ func (t *transport) pumpStreams(ctx context.Context) {
 			if err != nil {
 				return
 			}
-			stream := screened(&lobby.Conn{Conn: nc, Seat: seat}, t.sealed)
+			stream := newValidatingConn(&lobby.Conn{Conn: nc, Seat: seat}, t.sealed)
 			select {
 			case t.streams <- stream:
 			case <-ctx.Done():
@@ -141,7 +141,7 @@ func (t *transport) pumpPackets(ctx context.Context) {
 	for {
 		select {
 		case p := <-t.NetTransport.PacketCh():
-			if !harmlessPacket(p.Buf, t.sealed) {
+			if !isSafePacket(p.Buf, t.sealed) {
 				continue
 			}
 			p.Buf = bytes.Clone(p.Buf)

@@ -27,12 +27,12 @@ func (e *ForeignClusterError) Error() string {
 	return fmt.Sprintf("%s belongs to cluster %s, this broker to %s, and clusters never merge. If one cluster was "+
 		"meant, stop the brokers of all clusters but one, move their data directories away, and start them again. "+
 		"If not, take the other cluster's addresses out of --join, and give each a --cluster-name of its own",
-		e.Member.who(), e.Other, e.Own)
+		e.Member.describeBroker(), e.Other, e.Own)
 }
 
-// view is what this process knows of the other members. memberlist calls its methods while holding
+// memberTable is what this process knows of the other members. memberlist calls its methods while holding
 // a lock, so they only copy data and never block.
-type view struct {
+type memberTable struct {
 	self     string
 	log      *slog.Logger
 	onChange []func(Member, State)
@@ -42,41 +42,41 @@ type view struct {
 		sync.Mutex
 		own      Meta
 		present  map[string]Member // the live members, by name
-		events   []event           // not delivered yet; at most one for each member and state
+		events   []memberEvent     // not delivered yet; at most one for each member and state
 		refused  *ForeignClusterError
-		foreign  map[uuid.UUID]bool // clusters that were refused: one line in the log for each
-		refusals map[string]refused // by gossip address, until a member is admitted there
-		heard    map[string]uint64  // value of count at a member's last update
+		foreign  map[uuid.UUID]bool        // clusters that were refused: one line in the log for each
+		refusals map[string]foreignRefusal // by gossip address, until a member is admitted there
+		heard    map[string]uint64         // value of count at a member's last update
 		count    uint64
 	}
 }
 
-type event struct {
+type memberEvent struct {
 	member Member
 	state  State
 }
 
-func newView(self string, own Meta, log *slog.Logger) *view {
-	v := &view{self: self, log: log, wake: make(chan struct{}, 1)}
+func newMemberTable(self string, own Meta, log *slog.Logger) *memberTable {
+	v := &memberTable{self: self, log: log, wake: make(chan struct{}, 1)}
 	v.mu.own = own
 	v.mu.present, v.mu.heard, v.mu.foreign = map[string]Member{}, map[string]uint64{}, map[uuid.UUID]bool{}
-	v.mu.refusals = map[string]refused{}
+	v.mu.refusals = map[string]foreignRefusal{}
 	return v
 }
 
-func (v *view) setOwn(m Meta) {
+func (v *memberTable) setOwnMeta(m Meta) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.mu.own = m
 }
 
-func (v *view) getOwn() Meta {
+func (v *memberTable) ownMeta() Meta {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.mu.own
 }
 
-func (v *view) members() []Member {
+func (v *memberTable) members() []Member {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	out := make([]Member, 0, len(v.mu.present))
@@ -86,7 +86,7 @@ func (v *view) members() []Member {
 	return out
 }
 
-func (v *view) find(broker int32) (Member, bool) {
+func (v *memberTable) find(broker int32) (Member, bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	var best Member
@@ -99,8 +99,8 @@ func (v *view) find(broker int32) (Member, bool) {
 	return best, last > 0
 }
 
-// refusal returns and clears the reason why the last merge was refused.
-func (v *view) refusal() error {
+// takeMergeRefusal returns and clears the reason why the last merge was refused.
+func (v *memberTable) takeMergeRefusal() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.mu.refused == nil {
@@ -111,8 +111,8 @@ func (v *view) refusal() error {
 	return err
 }
 
-// admit refuses members of another cluster. One that belongs to none yet may join.
-func (v *view) admit(n *memberlist.Node) error {
+// checkMemberCluster refuses members of another cluster. One that belongs to none yet may join.
+func (v *memberTable) checkMemberCluster(n *memberlist.Node) error {
 	if n.Name == v.self {
 		return nil
 	}
@@ -122,7 +122,7 @@ func (v *view) admit(n *memberlist.Node) error {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	cluster := v.clusterLocked()
+	cluster := v.clusterIDLocked()
 	if cluster.IsZero() || m.ClusterID.IsZero() || m.ClusterID == cluster {
 		if _, known := v.mu.present[n.Name]; !known && len(v.mu.present) >= maxMembers {
 			return fmt.Errorf("gossip cannot track more than %d members", maxMembers)
@@ -135,13 +135,13 @@ func (v *view) admit(n *memberlist.Node) error {
 	v.mu.refused = refusal
 	if !v.mu.foreign[m.ClusterID] && len(v.mu.foreign) < maxForeignClusters {
 		v.mu.foreign[m.ClusterID] = true
-		v.push(event{member: Member{Meta: m}}) // deliver logs it: a logger may block
+		v.queueEvent(memberEvent{member: Member{Meta: m}}) // deliver logs it: a logger may block
 	}
 	return refusal
 }
 
-// clusterLocked is the cluster that this process belongs to, or whose members it has met.
-func (v *view) clusterLocked() uuid.UUID {
+// clusterIDLocked is the cluster that this process belongs to, or whose members it has met.
+func (v *memberTable) clusterIDLocked() uuid.UUID {
 	if !v.mu.own.ClusterID.IsZero() {
 		return v.mu.own.ClusterID
 	}
@@ -154,10 +154,10 @@ func (v *view) clusterLocked() uuid.UUID {
 }
 
 // NotifyMerge implements memberlist.MergeDelegate.
-func (v *view) NotifyMerge(peers []*memberlist.Node) error {
+func (v *memberTable) NotifyMerge(peers []*memberlist.Node) error {
 	seen := uuid.UUID{}
 	for _, p := range peers {
-		if err := v.admit(p); err != nil {
+		if err := v.checkMemberCluster(p); err != nil {
 			return err
 		}
 		m, err := decodeMeta(p.Meta)
@@ -173,15 +173,15 @@ func (v *view) NotifyMerge(peers []*memberlist.Node) error {
 }
 
 // NotifyAlive implements memberlist.AliveDelegate: clusters must not merge through third parties either.
-func (v *view) NotifyAlive(n *memberlist.Node) error { return v.admit(n) }
+func (v *memberTable) NotifyAlive(n *memberlist.Node) error { return v.checkMemberCluster(n) }
 
 // NotifyJoin implements memberlist.EventDelegate.
-func (v *view) NotifyJoin(n *memberlist.Node) { v.changed(n) }
+func (v *memberTable) NotifyJoin(n *memberlist.Node) { v.updateMember(n) }
 
 // NotifyUpdate implements memberlist.EventDelegate.
-func (v *view) NotifyUpdate(n *memberlist.Node) { v.changed(n) }
+func (v *memberTable) NotifyUpdate(n *memberlist.Node) { v.updateMember(n) }
 
-func (v *view) changed(n *memberlist.Node) {
+func (v *memberTable) updateMember(n *memberlist.Node) {
 	if n.Name == v.self {
 		return
 	}
@@ -193,11 +193,11 @@ func (v *view) changed(n *memberlist.Node) {
 	defer v.mu.Unlock()
 	v.mu.count++
 	v.mu.present[n.Name], v.mu.heard[n.Name] = m, v.mu.count
-	v.push(event{m, Alive})
+	v.queueEvent(memberEvent{m, Alive})
 }
 
 // NotifyLeave implements memberlist.EventDelegate.
-func (v *view) NotifyLeave(n *memberlist.Node) {
+func (v *memberTable) NotifyLeave(n *memberlist.Node) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	m, ok := v.mu.present[n.Name]
@@ -210,12 +210,12 @@ func (v *view) NotifyLeave(n *memberlist.Node) {
 	if m.Leaving {
 		state = Left
 	}
-	v.push(event{m, state})
+	v.queueEvent(memberEvent{m, state})
 }
 
-// push keeps only the newest event of each member, so the queue stays bounded with a slow reader.
-func (v *view) push(e event) {
-	v.mu.events = slices.DeleteFunc(v.mu.events, func(old event) bool { return old.member.Name == e.member.Name && e.member.Name != "" })
+// queueEvent keeps only the newest event of each member, so the queue stays bounded with a slow reader.
+func (v *memberTable) queueEvent(e memberEvent) {
+	v.mu.events = slices.DeleteFunc(v.mu.events, func(old memberEvent) bool { return old.member.Name == e.member.Name && e.member.Name != "" })
 	v.mu.events = append(v.mu.events, e)
 	tick.Wake(v.wake)
 }
@@ -226,7 +226,7 @@ func memberOf(n *memberlist.Node) (Member, error) {
 }
 
 // deliver passes events to the OnChange callbacks.
-func (v *view) deliver(ctx context.Context) {
+func (v *memberTable) deliver(ctx context.Context) {
 	for {
 		select {
 		case <-v.wake:
@@ -235,7 +235,7 @@ func (v *view) deliver(ctx context.Context) {
 		}
 		v.mu.Lock()
 		events := v.mu.events
-		own := v.clusterLocked()
+		own := v.clusterIDLocked()
 		v.mu.events = nil
 		v.mu.Unlock()
 		for _, e := range events {
@@ -251,16 +251,16 @@ func (v *view) deliver(ctx context.Context) {
 }
 
 // NodeMeta implements memberlist.Delegate.
-func (v *view) NodeMeta(int) []byte { return v.getOwn().encode() }
+func (v *memberTable) NodeMeta(int) []byte { return v.ownMeta().encode() }
 
 // NotifyMsg implements memberlist.Delegate: gossip carries no messages.
-func (v *view) NotifyMsg([]byte) {}
+func (v *memberTable) NotifyMsg([]byte) {}
 
 // GetBroadcasts implements memberlist.Delegate.
-func (v *view) GetBroadcasts(int, int) [][]byte { return nil }
+func (v *memberTable) GetBroadcasts(int, int) [][]byte { return nil }
 
 // LocalState implements memberlist.Delegate.
-func (v *view) LocalState(bool) []byte { return nil }
+func (v *memberTable) LocalState(bool) []byte { return nil }
 
 // MergeRemoteState implements memberlist.Delegate.
-func (v *view) MergeRemoteState([]byte, bool) {}
+func (v *memberTable) MergeRemoteState([]byte, bool) {}

@@ -51,20 +51,20 @@ func (c *Client) Call(ctx context.Context, req kmsg.Request) (kmsg.Response, err
 
 // Do is Call without decoding. It returns the response body, valid until the next call, and its version.
 func (c *Client) Do(ctx context.Context, req kmsg.Request) (body []byte, version int16, err error) {
-	conn, err := c.connected(ctx)
+	conn, err := c.ensureConnected(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
-	body, err = c.exchange(ctx, conn, req)
+	body, err = c.roundTrip(ctx, conn, req)
 	if err != nil {
-		c.drop(conn)
+		c.closeConn(conn)
 		return nil, 0, err
 	}
 	return body, req.GetVersion(), nil
 }
 
-// connected returns the connection, after dialling it when need be.
-func (c *Client) connected(ctx context.Context) (net.Conn, error) {
+// ensureConnected returns the connection, after dialling it when need be.
+func (c *Client) ensureConnected(ctx context.Context) (net.Conn, error) {
 	c.mu.Lock()
 	conn, closed := c.mu.conn, c.mu.closed
 	c.mu.Unlock()
@@ -81,31 +81,31 @@ func (c *Client) connected(ctx context.Context) (net.Conn, error) {
 	c.r = bufio.NewReaderSize(conn, clientReadBytes)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.mu.closed || !c.link.own(conn) {
+	if c.mu.closed || !c.link.registerConn(conn) {
 		return nil, errors.Join(&UnreachableError{Broker: c.to, Addr: "its port", Err: net.ErrClosed}, conn.Close())
 	}
 	c.mu.conn = conn
 	return conn, nil
 }
 
-// drop closes a connection whose state is unknown.
-func (c *Client) drop(conn net.Conn) {
+// closeConn closes a connection whose state is unknown.
+func (c *Client) closeConn(conn net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.link.disown(conn)
+	c.link.unregisterConn(conn)
 	_ = conn.Close() // it is of no use any more
 	if c.mu.conn == conn {
 		c.mu.conn = nil
 	}
 }
 
-func (c *Client) exchange(ctx context.Context, conn net.Conn, req kmsg.Request) ([]byte, error) {
+func (c *Client) roundTrip(ctx context.Context, conn net.Conn, req kmsg.Request) ([]byte, error) {
 	c.next++
 	c.out = appendRequest(c.out[:0], req, c.next)
 	if cap(c.in) > keptBytes && len(c.in) < keptBytes/4 {
 		c.in = nil
 	}
-	body, in, err := exchange(ctx, conn, exchanged{req: req, correlation: c.next, r: c.r, out: c.out, in: c.in})
+	body, in, err := roundTrip(ctx, conn, roundTripArgs{req: req, correlation: c.next, r: c.r, out: c.out, in: c.in})
 	c.in = in
 	if err != nil && ctx.Err() == nil {
 		err = &BrokenError{Broker: c.to, Err: err}
@@ -113,17 +113,17 @@ func (c *Client) exchange(ctx context.Context, conn net.Conn, req kmsg.Request) 
 	return body, err
 }
 
-// exchanged holds one request and the buffers for it and its response.
-type exchanged struct {
+// roundTripArgs holds one request and the buffers for it and its response.
+type roundTripArgs struct {
 	req         kmsg.Request
 	correlation int32
 	r           *bufio.Reader
 	out, in     []byte
 }
 
-// exchange writes a request and reads the response. After an error the connection must be closed.
+// roundTrip writes a request and reads the response. After an error the connection must be closed.
 // in is the read buffer, for reuse in the next call.
-func exchange(ctx context.Context, conn net.Conn, x exchanged) (body, in []byte, err error) {
+func roundTrip(ctx context.Context, conn net.Conn, x roundTripArgs) (body, in []byte, err error) {
 	cut := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // ends reads and writes
 	defer func() {
 		if !cut() {
@@ -154,7 +154,7 @@ func (c *Client) Close() error {
 	if c.mu.conn == nil {
 		return nil
 	}
-	c.link.disown(c.mu.conn)
+	c.link.unregisterConn(c.mu.conn)
 	return c.mu.conn.Close()
 }
 
@@ -165,11 +165,11 @@ func (l *Link) CallAddr(ctx context.Context, addr string, req kmsg.Request) (kms
 		return nil, err
 	}
 	defer conn.Close()
-	if !l.own(conn) {
+	if !l.registerConn(conn) {
 		return nil, &UnreachableError{Broker: metadata.NoBroker, Addr: addr, Err: net.ErrClosed}
 	}
-	defer l.disown(conn)
-	body, _, err := exchange(ctx, conn, exchanged{
+	defer l.unregisterConn(conn)
+	body, _, err := roundTrip(ctx, conn, roundTripArgs{
 		req: req, correlation: 1, r: bufio.NewReader(conn), out: appendRequest(nil, req, 1),
 	})
 	if err != nil {

@@ -31,18 +31,18 @@ const (
 // are pipelined. After *RefusedError, *UnreachableError, *IdentityError or *BusyError nothing was sent. After *BrokenError or ctx's
 // error the request may have been received.
 func (l *Link) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
-	return l.control(to).call(ctx, req)
+	return l.controlConnTo(to).call(ctx, req)
 }
 
 // CallUrgent is Call over a second connection, for requests that are answered at once. A peer serves
 // the calls of one connection in order, so a slow one holds up all that follow it.
 func (l *Link) CallUrgent(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
-	return l.lane(lane{to: to, urgent: true}).call(ctx, req)
+	return l.controlConnFor(controlKey{to: to, urgent: true}).call(ctx, req)
 }
 
-func (c *control) call(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+func (c *controlConn) call(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	c.link.metrics.calls.Inc()
-	p, err := c.pipe(ctx)
+	p, err := c.ensureConnected(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -59,41 +59,43 @@ func NotSent(err error) bool {
 		errors.As(err, new(*IdentityError)) || errors.As(err, new(*BusyError))
 }
 
-// control manages the control connection to one broker.
-type control struct {
+// controlConn manages the control connection to one broker.
+type controlConn struct {
 	link *Link
 	to   metadata.BrokerID
 	mu   struct {
 		sync.Mutex
-		pipe    *pipe
+		pipe    *pipelinedConn
 		dialing chan struct{} // closed when a dial that is in progress ends
 		err     error         // the error of the last dial
 	}
 }
 
-// lane identifies one of the two control connections to a broker: the normal one or the urgent one.
-type lane struct {
+// controlKey identifies one of the two control connections to a broker: the normal one or the urgent one.
+type controlKey struct {
 	to     metadata.BrokerID
 	urgent bool
 }
 
-func (l *Link) control(to metadata.BrokerID) *control { return l.lane(lane{to: to}) }
+func (l *Link) controlConnTo(to metadata.BrokerID) *controlConn {
+	return l.controlConnFor(controlKey{to: to})
+}
 
-func (l *Link) lane(key lane) *control {
+func (l *Link) controlConnFor(key controlKey) *controlConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.mu.controls[key]
 	if c == nil {
-		c = &control{link: l, to: key.to}
+		c = &controlConn{link: l, to: key.to}
 		l.mu.controls[key] = c
 	}
 	return c
 }
 
-// pipe returns an open connection, and dials if there is none.
-func (c *control) pipe(ctx context.Context) (*pipe, error) {
+// ensureConnected returns an open connection, and dials if there is none.
+func (c *controlConn) ensureConnected(ctx context.Context) (*pipelinedConn, error) {
 	for {
-		p, dialing := c.begin()
+		p, dialing := c.connOrStartDial()
 		if p != nil {
 			return p, nil
 		}
@@ -109,9 +111,9 @@ func (c *control) pipe(ctx context.Context) (*pipe, error) {
 	}
 }
 
-// begin returns the open connection. If there is none, it starts a dial unless one is running, and
+// connOrStartDial returns the open connection. If there is none, it starts a dial unless one is running, and
 // returns a channel that is closed when the dial ends.
-func (c *control) begin() (*pipe, <-chan struct{}) {
+func (c *controlConn) connOrStartDial() (*pipelinedConn, <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p := c.mu.pipe; p != nil {
@@ -135,13 +137,13 @@ func (c *control) begin() (*pipe, <-chan struct{}) {
 	return nil, done
 }
 
-func (c *control) dial() {
+func (c *controlConn) dial() {
 	ctx, cancel := context.WithTimeout(context.Background(), helloTimeout)
 	defer cancel()
 	conn, err := c.link.Dial(ctx, c.to, Kafka)
-	var p *pipe
+	var p *pipelinedConn
 	if err == nil {
-		p, err = c.link.newPipe(conn, c.to)
+		p, err = c.link.newPipelinedConn(conn, c.to)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -174,15 +176,15 @@ func (l *Link) Keep(ids []metadata.BrokerID) {
 	}
 	l.mu.Unlock()
 	for i, id := range begin {
-		l.spawn(func() { l.keep(l.control(id), dropped[i]) })
+		l.spawn(func() { l.keepConnected(l.controlConnTo(id), dropped[i]) })
 	}
 }
 
-// keep redials a control connection whenever it breaks, until dropped is closed.
-func (l *Link) keep(c *control, dropped <-chan struct{}) {
+// keepConnected redials a control connection whenever it breaks, until dropped is closed.
+func (l *Link) keepConnected(c *controlConn, dropped <-chan struct{}) {
 	backoff, failures := tick.Backoff{First: minRedial, Max: maxRedial}, 0
 	for {
-		p, dialing := c.begin()
+		p, dialing := c.connOrStartDial()
 		if p != nil {
 			failures = 0
 			select {
@@ -209,14 +211,14 @@ func (l *Link) keep(c *control, dropped <-chan struct{}) {
 	}
 }
 
-func (c *control) current() (*pipe, error) {
+func (c *controlConn) current() (*pipelinedConn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.pipe, c.mu.err
 }
 
-// pipe is an open control connection. It accepts responses in any order, although brokers send them in request order.
-type pipe struct {
+// pipelinedConn is an open control connection. It accepts responses in any order, although brokers send them in request order.
+type pipelinedConn struct {
 	conn net.Conn
 	to   metadata.BrokerID
 	out  chan []byte
@@ -225,37 +227,37 @@ type pipe struct {
 	mu struct {
 		sync.Mutex
 		next    int32
-		waiting map[int32]*waiter
+		waiting map[int32]*pendingCall
 		err     error // why it broke
 	}
 }
 
-// waiter is a call that waits for a response. The channel has capacity 1.
-type waiter struct {
+// pendingCall is a call that waits for a response. The channel has capacity 1.
+type pendingCall struct {
 	req     kmsg.Request
 	answers chan []byte // the body
 }
 
-func (l *Link) newPipe(conn net.Conn, to metadata.BrokerID) (*pipe, error) {
-	p := &pipe{conn: conn, to: to, out: make(chan []byte, 64), done: make(chan struct{})}
-	p.mu.waiting = map[int32]*waiter{}
-	ok := l.own(conn)
+func (l *Link) newPipelinedConn(conn net.Conn, to metadata.BrokerID) (*pipelinedConn, error) {
+	p := &pipelinedConn{conn: conn, to: to, out: make(chan []byte, 64), done: make(chan struct{})}
+	p.mu.waiting = map[int32]*pendingCall{}
+	ok := l.registerConn(conn)
 	ok = ok && l.spawn(func() {
-		p.end(p.read())
-		l.disown(conn)
+		p.closeWithError(p.readResponses())
+		l.unregisterConn(conn)
 	})
-	ok = ok && l.spawn(func() { p.end(p.write()) })
+	ok = ok && l.spawn(func() { p.closeWithError(p.writeRequests()) })
 	if !ok {
-		p.end(net.ErrClosed)
-		l.disown(conn)
+		p.closeWithError(net.ErrClosed)
+		l.unregisterConn(conn)
 		return nil, &UnreachableError{Broker: to, Addr: "its port", Err: net.ErrClosed}
 	}
 	l.metrics.connected.Inc()
 	return p, nil
 }
 
-// end closes the connection and fails its calls with err. Only the first error is kept.
-func (p *pipe) end(err error) {
+// closeWithError closes the connection and fails its calls with err. Only the first error is kept.
+func (p *pipelinedConn) closeWithError(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.err == nil {
@@ -265,15 +267,15 @@ func (p *pipe) end(err error) {
 	}
 }
 
-func (p *pipe) broken() error {
+func (p *pipelinedConn) closeReason() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return &BrokenError{Broker: p.to, Err: p.mu.err}
 }
 
 // call sends a request and returns the body of its response.
-func (p *pipe) call(ctx context.Context, req kmsg.Request) ([]byte, error) {
-	w := &waiter{req: req, answers: make(chan []byte, 1)}
+func (p *pipelinedConn) call(ctx context.Context, req kmsg.Request) ([]byte, error) {
+	w := &pendingCall{req: req, answers: make(chan []byte, 1)}
 	correlation, err := p.register(w)
 	if err != nil {
 		return nil, err
@@ -282,7 +284,7 @@ func (p *pipe) call(ctx context.Context, req kmsg.Request) ([]byte, error) {
 	select {
 	case p.out <- appendRequest(nil, req, correlation):
 	case <-p.done:
-		return nil, p.broken()
+		return nil, p.closeReason()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -290,13 +292,13 @@ func (p *pipe) call(ctx context.Context, req kmsg.Request) ([]byte, error) {
 	case body := <-w.answers:
 		return body, nil
 	case <-p.done:
-		return nil, p.broken()
+		return nil, p.closeReason()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-func (p *pipe) register(w *waiter) (int32, error) {
+func (p *pipelinedConn) register(w *pendingCall) (int32, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.mu.waiting) >= maxWaiting {
@@ -307,14 +309,14 @@ func (p *pipe) register(w *waiter) (int32, error) {
 	return p.mu.next, nil
 }
 
-func (p *pipe) forget(correlation int32) {
+func (p *pipelinedConn) forget(correlation int32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.mu.waiting, correlation)
 }
 
-// read dispatches responses until the connection ends. It drops those of cancelled calls.
-func (p *pipe) read() error {
+// readResponses dispatches responses until the connection ends. It drops those of cancelled calls.
+func (p *pipelinedConn) readResponses() error {
 	r := bufio.NewReader(p.conn)
 	for {
 		frame, err := readFrame(r, nil, maxControlBytes)
@@ -339,8 +341,8 @@ func (p *pipe) read() error {
 	}
 }
 
-// write sends queued requests in batches.
-func (p *pipe) write() error {
+// writeRequests sends queued requests in batches.
+func (p *pipelinedConn) writeRequests() error {
 	for {
 		var b []byte
 		select {

@@ -10,14 +10,14 @@ import (
 // anew: there is neither a connection nor an error then, but still something to wait for.
 func TestWhoWaitsForADialIsNotLeftWithoutAConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &control{to: 2}
+		c := &controlConn{to: 2}
 		first, second := make(chan struct{}), make(chan struct{})
 		c.mu.dialing = first
-		var p *pipe
+		var p *pipelinedConn
 		var err error
 		answered := false
 		go func() {
-			p, err = c.pipe(t.Context())
+			p, err = c.ensureConnected(t.Context())
 			answered = true
 		}()
 		synctest.Wait()

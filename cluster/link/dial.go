@@ -31,8 +31,8 @@ func (l *Link) Dial(ctx context.Context, to metadata.BrokerID, kind byte) (net.C
 	if err != nil {
 		return nil, l.dialError(to, addr, err)
 	}
-	l.established(to, peer.Incarnation, peer.Level)
-	return &watched{Conn: c, link: l, to: to, incarnation: peer.Incarnation}, nil
+	l.recordHandshake(to, peer.Incarnation, peer.Level)
+	return &monitoredConn{Conn: c, link: l, to: to, incarnation: peer.Incarnation}, nil
 }
 
 // DialAddr opens a stream to addr and returns the peer's identity.
@@ -66,7 +66,7 @@ func (l *Link) dialError(to metadata.BrokerID, addr string, err error) error {
 	case errors.As(err, new(*IdentityError)):
 		return err
 	case errors.Is(err, syscall.ECONNREFUSED):
-		l.refused(to)
+		l.recordRefusedDial(to)
 		return &RefusedError{Broker: to, Addr: addr, Err: err}
 	}
 	return &UnreachableError{Broker: to, Addr: addr, Err: err}
@@ -88,10 +88,10 @@ func (l *Link) connectOnce(ctx context.Context, addr string, kind byte, secure b
 	if err != nil {
 		return nil, Hello{}, err
 	}
-	if !l.own(nc) {
+	if !l.registerConn(nc) {
 		return nil, Hello{}, errors.Join(net.ErrClosed, nc.Close())
 	}
-	defer l.disown(nc)
+	defer l.unregisterConn(nc)
 	stop := context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) }) // ends the read below
 	c := nc
 	if secure {
@@ -108,7 +108,7 @@ func (l *Link) connectOnce(ctx context.Context, addr string, kind byte, secure b
 		err = c.SetDeadline(time.Time{})
 	}
 	if err == nil {
-		err = l.track(c)
+		err = l.trackTLSConn(c)
 	}
 	if err != nil {
 		return nil, peer, errors.Join(err, nc.Close())
@@ -116,8 +116,8 @@ func (l *Link) connectOnce(ctx context.Context, addr string, kind byte, secure b
 	return c, peer, nil
 }
 
-// watched is a stream that notifies the link when it breaks, unless this side closed it.
-type watched struct {
+// monitoredConn is a stream that notifies the link when it breaks, unless this side closed it.
+type monitoredConn struct {
 	net.Conn
 	link        *Link
 	to          metadata.BrokerID
@@ -126,27 +126,27 @@ type watched struct {
 }
 
 // Close closes the stream without reporting it as broken.
-func (w *watched) Close() error {
+func (w *monitoredConn) Close() error {
 	w.closed.Store(true)
 	return w.Conn.Close()
 }
 
-func (w *watched) Read(b []byte) (int, error) {
+func (w *monitoredConn) Read(b []byte) (int, error) {
 	n, err := w.Conn.Read(b)
-	w.note(err)
+	w.reportIfBroken(err)
 	return n, err
 }
 
-func (w *watched) Write(b []byte) (int, error) {
+func (w *monitoredConn) Write(b []byte) (int, error) {
 	n, err := w.Conn.Write(b)
-	w.note(err)
+	w.reportIfBroken(err)
 	return n, err
 }
 
-func (w *watched) note(err error) {
+func (w *monitoredConn) reportIfBroken(err error) {
 	var slow net.Error
 	if err == nil || w.closed.Load() || errors.As(err, &slow) && slow.Timeout() {
 		return
 	}
-	w.link.broke(w.to, w.incarnation)
+	w.link.recordBrokenConn(w.to, w.incarnation)
 }

@@ -23,27 +23,27 @@ const (
 	maxFailures     = 256 // gossip can name any number of addresses
 )
 
-// failures are the addresses whose last dial failed. The zero value is empty.
-type failures struct {
+// dialFailures are the addresses whose last dial failed. The zero value is empty.
+type dialFailures struct {
 	mu     sync.Mutex
-	byAddr map[string]failure
+	byAddr map[string]dialFailure
 }
 
-type failure struct {
+type dialFailure struct {
 	reason      string
 	logged      string // the reason that was last logged
 	first, last time.Time
 }
 
 // note records the outcome of a dial. It returns the reason if that is to be logged now.
-func (fs *failures) note(addr string, err error, now time.Time) (reason string) {
+func (fs *dialFailures) note(addr string, err error, now time.Time) (reason string) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	if err == nil {
 		delete(fs.byAddr, addr)
 		return ""
 	}
-	maps.DeleteFunc(fs.byAddr, func(_ string, f failure) bool { return now.Sub(f.last) > failureLifetime })
+	maps.DeleteFunc(fs.byAddr, func(_ string, f dialFailure) bool { return now.Sub(f.last) > failureLifetime })
 	f, known := fs.byAddr[addr]
 	if !known {
 		if len(fs.byAddr) >= maxFailures {
@@ -56,7 +56,7 @@ func (fs *failures) note(addr string, err error, now time.Time) (reason string) 
 		f.logged, f.first, reason = f.reason, now, f.reason
 	}
 	if fs.byAddr == nil {
-		fs.byAddr = map[string]failure{}
+		fs.byAddr = map[string]dialFailure{}
 	}
 	fs.byAddr[addr] = f
 	return reason

@@ -31,8 +31,8 @@ func (l *Link) OnGone(f func(id metadata.BrokerID, incarnation uuid.UUID)) {
 	l.mu.onGone = append(l.mu.onGone, f)
 }
 
-// established records a successful handshake.
-func (l *Link) established(id metadata.BrokerID, incarnation uuid.UUID, level metadata.Level) {
+// recordHandshake records a successful handshake.
+func (l *Link) recordHandshake(id metadata.BrokerID, incarnation uuid.UUID, level metadata.Level) {
 	if incarnation.IsZero() {
 		return
 	}
@@ -50,8 +50,8 @@ func (l *Link) established(id metadata.BrokerID, incarnation uuid.UUID, level me
 	}
 }
 
-// broke records that a connection failed, and starts a probe.
-func (l *Link) broke(id metadata.BrokerID, incarnation uuid.UUID) {
+// recordBrokenConn records that a connection failed, and starts a probe.
+func (l *Link) recordBrokenConn(id metadata.BrokerID, incarnation uuid.UUID) {
 	l.mu.Lock()
 	s := l.mu.peers[id]
 	first := s != nil && s.incarnation == incarnation && !s.broken && !l.mu.stopped
@@ -60,14 +60,14 @@ func (l *Link) broke(id metadata.BrokerID, incarnation uuid.UUID) {
 	}
 	l.mu.Unlock()
 	if first {
-		l.spawn(func() { l.probe(id) })
+		l.spawn(func() { l.probeForExit(id) })
 	}
 }
 
-// probe redials a broker whose connection broke, to find out whether its process has exited. Dial
+// probeForExit redials a broker whose connection broke, to find out whether its process has exited. Dial
 // records the result. A process that is exiting may still accept the connection, so probe then
 // watches it for a while.
-func (l *Link) probe(id metadata.BrokerID) {
+func (l *Link) probeForExit(id metadata.BrokerID) {
 	for _, pause := range probePauses {
 		if !tick.Sleep(l.stop, pause) {
 			return
@@ -75,7 +75,7 @@ func (l *Link) probe(id metadata.BrokerID) {
 		ctx, cancel := context.WithTimeout(context.Background(), helloTimeout)
 		c, err := l.Dial(ctx, id, Kafka)
 		cancel()
-		if err == nil && l.staysOpen(c.(*watched)) || errors.As(err, new(*RefusedError)) || errors.As(err, new(*IdentityError)) {
+		if err == nil && l.staysOpen(c.(*monitoredConn)) || errors.As(err, new(*RefusedError)) || errors.As(err, new(*IdentityError)) {
 			return
 		}
 	}
@@ -83,12 +83,12 @@ func (l *Link) probe(id metadata.BrokerID) {
 
 // staysOpen watches the probe's connection until Keep has had time to redial, and then closes it.
 // If the peer closes it first, staysOpen records the break and returns false.
-func (l *Link) staysOpen(w *watched) bool {
-	if !l.own(w.Conn) {
+func (l *Link) staysOpen(w *monitoredConn) bool {
+	if !l.registerConn(w.Conn) {
 		_ = w.Close()
 		return true // the link has stopped
 	}
-	defer l.disown(w.Conn)
+	defer l.unregisterConn(w.Conn)
 	_ = w.SetReadDeadline(time.Now().Add(maxRedial))
 	_, err := w.Conn.Read(make([]byte, 1))
 	_ = w.Close() // the probe is over
@@ -103,8 +103,8 @@ func (l *Link) staysOpen(w *watched) bool {
 	return false
 }
 
-// refused records that a broker's port refused a connection.
-func (l *Link) refused(id metadata.BrokerID) {
+// recordRefusedDial records that a broker's port refused a connection.
+func (l *Link) recordRefusedDial(id metadata.BrokerID) {
 	l.mu.Lock()
 	s := l.mu.peers[id]
 	gone := s != nil && s.broken && !s.reported

@@ -108,7 +108,7 @@ func (l *Link) acceptHandshake(c net.Conn) (net.Conn, byte, error) {
 	if err := c.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return nil, 0, err
 	}
-	c, kind, err := l.readKind(c)
+	c, kind, err := l.readStreamKind(c)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -120,7 +120,7 @@ func (l *Link) acceptHandshake(c net.Conn) (net.Conn, byte, error) {
 		return nil, 0, err
 	}
 	own := l.hello()
-	refused := l.check(own, g.hello, kind)
+	refused := l.checkCompatible(own, g.hello, kind)
 	answer := greeting{hello: own, refused: refused != nil}
 	if refused != nil {
 		answer.reason = refused.Error()
@@ -134,7 +134,7 @@ func (l *Link) acceptHandshake(c net.Conn) (net.Conn, byte, error) {
 	if err := c.SetDeadline(time.Time{}); err != nil {
 		return nil, 0, err
 	}
-	return c, kind, l.track(c)
+	return c, kind, l.trackTLSConn(c)
 }
 
 // dialHandshake performs the dialer's side of the handshake. The caller enforces the timeout.
@@ -148,7 +148,7 @@ func (l *Link) dialHandshake(c net.Conn, kind byte) (Hello, error) {
 		return Hello{}, err
 	}
 	// Run the local check even if the peer has refused: it may find that this process must stop.
-	if err := l.check(own, g.hello, kind); err != nil {
+	if err := l.checkCompatible(own, g.hello, kind); err != nil {
 		return g.hello, err
 	}
 	if g.refused {
@@ -157,8 +157,8 @@ func (l *Link) dialHandshake(c net.Conn, kind byte) (Hello, error) {
 	return g.hello, nil
 }
 
-// check returns an error if the two brokers are incompatible.
-func (l *Link) check(own, peer Hello, kind byte) error {
+// checkCompatible returns an error if the two brokers are incompatible.
+func (l *Link) checkCompatible(own, peer Hello, kind byte) error {
 	if kind == Join {
 		return l.checkLevel(own, peer)
 	}

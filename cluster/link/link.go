@@ -74,15 +74,15 @@ type Link struct {
 	stop    chan struct{}
 	work    sync.WaitGroup
 
-	failures   failures
-	secured    secured
+	failures   dialFailures
+	secured    tlsConnSet
 	admitLevel atomic.Pointer[func(metadata.Member, metadata.Level) error]
 
 	mu struct {
 		sync.Mutex
 		stopped  bool
 		conns    map[net.Conn]struct{} // connections that were not handed out; Run closes them
-		controls map[lane]*control
+		controls map[controlKey]*controlConn
 		kept     map[metadata.BrokerID]chan struct{} // the brokers of Keep; closing the channel ends the redialling
 		peers    map[metadata.BrokerID]*peerState
 		onGone   []func(metadata.BrokerID, uuid.UUID)
@@ -106,7 +106,7 @@ func New(o Options) *Link {
 		l.kinds[kind] = &kindListener{addr: o.Listener.Addr(), conns: make(chan net.Conn), closed: make(chan struct{})}
 	}
 	l.mu.conns = map[net.Conn]struct{}{}
-	l.mu.controls = map[lane]*control{}
+	l.mu.controls = map[controlKey]*controlConn{}
 	l.mu.kept = map[metadata.BrokerID]chan struct{}{}
 	l.mu.peers = map[metadata.BrokerID]*peerState{}
 	return l
@@ -125,7 +125,7 @@ func (l *Link) Run(ctx context.Context) error {
 	case <-ctx.Done():
 	case err = <-accepting:
 	}
-	l.end()
+	l.shutDown()
 	if closed := l.o.Listener.Close(); !errors.Is(closed, net.ErrClosed) {
 		err = errors.Join(err, closed)
 	}
@@ -133,8 +133,8 @@ func (l *Link) Run(ctx context.Context) error {
 	return err
 }
 
-// end refuses new work and closes listeners and connections.
-func (l *Link) end() {
+// shutDown refuses new work and closes listeners and connections.
+func (l *Link) shutDown() {
 	l.mu.Lock()
 	if l.mu.stopped {
 		l.mu.Unlock()
@@ -167,8 +167,8 @@ func (l *Link) spawn(f func()) bool {
 	return true
 }
 
-// own records a connection that the link itself reads, so that Run ends it; false when the link has ended.
-func (l *Link) own(c net.Conn) bool {
+// registerConn records a connection that the link itself reads, so that Run ends it; false when the link has ended.
+func (l *Link) registerConn(c net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.stopped {
@@ -178,8 +178,8 @@ func (l *Link) own(c net.Conn) bool {
 	return true
 }
 
-// disown forgets a connection that was handed out or closed.
-func (l *Link) disown(c net.Conn) {
+// unregisterConn forgets a connection that was handed out or closed.
+func (l *Link) unregisterConn(c net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.mu.conns, c)
@@ -193,7 +193,7 @@ func (l *Link) accept(ctx context.Context) error {
 		switch {
 		case err == nil:
 			failures = 0
-			l.admit(ctx, c)
+			l.startHandshake(ctx, c)
 		case l.ended():
 			return nil
 		case errors.Is(err, net.ErrClosed):
@@ -215,9 +215,9 @@ func (l *Link) ended() bool {
 	}
 }
 
-// admit starts the handshake on a connection, once the limit on unauthenticated connections allows
+// startHandshake starts the handshake on a connection, once the limit on unauthenticated connections allows
 // it.
-func (l *Link) admit(ctx context.Context, c net.Conn) {
+func (l *Link) startHandshake(ctx context.Context, c net.Conn) {
 	cost := lobby.Plain
 	if l.o.TLS != nil {
 		cost = lobby.TLS
@@ -226,20 +226,20 @@ func (l *Link) admit(ctx context.Context, c net.Conn) {
 	if err != nil {
 		return // the link ends, and the lobby has closed it
 	}
-	if !l.own(c) || !l.spawn(func() { l.greet(c, seat) }) {
+	if !l.registerConn(c) || !l.spawn(func() { l.handshakeAndDispatch(c, seat) }) {
 		seat.Leave()
 		_ = c.Close() // nothing was written
 	}
 }
 
-// greet performs the handshake and passes the stream to the listener of its kind.
-func (l *Link) greet(nc net.Conn, seat *lobby.Seat) {
+// handshakeAndDispatch performs the handshake and passes the stream to the listener of its kind.
+func (l *Link) handshakeAndDispatch(nc net.Conn, seat *lobby.Seat) {
 	defer seat.Leave()
 	seated := &lobby.Conn{Conn: nc, Seat: seat}
 	c, kind, err := l.acceptHandshake(seated)
-	l.disown(nc)
+	l.unregisterConn(nc)
 	if err != nil {
-		l.metrics.turnedAway("greeting")
+		l.metrics.countRefusal("greeting")
 		l.o.Logger.Debug("cluster port: stream refused", "remote", nc.RemoteAddr(), "err", err)
 		_ = nc.Close() // the peer has been told, if it could be
 		return
@@ -257,7 +257,7 @@ func (l *Link) greet(nc net.Conn, seat *lobby.Seat) {
 		return
 	case <-k.closed:
 	case <-t.C:
-		l.metrics.turnedAway("not served")
+		l.metrics.countRefusal("not served")
 	}
 	_ = c.Close() // nobody has begun to read
 }

@@ -213,7 +213,7 @@ func TestAnAnswerThatWaitsHoldsUpNobodyElse(t *testing.T) {
 
 // waiting is how many calls to a broker wait.
 func (l *Link) waiting(id metadata.BrokerID) int {
-	p, _ := l.control(id).current()
+	p, _ := l.controlConnTo(id).current()
 	if p == nil {
 		return 0
 	}
@@ -418,7 +418,7 @@ func TestDeathRightAfterAnAnswerIsSeen(t *testing.T) {
 			answered <- c
 		}
 	}()
-	if _, err := a.control(2).pipe(within(t)); err != nil {
+	if _, err := a.controlConnTo(2).ensureConnected(within(t)); err != nil {
 		t.Fatal(err)
 	}
 	(<-answered).Close()
@@ -459,11 +459,11 @@ func TestABrokenConnectionAloneIsNoDeath(t *testing.T) {
 		if _, err := a.Call(within(t), 2, beat(1)); err != nil && !errors.As(err, new(*BrokenError)) {
 			t.Fatal(err)
 		}
-		p, _ := a.control(2).current()
+		p, _ := a.controlConnTo(2).current()
 		if p == nil {
 			continue
 		}
-		_ = p.conn.(*watched).Conn.Close() // as a network does, not as this side
+		_ = p.conn.(*monitoredConn).Conn.Close() // as a network does, not as this side
 		<-p.done
 	}
 	for {
@@ -559,14 +559,14 @@ func TestStrangersOnThePort(t *testing.T) {
 
 // TestCallsBeyondTheBoundAreRefused: what waits for answers is bounded.
 func TestCallsBeyondTheBoundAreRefused(t *testing.T) {
-	p := &pipe{to: 2}
-	p.mu.waiting = map[int32]*waiter{}
+	p := &pipelinedConn{to: 2}
+	p.mu.waiting = map[int32]*pendingCall{}
 	for range maxWaiting {
-		if _, err := p.register(&waiter{}); err != nil {
+		if _, err := p.register(&pendingCall{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := p.register(&waiter{}); !errors.As(err, new(*BusyError)) || !NotSent(err) {
+	if _, err := p.register(&pendingCall{}); !errors.As(err, new(*BusyError)) || !NotSent(err) {
 		t.Errorf("got %v", err)
 	}
 }

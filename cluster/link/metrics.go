@@ -33,4 +33,4 @@ func newMetrics() *metrics {
 	return m
 }
 
-func (m *metrics) turnedAway(reason string) { m.refused.WithLabelValues(reason).Inc() }
+func (m *metrics) countRefusal(reason string) { m.refused.WithLabelValues(reason).Inc() }

@@ -44,7 +44,7 @@ func TestEveryAddressOfANameIsDialled(t *testing.T) {
 }
 
 func TestAFailureIsLoggedOnceItLasts(t *testing.T) {
-	var fs failures
+	var fs dialFailures
 	unknown := &net.DNSError{Name: "k2", IsNotFound: true}
 	for _, step := range []struct {
 		second int64

@@ -20,7 +20,7 @@ var (
 func (l *Link) dialTLS(nc net.Conn, addr string) (net.Conn, error) {
 	config := l.o.TLS().Clone()
 	config.ServerName, _, _ = net.SplitHostPort(addr)
-	c := tls.Client(&securedConn{nc, &l.secured}, config)
+	c := tls.Client(&trackedTLSConn{nc, &l.secured}, config)
 	err := c.Handshake()
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
@@ -31,13 +31,13 @@ func (l *Link) dialTLS(nc net.Conn, addr string) (net.Conn, error) {
 	return c, err
 }
 
-// readKind reads the kind of an accepted stream, after the TLS handshake if the peer begins one.
-func (l *Link) readKind(c net.Conn) (net.Conn, byte, error) {
+// readStreamKind reads the kind of an accepted stream, after the TLS handshake if the peer begins one.
+func (l *Link) readStreamKind(c net.Conn) (net.Conn, byte, error) {
 	first, err := readByte(c)
 	switch {
 	case err != nil, l.o.TLS == nil:
 	case first == tlsHandshake:
-		c = tls.Server(&securedConn{&unread{Conn: c, pending: []byte{first}}, &l.secured}, l.o.TLS())
+		c = tls.Server(&trackedTLSConn{&prefixedConn{Conn: c, pending: []byte{first}}, &l.secured}, l.o.TLS())
 		first, err = readByte(c)
 	case !l.o.AllowPlain:
 		err = errPlain
@@ -55,13 +55,13 @@ func readByte(r io.Reader) (byte, error) {
 	return b[0], err
 }
 
-// unread is a connection that first returns the bytes which were already read from it.
-type unread struct {
+// prefixedConn is a connection that first returns the bytes which were already read from it.
+type prefixedConn struct {
 	net.Conn
 	pending []byte
 }
 
-func (u *unread) Read(b []byte) (int, error) {
+func (u *prefixedConn) Read(b []byte) (int, error) {
 	if len(u.pending) == 0 {
 		return u.Conn.Read(b)
 	}

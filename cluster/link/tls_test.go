@@ -118,7 +118,7 @@ func TestAllowPlainBridgesOffAndRequire(t *testing.T) {
 			got := "refused"
 			if stream, err := from.Dial(within(t), to.hello.Broker, Kafka); err == nil {
 				got = "plain"
-				if _, secure := stream.(*watched).Conn.(*tls.Conn); secure {
+				if _, secure := stream.(*monitoredConn).Conn.(*tls.Conn); secure {
 					got = "TLS"
 				}
 				_ = stream.Close()

@@ -14,42 +14,42 @@ import (
 // was removed. So the link remembers each peer's certificates, and checks them again when the trust
 // has changed.
 
-// secured is the set of open TLS connections. The zero value is empty.
-type secured struct {
+// tlsConnSet is the set of open TLS connections. The zero value is empty.
+type tlsConnSet struct {
 	mu    sync.Mutex
-	conns map[*securedConn]handshake
+	conns map[*trackedTLSConn]peerCertificates
 }
 
-type handshake struct {
+type peerCertificates struct {
 	state tls.ConnectionState
 	at    time.Time
 }
 
-// securedConn is the TCP connection below TLS. Closing it removes it from the set of open TLS
+// trackedTLSConn is the TCP connection below TLS. Closing it removes it from the set of open TLS
 // connections.
-type securedConn struct {
+type trackedTLSConn struct {
 	net.Conn
-	set *secured
+	set *tlsConnSet
 }
 
-func (c *securedConn) Close() error {
+func (c *trackedTLSConn) Close() error {
 	c.set.mu.Lock()
 	delete(c.set.conns, c)
 	c.set.mu.Unlock()
 	return c.Conn.Close()
 }
 
-// track remembers a connection whose greeting has succeeded, until it is closed. It checks the
+// trackTLSConn remembers a connection whose greeting has succeeded, until it is closed. It checks the
 // peer once more, because a Recheck during the handshake has missed it.
-func (l *Link) track(c net.Conn) error {
+func (l *Link) trackTLSConn(c net.Conn) error {
 	secure, ok := c.(*tls.Conn)
 	if !ok {
 		return nil
 	}
-	below, h := secure.NetConn().(*securedConn), handshake{secure.ConnectionState(), time.Now()}
+	below, h := secure.NetConn().(*trackedTLSConn), peerCertificates{secure.ConnectionState(), time.Now()}
 	l.secured.mu.Lock()
 	if l.secured.conns == nil {
-		l.secured.conns = map[*securedConn]handshake{}
+		l.secured.conns = map[*trackedTLSConn]peerCertificates{}
 	}
 	l.secured.conns[below] = h
 	l.secured.mu.Unlock()
@@ -80,7 +80,7 @@ func (l *Link) Recheck() {
 
 // verify checks the peer's certificates against config as of the time of the handshake, so that a
 // certificate's expiry alone does not end a connection.
-func (h handshake) verify(config *tls.Config) (err error) {
+func (h peerCertificates) verify(config *tls.Config) (err error) {
 	o := x509.VerifyOptions{
 		Roots: config.RootCAs, Intermediates: x509.NewCertPool(), CurrentTime: h.at,
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},

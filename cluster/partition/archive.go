@@ -93,9 +93,9 @@ func (a Archived) Skips(log LogState) bool { return log.Start == log.End && a.Pa
 // each of its records is either in the archive or superseded by it.
 func (a Archived) Passed(log LogState) bool { return a.Tiered && log.End < a.End }
 
-// moved handles the response that the fetch offset is only in the archive. If the follower's image
+// handleMovedToArchive handles the response that the fetch offset is only in the archive. If the follower's image
 // does not show that archive yet, the follower waits.
-func (a Archived) moved(r FetchResponse, log LogState) Action {
+func (a Archived) handleMovedToArchive(r FetchResponse, log LogState) Action {
 	if !a.Passed(log) {
 		return Action{Kind: Wait}
 	}

@@ -40,9 +40,9 @@ func (l *Leader) DoubtsTail(x Fetch, q FetchRequest) bool {
 	return f != nil && f.end < 0 && !l.view.Eligible(x.Broker)
 }
 
-// crosses reports whether the response's first batch straddles the end of the follower's log (rule
+// straddlesLogEnd reports whether the response's first batch straddles the end of the follower's log (rule
 // 3 above). It is false for an empty log, which simply restarts at that batch, since the leader's
 // log starts inside it.
-func (a FetchResponse) crosses(log LogState) bool {
+func (a FetchResponse) straddlesLogEnd(log LogState) bool {
 	return a.FirstBase < log.End && log.End < a.FirstEnd && log.Start < log.End
 }

@@ -54,13 +54,13 @@ func divergencePoint(leader EpochEnd, log LogState, endOf func(metadata.LeaderEp
 	return max(min(leader.End, own.End), 0)
 }
 
-// outOfRange handles a fetch offset outside the leader's log. Below the leader's start, the log restarts there (KAFKA-9491). Above
+// handleOutOfRange handles a fetch offset outside the leader's log. Below the leader's start, the log restarts there (KAFKA-9491). Above
 // its end, only a Diverging response may truncate (KAFKA-7414), unless the log has no epochs. In between, the leader's log has
 // changed meanwhile and the follower retries (KAFKA-2143).
-func (f Follower) outOfRange(a FetchResponse, log LogState) Action {
+func (f Follower) handleOutOfRange(a FetchResponse, log LogState) Action {
 	switch {
 	case log.End < a.LogStart:
-		return dropDeleted(Action{Kind: Restart, To: a.LogStart}, log)
+		return guardDropOfDeleted(Action{Kind: Restart, To: a.LogStart}, log)
 	case log.LastEpoch < 0 && log.End > a.LeaderEnd && a.LeaderEnd >= a.LogStart:
 		return Action{Kind: Truncate, To: a.LeaderEnd, Loses: a.LeaderEnd < log.HighWatermark}
 	}
@@ -76,11 +76,11 @@ func protectCommitted(a Action, log LogState) Action {
 	return a
 }
 
-// dropDeleted checks an action that discards committed records which the leader has already
+// guardDropOfDeleted checks an action that discards committed records which the leader has already
 // deleted, so that nothing is lost. The leader asks that only of followers outside the ISR and the
 // ELR. A follower that still sees itself in one of them has stale metadata, as after a pause, and
 // waits for the new image.
-func dropDeleted(a Action, log LogState) Action {
+func guardDropOfDeleted(a Action, log LogState) Action {
 	if log.Eligible && log.End > log.Start {
 		return Action{Kind: Wait}
 	}

@@ -103,10 +103,10 @@ type FetchResponse struct {
 	FirstBase, FirstEnd int64
 }
 
-// passed reports whether a response with Diverging only means that the leader's retention has
+// overtakenByRetention reports whether a response with Diverging only means that the leader's retention has
 // overtaken the follower. The follower's log then ends exactly at the leader's log start, or below
 // it if the leader runs an earlier release.
-func (a FetchResponse) passed(log LogState) bool {
+func (a FetchResponse) overtakenByRetention(log LogState) bool {
 	if a.Diverging.Epoch < 0 {
 		return a.Diverging.End == log.End
 	}
@@ -135,24 +135,24 @@ func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metad
 	case a.Failure == Elsewhere:
 		return Action{Kind: Wait}
 	case a.Failure == OutOfRange:
-		return protectCommitted(f.outOfRange(a, log), log)
+		return protectCommitted(f.handleOutOfRange(a, log), log)
 	case a.Failure == MovedToArchive:
-		return log.Archive.moved(a, log)
+		return log.Archive.handleMovedToArchive(a, log)
 	case a.Diverging != nil:
 		to := divergencePoint(*a.Diverging, log, endOf)
 		if a.Removals.breaksCompactedLog(to, log) {
-			return recopy(a, log)
+			return recopyAction(a, log)
 		}
-		if a.passed(log) {
-			return dropDeleted(Action{Kind: Truncate, To: to}, log)
+		if a.overtakenByRetention(log) {
+			return guardDropOfDeleted(Action{Kind: Truncate, To: to}, log)
 		}
 		deleted := a.Diverging.Epoch < 0 && a.Diverging.End >= log.HighWatermark
 		return protectCommitted(Action{Kind: Truncate, To: to, Loses: to < log.HighWatermark && !deleted}, log)
 	case a.Removals.missedBy(log):
-		return recopy(a, log)
-	case a.crosses(log):
+		return recopyAction(a, log)
+	case a.straddlesLogEnd(log):
 		if a.Removals.breaksCompactedLog(a.FirstBase, log) {
-			return recopy(a, log)
+			return recopyAction(a, log)
 		}
 		return protectCommitted(Action{Kind: Truncate, To: a.FirstBase}, log)
 	}

@@ -24,13 +24,15 @@ type Removals struct {
 // the end of the last batch in the response that compaction has touched.
 const Unreported = -1
 
-// blank reports whether the log has no records and no open transaction, so that a missed tombstone
+// isEmpty reports whether the log has no records and no open transaction, so that a missed tombstone
 // or marker cannot affect it.
-func (log LogState) blank() bool { return log.End == max(log.Start, log.LocalStart) && !log.Undecided }
+func (log LogState) isEmpty() bool {
+	return log.End == max(log.Start, log.LocalStart) && !log.Undecided
+}
 
 // missedBy reports whether the leader may have removed a tombstone or marker that log still needs.
 func (r Removals) missedBy(log LogState) bool {
-	return log.End < r.Below && !log.blank() && log.CopiedAt != r.Version
+	return log.End < r.Below && !log.isEmpty() && log.CopiedAt != r.Version
 }
 
 // inheritedBy returns the Removals that a follower's log must store before it appends the response.
@@ -40,7 +42,7 @@ func (r Removals) inheritedBy(log LogState) Removals {
 	if log.End >= r.Below {
 		r.Below = 0
 	}
-	if r.Version == Unreported && !log.blank() && log.CopiedAt != Unreported {
+	if r.Version == Unreported && !log.isEmpty() && log.CopiedAt != Unreported {
 		r.Version = 0 // this response has no gap, but the next one may
 	}
 	return r
@@ -50,12 +52,12 @@ func (r Removals) inheritedBy(log LogState) Removals {
 // cannot complete. That is so if the log would end below the leader's removals, or if compaction
 // has dropped records in favour of those now truncated.
 func (r Removals) breaksCompactedLog(to int64, log LogState) bool {
-	return !log.Eligible && !log.blank() && to < max(r.Below, log.Compacted)
+	return !log.Eligible && !log.isEmpty() && to < max(r.Below, log.Compacted)
 }
 
-// recopy returns the action that discards the log and copies it again. A replica in the ISR or the
+// recopyAction returns the action that discards the log and copies it again. A replica in the ISR or the
 // ELR must leave them first, because it could still be elected.
-func recopy(a FetchResponse, log LogState) Action {
+func recopyAction(a FetchResponse, log LogState) Action {
 	if log.Eligible {
 		return Action{Kind: Wait, Resign: true}
 	}

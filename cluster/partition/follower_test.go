@@ -98,8 +98,8 @@ func TestFollowerCutsToTheHighWatermarkOnlyWithoutEpochs(t *testing.T) {
 
 func TestUnverifiedLeaderDropsItsOwnAppendsOnce(t *testing.T) {
 	tail := UnverifiedTail()
-	tail.lead(EpochEnd{4, 40})
-	tail.lead(EpochEnd{5, 45}) // elected again, with its own appends
+	tail.beginLeadership(EpochEnd{4, 40})
+	tail.beginLeadership(EpochEnd{5, 45}) // elected again, with its own appends
 	f, log := Follower{Epoch: 9}, LogState{End: 50, HighWatermark: 30, LastEpoch: 6}
 	for range 2 { // the first truncation fails
 		if a := f.Begin(log, &tail); a != (Action{Kind: Truncate, To: 40}) {

@@ -27,7 +27,7 @@ type Leader struct {
 	confirmWindow    time.Duration
 	controllerAt     time.Time // when the controller last confirmed the leadership; zero: never
 	unconfirmedSince time.Time // when Check first found it unconfirmed; zero: it is confirmed
-	verification     verification
+	verification     logEndVerification
 
 	end        int64 // of the leader's own log
 	counted    int64 // the leader's own end for the high watermark
@@ -68,7 +68,7 @@ type follower struct {
 	markEnd int64
 	markAt  time.Time
 
-	surplus   surplus
+	surplus   extraRecordsKind
 	fetchedAt time.Time // when its fetch request last named this partition
 	session   Session   // nil until it fetched in this leadership, and after it left
 	before    Contact   // the last contact through its earlier sessions
@@ -96,13 +96,14 @@ func NewLeader(o LeaderOptions) (*Leader, Effects) {
 	if o.Tail == nil {
 		o.Tail = &Tail{}
 	}
-	o.Tail.lead(EpochEnd{Epoch: o.LastEpoch, End: o.End})
+	o.Tail.beginLeadership(EpochEnd{Epoch: o.LastEpoch, End: o.End})
 	l := &Leader{
-		began: o.Now, confirmWindow: confirmWindow(o.FetchWait), verification: verification{tail: o.Tail, initial: *o.Tail},
-		self: o.Self, view: o.View, maxLag: o.MaxLag,
+		began: o.Now, confirmWindow: confirmWindow(o.FetchWait),
+		verification: logEndVerification{tail: o.Tail, initial: *o.Tail},
+		self:         o.Self, view: o.View, maxLag: o.MaxLag,
 		end: o.End, counted: o.Counted, epochStart: o.End, hw: o.HighWatermark,
 	}
-	l.follow(o.Now)
+	l.updateFollowers(o.Now)
 	return l, l.effects(false, o.Now)
 }
 
@@ -167,12 +168,12 @@ func (l *Leader) Update(v View, now time.Time) Effects {
 		l.open, l.applied = nil, false // inFlight stays set until the response arrives
 	}
 	l.view = v
-	l.follow(now)
+	l.updateFollowers(now)
 	return l.effects(true, now)
 }
 
-// follow updates the list of followers from the view. It keeps the state of those whose incarnation is unchanged.
-func (l *Leader) follow(now time.Time) {
+// updateFollowers updates the list of followers from the view. It keeps the state of those whose incarnation is unchanged.
+func (l *Leader) updateFollowers(now time.Time) {
 	var usual [4]follower // the list is made here, and then takes the place of the old one
 	next := usual[:0]
 	for _, id := range l.view.Replicas {
@@ -222,7 +223,7 @@ func (l *Leader) follower(id metadata.BrokerID) *follower {
 // Appended records the leader's log end, and the end that counts for the high watermark.
 func (l *Leader) Appended(end, counted int64) (hw int64, advanced bool) {
 	l.end, l.counted = max(l.end, end), max(l.counted, counted)
-	advanced = l.advance()
+	advanced = l.advanceHighWatermark()
 	return l.hw, advanced
 }
 
@@ -258,9 +259,9 @@ func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 	}
 	f.end, f.counted, f.logStart = x.End, min(x.Counted, x.End), x.LogStart
 	f.synced = min(x.Synced, x.End)
-	l.noteMustSync(f, x.LeaderSynced)
+	l.setSyncTargetForJoin(f, x.LeaderSynced)
 	f.surplus, f.fetchedAt = noSurplus, now
-	f.use(x.Session)
+	f.setSession(x.Session)
 	if l.view.Eligible(f.broker) {
 		*l.verification.tail = Tail{}
 	}
@@ -281,7 +282,7 @@ func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 func (l *Leader) Tick(now time.Time) Effects {
 	for i := range l.followers { // a session does not repeat an idle partition, but its follower is still caught up
 		if f := &l.followers[i]; f.counted >= l.end {
-			f.caughtUp = later(f.caughtUp, f.contact().Received)
+			f.caughtUp = later(f.caughtUp, f.lastContact().Received)
 		}
 	}
 	return l.effects(true, now)
@@ -316,16 +317,16 @@ const retryAfter = 100 * time.Millisecond
 
 // effects moves the high watermark and, if propose, checks whether the ISR should change.
 func (l *Leader) effects(propose bool, now time.Time) Effects {
-	e := Effects{Advanced: l.advance()}
+	e := Effects{Advanced: l.advanceHighWatermark()}
 	if propose {
-		e.Propose = l.propose(now)
+		e.Propose = l.proposeISR(now)
 	}
 	e.HighWatermark = l.hw
 	return e
 }
 
-// advance moves the high watermark to the smallest counted end of the maximal ISR, if it may move at all.
-func (l *Leader) advance() bool {
+// advanceHighWatermark moves the high watermark to the smallest counted end of the maximal ISR, if it may move at all.
+func (l *Leader) advanceHighWatermark() bool {
 	if !l.view.hasMinISR() || len(l.view.ELR) > 0 {
 		return false
 	}

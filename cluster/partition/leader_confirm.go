@@ -44,7 +44,7 @@ func (l *Leader) Confirmed(now time.Time) bool {
 
 // ConfirmedSince reports whether no other leader can have committed anything before t.
 func (l *Leader) ConfirmedSince(t time.Time) bool {
-	if l.unverified() || l.successor() != nil {
+	if l.logEndUnverified() || l.followerAhead() != nil {
 		return false
 	}
 	return l.controllerConfirms(t) || l.othersCannotCommit(func(f *follower) bool { return f.followedAt(t) })
@@ -65,7 +65,7 @@ func (l *Leader) followersConfirm(now time.Time) bool {
 	if l.began.After(since) {
 		return true
 	}
-	return l.othersCannotCommit(func(f *follower) bool { return !f.contact().Received.Before(since) })
+	return l.othersCannotCommit(func(f *follower) bool { return !f.lastContact().Received.Before(since) })
 }
 
 // othersCannotCommit reports whether the replicas that do not follow this leader are unable to
@@ -94,19 +94,19 @@ func (l *Leader) ConfirmsSoon(now time.Time) bool {
 // its log may have failed.
 func (l *Leader) Left(id metadata.BrokerID, s Session) {
 	if f := l.follower(id); f != nil && f.session == s {
-		f.use(nil)
+		f.setSession(nil)
 	}
 }
 
-// use switches the follower to another fetch session, or to none if s is nil. The last contact
+// setSession switches the follower to another fetch session, or to none if s is nil. The last contact
 // through the earlier session still counts.
-func (f *follower) use(s Session) {
+func (f *follower) setSession(s Session) {
 	if f.session != s {
-		f.before, f.session = f.contact(), s
+		f.before, f.session = f.lastContact(), s
 	}
 }
 
-func (f *follower) contact() Contact {
+func (f *follower) lastContact() Contact {
 	if f.session == nil {
 		return f.before
 	}
@@ -116,13 +116,13 @@ func (f *follower) contact() Contact {
 
 // followedAt reports whether the follower certainly followed this leader at t or later.
 func (f *follower) followedAt(t time.Time) bool {
-	sent := f.contact().Sent
+	sent := f.lastContact().Sent
 	return !sent.IsZero() && !sent.Before(t)
 }
 
 // silentFor reports whether nothing has come from the follower for longer than d.
 func (f *follower) silentFor(d time.Duration, now time.Time) bool {
-	return now.Sub(f.fetchedAt) > d && now.Sub(f.contact().Received) > d
+	return now.Sub(f.fetchedAt) > d && now.Sub(f.lastContact().Received) > d
 }
 
 func later(a, b time.Time) time.Time {

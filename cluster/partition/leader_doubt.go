@@ -70,7 +70,7 @@ func (s Standing) Appends() bool {
 // the leadership unconfirmed.
 func (l *Leader) Check(e Evidence, now time.Time) Standing {
 	l.ControllerConfirmed(e.Confirmed)
-	s := Standing{Doubt: l.doubt(e.Resumed, now), NeedsController: !l.followersConfirm(now)}
+	s := Standing{Doubt: l.unconfirmedReason(e.Resumed, now), NeedsController: !l.followersConfirm(now)}
 	if s.Doubt == NoDoubt {
 		l.unconfirmedSince = time.Time{}
 		return s
@@ -80,13 +80,13 @@ func (l *Leader) Check(e Evidence, now time.Time) Standing {
 	}
 	heard := later(later(e.Heard, e.Resumed), l.began)
 	for i := range l.followers {
-		heard = later(heard, l.followers[i].contact().Received)
+		heard = later(heard, l.followers[i].lastContact().Received)
 	}
 	s.Lapsed = now.Sub(heard) > IsolationLimit || now.Sub(later(l.unconfirmedSince, e.Resumed)) > DoubtLimit
 	return s
 }
 
-func (l *Leader) doubt(resumed, now time.Time) Doubt {
+func (l *Leader) unconfirmedReason(resumed, now time.Time) Doubt {
 	switch {
 	case l.Verifying(now):
 		return Verifying

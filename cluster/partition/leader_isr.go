@@ -7,16 +7,16 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// propose returns the desired ISR, if it differs from the committed one and may be proposed now. Its members count for the high
+// proposeISR returns the desired ISR, if it differs from the committed one and may be proposed now. Its members count for the high
 // watermark from here on.
 //
 // After an unknown outcome it proposes again, even an unchanged ISR. Any applied proposal raises the partition epoch, which
 // resolves the unknown one.
-func (l *Leader) propose(now time.Time) *Proposal {
+func (l *Leader) proposeISR(now time.Time) *Proposal {
 	if l.inFlight || l.applied || now.Before(l.retryAt) {
 		return nil
 	}
-	if to := l.successor(); to != nil {
+	if to := l.followerAhead(); to != nil {
 		l.inFlight = true
 		return l.handOver(to)
 	}
@@ -28,7 +28,7 @@ func (l *Leader) propose(now time.Time) *Proposal {
 	var changes []Change
 	for i := range l.followers {
 		if f := &l.followers[i]; f.committed != l.belongsInISR(f, now) {
-			changes = append(changes, Change{Broker: f.broker, Reason: l.reason(f, now)})
+			changes = append(changes, Change{Broker: f.broker, Reason: l.isrChangeReason(f, now)})
 		}
 	}
 	if !emptiesELR && len(changes) == 0 && len(l.open) == 0 {
@@ -78,8 +78,8 @@ func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 // with the next event.
 func (l *Leader) KeepOut(brokers []metadata.BrokerID) { l.keptOut = brokers }
 
-// reason explains why a follower's membership of the ISR is to change.
-func (l *Leader) reason(f *follower, now time.Time) Reason {
+// isrChangeReason explains why a follower's membership of the ISR is to change.
+func (l *Leader) isrChangeReason(f *follower, now time.Time) Reason {
 	switch {
 	case !f.committed:
 		return CaughtUp

@@ -17,20 +17,20 @@ const (
 	longerLogWait = 30 * time.Second
 )
 
-// verification is a leadership's progress in checking its own log.
-type verification struct {
+// logEndVerification is a leadership's progress in checking its own log.
+type logEndVerification struct {
 	tail      *Tail     // verified by the first matching fetch of an eligible replica
 	initial   Tail      // the value of *tail when the leadership began
 	sawLonger time.Time // when an ineligible replica first showed a longer log; zero: never
 }
 
-// surplus says what kind of records an eligible follower has that the leader lacks.
-type surplus int
+// extraRecordsKind says what kind of records an eligible follower has that the leader lacks.
+type extraRecordsKind int
 
 const (
-	noSurplus        surplus = iota
-	maybeCommitted           // records that an unverified leader may have lost
-	committedRecords         // records below the follower's high watermark
+	noSurplus        extraRecordsKind = iota
+	maybeCommitted                    // records that an unverified leader may have lost
+	committedRecords                  // records below the follower's high watermark
 )
 
 // defersTruncation reports whether a follower must keep its log as it is for now. a is the answer that it would get otherwise.
@@ -45,7 +45,7 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now tim
 	}
 	longer := a.Diverging != nil && v.initial.shorterThan(a.To)
 	if !l.view.Eligible(f.broker) {
-		if !longer || !l.unverified() {
+		if !longer || !l.logEndUnverified() {
 			return false
 		}
 		if v.sawLonger.IsZero() {
@@ -63,14 +63,14 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now tim
 	return f.surplus != noSurplus
 }
 
-// unverified reports whether the end of the leader's log has yet to be compared with another
+// logEndUnverified reports whether the end of the leader's log has yet to be compared with another
 // replica's, and there is an eligible replica to compare it with.
-func (l *Leader) unverified() bool {
+func (l *Leader) logEndUnverified() bool {
 	return !l.verification.tail.Verified() && len(l.view.ISR)+len(l.view.ELR) > 1
 }
 
-// successor returns a follower that is ahead of the leader and may lead; nil if there is none.
-func (l *Leader) successor() *follower {
+// followerAhead returns a follower that is ahead of the leader and may lead; nil if there is none.
+func (l *Leader) followerAhead() *follower {
 	for i := range l.followers {
 		if f := &l.followers[i]; f.surplus != noSurplus && f.mayJoin && l.view.Eligible(f.broker) {
 			return f
@@ -82,13 +82,13 @@ func (l *Leader) successor() *follower {
 // Verifying reports whether the leader must refuse appends: it is handing over, or it began with an unverified tail and
 // still waits for other replicas to fetch. The ISR does not change meanwhile.
 func (l *Leader) Verifying(now time.Time) bool {
-	if l.successor() != nil {
+	if l.followerAhead() != nil {
 		return true
 	}
 	if l.verification.initial.Verified() || now.Sub(l.began) >= verifyWait {
 		return false
 	}
-	return l.unverified() || slices.ContainsFunc(l.followers, func(f follower) bool {
+	return l.logEndUnverified() || slices.ContainsFunc(l.followers, func(f follower) bool {
 		return f.committed && f.mayJoin && f.end < 0
 	})
 }

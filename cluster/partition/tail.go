@@ -18,8 +18,8 @@ func UnverifiedTail() Tail { return Tail{unverified: true} }
 // Verified reports whether the log is known to lack nothing at its end.
 func (t Tail) Verified() bool { return !t.unverified }
 
-// lead records where the log ends when a leadership begins.
-func (t *Tail) lead(log EpochEnd) {
+// beginLeadership records where the log ends when a leadership begins.
+func (t *Tail) beginLeadership(log EpochEnd) {
 	if t.unverified && !t.led {
 		t.led, t.inherited = true, log
 	}

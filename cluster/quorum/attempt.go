@@ -9,68 +9,68 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// attempt is one Proposal of this node in flight. The node learns the outcome as it applies the log:
+// proposalAttempt is one Proposal of this node in flight. The node learns the outcome as it applies the log:
 //
 //   - The entry arrives in the proposal's term: each command has its result.
 //   - It arrives in another term, or an entry of a newer term arrives first: it never takes effect and is retried.
 //   - A snapshot replaces the entries: the leader's response decides. Without one the outcome is unknown.
 //
 // The mutex of attempts guards the mutable fields.
-type attempt struct {
+type proposalAttempt struct {
 	first, term uint64
 	commands    [][]byte
 	done        chan struct{} // closed when verdict is set
 	settled     func()        // called when verdict is set; may be nil
-	verdict     verdict
+	verdict     attemptResult
 
 	answer          *Answer // the leader says it is applied
 	maybeInSnapshot bool    // a snapshot may contain its entry
 }
 
-// verdict is the outcome of an attempt.
-type verdict struct {
+// attemptResult is the outcome of an attempt.
+type attemptResult struct {
 	errs  []error // one for each command; if nil, the other fields apply
 	retry bool    // nothing took effect, nor ever will
 	err   error
 }
 
-// attempts tracks this node's proposals in flight.
-type attempts struct {
+// attemptTracker tracks this node's proposals in flight.
+type attemptTracker struct {
 	mu struct {
 		sync.Mutex
 		next     uint64 // number of the next command
-		open     map[uint64]*attempt
+		open     map[uint64]*proposalAttempt
 		term     uint64 // the newest term of an applied entry
 		restored uint64 // index of the newest snapshot put in place of entries
 		stopped  error
 	}
 }
 
-func newAttempts() *attempts {
-	as := &attempts{}
-	as.mu.open = map[uint64]*attempt{}
+func newAttemptTracker() *attemptTracker {
+	as := &attemptTracker{}
+	as.mu.open = map[uint64]*proposalAttempt{}
 	return as
 }
 
 // begin registers a new attempt. The attempt may already have its verdict when begin returns.
-func (as *attempts) begin(term uint64, commands [][]byte, settled func()) *attempt {
-	a := &attempt{term: term, commands: commands, done: make(chan struct{}), settled: settled}
+func (as *attemptTracker) begin(term uint64, commands [][]byte, settled func()) *proposalAttempt {
+	a := &proposalAttempt{term: term, commands: commands, done: make(chan struct{}), settled: settled}
 	as.mu.Lock()
 	defer as.mu.Unlock()
 	a.first = as.mu.next
 	as.mu.next += uint64(max(1, len(commands)))
 	switch {
 	case as.mu.stopped != nil:
-		a.finish(verdict{err: as.mu.stopped})
+		a.finish(attemptResult{err: as.mu.stopped})
 	case as.mu.term > term:
-		a.finish(verdict{retry: true})
+		a.finish(attemptResult{retry: true})
 	default:
 		as.mu.open[a.first] = a
 	}
 	return a
 }
 
-func (a *attempt) finish(v verdict) {
+func (a *proposalAttempt) finish(v attemptResult) {
 	a.verdict = v
 	close(a.done)
 	if a.settled != nil {
@@ -79,33 +79,33 @@ func (a *attempt) finish(v verdict) {
 }
 
 // settle ends an attempt with the verdict v, unless it already has one.
-func (as *attempts) settle(a *attempt, v verdict) {
+func (as *attemptTracker) settle(a *proposalAttempt, v attemptResult) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
 	as.settleLocked(a, v)
 }
 
-func (as *attempts) settleLocked(a *attempt, v verdict) {
+func (as *attemptTracker) settleLocked(a *proposalAttempt, v attemptResult) {
 	if as.mu.open[a.first] == a {
 		delete(as.mu.open, a.first)
 		a.finish(v)
 	}
 }
 
-// answered records that the leader has applied an attempt. Applying the entry locally settles it, unless a snapshot replaced the
+// recordLeaderAnswer records that the leader has applied an attempt. Applying the entry locally settles it, unless a snapshot replaced the
 // entry.
-func (as *attempts) answered(a *attempt, answer Answer) {
+func (as *attemptTracker) recordLeaderAnswer(a *proposalAttempt, answer Answer) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
 	a.answer = &answer
 	if answer.Index <= as.mu.restored {
-		as.settleLocked(a, a.answerVerdict())
+		as.settleLocked(a, a.resultFromAnswer())
 	}
 }
 
-// answerVerdict builds a verdict from the leader's response, which omits why a command was refused.
-func (a *attempt) answerVerdict() verdict {
-	v := verdict{errs: make([]error, max(1, len(a.commands)))}
+// resultFromAnswer builds a verdict from the leader's response, which omits why a command was refused.
+func (a *proposalAttempt) resultFromAnswer() attemptResult {
+	v := attemptResult{errs: make([]error, max(1, len(a.commands)))}
 	for _, i := range a.answer.Refused {
 		if int(i) < len(v.errs) && i >= 0 {
 			v.errs[i] = &metadata.PreconditionError{Reason: "refused before this broker caught up with a snapshot"}
@@ -114,35 +114,35 @@ func (a *attempt) answerVerdict() verdict {
 	return v
 }
 
-// outcome is the result of applying one of this node's proposals.
-type outcome struct {
+// appliedProposal is the result of applying one of this node's proposals.
+type appliedProposal struct {
 	first uint64
 	void  bool // it was appended in another term, and had no effect
 	errs  []error
 }
 
-// applied settles attempts after a batch of entries, given the outcomes of this node's spans and the batch's newest term.
-func (as *attempts) applied(outcomes []outcome, term uint64) {
+// settleApplied settles attempts after a batch of entries, given the outcomes of this node's spans and the batch's newest term.
+func (as *attemptTracker) settleApplied(outcomes []appliedProposal, term uint64) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
 	for _, o := range outcomes {
 		if a := as.mu.open[o.first]; a != nil {
-			as.settleLocked(a, verdict{errs: o.errs, retry: o.void})
+			as.settleLocked(a, attemptResult{errs: o.errs, retry: o.void})
 		}
 	}
 	if term <= as.mu.term {
 		return
 	}
 	as.mu.term = term
-	for _, a := range as.openLocked() {
+	for _, a := range as.pendingLocked() {
 		switch {
 		case a.term >= term:
 		case a.answer != nil:
-			as.settleLocked(a, a.answerVerdict())
+			as.settleLocked(a, a.resultFromAnswer())
 		case a.maybeInSnapshot:
-			as.settleLocked(a, verdict{err: &UnknownOutcomeError{errSnapshot}})
+			as.settleLocked(a, attemptResult{err: &UnknownOutcomeError{errSnapshot}})
 		default:
-			as.settleLocked(a, verdict{retry: true})
+			as.settleLocked(a, attemptResult{retry: true})
 		}
 	}
 }
@@ -150,26 +150,27 @@ func (as *attempts) applied(outcomes []outcome, term uint64) {
 var errSnapshot = errors.New(
 	"a snapshot replaced the entries that held the outcome of this metadata change, which may have been applied")
 
-// restored records that a snapshot replaced all entries up to index.
-func (as *attempts) restored(index uint64) {
+// recordSnapshotRestore records that a snapshot replaced all entries up to index.
+func (as *attemptTracker) recordSnapshotRestore(index uint64) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
 	as.mu.restored = max(as.mu.restored, index)
-	for _, a := range as.openLocked() {
+	for _, a := range as.pendingLocked() {
 		a.maybeInSnapshot = true
 		if a.answer != nil && a.answer.Index <= index {
-			as.settleLocked(a, a.answerVerdict())
+			as.settleLocked(a, a.resultFromAnswer())
 		}
 	}
 }
 
-// openLocked returns the open attempts in the order of proposing.
-func (as *attempts) openLocked() []*attempt {
-	return slices.SortedFunc(maps.Values(as.mu.open), func(a, b *attempt) int { return int(a.first) - int(b.first) })
+// pendingLocked returns the open attempts in the order of proposing.
+func (as *attemptTracker) pendingLocked() []*proposalAttempt {
+	return slices.SortedFunc(maps.Values(as.mu.open),
+		func(a, b *proposalAttempt) int { return int(a.first) - int(b.first) })
 }
 
-// olderThan reports whether an attempt of an older term is open.
-func (as *attempts) olderThan(term uint64) bool {
+// hasPendingBeforeTerm reports whether an attempt of an older term is open.
+func (as *attemptTracker) hasPendingBeforeTerm(term uint64) bool {
 	as.mu.Lock()
 	defer as.mu.Unlock()
 	for _, a := range as.mu.open {
@@ -181,11 +182,11 @@ func (as *attempts) olderThan(term uint64) bool {
 }
 
 // stop fails all current and future attempts.
-func (as *attempts) stop() {
+func (as *attemptTracker) stop() {
 	as.mu.Lock()
 	defer as.mu.Unlock()
 	as.mu.stopped = &StoppedError{}
-	for _, a := range as.openLocked() {
-		as.settleLocked(a, verdict{err: &UnknownOutcomeError{&StoppedError{}}})
+	for _, a := range as.pendingLocked() {
+		as.settleLocked(a, attemptResult{err: &UnknownOutcomeError{&StoppedError{}}})
 	}
 }

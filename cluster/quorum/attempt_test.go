@@ -19,7 +19,7 @@ func encoded(cs ...metadata.Command) [][]byte {
 }
 
 // told is the verdict, if there is one.
-func told(a *attempt) *verdict {
+func told(a *proposalAttempt) *attemptResult {
 	select {
 	case <-a.done:
 		return &a.verdict
@@ -35,79 +35,79 @@ func machineOf() *machine {
 	return m
 }
 
-func (m *machine) entry(index, term uint64, spans []span, commands ...[]byte) {
+func (m *machine) entry(index, term uint64, spans []proposalHeader, commands ...[]byte) {
 	m.ApplyBatch([]*raft.Log{{Index: index, Term: term, Type: raft.LogCommand, Data: appendEntry(nil, spans, commands...)}})
 }
 
 // TestWhatTheLogTellsAProposer walks through all that may become of an attempt.
 func TestWhatTheLogTellsAProposer(t *testing.T) {
 	for name, c := range map[string]struct {
-		happens func(m *machine, a *attempt)
-		want    func(v *verdict) bool
+		happens func(m *machine, a *proposalAttempt)
+		want    func(v *attemptResult) bool
 	}{
 		"applied": {
-			func(m *machine, a *attempt) {
-				m.entry(5, 2, []span{{7, a.first, 2, 2}}, a.commands...)
+			func(m *machine, a *proposalAttempt) {
+				m.entry(5, 2, []proposalHeader{{7, a.first, 2, 2}}, a.commands...)
 			},
-			func(v *verdict) bool {
+			func(v *attemptResult) bool {
 				return v != nil && v.errs[0] == nil && errors.As(v.errs[1], new(*metadata.TopicExistsError))
 			},
 		},
 		"of another proposer": {
-			func(m *machine, a *attempt) {
-				m.entry(5, 2, []span{{8, a.first, 2, 2}}, a.commands...)
+			func(m *machine, a *proposalAttempt) {
+				m.entry(5, 2, []proposalHeader{{8, a.first, 2, 2}}, a.commands...)
 			},
-			func(v *verdict) bool { return v == nil },
+			func(v *attemptResult) bool { return v == nil },
 		},
 		"late, in a later leadership": {
-			func(m *machine, a *attempt) {
-				m.entry(5, 3, []span{{7, a.first, 2, 2}}, a.commands...)
+			func(m *machine, a *proposalAttempt) {
+				m.entry(5, 3, []proposalHeader{{7, a.first, 2, 2}}, a.commands...)
 			},
-			func(v *verdict) bool { return v != nil && v.retry },
+			func(v *attemptResult) bool { return v != nil && v.retry },
 		},
 		"passed by a later leadership": {
-			func(m *machine, a *attempt) { m.entry(5, 3, nil) },
-			func(v *verdict) bool { return v != nil && v.retry },
+			func(m *machine, a *proposalAttempt) { m.entry(5, 3, nil) },
+			func(v *attemptResult) bool { return v != nil && v.retry },
 		},
 		"nothing yet": {
-			func(m *machine, a *attempt) { m.entry(5, 2, nil) },
-			func(v *verdict) bool { return v == nil },
+			func(m *machine, a *proposalAttempt) { m.entry(5, 2, nil) },
+			func(v *attemptResult) bool { return v == nil },
 		},
 		"in a snapshot, the leader has answered": {
-			func(m *machine, a *attempt) {
-				m.attempts.answered(a, Answer{Outcome: OutcomeApplied, Index: 9, Refused: []int32{1}})
+			func(m *machine, a *proposalAttempt) {
+				m.attempts.recordLeaderAnswer(a, Answer{Outcome: OutcomeApplied, Index: 9, Refused: []int32{1}})
 				restore(m, 9)
 			},
-			func(v *verdict) bool {
+			func(v *attemptResult) bool {
 				return v != nil && v.errs[0] == nil && errors.As(v.errs[1], new(*metadata.PreconditionError))
 			},
 		},
 		"in a snapshot, the leader answers then": {
-			func(m *machine, a *attempt) {
+			func(m *machine, a *proposalAttempt) {
 				restore(m, 9)
-				m.attempts.answered(a, Answer{Outcome: OutcomeApplied, Index: 9, Refused: []int32{1, 77, -1}})
+				m.attempts.recordLeaderAnswer(a, Answer{Outcome: OutcomeApplied, Index: 9, Refused: []int32{1, 77, -1}})
 			},
-			func(v *verdict) bool {
+			func(v *attemptResult) bool {
 				return v != nil && v.errs[0] == nil && errors.As(v.errs[1], new(*metadata.PreconditionError))
 			},
 		},
 		"behind a snapshot": {
-			func(m *machine, a *attempt) {
+			func(m *machine, a *proposalAttempt) {
 				restore(m, 9)
-				m.entry(10, 2, []span{{7, a.first, 2, 2}}, a.commands...)
+				m.entry(10, 2, []proposalHeader{{7, a.first, 2, 2}}, a.commands...)
 			},
-			func(v *verdict) bool { return v != nil && v.errs[0] == nil && v.errs[1] != nil },
+			func(v *attemptResult) bool { return v != nil && v.errs[0] == nil && v.errs[1] != nil },
 		},
 		"perhaps in a snapshot": {
-			func(m *machine, a *attempt) {
+			func(m *machine, a *proposalAttempt) {
 				restore(m, 9)
 				m.entry(10, 3, nil)
 			},
-			func(v *verdict) bool { return v != nil && errors.As(v.err, new(*UnknownOutcomeError)) },
+			func(v *attemptResult) bool { return v != nil && errors.As(v.err, new(*UnknownOutcomeError)) },
 		},
 		"the node stops": {
-			func(m *machine, a *attempt) { m.attempts.stop() },
-			func(v *verdict) bool { return v != nil && errors.As(v.err, new(*UnknownOutcomeError)) },
+			func(m *machine, a *proposalAttempt) { m.attempts.stop() },
+			func(v *attemptResult) bool { return v != nil && errors.As(v.err, new(*UnknownOutcomeError)) },
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -122,7 +122,7 @@ func TestWhatTheLogTellsAProposer(t *testing.T) {
 			if (v != nil) != (settled == 1) {
 				t.Errorf("told %d times", settled)
 			}
-			m.attempts.settle(a, verdict{}) // a second time changes nothing
+			m.attempts.settle(a, attemptResult{}) // a second time changes nothing
 			m.attempts.stop()
 		})
 	}
@@ -134,14 +134,14 @@ func restore(m *machine, index uint64) {
 	if err != nil {
 		panic(err)
 	}
-	m.install(snapshotHead{generation: 1, index: index, term: 2}, im)
-	m.attempts.restored(index)
+	m.installSnapshot(snapshotHead{generation: 1, index: index, term: 2}, im)
+	m.attempts.recordSnapshotRestore(index)
 }
 
 // TestLateCommandsAreVoidEverywhere: who did not propose them skips them as well.
 func TestLateCommandsAreVoidEverywhere(t *testing.T) {
 	m := machineOf()
-	m.entry(5, 4, []span{{8, 1, 3, 1}, {9, 1, 4, 1}, {8, 2, 0, 1}}, encoded(topic(1), topic(2), topic(3))...)
+	m.entry(5, 4, []proposalHeader{{8, 1, 3, 1}, {9, 1, 4, 1}, {8, 2, 0, 1}}, encoded(topic(1), topic(2), topic(3))...)
 	if _, ok := m.image.Load().Topic(topic(2).Name); !ok || m.image.Load().TopicCount() != 1 {
 		t.Errorf("%d topics", m.image.Load().TopicCount())
 	}
@@ -184,7 +184,7 @@ func TestEntriesOfOneBrokerReleases(t *testing.T) {
 // FuzzEntry: whatever stands in an entry is read or refused, and what is read is written the same.
 func FuzzEntry(f *testing.F) {
 	f.Add(appendEntry(nil, nil))
-	f.Add(appendEntry(nil, []span{{1 << 60, 5, 3, 1}, {2, 1 << 40, 3, 0}, {3, 9, 3, 2}}, encoded(topic(1), topic(2), topic(3))...))
+	f.Add(appendEntry(nil, []proposalHeader{{1 << 60, 5, 3, 1}, {2, 1 << 40, 3, 0}, {3, 9, 3, 2}}, encoded(topic(1), topic(2), topic(3))...))
 	f.Add(bytes.Join(encoded(topic(1), topic(2)), nil))
 	f.Add([]byte{entryMark, entryVersion, 0xff, 0xff, 0xff, 0xff, 0x0f})
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -50,7 +50,7 @@ func openBoltStore(path string) (store *raftboltdb.BoltStore, err error) {
 	} else if err != nil {
 		return nil, readFailure(path, err)
 	}
-	panicked := guard(func() error {
+	panicked := catchPanic(func() error {
 		store, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: boltOptions()})
 		return nil
 	})
@@ -86,15 +86,15 @@ func compact(path string) error {
 	if err != nil {
 		return errors.Join(err, from.Close())
 	}
-	err = guard(func() error { return bbolt.Compact(to, from, 8<<20) })
+	err = catchPanic(func() error { return bbolt.Compact(to, from, 8<<20) })
 	if err = errors.Join(err, to.Sync(), to.Close(), from.Close()); err != nil {
 		return err
 	}
 	return os.Rename(tmp, path)
 }
 
-// guard runs f and turns panics into errors. bbolt panics on damaged pages, and a truncated file causes a memory fault.
-func guard(f func() error) (err error) {
+// catchPanic runs f and turns panics into errors. bbolt panics on damaged pages, and a truncated file causes a memory fault.
+func catchPanic(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {

@@ -66,7 +66,7 @@ func checkBolt(path string) error {
 	if c.meta, err = c.readMeta(); err != nil {
 		return err
 	}
-	return c.page(c.meta.root, bounds{}, 0)
+	return c.checkPage(c.meta.root, keyRange{}, 0)
 }
 
 // readMeta returns the newer of the two meta pages that are intact. The second meta page is at the
@@ -109,30 +109,30 @@ func parseBoltMeta(b []byte) (boltMeta, bool) {
 	return m, e.Uint32(b) == boltMagic && e.Uint32(b[4:]) == 2 && e.Uint64(b[56:]) == h.Sum64() && m.pageSize > 0
 }
 
-// bounds are the keys that a page may hold: from <= key < before, nil for no bound.
-type bounds struct{ from, before []byte }
+// keyRange are the keys that a page may hold: from <= key < before, nil for no bound.
+type keyRange struct{ from, before []byte }
 
-// page checks the page and all below it.
-func (c *boltCheck) page(id uint64, keys bounds, depth int) error {
+// checkPage checks the page and all below it.
+func (c *boltCheck) checkPage(id uint64, keys keyRange, depth int) error {
 	if depth > boltMaxDepth {
 		return fmt.Errorf("database page %d is %d levels deep, which is too deep", id, depth)
 	}
-	b, err := c.read(id)
+	b, err := c.readPage(id)
 	if err != nil {
 		return err
 	}
 	switch flags := binary.NativeEndian.Uint16(b[8:]); flags {
 	case boltBranch:
-		return c.branch(id, b, keys, depth)
+		return c.checkBranch(id, b, keys, depth)
 	case boltLeaf:
-		return c.leaf(id, b, keys, depth)
+		return c.checkLeaf(id, b, keys, depth)
 	default:
 		return fmt.Errorf("database page %d has flags %#x, which mark neither a branch nor a leaf", id, flags)
 	}
 }
 
-// read returns a page with its overflow.
-func (c *boltCheck) read(id uint64) ([]byte, error) {
+// readPage returns a page with its overflow.
+func (c *boltCheck) readPage(id uint64) ([]byte, error) {
 	if id < 2 || id >= c.meta.top {
 		return nil, fmt.Errorf("database page %d is outside the range 2 to %d of pages in use", id, c.meta.top)
 	}
@@ -167,8 +167,8 @@ func noEOF(err error) error {
 	return err
 }
 
-func (c *boltCheck) branch(id uint64, b []byte, keys bounds, depth int) error {
-	list, err := elements(b, boltBranch, keys)
+func (c *boltCheck) checkBranch(id uint64, b []byte, keys keyRange, depth int) error {
+	list, err := parsePageElements(b, boltBranch, keys)
 	if err == nil && len(list) == 0 {
 		err = errors.New("the database page has no elements")
 	}
@@ -176,19 +176,19 @@ func (c *boltCheck) branch(id uint64, b []byte, keys bounds, depth int) error {
 		return fmt.Errorf("branch page %d: %w", id, err)
 	}
 	for i, e := range list {
-		child := bounds{e.key, keys.before}
+		child := keyRange{e.key, keys.before}
 		if i+1 < len(list) {
 			child.before = list[i+1].key
 		}
-		if err := c.page(e.page, child, depth+1); err != nil {
+		if err := c.checkPage(e.page, child, depth+1); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *boltCheck) leaf(id uint64, b []byte, keys bounds, depth int) error {
-	list, err := elements(b, boltLeaf, keys)
+func (c *boltCheck) checkLeaf(id uint64, b []byte, keys keyRange, depth int) error {
+	list, err := parsePageElements(b, boltLeaf, keys)
 	if err != nil {
 		return fmt.Errorf("leaf page %d: %w", id, err)
 	}
@@ -196,27 +196,27 @@ func (c *boltCheck) leaf(id uint64, b []byte, keys bounds, depth int) error {
 		if e.flags&boltBucketFlag == 0 {
 			continue
 		}
-		if err := c.bucket(e.value, depth); err != nil {
+		if err := c.checkBucket(e.value, depth); err != nil {
 			return fmt.Errorf("bucket %q on page %d: %w", e.key, id, err)
 		}
 	}
 	return nil
 }
 
-// bucket checks a nested bucket, which is either a tree of its own or stored inline in its parent's
+// checkBucket checks a nested bucket, which is either a tree of its own or stored inline in its parent's
 // leaf.
-func (c *boltCheck) bucket(value []byte, depth int) error {
+func (c *boltCheck) checkBucket(value []byte, depth int) error {
 	if len(value) < boltHeader {
 		return errors.New("the database bucket is truncated and has no header")
 	}
 	if root := binary.NativeEndian.Uint64(value); root != 0 {
-		return c.page(root, bounds{}, depth+1)
+		return c.checkPage(root, keyRange{}, depth+1)
 	}
 	inline := value[boltHeader:]
 	if len(inline) < boltHeader || binary.NativeEndian.Uint16(inline[8:]) != boltLeaf {
-		return errors.New("the inline database bucket is truncated and has no page")
+		return errors.New("the inline database bucket has no page of the leaf type")
 	}
-	_, err := elements(inline, boltLeaf, bounds{})
+	_, err := parsePageElements(inline, boltLeaf, keyRange{})
 	return err
 }
 
@@ -226,9 +226,9 @@ type boltItem struct {
 	flags      uint32 // of a leaf
 }
 
-// elements reads the elements of a page, and checks that they lie within the page and that their
+// parsePageElements reads the elements of a page, and checks that they lie within the page and that their
 // keys are sorted and within bounds.
-func elements(b []byte, kind uint16, keys bounds) ([]boltItem, error) {
+func parsePageElements(b []byte, kind uint16, keys keyRange) ([]boltItem, error) {
 	e := binary.NativeEndian
 	count := int(e.Uint16(b[10:]))
 	if boltHeader+count*boltElement > len(b) {

@@ -46,8 +46,8 @@ func followerStateOf(r *raft.AppendEntriesRequest) followerState {
 	return followerState{r.Term, r.PrevLogEntry, r.LeaderCommitIndex}
 }
 
-// heartbeat reports whether r is only a heartbeat.
-func heartbeat(r *raft.AppendEntriesRequest) bool {
+// isHeartbeat reports whether r is only a heartbeat.
+func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 	return len(r.Entries) == 0 && r.PrevLogEntry == 0 && r.LeaderCommitIndex == 0
 }
 
@@ -56,7 +56,7 @@ func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) {
 	if len(r.Entries) > 0 {
 		return
 	}
-	if heartbeat(r) {
+	if isHeartbeat(r) {
 		q.alignHeartbeat(to)
 		return
 	}
@@ -90,8 +90,9 @@ func (q *coalescer) alignHeartbeat(to raft.ServerID) {
 	}
 }
 
-// answered records the state that a follower has acknowledged.
-func (q *coalescer) answered(to raft.ServerID, r *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse, err error) {
+// recordResponse records the state that a follower has acknowledged.
+func (q *coalescer) recordResponse(to raft.ServerID, r *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse, err error,
+) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
@@ -100,7 +101,7 @@ func (q *coalescer) answered(to raft.ServerID, r *raft.AppendEntriesRequest, a *
 		delete(q.mu.lastHeartbeat, to)
 		q.flushLocked()
 		return
-	case heartbeat(r):
+	case isHeartbeat(r):
 		q.mu.lastHeartbeat[to] = time.Now()
 		return
 	case !a.Success:
@@ -114,8 +115,8 @@ func (q *coalescer) answered(to raft.ServerID, r *raft.AppendEntriesRequest, a *
 	q.mu.sent[to] = known
 }
 
-// acknowledged returns the last entry that a follower is known to have written; 0 after a failure.
-func (q *coalescer) acknowledged(by raft.ServerID) uint64 {
+// lastAckedIndex returns the last entry that a follower is known to have written; 0 after a failure.
+func (q *coalescer) lastAckedIndex(by raft.ServerID) uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.mu.sent[by].last

@@ -89,13 +89,13 @@ func TestFollowerThatBeganAnewIsTold(t *testing.T) {
 		if took := timed(func() { q.delayEmpty("b", nothing) }); took != 0 {
 			t.Errorf("what was not told yet was held for %s", took)
 		}
-		q.answered("b", nothing, &raft.AppendEntriesResponse{Success: true}, nil)
+		q.recordResponse("b", nothing, &raft.AppendEntriesResponse{Success: true}, nil)
 		if took := timed(func() { q.delayEmpty("b", nothing) }); took != maxCoalesceDelay {
 			t.Errorf("no news was held for %s", took)
 		}
 		go func() {
 			time.Sleep(maxCoalesceDelay / 10)
-			q.answered("b", beat, &raft.AppendEntriesResponse{}, errors.New("the connection broke"))
+			q.recordResponse("b", beat, &raft.AppendEntriesResponse{}, errors.New("the connection broke"))
 		}()
 		if took := timed(func() { q.delayEmpty("b", nothing) }); took != maxCoalesceDelay/10 {
 			t.Errorf("held for %s, broken after %s", took, maxCoalesceDelay/10)
@@ -120,8 +120,8 @@ func TestHeartbeatsLeaveTogether(t *testing.T) {
 		if took := timed(func() { send("b", 0) }); took != 0 {
 			t.Errorf("the first one was held for %s", took)
 		}
-		q.answered("b", beat, &raft.AppendEntriesResponse{}, nil)
-		q.answered("c", beat, &raft.AppendEntriesResponse{}, nil)
+		q.recordResponse("b", beat, &raft.AppendEntriesResponse{}, nil)
+		q.recordResponse("c", beat, &raft.AppendEntriesResponse{}, nil)
 		at := time.Now()
 		for _, after := range []time.Duration{50, 70, 97} { // ms, as Raft draws them
 			together := make(chan time.Time)
@@ -131,11 +131,11 @@ func TestHeartbeatsLeaveTogether(t *testing.T) {
 				t.Errorf("after %s and %s", b.Sub(at), c.Sub(at))
 			}
 			at = b
-			q.answered("b", beat, &raft.AppendEntriesResponse{}, nil)
-			q.answered("c", beat, &raft.AppendEntriesResponse{}, nil)
+			q.recordResponse("b", beat, &raft.AppendEntriesResponse{}, nil)
+			q.recordResponse("c", beat, &raft.AppendEntriesResponse{}, nil)
 		}
 		time.Sleep(time.Millisecond)
-		q.answered("b", beat, &raft.AppendEntriesResponse{}, nil)
+		q.recordResponse("b", beat, &raft.AppendEntriesResponse{}, nil)
 		if took := timed(func() { send("b", heartbeatInterval) }); took != heartbeatInterval {
 			t.Errorf("a late one was held until %s", took)
 		}

@@ -19,17 +19,17 @@ const (
 	maxRuns      = maxPackedCommands
 )
 
-// span describes one Proposal within an entry; the format calls it a run. It is void on all nodes
+// proposalHeader describes one Proposal within an entry; the format calls it a run. It is void on all nodes
 // unless the entry has the term that the span names. The proposer therefore knows the outcome once
 // an entry of a newer term is applied.
-type span struct {
+type proposalHeader struct {
 	proposer uint64
 	first    uint64
 	term     uint64
 	commands int // 0: a barrier
 }
 
-func appendEntry(b []byte, runs []span, commands ...[]byte) []byte {
+func appendEntry(b []byte, runs []proposalHeader, commands ...[]byte) []byte {
 	b = append(b, entryMark, entryVersion)
 	b = binary.AppendUvarint(b, uint64(len(runs)))
 	for _, r := range runs {
@@ -45,10 +45,10 @@ func appendEntry(b []byte, runs []span, commands ...[]byte) []byte {
 }
 
 // decodeEntry reads an entry; runs is empty for one of an old release. Errors: *metadata.CorruptError.
-func decodeEntry(b []byte) (runs []span, cs []metadata.Command, err error) {
+func decodeEntry(b []byte) (runs []proposalHeader, cs []metadata.Command, err error) {
 	total := 0
 	if len(b) > 0 && b[0] == entryMark {
-		if runs, b, err = decodeRuns(b); err != nil {
+		if runs, b, err = decodeProposalHeaders(b); err != nil {
 			return nil, nil, err
 		}
 		for _, r := range runs {
@@ -64,7 +64,7 @@ func decodeEntry(b []byte) (runs []span, cs []metadata.Command, err error) {
 	return runs, cs, nil
 }
 
-func decodeRuns(b []byte) ([]span, []byte, error) {
+func decodeProposalHeaders(b []byte) ([]proposalHeader, []byte, error) {
 	d := entryDecoder{b: b}
 	d.byte() // skip the leading 0
 	if v := d.byte(); v != entryVersion && !d.bad {
@@ -74,9 +74,9 @@ func decodeRuns(b []byte) ([]span, []byte, error) {
 	if n > maxRuns {
 		d.bad = true
 	}
-	var runs []span
+	var runs []proposalHeader
 	for i := uint64(0); i < n && !d.bad; i++ {
-		r := span{proposer: d.uint64(), first: d.uvarint(), term: d.uvarint()}
+		r := proposalHeader{proposer: d.uint64(), first: d.uvarint(), term: d.uvarint()}
 		commands := d.uvarint()
 		if commands > uint64(len(d.b)) { // a command has at least one byte
 			d.bad = true

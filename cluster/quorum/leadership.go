@@ -23,8 +23,8 @@ func newLeadership() *leadership {
 	return l
 }
 
-// follow consumes notifications and observations. Raft drops observations when the channel is full.
-func (l *leadership) follow(notify <-chan bool, observed <-chan raft.Observation, stop <-chan struct{}) {
+// consumeRaftEvents consumes notifications and observations. Raft drops observations when the channel is full.
+func (l *leadership) consumeRaftEvents(notify <-chan bool, observed <-chan raft.Observation, stop <-chan struct{}) {
 	for {
 		select {
 		case leading := <-notify:
@@ -46,7 +46,7 @@ func (l *leadership) observe(data interface{}) {
 	default:
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.changeLocked()
+		l.notifyChangeLocked()
 	}
 }
 
@@ -60,7 +60,7 @@ func (l *leadership) setSilent(peer raft.ServerID, silent bool) {
 	}
 }
 
-func (l *leadership) changeLocked() {
+func (l *leadership) notifyChangeLocked() {
 	close(l.mu.changed)
 	l.mu.changed = make(chan struct{})
 }
@@ -71,7 +71,7 @@ func (l *leadership) set(leading bool) {
 	if l.mu.leading != leading {
 		l.mu.leading = leading
 		clear(l.mu.silent)
-		l.changeLocked()
+		l.notifyChangeLocked()
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 // image that they publish.
 type machine struct {
 	image      atomic.Pointer[metadata.Image]
-	members    atomic.Pointer[members]
+	members    atomic.Pointer[quorumMembers]
 	sums       checksums
 	generation atomic.Uint64 // of the cluster; 0: nothing of a cluster is here yet
 	commands   atomic.Int64  // applied since the last snapshot
@@ -29,8 +29,8 @@ type machine struct {
 	applied  func(uint64)                 // called with the last index of each batch
 	topics   func([]metadata.TopicChange) // see Options.OnTopics
 	proposer uint64                       // this process, whose outcomes go to attempts
-	attempts *attempts
-	snapshot func() members // returns the members in the newest snapshot
+	attempts *attemptTracker
+	snapshot func() quorumMembers // returns the members in the newest snapshot
 
 	self    raft.ServerID
 	member  bool   // this server is or was a member
@@ -44,24 +44,25 @@ type machine struct {
 	}
 }
 
-// members is a committed configuration.
-type members struct {
+// quorumMembers is a committed configuration.
+type quorumMembers struct {
 	servers []raft.Server
 	index   uint64
 }
 
-// result is the result of one entry: one error for each command, or err when the entry was not applied.
-type result struct {
+// entryResult is the result of one entry: one error for each command, or err when the entry was not applied.
+type entryResult struct {
 	void []bool // for each span: it names another term, and was skipped
 	errs []error
 	err  error
 }
 
 func newMachine(im *metadata.Image, fail func(error)) *machine {
-	m := &machine{fail: fail, applied: func(uint64) {}, attempts: newAttempts(), removed: func() {}, stuck: func() {}}
+	m := &machine{fail: fail, applied: func(uint64) {}, attempts: newAttemptTracker(), removed: func() {},
+		stuck: func() {}}
 	m.topics = func([]metadata.TopicChange) {}
 	m.image.Store(im)
-	m.members.Store(&members{})
+	m.members.Store(&quorumMembers{})
 	return m
 }
 
@@ -72,8 +73,8 @@ func (m *machine) Apply(l *raft.Log) interface{} { return m.ApplyBatch([]*raft.L
 func (m *machine) ApplyBatch(logs []*raft.Log) []interface{} {
 	out := make([]interface{}, len(logs))
 	im := m.image.Load()
-	var changes changes
-	var outcomes []outcome
+	var changes deltaMerger
+	var outcomes []appliedProposal
 	for i, l := range logs {
 		if l.Index <= m.index {
 			continue // applied by an earlier instance of Raft in this process
@@ -81,11 +82,11 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []interface{} {
 		m.index, m.term = l.Index, l.Term
 		switch l.Type {
 		case raft.LogCommand:
-			var r *result
+			var r *entryResult
 			im, r = m.applyEntry(im, l, &changes, &outcomes)
 			out[i] = r
 		case raft.LogConfiguration:
-			m.setMembers(members{raft.DecodeConfiguration(l.Data).Servers, l.Index})
+			m.setMembers(quorumMembers{raft.DecodeConfiguration(l.Data).Servers, l.Index})
 		}
 	}
 	if m.generation.Load() == 0 {
@@ -93,26 +94,26 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []interface{} {
 	}
 	m.publish(im, changes.take())
 	m.applied(logs[len(logs)-1].Index)
-	m.attempts.applied(outcomes, m.term)
+	m.attempts.settleApplied(outcomes, m.term)
 	return out
 }
 
 // applyEntry applies an entry's commands and collects the outcomes of this node's proposals.
-func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *changes, outcomes *[]outcome) (*metadata.Image, *result) {
+func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *deltaMerger, outcomes *[]appliedProposal) (*metadata.Image, *entryResult) {
 	if m.failed != nil {
-		return im, &result{err: m.failed}
+		return im, &entryResult{err: m.failed}
 	}
 	runs, cs, err := decodeEntry(l.Data)
 	if err != nil {
 		// Skipping it would make this node's image diverge.
 		m.failed = fmt.Errorf("apply entry %d of the metadata log: %w", l.Index, err)
 		m.fail(m.failed)
-		return im, &result{err: m.failed}
+		return im, &entryResult{err: m.failed}
 	}
 	m.commands.Add(int64(len(cs)))
-	r := &result{errs: make([]error, len(cs)), void: make([]bool, len(runs))}
+	r := &entryResult{errs: make([]error, len(cs)), void: make([]bool, len(runs))}
 	if len(runs) == 0 {
-		runs = []span{{term: l.Term, commands: len(cs)}}
+		runs = []proposalHeader{{term: l.Term, commands: len(cs)}}
 		r.void = make([]bool, 1)
 	}
 	at := 0
@@ -126,7 +127,7 @@ func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *changes, 
 			}
 		}
 		if run.proposer == m.proposer && run.proposer != 0 {
-			o := outcome{first: run.first, void: r.void[n], errs: r.errs[at : at+run.commands : at+run.commands]}
+			o := appliedProposal{first: run.first, void: r.void[n], errs: r.errs[at : at+run.commands : at+run.commands]}
 			if run.commands == 0 {
 				o.errs = make([]error, 1)
 			}
@@ -140,15 +141,15 @@ func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *changes, 
 	return im, r
 }
 
-// changes merges the deltas of a batch of entries. It does no merging in the common case of a
+// deltaMerger merges the deltas of a batch of entries. It does no merging in the common case of a
 // single delta.
-type changes struct {
+type deltaMerger struct {
 	first  metadata.Delta
 	n      int
 	merger metadata.Merger
 }
 
-func (c *changes) add(d metadata.Delta) {
+func (c *deltaMerger) add(d metadata.Delta) {
 	switch c.n++; c.n {
 	case 1:
 		c.first = d
@@ -160,7 +161,7 @@ func (c *changes) add(d metadata.Delta) {
 	}
 }
 
-func (c *changes) take() metadata.Delta {
+func (c *deltaMerger) take() metadata.Delta {
 	if c.n < 2 {
 		return c.first
 	}
@@ -202,17 +203,17 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	if m.last > 0 && m.index == m.last && max(head.index, im.Index()) == m.last {
 		m.stuck()
 	}
-	m.install(head, im)
+	m.installSnapshot(head, im)
 	m.last = m.index
 	if m.snapshot != nil {
 		m.setMembers(m.snapshot())
 	}
-	m.attempts.restored(im.Index())
+	m.attempts.recordSnapshotRestore(im.Index())
 	return nil
 }
 
 // setMembers stores a committed configuration, and calls removed if it drops this server.
-func (m *machine) setMembers(c members) {
+func (m *machine) setMembers(c quorumMembers) {
 	m.members.Store(&c)
 	self := slices.ContainsFunc(c.servers, func(s raft.Server) bool { return s.ID == m.self })
 	if m.member && !self {
@@ -221,8 +222,8 @@ func (m *machine) setMembers(c members) {
 	m.member = self
 }
 
-// install replaces the machine's state with a snapshot.
-func (m *machine) install(head snapshotHead, im *metadata.Image) {
+// installSnapshot replaces the machine's state with a snapshot.
+func (m *machine) installSnapshot(head snapshotHead, im *metadata.Image) {
 	m.generation.Store(max(1, head.generation))
 	m.index, m.term = max(head.index, im.Index()), head.term
 	m.sums.add(im.Index(), im.Checksum())

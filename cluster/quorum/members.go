@@ -57,7 +57,7 @@ func (q *Quorum) Servers() ([]Server, uint64) {
 // configuration (*NotLeaderError), one change at a time; prevIndex is that of Servers (*MembershipError when it is not the
 // newest). It returns once the change is committed.
 func (q *Quorum) AddNonvoter(ctx context.Context, server string, prevIndex uint64) error {
-	return q.change(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
+	return q.changeMembership(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.AddNonvoter(id, raft.ServerAddress(id), prevIndex, enqueueTimeout)
 	})
 }
@@ -76,26 +76,27 @@ func (q *Quorum) AddVoter(ctx context.Context, server string, prevIndex uint64) 
 			_ = q.Barrier(ctx) // the promotion itself reports any failure
 		}
 	})
-	return q.change(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
+	return q.changeMembership(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.AddVoter(id, raft.ServerAddress(id), prevIndex, enqueueTimeout)
 	})
 }
 
 // Demote makes a voter a nonvoter. Errors as AddNonvoter.
 func (q *Quorum) Demote(ctx context.Context, server string, prevIndex uint64) error {
-	return q.change(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
+	return q.changeMembership(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.DemoteVoter(id, prevIndex, enqueueTimeout)
 	})
 }
 
 // Remove takes a server out and tells it, if it answers: it then stops (*RemovedError from its Run). Errors as AddNonvoter.
 func (q *Quorum) Remove(ctx context.Context, server string, prevIndex uint64) error {
-	err := q.change(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
+	err := q.changeMembership(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.RemoveServer(id, prevIndex, enqueueTimeout)
 	})
 	if err == nil && server != string(q.serverID) {
 		node := q.node.Load()
-		_ = within(ctx, func() error { q.notifyRemoved(node, raft.ServerID(server)); return nil }) // it may be gone
+		// The removed server may be gone, so a failure is ignored.
+		_ = runUntilCancelled(ctx, func() error { q.notifyRemoved(node, raft.ServerID(server)); return nil })
 	}
 	return err
 }
@@ -134,7 +135,8 @@ func (q *Quorum) notifyRemoved(node *raft.Raft, to raft.ServerID) {
 // maxRemovalEntries bounds the entries that a removed server is sent.
 const maxRemovalEntries = 1000
 
-func (q *Quorum) change(ctx context.Context, server string, do func(*raft.Raft, raft.ServerID) raft.IndexFuture) error {
+func (q *Quorum) changeMembership(ctx context.Context, server string, do func(*raft.Raft, raft.ServerID) raft.IndexFuture,
+) error {
 	node := q.node.Load()
 	if node == nil {
 		return &NotLeaderError{metadata.NoBroker}
@@ -142,12 +144,12 @@ func (q *Quorum) change(ctx context.Context, server string, do func(*raft.Raft, 
 	if _, ok := nodeOf(raft.ServerID(server)); !ok {
 		return &MembershipError{server, errors.New("it is not a server id of the metadata quorum")}
 	}
-	err := within(ctx, func() error { return do(node, raft.ServerID(server)).Error() })
+	err := runUntilCancelled(ctx, func() error { return do(node, raft.ServerID(server)).Error() })
 	leader, _ := q.Leader()
 	switch {
 	case err == nil:
 		return nil
-	case refused(err):
+	case wasNotAppended(err):
 		return &NotLeaderError{leader}
 	case errors.Is(err, ctx.Err()) || errors.Is(err, raft.ErrLeadershipLost) || errors.Is(err, raft.ErrRaftShutdown):
 		return &UnknownOutcomeError{err}
@@ -155,8 +157,8 @@ func (q *Quorum) change(ctx context.Context, server string, do func(*raft.Raft, 
 	return &MembershipError{server, err}
 }
 
-// within waits for f or for ctx to end. f must return when Raft stops.
-func within(ctx context.Context, f func() error) error {
+// runUntilCancelled waits for f or for ctx to end. f must return when Raft stops.
+func runUntilCancelled(ctx context.Context, f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()
 	select {
@@ -174,12 +176,12 @@ func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	if node == nil || node.State() != raft.Leader {
 		return nil
 	}
-	to, ok := q.successor(ctx, node)
+	to, ok := q.chooseNextLeader(ctx, node)
 	if !ok {
 		return &MembershipError{string(q.serverID), errors.New("no other voter answers, so none can become the leader")}
 	}
 	q.flushAppends() // delayed requests would slow the transfer
-	err := within(ctx, func() error { return node.LeadershipTransferToServer(to.ID, to.Address).Error() })
+	err := runUntilCancelled(ctx, func() error { return node.LeadershipTransferToServer(to.ID, to.Address).Error() })
 	if err != nil && node.State() == raft.Leader {
 		return fmt.Errorf("transfer leadership of the metadata log to %s: %w", to.ID, err)
 	}
@@ -199,10 +201,10 @@ func HandOver(ctx context.Context, q *Quorum) error {
 // writeProbeTimeout bounds the wait for the entry that shows which voters can write.
 const writeProbeTimeout = 200 * time.Millisecond
 
-// successor returns the voter with the longest log among those that answer. Raft itself would take
+// chooseNextLeader returns the voter with the longest log among those that answer. Raft itself would take
 // the longest log, even of a dead server. Heartbeats need no disk, so successor first appends an
 // entry to see whose disk works.
-func (q *Quorum) successor(ctx context.Context, node *raft.Raft) (raft.Server, bool) {
+func (q *Quorum) chooseNextLeader(ctx context.Context, node *raft.Raft) (raft.Server, bool) {
 	voters := slices.DeleteFunc(configuration(node).Servers, func(s raft.Server) bool {
 		return s.Suffrage != raft.Voter || s.ID == q.serverID || q.lead.isSilent(s.ID)
 	})
@@ -217,7 +219,7 @@ func (q *Quorum) successor(ctx context.Context, node *raft.Raft) (raft.Server, b
 	defer cancel()
 	_ = q.Barrier(ctx) // if it fails, earlier entries decide
 	return slices.MaxFunc(voters, func(a, b raft.Server) int {
-		return cmp.Compare(idle.acknowledged(a.ID), idle.acknowledged(b.ID))
+		return cmp.Compare(idle.lastAckedIndex(a.ID), idle.lastAckedIndex(b.ID))
 	}), true
 }
 
@@ -323,8 +325,8 @@ func (q *Quorum) wasMember() bool {
 	return slices.ContainsFunc(servers, func(s Server) bool { return s.ID == string(q.serverID) })
 }
 
-// wasRemoved stops this node unless the latest configuration includes it. A replayed log may contain an old removal.
-func (q *Quorum) wasRemoved() {
+// stopIfRemoved stops this node unless the latest configuration includes it. A replayed log may contain an old removal.
+func (q *Quorum) stopIfRemoved() {
 	if node := q.node.Load(); node != nil {
 		if _, self := q.voters(node); !self {
 			q.fail(&RemovedError{Server: string(q.serverID)})

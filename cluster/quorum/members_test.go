@@ -215,13 +215,13 @@ func TestStreamsBeginWithWhoIsMeant(t *testing.T) {
 		"cut":      "\x03x",
 		"none":     "",
 	} {
-		s := newStreams("me", &Network{})
+		s := newStreamLayer("me", &Network{})
 		here, there := net.Pipe()
 		go func() {
 			_, _ = io.WriteString(here, say) // the other end closes at will
 			_ = here.Close()
 		}()
-		go s.offer(there)
+		go s.queueAccepted(there)
 		c, err := s.Accept()
 		if err != nil {
 			t.Fatal(err)
@@ -314,8 +314,8 @@ func TestOnlyTheLogsOfStrangersCount(t *testing.T) {
 			head := raft.RPCHeader{ID: []byte(c.candidate)}
 			vote := &raft.RequestVoteRequest{RPCHeader: head, LastLogTerm: c.term, LastLogIndex: c.index}
 			before := &raft.RequestPreVoteRequest{RPCHeader: head, LastLogTerm: c.term, LastLogIndex: c.index}
-			leader.admit(vote)
-			leader.admit(before)
+			leader.allowNewVoterRequest(vote)
+			leader.allowNewVoterRequest(before)
 			asked, known := string(vote.ID) == c.candidate, string(before.ID) == c.candidate
 			if asked == c.heard || known == c.heard {
 				t.Errorf("%s with a log to %d of term %d: heard %v and %v, want %v", c.candidate, c.index, c.term, !asked, !known, c.heard)

@@ -54,7 +54,7 @@ func newMetrics() *metrics {
 	return m
 }
 
-func (m *metrics) store(entries int, took time.Duration, err error) {
+func (m *metrics) observeWrite(entries int, took time.Duration, err error) {
 	m.storeSeconds.Observe(took.Seconds())
 	m.storeEntries.Observe(float64(entries))
 	if err != nil {
@@ -62,7 +62,7 @@ func (m *metrics) store(entries int, took time.Duration, err error) {
 	}
 }
 
-func (m *metrics) entry(commands, bytes int, took time.Duration) {
+func (m *metrics) observeEntry(commands, bytes int, took time.Duration) {
 	m.entrySeconds.Observe(took.Seconds())
 	m.entryCommands.Observe(float64(commands))
 	m.entryBytes.Add(float64(bytes))
@@ -82,7 +82,7 @@ func (m *metrics) register(r prometheus.Registerer, q *Quorum) error {
 		}
 		return 0
 	})
-	gauge("queued_commands", "Commands waiting to be proposed to the metadata log.", func() float64 { return float64(q.queue.waiting()) })
+	gauge("queued_commands", "Commands waiting to be proposed to the metadata log.", func() float64 { return float64(q.queue.queuedCommands()) })
 	gauge("file_bytes", "Size of the metadata log's file.", q.fileBytes)
 	if m.bolt != nil {
 		page := float64(os.Getpagesize())

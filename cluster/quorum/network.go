@@ -35,9 +35,9 @@ type Network struct {
 	Forward func(ctx context.Context, leader metadata.BrokerID, p Proposal) (Answer, error)
 }
 
-// streams implements raft.StreamLayer over a Network. A server's address is its id, which is resolved at dial time. A stream begins
+// streamLayer implements raft.StreamLayer over a Network. A server's address is its id, which is resolved at dial time. A stream begins
 // with the target's id, so a broker that lost its directory cannot respond as its former server.
-type streams struct {
+type streamLayer struct {
 	self     raft.ServerID
 	dial     func(ctx context.Context, to metadata.BrokerID) (net.Conn, error)
 	incoming chan net.Conn
@@ -50,8 +50,8 @@ type streams struct {
 	}
 }
 
-func newStreams(self raft.ServerID, n *Network) *streams {
-	s := &streams{self: self, dial: n.Dial, incoming: make(chan net.Conn), closed: make(chan struct{})}
+func newStreamLayer(self raft.ServerID, n *Network) *streamLayer {
+	s := &streamLayer{self: self, dial: n.Dial, incoming: make(chan net.Conn), closed: make(chan struct{})}
 	s.mu.open = map[net.Conn]struct{}{}
 	return s
 }
@@ -59,12 +59,12 @@ func newStreams(self raft.ServerID, n *Network) *streams {
 // stream is an open Raft connection, which streams closes when it shuts down.
 type stream struct {
 	net.Conn
-	of      *streams
+	of      *streamLayer
 	checked bool // the target id was verified; only the reader uses this
 	accept  bool
 }
 
-func (s *streams) add(c net.Conn, accepted bool) (net.Conn, error) {
+func (s *streamLayer) add(c net.Conn, accepted bool) (net.Conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.closed {
@@ -86,7 +86,7 @@ func (c *stream) Close() error {
 // Read reads from the stream. The first call checks that the dialer has named this server's id.
 func (c *stream) Read(b []byte) (int, error) {
 	if c.accept && !c.checked {
-		if err := c.check(); err != nil {
+		if err := c.checkTargetID(); err != nil {
 			return 0, err
 		}
 		c.checked = true
@@ -94,7 +94,7 @@ func (c *stream) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-func (c *stream) check() error {
+func (c *stream) checkTargetID() error {
 	_ = c.SetReadDeadline(time.Now().Add(rpcTimeout)) // a connection without deadlines has none to set
 	var n [1]byte
 	if _, err := io.ReadFull(c.Conn, n[:]); err != nil {
@@ -113,8 +113,8 @@ func (c *stream) check() error {
 	return c.SetReadDeadline(time.Time{})
 }
 
-// offer passes an accepted connection to Accept, or closes it if the streams are closed.
-func (s *streams) offer(c net.Conn) {
+// queueAccepted passes an accepted connection to Accept, or closes it if the streams are closed.
+func (s *streamLayer) queueAccepted(c net.Conn) {
 	c, err := s.add(c, true)
 	if err != nil {
 		return
@@ -127,7 +127,7 @@ func (s *streams) offer(c net.Conn) {
 }
 
 // Accept implements raft.StreamLayer.
-func (s *streams) Accept() (net.Conn, error) {
+func (s *streamLayer) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.incoming:
 		return c, nil
@@ -137,7 +137,7 @@ func (s *streams) Accept() (net.Conn, error) {
 }
 
 // Dial implements raft.StreamLayer.
-func (s *streams) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	c, err := s.connect(ctx, raft.ServerID(addr))
@@ -154,9 +154,9 @@ func (s *streams) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn
 	return c, nil
 }
 
-func (s *streams) connect(ctx context.Context, id raft.ServerID) (net.Conn, error) {
+func (s *streamLayer) connect(ctx context.Context, id raft.ServerID) (net.Conn, error) {
 	if id == s.self {
-		return s.loop()
+		return s.dialSelf()
 	}
 	broker, ok := nodeOf(id)
 	if !ok {
@@ -165,8 +165,8 @@ func (s *streams) connect(ctx context.Context, id raft.ServerID) (net.Conn, erro
 	return s.dial(ctx, broker)
 }
 
-// loop returns a connection from this server to itself.
-func (s *streams) loop() (net.Conn, error) {
+// dialSelf returns a connection from this server to itself.
+func (s *streamLayer) dialSelf() (net.Conn, error) {
 	here, there := net.Pipe()
 	there, err := s.add(there, true)
 	if err != nil {
@@ -181,7 +181,7 @@ func (s *streams) loop() (net.Conn, error) {
 }
 
 // Close implements raft.StreamLayer: it ends all streams, so that no goroutine of Raft waits for a peer.
-func (s *streams) Close() error {
+func (s *streamLayer) Close() error {
 	s.mu.Lock()
 	list := slices.Collect(maps.Keys(s.mu.open))
 	clear(s.mu.open)
@@ -198,7 +198,7 @@ func (s *streams) Close() error {
 }
 
 // Addr implements raft.StreamLayer.
-func (s *streams) Addr() net.Addr { return serverAddr(s.self) }
+func (s *streamLayer) Addr() net.Addr { return serverAddr(s.self) }
 
 // serverAddr is a server's id as an address.
 type serverAddr raft.ServerID
@@ -213,7 +213,7 @@ func (q *Quorum) transport() raft.Transport {
 	if q.o.Network == nil {
 		return loopback(q.serverID)
 	}
-	s := newStreams(q.serverID, q.o.Network)
+	s := newStreamLayer(q.serverID, q.o.Network)
 	q.streams.Store(s)
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: s, Logger: raftLogger(q.o.Logger), MaxPool: streamPool, Timeout: rpcTimeout,
@@ -221,13 +221,13 @@ func (q *Quorum) transport() raft.Transport {
 		MaxRPCsInFlight: 1,
 	})
 	idle := newCoalescer(s.closed)
-	idle.last, idle.committed = q.log.tail.last, q.committed
+	idle.last, idle.committed = q.log.tail.last, q.commitIndex
 	q.idle.Store(idle)
 	return &transport{trans, q.log, idle, q.filterVotes(trans.Consumer(), s.closed)}
 }
 
-// committed is the index of the last entry that this node knows to be committed.
-func (q *Quorum) committed() uint64 {
+// commitIndex is the index of the last entry that this node knows to be committed.
+func (q *Quorum) commitIndex() uint64 {
 	if node := q.node.Load(); node != nil {
 		return node.CommitIndex()
 	}
@@ -261,7 +261,7 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 		part, rest := splitAppend(q)
 		*a = raft.AppendEntriesResponse{}
 		err := t.NetworkTransport.AppendEntries(id, to, part, a)
-		t.idle.answered(id, part, a, err)
+		t.idle.recordResponse(id, part, a, err)
 		q = rest
 		if err != nil || !a.Success || rest == nil {
 			return err
@@ -320,7 +320,7 @@ func (q *Quorum) acceptStreams() {
 			return
 		}
 		if s := q.streams.Load(); s != nil {
-			s.offer(c)
+			s.queueAccepted(c)
 		} else {
 			_ = c.Close() // too early; the dialer retries
 		}

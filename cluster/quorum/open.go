@@ -40,7 +40,7 @@ func (q *Quorum) open() error {
 	path := filepath.Join(q.o.Dir, boltName)
 	q.log = &logStore{
 		watch: watchdog{path: path, timeout: q.o.StoreTimeout, fatal: q.fail, logger: q.o.Logger},
-		path:  path, stored: q.metrics.store, added: q.flushAppends,
+		path:  path, stored: q.metrics.observeWrite, added: q.flushAppends,
 		trimmer: trimmer{least: spanBytes, due: make(chan struct{}, 1)},
 		jobs:    make(chan *storeJob), done: make(chan struct{}), exited: make(chan struct{}),
 	}
@@ -54,7 +54,7 @@ func (q *Quorum) open() error {
 	if err != nil {
 		return err
 	}
-	snap, err := q.restore()
+	snap, err := q.restoreSnapshot()
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (q *Quorum) open() error {
 		return err
 	}
 	index := snap.index
-	err = guard(func() error { return q.log.check(index) })
+	err = catchPanic(func() error { return q.log.verifyEntries(index) })
 	if err != nil {
 		return &DamageError{Path: q.log.path, Err: err}
 	}
@@ -110,13 +110,13 @@ func (q *Quorum) checkTerm(last, snapshot uint64) error {
 }
 
 // newMachine makes the machine whose state is the newest snapshot's.
-func (q *Quorum) newMachine(snap restored) error {
+func (q *Quorum) newMachine(snap restoredSnapshot) error {
 	m := newMachine(metadata.Empty(), q.fail)
 	if q.o.OnTopics != nil {
 		m.topics = q.o.OnTopics
 	}
-	m.applied, m.snapshot, m.self = q.applied, q.newestMembers, q.serverID
-	m.removed = q.wasRemoved
+	m.applied, m.snapshot, m.self = q.onApplied, q.newestMembers, q.serverID
+	m.removed = q.stopIfRemoved
 	m.stuck = func() { tick.Wake(q.restart) }
 	var b [8]byte
 	if _, err := io.ReadFull(q.o.Random, b[:]); err != nil {
@@ -125,26 +125,26 @@ func (q *Quorum) newMachine(snap restored) error {
 	m.proposer = binary.BigEndian.Uint64(b[:]) | 1
 	q.machine = m
 	if snap.index > 0 {
-		m.install(snap.head, snap.image)
+		m.installSnapshot(snap.head, snap.image)
 		m.index = max(m.index, snap.index)
 		m.setMembers(q.newestMembers())
 	}
 	return nil
 }
 
-// applied is called after the machine has applied newly committed entries.
-func (q *Quorum) applied(index uint64) {
-	q.log.applied(index)
+// onApplied is called after the machine has applied newly committed entries.
+func (q *Quorum) onApplied(index uint64) {
+	q.log.releaseReplayCache(index)
 	q.flushAppends()
 }
 
 // newestMembers is the configuration in the newest snapshot.
-func (q *Quorum) newestMembers() members {
+func (q *Quorum) newestMembers() quorumMembers {
 	list, err := q.snaps.List()
 	if err != nil || len(list) == 0 {
-		return members{}
+		return quorumMembers{}
 	}
-	return members{list[0].Configuration.Servers, list[0].ConfigurationIndex}
+	return quorumMembers{list[0].Configuration.Servers, list[0].ConfigurationIndex}
 }
 
 func (q *Quorum) openMemory() error {
@@ -261,51 +261,51 @@ func (q *Quorum) newServerID() error {
 	return vfs.SyncDirIfPossible(vfs.OS(), filepath.Dir(q.o.Dir)) // Dir itself may be new
 }
 
-// restored is the snapshot that was read at the start. Its index is 0 if there is none.
-type restored struct {
+// restoredSnapshot is the snapshot that was read at the start. Its index is 0 if there is none.
+type restoredSnapshot struct {
 	head  snapshotHead
 	image *metadata.Image
 	index uint64
 }
 
-// restore reads the newest snapshot. Raft would fall back to an older snapshot if the newest or its
+// restoreSnapshot reads the newest snapshot. Raft would fall back to an older snapshot if the newest or its
 // description cannot be read. Here both cases count as damage, since the log may no longer reach
 // back to the older snapshot.
-func (q *Quorum) restore() (restored, error) {
+func (q *Quorum) restoreSnapshot() (restoredSnapshot, error) {
 	list, err := q.snaps.List()
 	if err != nil {
-		return restored{}, err
+		return restoredSnapshot{}, err
 	}
 	newest, err := q.newestSnapshot()
 	if err != nil {
-		return restored{}, err
+		return restoredSnapshot{}, err
 	}
 	if len(list) == 0 && newest == "" {
-		return restored{}, nil
+		return restoredSnapshot{}, nil
 	}
 	path := filepath.Join(q.o.Dir, snapshotsDir, newest)
 	if len(list) == 0 || list[0].ID != newest {
 		if _, err := os.ReadFile(filepath.Join(path, "meta.json")); err != nil {
-			return restored{}, readFailure(path, err)
+			return restoredSnapshot{}, readFailure(path, err)
 		}
-		return restored{}, &DamageError{Path: path, Err: errors.New(
-			"the snapshot is listed on disk, but its description cannot be read")}
+		return restoredSnapshot{}, &DamageError{Path: path, Err: errors.New(
+			"the snapshot has a meta.json, but its description cannot be read")}
 	}
 	meta, r, err := q.snaps.Open(newest)
 	if err != nil {
-		return restored{}, readFailure(path, err)
+		return restoredSnapshot{}, readFailure(path, err)
 	}
 	defer r.Close()
 	head, im, err := readSnapshot(r)
 	if err != nil {
-		return restored{}, readFailure(path, err)
+		return restoredSnapshot{}, readFailure(path, err)
 	}
 	if im.Index() > meta.Index {
 		err := fmt.Errorf(
 			"inconsistent metadata snapshot: the image has index %d, but its snapshot has index %d", im.Index(), meta.Index)
-		return restored{}, &DamageError{Path: path, Err: err}
+		return restoredSnapshot{}, &DamageError{Path: path, Err: err}
 	}
-	return restored{head, im, meta.Index}, nil
+	return restoredSnapshot{head, im, meta.Index}, nil
 }
 
 // newestSnapshot is the directory that Raft wrote last, by its name: term-index-time.

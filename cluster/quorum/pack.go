@@ -22,16 +22,16 @@ const (
 // proposal is one item that pack puts into an entry: an attempt of this node, or a Proposal
 // forwarded by another node.
 type proposal struct {
-	run      span
+	run      proposalHeader
 	commands [][]byte
-	own      *attempt     // nil if another node forwarded the proposal
-	answer   func(Answer) // responds to the node that forwarded the proposal
+	own      *proposalAttempt // nil if another node forwarded the proposal
+	answer   func(Answer)     // responds to the node that forwarded the proposal
 
 	sent, cancelled bool // guarded by the queue's mutex
 }
 
-// weight is the proposal's size for maxPackedCommands and maxQueuedCommands.
-func (p *proposal) weight() int { return max(1, len(p.commands)) }
+// commandCount is the proposal's size for maxPackedCommands and maxQueuedCommands.
+func (p *proposal) commandCount() int { return max(1, len(p.commands)) }
 
 func (p *proposal) bytes() int {
 	n := 0
@@ -66,7 +66,7 @@ func (q *queue) add(p *proposal) error {
 	if q.mu.commands >= maxQueuedCommands {
 		return &BusyError{q.mu.commands}
 	}
-	q.mu.commands += p.weight()
+	q.mu.commands += p.commandCount()
 	q.mu.list = append(q.mu.list, p)
 	tick.Wake(q.wake)
 	return nil
@@ -98,25 +98,25 @@ func (q *queue) take() []*proposal {
 	commands, bytes := 0, 0
 	for len(q.mu.list) > 0 {
 		p := q.mu.list[0]
-		if len(out) > 0 && (commands+p.weight() > maxPackedCommands || bytes+p.bytes() > maxPackedBytes) {
+		if len(out) > 0 && (commands+p.commandCount() > maxPackedCommands || bytes+p.bytes() > maxPackedBytes) {
 			break
 		}
 		q.mu.list[0] = nil
 		q.mu.list = q.mu.list[1:]
-		q.mu.commands -= p.weight()
+		q.mu.commands -= p.commandCount()
 		if p.cancelled {
 			continue
 		}
 		p.sent = true
-		commands += p.weight()
+		commands += p.commandCount()
 		bytes += p.bytes()
 		out = append(out, p)
 	}
 	return out
 }
 
-// waiting is the number of commands in the queue.
-func (q *queue) waiting() int {
+// queuedCommands is the number of commands in the queue.
+func (q *queue) queuedCommands() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.mu.commands
@@ -129,11 +129,11 @@ func (q *Quorum) HandlePropose(p Proposal, answer func(Answer)) {
 	out.Leader, _ = q.Leader()
 	switch {
 	case !q.IsLeader() || out.Term != p.Term:
-	case !decodes(p.Commands):
+	case !allDecodable(p.Commands):
 		out.Outcome = OutcomeInvalid
 	default:
 		err := q.queue.add(&proposal{
-			run:      span{proposer: p.Proposer, first: p.First, term: p.Term, commands: len(p.Commands)},
+			run:      proposalHeader{proposer: p.Proposer, first: p.First, term: p.Term, commands: len(p.Commands)},
 			commands: p.Commands, answer: answer,
 		})
 		if err == nil {
@@ -146,8 +146,8 @@ func (q *Quorum) HandlePropose(p Proposal, answer func(Answer)) {
 	answer(out)
 }
 
-// decodes reports whether all commands can be decoded. An unreadable entry in the log would stop every node.
-func decodes(commands [][]byte) bool {
+// allDecodable reports whether all commands can be decoded. An unreadable entry in the log would stop every node.
+func allDecodable(commands [][]byte) bool {
 	if len(commands) > maxPackedCommands {
 		return false
 	}
@@ -159,21 +159,21 @@ func decodes(commands [][]byte) bool {
 	return true
 }
 
-// pack moves proposals from the queue to Raft, with one entry in flight at a time. Proposals that arrive meanwhile form the next
+// batchProposals moves proposals from the queue to Raft, with one entry in flight at a time. Proposals that arrive meanwhile form the next
 // entry and share one disk sync.
-func (q *Quorum) pack() {
+func (q *Quorum) batchProposals() {
 	var opened uint64 // the term whose first entry was proposed
 	for {
 		_, changed := q.lead.get()
 		leading := q.IsLeader()
-		if term := q.Term(); leading && term != opened && q.mustOpen(term) {
+		if term := q.Term(); leading && term != opened && q.needsEmptyEntry(term) {
 			opened = term
-			q.send(nil)
+			q.appendAsOneEntry(nil)
 		}
 		items := q.queue.take()
 		switch {
 		case len(items) > 0 && leading:
-			q.send(items)
+			q.appendAsOneEntry(items)
 		case len(items) > 0:
 			q.reject(items)
 		default:
@@ -196,9 +196,9 @@ func (q *Quorum) pack() {
 	}
 }
 
-// mustOpen reports whether a new term needs an empty first entry, which settles the proposals of older terms on all nodes.
-func (q *Quorum) mustOpen(term uint64) bool {
-	return q.o.Network != nil || q.machine.attempts.olderThan(term)
+// needsEmptyEntry reports whether a new term needs an empty first entry, which settles the proposals of older terms on all nodes.
+func (q *Quorum) needsEmptyEntry(term uint64) bool {
+	return q.o.Network != nil || q.machine.attempts.hasPendingBeforeTerm(term)
 }
 
 // reject answers proposals that were not appended to the log.
@@ -216,16 +216,16 @@ func (q *Quorum) answer(p *proposal, a Answer, err error) {
 	case p.own == nil:
 		p.answer(a)
 	case a.Outcome == OutcomeNotLeader:
-		q.machine.attempts.settle(p.own, verdict{retry: true})
+		q.machine.attempts.settle(p.own, attemptResult{retry: true})
 	case a.Outcome == OutcomeUnknown && err != nil:
-		q.machine.attempts.settle(p.own, verdict{err: &UnknownOutcomeError{err}})
+		q.machine.attempts.settle(p.own, attemptResult{err: &UnknownOutcomeError{err}})
 	}
 }
 
-// send puts proposals into one entry, waits until it is applied, and answers them.
-func (q *Quorum) send(items []*proposal) {
+// appendAsOneEntry puts proposals into one entry, waits until it is applied, and answers them.
+func (q *Quorum) appendAsOneEntry(items []*proposal) {
 	begin := time.Now()
-	runs := make([]span, 0, len(items))
+	runs := make([]proposalHeader, 0, len(items))
 	var commands [][]byte
 	size := 0
 	for _, p := range items {
@@ -235,15 +235,15 @@ func (q *Quorum) send(items []*proposal) {
 	}
 	halted := *q.halted.Load() // loaded first, so it never belongs to a newer Raft instance
 	future := q.node.Load().Apply(appendEntry(make([]byte, 0, size+32*len(items)+8), runs, commands...), enqueueTimeout)
-	err := outcomeOf(future, halted)
-	if refused(err) {
+	err := awaitFuture(future, halted)
+	if wasNotAppended(err) {
 		q.reject(items)
 		return
 	}
 	answer := Answer{Outcome: OutcomeUnknown, Term: q.Term(), Leader: q.o.LocalID}
 	if err == nil {
-		q.metrics.entry(len(commands), size, time.Since(begin))
-		if r, ok := future.Response().(*result); ok && r.err == nil {
+		q.metrics.observeEntry(len(commands), size, time.Since(begin))
+		if r, ok := future.Response().(*entryResult); ok && r.err == nil {
 			q.answerApplied(items, r, Answer{Outcome: OutcomeApplied, Term: answer.Term, Leader: answer.Leader, Index: future.Index()})
 			return
 		}
@@ -260,9 +260,9 @@ func (q *Quorum) send(items []*proposal) {
 	}
 }
 
-// outcomeOf waits for a Raft future, or until Raft has stopped. Raft never completes a future whose
+// awaitFuture waits for a Raft future, or until Raft has stopped. Raft never completes a future whose
 // entry was on its way to the state machine when it stopped.
-func outcomeOf(future raft.ApplyFuture, halted <-chan struct{}) error {
+func awaitFuture(future raft.ApplyFuture, halted <-chan struct{}) error {
 	done := make(chan error, 1)
 	go func() { done <- future.Error() }()
 	select {
@@ -278,7 +278,7 @@ func outcomeOf(future raft.ApplyFuture, halted <-chan struct{}) error {
 	}
 }
 
-func (q *Quorum) answerApplied(items []*proposal, r *result, answer Answer) {
+func (q *Quorum) answerApplied(items []*proposal, r *entryResult, answer Answer) {
 	at := 0
 	for n, p := range items {
 		a := answer
@@ -295,8 +295,8 @@ func (q *Quorum) answerApplied(items []*proposal, r *result, answer Answer) {
 	}
 }
 
-// refused reports whether err guarantees that the entry is in no log.
-func refused(err error) bool {
+// wasNotAppended reports whether err guarantees that the entry is in no log.
+func wasNotAppended(err error) bool {
 	return errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout) ||
 		errors.Is(err, raft.ErrLeadershipTransferInProgress)
 }

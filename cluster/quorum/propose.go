@@ -44,7 +44,7 @@ func (q *Quorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error
 		}
 	}
 	for at := 0; at < len(encoded); {
-		end := at + fitting(encoded[at:])
+		end := at + commandsThatFit(encoded[at:])
 		answers, err := q.propose(ctx, encoded[at:end])
 		if err != nil {
 			answers = slices.Repeat([]error{err}, end-at)
@@ -67,8 +67,8 @@ func (q *Quorum) memberLevels() metadata.Support {
 	return nil
 }
 
-// fitting returns how many of the encoded commands fit into one Proposal.
-func fitting(encoded [][]byte) int {
+// commandsThatFit returns how many of the encoded commands fit into one Proposal.
+func commandsThatFit(encoded [][]byte) int {
 	bytes := 0
 	for n, c := range encoded {
 		if bytes += len(c); n == maxPackedCommands || n > 0 && bytes > maxForwardBytes {
@@ -90,7 +90,7 @@ func (q *Quorum) Barrier(ctx context.Context) error {
 		case ctx.Err() != nil, errors.As(err, new(*StoppedError)), !errors.As(err, new(*UnknownOutcomeError)):
 			return err
 		}
-		if err := q.wait(ctx, changed); err != nil {
+		if err := q.awaitLeaderChange(ctx, changed); err != nil {
 			return err
 		}
 	}
@@ -104,27 +104,27 @@ func (q *Quorum) propose(ctx context.Context, commands [][]byte) ([]error, error
 		if err != nil {
 			return nil, err
 		}
-		var v verdict
+		var v attemptResult
 		if leader == q.o.LocalID {
-			v = q.append(ctx, term, commands)
+			v = q.proposeAsLeader(ctx, term, commands)
 		} else {
-			v = q.forward(ctx, leader, term, commands)
+			v = q.forwardToLeader(ctx, leader, term, commands)
 		}
 		if !v.retry {
 			return v.errs, v.err
 		}
-		if err := q.wait(ctx, changed); err != nil {
+		if err := q.awaitLeaderChange(ctx, changed); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// append makes one attempt to propose commands while this node is the leader.
-func (q *Quorum) append(ctx context.Context, term uint64, commands [][]byte) verdict {
+// proposeAsLeader makes one attempt to propose commands while this node is the leader.
+func (q *Quorum) proposeAsLeader(ctx context.Context, term uint64, commands [][]byte) attemptResult {
 	a := q.machine.attempts.begin(term, commands, nil)
-	p := &proposal{run: q.runOf(a), commands: commands, own: a}
+	p := &proposal{run: q.headerOf(a), commands: commands, own: a}
 	if err := q.queue.add(p); err != nil {
-		q.machine.attempts.settle(a, verdict{err: err})
+		q.machine.attempts.settle(a, attemptResult{err: err})
 	}
 	select {
 	case <-a.done:
@@ -136,17 +136,17 @@ func (q *Quorum) append(ctx context.Context, term uint64, commands [][]byte) ver
 }
 
 // giveUp abandons an attempt. If it was settled concurrently, that verdict is returned.
-func (q *Quorum) giveUp(a *attempt, err error, sent bool) verdict {
+func (q *Quorum) giveUp(a *proposalAttempt, err error, sent bool) attemptResult {
 	if sent {
 		err = &UnknownOutcomeError{err}
 	}
-	q.machine.attempts.settle(a, verdict{err: err})
+	q.machine.attempts.settle(a, attemptResult{err: err})
 	<-a.done
 	return a.verdict
 }
 
-func (q *Quorum) runOf(a *attempt) span {
-	return span{proposer: q.machine.proposer, first: a.first, term: a.term, commands: len(a.commands)}
+func (q *Quorum) headerOf(a *proposalAttempt) proposalHeader {
+	return proposalHeader{proposer: q.machine.proposer, first: a.first, term: a.term, commands: len(a.commands)}
 }
 
 // awaitLeader returns who leads, and the term, as far as this node knows.
@@ -167,14 +167,14 @@ func (q *Quorum) awaitLeader(ctx context.Context) (metadata.BrokerID, uint64, er
 		default:
 			return leader, term, nil
 		}
-		if err := q.wait(ctx, changed); err != nil {
+		if err := q.awaitLeaderChange(ctx, changed); err != nil {
 			return 0, 0, err
 		}
 	}
 }
 
-// wait returns when leadership may have changed.
-func (q *Quorum) wait(ctx context.Context, changed <-chan struct{}) error {
+// awaitLeaderChange returns when leadership may have changed.
+func (q *Quorum) awaitLeaderChange(ctx context.Context, changed <-chan struct{}) error {
 	t := time.NewTimer(followerPause)
 	defer t.Stop()
 	select {
@@ -188,8 +188,9 @@ func (q *Quorum) wait(ctx context.Context, changed <-chan struct{}) error {
 	return nil
 }
 
-// forward makes one attempt to propose commands through another node, which is the leader.
-func (q *Quorum) forward(ctx context.Context, leader metadata.BrokerID, term uint64, commands [][]byte) verdict {
+// forwardToLeader makes one attempt to propose commands through another node, which is the leader.
+func (q *Quorum) forwardToLeader(ctx context.Context, leader metadata.BrokerID, term uint64, commands [][]byte,
+) attemptResult {
 	asking, settled := context.WithCancel(ctx)
 	defer settled()
 	a := q.machine.attempts.begin(term, commands, settled)
@@ -199,27 +200,28 @@ func (q *Quorum) forward(ctx context.Context, leader metadata.BrokerID, term uin
 	})
 	switch {
 	case errors.As(err, new(*NotSentError)):
-		q.machine.attempts.settle(a, verdict{retry: true})
+		q.machine.attempts.settle(a, attemptResult{retry: true})
 	case err != nil:
-		return q.await(ctx, a, err)
+		return q.awaitAttempt(ctx, a, err)
 	}
 	switch answer.Outcome {
 	case OutcomeApplied:
-		q.machine.attempts.answered(a, answer)
-		return q.await(ctx, a, nil)
+		q.machine.attempts.recordLeaderAnswer(a, answer)
+		return q.awaitAttempt(ctx, a, nil)
 	case OutcomeNotLeader:
-		q.machine.attempts.settle(a, verdict{retry: true})
+		q.machine.attempts.settle(a, attemptResult{retry: true})
 	case OutcomeBusy:
-		q.machine.attempts.settle(a, verdict{err: &BusyError{maxQueuedCommands}})
+		q.machine.attempts.settle(a, attemptResult{err: &BusyError{maxQueuedCommands}})
 	case OutcomeInvalid:
-		q.machine.attempts.settle(a, verdict{err: &metadata.CorruptError{Reason: "the leader does not know such a command"}})
+		q.machine.attempts.settle(a,
+			attemptResult{err: &metadata.CorruptError{Reason: "the leader does not know such a command"}})
 	}
-	return q.await(ctx, a, errors.New("the controller did not report whether it has applied the metadata change"))
+	return q.awaitAttempt(ctx, a, errors.New("the controller did not report whether it has applied the metadata change"))
 }
 
-// await waits for the log to settle an attempt. After an inconclusive error it waits at most settleTimeout: if the leader stays, no
+// awaitAttempt waits for the log to settle an attempt. After an inconclusive error it waits at most settleTimeout: if the leader stays, no
 // newer term will settle it.
-func (q *Quorum) await(ctx context.Context, a *attempt, err error) verdict {
+func (q *Quorum) awaitAttempt(ctx context.Context, a *proposalAttempt, err error) attemptResult {
 	var late <-chan time.Time
 	if err != nil {
 		t := time.NewTimer(settleTimeout)

@@ -88,7 +88,7 @@ type Quorum struct {
 	metrics     *metrics
 	node        atomic.Pointer[raft.Raft]      // nil before Run
 	trans       atomic.Pointer[raft.Transport] // the transport of node
-	streams     atomic.Pointer[streams]        // the connections of trans; nil without a Network
+	streams     atomic.Pointer[streamLayer]    // the connections of trans; nil without a Network
 	idle        atomic.Pointer[coalescer]      // delays the empty requests of trans; nil without a Network
 	deadBrokers chan metadata.BrokerID
 	halted      atomic.Pointer[chan struct{}] // closed when node has stopped
@@ -144,11 +144,11 @@ func (q *Quorum) fail(err error) {
 // called once.
 func (q *Quorum) Run(ctx context.Context) error {
 	stop := make(chan struct{})
-	q.log.begin()
-	go q.log.work() // ended by stop, unless the disk hangs
+	q.log.enableWriter()
+	go q.log.runWriter() // ended by stop, unless the disk hangs
 	var rest sync.WaitGroup
 	notify, observed := make(chan bool, 16), make(chan raft.Observation, 64)
-	rest.Go(func() { q.lead.follow(notify, observed, stop) })
+	rest.Go(func() { q.lead.consumeRaftEvents(notify, observed, stop) })
 	rest.Go(func() { q.watchDeadBrokers(stop) })
 	rest.Go(func() { q.watchMembership(stop) })
 	rest.Go(func() { q.log.trimmer.run(q, stop) })
@@ -156,13 +156,13 @@ func (q *Quorum) Run(ctx context.Context) error {
 		rest.Go(q.acceptStreams)
 	}
 	var packing sync.Once
-	err := q.serve(ctx, func() error {
-		node, err := q.start(notify, observed)
+	err := q.runWithRestarts(ctx, func() error {
+		node, err := q.startRaft(notify, observed)
 		if err == nil {
 			packing.Do(func() {
 				rest.Go(func() {
 					defer close(q.packed)
-					q.pack()
+					q.batchProposals()
 				})
 			})
 			err = q.serveNode(ctx, node)
@@ -180,8 +180,8 @@ func (q *Quorum) Run(ctx context.Context) error {
 	return err
 }
 
-// serve calls run again for as long as it returns errRestart.
-func (q *Quorum) serve(ctx context.Context, run func() error) error {
+// runWithRestarts calls run again for as long as it returns errRestart.
+func (q *Quorum) runWithRestarts(ctx context.Context, run func() error) error {
 	for {
 		if err := run(); err != errRestart {
 			return err
@@ -245,7 +245,7 @@ func (q *Quorum) handOver() {
 	}
 }
 
-func (q *Quorum) start(notify chan<- bool, observed chan raft.Observation) (*raft.Raft, error) {
+func (q *Quorum) startRaft(notify chan<- bool, observed chan raft.Observation) (*raft.Raft, error) {
 	terms, err := q.newTermStore()
 	if err != nil {
 		return nil, err
@@ -319,7 +319,7 @@ func (q *Quorum) stopNode(node *raft.Raft) error {
 	case err := <-stopped:
 		return err
 	case <-time.After(stopTimeout):
-		q.log.abandon()
+		q.log.markDiskHung()
 		return &StuckError{Dir: q.o.Dir, After: stopTimeout}
 	}
 }

@@ -336,8 +336,8 @@ func TestCancelledWhileWaiting(t *testing.T) {
 	if err := r.Barrier(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	if n := r.Image().TopicCount(); n != 0 || q.queue.waiting() != 0 {
-		t.Errorf("%d topics, %d waiting", n, q.queue.waiting())
+	if n := r.Image().TopicCount(); n != 0 || q.queue.queuedCommands() != 0 {
+		t.Errorf("%d topics, %d waiting", n, q.queue.queuedCommands())
 	}
 }
 
@@ -364,7 +364,7 @@ func TestLeadershipFlaps(t *testing.T) {
 	notify, stop, done := make(chan bool), make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
-		l.follow(notify, nil, stop)
+		l.consumeRaftEvents(notify, nil, stop)
 	}()
 	for i := range 1001 {
 		notify <- i%2 == 0

@@ -114,7 +114,7 @@ func (q *Quorum) recover(server Server, dry bool) (Recovery, error) {
 	}
 	q.machine.generation.Store(r.Generation)
 	// Raft replays the log, which this machine skips as already applied, and takes a snapshot.
-	err := raft.RecoverCluster(q.config(nil), recovering{q.machine}, q.log, q.stable, q.snaps, loopback(q.serverID), raft.Configuration{
+	err := raft.RecoverCluster(q.config(nil), replayedMachine{q.machine}, q.log, q.stable, q.snaps, loopback(q.serverID), raft.Configuration{
 		Servers: []raft.Server{{Suffrage: raft.Voter, ID: q.serverID, Address: raft.ServerAddress(q.serverID)}},
 	})
 	if err != nil {
@@ -144,12 +144,12 @@ func (q *Quorum) replayAll() error {
 	return nil
 }
 
-// recovering wraps a machine that has already applied the whole log, so that it ignores Raft's
+// replayedMachine wraps a machine that has already applied the whole log, so that it ignores Raft's
 // restore of a snapshot.
-type recovering struct{ *machine }
+type replayedMachine struct{ *machine }
 
 // Restore implements raft.FSM.
-func (recovering) Restore(r io.ReadCloser) error { return r.Close() }
+func (replayedMachine) Restore(r io.ReadCloser) error { return r.Close() }
 
 // parseServerID returns the broker of a server id.
 func parseServerID(id string) (metadata.BrokerID, bool) {

@@ -99,7 +99,7 @@ func speak(t testing.TB, id int, to *member) *oldLeader {
 	for to.streams.Load() == nil {
 		time.Sleep(time.Millisecond)
 	}
-	s := newStreams(raft.ServerID(serverOf(id).ID), &Network{Dial: func(ctx context.Context, _ metadata.BrokerID) (net.Conn, error) {
+	s := newStreamLayer(raft.ServerID(serverOf(id).ID), &Network{Dial: func(ctx context.Context, _ metadata.BrokerID) (net.Conn, error) {
 		return to.port.(*pipeListener).dial(ctx)
 	}})
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: s, Logger: raftLogger(discard()), Timeout: time.Second})

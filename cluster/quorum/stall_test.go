@@ -137,11 +137,11 @@ func TestLateWriteThatWaitedIsNotMade(t *testing.T) {
 		s := &logStore{
 			LogStore: h, jobs: make(chan *storeJob),
 			watch: watchdog{timeout: defaultStoreTimeout, fatal: func(err error) { t.Error(err) }, logger: slog.New(slog.DiscardHandler)},
-			done:  make(chan struct{}), exited: make(chan struct{}), stored: newMetrics().store,
+			done:  make(chan struct{}), exited: make(chan struct{}), stored: newMetrics().observeWrite,
 		}
 		s.watch.limit.Store(int64(defaultStallLimit))
-		s.begin()
-		go s.work()
+		s.enableWriter()
+		go s.runWriter()
 		release := h.hang()
 		for i := range uint64(2) {
 			if err := s.StoreLog(&raft.Log{Index: i + 1, Term: 1}); !errors.As(err, new(*StallError)) {

@@ -36,12 +36,12 @@ type logStore struct {
 
 	// replay holds the entries after the snapshot that open has read and checked, until they are applied: Raft asks for
 	// each of them twice at start.
-	replay  atomic.Pointer[replay]
-	tail    tail
+	replay  atomic.Pointer[replayCache]
+	tail    entryCache
 	trimmer trimmer
 }
 
-type replay struct {
+type replayCache struct {
 	first uint64
 	logs  []raft.Log
 }
@@ -65,12 +65,12 @@ const (
 // IsMonotonic implements raft.MonotonicLogStore.
 func (s *logStore) IsMonotonic() bool { return true }
 
-// begin hands all further writes to the goroutine that runs work. Before begin, callers write
+// enableWriter hands all further writes to the goroutine that runs work. Before begin, callers write
 // directly.
-func (s *logStore) begin() { s.working.Store(true) }
+func (s *logStore) enableWriter() { s.working.Store(true) }
 
-// work performs the queued writes until stop is called.
-func (s *logStore) work() {
+// runWriter performs the queued writes until stop is called.
+func (s *logStore) runWriter() {
 	defer close(s.exited)
 	for {
 		select {
@@ -85,10 +85,10 @@ func (s *logStore) work() {
 func (s *logStore) write(job *storeJob) {
 	defer close(job.done)
 	if job.retry {
-		job.err = s.watch.retry(func() error { return s.store(job.logs) })
+		job.err = s.watch.retryWrite(func() error { return s.store(job.logs) })
 	} else {
-		defer s.watch.start(job.late)()
-		job.err = s.watch.record(s.store(job.logs))
+		defer s.watch.startWriteTimer(job.late)()
+		job.err = s.watch.recordWriteResult(s.store(job.logs))
 	}
 	if job.state.CompareAndSwap(jobOpen, jobDone) || job.err != nil {
 		return
@@ -106,12 +106,12 @@ func (s *logStore) stop() {
 	case <-s.exited:
 		s.working.Store(false)
 	case <-time.After(stopTimeout):
-		s.abandon()
+		s.markDiskHung()
 	}
 }
 
-// abandon marks the disk as hung, so that close does not wait for it.
-func (s *logStore) abandon() { s.stuck.Store(true) }
+// markDiskHung marks the disk as hung, so that close does not wait for it.
+func (s *logStore) markDiskHung() { s.stuck.Store(true) }
 
 func (s *logStore) close() error {
 	if s.closer == nil || s.stuck.Load() || s.watch.stalled() {
@@ -132,7 +132,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 		return s.store(logs)
 	}
 	begin := time.Now()
-	err := s.storeInTime(logs)
+	err := s.storeWithDeadline(logs)
 	s.stored(len(logs), time.Since(begin), err)
 	if err == nil {
 		s.tail.add(logs)
@@ -144,11 +144,11 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	return err
 }
 
-// storeInTime hands the write to work and waits until it ends or is overdue.
+// storeWithDeadline hands the write to work and waits until it ends or is overdue.
 //
 // The append that follows a truncation is the exception. Raft corrects its last index only if that append succeeds, and
 // would otherwise reject the leader's entries for ever (hashicorp/raft issue 163).
-func (s *logStore) storeInTime(logs []*raft.Log) error {
+func (s *logStore) storeWithDeadline(logs []*raft.Log) error {
 	job := &storeJob{logs: logs, done: make(chan struct{}), late: make(chan struct{})}
 	job.retry = s.truncatedAt.Swap(0) == logs[0].Index
 	stall := &StallError{Path: s.path, After: s.watch.timeout}
@@ -218,8 +218,8 @@ func (s *logStore) DeleteRange(first, last uint64) error {
 	return s.watch.write(func() error { return s.LogStore.DeleteRange(first, last) })
 }
 
-// applied frees the replay cache once Raft has applied all of it.
-func (s *logStore) applied(index uint64) {
+// releaseReplayCache frees the replay cache once Raft has applied all of it.
+func (s *logStore) releaseReplayCache(index uint64) {
 	if r := s.replay.Load(); r != nil && index >= r.first+uint64(len(r.logs))-1 {
 		s.replay.Store(nil)
 	}
@@ -236,8 +236,8 @@ func checksum(l *raft.Log) []byte {
 	return binary.BigEndian.AppendUint32(nil, sum)
 }
 
-// check reads the entries after the snapshot, as Raft will, and fails if one is missing or damaged.
-func (s *logStore) check(snapshot uint64) error {
+// verifyEntries reads the entries after the snapshot, as Raft will, and fails if one is missing or damaged.
+func (s *logStore) verifyEntries(snapshot uint64) error {
 	first, err := s.FirstIndex()
 	if err != nil {
 		return err
@@ -249,7 +249,7 @@ func (s *logStore) check(snapshot uint64) error {
 	if last > 0 && first > snapshot+1 {
 		return fmt.Errorf("metadata log entries %d to %d are missing", snapshot+1, first-1)
 	}
-	r := &replay{first: snapshot + 1}
+	r := &replayCache{first: snapshot + 1}
 	for i := r.first; i <= last; i++ {
 		var l raft.Log
 		if err := s.GetLog(i, &l); errors.Is(err, raft.ErrLogNotFound) {

@@ -9,9 +9,9 @@ import (
 // tailBytes bounds the memory for the last entries, except for a single one that is larger.
 const tailBytes = 2 << 20
 
-// tail keeps the last entries in memory. A leader reads the last one each time that it tells a follower of its commits,
+// entryCache keeps the last entries in memory. A leader reads the last one each time that it tells a follower of its commits,
 // and every new one once for each follower.
-type tail struct {
+type entryCache struct {
 	mu struct {
 		sync.Mutex
 		logs  []*raft.Log // their indexes follow each other
@@ -20,7 +20,7 @@ type tail struct {
 }
 
 // add caches written entries, which must not change afterwards.
-func (t *tail) add(logs []*raft.Log) {
+func (t *entryCache) add(logs []*raft.Log) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, l := range logs {
@@ -40,7 +40,7 @@ func (t *tail) add(logs []*raft.Log) {
 // overfullLocked reports whether the cache must drop its oldest entry. The size of that entry is
 // not counted if it exceeds tailBytes by itself. Such an entry comes from a failover, and Raft
 // reads it for each attempt to reach the dead broker.
-func (t *tail) overfullLocked() bool {
+func (t *entryCache) overfullLocked() bool {
 	bytes := t.mu.bytes
 	if oldest := len(t.mu.logs[0].Data); oldest > tailBytes {
 		bytes -= oldest
@@ -51,7 +51,7 @@ func (t *tail) overfullLocked() bool {
 // maxTail bounds the number of cached entries.
 const maxTail = 1024
 
-func (t *tail) get(index uint64, l *raft.Log) bool {
+func (t *entryCache) get(index uint64, l *raft.Log) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.mu.logs) == 0 || index < t.mu.logs[0].Index || index-t.mu.logs[0].Index >= uint64(len(t.mu.logs)) {
@@ -62,7 +62,7 @@ func (t *tail) get(index uint64, l *raft.Log) bool {
 }
 
 // last is the index of the last entry, 0 for none.
-func (t *tail) last() uint64 {
+func (t *entryCache) last() uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if n := len(t.mu.logs); n > 0 {
@@ -73,7 +73,7 @@ func (t *tail) last() uint64 {
 
 // remove empties the cache after the entries up to last were deleted from the log, unless all
 // cached entries are later, as after most snapshots.
-func (t *tail) remove(last uint64) {
+func (t *entryCache) remove(last uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.mu.logs) > 0 && last >= t.mu.logs[0].Index {
@@ -81,4 +81,4 @@ func (t *tail) remove(last uint64) {
 	}
 }
 
-func (t *tail) clearLocked() { t.mu.logs, t.mu.bytes = nil, 0 }
+func (t *entryCache) clearLocked() { t.mu.logs, t.mu.bytes = nil, 0 }

@@ -40,7 +40,7 @@ func (s *termStore) SetUint64(key []byte, value uint64) error {
 	if value <= stored { // NewRaft stores the same term again, and must not wait for the disk
 		return nil
 	}
-	if s.watch.retry(write) != nil {
+	if s.watch.retryWrite(write) != nil {
 		// Raft is shutting down. An error would make it panic, and success would let it act in a term that is not on disk.
 		runtime.Goexit()
 	}

@@ -31,15 +31,15 @@ func (t *trimmer) add(logs []*raft.Log) {
 	t.entries.Add(int64(len(logs)))
 	waits := false
 	for _, l := range logs {
-		waits = len(l.Data) > tailBytes && !t.full()
+		waits = len(l.Data) > tailBytes && !t.snapshotDue()
 		t.bytes.Add(int64(len(l.Data)))
 	}
-	if t.full() && !waits {
+	if t.snapshotDue() && !waits {
 		tick.Wake(t.due)
 	}
 }
 
-func (t *trimmer) full() bool { return t.bytes.Load() >= max(t.least, t.span.Load()) }
+func (t *trimmer) snapshotDue() bool { return t.bytes.Load() >= max(t.least, t.span.Load()) }
 
 // run trims the log until stop is closed.
 func (t *trimmer) run(q *Quorum, stop <-chan struct{}) {
@@ -52,17 +52,17 @@ func (t *trimmer) run(q *Quorum, stop <-chan struct{}) {
 		if list, err := q.snaps.List(); err == nil && len(list) > 0 {
 			t.span.Store(list[0].Size)
 		}
-		if node := q.node.Load(); node != nil && t.full() {
+		if node := q.node.Load(); node != nil && t.snapshotDue() {
 			t.bytes.Store(0)
-			if err := snapshotKeeping(node, uint64(t.entries.Swap(0)), stop); err != nil {
+			if err := snapshotAndTrim(node, uint64(t.entries.Swap(0)), stop); err != nil {
 				q.o.Logger.Debug("the metadata log is not trimmed", "err", err) // Raft logs a failed write itself
 			}
 		}
 	}
 }
 
-// snapshotKeeping takes a snapshot after which at most so many entries stay.
-func snapshotKeeping(node *raft.Raft, entries uint64, stop <-chan struct{}) error {
+// snapshotAndTrim takes a snapshot after which at most so many entries stay.
+func snapshotAndTrim(node *raft.Raft, entries uint64, stop <-chan struct{}) error {
 	usual := node.ReloadableConfig()
 	short := usual
 	short.TrailingLogs = min(entries, usual.TrailingLogs)

@@ -16,7 +16,7 @@ func (q *Quorum) filterVotes(in <-chan raft.RPC, done <-chan struct{}) <-chan ra
 		for {
 			select {
 			case rpc := <-in:
-				q.admit(rpc.Command)
+				q.allowNewVoterRequest(rpc.Command)
 				select {
 				case out <- rpc:
 				case <-done:
@@ -30,22 +30,22 @@ func (q *Quorum) filterVotes(in <-chan raft.RPC, done <-chan struct{}) <-chan ra
 	return out
 }
 
-// admit rewrites a newcomer's vote request so that it passes Raft's membership check.
-func (q *Quorum) admit(command any) {
+// allowNewVoterRequest rewrites a newcomer's vote request so that it passes Raft's membership check.
+func (q *Quorum) allowNewVoterRequest(command any) {
 	switch r := command.(type) {
 	case *raft.RequestVoteRequest:
-		if _, ok := q.newcomer(raft.ServerID(r.ID), r.LastLogTerm, r.LastLogIndex); ok {
+		if _, ok := q.isUnknownNewerCandidate(raft.ServerID(r.ID), r.LastLogTerm, r.LastLogIndex); ok {
 			r.ID = nil // like an old server that sends no id; the vote is recorded by address
 		}
 	case *raft.RequestPreVoteRequest:
-		if voter, ok := q.newcomer(raft.ServerID(r.ID), r.LastLogTerm, r.LastLogIndex); ok {
+		if voter, ok := q.isUnknownNewerCandidate(raft.ServerID(r.ID), r.LastLogTerm, r.LastLogIndex); ok {
 			r.ID = []byte(voter) // only looked up in the configuration
 		}
 	}
 }
 
-// newcomer reports whether a candidate is not a voter here but has a newer log. It also returns the id of some voter.
-func (q *Quorum) newcomer(candidate raft.ServerID, term, index uint64) (voter raft.ServerID, ok bool) {
+// isUnknownNewerCandidate reports whether a candidate is not a voter here but has a newer log. It also returns the id of some voter.
+func (q *Quorum) isUnknownNewerCandidate(candidate raft.ServerID, term, index uint64) (voter raft.ServerID, ok bool) {
 	node := q.node.Load()
 	if node == nil {
 		return "", false

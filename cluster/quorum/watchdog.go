@@ -39,11 +39,11 @@ func (q *Quorum) SetStallLimit(d time.Duration) {
 }
 
 // WriteProblem is the error of the last write to the log, or a *StallError while one is overdue. It never blocks.
-func (q *Quorum) WriteProblem() error { return q.log.watch.problem(q.o.StoreTimeout) }
+func (q *Quorum) WriteProblem() error { return q.log.watch.writeProblem(q.o.StoreTimeout) }
 
 func (w *watchdog) stalled() bool { return w.overdue.Load() > 0 }
 
-func (w *watchdog) problem(age time.Duration) error {
+func (w *watchdog) writeProblem(age time.Duration) error {
 	if err := w.failure.Load(); err != nil {
 		return fmt.Errorf("the metadata log %s cannot be written: %w", w.path, *err)
 	}
@@ -53,8 +53,8 @@ func (w *watchdog) problem(age time.Duration) error {
 	return nil
 }
 
-// start times one write until end is called. late is closed when the write becomes overdue.
-func (w *watchdog) start(late chan<- struct{}) (end func()) {
+// startWriteTimer times one write until end is called. late is closed when the write becomes overdue.
+func (w *watchdog) startWriteTimer(late chan<- struct{}) (end func()) {
 	var (
 		mu             sync.Mutex
 		timer          *time.Timer
@@ -80,7 +80,7 @@ func (w *watchdog) start(late chan<- struct{}) (end func()) {
 			w.logger.Warn("a write to the metadata log is overdue", "path", w.path, "after", age, "exit_after", limit)
 		}
 		if overdue && age >= limit {
-			w.fatal(fmt.Errorf("%w (the limit is karst.metadata.stall.ms)", w.problem(age)))
+			w.fatal(fmt.Errorf("%w (the limit is karst.metadata.stall.ms)", w.writeProblem(age)))
 			return
 		}
 		timer.Reset(watchStep)
@@ -96,8 +96,8 @@ func (w *watchdog) start(late chan<- struct{}) (end func()) {
 	}
 }
 
-// record stores a write's result and returns it.
-func (w *watchdog) record(err error) error {
+// recordWriteResult stores a write's result and returns it.
+func (w *watchdog) recordWriteResult(err error) error {
 	if err == nil {
 		w.failure.Store(nil)
 		return nil
@@ -115,18 +115,18 @@ func (w *watchdog) record(err error) error {
 
 // write performs a timed write, and returns its error to Raft.
 func (w *watchdog) write(op func() error) error {
-	defer w.start(nil)()
-	return w.record(op())
+	defer w.startWriteTimer(nil)()
+	return w.recordWriteResult(op())
 }
 
-// retry performs a write whose failure Raft cannot handle, and repeats it until it succeeds. It
+// retryWrite performs a write whose failure Raft cannot handle, and repeats it until it succeeds. It
 // returns an error only when Raft shuts down, which happens after the stall limit at the latest. An
 // I/O error is fatal at once: waiting helps against a full disk, but after EIO a later success
 // proves nothing.
-func (w *watchdog) retry(op func() error) error {
-	defer w.start(nil)()
+func (w *watchdog) retryWrite(op func() error) error {
+	defer w.startWriteTimer(nil)()
 	for {
-		err := w.record(op())
+		err := w.recordWriteResult(op())
 		if errors.Is(err, syscall.EIO) {
 			w.fatal(fmt.Errorf("the metadata log %s cannot be written: %w", w.path, err))
 			return err

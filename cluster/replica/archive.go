@@ -32,7 +32,7 @@ func partitionID(topic uuid.UUID, index int32) metadata.PartitionID {
 // if there is no pointer, or if the topic is neither tiered nor backed up.
 func (p *Partition) archived() partition.Archived {
 	pointer := p.pointer.Load()
-	if pointer == nil || !p.Settings().archives() {
+	if pointer == nil || !p.Settings().usesObjectStore() {
 		return partition.Archived{}
 	}
 	return partition.Archived{
@@ -40,15 +40,15 @@ func (p *Partition) archived() partition.Archived {
 	}
 }
 
-func (s *Settings) archives() bool { return s.Topic.Archive.Tiered || s.Topic.Archive.Backup }
+func (s *Settings) usesObjectStore() bool { return s.Topic.Archive.Tiered || s.Topic.Archive.Backup }
 
 // logConfigAt returns the configuration of a partition's log. It combines the topic's settings, the
 // partition's copy state c, and its archive pointer in the image.
 func (s *Set) logConfigAt(im *metadata.Image, settings *Settings, id metadata.PartitionID, c *metadata.Copy,
 ) commitlog.Config {
-	config, archives := settings.logConfigIn(c), metadata.ArchivesOf(im)
+	config, archives := settings.logConfigForCopy(c), metadata.ArchivesOf(im)
 	a, pointer := &config.Archive, archives.Pointer(id.Topic, id.Partition)
-	if pointer.Exists() && settings.archives() {
+	if pointer.Exists() && settings.usesObjectStore() {
 		a.Exists, a.End, a.LastEpoch, a.Owned = true, pointer.End, int32(pointer.LastEpoch), s.owned
 	}
 	// Dropped lets the log forget records that only the archive had. It is set only while the
@@ -58,27 +58,27 @@ func (s *Set) logConfigAt(im *metadata.Image, settings *Settings, id metadata.Pa
 	return config
 }
 
-// followArchives reconfigures the replicas whose archive pointer has changed, or all replicas if
+// applyArchiveChanges reconfigures the replicas whose archive pointer has changed, or all replicas if
 // the cluster's ownership of the object store has changed.
-func (s *Set) followArchives(im *metadata.Image, delta metadata.Delta) {
+func (s *Set) applyArchiveChanges(im *metadata.Image, delta metadata.Delta) {
 	if delta.Claim {
 		for p := range s.partitions {
-			s.configure(p, im, p.role.Load().meta.Copying)
+			s.configureLog(p, im, p.role.Load().meta.Copying)
 		}
 		return
 	}
 	for _, id := range delta.Archives {
 		if t, ok := s.byID.get(id.Topic); ok {
 			if p := t.partition(id.Partition); p != nil {
-				s.configure(p, im, p.role.Load().meta.Copying)
+				s.configureLog(p, im, p.role.Load().meta.Copying)
 			}
 		}
 	}
 }
 
-// configure gives a replica's log the topic's settings, the archive pointer in im and the copy
+// configureLog gives a replica's log the topic's settings, the archive pointer in im and the copy
 // state c. It raises the log start if the archive's start has moved.
-func (s *Set) configure(p *Partition, im *metadata.Image, c *metadata.Copy) {
+func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Copy) {
 	if p.log == nil {
 		return
 	}
@@ -100,17 +100,17 @@ func (s *Set) configure(p *Partition, im *metadata.Image, c *metadata.Copy) {
 	}
 	// An error of the disk is ignored: the next pointer, the leader or the next round of retention
 	// raises the log start again.
-	if start > p.log.Start() && p.followStart(start) == nil {
-		p.advance(-1, 0, nil) // notify the followers
+	if start > p.log.Start() && p.raiseLogStart(start) == nil {
+		p.advanceWatermark(-1, 0, nil) // notify the followers
 	}
 	if w := p.awaitsArchive.Load(); w != nil && !config.Archive.Exists && !(w.unclaimed && config.Archive.Tiered) {
-		s.endWait(w, im)
+		s.endArchiveWait(w, im)
 	}
 }
 
-// holdsArchive reports whether the log has all archived records, or has legitimately gone on
+// hasArchivedRecords reports whether the log has all archived records, or has legitimately gone on
 // without them, so that the replica may lead. With atRest, an idle log is not loaded for the check.
-func (p *Partition) holdsArchive(atRest bool) bool {
+func (p *Partition) hasArchivedRecords(atRest bool) bool {
 	a, log := p.archived(), p.logState()
 	epochAt := func(offset int64) metadata.LeaderEpoch {
 		if atRest {
@@ -121,10 +121,11 @@ func (p *Partition) holdsArchive(atRest bool) bool {
 	return a.HeldBy(log, epochAt) || a.Outlived(log, epochAt)
 }
 
-// checkArchive decides whether a replica must catch up with the archive before it leads in the new
+// archiveCatchUpIfNeeded decides whether a replica must catch up with the archive before it leads in the new
 // state m. old is the replica's previous role. It returns nil if not, and otherwise the job, which
 // the caller queues after Become.
-func (s *Set) checkArchive(p *Partition, im *metadata.Image, old *role, m *metadata.Partition) *catchUp {
+func (s *Set) archiveCatchUpIfNeeded(p *Partition, im *metadata.Image, old *role, m *metadata.Partition,
+) *archiveCatchUp {
 	if m.LeaderEpoch < old.meta.LeaderEpoch || m.LeaderEpoch == old.meta.LeaderEpoch && m.Leader == old.meta.Leader {
 		return nil
 	}
@@ -138,10 +139,10 @@ func (s *Set) checkArchive(p *Partition, im *metadata.Image, old *role, m *metad
 	}
 	// Set the epoch first, so that a fetcher of an earlier epoch cannot truncate the log after the
 	// check. If that fails, Become reports the error.
-	if p.log.SetEpoch(int32(m.LeaderEpoch)) != nil || !unclaimed && p.holdsArchive(true) {
+	if p.log.SetEpoch(int32(m.LeaderEpoch)) != nil || !unclaimed && p.hasArchivedRecords(true) {
 		return nil
 	}
-	w := &catchUp{p: p, epoch: m.LeaderEpoch, unclaimed: unclaimed, generation: claim.Generation}
+	w := &archiveCatchUp{p: p, epoch: m.LeaderEpoch, unclaimed: unclaimed, generation: claim.Generation}
 	p.awaitsArchive.Store(w)
 	if unclaimed {
 		return w
@@ -155,18 +156,18 @@ func (s *Set) checkArchive(p *Partition, im *metadata.Image, old *role, m *metad
 	return w
 }
 
-// endWait ends a leader's wait for the archive and lets it serve requests. The caller holds
+// endArchiveWait ends a leader's wait for the archive and lets it serve requests. The caller holds
 // s.applying.
-func (s *Set) endWait(w *catchUp, im *metadata.Image) {
+func (s *Set) endArchiveWait(w *archiveCatchUp, im *metadata.Image) {
 	w.stop()
 	if w.p.awaitsArchive.CompareAndSwap(w, nil) {
-		s.become(w.p, im, w.p.role.Load().meta)
+		s.assignRole(w.p, im, w.p.role.Load().meta)
 	}
 }
 
-// awaitedArchive returns an error that describes the wait if this leader is still catching up with
+// archiveWaitError returns an error that describes the wait if this leader is still catching up with
 // the archive, and otherwise nil.
-func (p *Partition) awaitedArchive() *AwaitsArchiveError {
+func (p *Partition) archiveWaitError() *AwaitsArchiveError {
 	w := p.awaitsArchive.Load()
 	if w == nil || p.role.Load().err != nil {
 		return nil
@@ -184,7 +185,7 @@ func (p *Partition) awaitedArchive() *AwaitsArchiveError {
 func LacksStore(s *Set) bool {
 	if s.env.remote == nil && metadata.ArchivesOf(s.Image()).Claim().State != metadata.ClaimNone {
 		for t := range s.byID.all() {
-			if t.settings.Load().archives() {
+			if t.settings.Load().usesObjectStore() {
 				return true
 			}
 		}

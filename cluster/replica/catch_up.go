@@ -25,7 +25,7 @@ import (
 //
 // A few dedicated workers do this. The goroutine that applies the image and the fetchers must not
 // wait for the store, because they serve other partitions too. A job belongs to one leader epoch,
-// and catchUp.stop guarantees that it changes the log no more once that epoch is over.
+// and archiveCatchUp.stop guarantees that it changes the log no more once that epoch is over.
 
 const (
 	catchUpWorkers = 16
@@ -47,9 +47,9 @@ var (
 	errUnclaimed = errors.New("the object store has a newer archive: run kctl store claim")
 )
 
-// catchUp is the job of bringing one replica up to its archive, in one leader epoch. Only one
+// archiveCatchUp is the job of bringing one replica up to its archive, in one leader epoch. Only one
 // worker runs it at a time.
-type catchUp struct {
+type archiveCatchUp struct {
 	p     *Partition
 	epoch metadata.LeaderEpoch
 	// follower is nil if the replica leads. A follower does not fetch while the job runs.
@@ -75,13 +75,13 @@ type catchUp struct {
 
 // stop cancels the job. After it returns, the job changes the log no more. It does not wait for a
 // request to the store.
-func (c *catchUp) stop() {
+func (c *archiveCatchUp) stop() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.stopped = true
 }
 
-func (c *catchUp) change(f func(*commitlog.Log) error) error {
+func (c *archiveCatchUp) changeLog(f func(*commitlog.Log) error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.stopped {
@@ -96,11 +96,11 @@ type catchUpQueue struct {
 	storeDownUntil atomic.Pointer[time.Time] // see skipTimeout
 	mu             struct {
 		sync.Mutex
-		waiting []*catchUp
+		waiting []*archiveCatchUp
 	}
 }
 
-func (q *catchUpQueue) add(c *catchUp) {
+func (q *catchUpQueue) add(c *archiveCatchUp) {
 	if q.more == nil {
 		c.failure.Store(&errNoStore)
 		return
@@ -112,7 +112,7 @@ func (q *catchUpQueue) add(c *catchUp) {
 }
 
 // take waits for the next job. It returns nil once ctx has ended.
-func (q *catchUpQueue) take(ctx context.Context) *catchUp {
+func (q *catchUpQueue) take(ctx context.Context) *archiveCatchUp {
 	for ctx.Err() == nil {
 		q.mu.Lock()
 		if len(q.mu.waiting) > 0 {
@@ -145,7 +145,7 @@ func (s *Set) runCatchUps(ctx context.Context) {
 // restartFollower makes one attempt to restart a follower's log at the archive's end, and returns
 // the partition to its fetcher. After a failure, the next fetch response shows whether another
 // attempt is needed.
-func (s *Set) restartFollower(ctx context.Context, c *catchUp) {
+func (s *Set) restartFollower(ctx context.Context, c *archiveCatchUp) {
 	d, p := c.follower, c.p
 	err := c.skipToArchive(ctx)
 	if err != nil && ctx.Err() == nil && p.follows(c.epoch) {
@@ -162,7 +162,7 @@ func (s *Set) restartFollower(ctx context.Context, c *catchUp) {
 	tick.Wake(d.f.wake)
 }
 
-func (c *catchUp) skipToArchive(ctx context.Context) error {
+func (c *archiveCatchUp) skipToArchive(ctx context.Context) error {
 	p, q := c.p, &c.p.env.catchUps
 	pointer := PointerOf(p)
 	if !p.follows(c.epoch) || !p.archived().Passed(p.logState()) {
@@ -186,10 +186,10 @@ func (c *catchUp) skipToArchive(ctx context.Context) error {
 	return c.restartAfter(pointer, state, c.start)
 }
 
-func (c *catchUp) id() metadata.PartitionID { return partitionID(c.p.TopicID(), c.p.index) }
+func (c *archiveCatchUp) id() metadata.PartitionID { return partitionID(c.p.TopicID(), c.p.index) }
 
-func (c *catchUp) restartAfter(at metadata.Pointer, state RemoteState, start int64) error {
-	return c.change(func(log *commitlog.Log) error {
+func (c *archiveCatchUp) restartAfter(at metadata.Pointer, state RemoteState, start int64) error {
+	return c.changeLog(func(log *commitlog.Log) error {
 		return commitlog.RestartAfter(log, int32(c.epoch), commitlog.Archived{
 			Start: min(max(start, at.Start), at.End), End: at.End, Epochs: state.Epochs, Producers: state.Producers,
 		})
@@ -198,18 +198,18 @@ func (c *catchUp) restartAfter(at metadata.Pointer, state RemoteState, start int
 
 // repairLeader takes one step of a leader's job. It then lets the leader serve if the log has
 // caught up, and otherwise queues the job again.
-func (s *Set) repairLeader(ctx context.Context, c *catchUp) {
+func (s *Set) repairLeader(ctx context.Context, c *archiveCatchUp) {
 	p := c.p
-	err := c.awaitClaim(ctx, s.Image())
+	err := c.checkStoreOwnership(ctx, s.Image())
 	if err == nil {
-		err = c.repair(ctx)
+		err = c.repairLeaderLog(ctx)
 	}
 	switch {
 	case err == nil:
 		s.logger.Info("leader has caught up with the archive", "topic", p.Topic(), "partition", p.index)
 		s.applying.Lock()
 		defer s.applying.Unlock()
-		s.endWait(c, s.Image())
+		s.endArchiveWait(c, s.Image())
 	case errors.Is(err, errMore):
 		c.failure.Store(nil)
 		s.env.catchUps.add(c)
@@ -226,10 +226,10 @@ func (s *Set) repairLeader(ctx context.Context, c *catchUp) {
 	}
 }
 
-// awaitClaim returns an error while the store has a newer archive that the cluster has yet to adopt
+// checkStoreOwnership returns an error while the store has a newer archive that the cluster has yet to adopt
 // with `kctl store claim`. That archive would replace all records written until then, and a tiered
 // log cannot do without its archive.
-func (c *catchUp) awaitClaim(ctx context.Context, im *metadata.Image) (err error) {
+func (c *archiveCatchUp) checkStoreOwnership(ctx context.Context, im *metadata.Image) (err error) {
 	claim := metadata.ArchivesOf(im).Claim()
 	claimed := claim.State == metadata.ClaimHeld && claim.Generation > c.generation
 	if !c.unclaimed || claimed || !c.p.Settings().Topic.Archive.Tiered {
@@ -244,16 +244,16 @@ func (c *catchUp) awaitClaim(ctx context.Context, im *metadata.Image) (err error
 	return err
 }
 
-// repair makes the leader's log continue the archive. It returns nil when that is done, and errMore
+// repairLeaderLog makes the leader's log continue the archive. It returns nil when that is done, and errMore
 // after it has downloaded catchUpStep bytes.
-func (c *catchUp) repair(ctx context.Context) error {
+func (c *archiveCatchUp) repairLeaderLog(ctx context.Context) error {
 	p := c.p
 	pointer, archived := PointerOf(p), p.archived()
-	if err := p.loadable(); err != nil {
+	if err := p.ensureLogLoaded(); err != nil {
 		return err
 	}
 	if !c.prepared || archived.Tiered {
-		if p.holdsArchive(false) {
+		if p.hasArchivedRecords(false) {
 			return nil
 		}
 		state, err := p.env.remote.State(ctx, c.id(), pointer)
@@ -267,12 +267,12 @@ func (c *catchUp) repair(ctx context.Context) error {
 			return c.restartAfter(pointer, state, a.LogStart)
 		}
 		if a.To < p.log.HighWatermark() { // truncate committed records only if the store can be read
-			alive := func([]byte) error { return c.change(func(*commitlog.Log) error { return nil }) }
+			alive := func([]byte) error { return c.changeLog(func(*commitlog.Log) error { return nil }) }
 			if err := p.env.remote.Batches(ctx, c.id(), pointer, a.To, alive); err != nil {
 				return err
 			}
 		}
-		if err := c.change(func(log *commitlog.Log) error { return c.prepare(log, a, pointer.End) }); err != nil {
+		if err := c.changeLog(func(log *commitlog.Log) error { return c.truncateToShared(log, a, pointer.End) }); err != nil {
 			return err
 		}
 		c.prepared = true
@@ -280,13 +280,13 @@ func (c *catchUp) repair(ctx context.Context) error {
 	return c.copyArchive(ctx, pointer)
 }
 
-func (c *catchUp) compacted() bool {
+func (c *archiveCatchUp) compacted() bool {
 	return c.p.Settings().Log.Compact || c.p.log.Removals().Compacted() > 0
 }
 
-// prepare truncates the log to the records that it shares with the archive. end is the archive's
+// truncateToShared truncates the log to the records that it shares with the archive. end is the archive's
 // end offset.
-func (c *catchUp) prepare(log *commitlog.Log, a partition.Action, end int64) error {
+func (c *archiveCatchUp) truncateToShared(log *commitlog.Log, a partition.Action, end int64) error {
 	if a.Kind == partition.Truncate {
 		return log.TruncateTo(int32(c.epoch), a.To)
 	}
@@ -297,10 +297,10 @@ func (c *catchUp) prepare(log *commitlog.Log, a partition.Action, end int64) err
 	return log.Removals().Inherit(end, 0) // a returning replica may need tombstones that the archive lacks
 }
 
-func (c *catchUp) copyArchive(ctx context.Context, pointer metadata.Pointer) error {
+func (c *archiveCatchUp) copyArchive(ctx context.Context, pointer metadata.Pointer) error {
 	p, copied := c.p, 0
 	take := func(batches []byte) error {
-		return c.change(func(log *commitlog.Log) error {
+		return c.changeLog(func(log *commitlog.Log) error {
 			end, err := log.AppendAsFollower(int32(c.epoch), batches)
 			log.SetHighWatermark(end)
 			return err
@@ -325,7 +325,7 @@ func (c *catchUp) copyArchive(ctx context.Context, pointer metadata.Pointer) err
 	}
 	// Sync the log, because followers join the ISR once they have synced as much as their leader.
 	// Raise the log start, because the archive's start may lie inside the first batch.
-	return c.change(func(log *commitlog.Log) error { return errors.Join(log.Sync(), p.followStart(pointer.Start)) })
+	return c.changeLog(func(log *commitlog.Log) error { return errors.Join(log.Sync(), p.raiseLogStart(pointer.Start)) })
 }
 
 // epochEnds converts the start offsets of leader epochs to their end offsets. The last epoch ends
@@ -343,9 +343,9 @@ func epochEnds(starts []files.EpochStart, end int64) []partition.EpochEnd {
 
 // restartAtArchive queues a job that restarts the follower's log at the archive's end. The
 // partition is not fetched until a worker has run the job. moved and start set the fields of
-// catchUp.
+// archiveCatchUp.
 func (d *followedPartition) restartAtArchive(moved bool, start int64) {
 	if !d.restarting.Swap(true) {
-		d.p.env.catchUps.add(&catchUp{p: d.p, epoch: d.machine.Epoch, follower: d, moved: moved, start: start})
+		d.p.env.catchUps.add(&archiveCatchUp{p: d.p, epoch: d.machine.Epoch, follower: d, moved: moved, start: start})
 	}
 }

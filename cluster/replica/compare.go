@@ -51,7 +51,7 @@ func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum)
 	if p == nil || p.log != l {
 		return
 	}
-	same, _ := s.sameAs(ctx, p, mine)
+	same, _ := s.matchesLeaderChecksum(ctx, p, mine)
 	if same == nil {
 		return
 	}
@@ -68,7 +68,7 @@ func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum)
 	if err != nil {
 		return
 	}
-	same, leader := s.sameAs(ctx, p, mine)
+	same, leader := s.matchesLeaderChecksum(ctx, p, mine)
 	if same == nil || *same {
 		return
 	}
@@ -78,9 +78,10 @@ func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum)
 	}
 }
 
-// sameAs asks the leader whether it has the same bytes in the range that mine covers. same is nil
+// matchesLeaderChecksum asks the leader whether it has the same bytes in the range that mine covers. same is nil
 // if that cannot be determined now.
-func (s *Set) sameAs(ctx context.Context, p *Partition, mine commitlog.Sum) (same *bool, leader metadata.BrokerID) {
+func (s *Set) matchesLeaderChecksum(ctx context.Context, p *Partition, mine commitlog.Sum,
+) (same *bool, leader metadata.BrokerID) {
 	r := p.role.Load()
 	leader = r.meta.Leader
 	if r.err != nil || r.leads || leader < 0 || !mine.Whole || mine.From < p.log.Start() || mine.To > p.log.HighWatermark() {

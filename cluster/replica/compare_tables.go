@@ -102,7 +102,7 @@ func (t *Tables) compareIfDue(ctx context.Context, p *Partition) (comparison, bo
 		p.differs.CompareAndSwap(last.difference, nil)
 		return comparison{}, false
 	case known && last.epoch == r.meta.LeaderEpoch && t.set.env.mono().Sub(last.at) < t.o.Interval,
-		!slices.Contains(r.meta.ISR, t.set.self) || !t.set.fetchers.leaderHasTables(p):
+		!slices.Contains(r.meta.ISR, t.set.self) || !t.set.fetchers.leaderCanCompare(p):
 		return last, known
 	}
 	d, err := t.compareParts(ctx, p, &r.meta)
@@ -125,9 +125,9 @@ func (p *Partition) isCompacted() bool {
 	return p.log.Size() > 0 && (p.Settings().Log.Compact || removedBelow > 0)
 }
 
-// leaderHasTables reports whether p's leader serves Tables.Answer. An earlier release would close
+// leaderCanCompare reports whether p's leader serves Tables.Answer. An earlier release would close
 // the connection.
-func (a *fetchers) leaderHasTables(p *Partition) bool {
+func (a *fetchers) leaderCanCompare(p *Partition) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	d := a.mu.of[p]
@@ -166,7 +166,7 @@ func (t *Tables) comparePart(ctx context.Context, p *Partition, m *metadata.Part
 	}
 	defer mine.Close()
 	part.From, part.To = mine.Start, mine.Stable
-	theirs, err := t.ask(ctx, m.Leader, TableRequest{p.TopicID(), p.Index(), m.LeaderEpoch, part})
+	theirs, err := t.askLeaderChecksum(ctx, m.Leader, TableRequest{p.TopicID(), p.Index(), m.LeaderEpoch, part})
 	if err != nil {
 		return nil, err
 	}
@@ -177,7 +177,7 @@ func (t *Tables) comparePart(ctx context.Context, p *Partition, m *metadata.Part
 		}
 		return &Difference{From: from, To: to, Leader: m.Leader, Reason: fmt.Sprintf(format, args...)}, nil
 	}
-	switch now := p.progressAfter(ctx, mine.Progress, theirs.Progress); {
+	switch now := p.progressAfterMarkers(ctx, mine.Progress, theirs.Progress); {
 	case theirs.Outcome == TableRefused:
 		return nil, errNotComparable
 	case missesMarker(theirs.Progress, mine.Progress, part.From):
@@ -191,7 +191,7 @@ func (t *Tables) comparePart(ctx context.Context, p *Partition, m *metadata.Part
 	case theirs.Outcome != TableSummed || part.To < mine.Compacted:
 		return nil, errNotComparable
 	}
-	sum, err := t.sum(ctx, mine, part)
+	sum, err := t.checksumPart(ctx, mine, part)
 	switch {
 	case err != nil || sum == theirs.Sum:
 		return nil, err
@@ -214,9 +214,9 @@ func missesMarker(a, b commitlog.Progress, from int64) bool {
 	return a.HighWatermark >= b.HighWatermark && a.Undecided >= from && a.Undecided < b.Stable
 }
 
-// progressAfter returns the follower's current progress. If the leader has ended a transaction that
+// progressAfterMarkers returns the follower's current progress. If the leader has ended a transaction that
 // is still open here, it first waits up to comparePause for the marker to arrive.
-func (p *Partition) progressAfter(ctx context.Context, mine, theirs commitlog.Progress) commitlog.Progress {
+func (p *Partition) progressAfterMarkers(ctx context.Context, mine, theirs commitlog.Progress) commitlog.Progress {
 	for range 20 {
 		behind := mine.Undecided >= 0 && mine.Undecided < theirs.Stable && mine.HighWatermark < theirs.HighWatermark
 		if !behind || !tick.Sleep(ctx.Done(), comparePause/20) {
@@ -227,8 +227,8 @@ func (p *Partition) progressAfter(ctx context.Context, mine, theirs commitlog.Pr
 	return mine
 }
 
-// ask sends a request to the leader, and repeats it for as long as the answer is TablePending.
-func (t *Tables) ask(ctx context.Context, leader metadata.BrokerID, q TableRequest) (TableAnswer, error) {
+// askLeaderChecksum sends a request to the leader, and repeats it for as long as the answer is TablePending.
+func (t *Tables) askLeaderChecksum(ctx context.Context, leader metadata.BrokerID, q TableRequest) (TableAnswer, error) {
 	backoff := tick.Backoff{First: minBackoff, Max: time.Second}
 	for n := 0; ; n++ {
 		call, cancel := context.WithTimeout(ctx, compareTimeout)
@@ -243,9 +243,9 @@ func (t *Tables) ask(ctx context.Context, leader metadata.BrokerID, q TableReque
 	}
 }
 
-// sum computes the checksum of one part of a table. It reads the log no faster than the scrubber
+// checksumPart computes the checksum of one part of a table. It reads the log no faster than the scrubber
 // does.
-func (t *Tables) sum(ctx context.Context, table *commitlog.Table, part commitlog.TablePart) (commitlog.TableSum, error) {
+func (t *Tables) checksumPart(ctx context.Context, table *commitlog.Table, part commitlog.TablePart) (commitlog.TableSum, error) {
 	pacer := pace.Pacer{Slack: tick.Base}
 	pacer.SetRate(float64(t.o.BytesPerSecond))
 	return table.Sum(ctx, part, t.o.keyBytes, func(bytes int64) error { return pacer.Wait(ctx, bytes) })

@@ -80,7 +80,7 @@ func (t *Tables) serve(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case q := <-j.requests:
-			a := t.work(ctx, q)
+			a := t.computeAnswer(ctx, q)
 			j.Lock()
 			if len(j.answers) >= maxTableAnswers {
 				clear(j.answers)
@@ -91,13 +91,13 @@ func (t *Tables) serve(ctx context.Context) {
 	}
 }
 
-func (t *Tables) work(ctx context.Context, q TableRequest) TableAnswer {
+func (t *Tables) computeAnswer(ctx context.Context, q TableRequest) TableAnswer {
 	p, err := t.set.ByID(q.TopicID, q.Partition)
 	if err != nil {
 		return TableAnswer{Outcome: TableRefused}
 	}
 	r := p.role.Load()
-	if r.leading() != nil || r.meta.LeaderEpoch != q.Epoch {
+	if r.checkLeader() != nil || r.meta.LeaderEpoch != q.Epoch {
 		return TableAnswer{Outcome: TableRefused}
 	}
 	table, err := commitlog.OpenTable(p.log)
@@ -110,7 +110,7 @@ func (t *Tables) work(ctx context.Context, q TableRequest) TableAnswer {
 	if q.To < table.Compacted || q.To > table.Stable {
 		return a
 	}
-	if a.Sum, err = t.sum(ctx, table, q.TablePart); err != nil {
+	if a.Sum, err = t.checksumPart(ctx, table, q.TablePart); err != nil {
 		return TableAnswer{Outcome: TableRefused}
 	}
 	a.Outcome = TableSummed

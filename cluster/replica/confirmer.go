@@ -25,7 +25,7 @@ type Lease interface {
 // on it. A confirmation is valid for at least four times as long.
 const renewInterval = 500 * time.Millisecond
 
-// confirmer holds requests back while this broker is not sure that it still leads a partition. A
+// leadershipConfirmer holds requests back while this broker is not sure that it still leads a partition. A
 // leader that was paused or cut off may have been replaced without knowing it. It would then report
 // a stale log end to consumers, or append records that are truncated later.
 //
@@ -36,27 +36,27 @@ const renewInterval = 500 * time.Millisecond
 //
 // A request waits in its handler, so the later requests of its connection stay behind it and keep
 // their order. It polls, because waits are rare and a confirmation has several sources.
-type confirmer struct {
+type leadershipConfirmer struct {
 	lease           Lease // if nil, no request waits and no leadership expires
 	log             *rateLimitedLog
 	waits, refusals [partition.Doubts]atomic.Int64
 	fetches         fetchSignal
 }
 
-func (c *confirmer) evidence() partition.Evidence {
+func (c *leadershipConfirmer) evidence() partition.Evidence {
 	if c.lease == nil {
 		return partition.Evidence{}
 	}
 	return partition.Evidence{Resumed: c.lease.Resumed(), Confirmed: c.lease.Confirmed(), Heard: c.lease.Heard()}
 }
 
-// resumed reports whether the process was paused and the controller has not confirmed its
+// unconfirmedAfterPause reports whether the process was paused and the controller has not confirmed its
 // leaderships since.
-func (e *env) resumed() bool {
+func (e *env) unconfirmedAfterPause() bool {
 	return e.confirmer.lease != nil && !e.confirmer.lease.Resumed().IsZero()
 }
 
-func (c *confirmer) renew(since time.Time) {
+func (c *leadershipConfirmer) renew(since time.Time) {
 	if c.lease != nil {
 		c.lease.Renew(since)
 	}
@@ -65,12 +65,12 @@ func (c *confirmer) renew(since time.Time) {
 // check returns whether the leadership that r describes is confirmed, and asks the controller or
 // the followers for a confirmation if one is needed. It returns an error if that leadership has
 // ended.
-func (c *confirmer) check(p *Partition, r *role) (partition.Standing, error) {
+func (c *leadershipConfirmer) check(p *Partition, r *role) (partition.Standing, error) {
 	evidence := c.evidence() // read first, because it must not be newer than the role
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if current := p.role.Load(); p.mu.lead == nil || current.meta.LeaderEpoch != r.meta.LeaderEpoch {
-		return partition.Standing{}, cmp.Or(current.err, current.notLeader())
+		return partition.Standing{}, cmp.Or(current.err, current.notLeaderError())
 	}
 	now := p.env.mono()
 	s := p.mu.lead.Check(evidence, now)
@@ -89,17 +89,17 @@ func (c *confirmer) check(p *Partition, r *role) (partition.Standing, error) {
 
 // awaitRead waits until the leadership that r describes is confirmed, so that a read cannot be
 // stale. It returns an error if the leadership ends or expires first.
-func (c *confirmer) awaitRead(p *Partition, r *role) error {
+func (c *leadershipConfirmer) awaitRead(p *Partition, r *role) error {
 	if len(r.meta.Replicas) == 1 {
-		return r.leading()
+		return r.checkLeader()
 	}
 	confirmed := func(s partition.Standing) bool { return s.Doubt == partition.NoDoubt }
 	return c.await(p, r, confirmed, func() bool { return true })
 }
 
 // awaitAppend waits until the leader may append, at most until deadline. It usually takes no lock.
-func (c *confirmer) awaitAppend(p *Partition, r *role, deadline time.Time) error {
-	if !p.maybeUnconfirmed.Load() && (len(r.meta.Replicas) == 1 || !p.env.resumed()) {
+func (c *leadershipConfirmer) awaitAppend(p *Partition, r *role, deadline time.Time) error {
+	if !p.maybeUnconfirmed.Load() && (len(r.meta.Replicas) == 1 || !p.env.unconfirmedAfterPause()) {
 		return nil
 	}
 	return c.await(p, r, partition.Standing.Appends, func() bool { return p.env.mono().Before(deadline) })
@@ -107,7 +107,8 @@ func (c *confirmer) awaitAppend(p *Partition, r *role, deadline time.Time) error
 
 // await polls the leadership's status until enough accepts it. It gives up with an error when the
 // leadership ends or expires, or when mayWait returns false.
-func (c *confirmer) await(p *Partition, r *role, enough func(partition.Standing) bool, mayWait func() bool) error {
+func (c *leadershipConfirmer) await(p *Partition, r *role, enough func(partition.Standing) bool, mayWait func() bool,
+) error {
 	s, err := c.check(p, r)
 	pending := func() bool { return err == nil && !enough(s) && !s.Lapsed && c.lease != nil && mayWait() }
 	if pending() {
@@ -130,7 +131,7 @@ func (c *confirmer) await(p *Partition, r *role, enough func(partition.Standing)
 		c.log.warn("requests are refused because the leadership is unconfirmed", s.Doubt.String(),
 			"topic", p.Topic(), "partition", p.Index(), "epoch", r.meta.LeaderEpoch)
 	}
-	return r.unconfirmed()
+	return r.unconfirmedError()
 }
 
 // poll calls pending with a backoff until it returns false.
@@ -143,7 +144,7 @@ func poll(pending func() bool) {
 
 // leadershipExpired reports whether this broker leads p but has lacked a confirmation for so long
 // that it refuses requests. It usually takes no lock.
-func (c *confirmer) leadershipExpired(p *Partition) bool {
+func (c *leadershipConfirmer) leadershipExpired(p *Partition) bool {
 	if !p.maybeUnconfirmed.Load() {
 		return false
 	}
@@ -162,7 +163,7 @@ func (s *Set) Lapsed(topic uuid.UUID, index int32) bool {
 // has probably been replaced. See Lapsed.
 func (s *Set) LapsedLeaders() (n int) {
 	for p := range s.partitions {
-		n += count(s.env.confirmer.leadershipExpired(p))
+		n += oneIf(s.env.confirmer.leadershipExpired(p))
 	}
 	return n
 }

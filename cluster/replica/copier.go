@@ -46,12 +46,12 @@ type CopyState struct {
 func (c Copier) State() (CopyState, error) {
 	p := c.p
 	r := p.role.Load()
-	if err := r.leading(); err != nil && (r.err != nil || !r.awaitsArchive) {
+	if err := r.checkLeader(); err != nil && (r.err != nil || !r.awaitsArchive) {
 		return CopyState{}, err
 	}
 	s := CopyState{
 		Epoch: r.meta.LeaderEpoch, Start: p.log.Start(), HighWatermark: p.log.HighWatermark(), End: p.log.End(),
-		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()), Synced: -1, Blocked: c.blocked(r),
+		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()), Synced: -1, Blocked: c.appendRefusal(r),
 	}
 	if at, err := ProgressOf(p); err == nil {
 		s.Synced = at.Synced
@@ -59,15 +59,15 @@ func (c Copier) State() (CopyState, error) {
 	return s, nil
 }
 
-func (c Copier) blocked(r *role) error {
+func (c Copier) appendRefusal(r *role) error {
 	p := c.p
-	if err := p.awaitedArchive(); err != nil {
+	if err := p.archiveWaitError(); err != nil {
 		return err
 	}
 	if !r.meta.Copying.TakesBatches() {
 		return &NotCopyingError{}
 	}
-	if have, want := p.inSync(r); have < want {
+	if have, want := p.isrSize(r); have < want {
 		return &NotEnoughReplicasError{InSync: have, Wanted: want}
 	}
 	p.mu.Lock()
@@ -90,10 +90,10 @@ func (c Copier) blocked(r *role) error {
 func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 	p := c.p
 	r := p.role.Load()
-	if err := r.leading(); err != nil || r.meta.LeaderEpoch != epoch {
-		return cmp.Or(err, r.notLeader())
+	if err := r.checkLeader(); err != nil || r.meta.LeaderEpoch != epoch {
+		return cmp.Or(err, r.notLeaderError())
 	}
-	if err := c.blocked(r); err != nil {
+	if err := c.appendRefusal(r); err != nil {
 		return err
 	}
 	before := p.log.End()
@@ -102,10 +102,10 @@ func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 		p.topic.bytesIn.Add(int64(bytes))
 		p.topic.recordsIn.Add(int64(records))
 		p.appended.Add(int64(bytes))
-		if p.syncsAtOnce() {
+		if p.syncsEveryAppend() {
 			p.env.requestSync(p.log)
 		}
-		p.advance(-1, 0, nil)
+		p.advanceWatermark(-1, 0, nil)
 	}
 	if low, ok := errors.AsType[*commitlog.CopyEpochError](err); ok {
 		c.RaiseAbove(metadata.LeaderEpoch(low.Copied))
@@ -113,7 +113,7 @@ func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 	if stale, ok := errors.AsType[*commitlog.StaleEpochError](err); ok && stale.Epoch < int32(epoch) {
 		return err // the source's epochs go back, which says nothing about this leadership
 	}
-	return p.appendFailed(err)
+	return p.handleAppendError(err)
 }
 
 // RaiseAbove reports whether the partition's leader epoch is above the given leader epoch of the
@@ -126,7 +126,7 @@ func (c Copier) RaiseAbove(source metadata.LeaderEpoch) bool {
 		return true
 	}
 	if r.leads && r.meta.Copying.TakesBatches() && source <= metadata.MaxSourceEpoch {
-		c.p.env.copies.raise(c.p, source)
+		c.p.env.copies.queueEpochRaise(c.p, source)
 	}
 	return false
 }
@@ -138,13 +138,13 @@ func (c Copier) RaiseAbove(source metadata.LeaderEpoch) bool {
 func (c Copier) AdvanceStart(to int64) error {
 	p := c.p
 	r := p.role.Load()
-	if err := r.leading(); err != nil || !r.meta.Copying.TakesBatches() {
+	if err := r.checkLeader(); err != nil || !r.meta.Copying.TakesBatches() {
 		return cmp.Or[error](err, &NotCopyingError{})
 	}
-	if err := p.followStart(to); err != nil {
-		return p.appendFailed(err)
+	if err := p.raiseLogStart(to); err != nil {
+		return p.handleAppendError(err)
 	}
-	p.advance(-1, 0, nil)
+	p.advanceWatermark(-1, 0, nil)
 	return nil
 }
 
@@ -170,12 +170,12 @@ func (c Copier) Last() (batch.Batch, error) {
 		}
 	}
 	if err != nil {
-		return nil, c.p.readFailed(err)
+		return nil, c.p.handleReadError(err)
 	}
 	defer s.Release()
 	p, err := s.Append(nil)
 	if err != nil {
-		return nil, c.p.readFailed(err)
+		return nil, c.p.handleReadError(err)
 	}
 	b, _, err := batch.Next(p)
 	return b, err
@@ -210,10 +210,10 @@ func copyNearsEnd(c *metadata.Copy) bool {
 	return c != nil && (c.Phase == metadata.CopyDraining || c.Phase == metadata.CopyEnding)
 }
 
-// logConfigIn returns the configuration of a log whose partition has the copy state c, which may be
+// logConfigForCopy returns the configuration of a log whose partition has the copy state c, which may be
 // nil. During a copy, producer ids that may collide with local ones do not expire, so that each
 // replica still knows them when the copy ends.
-func (s *Settings) logConfigIn(c *metadata.Copy) commitlog.Config {
+func (s *Settings) logConfigForCopy(c *metadata.Copy) commitlog.Config {
 	config := s.Log
 	config.Hold = c != nil && c.Hold
 	if c.Foreign() {

@@ -39,12 +39,12 @@ type copyQueue struct {
 	}
 }
 
-func (q *copyQueue) raise(p *Partition, source metadata.LeaderEpoch) {
+func (q *copyQueue) queueEpochRaise(p *Partition, source metadata.LeaderEpoch) {
 	q.put(p, source)
 	tick.Wake(q.more)
 }
 
-func (q *copyQueue) end(p *Partition) { q.raise(p, -1) }
+func (q *copyQueue) queueCopyEnd(p *Partition) { q.queueEpochRaise(p, -1) }
 
 func (q *copyQueue) put(p *Partition, source metadata.LeaderEpoch) {
 	q.mu.Lock()
@@ -79,24 +79,24 @@ func (q *copyQueue) run(ctx context.Context, log *rateLimitedLog) {
 			repeats++
 		}
 		again = nil
-		if q.round(ctx, log) {
+		if q.proposeReadyChanges(ctx, log) {
 			again = time.After(backoff.Pause(repeats))
 		}
 	}
 }
 
-// round proposes the changes of all partitions that are ready, and reports whether any partition
+// proposeReadyChanges proposes the changes of all partitions that are ready, and reports whether any partition
 // still waits.
-func (q *copyQueue) round(ctx context.Context, log *rateLimitedLog) (left bool) {
+func (q *copyQueue) proposeReadyChanges(ctx context.Context, log *rateLimitedLog) (left bool) {
 	var changes []metadata.CopyChange
 	var proposed []*Partition
 	waiting := q.take()
 	for p, source := range waiting {
 		r := p.role.Load()
 		c := metadata.CopyChange{TopicID: p.TopicID(), Partition: p.index, LeaderEpoch: r.meta.LeaderEpoch}
-		switch leads := r.leading() == nil; {
+		switch leads := r.checkLeader() == nil; {
 		case leads && r.meta.Copying.Ending():
-			ready, err := p.closeCopy(r)
+			ready, err := p.appendClosingMarkers(r)
 			if err != nil {
 				log.warn("copy cannot end yet", "log", "topic", p.Topic(), "partition", p.index, "err", err)
 			}
@@ -137,18 +137,18 @@ func (q *copyQueue) propose(ctx context.Context, changes []metadata.CopyChange) 
 	return nil
 }
 
-// syncsAtOnce reports whether the replica syncs after every append, which it does with
+// syncsEveryAppend reports whether the replica syncs after every append, which it does with
 // karst.durability=fsync and while a copy is about to end.
-func (p *Partition) syncsAtOnce() bool {
+func (p *Partition) syncsEveryAppend() bool {
 	return p.Settings().Log.Fsync || copyNearsEnd(p.role.Load().meta.Copying)
 }
 
-// closeCopy appends the transaction markers that end a copy, and reports whether the partition may
+// appendClosingMarkers appends the transaction markers that end a copy, and reports whether the partition may
 // be opened for producers. It derives everything from the log, so it is safe to repeat, also for
 // the next leader.
-func (p *Partition) closeCopy(r *role) (ready bool, err error) {
-	if err := p.loadable(); err != nil {
-		return false, p.readFailed(err)
+func (p *Partition) appendClosingMarkers(r *role) (ready bool, err error) {
+	if err := p.ensureLogLoaded(); err != nil {
+		return false, p.handleReadError(err)
 	}
 	now := time.Now()
 	markers := producer.ClosingMarkers(p.log.Producers(), r.meta.Copying.LocalIDsBelow, now.UnixMilli())

@@ -49,7 +49,7 @@ func (s *copySite) round() (left bool) {
 		s.apply(c)
 		return nil
 	}
-	return s.env.copies.round(s.t.Context(), s.env.confirmer.log)
+	return s.env.copies.proposeReadyChanges(s.t.Context(), s.env.confirmer.log)
 }
 
 func (s *copySite) state(partition int32) CopyState {
@@ -177,7 +177,7 @@ func TestCopyPausesForItsFollowers(t *testing.T) {
 		if err := p.handleFetch(c, q); err != nil {
 			t.Fatal(err)
 		}
-		p.leave(c)
+		p.detachCursor(c)
 	}
 	fetch(0)
 	s.mustCopy(0, b)

@@ -56,7 +56,7 @@ func (d *Departures) Observe(changes []metadata.TopicChange) {
 	}
 }
 
-func (d *Departures) caughtUp() {
+func (d *Departures) markCaughtUp() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mu.current = true
@@ -68,7 +68,7 @@ func (d *Departures) addMoved(id metadata.PartitionID) {
 	d.mu.moved[id] = true
 }
 
-func (d *Departures) of(id metadata.PartitionID) (moved, deleted bool) {
+func (d *Departures) movedOrDeleted(id metadata.PartitionID) (moved, deleted bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.mu.moved[id], d.mu.deleted[id.Topic]

@@ -147,7 +147,7 @@ func (a *fetchers) follow(p *Partition, leader metadata.BrokerID, epoch metadata
 	}
 	f.mu.Lock()
 	f.mu.parts[d.key] = d
-	f.dirtyLocked(d)
+	f.markDirtyLocked(d)
 	f.mu.Unlock()
 	tick.Wake(f.wake)
 }
@@ -172,22 +172,22 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 	return d != nil && (d.refused.Load() || d.f.writing.Load() && errors.As(p.log.Unwritable(), new(*files.StallError)))
 }
 
-// synced reports the log's synced end offset to the leader with the next request. That request is
+// reportSync reports the log's synced end offset to the leader with the next request. That request is
 // sent at once, without waiting for the previous response, if anybody waits for the sync: producers
 // with karst.durability=fsync, a follower that wants to join the ISR, or a leader that has asked
 // for it.
-func (a *fetchers) synced(p *Partition) {
-	a.report(p, func(d *followedPartition) (fresh, urgent bool) {
+func (a *fetchers) reportSync(p *Partition) {
+	a.queueReport(p, func(d *followedPartition) (fresh, urgent bool) {
 		fresh = p.log.SyncedEnd() > d.synced
-		awaited := p.syncsAtOnce() || d.synced < d.syncWanted.Load()
+		awaited := p.syncsEveryAppend() || d.synced < d.syncWanted.Load()
 		return fresh, fresh && (awaited || !slices.Contains(p.role.Load().meta.ISR, p.env.self))
 	})
 }
 
-// report adds p to the next request to its leader, if the callback news returns fresh. If it also
+// queueReport adds p to the next request to its leader, if the callback news returns fresh. If it also
 // returns urgent, the request is sent without waiting for the previous response. news runs under
 // the fetcher's lock.
-func (a *fetchers) report(p *Partition, news func(*followedPartition) (fresh, urgent bool)) {
+func (a *fetchers) queueReport(p *Partition, news func(*followedPartition) (fresh, urgent bool)) {
 	a.mu.Lock()
 	d := a.mu.of[p]
 	a.mu.Unlock()
@@ -200,7 +200,7 @@ func (a *fetchers) report(p *Partition, news func(*followedPartition) (fresh, ur
 		fresh, urgent = news(d)
 	}
 	if fresh {
-		d.f.dirtyLocked(d)
+		d.f.markDirtyLocked(d)
 	}
 	d.f.mu.Unlock()
 	if urgent {
@@ -235,7 +235,7 @@ func (a *fetchers) run(ctx context.Context) {
 	}
 }
 
-func (f *fetcher) dirtyLocked(d *followedPartition) {
+func (f *fetcher) markDirtyLocked(d *followedPartition) {
 	if !d.listed && !d.gone {
 		d.listed = true
 		f.mu.dirty = append(f.mu.dirty, d)
@@ -265,7 +265,7 @@ func (f *fetcher) idle() bool {
 func (f *fetcher) refetch(d *followedPartition) {
 	f.mu.Lock()
 	d.backoffs = 0
-	f.dirtyLocked(d)
+	f.markDirtyLocked(d)
 	f.mu.Unlock()
 }
 
@@ -294,8 +294,8 @@ func (f *fetcher) pauseLocked(d *followedPartition, pause time.Duration) {
 	tick.Wake(f.wake)
 }
 
-// due marks partitions dirty whose delay has expired. It returns the time until the next expiry, or 0 if there is none.
-func (f *fetcher) due(now time.Time) (next time.Duration) {
+// resumeDuePartitions marks partitions dirty whose delay has expired. It returns the time until the next expiry, or 0 if there is none.
+func (f *fetcher) resumeDuePartitions(now time.Time) (next time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	kept := f.mu.delayed[:0]
@@ -309,7 +309,7 @@ func (f *fetcher) due(now time.Time) (next time.Duration) {
 		case d.gone:
 		case left <= 0:
 			d.until = time.Time{}
-			f.dirtyLocked(d)
+			f.markDirtyLocked(d)
 		default:
 			kept = append(kept, d)
 			if next == 0 || left < next {
@@ -336,7 +336,7 @@ func (f *fetcher) run(ctx context.Context) {
 			}
 		}
 		began := time.Now()
-		err := f.session(ctx)
+		err := f.runSession(ctx)
 		if ctx.Err() != nil {
 			return
 		}

@@ -6,9 +6,9 @@ import (
 	"github.com/karstlog/karst/internal/failing"
 )
 
-// report records whether the follower could write what its leader has sent. A replica that a
+// reportWriteResult records whether the follower could write what its leader has sent. A replica that a
 // reassignment adds is not counted as out of sync, so its failure is the only sign of a stuck move.
-func (d *followedPartition) report(err error) {
+func (d *followedPartition) reportWriteResult(err error) {
 	set := d.f.all.set
 	work := failing.Work{
 		Part: failing.Replication, Topic: d.p.Topic(), Partition: d.p.Index(), Owner: d, Grace: failing.Failover,

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// handle processes one partition of a fetch response.
-func (s *session) handle(res *protocol.FollowedPartition) {
+// handlePartition processes one partition of a fetch response.
+func (s *session) handlePartition(res *protocol.FollowedPartition) {
 	f := s.f
 	f.mu.Lock()
 	d := f.mu.parts[partitionKey{res.TopicID, res.Index}]
@@ -44,8 +44,8 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 	case res.ErrorCode != 0:
 		a.Failure = partition.Elsewhere
 	case res.HasDiverging:
-		if err := d.p.loadable(); err != nil {
-			s.failed(d, err)
+		if err := d.p.ensureLogLoaded(); err != nil {
+			s.handleWriteError(d, err)
 			return
 		}
 		a.Diverging = &partition.EpochEnd{Epoch: metadata.LeaderEpoch(res.Diverging.Epoch), End: res.Diverging.End}
@@ -66,15 +66,15 @@ func (s *session) handle(res *protocol.FollowedPartition) {
 		return
 	}
 	if err := s.applyAction(d, action, res.Records); err != nil {
-		s.failed(d, err)
+		s.handleWriteError(d, err)
 		return
 	}
 	d.refused.Store(false)
-	d.report(nil)
+	d.reportWriteResult(nil)
 	if res.SyncNow {
 		d.syncWanted.Store(d.p.log.End())
 		d.p.env.requestSync(d.p.log)
-		f.all.synced(d.p) // an earlier sync may not be reported yet
+		f.all.reportSync(d.p) // an earlier sync may not be reported yet
 	}
 	if len(res.Records) > 0 {
 		if pause := d.p.fetchDelay(len(res.Records)); pause > 0 {
@@ -94,7 +94,7 @@ func (s *session) applyAction(d *followedPartition, a partition.Action, records 
 	}
 	switch a.Kind {
 	case partition.Append:
-		return s.copy(d, a, records)
+		return s.appendRecords(d, a, records)
 	case partition.Truncate:
 		return s.truncateDivergedLog(d, a)
 	case partition.Restart:
@@ -103,8 +103,8 @@ func (s *session) applyAction(d *followedPartition, a partition.Action, records 
 	return nil
 }
 
-// copy appends the leader's records, and adopts the leader's high watermark and log start.
-func (s *session) copy(d *followedPartition, a partition.Action, records []byte) error {
+// appendRecords appends the leader's records, and adopts the leader's high watermark and log start.
+func (s *session) appendRecords(d *followedPartition, a partition.Action, records []byte) error {
 	log := d.p.log
 	start := log.Start()
 	err := log.Removals().Inherit(a.Inherit.Below, a.Inherit.Version)
@@ -112,12 +112,12 @@ func (s *session) copy(d *followedPartition, a partition.Action, records []byte)
 		_, err = log.AppendAsFollower(int32(d.machine.Epoch), records)
 	}
 	if _, full := errors.AsType[*files.FullError](err); full { // raising the log start may free space
-		return errors.Join(err, d.p.followStart(a.LogStart))
+		return errors.Join(err, d.p.raiseLogStart(a.LogStart))
 	}
 	if err != nil {
 		return err
 	}
-	if len(records) > 0 && d.p.syncsAtOnce() {
+	if len(records) > 0 && d.p.syncsEveryAppend() {
 		d.p.env.requestSync(log)
 	}
 	if err := d.p.adoptLeaderOffsets(d.machine, a, len(records)); err != nil {
@@ -133,8 +133,8 @@ func (s *session) logger(d *followedPartition) *slog.Logger {
 	return s.f.all.set.logger.With("topic", d.p.Topic(), "partition", d.p.Index(), "broker", s.f.source, "epoch", d.machine.Epoch)
 }
 
-// failed handles an error in writing one partition. The session's other partitions continue.
-func (s *session) failed(d *followedPartition, err error) {
+// handleWriteError handles an error in writing one partition. The session's other partitions continue.
+func (s *session) handleWriteError(d *followedPartition, err error) {
 	var off *files.OfflineError
 	var damaged *files.CorruptError
 	var late *commitlog.ContinuityError
@@ -159,6 +159,6 @@ func (s *session) failed(d *followedPartition, err error) {
 	default:
 		log.Warn("replica cannot be written", "err", err)
 	}
-	d.report(err)
+	d.reportWriteResult(err)
 	s.f.backOff(d)
 }

@@ -47,9 +47,9 @@ const maxInFlight = 2
 // next request.
 const maxRequestPartitions = 20_000
 
-// session connects to the leader and fetches until the connection breaks or ctx ends. It returns
+// runSession connects to the leader and fetches until the connection breaks or ctx ends. It returns
 // nil if it ended because no partition is left to follow.
-func (f *fetcher) session(ctx context.Context) error {
+func (f *fetcher) runSession(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	dialing, dialed := context.WithTimeout(ctx, min(f.all.settings.Timeout, dialTimeout))
@@ -58,7 +58,7 @@ func (f *fetcher) session(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	f.begin()
+	f.markAllDirty()
 	s := &session{f: f, conn: conn, frames: frameReader{conn: conn}}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
@@ -68,32 +68,32 @@ func (f *fetcher) session(ctx context.Context) error {
 	defer cancel()
 	g.Go(func() { s.sendUpdates(ctx) })
 	for {
-		if err := s.request(); err != nil {
-			return s.unlessIdle(err)
+		if err := s.sendFetch(); err != nil {
+			return s.errorUnlessIdle(err)
 		}
 		if err := s.receive(); err != nil {
-			return s.unlessIdle(err)
+			return s.errorUnlessIdle(err)
 		}
 	}
 }
 
-// unlessIdle returns err, or nil if no partition is left to follow.
-func (s *session) unlessIdle(err error) error {
+// errorUnlessIdle returns err, or nil if no partition is left to follow.
+func (s *session) errorUnlessIdle(err error) error {
 	if s.f.idle() {
 		return nil
 	}
 	return err
 }
 
-// begin includes all partitions that are not delayed in the first request.
-func (f *fetcher) begin() {
+// markAllDirty includes all partitions that are not delayed in the first request.
+func (f *fetcher) markAllDirty() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.forgotten = nil
 	for _, d := range f.mu.parts {
 		d.synced = -1
 		if d.until.IsZero() {
-			f.dirtyLocked(d)
+			f.markDirtyLocked(d)
 		}
 	}
 }
@@ -113,28 +113,28 @@ func (s *session) sendUpdates(ctx context.Context) {
 			s.conn.Close()
 			return
 		}
-		if next := s.f.due(time.Now()); next > 0 {
+		if next := s.f.resumeDuePartitions(time.Now()); next > 0 {
 			t.Reset(next)
 		}
-		if err := s.request(); err != nil {
+		if err := s.sendFetch(); err != nil {
 			s.conn.Close()
 			return
 		}
 	}
 }
 
-// request sends a fetch if none is in flight. If one is in flight, it sends a second only if there
+// sendFetch sends a fetch if none is in flight. If one is in flight, it sends a second only if there
 // are updates.
-func (s *session) request() error {
+func (s *session) sendFetch() error {
 	s.send.Lock()
 	defer s.send.Unlock()
 	switch o := &s.send; {
 	case o.waiting == 0:
-		s.f.due(time.Now())
+		s.f.resumeDuePartitions(time.Now())
 	case o.waiting >= maxInFlight || o.id == 0:
 		return nil
 	}
-	named := s.build()
+	named := s.buildRequest()
 	if !named && s.send.waiting > 0 {
 		return nil
 	}
@@ -149,8 +149,8 @@ func (s *session) request() error {
 	return err
 }
 
-// build builds the next request from the dirty and forgotten partitions, and reports whether there were any.
-func (s *session) build() bool {
+// buildRequest builds the next request from the dirty and forgotten partitions, and reports whether there were any.
+func (s *session) buildRequest() bool {
 	f, o, settings := s.f, &s.send, &s.f.all.settings
 	f.mu.Lock()
 	n := min(len(f.mu.dirty), maxRequestPartitions)
@@ -165,7 +165,7 @@ func (s *session) build() bool {
 	f.mu.forgotten = nil
 	f.mu.Unlock()
 	for _, d := range s.building {
-		s.start(d)
+		s.prepareFirstFetch(d)
 	}
 	env := f.all.set.env
 	o.req = protocol.FetchRequest{
@@ -183,13 +183,13 @@ func (s *session) build() bool {
 	return len(o.req.Topics) > 0 || len(forgotten) > 0
 }
 
-// start prepares a partition's log for its first fetch with Follower.Begin. If that fails, the
+// prepareFirstFetch prepares a partition's log for its first fetch with Follower.Begin. If that fails, the
 // partition is retried later.
-func (s *session) start(d *followedPartition) {
+func (s *session) prepareFirstFetch(d *followedPartition) {
 	for !d.begun.Load() {
-		a := d.p.begin(d.machine)
+		a := d.p.actionBeforeFirstFetch(d.machine)
 		if err := s.applyAction(d, a, nil); err != nil {
-			s.failed(d, err)
+			s.handleWriteError(d, err)
 			return
 		}
 		d.begun.Store(a.Kind == partition.Ignore)
@@ -217,7 +217,7 @@ func (s *session) addPartitions() {
 		}
 		o.parts = append(o.parts, protocol.FetchPartition{
 			Index: d.key.index, CurrentEpoch: int32(d.lastRequest.Epoch), Offset: d.lastRequest.From, LastFetchedEpoch: int32(d.lastRequest.LastEpoch),
-			LogStart: d.p.durableStart(), MaxBytes: s.f.all.settings.MaxBytes, SyncedEnd: synced, HighWatermark: d.p.log.HighWatermark(),
+			LogStart: d.p.durableLogStart(), MaxBytes: s.f.all.settings.MaxBytes, SyncedEnd: synced, HighWatermark: d.p.log.HighWatermark(),
 		})
 		t := &o.req.Topics[len(o.req.Topics)-1]
 		t.Partitions = o.parts[len(o.parts)-len(t.Partitions)-1:]
@@ -243,7 +243,7 @@ func (s *session) receive() error {
 		return fmt.Errorf("error in the leader's answer to a fetch: %w", err)
 	}
 	if code := s.answer.ErrorCode; code != 0 {
-		return s.refused(kerr.ErrorForCode(code))
+		return s.handleSessionError(kerr.ErrorForCode(code))
 	}
 	s.lost = false
 	s.send.Lock()
@@ -253,15 +253,15 @@ func (s *session) receive() error {
 	s.f.writing.Store(true)
 	defer s.f.writing.Store(false)
 	for i := range s.answer.Partitions {
-		s.handle(&s.answer.Partitions[i])
+		s.handlePartition(&s.answer.Partitions[i])
 	}
 	return nil
 }
 
-// refused handles an error code for the whole response. If the leader has lost the session, it
+// handleSessionError handles an error code for the whole response. If the leader has lost the session, it
 // begins a new one on the same connection. If that fails too, it returns an error so that the
 // fetcher backs off.
-func (s *session) refused(err error) error {
+func (s *session) handleSessionError(err error) error {
 	if !errors.Is(err, kerr.FetchSessionIDNotFound) && !errors.Is(err, kerr.InvalidFetchSessionEpoch) {
 		return fmt.Errorf("error in the leader's answer to a fetch: %w", err)
 	}
@@ -270,7 +270,7 @@ func (s *session) refused(err error) error {
 	s.send.waiting--
 	if s.send.id != 0 { // otherwise this answers a second request that was in flight
 		s.send.id, s.send.epoch = 0, 0
-		s.f.begin()
+		s.f.markAllDirty()
 	} else if s.lost && s.send.waiting == 0 && s.send.epoch > 0 {
 		return fmt.Errorf("error in the leader's answer to a fetch that begins a session: %w", err)
 	}
@@ -300,14 +300,14 @@ func (f *frameReader) next() ([]byte, error) {
 			f.buf = nil
 		}
 	}
-	if err := f.need(4); err != nil {
+	if err := f.fillBuffer(4); err != nil {
 		return nil, err
 	}
 	n := int(int32(binary.BigEndian.Uint32(f.buf[f.r:])))
 	if n < 4 || n > largestFrame {
 		return nil, fmt.Errorf("fetch response has an invalid size of %d bytes", n)
 	}
-	if err := f.need(4 + n); err != nil {
+	if err := f.fillBuffer(4 + n); err != nil {
 		return nil, err
 	}
 	f.small++
@@ -319,8 +319,8 @@ func (f *frameReader) next() ([]byte, error) {
 	return p, nil
 }
 
-// need reads from the connection until the buffer holds n unread bytes.
-func (f *frameReader) need(n int) error {
+// fillBuffer reads from the connection until the buffer holds n unread bytes.
+func (f *frameReader) fillBuffer(n int) error {
 	if f.r+n > len(f.buf) {
 		to := f.buf
 		if n > len(f.buf) {

@@ -134,7 +134,7 @@ func (f *followerSessions) detachClosed() (busy bool) {
 func detachAll(cursors map[partitionKey]*cursor) {
 	for _, c := range cursors {
 		if c.p != nil {
-			c.p.leave(c)
+			c.p.detachCursor(c)
 		}
 	}
 }
@@ -206,7 +206,7 @@ func (f *FollowerSession) Ended() bool {
 func (f *FollowerSession) Touch(t time.Time) {
 	env := f.set.env
 	c := partition.Contact{Sent: t, Received: env.mono()}
-	if env.resumed() {
+	if env.unconfirmedAfterPause() {
 		c.Received = t
 	}
 	defer env.confirmer.fetches.notify()
@@ -262,11 +262,11 @@ func (f *FollowerSession) Fetch(q FollowerFetch) {
 	}
 	f.mu.Unlock()
 	if stale != nil && stale.p != nil {
-		stale.p.leave(stale)
+		stale.p.detachCursor(stale)
 	}
 	if p == nil {
 		c.err = err
-		f.ready(c, true)
+		f.enqueueAndWake(c, true)
 		return
 	}
 	p.mu.Lock()
@@ -279,9 +279,9 @@ func (f *FollowerSession) Fetch(q FollowerFetch) {
 	if err != nil {
 		p.mu.Lock()
 		c.err, c.awaitsFetch = err, false
-		p.leftLocked(c) // the follower may have moved on to a newer epoch
+		p.followerLeftLocked(c) // the follower may have moved on to a newer epoch
 		p.mu.Unlock()
-		f.ready(c, true)
+		f.enqueueAndWake(c, true)
 	}
 }
 
@@ -292,7 +292,7 @@ func (f *FollowerSession) Forget(topic uuid.UUID, index int32) {
 	delete(f.mu.cursors, partitionKey{topic, index})
 	f.mu.Unlock()
 	if c != nil && c.p != nil {
-		c.p.leave(c)
+		c.p.detachCursor(c)
 	}
 }
 
@@ -312,10 +312,10 @@ func (c *cursor) awaitEpoch(r *role) bool {
 	return true
 }
 
-// offerLocked queues the cursor for the next response if the follower has something to learn. It is
+// queueIfChangedLocked queues the cursor for the next response if the follower has something to learn. It is
 // called with the partition's lock held whenever the log's end, high watermark or start may have
 // moved.
-func (c *cursor) offerLocked(end, hw int64, w *Wakeups) {
+func (c *cursor) queueIfChangedLocked(end, hw int64, w *Wakeups) {
 	start := c.p.log.Start()
 	switch {
 	case c.awaitsFetch || c.paused:
@@ -324,7 +324,7 @@ func (c *cursor) offerLocked(end, hw int64, w *Wakeups) {
 			w.add(c.session)
 		}
 	case hw > c.sentHW || start > c.sentStart:
-		c.session.ready(c, false)
+		c.session.enqueueAndWake(c, false)
 	}
 }
 
@@ -340,7 +340,7 @@ func (c *cursor) pauseLocked(pause time.Duration) {
 		defer c.p.mu.Unlock()
 		c.paused = false
 		if c.kept && c.p.mu.lead != nil {
-			c.offerLocked(c.p.log.End(), c.p.log.HighWatermark(), nil)
+			c.queueIfChangedLocked(c.p.log.End(), c.p.log.HighWatermark(), nil)
 		}
 	})
 }
@@ -368,8 +368,8 @@ func (w *Wakeups) Fire() {
 	w.sessions = w.sessions[:0]
 }
 
-// ready queues a cursor for the next response and notifies the parked fetch. It never blocks.
-func (f *FollowerSession) ready(c *cursor, urgent bool) { f.enqueue(c, urgent, true) }
+// enqueueAndWake queues a cursor for the next response and notifies the parked fetch. It never blocks.
+func (f *FollowerSession) enqueueAndWake(c *cursor, urgent bool) { f.enqueue(c, urgent, true) }
 
 // enqueue queues a cursor for the next response. With wake, it also notifies the waiting fetch. It
 // reports whether a fetch still waits.

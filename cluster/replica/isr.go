@@ -94,17 +94,17 @@ func (q *isrQueue) propose(ctx context.Context, batch []pendingChange) {
 	defer cancel()
 	errs := q.change(ctx, all)
 	for i, b := range batch {
-		o := outcome(errs[i])
+		o := proposalOutcome(errs[i])
 		q.ended[o].Add(1)
 		if o == partition.Applied {
-			q.report(b.p, b.c)
+			q.logISRChange(b.p, b.c)
 		}
 		b.p.proposalDone(b.c, o)
 	}
 }
 
-// report logs and counts a proposal that was applied.
-func (q *isrQueue) report(p *Partition, c *partition.Proposal) {
+// logISRChange logs and counts a proposal that was applied.
+func (q *isrQueue) logISRChange(p *Partition, c *partition.Proposal) {
 	if to := c.Successor; to != nil {
 		q.log.logger.Info("leadership handed to a replica with a longer log",
 			"topic", p.Topic(), "partition", p.Index(), "broker", to.Broker)
@@ -123,8 +123,8 @@ func (q *isrQueue) report(p *Partition, c *partition.Proposal) {
 	}
 }
 
-// outcome classifies a proposal's error. Anything but a definite refusal is Unknown (KIP-497).
-func outcome(err error) partition.Outcome {
+// proposalOutcome classifies a proposal's error. Anything but a definite refusal is Unknown (KIP-497).
+func proposalOutcome(err error) partition.Outcome {
 	var gone *metadata.UnknownTopicIDError
 	var stale *metadata.StaleIncarnationError
 	switch {

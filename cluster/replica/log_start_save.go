@@ -22,30 +22,30 @@ import (
 // saveRetryDelay is the pause after a start offset could not be saved.
 const saveRetryDelay = 500 * time.Millisecond
 
-// startSaver holds the partitions whose log start is ahead of the saved one.
-type startSaver struct {
+// logStartSaver holds the partitions whose log start is ahead of the saved one.
+type logStartSaver struct {
 	mu      sync.Mutex
 	unsaved map[*Partition]bool
 	wake    chan struct{}
 }
 
-func (q *startSaver) add(p *Partition) {
+func (q *logStartSaver) add(p *Partition) {
 	q.mu.Lock()
 	q.unsaved[p] = true
 	q.mu.Unlock()
 	tick.Wake(q.wake)
 }
 
-func (q *startSaver) take() []*Partition {
+func (q *logStartSaver) take() []*Partition {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	defer clear(q.unsaved)
 	return slices.Collect(maps.Keys(q.unsaved))
 }
 
-// durableStart returns the log start that would survive a crash. If the start in memory is higher,
+// durableLogStart returns the log start that would survive a crash. If the start in memory is higher,
 // it queues the partition for saving.
-func (p *Partition) durableStart() int64 {
+func (p *Partition) durableLogStart() int64 {
 	start, saved := p.log.Start(), p.savedStart.Load()
 	switch {
 	case start < saved: // the log was truncated
@@ -56,8 +56,8 @@ func (p *Partition) durableStart() int64 {
 	return min(start, saved)
 }
 
-// saveStarts saves log starts until ctx ends.
-func (s *Set) saveStarts(ctx context.Context) {
+// saveLogStarts saves log starts until ctx ends.
+func (s *Set) saveLogStarts(ctx context.Context) {
 	for q := &s.env.starts; ; {
 		select {
 		case <-ctx.Done():
@@ -82,7 +82,7 @@ func (s *Set) saveStarts(ctx context.Context) {
 			over := p.takeReachedWaitsLocked()
 			p.mu.Unlock()
 			over.finish()
-			s.fetchers.report(p, func(*followedPartition) (fresh, urgent bool) { return true, true })
+			s.fetchers.queueReport(p, func(*followedPartition) (fresh, urgent bool) { return true, true })
 		}
 	}
 }

@@ -11,9 +11,9 @@ import (
 // whatever the request's timeout.
 const minStartWait = 10 * time.Second
 
-// startWait is a DeleteRecords that waits until the logs of all live replicas durably begin at its offset
+// deleteRecordsWait is a DeleteRecords that waits until the logs of all live replicas durably begin at its offset
 // or later (KIP-107).
-type startWait struct {
+type deleteRecordsWait struct {
 	p      *Partition
 	target int64
 	done   func(lowWatermark int64, err error)
@@ -21,15 +21,15 @@ type startWait struct {
 	listed bool // guarded by p.mu
 }
 
-// startWaits is a set of DeleteRecords waits that have ended, with their result. Call finish after
+// endedDeleteWaits is a set of DeleteRecords waits that have ended, with their result. Call finish after
 // unlocking the partition to run their callbacks.
-type startWaits struct {
-	waits []*startWait
+type endedDeleteWaits struct {
+	waits []*deleteRecordsWait
 	low   int64
 	err   error
 }
 
-func (s startWaits) finish() {
+func (s endedDeleteWaits) finish() {
 	for _, w := range s.waits {
 		w.timer.Stop()
 		w.done(s.low, s.err)
@@ -39,9 +39,9 @@ func (s startWaits) finish() {
 // AwaitStarts calls done once: with the lowest log start, when that of every live replica has reached target; with
 // *DeleteRecordsTimeoutError after the timeout; or with the error that ended the leadership.
 func (p *Partition) AwaitStarts(target int64, timeout time.Duration, done func(lowWatermark int64, err error)) {
-	w := &startWait{p: p, target: target, done: done, listed: true}
+	w := &deleteRecordsWait{p: p, target: target, done: done, listed: true}
 	p.mu.Lock()
-	if err := p.role.Load().leading(); err != nil {
+	if err := p.role.Load().checkLeader(); err != nil {
 		p.mu.Unlock()
 		done(-1, err)
 		return
@@ -56,11 +56,11 @@ func (p *Partition) AwaitStarts(target int64, timeout time.Duration, done func(l
 	over.finish()
 }
 
-func (w *startWait) expire() {
+func (w *deleteRecordsWait) expire() {
 	w.p.mu.Lock()
 	listed := w.listed
 	if listed {
-		w.p.takeWaitsLocked(func(o *startWait) bool { return o == w })
+		w.p.takeWaitsLocked(func(o *deleteRecordsWait) bool { return o == w })
 	}
 	w.p.mu.Unlock()
 	if listed {
@@ -70,26 +70,26 @@ func (w *startWait) expire() {
 
 // takeReachedWaitsLocked removes and returns the DeleteRecords waits whose offset all live replicas
 // have reached.
-func (p *Partition) takeReachedWaitsLocked() startWaits {
+func (p *Partition) takeReachedWaitsLocked() endedDeleteWaits {
 	if len(p.mu.waits) == 0 || p.mu.lead == nil {
-		return startWaits{}
+		return endedDeleteWaits{}
 	}
-	low := p.durableStart()
+	low := p.durableLogStart()
 	for _, r := range p.mu.lead.Replicas() {
 		if isLive(r, p.mu.peers) {
 			low = min(low, r.LogStart)
 		}
 	}
-	return startWaits{waits: p.takeWaitsLocked(func(w *startWait) bool { return w.target <= low }), low: low}
+	return endedDeleteWaits{waits: p.takeWaitsLocked(func(w *deleteRecordsWait) bool { return w.target <= low }), low: low}
 }
 
 // endWaitsLocked removes all waits, which are to fail with err.
-func (p *Partition) endWaitsLocked(err error) startWaits {
-	return startWaits{waits: p.takeWaitsLocked(func(*startWait) bool { return true }), low: -1, err: err}
+func (p *Partition) endWaitsLocked(err error) endedDeleteWaits {
+	return endedDeleteWaits{waits: p.takeWaitsLocked(func(*deleteRecordsWait) bool { return true }), low: -1, err: err}
 }
 
-func (p *Partition) takeWaitsLocked(over func(*startWait) bool) (taken []*startWait) {
-	var kept []*startWait
+func (p *Partition) takeWaitsLocked(over func(*deleteRecordsWait) bool) (taken []*deleteRecordsWait) {
+	var kept []*deleteRecordsWait
 	for _, w := range p.mu.waits {
 		if over(w) {
 			w.listed = false

@@ -107,21 +107,21 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 			r := p.role.Load()
 			roles[r.name()]++
 			parked += p.Parked()
-			differing += count(p.Difference() != nil)
-			ahead += count(p.ahead.Load() != nil)
+			differing += oneIf(p.Difference() != nil)
+			ahead += oneIf(p.ahead.Load() != nil)
 			if r.leads && r.err == nil {
-				unconfirmed += count(!p.Confirmed())
-				under += count(r.meta.UnderReplicated())
-				have, want := p.inSync(r)
-				underMin += count(have < want)
-				p.lags(lags)
+				unconfirmed += oneIf(!p.Confirmed())
+				under += oneIf(r.meta.UnderReplicated())
+				have, want := p.isrSize(r)
+				underMin += oneIf(have < want)
+				p.recordMaxLags(lags)
 			}
 			if p.log == nil {
 				continue
 			}
 			size += p.log.Size()
 			if detailed && r.err == nil {
-				c.partition(out, p)
+				c.collectPartition(out, p)
 			}
 		}
 		counter := func(d *prometheus.Desc, v int64) {
@@ -147,17 +147,17 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(c.lag, prometheus.GaugeValue, float64(l.records), broker)
 		out <- prometheus.MustNewConstMetric(c.lagSeconds, prometheus.GaugeValue, l.time.Seconds(), broker)
 	}
-	for o, n := range c.set.outcomes() {
+	for o, n := range c.set.isrProposalCounts() {
 		out <- prometheus.MustNewConstMetric(c.proposals, prometheus.CounterValue, float64(n), o)
 	}
 	for role, n := range roles {
 		out <- prometheus.MustNewConstMetric(c.roles, prometheus.GaugeValue, float64(n), role)
 	}
-	c.reasons(out)
+	c.collectByReason(out)
 }
 
-// reasons collects the counters that have the label "reason".
-func (c *collector) reasons(out chan<- prometheus.Metric) {
+// collectByReason collects the counters that have the label "reason".
+func (c *collector) collectByReason(out chan<- prometheus.Metric) {
 	counter := func(d *prometheus.Desc, n int64, reason string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), reason)
 	}
@@ -180,8 +180,8 @@ type lag struct {
 	time    time.Duration
 }
 
-// lags raises each follower's entry in the map to its lag on this partition, if that is larger.
-func (p *Partition) lags(of map[metadata.BrokerID]lag) {
+// recordMaxLags raises each follower's entry in the map to its lag on this partition, if that is larger.
+func (p *Partition) recordMaxLags(of map[metadata.BrokerID]lag) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.lead == nil {
@@ -197,15 +197,15 @@ func (p *Partition) lags(of map[metadata.BrokerID]lag) {
 	}
 }
 
-func count(yes bool) int {
+func oneIf(yes bool) int {
 	if yes {
 		return 1
 	}
 	return 0
 }
 
-// outcomes counts ISR proposals by outcome.
-func (s *Set) outcomes() map[string]int64 {
+// isrProposalCounts counts ISR proposals by outcome.
+func (s *Set) isrProposalCounts() map[string]int64 {
 	all := map[string]int64{"applied": 0, "refused": 0, "unknown": 0}
 	if q := s.changes; q != nil {
 		all["applied"], all["refused"], all["unknown"] = q.ended[partition.Applied].Load(), q.ended[partition.Refused].Load(),
@@ -214,7 +214,7 @@ func (s *Set) outcomes() map[string]int64 {
 	return all
 }
 
-func (c *collector) partition(out chan<- prometheus.Metric, p *Partition) {
+func (c *collector) collectPartition(out chan<- prometheus.Metric, p *Partition) {
 	index := strconv.Itoa(int(p.index))
 	gauge := func(d *prometheus.Desc, v int64) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(v), p.topic.name, index)

@@ -47,7 +47,7 @@ type Partition struct {
 	// throttledRead is nil until karst.replay.bytes.per.second first slows a consumer of this
 	// partition.
 	throttledRead atomic.Pointer[throttledRead]
-	// savedStart is the log start offset that was last saved on disk. See durableStart.
+	// savedStart is the log start offset that was last saved on disk. See durableLogStart.
 	savedStart atomic.Int64
 	// maybeUnconfirmed is set if the leadership may lack a confirmation, so that appends must check
 	// it under the lock; see confirmer. It changes under mu.
@@ -58,7 +58,7 @@ type Partition struct {
 	// while this broker is the elected leader but its log lacks archived records. Both change under
 	// Set.applying.
 	pointer       atomic.Pointer[metadata.Pointer]
-	awaitsArchive atomic.Pointer[catchUp]
+	awaitsArchive atomic.Pointer[archiveCatchUp]
 
 	mu struct {
 		sync.Mutex
@@ -67,8 +67,8 @@ type Partition struct {
 		lead    *partition.Leader // set while this broker leads and the log can be used
 		peers   []partition.Peer  // the registered brokers among the role's replicas
 		tail    partition.Tail
-		cursors []*cursor    // one for each follower's session, while this broker leads
-		waits   []*startWait // DeleteRecords requests that wait for the replicas
+		cursors []*cursor            // one for each follower's session, while this broker leads
+		waits   []*deleteRecordsWait // DeleteRecords requests that wait for the replicas
 	}
 }
 
@@ -79,7 +79,7 @@ type env struct {
 	mono        func() time.Time
 	maxLag      time.Duration // replica.lag.time.max.ms
 	fetchWait   time.Duration // replica.fetch.wait.max.ms
-	confirmer   confirmer
+	confirmer   leadershipConfirmer
 	requestSync func(*commitlog.Log)
 	// propose queues an ISR change without blocking. Partition.proposalDone receives the outcome.
 	propose func(*Partition, *partition.Proposal)
@@ -94,7 +94,7 @@ type env struct {
 	moveThrottles                    moveThrottles
 	// failed is notified of a partition whose log cannot be used any more.
 	failed func(*Partition, error)
-	starts startSaver
+	starts logStartSaver
 	copies copyQueue
 
 	remote   Remote // nil without a store
@@ -122,31 +122,31 @@ type role struct {
 // noRole is the role of every partition until Become.
 var noRole = role{meta: metadata.Partition{Leader: -1, LeaderEpoch: -1}}
 
-func (r *role) notLeader() error {
+func (r *role) notLeaderError() error {
 	if r.awaitsArchive {
-		return r.unconfirmed() // naming this broker as leader would make the client retry at once
+		return r.unconfirmedError() // naming this broker as leader would make the client retry at once
 	}
 	return &NotLeaderError{Leader: r.meta.Leader, Epoch: r.meta.LeaderEpoch}
 }
 
-// leading returns an error unless this broker leads.
-func (r *role) leading() error {
+// checkLeader returns an error unless this broker leads.
+func (r *role) checkLeader() error {
 	if r.err != nil {
 		return r.err
 	}
 	if !r.leads {
-		return r.notLeader()
+		return r.notLeaderError()
 	}
 	return nil
 }
 
-// serving returns an error unless this broker may serve a consumer. The leader always may. If
+// checkCanServe returns an error unless this broker may serve a consumer. The leader always may. If
 // anywhere is set, a follower may too (KIP-392).
-func (r *role) serving(anywhere bool) error {
+func (r *role) checkCanServe(anywhere bool) error {
 	if anywhere && r.err == nil && r.meta.LeaderEpoch >= 0 && !r.awaitsArchive {
 		return nil
 	}
-	return r.leading()
+	return r.checkLeader()
 }
 
 // checkEpoch compares a client's leader epoch with the current one (KIP-320); -1 skips the check.
@@ -243,9 +243,9 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	if moved {
 		p.ahead.Store(nil)
 		p.maybeUnconfirmed.Store(!p.mu.tail.Verified()) // before the new role allows appends
-		ended = p.mu.commits.take(maxOffset, cmp.Or(next.err, next.notLeader()))
+		ended = p.mu.commits.take(maxOffset, cmp.Or(next.err, next.notLeaderError()))
 		woken = p.mu.parked.all(nil)
-		p.dropCursorsLocked(cmp.Or(next.err, next.notLeader()))
+		p.dropCursorsLocked(cmp.Or(next.err, next.notLeaderError()))
 	}
 	p.mu.peers = peers
 	next.epochStart = old.epochStart
@@ -254,18 +254,18 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 	}
 	p.role.Store(next)
 	p.syncToJoinLocked()
-	change := p.leadLocked(next, moved)
-	committed, more := p.advanceLocked(woken, nil)
+	change := p.updateLeaderLocked(next, moved)
+	committed, more := p.advanceWatermarkLocked(woken, nil)
 	waits := p.takeReachedWaitsLocked()
 	if moved {
-		waits = p.endWaitsLocked(cmp.Or(next.err, next.notLeader()))
+		waits = p.endWaitsLocked(cmp.Or(next.err, next.notLeaderError()))
 	}
 	p.mu.Unlock()
 	p.queueProposal(change)
 	waits.finish()
-	finish(ended)
-	finish(committed)
-	fire(more)
+	finishCommitWaits(ended)
+	finishCommitWaits(committed)
+	wakeAll(more)
 }
 
 // offlineError wraps err in a *files.OfflineError, unless it already contains one.
@@ -292,17 +292,17 @@ func (p *Partition) fail(err error) {
 	p.dropCursorsLocked(err)
 	waits := p.endWaitsLocked(err)
 	p.mu.Unlock()
-	finish(ended)
-	fire(woken)
+	finishCommitWaits(ended)
+	wakeAll(woken)
 	waits.finish()
 	if p.env.failed != nil && old.err == nil {
 		p.env.failed(p, err)
 	}
 }
 
-// inSync returns the size of the ISR and how many members acks=all asks for: min.insync.replicas, but never more than the partition
+// isrSize returns the size of the ISR and how many members acks=all asks for: min.insync.replicas, but never more than the partition
 // has replicas.
-func (p *Partition) inSync(r *role) (have, want int) {
+func (p *Partition) isrSize(r *role) (have, want int) {
 	want = metadata.MinISR(int(p.Settings().Topic.Replication.MinInsyncReplicas), len(r.meta.Replicas))
 	return len(r.meta.ISR), want
 }

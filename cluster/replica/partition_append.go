@@ -17,7 +17,7 @@ import (
 // takes the lock to advance the high watermark, which package partition computes from the log ends
 // of the ISR. A follower's fetch, a sync and a change of the ISR advance it in the same way.
 //
-// All of these go through advanceLocked, which queues new records for the followers and collects
+// All of these go through advanceWatermarkLocked, which queues new records for the followers and collects
 // the produces and fetches that can now be answered. Their callbacks run after the lock is
 // released. Role and high watermark change under the same lock, so a produce is never acknowledged
 // because a later leader has committed other records at its offsets.
@@ -60,13 +60,13 @@ func (p *Partition) Append(b batch.Batch, o AppendOptions) (Appended, error) {
 func (p *Partition) AppendIn(epoch metadata.LeaderEpoch, b batch.Batch, o AppendOptions) (Appended, error) {
 	r := p.role.Load()
 	if r.err == nil && r.meta.LeaderEpoch != epoch {
-		return Appended{}, r.notLeader()
+		return Appended{}, r.notLeaderError()
 	}
 	return p.append(r, b, o)
 }
 
 func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, error) {
-	if err := r.leading(); err != nil {
+	if err := r.checkLeader(); err != nil {
 		return Appended{}, err
 	}
 	if r.meta.Copying != nil && !o.marker {
@@ -76,7 +76,7 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 		return Appended{}, err
 	}
 	if o.Acks == -1 {
-		if have, want := p.inSync(r); have < want {
+		if have, want := p.isrSize(r); have < want {
 			return Appended{}, &NotEnoughReplicasError{InSync: have, Wanted: want}
 		}
 	}
@@ -84,7 +84,7 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 		Epoch: int32(r.meta.LeaderEpoch), Now: o.Now, Marker: o.marker, Guard: o.Guard,
 	})
 	if err != nil {
-		return Appended{}, p.appendFailed(err)
+		return Appended{}, p.handleAppendError(err)
 	}
 	if !a.Duplicate {
 		p.topic.bytesIn.Add(int64(len(b)))
@@ -95,14 +95,14 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 	if o.Acks != -1 && p.Settings().Log.Fsync { // no Await follows, and readers see only what is synced
 		p.env.requestSync(p.log)
 	}
-	committed := p.advance(r.meta.LeaderEpoch, a.Last+1, o.Wakes)
+	committed := p.advanceWatermark(r.meta.LeaderEpoch, a.Last+1, o.Wakes)
 	return Appended{Appended: a, Epoch: r.meta.LeaderEpoch, Committed: committed}, nil
 }
 
-// appendFailed maps a stale epoch to *NotLeaderError, and takes the partition offline if its directory has failed.
-func (p *Partition) appendFailed(err error) error {
+// handleAppendError maps a stale epoch to *NotLeaderError, and takes the partition offline if its directory has failed.
+func (p *Partition) handleAppendError(err error) error {
 	if errors.As(err, new(*commitlog.StaleEpochError)) {
-		return p.role.Load().notLeader()
+		return p.role.Load().notLeaderError()
 	}
 	if off, ok := errors.AsType[*files.OfflineError](err); ok {
 		p.fail(off)
@@ -110,40 +110,40 @@ func (p *Partition) appendFailed(err error) error {
 	return err
 }
 
-// advance moves the high watermark as far as the ISR allows, and completes the waiting requests. It
+// advanceWatermark moves the high watermark as far as the ISR allows, and completes the waiting requests. It
 // reports whether the high watermark has reached end in the given leader epoch. Callers that only
 // want to notify the followers pass the epoch -1.
-func (p *Partition) advance(epoch metadata.LeaderEpoch, end int64, w *Wakeups) bool {
+func (p *Partition) advanceWatermark(epoch metadata.LeaderEpoch, end int64, w *Wakeups) bool {
 	var space [8]*Waiter
 	p.mu.Lock()
-	done, woken := p.advanceLocked(space[:0], w)
+	done, woken := p.advanceWatermarkLocked(space[:0], w)
 	r := p.role.Load()
 	committed := r.err == nil && r.leads && r.meta.LeaderEpoch == epoch && p.log.HighWatermark() >= end
 	p.mu.Unlock()
-	finish(done)
-	fire(woken)
+	finishCommitWaits(done)
+	wakeAll(woken)
 	return committed
 }
 
-// advanceLocked updates the high watermark and offers new data to the followers. It returns the waiters to notify after unlocking.
-func (p *Partition) advanceLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*Waiter) {
+// advanceWatermarkLocked updates the high watermark and offers new data to the followers. It returns the waiters to notify after unlocking.
+func (p *Partition) advanceWatermarkLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*Waiter) {
 	if p.mu.lead == nil {
 		return nil, woken
 	}
-	// Load the byte count before the log end. An append that comes in between calls advanceLocked
+	// Load the byte count before the log end. An append that comes in between calls advanceWatermarkLocked
 	// itself.
 	appended := p.appended.Load()
 	before, end := p.log.HighWatermark(), p.log.End()
-	if to, _ := p.mu.lead.Appended(end, p.countedEnd(end)); to > before {
+	if to, _ := p.mu.lead.Appended(end, p.endForHighWatermark(end)); to > before {
 		p.log.SetHighWatermark(to)
 	}
 	after := p.log.HighWatermark()
 	for _, c := range p.mu.cursors {
-		c.offerLocked(end, after, w)
+		c.queueIfChangedLocked(end, after, w)
 	}
 	readable := p.countReadable(appended, before, after, end)
 	if p.mu.parked.head != nil {
-		woken = p.mu.parked.arrived(readable, woken)
+		woken = p.mu.parked.collectSatisfied(readable, woken)
 	}
 	if p.mu.commits.head == nil {
 		return nil, woken
@@ -151,9 +151,9 @@ func (p *Partition) advanceLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*
 	return p.mu.commits.take(after, p.isrShrunkError(p.role.Load())), woken
 }
 
-// countedEnd returns how much of the leader's own log counts for the high watermark: the log end,
+// endForHighWatermark returns how much of the leader's own log counts for the high watermark: the log end,
 // or only the synced end with karst.durability=fsync.
-func (p *Partition) countedEnd(end int64) int64 {
+func (p *Partition) endForHighWatermark(end int64) int64 {
 	if p.Settings().Log.Fsync {
 		return p.log.SyncedEnd()
 	}
@@ -180,7 +180,7 @@ func (p *Partition) countReadable(appended, before, hw, end int64) int64 {
 // isrShrunkError returns a *ShrunkAfterAppendError if the ISR is now smaller than
 // min.insync.replicas, and otherwise nil.
 func (p *Partition) isrShrunkError(r *role) error {
-	if have, want := p.inSync(r); have < want {
+	if have, want := p.isrSize(r); have < want {
 		return &ShrunkAfterAppendError{InSync: have, Wanted: want}
 	}
 	return nil
@@ -191,9 +191,9 @@ func (p *Partition) isrShrunkError(r *role) error {
 func (p *Partition) Await(w *CommitWait) {
 	p.mu.Lock()
 	r := p.role.Load()
-	err := r.leading()
+	err := r.checkLeader()
 	if err == nil && r.meta.LeaderEpoch != w.Epoch {
-		err = r.notLeader()
+		err = r.notLeaderError()
 	}
 	if err == nil && p.log.HighWatermark() < w.End {
 		p.mu.commits.insert(w)
@@ -222,14 +222,14 @@ func (p *Partition) Forget(w *CommitWait) bool {
 	return true
 }
 
-// synced is called after a sync of the log. A follower reports it to its leader. On a leader with
+// onLogSynced is called after a sync of the log. A follower reports it to its leader. On a leader with
 // karst.durability=fsync the high watermark may move.
-func (p *Partition) synced() {
+func (p *Partition) onLogSynced() {
 	r := p.role.Load()
 	switch {
 	case r.err != nil:
 	case r.leads && p.Settings().Log.Fsync:
-		p.advance(-1, 0, nil)
+		p.advanceWatermark(-1, 0, nil)
 	case !r.leads && p.env.synced != nil:
 		p.env.synced(p)
 	}

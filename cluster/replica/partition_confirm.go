@@ -26,9 +26,9 @@ func (p *Partition) Confirmed() bool {
 // Errors: *NotLeaderError, *files.OfflineError.
 func (p *Partition) AwaitConfirmed() error { return p.env.confirmer.awaitRead(p, p.role.Load()) }
 
-// unconfirmed returns the error of a leader that may have been replaced. It names no leader, so the
+// unconfirmedError returns the error of a leader that may have been replaced. It names no leader, so the
 // client refreshes its metadata.
-func (r *role) unconfirmed() error {
+func (r *role) unconfirmedError() error {
 	return &NotLeaderError{Leader: metadata.NoBroker, Epoch: r.meta.LeaderEpoch}
 }
 

@@ -60,7 +60,7 @@ func (p *Partition) RequestDurable(end int64) {
 func (p *Partition) askForSyncLocked() {
 	for _, c := range p.mu.cursors {
 		c.syncNow = true
-		c.offerLocked(p.log.End(), p.log.HighWatermark(), nil)
+		c.queueIfChangedLocked(p.log.End(), p.log.HighWatermark(), nil)
 	}
 }
 

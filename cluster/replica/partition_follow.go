@@ -20,8 +20,8 @@ func (p *Partition) logState() partition.LogState {
 	}
 }
 
-// begin returns the action that the follower must apply to its log before its first fetch.
-func (p *Partition) begin(f partition.Follower) partition.Action {
+// actionBeforeFirstFetch returns the action that the follower must apply to its log before its first fetch.
+func (p *Partition) actionBeforeFirstFetch(f partition.Follower) partition.Action {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.follows(f.Epoch) {
@@ -30,9 +30,9 @@ func (p *Partition) begin(f partition.Follower) partition.Action {
 	return f.Begin(p.logState(), &p.mu.tail)
 }
 
-// loadable loads the log if it is idle, and returns the error if that fails. A log that cannot be
+// ensureLogLoaded loads the log if it is idle, and returns the error if that fails. A log that cannot be
 // loaded knows no leader epochs, which must not be mistaken for a divergence.
-func (p *Partition) loadable() error {
+func (p *Partition) ensureLogLoaded() error {
 	_, err := p.log.Read(commitlog.ReadOptions{From: p.log.End()})
 	if _, truncated := errors.AsType[*commitlog.OffsetRangeError](err); truncated {
 		return nil
@@ -69,18 +69,18 @@ func (p *Partition) adoptLeaderOffsets(f partition.Follower, a partition.Action,
 	readable := p.countReadable(appended, before, after, p.log.End())
 	var woken []*Waiter
 	if p.mu.parked.head != nil {
-		woken = p.mu.parked.arrived(readable, nil)
+		woken = p.mu.parked.collectSatisfied(readable, nil)
 	}
 	if after >= a.HighWatermark {
 		p.syncToJoinLocked()
 	}
 	p.mu.Unlock()
-	fire(woken)
-	return p.followStart(a.LogStart)
+	wakeAll(woken)
+	return p.raiseLogStart(a.LogStart)
 }
 
-// followStart raises the log start to start, but not above the high watermark.
-func (p *Partition) followStart(start int64) error {
+// raiseLogStart raises the log start to start, but not above the high watermark.
+func (p *Partition) raiseLogStart(start int64) error {
 	if start = min(start, p.log.HighWatermark()); start > p.log.Start() {
 		return p.log.AdvanceStart(start)
 	}

@@ -20,8 +20,8 @@ func (p *Partition) viewLocked() partition.View {
 	}
 }
 
-// leadLocked creates, updates or drops the leader state machine, according to the role. Pass the result to send after unlocking.
-func (p *Partition) leadLocked(r *role, moved bool) *partition.Proposal {
+// updateLeaderLocked creates, updates or drops the leader state machine, according to the role. Pass the result to send after unlocking.
+func (p *Partition) updateLeaderLocked(r *role, moved bool) *partition.Proposal {
 	if !r.leads || r.err != nil {
 		p.mu.lead = nil
 		return nil
@@ -34,7 +34,7 @@ func (p *Partition) leadLocked(r *role, moved bool) *partition.Proposal {
 	end := p.log.End()
 	lead, effects := partition.NewLeader(partition.LeaderOptions{
 		Self: partition.Member{Broker: p.env.self, Incarnation: p.env.incarnation()}, View: p.viewLocked(),
-		End: end, Counted: p.countedEnd(end), HighWatermark: p.log.HighWatermark(), MaxLag: p.env.maxLag, Now: now,
+		End: end, Counted: p.endForHighWatermark(end), HighWatermark: p.log.HighWatermark(), MaxLag: p.env.maxLag, Now: now,
 		FetchWait: p.env.fetchWait, Tail: &p.mu.tail, LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
 	})
 	p.mu.lead = lead
@@ -69,11 +69,11 @@ func (p *Partition) leaderEvent(event func(*partition.Leader, time.Time) partiti
 		return
 	}
 	effects := event(p.mu.lead, p.env.mono())
-	done, woken := p.advanceLocked(nil, nil)
+	done, woken := p.advanceWatermarkLocked(nil, nil)
 	p.mu.Unlock()
 	p.queueProposal(effects.Propose)
-	finish(done)
-	fire(woken)
+	finishCommitWaits(done)
+	wakeAll(woken)
 }
 
 // queueProposal queues an ISR change for the controller. It does nothing if c is nil.
@@ -107,7 +107,7 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 			}
 			continue
 		}
-		if err := r.leading(); err != nil {
+		if err := r.checkLeader(); err != nil {
 			return err
 		}
 		if err := r.checkEpoch(q.Epoch); err != nil {
@@ -115,8 +115,8 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 		}
 		proven, end := p.matchFollowerLog(r, q.FetchRequest)
 		if !proven && q.LastEpoch >= 0 && end.Epoch < 0 {
-			if err := p.loadable(); err != nil {
-				return p.readFailed(err)
+			if err := p.ensureLogLoaded(); err != nil {
+				return p.handleReadError(err)
 			}
 		}
 		done, err := p.handleFetchIn(r, c, q, proven, end)
@@ -153,13 +153,13 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 		return true, nil
 	}
 	m := partition.Member{Broker: c.session.follower.Broker}
-	if m.Incarnation, err = p.registeredLocked(c.session.follower); err != nil {
+	if m.Incarnation, err = p.checkIncarnationLocked(c.session.follower); err != nil {
 		p.mu.Unlock()
 		return false, err
 	}
 	p.attachLocked(c)
 	start, localStart, end := p.log.Start(), p.log.LocalStart(), p.log.End()
-	p.mu.lead.Appended(end, p.countedEnd(end))
+	p.mu.lead.Appended(end, p.endForHighWatermark(end))
 	c.from, c.maxBytes, c.awaitsFetch, c.answer = q.From, q.maxBytes, false, partition.FetchResponse{}
 	f := partition.Fetch{Member: m, End: q.From, Counted: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
 	f.LeaderSynced = p.log.SyncedEnd()
@@ -181,18 +181,18 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 	if c.answer.Failure == partition.None && c.answer.Diverging == nil {
 		effects = p.mu.lead.Fetched(f, now)
 	}
-	finished, woken := p.advanceLocked(nil, nil)
+	finished, woken := p.advanceWatermarkLocked(nil, nil)
 	waits := p.takeReachedWaitsLocked()
 	p.mu.Unlock()
 	p.queueProposal(effects.Propose)
-	finish(finished)
-	fire(woken)
+	finishCommitWaits(finished)
+	wakeAll(woken)
 	waits.finish()
 	return true, nil
 }
 
-// registeredLocked checks that f is the registered incarnation of a replica. No other may read uncommitted records (KIP-903).
-func (p *Partition) registeredLocked(f Follower) (uuid.UUID, error) {
+// checkIncarnationLocked checks that f is the registered incarnation of a replica. No other may read uncommitted records (KIP-903).
+func (p *Partition) checkIncarnationLocked(f Follower) (uuid.UUID, error) {
 	for _, peer := range p.mu.peers {
 		if peer.Broker != f.Broker {
 			continue
@@ -213,22 +213,22 @@ func (p *Partition) attachLocked(c *cursor) {
 	}
 }
 
-// leave removes a follower's cursor from the partition.
-func (p *Partition) leave(c *cursor) {
+// detachCursor removes a follower's cursor from the partition.
+func (p *Partition) detachCursor(c *cursor) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, o := range p.mu.cursors {
 		if o == c {
 			c.kept = false
-			p.leftLocked(c)
+			p.followerLeftLocked(c)
 			p.mu.cursors = append(p.mu.cursors[:i], p.mu.cursors[i+1:]...)
 			return
 		}
 	}
 }
 
-// leftLocked tells the leader's state machine that a cursor's session no longer counts for this partition.
-func (p *Partition) leftLocked(c *cursor) {
+// followerLeftLocked tells the leader's state machine that a cursor's session no longer counts for this partition.
+func (p *Partition) followerLeftLocked(c *cursor) {
 	if p.mu.lead != nil {
 		p.mu.lead.Left(c.session.follower.Broker, c.session)
 	}
@@ -238,7 +238,7 @@ func (p *Partition) leftLocked(c *cursor) {
 func (p *Partition) dropCursorsLocked(err error) {
 	for _, c := range p.mu.cursors {
 		c.kept, c.err = false, err
-		c.session.ready(c, true)
+		c.session.enqueueAndWake(c, true)
 	}
 	p.mu.cursors = nil
 }
@@ -267,7 +267,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 	}
 	r := p.role.Load()
 	if res.Err = c.err; res.Err == nil {
-		res.Err = r.leading()
+		res.Err = r.checkLeader()
 	}
 	if res.Err != nil {
 		c.awaitsFetch = true
@@ -286,7 +286,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 	}
 	switch {
 	case c.answer.Failure == partition.Elsewhere:
-		res.Err = r.unconfirmed()
+		res.Err = r.unconfirmedError()
 	case c.answer.Diverging != nil:
 		res.Diverging = &commitlog.EpochEnd{Epoch: int32(c.answer.Diverging.Epoch), End: c.answer.Diverging.End}
 	case from < res.LogStart || from > end:
@@ -309,9 +309,9 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 	switch now := p.role.Load(); {
 	case now.meta.LeaderEpoch != r.meta.LeaderEpoch: // another leader may have written what was read
 		res.Slice.Release()
-		res.Slice, res.Err = commitlog.Slice{}, now.notLeader()
+		res.Slice, res.Err = commitlog.Slice{}, now.notLeaderError()
 	case err != nil:
-		res.Err = p.readFailed(err)
+		res.Err = p.handleReadError(err)
 	case res.Slice.Len() == 0: // the log start has moved; read again at the next change
 		p.mu.Lock()
 		c.awaitsFetch = false

@@ -68,7 +68,7 @@ type ReadResult struct {
 // is behind.
 func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	r := p.role.Load()
-	if err := r.serving(q.Anywhere); err != nil {
+	if err := r.checkCanServe(q.Anywhere); err != nil {
 		return ReadResult{}, err
 	}
 	if err := r.checkEpoch(q.CurrentEpoch); err != nil {
@@ -87,10 +87,10 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 		before = res.StableOffset
 	}
 	if end := p.log.End(); q.From < res.LogStart || q.From > end {
-		return ReadResult{}, p.outOfRange(r, q, end)
+		return ReadResult{}, p.outOfRangeError(r, q, end)
 	}
 	if q.Rack != "" && r.leads {
-		if res.Preferred, res.HasPreferred = p.preferred(q.From, q.Rack); res.HasPreferred {
+		if res.Preferred, res.HasPreferred = p.preferredReadReplica(q.From, q.Rack); res.HasPreferred {
 			return res, nil
 		}
 	}
@@ -103,7 +103,7 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 		return res, nil
 	}
 	if err := p.readRecords(&q, before, &res); err != nil {
-		return ReadResult{}, p.readFailed(err)
+		return ReadResult{}, p.handleReadError(err)
 	}
 	return res, nil
 }
@@ -128,7 +128,7 @@ func (p *Partition) readRecords(q *ReadRequest, before int64, res *ReadResult) (
 }
 
 func (p *Partition) readLocal(q *ReadRequest, before int64, res *ReadResult) (again bool, err error) {
-	res.Slice, err = p.slice(*q, before)
+	res.Slice, err = p.readLogSlice(*q, before)
 	if err == nil && q.Committed && res.Slice.Len() > 0 {
 		res.Aborted, err = p.log.AbortedTxns(q.From, p.log.SliceEnd(res.Slice, q.From, before))
 	}
@@ -171,24 +171,24 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 	return got.Through < p.log.LocalStart(), err
 }
 
-// outOfRange returns the error for an offset outside the log. "Out of range" makes a client reset
+// outOfRangeError returns the error for an offset outside the log. "Out of range" makes a client reset
 // its position, so a follower that may be behind, or an unconfirmed leader, returns a retriable
 // error instead.
-func (p *Partition) outOfRange(r *role, q ReadRequest, end int64) error {
+func (p *Partition) outOfRangeError(r *role, q ReadRequest, end int64) error {
 	switch {
 	case !r.leads && q.From > end: // the client knows more than this follower has
 		return &HighWatermarkBehindError{HighWatermark: p.log.HighWatermark(), EpochStart: q.From}
 	case r.leads && p.env.confirmer.awaitRead(p, r) != nil, q.From > end && !p.awaitConfirmation(r, q.Asked):
-		return r.unconfirmed()
+		return r.unconfirmedError()
 	}
 	return &commitlog.OffsetRangeError{Offset: q.From, Start: p.log.Start(), End: end}
 }
 
-// preferred chooses the replica that a client should read from, like Kafka's
+// preferredReadReplica chooses the replica that a client should read from, like Kafka's
 // RackAwareReplicaSelector: the in-sync follower in the client's rack that has the offset and the
 // longest log. It returns false if the leader is in that rack itself, or if there is no such
 // follower.
-func (p *Partition) preferred(from int64, rack string) (metadata.BrokerID, bool) {
+func (p *Partition) preferredReadReplica(from int64, rack string) (metadata.BrokerID, bool) {
 	if p.env.rackOf == nil || p.env.rackOf(p.env.self) == rack {
 		return 0, false
 	}
@@ -206,9 +206,9 @@ func (p *Partition) preferred(from int64, rack string) (metadata.BrokerID, bool)
 	return best.Broker, best.End >= 0
 }
 
-// slice reads local records below the offset before. If the first batch does not fit, it returns
+// readLogSlice reads local records below the offset before. If the first batch does not fit, it returns
 // nothing rather than a part of it (KIP-74). A later batch may be incomplete.
-func (p *Partition) slice(q ReadRequest, before int64) (commitlog.Slice, error) {
+func (p *Partition) readLogSlice(q ReadRequest, before int64) (commitlog.Slice, error) {
 	if q.MaxBytes <= 0 && !q.WholeFirst {
 		return commitlog.Slice{}, nil
 	}
@@ -219,15 +219,15 @@ func (p *Partition) slice(q ReadRequest, before int64) (commitlog.Slice, error) 
 	if err != nil || q.WholeFirst || s.Len() < q.MaxBytes {
 		return s, err
 	}
-	fits, err := p.firstFits(o)
+	fits, err := p.firstBatchFits(o)
 	if err != nil || !fits {
 		s.Release()
 	}
 	return s, err
 }
 
-// firstFits reports whether the first batch fits into o.MaxBytes.
-func (p *Partition) firstFits(o commitlog.ReadOptions) (bool, error) {
+// firstBatchFits reports whether the first batch fits into o.MaxBytes.
+func (p *Partition) firstBatchFits(o commitlog.ReadOptions) (bool, error) {
 	limit := o.MaxBytes
 	o.MaxBytes, o.Replay = min(limit, peekBytes), nil
 	s, err := p.log.Read(o)
@@ -263,20 +263,20 @@ func (p *Partition) checkConsumerEpoch(r *role, q ReadRequest) (*commitlog.Epoch
 	case err != nil:
 		return nil, err
 	case e.Epoch < 0:
-		return nil, p.outOfRange(r, q, p.log.End())
+		return nil, p.outOfRangeError(r, q, p.log.End())
 	}
 	return &e, nil
 }
 
 // epochEnd is commitlog.Log.EndOf with an error for a log that cannot be loaded.
 func (p *Partition) epochEnd(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
-	if err := p.loadable(); err != nil {
-		return commitlog.EpochEnd{}, p.readFailed(err)
+	if err := p.ensureLogLoaded(); err != nil {
+		return commitlog.EpochEnd{}, p.handleReadError(err)
 	}
 	return p.log.EndOf(int32(epoch)), nil
 }
 
-func (p *Partition) readFailed(err error) error {
+func (p *Partition) handleReadError(err error) error {
 	if _, remote := err.(*RemoteError); remote { // an error of the object store says nothing about the local log
 		return err
 	}
@@ -286,7 +286,7 @@ func (p *Partition) readFailed(err error) error {
 	var off *files.OfflineError
 	var damaged *files.CorruptError
 	switch {
-	case errors.As(err, &off), errors.As(err, &damaged), p.unloadable() != nil:
+	case errors.As(err, &off), errors.As(err, &damaged), p.logLoadError() != nil:
 		err = p.offlineError(err)
 		p.fail(err)
 	case errors.As(err, new(syscall.Errno)): // only one file is affected, and the client retries
@@ -308,7 +308,7 @@ func (p *Partition) Park(w *Waiter, seen int64) {
 	s := &w.entries[len(w.entries)-1]
 	p.mu.Lock()
 	p.mu.parked.insert(s)
-	enough := p.role.Load().serving(w.Anywhere) != nil
+	enough := p.role.Load().checkCanServe(w.Anywhere) != nil
 	if fresh := p.readable.Load() - seen; fresh > 0 {
 		s.seen += fresh
 		enough = w.need.Add(-fresh) <= 0 || enough
@@ -346,7 +346,7 @@ type Ends struct {
 // Ends returns the partition's offsets. asked is the caller's leader epoch, or -1.
 func (p *Partition) Ends(asked metadata.LeaderEpoch) (Ends, error) {
 	r := p.role.Load()
-	if err := r.leading(); err != nil {
+	if err := r.checkLeader(); err != nil {
 		return Ends{}, err
 	}
 	if err := r.checkEpoch(asked); err != nil {
@@ -366,7 +366,7 @@ func (p *Partition) Ends(asked metadata.LeaderEpoch) (Ends, error) {
 func (p *Partition) ConfirmedEnds(asked metadata.LeaderEpoch) (Ends, error) {
 	e, err := p.Ends(asked)
 	if err == nil && !p.Confirmed() {
-		return Ends{}, p.role.Load().unconfirmed()
+		return Ends{}, p.role.Load().unconfirmedError()
 	}
 	return e, err
 }
@@ -382,7 +382,7 @@ func (p *Partition) Segments() []commitlog.SegmentInfo { return p.log.Segments()
 
 // Producers describes the idempotent producers that the partition remembers. Only the leader answers.
 func (p *Partition) Producers() ([]producer.Info, error) {
-	if err := p.role.Load().leading(); err != nil {
+	if err := p.role.Load().checkLeader(); err != nil {
 		return nil, err
 	}
 	return p.log.Producers(), nil
@@ -392,7 +392,7 @@ func (p *Partition) Producers() ([]producer.Info, error) {
 // is newer than all, or -1 (KIP-101, KIP-279).
 func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
 	r := p.role.Load()
-	if err := r.leading(); err != nil {
+	if err := r.checkLeader(); err != nil {
 		return commitlog.EpochEnd{}, err
 	}
 	if err := r.checkEpoch(asked); err != nil {
@@ -416,7 +416,7 @@ func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd
 // a *commitlog.OffsetRangeError.
 func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) {
 	r := p.role.Load()
-	if err := r.leading(); err != nil {
+	if err := r.checkLeader(); err != nil {
 		return -1, err
 	}
 	if c := r.meta.Copying; c != nil {
@@ -431,9 +431,9 @@ func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) 
 	}
 	if offset > p.log.Start() {
 		if err := p.log.AdvanceStart(offset); err != nil {
-			return -1, p.appendFailed(err)
+			return -1, p.handleAppendError(err)
 		}
-		p.advance(-1, 0, nil) // notify the followers
+		p.advanceWatermark(-1, 0, nil) // notify the followers
 	}
 	return p.log.Start(), nil
 }

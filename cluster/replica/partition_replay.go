@@ -13,7 +13,7 @@ func RemovalsOf(p *Partition) (below, version int64) { return p.log.Removals().G
 func Unrivalled(p *Partition) bool {
 	r := p.role.Load()
 	if len(r.meta.Replicas) == 1 {
-		return r.leading() == nil
+		return r.checkLeader() == nil
 	}
 	return p.Confirmed() && p.awaitConfirmation(r, time.Time{})
 }

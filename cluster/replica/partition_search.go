@@ -97,7 +97,7 @@ func (p *Partition) searchLog(ctx context.Context, budget *memory.Budget,
 	}
 	at, found, err := search()
 	if err != nil {
-		return at, false, p.readFailed(err)
+		return at, false, p.handleReadError(err)
 	}
 	return at, found, nil
 }

@@ -21,8 +21,8 @@ func ProgressOf(p *Partition) (Progress, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r := p.role.Load()
-	if err := r.leading(); err != nil || p.mu.lead == nil {
-		return Progress{}, cmp.Or(err, r.notLeader())
+	if err := r.checkLeader(); err != nil || p.mu.lead == nil {
+		return Progress{}, cmp.Or(err, r.notLeaderError())
 	}
 	return Progress{
 		Epoch: r.meta.LeaderEpoch, End: p.log.End(), Committed: p.log.HighWatermark(),

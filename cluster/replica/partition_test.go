@@ -120,7 +120,7 @@ func TestWithFsyncNothingIsCommittedBeforeTheSync(t *testing.T) {
 	if err := b.log.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	b.synced()
+	b.onLogSynced()
 	if done.calls.Load() != 1 || done.err != nil {
 		t.Errorf("after the sync: told %d times, %v", done.calls.Load(), done.err)
 	}
@@ -144,7 +144,7 @@ func TestTurningFsyncOffCommitsWhatWaits(t *testing.T) {
 	s := *b.Settings()
 	s.Log.Fsync = false
 	b.topic.settings.Store(&s)
-	b.advance(-1, 0, nil)
+	b.advanceWatermark(-1, 0, nil)
 	if done.calls.Load() != 1 || done.err != nil {
 		t.Errorf("told %d times, %v", done.calls.Load(), done.err)
 	}
@@ -198,7 +198,7 @@ func TestWaitOfAnEarlierLeadershipFails(t *testing.T) {
 	if err := b.log.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	b.synced()
+	b.onLogSynced()
 	var done committed
 	b.Await(&CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: &done})
 	var not *NotLeaderError
@@ -255,7 +255,7 @@ func TestMinInsyncIsCheckedAtAppendAndAfter(t *testing.T) {
 	if err := b.log.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	b.synced()
+	b.onLogSynced()
 	if done.calls.Load() != 0 || b.log.HighWatermark() != 0 {
 		t.Errorf("told %d times, high watermark %d: it must not move below min.insync.replicas", done.calls.Load(), b.log.HighWatermark())
 	}
@@ -356,7 +356,7 @@ func TestReadCommittedStopsAtTheOpenTransaction(t *testing.T) {
 	if _, err := b.log.Append(marker, commitlog.AppendOptions{Epoch: 5, Now: testTime, Marker: true}); err != nil {
 		t.Fatal(err)
 	}
-	b.advance(-1, 0, nil)
+	b.advanceWatermark(-1, 0, nil)
 	if res := read(true); res.StableOffset != 3 || len(res.Aborted) != 1 || res.Aborted[0].ProducerID != 9 || res.Aborted[0].First != 0 {
 		t.Errorf("after the abort: %+v", res)
 	}

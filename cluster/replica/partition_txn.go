@@ -16,7 +16,7 @@ import (
 // Errors: *NotLeaderError, *files.OfflineError.
 func (p *Partition) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	r := p.role.Load()
-	if err := r.leading(); err != nil {
+	if err := r.checkLeader(); err != nil {
 		return producer.TxnGuard{}, err
 	}
 	if r.meta.Copying.Foreign() { // the id may be that of the source's producer
@@ -40,9 +40,9 @@ type MarkerOptions struct {
 func (p *Partition) AppendMarker(b batch.Batch, o MarkerOptions) (Appended, error) {
 	r := p.role.Load()
 	if r.err == nil && o.Epoch >= 0 && r.meta.LeaderEpoch != o.Epoch {
-		return Appended{}, r.notLeader()
+		return Appended{}, r.notLeaderError()
 	}
-	if r.leading() == nil && r.meta.Copying.Foreign() { // the marker would use an offset that belongs to the source
+	if r.checkLeader() == nil && r.meta.Copying.Foreign() { // the marker would use an offset that belongs to the source
 		none := commitlog.Appended{First: -1, Last: -1, AppendTime: -1, LogStart: p.log.Start(), End: p.log.End()}
 		return Appended{Appended: none, Epoch: r.meta.LeaderEpoch, Committed: true}, nil
 	}

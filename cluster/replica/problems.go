@@ -49,7 +49,7 @@ func (p *Partition) problems() (all []Problem) {
 	if d := p.ahead.Load(); d != nil {
 		add(Problem{Ahead: d})
 	}
-	if e := p.awaitedArchive(); e != nil {
+	if e := p.archiveWaitError(); e != nil {
 		add(Problem{Awaits: e})
 	}
 	var damage *files.CorruptError
@@ -60,17 +60,17 @@ func (p *Partition) problems() (all []Problem) {
 		add(Problem{Damage: &commitlog.Damage{Err: err}})
 	case p.log == nil && p.Offline():
 		add(Problem{Unopened: err})
-	case p.unloadable() != nil:
-		add(Problem{Unopened: p.unloadable()})
+	case p.logLoadError() != nil:
+		add(Problem{Unopened: p.logLoadError()})
 	case p.log != nil && err == nil && p.log.Blockage() != nil:
 		add(Problem{Held: p.log.Blockage()})
 	}
 	return all
 }
 
-// unloadable returns the error of an idle log that was not loaded when the broker started, and that
+// logLoadError returns the error of an idle log that was not loaded when the broker started, and that
 // failed to load at its first use. Such a log refuses all requests until a restart.
-func (p *Partition) unloadable() error {
+func (p *Partition) logLoadError() error {
 	if p.log == nil {
 		return nil
 	}

@@ -58,8 +58,8 @@ func (c *cursor) readWithRemovals(maxBytes int) (FollowerRead, bool) {
 	return res, ok
 }
 
-// keepForFollowers makes compaction keep the tombstones and markers that p's followers are about to copy.
-func (p *Partition) keepForFollowers() {
+// retainTombstones makes compaction keep the tombstones and markers that p's followers are about to copy.
+func (p *Partition) retainTombstones() {
 	removals := p.log.Removals()
 	removals.SetKeepFrom(func() int64 {
 		below, _ := removals.Get()
@@ -121,14 +121,14 @@ func (s *Set) recopy(ctx context.Context, d *followedPartition) (mustResign bool
 		p.fail(p.offlineError(err))
 		return false
 	}
-	_ = s.open(ctx, s.Image(), []storage.OpenRequest{r}, true) // it fails only when ctx ends
+	_ = s.openLogs(ctx, s.Image(), []storage.OpenRequest{r}, true) // it fails only when ctx ends
 	return false
 }
 
-// releaseReplaced deletes the old logs that recopy has set aside, once the replica is in sync again
+// deleteReplacedLogs deletes the old logs that recopy has set aside, once the replica is in sync again
 // or no longer assigned to this broker. If the replica is alone in the ISR, its unfinished copy may
 // have been elected and may be worse than the old log, which then stays for some days.
-func (s *Set) releaseReplaced(im *metadata.Image) {
+func (s *Set) deleteReplacedLogs(im *metadata.Image) {
 	for tp, index := range s.dirs.Replaced() {
 		if im.Index() < index { // a start replays images from before the log was replaced
 			continue

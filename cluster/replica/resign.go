@@ -22,7 +22,7 @@ const resignInterval = time.Second
 // idleChecks partitions in the cluster. A log that fails triggers a check at once.
 const idleChecks = 5000
 
-// resign is the loop that handles replicas whose logs cannot be served or written. The controller
+// handleFailedReplicas is the loop that handles replicas whose logs cannot be served or written. The controller
 // does not notice when a single log fails, because this broker still sends heartbeats. Producers
 // with acks=all would wait replica.lag.time.max.ms for a follower that cannot write. So the broker
 // itself gives up the leadership and leaves the ISR, if other replicas can take over.
@@ -32,7 +32,7 @@ const idleChecks = 5000
 // untouched for the operator. A log that failed to open for a transient reason, such as a full
 // disk, is opened again. Each round starts from the current state, so a request that failed is
 // repeated.
-func (s *Set) resign(ctx context.Context) {
+func (s *Set) handleFailedReplicas(ctx context.Context) {
 	var again <-chan time.Time
 	for rest := 0; ; {
 		if s.giveUp != nil { // a single broker sleeps until a log fails
@@ -56,7 +56,7 @@ func (s *Set) resign(ctx context.Context) {
 		s.withdraw(ctx, "gives up replicas whose logs cannot be served", s.giveUp, f.unservable)
 		s.withdraw(ctx, "leaves in-sync sets because the disk takes no writes", s.leaveISR, f.blocked)
 		for _, p := range f.damaged {
-			if err := s.rebuild(ctx, p); err != nil {
+			if err := s.replaceDamagedLog(ctx, p); err != nil {
 				s.logger.Error("damaged replica cannot be rebuilt", "topic", p.Topic(), "partition", p.Index(), "err", err)
 			}
 		}
@@ -67,8 +67,8 @@ func (s *Set) resign(ctx context.Context) {
 	}
 }
 
-// failures groups the failed replicas by the action that they need.
-type failures struct {
+// failedReplicas groups the failed replicas by the action that they need.
+type failedReplicas struct {
 	some       bool                   // a replica is broken, even if it needs no action yet
 	unservable []controller.Partition // in the ISR or ELR, and another replica can take over
 	blocked    []controller.Partition // followers that hold up an ISR which is large enough without them
@@ -76,7 +76,7 @@ type failures struct {
 	unopened   []*Partition           // a transient error kept the log from being opened or rewound
 }
 
-func (s *Set) findFailures() (f failures) {
+func (s *Set) findFailures() (f failedReplicas) {
 	for p := range s.partitions {
 		r, name := p.role.Load(), controller.Partition{Topic: p.Topic(), Partition: p.Index()}
 		if !p.isBroken() {
@@ -108,7 +108,7 @@ func (s *Set) holdsUpISR(p *Partition, r *role) bool {
 	if r.err != nil || r.leads || p.log.Unwritable() == nil || !slices.Contains(r.meta.ISR, s.self) {
 		return false
 	}
-	have, want := p.inSync(r)
+	have, want := p.isrSize(r)
 	return have > want && s.fetchers.isBlocked(p)
 }
 
@@ -158,8 +158,8 @@ func (p *Partition) Offline() bool { return p.role.Load().err != nil && !p.Gone(
 // storage.DirsOptions.OnDamaged.
 func (s *Set) Damaged(*commitlog.Log, commitlog.Damage) { tick.Wake(s.broken) }
 
-// rebuild sets a damaged log aside and begins a new one, which the leader fills.
-func (s *Set) rebuild(ctx context.Context, p *Partition) error {
+// replaceDamagedLog sets a damaged log aside and begins a new one, which the leader fills.
+func (s *Set) replaceDamagedLog(ctx context.Context, p *Partition) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
 	m := &p.role.Load().meta
@@ -173,7 +173,7 @@ func (s *Set) rebuild(ctx context.Context, p *Partition) error {
 	if err := s.dirs.Stray(r.TopicPartition); err != nil {
 		return err
 	}
-	return s.open(ctx, s.Image(), []storage.OpenRequest{r}, true)
+	return s.openLogs(ctx, s.Image(), []storage.OpenRequest{r}, true)
 }
 
 // reopen tries again to open logs that could not be opened.
@@ -186,13 +186,13 @@ func (s *Set) reopen(ctx context.Context, ps []*Partition) {
 			requests = append(requests, p.openRequest())
 		}
 	}
-	_ = s.open(ctx, s.Image(), requests, true) // it fails only when ctx ends
+	_ = s.openLogs(ctx, s.Image(), requests, true) // it fails only when ctx ends
 }
 
 func (p *Partition) openRequest() storage.OpenRequest {
 	return storage.OpenRequest{
 		TopicPartition: files.TopicPartition{Topic: p.Topic(), Partition: p.Index()}, TopicID: p.TopicID(),
-		Config: p.Settings().logConfigIn(p.role.Load().meta.Copying),
+		Config: p.Settings().logConfigForCopy(p.role.Load().meta.Copying),
 	}
 }
 

@@ -102,8 +102,8 @@ type Set struct {
 	logger    *slog.Logger
 	restarted bool // an earlier run has used the log directories
 
-	byName *index[string]
-	byID   *index[uuid.UUID]
+	byName *topicIndex[string]
+	byID   *topicIndex[uuid.UUID]
 
 	env      *env
 	fetchers *fetchers
@@ -129,21 +129,21 @@ type Set struct {
 func NewSet(o Options) *Set {
 	s := &Set{
 		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, owned: o.Owned, logger: o.Logger,
-		byName: newIndex[string](), byID: newIndex[uuid.UUID](), restarted: len(o.Dirs.Start().Known) > 1,
+		byName: newTopicIndex[string](), byID: newTopicIndex[uuid.UUID](), restarted: len(o.Dirs.Start().Known) > 1,
 	}
 	s.mu.changed = make(chan struct{})
-	s.replicate(o)
+	s.initReplication(o)
 	s.incoming.Store(metadata.Empty())
 	s.applied.Store(metadata.Empty())
-	s.dirs.OnOffline(func(_ string, err error, lost []files.TopicPartition) { s.offline(err, lost) })
+	s.dirs.OnOffline(func(_ string, err error, lost []files.TopicPartition) { s.takeOffline(err, lost) })
 	if o.Registry != nil {
 		o.Registry.MustRegister(newCollector(s))
 	}
 	return s
 }
 
-// replicate fills in the defaults of o, and builds the fetchers and queues that replication needs.
-func (s *Set) replicate(o Options) {
+// initReplication fills in the defaults of o, and builds the fetchers and queues that replication needs.
+func (s *Set) initReplication(o Options) {
 	if o.Mono == nil {
 		o.Mono = time.Now
 	}
@@ -171,7 +171,7 @@ func (s *Set) replicate(o Options) {
 	s.fetchers = &fetchers{set: s, settings: o.Fetch, dial: o.Dial, more: make(chan struct{}, 1)}
 	s.fetchers.mu.bySource = map[metadata.BrokerID]*fetcher{}
 	s.fetchers.mu.of = map[*Partition]*followedPartition{}
-	s.env.synced = s.fetchers.synced
+	s.env.synced = s.fetchers.reportSync
 	s.env.failed = s.onPartitionFailed
 	s.strays.configure(s, o)
 	s.giveUp, s.leaveISR, s.sumOf, s.broken = o.Resign, o.LeaveISR, o.SumOf, make(chan struct{}, 1)
@@ -195,8 +195,8 @@ func (s *Set) Run(ctx context.Context) error {
 	defer g.Wait()
 	defer cancel()
 	g.Go(func() { s.fetchers.run(ctx) })
-	g.Go(func() { s.resign(ctx) })
-	g.Go(func() { s.saveStarts(ctx) })
+	g.Go(func() { s.handleFailedReplicas(ctx) })
+	g.Go(func() { s.saveLogStarts(ctx) })
 	g.Go(func() { s.strays.run(ctx) })
 	if s.env.copies.alter != nil {
 		g.Go(func() { s.env.copies.run(ctx, s.env.confirmer.log) })
@@ -207,17 +207,17 @@ func (s *Set) Run(ctx context.Context) error {
 		}
 	}
 	if s.changes != nil {
-		g.Go(func() { s.watch(ctx) })
+		g.Go(func() { s.runLeaderChecks(ctx) })
 		for range isrWorkers {
 			g.Go(func() { s.changes.run(ctx) })
 		}
 	}
-	return s.apply(ctx)
+	return s.applyImages(ctx)
 }
 
-// watch makes the leaders check their followers a few times per replica.lag.time.max.ms. It runs
+// runLeaderChecks makes the leaders check their followers a few times per replica.lag.time.max.ms. It runs
 // more often while a leader depends on the controller's confirmation, to renew that in time.
-func (s *Set) watch(ctx context.Context) {
+func (s *Set) runLeaderChecks(ctx context.Context) {
 	usual := min(max(s.env.maxLag/4, 10*time.Millisecond), 2*time.Second)
 	for round, pause := 0, usual; tick.Sleep(ctx.Done(), pause); {
 		// Skip this round to leave the CPU to a failover, unless the broker could count as isolated
@@ -249,8 +249,8 @@ func (s *Set) partitions(yield func(*Partition) bool) {
 	}
 }
 
-// apply applies each new metadata image until ctx ends.
-func (s *Set) apply(ctx context.Context) error {
+// applyImages applies each new metadata image until ctx ends.
+func (s *Set) applyImages(ctx context.Context) error {
 	sub := s.sub()
 	for {
 		im, delta, err := sub.Next(ctx)
@@ -332,13 +332,13 @@ func (s *Set) Synced(l *commitlog.Log) {
 	tp := l.TopicPartition()
 	if t, ok := s.byName.get(tp.Topic); ok {
 		if p := t.partition(tp.Partition); p != nil && p.log == l {
-			p.synced()
+			p.onLogSynced()
 		}
 	}
 }
 
-// offline takes the given partitions offline because their log directory has failed.
-func (s *Set) offline(err error, lost []files.TopicPartition) {
+// takeOffline takes the given partitions offline because their log directory has failed.
+func (s *Set) takeOffline(err error, lost []files.TopicPartition) {
 	for _, tp := range lost {
 		if t, ok := s.byName.get(tp.Topic); ok {
 			if p := t.partition(tp.Partition); p != nil {

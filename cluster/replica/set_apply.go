@@ -20,7 +20,7 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 		settings := sync.OnceValue(func() *Settings { return s.settings(im, t.Name) })
 		for i := range t.Partitions {
 			if slices.Contains(t.Partitions[i].Replicas, s.self) {
-				config := settings().logConfigIn(t.Partitions[i].Copying)
+				config := settings().logConfigForCopy(t.Partitions[i].Copying)
 				// im may be older than the archive pointer or the topic's tiering, so retention and
 				// compaction wait until Apply brings the current settings.
 				config.Hold = config.Hold || s.env.remote != nil
@@ -50,42 +50,42 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	}
 	s.incoming.Store(im)
 	if first {
-		s.rates(im)
+		s.applyThrottleRates(im)
 	}
 	for _, c := range delta.Topics {
 		if c.Before != nil && c.After == nil {
-			s.remove(c.Before)
+			s.removeTopic(c.Before)
 		}
 	}
 	if delta.Paced() {
-		s.env.moveThrottles.read(im)
+		s.env.moveThrottles.loadFromImage(im)
 	}
 	s.reconfigure(im, delta.Configs)
-	s.followArchives(im, delta)
-	s.takeOver(im, delta.Topics)
+	s.applyArchiveChanges(im, delta)
+	s.beginLeaderships(im, delta.Topics)
 	var opens []storage.OpenRequest
 	for _, c := range delta.Topics {
 		if c.After != nil {
-			opens = s.follow(im, c, first, opens)
+			opens = s.applyTopicChange(im, c, first, opens)
 		}
 	}
 	if len(delta.Brokers) > 0 {
 		s.refreshPeers(before, im, delta.Brokers)
 	}
-	if err := s.open(ctx, im, opens, first && s.restarted); err != nil {
+	if err := s.openLogs(ctx, im, opens, first && s.restarted); err != nil {
 		return err
 	}
-	s.releaseReplaced(im)
+	s.deleteReplacedLogs(im)
 	s.publish(im)
 	return nil
 }
 
-// become gives a partition its role from m. It adds a follower to the fetcher for its leader, and
+// assignRole gives a partition its role from m. It adds a follower to the fetcher for its leader, and
 // removes any other replica from the fetchers.
-func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
+func (s *Set) assignRole(p *Partition, im *metadata.Image, m metadata.Partition) {
 	old := p.role.Load()
 	s.prepareCopy(p, im, m)
-	behind := s.checkArchive(p, im, old, &m)
+	behind := s.archiveCatchUpIfNeeded(p, im, old, &m)
 	p.Become(m, s.peers.of(im, m.Replicas)...)
 	if behind != nil {
 		s.env.catchUps.add(behind)
@@ -95,10 +95,10 @@ func (s *Set) become(p *Partition, im *metadata.Image, m metadata.Partition) {
 		if p.log.SyncedEnd() < p.log.End() {
 			s.env.requestSync(p.log)
 		} else if !r.leads {
-			s.fetchers.synced(p) // an earlier sync may not have been reported yet
+			s.fetchers.reportSync(p) // an earlier sync may not have been reported yet
 		}
 		if r.leads && r.meta.Copying.Ending() {
-			s.env.copies.end(p)
+			s.env.copies.queueCopyEnd(p)
 		}
 	}
 	if p.isBroken() {
@@ -126,39 +126,39 @@ func (s *Set) refreshPeers(before, im *metadata.Image, changed []metadata.Broker
 		for i := range min(len(old.Partitions), len(t.Partitions)) {
 			if m := &t.Partitions[i]; sameEpochs(&old.Partitions[i], m) && slices.ContainsFunc(m.Replicas, concerned) {
 				if p := here.partition(int32(i)); p != nil {
-					s.become(p, im, *m)
+					s.assignRole(p, im, *m)
 				}
 			}
 		}
 	}
 }
 
-// takeOver begins this broker's new leaderships. They come first, because their producers wait, and
+// beginLeaderships begins this broker's new leaderships. They come first, because their producers wait, and
 // their followers fetch as soon as they have applied the same change.
-func (s *Set) takeOver(im *metadata.Image, changes []metadata.TopicChange) {
+func (s *Set) beginLeaderships(im *metadata.Image, changes []metadata.TopicChange) {
 	for _, c := range changes {
 		here, ok := s.byID.get(c.ID)
 		if !ok || c.Before == nil || c.After == nil {
 			continue
 		}
 		for i := range min(len(c.Before.Partitions), len(c.After.Partitions)) {
-			if m := &c.After.Partitions[i]; elected(s.self, &c.Before.Partitions[i], m) {
+			if m := &c.After.Partitions[i]; becameLeader(s.self, &c.Before.Partitions[i], m) {
 				if p := here.partition(int32(i)); p != nil {
-					s.become(p, im, *m)
+					s.assignRole(p, im, *m)
 				}
 			}
 		}
 	}
 }
 
-func elected(self metadata.BrokerID, before, after *metadata.Partition) bool {
+func becameLeader(self metadata.BrokerID, before, after *metadata.Partition) bool {
 	return after.Leader == self && before.Leader != self
 }
 
-// follow gives the open partitions of a changed topic their new state, and appends the logs that
+// applyTopicChange gives the open partitions of a changed topic their new state, and appends the logs that
 // must be opened to opens. In the first image no partition counts as new, because its log may exist
 // in a directory that is offline.
-func (s *Set) follow(im *metadata.Image, c metadata.TopicChange, first bool, opens []storage.OpenRequest,
+func (s *Set) applyTopicChange(im *metadata.Image, c metadata.TopicChange, first bool, opens []storage.OpenRequest,
 ) []storage.OpenRequest {
 	t, old := c.After, 0
 	if c.Before != nil {
@@ -168,7 +168,7 @@ func (s *Set) follow(im *metadata.Image, c metadata.TopicChange, first bool, ope
 	for i, m := range t.Partitions {
 		if !slices.Contains(m.Replicas, s.self) {
 			if ok {
-				s.leave(im, here, int32(i), m)
+				s.removeMovedReplica(im, here, int32(i), m)
 			}
 			continue
 		}
@@ -178,12 +178,12 @@ func (s *Set) follow(im *metadata.Image, c metadata.TopicChange, first bool, ope
 			s.byName.put(t.Name, here)
 		}
 		here.grow(len(t.Partitions))
-		settled := i < old && (sameEpochs(&c.Before.Partitions[i], &m) || elected(s.self, &c.Before.Partitions[i], &m))
+		settled := i < old && (sameEpochs(&c.Before.Partitions[i], &m) || becameLeader(s.self, &c.Before.Partitions[i], &m))
 		if settled && here.partition(int32(i)) != nil {
 			continue // this partition is unchanged, or takeOver has updated it
 		}
 		if p := here.partition(int32(i)); p != nil {
-			s.become(p, im, m)
+			s.assignRole(p, im, m)
 			continue
 		}
 		opens = append(opens, storage.OpenRequest{
@@ -202,9 +202,9 @@ func sameEpochs(a, b *metadata.Partition) bool {
 	return a.PartitionEpoch == b.PartitionEpoch && a.LeaderEpoch == b.LeaderEpoch
 }
 
-// open opens logs, many at a time. Each partition takes its role as soon as its log is there. With unverified the logs may
+// openLogs opens logs, many at a time. Each partition takes its role as soon as its log is there. With unverified the logs may
 // lack records at their end; see partition.Tail.
-func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.OpenRequest, unverified bool) error {
+func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []storage.OpenRequest, unverified bool) error {
 	if len(requests) == 0 {
 		return nil
 	}
@@ -238,10 +238,10 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 			topic: t, index: tp.Partition, env: s.env, log: log, openErr: err, unverified: unverified,
 		})
 		if log != nil {
-			p.keepForFollowers()
-			s.configure(p, im, m.Partitions[tp.Partition].Copying) // Recover may have used older settings
+			p.retainTombstones()
+			s.configureLog(p, im, m.Partitions[tp.Partition].Copying) // Recover may have used older settings
 		}
-		s.become(p, im, m.Partitions[tp.Partition])
+		s.assignRole(p, im, m.Partitions[tp.Partition])
 		p.publish(s.fetchers)
 		if err != nil {
 			tick.Wake(s.broken)
@@ -253,13 +253,13 @@ func (s *Set) open(ctx context.Context, im *metadata.Image, requests []storage.O
 // by then, and Set.Synced could not find it, so any sync until now is reported here.
 func (p *Partition) publish(f *fetchers) {
 	p.topic.set(p.index, p)
-	f.synced(p)
+	f.reportSync(p)
 }
 
-// leave stops a replica that was moved to another broker, and deletes its log in the background. If
+// removeMovedReplica stops a replica that was moved to another broker, and deletes its log in the background. If
 // this broker was fenced meanwhile, an operator may have given the replica up although it was the
 // last copy. The log is then only set aside.
-func (s *Set) leave(im *metadata.Image, t *topic, index int32, m metadata.Partition) {
+func (s *Set) removeMovedReplica(im *metadata.Image, t *topic, index int32, m metadata.Partition) {
 	p := t.partition(index)
 	if p == nil {
 		return
@@ -267,11 +267,11 @@ func (s *Set) leave(im *metadata.Image, t *topic, index int32, m metadata.Partit
 	t.set(index, nil)
 	why := &RemovedError{Leader: m.Leader, Epoch: m.LeaderEpoch}
 	if !s.fencedIn(im) && !s.fencedIn(s.Image()) {
-		s.end(p, why, s.dirs.Delete)
+		s.stopAndRemoveLog(p, why, s.dirs.Delete)
 		return
 	}
 	s.strays.departures.addMoved(partitionID(t.id, index))
-	s.end(p, why, func(tp files.TopicPartition) error { return s.dirs.Stray(tp) })
+	s.stopAndRemoveLog(p, why, func(tp files.TopicPartition) error { return s.dirs.Stray(tp) })
 	tick.Wake(s.strays.more)
 }
 
@@ -280,8 +280,8 @@ func (s *Set) fencedIn(im *metadata.Image) bool {
 	return !ok || b.Fenced
 }
 
-// end stops a replica and removes its log.
-func (s *Set) end(p *Partition, why error, remove func(files.TopicPartition) error) {
+// stopAndRemoveLog stops a replica and removes its log.
+func (s *Set) stopAndRemoveLog(p *Partition, why error, remove func(files.TopicPartition) error) {
 	p.fail(why)
 	s.fetchers.drop(p)
 	tp := files.TopicPartition{Topic: p.Topic(), Partition: p.Index()}
@@ -290,8 +290,8 @@ func (s *Set) end(p *Partition, why error, remove func(files.TopicPartition) err
 	}
 }
 
-// remove stops the partitions of a deleted topic and deletes their logs in the background.
-func (s *Set) remove(t *metadata.Topic) {
+// removeTopic stops the partitions of a deleted topic and deletes their logs in the background.
+func (s *Set) removeTopic(t *metadata.Topic) {
 	here, ok := s.byID.get(t.ID)
 	if !ok {
 		return
@@ -302,7 +302,7 @@ func (s *Set) remove(t *metadata.Topic) {
 	}
 	for i := range t.Partitions {
 		if p := here.partition(int32(i)); p != nil {
-			s.end(p, &metadata.UnknownTopicIDError{ID: t.ID}, s.dirs.Delete)
+			s.stopAndRemoveLog(p, &metadata.UnknownTopicIDError{ID: t.ID}, s.dirs.Delete)
 		}
 	}
 }

@@ -25,8 +25,8 @@ func TestEveryPartitionLearnsOfAPeersRestart(t *testing.T) {
 	for _, name := range []string{"unchanged", "wide", "changed"} {
 		p := s.get(name, 0)
 		p.mu.Lock()
-		_, stale := p.registeredLocked(Follower{Broker: 2, Epoch: BrokerEpoch(old)})
-		_, err := p.registeredLocked(Follower{Broker: 2, Epoch: BrokerEpoch(current)})
+		_, stale := p.checkIncarnationLocked(Follower{Broker: 2, Epoch: BrokerEpoch(old)})
+		_, err := p.checkIncarnationLocked(Follower{Broker: 2, Epoch: BrokerEpoch(current)})
 		p.mu.Unlock()
 		if !errors.As(stale, new(*StaleBrokerError)) || err != nil {
 			t.Errorf("%s answers the old incarnation with %v, the new one with %v", name, stale, err)

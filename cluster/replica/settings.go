@@ -20,7 +20,7 @@ type Settings struct {
 	Log   commitlog.Config
 	Rules batch.Rules // what an appended batch must obey; Now is to be set on a copy
 
-	leaderThrottled, followerThrottled throttled
+	leaderThrottled, followerThrottled throttledReplicas
 }
 
 // Layers returns the layers of settings that the image and the broker's own configuration give a topic.
@@ -58,7 +58,7 @@ func (s *Set) settings(im *metadata.Image, topic string) *Settings {
 // newSettings derives the log's configuration, the batch rules and the throttled replicas from a topic's configuration.
 func newSettings(c *config.TopicConfig, producerExpiry time.Duration) *Settings {
 	return &Settings{
-		Topic: *c, Log: logConfig(c, producerExpiry), Rules: rules(c),
+		Topic: *c, Log: logConfig(c, producerExpiry), Rules: batchRules(c),
 		leaderThrottled:   parseThrottled(c.Replication.LeaderThrottled),
 		followerThrottled: parseThrottled(c.Replication.FollowerThrottled),
 	}
@@ -70,7 +70,7 @@ func (s *Set) reconfigure(im *metadata.Image, changed []metadata.Resource) {
 		return r.Type == metadata.ResourceBroker && (r.Name == "" || r.Name == strconv.Itoa(int(s.self)))
 	})
 	if all {
-		s.rates(im)
+		s.applyThrottleRates(im)
 		for t := range s.byID.all() {
 			s.reloadSettings(im, t)
 		}
@@ -90,7 +90,7 @@ func (s *Set) reloadSettings(im *metadata.Image, t *topic) {
 	t.settings.Store(s.settings(im, t.name))
 	for _, slot := range *t.slots.Load() {
 		if p := slot.Load(); p != nil && p.log != nil {
-			s.configure(p, im, p.role.Load().meta.Copying)
+			s.configureLog(p, im, p.role.Load().meta.Copying)
 			p.settingsChanged()
 		}
 	}
@@ -127,7 +127,7 @@ func logConfig(c *config.TopicConfig, producerExpiry time.Duration) commitlog.Co
 	}
 }
 
-func rules(c *config.TopicConfig) batch.Rules {
+func batchRules(c *config.TopicConfig) batch.Rules {
 	r := batch.Rules{
 		MaxBytes:             int(c.Records.MaxBatchBytes),
 		MaxDecompressedBytes: int(c.Records.MaxDecompressedBytes),

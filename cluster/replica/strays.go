@@ -54,7 +54,7 @@ func (s *Set) SetStraysAside() error {
 		s.logger.Warn("log of an unknown partition is set aside", "topic", f.Topic, "partition", f.Partition, "dir", f.Dir)
 		strays = append(strays, f.TopicPartition)
 	}
-	s.strays.departures.caughtUp()
+	s.strays.departures.markCaughtUp()
 	defer tick.Wake(s.strays.more)
 	return s.dirs.Stray(strays...)
 }
@@ -141,12 +141,12 @@ type strayCleaner struct {
 	more       chan struct{} // logs were set aside
 	mu         struct {
 		sync.Mutex
-		verdicts map[string]verdict // by path
+		verdicts map[string]strayVerdict // by path
 	}
 }
 
-// verdict is the result of the last check of a stray log.
-type verdict struct {
+// strayVerdict is the result of the last check of a stray log.
+type strayVerdict struct {
 	reason string              // why the log is not deleted
 	final  bool                // checking again would give the same result
 	last   *commitlog.EpochEnd // the log's last epoch and end; nil until read
@@ -157,7 +157,7 @@ func (j *strayCleaner) configure(s *Set, o Options) {
 	j.departures = cmp.Or(o.Departures, NewDepartures(o.BrokerID))
 }
 
-func (j *strayCleaner) verdictOn(path string) verdict {
+func (j *strayCleaner) verdictOn(path string) strayVerdict {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.mu.verdicts[path]
@@ -184,7 +184,7 @@ func (j *strayCleaner) run(ctx context.Context) {
 }
 
 func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
-	verdicts := map[string]verdict{}
+	verdicts := map[string]strayVerdict{}
 	for _, stray := range j.set.dirs.Strays() {
 		v := j.verdictOn(stray.Path)
 		if stray.Recent && !stray.Kept && !v.final && ctx.Err() == nil {
@@ -199,37 +199,37 @@ func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 	return open
 }
 
-func (j *strayCleaner) check(ctx context.Context, stray storage.Stray, last *commitlog.EpochEnd) verdict {
-	moved, deleted := j.departures.of(partitionID(stray.TopicID, stray.Partition))
+func (j *strayCleaner) check(ctx context.Context, stray storage.Stray, last *commitlog.EpochEnd) strayVerdict {
+	moved, deleted := j.departures.movedOrDeleted(partitionID(stray.TopicID, stray.Partition))
 	t, known := j.set.Image().TopicByID(stray.TopicID)
 	switch {
 	case !known && deleted && j.set.env.mono().Sub(stray.Since) < j.grace:
-		return verdict{reason: "its topic was deleted, and karst.delete.grace has not passed"}
+		return strayVerdict{reason: "its topic was deleted, and karst.delete.grace has not passed"}
 	case !known && deleted:
 		return j.deleteStray(stray, "its topic was deleted")
 	case !known || !moved || int(stray.Partition) >= len(t.Partitions):
-		return verdict{final: true}
+		return strayVerdict{final: true}
 	}
 	if last == nil {
 		end, err := j.set.dirs.StrayEnd(stray)
 		if err != nil {
-			return verdict{reason: "its end cannot be read: " + err.Error(), final: files.IsCorrupt(err)}
+			return strayVerdict{reason: "its end cannot be read: " + err.Error(), final: files.IsCorrupt(err)}
 		}
 		last = &end
 	}
-	holding, err := j.ask(ctx, t.Partitions[stray.Partition].Leader, HoldRequest{t.ID, stray.Partition, *last})
+	holding, err := j.askLeader(ctx, t.Partitions[stray.Partition].Leader, HoldRequest{t.ID, stray.Partition, *last})
 	switch {
 	case err != nil:
-		return verdict{reason: fmt.Sprint("the leader has not confirmed that it has the records: ", err), last: last}
+		return strayVerdict{reason: fmt.Sprint("the leader has not confirmed that it has the records: ", err), last: last}
 	case holding == Held:
 		return j.deleteStray(stray, "the replicas have all its records")
 	case holding == NotHeld:
-		return verdict{final: true, reason: "it has records that the leader lacks, so it may be their last copy"}
+		return strayVerdict{final: true, reason: "it has records that the leader lacks, so it may be their last copy"}
 	}
-	return verdict{reason: "not all replicas are in sync yet; it is deleted when they are", last: last}
+	return strayVerdict{reason: "not all replicas are in sync yet; it is deleted when they are", last: last}
 }
 
-func (j *strayCleaner) ask(ctx context.Context, leader metadata.BrokerID, q HoldRequest) (Holding, error) {
+func (j *strayCleaner) askLeader(ctx context.Context, leader metadata.BrokerID, q HoldRequest) (Holding, error) {
 	if leader == j.set.self {
 		return j.set.Holds(q)
 	}
@@ -241,9 +241,9 @@ func (j *strayCleaner) ask(ctx context.Context, leader metadata.BrokerID, q Hold
 	return j.heldBy(ctx, leader, q)
 }
 
-func (j *strayCleaner) deleteStray(stray storage.Stray, why string) verdict {
+func (j *strayCleaner) deleteStray(stray storage.Stray, why string) strayVerdict {
 	if err := j.set.dirs.DeleteStray(stray, why); err != nil {
-		return verdict{reason: why + ", but it cannot be deleted: " + err.Error()}
+		return strayVerdict{reason: why + ", but it cannot be deleted: " + err.Error()}
 	}
-	return verdict{final: true}
+	return strayVerdict{final: true}
 }

@@ -33,9 +33,9 @@ func throttlePause(p *pace.Pacer, n int, now time.Time) time.Duration {
 	return 0
 }
 
-// throttled is the parsed value of leader.replication.throttled.replicas or
+// throttledReplicas is the parsed value of leader.replication.throttled.replicas or
 // follower.replication.throttled.replicas: the replicas of a topic that are throttled.
-type throttled struct {
+type throttledReplicas struct {
 	all   bool
 	pairs []throttledReplica
 }
@@ -47,11 +47,11 @@ type throttledReplica struct {
 
 // parseThrottled parses "*" or a list of partition:broker pairs. It skips anything else, since the
 // setting was validated when it was set.
-func parseThrottled(list []string) throttled {
-	var t throttled
+func parseThrottled(list []string) throttledReplicas {
+	var t throttledReplicas
 	for _, s := range list {
 		if s == "*" {
-			return throttled{all: true}
+			return throttledReplicas{all: true}
 		}
 		for i := range len(s) {
 			if s[i] != ':' {
@@ -67,7 +67,7 @@ func parseThrottled(list []string) throttled {
 	return t
 }
 
-func (t *throttled) has(partition int32, broker metadata.BrokerID) bool {
+func (t *throttledReplicas) has(partition int32, broker metadata.BrokerID) bool {
 	return t.all || slices.Contains(t.pairs, throttledReplica{partition, broker})
 }
 
@@ -77,8 +77,8 @@ const (
 	followerRate = "follower.replication.throttled.rate"
 )
 
-// rates sets this broker's throttle rates from its settings in the image.
-func (s *Set) rates(im *metadata.Image) {
+// applyThrottleRates sets this broker's throttle rates from its settings in the image.
+func (s *Set) applyThrottleRates(im *metadata.Image) {
 	l := s.Layers(im, "")
 	read := func(name string) int64 {
 		for _, layer := range []map[string]string{l.Broker, l.ClusterDefault, l.Static} {
@@ -102,9 +102,9 @@ type moveThrottles struct {
 	leading, following pace.Pacer
 }
 
-// read loads the throttles of moves from the image. If their rates differ, the lowest applies to
+// loadFromImage loads the throttles of moves from the image. If their rates differ, the lowest applies to
 // all.
-func (m *moveThrottles) read(im *metadata.Image) {
+func (m *moveThrottles) loadFromImage(im *metadata.Image) {
 	all := metadata.PacesOf(im)
 	if len(all) == 0 {
 		m.all.Store(nil)
@@ -131,15 +131,15 @@ func (p *Partition) isThrottledMove(follower metadata.BrokerID) bool {
 		(*all)[metadata.PartitionID{Topic: p.topic.id, Partition: p.index}].Governs(meta)
 }
 
-// leadsThrottled reports whether Kafka's settings throttle this broker as the leader.
-func (p *Partition) leadsThrottled() bool {
+// isThrottledLeader reports whether Kafka's settings throttle this broker as the leader.
+func (p *Partition) isThrottledLeader() bool {
 	return p.env.leaderThrottle.Limits() && p.Settings().leaderThrottled.has(p.index, p.env.self)
 }
 
 // throttleDelay returns how long the leader must hold records back from a throttled follower
 // outside the ISR, or 0.
 func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.BrokerID) (pause time.Duration) {
-	if p.leadsThrottled() && !slices.Contains(isr, follower) {
+	if p.isThrottledLeader() && !slices.Contains(isr, follower) {
 		pause = throttlePause(&p.env.leaderThrottle, 0, p.env.mono())
 	}
 	if p.isThrottledMove(follower) {
@@ -150,7 +150,7 @@ func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.Bro
 
 // countSent charges n bytes that were sent to a follower to the throttles that apply.
 func (p *Partition) countSent(follower metadata.BrokerID, n int) {
-	if p.leadsThrottled() {
+	if p.isThrottledLeader() {
 		p.env.leaderThrottle.Take(int64(n), p.env.mono())
 	}
 	if p.isThrottledMove(follower) {

@@ -10,7 +10,7 @@ import (
 type topic struct {
 	id       uuid.UUID
 	name     string
-	slots    atomic.Pointer[[]*slot] // index = partition
+	slots    atomic.Pointer[[]*partitionSlot] // index = partition
 	settings atomic.Pointer[Settings]
 
 	recordsIn, bytesIn, bytesOut atomic.Int64
@@ -20,13 +20,13 @@ type topic struct {
 
 func newTopic(id uuid.UUID, name string, s *Settings) *topic {
 	t := &topic{id: id, name: name}
-	t.slots.Store(&[]*slot{})
+	t.slots.Store(&[]*partitionSlot{})
 	t.settings.Store(s)
 	return t
 }
 
-// slot holds a partition; nil where this broker has no replica, or does not have it open yet.
-type slot struct{ atomic.Pointer[Partition] }
+// partitionSlot holds a partition; nil where this broker has no replica, or does not have it open yet.
+type partitionSlot struct{ atomic.Pointer[Partition] }
 
 // partition returns the partition with that index, nil when it has no replica here (yet) or does not exist.
 func (t *topic) partition(i int32) *Partition {
@@ -43,10 +43,10 @@ func (t *topic) grow(n int) {
 	if n <= len(old) {
 		return
 	}
-	slots := make([]*slot, n)
+	slots := make([]*partitionSlot, n)
 	copy(slots, old)
 	for i := len(old); i < n; i++ {
-		slots[i] = &slot{}
+		slots[i] = &partitionSlot{}
 	}
 	t.slots.Store(&slots)
 }

@@ -12,7 +12,7 @@ import (
 // then refuses to commit the upload.
 func LeaderLog(p *Partition, epoch metadata.LeaderEpoch) (commitlog.Source, error) {
 	r := p.role.Load()
-	return commitlog.Source{Log: p.log}, cmp.Or(r.leading(), r.checkEpoch(epoch))
+	return commitlog.Source{Log: p.log}, cmp.Or(r.checkLeader(), r.checkEpoch(epoch))
 }
 
 // RaiseStart raises the log start of a tiered partition to apply its retention. Unlike
@@ -23,8 +23,8 @@ func RaiseStart(p *Partition, epoch metadata.LeaderEpoch, offset int64) error {
 		return err
 	}
 	if err := log.AdvanceStart(offset); err != nil {
-		return p.appendFailed(err)
+		return p.handleAppendError(err)
 	}
-	p.advance(-1, 0, nil) // notify the followers
+	p.advanceWatermark(-1, 0, nil) // notify the followers
 	return nil
 }

@@ -93,8 +93,8 @@ func (l *commitList) take(end int64, err error) *CommitWait {
 	return first
 }
 
-// finish runs the callbacks of a chain made by take. No lock may be held.
-func finish(w *CommitWait) {
+// finishCommitWaits runs the callbacks of a chain made by take. No lock may be held.
+func finishCommitWaits(w *CommitWait) {
 	for w != nil {
 		next, err := w.next, w.err
 		w.next, w.err = nil, nil // before Done: its owner may reuse it at once
@@ -192,9 +192,9 @@ func (l *parkedList) remove(s *parkedFetch) {
 	s.prev, s.next, s.listed = nil, nil, false
 }
 
-// arrived credits each waiting fetch with the bytes that became readable, given the partition's new
+// collectSatisfied credits each waiting fetch with the bytes that became readable, given the partition's new
 // total. It appends those that now have enough to into. The caller fires them after unlocking.
-func (l *parkedList) arrived(total int64, into []*Waiter) []*Waiter {
+func (l *parkedList) collectSatisfied(total int64, into []*Waiter) []*Waiter {
 	for s := l.head; s != nil; s = s.next {
 		fresh := total - s.seen
 		s.seen = total
@@ -212,7 +212,7 @@ func (l *parkedList) all(into []*Waiter) []*Waiter {
 	return into
 }
 
-func fire(ws []*Waiter) {
+func wakeAll(ws []*Waiter) {
 	for _, w := range ws {
 		w.Fire()
 	}

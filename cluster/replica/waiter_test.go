@@ -78,17 +78,17 @@ func TestWaiterWakesOnceWhenBytesSuffice(t *testing.T) {
 	a, b := &parkedFetch{w: w, seen: 1000}, &parkedFetch{w: w, seen: 0}
 	l.insert(a)
 	l.insert(b)
-	fire(l.arrived(1000, nil)) // b: 1000 at once
+	wakeAll(l.collectSatisfied(1000, nil)) // b: 1000 at once
 	if woken != 1 {
 		t.Fatalf("woken %d times", woken)
 	}
-	fire(l.arrived(5000, nil))
+	wakeAll(l.collectSatisfied(5000, nil))
 	w.Fire()
 	if woken != 1 {
 		t.Errorf("woken %d times by what came later", woken)
 	}
 	w.Arm(100, 2)
-	fire(l.arrived(5040, nil)) // 40 from each of two spots
+	wakeAll(l.collectSatisfied(5040, nil)) // 40 from each of two spots
 	if woken != 1 {
 		t.Errorf("woken by 80 of 100 bytes")
 	}
