@@ -91,7 +91,8 @@ func (q *coalescer) alignHeartbeat(to raft.ServerID) {
 }
 
 // recordResponse records the state that a follower has acknowledged.
-func (q *coalescer) recordResponse(to raft.ServerID, r *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse, err error,
+func (q *coalescer) recordResponse(to raft.ServerID, r *raft.AppendEntriesRequest,
+	a *raft.AppendEntriesResponse, err error,
 ) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

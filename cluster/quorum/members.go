@@ -135,7 +135,8 @@ func (q *Quorum) notifyRemoved(node *raft.Raft, to raft.ServerID) {
 // maxRemovalEntries bounds the entries that a removed server is sent.
 const maxRemovalEntries = 1000
 
-func (q *Quorum) changeMembership(ctx context.Context, server string, do func(*raft.Raft, raft.ServerID) raft.IndexFuture,
+func (q *Quorum) changeMembership(ctx context.Context, server string,
+	do func(*raft.Raft, raft.ServerID) raft.IndexFuture,
 ) error {
 	node := q.node.Load()
 	if node == nil {
