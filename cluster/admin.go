@@ -43,9 +43,9 @@ func (a *Admin) randomPlacement() (controller.Draw, error) {
 	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(b[:])}, err
 }
 
-// AllotID assigns a broker id to a node that wants to join: the id want, or the next free one if
-// want is NoBroker. Repeating a request returns the same id. Errors: *metadata.BrokerInUseError and
-// those of package quorum.
+// AllotID assigns a broker id to a node that wants to join: the id that the parameter want names,
+// or the next free id if want is NoBroker. Repeating a request returns the same id. Errors:
+// *metadata.BrokerInUseError and those of package quorum.
 func (a *Admin) AllotID(ctx context.Context, request uuid.UUID, want metadata.BrokerID) (metadata.BrokerID, error) {
 	if err := a.log.propose(ctx, []metadata.Command{metadata.AllotBrokerID{Request: request, Want: want}})[0]; err != nil {
 		return metadata.NoBroker, err
@@ -55,7 +55,7 @@ func (a *Admin) AllotID(ctx context.Context, request uuid.UUID, want metadata.Br
 }
 
 // Drain moves the leaderships off a broker; see controller.View.Drain. If on is false, it cancels
-// the draining. stuck lists the partitions that the broker still leads. Errors:
+// the draining. The result stuck lists the partitions that the broker still leads. Errors:
 // *metadata.UnknownBrokerError and those of package quorum.
 func (a *Admin) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.Partition, err error) {
 	return a.log.drain(ctx, id, on)

@@ -23,7 +23,7 @@ type autoCreator struct {
 	mu struct {
 		sync.Mutex
 		waiting []controller.NewTopic
-		known   map[string]struct{} // waiting or being created
+		known   map[string]struct{} // names of the topics that are queued or being created
 	}
 	wake chan struct{} // capacity 1
 }

@@ -19,7 +19,7 @@ type Balancer interface {
 // UseBalancer sets the Balancer that the controller calls. It must be called before Run.
 func (c *Cluster) UseBalancer(b Balancer) { c.loop.balancer = b }
 
-// runBalancer deletes the throttles of moves that have ended, and lets the balancer take a step.
+// runBalancer deletes the throttles of reassignments that have ended, and calls Balancer.Step.
 func (t *controllerTerm) runBalancer(ctx context.Context) {
 	v := t.log.view()
 	t.proposeInTerm(ctx, controller.EndedPaces(v))

@@ -44,13 +44,14 @@ type Options struct {
 	// Peers connects this broker to the others. If it is nil, the broker runs alone and is its own
 	// controller.
 	Peers Peers
-	// Start identifies this start of the process and earlier ones, as the log directories record
-	// them. With the zero value, the broker cannot prove that its logs are intact.
+	// Start holds the ids of this start of the process and of earlier starts, as the log directories
+	// record them. With the zero value, the broker cannot prove that its logs have lost no records.
 	Start Start
-	// Proof returns what the log directories prove about their logs. Register calls it, after log
-	// recovery. If it is nil, Start.Proof is used.
+	// Proof returns the log directories' evidence that their logs have lost no records since the last
+	// run. Register calls it, after log recovery. If it is nil, Start.Proof is used.
 	Proof func() metadata.Proof
-	// CannotWrite reports that a log directory is full or stalled. It must not block; nil: never.
+	// CannotWrite reports that a log directory is full or stalled. It must not block. If it is nil,
+	// the directories always count as writable.
 	CannotWrite func() bool
 	// MetadataProblem returns why this broker cannot write the metadata log. If it is nil,
 	// Quorum.WriteProblem is used.
@@ -58,7 +59,8 @@ type Options struct {
 	// Unservable reports whether a replica's log is damaged or offline. It is called before LogEnd,
 	// and may be nil.
 	Unservable func(topic uuid.UUID, partition int32) bool
-	// Confirm records in the log directories that Start is registered. It may be nil.
+	// Confirm records in the log directories that this start of the process is registered in the
+	// metadata log. It may be nil.
 	Confirm func() error
 	// LogEnd returns where a local replica's log ends, for elections by the longest log. If it is
 	// nil, this broker reports no logs.

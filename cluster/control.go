@@ -21,7 +21,8 @@ const (
 	// process exit triggers a check at once.
 	suspectCheckInterval = 25 * time.Millisecond
 	idleCheckInterval    = tickInterval
-	// standbyInterval is how often other brokers check whether they have become the controller. They are also notified.
+	// standbyInterval is how often other brokers check whether they have become the controller. They
+	// also get a notification when the leader changes.
 	standbyInterval = time.Second
 	// maintenanceInterval is how often the controller does its background work.
 	maintenanceInterval = time.Second
@@ -36,7 +37,7 @@ type controllerLoop struct {
 	log      *metadataLog
 	quorum   *quorum.Quorum
 	member   *Member
-	liveness *liveness // the member fills it from heartbeats and gossip
+	liveness *liveness // Member updates it from heartbeats and gossip
 	peers    Peers
 	expelled quorumRemovalQueue
 	config   *config.Broker
@@ -72,7 +73,8 @@ func (c *controllerLoop) run(ctx context.Context) {
 	}
 }
 
-// runTerm runs one term as controller. It begins with a barrier, so that it sees all decisions of earlier controllers.
+// runTerm runs one term as controller. It begins with a barrier, which waits until the local
+// metadata has all decisions of earlier controllers.
 func (c *controllerLoop) runTerm(ctx context.Context, term uint64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -125,7 +127,8 @@ func (c *controllerLoop) leadsInTerm(term uint64) bool {
 	return c.quorum.IsLeader() && c.quorum.Term() == term
 }
 
-// forwardMetadataChanges forwards metadata changes. The first delta covers the whole image.
+// forwardMetadataChanges sends each metadata change to the channel. The first delta covers all
+// metadata.
 func (c *controllerLoop) forwardMetadataChanges(ctx context.Context, changes chan<- metadata.Delta) {
 	sub := c.quorum.Subscribe()
 	defer sub.Close()
@@ -134,7 +137,7 @@ func (c *controllerLoop) forwardMetadataChanges(ctx context.Context, changes cha
 		if err != nil {
 			return
 		}
-		if d.IsEmpty() { // a refused repair must not trigger the next one
+		if d.IsEmpty() { // a refused command changes nothing, and must not trigger another repair
 			continue
 		}
 		select {
@@ -145,8 +148,9 @@ func (c *controllerLoop) forwardMetadataChanges(ctx context.Context, changes cha
 	}
 }
 
-// controllerTerm is one term as controller. One goroutine calls its methods. It must check liveness often, so it never waits for a
-// single broker: ping and electLongestLogs run in the background.
+// controllerTerm is one term as controller. One goroutine calls its methods. That goroutine must
+// check the brokers' liveness often, so it never waits for a single broker: ping and
+// electLongestLogs run in the background.
 type controllerTerm struct {
 	*controllerLoop
 	term                     uint64

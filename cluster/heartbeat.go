@@ -132,7 +132,7 @@ func memberOf(broker int32, incarnation []byte) (metadata.Member, bool) {
 
 // compareChecksum compares a broker's image with the controller's, and reports whether that broker
 // has diverged. If most other brokers disagree, the controller itself has diverged and stops
-// instead. Neither stops until a third broker has agreed with one of them.
+// instead. Neither broker stops until a third broker's checksum has matched one of the two.
 func (m *Member) compareChecksum(id metadata.BrokerID, q *wire.PbHeartbeat, own uint64) bool {
 	same := q.GetChecksum() == own
 	differ, outvoted := m.liveness.recordChecksumMatch(id, q.GetIndex(), same)
@@ -157,7 +157,8 @@ func (m *Member) ObserveGossip(id metadata.BrokerID, incarnation uuid.UUID, aliv
 	m.liveness.recordGossipState(metadata.Member{Broker: id, Incarnation: incarnation}, alive, m.o.Mono())
 }
 
-// recordProcessExit records a process exit. Every broker does so, since any may be the next controller.
+// recordProcessExit records a process exit. Every broker records exits, because any broker may be
+// the next controller.
 func (m *Member) recordProcessExit(id metadata.BrokerID, incarnation uuid.UUID) {
 	m.liveness.recordProcessExit(metadata.Member{Broker: id, Incarnation: incarnation}, m.o.Mono())
 	m.o.Quorum.ReportDead(id)
@@ -172,7 +173,7 @@ func (m *Member) runMembership(ctx context.Context) error {
 	for {
 		im, d, err := sub.Next(ctx)
 		if err != nil {
-			return nil //nolint:nilerr // it was asked to end
+			return nil //nolint:nilerr // ctx has ended, which is no failure
 		}
 		if len(d.Brokers) == 0 {
 			continue
@@ -213,7 +214,7 @@ func (m *Member) stayRegistered(ctx context.Context) error {
 		}
 		m.o.Logger.Warn("this broker was fenced and registers again", "broker", m.o.BrokerID)
 		again := *last
-		again.Starts = nil // the process has not restarted, so its logs need no proof
+		again.Starts = nil // the process has not restarted, so its logs cannot have lost records
 		err := m.log.propose(ctx, []metadata.Command{again})[0]
 		if err == nil || ctx.Err() != nil {
 			return nil

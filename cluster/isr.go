@@ -42,8 +42,9 @@ func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) 
 	return errs
 }
 
-// epochsChanged reports whether a partition has changed since the proposal, which was then either applied or never will be. This
-// identifies the refused changes of a batched command.
+// epochsChanged reports whether a partition has changed since the proposal, in which case the
+// proposal was either applied or never will be. This identifies the refused changes of a batched
+// command.
 func epochsChanged(im *metadata.Image, ch *controller.ISRChange) bool {
 	t, ok := im.TopicByID(ch.TopicID)
 	if !ok || int(ch.Partition) >= len(t.Partitions) {

@@ -21,10 +21,10 @@ const (
 	pauseLogInterval = 10 * time.Second
 )
 
-// Lease is the evidence that this process still has the leaderships of its image. A pause of the
-// process revokes the lease, and the first goroutine that reads the clock afterwards detects the
-// pause. A barrier through the metadata log renews the lease. Leaders whose followers are silent
-// ask for a renewal too. No method blocks.
+// Lease is the evidence that this process still leads the partitions that its metadata image
+// assigns to it. A pause of the process revokes the lease, and the first goroutine that reads the
+// clock afterwards detects the pause. A barrier through the metadata log renews the lease. Leaders
+// whose followers are silent ask for a renewal too. No method blocks.
 type Lease struct {
 	mono  func() time.Time
 	begin time.Time
@@ -36,7 +36,7 @@ type Lease struct {
 	heard     atomic.Int64 // when a heartbeat or its response last arrived
 
 	pauses    atomic.Int64  // number of pauses detected
-	pausedFor atomic.Int64  // their total in nanoseconds
+	pausedFor atomic.Int64  // total length of the pauses in nanoseconds
 	wake      chan struct{} // capacity 1: wanted has risen
 	revoking  sync.Mutex    // held while a pause is counted
 }
@@ -65,7 +65,8 @@ func (l *Lease) Confirmed() time.Time { return l.timeOf(l.confirmed.Load()) }
 // Heard returns when another broker's heartbeat, or its response to one, last arrived.
 func (l *Lease) Heard() time.Time { return l.timeOf(l.heard.Load()) }
 
-// Renew asks the controller for a confirmation, unless Confirmed is at or after since.
+// Renew asks the controller to confirm this broker's leaderships, unless the last confirmation
+// began at the given time or later.
 func (l *Lease) Renew(since time.Time) { l.requestRenewal(max(1, int64(since.Sub(l.begin)))) }
 
 func (l *Lease) requestRenewal(at int64) {
@@ -131,8 +132,8 @@ func (l *Lease) run(ctx context.Context) {
 	}
 }
 
-// recordTick records a tick. It stores the time that check has read, because reading the clock again
-// could hide a pause between the two reads.
+// recordTick records that the process is running. It stores the time that detectPause has read,
+// because reading the clock again could hide a pause between the two reads.
 func (l *Lease) recordTick() { l.lastTick.Store(l.detectPause()) }
 
 // runLease renews the lease on demand. After a barrier, the image has all that the controller
@@ -174,8 +175,9 @@ func (l *Lease) pauseTotals() pauseReport {
 	return pauseReport{at: l.mono(), pauses: l.pauses.Load(), total: time.Duration(l.pausedFor.Load())}
 }
 
-// confirmWithController runs a barrier through the metadata log, and waits until this broker's partitions have
-// taken the roles in the resulting image. It reports whether that has confirmed this broker.
+// confirmWithController runs a barrier through the metadata log, and waits until this broker's
+// partitions have taken the roles in the resulting image. It reports whether this broker is still
+// registered and unfenced in that image.
 func (m *Member) confirmWithController(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()

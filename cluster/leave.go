@@ -12,7 +12,8 @@ import (
 const (
 	// leaveTimeout bounds a controlled shutdown.
 	leaveTimeout = 10 * time.Second
-	// deregisterTimeout bounds Deregister. Without it, the controller detects the exit by itself.
+	// deregisterTimeout bounds Deregister. If Deregister times out, the controller detects the exit by
+	// itself.
 	deregisterTimeout = time.Second
 )
 
@@ -70,7 +71,7 @@ func (m *Member) Deregister(ctx context.Context) {
 	}
 }
 
-// drain serves Admin.Drain and Member.Leave.
+// drain moves the leaderships off a broker, for Admin.Drain and Member.Leave.
 func (l *metadataLog) drain(ctx context.Context, id metadata.BrokerID,
 	on bool,
 ) (stuck []controller.Partition, err error) {

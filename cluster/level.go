@@ -6,11 +6,12 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Level is the cluster level in force: features up to it may be used.
+// Level returns the cluster's feature level, which is like Kafka's metadata.version. Features up to
+// this level may be used.
 func (m *Member) Level() metadata.Level { return m.Support().InForce(m.Image()) }
 
-// Support is the level that each member supports, as far as this broker knows. A server of the quorum is a member even
-// before its broker registers.
+// Support returns the highest feature level that each member supports, as far as this broker knows.
+// A Raft server counts as a member even before its broker registers.
 func (m *Member) Support() metadata.Support {
 	s := metadata.Support{}
 	servers, _ := m.o.Quorum.Servers()
@@ -46,7 +47,7 @@ func (m *Member) levelChange() []metadata.Command {
 	return nil
 }
 
-// updateLevel stores the level that all members support.
+// updateLevel writes to the metadata log the highest feature level that all members support.
 func (t *controllerTerm) updateLevel(ctx context.Context) {
 	before := t.quorum.Image().Level()
 	t.proposeInTerm(ctx, t.member.levelChange())

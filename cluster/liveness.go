@@ -10,16 +10,17 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// liveness tracks the other brokers' processes. Every broker keeps it, so that a new controller does not start from nothing.
+// liveness tracks the other brokers' processes. Every broker tracks them, so that a new controller
+// already knows which brokers are alive.
 type liveness struct {
 	wake chan struct{} // capacity 1: a process has exited
 	mu   struct {
 		sync.Mutex
 		live    *controller.Liveness
 		applied map[metadata.BrokerID]brokerProgress
-		differ  map[metadata.BrokerID]uint64    // the index since which its image checksum differs
-		agreed  map[metadata.BrokerID]uint64    // the highest index at which it matched
-		fenced  map[metadata.BrokerID]time.Time // when it was first seen fenced
+		differ  map[metadata.BrokerID]uint64    // the log index since which a broker's metadata checksum differs
+		agreed  map[metadata.BrokerID]uint64    // the highest log index at which a broker's checksum matched
+		fenced  map[metadata.BrokerID]time.Time // when a broker was first seen fenced
 	}
 }
 
@@ -149,7 +150,8 @@ func (s *liveness) noteFenced(brokers []*metadata.Broker, now time.Time) {
 	s.mu.fenced = fenced
 }
 
-// FencedFor is how long this process has known a broker to be fenced; 0 if it is not.
+// FencedFor returns how long this process has known a broker to be fenced, or 0 if the broker is
+// not fenced.
 func (m *Member) FencedFor(id metadata.BrokerID) time.Duration {
 	now := m.o.Mono()
 	m.liveness.mu.Lock()

@@ -12,17 +12,18 @@ import (
 )
 
 const (
-	// rebalanceInterval and maxMoves bound how fast leaderships go back to their preferred brokers; settleTime is how long such a
-	// broker must have been up. A large cluster moves one partition in moveShare at a time.
+	// rebalanceInterval and maxMoves bound how fast leaderships go back to their preferred brokers;
+	// settleTime is how long a preferred broker must have been up. A large cluster moves 1/moveShare
+	// of its partitions at a time.
 	rebalanceInterval = 5 * time.Second
 	maxMoves          = 500
 	moveShare         = 10
 	settleTime        = 5 * time.Second
 	// maxRaises is how many partitions of an internal topic get more replicas at a time.
 	maxRaises = 50
-	// shrinkGrace is how long internal topics get no more replicas after one was removed.
+	// shrinkGrace is how long internal topics get no more replicas after a replica was removed.
 	shrinkGrace = 10 * time.Second
-	// voterGrace is how long a voter may be dead before another takes its place.
+	// voterGrace is how long a voter may be dead before another broker replaces it as a voter.
 	voterGrace = time.Minute
 	// caughtUp is how many entries a server may be behind and still become a voter.
 	caughtUp = 1000
@@ -83,7 +84,7 @@ func (t *controllerTerm) trackBrokerStates(now time.Time) {
 		}
 		delete(out, b.ID)
 	}
-	for _, id := range t.log.unwritable.list() { // it must be able to write for settleTime before it leads again
+	for _, id := range t.log.unwritable.list() { // its disk must work for settleTime before it leads again
 		delete(t.activeSince, id)
 	}
 	for _, times := range []map[metadata.BrokerID]time.Time{t.activeSince, t.fencedSince} {
@@ -109,8 +110,9 @@ func (t *controllerTerm) raiseReplication(ctx context.Context, now time.Time) {
 	t.addTopicReplicas(ctx, metadata.ShareStateTopic, min(int(t.config.Share.ReplicationFactor), brokers))
 }
 
-// replicaRemovalTracker notices when a partition of a topic loses a replica. An operator removes one to have
-// it copied anew. If it came back at once, its broker might never see the removal and keep its log.
+// replicaRemovalTracker notices when a partition of a topic loses a replica. An operator removes a
+// replica to have it copied anew. If the controller added the replica again at once, its broker
+// might never see the removal and would keep the old log.
 type replicaRemovalTracker struct {
 	seen  *metadata.Topic
 	until time.Time
@@ -133,7 +135,7 @@ func (t *controllerTerm) addTopicReplicas(ctx context.Context, topic string, fac
 	v := t.log.view()
 	changes := v.RaiseReplication(topic, factor, maxRaises)
 	if len(changes) > 0 {
-		t.raisedAt = 0 // look again, in case the proposal fails
+		t.raisedAt = 0 // check the topics again next time, in case the proposal fails
 		t.logger.Info("internal topic gets more replicas", "topic", topic, "partitions", len(changes))
 		t.proposeInTerm(ctx, alterCommands(changes))
 	}
@@ -143,7 +145,8 @@ func (t *controllerTerm) addTopicReplicas(ctx context.Context, topic string, fac
 	}
 }
 
-// removeQueuedServers takes servers out of the quorum whose brokers are to be removed.
+// removeQueuedServers removes the Raft servers of the brokers that are queued for removal from the
+// quorum.
 func (t *controllerTerm) removeQueuedServers(ctx context.Context) {
 	ids := t.expelled.take()
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -159,13 +162,14 @@ func (t *controllerTerm) removeQueuedServers(ctx context.Context) {
 			} else {
 				t.logger.Info("server taken out of the quorum", "server", s.ID)
 			}
-			break // the next one when it is asked for again
+			break // further servers are removed when their removal is requested again
 		}
 	}
 }
 
-// adjustVoters adjusts the set of voters. It takes the steps back to back, because intermediate states, such as an even number of voters,
-// are worse than the first and the last.
+// adjustVoters adjusts the set of voters. It makes the single changes without a pause, because an
+// intermediate state, such as an even number of voters, is worse than the initial and the final
+// state.
 func (t *controllerTerm) adjustVoters(ctx context.Context, now time.Time) {
 	for range maxVoterSteps {
 		if !t.changeOneVoter(ctx, now) {

@@ -70,7 +70,7 @@ type Peers interface {
 // Start describes this start of the process and earlier ones, as recorded in the log directories.
 type Start struct {
 	Incarnation uuid.UUID   // the start id written into the directories for this start
-	Known       []uuid.UUID // the last start id that was confirmed and all written since, Incarnation included
+	Known       []uuid.UUID // the id of the last registered start and of all later starts, including this one
 	Proof       metadata.Proof
 }
 
@@ -86,7 +86,7 @@ func (m *Member) Image() *metadata.Image { return m.o.Quorum.Image() }
 // View returns the current input for the decisions of package controller.
 func (m *Member) View() controller.View { return m.log.view() }
 
-// Leader is the broker that leads the metadata log, if one does.
+// Leader returns the broker that leads the metadata log, and false if none is known.
 func (m *Member) Leader() (metadata.BrokerID, bool) { return m.o.Quorum.Leader() }
 
 // ForeignClusterError means that this node's directories belong to another cluster than its metadata log.

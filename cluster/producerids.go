@@ -18,16 +18,18 @@ const (
 	// producerIDsLow is the number of remaining ids at which the next block is requested.
 	producerIDsLow        = producerIDBlock / 2
 	producerIDLoadTimeout = 5 * time.Second
-	// ProducerIDDistance is how far the counter is moved beyond ids that another cluster gave out.
-	// That cluster can then go on giving out ids without reaching ours.
+	// ProducerIDDistance is how far this cluster's producer id counter is moved beyond the ids that
+	// another cluster has assigned. The other cluster can then go on assigning ids without a
+	// collision.
 	ProducerIDDistance = 1_000_000_000
 )
 
-// producerIDs hands out ids of the current block; the next one is loaded while the current one lasts.
+// producerIDs hands out the producer ids of the current block. The next block is loaded before the
+// current one is used up.
 type producerIDs struct {
 	mu struct {
 		sync.Mutex
-		next, end int64 // of the current block
+		next, end int64 // the unused ids of the current block
 		ahead     metadata.ProducerIDBlock
 		waiters   []chan error // notified when loading a block succeeds or fails
 		stopped   bool         // no block will come any more
@@ -62,8 +64,8 @@ func (m *Member) ProducerID(ctx context.Context) (int64, error) {
 	}
 }
 
-// SkipProducerIDs moves the cluster's counter to at least next. It uses only a command that every
-// release applies, and needs a registered broker.
+// SkipProducerIDs raises the cluster's producer id counter to at least the given value. It uses
+// only a command that every release applies, and needs a registered broker.
 func SkipProducerIDs(ctx context.Context, m *Member, next int64) error {
 	const perRound = 1000
 	skip := metadata.AllocateProducerIDs{
@@ -93,7 +95,8 @@ func (p *producerIDs) dropBelow(first int64) {
 	}
 }
 
-// nextID returns an id, or a channel that says when to try again.
+// nextID returns an unused producer id. If none is left, it returns a channel that signals when to
+// try again.
 func (p *producerIDs) nextID() (int64, <-chan error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -123,7 +126,7 @@ func (p *producerIDs) addBlock(b metadata.ProducerIDBlock) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if b.Count == 0 || b.First < p.mu.end || p.mu.ahead.Count > 0 {
-		return // known already
+		return // this block is already stored
 	}
 	p.mu.ahead = b
 	p.wakeLocked(nil)

@@ -28,8 +28,8 @@ type metadataLog struct {
 	alone    bool // there is no other broker that could be ahead
 	static   map[string]string
 	defaults config.Topics
-	// unwritable are the brokers with a full or stalled disk, and stuck those that cannot write the
-	// metadata log. Both come from their heartbeats; see diskTrouble.
+	// unwritable holds the brokers with a full or stalled disk. stuck holds the brokers that cannot
+	// write the metadata log. Both come from their heartbeats; see diskTrouble.
 	unwritable, stuck brokerSet
 }
 
@@ -67,7 +67,7 @@ func (l *metadataLog) propose(ctx context.Context, cs []metadata.Command) []erro
 		for n, err := range l.quorum.ProposeEach(ctx, part) {
 			i := again[n]
 			if err != nil && errors.Is(err, ctx.Err()) {
-				continue // the earlier error says more
+				continue // keep the earlier error, which is more informative
 			}
 			if alreadyApplied(l.quorum.Image(), cs[i], err) {
 				err = nil

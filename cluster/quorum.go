@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// QuorumInfo is the quorum as its leader sees it.
+// QuorumInfo describes the Raft quorum of the metadata log, as its leader sees it.
 type QuorumInfo struct {
 	Leader      metadata.BrokerID
 	Term        uint64
@@ -25,7 +25,7 @@ type QuorumInfo struct {
 type ServerInfo struct {
 	quorum.Server
 	LogEnd  uint64
-	Contact time.Duration // since its last heartbeat; negative: never
+	Contact time.Duration // time since the server's last heartbeat; negative: never
 }
 
 // DescribeQuorum asks the leader of the metadata log about the quorum. Errors: *quorum.NotLeaderError while nobody leads,
@@ -66,7 +66,7 @@ func (c *controllerLoop) quorumInfo() QuorumInfo {
 	servers, _ := c.quorum.Servers()
 	for _, s := range servers {
 		p := c.liveness.progress(s.Broker)
-		i := ServerInfo{s, p.index, -time.Millisecond} // stays negative on the wire
+		i := ServerInfo{s, p.index, -time.Millisecond} // Contact must stay negative when it is sent in milliseconds
 		switch {
 		case s.Broker == c.log.self:
 			i.LogEnd, i.Contact = stats.LastIndex, 0
@@ -140,7 +140,7 @@ type quorumRemovalQueue struct {
 	ids []metadata.BrokerID
 }
 
-// add returns false if the queue is full.
+// add queues a broker for removal from the quorum. It returns false if the queue is full.
 func (e *quorumRemovalQueue) add(id metadata.BrokerID) bool {
 	e.Lock()
 	defer e.Unlock()

@@ -33,9 +33,10 @@ type Election struct {
 	Err error
 }
 
-// ElectLeaders makes the preferred replicas the leaders of the partitions in of. With unclean, it
-// instead elects the replica with the longest log for partitions without a leader. If of is nil, it
-// considers all partitions, and leaves those that need no election out of the result.
+// ElectLeaders makes the preferred replicas the leaders of the given partitions. If unclean is set,
+// it instead elects the replica with the longest log for partitions without a leader. If the list
+// of partitions is nil, it considers all partitions, and leaves those that need no election out of
+// the result.
 func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unclean bool) []Election {
 	all := of == nil
 	if all {
@@ -63,7 +64,7 @@ func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unc
 	})
 	var out []Election
 	for i, err := range errs {
-		if _, unneeded := err.(*controller.ElectionNotNeededError); all && unneeded { //nolint:errorlint // as decided, not wrapped
+		if _, unneeded := err.(*controller.ElectionNotNeededError); all && unneeded { //nolint:errorlint
 			continue
 		}
 		out = append(out, Election{of[i], err})
@@ -102,9 +103,9 @@ func (e Evacuation) plan(l *metadataLog) (controller.View, planner.Plan, error) 
 }
 
 // Decommission drains a broker and reassigns its replicas to other brokers, a few hundred at a
-// time. left is how many partitions still have a replica on it. Call Decommission again until only
-// replicas that cannot be moved remain (controller.Stranded), then call GiveUp and RemoveBroker. If
-// CheckDecommission refuses, nothing is changed.
+// time. The result left is how many partitions still have a replica on it. Call Decommission again
+// until only replicas that cannot be moved remain (controller.Stranded), then call GiveUp and
+// RemoveBroker. If CheckDecommission refuses, nothing is changed.
 func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err error) {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return 0, err
@@ -172,8 +173,8 @@ func (a *Admin) GiveUp(ctx context.Context, id metadata.BrokerID, agreed []contr
 	return err
 }
 
-// reassignmentsOffBroker returns the running reassignments that take a replica off the broker id, limited to
-// those for which chosen is true.
+// reassignmentsOffBroker returns the running reassignments that take a replica off the given broker
+// and that the function chosen accepts.
 func reassignmentsOffBroker(v controller.View, id metadata.BrokerID,
 	chosen func(metadata.PartitionID, *metadata.Partition) bool,
 ) (rs []controller.Reassignment) {

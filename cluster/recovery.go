@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// recoverLeaderless elects leaders for partitions whose ISR and ELR all restarted without proof that their logs are intact.
+// recoverLeaderless elects leaders for partitions whose ISR and ELR members have all restarted and
+// may have lost records, as after a power cut.
 func (t *controllerTerm) recoverLeaderless(ctx context.Context) {
 	if !t.unproven || !t.recovering.CompareAndSwap(false, true) {
 		return
@@ -91,7 +92,8 @@ func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []co
 	return ends
 }
 
-// askLogEnds asks one broker, which may be this one. The ends are in the order of the request.
+// askLogEnds asks one broker, which may be this one, where its replicas' logs end. The log ends are
+// in the order of the request.
 func (m *Member) askLogEnds(ctx context.Context, of metadata.BrokerID,
 	q *wire.PbLogEnds,
 ) (metadata.Member, []*wire.PbLogEnd, error) {

@@ -17,9 +17,10 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// A revocation takes effect through the image: each broker checks its connections against it once a
-// second, so one that was away needs no message. ConfirmRevocations makes the brokers check at
-// once, and tells which of them have.
+// The revocation of a principal's logins takes effect through the metadata: each broker checks its
+// client connections against the metadata once a second. So a broker that was down needs no
+// message. ConfirmRevocations makes the brokers check at once, and reports which brokers have done
+// so.
 
 // confirmLimit is how long a broker has to confirm a revocation.
 const confirmLimit = 2 * time.Second
@@ -41,8 +42,9 @@ func (s Security) UsersDeleted(ctx context.Context, now time.Time, principals ..
 	return s.revoke(ctx, principals, now, true)
 }
 
-// revoke lists the tokens after the revocation is committed. The broker that commits a token later
-// than that sees the revocation, and withdraws the token itself.
+// revoke revokes the principals' logins, and then their delegation tokens. It lists the tokens only
+// after the revocation is committed. A broker that commits a token later sees the revocation, and
+// deletes that token itself.
 func (s Security) revoke(ctx context.Context, principals []string, now time.Time, deleted bool) error {
 	if err := s.Sync(ctx); err != nil {
 		return err
@@ -68,7 +70,7 @@ func (s Security) ForgetRevocation(ctx context.Context, principal string) error 
 // Confirmation says whether a broker is known to have enforced a revocation.
 type Confirmation int8
 
-// The confirmations.
+// The results of asking a broker to enforce a revocation.
 const (
 	Confirmed    Confirmation = iota + 1 // the broker has closed the connections
 	Stopped                              // its port refuses connections; it catches up before it serves again
@@ -88,8 +90,9 @@ func (s Security) RevocationAPI(endRevoked func()) protocol.API {
 	})
 }
 
-// ConfirmRevocations has the other brokers end the connections that this broker's image revokes. It
-// asks fenced brokers too: one that is cut off from the controller may still have clients.
+// ConfirmRevocations makes the other brokers close the client connections whose logins are revoked
+// in this broker's metadata. It asks fenced brokers too: one that is cut off from the controller
+// may still have clients.
 func (s Security) ConfirmRevocations(ctx context.Context) map[metadata.BrokerID]Confirmation {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), confirmLimit)
 	defer cancel()

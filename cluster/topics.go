@@ -18,8 +18,8 @@ type CreateOptions struct {
 // CreateResult is one topic as it was created, or would be with ValidateOnly.
 type CreateResult struct {
 	Topic   *metadata.Topic
-	Configs map[string]string // those it was created with
-	Err     error             // of package controller, metadata or quorum
+	Configs map[string]string // the settings that the topic was created with
+	Err     error             // an error of package controller, metadata or quorum
 }
 
 // CreateTopics creates topics; each succeeds or fails by itself. When it returns, this node's image
@@ -223,7 +223,8 @@ func (a *Admin) AlterConfigs(ctx context.Context, changes []controller.ConfigCha
 	return errs
 }
 
-// alterConfigs checks the level before the quorum does, so that a dry run is refused too.
+// alterConfigs returns the command for one change of settings. It checks the cluster's feature
+// level itself, so that a dry run, which proposes nothing, is refused too.
 func (a *Admin) alterConfigs(v controller.View, ch controller.ConfigChange) (metadata.SetConfigs, error) {
 	cmd, err := v.AlterConfigs(ch)
 	if err == nil {

@@ -38,8 +38,8 @@ func (s *brokerSet) set(id metadata.BrokerID, member bool) {
 // ISR in which it cannot keep up. It can do that only while it follows the metadata. A broker that
 // cannot write its copy of the metadata log is called stuck: it learns of no new topic, leader or
 // epoch, so producers would wait replica.lag.time.max.ms for it. The controller takes it out of the
-// ISRs, and the leaders keep it out. Heartbeats carry both conditions, so they end without a
-// command.
+// ISRs, and the leaders keep it out. Heartbeats carry both conditions, so no entry in the metadata
+// log is needed to clear them.
 
 // diskTrouble is what a broker reports about its disks. A stuck broker also counts as unwritable.
 type diskTrouble struct{ unwritable, stuck bool }

@@ -15,22 +15,22 @@ type JoinOptions struct {
 	Node      metadata.BrokerID // --id; NoBroker: not given
 	Bootstrap bool              // --bootstrap: begin a cluster with this broker alone
 	Expect    int32             // --bootstrap-expect
-	Addr      string            // of this broker's cluster port
+	Addr      string            // HOST:PORT of this broker's cluster port
 }
 
 // stepKind is the type of a step.
 type stepKind int8
 
 const (
-	wait   stepKind = iota // wait for more brokers, or for the initiator
+	wait   stepKind = iota // wait for more brokers, or for the broker that initiates the cluster
 	begin                  // begin a cluster of this broker alone
-	ask                    // ask all founding members for their promise
-	follow                 // ask the initiator of the promise for the outcome
+	ask                    // ask all founding members to agree to form this cluster and no other
+	follow                 // ask the broker that initiated the cluster whether it has formed
 	join                   // join an existing cluster
 	refuse                 // fail with the reason
 )
 
-// step is what a broker without a cluster does next, as decide returns it.
+// step is what a broker without a cluster does next, as nextStep returns it.
 type step struct {
 	kind    stepKind
 	members []Candidate // for ask: the founding members, in order
@@ -39,8 +39,9 @@ type step struct {
 	reason  string      // for wait and refuse
 }
 
-// nextStep returns the next step of a broker without a cluster, given its stored Record and the
-// gossip members. dialled is set once the addresses of --join were tried.
+// nextStep returns the next step of a broker without a cluster, given its stored state and the
+// brokers that gossip has found. The parameter dialled is set once the addresses of --join were
+// tried.
 func nextStep(r Record, w JoinOptions, seen []gossip.Member, dialled bool) step {
 	if r.Promise != nil && !r.isInitiator() {
 		return pollInitiatorStep(r.Promise, seen)
@@ -93,7 +94,9 @@ func findExistingCluster(seen []gossip.Member) (cluster uuid.UUID, addrs []strin
 	return cluster, addrs
 }
 
-// bootstrapExpectStep waits for --bootstrap-expect candidates. The first, in an order that all agree on, becomes the initiator.
+// bootstrapExpectStep returns the step for a broker that was started with --bootstrap-expect. The
+// broker waits until gossip shows that many brokers. All of them sort that list in the same way,
+// and the first broker in it initiates the cluster.
 func bootstrapExpectStep(r Record, w JoinOptions, seen []gossip.Member) step {
 	all := []Candidate{{Directory: r.Directory, Node: w.Node, Addr: w.Addr}}
 	for _, m := range seen {
@@ -124,7 +127,8 @@ func bootstrapExpectStep(r Record, w JoinOptions, seen []gossip.Member) step {
 	return step{kind: ask, members: assignBrokerIDs(all)}
 }
 
-// sortCandidates sorts candidates by the id that was given, those without one last, then by directory.
+// sortCandidates sorts candidates by their --id, and then by their directory id. Candidates without
+// --id come last.
 func sortCandidates(cs []Candidate) {
 	slices.SortFunc(cs, func(a, b Candidate) int {
 		if (a.Node == metadata.NoBroker) != (b.Node == metadata.NoBroker) {

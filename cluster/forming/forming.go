@@ -1,6 +1,7 @@
-// Package forming lets a broker with new data join or bootstrap a cluster. Exactly one cluster results, in any order of starts and
-// crashes: an initiator first collects a promise from each founding member. A member holds one promise at a time, and syncs it to
-// disk before it responds.
+// Package forming lets a broker with new data join or bootstrap a cluster. Exactly one cluster
+// results, in any order of starts and crashes: one broker, the initiator, first asks each founding
+// member for a promise to join this cluster and no other. A member holds one promise at a time, and
+// syncs it to disk before it responds.
 package forming
 
 import (
@@ -50,18 +51,19 @@ type Peers interface {
 // JoinRequest is from a broker that wants to become a member.
 type JoinRequest struct {
 	Directory uuid.UUID
-	Node      metadata.BrokerID // NoBroker: one is to be allotted
-	Addr      string            // of its cluster port
+	Node      metadata.BrokerID // NoBroker: the cluster is to assign an id
+	Addr      string            // HOST:PORT of the joining broker's cluster port
 	// Admit is set once the broker's metadata log is open for replication. Without it, the broker only gets its id.
 	Admit bool
 }
 
-// JoinAnswer is the response to a JoinRequest. Refused is final; Wait means retry.
+// JoinAnswer is the response to a JoinRequest. If Refused is set, the joining broker gives up. If
+// Wait is set, it asks again.
 type JoinAnswer struct {
-	Directory uuid.UUID         // of the responder
+	Directory uuid.UUID         // the data directory id of the responding broker
 	ClusterID uuid.UUID         // the responder's cluster; zero: none
-	Promise   uuid.UUID         // the cluster that it has promised to form; zero: none
-	Node      metadata.BrokerID // of the requester
+	Promise   uuid.UUID         // the cluster that the responder has agreed to form; zero: none
+	Node      metadata.BrokerID // the id of the joining broker
 	Leader    string            // the leader's cluster port, if the responder does not lead
 	Wait      string
 	Refused   string
@@ -124,7 +126,8 @@ type Forming struct {
 	}
 }
 
-// Open reads a data directory's record. At the first start it generates the directory's id.
+// Open reads the cluster membership that is stored in a data directory. At the first start it
+// generates the directory's id.
 func Open(files vfs.FS, dir string) (Record, error) {
 	r, found, err := Load(files, dir)
 	if err != nil || found {
@@ -162,7 +165,7 @@ func (f *Forming) checkID(r Record) error {
 	return nil
 }
 
-// Record is the data directory's stored state.
+// Record returns the cluster membership that is stored in the data directory.
 func (f *Forming) Record() Record {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -181,7 +184,7 @@ func (f *Forming) Answer() JoinAnswer {
 	return a
 }
 
-// Known records the cluster and broker id found in the metadata log.
+// Known stores in the data directory the cluster and broker id found in the metadata log.
 func (f *Forming) Known(cluster uuid.UUID, node metadata.BrokerID) error {
 	return f.updateRecord(func(r *Record) error {
 		if !r.ClusterID.IsZero() && r.ClusterID != cluster {
@@ -192,7 +195,8 @@ func (f *Forming) Known(cluster uuid.UUID, node metadata.BrokerID) error {
 	})
 }
 
-// updateRecord updates and saves the record. The mutex covers the write, so two promises cannot be given concurrently.
+// updateRecord changes the stored cluster membership and saves it. The mutex covers the write, so
+// this broker cannot agree to form two clusters concurrently.
 func (f *Forming) updateRecord(decide func(*Record) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -208,7 +212,8 @@ func (f *Forming) updateRecord(decide func(*Record) error) error {
 }
 
 // Promise handles another broker's request to form a cluster. It returns nil once this broker has
-// stored the promise. Errors: *RefusedError, *PromisedError, and those of the disk.
+// stored its agreement to form that cluster and no other. Errors: *RefusedError, *PromisedError,
+// and those of the disk.
 func (f *Forming) Promise(p Promise) error {
 	return f.updateRecord(func(r *Record) error {
 		me, ok := p.findMember(r.Directory)
@@ -264,7 +269,8 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 	}
 }
 
-// dialSeeds tries the addresses of --join. It fails only if they belong to another cluster.
+// dialSeeds tries the addresses of --join. It fails only if the brokers there belong to another
+// cluster.
 func (f *Forming) dialSeeds(ctx context.Context) error {
 	_, err := f.o.Gossip.Join(ctx, f.o.Seeds)
 	if errors.As(err, new(*gossip.ForeignClusterError)) {
@@ -290,7 +296,9 @@ func (f *Forming) runStep(ctx context.Context, s step) (*Outcome, string, error)
 	return nil, s.reason, nil
 }
 
-// pollInitiator polls the initiator. If the cluster has formed, this broker is a member. If it was abandoned, the promise is void.
+// pollInitiator asks the broker that initiated the cluster whether the cluster has formed. If so,
+// this broker is a member. If the initiator has abandoned the cluster, this broker is free to form
+// another.
 func (f *Forming) pollInitiator(ctx context.Context, s step) (*Outcome, string, error) {
 	p := f.Record().Promise
 	a, err := f.callJoin(ctx, s.addrs[0], JoinRequest{Directory: f.Record().Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
@@ -313,7 +321,7 @@ func (f *Forming) pollInitiator(ctx context.Context, s step) (*Outcome, string, 
 	})
 }
 
-// memberOutcome is the outcome for a broker that knows its cluster.
+// memberOutcome returns the Outcome for a broker that already knows its cluster.
 func (f *Forming) memberOutcome(r Record) Outcome {
 	out := Outcome{ClusterID: r.ClusterID, Node: r.Node, Directory: r.Directory, Addrs: map[metadata.BrokerID]string{}}
 	if p := r.Promise; p != nil {
@@ -358,8 +366,8 @@ func (f *Forming) newClusterID() (uuid.UUID, error) {
 	return uuid.New(rand.Reader)
 }
 
-// initiateCluster collects the founding members' promises. This broker stores its own first, so that after a
-// crash it asks for the same cluster again.
+// initiateCluster asks all founding members to agree to form a new cluster. This broker stores its
+// own agreement first, so that after a crash it proposes the same cluster again.
 func (f *Forming) initiateCluster(ctx context.Context, members []Candidate) (*Outcome, string, error) {
 	id, err := f.newClusterID()
 	if err != nil {
@@ -376,7 +384,7 @@ func (f *Forming) initiateCluster(ctx context.Context, members []Candidate) (*Ou
 		return nil
 	})
 	if err != nil || p.From != f.Record().Directory {
-		return nil, "", err // this broker has meanwhile promised another initiator
+		return nil, "", err // this broker has meanwhile agreed to form another broker's cluster
 	}
 	if err := f.collectPromises(ctx, p); err != nil {
 		return nil, err.Error(), f.yieldToOtherInitiator(p, err)
@@ -393,7 +401,8 @@ func (f *Forming) initiateCluster(ctx context.Context, members []Candidate) (*Ou
 	return &out, "", nil
 }
 
-// collectPromises requests all promises in parallel. The error lists the missing ones.
+// collectPromises asks all founding members in parallel to agree to form the cluster. The error
+// lists the members that have not agreed.
 func (f *Forming) collectPromises(ctx context.Context, p Promise) error {
 	self := f.Record().Directory
 	now := map[uuid.UUID]string{} // addresses change; directories do not
@@ -421,8 +430,9 @@ func (f *Forming) collectPromises(ctx context.Context, p Promise) error {
 	return errors.Join(errs...)
 }
 
-// yieldToOtherInitiator breaks a deadlock between two initiators. If a member has promised another cluster, the initiator with the larger cluster
-// id abandons its own. Its members find out when they poll it.
+// yieldToOtherInitiator breaks a deadlock between two brokers that each initiate a cluster. If a
+// member has agreed to form another cluster, the initiator with the larger cluster id abandons its
+// own cluster. Its members find out when they poll that initiator.
 func (f *Forming) yieldToOtherInitiator(p Promise, reason error) error {
 	var other *PromisedError
 	if !errors.As(reason, &other) || other.ClusterID.Compare(p.ClusterID) > 0 {
@@ -445,17 +455,18 @@ func (f *Forming) join(ctx context.Context, addrs []string) (*Outcome, string, e
 	}
 	err = f.updateRecord(func(r *Record) error {
 		if r.Promise != nil && !r.isInitiator() {
-			return nil // promised meanwhile; decide again
+			return nil // this broker has meanwhile agreed to form a cluster; decide again
 		}
-		// Drop any promise: a cluster that this broker itself wanted to form has not begun, and now
-		// never will.
+		// This broker joins an existing cluster. So forget any new cluster that it has initiated, which
+		// has not formed and now never will.
 		r.ClusterID, r.Node, r.Promise = a.ClusterID, a.Node, nil
 		return nil
 	})
 	return nil, "", err
 }
 
-// sendJoinRequest asks members in turn, following them to the leader. A refusal is an error.
+// sendJoinRequest sends a join request to the addresses in turn, and follows redirects to the
+// leader of the metadata log. A refusal is returned as an error.
 func (f *Forming) sendJoinRequest(ctx context.Context, addrs []string, q JoinRequest) (JoinAnswer, error) {
 	wait := "no member of the cluster answers"
 	tried := map[string]bool{}

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// recordName is the file in the data directory.
+// recordName is the file in the data directory that stores the broker's cluster membership.
 const recordName = "cluster.json"
 
 const maxRecordBytes = 1 << 20
@@ -31,18 +31,20 @@ type Record struct {
 	Settled bool
 	// FromVoters is set if Kafka's quorum settings configured this broker at its first start. Otherwise those settings are ignored.
 	FromVoters  bool
-	ClusterPort int // bound at the last start; only with FromVoters
+	ClusterPort int // the port bound at the last start; set only with FromVoters
 	// Named is false in data directories from releases that advertised the cluster port's IP
 	// address even if a host name was configured. The other brokers of such a cluster may be unable
 	// to resolve that name, so the address stays in use.
 	Named bool
 }
 
-// Promise names the members of a cluster that is being formed, in the order of their node ids.
+// Promise is a broker's agreement to form one new cluster and no other. It names the founding
+// members, in the order of their broker ids.
 type Promise struct {
 	ClusterID uuid.UUID
 	Members   []Candidate
-	// From is the initiator's directory. Only the initiator writes the first log entry, after all have agreed. A promise is therefore
+	// From is the data directory id of the broker that initiates the cluster. Only that broker writes
+	// the first entry of the metadata log, after all members have agreed. The agreement is therefore
 	// void once the initiator reports that it has abandoned the cluster.
 	From uuid.UUID
 }
@@ -51,7 +53,7 @@ type Promise struct {
 type Candidate struct {
 	Directory uuid.UUID
 	Node      metadata.BrokerID // NoBroker: none was given
-	Addr      string            // of its cluster port
+	Addr      string            // HOST:PORT of the broker's cluster port
 }
 
 // isInitiator reports whether this broker is the initiator of the cluster that it has promised to form.
@@ -151,7 +153,8 @@ func decodeRecord(b []byte) (Record, error) {
 	return r, p.err
 }
 
-// Load reads the record of a data directory; false when there is none.
+// Load reads the cluster membership that is stored in a data directory. It returns false if none is
+// stored.
 func Load(files vfs.FS, dir string) (Record, bool, error) {
 	path := filepath.Join(dir, recordName)
 	f, err := files.OpenFile(path, os.O_RDONLY, 0)
@@ -173,7 +176,7 @@ func Load(files vfs.FS, dir string) (Record, bool, error) {
 	return r, true, nil
 }
 
-// Save replaces the record atomically and durably.
+// Save replaces the data directory's stored cluster membership atomically and durably.
 func Save(files vfs.FS, dir string, r Record) error {
 	b, err := r.encode()
 	if err != nil {

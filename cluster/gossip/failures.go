@@ -12,7 +12,7 @@ import (
 // maxFailures bounds the addresses that are remembered; brokers come and go.
 const maxFailures = 256
 
-// joinFailures says why the last Join of an address failed. The zero value is empty.
+// joinFailures records why the last Join of an address failed. The zero value is empty.
 type joinFailures struct {
 	mu     sync.Mutex
 	byAddr map[string]string
@@ -32,7 +32,7 @@ func (f *joinFailures) note(addr string, reasons []string) {
 	}
 }
 
-// Failures lists "ADDRESS: reason" for those of addrs at which the last Join failed.
+// Failures lists "ADDRESS: reason" for each of the given addresses at which the last Join failed.
 func (g *Gossip) Failures(addrs []string) (lines []string) {
 	g.failures.mu.Lock()
 	defer g.failures.mu.Unlock()

@@ -43,7 +43,8 @@ const (
 	streamTimeout  = 2 * time.Second
 	leaveTimeout   = 300 * time.Millisecond
 	updateTimeout  = time.Second
-	// An update about this process goes at once to up to maxPinged members, piggybacked on pings with a backoff.
+	// When this process's metadata changes, it pings up to maxPinged members at once, because gossip
+	// updates travel with pings. The pings are repeated with a backoff.
 	maxPinged = 16
 	firstPing = time.Millisecond
 	pings     = 7
@@ -66,7 +67,7 @@ type Options struct {
 	// Registered reports whether this broker has ever been a member of its cluster. If so, a broker of another cluster at
 	// one of the Missing addresses does not end Run. Nil: it has not.
 	Registered func() bool
-	Lobby      *lobby.Lobby // bounds the incoming streams; nil: one of its own
+	Lobby      *lobby.Lobby // bounds the incoming streams; nil: gossip creates its own limiter
 	Logger     *slog.Logger
 	Registry   prometheus.Registerer // nil: metrics are not registered
 }
@@ -150,7 +151,8 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if g.list, err = newMemberlist(conf, g.o.Lobby); err != nil {
 		return fmt.Errorf("open gossip on %s: %w", g.o.BindAddr, err)
 	}
-	g.addr = g.list.LocalNode().Address() // once: memberlist rewrites its node at each change of metadata
+	// Read only once, because memberlist rewrites its node at each change of metadata.
+	g.addr = g.list.LocalNode().Address()
 	close(g.opened)
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -284,11 +286,11 @@ func (g *Gossip) resolveTargets(ctx context.Context, addr string) (targets []str
 	return targets, err
 }
 
-// exchangeState dials one member.
+// exchangeState dials one member and exchanges member lists with it.
 func (g *Gossip) exchangeState(target string) error {
 	_, err := g.list.Join([]string{target})
-	// memberlist keeps only the text of a refusal. Compare it, because the last refusal may instead
-	// concern a member of another cluster that dialled this one.
+	// memberlist returns a refused merge only as text. Use the stored error only if its text matches,
+	// because it may instead concern a member of another cluster that has dialled this broker.
 	if refusal := g.view.takeMergeRefusal(); err != nil && refusal != nil &&
 		strings.Contains(err.Error(), refusal.Error()) {
 		return refusal
@@ -354,7 +356,8 @@ func (g *Gossip) Leave() {
 	}
 }
 
-// broadcast calls queue, which blocks until its update is sent. Meanwhile it pings members, because updates piggyback on pings.
+// broadcast calls the function queue, which blocks until its update is sent. Meanwhile it pings
+// members, because updates piggyback on pings.
 func (g *Gossip) broadcast(queue func() error) error {
 	sent, err := make(chan struct{}), error(nil)
 	var wg sync.WaitGroup

@@ -11,12 +11,12 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// NoBroker is the id of a process that has none yet.
+// NoBroker is the broker id of a process that has not been assigned an id yet.
 const NoBroker int32 = -1
 
 // Meta is the metadata that a process gossips. It must fit into 512 bytes; everything else goes over the cluster port.
 type Meta struct {
-	ClusterID   uuid.UUID // zero: it belongs to none yet
+	ClusterID   uuid.UUID // zero: the process belongs to no cluster yet
 	Broker      int32     // NoBroker: none was given or allotted yet
 	Incarnation uuid.UUID // this start of the process; zero before it is registered
 	Directory   uuid.UUID // its data directory's id, which orders the founding members
@@ -29,7 +29,7 @@ type Meta struct {
 // State is what gossip says about a member.
 type State int8
 
-// The states.
+// The states of a gossip member.
 const (
 	Alive State = iota + 1
 	Dead        // direct and indirect probes failed
@@ -41,7 +41,7 @@ func (s State) String() string { return [...]string{"", "alive", "dead", "left"}
 
 // Member is another process in the gossip pool.
 type Member struct {
-	Name string // random, of this process alone
+	Name string // a random name that is unique to the member's process
 	Addr string // HOST:PORT of its gossip
 	Meta
 }
@@ -97,7 +97,7 @@ func decodeMeta(b []byte) (Meta, error) {
 	return m, nil
 }
 
-// describeBroker names a process for people: "broker 3 at 10.0.0.7:9093".
+// describeBroker describes a process for messages: "broker 3 at 10.0.0.7:9093".
 func (m Meta) describeBroker() string {
 	if m.Broker == NoBroker {
 		return "a new broker at " + m.ClusterAddr

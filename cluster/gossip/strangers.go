@@ -11,9 +11,9 @@ import (
 )
 
 // Two clusters that meet in gossip were usually meant to be one, and clients that are given the
-// addresses of both split their records between them. Gossip refuses the other cluster, and keeps
-// the fact for the health checks: the broker that dials knows the address at which it looked, and
-// the broker that is dialled knows whom it has refused.
+// addresses of both split their records between them. Gossip refuses the other cluster, and
+// remembers the encounter for the health checks. The dialling broker remembers the address that it
+// dialled, and the dialled broker remembers the member that it refused.
 
 const (
 	// maxForeignClusters bounds how many other clusters, and addresses of theirs, are remembered.

@@ -46,7 +46,7 @@ type memberTable struct {
 		refused  *ForeignClusterError
 		foreign  map[uuid.UUID]bool        // clusters that were refused: one line in the log for each
 		refusals map[string]foreignRefusal // by gossip address, until a member is admitted there
-		heard    map[string]uint64         // value of count at a member's last update
+		heard    map[string]uint64         // by member: the update counter's value at its last update
 		count    uint64
 	}
 }
@@ -99,7 +99,8 @@ func (v *memberTable) find(broker int32) (Member, bool) {
 	return best, last > 0
 }
 
-// takeMergeRefusal returns and clears the reason why the last merge was refused.
+// takeMergeRefusal returns and clears the reason why another member's list of members was last
+// refused.
 func (v *memberTable) takeMergeRefusal() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -111,7 +112,8 @@ func (v *memberTable) takeMergeRefusal() error {
 	return err
 }
 
-// checkMemberCluster refuses members of another cluster. One that belongs to none yet may join.
+// checkMemberCluster refuses members of another cluster. A member that belongs to no cluster yet is
+// accepted.
 func (v *memberTable) checkMemberCluster(n *memberlist.Node) error {
 	if n.Name == v.self {
 		return nil
@@ -135,7 +137,7 @@ func (v *memberTable) checkMemberCluster(n *memberlist.Node) error {
 	v.mu.refused = refusal
 	if !v.mu.foreign[m.ClusterID] && len(v.mu.foreign) < maxForeignClusters {
 		v.mu.foreign[m.ClusterID] = true
-		v.queueEvent(memberEvent{member: Member{Meta: m}}) // deliver logs it: a logger may block
+		v.queueEvent(memberEvent{member: Member{Meta: m}}) // deliver logs the refusal later, because a logger may block
 	}
 	return refusal
 }
@@ -172,7 +174,8 @@ func (v *memberTable) NotifyMerge(peers []*memberlist.Node) error {
 	return nil
 }
 
-// NotifyAlive implements memberlist.AliveDelegate: clusters must not merge through third parties either.
+// NotifyAlive implements memberlist.AliveDelegate: it refuses a member of another cluster even if a
+// third member reports it.
 func (v *memberTable) NotifyAlive(n *memberlist.Node) error { return v.checkMemberCluster(n) }
 
 // NotifyJoin implements memberlist.EventDelegate.
@@ -187,7 +190,7 @@ func (v *memberTable) updateMember(n *memberlist.Node) {
 	}
 	m, err := memberOf(n)
 	if err != nil {
-		return // admit has refused it
+		return // checkMemberCluster has refused this member
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()

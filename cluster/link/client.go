@@ -32,7 +32,7 @@ type Client struct {
 
 	mu struct {
 		sync.Mutex
-		conn   net.Conn // nil: to be dialled
+		conn   net.Conn // nil while there is no connection
 		closed bool
 	}
 }
@@ -93,7 +93,7 @@ func (c *Client) closeConn(conn net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.link.unregisterConn(conn)
-	_ = conn.Close() // it is of no use any more
+	_ = conn.Close() // the connection is being discarded
 	if c.mu.conn == conn {
 		c.mu.conn = nil
 	}
@@ -113,7 +113,7 @@ func (c *Client) roundTrip(ctx context.Context, conn net.Conn, req kmsg.Request)
 	return body, err
 }
 
-// roundTripArgs holds one request and the buffers for it and its response.
+// roundTripArgs holds one request, and the buffers for it and its response.
 type roundTripArgs struct {
 	req         kmsg.Request
 	correlation int32
@@ -122,7 +122,7 @@ type roundTripArgs struct {
 }
 
 // roundTrip writes a request and reads the response. After an error the connection must be closed.
-// in is the read buffer, for reuse in the next call.
+// The second result is the read buffer, for reuse in the next call.
 func roundTrip(ctx context.Context, conn net.Conn, x roundTripArgs) (body, in []byte, err error) {
 	cut := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // ends reads and writes
 	defer func() {

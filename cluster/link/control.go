@@ -104,7 +104,8 @@ func (c *controlConn) ensureConnected(ctx context.Context) (*pipelinedConn, erro
 		case <-ctx.Done():
 			return nil, &UnreachableError{Broker: c.to, Addr: "its port", Err: ctx.Err()}
 		}
-		// If both are nil, the connection has broken since and is being redialled.
+		// If there is neither a connection nor an error, the new connection has already broken and is
+		// being redialled.
 		if p, err := c.current(); p != nil || err != nil {
 			return p, err
 		}
@@ -222,13 +223,13 @@ type pipelinedConn struct {
 	conn net.Conn
 	to   metadata.BrokerID
 	out  chan []byte
-	done chan struct{} // closed when it broke
+	done chan struct{} // closed when the connection has broken
 
 	mu struct {
 		sync.Mutex
 		next    int32
 		waiting map[int32]*pendingCall
-		err     error // why it broke
+		err     error // why the connection broke
 	}
 }
 
@@ -263,7 +264,7 @@ func (p *pipelinedConn) closeWithError(err error) {
 	if p.mu.err == nil {
 		p.mu.err = err
 		close(p.done)
-		_ = p.conn.Close() // it is of no use any more
+		_ = p.conn.Close() // the connection is being discarded
 	}
 }
 
@@ -315,7 +316,8 @@ func (p *pipelinedConn) forget(correlation int32) {
 	delete(p.mu.waiting, correlation)
 }
 
-// readResponses dispatches responses until the connection ends. It drops those of cancelled calls.
+// readResponses dispatches responses until the connection ends. It drops the responses to cancelled
+// calls.
 func (p *pipelinedConn) readResponses() error {
 	r := bufio.NewReader(p.conn)
 	for {
@@ -336,7 +338,7 @@ func (p *pipelinedConn) readResponses() error {
 		select {
 		case w.answers <- body:
 		default:
-			return errFrame // answered twice
+			return errFrame // the peer has answered one request twice
 		}
 	}
 }

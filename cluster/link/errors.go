@@ -21,8 +21,8 @@ func (e *RefusedError) Unwrap() error { return e.Err }
 
 // UnreachableError means that no connection to a broker could be made. Nothing was sent.
 type UnreachableError struct {
-	Broker metadata.BrokerID // NoBroker: only the address is known
-	Addr   string            // "": not known
+	Broker metadata.BrokerID // NoBroker: only the peer's address is known
+	Addr   string            // empty if the broker's address is not known
 	Err    error
 }
 
@@ -58,7 +58,7 @@ func (e *BrokenError) Error() string {
 
 func (e *BrokenError) Unwrap() error { return e.Err }
 
-// BusyError refuses a request while too many on the same connection wait for a response.
+// BusyError refuses a request while too many requests on the same connection wait for a response.
 type BusyError struct {
 	Broker  metadata.BrokerID
 	Waiting int

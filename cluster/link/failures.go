@@ -35,7 +35,8 @@ type dialFailure struct {
 	first, last time.Time
 }
 
-// note records the outcome of a dial. It returns the reason if that is to be logged now.
+// note records the outcome of a dial. It returns the reason for a failure if the caller should log
+// it now.
 func (fs *dialFailures) note(addr string, err error, now time.Time) (reason string) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

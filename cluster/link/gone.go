@@ -14,9 +14,9 @@ import (
 // peerState tracks a broker's process. The process has exited if a connection to it broke and its port then refuses connections, or
 // if another process responds there. A break or a refusal alone is not enough: networks fail, and a port may never have been open.
 type peerState struct {
-	incarnation uuid.UUID      // of the process that answered last
+	incarnation uuid.UUID      // identifies the broker's process that answered last
 	level       metadata.Level // the highest cluster level that it supports
-	broken      bool           // a connection to it broke, none was made since
+	broken      bool           // a connection to the broker broke, and none was made since
 	reported    bool           // the OnGone callbacks were called
 }
 

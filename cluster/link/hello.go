@@ -17,7 +17,7 @@ type Hello struct {
 	ClusterID   uuid.UUID         // zero: not known yet
 	Broker      metadata.BrokerID // valid only if Incarnation is not zero
 	Incarnation uuid.UUID         // this start of the process; zero: not known yet
-	Generation  uint64            // of the cluster: raised by a recovery from a lost quorum; 0: not known yet
+	Generation  uint64            // raised by each recovery from a lost quorum; 0: not known yet
 	Level       metadata.Level    // the highest cluster level that it supports
 }
 
@@ -26,7 +26,7 @@ type Hello struct {
 //
 //	version u8 · cluster id 16 · broker i32 · incarnation 16 · generation u64 · refused u8 · length u16 and reason · level u16
 //
-// Brokers of cluster level 1 neither send nor read the level.
+// Brokers of releases that support only cluster level 1 neither send nor read the level field.
 const (
 	helloVersion  = 1
 	helloFixed    = 1 + 16 + 4 + 16 + 8 + 1 + 2

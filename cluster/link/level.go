@@ -4,7 +4,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// LevelOf is the cluster level that a process reported in its greeting; metadata.UnknownLevel if it was never dialled.
+// LevelOf returns the highest cluster level that a broker's process supports, as it reported in the
+// handshake. It returns metadata.UnknownLevel if the process was never dialled.
 func (l *Link) LevelOf(m metadata.Member) metadata.Level {
 	l.mu.Lock()
 	defer l.mu.Unlock()

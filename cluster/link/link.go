@@ -28,7 +28,7 @@ import (
 const (
 	Raft  byte = 'R' // hashicorp/raft's own protocol
 	Kafka byte = 'K' // requests in Kafka's framing, between members
-	Join  byte = 'J' // the same, from a node that has no identity yet; only its level is checked
+	Join  byte = 'J' // requests from a node that is no member yet; only its cluster level is checked
 
 	Console byte = 'C' // requests of a user of the web console, between members
 )
@@ -52,7 +52,7 @@ type Options struct {
 	// Check, if set, may refuse a peer that the link itself would accept. It is called on both sides, except for Join, and must not
 	// block.
 	Check func(peer Hello, kind byte) error
-	// Addr is where a broker's cluster port is.
+	// Addr returns the address of a broker's cluster port.
 	Addr func(metadata.BrokerID) (string, bool)
 	// Locate, if set, returns the IP address to dial while the name in HOST:PORT does not resolve, or
 	// "".
@@ -61,7 +61,7 @@ type Options struct {
 	TLS func() *tls.Config
 	// AllowPlain also accepts brokers without TLS, and dials in plain text those that do not speak it.
 	AllowPlain bool
-	Lobby      *lobby.Lobby          // bounds the incoming handshakes; nil: one of its own
+	Lobby      *lobby.Lobby          // bounds the incoming handshakes; nil: the link creates its own limiter
 	Logger     *slog.Logger          // nil: discarded
 	Registry   prometheus.Registerer // nil: metrics are not registered
 }
@@ -148,7 +148,7 @@ func (l *Link) shutDown() {
 		_ = k.Close() // it cannot fail
 	}
 	for _, c := range conns {
-		_ = c.Close() // its reader gets an error
+		_ = c.Close() // the goroutine that reads the connection gets an error
 	}
 }
 
@@ -224,7 +224,7 @@ func (l *Link) startHandshake(ctx context.Context, c net.Conn) {
 	}
 	seat, err := l.o.Lobby.Enter(ctx, "cluster", c, cost)
 	if err != nil {
-		return // the link ends, and the lobby has closed it
+		return // the link is stopping, and the limiter has closed the connection
 	}
 	if !l.registerConn(c) || !l.spawn(func() { l.handshakeAndDispatch(c, seat) }) {
 		seat.Leave()
@@ -241,7 +241,7 @@ func (l *Link) handshakeAndDispatch(nc net.Conn, seat *lobby.Seat) {
 	if err != nil {
 		l.metrics.countRefusal("greeting")
 		l.o.Logger.Debug("cluster port: stream refused", "remote", nc.RemoteAddr(), "err", err)
-		_ = nc.Close() // the peer has been told, if it could be
+		_ = nc.Close() // the handshake has already sent the refusal, if possible
 		return
 	}
 	seat.LoggedIn()
@@ -287,7 +287,7 @@ func (k *kindListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener. The other kinds go on.
+// Close implements net.Listener. The listeners for the other kinds of streams stay open.
 func (k *kindListener) Close() error {
 	k.once.Do(func() { close(k.closed) })
 	return nil

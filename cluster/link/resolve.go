@@ -10,9 +10,10 @@ import (
 	"time"
 )
 
-// A broker advertises a name but listens on one address, and the name may have several. net.Dialer
-// gives each address of a family two seconds, which is all that a handshake has, so a silent first
-// address would hide the broker for good. Here the attempts overlap.
+// A broker advertises a host name but listens on one IP address, and the name may resolve to
+// several. net.Dialer tries each address of a family for two seconds, which is the whole handshake
+// timeout. If the first address did not answer, the broker could therefore never be reached. So
+// this file dials the addresses in overlapping attempts.
 
 const (
 	nextAddressDelay = 100 * time.Millisecond

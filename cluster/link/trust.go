@@ -11,8 +11,8 @@ import (
 
 // TLS checks a certificate once, and connections between brokers last for months. Whoever stole a
 // certificate would keep a broker's permissions after the certificate was revoked or its authority
-// was removed. So the link remembers each peer's certificates, and checks them again when the trust
-// has changed.
+// was removed. So the link remembers each peer's certificates, and checks them again when the
+// trusted authorities or revocations have changed.
 
 // tlsConnSet is the set of open TLS connections. The zero value is empty.
 type tlsConnSet struct {
@@ -54,7 +54,7 @@ func (l *Link) trackTLSConn(c net.Conn) error {
 	l.secured.conns[below] = h
 	l.secured.mu.Unlock()
 	if err := h.verify(l.o.TLS()); err != nil {
-		_ = below.Close() // the refusal is the error
+		_ = below.Close() // the failed certificate check is the error to report
 		return err
 	}
 	return nil
@@ -69,7 +69,7 @@ func (l *Link) Recheck() {
 	closed := 0
 	for c, h := range open {
 		if h.verify(l.o.TLS()) != nil {
-			_ = c.Close() // its reader gets an error
+			_ = c.Close() // the goroutine that reads the connection gets an error
 			closed++
 		}
 	}

@@ -5,7 +5,7 @@ import "time"
 // Refused peers retry many times a second, so warnings about them are limited.
 const (
 	warnInterval = 10 * time.Second
-	maxWarnings  = 32 // different ones in an interval
+	maxWarnings  = 32 // distinct warnings that are logged in one interval
 )
 
 // warnOnce logs a warning unless it was logged in this interval.

@@ -6,11 +6,11 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// If a log and its archive in the object store disagree, the archive is right. It has only
+// If a log and its archive in the object store disagree, the archive is right. The archive has only
 // committed records, but after an unclean election or a lost disk the new leader may lack them. If
 // that leader took writes, its records would reuse archived offsets, and one empty replica would
 // erase years of a topic. So a leader first checks that its log has the archive's last epoch and
-// end, and otherwise serves no requests until the action of Repair has been carried out.
+// end, and otherwise serves no requests until the log has been repaired as Archived.Repair decides.
 //
 // A follower of a tiered topic never copies records that only the archive has. It drops its log and
 // continues at the archive's end.
@@ -20,15 +20,17 @@ import (
 // any more.
 type Archived struct {
 	Start, End int64
-	LastEpoch  metadata.LeaderEpoch // of offset End-1; -1 if that was deleted before the archive began
-	Tiered     bool
+	// The leader epoch of offset End-1, or -1 if that record was deleted before it was archived.
+	LastEpoch metadata.LeaderEpoch
+	Tiered    bool
 }
 
-// HeldBy reports whether a log continues the archive. It calls epochAt, the leader epoch of an
-// offset or -1, only if the log's last epoch does not decide.
+// HeldBy reports whether a log agrees with the archive up to the archive's end. The function
+// epochAt returns the leader epoch of an offset, or -1. It is called only if the log's last epoch
+// does not settle the question.
 func (a Archived) HeldBy(log LogState, epochAt func(offset int64) metadata.LeaderEpoch) bool {
 	switch {
-	case max(log.Start, log.LocalStart) >= a.End: // it has no record that could differ
+	case max(log.Start, log.LocalStart) >= a.End: // the log has no record that the archive has too
 		return true
 	case log.End < a.End || log.LastEpoch < a.LastEpoch:
 		return false
@@ -38,10 +40,10 @@ func (a Archived) HeldBy(log LogState, epochAt func(offset int64) metadata.Leade
 	return epochAt(a.End-1) == a.LastEpoch
 }
 
-// Outlived reports whether a log that is only backed up has gone on without its archive: it has
-// committed records of a later epoch. That follows a recovery of the metadata, or a time without
-// the store. A backup must not take acknowledged records back, so such a log leads as it is. Its
-// archive begins anew, and the existing backup points keep the old archive.
+// Outlived reports whether a log that is only backed up has diverged from its archive and committed
+// records of a later leader epoch. That can happen after a recovery of the metadata, or while the
+// object store was not in use. A backup must never undo acknowledged records, so such a log is not
+// truncated. Its archive begins anew, and the existing backup points keep the old archive.
 func (a Archived) Outlived(log LogState, epochAt func(offset int64) metadata.LeaderEpoch) bool {
 	return !a.Tiered && log.LastEpoch > a.LastEpoch && epochAt(log.HighWatermark-1) > a.LastEpoch
 }
@@ -57,11 +59,12 @@ type RepairInput struct {
 	Compacted bool
 }
 
-// Repair returns what a leader does to a log that does not hold the archive: RestartAtArchive, or
-// Truncate or Restart, after which it copies the archive from the log's end on.
+// Repair returns the action that a leader applies to a log which lacks archived records. The action
+// is RestartAtArchive, Truncate or Restart. After the last two, the leader downloads the archived
+// records that follow the log's end.
 //
 // A compacted log is dropped entirely. Compaction may have removed records in favour of those that
-// must now be truncated, and the archive may have dropped tombstones that it needs.
+// must now be truncated, and the archive may have dropped tombstones that the log needs.
 func (a Archived) Repair(in RepairInput) Action {
 	to := a.divergence(in)
 	switch {
@@ -74,7 +77,8 @@ func (a Archived) Repair(in RepairInput) Action {
 }
 
 // divergence returns an offset below which the log and the archive agree. It stops at the high
-// watermark, because the epochs of copied records say nothing beyond it; see copying.go.
+// watermark, because above it the leader epochs of mirrored records do not prove that two logs are
+// equal; see copying.go.
 func (a Archived) divergence(in RepairInput) int64 {
 	for _, e := range slices.Backward(in.Epochs) {
 		if own := in.EndOf(e.Epoch); own.Epoch == e.Epoch {

@@ -22,7 +22,7 @@ func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse
 	if q.LastEpoch >= 0 && q.From >= log.Start {
 		e := log.EndOf(q.LastEpoch)
 		if e.Epoch < 0 { // the follower's last epoch is older than every epoch in this log
-			if eligible && q.From == log.Start { // it has exactly the committed records that were deleted here
+			if eligible && q.From == log.Start { // the follower has exactly the committed records that this leader has deleted
 				return a
 			}
 			e.End = log.Start
@@ -40,11 +40,12 @@ func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse
 	return a
 }
 
-// divergencePoint returns the offset to truncate to: the smaller of the two logs' ends of the epoch that the leader named. A
-// follower that lacks the epoch truncates to the end of the one before and fetches again (KIP-279). One with no epoch that old
-// keeps nothing.
+// divergencePoint returns the offset to truncate to: the smaller of the two logs' ends of the epoch
+// that the leader named. A follower that lacks the epoch truncates to the end of the one before and
+// fetches again (KIP-279). A follower whose epochs are all newer truncates its whole log.
 func divergencePoint(leader EpochEnd, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) int64 {
-	if leader.Epoch < 0 && log.Eligible && log.End > leader.End { // all below the leader's start was committed
+	// All records below the leader's log start were committed.
+	if leader.Epoch < 0 && log.Eligible && log.End > leader.End {
 		return leader.End
 	}
 	own := endOf(leader.Epoch)
@@ -67,8 +68,9 @@ func (f Follower) handleOutOfRange(a FetchResponse, log LogState) Action {
 	return Action{Kind: Wait}
 }
 
-// protectCommitted refuses an action that takes committed records from a replica in the ISR or the ELR. An unclean election and a
-// recovery by the longest log leave the leader alone in the ISR, so their followers do truncate.
+// protectCommitted refuses an action that takes committed records from a replica in the ISR or the
+// ELR. An unclean election and a recovery by the longest log leave the leader alone in the ISR, so
+// after those the followers do truncate.
 func protectCommitted(a Action, log LogState) Action {
 	if log.Eligible && a.Kind == Truncate && a.To < log.HighWatermark {
 		return Action{Kind: Refuse, To: a.To}
@@ -77,9 +79,9 @@ func protectCommitted(a Action, log LogState) Action {
 }
 
 // guardDropOfDeleted checks an action that discards committed records which the leader has already
-// deleted, so that nothing is lost. The leader asks that only of followers outside the ISR and the
-// ELR. A follower that still sees itself in one of them has stale metadata, as after a pause, and
-// waits for the new image.
+// deleted, so that nothing is lost. The leader requests such an action only from followers outside
+// the ISR and the ELR. A follower that still sees itself in one of them has stale metadata, as
+// after a pause, and waits for the new image.
 func guardDropOfDeleted(a Action, log LogState) Action {
 	if log.Eligible && log.End > log.Start {
 		return Action{Kind: Wait}

@@ -27,8 +27,8 @@ type View struct {
 	Peers []Peer
 	// MinInsync is min.insync.replicas of the topic, from the same image.
 	MinInsync int
-	// ELR lists the eligible leader replicas beside the ISR (KIP-966). They have everything below the high watermark, so it
-	// must not move while there are any.
+	// ELR lists the eligible leader replicas beside the ISR (KIP-966). They must have all records
+	// below the high watermark, so the high watermark must not move while the ELR has members.
 	ELR []metadata.BrokerID
 	// Copying says that the log takes its batches from another cluster; see copying.go.
 	Copying bool
@@ -39,16 +39,17 @@ func (v *View) Eligible(id metadata.BrokerID) bool {
 	return slices.Contains(v.ISR, id) || slices.Contains(v.ELR, id)
 }
 
-// Peer is a registered broker that has a replica.
+// Peer is a registered broker that has a replica of the partition.
 type Peer struct {
 	Member
 	MayJoin bool // neither fenced nor draining: it may enter the ISR (KIP-841)
 }
 
-// minISR is the size of the ISR that acks=all and the high watermark ask for: never more than there are replicas.
+// minISR is the size of the ISR that is required to accept acks=all and to advance the high
+// watermark. It is min.insync.replicas, but at most the number of replicas.
 func (v *View) minISR() int { return metadata.MinISR(v.MinInsync, len(v.Replicas)) }
 
-// hasMinISR reports whether the committed ISR has the size that the high watermark asks for.
+// hasMinISR reports whether the committed ISR is large enough for the high watermark to advance.
 func (v *View) hasMinISR() bool { return len(v.ISR) >= v.minISR() }
 
 // peer finds the registered incarnation of a broker.

@@ -4,23 +4,23 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// LogState is a follower's own log.
+// LogState describes the offsets and epochs of a follower's own log.
 type LogState struct {
 	Start, End, HighWatermark int64
-	LastEpoch                 metadata.LeaderEpoch // of the last batch, -1 when there is none or it has no epoch
+	LastEpoch                 metadata.LeaderEpoch // the last batch's epoch; -1 if there is no batch or it has no epoch
 	Eligible                  bool                 // the replica is in the ISR or the ELR
 
-	Undecided bool  // it has a transaction that is open, or whose marker is not committed
-	Compacted int64 // below it, compaction has dropped records in favour of later ones
+	Undecided bool  // the log has a transaction that is open, or whose marker is not committed
+	Compacted int64 // below this offset, compaction has dropped superseded records
 	CopiedAt  int64 // the Version of the last Action.Inherit; 0 after a start or a truncation
 
-	LocalStart int64 // below it, only the archive has the records; it may be left at 0 if that is Start
+	LocalStart int64 // records below this offset are only in the archive; 0 may stand for Start
 	Archive    Archived
 }
 
 // Follower decides what a follower does to its log in one leader epoch. It has no other state than the log.
 type Follower struct {
-	Epoch metadata.LeaderEpoch // of the leader it follows
+	Epoch metadata.LeaderEpoch // the leader epoch in which this replica follows
 }
 
 // Action tells the caller what to do to the follower's log.
@@ -33,12 +33,13 @@ type Action struct {
 	// HighWatermark and LogStart are the leader's. After an Append the caller sets both on the log.
 	// It caps the high watermark at the log's new end, and the log start at the high watermark.
 	HighWatermark, LogStart int64
-	// Inherit is the leader's record of removed tombstones and markers. The caller must store it in
-	// the log before an Append writes anything, and also if the Append has no records.
+	// Inherit describes the tombstones and markers that the leader's compaction has removed. The
+	// caller must store it in the log before an Append writes anything, and also if the Append has no
+	// records.
 	Inherit Removals
-	// Resign marks a Wait that lasts until the replica has left the ISR and the ELR. The replica
-	// lacks committed records, or its metadata is stale. The caller asks the controller to remove
-	// it.
+	// Resign marks a Wait that lasts until the replica has left the ISR and the ELR. The replica lacks
+	// committed records, or its metadata is stale. The caller asks the controller to remove the
+	// replica from both.
 	Resign bool
 }
 
@@ -52,18 +53,20 @@ const (
 	Restart                    // drop the whole log and begin at To
 	Wait                       // wrong leader or epoch; retry after a pause or a metadata change
 	Ignore                     // a stale response
-	Refuse                     // following would drop committed records from To on; report it, keep the log, and fetch again after a pause
-	Recopy                     // set the whole log aside and begin at To: see Removals
-	// RestartAtArchive drops the whole log and continues at To, the archive's end, with the epochs
-	// and producers there. Its start is LogStart.
+	// Committed records from To on would be lost; report that, keep the log, and fetch again later.
+	Refuse
+	Recopy // replace the log with an empty one that begins at To; see Removals
+	// RestartAtArchive drops the whole log and continues at To, the archive's end, with the leader
+	// epochs and producer state that the archive has there. The new log start is LogStart.
 	RestartAtArchive
 )
 
 // Begin is called before the first fetch, until it returns Ignore. Only a log without epochs is truncated to the high watermark.
 // Any other keeps its records until the leader's epochs show a divergence (KIP-101).
 //
-// A replica that led without ever verifying its tail drops its own uncommitted appends. No eligible replica has copied them, and
-// their epoch would make a log that lacks committed records look like the longest.
+// A replica that was the leader, but never compared its log end with another replica's, drops its
+// own uncommitted appends. No eligible replica has copied them, and their epoch would make a log
+// that lacks committed records look like the longest.
 func (f Follower) Begin(log LogState, tail *Tail) Action {
 	if keep := max(tail.inherited.End, log.HighWatermark); tail.led && log.End > keep {
 		return Action{Kind: Truncate, To: keep}
@@ -78,7 +81,7 @@ func (f Follower) Begin(log LogState, tail *Tail) Action {
 // FetchRequest is what a follower asks its leader.
 type FetchRequest struct {
 	From      int64
-	LastEpoch metadata.LeaderEpoch // of its last batch, -1 for none
+	LastEpoch metadata.LeaderEpoch // the leader epoch of the follower's last batch, or -1
 	Epoch     metadata.LeaderEpoch // the follower's current leader epoch
 }
 
@@ -116,7 +119,7 @@ func (a FetchResponse) overtakenByRetention(log LogState) bool {
 // Failure is the reason why a fetch failed.
 type Failure int
 
-// The failures a follower can do something about.
+// The fetch failures that a follower handles.
 const (
 	None       Failure = iota
 	OutOfRange         // From lies outside the leader's log

@@ -7,9 +7,10 @@ import "math"
 // ever. So a follower that ends below the highest offset that its leader has removed copies the log
 // again, from empty.
 //
-// It then stays below that offset for a long time. That is safe for as long as the leader removes
-// nothing more, which the offset alone does not show: a marker can go after later tombstones did.
-// The follower therefore compares versions, and the leader removes nothing until it has caught up.
+// While the follower copies, its log ends below that offset for a long time. That is safe as long
+// as the leader removes nothing more. The offset alone does not show a further removal, because a
+// marker can be removed later than tombstones with higher offsets. The follower therefore compares
+// Removals.Version, and the leader removes nothing until the follower has caught up.
 
 // Removals describes the tombstones and markers that compaction has removed from a leader's log, at
 // the time when the records of one response were read.
@@ -30,7 +31,8 @@ func (log LogState) isEmpty() bool {
 	return log.End == max(log.Start, log.LocalStart) && !log.Undecided
 }
 
-// missedBy reports whether the leader may have removed a tombstone or marker that log still needs.
+// missedBy reports whether the leader may have removed a tombstone or marker that the follower's
+// log still needs.
 func (r Removals) missedBy(log LogState) bool {
 	return log.End < r.Below && !log.isEmpty() && log.CopiedAt != r.Version
 }
@@ -66,7 +68,8 @@ func recopyAction(a FetchResponse, log LogState) Action {
 
 // KeepFrom returns the offset from which compaction must keep tombstones and markers for now, given
 // the leader's Removals.Below. Without this, a follower that copies more slowly than the leader
-// removes would start again for ever. Only followers that are alive and fetching count.
+// compacts would have to start over again and again. Only followers that are alive and fetching
+// count.
 func (l *Leader) KeepFrom(removedBelow int64) int64 {
 	from := int64(math.MaxInt64)
 	for i := range l.followers {

@@ -26,25 +26,26 @@ type Leader struct {
 	began            time.Time
 	confirmWindow    time.Duration
 	controllerAt     time.Time // when the controller last confirmed the leadership; zero: never
-	unconfirmedSince time.Time // when Check first found it unconfirmed; zero: it is confirmed
+	unconfirmedSince time.Time // when Check first found the leadership unconfirmed; zero if confirmed
 	verification     logEndVerification
 
-	end        int64 // of the leader's own log
-	counted    int64 // the leader's own end for the high watermark
+	end        int64 // the end offset of the leader's own log
+	counted    int64 // the end of the leader's log that counts for the high watermark
 	epochStart int64 // the log's end when the leadership began
 	hw         int64
 	followers  []follower // all replicas but this one, in the order of View.Replicas
 
 	keptOut []metadata.BrokerID // see KeepOut
 
-	open     []openProposal // made on view.PartitionEpoch and not refused for certain
+	open     []openProposal // ISR changes proposed in this partition epoch that may still apply
 	inFlight bool           // a proposal awaits its response
 	applied  bool           // a proposal was applied, but its image has not arrived
-	retryAt  time.Time      // nothing is proposed before
+	retryAt  time.Time      // no ISR change is proposed before this time
 }
 
 // openProposal is an ISR change that may have been applied, or may still be. Once an attempt has
-// had an unknown outcome, a later refusal of the same ISR does not close it.
+// had an unknown outcome, the proposal stays open even if a later attempt with the same ISR is
+// refused.
 type openProposal struct {
 	isr     []Member
 	unknown bool
@@ -53,24 +54,25 @@ type openProposal struct {
 // follower is what the leader knows of one other replica.
 type follower struct {
 	broker      metadata.BrokerID
-	incarnation uuid.UUID // registered; zero: not registered
+	incarnation uuid.UUID // the broker's registered incarnation; zero: not registered
 	mayJoin     bool
 	committed   bool // member of the committed ISR
 	proposed    bool // member of the ISR in an open proposal
 
-	end, counted, logStart int64 // of its log, -1 until it fetched in this leadership
-	synced                 int64 // of its log, at most end; see SyncedEnd
+	end, counted, logStart int64 // offsets in the follower's log; -1 until its first fetch in this leader epoch
+	synced                 int64 // the offset up to which the follower has synced its log; see SyncedEnd
 	// mustSync is the offset up to which the follower must sync its log to join the ISR. It is 0
 	// until the follower has caught up. See syncedToJoin.
 	mustSync int64
 	caughtUp time.Time
-	// markEnd was the leader's log end at markAt. A follower that reaches it counts as caught up as of markAt.
+	// markEnd was the leader's log end at markAt. A follower that reaches markEnd counts as caught up
+	// as of markAt.
 	markEnd int64
 	markAt  time.Time
 
 	surplus   extraRecordsKind
 	fetchedAt time.Time // when its fetch request last named this partition
-	session   Session   // nil until it fetched in this leadership, and after it left
+	session   Session   // nil before the follower's first fetch in this epoch, and after Left
 	before    Contact   // the last contact through its earlier sessions
 }
 
@@ -81,14 +83,14 @@ type LeaderOptions struct {
 	// End is the log's end offset. Counted is the end that counts for the high watermark: End, or
 	// the synced end with karst.durability=fsync.
 	End, Counted  int64
-	HighWatermark int64         // as far as this replica knew it
+	HighWatermark int64         // the last high watermark that this replica knew
 	MaxLag        time.Duration // replica.lag.time.max.ms
 	FetchWait     time.Duration // replica.fetch.wait.max.ms
 	Now           time.Time
-	// Tail says whether the end of this replica's log is verified, and the leader updates it. Nil
-	// counts as verified.
+	// Tail says whether the end of this replica's log has been compared with another replica's. The
+	// Leader updates it. Nil counts as verified.
 	Tail      *Tail
-	LastEpoch metadata.LeaderEpoch // of the log's last batch
+	LastEpoch metadata.LeaderEpoch // the leader epoch of the log's last batch
 }
 
 // NewLeader begins the leadership of o.View.LeaderEpoch.
@@ -111,7 +113,7 @@ func NewLeader(o LeaderOptions) (*Leader, Effects) {
 type Effects struct {
 	// HighWatermark is the current value. Set it on the log first, then notify waiters.
 	HighWatermark int64
-	Advanced      bool // it moved with this event
+	Advanced      bool // this event has moved the high watermark
 	// Propose, if set, must be sent to the controller at once, without blocking under a lock. Report the outcome with ProposalDone.
 	Propose *Proposal
 }
@@ -125,7 +127,7 @@ type Proposal struct {
 	Changes        []Change // the followers that join or leave, for logs and metrics
 }
 
-// Change is one follower's joining or leaving of the ISR.
+// Change says that one follower joins or leaves the ISR.
 type Change struct {
 	Broker metadata.BrokerID
 	Reason Reason
@@ -137,9 +139,9 @@ type Reason int
 // The reasons for an ISR change. CaughtUp adds a follower, and the others remove one.
 const (
 	CaughtUp    Reason = iota
-	Lagging            // it has not caught up for replica.lag.time.max.ms
-	Silent             // it has not fetched for replica.lag.time.max.ms
-	LostRecords        // it fetches from below the high watermark
+	Lagging            // the follower has not caught up for replica.lag.time.max.ms
+	Silent             // the follower has not fetched for replica.lag.time.max.ms
+	LostRecords        // the follower fetches from below the high watermark
 	Reasons            // the number of reasons
 )
 
@@ -151,11 +153,11 @@ func (r Reason) String() string {
 // Outcome is the result of a proposal.
 type Outcome int
 
-// The outcomes.
+// The outcomes of a proposed ISR change.
 const (
-	Applied Outcome = iota // committed; the image that has it comes by Update, or came already
+	Applied Outcome = iota // committed; Update brings the new ISR, or has already done so
 	Refused                // certainly not applied, and never will be
-	Unknown                // it may have been applied, or may still be
+	Unknown                // the change may have been applied, or may still be
 )
 
 // Update applies a newer View of the same leader epoch. It ignores a View with an older partition
@@ -174,7 +176,7 @@ func (l *Leader) Update(v View, now time.Time) Effects {
 
 // updateFollowers updates the list of followers from the view. It keeps the state of those whose incarnation is unchanged.
 func (l *Leader) updateFollowers(now time.Time) {
-	var usual [4]follower // the list is made here, and then takes the place of the old one
+	var usual [4]follower // space to build the new list, which then replaces the old one
 	next := usual[:0]
 	for _, id := range l.view.Replicas {
 		if id == l.self.Broker {
@@ -189,7 +191,7 @@ func (l *Leader) updateFollowers(now time.Time) {
 		f.incarnation, f.mayJoin = p.Incarnation, p.MayJoin
 		f.committed = slices.Contains(l.view.ISR, id)
 		if f.committed && !was && f.end < 0 {
-			f.caughtUp, f.fetchedAt = now, now // it has replica.lag.time.max.ms for its first fetch
+			f.caughtUp, f.fetchedAt = now, now // the follower gets replica.lag.time.max.ms to fetch
 		}
 		if !l.view.Eligible(id) {
 			f.surplus = noSurplus
@@ -236,14 +238,15 @@ type Fetch struct {
 	// Counted is the follower's end that counts for the high watermark: End, or its synced end with
 	// karst.durability=fsync.
 	Counted       int64
-	Synced        int64 // the end of what is on its disk; -1: not reported
-	LeaderSynced  int64 // the end of what is on the leader's disk
-	LogStart      int64 // of its log
-	HighWatermark int64 // as far as it knows; 0: not reported
+	Synced        int64 // the offset up to which the follower has synced its log; -1: not reported
+	LeaderSynced  int64 // the offset up to which the leader has synced its log
+	LogStart      int64 // the follower's log start offset
+	HighWatermark int64 // the follower's high watermark; 0: not reported
 	Session       Session
 }
 
-// Accepts reports whether fetches of m count: it is the registered incarnation of a broker that has a replica.
+// Accepts reports whether the fetches of the given broker process count. They do if it is the
+// registered incarnation of a broker that has a replica.
 func (l *Leader) Accepts(m Member) bool {
 	f := l.follower(m.Broker)
 	return f != nil && (f.incarnation == m.Incarnation && !m.Incarnation.IsZero())
@@ -315,7 +318,8 @@ func (l *Leader) ProposalDone(p *Proposal, o Outcome, now time.Time) Effects {
 // retryAfter is the backoff after a proposal that was not applied. A newer image usually arrives meanwhile.
 const retryAfter = 100 * time.Millisecond
 
-// effects moves the high watermark and, if propose, checks whether the ISR should change.
+// effects advances the high watermark. If propose is set, it also checks whether the ISR should
+// change.
 func (l *Leader) effects(propose bool, now time.Time) Effects {
 	e := Effects{Advanced: l.advanceHighWatermark()}
 	if propose {
@@ -325,7 +329,8 @@ func (l *Leader) effects(propose bool, now time.Time) Effects {
 	return e
 }
 
-// advanceHighWatermark moves the high watermark to the smallest counted end of the maximal ISR, if it may move at all.
+// advanceHighWatermark moves the high watermark to the lowest log end among the committed and the
+// proposed ISR members, unless the ISR is too small.
 func (l *Leader) advanceHighWatermark() bool {
 	if !l.view.hasMinISR() || len(l.view.ELR) > 0 {
 		return false

@@ -11,8 +11,8 @@ import (
 // nothing and need no metadata quorum, so losing the quorum stops no partition whose ISR is alive.
 // If too few followers fetch, the controller can confirm the leadership instead.
 
-// Session is the fetch session through which a follower follows a partition. An idle partition is not repeated in each
-// fetch, so every fetch of the session counts for it.
+// Session is the fetch session through which a follower follows a partition. An idle partition is
+// not repeated in each fetch, so every fetch of the session counts as a fetch of that partition.
 type Session interface {
 	LastContact() Contact
 }
@@ -26,15 +26,15 @@ type Contact struct {
 	Received time.Time
 }
 
-// LastContact makes c a Session that consists of one fetch.
+// LastContact implements Session, so that a single fetch can stand for a session.
 func (c Contact) LastContact() Contact { return c }
 
 // confirmWindow returns how long a fetch confirms a leadership, given replica.fetch.wait.max.ms. Two seconds is the time
 // after which the controller fences a silent broker.
 func confirmWindow(fetchWait time.Duration) time.Duration { return max(2*time.Second, 3*fetchWait) }
 
-// Confirmed reports whether the followers or the controller have confirmed the leadership within
-// the last window.
+// Confirmed reports whether the followers or the controller have confirmed the leadership recently,
+// that is, within confirmWindow.
 func (l *Leader) Confirmed(now time.Time) bool {
 	if l.Verifying(now) {
 		return false
@@ -58,8 +58,8 @@ func (l *Leader) controllerConfirms(since time.Time) bool {
 	return !l.controllerAt.IsZero() && !l.controllerAt.Before(since)
 }
 
-// followersConfirm reports whether enough followers have fetched within the last window. A new
-// leadership is confirmed for one window to begin with.
+// followersConfirm reports whether enough followers have fetched within confirmWindow. A new
+// leadership counts as confirmed during its first confirmWindow.
 func (l *Leader) followersConfirm(now time.Time) bool {
 	since := now.Add(-l.confirmWindow)
 	if l.began.After(since) {
@@ -84,7 +84,8 @@ func (l *Leader) othersCannotCommit(follows func(*follower) bool) bool {
 	return !mayLead || silent < min(l.view.minISR(), len(l.followers))
 }
 
-// ConfirmsSoon reports whether waiting for ConfirmedSince(now) is worthwhile: the followers that it needs are fetching.
+// ConfirmsSoon reports whether waiting for ConfirmedSince(now) is worthwhile, because enough
+// followers are fetching to confirm the leadership.
 func (l *Leader) ConfirmsSoon(now time.Time) bool {
 	since := now.Add(-l.confirmWindow)
 	return l.began.After(since) || l.ConfirmedSince(since)

@@ -37,10 +37,10 @@ func (d Doubt) String() string {
 	return [Doubts]string{"none", "paused", "followers_silent", "verifying"}[d]
 }
 
-// Evidence is what a broker knows that bears on all its leaderships: process pauses, and contact
-// with the controller and other brokers.
+// Evidence holds the broker-wide facts that show whether this broker still leads its partitions:
+// process pauses, and contact with the controller and other brokers.
 type Evidence struct {
-	Resumed   time.Time // when a pause of the process ended; zero once the controller has confirmed it
+	Resumed   time.Time // when a pause of the process ended; zero once the controller has confirmed this broker
 	Confirmed time.Time // see Leader.ControllerConfirmed; zero: never
 	Heard     time.Time // when a heartbeat or its response last arrived from any broker
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// proposeISR returns the desired ISR, if it differs from the committed one and may be proposed now. Its members count for the high
-// watermark from here on.
+// proposeISR returns the desired ISR, if it differs from the committed one and may be proposed now.
+// The proposed members count for the high watermark from here on.
 //
 // After an unknown outcome it proposes again, even an unchanged ISR. Any applied proposal raises the partition epoch, which
 // resolves the unknown one.
@@ -54,15 +54,16 @@ func (l *Leader) proposeISR(now time.Time) *Proposal {
 // replica.lag.time.max.ms. A non-member must also have reached the high watermark and the start of this epoch (KIP-101), and its
 // broker must be allowed to join.
 //
-// A member that has all records still leaves if the leader has lacked its confirmation for as long.
-// Otherwise the readers of an idle partition would depend on the controller for ever.
+// A member that has all records still leaves if none of its fetches has confirmed the leadership
+// for replica.lag.time.max.ms. Otherwise the readers of an idle partition would depend on the
+// controller for ever.
 func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 	keepsUp := f.counted >= l.end || now.Sub(f.caughtUp) <= l.maxLag
 	if f.committed {
 		if f.silentFor(max(l.maxLag, l.confirmWindow), now) && !l.followersConfirm(now) {
 			return false
 		}
-		return keepsUp && (f.end < 0 || f.end >= l.hw) // below the high watermark it has lost records
+		return keepsUp && (f.end < 0 || f.end >= l.hw) // a member below the high watermark has lost records
 	}
 	if f.session == nil || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoin {
 		return false
@@ -73,9 +74,9 @@ func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart && f.syncedToJoin()
 }
 
-// KeepOut sets the brokers that may join the ISR only while it is below min.insync.replicas. They
-// may keep up with an idle partition, but the controller would remove them again. It takes effect
-// with the next event.
+// KeepOut sets the brokers that may join the ISR only while it is below min.insync.replicas. These
+// brokers cannot write the metadata log. They may keep up with an idle partition, but the
+// controller would remove them from the ISR again. The call takes effect with the next event.
 func (l *Leader) KeepOut(brokers []metadata.BrokerID) { l.keptOut = brokers }
 
 // isrChangeReason explains why a follower's membership of the ISR is to change.
@@ -98,14 +99,14 @@ func (l *Leader) HighWatermark() int64 { return l.hw }
 // seen a higher one under an earlier leader (KIP-207).
 func (l *Leader) EpochStart() int64 { return l.epochStart }
 
-// InSync returns the size of the committed ISR, and how many acks=all asks for.
+// InSync returns the size of the committed ISR, and the size that acks=all requires.
 func (l *Leader) InSync() (have, want int) { return len(l.view.ISR), l.view.minISR() }
 
 // Replica is a snapshot of the leader's state for one follower.
 type Replica struct {
 	Broker             metadata.BrokerID
-	End, LogStart      int64 // -1 until it fetched in this leadership
-	Committed, Maximal bool  // member of the committed ISR; of the maximal one
+	End, LogStart      int64 // -1 until the follower's first fetch in this leader epoch
+	Committed, Maximal bool  // in the committed ISR; in the committed or a proposed ISR
 	CaughtUp           time.Time
 }
 

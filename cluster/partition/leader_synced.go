@@ -1,8 +1,8 @@
 package partition
 
 // SyncedEnd returns the offset below which every replica that could become the leader has synced
-// the log, so that a power cut of all of them loses nothing below it. own is the leader's synced
-// end.
+// the log, so that a power cut of all of them loses nothing below it. The parameter own is the
+// offset up to which the leader has synced.
 //
 // It is -1 while there are eligible replicas outside the ISR, whose disks are unknown. A follower
 // of an older release reports its synced end only with karst.durability=fsync, and otherwise makes
@@ -14,14 +14,14 @@ func (l *Leader) SyncedEnd(own int64) int64 {
 	end := min(own, l.hw)
 	for i := range l.followers {
 		if f := &l.followers[i]; f.committed || f.proposed {
-			end = min(end, f.synced, f.end) // f.end is -1 until its log was matched with this one
+			end = min(end, f.synced, f.end) // f.end is -1 until the follower's log was compared with the leader's
 		}
 	}
 	return end
 }
 
-// FollowersSynced reports whether the followers in the ISR have synced the log up to end. Those of
-// an older release, which do not report their syncs, are not waited for.
+// FollowersSynced reports whether the followers in the ISR have synced the log up to end. It
+// ignores followers that run an older release, because they do not report their syncs.
 func (l *Leader) FollowersSynced(end int64) bool {
 	for i := range l.followers {
 		f := &l.followers[i]

@@ -9,7 +9,8 @@ import (
 // compares its log with each member's first fetch, and hands the leadership over to a member that is ahead.
 
 const (
-	// verifyWait is how long a leader with an unverified tail waits for the other eligible replicas to fetch.
+	// verifyWait is how long a leader that may have lost records at its log end waits for the other
+	// ISR and ELR members to fetch.
 	verifyWait = 2 * time.Second
 	// longerLogWait is how long an unverified leader delays the truncation of a replica that has a
 	// longer log but is not eligible to lead. Once that replica has truncated and joined the ISR,
@@ -17,7 +18,8 @@ const (
 	longerLogWait = 30 * time.Second
 )
 
-// logEndVerification is a leadership's progress in checking its own log.
+// logEndVerification is a leader's progress in checking that no records are missing at the end of
+// its log.
 type logEndVerification struct {
 	tail      *Tail     // verified by the first matching fetch of an eligible replica
 	initial   Tail      // the value of *tail when the leadership began
@@ -33,7 +35,8 @@ const (
 	committedRecords                  // records below the follower's high watermark
 )
 
-// defersTruncation reports whether a follower must keep its log as it is for now. a is the answer that it would get otherwise.
+// defersTruncation reports whether a follower must keep its log as it is for now. The parameter a
+// is the response that the follower would get otherwise.
 func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now time.Time) bool {
 	v := &l.verification
 	agreed := x.End // the offset up to which both logs may agree
@@ -54,7 +57,7 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now tim
 		return now.Sub(v.sawLonger) < longerLogWait
 	}
 	switch {
-	case f.end >= 0: // a late request: its log has matched since
+	case f.end >= 0: // a late request; a newer fetch has shown that the logs match
 	case x.HighWatermark > agreed:
 		f.surplus = committedRecords
 	case longer:
@@ -79,8 +82,9 @@ func (l *Leader) followerAhead() *follower {
 	return nil
 }
 
-// Verifying reports whether the leader must refuse appends: it is handing over, or it began with an unverified tail and
-// still waits for other replicas to fetch. The ISR does not change meanwhile.
+// Verifying reports whether the leader must refuse appends: it is handing the leadership over, or
+// it may lack records at its log end and still waits for other replicas to fetch. The ISR does not
+// change meanwhile.
 func (l *Leader) Verifying(now time.Time) bool {
 	if l.followerAhead() != nil {
 		return true

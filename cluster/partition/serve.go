@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// LeaderLog is the leader's own log at the moment of a request.
+// LeaderLog describes the leader's own log at the time of a fetch.
 type LeaderLog struct {
 	Start, End int64
 	LocalStart int64 // as in LogState
@@ -21,8 +21,8 @@ type LeaderLog struct {
 // Epochs are checked before offsets: a follower with a longer log must truncate, and is not out of
 // range (KAFKA-7414).
 //
-// A follower that has records which the leader may have lost gets Elsewhere, and the effects
-// propose it as the next leader.
+// A follower that has records which the leader may have lost gets the failure Elsewhere, and the
+// returned Effects propose that follower as the next leader.
 func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (FetchResponse, Effects) {
 	wait := FetchResponse{To: q, Failure: Elsewhere}
 	if q.Epoch != l.view.LeaderEpoch || !l.Accepts(x.Member) {

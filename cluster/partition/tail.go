@@ -9,7 +9,7 @@ package partition
 type Tail struct {
 	unverified bool
 	led        bool     // the replica has led since it last followed
-	inherited  EpochEnd // with led: the log's last epoch and end before the replica's own appends
+	inherited  EpochEnd // if led is set: the log's last epoch and end before the replica's own appends
 }
 
 // UnverifiedTail returns the Tail of a log that was found at a start, or recreated empty.
@@ -31,8 +31,9 @@ func (t Tail) shorterThan(q FetchRequest) bool {
 	return t.led && (q.LastEpoch > t.inherited.Epoch || q.LastEpoch == t.inherited.Epoch && q.From > t.inherited.End)
 }
 
-// Copied updates the log's Tail after an Append action that wrote the given number of bytes. A follower is verified once
-// it has the leader's high watermark and everything from before the leader's epoch.
+// Copied updates the log's Tail after an Append action that wrote the given number of bytes. The
+// log end counts as verified once the follower has reached the leader's high watermark and has all
+// records of earlier leader epochs.
 func (f Follower) Copied(a Action, bytes int, log LogState, tail *Tail) {
 	if log.End >= a.HighWatermark && (bytes == 0 || log.LastEpoch == f.Epoch) {
 		*tail = Tail{}

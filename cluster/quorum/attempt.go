@@ -23,13 +23,13 @@ type proposalAttempt struct {
 	settled     func()        // called when verdict is set; may be nil
 	verdict     attemptResult
 
-	answer          *Answer // the leader says it is applied
-	maybeInSnapshot bool    // a snapshot may contain its entry
+	answer          *Answer // set once the leader has reported the proposal as applied
+	maybeInSnapshot bool    // a snapshot may contain the proposal's entry
 }
 
 // attemptResult is the outcome of an attempt.
 type attemptResult struct {
-	errs  []error // one for each command; if nil, the other fields apply
+	errs  []error // the result of each command; if it is nil, the other fields hold the outcome
 	retry bool    // nothing took effect, nor ever will
 	err   error
 }
@@ -41,7 +41,7 @@ type attemptTracker struct {
 		next     uint64 // number of the next command
 		open     map[uint64]*proposalAttempt
 		term     uint64 // the newest term of an applied entry
-		restored uint64 // index of the newest snapshot put in place of entries
+		restored uint64 // index of the newest snapshot that has replaced log entries
 		stopped  error
 	}
 }
@@ -52,7 +52,7 @@ func newAttemptTracker() *attemptTracker {
 	return as
 }
 
-// begin registers a new attempt. The attempt may already have its verdict when begin returns.
+// begin registers a new attempt. The attempt may already have its result when begin returns.
 func (as *attemptTracker) begin(term uint64, commands [][]byte, settled func()) *proposalAttempt {
 	a := &proposalAttempt{term: term, commands: commands, done: make(chan struct{}), settled: settled}
 	as.mu.Lock()
@@ -78,7 +78,7 @@ func (a *proposalAttempt) finish(v attemptResult) {
 	}
 }
 
-// settle ends an attempt with the verdict v, unless it already has one.
+// settle ends an attempt with the result v, unless the attempt has already ended.
 func (as *attemptTracker) settle(a *proposalAttempt, v attemptResult) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
@@ -92,8 +92,8 @@ func (as *attemptTracker) settleLocked(a *proposalAttempt, v attemptResult) {
 	}
 }
 
-// recordLeaderAnswer records that the leader has applied an attempt. Applying the entry locally settles it, unless a snapshot replaced the
-// entry.
+// recordLeaderAnswer records that the leader has applied an attempt. The attempt ends when this
+// node applies the entry too, unless a snapshot replaced the entry.
 func (as *attemptTracker) recordLeaderAnswer(a *proposalAttempt, answer Answer) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
@@ -103,7 +103,8 @@ func (as *attemptTracker) recordLeaderAnswer(a *proposalAttempt, answer Answer) 
 	}
 }
 
-// resultFromAnswer builds a verdict from the leader's response, which omits why a command was refused.
+// resultFromAnswer builds an attempt's result from the leader's response, which omits why a command
+// was refused.
 func (a *proposalAttempt) resultFromAnswer() attemptResult {
 	v := attemptResult{errs: make([]error, max(1, len(a.commands)))}
 	for _, i := range a.answer.Refused {
@@ -117,11 +118,12 @@ func (a *proposalAttempt) resultFromAnswer() attemptResult {
 // appliedProposal is the result of applying one of this node's proposals.
 type appliedProposal struct {
 	first uint64
-	void  bool // it was appended in another term, and had no effect
+	void  bool // the proposal was appended in another term, and had no effect
 	errs  []error
 }
 
-// settleApplied settles attempts after a batch of entries, given the outcomes of this node's spans and the batch's newest term.
+// settleApplied ends the attempts that a batch of applied entries has decided. It takes the
+// outcomes of this node's proposals in the batch, and the batch's newest term.
 func (as *attemptTracker) settleApplied(outcomes []appliedProposal, term uint64) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
@@ -169,7 +171,8 @@ func (as *attemptTracker) pendingLocked() []*proposalAttempt {
 		func(a, b *proposalAttempt) int { return int(a.first) - int(b.first) })
 }
 
-// hasPendingBeforeTerm reports whether an attempt of an older term is open.
+// hasPendingBeforeTerm reports whether an attempt from before the given term still awaits its
+// outcome.
 func (as *attemptTracker) hasPendingBeforeTerm(term uint64) bool {
 	as.mu.Lock()
 	defer as.mu.Unlock()

@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// openBolt opens the log's bbolt file. It first compacts the file if its size is at least large and
-// most of its pages are free.
+// openBolt opens the log's bbolt file. It first compacts the file if it has at least the given size
+// in bytes and most of its pages are free.
 func openBolt(path string, large int64, logger *slog.Logger) (*raftboltdb.BoltStore, error) {
 	store, err := openBoltStore(path)
 	if err != nil {
@@ -37,7 +37,7 @@ func openBolt(path string, large int64, logger *slog.Logger) (*raftboltdb.BoltSt
 	}
 	if err := compact(path); err != nil {
 		logger.Warn("the metadata log cannot be compacted and stays as it is", "path", path, "err", err)
-		_ = os.Remove(path + compactSuffix) // opening needs the room; removeUnfinished reports a failure
+		_ = os.Remove(path + compactSuffix) // free the space; removeUnfinished reports a failure
 	} else if err := vfs.SyncDirIfPossible(vfs.OS(), filepath.Dir(path)); err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func boltOptions() *bbolt.Options {
 	}
 }
 
-// compact copies what is in use into a new file and puts it in place of the old one.
+// compact copies the database's live data into a new file, which then replaces the old file.
 func compact(path string) error {
 	tmp := path + compactSuffix
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, os.ErrNotExist) {

@@ -37,7 +37,7 @@ type boltMeta struct {
 	root, top, version uint64 // top: pages from here on are not in use; version: the transaction
 }
 
-// boltCheck walks one file.
+// boltCheck holds the state of checking the pages of one bbolt file.
 type boltCheck struct {
 	file *os.File
 	size int64
@@ -76,7 +76,7 @@ func (c *boltCheck) readMeta() (boltMeta, error) {
 	for _, at := range append([]int64{0}, pageSizes()...) {
 		var b [boltHeader + 64]byte
 		if _, err := c.file.ReadAt(b[:], at); errors.Is(err, io.EOF) {
-			continue // the file is shorter
+			continue // the file ends before this offset
 		} else if err != nil {
 			return best, err
 		}
@@ -112,7 +112,7 @@ func parseBoltMeta(b []byte) (boltMeta, bool) {
 // keyRange are the keys that a page may hold: from <= key < before, nil for no bound.
 type keyRange struct{ from, before []byte }
 
-// checkPage checks the page and all below it.
+// checkPage checks a page and all pages below it in the tree.
 func (c *boltCheck) checkPage(id uint64, keys keyRange, depth int) error {
 	if depth > boltMaxDepth {
 		return fmt.Errorf("database page %d is %d levels deep, which is too deep", id, depth)
@@ -131,7 +131,7 @@ func (c *boltCheck) checkPage(id uint64, keys keyRange, depth int) error {
 	}
 }
 
-// readPage returns a page with its overflow.
+// readPage returns a page together with its overflow pages.
 func (c *boltCheck) readPage(id uint64) ([]byte, error) {
 	if id < 2 || id >= c.meta.top {
 		return nil, fmt.Errorf("database page %d is outside the range 2 to %d of pages in use", id, c.meta.top)
@@ -222,8 +222,8 @@ func (c *boltCheck) checkBucket(value []byte, depth int) error {
 
 type boltItem struct {
 	key, value []byte
-	page       uint64 // of a branch
-	flags      uint32 // of a leaf
+	page       uint64 // the child page; only in a branch page
+	flags      uint32 // only in a leaf page
 }
 
 // parsePageElements reads the elements of a page, and checks that they lie within the page and that their

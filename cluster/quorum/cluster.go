@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Proposal is what a node asks the leader to append: commands as package metadata encodes them, none for a barrier.
+// Proposal is what a node asks the leader to append: commands in the encoding of package metadata.
+// A proposal without commands is a barrier.
 type Proposal struct {
 	Proposer uint64 // identifies one start of the proposing process
 	First    uint64 // number of the first command; the others follow
@@ -19,19 +20,20 @@ type Proposal struct {
 // Outcome is the result of a Proposal.
 type Outcome int32
 
-// Outcomes. Only after OutcomeUnknown may something have been appended that is not applied yet.
+// The outcomes of a Proposal. Only after OutcomeUnknown can the proposal be in the log without
+// having been applied yet.
 const (
-	OutcomeApplied   Outcome = 1 // the leader has applied it at Index, so every node will
+	OutcomeApplied   Outcome = 1 // the leader has applied the proposal at Index, so every node will
 	OutcomeNotLeader Outcome = 2 // the node does not lead in the proposal's term
 	OutcomeBusy      Outcome = 3
 	OutcomeUnknown   Outcome = 4
-	OutcomeInvalid   Outcome = 5 // the leader cannot read it
+	OutcomeInvalid   Outcome = 5 // the leader cannot decode the proposal
 )
 
 // Answer is the leader's answer to a Proposal.
 type Answer struct {
 	Outcome Outcome
-	Term    uint64            // of the node that answers
+	Term    uint64            // the Raft term of the node that answers
 	Leader  metadata.BrokerID // the leader as far as that node knows
 	Index   uint64
 	Refused []int32 // positions of commands whose precondition did not hold

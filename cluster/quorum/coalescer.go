@@ -9,9 +9,11 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// coalescer delays AppendEntries requests that carry no entries and no new commit index. Raft sends one every Config.CommitTimeout
-// so that followers learn of commits quickly, and that is most of an idle leader's cost. Such a request waits for a new entry, a
-// commit or maxCoalesceDelay. Heartbeats, on which elections and the leader's lease depend, are only aligned; see alignHeartbeat.
+// coalescer delays AppendEntries requests that carry no entries and no new commit index. Raft sends
+// one every Config.CommitTimeout so that followers learn of commits quickly, and that is most of an
+// idle leader's cost. Such a request waits for a new entry, a commit or maxCoalesceDelay.
+// Heartbeats, on which elections and the leader's lease depend, are only shifted to a shared timer
+// tick; see alignHeartbeat.
 type coalescer struct {
 	closed    <-chan struct{}
 	last      func() uint64 // index of the last entry written here
@@ -70,7 +72,7 @@ func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) {
 	}
 	news := q.mu.news
 	q.mu.Unlock()
-	if q.last() > r.PrevLogEntry || q.committed() > r.LeaderCommitIndex { // changed before the channel existed
+	if q.last() > r.PrevLogEntry || q.committed() > r.LeaderCommitIndex { // the log moved before the wait was set up
 		return
 	}
 	tick.SleepOr(q.closed, news, maxCoalesceDelay)

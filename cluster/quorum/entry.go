@@ -7,21 +7,22 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// An entry of the Raft log is what several nodes have proposed, put together by the leader:
+// An entry of the Raft log holds the proposals of several nodes, which the leader has batched. Each
+// proposal is called a run:
 //
 //	0 u8 · version u8 · runs uvarint · runs × (proposer u64 · first uvarint · term uvarint · commands uvarint) · commands
 //
-// The commands of all runs are concatenated as package metadata encodes them. An entry that does not begin with 0
-// is commands alone: what single-broker releases wrote.
+// The commands of all runs are concatenated as package metadata encodes them. An entry that does
+// not begin with 0 holds only commands. Single-broker releases wrote such entries.
 const (
 	entryMark    = 0
 	entryVersion = 1
 	maxRuns      = maxPackedCommands
 )
 
-// proposalHeader describes one Proposal within an entry; the format calls it a run. It is void on all nodes
-// unless the entry has the term that the span names. The proposer therefore knows the outcome once
-// an entry of a newer term is applied.
+// proposalHeader describes one Proposal within an entry; the format calls it a run. All nodes skip
+// the proposal unless the entry has the term that this header names. The proposer therefore knows
+// the outcome once an entry of a newer term is applied.
 type proposalHeader struct {
 	proposer uint64
 	first    uint64
@@ -44,7 +45,8 @@ func appendEntry(b []byte, runs []proposalHeader, commands ...[]byte) []byte {
 	return b
 }
 
-// decodeEntry reads an entry; runs is empty for one of an old release. Errors: *metadata.CorruptError.
+// decodeEntry decodes an entry of the Raft log. The result runs is empty if an old release wrote
+// the entry. Errors: *metadata.CorruptError.
 func decodeEntry(b []byte) (runs []proposalHeader, cs []metadata.Command, err error) {
 	total := 0
 	if len(b) > 0 && b[0] == entryMark {
@@ -90,7 +92,7 @@ func decodeProposalHeaders(b []byte) ([]proposalHeader, []byte, error) {
 	return runs, d.b, nil
 }
 
-// entryDecoder latches the first error.
+// entryDecoder reads the fields of an entry and keeps the first error.
 type entryDecoder struct {
 	b   []byte
 	bad bool

@@ -32,7 +32,7 @@ func readFailure(path string, err error) error {
 	return &DamageError{Path: path, Err: err}
 }
 
-// noSpaceError is an error whose text names a full disk, with that errno.
+// noSpaceError adds the errno to an error that reports a full disk only in its text.
 type noSpaceError struct {
 	error
 	errno syscall.Errno
@@ -65,7 +65,7 @@ type LockedError struct{ Path string }
 
 func (e *LockedError) Error() string { return fmt.Sprintf("%s is in use by another process", e.Path) }
 
-// StallError means that a write to the log has taken longer than it may.
+// StallError means that a write to the log has exceeded its time limit.
 type StallError struct {
 	Path  string
 	After time.Duration
@@ -107,7 +107,7 @@ type StoppedError struct{}
 
 func (e *StoppedError) Error() string { return "the metadata log is closed" }
 
-// BusyError refuses a proposal while too many wait.
+// BusyError refuses a proposal while too many proposals are queued.
 type BusyError struct{ Waiting int }
 
 func (e *BusyError) Error() string {
@@ -143,11 +143,12 @@ func (e *RemovedError) Error() string {
 		e.Server)
 }
 
-// Rejoin is the advice for a broker whose copy of the metadata cannot be used. Its logs may be the
-// only copies of their records.
+// Rejoin is the advice for a broker whose copy of the metadata cannot be used. The advice keeps the
+// broker's partition logs, which may be the only copies of their records.
 const Rejoin = "move raft/ and cluster.json out of its --data, keep its logs, and let it join again with its id"
 
-// FencedError means that the cluster was recovered from a lost quorum, and one of two nodes does not know of it.
+// FencedError means that the cluster was recovered from a lost quorum, and one of two connecting
+// nodes was not part of that recovery.
 type FencedError struct{ Own, Peer uint64 }
 
 func (e *FencedError) Error() string {

@@ -19,22 +19,22 @@ type machine struct {
 	image      atomic.Pointer[metadata.Image]
 	members    atomic.Pointer[quorumMembers]
 	sums       checksums
-	generation atomic.Uint64 // of the cluster; 0: nothing of a cluster is here yet
-	commands   atomic.Int64  // applied since the last snapshot
-	index      uint64        // of the last entry
-	term       uint64        // of the last entry
+	generation atomic.Uint64 // see Quorum.Generation; 0 before the first entry
+	commands   atomic.Int64  // commands applied since the last snapshot
+	index      uint64        // index of the last applied entry
+	term       uint64        // term of the last applied entry
 
-	failed   error                        // the entry that could not be read: nothing is applied after it
-	fail     func(error)                  // called with failed
+	failed   error                        // set if an entry could not be decoded; no later entry is applied
+	fail     func(error)                  // called when failed is set
 	applied  func(uint64)                 // called with the last index of each batch
 	topics   func([]metadata.TopicChange) // see Options.OnTopics
-	proposer uint64                       // this process, whose outcomes go to attempts
+	proposer uint64                       // identifies this process's proposals, whose outcomes go to attempts
 	attempts *attemptTracker
 	snapshot func() quorumMembers // returns the members in the newest snapshot
 
 	self    raft.ServerID
 	member  bool   // this server is or was a member
-	removed func() // called when self is removed
+	removed func() // called when this server is removed from the quorum
 	last    uint64 // the index of the last snapshot that the leader sent
 	stuck   func() // called when the same snapshot arrives twice without progress
 
@@ -44,7 +44,7 @@ type machine struct {
 	}
 }
 
-// quorumMembers is a committed configuration.
+// quorumMembers is a committed Raft configuration, which lists the servers of the quorum.
 type quorumMembers struct {
 	servers []raft.Server
 	index   uint64
@@ -52,7 +52,7 @@ type quorumMembers struct {
 
 // entryResult is the result of one entry: one error for each command, or err when the entry was not applied.
 type entryResult struct {
-	void []bool // for each span: it names another term, and was skipped
+	void []bool // for each proposal: it was skipped because it names another term
 	errs []error
 	err  error
 }
@@ -105,7 +105,7 @@ func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *deltaMerg
 	}
 	runs, cs, err := decodeEntry(l.Data)
 	if err != nil {
-		// Skipping it would make this node's image diverge.
+		// Skipping the entry would make this node's image diverge.
 		m.failed = fmt.Errorf("apply entry %d of the metadata log: %w", l.Index, err)
 		m.fail(m.failed)
 		return im, &entryResult{err: m.failed}
@@ -168,8 +168,9 @@ func (c *deltaMerger) take() metadata.Delta {
 	return c.merger.Take()
 }
 
-// publish makes im the current image and tells the subscribers. They also hear of an image in which only the index has moved,
-// as after a refused command, because others wait for them to reach that index.
+// publish makes im the current image and tells the subscribers. Subscribers are notified even if
+// only the index has moved, as after a refused command, because callers may wait for a subscriber
+// to reach that index.
 func (m *machine) publish(im *metadata.Image, d metadata.Delta) {
 	m.subs.Lock()
 	defer m.subs.Unlock()
@@ -190,8 +191,8 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	return snapshot{snapshotHead{generation: m.generation.Load(), index: m.index, term: m.term}, m.image.Load()}, nil
 }
 
-// Restore replaces the image by a snapshot that the leader has sent. One that cannot be read stops this node: Raft has put
-// it on disk already.
+// Restore replaces the image by a snapshot that the leader has sent. An unreadable snapshot stops
+// this node, because Raft has already stored it on disk.
 func (m *machine) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	head, im, err := readSnapshot(r)
@@ -232,7 +233,8 @@ func (m *machine) installSnapshot(head snapshotHead, im *metadata.Image) {
 	m.publish(im, d)
 }
 
-// checksums remembers the sums of the last images, so that brokers which are not at the same index can compare.
+// checksums remembers the checksums of recent metadata images, so that brokers at different log
+// indexes can compare their metadata.
 type checksums struct {
 	mu struct {
 		sync.Mutex

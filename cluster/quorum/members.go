@@ -19,7 +19,7 @@ import (
 // Suffrage distinguishes voters from nonvoters.
 type Suffrage int
 
-// Voters elect and make a majority; nonvoters only follow.
+// Voters elect the leader and count towards a majority. Nonvoters only replicate the log.
 const (
 	Voter Suffrage = iota
 	Nonvoter
@@ -27,7 +27,7 @@ const (
 
 // Server is a member of the quorum.
 type Server struct {
-	ID       string // of the broker and of its directory, see ServerID
+	ID       string // combines the broker id and the data directory's id; see ServerID
 	Broker   metadata.BrokerID
 	Suffrage Suffrage
 }
@@ -38,7 +38,9 @@ func ServerID(broker metadata.BrokerID, dir uuid.UUID) string { return string(se
 // ServerID returns this server's id in the quorum.
 func (q *Quorum) ServerID() string { return string(q.serverID) }
 
-// Servers returns the last committed configuration known here, if any, and its index, which is the precondition of a change.
+// Servers returns the quorum's members according to the last committed configuration that this node
+// knows. It also returns the log index of that configuration, which a change of members must pass
+// as prevIndex.
 func (q *Quorum) Servers() ([]Server, uint64) {
 	m := q.machine.members.Load()
 	out := make([]Server, 0, len(m.servers))
@@ -53,9 +55,10 @@ func (q *Quorum) Servers() ([]Server, uint64) {
 	return out, m.index
 }
 
-// AddNonvoter adds a server that only follows; it changes nothing about a member. Only the leader can change the
-// configuration (*NotLeaderError), one change at a time; prevIndex is that of Servers (*MembershipError when it is not the
-// newest). It returns once the change is committed.
+// AddNonvoter adds a server that replicates the log but does not vote. It does nothing if the
+// server is already a member. Only the leader can change the configuration (*NotLeaderError), one
+// change at a time; prevIndex is the index that Servers returned (*MembershipError if the
+// configuration has changed since). It returns once the change is committed.
 func (q *Quorum) AddNonvoter(ctx context.Context, server string, prevIndex uint64) error {
 	return q.changeMembership(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.AddNonvoter(id, raft.ServerAddress(id), prevIndex, enqueueTimeout)
@@ -88,7 +91,8 @@ func (q *Quorum) Demote(ctx context.Context, server string, prevIndex uint64) er
 	})
 }
 
-// Remove takes a server out and tells it, if it answers: it then stops (*RemovedError from its Run). Errors as AddNonvoter.
+// Remove removes a server from the quorum, and notifies that server if it is reachable. The removed
+// server then stops (*RemovedError from its Run). Errors as AddNonvoter.
 func (q *Quorum) Remove(ctx context.Context, server string, prevIndex uint64) error {
 	err := q.changeMembership(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.RemoveServer(id, prevIndex, enqueueTimeout)
@@ -101,7 +105,8 @@ func (q *Quorum) Remove(ctx context.Context, server string, prevIndex uint64) er
 	return err
 }
 
-// notifyRemoved sends a removed server what it lacks of the log: Raft may stop talking to it before it has sent the removal.
+// notifyRemoved sends a removed server the log entries that it lacks, because Raft may stop
+// replicating to it before the removal has been sent.
 func (q *Quorum) notifyRemoved(node *raft.Raft, to raft.ServerID) {
 	trans := q.trans.Load()
 	if trans == nil || q.o.Network == nil {
@@ -218,7 +223,7 @@ func (q *Quorum) chooseNextLeader(ctx context.Context, node *raft.Raft) (raft.Se
 	}
 	ctx, cancel := context.WithTimeout(ctx, writeProbeTimeout)
 	defer cancel()
-	_ = q.Barrier(ctx) // if it fails, earlier entries decide
+	_ = q.Barrier(ctx) // if the barrier fails, the voters are compared by earlier entries
 	return slices.MaxFunc(voters, func(a, b raft.Server) int {
 		return cmp.Compare(idle.lastAckedIndex(a.ID), idle.lastAckedIndex(b.ID))
 	}), true
@@ -246,7 +251,7 @@ func (q *Quorum) ReportDead(id metadata.BrokerID) {
 
 // watchDeadBrokers handles the reports of ReportDead, one at a time.
 func (q *Quorum) watchDeadBrokers(stop <-chan struct{}) {
-	var acted uint64 // a lost leader is replaced once
+	var acted uint64 // ensures only one campaign for each dead leader
 	for {
 		select {
 		case <-stop:

@@ -20,7 +20,7 @@ type metrics struct {
 	entryBytes    prometheus.Counter
 	forwarded     prometheus.Counter
 	restarts      prometheus.Counter
-	bolt          func() bbolt.Stats // nil in memory
+	bolt          func() bbolt.Stats // nil if the log is kept in memory
 	collectors    []prometheus.Collector
 }
 
@@ -68,7 +68,7 @@ func (m *metrics) observeEntry(commands, bytes int, took time.Duration) {
 	m.entryBytes.Add(float64(bytes))
 }
 
-// register adds the figures that are read from q when asked for.
+// register registers the metrics, including those that are read from q at scrape time.
 func (m *metrics) register(r prometheus.Registerer, q *Quorum) error {
 	gauge := func(name, help string, f func() float64) {
 		m.collectors = append(m.collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "karst_quorum_" + name, Help: help}, f))

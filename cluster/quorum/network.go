@@ -20,14 +20,14 @@ import (
 const (
 	// rpcTimeout bounds one exchange between servers; Raft gives a snapshot this long for every 256 KiB.
 	rpcTimeout = 2 * time.Second
-	// maxAppendBytes bounds the entries of one exchange.
+	// maxAppendBytes bounds the size of the entries in one AppendEntries request.
 	maxAppendBytes = maxPackedBytes
 	// streamPool is how many idle streams to a server are kept.
 	streamPool       = 3
 	maxServerIDBytes = 64
 )
 
-// Network connects the servers of a quorum. Streams are of Raft's own protocol.
+// Network connects the servers of a quorum. Its connections carry Raft's own protocol.
 type Network struct {
 	Listener net.Listener // accepted streams; Run closes it
 	Dial     func(ctx context.Context, to metadata.BrokerID) (net.Conn, error)
@@ -56,7 +56,7 @@ func newStreamLayer(self raft.ServerID, n *Network) *streamLayer {
 	return s
 }
 
-// stream is an open Raft connection, which streams closes when it shuts down.
+// stream is an open Raft connection, which streamLayer closes when it shuts down.
 type stream struct {
 	net.Conn
 	of      *streamLayer
@@ -75,7 +75,7 @@ func (s *streamLayer) add(c net.Conn, accepted bool) (net.Conn, error) {
 	return &stream{Conn: c, of: s, accept: accepted}, nil
 }
 
-// Close closes the connection and removes it from its streams.
+// Close closes the connection and removes it from its streamLayer.
 func (c *stream) Close() error {
 	c.of.mu.Lock()
 	delete(c.of.mu.open, c.Conn)
@@ -95,7 +95,7 @@ func (c *stream) Read(b []byte) (int, error) {
 }
 
 func (c *stream) checkTargetID() error {
-	_ = c.SetReadDeadline(time.Now().Add(rpcTimeout)) // a connection without deadlines has none to set
+	_ = c.SetReadDeadline(time.Now().Add(rpcTimeout)) // it fails only without deadline support
 	var n [1]byte
 	if _, err := io.ReadFull(c.Conn, n[:]); err != nil {
 		return err
@@ -192,7 +192,7 @@ func (s *streamLayer) Close() error {
 		close(s.closed)
 	}
 	for _, c := range list {
-		_ = c.Close() // both ends learn of it by their reads
+		_ = c.Close() // reads on both ends then fail
 	}
 	return nil
 }
@@ -208,7 +208,7 @@ func (serverAddr) Network() string { return "karst" }
 
 func (a serverAddr) String() string { return string(a) }
 
-// transport connects this node to the others, or to itself alone.
+// transport returns the Raft transport: over the network, or in memory for a single broker.
 func (q *Quorum) transport() raft.Transport {
 	if q.o.Network == nil {
 		return loopback(q.serverID)
@@ -306,7 +306,7 @@ func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *r
 }
 
 func loopback(id raft.ServerID) raft.Transport {
-	addr := raft.ServerAddress(id) // an address is a name; a dialer looks it up
+	addr := raft.ServerAddress(id) // the server id serves as its address
 	_, t := raft.NewInmemTransport(addr)
 	t.Connect(addr, t)
 	return t
@@ -322,7 +322,7 @@ func (q *Quorum) acceptStreams() {
 		if s := q.streams.Load(); s != nil {
 			s.queueAccepted(c)
 		} else {
-			_ = c.Close() // too early; the dialer retries
+			_ = c.Close() // Raft is not running yet; the dialer retries
 		}
 	}
 }

@@ -109,7 +109,7 @@ func (q *Quorum) checkTerm(last, snapshot uint64) error {
 	return nil
 }
 
-// newMachine makes the machine whose state is the newest snapshot's.
+// newMachine creates the Raft state machine from the newest snapshot.
 func (q *Quorum) newMachine(snap restoredSnapshot) error {
 	m := newMachine(metadata.Empty(), q.fail)
 	if q.o.OnTopics != nil {
@@ -308,7 +308,8 @@ func (q *Quorum) restoreSnapshot() (restoredSnapshot, error) {
 	return restoredSnapshot{head, im, meta.Index}, nil
 }
 
-// newestSnapshot is the directory that Raft wrote last, by its name: term-index-time.
+// newestSnapshot returns the name of the newest snapshot directory. It compares the names, which
+// have the form term-index-time.
 func (q *Quorum) newestSnapshot() (string, error) {
 	if q.o.Dir == "" {
 		return "", nil
@@ -332,8 +333,9 @@ func (q *Quorum) newestSnapshot() (string, error) {
 	return newest, nil
 }
 
-// bootstrap writes the first entry of an empty log, the first configuration: Options.Bootstrap, or this node as the one voter. A
-// first start that crashed between writing the term and that entry is repeated; it cannot have voted.
+// bootstrap writes the first entry of an empty log, the first configuration: Options.Bootstrap, or
+// this node as the one voter. If the first start crashed after it wrote the term but before it
+// wrote that entry, bootstrap runs again. That is safe, because the node cannot have voted yet.
 func (q *Quorum) bootstrap(snapshot uint64) error {
 	last, err := q.log.LastIndex()
 	if err != nil || last > 0 || snapshot > 0 || q.o.Network != nil && len(q.o.Bootstrap) == 0 {

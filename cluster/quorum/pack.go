@@ -19,8 +19,8 @@ const (
 	enqueueTimeout    = 5 * time.Second
 )
 
-// proposal is one item that pack puts into an entry: an attempt of this node, or a Proposal
-// forwarded by another node.
+// proposal is one item that batchProposals puts into an entry: an attempt of this node, or a
+// Proposal forwarded by another node.
 type proposal struct {
 	run      proposalHeader
 	commands [][]byte
@@ -30,7 +30,7 @@ type proposal struct {
 	sent, cancelled bool // guarded by the queue's mutex
 }
 
-// commandCount is the proposal's size for maxPackedCommands and maxQueuedCommands.
+// commandCount is how much the proposal counts towards maxPackedCommands and maxQueuedCommands.
 func (p *proposal) commandCount() int { return max(1, len(p.commands)) }
 
 func (p *proposal) bytes() int {
@@ -80,7 +80,7 @@ func (q *queue) cancel(p *proposal) (sent bool) {
 	return p.sent
 }
 
-// close makes the queue refuse new proposals. pack still answers those that wait.
+// close makes the queue refuse new proposals. batchProposals still answers the queued proposals.
 func (q *queue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -122,8 +122,8 @@ func (q *queue) queuedCommands() int {
 	return q.mu.commands
 }
 
-// HandlePropose appends what another node proposes, when this one leads in the proposal's term. answer is called once,
-// from any goroutine; HandlePropose does not wait.
+// HandlePropose appends another node's proposal to the log, if this node leads in the proposal's
+// term. The callback answer is called once, from any goroutine; HandlePropose does not wait.
 func (q *Quorum) HandlePropose(p Proposal, answer func(Answer)) {
 	out := Answer{Outcome: OutcomeNotLeader, Term: q.Term()}
 	out.Leader, _ = q.Leader()
@@ -196,7 +196,8 @@ func (q *Quorum) batchProposals() {
 	}
 }
 
-// needsEmptyEntry reports whether a new term needs an empty first entry, which settles the proposals of older terms on all nodes.
+// needsEmptyEntry reports whether a new term needs an empty first entry, from which all nodes learn
+// the outcomes of their proposals of older terms.
 func (q *Quorum) needsEmptyEntry(term uint64) bool {
 	return q.o.Network != nil || q.machine.attempts.hasPendingBeforeTerm(term)
 }
@@ -210,7 +211,8 @@ func (q *Quorum) reject(items []*proposal) {
 	}
 }
 
-// answer responds to the proposer. Local attempts that were applied are settled by the machine instead.
+// answer responds to the proposer. If a proposal of this node was applied, the state machine
+// reports the result instead.
 func (q *Quorum) answer(p *proposal, a Answer, err error) {
 	switch {
 	case p.own == nil:
@@ -251,7 +253,7 @@ func (q *Quorum) appendAsOneEntry(items []*proposal) {
 			"the metadata log gave the unexpected response %v to %d commands", future.Response(), len(commands))
 	}
 	if errors.Is(err, raft.ErrLeadershipLost) {
-		err = nil // the next term settles it
+		err = nil // the first entry of the next term decides the outcome
 	} else if errors.Is(err, raft.ErrRaftShutdown) {
 		err = &StoppedError{}
 	}

@@ -14,7 +14,8 @@ const (
 	maxForwardBytes = maxPackedBytes
 	// followerPause is the polling interval while waiting for a leader.
 	followerPause = 50 * time.Millisecond
-	// settleTimeout is how long to wait for the log to settle a proposal after an inconclusive response.
+	// settleTimeout is how long to wait for the log to show a proposal's outcome after the leader's
+	// response has left it unknown.
 	settleTimeout = 2 * time.Second
 )
 
@@ -57,7 +58,8 @@ func (q *Quorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error
 	return errs
 }
 
-// SetSupport sets the source of the members' levels. Without one, only the stored level limits what may be proposed.
+// SetSupport sets the function that returns the feature level which each member supports. Without
+// it, only the level stored in the metadata limits what may be proposed.
 func (q *Quorum) SetSupport(f func() metadata.Support) { q.support.Store(&f) }
 
 func (q *Quorum) memberLevels() metadata.Support {
@@ -96,7 +98,7 @@ func (q *Quorum) Barrier(ctx context.Context) error {
 	}
 }
 
-// propose retries with the current leader until an attempt has a final verdict.
+// propose retries with the current leader until an attempt has a final result.
 func (q *Quorum) propose(ctx context.Context, commands [][]byte) ([]error, error) {
 	for {
 		_, changed := q.lead.get()
@@ -135,7 +137,7 @@ func (q *Quorum) proposeAsLeader(ctx context.Context, term uint64, commands [][]
 	return q.giveUp(a, ctx.Err(), sent)
 }
 
-// giveUp abandons an attempt. If it was settled concurrently, that verdict is returned.
+// giveUp abandons an attempt. If the attempt has meanwhile got a result, that result is returned.
 func (q *Quorum) giveUp(a *proposalAttempt, err error, sent bool) attemptResult {
 	if sent {
 		err = &UnknownOutcomeError{err}
@@ -219,8 +221,9 @@ func (q *Quorum) forwardToLeader(ctx context.Context, leader metadata.BrokerID, 
 	return q.awaitAttempt(ctx, a, errors.New("the controller did not report whether it has applied the metadata change"))
 }
 
-// awaitAttempt waits for the log to settle an attempt. After an inconclusive error it waits at most settleTimeout: if the leader stays, no
-// newer term will settle it.
+// awaitAttempt waits until the applied log shows an attempt's outcome. After an error that leaves
+// the outcome unknown, it waits at most settleTimeout: without a change of leader, no entry of a
+// newer term will arrive to decide the outcome.
 func (q *Quorum) awaitAttempt(ctx context.Context, a *proposalAttempt, err error) attemptResult {
 	var late <-chan time.Time
 	if err != nil {

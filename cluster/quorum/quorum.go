@@ -1,5 +1,6 @@
-// Package quorum replicates the metadata log. It wraps hashicorp/raft in an image, proposals and a barrier, and exposes no type of
-// that library.
+// Package quorum replicates the metadata log. It wraps hashicorp/raft and exposes no type of that
+// library. Callers read the current metadata image, propose commands, and wait for earlier commands
+// with a barrier.
 //
 // Every node may propose; followers forward to the leader (Network.Forward, HandlePropose). A proposal completes when the proposer
 // itself applies it. So the errors of Apply need no encoding, and a proposer reads its own writes. A node without a Network is the
@@ -31,7 +32,8 @@ const (
 	heartbeatTimeout = 500 * time.Millisecond
 	electionTimeout  = 500 * time.Millisecond
 	leaderLease      = 250 * time.Millisecond
-	// commitTimeout is how late a follower learns of a commit when nothing follows it.
+	// commitTimeout is the delay after which a follower learns of a commit if no further entry is
+	// sent.
 	commitTimeout = 5 * time.Millisecond
 	// KeptEntries is how many entries stay in the log after a snapshot, so that a follower that was
 	// away for a minute needs no snapshot. Fewer stay if they are large; see trimmer.
@@ -55,10 +57,11 @@ type Options struct {
 	LocalID metadata.BrokerID
 	// DirID is the directory part of a new server's id; see ServerID. Zero: a random one.
 	DirID uuid.UUID
-	// Network connects the servers. Nil: this node is the only one, for good.
+	// Network connects the servers. If it is nil, this node is permanently the only server.
 	Network *Network
-	// Bootstrap is the first configuration, written when the directory is empty. Nil without Network: this node alone.
-	// Nil with Network: none is written, this node waits until a leader adds it.
+	// Bootstrap is the first configuration, written when the directory is empty. If it is nil and
+	// there is no Network, this node is the only member. If it is nil and there is a Network, no
+	// configuration is written, and this node waits until a leader adds it.
 	Bootstrap []Server
 	Logger    *slog.Logger
 	Registry  prometheus.Registerer // nil: metrics are not registered
@@ -70,8 +73,8 @@ type Options struct {
 	// StallLimit is how long one write may take before it is fatal. 0: 60 s. Neither counts time in which the process did not run.
 	StallLimit time.Duration
 	Random     io.Reader // nil: crypto/rand
-	// OnTopics sees every change of topics after the snapshot that Open has restored, also one that
-	// a Subscription would merge away. It must not block. It may be nil.
+	// OnTopics sees every change of topics after the snapshot that Open has restored, including
+	// changes that a Subscription would merge with later ones. It must not block. It may be nil.
 	OnTopics func([]metadata.TopicChange)
 }
 
@@ -87,12 +90,12 @@ type Quorum struct {
 	lead        *leadership
 	metrics     *metrics
 	node        atomic.Pointer[raft.Raft]      // nil before Run
-	trans       atomic.Pointer[raft.Transport] // the transport of node
-	streams     atomic.Pointer[streamLayer]    // the connections of trans; nil without a Network
-	idle        atomic.Pointer[coalescer]      // delays the empty requests of trans; nil without a Network
+	trans       atomic.Pointer[raft.Transport] // the transport of the running Raft instance
+	streams     atomic.Pointer[streamLayer]    // the transport's connections; nil without a Network
+	idle        atomic.Pointer[coalescer]      // delays empty AppendEntries; nil without a Network
 	deadBrokers chan metadata.BrokerID
-	halted      atomic.Pointer[chan struct{}] // closed when node has stopped
-	packed      chan struct{}                 // closed when nothing more is proposed
+	halted      atomic.Pointer[chan struct{}] // closed when the Raft instance has stopped
+	packed      chan struct{}                 // closed when batchProposals has returned
 	restart     chan struct{}                 // capacity 1: Raft must restart
 	fresh       bool                          // this start has written the first configuration
 	tune        func(*raft.Config)            // set only by tests, before Run
@@ -180,7 +183,7 @@ func (q *Quorum) Run(ctx context.Context) error {
 	return err
 }
 
-// runWithRestarts calls run again for as long as it returns errRestart.
+// runWithRestarts calls the function run, and calls it again whenever it returns errRestart.
 func (q *Quorum) runWithRestarts(ctx context.Context, run func() error) error {
 	for {
 		if err := run(); err != errRestart {
@@ -303,7 +306,8 @@ func (q *Quorum) voters(node *raft.Raft) (voters []raft.ServerID, self bool) {
 	return voters, self
 }
 
-// stopNode ends Raft's goroutines. One that is stuck in I/O is left behind: the process is about to end.
+// stopNode ends Raft's goroutines. A goroutine that is stuck in I/O is left running, because the
+// process is about to end.
 func (q *Quorum) stopNode(node *raft.Raft) error {
 	if halted := q.halted.Load(); halted != nil {
 		defer close(*halted)
@@ -312,7 +316,7 @@ func (q *Quorum) stopNode(node *raft.Raft) error {
 	future := node.Shutdown()
 	q.log.watch.stopping.Store(true)
 	if s := q.streams.Swap(nil); s != nil {
-		_ = s.Close() // nothing of Raft waits for a peer any longer
+		_ = s.Close() // unblocks Raft's goroutines that wait for a peer
 	}
 	go func() { stopped <- future.Error() }()
 	select {
@@ -349,7 +353,7 @@ func (q *Quorum) Leader() (metadata.BrokerID, bool) {
 	return nodeOf(id)
 }
 
-// nodeOf is the node's id in a server id.
+// nodeOf returns the broker id that a Raft server id contains.
 func nodeOf(id raft.ServerID) (metadata.BrokerID, bool) {
 	number, _, ok := strings.Cut(string(id), "-")
 	n, err := strconv.ParseInt(number, 10, 32)

@@ -13,8 +13,10 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Generation is compared in the handshake between brokers. It is 0 before the first entry, then 1, and each Recover raises it.
-// Snapshots carry it, because a recovered server always sends new members a snapshot first.
+// Generation returns a number that rises with each recovery of the cluster from a lost quorum.
+// Brokers compare it in their handshake. It is 0 before the first entry, then 1, and each Recover
+// raises it. Snapshots carry it, because a recovered server always sends new members a snapshot
+// first.
 func (q *Quorum) Generation() uint64 { return q.machine.generation.Load() }
 
 // CheckGeneration compares a peer's generation with this node's. When the peer's is newer, the cluster was recovered from a lost
@@ -53,14 +55,14 @@ func Existing(dir string) (Server, bool, error) {
 
 // Recovery describes the result of Recover.
 type Recovery struct {
-	Server     Server   // the only voter from then on
+	Server     Server   // the only voter after the recovery
 	GivenUp    []Server // the other members: their directories must not take part again
-	Generation uint64   // the new one
-	Index      uint64   // of the last entry that is kept
-	Brokers    int      // in the image
+	Generation uint64   // the cluster's generation after the recovery
+	Index      uint64   // index of the last log entry that is kept
+	Brokers    int      // number of brokers in the recovered metadata
 	Topics     int
 	// ReleasesStore says that the cluster gives up its ownership of its object store, because the
-	// archive pointers in the image may be out of date. The cluster then neither uploads nor
+	// archive pointers in the metadata may be out of date. The cluster then neither uploads nor
 	// deletes objects until it has taken ownership again.
 	ReleasesStore bool
 }
@@ -69,7 +71,7 @@ type Recovery struct {
 // others are lost for good. No process may have the directory open (*LockedError). All entries in
 // its log count as committed, even those that were not. Entries that only the lost servers had are
 // gone. The raised generation keeps the other members, should they come back, from taking part:
-// their directories must be emptied and join again. With dry nothing is changed.
+// their directories must be emptied and join again. If dry is set, nothing is changed.
 func Recover(dir string, dry bool) (Recovery, error) {
 	server, ok, err := Existing(dir)
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A snapshot is a head, then the image as package metadata writes it. One without a head comes from a single-broker release.
+// A snapshot consists of a header and the metadata image, as package metadata encodes it. A
+// snapshot without a header comes from a single-broker release.
 //
 //	magic "KRSTQRM" · version u8 · generation u64 · index u64 · term u64 · CRC-32C of all that u32
 const (
@@ -21,10 +22,10 @@ const (
 	snapshotHeadLen = len(snapshotMagic) + 24 + 4
 )
 
-// snapshotHead is what this package keeps besides the image.
+// snapshotHead is the header that precedes the metadata image in a snapshot.
 type snapshotHead struct {
 	generation  uint64 // see Recover
-	index, term uint64 // of the last entry
+	index, term uint64 // of the last log entry that the snapshot covers
 }
 
 type snapshot struct {
@@ -39,7 +40,7 @@ func (s snapshot) Persist(sink raft.SnapshotSink) error {
 		err = s.image.WriteSnapshot(sink)
 	}
 	if err != nil {
-		_ = sink.Cancel() // the error that counts is the first
+		_ = sink.Cancel() // the write's error is the one to report
 		return err
 	}
 	return sink.Close()
@@ -56,7 +57,7 @@ func (h snapshotHead) encode() []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
 }
 
-// readSnapshot reads a head, if there is one, and the image.
+// readSnapshot reads a snapshot's header, if it has one, and its metadata image.
 func readSnapshot(r io.Reader) (snapshotHead, *metadata.Image, error) {
 	var head snapshotHead
 	b := make([]byte, snapshotHeadLen)

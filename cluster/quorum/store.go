@@ -23,14 +23,14 @@ type logStore struct {
 	path   string
 	watch  watchdog
 	stored func(entries int, took time.Duration, err error)
-	added  func() // entries were written; may be nil
+	added  func() // called after entries were written; may be nil
 	closer func() error
 
-	jobs    chan *storeJob // to the one goroutine that writes, see work
+	jobs    chan *storeJob // carries writes to the goroutine of runWriter
 	done    chan struct{}
 	exited  chan struct{}
 	working atomic.Bool
-	stuck   atomic.Bool // that goroutine is in a write that does not end
+	stuck   atomic.Bool // the writing goroutine hangs in a write
 	// truncatedAt is the first index removed from the end of the log; 0 after an append.
 	truncatedAt atomic.Uint64
 
@@ -52,7 +52,7 @@ type storeJob struct {
 	err   error
 	done  chan struct{}
 	late  chan struct{} // closed when the write is overdue
-	retry bool          // it must not fail, and has no deadline
+	retry bool          // the write must not fail, and has no deadline
 	state atomic.Int32
 }
 
@@ -65,7 +65,7 @@ const (
 // IsMonotonic implements raft.MonotonicLogStore.
 func (s *logStore) IsMonotonic() bool { return true }
 
-// enableWriter hands all further writes to the goroutine that runs work. Before begin, callers write
+// enableWriter hands all further writes to the goroutine of runWriter. Until then, callers write
 // directly.
 func (s *logStore) enableWriter() { s.working.Store(true) }
 
@@ -99,7 +99,7 @@ func (s *logStore) write(job *storeJob) {
 	}
 }
 
-// stop ends the goroutine that runs work. It does not wait for a write that hangs.
+// stop ends the goroutine of runWriter. It does not wait for a write that hangs.
 func (s *logStore) stop() {
 	close(s.done)
 	select {
@@ -144,7 +144,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	return err
 }
 
-// storeWithDeadline hands the write to work and waits until it ends or is overdue.
+// storeWithDeadline hands the write to runWriter and waits until it ends or is overdue.
 //
 // The append that follows a truncation is the exception. Raft corrects its last index only if that append succeeds, and
 // would otherwise reject the leader's entries for ever (hashicorp/raft issue 163).

@@ -9,12 +9,12 @@ import (
 // tailBytes bounds the memory for the last entries, except for a single one that is larger.
 const tailBytes = 2 << 20
 
-// entryCache keeps the last entries in memory. A leader reads the last one each time that it tells a follower of its commits,
-// and every new one once for each follower.
+// entryCache keeps the newest log entries in memory. A leader reads the last entry whenever it
+// sends its commit index to a follower, and reads each new entry once for each follower.
 type entryCache struct {
 	mu struct {
 		sync.Mutex
-		logs  []*raft.Log // their indexes follow each other
+		logs  []*raft.Log // entries with consecutive indexes
 		bytes int
 	}
 }
@@ -71,8 +71,8 @@ func (t *entryCache) last() uint64 {
 	return 0
 }
 
-// remove empties the cache after the entries up to last were deleted from the log, unless all
-// cached entries are later, as after most snapshots.
+// remove is called after the entries up to the index last were deleted from the log. It empties the
+// cache, unless all cached entries are newer, as they are after most snapshots.
 func (t *entryCache) remove(last uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// spanBytes is how many bytes of entries a trimmer lets pass between two of its snapshots.
+// spanBytes is how many bytes of entries are written between two snapshots that the trimmer takes.
 const spanBytes = 16 << 20
 
 // trimmer bounds the log by bytes. Raft counts only entries, so large ones would let the file grow
@@ -19,9 +19,9 @@ const spanBytes = 16 << 20
 // A span is at least as large as the last snapshot. Snapshots then cost no more than the log itself,
 // and a follower can install one before the entries behind it are gone.
 type trimmer struct {
-	least          int64        // spanBytes outside of tests
+	least          int64        // the minimum span; spanBytes except in tests
 	span           atomic.Int64 // bytes after which the next snapshot is due
-	bytes, entries atomic.Int64 // written in this span
+	bytes, entries atomic.Int64 // written since the trimmer's last snapshot
 	due            chan struct{}
 }
 
@@ -61,7 +61,7 @@ func (t *trimmer) run(q *Quorum, stop <-chan struct{}) {
 	}
 }
 
-// snapshotAndTrim takes a snapshot after which at most so many entries stay.
+// snapshotAndTrim takes a snapshot after which at most the given number of entries stay in the log.
 func snapshotAndTrim(node *raft.Raft, entries uint64, stop <-chan struct{}) error {
 	usual := node.ReloadableConfig()
 	short := usual

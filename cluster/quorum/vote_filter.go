@@ -30,7 +30,8 @@ func (q *Quorum) filterVotes(in <-chan raft.RPC, done <-chan struct{}) <-chan ra
 	return out
 }
 
-// allowNewVoterRequest rewrites a newcomer's vote request so that it passes Raft's membership check.
+// allowNewVoterRequest rewrites the vote request of a candidate that is not yet a voter here, so
+// that the request passes Raft's membership check.
 func (q *Quorum) allowNewVoterRequest(command any) {
 	switch r := command.(type) {
 	case *raft.RequestVoteRequest:

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// A write's age is counted in steps of a timer, so that a process that was suspended ages by one step only.
+	// watchStep is the timer interval in which a write's duration is counted. A suspension of the
+	// process therefore adds only one step to that duration.
 	watchStep = 250 * time.Millisecond
 	// rewritePause is the delay between retries of a write that must not fail.
 	rewritePause = 100 * time.Millisecond
@@ -28,7 +29,7 @@ type watchdog struct {
 	logger  *slog.Logger
 
 	overdue  atomic.Int32              // writes that are overdue now
-	failure  atomic.Pointer[error]     // of the last write; nil: it succeeded
+	failure  atomic.Pointer[error]     // the last write's error; nil if it succeeded
 	warned   atomic.Pointer[time.Time] // when a failure was last logged
 	stopping atomic.Bool               // Raft is shutting down, so retries end
 }
@@ -53,7 +54,8 @@ func (w *watchdog) writeProblem(age time.Duration) error {
 	return nil
 }
 
-// startWriteTimer times one write until end is called. late is closed when the write becomes overdue.
+// startWriteTimer times one write until the returned function is called. The channel late is closed
+// when the write becomes overdue.
 func (w *watchdog) startWriteTimer(late chan<- struct{}) (end func()) {
 	var (
 		mu             sync.Mutex

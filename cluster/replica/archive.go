@@ -43,7 +43,7 @@ func (p *Partition) archived() partition.Archived {
 func (s *Settings) usesObjectStore() bool { return s.Topic.Archive.Tiered || s.Topic.Archive.Backup }
 
 // logConfigAt returns the configuration of a partition's log. It combines the topic's settings, the
-// partition's copy state c, and its archive pointer in the image.
+// state c of any mirror or restore, and its archive pointer in the image.
 func (s *Set) logConfigAt(im *metadata.Image, settings *Settings, id metadata.PartitionID, c *metadata.Copy,
 ) commitlog.Config {
 	config, archives := settings.logConfigForCopy(c), metadata.ArchivesOf(im)
@@ -76,8 +76,8 @@ func (s *Set) applyArchiveChanges(im *metadata.Image, delta metadata.Delta) {
 	}
 }
 
-// configureLog gives a replica's log the topic's settings, the archive pointer in im and the copy
-// state c. It raises the log start if the archive's start has moved.
+// configureLog gives a replica's log the topic's settings, the archive pointer in im, and the state
+// c of any mirror or restore. It raises the log start if the archive's start has moved.
 func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Copy) {
 	if p.log == nil {
 		return
@@ -108,8 +108,9 @@ func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Copy) {
 	}
 }
 
-// hasArchivedRecords reports whether the log has all archived records, or has legitimately gone on
-// without them, so that the replica may lead. With atRest, an idle log is not loaded for the check.
+// hasArchivedRecords reports whether the log has all archived records, or is allowed to differ from
+// its backup (partition.Archived.Outlived). The replica may then lead. If atRest is set, an idle
+// log is not loaded for the check.
 func (p *Partition) hasArchivedRecords(atRest bool) bool {
 	a, log := p.archived(), p.logState()
 	epochAt := func(offset int64) metadata.LeaderEpoch {
@@ -121,9 +122,9 @@ func (p *Partition) hasArchivedRecords(atRest bool) bool {
 	return a.HeldBy(log, epochAt) || a.Outlived(log, epochAt)
 }
 
-// archiveCatchUpIfNeeded decides whether a replica must catch up with the archive before it leads in the new
-// state m. old is the replica's previous role. It returns nil if not, and otherwise the job, which
-// the caller queues after Become.
+// archiveCatchUpIfNeeded decides whether a replica must catch up with the archive before it leads
+// in the new state m. The parameter old is the replica's previous role. The result is the catch-up
+// job, which the caller queues after Become, or nil if no job is needed.
 func (s *Set) archiveCatchUpIfNeeded(p *Partition, im *metadata.Image, old *role, m *metadata.Partition,
 ) *archiveCatchUp {
 	if m.LeaderEpoch < old.meta.LeaderEpoch || m.LeaderEpoch == old.meta.LeaderEpoch && m.Leader == old.meta.Leader {

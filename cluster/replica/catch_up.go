@@ -61,7 +61,7 @@ type archiveCatchUp struct {
 	// before the cluster took ownership of the store again. newer is set once the store is known to
 	// have a later catalog than the one that the leader's pointer names.
 	unclaimed, newer bool
-	generation       uint32 // of the ownership of the store, when the leader was elected
+	generation       uint32 // the generation of the cluster's ownership of the store at the leader's election
 
 	prepared bool // the leader's log is a prefix of the archive
 	failures int
@@ -342,8 +342,8 @@ func epochEnds(starts []files.EpochStart, end int64) []partition.EpochEnd {
 }
 
 // restartAtArchive queues a job that restarts the follower's log at the archive's end. The
-// partition is not fetched until a worker has run the job. moved and start set the fields of
-// archiveCatchUp.
+// partition is not fetched until a worker has run the job. The parameters moved and start set the
+// job's fields of the same names.
 func (d *followedPartition) restartAtArchive(moved bool, start int64) {
 	if !d.restarting.Swap(true) {
 		d.p.env.catchUps.add(&archiveCatchUp{p: d.p, epoch: d.machine.Epoch, follower: d, moved: moved, start: start})

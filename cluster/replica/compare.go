@@ -39,8 +39,9 @@ const (
 	comparePause = 2 * time.Second
 )
 
-// Compare checks a range of a log against the leader's. storage.DirsOptions.OnVerified calls it. If the leader does not respond, or
-// has deleted or compacted the range, it is skipped until the next round.
+// Compare checks a range of a log against the leader's. storage.DirsOptions.OnVerified calls it. If
+// the leader does not respond, or has deleted or compacted the range, the range is skipped until
+// the scrubber's next pass.
 func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum) {
 	tp := l.TopicPartition()
 	t, ok := s.byName.get(tp.Topic)
@@ -78,8 +79,8 @@ func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum)
 	}
 }
 
-// matchesLeaderChecksum asks the leader whether it has the same bytes in the range that mine covers. same is nil
-// if that cannot be determined now.
+// matchesLeaderChecksum asks the leader whether it has the same bytes in the range of offsets that
+// the local checksum covers. The result same is nil if that cannot be determined now.
 func (s *Set) matchesLeaderChecksum(ctx context.Context, p *Partition, mine commitlog.Sum,
 ) (same *bool, leader metadata.BrokerID) {
 	r := p.role.Load()

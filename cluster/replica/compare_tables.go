@@ -45,7 +45,8 @@ const (
 type Tables struct {
 	set *Set
 	o   TableOptions
-	// last is the latest comparison of each partition that came to a result. Only compare uses it.
+	// last is the latest completed comparison of each partition. Only the method compare uses this
+	// map.
 	last map[*Partition]comparison
 	jobs tableJobs
 }
@@ -53,7 +54,7 @@ type Tables struct {
 type comparison struct {
 	epoch      metadata.LeaderEpoch
 	at         time.Time
-	difference *Difference // nil: none
+	difference *Difference // nil if the replicas are equal
 }
 
 // NewTables returns a Tables for the replicas of s. It starts no goroutine; call Run.
@@ -134,8 +135,9 @@ func (a *fetchers) leaderCanCompare(p *Partition) bool {
 	return d != nil && d.reportsRemovals.Load()
 }
 
-// compareParts compares the table part by part, and returns the first difference or nil. A
-// difference counts only if a second comparison finds it too.
+// compareParts compares the last value of each key with the leader's, for one part of the keys at a
+// time, and returns the first difference or nil. A difference counts only if a second comparison
+// finds it too.
 func (t *Tables) compareParts(ctx context.Context, p *Partition, m *metadata.Partition) (*Difference, error) {
 	for parts := []commitlog.TablePart{{Parts: 1}}; len(parts) > 0; parts = parts[1:] {
 		d, err := t.comparePart(ctx, p, m, parts[0])
@@ -243,8 +245,8 @@ func (t *Tables) askLeaderChecksum(ctx context.Context, leader metadata.BrokerID
 	}
 }
 
-// checksumPart computes the checksum of one part of a table. It reads the log no faster than the scrubber
-// does.
+// checksumPart computes the checksum of one part of a compacted log's keys and their last values.
+// It reads the log no faster than the scrubber does.
 func (t *Tables) checksumPart(ctx context.Context, table *commitlog.Table, part commitlog.TablePart) (commitlog.TableSum, error) {
 	pacer := pace.Pacer{Slack: tick.Base}
 	pacer.SetRate(float64(t.o.BytesPerSecond))

@@ -33,10 +33,11 @@ type TableOutcome int32
 
 // The outcomes of a TableRequest.
 const (
-	TableRefused    TableOutcome = iota // another leadership, a disabled scrubber, or a log that cannot be read
-	TablePending                        // ask again
-	TableSummed                         // Sum is set
-	TableOutOfRange                     // the part ends above the last stable offset, or below compaction's
+	TableRefused TableOutcome = iota // another leadership, a disabled scrubber, or a log that cannot be read
+	TablePending                     // ask again
+	TableSummed                      // Sum is set
+	// The part ends above the last stable offset, or below what compaction has reached.
+	TableOutOfRange
 )
 
 // tableJobs holds the followers' requests that this leader is working on or has answered.

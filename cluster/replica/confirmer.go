@@ -17,7 +17,8 @@ type Lease interface {
 	Resumed() time.Time
 	Confirmed() time.Time
 	Heard() time.Time
-	// Renew asks the controller for a confirmation, unless Confirmed is at or after since.
+	// Renew asks the controller for a confirmation, unless the last confirmation began at the given
+	// time or later.
 	Renew(since time.Time)
 }
 
@@ -105,8 +106,8 @@ func (c *leadershipConfirmer) awaitAppend(p *Partition, r *role, deadline time.T
 	return c.await(p, r, partition.Standing.Appends, func() bool { return p.env.mono().Before(deadline) })
 }
 
-// await polls the leadership's status until enough accepts it. It gives up with an error when the
-// leadership ends or expires, or when mayWait returns false.
+// await polls the leadership's status until the function enough returns true for it. It gives up
+// with an error when the leadership ends or expires, or when mayWait returns false.
 func (c *leadershipConfirmer) await(p *Partition, r *role, enough func(partition.Standing) bool, mayWait func() bool,
 ) error {
 	s, err := c.check(p, r)
@@ -184,8 +185,8 @@ func (r *role) isIdleSoleReplica(p *Partition) bool {
 }
 
 // tickLeaders checks whether each leadership is confirmed, and reports whether any of them depends
-// on the controller's confirmation. In one out of turns rounds, a leader also checks for followers
-// that have fallen behind.
+// on the controller's confirmation. Each leader also checks for lagging followers, but only in
+// every nth call, where n is the parameter turns.
 func (s *Set) tickLeaders(round, turns int) (needsController bool) {
 	for p := range s.partitions {
 		if r := p.role.Load(); r.leads && !r.isIdleSoleReplica(p) {

@@ -10,8 +10,9 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// maxUncommittedCopy is how many bytes a copying leader may be ahead of its in-sync followers. No
-// producer waits for them, so without a bound they would fall out of the ISR.
+// maxUncommittedCopy is how many bytes a leader that a mirror or a restore writes to may be ahead
+// of its in-sync followers. No producer waits for the followers, so without a bound they would fall
+// out of the ISR.
 const maxUncommittedCopy = 32 << 20
 
 // Copier is the interface through which a mirror or a restore writes to a partition that this
@@ -27,11 +28,11 @@ type Copier struct{ p *Partition }
 // CopierOf returns the Copier for a partition.
 func CopierOf(p *Partition) Copier { return Copier{p} }
 
-// CopyState is a snapshot of a copying leader.
+// CopyState is the state of a leader that a mirror or a restore writes to.
 type CopyState struct {
-	Epoch                     metadata.LeaderEpoch // of this leadership
+	Epoch                     metadata.LeaderEpoch // the current leader epoch
 	Start, End, HighWatermark int64
-	LastEpoch                 metadata.LeaderEpoch // of the last batch; -1 for none
+	LastEpoch                 metadata.LeaderEpoch // the leader epoch of the last batch, or -1
 	// Synced is the offset up to which all in-sync replicas have synced the log, or -1 if that is
 	// unknown. In CopyDraining they sync after every append. Nothing is copied again after EndCopy,
 	// so a copy that must be complete ends only once Synced has reached the source's end.
@@ -111,7 +112,7 @@ func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 		c.RaiseAbove(metadata.LeaderEpoch(low.Copied))
 	}
 	if stale, ok := errors.AsType[*commitlog.StaleEpochError](err); ok && stale.Epoch < int32(epoch) {
-		return err // the source's epochs go back, which says nothing about this leadership
+		return err // the source's epochs decrease, which does not mean that this leader was replaced
 	}
 	return p.handleAppendError(err)
 }
@@ -205,7 +206,8 @@ func (r *role) copyRefusal(topic string) error {
 	}
 }
 
-// copyNearsEnd reports whether a partition is about to be opened for producers. c may be nil.
+// copyNearsEnd reports whether a mirror or a restore is about to end, after which producers may
+// write. c may be nil.
 func copyNearsEnd(c *metadata.Copy) bool {
 	return c != nil && (c.Phase == metadata.CopyDraining || c.Phase == metadata.CopyEnding)
 }

@@ -17,17 +17,18 @@ import (
 // sleeps while the queue is empty.
 //
 // A partition is opened only after its closing markers are synced on all in-sync replicas. The
-// metadata would survive a power cut, and nobody would copy lost records again. Each round reads
-// the partition's current role and log, so a failed round is simply repeated.
+// metadata would survive a power cut, and nobody would copy lost records again. Each pass of the
+// loop reads the partition's current role and log, so a failed pass is simply repeated.
 
-// While partitions keep waiting, the pause between two rounds grows from minCopyPause to
-// maxCopyPause.
+// While partitions keep waiting, the pause between two passes over the queue grows from
+// minCopyPause to maxCopyPause.
 const (
 	minCopyPause = 5 * time.Millisecond
 	maxCopyPause = 200 * time.Millisecond
 )
 
-// copyQueue holds the leaders that need a metadata.AlterCopies.
+// copyQueue holds the mirrored or restored partitions whose leader needs a higher leader epoch or
+// the end of the copy (metadata.AlterCopies).
 type copyQueue struct {
 	alter func(context.Context, metadata.AlterCopies) error
 	more  chan struct{}

@@ -100,7 +100,8 @@ func (e *DeleteRecordsTimeoutError) Error() string {
 	return "not all replicas have deleted the records yet"
 }
 
-// CopyEndsError refuses a producer while a copy is about to end. It should retry.
+// CopyEndsError refuses a producer while a mirror or a restore of the partition is about to end.
+// The producer should retry.
 type CopyEndsError struct{ Topic, Owner string }
 
 func (e *CopyEndsError) Error() string {
@@ -115,7 +116,7 @@ func (e *NotCopyingError) Error() string {
 	return "the partition is not being copied by a mirror or a restore"
 }
 
-// CopyBacklogError pauses a copy until the in-sync followers have fetched.
+// CopyBacklogError pauses a mirror or a restore until the in-sync followers have caught up.
 type CopyBacklogError struct{}
 
 func (e *CopyBacklogError) Error() string {

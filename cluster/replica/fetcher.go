@@ -98,7 +98,7 @@ type followedPartition struct {
 	f       *fetcher
 	key     partitionKey
 	machine partition.Follower
-	begun   atomic.Bool // machine.Begin has prepared the log for the first fetch
+	begun   atomic.Bool // Follower.Begin has prepared the log for the first fetch
 	refused atomic.Bool // the log refused the last write because its disk is full or stalled
 	// reportsRemovals is set once the leader has sent partition.Removals; earlier releases do not.
 	reportsRemovals atomic.Bool
@@ -110,11 +110,11 @@ type followedPartition struct {
 	syncWanted atomic.Int64
 
 	// Guarded by f.mu.
-	listed      bool                   // it is in f.mu.dirty
+	listed      bool                   // the partition is in f.mu.dirty
 	lastRequest partition.FetchRequest // the last request sent for this partition
 	synced      int64                  // synced end last reported to the leader
 	backoffs    int
-	until       time.Time // it stays in f.mu.delayed until this time
+	until       time.Time // the partition is not fetched before this time
 	gone        bool
 }
 
@@ -184,9 +184,9 @@ func (a *fetchers) reportSync(p *Partition) {
 	})
 }
 
-// queueReport adds p to the next request to its leader, if the callback news returns fresh. If it also
-// returns urgent, the request is sent without waiting for the previous response. news runs under
-// the fetcher's lock.
+// queueReport adds p to the next request to its leader, if the callback news reports that there is
+// something new to send. If the callback also reports that it is urgent, the request is sent
+// without waiting for the previous response. The callback runs under the fetcher's lock.
 func (a *fetchers) queueReport(p *Partition, news func(*followedPartition) (fresh, urgent bool)) {
 	a.mu.Lock()
 	d := a.mu.of[p]
@@ -294,7 +294,8 @@ func (f *fetcher) pauseLocked(d *followedPartition, pause time.Duration) {
 	tick.Wake(f.wake)
 }
 
-// resumeDuePartitions marks partitions dirty whose delay has expired. It returns the time until the next expiry, or 0 if there is none.
+// resumeDuePartitions puts the partitions whose delay has expired into the next request. It returns
+// the time until the next expiry, or 0 if there is none.
 func (f *fetcher) resumeDuePartitions(now time.Time) (next time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

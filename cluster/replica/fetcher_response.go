@@ -149,8 +149,8 @@ func (s *session) handleWriteError(d *followedPartition, err error) {
 	case errors.As(err, &late): // the response to a duplicate request
 		s.f.refetch(d)
 		return
-	case errors.As(err, &stale): // another leadership has begun; or the leader sends what is older than the log
-	case isTransient(err): // storage logs it once for the directory
+	case errors.As(err, &stale): // a new epoch has begun, or the batch's epoch is older than the log's
+	case isTransient(err): // package storage logs the error once for the directory
 		if !d.refused.Swap(true) {
 			tick.Wake(s.f.all.set.broken)
 		}

@@ -199,7 +199,7 @@ func (s *session) prepareFirstFetch(d *followedPartition) {
 	}
 }
 
-// addPartitions adds the partitions in building to the request.
+// addPartitions adds the partitions in s.building to the fetch request.
 func (s *session) addPartitions() {
 	o := &s.send
 	o.parts = o.parts[:0]
@@ -268,7 +268,7 @@ func (s *session) handleSessionError(err error) error {
 	s.send.Lock()
 	defer s.send.Unlock()
 	s.send.waiting--
-	if s.send.id != 0 { // otherwise this answers a second request that was in flight
+	if s.send.id != 0 { // otherwise the session was already reset after an earlier response
 		s.send.id, s.send.epoch = 0, 0
 		s.f.markAllDirty()
 	} else if s.lost && s.send.waiting == 0 && s.send.epoch > 0 {

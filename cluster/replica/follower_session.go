@@ -61,11 +61,11 @@ type cursor struct {
 	awaitsFetch bool  // records or an error were sent, and the follower has not fetched since
 	from        int64 // the fetch offset
 	maxBytes    int32
-	sentHW      int64 // last sent to the follower
+	sentHW      int64 // the high watermark that was last sent to the follower
 	sentStart   int64
 	answer      partition.FetchResponse // result of Leader.Serve
-	err         error                   // sent instead of records
-	paused      bool                    // throttled: it gets no records for a while
+	err         error                   // an error to send instead of records
+	paused      bool                    // the follower is throttled and gets no records for a while
 	syncNow     bool                    // the next response asks for a sync; see WaitDurable
 
 	// Guarded by session.mu.
@@ -106,7 +106,7 @@ type followerSessions struct {
 		sync.Mutex
 		byBroker  map[metadata.BrokerID]*FollowerSession
 		closed    []map[partitionKey]*cursor // cursors of large sessions, still attached to partitions
-		postponed bool                       // the last call of detachClosed left closed for the next
+		postponed bool                       // the last call of detachClosed has put off its work until the next call
 	}
 }
 
@@ -237,8 +237,8 @@ type FollowerFetch struct {
 	Partition           int32
 	Epoch               metadata.LeaderEpoch // the follower's current leader epoch
 	From                int64
-	LastEpoch           metadata.LeaderEpoch // of its last batch; -1 none
-	LogStart, SyncedEnd int64                // of its log; SyncedEnd -1: not reported
+	LastEpoch           metadata.LeaderEpoch // the leader epoch of the follower's last batch, or -1
+	LogStart, SyncedEnd int64                // offsets in the follower's log; SyncedEnd is -1 if not reported
 	HighWatermark       int64                // as far as the follower knows; 0: not reported
 	MaxBytes            int32
 }
@@ -312,9 +312,9 @@ func (c *cursor) awaitEpoch(r *role) bool {
 	return true
 }
 
-// queueIfChangedLocked queues the cursor for the next response if the follower has something to learn. It is
-// called with the partition's lock held whenever the log's end, high watermark or start may have
-// moved.
+// queueIfChangedLocked queues the cursor for the next response if there are new records or offsets
+// to send to the follower. It is called with the partition's lock held whenever the log's end, high
+// watermark or start may have moved.
 func (c *cursor) queueIfChangedLocked(end, hw int64, w *Wakeups) {
 	start := c.p.log.Start()
 	switch {
@@ -427,7 +427,8 @@ func (f *FollowerSession) CancelWait() {
 // maxResponseSlices bounds the partitions with records in one response. Each holds a file open until it is sent.
 const maxResponseSlices = 512
 
-// Read reads the queued partitions, up to maxBytes plus one batch, and appends them to into. The rest stays queued.
+// Read reads the queued partitions, up to maxBytes plus one batch, and appends the results to the
+// given slice. The rest stays queued.
 func (f *FollowerSession) Read(maxBytes int, into []FollowerRead) []FollowerRead {
 	given := 0
 	for maxBytes > 0 && given < maxResponseSlices {

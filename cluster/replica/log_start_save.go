@@ -16,8 +16,8 @@ import (
 // follower reports it to the leader, only once it is saved on disk.
 //
 // One background goroutine saves the start offsets of all logs, and then completes the waiting
-// requests or has the follower report. A fetcher does not save them itself, because it serves other
-// partitions too and must not wait for one partition's disk.
+// requests or makes the follower report its new log start. A fetcher does not save them itself,
+// because it serves other partitions too and must not wait for one partition's disk.
 
 // saveRetryDelay is the pause after a start offset could not be saved.
 const saveRetryDelay = 500 * time.Millisecond
@@ -69,7 +69,7 @@ func (s *Set) saveLogStarts(ctx context.Context) {
 		for i, p := range parts {
 			logs[i], starts[i] = p.log, p.log.Start()
 		}
-		if err := s.dirs.SaveStarts(logs); err != nil { // storage reports the disk; the requests time out
+		if err := s.dirs.SaveStarts(logs); err != nil { // package storage reports the error; requests time out
 			for _, p := range parts {
 				q.add(p)
 			}

@@ -36,8 +36,9 @@ func (s endedDeleteWaits) finish() {
 	}
 }
 
-// AwaitStarts calls done once: with the lowest log start, when that of every live replica has reached target; with
-// *DeleteRecordsTimeoutError after the timeout; or with the error that ended the leadership.
+// AwaitStarts waits until the log start of every live replica has reached target, and then calls
+// done with the lowest log start. Otherwise it calls done with a *DeleteRecordsTimeoutError after
+// the timeout, or with the error that ended the leadership. It calls done exactly once.
 func (p *Partition) AwaitStarts(target int64, timeout time.Duration, done func(lowWatermark int64, err error)) {
 	w := &deleteRecordsWait{p: p, target: target, done: done, listed: true}
 	p.mu.Lock()

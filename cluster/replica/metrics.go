@@ -180,7 +180,8 @@ type lag struct {
 	time    time.Duration
 }
 
-// recordMaxLags raises each follower's entry in the map to its lag on this partition, if that is larger.
+// recordMaxLags keeps the largest lag of each follower in the map, by comparing its entry with its
+// lag on this partition.
 func (p *Partition) recordMaxLags(of map[metadata.BrokerID]lag) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -36,7 +36,7 @@ type Partition struct {
 	topic *topic
 	index int32
 	env   *env
-	log   *commitlog.Log // nil when it could not be opened; then role.err says why
+	log   *commitlog.Log // nil if the log could not be opened; role.err then says why
 
 	role     atomic.Pointer[role]
 	readable atomic.Int64 // total bytes committed since the log was opened; see Waiter
@@ -75,7 +75,7 @@ type Partition struct {
 // env holds the settings, callbacks and queues that all partitions of a Set share.
 type env struct {
 	self        metadata.BrokerID
-	incarnation func() uuid.UUID // of this process; zero while it is not registered
+	incarnation func() uuid.UUID // returns this process's registered id; zero before registration
 	mono        func() time.Time
 	maxLag      time.Duration // replica.lag.time.max.ms
 	fetchWait   time.Duration // replica.fetch.wait.max.ms
@@ -97,7 +97,7 @@ type env struct {
 	starts logStartSaver
 	copies copyQueue
 
-	remote   Remote // nil without a store
+	remote   Remote // nil without an object store
 	catchUps catchUpQueue
 }
 
@@ -141,7 +141,7 @@ func (r *role) checkLeader() error {
 }
 
 // checkCanServe returns an error unless this broker may serve a consumer. The leader always may. If
-// anywhere is set, a follower may too (KIP-392).
+// the parameter anywhere is set, a follower may serve it too (KIP-392).
 func (r *role) checkCanServe(anywhere bool) error {
 	if anywhere && r.err == nil && r.meta.LeaderEpoch >= 0 && !r.awaitsArchive {
 		return nil
@@ -300,8 +300,8 @@ func (p *Partition) fail(err error) {
 	}
 }
 
-// isrSize returns the size of the ISR and how many members acks=all asks for: min.insync.replicas, but never more than the partition
-// has replicas.
+// isrSize returns the size of the ISR and how many members acks=all requires: min.insync.replicas,
+// but never more than the partition has replicas.
 func (p *Partition) isrSize(r *role) (have, want int) {
 	want = metadata.MinISR(int(p.Settings().Topic.Replication.MinInsyncReplicas), len(r.meta.Replicas))
 	return len(r.meta.ISR), want

@@ -28,12 +28,13 @@ const maxOffset = math.MaxInt64
 type AppendOptions struct {
 	Acks    int16     // -1 all, 1 leader, 0 none: with -1 the ISR must be large enough
 	Now     time.Time // wall clock, once per request
-	Records int       // for the topic's counter
+	Records int       // number of records in the batch, for the topic's metrics
 	// Deadline is until when the append may wait for an unconfirmed leadership to be confirmed.
 	// With the zero value it is refused at once. Handlers of the cluster port must not wait, and
 	// leave it zero.
 	Deadline time.Time
-	// Guard is set for the first batch of a transaction. It was taken before the coordinator was asked about the transaction.
+	// Guard is set for the first batch of a transaction. It is the producer's state from before the
+	// coordinator was asked to verify the transaction.
 	Guard *producer.TxnGuard
 	// Wakes, if set, collects the followers to be woken; the caller fires it after its last append.
 	Wakes  *Wakeups
@@ -47,8 +48,9 @@ type Appended struct {
 	Committed bool
 }
 
-// Append writes one admitted batch as leader. It does not wait for followers: acks=all goes on with Await unless Committed is true.
-// A leader that was deposed meanwhile is refused by the log, which knows a newer epoch.
+// Append writes one validated batch as the leader. It does not wait for followers: for acks=all,
+// the caller then calls Await unless Appended.Committed is true. A leader that was deposed
+// meanwhile is refused by the log, which knows a newer epoch.
 //
 // Errors: *NotLeaderError, *files.OfflineError, *NotEnoughReplicasError, those of Copier.Refusal,
 // and those of commitlog.Log.Append.
@@ -56,7 +58,8 @@ func (p *Partition) Append(b batch.Batch, o AppendOptions) (Appended, error) {
 	return p.append(p.role.Load(), b, o)
 }
 
-// AppendIn is Append, but fails with *NotLeaderError unless the leader epoch is still epoch.
+// AppendIn is Append, but fails with *NotLeaderError unless the given leader epoch is still
+// current.
 func (p *Partition) AppendIn(epoch metadata.LeaderEpoch, b batch.Batch, o AppendOptions) (Appended, error) {
 	r := p.role.Load()
 	if r.err == nil && r.meta.LeaderEpoch != epoch {
@@ -160,10 +163,10 @@ func (p *Partition) endForHighWatermark(end int64) int64 {
 	return end
 }
 
-// countReadable updates and returns the count of bytes below the high watermark, which has moved
-// from before to hw. While hw is below the log end, the count is an estimate that is proportional
-// to the offsets and grows by at least one byte per move. That suffices, because it is only used to
-// wake waiting fetches.
+// countReadable updates and returns the count of bytes below the high watermark, after the high
+// watermark has moved from the offset before to the offset hw. While hw is below the log end, the
+// count is an estimate that is proportional to the offsets and grows by at least one byte per move.
+// That suffices, because it is only used to wake waiting fetches.
 func (p *Partition) countReadable(appended, before, hw, end int64) int64 {
 	readable := p.readable.Load()
 	switch {

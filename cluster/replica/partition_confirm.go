@@ -32,8 +32,9 @@ func (r *role) unconfirmedError() error {
 	return &NotLeaderError{Leader: metadata.NoBroker, Epoch: r.meta.LeaderEpoch}
 }
 
-// awaitConfirmation reports whether this broker was still the only leader at the time asked, or now
-// if asked is zero. It blocks for a round trip to the followers, so use it only for rare responses.
+// awaitConfirmation reports whether this broker was still the only leader at the given time, or now
+// if that time is zero. It blocks for a round trip to the followers, so use it only for rare
+// responses.
 func (p *Partition) awaitConfirmation(r *role, asked time.Time) (confirmed bool) {
 	began := p.env.mono()
 	if asked.IsZero() {
@@ -49,8 +50,8 @@ func (p *Partition) awaitConfirmation(r *role, asked time.Time) (confirmed bool)
 	return confirmed
 }
 
-// solicitConfirmation reports whether the leadership was confirmed at or after the time asked. If
-// not, and a confirmation can be expected soon, it requests one and returns pending.
+// solicitConfirmation reports whether the leadership was confirmed at or after the given time. If
+// not, and a confirmation can be expected soon, it requests one and sets the result pending.
 func (p *Partition) solicitConfirmation(r *role, asked time.Time) (confirmed, pending bool) {
 	c := &p.env.confirmer
 	evidence := c.evidence()

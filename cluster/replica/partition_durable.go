@@ -73,8 +73,8 @@ func WaitOnDisk(ctx context.Context, p *Partition, epoch metadata.LeaderEpoch, e
 	return p.pollCommitted(ctx, epoch, end, synced)
 }
 
-// pollCommitted waits until the records below end are committed in the given leader epoch and
-// synced returns true.
+// pollCommitted waits until the records below end are committed in the given leader epoch and the
+// function synced returns true.
 func (p *Partition) pollCommitted(ctx context.Context, epoch metadata.LeaderEpoch, end int64,
 	synced func() bool,
 ) error {

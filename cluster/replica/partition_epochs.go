@@ -6,9 +6,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// A power cut or an unclean election can take records from the end of a log, and new records then get
-// their offsets. Whoever keeps a position elsewhere (a committed offset, share state) keeps the leader
-// epoch with it, and compares the two here.
+// A power cut or an unclean election can take records from the end of a log, and new records then
+// get their offsets. Whoever keeps a position elsewhere (a committed offset, share state) keeps the
+// leader epoch with it, and checks both against the log with the functions of this file.
 
 // EpochBelow returns the leader epoch of the record before an offset. It returns false if this
 // replica lacks that record, or if the record is uncommitted and the leader may not have it.

@@ -20,7 +20,8 @@ func (p *Partition) viewLocked() partition.View {
 	}
 }
 
-// updateLeaderLocked creates, updates or drops the leader state machine, according to the role. Pass the result to send after unlocking.
+// updateLeaderLocked creates, updates or drops the leader state machine, according to the role.
+// Pass the result to queueProposal after unlocking.
 func (p *Partition) updateLeaderLocked(r *role, moved bool) *partition.Proposal {
 	if !r.leads || r.err != nil {
 		p.mu.lead = nil
@@ -92,8 +93,8 @@ func BrokerEpoch(incarnation uuid.UUID) int64 {
 type fetchPosition struct {
 	partition.FetchRequest
 	maxBytes      int32
-	logStart      int64 // of the follower's log
-	syncedEnd     int64 // of the follower's log; -1: not reported
+	logStart      int64 // the follower's log start offset
+	syncedEnd     int64 // how far the follower has synced its log; -1: not reported
 	highWatermark int64 // as far as the follower knows
 }
 
@@ -126,9 +127,10 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 	}
 }
 
-// matchFollowerLog returns where the follower's last leader epoch ends in the leader's log. proven
-// is true if the logs are known to match without loading the leader's, which is the usual case: the
-// follower's last batch is of the current epoch, or both logs end at the same offset and epoch.
+// matchFollowerLog returns where the follower's last leader epoch ends in the leader's log. The
+// result proven is true if the logs are known to match without loading the leader's, which is the
+// usual case: the follower's last batch is of the current epoch, or both logs end at the same
+// offset and epoch.
 func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (proven bool, end partition.EpochEnd) {
 	logEnd := p.log.End()
 	if q.LastEpoch == r.meta.LeaderEpoch && q.From <= logEnd ||
@@ -148,7 +150,7 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 		p.mu.Unlock()
 		return false, nil
 	}
-	if c.session.Ended() { // a late request on a connection that was replaced must not undo what the new one said
+	if c.session.Ended() { // a late request on a connection that was replaced must not undo the new connection's fetches
 		p.mu.Unlock()
 		return true, nil
 	}
@@ -191,7 +193,8 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 	return true, nil
 }
 
-// checkIncarnationLocked checks that f is the registered incarnation of a replica. No other may read uncommitted records (KIP-903).
+// checkIncarnationLocked checks that f is the registered incarnation of a replica. No other process
+// may read uncommitted records (KIP-903).
 func (p *Partition) checkIncarnationLocked(f Follower) (uuid.UUID, error) {
 	for _, peer := range p.mu.peers {
 		if peer.Broker != f.Broker {
@@ -249,7 +252,7 @@ type FollowerRead struct {
 	TopicID   uuid.UUID
 	Partition int32
 	LogEnd    int64
-	Err       error // sent instead of records
+	Err       error // an error to send instead of records
 
 	RemovedBelow, RemovalVersion int64 // see partition.Removals
 	SyncNow                      bool

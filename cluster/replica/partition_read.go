@@ -49,9 +49,11 @@ type ReadResult struct {
 	StableOffset  int64
 	LogStart      int64
 	Aborted       []files.AbortedTxn
-	Diverging     *commitlog.EpochEnd // set: the client's log differs from here on; no records
-	Preferred     metadata.BrokerID   // with HasPreferred: read from this follower, which is in the client's rack; no records
-	HasPreferred  bool
+	Diverging     *commitlog.EpochEnd // if set, the client's log diverges here, and no records are returned
+	// If HasPreferred is set, no records are returned and the client should read from this follower in
+	// its rack.
+	Preferred    metadata.BrokerID
+	HasPreferred bool
 	// Pending is set if the records are being loaded from the object store. Repeat the read when it
 	// is done.
 	Pending context.Context
@@ -108,10 +110,10 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	return res, nil
 }
 
-// readRecords fills res with records below the offset before, from the local log or else from the
-// archive. Local retention may remove segments at any moment, so each result is checked against the
-// local log start afterwards, and the read is repeated if necessary. An incomplete list of aborted
-// transactions would expose their records.
+// readRecords fills res with records whose offsets are lower than the parameter before. It reads
+// from the local log or else from the archive. Local retention may remove segments at any moment,
+// so each result is checked against the local log start afterwards, and the read is repeated if
+// necessary. An incomplete list of aborted transactions would expose their records.
 func (p *Partition) readRecords(q *ReadRequest, before int64, res *ReadResult) (err error) {
 	for again := true; again; {
 		if q.From < p.log.LocalStart() {
@@ -136,7 +138,7 @@ func (p *Partition) readLocal(q *ReadRequest, before int64, res *ReadResult) (ag
 }
 
 // readArchived reads from the archive. If compaction has left no records at q.From, it advances
-// q.From and returns again, so that the caller repeats the read.
+// q.From and returns true, so that the caller repeats the read.
 func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) (again bool, err error) {
 	localStart := p.log.LocalStart()
 	switch start := p.log.Start(); {
@@ -176,7 +178,7 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 // error instead.
 func (p *Partition) outOfRangeError(r *role, q ReadRequest, end int64) error {
 	switch {
-	case !r.leads && q.From > end: // the client knows more than this follower has
+	case !r.leads && q.From > end: // the client is ahead of this follower
 		return &HighWatermarkBehindError{HighWatermark: p.log.HighWatermark(), EpochStart: q.From}
 	case r.leads && p.env.confirmer.awaitRead(p, r) != nil, q.From > end && !p.awaitConfirmation(r, q.Asked):
 		return r.unconfirmedError()
@@ -206,8 +208,9 @@ func (p *Partition) preferredReadReplica(from int64, rack string) (metadata.Brok
 	return best.Broker, best.End >= 0
 }
 
-// readLogSlice reads local records below the offset before. If the first batch does not fit, it returns
-// nothing rather than a part of it (KIP-74). A later batch may be incomplete.
+// readLogSlice reads local records whose offsets are lower than the parameter before. If the first
+// batch does not fit, it returns nothing rather than a part of it (KIP-74). A later batch may be
+// incomplete.
 func (p *Partition) readLogSlice(q ReadRequest, before int64) (commitlog.Slice, error) {
 	if q.MaxBytes <= 0 && !q.WholeFirst {
 		return commitlog.Slice{}, nil
@@ -256,7 +259,7 @@ func (p *Partition) checkConsumerEpoch(r *role, q ReadRequest) (*commitlog.Epoch
 	hw := p.log.HighWatermark()
 	if r.leads {
 		err = p.confirmEpoch(r, q.FetchedEpoch, q.Asked)
-	} else if q.From > hw { // it may be this follower that is behind
+	} else if q.From > hw { // this follower may be behind, rather than the client wrong
 		err = &HighWatermarkBehindError{HighWatermark: hw, EpochStart: q.From}
 	}
 	switch {
@@ -301,8 +304,9 @@ func (p *Partition) handleReadError(err error) error {
 // Park, so that nothing that arrives in between is missed.
 func (p *Partition) Readable() int64 { return p.readable.Load() }
 
-// Park makes the armed Waiter w wait for records of this partition. seen is the value that Readable
-// had before the fetch last read. w wakes at once if enough bytes have arrived since.
+// Park registers a fetch that waits for records of this partition. Call w.Arm first. The parameter
+// seen is the value that Readable had before the fetch last read. The fetch wakes at once if enough
+// bytes have arrived since.
 func (p *Partition) Park(w *Waiter, seen int64) {
 	w.entries = append(w.entries, parkedFetch{w: w, p: p, seen: seen})
 	s := &w.entries[len(w.entries)-1]
@@ -343,7 +347,7 @@ type Ends struct {
 	Behind error
 }
 
-// Ends returns the partition's offsets. asked is the caller's leader epoch, or -1.
+// Ends returns the partition's offsets. The parameter asked is the caller's leader epoch, or -1.
 func (p *Partition) Ends(asked metadata.LeaderEpoch) (Ends, error) {
 	r := p.role.Load()
 	if err := r.checkLeader(); err != nil {
@@ -388,8 +392,9 @@ func (p *Partition) Producers() ([]producer.Info, error) {
 	return p.log.Producers(), nil
 }
 
-// EndOf answers OffsetForLeaderEpoch: the largest epoch <= epoch that the log has and where it ends; {-1, -1} when epoch
-// is newer than all, or -1 (KIP-101, KIP-279).
+// EndOf answers OffsetForLeaderEpoch: it returns the log's largest leader epoch at or below the
+// given one, and that epoch's end offset. It returns {-1, -1} if the given epoch is -1 or newer
+// than all epochs of the log (KIP-101, KIP-279).
 func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
 	r := p.role.Load()
 	if err := r.checkLeader(); err != nil {
@@ -404,7 +409,7 @@ func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd
 	if epoch < 0 {
 		return commitlog.EpochEnd{Epoch: -1, End: -1}, nil
 	}
-	if epoch == r.meta.LeaderEpoch { // also while nothing was appended in it
+	if epoch == r.meta.LeaderEpoch { // even if this epoch has no records yet
 		return commitlog.EpochEnd{Epoch: int32(epoch), End: p.log.End()}, nil
 	}
 	return p.epochEnd(epoch)

@@ -16,9 +16,9 @@ import (
 // it is ranked like a small batch.
 const searchWorkBytes = 64 << 10
 
-// OffsetForTime returns the first record below the offset before whose timestamp is at least ts, in
-// milliseconds. found is false if there is none. It may wait for the object store. budget may be
-// nil.
+// OffsetForTime returns the first record whose timestamp is at least ts, in milliseconds. It
+// considers only offsets lower than the parameter before. The result found is false if there is no
+// such record. It may wait for the object store. budget may be nil.
 func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget *memory.Budget,
 ) (at commitlog.TimeOffset, found bool, err error) {
 	for {
@@ -48,7 +48,7 @@ func (p *Partition) OffsetForTime(ctx context.Context, ts, before int64, budget 
 // empty. It may wait for the store. budget may be nil.
 func (p *Partition) MaxTimestamp(ctx context.Context, budget *memory.Budget) (commitlog.TimeOffset, bool, error) {
 	at, found, err := p.searchLog(ctx, budget, p.log.MaxTimestamp)
-	q := p.remoteRange(math.MaxInt64) // afterwards, to cover segments that were deleted meanwhile
+	q := p.remoteRange(math.MaxInt64) // read last, to cover segments that were deleted meanwhile
 	if err != nil || q.Start >= q.LocalStart {
 		return at, found, err
 	}

@@ -27,7 +27,7 @@ func (p *Partition) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 
 // MarkerOptions is what the append of a transaction marker needs besides the marker.
 type MarkerOptions struct {
-	Epoch metadata.LeaderEpoch // of the leadership it is for; -1: any
+	Epoch metadata.LeaderEpoch // the leader epoch that must be current; -1: any
 	Guard *producer.TxnGuard   // nil: append unconditionally
 	Now   time.Time
 }

@@ -12,12 +12,12 @@ type Problem struct {
 	Topic     string
 	Partition int32
 
-	Damage   *commitlog.Damage   // its bytes are not those that were written
-	Unopened error               // its log cannot be opened, for another reason than damage
-	Differs  *Difference         // its bytes differ from the leader's
-	Ahead    *Difference         // it keeps committed records that its leader lacks
-	Held     *commitlog.Blockage // it is not deleted or compacted although it should be
-	Awaits   *AwaitsArchiveError // it was elected, and serves nobody yet
+	Damage   *commitlog.Damage   // the log's data is corrupt
+	Unopened error               // the log cannot be opened, for another reason than damage
+	Differs  *Difference         // the log differs from the leader's
+	Ahead    *Difference         // the replica keeps committed records that its leader lacks
+	Held     *commitlog.Blockage // retention or compaction of the log is blocked
+	Awaits   *AwaitsArchiveError // the elected leader must first catch up with the archive
 }
 
 // Problems lists the problems of all replicas on this broker.

@@ -52,7 +52,7 @@ func (c *cursor) readWithRemovals(maxBytes int) (FollowerRead, bool) {
 	_, before := removals.Get()
 	res, ok := c.p.readForFollower(c, maxBytes)
 	res.RemovedBelow, res.RemovalVersion = removals.Get()
-	if res.RemovalVersion != before { // compaction ran during the read, so report a third version
+	if res.RemovalVersion != before { // compaction ran during the read, so report a version that matches neither state
 		res.RemovalVersion ^= before
 	}
 	return res, ok
@@ -83,7 +83,8 @@ func (a *fetchers) reportOutdated(d *followedPartition) {
 }
 
 // recopyOutdated replaces the logs that fetchers have reported. Replicas that may still be elected
-// resign instead, and are reported again when the metadata says so.
+// resign instead, and are reported again once the metadata shows that they have left the ISR and
+// the ELR.
 func (s *Set) recopyOutdated(ctx context.Context) {
 	s.fetchers.mu.Lock()
 	outdated := s.fetchers.mu.outdated

@@ -27,9 +27,10 @@ type Remote interface {
 	// archive's end.
 	State(ctx context.Context, id metadata.PartitionID, at metadata.Pointer) (RemoteState, error)
 	// Newer reports whether the store has a catalog of the partition that `kctl store claim` might
-	// adopt in place of the one that than names.
+	// adopt in place of the catalog that the given pointer names.
 	Newer(ctx context.Context, id metadata.PartitionID, than metadata.Pointer) (bool, error)
-	// Batches passes whole batches to f, from the one that holds from to the pointer's end.
+	// Batches passes whole batches to f, beginning with the batch that holds the offset from, up to
+	// the archive's end.
 	Batches(ctx context.Context, id metadata.PartitionID, at metadata.Pointer, from int64, f func([]byte) error) error
 }
 

@@ -30,8 +30,8 @@ const idleChecks = 5000
 // A damaged log is set aside and copied again from the leader, but only after the replica has left
 // the ISR and the ELR, so that an empty log cannot be elected. The only copy of a partition is left
 // untouched for the operator. A log that failed to open for a transient reason, such as a full
-// disk, is opened again. Each round starts from the current state, so a request that failed is
-// repeated.
+// disk, is opened again. Each pass of the loop starts from the current state, so a request that
+// failed is repeated.
 func (s *Set) handleFailedReplicas(ctx context.Context) {
 	var again <-chan time.Time
 	for rest := 0; ; {
@@ -72,7 +72,7 @@ type failedReplicas struct {
 	some       bool                   // a replica is broken, even if it needs no action yet
 	unservable []controller.Partition // in the ISR or ELR, and another replica can take over
 	blocked    []controller.Partition // followers that hold up an ISR which is large enough without them
-	damaged    []*Partition           // no longer eligible, with a leader to copy from
+	damaged    []*Partition           // outside the ISR and ELR, and there is a leader to copy from
 	unopened   []*Partition           // a transient error kept the log from being opened or rewound
 }
 
@@ -112,8 +112,8 @@ func (s *Set) holdsUpISR(p *Partition, r *role) bool {
 	return have > want && s.fetchers.isBlocked(p)
 }
 
-// withdraw calls ask to take this broker out of the ISRs of the partitions in from, and logs the
-// message why if that succeeds.
+// withdraw takes this broker out of the ISRs of the given partitions, by calling the function ask.
+// If that succeeds, it logs the given message.
 func (s *Set) withdraw(ctx context.Context, why string, ask func(context.Context, []controller.Partition) error, from []controller.Partition) {
 	if len(from) == 0 || ask == nil {
 		return
@@ -132,8 +132,8 @@ func eligible(m *metadata.Partition, id metadata.BrokerID) bool {
 	return slices.Contains(m.ISR, id) || slices.Contains(m.ELR, id)
 }
 
-// isTransient reports whether err ends without a restart: a disk that is full or stalled, or no
-// free descriptor.
+// isTransient reports whether the cause of err can go away without a restart: a full or stalled
+// disk, or a lack of file descriptors.
 func isTransient(err error) bool {
 	return errors.As(err, new(*files.FullError)) || errors.As(err, new(*files.StallError)) ||
 		errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || files.IsOutOfDescriptors(err)

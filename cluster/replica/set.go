@@ -121,7 +121,7 @@ type Set struct {
 	applied  atomic.Pointer[metadata.Image]
 	mu       struct {
 		sync.Mutex
-		changed chan struct{} // closed and replaced when applied changes
+		changed chan struct{} // closed and replaced whenever an image has been applied
 	}
 }
 
@@ -220,14 +220,14 @@ func (s *Set) Run(ctx context.Context) error {
 func (s *Set) runLeaderChecks(ctx context.Context) {
 	usual := min(max(s.env.maxLag/4, 10*time.Millisecond), 2*time.Second)
 	for round, pause := 0, usual; tick.Sleep(ctx.Done(), pause); {
-		// Skip this round to leave the CPU to a failover, unless the broker could count as isolated
-		// before the next round.
+		// Skip this check to leave the CPU to a failover, unless the broker could count as isolated
+		// before the next check.
 		quiet := s.env.mono().Sub(s.env.confirmer.evidence().Heard)
 		if s.sessions.detachClosed() && pause == usual && quiet < partition.IsolationLimit-usual {
 			continue
 		}
 		round++
-		turns := 1 // many leaders take turns, and each still ticks a few times in maxLag
+		turns := 1 // with many leaders, each call checks only some of them for lagging followers
 		if s.Image().PartitionCount() > largeSession {
 			turns = min(max(1, int(s.env.maxLag/4/usual)), 3)
 		}

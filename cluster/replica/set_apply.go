@@ -114,7 +114,7 @@ func (s *Set) assignRole(p *Partition, im *metadata.Image, m metadata.Partition)
 }
 
 // refreshPeers updates the partitions that have a replica on one of the changed brokers. It skips
-// partitions that have changed themselves, because follow has already updated them.
+// partitions that have changed themselves, because applyTopicChange has already updated them.
 func (s *Set) refreshPeers(before, im *metadata.Image, changed []metadata.BrokerID) {
 	concerned := func(id metadata.BrokerID) bool { return slices.Contains(changed, id) }
 	for here := range s.byID.all() {
@@ -155,9 +155,9 @@ func becameLeader(self metadata.BrokerID, before, after *metadata.Partition) boo
 	return after.Leader == self && before.Leader != self
 }
 
-// applyTopicChange gives the open partitions of a changed topic their new state, and appends the logs that
-// must be opened to opens. In the first image no partition counts as new, because its log may exist
-// in a directory that is offline.
+// applyTopicChange gives the open partitions of a changed topic their new state, and appends the
+// logs that must be opened to the given list. In the first image no partition counts as new,
+// because its log may exist in a directory that is offline.
 func (s *Set) applyTopicChange(im *metadata.Image, c metadata.TopicChange, first bool, opens []storage.OpenRequest,
 ) []storage.OpenRequest {
 	t, old := c.After, 0
@@ -180,7 +180,7 @@ func (s *Set) applyTopicChange(im *metadata.Image, c metadata.TopicChange, first
 		here.grow(len(t.Partitions))
 		settled := i < old && (sameEpochs(&c.Before.Partitions[i], &m) || becameLeader(s.self, &c.Before.Partitions[i], &m))
 		if settled && here.partition(int32(i)) != nil {
-			continue // this partition is unchanged, or takeOver has updated it
+			continue // this partition is unchanged, or beginLeaderships has updated it
 		}
 		if p := here.partition(int32(i)); p != nil {
 			s.assignRole(p, im, m)
@@ -202,8 +202,8 @@ func sameEpochs(a, b *metadata.Partition) bool {
 	return a.PartitionEpoch == b.PartitionEpoch && a.LeaderEpoch == b.LeaderEpoch
 }
 
-// openLogs opens logs, many at a time. Each partition takes its role as soon as its log is there. With unverified the logs may
-// lack records at their end; see partition.Tail.
+// openLogs opens logs, many at a time. Each partition takes its role as soon as its log is open. If
+// unverified is set, the logs may lack records at their end; see partition.Tail.
 func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []storage.OpenRequest, unverified bool) error {
 	if len(requests) == 0 {
 		return nil
@@ -225,8 +225,8 @@ func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []stora
 			old.fail(&RemovedError{Leader: leader, Epoch: epoch})
 		}
 		if err == nil {
-			// No checksum covers a batch's leader epoch, and damage to that of the last batch shows
-			// only by comparing it with the image.
+			// No checksum covers a batch's leader epoch. A corrupt epoch in the last batch can be found only
+			// by comparing it with the partition's epoch in the metadata.
 			if epoch := int32(m.Partitions[tp.Partition].LeaderEpoch); log.LastEpoch() > epoch {
 				err = log.DisputeEpoch(epoch)
 			}

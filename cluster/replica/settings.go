@@ -13,12 +13,12 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// Settings is a topic's configuration as it is in force: parsed once, shared by all its partitions, never changed but
-// replaced.
+// Settings is a topic's configuration as it is in force. It is parsed once and shared by all
+// partitions of the topic. A change replaces it with a new Settings.
 type Settings struct {
 	Topic config.TopicConfig
 	Log   commitlog.Config
-	Rules batch.Rules // what an appended batch must obey; Now is to be set on a copy
+	Rules batch.Rules // the checks for an appended batch; callers copy it and set Now
 
 	leaderThrottled, followerThrottled throttledReplicas
 }
@@ -47,7 +47,7 @@ func (s *Set) settings(im *metadata.Image, topic string) *Settings {
 		if c, err = config.ParseTopic(l); err != nil {
 			c, _ = config.ParseTopic(config.Layers{})
 		}
-		if tiered { // the defaults would give up its archive
+		if tiered { // the default settings would discard the topic's archive
 			c.Archive = config.TopicArchive{Tiered: true, LocalAge: -1, LocalBytes: -1}
 			c.Retention.Age, c.Retention.Bytes, c.Retention.Compact = -1, -1, false
 		}
@@ -64,7 +64,8 @@ func newSettings(c *config.TopicConfig, producerExpiry time.Duration) *Settings 
 	}
 }
 
-// reconfigure replaces the settings of the topics that the changed resources touch; logs and rules take them at once.
+// reconfigure replaces the settings of the topics that the changed resources affect. The new
+// settings apply at once to the logs and to the validation of batches.
 func (s *Set) reconfigure(im *metadata.Image, changed []metadata.Resource) {
 	all := slices.ContainsFunc(changed, func(r metadata.Resource) bool {
 		return r.Type == metadata.ResourceBroker && (r.Name == "" || r.Name == strconv.Itoa(int(s.self)))

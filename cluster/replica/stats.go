@@ -9,7 +9,7 @@ import (
 type TopicStats struct {
 	Traffic
 	MinISR int
-	Logs   []LogStats // by index; offline replicas are left out
+	Logs   []LogStats // ordered by partition; offline replicas are left out
 }
 
 // Traffic counts what clients have done since this broker opened the topic.

@@ -34,11 +34,11 @@ const (
 	maxStrayPause = 10 * time.Second
 )
 
-// SetStraysAside renames the logs on disk that no topic has. It is to be called once, after the set
-// has applied an image that is known to be current (quorum.Barrier): a stale image would treat the
-// logs of newer topics as strays.
+// SetStraysAside renames the logs on disk that the metadata does not assign to this broker. It is
+// to be called once, after the set has applied an image that is known to be current
+// (quorum.Barrier): a stale image would treat the logs of newer topics as strays.
 func (s *Set) SetStraysAside() error {
-	s.applying.Lock() // a newer image may give the broker what would be set aside
+	s.applying.Lock() // a newer image could assign a log that is about to be set aside
 	defer s.applying.Unlock()
 	var strays []files.TopicPartition
 	im := s.Image()
@@ -49,7 +49,7 @@ func (s *Set) SetStraysAside() error {
 			continue
 		}
 		if ok && int(f.Partition) < len(t.Partitions) && slices.Contains(t.Partitions[f.Partition].Replicas, s.self) {
-			continue // with another id it was set aside when the topic was opened
+			continue // a log with another topic id was set aside when the topic was opened
 		}
 		s.logger.Warn("log of an unknown partition is set aside", "topic", f.Topic, "partition", f.Partition, "dir", f.Dir)
 		strays = append(strays, f.TopicPartition)
@@ -69,7 +69,7 @@ type HoldRequest struct {
 // Holding is the answer to a HoldRequest. Its values are sent between brokers.
 type Holding string
 
-// The answers to a HoldRequest. A leader of an earlier release gives none.
+// The answers to a HoldRequest. A leader of an earlier release sends no such answer.
 const (
 	Held       Holding = "held"
 	HeldNotYet Holding = "not yet" // replicas are out of sync
@@ -106,7 +106,7 @@ func (s *Set) Holds(q HoldRequest) (Holding, error) {
 // it has not been deleted.
 type Stray struct {
 	storage.Stray
-	Reason string // a full clause
+	Reason string // why the log is kept, worded as a full clause
 }
 
 // Strays lists the logs that are set aside. It reads the disk.
@@ -138,10 +138,10 @@ type strayCleaner struct {
 	departures *Departures
 	heldBy     func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error)
 	grace      time.Duration
-	more       chan struct{} // logs were set aside
+	more       chan struct{} // signalled when further logs were set aside
 	mu         struct {
 		sync.Mutex
-		verdicts map[string]strayVerdict // by path
+		verdicts map[string]strayVerdict // by the path of the stray log
 	}
 }
 

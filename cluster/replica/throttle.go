@@ -102,8 +102,8 @@ type moveThrottles struct {
 	leading, following pace.Pacer
 }
 
-// loadFromImage loads the throttles of moves from the image. If their rates differ, the lowest applies to
-// all.
+// loadFromImage loads the throttles of reassignments from the metadata image. If their rates
+// differ, the lowest applies to all.
 func (m *moveThrottles) loadFromImage(im *metadata.Image) {
 	all := metadata.PacesOf(im)
 	if len(all) == 0 {

@@ -10,7 +10,7 @@ import (
 type topic struct {
 	id       uuid.UUID
 	name     string
-	slots    atomic.Pointer[[]*partitionSlot] // index = partition
+	slots    atomic.Pointer[[]*partitionSlot] // indexed by partition number
 	settings atomic.Pointer[Settings]
 
 	recordsIn, bytesIn, bytesOut atomic.Int64

@@ -24,7 +24,7 @@ type CommitWait struct {
 	Done  Committer
 
 	prev, next *CommitWait
-	err        error // the result, from take until finish passes it to Done
+	err        error // holds the result until it is passed to Done
 	listed     bool  // guarded by the partition's mutex
 }
 
@@ -73,7 +73,8 @@ func (l *commitList) remove(w *CommitWait) {
 	w.prev, w.next, w.listed = nil, nil, false
 }
 
-// take unlinks every wait with End <= end and returns them chained by next, each with err set, for finish.
+// take unlinks every wait with End <= end and sets err as its result. It returns those waits as a
+// linked list for finishCommitWaits.
 func (l *commitList) take(end int64, err error) *CommitWait {
 	if l.head == nil || l.head.End > end {
 		return nil
@@ -93,11 +94,12 @@ func (l *commitList) take(end int64, err error) *CommitWait {
 	return first
 }
 
-// finishCommitWaits runs the callbacks of a chain made by take. No lock may be held.
+// finishCommitWaits runs the callbacks of the waits that commitList.take has returned. No lock may
+// be held.
 func finishCommitWaits(w *CommitWait) {
 	for w != nil {
 		next, err := w.next, w.err
-		w.next, w.err = nil, nil // before Done: its owner may reuse it at once
+		w.next, w.err = nil, nil // before Done, after which the owner may reuse the wait
 		w.Done.Committed(w, err)
 		w = next
 	}
@@ -192,8 +194,9 @@ func (l *parkedList) remove(s *parkedFetch) {
 	s.prev, s.next, s.listed = nil, nil, false
 }
 
-// collectSatisfied credits each waiting fetch with the bytes that became readable, given the partition's new
-// total. It appends those that now have enough to into. The caller fires them after unlocking.
+// collectSatisfied credits each waiting fetch with the bytes that became readable, given the
+// partition's new total. It appends the fetches that now have enough bytes to the given slice. The
+// caller wakes them after unlocking.
 func (l *parkedList) collectSatisfied(total int64, into []*Waiter) []*Waiter {
 	for s := l.head; s != nil; s = s.next {
 		fresh := total - s.seen

@@ -10,6 +10,6 @@ var (
 	ReadSchemas = Method[PbSchemaRead, PbSchemaPage, *PbSchemaRead, *PbSchemaPage]{Key: 10200}
 	// WriteSchemas asks the leader of the registry's topic to validate a change and write it.
 	WriteSchemas = Method[PbSchemaWrite, PbSchemaWritten, *PbSchemaWrite, *PbSchemaWritten]{Key: 10201}
-	// SchemaGroups asks a coordinator whether another registry is running.
+	// SchemaGroups asks a group coordinator whether another schema registry is running.
 	SchemaGroups = Method[emptypb.Empty, PbSchemaGroups, *emptypb.Empty, *PbSchemaGroups]{Key: 10202}
 )

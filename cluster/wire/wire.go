@@ -1,7 +1,7 @@
 // Package wire holds the messages that brokers send each other on the cluster port: protobuf bodies in Kafka's framing,
 // with keys that Apache Kafka will never use. They are served on the cluster port alone, never to clients.
 //
-// A message is added by its owner: to wire.proto, then one line in the list of methods below.
+// To add a call, define its messages in wire.proto, and declare a Method for it below.
 package wire
 
 import (
@@ -20,7 +20,8 @@ import (
 // Propose carries commands to the leader of the metadata log.
 var Propose = Method[PbPropose, PbProposed, *PbPropose, *PbProposed]{Key: 10100}
 
-// Form asks for a promise to form a cluster, Join to become a member of one. Both are served to non-members.
+// Form asks a broker to agree to form a new cluster and no other. Join asks to become a member of
+// an existing cluster. Brokers that are not members may send both calls.
 var (
 	Form = Method[PbForm, PbFormed, *PbForm, *PbFormed]{Key: 10120}
 	Join = Method[PbJoin, PbJoined, *PbJoin, *PbJoined]{Key: 10121}
@@ -45,7 +46,7 @@ type AddrCaller interface {
 	CallAddr(ctx context.Context, addr string, req kmsg.Request) (kmsg.Response, error)
 }
 
-// Call asks a broker. Errors are those of the Caller.
+// Call sends the request to a broker and returns its response. Errors are those of the Caller.
 func (m Method[Q, A, PQ, PA]) Call(ctx context.Context, c Caller, to metadata.BrokerID, q *Q) (*A, error) {
 	resp, err := c.Call(ctx, to, m.request(q))
 	if err != nil {
@@ -54,7 +55,7 @@ func (m Method[Q, A, PQ, PA]) Call(ctx context.Context, c Caller, to metadata.Br
 	return m.answer(resp)
 }
 
-// CallAddr asks the process at addr.
+// CallAddr is Call for a process of which only the address is known.
 func (m Method[Q, A, PQ, PA]) CallAddr(ctx context.Context, c AddrCaller, addr string, q *Q) (*A, error) {
 	resp, err := c.CallAddr(ctx, addr, m.request(q))
 	if err != nil {
