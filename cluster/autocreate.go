@@ -77,7 +77,7 @@ func (a *autoCreator) takeQueued() []controller.NewTopic {
 	return topics
 }
 
-func (a *autoCreator) forget(topics []controller.NewTopic) {
+func (a *autoCreator) markDone(topics []controller.NewTopic) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, t := range topics {
@@ -94,7 +94,7 @@ func (a *Admin) runAutoCreate(ctx context.Context) {
 		}
 		topics := a.auto.takeQueued()
 		a.autoCreate(ctx, topics)
-		a.auto.forget(topics)
+		a.auto.markDone(topics)
 	}
 }
 

@@ -201,8 +201,8 @@ func (t *controllerTerm) proposeInTerm(ctx context.Context, cmds []metadata.Comm
 	}
 }
 
-// reportOutcome passes the outcome of a change that the controller made on its own initiative to the
-// failure tracker. A failed change is not necessarily tried again.
+// reportOutcome passes the outcome of a change that the controller made on its own initiative to
+// the failure tracker. A failed change is not necessarily tried again.
 func (t *controllerTerm) reportOutcome(change string, err error) {
 	t.failures.Report(failing.Work{
 		Part: failing.Controller, Name: change, Owner: t, Grace: failing.Failover, Expiry: failing.Recent,
@@ -223,7 +223,8 @@ func alterCommands(changes []metadata.PartitionChange) []metadata.Command {
 	return cmds
 }
 
-// repairPartitions fixes the leaders and ISRs of changed topics, or of all topics if a broker changed.
+// repairPartitions fixes the leaders and ISRs of changed topics, or of all topics if a broker
+// changed.
 func (t *controllerTerm) repairPartitions(ctx context.Context, d metadata.Delta) {
 	v := t.log.view()
 	var changes []metadata.PartitionChange

@@ -58,14 +58,14 @@ func (m *Member) runHeartbeats(ctx context.Context) error {
 		if leader == m.o.BrokerID || m.Incarnation().IsZero() {
 			continue
 		}
-		m.liveness.recordPingStart(leader, m.o.Mono())
+		m.liveness.recordHeartbeatSent(leader, m.o.Mono())
 		a, err := m.sendHeartbeat(ctx, leader)
 		if err != nil {
 			continue
 		}
 		m.lease.recordPeerContact()
 		if peer, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok {
-			m.liveness.recordPingResponse(peer, m.o.Mono())
+			m.liveness.recordHeartbeatResponse(peer, m.o.Mono())
 		}
 		if a.GetLeads() {
 			m.storeUnwritableBrokers(a)
@@ -87,9 +87,9 @@ func (m *Member) sendHeartbeat(ctx context.Context, to metadata.BrokerID) (*wire
 	})
 }
 
-// heartbeatCaller is a wire.Caller that sends heartbeats on a connection of their own. Other calls can wait
-// for a disk or a follower, and a broker whose heartbeats queued behind them would be fenced for
-// being busy.
+// heartbeatCaller is a wire.Caller that sends heartbeats on a connection of their own. Other calls
+// can wait for a disk or a follower, and a broker whose heartbeats queued behind them would be
+// fenced for being busy.
 type heartbeatCaller struct{ peers Peers }
 
 // Call implements wire.Caller.
@@ -97,7 +97,8 @@ func (u heartbeatCaller) Call(ctx context.Context, to metadata.BrokerID, req kms
 	return u.peers.CallUrgent(ctx, to, req)
 }
 
-// serveHeartbeat handles a heartbeat. Every broker responds, so that the controller can also use it as a ping.
+// serveHeartbeat handles a heartbeat. Every broker responds, so that the controller can also use it
+// as a ping.
 func (m *Member) serveHeartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
 	self := m.Incarnation()
 	a := &wire.PbHeartbeatAnswer{Broker: int32(m.o.BrokerID), Incarnation: self[:], Leads: m.o.Quorum.IsLeader()}

@@ -89,8 +89,8 @@ func (l *Lease) timeOf(at int64) time.Time {
 // recordPeerContact records that a message from another broker has just arrived.
 func (l *Lease) recordPeerContact() { l.heard.Store(l.now()) }
 
-// detectPause revokes the lease if the process was paused, and returns the time that it read. Only one
-// caller counts each pause.
+// detectPause revokes the lease if the process was paused, and returns the time that it read. Only
+// one caller counts each pause.
 func (l *Lease) detectPause() (now int64) {
 	if now = l.now(); l.pauseBefore(now) == 0 {
 		return now

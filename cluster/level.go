@@ -29,8 +29,8 @@ func (m *Member) Support() metadata.Support {
 	return s
 }
 
-// checkPeerLevel returns an error if a peer's release is too old for this cluster, so that it must not
-// connect.
+// checkPeerLevel returns an error if a peer's release is too old for this cluster, so that it must
+// not connect.
 func (m *Member) checkPeerLevel(peer metadata.Member, supports metadata.Level) error {
 	if supports >= m.Image().Level() {
 		return nil

@@ -53,13 +53,13 @@ func (s *liveness) recordHeartbeat(m metadata.Member, now time.Time) {
 	s.mu.live.Heard(m, now)
 }
 
-func (s *liveness) recordPingResponse(m metadata.Member, now time.Time) {
+func (s *liveness) recordHeartbeatResponse(m metadata.Member, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.live.Answered(m, now)
 }
 
-func (s *liveness) recordPingStart(id metadata.BrokerID, now time.Time) {
+func (s *liveness) recordHeartbeatSent(id metadata.BrokerID, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.live.Polling(id, now)
@@ -71,15 +71,16 @@ func (s *liveness) recordOpenPort(m metadata.Member, now time.Time) {
 	s.mu.live.Listening(m, now)
 }
 
-// recordProgress records a broker's progress. It is called only for registered brokers, which bounds the map.
+// recordProgress records a broker's progress. It is called only for registered brokers, which
+// bounds the map.
 func (s *liveness) recordProgress(p brokerProgress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.applied[p.from.Broker] = p
 }
 
-// reportedLevel returns the cluster level that this incarnation of a broker has reported. An earlier
-// incarnation's report does not count, because it may have run another release.
+// reportedLevel returns the cluster level that this incarnation of a broker has reported. An
+// earlier incarnation's report does not count, because it may have run another release.
 func (s *liveness) reportedLevel(m metadata.Member) metadata.Level {
 	if p := s.progress(m.Broker); p.from == m {
 		return p.level
@@ -118,9 +119,9 @@ func (s *liveness) silentFor(m metadata.Member, now time.Time) time.Duration {
 	return s.mu.live.Silence(m, now)
 }
 
-// recordChecksumMatch records whether the image of broker id has the same checksum as the local one at index,
-// and returns how many brokers currently differ. outvoted is set if broker id differs, and a third
-// broker has matched the local image at or after the index where that difference began.
+// recordChecksumMatch records whether the image of broker id has the same checksum as the local one
+// at index, and returns how many brokers currently differ. outvoted is set if broker id differs,
+// and a third broker has matched the local image at or after the index where that difference began.
 func (s *liveness) recordChecksumMatch(id metadata.BrokerID, index uint64, same bool) (differ int, outvoted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -33,7 +33,8 @@ const (
 	maxVoterSteps = 8
 )
 
-// runMaintenance does the background work: preferred leaders, replicas of internal topics, voters, partitions to recover.
+// runMaintenance does the background work: preferred leaders, replicas of internal topics, voters,
+// partitions to recover.
 func (t *controllerTerm) runMaintenance(ctx context.Context) {
 	now := t.mono()
 	t.trackBrokerStates(now)
@@ -59,8 +60,9 @@ func (t *controllerTerm) runMaintenance(ctx context.Context) {
 	}
 }
 
-// leaderRebalanceSettings returns leader.imbalance.check.interval.seconds and auto.leader.rebalance.enable. Unless the interval is set
-// explicitly, it is rebalanceInterval and not Kafka's five minutes.
+// leaderRebalanceSettings returns leader.imbalance.check.interval.seconds and
+// auto.leader.rebalance.enable. Unless the interval is set explicitly, it is rebalanceInterval and
+// not Kafka's five minutes.
 func leaderRebalanceSettings(l config.Layers) (pause time.Duration, on bool) {
 	const interval = "leader.imbalance.check.interval.seconds"
 	pause = rebalanceInterval

@@ -77,7 +77,8 @@ type Start struct {
 // LogEnd returns the last epoch and log end offset of a local replica; false if its log is not open.
 type LogEnd func(topic uuid.UUID, partition int32) (epoch metadata.LeaderEpoch, end int64, ok bool)
 
-// isSingleBroker reports whether the broker has no cluster port. Such a broker is its own controller and cannot be replaced.
+// isSingleBroker reports whether the broker has no cluster port. Such a broker is its own
+// controller and cannot be replaced.
 func (m *Member) isSingleBroker() bool { return m.o.Peers == nil }
 
 // Image returns the newest metadata image that this node has applied.

@@ -132,7 +132,7 @@ func (p *producerIDs) addBlock(b metadata.ProducerIDBlock) {
 	p.wakeLocked(nil)
 }
 
-func (p *producerIDs) fail(err error) {
+func (p *producerIDs) failWaiters(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.wakeLocked(err)
@@ -172,7 +172,7 @@ func (m *Member) runProducerIDs(ctx context.Context) {
 			continue
 		}
 		if err := m.loadProducerIDs(ctx); err != nil {
-			m.ids.fail(err)
+			m.ids.failWaiters(err)
 		}
 	}
 }

@@ -122,8 +122,9 @@ func hasConfigs(have map[string]string, cmd metadata.SetConfigs) bool {
 	return maps.Equal(have, want)
 }
 
-// awaitLatestImage waits until the image has every change that any broker has acknowledged. The leader of the metadata log needs this too: a
-// follower may apply and acknowledge a committed entry before the leader applies it.
+// awaitLatestImage waits until the image has every change that any broker has acknowledged. The
+// leader of the metadata log needs this too: a follower may apply and acknowledge a committed entry
+// before the leader applies it.
 func (l *metadataLog) awaitLatestImage(ctx context.Context) error {
 	if l.alone {
 		return nil
@@ -131,8 +132,8 @@ func (l *metadataLog) awaitLatestImage(ctx context.Context) error {
 	return l.quorum.Barrier(ctx)
 }
 
-// decideAndPropose makes a decision on the current image and proposes it. After a conflict it decides again. A nil command means that there
-// is nothing to do.
+// decideAndPropose makes a decision on the current image and proposes it. After a conflict it
+// decides again. A nil command means that there is nothing to do.
 func (l *metadataLog) decideAndPropose(ctx context.Context, decision func(controller.View) (metadata.Command, error),
 ) error {
 	for n := 0; ; n++ {
@@ -168,15 +169,16 @@ func (l *metadataLog) proposeUntilDone(ctx context.Context, decision func(contro
 	return last
 }
 
-// changePartitions makes n decisions about partitions and proposes them together; after a conflict it decides again.
+// changePartitions makes n decisions about partitions and proposes them together; after a conflict
+// it decides again.
 func (l *metadataLog) changePartitions(ctx context.Context, n int,
 	decision func(v controller.View, i int) (metadata.PartitionChange, error),
 ) []error {
 	return l.reassignThrottled(ctx, n, 0, decision)
 }
 
-// reassignThrottled is changePartitions for reassignments. It also throttles the moves that they begin,
-// unless bytesPerSecond is 0.
+// reassignThrottled is changePartitions for reassignments. It also throttles the moves that they
+// begin, unless bytesPerSecond is 0.
 func (l *metadataLog) reassignThrottled(ctx context.Context, n int, bytesPerSecond int64,
 	decision func(v controller.View, i int) (metadata.PartitionChange, error),
 ) []error {

@@ -133,8 +133,8 @@ func (c *controllerLoop) serveQuorumRemoval(call *protocol.Call, q *wire.PbExpel
 	wire.Expel.Reply(call, a)
 }
 
-// quorumRemovalQueue queues the brokers whose Raft servers this controller was asked to remove from the
-// quorum.
+// quorumRemovalQueue queues the brokers whose Raft servers this controller was asked to remove from
+// the quorum.
 type quorumRemovalQueue struct {
 	sync.Mutex
 	ids []metadata.BrokerID

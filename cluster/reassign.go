@@ -64,7 +64,7 @@ func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unc
 	})
 	var out []Election
 	for i, err := range errs {
-		if _, unneeded := err.(*controller.ElectionNotNeededError); all && unneeded { //nolint:errorlint
+		if _, unneeded := err.(*controller.ElectionNotNeededError); all && unneeded { //nolint:errorlint // it is never wrapped
 			continue
 		}
 		out = append(out, Election{of[i], err})

@@ -39,7 +39,8 @@ func (t *controllerTerm) recoverLeaderless(ctx context.Context) {
 	})
 }
 
-// electLongestLogs elects the replicas with the longest logs. A partition waits while one of its candidates does not answer.
+// electLongestLogs elects the replicas with the longest logs. A partition waits while one of its
+// candidates does not answer.
 func (t *controllerTerm) electLongestLogs(ctx context.Context, v controller.View, lost []controller.Partition) {
 	ends := t.member.collectLogEnds(ctx, v.Image, lost, func(p *metadata.Partition) []metadata.BrokerID {
 		return p.Replicas

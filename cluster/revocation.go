@@ -119,8 +119,8 @@ func (s Security) ConfirmRevocations(ctx context.Context) map[metadata.BrokerID]
 	return found
 }
 
-// confirmRevocationsOn asks one broker to close the revoked connections. It polls until that broker has applied
-// index, because a call that waited would delay the other calls on the same connection.
+// confirmRevocationsOn asks one broker to close the revoked connections. It polls until that broker
+// has applied index, because a call that waited would delay the other calls on the same connection.
 func (s Security) confirmRevocationsOn(ctx context.Context, id metadata.BrokerID, level metadata.Level, index uint64,
 ) Confirmation {
 	for {

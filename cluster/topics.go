@@ -102,7 +102,8 @@ func (a *Admin) createTopic(v controller.View, t controller.NewTopic, budget *in
 	return cmd, nil
 }
 
-// fillDryRunResults fills in the results of a dry run, by applying the commands to a throwaway image.
+// fillDryRunResults fills in the results of a dry run, by applying the commands to a throwaway
+// image.
 func (a *Admin) fillDryRunResults(im *metadata.Image, cmds []metadata.Command, at []int, results []CreateResult) {
 	for n, cmd := range cmds {
 		r := &results[at[n]]

@@ -54,9 +54,9 @@ func (l *metadataLog) recordDiskTrouble(id metadata.BrokerID, t diskTrouble) {
 	l.stuck.set(id, t.stuck)
 }
 
-// storeUnwritableBrokers stores the controller's lists of unwritable and stuck brokers from a heartbeat
-// response. Every broker needs them, because each one chooses leaders, places new partitions and
-// admits followers.
+// storeUnwritableBrokers stores the controller's lists of unwritable and stuck brokers from a
+// heartbeat response. Every broker needs them, because each one chooses leaders, places new
+// partitions and admits followers.
 func (m *Member) storeUnwritableBrokers(a *wire.PbHeartbeatAnswer) {
 	for _, b := range m.Image().Brokers() {
 		if b.ID != m.o.BrokerID {

@@ -68,9 +68,9 @@ func nextStep(r Record, w JoinOptions, seen []gossip.Member, dialled bool) step 
 	return step{kind: wait, reason: "no broker of a cluster answers at the addresses of --join"}
 }
 
-// pollInitiatorStep returns the step for a broker that has promised to join a forming cluster: it polls the
-// initiator, which alone knows the outcome. The initiator's address may have changed since the
-// promise.
+// pollInitiatorStep returns the step for a broker that has promised to join a forming cluster: it
+// polls the initiator, which alone knows the outcome. The initiator's address may have changed
+// since the promise.
 func pollInitiatorStep(p *Promise, seen []gossip.Member) step {
 	from, _ := p.findMember(p.From)
 	s := step{kind: follow, addrs: []string{from.Addr}}

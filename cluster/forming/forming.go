@@ -534,8 +534,8 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 	return nil
 }
 
-// waitReporter reports the reason for a wait. It logs a new reason at most once in waitLogDelay, and
-// none before the wait has lasted that long.
+// waitReporter reports the reason for a wait. It logs a new reason at most once in waitLogDelay,
+// and none before the wait has lasted that long.
 type waitReporter struct {
 	since  time.Time // when the wait began, or a reason was last logged
 	logged string

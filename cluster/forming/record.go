@@ -56,7 +56,8 @@ type Candidate struct {
 	Addr      string            // HOST:PORT of the broker's cluster port
 }
 
-// isInitiator reports whether this broker is the initiator of the cluster that it has promised to form.
+// isInitiator reports whether this broker is the initiator of the cluster that it has promised to
+// form.
 func (r Record) isInitiator() bool { return r.Promise != nil && r.Promise.From == r.Directory }
 
 // findMember returns the founding member with the given directory id.

@@ -18,9 +18,9 @@ type joinFailures struct {
 	byAddr map[string]string
 }
 
-// note records why the members behind one address could not be joined. No reasons means that all of
-// them answered.
-func (f *joinFailures) note(addr string, reasons []string) {
+// recordReasons records why the members behind one address could not be joined. No reasons means
+// that all of them answered.
+func (f *joinFailures) recordReasons(addr string, reasons []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.byAddr == nil || len(f.byAddr) >= maxFailures {

@@ -264,7 +264,7 @@ func (g *Gossip) join(ctx context.Context, addr string) (joined int, errs []erro
 			joined++
 		}
 	}
-	g.failures.note(addr, reasons)
+	g.failures.recordReasons(addr, reasons)
 	return joined, errs
 }
 

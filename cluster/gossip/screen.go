@@ -100,8 +100,8 @@ func (s *validatingConn) Read(b []byte) (int, error) {
 	return s.checked.Read(b)
 }
 
-// checkStreamHeader reads a stream up to the end of its header, and returns an error if no broker would
-// send that header.
+// checkStreamHeader reads a stream up to the end of its header, and returns an error if no broker
+// would send that header.
 func checkStreamHeader(r io.Reader) error {
 	var kind [1]byte
 	if _, err := io.ReadFull(r, kind[:]); err != nil {

@@ -37,8 +37,8 @@ type transport struct {
 	once    sync.Once
 }
 
-// newMemberlist is memberlist.Create with the wrapped transport. If waiting is nil, gossip gets its own
-// limits for unauthenticated connections.
+// newMemberlist is memberlist.Create with the wrapped transport. If waiting is nil, gossip gets its
+// own limits for unauthenticated connections.
 func newMemberlist(c *memberlist.Config, waiting *lobby.Lobby) (*memberlist.Memberlist, error) {
 	if c.Transport != nil { // a test has set its own
 		return memberlist.Create(c)

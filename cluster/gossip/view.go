@@ -30,8 +30,8 @@ func (e *ForeignClusterError) Error() string {
 		e.Member.describeBroker(), e.Other, e.Own)
 }
 
-// memberTable is what this process knows of the other members. memberlist calls its methods while holding
-// a lock, so they only copy data and never block.
+// memberTable is what this process knows of the other members. memberlist calls its methods while
+// holding a lock, so they only copy data and never block.
 type memberTable struct {
 	self     string
 	log      *slog.Logger
@@ -216,9 +216,11 @@ func (v *memberTable) NotifyLeave(n *memberlist.Node) {
 	v.queueEvent(memberEvent{m, state})
 }
 
-// queueEvent keeps only the newest event of each member, so the queue stays bounded with a slow reader.
+// queueEvent keeps only the newest event of each member, so the queue stays bounded with a slow
+// reader.
 func (v *memberTable) queueEvent(e memberEvent) {
-	v.mu.events = slices.DeleteFunc(v.mu.events, func(old memberEvent) bool { return old.member.Name == e.member.Name && e.member.Name != "" })
+	v.mu.events = slices.DeleteFunc(v.mu.events,
+		func(old memberEvent) bool { return old.member.Name == e.member.Name && e.member.Name != "" })
 	v.mu.events = append(v.mu.events, e)
 	tick.Wake(v.wake)
 }

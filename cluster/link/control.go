@@ -71,7 +71,8 @@ type controlConn struct {
 	}
 }
 
-// controlKey identifies one of the two control connections to a broker: the normal one or the urgent one.
+// controlKey identifies one of the two control connections to a broker: the normal one or the
+// urgent one.
 type controlKey struct {
 	to     metadata.BrokerID
 	urgent bool
@@ -106,14 +107,14 @@ func (c *controlConn) ensureConnected(ctx context.Context) (*pipelinedConn, erro
 		}
 		// If there is neither a connection nor an error, the new connection has already broken and is
 		// being redialled.
-		if p, err := c.current(); p != nil || err != nil {
+		if p, err := c.currentConn(); p != nil || err != nil {
 			return p, err
 		}
 	}
 }
 
-// connOrStartDial returns the open connection. If there is none, it starts a dial unless one is running, and
-// returns a channel that is closed when the dial ends.
+// connOrStartDial returns the open connection. If there is none, it starts a dial unless one is
+// running, and returns a channel that is closed when the dial ends.
 func (c *controlConn) connOrStartDial() (*pipelinedConn, <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -203,7 +204,7 @@ func (l *Link) keepConnected(c *controlConn, dropped <-chan struct{}) {
 		case <-dropped:
 			return
 		}
-		if p, _ := c.current(); p == nil {
+		if p, _ := c.currentConn(); p == nil {
 			if !tick.SleepOr(l.stop, dropped, backoff.Pause(failures)) {
 				return
 			}
@@ -212,13 +213,14 @@ func (l *Link) keepConnected(c *controlConn, dropped <-chan struct{}) {
 	}
 }
 
-func (c *controlConn) current() (*pipelinedConn, error) {
+func (c *controlConn) currentConn() (*pipelinedConn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.pipe, c.mu.err
 }
 
-// pipelinedConn is an open control connection. It accepts responses in any order, although brokers send them in request order.
+// pipelinedConn is an open control connection. It accepts responses in any order, although brokers
+// send them in request order.
 type pipelinedConn struct {
 	conn net.Conn
 	to   metadata.BrokerID
@@ -277,11 +279,11 @@ func (p *pipelinedConn) closeReason() error {
 // call sends a request and returns the body of its response.
 func (p *pipelinedConn) call(ctx context.Context, req kmsg.Request) ([]byte, error) {
 	w := &pendingCall{req: req, answers: make(chan []byte, 1)}
-	correlation, err := p.register(w)
+	correlation, err := p.addPendingCall(w)
 	if err != nil {
 		return nil, err
 	}
-	defer p.forget(correlation)
+	defer p.dropPendingCall(correlation)
 	select {
 	case p.out <- appendRequest(nil, req, correlation):
 	case <-p.done:
@@ -299,7 +301,7 @@ func (p *pipelinedConn) call(ctx context.Context, req kmsg.Request) ([]byte, err
 	}
 }
 
-func (p *pipelinedConn) register(w *pendingCall) (int32, error) {
+func (p *pipelinedConn) addPendingCall(w *pendingCall) (int32, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.mu.waiting) >= maxWaiting {
@@ -310,7 +312,7 @@ func (p *pipelinedConn) register(w *pendingCall) (int32, error) {
 	return p.mu.next, nil
 }
 
-func (p *pipelinedConn) forget(correlation int32) {
+func (p *pipelinedConn) dropPendingCall(correlation int32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.mu.waiting, correlation)

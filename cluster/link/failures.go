@@ -35,9 +35,9 @@ type dialFailure struct {
 	first, last time.Time
 }
 
-// note records the outcome of a dial. It returns the reason for a failure if the caller should log
-// it now.
-func (fs *dialFailures) note(addr string, err error, now time.Time) (reason string) {
+// recordDial records the outcome of a dial. It returns the reason for a failure if the caller
+// should log it now.
+func (fs *dialFailures) recordDial(addr string, err error, now time.Time) (reason string) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	if err == nil {
@@ -68,7 +68,7 @@ func (l *Link) noteDial(addr string, err error) {
 	if l.ended() || errors.Is(err, context.Canceled) {
 		return
 	}
-	if reason := l.failures.note(addr, err, time.Now()); reason != "" {
+	if reason := l.failures.recordDial(addr, err, time.Now()); reason != "" {
 		l.o.Logger.Warn("cluster port: a broker cannot be reached", "addr", addr, "reason", reason)
 	}
 }

@@ -64,8 +64,8 @@ func (l *Link) recordBrokenConn(id metadata.BrokerID, incarnation uuid.UUID) {
 	}
 }
 
-// probeForExit redials a broker whose connection broke, to find out whether its process has exited. Dial
-// records the result. A process that is exiting may still accept the connection, so probe then
+// probeForExit redials a broker whose connection broke, to find out whether its process has exited.
+// Dial records the result. A process that is exiting may still accept the connection, so probe then
 // watches it for a while.
 func (l *Link) probeForExit(id metadata.BrokerID) {
 	for _, pause := range probePauses {

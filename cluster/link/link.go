@@ -167,7 +167,8 @@ func (l *Link) spawn(f func()) bool {
 	return true
 }
 
-// registerConn records a connection that the link itself reads, so that Run ends it; false when the link has ended.
+// registerConn records a connection that the link itself reads, so that Run ends it; false when the
+// link has ended.
 func (l *Link) registerConn(c net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -215,8 +216,8 @@ func (l *Link) ended() bool {
 	}
 }
 
-// startHandshake starts the handshake on a connection, once the limit on unauthenticated connections allows
-// it.
+// startHandshake starts the handshake on a connection, once the limit on unauthenticated
+// connections allows it.
 func (l *Link) startHandshake(ctx context.Context, c net.Conn) {
 	cost := lobby.Plain
 	if l.o.TLS != nil {

@@ -213,7 +213,7 @@ func TestAnAnswerThatWaitsHoldsUpNobodyElse(t *testing.T) {
 
 // waiting is how many calls to a broker wait.
 func (l *Link) waiting(id metadata.BrokerID) int {
-	p, _ := l.controlConnTo(id).current()
+	p, _ := l.controlConnTo(id).currentConn()
 	if p == nil {
 		return 0
 	}
@@ -459,7 +459,7 @@ func TestABrokenConnectionAloneIsNoDeath(t *testing.T) {
 		if _, err := a.Call(within(t), 2, beat(1)); err != nil && !errors.As(err, new(*BrokenError)) {
 			t.Fatal(err)
 		}
-		p, _ := a.controlConnTo(2).current()
+		p, _ := a.controlConnTo(2).currentConn()
 		if p == nil {
 			continue
 		}
@@ -562,11 +562,11 @@ func TestCallsBeyondTheBoundAreRefused(t *testing.T) {
 	p := &pipelinedConn{to: 2}
 	p.mu.waiting = map[int32]*pendingCall{}
 	for range maxWaiting {
-		if _, err := p.register(&pendingCall{}); err != nil {
+		if _, err := p.addPendingCall(&pendingCall{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := p.register(&pendingCall{}); !errors.As(err, new(*BusyError)) || !NotSent(err) {
+	if _, err := p.addPendingCall(&pendingCall{}); !errors.As(err, new(*BusyError)) || !NotSent(err) {
 		t.Errorf("got %v", err)
 	}
 }

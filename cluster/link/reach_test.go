@@ -59,7 +59,7 @@ func TestAFailureIsLoggedOnceItLasts(t *testing.T) {
 		{30, syscall.ECONNREFUSED, ""},
 		{31, unknown, "the name does not resolve"},
 	} {
-		if got := fs.note("k2:9093", step.err, time.Unix(step.second, 0)); got != step.want {
+		if got := fs.recordDial("k2:9093", step.err, time.Unix(step.second, 0)); got != step.want {
 			t.Errorf("second %d: %q, want %q", step.second, got, step.want)
 		}
 	}

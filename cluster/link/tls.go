@@ -31,7 +31,8 @@ func (l *Link) dialTLS(nc net.Conn, addr string) (net.Conn, error) {
 	return c, err
 }
 
-// readStreamKind reads the kind of an accepted stream, after the TLS handshake if the peer begins one.
+// readStreamKind reads the kind of an accepted stream, after the TLS handshake if the peer begins
+// one.
 func (l *Link) readStreamKind(c net.Conn) (net.Conn, byte, error) {
 	first, err := readByte(c)
 	switch {

@@ -39,8 +39,8 @@ func (c *trackedTLSConn) Close() error {
 	return c.Conn.Close()
 }
 
-// trackTLSConn remembers a connection whose greeting has succeeded, until it is closed. It checks the
-// peer once more, because a Recheck during the handshake has missed it.
+// trackTLSConn remembers a connection whose greeting has succeeded, until it is closed. It checks
+// the peer once more, because a Recheck during the handshake has missed it.
 func (l *Link) trackTLSConn(c net.Conn) error {
 	secure, ok := c.(*tls.Conn)
 	if !ok {

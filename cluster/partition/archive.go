@@ -66,7 +66,7 @@ type RepairInput struct {
 // A compacted log is dropped entirely. Compaction may have removed records in favour of those that
 // must now be truncated, and the archive may have dropped tombstones that the log needs.
 func (a Archived) Repair(in RepairInput) Action {
-	to := a.divergence(in)
+	to := a.commonPrefixEnd(in)
 	switch {
 	case a.Tiered: // records that were deleted before the divergence stay deleted
 		return Action{Kind: RestartAtArchive, To: a.End, LogStart: max(a.Start, min(in.Log.Start, to))}
@@ -76,10 +76,10 @@ func (a Archived) Repair(in RepairInput) Action {
 	return Action{Kind: Truncate, To: to}
 }
 
-// divergence returns an offset below which the log and the archive agree. It stops at the high
+// commonPrefixEnd returns an offset below which the log and the archive agree. It stops at the high
 // watermark, because above it the leader epochs of mirrored records do not prove that two logs are
 // equal; see copying.go.
-func (a Archived) divergence(in RepairInput) int64 {
+func (a Archived) commonPrefixEnd(in RepairInput) int64 {
 	for _, e := range slices.Backward(in.Epochs) {
 		if own := in.EndOf(e.Epoch); own.Epoch == e.Epoch {
 			return min(own.End, e.End, in.Log.HighWatermark)
@@ -97,8 +97,8 @@ func (a Archived) Skips(log LogState) bool { return log.Start == log.End && a.Pa
 // each of its records is either in the archive or superseded by it.
 func (a Archived) Passed(log LogState) bool { return a.Tiered && log.End < a.End }
 
-// handleMovedToArchive handles the response that the fetch offset is only in the archive. If the follower's image
-// does not show that archive yet, the follower waits.
+// handleMovedToArchive handles the response that the fetch offset is only in the archive. If the
+// follower's image does not show that archive yet, the follower waits.
 func (a Archived) handleMovedToArchive(r FetchResponse, log LogState) Action {
 	if !a.Passed(log) {
 		return Action{Kind: Wait}

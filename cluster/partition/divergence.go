@@ -55,9 +55,10 @@ func divergencePoint(leader EpochEnd, log LogState, endOf func(metadata.LeaderEp
 	return max(min(leader.End, own.End), 0)
 }
 
-// handleOutOfRange handles a fetch offset outside the leader's log. Below the leader's start, the log restarts there (KAFKA-9491). Above
-// its end, only a Diverging response may truncate (KAFKA-7414), unless the log has no epochs. In between, the leader's log has
-// changed meanwhile and the follower retries (KAFKA-2143).
+// handleOutOfRange handles a fetch offset outside the leader's log. Below the leader's start, the
+// log restarts there (KAFKA-9491). Above its end, only a Diverging response may truncate
+// (KAFKA-7414), unless the log has no epochs. In between, the leader's log has changed meanwhile
+// and the follower retries (KAFKA-2143).
 func (f Follower) handleOutOfRange(a FetchResponse, log LogState) Action {
 	switch {
 	case log.End < a.LogStart:

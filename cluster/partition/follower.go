@@ -106,9 +106,9 @@ type FetchResponse struct {
 	FirstBase, FirstEnd int64
 }
 
-// overtakenByRetention reports whether a response with Diverging only means that the leader's retention has
-// overtaken the follower. The follower's log then ends exactly at the leader's log start, or below
-// it if the leader runs an earlier release.
+// overtakenByRetention reports whether a response with Diverging only means that the leader's
+// retention has overtaken the follower. The follower's log then ends exactly at the leader's log
+// start, or below it if the leader runs an earlier release.
 func (a FetchResponse) overtakenByRetention(log LogState) bool {
 	if a.Diverging.Epoch < 0 {
 		return a.Diverging.End == log.End

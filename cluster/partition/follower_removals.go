@@ -25,8 +25,8 @@ type Removals struct {
 // the end of the last batch in the response that compaction has touched.
 const Unreported = -1
 
-// isEmpty reports whether the log has no records and no open transaction, so that a missed tombstone
-// or marker cannot affect it.
+// isEmpty reports whether the log has no records and no open transaction, so that a missed
+// tombstone or marker cannot affect it.
 func (log LogState) isEmpty() bool {
 	return log.End == max(log.Start, log.LocalStart) && !log.Undecided
 }
@@ -57,8 +57,8 @@ func (r Removals) breaksCompactedLog(to int64, log LogState) bool {
 	return !log.Eligible && !log.isEmpty() && to < max(r.Below, log.Compacted)
 }
 
-// recopyAction returns the action that discards the log and copies it again. A replica in the ISR or the
-// ELR must leave them first, because it could still be elected.
+// recopyAction returns the action that discards the log and copies it again. A replica in the ISR
+// or the ELR must leave them first, because it could still be elected.
 func recopyAction(a FetchResponse, log LogState) Action {
 	if log.Eligible {
 		return Action{Kind: Wait, Resign: true}

@@ -106,7 +106,7 @@ func NewLeader(o LeaderOptions) (*Leader, Effects) {
 		end: o.End, counted: o.Counted, epochStart: o.End, hw: o.HighWatermark,
 	}
 	l.updateFollowers(o.Now)
-	return l, l.effects(false, o.Now)
+	return l, l.computeEffects(false, o.Now)
 }
 
 // Effects is what the caller must do after an event of the leader's state machine.
@@ -164,17 +164,18 @@ const (
 // epoch.
 func (l *Leader) Update(v View, now time.Time) Effects {
 	if v.LeaderEpoch != l.view.LeaderEpoch || v.PartitionEpoch < l.view.PartitionEpoch {
-		return l.effects(false, now)
+		return l.computeEffects(false, now)
 	}
 	if v.PartitionEpoch > l.view.PartitionEpoch {
 		l.open, l.applied = nil, false // inFlight stays set until the response arrives
 	}
 	l.view = v
 	l.updateFollowers(now)
-	return l.effects(true, now)
+	return l.computeEffects(true, now)
 }
 
-// updateFollowers updates the list of followers from the view. It keeps the state of those whose incarnation is unchanged.
+// updateFollowers updates the list of followers from the view. It keeps the state of those whose
+// incarnation is unchanged.
 func (l *Leader) updateFollowers(now time.Time) {
 	var usual [4]follower // space to build the new list, which then replaces the old one
 	next := usual[:0]
@@ -258,7 +259,7 @@ func (l *Leader) Accepts(m Member) bool {
 func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 	f := l.follower(x.Broker)
 	if f == nil || !l.Accepts(x.Member) || x.End > l.end {
-		return l.effects(false, now)
+		return l.computeEffects(false, now)
 	}
 	f.end, f.counted, f.logStart = x.End, min(x.Counted, x.End), x.LogStart
 	f.synced = min(x.Synced, x.End)
@@ -277,7 +278,7 @@ func (l *Leader) Fetched(x Fetch, now time.Time) Effects {
 	if f.counted >= l.end {
 		f.caughtUp = now
 	}
-	return l.effects(true, now)
+	return l.computeEffects(true, now)
 }
 
 // Tick checks for followers that have fallen behind. Call it a few times per
@@ -288,7 +289,7 @@ func (l *Leader) Tick(now time.Time) Effects {
 			f.caughtUp = later(f.caughtUp, f.lastContact().Received)
 		}
 	}
-	return l.effects(true, now)
+	return l.computeEffects(true, now)
 }
 
 // ProposalDone records the outcome of the proposal in flight.
@@ -298,7 +299,7 @@ func (l *Leader) ProposalDone(p *Proposal, o Outcome, now time.Time) Effects {
 		l.retryAt = now.Add(retryAfter)
 	}
 	if p.PartitionEpoch != l.view.PartitionEpoch || p.LeaderEpoch != l.view.LeaderEpoch {
-		return l.effects(true, now) // a newer image has already settled the proposal
+		return l.computeEffects(true, now) // a newer image has already settled the proposal
 	}
 	l.applied = o == Applied
 	i := slices.IndexFunc(l.open, func(q openProposal) bool { return slices.Equal(q.isr, p.ISR) })
@@ -312,15 +313,15 @@ func (l *Leader) ProposalDone(p *Proposal, o Outcome, now time.Time) Effects {
 			l.followers[j].proposed = l.isProposed(l.followers[j].broker)
 		}
 	}
-	return l.effects(true, now)
+	return l.computeEffects(true, now)
 }
 
 // retryAfter is the backoff after a proposal that was not applied. A newer image usually arrives meanwhile.
 const retryAfter = 100 * time.Millisecond
 
-// effects advances the high watermark. If propose is set, it also checks whether the ISR should
-// change.
-func (l *Leader) effects(propose bool, now time.Time) Effects {
+// computeEffects advances the high watermark. If propose is set, it also checks whether the ISR
+// should change.
+func (l *Leader) computeEffects(propose bool, now time.Time) Effects {
 	e := Effects{Advanced: l.advanceHighWatermark()}
 	if propose {
 		e.Propose = l.proposeISR(now)

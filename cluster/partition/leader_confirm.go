@@ -99,8 +99,8 @@ func (l *Leader) Left(id metadata.BrokerID, s Session) {
 	}
 }
 
-// setSession switches the follower to another fetch session, or to none if s is nil. The last contact
-// through the earlier session still counts.
+// setSession switches the follower to another fetch session, or to none if s is nil. The last
+// contact through the earlier session still counts.
 func (f *follower) setSession(s Session) {
 	if f.session != s {
 		f.before, f.session = f.lastContact(), s

@@ -7,8 +7,8 @@ package partition
 // moment it caught up. If that offset followed the leader's later syncs, the follower might never
 // reach it.
 
-// setSyncTargetForJoin sets the offset that a follower must sync to join the ISR, when the follower reaches
-// the high watermark. It clears the offset once the follower is a member.
+// setSyncTargetForJoin sets the offset that a follower must sync to join the ISR, when the follower
+// reaches the high watermark. It clears the offset once the follower is a member.
 func (l *Leader) setSyncTargetForJoin(f *follower, leaderSynced int64) {
 	switch {
 	case f.committed:

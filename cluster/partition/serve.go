@@ -26,7 +26,7 @@ type LeaderLog struct {
 func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (FetchResponse, Effects) {
 	wait := FetchResponse{To: q, Failure: Elsewhere}
 	if q.Epoch != l.view.LeaderEpoch || !l.Accepts(x.Member) {
-		return wait, l.effects(false, now)
+		return wait, l.computeEffects(false, now)
 	}
 	var a FetchResponse
 	if l.DoubtsTail(x, q) {
@@ -35,9 +35,9 @@ func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (F
 		a = log.findDivergence(q, l.view.Eligible(x.Broker))
 	}
 	if (a.Failure != None || a.Diverging != nil) && l.defersTruncation(l.follower(x.Broker), x, a, now) {
-		return wait, l.effects(true, now)
+		return wait, l.computeEffects(true, now)
 	}
-	return a, l.effects(false, now)
+	return a, l.computeEffects(false, now)
 }
 
 // Committed reports whether this epoch's records below end may be acknowledged to acks=all, provided that the ISR is still large

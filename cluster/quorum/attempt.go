@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// proposalAttempt is one Proposal of this node in flight. The node learns the outcome as it applies the log:
+// proposalAttempt is one Proposal of this node in flight. The node learns the outcome as it applies
+// the log:
 //
 //   - The entry arrives in the proposal's term: each command has its result.
 //   - It arrives in another term, or an entry of a newer term arrives first: it never takes effect and is retried.

@@ -93,7 +93,8 @@ func compact(path string) error {
 	return os.Rename(tmp, path)
 }
 
-// catchPanic runs f and turns panics into errors. bbolt panics on damaged pages, and a truncated file causes a memory fault.
+// catchPanic runs f and turns panics into errors. bbolt panics on damaged pages, and a truncated
+// file causes a memory fault.
 func catchPanic(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

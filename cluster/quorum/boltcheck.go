@@ -203,8 +203,8 @@ func (c *boltCheck) checkLeaf(id uint64, b []byte, keys keyRange, depth int) err
 	return nil
 }
 
-// checkBucket checks a nested bucket, which is either a tree of its own or stored inline in its parent's
-// leaf.
+// checkBucket checks a nested bucket, which is either a tree of its own or stored inline in its
+// parent's leaf.
 func (c *boltCheck) checkBucket(value []byte, depth int) error {
 	if len(value) < boltHeader {
 		return errors.New("the database bucket is truncated and has no header")
@@ -226,8 +226,8 @@ type boltItem struct {
 	flags      uint32 // only in a leaf page
 }
 
-// parsePageElements reads the elements of a page, and checks that they lie within the page and that their
-// keys are sorted and within bounds.
+// parsePageElements reads the elements of a page, and checks that they lie within the page and that
+// their keys are sorted and within bounds.
 func parsePageElements(b []byte, kind uint16, keys keyRange) ([]boltItem, error) {
 	e := binary.NativeEndian
 	count := int(e.Uint16(b[10:]))

@@ -118,7 +118,8 @@ func (q *coalescer) recordResponse(to raft.ServerID, r *raft.AppendEntriesReques
 	q.mu.sent[to] = known
 }
 
-// lastAckedIndex returns the last entry that a follower is known to have written; 0 after a failure.
+// lastAckedIndex returns the last entry that a follower is known to have written; 0 after a
+// failure.
 func (q *coalescer) lastAckedIndex(by raft.ServerID) uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -23,7 +23,8 @@ func newLeadership() *leadership {
 	return l
 }
 
-// consumeRaftEvents consumes notifications and observations. Raft drops observations when the channel is full.
+// consumeRaftEvents consumes notifications and observations. Raft drops observations when the
+// channel is full.
 func (l *leadership) consumeRaftEvents(notify <-chan bool, observed <-chan raft.Observation, stop <-chan struct{}) {
 	for {
 		select {

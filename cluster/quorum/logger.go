@@ -12,14 +12,14 @@ import (
 func raftLogger(l *slog.Logger) hclog.Logger {
 	out := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Off, Output: io.Discard})
 	if l.Enabled(context.Background(), slog.LevelDebug) {
-		out.RegisterSink(sink{l})
+		out.RegisterSink(raftLogSink{l})
 	}
 	return out
 }
 
-type sink struct{ log *slog.Logger }
+type raftLogSink struct{ log *slog.Logger }
 
 // Accept implements hclog.SinkAdapter.
-func (s sink) Accept(_ string, level hclog.Level, msg string, args ...interface{}) {
+func (s raftLogSink) Accept(_ string, level hclog.Level, msg string, args ...interface{}) {
 	s.log.Debug("raft: "+msg, append(args, "raft_level", level.String())...)
 }

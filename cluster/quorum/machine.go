@@ -50,7 +50,8 @@ type quorumMembers struct {
 	index   uint64
 }
 
-// entryResult is the result of one entry: one error for each command, or err when the entry was not applied.
+// entryResult is the result of one entry: one error for each command, or err when the entry was not
+// applied.
 type entryResult struct {
 	void []bool // for each proposal: it was skipped because it names another term
 	errs []error

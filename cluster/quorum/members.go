@@ -207,9 +207,9 @@ func HandOver(ctx context.Context, q *Quorum) error {
 // writeProbeTimeout bounds the wait for the entry that shows which voters can write.
 const writeProbeTimeout = 200 * time.Millisecond
 
-// chooseNextLeader returns the voter with the longest log among those that answer. Raft itself would take
-// the longest log, even of a dead server. Heartbeats need no disk, so successor first appends an
-// entry to see whose disk works.
+// chooseNextLeader returns the voter with the longest log among those that answer. Raft itself
+// would take the longest log, even of a dead server. Heartbeats need no disk, so successor first
+// appends an entry to see whose disk works.
 func (q *Quorum) chooseNextLeader(ctx context.Context, node *raft.Raft) (raft.Server, bool) {
 	voters := slices.DeleteFunc(configuration(node).Servers, func(s raft.Server) bool {
 		return s.Suffrage != raft.Voter || s.ID == q.serverID || q.lead.isSilent(s.ID)
@@ -331,7 +331,8 @@ func (q *Quorum) wasMember() bool {
 	return slices.ContainsFunc(servers, func(s Server) bool { return s.ID == string(q.serverID) })
 }
 
-// stopIfRemoved stops this node unless the latest configuration includes it. A replayed log may contain an old removal.
+// stopIfRemoved stops this node unless the latest configuration includes it. A replayed log may
+// contain an old removal.
 func (q *Quorum) stopIfRemoved() {
 	if node := q.node.Load(); node != nil {
 		if _, self := q.voters(node); !self {

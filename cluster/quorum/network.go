@@ -35,8 +35,9 @@ type Network struct {
 	Forward func(ctx context.Context, leader metadata.BrokerID, p Proposal) (Answer, error)
 }
 
-// streamLayer implements raft.StreamLayer over a Network. A server's address is its id, which is resolved at dial time. A stream begins
-// with the target's id, so a broker that lost its directory cannot respond as its former server.
+// streamLayer implements raft.StreamLayer over a Network. A server's address is its id, which is
+// resolved at dial time. A stream begins with the target's id, so a broker that lost its directory
+// cannot respond as its former server.
 type streamLayer struct {
 	self     raft.ServerID
 	dial     func(ctx context.Context, to metadata.BrokerID) (net.Conn, error)

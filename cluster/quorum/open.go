@@ -268,9 +268,9 @@ type restoredSnapshot struct {
 	index uint64
 }
 
-// restoreSnapshot reads the newest snapshot. Raft would fall back to an older snapshot if the newest or its
-// description cannot be read. Here both cases count as damage, since the log may no longer reach
-// back to the older snapshot.
+// restoreSnapshot reads the newest snapshot. Raft would fall back to an older snapshot if the
+// newest or its description cannot be read. Here both cases count as damage, since the log may no
+// longer reach back to the older snapshot.
 func (q *Quorum) restoreSnapshot() (restoredSnapshot, error) {
 	list, err := q.snaps.List()
 	if err != nil {

@@ -146,7 +146,8 @@ func (q *Quorum) HandlePropose(p Proposal, answer func(Answer)) {
 	answer(out)
 }
 
-// allDecodable reports whether all commands can be decoded. An unreadable entry in the log would stop every node.
+// allDecodable reports whether all commands can be decoded. An unreadable entry in the log would
+// stop every node.
 func allDecodable(commands [][]byte) bool {
 	if len(commands) > maxPackedCommands {
 		return false
@@ -159,8 +160,8 @@ func allDecodable(commands [][]byte) bool {
 	return true
 }
 
-// batchProposals moves proposals from the queue to Raft, with one entry in flight at a time. Proposals that arrive meanwhile form the next
-// entry and share one disk sync.
+// batchProposals moves proposals from the queue to Raft, with one entry in flight at a time.
+// Proposals that arrive meanwhile form the next entry and share one disk sync.
 func (q *Quorum) batchProposals() {
 	var opened uint64 // the term whose first entry was proposed
 	for {
@@ -175,20 +176,20 @@ func (q *Quorum) batchProposals() {
 		case len(items) > 0 && leading:
 			q.appendAsOneEntry(items)
 		case len(items) > 0:
-			q.reject(items)
+			q.rejectProposals(items)
 		default:
 			select {
 			case <-q.queue.wake:
 			case <-changed:
 			case <-q.queue.stop:
-				q.reject(q.queue.take())
+				q.rejectProposals(q.queue.take())
 				return
 			}
 		}
 		select {
 		case <-q.queue.stop:
 			for items := q.queue.take(); len(items) > 0; items = q.queue.take() {
-				q.reject(items)
+				q.rejectProposals(items)
 			}
 			return
 		default:
@@ -202,18 +203,18 @@ func (q *Quorum) needsEmptyEntry(term uint64) bool {
 	return q.o.Network != nil || q.machine.attempts.hasPendingBeforeTerm(term)
 }
 
-// reject answers proposals that were not appended to the log.
-func (q *Quorum) reject(items []*proposal) {
+// rejectProposals answers proposals that were not appended to the log.
+func (q *Quorum) rejectProposals(items []*proposal) {
 	answer := Answer{Outcome: OutcomeNotLeader, Term: q.Term()}
 	answer.Leader, _ = q.Leader()
 	for _, p := range items {
-		q.answer(p, answer, nil)
+		q.answerProposer(p, answer, nil)
 	}
 }
 
-// answer responds to the proposer. If a proposal of this node was applied, the state machine
-// reports the result instead.
-func (q *Quorum) answer(p *proposal, a Answer, err error) {
+// answerProposer responds to the proposer. If a proposal of this node was applied, the state
+// machine reports the result instead.
+func (q *Quorum) answerProposer(p *proposal, a Answer, err error) {
 	switch {
 	case p.own == nil:
 		p.answer(a)
@@ -239,7 +240,7 @@ func (q *Quorum) appendAsOneEntry(items []*proposal) {
 	future := q.node.Load().Apply(appendEntry(make([]byte, 0, size+32*len(items)+8), runs, commands...), enqueueTimeout)
 	err := awaitFuture(future, halted)
 	if wasNotAppended(err) {
-		q.reject(items)
+		q.rejectProposals(items)
 		return
 	}
 	answer := Answer{Outcome: OutcomeUnknown, Term: q.Term(), Leader: q.o.LocalID}
@@ -258,12 +259,12 @@ func (q *Quorum) appendAsOneEntry(items []*proposal) {
 		err = &StoppedError{}
 	}
 	for _, p := range items {
-		q.answer(p, answer, err)
+		q.answerProposer(p, answer, err)
 	}
 }
 
-// awaitFuture waits for a Raft future, or until Raft has stopped. Raft never completes a future whose
-// entry was on its way to the state machine when it stopped.
+// awaitFuture waits for a Raft future, or until Raft has stopped. Raft never completes a future
+// whose entry was on its way to the state machine when it stopped.
 func awaitFuture(future raft.ApplyFuture, halted <-chan struct{}) error {
 	done := make(chan error, 1)
 	go func() { done <- future.Error() }()
@@ -293,7 +294,7 @@ func (q *Quorum) answerApplied(items []*proposal, r *entryResult, answer Answer)
 			}
 		}
 		at += len(p.commands)
-		q.answer(p, a, nil)
+		q.answerProposer(p, a, nil)
 	}
 }
 

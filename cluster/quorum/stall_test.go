@@ -223,7 +223,7 @@ func TestTheTailIsTheLog(t *testing.T) {
 		for i := from; i < to; i++ {
 			logs = append(logs, &raft.Log{Index: i, Term: term, Data: make([]byte, size)})
 		}
-		if err := s.store(logs); err != nil {
+		if err := s.storeWithChecksums(logs); err != nil {
 			t.Fatal(err)
 		}
 		s.tail.add(logs)

@@ -85,10 +85,10 @@ func (s *logStore) runWriter() {
 func (s *logStore) write(job *storeJob) {
 	defer close(job.done)
 	if job.retry {
-		job.err = s.watch.retryWrite(func() error { return s.store(job.logs) })
+		job.err = s.watch.retryWrite(func() error { return s.storeWithChecksums(job.logs) })
 	} else {
 		defer s.watch.startWriteTimer(job.late)()
-		job.err = s.watch.recordWriteResult(s.store(job.logs))
+		job.err = s.watch.recordWriteResult(s.storeWithChecksums(job.logs))
 	}
 	if job.state.CompareAndSwap(jobOpen, jobDone) || job.err != nil {
 		return
@@ -129,7 +129,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 		return nil
 	}
 	if !s.working.Load() {
-		return s.store(logs)
+		return s.storeWithChecksums(logs)
 	}
 	begin := time.Now()
 	err := s.storeWithDeadline(logs)
@@ -174,9 +174,9 @@ func (s *logStore) storeWithDeadline(logs []*raft.Log) error {
 	return job.err
 }
 
-// store writes the entries with a checksum added. It copies them first, because Raft shares them
-// with goroutines that read them.
-func (s *logStore) store(logs []*raft.Log) error {
+// storeWithChecksums writes the entries with a checksum added. It copies them first, because Raft
+// shares them with goroutines that read them.
+func (s *logStore) storeWithChecksums(logs []*raft.Log) error {
 	out := make([]*raft.Log, len(logs))
 	for i, l := range logs {
 		c := *l
@@ -236,7 +236,8 @@ func checksum(l *raft.Log) []byte {
 	return binary.BigEndian.AppendUint32(nil, sum)
 }
 
-// verifyEntries reads the entries after the snapshot, as Raft will, and fails if one is missing or damaged.
+// verifyEntries reads the entries after the snapshot, as Raft will, and fails if one is missing or
+// damaged.
 func (s *logStore) verifyEntries(snapshot uint64) error {
 	first, err := s.FirstIndex()
 	if err != nil {

@@ -45,7 +45,8 @@ func (q *Quorum) allowNewVoterRequest(command any) {
 	}
 }
 
-// isUnknownNewerCandidate reports whether a candidate is not a voter here but has a newer log. It also returns the id of some voter.
+// isUnknownNewerCandidate reports whether a candidate is not a voter here but has a newer log. It
+// also returns the id of some voter.
 func (q *Quorum) isUnknownNewerCandidate(candidate raft.ServerID, term, index uint64) (voter raft.ServerID, ok bool) {
 	node := q.node.Load()
 	if node == nil {

@@ -121,9 +121,9 @@ func (w *watchdog) write(op func() error) error {
 	return w.recordWriteResult(op())
 }
 
-// retryWrite performs a write whose failure Raft cannot handle, and repeats it until it succeeds. It
-// returns an error only when Raft shuts down, which happens after the stall limit at the latest. An
-// I/O error is fatal at once: waiting helps against a full disk, but after EIO a later success
+// retryWrite performs a write whose failure Raft cannot handle, and repeats it until it succeeds.
+// It returns an error only when Raft shuts down, which happens after the stall limit at the latest.
+// An I/O error is fatal at once: waiting helps against a full disk, but after EIO a later success
 // proves nothing.
 func (w *watchdog) retryWrite(op func() error) error {
 	defer w.startWriteTimer(nil)()

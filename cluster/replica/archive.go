@@ -28,9 +28,9 @@ func partitionID(topic uuid.UUID, index int32) metadata.PartitionID {
 	return metadata.PartitionID{Topic: topic, Partition: index}
 }
 
-// archived returns the archive pointer in the form that package partition takes. The result is zero
-// if there is no pointer, or if the topic is neither tiered nor backed up.
-func (p *Partition) archived() partition.Archived {
+// archivedRange returns the archive pointer in the form that package partition takes. The result is
+// zero if there is no pointer, or if the topic is neither tiered nor backed up.
+func (p *Partition) archivedRange() partition.Archived {
 	pointer := p.pointer.Load()
 	if pointer == nil || !p.Settings().usesObjectStore() {
 		return partition.Archived{}
@@ -42,9 +42,9 @@ func (p *Partition) archived() partition.Archived {
 
 func (s *Settings) usesObjectStore() bool { return s.Topic.Archive.Tiered || s.Topic.Archive.Backup }
 
-// logConfigAt returns the configuration of a partition's log. It combines the topic's settings, the
-// state c of any mirror or restore, and its archive pointer in the image.
-func (s *Set) logConfigAt(im *metadata.Image, settings *Settings, id metadata.PartitionID, c *metadata.Copy,
+// logConfigFromImage returns the configuration of a partition's log. It combines the topic's
+// settings, the state c of any mirror or restore, and its archive pointer in the image.
+func (s *Set) logConfigFromImage(im *metadata.Image, settings *Settings, id metadata.PartitionID, c *metadata.Copy,
 ) commitlog.Config {
 	config, archives := settings.logConfigForCopy(c), metadata.ArchivesOf(im)
 	a, pointer := &config.Archive, archives.Pointer(id.Topic, id.Partition)
@@ -58,8 +58,8 @@ func (s *Set) logConfigAt(im *metadata.Image, settings *Settings, id metadata.Pa
 	return config
 }
 
-// applyArchiveChanges reconfigures the replicas whose archive pointer has changed, or all replicas if
-// the cluster's ownership of the object store has changed.
+// applyArchiveChanges reconfigures the replicas whose archive pointer has changed, or all replicas
+// if the cluster's ownership of the object store has changed.
 func (s *Set) applyArchiveChanges(im *metadata.Image, delta metadata.Delta) {
 	if delta.Claim {
 		for p := range s.partitions {
@@ -83,7 +83,7 @@ func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Copy) {
 		return
 	}
 	id := partitionID(p.TopicID(), p.index)
-	config := s.logConfigAt(im, p.Settings(), id, c)
+	config := s.logConfigFromImage(im, p.Settings(), id, c)
 	p.log.SetConfig(config)
 	start := int64(0)
 	if pointer := metadata.ArchivesOf(im).Pointer(id.Topic, id.Partition); pointer.Exists() {
@@ -112,7 +112,7 @@ func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Copy) {
 // its backup (partition.Archived.Outlived). The replica may then lead. If atRest is set, an idle
 // log is not loaded for the check.
 func (p *Partition) hasArchivedRecords(atRest bool) bool {
-	a, log := p.archived(), p.logState()
+	a, log := p.archivedRange(), p.logState()
 	epochAt := func(offset int64) metadata.LeaderEpoch {
 		if atRest {
 			return metadata.LeaderEpoch(commitlog.EpochAtRest(p.log, offset))
@@ -166,8 +166,8 @@ func (s *Set) endArchiveWait(w *archiveCatchUp, im *metadata.Image) {
 	}
 }
 
-// archiveWaitError returns an error that describes the wait if this leader is still catching up with
-// the archive, and otherwise nil.
+// archiveWaitError returns an error that describes the wait if this leader is still catching up
+// with the archive, and otherwise nil.
 func (p *Partition) archiveWaitError() *AwaitsArchiveError {
 	w := p.awaitsArchive.Load()
 	if w == nil || p.role.Load().err != nil {

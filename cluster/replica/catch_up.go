@@ -47,8 +47,8 @@ var (
 	errUnclaimed = errors.New("the object store has a newer archive: run kctl store claim")
 )
 
-// archiveCatchUp is the job of bringing one replica up to its archive, in one leader epoch. Only one
-// worker runs it at a time.
+// archiveCatchUp is the job of bringing one replica up to its archive, in one leader epoch. Only
+// one worker runs it at a time.
 type archiveCatchUp struct {
 	p     *Partition
 	epoch metadata.LeaderEpoch
@@ -148,7 +148,7 @@ func (s *Set) runCatchUps(ctx context.Context) {
 func (s *Set) restartFollower(ctx context.Context, c *archiveCatchUp) {
 	d, p := c.follower, c.p
 	err := c.skipToArchive(ctx)
-	if err != nil && ctx.Err() == nil && p.follows(c.epoch) {
+	if err != nil && ctx.Err() == nil && p.isFollowerIn(c.epoch) {
 		s.env.confirmer.log.warn("follower cannot restart at the end of the archive", "store",
 			"topic", p.Topic(), "partition", p.index, "err", err)
 	}
@@ -165,7 +165,7 @@ func (s *Set) restartFollower(ctx context.Context, c *archiveCatchUp) {
 func (c *archiveCatchUp) skipToArchive(ctx context.Context) error {
 	p, q := c.p, &c.p.env.catchUps
 	pointer := PointerOf(p)
-	if !p.follows(c.epoch) || !p.archived().Passed(p.logState()) {
+	if !p.isFollowerIn(c.epoch) || !p.archivedRange().Passed(p.logState()) {
 		return nil
 	}
 	if !c.moved {
@@ -226,9 +226,9 @@ func (s *Set) repairLeader(ctx context.Context, c *archiveCatchUp) {
 	}
 }
 
-// checkStoreOwnership returns an error while the store has a newer archive that the cluster has yet to adopt
-// with `kctl store claim`. That archive would replace all records written until then, and a tiered
-// log cannot do without its archive.
+// checkStoreOwnership returns an error while the store has a newer archive that the cluster has yet
+// to adopt with `kctl store claim`. That archive would replace all records written until then, and
+// a tiered log cannot do without its archive.
 func (c *archiveCatchUp) checkStoreOwnership(ctx context.Context, im *metadata.Image) (err error) {
 	claim := metadata.ArchivesOf(im).Claim()
 	claimed := claim.State == metadata.ClaimHeld && claim.Generation > c.generation
@@ -244,11 +244,11 @@ func (c *archiveCatchUp) checkStoreOwnership(ctx context.Context, im *metadata.I
 	return err
 }
 
-// repairLeaderLog makes the leader's log continue the archive. It returns nil when that is done, and errMore
-// after it has downloaded catchUpStep bytes.
+// repairLeaderLog makes the leader's log continue the archive. It returns nil when that is done,
+// and errMore after it has downloaded catchUpStep bytes.
 func (c *archiveCatchUp) repairLeaderLog(ctx context.Context) error {
 	p := c.p
-	pointer, archived := PointerOf(p), p.archived()
+	pointer, archived := PointerOf(p), p.archivedRange()
 	if err := p.ensureLogLoaded(); err != nil {
 		return err
 	}
@@ -284,8 +284,8 @@ func (c *archiveCatchUp) compacted() bool {
 	return c.p.Settings().Log.Compact || c.p.log.Removals().Compacted() > 0
 }
 
-// truncateToShared truncates the log to the records that it shares with the archive. end is the archive's
-// end offset.
+// truncateToShared truncates the log to the records that it shares with the archive. The parameter
+// end is the archive's end offset.
 func (c *archiveCatchUp) truncateToShared(log *commitlog.Log, a partition.Action, end int64) error {
 	if a.Kind == partition.Truncate {
 		return log.TruncateTo(int32(c.epoch), a.To)

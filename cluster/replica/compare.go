@@ -91,7 +91,7 @@ func (s *Set) matchesLeaderChecksum(ctx context.Context, p *Partition, mine comm
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 	theirs, err := s.sumOf(ctx, leader, SumRequest{p.TopicID(), p.index, r.meta.LeaderEpoch, mine.From, mine.To})
-	if err != nil || !theirs.Whole || p.log.End() < mine.To || !p.follows(r.meta.LeaderEpoch) {
+	if err != nil || !theirs.Whole || p.log.End() < mine.To || !p.isFollowerIn(r.meta.LeaderEpoch) {
 		return nil, leader
 	}
 	ok := theirs == mine

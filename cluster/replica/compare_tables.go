@@ -45,7 +45,7 @@ const (
 type Tables struct {
 	set *Set
 	o   TableOptions
-	// last is the latest completed comparison of each partition. Only the method compare uses this
+	// last is the latest completed comparison of each partition. Only runComparisons uses this
 	// map.
 	last map[*Partition]comparison
 	jobs tableJobs
@@ -70,16 +70,16 @@ func NewTables(s *Set, o TableOptions) *Tables {
 func (t *Tables) Run(ctx context.Context) error {
 	var g sync.WaitGroup
 	defer g.Wait()
-	g.Go(func() { t.compare(ctx) })
+	g.Go(func() { t.runComparisons(ctx) })
 	t.serve(ctx)
 	return nil
 }
 
 func (t *Tables) enabled() bool { return t.o.Ask != nil && t.o.BytesPerSecond > 0 }
 
-// compare checks each partition once per interval and once after each change of leader, until ctx
-// ends.
-func (t *Tables) compare(ctx context.Context) {
+// runComparisons checks each partition once per interval and once after each change of leader,
+// until ctx ends.
+func (t *Tables) runComparisons(ctx context.Context) {
 	for t.enabled() && tick.Sleep(ctx.Done(), max(time.Second, min(tableCheckInterval, t.o.Interval))) {
 		next := map[*Partition]comparison{}
 		for _, p := range slices.Collect(t.set.partitions) {
@@ -174,12 +174,12 @@ func (t *Tables) comparePart(ctx context.Context, p *Partition, m *metadata.Part
 	}
 	part.From = theirs.From
 	differs := func(from, to int64, format string, args ...any) (*Difference, error) {
-		if !p.follows(m.LeaderEpoch) {
+		if !p.isFollowerIn(m.LeaderEpoch) {
 			return nil, errNotComparable
 		}
 		return &Difference{From: from, To: to, Leader: m.Leader, Reason: fmt.Sprintf(format, args...)}, nil
 	}
-	switch now := p.progressAfterMarkers(ctx, mine.Progress, theirs.Progress); {
+	switch now := p.progressAfterMarkerWait(ctx, mine.Progress, theirs.Progress); {
 	case theirs.Outcome == TableRefused:
 		return nil, errNotComparable
 	case missesMarker(theirs.Progress, mine.Progress, part.From):
@@ -216,9 +216,9 @@ func missesMarker(a, b commitlog.Progress, from int64) bool {
 	return a.HighWatermark >= b.HighWatermark && a.Undecided >= from && a.Undecided < b.Stable
 }
 
-// progressAfterMarkers returns the follower's current progress. If the leader has ended a transaction that
-// is still open here, it first waits up to comparePause for the marker to arrive.
-func (p *Partition) progressAfterMarkers(ctx context.Context, mine, theirs commitlog.Progress) commitlog.Progress {
+// progressAfterMarkerWait returns the follower's current progress. If the leader has ended a
+// transaction that is still open here, it first waits up to comparePause for the marker to arrive.
+func (p *Partition) progressAfterMarkerWait(ctx context.Context, mine, theirs commitlog.Progress) commitlog.Progress {
 	for range 20 {
 		behind := mine.Undecided >= 0 && mine.Undecided < theirs.Stable && mine.HighWatermark < theirs.HighWatermark
 		if !behind || !tick.Sleep(ctx.Done(), comparePause/20) {
@@ -229,7 +229,8 @@ func (p *Partition) progressAfterMarkers(ctx context.Context, mine, theirs commi
 	return mine
 }
 
-// askLeaderChecksum sends a request to the leader, and repeats it for as long as the answer is TablePending.
+// askLeaderChecksum sends a request to the leader, and repeats it for as long as the answer is
+// TablePending.
 func (t *Tables) askLeaderChecksum(ctx context.Context, leader metadata.BrokerID, q TableRequest) (TableAnswer, error) {
 	backoff := tick.Backoff{First: minBackoff, Max: time.Second}
 	for n := 0; ; n++ {

@@ -26,9 +26,9 @@ type Lease interface {
 // on it. A confirmation is valid for at least four times as long.
 const renewInterval = 500 * time.Millisecond
 
-// leadershipConfirmer holds requests back while this broker is not sure that it still leads a partition. A
-// leader that was paused or cut off may have been replaced without knowing it. It would then report
-// a stale log end to consumers, or append records that are truncated later.
+// leadershipConfirmer holds requests back while this broker is not sure that it still leads a
+// partition. A leader that was paused or cut off may have been replaced without knowing it. It
+// would then report a stale log end to consumers, or append records that are truncated later.
 //
 // Recent fetches of the followers confirm a leadership, and so does the controller; see
 // partition.Leader.Check. Without a confirmation a request waits, because the cause is usually a
@@ -51,13 +51,13 @@ func (c *leadershipConfirmer) evidence() partition.Evidence {
 	return partition.Evidence{Resumed: c.lease.Resumed(), Confirmed: c.lease.Confirmed(), Heard: c.lease.Heard()}
 }
 
-// unconfirmedAfterPause reports whether the process was paused and the controller has not confirmed its
-// leaderships since.
+// unconfirmedAfterPause reports whether the process was paused and the controller has not confirmed
+// its leaderships since.
 func (e *env) unconfirmedAfterPause() bool {
 	return e.confirmer.lease != nil && !e.confirmer.lease.Resumed().IsZero()
 }
 
-func (c *leadershipConfirmer) renew(since time.Time) {
+func (c *leadershipConfirmer) requestConfirmation(since time.Time) {
 	if c.lease != nil {
 		c.lease.Renew(since)
 	}
@@ -80,7 +80,7 @@ func (c *leadershipConfirmer) check(p *Partition, r *role) (partition.Standing, 
 		p.maybeUnconfirmed.Store(unconfirmed)
 	}
 	if s.NeedsController {
-		c.renew(now.Add(-renewInterval))
+		c.requestConfirmation(now.Add(-renewInterval))
 	}
 	if s.Doubt == partition.Paused && !s.Lapsed {
 		p.solicitFetchesLocked()
@@ -191,7 +191,7 @@ func (s *Set) tickLeaders(round, turns int) (needsController bool) {
 	for p := range s.partitions {
 		if r := p.role.Load(); r.leads && !r.isIdleSoleReplica(p) {
 			if (int(p.topic.id[0])+round)%turns == 0 {
-				p.tick()
+				p.checkLaggingFollowers()
 			}
 			status, _ := s.env.confirmer.check(p, r) // if the leadership has ended, status is zero
 			needsController = needsController || status.NeedsController

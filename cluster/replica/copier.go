@@ -199,22 +199,22 @@ func (r *role) copyRefusal(topic string) error {
 	switch c := r.meta.Copying; {
 	case c == nil || !r.leads:
 		return nil
-	case copyNearsEnd(c):
+	case isCopyAboutToEnd(c):
 		return &CopyEndsError{Topic: topic, Owner: c.Owner}
 	default:
 		return &metadata.CopyingError{Topic: topic, Copy: *c}
 	}
 }
 
-// copyNearsEnd reports whether a mirror or a restore is about to end, after which producers may
+// isCopyAboutToEnd reports whether a mirror or a restore is about to end, after which producers may
 // write. c may be nil.
-func copyNearsEnd(c *metadata.Copy) bool {
+func isCopyAboutToEnd(c *metadata.Copy) bool {
 	return c != nil && (c.Phase == metadata.CopyDraining || c.Phase == metadata.CopyEnding)
 }
 
-// logConfigForCopy returns the configuration of a log whose partition has the copy state c, which may be
-// nil. During a copy, producer ids that may collide with local ones do not expire, so that each
-// replica still knows them when the copy ends.
+// logConfigForCopy returns the configuration of a log whose partition has the copy state c, which
+// may be nil. During a copy, producer ids that may collide with local ones do not expire, so that
+// each replica still knows them when the copy ends.
 func (s *Settings) logConfigForCopy(c *metadata.Copy) commitlog.Config {
 	config := s.Log
 	config.Hold = c != nil && c.Hold
@@ -232,7 +232,7 @@ func (s *Set) prepareCopy(p *Partition, im *metadata.Image, m metadata.Partition
 		return
 	}
 	if m.Copying != old.meta.Copying {
-		p.log.SetConfig(s.logConfigAt(im, p.Settings(), partitionID(p.TopicID(), p.index), m.Copying))
+		p.log.SetConfig(s.logConfigFromImage(im, p.Settings(), partitionID(p.TopicID(), p.index), m.Copying))
 	}
 	if m.Rewind == old.meta.Rewind {
 		return

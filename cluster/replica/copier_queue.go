@@ -86,8 +86,8 @@ func (q *copyQueue) run(ctx context.Context, log *rateLimitedLog) {
 	}
 }
 
-// proposeReadyChanges proposes the changes of all partitions that are ready, and reports whether any partition
-// still waits.
+// proposeReadyChanges proposes the changes of all partitions that are ready, and reports whether
+// any partition still waits.
 func (q *copyQueue) proposeReadyChanges(ctx context.Context, log *rateLimitedLog) (left bool) {
 	var changes []metadata.CopyChange
 	var proposed []*Partition
@@ -141,12 +141,12 @@ func (q *copyQueue) propose(ctx context.Context, changes []metadata.CopyChange) 
 // syncsEveryAppend reports whether the replica syncs after every append, which it does with
 // karst.durability=fsync and while a copy is about to end.
 func (p *Partition) syncsEveryAppend() bool {
-	return p.Settings().Log.Fsync || copyNearsEnd(p.role.Load().meta.Copying)
+	return p.Settings().Log.Fsync || isCopyAboutToEnd(p.role.Load().meta.Copying)
 }
 
-// appendClosingMarkers appends the transaction markers that end a copy, and reports whether the partition may
-// be opened for producers. It derives everything from the log, so it is safe to repeat, also for
-// the next leader.
+// appendClosingMarkers appends the transaction markers that end a copy, and reports whether the
+// partition may be opened for producers. It derives everything from the log, so it is safe to
+// repeat, also for the next leader.
 func (p *Partition) appendClosingMarkers(r *role) (ready bool, err error) {
 	if err := p.ensureLogLoaded(); err != nil {
 		return false, p.handleReadError(err)

@@ -172,10 +172,10 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 	return d != nil && (d.refused.Load() || d.f.writing.Load() && errors.As(p.log.Unwritable(), new(*files.StallError)))
 }
 
-// reportSync reports the log's synced end offset to the leader with the next request. That request is
-// sent at once, without waiting for the previous response, if anybody waits for the sync: producers
-// with karst.durability=fsync, a follower that wants to join the ISR, or a leader that has asked
-// for it.
+// reportSync reports the log's synced end offset to the leader with the next request. That request
+// is sent at once, without waiting for the previous response, if anybody waits for the sync:
+// producers with karst.durability=fsync, a follower that wants to join the ISR, or a leader that
+// has asked for it.
 func (a *fetchers) reportSync(p *Partition) {
 	a.queueReport(p, func(d *followedPartition) (fresh, urgent bool) {
 		fresh = p.log.SyncedEnd() > d.synced

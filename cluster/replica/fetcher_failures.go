@@ -6,8 +6,9 @@ import (
 	"github.com/karstlog/karst/internal/failing"
 )
 
-// reportWriteResult records whether the follower could write what its leader has sent. A replica that a
-// reassignment adds is not counted as out of sync, so its failure is the only sign of a stuck move.
+// reportWriteResult records whether the follower could write what its leader has sent. A replica
+// that a reassignment adds is not counted as out of sync, so its failure is the only sign of a
+// stuck move.
 func (d *followedPartition) reportWriteResult(err error) {
 	set := d.f.all.set
 	work := failing.Work{

@@ -133,7 +133,8 @@ func (s *session) logger(d *followedPartition) *slog.Logger {
 	return s.f.all.set.logger.With("topic", d.p.Topic(), "partition", d.p.Index(), "broker", s.f.source, "epoch", d.machine.Epoch)
 }
 
-// handleWriteError handles an error in writing one partition. The session's other partitions continue.
+// handleWriteError handles an error in writing one partition. The session's other partitions
+// continue.
 func (s *session) handleWriteError(d *followedPartition, err error) {
 	var off *files.OfflineError
 	var damaged *files.CorruptError

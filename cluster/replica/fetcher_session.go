@@ -123,8 +123,8 @@ func (s *session) sendUpdates(ctx context.Context) {
 	}
 }
 
-// sendFetch sends a fetch if none is in flight. If one is in flight, it sends a second only if there
-// are updates.
+// sendFetch sends a fetch if none is in flight. If one is in flight, it sends a second only if
+// there are updates.
 func (s *session) sendFetch() error {
 	s.send.Lock()
 	defer s.send.Unlock()
@@ -149,7 +149,8 @@ func (s *session) sendFetch() error {
 	return err
 }
 
-// buildRequest builds the next request from the dirty and forgotten partitions, and reports whether there were any.
+// buildRequest builds the next request from the dirty and forgotten partitions, and reports whether
+// there were any.
 func (s *session) buildRequest() bool {
 	f, o, settings := s.f, &s.send, &s.f.all.settings
 	f.mu.Lock()
@@ -183,8 +184,8 @@ func (s *session) buildRequest() bool {
 	return len(o.req.Topics) > 0 || len(forgotten) > 0
 }
 
-// prepareFirstFetch prepares a partition's log for its first fetch with Follower.Begin. If that fails, the
-// partition is retried later.
+// prepareFirstFetch prepares a partition's log for its first fetch with Follower.Begin. If that
+// fails, the partition is retried later.
 func (s *session) prepareFirstFetch(d *followedPartition) {
 	for !d.begun.Load() {
 		a := d.p.actionBeforeFirstFetch(d.machine)
@@ -194,7 +195,7 @@ func (s *session) prepareFirstFetch(d *followedPartition) {
 		}
 		d.begun.Store(a.Kind == partition.Ignore)
 	}
-	if a := d.p.archived(); a.Tiered && d.p.env.remote != nil && !d.restarted.Load() && a.Skips(d.p.logState()) {
+	if a := d.p.archivedRange(); a.Tiered && d.p.env.remote != nil && !d.restarted.Load() && a.Skips(d.p.logState()) {
 		d.restartAtArchive(false, d.p.log.Start())
 	}
 }
@@ -258,9 +259,9 @@ func (s *session) receive() error {
 	return nil
 }
 
-// handleSessionError handles an error code for the whole response. If the leader has lost the session, it
-// begins a new one on the same connection. If that fails too, it returns an error so that the
-// fetcher backs off.
+// handleSessionError handles an error code for the whole response. If the leader has lost the
+// session, it begins a new one on the same connection. If that fails too, it returns an error so
+// that the fetcher backs off.
 func (s *session) handleSessionError(err error) error {
 	if !errors.Is(err, kerr.FetchSessionIDNotFound) && !errors.Is(err, kerr.InvalidFetchSessionEpoch) {
 		return fmt.Errorf("error in the leader's answer to a fetch: %w", err)

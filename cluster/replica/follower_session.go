@@ -368,7 +368,8 @@ func (w *Wakeups) Fire() {
 	w.sessions = w.sessions[:0]
 }
 
-// enqueueAndWake queues a cursor for the next response and notifies the parked fetch. It never blocks.
+// enqueueAndWake queues a cursor for the next response and notifies the parked fetch. It never
+// blocks.
 func (f *FollowerSession) enqueueAndWake(c *cursor, urgent bool) { f.enqueue(c, urgent, true) }
 
 // enqueue queues a cursor for the next response. With wake, it also notifies the waiting fetch. It

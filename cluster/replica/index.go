@@ -10,9 +10,9 @@ import (
 
 const indexShards = 64
 
-// topicIndex finds topics by a key without a lock, because every produce and fetch looks up each of its
-// partitions. A change copies the map of only one shard, so that creating ten thousand topics one
-// by one does not copy ten thousand entries each time.
+// topicIndex finds topics by a key without a lock, because every produce and fetch looks up each of
+// its partitions. A change copies the map of only one shard, so that creating ten thousand topics
+// one by one does not copy ten thousand entries each time.
 type topicIndex[K comparable] struct {
 	seed   maphash.Seed
 	shards [indexShards]atomic.Pointer[map[K]*topic]

@@ -123,7 +123,8 @@ func (q *isrQueue) logISRChange(p *Partition, c *partition.Proposal) {
 	}
 }
 
-// proposalOutcome classifies a proposal's error. Anything but a definite refusal is Unknown (KIP-497).
+// proposalOutcome classifies a proposal's error. Anything but a definite refusal is Unknown
+// (KIP-497).
 func proposalOutcome(err error) partition.Outcome {
 	var gone *metadata.UnknownTopicIDError
 	var stale *metadata.StaleIncarnationError

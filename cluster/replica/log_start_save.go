@@ -43,8 +43,8 @@ func (q *logStartSaver) take() []*Partition {
 	return slices.Collect(maps.Keys(q.unsaved))
 }
 
-// durableLogStart returns the log start that would survive a crash. If the start in memory is higher,
-// it queues the partition for saving.
+// durableLogStart returns the log start that would survive a crash. If the start in memory is
+// higher, it queues the partition for saving.
 func (p *Partition) durableLogStart() int64 {
 	start, saved := p.log.Start(), p.savedStart.Load()
 	switch {

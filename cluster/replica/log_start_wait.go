@@ -11,8 +11,8 @@ import (
 // whatever the request's timeout.
 const minStartWait = 10 * time.Second
 
-// deleteRecordsWait is a DeleteRecords that waits until the logs of all live replicas durably begin at its offset
-// or later (KIP-107).
+// deleteRecordsWait is a DeleteRecords that waits until the logs of all live replicas durably begin
+// at its offset or later (KIP-107).
 type deleteRecordsWait struct {
 	p      *Partition
 	target int64
@@ -21,8 +21,8 @@ type deleteRecordsWait struct {
 	listed bool // guarded by p.mu
 }
 
-// endedDeleteWaits is a set of DeleteRecords waits that have ended, with their result. Call finish after
-// unlocking the partition to run their callbacks.
+// endedDeleteWaits is a set of DeleteRecords waits that have ended, with their result. Call finish
+// after unlocking the partition to run their callbacks.
 type endedDeleteWaits struct {
 	waits []*deleteRecordsWait
 	low   int64

@@ -49,8 +49,8 @@ type Partition struct {
 	throttledRead atomic.Pointer[throttledRead]
 	// savedStart is the log start offset that was last saved on disk. See durableLogStart.
 	savedStart atomic.Int64
-	// maybeUnconfirmed is set if the leadership may lack a confirmation, so that appends must check
-	// it under the lock; see confirmer. It changes under mu.
+	// maybeUnconfirmed is set if the leadership may lack a confirmation, so that appends must check it
+	// under the lock; see leadershipConfirmer. It changes under mu.
 	maybeUnconfirmed atomic.Bool
 	// rewindFailed is set if the partition went offline because its log could not be rewound.
 	rewindFailed atomic.Bool

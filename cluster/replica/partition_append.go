@@ -17,8 +17,8 @@ import (
 // takes the lock to advance the high watermark, which package partition computes from the log ends
 // of the ISR. A follower's fetch, a sync and a change of the ISR advance it in the same way.
 //
-// All of these go through advanceWatermarkLocked, which queues new records for the followers and collects
-// the produces and fetches that can now be answered. Their callbacks run after the lock is
+// All of these go through advanceWatermarkLocked, which queues new records for the followers and
+// collects the produces and fetches that can now be answered. Their callbacks run after the lock is
 // released. Role and high watermark change under the same lock, so a produce is never acknowledged
 // because a later leader has committed other records at its offsets.
 
@@ -102,7 +102,8 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 	return Appended{Appended: a, Epoch: r.meta.LeaderEpoch, Committed: committed}, nil
 }
 
-// handleAppendError maps a stale epoch to *NotLeaderError, and takes the partition offline if its directory has failed.
+// handleAppendError maps a stale epoch to *NotLeaderError, and takes the partition offline if its
+// directory has failed.
 func (p *Partition) handleAppendError(err error) error {
 	if errors.As(err, new(*commitlog.StaleEpochError)) {
 		return p.role.Load().notLeaderError()
@@ -113,9 +114,9 @@ func (p *Partition) handleAppendError(err error) error {
 	return err
 }
 
-// advanceWatermark moves the high watermark as far as the ISR allows, and completes the waiting requests. It
-// reports whether the high watermark has reached end in the given leader epoch. Callers that only
-// want to notify the followers pass the epoch -1.
+// advanceWatermark moves the high watermark as far as the ISR allows, and completes the waiting
+// requests. It reports whether the high watermark has reached end in the given leader epoch.
+// Callers that only want to notify the followers pass the epoch -1.
 func (p *Partition) advanceWatermark(epoch metadata.LeaderEpoch, end int64, w *Wakeups) bool {
 	var space [8]*Waiter
 	p.mu.Lock()
@@ -128,13 +129,14 @@ func (p *Partition) advanceWatermark(epoch metadata.LeaderEpoch, end int64, w *W
 	return committed
 }
 
-// advanceWatermarkLocked updates the high watermark and offers new data to the followers. It returns the waiters to notify after unlocking.
+// advanceWatermarkLocked updates the high watermark and offers new data to the followers. It
+// returns the waiters to notify after unlocking.
 func (p *Partition) advanceWatermarkLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*Waiter) {
 	if p.mu.lead == nil {
 		return nil, woken
 	}
-	// Load the byte count before the log end. An append that comes in between calls advanceWatermarkLocked
-	// itself.
+	// Load the byte count before the log end. An append that comes in between calls
+	// advanceWatermarkLocked itself.
 	appended := p.appended.Load()
 	before, end := p.log.HighWatermark(), p.log.End()
 	if to, _ := p.mu.lead.Appended(end, p.endForHighWatermark(end)); to > before {
@@ -154,8 +156,8 @@ func (p *Partition) advanceWatermarkLocked(woken []*Waiter, w *Wakeups) (*Commit
 	return p.mu.commits.take(after, p.isrShrunkError(p.role.Load())), woken
 }
 
-// endForHighWatermark returns how much of the leader's own log counts for the high watermark: the log end,
-// or only the synced end with karst.durability=fsync.
+// endForHighWatermark returns how much of the leader's own log counts for the high watermark: the
+// log end, or only the synced end with karst.durability=fsync.
 func (p *Partition) endForHighWatermark(end int64) int64 {
 	if p.Settings().Log.Fsync {
 		return p.log.SyncedEnd()
@@ -225,8 +227,8 @@ func (p *Partition) Forget(w *CommitWait) bool {
 	return true
 }
 
-// onLogSynced is called after a sync of the log. A follower reports it to its leader. On a leader with
-// karst.durability=fsync the high watermark may move.
+// onLogSynced is called after a sync of the log. A follower reports it to its leader. On a leader
+// with karst.durability=fsync the high watermark may move.
 func (p *Partition) onLogSynced() {
 	r := p.role.Load()
 	switch {

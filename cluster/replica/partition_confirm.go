@@ -26,8 +26,8 @@ func (p *Partition) Confirmed() bool {
 // Errors: *NotLeaderError, *files.OfflineError.
 func (p *Partition) AwaitConfirmed() error { return p.env.confirmer.awaitRead(p, p.role.Load()) }
 
-// unconfirmedError returns the error of a leader that may have been replaced. It names no leader, so the
-// client refreshes its metadata.
+// unconfirmedError returns the error of a leader that may have been replaced. It names no leader,
+// so the client refreshes its metadata.
 func (r *role) unconfirmedError() error {
 	return &NotLeaderError{Leader: metadata.NoBroker, Epoch: r.meta.LeaderEpoch}
 }
@@ -68,7 +68,7 @@ func (p *Partition) solicitConfirmation(r *role, asked time.Time) (confirmed, pe
 	case !lead.ConfirmsSoon(now):
 		return false, false
 	case s.NeedsController:
-		c.renew(asked)
+		c.requestConfirmation(asked)
 	}
 	p.solicitFetchesLocked()
 	return false, true

@@ -13,25 +13,26 @@ func (p *Partition) logState() partition.LogState {
 	return partition.LogState{
 		Start: p.log.Start(), End: p.log.End(), HighWatermark: p.log.HighWatermark(),
 		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
-		Eligible:  eligible(&p.role.Load().meta, p.env.self),
+		Eligible:  isInISROrELR(&p.role.Load().meta, p.env.self),
 		Undecided: p.log.Ends().Stable >= 0,
 		Compacted: p.log.Removals().Compacted(), CopiedAt: p.log.Removals().CopiedAt(),
-		LocalStart: p.log.LocalStart(), Archive: p.archived(),
+		LocalStart: p.log.LocalStart(), Archive: p.archivedRange(),
 	}
 }
 
-// actionBeforeFirstFetch returns the action that the follower must apply to its log before its first fetch.
+// actionBeforeFirstFetch returns the action that the follower must apply to its log before its
+// first fetch.
 func (p *Partition) actionBeforeFirstFetch(f partition.Follower) partition.Action {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.follows(f.Epoch) {
+	if !p.isFollowerIn(f.Epoch) {
 		return partition.Action{Kind: partition.Ignore}
 	}
 	return f.Begin(p.logState(), &p.mu.tail)
 }
 
-// ensureLogLoaded loads the log if it is idle, and returns the error if that fails. A log that cannot be
-// loaded knows no leader epochs, which must not be mistaken for a divergence.
+// ensureLogLoaded loads the log if it is idle, and returns the error if that fails. A log that
+// cannot be loaded knows no leader epochs, which must not be mistaken for a divergence.
 func (p *Partition) ensureLogLoaded() error {
 	_, err := p.log.Read(commitlog.ReadOptions{From: p.log.End()})
 	if _, truncated := errors.AsType[*commitlog.OffsetRangeError](err); truncated {
@@ -45,8 +46,8 @@ func (p *Partition) endOf(epoch metadata.LeaderEpoch) partition.EpochEnd {
 	return partition.EpochEnd{Epoch: metadata.LeaderEpoch(e.Epoch), End: e.End}
 }
 
-// follows reports whether this broker is a follower in the given leader epoch.
-func (p *Partition) follows(epoch metadata.LeaderEpoch) bool {
+// isFollowerIn reports whether this broker is a follower in the given leader epoch.
+func (p *Partition) isFollowerIn(epoch metadata.LeaderEpoch) bool {
 	r := p.role.Load()
 	return r.err == nil && !r.leads && !r.awaitsArchive && r.meta.LeaderEpoch == epoch
 }
@@ -55,7 +56,7 @@ func (p *Partition) follows(epoch metadata.LeaderEpoch) bool {
 // appended the given number of bytes, and wakes the consumers that read from this follower.
 func (p *Partition) adoptLeaderOffsets(f partition.Follower, a partition.Action, bytes int) error {
 	p.mu.Lock()
-	if !p.follows(f.Epoch) {
+	if !p.isFollowerIn(f.Epoch) {
 		p.mu.Unlock()
 		return nil
 	}

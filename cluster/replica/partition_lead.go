@@ -44,14 +44,14 @@ func (p *Partition) updateLeaderLocked(r *role, moved bool) *partition.Proposal 
 
 // settingsChanged applies new topic settings. min.insync.replicas may differ, and turning fsync off may commit unsynced records.
 func (p *Partition) settingsChanged() {
-	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
+	p.runLeaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
 		return l.Update(p.viewLocked(), now)
 	})
 }
 
-// tick lets the leader check for followers that have fallen behind.
-func (p *Partition) tick() {
-	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
+// checkLaggingFollowers lets the leader check for followers that have fallen behind.
+func (p *Partition) checkLaggingFollowers() {
+	p.runLeaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
 		l.KeepOut(p.env.stuckBrokers())
 		return l.Tick(now)
 	})
@@ -59,11 +59,12 @@ func (p *Partition) tick() {
 
 // proposalDone gives the outcome of a proposed ISR change to the leader's state machine.
 func (p *Partition) proposalDone(c *partition.Proposal, o partition.Outcome) {
-	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects { return l.ProposalDone(c, o, now) })
+	p.runLeaderEvent(func(l *partition.Leader, now time.Time) partition.Effects { return l.ProposalDone(c, o, now) })
 }
 
-// leaderEvent runs one event of the leader's state machine, if this broker leads, and executes its effects.
-func (p *Partition) leaderEvent(event func(*partition.Leader, time.Time) partition.Effects) {
+// runLeaderEvent runs one event of the leader's state machine, if this broker leads, and executes
+// its effects.
+func (p *Partition) runLeaderEvent(event func(*partition.Leader, time.Time) partition.Effects) {
 	p.mu.Lock()
 	if p.mu.lead == nil {
 		p.mu.Unlock()
@@ -230,7 +231,8 @@ func (p *Partition) detachCursor(c *cursor) {
 	}
 }
 
-// followerLeftLocked tells the leader's state machine that a cursor's session no longer counts for this partition.
+// followerLeftLocked tells the leader's state machine that a cursor's session no longer counts for
+// this partition.
 func (p *Partition) followerLeftLocked(c *cursor) {
 	if p.mu.lead != nil {
 		p.mu.lead.Left(c.session.follower.Broker, c.session)

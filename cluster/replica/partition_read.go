@@ -20,7 +20,7 @@ import (
 // checking its role again, and a read usually takes no lock of the partition. The answers that need
 // care are those without records. "Nothing new" and "out of range" may be wrong on a leader that
 // was replaced, and the second makes a client reset its position. So a leader gives them only while
-// its leadership is confirmed; see confirmer.
+// its leadership is confirmed; see leadershipConfirmer.
 //
 // Records below the local log's start come from the archive. A read never waits for the object
 // store, which would delay the other partitions of the same fetch. It starts a load and returns
@@ -173,9 +173,9 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 	return got.Through < p.log.LocalStart(), err
 }
 
-// outOfRangeError returns the error for an offset outside the log. "Out of range" makes a client reset
-// its position, so a follower that may be behind, or an unconfirmed leader, returns a retriable
-// error instead.
+// outOfRangeError returns the error for an offset outside the log. "Out of range" makes a client
+// reset its position, so a follower that may be behind, or an unconfirmed leader, returns a
+// retriable error instead.
 func (p *Partition) outOfRangeError(r *role, q ReadRequest, end int64) error {
 	switch {
 	case !r.leads && q.From > end: // the client is ahead of this follower

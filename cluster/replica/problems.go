@@ -68,8 +68,8 @@ func (p *Partition) problems() (all []Problem) {
 	return all
 }
 
-// logLoadError returns the error of an idle log that was not loaded when the broker started, and that
-// failed to load at its first use. Such a log refuses all requests until a restart.
+// logLoadError returns the error of an idle log that was not loaded when the broker started, and
+// that failed to load at its first use. Such a log refuses all requests until a restart.
 func (p *Partition) logLoadError() error {
 	if p.log == nil {
 		return nil

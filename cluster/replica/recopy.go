@@ -58,7 +58,8 @@ func (c *cursor) readWithRemovals(maxBytes int) (FollowerRead, bool) {
 	return res, ok
 }
 
-// retainTombstones makes compaction keep the tombstones and markers that p's followers are about to copy.
+// retainTombstones makes compaction keep the tombstones and markers that p's followers are about to
+// copy.
 func (p *Partition) retainTombstones() {
 	removals := p.log.Removals()
 	removals.SetKeepFrom(func() int64 {
@@ -105,10 +106,10 @@ func (s *Set) recopy(ctx context.Context, d *followedPartition) (mustResign bool
 	defer s.applying.Unlock()
 	p := d.p
 	m := &p.role.Load().meta
-	if !p.follows(d.machine.Epoch) {
+	if !p.isFollowerIn(d.machine.Epoch) {
 		return false
 	}
-	if eligible(m, s.self) {
+	if isInISROrELR(m, s.self) {
 		return true
 	}
 	s.logger.Warn("follower has missed records that compaction removed; its log is set aside and copied again",
@@ -126,9 +127,9 @@ func (s *Set) recopy(ctx context.Context, d *followedPartition) (mustResign bool
 	return false
 }
 
-// deleteReplacedLogs deletes the old logs that recopy has set aside, once the replica is in sync again
-// or no longer assigned to this broker. If the replica is alone in the ISR, its unfinished copy may
-// have been elected and may be worse than the old log, which then stays for some days.
+// deleteReplacedLogs deletes the old logs that recopy has set aside, once the replica is in sync
+// again or no longer assigned to this broker. If the replica is alone in the ISR, its unfinished
+// copy may have been elected and may be worse than the old log, which then stays for some days.
 func (s *Set) deleteReplacedLogs(im *metadata.Image) {
 	for tp, index := range s.dirs.Replaced() {
 		if im.Index() < index { // a start replays images from before the log was replaced

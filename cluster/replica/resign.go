@@ -22,10 +22,11 @@ const resignInterval = time.Second
 // idleChecks partitions in the cluster. A log that fails triggers a check at once.
 const idleChecks = 5000
 
-// handleFailedReplicas is the loop that handles replicas whose logs cannot be served or written. The controller
-// does not notice when a single log fails, because this broker still sends heartbeats. Producers
-// with acks=all would wait replica.lag.time.max.ms for a follower that cannot write. So the broker
-// itself gives up the leadership and leaves the ISR, if other replicas can take over.
+// handleFailedReplicas is the loop that handles replicas whose logs cannot be served or written.
+// The controller does not notice when a single log fails, because this broker still sends
+// heartbeats. Producers with acks=all would wait replica.lag.time.max.ms for a follower that cannot
+// write. So the broker itself gives up the leadership and leaves the ISR, if other replicas can
+// take over.
 //
 // A damaged log is set aside and copied again from the leader, but only after the replica has left
 // the ISR and the ELR, so that an empty log cannot be elected. The only copy of a partition is left
@@ -88,7 +89,7 @@ func (s *Set) findFailures() (f failedReplicas) {
 		f.some = true
 		s.fetchers.drop(p) // otherwise its leader would let it rejoin the ISR
 		switch m := &r.meta; {
-		case eligible(m, s.self):
+		case isInISROrELR(m, s.self):
 			if len(m.ISR)+len(m.ELR) > 1 {
 				f.unservable = append(f.unservable, name)
 			}
@@ -127,8 +128,8 @@ func (s *Set) withdraw(ctx context.Context, why string, ask func(context.Context
 	s.logger.Warn(why, "partitions", len(from), "topic", from[0].Topic, "partition", from[0].Partition)
 }
 
-// eligible reports whether a broker is in the ISR or the ELR.
-func eligible(m *metadata.Partition, id metadata.BrokerID) bool {
+// isInISROrELR reports whether a broker is in the ISR or the ELR.
+func isInISROrELR(m *metadata.Partition, id metadata.BrokerID) bool {
 	return slices.Contains(m.ISR, id) || slices.Contains(m.ELR, id)
 }
 
@@ -163,7 +164,7 @@ func (s *Set) replaceDamagedLog(ctx context.Context, p *Partition) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
 	m := &p.role.Load().meta
-	if p.Gone() || m.Leader < 0 || eligible(m, s.self) {
+	if p.Gone() || m.Leader < 0 || isInISROrELR(m, s.self) {
 		return nil
 	}
 	s.logger.Warn("damaged replica is set aside and copied from its leader", "topic", p.Topic(), "partition", p.Index(),

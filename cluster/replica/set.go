@@ -142,7 +142,8 @@ func NewSet(o Options) *Set {
 	return s
 }
 
-// initReplication fills in the defaults of o, and builds the fetchers and queues that replication needs.
+// initReplication fills in the defaults of o, and builds the fetchers and queues that replication
+// needs.
 func (s *Set) initReplication(o Options) {
 	if o.Mono == nil {
 		o.Mono = time.Now
@@ -215,8 +216,9 @@ func (s *Set) Run(ctx context.Context) error {
 	return s.applyImages(ctx)
 }
 
-// runLeaderChecks makes the leaders check their followers a few times per replica.lag.time.max.ms. It runs
-// more often while a leader depends on the controller's confirmation, to renew that in time.
+// runLeaderChecks makes the leaders check their followers a few times per replica.lag.time.max.ms.
+// It runs more often while a leader depends on the controller's confirmation, to renew that in
+// time.
 func (s *Set) runLeaderChecks(ctx context.Context) {
 	usual := min(max(s.env.maxLag/4, 10*time.Millisecond), 2*time.Second)
 	for round, pause := 0, usual; tick.Sleep(ctx.Done(), pause); {

@@ -80,18 +80,18 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	return nil
 }
 
-// assignRole gives a partition its role from m. It adds a follower to the fetcher for its leader, and
-// removes any other replica from the fetchers.
+// assignRole gives a partition its role from m. It adds a follower to the fetcher for its leader,
+// and removes any other replica from the fetchers.
 func (s *Set) assignRole(p *Partition, im *metadata.Image, m metadata.Partition) {
 	old := p.role.Load()
 	s.prepareCopy(p, im, m)
 	behind := s.archiveCatchUpIfNeeded(p, im, old, &m)
-	p.Become(m, s.peers.of(im, m.Replicas)...)
+	p.Become(m, s.peers.peersOf(im, m.Replicas)...)
 	if behind != nil {
 		s.env.catchUps.add(behind)
 	}
 	r := p.role.Load()
-	if r.err == nil && copyNearsEnd(r.meta.Copying) {
+	if r.err == nil && isCopyAboutToEnd(r.meta.Copying) {
 		if p.log.SyncedEnd() < p.log.End() {
 			s.env.requestSync(p.log)
 		} else if !r.leads {
@@ -133,8 +133,8 @@ func (s *Set) refreshPeers(before, im *metadata.Image, changed []metadata.Broker
 	}
 }
 
-// beginLeaderships begins this broker's new leaderships. They come first, because their producers wait, and
-// their followers fetch as soon as they have applied the same change.
+// beginLeaderships begins this broker's new leaderships. They come first, because their producers
+// wait, and their followers fetch as soon as they have applied the same change.
 func (s *Set) beginLeaderships(im *metadata.Image, changes []metadata.TopicChange) {
 	for _, c := range changes {
 		here, ok := s.byID.get(c.ID)
@@ -188,7 +188,7 @@ func (s *Set) applyTopicChange(im *metadata.Image, c metadata.TopicChange, first
 		}
 		opens = append(opens, storage.OpenRequest{
 			TopicPartition: files.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID,
-			Config: s.logConfigAt(im, here.settings.Load(), partitionID(t.ID, int32(i)), m.Copying),
+			Config: s.logConfigFromImage(im, here.settings.Load(), partitionID(t.ID, int32(i)), m.Copying),
 			New:    !first && (i >= old || !slices.Contains(c.Before.Partitions[i].Replicas, s.self)),
 		})
 	}
@@ -256,9 +256,9 @@ func (p *Partition) publish(f *fetchers) {
 	f.reportSync(p)
 }
 
-// removeMovedReplica stops a replica that was moved to another broker, and deletes its log in the background. If
-// this broker was fenced meanwhile, an operator may have given the replica up although it was the
-// last copy. The log is then only set aside.
+// removeMovedReplica stops a replica that was moved to another broker, and deletes its log in the
+// background. If this broker was fenced meanwhile, an operator may have given the replica up
+// although it was the last copy. The log is then only set aside.
 func (s *Set) removeMovedReplica(im *metadata.Image, t *topic, index int32, m metadata.Partition) {
 	p := t.partition(index)
 	if p == nil {

@@ -20,8 +20,8 @@ const (
 	maxPeerLists  = 4096
 )
 
-// of returns the registered brokers among the replicas. The caller must not modify the result.
-func (l *peerLists) of(im *metadata.Image, replicas []metadata.BrokerID) []partition.Peer {
+// peersOf returns the registered brokers among the replicas. The caller must not modify the result.
+func (l *peerLists) peersOf(im *metadata.Image, replicas []metadata.BrokerID) []partition.Peer {
 	key := [usualReplicas]metadata.BrokerID{-1, -1, -1, -1}
 	if copy(key[:], replicas) < len(replicas) {
 		return peers(im, replicas)

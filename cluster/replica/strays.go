@@ -188,7 +188,7 @@ func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 	for _, stray := range j.set.dirs.Strays() {
 		v := j.verdictOn(stray.Path)
 		if stray.Recent && !stray.Kept && !v.final && ctx.Err() == nil {
-			v = j.check(ctx, stray, v.last)
+			v = j.checkStray(ctx, stray, v.last)
 			open = open || !v.final
 		}
 		verdicts[stray.Path] = v
@@ -199,7 +199,7 @@ func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 	return open
 }
 
-func (j *strayCleaner) check(ctx context.Context, stray storage.Stray, last *commitlog.EpochEnd) strayVerdict {
+func (j *strayCleaner) checkStray(ctx context.Context, stray storage.Stray, last *commitlog.EpochEnd) strayVerdict {
 	moved, deleted := j.departures.movedOrDeleted(partitionID(stray.TopicID, stray.Partition))
 	t, known := j.set.Image().TopicByID(stray.TopicID)
 	switch {

@@ -25,7 +25,8 @@ func newTopic(id uuid.UUID, name string, s *Settings) *topic {
 	return t
 }
 
-// partitionSlot holds a partition; nil where this broker has no replica, or does not have it open yet.
+// partitionSlot holds a partition; nil where this broker has no replica, or does not have it open
+// yet.
 type partitionSlot struct{ atomic.Pointer[Partition] }
 
 // partition returns the partition with that index, nil when it has no replica here (yet) or does not exist.
