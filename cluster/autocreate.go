@@ -23,7 +23,7 @@ type autoCreator struct {
 	mu struct {
 		sync.Mutex
 		waiting []controller.NewTopic
-		known   map[string]struct{} // waiting or being created
+		known   map[string]struct{} // names of the topics that are queued or being created
 	}
 	wake chan struct{} // capacity 1
 }
@@ -69,7 +69,7 @@ func (a *autoCreator) add(t controller.NewTopic) bool {
 	return true
 }
 
-func (a *autoCreator) take() []controller.NewTopic {
+func (a *autoCreator) takeQueued() []controller.NewTopic {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	topics := a.mu.waiting
@@ -77,7 +77,7 @@ func (a *autoCreator) take() []controller.NewTopic {
 	return topics
 }
 
-func (a *autoCreator) forget(topics []controller.NewTopic) {
+func (a *autoCreator) markDone(topics []controller.NewTopic) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, t := range topics {
@@ -92,9 +92,9 @@ func (a *Admin) runAutoCreate(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		topics := a.auto.take()
+		topics := a.auto.takeQueued()
 		a.autoCreate(ctx, topics)
-		a.auto.forget(topics)
+		a.auto.markDone(topics)
 	}
 }
 

@@ -12,7 +12,8 @@ import (
 const (
 	// leaveTimeout bounds a controlled shutdown.
 	leaveTimeout = 10 * time.Second
-	// deregisterTimeout bounds Deregister. Without it, the controller detects the exit by itself.
+	// deregisterTimeout bounds Deregister. If Deregister times out, the controller detects the exit by
+	// itself.
 	deregisterTimeout = time.Second
 )
 
@@ -23,7 +24,7 @@ func (m *Member) Leave(ctx context.Context) {
 	m.mu.Lock()
 	m.mu.leaving = true
 	m.mu.Unlock()
-	if m.alone() || len(m.Image().Brokers()) < 2 || !m.controlledShutdown() {
+	if m.isSingleBroker() || len(m.Image().Brokers()) < 2 || !m.controlledShutdown() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
@@ -52,12 +53,12 @@ func (m *Member) controlledShutdown() bool {
 
 // Deregister fences this broker. Call it last, after the partitions are closed.
 func (m *Member) Deregister(ctx context.Context) {
-	if m.alone() || len(m.Image().Brokers()) < 2 || m.Incarnation().IsZero() {
+	if m.isSingleBroker() || len(m.Image().Brokers()) < 2 || m.Incarnation().IsZero() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, deregisterTimeout)
 	defer cancel()
-	err := m.log.decideAll(ctx, func(v controller.View) []metadata.Command {
+	err := m.log.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
 		me, ok := v.Image.Broker(m.o.BrokerID)
 		fence, could := v.Fence(m.o.BrokerID)
 		if !ok || !could || me.Incarnation != m.Incarnation() {
@@ -70,15 +71,15 @@ func (m *Member) Deregister(ctx context.Context) {
 	}
 }
 
-// drain serves Admin.Drain and Member.Leave.
+// drain moves the leaderships off a broker, for Admin.Drain and Member.Leave.
 func (l *metadataLog) drain(ctx context.Context, id metadata.BrokerID,
 	on bool,
 ) (stuck []controller.Partition, err error) {
-	if err := l.catchUp(ctx); err != nil {
+	if err := l.awaitLatestImage(ctx); err != nil {
 		return nil, err
 	}
 	var refused error
-	err = l.decideAll(ctx, func(v controller.View) []metadata.Command {
+	err = l.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
 		var cmd metadata.DrainBroker
 		if cmd, stuck, refused = v.Drain(id, on); refused != nil {
 			return nil

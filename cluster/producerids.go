@@ -18,16 +18,18 @@ const (
 	// producerIDsLow is the number of remaining ids at which the next block is requested.
 	producerIDsLow        = producerIDBlock / 2
 	producerIDLoadTimeout = 5 * time.Second
-	// ProducerIDDistance is how far the counter is moved beyond ids that another cluster gave out.
-	// That cluster can then go on giving out ids without reaching ours.
+	// ProducerIDDistance is how far this cluster's producer id counter is moved beyond the ids that
+	// another cluster has assigned. The other cluster can then go on assigning ids without a
+	// collision.
 	ProducerIDDistance = 1_000_000_000
 )
 
-// producerIDs hands out ids of the current block; the next one is loaded while the current one lasts.
+// producerIDs hands out the producer ids of the current block. The next block is loaded before the
+// current one is used up.
 type producerIDs struct {
 	mu struct {
 		sync.Mutex
-		next, end int64 // of the current block
+		next, end int64 // the unused ids of the current block
 		ahead     metadata.ProducerIDBlock
 		waiters   []chan error // notified when loading a block succeeds or fails
 		stopped   bool         // no block will come any more
@@ -47,7 +49,7 @@ func newProducerIDs() *producerIDs {
 func (m *Member) ProducerID(ctx context.Context) (int64, error) {
 	for {
 		m.ids.dropBelow(m.Image().NextProducerID() - ProducerIDDistance)
-		id, wait := m.ids.get()
+		id, wait := m.ids.nextID()
 		if wait == nil {
 			return id, nil
 		}
@@ -62,8 +64,8 @@ func (m *Member) ProducerID(ctx context.Context) (int64, error) {
 	}
 }
 
-// SkipProducerIDs moves the cluster's counter to at least next. It uses only a command that every
-// release applies, and needs a registered broker.
+// SkipProducerIDs raises the cluster's producer id counter to at least the given value. It uses
+// only a command that every release applies, and needs a registered broker.
 func SkipProducerIDs(ctx context.Context, m *Member, next int64) error {
 	const perRound = 1000
 	skip := metadata.AllocateProducerIDs{
@@ -93,8 +95,9 @@ func (p *producerIDs) dropBelow(first int64) {
 	}
 }
 
-// get returns an id, or a channel that says when to try again.
-func (p *producerIDs) get() (int64, <-chan error) {
+// nextID returns an unused producer id. If none is left, it returns a channel that signals when to
+// try again.
+func (p *producerIDs) nextID() (int64, <-chan error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.next == p.mu.end && p.mu.ahead.Count > 0 {
@@ -118,18 +121,18 @@ func (p *producerIDs) get() (int64, <-chan error) {
 	return p.mu.next - 1, nil
 }
 
-// put stores the next block of ids and wakes the callers that wait for one.
-func (p *producerIDs) put(b metadata.ProducerIDBlock) {
+// addBlock stores the next block of ids and wakes the callers that wait for one.
+func (p *producerIDs) addBlock(b metadata.ProducerIDBlock) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if b.Count == 0 || b.First < p.mu.end || p.mu.ahead.Count > 0 {
-		return // known already
+		return // this block is already stored
 	}
 	p.mu.ahead = b
 	p.wakeLocked(nil)
 }
 
-func (p *producerIDs) fail(err error) {
+func (p *producerIDs) failWaiters(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.wakeLocked(err)
@@ -150,8 +153,8 @@ func (p *producerIDs) wakeLocked(err error) {
 	p.mu.waiters = nil
 }
 
-// full reports whether an unused block is ready.
-func (p *producerIDs) full() bool {
+// hasSpareBlock reports whether an unused block is ready.
+func (p *producerIDs) hasSpareBlock() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.mu.ahead.Count > 0
@@ -165,11 +168,11 @@ func (m *Member) runProducerIDs(ctx context.Context) {
 			m.ids.stop()
 			return
 		}
-		if m.ids.full() {
+		if m.ids.hasSpareBlock() {
 			continue
 		}
 		if err := m.loadProducerIDs(ctx); err != nil {
-			m.ids.fail(err)
+			m.ids.failWaiters(err)
 		}
 	}
 }
@@ -189,6 +192,6 @@ func (m *Member) loadProducerIDs(ctx context.Context) error {
 	if !ok || me.Incarnation != incarnation {
 		return &metadata.StaleIncarnationError{Broker: m.o.BrokerID, Incarnation: incarnation}
 	}
-	m.ids.put(me.ProducerIDs)
+	m.ids.addBlock(me.ProducerIDs)
 	return nil
 }

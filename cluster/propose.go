@@ -28,8 +28,8 @@ type metadataLog struct {
 	alone    bool // there is no other broker that could be ahead
 	static   map[string]string
 	defaults config.Topics
-	// unwritable are the brokers with a full or stalled disk, and stuck those that cannot write the
-	// metadata log. Both come from their heartbeats; see diskTrouble.
+	// unwritable holds the brokers with a full or stalled disk. stuck holds the brokers that cannot
+	// write the metadata log. Both come from their heartbeats; see diskTrouble.
 	unwritable, stuck brokerSet
 }
 
@@ -67,7 +67,7 @@ func (l *metadataLog) propose(ctx context.Context, cs []metadata.Command) []erro
 		for n, err := range l.quorum.ProposeEach(ctx, part) {
 			i := again[n]
 			if err != nil && errors.Is(err, ctx.Err()) {
-				continue // the earlier error says more
+				continue // keep the earlier error, which is more informative
 			}
 			if alreadyApplied(l.quorum.Image(), cs[i], err) {
 				err = nil
@@ -122,18 +122,20 @@ func hasConfigs(have map[string]string, cmd metadata.SetConfigs) bool {
 	return maps.Equal(have, want)
 }
 
-// catchUp waits until the image has every change that any broker has acknowledged. The leader of the metadata log needs this too: a
-// follower may apply and acknowledge a committed entry before the leader applies it.
-func (l *metadataLog) catchUp(ctx context.Context) error {
+// awaitLatestImage waits until the image has every change that any broker has acknowledged. The
+// leader of the metadata log needs this too: a follower may apply and acknowledge a committed entry
+// before the leader applies it.
+func (l *metadataLog) awaitLatestImage(ctx context.Context) error {
 	if l.alone {
 		return nil
 	}
 	return l.quorum.Barrier(ctx)
 }
 
-// decide makes a decision on the current image and proposes it. After a conflict it decides again. A nil command means that there
-// is nothing to do.
-func (l *metadataLog) decide(ctx context.Context, decision func(controller.View) (metadata.Command, error)) error {
+// decideAndPropose makes a decision on the current image and proposes it. After a conflict it
+// decides again. A nil command means that there is nothing to do.
+func (l *metadataLog) decideAndPropose(ctx context.Context, decision func(controller.View) (metadata.Command, error),
+) error {
 	for n := 0; ; n++ {
 		cmd, err := decision(l.view())
 		if err != nil || cmd == nil {
@@ -146,8 +148,8 @@ func (l *metadataLog) decide(ctx context.Context, decision func(controller.View)
 	}
 }
 
-// decideAll decides and proposes until nothing is left to do, at most maxDecisions times.
-func (l *metadataLog) decideAll(ctx context.Context, decision func(controller.View) []metadata.Command) error {
+// proposeUntilDone decides and proposes until nothing is left to do, at most maxDecisions times.
+func (l *metadataLog) proposeUntilDone(ctx context.Context, decision func(controller.View) []metadata.Command) error {
 	var last error
 	for range maxDecisions {
 		cmds := decision(l.view())
@@ -167,20 +169,21 @@ func (l *metadataLog) decideAll(ctx context.Context, decision func(controller.Vi
 	return last
 }
 
-// decideEach makes n decisions about partitions and proposes them together; after a conflict it decides again.
-func (l *metadataLog) decideEach(ctx context.Context, n int,
+// changePartitions makes n decisions about partitions and proposes them together; after a conflict
+// it decides again.
+func (l *metadataLog) changePartitions(ctx context.Context, n int,
 	decision func(v controller.View, i int) (metadata.PartitionChange, error),
 ) []error {
-	return l.decideThrottled(ctx, n, 0, decision)
+	return l.reassignThrottled(ctx, n, 0, decision)
 }
 
-// decideThrottled is decideEach for reassignments. It also throttles the moves that they begin,
-// unless bytesPerSecond is 0.
-func (l *metadataLog) decideThrottled(ctx context.Context, n int, bytesPerSecond int64,
+// reassignThrottled is changePartitions for reassignments. It also throttles the moves that they
+// begin, unless bytesPerSecond is 0.
+func (l *metadataLog) reassignThrottled(ctx context.Context, n int, bytesPerSecond int64,
 	decision func(v controller.View, i int) (metadata.PartitionChange, error),
 ) []error {
 	errs := make([]error, n)
-	if err := l.catchUp(ctx); err != nil {
+	if err := l.awaitLatestImage(ctx); err != nil {
 		return fillErrors(err, errs)
 	}
 	open := make([]int, n)
@@ -196,7 +199,7 @@ func (l *metadataLog) decideThrottled(ctx context.Context, n int, bytesPerSecond
 			ch, err := decision(v, i)
 			errs[i] = err
 			if err == nil {
-				cmds, at = append(cmds, alter([]metadata.PartitionChange{ch})...), append(at, i)
+				cmds, at = append(cmds, alterCommands([]metadata.PartitionChange{ch})...), append(at, i)
 				changes = append(changes, ch)
 			}
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// QuorumInfo is the quorum as its leader sees it.
+// QuorumInfo describes the Raft quorum of the metadata log, as its leader sees it.
 type QuorumInfo struct {
 	Leader      metadata.BrokerID
 	Term        uint64
@@ -25,7 +25,7 @@ type QuorumInfo struct {
 type ServerInfo struct {
 	quorum.Server
 	LogEnd  uint64
-	Contact time.Duration // since its last heartbeat; negative: never
+	Contact time.Duration // time since the server's last heartbeat; negative: never
 }
 
 // DescribeQuorum asks the leader of the metadata log about the quorum. Errors: *quorum.NotLeaderError while nobody leads,
@@ -66,7 +66,7 @@ func (c *controllerLoop) quorumInfo() QuorumInfo {
 	servers, _ := c.quorum.Servers()
 	for _, s := range servers {
 		p := c.liveness.progress(s.Broker)
-		i := ServerInfo{s, p.index, -time.Millisecond} // stays negative on the wire
+		i := ServerInfo{s, p.index, -time.Millisecond} // Contact must stay negative when it is sent in milliseconds
 		switch {
 		case s.Broker == c.log.self:
 			i.LogEnd, i.Contact = stats.LastIndex, 0
@@ -125,7 +125,7 @@ func (a *Admin) leaveQuorum(ctx context.Context, id metadata.BrokerID) error {
 	}
 }
 
-func (c *controllerLoop) serveExpel(call *protocol.Call, q *wire.PbExpel) {
+func (c *controllerLoop) serveQuorumRemoval(call *protocol.Call, q *wire.PbExpel) {
 	a := &wire.PbExpelled{Leads: c.quorum.IsLeader()}
 	if a.GetLeads() && !c.expelled.add(metadata.BrokerID(q.GetBroker())) {
 		a.Failure = "too many servers are being taken out already"
@@ -133,15 +133,15 @@ func (c *controllerLoop) serveExpel(call *protocol.Call, q *wire.PbExpel) {
 	wire.Expel.Reply(call, a)
 }
 
-// expulsions queues the brokers whose Raft servers this controller was asked to remove from the
-// quorum.
-type expulsions struct {
+// quorumRemovalQueue queues the brokers whose Raft servers this controller was asked to remove from
+// the quorum.
+type quorumRemovalQueue struct {
 	sync.Mutex
 	ids []metadata.BrokerID
 }
 
-// add returns false if the queue is full.
-func (e *expulsions) add(id metadata.BrokerID) bool {
+// add queues a broker for removal from the quorum. It returns false if the queue is full.
+func (e *quorumRemovalQueue) add(id metadata.BrokerID) bool {
 	e.Lock()
 	defer e.Unlock()
 	if slices.Contains(e.ids, id) {
@@ -154,7 +154,7 @@ func (e *expulsions) add(id metadata.BrokerID) bool {
 	return true
 }
 
-func (e *expulsions) take() []metadata.BrokerID {
+func (e *quorumRemovalQueue) take() []metadata.BrokerID {
 	e.Lock()
 	defer e.Unlock()
 	ids := e.ids

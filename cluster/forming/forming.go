@@ -1,6 +1,7 @@
-// Package forming lets a broker with new data join or bootstrap a cluster. Exactly one cluster results, in any order of starts and
-// crashes: an initiator first collects a promise from each founding member. A member holds one promise at a time, and syncs it to
-// disk before it responds.
+// Package forming lets a broker with new data join or bootstrap a cluster. Exactly one cluster
+// results, in any order of starts and crashes: one broker, the initiator, first asks each founding
+// member for a promise to join this cluster and no other. A member holds one promise at a time, and
+// syncs it to disk before it responds.
 package forming
 
 import (
@@ -50,18 +51,19 @@ type Peers interface {
 // JoinRequest is from a broker that wants to become a member.
 type JoinRequest struct {
 	Directory uuid.UUID
-	Node      metadata.BrokerID // NoBroker: one is to be allotted
-	Addr      string            // of its cluster port
+	Node      metadata.BrokerID // NoBroker: the cluster is to assign an id
+	Addr      string            // HOST:PORT of the joining broker's cluster port
 	// Admit is set once the broker's metadata log is open for replication. Without it, the broker only gets its id.
 	Admit bool
 }
 
-// JoinAnswer is the response to a JoinRequest. Refused is final; Wait means retry.
+// JoinAnswer is the response to a JoinRequest. If Refused is set, the joining broker gives up. If
+// Wait is set, it asks again.
 type JoinAnswer struct {
-	Directory uuid.UUID         // of the responder
+	Directory uuid.UUID         // the data directory id of the responding broker
 	ClusterID uuid.UUID         // the responder's cluster; zero: none
-	Promise   uuid.UUID         // the cluster that it has promised to form; zero: none
-	Node      metadata.BrokerID // of the requester
+	Promise   uuid.UUID         // the cluster that the responder has agreed to form; zero: none
+	Node      metadata.BrokerID // the id of the joining broker
 	Leader    string            // the leader's cluster port, if the responder does not lead
 	Wait      string
 	Refused   string
@@ -79,7 +81,7 @@ type PromisedError struct {
 }
 
 func (e *PromisedError) Error() string {
-	return fmt.Sprintf("the broker at %s has promised to form cluster %s", e.Addr, e.ClusterID)
+	return fmt.Sprintf("the broker at %s has promised to form cluster %s instead", e.Addr, e.ClusterID)
 }
 
 // Options configures Forming.
@@ -124,7 +126,8 @@ type Forming struct {
 	}
 }
 
-// Open reads a data directory's record. At the first start it generates the directory's id.
+// Open reads the cluster membership that is stored in a data directory. At the first start it
+// generates the directory's id.
 func Open(files vfs.FS, dir string) (Record, error) {
 	r, found, err := Load(files, dir)
 	if err != nil || found {
@@ -162,7 +165,7 @@ func (f *Forming) checkID(r Record) error {
 	return nil
 }
 
-// Record is the data directory's stored state.
+// Record returns the cluster membership that is stored in the data directory.
 func (f *Forming) Record() Record {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -181,9 +184,9 @@ func (f *Forming) Answer() JoinAnswer {
 	return a
 }
 
-// Known records the cluster and broker id found in the metadata log.
+// Known stores in the data directory the cluster and broker id found in the metadata log.
 func (f *Forming) Known(cluster uuid.UUID, node metadata.BrokerID) error {
-	return f.change(func(r *Record) error {
+	return f.updateRecord(func(r *Record) error {
 		if !r.ClusterID.IsZero() && r.ClusterID != cluster {
 			return fmt.Errorf("%s belongs to cluster %s, the metadata log in it to cluster %s", f.o.Dir, r.ClusterID, cluster)
 		}
@@ -192,8 +195,9 @@ func (f *Forming) Known(cluster uuid.UUID, node metadata.BrokerID) error {
 	})
 }
 
-// change updates and saves the record. The mutex covers the write, so two promises cannot be given concurrently.
-func (f *Forming) change(decide func(*Record) error) error {
+// updateRecord changes the stored cluster membership and saves it. The mutex covers the write, so
+// this broker cannot agree to form two clusters concurrently.
+func (f *Forming) updateRecord(decide func(*Record) error) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	r := f.mu.record
@@ -208,16 +212,17 @@ func (f *Forming) change(decide func(*Record) error) error {
 }
 
 // Promise handles another broker's request to form a cluster. It returns nil once this broker has
-// stored the promise. Errors: *RefusedError, *PromisedError, and those of the disk.
+// stored its agreement to form that cluster and no other. Errors: *RefusedError, *PromisedError,
+// and those of the disk.
 func (f *Forming) Promise(p Promise) error {
-	return f.change(func(r *Record) error {
-		me, ok := p.find(r.Directory)
+	return f.updateRecord(func(r *Record) error {
+		me, ok := p.findMember(r.Directory)
 		switch {
 		case !ok:
 			return &RefusedError{"the broker at " + f.o.Join.Addr + " has another data directory than gossip reported"}
 		case !r.ClusterID.IsZero() && r.ClusterID != p.ClusterID:
 			return &RefusedError{fmt.Sprintf("the broker at %s belongs to cluster %s already", f.o.Join.Addr, r.ClusterID)}
-		case r.Promise != nil && !r.Promise.same(&p):
+		case r.Promise != nil && !r.Promise.sameCluster(&p):
 			return &PromisedError{f.o.Join.Addr, r.Promise.ClusterID}
 		case r.Promise == nil && int(f.o.Join.Expect) != len(p.Members):
 			return &RefusedError{fmt.Sprintf("the broker at %s was not started with --bootstrap-expect %d", f.o.Join.Addr, len(p.Members))}
@@ -233,13 +238,13 @@ func (f *Forming) Promise(p Promise) error {
 
 // Find returns when this broker knows its cluster. An error other than ctx's tells the operator what to change.
 func (f *Forming) Find(ctx context.Context) (Outcome, error) {
-	var said waiting
+	var said waitReporter
 	var lastDial time.Time
 	dialled := len(f.o.Seeds) == 0
 	for {
 		r := f.Record()
 		if !r.ClusterID.IsZero() {
-			return f.member(r), nil
+			return f.memberOutcome(r), nil
 		}
 		members := f.o.Gossip.Members()
 		pause := dialInterval
@@ -248,12 +253,12 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 		}
 		if len(f.o.Seeds) > 0 && time.Since(lastDial) >= pause {
 			lastDial = time.Now()
-			if err := f.dial(ctx); err != nil {
+			if err := f.dialSeeds(ctx); err != nil {
 				return Outcome{}, err
 			}
 			dialled, members = true, f.o.Gossip.Members()
 		}
-		out, reason, err := f.runStep(ctx, decide(r, f.o.Join, members, dialled))
+		out, reason, err := f.runStep(ctx, nextStep(r, f.o.Join, members, dialled))
 		if err != nil || out != nil {
 			return *cmp.Or(out, &Outcome{}), err
 		}
@@ -264,8 +269,9 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 	}
 }
 
-// dial tries the addresses of --join. It fails only if they belong to another cluster.
-func (f *Forming) dial(ctx context.Context) error {
+// dialSeeds tries the addresses of --join. It fails only if the brokers there belong to another
+// cluster.
+func (f *Forming) dialSeeds(ctx context.Context) error {
 	_, err := f.o.Gossip.Join(ctx, f.o.Seeds)
 	if errors.As(err, new(*gossip.ForeignClusterError)) {
 		return err
@@ -279,33 +285,35 @@ func (f *Forming) runStep(ctx context.Context, s step) (*Outcome, string, error)
 	case refuse:
 		return nil, "", errors.New(s.reason)
 	case begin:
-		return f.begin()
+		return f.bootstrapAlone()
 	case ask:
-		return f.ask(ctx, s.members)
+		return f.initiateCluster(ctx, s.members)
 	case join:
 		return f.join(ctx, s.addrs)
 	case follow:
-		return f.follow(ctx, s)
+		return f.pollInitiator(ctx, s)
 	}
 	return nil, s.reason, nil
 }
 
-// follow polls the initiator. If the cluster has formed, this broker is a member. If it was abandoned, the promise is void.
-func (f *Forming) follow(ctx context.Context, s step) (*Outcome, string, error) {
+// pollInitiator asks the broker that initiated the cluster whether the cluster has formed. If so,
+// this broker is a member. If the initiator has abandoned the cluster, this broker is free to form
+// another.
+func (f *Forming) pollInitiator(ctx context.Context, s step) (*Outcome, string, error) {
 	p := f.Record().Promise
 	a, err := f.callJoin(ctx, s.addrs[0], JoinRequest{Directory: f.Record().Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
 	switch {
 	case err != nil || p == nil || a.Directory != p.From:
 		return nil, s.reason, nil
 	case a.ClusterID == p.ClusterID:
-		return nil, "", f.change(func(r *Record) error {
+		return nil, "", f.updateRecord(func(r *Record) error {
 			r.ClusterID = p.ClusterID
 			return nil
 		})
 	case a.Promise == p.ClusterID:
 		return nil, "the broker at " + s.addrs[0] + " forms the cluster", nil
 	}
-	return nil, "", f.change(func(r *Record) error {
+	return nil, "", f.updateRecord(func(r *Record) error {
 		if r.Promise == p {
 			r.Promise, r.Node = nil, metadata.NoBroker
 		}
@@ -313,14 +321,14 @@ func (f *Forming) follow(ctx context.Context, s step) (*Outcome, string, error) 
 	})
 }
 
-// member is the outcome for a broker that knows its cluster.
-func (f *Forming) member(r Record) Outcome {
+// memberOutcome returns the Outcome for a broker that already knows its cluster.
+func (f *Forming) memberOutcome(r Record) Outcome {
 	out := Outcome{ClusterID: r.ClusterID, Node: r.Node, Directory: r.Directory, Addrs: map[metadata.BrokerID]string{}}
 	if p := r.Promise; p != nil {
 		for _, c := range p.Members {
 			out.Addrs[c.Node] = c.Addr
 		}
-		if r.mine() && !r.Settled {
+		if r.isInitiator() && !r.Settled {
 			out.Bootstrap = p.Members
 		}
 		return out
@@ -329,8 +337,8 @@ func (f *Forming) member(r Record) Outcome {
 	return out
 }
 
-func (f *Forming) begin() (*Outcome, string, error) {
-	id, err := f.newID()
+func (f *Forming) bootstrapAlone() (*Outcome, string, error) {
+	id, err := f.newClusterID()
 	if err != nil {
 		return nil, "", err
 	}
@@ -338,7 +346,7 @@ func (f *Forming) begin() (*Outcome, string, error) {
 	if node == metadata.NoBroker {
 		node = 1
 	}
-	err = f.change(func(r *Record) error {
+	err = f.updateRecord(func(r *Record) error {
 		me := Candidate{Directory: r.Directory, Node: node, Addr: f.o.Join.Addr}
 		r.Promise = &Promise{ClusterID: id, Members: []Candidate{me}, From: r.Directory}
 		r.ClusterID, r.Node = id, node
@@ -347,41 +355,41 @@ func (f *Forming) begin() (*Outcome, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
-	out := f.member(f.Record())
+	out := f.memberOutcome(f.Record())
 	return &out, "", nil
 }
 
-func (f *Forming) newID() (uuid.UUID, error) {
+func (f *Forming) newClusterID() (uuid.UUID, error) {
 	if !f.o.ClusterID.IsZero() {
 		return f.o.ClusterID, nil
 	}
 	return uuid.New(rand.Reader)
 }
 
-// ask collects the founding members' promises. This broker stores its own first, so that after a
-// crash it asks for the same cluster again.
-func (f *Forming) ask(ctx context.Context, members []Candidate) (*Outcome, string, error) {
-	id, err := f.newID()
+// initiateCluster asks all founding members to agree to form a new cluster. This broker stores its
+// own agreement first, so that after a crash it proposes the same cluster again.
+func (f *Forming) initiateCluster(ctx context.Context, members []Candidate) (*Outcome, string, error) {
+	id, err := f.newClusterID()
 	if err != nil {
 		return nil, "", err
 	}
 	var p Promise
-	err = f.change(func(r *Record) error {
+	err = f.updateRecord(func(r *Record) error {
 		if r.Promise == nil {
 			r.Promise = &Promise{ClusterID: id, Members: members, From: r.Directory}
-			me, _ := r.Promise.find(r.Directory)
+			me, _ := r.Promise.findMember(r.Directory)
 			r.Node = me.Node
 		}
 		p = *r.Promise
 		return nil
 	})
 	if err != nil || p.From != f.Record().Directory {
-		return nil, "", err // this broker has meanwhile promised another initiator
+		return nil, "", err // this broker has meanwhile agreed to form another broker's cluster
 	}
-	if err := f.collect(ctx, p); err != nil {
-		return nil, err.Error(), f.yield(p, err)
+	if err := f.collectPromises(ctx, p); err != nil {
+		return nil, err.Error(), f.yieldToOtherInitiator(p, err)
 	}
-	err = f.change(func(r *Record) error {
+	err = f.updateRecord(func(r *Record) error {
 		r.ClusterID = p.ClusterID
 		return nil
 	})
@@ -389,12 +397,13 @@ func (f *Forming) ask(ctx context.Context, members []Candidate) (*Outcome, strin
 		return nil, "", err
 	}
 	f.o.Logger.Info("cluster formed", "cluster", p.ClusterID.String(), "brokers", len(p.Members))
-	out := f.member(f.Record())
+	out := f.memberOutcome(f.Record())
 	return &out, "", nil
 }
 
-// collect requests all promises in parallel. The error lists the missing ones.
-func (f *Forming) collect(ctx context.Context, p Promise) error {
+// collectPromises asks all founding members in parallel to agree to form the cluster. The error
+// lists the members that have not agreed.
+func (f *Forming) collectPromises(ctx context.Context, p Promise) error {
 	self := f.Record().Directory
 	now := map[uuid.UUID]string{} // addresses change; directories do not
 	for _, m := range f.o.Gossip.Members() {
@@ -413,7 +422,7 @@ func (f *Forming) collect(ctx context.Context, p Promise) error {
 			ctx, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
 			if err := f.o.Peers.Form(ctx, c.Addr, p); err != nil {
-				errs[i] = fmt.Errorf("broker %d at %s has not agreed yet: %w", c.Node, c.Addr, err)
+				errs[i] = fmt.Errorf("broker %d at %s has not agreed yet to form the cluster: %w", c.Node, c.Addr, err)
 			}
 		})
 	}
@@ -421,14 +430,15 @@ func (f *Forming) collect(ctx context.Context, p Promise) error {
 	return errors.Join(errs...)
 }
 
-// yield breaks a deadlock between two initiators. If a member has promised another cluster, the initiator with the larger cluster
-// id abandons its own. Its members find out when they poll it.
-func (f *Forming) yield(p Promise, reason error) error {
+// yieldToOtherInitiator breaks a deadlock between two brokers that each initiate a cluster. If a
+// member has agreed to form another cluster, the initiator with the larger cluster id abandons its
+// own cluster. Its members find out when they poll that initiator.
+func (f *Forming) yieldToOtherInitiator(p Promise, reason error) error {
 	var other *PromisedError
 	if !errors.As(reason, &other) || other.ClusterID.Compare(p.ClusterID) > 0 {
 		return nil
 	}
-	return f.change(func(r *Record) error {
+	return f.updateRecord(func(r *Record) error {
 		if r.Promise != nil && r.Promise.ClusterID == p.ClusterID && r.ClusterID.IsZero() {
 			r.Promise, r.Node = nil, metadata.NoBroker
 		}
@@ -439,24 +449,25 @@ func (f *Forming) yield(p Promise, reason error) error {
 // join asks an existing cluster for a broker id.
 func (f *Forming) join(ctx context.Context, addrs []string) (*Outcome, string, error) {
 	r := f.Record()
-	a, err := f.request(ctx, addrs, JoinRequest{Directory: r.Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
+	a, err := f.sendJoinRequest(ctx, addrs, JoinRequest{Directory: r.Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
 	if err != nil || a.Wait != "" {
 		return nil, a.Wait, err
 	}
-	err = f.change(func(r *Record) error {
-		if r.Promise != nil && !r.mine() {
-			return nil // promised meanwhile; decide again
+	err = f.updateRecord(func(r *Record) error {
+		if r.Promise != nil && !r.isInitiator() {
+			return nil // this broker has meanwhile agreed to form a cluster; decide again
 		}
-		// Drop any promise: a cluster that this broker itself wanted to form has not begun, and now
-		// never will.
+		// This broker joins an existing cluster. So forget any new cluster that it has initiated, which
+		// has not formed and now never will.
 		r.ClusterID, r.Node, r.Promise = a.ClusterID, a.Node, nil
 		return nil
 	})
 	return nil, "", err
 }
 
-// request asks members in turn, following them to the leader. A refusal is an error.
-func (f *Forming) request(ctx context.Context, addrs []string, q JoinRequest) (JoinAnswer, error) {
+// sendJoinRequest sends a join request to the addresses in turn, and follows redirects to the
+// leader of the metadata log. A refusal is returned as an error.
+func (f *Forming) sendJoinRequest(ctx context.Context, addrs []string, q JoinRequest) (JoinAnswer, error) {
 	wait := "no member of the cluster answers"
 	tried := map[string]bool{}
 	for len(addrs) > 0 && len(tried) < 16 {
@@ -494,7 +505,7 @@ func (f *Forming) callJoin(ctx context.Context, addr string, q JoinRequest) (Joi
 
 // Admit asks the leader to replicate the metadata log to this broker, until done returns true.
 func (f *Forming) Admit(ctx context.Context, done func() bool) error {
-	var said waiting
+	var said waitReporter
 	for !done() {
 		r := f.Record()
 		var addrs []string
@@ -503,7 +514,8 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 				addrs = append(addrs, m.ClusterAddr)
 			}
 		}
-		a, err := f.request(ctx, addrs, JoinRequest{Directory: r.Directory, Node: r.Node, Addr: f.o.Join.Addr, Admit: true})
+		a, err := f.sendJoinRequest(ctx, addrs,
+			JoinRequest{Directory: r.Directory, Node: r.Node, Addr: f.o.Join.Addr, Admit: true})
 		if err != nil {
 			return err
 		}
@@ -511,7 +523,7 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 			said.report(f.o, a.Wait)
 		}
 		if len(addrs) == 0 {
-			if err := f.dial(ctx); err != nil {
+			if err := f.dialSeeds(ctx); err != nil {
 				return err
 			}
 		}
@@ -522,14 +534,14 @@ func (f *Forming) Admit(ctx context.Context, done func() bool) error {
 	return nil
 }
 
-// waiting reports the reason for a wait. It logs a new reason at most once in waitLogDelay, and
-// none before the wait has lasted that long.
-type waiting struct {
+// waitReporter reports the reason for a wait. It logs a new reason at most once in waitLogDelay,
+// and none before the wait has lasted that long.
+type waitReporter struct {
 	since  time.Time // when the wait began, or a reason was last logged
 	logged string
 }
 
-func (w *waiting) report(o Options, reason string) {
+func (w *waitReporter) report(o Options, reason string) {
 	if reason == "" {
 		return
 	}
@@ -541,7 +553,7 @@ func (w *waiting) report(o Options, reason string) {
 		w.since = time.Now()
 	}
 	if reason != w.logged && time.Since(w.since) >= waitLogDelay {
-		*w = waiting{since: time.Now(), logged: reason}
+		*w = waitReporter{since: time.Now(), logged: reason}
 		o.Logger.Info("waiting for the cluster", "reason", reason)
 	}
 }

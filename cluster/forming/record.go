@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// recordName is the file in the data directory.
+// recordName is the file in the data directory that stores the broker's cluster membership.
 const recordName = "cluster.json"
 
 const maxRecordBytes = 1 << 20
@@ -31,18 +31,20 @@ type Record struct {
 	Settled bool
 	// FromVoters is set if Kafka's quorum settings configured this broker at its first start. Otherwise those settings are ignored.
 	FromVoters  bool
-	ClusterPort int // bound at the last start; only with FromVoters
+	ClusterPort int // the port bound at the last start; set only with FromVoters
 	// Named is false in data directories from releases that advertised the cluster port's IP
 	// address even if a host name was configured. The other brokers of such a cluster may be unable
 	// to resolve that name, so the address stays in use.
 	Named bool
 }
 
-// Promise names the members of a cluster that is being formed, in the order of their node ids.
+// Promise is a broker's agreement to form one new cluster and no other. It names the founding
+// members, in the order of their broker ids.
 type Promise struct {
 	ClusterID uuid.UUID
 	Members   []Candidate
-	// From is the initiator's directory. Only the initiator writes the first log entry, after all have agreed. A promise is therefore
+	// From is the data directory id of the broker that initiates the cluster. Only that broker writes
+	// the first entry of the metadata log, after all members have agreed. The agreement is therefore
 	// void once the initiator reports that it has abandoned the cluster.
 	From uuid.UUID
 }
@@ -51,14 +53,15 @@ type Promise struct {
 type Candidate struct {
 	Directory uuid.UUID
 	Node      metadata.BrokerID // NoBroker: none was given
-	Addr      string            // of its cluster port
+	Addr      string            // HOST:PORT of the broker's cluster port
 }
 
-// mine reports whether this broker is the initiator of the cluster that it has promised to form.
-func (r Record) mine() bool { return r.Promise != nil && r.Promise.From == r.Directory }
+// isInitiator reports whether this broker is the initiator of the cluster that it has promised to
+// form.
+func (r Record) isInitiator() bool { return r.Promise != nil && r.Promise.From == r.Directory }
 
-// find returns the founding member with the given directory id.
-func (p *Promise) find(directory uuid.UUID) (Candidate, bool) {
+// findMember returns the founding member with the given directory id.
+func (p *Promise) findMember(directory uuid.UUID) (Candidate, bool) {
 	for _, c := range p.Members {
 		if c.Directory == directory {
 			return c, true
@@ -67,8 +70,8 @@ func (p *Promise) find(directory uuid.UUID) (Candidate, bool) {
 	return Candidate{}, false
 }
 
-// same reports whether two promises are about the same cluster; addresses may have changed.
-func (p *Promise) same(q *Promise) bool {
+// sameCluster reports whether two promises are about the same cluster; addresses may have changed.
+func (p *Promise) sameCluster(q *Promise) bool {
 	return p.ClusterID == q.ClusterID && slices.EqualFunc(p.Members, q.Members, func(a, b Candidate) bool {
 		return a.Directory == b.Directory && a.Node == b.Node
 	})
@@ -119,10 +122,10 @@ func (r Record) encode() ([]byte, error) {
 	return append(b, '\n'), err
 }
 
-// parser parses ids and keeps the first error.
-type parser struct{ err error }
+// idParser parses ids and keeps the first error.
+type idParser struct{ err error }
 
-func (p *parser) id(text string, required bool) uuid.UUID {
+func (p *idParser) id(text string, required bool) uuid.UUID {
 	if text == "" && !required {
 		return uuid.UUID{}
 	}
@@ -136,7 +139,7 @@ func decodeRecord(b []byte) (Record, error) {
 	if err := json.Unmarshal(b, &f); err != nil {
 		return Record{}, err
 	}
-	var p parser
+	var p idParser
 	r := Record{Directory: p.id(f.Directory, true), ClusterID: p.id(f.Cluster, false), Node: metadata.BrokerID(f.Node), Settled: f.Settled}
 	r.FromVoters, r.ClusterPort, r.Named = f.FromVoters, f.ClusterPort, f.Named
 	if f.Promise != nil {
@@ -144,14 +147,15 @@ func decodeRecord(b []byte) (Record, error) {
 		for _, m := range f.Promise.Members {
 			r.Promise.Members = append(r.Promise.Members, Candidate{p.id(m.Directory, true), metadata.BrokerID(m.Node), m.Addr})
 		}
-		if _, ok := r.Promise.find(r.Directory); !ok {
-			p.err = errors.Join(p.err, errors.New("the promise leaves this directory out"))
+		if _, ok := r.Promise.findMember(r.Directory); !ok {
+			p.err = errors.Join(p.err, errors.New("the founding brokers listed in the file do not include this one"))
 		}
 	}
 	return r, p.err
 }
 
-// Load reads the record of a data directory; false when there is none.
+// Load reads the cluster membership that is stored in a data directory. It returns false if none is
+// stored.
 func Load(files vfs.FS, dir string) (Record, bool, error) {
 	path := filepath.Join(dir, recordName)
 	f, err := files.OpenFile(path, os.O_RDONLY, 0)
@@ -173,7 +177,7 @@ func Load(files vfs.FS, dir string) (Record, bool, error) {
 	return r, true, nil
 }
 
-// Save replaces the record atomically and durably.
+// Save replaces the data directory's stored cluster membership atomically and durably.
 func Save(files vfs.FS, dir string, r Record) error {
 	b, err := r.encode()
 	if err != nil {

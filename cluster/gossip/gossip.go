@@ -43,7 +43,8 @@ const (
 	streamTimeout  = 2 * time.Second
 	leaveTimeout   = 300 * time.Millisecond
 	updateTimeout  = time.Second
-	// An update about this process goes at once to up to maxPinged members, piggybacked on pings with a backoff.
+	// When this process's metadata changes, it pings up to maxPinged members at once, because gossip
+	// updates travel with pings. The pings are repeated with a backoff.
 	maxPinged = 16
 	firstPing = time.Millisecond
 	pings     = 7
@@ -66,7 +67,7 @@ type Options struct {
 	// Registered reports whether this broker has ever been a member of its cluster. If so, a broker of another cluster at
 	// one of the Missing addresses does not end Run. Nil: it has not.
 	Registered func() bool
-	Lobby      *lobby.Lobby // bounds the incoming streams; nil: one of its own
+	Lobby      *lobby.Lobby // bounds the incoming streams; nil: gossip creates its own limiter
 	Logger     *slog.Logger
 	Registry   prometheus.Registerer // nil: metrics are not registered
 }
@@ -79,14 +80,14 @@ type Gossip struct {
 	opened chan struct{}
 	list   *memberlist.Memberlist // set before opened is closed
 	addr   string                 // set before opened is closed
-	view   *view
+	view   *memberTable
 	alive  prometheus.GaugeFunc
 	renew  chan struct{}            // capacity 1: own metadata has changed
 	tune   func(*memberlist.Config) // set only by tests, before Run
 	lookup func(ctx context.Context, network, host string) ([]net.IP, error)
 
 	keyring         *memberlist.Keyring // nil: plain text
-	failures        failures
+	failures        joinFailures
 	foreignClusters atomic.Pointer[map[string]uuid.UUID]
 	// shutdown keeps Leave from running during or after memberlist's Shutdown, where it would
 	// panic.
@@ -129,7 +130,7 @@ func New(o Options) (*Gossip, error) {
 		}
 	}
 	g.lookup = net.DefaultResolver.LookupIP
-	g.view = newView(g.name, o.Meta, o.Logger)
+	g.view = newMemberTable(g.name, o.Meta, o.Logger)
 	g.alive = prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "karst_gossip_members", Help: "Other brokers that gossip reports as alive.",
 	}, func() float64 { return float64(len(g.view.members())) })
@@ -147,17 +148,18 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if g.list, err = create(conf, g.o.Lobby); err != nil {
+	if g.list, err = newMemberlist(conf, g.o.Lobby); err != nil {
 		return fmt.Errorf("open gossip on %s: %w", g.o.BindAddr, err)
 	}
-	g.addr = g.list.LocalNode().Address() // once: memberlist rewrites its node at each change of metadata
+	// Read only once, because memberlist rewrites its node at each change of metadata.
+	g.addr = g.list.LocalNode().Address()
 	close(g.opened)
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	var wg sync.WaitGroup
 	wg.Go(func() { g.view.deliver(ctx) })
 	wg.Go(func() { fail(g.rejoin(ctx)) })
-	wg.Go(func() { g.publish(ctx) })
+	wg.Go(func() { g.broadcastMetaUpdates(ctx) })
 	<-ctx.Done()
 	g.shutdown.Lock()
 	g.shutdown.done = true
@@ -246,28 +248,28 @@ func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 
 // join dials the members behind one address. It returns how many answered, and why others did not.
 func (g *Gossip) join(ctx context.Context, addr string) (joined int, errs []error) {
-	targets, err := g.targets(ctx, addr)
+	targets, err := g.resolveTargets(ctx, addr)
 	var reasons []string
 	if err != nil {
-		errs, reasons = append(errs, err), append(reasons, explain(addr, addr, err))
+		errs, reasons = append(errs, err), append(reasons, joinFailureReason(addr, addr, err))
 	}
 	for _, target := range targets {
 		if ctx.Err() != nil {
 			return joined, errs
 		}
-		if err := g.exchange(target); err != nil {
+		if err := g.exchangeState(target); err != nil {
 			errs = append(errs, fmt.Errorf("join %s: %w", addr, err))
-			reasons = append(reasons, explain(addr, target, err))
+			reasons = append(reasons, joinFailureReason(addr, target, err))
 		} else {
 			joined++
 		}
 	}
-	g.failures.note(addr, reasons)
+	g.failures.recordReasons(addr, reasons)
 	return joined, errs
 }
 
-// targets resolves HOST:PORT to the IP:PORT of each member behind it, without this one.
-func (g *Gossip) targets(ctx context.Context, addr string) (targets []string, err error) {
+// resolveTargets resolves HOST:PORT to the IP:PORT of each member behind it, without this one.
+func (g *Gossip) resolveTargets(ctx context.Context, addr string) (targets []string, err error) {
 	host, port, err := splitAddr(addr)
 	if err != nil {
 		return nil, err
@@ -284,12 +286,13 @@ func (g *Gossip) targets(ctx context.Context, addr string) (targets []string, er
 	return targets, err
 }
 
-// exchange dials one member.
-func (g *Gossip) exchange(target string) error {
+// exchangeState dials one member and exchanges member lists with it.
+func (g *Gossip) exchangeState(target string) error {
 	_, err := g.list.Join([]string{target})
-	// memberlist keeps only the text of a refusal. Compare it, because the last refusal may instead
-	// concern a member of another cluster that dialled this one.
-	if refusal := g.view.refusal(); err != nil && refusal != nil && strings.Contains(err.Error(), refusal.Error()) {
+	// memberlist returns a refused merge only as text. Use the stored error only if its text matches,
+	// because it may instead concern a member of another cluster that has dialled this broker.
+	if refusal := g.view.takeMergeRefusal(); err != nil && refusal != nil &&
+		strings.Contains(err.Error(), refusal.Error()) {
 		return refusal
 	}
 	return err
@@ -313,13 +316,13 @@ func (g *Gossip) SetMeta(m Meta) error {
 	if err := m.check(); err != nil {
 		return err
 	}
-	g.view.setOwn(m)
+	g.view.setOwnMeta(m)
 	tick.Wake(g.renew)
 	return nil
 }
 
-// publish broadcasts the updates of SetMeta.
-func (g *Gossip) publish(ctx context.Context) {
+// broadcastMetaUpdates broadcasts the updates of SetMeta.
+func (g *Gossip) broadcastMetaUpdates(ctx context.Context) {
 	for {
 		select {
 		case <-g.renew:
@@ -333,7 +336,7 @@ func (g *Gossip) publish(ctx context.Context) {
 }
 
 // Meta returns this process's metadata.
-func (g *Gossip) Meta() Meta { return g.view.getOwn() }
+func (g *Gossip) Meta() Meta { return g.view.ownMeta() }
 
 // Leave announces a graceful departure and waits briefly for it to be sent. End Run afterwards. Once Run has ended, Leave does
 // nothing.
@@ -345,7 +348,7 @@ func (g *Gossip) Leave() {
 	}
 	m := g.Meta()
 	m.Leaving = true
-	g.view.setOwn(m)
+	g.view.setOwnMeta(m)
 	update := func() error { return g.list.UpdateNode(leaveTimeout) }
 	leave := func() error { return g.list.Leave(leaveTimeout) }
 	if err := errors.Join(g.broadcast(update), g.broadcast(leave)); err != nil {
@@ -353,7 +356,8 @@ func (g *Gossip) Leave() {
 	}
 }
 
-// broadcast calls queue, which blocks until its update is sent. Meanwhile it pings members, because updates piggyback on pings.
+// broadcast calls the function queue, which blocks until its update is sent. Meanwhile it pings
+// members, because updates piggyback on pings.
 func (g *Gossip) broadcast(queue func() error) error {
 	sent, err := make(chan struct{}), error(nil)
 	var wg sync.WaitGroup

@@ -11,9 +11,9 @@ import (
 )
 
 // Two clusters that meet in gossip were usually meant to be one, and clients that are given the
-// addresses of both split their records between them. Gossip refuses the other cluster, and keeps
-// the fact for the health checks: the broker that dials knows the address at which it looked, and
-// the broker that is dialled knows whom it has refused.
+// addresses of both split their records between them. Gossip refuses the other cluster, and
+// remembers the encounter for the health checks. The dialling broker remembers the address that it
+// dialled, and the dialled broker remembers the member that it refused.
 
 const (
 	// maxForeignClusters bounds how many other clusters, and addresses of theirs, are remembered.
@@ -68,17 +68,17 @@ func (g *Gossip) Visitors(now time.Time) map[string]uuid.UUID {
 	return found
 }
 
-// refused is the last refusal of a member of another cluster.
-type refused struct {
+// foreignRefusal is the last refusal of a member of another cluster.
+type foreignRefusal struct {
 	cluster uuid.UUID
 	at      time.Time
 }
 
-func (r refused) expired(now time.Time) bool { return now.Sub(r.at) > refusalMemory }
+func (r foreignRefusal) expired(now time.Time) bool { return now.Sub(r.at) > refusalMemory }
 
-func (v *view) noteRefusalLocked(addr string, cluster uuid.UUID, now time.Time) {
-	maps.DeleteFunc(v.mu.refusals, func(a string, r refused) bool { return a == addr || r.expired(now) })
+func (v *memberTable) noteRefusalLocked(addr string, cluster uuid.UUID, now time.Time) {
+	maps.DeleteFunc(v.mu.refusals, func(a string, r foreignRefusal) bool { return a == addr || r.expired(now) })
 	if len(v.mu.refusals) < maxForeignClusters {
-		v.mu.refusals[addr] = refused{cluster, now}
+		v.mu.refusals[addr] = foreignRefusal{cluster, now}
 	}
 }

@@ -17,7 +17,7 @@ type Hello struct {
 	ClusterID   uuid.UUID         // zero: not known yet
 	Broker      metadata.BrokerID // valid only if Incarnation is not zero
 	Incarnation uuid.UUID         // this start of the process; zero: not known yet
-	Generation  uint64            // of the cluster: raised by a recovery from a lost quorum; 0: not known yet
+	Generation  uint64            // raised by each recovery from a lost quorum; 0: not known yet
 	Level       metadata.Level    // the highest cluster level that it supports
 }
 
@@ -26,7 +26,7 @@ type Hello struct {
 //
 //	version u8 · cluster id 16 · broker i32 · incarnation 16 · generation u64 · refused u8 · length u16 and reason · level u16
 //
-// Brokers of cluster level 1 neither send nor read the level.
+// Brokers of releases that support only cluster level 1 neither send nor read the level field.
 const (
 	helloVersion  = 1
 	helloFixed    = 1 + 16 + 4 + 16 + 8 + 1 + 2
@@ -63,10 +63,10 @@ func (g greeting) append(b []byte) []byte {
 // decodeGreeting decodes a greeting without its length prefix.
 func decodeGreeting(b []byte) (greeting, error) {
 	if len(b) < helloFixed {
-		return greeting{}, fmt.Errorf("greeting of %d bytes", len(b))
+		return greeting{}, fmt.Errorf("the peer's handshake greeting of %d bytes is too short", len(b))
 	}
 	if b[0] == 0 {
-		return greeting{}, errors.New("greeting of version 0")
+		return greeting{}, errors.New("the peer sent a handshake greeting of version 0, which is invalid")
 	}
 	var g greeting
 	copy(g.hello.ClusterID[:], b[1:])
@@ -76,7 +76,7 @@ func decodeGreeting(b []byte) (greeting, error) {
 	g.refused = b[45] != 0
 	n := int(binary.BigEndian.Uint16(b[46:]))
 	if n > maxReason || n > len(b)-helloFixed {
-		return greeting{}, fmt.Errorf("reason of %d bytes in a greeting of %d", n, len(b))
+		return greeting{}, fmt.Errorf("bad handshake: the reason of %d bytes in a greeting of %d is too long", n, len(b))
 	}
 	g.reason = string(b[helloFixed : helloFixed+n])
 	g.hello.Level = metadata.FirstLevel
@@ -94,7 +94,7 @@ func readGreeting(r io.Reader) (greeting, error) {
 	}
 	n := int(binary.BigEndian.Uint16(size[:]))
 	if n > maxHelloBytes {
-		return greeting{}, fmt.Errorf("greeting of %d bytes", n)
+		return greeting{}, fmt.Errorf("the peer's handshake greeting of %d bytes is too long", n)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -108,19 +108,19 @@ func (l *Link) acceptHandshake(c net.Conn) (net.Conn, byte, error) {
 	if err := c.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return nil, 0, err
 	}
-	c, kind, err := l.readKind(c)
+	c, kind, err := l.readStreamKind(c)
 	if err != nil {
 		return nil, 0, err
 	}
 	if l.kinds[kind] == nil {
-		return nil, 0, fmt.Errorf("stream of kind %q", kind)
+		return nil, 0, fmt.Errorf("the peer opened a stream of kind %q, which the cluster port does not serve", kind)
 	}
 	g, err := readGreeting(c)
 	if err != nil {
 		return nil, 0, err
 	}
 	own := l.hello()
-	refused := l.check(own, g.hello, kind)
+	refused := l.checkCompatible(own, g.hello, kind)
 	answer := greeting{hello: own, refused: refused != nil}
 	if refused != nil {
 		answer.reason = refused.Error()
@@ -134,7 +134,7 @@ func (l *Link) acceptHandshake(c net.Conn) (net.Conn, byte, error) {
 	if err := c.SetDeadline(time.Time{}); err != nil {
 		return nil, 0, err
 	}
-	return c, kind, l.track(c)
+	return c, kind, l.trackTLSConn(c)
 }
 
 // dialHandshake performs the dialer's side of the handshake. The caller enforces the timeout.
@@ -148,7 +148,7 @@ func (l *Link) dialHandshake(c net.Conn, kind byte) (Hello, error) {
 		return Hello{}, err
 	}
 	// Run the local check even if the peer has refused: it may find that this process must stop.
-	if err := l.check(own, g.hello, kind); err != nil {
+	if err := l.checkCompatible(own, g.hello, kind); err != nil {
 		return g.hello, err
 	}
 	if g.refused {
@@ -157,8 +157,8 @@ func (l *Link) dialHandshake(c net.Conn, kind byte) (Hello, error) {
 	return g.hello, nil
 }
 
-// check returns an error if the two brokers are incompatible.
-func (l *Link) check(own, peer Hello, kind byte) error {
+// checkCompatible returns an error if the two brokers are incompatible.
+func (l *Link) checkCompatible(own, peer Hello, kind byte) error {
 	if kind == Join {
 		return l.checkLevel(own, peer)
 	}

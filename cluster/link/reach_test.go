@@ -44,7 +44,7 @@ func TestEveryAddressOfANameIsDialled(t *testing.T) {
 }
 
 func TestAFailureIsLoggedOnceItLasts(t *testing.T) {
-	var fs failures
+	var fs dialFailures
 	unknown := &net.DNSError{Name: "k2", IsNotFound: true}
 	for _, step := range []struct {
 		second int64
@@ -59,7 +59,7 @@ func TestAFailureIsLoggedOnceItLasts(t *testing.T) {
 		{30, syscall.ECONNREFUSED, ""},
 		{31, unknown, "the name does not resolve"},
 	} {
-		if got := fs.note("k2:9093", step.err, time.Unix(step.second, 0)); got != step.want {
+		if got := fs.recordDial("k2:9093", step.err, time.Unix(step.second, 0)); got != step.want {
 			t.Errorf("second %d: %q, want %q", step.second, got, step.want)
 		}
 	}

@@ -7,9 +7,10 @@ import "math"
 // ever. So a follower that ends below the highest offset that its leader has removed copies the log
 // again, from empty.
 //
-// It then stays below that offset for a long time. That is safe for as long as the leader removes
-// nothing more, which the offset alone does not show: a marker can go after later tombstones did.
-// The follower therefore compares versions, and the leader removes nothing until it has caught up.
+// While the follower copies, its log ends below that offset for a long time. That is safe as long
+// as the leader removes nothing more. The offset alone does not show a further removal, because a
+// marker can be removed later than tombstones with higher offsets. The follower therefore compares
+// Removals.Version, and the leader removes nothing until the follower has caught up.
 
 // Removals describes the tombstones and markers that compaction has removed from a leader's log, at
 // the time when the records of one response were read.
@@ -24,13 +25,16 @@ type Removals struct {
 // the end of the last batch in the response that compaction has touched.
 const Unreported = -1
 
-// blank reports whether the log has no records and no open transaction, so that a missed tombstone
-// or marker cannot affect it.
-func (log LogState) blank() bool { return log.End == max(log.Start, log.LocalStart) && !log.Undecided }
+// isEmpty reports whether the log has no records and no open transaction, so that a missed
+// tombstone or marker cannot affect it.
+func (log LogState) isEmpty() bool {
+	return log.End == max(log.Start, log.LocalStart) && !log.Undecided
+}
 
-// missedBy reports whether the leader may have removed a tombstone or marker that log still needs.
+// missedBy reports whether the leader may have removed a tombstone or marker that the follower's
+// log still needs.
 func (r Removals) missedBy(log LogState) bool {
-	return log.End < r.Below && !log.blank() && log.CopiedAt != r.Version
+	return log.End < r.Below && !log.isEmpty() && log.CopiedAt != r.Version
 }
 
 // inheritedBy returns the Removals that a follower's log must store before it appends the response.
@@ -40,7 +44,7 @@ func (r Removals) inheritedBy(log LogState) Removals {
 	if log.End >= r.Below {
 		r.Below = 0
 	}
-	if r.Version == Unreported && !log.blank() && log.CopiedAt != Unreported {
+	if r.Version == Unreported && !log.isEmpty() && log.CopiedAt != Unreported {
 		r.Version = 0 // this response has no gap, but the next one may
 	}
 	return r
@@ -50,12 +54,12 @@ func (r Removals) inheritedBy(log LogState) Removals {
 // cannot complete. That is so if the log would end below the leader's removals, or if compaction
 // has dropped records in favour of those now truncated.
 func (r Removals) breaksCompactedLog(to int64, log LogState) bool {
-	return !log.Eligible && !log.blank() && to < max(r.Below, log.Compacted)
+	return !log.Eligible && !log.isEmpty() && to < max(r.Below, log.Compacted)
 }
 
-// recopy returns the action that discards the log and copies it again. A replica in the ISR or the
-// ELR must leave them first, because it could still be elected.
-func recopy(a FetchResponse, log LogState) Action {
+// recopyAction returns the action that discards the log and copies it again. A replica in the ISR
+// or the ELR must leave them first, because it could still be elected.
+func recopyAction(a FetchResponse, log LogState) Action {
 	if log.Eligible {
 		return Action{Kind: Wait, Resign: true}
 	}
@@ -64,7 +68,8 @@ func recopy(a FetchResponse, log LogState) Action {
 
 // KeepFrom returns the offset from which compaction must keep tombstones and markers for now, given
 // the leader's Removals.Below. Without this, a follower that copies more slowly than the leader
-// removes would start again for ever. Only followers that are alive and fetching count.
+// compacts would have to start over again and again. Only followers that are alive and fetching
+// count.
 func (l *Leader) KeepFrom(removedBelow int64) int64 {
 	from := int64(math.MaxInt64)
 	for i := range l.followers {

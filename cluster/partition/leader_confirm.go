@@ -11,8 +11,8 @@ import (
 // nothing and need no metadata quorum, so losing the quorum stops no partition whose ISR is alive.
 // If too few followers fetch, the controller can confirm the leadership instead.
 
-// Session is the fetch session through which a follower follows a partition. An idle partition is not repeated in each
-// fetch, so every fetch of the session counts for it.
+// Session is the fetch session through which a follower follows a partition. An idle partition is
+// not repeated in each fetch, so every fetch of the session counts as a fetch of that partition.
 type Session interface {
 	LastContact() Contact
 }
@@ -26,15 +26,15 @@ type Contact struct {
 	Received time.Time
 }
 
-// LastContact makes c a Session that consists of one fetch.
+// LastContact implements Session, so that a single fetch can stand for a session.
 func (c Contact) LastContact() Contact { return c }
 
 // confirmWindow returns how long a fetch confirms a leadership, given replica.fetch.wait.max.ms. Two seconds is the time
 // after which the controller fences a silent broker.
 func confirmWindow(fetchWait time.Duration) time.Duration { return max(2*time.Second, 3*fetchWait) }
 
-// Confirmed reports whether the followers or the controller have confirmed the leadership within
-// the last window.
+// Confirmed reports whether the followers or the controller have confirmed the leadership recently,
+// that is, within confirmWindow.
 func (l *Leader) Confirmed(now time.Time) bool {
 	if l.Verifying(now) {
 		return false
@@ -44,7 +44,7 @@ func (l *Leader) Confirmed(now time.Time) bool {
 
 // ConfirmedSince reports whether no other leader can have committed anything before t.
 func (l *Leader) ConfirmedSince(t time.Time) bool {
-	if l.unverified() || l.successor() != nil {
+	if l.logEndUnverified() || l.followerAhead() != nil {
 		return false
 	}
 	return l.controllerConfirms(t) || l.othersCannotCommit(func(f *follower) bool { return f.followedAt(t) })
@@ -58,14 +58,14 @@ func (l *Leader) controllerConfirms(since time.Time) bool {
 	return !l.controllerAt.IsZero() && !l.controllerAt.Before(since)
 }
 
-// followersConfirm reports whether enough followers have fetched within the last window. A new
-// leadership is confirmed for one window to begin with.
+// followersConfirm reports whether enough followers have fetched within confirmWindow. A new
+// leadership counts as confirmed during its first confirmWindow.
 func (l *Leader) followersConfirm(now time.Time) bool {
 	since := now.Add(-l.confirmWindow)
 	if l.began.After(since) {
 		return true
 	}
-	return l.othersCannotCommit(func(f *follower) bool { return !f.contact().Received.Before(since) })
+	return l.othersCannotCommit(func(f *follower) bool { return !f.lastContact().Received.Before(since) })
 }
 
 // othersCannotCommit reports whether the replicas that do not follow this leader are unable to
@@ -84,7 +84,8 @@ func (l *Leader) othersCannotCommit(follows func(*follower) bool) bool {
 	return !mayLead || silent < min(l.view.minISR(), len(l.followers))
 }
 
-// ConfirmsSoon reports whether waiting for ConfirmedSince(now) is worthwhile: the followers that it needs are fetching.
+// ConfirmsSoon reports whether waiting for ConfirmedSince(now) is worthwhile, because enough
+// followers are fetching to confirm the leadership.
 func (l *Leader) ConfirmsSoon(now time.Time) bool {
 	since := now.Add(-l.confirmWindow)
 	return l.began.After(since) || l.ConfirmedSince(since)
@@ -94,19 +95,19 @@ func (l *Leader) ConfirmsSoon(now time.Time) bool {
 // its log may have failed.
 func (l *Leader) Left(id metadata.BrokerID, s Session) {
 	if f := l.follower(id); f != nil && f.session == s {
-		f.use(nil)
+		f.setSession(nil)
 	}
 }
 
-// use switches the follower to another fetch session, or to none if s is nil. The last contact
-// through the earlier session still counts.
-func (f *follower) use(s Session) {
+// setSession switches the follower to another fetch session, or to none if s is nil. The last
+// contact through the earlier session still counts.
+func (f *follower) setSession(s Session) {
 	if f.session != s {
-		f.before, f.session = f.contact(), s
+		f.before, f.session = f.lastContact(), s
 	}
 }
 
-func (f *follower) contact() Contact {
+func (f *follower) lastContact() Contact {
 	if f.session == nil {
 		return f.before
 	}
@@ -116,13 +117,13 @@ func (f *follower) contact() Contact {
 
 // followedAt reports whether the follower certainly followed this leader at t or later.
 func (f *follower) followedAt(t time.Time) bool {
-	sent := f.contact().Sent
+	sent := f.lastContact().Sent
 	return !sent.IsZero() && !sent.Before(t)
 }
 
 // silentFor reports whether nothing has come from the follower for longer than d.
 func (f *follower) silentFor(d time.Duration, now time.Time) bool {
-	return now.Sub(f.fetchedAt) > d && now.Sub(f.contact().Received) > d
+	return now.Sub(f.fetchedAt) > d && now.Sub(f.lastContact().Received) > d
 }
 
 func later(a, b time.Time) time.Time {

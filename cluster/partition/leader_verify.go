@@ -9,7 +9,8 @@ import (
 // compares its log with each member's first fetch, and hands the leadership over to a member that is ahead.
 
 const (
-	// verifyWait is how long a leader with an unverified tail waits for the other eligible replicas to fetch.
+	// verifyWait is how long a leader that may have lost records at its log end waits for the other
+	// ISR and ELR members to fetch.
 	verifyWait = 2 * time.Second
 	// longerLogWait is how long an unverified leader delays the truncation of a replica that has a
 	// longer log but is not eligible to lead. Once that replica has truncated and joined the ISR,
@@ -17,23 +18,25 @@ const (
 	longerLogWait = 30 * time.Second
 )
 
-// verification is a leadership's progress in checking its own log.
-type verification struct {
+// logEndVerification is a leader's progress in checking that no records are missing at the end of
+// its log.
+type logEndVerification struct {
 	tail      *Tail     // verified by the first matching fetch of an eligible replica
 	initial   Tail      // the value of *tail when the leadership began
 	sawLonger time.Time // when an ineligible replica first showed a longer log; zero: never
 }
 
-// surplus says what kind of records an eligible follower has that the leader lacks.
-type surplus int
+// extraRecordsKind says what kind of records an eligible follower has that the leader lacks.
+type extraRecordsKind int
 
 const (
-	noSurplus        surplus = iota
-	maybeCommitted           // records that an unverified leader may have lost
-	committedRecords         // records below the follower's high watermark
+	noSurplus        extraRecordsKind = iota
+	maybeCommitted                    // records that an unverified leader may have lost
+	committedRecords                  // records below the follower's high watermark
 )
 
-// defersTruncation reports whether a follower must keep its log as it is for now. a is the answer that it would get otherwise.
+// defersTruncation reports whether a follower must keep its log as it is for now. The parameter a
+// is the response that the follower would get otherwise.
 func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now time.Time) bool {
 	v := &l.verification
 	agreed := x.End // the offset up to which both logs may agree
@@ -45,7 +48,7 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now tim
 	}
 	longer := a.Diverging != nil && v.initial.shorterThan(a.To)
 	if !l.view.Eligible(f.broker) {
-		if !longer || !l.unverified() {
+		if !longer || !l.logEndUnverified() {
 			return false
 		}
 		if v.sawLonger.IsZero() {
@@ -54,7 +57,7 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now tim
 		return now.Sub(v.sawLonger) < longerLogWait
 	}
 	switch {
-	case f.end >= 0: // a late request: its log has matched since
+	case f.end >= 0: // a late request; a newer fetch has shown that the logs match
 	case x.HighWatermark > agreed:
 		f.surplus = committedRecords
 	case longer:
@@ -63,14 +66,14 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now tim
 	return f.surplus != noSurplus
 }
 
-// unverified reports whether the end of the leader's log has yet to be compared with another
+// logEndUnverified reports whether the end of the leader's log has yet to be compared with another
 // replica's, and there is an eligible replica to compare it with.
-func (l *Leader) unverified() bool {
+func (l *Leader) logEndUnverified() bool {
 	return !l.verification.tail.Verified() && len(l.view.ISR)+len(l.view.ELR) > 1
 }
 
-// successor returns a follower that is ahead of the leader and may lead; nil if there is none.
-func (l *Leader) successor() *follower {
+// followerAhead returns a follower that is ahead of the leader and may lead; nil if there is none.
+func (l *Leader) followerAhead() *follower {
 	for i := range l.followers {
 		if f := &l.followers[i]; f.surplus != noSurplus && f.mayJoin && l.view.Eligible(f.broker) {
 			return f
@@ -79,16 +82,17 @@ func (l *Leader) successor() *follower {
 	return nil
 }
 
-// Verifying reports whether the leader must refuse appends: it is handing over, or it began with an unverified tail and
-// still waits for other replicas to fetch. The ISR does not change meanwhile.
+// Verifying reports whether the leader must refuse appends: it is handing the leadership over, or
+// it may lack records at its log end and still waits for other replicas to fetch. The ISR does not
+// change meanwhile.
 func (l *Leader) Verifying(now time.Time) bool {
-	if l.successor() != nil {
+	if l.followerAhead() != nil {
 		return true
 	}
 	if l.verification.initial.Verified() || now.Sub(l.began) >= verifyWait {
 		return false
 	}
-	return l.unverified() || slices.ContainsFunc(l.followers, func(f follower) bool {
+	return l.logEndUnverified() || slices.ContainsFunc(l.followers, func(f follower) bool {
 		return f.committed && f.mayJoin && f.end < 0
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// LeaderLog is the leader's own log at the moment of a request.
+// LeaderLog describes the leader's own log at the time of a fetch.
 type LeaderLog struct {
 	Start, End int64
 	LocalStart int64 // as in LogState
@@ -21,12 +21,12 @@ type LeaderLog struct {
 // Epochs are checked before offsets: a follower with a longer log must truncate, and is not out of
 // range (KAFKA-7414).
 //
-// A follower that has records which the leader may have lost gets Elsewhere, and the effects
-// propose it as the next leader.
+// A follower that has records which the leader may have lost gets the failure Elsewhere, and the
+// returned Effects propose that follower as the next leader.
 func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (FetchResponse, Effects) {
 	wait := FetchResponse{To: q, Failure: Elsewhere}
 	if q.Epoch != l.view.LeaderEpoch || !l.Accepts(x.Member) {
-		return wait, l.effects(false, now)
+		return wait, l.computeEffects(false, now)
 	}
 	var a FetchResponse
 	if l.DoubtsTail(x, q) {
@@ -35,9 +35,9 @@ func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (F
 		a = log.findDivergence(q, l.view.Eligible(x.Broker))
 	}
 	if (a.Failure != None || a.Diverging != nil) && l.defersTruncation(l.follower(x.Broker), x, a, now) {
-		return wait, l.effects(true, now)
+		return wait, l.computeEffects(true, now)
 	}
-	return a, l.effects(false, now)
+	return a, l.computeEffects(false, now)
 }
 
 // Committed reports whether this epoch's records below end may be acknowledged to acks=all, provided that the ISR is still large

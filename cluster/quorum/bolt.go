@@ -17,8 +17,8 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// openBolt opens the log's bbolt file. It first compacts the file if its size is at least large and
-// most of its pages are free.
+// openBolt opens the log's bbolt file. It first compacts the file if it has at least the given size
+// in bytes and most of its pages are free.
 func openBolt(path string, large int64, logger *slog.Logger) (*raftboltdb.BoltStore, error) {
 	store, err := openBoltStore(path)
 	if err != nil {
@@ -37,7 +37,7 @@ func openBolt(path string, large int64, logger *slog.Logger) (*raftboltdb.BoltSt
 	}
 	if err := compact(path); err != nil {
 		logger.Warn("the metadata log cannot be compacted and stays as it is", "path", path, "err", err)
-		_ = os.Remove(path + compactSuffix) // opening needs the room; removeUnfinished reports a failure
+		_ = os.Remove(path + compactSuffix) // free the space; removeUnfinished reports a failure
 	} else if err := vfs.SyncDirIfPossible(vfs.OS(), filepath.Dir(path)); err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func openBoltStore(path string) (store *raftboltdb.BoltStore, err error) {
 	} else if err != nil {
 		return nil, readFailure(path, err)
 	}
-	panicked := guard(func() error {
+	panicked := catchPanic(func() error {
 		store, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: boltOptions()})
 		return nil
 	})
@@ -72,7 +72,7 @@ func boltOptions() *bbolt.Options {
 	}
 }
 
-// compact copies what is in use into a new file and puts it in place of the old one.
+// compact copies the database's live data into a new file, which then replaces the old file.
 func compact(path string) error {
 	tmp := path + compactSuffix
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -86,19 +86,20 @@ func compact(path string) error {
 	if err != nil {
 		return errors.Join(err, from.Close())
 	}
-	err = guard(func() error { return bbolt.Compact(to, from, 8<<20) })
+	err = catchPanic(func() error { return bbolt.Compact(to, from, 8<<20) })
 	if err = errors.Join(err, to.Sync(), to.Close(), from.Close()); err != nil {
 		return err
 	}
 	return os.Rename(tmp, path)
 }
 
-// guard runs f and turns panics into errors. bbolt panics on damaged pages, and a truncated file causes a memory fault.
-func guard(f func() error) (err error) {
+// catchPanic runs f and turns panics into errors. bbolt panics on damaged pages, and a truncated
+// file causes a memory fault.
+func catchPanic(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("read: %v", p)
+			err = fmt.Errorf("reading the database file caused a panic: %v", p)
 		}
 	}()
 	return f()
@@ -111,7 +112,7 @@ func awaitLock(path string, lock func() error) error {
 		case err == nil:
 			return nil
 		case !errors.Is(err, syscall.EWOULDBLOCK):
-			return fmt.Errorf("the file system cannot lock it: %w", err)
+			return fmt.Errorf("the file system cannot lock it against other processes: %w", err)
 		case time.Now().After(deadline):
 			return &LockedError{path}
 		}

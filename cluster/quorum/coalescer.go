@@ -9,9 +9,11 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// coalescer delays AppendEntries requests that carry no entries and no new commit index. Raft sends one every Config.CommitTimeout
-// so that followers learn of commits quickly, and that is most of an idle leader's cost. Such a request waits for a new entry, a
-// commit or maxCoalesceDelay. Heartbeats, on which elections and the leader's lease depend, are only aligned; see alignHeartbeat.
+// coalescer delays AppendEntries requests that carry no entries and no new commit index. Raft sends
+// one every Config.CommitTimeout so that followers learn of commits quickly, and that is most of an
+// idle leader's cost. Such a request waits for a new entry, a commit or maxCoalesceDelay.
+// Heartbeats, on which elections and the leader's lease depend, are only shifted to a shared timer
+// tick; see alignHeartbeat.
 type coalescer struct {
 	closed    <-chan struct{}
 	last      func() uint64 // index of the last entry written here
@@ -46,8 +48,8 @@ func followerStateOf(r *raft.AppendEntriesRequest) followerState {
 	return followerState{r.Term, r.PrevLogEntry, r.LeaderCommitIndex}
 }
 
-// heartbeat reports whether r is only a heartbeat.
-func heartbeat(r *raft.AppendEntriesRequest) bool {
+// isHeartbeat reports whether r is only a heartbeat.
+func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 	return len(r.Entries) == 0 && r.PrevLogEntry == 0 && r.LeaderCommitIndex == 0
 }
 
@@ -56,7 +58,7 @@ func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) {
 	if len(r.Entries) > 0 {
 		return
 	}
-	if heartbeat(r) {
+	if isHeartbeat(r) {
 		q.alignHeartbeat(to)
 		return
 	}
@@ -70,7 +72,7 @@ func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) {
 	}
 	news := q.mu.news
 	q.mu.Unlock()
-	if q.last() > r.PrevLogEntry || q.committed() > r.LeaderCommitIndex { // changed before the channel existed
+	if q.last() > r.PrevLogEntry || q.committed() > r.LeaderCommitIndex { // the log moved before the wait was set up
 		return
 	}
 	tick.SleepOr(q.closed, news, maxCoalesceDelay)
@@ -90,8 +92,10 @@ func (q *coalescer) alignHeartbeat(to raft.ServerID) {
 	}
 }
 
-// answered records the state that a follower has acknowledged.
-func (q *coalescer) answered(to raft.ServerID, r *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse, err error) {
+// recordResponse records the state that a follower has acknowledged.
+func (q *coalescer) recordResponse(to raft.ServerID, r *raft.AppendEntriesRequest,
+	a *raft.AppendEntriesResponse, err error,
+) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
@@ -100,7 +104,7 @@ func (q *coalescer) answered(to raft.ServerID, r *raft.AppendEntriesRequest, a *
 		delete(q.mu.lastHeartbeat, to)
 		q.flushLocked()
 		return
-	case heartbeat(r):
+	case isHeartbeat(r):
 		q.mu.lastHeartbeat[to] = time.Now()
 		return
 	case !a.Success:
@@ -114,8 +118,9 @@ func (q *coalescer) answered(to raft.ServerID, r *raft.AppendEntriesRequest, a *
 	q.mu.sent[to] = known
 }
 
-// acknowledged returns the last entry that a follower is known to have written; 0 after a failure.
-func (q *coalescer) acknowledged(by raft.ServerID) uint64 {
+// lastAckedIndex returns the last entry that a follower is known to have written; 0 after a
+// failure.
+func (q *coalescer) lastAckedIndex(by raft.ServerID) uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.mu.sent[by].last

@@ -7,29 +7,30 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// An entry of the Raft log is what several nodes have proposed, put together by the leader:
+// An entry of the Raft log holds the proposals of several nodes, which the leader has batched. Each
+// proposal is called a run:
 //
 //	0 u8 · version u8 · runs uvarint · runs × (proposer u64 · first uvarint · term uvarint · commands uvarint) · commands
 //
-// The commands of all runs are concatenated as package metadata encodes them. An entry that does not begin with 0
-// is commands alone: what single-broker releases wrote.
+// The commands of all runs are concatenated as package metadata encodes them. An entry that does
+// not begin with 0 holds only commands. Single-broker releases wrote such entries.
 const (
 	entryMark    = 0
 	entryVersion = 1
 	maxRuns      = maxPackedCommands
 )
 
-// span describes one Proposal within an entry; the format calls it a run. It is void on all nodes
-// unless the entry has the term that the span names. The proposer therefore knows the outcome once
-// an entry of a newer term is applied.
-type span struct {
+// proposalHeader describes one Proposal within an entry; the format calls it a run. All nodes skip
+// the proposal unless the entry has the term that this header names. The proposer therefore knows
+// the outcome once an entry of a newer term is applied.
+type proposalHeader struct {
 	proposer uint64
 	first    uint64
 	term     uint64
 	commands int // 0: a barrier
 }
 
-func appendEntry(b []byte, runs []span, commands ...[]byte) []byte {
+func appendEntry(b []byte, runs []proposalHeader, commands ...[]byte) []byte {
 	b = append(b, entryMark, entryVersion)
 	b = binary.AppendUvarint(b, uint64(len(runs)))
 	for _, r := range runs {
@@ -44,11 +45,12 @@ func appendEntry(b []byte, runs []span, commands ...[]byte) []byte {
 	return b
 }
 
-// decodeEntry reads an entry; runs is empty for one of an old release. Errors: *metadata.CorruptError.
-func decodeEntry(b []byte) (runs []span, cs []metadata.Command, err error) {
+// decodeEntry decodes an entry of the Raft log. The result runs is empty if an old release wrote
+// the entry. Errors: *metadata.CorruptError.
+func decodeEntry(b []byte) (runs []proposalHeader, cs []metadata.Command, err error) {
 	total := 0
 	if len(b) > 0 && b[0] == entryMark {
-		if runs, b, err = decodeRuns(b); err != nil {
+		if runs, b, err = decodeProposalHeaders(b); err != nil {
 			return nil, nil, err
 		}
 		for _, r := range runs {
@@ -64,7 +66,7 @@ func decodeEntry(b []byte) (runs []span, cs []metadata.Command, err error) {
 	return runs, cs, nil
 }
 
-func decodeRuns(b []byte) ([]span, []byte, error) {
+func decodeProposalHeaders(b []byte) ([]proposalHeader, []byte, error) {
 	d := entryDecoder{b: b}
 	d.byte() // skip the leading 0
 	if v := d.byte(); v != entryVersion && !d.bad {
@@ -74,9 +76,9 @@ func decodeRuns(b []byte) ([]span, []byte, error) {
 	if n > maxRuns {
 		d.bad = true
 	}
-	var runs []span
+	var runs []proposalHeader
 	for i := uint64(0); i < n && !d.bad; i++ {
-		r := span{proposer: d.uint64(), first: d.uvarint(), term: d.uvarint()}
+		r := proposalHeader{proposer: d.uint64(), first: d.uvarint(), term: d.uvarint()}
 		commands := d.uvarint()
 		if commands > uint64(len(d.b)) { // a command has at least one byte
 			d.bad = true
@@ -90,7 +92,7 @@ func decodeRuns(b []byte) ([]span, []byte, error) {
 	return runs, d.b, nil
 }
 
-// entryDecoder latches the first error.
+// entryDecoder reads the fields of an entry and keeps the first error.
 type entryDecoder struct {
 	b   []byte
 	bad bool

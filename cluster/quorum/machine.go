@@ -17,24 +17,24 @@ import (
 // image that they publish.
 type machine struct {
 	image      atomic.Pointer[metadata.Image]
-	members    atomic.Pointer[members]
+	members    atomic.Pointer[quorumMembers]
 	sums       checksums
-	generation atomic.Uint64 // of the cluster; 0: nothing of a cluster is here yet
-	commands   atomic.Int64  // applied since the last snapshot
-	index      uint64        // of the last entry
-	term       uint64        // of the last entry
+	generation atomic.Uint64 // see Quorum.Generation; 0 before the first entry
+	commands   atomic.Int64  // commands applied since the last snapshot
+	index      uint64        // index of the last applied entry
+	term       uint64        // term of the last applied entry
 
-	failed   error                        // the entry that could not be read: nothing is applied after it
-	fail     func(error)                  // called with failed
+	failed   error                        // set if an entry could not be decoded; no later entry is applied
+	fail     func(error)                  // called when failed is set
 	applied  func(uint64)                 // called with the last index of each batch
 	topics   func([]metadata.TopicChange) // see Options.OnTopics
-	proposer uint64                       // this process, whose outcomes go to attempts
-	attempts *attempts
-	snapshot func() members // returns the members in the newest snapshot
+	proposer uint64                       // identifies this process's proposals, whose outcomes go to attempts
+	attempts *attemptTracker
+	snapshot func() quorumMembers // returns the members in the newest snapshot
 
 	self    raft.ServerID
 	member  bool   // this server is or was a member
-	removed func() // called when self is removed
+	removed func() // called when this server is removed from the quorum
 	last    uint64 // the index of the last snapshot that the leader sent
 	stuck   func() // called when the same snapshot arrives twice without progress
 
@@ -44,24 +44,26 @@ type machine struct {
 	}
 }
 
-// members is a committed configuration.
-type members struct {
+// quorumMembers is a committed Raft configuration, which lists the servers of the quorum.
+type quorumMembers struct {
 	servers []raft.Server
 	index   uint64
 }
 
-// result is the result of one entry: one error for each command, or err when the entry was not applied.
-type result struct {
-	void []bool // for each span: it names another term, and was skipped
+// entryResult is the result of one entry: one error for each command, or err when the entry was not
+// applied.
+type entryResult struct {
+	void []bool // for each proposal: it was skipped because it names another term
 	errs []error
 	err  error
 }
 
 func newMachine(im *metadata.Image, fail func(error)) *machine {
-	m := &machine{fail: fail, applied: func(uint64) {}, attempts: newAttempts(), removed: func() {}, stuck: func() {}}
+	m := &machine{fail: fail, applied: func(uint64) {}, attempts: newAttemptTracker(), removed: func() {},
+		stuck: func() {}}
 	m.topics = func([]metadata.TopicChange) {}
 	m.image.Store(im)
-	m.members.Store(&members{})
+	m.members.Store(&quorumMembers{})
 	return m
 }
 
@@ -72,8 +74,8 @@ func (m *machine) Apply(l *raft.Log) interface{} { return m.ApplyBatch([]*raft.L
 func (m *machine) ApplyBatch(logs []*raft.Log) []interface{} {
 	out := make([]interface{}, len(logs))
 	im := m.image.Load()
-	var changes changes
-	var outcomes []outcome
+	var changes deltaMerger
+	var outcomes []appliedProposal
 	for i, l := range logs {
 		if l.Index <= m.index {
 			continue // applied by an earlier instance of Raft in this process
@@ -81,11 +83,11 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []interface{} {
 		m.index, m.term = l.Index, l.Term
 		switch l.Type {
 		case raft.LogCommand:
-			var r *result
+			var r *entryResult
 			im, r = m.applyEntry(im, l, &changes, &outcomes)
 			out[i] = r
 		case raft.LogConfiguration:
-			m.setMembers(members{raft.DecodeConfiguration(l.Data).Servers, l.Index})
+			m.setMembers(quorumMembers{raft.DecodeConfiguration(l.Data).Servers, l.Index})
 		}
 	}
 	if m.generation.Load() == 0 {
@@ -93,26 +95,26 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []interface{} {
 	}
 	m.publish(im, changes.take())
 	m.applied(logs[len(logs)-1].Index)
-	m.attempts.applied(outcomes, m.term)
+	m.attempts.settleApplied(outcomes, m.term)
 	return out
 }
 
 // applyEntry applies an entry's commands and collects the outcomes of this node's proposals.
-func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *changes, outcomes *[]outcome) (*metadata.Image, *result) {
+func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *deltaMerger, outcomes *[]appliedProposal) (*metadata.Image, *entryResult) {
 	if m.failed != nil {
-		return im, &result{err: m.failed}
+		return im, &entryResult{err: m.failed}
 	}
 	runs, cs, err := decodeEntry(l.Data)
 	if err != nil {
-		// Skipping it would make this node's image diverge.
+		// Skipping the entry would make this node's image diverge.
 		m.failed = fmt.Errorf("apply entry %d of the metadata log: %w", l.Index, err)
 		m.fail(m.failed)
-		return im, &result{err: m.failed}
+		return im, &entryResult{err: m.failed}
 	}
 	m.commands.Add(int64(len(cs)))
-	r := &result{errs: make([]error, len(cs)), void: make([]bool, len(runs))}
+	r := &entryResult{errs: make([]error, len(cs)), void: make([]bool, len(runs))}
 	if len(runs) == 0 {
-		runs = []span{{term: l.Term, commands: len(cs)}}
+		runs = []proposalHeader{{term: l.Term, commands: len(cs)}}
 		r.void = make([]bool, 1)
 	}
 	at := 0
@@ -126,7 +128,7 @@ func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *changes, 
 			}
 		}
 		if run.proposer == m.proposer && run.proposer != 0 {
-			o := outcome{first: run.first, void: r.void[n], errs: r.errs[at : at+run.commands : at+run.commands]}
+			o := appliedProposal{first: run.first, void: r.void[n], errs: r.errs[at : at+run.commands : at+run.commands]}
 			if run.commands == 0 {
 				o.errs = make([]error, 1)
 			}
@@ -140,15 +142,15 @@ func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *changes, 
 	return im, r
 }
 
-// changes merges the deltas of a batch of entries. It does no merging in the common case of a
+// deltaMerger merges the deltas of a batch of entries. It does no merging in the common case of a
 // single delta.
-type changes struct {
+type deltaMerger struct {
 	first  metadata.Delta
 	n      int
 	merger metadata.Merger
 }
 
-func (c *changes) add(d metadata.Delta) {
+func (c *deltaMerger) add(d metadata.Delta) {
 	switch c.n++; c.n {
 	case 1:
 		c.first = d
@@ -160,15 +162,16 @@ func (c *changes) add(d metadata.Delta) {
 	}
 }
 
-func (c *changes) take() metadata.Delta {
+func (c *deltaMerger) take() metadata.Delta {
 	if c.n < 2 {
 		return c.first
 	}
 	return c.merger.Take()
 }
 
-// publish makes im the current image and tells the subscribers. They also hear of an image in which only the index has moved,
-// as after a refused command, because others wait for them to reach that index.
+// publish makes im the current image and tells the subscribers. Subscribers are notified even if
+// only the index has moved, as after a refused command, because callers may wait for a subscriber
+// to reach that index.
 func (m *machine) publish(im *metadata.Image, d metadata.Delta) {
 	m.subs.Lock()
 	defer m.subs.Unlock()
@@ -189,8 +192,8 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 	return snapshot{snapshotHead{generation: m.generation.Load(), index: m.index, term: m.term}, m.image.Load()}, nil
 }
 
-// Restore replaces the image by a snapshot that the leader has sent. One that cannot be read stops this node: Raft has put
-// it on disk already.
+// Restore replaces the image by a snapshot that the leader has sent. An unreadable snapshot stops
+// this node, because Raft has already stored it on disk.
 func (m *machine) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	head, im, err := readSnapshot(r)
@@ -202,17 +205,17 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	if m.last > 0 && m.index == m.last && max(head.index, im.Index()) == m.last {
 		m.stuck()
 	}
-	m.install(head, im)
+	m.installSnapshot(head, im)
 	m.last = m.index
 	if m.snapshot != nil {
 		m.setMembers(m.snapshot())
 	}
-	m.attempts.restored(im.Index())
+	m.attempts.recordSnapshotRestore(im.Index())
 	return nil
 }
 
 // setMembers stores a committed configuration, and calls removed if it drops this server.
-func (m *machine) setMembers(c members) {
+func (m *machine) setMembers(c quorumMembers) {
 	m.members.Store(&c)
 	self := slices.ContainsFunc(c.servers, func(s raft.Server) bool { return s.ID == m.self })
 	if m.member && !self {
@@ -221,8 +224,8 @@ func (m *machine) setMembers(c members) {
 	m.member = self
 }
 
-// install replaces the machine's state with a snapshot.
-func (m *machine) install(head snapshotHead, im *metadata.Image) {
+// installSnapshot replaces the machine's state with a snapshot.
+func (m *machine) installSnapshot(head snapshotHead, im *metadata.Image) {
 	m.generation.Store(max(1, head.generation))
 	m.index, m.term = max(head.index, im.Index()), head.term
 	m.sums.add(im.Index(), im.Checksum())
@@ -231,7 +234,8 @@ func (m *machine) install(head snapshotHead, im *metadata.Image) {
 	m.publish(im, d)
 }
 
-// checksums remembers the sums of the last images, so that brokers which are not at the same index can compare.
+// checksums remembers the checksums of recent metadata images, so that brokers at different log
+// indexes can compare their metadata.
 type checksums struct {
 	mu struct {
 		sync.Mutex

@@ -19,7 +19,7 @@ import (
 // Suffrage distinguishes voters from nonvoters.
 type Suffrage int
 
-// Voters elect and make a majority; nonvoters only follow.
+// Voters elect the leader and count towards a majority. Nonvoters only replicate the log.
 const (
 	Voter Suffrage = iota
 	Nonvoter
@@ -27,7 +27,7 @@ const (
 
 // Server is a member of the quorum.
 type Server struct {
-	ID       string // of the broker and of its directory, see ServerID
+	ID       string // combines the broker id and the data directory's id; see ServerID
 	Broker   metadata.BrokerID
 	Suffrage Suffrage
 }
@@ -38,7 +38,9 @@ func ServerID(broker metadata.BrokerID, dir uuid.UUID) string { return string(se
 // ServerID returns this server's id in the quorum.
 func (q *Quorum) ServerID() string { return string(q.serverID) }
 
-// Servers returns the last committed configuration known here, if any, and its index, which is the precondition of a change.
+// Servers returns the quorum's members according to the last committed configuration that this node
+// knows. It also returns the log index of that configuration, which a change of members must pass
+// as prevIndex.
 func (q *Quorum) Servers() ([]Server, uint64) {
 	m := q.machine.members.Load()
 	out := make([]Server, 0, len(m.servers))
@@ -53,11 +55,12 @@ func (q *Quorum) Servers() ([]Server, uint64) {
 	return out, m.index
 }
 
-// AddNonvoter adds a server that only follows; it changes nothing about a member. Only the leader can change the
-// configuration (*NotLeaderError), one change at a time; prevIndex is that of Servers (*MembershipError when it is not the
-// newest). It returns once the change is committed.
+// AddNonvoter adds a server that replicates the log but does not vote. It does nothing if the
+// server is already a member. Only the leader can change the configuration (*NotLeaderError), one
+// change at a time; prevIndex is the index that Servers returned (*MembershipError if the
+// configuration has changed since). It returns once the change is committed.
 func (q *Quorum) AddNonvoter(ctx context.Context, server string, prevIndex uint64) error {
-	return q.change(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
+	return q.changeMembership(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.AddNonvoter(id, raft.ServerAddress(id), prevIndex, enqueueTimeout)
 	})
 }
@@ -76,31 +79,34 @@ func (q *Quorum) AddVoter(ctx context.Context, server string, prevIndex uint64) 
 			_ = q.Barrier(ctx) // the promotion itself reports any failure
 		}
 	})
-	return q.change(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
+	return q.changeMembership(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.AddVoter(id, raft.ServerAddress(id), prevIndex, enqueueTimeout)
 	})
 }
 
 // Demote makes a voter a nonvoter. Errors as AddNonvoter.
 func (q *Quorum) Demote(ctx context.Context, server string, prevIndex uint64) error {
-	return q.change(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
+	return q.changeMembership(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.DemoteVoter(id, prevIndex, enqueueTimeout)
 	})
 }
 
-// Remove takes a server out and tells it, if it answers: it then stops (*RemovedError from its Run). Errors as AddNonvoter.
+// Remove removes a server from the quorum, and notifies that server if it is reachable. The removed
+// server then stops (*RemovedError from its Run). Errors as AddNonvoter.
 func (q *Quorum) Remove(ctx context.Context, server string, prevIndex uint64) error {
-	err := q.change(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
+	err := q.changeMembership(ctx, server, func(node *raft.Raft, id raft.ServerID) raft.IndexFuture {
 		return node.RemoveServer(id, prevIndex, enqueueTimeout)
 	})
 	if err == nil && server != string(q.serverID) {
 		node := q.node.Load()
-		_ = within(ctx, func() error { q.notifyRemoved(node, raft.ServerID(server)); return nil }) // it may be gone
+		// The removed server may be gone, so a failure is ignored.
+		_ = runUntilCancelled(ctx, func() error { q.notifyRemoved(node, raft.ServerID(server)); return nil })
 	}
 	return err
 }
 
-// notifyRemoved sends a removed server what it lacks of the log: Raft may stop talking to it before it has sent the removal.
+// notifyRemoved sends a removed server the log entries that it lacks, because Raft may stop
+// replicating to it before the removal has been sent.
 func (q *Quorum) notifyRemoved(node *raft.Raft, to raft.ServerID) {
 	trans := q.trans.Load()
 	if trans == nil || q.o.Network == nil {
@@ -134,20 +140,22 @@ func (q *Quorum) notifyRemoved(node *raft.Raft, to raft.ServerID) {
 // maxRemovalEntries bounds the entries that a removed server is sent.
 const maxRemovalEntries = 1000
 
-func (q *Quorum) change(ctx context.Context, server string, do func(*raft.Raft, raft.ServerID) raft.IndexFuture) error {
+func (q *Quorum) changeMembership(ctx context.Context, server string,
+	do func(*raft.Raft, raft.ServerID) raft.IndexFuture,
+) error {
 	node := q.node.Load()
 	if node == nil {
 		return &NotLeaderError{metadata.NoBroker}
 	}
 	if _, ok := nodeOf(raft.ServerID(server)); !ok {
-		return &MembershipError{server, errors.New("it is not a server id")}
+		return &MembershipError{server, errors.New("it is not a server id of the metadata quorum")}
 	}
-	err := within(ctx, func() error { return do(node, raft.ServerID(server)).Error() })
+	err := runUntilCancelled(ctx, func() error { return do(node, raft.ServerID(server)).Error() })
 	leader, _ := q.Leader()
 	switch {
 	case err == nil:
 		return nil
-	case refused(err):
+	case wasNotAppended(err):
 		return &NotLeaderError{leader}
 	case errors.Is(err, ctx.Err()) || errors.Is(err, raft.ErrLeadershipLost) || errors.Is(err, raft.ErrRaftShutdown):
 		return &UnknownOutcomeError{err}
@@ -155,8 +163,8 @@ func (q *Quorum) change(ctx context.Context, server string, do func(*raft.Raft, 
 	return &MembershipError{server, err}
 }
 
-// within waits for f or for ctx to end. f must return when Raft stops.
-func within(ctx context.Context, f func() error) error {
+// runUntilCancelled waits for f or for ctx to end. f must return when Raft stops.
+func runUntilCancelled(ctx context.Context, f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()
 	select {
@@ -174,12 +182,12 @@ func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	if node == nil || node.State() != raft.Leader {
 		return nil
 	}
-	to, ok := q.successor(ctx, node)
+	to, ok := q.chooseNextLeader(ctx, node)
 	if !ok {
-		return &MembershipError{string(q.serverID), errors.New("no other voter answers")}
+		return &MembershipError{string(q.serverID), errors.New("no other voter answers, so none can become the leader")}
 	}
 	q.flushAppends() // delayed requests would slow the transfer
-	err := within(ctx, func() error { return node.LeadershipTransferToServer(to.ID, to.Address).Error() })
+	err := runUntilCancelled(ctx, func() error { return node.LeadershipTransferToServer(to.ID, to.Address).Error() })
 	if err != nil && node.State() == raft.Leader {
 		return fmt.Errorf("transfer leadership of the metadata log to %s: %w", to.ID, err)
 	}
@@ -199,10 +207,10 @@ func HandOver(ctx context.Context, q *Quorum) error {
 // writeProbeTimeout bounds the wait for the entry that shows which voters can write.
 const writeProbeTimeout = 200 * time.Millisecond
 
-// successor returns the voter with the longest log among those that answer. Raft itself would take
-// the longest log, even of a dead server. Heartbeats need no disk, so successor first appends an
-// entry to see whose disk works.
-func (q *Quorum) successor(ctx context.Context, node *raft.Raft) (raft.Server, bool) {
+// chooseNextLeader returns the voter with the longest log among those that answer. Raft itself
+// would take the longest log, even of a dead server. Heartbeats need no disk, so successor first
+// appends an entry to see whose disk works.
+func (q *Quorum) chooseNextLeader(ctx context.Context, node *raft.Raft) (raft.Server, bool) {
 	voters := slices.DeleteFunc(configuration(node).Servers, func(s raft.Server) bool {
 		return s.Suffrage != raft.Voter || s.ID == q.serverID || q.lead.isSilent(s.ID)
 	})
@@ -215,9 +223,9 @@ func (q *Quorum) successor(ctx context.Context, node *raft.Raft) (raft.Server, b
 	}
 	ctx, cancel := context.WithTimeout(ctx, writeProbeTimeout)
 	defer cancel()
-	_ = q.Barrier(ctx) // if it fails, earlier entries decide
+	_ = q.Barrier(ctx) // if the barrier fails, the voters are compared by earlier entries
 	return slices.MaxFunc(voters, func(a, b raft.Server) int {
-		return cmp.Compare(idle.acknowledged(a.ID), idle.acknowledged(b.ID))
+		return cmp.Compare(idle.lastAckedIndex(a.ID), idle.lastAckedIndex(b.ID))
 	}), true
 }
 
@@ -243,7 +251,7 @@ func (q *Quorum) ReportDead(id metadata.BrokerID) {
 
 // watchDeadBrokers handles the reports of ReportDead, one at a time.
 func (q *Quorum) watchDeadBrokers(stop <-chan struct{}) {
-	var acted uint64 // a lost leader is replaced once
+	var acted uint64 // ensures only one campaign for each dead leader
 	for {
 		select {
 		case <-stop:
@@ -323,8 +331,9 @@ func (q *Quorum) wasMember() bool {
 	return slices.ContainsFunc(servers, func(s Server) bool { return s.ID == string(q.serverID) })
 }
 
-// wasRemoved stops this node unless the latest configuration includes it. A replayed log may contain an old removal.
-func (q *Quorum) wasRemoved() {
+// stopIfRemoved stops this node unless the latest configuration includes it. A replayed log may
+// contain an old removal.
+func (q *Quorum) stopIfRemoved() {
 	if node := q.node.Load(); node != nil {
 		if _, self := q.voters(node); !self {
 			q.fail(&RemovedError{Server: string(q.serverID)})

@@ -20,7 +20,7 @@ type metrics struct {
 	entryBytes    prometheus.Counter
 	forwarded     prometheus.Counter
 	restarts      prometheus.Counter
-	bolt          func() bbolt.Stats // nil in memory
+	bolt          func() bbolt.Stats // nil if the log is kept in memory
 	collectors    []prometheus.Collector
 }
 
@@ -54,7 +54,7 @@ func newMetrics() *metrics {
 	return m
 }
 
-func (m *metrics) store(entries int, took time.Duration, err error) {
+func (m *metrics) observeWrite(entries int, took time.Duration, err error) {
 	m.storeSeconds.Observe(took.Seconds())
 	m.storeEntries.Observe(float64(entries))
 	if err != nil {
@@ -62,13 +62,13 @@ func (m *metrics) store(entries int, took time.Duration, err error) {
 	}
 }
 
-func (m *metrics) entry(commands, bytes int, took time.Duration) {
+func (m *metrics) observeEntry(commands, bytes int, took time.Duration) {
 	m.entrySeconds.Observe(took.Seconds())
 	m.entryCommands.Observe(float64(commands))
 	m.entryBytes.Add(float64(bytes))
 }
 
-// register adds the figures that are read from q when asked for.
+// register registers the metrics, including those that are read from q at scrape time.
 func (m *metrics) register(r prometheus.Registerer, q *Quorum) error {
 	gauge := func(name, help string, f func() float64) {
 		m.collectors = append(m.collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "karst_quorum_" + name, Help: help}, f))
@@ -82,7 +82,7 @@ func (m *metrics) register(r prometheus.Registerer, q *Quorum) error {
 		}
 		return 0
 	})
-	gauge("queued_commands", "Commands waiting to be proposed to the metadata log.", func() float64 { return float64(q.queue.waiting()) })
+	gauge("queued_commands", "Commands waiting to be proposed to the metadata log.", func() float64 { return float64(q.queue.queuedCommands()) })
 	gauge("file_bytes", "Size of the metadata log's file.", q.fileBytes)
 	if m.bolt != nil {
 		page := float64(os.Getpagesize())

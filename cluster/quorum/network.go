@@ -20,14 +20,14 @@ import (
 const (
 	// rpcTimeout bounds one exchange between servers; Raft gives a snapshot this long for every 256 KiB.
 	rpcTimeout = 2 * time.Second
-	// maxAppendBytes bounds the entries of one exchange.
+	// maxAppendBytes bounds the size of the entries in one AppendEntries request.
 	maxAppendBytes = maxPackedBytes
 	// streamPool is how many idle streams to a server are kept.
 	streamPool       = 3
 	maxServerIDBytes = 64
 )
 
-// Network connects the servers of a quorum. Streams are of Raft's own protocol.
+// Network connects the servers of a quorum. Its connections carry Raft's own protocol.
 type Network struct {
 	Listener net.Listener // accepted streams; Run closes it
 	Dial     func(ctx context.Context, to metadata.BrokerID) (net.Conn, error)
@@ -35,9 +35,10 @@ type Network struct {
 	Forward func(ctx context.Context, leader metadata.BrokerID, p Proposal) (Answer, error)
 }
 
-// streams implements raft.StreamLayer over a Network. A server's address is its id, which is resolved at dial time. A stream begins
-// with the target's id, so a broker that lost its directory cannot respond as its former server.
-type streams struct {
+// streamLayer implements raft.StreamLayer over a Network. A server's address is its id, which is
+// resolved at dial time. A stream begins with the target's id, so a broker that lost its directory
+// cannot respond as its former server.
+type streamLayer struct {
 	self     raft.ServerID
 	dial     func(ctx context.Context, to metadata.BrokerID) (net.Conn, error)
 	incoming chan net.Conn
@@ -50,21 +51,21 @@ type streams struct {
 	}
 }
 
-func newStreams(self raft.ServerID, n *Network) *streams {
-	s := &streams{self: self, dial: n.Dial, incoming: make(chan net.Conn), closed: make(chan struct{})}
+func newStreamLayer(self raft.ServerID, n *Network) *streamLayer {
+	s := &streamLayer{self: self, dial: n.Dial, incoming: make(chan net.Conn), closed: make(chan struct{})}
 	s.mu.open = map[net.Conn]struct{}{}
 	return s
 }
 
-// stream is an open Raft connection, which streams closes when it shuts down.
+// stream is an open Raft connection, which streamLayer closes when it shuts down.
 type stream struct {
 	net.Conn
-	of      *streams
+	of      *streamLayer
 	checked bool // the target id was verified; only the reader uses this
 	accept  bool
 }
 
-func (s *streams) add(c net.Conn, accepted bool) (net.Conn, error) {
+func (s *streamLayer) add(c net.Conn, accepted bool) (net.Conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.closed {
@@ -75,7 +76,7 @@ func (s *streams) add(c net.Conn, accepted bool) (net.Conn, error) {
 	return &stream{Conn: c, of: s, accept: accepted}, nil
 }
 
-// Close closes the connection and removes it from its streams.
+// Close closes the connection and removes it from its streamLayer.
 func (c *stream) Close() error {
 	c.of.mu.Lock()
 	delete(c.of.mu.open, c.Conn)
@@ -86,7 +87,7 @@ func (c *stream) Close() error {
 // Read reads from the stream. The first call checks that the dialer has named this server's id.
 func (c *stream) Read(b []byte) (int, error) {
 	if c.accept && !c.checked {
-		if err := c.check(); err != nil {
+		if err := c.checkTargetID(); err != nil {
 			return 0, err
 		}
 		c.checked = true
@@ -94,27 +95,27 @@ func (c *stream) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-func (c *stream) check() error {
-	_ = c.SetReadDeadline(time.Now().Add(rpcTimeout)) // a connection without deadlines has none to set
+func (c *stream) checkTargetID() error {
+	_ = c.SetReadDeadline(time.Now().Add(rpcTimeout)) // it fails only without deadline support
 	var n [1]byte
 	if _, err := io.ReadFull(c.Conn, n[:]); err != nil {
 		return err
 	}
 	if n[0] > maxServerIDBytes {
-		return fmt.Errorf("server id of %d bytes", n[0])
+		return fmt.Errorf("the Raft peer sent a server id of %d bytes, which is too long", n[0])
 	}
 	id := make([]byte, n[0])
 	if _, err := io.ReadFull(c.Conn, id); err != nil {
 		return err
 	}
 	if raft.ServerID(id) != c.of.self {
-		return fmt.Errorf("stream to server %s, this is %s", id, c.of.self)
+		return fmt.Errorf("a Raft connection meant for server %s has reached server %s", id, c.of.self)
 	}
 	return c.SetReadDeadline(time.Time{})
 }
 
-// offer passes an accepted connection to Accept, or closes it if the streams are closed.
-func (s *streams) offer(c net.Conn) {
+// queueAccepted passes an accepted connection to Accept, or closes it if the streams are closed.
+func (s *streamLayer) queueAccepted(c net.Conn) {
 	c, err := s.add(c, true)
 	if err != nil {
 		return
@@ -127,7 +128,7 @@ func (s *streams) offer(c net.Conn) {
 }
 
 // Accept implements raft.StreamLayer.
-func (s *streams) Accept() (net.Conn, error) {
+func (s *streamLayer) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.incoming:
 		return c, nil
@@ -137,7 +138,7 @@ func (s *streams) Accept() (net.Conn, error) {
 }
 
 // Dial implements raft.StreamLayer.
-func (s *streams) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	c, err := s.connect(ctx, raft.ServerID(addr))
@@ -154,19 +155,19 @@ func (s *streams) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn
 	return c, nil
 }
 
-func (s *streams) connect(ctx context.Context, id raft.ServerID) (net.Conn, error) {
+func (s *streamLayer) connect(ctx context.Context, id raft.ServerID) (net.Conn, error) {
 	if id == s.self {
-		return s.loop()
+		return s.dialSelf()
 	}
 	broker, ok := nodeOf(id)
 	if !ok {
-		return nil, fmt.Errorf("%q is not a server id", id)
+		return nil, fmt.Errorf("%q is not a server id of the metadata quorum", id)
 	}
 	return s.dial(ctx, broker)
 }
 
-// loop returns a connection from this server to itself.
-func (s *streams) loop() (net.Conn, error) {
+// dialSelf returns a connection from this server to itself.
+func (s *streamLayer) dialSelf() (net.Conn, error) {
 	here, there := net.Pipe()
 	there, err := s.add(there, true)
 	if err != nil {
@@ -181,7 +182,7 @@ func (s *streams) loop() (net.Conn, error) {
 }
 
 // Close implements raft.StreamLayer: it ends all streams, so that no goroutine of Raft waits for a peer.
-func (s *streams) Close() error {
+func (s *streamLayer) Close() error {
 	s.mu.Lock()
 	list := slices.Collect(maps.Keys(s.mu.open))
 	clear(s.mu.open)
@@ -192,13 +193,13 @@ func (s *streams) Close() error {
 		close(s.closed)
 	}
 	for _, c := range list {
-		_ = c.Close() // both ends learn of it by their reads
+		_ = c.Close() // reads on both ends then fail
 	}
 	return nil
 }
 
 // Addr implements raft.StreamLayer.
-func (s *streams) Addr() net.Addr { return serverAddr(s.self) }
+func (s *streamLayer) Addr() net.Addr { return serverAddr(s.self) }
 
 // serverAddr is a server's id as an address.
 type serverAddr raft.ServerID
@@ -208,12 +209,12 @@ func (serverAddr) Network() string { return "karst" }
 
 func (a serverAddr) String() string { return string(a) }
 
-// transport connects this node to the others, or to itself alone.
+// transport returns the Raft transport: over the network, or in memory for a single broker.
 func (q *Quorum) transport() raft.Transport {
 	if q.o.Network == nil {
 		return loopback(q.serverID)
 	}
-	s := newStreams(q.serverID, q.o.Network)
+	s := newStreamLayer(q.serverID, q.o.Network)
 	q.streams.Store(s)
 	trans := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: s, Logger: raftLogger(q.o.Logger), MaxPool: streamPool, Timeout: rpcTimeout,
@@ -221,13 +222,13 @@ func (q *Quorum) transport() raft.Transport {
 		MaxRPCsInFlight: 1,
 	})
 	idle := newCoalescer(s.closed)
-	idle.last, idle.committed = q.log.tail.last, q.committed
+	idle.last, idle.committed = q.log.tail.last, q.commitIndex
 	q.idle.Store(idle)
 	return &transport{trans, q.log, idle, q.filterVotes(trans.Consumer(), s.closed)}
 }
 
-// committed is the index of the last entry that this node knows to be committed.
-func (q *Quorum) committed() uint64 {
+// commitIndex is the index of the last entry that this node knows to be committed.
+func (q *Quorum) commitIndex() uint64 {
 	if node := q.node.Load(); node != nil {
 		return node.CommitIndex()
 	}
@@ -261,7 +262,7 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 		part, rest := splitAppend(q)
 		*a = raft.AppendEntriesResponse{}
 		err := t.NetworkTransport.AppendEntries(id, to, part, a)
-		t.idle.answered(id, part, a, err)
+		t.idle.recordResponse(id, part, a, err)
 		q = rest
 		if err != nil || !a.Success || rest == nil {
 			return err
@@ -306,7 +307,7 @@ func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *r
 }
 
 func loopback(id raft.ServerID) raft.Transport {
-	addr := raft.ServerAddress(id) // an address is a name; a dialer looks it up
+	addr := raft.ServerAddress(id) // the server id serves as its address
 	_, t := raft.NewInmemTransport(addr)
 	t.Connect(addr, t)
 	return t
@@ -320,9 +321,9 @@ func (q *Quorum) acceptStreams() {
 			return
 		}
 		if s := q.streams.Load(); s != nil {
-			s.offer(c)
+			s.queueAccepted(c)
 		} else {
-			_ = c.Close() // too early; the dialer retries
+			_ = c.Close() // Raft is not running yet; the dialer retries
 		}
 	}
 }

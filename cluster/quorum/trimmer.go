@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// spanBytes is how many bytes of entries a trimmer lets pass between two of its snapshots.
+// spanBytes is how many bytes of entries are written between two snapshots that the trimmer takes.
 const spanBytes = 16 << 20
 
 // trimmer bounds the log by bytes. Raft counts only entries, so large ones would let the file grow
@@ -19,9 +19,9 @@ const spanBytes = 16 << 20
 // A span is at least as large as the last snapshot. Snapshots then cost no more than the log itself,
 // and a follower can install one before the entries behind it are gone.
 type trimmer struct {
-	least          int64        // spanBytes outside of tests
+	least          int64        // the minimum span; spanBytes except in tests
 	span           atomic.Int64 // bytes after which the next snapshot is due
-	bytes, entries atomic.Int64 // written in this span
+	bytes, entries atomic.Int64 // written since the trimmer's last snapshot
 	due            chan struct{}
 }
 
@@ -31,15 +31,15 @@ func (t *trimmer) add(logs []*raft.Log) {
 	t.entries.Add(int64(len(logs)))
 	waits := false
 	for _, l := range logs {
-		waits = len(l.Data) > tailBytes && !t.full()
+		waits = len(l.Data) > tailBytes && !t.snapshotDue()
 		t.bytes.Add(int64(len(l.Data)))
 	}
-	if t.full() && !waits {
+	if t.snapshotDue() && !waits {
 		tick.Wake(t.due)
 	}
 }
 
-func (t *trimmer) full() bool { return t.bytes.Load() >= max(t.least, t.span.Load()) }
+func (t *trimmer) snapshotDue() bool { return t.bytes.Load() >= max(t.least, t.span.Load()) }
 
 // run trims the log until stop is closed.
 func (t *trimmer) run(q *Quorum, stop <-chan struct{}) {
@@ -52,17 +52,17 @@ func (t *trimmer) run(q *Quorum, stop <-chan struct{}) {
 		if list, err := q.snaps.List(); err == nil && len(list) > 0 {
 			t.span.Store(list[0].Size)
 		}
-		if node := q.node.Load(); node != nil && t.full() {
+		if node := q.node.Load(); node != nil && t.snapshotDue() {
 			t.bytes.Store(0)
-			if err := snapshotKeeping(node, uint64(t.entries.Swap(0)), stop); err != nil {
+			if err := snapshotAndTrim(node, uint64(t.entries.Swap(0)), stop); err != nil {
 				q.o.Logger.Debug("the metadata log is not trimmed", "err", err) // Raft logs a failed write itself
 			}
 		}
 	}
 }
 
-// snapshotKeeping takes a snapshot after which at most so many entries stay.
-func snapshotKeeping(node *raft.Raft, entries uint64, stop <-chan struct{}) error {
+// snapshotAndTrim takes a snapshot after which at most the given number of entries stay in the log.
+func snapshotAndTrim(node *raft.Raft, entries uint64, stop <-chan struct{}) error {
 	usual := node.ReloadableConfig()
 	short := usual
 	short.TrailingLogs = min(entries, usual.TrailingLogs)

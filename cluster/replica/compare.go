@@ -39,8 +39,9 @@ const (
 	comparePause = 2 * time.Second
 )
 
-// Compare checks a range of a log against the leader's. storage.DirsOptions.OnVerified calls it. If the leader does not respond, or
-// has deleted or compacted the range, it is skipped until the next round.
+// Compare checks a range of a log against the leader's. storage.DirsOptions.OnVerified calls it. If
+// the leader does not respond, or has deleted or compacted the range, the range is skipped until
+// the scrubber's next pass.
 func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum) {
 	tp := l.TopicPartition()
 	t, ok := s.byName.get(tp.Topic)
@@ -51,7 +52,7 @@ func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum)
 	if p == nil || p.log != l {
 		return
 	}
-	same, _ := s.sameAs(ctx, p, mine)
+	same, _ := s.matchesLeaderChecksum(ctx, p, mine)
 	if same == nil {
 		return
 	}
@@ -68,7 +69,7 @@ func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum)
 	if err != nil {
 		return
 	}
-	same, leader := s.sameAs(ctx, p, mine)
+	same, leader := s.matchesLeaderChecksum(ctx, p, mine)
 	if same == nil || *same {
 		return
 	}
@@ -78,9 +79,10 @@ func (s *Set) Compare(ctx context.Context, l *commitlog.Log, mine commitlog.Sum)
 	}
 }
 
-// sameAs asks the leader whether it has the same bytes in the range that mine covers. same is nil
-// if that cannot be determined now.
-func (s *Set) sameAs(ctx context.Context, p *Partition, mine commitlog.Sum) (same *bool, leader metadata.BrokerID) {
+// matchesLeaderChecksum asks the leader whether it has the same bytes in the range of offsets that
+// the local checksum covers. The result same is nil if that cannot be determined now.
+func (s *Set) matchesLeaderChecksum(ctx context.Context, p *Partition, mine commitlog.Sum,
+) (same *bool, leader metadata.BrokerID) {
 	r := p.role.Load()
 	leader = r.meta.Leader
 	if r.err != nil || r.leads || leader < 0 || !mine.Whole || mine.From < p.log.Start() || mine.To > p.log.HighWatermark() {
@@ -89,7 +91,7 @@ func (s *Set) sameAs(ctx context.Context, p *Partition, mine commitlog.Sum) (sam
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 	theirs, err := s.sumOf(ctx, leader, SumRequest{p.TopicID(), p.index, r.meta.LeaderEpoch, mine.From, mine.To})
-	if err != nil || !theirs.Whole || p.log.End() < mine.To || !p.follows(r.meta.LeaderEpoch) {
+	if err != nil || !theirs.Whole || p.log.End() < mine.To || !p.isFollowerIn(r.meta.LeaderEpoch) {
 		return nil, leader
 	}
 	ok := theirs == mine

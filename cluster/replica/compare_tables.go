@@ -45,7 +45,8 @@ const (
 type Tables struct {
 	set *Set
 	o   TableOptions
-	// last is the latest comparison of each partition that came to a result. Only compare uses it.
+	// last is the latest completed comparison of each partition. Only runComparisons uses this
+	// map.
 	last map[*Partition]comparison
 	jobs tableJobs
 }
@@ -53,7 +54,7 @@ type Tables struct {
 type comparison struct {
 	epoch      metadata.LeaderEpoch
 	at         time.Time
-	difference *Difference // nil: none
+	difference *Difference // nil if the replicas are equal
 }
 
 // NewTables returns a Tables for the replicas of s. It starts no goroutine; call Run.
@@ -69,16 +70,16 @@ func NewTables(s *Set, o TableOptions) *Tables {
 func (t *Tables) Run(ctx context.Context) error {
 	var g sync.WaitGroup
 	defer g.Wait()
-	g.Go(func() { t.compare(ctx) })
+	g.Go(func() { t.runComparisons(ctx) })
 	t.serve(ctx)
 	return nil
 }
 
 func (t *Tables) enabled() bool { return t.o.Ask != nil && t.o.BytesPerSecond > 0 }
 
-// compare checks each partition once per interval and once after each change of leader, until ctx
-// ends.
-func (t *Tables) compare(ctx context.Context) {
+// runComparisons checks each partition once per interval and once after each change of leader,
+// until ctx ends.
+func (t *Tables) runComparisons(ctx context.Context) {
 	for t.enabled() && tick.Sleep(ctx.Done(), max(time.Second, min(tableCheckInterval, t.o.Interval))) {
 		next := map[*Partition]comparison{}
 		for _, p := range slices.Collect(t.set.partitions) {
@@ -102,7 +103,7 @@ func (t *Tables) compareIfDue(ctx context.Context, p *Partition) (comparison, bo
 		p.differs.CompareAndSwap(last.difference, nil)
 		return comparison{}, false
 	case known && last.epoch == r.meta.LeaderEpoch && t.set.env.mono().Sub(last.at) < t.o.Interval,
-		!slices.Contains(r.meta.ISR, t.set.self) || !t.set.fetchers.leaderHasTables(p):
+		!slices.Contains(r.meta.ISR, t.set.self) || !t.set.fetchers.leaderCanCompare(p):
 		return last, known
 	}
 	d, err := t.compareParts(ctx, p, &r.meta)
@@ -125,17 +126,18 @@ func (p *Partition) isCompacted() bool {
 	return p.log.Size() > 0 && (p.Settings().Log.Compact || removedBelow > 0)
 }
 
-// leaderHasTables reports whether p's leader serves Tables.Answer. An earlier release would close
+// leaderCanCompare reports whether p's leader serves Tables.Answer. An earlier release would close
 // the connection.
-func (a *fetchers) leaderHasTables(p *Partition) bool {
+func (a *fetchers) leaderCanCompare(p *Partition) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	d := a.mu.of[p]
 	return d != nil && d.reportsRemovals.Load()
 }
 
-// compareParts compares the table part by part, and returns the first difference or nil. A
-// difference counts only if a second comparison finds it too.
+// compareParts compares the last value of each key with the leader's, for one part of the keys at a
+// time, and returns the first difference or nil. A difference counts only if a second comparison
+// finds it too.
 func (t *Tables) compareParts(ctx context.Context, p *Partition, m *metadata.Partition) (*Difference, error) {
 	for parts := []commitlog.TablePart{{Parts: 1}}; len(parts) > 0; parts = parts[1:] {
 		d, err := t.comparePart(ctx, p, m, parts[0])
@@ -154,7 +156,7 @@ func (t *Tables) compareParts(ctx context.Context, p *Partition, m *metadata.Par
 }
 
 var (
-	errNotComparable = errors.New("the replicas are at different offsets or in different leaderships")
+	errNotComparable = errors.New("cannot compare logs: the replicas are at different offsets or leader epochs")
 	errTooManyKeys   = errors.New("this part of the compacted log has too many keys to compare in memory")
 )
 
@@ -166,18 +168,18 @@ func (t *Tables) comparePart(ctx context.Context, p *Partition, m *metadata.Part
 	}
 	defer mine.Close()
 	part.From, part.To = mine.Start, mine.Stable
-	theirs, err := t.ask(ctx, m.Leader, TableRequest{p.TopicID(), p.Index(), m.LeaderEpoch, part})
+	theirs, err := t.askLeaderChecksum(ctx, m.Leader, TableRequest{p.TopicID(), p.Index(), m.LeaderEpoch, part})
 	if err != nil {
 		return nil, err
 	}
 	part.From = theirs.From
 	differs := func(from, to int64, format string, args ...any) (*Difference, error) {
-		if !p.follows(m.LeaderEpoch) {
+		if !p.isFollowerIn(m.LeaderEpoch) {
 			return nil, errNotComparable
 		}
 		return &Difference{From: from, To: to, Leader: m.Leader, Reason: fmt.Sprintf(format, args...)}, nil
 	}
-	switch now := p.progressAfter(ctx, mine.Progress, theirs.Progress); {
+	switch now := p.progressAfterMarkerWait(ctx, mine.Progress, theirs.Progress); {
 	case theirs.Outcome == TableRefused:
 		return nil, errNotComparable
 	case missesMarker(theirs.Progress, mine.Progress, part.From):
@@ -191,7 +193,7 @@ func (t *Tables) comparePart(ctx context.Context, p *Partition, m *metadata.Part
 	case theirs.Outcome != TableSummed || part.To < mine.Compacted:
 		return nil, errNotComparable
 	}
-	sum, err := t.sum(ctx, mine, part)
+	sum, err := t.checksumPart(ctx, mine, part)
 	switch {
 	case err != nil || sum == theirs.Sum:
 		return nil, err
@@ -214,9 +216,9 @@ func missesMarker(a, b commitlog.Progress, from int64) bool {
 	return a.HighWatermark >= b.HighWatermark && a.Undecided >= from && a.Undecided < b.Stable
 }
 
-// progressAfter returns the follower's current progress. If the leader has ended a transaction that
-// is still open here, it first waits up to comparePause for the marker to arrive.
-func (p *Partition) progressAfter(ctx context.Context, mine, theirs commitlog.Progress) commitlog.Progress {
+// progressAfterMarkerWait returns the follower's current progress. If the leader has ended a
+// transaction that is still open here, it first waits up to comparePause for the marker to arrive.
+func (p *Partition) progressAfterMarkerWait(ctx context.Context, mine, theirs commitlog.Progress) commitlog.Progress {
 	for range 20 {
 		behind := mine.Undecided >= 0 && mine.Undecided < theirs.Stable && mine.HighWatermark < theirs.HighWatermark
 		if !behind || !tick.Sleep(ctx.Done(), comparePause/20) {
@@ -227,8 +229,9 @@ func (p *Partition) progressAfter(ctx context.Context, mine, theirs commitlog.Pr
 	return mine
 }
 
-// ask sends a request to the leader, and repeats it for as long as the answer is TablePending.
-func (t *Tables) ask(ctx context.Context, leader metadata.BrokerID, q TableRequest) (TableAnswer, error) {
+// askLeaderChecksum sends a request to the leader, and repeats it for as long as the answer is
+// TablePending.
+func (t *Tables) askLeaderChecksum(ctx context.Context, leader metadata.BrokerID, q TableRequest) (TableAnswer, error) {
 	backoff := tick.Backoff{First: minBackoff, Max: time.Second}
 	for n := 0; ; n++ {
 		call, cancel := context.WithTimeout(ctx, compareTimeout)
@@ -243,9 +246,9 @@ func (t *Tables) ask(ctx context.Context, leader metadata.BrokerID, q TableReque
 	}
 }
 
-// sum computes the checksum of one part of a table. It reads the log no faster than the scrubber
-// does.
-func (t *Tables) sum(ctx context.Context, table *commitlog.Table, part commitlog.TablePart) (commitlog.TableSum, error) {
+// checksumPart computes the checksum of one part of a compacted log's keys and their last values.
+// It reads the log no faster than the scrubber does.
+func (t *Tables) checksumPart(ctx context.Context, table *commitlog.Table, part commitlog.TablePart) (commitlog.TableSum, error) {
 	pacer := pace.Pacer{Slack: tick.Base}
 	pacer.SetRate(float64(t.o.BytesPerSecond))
 	return table.Sum(ctx, part, t.o.keyBytes, func(bytes int64) error { return pacer.Wait(ctx, bytes) })

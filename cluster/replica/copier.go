@@ -10,8 +10,9 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// maxUncommittedCopy is how many bytes a copying leader may be ahead of its in-sync followers. No
-// producer waits for them, so without a bound they would fall out of the ISR.
+// maxUncommittedCopy is how many bytes a leader that a mirror or a restore writes to may be ahead
+// of its in-sync followers. No producer waits for the followers, so without a bound they would fall
+// out of the ISR.
 const maxUncommittedCopy = 32 << 20
 
 // Copier is the interface through which a mirror or a restore writes to a partition that this
@@ -27,11 +28,11 @@ type Copier struct{ p *Partition }
 // CopierOf returns the Copier for a partition.
 func CopierOf(p *Partition) Copier { return Copier{p} }
 
-// CopyState is a snapshot of a copying leader.
+// CopyState is the state of a leader that a mirror or a restore writes to.
 type CopyState struct {
-	Epoch                     metadata.LeaderEpoch // of this leadership
+	Epoch                     metadata.LeaderEpoch // the current leader epoch
 	Start, End, HighWatermark int64
-	LastEpoch                 metadata.LeaderEpoch // of the last batch; -1 for none
+	LastEpoch                 metadata.LeaderEpoch // the leader epoch of the last batch, or -1
 	// Synced is the offset up to which all in-sync replicas have synced the log, or -1 if that is
 	// unknown. In CopyDraining they sync after every append. Nothing is copied again after EndCopy,
 	// so a copy that must be complete ends only once Synced has reached the source's end.
@@ -46,12 +47,12 @@ type CopyState struct {
 func (c Copier) State() (CopyState, error) {
 	p := c.p
 	r := p.role.Load()
-	if err := r.leading(); err != nil && (r.err != nil || !r.awaitsArchive) {
+	if err := r.checkLeader(); err != nil && (r.err != nil || !r.awaitsArchive) {
 		return CopyState{}, err
 	}
 	s := CopyState{
 		Epoch: r.meta.LeaderEpoch, Start: p.log.Start(), HighWatermark: p.log.HighWatermark(), End: p.log.End(),
-		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()), Synced: -1, Blocked: c.blocked(r),
+		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()), Synced: -1, Blocked: c.appendRefusal(r),
 	}
 	if at, err := ProgressOf(p); err == nil {
 		s.Synced = at.Synced
@@ -59,15 +60,15 @@ func (c Copier) State() (CopyState, error) {
 	return s, nil
 }
 
-func (c Copier) blocked(r *role) error {
+func (c Copier) appendRefusal(r *role) error {
 	p := c.p
-	if err := p.awaitedArchive(); err != nil {
+	if err := p.archiveWaitError(); err != nil {
 		return err
 	}
 	if !r.meta.Copying.TakesBatches() {
 		return &NotCopyingError{}
 	}
-	if have, want := p.inSync(r); have < want {
+	if have, want := p.isrSize(r); have < want {
 		return &NotEnoughReplicasError{InSync: have, Wanted: want}
 	}
 	p.mu.Lock()
@@ -90,10 +91,10 @@ func (c Copier) blocked(r *role) error {
 func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 	p := c.p
 	r := p.role.Load()
-	if err := r.leading(); err != nil || r.meta.LeaderEpoch != epoch {
-		return cmp.Or(err, r.notLeader())
+	if err := r.checkLeader(); err != nil || r.meta.LeaderEpoch != epoch {
+		return cmp.Or(err, r.notLeaderError())
 	}
-	if err := c.blocked(r); err != nil {
+	if err := c.appendRefusal(r); err != nil {
 		return err
 	}
 	before := p.log.End()
@@ -102,18 +103,18 @@ func (c Copier) AppendCopied(epoch metadata.LeaderEpoch, batches []byte) error {
 		p.topic.bytesIn.Add(int64(bytes))
 		p.topic.recordsIn.Add(int64(records))
 		p.appended.Add(int64(bytes))
-		if p.syncsAtOnce() {
+		if p.syncsEveryAppend() {
 			p.env.requestSync(p.log)
 		}
-		p.advance(-1, 0, nil)
+		p.advanceWatermark(-1, 0, nil)
 	}
 	if low, ok := errors.AsType[*commitlog.CopyEpochError](err); ok {
 		c.RaiseAbove(metadata.LeaderEpoch(low.Copied))
 	}
 	if stale, ok := errors.AsType[*commitlog.StaleEpochError](err); ok && stale.Epoch < int32(epoch) {
-		return err // the source's epochs go back, which says nothing about this leadership
+		return err // the source's epochs decrease, which does not mean that this leader was replaced
 	}
-	return p.appendFailed(err)
+	return p.handleAppendError(err)
 }
 
 // RaiseAbove reports whether the partition's leader epoch is above the given leader epoch of the
@@ -126,7 +127,7 @@ func (c Copier) RaiseAbove(source metadata.LeaderEpoch) bool {
 		return true
 	}
 	if r.leads && r.meta.Copying.TakesBatches() && source <= metadata.MaxSourceEpoch {
-		c.p.env.copies.raise(c.p, source)
+		c.p.env.copies.queueEpochRaise(c.p, source)
 	}
 	return false
 }
@@ -138,13 +139,13 @@ func (c Copier) RaiseAbove(source metadata.LeaderEpoch) bool {
 func (c Copier) AdvanceStart(to int64) error {
 	p := c.p
 	r := p.role.Load()
-	if err := r.leading(); err != nil || !r.meta.Copying.TakesBatches() {
+	if err := r.checkLeader(); err != nil || !r.meta.Copying.TakesBatches() {
 		return cmp.Or[error](err, &NotCopyingError{})
 	}
-	if err := p.followStart(to); err != nil {
-		return p.appendFailed(err)
+	if err := p.raiseLogStart(to); err != nil {
+		return p.handleAppendError(err)
 	}
-	p.advance(-1, 0, nil)
+	p.advanceWatermark(-1, 0, nil)
 	return nil
 }
 
@@ -166,16 +167,16 @@ func (c Copier) Last() (batch.Batch, error) {
 		q := ReadRequest{From: end - 1, MaxBytes: 1, WholeFirst: true, CurrentEpoch: -1, FetchedEpoch: -1}
 		res, err = c.p.Read(q)
 		if s = res.Slice; err == nil && s.Len() == 0 {
-			err = &RemoteError{Err: errors.New("the last batch is being loaded")}
+			err = &RemoteError{Err: errors.New("the last batch is being loaded from the object store")}
 		}
 	}
 	if err != nil {
-		return nil, c.p.readFailed(err)
+		return nil, c.p.handleReadError(err)
 	}
 	defer s.Release()
 	p, err := s.Append(nil)
 	if err != nil {
-		return nil, c.p.readFailed(err)
+		return nil, c.p.handleReadError(err)
 	}
 	b, _, err := batch.Next(p)
 	return b, err
@@ -198,22 +199,23 @@ func (r *role) copyRefusal(topic string) error {
 	switch c := r.meta.Copying; {
 	case c == nil || !r.leads:
 		return nil
-	case copyNearsEnd(c):
+	case isCopyAboutToEnd(c):
 		return &CopyEndsError{Topic: topic, Owner: c.Owner}
 	default:
 		return &metadata.CopyingError{Topic: topic, Copy: *c}
 	}
 }
 
-// copyNearsEnd reports whether a partition is about to be opened for producers. c may be nil.
-func copyNearsEnd(c *metadata.Copy) bool {
+// isCopyAboutToEnd reports whether a mirror or a restore is about to end, after which producers may
+// write. c may be nil.
+func isCopyAboutToEnd(c *metadata.Copy) bool {
 	return c != nil && (c.Phase == metadata.CopyDraining || c.Phase == metadata.CopyEnding)
 }
 
-// logConfigIn returns the configuration of a log whose partition has the copy state c, which may be
-// nil. During a copy, producer ids that may collide with local ones do not expire, so that each
-// replica still knows them when the copy ends.
-func (s *Settings) logConfigIn(c *metadata.Copy) commitlog.Config {
+// logConfigForCopy returns the configuration of a log whose partition has the copy state c, which
+// may be nil. During a copy, producer ids that may collide with local ones do not expire, so that
+// each replica still knows them when the copy ends.
+func (s *Settings) logConfigForCopy(c *metadata.Copy) commitlog.Config {
 	config := s.Log
 	config.Hold = c != nil && c.Hold
 	if c.Foreign() {
@@ -230,7 +232,7 @@ func (s *Set) prepareCopy(p *Partition, im *metadata.Image, m metadata.Partition
 		return
 	}
 	if m.Copying != old.meta.Copying {
-		p.log.SetConfig(s.logConfigAt(im, p.Settings(), partitionID(p.TopicID(), p.index), m.Copying))
+		p.log.SetConfig(s.logConfigFromImage(im, p.Settings(), partitionID(p.TopicID(), p.index), m.Copying))
 	}
 	if m.Rewind == old.meta.Rewind {
 		return

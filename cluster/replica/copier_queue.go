@@ -17,17 +17,18 @@ import (
 // sleeps while the queue is empty.
 //
 // A partition is opened only after its closing markers are synced on all in-sync replicas. The
-// metadata would survive a power cut, and nobody would copy lost records again. Each round reads
-// the partition's current role and log, so a failed round is simply repeated.
+// metadata would survive a power cut, and nobody would copy lost records again. Each pass of the
+// loop reads the partition's current role and log, so a failed pass is simply repeated.
 
-// While partitions keep waiting, the pause between two rounds grows from minCopyPause to
-// maxCopyPause.
+// While partitions keep waiting, the pause between two passes over the queue grows from
+// minCopyPause to maxCopyPause.
 const (
 	minCopyPause = 5 * time.Millisecond
 	maxCopyPause = 200 * time.Millisecond
 )
 
-// copyQueue holds the leaders that need a metadata.AlterCopies.
+// copyQueue holds the mirrored or restored partitions whose leader needs a higher leader epoch or
+// the end of the copy (metadata.AlterCopies).
 type copyQueue struct {
 	alter func(context.Context, metadata.AlterCopies) error
 	more  chan struct{}
@@ -39,12 +40,12 @@ type copyQueue struct {
 	}
 }
 
-func (q *copyQueue) raise(p *Partition, source metadata.LeaderEpoch) {
+func (q *copyQueue) queueEpochRaise(p *Partition, source metadata.LeaderEpoch) {
 	q.put(p, source)
 	tick.Wake(q.more)
 }
 
-func (q *copyQueue) end(p *Partition) { q.raise(p, -1) }
+func (q *copyQueue) queueCopyEnd(p *Partition) { q.queueEpochRaise(p, -1) }
 
 func (q *copyQueue) put(p *Partition, source metadata.LeaderEpoch) {
 	q.mu.Lock()
@@ -79,24 +80,24 @@ func (q *copyQueue) run(ctx context.Context, log *rateLimitedLog) {
 			repeats++
 		}
 		again = nil
-		if q.round(ctx, log) {
+		if q.proposeReadyChanges(ctx, log) {
 			again = time.After(backoff.Pause(repeats))
 		}
 	}
 }
 
-// round proposes the changes of all partitions that are ready, and reports whether any partition
-// still waits.
-func (q *copyQueue) round(ctx context.Context, log *rateLimitedLog) (left bool) {
+// proposeReadyChanges proposes the changes of all partitions that are ready, and reports whether
+// any partition still waits.
+func (q *copyQueue) proposeReadyChanges(ctx context.Context, log *rateLimitedLog) (left bool) {
 	var changes []metadata.CopyChange
 	var proposed []*Partition
 	waiting := q.take()
 	for p, source := range waiting {
 		r := p.role.Load()
 		c := metadata.CopyChange{TopicID: p.TopicID(), Partition: p.index, LeaderEpoch: r.meta.LeaderEpoch}
-		switch leads := r.leading() == nil; {
+		switch leads := r.checkLeader() == nil; {
 		case leads && r.meta.Copying.Ending():
-			ready, err := p.closeCopy(r)
+			ready, err := p.appendClosingMarkers(r)
 			if err != nil {
 				log.warn("copy cannot end yet", "log", "topic", p.Topic(), "partition", p.index, "err", err)
 			}
@@ -137,18 +138,18 @@ func (q *copyQueue) propose(ctx context.Context, changes []metadata.CopyChange) 
 	return nil
 }
 
-// syncsAtOnce reports whether the replica syncs after every append, which it does with
+// syncsEveryAppend reports whether the replica syncs after every append, which it does with
 // karst.durability=fsync and while a copy is about to end.
-func (p *Partition) syncsAtOnce() bool {
-	return p.Settings().Log.Fsync || copyNearsEnd(p.role.Load().meta.Copying)
+func (p *Partition) syncsEveryAppend() bool {
+	return p.Settings().Log.Fsync || isCopyAboutToEnd(p.role.Load().meta.Copying)
 }
 
-// closeCopy appends the transaction markers that end a copy, and reports whether the partition may
-// be opened for producers. It derives everything from the log, so it is safe to repeat, also for
-// the next leader.
-func (p *Partition) closeCopy(r *role) (ready bool, err error) {
-	if err := p.loadable(); err != nil {
-		return false, p.readFailed(err)
+// appendClosingMarkers appends the transaction markers that end a copy, and reports whether the
+// partition may be opened for producers. It derives everything from the log, so it is safe to
+// repeat, also for the next leader.
+func (p *Partition) appendClosingMarkers(r *role) (ready bool, err error) {
+	if err := p.ensureLogLoaded(); err != nil {
+		return false, p.handleReadError(err)
 	}
 	now := time.Now()
 	markers := producer.ClosingMarkers(p.log.Producers(), r.meta.Copying.LocalIDsBelow, now.UnixMilli())

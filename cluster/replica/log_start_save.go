@@ -16,36 +16,36 @@ import (
 // follower reports it to the leader, only once it is saved on disk.
 //
 // One background goroutine saves the start offsets of all logs, and then completes the waiting
-// requests or has the follower report. A fetcher does not save them itself, because it serves other
-// partitions too and must not wait for one partition's disk.
+// requests or makes the follower report its new log start. A fetcher does not save them itself,
+// because it serves other partitions too and must not wait for one partition's disk.
 
 // saveRetryDelay is the pause after a start offset could not be saved.
 const saveRetryDelay = 500 * time.Millisecond
 
-// startSaver holds the partitions whose log start is ahead of the saved one.
-type startSaver struct {
+// logStartSaver holds the partitions whose log start is ahead of the saved one.
+type logStartSaver struct {
 	mu      sync.Mutex
 	unsaved map[*Partition]bool
 	wake    chan struct{}
 }
 
-func (q *startSaver) add(p *Partition) {
+func (q *logStartSaver) add(p *Partition) {
 	q.mu.Lock()
 	q.unsaved[p] = true
 	q.mu.Unlock()
 	tick.Wake(q.wake)
 }
 
-func (q *startSaver) take() []*Partition {
+func (q *logStartSaver) take() []*Partition {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	defer clear(q.unsaved)
 	return slices.Collect(maps.Keys(q.unsaved))
 }
 
-// durableStart returns the log start that would survive a crash. If the start in memory is higher,
-// it queues the partition for saving.
-func (p *Partition) durableStart() int64 {
+// durableLogStart returns the log start that would survive a crash. If the start in memory is
+// higher, it queues the partition for saving.
+func (p *Partition) durableLogStart() int64 {
 	start, saved := p.log.Start(), p.savedStart.Load()
 	switch {
 	case start < saved: // the log was truncated
@@ -56,8 +56,8 @@ func (p *Partition) durableStart() int64 {
 	return min(start, saved)
 }
 
-// saveStarts saves log starts until ctx ends.
-func (s *Set) saveStarts(ctx context.Context) {
+// saveLogStarts saves log starts until ctx ends.
+func (s *Set) saveLogStarts(ctx context.Context) {
 	for q := &s.env.starts; ; {
 		select {
 		case <-ctx.Done():
@@ -69,7 +69,7 @@ func (s *Set) saveStarts(ctx context.Context) {
 		for i, p := range parts {
 			logs[i], starts[i] = p.log, p.log.Start()
 		}
-		if err := s.dirs.SaveStarts(logs); err != nil { // storage reports the disk; the requests time out
+		if err := s.dirs.SaveStarts(logs); err != nil { // package storage reports the error; requests time out
 			for _, p := range parts {
 				q.add(p)
 			}
@@ -82,7 +82,7 @@ func (s *Set) saveStarts(ctx context.Context) {
 			over := p.takeReachedWaitsLocked()
 			p.mu.Unlock()
 			over.finish()
-			s.fetchers.report(p, func(*followedPartition) (fresh, urgent bool) { return true, true })
+			s.fetchers.queueReport(p, func(*followedPartition) (fresh, urgent bool) { return true, true })
 		}
 	}
 }

@@ -17,8 +17,8 @@ import (
 // takes the lock to advance the high watermark, which package partition computes from the log ends
 // of the ISR. A follower's fetch, a sync and a change of the ISR advance it in the same way.
 //
-// All of these go through advanceLocked, which queues new records for the followers and collects
-// the produces and fetches that can now be answered. Their callbacks run after the lock is
+// All of these go through advanceWatermarkLocked, which queues new records for the followers and
+// collects the produces and fetches that can now be answered. Their callbacks run after the lock is
 // released. Role and high watermark change under the same lock, so a produce is never acknowledged
 // because a later leader has committed other records at its offsets.
 
@@ -28,12 +28,13 @@ const maxOffset = math.MaxInt64
 type AppendOptions struct {
 	Acks    int16     // -1 all, 1 leader, 0 none: with -1 the ISR must be large enough
 	Now     time.Time // wall clock, once per request
-	Records int       // for the topic's counter
+	Records int       // number of records in the batch, for the topic's metrics
 	// Deadline is until when the append may wait for an unconfirmed leadership to be confirmed.
 	// With the zero value it is refused at once. Handlers of the cluster port must not wait, and
 	// leave it zero.
 	Deadline time.Time
-	// Guard is set for the first batch of a transaction. It was taken before the coordinator was asked about the transaction.
+	// Guard is set for the first batch of a transaction. It is the producer's state from before the
+	// coordinator was asked to verify the transaction.
 	Guard *producer.TxnGuard
 	// Wakes, if set, collects the followers to be woken; the caller fires it after its last append.
 	Wakes  *Wakeups
@@ -47,8 +48,9 @@ type Appended struct {
 	Committed bool
 }
 
-// Append writes one admitted batch as leader. It does not wait for followers: acks=all goes on with Await unless Committed is true.
-// A leader that was deposed meanwhile is refused by the log, which knows a newer epoch.
+// Append writes one validated batch as the leader. It does not wait for followers: for acks=all,
+// the caller then calls Await unless Appended.Committed is true. A leader that was deposed
+// meanwhile is refused by the log, which knows a newer epoch.
 //
 // Errors: *NotLeaderError, *files.OfflineError, *NotEnoughReplicasError, those of Copier.Refusal,
 // and those of commitlog.Log.Append.
@@ -56,17 +58,18 @@ func (p *Partition) Append(b batch.Batch, o AppendOptions) (Appended, error) {
 	return p.append(p.role.Load(), b, o)
 }
 
-// AppendIn is Append, but fails with *NotLeaderError unless the leader epoch is still epoch.
+// AppendIn is Append, but fails with *NotLeaderError unless the given leader epoch is still
+// current.
 func (p *Partition) AppendIn(epoch metadata.LeaderEpoch, b batch.Batch, o AppendOptions) (Appended, error) {
 	r := p.role.Load()
 	if r.err == nil && r.meta.LeaderEpoch != epoch {
-		return Appended{}, r.notLeader()
+		return Appended{}, r.notLeaderError()
 	}
 	return p.append(r, b, o)
 }
 
 func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, error) {
-	if err := r.leading(); err != nil {
+	if err := r.checkLeader(); err != nil {
 		return Appended{}, err
 	}
 	if r.meta.Copying != nil && !o.marker {
@@ -76,7 +79,7 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 		return Appended{}, err
 	}
 	if o.Acks == -1 {
-		if have, want := p.inSync(r); have < want {
+		if have, want := p.isrSize(r); have < want {
 			return Appended{}, &NotEnoughReplicasError{InSync: have, Wanted: want}
 		}
 	}
@@ -84,7 +87,7 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 		Epoch: int32(r.meta.LeaderEpoch), Now: o.Now, Marker: o.marker, Guard: o.Guard,
 	})
 	if err != nil {
-		return Appended{}, p.appendFailed(err)
+		return Appended{}, p.handleAppendError(err)
 	}
 	if !a.Duplicate {
 		p.topic.bytesIn.Add(int64(len(b)))
@@ -95,14 +98,15 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 	if o.Acks != -1 && p.Settings().Log.Fsync { // no Await follows, and readers see only what is synced
 		p.env.requestSync(p.log)
 	}
-	committed := p.advance(r.meta.LeaderEpoch, a.Last+1, o.Wakes)
+	committed := p.advanceWatermark(r.meta.LeaderEpoch, a.Last+1, o.Wakes)
 	return Appended{Appended: a, Epoch: r.meta.LeaderEpoch, Committed: committed}, nil
 }
 
-// appendFailed maps a stale epoch to *NotLeaderError, and takes the partition offline if its directory has failed.
-func (p *Partition) appendFailed(err error) error {
+// handleAppendError maps a stale epoch to *NotLeaderError, and takes the partition offline if its
+// directory has failed.
+func (p *Partition) handleAppendError(err error) error {
 	if errors.As(err, new(*commitlog.StaleEpochError)) {
-		return p.role.Load().notLeader()
+		return p.role.Load().notLeaderError()
 	}
 	if off, ok := errors.AsType[*files.OfflineError](err); ok {
 		p.fail(off)
@@ -110,40 +114,41 @@ func (p *Partition) appendFailed(err error) error {
 	return err
 }
 
-// advance moves the high watermark as far as the ISR allows, and completes the waiting requests. It
-// reports whether the high watermark has reached end in the given leader epoch. Callers that only
-// want to notify the followers pass the epoch -1.
-func (p *Partition) advance(epoch metadata.LeaderEpoch, end int64, w *Wakeups) bool {
+// advanceWatermark moves the high watermark as far as the ISR allows, and completes the waiting
+// requests. It reports whether the high watermark has reached end in the given leader epoch.
+// Callers that only want to notify the followers pass the epoch -1.
+func (p *Partition) advanceWatermark(epoch metadata.LeaderEpoch, end int64, w *Wakeups) bool {
 	var space [8]*Waiter
 	p.mu.Lock()
-	done, woken := p.advanceLocked(space[:0], w)
+	done, woken := p.advanceWatermarkLocked(space[:0], w)
 	r := p.role.Load()
 	committed := r.err == nil && r.leads && r.meta.LeaderEpoch == epoch && p.log.HighWatermark() >= end
 	p.mu.Unlock()
-	finish(done)
-	fire(woken)
+	finishCommitWaits(done)
+	wakeAll(woken)
 	return committed
 }
 
-// advanceLocked updates the high watermark and offers new data to the followers. It returns the waiters to notify after unlocking.
-func (p *Partition) advanceLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*Waiter) {
+// advanceWatermarkLocked updates the high watermark and offers new data to the followers. It
+// returns the waiters to notify after unlocking.
+func (p *Partition) advanceWatermarkLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*Waiter) {
 	if p.mu.lead == nil {
 		return nil, woken
 	}
-	// Load the byte count before the log end. An append that comes in between calls advanceLocked
-	// itself.
+	// Load the byte count before the log end. An append that comes in between calls
+	// advanceWatermarkLocked itself.
 	appended := p.appended.Load()
 	before, end := p.log.HighWatermark(), p.log.End()
-	if to, _ := p.mu.lead.Appended(end, p.countedEnd(end)); to > before {
+	if to, _ := p.mu.lead.Appended(end, p.endForHighWatermark(end)); to > before {
 		p.log.SetHighWatermark(to)
 	}
 	after := p.log.HighWatermark()
 	for _, c := range p.mu.cursors {
-		c.offerLocked(end, after, w)
+		c.queueIfChangedLocked(end, after, w)
 	}
 	readable := p.countReadable(appended, before, after, end)
 	if p.mu.parked.head != nil {
-		woken = p.mu.parked.arrived(readable, woken)
+		woken = p.mu.parked.collectSatisfied(readable, woken)
 	}
 	if p.mu.commits.head == nil {
 		return nil, woken
@@ -151,19 +156,19 @@ func (p *Partition) advanceLocked(woken []*Waiter, w *Wakeups) (*CommitWait, []*
 	return p.mu.commits.take(after, p.isrShrunkError(p.role.Load())), woken
 }
 
-// countedEnd returns how much of the leader's own log counts for the high watermark: the log end,
-// or only the synced end with karst.durability=fsync.
-func (p *Partition) countedEnd(end int64) int64 {
+// endForHighWatermark returns how much of the leader's own log counts for the high watermark: the
+// log end, or only the synced end with karst.durability=fsync.
+func (p *Partition) endForHighWatermark(end int64) int64 {
 	if p.Settings().Log.Fsync {
 		return p.log.SyncedEnd()
 	}
 	return end
 }
 
-// countReadable updates and returns the count of bytes below the high watermark, which has moved
-// from before to hw. While hw is below the log end, the count is an estimate that is proportional
-// to the offsets and grows by at least one byte per move. That suffices, because it is only used to
-// wake waiting fetches.
+// countReadable updates and returns the count of bytes below the high watermark, after the high
+// watermark has moved from the offset before to the offset hw. While hw is below the log end, the
+// count is an estimate that is proportional to the offsets and grows by at least one byte per move.
+// That suffices, because it is only used to wake waiting fetches.
 func (p *Partition) countReadable(appended, before, hw, end int64) int64 {
 	readable := p.readable.Load()
 	switch {
@@ -180,7 +185,7 @@ func (p *Partition) countReadable(appended, before, hw, end int64) int64 {
 // isrShrunkError returns a *ShrunkAfterAppendError if the ISR is now smaller than
 // min.insync.replicas, and otherwise nil.
 func (p *Partition) isrShrunkError(r *role) error {
-	if have, want := p.inSync(r); have < want {
+	if have, want := p.isrSize(r); have < want {
 		return &ShrunkAfterAppendError{InSync: have, Wanted: want}
 	}
 	return nil
@@ -191,9 +196,9 @@ func (p *Partition) isrShrunkError(r *role) error {
 func (p *Partition) Await(w *CommitWait) {
 	p.mu.Lock()
 	r := p.role.Load()
-	err := r.leading()
+	err := r.checkLeader()
 	if err == nil && r.meta.LeaderEpoch != w.Epoch {
-		err = r.notLeader()
+		err = r.notLeaderError()
 	}
 	if err == nil && p.log.HighWatermark() < w.End {
 		p.mu.commits.insert(w)
@@ -222,14 +227,14 @@ func (p *Partition) Forget(w *CommitWait) bool {
 	return true
 }
 
-// synced is called after a sync of the log. A follower reports it to its leader. On a leader with
-// karst.durability=fsync the high watermark may move.
-func (p *Partition) synced() {
+// onLogSynced is called after a sync of the log. A follower reports it to its leader. On a leader
+// with karst.durability=fsync the high watermark may move.
+func (p *Partition) onLogSynced() {
 	r := p.role.Load()
 	switch {
 	case r.err != nil:
 	case r.leads && p.Settings().Log.Fsync:
-		p.advance(-1, 0, nil)
+		p.advanceWatermark(-1, 0, nil)
 	case !r.leads && p.env.synced != nil:
 		p.env.synced(p)
 	}

@@ -20,8 +20,9 @@ func (p *Partition) viewLocked() partition.View {
 	}
 }
 
-// leadLocked creates, updates or drops the leader state machine, according to the role. Pass the result to send after unlocking.
-func (p *Partition) leadLocked(r *role, moved bool) *partition.Proposal {
+// updateLeaderLocked creates, updates or drops the leader state machine, according to the role.
+// Pass the result to queueProposal after unlocking.
+func (p *Partition) updateLeaderLocked(r *role, moved bool) *partition.Proposal {
 	if !r.leads || r.err != nil {
 		p.mu.lead = nil
 		return nil
@@ -34,7 +35,7 @@ func (p *Partition) leadLocked(r *role, moved bool) *partition.Proposal {
 	end := p.log.End()
 	lead, effects := partition.NewLeader(partition.LeaderOptions{
 		Self: partition.Member{Broker: p.env.self, Incarnation: p.env.incarnation()}, View: p.viewLocked(),
-		End: end, Counted: p.countedEnd(end), HighWatermark: p.log.HighWatermark(), MaxLag: p.env.maxLag, Now: now,
+		End: end, Counted: p.endForHighWatermark(end), HighWatermark: p.log.HighWatermark(), MaxLag: p.env.maxLag, Now: now,
 		FetchWait: p.env.fetchWait, Tail: &p.mu.tail, LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
 	})
 	p.mu.lead = lead
@@ -43,14 +44,14 @@ func (p *Partition) leadLocked(r *role, moved bool) *partition.Proposal {
 
 // settingsChanged applies new topic settings. min.insync.replicas may differ, and turning fsync off may commit unsynced records.
 func (p *Partition) settingsChanged() {
-	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
+	p.runLeaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
 		return l.Update(p.viewLocked(), now)
 	})
 }
 
-// tick lets the leader check for followers that have fallen behind.
-func (p *Partition) tick() {
-	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
+// checkLaggingFollowers lets the leader check for followers that have fallen behind.
+func (p *Partition) checkLaggingFollowers() {
+	p.runLeaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
 		l.KeepOut(p.env.stuckBrokers())
 		return l.Tick(now)
 	})
@@ -58,22 +59,23 @@ func (p *Partition) tick() {
 
 // proposalDone gives the outcome of a proposed ISR change to the leader's state machine.
 func (p *Partition) proposalDone(c *partition.Proposal, o partition.Outcome) {
-	p.leaderEvent(func(l *partition.Leader, now time.Time) partition.Effects { return l.ProposalDone(c, o, now) })
+	p.runLeaderEvent(func(l *partition.Leader, now time.Time) partition.Effects { return l.ProposalDone(c, o, now) })
 }
 
-// leaderEvent runs one event of the leader's state machine, if this broker leads, and executes its effects.
-func (p *Partition) leaderEvent(event func(*partition.Leader, time.Time) partition.Effects) {
+// runLeaderEvent runs one event of the leader's state machine, if this broker leads, and executes
+// its effects.
+func (p *Partition) runLeaderEvent(event func(*partition.Leader, time.Time) partition.Effects) {
 	p.mu.Lock()
 	if p.mu.lead == nil {
 		p.mu.Unlock()
 		return
 	}
 	effects := event(p.mu.lead, p.env.mono())
-	done, woken := p.advanceLocked(nil, nil)
+	done, woken := p.advanceWatermarkLocked(nil, nil)
 	p.mu.Unlock()
 	p.queueProposal(effects.Propose)
-	finish(done)
-	fire(woken)
+	finishCommitWaits(done)
+	wakeAll(woken)
 }
 
 // queueProposal queues an ISR change for the controller. It does nothing if c is nil.
@@ -92,8 +94,8 @@ func BrokerEpoch(incarnation uuid.UUID) int64 {
 type fetchPosition struct {
 	partition.FetchRequest
 	maxBytes      int32
-	logStart      int64 // of the follower's log
-	syncedEnd     int64 // of the follower's log; -1: not reported
+	logStart      int64 // the follower's log start offset
+	syncedEnd     int64 // how far the follower has synced its log; -1: not reported
 	highWatermark int64 // as far as the follower knows
 }
 
@@ -107,7 +109,7 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 			}
 			continue
 		}
-		if err := r.leading(); err != nil {
+		if err := r.checkLeader(); err != nil {
 			return err
 		}
 		if err := r.checkEpoch(q.Epoch); err != nil {
@@ -115,8 +117,8 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 		}
 		proven, end := p.matchFollowerLog(r, q.FetchRequest)
 		if !proven && q.LastEpoch >= 0 && end.Epoch < 0 {
-			if err := p.loadable(); err != nil {
-				return p.readFailed(err)
+			if err := p.ensureLogLoaded(); err != nil {
+				return p.handleReadError(err)
 			}
 		}
 		done, err := p.handleFetchIn(r, c, q, proven, end)
@@ -126,9 +128,10 @@ func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
 	}
 }
 
-// matchFollowerLog returns where the follower's last leader epoch ends in the leader's log. proven
-// is true if the logs are known to match without loading the leader's, which is the usual case: the
-// follower's last batch is of the current epoch, or both logs end at the same offset and epoch.
+// matchFollowerLog returns where the follower's last leader epoch ends in the leader's log. The
+// result proven is true if the logs are known to match without loading the leader's, which is the
+// usual case: the follower's last batch is of the current epoch, or both logs end at the same
+// offset and epoch.
 func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (proven bool, end partition.EpochEnd) {
 	logEnd := p.log.End()
 	if q.LastEpoch == r.meta.LeaderEpoch && q.From <= logEnd ||
@@ -148,18 +151,18 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 		p.mu.Unlock()
 		return false, nil
 	}
-	if c.session.Ended() { // a late request on a connection that was replaced must not undo what the new one said
+	if c.session.Ended() { // a late request on a connection that was replaced must not undo the new connection's fetches
 		p.mu.Unlock()
 		return true, nil
 	}
 	m := partition.Member{Broker: c.session.follower.Broker}
-	if m.Incarnation, err = p.registeredLocked(c.session.follower); err != nil {
+	if m.Incarnation, err = p.checkIncarnationLocked(c.session.follower); err != nil {
 		p.mu.Unlock()
 		return false, err
 	}
 	p.attachLocked(c)
 	start, localStart, end := p.log.Start(), p.log.LocalStart(), p.log.End()
-	p.mu.lead.Appended(end, p.countedEnd(end))
+	p.mu.lead.Appended(end, p.endForHighWatermark(end))
 	c.from, c.maxBytes, c.awaitsFetch, c.answer = q.From, q.maxBytes, false, partition.FetchResponse{}
 	f := partition.Fetch{Member: m, End: q.From, Counted: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
 	f.LeaderSynced = p.log.SyncedEnd()
@@ -181,18 +184,19 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 	if c.answer.Failure == partition.None && c.answer.Diverging == nil {
 		effects = p.mu.lead.Fetched(f, now)
 	}
-	finished, woken := p.advanceLocked(nil, nil)
+	finished, woken := p.advanceWatermarkLocked(nil, nil)
 	waits := p.takeReachedWaitsLocked()
 	p.mu.Unlock()
 	p.queueProposal(effects.Propose)
-	finish(finished)
-	fire(woken)
+	finishCommitWaits(finished)
+	wakeAll(woken)
 	waits.finish()
 	return true, nil
 }
 
-// registeredLocked checks that f is the registered incarnation of a replica. No other may read uncommitted records (KIP-903).
-func (p *Partition) registeredLocked(f Follower) (uuid.UUID, error) {
+// checkIncarnationLocked checks that f is the registered incarnation of a replica. No other process
+// may read uncommitted records (KIP-903).
+func (p *Partition) checkIncarnationLocked(f Follower) (uuid.UUID, error) {
 	for _, peer := range p.mu.peers {
 		if peer.Broker != f.Broker {
 			continue
@@ -213,22 +217,23 @@ func (p *Partition) attachLocked(c *cursor) {
 	}
 }
 
-// leave removes a follower's cursor from the partition.
-func (p *Partition) leave(c *cursor) {
+// detachCursor removes a follower's cursor from the partition.
+func (p *Partition) detachCursor(c *cursor) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, o := range p.mu.cursors {
 		if o == c {
 			c.kept = false
-			p.leftLocked(c)
+			p.followerLeftLocked(c)
 			p.mu.cursors = append(p.mu.cursors[:i], p.mu.cursors[i+1:]...)
 			return
 		}
 	}
 }
 
-// leftLocked tells the leader's state machine that a cursor's session no longer counts for this partition.
-func (p *Partition) leftLocked(c *cursor) {
+// followerLeftLocked tells the leader's state machine that a cursor's session no longer counts for
+// this partition.
+func (p *Partition) followerLeftLocked(c *cursor) {
 	if p.mu.lead != nil {
 		p.mu.lead.Left(c.session.follower.Broker, c.session)
 	}
@@ -238,7 +243,7 @@ func (p *Partition) leftLocked(c *cursor) {
 func (p *Partition) dropCursorsLocked(err error) {
 	for _, c := range p.mu.cursors {
 		c.kept, c.err = false, err
-		c.session.ready(c, true)
+		c.session.enqueueAndWake(c, true)
 	}
 	p.mu.cursors = nil
 }
@@ -249,7 +254,7 @@ type FollowerRead struct {
 	TopicID   uuid.UUID
 	Partition int32
 	LogEnd    int64
-	Err       error // sent instead of records
+	Err       error // an error to send instead of records
 
 	RemovedBelow, RemovalVersion int64 // see partition.Removals
 	SyncNow                      bool
@@ -267,7 +272,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 	}
 	r := p.role.Load()
 	if res.Err = c.err; res.Err == nil {
-		res.Err = r.leading()
+		res.Err = r.checkLeader()
 	}
 	if res.Err != nil {
 		c.awaitsFetch = true
@@ -286,7 +291,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 	}
 	switch {
 	case c.answer.Failure == partition.Elsewhere:
-		res.Err = r.unconfirmed()
+		res.Err = r.unconfirmedError()
 	case c.answer.Diverging != nil:
 		res.Diverging = &commitlog.EpochEnd{Epoch: int32(c.answer.Diverging.Epoch), End: c.answer.Diverging.End}
 	case from < res.LogStart || from > end:
@@ -309,9 +314,9 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 	switch now := p.role.Load(); {
 	case now.meta.LeaderEpoch != r.meta.LeaderEpoch: // another leader may have written what was read
 		res.Slice.Release()
-		res.Slice, res.Err = commitlog.Slice{}, now.notLeader()
+		res.Slice, res.Err = commitlog.Slice{}, now.notLeaderError()
 	case err != nil:
-		res.Err = p.readFailed(err)
+		res.Err = p.handleReadError(err)
 	case res.Slice.Len() == 0: // the log start has moved; read again at the next change
 		p.mu.Lock()
 		c.awaitsFetch = false

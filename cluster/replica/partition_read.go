@@ -20,7 +20,7 @@ import (
 // checking its role again, and a read usually takes no lock of the partition. The answers that need
 // care are those without records. "Nothing new" and "out of range" may be wrong on a leader that
 // was replaced, and the second makes a client reset its position. So a leader gives them only while
-// its leadership is confirmed; see confirmer.
+// its leadership is confirmed; see leadershipConfirmer.
 //
 // Records below the local log's start come from the archive. A read never waits for the object
 // store, which would delay the other partitions of the same fetch. It starts a load and returns
@@ -49,9 +49,11 @@ type ReadResult struct {
 	StableOffset  int64
 	LogStart      int64
 	Aborted       []files.AbortedTxn
-	Diverging     *commitlog.EpochEnd // set: the client's log differs from here on; no records
-	Preferred     metadata.BrokerID   // with HasPreferred: read from this follower, which is in the client's rack; no records
-	HasPreferred  bool
+	Diverging     *commitlog.EpochEnd // if set, the client's log diverges here, and no records are returned
+	// If HasPreferred is set, no records are returned and the client should read from this follower in
+	// its rack.
+	Preferred    metadata.BrokerID
+	HasPreferred bool
 	// Pending is set if the records are being loaded from the object store. Repeat the read when it
 	// is done.
 	Pending context.Context
@@ -68,7 +70,7 @@ type ReadResult struct {
 // is behind.
 func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	r := p.role.Load()
-	if err := r.serving(q.Anywhere); err != nil {
+	if err := r.checkCanServe(q.Anywhere); err != nil {
 		return ReadResult{}, err
 	}
 	if err := r.checkEpoch(q.CurrentEpoch); err != nil {
@@ -87,10 +89,10 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 		before = res.StableOffset
 	}
 	if end := p.log.End(); q.From < res.LogStart || q.From > end {
-		return ReadResult{}, p.outOfRange(r, q, end)
+		return ReadResult{}, p.outOfRangeError(r, q, end)
 	}
 	if q.Rack != "" && r.leads {
-		if res.Preferred, res.HasPreferred = p.preferred(q.From, q.Rack); res.HasPreferred {
+		if res.Preferred, res.HasPreferred = p.preferredReadReplica(q.From, q.Rack); res.HasPreferred {
 			return res, nil
 		}
 	}
@@ -103,15 +105,15 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 		return res, nil
 	}
 	if err := p.readRecords(&q, before, &res); err != nil {
-		return ReadResult{}, p.readFailed(err)
+		return ReadResult{}, p.handleReadError(err)
 	}
 	return res, nil
 }
 
-// readRecords fills res with records below the offset before, from the local log or else from the
-// archive. Local retention may remove segments at any moment, so each result is checked against the
-// local log start afterwards, and the read is repeated if necessary. An incomplete list of aborted
-// transactions would expose their records.
+// readRecords fills res with records whose offsets are lower than the parameter before. It reads
+// from the local log or else from the archive. Local retention may remove segments at any moment,
+// so each result is checked against the local log start afterwards, and the read is repeated if
+// necessary. An incomplete list of aborted transactions would expose their records.
 func (p *Partition) readRecords(q *ReadRequest, before int64, res *ReadResult) (err error) {
 	for again := true; again; {
 		if q.From < p.log.LocalStart() {
@@ -128,7 +130,7 @@ func (p *Partition) readRecords(q *ReadRequest, before int64, res *ReadResult) (
 }
 
 func (p *Partition) readLocal(q *ReadRequest, before int64, res *ReadResult) (again bool, err error) {
-	res.Slice, err = p.slice(*q, before)
+	res.Slice, err = p.readLogSlice(*q, before)
 	if err == nil && q.Committed && res.Slice.Len() > 0 {
 		res.Aborted, err = p.log.AbortedTxns(q.From, p.log.SliceEnd(res.Slice, q.From, before))
 	}
@@ -136,7 +138,7 @@ func (p *Partition) readLocal(q *ReadRequest, before int64, res *ReadResult) (ag
 }
 
 // readArchived reads from the archive. If compaction has left no records at q.From, it advances
-// q.From and returns again, so that the caller repeats the read.
+// q.From and returns true, so that the caller repeats the read.
 func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) (again bool, err error) {
 	localStart := p.log.LocalStart()
 	switch start := p.log.Start(); {
@@ -171,24 +173,24 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 	return got.Through < p.log.LocalStart(), err
 }
 
-// outOfRange returns the error for an offset outside the log. "Out of range" makes a client reset
-// its position, so a follower that may be behind, or an unconfirmed leader, returns a retriable
-// error instead.
-func (p *Partition) outOfRange(r *role, q ReadRequest, end int64) error {
+// outOfRangeError returns the error for an offset outside the log. "Out of range" makes a client
+// reset its position, so a follower that may be behind, or an unconfirmed leader, returns a
+// retriable error instead.
+func (p *Partition) outOfRangeError(r *role, q ReadRequest, end int64) error {
 	switch {
-	case !r.leads && q.From > end: // the client knows more than this follower has
+	case !r.leads && q.From > end: // the client is ahead of this follower
 		return &HighWatermarkBehindError{HighWatermark: p.log.HighWatermark(), EpochStart: q.From}
 	case r.leads && p.env.confirmer.awaitRead(p, r) != nil, q.From > end && !p.awaitConfirmation(r, q.Asked):
-		return r.unconfirmed()
+		return r.unconfirmedError()
 	}
 	return &commitlog.OffsetRangeError{Offset: q.From, Start: p.log.Start(), End: end}
 }
 
-// preferred chooses the replica that a client should read from, like Kafka's
+// preferredReadReplica chooses the replica that a client should read from, like Kafka's
 // RackAwareReplicaSelector: the in-sync follower in the client's rack that has the offset and the
 // longest log. It returns false if the leader is in that rack itself, or if there is no such
 // follower.
-func (p *Partition) preferred(from int64, rack string) (metadata.BrokerID, bool) {
+func (p *Partition) preferredReadReplica(from int64, rack string) (metadata.BrokerID, bool) {
 	if p.env.rackOf == nil || p.env.rackOf(p.env.self) == rack {
 		return 0, false
 	}
@@ -206,9 +208,10 @@ func (p *Partition) preferred(from int64, rack string) (metadata.BrokerID, bool)
 	return best.Broker, best.End >= 0
 }
 
-// slice reads local records below the offset before. If the first batch does not fit, it returns
-// nothing rather than a part of it (KIP-74). A later batch may be incomplete.
-func (p *Partition) slice(q ReadRequest, before int64) (commitlog.Slice, error) {
+// readLogSlice reads local records whose offsets are lower than the parameter before. If the first
+// batch does not fit, it returns nothing rather than a part of it (KIP-74). A later batch may be
+// incomplete.
+func (p *Partition) readLogSlice(q ReadRequest, before int64) (commitlog.Slice, error) {
 	if q.MaxBytes <= 0 && !q.WholeFirst {
 		return commitlog.Slice{}, nil
 	}
@@ -219,15 +222,15 @@ func (p *Partition) slice(q ReadRequest, before int64) (commitlog.Slice, error) 
 	if err != nil || q.WholeFirst || s.Len() < q.MaxBytes {
 		return s, err
 	}
-	fits, err := p.firstFits(o)
+	fits, err := p.firstBatchFits(o)
 	if err != nil || !fits {
 		s.Release()
 	}
 	return s, err
 }
 
-// firstFits reports whether the first batch fits into o.MaxBytes.
-func (p *Partition) firstFits(o commitlog.ReadOptions) (bool, error) {
+// firstBatchFits reports whether the first batch fits into o.MaxBytes.
+func (p *Partition) firstBatchFits(o commitlog.ReadOptions) (bool, error) {
 	limit := o.MaxBytes
 	o.MaxBytes, o.Replay = min(limit, peekBytes), nil
 	s, err := p.log.Read(o)
@@ -256,27 +259,27 @@ func (p *Partition) checkConsumerEpoch(r *role, q ReadRequest) (*commitlog.Epoch
 	hw := p.log.HighWatermark()
 	if r.leads {
 		err = p.confirmEpoch(r, q.FetchedEpoch, q.Asked)
-	} else if q.From > hw { // it may be this follower that is behind
+	} else if q.From > hw { // this follower may be behind, rather than the client wrong
 		err = &HighWatermarkBehindError{HighWatermark: hw, EpochStart: q.From}
 	}
 	switch {
 	case err != nil:
 		return nil, err
 	case e.Epoch < 0:
-		return nil, p.outOfRange(r, q, p.log.End())
+		return nil, p.outOfRangeError(r, q, p.log.End())
 	}
 	return &e, nil
 }
 
 // epochEnd is commitlog.Log.EndOf with an error for a log that cannot be loaded.
 func (p *Partition) epochEnd(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
-	if err := p.loadable(); err != nil {
-		return commitlog.EpochEnd{}, p.readFailed(err)
+	if err := p.ensureLogLoaded(); err != nil {
+		return commitlog.EpochEnd{}, p.handleReadError(err)
 	}
 	return p.log.EndOf(int32(epoch)), nil
 }
 
-func (p *Partition) readFailed(err error) error {
+func (p *Partition) handleReadError(err error) error {
 	if _, remote := err.(*RemoteError); remote { // an error of the object store says nothing about the local log
 		return err
 	}
@@ -286,7 +289,7 @@ func (p *Partition) readFailed(err error) error {
 	var off *files.OfflineError
 	var damaged *files.CorruptError
 	switch {
-	case errors.As(err, &off), errors.As(err, &damaged), p.unloadable() != nil:
+	case errors.As(err, &off), errors.As(err, &damaged), p.logLoadError() != nil:
 		err = p.offlineError(err)
 		p.fail(err)
 	case errors.As(err, new(syscall.Errno)): // only one file is affected, and the client retries
@@ -301,14 +304,15 @@ func (p *Partition) readFailed(err error) error {
 // Park, so that nothing that arrives in between is missed.
 func (p *Partition) Readable() int64 { return p.readable.Load() }
 
-// Park makes the armed Waiter w wait for records of this partition. seen is the value that Readable
-// had before the fetch last read. w wakes at once if enough bytes have arrived since.
+// Park registers a fetch that waits for records of this partition. Call w.Arm first. The parameter
+// seen is the value that Readable had before the fetch last read. The fetch wakes at once if enough
+// bytes have arrived since.
 func (p *Partition) Park(w *Waiter, seen int64) {
 	w.entries = append(w.entries, parkedFetch{w: w, p: p, seen: seen})
 	s := &w.entries[len(w.entries)-1]
 	p.mu.Lock()
 	p.mu.parked.insert(s)
-	enough := p.role.Load().serving(w.Anywhere) != nil
+	enough := p.role.Load().checkCanServe(w.Anywhere) != nil
 	if fresh := p.readable.Load() - seen; fresh > 0 {
 		s.seen += fresh
 		enough = w.need.Add(-fresh) <= 0 || enough
@@ -343,10 +347,10 @@ type Ends struct {
 	Behind error
 }
 
-// Ends returns the partition's offsets. asked is the caller's leader epoch, or -1.
+// Ends returns the partition's offsets. The parameter asked is the caller's leader epoch, or -1.
 func (p *Partition) Ends(asked metadata.LeaderEpoch) (Ends, error) {
 	r := p.role.Load()
-	if err := r.leading(); err != nil {
+	if err := r.checkLeader(); err != nil {
 		return Ends{}, err
 	}
 	if err := r.checkEpoch(asked); err != nil {
@@ -366,7 +370,7 @@ func (p *Partition) Ends(asked metadata.LeaderEpoch) (Ends, error) {
 func (p *Partition) ConfirmedEnds(asked metadata.LeaderEpoch) (Ends, error) {
 	e, err := p.Ends(asked)
 	if err == nil && !p.Confirmed() {
-		return Ends{}, p.role.Load().unconfirmed()
+		return Ends{}, p.role.Load().unconfirmedError()
 	}
 	return e, err
 }
@@ -382,17 +386,18 @@ func (p *Partition) Segments() []commitlog.SegmentInfo { return p.log.Segments()
 
 // Producers describes the idempotent producers that the partition remembers. Only the leader answers.
 func (p *Partition) Producers() ([]producer.Info, error) {
-	if err := p.role.Load().leading(); err != nil {
+	if err := p.role.Load().checkLeader(); err != nil {
 		return nil, err
 	}
 	return p.log.Producers(), nil
 }
 
-// EndOf answers OffsetForLeaderEpoch: the largest epoch <= epoch that the log has and where it ends; {-1, -1} when epoch
-// is newer than all, or -1 (KIP-101, KIP-279).
+// EndOf answers OffsetForLeaderEpoch: it returns the log's largest leader epoch at or below the
+// given one, and that epoch's end offset. It returns {-1, -1} if the given epoch is -1 or newer
+// than all epochs of the log (KIP-101, KIP-279).
 func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd, error) {
 	r := p.role.Load()
-	if err := r.leading(); err != nil {
+	if err := r.checkLeader(); err != nil {
 		return commitlog.EpochEnd{}, err
 	}
 	if err := r.checkEpoch(asked); err != nil {
@@ -404,7 +409,7 @@ func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd
 	if epoch < 0 {
 		return commitlog.EpochEnd{Epoch: -1, End: -1}, nil
 	}
-	if epoch == r.meta.LeaderEpoch { // also while nothing was appended in it
+	if epoch == r.meta.LeaderEpoch { // even if this epoch has no records yet
 		return commitlog.EpochEnd{Epoch: int32(epoch), End: p.log.End()}, nil
 	}
 	return p.epochEnd(epoch)
@@ -416,7 +421,7 @@ func (p *Partition) EndOf(epoch, asked metadata.LeaderEpoch) (commitlog.EpochEnd
 // a *commitlog.OffsetRangeError.
 func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) {
 	r := p.role.Load()
-	if err := r.leading(); err != nil {
+	if err := r.checkLeader(); err != nil {
 		return -1, err
 	}
 	if c := r.meta.Copying; c != nil {
@@ -431,9 +436,9 @@ func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) 
 	}
 	if offset > p.log.Start() {
 		if err := p.log.AdvanceStart(offset); err != nil {
-			return -1, p.appendFailed(err)
+			return -1, p.handleAppendError(err)
 		}
-		p.advance(-1, 0, nil) // notify the followers
+		p.advanceWatermark(-1, 0, nil) // notify the followers
 	}
 	return p.log.Start(), nil
 }

@@ -12,12 +12,12 @@ type Problem struct {
 	Topic     string
 	Partition int32
 
-	Damage   *commitlog.Damage   // its bytes are not those that were written
-	Unopened error               // its log cannot be opened, for another reason than damage
-	Differs  *Difference         // its bytes differ from the leader's
-	Ahead    *Difference         // it keeps committed records that its leader lacks
-	Held     *commitlog.Blockage // it is not deleted or compacted although it should be
-	Awaits   *AwaitsArchiveError // it was elected, and serves nobody yet
+	Damage   *commitlog.Damage   // the log's data is corrupt
+	Unopened error               // the log cannot be opened, for another reason than damage
+	Differs  *Difference         // the log differs from the leader's
+	Ahead    *Difference         // the replica keeps committed records that its leader lacks
+	Held     *commitlog.Blockage // retention or compaction of the log is blocked
+	Awaits   *AwaitsArchiveError // the elected leader must first catch up with the archive
 }
 
 // Problems lists the problems of all replicas on this broker.
@@ -49,7 +49,7 @@ func (p *Partition) problems() (all []Problem) {
 	if d := p.ahead.Load(); d != nil {
 		add(Problem{Ahead: d})
 	}
-	if e := p.awaitedArchive(); e != nil {
+	if e := p.archiveWaitError(); e != nil {
 		add(Problem{Awaits: e})
 	}
 	var damage *files.CorruptError
@@ -60,17 +60,17 @@ func (p *Partition) problems() (all []Problem) {
 		add(Problem{Damage: &commitlog.Damage{Err: err}})
 	case p.log == nil && p.Offline():
 		add(Problem{Unopened: err})
-	case p.unloadable() != nil:
-		add(Problem{Unopened: p.unloadable()})
+	case p.logLoadError() != nil:
+		add(Problem{Unopened: p.logLoadError()})
 	case p.log != nil && err == nil && p.log.Blockage() != nil:
 		add(Problem{Held: p.log.Blockage()})
 	}
 	return all
 }
 
-// unloadable returns the error of an idle log that was not loaded when the broker started, and that
-// failed to load at its first use. Such a log refuses all requests until a restart.
-func (p *Partition) unloadable() error {
+// logLoadError returns the error of an idle log that was not loaded when the broker started, and
+// that failed to load at its first use. Such a log refuses all requests until a restart.
+func (p *Partition) logLoadError() error {
 	if p.log == nil {
 		return nil
 	}

@@ -52,14 +52,15 @@ func (c *cursor) readWithRemovals(maxBytes int) (FollowerRead, bool) {
 	_, before := removals.Get()
 	res, ok := c.p.readForFollower(c, maxBytes)
 	res.RemovedBelow, res.RemovalVersion = removals.Get()
-	if res.RemovalVersion != before { // compaction ran during the read, so report a third version
+	if res.RemovalVersion != before { // compaction ran during the read, so report a version that matches neither state
 		res.RemovalVersion ^= before
 	}
 	return res, ok
 }
 
-// keepForFollowers makes compaction keep the tombstones and markers that p's followers are about to copy.
-func (p *Partition) keepForFollowers() {
+// retainTombstones makes compaction keep the tombstones and markers that p's followers are about to
+// copy.
+func (p *Partition) retainTombstones() {
 	removals := p.log.Removals()
 	removals.SetKeepFrom(func() int64 {
 		below, _ := removals.Get()
@@ -83,7 +84,8 @@ func (a *fetchers) reportOutdated(d *followedPartition) {
 }
 
 // recopyOutdated replaces the logs that fetchers have reported. Replicas that may still be elected
-// resign instead, and are reported again when the metadata says so.
+// resign instead, and are reported again once the metadata shows that they have left the ISR and
+// the ELR.
 func (s *Set) recopyOutdated(ctx context.Context) {
 	s.fetchers.mu.Lock()
 	outdated := s.fetchers.mu.outdated
@@ -104,10 +106,10 @@ func (s *Set) recopy(ctx context.Context, d *followedPartition) (mustResign bool
 	defer s.applying.Unlock()
 	p := d.p
 	m := &p.role.Load().meta
-	if !p.follows(d.machine.Epoch) {
+	if !p.isFollowerIn(d.machine.Epoch) {
 		return false
 	}
-	if eligible(m, s.self) {
+	if isInISROrELR(m, s.self) {
 		return true
 	}
 	s.logger.Warn("follower has missed records that compaction removed; its log is set aside and copied again",
@@ -121,14 +123,14 @@ func (s *Set) recopy(ctx context.Context, d *followedPartition) (mustResign bool
 		p.fail(p.offlineError(err))
 		return false
 	}
-	_ = s.open(ctx, s.Image(), []storage.OpenRequest{r}, true) // it fails only when ctx ends
+	_ = s.openLogs(ctx, s.Image(), []storage.OpenRequest{r}, true) // it fails only when ctx ends
 	return false
 }
 
-// releaseReplaced deletes the old logs that recopy has set aside, once the replica is in sync again
-// or no longer assigned to this broker. If the replica is alone in the ISR, its unfinished copy may
-// have been elected and may be worse than the old log, which then stays for some days.
-func (s *Set) releaseReplaced(im *metadata.Image) {
+// deleteReplacedLogs deletes the old logs that recopy has set aside, once the replica is in sync
+// again or no longer assigned to this broker. If the replica is alone in the ISR, its unfinished
+// copy may have been elected and may be worse than the old log, which then stays for some days.
+func (s *Set) deleteReplacedLogs(im *metadata.Image) {
 	for tp, index := range s.dirs.Replaced() {
 		if im.Index() < index { // a start replays images from before the log was replaced
 			continue

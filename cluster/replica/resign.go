@@ -22,17 +22,18 @@ const resignInterval = time.Second
 // idleChecks partitions in the cluster. A log that fails triggers a check at once.
 const idleChecks = 5000
 
-// resign is the loop that handles replicas whose logs cannot be served or written. The controller
-// does not notice when a single log fails, because this broker still sends heartbeats. Producers
-// with acks=all would wait replica.lag.time.max.ms for a follower that cannot write. So the broker
-// itself gives up the leadership and leaves the ISR, if other replicas can take over.
+// handleFailedReplicas is the loop that handles replicas whose logs cannot be served or written.
+// The controller does not notice when a single log fails, because this broker still sends
+// heartbeats. Producers with acks=all would wait replica.lag.time.max.ms for a follower that cannot
+// write. So the broker itself gives up the leadership and leaves the ISR, if other replicas can
+// take over.
 //
 // A damaged log is set aside and copied again from the leader, but only after the replica has left
 // the ISR and the ELR, so that an empty log cannot be elected. The only copy of a partition is left
 // untouched for the operator. A log that failed to open for a transient reason, such as a full
-// disk, is opened again. Each round starts from the current state, so a request that failed is
-// repeated.
-func (s *Set) resign(ctx context.Context) {
+// disk, is opened again. Each pass of the loop starts from the current state, so a request that
+// failed is repeated.
+func (s *Set) handleFailedReplicas(ctx context.Context) {
 	var again <-chan time.Time
 	for rest := 0; ; {
 		if s.giveUp != nil { // a single broker sleeps until a log fails
@@ -56,7 +57,7 @@ func (s *Set) resign(ctx context.Context) {
 		s.withdraw(ctx, "gives up replicas whose logs cannot be served", s.giveUp, f.unservable)
 		s.withdraw(ctx, "leaves in-sync sets because the disk takes no writes", s.leaveISR, f.blocked)
 		for _, p := range f.damaged {
-			if err := s.rebuild(ctx, p); err != nil {
+			if err := s.replaceDamagedLog(ctx, p); err != nil {
 				s.logger.Error("damaged replica cannot be rebuilt", "topic", p.Topic(), "partition", p.Index(), "err", err)
 			}
 		}
@@ -67,16 +68,16 @@ func (s *Set) resign(ctx context.Context) {
 	}
 }
 
-// failures groups the failed replicas by the action that they need.
-type failures struct {
+// failedReplicas groups the failed replicas by the action that they need.
+type failedReplicas struct {
 	some       bool                   // a replica is broken, even if it needs no action yet
 	unservable []controller.Partition // in the ISR or ELR, and another replica can take over
 	blocked    []controller.Partition // followers that hold up an ISR which is large enough without them
-	damaged    []*Partition           // no longer eligible, with a leader to copy from
+	damaged    []*Partition           // outside the ISR and ELR, and there is a leader to copy from
 	unopened   []*Partition           // a transient error kept the log from being opened or rewound
 }
 
-func (s *Set) findFailures() (f failures) {
+func (s *Set) findFailures() (f failedReplicas) {
 	for p := range s.partitions {
 		r, name := p.role.Load(), controller.Partition{Topic: p.Topic(), Partition: p.Index()}
 		if !p.isBroken() {
@@ -88,7 +89,7 @@ func (s *Set) findFailures() (f failures) {
 		f.some = true
 		s.fetchers.drop(p) // otherwise its leader would let it rejoin the ISR
 		switch m := &r.meta; {
-		case eligible(m, s.self):
+		case isInISROrELR(m, s.self):
 			if len(m.ISR)+len(m.ELR) > 1 {
 				f.unservable = append(f.unservable, name)
 			}
@@ -108,12 +109,12 @@ func (s *Set) holdsUpISR(p *Partition, r *role) bool {
 	if r.err != nil || r.leads || p.log.Unwritable() == nil || !slices.Contains(r.meta.ISR, s.self) {
 		return false
 	}
-	have, want := p.inSync(r)
+	have, want := p.isrSize(r)
 	return have > want && s.fetchers.isBlocked(p)
 }
 
-// withdraw calls ask to take this broker out of the ISRs of the partitions in from, and logs the
-// message why if that succeeds.
+// withdraw takes this broker out of the ISRs of the given partitions, by calling the function ask.
+// If that succeeds, it logs the given message.
 func (s *Set) withdraw(ctx context.Context, why string, ask func(context.Context, []controller.Partition) error, from []controller.Partition) {
 	if len(from) == 0 || ask == nil {
 		return
@@ -127,13 +128,13 @@ func (s *Set) withdraw(ctx context.Context, why string, ask func(context.Context
 	s.logger.Warn(why, "partitions", len(from), "topic", from[0].Topic, "partition", from[0].Partition)
 }
 
-// eligible reports whether a broker is in the ISR or the ELR.
-func eligible(m *metadata.Partition, id metadata.BrokerID) bool {
+// isInISROrELR reports whether a broker is in the ISR or the ELR.
+func isInISROrELR(m *metadata.Partition, id metadata.BrokerID) bool {
 	return slices.Contains(m.ISR, id) || slices.Contains(m.ELR, id)
 }
 
-// isTransient reports whether err ends without a restart: a disk that is full or stalled, or no
-// free descriptor.
+// isTransient reports whether the cause of err can go away without a restart: a full or stalled
+// disk, or a lack of file descriptors.
 func isTransient(err error) bool {
 	return errors.As(err, new(*files.FullError)) || errors.As(err, new(*files.StallError)) ||
 		errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || files.IsOutOfDescriptors(err)
@@ -158,12 +159,12 @@ func (p *Partition) Offline() bool { return p.role.Load().err != nil && !p.Gone(
 // storage.DirsOptions.OnDamaged.
 func (s *Set) Damaged(*commitlog.Log, commitlog.Damage) { tick.Wake(s.broken) }
 
-// rebuild sets a damaged log aside and begins a new one, which the leader fills.
-func (s *Set) rebuild(ctx context.Context, p *Partition) error {
+// replaceDamagedLog sets a damaged log aside and begins a new one, which the leader fills.
+func (s *Set) replaceDamagedLog(ctx context.Context, p *Partition) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
 	m := &p.role.Load().meta
-	if p.Gone() || m.Leader < 0 || eligible(m, s.self) {
+	if p.Gone() || m.Leader < 0 || isInISROrELR(m, s.self) {
 		return nil
 	}
 	s.logger.Warn("damaged replica is set aside and copied from its leader", "topic", p.Topic(), "partition", p.Index(),
@@ -173,7 +174,7 @@ func (s *Set) rebuild(ctx context.Context, p *Partition) error {
 	if err := s.dirs.Stray(r.TopicPartition); err != nil {
 		return err
 	}
-	return s.open(ctx, s.Image(), []storage.OpenRequest{r}, true)
+	return s.openLogs(ctx, s.Image(), []storage.OpenRequest{r}, true)
 }
 
 // reopen tries again to open logs that could not be opened.
@@ -186,13 +187,13 @@ func (s *Set) reopen(ctx context.Context, ps []*Partition) {
 			requests = append(requests, p.openRequest())
 		}
 	}
-	_ = s.open(ctx, s.Image(), requests, true) // it fails only when ctx ends
+	_ = s.openLogs(ctx, s.Image(), requests, true) // it fails only when ctx ends
 }
 
 func (p *Partition) openRequest() storage.OpenRequest {
 	return storage.OpenRequest{
 		TopicPartition: files.TopicPartition{Topic: p.Topic(), Partition: p.Index()}, TopicID: p.TopicID(),
-		Config: p.Settings().logConfigIn(p.role.Load().meta.Copying),
+		Config: p.Settings().logConfigForCopy(p.role.Load().meta.Copying),
 	}
 }
 
