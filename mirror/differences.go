@@ -128,7 +128,7 @@ func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 		return d.adopt(s, mt, t)
 	}
 	if other, taken := d.View.Image.TopicByID(s.ID); taken {
-		return fmt.Errorf("its id belongs to the topic %s here", other.Name)
+		return fmt.Errorf("the source topic's id belongs to the topic %s here", other.Name)
 	}
 	if s.Settings == nil {
 		return nil
@@ -164,7 +164,7 @@ func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topic) error {
 	switch now := metadata.CopyOf(t); {
 	case now.Foreign():
-		return fmt.Errorf("%s copies a topic of this name", now.Owner)
+		return fmt.Errorf("%s already copies a topic of this name", now.Owner)
 	case t.ID != s.ID:
 		return fmt.Errorf("another topic of this name exists here; delete it, or add it to %s", TopicsExclude)
 	case len(t.Partitions) > len(s.Epochs):
@@ -221,7 +221,7 @@ func (d *differ) addPartitions(s *SourceTopic, mt *metadata.MirrorTopic, t *meta
 	more := controller.MorePartitions{Name: t.Name, Count: int32(len(t.Partitions) + added)}
 	create, err := d.View.CreatePartitions(more, d.Draw())
 	if err != nil {
-		return fmt.Errorf("its new partitions cannot be created: %w", err)
+		return fmt.Errorf("the topic's new partitions cannot be created: %w", err)
 	}
 	create.Copy = new(copyState(d.Mirror.Name, mt, int32(len(t.Partitions))))
 	d.Change.With, d.More = append(d.Change.With, create), d.More || added < missing

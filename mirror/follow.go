@@ -196,7 +196,7 @@ type CheckResponse struct {
 }
 
 // errSourceBehind is the reason to wait while the source names an epoch older than the log's.
-var errSourceBehind = errors.New("the source's leader epoch is older than the copied records")
+var errSourceBehind = errors.New("the source's leader epoch is older than the copied records' epoch")
 
 // maxStaleEpochs is more leader epochs than a stale leader is ever behind, and fewer than the jump
 // that the epochs make when a copy ends (metadata.EpochGap). So it tells these two cases apart.

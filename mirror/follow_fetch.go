@@ -160,7 +160,7 @@ func (a *arrival) add(b batch.Batch, p []byte, converted bool) (err error) {
 	}
 	switch epoch := b.LeaderEpoch(); {
 	case b.BaseOffset() >= a.sourceEnd || b.LastOffsetDelta() < 0 || b.BaseOffset() < a.next && len(a.out) > 0:
-		return fmt.Errorf("a batch has the offsets %d to %d, and the source ends at %d",
+		return fmt.Errorf("invalid offsets: a batch has the offsets %d to %d, and the source ends at %d",
 			b.BaseOffset(), b.LastOffset(), a.sourceEnd)
 	case epoch >= 0 && epoch < a.epoch, a.sourceEpoch >= 0 && epoch > a.sourceEpoch:
 		return fmt.Errorf("a batch has leader epoch %d, which is not between the last one, %d, and the source's, %d",

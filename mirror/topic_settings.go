@@ -152,9 +152,9 @@ func localValue(name, value string) (string, error) {
 	o, ok := config.Lookup(config.ScopeTopic, name)
 	switch {
 	case aboutTiering(name):
-		return "", errors.New("tiering is local")
+		return "", errors.New("tiering is local to each cluster, so its settings are not copied")
 	case !ok || o.Treatment == config.Hidden:
-		return "", errors.New("there is no such setting here")
+		return "", errors.New("there is no such setting for topics in this cluster")
 	}
 	return o.Spelling(value)
 }

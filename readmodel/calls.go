@@ -20,9 +20,9 @@ const Level metadata.Level = 2
 
 // Reasons why a broker does not report.
 var (
-	ErrOldRelease = errors.New("it runs an older release")
+	ErrOldRelease = errors.New("the broker cannot report: it runs an older release")
 	errFenced     = errors.New("it is fenced")
-	errStarting   = errors.New("it is starting")
+	errStarting   = errors.New("the broker is starting")
 )
 
 // call is a request that the read model sends to a broker. Bodies are in gob, which decodes large
@@ -72,7 +72,7 @@ func decode[T any](b []byte) (T, error) {
 		err = errors.New(e.Err)
 	}
 	if v := reflect.ValueOf(e.Body); err == nil && v.Kind() == reflect.Pointer && v.IsNil() {
-		err = errors.New("the answer is empty")
+		err = errors.New("the answer is empty: the broker sent no result")
 	}
 	return e.Body, err
 }

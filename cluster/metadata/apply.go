@@ -166,7 +166,7 @@ func (im *Image) checkCreate(c CreateTopic) error {
 // checkReplicas requires at least one partition, each with a non-empty list of distinct replicas.
 func checkReplicas(partitions [][]BrokerID) error {
 	if len(partitions) == 0 {
-		return refuse("no partitions")
+		return refuse("the request lists no partitions")
 	}
 	for i, replicas := range partitions {
 		if len(replicas) == 0 {
@@ -345,7 +345,7 @@ func (im *Image) allocateProducerIDs(c AllocateProducerIDs) (Delta, error) {
 		return Delta{}, &StaleIncarnationError{c.Broker, c.Incarnation}
 	}
 	if c.Count < 1 || c.Count > MaxProducerIDBlock {
-		return Delta{}, refuse("a block of %d producer ids", c.Count)
+		return Delta{}, refuse("%d is not a valid size for a block of producer ids", c.Count)
 	}
 	next := *b
 	next.ProducerIDs = ProducerIDBlock{First: im.nextProducerID, Count: c.Count}

@@ -217,7 +217,7 @@ func (im *Image) findAllotment(request uuid.UUID) (int, bool) {
 
 func (im *Image) allotBrokerID(c AllotBrokerID) (Delta, error) {
 	if c.Request.IsZero() || c.Want >= maxBrokerID || c.Want < NoBroker {
-		return Delta{}, refuse("broker id %d cannot be allotted", c.Want)
+		return Delta{}, refuse("broker id %d cannot be assigned to a new node", c.Want)
 	}
 	if _, ok := im.findAllotment(c.Request); ok {
 		return Delta{}, nil

@@ -10,7 +10,7 @@ func (im *Image) setClaim(c SetClaim) (Delta, error) {
 	now := im.archives.claim
 	switch {
 	case now != c.Previous:
-		return Delta{}, refuse("the claim on the store has changed: it is in generation %d", now.Generation)
+		return Delta{}, refuse("stale ownership: the claim on the store has changed: it is in generation %d", now.Generation)
 	case c.Claim.State == ClaimNone || c.Claim.Generation < max(1, now.Generation):
 		return Delta{}, refuse("a claim of generation %d cannot follow one of %d", c.Claim.Generation, now.Generation)
 	case now.State == ClaimReleased && c.Claim.Generation == now.Generation:
@@ -56,7 +56,7 @@ func (im *Image) sumArchives(change uint64) {
 
 func (im *Image) commitArchives(c CommitArchives) (Delta, error) {
 	if im.archives.claim != (Claim{ClaimHeld, c.Generation}) {
-		return Delta{}, refuse("the cluster does not hold the store in generation %d", c.Generation)
+		return Delta{}, refuse("cannot commit uploads: the cluster does not hold the store in generation %d", c.Generation)
 	}
 	var refused error
 	edit := pointerEdit{im: im}

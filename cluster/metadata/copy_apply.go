@@ -159,7 +159,7 @@ func (c *CopyChange) applied(im *Image, topic string, p Partition, state *Copy) 
 	case RewindCopy:
 		return c.rewound(topic, p)
 	default:
-		return p, refuse("a copy has no step %d", c.Step)
+		return p, refuse("unknown kind of change: a copy has no step %d", c.Step)
 	}
 	return p, nil
 }

@@ -259,7 +259,7 @@ func (im *Image) reportMirror(c ReportMirror) (Delta, error) {
 		change.Put[at[t.ID]].SetPartition(r.MirrorPartition)
 	}
 	if change.IsEmpty() {
-		return Delta{}, refuse("the reports about the mirror %s are stale", c.Name)
+		return Delta{}, refuse("the partition leaders' reports about the mirror %s are stale", c.Name)
 	}
 	return im.alterMirror(change)
 }

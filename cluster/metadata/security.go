@@ -129,7 +129,7 @@ func (im *Image) alterSecurity(c AlterSecurity, uses Feature) (Delta, error) {
 	}
 	for _, r := range c.Put {
 		if a, ok := r.(ACL); ok && !a.storable() {
-			return Delta{}, refuse("an ACL with resource type %d and pattern type %d", a.Type, a.Pattern)
+			return Delta{}, refuse("an ACL with resource type %d and pattern type %d is not valid", a.Type, a.Pattern)
 		}
 		s.remove(r)
 		s.add(r)

@@ -221,7 +221,7 @@ func (im *Image) initTxn(c InitTxn) (Delta, error) {
 	case err != nil:
 		return Delta{}, err
 	case old == nil && im.TxnCount() >= MaxTxns:
-		return Delta{}, refuse("there are %d transactional ids already", MaxTxns)
+		return Delta{}, refuse("there are %d transactional ids already, which is the limit", MaxTxns)
 	case old != nil && old.busy():
 		return Delta{}, refuse("transactional id %q has a transaction under way", c.ID)
 	case c.ID == "" || c.ProducerID < 0 || c.Epoch < 0 || c.TimeoutMillis <= 0:
@@ -241,7 +241,7 @@ func (im *Image) addToTxn(c AddToTxn) (Delta, error) {
 	case err != nil:
 		return Delta{}, err
 	case old == nil || old.State.Prepared():
-		return Delta{}, refuse("transactional id %q takes no partitions now", c.ID)
+		return Delta{}, refuse("the state of transactional id %q does not allow adding partitions", c.ID)
 	}
 	next := *old
 	if old.State != TxnOngoing {
@@ -251,7 +251,7 @@ func (im *Image) addToTxn(c AddToTxn) (Delta, error) {
 	next.Partitions = union(next.Partitions, c.Partitions)
 	switch {
 	case len(next.Partitions) > MaxTxnPartitions:
-		return Delta{}, refuse("transaction of %q with more than %d partitions", c.ID, MaxTxnPartitions)
+		return Delta{}, refuse("a transaction of %q with more than %d partitions is not allowed", c.ID, MaxTxnPartitions)
 	case old.State != TxnOngoing:
 		return im.putTxn(old, next)
 	case len(next.Partitions) == len(old.Partitions):
@@ -293,7 +293,7 @@ func (im *Image) completeTxn(c CompleteTxn) (Delta, error) {
 	case err != nil:
 		return Delta{}, err
 	case old == nil || !old.State.Prepared():
-		return Delta{}, refuse("transactional id %q has no decided transaction", c.ID)
+		return Delta{}, refuse("transactional id %q has no prepared commit or abort", c.ID)
 	}
 	next := *old
 	next.State += TxnCompleteCommit - TxnPrepareCommit

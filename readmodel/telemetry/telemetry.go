@@ -26,10 +26,10 @@ import (
 var (
 	ErrInstance     = errors.New("the client instance id is missing, has terminated or belongs to another user")
 	ErrSubscription = errors.New("the telemetry subscription has changed")
-	ErrTooEarly     = errors.New("the push interval has not passed")
+	ErrTooEarly     = errors.New("the client's push interval has not passed since its last metrics")
 	ErrTooLarge     = errors.New("the metrics exceed telemetry.max.bytes")
 	ErrCodec        = errors.New("the metrics have an unknown compression type")
-	ErrMalformed    = errors.New("the metrics are not in OTLP")
+	ErrMalformed    = errors.New("the metrics are not in OpenTelemetry's format (OTLP)")
 )
 
 const (

@@ -48,7 +48,7 @@ func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
 		switch topic, p := partitionOf(im, at); {
 		case p == nil: // deleted
 		case p.Leader == metadata.NoBroker:
-			return fmt.Errorf("%w: %s-%d has no leader to sync it", txn.ErrBusy, topic, at.Partition)
+			return fmt.Errorf("%w: %s-%d has no leader to sync its log to disk", txn.ErrBusy, topic, at.Partition)
 		default:
 			byBroker[p.Leader] = append(byBroker[p.Leader], at)
 		}

@@ -213,7 +213,7 @@ func (c *Copier) writeTo(ctx context.Context, to metadata.BrokerID, version uint
 		}
 		a, err := c.call(ctx, to, q)
 		if err != nil || len(a.Groups) != len(q.Groups) {
-			failed := retry(cmp.Or(err, errors.New("its coordinator did not answer for it")))
+			failed := retry(cmp.Or(err, errors.New("the group's coordinator did not answer for it")))
 			a = &wire.PbOffsetsCopied{Groups: slices.Repeat([]*wire.PbGroupCopied{failed}, len(q.Groups))}
 		}
 		results = append(results, a.Groups...)
@@ -226,7 +226,7 @@ func (c *Copier) call(ctx context.Context, to metadata.BrokerID, q *wire.PbCopyO
 	case to == c.o.ID:
 		return c.commit(ctx, q), nil
 	case to == metadata.NoBroker || c.o.Link == nil:
-		return nil, errors.New("it has no coordinator here")
+		return nil, errors.New("it has no coordinator here, in the local cluster")
 	}
 	a, err := wire.CopyOffsets.Call(ctx, c.o.Link, to, q)
 	if err != nil {

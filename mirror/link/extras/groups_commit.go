@@ -69,7 +69,7 @@ var errLeftBehind = errors.New("it has members here, and would not go on where i
 // commit serves one call from the controller, and returns a result for each group in it.
 func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOffsetsCopied {
 	if versionOf(s.o.Image(), q.Mirror) < max(q.Version, 1) {
-		behind := retry(errors.New("its coordinator here has not applied the latest metadata"))
+		behind := retry(errors.New("the group's local coordinator has not applied the latest metadata"))
 		return &wire.PbOffsetsCopied{Groups: slices.Repeat([]*wire.PbGroupCopied{behind}, len(q.Groups))}
 	}
 	copies := make([]*groupCopy, len(q.Groups))

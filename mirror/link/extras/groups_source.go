@@ -108,7 +108,7 @@ func listGroups(ctx context.Context, source *kgo.Client) (listed map[string]*sou
 // see whether that is refused. Any broker can be asked, because it checks the permission before it
 // checks whether it is the coordinator.
 func hidesGroups(ctx context.Context, source *kgo.Client) (bool, error) {
-	err := errors.New("no broker is known")
+	err := errors.New("no broker is known in the source cluster")
 	for _, b := range source.DiscoveredBrokers() {
 		var resp *kmsg.DescribeGroupsResponse
 		if resp, err = (&kmsg.DescribeGroupsRequest{Groups: []string{probeGroup}}).RequestWith(ctx, b); err == nil {

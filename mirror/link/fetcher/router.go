@@ -200,7 +200,7 @@ func (r *router) lookUp(ctx context.Context, parts []*partition) (sourceTopics, 
 	case len(resp.Brokers) == 0:
 		return nil, errors.New("a broker of the source has no metadata yet")
 	case resp.ClusterID != nil && *resp.ClusterID != r.source.clusterID:
-		return nil, fmt.Errorf("the source's address leads to cluster %s, not to %s",
+		return nil, fmt.Errorf("the source's address leads to cluster %s, not to the mirrored cluster %s",
 			*resp.ClusterID, r.source.clusterID)
 	}
 	for _, t := range resp.Topics {

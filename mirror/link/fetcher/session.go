@@ -96,7 +96,7 @@ func (s *session) run(ctx context.Context) {
 	}
 }
 
-var errMoved = errors.New("the partition has moved at the source")
+var errMoved = errors.New("the partition has moved at the source: its leader has changed")
 
 // admit adds the partitions that the router has assigned, and removes those that have ended or
 // whose leader has changed.

@@ -73,7 +73,7 @@ func (s *session) check(ctx context.Context) error {
 // decision.
 func (s *session) checked(e *entry, a *answer) {
 	if a.err == nil && (a.missing != 0 || a.Start < 0 || a.End < 0) {
-		a.err = errors.New("its response is incomplete")
+		a.err = errors.New("the broker's response lacks the partition's offsets or leader epoch")
 	}
 	if a.err != nil {
 		s.handBack(e, fmt.Errorf("check the log against broker %d of the source: %w", s.sessionKey.broker, a.err))
