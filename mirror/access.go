@@ -89,7 +89,7 @@ func (p *accessPlanner) planACLs(source SourceAccess, filter Filter) {
 		p.ACLs++
 		p.addUser(b.Principal)
 		if !p.here.ACLs.Has(b) {
-			p.add(metadata.ACL(b), made[b])
+			p.addRule(metadata.ACL(b), made[b])
 		}
 	}
 }
@@ -111,8 +111,8 @@ func (p *accessPlanner) addUser(principal string) {
 	}
 }
 
-// add creates a rule here. listed says that Made already has the rule.
-func (p *accessPlanner) add(r metadata.Record, listed bool) {
+// addRule creates a rule here. listed says that Made already has the rule.
+func (p *accessPlanner) addRule(r metadata.Record, listed bool) {
 	p.Change.Put, p.Change.IfAbsent = append(p.Change.Put, r), append(p.Change.IfAbsent, r)
 	if !listed {
 		p.Made = append(p.Made, r)
@@ -153,7 +153,7 @@ func (p *accessPlanner) planQuota(q metadata.Quota, made bool) {
 		skip(err.Error())
 		return
 	case !exists:
-		p.add(q, false)
+		p.addRule(q, false)
 	case made:
 		p.Made = append(p.Made, q)
 		if now != q {

@@ -68,15 +68,15 @@ func (t Target) topicsWhere(keep func(*metadata.MirrorTopic) bool) []*metadata.M
 	return slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !keep(mt) })
 }
 
-func (t Target) inState(states ...metadata.MirrorState) []*metadata.MirrorTopic {
+func (t Target) topicsInState(states ...metadata.MirrorState) []*metadata.MirrorTopic {
 	return t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return slices.Contains(states, mt.State) })
 }
 
-func (t Target) notEnded() []*metadata.MirrorTopic {
+func (t Target) topicsNotEnded() []*metadata.MirrorTopic {
 	return t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return !mt.State.Ended() })
 }
 
-func (t Target) deleted(mt *metadata.MirrorTopic) bool {
+func (t Target) isDeletedLocally(mt *metadata.MirrorTopic) bool {
 	_, exists := t.Image.TopicByID(mt.ID)
 	return !exists
 }
@@ -94,11 +94,11 @@ func Names(topics []*metadata.MirrorTopic) []string {
 // about them. Only the note that a topic is frozen stays, until the controller has lifted the
 // freeze.
 func (t Target) setState(topics []*metadata.MirrorTopic, state metadata.MirrorState) Action {
-	c := Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { reset(mt, state) })
+	c := Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) { resetTopicState(mt, state) })
 	return Action{Change: c, Answer: private.MirrorChanged{Topics: Names(topics)}}
 }
 
-func reset(mt *metadata.MirrorTopic, state metadata.MirrorState) {
+func resetTopicState(mt *metadata.MirrorTopic, state metadata.MirrorState) {
 	mt.State, mt.DeadlineMillis, mt.Freeze, mt.ApplyDeletions = state, 0, false, false
 	mt.EndedMillis, mt.Ends, mt.Marks = 0, nil, nil
 }
@@ -108,7 +108,7 @@ func (a *Action) note(topic, format string, args ...any) {
 }
 
 func (t Target) refuseDuringCutover() error {
-	if stopping := t.inState(metadata.MirrorStopping); len(stopping) > 0 {
+	if stopping := t.topicsInState(metadata.MirrorStopping); len(stopping) > 0 {
 		return refused("a cut-over of the topic %s is under way; wait for it, or cancel it", stopping[0].Name)
 	}
 	return nil
@@ -119,10 +119,10 @@ func (t Target) Pause() (Action, error) {
 	if err := t.refuseDuringCutover(); err != nil {
 		return Action{}, err
 	}
-	if len(t.notEnded()) == 0 && (!t.Whole || t.Mirror.State.Ended()) {
+	if len(t.topicsNotEnded()) == 0 && (!t.Whole || t.Mirror.State.Ended()) {
 		return Action{}, refused("the copy has ended, so there is nothing to pause")
 	}
-	a := t.setState(t.inState(metadata.MirrorMirroring), metadata.MirrorPaused)
+	a := t.setState(t.topicsInState(metadata.MirrorMirroring), metadata.MirrorPaused)
 	if t.Whole {
 		a.Change = withState(a.Change, t.Mirror, metadata.MirrorPaused)
 	}
@@ -134,9 +134,10 @@ func (t Target) Pause() (Action, error) {
 // still exists is left alone, because clients may be using it.
 func (t Target) Resume() (Action, error) {
 	a := t.setState(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
-		return (mt.State == metadata.MirrorPaused || mt.State.Ended() && t.deleted(mt)) && t.settings.Selects(mt.Name)
+		return (mt.State == metadata.MirrorPaused || mt.State.Ended() && t.isDeletedLocally(mt)) &&
+			t.settings.Selects(mt.Name)
 	}), metadata.MirrorMirroring)
-	open := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() && !t.deleted(mt) })
+	open := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() && !t.isDeletedLocally(mt) })
 	if len(open) == len(t.Topics) && (!t.Whole || t.Mirror.State.Ended()) {
 		return Action{}, refused("the copy has ended; to copy a topic again, delete it here and resume the mirror")
 	}
@@ -179,7 +180,7 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 // controller then waits for the source to stop growing, and ends the copy.
 func (t Target) Cutover(deadline time.Time, freeze bool) (Action, error) {
 	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
-		return mt.State.Fetches() || mt.State == metadata.MirrorPaused && !t.deleted(mt)
+		return mt.State.Fetches() || mt.State == metadata.MirrorPaused && !t.isDeletedLocally(mt)
 	})
 	for _, mt := range topics {
 		if mt.State == metadata.MirrorPaused && !t.settings.Selects(mt.Name) {
@@ -188,7 +189,7 @@ func (t Target) Cutover(deadline time.Time, freeze bool) (Action, error) {
 			return Action{}, refused("topic %s is paused; run `kctl mirror resume %s` first", mt.Name, t.Mirror.Name)
 		}
 		for _, p := range mt.Partitions {
-			if p.Cause != 0 && !t.deleted(mt) {
+			if p.Cause != 0 && !t.isDeletedLocally(mt) {
 				return Action{}, refused("partition %s-%d has failed: %s; see `kctl mirror recover %s`",
 					mt.Name, p.Partition, p.Reason, t.Mirror.Name)
 			}
@@ -197,7 +198,9 @@ func (t Target) Cutover(deadline time.Time, freeze bool) (Action, error) {
 	if len(t.Topics) == 0 {
 		return Action{}, refused("the mirror %s has no topics", t.Mirror.Name)
 	}
-	a := Action{Answer: private.MirrorChanged{Topics: Names(slices.Concat(topics, t.inState(metadata.MirrorStopped)))}}
+	a := Action{Answer: private.MirrorChanged{
+		Topics: Names(slices.Concat(topics, t.topicsInState(metadata.MirrorStopped))),
+	}}
 	slices.Sort(a.Answer.Topics)
 	a.Change = Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
 		mt.State, mt.DeadlineMillis = metadata.MirrorStopping, deadline.UnixMilli()
@@ -213,7 +216,7 @@ func (t Target) Cutover(deadline time.Time, freeze bool) (Action, error) {
 
 // Cancel gives up a cut-over that is still waiting. Its topics are mirrored as before.
 func (t Target) Cancel() Action {
-	a := t.setState(t.inState(metadata.MirrorStopping), metadata.MirrorMirroring)
+	a := t.setState(t.topicsInState(metadata.MirrorStopping), metadata.MirrorMirroring)
 	if t.Mirror.State == metadata.MirrorStopping && len(a.Answer.Topics) > 0 {
 		a.Change = withState(a.Change, t.Mirror, metadata.MirrorMirroring)
 	}
@@ -223,42 +226,43 @@ func (t Target) Cancel() Action {
 // Failover ends the copy at once, without the source. Deletions that are waiting for the delete
 // delay are dropped, because a mistaken deletion may be the reason for the failover.
 func (t Target) Failover(now time.Time) Action {
-	a := Action{Change: t.end(t.notEnded(), now, nil)}
+	a := Action{Change: t.endCopy(t.topicsNotEnded(), now, nil)}
 	a.Answer.Topics = Names(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return mt.State <= metadata.MirrorStopped
 	}))
-	if t.Whole || t.Mirror.State == metadata.MirrorStopping && !t.leavesStopping() {
+	if t.Whole || t.Mirror.State == metadata.MirrorStopping && !t.hasOtherCutover() {
 		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopped)
 	}
 	return a
 }
 
-// leavesStopping reports whether a cut-over is under way for topics outside the target.
-func (t Target) leavesStopping() bool {
+// hasOtherCutover reports whether a cut-over is under way for topics outside the target.
+func (t Target) hasOtherCutover() bool {
 	all := Target{Topics: slices.Collect(t.Mirror.Topics())}
-	return len(all.inState(metadata.MirrorStopping)) > len(t.inState(metadata.MirrorStopping))
+	return len(all.topicsInState(metadata.MirrorStopping)) > len(t.topicsInState(metadata.MirrorStopping))
 }
 
-// end returns the change that ends the copy of topics. ends has the source's end offsets at a
+// endCopy returns the change that ends the copy of topics. ends has the source's end offsets at a
 // cut-over, and is nil for a failover.
-func (t Target) end(topics []*metadata.MirrorTopic, now time.Time, ends map[string][]SourceEnd) metadata.AlterMirror {
+func (t Target) endCopy(topics []*metadata.MirrorTopic, now time.Time, ends map[string][]SourceEnd,
+) metadata.AlterMirror {
 	var steps []metadata.CopyChange
 	c := Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
-		reset(mt, metadata.MirrorStopped)
+		resetTopicState(mt, metadata.MirrorStopped)
 		mt.EndedMillis, mt.Partitions, mt.Pending = now.UnixMilli(), nil, nil
 		step := metadata.CopyChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndCopy}
 		for _, end := range ends[mt.Name] {
 			mt.Ends = append(mt.Ends, end.HighWatermark)
 			step.SourceEpoch = max(step.SourceEpoch, metadata.LeaderEpoch(end.Epoch))
 		}
-		if t.owns(mt) {
+		if t.ownsLocalTopic(mt) {
 			steps = append(steps, step)
 		}
 	})
-	return withCopies(c, steps)
+	return withCopyChanges(c, steps)
 }
 
-func (t Target) owns(mt *metadata.MirrorTopic) bool {
+func (t Target) ownsLocalTopic(mt *metadata.MirrorTopic) bool {
 	topic, exists := t.Image.TopicByID(mt.ID)
 	return exists && ownedBy(topic, t.Mirror.Name)
 }
@@ -273,10 +277,10 @@ func (t Target) Delete() (Action, error) {
 	var reopen []metadata.CopyChange
 	for _, mt := range t.Topics {
 		switch {
-		case !mt.State.Ended() && t.owns(mt):
+		case !mt.State.Ended() && t.ownsLocalTopic(mt):
 			return Action{}, refused("the mirror still has the topic %s; end the copy with "+
 				"`kctl mirror cutover %s` or `kctl mirror failover %[2]s` first", mt.Name, t.Mirror.Name)
-		case mt.State > metadata.MirrorStopped && t.owns(mt):
+		case mt.State > metadata.MirrorStopped && t.ownsLocalTopic(mt):
 			reopen = append(reopen,
 				metadata.CopyChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndCopy})
 			a.note(mt.Name, "topic %s takes writes again", mt.Name)
@@ -288,7 +292,7 @@ func (t Target) Delete() (Action, error) {
 		}
 	}
 	a.Change.Delete = true
-	a.Change = withCopies(a.Change, reopen)
+	a.Change = withCopyChanges(a.Change, reopen)
 	return a, nil
 }
 
@@ -300,7 +304,7 @@ func (t Target) Recover(source []SourceTopic, progress Progresses) (Action, erro
 	var rewinds []metadata.CopyChange
 	var failed error
 	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
-		return !t.deleted(mt) && slices.ContainsFunc(mt.Partitions, hasFailed)
+		return !t.isDeletedLocally(mt) && slices.ContainsFunc(mt.Partitions, hasFailed)
 	})
 	a.Change = Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
 		local, _ := t.Image.TopicByID(mt.ID)
@@ -312,7 +316,7 @@ func (t Target) Recover(source []SourceTopic, progress Progresses) (Action, erro
 		}
 		for n := range local.Partitions {
 			archived := metadata.ArchivesOf(t.Image).Pointer(mt.ID, int32(n)).End
-			loss, lost, err := lossOf(mt, int32(n), source[i].Replaces(mt), archived, progress)
+			loss, lost, err := offsetsLostByRecovery(mt, int32(n), source[i].Replaces(mt), archived, progress)
 			if err != nil {
 				failed = err
 			}
@@ -331,16 +335,16 @@ func (t Target) Recover(source []SourceTopic, progress Progresses) (Action, erro
 		}
 		mt.SourceID = source[i].ID
 	})
-	a.Change, a.Answer.Topics = withCopies(a.Change, rewinds), Names(topics)
+	a.Change, a.Answer.Topics = withCopyChanges(a.Change, rewinds), Names(topics)
 	return a, failed
 }
 
 func hasFailed(p metadata.MirrorPartition) bool { return p.Cause != 0 }
 
-// lossOf returns the offsets that a recovery removes from a partition. The whole partition is
-// copied again if the topic was replaced at the source, or if some of those offsets are in the
-// archive. archived is the offset at which the partition's archive ends.
-func lossOf(t *metadata.MirrorTopic, partition int32, replaced bool, archived int64, progress Progresses,
+// offsetsLostByRecovery returns the offsets that a recovery removes from a partition. The whole
+// partition is copied again if the topic was replaced at the source, or if some of those offsets
+// are in the archive. archived is the offset at which the partition's archive ends.
+func offsetsLostByRecovery(t *metadata.MirrorTopic, partition int32, replaced bool, archived int64, progress Progresses,
 ) (loss private.MirrorLoss, lost bool, err error) {
 	record := t.Partition(partition)
 	if !hasFailed(record) && !replaced {

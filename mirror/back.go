@@ -21,11 +21,11 @@ func (t Target) Back(q private.BackRequest) (metadata.AlterMirror, error) {
 	cmd := t.Mirror.Alter()
 	var copies []metadata.CopyChange
 	for _, name := range q.Topics {
-		stored, local, err := backTopic(t.Image, t.Mirror, name)
+		stored, local, err := topicToSendBack(t.Image, t.Mirror, name)
 		if err != nil {
 			return cmd, err
 		}
-		next, changed, err := stepBack(*stored, local, q)
+		next, changed, err := applyBackStep(*stored, local, q)
 		if err != nil {
 			return cmd, err
 		}
@@ -36,11 +36,13 @@ func (t Target) Back(q private.BackRequest) (metadata.AlterMirror, error) {
 			copies = append(copies, backCopyChange(t.Mirror, next))
 		}
 	}
-	return withCopies(cmd, copies), nil
+	return withCopyChanges(cmd, copies), nil
 }
 
-// backTopic returns the mirror's entry for a topic and the local topic, if the copy has ended.
-func backTopic(im *metadata.Image, m *metadata.Mirror, name string) (*metadata.MirrorTopic, *metadata.Topic, error) {
+// topicToSendBack returns the mirror's entry for a topic and the local topic, if the copy has
+// ended.
+func topicToSendBack(im *metadata.Image, m *metadata.Mirror, name string,
+) (*metadata.MirrorTopic, *metadata.Topic, error) {
 	stored, ok := m.Topic(name)
 	if !ok {
 		return nil, nil, badRequest("the mirror %s has no topic %s", m.Name, name)
@@ -57,8 +59,8 @@ func backTopic(im *metadata.Image, m *metadata.Mirror, name string) (*metadata.M
 	return stored, local, nil
 }
 
-// stepBack returns the mirror's entry for a topic after one step of `kctl mirror back`.
-func stepBack(t metadata.MirrorTopic, local *metadata.Topic, q private.BackRequest,
+// applyBackStep returns the mirror's entry for a topic after one step of `kctl mirror back`.
+func applyBackStep(t metadata.MirrorTopic, local *metadata.Topic, q private.BackRequest,
 ) (_ metadata.MirrorTopic, changed bool, _ error) {
 	before := t
 	switch {
@@ -78,8 +80,8 @@ func stepBack(t metadata.MirrorTopic, local *metadata.Topic, q private.BackReque
 		return t, false, badRequest("`kctl mirror back` has no step %q", q.Step)
 	case len(q.Topics) != 1 || q.Next.Partition < 0 || int(q.Next.Partition) >= len(local.Partitions):
 		return t, false, badRequest("a request that stores a mark must name one topic and an existing partition")
-	case markOf(&t, q.Next.Partition) == q.Prev && t.State == metadata.MirrorReturning:
-		at, found := findMark(&t, q.Next.Partition)
+	case backMarkOf(&t, q.Next.Partition) == q.Prev && t.State == metadata.MirrorReturning:
+		at, found := findBackMark(&t, q.Next.Partition)
 		t.Marks = slices.Clone(t.Marks)
 		if !found {
 			t.Marks = slices.Insert(t.Marks, at, metadata.BackMark{})
@@ -106,7 +108,7 @@ func backCopyChange(m *metadata.Mirror, t metadata.MirrorTopic) metadata.CopyCha
 // partitions that the request names.
 func (t Target) BackState(q private.BackRequest) (state private.BackState, err error) {
 	for _, name := range q.Topics {
-		stored, local, err := backTopic(t.Image, t.Mirror, name)
+		stored, local, err := topicToSendBack(t.Image, t.Mirror, name)
 		if err != nil {
 			return private.BackState{}, err
 		}
@@ -114,7 +116,7 @@ func (t Target) BackState(q private.BackRequest) (state private.BackState, err e
 		for i, p := range local.Partitions {
 			if q.Step != private.BackStore || int32(i) == q.Next.Partition {
 				topic.Partitions = append(topic.Partitions,
-					private.BackPartition{LeaderEpoch: int32(p.LeaderEpoch), Mark: markOf(stored, int32(i))})
+					private.BackPartition{LeaderEpoch: int32(p.LeaderEpoch), Mark: backMarkOf(stored, int32(i))})
 			}
 		}
 		state.Topics = append(state.Topics, topic)
@@ -122,14 +124,14 @@ func (t Target) BackState(q private.BackRequest) (state private.BackState, err e
 	return state, nil
 }
 
-func markOf(t *metadata.MirrorTopic, partition int32) private.BackMark {
-	if at, found := findMark(t, partition); found {
+func backMarkOf(t *metadata.MirrorTopic, partition int32) private.BackMark {
+	if at, found := findBackMark(t, partition); found {
 		return private.BackMark(t.Marks[at])
 	}
 	return private.BackMark{Partition: partition}
 }
 
-func findMark(t *metadata.MirrorTopic, partition int32) (int, bool) {
+func findBackMark(t *metadata.MirrorTopic, partition int32) (int, bool) {
 	return slices.BinarySearchFunc(t.Marks, partition, func(m metadata.BackMark, p int32) int {
 		return cmp.Compare(m.Partition, p)
 	})

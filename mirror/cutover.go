@@ -52,22 +52,24 @@ type SourceEnd struct {
 
 // Stillness remembers since when the end offset of each partition at the source has stayed the
 // same. The zero value is ready to use.
-type Stillness struct{ seen map[PartitionName]stillEnd }
+type Stillness struct {
+	seen map[PartitionName]unchangedEndOffset
+}
 
-type stillEnd struct {
+type unchangedEndOffset struct {
 	offset int64
 	since  time.Time
 }
 
-// stillFor notes a partition's end offset, and returns the time for which that offset has certainly
-// stayed the same.
-func (s *Stillness) stillFor(at PartitionName, offset int64, observed Look) time.Duration {
+// unchangedFor notes a partition's end offset, and returns the time for which that offset has
+// certainly stayed the same.
+func (s *Stillness) unchangedFor(at PartitionName, offset int64, observed Look) time.Duration {
 	if s.seen == nil {
-		s.seen = map[PartitionName]stillEnd{}
+		s.seen = map[PartitionName]unchangedEndOffset{}
 	}
 	last, ok := s.seen[at]
 	if !ok || last.offset != offset {
-		last = stillEnd{offset, observed.Answered}
+		last = unchangedEndOffset{offset, observed.Answered}
 		s.seen[at] = last
 	}
 	return observed.Asked.Sub(last.since)
@@ -123,7 +125,7 @@ func (s *Stillness) waitsFor(at PartitionName, t *metadata.MirrorTopic, end Sour
 	if !end.Known {
 		return "the source does not report its end offset"
 	}
-	still := s.stillFor(at, end.HighWatermark, observed)
+	still := s.unchangedFor(at, end.HighWatermark, observed)
 	p, reported := observed.Progress[at]
 	switch record := t.Partition(at.Partition); {
 	case hasFailed(record):
@@ -197,13 +199,13 @@ func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 // applies the settings that were waiting for the delete delay, because the copy is to be like the
 // source as it is now.
 func (t Target) Stop(now time.Time, ends map[string][]SourceEnd) metadata.AlterMirror {
-	c := t.end(t.Topics, now, ends)
+	c := t.endCopy(t.Topics, now, ends)
 	for _, mt := range t.Topics {
 		set := map[string]string{}
 		for _, p := range mt.Pending {
 			set[p.Name] = p.Value
 		}
-		if len(set) > 0 && !t.deleted(mt) {
+		if len(set) > 0 && !t.isDeletedLocally(mt) {
 			resource := metadata.Resource{Type: metadata.ResourceTopic, Name: mt.Name}
 			c.With = append(c.With, metadata.SetConfigs{Resource: resource, Set: set})
 		}

@@ -92,7 +92,7 @@ func (p Poll) Differences() Differences {
 			}
 		}
 		if p.Settings.Selects(s.Name) && (!known || old.State.Fetches()) && p.Mirror.State.Fetches() {
-			if err := d.add(s, old); err != nil {
+			if err := d.addTopicCopy(s, old); err != nil {
 				d.Refused = append(d.Refused, private.MirrorNote{Topic: s.Name, Text: err.Error()})
 			}
 		}
@@ -107,9 +107,9 @@ type differ struct {
 	partitionsLeft int // how many more partitions the change may create
 }
 
-// add creates the copy of a topic, or adopts the local topic of that name. If the mirror had a copy
-// that was deleted here, deleted is the mirror's entry for it, and else nil.
-func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
+// addTopicCopy creates the copy of a topic, or adopts the local topic of that name. If the mirror
+// had a copy that was deleted here, deleted is the mirror's entry for it, and else nil.
+func (d *differ) addTopicCopy(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 	mt := metadata.MirrorTopic{Name: s.Name, SourceID: s.ID, State: d.Mirror.State}
 	if deleted != nil {
 		mt.Frozen, mt.ThawTo = deleted.Frozen, deleted.ThawTo
@@ -145,7 +145,7 @@ func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 	if err != nil {
 		return err
 	}
-	d.skip(s.Name, skipped)
+	d.noteSkippedSettings(s.Name, skipped)
 	if !d.reservePartitions(len(create.Partitions)) {
 		return nil
 	}
@@ -154,7 +154,7 @@ func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 		create.ID = s.ID
 	}
 	mt.ID = create.ID
-	create.Copy, create.LeaderEpoch = new(copyState(d.Mirror.Name, &mt, 0)), s.epoch()+metadata.EpochLead
+	create.Copy, create.LeaderEpoch = new(copyState(d.Mirror.Name, &mt, 0)), s.highestLeaderEpoch()+metadata.EpochLead
 	d.Change.With, d.Change.Put = append(d.Change.With, create), append(d.Change.Put, mt)
 	return nil
 }
@@ -176,7 +176,7 @@ func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topi
 	mt.ID = t.ID
 	d.Change.With = append(d.Change.With, metadata.AlterCopies{Changes: []metadata.CopyChange{{
 		TopicID: t.ID, Partition: metadata.AllPartitions, Step: metadata.BeginCopy,
-		Copy: copyState(d.Mirror.Name, &mt, 0), SourceEpoch: s.epoch(),
+		Copy: copyState(d.Mirror.Name, &mt, 0), SourceEpoch: s.highestLeaderEpoch(),
 	}}})
 	d.Adopted, d.Change.Put = append(d.Adopted, t.Name), append(d.Change.Put, mt)
 	d.follow(s, mt, t)
@@ -201,7 +201,7 @@ func (d *differ) follow(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Top
 	local, resource := d.View.Layers(), metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}
 	local.Topic = d.View.Image.Configs(resource)
 	want, skipped := wantedSettings(s.Settings, d.Settings.Properties, local)
-	d.skip(s.Name, skipped)
+	d.noteSkippedSettings(s.Name, skipped)
 	set, pending := dueSettings(want, local, mt.Pending, d.Now, d.Delay)
 	if len(set) > 0 {
 		d.Change.With = append(d.Change.With, metadata.SetConfigs{Resource: resource, Set: set})
@@ -237,7 +237,7 @@ func (d *differ) reservePartitions(partitions int) bool {
 	return true
 }
 
-func (d *differ) skip(topic string, reasons []string) {
+func (d *differ) noteSkippedSettings(topic string, reasons []string) {
 	for _, reason := range reasons {
 		d.Skipped = append(d.Skipped, private.MirrorNote{Topic: topic, Text: "topic " + topic + ": " + reason})
 	}
@@ -249,9 +249,9 @@ func (s *SourceTopic) Replaces(t *metadata.MirrorTopic) bool {
 	return !s.ID.IsZero() && !t.SourceID.IsZero() && s.ID != t.SourceID
 }
 
-// epoch returns the highest leader epoch among the topic's partitions, capped at the highest that
-// can be copied.
-func (s *SourceTopic) epoch() (highest metadata.LeaderEpoch) {
+// highestLeaderEpoch returns the highest leader epoch among the topic's partitions, capped at the
+// highest that can be copied.
+func (s *SourceTopic) highestLeaderEpoch() (highest metadata.LeaderEpoch) {
 	for _, e := range s.Epochs {
 		highest = max(highest, min(metadata.LeaderEpoch(e), metadata.MaxSourceEpoch))
 	}
@@ -269,8 +269,8 @@ func copyState(mirror string, t *metadata.MirrorTopic, partition int32) metadata
 	return c
 }
 
-// roleChanges returns the changes that give each partition of a topic its copyState.
-func roleChanges(im *metadata.Image, mirror string, mt *metadata.MirrorTopic) (changes []metadata.CopyChange) {
+// copyStateChanges returns the changes that give each partition of a topic its copyState.
+func copyStateChanges(im *metadata.Image, mirror string, mt *metadata.MirrorTopic) (changes []metadata.CopyChange) {
 	t, exists := im.TopicByID(mt.ID)
 	if !exists || mt.State.Ended() {
 		return nil
@@ -290,9 +290,9 @@ func roleChanges(im *metadata.Image, mirror string, mt *metadata.MirrorTopic) (c
 func Roles(im *metadata.Image, m *metadata.Mirror) metadata.AlterMirror {
 	var roles []metadata.CopyChange
 	for t := range m.Topics() {
-		roles = append(roles, roleChanges(im, m.Name, t)...)
+		roles = append(roles, copyStateChanges(im, m.Name, t)...)
 	}
-	return withCopies(m.Alter(), roles)
+	return withCopyChanges(m.Alter(), roles)
 }
 
 // Edit returns the change that applies edit to the mirror's entries for some topics, and updates
@@ -304,12 +304,12 @@ func Edit(im *metadata.Image, m *metadata.Mirror, topics []*metadata.MirrorTopic
 	for _, old := range topics {
 		t := *old
 		edit(&t)
-		c.Put, roles = append(c.Put, t), append(roles, roleChanges(im, m.Name, &t)...)
+		c.Put, roles = append(c.Put, t), append(roles, copyStateChanges(im, m.Name, &t)...)
 	}
-	return withCopies(c, roles)
+	return withCopyChanges(c, roles)
 }
 
-func withCopies(c metadata.AlterMirror, changes []metadata.CopyChange) metadata.AlterMirror {
+func withCopyChanges(c metadata.AlterMirror, changes []metadata.CopyChange) metadata.AlterMirror {
 	if len(changes) > 0 {
 		c.With = append(c.With, metadata.AlterCopies{Changes: changes})
 	}

@@ -58,7 +58,7 @@ type Follower struct {
 	// sourceEpoch is the partition's current leader epoch at the source; -1 if the source has no
 	// epochs. Every request carries it, so that a leader in another epoch refuses the request.
 	sourceEpoch int32
-	search      search
+	search      commonEpochSearch
 	// outOfRangeAt is the fetch offset that the source last refused as out of range; -1 for none.
 	outOfRangeAt int64
 	// checkedStart is the source's log start at the last check. If the local log ends below that
@@ -77,9 +77,9 @@ type Follower struct {
 	source             sourceEnds
 }
 
-// search is the state of the search for the last leader epoch that the local log and the source
-// share. The search can take several requests (KIP-279).
-type search struct {
+// commonEpochSearch is the state of the search for the last leader epoch that the local log and the
+// source share. The search can take several requests (KIP-279).
+type commonEpochSearch struct {
 	// below is the highest leader epoch that the two logs may still share; -1 before the first answer.
 	below int32
 	// suspectedAt is the offset at which the logs diverge if the comparison of the last record finds
@@ -94,7 +94,9 @@ type search struct {
 // source reports a leader epoch that is too old, the follower waits for the time grace, in case the
 // metadata is only stale, before it fails the partition.
 func NewFollower(grace time.Duration) *Follower {
-	return &Follower{grace: grace, sourceEpoch: -1, outOfRangeAt: -1, search: search{below: -1, suspectedAt: -1}}
+	return &Follower{
+		grace: grace, sourceEpoch: -1, outOfRangeAt: -1, search: commonEpochSearch{below: -1, suspectedAt: -1},
+	}
 }
 
 // SetSourceEpoch tells the follower the leader epoch in the source's metadata. If the epoch has
@@ -216,7 +218,7 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 		return diverged(log.Start, log, "the source is at leader epoch %d, and this copy at %d",
 			f.sourceEpoch, log.LastEpoch)
 	}
-	shared, again, err := f.sharedEnd(r, log, local)
+	shared, again, err := f.commonPrefixEnd(r, log, local)
 	switch {
 	case err != nil || again:
 		return Step{Wait: err}
@@ -232,11 +234,11 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 	if log.Start == log.End || log.End <= r.Start { // the logs do not overlap, so nothing can be compared
 		f.phase = copying
 	}
-	f.observe(now, r.Start, r.End, log)
+	f.noteSourceOffsets(now, r.Start, r.End, log)
 	if r.Start < r.End || r.Start <= log.End {
 		return Step{}
 	}
-	a := f.arrival(log, r.End) // the source has no records, so only an empty batch can reach its start
+	a := f.newFetchedBatches(log, r.End) // the source has no records, so only an empty batch can reach its start
 	a.fill(r.Start)
 	return f.deliver(now, &a, log, local)
 }
@@ -255,10 +257,10 @@ func (f *Follower) waitsForStaleLeader(now time.Time, log LogState) bool {
 	return now.Sub(f.search.staleSince) < f.grace
 }
 
-// sharedEnd returns the offset up to which the leader epochs of the local log and the source agree.
-// again says that the source has named an epoch that the local log lacks, and must be asked about
-// an earlier one.
-func (f *Follower) sharedEnd(r CheckResponse, log LogState, local LocalLog) (end int64, again bool, err error) {
+// commonPrefixEnd returns the offset up to which the leader epochs of the local log and the source
+// agree. again says that the source has named an epoch that the local log lacks, and must be asked
+// about an earlier one.
+func (f *Follower) commonPrefixEnd(r CheckResponse, log LogState, local LocalLog) (end int64, again bool, err error) {
 	switch {
 	case f.sourceEpoch < 0 || log.LastEpoch < 0:
 		return log.End, false, nil

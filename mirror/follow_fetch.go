@@ -42,15 +42,15 @@ func (f *Follower) Fetched(now time.Time, r FetchResponse, local LocalLog) Step 
 	if r.Alone && log.Compacted && len(r.Records) == 0 {
 		emptyTo = min(f.source.end, r.End)
 	}
-	f.observe(now, r.Start, r.End, log)
+	f.noteSourceOffsets(now, r.Start, r.End, log)
 	if f.phase == comparing {
-		s := f.compare(r, emptyTo, log, local)
+		s := f.compareLastRecord(r, emptyTo, log, local)
 		if f.phase == comparing {
 			return s
 		}
 	}
-	a := f.arrival(log, r.End)
-	err := a.take(r.Records)
+	a := f.newFetchedBatches(log, r.End)
+	err := a.addBatches(r.Records)
 	if emptyTo > max(r.To.From, log.End) {
 		a.fill(emptyTo)
 	}
@@ -70,7 +70,7 @@ func (f *Follower) Fetched(now time.Time, r FetchResponse, local LocalLog) Step 
 // that is still catching up only has to have appended within that time, or else a large log could
 // never be copied. After a longer interruption, a gap among the offsets that the source had by then
 // fails the partition, because the gap may have held a tombstone.
-func (f *Follower) deliver(now time.Time, a *arrival, log LogState, local LocalLog) Step {
+func (f *Follower) deliver(now time.Time, a *fetchedBatches, log LogState, local LocalLog) Step {
 	if len(a.out) == 0 {
 		return Step{}
 	}
@@ -93,14 +93,14 @@ func tombstonesMissed(idle time.Duration, log LogState) Step {
 		log.End, idle.Round(time.Millisecond))}}
 }
 
-// arrival collects the batches of one fetch response that continue the local log.
+// fetchedBatches collects the batches of one fetch response that continue the local log.
 //
 // Batches are copied byte for byte, with their offsets, leader epochs and producer ids, so the
 // result is usually a slice of the response. Bytes are copied only to convert an old message
 // format, to drop the part of a batch that the log already has, or to put an empty batch in place
 // of offsets that the source has deleted. Each batch is validated first, because its checksum
 // covers neither its offset nor its leader epoch.
-type arrival struct {
+type fetchedBatches struct {
 	next        int64 // the offset that follows the collected batches
 	epoch       int32 // the last batch's leader epoch; converted messages get it too
 	sourceStart int64
@@ -113,15 +113,15 @@ type arrival struct {
 	newest int64 // the largest timestamp among the collected batches
 }
 
-func (f *Follower) arrival(log LogState, sourceEnd int64) arrival {
-	return arrival{
+func (f *Follower) newFetchedBatches(log LogState, sourceEnd int64) fetchedBatches {
+	return fetchedBatches{
 		next: log.End, epoch: max(log.LastEpoch, 0), sourceStart: f.checkedStart, sourceEnd: sourceEnd,
 		sourceEpoch: f.sourceEpoch,
 	}
 }
 
-// take adds the complete batches of p. It stops with an error at the first invalid batch.
-func (a *arrival) take(p []byte) error {
+// addBatches adds the complete batches of p. It stops with an error at the first invalid batch.
+func (a *fetchedBatches) addBatches(p []byte) error {
 	for {
 		b, rest, converted, err := nextBatch(p, a.next)
 		switch {
@@ -154,7 +154,7 @@ func nextBatch(p []byte, from int64) (b batch.Batch, rest []byte, converted bool
 
 // add validates the offsets and the leader epoch of b, which no checksum covers, and appends b to
 // the collected batches. Unless b was converted, it is the first batch of p.
-func (a *arrival) add(b batch.Batch, p []byte, converted bool) (err error) {
+func (a *fetchedBatches) add(b batch.Batch, p []byte, converted bool) (err error) {
 	if converted {
 		b.SetLeaderEpoch(a.epoch)
 	}
@@ -194,14 +194,14 @@ func (a *arrival) add(b batch.Batch, p []byte, converted bool) (err error) {
 
 // fill starts the collected batches with an empty batch that covers the offsets below to, which the
 // source no longer has.
-func (a *arrival) fill(to int64) {
+func (a *fetchedBatches) fill(to int64) {
 	a.out, a.owned, a.next, a.gaps = batch.Empty(a.next, to, a.epoch), true, to, true
 }
 
-// compare checks the local log's last record against the record at the same offset in the response.
-// If they differ, the partition fails. If the source has sent nothing yet, the comparison is
-// repeated with the next response. Otherwise copying begins.
-func (f *Follower) compare(r FetchResponse, emptyTo int64, log LogState, local LocalLog) Step {
+// compareLastRecord checks the local log's last record against the record at the same offset in the
+// response. If they differ, the partition fails. If the source has sent nothing yet, the comparison
+// is repeated with the next response. Otherwise copying begins.
+func (f *Follower) compareLastRecord(r FetchResponse, emptyTo int64, log LogState, local LocalLog) Step {
 	at := r.To.From
 	theirs, _, _, err := nextBatch(r.Records, at)
 	if errors.Is(err, batch.ErrShort) {

@@ -33,8 +33,8 @@ func (s *sourceEnds) updateCompleteAt(logEnd int64) {
 	}
 }
 
-// observe notes the log start and the high watermark that the source has just reported.
-func (f *Follower) observe(now time.Time, start, end int64, log LogState) {
+// noteSourceOffsets notes the log start and the high watermark that the source has just reported.
+func (f *Follower) noteSourceOffsets(now time.Time, start, end int64, log LogState) {
 	s := &f.source
 	s.updateCompleteAt(log.End)
 	if !s.known || log.End >= s.goal {

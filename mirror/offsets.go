@@ -62,7 +62,7 @@ func LeftBehind(source SourceOffset, local LocalOffset) bool {
 
 // DecideOffset returns the position to commit, if any.
 func DecideOffset(source SourceOffset, local LocalOffset, log OffsetRange) (_ Position, write bool) {
-	p := log.fit(source.Position)
+	p := log.clampPosition(source.Position)
 	switch {
 	case !MayWrite(source, local):
 		return p, false
@@ -74,10 +74,10 @@ func DecideOffset(source SourceOffset, local LocalOffset, log OffsetRange) (_ Po
 	return p, p.Offset > local.Offset
 }
 
-// fit adapts a position to the local log. It caps the offset at the high watermark, because a
-// consumer beyond the end of the log would be reset. It drops a leader epoch that the log cannot
-// confirm, because a client would wait for a leader with that epoch, or report a truncation.
-func (l OffsetRange) fit(p Position) Position {
+// clampPosition adapts a position to the local log. It caps the offset at the high watermark,
+// because a consumer beyond the end of the log would be reset. It drops a leader epoch that the log
+// cannot confirm, because a client would wait for a leader with that epoch, or report a truncation.
+func (l OffsetRange) clampPosition(p Position) Position {
 	if p.Offset > l.HighWatermark || p.Offset <= l.Start || p.LeaderEpoch > l.LeaderEpoch {
 		p.LeaderEpoch = -1
 	}

@@ -42,7 +42,7 @@ func ParseSettings(values map[string]string) (Settings, error) {
 	maps.Copy(all, values)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if _, ok := filterDefaults[name]; !ok {
-			if err := checkOtherName(name); err != nil {
+			if err := checkNonFilterSetting(name); err != nil {
 				return Settings{}, err
 			}
 			continue
@@ -60,7 +60,7 @@ func ParseSettings(values map[string]string) (Settings, error) {
 	}, nil
 }
 
-func checkOtherName(name string) error {
+func checkNonFilterSetting(name string) error {
 	names := append(slices.Sorted(maps.Keys(filterDefaults)), "bootstrap.servers", "security.protocol")
 	if slices.Contains(names, name) || strings.HasPrefix(name, "sasl.") || strings.HasPrefix(name, "ssl.") ||
 		name == "enable.ssl.certificate.verification" {

@@ -110,7 +110,7 @@ func markStale(s *private.Mirror) {
 func topicStatus(im *metadata.Image, m *metadata.Mirror, mt *metadata.MirrorTopic, g Gathered, o StatusOptions,
 ) private.MirrorTopic {
 	t := private.MirrorTopic{
-		Name: mt.Name, ID: mt.ID.String(), State: stateNames[mt.State], Pending: pendingOf(mt, o.Delay),
+		Name: mt.Name, ID: mt.ID.String(), State: stateNames[mt.State], Pending: pendingDeletions(mt, o.Delay),
 		Frozen: mt.Frozen, ThawTo: mt.ThawTo, EndedAtMs: mt.EndedMillis, Ends: mt.Ends,
 	}
 	if !mt.SourceID.IsZero() {
@@ -210,8 +210,8 @@ func timeLeft(lag private.MirrorLag) int64 {
 	return int64(1000 * float64(lag.LagRecords) / lag.RecordsPerSecond)
 }
 
-// pendingOf lists a topic's settings and log starts that are waiting for the delete delay.
-func pendingOf(mt *metadata.MirrorTopic, delay time.Duration) (pending []private.MirrorPending) {
+// pendingDeletions lists a topic's settings and log starts that are waiting for the delete delay.
+func pendingDeletions(mt *metadata.MirrorTopic, delay time.Duration) (pending []private.MirrorPending) {
 	for _, p := range mt.Pending {
 		pending = append(pending, private.MirrorPending{
 			Setting: p.Name, Value: p.Value, Partition: -1, DueAtMs: p.SeenMillis + delay.Milliseconds(),
@@ -230,7 +230,7 @@ func pendingOf(mt *metadata.MirrorTopic, delay time.Duration) (pending []private
 // FailoverLosses lists what a failover would lose in each partition that is still being copied: the
 // last known lag, and the open transactions, which are aborted.
 func (t Target) FailoverLosses(g Gathered) (losses []private.MirrorLoss) {
-	for _, mt := range t.notEnded() {
+	for _, mt := range t.topicsNotEnded() {
 		local, exists := t.Image.TopicByID(mt.ID)
 		for i := 0; exists && i < len(local.Partitions); i++ {
 			at := PartitionName{mt.Name, int32(i)}

@@ -56,14 +56,14 @@ type SourceSetting struct {
 	Own   bool // set on the topic itself, and not a default of the brokers
 }
 
-// aboutReplicas reports whether a setting is about how a cluster operates the topic, such as its
-// replication or backup, and not about the records. Such settings are never copied.
-func aboutReplicas(name string) bool {
+// isOperationalSetting reports whether a setting is about how a cluster operates the topic, such as
+// its replication or backup, and not about the records. Such settings are never copied.
+func isOperationalSetting(name string) bool {
 	return name == "min.insync.replicas" || name == "unclean.leader.election.enable" ||
 		name == "karst.backup" || name == config.RegistryOwner || strings.HasSuffix(name, ".throttled.replicas")
 }
 
-func aboutTiering(name string) bool {
+func isTieringSetting(name string) bool {
 	return strings.HasPrefix(name, "remote.") || strings.HasPrefix(name, "local.retention.")
 }
 
@@ -79,7 +79,7 @@ func wantedSettings(source map[string]SourceSetting, names Filter, local config.
 		s := source[name]
 		_, setHere := local.Topic[name]
 		setHere = setHere && !strings.HasPrefix(name, "karst.")
-		if !names.Match(name) || aboutReplicas(name) || !s.Own && !setHere && !slices.Contains(alwaysCopied, name) {
+		if !names.Match(name) || isOperationalSetting(name) || !s.Own && !setHere && !slices.Contains(alwaysCopied, name) {
 			continue
 		}
 		if name == MaxMessageBytes && s.Value == FrozenBytes {
@@ -110,7 +110,7 @@ func liftIneffectiveLimits(want map[string]string, source map[string]SourceSetti
 		return nil
 	}
 	for _, name := range []string{retentionBytes, retentionMs} {
-		if value, ok := want[name]; ok && isLimit(name, value) {
+		if value, ok := want[name]; ok && isRetentionLimit(name, value) {
 			skipped = append(skipped, fmt.Sprintf("%s=%s is not copied: it deletes nothing at the source", name, value))
 			want[name] = keepAll[name]
 		}
@@ -120,8 +120,8 @@ func liftIneffectiveLimits(want map[string]string, source map[string]SourceSetti
 
 func hasRetention(policy string) bool { return slices.Contains(policies(policy), "delete") }
 
-// isLimit reports whether a setting makes retention delete records.
-func isLimit(name, value string) bool {
+// isRetentionLimit reports whether a setting makes retention delete records.
+func isRetentionLimit(name, value string) bool {
 	if name != retentionMs && name != retentionBytes {
 		return false
 	}
@@ -151,7 +151,7 @@ func withTimestampLimits(source map[string]SourceSetting) map[string]SourceSetti
 func localValue(name, value string) (string, error) {
 	o, ok := config.Lookup(config.ScopeTopic, name)
 	switch {
-	case aboutTiering(name):
+	case isTieringSetting(name):
 		return "", errors.New("tiering is local to each cluster, so its settings are not copied")
 	case !ok || o.Treatment == config.Hidden:
 		return "", errors.New("there is no such setting for topics in this cluster")
@@ -199,7 +199,7 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 	for _, name := range slices.Sorted(maps.Keys(want)) { // cleanup.policy sorts before retention.*
 		value := want[name]
 		own, ok := local.Topic[name]
-		lifted := suspendLimits && isLimit(name, value)
+		lifted := suspendLimits && isRetentionLimit(name, value)
 		if lifted && own != keepAll[name] {
 			set[name] = keepAll[name]
 		}

@@ -62,8 +62,9 @@ func (c *cached[T]) refresh(ctx context.Context) {
 	c.value, c.asOf, c.took, c.changed = value, asOf, time.Since(began), make(chan struct{})
 }
 
-// since waits for a value whose inputs were read after t. With an error it returns the last value, which may be nil.
-func (c *cached[T]) since(ctx context.Context, t time.Time) (*T, error) {
+// computedAfter waits for a value whose inputs were read after t. With an error it returns the last
+// value, which may be nil.
+func (c *cached[T]) computedAfter(ctx context.Context, t time.Time) (*T, error) {
 	for {
 		c.mu.Lock()
 		value, asOf, changed := c.value, c.asOf, c.changed
@@ -92,7 +93,7 @@ func (c *cached[T]) recent(ctx context.Context, wait time.Duration) *T {
 	c.mu.Lock()
 	age := min(max(10*c.took, minRecent), maxRecent)
 	c.mu.Unlock()
-	value, _ := c.since(ctx, time.Now().Add(-age))
+	value, _ := c.computedAfter(ctx, time.Now().Add(-age))
 	return value
 }
 

@@ -36,7 +36,7 @@ type call[Q, A any] struct {
 }
 
 var (
-	endsCall    = call[[]uuid.UUID, ends]{private.ModelEnds, 2 * time.Second, (*Model).serveEnds}
+	endsCall    = call[[]uuid.UUID, leaderLogStats]{private.ModelEnds, 2 * time.Second, (*Model).serveLogEnds}
 	reportCall  = call[time.Duration, *report]{private.ModelReport, 8 * time.Second, (*Model).serveReport}
 	groupCall   = call[string, *GroupDetail]{private.ModelGroup, 8 * time.Second, (*Model).serveGroup}
 	historyCall = call[historyQuery, [][]Count]{private.ModelHistory, 400 * time.Millisecond, (*Model).serveHistory}

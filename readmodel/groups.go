@@ -47,7 +47,7 @@ func (m *Model) serveGroup(ctx context.Context, id string) (*GroupDetail, error)
 	if err != nil {
 		return nil, err
 	}
-	m.measure(ctx, im, []*groupState{state}, nil)
+	m.measureLag(ctx, im, []*groupState{state}, nil)
 	d.Group = state.Group
 	return d, nil
 }
@@ -83,14 +83,16 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 		}
 		return last
 	}
-	s.subscribed, s.Progress.Rebalances = g.Subscriptions(), departures(g, m.o.Wall())
+	s.subscribed, s.Progress.Rebalances = g.Subscriptions(), rebalancesWithMemberLoss(g, m.o.Wall())
 	for _, name := range s.subscribed {
 		topic(name)
 	}
 	for _, p := range s.shared {
 		topic(p.Name)
 	}
-	s.Commits = g.Progress(func(name string, partition int32, offset int64) { topic(name).commit(partition, offset) })
+	s.Commits = g.Progress(func(name string, partition int32, offset int64) {
+		topic(name).setCommitted(partition, offset)
+	})
 	for _, member := range members {
 		s.IdleMembers += oneIf(len(member.Assignment) == 0)
 		for name, partitions := range member.Assignment {
@@ -107,7 +109,7 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 	return s
 }
 
-func (t *TopicLag) commit(partition int32, offset int64) {
+func (t *TopicLag) setCommitted(partition int32, offset int64) {
 	if partition >= 0 && int(partition) < len(t.Positions) && offset >= 0 {
 		t.Positions[partition].Committed = Count(offset)
 	}
@@ -127,11 +129,11 @@ func members(g *group.Group, im *metadata.Image) (all []Member) {
 	switch kind, _ := g.As(g.Type()); kind := kind.(type) {
 	case *consumer.Group:
 		for _, m := range kind.Describe() {
-			all = append(all, Member{m.ID, m.InstanceID, m.ClientID, m.ClientHost, byName(m.Assigned, im)})
+			all = append(all, Member{m.ID, m.InstanceID, m.ClientID, m.ClientHost, assignmentByTopicName(m.Assigned, im)})
 		}
 	case *share.Group:
 		for _, m := range kind.Members() {
-			all = append(all, Member{m.ID, m.InstanceID, m.ClientID, m.ClientHost, byName(m.Assigned, im)})
+			all = append(all, Member{m.ID, m.InstanceID, m.ClientID, m.ClientHost, assignmentByTopicName(m.Assigned, im)})
 		}
 	case *streams.Group:
 		for _, m := range kind.Members() {
@@ -145,7 +147,7 @@ func members(g *group.Group, im *metadata.Image) (all []Member) {
 	return all
 }
 
-func byName(assigned roster.Partitions, im *metadata.Image) map[string][]int32 {
+func assignmentByTopicName(assigned roster.Partitions, im *metadata.Image) map[string][]int32 {
 	topics := map[string][]int32{}
 	for id, partitions := range assigned {
 		if t, ok := im.TopicByID(id); ok {

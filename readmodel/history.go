@@ -28,7 +28,7 @@ func minuteOf(t time.Time) int32 { return int32(t.Unix() / 60) }
 
 func (m *Model) recordHistory(ctx context.Context) {
 	for tick.Sleep(ctx.Done(), tick.Until(time.Now(), time.Minute)) {
-		if v, err := m.view.since(ctx, time.Now().Add(-maxReportAge)); err == nil {
+		if v, err := m.view.computedAfter(ctx, time.Now().Add(-maxReportAge)); err == nil {
 			m.Record(v.At.Round(time.Minute), v)
 		}
 	}
@@ -38,13 +38,13 @@ func (m *Model) recordHistory(ctx context.Context) {
 func (m *Model) Record(minute time.Time, v *View) {
 	m.history.mu.Lock()
 	defer m.history.mu.Unlock()
-	m.history.store.Record(minuteOf(minute), points(int32(m.o.ID), m.history.last, v))
+	m.history.store.Record(minuteOf(minute), historyValues(int32(m.o.ID), m.history.last, v))
 	m.history.last = v
 }
 
-// points returns the history values that a broker records for the minute between two views. before
-// may be nil.
-func points(self int32, before, v *View) map[history.Key]int64 {
+// historyValues returns the history values that a broker records for the minute between two views.
+// before may be nil.
+func historyValues(self int32, before, v *View) map[history.Key]int64 {
 	values := map[history.Key]int64{Series{Of: Lag, Cluster: true}.key(): int64(v.Lag)}
 	put := func(name string, cluster bool, r Rates) {
 		values[Series{BytesIn, name, cluster}.key()], values[Series{BytesOut, name, cluster}.key()] = int64(r.BytesIn), int64(r.BytesOut)

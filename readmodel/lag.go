@@ -32,15 +32,15 @@ const (
 	endsPause = 60 * time.Millisecond
 )
 
-// ends holds the statistics of the leaders' logs, by topic and partition.
-type ends map[uuid.UUID][]replica.LogStats
+// leaderLogStats holds the statistics of the leaders' logs, by topic and partition.
+type leaderLogStats map[uuid.UUID][]replica.LogStats
 
-// serveEnds reads the log ends at some time after the request has arrived. For a view of a large
+// serveLogEnds reads the log ends at some time after the request has arrived. For a view of a large
 // cluster, all coordinators ask for most topics at about the same time, and share one reading.
-func (m *Model) serveEnds(ctx context.Context, topics []uuid.UUID) (ends, error) {
-	led, im := make(ends, len(topics)), m.o.Set.Image()
+func (m *Model) serveLogEnds(ctx context.Context, topics []uuid.UUID) (leaderLogStats, error) {
+	led, im := make(leaderLogStats, len(topics)), m.o.Set.Image()
 	if len(topics) > fewTopics && im.PartitionCount() >= manyPartitions {
-		all, err := m.ends.since(ctx, time.Now())
+		all, err := m.ends.computedAfter(ctx, time.Now())
 		if err != nil {
 			return nil, err
 		}
@@ -57,9 +57,9 @@ func (m *Model) serveEnds(ctx context.Context, topics []uuid.UUID) (ends, error)
 	return led, nil
 }
 
-func (m *Model) allEnds(ctx context.Context, _ time.Time) (*ends, time.Time) {
+func (m *Model) readAllLogEnds(ctx context.Context, _ time.Time) (*leaderLogStats, time.Time) {
 	tick.Sleep(ctx.Done(), endsPause)
-	at, led := time.Now(), ends{}
+	at, led := time.Now(), leaderLogStats{}
 	for t := range m.o.Set.Image().Topics() {
 		led[t.ID] = replica.LeaderStats(m.o.Set, t)
 	}
@@ -80,7 +80,7 @@ func ledBy(id metadata.BrokerID, t *metadata.Topic, logs []replica.LogStats) ite
 }
 
 // leaderLogs returns a topic's logs by partition. Leads is false where the leader has not reported.
-func (s *measurement) leaderLogs(t *metadata.Topic) []*replica.LogStats {
+func (s *lagMeasurement) leaderLogs(t *metadata.Topic) []*replica.LogStats {
 	logs := s.logs[t]
 	if logs == nil {
 		logs = slices.Repeat([]*replica.LogStats{{}}, len(t.Partitions))
@@ -113,32 +113,32 @@ type recordHeader struct {
 // timestamps caches the recordHeader of records.
 type timestamps map[recordID]recordHeader
 
-// probe is a request to a partition's leader about one record, with the positions that wait for the
-// answer.
-type probe struct {
+// recordProbe is a request to a partition's leader about one record, with the positions that wait
+// for the answer.
+type recordProbe struct {
 	recordID
 	coordinator.Distance
 	positions []*Position
 }
 
-// measurement computes the lag of many groups from one reading of the leaders' logs.
-type measurement struct {
+// lagMeasurement computes the lag of many groups from one reading of the leaders' logs.
+type lagMeasurement struct {
 	im          *metadata.Image
 	now         int64
-	ends        map[metadata.BrokerID]ends
+	ends        map[metadata.BrokerID]leaderLogStats
 	logs        map[*metadata.Topic][]*replica.LogStats // filled on demand
 	failed      failures
 	known, used timestamps
-	probes      map[recordID]*probe
+	probes      map[recordID]*recordProbe
 	anyOpen     bool                        // a partition has an open transaction
 	limits      map[string]config.Retention // by a topic's own settings; filled on demand
 	busy        map[int64]*metadata.Txn     // open transactions by producer id; filled on demand
 }
 
-// measure fills in the lag of groups. It reads the ends after the offsets, so that a lag is never
-// too small. It returns the timestamps that it used, so that a group whose offsets do not move
-// costs no further disk read.
-func (m *Model) measure(ctx context.Context, im *metadata.Image, groups []*groupState, known timestamps) timestamps {
+// measureLag fills in the lag of groups. It reads the ends after the offsets, so that a lag is
+// never too small. It returns the timestamps that it used, so that a group whose offsets do not
+// move costs no further disk read.
+func (m *Model) measureLag(ctx context.Context, im *metadata.Image, groups []*groupState, known timestamps) timestamps {
 	m.readShareOffsets(ctx, groups)
 	topics := map[uuid.UUID]bool{}
 	for _, g := range groups {
@@ -146,9 +146,9 @@ func (m *Model) measure(ctx context.Context, im *metadata.Image, groups []*group
 			topics[t.ID] = true
 		}
 	}
-	s := measurement{
+	s := lagMeasurement{
 		im: im, now: m.o.Wall().UnixMilli(), known: known, used: make(timestamps, len(known)),
-		probes: map[recordID]*probe{}, limits: map[string]config.Retention{},
+		probes: map[recordID]*recordProbe{}, limits: map[string]config.Retention{},
 		logs: make(map[*metadata.Topic][]*replica.LogStats, len(topics)),
 	}
 	if len(topics) > 0 {
@@ -156,16 +156,16 @@ func (m *Model) measure(ctx context.Context, im *metadata.Image, groups []*group
 	}
 	for _, g := range groups {
 		for i, t := range g.metadata {
-			s.topic(g, t, g.Topics[i])
+			s.measureTopicLag(g, t, g.Topics[i])
 		}
 	}
 	m.sendProbes(ctx, im, s.probes)
 	for _, p := range s.probes {
-		s.answer(p)
+		s.applyProbeResult(p)
 	}
 	for _, g := range groups {
-		g.sum()
-		m.progress(&s, g)
+		g.totalLag()
+		m.fillProgress(&s, g)
 	}
 	return s.used
 }
@@ -182,14 +182,14 @@ func (m *Model) readShareOffsets(ctx context.Context, groups []*groupState) {
 		for _, l := range lags {
 			i, ok := slices.BinarySearchFunc(g.Topics, l.Topic, func(t TopicLag, name string) int { return cmp.Compare(t.Topic, name) })
 			if ok {
-				g.Topics[i].commit(l.Partition, l.Offset)
+				g.Topics[i].setCommitted(l.Partition, l.Offset)
 				g.complete[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = Count(l.Complete)
 			}
 		}
 	}
 }
 
-func (s *measurement) topic(g *groupState, t *metadata.Topic, lag TopicLag) {
+func (s *lagMeasurement) measureTopicLag(g *groupState, t *metadata.Topic, lag TopicLag) {
 	if g.unreadable {
 		return
 	}
@@ -198,7 +198,7 @@ func (s *measurement) topic(g *groupState, t *metadata.Topic, lag TopicLag) {
 		next := recordID{t.ID, int32(i), meta.LeaderEpoch, p.Committed}
 		if !log.Leads {
 			if errors.Is(s.failed[meta.Leader], ErrOldRelease) { // it reports its end in the answer to a probe
-				s.ask(next, p)
+				s.queueProbe(next, p)
 			}
 			continue
 		}
@@ -221,11 +221,11 @@ func (s *measurement) topic(g *groupState, t *metadata.Topic, lag TopicLag) {
 }
 
 // lookUpTime finds a record's timestamp, and from it a position's time lag.
-func (s *measurement) lookUpTime(at recordID, p *Position) {
+func (s *lagMeasurement) lookUpTime(at recordID, p *Position) {
 	if h, ok := s.known[at]; ok {
-		s.age(p, at, h)
+		s.setTimeLag(p, at, h)
 	} else {
-		s.ask(at, p)
+		s.queueProbe(at, p)
 	}
 }
 
@@ -241,18 +241,18 @@ func (p *Position) setLag(start, end Count) {
 	}
 }
 
-func (s *measurement) age(p *Position, of recordID, h recordHeader) {
+func (s *lagMeasurement) setTimeLag(p *Position, of recordID, h recordHeader) {
 	s.used[of], p.TimeLagMs = h, Count(max(0, s.now-h.written)) // a producer's clock may be ahead
 }
 
-func (s *measurement) ask(at recordID, p *Position) {
+func (s *lagMeasurement) queueProbe(at recordID, p *Position) {
 	if s.probes[at] == nil {
-		s.probes[at] = &probe{recordID: at}
+		s.probes[at] = &recordProbe{recordID: at}
 	}
 	s.probes[at].positions = append(s.probes[at].positions, p)
 }
 
-func (s *measurement) answer(a *probe) {
+func (s *lagMeasurement) applyProbeResult(a *recordProbe) {
 	if !a.Known {
 		return
 	}
@@ -263,16 +263,16 @@ func (s *measurement) answer(a *probe) {
 		if p.Lag == 0 {
 			p.TimeLagMs = 0
 		} else if p.Lag.Known() && a.Timestamp >= 0 {
-			s.age(p, a.recordID, recordHeader{a.Timestamp, *cmp.Or(a.Producer, new(int64(-1))), a.Marker})
+			s.setTimeLag(p, a.recordID, recordHeader{a.Timestamp, *cmp.Or(a.Producer, new(int64(-1))), a.Marker})
 		}
 	}
 }
 
 // sendProbes asks each leader on a goroutine of its own, so that a slow one does not hold up the others.
-func (m *Model) sendProbes(ctx context.Context, im *metadata.Image, probes map[recordID]*probe) {
+func (m *Model) sendProbes(ctx context.Context, im *metadata.Image, probes map[recordID]*recordProbe) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	byLeader := map[metadata.BrokerID][]*probe{}
+	byLeader := map[metadata.BrokerID][]*recordProbe{}
 	for _, p := range probes {
 		t, _ := im.TopicByID(p.topic)
 		leader := t.Partitions[p.partition].Leader
@@ -291,7 +291,7 @@ func (m *Model) sendProbes(ctx context.Context, im *metadata.Image, probes map[r
 	wg.Wait()
 }
 
-func (m *Model) sendBatch(ctx context.Context, im *metadata.Image, batch []*probe) {
+func (m *Model) sendBatch(ctx context.Context, im *metadata.Image, batch []*recordProbe) {
 	lags := make([]coordinator.Lag, len(batch))
 	for i, p := range batch {
 		t, _ := im.TopicByID(p.topic)
@@ -303,7 +303,7 @@ func (m *Model) sendBatch(ctx context.Context, im *metadata.Image, batch []*prob
 	}
 }
 
-func (g *Group) sum() {
+func (g *Group) totalLag() {
 	for i := range g.Topics {
 		t := &g.Topics[i]
 		t.MeasuredLag, t.MeasuredTimeLagMs = Unknown, Unknown

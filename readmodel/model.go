@@ -55,18 +55,21 @@ type Model struct {
 	o       Options
 	report  *cached[report]
 	view    *cached[View]
-	ends    *cached[ends]
+	ends    *cached[leaderLogStats]
 	history recorder
 	events  events
-	tracks  tracks
+	tracks  progressTracker
 	running atomic.Bool
 }
 
 // New returns a Model, which does no work before Run.
 func New(o Options) *Model {
-	m := &Model{o: o, history: recorder{store: history.New(o.HistoryBytes)}, tracks: tracks{of: map[trackKey]*track{}}}
-	m.report, m.view = newCached(newReporter(m).report), newCached(m.gather)
-	m.ends = newCached(m.allEnds)
+	m := &Model{
+		o: o, history: recorder{store: history.New(o.HistoryBytes)},
+		tracks: progressTracker{of: map[trackKey]*progressHistory{}},
+	}
+	m.report, m.view = newCached(newReporter(m).report), newCached(m.buildView)
+	m.ends = newCached(m.readAllLogEnds)
 	o.Registry.MustRegister(collector{m})
 	return m
 }
@@ -85,7 +88,7 @@ func (m *Model) Run(ctx context.Context) error {
 
 // View returns a view that is a few seconds old at most. If a refresh is slow, it returns the previous view.
 func (m *Model) View(ctx context.Context) (*View, error) {
-	if m.lastLarge() != nil {
+	if m.lastViewIfLarge() != nil {
 		return m.ViewWithin(ctx, largePageWait)
 	}
 	return m.ViewWithin(ctx, pageWait)
@@ -94,14 +97,14 @@ func (m *Model) View(ctx context.Context) (*View, error) {
 // ViewForAdvice is like View, but in a large cluster it returns the last view, which is at most
 // about a minute old.
 func (m *Model) ViewForAdvice(ctx context.Context) (*View, error) {
-	if v := m.lastLarge(); v != nil {
+	if v := m.lastViewIfLarge(); v != nil {
 		return v, nil
 	}
 	return m.View(ctx)
 }
 
-// lastLarge returns the last view if it is of a large cluster.
-func (m *Model) lastLarge() *View {
+// lastViewIfLarge returns the last view if it is of a large cluster.
+func (m *Model) lastViewIfLarge() *View {
 	if v := m.view.last(); v != nil && v.Health.Partitions >= manyPartitions {
 		return v
 	}
@@ -113,18 +116,20 @@ func (m *Model) ViewWithin(ctx context.Context, wait time.Duration) (*View, erro
 	if v := m.view.recent(ctx, wait); v != nil {
 		return v, nil
 	}
-	return m.view.since(ctx, time.Time{})
+	return m.view.computedAfter(ctx, time.Time{})
 }
 
 // Fresh returns a view in which everything was measured after the call began.
-func (m *Model) Fresh(ctx context.Context) (*View, error) { return m.view.since(ctx, time.Now()) }
+func (m *Model) Fresh(ctx context.Context) (*View, error) {
+	return m.view.computedAfter(ctx, time.Now())
+}
 
-// gather asks all brokers for reports that were begun after a time.
-func (m *Model) gather(ctx context.Context, since time.Time) (*View, time.Time) {
+// buildView asks all brokers for reports that were begun after a time.
+func (m *Model) buildView(ctx context.Context, since time.Time) (*View, time.Time) {
 	at, im := time.Now(), m.o.Set.Image()
 	age := min(at.Sub(since), maxReportAge)
 	reports, failures := reportCall.askAll(ctx, m, im, age)
-	v := join(im, reports, failures, func(topic string) int {
+	v := joinReports(im, reports, failures, func(topic string) int {
 		c, err := config.ParseTopic(m.o.Set.Layers(im, topic))
 		if err != nil {
 			return 1
@@ -185,7 +190,7 @@ func (m *Model) freshGroups(ctx context.Context, q private.LagsRequest, sees fun
 		return all, len(all) == len(ids)
 	}
 	read := m.Fresh
-	if q.Trouble && m.lastLarge() != nil {
+	if q.Trouble && m.lastViewIfLarge() != nil {
 		read = m.View
 	}
 	v, err := read(ctx)

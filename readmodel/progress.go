@@ -29,10 +29,10 @@ const (
 	recentRebalances = time.Hour
 )
 
-// tracks remembers earlier measurements of the groups that this broker coordinates.
-type tracks struct {
+// progressTracker remembers earlier measurements of the groups that this broker coordinates.
+type progressTracker struct {
 	mu sync.Mutex
-	of map[trackKey]*track
+	of map[trackKey]*progressHistory
 }
 
 type trackKey struct {
@@ -40,7 +40,7 @@ type trackKey struct {
 	topic uuid.UUID
 }
 
-type track struct {
+type progressHistory struct {
 	samples window[sample]
 	stalled map[int32]stalledOffset // the partitions with unread records, while a member subscribes
 	since   int64                   // time of the first measurement, in ms
@@ -61,11 +61,11 @@ type stalledOffset struct {
 	since  int64
 }
 
-// sweep forgets the groups that were not measured since the last sweep.
-func (ts *tracks) sweep() {
+// dropUnmeasured forgets the groups that were not measured since the last sweep.
+func (ts *progressTracker) dropUnmeasured() {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	maps.DeleteFunc(ts.of, func(_ trackKey, t *track) bool {
+	maps.DeleteFunc(ts.of, func(_ trackKey, t *progressHistory) bool {
 		unused := !t.used
 		t.used = false
 		return unused
@@ -73,12 +73,12 @@ func (ts *tracks) sweep() {
 }
 
 // observe adds a measurement, and fills in what follows from the earlier ones.
-func (ts *tracks) observe(key trackKey, o *observation, nowMs int64) {
+func (ts *progressTracker) observe(key trackKey, o *observation, nowMs int64) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	t := ts.of[key]
 	if t == nil {
-		t = &track{since: nowMs}
+		t = &progressHistory{since: nowMs}
 		ts.of[key] = t
 	}
 	t.used, o.WatchedMs = true, nowMs-t.since
@@ -94,11 +94,11 @@ func (ts *tracks) observe(key trackKey, o *observation, nowMs int64) {
 	}
 	t.stalled = o.waiting
 	if o.Unmeasured == 0 {
-		t.compare(o, time.UnixMilli(nowMs))
+		t.deriveProgress(o, time.UnixMilli(nowMs))
 	}
 }
 
-func (t *track) compare(o *observation, now time.Time) {
+func (t *progressHistory) deriveProgress(o *observation, now time.Time) {
 	w, is := &t.samples, o.sample
 	if w.newer.partitions != is.partitions || w.newerAt.Sub(now) > progressWindow { // or the clock went back
 		*w = window[sample]{is, is, now, now}
@@ -133,8 +133,8 @@ type observation struct {
 	waiting map[int32]stalledOffset
 }
 
-// progress fills in the progress of a group whose positions have been measured.
-func (m *Model) progress(s *measurement, g *groupState) {
+// fillProgress fills in the progress of a group whose positions have been measured.
+func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 	g.Progress.Group, g.Progress.AtMs, g.Progress.Members = g.ID, s.now, g.Members
 	for i, lag := range g.Topics {
 		t := g.metadata[i]
@@ -144,7 +144,7 @@ func (m *Model) progress(s *measurement, g *groupState) {
 		s.observe(&o, t, lag.Positions)
 		o.findSlowest(lag.Positions)
 		if o.Lag > o.Uncommitted {
-			o.retention(m.retentionOf(s, t.Name))
+			o.setRetentionRisk(m.retentionOf(s, t.Name))
 		}
 		o.sample.byAge, o.sample.bySize = o.ByAge.Used, o.BySize.Used
 		m.tracks.observe(trackKey{g.ID, t.ID}, &o, s.now)
@@ -154,7 +154,7 @@ func (m *Model) progress(s *measurement, g *groupState) {
 
 // observe fills in an observation from a topic's positions. It leaves the largest number of unread
 // bytes of any partition in BySize.Used.
-func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Position) {
+func (s *lagMeasurement) observe(o *observation, t *metadata.Topic, positions []Position) {
 	o.sample.partitions = len(positions)
 	readsUncommitted, logs := false, s.leaderLogs(t)
 	for i, p := range positions {
@@ -193,7 +193,7 @@ func (s *measurement) observe(o *observation, t *metadata.Topic, positions []Pos
 		}
 		held := open && int64(next.offset) == log.Stable
 		if first, ok := s.used[next]; held && ok {
-			addStalled(&o.Held, s.holder(next, first))
+			addStalled(&o.Held, s.describeOpenTxn(next, first))
 		}
 		if !p.Committed.Known() {
 			o.Uncommitted += int64(lag)
@@ -235,10 +235,10 @@ func (o *observation) findSlowest(positions []Position) {
 	}
 }
 
-// holder describes the open transaction that begins at a record. That record may have any
+// describeOpenTxn describes the open transaction that begins at a record. That record may have any
 // timestamp, and the transaction may have begun in another partition, so the later of the two times
 // counts.
-func (s *measurement) holder(at recordID, first recordHeader) private.Standing {
+func (s *lagMeasurement) describeOpenTxn(at recordID, first recordHeader) private.Standing {
 	held := private.Standing{Partition: at.partition, Offset: int64(at.offset), SinceMs: first.written}
 	if s.busy == nil {
 		s.busy = map[int64]*metadata.Txn{}
@@ -253,7 +253,7 @@ func (s *measurement) holder(at recordID, first recordHeader) private.Standing {
 }
 
 // retentionOf returns the limits at which a topic's records are deleted; negative: none.
-func (m *Model) retentionOf(s *measurement, topic string) config.Retention {
+func (m *Model) retentionOf(s *lagMeasurement, topic string) config.Retention {
 	var own string // most topics have the same few settings, and parsing is slow
 	if set := s.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic}); len(set) > 0 {
 		own = fmt.Sprintf("%q", set)
@@ -271,9 +271,9 @@ func (m *Model) retentionOf(s *measurement, topic string) config.Retention {
 	return r
 }
 
-// retention computes how close the unread records are to the retention limits. It assumes that the
-// group is not reading, until a second measurement shows that it is.
-func (o *observation) retention(limit config.Retention) {
+// setRetentionRisk computes how close the unread records are to the retention limits. It assumes
+// that the group is not reading, until a second measurement shows that it is.
+func (o *observation) setRetentionRisk(limit config.Retention) {
 	if seconds := limit.Age.Seconds(); seconds > 0 {
 		o.ByAge = private.Retention{Used: float64(o.TimeLagMs) / 1000 / seconds, PerSecond: 1 / seconds}
 		o.ByAge.Limit = limit.Age.Milliseconds()
@@ -285,8 +285,8 @@ func (o *observation) retention(limit config.Retention) {
 	}
 }
 
-// departures are the recent rebalances in which the group lost a member.
-func departures(g *group.Group, now time.Time) (all []private.Rebalance) {
+// rebalancesWithMemberLoss are the recent rebalances in which the group lost a member.
+func rebalancesWithMemberLoss(g *group.Group, now time.Time) (all []private.Rebalance) {
 	for _, r := range g.History() {
 		lost := r.Late != "" || r.Cause == group.CauseLeft || r.Cause == group.CauseSession
 		if lost && now.Sub(time.UnixMilli(r.Started)) < recentRebalances {

@@ -50,7 +50,7 @@ type topicReport struct {
 }
 
 func (m *Model) serveReport(ctx context.Context, maxAge time.Duration) (*report, error) {
-	return m.report.since(ctx, time.Now().Add(-maxAge))
+	return m.report.computedAfter(ctx, time.Now().Add(-maxAge))
 }
 
 // window keeps two earlier samples of a counter, so that rates do not depend on how often they are
@@ -113,7 +113,7 @@ func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
 	loading = r.o.Groups.Each(read) != nil
 	detailed := im.PartitionCount() <= MaxDetailed && positions <= maxPositions
 	for len(batch) > 0 {
-		more := r.measure(ctx, im, batch, r.timestamps)
+		more := r.measureLag(ctx, im, batch, r.timestamps)
 		if len(used) == 0 {
 			used = more
 		} else {
@@ -133,7 +133,7 @@ func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
 		}
 	}
 	r.timestamps = used
-	r.tracks.sweep()
+	r.tracks.dropUnmeasured()
 	return all, loading
 }
 
@@ -143,16 +143,16 @@ func (r *reporter) topics(now time.Time) map[uuid.UUID]topicReport {
 	before, age := r.traffic.advance(now, rateWindow, traffic)
 	for t := range r.o.Set.Image().Topics() {
 		if stats, ok := replica.Stats(r.o.Set, t.ID); ok {
-			stats.Logs = foldFollowers(stats.Logs)
+			stats.Logs = mergeFollowerLogs(stats.Logs)
 			topics[t.ID], traffic[t.ID] = topicReport{stats, ratesBetween(before[t.ID], stats.Traffic, age)}, stats.Traffic
 		}
 	}
 	return topics
 }
 
-// foldFollowers replaces the logs that this broker does not lead with a single entry at the end. A
-// view needs only the sum of their sizes, also in earlier releases.
-func foldFollowers(logs []replica.LogStats) []replica.LogStats {
+// mergeFollowerLogs replaces the logs that this broker does not lead with a single entry at the
+// end. A view needs only the sum of their sizes, also in earlier releases.
+func mergeFollowerLogs(logs []replica.LogStats) []replica.LogStats {
 	led, rest := logs[:0], replica.LogStats{Index: math.MaxInt32}
 	for _, l := range logs {
 		if l.Leads {

@@ -26,8 +26,8 @@ func (h *Health) count(p *metadata.Partition, minISR int) {
 	(*metadata.PartitionCounts)(h).Add(p, minISR)
 }
 
-// join builds a view. It has no other inputs and does not modify the reports.
-func join(im *metadata.Image, reports map[metadata.BrokerID]*report, failed failures, minISR func(topic string) int) *View {
+// joinReports builds a view. It has no other inputs and does not modify the reports.
+func joinReports(im *metadata.Image, reports map[metadata.BrokerID]*report, failed failures, minISR func(topic string) int) *View {
 	v := &View{Image: im, reports: reports, Clients: joinClients(reports), Brokers: make([]Broker, len(im.Brokers()))}
 	brokers := map[metadata.BrokerID]*Broker{}
 	for i, b := range im.Brokers() {

@@ -44,7 +44,7 @@ func viewOf(t testing.TB, bytesIn int64) *View {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return join(im, map[metadata.BrokerID]*report{1: r}, failures{2: ErrOldRelease}, nil)
+	return joinReports(im, map[metadata.BrokerID]*report{1: r}, failures{2: ErrOldRelease}, nil)
 }
 
 func TestSilentBrokerGivesUnknownAndNeverZero(t *testing.T) {
@@ -64,9 +64,9 @@ func TestSilentBrokerGivesUnknownAndNeverZero(t *testing.T) {
 
 func TestFollowersCountOnlyAsBytes(t *testing.T) {
 	v := viewOf(t, 0)
-	logs := foldFollowers([]replica.LogStats{{Size: 7}, {Index: 1, Leads: true, Size: 100}, {Index: 2, Size: 20}})
+	logs := mergeFollowerLogs([]replica.LogStats{{Size: 7}, {Index: 1, Leads: true, Size: 100}, {Index: 2, Size: 20}})
 	r := &report{Topics: map[uuid.UUID]topicReport{both: {Stats: replica.TopicStats{Logs: logs}}}}
-	v = join(v.Image, map[metadata.BrokerID]*report{1: r, 2: {}}, nil, nil)
+	v = joinReports(v.Image, map[metadata.BrokerID]*report{1: r, 2: {}}, nil, nil)
 	topic, _ := v.Topic("both")
 	p := v.Partitions("both")
 	if topic.DiskSize != 127 || v.Brokers[0].Size != 127 || p[0].Size.Known() || p[1].Size != 100 {
@@ -81,7 +81,7 @@ func TestFollowersCountOnlyAsBytes(t *testing.T) {
 func TestHistoryAveragesTheMinuteOfOwnedSeries(t *testing.T) {
 	before, after := viewOf(t, 1000), viewOf(t, 7000)
 	after.At = before.At.Add(time.Minute)
-	got := points(1, before, after)
+	got := historyValues(1, before, after)
 	for s, want := range map[Series]int64{{BytesIn, "near", false}: 100, {Lag, "g", false}: 3, {BytesIn, "", true}: -1} {
 		if got[s.key()] != want {
 			t.Errorf("%v: got %d, want %d", s, got[s.key()], want)
@@ -120,7 +120,7 @@ func TestFreshCallerDoesNotShareAnEarlierComputation(t *testing.T) {
 		if c.recent(t.Context(), time.Millisecond) != nil {
 			t.Error("a value before the first computation ended")
 		}
-		if got, _ := c.since(t.Context(), time.Now()); *got != 2 || *c.recent(t.Context(), time.Hour) != 2 {
+		if got, _ := c.computedAfter(t.Context(), time.Now()); *got != 2 || *c.recent(t.Context(), time.Hour) != 2 {
 			t.Errorf("got computation %d, want the second for both callers", *got)
 		}
 		time.Sleep(time.Hour)
@@ -136,7 +136,7 @@ func FuzzReport(f *testing.F) {
 	f.Add(encode[*report](nil, nil))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if r, err := decode[*report](data); err == nil {
-			if got := join(v.Image, map[metadata.BrokerID]*report{1: r}, nil, nil); len(got.Topics) != len(v.Topics) {
+			if got := joinReports(v.Image, map[metadata.BrokerID]*report{1: r}, nil, nil); len(got.Topics) != len(v.Topics) {
 				t.Errorf("a report changed the topics to %v", got.Topics)
 			}
 		}

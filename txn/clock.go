@@ -10,23 +10,23 @@ import (
 // wall-clock step aborts nothing, and a new coordinator restarts all timeouts.
 //
 // The zero Clock is ready. It is not safe for concurrent use.
-type Clock struct{ seen map[string]open }
+type Clock struct{ seen map[string]openTxnTimer }
 
-type open struct {
+type openTxnTimer struct {
 	revision uint64
 	since    time.Duration
 }
 
 // Observe starts the timeout of each open transaction that it has not seen before.
 func (c *Clock) Observe(im *metadata.Image, mono time.Duration) {
-	next := make(map[string]open, len(c.seen))
+	next := make(map[string]openTxnTimer, len(c.seen))
 	for t := range im.BusyTxns() {
 		if t.State != metadata.TxnOngoing {
 			continue
 		}
 		o, ok := c.seen[t.ID]
 		if !ok || o.revision != t.Revision {
-			o = open{revision: t.Revision, since: mono}
+			o = openTxnTimer{revision: t.Revision, since: mono}
 		}
 		next[t.ID] = o
 	}
@@ -40,7 +40,7 @@ func (c *Clock) Overdue(im *metadata.Image, mono time.Duration, nowMillis int64,
 	var out []metadata.Command
 	for t := range im.BusyTxns() {
 		if o, ok := c.seen[t.ID]; ok && o.revision == t.Revision && mono-o.since >= r.timeout(t) {
-			out = append(out, fence(t, t.Epoch, nowMillis))
+			out = append(out, abortAndFence(t, t.Epoch, nowMillis))
 		}
 	}
 	return out

@@ -19,15 +19,15 @@ type End struct {
 // Errors: ErrUnknownProducer, ErrFenced, ErrState.
 func (r Rules) End(t *metadata.Txn, q End) (Decision, error) {
 	if q.Bump {
-		if d, _ := current(t, q.Producer); d.Wait { // the request is about the next transaction
+		if d, _ := checkCurrentProducer(t, q.Producer); d.Wait { // the request is about the next transaction
 			return d, nil
 		}
 	}
 	switch {
 	case t == nil:
 		return Decision{}, ErrUnknownProducer
-	case q.Bump && ownedBefore(t, q.Producer) && t.State != metadata.TxnOngoing:
-		return q.repeated(t)
+	case q.Bump && hasPreviousEpoch(t, q.Producer) && t.State != metadata.TxnOngoing:
+		return q.answerRetry(t)
 	case q.Producer.ID != t.ProducerID:
 		return Decision{}, ErrUnknownProducer
 	case q.Producer.Epoch != t.Epoch:
@@ -37,23 +37,23 @@ func (r Rules) End(t *metadata.Txn, q End) (Decision, error) {
 	case t.State == metadata.TxnOngoing:
 		return r.prepare(t, q), nil
 	case q.Bump && !q.Commit && !t.State.Prepared():
-		return r.bumpEmpty(t, q), nil
+		return r.bumpEpochOnEmptyAbort(t, q), nil
 	case q.Bump || t.State == metadata.TxnEmpty:
 		return Decision{}, ErrState
 	}
-	return q.repeated(t)
+	return q.answerRetry(t)
 }
 
-// repeated answers a retry of an EndTxn that is already decided.
-func (q End) repeated(t *metadata.Txn) (Decision, error) {
+// answerRetry answers a retry of an EndTxn that is already decided.
+func (q End) answerRetry(t *metadata.Txn) (Decision, error) {
 	if committed := t.State == metadata.TxnPrepareCommit || t.State == metadata.TxnCompleteCommit; committed != q.Commit {
 		return Decision{}, ErrState
 	}
-	return Decision{Answer: after(t.ProducerID, t.Epoch, t.NextProducerID)}, nil
+	return Decision{Answer: nextProducer(t.ProducerID, t.Epoch, t.NextProducerID)}, nil
 }
 
-// after returns the producer id and epoch that the producer uses for its next transaction.
-func after(id int64, epoch int16, next int64) Producer {
+// nextProducer returns the producer id and epoch that the producer uses for its next transaction.
+func nextProducer(id int64, epoch int16, next int64) Producer {
 	if next >= 0 {
 		return Producer{next, 0}
 	}
@@ -73,14 +73,15 @@ func (r Rules) prepare(t *metadata.Txn, q End) Decision {
 			c.NextProducerID = q.FreshID
 		}
 	}
-	return Decision{Command: c, Answer: after(t.ProducerID, c.Epoch, c.NextProducerID)}
+	return Decision{Command: c, Answer: nextProducer(t.ProducerID, c.Epoch, c.NextProducerID)}
 }
 
-// bumpEmpty bumps the epoch of a producer that aborts an empty transaction. Otherwise a write still in flight could begin one.
-func (r Rules) bumpEmpty(t *metadata.Txn, q End) Decision {
+// bumpEpochOnEmptyAbort bumps the epoch of a producer that aborts an empty transaction. Otherwise a
+// write still in flight could begin one.
+func (r Rules) bumpEpochOnEmptyAbort(t *metadata.Txn, q End) Decision {
 	again := Init{ID: t.ID, TimeoutMillis: t.TimeoutMillis, Producer: q.Producer, FreshID: q.FreshID, NowMillis: q.NowMillis}
 	if t.Epoch >= r.maxEpoch() {
-		return again.fresh(t.Revision, t.ProducerID, t.Epoch)
+		return again.withNewProducerID(t.Revision, t.ProducerID, t.Epoch)
 	}
 	d, _ := r.Init(t, again)
 	return d

@@ -25,16 +25,16 @@ type Leaderships interface {
 // below that end is synced, no power failure can reopen one of those transactions.
 //
 // The zero Keeper is ready. It is not safe for concurrent use.
-type Keeper struct{ waits map[keptKey]unsynced }
+type Keeper struct{ waits map[keptKey]pendingSync }
 
 type keptKey struct {
 	id string
 	at metadata.TxnPartition
 }
 
-// unsynced records that a log has the markers of all decisions up to revision, provided that it
+// pendingSync records that a log has the markers of all decisions up to revision, provided that it
 // keeps everything below end. It is valid for one leader epoch.
-type unsynced struct {
+type pendingSync struct {
 	revision uint64
 	epoch    metadata.LeaderEpoch
 	end      int64
@@ -43,26 +43,26 @@ type unsynced struct {
 // Round visits all kept decisions. It returns the logs that have lost a marker (see Log.Lost), and
 // the commands to propose. The next round repeats whatever did not succeed.
 func (k *Keeper) Round(ledger metadata.Ledger, l Leaderships) (lost []Log, releases []metadata.Command) {
-	r := round{leads: l, before: k.waits, waits: map[keptKey]unsynced{}}
+	r := releasePass{leads: l, before: k.waits, waits: map[keptKey]pendingSync{}}
 	for kept := range ledger.All() {
-		releases = append(releases, r.visit(kept)...)
+		releases = append(releases, r.releaseCommands(kept)...)
 	}
 	k.waits = r.waits
 	return r.lost, releases
 }
 
-type round struct {
+type releasePass struct {
 	leads         Leaderships
-	before, waits map[keptKey]unsynced // from the last round, and for the next round
+	before, waits map[keptKey]pendingSync // from the last round, and for the next round
 	lost          []Log
 }
 
-// visit returns the releases of one transactional id, one for each revision.
-func (r *round) visit(k *metadata.Kept) (releases []metadata.Command) {
+// releaseCommands returns the releases of one transactional id, one for each revision.
+func (r *releasePass) releaseCommands(k *metadata.Kept) (releases []metadata.Command) {
 	var revisions []uint64
 	synced := map[uint64][]metadata.TxnPartition{}
 	for _, p := range k.Partitions {
-		revision, ok := r.synced(k.ID, p)
+		revision, ok := r.syncedRevision(k.ID, p)
 		if !ok || revision < p.Decisions[0].Revision { // the oldest decision has a later revision by now: nothing to drop
 			continue
 		}
@@ -77,8 +77,8 @@ func (r *round) visit(k *metadata.Kept) (releases []metadata.Command) {
 	return releases
 }
 
-// synced returns the revision up to which the decisions of a partition may be released.
-func (r *round) synced(id string, kept metadata.KeptPartition) (uint64, bool) {
+// syncedRevision returns the revision up to which the decisions of a partition may be released.
+func (r *releasePass) syncedRevision(id string, kept metadata.KeptPartition) (uint64, bool) {
 	began, ok := r.leads.Progress(kept.At)
 	if !ok || !r.hasAllMarkers(id, kept) {
 		return 0, false
@@ -90,7 +90,7 @@ func (r *round) synced(id string, kept metadata.KeptPartition) (uint64, bool) {
 	key := keptKey{id, kept.At}
 	w, ok := r.before[key]
 	if !ok || w.epoch != now.Epoch {
-		w = unsynced{revision: kept.Decisions[len(kept.Decisions)-1].Revision, epoch: now.Epoch, end: now.End}
+		w = pendingSync{revision: kept.Decisions[len(kept.Decisions)-1].Revision, epoch: now.Epoch, end: now.End}
 	}
 	if now.Synced < w.end {
 		r.waits[key] = w
@@ -101,7 +101,7 @@ func (r *round) synced(id string, kept metadata.KeptPartition) (uint64, bool) {
 
 // hasAllMarkers reports whether the log lacks no marker. The decisions name more than one producer
 // id if the transactional id has used up its epochs.
-func (r *round) hasAllMarkers(id string, kept metadata.KeptPartition) bool {
+func (r *releasePass) hasAllMarkers(id string, kept metadata.KeptPartition) bool {
 	var seen []int64
 	for _, d := range kept.Decisions {
 		if slices.Contains(seen, d.ProducerID) {

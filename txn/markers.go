@@ -34,9 +34,9 @@ func (l Log) Lost() (metadata.Decision, bool) {
 	}
 	var lost metadata.Decision
 	known, found := l.Guard.Ended != producer.EndedUnknown, false
-	for _, d := range l.kept() {
+	for _, d := range l.keptDecisions() {
 		switch {
-		case !d.Covers(l.ProducerID, l.Guard.Epoch) || known && d.Revision <= l.Guard.Ended || l.mayHaveForgotten(d):
+		case !d.Covers(l.ProducerID, l.Guard.Epoch) || known && d.Revision <= l.Guard.Ended || l.mayHaveExpiredProducer(d):
 			continue
 		case known:
 			return d, d.Outcome != metadata.OutcomeMixed
@@ -48,36 +48,39 @@ func (l Log) Lost() (metadata.Decision, bool) {
 	// The log's last marker names no decision, like the markers of older releases. The open
 	// transaction is then assumed to be the current one if that is possible. Otherwise all
 	// candidate decisions must have the same outcome.
-	return lost, found && lost.Outcome != metadata.OutcomeMixed && !l.mayBeCurrent()
+	return lost, found && lost.Outcome != metadata.OutcomeMixed && !l.openTxnMayBeCurrent()
 }
 
-func (l Log) kept() []metadata.Decision { return metadata.LedgerOf(l.Image).Decisions(l.ID, l.At) }
+func (l Log) keptDecisions() []metadata.Decision {
+	return metadata.LedgerOf(l.Image).Decisions(l.ID, l.At)
+}
 
 // forgetAfter is the default of producer.id.expiration.ms.
 const forgetAfter = 24 * time.Hour
 
-// mayHaveForgotten reports whether the log may have forgotten the producer, and so the marker of d,
-// before the current transaction began. A leader of an older release neither releases d nor calls
-// Before.
-func (l Log) mayHaveForgotten(d metadata.Decision) bool {
-	if l.Guard.Ended != 0 || !l.mayBeCurrent() {
+// mayHaveExpiredProducer reports whether the log may have forgotten the producer, and so the marker
+// of d, before the current transaction began. A leader of an older release neither releases d nor
+// calls Before.
+func (l Log) mayHaveExpiredProducer(d metadata.Decision) bool {
+	if l.Guard.Ended != 0 || !l.openTxnMayBeCurrent() {
 		return false
 	}
 	t, _ := l.Image.Txn(l.ID)
 	return t.StartedMillis-d.Millis >= forgetAfter.Milliseconds()
 }
 
-// mayBeCurrent reports whether the open transaction fits the one that is ongoing or prepared.
-func (l Log) mayBeCurrent() bool {
+// openTxnMayBeCurrent reports whether the open transaction fits the one that is ongoing or
+// prepared.
+func (l Log) openTxnMayBeCurrent() bool {
 	t, ok := l.Image.Txn(l.ID)
 	if ok && t.State == metadata.TxnOngoing {
-		return t.Has(l.At) && owns(t, Producer{l.ProducerID, l.Guard.Epoch})
+		return t.Has(l.At) && isCurrentProducer(t, Producer{l.ProducerID, l.Guard.Epoch})
 	}
-	return l.beingEnded()
+	return l.openTxnIsPrepared()
 }
 
-// beingEnded reports whether the open transaction fits the one that is prepared.
-func (l Log) beingEnded() bool {
+// openTxnIsPrepared reports whether the open transaction fits the one that is prepared.
+func (l Log) openTxnIsPrepared() bool {
 	t, ok := l.Image.Txn(l.ID)
 	return ok && l.Guard.First >= 0 && t.State.Prepared() && t.Has(l.At) &&
 		metadata.LedgerOf(l.Image).Prepared(t).Covers(l.ProducerID, l.Guard.Epoch)
@@ -86,7 +89,7 @@ func (l Log) beingEnded() bool {
 // Continues reports whether a batch of the given epoch belongs to the transaction that is open in
 // the log. If not, the leader verifies the transaction and then asks Before.
 func (l Log) Continues(epoch int16) bool {
-	if l.Guard.First < 0 || l.Guard.Epoch != epoch || l.beingEnded() {
+	if l.Guard.First < 0 || l.Guard.Epoch != epoch || l.openTxnIsPrepared() {
 		return false
 	}
 	_, lost := l.Lost()
@@ -104,10 +107,10 @@ func (l Log) Before(epoch int16) (d metadata.Decision, write bool, err error) {
 	if d, ok := l.Lost(); ok {
 		return d, true, nil
 	}
-	if l.beingEnded() {
+	if l.openTxnIsPrepared() {
 		return d, false, ErrBusy
 	}
-	kept := l.kept()
+	kept := l.keptDecisions()
 	if l.Guard.First >= 0 || len(kept) == 0 {
 		return d, false, nil
 	}

@@ -222,7 +222,7 @@ func TestDecisionIsReleasedOnceItsMarkerIsSynced(t *testing.T) {
 		for _, c := range releases {
 			s.im, _, _ = s.im.Apply(s.im.Index()+1, c)
 		}
-		if got := fmt.Sprint(len(lost), " lost, ", len(s.view().kept()), " kept"); got != want {
+		if got := fmt.Sprint(len(lost), " lost, ", len(s.view().keptDecisions()), " kept"); got != want {
 			t.Fatalf("%s, want %s", got, want)
 		}
 		return lost

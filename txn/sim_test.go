@@ -286,7 +286,7 @@ func (s *sim) coordinate() {
 func (s *sim) timeout() {
 	for t := range s.image(s.lead).BusyTxns() {
 		if t.State == metadata.TxnOngoing && s.rand.IntN(2) == 0 {
-			_ = s.propose(s.lead, fence(t, t.Epoch, s.nowMs))
+			_ = s.propose(s.lead, abortAndFence(t, t.Epoch, s.nowMs))
 		}
 	}
 }
@@ -598,7 +598,7 @@ func (s *sim) refresh() {
 func (s *sim) timeoutAll() {
 	for t := range s.latest().BusyTxns() {
 		if t.State == metadata.TxnOngoing {
-			_ = s.propose(s.lead, fence(t, t.Epoch, s.nowMs))
+			_ = s.propose(s.lead, abortAndFence(t, t.Epoch, s.nowMs))
 		}
 	}
 }

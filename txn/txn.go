@@ -82,7 +82,7 @@ type Init struct {
 // Error: ErrFenced.
 func (r Rules) Init(t *metadata.Txn, q Init) (Decision, error) {
 	if t == nil {
-		return q.fresh(0, -1, -1), nil
+		return q.withNewProducerID(0, -1, -1), nil
 	}
 	if err := q.mayInit(t); err != nil {
 		return Decision{}, err
@@ -91,12 +91,12 @@ func (r Rules) Init(t *metadata.Txn, q Init) (Decision, error) {
 	case t.State.Prepared():
 		return Decision{Wait: true}, nil
 	case t.State == metadata.TxnOngoing:
-		return Decision{Command: fence(t, q.Producer.Epoch, q.NowMillis), Again: true}, nil
-	case q.Producer.ID >= 0 && t.State == metadata.TxnEmpty && !owns(t, q.Producer):
+		return Decision{Command: abortAndFence(t, q.Producer.Epoch, q.NowMillis), Again: true}, nil
+	case q.Producer.ID >= 0 && t.State == metadata.TxnEmpty && !isCurrentProducer(t, q.Producer):
 		// A retry: the producer was given this epoch, and the response was lost.
 		return Decision{Answer: Producer{t.ProducerID, t.Epoch}}, nil
 	case t.Epoch >= r.maxEpoch():
-		return q.fresh(t.Revision, t.ProducerID, q.Producer.Epoch), nil
+		return q.withNewProducerID(t.Revision, t.ProducerID, q.Producer.Epoch), nil
 	}
 	next := Producer{t.ProducerID, t.Epoch + 1}
 	return Decision{Command: metadata.InitTxn{
@@ -108,14 +108,15 @@ func (r Rules) Init(t *metadata.Txn, q Init) (Decision, error) {
 // mayInit accepts a new producer, or one with the current or the previous epoch (KIP-360). Once a transaction has begun in the
 // current epoch, the previous epoch can only be a zombie's.
 func (q Init) mayInit(t *metadata.Txn) error {
-	if q.Producer.ID < 0 || owns(t, q.Producer) || ownedBefore(t, q.Producer) && t.State != metadata.TxnOngoing {
+	if q.Producer.ID < 0 || isCurrentProducer(t, q.Producer) ||
+		hasPreviousEpoch(t, q.Producer) && t.State != metadata.TxnOngoing {
 		return nil
 	}
 	return ErrFenced
 }
 
-// fresh binds the transactional id to a new producer id.
-func (q Init) fresh(revision uint64, previous int64, last int16) Decision {
+// withNewProducerID binds the transactional id to a new producer id.
+func (q Init) withNewProducerID(revision uint64, previous int64, last int16) Decision {
 	if q.FreshID < 0 {
 		return Decision{NeedID: true}
 	}
@@ -125,12 +126,14 @@ func (q Init) fresh(revision uint64, previous int64, last int16) Decision {
 	}, Answer: Producer{q.FreshID, 0}}
 }
 
-// owns reports whether p is the current producer of the transactional id.
-func owns(t *metadata.Txn, p Producer) bool { return p.ID == t.ProducerID && p.Epoch == t.Epoch }
+// isCurrentProducer reports whether p is the current producer of the transactional id.
+func isCurrentProducer(t *metadata.Txn, p Producer) bool {
+	return p.ID == t.ProducerID && p.Epoch == t.Epoch
+}
 
-// ownedBefore reports whether p is the current producer with its previous epoch. The producer may
-// not know of the last epoch bump.
-func ownedBefore(t *metadata.Txn, p Producer) bool {
+// hasPreviousEpoch reports whether p is the current producer with its previous epoch. The producer
+// may not know of the last epoch bump.
+func hasPreviousEpoch(t *metadata.Txn, p Producer) bool {
 	id := t.ProducerID
 	if t.PreviousProducerID >= 0 {
 		id = t.PreviousProducerID
@@ -138,8 +141,9 @@ func ownedBefore(t *metadata.Txn, p Producer) bool {
 	return p.Epoch >= 0 && p.Epoch == t.LastEpoch && p.ID == id
 }
 
-// fence aborts an open transaction with a higher epoch, which stops its producer wherever it writes.
-func fence(t *metadata.Txn, last int16, nowMillis int64) metadata.Command {
+// abortAndFence aborts an open transaction with a higher epoch, which stops its producer wherever
+// it writes.
+func abortAndFence(t *metadata.Txn, last int16, nowMillis int64) metadata.Command {
 	return metadata.PrepareTxn{
 		ID: t.ID, Revision: t.Revision, Epoch: t.Epoch + 1, LastEpoch: last, NextProducerID: -1, NowMillis: nowMillis,
 	}
@@ -159,7 +163,7 @@ type Add struct {
 //
 // Errors: ErrUnknownProducer, ErrFenced.
 func (r Rules) Add(t *metadata.Txn, q Add) (Decision, error) {
-	if d, err := current(t, q.Producer); err != nil || d.Wait {
+	if d, err := checkCurrentProducer(t, q.Producer); err != nil || d.Wait {
 		return d, err
 	}
 	if t.State == metadata.TxnOngoing && !slices.ContainsFunc(q.Partitions, func(p metadata.TxnPartition) bool { return !t.Has(p) }) {
@@ -170,8 +174,9 @@ func (r Rules) Add(t *metadata.Txn, q Add) (Decision, error) {
 	}}, nil
 }
 
-// current accepts the current producer, once the previous transaction is complete. Fencing errors take precedence (KAFKA-19690).
-func current(t *metadata.Txn, p Producer) (Decision, error) {
+// checkCurrentProducer accepts the current producer, once the previous transaction is complete.
+// Fencing errors take precedence (KAFKA-19690).
+func checkCurrentProducer(t *metadata.Txn, p Producer) (Decision, error) {
 	switch {
 	case t == nil:
 		return Decision{}, ErrUnknownProducer
@@ -192,7 +197,7 @@ func current(t *metadata.Txn, p Producer) (Decision, error) {
 //
 // Errors: ErrUnknownProducer, ErrFenced, ErrBusy, ErrNotInTxn.
 func (r Rules) Verify(t *metadata.Txn, p Producer, at metadata.TxnPartition) error {
-	d, err := current(t, p)
+	d, err := checkCurrentProducer(t, p)
 	switch {
 	case err != nil:
 		return err

@@ -64,7 +64,7 @@ type Status struct {
 type Auto struct {
 	Status
 	since map[metadata.BrokerID]availability
-	roles map[metadata.BrokerID]state // the brokers' states when the plan was made
+	roles map[metadata.BrokerID]brokerState // the brokers' states when the plan was made
 	goal  planner.Goal
 	queue []planner.Move // moves of the plan that have not been seen to begin
 	// sharing is set while the plan is one that gives every broker its share of the replicas. When
@@ -76,11 +76,11 @@ type Auto struct {
 	blockedByStrays []metadata.BrokerID
 	next            time.Time // when to check next whether a plan is needed
 	freed           time.Time // when the disks will show what the last moves have removed
-	left            []departure
+	left            []removedReplica
 }
 
-// departure is a replica that balancing took from a broker.
-type departure struct {
+// removedReplica is a replica that balancing took from a broker.
+type removedReplica struct {
 	controller.Partition
 	broker int32
 	goal   planner.Goal // of the plan
@@ -94,7 +94,7 @@ type step struct {
 	settings
 	Decision
 	image   *metadata.Image
-	brokers map[metadata.BrokerID]state
+	brokers map[metadata.BrokerID]brokerState
 	running []move
 	// stranded are the running moves that cannot be cancelled although their target includes a dead
 	// broker. The next plan gives them another target.
@@ -111,25 +111,25 @@ func (a *Auto) Step(f Facts) Decision {
 		return Decision{}
 	}
 	s := &step{Auto: a, Facts: f, settings: settingsOf(f.View.Layers()), image: f.View.Image}
-	s.observe()
+	s.updateBrokerStates()
 	if !maps.Equal(s.brokers, a.roles) {
 		a.roles, a.queue, a.sharing, a.next = s.brokers, nil, false, f.Now
 	}
-	s.checkRunning()
+	s.checkRunningMoves()
 	if len(s.running) > 0 || len(a.queue) > 0 && a.Paused == "" { // a short move is never seen running
 		a.freed = f.Now.Add(s.lingers + reportAge)
 	}
-	s.dropBegun()
+	s.dequeueStartedMoves()
 	if len(a.queue)+len(s.running) == 0 && a.sharing {
-		s.recordShares()
+		s.recordUpBrokersAsBalanced()
 		a.sharing, a.Status, a.next = false, Status{}, f.Now.Add(s.interval)
 	}
 	if len(a.queue) == 0 && !a.sharing && !f.Now.Before(a.next) {
 		a.next = f.Now.Add(s.interval)
-		s.planIfNeeded()
+		s.planMovesIfNeeded()
 	}
 	if len(a.queue) > 0 {
-		s.begin()
+		s.startQueuedMoves()
 	}
 	if s.cannotCatchUp {
 		a.Paused = cannotCatchUp
@@ -140,30 +140,31 @@ func (a *Auto) Step(f Facts) Decision {
 	return s.Decision
 }
 
-// planIfNeeded makes a plan if there is a cause.
-func (s *step) planIfNeeded() {
+// planMovesIfNeeded makes a plan if there is a cause.
+func (s *step) planMovesIfNeeded() {
 	s.Status = Status{}
 	// A dead broker loses its replicas, so it needs its share again when it returns.
-	s.record(func(id metadata.BrokerID, had bool) bool { return had && s.brokers[id] != lost })
-	if id, ok := s.lostWithReplicas(); ok {
+	s.recordBalancedBrokers(func(id metadata.BrokerID, had bool) bool { return had && s.brokers[id] != lost })
+	if id, ok := s.deadBrokerWithReplicas(); ok {
 		s.Cause = fmt.Sprintf("broker %d is dead", id)
-		if s.Paused = s.minority(); s.Paused != "" {
+		if s.Paused = s.tooManyDeadReason(); s.Paused != "" {
 			return
 		}
 		measures, _ := s.Measure(true)
-		s.plan(measures, planner.Repair)
+		s.planAndQueueMoves(measures, planner.Repair)
 		if len(s.queue)+len(s.running) > 0 {
 			return
 		}
-		s.Paused = cmp.Or(s.firstIn(starting), "its replicas have no other broker with room in a fitting rack, "+
-			"too few in-sync replicas to copy from, or a store that does not answer")
+		s.Paused = cmp.Or(s.describeFirstBrokerIn(starting),
+			"its replicas have no other broker with room in a fitting rack, "+
+				"too few in-sync replicas to copy from, or a store that does not answer")
 	}
 	if len(s.running) > 0 {
 		return
 	}
-	cause, goal := s.newcomer(), planner.Even
+	cause, goal := s.newBrokerReason(), planner.Even
 	if cause == "" {
-		cause, goal = s.fullDisk(), planner.Relieve
+		cause, goal = s.fullDiskReason(), planner.Relieve
 		if cause == "" {
 			return
 		}
@@ -177,36 +178,36 @@ func (s *step) planIfNeeded() {
 	if trouble != "" {
 		return
 	}
-	if _, full := s.fullIn(measures); goal == planner.Relieve && !full { // space was freed meanwhile
+	if _, full := s.firstFullBroker(measures); goal == planner.Relieve && !full { // space was freed meanwhile
 		s.Status = Status{}
 		return
 	}
-	plan := s.plan(measures, goal)
+	plan := s.planAndQueueMoves(measures, goal)
 	s.sharing = goal == planner.Even
 	if s.sharing {
-		s.blockedByStrays = s.findBlockedByStrays(plan, measures)
+		s.blockedByStrays = s.brokersBlockedByStrayLogs(plan, measures)
 	}
 	switch {
 	case len(s.queue) > 0:
 	case !s.sharing:
 		s.Paused = "no other broker has room for its replicas"
 	case len(s.blockedByStrays) > 0:
-		s.recordShares()
+		s.recordUpBrokersAsBalanced()
 		s.sharing = false
 		s.Paused = fmt.Sprintf("logs that broker %d has set aside take the room for its share", s.blockedByStrays[0])
 	}
 }
 
-func (s *step) recordShares() {
-	s.record(func(id metadata.BrokerID, _ bool) bool {
+func (s *step) recordUpBrokersAsBalanced() {
+	s.recordBalancedBrokers(func(id metadata.BrokerID, _ bool) bool {
 		return s.brokers[id] == up && !slices.Contains(s.blockedByStrays, id)
 	})
 }
 
-// findBlockedByStrays returns the new brokers that a plan would give more data if the logs that
-// they have set aside were deleted.
-func (s *step) findBlockedByStrays(plan planner.Plan, measures controller.Measures) (ids []metadata.BrokerID) {
-	had, r := s.image.Configs(metadata.Balanced), s.request(measures, planner.Even)
+// brokersBlockedByStrayLogs returns the new brokers that a plan would give more data if the logs
+// that they have set aside were deleted.
+func (s *step) brokersBlockedByStrayLogs(plan planner.Plan, measures controller.Measures) (ids []metadata.BrokerID) {
+	had, r := s.image.Configs(metadata.Balanced), s.plannerRequest(measures, planner.Even)
 	for i, b := range r.Brokers {
 		id := metadata.BrokerID(b.ID)
 		if _, old := had[strconv.Itoa(int(id))]; !old && measures.Disks[id].Strays > 0 {
@@ -223,7 +224,7 @@ func (s *step) findBlockedByStrays(plan planner.Plan, measures controller.Measur
 	})
 }
 
-func (s *step) newcomer() string {
+func (s *step) newBrokerReason() string {
 	had := s.image.Configs(metadata.Balanced)
 	for _, b := range s.image.Brokers() {
 		if _, ok := had[strconv.Itoa(int(b.ID))]; ok || b.Fenced || b.Draining {
@@ -237,19 +238,19 @@ func (s *step) newcomer() string {
 	return ""
 }
 
-func (s *step) fullDisk() string {
+func (s *step) fullDiskReason() string {
 	if s.Now.Before(s.freed) {
 		return ""
 	}
 	measures, _ := s.Measure(false)
-	if id, full := s.fullIn(measures); full {
+	if id, full := s.firstFullBroker(measures); full {
 		return fmt.Sprintf("the disk of broker %d is nearly full", id)
 	}
 	return ""
 }
 
-// fullIn returns the first broker whose disk is so full that replicas must move off it.
-func (s *step) fullIn(m controller.Measures) (broker int32, found bool) {
+// firstFullBroker returns the first broker whose disk is so full that replicas must move off it.
+func (s *step) firstFullBroker(m controller.Measures) (broker int32, found bool) {
 	headroom := s.headroom(m)
 	for _, id := range slices.Sorted(maps.Keys(headroom)) {
 		if headroom[id] < 0 {
@@ -263,18 +264,18 @@ func (s *step) fullIn(m controller.Measures) (broker int32, found bool) {
 // brokers that have not reported their disks.
 func (s *step) headroom(m controller.Measures) map[int32]int64 {
 	all := planner.Headroom(controller.Places(s.View, m))
-	maps.DeleteFunc(all, func(id int32, _ int64) bool { return !reported(m, id) })
+	maps.DeleteFunc(all, func(id int32, _ int64) bool { return !hasReportedDisks(m, id) })
 	return all
 }
 
-func reported(m controller.Measures, broker int32) bool {
+func hasReportedDisks(m controller.Measures, broker int32) bool {
 	_, ok := m.Disks[metadata.BrokerID(broker)]
 	return ok
 }
 
-// record adds the command that stores which brokers have received their share of the replicas, if
-// that has changed.
-func (s *step) record(has func(id metadata.BrokerID, had bool) bool) {
+// recordBalancedBrokers adds the command that stores which brokers have received their share of the
+// replicas, if that has changed.
+func (s *step) recordBalancedBrokers(has func(id metadata.BrokerID, had bool) bool) {
 	old := s.image.Configs(metadata.Balanced)
 	c := metadata.SetConfigs{Resource: metadata.Balanced, Set: map[string]string{}}
 	kept := map[string]bool{}
@@ -291,9 +292,9 @@ func (s *step) record(has func(id metadata.BrokerID, had bool) bool) {
 	}
 }
 
-// plan runs the planner and queues its moves.
-func (s *step) plan(measures controller.Measures, goal planner.Goal) planner.Plan {
-	plan, _ := planner.Make(s.request(measures, goal)) // with KeepRacks, and no Factor, everything fits
+// planAndQueueMoves runs the planner and queues its moves.
+func (s *step) planAndQueueMoves(measures controller.Measures, goal planner.Goal) planner.Plan {
+	plan, _ := planner.Make(s.plannerRequest(measures, goal)) // with KeepRacks, and no Factor, everything fits
 	s.goal, s.queue = goal, plan.Moves
 	if len(plan.Moves) > 0 {
 		s.Planned = &plan.Summary
@@ -301,19 +302,19 @@ func (s *step) plan(measures controller.Measures, goal planner.Goal) planner.Pla
 	return plan
 }
 
-func (s *step) request(measures controller.Measures, goal planner.Goal) planner.Request {
+func (s *step) plannerRequest(measures controller.Measures, goal planner.Goal) planner.Request {
 	r := controller.Layout(s.View, measures, goal)
 	r.KeepRacks = true
 	for i, b := range r.Brokers {
 		switch state := s.brokers[metadata.BrokerID(b.ID)]; {
 		case state == lost && goal == planner.Repair:
 			r.Brokers[i].Role = planner.Leaving
-		case state != up || !reported(measures, b.ID):
+		case state != up || !hasReportedDisks(measures, b.ID):
 			r.Brokers[i].Role = planner.Closed
 		}
 	}
 	avoid := map[controller.Partition][]int32{}
-	s.left = slices.DeleteFunc(s.left, func(d departure) bool { return s.Now.Sub(d.at) > returnCooldown })
+	s.left = slices.DeleteFunc(s.left, func(d removedReplica) bool { return s.Now.Sub(d.at) > returnCooldown })
 	for _, d := range s.left {
 		if d.goal <= goal { // a more urgent cause may undo what a lesser one did
 			avoid[d.Partition] = append(avoid[d.Partition], d.broker)
@@ -321,7 +322,7 @@ func (s *step) request(measures controller.Measures, goal planner.Goal) planner.
 	}
 	for i := range r.Partitions {
 		p := &r.Partitions[i]
-		m, _ := s.find(p.Topic, p.Index)
+		m, _ := s.findMove(p.Topic, p.Index)
 		p.Avoid = avoid[m.name()]
 		p.Fixed = slices.ContainsFunc(m.Replicas, s.isLost) && s.whyNotMovable(m, measures) != ""
 	}

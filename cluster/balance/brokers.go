@@ -10,11 +10,11 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// state says whether a broker can take part in moves.
-type state int8
+// brokerState says whether a broker can take part in moves.
+type brokerState int8
 
 const (
-	unregistered state = iota
+	unregistered brokerState = iota
 	up
 	starting // alive for less than the interval; so brokers that join together get one plan
 	draining
@@ -30,9 +30,9 @@ type availability struct {
 	at          time.Time
 }
 
-// observe derives each broker's state from the image.
-func (s *step) observe() {
-	s.brokers = map[metadata.BrokerID]state{}
+// updateBrokerStates derives each broker's state from the image.
+func (s *step) updateBrokerStates() {
+	s.brokers = map[metadata.BrokerID]brokerState{}
 	since := map[metadata.BrokerID]availability{}
 	for _, b := range s.image.Brokers() {
 		now := availability{b.Incarnation, !b.Fenced && !b.Draining, s.Now}
@@ -58,13 +58,13 @@ func (s *step) observe() {
 
 func (s *step) isLost(id metadata.BrokerID) bool { return s.brokers[id] == lost }
 
-// isAway reports whether a move to a broker should be given up.
-func (s *step) isAway(id metadata.BrokerID) bool {
+// isUnavailable reports whether a move to a broker should be given up.
+func (s *step) isUnavailable(id metadata.BrokerID) bool {
 	since, registered := s.since[id]
 	return !registered || s.isLost(id) || !since.able && s.Now.Sub(since.at) >= s.interval
 }
 
-func (s *step) lostWithReplicas() (metadata.BrokerID, bool) {
+func (s *step) deadBrokerWithReplicas() (metadata.BrokerID, bool) {
 	for _, b := range s.image.Brokers() {
 		if s.isLost(b.ID) {
 			if replicas, _ := s.View.Leaving(b.ID); replicas > 0 {
@@ -75,10 +75,10 @@ func (s *step) lostWithReplicas() (metadata.BrokerID, bool) {
 	return metadata.NoBroker, false
 }
 
-// minority returns a reason not to replace the replicas of dead brokers, or "". If half of the
-// brokers are dead, the likely cause is the network, and the remaining brokers may have no room for
-// their data.
-func (s *step) minority() string {
+// tooManyDeadReason returns a reason not to replace the replicas of dead brokers, or "". If half of
+// the brokers are dead, the likely cause is the network, and the remaining brokers may have no room
+// for their data.
+func (s *step) tooManyDeadReason() string {
 	alive := 0
 	for _, b := range s.image.Brokers() {
 		if !b.Fenced {
@@ -94,10 +94,10 @@ func (s *step) minority() string {
 // unhealthyReason returns why the cluster should not be balanced now, or "". It ignores problems
 // that are caused by brokers which have been dead for karst.balance.dead.ms.
 func (s *step) unhealthyReason() string {
-	if reason := s.minority(); reason != "" {
+	if reason := s.tooManyDeadReason(); reason != "" {
 		return reason
 	}
-	if reason := s.firstIn(starting, draining, down); reason != "" {
+	if reason := s.describeFirstBrokerIn(starting, draining, down); reason != "" {
 		return reason
 	}
 	if metadata.RestoreOf(s.image).UnderWay() {
@@ -107,7 +107,7 @@ func (s *step) unhealthyReason() string {
 	for t := range s.image.Topics() {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
-			if s.lacksReplicas(p) && (p.Leader != metadata.NoBroker || !slices.ContainsFunc(p.Replicas, s.isLost)) {
+			if s.hasOutOfSyncReplica(p) && (p.Leader != metadata.NoBroker || !slices.ContainsFunc(p.Replicas, s.isLost)) {
 				return "partitions have replicas that are not in sync"
 			}
 			if controller.Reassigning(p) {
@@ -121,11 +121,11 @@ func (s *step) unhealthyReason() string {
 	return ""
 }
 
-// firstIn describes the first broker that is in one of the states, or returns "".
-func (s *step) firstIn(states ...state) string {
+// describeFirstBrokerIn describes the first broker that is in one of the states, or returns "".
+func (s *step) describeFirstBrokerIn(states ...brokerState) string {
 	for _, b := range s.image.Brokers() {
 		if is := s.brokers[b.ID]; slices.Contains(states, is) {
-			return fmt.Sprintf("broker %d %s", b.ID, map[state]string{
+			return fmt.Sprintf("broker %d %s", b.ID, map[brokerState]string{
 				starting: "has not been seen up for karst.balance.interval.ms yet", draining: "is draining", down: "is down",
 			}[is])
 		}
@@ -133,9 +133,9 @@ func (s *step) firstIn(states ...state) string {
 	return ""
 }
 
-// lacksReplicas reports whether a partition has a replica that is out of sync, not counting
+// hasOutOfSyncReplica reports whether a partition has a replica that is out of sync, not counting
 // replicas that a move is adding or that are on a long-dead broker.
-func (s *step) lacksReplicas(p *metadata.Partition) bool {
+func (s *step) hasOutOfSyncReplica(p *metadata.Partition) bool {
 	return slices.ContainsFunc(p.Replicas, func(id metadata.BrokerID) bool {
 		return !slices.Contains(p.ISR, id) && !slices.Contains(p.Adding, id) && !s.isLost(id)
 	})

@@ -32,7 +32,7 @@ func (m move) name() controller.Partition {
 	return controller.Partition{Topic: m.topic.Name, Partition: m.index}
 }
 
-func (s *step) find(topic string, index int32) (move, bool) {
+func (s *step) findMove(topic string, index int32) (move, bool) {
 	t, ok := s.image.Topic(topic)
 	if !ok || int(index) >= len(t.Partitions) {
 		return move{}, false
@@ -40,9 +40,9 @@ func (s *step) find(topic string, index int32) (move, bool) {
 	return move{t, index, &t.Partitions[index]}, true
 }
 
-// checkRunning finds the running automatic moves. It cancels those whose target broker is
+// checkRunningMoves finds the running automatic moves. It cancels those whose target broker is
 // unavailable or has a full disk, and updates the throttle of the others to the current rate.
-func (s *step) checkRunning() {
+func (s *step) checkRunningMoves() {
 	var cancelled, slowed []metadata.PartitionChange
 	var measures controller.Measures
 	var headroom map[int32]int64
@@ -52,7 +52,7 @@ func (s *step) checkRunning() {
 		if !ok {
 			continue
 		}
-		m, ok := s.find(t.Name, of.Partition)
+		m, ok := s.findMove(t.Name, of.Partition)
 		if !ok || !paces[of].Auto || !paces[of].Governs(m.Partition) {
 			continue
 		}
@@ -62,7 +62,7 @@ func (s *step) checkRunning() {
 			headroom = s.headroom(measures)
 		}
 		s.cannotCatchUp = s.cannotCatchUp || measures.Topics[t.ID].Traffic >= s.rate
-		futile := func(id metadata.BrokerID) bool { return s.isAway(id) || headroom[int32(id)] < 0 }
+		futile := func(id metadata.BrokerID) bool { return s.isUnavailable(id) || headroom[int32(id)] < 0 }
 		if slices.ContainsFunc(m.Adding, futile) && s.mayCancel(m) {
 			cancelled = s.appendChange(cancelled, controller.Reassignment{Partition: m.name()})
 			continue
@@ -75,13 +75,13 @@ func (s *step) checkRunning() {
 		}
 	}
 	s.Commands = append(s.Commands, controller.SetPaces(slowed, s.rate, true)...)
-	s.alter(cancelled)
+	s.addAlterPartitions(cancelled)
 }
 
 // mayCancel reports whether a move can be cancelled safely. It cannot if a new replica is in sync
 // and replaces an old one that is not.
 func (s *step) mayCancel(m move) bool {
-	return len(m.ISR) >= len(m.Replicas)-len(m.Adding) && !s.lacksReplicas(m.Partition) &&
+	return len(m.ISR) >= len(m.Replicas)-len(m.Adding) && !s.hasOutOfSyncReplica(m.Partition) &&
 		!slices.ContainsFunc(m.Removing, s.isLost) ||
 		!slices.ContainsFunc(m.Adding, func(id metadata.BrokerID) bool { return slices.Contains(m.ISR, id) })
 }
@@ -95,17 +95,17 @@ func (s *step) appendChange(to []metadata.PartitionChange, r controller.Reassign
 	return to
 }
 
-func (s *step) alter(changes []metadata.PartitionChange) {
+func (s *step) addAlterPartitions(changes []metadata.PartitionChange) {
 	if len(changes) > 0 {
 		s.Commands = append(s.Commands, metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes})
 	}
 }
 
-// dropBegun takes the moves out of the queue that have begun, and those of partitions that somebody
-// else has changed.
-func (s *step) dropBegun() {
+// dequeueStartedMoves takes the moves out of the queue that have begun, and those of partitions
+// that somebody else has changed.
+func (s *step) dequeueStartedMoves() {
 	s.queue = slices.DeleteFunc(s.queue, func(planned planner.Move) bool {
-		m, ok := s.find(planned.Topic, planned.Index)
+		m, ok := s.findMove(planned.Topic, planned.Index)
 		if !ok {
 			return true
 		}
@@ -113,23 +113,23 @@ func (s *step) dropBegun() {
 		if s.goal != planner.Repair && slices.Equal(target, planned.To) {
 			for _, id := range planned.From {
 				if !slices.Contains(target, id) {
-					s.left = append(s.left, departure{m.name(), id, s.goal, s.Now})
+					s.left = append(s.left, removedReplica{m.name(), id, s.goal, s.Now})
 				}
 			}
 		}
-		return s.isTaken(m) || !slices.Equal(target, planned.From)
+		return s.hasProtectedMove(m) || !slices.Equal(target, planned.From)
 	})
 }
 
-// isTaken reports whether a partition has a running move that no plan may replace.
-func (s *step) isTaken(m move) bool {
+// hasProtectedMove reports whether a partition has a running move that no plan may replace.
+func (s *step) hasProtectedMove(m move) bool {
 	return controller.Reassigning(m.Partition) && !slices.Contains(s.stranded, m.Partition)
 }
 
 // whyNotMovable says why a partition must not move now, or "".
 func (s *step) whyNotMovable(m move, measures controller.Measures) string {
 	switch {
-	case s.isTaken(m):
+	case s.hasProtectedMove(m):
 		return "a partition is moving already"
 	case m.Leader == metadata.NoBroker || measures.Topics[m.topic.ID].Size(int(m.index)) < 0:
 		return "a partition has no confirmed leader"
@@ -149,8 +149,8 @@ func (s *step) whyNotMovable(m move, measures controller.Measures) string {
 // pendingCopy is what a broker has to fetch for the running moves.
 type pendingCopy struct{ bytes, traffic int64 }
 
-// begin starts as many of the queued moves as their target brokers can take.
-func (s *step) begin() {
+// startQueuedMoves starts as many of the queued moves as their target brokers can take.
+func (s *step) startQueuedMoves() {
 	measures, trouble := s.Measure(false)
 	if s.goal != planner.Repair {
 		if s.Paused = cmp.Or(s.unhealthyReason(), trouble); s.Paused != "" {
@@ -173,7 +173,7 @@ func (s *step) begin() {
 		if len(s.running)+len(changes) >= maxRunning {
 			break
 		}
-		m, _ := s.find(planned.Topic, planned.Index)
+		m, _ := s.findMove(planned.Topic, planned.Index)
 		traffic := measures.Topics[m.topic.ID].Traffic
 		added := slices.DeleteFunc(slices.Clone(planned.To), func(id int32) bool { return slices.Contains(planned.From, id) })
 		// A new replica catches up only with the part of the throttle rate that producers' traffic
@@ -212,5 +212,5 @@ func (s *step) begin() {
 	}
 	s.begun = len(changes)
 	s.Commands = append(s.Commands, controller.SetPaces(changes, s.rate, true)...)
-	s.alter(changes)
+	s.addAlterPartitions(changes)
 }

@@ -41,7 +41,7 @@ type ConfigChange struct {
 // AlterConfigs validates a change of settings and returns its command, with the current version of the settings as its
 // precondition. Errors: *metadata.UnknownTopicError, *metadata.TopicNameError, *ConfigError, *RequestError, *ConfigOperationError.
 func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
-	scope, err := v.scope(c.Resource)
+	scope, err := v.configScopeOf(c.Resource)
 	if err != nil {
 		return metadata.SetConfigs{}, err
 	}
@@ -77,15 +77,15 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 	}
 	if scope == config.ScopeTopic {
 		clearUnknownPolicy(before, after, c.Ops)
-		if err := checkOwnPolicy(c.Resource.Name, after); err != nil {
+		if err := checkInternalTopicPolicy(c.Resource.Name, after); err != nil {
 			return metadata.SetConfigs{}, err
 		}
 	}
-	return difference(c.Resource, before, after, v.Image.ConfigVersion(c.Resource)), nil
+	return configChangeCommand(c.Resource, before, after, v.Image.ConfigVersion(c.Resource)), nil
 }
 
-// scope checks the resource and says which options it has.
-func (v View) scope(r metadata.Resource) (config.Scope, error) {
+// configScopeOf checks the resource and says which options it has.
+func (v View) configScopeOf(r metadata.Resource) (config.Scope, error) {
 	switch r.Type {
 	case metadata.ResourceTopic:
 		if err := metadata.CheckTopicName(r.Name); err != nil {
@@ -204,7 +204,7 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 		if !known || option.Type != config.TypeList {
 			return &ConfigError{Name: op.Name, Reason: fmt.Sprintf("Can't append or subtract: %s is not a list.", op.Name)}
 		}
-		value = merged(op.Op, v.current(scope, option, set), value)
+		value = appendOrSubtract(op.Op, v.effectiveListValue(scope, option, set), value)
 	}
 	if scope == config.ScopeBroker {
 		// Like Kafka, refuse a bad value of a broker setting as an invalid request. That of a topic
@@ -224,16 +224,16 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 	return nil
 }
 
-func merged(op Op, current, value string) string {
+func appendOrSubtract(op Op, current, value string) string {
 	if op == OpAppend {
 		return config.AppendList(current, value)
 	}
 	return config.SubtractList(current, value)
 }
 
-// current returns the list that an Append or Subtract starts from: the resource's own value, or
-// else the one that it inherits.
-func (v View) current(scope config.Scope, o config.Option, set map[string]string) string {
+// effectiveListValue returns the list that an Append or Subtract starts from: the resource's own
+// value, or else the one that it inherits.
+func (v View) effectiveListValue(scope config.Scope, o config.Option, set map[string]string) string {
 	if own, ok := set[o.Name]; ok {
 		return own
 	}
@@ -280,8 +280,8 @@ func unknownOption(scope config.Scope, name string) error {
 	return &ConfigError{Name: name, Reason: err.Error(), Err: err}
 }
 
-// difference returns the command that turns before into after.
-func difference(r metadata.Resource, before, after map[string]string, version uint64) metadata.SetConfigs {
+// configChangeCommand returns the command that turns before into after.
+func configChangeCommand(r metadata.Resource, before, after map[string]string, version uint64) metadata.SetConfigs {
 	c := metadata.SetConfigs{Resource: r, CheckVersion: true, Version: version}
 	for _, name := range slices.Sorted(maps.Keys(before)) {
 		if _, ok := after[name]; !ok {

@@ -27,8 +27,8 @@ type View struct {
 	// ISR can write, and get new partitions only if the other brokers are too few.
 	Unwritable []metadata.BrokerID
 
-	minimum *minISRCache   // for the most recent topic; nil: no caching
-	shared  *sharedMembers // if nil, changes do not share their ISR lists
+	minimum *minISRCache  // for the most recent topic; nil: no caching
+	shared  *isrListCache // if nil, changes do not share their ISR lists
 }
 
 // minISRCache caches min.insync.replicas of one topic.

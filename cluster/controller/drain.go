@@ -24,7 +24,7 @@ func (v View) Drain(id metadata.BrokerID, on bool) (c metadata.DrainBroker, stuc
 	v.minimum = &minISRCache{}
 	for t := range v.Image.Topics() {
 		for i := range t.Partitions {
-			change, moved, stays := v.without(t, int32(i), id)
+			change, moved, stays := v.drainPartition(t, int32(i), id)
 			if moved {
 				c.Changes = append(c.Changes, change)
 			}
@@ -36,15 +36,15 @@ func (v View) Drain(id metadata.BrokerID, on bool) (c metadata.DrainBroker, stuc
 	return c, stuck, nil
 }
 
-// without moves a partition's leadership off a broker, and removes it from the ISR if enough members remain. stays is true if it
-// must keep leading.
-func (v View) without(t *metadata.Topic, partition int32, id metadata.BrokerID) (c metadata.PartitionChange, changed, stays bool) {
+// drainPartition moves a partition's leadership off a broker, and removes it from the ISR if enough
+// members remain. stays is true if it must keep leading.
+func (v View) drainPartition(t *metadata.Topic, partition int32, id metadata.BrokerID) (c metadata.PartitionChange, changed, stays bool) {
 	p := &t.Partitions[partition]
 	if !slices.Contains(p.ISR, id) || p.Leader != metadata.NoBroker && !v.usable(p.Leader) {
 		return c, false, false
 	}
 	rest := *p
-	rest.ISR = minus(v.remaining(p), []metadata.BrokerID{id})
+	rest.ISR = minus(v.isrWithoutFenced(p), []metadata.BrokerID{id})
 	rest.ELR = nil
 	c = v.withoutFenced(t, partition)
 	if p.Leader == id {
@@ -74,8 +74,8 @@ func (v View) Resign(id metadata.BrokerID, of Partition) (metadata.PartitionChan
 	if len(rest.ISR)+len(rest.ELR) == 0 || len(rest.ISR)+len(rest.ELR) == len(p.ISR)+len(p.ELR) {
 		return metadata.PartitionChange{}, false
 	}
-	c := v.unchanged(t, of.Partition)
-	rest.ISR = v.remaining(&rest)
+	c := v.stateAsChange(t, of.Partition)
+	rest.ISR = v.isrWithoutFenced(&rest)
 	c.ISR = members(rest.ISR)
 	if p.Leader == id || !v.usable(p.Leader) {
 		c.Leader = metadata.NoBroker
@@ -102,8 +102,8 @@ func (v View) Leaving(id metadata.BrokerID) (replicas, moving int) {
 	return replicas, moving
 }
 
-// load counts replicas by broker.
-func (v View) load() map[metadata.BrokerID]int {
+// replicasPerBroker counts replicas by broker.
+func (v View) replicasPerBroker() map[metadata.BrokerID]int {
 	load := map[metadata.BrokerID]int{}
 	for t := range v.Image.Topics() {
 		for i := range t.Partitions {
@@ -115,9 +115,9 @@ func (v View) load() map[metadata.BrokerID]int {
 	return load
 }
 
-// spare picks a broker to add to replicas in place of the broker gone. It prefers an unused rack,
-// then the fewest replicas.
-func (v View) spare(replicas []metadata.BrokerID, gone metadata.BrokerID, load map[metadata.BrokerID]int) (metadata.BrokerID, bool) {
+// pickSpareBroker picks a broker to add to replicas in place of the broker gone. It prefers an
+// unused rack, then the fewest replicas.
+func (v View) pickSpareBroker(replicas []metadata.BrokerID, gone metadata.BrokerID, load map[metadata.BrokerID]int) (metadata.BrokerID, bool) {
 	racks := map[string]bool{}
 	for _, id := range replicas {
 		if b, ok := v.Image.Broker(id); ok && id != gone && b.Rack != "" {

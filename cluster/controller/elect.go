@@ -28,7 +28,7 @@ func (v View) ElectLeader(of Partition, unclean bool) (metadata.PartitionChange,
 	if p.Leader != metadata.NoBroker {
 		return c, &ElectionNotNeededError{}
 	}
-	v.elect(&c, t, p, v.remaining(p))
+	v.elect(&c, t, p, v.isrWithoutFenced(p))
 	if c.Leader == metadata.NoBroker && !v.electUnclean(&c, p) {
 		return c, &NoEligibleLeaderError{}
 	}
@@ -48,7 +48,7 @@ func (v View) ElectLongest(of Partition, ends []LogEnd) (metadata.PartitionChang
 	}
 	var best *LogEnd
 	for _, id := range c.Replicas {
-		if e := v.endOf(id, ends); e != nil && v.usable(id) && e.beats(best) {
+		if e := v.reportedLogEnd(id, ends); e != nil && v.usable(id) && e.isBetterThan(best) {
 			best = e
 		}
 	}
@@ -108,9 +108,9 @@ func (v View) RaiseReplication(topic string, factor, limit int) []metadata.Parti
 			continue
 		}
 		if load == nil {
-			load = v.load()
+			load = v.replicasPerBroker()
 		}
-		target := v.filled(slices.Clone(p.Replicas), factor, load)
+		target := v.addSpareReplicas(slices.Clone(p.Replicas), factor, load)
 		c, err := v.Reassign(Reassignment{Partition: Partition{topic, int32(i)}, Replicas: target})
 		if err == nil {
 			out = append(out, c)

@@ -25,7 +25,7 @@ func (v View) Fence(id metadata.BrokerID) (metadata.FenceBroker, bool) {
 	if err != nil {
 		return metadata.FenceBroker{}, false
 	}
-	v.Image, v.minimum, v.shared = after, &minISRCache{}, &sharedMembers{}
+	v.Image, v.minimum, v.shared = after, &minISRCache{}, &isrListCache{}
 	concerned := func(p *metadata.Partition) bool { return p.Leader == id || slices.Contains(p.ISR, id) }
 	n := 0
 	for t := range after.Topics() {
@@ -52,7 +52,7 @@ func (v View) appendRepairs(out []metadata.PartitionChange, t *metadata.Topic, c
 ) []metadata.PartitionChange {
 	for i := range t.Partitions {
 		if concerns(&t.Partitions[i]) {
-			if c, ok := v.repair(t, int32(i)); ok {
+			if c, ok := v.repairPartition(t, int32(i)); ok {
 				out = append(out, c)
 			}
 		}
@@ -60,16 +60,16 @@ func (v View) appendRepairs(out []metadata.PartitionChange, t *metadata.Topic, c
 	return out
 }
 
-func (v View) repair(t *metadata.Topic, partition int32) (metadata.PartitionChange, bool) {
+func (v View) repairPartition(t *metadata.Topic, partition int32) (metadata.PartitionChange, bool) {
 	p := &t.Partitions[partition]
 	if !v.needsRepair(p) {
 		return metadata.PartitionChange{}, false
 	}
-	if c, ok := v.complete(t, partition); ok {
+	if c, ok := v.finishReassignment(t, partition); ok {
 		return c, true
 	}
-	c := v.unchanged(t, partition)
-	isr := v.remaining(p)
+	c := v.stateAsChange(t, partition)
+	isr := v.isrWithoutFenced(p)
 	c.ISR = v.shared.members(isr)
 	leads := slices.Contains(isr, p.Leader) && v.usable(p.Leader)
 	if !leads {
@@ -91,8 +91,9 @@ func (v View) needsRepair(p *metadata.Partition) bool {
 	return slices.ContainsFunc(p.ISR, func(id metadata.BrokerID) bool { return !v.usable(id) })
 }
 
-// remaining returns the ISR without fenced brokers. If all are fenced, one stays, preferably the leader.
-func (v View) remaining(p *metadata.Partition) []metadata.BrokerID {
+// isrWithoutFenced returns the ISR without fenced brokers. If all are fenced, one stays, preferably
+// the leader.
+func (v View) isrWithoutFenced(p *metadata.Partition) []metadata.BrokerID {
 	var isr []metadata.BrokerID
 	for _, id := range p.ISR {
 		if v.usable(id) {
@@ -118,7 +119,7 @@ func (v View) elect(c *metadata.PartitionChange, t *metadata.Topic, p *metadata.
 		c.Leader = id
 	case ok: // the new leader comes from the ELR
 		c.Leader, c.ISR = id, []metadata.Member{v.member(id)}
-	case v.unclean(t.Name):
+	case v.allowsUncleanElection(t.Name):
 		v.electUnclean(c, p)
 	}
 }
@@ -146,8 +147,8 @@ type LogEnd struct {
 	Unservable bool
 }
 
-// beats reports whether e can be served and is longer than other, which may be nil.
-func (e *LogEnd) beats(other *LogEnd) bool {
+// isBetterThan reports whether e can be served and is longer than other, which may be nil.
+func (e *LogEnd) isBetterThan(other *LogEnd) bool {
 	if e.Unservable {
 		return false
 	}
@@ -157,7 +158,7 @@ func (e *LogEnd) beats(other *LogEnd) bool {
 // Longest returns the longest log that can be served, or nil.
 func Longest(ends []LogEnd) (best *LogEnd) {
 	for i := range ends {
-		if ends[i].beats(best) {
+		if ends[i].isBetterThan(best) {
 			best = &ends[i]
 		}
 	}
@@ -203,29 +204,29 @@ func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd) (metada
 	}
 	var best *LogEnd
 	for _, id := range p.LastKnown {
-		e := v.endOf(id, ends)
+		e := v.reportedLogEnd(id, ends)
 		if e == nil {
 			return metadata.PartitionChange{}, false
 		}
-		if e.beats(best) {
+		if e.isBetterThan(best) {
 			best = e
 		}
 	}
 	mayHoldRecords := func(id metadata.BrokerID) bool {
-		e := v.endOf(id, ends)
+		e := v.reportedLogEnd(id, ends)
 		return !slices.Contains(p.LastKnown, id) && (e == nil || e.Unservable || e.End > 0)
 	}
 	if best == nil || best.End == 0 && slices.ContainsFunc(p.Replicas, mayHoldRecords) {
 		return metadata.PartitionChange{}, false
 	}
-	c := v.unchanged(t, partition)
+	c := v.stateAsChange(t, partition)
 	c.Kind, c.Leader, c.ELR = metadata.ChangeRecovered, best.Replica.Broker, nil
 	c.ISR = []metadata.Member{best.Replica}
 	return c, true
 }
 
-// endOf returns the log end that a broker's current incarnation has reported, or nil.
-func (v View) endOf(id metadata.BrokerID, ends []LogEnd) *LogEnd {
+// reportedLogEnd returns the log end that a broker's current incarnation has reported, or nil.
+func (v View) reportedLogEnd(id metadata.BrokerID, ends []LogEnd) *LogEnd {
 	if i := slices.IndexFunc(ends, func(e LogEnd) bool { return e.Replica == v.member(id) }); i >= 0 {
 		return &ends[i]
 	}
@@ -255,16 +256,16 @@ func sameMembers(ms []metadata.Member, ids []metadata.BrokerID) bool {
 	return slices.EqualFunc(ms, ids, func(m metadata.Member, id metadata.BrokerID) bool { return m.Broker == id })
 }
 
-// topicValue returns the effective value of a topic's setting.
-func (v View) topicValue(topic, name string) string {
+// topicSetting returns the effective value of a topic's setting.
+func (v View) topicSetting(topic, name string) string {
 	l := v.Layers()
 	l.Topic = v.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
 	value, _ := l.TopicValue(name)
 	return value.Value
 }
 
-func (v View) unclean(topic string) bool {
-	return v.topicValue(topic, "unclean.leader.election.enable") == "true"
+func (v View) allowsUncleanElection(topic string) bool {
+	return v.topicSetting(topic, "unclean.leader.election.enable") == "true"
 }
 
 const minInsync = "min.insync.replicas"
@@ -275,7 +276,7 @@ func (v View) minISR(topic string, replicas int) int32 {
 	if m := v.minimum; m != nil && m.topic == topic {
 		return int32(metadata.MinISR(m.value, replicas))
 	}
-	n, err := strconv.Atoi(v.topicValue(topic, minInsync))
+	n, err := strconv.Atoi(v.topicSetting(topic, minInsync))
 	if err != nil {
 		n = 1
 	}

@@ -10,18 +10,18 @@ import (
 
 const cleanupPolicy = "cleanup.policy"
 
-// checkOwnPolicy refuses settings under which retention would delete the state in one of Karst's
-// internal topics.
-func checkOwnPolicy(topic string, configs map[string]string) error {
+// checkInternalTopicPolicy refuses settings under which retention would delete the state in one of
+// Karst's internal topics.
+func checkInternalTopicPolicy(topic string, configs map[string]string) error {
 	if !metadata.IsOwn(topic) || strings.TrimSpace(configs[cleanupPolicy]) == "compact" {
 		return nil
 	}
 	return &ConfigError{Name: cleanupPolicy, Reason: topic + " must keep cleanup.policy=compact: retention would delete committed offsets."}
 }
 
-// withOwnPolicy returns configs with the policy that checkOwnPolicy asks for.
-func withOwnPolicy(topic string, configs map[string]string) map[string]string {
-	if checkOwnPolicy(topic, configs) == nil {
+// withInternalTopicPolicy returns configs with the policy that checkInternalTopicPolicy asks for.
+func withInternalTopicPolicy(topic string, configs map[string]string) map[string]string {
+	if checkInternalTopicPolicy(topic, configs) == nil {
 		return configs
 	}
 	out := map[string]string{}
@@ -30,14 +30,14 @@ func withOwnPolicy(topic string, configs map[string]string) map[string]string {
 	return out
 }
 
-// shadowsOwn reports whether a topic of this name would prevent one of Karst's internal topics from
-// being created later. Names collide if they differ only in '.' and '_', or only in case on some
-// file systems.
-func shadowsOwn(name string) bool {
-	return !metadata.IsOwn(name) && metadata.IsOwn(folded(name))
+// collidesWithInternalTopic reports whether a topic of this name would prevent one of Karst's
+// internal topics from being created later. Names collide if they differ only in '.' and '_', or
+// only in case on some file systems.
+func collidesWithInternalTopic(name string) bool {
+	return !metadata.IsOwn(name) && metadata.IsOwn(foldTopicName(name))
 }
 
-func folded(name string) string { return strings.ToLower(strings.ReplaceAll(name, ".", "_")) }
+func foldTopicName(name string) string { return strings.ToLower(strings.ReplaceAll(name, ".", "_")) }
 
 // Safeguard corrects the settings of one of Karst's internal topics. It returns false if there is
 // nothing to do. It sets min.insync.replicas once there are enough replicas, and restores
@@ -49,10 +49,10 @@ func (v View) Safeguard(topic string) (metadata.SetConfigs, bool) {
 	}
 	r := metadata.Resource{Type: metadata.ResourceTopic, Name: topic}
 	before := v.Image.Configs(r)
-	after := withOwnPolicy(topic, before)
+	after := withInternalTopicPolicy(topic, before)
 	if !slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return len(p.Replicas) < safeFactor || Reassigning(&p) }) {
-		after = v.withSafeMinimum(maps.Clone(after))
+		after = v.withDefaultMinISR(maps.Clone(after))
 	}
-	c := difference(r, before, after, v.Image.ConfigVersion(r))
+	c := configChangeCommand(r, before, after, v.Image.ConfigVersion(r))
 	return c, len(c.Set) > 0
 }

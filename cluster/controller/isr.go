@@ -36,7 +36,7 @@ func (v View) ChangeISR(self metadata.Member, c ISRChange) (metadata.AlterPartit
 			WantEpoch: c.LeaderEpoch, HasEpoch: p.LeaderEpoch,
 		}
 	}
-	change := v.unchanged(t, c.Partition)
+	change := v.stateAsChange(t, c.Partition)
 	change.ISR = c.ISR
 	v.updateELR(&change, p)
 	if c.Successor != nil {
@@ -58,8 +58,8 @@ func (v View) LeaveISR(id metadata.BrokerID, of []Partition) (changes []metadata
 	return changes
 }
 
-// unchanged returns the partition's current state as a change, for the caller to edit.
-func (v View) unchanged(t *metadata.Topic, partition int32) metadata.PartitionChange {
+// stateAsChange returns the partition's current state as a change, for the caller to edit.
+func (v View) stateAsChange(t *metadata.Topic, partition int32) metadata.PartitionChange {
 	p := &t.Partitions[partition]
 	return metadata.PartitionChange{
 		TopicID: t.ID, Partition: partition, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch,
@@ -71,8 +71,8 @@ func (v View) unchanged(t *metadata.Topic, partition int32) metadata.PartitionCh
 // withoutFenced returns the change that only removes fenced brokers from the ISR.
 func (v View) withoutFenced(t *metadata.Topic, partition int32) metadata.PartitionChange {
 	p := &t.Partitions[partition]
-	c := v.unchanged(t, partition)
-	c.ISR = members(v.remaining(p))
+	c := v.stateAsChange(t, partition)
+	c.ISR = members(v.isrWithoutFenced(p))
 	v.updateELR(&c, p)
 	return c
 }
@@ -87,11 +87,11 @@ func members(ids []metadata.BrokerID) []metadata.Member {
 	return out
 }
 
-// sharedMembers caches recent ISR lists, so that the many changes of one command share the few
+// isrListCache caches recent ISR lists, so that the many changes of one command share the few
 // distinct ones.
-type sharedMembers [][]metadata.Member
+type isrListCache [][]metadata.Member
 
-func (s *sharedMembers) members(ids []metadata.BrokerID) []metadata.Member {
+func (s *isrListCache) members(ids []metadata.BrokerID) []metadata.Member {
 	const remembered = 16
 	if s == nil {
 		return members(ids)

@@ -65,7 +65,7 @@ func NewLiveness(now time.Time) *Liveness {
 	return &Liveness{of: map[metadata.Member]*processLiveness{}, since: now, last: now}
 }
 
-func (l *Liveness) entry(m metadata.Member, now time.Time) *processLiveness {
+func (l *Liveness) stateOf(m metadata.Member, now time.Time) *processLiveness {
 	s, ok := l.of[m]
 	if !ok {
 		s = &processLiveness{lastContact: now} // the timeout starts now
@@ -77,7 +77,7 @@ func (l *Liveness) entry(m metadata.Member, now time.Time) *processLiveness {
 
 // Heard records a heartbeat from a process.
 func (l *Liveness) Heard(m metadata.Member, now time.Time) {
-	s := l.entry(m, now)
+	s := l.stateOf(m, now)
 	s.lastContact, s.listens = now, false
 }
 
@@ -99,22 +99,22 @@ func (l *Liveness) forgetPolls() {
 
 // Listening records that a silent process's port accepts connections. Its machine is up and the
 // process is only stalled, so gossip's report that it is dead does not shorten the timeout.
-func (l *Liveness) Listening(m metadata.Member, now time.Time) { l.entry(m, now).listens = true }
+func (l *Liveness) Listening(m metadata.Member, now time.Time) { l.stateOf(m, now).listens = true }
 
 // Answered records a response to this broker's own periodic heartbeat. The silence of such a process counts even from before this
 // controller's term, so a hung former controller is fenced as fast as any other broker.
 func (l *Liveness) Answered(m metadata.Member, now time.Time) {
-	s := l.entry(m, now)
+	s := l.stateOf(m, now)
 	s.lastContact, s.polled, s.listens = now, true, false
 	l.polled, l.polledAt = m.Broker, now
 }
 
 // Gone records a process exit: its connections broke and its port refuses new ones.
-func (l *Liveness) Gone(m metadata.Member, now time.Time) { l.entry(m, now).gone = true }
+func (l *Liveness) Gone(m metadata.Member, now time.Time) { l.stateOf(m, now).gone = true }
 
 // Gossip records whether gossip reports a process as alive.
 func (l *Liveness) Gossip(m metadata.Member, alive bool, now time.Time) {
-	l.entry(m, now).gossipDead = !alive
+	l.stateOf(m, now).gossipDead = !alive
 }
 
 // Begin starts a term as controller. Timeouts restart, because heartbeats went to the previous controller.
@@ -149,7 +149,7 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 			continue
 		}
 		if s == nil { // it has registered just now: its silence begins here
-			s = l.entry(m, now)
+			s = l.stateOf(m, now)
 		}
 		switch {
 		case s.gone:

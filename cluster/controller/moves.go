@@ -73,7 +73,7 @@ func MinISR(v View, topic string, replicas int) int { return int(v.minISR(topic,
 
 // Tiered reports whether new replicas of a topic need the store.
 func Tiered(v View, topic string) bool {
-	return v.topicValue(topic, "remote.storage.enable") == "true"
+	return v.topicSetting(topic, "remote.storage.enable") == "true"
 }
 
 // Target returns the replicas that a partition has when its running move, if any, has ended.

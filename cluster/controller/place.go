@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// place chooses the replicas of the partitions first to first+count-1. Leaders are assigned
+// placeReplicas chooses the replicas of the partitions first to first+count-1. Leaders are assigned
 // round-robin over the usable brokers. The followers' distance from the leader grows with each
 // round, so that the partitions of one broker have their other replicas on many brokers. A rack
 // holds two replicas of a partition only if there are fewer racks than replicas.
@@ -14,19 +14,19 @@ import (
 // Brokers that are fenced or draining are used only if the others are too few, and never lead. The
 // same holds for brokers that cannot write, unless no broker can. The caller ensures that there are
 // at least factor brokers, and that one of them can lead.
-func (v View) place(first, count, factor int, start uint64) [][]metadata.BrokerID {
-	usable, fenced := v.candidates()
+func (v View) placeReplicas(first, count, factor int, start uint64) [][]metadata.BrokerID {
+	usable, fenced := v.placementCandidates()
 	out := make([][]metadata.BrokerID, count)
 	for i := range out {
 		n := uint64(first+i) + start%uint64(len(usable))
-		out[i] = pick(usable, fenced, n, factor)
+		out[i] = pickReplicas(usable, fenced, n, factor)
 	}
 	return out
 }
 
-// candidates returns the registered brokers, alternating between racks: the first broker of each
-// rack, then the second of each, and so on.
-func (v View) candidates() (usable, fenced []*metadata.Broker) {
+// placementCandidates returns the registered brokers, alternating between racks: the first broker
+// of each rack, then the second of each, and so on.
+func (v View) placementCandidates() (usable, fenced []*metadata.Broker) {
 	someWrite := slices.ContainsFunc(v.Image.Brokers(), func(b *metadata.Broker) bool {
 		return v.eligible(b.ID) && v.writable(b.ID)
 	})
@@ -37,10 +37,10 @@ func (v View) candidates() (usable, fenced []*metadata.Broker) {
 			usable = append(usable, b)
 		}
 	}
-	return byRack(usable), byRack(fenced)
+	return alternateRacks(usable), alternateRacks(fenced)
 }
 
-func byRack(brokers []*metadata.Broker) []*metadata.Broker {
+func alternateRacks(brokers []*metadata.Broker) []*metadata.Broker {
 	rank := map[string]int{}
 	turn := make(map[metadata.BrokerID]int, len(brokers)) // position within its rack
 	for _, b := range brokers {
@@ -62,8 +62,8 @@ func byRack(brokers []*metadata.Broker) []*metadata.Broker {
 	return brokers
 }
 
-// pick chooses factor brokers for the n-th partition.
-func pick(usable, fenced []*metadata.Broker, n uint64, factor int) []metadata.BrokerID {
+// pickReplicas chooses factor brokers for the n-th partition.
+func pickReplicas(usable, fenced []*metadata.Broker, n uint64, factor int) []metadata.BrokerID {
 	size := uint64(len(usable))
 	chosen := []*metadata.Broker{usable[n%size]}
 	// The followers: the other usable brokers in a rotation that shifts by one after each round of leaders.

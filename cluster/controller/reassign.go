@@ -35,15 +35,15 @@ func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	} else if err := v.checkTarget(r, len(old)); err != nil {
 		return metadata.PartitionChange{}, err
 	}
-	c := v.unchanged(t, r.Partition.Partition)
+	c := v.stateAsChange(t, r.Partition.Partition)
 	c.Adding, c.Removing = minus(target, old), minus(old, target)
 	c.Replicas = append(slices.Clone(target), c.Removing...)
 	c.NewEpoch = r.Replicas == nil
 	c.MinInsync = v.minISR(t.Name, len(c.Replicas))
-	if err := v.restrict(&c, t, p); err != nil {
+	if err := v.dropFormerReplicas(&c, t, p); err != nil {
 		return metadata.PartitionChange{}, err
 	}
-	if done, ok := v.completed(c, t, p); ok {
+	if done, ok := v.withReassignmentDone(c, t, p); ok {
 		c = done
 	}
 	return c, nil
@@ -67,8 +67,9 @@ func (v View) checkTarget(r Reassignment, size int) error {
 	return nil
 }
 
-// restrict removes former replicas from ISR and ELR, and elects another leader if necessary.
-func (v View) restrict(c *metadata.PartitionChange, t *metadata.Topic, p *metadata.Partition) error {
+// dropFormerReplicas removes former replicas from ISR and ELR, and elects another leader if
+// necessary.
+func (v View) dropFormerReplicas(c *metadata.PartitionChange, t *metadata.Topic, p *metadata.Partition) error {
 	var isr []metadata.BrokerID
 	for _, id := range p.ISR {
 		if slices.Contains(c.Replicas, id) {
@@ -81,7 +82,7 @@ func (v View) restrict(c *metadata.PartitionChange, t *metadata.Topic, p *metada
 	if len(after.ISR)+len(after.ELR) == 0 {
 		return badAssignment("No replica that would remain is in sync.")
 	}
-	isr = v.remaining(&after)
+	isr = v.isrWithoutFenced(&after)
 	c.ISR = members(isr)
 	if !slices.Contains(isr, p.Leader) || !v.usable(p.Leader) {
 		c.Leader = metadata.NoBroker
@@ -93,19 +94,20 @@ func (v View) restrict(c *metadata.PartitionChange, t *metadata.Topic, p *metada
 	return nil
 }
 
-// complete returns the change that finishes a partition's reassignment, if it can be finished now;
-// see completed.
-func (v View) complete(t *metadata.Topic, partition int32) (metadata.PartitionChange, bool) {
+// finishReassignment returns the change that finishes a partition's reassignment, if it can be
+// finished now; see completed.
+func (v View) finishReassignment(t *metadata.Topic, partition int32) (metadata.PartitionChange, bool) {
 	p := &t.Partitions[partition]
 	if len(p.Adding)+len(p.Removing) == 0 || p.Leader == metadata.NoBroker {
 		return metadata.PartitionChange{}, false
 	}
-	return v.completed(v.unchanged(t, partition), t, p)
+	return v.withReassignmentDone(v.stateAsChange(t, partition), t, p)
 }
 
-// completed returns c with its reassignment finished: Removing is dropped and the leader epoch is bumped. This requires that all
-// added replicas are in the ISR, and that the remaining ISR is large enough for the high watermark to move.
-func (v View) completed(c metadata.PartitionChange, t *metadata.Topic, p *metadata.Partition) (metadata.PartitionChange, bool) {
+// withReassignmentDone returns c with its reassignment finished: Removing is dropped and the leader
+// epoch is bumped. This requires that all added replicas are in the ISR, and that the remaining ISR
+// is large enough for the high watermark to move.
+func (v View) withReassignmentDone(c metadata.PartitionChange, t *metadata.Topic, p *metadata.Partition) (metadata.PartitionChange, bool) {
 	if len(c.Adding)+len(c.Removing) == 0 {
 		return c, true
 	}
@@ -119,7 +121,7 @@ func (v View) completed(c metadata.PartitionChange, t *metadata.Topic, p *metada
 	done.Replicas = minus(c.Replicas, c.Removing)
 	done.Adding, done.Removing, done.NewEpoch = nil, nil, true
 	done.MinInsync = v.minISR(t.Name, len(done.Replicas))
-	if err := v.restrict(&done, t, p); err != nil || done.Leader == metadata.NoBroker || len(done.ISR) < int(done.MinInsync) {
+	if err := v.dropFormerReplicas(&done, t, p); err != nil || done.Leader == metadata.NoBroker || len(done.ISR) < int(done.MinInsync) {
 		return c, false
 	}
 	return done, true

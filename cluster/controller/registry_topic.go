@@ -32,10 +32,10 @@ func (e *OwnedError) Error() string {
 
 // OwnedByRegistry reports whether a topic is marked as the schema registry's.
 func OwnedByRegistry(im *metadata.Image, topic string) bool {
-	return marked(im.Configs(topicResource(topic)))
+	return isRegistryOwned(im.Configs(topicResource(topic)))
 }
 
-func marked(configs map[string]string) bool { return isTrue(configs[config.RegistryOwner]) }
+func isRegistryOwned(configs map[string]string) bool { return isTrue(configs[config.RegistryOwner]) }
 
 func isTrue(value string) bool { return strings.EqualFold(strings.TrimSpace(value), "true") }
 
@@ -43,9 +43,9 @@ func topicResource(name string) metadata.Resource {
 	return metadata.Resource{Type: metadata.ResourceTopic, Name: name}
 }
 
-// withMark adds the setting that marks a topic as the registry's, and the settings under which no
-// acknowledged schema is lost.
-func withMark(configs map[string]string) map[string]string {
+// withRegistrySettings adds the setting that marks a topic as the registry's, and the settings
+// under which no acknowledged schema is lost.
+func withRegistrySettings(configs map[string]string) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, configs)
 	out[config.RegistryOwner], out[cleanupPolicy] = "true", "compact"
@@ -59,9 +59,9 @@ func CreateRegistryTopic(v View, name string, factor int16, d Draw) (metadata.Cr
 		{Name: cleanupPolicy, Value: new("compact")},
 		{Name: "max.message.bytes", Value: new(strconv.Itoa(registryBatchBytes))},
 	}}, d)
-	c.Configs = withMark(c.Configs)
+	c.Configs = withRegistrySettings(c.Configs)
 	if factor >= safeFactor {
-		c.Configs = v.withSafeMinimum(c.Configs)
+		c.Configs = v.withDefaultMinISR(c.Configs)
 	}
 	return c, err
 }
@@ -75,7 +75,7 @@ func MarkRegistryTopic(v View, name string, owned bool) (metadata.SetConfigs, er
 	}
 	r, l := topicResource(name), v.Layers()
 	l.Topic = v.Image.Configs(r)
-	after := withMark(l.Topic)
+	after := withRegistrySettings(l.Topic)
 	var err error
 	switch policy, _ := l.TopicValue(cleanupPolicy); {
 	case !owned:
@@ -89,12 +89,12 @@ func MarkRegistryTopic(v View, name string, owned bool) (metadata.SetConfigs, er
 		err = badRequest("The topic %s has cleanup.policy=%s, under which retention deletes schemas. "+
 			"Run `kctl topic alter %s -c cleanup.policy=compact` first.", name, policy.Value, name)
 	}
-	return difference(r, l.Topic, after, v.Image.ConfigVersion(r)), err
+	return configChangeCommand(r, l.Topic, after, v.Image.ConfigVersion(r)), err
 }
 
 // CheckUnmarked returns an error if a client tries to set config.RegistryOwner itself.
 func CheckUnmarked(configs map[string]string) error {
-	if !marked(configs) {
+	if !isRegistryOwned(configs) {
 		return nil
 	}
 	return &ConfigError{Name: config.RegistryOwner, Reason: config.RegistryOwner + " is set by `kctl schema adopt`, " +

@@ -34,9 +34,9 @@ func (v View) Stranded(id metadata.BrokerID) (all []Stranded) {
 			switch {
 			case !slices.Contains(p.Replicas, id):
 			case p.Leader == metadata.NoBroker:
-				all = append(all, Stranded{of, !v.awaitsOther(t, p, id)})
+				all = append(all, Stranded{of, !v.waitsForOtherReplica(t, p, id)})
 			case !slices.Contains(p.Removing, id):
-				if _, ok := v.spare(minus(p.Replicas, p.Removing), id, nil); !ok {
+				if _, ok := v.pickSpareBroker(minus(p.Replicas, p.Removing), id, nil); !ok {
 					all = append(all, Stranded{Partition: of})
 				}
 			}
@@ -45,35 +45,38 @@ func (v View) Stranded(id metadata.BrokerID) (all []Stranded) {
 	return all
 }
 
-// awaitsOther reports whether a registered broker other than id has all committed records, and
-// would be waited for. With unclean elections, an empty new replica would lead at once.
-func (v View) awaitsOther(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
+// waitsForOtherReplica reports whether a registered broker other than id has all committed records,
+// and would be waited for. With unclean elections, an empty new replica would lead at once.
+func (v View) waitsForOtherReplica(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
 	complete := slices.ContainsFunc(slices.Concat(p.ISR, p.ELR), func(other metadata.BrokerID) bool {
 		_, registered := v.Image.Broker(other)
 		return registered && other != id
 	})
-	return complete && !p.Unproven && !v.unclean(t.Name)
+	return complete && !p.Unproven && !v.allowsUncleanElection(t.Name)
 }
 
-// replace removes a broker's replica from a leaderless partition, and adds a replica on a spare
-// broker if there is one.
-func (v View) replace(t *metadata.Topic, index int32, id metadata.BrokerID, load map[metadata.BrokerID]int,
+// replaceStrandedReplica removes a broker's replica from a leaderless partition, and adds a replica
+// on a spare broker if there is one.
+func (v View) replaceStrandedReplica(t *metadata.Topic, index int32, id metadata.BrokerID,
+	load map[metadata.BrokerID]int,
 ) (metadata.PartitionChange, error) {
 	p, gone := &t.Partitions[index], []metadata.BrokerID{id}
-	c := v.unchanged(t, index)
+	c := v.stateAsChange(t, index)
 	c.Replicas, c.Adding, c.Removing = minus(p.Replicas, gone), minus(p.Adding, gone), minus(p.Removing, gone)
 	if !slices.Contains(p.Removing, id) {
-		c.Replicas = v.filled(c.Replicas, len(p.Replicas), load)
+		c.Replicas = v.addSpareReplicas(c.Replicas, len(p.Replicas), load)
 	}
 	c.MinInsync = v.minISR(t.Name, len(c.Replicas))
-	err := v.restrict(&c, t, p)
+	err := v.dropFormerReplicas(&c, t, p)
 	return c, err
 }
 
-// filled adds spare brokers to replicas until there are n, or none is left. It counts them in load.
-func (v View) filled(replicas []metadata.BrokerID, n int, load map[metadata.BrokerID]int) []metadata.BrokerID {
+// addSpareReplicas adds spare brokers to replicas until there are n, or none is left. It counts
+// them in load.
+func (v View) addSpareReplicas(replicas []metadata.BrokerID, n int, load map[metadata.BrokerID]int,
+) []metadata.BrokerID {
 	for len(replicas) < n {
-		next, ok := v.spare(replicas, metadata.NoBroker, load)
+		next, ok := v.pickSpareBroker(replicas, metadata.NoBroker, load)
 		if !ok {
 			break
 		}
@@ -88,7 +91,7 @@ func (v View) filled(replicas []metadata.BrokerID, n int, load map[metadata.Brok
 // changed since the agreement. ends are the log ends of the live replicas. Error: *AssignmentError.
 func (v View) GiveUp(id metadata.BrokerID, agreed []Stranded, ends map[Partition][]LogEnd,
 ) (changes []metadata.PartitionChange, err error) {
-	now, load := map[Stranded]bool{}, v.load()
+	now, load := map[Stranded]bool{}, v.replicasPerBroker()
 	for _, s := range v.Stranded(id) {
 		now[s] = true
 	}
@@ -103,7 +106,7 @@ func (v View) GiveUp(id metadata.BrokerID, agreed []Stranded, ends map[Partition
 		case s.Lost:
 			c, err = v.electAfterLoss(t, index, ends[s.Partition], load)
 		case p.Leader == metadata.NoBroker:
-			c, err = v.replace(t, index, id, load)
+			c, err = v.replaceStrandedReplica(t, index, id, load)
 		default:
 			rest := slices.DeleteFunc(Target(p), func(other int32) bool { return other == int32(id) })
 			c, err = v.Reassign(MoveTo(s.Topic, index, rest))
@@ -137,10 +140,10 @@ func (v View) electAfterLoss(t *metadata.Topic, index int32, ends []LogEnd, load
 			replicas = append(replicas, id)
 		}
 	}
-	if replicas = v.filled(replicas, len(target), load); len(replicas) == 0 {
+	if replicas = v.addSpareReplicas(replicas, len(target), load); len(replicas) == 0 {
 		return c, &NoEligibleLeaderError{}
 	}
-	c = v.unchanged(t, index)
+	c = v.stateAsChange(t, index)
 	c.Kind, c.Leader, c.ISR = metadata.ChangeUnclean, replicas[0], []metadata.Member{v.member(replicas[0])}
 	c.Replicas, c.ELR, c.Adding, c.Removing = replicas, nil, nil, nil
 	c.MinInsync = v.minISR(t.Name, len(replicas))
@@ -150,7 +153,7 @@ func (v View) electAfterLoss(t *metadata.Topic, index int32, ends []LogEnd, load
 // Archived returns the offset up to which a new leader of the partition can get records from the
 // object store, or 0.
 func (v View) Archived(t *metadata.Topic, partition int32) int64 {
-	if !Tiered(v, t.Name) && v.topicValue(t.Name, "karst.backup") != "true" {
+	if !Tiered(v, t.Name) && v.topicSetting(t.Name, "karst.backup") != "true" {
 		return 0
 	}
 	return metadata.ArchivesOf(v.Image).Pointer(t.ID, partition).End

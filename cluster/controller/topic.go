@@ -51,13 +51,13 @@ func (v View) CreateTopic(t NewTopic, d Draw) (metadata.CreateTopic, error) {
 		return metadata.CreateTopic{}, err
 	}
 	if _, set := configs[cleanupPolicy]; !set {
-		configs = withOwnPolicy(t.Name, configs)
+		configs = withInternalTopicPolicy(t.Name, configs)
 	}
-	if err := checkOwnPolicy(t.Name, configs); err != nil {
+	if err := checkInternalTopicPolicy(t.Name, configs); err != nil {
 		return metadata.CreateTopic{}, err
 	}
-	if v.choosesFactor(t) && len(replicas[0]) >= safeFactor {
-		configs = v.withSafeMinimum(configs)
+	if v.choosesReplication(t) && len(replicas[0]) >= safeFactor {
+		configs = v.withDefaultMinISR(configs)
 	}
 	return metadata.CreateTopic{ID: d.ID, Name: t.Name, Partitions: replicas, Configs: configs}, nil
 }
@@ -69,13 +69,14 @@ const (
 	safeMinimum = "2"
 )
 
-// choosesFactor reports whether Karst chooses the replication factor: for an internal topic, or if none is requested or configured.
-func (v View) choosesFactor(t NewTopic) bool {
+// choosesReplication reports whether Karst chooses the replication factor: for an internal topic,
+// or if none is requested or configured.
+func (v View) choosesReplication(t NewTopic) bool {
 	return metadata.IsOwn(t.Name) || t.ReplicationFactor == Default && len(t.Assignment) == 0 && v.Defaults.ReplicationFactor == 0
 }
 
-// withSafeMinimum sets min.insync.replicas unless it is configured explicitly.
-func (v View) withSafeMinimum(configs map[string]string) map[string]string {
+// withDefaultMinISR sets min.insync.replicas unless it is configured explicitly.
+func (v View) withDefaultMinISR(configs map[string]string) map[string]string {
 	l := v.Layers()
 	l.Topic = configs
 	if value, ok := l.TopicValue(minInsync); !ok || value.Source != config.SourceDefault {
@@ -98,8 +99,8 @@ func (v View) checkName(name string) error {
 	if _, ok := v.Image.Topic(name); ok {
 		return &metadata.TopicExistsError{Name: name}
 	}
-	if shadowsOwn(name) {
-		return &metadata.TopicCollisionError{Name: name, Existing: folded(name)}
+	if collidesWithInternalTopic(name) {
+		return &metadata.TopicCollisionError{Name: name, Existing: foldTopicName(name)}
 	}
 	if other, ok := v.Image.NearTopic(name); ok {
 		return &metadata.TopicCollisionError{Name: name, Existing: other}
@@ -109,7 +110,7 @@ func (v View) checkName(name string) error {
 
 func (v View) replicasFor(t NewTopic, start uint64) ([][]metadata.BrokerID, error) {
 	if len(t.Assignment) > 0 {
-		return v.assigned(t)
+		return v.checkManualAssignment(t)
 	}
 	partitions, factor := t.Partitions, t.ReplicationFactor
 	if partitions == Default {
@@ -127,7 +128,7 @@ func (v View) replicasFor(t NewTopic, start uint64) ([][]metadata.BrokerID, erro
 	if err := v.checkFactor(factor); err != nil {
 		return nil, err
 	}
-	return v.place(0, int(partitions), int(factor), start), nil
+	return v.placeReplicas(0, int(partitions), int(factor), start), nil
 }
 
 func (v View) checkFactor(factor int16) error {
@@ -147,8 +148,9 @@ func (v View) anyUsable() bool {
 	return slices.ContainsFunc(v.Image.Brokers(), func(b *metadata.Broker) bool { return v.eligible(b.ID) })
 }
 
-// assigned checks a manual assignment: partitions 0 to n-1 once each, all with the same number of different, registered brokers.
-func (v View) assigned(t NewTopic) ([][]metadata.BrokerID, error) {
+// checkManualAssignment checks a manual assignment: partitions 0 to n-1 once each, all with the
+// same number of different, registered brokers.
+func (v View) checkManualAssignment(t NewTopic) ([][]metadata.BrokerID, error) {
 	if t.Partitions != Default || t.ReplicationFactor != Default {
 		return nil, badRequest("A manual partition assignment was given: partition count and replication factor must both be -1.")
 	}
@@ -235,7 +237,9 @@ func (v View) ImportTopic(t ImportTopic, d Draw) (metadata.CreateTopic, error) {
 	if t.ID.IsZero() {
 		t.ID = d.ID
 	}
-	c := metadata.CreateTopic{ID: t.ID, Name: t.Name, LeaderEpoch: t.LeaderEpoch, Configs: withOwnPolicy(t.Name, nil)}
+	c := metadata.CreateTopic{
+		ID: t.ID, Name: t.Name, LeaderEpoch: t.LeaderEpoch, Configs: withInternalTopicPolicy(t.Name, nil),
+	}
 	for range t.Partitions {
 		c.Partitions = append(c.Partitions, []metadata.BrokerID{v.Self})
 	}
@@ -273,16 +277,16 @@ func (v View) CreatePartitions(m MorePartitions, d Draw) (metadata.CreatePartiti
 	factor := len(t.Partitions[0].Replicas)
 	if m.Assignment != nil {
 		c.New = m.Assignment
-		return c, v.checkAdded(m, have, int(added), factor)
+		return c, v.checkAddedPartitions(m, have, int(added), factor)
 	}
 	if err := v.checkFactor(int16(factor)); err != nil {
 		return c, err
 	}
-	c.New = v.place(int(have), int(added), factor, d.Start)
+	c.New = v.placeReplicas(int(have), int(added), factor, d.Start)
 	return c, nil
 }
 
-func (v View) checkAdded(m MorePartitions, have int32, added, factor int) error {
+func (v View) checkAddedPartitions(m MorePartitions, have int32, added, factor int) error {
 	if len(m.Assignment) != added {
 		return badAssignment("Attempted to add %d additional partition(s), but %d assignment(s) were given.", added, len(m.Assignment))
 	}

@@ -10,8 +10,8 @@ func (v View) writable(id metadata.BrokerID) bool {
 	return !slices.Contains(v.Unwritable, id)
 }
 
-// writer is the first member of the ISR that may lead and can write.
-func (v View) writer(p *metadata.Partition) (metadata.BrokerID, bool) {
+// firstWritableLeader is the first member of the ISR that may lead and can write.
+func (v View) firstWritableLeader(p *metadata.Partition) (metadata.BrokerID, bool) {
 	for _, id := range p.Replicas {
 		if slices.Contains(p.ISR, id) && v.eligible(id) && v.writable(id) {
 			return id, true
@@ -24,7 +24,7 @@ func (v View) writer(p *metadata.Partition) (metadata.BrokerID, bool) {
 func (v View) successor(p *metadata.Partition) (metadata.BrokerID, bool) {
 	id, ok := v.Image.Successor(p)
 	if ok && !v.writable(id) {
-		if other, found := v.writer(p); found {
+		if other, found := v.firstWritableLeader(p); found {
 			return other, true
 		}
 	}
@@ -45,10 +45,10 @@ func (v View) WritableLeaders() []metadata.PartitionChange {
 			if v.writable(p.Leader) {
 				continue
 			}
-			if _, ok := v.writer(p); !ok {
+			if _, ok := v.firstWritableLeader(p); !ok {
 				continue
 			}
-			if c, changed, _ := v.without(t, int32(i), p.Leader); changed {
+			if c, changed, _ := v.drainPartition(t, int32(i), p.Leader); changed {
 				out = append(out, c)
 			}
 		}
@@ -72,7 +72,7 @@ func (v View) DropStuck(stuck []metadata.BrokerID) (out []metadata.PartitionChan
 			if at < 0 || p.Leader == metadata.NoBroker {
 				continue
 			}
-			if c, changed, _ := v.without(t, int32(i), p.ISR[at]); changed {
+			if c, changed, _ := v.drainPartition(t, int32(i), p.ISR[at]); changed {
 				out = append(out, c)
 			}
 		}

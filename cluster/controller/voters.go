@@ -48,7 +48,7 @@ type VoterStep struct {
 // A server whose broker is registered with another server id has lost its directory and is expelled. A nonvoter is spared unless
 // the registered server is in the quorum too: it may be the broker's new server, added just before it registers.
 func (v View) NextVoterStep(servers []Server, self string, dead func(metadata.BrokerID) bool) (VoterStep, bool) {
-	q := v.sort(servers, dead)
+	q := v.classifyServers(servers, dead)
 	want := metadata.Voters(q.members)
 	switch {
 	case len(q.replaced) > 0 && q.live > 0:
@@ -75,7 +75,7 @@ type serverCensus struct {
 	candidates, replaced   []Server
 }
 
-func (v View) sort(servers []Server, dead func(metadata.BrokerID) bool) serverCensus {
+func (v View) classifyServers(servers []Server, dead func(metadata.BrokerID) bool) serverCensus {
 	var q serverCensus
 	members := map[metadata.BrokerID]bool{} // includes brokers that have joined but not registered yet
 	for _, b := range v.Image.Brokers() {

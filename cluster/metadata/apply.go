@@ -18,10 +18,10 @@ func (im *Image) Apply(index uint64, c Command) (*Image, Delta, error) {
 	d, err := next.apply(c)
 	if err != nil {
 		same := *im
-		same.index, same.ledger = index, im.ledger.after(c, im, im, false)
+		same.index, same.ledger = index, im.ledger.afterCommand(c, im, im, false)
 		return &same, Delta{}, err
 	}
-	next.ledger = im.ledger.after(c, im, &next, true)
+	next.ledger = im.ledger.afterCommand(c, im, &next, true)
 	return &next, d, nil
 }
 
@@ -76,9 +76,9 @@ func (im *Image) apply(c Command) (Delta, error) {
 	case ReportMirror:
 		return im.reportMirror(c)
 	case SetClaim:
-		return im.setClaim(c)
+		return im.setStoreOwnership(c)
 	case ReleaseClaim:
-		return im.releaseClaim(), nil
+		return im.releaseStoreOwnership(), nil
 	case CommitArchives:
 		return im.commitArchives(c)
 	case AdoptArchives:
@@ -115,7 +115,7 @@ func (im *Image) putTopics(changes []TopicChange) {
 		return
 	}
 	for _, c := range changes {
-		im.checksum ^= sumOfChange(c.Before, c.After)
+		im.checksum ^= topicChecksumDelta(c.Before, c.After)
 	}
 	im.topics = im.topics.WithAll(len(changes), func(i int) ([]byte, *Topic) {
 		return []byte(changes[i].Name), changes[i].After
@@ -130,7 +130,7 @@ func (im *Image) createTopic(c CreateTopic) (Delta, error) {
 		return Delta{}, err
 	}
 	t := &Topic{ID: c.ID, Name: c.Name, Partitions: im.newPartitions(c.Partitions, c.LeaderEpoch)}
-	d, err := im.createAsCopies(t.Partitions, c.Copy)
+	d, err := im.markNewPartitionsCopying(t.Partitions, c.Copy)
 	if err != nil {
 		return Delta{}, err
 	}
@@ -172,7 +172,7 @@ func checkReplicas(partitions [][]BrokerID) error {
 		if len(replicas) == 0 {
 			return refuse("partition %d has no replicas", i)
 		}
-		if !different(replicas) {
+		if !isValidReplicaList(replicas) {
 			return refuse("replicas %v of partition %d are not a list of different brokers", replicas, i)
 		}
 	}
@@ -204,7 +204,7 @@ func (im *Image) newPartition(replicas []BrokerID, epoch LeaderEpoch) Partition 
 func (im *Image) insertTopic(t *Topic) {
 	im.topics = im.topics.With([]byte(t.Name), t)
 	im.topicIDs = im.topicIDs.With(t.ID[:], t)
-	if key, special := nearKey(t.Name); special {
+	if key, special := topicCollisionKey(t.Name); special {
 		im.near = im.near.With(key, t.Name)
 	}
 	im.partitionCount += len(t.Partitions)
@@ -218,12 +218,12 @@ func (im *Image) deleteTopic(c DeleteTopic) (Delta, error) {
 	}
 	im.topics = im.topics.Without([]byte(t.Name))
 	im.topicIDs = im.topicIDs.Without(t.ID[:])
-	if key, special := nearKey(t.Name); special {
+	if key, special := topicCollisionKey(t.Name); special {
 		im.near = im.near.Without(key)
 	}
 	im.partitionCount -= len(t.Partitions)
 	im.checksum ^= t.sum()
-	im.rememberEpochs(t)
+	im.recordDeletedTopicEpoch(t)
 	im.forgetPointers(t.ID)
 	d := Delta{Topics: []TopicChange{{t.ID, t.Name, t, nil}}}
 	r := Resource{ResourceTopic, t.Name}
@@ -250,7 +250,7 @@ func (im *Image) createPartitions(c CreatePartitions) (Delta, error) {
 	}
 	next := &Topic{ID: t.ID, Name: t.Name}
 	next.Partitions = append(slices.Clip(t.Partitions), im.newPartitions(c.New, 0)...)
-	d, err := im.createAsCopies(next.Partitions[c.Count:], c.Copy)
+	d, err := im.markNewPartitionsCopying(next.Partitions[c.Count:], c.Copy)
 	if err != nil {
 		return Delta{}, err
 	}

@@ -44,8 +44,8 @@ func (im *Image) registerBroker(c RegisterBroker) (Delta, error) {
 		im.putBroker(&b)
 		d.Brokers = []BrokerID{b.ID}
 	}
-	im.forgetAllotment(b.ID)
-	d.Topics = im.changeTopics(func(t *Topic) func(*Partition) bool { return r.places(t.Name) })
+	im.dropIDReservation(b.ID)
+	d.Topics = im.changeTopics(func(t *Topic) func(*Partition) bool { return r.roleUpdater(t.Name) })
 	return d, nil
 }
 
@@ -59,9 +59,10 @@ type registration struct {
 	fsync       bool
 }
 
-// places returns the function that updates the broker's roles in a topic's partitions.
-func (r registration) places(topic string) func(*Partition) bool {
-	proven := r.sameProcess || r.sameDisk && (r.proof == ProofFull || r.proof == ProofSynced && r.im.fsync(topic, r.fsync))
+// roleUpdater returns the function that updates the broker's roles in a topic's partitions.
+func (r registration) roleUpdater(topic string) func(*Partition) bool {
+	proven := r.sameProcess || r.sameDisk &&
+		(r.proof == ProofFull || r.proof == ProofSynced && r.im.topicUsesFsync(topic, r.fsync))
 	return func(p *Partition) bool {
 		id := r.broker.ID
 		led := p.Leader == id
@@ -71,7 +72,7 @@ func (r registration) places(topic string) func(*Partition) bool {
 		}
 		demoted := !proven && (slices.Contains(p.ISR, id) || slices.Contains(p.ELR, id))
 		if demoted {
-			r.demote(p)
+			r.removeFromISRAndELR(p)
 		}
 		leads := p.Leader == NoBroker && p.elect(r.im)
 		if broke || leads {
@@ -81,13 +82,13 @@ func (r registration) places(topic string) func(*Partition) bool {
 	}
 }
 
-// demote removes the broker from the ISR and ELR of p, because it could not prove that its log is
-// intact. The last member of both stays.
-func (r registration) demote(p *Partition) {
+// removeFromISRAndELR removes the broker from the ISR and ELR of p, because it could not prove that
+// its log is intact. The last member of both stays.
+func (r registration) removeFromISRAndELR(p *Partition) {
 	id := r.broker.ID
 	known := p.LastKnown
 	if len(known) == 0 {
-		known = inOrder(p.Replicas, append(slices.Clip(p.ISR), p.ELR...))
+		known = inReplicaOrder(p.Replicas, append(slices.Clip(p.ISR), p.ELR...))
 	}
 	isr, elr := without(p.ISR, id), without(p.ELR, id)
 	if len(isr)+len(elr) > 0 {
@@ -102,9 +103,9 @@ func (r registration) demote(p *Partition) {
 	}
 }
 
-// fsync reports whether the topic has karst.durability=fsync. otherwise is the result if the image
-// does not set that option.
-func (im *Image) fsync(topic string, otherwise bool) bool {
+// topicUsesFsync reports whether the topic has karst.durability=fsync. otherwise is the result if
+// the image does not set that option.
+func (im *Image) topicUsesFsync(topic string, otherwise bool) bool {
 	for _, r := range []Resource{{ResourceTopic, topic}, {ResourceBroker, ""}} {
 		if v, ok := im.Configs(r)["karst.durability"]; ok {
 			return v == "fsync"
@@ -192,8 +193,8 @@ func (im *Image) unregisterBroker(c UnregisterBroker) (Delta, error) {
 	return Delta{Brokers: []BrokerID{c.ID}}, nil
 }
 
-// allotment is a broker id that was given to a node which has not registered yet.
-type allotment struct {
+// brokerIDReservation is a broker id that was given to a node which has not registered yet.
+type brokerIDReservation struct {
 	request uuid.UUID
 	id      BrokerID
 }
@@ -204,22 +205,22 @@ const maxAllotments = 1000
 
 // Allotted returns the broker id that AllotBrokerID gave to a request.
 func (im *Image) Allotted(request uuid.UUID) (BrokerID, bool) {
-	i, ok := im.findAllotment(request)
+	i, ok := im.findIDReservation(request)
 	if !ok {
 		return NoBroker, false
 	}
 	return im.allotted[i].id, true
 }
 
-func (im *Image) findAllotment(request uuid.UUID) (int, bool) {
-	return slices.BinarySearchFunc(im.allotted, request, func(a allotment, r uuid.UUID) int { return a.request.Compare(r) })
+func (im *Image) findIDReservation(request uuid.UUID) (int, bool) {
+	return slices.BinarySearchFunc(im.allotted, request, func(a brokerIDReservation, r uuid.UUID) int { return a.request.Compare(r) })
 }
 
 func (im *Image) allotBrokerID(c AllotBrokerID) (Delta, error) {
 	if c.Request.IsZero() || c.Want >= maxBrokerID || c.Want < NoBroker {
 		return Delta{}, refuse("broker id %d cannot be assigned to a new node", c.Want)
 	}
-	if _, ok := im.findAllotment(c.Request); ok {
+	if _, ok := im.findIDReservation(c.Request); ok {
 		return Delta{}, nil
 	}
 	id := c.Want
@@ -233,27 +234,29 @@ func (im *Image) allotBrokerID(c AllotBrokerID) (Delta, error) {
 		}
 		im.setNextBrokerID(id + 1)
 	}
-	im.putAllotment(allotment{c.Request, id})
+	im.putIDReservation(brokerIDReservation{c.Request, id})
 	return Delta{}, nil
 }
 
 func (im *Image) isAllotted(id BrokerID) bool {
-	return slices.ContainsFunc(im.allotted, func(a allotment) bool { return a.id == id })
+	return slices.ContainsFunc(im.allotted, func(a brokerIDReservation) bool { return a.id == id })
 }
 
-func (im *Image) putAllotment(a allotment) {
+func (im *Image) putIDReservation(a brokerIDReservation) {
 	list := slices.Clone(im.allotted)
 	if len(list) == maxAllotments {
 		im.checksum ^= list[0].sum()
 		list = list[1:]
 	}
-	i, _ := slices.BinarySearchFunc(list, a.request, func(a allotment, r uuid.UUID) int { return a.request.Compare(r) })
+	i, _ := slices.BinarySearchFunc(list, a.request, func(a brokerIDReservation, r uuid.UUID) int {
+		return a.request.Compare(r)
+	})
 	im.allotted = slices.Insert(list, i, a)
 	im.checksum ^= a.sum()
 }
 
-func (im *Image) forgetAllotment(id BrokerID) {
-	i := slices.IndexFunc(im.allotted, func(a allotment) bool { return a.id == id })
+func (im *Image) dropIDReservation(id BrokerID) {
+	i := slices.IndexFunc(im.allotted, func(a brokerIDReservation) bool { return a.id == id })
 	if i >= 0 {
 		im.checksum ^= im.allotted[i].sum()
 		im.allotted = slices.Delete(slices.Clone(im.allotted), i, i+1)

@@ -37,7 +37,7 @@ func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]Top
 	var refused error
 	var out []TopicChange
 	at := map[uuid.UUID]int{}
-	lists := sharedLists{}
+	lists := brokerListCache{}
 	for begin := 0; begin < len(changes); { // changes usually arrive grouped by topic
 		id, end := changes[begin].TopicID, begin+1
 		for end < len(changes) && changes[end].TopicID == id {
@@ -56,7 +56,7 @@ func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]Top
 				p, err = im.changedPartition(t, c, by, lists)
 			}
 			if err != nil {
-				refused = first(refused, err)
+				refused = firstError(refused, err)
 				continue
 			}
 			if !changed {
@@ -72,18 +72,19 @@ func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]Top
 	return out, refused
 }
 
-// sharedLists interns the broker lists of one command. Its many partitions need few distinct lists.
-type sharedLists map[[4]BrokerID][]BrokerID
+// brokerListCache interns the broker lists of one command. Its many partitions need few distinct
+// lists.
+type brokerListCache map[[4]BrokerID][]BrokerID
 
-// inOrder returns the replicas that are in list, in the order of replicas. Equal results share one
-// slice.
-func (s sharedLists) inOrder(replicas, list []BrokerID) []BrokerID {
+// inReplicaOrder returns the replicas that are in list, in the order of replicas. Equal results
+// share one slice.
+func (s brokerListCache) inReplicaOrder(replicas, list []BrokerID) []BrokerID {
 	if len(list) == 0 {
 		return nil
 	}
 	var key [4]BrokerID
 	if len(replicas) > len(key) {
-		return inOrder(replicas, list)
+		return inReplicaOrder(replicas, list)
 	}
 	n := 0
 	for _, id := range replicas {
@@ -104,7 +105,7 @@ func (s sharedLists) inOrder(replicas, list []BrokerID) []BrokerID {
 }
 
 // changedPartition checks a change and makes the partition it leads to.
-func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lists sharedLists) (Partition, error) {
+func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lists brokerListCache) (Partition, error) {
 	if c.Partition < 0 || int(c.Partition) >= len(t.Partitions) {
 		return Partition{}, refuse("topic %s has no partition %d", t.Name, c.Partition)
 	}
@@ -123,10 +124,10 @@ func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lis
 		isr = append(isr, m.Broker)
 	}
 	next := Partition{
-		Replicas: shared(old.Replicas, c.Replicas), ISR: lists.inOrder(c.Replicas, isr), ELR: lists.inOrder(c.Replicas, c.ELR),
-		Adding: lists.inOrder(c.Replicas, c.Adding), Removing: lists.inOrder(c.Replicas, c.Removing),
+		Replicas: reuseOrClone(old.Replicas, c.Replicas), ISR: lists.inReplicaOrder(c.Replicas, isr), ELR: lists.inReplicaOrder(c.Replicas, c.ELR),
+		Adding: lists.inReplicaOrder(c.Replicas, c.Adding), Removing: lists.inReplicaOrder(c.Replicas, c.Removing),
 		Leader: c.Leader, LeaderEpoch: old.LeaderEpoch, PartitionEpoch: old.PartitionEpoch + 1,
-		LastKnown: lists.inOrder(c.Replicas, old.LastKnown), Unproven: old.Unproven,
+		LastKnown: lists.inReplicaOrder(c.Replicas, old.LastKnown), Unproven: old.Unproven,
 		Copying: old.Copying, Rewind: old.Rewind,
 	}
 	if next.Leader != old.Leader || c.NewEpoch {
@@ -142,7 +143,7 @@ func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lis
 			return Partition{}, refuse("partition %s-%d: not all are replicas, or one is named twice", t.Name, c.Partition)
 		}
 	}
-	if reason := next.check(int(c.MinInsync)); reason != "" {
+	if reason := next.violatedInvariant(int(c.MinInsync)); reason != "" {
 		return Partition{}, refuse("partition %s-%d: %s", t.Name, c.Partition, reason)
 	}
 	if reason := im.checkLeader(old, &next, c.Kind, by); reason != "" {
@@ -172,10 +173,10 @@ func (im *Image) checkMembers(old *Partition, c *PartitionChange) error {
 	return nil
 }
 
-// check returns the invariant that p violates, or "". See alterPartitions.
-func (p *Partition) check(bar int) string {
+// violatedInvariant returns the invariant that p violates, or "". See alterPartitions.
+func (p *Partition) violatedInvariant(bar int) string {
 	switch {
-	case !different(p.Replicas):
+	case !isValidReplicaList(p.Replicas):
 		return "replicas must be different brokers"
 	case len(p.ISR)+len(p.ELR) == 0:
 		return "ISR and ELR must not both be empty"
@@ -249,7 +250,7 @@ func (p *Partition) elect(im *Image) bool {
 		return false
 	}
 	if !slices.Contains(p.ISR, id) {
-		p.ELR = without(inOrder(p.Replicas, append(slices.Clip(p.ISR), p.ELR...)), id)
+		p.ELR = without(inReplicaOrder(p.Replicas, append(slices.Clip(p.ISR), p.ELR...)), id)
 		p.ISR = []BrokerID{id}
 	}
 	p.Leader = id
@@ -268,16 +269,17 @@ func (im *Image) eligible(id BrokerID) bool {
 	return ok && !b.Fenced && !b.Draining
 }
 
-// shared returns old if list equals it, so that images share unchanged lists; otherwise a copy of list.
-func shared(old, list []BrokerID) []BrokerID {
+// reuseOrClone returns old if list equals it, so that images share unchanged lists; otherwise a
+// copy of list.
+func reuseOrClone(old, list []BrokerID) []BrokerID {
 	if slices.Equal(old, list) {
 		return old
 	}
 	return slices.Clone(list)
 }
 
-// inOrder returns the replicas that are in list, in the order of replicas.
-func inOrder(replicas, list []BrokerID) []BrokerID {
+// inReplicaOrder returns the replicas that are in list, in the order of replicas.
+func inReplicaOrder(replicas, list []BrokerID) []BrokerID {
 	if len(list) == 0 {
 		return nil
 	}
@@ -300,7 +302,7 @@ func without(list []BrokerID, id BrokerID) []BrokerID {
 	return slices.DeleteFunc(slices.Clone(list), func(o BrokerID) bool { return o == id })
 }
 
-func different(ids []BrokerID) bool {
+func isValidReplicaList(ids []BrokerID) bool {
 	for i, id := range ids {
 		if id < 0 || slices.Contains(ids[:i], id) {
 			return false
@@ -323,7 +325,7 @@ func (im *Image) changeTopics(of func(*Topic) func(*Partition) bool) []TopicChan
 		if change == nil {
 			continue
 		}
-		if next := t.with(change); next != t {
+		if next := t.withEditedPartitions(change); next != t {
 			changes = append(changes, TopicChange{t.ID, t.Name, t, next})
 		}
 	}
@@ -331,9 +333,9 @@ func (im *Image) changeTopics(of func(*Topic) func(*Partition) bool) []TopicChan
 	return changes
 }
 
-// with returns a copy of t in which change has edited the partitions, or t itself if it changed
-// none.
-func (t *Topic) with(change func(*Partition) bool) *Topic {
+// withEditedPartitions returns a copy of t in which change has edited the partitions, or t itself
+// if it changed none.
+func (t *Topic) withEditedPartitions(change func(*Partition) bool) *Topic {
 	next := t
 	var p Partition // declared outside the loop, because it escapes to the heap
 	for i := range t.Partitions {

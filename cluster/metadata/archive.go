@@ -220,7 +220,7 @@ func isTrue(value string) bool { return strings.EqualFold(strings.TrimSpace(valu
 // archiveFeature is the feature of tiering and backup. It also covers the settings that turn them
 // on, because older brokers would ignore those.
 func archiveFeature() feature {
-	f := recorded(ArchiveLevel, "an object store", ArchiveFeature)
+	f := recordedFeature(ArchiveLevel, "an object store", ArchiveFeature)
 	f.usedBy = func(c Command) bool {
 		var set map[string]string
 		switch c := c.(type) {

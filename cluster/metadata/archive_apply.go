@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-func (im *Image) setClaim(c SetClaim) (Delta, error) {
+func (im *Image) setStoreOwnership(c SetClaim) (Delta, error) {
 	now := im.archives.claim
 	switch {
 	case now != c.Previous:
@@ -16,7 +16,7 @@ func (im *Image) setClaim(c SetClaim) (Delta, error) {
 	case now.State == ClaimReleased && c.Claim.Generation == now.Generation:
 		return Delta{}, refuse("the claim of generation %d was given up", now.Generation)
 	}
-	im.putClaim(c.Claim)
+	im.putStoreOwnership(c.Claim)
 	d := Delta{}
 	if !im.security.InUse(ArchiveFeature) {
 		d, _ = im.alterSecurity(AlterSecurity{}, ArchiveFeature) // it has no precondition
@@ -25,12 +25,12 @@ func (im *Image) setClaim(c SetClaim) (Delta, error) {
 	return d, nil
 }
 
-func (im *Image) releaseClaim() Delta {
+func (im *Image) releaseStoreOwnership() Delta {
 	now := im.archives.claim
 	if now.State == ClaimNone || now.State == ClaimReleased {
 		return Delta{}
 	}
-	im.putClaim(Claim{ClaimReleased, now.Generation})
+	im.putStoreOwnership(Claim{ClaimReleased, now.Generation})
 	d := Delta{Claim: true}
 	for t := range im.Topics() {
 		next := &Topic{ID: t.ID, Name: t.Name, Partitions: slices.Clone(t.Partitions)}
@@ -44,12 +44,12 @@ func (im *Image) releaseClaim() Delta {
 	return d
 }
 
-func (im *Image) putClaim(c Claim) {
-	im.sumArchives(im.archives.claim.sum() ^ c.sum())
+func (im *Image) putStoreOwnership(c Claim) {
+	im.updateArchiveChecksum(im.archives.claim.sum() ^ c.sum())
 	im.archives.claim = c
 }
 
-func (im *Image) sumArchives(change uint64) {
+func (im *Image) updateArchiveChecksum(change uint64) {
 	im.archives.checksum ^= change
 	im.checksum ^= change
 }
@@ -62,7 +62,7 @@ func (im *Image) commitArchives(c CommitArchives) (Delta, error) {
 	edit := pointerEdit{im: im}
 	for _, e := range c.Entries {
 		if err := e.check(im, edit.get(e.PartitionID)); err != nil {
-			refused = first(refused, err)
+			refused = firstError(refused, err)
 			continue
 		}
 		edit.commit(e.PartitionID, e.Pointer)
@@ -70,13 +70,13 @@ func (im *Image) commitArchives(c CommitArchives) (Delta, error) {
 	if len(edit.changed) == 0 {
 		return Delta{}, refused
 	}
-	return Delta{Archives: edit.finish()}, nil
+	return Delta{Archives: edit.writeToImage()}, nil
 }
 
 // check returns an error if the commit is stale or invalid. This is what fences the uploads of a
 // deposed leader.
 func (e *ArchiveCommit) check(im *Image, old Pointer) error {
-	t, err := im.topicWith(e.PartitionID)
+	t, err := im.topicOfPartition(e.PartitionID)
 	if err != nil {
 		return err
 	}
@@ -86,12 +86,12 @@ func (e *ArchiveCommit) check(im *Image, old Pointer) error {
 		reason = "the leader epoch has changed"
 	case old.Committed != e.Previous:
 		reason = "another pointer was committed meanwhile"
-	case !next.Exists() && im.tieredAfter(t, next.Catalog.Index):
+	case !next.Exists() && im.isTieredAndChangedSince(t, next.Catalog.Index):
 		reason = "the topic's settings have changed, and it is tiered"
 	case !next.Exists():
 	case next.Start < 0 || next.Start > next.End || next.End < old.End || next.LastEpoch > e.LeaderEpoch:
 		reason = "its offsets or its epoch do not continue the archive"
-	case next.Catalog != old.Catalog && !im.namedSince(next.Catalog, old.Committed):
+	case next.Catalog != old.Catalog && !im.isObjectStampedSince(next.Catalog, old.Committed):
 		reason = "its catalog is not named after an image that has the previous pointer"
 	}
 	if reason != "" {
@@ -100,21 +100,22 @@ func (e *ArchiveCommit) check(im *Image, old Pointer) error {
 	return nil
 }
 
-// tieredAfter reports whether a topic is tiered and its settings have changed after the given
-// index. Its replicas may then have deleted local segments because the archive has them. It is
-// false for index 0.
-func (im *Image) tieredAfter(t *Topic, index uint64) bool {
+// isTieredAndChangedSince reports whether a topic is tiered and its settings have changed after the
+// given index. Its replicas may then have deleted local segments because the archive has them. It
+// is false for index 0.
+func (im *Image) isTieredAndChangedSince(t *Topic, index uint64) bool {
 	r := Resource{Type: ResourceTopic, Name: t.Name}
 	return index != 0 && im.ConfigVersion(r) > index && isTrue(im.Configs(r)[tieringSetting])
 }
 
-// namedSince reports whether an object's stamp is of the current generation and not older than the
-// previous commit. Garbage collection spares such objects, because their upload may be in progress.
-func (im *Image) namedSince(name ObjectName, previous Stamp) bool {
+// isObjectStampedSince reports whether an object's stamp is of the current generation and not older
+// than the previous commit. Garbage collection spares such objects, because their upload may be in
+// progress.
+func (im *Image) isObjectStampedSince(name ObjectName, previous Stamp) bool {
 	return name.Generation == im.archives.claim.Generation && name.Compare(previous) >= 0
 }
 
-func (im *Image) topicWith(id PartitionID) (*Topic, error) {
+func (im *Image) topicOfPartition(id PartitionID) (*Topic, error) {
 	t, ok := im.TopicByID(id.Topic)
 	if !ok {
 		return nil, &UnknownTopicIDError{id.Topic}
@@ -133,7 +134,7 @@ func (im *Image) adoptArchives(c AdoptArchives) (Delta, error) {
 	at := map[uuid.UUID]int{}
 	edit := pointerEdit{im: im}
 	for _, e := range c.Entries {
-		t, err := im.topicWith(e.PartitionID)
+		t, err := im.topicOfPartition(e.PartitionID)
 		if err != nil {
 			return Delta{}, err
 		}
@@ -151,7 +152,7 @@ func (im *Image) adoptArchives(c AdoptArchives) (Delta, error) {
 		edit.commit(e.PartitionID, e.Pointer)
 	}
 	im.putTopics(d.Topics)
-	d.Archives = edit.finish()
+	d.Archives = edit.writeToImage()
 	return d, nil
 }
 
@@ -162,15 +163,16 @@ func (im *Image) forgetPointers(id uuid.UUID) {
 		return
 	}
 	for i := range t.pointers {
-		im.sumArchives(t.at(int32(i)).sum(PartitionID{id, int32(i)}))
+		im.updateArchiveChecksum(t.at(int32(i)).sum(PartitionID{id, int32(i)}))
 	}
 	im.archives.topics = im.archives.topics.Without(id[:])
 }
 
-// rewind clears the archive pointer of a copying partition that is truncated below the archive's
-// end, because the archive would bring the dropped records back. It refuses if a tiered partition
-// would thereby lose the records below the offset to, since archived objects cannot be truncated.
-func (e *pointerEdit) rewind(topic string, id PartitionID, to int64) error {
+// clearIfTruncated clears the archive pointer of a copying partition that is truncated below the
+// archive's end, because the archive would bring the dropped records back. It refuses if a tiered
+// partition would thereby lose the records below the offset to, since archived objects cannot be
+// truncated.
+func (e *pointerEdit) clearIfTruncated(topic string, id PartitionID, to int64) error {
 	p := e.get(id)
 	if !p.Exists() || to >= p.End {
 		return nil
@@ -222,13 +224,13 @@ func (e *pointerEdit) put(id PartitionID, p Pointer) {
 	if missing := int(id.Partition) + 1 - len(t.pointers); missing > 0 {
 		t.pointers = append(t.pointers, make([]*Pointer, missing)...)
 	}
-	e.im.sumArchives(t.at(id.Partition).sum(id) ^ p.sum(id))
+	e.im.updateArchiveChecksum(t.at(id.Partition).sum(id) ^ p.sum(id))
 	t.pointers[id.Partition] = &p
 	e.changed = append(e.changed, id)
 }
 
-// finish writes the lists into the image, and returns the partitions that changed.
-func (e *pointerEdit) finish() []PartitionID {
+// writeToImage writes the lists into the image, and returns the partitions that changed.
+func (e *pointerEdit) writeToImage() []PartitionID {
 	if len(e.order) > 0 {
 		a := &e.im.archives
 		a.topics = a.topics.WithAll(len(e.order), func(i int) ([]byte, *topicPointers) {
@@ -250,7 +252,7 @@ func diffPointers(from, to *Image) (changed []PartitionID) {
 		}
 	}
 	for id := range from.archives.Pointers() {
-		if _, err := to.topicWith(id); err == nil && to.archives.Pointer(id.Topic, id.Partition) == (Pointer{}) {
+		if _, err := to.topicOfPartition(id); err == nil && to.archives.Pointer(id.Topic, id.Partition) == (Pointer{}) {
 			changed = append(changed, id)
 		}
 	}

@@ -14,8 +14,8 @@ func (c Claim) sum() uint64 {
 		return 0
 	}
 	h := newHasher(hashClaim)
-	h.num(1, uint64(c.State))
-	h.num(2, uint64(c.Generation))
+	h.addUint(1, uint64(c.State))
+	h.addUint(2, uint64(c.Generation))
 	return h.sum()
 }
 
@@ -24,21 +24,21 @@ func (p Pointer) sum(id PartitionID) uint64 {
 		return 0
 	}
 	h := newHasher(hashPointer)
-	h.id(1, id.Topic)
-	h.signed(2, int64(id.Partition))
-	h.num(3, uint64(p.Committed.Generation))
-	h.num(4, p.Committed.Index)
-	h.num(5, uint64(p.Catalog.Generation))
-	h.num(6, p.Catalog.Index)
-	h.num(7, p.Catalog.Random)
-	h.signed(8, p.CatalogBytes)
-	h.signed(9, p.Start)
-	h.signed(10, p.End)
-	h.signed(11, int64(p.LastEpoch))
-	h.signed(12, p.Bytes)
-	h.signed(13, p.OldestMillis)
-	h.signed(14, p.NewestMillis)
-	h.signed(15, p.OldestBytes)
+	h.addUUID(1, id.Topic)
+	h.addInt(2, int64(id.Partition))
+	h.addUint(3, uint64(p.Committed.Generation))
+	h.addUint(4, p.Committed.Index)
+	h.addUint(5, uint64(p.Catalog.Generation))
+	h.addUint(6, p.Catalog.Index)
+	h.addUint(7, p.Catalog.Random)
+	h.addInt(8, p.CatalogBytes)
+	h.addInt(9, p.Start)
+	h.addInt(10, p.End)
+	h.addInt(11, int64(p.LastEpoch))
+	h.addInt(12, p.Bytes)
+	h.addInt(13, p.OldestMillis)
+	h.addInt(14, p.NewestMillis)
+	h.addInt(15, p.OldestBytes)
 	return h.sum()
 }
 
@@ -64,14 +64,14 @@ func archiveCommandToProto(c Command) *PbArchiveCommand {
 }
 
 func archiveCommandFromProto(p *PbArchiveCommand) (Command, error) {
-	if err := knows(p); err != nil {
+	if err := rejectUnknownFields(p); err != nil {
 		return nil, err
 	}
 	switch k := p.GetKind().(type) {
 	case *PbArchiveCommand_SetClaim:
 		previous, previousErr := claimFromProto(k.SetClaim.GetPrevious())
 		claim, err := claimFromProto(k.SetClaim.GetClaim())
-		return SetClaim{previous, claim}, first(knows(k.SetClaim), previousErr, err)
+		return SetClaim{previous, claim}, firstError(rejectUnknownFields(k.SetClaim), previousErr, err)
 	case *PbArchiveCommand_ReleaseClaim:
 		return ReleaseClaim{}, nil
 	case *PbArchiveCommand_Commit:
@@ -94,7 +94,7 @@ func claimFromProto(p *PbClaim) (Claim, error) {
 	if p.GetState() < 0 || p.GetState() > int32(ClaimReleased) {
 		return Claim{}, &CorruptError{fmt.Sprintf("claim state %d of a newer release", p.GetState())}
 	}
-	return Claim{ClaimState(p.GetState()), p.GetGeneration()}, knows(p)
+	return Claim{ClaimState(p.GetState()), p.GetGeneration()}, rejectUnknownFields(p)
 }
 
 // pointersToProto encodes pointers for CommitArchives, AdoptArchives and snapshots; see PbPointer.
@@ -124,7 +124,7 @@ func pointersFromProto(list *PbPointers) ([]ArchiveCommit, error) {
 		if i == 0 || len(p.GetTopicId()) > 0 {
 			topic, err = idFromProto(p.GetTopicId())
 		}
-		if err = first(err, knows(p)); err != nil {
+		if err = firstError(err, rejectUnknownFields(p)); err != nil {
 			return nil, err
 		}
 		entries = append(entries, ArchiveCommit{
@@ -138,14 +138,14 @@ func pointersFromProto(list *PbPointers) ([]ArchiveCommit, error) {
 			},
 		})
 	}
-	return entries, knows(list)
+	return entries, rejectUnknownFields(list)
 }
 
-func (s *snapshotWriter) archives(a Archives) {
+func (s *snapshotWriter) writeArchives(a Archives) {
 	if a.claim == (Claim{}) {
 		return
 	}
-	s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Claim{a.claim.toProto()}})
+	s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Claim{a.claim.toProto()}})
 	for t := range a.topics.Values() {
 		var entries []ArchiveCommit
 		for i, p := range t.pointers {
@@ -154,26 +154,26 @@ func (s *snapshotWriter) archives(a Archives) {
 				entries = append(entries, ArchiveCommit{PartitionID: id, Previous: p.Committed, Pointer: *p})
 			}
 		}
-		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Pointers{pointersToProto(0, entries)}})
+		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Pointers{pointersToProto(0, entries)}})
 	}
 }
 
-func (s *snapshotReader) claim(p *PbClaim) error {
+func (s *snapshotReader) readStoreOwnership(p *PbClaim) error {
 	c, err := claimFromProto(p)
-	s.im.putClaim(c)
+	s.im.putStoreOwnership(c)
 	return err
 }
 
-func (s *snapshotReader) pointers(p *PbPointers) error {
+func (s *snapshotReader) readArchivePointers(p *PbPointers) error {
 	entries, err := pointersFromProto(p)
 	edit := pointerEdit{im: s.im}
 	for _, e := range entries {
-		if _, err := s.im.topicWith(e.PartitionID); err != nil {
+		if _, err := s.im.topicOfPartition(e.PartitionID); err != nil {
 			return &CorruptError{"archive pointer: " + err.Error()}
 		}
 		e.Pointer.Committed = e.Previous
 		edit.put(e.PartitionID, e.Pointer)
 	}
-	edit.finish()
+	edit.writeToImage()
 	return err
 }

@@ -44,35 +44,35 @@ const (
 
 func newHasher(kind uint64) hasher {
 	h := hasher(hashSeed)
-	h.word(kind)
+	h.addWord(kind)
 	return h
 }
 
-func (h *hasher) word(v uint64) {
+func (h *hasher) addWord(v uint64) {
 	hi, lo := bits.Mul64(uint64(*h)^v, hashPrime)
 	*h = hasher(hi^lo) + hashSeed
 }
 
-// num adds a number as field n.
-func (h *hasher) num(n, v uint64) {
+// addUint adds a number as field n.
+func (h *hasher) addUint(n, v uint64) {
 	if v != 0 {
-		h.word(n)
-		h.word(v)
+		h.addWord(n)
+		h.addWord(v)
 	}
 }
 
-// signed adds a number that may be negative as field n.
-func (h *hasher) signed(n uint64, v int64) { h.num(n, uint64(v)) }
+// addInt adds a number that may be negative as field n.
+func (h *hasher) addInt(n uint64, v int64) { h.addUint(n, uint64(v)) }
 
-func (h *hasher) text(n uint64, s string) {
+func (h *hasher) addString(n uint64, s string) {
 	if s == "" {
 		return
 	}
-	h.num(n, uint64(len(s)))
+	h.addUint(n, uint64(len(s)))
 	for ; len(s) > 8; s = s[8:] {
-		h.word(littleEndian(s[:8]))
+		h.addWord(littleEndian(s[:8]))
 	}
-	h.word(littleEndian(s))
+	h.addWord(littleEndian(s))
 }
 
 // littleEndian reads up to eight bytes.
@@ -83,30 +83,30 @@ func littleEndian(s string) (v uint64) {
 	return v
 }
 
-func (h *hasher) id(n uint64, u uuid.UUID) {
+func (h *hasher) addUUID(n uint64, u uuid.UUID) {
 	if !u.IsZero() {
-		h.word(n)
-		h.word(binary.BigEndian.Uint64(u[:8]))
-		h.word(binary.BigEndian.Uint64(u[8:]))
+		h.addWord(n)
+		h.addWord(binary.BigEndian.Uint64(u[:8]))
+		h.addWord(binary.BigEndian.Uint64(u[8:]))
 	}
 }
 
-// brokers adds a list of broker ids as field n, two ids to a word.
-func (h *hasher) brokers(n uint64, ids []BrokerID) {
+// addBrokerIDs adds a list of broker ids as field n, two ids to a word.
+func (h *hasher) addBrokerIDs(n uint64, ids []BrokerID) {
 	if len(ids) == 0 {
 		return
 	}
-	h.num(n, uint64(len(ids)))
+	h.addUint(n, uint64(len(ids)))
 	for ; len(ids) > 1; ids = ids[2:] {
-		h.word(uint64(ids[0])<<32 | uint64(uint32(ids[1])))
+		h.addWord(uint64(ids[0])<<32 | uint64(uint32(ids[1])))
 	}
 	if len(ids) == 1 {
-		h.word(uint64(ids[0]))
+		h.addWord(uint64(ids[0]))
 	}
 }
 
 func (h *hasher) sum() uint64 {
-	h.word(0)
+	h.addWord(0)
 	return uint64(*h)
 }
 
@@ -115,7 +115,7 @@ func sumClusterID(id uuid.UUID) uint64 {
 		return 0
 	}
 	h := newHasher(hashClusterID)
-	h.id(1, id)
+	h.addUUID(1, id)
 	return h.sum()
 }
 
@@ -124,7 +124,7 @@ func sumNextProducerID(next int64) uint64 {
 		return 0
 	}
 	h := newHasher(hashProducerID)
-	h.signed(1, next)
+	h.addInt(1, next)
 	return h.sum()
 }
 
@@ -133,54 +133,55 @@ func sumNextBrokerID(next BrokerID) uint64 {
 		return 0
 	}
 	h := newHasher(hashBrokerID)
-	h.signed(1, int64(next))
+	h.addInt(1, int64(next))
 	return h.sum()
 }
 
-func (a allotment) sum() uint64 {
+func (a brokerIDReservation) sum() uint64 {
 	h := newHasher(hashAllotment)
-	h.id(1, a.request)
-	h.signed(2, int64(a.id))
+	h.addUUID(1, a.request)
+	h.addInt(2, int64(a.id))
 	return h.sum()
 }
 
 func (b *Broker) sum() uint64 {
 	h := newHasher(hashBroker)
-	h.signed(1, int64(b.ID))
-	h.id(2, b.Incarnation)
-	h.text(3, b.Rack)
+	h.addInt(1, int64(b.ID))
+	h.addUUID(2, b.Incarnation)
+	h.addString(3, b.Rack)
 	for _, e := range b.Endpoints {
-		h.word(4)
-		h.text(5, e.Name)
-		h.text(6, e.Host)
-		h.signed(7, int64(e.Port))
-		h.text(8, e.Security)
+		h.addWord(4)
+		h.addString(5, e.Name)
+		h.addString(6, e.Host)
+		h.addInt(7, int64(e.Port))
+		h.addString(8, e.Security)
 	}
 	if b.Fenced {
-		h.num(9, 1)
+		h.addUint(9, 1)
 	}
-	h.signed(10, b.ProducerIDs.First)
-	h.signed(11, int64(b.ProducerIDs.Count))
+	h.addInt(10, b.ProducerIDs.First)
+	h.addInt(11, int64(b.ProducerIDs.Count))
 	if b.Draining {
-		h.num(12, 1)
+		h.addUint(12, 1)
 	}
-	h.text(13, b.ClusterAddr)
-	h.text(14, b.RaftServer)
+	h.addString(13, b.ClusterAddr)
+	h.addString(14, b.RaftServer)
 	return h.sum()
 }
 
-// ownSum hashes the topic without its partitions.
-func (t *Topic) ownSum() uint64 {
+// sumWithoutPartitions hashes the topic without its partitions.
+func (t *Topic) sumWithoutPartitions() uint64 {
 	h := newHasher(hashTopic)
-	h.id(1, t.ID)
-	h.text(2, t.Name)
-	h.num(3, uint64(len(t.Partitions)))
+	h.addUUID(1, t.ID)
+	h.addString(2, t.Name)
+	h.addUint(3, uint64(len(t.Partitions)))
 	return h.sum()
 }
 
-// sumOfChange returns before.sum() ^ after.sum(), but hashes only the partitions that differ.
-func sumOfChange(before, after *Topic) uint64 {
-	sum := before.ownSum() ^ after.ownSum()
+// topicChecksumDelta returns before.sum() ^ after.sum(), but hashes only the partitions that
+// differ.
+func topicChecksumDelta(before, after *Topic) uint64 {
+	sum := before.sumWithoutPartitions() ^ after.sumWithoutPartitions()
 	for i := range max(len(before.Partitions), len(after.Partitions)) {
 		switch {
 		case i >= len(before.Partitions):
@@ -196,7 +197,7 @@ func sumOfChange(before, after *Topic) uint64 {
 
 // sum hashes the topic and all its partitions.
 func (t *Topic) sum() uint64 {
-	sum := t.ownSum()
+	sum := t.sumWithoutPartitions()
 	for i := range t.Partitions {
 		sum ^= t.Partitions[i].sum(t.ID, i)
 	}
@@ -205,33 +206,33 @@ func (t *Topic) sum() uint64 {
 
 func (p *Partition) sum(topic uuid.UUID, index int) uint64 {
 	h := newHasher(hashPartition)
-	h.id(1, topic)
-	h.num(2, uint64(index))
-	h.brokers(3, p.Replicas)
-	h.brokers(4, p.ISR)
-	h.brokers(5, p.ELR)
-	h.brokers(6, p.Adding)
-	h.brokers(7, p.Removing)
-	h.signed(8, int64(p.Leader))
-	h.signed(9, int64(p.LeaderEpoch))
-	h.signed(10, int64(p.PartitionEpoch))
-	h.brokers(11, p.LastKnown)
+	h.addUUID(1, topic)
+	h.addUint(2, uint64(index))
+	h.addBrokerIDs(3, p.Replicas)
+	h.addBrokerIDs(4, p.ISR)
+	h.addBrokerIDs(5, p.ELR)
+	h.addBrokerIDs(6, p.Adding)
+	h.addBrokerIDs(7, p.Removing)
+	h.addInt(8, int64(p.Leader))
+	h.addInt(9, int64(p.LeaderEpoch))
+	h.addInt(10, int64(p.PartitionEpoch))
+	h.addBrokerIDs(11, p.LastKnown)
 	if p.Unproven {
-		h.num(12, 1)
+		h.addUint(12, 1)
 	}
-	h.copyState(p)
+	h.addCopyState(p)
 	return h.sum()
 }
 
 func (c *configSet) sum() uint64 {
 	h := newHasher(hashConfig)
-	h.num(1, uint64(c.resource.Type))
-	h.text(2, c.resource.Name)
-	h.num(3, c.version)
+	h.addUint(1, uint64(c.resource.Type))
+	h.addString(2, c.resource.Name)
+	h.addUint(3, c.version)
 	for _, name := range slices.Sorted(maps.Keys(c.values)) {
-		h.text(4, name)
-		h.word(5)
-		h.text(6, c.values[name])
+		h.addString(4, name)
+		h.addWord(5)
+		h.addString(6, c.values[name])
 	}
 	return h.sum()
 }

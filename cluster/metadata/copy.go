@@ -147,8 +147,8 @@ func CopyOf(t *Topic) *Copy {
 	return nil
 }
 
-// usesCopies reports whether a command needs CopyLevel.
-func usesCopies(c Command) bool {
+// needsCopyLevel reports whether a command needs CopyLevel.
+func needsCopyLevel(c Command) bool {
 	switch c := c.(type) {
 	case CreateTopic:
 		return c.Copy != nil

@@ -14,10 +14,11 @@ const (
 	maxMovedID = 1 << 53
 )
 
-// useCopies records that the cluster uses copying partitions, and at its first use moves the
-// producer id counter. The checksum serves as the random number: it covers random ids, and is the
-// same on every broker. Brokers drop their blocks when they see the counter that far ahead.
-func (im *Image) useCopies() Delta {
+// enableCopyingPartitions records that the cluster uses copying partitions, and at its first use
+// moves the producer id counter. The checksum serves as the random number: it covers random ids,
+// and is the same on every broker. Brokers drop their blocks when they see the counter that far
+// ahead.
+func (im *Image) enableCopyingPartitions() Delta {
 	if im.security.InUse(Copies) {
 		return Delta{}
 	}
@@ -36,8 +37,9 @@ func (im *Image) setCopyHistory(h copyHistory) {
 	im.copies = h
 }
 
-// rememberEpochs records the highest leader epoch of a topic that is deleted; see copyHistory.
-func (im *Image) rememberEpochs(t *Topic) {
+// recordDeletedTopicEpoch records the highest leader epoch of a topic that is deleted; see
+// copyHistory.
+func (im *Image) recordDeletedTopicEpoch(t *Topic) {
 	if !im.security.InUse(Copies) {
 		return
 	}
@@ -48,17 +50,17 @@ func (im *Image) rememberEpochs(t *Topic) {
 	im.setCopyHistory(h)
 }
 
-// createAsCopies makes new partitions copying, unless c is nil. They begin with a rewind, because a
-// broker that was down may still have a log of a deleted topic with the same id.
-func (im *Image) createAsCopies(partitions []Partition, c *Copy) (Delta, error) {
+// markNewPartitionsCopying makes new partitions copying, unless c is nil. They begin with a rewind,
+// because a broker that was down may still have a log of a deleted topic with the same id.
+func (im *Image) markNewPartitionsCopying(partitions []Partition, c *Copy) (Delta, error) {
 	if c == nil {
 		return Delta{}, nil
 	}
 	if !c.TakesBatches() {
 		return Delta{}, refuse("a new partition cannot be in copy phase %d", c.Phase)
 	}
-	d := im.useCopies()
-	state := im.storedCopy(*c)
+	d := im.enableCopyingPartitions()
+	state := im.copyStateToStore(*c)
 	for i := range partitions {
 		p := &partitions[i]
 		p.LeaderEpoch = max(p.LeaderEpoch, im.copies.deletedEpoch+EpochLead)
@@ -70,7 +72,7 @@ func (im *Image) createAsCopies(partitions []Partition, c *Copy) (Delta, error) 
 	return d, nil
 }
 
-func (im *Image) storedCopy(c Copy) *Copy {
+func (im *Image) copyStateToStore(c Copy) *Copy {
 	c.LocalIDsBelow = im.copies.localIDsBelow
 	return &c
 }
@@ -85,7 +87,7 @@ func checkSourceEpoch(e LeaderEpoch) error {
 // alterCopies applies c to im, a fresh copy. Each topic is cloned once, however many of its
 // partitions change.
 func (im *Image) alterCopies(c AlterCopies) (Delta, error) {
-	d := im.useCopies()
+	d := im.enableCopyingPartitions()
 	at := map[uuid.UUID]int{}
 	pointers := pointerEdit{im: im}
 	for _, change := range c.Changes {
@@ -104,11 +106,11 @@ func (im *Image) alterCopies(c AlterCopies) (Delta, error) {
 		if change.Partition == AllPartitions {
 			from, to = 0, len(t.Partitions)
 		}
-		state := im.storedCopy(change.Copy)
+		state := im.copyStateToStore(change.Copy)
 		for i := from; i < to; i++ {
-			p, err := change.applied(im, t.Name, t.Partitions[i], state)
+			p, err := change.applyToPartition(im, t.Name, t.Partitions[i], state)
 			if err == nil && change.Step == RewindCopy {
-				err = pointers.rewind(t.Name, PartitionID{t.ID, int32(i)}, change.To)
+				err = pointers.clearIfTruncated(t.Name, PartitionID{t.ID, int32(i)}, change.To)
 			}
 			if err != nil {
 				return Delta{}, err
@@ -126,18 +128,18 @@ func (im *Image) alterCopies(c AlterCopies) (Delta, error) {
 		}
 	}
 	im.putTopics(d.Topics)
-	d.Archives = pointers.finish()
+	d.Archives = pointers.writeToImage()
 	return d, nil
 }
 
-// applied returns p after the step. state is c.Copy as the image stores it.
-func (c *CopyChange) applied(im *Image, topic string, p Partition, state *Copy) (Partition, error) {
+// applyToPartition returns p after the step. state is c.Copy as the image stores it.
+func (c *CopyChange) applyToPartition(im *Image, topic string, p Partition, state *Copy) (Partition, error) {
 	now := p.Copying
 	switch c.Step {
 	case BeginCopy:
-		return c.begun(topic, p, state)
+		return c.applyBeginCopy(topic, p, state)
 	case UpdateCopy:
-		if now != nil && sameKind(now, state) {
+		if now != nil && canSwitchWithinEpoch(now, state) {
 			p.Copying = state
 		}
 	case RaiseEpoch:
@@ -148,7 +150,7 @@ func (c *CopyChange) applied(im *Image, topic string, p Partition, state *Copy) 
 		if now.TakesBatches() {
 			ending := *now
 			ending.Phase, p.Copying = CopyEnding, &ending
-			p.LeaderEpoch = max(p.LeaderEpoch, min(c.SourceEpoch, MaxSourceEpoch)) + im.endingGap()
+			p.LeaderEpoch = max(p.LeaderEpoch, min(c.SourceEpoch, MaxSourceEpoch)) + im.epochJumpAtCopyEnd()
 		} else if !now.Foreign() {
 			p.Copying = nil
 		}
@@ -157,33 +159,33 @@ func (c *CopyChange) applied(im *Image, topic string, p Partition, state *Copy) 
 			p.Copying = nil
 		}
 	case RewindCopy:
-		return c.rewound(topic, p)
+		return c.applyRewindCopy(topic, p)
 	default:
 		return p, refuse("unknown kind of change: a copy has no step %d", c.Step)
 	}
 	return p, nil
 }
 
-// sameKind reports whether a partition can change from one state to the other within a leader
-// epoch.
-func sameKind(a, b *Copy) bool {
+// canSwitchWithinEpoch reports whether a partition can change from one state to the other within a
+// leader epoch.
+func canSwitchWithinEpoch(a, b *Copy) bool {
 	return a.TakesBatches() && b.TakesBatches() || a.Phase == CopyReadOnly && b.Phase == CopyReadOnly
 }
 
-// endingGap returns by how much the leader epoch rises when a copy ends. The gap differs between
-// clusters, so that two copies of one source share no later epoch, and one of them can then copy
-// the other.
-func (im *Image) endingGap() LeaderEpoch {
+// epochJumpAtCopyEnd returns by how much the leader epoch rises when a copy ends. The gap differs
+// between clusters, so that two copies of one source share no later epoch, and one of them can then
+// copy the other.
+func (im *Image) epochJumpAtCopyEnd() LeaderEpoch {
 	return EpochGap + EpochLead*LeaderEpoch(sumClusterID(im.clusterID)%1000)
 }
 
-// begun returns p after BeginCopy. It always raises the leader epoch, so that the log refuses a
-// producer's append that is in progress.
-func (c *CopyChange) begun(topic string, p Partition, state *Copy) (Partition, error) {
+// applyBeginCopy returns p after BeginCopy. It always raises the leader epoch, so that the log
+// refuses a producer's append that is in progress.
+func (c *CopyChange) applyBeginCopy(topic string, p Partition, state *Copy) (Partition, error) {
 	switch now := p.Copying; {
-	case !sameKind(state, state):
+	case !canSwitchWithinEpoch(state, state):
 		return p, refuse("a copy cannot begin in phase %d", state.Phase)
-	case now != nil && now.Owner == state.Owner && sameKind(now, state):
+	case now != nil && now.Owner == state.Owner && canSwitchWithinEpoch(now, state):
 		p.Copying = state
 		return p, nil
 	case now.Foreign():
@@ -196,9 +198,9 @@ func (c *CopyChange) begun(topic string, p Partition, state *Copy) (Partition, e
 	return p, checkSourceEpoch(c.SourceEpoch)
 }
 
-// rewound returns p after RewindCopy. Only the leader stays eligible to lead, because a follower
-// may have to truncate more than the leader does.
-func (c *CopyChange) rewound(topic string, p Partition) (Partition, error) {
+// applyRewindCopy returns p after RewindCopy. Only the leader stays eligible to lead, because a
+// follower may have to truncate more than the leader does.
+func (c *CopyChange) applyRewindCopy(topic string, p Partition) (Partition, error) {
 	switch {
 	case !p.Copying.TakesBatches() || c.To < 0:
 		return p, refuse("topic %s is not being copied, or %d is no offset", topic, c.To)

@@ -10,23 +10,23 @@ func (h copyHistory) sum() uint64 {
 		return 0
 	}
 	s := newHasher(hashCopies)
-	s.signed(1, h.localIDsBelow)
-	s.signed(2, int64(h.deletedEpoch))
+	s.addInt(1, h.localIDsBelow)
+	s.addInt(2, int64(h.deletedEpoch))
 	return s.sum()
 }
 
-// copyState adds a partition's copy and rewind to its hash.
-func (h *hasher) copyState(p *Partition) {
+// addCopyState adds a partition's copy and rewind to its hash.
+func (h *hasher) addCopyState(p *Partition) {
 	if c := p.Copying; c != nil {
-		h.num(13, uint64(c.Phase))
-		h.text(14, c.Owner)
+		h.addUint(13, uint64(c.Phase))
+		h.addString(14, c.Owner)
 		if c.Hold {
-			h.num(15, 1)
+			h.addUint(15, 1)
 		}
 	}
-	h.signed(16, int64(p.Rewind.Epoch))
-	h.signed(17, int64(p.Rewind.Previous))
-	h.signed(18, p.Rewind.To)
+	h.addInt(16, int64(p.Rewind.Epoch))
+	h.addInt(17, int64(p.Rewind.Previous))
+	h.addInt(18, p.Rewind.To)
 }
 
 func copyToProto(c *Copy) *PbCopy {
@@ -43,7 +43,7 @@ func copyFromProto(p *PbCopy) (*Copy, error) {
 	if p.GetPhase() < 0 || p.GetPhase() > int32(CopyReadOnly) {
 		return nil, &CorruptError{fmt.Sprintf("copy phase %d", p.GetPhase())}
 	}
-	return &Copy{Phase: CopyPhase(p.GetPhase()), Owner: p.GetOwner(), Hold: p.GetHold()}, knows(p)
+	return &Copy{Phase: CopyPhase(p.GetPhase()), Owner: p.GetOwner(), Hold: p.GetHold()}, rejectUnknownFields(p)
 }
 
 func (c AlterCopies) toProto() *PbAlterCopies {
@@ -63,7 +63,7 @@ func alterCopiesFromProto(p *PbAlterCopies) (Command, error) {
 	for _, x := range p.GetChanges() {
 		id, idErr := idFromProto(x.GetTopicId())
 		state, err := copyFromProto(x.GetCopy())
-		if err = first(knows(x), idErr, err); err != nil {
+		if err = firstError(rejectUnknownFields(x), idErr, err); err != nil {
 			return nil, err
 		}
 		if state == nil || x.GetStep() < 0 || x.GetStep() > int32(RewindCopy) {
@@ -74,7 +74,7 @@ func alterCopiesFromProto(p *PbAlterCopies) (Command, error) {
 			SourceEpoch: LeaderEpoch(x.GetSourceEpoch()), LeaderEpoch: LeaderEpoch(x.GetLeaderEpoch()), To: x.GetTo(),
 		})
 	}
-	return c, knows(p)
+	return c, rejectUnknownFields(p)
 }
 
 // readCopyState reads a partition's copy state from a snapshot. If it equals that of the previous
@@ -86,7 +86,7 @@ func (s *snapshotReader) readCopyState(t *Topic, i int, x *PbPartition) error {
 	if c == nil {
 		return err
 	}
-	if p.Copying = s.im.storedCopy(*c); i > 0 && sameCopy(p.Copying, t.Partitions[i-1].Copying) {
+	if p.Copying = s.im.copyStateToStore(*c); i > 0 && sameCopy(p.Copying, t.Partitions[i-1].Copying) {
 		p.Copying = t.Partitions[i-1].Copying
 	}
 	return err

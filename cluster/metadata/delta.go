@@ -34,7 +34,7 @@ type Delta struct {
 }
 
 func (d *Delta) addConfig(r Resource) {
-	if r.madeUp() {
+	if r.isPseudoBroker() {
 		d.MadeUp = append(d.MadeUp, r)
 	} else {
 		d.Configs = append(d.Configs, r)
@@ -47,7 +47,7 @@ func (d Delta) Paced() bool { return slices.Contains(d.MadeUp, Paces) }
 // Revoked lists the principals whose revocation changed.
 func (d Delta) Revoked() (principals []string) {
 	for _, r := range d.MadeUp {
-		if principal, ok := r.revoked(); ok {
+		if principal, ok := r.revokedPrincipal(); ok {
 			principals = append(principals, principal)
 		}
 	}

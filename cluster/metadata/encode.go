@@ -33,7 +33,7 @@ func Decode(b []byte) ([]Command, error) {
 	if err := proto.Unmarshal(b, &e); err != nil {
 		return nil, &CorruptError{"entry: " + err.Error()}
 	}
-	if err := knows(&e); err != nil {
+	if err := rejectUnknownFields(&e); err != nil {
 		return nil, err
 	}
 	cs := make([]Command, len(e.Commands))
@@ -47,8 +47,9 @@ func Decode(b []byte) ([]Command, error) {
 	return cs, nil
 }
 
-// knows returns an error if a message has unknown fields, which a newer release must have added.
-func knows(ms ...proto.Message) error {
+// rejectUnknownFields returns an error if a message has unknown fields, which a newer release must
+// have added.
+func rejectUnknownFields(ms ...proto.Message) error {
 	for _, m := range ms {
 		if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 {
 			return &CorruptError{fmt.Sprintf("%s of a newer release", r.Descriptor().Name())}
@@ -122,36 +123,37 @@ func commandToProto(c Command) *PbCommand {
 }
 
 func commandFromProto(p *PbCommand) (Command, error) {
-	if err := knows(p); err != nil {
+	if err := rejectUnknownFields(p); err != nil {
 		return nil, err
 	}
 	switch k := p.Kind.(type) {
 	case *PbCommand_SetClusterId:
 		id, err := idFromProto(k.SetClusterId.GetId())
-		return SetClusterID{id}, first(knows(k.SetClusterId), err)
+		return SetClusterID{id}, firstError(rejectUnknownFields(k.SetClusterId), err)
 	case *PbCommand_RegisterBroker:
 		return registrationFromProto(k.RegisterBroker)
 	case *PbCommand_FenceBroker:
 		c := k.FenceBroker
 		id, err := idFromProto(c.GetIncarnation())
 		changes, cerr := changesFromProto(c.GetChanges())
-		return FenceBroker{BrokerID(c.GetId()), id, changes}, first(knows(c), err, cerr)
+		return FenceBroker{BrokerID(c.GetId()), id, changes}, firstError(rejectUnknownFields(c), err, cerr)
 	case *PbCommand_DrainBroker:
 		c := k.DrainBroker
 		id, err := idFromProto(c.GetIncarnation())
 		changes, cerr := changesFromProto(c.GetChanges())
-		return DrainBroker{BrokerID(c.GetId()), id, c.GetDraining(), changes}, first(knows(c), err, cerr)
+		return DrainBroker{BrokerID(c.GetId()), id, c.GetDraining(), changes}, firstError(rejectUnknownFields(c), err, cerr)
 	case *PbCommand_UnregisterBroker:
 		id, err := idFromProto(k.UnregisterBroker.GetIncarnation())
-		return UnregisterBroker{BrokerID(k.UnregisterBroker.GetId()), id}, first(knows(k.UnregisterBroker), err)
+		return UnregisterBroker{BrokerID(k.UnregisterBroker.GetId()), id},
+			firstError(rejectUnknownFields(k.UnregisterBroker), err)
 	case *PbCommand_AllotBrokerId:
 		id, err := idFromProto(k.AllotBrokerId.GetRequest())
-		return AllotBrokerID{id, BrokerID(k.AllotBrokerId.GetWant())}, first(knows(k.AllotBrokerId), err)
+		return AllotBrokerID{id, BrokerID(k.AllotBrokerId.GetWant())}, firstError(rejectUnknownFields(k.AllotBrokerId), err)
 	case *PbCommand_AlterPartitions:
 		c := k.AlterPartitions
 		id, err := idFromProto(c.GetIncarnation())
 		changes, cerr := changesFromProto(c.GetChanges())
-		return AlterPartitions{BrokerID(c.GetBroker()), id, changes}, first(knows(c), err, cerr)
+		return AlterPartitions{BrokerID(c.GetBroker()), id, changes}, firstError(rejectUnknownFields(c), err, cerr)
 	case *PbCommand_CreateTopic:
 		c := k.CreateTopic
 		id, err := idFromProto(c.GetId())
@@ -159,15 +161,16 @@ func commandFromProto(p *PbCommand) (Command, error) {
 		return CreateTopic{
 			ID: id, Name: c.GetName(), Partitions: replicasFromProto(c.GetPartitions()),
 			Configs: configsFromProto(c.GetConfigs()), LeaderEpoch: LeaderEpoch(c.GetLeaderEpoch()), Copy: state,
-		}, first(knows(c), err, cerr)
+		}, firstError(rejectUnknownFields(c), err, cerr)
 	case *PbCommand_DeleteTopic:
 		id, err := idFromProto(k.DeleteTopic.GetId())
-		return DeleteTopic{id}, first(knows(k.DeleteTopic), err)
+		return DeleteTopic{id}, firstError(rejectUnknownFields(k.DeleteTopic), err)
 	case *PbCommand_CreatePartitions:
 		c := k.CreatePartitions
 		id, err := idFromProto(c.GetId())
 		state, cerr := copyFromProto(c.GetCopy())
-		return CreatePartitions{id, c.GetCount(), replicasFromProto(c.GetNew()), state}, first(knows(c), err, cerr)
+		return CreatePartitions{id, c.GetCount(), replicasFromProto(c.GetNew()), state},
+			firstError(rejectUnknownFields(c), err, cerr)
 	case *PbCommand_AlterCopies:
 		return alterCopiesFromProto(k.AlterCopies)
 	case *PbCommand_AlterRestore:
@@ -188,7 +191,7 @@ func commandFromProto(p *PbCommand) (Command, error) {
 	case *PbCommand_AllocateProducerIds:
 		c := k.AllocateProducerIds
 		id, err := idFromProto(c.GetIncarnation())
-		return AllocateProducerIDs{BrokerID(c.GetBroker()), id, c.GetCount()}, first(knows(c), err)
+		return AllocateProducerIDs{BrokerID(c.GetBroker()), id, c.GetCount()}, firstError(rejectUnknownFields(c), err)
 	}
 	if k, ok := p.Kind.(*PbCommand_Txn); ok {
 		return txnCommandFromProto(k.Txn)
@@ -196,7 +199,7 @@ func commandFromProto(p *PbCommand) (Command, error) {
 	return nil, &CorruptError{"command of an unknown kind"}
 }
 
-func first(errs ...error) error {
+func firstError(errs ...error) error {
 	for _, err := range errs {
 		if err != nil {
 			return err
@@ -210,7 +213,7 @@ func setConfigsFromProto(c *PbSetConfigs) (Command, error) {
 	return SetConfigs{
 		Resource: r, Set: configsFromProto(c.GetSet()), Delete: c.GetDelete(),
 		CheckVersion: c.GetCheckVersion(), Version: c.GetVersion(),
-	}, first(knows(c), err)
+	}, firstError(rejectUnknownFields(c), err)
 }
 
 func resourceFromProto(kind int32, name string) (Resource, error) {
@@ -247,10 +250,10 @@ func brokerFromProto(p *PbBroker) (Broker, error) {
 		ClusterAddr: p.GetClusterAddr(), RaftServer: p.GetRaftServer(), Draining: p.GetDraining(),
 	}
 	for _, e := range p.GetEndpoints() {
-		err = first(err, knows(e))
+		err = firstError(err, rejectUnknownFields(e))
 		b.Endpoints = append(b.Endpoints, Endpoint{e.GetName(), e.GetHost(), e.GetPort(), e.GetSecurity()})
 	}
-	return b, first(knows(p), err)
+	return b, firstError(rejectUnknownFields(p), err)
 }
 
 func brokerIDs[To, From ~int32](ids []From) []To {

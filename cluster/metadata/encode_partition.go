@@ -23,11 +23,11 @@ func registrationFromProto(p *PbBroker) (Command, error) {
 	b, err := brokerFromProto(p)
 	c := RegisterBroker{Broker: b, Proof: Proof(p.GetProof()), Fsync: p.GetFsync()}
 	if p.GetProof() < int32(ProofNone) || p.GetProof() > int32(ProofFull) {
-		err = first(err, &CorruptError{fmt.Sprintf("proof %d", p.GetProof())})
+		err = firstError(err, &CorruptError{fmt.Sprintf("proof %d", p.GetProof())})
 	}
 	for _, s := range p.GetStarts() {
 		id, ierr := idFromProto(s)
-		err = first(err, ierr)
+		err = firstError(err, ierr)
 		c.Starts = append(c.Starts, id)
 	}
 	return c, err
@@ -112,7 +112,7 @@ func changesFromProto(list [][]byte) ([]PartitionChange, error) {
 			known[string(state)] = c
 		}
 		id, ierr := idFromProto(topicID)
-		if err = first(err, ierr); err != nil {
+		if err = firstError(err, ierr); err != nil {
 			return nil, err
 		}
 		c.TopicID, c.Partition = id, numbers[0]
@@ -163,10 +163,10 @@ func decodeState(b []byte) (PartitionChange, error) {
 		Adding: brokerIDs[BrokerID](p.GetAdding()), Removing: brokerIDs[BrokerID](p.GetRemoving()),
 		MinInsync: p.GetMinInsync(),
 	}
-	err := knows(&p)
+	err := rejectUnknownFields(&p)
 	for _, m := range p.GetIsr() {
 		member, merr := memberFromProto(m)
-		c.ISR, err = append(c.ISR, member), first(err, merr)
+		c.ISR, err = append(c.ISR, member), firstError(err, merr)
 	}
 	c.ISR = slices.Clip(c.ISR)
 	return c, err
@@ -174,8 +174,8 @@ func decodeState(b []byte) (PartitionChange, error) {
 
 func memberFromProto(m *PbMember) (Member, error) {
 	if len(m.GetIncarnation()) == 0 {
-		return Member{Broker: BrokerID(m.GetBroker())}, knows(m)
+		return Member{Broker: BrokerID(m.GetBroker())}, rejectUnknownFields(m)
 	}
 	id, err := idFromProto(m.GetIncarnation())
-	return Member{Broker: BrokerID(m.GetBroker()), Incarnation: uuid.UUID(id)}, first(knows(m), err)
+	return Member{Broker: BrokerID(m.GetBroker()), Incarnation: uuid.UUID(id)}, firstError(rejectUnknownFields(m), err)
 }

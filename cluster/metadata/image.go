@@ -50,7 +50,7 @@ type Image struct {
 	partitionCount int
 	nextProducerID int64
 	nextBrokerID   BrokerID
-	allotted       []allotment
+	allotted       []brokerIDReservation
 	copies         copyHistory
 }
 
@@ -134,7 +134,7 @@ type Resource struct {
 	Name string
 }
 
-// configSet is the settings of one resource. Version is the index at which they changed last.
+// readConfigSet is the settings of one resource. Version is the index at which they changed last.
 type configSet struct {
 	resource Resource
 	values   map[string]string
@@ -210,23 +210,23 @@ func (im *Image) ConfigVersion(r Resource) uint64 {
 // the pseudo-brokers that store revocations and the balancer's state.
 func (im *Image) ConfigResources() iter.Seq[Resource] {
 	return func(yield func(Resource) bool) {
-		im.configs.Values()(func(c *configSet) bool { return c.resource.madeUp() || yield(c.resource) })
+		im.configs.Values()(func(c *configSet) bool { return c.resource.isPseudoBroker() || yield(c.resource) })
 	}
 }
 
-// madeUp reports whether r is a pseudo-broker: a resource under which revocations or the balancer
-// store their state as if it were settings. Each kind has its own accessors, so that readers of
-// settings need not know about them. Released versions store this form, so it stays, but do not add
-// new state this way.
-func (r Resource) madeUp() bool {
-	_, revocation := r.revoked()
+// isPseudoBroker reports whether r is a pseudo-broker: a resource under which revocations or the
+// balancer store their state as if it were settings. Each kind has its own accessors, so that
+// readers of settings need not know about them. Released versions store this form, so it stays, but
+// do not add new state this way.
+func (r Resource) isPseudoBroker() bool {
+	_, revocation := r.revokedPrincipal()
 	return revocation || r == Paces || r == Balanced
 }
 
 // NearTopic finds the topic whose metrics would have the same name: '.' and '_' are the same there, so Kafka refuses
 // two topics that differ only in them. An exact match counts.
 func (im *Image) NearTopic(name string) (string, bool) {
-	if key, special := nearKey(name); special {
+	if key, special := topicCollisionKey(name); special {
 		return im.near.Get(key)
 	}
 	_, ok := im.Topic(name)
@@ -237,9 +237,9 @@ func configKey(r Resource) []byte {
 	return append([]byte{byte(r.Type)}, r.Name...)
 }
 
-// nearKey returns the name with each '.' replaced by '_'. special is false if the name contains
-// neither character.
-func nearKey(name string) (key []byte, special bool) {
+// topicCollisionKey returns the name with each '.' replaced by '_'. special is false if the name
+// contains neither character.
+func topicCollisionKey(name string) (key []byte, special bool) {
 	key = []byte(name)
 	for i, c := range key {
 		if c == '.' || c == '_' {

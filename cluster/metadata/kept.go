@@ -134,11 +134,11 @@ func ReleaseDecisions(id string, revision uint64, partitions []TxnPartition) Com
 
 const releaseMillis = -1
 
-// after returns the ledger after the command c, which turned the image before into im. applied is
-// false if the command was refused.
-func (l Ledger) after(c Command, before, im *Image, applied bool) Ledger {
+// afterCommand returns the ledger after the command c, which turned the image before into im.
+// applied is false if the command was refused.
+func (l Ledger) afterCommand(c Command, before, im *Image, applied bool) Ledger {
 	if c, ok := c.(AddToTxn); ok && !applied && c.NowMillis == releaseMillis {
-		return l.release(c)
+		return l.dropSyncedDecisions(c)
 	}
 	if !applied {
 		return l
@@ -152,7 +152,7 @@ func (l Ledger) after(c Command, before, im *Image, applied bool) Ledger {
 		return l.put(k)
 	case CompleteTxn:
 		t, _ := before.Txn(c.ID)
-		return l.keep(im, t)
+		return l.addCompletedTxn(im, t)
 	case ForgetTxn:
 		return l.put(Kept{ID: c.ID})
 	case AlterRestore:
@@ -163,8 +163,8 @@ func (l Ledger) after(c Command, before, im *Image, applied bool) Ledger {
 	return l
 }
 
-// keep adds the decision of t, which has just been completed, to each of its partitions.
-func (l Ledger) keep(im *Image, t *Txn) Ledger {
+// addCompletedTxn adds the decision of t, which has just been completed, to each of its partitions.
+func (l Ledger) addCompletedTxn(im *Image, t *Txn) Ledger {
 	d, old := l.Prepared(t), l.get(t.ID).Partitions
 	next := make([]KeptPartition, 0, max(len(old), len(t.Partitions)))
 	for _, at := range t.Partitions {
@@ -202,9 +202,9 @@ func (run Decision) continuedBy(d Decision) bool {
 		(d.Bumped || run.Epoch == d.Epoch)
 }
 
-// release applies ReleaseDecisions. A Decision that also covers transactions after the given
-// revision is kept entirely.
-func (l Ledger) release(c AddToTxn) Ledger {
+// dropSyncedDecisions applies ReleaseDecisions. A Decision that also covers transactions after the
+// given revision is kept entirely.
+func (l Ledger) dropSyncedDecisions(c AddToTxn) Ledger {
 	released := slices.SortedFunc(slices.Values(c.Partitions), comparePartition)
 	k := l.get(c.ID)
 	var next []KeptPartition

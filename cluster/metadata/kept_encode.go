@@ -60,7 +60,7 @@ func decodeLedger(end *PbEnd) (Ledger, error) {
 	if err := proto.Unmarshal(end.GetLedger(), all); err != nil {
 		return l, &CorruptError{"kept decisions: " + err.Error()}
 	}
-	var e epochs
+	var e epochDecoder
 	for _, p := range all.GetIds() {
 		k := Kept{ID: p.GetId(), prepared: decisionFromProto(p.GetPrepared(), &e)}
 		for _, in := range p.GetPartitions() {
@@ -81,7 +81,7 @@ func decodeLedger(end *PbEnd) (Ledger, error) {
 	return l, e.err
 }
 
-func decisionFromProto(p *PbDecision, e *epochs) Decision {
+func decisionFromProto(p *PbDecision, e *epochDecoder) Decision {
 	return Decision{
 		ProducerID: p.GetProducerId(), FirstEpoch: e.get(p.GetFirstEpoch()), Epoch: e.get(p.GetEpoch()),
 		Bumped: p.GetBumped(), Outcome: Outcome(p.GetOutcome()), Revision: p.GetRevision(), Millis: p.GetDecidedMs(),

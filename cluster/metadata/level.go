@@ -37,46 +37,46 @@ type feature struct {
 // features is sorted by level. A new row with the next number adds a level; a released level gets no more rows.
 var features = []feature{
 	// Brokers of level 1 ignore this setting.
-	clusterDefault(2, "karst.metadata.stall.ms"),
+	clusterDefaultFeature(2, "karst.metadata.stall.ms"),
 	// Level 1 obeys these defaults but refuses to change or delete them, so the throttle could not be lifted.
-	clusterDefault(2, "leader.replication.throttled.rate"),
-	clusterDefault(2, "follower.replication.throttled.rate"),
-	clusterDefault(2, "replica.alter.log.dirs.io.max.bytes.per.second"),
+	clusterDefaultFeature(2, "leader.replication.throttled.rate"),
+	clusterDefaultFeature(2, "follower.replication.throttled.rate"),
+	clusterDefaultFeature(2, "replica.alter.log.dirs.io.max.bytes.per.second"),
 	// Brokers of level 1 cannot decode the commands or records of the following features.
-	recorded(2, "a SCRAM user", SCRAMUsers),
-	recorded(2, "an ACL", ACLs),
-	recorded(2, "a client quota", ClientQuotas),
-	recorded(2, "a delegation token", DelegationTokens),
-	recorded(2, "a group with the consumer protocol", ConsumerGroups),
-	recorded(2, "a share group", ShareGroups),
-	recorded(2, "a streams group", StreamsGroups),
+	recordedFeature(2, "a SCRAM user", SCRAMUsers),
+	recordedFeature(2, "an ACL", ACLs),
+	recordedFeature(2, "a client quota", ClientQuotas),
+	recordedFeature(2, "a delegation token", DelegationTokens),
+	recordedFeature(2, "a group with the consumer protocol", ConsumerGroups),
+	recordedFeature(2, "a share group", ShareGroups),
+	recordedFeature(2, "a streams group", StreamsGroups),
 	// Level 2 ignores revocations, so revoked bearer tokens would log in again.
-	recorded(RevocationLevel, "a revocation", Revocations),
+	recordedFeature(RevocationLevel, "a revocation", Revocations),
 	// Brokers of level 2 cannot decode AlterMirror.
-	recorded(MirrorLevel, "a mirror", MirrorFeature),
+	recordedFeature(MirrorLevel, "a mirror", MirrorFeature),
 	// Level 2 cannot decode the commands, and would let producers write into a copy.
-	recorded(CopyLevel, "a copied topic", Copies),
+	recordedFeature(CopyLevel, "a copied topic", Copies),
 	// Level 2 cannot decode the commands, and would not find records that are only in the store.
 	archiveFeature(),
 	// Level 2 would copy at full speed, and as the controller it would not balance.
-	pacesFeature(),
-	clusterDefault(BalanceLevel, "karst.balance"),
-	clusterDefault(BalanceLevel, "karst.balance.dead.ms"),
-	clusterDefault(BalanceLevel, "karst.balance.interval.ms"),
-	clusterDefault(BalanceLevel, "karst.balance.throttle.bytes"),
+	moveThrottleFeature(),
+	clusterDefaultFeature(BalanceLevel, "karst.balance"),
+	clusterDefaultFeature(BalanceLevel, "karst.balance.dead.ms"),
+	clusterDefaultFeature(BalanceLevel, "karst.balance.interval.ms"),
+	clusterDefaultFeature(BalanceLevel, "karst.balance.throttle.bytes"),
 	// Brokers of level 2 ignore the following settings, and refuse every change of a topic that has
 	// one.
-	topicSetting(SchemaLevel, "karst.registry.owner"),
-	topicSetting(SchemaLevel, "karst.schema.validation"),
-	topicSetting(SchemaLevel, "confluent.key.schema.validation"),
-	topicSetting(SchemaLevel, "confluent.value.schema.validation"),
-	topicSetting(SchemaLevel, "confluent.key.subject.name.strategy"),
-	topicSetting(SchemaLevel, "confluent.value.subject.name.strategy"),
+	topicSettingFeature(SchemaLevel, "karst.registry.owner"),
+	topicSettingFeature(SchemaLevel, "karst.schema.validation"),
+	topicSettingFeature(SchemaLevel, "confluent.key.schema.validation"),
+	topicSettingFeature(SchemaLevel, "confluent.value.schema.validation"),
+	topicSettingFeature(SchemaLevel, "confluent.key.subject.name.strategy"),
+	topicSettingFeature(SchemaLevel, "confluent.value.subject.name.strategy"),
 }
 
-// recorded returns a feature whose first use is recorded in the image, and which counts as in use
-// from then on.
-func recorded(level Level, name string, f Feature) feature {
+// recordedFeature returns a feature whose first use is recorded in the image, and which counts as
+// in use from then on.
+func recordedFeature(level Level, name string, f Feature) feature {
 	return feature{
 		level:  level,
 		name:   name,
@@ -87,9 +87,9 @@ func recorded(level Level, name string, f Feature) feature {
 
 var allBrokers = Resource{Type: ResourceBroker}
 
-// clusterDefault returns a feature that is in use while an option is set as the default for all
-// brokers.
-func clusterDefault(level Level, option string) feature {
+// clusterDefaultFeature returns a feature that is in use while an option is set as the default for
+// all brokers.
+func clusterDefaultFeature(level Level, option string) feature {
 	return feature{
 		level: level,
 		name:  "the cluster-wide setting " + option,
@@ -108,8 +108,8 @@ func clusterDefault(level Level, option string) feature {
 // SchemaLevel is the cluster level that the schema registry needs.
 const SchemaLevel Level = 3
 
-// topicSetting returns a feature that is in use while any topic sets the option.
-func topicSetting(level Level, option string) feature {
+// topicSettingFeature returns a feature that is in use while any topic sets the option.
+func topicSettingFeature(level Level, option string) feature {
 	has := func(set map[string]string) bool {
 		_, ok := set[option]
 		return ok

@@ -236,9 +236,9 @@ func checkPartitions(t *rapid.T, im *Image) {
 	for topic := range im.Topics() {
 		for i := range topic.Partitions {
 			p := &topic.Partitions[i]
-			reason := p.check(math.MaxInt)
+			reason := p.violatedInvariant(math.MaxInt)
 			for _, list := range [][]BrokerID{p.ISR, p.ELR, p.Adding, p.Removing} {
-				if len(inOrder(p.Replicas, list)) != len(list) {
+				if len(inReplicaOrder(p.Replicas, list)) != len(list) {
 					reason = "not all are replicas"
 				}
 			}

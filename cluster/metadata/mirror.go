@@ -342,15 +342,15 @@ const hashMirror, hashMirrorTopic = 60, 61
 // sum hashes the mirror without its topics.
 func (m *Mirror) sum() uint64 {
 	h := newHasher(hashMirror)
-	h.text(1, m.Name)
-	h.num(2, m.Version)
-	h.message(3, m.toProto())
+	h.addString(1, m.Name)
+	h.addUint(2, m.Version)
+	h.addProto(3, m.toProto())
 	return h.sum()
 }
 
 func (t *MirrorTopic) sum(mirror string) uint64 {
 	h := newHasher(hashMirrorTopic)
-	h.text(1, mirror)
-	h.message(2, t.toProto())
+	h.addString(1, mirror)
+	h.addProto(2, t.toProto())
 	return h.sum()
 }

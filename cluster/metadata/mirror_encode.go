@@ -6,14 +6,14 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// message adds the protobuf encoding of m as field n. m must have no maps. The encoding leaves out
+// addProto adds the protobuf encoding of m as field n. m must have no maps. The encoding leaves out
 // zero fields, as the checksum requires.
-func (h *hasher) message(n uint64, m proto.Message) {
+func (h *hasher) addProto(n uint64, m proto.Message) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if err != nil {
 		panic("metadata: a record does not encode: " + err.Error())
 	}
-	h.text(n, string(b))
+	h.addString(n, string(b))
 }
 
 func (c AlterMirror) toProto() *PbAlterMirror {
@@ -37,13 +37,13 @@ func alterMirrorFromProto(p *PbAlterMirror) (c AlterMirror, err error) {
 	}
 	if p.GetHead() != nil {
 		head, headErr := mirrorHeadFromProto(p.GetHead())
-		c.Head, err = &head, first(err, headErr)
+		c.Head, err = &head, firstError(err, headErr)
 	}
 	for _, pt := range p.GetPut() {
 		t, topicErr := mirrorTopicFromProto(pt)
-		c.Put, err = append(c.Put, t), first(err, topicErr)
+		c.Put, err = append(c.Put, t), firstError(err, topicErr)
 	}
-	return c, first(err, knows(p))
+	return c, firstError(err, rejectUnknownFields(p))
 }
 
 func (m *MirrorHead) toProto() *PbMirrorHead {
@@ -61,13 +61,13 @@ func mirrorHeadFromProto(p *PbMirrorHead) (MirrorHead, error) {
 	state, err := mirrorStateFromProto(p.GetState())
 	m := MirrorHead{SourceID: p.GetSourceId(), State: state, Settings: map[string]string{}}
 	for _, s := range p.GetSettings() {
-		m.Settings[s.GetName()], err = s.GetValue(), first(err, knows(s))
+		m.Settings[s.GetName()], err = s.GetValue(), firstError(err, rejectUnknownFields(s))
 	}
 	for _, pr := range p.GetMade() {
 		r, recordErr := recordFromProto(pr)
-		m.Made, err = append(m.Made, r), first(err, recordErr)
+		m.Made, err = append(m.Made, r), firstError(err, recordErr)
 	}
-	return m, first(err, knows(p))
+	return m, firstError(err, rejectUnknownFields(p))
 }
 
 func mirrorStateFromProto(n int32) (MirrorState, error) {
@@ -102,24 +102,24 @@ func mirrorTopicFromProto(p *PbMirrorTopic) (MirrorTopic, error) {
 	id, idErr := idFromProto(p.GetId())
 	source, sourceErr := idFromProto(p.GetSourceId())
 	state, stateErr := mirrorStateFromProto(p.GetState())
-	err := first(idErr, sourceErr, stateErr, knows(p))
+	err := firstError(idErr, sourceErr, stateErr, rejectUnknownFields(p))
 	t := MirrorTopic{
 		Name: p.GetName(), ID: id, SourceID: source, State: state,
 		DeadlineMillis: p.GetDeadlineMillis(), Freeze: p.GetFreeze(), Frozen: p.GetFrozen(), ThawTo: p.GetThawTo(),
 		ApplyDeletions: p.GetApplyDeletions(), EndedMillis: p.GetEndedMillis(), Ends: p.GetEnds(),
 	}
 	for _, x := range p.GetPartitions() {
-		t.Partitions, err = append(t.Partitions, mirrorPartitionFromProto(x)), first(err, knows(x))
+		t.Partitions, err = append(t.Partitions, mirrorPartitionFromProto(x)), firstError(err, rejectUnknownFields(x))
 	}
 	for _, m := range p.GetBackMarks() {
 		t.Marks = append(t.Marks, BackMark{
 			m.GetPartition(), m.GetProducerId(), m.GetSequence(), m.GetSource(), m.GetFrom(), m.GetTo(), m.GetProducerEpoch(),
 		})
-		err = first(err, knows(m))
+		err = firstError(err, rejectUnknownFields(m))
 	}
 	for _, s := range p.GetPending() {
 		t.Pending = append(t.Pending, PendingSetting{s.GetName(), s.GetValue(), s.GetSeenMillis()})
-		err = first(err, knows(s))
+		err = firstError(err, rejectUnknownFields(s))
 	}
 	return t, err
 }
@@ -150,27 +150,27 @@ func (c ReportMirror) toProto() *PbReportMirror {
 }
 
 func reportMirrorFromProto(p *PbReportMirror) (Command, error) {
-	c, failed := ReportMirror{Name: p.GetName()}, knows(p)
+	c, failed := ReportMirror{Name: p.GetName()}, rejectUnknownFields(p)
 	for _, r := range p.GetReports() {
 		id, err := idFromProto(r.GetTopicId())
 		report := MirrorReport{id, LeaderEpoch(r.GetLeaderEpoch()), mirrorPartitionFromProto(r.GetRecord())}
-		c.Reports, failed = append(c.Reports, report), first(failed, err, knows(r, r.GetRecord()))
+		c.Reports, failed = append(c.Reports, report), firstError(failed, err, rejectUnknownFields(r, r.GetRecord()))
 	}
 	return c, failed
 }
 
-// mirrors writes each mirror as the command that creates it.
-func (s *snapshotWriter) mirrors(ms Mirrors) {
+// writeMirrors writes each mirror as the command that creates it.
+func (s *snapshotWriter) writeMirrors(ms Mirrors) {
 	for m := range ms.All() {
 		c := AlterMirror{Name: m.Name, Version: m.Version, Head: &m.MirrorHead}
 		for t := range m.Topics() {
 			c.Put = append(c.Put, *t)
 		}
-		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Mirror{c.toProto()}})
+		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Mirror{c.toProto()}})
 	}
 }
 
-func (s *snapshotReader) mirror(p *PbAlterMirror) error {
+func (s *snapshotReader) readMirror(p *PbAlterMirror) error {
 	c, err := alterMirrorFromProto(p)
 	if err != nil {
 		return err

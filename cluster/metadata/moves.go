@@ -78,8 +78,8 @@ func PacesOf(im *Image) map[PartitionID]Pace {
 	return all
 }
 
-// pacesFeature is the feature of throttled moves. It is in use only while one runs.
-func pacesFeature() feature {
+// moveThrottleFeature is the feature of throttled moves. It is in use only while one runs.
+func moveThrottleFeature() feature {
 	return feature{
 		level: BalanceLevel,
 		name:  "a move with --throttle",

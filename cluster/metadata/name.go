@@ -21,13 +21,13 @@ func CheckTopicName(name string) error {
 		return refuse("the length of %.40q... is longer than the max allowed length %d", name, maxTopicName)
 	}
 	for i := range len(name) {
-		if !topicNameByte(name[i]) {
+		if !isTopicNameByte(name[i]) {
 			return refuse("%q contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'", name)
 		}
 	}
 	return nil
 }
 
-func topicNameByte(c byte) bool {
+func isTopicNameByte(c byte) bool {
 	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '-'
 }

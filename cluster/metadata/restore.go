@@ -111,7 +111,7 @@ func (im *Image) alterRestore(c AlterRestore) (Delta, error) {
 		}
 		all.Add(d)
 	}
-	all.Add(im.useCopies())
+	all.Add(im.enableCopyingPartitions())
 	next.Version = max(next.Version+1, im.index)
 	im.putRestore(&next)
 	all.Add(Delta{Restore: true})
@@ -147,6 +147,6 @@ func (r *Restore) sum() uint64 {
 		return 0
 	}
 	h := newHasher(hashRestore)
-	h.message(1, r.toProto())
+	h.addProto(1, r.toProto())
 	return h.sum()
 }

@@ -14,7 +14,7 @@ func alterRestoreFromProto(p *PbAlterRestore) (c AlterRestore, err error) {
 	if c.Restore, err = restoreFromProto(p.GetRestore()); err == nil && len(p.GetWith()) > 0 {
 		c.With, err = Decode(p.GetWith())
 	}
-	return c, first(err, knows(p))
+	return c, firstError(err, rejectUnknownFields(p))
 }
 
 func (r *Restore) toProto() *PbRestore {
@@ -45,26 +45,26 @@ func restoreFromProto(p *PbRestore) (Restore, error) {
 		Failure:       RestoreNote{p.GetFailure().GetTopic(), p.GetFailure().GetText()},
 		StartedMillis: p.GetStartedMillis(), EndedMillis: p.GetEndedMillis(), GroupsMillis: p.GetGroupsMillis(),
 	}
-	err := knows(p, p.GetFailure())
+	err := rejectUnknownFields(p, p.GetFailure())
 	for _, t := range p.GetTopics() {
 		id, idErr := idFromProto(t.GetId())
 		source, sourceErr := idFromProto(t.GetSource())
 		r.Topics = append(r.Topics, RestoredTopic{t.GetName(), id, source, t.GetBytes()})
-		err = first(err, idErr, sourceErr, knows(t))
+		err = firstError(err, idErr, sourceErr, rejectUnknownFields(t))
 	}
 	for _, n := range p.GetNotes() {
-		r.Notes, err = append(r.Notes, RestoreNote{n.GetTopic(), n.GetText()}), first(err, knows(n))
+		r.Notes, err = append(r.Notes, RestoreNote{n.GetTopic(), n.GetText()}), firstError(err, rejectUnknownFields(n))
 	}
 	return r, err
 }
 
-func (s *snapshotWriter) restore(r *Restore) {
+func (s *snapshotWriter) writeRestore(r *Restore) {
 	if r != nil {
-		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Restore{r.toProto()}})
+		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Restore{r.toProto()}})
 	}
 }
 
-func (s *snapshotReader) restore(p *PbRestore) error {
+func (s *snapshotReader) readRestore(p *PbRestore) error {
 	r, err := restoreFromProto(p)
 	s.im.putRestore(&r)
 	return err

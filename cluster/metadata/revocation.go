@@ -29,8 +29,8 @@ func revocationOf(principal string) Resource {
 	return Resource{Type: ResourceBroker, Name: revokedPrefix + principal}
 }
 
-// revoked returns the principal whose revocation r holds, if it holds one.
-func (r Resource) revoked() (principal string, ok bool) {
+// revokedPrincipal returns the principal whose revocation r holds, if it holds one.
+func (r Resource) revokedPrincipal() (principal string, ok bool) {
 	principal, ok = strings.CutPrefix(r.Name, revokedPrefix)
 	return principal, ok && r.Type == ResourceBroker
 }
@@ -39,7 +39,7 @@ func (r Resource) revoked() (principal string, ok bool) {
 // Revocations that it already has are left as they are.
 func (l Logins) MissingFrom(other *Image) (cs []Command) {
 	for c := range l.im.configs.Values() {
-		if _, ok := c.resource.revoked(); !ok {
+		if _, ok := c.resource.revokedPrincipal(); !ok {
 			continue
 		}
 		set := maps.Clone(c.values)

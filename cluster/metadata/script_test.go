@@ -142,7 +142,7 @@ func sumOfAll(im *Image) uint64 {
 		if byID, ok := im.TopicByID(t.ID); !ok || byID != t {
 			panic("topic " + t.Name + " is not the one of its id")
 		}
-		if key, special := nearKey(t.Name); special {
+		if key, special := topicCollisionKey(t.Name); special {
 			near++
 			if name, ok := im.near.Get(key); !ok || name != t.Name {
 				panic("topic " + t.Name + " is not near itself")

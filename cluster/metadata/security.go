@@ -112,7 +112,7 @@ func featuresOf(c Command) (f Feature) {
 		}
 		return max(f, SCRAMUsers) // an older broker cannot decode an empty command either
 	}
-	if usesCopies(c) {
+	if needsCopyLevel(c) {
 		return Copies
 	}
 	return 0

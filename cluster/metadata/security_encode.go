@@ -41,25 +41,25 @@ func recordFromProto(p *PbSecurityRecord) (Record, error) {
 		return SCRAMCredential{c.GetUser(), scram.Credential{
 			Mechanism: scram.Mechanism(c.GetMechanism()), Iterations: c.GetIterations(),
 			Salt: c.GetSalt(), StoredKey: c.GetStoredKey(), ServerKey: c.GetServerKey(),
-		}}, knows(p, c)
+		}}, rejectUnknownFields(p, c)
 	case *PbSecurityRecord_Acl:
 		a := k.Acl
 		return ACL{
 			Type: acl.ResourceType(a.GetResourceType()), Name: a.GetResourceName(), Pattern: acl.PatternType(a.GetPatternType()),
 			Principal: a.GetPrincipal(), Host: a.GetHost(),
 			Operation: acl.Operation(a.GetOperation()), Permission: acl.Permission(a.GetPermission()),
-		}, knows(p, a)
+		}, rejectUnknownFields(p, a)
 	case *PbSecurityRecord_Quota:
 		q := k.Quota
 		name := func(n *PbQuotaName) QuotaName { return QuotaName{Scope: QuotaScope(n.GetScope()), Name: n.GetName()} }
 		entity := QuotaEntity{User: name(q.GetUser()), ClientID: name(q.GetClientId()), IP: name(q.GetIp())}
-		return Quota{entity, q.GetKey(), q.GetValue()}, knows(p, q, q.GetUser(), q.GetClientId(), q.GetIp())
+		return Quota{entity, q.GetKey(), q.GetValue()}, rejectUnknownFields(p, q, q.GetUser(), q.GetClientId(), q.GetIp())
 	case *PbSecurityRecord_Token:
 		t := k.Token
 		return DelegationToken{
 			ID: t.GetId(), Owner: t.GetOwner(), Requester: t.GetRequester(), Renewers: t.GetRenewers(),
 			IssuedMillis: t.GetIssuedMillis(), ExpiresMillis: t.GetExpiresMillis(), MaxMillis: t.GetMaxMillis(),
-		}, knows(p, t)
+		}, rejectUnknownFields(p, t)
 	}
 	return nil, &CorruptError{"security record of an unknown kind"}
 }
@@ -75,11 +75,11 @@ func (c AlterSecurity) toProto() *PbAlterSecurity {
 }
 
 func alterSecurityFromProto(p *PbAlterSecurity) (Command, error) {
-	failed := knows(p)
+	failed := rejectUnknownFields(p)
 	list := func(records []*PbSecurityRecord) (out []Record) {
 		for _, p := range records {
 			r, err := recordFromProto(p)
-			out, failed = append(out, r), first(failed, err)
+			out, failed = append(out, r), firstError(failed, err)
 		}
 		return out
 	}
@@ -94,17 +94,18 @@ func featureFromProto(bits uint32) (Feature, error) {
 	return Feature(bits), nil
 }
 
-// security writes nothing until a feature is used, so that older releases can read the snapshot.
-func (s *snapshotWriter) security(sec *Security) {
+// writeSecurity writes nothing until a feature is used, so that older releases can read the
+// snapshot.
+func (s *snapshotWriter) writeSecurity(sec *Security) {
 	if sec.used != 0 {
-		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Features{uint32(sec.used)}})
+		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Features{uint32(sec.used)}})
 	}
 	for _, r := range sec.records() {
-		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Security{r.toProto()}})
+		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Security{r.toProto()}})
 	}
 }
 
-func (s *snapshotReader) features(bits uint32) error {
+func (s *snapshotReader) readFeatures(bits uint32) error {
 	used, err := featureFromProto(bits)
 	if err == nil {
 		_, err = s.im.alterSecurity(AlterSecurity{}, used)
@@ -112,7 +113,7 @@ func (s *snapshotReader) features(bits uint32) error {
 	return err
 }
 
-func (s *snapshotReader) security(p *PbSecurityRecord) error {
+func (s *snapshotReader) readSecurityRecord(p *PbSecurityRecord) error {
 	r, err := recordFromProto(p)
 	if err != nil {
 		return err

@@ -90,17 +90,17 @@ func (t DelegationToken) key() []byte { return []byte(t.ID) }
 // recordHasher starts a record's hash with its kind and its key.
 func recordHasher(r Record) *hasher {
 	h := newHasher(hashSecurity)
-	h.num(1, uint64(r.feature()))
-	h.text(2, string(r.key()))
+	h.addUint(1, uint64(r.feature()))
+	h.addString(2, string(r.key()))
 	return &h
 }
 
 func (c SCRAMCredential) sum() uint64 {
 	h := recordHasher(c)
-	h.signed(3, int64(c.Iterations))
-	h.text(4, string(c.Salt))
-	h.text(5, string(c.StoredKey))
-	h.text(6, string(c.ServerKey))
+	h.addInt(3, int64(c.Iterations))
+	h.addString(4, string(c.Salt))
+	h.addString(5, string(c.StoredKey))
+	h.addString(6, string(c.ServerKey))
 	return h.sum()
 }
 
@@ -108,20 +108,20 @@ func (a ACL) sum() uint64 { return recordHasher(a).sum() }
 
 func (q Quota) sum() uint64 {
 	h := recordHasher(q)
-	h.num(3, math.Float64bits(q.Value))
+	h.addUint(3, math.Float64bits(q.Value))
 	return h.sum()
 }
 
 func (t DelegationToken) sum() uint64 {
 	h := recordHasher(t)
-	h.text(3, t.Owner)
-	h.text(4, t.Requester)
+	h.addString(3, t.Owner)
+	h.addString(4, t.Requester)
 	for _, r := range t.Renewers {
-		h.text(5, r)
+		h.addString(5, r)
 	}
-	h.signed(6, t.IssuedMillis)
-	h.signed(7, t.ExpiresMillis)
-	h.signed(8, t.MaxMillis)
+	h.addInt(6, t.IssuedMillis)
+	h.addInt(7, t.ExpiresMillis)
+	h.addInt(8, t.MaxMillis)
 	return h.sum()
 }
 
@@ -130,6 +130,6 @@ func (f Feature) sum() uint64 {
 		return 0
 	}
 	h := newHasher(hashFeatures)
-	h.num(1, uint64(f))
+	h.addUint(1, uint64(f))
 	return h.sum()
 }

@@ -27,35 +27,37 @@ const (
 func (im *Image) WriteSnapshot(w io.Writer) error {
 	s := &snapshotWriter{w: bufio.NewWriterSize(w, 64<<10), crc: crc32.New(crc32.MakeTable(crc32.Castagnoli))}
 	s.write([]byte(snapshotMagic))
-	s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Header{&PbHeader{
+	s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Header{&PbHeader{
 		Version: snapshotVersion, Index: im.index, ClusterId: im.clusterID[:], NextProducerId: im.nextProducerID,
 		NextBrokerId: int32(im.nextBrokerID), LocalIdsBelow: im.copies.localIDsBelow,
 		DeletedEpoch: int32(im.copies.deletedEpoch),
 	}}})
 	for _, b := range im.brokers {
-		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Broker{brokerToProto(b)}})
+		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Broker{brokerToProto(b)}})
 	}
 	for _, a := range im.allotted {
-		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Allotment{&PbAllotment{Request: a.request[:], Id: int32(a.id)}}})
+		s.writeRecord(&PbSnapshotRecord{
+			Kind: &PbSnapshotRecord_Allotment{&PbAllotment{Request: a.request[:], Id: int32(a.id)}},
+		})
 	}
 	for t := range im.Topics() {
-		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Topic{topicToProto(t)}})
+		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Topic{topicToProto(t)}})
 	}
 	for c := range im.configs.Values() {
-		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_ConfigSet{&PbConfigSet{
+		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_ConfigSet{&PbConfigSet{
 			Type: int32(c.resource.Type), Name: c.resource.Name, Configs: configsToProto(c.values), Version: c.version,
 		}}})
 	}
 	for t := range im.Txns() {
-		s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Txn{txnToProto(t)}})
+		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Txn{txnToProto(t)}})
 	}
-	s.security(im.security)
-	s.mirrors(im.mirrors)
-	s.archives(im.archives)
-	s.restore(im.restore)
+	s.writeSecurity(im.security)
+	s.writeMirrors(im.mirrors)
+	s.writeArchives(im.archives)
+	s.writeRestore(im.restore)
 	end := &PbEnd{Records: s.records, Crc: s.crc.Sum32(), Checksum: im.checksum}
-	s.err = first(s.err, im.ledger.encodeInto(end))
-	s.record(&PbSnapshotRecord{Kind: &PbSnapshotRecord_End{end}})
+	s.err = firstError(s.err, im.ledger.encodeInto(end))
+	s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_End{end}})
 	if s.err != nil {
 		return fmt.Errorf("write metadata snapshot: %w", s.err)
 	}
@@ -79,7 +81,7 @@ func (s *snapshotWriter) write(b []byte) {
 	_, s.err = s.w.Write(b)
 }
 
-func (s *snapshotWriter) record(r *PbSnapshotRecord) {
+func (s *snapshotWriter) writeRecord(r *PbSnapshotRecord) {
 	o := proto.MarshalOptions{Deterministic: true}
 	s.buf = binary.AppendUvarint(s.buf[:0], uint64(o.Size(r)))
 	buf, err := o.MarshalAppend(s.buf, r)
@@ -142,22 +144,23 @@ func (s *snapshotReader) read() (*Image, error) {
 	s.crc.Write(magic)
 	for {
 		sum := s.crc.Sum32()
-		rec, err := s.next()
+		rec, err := s.nextRecord()
 		if err != nil {
 			return nil, err
 		}
 		if end, ok := rec.Kind.(*PbSnapshotRecord_End); ok {
-			return s.im, s.end(end.End, sum)
+			return s.im, s.readEndRecord(end.End, sum)
 		}
-		if err := s.take(rec); err != nil {
+		if err := s.applyRecord(rec); err != nil {
 			return nil, err
 		}
 		s.records++
 	}
 }
 
-// length reads a varint. binary.ReadUvarint does not distinguish an overflow from a read error.
-func (s *snapshotReader) length() (uint64, error) {
+// readRecordLength reads a varint. binary.ReadUvarint does not distinguish an overflow from a read
+// error.
+func (s *snapshotReader) readRecordLength() (uint64, error) {
 	var b [binary.MaxVarintLen64]byte
 	for i := range b {
 		c, err := s.r.ReadByte()
@@ -175,9 +178,9 @@ func (s *snapshotReader) length() (uint64, error) {
 	return 0, &CorruptError{"length of a record is no number of 64 bits"}
 }
 
-// next reads one record. Memory grows with the bytes read, not with the declared length.
-func (s *snapshotReader) next() (*PbSnapshotRecord, error) {
-	size, err := s.length()
+// nextRecord reads one record. Memory grows with the bytes read, not with the declared length.
+func (s *snapshotReader) nextRecord() (*PbSnapshotRecord, error) {
+	size, err := s.readRecordLength()
 	if err != nil {
 		return nil, err
 	}
@@ -194,43 +197,43 @@ func (s *snapshotReader) next() (*PbSnapshotRecord, error) {
 	if err := proto.Unmarshal(s.body.Bytes(), rec); err != nil {
 		return nil, &CorruptError{"record: " + err.Error()}
 	}
-	return rec, knows(rec)
+	return rec, rejectUnknownFields(rec)
 }
 
-func (s *snapshotReader) take(rec *PbSnapshotRecord) error {
+func (s *snapshotReader) applyRecord(rec *PbSnapshotRecord) error {
 	if _, header := rec.Kind.(*PbSnapshotRecord_Header); header != (s.records == 0) {
 		return &CorruptError{"the header is not the first record"}
 	}
 	switch k := rec.Kind.(type) {
 	case *PbSnapshotRecord_Header:
-		return s.header(k.Header)
+		return s.readHeader(k.Header)
 	case *PbSnapshotRecord_Broker:
-		return s.broker(k.Broker)
+		return s.readBroker(k.Broker)
 	case *PbSnapshotRecord_Topic:
-		return s.topic(k.Topic)
+		return s.readTopic(k.Topic)
 	case *PbSnapshotRecord_ConfigSet:
-		return s.configSet(k.ConfigSet)
+		return s.readConfigSet(k.ConfigSet)
 	case *PbSnapshotRecord_Allotment:
-		return s.allotment(k.Allotment)
+		return s.readReservedBrokerID(k.Allotment)
 	case *PbSnapshotRecord_Txn:
-		return s.txn(k.Txn)
+		return s.readTxn(k.Txn)
 	case *PbSnapshotRecord_Features:
-		return s.features(k.Features)
+		return s.readFeatures(k.Features)
 	case *PbSnapshotRecord_Security:
-		return s.security(k.Security)
+		return s.readSecurityRecord(k.Security)
 	case *PbSnapshotRecord_Mirror:
-		return s.mirror(k.Mirror)
+		return s.readMirror(k.Mirror)
 	case *PbSnapshotRecord_Restore:
-		return s.restore(k.Restore)
+		return s.readRestore(k.Restore)
 	case *PbSnapshotRecord_Claim:
-		return s.claim(k.Claim)
+		return s.readStoreOwnership(k.Claim)
 	case *PbSnapshotRecord_Pointers:
-		return s.pointers(k.Pointers)
+		return s.readArchivePointers(k.Pointers)
 	}
 	return &CorruptError{"record of an unknown kind"}
 }
 
-func (s *snapshotReader) header(h *PbHeader) error {
+func (s *snapshotReader) readHeader(h *PbHeader) error {
 	if h.GetVersion() != snapshotVersion {
 		return &CorruptError{fmt.Sprintf("snapshot version %d", h.GetVersion())}
 	}
@@ -242,10 +245,10 @@ func (s *snapshotReader) header(h *PbHeader) error {
 	s.im.nextBrokerID = BrokerID(h.GetNextBrokerId())
 	s.im.checksum = sumClusterID(id) ^ sumNextProducerID(h.GetNextProducerId()) ^ sumNextBrokerID(s.im.nextBrokerID)
 	s.im.setCopyHistory(copyHistory{h.GetLocalIdsBelow(), LeaderEpoch(h.GetDeletedEpoch())})
-	return knows(h)
+	return rejectUnknownFields(h)
 }
 
-func (s *snapshotReader) broker(p *PbBroker) error {
+func (s *snapshotReader) readBroker(p *PbBroker) error {
 	b, err := brokerFromProto(p)
 	if err != nil {
 		return err
@@ -257,21 +260,21 @@ func (s *snapshotReader) broker(p *PbBroker) error {
 	return nil
 }
 
-func (s *snapshotReader) allotment(p *PbAllotment) error {
+func (s *snapshotReader) readReservedBrokerID(p *PbAllotment) error {
 	request, err := idFromProto(p.GetRequest())
-	if err = first(err, knows(p)); err != nil {
+	if err = firstError(err, rejectUnknownFields(p)); err != nil {
 		return err
 	}
-	if _, ok := s.im.findAllotment(request); ok || len(s.im.allotted) == maxAllotments {
+	if _, ok := s.im.findIDReservation(request); ok || len(s.im.allotted) == maxAllotments {
 		return &CorruptError{fmt.Sprintf("allotment %s twice, or one too many", request)}
 	}
-	s.im.putAllotment(allotment{request, BrokerID(p.GetId())})
+	s.im.putIDReservation(brokerIDReservation{request, BrokerID(p.GetId())})
 	return nil
 }
 
-func (s *snapshotReader) topic(p *PbTopic) error {
+func (s *snapshotReader) readTopic(p *PbTopic) error {
 	id, err := idFromProto(p.GetId())
-	if err = first(err, knows(p)); err != nil {
+	if err = firstError(err, rejectUnknownFields(p)); err != nil {
 		return err
 	}
 	if err := CheckTopicName(p.GetName()); err != nil {
@@ -285,7 +288,7 @@ func (s *snapshotReader) topic(p *PbTopic) error {
 	}
 	t := &Topic{ID: id, Name: p.GetName(), Partitions: make([]Partition, len(p.GetPartitions()))}
 	for i, x := range p.GetPartitions() {
-		if err := knows(x); err != nil {
+		if err := rejectUnknownFields(x); err != nil {
 			return err
 		}
 		t.Partitions[i] = Partition{
@@ -303,9 +306,9 @@ func (s *snapshotReader) topic(p *PbTopic) error {
 	return nil
 }
 
-func (s *snapshotReader) configSet(p *PbConfigSet) error {
+func (s *snapshotReader) readConfigSet(p *PbConfigSet) error {
 	r, err := resourceFromProto(p.GetType(), p.GetName())
-	if err = first(err, knows(p)); err != nil {
+	if err = firstError(err, rejectUnknownFields(p)); err != nil {
 		return err
 	}
 	values := configsFromProto(p.GetConfigs())
@@ -318,7 +321,7 @@ func (s *snapshotReader) configSet(p *PbConfigSet) error {
 	return nil
 }
 
-func (s *snapshotReader) end(e *PbEnd, crc uint32) error {
+func (s *snapshotReader) readEndRecord(e *PbEnd, crc uint32) error {
 	if e.GetRecords() != s.records || s.records == 0 {
 		return &CorruptError{fmt.Sprintf("%d records, expected %d", s.records, e.GetRecords())}
 	}

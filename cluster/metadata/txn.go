@@ -168,8 +168,8 @@ func (im *Image) BusyTxns() iter.Seq[*Txn] { return im.busyTxns.Values() }
 // TxnCount is the number of transactional ids.
 func (im *Image) TxnCount() int { return im.txns.Len() }
 
-// txnAt finds the transactional id, which must be at the revision; nil for revision 0.
-func (im *Image) txnAt(id string, revision uint64) (*Txn, error) {
+// txnAtRevision finds the transactional id, which must be at the revision; nil for revision 0.
+func (im *Image) txnAtRevision(id string, revision uint64) (*Txn, error) {
 	t, ok := im.Txn(id)
 	have := uint64(0)
 	if ok {
@@ -199,9 +199,9 @@ func (im *Image) replaceTxn(old, next *Txn) (Delta, error) {
 		im.txns = im.txns.With([]byte(next.ID), next)
 	}
 	switch {
-	case next != nil && next.busy():
+	case next != nil && next.isOngoingOrPrepared():
 		im.busyTxns = im.busyTxns.With([]byte(next.ID), next)
-	case old != nil && old.busy():
+	case old != nil && old.isOngoingOrPrepared():
 		im.busyTxns = im.busyTxns.Without([]byte(old.ID))
 	}
 	if old != nil {
@@ -213,16 +213,16 @@ func (im *Image) replaceTxn(old, next *Txn) (Delta, error) {
 	return Delta{Txns: true}, nil
 }
 
-func (t *Txn) busy() bool { return t.State == TxnOngoing || t.State.Prepared() }
+func (t *Txn) isOngoingOrPrepared() bool { return t.State == TxnOngoing || t.State.Prepared() }
 
 func (im *Image) initTxn(c InitTxn) (Delta, error) {
-	old, err := im.txnAt(c.ID, c.Revision)
+	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {
 	case err != nil:
 		return Delta{}, err
 	case old == nil && im.TxnCount() >= MaxTxns:
 		return Delta{}, refuse("there are %d transactional ids already, which is the limit", MaxTxns)
-	case old != nil && old.busy():
+	case old != nil && old.isOngoingOrPrepared():
 		return Delta{}, refuse("transactional id %q has a transaction under way", c.ID)
 	case c.ID == "" || c.ProducerID < 0 || c.Epoch < 0 || c.TimeoutMillis <= 0:
 		return Delta{}, refuse("transactional id %q needs a producer id, an epoch and a timeout", c.ID)
@@ -236,7 +236,7 @@ func (im *Image) initTxn(c InitTxn) (Delta, error) {
 }
 
 func (im *Image) addToTxn(c AddToTxn) (Delta, error) {
-	old, err := im.txnAt(c.ID, c.Revision)
+	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {
 	case err != nil:
 		return Delta{}, err
@@ -268,7 +268,7 @@ func union(sorted, more []TxnPartition) []TxnPartition {
 }
 
 func (im *Image) prepareTxn(c PrepareTxn) (Delta, error) {
-	old, err := im.txnAt(c.ID, c.Revision)
+	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {
 	case err != nil:
 		return Delta{}, err
@@ -288,7 +288,7 @@ func (im *Image) prepareTxn(c PrepareTxn) (Delta, error) {
 }
 
 func (im *Image) completeTxn(c CompleteTxn) (Delta, error) {
-	old, err := im.txnAt(c.ID, c.Revision)
+	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {
 	case err != nil:
 		return Delta{}, err
@@ -305,11 +305,11 @@ func (im *Image) completeTxn(c CompleteTxn) (Delta, error) {
 }
 
 func (im *Image) forgetTxn(c ForgetTxn) (Delta, error) {
-	old, err := im.txnAt(c.ID, c.Revision)
+	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {
 	case err != nil:
 		return Delta{}, err
-	case old == nil || old.busy():
+	case old == nil || old.isOngoingOrPrepared():
 		return Delta{}, refuse("transactional id %q is in use", c.ID)
 	}
 	return im.replaceTxn(old, nil)
@@ -319,22 +319,22 @@ const hashTxn = 10 // the item kind with which a Txn's hash begins
 
 func (t *Txn) sum() uint64 {
 	h := newHasher(hashTxn)
-	h.text(1, t.ID)
-	h.signed(2, t.ProducerID)
-	h.signed(3, int64(t.Epoch))
-	h.signed(4, int64(t.LastEpoch))
-	h.signed(5, t.PreviousProducerID)
-	h.signed(6, t.NextProducerID)
-	h.signed(7, int64(t.State))
-	h.signed(8, int64(t.TimeoutMillis))
+	h.addString(1, t.ID)
+	h.addInt(2, t.ProducerID)
+	h.addInt(3, int64(t.Epoch))
+	h.addInt(4, int64(t.LastEpoch))
+	h.addInt(5, t.PreviousProducerID)
+	h.addInt(6, t.NextProducerID)
+	h.addInt(7, int64(t.State))
+	h.addInt(8, int64(t.TimeoutMillis))
 	for _, p := range t.Partitions {
-		h.id(9, p.Topic)
-		h.word(uint64(uint32(p.Partition)))
+		h.addUUID(9, p.Topic)
+		h.addWord(uint64(uint32(p.Partition)))
 	}
-	h.signed(10, t.StartedMillis)
-	h.signed(11, t.UpdatedMillis)
-	h.num(12, t.Revision)
-	h.signed(13, int64(t.Version))
+	h.addInt(10, t.StartedMillis)
+	h.addInt(11, t.UpdatedMillis)
+	h.addUint(12, t.Revision)
+	h.addInt(13, int64(t.Version))
 	return h.sum()
 }
 

@@ -41,47 +41,47 @@ func txnCommandToProto(c Command) *PbCommand {
 }
 
 func txnCommandFromProto(p *PbTxnCommand) (Command, error) {
-	if err := knows(p); err != nil {
+	if err := rejectUnknownFields(p); err != nil {
 		return nil, err
 	}
 	id, revision, now := p.GetId(), p.GetRevision(), p.GetNowMs()
 	switch k := p.Change.(type) {
 	case *PbTxnCommand_Init:
 		c := k.Init
-		e := epochs{}
+		e := epochDecoder{}
 		return InitTxn{
 			ID: id, Revision: revision, ProducerID: c.GetProducerId(), Epoch: e.get(c.GetEpoch()), LastEpoch: e.get(c.GetLastEpoch()),
 			PreviousProducerID: c.GetPreviousProducerId(), TimeoutMillis: c.GetTimeoutMs(), NowMillis: now,
-		}, first(knows(c), e.err)
+		}, firstError(rejectUnknownFields(c), e.err)
 	case *PbTxnCommand_Add:
 		c := k.Add
 		ps, err := txnTopicsFromProto(c.GetTopics())
 		return AddToTxn{
 			ID: id, Revision: revision, Partitions: ps, Version: int8(c.GetVersion()), NowMillis: now,
-		}, first(knows(c), err)
+		}, firstError(rejectUnknownFields(c), err)
 	case *PbTxnCommand_Prepare:
 		c := k.Prepare
-		e := epochs{}
+		e := epochDecoder{}
 		return PrepareTxn{
 			ID: id, Revision: revision, Commit: c.GetCommit(), Epoch: e.get(c.GetEpoch()), LastEpoch: e.get(c.GetLastEpoch()),
 			NextProducerID: c.GetNextProducerId(), NowMillis: now,
-		}, first(knows(c), e.err)
+		}, firstError(rejectUnknownFields(c), e.err)
 	case *PbTxnCommand_Complete:
-		return CompleteTxn{ID: id, Revision: revision, NowMillis: now}, knows(k.Complete)
+		return CompleteTxn{ID: id, Revision: revision, NowMillis: now}, rejectUnknownFields(k.Complete)
 	case *PbTxnCommand_Forget:
-		return ForgetTxn{ID: id, Revision: revision}, knows(k.Forget)
+		return ForgetTxn{ID: id, Revision: revision}, rejectUnknownFields(k.Forget)
 	case *PbTxnCommand_Sync:
-		return SyncTxns{}, knows(k.Sync)
+		return SyncTxns{}, rejectUnknownFields(k.Sync)
 	}
 	return nil, &CorruptError{"transaction command of an unknown kind"}
 }
 
-// epochs converts numbers to int16 and keeps the first overflow error.
-type epochs struct{ err error }
+// epochDecoder converts numbers to int16 and keeps the first overflow error.
+type epochDecoder struct{ err error }
 
-func (e *epochs) get(v int32) int16 {
+func (e *epochDecoder) get(v int32) int16 {
 	if v < math.MinInt16 || v > math.MaxInt16 {
-		e.err = first(e.err, &CorruptError{fmt.Sprintf("producer epoch %d", v)})
+		e.err = firstError(e.err, &CorruptError{fmt.Sprintf("producer epoch %d", v)})
 	}
 	return int16(v)
 }
@@ -108,7 +108,7 @@ func txnTopicsFromProto(ts []*PbTxnTopic) (out []TxnPartition, err error) {
 		if id, err = idFromProto(t.GetTopic()); err != nil {
 			return nil, err
 		}
-		if err = knows(t); err != nil {
+		if err = rejectUnknownFields(t); err != nil {
 			return nil, err
 		}
 		for _, p := range t.GetPartitions() {
@@ -129,7 +129,7 @@ func txnToProto(t *Txn) *PbTxn {
 
 func txnFromProto(p *PbTxn) (*Txn, error) {
 	ps, err := txnTopicsFromProto(p.GetTopics())
-	e := epochs{}
+	e := epochDecoder{}
 	t := &Txn{
 		ID: p.GetId(), ProducerID: p.GetProducerId(), Epoch: e.get(p.GetEpoch()), LastEpoch: e.get(p.GetLastEpoch()),
 		PreviousProducerID: p.GetPreviousProducerId(), NextProducerID: p.GetNextProducerId(), State: TxnState(p.GetState()),
@@ -138,17 +138,17 @@ func txnFromProto(p *PbTxn) (*Txn, error) {
 	}
 	switch {
 	case p.GetState() < 0 || p.GetState() > int32(TxnCompleteAbort):
-		err = first(err, &CorruptError{fmt.Sprintf("transaction state %d", p.GetState())})
+		err = firstError(err, &CorruptError{fmt.Sprintf("transaction state %d", p.GetState())})
 	case !slices.IsSortedFunc(ps, comparePartition):
-		err = first(err, &CorruptError{fmt.Sprintf("partitions of transactional id %q are not in order", t.ID)})
+		err = firstError(err, &CorruptError{fmt.Sprintf("partitions of transactional id %q are not in order", t.ID)})
 	case t.Revision == 0:
-		err = first(err, &CorruptError{fmt.Sprintf("transactional id %q without a revision", t.ID)})
+		err = firstError(err, &CorruptError{fmt.Sprintf("transactional id %q without a revision", t.ID)})
 	}
-	return t, first(knows(p), err, e.err)
+	return t, firstError(rejectUnknownFields(p), err, e.err)
 }
 
-// txn takes a transactional id out of a snapshot.
-func (s *snapshotReader) txn(p *PbTxn) error {
+// readTxn takes a transactional id out of a snapshot.
+func (s *snapshotReader) readTxn(p *PbTxn) error {
 	t, err := txnFromProto(p)
 	if err != nil {
 		return err

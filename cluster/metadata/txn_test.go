@@ -47,7 +47,7 @@ func TestLifeOfATransactionalID(t *testing.T) {
 		if x.State != states[i] || x.Revision != uint64(i+1) {
 			t.Errorf("%T: %+v", c, x)
 		}
-		if busy := len(collectBusy(im)); busy != map[bool]int{true: 1, false: 0}[x.busy()] {
+		if busy := len(collectBusy(im)); busy != map[bool]int{true: 1, false: 0}[x.isOngoingOrPrepared()] {
 			t.Errorf("%T: %d busy", c, busy)
 		}
 	}

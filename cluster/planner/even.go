@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// measure is a quantity that is evened out between brokers.
-type measure struct {
+// loadMetric is a quantity that is evened out between brokers.
+type loadMetric struct {
 	of   func(*part) int64
 	load []int64 // by broker
 	// sorted holds the partitions that may move, in ascending order of this measure. It is built on
@@ -14,9 +14,9 @@ type measure struct {
 	sorted []*part
 }
 
-// effort holds the thresholds that decide whether a trade of replicas between two brokers is worth
-// making.
-type effort struct {
+// tradeThresholds holds the thresholds that decide whether a trade of replicas between two brokers
+// is worth making.
+type tradeThresholds struct {
 	percent int64 // one broker's load must exceed the other's by this percentage
 	least   int64 // and by at least this much
 	// price is how many units may be copied for each unit by which the two brokers' loads approach
@@ -30,44 +30,44 @@ type effort struct {
 // Evening begins only at the differences of bytesBegin and trafficBegin. polish then goes on to the
 // much smaller ones of bytesFree and bytesEnd, so that a second plan moves nothing.
 var (
-	bytesBegin   = []effort{{percent: 14, price: 1, exact: true}, {percent: 14, price: 4}}
-	trafficBegin = []effort{{percent: 20, least: 1 << 20}, {percent: 50, least: 1 << 20, price: 2}}
-	bytesFree    = []effort{{percent: 3, exact: true}, {percent: 3}}
-	bytesEnd     = []effort{{percent: 6, price: 1, exact: true}, {percent: 10, price: 2}, {percent: 12, price: 6}}
+	bytesBegin   = []tradeThresholds{{percent: 14, price: 1, exact: true}, {percent: 14, price: 4}}
+	trafficBegin = []tradeThresholds{{percent: 20, least: 1 << 20}, {percent: 50, least: 1 << 20, price: 2}}
+	bytesFree    = []tradeThresholds{{percent: 3, exact: true}, {percent: 3}}
+	bytesEnd     = []tradeThresholds{{percent: 6, price: 1, exact: true}, {percent: 10, price: 2}, {percent: 12, price: 6}}
 )
 
 // polishBudget bounds how many replicas polish examines. Only large clusters reach it, and with
 // their many partitions they are nearly even already.
 const polishBudget = 2_000_000
 
-func (s *state) polish() {
+func (s *state) fineTuneBytes() {
 	efforts := bytesFree
 	if s.Goal == Even {
 		efforts = slices.Concat(bytesFree, bytesEnd)
 	}
-	s.even(&s.bytes, efforts, polishBudget)
+	s.balanceLoad(&s.bytes, efforts, polishBudget)
 }
 
-// even trades replicas between brokers until none of the efforts finds a trade. After each round
-// with a trade it starts again with the first, cheapest effort. Every trade lowers the sum of the
-// squared loads, so this ends.
-func (s *state) even(m *measure, efforts []effort, budget int) {
+// balanceLoad trades replicas between brokers until none of the efforts finds a trade. After each
+// round with a trade it starts again with the first, cheapest effort. Every trade lowers the sum of
+// the squared loads, so this ends.
+func (s *state) balanceLoad(m *loadMetric, efforts []tradeThresholds, budget int) {
 	if s.open < 2 {
 		return
 	}
-	t := trader{state: s, m: m, budget: budget, means: s.means(m), meanBytes: s.means(&s.bytes)}
+	t := loadBalancer{state: s, m: m, budget: budget, means: s.targetLoads(m), meanBytes: s.targetLoads(&s.bytes)}
 	for i := 0; i < len(efforts); i++ {
 		before := s.steps
-		t.round(efforts[i])
+		t.tradeBetweenAllPairs(efforts[i])
 		if s.steps > before {
 			i, t.held = -1, nil
 		}
 	}
 }
 
-// means is the load that each open broker would have if all were even: the cluster's average, or
-// its rack's if no replica can change its rack.
-func (s *state) means(m *measure) []int64 {
+// targetLoads is the load that each open broker would have if all were even: the cluster's average,
+// or its rack's if no replica can change its rack.
+func (s *state) targetLoads(m *loadMetric) []int64 {
 	apart := !slices.ContainsFunc(s.topics, func(t topic) bool { return !t.pinned })
 	means := make([]int64, s.open)
 	for b := range means {
@@ -82,13 +82,13 @@ func (s *state) means(m *measure) []int64 {
 	return means
 }
 
-// trader moves load from a heavily loaded broker to a lightly loaded one. A trade moves one
+// loadBalancer moves load from a heavily loaded broker to a lightly loaded one. A trade moves one
 // replica, or exchanges a large replica for a small one. Either leaves each topic as evenly spread
 // as it was.
-type trader struct {
+type loadBalancer struct {
 	*state
-	effort
-	m                *measure
+	tradeThresholds
+	m                *loadMetric
 	means, meanBytes []int64
 	budget           int
 	heavy, light     int
@@ -97,9 +97,9 @@ type trader struct {
 	held, unpinned [][]*part
 }
 
-// round lets each pair of brokers trade once, the most unequal first.
-func (t *trader) round(e effort) {
-	t.effort = e
+// tradeBetweenAllPairs lets each pair of brokers trade once, the most unequal first.
+func (t *loadBalancer) tradeBetweenAllPairs(e tradeThresholds) {
+	t.tradeThresholds = e
 	order := make([]int, t.open)
 	for b := range order {
 		order[b] = b
@@ -107,17 +107,17 @@ func (t *trader) round(e effort) {
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(t.m.load[a], t.m.load[b]) })
 	for _, t.heavy = range slices.Backward(order) {
 		for _, t.light = range order {
-			if t.budget > 0 && t.apart() && t.wanted() > 0 {
+			if t.budget > 0 && t.loadsDifferEnough() && t.loadToMove() > 0 {
 				t.trade()
 			}
 		}
 	}
 }
 
-// apart reports whether the loads of the two brokers differ by more than the effort's thresholds.
-// The percentage is a tolerance for growing logs, so it applies only to real data and not to
-// minWeight.
-func (t *trader) apart() bool {
+// loadsDifferEnough reports whether the loads of the two brokers differ by more than the effort's
+// thresholds. The percentage is a tolerance for growing logs, so it applies only to real data and
+// not to minWeight.
+func (t *loadBalancer) loadsDifferEnough() bool {
 	base := float64(t.m.load[t.light])
 	if t.m == &t.bytes {
 		base *= t.data
@@ -125,8 +125,8 @@ func (t *trader) apart() bool {
 	return t.m.load[t.heavy]-t.m.load[t.light] > max(t.least, int64(base/100*float64(t.percent)))
 }
 
-// wanted returns how much load should still move from the heavy broker to the light one.
-func (t *trader) wanted() int64 {
+// loadToMove returns how much load should still move from the heavy broker to the light one.
+func (t *loadBalancer) loadToMove() int64 {
 	heavy, light := t.m.load[t.heavy], t.m.load[t.light]
 	switch {
 	case t.exact:
@@ -135,14 +135,14 @@ func (t *trader) wanted() int64 {
 			return amount
 		}
 		return 0 // searching for such small gains would dominate the planning time
-	case t.price > 0 && !t.apart():
+	case t.price > 0 && !t.loadsDifferEnough():
 		return 0
 	}
 	return max(0, heavy-light) / 2
 }
 
-// offers lists the replicas that may go from one broker to the other, the lightest first.
-func (t *trader) offers(from, to int) (parts []*part) {
+// movableReplicas lists the replicas that may go from one broker to the other, the lightest first.
+func (t *loadBalancer) movableReplicas(from, to int) (parts []*part) {
 	if t.m.sorted == nil {
 		for i := range t.parts {
 			if !t.parts[i].Fixed {
@@ -167,7 +167,7 @@ func (t *trader) offers(from, to int) (parts []*part) {
 		list = t.unpinned[from]
 	}
 	for _, p := range list {
-		if (t.price > 0 || !p.isOrigin(from)) && t.offered(p, from, to) {
+		if (t.price > 0 || !p.isOrigin(from)) && t.isMovable(p, from, to) {
 			parts = append(parts, p)
 		}
 	}
@@ -175,7 +175,9 @@ func (t *trader) offers(from, to int) (parts []*part) {
 	return parts
 }
 
-func (t *trader) offered(p *part, from, to int) bool { return p.isOn(from) && t.mayMove(p, from, to) }
+func (t *loadBalancer) isMovable(p *part, from, to int) bool {
+	return p.isOn(from) && t.mayMove(p, from, to)
+}
 
 // movesWithoutExchange reports whether a replica can move without unbalancing its topic, so that no
 // replica of the same topic has to move back.
@@ -183,22 +185,22 @@ func (p *part) movesWithoutExchange(from, to int) bool {
 	return p.topic.count[from] > p.topic.count[to]
 }
 
-func (t *trader) trade() {
-	gives := t.offers(t.heavy, t.light)
+func (t *loadBalancer) trade() {
+	gives := t.movableReplicas(t.heavy, t.light)
 	for _, p := range slices.Backward(gives) { // single replicas first: they copy the least
-		if t.wanted() > 0 && t.gain(p, nil) > 0 && p.movesWithoutExchange(t.heavy, t.light) {
+		if t.loadToMove() > 0 && t.balanceGain(p, nil) > 0 && p.movesWithoutExchange(t.heavy, t.light) {
 			t.move(p, t.heavy, t.light)
 		}
 	}
-	if len(gives) > 0 && t.apart() {
-		t.exchange(gives)
+	if len(gives) > 0 && t.loadsDifferEnough() {
+		t.swapReplicas(gives)
 	}
 }
 
-func (t *trader) exchange(gives []*part) {
+func (t *loadBalancer) swapReplicas(gives []*part) {
 	var spares []*part
 	byTopic := map[*topic][]*part{}
-	for _, q := range t.offers(t.light, t.heavy) {
+	for _, q := range t.movableReplicas(t.light, t.heavy) {
 		if len(q.topic.parts) > 1 {
 			byTopic[q.topic] = append(byTopic[q.topic], q)
 		}
@@ -207,17 +209,17 @@ func (t *trader) exchange(gives []*part) {
 		}
 	}
 	for _, p := range slices.Backward(gives) {
-		if t.wanted() == 0 {
+		if t.loadToMove() == 0 {
 			return
 		}
 		if !p.isOn(t.heavy) {
 			continue
 		}
 		list, same := byTopic[p.topic], true
-		at := t.match(p, list)
+		at := t.bestReplicaToSwap(p, list)
 		if at == nobody && p.movesWithoutExchange(t.heavy, t.light) {
 			list, same = spares, false
-			at = t.match(p, list)
+			at = t.bestReplicaToSwap(p, list)
 		}
 		if at == nobody {
 			continue
@@ -233,27 +235,28 @@ func (t *trader) exchange(gives []*part) {
 	}
 }
 
-// match returns the index in list of the best replica to move back in exchange for p, or the
-// constant nobody. It compares a few replicas on both sides of the ideal size.
-func (t *trader) match(p *part, list []*part) int {
+// bestReplicaToSwap returns the index in list of the best replica to move back in exchange for p,
+// or the constant nobody. It compares a few replicas on both sides of the ideal size.
+func (t *loadBalancer) bestReplicaToSwap(p *part, list []*part) int {
 	const reach = 8
-	ideal, _ := slices.BinarySearchFunc(list, t.m.of(p)-t.wanted(), func(q *part, w int64) int {
+	ideal, _ := slices.BinarySearchFunc(list, t.m.of(p)-t.loadToMove(), func(q *part, w int64) int {
 		return cmp.Compare(t.m.of(q), w)
 	})
 	best, most := nobody, int64(0)
 	for at := max(0, ideal-reach); at < min(len(list), ideal+reach) && t.m.of(list[at]) < t.m.of(p); at++ {
 		q := list[at]
-		if gain := t.gain(p, q); gain > most && (q.topic == p.topic || q.movesWithoutExchange(t.light, t.heavy)) &&
-			t.offered(q, t.light, t.heavy) {
+		if gain := t.balanceGain(p, q); gain > most && (q.topic == p.topic || q.movesWithoutExchange(t.light, t.heavy)) &&
+			t.isMovable(q, t.light, t.heavy) {
 			best, most = at, gain
 		}
 	}
 	return best
 }
 
-// gain returns how much closer to their mean the two brokers' loads get if p moves to the light
-// broker and q, which may be nil, moves back. It returns 0 if the effort does not allow that trade.
-func (t *trader) gain(p, q *part) int64 {
+// balanceGain returns how much closer to their mean the two brokers' loads get if p moves to the
+// light broker and q, which may be nil, moves back. It returns 0 if the effort does not allow that
+// trade.
+func (t *loadBalancer) balanceGain(p, q *part) int64 {
 	amount, bytes := t.m.of(p), p.weight()
 	cost := amount * int64(p.extraCopies(t.heavy, t.light))
 	if q != nil {
@@ -262,16 +265,17 @@ func (t *trader) gain(p, q *part) int64 {
 	}
 	gain := min(amount, t.m.load[t.heavy]-t.m.load[t.light]-amount)
 	switch {
-	case gain <= 0, cost > t.price*gain, t.exact && amount > t.wanted(), p.size > t.brokers[t.light].room:
+	case gain <= 0, cost > t.price*gain, t.exact && amount > t.loadToMove(), p.size > t.brokers[t.light].room:
 		return 0
-	case t.m != &t.bytes && !(t.keepsBytes(t.heavy, -bytes) && t.keepsBytes(t.light, bytes)):
+	case t.m != &t.bytes && !(t.keepsBytesBalanced(t.heavy, -bytes) && t.keepsBytesBalanced(t.light, bytes)):
 		return 0
 	}
 	return gain
 }
 
-// keepsBytes reports whether a change leaves a broker's bytes near the average, or no further away.
-func (t *trader) keepsBytes(b int, change int64) bool {
+// keepsBytesBalanced reports whether a change leaves a broker's bytes near the average, or no
+// further away.
+func (t *loadBalancer) keepsBytesBalanced(b int, change int64) bool {
 	off := t.bytes.load[b] - t.meanBytes[b]
 	return max(off+change, -off-change) <= max(off, -off, t.meanBytes[b]/25)
 }

@@ -16,7 +16,7 @@ func (s *state) spreadLeaders() {
 	x := &spreader{
 		may: s.mayLead, choices: 4, load: led,
 		move: func(p *part, from, to int) {
-			p.lead(to)
+			p.setPreferredLeader(to)
 			led[from], led[to] = led[from]-1, led[to]+1
 		},
 		rank: func(p *part, _, _ int) int64 { return int64(oneIf(slices.Equal(p.on, p.origin))) },
@@ -32,7 +32,7 @@ func (s *state) spreadLeaders() {
 
 func leaderOf(p *part) []int { return p.on[:min(1, len(p.on))] }
 
-func (p *part) lead(b int) {
+func (p *part) setPreferredLeader(b int) {
 	at := slices.Index(p.on, b)
 	p.on[0], p.on[at] = p.on[at], p.on[0]
 }
@@ -74,7 +74,7 @@ func (s *state) evenLeaders(led []int64) {
 				for at := 1; at < len(p.on); at++ {
 					w, from, to := weight(p), p.on[0], p.on[at]
 					if count[from] > count[to] && helps(w, from, to) && s.mayLead(p, from, to) {
-						p.lead(to)
+						p.setPreferredLeader(to)
 						traffic[from], led[from], count[from] = traffic[from]-w, led[from]-1, count[from]-1
 						traffic[to], led[to], count[to] = traffic[to]+w, led[to]+1, count[to]+1
 						again = true

@@ -142,20 +142,20 @@ func (e *FitError) Error() string {
 // Make plans moves. It does not modify the request. Error: *FitError.
 func Make(r Request) (Plan, error) {
 	s := newState(r)
-	if err := s.repair(); err != nil {
+	if err := s.makeMandatoryMoves(); err != nil {
 		return Plan{}, err
 	}
-	s.improve()
-	s.restoreOrder()
+	s.improvePlacement()
+	s.restoreReplicaOrder()
 	s.spreadLeaders()
 	return s.plan(), nil
 }
 
-// improve changes the placement until no rule can improve it further, which is why a second plan is
-// empty.
-func (s *state) improve() {
+// improvePlacement changes the placement until no rule can improve it further, which is why a
+// second plan is empty.
+func (s *state) improvePlacement() {
 	if s.Goal == Relieve {
-		s.relieve()
+		s.relieveFullDisks()
 	}
 	if s.Goal < Spread && s.steps == 0 {
 		return
@@ -163,21 +163,21 @@ func (s *state) improve() {
 	for polished := false; ; {
 		before := s.steps
 		if s.Goal >= Relieve {
-			s.relieve()
+			s.relieveFullDisks()
 		}
 		s.spreadRacks()
-		s.pin()
+		s.pinPartitionsToRacks()
 		s.spreadTopics()
 		if s.Goal == Even {
-			s.even(&s.bytes, bytesBegin, math.MaxInt)
+			s.balanceLoad(&s.bytes, bytesBegin, math.MaxInt)
 		}
 		if !polished && s.steps > 0 { // data moves anyway, so go well below the limit
 			polished = true
-			s.polish()
+			s.fineTuneBytes()
 			continue
 		}
 		if s.steps == before && s.Goal == Even {
-			s.even(&s.traffic, trafficBegin, math.MaxInt)
+			s.balanceLoad(&s.traffic, trafficBegin, math.MaxInt)
 		}
 		if s.steps == before {
 			return

@@ -7,21 +7,21 @@ import (
 
 const nobody = -1
 
-// repair makes the moves that are mandatory: it empties leaving brokers, and adds or removes
-// replicas to reach each partition's Factor.
-func (s *state) repair() error {
+// makeMandatoryMoves makes the moves that are mandatory: it empties leaving brokers, and adds or
+// removes replicas to reach each partition's Factor.
+func (s *state) makeMandatoryMoves() error {
 	leaves := func(b int) bool { return s.brokers[b].Role == Leaving }
 	factor := func(p *part) int { return cmp.Or(p.Factor, len(p.origin)) }
 	broken := func(p *part) bool { return len(p.on) != factor(p) || slices.ContainsFunc(p.on, leaves) }
 	for _, p := range s.largestFirst(broken) {
 		for len(p.on) > factor(p) {
-			s.drop(p)
+			s.dropReplica(p)
 		}
 		for _, from := range slices.Clone(p.on) {
 			if !leaves(from) {
 				continue
 			}
-			to := s.bestPlace(p, from)
+			to := s.bestBrokerFor(p, from)
 			if s.KeepRacks && (to == nobody || !s.fits(p, from, to)) {
 				continue
 			}
@@ -31,12 +31,12 @@ func (s *state) repair() error {
 			s.move(p, from, to)
 		}
 		for len(p.on) < factor(p) {
-			to := s.bestPlace(p, nobody)
+			to := s.bestBrokerFor(p, nobody)
 			if to == nobody {
 				return s.fitError(p, factor(p))
 			}
 			p.on, s.steps = append(p.on, to), s.steps+1
-			s.count(p, to, 1)
+			s.addToBrokerTotals(p, to, 1)
 		}
 	}
 	return nil
@@ -57,16 +57,16 @@ func oneIf(yes bool) int {
 	return 0
 }
 
-// bestPlace chooses the broker for a replica that leaves the broker from, or for a new replica. It
-// returns the constant nobody if no broker can take it.
-func (s *state) bestPlace(p *part, from int) int {
+// bestBrokerFor chooses the broker for a replica that leaves the broker from, or for a new replica.
+// It returns the constant nobody if no broker can take it.
+func (s *state) bestBrokerFor(p *part, from int) int {
 	best, lowest := nobody, [5]int64{}
 	for to := range s.open {
 		if !s.accepts(p, to) {
 			continue
 		}
 		rank := [...]int64{
-			int64(s.neighbours(p, from, to)), int64(oneIf(p.size > s.brokers[to].room)),
+			int64(s.replicasInRack(p, from, to)), int64(oneIf(p.size > s.brokers[to].room)),
 			int64(oneIf(!p.isOrigin(to))), int64(p.topic.count[to]), s.bytes.load[to],
 		}
 		if best == nobody || slices.Compare(rank[:], lowest[:]) < 0 {
@@ -76,20 +76,20 @@ func (s *state) bestPlace(p *part, from int) int {
 	return best
 }
 
-// drop removes the replica of p that is needed least. It removes the preferred leader only if its
-// broker is leaving or closed.
-func (s *state) drop(p *part) {
+// dropReplica removes the replica of p that is needed least. It removes the preferred leader only
+// if its broker is leaving or closed.
+func (s *state) dropReplica(p *part) {
 	rank := func(b int) []int64 {
 		if b >= s.open {
 			return []int64{1 + int64(oneIf(s.brokers[b].Role == Leaving))}
 		}
 		return []int64{
-			0, int64(oneIf(b != p.origin[0])), int64(s.neighbours(p, b, b)), int64(p.topic.count[b]), s.bytes.load[b],
+			0, int64(oneIf(b != p.origin[0])), int64(s.replicasInRack(p, b, b)), int64(p.topic.count[b]), s.bytes.load[b],
 		}
 	}
 	b := slices.MaxFunc(p.on, func(a, b int) int { return slices.Compare(rank(a), rank(b)) })
 	p.on, s.steps = slices.DeleteFunc(p.on, func(other int) bool { return other == b }), s.steps+1
-	s.count(p, b, -1)
+	s.addToBrokerTotals(p, b, -1)
 }
 
 // spreadRacks moves replicas out of racks that hold more of a partition than they must.
@@ -98,18 +98,18 @@ func (s *state) spreadRacks() {
 		p := &s.parts[i]
 		for at := len(p.on) - 1; at >= 0; at-- { // the leader last
 			from := p.on[at]
-			if from >= s.open || s.neighbours(p, from, from) == 0 {
+			if from >= s.open || s.replicasInRack(p, from, from) == 0 {
 				continue
 			}
-			if to := s.bestPlace(p, from); to != nobody && s.crowding(p, from, to) < 0 && s.mayMove(p, from, to) {
+			if to := s.bestBrokerFor(p, from); to != nobody && s.rackSharingIncrease(p, from, to) < 0 && s.mayMove(p, from, to) {
 				s.move(p, from, to)
 			}
 		}
 	}
 }
 
-// pin marks the partitions whose replicas cannot change their racks.
-func (s *state) pin() {
+// pinPartitionsToRacks marks the partitions whose replicas cannot change their racks.
+func (s *state) pinPartitionsToRacks() {
 	racks := map[int]bool{}
 	for _, b := range s.brokers[:s.open] {
 		racks[b.rack] = true
@@ -120,16 +120,17 @@ func (s *state) pin() {
 		for j := range t.parts {
 			p := &t.parts[j]
 			p.pinned = !slices.ContainsFunc(p.on, func(b int) bool {
-				return b >= s.open || s.neighbours(p, nobody, b)*len(racks) != len(p.on)
+				return b >= s.open || s.replicasInRack(p, nobody, b)*len(racks) != len(p.on)
 			})
 			t.pinned = t.pinned && p.pinned
 		}
 	}
 }
 
-// relieve moves replicas off full disks until their usage is below the ceiling. It first takes the
-// largest replicas that do not free more than is needed, and then the smallest of the rest.
-func (s *state) relieve() {
+// relieveFullDisks moves replicas off full disks until their usage is below the ceiling. It first
+// takes the largest replicas that do not free more than is needed, and then the smallest of the
+// rest.
+func (s *state) relieveFullDisks() {
 	for from := range s.open {
 		b := &s.brokers[from]
 		if !b.full || b.room >= 0 {
@@ -141,7 +142,7 @@ func (s *state) relieve() {
 				if b.room >= 0 || !p.isOn(from) || exact && p.size > -b.room {
 					continue
 				}
-				if to := s.bestPlace(p, from); to != nobody && s.fits(p, from, to) {
+				if to := s.bestBrokerFor(p, from); to != nobody && s.fits(p, from, to) {
 					s.move(p, from, to)
 				}
 			}

@@ -54,27 +54,28 @@ func (x *spreader) spread(t *topic, holders func(*part) []int) {
 	}
 	for more := true; more; {
 		slices.SortFunc(x.order, func(a, b int) int {
-			return cmp.Or(x.lead(a, b), cmp.Compare(x.load[a], x.load[b]), b-a)
+			return cmp.Or(x.countDifference(a, b), cmp.Compare(x.load[a], x.load[b]), b-a)
 		})
-		more = x.step() || x.chain()
+		more = x.moveDirectly() || x.moveViaChain()
 	}
 }
 
-// lead returns how many more replicas or leaderships of the topic broker a has than broker b.
-func (x *spreader) lead(a, b int) int { return len(x.held[a]) - len(x.held[b]) }
+// countDifference returns how many more replicas or leaderships of the topic broker a has than
+// broker b.
+func (x *spreader) countDifference(a, b int) int { return len(x.held[a]) - len(x.held[b]) }
 
-func (x *spreader) step() bool {
+func (x *spreader) moveDirectly() bool {
 	for _, from := range slices.Backward(x.order) {
 		for _, to := range x.order {
-			if x.lead(from, to) < 2 {
+			if x.countDifference(from, to) < 2 {
 				break
 			}
 			pair := &x.blocked[from*len(x.held)+to]
 			if *pair == x.turn {
 				continue
 			}
-			if at := x.pick(from, to); at != nobody {
-				x.hand(at, from, to)
+			if at := x.pickPartition(from, to); at != nobody {
+				x.transferPartition(at, from, to)
 				return true
 			}
 			*pair = x.turn
@@ -83,9 +84,9 @@ func (x *spreader) step() bool {
 	return false
 }
 
-// pick returns the index in held[from] of the best partition to move between two brokers, or the
-// constant nobody.
-func (x *spreader) pick(from, to int) int {
+// pickPartition returns the index in held[from] of the best partition to move between two brokers,
+// or the constant nobody.
+func (x *spreader) pickPartition(from, to int) int {
 	if x.barred != nil && x.barred(from, to) {
 		return nobody
 	}
@@ -105,7 +106,7 @@ func (x *spreader) pick(from, to int) int {
 	return best
 }
 
-func (x *spreader) hand(at, from, to int) {
+func (x *spreader) transferPartition(at, from, to int) {
 	list := x.held[from]
 	p := list[at]
 	list[at] = list[len(list)-1]
@@ -114,12 +115,12 @@ func (x *spreader) hand(at, from, to int) {
 	x.move(p, from, to)
 }
 
-// chain searches breadth first for a chain of brokers in which each passes one replica or
+// moveViaChain searches breadth first for a chain of brokers in which each passes one replica or
 // leadership to the next, from a broker with many to one with at least two fewer.
-func (x *spreader) chain() bool {
+func (x *spreader) moveViaChain() bool {
 	previous := slices.Repeat([]int{nobody}, len(x.held))
 	for _, first := range slices.Backward(x.order) {
-		if x.lead(first, x.order[0]) < 2 {
+		if x.countDifference(first, x.order[0]) < 2 {
 			break
 		}
 		if previous[first] != nobody {
@@ -129,12 +130,12 @@ func (x *spreader) chain() bool {
 		for queue := []int{first}; len(queue) > 0; queue = queue[1:] {
 			from := queue[0]
 			for _, to := range x.order {
-				if previous[to] != nobody || x.pick(from, to) == nobody {
+				if previous[to] != nobody || x.pickPartition(from, to) == nobody {
 					continue
 				}
 				previous[to], queue = from, append(queue, to)
-				if x.lead(first, to) >= 2 && x.pass(previous, first, to) {
-					for n := x.lead(first, to) / 4; n > 0 && x.pass(previous, first, to); n-- {
+				if x.countDifference(first, to) >= 2 && x.applyChain(previous, first, to) {
+					for n := x.countDifference(first, to) / 4; n > 0 && x.applyChain(previous, first, to); n-- {
 					}
 					return true
 				}
@@ -144,22 +145,22 @@ func (x *spreader) chain() bool {
 	return false
 }
 
-// pass makes the moves of a chain, the last one first. If one is impossible, it makes none.
-func (x *spreader) pass(previous []int, first, to int) bool {
+// applyChain makes the moves of a chain, the last one first. If one is impossible, it makes none.
+func (x *spreader) applyChain(previous []int, first, to int) bool {
 	if to == first {
 		return true
 	}
 	from := previous[to]
-	at := x.pick(from, to)
+	at := x.pickPartition(from, to)
 	if at == nobody {
 		return false
 	}
 	p := x.held[from][at]
-	x.hand(at, from, to)
-	if x.pass(previous, first, from) {
+	x.transferPartition(at, from, to)
+	if x.applyChain(previous, first, from) {
 		return true
 	}
-	x.hand(slices.Index(x.held[to], p), to, from)
+	x.transferPartition(slices.Index(x.held[to], p), to, from)
 	return false
 }
 
@@ -175,7 +176,7 @@ func (s *state) spreadTopics() {
 	x := &spreader{may: s.mayMove, move: s.move, choices: 16, load: s.bytes.load}
 	x.rank = func(p *part, from, to int) int64 {
 		// Partitions of this size leave both brokers with the same bytes when their counts meet.
-		ideal := (x.bytes[from] - x.bytes[to]) / int64(max(x.lead(from, to), 1))
+		ideal := (x.bytes[from] - x.bytes[to]) / int64(max(x.countDifference(from, to), 1))
 		const costly = 1 << 56 // more than any difference of sizes
 		return int64(p.extraCopies(from, to))*costly + max(p.weight()-ideal, ideal-p.weight())
 	}

@@ -18,7 +18,7 @@ type state struct {
 	open           int
 	parts          []part
 	topics         []topic
-	bytes, traffic measure
+	bytes, traffic loadMetric
 	data           float64 // the fraction of the total weight that is real data, not minWeight
 	steps          int
 }
@@ -67,18 +67,18 @@ func newState(r Request) *state {
 		}
 	}
 	s.groupTopics()
-	s.bytes = measure{of: (*part).weight, load: make([]int64, len(s.brokers))}
-	s.traffic = measure{of: func(p *part) int64 { return p.Traffic }, load: make([]int64, len(s.brokers))}
+	s.bytes = loadMetric{of: (*part).weight, load: make([]int64, len(s.brokers))}
+	s.traffic = loadMetric{of: func(p *part) int64 { return p.Traffic }, load: make([]int64, len(s.brokers))}
 	var data, weight float64
 	for i := range s.parts {
 		p := &s.parts[i]
 		for _, b := range p.on {
-			s.count(p, b, 1)
+			s.addToBrokerTotals(p, b, 1)
 		}
 		data, weight = data+float64(p.size), weight+float64(p.weight())
 	}
 	s.data = data / max(weight, 1)
-	s.measureRoom()
+	s.computeDiskRoom()
 	return s
 }
 
@@ -157,7 +157,7 @@ const (
 	margin  = 0.05
 )
 
-func (s *state) measureRoom() {
+func (s *state) computeDiskRoom() {
 	var used, capacity float64
 	for _, b := range s.brokers[:s.open] {
 		if b.Capacity > 0 {
@@ -175,8 +175,8 @@ func (s *state) measureRoom() {
 	}
 }
 
-// count adds a replica of p to the totals of broker b, or subtracts it if sign is -1.
-func (s *state) count(p *part, b int, sign int64) {
+// addToBrokerTotals adds a replica of p to the totals of broker b, or subtracts it if sign is -1.
+func (s *state) addToBrokerTotals(p *part, b int, sign int64) {
 	if b < s.open {
 		p.topic.count[b] += int32(sign)
 	}
@@ -189,20 +189,20 @@ func (s *state) count(p *part, b int, sign int64) {
 // the replica list.
 func (s *state) move(p *part, from, to int) {
 	p.on[slices.Index(p.on, from)] = to
-	s.count(p, from, -1)
-	s.count(p, to, 1)
+	s.addToBrokerTotals(p, from, -1)
+	s.addToBrokerTotals(p, to, 1)
 	s.steps++
 }
 
-// crowding returns how many more replicas of the same partition a replica would share its rack with
-// after a move.
-func (s *state) crowding(p *part, from, to int) int {
-	return s.neighbours(p, from, to) - s.neighbours(p, from, from)
+// rackSharingIncrease returns how many more replicas of the same partition a replica would share
+// its rack with after a move.
+func (s *state) rackSharingIncrease(p *part, from, to int) int {
+	return s.replicasInRack(p, from, to) - s.replicasInRack(p, from, from)
 }
 
-// neighbours counts the replicas of p in the rack of broker b, without the one on the broker
+// replicasInRack counts the replicas of p in the rack of broker b, without the one on the broker
 // except.
-func (s *state) neighbours(p *part, except, b int) (n int) {
+func (s *state) replicasInRack(p *part, except, b int) (n int) {
 	for _, other := range p.on {
 		if other != except && s.brokers[other].rack == s.brokers[b].rack {
 			n++
@@ -223,7 +223,7 @@ func (s *state) mayMove(p *part, from, to int) bool {
 }
 
 func (s *state) fits(p *part, from, to int) bool {
-	return s.accepts(p, to) && p.size <= s.brokers[to].room && s.crowding(p, from, to) <= 0
+	return s.accepts(p, to) && p.size <= s.brokers[to].room && s.rackSharingIncrease(p, from, to) <= 0
 }
 
 // largestFirst lists the partitions that may change. Small ones come last, and fill the gaps.
@@ -237,9 +237,9 @@ func (s *state) largestFirst(keep func(*part) bool) (parts []*part) {
 	return parts
 }
 
-// restoreOrder puts the replicas that stay back into their order, which steps may have changed. New
-// replicas take the places of those that go.
-func (s *state) restoreOrder() {
+// restoreReplicaOrder puts the replicas that stay back into their order, which steps may have
+// changed. New replicas take the places of those that go.
+func (s *state) restoreReplicaOrder() {
 	var added, order []int
 	for i := range s.parts {
 		p := &s.parts[i]

@@ -28,7 +28,11 @@ const scrapeBytes = 2 << 20
 // scrape timeout.
 const viewWait = 5 * time.Second
 
-var sets = map[string]func(*scrape){"exporter": (*scrape).exporter, "kminion": (*scrape).kminion, "jmx": (*scrape).jmx}
+var sets = map[string]func(*scrape){
+	"exporter": (*scrape).addExporterMetrics,
+	"kminion":  (*scrape).addKminionMetrics,
+	"jmx":      (*scrape).addJMXMetrics,
+}
 
 // Source is the running broker whose metrics are served.
 type Source struct {
@@ -58,7 +62,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	} else if whole {
 		names = []string{"exporter", "kminion"}
 	}
-	if err := check(names, query.Get("scope")); err != nil {
+	if err := checkCompatAndScope(names, query.Get("scope")); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
@@ -76,7 +80,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	promhttp.HandlerFor(prometheus.GathererFunc(gather), promhttp.HandlerOpts{EnableOpenMetrics: true}).ServeHTTP(w, r)
 }
 
-func check(names []string, scope string) error {
+func checkCompatAndScope(names []string, scope string) error {
 	if scope != "" && scope != "broker" && scope != "cluster" {
 		return fmt.Errorf("unknown scope %q: use broker or cluster", scope)
 	}
@@ -126,8 +130,9 @@ type scrape struct {
 	pairs    []*dto.LabelPair
 }
 
-// exports reports whether this scrape includes the topics and groups that the given broker owns.
-func (s *scrape) exports(owner int32) bool { return s.whole || owner == s.ID }
+// includesOwner reports whether this scrape includes the topics and groups that the given broker
+// owns.
+func (s *scrape) includesOwner(owner int32) bool { return s.whole || owner == s.ID }
 
 // add takes labels as pairs of name and value. Prometheus treats an empty value as no label.
 func (s *scrape) add(typ dto.MetricType, name string, value float64, labels ...string) {
@@ -169,8 +174,8 @@ func (s *scrape) counter(name string, value float64, labels ...string) {
 
 type count = readmodel.Count
 
-// known adds a gauge unless it is unknown.
-func (s *scrape) known(name string, value count, labels ...string) {
+// gaugeIfKnown adds a gauge unless it is unknown.
+func (s *scrape) gaugeIfKnown(name string, value count, labels ...string) {
 	if value.Known() {
 		s.gauge(name, float64(value), labels...)
 	}
@@ -197,7 +202,7 @@ func (s *scrape) topicSeries(topicLabel, topic, partitionLabel string) topicSeri
 
 func (t topicSeries) put(name string, partition int32, value count) {
 	if t.detailed {
-		t.known(name, value, t.topicLabel, t.topic, t.partitionLabel, fmt.Sprint(partition))
+		t.gaugeIfKnown(name, value, t.topicLabel, t.topic, t.partitionLabel, fmt.Sprint(partition))
 	} else {
 		t.sums[name] = t.sums[name].Plus(value)
 	}
@@ -205,6 +210,6 @@ func (t topicSeries) put(name string, partition int32, value count) {
 
 func (t topicSeries) flush() {
 	for name, sum := range t.sums {
-		t.known(name, sum, t.topicLabel, t.topic)
+		t.gaugeIfKnown(name, sum, t.topicLabel, t.topic)
 	}
 }

@@ -92,8 +92,8 @@ func wantSeries(t *testing.T, s *scrape, want map[string]string) {
 
 func TestUnknownValuesHaveNoSeries(t *testing.T) {
 	s := scrapeOf(t, sampleView(t), 0)
-	s.exporter()
-	s.kminion()
+	s.addExporterMetrics()
+	s.addKminionMetrics()
 	wantSeries(t, s, map[string]string{
 		"kafka_broker_info":                                "[1 127.0.0.1:9092] 1, [2 [::1]:9092] 1",
 		"kafka_topic_partition_leader":                     "[orders 0] 2, [orders 1] 1",
@@ -115,8 +115,8 @@ func TestBrokersTogetherExportEachSeriesOnce(t *testing.T) {
 	var got [3][]string
 	for id := range got {
 		s := scrapeOf(t, sampleView(t), int32(id))
-		s.exporter()
-		s.kminion()
+		s.addExporterMetrics()
+		s.addKminionMetrics()
 		got[id] = slices.DeleteFunc(series(s), func(l string) bool { return strings.HasPrefix(l, "kminion_exporter_up") })
 	}
 	both := slices.Sorted(slices.Values(slices.Concat(got[1], got[2])))
@@ -130,7 +130,7 @@ func TestLargeClusterSumsItsPartitions(t *testing.T) {
 	v.Groups[0].Topics[0].Positions = nil
 	s := scrapeOf(t, v, 0)
 	s.detailed = false
-	s.exporter()
+	s.addExporterMetrics()
 	wantSeries(t, s, map[string]string{
 		"kafka_topic_partition_replicas":       "[orders] 4",
 		"kafka_topic_partition_leader":         "",
@@ -143,7 +143,7 @@ func TestFencedBrokerIsNotCounted(t *testing.T) {
 	v := sampleView(t)
 	v.Brokers[1].State = "fenced"
 	s := scrapeOf(t, v, 0)
-	s.exporter()
+	s.addExporterMetrics()
 	wantSeries(t, s, map[string]string{"kafka_brokers": "[] 1", "kafka_broker_info": "[1 127.0.0.1:9092] 1"})
 }
 

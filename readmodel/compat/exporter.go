@@ -8,24 +8,24 @@ import (
 	"github.com/karstlog/karst/readmodel"
 )
 
-// exporter writes the names of danielqsj/kafka_exporter and of Grafana's fork.
-func (s *scrape) exporter() {
-	if s.exports(s.view.Controller) {
-		s.known("kafka_brokers", count(len(s.liveBrokers())))
+// addExporterMetrics writes the names of danielqsj/kafka_exporter and of Grafana's fork.
+func (s *scrape) addExporterMetrics() {
+	if s.includesOwner(s.view.Controller) {
+		s.gaugeIfKnown("kafka_brokers", count(len(s.liveBrokers())))
 	}
 	for _, b := range s.liveBrokers() {
-		if s.exports(b.ID) {
+		if s.includesOwner(b.ID) {
 			s.gauge("kafka_broker_info", 1, "id", fmt.Sprint(b.ID), "address", net.JoinHostPort(s.address(b.ID)))
 		}
 	}
 	for _, t := range s.view.Topics {
-		if s.exports(s.view.Owner(t.Name)) {
+		if s.includesOwner(s.view.Owner(t.Name)) {
 			s.exporterTopic(t)
 		}
 	}
 	for _, g := range s.view.Groups {
-		if s.exports(g.Coordinator) {
-			s.known("kafka_consumergroup_members", count(g.Members), "consumergroup", g.ID)
+		if s.includesOwner(g.Coordinator) {
+			s.gaugeIfKnown("kafka_consumergroup_members", count(g.Members), "consumergroup", g.ID)
 			for _, t := range g.Topics {
 				s.exporterLag(t)
 			}
@@ -53,7 +53,7 @@ func (s *scrape) address(id int32) (host, port string) {
 
 func (s *scrape) exporterTopic(t readmodel.Topic) {
 	const prefix = "kafka_topic_partition_"
-	s.known("kafka_topic_partitions", count(t.Partitions), "topic", t.Name)
+	s.gaugeIfKnown("kafka_topic_partitions", count(t.Partitions), "topic", t.Name)
 	series := s.topicSeries("topic", t.Name, "partition")
 	for _, p := range s.view.Partitions(t.Name) {
 		series.put(prefix+"current_offset", p.Index, p.HighWatermark)
@@ -79,17 +79,17 @@ func (s *scrape) exporterLag(t readmodel.TopicLag) {
 	if topic, ok := s.view.Topic(t.Topic); ok {
 		s.gauge(prefix+"current_offset_sum", float64(t.OffsetSum)-float64(topic.Partitions-t.Offsets), labels...)
 	}
-	s.known(prefix+"lag_sum", t.CommittedLag, labels...)
-	s.known(prefix+"uncommitted_offsets_sum", t.CommittedLag, labels...)
+	s.gaugeIfKnown(prefix+"lag_sum", t.CommittedLag, labels...)
+	s.gaugeIfKnown(prefix+"uncommitted_offsets_sum", t.CommittedLag, labels...)
 	position := func(p readmodel.Position, labels []string) {
 		s.gauge(prefix+"current_offset", float64(p.Committed), labels...)
 		if !p.Committed.Known() {
 			s.gauge(prefix+"lag", -1, labels...)
 			return
 		}
-		s.known(prefix+"lag", p.Lag, labels...)
-		s.known(prefix+"uncommitted_offsets", p.Lag, labels...)
-		s.known("kafka_consumer_lag_millis", p.TimeLagMs, labels...)
+		s.gaugeIfKnown(prefix+"lag", p.Lag, labels...)
+		s.gaugeIfKnown(prefix+"uncommitted_offsets", p.Lag, labels...)
+		s.gaugeIfKnown("kafka_consumer_lag_millis", p.TimeLagMs, labels...)
 	}
 	for i, p := range t.Positions {
 		position(p, append(labels, "partition", fmt.Sprint(i)))

@@ -15,8 +15,9 @@ const (
 	topicMetrics   = "kafka_server_brokertopicmetrics_"
 )
 
-// jmx writes the names that the JMX exporter gives to Kafka's MBeans under the rules of Strimzi and Confluent.
-func (s *scrape) jmx() {
+// addJMXMetrics writes the names that the JMX exporter gives to Kafka's MBeans under the rules of
+// Strimzi and Confluent.
+func (s *scrape) addJMXMetrics() {
 	s.jmxReplicas()
 	s.jmxTopics()
 	s.jmxController()
@@ -26,8 +27,9 @@ func (s *scrape) jmx() {
 	s.jmxProcess()
 }
 
-// meter writes a Kafka meter in three spellings: Strimzi's rules, Confluent's rules, and Strimzi's metrics reporter.
-func (s *scrape) meter(name string, value float64, labels ...string) {
+// addKafkaMeter writes a Kafka meter in three spellings: Strimzi's rules, Confluent's rules, and
+// Strimzi's metrics reporter.
+func (s *scrape) addKafkaMeter(name string, value float64, labels ...string) {
 	s.counter(name+"_total", value, labels...)
 	s.gauge(name+"persec", value, labels...)
 	s.gauge(name+"persec_total", value, labels...) // as a counter, OpenMetrics would give it the family name above
@@ -42,8 +44,8 @@ func label(m *dto.Metric, name string) string {
 	return ""
 }
 
-// by sums a native metric by a label.
-func (s *scrape) by(name, labelName string) map[string]float64 {
+// sumByLabel sums a native metric by a label.
+func (s *scrape) sumByLabel(name, labelName string) map[string]float64 {
 	sums := map[string]float64{}
 	for _, m := range s.byName[name].GetMetric() {
 		sums[label(m, labelName)] += m.GetGauge().GetValue() + m.GetCounter().GetValue()
@@ -51,25 +53,27 @@ func (s *scrape) by(name, labelName string) map[string]float64 {
 	return sums
 }
 
-func (s *scrape) sum(name string) float64 { return s.by(name, "")[""] }
+func (s *scrape) sum(name string) float64 { return s.sumByLabel(name, "")[""] }
 
 func (s *scrape) jmxReplicas() {
-	roles, changes := s.by("karst_partitions", "role"), s.by("karst_replica_isr_changes_total", "direction")
+	roles := s.sumByLabel("karst_partitions", "role")
+	changes := s.sumByLabel("karst_replica_isr_changes_total", "direction")
 	s.gauge(replicaManager+"leadercount", roles["leader"])
 	s.gauge(replicaManager+"partitioncount", s.sum("karst_partitions"))
 	s.gauge(replicaManager+"offlinereplicacount", roles["offline"])
 	s.gauge(replicaManager+"underminisrpartitioncount", s.sum("karst_partitions_under_min_isr"))
-	s.meter(replicaManager+"isrshrinks", changes["shrink"])
-	s.meter(replicaManager+"isrexpands", changes["expand"])
+	s.addKafkaMeter(replicaManager+"isrshrinks", changes["shrink"])
+	s.addKafkaMeter(replicaManager+"isrexpands", changes["expand"])
 	s.gauge("kafka_log_logmanager_offlinelogdirectorycount", s.sum("karst_storage_dir_offline"))
-	s.meter(topicMetrics+"replicationbytesout", s.sum("karst_topic_replication_bytes_out_total"))
+	s.addKafkaMeter(topicMetrics+"replicationbytesout", s.sum("karst_topic_replication_bytes_out_total"))
 	s.gauge("kafka_server_fetchsessioncache_numincrementalfetchsessions", s.sum("karst_fetch_sessions"))
-	s.meter("kafka_server_fetchsessioncache_incrementalfetchsessionevictions", s.sum("karst_fetch_session_evictions_total"))
+	s.addKafkaMeter("kafka_server_fetchsessioncache_incrementalfetchsessionevictions", s.sum("karst_fetch_session_evictions_total"))
 }
 
 // jmxTopics writes each meter by topic and, as Kafka does, once more without the label for all topics.
 func (s *scrape) jmxTopics() {
-	failedWrites, failedReads := s.by("karst_produce_errors_total", "topic"), s.by("karst_fetch_errors_total", "topic")
+	failedWrites := s.sumByLabel("karst_produce_errors_total", "topic")
+	failedReads := s.sumByLabel("karst_fetch_errors_total", "topic")
 	names := [...]string{
 		"bytesin", "bytesout", "messagesin", "totalproducerequests", "failedproducerequests", "totalfetchrequests", "failedfetchrequests",
 	}
@@ -85,17 +89,17 @@ func (s *scrape) jmxTopics() {
 			float64(stats.BytesIn), float64(stats.BytesOut), float64(stats.RecordsIn),
 			float64(stats.Appends) + writes, writes, float64(stats.Reads) + reads, reads,
 		} {
-			s.meter(topicMetrics+names[i], value, "topic", t.Name)
+			s.addKafkaMeter(topicMetrics+names[i], value, "topic", t.Name)
 			totals[i] += value
 		}
 		a, u := s.jmxPartitions(t, stats)
 		atMin, under = atMin+a, under+u
 	}
 	for i, name := range names {
-		s.meter(topicMetrics+name, totals[i])
+		s.addKafkaMeter(topicMetrics+name, totals[i])
 	}
-	s.known(replicaManager+"atminisrpartitioncount", atMin)
-	s.known(replicaManager+"underreplicatedpartitions", under)
+	s.gaugeIfKnown(replicaManager+"atminisrpartitioncount", atMin)
+	s.gaugeIfKnown(replicaManager+"underreplicatedpartitions", under)
 }
 
 // jmxPartitions returns how many of the partitions led here are at their minimum ISR, and how many are under-replicated.
@@ -132,16 +136,17 @@ func (s *scrape) jmxController() {
 	if !ok {
 		leader = metadata.NoBroker
 	}
-	s.known(prefix+"activecontrollercount", oneIf(int32(leader) == s.ID))
-	s.meter("kafka_controller_controllerstats_uncleanleaderelections", s.sum("karst_cluster_unclean_elections_total"))
+	s.gaugeIfKnown(prefix+"activecontrollercount", oneIf(int32(leader) == s.ID))
+	s.addKafkaMeter("kafka_controller_controllerstats_uncleanleaderelections",
+		s.sum("karst_cluster_unclean_elections_total"))
 	live := len(s.liveBrokers())
 	if int32(leader) == s.ID {
-		s.known(prefix+"activebrokercount", count(live))
-		s.known(prefix+"fencedbrokercount", count(len(v.Brokers)-live))
-		s.known(prefix+"globaltopiccount", count(len(v.Topics)))
-		s.known(prefix+"globalpartitioncount", count(v.Health.Partitions))
-		s.known(prefix+"offlinepartitionscount", count(v.Leaderless))
-		s.known(prefix+"preferredreplicaimbalancecount", count(v.NotPreferred))
+		s.gaugeIfKnown(prefix+"activebrokercount", count(live))
+		s.gaugeIfKnown(prefix+"fencedbrokercount", count(len(v.Brokers)-live))
+		s.gaugeIfKnown(prefix+"globaltopiccount", count(len(v.Topics)))
+		s.gaugeIfKnown(prefix+"globalpartitioncount", count(v.Health.Partitions))
+		s.gaugeIfKnown(prefix+"offlinepartitionscount", count(v.Leaderless))
+		s.gaugeIfKnown(prefix+"preferredreplicaimbalancecount", count(v.NotPreferred))
 	}
 	for _, name := range []string{"kafka_server_raftmetrics_", "kafka_server_raft_metrics_"} {
 		s.gauge(name+"current_leader", float64(leader))
@@ -160,7 +165,7 @@ func (s *scrape) jmxController() {
 		} else if b.Fenced {
 			state = starting
 		}
-		s.known("kafka_server_kafkaserver_brokerstate", state)
+		s.gaugeIfKnown("kafka_server_kafkaserver_brokerstate", state)
 	}
 }
 
@@ -181,7 +186,7 @@ func (s *scrape) jmxRequests() {
 	}
 	for key, n := range requests {
 		if n > 0 {
-			s.meter(prefix+"requests", n, "request", key[0], "version", key[1])
+			s.addKafkaMeter(prefix+"requests", n, "request", key[0], "version", key[1])
 		}
 	}
 	i := slices.IndexFunc(s.view.Image.Brokers(), func(b *metadata.Broker) bool { return int32(b.ID) == s.ID })
@@ -203,7 +208,7 @@ func (s *scrape) jmxRequests() {
 
 func (s *scrape) jmxConnections() {
 	const strimzi, confluent = "kafka_server_socket_server_metrics_", "kafka_server_socketservermetrics_"
-	for listener, n := range s.by("karst_connections", "listener") {
+	for listener, n := range s.sumByLabel("karst_connections", "listener") {
 		s.gauge(strimzi+"connection_count", n, "listener", listener)
 		s.gauge(confluent+"connection_count", n, "listener", listener)
 	}
@@ -214,8 +219,10 @@ func (s *scrape) jmxConnections() {
 		}
 	}
 	for k, n := range software {
-		s.known(strimzi+"connections_software", n, "listener", k[0], "clientSoftwareName", k[1], "clientSoftwareVersion", k[2])
-		s.known(confluent+"connections", n, "listener", k[0], "client_software_name", k[1], "client_software_version", k[2])
+		s.gaugeIfKnown(strimzi+"connections_software", n,
+			"listener", k[0], "clientSoftwareName", k[1], "clientSoftwareVersion", k[2])
+		s.gaugeIfKnown(confluent+"connections", n, "listener", k[0], "client_software_name", k[1],
+			"client_software_version", k[2])
 	}
 }
 
@@ -229,9 +236,9 @@ func (s *scrape) jmxGroups() {
 		}
 	}
 	for state, n := range states {
-		s.known("kafka_coordinator_group_groupmetadatamanager_numgroups"+strings.ToLower(state), n)
+		s.gaugeIfKnown("kafka_coordinator_group_groupmetadatamanager_numgroups"+strings.ToLower(state), n)
 	}
-	for typ, n := range s.by("karst_group_groups_by_type", "type") {
+	for typ, n := range s.sumByLabel("karst_group_groups_by_type", "type") {
 		s.gauge("kafka_server_group_coordinator_metrics_group_count", n, "protocol", typ)
 	}
 }

@@ -87,15 +87,15 @@ func (s *Store) evict() {
 	}
 }
 
-// upTo counts the changes at or before a minute.
-func (s *series) upTo(minute int32) int {
+// changesUpTo counts the changes at or before a minute.
+func (s *series) changesUpTo(minute int32) int {
 	n, _ := slices.BinarySearchFunc(s.changes, minute+1, func(c change, m int32) int { return cmp.Compare(c.minute, m) })
 	return n
 }
 
 func (s *series) add(minute int32, value float32) {
-	s.changes = s.changes[:s.upTo(minute-1)] // the clock may have gone back
-	s.changes = slices.Delete(s.changes, 0, max(0, s.upTo(minute-Minutes+1)-1))
+	s.changes = s.changes[:s.changesUpTo(minute-1)] // the clock may have gone back
+	s.changes = slices.Delete(s.changes, 0, max(0, s.changesUpTo(minute-Minutes+1)-1))
 	if len(s.changes) > 0 && s.last < minute-1 {
 		s.changes = append(s.changes, change{s.last + 1, Unknown})
 	}
@@ -115,7 +115,7 @@ func (s *series) add(minute int32, value float32) {
 // At returns the value of a series in a minute.
 func (s *Store) At(k Key, minute int32) int64 {
 	if one := s.series[k]; one != nil && minute <= one.last {
-		if n := one.upTo(minute); n > 0 {
+		if n := one.changesUpTo(minute); n > 0 {
 			return int64(one.changes[n-1].value)
 		}
 	}

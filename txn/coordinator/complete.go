@@ -39,8 +39,8 @@ type completion struct {
 	until    time.Time               // when the transaction stops being parked
 }
 
-// epochsOf sums up the partition epochs. The sum grows when a leader or an ISR changes.
-func epochsOf(im *metadata.Image, partitions []metadata.TxnPartition) (sum int64) {
+// sumPartitionEpochs sums up the partition epochs. The sum grows when a leader or an ISR changes.
+func sumPartitionEpochs(im *metadata.Image, partitions []metadata.TxnPartition) (sum int64) {
 	for _, at := range partitions {
 		if _, p := partitionOf(im, at); p != nil {
 			sum += int64(p.PartitionEpoch)
@@ -66,9 +66,10 @@ func leaderless(im *metadata.Image, partitions []metadata.TxnPartition) bool {
 	})
 }
 
-// enqueue starts the completion of a prepared transaction, if this broker is the coordinator. If
-// too many are running, sweep finds it later. Half of the capacity is reserved for new decisions.
-func (c *Coordinator) enqueue(id string) {
+// enqueueCompletion starts the completion of a prepared transaction, if this broker is the
+// coordinator. If too many are running, sweep finds it later. Half of the capacity is reserved for
+// new decisions.
+func (c *Coordinator) enqueueCompletion(id string) {
 	im := c.o.Quorum.Image()
 	t, ok := im.Txn(id)
 	if !ok || !t.State.Prepared() || !c.o.Quorum.IsLeader() {
@@ -83,7 +84,7 @@ func (c *Coordinator) enqueue(id string) {
 		w, places = completion{id: id, revision: t.Revision, missing: t.Partitions, attempts: attempts}, workQueue
 	case len(w.missing) > 0 && leaderless(im, w.missing):
 		return
-	case epochsOf(im, w.missing) != w.epochs:
+	case sumPartitionEpochs(im, w.missing) != w.epochs:
 		w.attempts = attempts
 	case time.Now().Before(w.until):
 		return
@@ -125,21 +126,21 @@ func (c *Coordinator) completeAll(ctx context.Context) {
 // deposed coordinator is fenced by a partition's coordinator epoch or by the revision.
 func (c *Coordinator) complete(ctx context.Context, w *completion) (park bool) {
 	backoff := tick.Backoff{First: retryPause, Max: maxRetryPause}
-	for n := 0; c.leading(ctx) == nil; n++ {
+	for n := 0; c.checkIsCoordinator(ctx) == nil; n++ {
 		im := c.o.Quorum.Image()
 		t, ok := im.Txn(w.id)
 		if !ok || t.Revision != w.revision || failpoint.Here(failpoint.BeforeMarkers, w.id) {
 			return false
 		}
 		var deposed bool
-		if w.missing, deposed = c.mark(ctx, im, t, w.missing); deposed {
+		if w.missing, deposed = c.sendMarkers(ctx, im, t, w.missing); deposed {
 			return false
 		}
 		if len(w.missing) == 0 {
-			c.finish(ctx, t)
+			c.proposeCompletion(ctx, t)
 			return false
 		}
-		w.epochs = epochsOf(im, w.missing)
+		w.epochs = sumPartitionEpochs(im, w.missing)
 		if w.attempts--; w.attempts == 0 || leaderless(im, w.missing) {
 			return true
 		}
@@ -150,7 +151,7 @@ func (c *Coordinator) complete(ctx context.Context, w *completion) (park bool) {
 	return false
 }
 
-func (c *Coordinator) finish(ctx context.Context, t *metadata.Txn) {
+func (c *Coordinator) proposeCompletion(ctx context.Context, t *metadata.Txn) {
 	if failpoint.Here(failpoint.BeforeComplete, t.ID) {
 		return
 	}
@@ -163,9 +164,10 @@ func (c *Coordinator) finish(ctx context.Context, t *metadata.Txn) {
 	c.metrics.completed.Inc()
 }
 
-// mark sends the markers of some partitions to their leaders, and returns the partitions that still
-// lack theirs. deposed reports that another coordinator has taken over.
-func (c *Coordinator) mark(ctx context.Context, im *metadata.Image, t *metadata.Txn, partitions []metadata.TxnPartition,
+// sendMarkers sends the markers of some partitions to their leaders, and returns the partitions
+// that still lack theirs. deposed reports that another coordinator has taken over.
+func (c *Coordinator) sendMarkers(ctx context.Context, im *metadata.Image, t *metadata.Txn,
+	partitions []metadata.TxnPartition,
 ) (missing []metadata.TxnPartition, deposed bool) {
 	epoch, err := c.epoch()
 	if err != nil {
@@ -190,7 +192,7 @@ func (c *Coordinator) mark(ctx context.Context, im *metadata.Image, t *metadata.
 	defer sending.Wait()
 	for b, at := range byBroker {
 		m := Marks{ID: t.ID, Revision: t.Revision, CoordinatorEpoch: epoch, Partitions: at}
-		sending.Go(func() { answers <- markAnswer{at, c.send(ctx, b, m)} })
+		sending.Go(func() { answers <- markAnswer{at, c.requestMarkersFrom(ctx, b, m)} })
 	}
 	for range byBroker {
 		a := <-answers
@@ -210,8 +212,8 @@ type markAnswer struct {
 	errs       []error
 }
 
-// send asks a broker for markers, and returns the answer for each partition.
-func (c *Coordinator) send(ctx context.Context, broker metadata.BrokerID, m Marks) []error {
+// requestMarkersFrom asks a broker for markers, and returns the answer for each partition.
+func (c *Coordinator) requestMarkersFrom(ctx context.Context, broker metadata.BrokerID, m Marks) []error {
 	if broker == c.o.BrokerID {
 		answer := make(chan []error, 1)
 		c.Mark(m, func(errs []error) { answer <- errs })
@@ -225,7 +227,7 @@ func (c *Coordinator) send(ctx context.Context, broker metadata.BrokerID, m Mark
 	if c.o.Peers == nil {
 		return slices.Repeat([]error{ErrNotAvailable}, len(m.Partitions))
 	}
-	calls := c.callsTo(broker)
+	calls := c.callLimiterFor(broker)
 	select {
 	case calls <- struct{}{}:
 		defer func() { <-calls }()
@@ -240,8 +242,8 @@ func (c *Coordinator) send(ctx context.Context, broker metadata.BrokerID, m Mark
 	return errs
 }
 
-// callsTo returns the semaphore of the requests in flight to a broker.
-func (c *Coordinator) callsTo(broker metadata.BrokerID) chan struct{} {
+// callLimiterFor returns the semaphore of the requests in flight to a broker.
+func (c *Coordinator) callLimiterFor(broker metadata.BrokerID) chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.calls[broker] == nil {

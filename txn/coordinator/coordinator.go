@@ -90,7 +90,7 @@ type Coordinator struct {
 	metrics *metrics
 	term    atomic.Uint64   // the term in which a barrier has made the image current
 	work    chan completion // completions to be started
-	marker  marker
+	marker  markerWriter
 
 	mu struct {
 		sync.Mutex
@@ -139,18 +139,19 @@ func New(o Options) *Coordinator {
 func (c *Coordinator) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){c.completeAll, c.sweep, c.expire, c.maintainKept} {
+	for _, run := range []func(context.Context){c.completeAll, c.sweep, c.expireTxnIDs, c.maintainKeptDecisions} {
 		wg.Go(func() { run(ctx) })
 	}
-	err := c.follow(ctx)
+	err := c.followMetadata(ctx)
 	cancel()
 	wg.Wait()
 	c.marker.stop()
 	return err
 }
 
-// follow notifies waiters of each new image, and again once the local partitions have applied it.
-func (c *Coordinator) follow(ctx context.Context) error {
+// followMetadata notifies waiters of each new image, and again once the local partitions have
+// applied it.
+func (c *Coordinator) followMetadata(ctx context.Context) error {
 	sub := c.o.Subscribe()
 	for {
 		im, _, err := sub.Next(ctx)
@@ -165,7 +166,7 @@ func (c *Coordinator) follow(ctx context.Context) error {
 			return fmt.Errorf("follow the metadata: %w", err)
 		}
 		c.broadcast(&c.mu.applied)
-		c.marker.advance()
+		c.marker.retryParkedRequests()
 	}
 }
 
@@ -192,8 +193,9 @@ func (c *Coordinator) nextApplied() <-chan struct{} {
 	return c.mu.applied
 }
 
-// leading returns an error unless this broker is the coordinator. It passes a barrier once per term, so that the image is current.
-func (c *Coordinator) leading(ctx context.Context) error {
+// checkIsCoordinator returns an error unless this broker is the coordinator. It passes a barrier
+// once per term, so that the image is current.
+func (c *Coordinator) checkIsCoordinator(ctx context.Context) error {
 	if !c.o.Quorum.IsLeader() {
 		return ErrNotCoordinator
 	}
@@ -220,6 +222,6 @@ func (c *Coordinator) epoch() (int32, error) {
 	return int32(t), nil
 }
 
-func (c *Coordinator) mono() time.Duration { return time.Since(c.start) }
+func (c *Coordinator) monotonicNow() time.Duration { return time.Since(c.start) }
 
 func (c *Coordinator) wallMillis() int64 { return c.o.Wall().UnixMilli() }

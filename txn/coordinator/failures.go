@@ -10,9 +10,9 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// retried returns the failing.Work for a job that fails during every failover, and that another
-// broker may take over.
-func retried(part failing.Part, owner failing.Owner) failing.Work {
+// workWithFailoverGrace returns the failing.Work for a job that fails during every failover, and
+// that another broker may take over.
+func workWithFailoverGrace(part failing.Part, owner failing.Owner) failing.Work {
 	return failing.Work{Part: part, Owner: owner, Grace: failing.Failover, Expiry: failing.Recent}
 }
 
@@ -21,14 +21,15 @@ type controllerRole struct{ c *Coordinator }
 
 func (r controllerRole) Ended() bool { return !r.c.o.Quorum.IsLeader() }
 
-// undone is a failing.Owner that lasts while this broker has to complete a prepared transaction.
-type undone struct {
+// incompleteTxn is a failing.Owner that lasts while this broker has to complete a prepared
+// transaction.
+type incompleteTxn struct {
 	controllerRole
 	id       string
 	revision uint64
 }
 
-func (u undone) Ended() bool {
+func (u incompleteTxn) Ended() bool {
 	t, ok := u.c.o.Quorum.Image().Txn(u.id)
 	return !ok || t.Revision != u.revision || u.controllerRole.Ended()
 }
@@ -40,13 +41,13 @@ func (c *Coordinator) reportProposal(err error) {
 	if errors.As(err, new(*metadata.TxnConflictError)) {
 		err = nil
 	}
-	c.o.Failures.Report(retried(failing.Transactions, controllerRole{c}), err)
+	c.o.Failures.Report(workWithFailoverGrace(failing.Transactions, controllerRole{c}), err)
 }
 
 // reportMissingMarker records that a transaction cannot be completed, because a leader has not
 // written its marker. A partition without a leader has a finding of its own.
 func (c *Coordinator) reportMissingMarker(im *metadata.Image, t *metadata.Txn, at metadata.TxnPartition, err error) {
-	work := retried(failing.Transactions, undone{controllerRole{c}, t.ID, t.Revision})
+	work := workWithFailoverGrace(failing.Transactions, incompleteTxn{controllerRole{c}, t.ID, t.Revision})
 	work.Topic, _ = partitionOf(im, at)
 	work.Partition = at.Partition
 	c.o.Failures.Report(work, fmt.Errorf("its leader does not write the marker that ends a transaction: %w", err))
@@ -65,12 +66,12 @@ func (l leadership) Ended() bool {
 
 // reportWrite records the outcome of a marker's append. A refusal because of the producer's state
 // counts as a success, since it shows that the log works.
-func (m *marker) reportWrite(p *replica.Partition, err error) {
+func (m *markerWriter) reportWrite(p *replica.Partition, err error) {
 	if err != nil && (errors.As(err, new(*producer.EpochError)) || errors.As(err, new(*producer.TxnChangedError))) {
 		err = nil
 	}
 	_, epoch := p.Leader()
-	work := retried(failing.Markers, leadership{p, epoch})
+	work := workWithFailoverGrace(failing.Markers, leadership{p, epoch})
 	work.Topic, work.Partition = p.Topic(), p.Index()
 	m.failures.Report(work, err)
 }

@@ -51,7 +51,7 @@ func (c *Coordinator) EndEarlier(ctx context.Context, id string, p txn.Producer,
 		case !write:
 			return err
 		case tries == 0:
-			err = c.catchUp(ctx)
+			err = c.awaitLatestMetadata(ctx)
 		default:
 			err = c.marker.rewriteAndWait(ctx, part, l, d)
 		}
@@ -62,17 +62,17 @@ func (c *Coordinator) EndEarlier(ctx context.Context, id string, p txn.Producer,
 	return txn.ErrBusy
 }
 
-// catchUp returns once the image is not older than the call. An older one may lack the transaction
-// that is open in a log, if batches are not verified.
-func (c *Coordinator) catchUp(ctx context.Context) error {
-	if c.alone() {
+// awaitLatestMetadata returns once the image is not older than the call. An older one may lack the
+// transaction that is open in a log, if batches are not verified.
+func (c *Coordinator) awaitLatestMetadata(ctx context.Context) error {
+	if c.isOnlyBroker() {
 		return nil
 	}
-	return c.confirm(ctx)
+	return c.confirmImageIsCurrent(ctx)
 }
 
-// rewrite writes the marker of a completed decision.
-func (m *marker) rewrite(p *replica.Partition, l txn.Log, d metadata.Decision, done func(error)) {
+// rewriteLostMarker writes the marker of a completed decision.
+func (m *markerWriter) rewriteLostMarker(p *replica.Partition, l txn.Log, d metadata.Decision, done func(error)) {
 	m.write(p, d, &l.Guard, int32(min(m.quorum.Term(), math.MaxInt32)), func(err error) {
 		if err == nil {
 			m.metrics.rewritten.Inc()
@@ -83,9 +83,9 @@ func (m *marker) rewrite(p *replica.Partition, l txn.Log, d metadata.Decision, d
 	})
 }
 
-func (m *marker) rewriteAndWait(ctx context.Context, p *replica.Partition, l txn.Log, d metadata.Decision) error {
+func (m *markerWriter) rewriteAndWait(ctx context.Context, p *replica.Partition, l txn.Log, d metadata.Decision) error {
 	answer := make(chan error, 1)
-	m.rewrite(p, l, d, func(err error) { answer <- err })
+	m.rewriteLostMarker(p, l, d, func(err error) { answer <- err })
 	select {
 	case err := <-answer:
 		return err
@@ -94,9 +94,9 @@ func (m *marker) rewriteAndWait(ctx context.Context, p *replica.Partition, l txn
 	}
 }
 
-// maintainKept rewrites lost markers and releases kept decisions, in rounds. It sleeps while there
-// are no kept decisions.
-func (c *Coordinator) maintainKept(ctx context.Context) {
+// maintainKeptDecisions rewrites lost markers and releases kept decisions, in rounds. It sleeps
+// while there are no kept decisions.
+func (c *Coordinator) maintainKeptDecisions(ctx context.Context) {
 	var keeper txn.Keeper
 	for {
 		applied := c.nextApplied()
@@ -104,8 +104,8 @@ func (c *Coordinator) maintainKept(ctx context.Context) {
 		c.metrics.kept.Set(float64(ledger.Len()))
 		lost, releases := keeper.Round(ledger, &c.marker)
 		pause := max(min(keptPauseFactor*time.Since(began), maxKeptPause), tick.Until(time.Now(), keptInterval))
-		if len(lost) > 0 && c.catchUp(ctx) == nil {
-			c.marker.rewriteAll(lost)
+		if len(lost) > 0 && c.awaitLatestMetadata(ctx) == nil {
+			c.marker.rewriteLostMarkers(lost)
 		}
 		c.proposeAll(ctx, releases)
 		if ledger.Len() == 0 {
@@ -120,25 +120,26 @@ func (c *Coordinator) maintainKept(ctx context.Context) {
 	}
 }
 
-// rewriteAll starts to write the markers that logs still lack. The next round sees the result.
-func (m *marker) rewriteAll(lost []txn.Log) {
+// rewriteLostMarkers starts to write the markers that logs still lack. The next round sees the
+// result.
+func (m *markerWriter) rewriteLostMarkers(lost []txn.Log) {
 	for _, was := range lost {
 		if l, p, err := m.producerState(was.ID, was.At, was.ProducerID); err == nil {
 			if d, ok := l.Lost(); ok {
-				m.rewrite(p, l, d, func(error) {})
+				m.rewriteLostMarker(p, l, d, func(error) {})
 			}
 		}
 	}
 }
 
 // Look implements txn.Leaderships.
-func (m *marker) Look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, bool) {
+func (m *markerWriter) Look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, bool) {
 	l, _, err := m.producerState(id, at, producerID)
 	return l, err == nil
 }
 
 // Progress implements txn.Leaderships.
-func (m *marker) Progress(at metadata.TxnPartition) (txn.Progress, bool) {
+func (m *markerWriter) Progress(at metadata.TxnPartition) (txn.Progress, bool) {
 	p, err := m.set.ByID(at.Topic, at.Partition)
 	if err != nil {
 		return txn.Progress{}, false

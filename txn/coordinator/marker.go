@@ -36,8 +36,8 @@ type Offsets interface {
 	Mark(partition int32, b batch.Batch, o replica.MarkerOptions, done func(error))
 }
 
-// marker writes the transaction markers of the partitions that this broker leads.
-type marker struct {
+// markerWriter writes the transaction markers of the partitions that this broker leads.
+type markerWriter struct {
 	set      *replica.Set
 	offsets  Offsets
 	wall     func() time.Time
@@ -48,12 +48,12 @@ type marker struct {
 
 	mu struct {
 		sync.Mutex
-		early   []earlyMarks // requests for revisions that the local partitions do not know yet
+		early   []parkedMarkerRequest // requests for revisions that the local partitions do not know yet
 		stopped bool
 	}
 }
 
-type earlyMarks struct {
+type parkedMarkerRequest struct {
 	marks Marks
 	done  func([]error)
 	until time.Time
@@ -72,7 +72,7 @@ const (
 	markTries = 8
 )
 
-func (m *marker) init(o Options, counted *metrics) {
+func (m *markerWriter) init(o Options, counted *metrics) {
 	m.set, m.offsets, m.wall, m.quorum, m.logger, m.metrics = o.Set, o.Offsets, o.Wall, o.Quorum, o.Logger, counted
 	m.failures = o.Failures
 }
@@ -83,13 +83,13 @@ func (m *marker) init(o Options, counted *metrics) {
 // marker is committed or no longer needed. A *producer.CoordinatorEpochError means that there is a
 // newer coordinator.
 func (c *Coordinator) Mark(m Marks, done func([]error)) {
-	c.marker.mark(m, done, time.Now().Add(earlyWait))
+	c.marker.serveMarkerRequest(m, done, time.Now().Add(earlyWait))
 }
 
-func (m *marker) mark(q Marks, done func([]error), until time.Time) {
+func (m *markerWriter) serveMarkerRequest(q Marks, done func([]error), until time.Time) {
 	t, ok := m.set.Image().Txn(q.ID)
 	if !ok || t.Revision < q.Revision {
-		if !m.wait(q, done, until) {
+		if !m.parkRequest(q, done, until) {
 			done(slices.Repeat([]error{ErrNotAvailable}, len(q.Partitions)))
 		}
 		return
@@ -98,28 +98,29 @@ func (m *marker) mark(q Marks, done func([]error), until time.Time) {
 		done(make([]error, len(q.Partitions)))
 		return
 	}
-	w := newMarkWait(len(q.Partitions), done)
+	w := newMarkerResults(len(q.Partitions), done)
 	for i, at := range q.Partitions {
-		m.markOne(t, q, at, 0, w.callback(i))
+		m.writePartitionMarker(t, q, at, 0, w.callback(i))
 	}
 }
 
-// wait parks a request until the image is new enough. It checks again afterwards, so that no wake-up is lost.
-func (m *marker) wait(q Marks, done func([]error), until time.Time) bool {
+// parkRequest parks a request until the image is new enough. It checks again afterwards, so that no
+// wake-up is lost.
+func (m *markerWriter) parkRequest(q Marks, done func([]error), until time.Time) bool {
 	m.mu.Lock()
 	ok := !m.mu.stopped && len(m.mu.early) < maxEarly
 	if ok {
-		m.mu.early = append(m.mu.early, earlyMarks{q, done, until})
+		m.mu.early = append(m.mu.early, parkedMarkerRequest{q, done, until})
 	}
 	m.mu.Unlock()
 	if t, known := m.set.Image().Txn(q.ID); ok && known && t.Revision >= q.Revision {
-		m.advance()
+		m.retryParkedRequests()
 	}
 	return ok
 }
 
-// advance retries the parked requests after the partitions' image has changed.
-func (m *marker) advance() {
+// retryParkedRequests retries the parked requests after the partitions' image has changed.
+func (m *markerWriter) retryParkedRequests() {
 	m.mu.Lock()
 	early := m.mu.early
 	m.mu.early = nil
@@ -130,12 +131,12 @@ func (m *marker) advance() {
 			e.done(slices.Repeat([]error{ErrNotAvailable}, len(e.marks.Partitions)))
 			continue
 		}
-		m.mark(e.marks, e.done, e.until)
+		m.serveMarkerRequest(e.marks, e.done, e.until)
 	}
 }
 
 // stop fails the parked requests.
-func (m *marker) stop() {
+func (m *markerWriter) stop() {
 	m.mu.Lock()
 	early := m.mu.early
 	m.mu.early, m.mu.stopped = nil, true
@@ -145,9 +146,11 @@ func (m *marker) stop() {
 	}
 }
 
-// markOne writes the marker of the prepared transaction t, after any markers that were lost in a
-// power failure.
-func (m *marker) markOne(t *metadata.Txn, q Marks, at metadata.TxnPartition, tries int, done func(error)) {
+// writePartitionMarker writes the marker of the prepared transaction t, after any markers that were
+// lost in a power failure.
+func (m *markerWriter) writePartitionMarker(t *metadata.Txn, q Marks, at metadata.TxnPartition, tries int,
+	done func(error),
+) {
 	l, p, err := m.producerState(t.ID, at, t.ProducerID)
 	if err != nil {
 		if errors.As(err, new(*metadata.UnknownTopicIDError)) {
@@ -162,20 +165,20 @@ func (m *marker) markOne(t *metadata.Txn, q Marks, at metadata.TxnPartition, tri
 	}
 	again := func(err error) {
 		if tries++; tries < markTries && (err == nil || errors.As(err, new(*producer.TxnChangedError))) {
-			m.markOne(t, q, at, tries, done)
+			m.writePartitionMarker(t, q, at, tries, done)
 			return
 		}
 		done(cmp.Or(err, ErrNotCommitted))
 	}
 	if d, lost := l.Lost(); lost {
-		m.rewrite(p, l, d, again)
+		m.rewriteLostMarker(p, l, d, again)
 		return
 	}
 	switch d, needed := l.Ending(t); {
 	case !needed:
 		done(nil)
 	case l.Has(d): // a retry: it neither repeats the marker nor waits again
-		done(passed(p, l.Guard.Marker))
+		done(checkHighWatermarkPassed(p, l.Guard.Marker))
 	default:
 		m.write(p, d, &l.Guard, q.CoordinatorEpoch, func(err error) {
 			if err == nil || errors.As(err, new(*producer.EpochError)) { // a newer producer, and nothing to end
@@ -187,8 +190,8 @@ func (m *marker) markOne(t *metadata.Txn, q Marks, at metadata.TxnPartition, tri
 	}
 }
 
-// passed returns nil if the high watermark has passed offset.
-func passed(p *replica.Partition, offset int64) error {
+// checkHighWatermarkPassed returns nil if the high watermark has passed offset.
+func checkHighWatermarkPassed(p *replica.Partition, offset int64) error {
 	at, err := replica.ProgressOf(p)
 	if err == nil && at.Committed <= offset {
 		return ErrNotCommitted
@@ -200,7 +203,7 @@ func passed(p *replica.Partition, offset int64) error {
 // taken before the image is read, so that any later append is detected. The image comes from the
 // quorum, because the replica set shows an image only after it has given all partitions their
 // roles.
-func (m *marker) producerState(
+func (m *markerWriter) producerState(
 	id string, at metadata.TxnPartition, producerID int64,
 ) (txn.Log, *replica.Partition, error) {
 	p, err := m.set.ByID(at.Topic, at.Partition)
@@ -216,7 +219,9 @@ func (m *marker) producerState(
 // A log may know a coordinator epoch above any term of the metadata log, from Apache Kafka. The
 // marker then takes that epoch. That does not weaken fencing, because the marker's content comes
 // from this broker's image.
-func (m *marker) write(p *replica.Partition, d metadata.Decision, g *producer.TxnGuard, epoch int32, done func(error)) {
+func (m *markerWriter) write(p *replica.Partition, d metadata.Decision, g *producer.TxnGuard, epoch int32,
+	done func(error),
+) {
 	now := m.wall()
 	o := replica.MarkerOptions{Epoch: -1, Guard: g, Now: now}
 	m.append(p, txn.Marker(d, epoch, now.UnixMilli()), o, func(err error) {
@@ -231,7 +236,7 @@ func (m *marker) write(p *replica.Partition, d metadata.Decision, g *producer.Tx
 }
 
 // append appends a marker, and calls done once it is committed or could not be.
-func (m *marker) append(p *replica.Partition, b batch.Batch, o replica.MarkerOptions, done func(error)) {
+func (m *markerWriter) append(p *replica.Partition, b batch.Batch, o replica.MarkerOptions, done func(error)) {
 	if m.offsets != nil && p.TopicID() == m.offsets.Topic() {
 		m.offsets.Mark(p.Index(), b, o, done)
 		return
@@ -241,11 +246,11 @@ func (m *marker) append(p *replica.Partition, b batch.Batch, o replica.MarkerOpt
 		done(err)
 		return
 	}
-	newCommitted(p, a, done)
+	waitForMarkerCommit(p, a, done)
 }
 
-// markWait collects the answers for the partitions of one request, for answerWait at most.
-type markWait struct {
+// markerResults collects the answers for the partitions of one request, for answerWait at most.
+type markerResults struct {
 	timer *time.Timer
 	mu    struct {
 		sync.Mutex
@@ -255,15 +260,15 @@ type markWait struct {
 	}
 }
 
-func newMarkWait(partitions int, done func([]error)) *markWait {
-	w := &markWait{}
+func newMarkerResults(partitions int, done func([]error)) *markerResults {
+	w := &markerResults{}
 	w.mu.open, w.mu.errs, w.mu.done = partitions, slices.Repeat([]error{ErrNotCommitted}, partitions), done
 	w.timer = time.AfterFunc(answerWait, w.answer)
 	return w
 }
 
 // callback returns the callback for partition i.
-func (w *markWait) callback(i int) func(error) {
+func (w *markerResults) callback(i int) func(error) {
 	return func(err error) {
 		w.mu.Lock()
 		if w.mu.done != nil {
@@ -279,7 +284,7 @@ func (w *markWait) callback(i int) func(error) {
 	}
 }
 
-func (w *markWait) answer() {
+func (w *markerResults) answer() {
 	w.mu.Lock()
 	errs, done := w.mu.errs, w.mu.done
 	w.mu.done = nil
@@ -289,16 +294,16 @@ func (w *markWait) answer() {
 	}
 }
 
-// committed waits for the high watermark to pass a marker.
-type committed struct {
+// markerCommitWaiter waits for the high watermark to pass a marker.
+type markerCommitWaiter struct {
 	replica.CommitWait
 	part  *replica.Partition
 	done  func(error)
 	timer *time.Timer
 }
 
-func newCommitted(p *replica.Partition, a replica.Appended, done func(error)) {
-	w := &committed{part: p, done: done}
+func waitForMarkerCommit(p *replica.Partition, a replica.Appended, done func(error)) {
+	w := &markerCommitWaiter{part: p, done: done}
 	w.CommitWait = replica.CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: w}
 	w.timer = time.AfterFunc(commitWait, func() {
 		if p.Forget(&w.CommitWait) {
@@ -309,7 +314,7 @@ func newCommitted(p *replica.Partition, a replica.Appended, done func(error)) {
 }
 
 // Committed implements replica.Committer. An ISR that shrank is no reason to repeat the marker.
-func (w *committed) Committed(_ *replica.CommitWait, err error) {
+func (w *markerCommitWaiter) Committed(_ *replica.CommitWait, err error) {
 	w.timer.Stop()
 	if errors.As(err, new(*replica.ShrunkAfterAppendError)) {
 		err = nil

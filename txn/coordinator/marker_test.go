@@ -101,7 +101,7 @@ func TestEarlyMarksExpireWhileTheImageKeepsChanging(t *testing.T) {
 		c.Mark(Marks{ID: "unknown", Revision: 1, Partitions: l.topic("t", 2)}, func(errs []error) { answer <- errs })
 		for range 3 {
 			time.Sleep(earlyWait / 2)
-			c.marker.advance()
+			c.marker.retryParkedRequests()
 		}
 		synctest.Wait()
 		if len(answer) == 0 {

@@ -31,7 +31,7 @@ func newMetrics(r prometheus.Registerer) *metrics {
 	}
 }
 
-func (m *metrics) ended(commit bool) {
+func (m *metrics) countEndedTxn(commit bool) {
 	if commit {
 		m.committed.Inc()
 		return

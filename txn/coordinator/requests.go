@@ -24,7 +24,7 @@ const (
 //
 // Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.Init; txn.ErrBusy, also while the metadata log is full.
 func (c *Coordinator) Init(ctx context.Context, q txn.Init) (txn.Producer, error) {
-	if err := c.leading(ctx); err != nil {
+	if err := c.checkIsCoordinator(ctx); err != nil {
 		return txn.Producer{}, err
 	}
 	q.FreshID = -1
@@ -38,7 +38,7 @@ func (c *Coordinator) Init(ctx context.Context, q txn.Init) (txn.Producer, error
 //
 // Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.Add; txn.ErrBusy.
 func (c *Coordinator) Add(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) error {
-	if err := c.leading(ctx); err != nil {
+	if err := c.checkIsCoordinator(ctx); err != nil {
 		return err
 	}
 	return c.add(ctx, id, txn.Add{Producer: p, Partitions: partitions})
@@ -67,7 +67,7 @@ func (c *Coordinator) add(ctx context.Context, id string, q txn.Add) error {
 func (c *Coordinator) Verify(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) []error {
 	errs := c.verify(id, p, partitions)
 	if slices.ContainsFunc(errs, func(err error) bool { return err != nil }) {
-		if err := c.confirm(ctx); err != nil {
+		if err := c.confirmImageIsCurrent(ctx); err != nil {
 			return slices.Repeat([]error{err}, len(partitions))
 		}
 		errs = c.verify(id, p, partitions)
@@ -116,7 +116,7 @@ func (c *Coordinator) verify(id string, p txn.Producer, partitions []metadata.Tx
 // Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.End; txn.ErrBusy,
 // txn.ErrRecordsLost.
 func (c *Coordinator) End(ctx context.Context, id string, q txn.End) (txn.Producer, error) {
-	if err := c.leading(ctx); err != nil {
+	if err := c.checkIsCoordinator(ctx); err != nil {
 		return txn.Producer{}, err
 	}
 	next, err := c.decideAndApply(ctx, id, func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
@@ -128,7 +128,7 @@ func (c *Coordinator) End(ctx context.Context, id string, q txn.End) (txn.Produc
 		return d, err
 	})
 	if err == nil {
-		c.metrics.ended(q.Commit)
+		c.metrics.countEndedTxn(q.Commit)
 	}
 	return next, err
 }
@@ -139,7 +139,7 @@ type decider func(t *metadata.Txn, fresh int64) (txn.Decision, error)
 // decideAndApply decides until the command is applied. A result that needs no command is first confirmed on a current image: on a
 // stale one, a request about the next transaction may look like a retry.
 func (c *Coordinator) decideAndApply(ctx context.Context, id string, decide decider) (txn.Producer, error) {
-	fresh, certain := int64(-1), c.alone()
+	fresh, certain := int64(-1), c.isOnlyBroker()
 	until := time.Now().Add(completionWait)
 	for range maxDecisions {
 		changed := c.nextChange()
@@ -149,7 +149,7 @@ func (c *Coordinator) decideAndApply(ctx context.Context, id string, decide deci
 		case err != nil && certain, errors.Is(err, txn.ErrBusy):
 			return txn.Producer{}, err
 		case !certain && (err != nil || d.Done()):
-			if err := c.confirm(ctx); err != nil {
+			if err := c.confirmImageIsCurrent(ctx); err != nil {
 				return txn.Producer{}, err
 			}
 			certain = true
@@ -158,7 +158,7 @@ func (c *Coordinator) decideAndApply(ctx context.Context, id string, decide deci
 				return txn.Producer{}, unavailable(err)
 			}
 		case d.Wait:
-			if err := c.await(ctx, id, t.Revision, changed, until); err != nil {
+			if err := c.awaitNewRevision(ctx, id, t.Revision, changed, until); err != nil {
 				return txn.Producer{}, err
 			}
 		case d.Done():
@@ -176,11 +176,11 @@ func (c *Coordinator) decideAndApply(ctx context.Context, id string, decide deci
 	return txn.Producer{}, txn.ErrBusy
 }
 
-// alone reports whether this is the only broker, whose image is therefore always current.
-func (c *Coordinator) alone() bool { return len(c.o.Quorum.Image().Brokers()) <= 1 }
+// isOnlyBroker reports whether this is the only broker, whose image is therefore always current.
+func (c *Coordinator) isOnlyBroker() bool { return len(c.o.Quorum.Image().Brokers()) <= 1 }
 
-// confirm returns once this broker's image is not older than the call.
-func (c *Coordinator) confirm(ctx context.Context) error {
+// confirmImageIsCurrent returns once this broker's image is not older than the call.
+func (c *Coordinator) confirmImageIsCurrent(ctx context.Context) error {
 	if err := c.o.Quorum.ProposeEach(ctx, []metadata.Command{metadata.SyncTxns{}})[0]; err != nil {
 		return unavailable(err)
 	}
@@ -205,7 +205,7 @@ func (c *Coordinator) propose(ctx context.Context, cmd metadata.Command) (applie
 		return false, unavailable(err)
 	}
 	if decides {
-		c.enqueue(prepare.ID)
+		c.enqueueCompletion(prepare.ID)
 		failpoint.At(failpoint.AfterPrepare, prepare.ID)
 	}
 	return true, nil
@@ -220,9 +220,9 @@ func unavailable(err error) error {
 	return fmt.Errorf("%w: %w", ErrNotAvailable, err)
 }
 
-// await waits until the transactional id has a revision other than the given one.
-func (c *Coordinator) await(ctx context.Context, id string, revision uint64, changed <-chan struct{}, until time.Time) error {
-	c.enqueue(id)
+// awaitNewRevision waits until the transactional id has a revision other than the given one.
+func (c *Coordinator) awaitNewRevision(ctx context.Context, id string, revision uint64, changed <-chan struct{}, until time.Time) error {
+	c.enqueueCompletion(id)
 	limit := time.NewTimer(time.Until(until))
 	defer limit.Stop()
 	for {
@@ -245,11 +245,11 @@ func (c *Coordinator) await(ctx context.Context, id string, revision uint64, cha
 //
 // Errors: ErrNotCoordinator, ErrNotAvailable.
 func (c *Coordinator) Current(ctx context.Context) (*metadata.Image, error) {
-	if err := c.leading(ctx); err != nil {
+	if err := c.checkIsCoordinator(ctx); err != nil {
 		return nil, err
 	}
-	if !c.alone() {
-		if err := c.confirm(ctx); err != nil {
+	if !c.isOnlyBroker() {
+		if err := c.confirmImageIsCurrent(ctx); err != nil {
 			return nil, ErrNotAvailable // also when the log is busy: admin clients retry this error
 		}
 	}

@@ -35,10 +35,10 @@ func (c *Coordinator) sweep(ctx context.Context) {
 				continue
 			}
 			c.enqueuePrepared()
-			clock.Observe(c.o.Quorum.Image(), c.mono())
+			clock.Observe(c.o.Quorum.Image(), c.monotonicNow())
 		case <-abort.C:
-			if c.leading(ctx) == nil {
-				c.proposeAll(ctx, clock.Overdue(c.o.Quorum.Image(), c.mono(), c.wallMillis(), c.o.Rules))
+			if c.checkIsCoordinator(ctx) == nil {
+				c.proposeAll(ctx, clock.Overdue(c.o.Quorum.Image(), c.monotonicNow(), c.wallMillis(), c.o.Rules))
 			}
 		case <-ctx.Done():
 			return
@@ -49,7 +49,7 @@ func (c *Coordinator) sweep(ctx context.Context) {
 func (c *Coordinator) enqueuePrepared() {
 	for t := range c.o.Quorum.Image().BusyTxns() {
 		if t.State.Prepared() {
-			c.enqueue(t.ID)
+			c.enqueueCompletion(t.ID)
 		}
 	}
 }
@@ -67,11 +67,11 @@ func (c *Coordinator) pruneParked() {
 	c.metrics.parked.Set(float64(len(c.mu.parked)))
 }
 
-// expire periodically removes all unused transactional ids. A million take a while, so it has a
-// goroutine of its own.
-func (c *Coordinator) expire(ctx context.Context) {
+// expireTxnIDs periodically removes all unused transactional ids. A million take a while, so it has
+// a goroutine of its own.
+func (c *Coordinator) expireTxnIDs(ctx context.Context) {
 	for tick.Sleep(ctx.Done(), c.o.ExpireInterval) {
-		if c.leading(ctx) == nil {
+		if c.checkIsCoordinator(ctx) == nil {
 			now := min(c.wallMillis(), c.o.Steady().UnixMilli()) // a clock that jumps ahead expires nothing
 			c.proposeAll(ctx, c.o.Rules.Expired(c.o.Quorum.Image(), now, metadata.MaxTxns))
 		}
@@ -88,19 +88,19 @@ func (c *Coordinator) proposeAll(ctx context.Context, all []metadata.Command) {
 		for i, err := range c.o.Quorum.ProposeEach(ctx, cs) {
 			c.reportProposal(err)
 			if err == nil {
-				c.proposed(cs[i])
+				c.afterCommandApplied(cs[i])
 			}
 		}
 	}
 }
 
-// proposed follows up on a command of proposeAll that was applied.
-func (c *Coordinator) proposed(cmd metadata.Command) {
+// afterCommandApplied follows up on a command of proposeAll that was applied.
+func (c *Coordinator) afterCommandApplied(cmd metadata.Command) {
 	switch cmd := cmd.(type) {
 	case metadata.PrepareTxn:
 		c.o.Logger.Info("transaction took too long and is aborted", "txn", cmd.ID)
 		c.metrics.timedOut.Inc()
-		c.enqueue(cmd.ID)
+		c.enqueueCompletion(cmd.ID)
 	case metadata.ForgetTxn:
 		c.metrics.expired.Inc()
 	}

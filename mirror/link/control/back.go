@@ -13,11 +13,11 @@ import (
 // it stores that here, so that the step can be repeated after a failure in between.
 func (s *Service) Back(ctx context.Context, q private.BackRequest) (private.BackState, error) {
 	if q.Step == private.BackThaw {
-		if err := s.thawForBack(ctx, q); err != nil {
+		if err := s.unfreezeForSendBack(ctx, q); err != nil {
 			return private.BackState{}, err
 		}
 	}
-	err := s.change(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+	err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
 		return t.Back(q)
 	})
 	if err != nil {
@@ -33,11 +33,12 @@ func (s *Service) Back(ctx context.Context, q private.BackRequest) (private.Back
 	return t.BackState(q)
 }
 
-// thawForBack lifts the freeze at the source from those of the request's topics that are frozen.
-func (s *Service) thawForBack(ctx context.Context, q private.BackRequest) error {
+// unfreezeForSendBack lifts the freeze at the source from those of the request's topics that are
+// frozen.
+func (s *Service) unfreezeForSendBack(ctx context.Context, q private.BackRequest) error {
 	var m *metadata.Mirror
 	var frozen []*metadata.MirrorTopic
-	err := s.change(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+	err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
 		c, err := t.Back(q) // the command has exactly the frozen topics
 		m, frozen = t.Mirror, nil
 		for _, changed := range c.Put {

@@ -27,7 +27,7 @@ type decision func(mirror.Target) (mirror.Action, error)
 // Change serves a request that changes a mirror.
 func (s *Service) Change(ctx context.Context, q private.ChangeMirrorRequest) (private.MirrorChanged, error) {
 	var whole mirror.Target
-	if err := s.change(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+	if err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
 		whole = t
 		return metadata.AlterMirror{}, nil
 	}); err != nil {
@@ -37,29 +37,30 @@ func (s *Service) Change(ctx context.Context, q private.ChangeMirrorRequest) (pr
 	case private.MirrorAlter:
 		return s.alter(ctx, q, whole.Mirror)
 	case private.MirrorPause:
-		return s.act(ctx, q, mirror.Target.Pause)
+		return s.decideAndPropose(ctx, q, mirror.Target.Pause)
 	case private.MirrorResume:
 		return s.resume(ctx, q)
 	case private.MirrorCutover:
 		return s.cutover(ctx, q, whole.Mirror)
 	case private.MirrorCancel:
-		return s.act(ctx, q, func(t mirror.Target) (mirror.Action, error) { return t.Cancel(), nil })
+		return s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) { return t.Cancel(), nil })
 	case private.MirrorFailover:
 		return s.failover(ctx, q, whole)
 	case private.MirrorRecover:
 		return s.recoverFailed(ctx, q, whole)
 	case private.MirrorDelete:
-		return s.act(ctx, q, mirror.Target.Delete)
+		return s.decideAndPropose(ctx, q, mirror.Target.Delete)
 	}
 	return private.MirrorChanged{}, badRequest("a mirror has no action %q", q.Action)
 }
 
-// act runs a decision on the request's topics, and proposes its change unless the request is a dry
-// run.
-func (s *Service) act(ctx context.Context, q private.ChangeMirrorRequest, decide decision,
+// decideAndPropose runs a decision on the request's topics, and proposes its change unless the
+// request is a dry run.
+func (s *Service) decideAndPropose(ctx context.Context, q private.ChangeMirrorRequest, decide decision,
 ) (private.MirrorChanged, error) {
 	var a mirror.Action
-	err := s.change(ctx, q.Name, q.Topics, func(_ controller.View, t mirror.Target) (_ metadata.AlterMirror, err error) {
+	err := s.proposeChange(ctx, q.Name, q.Topics, func(_ controller.View, t mirror.Target,
+	) (_ metadata.AlterMirror, err error) {
 		if a, err = decide(t); err != nil || q.DryRun {
 			return metadata.AlterMirror{}, err
 		}
@@ -78,7 +79,7 @@ func (s *Service) act(ctx context.Context, q private.ChangeMirrorRequest, decide
 // cannot be reached, or that lead to another cluster. Filters can be changed without the source.
 func (s *Service) alter(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror,
 ) (private.MirrorChanged, error) {
-	settings, err := s.seal(m.Settings, q.Settings)
+	settings, err := s.mergeAndEncryptSettings(m.Settings, q.Settings)
 	if err != nil {
 		return private.MirrorChanged{}, err
 	}
@@ -90,7 +91,7 @@ func (s *Service) alter(ctx context.Context, q private.ChangeMirrorRequest, m *m
 	} else if slices.ContainsFunc(slices.Collect(maps.Keys(q.Settings)), dial.IsSetting) {
 		return private.MirrorChanged{}, err
 	}
-	answer, err := s.act(ctx, q, func(t mirror.Target) (mirror.Action, error) {
+	answer, err := s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
 		if !maps.Equal(t.Mirror.Settings, m.Settings) && !maps.Equal(t.Mirror.Settings, settings) {
 			return mirror.Action{}, refused("another request has changed the settings; try again")
 		}
@@ -104,9 +105,9 @@ func (s *Service) alter(ctx context.Context, q private.ChangeMirrorRequest, m *m
 
 // addTopics creates or adopts the source's topics that the mirror now selects, so that they exist
 // when the user's request returns.
-func (s *Service) addTopics(ctx context.Context, name string, found listing, answer private.MirrorChanged,
+func (s *Service) addTopics(ctx context.Context, name string, found sourceListing, answer private.MirrorChanged,
 ) (private.MirrorChanged, error) {
-	d, err := s.follow(ctx, name, found.topics, true)
+	d, err := s.syncTopics(ctx, name, found.topics, true)
 	for _, t := range d.Change.Put {
 		answer.Topics = append(answer.Topics, t.Name)
 	}
@@ -122,7 +123,7 @@ func (s *Service) addTopics(ctx context.Context, name string, found listing, ans
 // resume resumes a mirror or some of its topics. It succeeds even if the source is unreachable; the
 // poller then adds the missing topics once the source answers.
 func (s *Service) resume(ctx context.Context, q private.ChangeMirrorRequest) (private.MirrorChanged, error) {
-	answer, err := s.act(ctx, q, mirror.Target.Resume)
+	answer, err := s.decideAndPropose(ctx, q, mirror.Target.Resume)
 	m, exists := metadata.MirrorsOf(s.o.Quorum.Image()).Get(q.Name)
 	if err != nil || q.DryRun || !exists || len(q.Topics) > 0 {
 		return answer, err
@@ -150,38 +151,39 @@ func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m 
 	}
 	deadline := time.Now().Add(cmp.Or(time.Duration(q.TimeoutMs)*time.Millisecond, defaultCutoverTimeout))
 	var target mirror.Target
-	answer, err := s.act(ctx, q, func(t mirror.Target) (mirror.Action, error) {
+	answer, err := s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
 		target = t
 		return t.Cutover(deadline, q.Freeze)
 	})
 	if err == nil && q.DryRun {
-		answer.Notes = s.wouldWait(ctx, target)
+		answer.Notes = s.cutoverBlockers(ctx, target)
 	}
 	return answer, err
 }
 
-// wouldWait returns what a cut-over would have to wait for now, for a dry run. It observes the
-// source twice, a little more than mirror.StillFor apart, to see whether the source still grows.
-func (s *Service) wouldWait(ctx context.Context, t mirror.Target) []private.MirrorNote {
+// cutoverBlockers returns what a cut-over would have to wait for now, for a dry run. It observes
+// the source twice, a little more than mirror.StillFor apart, to see whether the source still
+// grows.
+func (s *Service) cutoverBlockers(ctx context.Context, t mirror.Target) []private.MirrorNote {
 	t.Topics = slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return !mt.State.Fetches() })
 	source, err := connect(s.o.Config.Key, t.Mirror.MirrorHead)
 	if err != nil {
-		return waitFor(err.Error())
+		return waitingNote(err.Error())
 	}
 	defer source.client.Close()
 	var stillness mirror.Stillness
 	var verdict mirror.Verdict
 	for _, pause := range []time.Duration{0, mirror.StillFor + cutoverPause} {
 		tick.Sleep(ctx.Done(), pause)
-		observed, _, err := s.observe(ctx, source, t)
+		observed, _, err := s.observeBothClusters(ctx, source, t)
 		if err != nil {
-			return waitFor(err.Error())
+			return waitingNote(err.Error())
 		}
 		verdict = stillness.Judge(t, observed)
 	}
 	active, err := s.o.Extras.Copier(t.Mirror.Name).Active(ctx, source.client, mirror.Names(t.Topics))
 	if err != nil {
-		active = waitFor(err.Error())
+		active = waitingNote(err.Error())
 	}
 	return append(active, verdict.Waiting...)
 }
@@ -196,11 +198,11 @@ func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequ
 	defer source.client.Close()
 	d := s.differences(s.o.Cluster.View(), m, found.topics, false)
 	if !q.DryRun && !d.Change.IsEmpty() {
-		if d, err = s.follow(ctx, q.Name, found.topics, false); err != nil {
+		if d, err = s.syncTopics(ctx, q.Name, found.topics, false); err != nil {
 			return err
 		}
 	}
-	if err := refusal(refusalNotes(d.Refused)); err != nil && len(q.Topics) == 0 {
+	if err := errorFromNotes(refusalNotes(d.Refused)); err != nil && len(q.Topics) == 0 {
 		return err
 	}
 	t, err := mirror.TargetOf(s.o.Quorum.Image(), q.Name, q.Topics)
@@ -210,7 +212,7 @@ func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequ
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	copying := slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() })
-	err = source.setLimits(ctx, toFreeze(found.sourcesOf(copying)), true)
+	err = source.setMaxMessageBytes(ctx, freezeLimits(found.sourcesOf(copying)), true)
 	if errors.As(err, new(*alterDeniedError)) {
 		return refused("%v; grant it, or cut over without a freeze", err)
 	}
@@ -221,8 +223,8 @@ func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequ
 // transactions, because they forget what they know of the source when the copy ends.
 func (s *Service) failover(ctx context.Context, q private.ChangeMirrorRequest, whole mirror.Target,
 ) (private.MirrorChanged, error) {
-	gathered, _ := s.gather(ctx, whole.Image, whole.Mirror, true)
-	return s.act(ctx, q, func(t mirror.Target) (mirror.Action, error) {
+	gathered, _ := s.gatherBrokerReports(ctx, whole.Image, whole.Mirror, true)
+	return s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
 		a := t.Failover(s.o.Wall())
 		a.Answer.Losses = t.FailoverLosses(gathered)
 		return a, nil
@@ -236,8 +238,8 @@ func (s *Service) recoverFailed(ctx context.Context, q private.ChangeMirrorReque
 		return private.MirrorChanged{}, err
 	}
 	source.client.Close()
-	gathered, _ := s.gather(ctx, whole.Image, whole.Mirror, false)
-	return s.act(ctx, q, func(t mirror.Target) (mirror.Action, error) {
+	gathered, _ := s.gatherBrokerReports(ctx, whole.Image, whole.Mirror, false)
+	return s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
 		return t.Recover(found.topics, gathered.Progress)
 	})
 }

@@ -79,7 +79,7 @@ func (s *Service) Run(ctx context.Context) error {
 	})
 	for {
 		elected := s.o.Quorum.LeadershipChanged()
-		s.assign(ctx, &all)
+		s.reconcilePollers(ctx, &all)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -89,8 +89,9 @@ func (s *Service) Run(ctx context.Context) error {
 	}
 }
 
-// assign stops the pollers that are out of date, starts the missing ones, and wakes the others.
-func (s *Service) assign(ctx context.Context, all *sync.WaitGroup) {
+// reconcilePollers stops the pollers that are out of date, starts the missing ones, and wakes the
+// others.
+func (s *Service) reconcilePollers(ctx context.Context, all *sync.WaitGroup) {
 	var mirrors metadata.Mirrors
 	if s.o.Quorum.IsLeader() {
 		mirrors = metadata.MirrorsOf(s.o.Quorum.Image())
@@ -116,10 +117,10 @@ func (s *Service) assign(ctx context.Context, all *sync.WaitGroup) {
 	}
 }
 
-// change calls decide with the named mirror and topics as the current metadata has them, and
+// proposeChange calls decide with the named mirror and topics as the current metadata has them, and
 // proposes the command that it returns, unless that is empty. After a conflict with another change,
 // decide is called again.
-func (s *Service) change(ctx context.Context, name string, topics []string,
+func (s *Service) proposeChange(ctx context.Context, name string, topics []string,
 	decide func(controller.View, mirror.Target) (metadata.AlterMirror, error),
 ) error {
 	return s.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
@@ -141,16 +142,16 @@ func (s *Service) differences(v controller.View, m *metadata.Mirror, topics []mi
 	settings, _ := mirror.ParseSettings(m.Settings) // the settings were validated before they were stored
 	return mirror.Poll{
 		View: v, Mirror: m, Settings: settings, Source: topics, Now: s.o.Wall(), Delay: s.o.Config.DeleteDelay,
-		Draw: randomDraw, Adopt: adopt,
+		Draw: randomTopicInputs, Adopt: adopt,
 	}.Differences()
 }
 
-// follow makes the mirror's topics like the given topics of the source. That can take several
+// syncTopics makes the mirror's topics like the given topics of the source. That can take several
 // commands, and it returns the differences that the last one was made from.
-func (s *Service) follow(ctx context.Context, name string, topics []mirror.SourceTopic, adopt bool,
+func (s *Service) syncTopics(ctx context.Context, name string, topics []mirror.SourceTopic, adopt bool,
 ) (d mirror.Differences, err error) {
 	for d.More = true; d.More && err == nil; {
-		err = s.change(ctx, name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+		err = s.proposeChange(ctx, name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
 			d = s.differences(v, t.Mirror, topics, adopt)
 			return d.Change, nil
 		})
@@ -158,8 +159,9 @@ func (s *Service) follow(ctx context.Context, name string, topics []mirror.Sourc
 	return d, err
 }
 
-// randomDraw returns the random inputs for creating a topic: its id, and where placement starts.
-func randomDraw() controller.Draw {
+// randomTopicInputs returns the random inputs for creating a topic: its id, and where placement
+// starts.
+func randomTopicInputs() controller.Draw {
 	id, _ := uuid.New(rand.Reader) // crypto/rand never fails
 	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(id[8:])}
 }

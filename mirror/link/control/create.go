@@ -49,7 +49,7 @@ func (s *Service) Create(ctx context.Context, q private.CreateMirrorRequest) (pr
 		return plan, badRequest("%s is this cluster itself; a mirror is created on the cluster that gets the copy",
 			source.address)
 	}
-	s.survey(ctx, source, m, found, &plan)
+	s.addSizesAndPermissions(ctx, source, m, found, &plan)
 	var d mirror.Differences
 	proposed := false
 	err = s.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
@@ -60,7 +60,7 @@ func (s *Service) Create(ctx context.Context, q private.CreateMirrorRequest) (pr
 			return nil, &mirror.ExistsError{Name: m.Name}
 		}
 		d = s.differences(v, m, found.topics, true)
-		if err := refusal(refusalNotes(d.Refused)); err != nil || q.DryRun {
+		if err := errorFromNotes(refusalNotes(d.Refused)); err != nil || q.DryRun {
 			return nil, err
 		}
 		d.Change.Head, proposed = &m.MirrorHead, true
@@ -83,7 +83,7 @@ func (s *Service) newMirror(q private.CreateMirrorRequest) (*metadata.Mirror, er
 	if _, exists := metadata.MirrorsOf(im).Get(q.Name); exists {
 		return nil, &mirror.ExistsError{Name: q.Name}
 	}
-	settings, err := s.seal(nil, q.Settings)
+	settings, err := s.mergeAndEncryptSettings(nil, q.Settings)
 	return &metadata.Mirror{Name: q.Name, MirrorHead: metadata.MirrorHead{Settings: settings}}, err
 }
 
@@ -91,9 +91,9 @@ func (s *Service) newMirror(q private.CreateMirrorRequest) (*metadata.Mirror, er
 // topics and for certificate chains.
 const maxSettingsBytes = 1 << 20
 
-// seal applies changes to a mirror's stored settings, encrypts the secrets and validates the
-// result.
-func (s *Service) seal(stored, changes map[string]string) (map[string]string, error) {
+// mergeAndEncryptSettings applies changes to a mirror's stored settings, encrypts the secrets and
+// validates the result.
+func (s *Service) mergeAndEncryptSettings(stored, changes map[string]string) (map[string]string, error) {
 	sealed, err := dial.Seal(s.o.Config.Key, stored, changes)
 	if err == nil {
 		_, err = mirror.ParseSettings(sealed)
@@ -116,14 +116,14 @@ func (s *Service) seal(stored, changes map[string]string) (map[string]string, er
 // that have no copy yet, as many as sourceTimeout allows; the controller's poller adds the rest
 // later. With checkPermissions, it sets Problem on each topic that the mirror's user may not read.
 func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkPermissions bool,
-) (*source, listing, error) {
+) (*source, sourceListing, error) {
 	source, err := connect(s.o.Config.Key, m.MirrorHead)
 	if err != nil {
-		return nil, listing{}, badRequest("%v", err)
+		return nil, sourceListing{}, badRequest("%v", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
-	found, err := source.list(ctx, m, checkPermissions)
+	found, err := source.listTopics(ctx, m, checkPermissions)
 	if err != nil {
 		source.client.Close()
 		return nil, found, refused("%v", err)
@@ -136,7 +136,7 @@ func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkP
 		}
 		return known
 	})
-	_ = source.describe(ctx, added) // the poller tries again, and reports a lasting error
+	_ = source.loadTopicSettings(ctx, added) // the poller tries again, and reports a lasting error
 	for _, t := range added {
 		listed, _ := found.topic(t.Name)
 		*listed = t
@@ -151,25 +151,26 @@ func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkP
 	return source, found, nil
 }
 
-// survey adds to the plan how much there is to copy, and which permissions the mirror's user lacks.
-func (s *Service) survey(ctx context.Context, source *source, m *metadata.Mirror, found listing,
+// addSizesAndPermissions adds to the plan how much there is to copy, and which permissions the
+// mirror's user lacks.
+func (s *Service) addSizesAndPermissions(ctx context.Context, source *source, m *metadata.Mirror, found sourceListing,
 	plan *private.MirrorPlan,
 ) {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	starts := source.offsets(ctx, found.topics, earliest, readUncommitted)
 	ends := source.offsets(ctx, found.topics, latest, readUncommitted)
-	sizes := source.sizes(ctx)
+	sizes := source.partitionSizes(ctx)
 	var names []string
 	unread := 0
 	var missing []private.MirrorNote
 	for _, t := range found.topics {
 		planned := private.PlannedTopic{Name: t.Name, Partitions: len(t.Epochs), Records: -1, Bytes: -1}
-		start, hasStart := total(starts, t)
-		if end, hasEnd := total(ends, t); hasStart && hasEnd {
+		start, hasStart := sumOverPartitions(starts, t)
+		if end, hasEnd := sumOverPartitions(ends, t); hasStart && hasEnd {
 			planned.Records = end - start
 		}
-		if size, ok := total(sizes, t); ok {
+		if size, ok := sumOverPartitions(sizes, t); ok {
 			planned.Bytes = size
 		}
 		if slices.Contains([]string{lacksRead, lacksDescribeConfigs, lacksBoth}, t.Problem) {
@@ -191,11 +192,12 @@ func (s *Service) survey(ctx context.Context, source *source, m *metadata.Mirror
 			"the settings of %d topics were not read in time; the mirror adds those topics a little later", unread)})
 	}
 	plan.MissingRights = append(missing, plan.MissingRights...)
-	plan.Skipped = append(plan.Skipped, unmatched(m.Settings[mirror.TopicsInclude], names)...)
+	plan.Skipped = append(plan.Skipped, unmatchedPatternNotes(m.Settings[mirror.TopicsInclude], names)...)
 }
 
-// total adds up the values of a topic's partitions. ok is false if a partition has no value.
-func total(figures map[mirror.PartitionName]int64, t mirror.SourceTopic) (sum int64, ok bool) {
+// sumOverPartitions adds up the values of a topic's partitions. ok is false if a partition has no
+// value.
+func sumOverPartitions(figures map[mirror.PartitionName]int64, t mirror.SourceTopic) (sum int64, ok bool) {
 	for i := range t.Epochs {
 		n, ok := figures[mirror.PartitionName{Topic: t.Name, Partition: int32(i)}]
 		if !ok {
@@ -206,9 +208,10 @@ func total(figures map[mirror.PartitionName]int64, t mirror.SourceTopic) (sum in
 	return sum, true
 }
 
-// unmatched returns a note for each pattern in include that matches none of the topics. The source
-// hides a topic from a user without Describe, so a missing permission looks like a misspelt name.
-func unmatched(include string, topics []string) (notes []private.MirrorNote) {
+// unmatchedPatternNotes returns a note for each pattern in include that matches none of the topics.
+// The source hides a topic from a user without Describe, so a missing permission looks like a
+// misspelt name.
+func unmatchedPatternNotes(include string, topics []string) (notes []private.MirrorNote) {
 	for _, p := range mirror.SplitPatterns(cmp.Or(include, ".*")) {
 		if f, _ := mirror.NewFilter(p); !slices.ContainsFunc(topics, f.Match) { // the pattern was validated before
 			notes = append(notes, private.MirrorNote{Text: fmt.Sprintf(
@@ -231,9 +234,9 @@ func addDifferences(plan *private.MirrorPlan, d mirror.Differences) {
 	plan.Skipped = slices.Concat(d.Skipped, plan.Skipped)
 }
 
-// refusal returns an error with the text of the first note and the number of the others, or nil if
-// there are no notes.
-func refusal(notes []private.MirrorNote) error {
+// errorFromNotes returns an error with the text of the first note and the number of the others, or
+// nil if there are no notes.
+func errorFromNotes(notes []private.MirrorNote) error {
 	switch len(notes) {
 	case 0:
 		return nil

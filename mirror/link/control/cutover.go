@@ -92,37 +92,38 @@ func (c *cutovers) advance(ctx context.Context) bool {
 	return len(all) > 0
 }
 
-func waitFor(text string) []private.MirrorNote { return []private.MirrorNote{{Text: text}} }
+func waitingNote(text string) []private.MirrorNote { return []private.MirrorNote{{Text: text}} }
 
 // round goes through the steps of one cut-over. It returns what the cut-over has to wait for, or
 // nothing if the copy has ended.
 func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]private.MirrorNote, error) {
-	verdict, source, err := c.check(ctx, t)
+	verdict, source, err := c.checkReadiness(ctx, t)
 	if err != nil || len(verdict.Waiting) > 0 {
 		return verdict.Waiting, err
 	}
 	if verdict.Untrimmed {
-		return waitFor("the source's log starts are being applied"), c.applyDeletions(ctx, t)
+		return waitingNote("the source's log starts are being applied"), c.applyDeletions(ctx, t)
 	}
 	if settled, err := c.freeze(ctx, t, source); !settled {
-		return waitFor("the source is being frozen"), err
+		return waitingNote("the source is being frozen"), err
 	}
 	if failpoint.Here("cutover-offsets", c.name) {
-		return waitFor("group offsets are being copied"), nil
+		return waitingNote("group offsets are being copied"), nil
 	}
 	if waiting, err := c.copier.Finish(ctx, c.source.client, mirror.Names(t.Topics)); err != nil || len(waiting) > 0 {
 		return waiting, err
 	}
 	if failpoint.Here("cutover-stop", c.name) {
-		return waitFor("the copy is being ended"), nil
+		return waitingNote("the copy is being ended"), nil
 	}
 	return c.stopCopy(ctx, t)
 }
 
-// check is step 1 of a cut-over. It reads the source's end offsets before it polls the topics, so
-// that the time of the poll counts towards mirror.StillFor.
-func (c *cutovers) check(ctx context.Context, t mirror.Target) (v mirror.Verdict, source listing, err error) {
-	observed, source, err := c.s.observe(ctx, c.source, t)
+// checkReadiness is step 1 of a cut-over. It reads the source's end offsets before it polls the
+// topics, so that the time of the poll counts towards mirror.StillFor.
+func (c *cutovers) checkReadiness(ctx context.Context, t mirror.Target,
+) (v mirror.Verdict, source sourceListing, err error) {
+	observed, source, err := c.s.observeBothClusters(ctx, c.source, t)
 	if err != nil {
 		return v, source, err
 	}
@@ -138,30 +139,32 @@ func (c *cutovers) check(ctx context.Context, t mirror.Target) (v mirror.Verdict
 		c.active, err = c.copier.Active(ctx, c.source.client, mirror.Names(t.Topics))
 		c.costlyCheckAt = time.Now()
 	}
-	if v.Waiting = slices.Concat(c.active, v.Waiting, c.refusedOf(t)); len(v.Waiting) == 0 && sourceHasMore(t, source) {
-		v.Waiting = waitFor(newAtSource)
+	if v.Waiting = slices.Concat(c.active, v.Waiting, c.refusedTopics(t)); len(v.Waiting) == 0 &&
+		sourceHasMore(t, source) {
+		v.Waiting = waitingNote(newAtSource)
 	}
 	return v, source, err
 }
 
 const newAtSource = "the source has new topics or partitions"
 
-// observe reads the source's topics and end offsets, and then the progress of the local leaders.
-func (s *Service) observe(ctx context.Context, source *source, t mirror.Target,
-) (observed mirror.Look, l listing, err error) {
-	if l, err = source.list(ctx, t.Mirror, false); err != nil {
+// observeBothClusters reads the source's topics and end offsets, and then the progress of the local
+// leaders.
+func (s *Service) observeBothClusters(ctx context.Context, source *source, t mirror.Target,
+) (observed mirror.Look, l sourceListing, err error) {
+	if l, err = source.listTopics(ctx, t.Mirror, false); err != nil {
 		return observed, l, err
 	}
 	observed.Asked = time.Now()
-	observed.Ends = source.ends(ctx, l.sourcesOf(t.Topics))
+	observed.Ends = source.endOffsets(ctx, l.sourcesOf(t.Topics))
 	observed.Answered = time.Now()
-	observed.Gathered, _ = s.gather(ctx, t.Image, t.Mirror, false)
+	observed.Gathered, _ = s.gatherBrokerReports(ctx, t.Image, t.Mirror, false)
 	return observed, l, nil
 }
 
 // sourceHasMore reports whether the source has topics or partitions that belong to the cut-over and
 // do not exist here yet.
-func sourceHasMore(t mirror.Target, source listing) bool {
+func sourceHasMore(t mirror.Target, source sourceListing) bool {
 	return slices.ContainsFunc(source.topics, func(s mirror.SourceTopic) bool {
 		mt, known := t.Mirror.Topic(s.Name)
 		if !known || mt.State != metadata.MirrorStopping {
@@ -172,8 +175,8 @@ func sourceHasMore(t mirror.Target, source listing) bool {
 	})
 }
 
-// refusedOf returns the topics of a cut-over that the last poll could not copy.
-func (c *cutovers) refusedOf(t mirror.Target) []private.MirrorNote {
+// refusedTopics returns the topics of a cut-over that the last poll could not copy.
+func (c *cutovers) refusedTopics(t mirror.Target) []private.MirrorNote {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	names := mirror.Names(t.Topics)
@@ -186,7 +189,7 @@ func (c *cutovers) refusedOf(t mirror.Target) []private.MirrorNote {
 // result. It does nothing if t has been cancelled or replaced by another cut-over.
 func (p *poller) changeCutover(ctx context.Context, t mirror.Target, decide func(mirror.Target) metadata.AlterMirror,
 ) error {
-	return p.s.change(ctx, p.name, nil, func(v controller.View, whole mirror.Target) (metadata.AlterMirror, error) {
+	return p.s.proposeChange(ctx, p.name, nil, func(v controller.View, whole mirror.Target) (metadata.AlterMirror, error) {
 		for _, now := range mirror.Cutovers(v.Image, whole.Mirror) {
 			if deadline(now).Equal(deadline(t)) {
 				return decide(now), nil
@@ -208,10 +211,10 @@ func (c *cutovers) applyDeletions(ctx context.Context, t mirror.Target) error {
 // freeze is step 3 of a cut-over. It reports whether the source has shown all topics as frozen for
 // mirror.FreezeSettles. A topic's max.message.bytes is changed at the source only after the old
 // value is stored in the metadata, so that any later controller can restore it.
-func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source listing) (settled bool, err error) {
+func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source sourceListing) (settled bool, err error) {
 	topics := slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !mt.Freeze })
 	atSource := source.sourcesOf(topics)
-	if err := c.source.describe(ctx, atSource, mirror.MaxMessageBytes); err != nil {
+	if err := c.source.loadTopicSettings(ctx, atSource, mirror.MaxMessageBytes); err != nil {
 		return false, err
 	}
 	if i := slices.IndexFunc(atSource, func(s mirror.SourceTopic) bool { return s.Problem != "" }); i >= 0 {
@@ -225,14 +228,14 @@ func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source listing) 
 			return t.RecordFreeze(atSource)
 		})
 	}
-	if limits := toFreeze(atSource); len(limits) > 0 {
+	if limits := freezeLimits(atSource); len(limits) > 0 {
 		if failpoint.Here("cutover-freeze", c.name) {
 			return false, nil
 		}
 		for _, l := range limits {
 			delete(c.frozenAt, l.topic.Name)
 		}
-		return false, c.source.setLimits(ctx, limits, false)
+		return false, c.source.setMaxMessageBytes(ctx, limits, false)
 	}
 	settled = true
 	for _, mt := range topics {
@@ -247,18 +250,18 @@ func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source listing) 
 // stopCopy is step 5 of a cut-over. It checks the conditions once more on the same metadata image
 // that the command is built from, so the command fails if the mirror changes in between.
 func (c *cutovers) stopCopy(ctx context.Context, t mirror.Target) (waiting []private.MirrorNote, err error) {
-	observed, source, err := c.s.observe(ctx, c.source, t)
+	observed, source, err := c.s.observeBothClusters(ctx, c.source, t)
 	if err != nil {
 		return nil, err
 	}
 	if failpoint.Here("cutover-finish", c.name) {
-		return waitFor("the copy is being ended"), nil
+		return waitingNote("the copy is being ended"), nil
 	}
 	stopped := false
 	err = c.changeCutover(ctx, t, func(now mirror.Target) metadata.AlterMirror {
 		waiting = c.stillness.Judge(now, observed).Waiting
 		if sourceHasMore(now, source) || !slices.Equal(mirror.Names(now.Topics), mirror.Names(t.Topics)) {
-			waiting = waitFor(newAtSource)
+			waiting = waitingNote(newAtSource)
 		}
 		if stopped = len(waiting) == 0; !stopped {
 			return metadata.AlterMirror{}
@@ -276,7 +279,7 @@ func (c *cutovers) stopCopy(ctx context.Context, t mirror.Target) (waiting []pri
 func (p *poller) giveUp(ctx context.Context, t mirror.Target, thawed bool) {
 	p.mu.Lock()
 	if len(p.mu.waiting) == 0 {
-		p.mu.waiting = waitFor("the source or a leader here did not answer in time")
+		p.mu.waiting = waitingNote("the source or a leader here did not answer in time")
 	}
 	first := p.mu.waiting[0].Text
 	p.mu.Unlock()
@@ -303,7 +306,7 @@ func (c *cutovers) thaw(ctx context.Context, m *metadata.Mirror, topics []*metad
 		delete(c.frozenAt, t.Name)
 	}
 	err := c.source.thaw(bounded, m, topics)
-	c.report("the freeze at the source", c.thawing, err)
+	c.reportOutcome("the freeze at the source", c.thawing, err)
 	if err != nil && ctx.Err() == nil {
 		c.log.Warn("cannot lift the freeze at the source yet", "err", err)
 	}
@@ -313,7 +316,7 @@ func (c *cutovers) thaw(ctx context.Context, m *metadata.Mirror, topics []*metad
 // recordThaw stores in the metadata that the topics are no longer frozen.
 func (c *cutovers) recordThaw(ctx context.Context, thawed []*metadata.MirrorTopic) {
 	names := mirror.Names(thawed)
-	err := c.s.change(ctx, c.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+	err := c.s.proposeChange(ctx, c.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
 		topics := slices.DeleteFunc(mirror.ToThaw(t.Mirror), func(mt *metadata.MirrorTopic) bool {
 			return !slices.Contains(names, mt.Name)
 		})

@@ -73,7 +73,7 @@ func newPoller(s *Service, m *metadata.Mirror, stop func()) *poller {
 func (p *poller) run(ctx context.Context) {
 	while := func(wanted func(*metadata.Mirror) bool) failing.Owner {
 		return failing.While(func() bool {
-			m, exists := p.current()
+			m, exists := p.currentMirror()
 			return ctx.Err() == nil && exists && wanted(m)
 		})
 	}
@@ -81,7 +81,7 @@ func (p *poller) run(ctx context.Context) {
 	p.thawing = while(func(m *metadata.Mirror) bool { return len(mirror.ToThaw(m)) > 0 })
 	var err error
 	if p.source, err = connect(p.s.o.Config.Key, p.head); err != nil {
-		p.polled(err)
+		p.recordPollResult(err)
 		p.runWithoutSource(ctx, err)
 		return
 	}
@@ -91,7 +91,7 @@ func (p *poller) run(ctx context.Context) {
 	groups.Go(func() { p.copyGroupsAndAccess(ctx) })
 	cutovers := cutovers{poller: p, frozenAt: map[string]time.Time{}, polledFor: map[time.Time]bool{}}
 	for ctx.Err() == nil {
-		m, exists := p.current()
+		m, exists := p.currentMirror()
 		if !exists {
 			return
 		}
@@ -116,7 +116,7 @@ func (p *poller) run(ctx context.Context) {
 // runWithoutSource replaces the main loop if no client can be created, as when this controller
 // cannot decrypt the mirror's secrets. A cut-over must still time out at its deadline.
 func (p *poller) runWithoutSource(ctx context.Context, reason error) {
-	for m, exists := p.current(); exists && ctx.Err() == nil; m, exists = p.current() {
+	for m, exists := p.currentMirror(); exists && ctx.Err() == nil; m, exists = p.currentMirror() {
 		p.suspendCleanupOfFailed(ctx, m)
 		for _, t := range mirror.Cutovers(p.s.o.Quorum.Image(), m) {
 			p.setWaiting([]private.MirrorNote{{Text: reason.Error()}})
@@ -135,7 +135,7 @@ func waitForNotice(ctx context.Context, c <-chan struct{}) {
 	}
 }
 
-func (p *poller) current() (*metadata.Mirror, bool) {
+func (p *poller) currentMirror() (*metadata.Mirror, bool) {
 	return metadata.MirrorsOf(p.s.o.Quorum.Image()).Get(p.name)
 }
 
@@ -143,11 +143,11 @@ func (p *poller) current() (*metadata.Mirror, bool) {
 func (p *poller) suspendCleanupOfFailed(ctx context.Context, m *metadata.Mirror) {
 	var err error
 	if !mirror.Roles(p.s.o.Quorum.Image(), m).IsEmpty() {
-		err = p.s.change(ctx, p.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+		err = p.s.proposeChange(ctx, p.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
 			return mirror.Roles(v.Image, t.Mirror), nil
 		})
 	}
-	p.report("its failed partitions", failing.Until(ctx), err)
+	p.reportOutcome("its failed partitions", failing.Until(ctx), err)
 	if err != nil && ctx.Err() == nil {
 		p.log.Warn("cannot stop the retention of failed partitions yet", "err", err)
 	}
@@ -174,13 +174,13 @@ func (p *poller) refresh(ctx context.Context, m *metadata.Mirror) {
 // poll reads the source's topics and their settings, and applies what differs here.
 func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 	began := time.Now()
-	l, err := p.source.list(ctx, m, false)
+	l, err := p.source.listTopics(ctx, m, false)
 	if err == nil {
-		err = p.source.describe(ctx, l.topics)
+		err = p.source.loadTopicSettings(ctx, l.topics)
 	}
 	var d mirror.Differences
 	if err == nil {
-		d, err = p.s.follow(ctx, p.name, l.topics, false)
+		d, err = p.s.syncTopics(ctx, p.name, l.topics, false)
 	}
 	if err == nil {
 		p.due = time.Now().Add(max(p.s.o.Config.Refresh, pollPauseFactor*time.Since(began)))
@@ -189,7 +189,7 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 		p.mu.Unlock()
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
-		p.polled(err)
+		p.recordPollResult(err)
 	}
 	return err
 }
@@ -203,8 +203,9 @@ func refusalNotes(refused []private.MirrorNote) (notes []private.MirrorNote) {
 	return notes
 }
 
-// polled keeps the outcome of a poll for the status, and logs when polls begin or cease to fail.
-func (p *poller) polled(err error) {
+// recordPollResult keeps the outcome of a poll for the status, and logs when polls begin or cease
+// to fail.
+func (p *poller) recordPollResult(err error) {
 	p.mu.Lock()
 	failed := p.mu.sourceError != ""
 	p.mu.sourceError = errorText(err)
@@ -212,7 +213,7 @@ func (p *poller) polled(err error) {
 		p.mu.polledAt = time.Now()
 	}
 	p.mu.Unlock()
-	p.report("the source's topics", p.copying, err)
+	p.reportOutcome("the source's topics", p.copying, err)
 	if err != nil && !failed {
 		p.log.Warn("cannot follow the source's topics", "err", err)
 	} else if err == nil && failed {
@@ -220,7 +221,7 @@ func (p *poller) polled(err error) {
 	}
 }
 
-func (p *poller) report(what string, owner failing.Owner, err error) {
+func (p *poller) reportOutcome(what string, owner failing.Owner, err error) {
 	p.s.o.Failures.Report(failing.Work{
 		Part: failing.Mirrors, Name: "mirror " + p.name + ", " + what, Owner: owner, Grace: failing.Failover,
 	}, err)
@@ -236,12 +237,12 @@ func errorText(err error) string {
 // countLateRecords counts the records that were written at the source after the cut-over of topics.
 // An unreachable source is no error here, because the source is expected to be shut down.
 func (p *poller) countLateRecords(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) {
-	l, err := p.source.list(ctx, m, false)
+	l, err := p.source.listTopics(ctx, m, false)
 	if err != nil {
 		return
 	}
-	ends := p.source.ends(ctx, l.sourcesOf(topics))
-	if now, exists := p.current(); !exists || now.Version != m.Version { // `kctl mirror back` may be writing
+	ends := p.source.endOffsets(ctx, l.sourcesOf(topics))
+	if now, exists := p.currentMirror(); !exists || now.Version != m.Version { // `kctl mirror back` may be writing
 		return
 	}
 	for _, t := range topics {
@@ -261,13 +262,13 @@ func (p *poller) countLateRecords(ctx context.Context, m *metadata.Mirror, topic
 func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 	var accessErr error
 	for round := 0; ctx.Err() == nil; round++ {
-		if m, exists := p.current(); !exists || !m.State.Fetches() {
+		if m, exists := p.currentMirror(); !exists || !m.State.Fetches() {
 			waitForNotice(ctx, p.groupsChanged)
 			round = -1
 			continue
 		}
 		bounded, cancel := context.WithTimeout(ctx, pollTimeout)
-		err := p.source.checkID(bounded)
+		err := p.source.checkClusterID(bounded)
 		if err == nil {
 			if round%2 == 0 {
 				accessErr = p.copier.CopyAccess(bounded, p.source.client)
@@ -278,7 +279,7 @@ func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 		p.mu.Lock()
 		p.mu.groupsAccessError = errorText(err)
 		p.mu.Unlock()
-		p.report("group offsets, ACLs and quotas", p.copying, err)
+		p.reportOutcome("group offsets, ACLs and quotas", p.copying, err)
 		tick.Sleep(ctx.Done(), p.s.o.Config.Refresh/2)
 	}
 }

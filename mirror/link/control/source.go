@@ -58,14 +58,14 @@ func connect(key string, head metadata.MirrorHead) (*source, error) {
 	return &source{client: client, address: plain["bootstrap.servers"], id: head.SourceID, settings: settings}, err
 }
 
-// listing is the source's cluster id and topics, from one Metadata response.
-type listing struct {
+// sourceListing is the source's cluster id and topics, from one Metadata response.
+type sourceListing struct {
 	clusterID  string
 	topics     []mirror.SourceTopic // sorted by name, without their settings
 	unreadable []string             // topics on which the mirror's user lacks Read
 }
 
-func (l *listing) topic(name string) (*mirror.SourceTopic, bool) {
+func (l *sourceListing) topic(name string) (*mirror.SourceTopic, bool) {
 	i, ok := slices.BinarySearchFunc(l.topics, name, func(t mirror.SourceTopic, name string) int {
 		return strings.Compare(t.Name, name)
 	})
@@ -75,10 +75,11 @@ func (l *listing) topic(name string) (*mirror.SourceTopic, bool) {
 	return &l.topics[i], true
 }
 
-// list returns the source's topics that m already copies or that its filters select. With
+// listTopics returns the source's topics that m already copies or that its filters select. With
 // checkPermissions it also finds the topics that the mirror's user may not read, which Kafka
 // reports from 2.3 on.
-func (s *source) list(ctx context.Context, m *metadata.Mirror, checkPermissions bool) (l listing, err error) {
+func (s *source) listTopics(ctx context.Context, m *metadata.Mirror, checkPermissions bool,
+) (l sourceListing, err error) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.IncludeTopicAuthorizedOperations = checkPermissions
 	resp, err := s.metadata(ctx, req)
@@ -119,8 +120,8 @@ func (s *source) metadata(ctx context.Context, req *kmsg.MetadataRequest) (*kmsg
 	return resp, nil
 }
 
-// checkID returns an error unless the mirror's address still leads to its source cluster.
-func (s *source) checkID(ctx context.Context) error {
+// checkClusterID returns an error unless the mirror's address still leads to its source cluster.
+func (s *source) checkClusterID(ctx context.Context) error {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{}
 	_, err := s.metadata(ctx, req)
@@ -140,9 +141,9 @@ func topicOf(t *kmsg.MetadataResponseTopic) mirror.SourceTopic {
 	return topic
 }
 
-// describe reads the named settings, or all if none is named, into the topics that have none yet.
-// After an error, the topics that it has not reached are unchanged.
-func (s *source) describe(ctx context.Context, topics []mirror.SourceTopic, names ...string) (err error) {
+// loadTopicSettings reads the named settings, or all if none is named, into the topics that have
+// none yet. After an error, the topics that it has not reached are unchanged.
+func (s *source) loadTopicSettings(ctx context.Context, topics []mirror.SourceTopic, names ...string) (err error) {
 	for part := range slices.Chunk(topics, topicsPerRequest) {
 		again := true
 		for try := 0; again && err == nil && try < newTopicTries; try++ {

@@ -20,8 +20,9 @@ type sizeLimit struct {
 	value string
 }
 
-// toFreeze returns the limits that freeze those topics that the source does not yet show as frozen.
-func toFreeze(topics []mirror.SourceTopic) (limits []sizeLimit) {
+// freezeLimits returns the limits that freeze those topics that the source does not yet show as
+// frozen.
+func freezeLimits(topics []mirror.SourceTopic) (limits []sizeLimit) {
 	for _, t := range topics {
 		if t.Settings[mirror.MaxMessageBytes].Value != mirror.FrozenBytes {
 			limits = append(limits, sizeLimit{t, mirror.FrozenBytes})
@@ -34,7 +35,7 @@ func toFreeze(topics []mirror.SourceTopic) (limits []sizeLimit) {
 // does so for topics that do not look frozen, because the freeze may not yet have reached the
 // broker that answered.
 func (s *source) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) error {
-	l, err := s.list(ctx, m, false)
+	l, err := s.listTopics(ctx, m, false)
 	if err != nil {
 		return err
 	}
@@ -44,12 +45,12 @@ func (s *source) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadat
 			limits = append(limits, sizeLimit{*t, mt.ThawTo})
 		}
 	}
-	return s.setLimits(ctx, limits, false)
+	return s.setMaxMessageBytes(ctx, limits, false)
 }
 
-// setLimits changes max.message.bytes at the source. With validateOnly it changes nothing, and only
-// finds out whether the change would be allowed.
-func (s *source) setLimits(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
+// setMaxMessageBytes changes max.message.bytes at the source. With validateOnly it changes nothing,
+// and only finds out whether the change would be allowed.
+func (s *source) setMaxMessageBytes(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
 	if len(limits) == 0 {
 		return nil
 	}
@@ -98,7 +99,7 @@ func (s *source) replaceSettings(ctx context.Context, limits []sizeLimit, valida
 	req.ValidateOnly = validateOnly
 	for _, l := range limits {
 		read := []mirror.SourceTopic{{Name: l.topic.Name, Epochs: l.topic.Epochs}}
-		if err := s.describe(ctx, read); err != nil {
+		if err := s.loadTopicSettings(ctx, read); err != nil {
 			return err
 		}
 		settings := read[0].Settings

@@ -17,7 +17,7 @@ const (
 
 // sourcesOf returns the source's topic for each of the given copies. It leaves out a topic that was
 // deleted or created again at the source.
-func (l *listing) sourcesOf(topics []*metadata.MirrorTopic) (found []mirror.SourceTopic) {
+func (l *sourceListing) sourcesOf(topics []*metadata.MirrorTopic) (found []mirror.SourceTopic) {
 	for _, mt := range topics {
 		if t, ok := l.topic(mt.Name); ok && !t.Replaces(mt) {
 			found = append(found, *t)
@@ -90,10 +90,10 @@ func (s *source) logEnds(ctx context.Context, topics []mirror.SourceTopic) map[m
 	return found
 }
 
-// ends returns each partition's last stable offset, high watermark and log end offset. It reads
-// them in this order, lowest first, so that a write between two requests makes them differ and the
-// cut-over waits.
-func (s *source) ends(ctx context.Context, topics []mirror.SourceTopic) map[string][]mirror.SourceEnd {
+// endOffsets returns each partition's last stable offset, high watermark and log end offset. It
+// reads them in this order, lowest first, so that a write between two requests makes them differ
+// and the cut-over waits.
+func (s *source) endOffsets(ctx context.Context, topics []mirror.SourceTopic) map[string][]mirror.SourceEnd {
 	stable := s.offsets(ctx, topics, latest, readCommitted)
 	high := s.offsets(ctx, topics, latest, readUncommitted)
 	written := s.logEnds(ctx, topics)
@@ -111,9 +111,9 @@ func (s *source) ends(ctx context.Context, topics []mirror.SourceTopic) map[stri
 	return ends
 }
 
-// sizes returns the size in bytes of each partition's largest replica, without the records in
-// tiered storage. The mirror's user needs Describe on the cluster for that.
-func (s *source) sizes(ctx context.Context) map[mirror.PartitionName]int64 {
+// partitionSizes returns the size in bytes of each partition's largest replica, without the records
+// in tiered storage. The mirror's user needs Describe on the cluster for that.
+func (s *source) partitionSizes(ctx context.Context) map[mirror.PartitionName]int64 {
 	found := map[mirror.PartitionName]int64{}
 	for _, shard := range s.client.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {
 		resp, ok := shard.Resp.(*kmsg.DescribeLogDirsResponse)

@@ -28,7 +28,7 @@ func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.
 		if q.Name != "" && q.Name != m.Name {
 			continue
 		}
-		gathered, unreached := s.gather(ctx, im, m, q.Partitions)
+		gathered, unreached := s.gatherBrokerReports(ctx, im, m, q.Partitions)
 		status := mirror.Status(im, m, gathered, options)
 		status.Settings = dial.Settings(m.Settings).Redacted()
 		answer.Mirrors, answer.Unreached = append(answer.Mirrors, status), append(answer.Unreached, unreached...)
@@ -38,9 +38,10 @@ func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.
 	return answer
 }
 
-// gather asks all brokers that are not fenced what they know about a mirror, and also returns those
-// that did not answer. It accepts a report on a partition only from that partition's leader.
-func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mirror, openTxns bool,
+// gatherBrokerReports asks all brokers that are not fenced what they know about a mirror, and also
+// returns those that did not answer. It accepts a report on a partition only from that partition's
+// leader.
+func (s *Service) gatherBrokerReports(ctx context.Context, im *metadata.Image, m *metadata.Mirror, openTxns bool,
 ) (g mirror.Gathered, unreached []int32) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
@@ -49,7 +50,7 @@ func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mi
 	var calls sync.WaitGroup
 	for i, b := range brokers {
 		if b.ID == s.o.Self {
-			answers[i] = s.report(q)
+			answers[i] = s.localReport(q)
 		} else if !b.Fenced {
 			calls.Go(func() { answers[i], _ = wire.MirrorReport.Call(ctx, s.o.Peers, b.ID, q) }) // no answer: nil
 		}
@@ -79,13 +80,13 @@ func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mi
 // API returns the handler, for the port between brokers, that answers the calls of gather.
 func (s *Service) API() protocol.API {
 	return wire.MirrorReport.Route(func(c *protocol.Call, q *wire.PbMirrorQuery) {
-		wire.MirrorReport.Reply(c, s.report(q))
+		wire.MirrorReport.Reply(c, s.localReport(q))
 	})
 }
 
-// report returns what this broker knows about a mirror: the progress of the partitions that it
+// localReport returns what this broker knows about a mirror: the progress of the partitions that it
 // leads and, on the controller, what the poller has seen at the source.
-func (s *Service) report(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
+func (s *Service) localReport(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
 	a := &wire.PbMirrorAnswer{}
 	m, exists := metadata.MirrorsOf(s.o.Quorum.Image()).Get(q.GetName())
 	if !exists {

@@ -40,9 +40,9 @@ func (c *Copier) CopyAccess(ctx context.Context, source *kgo.Client) error {
 	if m == nil || !m.State.Fetches() {
 		return err
 	}
-	r := readAccess(ctx, source, m.Settings)
+	r := readSourceSecurity(ctx, source, m.Settings)
 	for range maxConflictTries {
-		if err = c.applyAccess(ctx, r); !controller.IsConflict(err) {
+		if err = c.applyACLsAndQuotas(ctx, r); !controller.IsConflict(err) {
 			break
 		}
 	}
@@ -54,7 +54,7 @@ func (c *Copier) CopyAccess(ctx context.Context, source *kgo.Client) error {
 	return err
 }
 
-func (c *Copier) applyAccess(ctx context.Context, r accessRead) error {
+func (c *Copier) applyACLsAndQuotas(ctx context.Context, r sourceSecurity) error {
 	m, settings, err := c.mirror()
 	if m == nil || !m.State.Fetches() {
 		return err
@@ -78,7 +78,7 @@ func (c *Copier) applyAccess(ctx context.Context, r accessRead) error {
 		}
 	}
 	if r.err == nil {
-		c.access.Store(new(c.accessReport(r, plan)))
+		c.access.Store(new(c.aclAndQuotaReport(r, plan)))
 	}
 	return nil
 }
@@ -111,7 +111,7 @@ func (c *Copier) logToAudit(change metadata.AlterSecurity, err error) {
 	}
 }
 
-func (s *Service) accessReport(r accessRead, plan mirror.AccessPlan) private.MirrorExtras {
+func (s *Service) aclAndQuotaReport(r sourceSecurity, plan mirror.AccessPlan) private.MirrorExtras {
 	e := private.MirrorExtras{
 		ACLs: plan.ACLs, Quotas: plan.Quotas, UsersToCreate: slices.DeleteFunc(plan.Users, s.o.HasUser),
 		MissingRights: r.missing,
@@ -126,8 +126,8 @@ func (s *Service) accessReport(r accessRead, plan mirror.AccessPlan) private.Mir
 	return e
 }
 
-// accessRead is the result of reading the source's ACLs, quotas and users.
-type accessRead struct {
+// sourceSecurity is the result of reading the source's ACLs, quotas and users.
+type sourceSecurity struct {
 	mirror.SourceAccess
 	// missing has a note for each permission that the mirror's user lacks at the source.
 	missing []private.MirrorNote
@@ -135,7 +135,7 @@ type accessRead struct {
 	err     error // the first error other than a missing permission
 }
 
-func readAccess(ctx context.Context, source *kgo.Client, settings map[string]string) (r accessRead) {
+func readSourceSecurity(ctx context.Context, source *kgo.Client, settings map[string]string) (r sourceSecurity) {
 	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, source)
 	if err == nil {
 		err = kerr.ErrorForCode(versions.ErrorCode)
@@ -166,7 +166,7 @@ func readAccess(ctx context.Context, source *kgo.Client, settings map[string]str
 // noteError keeps the error of the request for what, and reports whether the request succeeded.
 // operation is the permission on the cluster that the request needs. A feature that the source
 // lacks or has disabled is not kept as an error.
-func (r *accessRead) noteError(what, operation string, err error) bool {
+func (r *sourceSecurity) noteError(what, operation string, err error) bool {
 	switch {
 	case err == nil, errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
@@ -178,7 +178,7 @@ func (r *accessRead) noteError(what, operation string, err error) bool {
 	return err == nil
 }
 
-func (r *accessRead) readACLs(ctx context.Context, source *kgo.Client) error {
+func (r *sourceSecurity) readACLs(ctx context.Context, source *kgo.Client) error {
 	resp, err := (&kmsg.DescribeACLsRequest{
 		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
 		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
@@ -201,7 +201,7 @@ func (r *accessRead) readACLs(ctx context.Context, source *kgo.Client) error {
 	return nil
 }
 
-func (r *accessRead) readQuotas(ctx context.Context, source *kgo.Client) error {
+func (r *sourceSecurity) readQuotas(ctx context.Context, source *kgo.Client) error {
 	resp, err := kmsg.NewPtrDescribeClientQuotasRequest().RequestWith(ctx, source)
 	if err != nil {
 		return err
@@ -226,7 +226,7 @@ func (r *accessRead) readQuotas(ctx context.Context, source *kgo.Client) error {
 	return nil
 }
 
-func (r *accessRead) readUsers(ctx context.Context, source *kgo.Client) error {
+func (r *sourceSecurity) readUsers(ctx context.Context, source *kgo.Client) error {
 	resp, err := kmsg.NewPtrDescribeUserSCRAMCredentialsRequest().RequestWith(ctx, source)
 	if err != nil {
 		return err

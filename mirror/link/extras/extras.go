@@ -82,7 +82,9 @@ func (s *Service) Copier(name string) *Copier {
 }
 
 // Report returns what the last rounds have copied, and what they could not copy.
-func (c *Copier) Report() private.MirrorExtras { return merge(*c.groups.Load(), *c.access.Load()) }
+func (c *Copier) Report() private.MirrorExtras {
+	return mergeReports(*c.groups.Load(), *c.access.Load())
+}
 
 // Survey counts the groups, ACLs and quotas that a new mirror of the given topics would copy.
 // values are that mirror's settings. It writes nothing.
@@ -93,9 +95,9 @@ func (s *Service) Survey(ctx context.Context, source *kgo.Client, values map[str
 		return private.MirrorExtras{}, err
 	}
 	groups := readGroups(ctx, source, groupQuery{filter: settings.Groups, topics: setOf(topics)})
-	access := readAccess(ctx, source, values)
+	access := readSourceSecurity(ctx, source, values)
 	plan := mirror.PlanAccess(access.SourceAccess, settings.ACLs, &metadata.Mirror{}, s.o.Image().Security())
-	return merge(groups.report(), s.accessReport(access, plan)), errors.Join(groups.err, access.err)
+	return mergeReports(groups.report(), s.aclAndQuotaReport(access, plan)), errors.Join(groups.err, access.err)
 }
 
 // mirror returns the mirror as it is now, or nil if it is gone.
@@ -111,7 +113,7 @@ func (c *Copier) mirror() (*metadata.Mirror, mirror.Settings, error) {
 	return m, settings, nil
 }
 
-func merge(groups, access private.MirrorExtras) private.MirrorExtras {
+func mergeReports(groups, access private.MirrorExtras) private.MirrorExtras {
 	access.Groups = groups.Groups
 	access.Skipped = slices.Concat(capNotes(groups.Skipped), capNotes(access.Skipped))
 	access.MissingRights = slices.Concat(capNotes(groups.MissingRights), access.MissingRights)

@@ -91,17 +91,17 @@ func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, cutoverTopi
 		}
 		// A consumer that assigns partitions to itself is not a member of its group. Only a change of its
 		// offsets shows that it is still running.
-		if c.remember(g, q.topics) {
+		if c.rememberOffsets(g, q.topics) {
 			waiting = append(waiting, groupNotef(g.id, "has just committed offsets at the source"))
 		}
 		if len(g.offsets) > 0 {
 			due = append(due, g)
 		}
 	}
-	for i, result := range c.write(ctx, m.Version, due) {
+	for i, result := range c.sendOffsets(ctx, m.Version, due) {
 		note := groupNotef(due[i].id, "%s", result.Reason)
 		if result.Outcome == wire.PbGroupCopied_DONE {
-			c.markDecided(due[i])
+			c.clearChangedFlags(due[i])
 		} else {
 			waiting = append(waiting, note)
 		}
@@ -118,10 +118,10 @@ func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, cutoverTopi
 	return waiting, r.err
 }
 
-// remember stores a group's offsets in c.seen, and sets Changed on those that have changed since
-// the coordinator last decided on them. It reports whether any offset is new or differs from the
-// last read. The remembered offsets of topics that this round does not cover are kept.
-func (c *Copier) remember(g *sourceGroup, topics map[string]bool) (moved bool) {
+// rememberOffsets stores a group's offsets in c.seen, and sets Changed on those that have changed
+// since the coordinator last decided on them. It reports whether any offset is new or differs from
+// the last read. The remembered offsets of topics that this round does not cover are kept.
+func (c *Copier) rememberOffsets(g *sourceGroup, topics map[string]bool) (moved bool) {
 	kept := *g
 	kept.offsets = nil
 	if old := c.seen[g.id]; old != nil {
@@ -147,18 +147,18 @@ func (c *Copier) remember(g *sourceGroup, topics map[string]bool) (moved bool) {
 	return moved
 }
 
-// markDecided clears Changed on a group's offsets, once its coordinator has written or skipped
-// them.
-func (c *Copier) markDecided(g *sourceGroup) {
+// clearChangedFlags clears Changed on a group's offsets, once its coordinator has written or
+// skipped them.
+func (c *Copier) clearChangedFlags(g *sourceGroup) {
 	for tp, o := range g.offsets {
 		o.Changed = false
 		c.seen[g.id].offsets[tp] = o
 	}
 }
 
-// write sends each group's offsets to the group's local coordinator, and retries for a short time.
-// It returns one result for each group, in the order of groups.
-func (c *Copier) write(ctx context.Context, version uint64, groups []*sourceGroup) []*wire.PbGroupCopied {
+// sendOffsets sends each group's offsets to the group's local coordinator, and retries for a short
+// time. It returns one result for each group, in the order of groups.
+func (c *Copier) sendOffsets(ctx context.Context, version uint64, groups []*sourceGroup) []*wire.PbGroupCopied {
 	results := make([]*wire.PbGroupCopied, len(groups))
 	for try := 1; ; try++ {
 		open := map[metadata.BrokerID][]int{}
@@ -175,7 +175,7 @@ func (c *Copier) write(ctx context.Context, version uint64, groups []*sourceGrou
 				for j, i := range at {
 					asked[j] = groups[i]
 				}
-				for j, result := range c.writeTo(ctx, to, version, asked) {
+				for j, result := range c.sendOffsetsTo(ctx, to, version, asked) {
 					results[at[j]] = result
 				}
 			})
@@ -201,9 +201,9 @@ func (c *Copier) coordinatorOf(id string) metadata.BrokerID {
 	return t.Partitions[group.PartitionFor(id, int32(len(t.Partitions)))].Leader
 }
 
-// writeTo sends the offsets of groups to one coordinator, in as many calls as their size requires.
-// It returns one result for each group.
-func (c *Copier) writeTo(ctx context.Context, to metadata.BrokerID, version uint64, groups []*sourceGroup,
+// sendOffsetsTo sends the offsets of groups to one coordinator, in as many calls as their size
+// requires. It returns one result for each group.
+func (c *Copier) sendOffsetsTo(ctx context.Context, to metadata.BrokerID, version uint64, groups []*sourceGroup,
 ) (results []*wire.PbGroupCopied) {
 	for len(results) < len(groups) {
 		q, size := &wire.PbCopyOffsets{Mirror: c.name, Version: version}, 0
@@ -211,9 +211,9 @@ func (c *Copier) writeTo(ctx context.Context, to metadata.BrokerID, version uint
 			g, bytes := groups[next].toProto()
 			q.Groups, size = append(q.Groups, g), size+bytes
 		}
-		a, err := c.call(ctx, to, q)
+		a, err := c.callCoordinator(ctx, to, q)
 		if err != nil || len(a.Groups) != len(q.Groups) {
-			failed := retry(cmp.Or(err, errors.New("the group's coordinator did not answer for it")))
+			failed := retryResult(cmp.Or(err, errors.New("the group's coordinator did not answer for it")))
 			a = &wire.PbOffsetsCopied{Groups: slices.Repeat([]*wire.PbGroupCopied{failed}, len(q.Groups))}
 		}
 		results = append(results, a.Groups...)
@@ -221,10 +221,11 @@ func (c *Copier) writeTo(ctx context.Context, to metadata.BrokerID, version uint
 	return results
 }
 
-func (c *Copier) call(ctx context.Context, to metadata.BrokerID, q *wire.PbCopyOffsets) (*wire.PbOffsetsCopied, error) {
+func (c *Copier) callCoordinator(ctx context.Context, to metadata.BrokerID, q *wire.PbCopyOffsets,
+) (*wire.PbOffsetsCopied, error) {
 	switch {
 	case to == c.o.ID:
-		return c.commit(ctx, q), nil
+		return c.commitCopiedOffsets(ctx, q), nil
 	case to == metadata.NoBroker || c.o.Link == nil:
 		return nil, errors.New("it has no coordinator here, in the local cluster")
 	}

@@ -31,7 +31,7 @@ func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string
 	// If the mirror's user may describe some groups, those are taken to be the ones to copy. If it may
 	// describe none, the cut-over would silently lose all offsets, so it waits.
 	if r.hidden && len(r.groups) == 0 {
-		waiting = append(waiting, hiddenGroups())
+		waiting = append(waiting, hiddenGroupsNote())
 	}
 	var open []*sourceGroup
 	for _, g := range r.groups {
@@ -46,7 +46,7 @@ func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string
 		return nil, fmt.Errorf("describe the groups at the source: %w", firstShardError(err))
 	}
 	for _, g := range open {
-		if n, ok := members[g.id].reads(g, q.topics); ok {
+		if n, ok := members[g.id].consumesAnyOf(g, q.topics); ok {
 			waiting = append(waiting, n)
 		}
 	}
@@ -61,8 +61,8 @@ type membership struct {
 
 type memberships map[string]membership // by group
 
-// reads returns a note, and true, if the group has members and uses one of the topics.
-func (m membership) reads(g *sourceGroup, topics map[string]bool) (private.MirrorNote, bool) {
+// consumesAnyOf returns a note, and true, if the group has members and uses one of the topics.
+func (m membership) consumesAnyOf(g *sourceGroup, topics map[string]bool) (private.MirrorNote, bool) {
 	read := slices.DeleteFunc(slices.Clone(m.topics), func(t string) bool { return !topics[t] })
 	for tp := range g.offsets { // offsets count too, as members show no topics during a rebalance
 		read = append(read, tp.Topic)

@@ -39,7 +39,7 @@ const (
 // from the controller.
 func (s *Service) API() protocol.API {
 	return wire.CopyOffsets.Route(func(c *protocol.Call, q *wire.PbCopyOffsets) {
-		wire.CopyOffsets.Reply(c, s.commit(c.Ctx(), q))
+		wire.CopyOffsets.Reply(c, s.commitCopiedOffsets(c.Ctx(), q))
 	})
 }
 
@@ -66,20 +66,21 @@ var errInUse = errors.New("has members here, so its offsets are not copied")
 // is being cut over cannot be copied, and after the cut-over they never would be.
 var errLeftBehind = errors.New("it has members here, and would not go on where it stopped at the source")
 
-// commit serves one call from the controller, and returns a result for each group in it.
-func (s *Service) commit(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOffsetsCopied {
-	if versionOf(s.o.Image(), q.Mirror) < max(q.Version, 1) {
-		behind := retry(errors.New("the group's local coordinator has not applied the latest metadata"))
+// commitCopiedOffsets serves one call from the controller, and returns a result for each group in
+// it.
+func (s *Service) commitCopiedOffsets(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOffsetsCopied {
+	if mirrorOrRestoreVersion(s.o.Image(), q.Mirror) < max(q.Version, 1) {
+		behind := retryResult(errors.New("the group's local coordinator has not applied the latest metadata"))
 		return &wire.PbOffsetsCopied{Groups: slices.Repeat([]*wire.PbGroupCopied{behind}, len(q.Groups))}
 	}
 	copies := make([]*groupCopy, len(q.Groups))
 	for i, g := range q.Groups {
-		copies[i] = s.compare(ctx, q.Mirror, g)
+		copies[i] = s.findOffsetsToWrite(ctx, q.Mirror, g)
 	}
 	logs := s.offsetRanges(ctx, copies)
 	tasks.Each(maxCommits, len(copies), func(i int) {
 		if g := copies[i]; g.err == nil && len(g.due) > 0 {
-			g.err = s.store(ctx, q.Mirror, g, logs)
+			g.err = s.commitGroupOffsets(ctx, q.Mirror, g, logs)
 		}
 	})
 	s.awaitSynced(ctx, copies)
@@ -137,7 +138,7 @@ func targetTopic(im *metadata.Image, name string, tp group.TopicPartition) *meta
 		return nil
 	}
 	if name == noMirror {
-		return restoredTarget(im, t)
+		return topicIfRestoring(im, t)
 	}
 	m, mt, ok := metadata.MirrorsOf(im).Of(t)
 	if !ok || m.Name != name || !mt.State.Fetches() || mt.Partition(tp.Partition).Cause != 0 {
@@ -146,8 +147,9 @@ func targetTopic(im *metadata.Image, name string, tp group.TopicPartition) *meta
 	return t
 }
 
-// compare finds the offsets of one group that may have to be written, or why none can be.
-func (s *Service) compare(ctx context.Context, name string, source *wire.PbSourceGroup) *groupCopy {
+// findOffsetsToWrite finds the offsets of one group that may have to be written, or why none can
+// be.
+func (s *Service) findOffsetsToWrite(ctx context.Context, name string, source *wire.PbSourceGroup) *groupCopy {
 	g, im := &groupCopy{id: string(source.Id), share: source.Share}, s.o.Image()
 	var local map[group.TopicPartition]mirror.LocalOffset
 	var inUse bool
@@ -246,9 +248,9 @@ func (s *Service) offsetRanges(ctx context.Context, copies []*groupCopy) ranges 
 	return logs
 }
 
-// store commits a group's offsets in the partitions that logs has. It returns an error if logs
-// lacks one of the group's partitions, after it has committed the others.
-func (s *Service) store(ctx context.Context, name string, g *groupCopy, logs ranges) (missing error) {
+// commitGroupOffsets commits a group's offsets in the partitions that logs has. It returns an error
+// if logs lacks one of the group's partitions, after it has committed the others.
+func (s *Service) commitGroupOffsets(ctx context.Context, name string, g *groupCopy, logs ranges) (missing error) {
 	im := s.o.Image()
 	var offsets []group.CommitOffset
 	for _, c := range g.due {
@@ -337,9 +339,9 @@ func (g *groupCopy) result(name string) *wire.PbGroupCopied {
 	case is(group.ErrInvalidGroupID):
 		return refused("rename it", g.err)
 	}
-	return retry(g.err)
+	return retryResult(g.err)
 }
 
-func retry(err error) *wire.PbGroupCopied {
+func retryResult(err error) *wire.PbGroupCopied {
 	return &wire.PbGroupCopied{Reason: strings.ToValidUTF8("is not copied yet: "+err.Error(), "?")}
 }

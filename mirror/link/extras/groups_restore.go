@@ -37,12 +37,12 @@ func (s *Service) CommitRestored(ctx context.Context, version uint64, groups []R
 			all[i].offsets[at] = mirror.SourceOffset{Position: p}
 		}
 	}
-	return s.Copier(noMirror).write(ctx, version, all)
+	return s.Copier(noMirror).sendOffsets(ctx, version, all)
 }
 
-// versionOf returns the version that the metadata has of the named mirror, or of the restore for
-// noMirror. It returns 0 if there is no such mirror or restore.
-func versionOf(im *metadata.Image, name string) uint64 {
+// mirrorOrRestoreVersion returns the version that the metadata has of the named mirror, or of the
+// restore for noMirror. It returns 0 if there is no such mirror or restore.
+func mirrorOrRestoreVersion(im *metadata.Image, name string) uint64 {
 	if r := metadata.RestoreOf(im); name == noMirror && r != nil {
 		return r.Version
 	}
@@ -52,8 +52,8 @@ func versionOf(im *metadata.Image, name string) uint64 {
 	return 0
 }
 
-// restoredTarget returns t if a restore is still copying into that topic, and else nil.
-func restoredTarget(im *metadata.Image, t *metadata.Topic) *metadata.Topic {
+// topicIfRestoring returns t if a restore is still copying into that topic, and else nil.
+func topicIfRestoring(im *metadata.Image, t *metadata.Topic) *metadata.Topic {
 	r := metadata.RestoreOf(im)
 	if !r.UnderWay() || r.Phase != metadata.RestoreCopying ||
 		!slices.ContainsFunc(r.Topics, func(restored metadata.RestoredTopic) bool { return restored.ID == t.ID }) {

@@ -153,7 +153,7 @@ func (q groupQuery) fetchOffsets(ctx context.Context, source *kgo.Client, groups
 		}
 		g.fail(f.Err)
 		f.Fetched.Each(func(o kadm.OffsetResponse) {
-			q.add(g, o.Topic, o.Partition, mirror.Position{Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata},
+			q.addOffset(g, o.Topic, o.Partition, mirror.Position{Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata},
 				o.Err)
 		})
 	}
@@ -167,7 +167,7 @@ func (q groupQuery) fetchShareStarts(ctx context.Context, source *kgo.Client, gr
 		g.fail(cmp.Or(firstShardError(err), described[g.id].Err))
 		for _, partitions := range described[g.id].Offsets {
 			for _, o := range partitions {
-				q.add(g, o.Topic, o.Partition, mirror.Position{Offset: o.StartOffset, LeaderEpoch: -1}, o.Err)
+				q.addOffset(g, o.Topic, o.Partition, mirror.Position{Offset: o.StartOffset, LeaderEpoch: -1}, o.Err)
 			}
 		}
 	}
@@ -182,7 +182,7 @@ func firstShardError(err error) error {
 	return err
 }
 
-func (q groupQuery) add(g *sourceGroup, topic string, partition int32, p mirror.Position, err error) {
+func (q groupQuery) addOffset(g *sourceGroup, topic string, partition int32, p mirror.Position, err error) {
 	switch {
 	case !q.topics[topic]:
 	case err != nil:
@@ -218,7 +218,7 @@ func idsOf(groups []*sourceGroup) (ids []string) {
 
 func (r groupsRead) report() (e private.MirrorExtras) {
 	if r.hidden {
-		e.MissingRights = append(e.MissingRights, hiddenGroups())
+		e.MissingRights = append(e.MissingRights, hiddenGroupsNote())
 	}
 	if r.err != nil {
 		e.Skipped = append(e.Skipped, notef("Some groups may be missing: %s.", r.err))
@@ -236,7 +236,7 @@ func (r groupsRead) report() (e private.MirrorExtras) {
 	return e
 }
 
-func hiddenGroups() private.MirrorNote {
+func hiddenGroupsNote() private.MirrorNote {
 	return notef("Groups that the mirror's user may not describe are not copied: grant Describe on the group * " +
 		"at the source, name the groups in groups.include, or set groups.exclude=.* to copy none.")
 }

@@ -69,12 +69,12 @@ func newPartition(s *source, t *topic, local *replica.Partition, epoch metadata.
 	p := &partition{
 		key: key{local.Topic(), local.Index()}, source: s, topic: t, local: local, epoch: epoch,
 	}
-	p.mu.follower, p.mu.missed = mirror.NewFollower(s.grace()), p.record().Missed
+	p.mu.follower, p.mu.missed = mirror.NewFollower(s.staleMetadataGrace()), p.storedState().Missed
 	return p
 }
 
-// record returns what the metadata stores about the partition.
-func (p *partition) record() metadata.MirrorPartition {
+// storedState returns what the metadata stores about the partition.
+func (p *partition) storedState() metadata.MirrorPartition {
 	return p.topic.view.Load().mirrored.Partition(p.key.index)
 }
 
@@ -100,8 +100,8 @@ func (p *partition) assignTo(s *session, to route) {
 	p.session.Store(s)
 }
 
-// release notes that no session holds the partition any more.
-func (p *partition) release() {
+// detachFromSession notes that no session holds the partition any more.
+func (p *partition) detachFromSession() {
 	p.withFollower(func(*mirror.Follower) { p.session.Store(nil) })
 }
 
@@ -111,7 +111,7 @@ func (p *partition) sourceID() uuid.UUID {
 	return p.mu.sourceID
 }
 
-func (p *partition) next(log *localLog) mirror.Request {
+func (p *partition) nextRequest(log *localLog) mirror.Request {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.mu.follower.Next(log.state)
@@ -122,14 +122,14 @@ func (p *partition) next(log *localLog) mirror.Request {
 func (p *partition) withFollower(f func(*mirror.Follower)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.passAnswerTimeLocked()
+	p.syncResponseTimeLocked()
 	f(p.mu.follower)
 }
 
-// passAnswerTimeLocked tells the follower when the source last answered the partition's session.
+// syncResponseTimeLocked tells the follower when the source last answered the partition's session.
 // This is done on demand and not after each response, so that a response costs nothing for the idle
 // partitions that it leaves out.
-func (p *partition) passAnswerTimeLocked() {
+func (p *partition) syncResponseTimeLocked() {
 	if s := p.session.Load(); s != nil && p.mu.follower.Verified() {
 		if at := s.answeredAt.Load(); at != nil {
 			p.mu.follower.Unchanged(*at)
@@ -169,10 +169,10 @@ func (p *partition) backOff(now time.Time, err error) {
 	p.mu.follower.Recheck()
 	p.mu.retryAt = now.Add(tick.Backoff{First: firstPause, Max: longestPause}.Pause(p.mu.attempts))
 	p.mu.attempts, p.mu.problem = p.mu.attempts+1, err
-	p.report(err)
+	p.reportOutcome(err)
 }
 
-func (p *partition) report(err error) {
+func (p *partition) reportOutcome(err error) {
 	p.source.set.o.Failures.Report(failing.Work{
 		Part: failing.Mirrors, Topic: p.key.topic, Partition: p.key.index, Owner: p, Grace: failing.Failover,
 	}, err)
@@ -199,13 +199,13 @@ func (p *partition) retryAt() time.Time {
 	return p.mu.retryAt
 }
 
-// succeeded resets the backoff and clears the problem, if the local log has been verified.
-func (p *partition) succeeded() {
+// resetBackoff resets the backoff and clears the problem, if the local log has been verified.
+func (p *partition) resetBackoff() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.follower.Verified() {
 		p.mu.attempts, p.mu.problem = 0, nil
-		p.report(nil)
+		p.reportOutcome(nil)
 	}
 }
 
@@ -216,17 +216,17 @@ func (p *partition) fail(f *mirror.Failure) {
 	p.mu.follower.Recheck()
 	p.mu.failure = f
 	p.mu.Unlock()
-	p.report(nil) // the partition is no longer retried; its state shows the failure
+	p.reportOutcome(nil) // the partition is no longer retried; its state shows the failure
 	p.source.logger.Error("mirrored partition has failed and keeps its records; see kctl mirror recover",
 		"topic", p.key.topic, "partition", p.key.index, "offset", f.At, "err", f.Text)
 	p.source.recorder.notify(p)
 }
 
 func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress {
-	record, rules := p.record(), p.source.startRules(p)
+	record, rules := p.storedState(), p.source.startRules(p)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.passAnswerTimeLocked()
+	p.syncResponseTimeLocked()
 	out := p.mu.follower.Progress(now, log)
 	p.mu.meter.Describe(now, &out)
 	out.Topic, out.Partition, out.Missed = p.key.topic, p.key.index, p.mu.missed

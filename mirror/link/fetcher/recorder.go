@@ -80,11 +80,11 @@ func (r *recorder) reconcile(now time.Time, p *partition) (report metadata.Mirro
 		r.unsettled[p] = struct{}{}
 		return report, false
 	}
-	has, log, rules := p.record(), local.state, r.source.startRules(p)
+	has, log, rules := p.storedState(), local.state, r.source.startRules(p)
 	p.mu.Lock()
 	pending := mirror.PendingStart{Offset: has.PendingStart, Since: time.UnixMilli(has.PendingSinceMillis)}
 	to, pending := p.mu.follower.Trim(now, rules, pending, log)
-	want := recordOf(p.key.index, pending, p.mu.missed, p.mu.failure)
+	want := stateToStore(p.key.index, pending, p.mu.missed, p.mu.failure)
 	waits := p.mu.follower.TrimsLater(rules, log)
 	p.mu.Unlock()
 	if to > log.Start {
@@ -100,8 +100,8 @@ func (r *recorder) reconcile(now time.Time, p *partition) (report metadata.Mirro
 	return metadata.MirrorReport{TopicID: p.local.TopicID(), LeaderEpoch: p.epoch, MirrorPartition: want}, want != has
 }
 
-// recordOf builds the state of a partition in the form that the metadata stores.
-func recordOf(index int32, pending mirror.PendingStart, missed int64, f *mirror.Failure) metadata.MirrorPartition {
+// stateToStore builds the state of a partition in the form that the metadata stores.
+func stateToStore(index int32, pending mirror.PendingStart, missed int64, f *mirror.Failure) metadata.MirrorPartition {
 	record := metadata.MirrorPartition{Partition: index, Missed: missed}
 	if pending.Offset > 0 {
 		record.PendingStart, record.PendingSinceMillis = pending.Offset, pending.Since.UnixMilli()

@@ -68,7 +68,7 @@ func (r *router) run(ctx context.Context) {
 			r.waiting[p] = time.Time{}
 		}
 		now := time.Now()
-		due, next := r.due(now, refreshAt)
+		due, next := r.partitionsDueForRetry(now, refreshAt)
 		if !now.Before(refreshAt) {
 			refreshAt, due = now.Add(r.source.settings.Refresh), r.appendRouted(due)
 		}
@@ -81,9 +81,9 @@ func (r *router) run(ctx context.Context) {
 	}
 }
 
-// due returns the waiting partitions whose backoff is over, and the time at which the next backoff
-// ends, or latest if that is earlier.
-func (r *router) due(now, latest time.Time) (due []*partition, next time.Time) {
+// partitionsDueForRetry returns the waiting partitions whose backoff is over, and the time at which
+// the next backoff ends, or latest if that is earlier.
+func (r *router) partitionsDueForRetry(now, latest time.Time) (due []*partition, next time.Time) {
 	next = latest
 	for p := range r.waiting {
 		switch at := p.retryAt(); {
@@ -114,10 +114,10 @@ func (r *router) appendRouted(parts []*partition) []*partition {
 // route asks the source for the leaders of parts. It assigns the waiting partitions to sessions,
 // and recalls from their sessions those that have a new leader or are gone.
 func (r *router) route(ctx context.Context, parts []*partition) {
-	leaders, err := r.lookUp(ctx, parts)
+	leaders, err := r.fetchSourceMetadata(ctx, parts)
 	now := time.Now()
 	for _, p := range parts {
-		to, err := leaders.find(p, err)
+		to, err := leaders.findRoute(p, err)
 		if old, routed := r.routes[p]; routed {
 			if isGone(err) || err == nil && to != old && (to.epoch >= old.epoch || to.id != old.id) {
 				p.moved.Store(true)
@@ -139,7 +139,7 @@ func (r *router) retryOrFail(now time.Time, p *partition, err error) {
 		r.waiting[p] = time.Time{}
 	case since.IsZero():
 		r.waiting[p] = now
-	case now.Sub(since) >= r.source.grace():
+	case now.Sub(since) >= r.source.staleMetadataGrace():
 		delete(r.waiting, p)
 		p.fail(&mirror.Failure{Reason: mirror.SourceDeleted, Anew: true, Text: err.Error()})
 		return
@@ -185,7 +185,7 @@ type sourceTopic struct {
 
 type sourceTopics map[string]sourceTopic
 
-func (r *router) lookUp(ctx context.Context, parts []*partition) (sourceTopics, error) {
+func (r *router) fetchSourceMetadata(ctx context.Context, parts []*partition) (sourceTopics, error) {
 	req, topics := kmsg.NewPtrMetadataRequest(), sourceTopics{}
 	for _, p := range parts {
 		if _, ok := topics[p.key.topic]; !ok {
@@ -227,9 +227,9 @@ var (
 
 func isGone(err error) bool { return errors.Is(err, errDeleted) || errors.Is(err, errReplaced) }
 
-// find returns a partition's route, or why it has none. failed is the error of the Metadata
+// findRoute returns a partition's route, or why it has none. failed is the error of the Metadata
 // request, if there was one.
-func (ts sourceTopics) find(p *partition, failed error) (route, error) {
+func (ts sourceTopics) findRoute(p *partition, failed error) (route, error) {
 	t, pinned := ts[p.key.topic], p.topic.view.Load().mirrored.SourceID
 	to, exists := t.partitions[p.key.index]
 	switch none := (uuid.UUID{}); {

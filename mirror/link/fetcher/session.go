@@ -77,7 +77,7 @@ func newSession(s *source, k sessionKey) *session {
 
 func (s *session) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		s.admit()
+		s.updateAssignments()
 		if len(s.entries) == 0 {
 			s.remote.restart()
 			select {
@@ -86,28 +86,28 @@ func (s *session) run(ctx context.Context) {
 			}
 			continue
 		}
-		if err := s.round(ctx); err != nil && ctx.Err() == nil {
+		if err := s.checkAndFetch(ctx); err != nil && ctx.Err() == nil {
 			s.remote.restart()
 			s.client.ForceMetadataRefresh() // the broker may have another address now
 			for _, e := range s.entries {
-				s.handBack(e, err)
+				s.returnToRouter(e, err)
 			}
 		}
 	}
 }
 
-var errMoved = errors.New("the partition has moved at the source: its leader has changed")
+var errMoved = errors.New("the partition has moved at the source: it has a new leader or is gone")
 
-// admit adds the partitions that the router has assigned, and removes those that have ended or
-// whose leader has changed.
-func (s *session) admit() {
+// updateAssignments adds the partitions that the router has assigned, and removes those that have
+// ended or whose leader has changed.
+func (s *session) updateAssignments() {
 	for p := range s.inbox.take() {
 		e := s.entries[p.key]
 		switch has := e != nil && e.partition == p; {
 		case has && p.ended.Load():
 			s.remove(e)
 		case has && p.moved.Load():
-			s.handBack(e, errMoved)
+			s.returnToRouter(e, errMoved)
 		case !has && !p.ended.Load() && p.session.Load() == s:
 			if e != nil { // the same partition, from an earlier local leader epoch
 				s.remove(e)
@@ -123,15 +123,15 @@ func (s *session) admit() {
 }
 
 func (s *session) remove(e *entry) {
-	s.unlist(e)
+	s.dropFromFetchSession(e)
 	delete(s.entries, e.key)
 	delete(s.todo, e)
 	delete(s.starved, e)
-	e.release()
+	e.detachFromSession()
 }
 
-// handBack returns a partition to the router, which tries it again after a backoff.
-func (s *session) handBack(e *entry, err error) {
+// returnToRouter returns a partition to the router, which tries it again after a backoff.
+func (s *session) returnToRouter(e *entry, err error) {
 	s.remove(e)
 	e.backOff(time.Now(), err)
 	s.source.router.inbox.put(e.partition)
@@ -142,32 +142,32 @@ func (s *session) handBack(e *entry, err error) {
 func (s *session) logOf(e *entry) (*localLog, bool) {
 	log, err := e.log()
 	if err != nil {
-		s.handBack(e, err)
+		s.returnToRouter(e, err)
 	}
 	return log, err == nil
 }
 
-// unlist makes the next fetch remove a partition from the source's fetch session.
-func (s *session) unlist(e *entry) {
+// dropFromFetchSession makes the next fetch remove a partition from the source's fetch session.
+func (s *session) dropFromFetchSession(e *entry) {
 	if e.listed {
 		e.listed, s.remote.forget[e.key] = false, e.id
 	}
 }
 
-// round waits for the rate limit, and then sends the checks and probes that are due, and one fetch.
-// It returns only errors that concern the whole session.
-func (s *session) round(ctx context.Context) error {
+// checkAndFetch waits for the rate limit, and then sends the checks and probes that are due, and
+// one fetch. It returns only errors that concern the whole session.
+func (s *session) checkAndFetch(ctx context.Context) error {
 	if err := s.source.set.throttle.Wait(ctx, 0); err != nil {
 		return err
 	}
-	s.admit()
-	if err := s.check(ctx); err != nil {
+	s.updateAssignments()
+	if err := s.checkDivergence(ctx); err != nil {
 		return err
 	}
-	if err := s.probe(ctx); err != nil {
+	if err := s.fetchStarvedPartitions(ctx); err != nil {
 		return err
 	}
-	changed, wait := s.plan(time.Now()), fetchWait
+	changed, wait := s.planNextFetch(time.Now()), fetchWait
 	if len(s.todo) > 0 {
 		wait = blockedWait
 	}
@@ -179,18 +179,18 @@ func (s *session) round(ctx context.Context) error {
 	return s.fetch(ctx, changed, wait)
 }
 
-// plan decides which entries in todo take part in the next fetch, and returns those whose request
-// has changed. An entry that needs a check, or whose local log refuses appends, is removed from the
-// source's fetch session and stays in todo.
-func (s *session) plan(now time.Time) (changed []*entry) {
+// planNextFetch decides which entries in todo take part in the next fetch, and returns those whose
+// request has changed. An entry that needs a check, or whose local log refuses appends, is removed
+// from the source's fetch session and stays in todo.
+func (s *session) planNextFetch(now time.Time) (changed []*entry) {
 	for e := range s.todo {
 		log, ok := s.logOf(e)
 		if !ok {
 			continue
 		}
-		switch q := e.next(log); {
+		switch q := e.nextRequest(log); {
 		case q.Check:
-			s.unlist(e)
+			s.dropFromFetchSession(e)
 		case log.blocked == nil:
 			if !e.listed || q != e.request {
 				changed = append(changed, e)
@@ -200,9 +200,9 @@ func (s *session) plan(now time.Time) (changed []*entry) {
 			delete(s.todo, e)
 		case e.blockedSince.IsZero():
 			e.blockedSince = now
-			s.unlist(e)
+			s.dropFromFetchSession(e)
 		case now.Sub(e.blockedSince) > maxBlockedTime:
-			s.handBack(e, log.blocked)
+			s.returnToRouter(e, log.blocked)
 		}
 	}
 	return changed
@@ -221,9 +221,9 @@ func (s *session) applyStep(e *entry, step mirror.Step, log *localLog) bool {
 		s.remove(e)
 		e.fail(step.Failure)
 	case err != nil:
-		s.handBack(e, err)
+		s.returnToRouter(e, err)
 	case step.Wait != nil:
-		s.handBack(e, step.Wait)
+		s.returnToRouter(e, step.Wait)
 	default:
 		return true
 	}

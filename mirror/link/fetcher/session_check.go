@@ -18,19 +18,19 @@ import (
 // The timestamps with which ListOffsets asks for the log start and the high watermark.
 const earliest, latest = -2, -1
 
-// answer collects the responses to one partition's check: the end of its leader epoch, the log
+// checkResult collects the responses to one partition's check: the end of its leader epoch, the log
 // start and the high watermark.
-type answer struct {
+type checkResult struct {
 	mirror.CheckResponse
 	missing int // how many responses have not arrived
 	err     error
 }
 
-type answers map[key]*answer
+type checkResults map[key]*checkResult
 
-// got counts one response for a partition, keeps its error code, and returns the partition's
-// answer. It returns nil for a partition that was not asked about.
-func (as answers) got(k key, code int16) *answer {
+// noteResponse counts one response for a partition, keeps its error code, and returns the
+// partition's answer. It returns nil for a partition that was not asked about.
+func (as checkResults) noteResponse(k key, code int16) *checkResult {
 	a := as[k]
 	if a != nil {
 		a.missing, a.err = a.missing-1, cmp.Or(a.err, kerr.ErrorForCode(code))
@@ -38,22 +38,22 @@ func (as answers) got(k key, code int16) *answer {
 	return a
 }
 
-// check verifies the local logs of all partitions that need it against the source. One
+// checkDivergence verifies the local logs of all partitions that need it against the source. One
 // OffsetForLeaderEpoch and two ListOffsets requests serve all of them.
-func (s *session) check(ctx context.Context) error {
+func (s *session) checkDivergence(ctx context.Context) error {
 	var due []*entry
 	for e := range s.todo {
-		if log, ok := s.logOf(e); ok && e.next(log).Check {
-			s.unlist(e)
-			e.request, due = e.next(log), append(due, e)
+		if log, ok := s.logOf(e); ok && e.nextRequest(log).Check {
+			s.dropFromFetchSession(e)
+			e.request, due = e.nextRequest(log), append(due, e)
 		}
 	}
 	if len(due) == 0 {
 		return nil
 	}
-	as := make(answers, len(due))
+	as := make(checkResults, len(due))
 	for _, e := range due {
-		as[e.key] = &answer{CheckResponse: mirror.CheckResponse{To: e.request, Epoch: -1, EpochEnd: -1}, missing: 2}
+		as[e.key] = &checkResult{CheckResponse: mirror.CheckResponse{To: e.request, Epoch: -1, EpochEnd: -1}, missing: 2}
 	}
 	if err := s.askEpochs(ctx, due, as); err != nil {
 		return fmt.Errorf("ask broker %d of the source for leader epochs: %w", s.sessionKey.broker, err)
@@ -64,19 +64,19 @@ func (s *session) check(ctx context.Context) error {
 		}
 	}
 	for _, e := range due {
-		s.checked(e, as[e.key])
+		s.applyCheckResult(e, as[e.key])
 	}
 	return nil
 }
 
-// checked passes the source's complete answer to the partition's follower, and applies its
+// applyCheckResult passes the source's complete answer to the partition's follower, and applies its
 // decision.
-func (s *session) checked(e *entry, a *answer) {
+func (s *session) applyCheckResult(e *entry, a *checkResult) {
 	if a.err == nil && (a.missing != 0 || a.Start < 0 || a.End < 0) {
 		a.err = errors.New("the broker's response lacks the partition's offsets or leader epoch")
 	}
 	if a.err != nil {
-		s.handBack(e, fmt.Errorf("check the log against broker %d of the source: %w", s.sessionKey.broker, a.err))
+		s.returnToRouter(e, fmt.Errorf("check the log against broker %d of the source: %w", s.sessionKey.broker, a.err))
 		return
 	}
 	log, ok := s.logOf(e)
@@ -90,7 +90,7 @@ func (s *session) checked(e *entry, a *answer) {
 	}
 }
 
-func (s *session) askEpochs(ctx context.Context, due []*entry, as answers) error {
+func (s *session) askEpochs(ctx context.Context, due []*entry, as checkResults) error {
 	req := kmsg.NewPtrOffsetForLeaderEpochRequest()
 	req.ReplicaID = -1
 	due = slices.DeleteFunc(slices.Clone(due), func(e *entry) bool { return e.request.Epoch < 0 })
@@ -113,7 +113,7 @@ func (s *session) askEpochs(ctx context.Context, due []*entry, as answers) error
 	}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			if a := as.got(key{t.Topic, p.Partition}, p.ErrorCode); a != nil && p.EndOffset >= 0 {
+			if a := as.noteResponse(key{t.Topic, p.Partition}, p.ErrorCode); a != nil && p.EndOffset >= 0 {
 				a.Epoch, a.EpochEnd = p.LeaderEpoch, p.EndOffset
 			}
 		}
@@ -121,7 +121,7 @@ func (s *session) askEpochs(ctx context.Context, due []*entry, as answers) error
 	return nil
 }
 
-func (s *session) askOffsets(ctx context.Context, due []*entry, as answers, which int64) error {
+func (s *session) askOffsets(ctx context.Context, due []*entry, as checkResults, which int64) error {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.ReplicaID = -1
 	for same := range byTopic(due) {
@@ -139,7 +139,7 @@ func (s *session) askOffsets(ctx context.Context, due []*entry, as answers, whic
 	}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			switch a := as.got(key{t.Topic, p.Partition}, p.ErrorCode); {
+			switch a := as.noteResponse(key{t.Topic, p.Partition}, p.ErrorCode); {
 			case a == nil:
 			case which == earliest:
 				a.Start = p.Offset

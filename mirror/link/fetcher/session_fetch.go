@@ -60,9 +60,9 @@ func (r *remoteSession) advance(id int32) {
 // fetch sends the next request of the session, and handles its response.
 func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duration) error {
 	set := s.source.set
-	req := fetchRequest(s.listed(changed), set.fetchBytes(s.remote.behind))
+	req := fetchRequest(s.partitionsToRequest(changed), set.fetchBytes(s.remote.behind))
 	req.SessionID, req.SessionEpoch = s.remote.id, s.remote.epoch
-	req.ForgottenTopics = s.forgotten()
+	req.ForgottenTopics = s.forgottenTopics()
 	var reserved memory.Claim
 	defer reserved.Release()
 	if req.MaxBytes > smallFetchBytes {
@@ -84,7 +84,7 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 	}
 	s.remote.advance(resp.SessionID)
 	s.remote.behind = size >= smallFetchBytes/2
-	s.handle(resp, false)
+	s.handleFetchResponse(resp, false)
 	if resp.ThrottleMillis == 0 { // a throttled response is empty even if partitions have changed
 		s.answeredAt.Store(&sentAt)
 	}
@@ -101,8 +101,8 @@ func (s *Set) fetchBytes(behind bool) int32 {
 	return int32(max(1, min(size, s.rate.Load()/4)))
 }
 
-// listed returns the partitions that the next request must name.
-func (s *session) listed(changed []*entry) []*entry {
+// partitionsToRequest returns the partitions that the next request must name.
+func (s *session) partitionsToRequest(changed []*entry) []*entry {
 	if s.remote.epoch > 0 {
 		return changed
 	}
@@ -115,7 +115,7 @@ func (s *session) listed(changed []*entry) []*entry {
 	return all
 }
 
-func (s *session) forgotten() (topics []kmsg.FetchRequestForgottenTopic) {
+func (s *session) forgottenTopics() (topics []kmsg.FetchRequestForgottenTopic) {
 	if s.remote.epoch == 0 {
 		return nil
 	}
@@ -149,18 +149,18 @@ func fetchRequest(entries []*entry, maxBytes int32) *kmsg.FetchRequest {
 	return req
 }
 
-// namedFetch caps the version of a fetch so that it names topics and does not use their ids. That
-// is for a source whose brokers support topic ids while its topics have none.
-type namedFetch struct{ *kmsg.FetchRequest }
+// fetchByTopicName caps the version of a fetch so that it names topics and does not use their ids.
+// That is for a source whose brokers support topic ids while its topics have none.
+type fetchByTopicName struct{ *kmsg.FetchRequest }
 
-func (namedFetch) MaxVersion() int16 { return lastNamedFetch }
+func (fetchByTopicName) MaxVersion() int16 { return lastNamedFetch }
 
 // send sends a fetch, and returns the response and the size of its records in bytes. It charges
 // those bytes to the rate limit.
 func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.FetchResponse, int, error) {
 	var sent kmsg.Request = req
 	if s.sessionKey.byName {
-		sent = namedFetch{req}
+		sent = fetchByTopicName{req}
 	}
 	answer, err := s.broker().Request(ctx, sent)
 	resp, _ := answer.(*kmsg.FetchResponse)
@@ -180,8 +180,9 @@ func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.Fetch
 	return resp, size, nil
 }
 
-// handle passes each partition of a response to fetched. alone is mirror.FetchResponse.Alone.
-func (s *session) handle(resp *kmsg.FetchResponse, alone bool) {
+// handleFetchResponse passes each partition of a response to fetched. alone is
+// mirror.FetchResponse.Alone.
+func (s *session) handleFetchResponse(resp *kmsg.FetchResponse, alone bool) {
 	for _, t := range resp.Topics {
 		if resp.Version > lastNamedFetch {
 			t.Topic = s.names[t.TopicID]
@@ -190,13 +191,13 @@ func (s *session) handle(resp *kmsg.FetchResponse, alone bool) {
 			p := &t.Partitions[i]
 			e := s.entries[key{t.Topic, p.Partition}]
 			if e != nil && e.listed && (resp.Version <= lastNamedFetch || e.id == t.TopicID) {
-				s.fetched(e, p, alone)
+				s.handleFetchedPartition(e, p, alone)
 			}
 		}
 	}
 }
 
-func (s *session) fetched(e *entry, p *kmsg.FetchResponseTopicPartition, alone bool) {
+func (s *session) handleFetchedPartition(e *entry, p *kmsg.FetchResponseTopicPartition, alone bool) {
 	if e.ended.Load() { // the partition may have been paused while the fetch waited
 		s.remove(e)
 		return
@@ -207,7 +208,7 @@ func (s *session) fetched(e *entry, p *kmsg.FetchResponseTopicPartition, alone b
 		Records: p.RecordBatches, Alone: alone,
 	}
 	if err != nil && !r.OutOfRange {
-		s.handBack(e, fmt.Errorf("fetch from broker %d of the source: %w", s.sessionKey.broker, err))
+		s.returnToRouter(e, fmt.Errorf("fetch from broker %d of the source: %w", s.sessionKey.broker, err))
 		return
 	}
 	log, ok := s.logOf(e)
@@ -227,7 +228,7 @@ func (s *session) fetched(e *entry, p *kmsg.FetchResponseTopicPartition, alone b
 	// After an error, the last copied batch is fetched again for comparison. Receiving only that batch
 	// does not end the backoff, because the next batch may be the one that fails.
 	if onlyOld := len(r.Records) > 0 && len(step.Batches) == 0; !onlyOld || !behind {
-		e.succeeded()
+		e.resetBackoff()
 	}
 	_, was := s.starved[e]
 	if len(r.Records) > 0 || !behind || !log.state.Compacted {
@@ -241,14 +242,14 @@ func (s *session) fetched(e *entry, p *kmsg.FetchResponseTopicPartition, alone b
 	}
 }
 
-// probe fetches each starved partition in a request of its own.
+// fetchStarvedPartitions fetches each starved partition in a request of its own.
 //
 // A compacted partition can get no records although the source's end is ahead, for two reasons.
 // Other partitions may have filled the responses, and then the records are still to come. Or
 // compaction has removed every batch up to the source's end, and then the copy must fill the gap or
 // it never catches up. A broker always returns a batch, if it has one, to a fetch of a single
 // partition, so only such a fetch tells the two cases apart.
-func (s *session) probe(ctx context.Context) error {
+func (s *session) fetchStarvedPartitions(ctx context.Context) error {
 	now, probes := time.Now(), 0
 	for e, since := range s.starved {
 		if !e.listed || now.Sub(since) < probeAfter || s.source.set.throttle.Take(0, now) > 0 {
@@ -263,7 +264,7 @@ func (s *session) probe(ctx context.Context) error {
 			return err
 		}
 		reserved := s.source.set.o.Memory.Force(size)
-		s.handle(resp, resp.ThrottleMillis == 0 && (size > 0 || s.onSourceDisk(ctx, e)))
+		s.handleFetchResponse(resp, resp.ThrottleMillis == 0 && (size > 0 || s.onSourceDisk(ctx, e)))
 		reserved.Release()
 	}
 	return nil

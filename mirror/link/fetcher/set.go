@@ -79,7 +79,7 @@ func (s *Set) Run(ctx context.Context) error {
 		changed := first || delta.Mirrors || len(delta.Topics)+len(delta.Configs) > 0
 		if err == nil && changed && metadata.MirrorsOf(im).Len()+len(s.mu.sources) > 0 {
 			if err = s.o.Replicas.WaitApplied(ctx, im.Index()); err == nil {
-				s.apply(ctx, im)
+				s.applyImage(ctx, im)
 			}
 		}
 		if ctx.Err() != nil {
@@ -91,9 +91,9 @@ func (s *Set) Run(ctx context.Context) error {
 	}
 }
 
-// apply keeps one running source for each mirror of which this broker leads a partition. It
+// applyImage keeps one running source for each mirror of which this broker leads a partition. It
 // restarts the source of a mirror whose settings have changed.
-func (s *Set) apply(ctx context.Context, im *metadata.Image) {
+func (s *Set) applyImage(ctx context.Context, im *metadata.Image) {
 	s.settings = config.MirrorOf(s.o.Replicas.Layers(im, ""))
 	s.throttle.SetRate(float64(s.settings.ThrottledRate))
 	s.rate.Store(s.settings.ThrottledRate)

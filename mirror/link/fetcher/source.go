@@ -127,9 +127,9 @@ func (s *source) stop() {
 	s.running.Wait()
 }
 
-// grace is how long the source's metadata may be stale. A missing topic or a leader epoch that is
-// too old fails a partition only after it has lasted that long.
-func (s *source) grace() time.Duration { return max(s.settings.Refresh, minGrace) }
+// staleMetadataGrace is how long the source's metadata may be stale. A missing topic or a leader
+// epoch that is too old fails a partition only after it has lasted that long.
+func (s *source) staleMetadataGrace() time.Duration { return max(s.settings.Refresh, minGrace) }
 
 func (s *source) startRules(p *partition) mirror.StartRules {
 	if p.topic.view.Load().mirrored.ApplyDeletions {
