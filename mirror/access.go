@@ -111,7 +111,8 @@ func (p *accessPlanner) addUser(principal string) {
 	}
 }
 
-// addRule creates a rule here. listed says that Made already has the rule.
+// addRule creates an ACL or quota in this cluster. listed says that the rule is already on the
+// mirror's list of the rules that it has created.
 func (p *accessPlanner) addRule(r metadata.Record, listed bool) {
 	p.Change.Put, p.Change.IfAbsent = append(p.Change.Put, r), append(p.Change.IfAbsent, r)
 	if !listed {

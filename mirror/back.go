@@ -104,8 +104,8 @@ func backCopyChange(m *metadata.Mirror, t metadata.MirrorTopic) metadata.CopyCha
 	return change
 }
 
-// BackState returns the answer to a step of `kctl mirror back`: the leader epochs and marks of the
-// partitions that the request names.
+// BackState returns the response to a step of `kctl mirror back`. For each requested partition it
+// has the leader epoch, and the batch that is being sent back to the source.
 func (t Target) BackState(q private.BackRequest) (state private.BackState, err error) {
 	for _, name := range q.Topics {
 		stored, local, err := topicToSendBack(t.Image, t.Mirror, name)

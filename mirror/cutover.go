@@ -21,8 +21,8 @@ import (
 const (
 	// StillFor is how long the source's end offsets must stay the same before a cut-over goes on.
 	StillFor = 2 * time.Second
-	// FreezeSettles is how long a cut-over waits, after one broker of the source shows the freeze, for
-	// the freeze to reach the source's other brokers.
+	// FreezeSettles is how long a cut-over waits after one source broker reports that writes are
+	// blocked, so that the setting reaches the source's other brokers too.
 	FreezeSettles = 500 * time.Millisecond
 	// LateWatch is how long after a cut-over the controller checks the source for records that a
 	// forgotten producer has written there.
@@ -173,8 +173,9 @@ func Cutovers(im *metadata.Image, m *metadata.Mirror) (all []Target) {
 	return all
 }
 
-// RecordFreeze returns the change that marks the topics as frozen and stores the max.message.bytes
-// that each has at the source, so that a thaw can restore it.
+// RecordFreeze returns the change that marks the topics as frozen (blocked for writes at the
+// source). It stores each topic's max.message.bytes at the source, so that the setting can be
+// restored.
 func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 	own := map[string]string{}
 	for _, s := range source {
@@ -216,8 +217,8 @@ func (t Target) Stop(now time.Time, ends map[string][]SourceEnd) metadata.AlterM
 	return c
 }
 
-// ToThaw lists the topics that are still frozen at the source although their cut-over was cancelled
-// or has timed out.
+// ToThaw lists the topics whose writes are still blocked at the source although their cut-over was
+// cancelled or has timed out.
 func ToThaw(m *metadata.Mirror) []*metadata.MirrorTopic {
 	return slices.DeleteFunc(slices.Collect(m.Topics()), func(t *metadata.MirrorTopic) bool {
 		return !t.Frozen || t.Freeze || t.State.Ended()

@@ -46,7 +46,7 @@ type Poll struct {
 	Adopt bool
 }
 
-// Differences is the outcome of a Poll.
+// Differences is the result of comparing the source's topics with the local ones.
 type Differences struct {
 	Change metadata.AlterMirror
 	// More says that Change creates as many partitions as one command may, and that more are missing.
@@ -58,8 +58,8 @@ type Differences struct {
 	Adopted []string
 }
 
-// Owner is how a mirror is named as the owner of its partitions, as in the error that refuses a
-// producer.
+// Owner returns the text that names a mirror as the owner of its partitions, for example in the
+// error that refuses a producer.
 func Owner(mirror string) string { return fmt.Sprintf("mirror %q", mirror) }
 
 // ownedBy reports whether a local topic is a copy that the named mirror owns. The topic's id does

@@ -70,8 +70,8 @@ type Follower struct {
 	// startWhileEmpty is the highest log start of the source that was seen while the local log was
 	// empty. The local log has no records below it, so its start may move there without a delay.
 	startWhileEmpty int64
-	// idleFor is how long nothing was appended, if that was longer than delete.retention.ms. The
-	// source may then have removed tombstones from the offsets below tombstoneRiskBelow.
+	// idleFor is how long nothing was appended, if that was longer than delete.retention.ms. In
+	// that time the source may have removed tombstones at offsets below tombstoneRiskBelow.
 	idleFor            time.Duration
 	tombstoneRiskBelow int64
 	source             sourceEnds
@@ -178,7 +178,8 @@ const (
 	TombstonesMissed FailureReason = "tombstones"
 )
 
-// Failure says why a partition has stopped copying, and what `kctl mirror recover` must give up.
+// Failure says why a partition has stopped copying, and which records `kctl mirror recover` must
+// drop.
 type Failure struct {
 	Reason FailureReason
 	// At is where the log must be truncated to follow the source again.
@@ -188,7 +189,8 @@ type Failure struct {
 	Text string // the reason in words, for the status and the log
 }
 
-// CheckResponse is the source's answer to a check.
+// CheckResponse has the source's epoch end offset, log start and high watermark, with which the
+// local log is checked for divergence.
 type CheckResponse struct {
 	To    Request
 	Epoch int32 // the source's largest leader epoch at or below To.Epoch; -1 if it does not know
@@ -200,8 +202,9 @@ type CheckResponse struct {
 // errSourceBehind is the reason to wait while the source names an epoch older than the log's.
 var errSourceBehind = errors.New("the source's leader epoch is older than the copied records' epoch")
 
-// maxStaleEpochs is more leader epochs than a stale leader is ever behind, and fewer than the jump
-// that the epochs make when a copy ends (metadata.EpochGap). So it tells these two cases apart.
+// maxStaleEpochs tells a stale source leader from a copy that has ended. A stale leader is never
+// this many leader epochs behind, and the end of a copy raises the epoch by more
+// (metadata.EpochGap).
 const maxStaleEpochs = 5000
 
 // Checked decides what follows from the source's answer to a check. It ignores the answer to a

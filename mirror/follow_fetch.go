@@ -192,8 +192,8 @@ func (a *fetchedBatches) add(b batch.Batch, p []byte, converted bool) (err error
 	return nil
 }
 
-// fill starts the collected batches with an empty batch that covers the offsets below to, which the
-// source no longer has.
+// fill starts the collected batches with an empty batch that covers the missing offsets, up to the
+// offset to. The source no longer has records at those offsets.
 func (a *fetchedBatches) fill(to int64) {
 	a.out, a.owned, a.next, a.gaps = batch.Empty(a.next, to, a.epoch), true, to, true
 }

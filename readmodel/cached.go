@@ -19,7 +19,8 @@ var errStopped = errors.New("the broker is stopping")
 
 // cached computes a value on demand, on one goroutine, however many callers ask for it.
 type cached[T any] struct {
-	// compute returns a value whose inputs were all read after asOf, which is not before since.
+	// compute returns the value, and a time before which none of its inputs was read. That time
+	// must not be earlier than the argument since.
 	compute func(ctx context.Context, since time.Time) (value *T, asOf time.Time)
 	wake    chan struct{} // one slot
 	stopped chan struct{}
@@ -86,7 +87,8 @@ func (c *cached[T]) computedAfter(ctx context.Context, t time.Time) (*T, error) 
 	}
 }
 
-// recent returns a recent value, or after waiting the last one, which may be nil.
+// recent returns a recently computed value. If none is ready within the time limit, it returns the
+// last value, which may be nil.
 func (c *cached[T]) recent(ctx context.Context, wait time.Duration) *T {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()

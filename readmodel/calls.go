@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Level is the cluster level of the model's calls.
+// Level is the cluster level that a broker must support to answer the read model's requests.
 const Level metadata.Level = 2
 
 // Reasons why a broker does not report.

@@ -51,7 +51,8 @@ func (all clients) sorted() []Client {
 	return list
 }
 
-// joinClients counts the newest push of each client instance, which may have pushed to several brokers.
+// joinClients merges the clients of all brokers' reports. A client instance may have pushed metrics
+// to several brokers; only its newest push counts.
 func joinClients(reports map[metadata.BrokerID]*report) []Client {
 	all, newest := clients{}, map[uuid.UUID]telemetry.Push{}
 	for _, r := range reports {

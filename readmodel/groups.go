@@ -16,8 +16,8 @@ import (
 	"github.com/karstlog/karst/group/streams"
 )
 
-// Group asks the group's coordinator to measure it now. It fails with group.ErrNotFound if there is
-// no such group.
+// Group asks a group's coordinator for the group's current state and lag. It fails with
+// group.ErrNotFound if there is no such group.
 func (m *Model) Group(ctx context.Context, id string) (*GroupDetail, error) {
 	t, ok := m.o.Set.Image().Topic(metadata.OffsetsTopic)
 	if !ok {
@@ -52,7 +52,7 @@ func (m *Model) serveGroup(ctx context.Context, id string) (*GroupDetail, error)
 	return d, nil
 }
 
-// groupState is a group while it is measured.
+// groupState is a copy of a group's state, from which its lag is computed.
 type groupState struct {
 	Group
 	metadata   []*metadata.Topic // of Topics

@@ -105,8 +105,8 @@ func (m *Model) serveHistory(_ context.Context, q historyQuery) ([][]Count, erro
 	return all, nil
 }
 
-// History returns the last points of some series, for at most a day. It asks all brokers, because earlier owners of a
-// series keep their part.
+// History returns the last points of some series, for at most a day. It asks all brokers, because a
+// broker that recorded a series earlier still holds the points from that time.
 func (m *Model) History(ctx context.Context, span time.Duration, series ...Series) History {
 	n := int32(min(max(span/time.Minute, 1), history.Minutes))
 	q := historyQuery{First: minuteOf(time.Now()) - n + 1, Minutes: n, Series: series}

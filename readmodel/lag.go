@@ -22,13 +22,14 @@ import (
 const (
 	// stepTimeout bounds each step of a measurement that asks other brokers.
 	stepTimeout = 2 * time.Second
-	// probeBatch is small because probes read from disk, and share a connection with heartbeats.
+	// probeBatch is the most records that one request asks a leader about. It is small because the
+	// leader reads them from disk, and the request shares a connection with heartbeats.
 	probeBatch = 256
-	// fewTopics is the most topics for which a request for log ends reads the logs by itself.
-	// Larger requests share one reading.
+	// fewTopics is the most topics for which a request for log end offsets reads the logs by
+	// itself. Larger requests share one read of all logs.
 	fewTopics = 20
-	// endsPause is how long a shared reading of log ends waits for the requests of the other
-	// coordinators.
+	// endsPause is how long a shared read of log end offsets is delayed, so that it can serve the
+	// other group coordinators' requests too.
 	endsPause = 60 * time.Millisecond
 )
 
@@ -66,8 +67,8 @@ func (m *Model) readAllLogEnds(ctx context.Context, _ time.Time) (*leaderLogStat
 	return &led, at
 }
 
-// ledBy yields those logs of a broker that it leads according to both its own report and the
-// metadata.
+// ledBy yields the statistics of the logs that a broker leads according to both its own report and
+// the metadata.
 func ledBy(id metadata.BrokerID, t *metadata.Topic, logs []replica.LogStats) iter.Seq[*replica.LogStats] {
 	return func(yield func(*replica.LogStats) bool) {
 		for i := range logs {
@@ -135,9 +136,9 @@ type lagMeasurement struct {
 	busy        map[int64]*metadata.Txn     // open transactions by producer id; filled on demand
 }
 
-// measureLag fills in the lag of groups. It reads the ends after the offsets, so that a lag is
-// never too small. It returns the timestamps that it used, so that a group whose offsets do not
-// move costs no further disk read.
+// measureLag fills in the lag of groups. It reads the log ends after the committed offsets, so that
+// a lag is never too small. It returns the record timestamps that it used; the caller passes them
+// in next time, so that an idle group costs no further disk read.
 func (m *Model) measureLag(ctx context.Context, im *metadata.Image, groups []*groupState, known timestamps) timestamps {
 	m.readShareOffsets(ctx, groups)
 	topics := map[uuid.UUID]bool{}

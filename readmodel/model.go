@@ -103,7 +103,7 @@ func (m *Model) ViewForAdvice(ctx context.Context) (*View, error) {
 	return m.View(ctx)
 }
 
-// lastViewIfLarge returns the last view if it is of a large cluster.
+// lastViewIfLarge returns the last view if the cluster is large, and else nil.
 func (m *Model) lastViewIfLarge() *View {
 	if v := m.view.last(); v != nil && v.Health.Partitions >= manyPartitions {
 		return v
@@ -124,7 +124,7 @@ func (m *Model) Fresh(ctx context.Context) (*View, error) {
 	return m.view.computedAfter(ctx, time.Now())
 }
 
-// buildView asks all brokers for reports that were begun after a time.
+// buildView builds a view from reports that all brokers began after the given time.
 func (m *Model) buildView(ctx context.Context, since time.Time) (*View, time.Time) {
 	at, im := time.Now(), m.o.Set.Image()
 	age := min(at.Sub(since), maxReportAge)
@@ -145,8 +145,8 @@ func (m *Model) buildView(ctx context.Context, since time.Time) (*View, time.Tim
 	return v, at.Add(-age)
 }
 
-// Lags answers kctl from fresh measurements. The caller removes from Progress what ACLs hide within
-// a group.
+// Lags returns freshly measured consumer lag for kctl. The caller must remove from each group's
+// Progress what the user's ACLs hide.
 func (m *Model) Lags(ctx context.Context, q private.LagsRequest, seesGroup, seesTopic func(string) bool) private.Lags {
 	groups, complete := m.freshGroups(ctx, q, seesGroup)
 	a := private.Lags{Groups: map[string]private.TotalLag{}, Partial: !complete}
@@ -167,14 +167,16 @@ func (m *Model) Lags(ctx context.Context, q private.LagsRequest, seesGroup, sees
 	return a
 }
 
-// fewGroups is the number of groups up to which asking for each is cheaper than a view.
+// fewGroups is the number of groups up to which asking each group's coordinator is cheaper than
+// building a view of the whole cluster.
 const fewGroups = 3
 
 // manyPartitions is the number of partitions from which visiting all of them takes a noticeable
 // time.
 const manyPartitions = 10_000
 
-// freshGroups measures the named groups, or all.
+// freshGroups measures the lag of the groups that the request names, or of all groups if it names
+// none.
 func (m *Model) freshGroups(ctx context.Context, q private.LagsRequest, sees func(string) bool) ([]Group, bool) {
 	var all []Group
 	ids := q.Groups

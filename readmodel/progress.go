@@ -54,8 +54,8 @@ type sample struct {
 	byAge, bySize float64 // see private.Retention
 }
 
-// stalledOffset is a committed offset that has unread records after it, and when it was first seen
-// so.
+// stalledOffset is a committed offset with unread records after it, and the time at which it was
+// first seen in that state.
 type stalledOffset struct {
 	offset Count
 	since  int64
@@ -72,7 +72,8 @@ func (ts *progressTracker) dropUnmeasured() {
 	})
 }
 
-// observe adds a measurement, and fills in what follows from the earlier ones.
+// observe adds a measurement of a group's offsets, and fills in the values that come from comparing
+// it with earlier measurements.
 func (ts *progressTracker) observe(key trackKey, o *observation, nowMs int64) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -235,9 +236,9 @@ func (o *observation) findSlowest(positions []Position) {
 	}
 }
 
-// describeOpenTxn describes the open transaction that begins at a record. That record may have any
-// timestamp, and the transaction may have begun in another partition, so the later of the two times
-// counts.
+// describeOpenTxn describes the open transaction that begins at a record. Its start is the later of
+// the record's timestamp and the transaction's start time: a producer may set any timestamp, and
+// the transaction may have begun in another partition.
 func (s *lagMeasurement) describeOpenTxn(at recordID, first recordHeader) private.Standing {
 	held := private.Standing{Partition: at.partition, Offset: int64(at.offset), SinceMs: first.written}
 	if s.busy == nil {
@@ -252,7 +253,7 @@ func (s *lagMeasurement) describeOpenTxn(at recordID, first recordHeader) privat
 	return held
 }
 
-// retentionOf returns the limits at which a topic's records are deleted; negative: none.
+// retentionOf returns a topic's retention limits. A negative value means no limit.
 func (m *Model) retentionOf(s *lagMeasurement, topic string) config.Retention {
 	var own string // most topics have the same few settings, and parsing is slow
 	if set := s.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic}); len(set) > 0 {
@@ -285,7 +286,7 @@ func (o *observation) setRetentionRisk(limit config.Retention) {
 	}
 }
 
-// rebalancesWithMemberLoss are the recent rebalances in which the group lost a member.
+// rebalancesWithMemberLoss returns the recent rebalances in which the group lost a member.
 func rebalancesWithMemberLoss(g *group.Group, now time.Time) (all []private.Rebalance) {
 	for _, r := range g.History() {
 		lost := r.Late != "" || r.Cause == group.CauseLeft || r.Cause == group.CauseSession

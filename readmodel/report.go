@@ -23,9 +23,12 @@ const (
 	// maxPositions is the most positions (a group's progress in one partition) that a report
 	// includes. With more, it includes none.
 	maxPositions = 100_000
-	// batchPositions bounds the positions in memory. A group has one for every partition of its topics, even without an offset.
+	// batchPositions bounds how many positions (a group's progress in one partition) are in memory
+	// at a time. A group has a position for every partition of its topics, even without a committed
+	// offset.
 	batchPositions = 500_000
-	// maxClients bounds the clients in a report. The rest share one row.
+	// maxClients bounds the clients that a report lists. All further clients are summed up in one
+	// row.
 	maxClients = 10_000
 
 	rateWindow    = 5 * time.Second
@@ -45,7 +48,7 @@ type report struct {
 }
 
 type topicReport struct {
-	Stats replica.TopicStats // see foldFollowers
+	Stats replica.TopicStats // see mergeFollowerLogs
 	Rates Rates
 }
 
@@ -60,7 +63,8 @@ type window[T any] struct {
 	olderAt, newerAt time.Time
 }
 
-// advance adds a sample. It returns one that is at least width old, or the first.
+// advance adds a sample. It returns an earlier sample that is at least as old as the duration
+// width, or the first sample if none is that old.
 func (w *window[T]) advance(now time.Time, width time.Duration, sample T) (before T, age time.Duration) {
 	if now.Sub(w.newerAt) >= width {
 		*w = window[T]{w.newer, sample, w.newerAt, now}
@@ -150,8 +154,9 @@ func (r *reporter) topics(now time.Time) map[uuid.UUID]topicReport {
 	return topics
 }
 
-// mergeFollowerLogs replaces the logs that this broker does not lead with a single entry at the
-// end. A view needs only the sum of their sizes, also in earlier releases.
+// mergeFollowerLogs replaces the statistics of this broker's follower logs with a single entry at
+// the end of the list. A view needs only the sum of their sizes, and so do the views of earlier
+// releases.
 func mergeFollowerLogs(logs []replica.LogStats) []replica.LogStats {
 	led, rest := logs[:0], replica.LogStats{Index: math.MaxInt32}
 	for _, l := range logs {

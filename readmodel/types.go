@@ -48,8 +48,8 @@ type View struct {
 	At         time.Time
 	Image      *metadata.Image
 	Controller int32 // -1: none
-	// LastContact is how long ago this broker last heard of a controller, if it has none; -1:
-	// never.
+	// LastContact is, while there is no controller, the time since this broker last heard from one.
+	// It is -1 if the broker never has.
 	LastContact time.Duration
 	Brokers     []Broker // by id
 	Topics      []Topic  // by name
@@ -66,7 +66,7 @@ type View struct {
 	reports map[metadata.BrokerID]*report
 }
 
-// Health counts partitions.
+// Health counts partitions by their state of replication.
 type Health struct {
 	Partitions      int `json:"partitions"`
 	Leaderless      int `json:"leaderless"`
@@ -168,7 +168,7 @@ type Group struct {
 	Lag          Count      `json:"lag"`
 	TimeLagMs    Count      `json:"time_lag_ms"`
 	Topics       []TopicLag `json:"topics"` // by name
-	// Progress is not filtered by ACLs, like the rest of a View.
+	// Progress is not filtered by the user's ACLs; no part of a View is.
 	Progress private.GroupProgress `json:"-"`
 }
 
@@ -181,7 +181,8 @@ type TopicLag struct {
 	Members   int    `json:"members"`     // that have partitions of the topic
 	Assigned  int    `json:"assigned_partitions"`
 
-	// MeasuredLag and MeasuredTimeLagMs leave out the partitions that could not be measured. They are unknown if none could.
+	// MeasuredLag and MeasuredTimeLagMs leave out the partitions that could not be measured. They
+	// are Unknown if no partition could be measured.
 	MeasuredLag, MeasuredTimeLagMs Count `json:"-"`
 	// Offsets counts the partitions with a committed offset. OffsetSum and CommittedLag cover only those.
 	Offsets                 int   `json:"-"`
@@ -224,7 +225,7 @@ type ClientKey struct {
 	Listener  string `json:"listener"`
 }
 
-// Client sums up open connections.
+// Client sums up the open connections that have the same ClientKey.
 type Client struct {
 	ClientKey
 	Connections map[int32]int      `json:"connections"` // by broker
@@ -245,14 +246,14 @@ type Event struct {
 // Quantity is a measured value of which the broker keeps a history.
 type Quantity int8
 
-// The quantities that have a history. The first two belong to a topic, the last to a group.
+// The quantities that have a history. The first two are measured per topic, and the last per group.
 const (
 	BytesIn Quantity = iota
 	BytesOut
 	Lag
 )
 
-// Series names a history.
+// Series identifies one time series in the history.
 type Series struct {
 	Of      Quantity
 	Name    string // of the topic or group

@@ -26,7 +26,8 @@ func (h *Health) count(p *metadata.Partition, minISR int) {
 	(*metadata.PartitionCounts)(h).Add(p, minISR)
 }
 
-// joinReports builds a view. It has no other inputs and does not modify the reports.
+// joinReports builds a view of the cluster from the metadata and the brokers' reports. It has no
+// other inputs and does not modify the reports.
 func joinReports(im *metadata.Image, reports map[metadata.BrokerID]*report, failed failures, minISR func(topic string) int) *View {
 	v := &View{Image: im, reports: reports, Clients: joinClients(reports), Brokers: make([]Broker, len(im.Brokers()))}
 	brokers := map[metadata.BrokerID]*Broker{}
@@ -123,7 +124,7 @@ func (v *View) joinGroups() {
 		}
 	}
 	slices.SortFunc(groups, func(a, b *Group) int { return strings.Compare(a.ID, b.ID) })
-	// A group may have moved between two reports.
+	// A group whose coordinator has just changed may appear in two brokers' reports.
 	groups = slices.CompactFunc(groups, func(a, b *Group) bool { return a.ID == b.ID })
 	v.Groups = slices.Grow(v.Groups, len(groups))
 	for _, g := range groups {

@@ -54,9 +54,9 @@ func (r Rules) timeout(t *metadata.Txn) time.Duration {
 	return d
 }
 
-// keptGrace is how much longer a transactional id lives while it has kept decisions (see Keeper),
-// which are dropped with it. The time is limited, because a leader never releases a decision that
-// its own snapshot lacked.
+// keptGrace delays the expiry of a transactional id while the metadata still keeps outcomes of its
+// transactions (see Keeper), because they would be dropped with the id. The delay is limited,
+// because a leader never releases an outcome that its own snapshot lacked.
 const keptGrace = 7 * 24 * time.Hour
 
 // Expired returns up to limit commands that remove transactional ids unused for longer than Expiry.

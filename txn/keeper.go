@@ -40,8 +40,9 @@ type pendingSync struct {
 	end      int64
 }
 
-// Round visits all kept decisions. It returns the logs that have lost a marker (see Log.Lost), and
-// the commands to propose. The next round repeats whatever did not succeed.
+// Round makes one pass over the outcomes of completed transactions that the metadata keeps. It
+// returns the logs that have lost a marker (see Log.Lost), and the commands that release outcomes.
+// The next call repeats whatever did not succeed.
 func (k *Keeper) Round(ledger metadata.Ledger, l Leaderships) (lost []Log, releases []metadata.Command) {
 	r := releasePass{leads: l, before: k.waits, waits: map[keptKey]pendingSync{}}
 	for kept := range ledger.All() {
@@ -57,7 +58,8 @@ type releasePass struct {
 	lost          []Log
 }
 
-// releaseCommands returns the releases of one transactional id, one for each revision.
+// releaseCommands returns the commands that release a transactional id's outcomes whose markers are
+// synced, one command for each revision.
 func (r *releasePass) releaseCommands(k *metadata.Kept) (releases []metadata.Command) {
 	var revisions []uint64
 	synced := map[uint64][]metadata.TxnPartition{}

@@ -26,8 +26,9 @@ type Log struct {
 	Guard      producer.TxnGuard
 }
 
-// Lost returns the completed decision of the transaction that is open in the log, if there is one
-// and it is certain. Write its marker, then ask again.
+// Lost returns the outcome of the transaction that is open in the log, if that transaction has
+// already completed and its outcome is certain. The caller writes the marker, and then calls Lost
+// again.
 func (l Log) Lost() (metadata.Decision, bool) {
 	if l.Guard.First < 0 {
 		return metadata.Decision{}, false
@@ -69,8 +70,8 @@ func (l Log) mayHaveExpiredProducer(d metadata.Decision) bool {
 	return t.StartedMillis-d.Millis >= forgetAfter.Milliseconds()
 }
 
-// openTxnMayBeCurrent reports whether the open transaction fits the one that is ongoing or
-// prepared.
+// openTxnMayBeCurrent reports whether the transaction that is open in the log may be the one that
+// the metadata shows as ongoing or prepared.
 func (l Log) openTxnMayBeCurrent() bool {
 	t, ok := l.Image.Txn(l.ID)
 	if ok && t.State == metadata.TxnOngoing {
@@ -79,15 +80,16 @@ func (l Log) openTxnMayBeCurrent() bool {
 	return l.openTxnIsPrepared()
 }
 
-// openTxnIsPrepared reports whether the open transaction fits the one that is prepared.
+// openTxnIsPrepared reports whether the transaction that is open in the log matches the one that
+// the metadata shows as prepared.
 func (l Log) openTxnIsPrepared() bool {
 	t, ok := l.Image.Txn(l.ID)
 	return ok && l.Guard.First >= 0 && t.State.Prepared() && t.Has(l.At) &&
 		metadata.LedgerOf(l.Image).Prepared(t).Covers(l.ProducerID, l.Guard.Epoch)
 }
 
-// Continues reports whether a batch of the given epoch belongs to the transaction that is open in
-// the log. If not, the leader verifies the transaction and then asks Before.
+// Continues reports whether a batch of the given producer epoch belongs to the transaction that is
+// open in the log. If not, the leader verifies the transaction and then calls Log.Before.
 func (l Log) Continues(epoch int16) bool {
 	if l.Guard.First < 0 || l.Guard.Epoch != epoch || l.openTxnIsPrepared() {
 		return false
@@ -134,7 +136,7 @@ func (l Log) Ending(t *metadata.Txn) (metadata.Decision, bool) {
 	return d, l.Guard.Epoch >= d.FirstEpoch
 }
 
-// Has reports whether the log's last marker, at Guard.Marker, is that of d.
+// Has reports whether the producer's last marker in the log, at Guard.Marker, is the marker for d.
 func (l Log) Has(d metadata.Decision) bool {
 	g := l.Guard
 	return g.First < 0 && g.Marker >= 0 && g.Epoch == d.Epoch && (d.Bumped || g.Ended == d.Revision)

@@ -18,7 +18,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Refusals. Most are fatal for a client, so a coordinator confirms that its image is current before it returns one.
+// The errors with which requests are refused. Most are fatal for a client, so a coordinator
+// confirms that its metadata is current before it returns one of them.
 var (
 	ErrUnknownProducer = errors.New("the producer id is not that of the transactional id")                // INVALID_PRODUCER_ID_MAPPING
 	ErrFenced          = errors.New("there is a newer producer with the same transactional id")           // PRODUCER_FENCED
@@ -32,7 +33,8 @@ var (
 // MustSync. The producer must abort.
 var ErrRecordsLost = errors.New("records or offsets of the transaction may have been lost in a power failure")
 
-// MaxEpoch is the highest epoch that a producer is given. One more is left for the markers that end its last transaction.
+// MaxEpoch is the highest epoch that a producer is given. The one remaining int16 value is reserved
+// for the markers that end the producer's last transaction.
 const MaxEpoch = 32766
 
 // Rules holds the limits under which transactions are decided.
@@ -105,8 +107,9 @@ func (r Rules) Init(t *metadata.Txn, q Init) (Decision, error) {
 	}, Answer: next}, nil
 }
 
-// mayInit accepts a new producer, or one with the current or the previous epoch (KIP-360). Once a transaction has begun in the
-// current epoch, the previous epoch can only be a zombie's.
+// mayInit returns an error unless the producer is new, or has the current or the previous epoch
+// (KIP-360). Once a transaction has begun in the current epoch, a request with the previous epoch
+// can only come from a zombie producer.
 func (q Init) mayInit(t *metadata.Txn) error {
 	if q.Producer.ID < 0 || isCurrentProducer(t, q.Producer) ||
 		hasPreviousEpoch(t, q.Producer) && t.State != metadata.TxnOngoing {
@@ -141,8 +144,8 @@ func hasPreviousEpoch(t *metadata.Txn, p Producer) bool {
 	return p.Epoch >= 0 && p.Epoch == t.LastEpoch && p.ID == id
 }
 
-// abortAndFence aborts an open transaction with a higher epoch, which stops its producer wherever
-// it writes.
+// abortAndFence returns the command that aborts an open transaction with a higher producer epoch,
+// which fences the producer in all of the transaction's partitions.
 func abortAndFence(t *metadata.Txn, last int16, nowMillis int64) metadata.Command {
 	return metadata.PrepareTxn{
 		ID: t.ID, Revision: t.Revision, Epoch: t.Epoch + 1, LastEpoch: last, NextProducerID: -1, NowMillis: nowMillis,
@@ -174,8 +177,9 @@ func (r Rules) Add(t *metadata.Txn, q Add) (Decision, error) {
 	}}, nil
 }
 
-// checkCurrentProducer accepts the current producer, once the previous transaction is complete.
-// Fencing errors take precedence (KAFKA-19690).
+// checkCurrentProducer returns an error unless p is the transactional id's current producer, and
+// asks the caller to wait while the previous transaction is being completed. Fencing errors take
+// precedence (KAFKA-19690).
 func checkCurrentProducer(t *metadata.Txn, p Producer) (Decision, error) {
 	switch {
 	case t == nil:

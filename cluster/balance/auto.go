@@ -31,7 +31,8 @@ const returnCooldown = time.Hour
 // reports.
 const reportAge = 15 * time.Second
 
-// Facts is the input of a step. Measure and StoreAnswers may take long, and few steps call them.
+// Facts is the input of Auto.Step. Its functions Measure and StoreAnswers may be slow, so Step
+// calls them only when it needs their results.
 type Facts struct {
 	Now     time.Time
 	View    controller.View
@@ -44,7 +45,7 @@ type Facts struct {
 	StoreAnswers func() bool
 }
 
-// Decision is the outcome of a step.
+// Decision is the result of one call of Auto.Step.
 type Decision struct {
 	// Commands are proposed one after the other. After a failure the rest are dropped, and a later
 	// step decides again.
@@ -70,16 +71,16 @@ type Auto struct {
 	// sharing is set while the plan is one that gives every broker its share of the replicas. When
 	// it ends, the image records these brokers as balanced.
 	sharing bool
-	// blockedByStrays are new brokers that cannot get their full share because logs that were set
-	// aside fill their disks. They are not recorded as balanced, so that they get the rest when the
-	// space is free.
+	// blockedByStrays lists the new brokers that cannot take their full share of the replicas,
+	// because stray logs (logs no longer assigned to the broker) fill their disks. These brokers
+	// are not recorded as balanced, so they get the remaining replicas once the space is free.
 	blockedByStrays []metadata.BrokerID
 	next            time.Time // when to check next whether a plan is needed
 	freed           time.Time // when the disks will show what the last moves have removed
 	left            []removedReplica
 }
 
-// removedReplica is a replica that balancing took from a broker.
+// removedReplica identifies a replica that the balancer has moved off a broker.
 type removedReplica struct {
 	controller.Partition
 	broker int32
@@ -104,7 +105,7 @@ type step struct {
 	store         *bool // whether the object store answers; nil: not asked yet
 }
 
-// Step advances the balancer.
+// Step checks the running moves, plans new ones if needed, and returns the commands to propose.
 func (a *Auto) Step(f Facts) Decision {
 	if f.Level < metadata.BalanceLevel {
 		a.Paused = fmt.Sprintf("it needs cluster level %d, and the cluster is at level %d", metadata.BalanceLevel, f.Level)
@@ -140,7 +141,7 @@ func (a *Auto) Step(f Facts) Decision {
 	return s.Decision
 }
 
-// planMovesIfNeeded makes a plan if there is a cause.
+// planMovesIfNeeded makes a plan if a broker is dead or new, or if a disk is nearly full.
 func (s *step) planMovesIfNeeded() {
 	s.Status = Status{}
 	// A dead broker loses its replicas, so it needs its share again when it returns.
@@ -204,8 +205,8 @@ func (s *step) recordUpBrokersAsBalanced() {
 	})
 }
 
-// brokersBlockedByStrayLogs returns the new brokers that a plan would give more data if the logs
-// that they have set aside were deleted.
+// brokersBlockedByStrayLogs returns the new brokers that would get more data if their stray logs
+// (logs no longer assigned to them) were deleted.
 func (s *step) brokersBlockedByStrayLogs(plan planner.Plan, measures controller.Measures) (ids []metadata.BrokerID) {
 	had, r := s.image.Configs(metadata.Balanced), s.plannerRequest(measures, planner.Even)
 	for i, b := range r.Brokers {

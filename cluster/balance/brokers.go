@@ -22,8 +22,7 @@ const (
 	lost // dead for karst.balance.dead.ms
 )
 
-// availability records whether an incarnation of a broker can get replicas, and since when that has
-// been so.
+// availability records whether a broker's process can receive replicas, and when that last changed.
 type availability struct {
 	incarnation uuid.UUID
 	able        bool
@@ -58,7 +57,7 @@ func (s *step) updateBrokerStates() {
 
 func (s *step) isLost(id metadata.BrokerID) bool { return s.brokers[id] == lost }
 
-// isUnavailable reports whether a move to a broker should be given up.
+// isUnavailable reports whether a broker is in a state in which moves to it should be cancelled.
 func (s *step) isUnavailable(id metadata.BrokerID) bool {
 	since, registered := s.since[id]
 	return !registered || s.isLost(id) || !since.able && s.Now.Sub(since.at) >= s.interval

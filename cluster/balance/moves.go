@@ -78,8 +78,8 @@ func (s *step) checkRunningMoves() {
 	s.addAlterPartitions(cancelled)
 }
 
-// mayCancel reports whether a move can be cancelled safely. It cannot if a new replica is in sync
-// and replaces an old one that is not.
+// mayCancel reports whether a move can be cancelled safely. That is not so if a new replica is
+// already in sync, and the old replica that it replaces is out of sync.
 func (s *step) mayCancel(m move) bool {
 	return len(m.ISR) >= len(m.Replicas)-len(m.Adding) && !s.hasOutOfSyncReplica(m.Partition) &&
 		!slices.ContainsFunc(m.Removing, s.isLost) ||
@@ -101,8 +101,8 @@ func (s *step) addAlterPartitions(changes []metadata.PartitionChange) {
 	}
 }
 
-// dequeueStartedMoves takes the moves out of the queue that have begun, and those of partitions
-// that somebody else has changed.
+// dequeueStartedMoves removes from the queue the moves that have started, and the moves whose
+// partitions somebody else has changed.
 func (s *step) dequeueStartedMoves() {
 	s.queue = slices.DeleteFunc(s.queue, func(planned planner.Move) bool {
 		m, ok := s.findMove(planned.Topic, planned.Index)
@@ -176,8 +176,8 @@ func (s *step) startQueuedMoves() {
 		m, _ := s.findMove(planned.Topic, planned.Index)
 		traffic := measures.Topics[m.topic.ID].Traffic
 		added := slices.DeleteFunc(slices.Clone(planned.To), func(id int32) bool { return slices.Contains(planned.From, id) })
-		// A new replica catches up only with the part of the throttle rate that producers' traffic
-		// leaves, so do not overload a broker.
+		// A new replica must copy the incoming writes as well as its backlog within the throttle
+		// rate, so do not give one broker too much traffic.
 		if slices.ContainsFunc(added, func(id int32) bool {
 			in, works := busy[id]
 			return works && (in.bytes/batchSeconds >= s.rate || in.traffic+traffic > s.rate/2)

@@ -84,7 +84,8 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 	return configChangeCommand(c.Resource, before, after, v.Image.ConfigVersion(c.Resource)), nil
 }
 
-// configScopeOf checks the resource and says which options it has.
+// configScopeOf validates a config resource, and returns the scope of the settings that it can
+// have.
 func (v View) configScopeOf(r metadata.Resource) (config.Scope, error) {
 	switch r.Type {
 	case metadata.ResourceTopic:
@@ -181,7 +182,7 @@ func checkArchiveChange(l config.Layers, r metadata.Resource, before, after map[
 	return nil
 }
 
-// applyOp puts the outcome of one operation into set.
+// applyOp applies one operation of IncrementalAlterConfigs to the settings in the map set.
 func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set map[string]string) error {
 	option, known := config.Lookup(scope, op.Name)
 	if scope == config.ScopeBroker {
@@ -207,8 +208,8 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 		value = appendOrSubtract(op.Op, v.effectiveListValue(scope, option, set), value)
 	}
 	if scope == config.ScopeBroker {
-		// Like Kafka, refuse a bad value of a broker setting as an invalid request. That of a topic
-		// setting is refused as an invalid configuration.
+		// Like Kafka, report a bad value as INVALID_REQUEST for a broker setting, and as
+		// INVALID_CONFIG for a topic setting.
 		switch err := config.CheckBroker(op.Name, value, r.Name == ""); {
 		case errors.As(err, new(*config.ConflictError)):
 			return &ConfigError{Name: op.Name, Reason: err.Error(), Err: err}
@@ -280,7 +281,8 @@ func unknownOption(scope config.Scope, name string) error {
 	return &ConfigError{Name: name, Reason: err.Error(), Err: err}
 }
 
-// configChangeCommand returns the command that turns before into after.
+// configChangeCommand returns the command that changes a resource's settings from the map before to
+// the map after.
 func configChangeCommand(r metadata.Resource, before, after map[string]string, version uint64) metadata.SetConfigs {
 	c := metadata.SetConfigs{Resource: r, CheckVersion: true, Version: version}
 	for _, name := range slices.Sorted(maps.Keys(before)) {

@@ -14,7 +14,7 @@ import (
 // MaxPartitionsPerRequest bounds what one request may create. Kafka's controller has the same bound.
 const MaxPartitionsPerRequest = 10_000
 
-// View is the input of all decisions.
+// View is the input of the controller's decisions: the cluster metadata and this broker's settings.
 type View struct {
 	Image *metadata.Image
 	// Self is the broker that decides; settings of another broker are refused.
@@ -37,7 +37,8 @@ type minISRCache struct {
 	value int
 }
 
-// Draw holds the random inputs of a decision.
+// Draw holds the random values that creating a topic needs, so that this package stays
+// deterministic.
 type Draw struct {
 	ID    uuid.UUID // of the new topic
 	Start uint64    // selects the broker that gets the first partition

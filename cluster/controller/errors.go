@@ -39,7 +39,8 @@ func (e *ConfigError) Error() string { return e.Reason }
 
 func (e *ConfigError) Unwrap() error { return e.Err }
 
-// RequestError refuses a request that contradicts itself or asks for what cannot be changed this way.
+// RequestError means that a request contradicts itself, or asks for a change that this kind of
+// request cannot make.
 type RequestError struct{ Reason string }
 
 func (e *RequestError) Error() string { return e.Reason }
@@ -59,7 +60,8 @@ func badAssignment(format string, args ...any) error {
 	return &AssignmentError{fmt.Sprintf(format, args...)}
 }
 
-// NoReassignmentError refuses to cancel a reassignment where none runs.
+// NoReassignmentError refuses to cancel the reassignment of a partition that is not being
+// reassigned.
 type NoReassignmentError struct{}
 
 func (e *NoReassignmentError) Error() string { return "No partition reassignment is in progress." }

@@ -147,7 +147,7 @@ type LogEnd struct {
 	Unservable bool
 }
 
-// isBetterThan reports whether e can be served and is longer than other, which may be nil.
+// isBetterThan reports whether the log e is usable and longer than the log other, which may be nil.
 func (e *LogEnd) isBetterThan(other *LogEnd) bool {
 	if e.Unservable {
 		return false
@@ -155,7 +155,7 @@ func (e *LogEnd) isBetterThan(other *LogEnd) bool {
 	return other == nil || e.Epoch > other.Epoch || e.Epoch == other.Epoch && e.End > other.End
 }
 
-// Longest returns the longest log that can be served, or nil.
+// Longest returns the end of the longest log that is neither damaged nor offline, or nil.
 func Longest(ends []LogEnd) (best *LogEnd) {
 	for i := range ends {
 		if ends[i].isBetterThan(best) {
@@ -165,9 +165,10 @@ func Longest(ends []LogEnd) (best *LogEnd) {
 	return best
 }
 
-// NeedsRecovery reports whether a partition needs an election by the longest log, and can have it:
-// it is Unproven, and all brokers in LastKnown are unfenced. The caller then collects their log
-// ends and calls Recover.
+// NeedsRecovery reports whether a partition must elect the replica with the longest log, and can do
+// so now. That is so if its last in-sync replica may have lost records in a restart (Unproven), and
+// all brokers in LastKnown are unfenced. The caller then collects their log end offsets and calls
+// Recover.
 func (v View) NeedsRecovery(p *metadata.Partition) bool {
 	return p.Unproven && !slices.ContainsFunc(p.LastKnown, func(id metadata.BrokerID) bool { return !v.usable(id) })
 }

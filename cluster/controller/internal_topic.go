@@ -19,7 +19,7 @@ func checkInternalTopicPolicy(topic string, configs map[string]string) error {
 	return &ConfigError{Name: cleanupPolicy, Reason: topic + " must keep cleanup.policy=compact: retention would delete committed offsets."}
 }
 
-// withInternalTopicPolicy returns configs with the policy that checkInternalTopicPolicy asks for.
+// withInternalTopicPolicy returns configs with the cleanup policy that an internal topic must have.
 func withInternalTopicPolicy(topic string, configs map[string]string) map[string]string {
 	if checkInternalTopicPolicy(topic, configs) == nil {
 		return configs

@@ -7,7 +7,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// ISRChange is the ISR that a partition's leader wants, decided in the given epochs (AlterPartition, KIP-497).
+// ISRChange is a leader's request for a new ISR, with the leader epoch and partition epoch on which
+// the request is based (AlterPartition, KIP-497).
 type ISRChange struct {
 	TopicID        uuid.UUID
 	Partition      int32
@@ -47,8 +48,9 @@ func (v View) ChangeISR(self metadata.Member, c ISRChange) (metadata.AlterPartit
 	}, nil
 }
 
-// LeaveISR takes a follower that cannot write out of those ISRs that keep min.insync.replicas members without it. In the
-// others it stays: its log is sound, and nothing could be committed without it anyway.
+// LeaveISR removes a follower that cannot write to its disk from each ISR that has
+// min.insync.replicas members without it. The follower stays in the smaller ISRs: its log is
+// intact, and nothing could be committed without it anyway.
 func (v View) LeaveISR(id metadata.BrokerID, of []Partition) (changes []metadata.PartitionChange) {
 	for _, p := range of {
 		if c, ok := v.Resign(id, p); ok && len(c.ISR) >= int(c.MinInsync) {
@@ -106,7 +108,7 @@ func (s *isrListCache) members(ids []metadata.BrokerID) []metadata.Member {
 	return list
 }
 
-// updateELR derives c's ELR from its ISR.
+// updateELR sets the eligible leader replicas (KIP-966) of the change c to match its new ISR.
 func (v View) updateELR(c *metadata.PartitionChange, p *metadata.Partition) {
 	if len(c.ISR) >= int(c.MinInsync) {
 		c.ELR = nil

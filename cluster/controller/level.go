@@ -7,8 +7,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// NextLevel is the level to store. It rises once every member supports more, fenced ones too. It falls when a member has
-// been downgraded, which Admit allows only while no feature depends on the level.
+// NextLevel returns the cluster level (feature version) that the controller should store. The level
+// rises once all brokers, including fenced ones, support a higher one. It falls when a broker has
+// been downgraded, which Admit allows only while no feature in use needs the level.
 func (v View) NextLevel(s metadata.Support) metadata.Level {
 	lowest := metadata.SupportedLevel()
 	for _, l := range s {
@@ -29,7 +30,8 @@ func (v View) Admit(peer metadata.Member, supports metadata.Level, s metadata.Su
 		return fmt.Errorf("the cluster is at level %d and the joining broker supports only level %d: "+
 			"start it with the release that the other brokers run", level, supports)
 	}
-	// Cutting off a process that already serves would turn the first step of an upgrade into an outage.
+	// A process that is already registered is never refused. Otherwise the first step of a rolling
+	// upgrade could cause an outage.
 	if used := v.Image.FeaturesAbove(supports); len(used) > 0 && b.Incarnation != peer.Incarnation {
 		return fmt.Errorf("the cluster is at level %d and uses %s, but broker %d supports only level %d: "+
 			"start it with the release that the other brokers run", level, strings.Join(used, " and "), b.ID, supports)

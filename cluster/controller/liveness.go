@@ -27,7 +27,7 @@ const (
 // Reason says why a broker is considered dead.
 type Reason string
 
-// The reasons.
+// The reasons why a broker is considered dead.
 const (
 	ReasonGone   Reason = "its process has ended"
 	ReasonSilent Reason = "it does not answer"
@@ -181,7 +181,8 @@ func (l *Liveness) Silence(m metadata.Member, now time.Time) time.Duration {
 	return l.silence(l.of[m], now)
 }
 
-// silence ignores the time before l.since, unless the process was polled.
+// silence returns how long a process has not been heard from. The time before l.since counts only
+// if this broker was polling that process.
 func (l *Liveness) silence(s *processLiveness, now time.Time) time.Duration {
 	if s == nil || s.lastContact.Before(l.since) && !s.polled {
 		return now.Sub(l.since)

@@ -24,7 +24,7 @@ type TopicMeasures struct {
 	Traffic int64   // bytes per second into each partition, on average
 }
 
-// Disk is the space of a broker's log directories, in bytes, as planner.Broker takes it.
+// Disk is the size and usage of a broker's log directories in bytes; see planner.Broker.
 type Disk struct {
 	Capacity, Used int64
 	Strays         int64 // the part of Used taken by logs that were set aside
@@ -68,10 +68,11 @@ func Layout(v View, m Measures, goal planner.Goal) planner.Request {
 	return r
 }
 
-// MinISR is min.insync.replicas as it applies to a partition with so many replicas.
+// MinISR returns the topic's min.insync.replicas, capped at the given number of replicas.
 func MinISR(v View, topic string, replicas int) int { return int(v.minISR(topic, replicas)) }
 
-// Tiered reports whether new replicas of a topic need the store.
+// Tiered reports whether a topic uses tiered storage, so that its new replicas need the object
+// store.
 func Tiered(v View, topic string) bool {
 	return v.topicSetting(topic, "remote.storage.enable") == "true"
 }

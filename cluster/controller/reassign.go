@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Reassignment asks for other replicas of a partition (KIP-455).
+// Reassignment is a request to move a partition to other replicas (KIP-455).
 type Reassignment struct {
 	Partition
 	// Replicas is the target, the preferred leader first; nil cancels the reassignment that runs.
@@ -15,9 +15,10 @@ type Reassignment struct {
 	KeepFactor bool
 }
 
-// Reassign begins, replaces or cancels a reassignment. New replicas are added to the old ones, which are removed when the new ones
-// are in the ISR (see complete). A target that only reorders the replicas is done at once. Errors: *metadata.UnknownTopicError,
-// *AssignmentError, *ReplicationFactorError, *NoReassignmentError.
+// Reassign begins, replaces or cancels a reassignment. New replicas are added to the old ones,
+// which are removed when the new ones are in the ISR (see finishReassignment). A target that only
+// reorders the replicas is done at once. Errors: *metadata.UnknownTopicError, *AssignmentError,
+// *ReplicationFactorError, *NoReassignmentError.
 func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	t, ok := v.Image.Topic(r.Topic)
 	if !ok || r.Partition.Partition < 0 || int(r.Partition.Partition) >= len(t.Partitions) {
@@ -95,7 +96,7 @@ func (v View) dropFormerReplicas(c *metadata.PartitionChange, t *metadata.Topic,
 }
 
 // finishReassignment returns the change that finishes a partition's reassignment, if it can be
-// finished now; see completed.
+// finished now; see withReassignmentDone.
 func (v View) finishReassignment(t *metadata.Topic, partition int32) (metadata.PartitionChange, bool) {
 	p := &t.Partitions[partition]
 	if len(p.Adding)+len(p.Removing) == 0 || p.Leader == metadata.NoBroker {

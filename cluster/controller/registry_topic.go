@@ -22,7 +22,7 @@ const (
 	backupSetting      = "karst.backup"
 )
 
-// OwnedError refuses what would damage the topic of the schema registry.
+// OwnedError refuses a request that would damage the schema registry's topic.
 type OwnedError struct{ Topic, Refused string }
 
 func (e *OwnedError) Error() string {

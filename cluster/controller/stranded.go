@@ -23,7 +23,8 @@ type Stranded struct {
 	Lost bool
 }
 
-// Stranded lists the stranded replicas of a broker. One that is alive has none.
+// Stranded lists the replicas on a dead broker that no reassignment can replace. The list is empty
+// for a live broker.
 func (v View) Stranded(id metadata.BrokerID) (all []Stranded) {
 	if v.usable(id) {
 		return nil
@@ -45,8 +46,9 @@ func (v View) Stranded(id metadata.BrokerID) (all []Stranded) {
 	return all
 }
 
-// waitsForOtherReplica reports whether a registered broker other than id has all committed records,
-// and would be waited for. With unclean elections, an empty new replica would lead at once.
+// waitsForOtherReplica reports whether a leaderless partition would wait for a registered broker,
+// other than id, that has all committed records. It would not wait if unclean elections are on,
+// because an empty new replica would then lead at once.
 func (v View) waitsForOtherReplica(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
 	complete := slices.ContainsFunc(slices.Concat(p.ISR, p.ELR), func(other metadata.BrokerID) bool {
 		_, registered := v.Image.Broker(other)
@@ -71,8 +73,8 @@ func (v View) replaceStrandedReplica(t *metadata.Topic, index int32, id metadata
 	return c, err
 }
 
-// addSpareReplicas adds spare brokers to replicas until there are n, or none is left. It counts
-// them in load.
+// addSpareReplicas adds spare brokers to the replica list until it has n members or no spare broker
+// is left. It adds the new replicas to the counts in the map load.
 func (v View) addSpareReplicas(replicas []metadata.BrokerID, n int, load map[metadata.BrokerID]int,
 ) []metadata.BrokerID {
 	for len(replicas) < n {

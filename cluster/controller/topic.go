@@ -9,10 +9,11 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// Default stands for "as configured" where a number of partitions or replicas is asked for.
+// Default, as a requested number of partitions or replicas, selects the broker's configured
+// default.
 const Default = -1
 
-// NewTopic is a topic to create, as CreateTopics has it.
+// NewTopic is one topic of a CreateTopics request.
 type NewTopic struct {
 	Name              string
 	Partitions        int32 // Default: num.partitions
@@ -217,7 +218,7 @@ func (v View) topicConfigs(values []ConfigValue) (map[string]string, error) {
 	return set, v.checkCombination(config.ScopeTopic, set)
 }
 
-// ImportTopic is a topic whose logs are there already, written by Kafka.
+// ImportTopic describes a topic whose logs Apache Kafka has already written to this broker's disk.
 type ImportTopic struct {
 	Name       string
 	ID         uuid.UUID // zero: Draw.ID is taken

@@ -31,8 +31,8 @@ func HasUnknownPolicy(configs map[string]string) bool {
 	return !tiered && configs[unknownPolicyMark] == unlimited && maps.Equal(configs, WithUnknownPolicy(configs))
 }
 
-// clearUnknownPolicy removes the marker of an unknown policy from after if ops set the policy, even
-// to the same values.
+// clearUnknownPolicy removes the "cleanup policy unknown" marker from the new settings, after, if
+// the operations set the policy explicitly, even to the values that it already had.
 func clearUnknownPolicy(before, after map[string]string, ops []ConfigOp) {
 	setsPolicy := slices.ContainsFunc(ops, func(op ConfigOp) bool {
 		return op.Name == cleanupPolicy || op.Name == "retention.ms" || op.Name == "retention.bytes"

@@ -10,7 +10,8 @@ func (v View) writable(id metadata.BrokerID) bool {
 	return !slices.Contains(v.Unwritable, id)
 }
 
-// firstWritableLeader is the first member of the ISR that may lead and can write.
+// firstWritableLeader returns the first member of the ISR that may lead and whose disk accepts
+// writes.
 func (v View) firstWritableLeader(p *metadata.Partition) (metadata.BrokerID, bool) {
 	for _, id := range p.Replicas {
 		if slices.Contains(p.ISR, id) && v.eligible(id) && v.writable(id) {
@@ -56,9 +57,9 @@ func (v View) WritableLeaders() []metadata.PartitionChange {
 	return out
 }
 
-// DropStuck takes brokers that cannot follow the metadata out of the ISRs of partitions that they
-// do not lead, one for each partition at a time. As in LeaveISR, an ISR keeps min.insync.replicas
-// members, so the high watermark can go on and nobody joins the ELR.
+// DropStuck removes brokers that cannot apply the metadata log from the ISRs in which they are
+// followers, at most one broker per partition in a call. As in LeaveISR, each ISR keeps
+// min.insync.replicas members, so the high watermark can advance and no replica joins the ELR.
 func (v View) DropStuck(stuck []metadata.BrokerID) (out []metadata.PartitionChange) {
 	if len(stuck) == 0 {
 		return nil

@@ -15,7 +15,7 @@ type Server struct {
 // VoterAction is one change of the quorum.
 type VoterAction int
 
-// The changes.
+// The changes that can be made to the membership of the Raft quorum.
 const (
 	Promote VoterAction = iota + 1 // make it a voter
 	Demote                         // make it a nonvoter
@@ -34,7 +34,7 @@ func (a VoterAction) String() string {
 	return "none"
 }
 
-// VoterStep is a change of one server.
+// VoterStep is one change to one server's membership in the Raft quorum.
 type VoterStep struct {
 	Action VoterAction
 	Server string
@@ -109,8 +109,8 @@ func (v View) classifyServers(servers []Server, dead func(metadata.BrokerID) boo
 	return q
 }
 
-// mayPromote reports whether a nonvoter may be promoted. It may not if the number of voters would
-// stay even.
+// mayPromote reports whether a nonvoter may become a voter. A promotion is not allowed if it would
+// leave the quorum with an even number of voters.
 func (q *serverCensus) mayPromote() bool {
 	after := q.live + len(q.deadVoters) + 1
 	return after%2 == 1 || len(q.candidates) > 1 || len(q.deadVoters) > 0

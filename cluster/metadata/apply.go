@@ -290,7 +290,8 @@ func (im *Image) setConfigs(c SetConfigs) (Delta, error) {
 
 const minInsync = "min.insync.replicas"
 
-// emptyELRs empties the ELRs affected by a change of min.insync.replicas on a topic or broker resource.
+// emptyELRs clears the eligible leader replicas (KIP-966) of the partitions that are affected by a
+// change of min.insync.replicas on a topic or broker resource.
 func (im *Image) emptyELRs(r Resource) []TopicChange {
 	return im.changeTopics(func(t *Topic) func(*Partition) bool {
 		_, own := im.Configs(Resource{ResourceTopic, t.Name})[minInsync]
@@ -324,7 +325,8 @@ func (im *Image) checkResource(r Resource) error {
 	return nil
 }
 
-// putConfigs replaces the settings of a resource; with none left it is forgotten.
+// putConfigs replaces the settings of a resource. If no setting is left, it removes the resource's
+// entry.
 func (im *Image) putConfigs(r Resource, values map[string]string) {
 	key := configKey(r)
 	if old, ok := im.configs.Get(key); ok {

@@ -6,7 +6,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// maxBrokerID leaves room above it for ids that are allotted.
+// maxBrokerID bounds the broker ids that move the counter of assigned ids, so that there is room
+// for more above it.
 const maxBrokerID = 1 << 30
 
 // registerBroker decides which roles a registering broker keeps:
@@ -15,7 +16,7 @@ const maxBrokerID = 1 << 30
 //   - A new incarnation with proof that its logs are intact stays in ISR and ELR. Partitions that it led get a new leader epoch, so
 //     clients and followers notice the restart (KIP-101).
 //   - Without proof it leaves ISR and ELR. Their former members are kept in LastKnown until a leader proposes a change. The last
-//     member stays and the partition becomes Unproven, unless that member is alone in LastKnown; see demote.
+//     member stays and the partition becomes Unproven, unless that member is alone in LastKnown.
 //
 // Leaderless partitions then elect a leader from ISR or ELR if possible. That broker may be down: after a cluster-wide power
 // failure, brokers look alive until they register again. They are then removed one by one, and the last one finds the LastKnown
@@ -137,7 +138,8 @@ func (im *Image) setNextBrokerID(next BrokerID) {
 	im.nextBrokerID = next
 }
 
-// brokerWithIncarnation finds a broker that must have this incarnation.
+// brokerWithIncarnation returns a registered broker, or an error if the broker is not registered
+// with this incarnation (the id of one run of its process).
 func (im *Image) brokerWithIncarnation(id BrokerID, incarnation uuid.UUID) (*Broker, error) {
 	b, ok := im.Broker(id)
 	if !ok {

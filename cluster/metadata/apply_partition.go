@@ -31,8 +31,8 @@ func (im *Image) alterPartitions(c AlterPartitions) (Delta, error) {
 	return Delta{Topics: topics}, err
 }
 
-// changePartitions applies changes that a broker or the controller (NoBroker) proposes, each on its own. The error is that of the
-// first that was refused.
+// changePartitions applies each of the changes independently. by is the proposing broker, or
+// NoBroker for the controller. The error is the reason why the first refused change was refused.
 func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]TopicChange, error) {
 	var refused error
 	var out []TopicChange
@@ -104,7 +104,7 @@ func (s brokerListCache) inReplicaOrder(replicas, list []BrokerID) []BrokerID {
 	return known
 }
 
-// changedPartition checks a change and makes the partition it leads to.
+// changedPartition validates a change and returns the partition's resulting state.
 func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lists brokerListCache) (Partition, error) {
 	if c.Partition < 0 || int(c.Partition) >= len(t.Partitions) {
 		return Partition{}, refuse("topic %s has no partition %d", t.Name, c.Partition)
@@ -152,8 +152,9 @@ func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lis
 	return next, nil
 }
 
-// checkMembers requires that a broker joining the ISR is registered, with this incarnation, not fenced and not draining (KIP-841,
-// KIP-903). A fenced broker stays only where it is the last.
+// checkMembers requires that a broker joining the ISR is registered, with this incarnation, not
+// fenced and not draining (KIP-841, KIP-903). A fenced broker may stay in the ISR only as its last
+// member.
 func (im *Image) checkMembers(old *Partition, c *PartitionChange) error {
 	for _, m := range c.ISR {
 		b, ok := im.Broker(m.Broker)
@@ -194,7 +195,8 @@ func (p *Partition) violatedInvariant(bar int) string {
 	return ""
 }
 
-// checkLeader returns the reason why this kind of change may not produce next's leader, ISR and ELR, or "".
+// checkLeader returns why a change of this kind may not give a partition the leader, ISR and ELR of
+// the state next. It returns "" if the change is allowed.
 func (im *Image) checkLeader(old, next *Partition, kind ChangeKind, by BrokerID) string {
 	if b, ok := im.Broker(next.Leader); next.Leader != NoBroker && (!ok || b.Fenced) {
 		return "the leader is fenced"
@@ -315,9 +317,9 @@ func overlap(a, b []BrokerID) bool {
 	return slices.ContainsFunc(a, func(id BrokerID) bool { return slices.Contains(b, id) })
 }
 
-// changeTopics updates partitions of all topics. The callback of returns the update function for a
-// topic, or nil to skip it. That function edits a copy of a partition and reports whether it
-// changed it.
+// changeTopics updates partitions of all topics. For each topic, the argument of returns a function
+// that updates a partition, or nil to skip the topic. The update function edits a copy of a
+// partition and reports whether it changed anything.
 func (im *Image) changeTopics(of func(*Topic) func(*Partition) bool) []TopicChange {
 	var changes []TopicChange
 	for t := range im.Topics() {

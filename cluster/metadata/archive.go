@@ -66,12 +66,12 @@ type Pointer struct {
 	// largest timestamp of all pieces. Both are -1 without pieces.
 	OldestMillis, NewestMillis int64
 	OldestBytes                int64 // of the batches in the first piece
-	// Committed is when the pointer was set or cleared; Apply fills it. Each object that a later
-	// pointer adds has at least this stamp.
+	// Committed is the position in the metadata log at which the pointer was set or cleared; Apply
+	// fills it. The objects that later pointers add have this Stamp or a later one.
 	Committed Stamp
 }
 
-// Exists reports whether the pointer names a catalog.
+// Exists reports whether the partition has an archive: the pointer names a catalog object.
 func (p Pointer) Exists() bool { return p.Catalog.Generation != 0 }
 
 // ClaimState says whether the cluster owns its prefix in the object store, and so may write to it.
@@ -79,13 +79,15 @@ type ClaimState int8
 
 // The states of ownership. Their values are stored.
 const (
-	// ClaimNone is the state of a cluster that never had a prefix.
+	// ClaimNone means that the cluster has never owned a prefix in an object store.
 	ClaimNone ClaimState = 0
-	// ClaimPending reserves a generation while the owner object is written and pointers are adopted.
+	// ClaimPending means that the cluster is taking the prefix over: it is writing the owner object
+	// and reading in the partitions' archive pointers.
 	ClaimPending ClaimState = 1
-	// ClaimHeld is the only state in which uploads are committed.
+	// ClaimHeld means that the cluster owns the prefix. Uploads are committed only in this state.
 	ClaimHeld ClaimState = 2
-	// ClaimReleased follows a recovery of the metadata log, after which the pointers may be old.
+	// ClaimReleased means that the cluster has given the prefix up, because its metadata log was
+	// recovered and its archive pointers may be out of date.
 	ClaimReleased ClaimState = 3
 )
 
@@ -114,7 +116,8 @@ type topicPointers struct {
 // ArchivesOf returns the image's archive pointers and its ownership of the object store.
 func ArchivesOf(im *Image) Archives { return im.archives }
 
-// StampOf returns the stamp for objects whose upload was decided on this image.
+// StampOf returns the image's ownership generation and Raft index. They go into the names of the
+// objects whose upload was decided on this image.
 func StampOf(im *Image) Stamp { return Stamp{im.archives.claim.Generation, im.index} }
 
 // LastEnding returns the index of the last PrepareTxn or CompleteTxn that took effect. A backup
@@ -122,8 +125,8 @@ func StampOf(im *Image) Stamp { return Stamp{im.archives.claim.Generation, im.in
 // compare values only within one term.
 func LastEnding(im *Image) uint64 { return im.lastEnding }
 
-// Claim returns the cluster's ownership of its prefix. It is zero until the cluster first takes
-// one.
+// Claim returns the cluster's ownership of its prefix in the object store. It is zero if the
+// cluster has never owned a prefix.
 func (a Archives) Claim() Claim { return a.claim }
 
 // Pointer returns a partition's pointer, or the zero Pointer.
@@ -197,7 +200,8 @@ type AdoptArchives struct {
 	Entries    []ArchiveAdoption
 }
 
-// ArchiveAdoption is the pointer for one partition. The zero Pointer clears it.
+// ArchiveAdoption gives one partition an archive pointer that was read from the object store. The
+// zero Pointer clears the partition's pointer.
 type ArchiveAdoption struct {
 	PartitionID
 	Pointer Pointer

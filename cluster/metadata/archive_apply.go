@@ -73,8 +73,8 @@ func (im *Image) commitArchives(c CommitArchives) (Delta, error) {
 	return Delta{Archives: edit.writeToImage()}, nil
 }
 
-// check returns an error if the commit is stale or invalid. This is what fences the uploads of a
-// deposed leader.
+// check returns an error if the commit is stale or invalid. This check keeps a deposed leader from
+// committing its uploads.
 func (e *ArchiveCommit) check(im *Image, old Pointer) error {
 	t, err := im.topicOfPartition(e.PartitionID)
 	if err != nil {
@@ -200,7 +200,7 @@ func (e *pointerEdit) get(id PartitionID) Pointer {
 	return e.im.archives.Pointer(id.Topic, id.Partition)
 }
 
-// commit sets or clears a pointer as of the image's index.
+// commit sets or clears a partition's archive pointer, and records the image's Raft index in it.
 func (e *pointerEdit) commit(id PartitionID, p Pointer) {
 	if !p.Exists() {
 		p = Pointer{}
@@ -229,7 +229,8 @@ func (e *pointerEdit) put(id PartitionID, p Pointer) {
 	e.changed = append(e.changed, id)
 }
 
-// writeToImage writes the lists into the image, and returns the partitions that changed.
+// writeToImage stores the edited archive pointers in the image, and returns the partitions whose
+// pointers changed.
 func (e *pointerEdit) writeToImage() []PartitionID {
 	if len(e.order) > 0 {
 		a := &e.im.archives

@@ -32,7 +32,7 @@ type RegisterBroker struct {
 // that they belong to its last registered incarnation.
 type Proof int8
 
-// The proofs.
+// The degrees to which a restarted broker can show that its logs have lost no records.
 const (
 	ProofNone   Proof = 0 // an I/O error was seen, or nothing is known
 	ProofSynced Proof = 1 // synced data is intact; the machine rebooted without a clean stop
@@ -46,7 +46,8 @@ type FenceBroker struct {
 	Changes     []PartitionChange
 }
 
-// DrainBroker marks a broker as leaving, or takes that back, and applies Changes like FenceBroker.
+// DrainBroker marks a broker as draining for a controlled shutdown, or removes that mark. It
+// applies Changes as FenceBroker does.
 type DrainBroker struct {
 	ID          BrokerID
 	Incarnation uuid.UUID // precondition
@@ -61,8 +62,8 @@ type UnregisterBroker struct {
 	Incarnation uuid.UUID // precondition
 }
 
-// AllotBrokerID gives the node that generated Request a broker id, which is then in Image.Allotted until it is registered. The same
-// request again changes nothing.
+// AllotBrokerID reserves a broker id for the new node that generated Request. Image.Allotted
+// returns that id until the node registers. Repeating the request changes nothing.
 type AllotBrokerID struct {
 	Request uuid.UUID
 	Want    BrokerID // NoBroker: the next free one
@@ -76,8 +77,8 @@ type AlterPartitions struct {
 	Changes     []PartitionChange
 }
 
-// Member is a broker in an ISR, by the incarnation that was found to be in sync. A zero incarnation is not checked, and allowed
-// only for existing ISR members.
+// Member is a broker in an ISR, with the incarnation (one run of its process) that was found to be
+// in sync. A zero incarnation is not checked, and is allowed only for existing ISR members.
 type Member struct {
 	Broker      BrokerID
 	Incarnation uuid.UUID
@@ -86,7 +87,8 @@ type Member struct {
 // ChangeKind is the kind of leader election.
 type ChangeKind int8
 
-// The kinds of changes. Recovered and unclean ones leave the leader alone in the ISR and nobody in the ELR.
+// The kinds of changes. After a recovery or an unclean election, the ISR holds only the leader and
+// the ELR is empty.
 const (
 	ChangeClean     ChangeKind = 0 // the leader comes from the ISR or the ELR
 	ChangeRecovered ChangeKind = 1 // it has the longest log in LastKnown; see Partition.Unproven
@@ -138,7 +140,8 @@ type CreatePartitions struct {
 	ID    uuid.UUID
 	Count int32 // precondition
 	New   [][]BrokerID
-	// Copy is as in CreateTopic. Without it, a topic with a copying partition is refused.
+	// Copy, unless nil, creates the new partitions as copies that a mirror or a restore fills. It
+	// is required if the topic already has such a partition.
 	Copy *Copy
 }
 

@@ -20,12 +20,13 @@ const CopyLevel Level = 3
 // CopyPhase says what a copying partition does, and what its producers are told.
 type CopyPhase int8
 
-// The phases. Their values are stored.
+// The phases of a partition that a mirror or a restore fills. Their values are stored.
 const (
 	// CopyRunning accepts copied batches, and refuses producers with an error that they do not
 	// retry.
 	CopyRunning CopyPhase = 1
-	// CopyDraining takes copied batches and tells producers to retry, because the end is near.
+	// CopyDraining accepts copied batches and gives producers a retriable error, because the copy
+	// is about to end.
 	CopyDraining CopyPhase = 2
 	// CopyEnding accepts no more batches. The leader appends the closing transaction markers and
 	// proposes ClearCopy.
@@ -41,7 +42,7 @@ type Copy struct {
 	// Owner names what runs the copy, such as `mirror "old"`. It appears in the errors that
 	// producers get.
 	Owner string
-	// Hold stops retention and compaction.
+	// Hold suspends retention and compaction in the partition.
 	Hold bool
 	// LocalIDsBelow is the producer id counter before the cluster's first copy. A copied id below it
 	// may also belong to a local producer. Apply fills it.
@@ -56,7 +57,8 @@ func (c *Copy) TakesBatches() bool {
 // Foreign reports whether the log's offsets and transactions are still the source's. c may be nil.
 func (c *Copy) Foreign() bool { return c != nil && c.Phase != CopyReadOnly }
 
-// Ending reports whether the leader is to end the copy. c may be nil.
+// Ending reports whether the copy is in CopyEnding, in which the leader writes its closing
+// transaction markers. c may be nil.
 func (c *Copy) Ending() bool { return c != nil && c.Phase == CopyEnding }
 
 // Rewind records the last time that a copying partition was truncated in order to copy again.
@@ -65,8 +67,8 @@ func (c *Copy) Ending() bool { return c != nil && c.Phase == CopyEnding }
 // returns. The record therefore outlives the copy. The zero Rewind means never.
 type Rewind struct {
 	Epoch LeaderEpoch // the first leader epoch after it
-	// Previous is the Epoch of the rewind before this one, or 0. A log that has missed that rewind
-	// too is emptied.
+	// Previous is the Epoch of the previous truncation, or 0. A replica that has missed that
+	// truncation too empties its log.
 	Previous LeaderEpoch
 	To       int64 // the records from here on are gone; 0: the log begins anew
 }
@@ -74,22 +76,24 @@ type Rewind struct {
 // CopyStep is one kind of CopyChange.
 type CopyStep int8
 
-// The steps. Their values are stored.
+// The kinds of change to a copying partition. Their values are stored.
 const (
-	// BeginCopy gives a partition the state Copy, in a new leader epoch above SourceEpoch. It is
-	// refused while another owner's copy runs, or a copy ends.
+	// BeginCopy makes a partition a copying partition, in a new leader epoch above SourceEpoch. It
+	// is refused while another mirror or restore fills the partition, or while a copy is ending.
 	BeginCopy CopyStep = 1
-	// UpdateCopy replaces Copy. It skips a partition whose copy is ending or has ended.
+	// UpdateCopy replaces the partition's copy state with CopyChange.Copy. It skips a partition
+	// whose copy is ending or has ended.
 	UpdateCopy CopyStep = 2
 	// RaiseEpoch lifts the leader epoch to SourceEpoch + EpochLead, unless it is above SourceEpoch.
 	RaiseEpoch CopyStep = 3
-	// EndCopy begins CopyEnding, in a leader epoch at least EpochGap above SourceEpoch and its own.
-	// A partition in CopyReadOnly is open at once.
+	// EndCopy puts a partition into CopyEnding, in a leader epoch at least EpochGap above both
+	// SourceEpoch and the current epoch. A partition in CopyReadOnly accepts producers at once.
 	EndCopy CopyStep = 4
-	// ClearCopy opens a partition in CopyEnding whose leader epoch is still LeaderEpoch.
+	// ClearCopy lets producers write to a partition in CopyEnding, provided that its leader epoch
+	// is still LeaderEpoch.
 	ClearCopy CopyStep = 5
-	// RewindCopy drops the records from To on, and leaves the leader alone in the ISR. It is refused
-	// unless the partition has a leader, and its leader epoch is still LeaderEpoch.
+	// RewindCopy truncates the partition to the offset To, and shrinks the ISR to the leader. It is
+	// refused unless the partition has a leader, and its leader epoch is still LeaderEpoch.
 	RewindCopy CopyStep = 6
 )
 
@@ -99,14 +103,16 @@ const (
 	EpochLead LeaderEpoch = 100
 	// EpochGap separates the epochs of local records from those that the source goes on to use.
 	EpochGap LeaderEpoch = 10_000
-	// MaxSourceEpoch leaves room for the gap and for later elections.
+	// MaxSourceEpoch is the highest leader epoch that can be copied. It leaves room in an int32 for
+	// EpochGap and for later elections.
 	MaxSourceEpoch LeaderEpoch = 2_000_000_000
 )
 
 // AllPartitions as CopyChange.Partition stands for each partition of the topic.
 const AllPartitions int32 = -1
 
-// CopyChange is one step of one partition. Each step says which other fields it reads.
+// CopyChange is one change to the copy state of a partition. The comment of each CopyStep says
+// which of the other fields apply.
 type CopyChange struct {
 	TopicID     uuid.UUID
 	Partition   int32
@@ -124,7 +130,7 @@ type AlterCopies struct{ Changes []CopyChange }
 
 func (AlterCopies) isCommand() {}
 
-// CopyingError refuses a change to a partition that only its copy may change.
+// CopyingError refuses a change to a partition that a mirror or a restore is filling.
 type CopyingError struct {
 	Topic string
 	Copy  Copy
@@ -160,10 +166,12 @@ func needsCopyLevel(c Command) bool {
 	return false
 }
 
-// copyHistory is what an image remembers of all copies. It is zero until the first.
+// copyHistory is what the cluster must remember from past mirrors and restores. It is zero until
+// the first partition is copied.
 type copyHistory struct {
 	localIDsBelow int64 // see Copy.LocalIDsBelow
-	// deletedEpoch is the highest leader epoch of the topics deleted since. A copy can bring a deleted
-	// topic's id back, and neither brokers nor clients accept a lower epoch under the same id.
+	// deletedEpoch is the highest leader epoch of the topics deleted since the cluster's first
+	// copy. A copy can bring a deleted topic's id back, and neither brokers nor clients accept a
+	// lower epoch under the same id.
 	deletedEpoch LeaderEpoch
 }

@@ -14,10 +14,10 @@ const (
 	maxMovedID = 1 << 53
 )
 
-// enableCopyingPartitions records that the cluster uses copying partitions, and at its first use
-// moves the producer id counter. The checksum serves as the random number: it covers random ids,
-// and is the same on every broker. Brokers drop their blocks when they see the counter that far
-// ahead.
+// enableCopyingPartitions records that the cluster uses copying partitions. The first time, it
+// moves the producer id counter far ahead, so that local producer ids do not collide with copied
+// ones. The image's checksum serves as the random number: it covers random ids, and is the same on
+// every broker. Brokers drop their blocks of producer ids when they see the jump.
 func (im *Image) enableCopyingPartitions() Delta {
 	if im.security.InUse(Copies) {
 		return Delta{}
@@ -50,8 +50,9 @@ func (im *Image) recordDeletedTopicEpoch(t *Topic) {
 	im.setCopyHistory(h)
 }
 
-// markNewPartitionsCopying makes new partitions copying, unless c is nil. They begin with a rewind,
-// because a broker that was down may still have a log of a deleted topic with the same id.
+// markNewPartitionsCopying gives new partitions the copy state c, unless c is nil. Their replicas
+// begin by truncating (see Rewind), because a broker that was down may still have a log of a
+// deleted topic with the same id.
 func (im *Image) markNewPartitionsCopying(partitions []Partition, c *Copy) (Delta, error) {
 	if c == nil {
 		return Delta{}, nil
@@ -132,7 +133,8 @@ func (im *Image) alterCopies(c AlterCopies) (Delta, error) {
 	return d, nil
 }
 
-// applyToPartition returns p after the step. state is c.Copy as the image stores it.
+// applyToPartition returns the partition p after the change. state is c.Copy as the image stores
+// it.
 func (c *CopyChange) applyToPartition(im *Image, topic string, p Partition, state *Copy) (Partition, error) {
 	now := p.Copying
 	switch c.Step {
@@ -166,7 +168,7 @@ func (c *CopyChange) applyToPartition(im *Image, topic string, p Partition, stat
 	return p, nil
 }
 
-// canSwitchWithinEpoch reports whether a partition can change from one state to the other within a
+// canSwitchWithinEpoch reports whether a partition can change between two copy states without a new
 // leader epoch.
 func canSwitchWithinEpoch(a, b *Copy) bool {
 	return a.TakesBatches() && b.TakesBatches() || a.Phase == CopyReadOnly && b.Phase == CopyReadOnly

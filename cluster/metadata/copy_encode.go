@@ -15,7 +15,7 @@ func (h copyHistory) sum() uint64 {
 	return s.sum()
 }
 
-// addCopyState adds a partition's copy and rewind to its hash.
+// addCopyState adds a partition's copy state and its last truncation (Rewind) to the hash.
 func (h *hasher) addCopyState(p *Partition) {
 	if c := p.Copying; c != nil {
 		h.addUint(13, uint64(c.Phase))

@@ -23,7 +23,7 @@ type Delta struct {
 	Txns      bool // a transactional id changed
 	Security  bool // a user, ACL, quota or token, or the first use of a feature
 	Mirrors   bool // a mirror or one of its topics
-	// Archives are the partitions whose pointer changed. A deleted topic has no entries.
+	// Archives lists the partitions whose archive pointer changed. A deleted topic has no entries.
 	Archives []PartitionID
 	Claim    bool // the cluster's ownership of the object store changed
 	Restore  bool
@@ -44,7 +44,7 @@ func (d *Delta) addConfig(r Resource) {
 // Paced reports whether the throttle of any move (a Pace) changed.
 func (d Delta) Paced() bool { return slices.Contains(d.MadeUp, Paces) }
 
-// Revoked lists the principals whose revocation changed.
+// Revoked lists the principals for which the revocation of logins changed.
 func (d Delta) Revoked() (principals []string) {
 	for _, r := range d.MadeUp {
 		if principal, ok := r.revokedPrincipal(); ok {

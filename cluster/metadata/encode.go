@@ -27,7 +27,8 @@ func marshal(m proto.Message) []byte {
 	return b
 }
 
-// Decode reads an entry. An unknown command or field is a *CorruptError, because a command must not be applied in part.
+// Decode reads the commands of one entry of the Raft log. An unknown command or field is a
+// *CorruptError, because a command must not be applied in part.
 func Decode(b []byte) ([]Command, error) {
 	var e PbEntry
 	if err := proto.Unmarshal(b, &e); err != nil {

@@ -40,7 +40,8 @@ type UnknownTopicIDError struct{ ID uuid.UUID }
 
 func (e *UnknownTopicIDError) Error() string { return fmt.Sprintf("No topic has the id %s.", e.ID) }
 
-// StaleIncarnationError refuses a broker that is not registered, or was registered again since.
+// StaleIncarnationError refuses a command for a broker process that is not registered, or whose
+// broker id a newer process has registered.
 type StaleIncarnationError struct {
 	Broker      BrokerID
 	Incarnation uuid.UUID
@@ -88,7 +89,7 @@ func (e *IneligibleReplicaError) Error() string {
 	return fmt.Sprintf("broker %d is %s", e.Broker, e.Reason)
 }
 
-// ConfigVersionError means that the settings of a resource changed since they were looked at.
+// ConfigVersionError means that the settings of a resource changed after the proposer read them.
 type ConfigVersionError struct {
 	Resource   Resource
 	Want, Have uint64

@@ -17,7 +17,8 @@ const NoBroker BrokerID = -1
 // LeaderEpoch counts the leaderships of a partition. It goes into the batches that a leader writes (KIP-101).
 type LeaderEpoch int32
 
-// PartitionEpoch counts all changes of a partition: a proposal made on an older one is refused.
+// PartitionEpoch rises with every change of a partition. A change that is based on an older epoch
+// is refused.
 type PartitionEpoch int32
 
 // Image is the state of the cluster after the command at Index. It is immutable, so any number of readers may hold it. A change
@@ -65,8 +66,9 @@ type Topic struct {
 type Partition struct {
 	Replicas []BrokerID // the first is the preferred leader
 	ISR      []BrokerID // in the order of Replicas
-	// ELR is the eligible leader replicas (KIP-966): they left the ISR while it was smaller than min.insync.replicas,
-	// and have everything below the high watermark, since that does not move as long as there are any.
+	// ELR lists the eligible leader replicas (KIP-966), which left the ISR while it was smaller
+	// than min.insync.replicas. They have every record below the high watermark, because the high
+	// watermark does not advance while the ELR has members.
 	ELR            []BrokerID
 	Adding         []BrokerID // part of Replicas while a reassignment runs (KIP-455)
 	Removing       []BrokerID
@@ -82,7 +84,8 @@ type Partition struct {
 	// LastKnown (see ChangeRecovered).
 	Unproven bool
 
-	// Copying is set while producers may not write; see copy.go.
+	// Copying is set while a mirror or a restore controls the partition, and producers may not
+	// write to it; see copy.go.
 	Copying *Copy
 	Rewind  Rewind
 }
@@ -111,7 +114,8 @@ type Endpoint struct {
 	Security string // PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL
 }
 
-// ProducerIDBlock is a range of producer ids that one broker may hand out. An id is in one block only, for ever.
+// ProducerIDBlock is a range of producer ids that one broker may hand out. No id is ever part of
+// two blocks.
 type ProducerIDBlock struct {
 	First int64
 	Count int32 // 0: none was allotted
@@ -128,7 +132,8 @@ const (
 	ResourceGroup         ResourceType = 32
 )
 
-// Resource is what settings belong to. A broker's name is its id in decimal; "" stands for all brokers.
+// Resource is a topic or other entity that has settings. A broker's name is its id in decimal; ""
+// stands for all brokers.
 type Resource struct {
 	Type ResourceType
 	Name string
@@ -223,8 +228,8 @@ func (r Resource) isPseudoBroker() bool {
 	return revocation || r == Paces || r == Balanced
 }
 
-// NearTopic finds the topic whose metrics would have the same name: '.' and '_' are the same there, so Kafka refuses
-// two topics that differ only in them. An exact match counts.
+// NearTopic finds the topic whose name equals the given one if '.' and '_' count as the same
+// character. Kafka refuses two such topics, because their metrics would have the same names.
 func (im *Image) NearTopic(name string) (string, bool) {
 	if key, special := topicCollisionKey(name); special {
 		return im.near.Get(key)

@@ -20,7 +20,7 @@ import (
 // Outcome says how a transaction ends.
 type Outcome int8
 
-// The outcomes.
+// The ways in which a transaction can end.
 const (
 	OutcomeAbort Outcome = iota
 	OutcomeCommit
@@ -34,10 +34,11 @@ type Decision struct {
 	ProducerID int64
 	// FirstEpoch is the epoch in which the first transaction wrote its records.
 	FirstEpoch int16
-	// Epoch is that of the last marker.
+	// Epoch is the producer epoch of the last transaction's marker.
 	Epoch int16
-	// Bumped says that each marker has a higher epoch than its records. The epoch of a log then
-	// shows whether it has the marker. Otherwise only Revision does.
+	// Bumped says that each marker has a higher producer epoch than its transaction's records. The
+	// producer's epoch in a log then shows whether the log has the marker. Otherwise only Revision
+	// shows that.
 	Bumped  bool
 	Outcome Outcome
 	// Revision is the transactional id's Txn.Revision while the last transaction was prepared.
@@ -45,7 +46,8 @@ type Decision struct {
 	Millis   int64 // wall clock when the last transaction was decided
 }
 
-// Covers reports whether records of a producer epoch may belong to the decision.
+// Covers reports whether records with this producer id and epoch may belong to the transactions
+// that d ended.
 func (d Decision) Covers(producerID int64, epoch int16) bool {
 	return producerID == d.ProducerID && epoch >= d.FirstEpoch && (epoch < d.Epoch || epoch == d.Epoch && !d.Bumped)
 }
@@ -64,8 +66,8 @@ type KeptPartition struct {
 	Decisions []Decision // oldest first, at least one
 }
 
-// maxKeptRuns bounds the decisions kept for one transactional id and partition. Beyond it the two
-// oldest are merged.
+// maxKeptRuns bounds the transaction outcomes that the Ledger keeps for one transactional id and
+// partition. Beyond that number, the two oldest entries are merged.
 const maxKeptRuns = 1024
 
 // Ledger holds the outcomes of completed transactions whose markers may not be synced yet, so that
@@ -75,19 +77,22 @@ type Ledger struct{ byID radix.Tree[*Kept] }
 // LedgerOf returns the image's outcomes of transactions whose markers may not be synced yet.
 func LedgerOf(im *Image) Ledger { return im.ledger }
 
-// Len is the number of transactional ids that have a kept or a prepared decision.
+// Len is the number of transactional ids in the ledger: those with a prepared transaction, or with
+// a completed one whose markers may not be synced.
 func (l Ledger) Len() int { return l.byID.Len() }
 
 // All iterates over the transactional ids in the ledger, in order.
 func (l Ledger) All() iter.Seq[*Kept] { return l.byID.Values() }
 
-// Has reports whether a transactional id has a kept or a prepared decision.
+// Has reports whether a transactional id has a prepared transaction, or a completed one whose
+// markers may not be synced.
 func (l Ledger) Has(id string) bool {
 	_, ok := l.byID.Get([]byte(id))
 	return ok
 }
 
-// Decisions returns the kept decisions of a transactional id in a partition, oldest first.
+// Decisions returns the outcomes of a transactional id's completed transactions whose markers may
+// not be synced in a partition, oldest first.
 func (l Ledger) Decisions(id string, at TxnPartition) []Decision {
 	ps := l.get(id).Partitions
 	i, ok := slices.BinarySearchFunc(ps, at, func(p KeptPartition, at TxnPartition) int {
@@ -99,8 +104,8 @@ func (l Ledger) Decisions(id string, at TxnPartition) []Decision {
 	return ps[i].Decisions
 }
 
-// Prepared returns the decision of a prepared transaction. If that came in the snapshot of an older
-// release, it is unknown whether it bumped the epoch, and the decision covers both epochs.
+// Prepared returns the outcome of a prepared transaction. A snapshot of an older release does not
+// say whether the transaction bumped the producer epoch; the result then covers both epochs.
 func (l Ledger) Prepared(t *Txn) Decision {
 	if d := l.get(t.ID).prepared; d.Revision == t.Revision {
 		return d
@@ -134,8 +139,8 @@ func ReleaseDecisions(id string, revision uint64, partitions []TxnPartition) Com
 
 const releaseMillis = -1
 
-// afterCommand returns the ledger after the command c, which turned the image before into im.
-// applied is false if the command was refused.
+// afterCommand returns the ledger as it is after the command c. before and im are the images before
+// and after c. applied is false if the command was refused.
 func (l Ledger) afterCommand(c Command, before, im *Image, applied bool) Ledger {
 	if c, ok := c.(AddToTxn); ok && !applied && c.NowMillis == releaseMillis {
 		return l.dropSyncedDecisions(c)

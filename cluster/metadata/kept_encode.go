@@ -51,7 +51,8 @@ func decisionToProto(d Decision) *PbDecision {
 	}
 }
 
-// decodeLedger reads the ledger in the end record of a snapshot. That of an older release is empty.
+// decodeLedger reads the ledger in the end record of a snapshot. A snapshot that an older release
+// wrote gives an empty ledger.
 func decodeLedger(end *PbEnd) (Ledger, error) {
 	l, all := Ledger{}, &PbLedger{}
 	if crc := ledgerCRC(end.GetLedger()); crc != end.GetLedgerCrc() {

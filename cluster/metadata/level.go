@@ -23,7 +23,7 @@ const (
 // LevelSetting stores the level in force among the defaults for all brokers, where brokers of FirstLevel ignore it.
 const LevelSetting = "karst.cluster.level"
 
-// feature is something that brokers below its level cannot serve.
+// feature is a capability that only brokers of a certain cluster level or higher support.
 type feature struct {
 	level Level
 	name  string
@@ -38,7 +38,8 @@ type feature struct {
 var features = []feature{
 	// Brokers of level 1 ignore this setting.
 	clusterDefaultFeature(2, "karst.metadata.stall.ms"),
-	// Level 1 obeys these defaults but refuses to change or delete them, so the throttle could not be lifted.
+	// Brokers of level 1 obey these defaults but refuse to change or delete them, so the throttle
+	// could not be lifted.
 	clusterDefaultFeature(2, "leader.replication.throttled.rate"),
 	clusterDefaultFeature(2, "follower.replication.throttled.rate"),
 	clusterDefaultFeature(2, "replica.alter.log.dirs.io.max.bytes.per.second"),
@@ -50,15 +51,18 @@ var features = []feature{
 	recordedFeature(2, "a group with the consumer protocol", ConsumerGroups),
 	recordedFeature(2, "a share group", ShareGroups),
 	recordedFeature(2, "a streams group", StreamsGroups),
-	// Level 2 ignores revocations, so revoked bearer tokens would log in again.
+	// Brokers of level 2 ignore revocations, so revoked bearer tokens would log in again.
 	recordedFeature(RevocationLevel, "a revocation", Revocations),
 	// Brokers of level 2 cannot decode AlterMirror.
 	recordedFeature(MirrorLevel, "a mirror", MirrorFeature),
-	// Level 2 cannot decode the commands, and would let producers write into a copy.
+	// Brokers of level 2 cannot decode the commands for copied topics, and would let producers
+	// write to them.
 	recordedFeature(CopyLevel, "a copied topic", Copies),
-	// Level 2 cannot decode the commands, and would not find records that are only in the store.
+	// Brokers of level 2 cannot decode the commands for tiering and backup, and would not find
+	// records that are only in the object store.
 	archiveFeature(),
-	// Level 2 would copy at full speed, and as the controller it would not balance.
+	// A broker of level 2 would ignore the throttles of moves, and would not balance the cluster as
+	// the controller.
 	moveThrottleFeature(),
 	clusterDefaultFeature(BalanceLevel, "karst.balance"),
 	clusterDefaultFeature(BalanceLevel, "karst.balance.dead.ms"),
@@ -136,7 +140,7 @@ func topicSettingFeature(level Level, option string) feature {
 // SupportedLevel is the highest level that this build supports.
 func SupportedLevel() Level { return features[len(features)-1].level }
 
-// SetLevel is the command that stores a level.
+// SetLevel returns the command that stores the cluster level.
 func SetLevel(l Level) SetConfigs {
 	return SetConfigs{Resource: allBrokers, Set: map[string]string{LevelSetting: strconv.Itoa(int(l))}}
 }
@@ -161,12 +165,12 @@ func (im *Image) FeaturesAbove(l Level) []string {
 	return names
 }
 
-// Support is the highest level that each member of a cluster supports.
+// Support maps each broker to the highest cluster level (feature version) that it supports.
 type Support map[BrokerID]Level
 
-// InForce returns the stored level, or the level of a member that is known to support only a lower
-// one. The two differ after a downgrade until the controller stores the lower level, which a
-// controller of FirstLevel never does.
+// InForce returns the effective cluster level: the stored level, or the lowest level that a broker
+// is known to support, if that is lower. The two differ after a downgrade until the controller
+// stores the lower level, which a controller of FirstLevel never does.
 func (s Support) InForce(im *Image) Level {
 	level := im.Level()
 	for _, l := range s {
@@ -182,7 +186,8 @@ func (s Support) Below(level Level) []BrokerID {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(s)), func(id BrokerID) bool { return s[id] >= level })
 }
 
-// CheckLevel returns a *LevelError if c uses a feature above the level in force. It calls support only for such features.
+// CheckLevel returns a *LevelError if the command c uses a feature above the effective cluster
+// level. It calls the function support only if c uses a feature that needs a level.
 func (im *Image) CheckLevel(c Command, support func() Support) error {
 	for _, f := range features {
 		if !f.usedBy(c) {

@@ -48,7 +48,8 @@ type MirrorHead struct {
 // MirrorState is the state of a mirror or one of its topics. The values are stored.
 type MirrorState int8
 
-// The states. Leaders fetch in MirrorMirroring and MirrorStopping.
+// The states of a mirror or a mirrored topic. Leaders fetch from the source cluster in
+// MirrorMirroring and MirrorStopping.
 const (
 	MirrorMirroring MirrorState = iota
 	MirrorPaused
@@ -75,10 +76,12 @@ type MirrorTopic struct {
 	// Partitions holds the partitions that have any state to record, sorted by number. Their
 	// leaders write the entries.
 	Partitions []MirrorPartition
-	// Pending are the source's settings that wait for karst.mirror.delete.delay.ms, sorted by name.
+	// Pending lists the source topic's settings that would delete records, and that are applied
+	// here only after karst.mirror.delete.delay.ms. It is sorted by name.
 	Pending []PendingSetting
 
-	// DeadlineMillis is when a waiting cut-over gives up, and Freeze whether it freezes the source.
+	// DeadlineMillis is when a waiting cut-over times out. Freeze says whether the cut-over blocks
+	// writes at the source.
 	DeadlineMillis int64
 	Freeze         bool
 	// ApplyDeletions tells the leaders to follow the source's log start at once. A cut-over sets it
@@ -90,11 +93,12 @@ type MirrorTopic struct {
 	Frozen bool
 	ThawTo string
 
-	// EndedMillis is when the copy ended. Ends are the offsets up to which both sides were equal
-	// then, by partition. A failover has none.
+	// EndedMillis is when the copy ended. Ends has, by partition, the offsets up to which the
+	// source and the copy were equal then. Ends is empty after a failover.
 	EndedMillis int64
 	Ends        []int64
-	// Marks say how far `kctl mirror back` has come, sorted by partition.
+	// Marks record how far `kctl mirror back` has sent each partition's records back to the source.
+	// They are sorted by partition.
 	Marks []BackMark
 }
 
@@ -128,7 +132,7 @@ type MirrorPartition struct {
 // MirrorCause says why a partition has failed. The values are stored.
 type MirrorCause int8
 
-// The causes.
+// The causes for which the mirroring of a partition fails.
 const (
 	MirrorDiverged     MirrorCause = 1 + iota // the source has lost records that the copy has
 	MirrorTopicGone                           // the source's topic was deleted or has another id
@@ -141,7 +145,7 @@ type PendingSetting struct {
 	SeenMillis  int64
 }
 
-// Partition returns the record of a partition, which is empty if there is none.
+// Partition returns the stored mirroring state of a partition, which is empty if none is stored.
 func (t *MirrorTopic) Partition(partition int32) MirrorPartition {
 	if i, ok := t.findPartition(partition); ok {
 		return t.Partitions[i]
@@ -149,7 +153,8 @@ func (t *MirrorTopic) Partition(partition int32) MirrorPartition {
 	return MirrorPartition{Partition: partition}
 }
 
-// SetPartition replaces the record of a partition in t, which must be the caller's copy.
+// SetPartition replaces the stored mirroring state of a partition. t must be the caller's own copy
+// of the topic.
 func (t *MirrorTopic) SetPartition(p MirrorPartition) {
 	t.Partitions = slices.Clone(t.Partitions)
 	i, found := t.findPartition(p.Partition)
@@ -179,8 +184,8 @@ func (ms Mirrors) Get(name string) (*Mirror, bool) { return ms.byName.Get([]byte
 // All walks the mirrors in the order of their names.
 func (ms Mirrors) All() iter.Seq[*Mirror] { return ms.byName.Values() }
 
-// Of finds the mirror of a local topic. Several may have had it, but at most one has not stopped,
-// and that one is preferred.
+// Of finds the mirror that copies a local topic. Several mirrors may list the topic, but it has
+// stopped in all except at most one. Of prefers that one.
 func (ms Mirrors) Of(t *Topic) (mirror *Mirror, topic *MirrorTopic, ok bool) {
 	for m := range ms.All() {
 		if mt, found := m.Topic(t.Name); found && mt.ID == t.ID && (!ok || mt.State < topic.State) {
@@ -227,7 +232,7 @@ type ReportMirror struct {
 	Reports []MirrorReport
 }
 
-// MirrorReport is the whole new record of one partition.
+// MirrorReport is a leader's report of one partition's complete mirroring state.
 type MirrorReport struct {
 	TopicID     uuid.UUID
 	LeaderEpoch LeaderEpoch // precondition

@@ -10,7 +10,7 @@ import "github.com/karstlog/karst/internal/uuid"
 // RestorePhase says how far a restore has come. The values are stored.
 type RestorePhase int8
 
-// The phases, in their order.
+// The phases of a restore, in their order.
 const (
 	RestoreCopying RestorePhase = iota
 	// RestoreOpening begins when the first topic is opened for producers. Nothing can be cancelled
@@ -30,9 +30,10 @@ type Restore struct {
 	Version uint64
 	RestoreSource
 	Topics []RestoredTopic
-	// Whole says that it restores a cluster, with its internal topics.
+	// Whole says that the restore covers a whole cluster, with its internal topics.
 	Whole bool
-	// Partial lets the restore of a topic go on without the offsets of groups, if those are damaged.
+	// Partial lets a topic be restored without its groups' committed offsets if those are damaged
+	// in the backup.
 	Partial bool
 	// Generation is the generation in which the cluster owns the store, if the restore takes over
 	// the backup's prefix. Otherwise it is 0.
@@ -51,7 +52,7 @@ type Restore struct {
 	GroupsMillis int64
 }
 
-// RestoreSource says what a restore reads.
+// RestoreSource identifies the backup, and the point in it, that a restore reads.
 type RestoreSource struct {
 	From  string // the URL of a foreign prefix; "": the cluster's own store
 	Point string
@@ -69,7 +70,8 @@ type RestoredTopic struct {
 	Bytes  int64     // how many bytes the restore has to copy
 }
 
-// RestoreNote is a sentence for people. Topic is set if it names one.
+// RestoreNote is a message for the operator about a restore. Topic is set if the message is about
+// one topic.
 type RestoreNote struct{ Topic, Text string }
 
 // RestoreOf returns the last restore, or nil if there never was one.
@@ -87,7 +89,8 @@ type AlterRestore struct {
 	// Restore is the new state. Its Version is the precondition: the version of the stored restore,
 	// or 0 if there is none.
 	Restore Restore
-	// With are applied first, in order. Commands of transactions and restores are refused here.
+	// With lists commands that are applied first, in order. Commands for transactions and restores
+	// are not allowed in it.
 	With []Command
 }
 
@@ -118,7 +121,7 @@ func (im *Image) alterRestore(c AlterRestore) (Delta, error) {
 	return all.Take(), nil
 }
 
-// afterRestore drops the kept decisions of the topics that c has deleted.
+// afterRestore drops the stored transaction outcomes for the topics that the command c has deleted.
 func (l Ledger) afterRestore(c AlterRestore) Ledger {
 	for _, with := range c.With {
 		if deleted, ok := with.(DeleteTopic); ok {

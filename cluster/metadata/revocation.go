@@ -35,8 +35,8 @@ func (r Resource) revokedPrincipal() (principal string, ok bool) {
 	return principal, ok && r.Type == ResourceBroker
 }
 
-// MissingFrom returns the commands that copy these revocations to another cluster's image.
-// Revocations that it already has are left as they are.
+// MissingFrom returns the commands that copy these revocations to another cluster's image. A
+// revocation that the other cluster already has is left as it is.
 func (l Logins) MissingFrom(other *Image) (cs []Command) {
 	for c := range l.im.configs.Values() {
 		if _, ok := c.resource.revokedPrincipal(); !ok {
@@ -58,7 +58,8 @@ func (l Logins) MissingFrom(other *Image) (cs []Command) {
 // compares no clocks.
 func (l Logins) RevokedAt(principal string) int64 { return l.revocationTime(principal, revokedKey) }
 
-// DeletedAt is RevokedAt for deletions only. The user may have been created again since.
+// DeletedAt returns when a principal's user was last deleted, in Unix milliseconds, or 0. The user
+// may have been created again since.
 func (l Logins) DeletedAt(principal string) int64 { return l.revocationTime(principal, deletedKey) }
 
 func (l Logins) revocationTime(principal, key string) int64 {

@@ -58,7 +58,8 @@ func (s *Security) Token(id string) (DelegationToken, bool) {
 	return s.Tokens.Get(DelegationToken{ID: id})
 }
 
-// AllTokens walks the delegation tokens, expired ones too, as package delegation takes them.
+// AllTokens iterates over the delegation tokens, including expired ones, as delegation.Token
+// values.
 func (s *Security) AllTokens() iter.Seq[delegation.Token] {
 	return func(yield func(delegation.Token) bool) {
 		s.Tokens.All()(func(t DelegationToken) bool { return yield(delegation.Token(t)) })
@@ -71,7 +72,7 @@ type Table[T Record] struct{ tree radix.Tree[Record] }
 // Len is the number of records.
 func (t Table[T]) Len() int { return t.tree.Len() }
 
-// Get finds the record that has the key fields of key.
+// Get finds the stored record whose key fields equal those of the argument.
 func (t Table[T]) Get(key T) (T, bool) {
 	r, _ := t.tree.Get(key.key())
 	found, ok := r.(T)
@@ -85,7 +86,8 @@ func (t Table[T]) All() iter.Seq[T] {
 	}
 }
 
-// AlterSecurity changes records atomically: Delete first, then Put. Except in Put, only a record's key fields count.
+// AlterSecurity changes users, ACLs, quotas and tokens atomically: Delete first, then Put. Outside
+// Put, only the key fields of an entry are read.
 type AlterSecurity struct {
 	Put, Delete         []Record
 	IfPresent, IfAbsent []Record // preconditions

@@ -48,14 +48,14 @@ type (
 	QuotaScope  = quota.Scope
 )
 
-// The scopes.
+// The scopes that a quota's entity can have.
 const (
 	QuotaUnset   = quota.Unset
 	QuotaDefault = quota.Default
 	QuotaExact   = quota.Exact
 )
 
-// DelegationToken is a token as a record. Its key is ID.
+// DelegationToken is a delegation token as the metadata stores it. Its key is ID.
 type DelegationToken delegation.Token
 
 func (SCRAMCredential) feature() Feature { return SCRAMUsers }

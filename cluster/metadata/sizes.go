@@ -1,7 +1,7 @@
 package metadata
 
-// Voters is how many of n brokers vote in the metadata log. An even number tolerates no more failures than one less, and
-// more than five only add latency.
+// Voters returns how many of n brokers should be Raft voters. An even number of voters tolerates no
+// more failures than the odd number below it, and more than five voters only add latency.
 func Voters(n int) int {
 	switch {
 	case n >= 5:

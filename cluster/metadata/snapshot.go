@@ -64,7 +64,7 @@ func (im *Image) WriteSnapshot(w io.Writer) error {
 	return nil
 }
 
-// snapshotWriter latches the first error.
+// snapshotWriter writes the records of a snapshot, and keeps the first write error.
 type snapshotWriter struct {
 	w       *bufio.Writer
 	crc     hash.Hash32

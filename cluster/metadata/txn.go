@@ -34,11 +34,11 @@ func (s TxnState) String() string {
 	return txnStateNames[s]
 }
 
-// Prepared reports whether the transaction is decided and not over: markers are being written.
+// Prepared reports whether the commit or abort is decided, and its markers are still being written.
 func (s TxnState) Prepared() bool { return s == TxnPrepareCommit || s == TxnPrepareAbort }
 
-// TxnPartition is a partition in a transaction. It is named by the id of its topic: a topic that is deleted and made again
-// under its name is another one, and gets no marker.
+// TxnPartition is a partition in a transaction. It names the topic by id, so a topic that is
+// deleted and created again under the same name gets no marker.
 type TxnPartition struct {
 	Topic     uuid.UUID
 	Partition int32
@@ -100,8 +100,8 @@ type InitTxn struct {
 	NowMillis          int64
 }
 
-// AddToTxn adds partitions to the open transaction, or begins one with them. With a transaction open it must be at
-// Revision; adding what is in it already changes nothing.
+// AddToTxn adds partitions to the open transaction, or begins a transaction with them. An open
+// transaction must be at Revision. Adding a partition a second time changes nothing.
 type AddToTxn struct {
 	ID         string
 	Revision   uint64
@@ -110,8 +110,8 @@ type AddToTxn struct {
 	NowMillis  int64
 }
 
-// PrepareTxn decides the open transaction, which must be at Revision. Once it is applied the outcome stands. Epoch is that
-// of the markers.
+// PrepareTxn commits or aborts the open transaction, which must be at Revision. Once the command is
+// applied, the outcome is final. Epoch is the producer epoch for the markers.
 type PrepareTxn struct {
 	ID             string
 	Revision       uint64
@@ -168,7 +168,8 @@ func (im *Image) BusyTxns() iter.Seq[*Txn] { return im.busyTxns.Values() }
 // TxnCount is the number of transactional ids.
 func (im *Image) TxnCount() int { return im.txns.Len() }
 
-// txnAtRevision finds the transactional id, which must be at the revision; nil for revision 0.
+// txnAtRevision returns a transactional id's state, or an error if it is not at the given revision.
+// Revision 0 stands for an id that does not exist, and gives nil.
 func (im *Image) txnAtRevision(id string, revision uint64) (*Txn, error) {
 	t, ok := im.Txn(id)
 	have := uint64(0)
@@ -260,7 +261,8 @@ func (im *Image) addToTxn(c AddToTxn) (Delta, error) {
 	return im.replaceTxn(old, &next)
 }
 
-// union is the partitions of both lists, sorted. The first is sorted and not changed.
+// union returns the partitions of both lists, sorted. The first list must be sorted, and is not
+// modified.
 func union(sorted, more []TxnPartition) []TxnPartition {
 	out := append(slices.Clip(sorted), more...)
 	slices.SortFunc(out, comparePartition)

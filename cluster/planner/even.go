@@ -19,16 +19,17 @@ type loadMetric struct {
 type tradeThresholds struct {
 	percent int64 // one broker's load must exceed the other's by this percentage
 	least   int64 // and by at least this much
-	// price is how many units may be copied for each unit by which the two brokers' loads approach
-	// their mean.
+	// price is how many units of data may be copied for each unit by which the two brokers' loads
+	// get closer to their mean.
 	price int64
 	// exact allows trades only from a broker above the average to one below it, and only until
 	// either reaches the average.
 	exact bool
 }
 
-// Evening begins only at the differences of bytesBegin and trafficBegin. polish then goes on to the
-// much smaller ones of bytesFree and bytesEnd, so that a second plan moves nothing.
+// Balancing begins only when brokers differ by the thresholds bytesBegin or trafficBegin.
+// fineTuneBytes then continues down to the much smaller thresholds bytesFree and bytesEnd, so that
+// a second plan moves nothing.
 var (
 	bytesBegin   = []tradeThresholds{{percent: 14, price: 1, exact: true}, {percent: 14, price: 4}}
 	trafficBegin = []tradeThresholds{{percent: 20, least: 1 << 20}, {percent: 50, least: 1 << 20, price: 2}}
@@ -36,8 +37,8 @@ var (
 	bytesEnd     = []tradeThresholds{{percent: 6, price: 1, exact: true}, {percent: 10, price: 2}, {percent: 12, price: 6}}
 )
 
-// polishBudget bounds how many replicas polish examines. Only large clusters reach it, and with
-// their many partitions they are nearly even already.
+// polishBudget bounds how many replicas fineTuneBytes examines. Only large clusters reach this
+// limit, and their many partitions make them nearly balanced already.
 const polishBudget = 2_000_000
 
 func (s *state) fineTuneBytes() {
@@ -48,9 +49,9 @@ func (s *state) fineTuneBytes() {
 	s.balanceLoad(&s.bytes, efforts, polishBudget)
 }
 
-// balanceLoad trades replicas between brokers until none of the efforts finds a trade. After each
-// round with a trade it starts again with the first, cheapest effort. Every trade lowers the sum of
-// the squared loads, so this ends.
+// balanceLoad moves and swaps replicas between brokers until no set of thresholds in efforts allows
+// another trade. After each pass that made a trade, it starts again with the first, cheapest
+// thresholds. Every trade lowers the sum of the squared loads, so the loop ends.
 func (s *state) balanceLoad(m *loadMetric, efforts []tradeThresholds, budget int) {
 	if s.open < 2 {
 		return
@@ -65,8 +66,8 @@ func (s *state) balanceLoad(m *loadMetric, efforts []tradeThresholds, budget int
 	}
 }
 
-// targetLoads is the load that each open broker would have if all were even: the cluster's average,
-// or its rack's if no replica can change its rack.
+// targetLoads returns the load that each open broker would have if the cluster were balanced. That
+// is the cluster's average, or the average of the broker's rack if no replica can change racks.
 func (s *state) targetLoads(m *loadMetric) []int64 {
 	apart := !slices.ContainsFunc(s.topics, func(t topic) bool { return !t.pinned })
 	means := make([]int64, s.open)
@@ -97,7 +98,8 @@ type loadBalancer struct {
 	held, unpinned [][]*part
 }
 
-// tradeBetweenAllPairs lets each pair of brokers trade once, the most unequal first.
+// tradeBetweenAllPairs lets each pair of brokers move or swap replicas once, the most unequal pair
+// first.
 func (t *loadBalancer) tradeBetweenAllPairs(e tradeThresholds) {
 	t.tradeThresholds = e
 	order := make([]int, t.open)
@@ -114,7 +116,7 @@ func (t *loadBalancer) tradeBetweenAllPairs(e tradeThresholds) {
 	}
 }
 
-// loadsDifferEnough reports whether the loads of the two brokers differ by more than the effort's
+// loadsDifferEnough reports whether the loads of the two brokers differ by more than the current
 // thresholds. The percentage is a tolerance for growing logs, so it applies only to real data and
 // not to minWeight.
 func (t *loadBalancer) loadsDifferEnough() bool {
@@ -254,8 +256,8 @@ func (t *loadBalancer) bestReplicaToSwap(p *part, list []*part) int {
 }
 
 // balanceGain returns how much closer to their mean the two brokers' loads get if p moves to the
-// light broker and q, which may be nil, moves back. It returns 0 if the effort does not allow that
-// trade.
+// light broker and q, which may be nil, moves back. It returns 0 if the current thresholds do not
+// allow that trade.
 func (t *loadBalancer) balanceGain(p, q *part) int64 {
 	amount, bytes := t.m.of(p), p.weight()
 	cost := amount * int64(p.extraCopies(t.heavy, t.light))
@@ -273,8 +275,8 @@ func (t *loadBalancer) balanceGain(p, q *part) int64 {
 	return gain
 }
 
-// keepsBytesBalanced reports whether a change leaves a broker's bytes near the average, or no
-// further away.
+// keepsBytesBalanced reports whether a change in a broker's bytes leaves them near the average, or
+// at least no further from it.
 func (t *loadBalancer) keepsBytesBalanced(b int, change int64) bool {
 	off := t.bytes.load[b] - t.meanBytes[b]
 	return max(off+change, -off-change) <= max(off, -off, t.meanBytes[b]/25)

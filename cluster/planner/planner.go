@@ -29,7 +29,7 @@ const Unknown = -1
 // Role says what a plan may do with a broker.
 type Role int8
 
-// The roles.
+// The roles that a broker can have in a plan.
 const (
 	Closed  Role = iota // keeps its replicas and gets none; so does a broker that is not listed
 	Open                // gives and takes replicas
@@ -64,7 +64,7 @@ type Partition struct {
 // Goal says how much a plan may move.
 type Goal int8
 
-// The goals. Each includes those before it.
+// The goals of a plan. Each goal includes the goals before it.
 const (
 	Repair  Goal = iota // empty the leaving brokers, and reach each partition's Factor
 	Relieve             // and relieve full disks
@@ -77,8 +77,8 @@ type Request struct {
 	Brokers    []Broker
 	Partitions []Partition // the partitions of a topic must be adjacent
 	Goal       Goal
-	// KeepRacks leaves a replica on a leaving broker if no other can take it, or only one that would
-	// leave its partition in fewer racks.
+	// KeepRacks leaves a replica on a leaving broker if no other broker can take it, or if moving
+	// it would spread its partition over fewer racks.
 	KeepRacks bool
 }
 
@@ -110,7 +110,8 @@ func Duration(s Summary, rate int64) (d time.Duration, ends bool) {
 	const longest = 100 * 365 * 24 * 3600 // seconds; more would overflow
 	ends = !slices.ContainsFunc(s.Brokers, func(b Share) bool { return b.Traffic >= rate })
 	for _, b := range s.Brokers {
-		// On average, half of the replicas are still catching up with their producers.
+		// On average, half of the moving replicas must copy their producers' new writes at the same
+		// time.
 		left := rate - int64(oneIf(ends))*b.Traffic/2
 		seconds := max(float64(b.In)/float64(left), float64(b.Out)/float64(rate))
 		d = max(d, time.Duration(min(seconds, longest)*float64(time.Second)))

@@ -175,7 +175,8 @@ func (s *state) spreadTopics() {
 	slices.SortStableFunc(uneven, func(a, b *topic) int { return cmp.Compare(b.parts[0].size, a.parts[0].size) })
 	x := &spreader{may: s.mayMove, move: s.move, choices: 16, load: s.bytes.load}
 	x.rank = func(p *part, from, to int) int64 {
-		// Partitions of this size leave both brokers with the same bytes when their counts meet.
+		// ideal is the partition size that gives both brokers the same bytes once their replica
+		// counts are equal.
 		ideal := (x.bytes[from] - x.bytes[to]) / int64(max(x.countDifference(from, to), 1))
 		const costly = 1 << 56 // more than any difference of sizes
 		return int64(p.extraCopies(from, to))*costly + max(p.weight()-ideal, ideal-p.weight())

@@ -211,7 +211,7 @@ func (s *state) replicasInRack(p *part, except, b int) (n int) {
 	return n
 }
 
-// accepts reports whether a broker may hold a replica of p, whatever its disk.
+// accepts reports whether a broker may hold a replica of p, regardless of its disk space.
 func (s *state) accepts(p *part, to int) bool {
 	return !p.isOn(to) && (p.isOrigin(to) || !slices.Contains(p.Avoid, s.brokers[to].ID))
 }
@@ -226,7 +226,8 @@ func (s *state) fits(p *part, from, to int) bool {
 	return s.accepts(p, to) && p.size <= s.brokers[to].room && s.rackSharingIncrease(p, from, to) <= 0
 }
 
-// largestFirst lists the partitions that may change. Small ones come last, and fill the gaps.
+// largestFirst lists the partitions that the plan may change, the largest first, so that the small
+// ones can even out what remains.
 func (s *state) largestFirst(keep func(*part) bool) (parts []*part) {
 	for i := range s.parts {
 		if p := &s.parts[i]; !p.Fixed && keep(p) {
@@ -237,8 +238,8 @@ func (s *state) largestFirst(keep func(*part) bool) (parts []*part) {
 	return parts
 }
 
-// restoreReplicaOrder puts the replicas that stay back into their order, which steps may have
-// changed. New replicas take the places of those that go.
+// restoreReplicaOrder puts the replicas that do not move back into their original order. New
+// replicas take the positions of the removed ones.
 func (s *state) restoreReplicaOrder() {
 	var added, order []int
 	for i := range s.parts {

@@ -174,7 +174,7 @@ func (s *scrape) counter(name string, value float64, labels ...string) {
 
 type count = readmodel.Count
 
-// gaugeIfKnown adds a gauge unless it is unknown.
+// gaugeIfKnown adds a gauge to the scrape, unless its value is unknown.
 func (s *scrape) gaugeIfKnown(name string, value count, labels ...string) {
 	if value.Known() {
 		s.gauge(name, float64(value), labels...)

@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/readmodel"
 )
 
-// addExporterMetrics writes the names of danielqsj/kafka_exporter and of Grafana's fork.
+// addExporterMetrics adds metrics under the names of danielqsj/kafka_exporter and of Grafana's
+// fork.
 func (s *scrape) addExporterMetrics() {
 	if s.includesOwner(s.view.Controller) {
 		s.gaugeIfKnown("kafka_brokers", count(len(s.liveBrokers())))
@@ -42,7 +43,7 @@ func (s *scrape) liveBrokers() (live []readmodel.Broker) {
 	return live
 }
 
-// address is that of a broker's first listener.
+// address returns the host and port of a broker's first listener.
 func (s *scrape) address(id int32) (host, port string) {
 	b, _ := s.view.Image.Broker(metadata.BrokerID(id))
 	if len(b.Endpoints) == 0 {
@@ -69,7 +70,8 @@ func (s *scrape) exporterTopic(t readmodel.Topic) {
 	series.flush()
 }
 
-// exporterLag follows the exporter: a topic without offsets has no series, and a partition without one has the value -1.
+// exporterLag adds a group's lag in a topic as kafka_exporter does: a topic without committed
+// offsets has no series, and a partition without a committed offset has the value -1.
 func (s *scrape) exporterLag(t readmodel.TopicLag) {
 	const prefix = "kafka_consumergroup_"
 	if t.Offsets == 0 {

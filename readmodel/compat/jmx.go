@@ -15,8 +15,8 @@ const (
 	topicMetrics   = "kafka_server_brokertopicmetrics_"
 )
 
-// addJMXMetrics writes the names that the JMX exporter gives to Kafka's MBeans under the rules of
-// Strimzi and Confluent.
+// addJMXMetrics adds metrics under the names that the JMX exporter gives to Kafka's MBeans with the
+// rules of Strimzi and Confluent.
 func (s *scrape) addJMXMetrics() {
 	s.jmxReplicas()
 	s.jmxTopics()
@@ -44,7 +44,7 @@ func label(m *dto.Metric, name string) string {
 	return ""
 }
 
-// sumByLabel sums a native metric by a label.
+// sumByLabel returns the sums of one of Karst's own metrics, grouped by the values of a label.
 func (s *scrape) sumByLabel(name, labelName string) map[string]float64 {
 	sums := map[string]float64{}
 	for _, m := range s.byName[name].GetMetric() {
@@ -226,7 +226,8 @@ func (s *scrape) jmxConnections() {
 	}
 }
 
-// jmxGroups counts only classic groups under the old names, as Kafka does.
+// jmxGroups adds the counts of groups. As in Kafka, the older metric names count only classic
+// groups.
 func (s *scrape) jmxGroups() {
 	states := map[string]count{"": 0, "Empty": 0, "Stable": 0, "PreparingRebalance": 0, "CompletingRebalance": 0, "Dead": 0}
 	for _, g := range s.view.Groups {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/readmodel"
 )
 
-// addKminionMetrics writes the names of redpanda-data/kminion.
+// addKminionMetrics adds metrics under the names of redpanda-data/kminion.
 func (s *scrape) addKminionMetrics() {
 	v, live := s.view, s.liveBrokers()
 	complete := v.GroupsComplete

@@ -25,7 +25,7 @@ func (c *cpuMeter) measure(uptime, cpu float64) (idleShare, idleSeconds float64)
 }
 
 func (s *scrape) jmxProcess() {
-	// Go's scheduler is the only thread pool: it does the work of both of Kafka's.
+	// Go's scheduler does the work of both Kafka's network threads and its request handler threads.
 	if s.byName["process_cpu_seconds_total"] != nil {
 		idle, idleSeconds := s.cpu.measure(s.sum("karst_uptime_seconds"), s.sum("process_cpu_seconds_total"))
 		s.gauge("kafka_network_socketserver_networkprocessoravgidle_percent", idle)

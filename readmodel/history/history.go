@@ -72,8 +72,8 @@ func (s *Store) size(k Key) int64 {
 	return int64(seriesBytes + len(k.Name) + changeBytes*cap(s.series[k].changes))
 }
 
-// evict drops series until the store is within its limit. Of two equally active series it drops the
-// younger, so that the older one stays complete.
+// evict drops series until the store is within its memory limit. Of two equally active series it
+// drops the newer one, so that the older one stays complete.
 func (s *Store) evict() {
 	for _, k := range slices.SortedFunc(maps.Keys(s.series), func(a, b Key) int {
 		x, y := s.series[a], s.series[b]

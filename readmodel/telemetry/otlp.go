@@ -10,7 +10,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Further metrics of a push, longer names and larger values are dropped. The last limit keeps sums finite.
+// Limits on a client's push: the number of metrics, the length of a name and the size of a value. A
+// metric beyond a limit is dropped. The limit on values keeps sums finite.
 const (
 	maxMetrics = 1000
 	maxName    = 256
@@ -62,7 +63,7 @@ func (all metrics) sorted() []Metric {
 	return slices.SortedFunc(maps.Values(all), func(a, b Metric) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// Combine returns one metric per name, sorted.
+// Combine merges the metrics that have the same name, and returns the result sorted by name.
 func Combine(list []Metric) []Metric {
 	all := metrics{}
 	for _, m := range list {

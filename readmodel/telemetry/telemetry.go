@@ -49,7 +49,7 @@ type Client struct {
 	Addr                                       netip.AddrPort
 }
 
-// Push is the last metrics of a client instance.
+// Push holds the metrics that a client instance pushed last.
 type Push struct {
 	Client
 	At      time.Time
@@ -61,7 +61,7 @@ type Push struct {
 	bytes        int
 }
 
-// Subscription is what a client has to push.
+// Subscription says which metrics a client has to push, and how often.
 type Subscription struct {
 	ID       int32
 	Metrics  []string // prefixes of names
@@ -74,7 +74,7 @@ type rule struct {
 	patterns map[string]*regexp.Regexp // by selector; nil matches nothing
 }
 
-// Receiver is safe for concurrent use.
+// Receiver accepts and stores the metrics that clients push. It is safe for concurrent use.
 type Receiver struct {
 	MaxBytes int32 // telemetry.max.bytes
 
@@ -117,7 +117,7 @@ func (r *Receiver) Configure(im *metadata.Image) {
 	r.rules.Store(&rules)
 }
 
-// Wanted reports whether there is any subscription.
+// Wanted reports whether any subscription to client metrics exists.
 func (r *Receiver) Wanted() bool { return len(*r.rules.Load()) > 0 }
 
 func (r rule) matches(c Client) bool {

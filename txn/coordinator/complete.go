@@ -28,14 +28,15 @@ const (
 	peerTimeout = 5 * time.Second
 )
 
-// completion is the progress of one prepared transaction. Written markers count for one revision
-// only: meanwhile another coordinator may have completed the transaction and prepared the next.
+// completion tracks which markers of one prepared transaction have been written. It is valid for
+// one revision of the transactional id only, because another coordinator may meanwhile have
+// completed the transaction and prepared the next one.
 type completion struct {
 	id       string
 	revision uint64
 	missing  []metadata.TxnPartition // the partitions that have no marker yet
 	attempts int                     // attempts left before the transaction is parked
-	epochs   int64                   // epochsOf(missing) at the last attempt
+	epochs   int64                   // sumPartitionEpochs(missing) at the last attempt
 	until    time.Time               // when the transaction stops being parked
 }
 
@@ -67,8 +68,8 @@ func leaderless(im *metadata.Image, partitions []metadata.TxnPartition) bool {
 }
 
 // enqueueCompletion starts the completion of a prepared transaction, if this broker is the
-// coordinator. If too many are running, sweep finds it later. Half of the capacity is reserved for
-// new decisions.
+// coordinator. If too many completions are running, sweep starts this one later. Half of the
+// capacity is reserved for transactions that have just been committed or aborted.
 func (c *Coordinator) enqueueCompletion(id string) {
 	im := c.o.Quorum.Image()
 	t, ok := im.Txn(id)
@@ -98,7 +99,8 @@ func (c *Coordinator) enqueueCompletion(id string) {
 	}
 }
 
-// completeAll runs the completions, and returns when ctx and all of them have ended.
+// completeAll completes the queued transactions. It returns when ctx has ended and every running
+// completion has returned.
 func (c *Coordinator) completeAll(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -164,8 +166,8 @@ func (c *Coordinator) proposeCompletion(ctx context.Context, t *metadata.Txn) {
 	c.metrics.completed.Inc()
 }
 
-// sendMarkers sends the markers of some partitions to their leaders, and returns the partitions
-// that still lack theirs. deposed reports that another coordinator has taken over.
+// sendMarkers asks the leaders of some partitions to write a transaction's markers, and returns the
+// partitions that still have no marker. deposed reports that another coordinator has taken over.
 func (c *Coordinator) sendMarkers(ctx context.Context, im *metadata.Image, t *metadata.Txn,
 	partitions []metadata.TxnPartition,
 ) (missing []metadata.TxnPartition, deposed bool) {
@@ -212,7 +214,8 @@ type markAnswer struct {
 	errs       []error
 }
 
-// requestMarkersFrom asks a broker for markers, and returns the answer for each partition.
+// requestMarkersFrom asks a broker to write transaction markers, and returns the result for each
+// partition.
 func (c *Coordinator) requestMarkersFrom(ctx context.Context, broker metadata.BrokerID, m Marks) []error {
 	if broker == c.o.BrokerID {
 		answer := make(chan []error, 1)

@@ -71,9 +71,10 @@ type Options struct {
 	Rules     txn.Rules
 	// IntactSince is cluster.Member.IntactSince. Nil: this broker has never lost a record.
 	IntactSince func() (index uint64, registered bool)
-	// AbortInterval is how often overdue transactions are looked for
-	// (transaction.abort.timed.out.transaction.cleanup.interval.ms), ExpireInterval unused transactional ids
-	// (transaction.remove.expired.transaction.cleanup.interval.ms). 0: Kafka's defaults.
+	// AbortInterval is how often timed-out transactions are aborted
+	// (transaction.abort.timed.out.transaction.cleanup.interval.ms). ExpireInterval is how often
+	// unused transactional ids are removed
+	// (transaction.remove.expired.transaction.cleanup.interval.ms). Zero selects Kafka's default.
 	AbortInterval, ExpireInterval time.Duration
 	Wall                          func() time.Time // nil: time.Now
 	Steady                        func() time.Time // the wall clock without its jumps, for expiry; nil: Wall
@@ -98,11 +99,11 @@ type Coordinator struct {
 		applied chan struct{}       // closed when the local partitions have applied the next image
 		working map[string]struct{} // transactional ids whose completion is running
 		parked  map[string]completion
-		calls   map[metadata.BrokerID]chan struct{} // see callsTo
+		calls   map[metadata.BrokerID]chan struct{} // see callLimiterFor
 	}
 }
 
-// Bounds of the work on markers.
+// Limits on the concurrent work of writing transaction markers.
 const (
 	workers   = 64   // requests for markers in flight to one broker
 	workQueue = 8192 // transactions completed at a time; sweep finds the overflow
@@ -170,7 +171,8 @@ func (c *Coordinator) followMetadata(ctx context.Context) error {
 	}
 }
 
-// broadcast closes one of the channels under mu and puts a new one in its place.
+// broadcast wakes all goroutines that wait on a channel: under c.mu, it closes the channel and
+// replaces it with a new one.
 func (c *Coordinator) broadcast(who *chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -193,8 +195,8 @@ func (c *Coordinator) nextApplied() <-chan struct{} {
 	return c.mu.applied
 }
 
-// checkIsCoordinator returns an error unless this broker is the coordinator. It passes a barrier
-// once per term, so that the image is current.
+// checkIsCoordinator returns an error unless this broker is the transaction coordinator. Once per
+// Raft term it waits for a barrier in the metadata log, so that its image is current.
 func (c *Coordinator) checkIsCoordinator(ctx context.Context) error {
 	if !c.o.Quorum.IsLeader() {
 		return ErrNotCoordinator

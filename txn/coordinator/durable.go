@@ -24,7 +24,8 @@ import (
 // Nothing is stored about a sync. After a change of coordinator or leader, the producer's retry
 // asks again.
 
-// syncWait bounds one attempt. It is below the time after which clients give a request up.
+// syncWait bounds one attempt to sync a transaction's partitions. It is below the clients' request
+// timeout.
 const syncWait = 4 * time.Second
 
 // Syncs asks a leader to sync partitions of an open transaction on all in-sync replicas.

@@ -45,7 +45,8 @@ func (c *Coordinator) reportProposal(err error) {
 }
 
 // reportMissingMarker records that a transaction cannot be completed, because a leader has not
-// written its marker. A partition without a leader has a finding of its own.
+// written its marker. A leaderless partition is not recorded here, because a separate health check
+// reports it.
 func (c *Coordinator) reportMissingMarker(im *metadata.Image, t *metadata.Txn, at metadata.TxnPartition, err error) {
 	work := workWithFailoverGrace(failing.Transactions, incompleteTxn{controllerRole{c}, t.ID, t.Revision})
 	work.Topic, _ = partitionOf(im, at)

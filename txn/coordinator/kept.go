@@ -23,15 +23,18 @@ import (
 
 const (
 	keptInterval = 200 * time.Millisecond
-	// keptPauseFactor is how many times as long as a round the pause after it lasts. That limits
-	// the work while many decisions cannot be released.
+	// keptPauseFactor sets the pause after each pass over the kept transaction outcomes, as a
+	// multiple of the time that the pass took. That limits the work while many outcomes cannot be
+	// released.
 	keptPauseFactor = 20
-	// maxKeptPause bounds the pause after a round that was slow because it had to load logs.
+	// maxKeptPause bounds the pause after a pass over the kept transaction outcomes. A pass can be
+	// slow because it had to load logs.
 	maxKeptPause = 2 * time.Second
 )
 
-// Continues reports whether a batch belongs to the transaction that is open in a log, whose guard
-// was taken before the call. If not, verify it and call EndEarlier.
+// Continues reports whether a batch belongs to the transaction that is already open in a
+// partition's log. The caller reads the producer's state (the guard) before the call. If the result
+// is false, the caller verifies the batch and calls EndEarlier.
 func (c *Coordinator) Continues(id string, p txn.Producer, at metadata.TxnPartition, g producer.TxnGuard) bool {
 	return txn.Log{Image: c.o.Quorum.Image(), ID: id, At: at, ProducerID: p.ID, Guard: g}.Continues(p.Epoch)
 }
@@ -62,8 +65,9 @@ func (c *Coordinator) EndEarlier(ctx context.Context, id string, p txn.Producer,
 	return txn.ErrBusy
 }
 
-// awaitLatestMetadata returns once the image is not older than the call. An older one may lack the
-// transaction that is open in a log, if batches are not verified.
+// awaitLatestMetadata waits until this broker has applied all metadata that was committed before
+// the call. If batches are not verified, older metadata may lack the transaction that is open in a
+// log.
 func (c *Coordinator) awaitLatestMetadata(ctx context.Context) error {
 	if c.isOnlyBroker() {
 		return nil
@@ -71,7 +75,7 @@ func (c *Coordinator) awaitLatestMetadata(ctx context.Context) error {
 	return c.confirmImageIsCurrent(ctx)
 }
 
-// rewriteLostMarker writes the marker of a completed decision.
+// rewriteLostMarker writes a completed transaction's marker again, to a log that has lost it.
 func (m *markerWriter) rewriteLostMarker(p *replica.Partition, l txn.Log, d metadata.Decision, done func(error)) {
 	m.write(p, d, &l.Guard, int32(min(m.quorum.Term(), math.MaxInt32)), func(err error) {
 		if err == nil {
@@ -94,8 +98,8 @@ func (m *markerWriter) rewriteAndWait(ctx context.Context, p *replica.Partition,
 	}
 }
 
-// maintainKeptDecisions rewrites lost markers and releases kept decisions, in rounds. It sleeps
-// while there are no kept decisions.
+// maintainKeptDecisions periodically rewrites lost transaction markers, and releases the stored
+// outcomes whose markers are synced. It sleeps while no outcome is stored.
 func (c *Coordinator) maintainKeptDecisions(ctx context.Context) {
 	var keeper txn.Keeper
 	for {
@@ -120,8 +124,8 @@ func (c *Coordinator) maintainKeptDecisions(ctx context.Context) {
 	}
 }
 
-// rewriteLostMarkers starts to write the markers that logs still lack. The next round sees the
-// result.
+// rewriteLostMarkers starts to write the transaction markers that the logs have lost. It does not
+// wait: the next pass of maintainKeptDecisions sees the result.
 func (m *markerWriter) rewriteLostMarkers(lost []txn.Log) {
 	for _, was := range lost {
 		if l, p, err := m.producerState(was.ID, was.At, was.ProducerID); err == nil {

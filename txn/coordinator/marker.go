@@ -29,7 +29,7 @@ type Marks struct {
 
 // Offsets writes markers to partitions of __consumer_offsets, whose coordinator must know of them.
 type Offsets interface {
-	// Topic is the id of the topic; zero: it is not known here.
+	// Topic returns the id of __consumer_offsets, or zero if this broker does not know the topic.
 	Topic() uuid.UUID
 	// Mark writes a marker to a partition that this broker leads. done is called once, when the marker is committed or
 	// could not be; it must not block.
@@ -63,12 +63,14 @@ const (
 	// earlyWait is how long a request for markers waits for the image to be new enough.
 	earlyWait = 2 * time.Second
 	maxEarly  = 10_000
-	// answerWait is how long a request for markers waits for their commit; then the coordinator asks
-	// again. It is short, because the answers to all later calls from that broker wait behind it.
+	// answerWait is how long a request for markers waits for them to be committed; after that the
+	// coordinator asks again. It is short, because this broker's responses to the coordinator's
+	// later requests are queued behind this one.
 	answerWait = 100 * time.Millisecond
 	// commitWait is how long a marker may take to be on all in-sync replicas.
 	commitWait = 5 * time.Second
-	// markTries bounds the retries of a marker whose guard was invalidated by a concurrent append.
+	// markTries is how often a marker is tried if concurrent appends keep changing the producer's
+	// state in the log.
 	markTries = 8
 )
 
@@ -313,7 +315,8 @@ func waitForMarkerCommit(p *replica.Partition, a replica.Appended, done func(err
 	p.Await(&w.CommitWait)
 }
 
-// Committed implements replica.Committer. An ISR that shrank is no reason to repeat the marker.
+// Committed implements replica.Committer. The marker counts as written even if the ISR has shrunk
+// meanwhile.
 func (w *markerCommitWaiter) Committed(_ *replica.CommitWait, err error) {
 	w.timer.Stop()
 	if errors.As(err, new(*replica.ShrunkAfterAppendError)) {

@@ -136,8 +136,9 @@ func (c *Coordinator) End(ctx context.Context, id string, q txn.End) (txn.Produc
 // decider is a rule of package txn, bound to a request.
 type decider func(t *metadata.Txn, fresh int64) (txn.Decision, error)
 
-// decideAndApply decides until the command is applied. A result that needs no command is first confirmed on a current image: on a
-// stale one, a request about the next transaction may look like a retry.
+// decideAndApply calls the function decide and proposes its command, again after each conflict,
+// until a command is applied. A result that needs no command is first confirmed on current
+// metadata: on stale metadata, a request about the next transaction may look like a retry.
 func (c *Coordinator) decideAndApply(ctx context.Context, id string, decide decider) (txn.Producer, error) {
 	fresh, certain := int64(-1), c.isOnlyBroker()
 	until := time.Now().Add(completionWait)
@@ -179,7 +180,8 @@ func (c *Coordinator) decideAndApply(ctx context.Context, id string, decide deci
 // isOnlyBroker reports whether this is the only broker, whose image is therefore always current.
 func (c *Coordinator) isOnlyBroker() bool { return len(c.o.Quorum.Image().Brokers()) <= 1 }
 
-// confirmImageIsCurrent returns once this broker's image is not older than the call.
+// confirmImageIsCurrent waits until this broker has applied all metadata that was committed before
+// the call.
 func (c *Coordinator) confirmImageIsCurrent(ctx context.Context) error {
 	if err := c.o.Quorum.ProposeEach(ctx, []metadata.Command{metadata.SyncTxns{}})[0]; err != nil {
 		return unavailable(err)
@@ -256,5 +258,5 @@ func (c *Coordinator) Current(ctx context.Context) (*metadata.Image, error) {
 	return c.o.Quorum.Image(), nil
 }
 
-// Now is the wall clock by which transactions are dated.
+// Now returns the wall-clock time that is used for the timestamps of transactions.
 func (c *Coordinator) Now() time.Time { return c.o.Wall() }

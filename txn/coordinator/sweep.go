@@ -67,8 +67,8 @@ func (c *Coordinator) pruneParked() {
 	c.metrics.parked.Set(float64(len(c.mu.parked)))
 }
 
-// expireTxnIDs periodically removes all unused transactional ids. A million take a while, so it has
-// a goroutine of its own.
+// expireTxnIDs periodically removes all unused transactional ids. It runs in a goroutine of its
+// own, because removing a million ids takes a while.
 func (c *Coordinator) expireTxnIDs(ctx context.Context) {
 	for tick.Sleep(ctx.Done(), c.o.ExpireInterval) {
 		if c.checkIsCoordinator(ctx) == nil {
@@ -78,8 +78,8 @@ func (c *Coordinator) expireTxnIDs(ctx context.Context) {
 	}
 }
 
-// proposeAll proposes commands in portions, without retrying. The next round decides again on those
-// that fail.
+// proposeAll proposes commands in batches, without retrying. A command that fails is decided again
+// at the caller's next interval.
 func (c *Coordinator) proposeAll(ctx context.Context, all []metadata.Command) {
 	for cs := range slices.Chunk(all, expireAtATime) {
 		if ctx.Err() != nil {

@@ -9,8 +9,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Back serves one step of `kctl mirror back`. For a thaw, it lifts the freeze at the source before
-// it stores that here, so that the step can be repeated after a failure in between.
+// Back serves one step of `kctl mirror back`. If the step unblocks writes at the source, Back
+// changes the source first and the local metadata second, so that the step can be repeated after a
+// failure in between.
 func (s *Service) Back(ctx context.Context, q private.BackRequest) (private.BackState, error) {
 	if q.Step == private.BackThaw {
 		if err := s.unfreezeForSendBack(ctx, q); err != nil {
@@ -33,8 +34,8 @@ func (s *Service) Back(ctx context.Context, q private.BackRequest) (private.Back
 	return t.BackState(q)
 }
 
-// unfreezeForSendBack lifts the freeze at the source from those of the request's topics that are
-// frozen.
+// unfreezeForSendBack unblocks writes at the source for those of the request's topics that a
+// cut-over has frozen.
 func (s *Service) unfreezeForSendBack(ctx context.Context, q private.BackRequest) error {
 	var m *metadata.Mirror
 	var frozen []*metadata.MirrorTopic

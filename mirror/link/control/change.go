@@ -54,8 +54,8 @@ func (s *Service) Change(ctx context.Context, q private.ChangeMirrorRequest) (pr
 	return private.MirrorChanged{}, badRequest("a mirror has no action %q", q.Action)
 }
 
-// decideAndPropose runs a decision on the request's topics, and proposes its change unless the
-// request is a dry run.
+// decideAndPropose calls the function decide with the request's topics, and proposes the resulting
+// change unless the request is a dry run.
 func (s *Service) decideAndPropose(ctx context.Context, q private.ChangeMirrorRequest, decide decision,
 ) (private.MirrorChanged, error) {
 	var a mirror.Action

@@ -146,8 +146,8 @@ func (s *Service) differences(v controller.View, m *metadata.Mirror, topics []mi
 	}.Differences()
 }
 
-// syncTopics makes the mirror's topics like the given topics of the source. That can take several
-// commands, and it returns the differences that the last one was made from.
+// syncTopics creates and updates the mirror's topics to match the given topics of the source. That
+// can take several commands. It returns the differences from which the last command was built.
 func (s *Service) syncTopics(ctx context.Context, name string, topics []mirror.SourceTopic, adopt bool,
 ) (d mirror.Differences, err error) {
 	for d.More = true; d.More && err == nil; {

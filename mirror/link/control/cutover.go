@@ -35,8 +35,8 @@ const (
 	thawTimeout = 5 * time.Second
 )
 
-// cutovers carries out a mirror's cut-overs. It holds what the poller's main goroutine remembers
-// from one round to the next.
+// cutovers carries out a mirror's cut-overs. It holds the state that the poller's main goroutine
+// keeps between two attempts to complete them.
 type cutovers struct {
 	*poller
 	stillness mirror.Stillness
@@ -44,7 +44,8 @@ type cutovers struct {
 	// polledFor has the cut-overs for which the source's topics were polled. A cut-over is identified
 	// by its deadline.
 	polledFor map[time.Time]bool
-	// active has a note for each group that held up the cut-over at the last check, at costlyCheckAt.
+	// active has a note for each consumer group that blocked the cut-over at the last check.
+	// costlyCheckAt is the time of that check.
 	active        []private.MirrorNote
 	costlyCheckAt time.Time
 }

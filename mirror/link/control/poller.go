@@ -45,9 +45,9 @@ type poller struct {
 	due    time.Time // when the next refresh is due; only the main goroutine uses it
 	// changed and groupsChanged wake the two goroutines when the mirror has changed.
 	changed, groupsChanged chan struct{}
-	// copying and thawing tell the tracker of failures for how long a reported failure matters:
-	// copying while the mirror fetches, and thawing while it has a freeze to lift. Both end with the
-	// poller.
+	// copying and thawing say how long the failure tracker keeps a reported failure. copying lasts
+	// while the mirror fetches, and thawing while the mirror still has to unblock writes at the
+	// source. Both end with the poller.
 	copying, thawing failing.Owner
 
 	mu struct {

@@ -141,8 +141,8 @@ func topicOf(t *kmsg.MetadataResponseTopic) mirror.SourceTopic {
 	return topic
 }
 
-// loadTopicSettings reads the named settings, or all if none is named, into the topics that have
-// none yet. After an error, the topics that it has not reached are unchanged.
+// loadTopicSettings reads the named settings, or all settings if none is named, for each topic
+// whose settings have not been read yet. After an error, the remaining topics are unchanged.
 func (s *source) loadTopicSettings(ctx context.Context, topics []mirror.SourceTopic, names ...string) (err error) {
 	for part := range slices.Chunk(topics, topicsPerRequest) {
 		again := true

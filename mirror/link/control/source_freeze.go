@@ -20,8 +20,8 @@ type sizeLimit struct {
 	value string
 }
 
-// freezeLimits returns the limits that freeze those topics that the source does not yet show as
-// frozen.
+// freezeLimits returns the max.message.bytes values that block writes, for the topics that the
+// source does not yet show as blocked.
 func freezeLimits(topics []mirror.SourceTopic) (limits []sizeLimit) {
 	for _, t := range topics {
 		if t.Settings[mirror.MaxMessageBytes].Value != mirror.FrozenBytes {

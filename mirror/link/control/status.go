@@ -77,7 +77,8 @@ func (s *Service) gatherBrokerReports(ctx context.Context, im *metadata.Image, m
 	return g, unreached
 }
 
-// API returns the handler, for the port between brokers, that answers the calls of gather.
+// API returns the handler with which this broker answers gatherBrokerReports on the inter-broker
+// port.
 func (s *Service) API() protocol.API {
 	return wire.MirrorReport.Route(func(c *protocol.Call, q *wire.PbMirrorQuery) {
 		wire.MirrorReport.Reply(c, s.localReport(q))

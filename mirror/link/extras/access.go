@@ -24,8 +24,8 @@ const (
 	// maxCopiedRules is the most ACLs and quotas that a mirror may create. Their list is part of the
 	// mirror's settings and state, which each change writes to the metadata log in full.
 	maxCopiedRules = 100_000
-	// maxConflictTries is how often a round tries to apply its change when somebody else keeps
-	// changing the mirror, an ACL or a quota at the same time.
+	// maxConflictTries is how often CopyAccess tries to apply its change while somebody else keeps
+	// changing the mirror, an ACL or a quota.
 	maxConflictTries = 10
 )
 
@@ -163,9 +163,9 @@ func readSourceSecurity(ctx context.Context, source *kgo.Client, settings map[st
 	return r
 }
 
-// noteError keeps the error of the request for what, and reports whether the request succeeded.
-// operation is the permission on the cluster that the request needs. A feature that the source
-// lacks or has disabled is not kept as an error.
+// noteError stores the error of one request to the source, and reports whether the request
+// succeeded. The argument what names the data that was requested, and operation the cluster
+// permission that it needs. A feature that the source lacks or has disabled is no error.
 func (r *sourceSecurity) noteError(what, operation string, err error) bool {
 	switch {
 	case err == nil, errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):

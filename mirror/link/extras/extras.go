@@ -64,15 +64,15 @@ type Copier struct {
 	*Service
 	name string
 
-	// A round of copying holds its lock from reading the source until it has written here, so that
-	// older values never overwrite newer ones.
+	// Each copy of offsets or ACLs holds its lock from reading the source until it has written to
+	// this cluster, so that older values never overwrite newer ones.
 	groupsLock, accessLock tasks.Semaphore
 	seen                   map[string]*sourceGroup // the last read of each group, by id; guarded by groupsLock
 
 	groups, access atomic.Pointer[private.MirrorExtras] // the reports of the last rounds
 }
 
-// Copier returns a Copier that knows nothing of earlier rounds.
+// Copier returns a new Copier for the named mirror, without any state from earlier copies.
 func (s *Service) Copier(name string) *Copier {
 	c := &Copier{Service: s, name: name, groupsLock: make(tasks.Semaphore, 1), accessLock: make(tasks.Semaphore, 1)}
 	c.seen = map[string]*sourceGroup{}
@@ -81,7 +81,8 @@ func (s *Service) Copier(name string) *Copier {
 	return c
 }
 
-// Report returns what the last rounds have copied, and what they could not copy.
+// Report returns which group offsets, ACLs and quotas were last copied, and which could not be
+// copied.
 func (c *Copier) Report() private.MirrorExtras {
 	return mergeReports(*c.groups.Load(), *c.access.Load())
 }

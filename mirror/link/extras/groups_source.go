@@ -38,8 +38,8 @@ type sourceGroup struct {
 type groupQuery struct {
 	filter mirror.Filter
 	topics map[string]bool
-	// known has the groups of earlier rounds. They are read even if no broker lists them, as happens
-	// while their coordinator moves.
+	// known has the groups that earlier reads have found. They are read even if no broker lists
+	// them, as happens while their coordinator moves.
 	known map[string]*sourceGroup
 	// stable makes the read fail for offsets that an open transaction is about to replace (KIP-447).
 	stable bool

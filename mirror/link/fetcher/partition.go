@@ -178,8 +178,8 @@ func (p *partition) reportOutcome(err error) {
 	}, err)
 }
 
-// Ended implements failing.Owner. It reports whether this state is obsolete, so that its last error
-// no longer matters.
+// Ended implements failing.Owner. It reports whether this partition object is no longer in use, so
+// that its last error no longer matters.
 func (p *partition) Ended() bool { return p.ended.Load() || p.source.stopped.Load() }
 
 // lastingProblem returns the last error if attemptsUntilShown attempts in a row have failed, and

@@ -52,7 +52,7 @@ type session struct {
 	names   map[uuid.UUID]string
 	todo    map[*entry]struct{} // the entries whose request may have changed since the last fetch
 	// starved has the compacted partitions that have received no records since the given time,
-	// although the source's end is ahead of them; see probe.
+	// although the source's end is ahead of them; see fetchStarvedPartitions.
 	starved map[*entry]time.Time
 	remote  remoteSession
 }

@@ -27,7 +27,8 @@ const (
 	// lastNamedFetch is the last version of Fetch that has topic names instead of ids (KIP-516).
 	lastNamedFetch = 12
 
-	// probeAfter is how long a partition must have been starved before it is probed.
+	// probeAfter is how long a compacted partition may receive no records, although it lags behind
+	// the source, before it is fetched in a request of its own.
 	probeAfter = time.Second
 	maxProbes  = 16 // the most probes in one round of a session
 )
@@ -180,8 +181,8 @@ func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.Fetch
 	return resp, size, nil
 }
 
-// handleFetchResponse passes each partition of a response to fetched. alone is
-// mirror.FetchResponse.Alone.
+// handleFetchResponse passes each partition of a response to handleFetchedPartition. For the
+// argument alone, see mirror.FetchResponse.Alone.
 func (s *session) handleFetchResponse(resp *kmsg.FetchResponse, alone bool) {
 	for _, t := range resp.Topics {
 		if resp.Version > lastNamedFetch {

@@ -25,7 +25,7 @@ const (
 	// maxResponseBytes is large enough for any batch that a source can hold. A fetch response has its
 	// first batch in full, whatever size was asked for.
 	maxResponseBytes = 1 << 30
-	// minGrace is the shortest grace period; see source.grace.
+	// minGrace is the lower bound of source.staleMetadataGrace.
 	minGrace = 2 * time.Second
 )
 
