@@ -22,7 +22,7 @@ type cached[T any] struct {
 	// compute returns the value, and a time before which none of its inputs was read. That time
 	// must not be earlier than the argument since.
 	compute func(ctx context.Context, since time.Time) (value *T, asOf time.Time)
-	wake    chan struct{} // one slot
+	wake    chan struct{} // wakes the computing goroutine; has a buffer of one
 	stopped chan struct{}
 
 	mu           sync.Mutex

@@ -17,7 +17,7 @@ const maxEvents = 200
 
 // events describes changes of the metadata.
 type events struct {
-	shrinks, expands atomic.Int64 // of the ISRs that this broker leads
+	shrinks, expands atomic.Int64 // changes of the ISRs of partitions that this broker leads
 
 	mu   sync.Mutex
 	list []Event // oldest first

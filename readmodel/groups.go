@@ -55,7 +55,7 @@ func (m *Model) serveGroup(ctx context.Context, id string) (*GroupDetail, error)
 // groupState is a copy of a group's state, from which its lag is computed.
 type groupState struct {
 	Group
-	metadata   []*metadata.Topic // of Topics
+	metadata   []*metadata.Topic // the metadata of each entry of Topics
 	subscribed []string
 	shared     []share.Position               // of a share group, whose offsets are stored elsewhere
 	complete   map[group.TopicPartition]Count // records beyond a share group's start offset that need no delivery
@@ -69,7 +69,7 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 		Coordinator: int32(m.o.ID), Members: len(members),
 	}}
 	topics := map[string]*TopicLag{}
-	var last *TopicLag // offsets come by topic
+	var last *TopicLag // cached, because the offsets arrive grouped by topic
 	topic := func(name string) *TopicLag {
 		if last != nil && last.Topic == name {
 			return last

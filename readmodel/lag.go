@@ -198,7 +198,7 @@ func (s *lagMeasurement) measureTopicLag(g *groupState, t *metadata.Topic, lag T
 		p, meta := &lag.Positions[i], &t.Partitions[i]
 		next := recordID{t.ID, int32(i), meta.LeaderEpoch, p.Committed}
 		if !log.Leads {
-			if errors.Is(s.failed[meta.Leader], ErrOldRelease) { // it reports its end in the answer to a probe
+			if errors.Is(s.failed[meta.Leader], ErrOldRelease) { // an older broker gives its log end only in a probe's response
 				s.queueProbe(next, p)
 			}
 			continue

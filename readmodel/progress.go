@@ -44,7 +44,7 @@ type progressHistory struct {
 	samples window[sample]
 	stalled map[int32]stalledOffset // the partitions with unread records, while a member subscribes
 	since   int64                   // time of the first measurement, in ms
-	used    bool                    // measured since the last sweep
+	used    bool                    // measured since the last call of dropUnmeasured
 }
 
 // sample is one measurement of a group's offsets in a topic.
@@ -101,7 +101,7 @@ func (ts *progressTracker) observe(key trackKey, o *observation, nowMs int64) {
 
 func (t *progressHistory) deriveProgress(o *observation, now time.Time) {
 	w, is := &t.samples, o.sample
-	if w.newer.partitions != is.partitions || w.newerAt.Sub(now) > progressWindow { // or the clock went back
+	if w.newer.partitions != is.partitions || w.newerAt.Sub(now) > progressWindow { // also if the clock went back
 		*w = window[sample]{is, is, now, now}
 	}
 	was, span := w.advance(now, progressWindow, is)
@@ -172,7 +172,7 @@ func (s *lagMeasurement) observe(o *observation, t *metadata.Topic, positions []
 		if p.Lag == 0 && !s.anyOpen {
 			continue
 		}
-		log := logs[i] // zero from an earlier release
+		log := logs[i] // zero if an earlier release reported it
 		next := recordID{t.ID, int32(i), t.Partitions[i].LeaderEpoch, max(p.Committed, Count(log.Start))}
 		open := log.Stable < log.HighWatermark
 		readsUncommitted = readsUncommitted || open && int64(p.Committed) > log.Stable

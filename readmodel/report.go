@@ -40,7 +40,7 @@ type report struct {
 	Node      private.Node
 	Topics    map[uuid.UUID]topicReport
 	Groups    []Group
-	Loading   bool // some groups are missing
+	Loading   bool // some groups are missing from the report
 	Clients   []Client
 	Telemetry []telemetry.Push
 	Requests  []Requests

@@ -88,7 +88,7 @@ type Broker struct {
 	ID       int32  `json:"id"`
 	Rack     string `json:"rack"`
 	State    string `json:"state"`            // alive, fenced, draining
-	Silent   string `json:"silent,omitempty"` // why it did not report
+	Silent   string `json:"silent,omitempty"` // why the broker did not report
 	Leaders  int    `json:"leaders"`
 	Replicas int    `json:"replicas"`
 	Rates
@@ -163,7 +163,7 @@ type Group struct {
 	Assignor     string     `json:"assignor"`
 	Coordinator  int32      `json:"coordinator"`
 	Members      int        `json:"members"`
-	IdleMembers  int        `json:"idle_members"` // without a partition
+	IdleMembers  int        `json:"idle_members"` // members without an assigned partition
 	Commits      int64      `json:"commits"`      // offsets that the coordinator has read or written
 	Lag          Count      `json:"lag"`
 	TimeLagMs    Count      `json:"time_lag_ms"`
@@ -178,7 +178,7 @@ type TopicLag struct {
 	Topic     string `json:"topic"`
 	Lag       Count  `json:"lag"`         // a partition without an offset counts from its log start
 	TimeLagMs Count  `json:"time_lag_ms"` // age of the oldest unread record
-	Members   int    `json:"members"`     // that have partitions of the topic
+	Members   int    `json:"members"`     // members that are assigned partitions of the topic
 	Assigned  int    `json:"assigned_partitions"`
 
 	// MeasuredLag and MeasuredTimeLagMs leave out the partitions that could not be measured. They
@@ -257,7 +257,7 @@ const (
 type Series struct {
 	Of      Quantity
 	Name    string // of the topic or group
-	Cluster bool   // the total instead of Name
+	Cluster bool   // selects the cluster's total; Name is then ignored
 }
 
 // History is one point per minute for some series.

@@ -74,7 +74,7 @@ func (d Decision) Done() bool { return d.Command == nil && !d.NeedID && !d.Wait 
 type Init struct {
 	ID            string
 	TimeoutMillis int32
-	Producer      Producer // what the client had before (KIP-360), or none
+	Producer      Producer // the client's previous id and epoch (KIP-360), or none
 	FreshID       int64    // an unused producer id, or -1
 	NowMillis     int64    // wall clock
 }

@@ -56,9 +56,9 @@ type Decision struct {
 
 // Status says what the balancer is doing. Its texts never name a topic.
 type Status struct {
-	Cause            string // of the plan that is carried out, or that waits
+	Cause            string // why the running or waiting plan was made
 	Paused           string // why no move begins
-	Running, Waiting int    // moves
+	Running, Waiting int    // numbers of moves
 }
 
 // Auto is the balancer of one controller. The zero value is ready.
@@ -84,7 +84,7 @@ type Auto struct {
 type removedReplica struct {
 	controller.Partition
 	broker int32
-	goal   planner.Goal // of the plan
+	goal   planner.Goal // the goal of the plan that moved the replica
 	at     time.Time
 }
 
@@ -100,7 +100,7 @@ type step struct {
 	// stranded are the running moves that cannot be cancelled although their target includes a dead
 	// broker. The next plan gives them another target.
 	stranded      []*metadata.Partition
-	begun         int   // moves of the queue that this step proposes
+	begun         int   // how many queued moves this step starts
 	cannotCatchUp bool  // producers write to a running move as fast as it may copy
 	store         *bool // whether the object store answers; nil: not asked yet
 }
@@ -218,7 +218,7 @@ func (s *step) brokersBlockedByStrayLogs(plan planner.Plan, measures controller.
 	if len(ids) == 0 {
 		return nil
 	}
-	withoutStrays, _ := planner.Make(r) // it cannot fail; see step.plan
+	withoutStrays, _ := planner.Make(r) // it cannot fail; see planAndQueueMoves
 	return slices.DeleteFunc(ids, func(id metadata.BrokerID) bool {
 		i := slices.IndexFunc(plan.Brokers, func(b planner.Share) bool { return b.Broker == int32(id) })
 		return withoutStrays.Brokers[i].After.Bytes <= plan.Brokers[i].After.Bytes
@@ -295,7 +295,7 @@ func (s *step) recordBalancedBrokers(has func(id metadata.BrokerID, had bool) bo
 
 // planAndQueueMoves runs the planner and queues its moves.
 func (s *step) planAndQueueMoves(measures controller.Measures, goal planner.Goal) planner.Plan {
-	plan, _ := planner.Make(s.plannerRequest(measures, goal)) // with KeepRacks, and no Factor, everything fits
+	plan, _ := planner.Make(s.plannerRequest(measures, goal)) // with KeepRacks and no Factor, Make cannot fail
 	s.goal, s.queue = goal, plan.Moves
 	if len(plan.Moves) > 0 {
 		s.Planned = &plan.Summary

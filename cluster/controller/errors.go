@@ -32,7 +32,7 @@ func (e *AssignmentError) Error() string { return e.Reason }
 type ConfigError struct {
 	Name   string
 	Reason string
-	Err    error // of package config, or nil
+	Err    error // the underlying error from package config, or nil
 }
 
 func (e *ConfigError) Error() string { return e.Reason }

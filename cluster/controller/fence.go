@@ -140,7 +140,7 @@ func (v View) electUnclean(c *metadata.PartitionChange, p *metadata.Partition) b
 // LogEnd is where a replica's log ends.
 type LogEnd struct {
 	Replica metadata.Member      // the broker and incarnation that reported it
-	Epoch   metadata.LeaderEpoch // of its last batch, -1 when it is empty
+	Epoch   metadata.LeaderEpoch // the last batch's epoch; -1 for an empty log
 	End     int64
 	// Unservable means that the log is damaged or offline. The replica counts as having answered,
 	// but cannot be elected.

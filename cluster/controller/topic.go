@@ -221,7 +221,7 @@ func (v View) topicConfigs(values []ConfigValue) (map[string]string, error) {
 // ImportTopic describes a topic whose logs Apache Kafka has already written to this broker's disk.
 type ImportTopic struct {
 	Name       string
-	ID         uuid.UUID // zero: Draw.ID is taken
+	ID         uuid.UUID // if zero, Draw.ID is used
 	Partitions int32     // the largest partition found, plus one
 	// LeaderEpoch is larger than every epoch in the logs, so that new batches can be distinguished.
 	LeaderEpoch metadata.LeaderEpoch

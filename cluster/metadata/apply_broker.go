@@ -54,8 +54,8 @@ func (im *Image) registerBroker(c RegisterBroker) (Delta, error) {
 type registration struct {
 	broker      *Broker
 	im          *Image // already contains the registering broker
-	sameProcess bool   // the incarnation is the one on record
-	sameDisk    bool   // its directories are those of the incarnation on record
+	sameProcess bool   // the broker is already registered with this incarnation
+	sameDisk    bool   // its log directories are those of the registered incarnation
 	proof       Proof
 	fsync       bool
 }

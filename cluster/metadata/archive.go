@@ -35,7 +35,7 @@ func (p PartitionID) Compare(o PartitionID) int {
 // log.
 type Stamp struct {
 	Generation uint32 // of the cluster's ownership of the prefix; see Claim
-	Index      uint64 // of an image
+	Index      uint64 // the Raft index of a metadata image
 }
 
 // Compare orders by generation, then by index.
@@ -61,11 +61,11 @@ type Pointer struct {
 	// pointer is cleared, or another is adopted.
 	Start, End int64
 	LastEpoch  LeaderEpoch // the leader epoch of offset End-1; -1 if that was never archived
-	Bytes      int64       // of the batches in all pieces
+	Bytes      int64       // the size of the batches in all archived objects
 	// OldestMillis is the time from which the first piece's retention counts. NewestMillis is the
 	// largest timestamp of all pieces. Both are -1 without pieces.
 	OldestMillis, NewestMillis int64
-	OldestBytes                int64 // of the batches in the first piece
+	OldestBytes                int64 // the size of the batches in the oldest archived object
 	// Committed is the position in the metadata log at which the pointer was set or cleared; Apply
 	// fills it. The objects that later pointers add have this Stamp or a later one.
 	Committed Stamp

@@ -19,7 +19,7 @@ func (im *Image) setStoreOwnership(c SetClaim) (Delta, error) {
 	im.putStoreOwnership(c.Claim)
 	d := Delta{}
 	if !im.security.InUse(ArchiveFeature) {
-		d, _ = im.alterSecurity(AlterSecurity{}, ArchiveFeature) // it has no precondition
+		d, _ = im.alterSecurity(AlterSecurity{}, ArchiveFeature) // this command cannot fail
 	}
 	d.Claim = true
 	return d, nil

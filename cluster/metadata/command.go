@@ -91,8 +91,8 @@ type ChangeKind int8
 // the ELR is empty.
 const (
 	ChangeClean     ChangeKind = 0 // the leader comes from the ISR or the ELR
-	ChangeRecovered ChangeKind = 1 // it has the longest log in LastKnown; see Partition.Unproven
-	ChangeUnclean   ChangeKind = 2 // it is any replica, and records may be lost
+	ChangeRecovered ChangeKind = 1 // the leader has the longest log in LastKnown; see Partition.Unproven
+	ChangeUnclean   ChangeKind = 2 // the leader is any replica, and records may be lost
 )
 
 // PartitionChange is the complete new state of a partition, conditional on its two epochs. LastKnown and Unproven are derived from

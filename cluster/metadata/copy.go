@@ -66,7 +66,7 @@ func (c *Copy) Ending() bool { return c != nil && c.Phase == CopyEnding }
 // records. So each replica truncates by this record before it leads or follows, however late it
 // returns. The record therefore outlives the copy. The zero Rewind means never.
 type Rewind struct {
-	Epoch LeaderEpoch // the first leader epoch after it
+	Epoch LeaderEpoch // the first leader epoch after the truncation
 	// Previous is the Epoch of the previous truncation, or 0. A replica that has missed that
 	// truncation too empties its log.
 	Previous LeaderEpoch

@@ -28,7 +28,7 @@ func (im *Image) enableCopyingPartitions() Delta {
 	im.checksum ^= sumNextProducerID(old) ^ sumNextProducerID(next)
 	im.nextProducerID = next
 	im.setCopyHistory(copyHistory{localIDsBelow: old})
-	d, _ := im.alterSecurity(AlterSecurity{}, Copies) // it has no precondition
+	d, _ := im.alterSecurity(AlterSecurity{}, Copies) // this command cannot fail
 	return d
 }
 

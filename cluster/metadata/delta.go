@@ -71,7 +71,7 @@ func (d Delta) Merge(next Delta) Delta {
 // Merger adds up deltas that follow each other. It holds one entry for each thing that changed, however often it did;
 // a topic that was created and deleted meanwhile is dropped. The zero Merger is ready.
 type Merger struct {
-	topics    []TopicChange // Before and After nil: dropped
+	topics    []TopicChange // an entry whose Before and After are both nil is dropped
 	dropped   int
 	topicAt   map[uuid.UUID]int
 	brokers   []BrokerID

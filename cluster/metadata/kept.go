@@ -57,7 +57,7 @@ func (d Decision) Covers(producerID int64, epoch int16) bool {
 type Kept struct {
 	ID         string
 	Partitions []KeptPartition // sorted
-	prepared   Decision        // of the transaction whose markers are being written; zero: none
+	prepared   Decision        // the outcome of the prepared transaction; zero if there is none
 }
 
 // KeptPartition holds the decisions whose markers may not be synced in one partition.

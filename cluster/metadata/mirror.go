@@ -56,7 +56,7 @@ const (
 	MirrorStopping  // a cut-over waits until the source gets no more writes
 	MirrorStopped   // the copy has ended; the leaders open the partitions by themselves
 	MirrorReturning // the topic is read-only while `kctl mirror back` sends its records to the source
-	MirrorReturned  // it has sent them; the topic stays read-only
+	MirrorReturned  // the records were sent back; the topic stays read-only
 )
 
 // Fetches reports whether leaders fetch from the source in this state.
@@ -209,7 +209,7 @@ func (m *Mirror) Alter() AlterMirror { return AlterMirror{Name: m.Name, Version:
 type AlterMirror struct {
 	Name    string
 	Version uint64      // precondition; 0: there is no such mirror yet
-	Head    *MirrorHead // nil: it stays
+	Head    *MirrorHead // nil leaves the mirror's settings and state unchanged
 	Put     []MirrorTopic
 	Drop    []string // names of topics to forget
 	Delete  bool     // forget the whole mirror
@@ -289,7 +289,7 @@ func (im *Image) alterMirror(c AlterMirror) (Delta, error) {
 		all.Add(d)
 	}
 	if !im.security.InUse(MirrorFeature) {
-		d, _ := im.alterSecurity(AlterSecurity{}, MirrorFeature) // it has no precondition
+		d, _ := im.alterSecurity(AlterSecurity{}, MirrorFeature) // this command cannot fail
 		all.Add(d)
 	}
 	before := im.mirrors.checksum

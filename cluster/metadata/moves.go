@@ -28,7 +28,7 @@ var (
 type Pace struct {
 	BytesPerSecond int64          // what each broker may send, and fetch, for all these moves together
 	Auto           bool           // karst.balance=auto began the move
-	Epoch          PartitionEpoch // on which the reassignment was decided
+	Epoch          PartitionEpoch // the partition epoch on which the reassignment was decided
 	Target         []BrokerID
 }
 

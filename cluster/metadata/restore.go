@@ -54,7 +54,7 @@ type Restore struct {
 
 // RestoreSource identifies the backup, and the point in it, that a restore reads.
 type RestoreSource struct {
-	From  string // the URL of a foreign prefix; "": the cluster's own store
+	From  string // the URL of another cluster's backup; "" for this cluster's own store
 	Point string
 	// Next, unless it is empty, is the backup point after Point. Its batches are copied too, up to
 	// the first one that is later than UntilMillis.
@@ -66,7 +66,7 @@ type RestoreSource struct {
 type RestoredTopic struct {
 	Name   string
 	ID     uuid.UUID
-	Source uuid.UUID // its id in the backup
+	Source uuid.UUID // the topic's id in the backup
 	Bytes  int64     // how many bytes the restore has to copy
 }
 

@@ -65,7 +65,7 @@ type Txn struct {
 	State          TxnState
 	TimeoutMillis  int32
 	Partitions     []TxnPartition // sorted; of the open transaction, or of the one whose markers are written
-	StartedMillis  int64          // wall clock at the first partition, -1 when none is open
+	StartedMillis  int64          // when the first partition was added; -1 without an open transaction
 	UpdatedMillis  int64          // wall clock at the last change
 	// Version is the transaction protocol of the client that began the transaction: 2 when its epoch goes up with each
 	// transaction (KIP-890), else 0.

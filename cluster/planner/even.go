@@ -18,7 +18,7 @@ type loadMetric struct {
 // is worth making.
 type tradeThresholds struct {
 	percent int64 // one broker's load must exceed the other's by this percentage
-	least   int64 // and by at least this much
+	least   int64 // and also by at least this absolute amount
 	// price is how many units of data may be copied for each unit by which the two brokers' loads
 	// get closer to their mean.
 	price int64

@@ -67,9 +67,9 @@ type Goal int8
 // The goals of a plan. Each goal includes the goals before it.
 const (
 	Repair  Goal = iota // empty the leaving brokers, and reach each partition's Factor
-	Relieve             // and relieve full disks
-	Spread              // and spread each topic over racks and brokers
-	Even                // and even out bytes and traffic
+	Relieve             // also move replicas off full disks
+	Spread              // also spread each topic over racks and brokers
+	Even                // also even out bytes and traffic
 )
 
 // Request is the input of a plan.
@@ -87,7 +87,7 @@ type Move struct {
 	Topic    string
 	Index    int32
 	From, To []int32
-	Bytes    int64 // that are copied, for all new replicas together
+	Bytes    int64 // the bytes to copy, for all new replicas together
 }
 
 // A plan's summary uses the types that brokers send to kctl.

@@ -23,7 +23,7 @@ type spreader struct {
 	load    []int64 // decides between brokers with the same count
 
 	held    [][]*part // by broker
-	bytes   []int64   // the weights of held
+	bytes   []int64   // by broker, the total size of the partitions in held
 	cursor  []int     // where the next search in held begins
 	order   []int     // the brokers, the one with the fewest first
 	blocked []int     // by pair of brokers: the last turn in which it had no step
@@ -187,7 +187,7 @@ func (s *state) spreadTopics() {
 		x.barred = func(from, to int) bool { return t.pinned && s.brokers[from].rack != s.brokers[to].rack }
 		x.spread(t, func(p *part) []int { return p.on })
 		if slices.Equal(before, t.count) {
-			s.steps = steps // chains that were taken back are no progress
+			s.steps = steps // moves that were undone do not count as progress
 		}
 	}
 }

@@ -39,7 +39,7 @@ type topic struct {
 }
 
 type part struct {
-	origin, on []int  // its brokers before the plan, and now
+	origin, on []int  // the partition's brokers before the plan, and now
 	inline     [6]int // backs origin and on if they fit, which saves a cache miss
 	size       int64  // Bytes, or an estimate
 	// pinned says that every rack has the same number of this partition's replicas, so none can

@@ -122,11 +122,11 @@ type scrape struct {
 	*Source
 	view     *readmodel.View
 	whole    bool
-	detailed bool // there are series by partition
+	detailed bool // the scrape has series for single partitions
 	cpu      *cpuMeter
 	all      []*dto.MetricFamily
 	byName   map[string]*dto.MetricFamily
-	labels   []string // of the last series
+	labels   []string // the labels of the series that was added last
 	pairs    []*dto.LabelPair
 }
 

@@ -107,7 +107,7 @@ func (s *scrape) jmxPartitions(t *metadata.Topic, stats replica.TopicStats) (atM
 	const prefix = "kafka_cluster_partition_"
 	series := s.topicSeries("topic", t.Name, "partition")
 	for _, l := range stats.Logs {
-		if int(l.Index) >= len(t.Partitions) { // newer than the image
+		if int(l.Index) >= len(t.Partitions) { // the partition is newer than the metadata image
 			break
 		}
 		p := &t.Partitions[l.Index]

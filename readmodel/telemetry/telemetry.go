@@ -83,7 +83,7 @@ type Receiver struct {
 	mu      sync.Mutex
 	pushes  map[uuid.UUID]Push
 	bytes   int
-	senders map[sender]int // bytes
+	senders map[sender]int // the stored bytes of each sender
 }
 
 type sender struct {

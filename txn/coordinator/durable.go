@@ -47,7 +47,7 @@ func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
 	byBroker := map[metadata.BrokerID][]metadata.TxnPartition{}
 	for _, at := range partitions {
 		switch topic, p := partitionOf(im, at); {
-		case p == nil: // deleted
+		case p == nil: // the topic was deleted
 		case p.Leader == metadata.NoBroker:
 			return fmt.Errorf("%w: %s-%d has no leader to sync its log to disk", txn.ErrBusy, topic, at.Partition)
 		default:

@@ -22,7 +22,7 @@ import (
 // end the producer's next transaction.
 type Marks struct {
 	ID               string // transactional id
-	Revision         uint64 // of the decision
+	Revision         uint64 // the revision of the prepared transaction
 	CoordinatorEpoch int32
 	Partitions       []metadata.TxnPartition
 }
@@ -179,11 +179,11 @@ func (m *markerWriter) writePartitionMarker(t *metadata.Txn, q Marks, at metadat
 	switch d, needed := l.Ending(t); {
 	case !needed:
 		done(nil)
-	case l.Has(d): // a retry: it neither repeats the marker nor waits again
+	case l.Has(d): // a retry: the log already has the marker
 		done(checkHighWatermarkPassed(p, l.Guard.Marker))
 	default:
 		m.write(p, d, &l.Guard, q.CoordinatorEpoch, func(err error) {
-			if err == nil || errors.As(err, new(*producer.EpochError)) { // a newer producer, and nothing to end
+			if err == nil || errors.As(err, new(*producer.EpochError)) { // a newer producer has no transaction to end
 				done(nil)
 				return
 			}

@@ -69,7 +69,7 @@ type Copier struct {
 	groupsLock, accessLock tasks.Semaphore
 	seen                   map[string]*sourceGroup // the last read of each group, by id; guarded by groupsLock
 
-	groups, access atomic.Pointer[private.MirrorExtras] // the reports of the last rounds
+	groups, access atomic.Pointer[private.MirrorExtras] // the latest results for groups, and for ACLs and quotas
 }
 
 // Copier returns a new Copier for the named mirror, without any state from earlier copies.

@@ -46,7 +46,7 @@ type partition struct {
 	fetches bool // the partition is neither paused nor failed
 
 	ended   atomic.Bool             // this state is obsolete; the router or session drops it
-	moved   atomic.Bool             // the source's leader has changed; the router wants it back
+	moved   atomic.Bool             // the source's leader has changed; return the partition to the router
 	session atomic.Pointer[session] // nil while the partition waits in the router
 
 	mu struct {
