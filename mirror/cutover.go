@@ -21,8 +21,8 @@ import (
 const (
 	// StillFor is how long the source's end offsets must stay the same before a cut-over goes on.
 	StillFor = 2 * time.Second
-	// FreezeSettles is how long a cut-over waits, after one broker of the source shows the freeze, for
-	// the freeze to reach the source's other brokers.
+	// FreezeSettles is how long a cut-over waits after one source broker reports that writes are
+	// blocked, so that the setting reaches the source's other brokers too.
 	FreezeSettles = 500 * time.Millisecond
 	// LateWatch is how long after a cut-over the controller checks the source for records that a
 	// forgotten producer has written there.
@@ -52,22 +52,24 @@ type SourceEnd struct {
 
 // Stillness remembers since when the end offset of each partition at the source has stayed the
 // same. The zero value is ready to use.
-type Stillness struct{ seen map[PartitionName]stillEnd }
+type Stillness struct {
+	seen map[PartitionName]unchangedEndOffset
+}
 
-type stillEnd struct {
+type unchangedEndOffset struct {
 	offset int64
 	since  time.Time
 }
 
-// stillFor notes a partition's end offset, and returns the time for which that offset has certainly
-// stayed the same.
-func (s *Stillness) stillFor(at PartitionName, offset int64, observed Look) time.Duration {
+// unchangedFor notes a partition's end offset, and returns the time for which that offset has
+// certainly stayed the same.
+func (s *Stillness) unchangedFor(at PartitionName, offset int64, observed Look) time.Duration {
 	if s.seen == nil {
-		s.seen = map[PartitionName]stillEnd{}
+		s.seen = map[PartitionName]unchangedEndOffset{}
 	}
 	last, ok := s.seen[at]
 	if !ok || last.offset != offset {
-		last = stillEnd{offset, observed.Answered}
+		last = unchangedEndOffset{offset, observed.Answered}
 		s.seen[at] = last
 	}
 	return observed.Asked.Sub(last.since)
@@ -123,7 +125,7 @@ func (s *Stillness) waitsFor(at PartitionName, t *metadata.MirrorTopic, end Sour
 	if !end.Known {
 		return "the source does not report its end offset"
 	}
-	still := s.stillFor(at, end.HighWatermark, observed)
+	still := s.unchangedFor(at, end.HighWatermark, observed)
 	p, reported := observed.Progress[at]
 	switch record := t.Partition(at.Partition); {
 	case hasFailed(record):
@@ -171,8 +173,9 @@ func Cutovers(im *metadata.Image, m *metadata.Mirror) (all []Target) {
 	return all
 }
 
-// RecordFreeze returns the change that marks the topics as frozen and stores the max.message.bytes
-// that each has at the source, so that a thaw can restore it.
+// RecordFreeze returns the change that marks the topics as frozen (blocked for writes at the
+// source). It stores each topic's max.message.bytes at the source, so that the setting can be
+// restored.
 func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 	own := map[string]string{}
 	for _, s := range source {
@@ -197,13 +200,13 @@ func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 // applies the settings that were waiting for the delete delay, because the copy is to be like the
 // source as it is now.
 func (t Target) Stop(now time.Time, ends map[string][]SourceEnd) metadata.AlterMirror {
-	c := t.end(t.Topics, now, ends)
+	c := t.endCopy(t.Topics, now, ends)
 	for _, mt := range t.Topics {
 		set := map[string]string{}
 		for _, p := range mt.Pending {
 			set[p.Name] = p.Value
 		}
-		if len(set) > 0 && !t.deleted(mt) {
+		if len(set) > 0 && !t.isDeletedLocally(mt) {
 			resource := metadata.Resource{Type: metadata.ResourceTopic, Name: mt.Name}
 			c.With = append(c.With, metadata.SetConfigs{Resource: resource, Set: set})
 		}
@@ -214,8 +217,8 @@ func (t Target) Stop(now time.Time, ends map[string][]SourceEnd) metadata.AlterM
 	return c
 }
 
-// ToThaw lists the topics that are still frozen at the source although their cut-over was cancelled
-// or has timed out.
+// ToThaw lists the topics whose writes are still blocked at the source although their cut-over was
+// cancelled or has timed out.
 func ToThaw(m *metadata.Mirror) []*metadata.MirrorTopic {
 	return slices.DeleteFunc(slices.Collect(m.Topics()), func(t *metadata.MirrorTopic) bool {
 		return !t.Frozen || t.Freeze || t.State.Ended()

@@ -46,7 +46,7 @@ type Poll struct {
 	Adopt bool
 }
 
-// Differences is the outcome of a Poll.
+// Differences is the result of comparing the source's topics with the local ones.
 type Differences struct {
 	Change metadata.AlterMirror
 	// More says that Change creates as many partitions as one command may, and that more are missing.
@@ -58,8 +58,8 @@ type Differences struct {
 	Adopted []string
 }
 
-// Owner is how a mirror is named as the owner of its partitions, as in the error that refuses a
-// producer.
+// Owner returns the text that names a mirror as the owner of its partitions, for example in the
+// error that refuses a producer.
 func Owner(mirror string) string { return fmt.Sprintf("mirror %q", mirror) }
 
 // ownedBy reports whether a local topic is a copy that the named mirror owns. The topic's id does
@@ -92,7 +92,7 @@ func (p Poll) Differences() Differences {
 			}
 		}
 		if p.Settings.Selects(s.Name) && (!known || old.State.Fetches()) && p.Mirror.State.Fetches() {
-			if err := d.add(s, old); err != nil {
+			if err := d.addTopicCopy(s, old); err != nil {
 				d.Refused = append(d.Refused, private.MirrorNote{Topic: s.Name, Text: err.Error()})
 			}
 		}
@@ -107,9 +107,9 @@ type differ struct {
 	partitionsLeft int // how many more partitions the change may create
 }
 
-// add creates the copy of a topic, or adopts the local topic of that name. If the mirror had a copy
-// that was deleted here, deleted is the mirror's entry for it, and else nil.
-func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
+// addTopicCopy creates the copy of a topic, or adopts the local topic of that name. If the mirror
+// had a copy that was deleted here, deleted is the mirror's entry for it, and else nil.
+func (d *differ) addTopicCopy(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 	mt := metadata.MirrorTopic{Name: s.Name, SourceID: s.ID, State: d.Mirror.State}
 	if deleted != nil {
 		mt.Frozen, mt.ThawTo = deleted.Frozen, deleted.ThawTo
@@ -128,7 +128,7 @@ func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 		return d.adopt(s, mt, t)
 	}
 	if other, taken := d.View.Image.TopicByID(s.ID); taken {
-		return fmt.Errorf("its id belongs to the topic %s here", other.Name)
+		return fmt.Errorf("the source topic's id belongs to the topic %s here", other.Name)
 	}
 	if s.Settings == nil {
 		return nil
@@ -145,7 +145,7 @@ func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 	if err != nil {
 		return err
 	}
-	d.skip(s.Name, skipped)
+	d.noteSkippedSettings(s.Name, skipped)
 	if !d.reservePartitions(len(create.Partitions)) {
 		return nil
 	}
@@ -154,7 +154,7 @@ func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 		create.ID = s.ID
 	}
 	mt.ID = create.ID
-	create.Copy, create.LeaderEpoch = new(copyState(d.Mirror.Name, &mt, 0)), s.epoch()+metadata.EpochLead
+	create.Copy, create.LeaderEpoch = new(copyState(d.Mirror.Name, &mt, 0)), s.highestLeaderEpoch()+metadata.EpochLead
 	d.Change.With, d.Change.Put = append(d.Change.With, create), append(d.Change.Put, mt)
 	return nil
 }
@@ -164,7 +164,7 @@ func (d *differ) add(s *SourceTopic, deleted *metadata.MirrorTopic) error {
 func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topic) error {
 	switch now := metadata.CopyOf(t); {
 	case now.Foreign():
-		return fmt.Errorf("%s copies a topic of this name", now.Owner)
+		return fmt.Errorf("%s already copies a topic of this name", now.Owner)
 	case t.ID != s.ID:
 		return fmt.Errorf("another topic of this name exists here; delete it, or add it to %s", TopicsExclude)
 	case len(t.Partitions) > len(s.Epochs):
@@ -176,7 +176,7 @@ func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topi
 	mt.ID = t.ID
 	d.Change.With = append(d.Change.With, metadata.AlterCopies{Changes: []metadata.CopyChange{{
 		TopicID: t.ID, Partition: metadata.AllPartitions, Step: metadata.BeginCopy,
-		Copy: copyState(d.Mirror.Name, &mt, 0), SourceEpoch: s.epoch(),
+		Copy: copyState(d.Mirror.Name, &mt, 0), SourceEpoch: s.highestLeaderEpoch(),
 	}}})
 	d.Adopted, d.Change.Put = append(d.Adopted, t.Name), append(d.Change.Put, mt)
 	d.follow(s, mt, t)
@@ -201,7 +201,7 @@ func (d *differ) follow(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Top
 	local, resource := d.View.Layers(), metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}
 	local.Topic = d.View.Image.Configs(resource)
 	want, skipped := wantedSettings(s.Settings, d.Settings.Properties, local)
-	d.skip(s.Name, skipped)
+	d.noteSkippedSettings(s.Name, skipped)
 	set, pending := dueSettings(want, local, mt.Pending, d.Now, d.Delay)
 	if len(set) > 0 {
 		d.Change.With = append(d.Change.With, metadata.SetConfigs{Resource: resource, Set: set})
@@ -221,7 +221,7 @@ func (d *differ) addPartitions(s *SourceTopic, mt *metadata.MirrorTopic, t *meta
 	more := controller.MorePartitions{Name: t.Name, Count: int32(len(t.Partitions) + added)}
 	create, err := d.View.CreatePartitions(more, d.Draw())
 	if err != nil {
-		return fmt.Errorf("its new partitions cannot be created: %w", err)
+		return fmt.Errorf("the topic's new partitions cannot be created: %w", err)
 	}
 	create.Copy = new(copyState(d.Mirror.Name, mt, int32(len(t.Partitions))))
 	d.Change.With, d.More = append(d.Change.With, create), d.More || added < missing
@@ -237,7 +237,7 @@ func (d *differ) reservePartitions(partitions int) bool {
 	return true
 }
 
-func (d *differ) skip(topic string, reasons []string) {
+func (d *differ) noteSkippedSettings(topic string, reasons []string) {
 	for _, reason := range reasons {
 		d.Skipped = append(d.Skipped, private.MirrorNote{Topic: topic, Text: "topic " + topic + ": " + reason})
 	}
@@ -249,9 +249,9 @@ func (s *SourceTopic) Replaces(t *metadata.MirrorTopic) bool {
 	return !s.ID.IsZero() && !t.SourceID.IsZero() && s.ID != t.SourceID
 }
 
-// epoch returns the highest leader epoch among the topic's partitions, capped at the highest that
-// can be copied.
-func (s *SourceTopic) epoch() (highest metadata.LeaderEpoch) {
+// highestLeaderEpoch returns the highest leader epoch among the topic's partitions, capped at the
+// highest that can be copied.
+func (s *SourceTopic) highestLeaderEpoch() (highest metadata.LeaderEpoch) {
 	for _, e := range s.Epochs {
 		highest = max(highest, min(metadata.LeaderEpoch(e), metadata.MaxSourceEpoch))
 	}
@@ -269,8 +269,8 @@ func copyState(mirror string, t *metadata.MirrorTopic, partition int32) metadata
 	return c
 }
 
-// roleChanges returns the changes that give each partition of a topic its copyState.
-func roleChanges(im *metadata.Image, mirror string, mt *metadata.MirrorTopic) (changes []metadata.CopyChange) {
+// copyStateChanges returns the changes that give each partition of a topic its copyState.
+func copyStateChanges(im *metadata.Image, mirror string, mt *metadata.MirrorTopic) (changes []metadata.CopyChange) {
 	t, exists := im.TopicByID(mt.ID)
 	if !exists || mt.State.Ended() {
 		return nil
@@ -290,9 +290,9 @@ func roleChanges(im *metadata.Image, mirror string, mt *metadata.MirrorTopic) (c
 func Roles(im *metadata.Image, m *metadata.Mirror) metadata.AlterMirror {
 	var roles []metadata.CopyChange
 	for t := range m.Topics() {
-		roles = append(roles, roleChanges(im, m.Name, t)...)
+		roles = append(roles, copyStateChanges(im, m.Name, t)...)
 	}
-	return withCopies(m.Alter(), roles)
+	return withCopyChanges(m.Alter(), roles)
 }
 
 // Edit returns the change that applies edit to the mirror's entries for some topics, and updates
@@ -304,12 +304,12 @@ func Edit(im *metadata.Image, m *metadata.Mirror, topics []*metadata.MirrorTopic
 	for _, old := range topics {
 		t := *old
 		edit(&t)
-		c.Put, roles = append(c.Put, t), append(roles, roleChanges(im, m.Name, &t)...)
+		c.Put, roles = append(c.Put, t), append(roles, copyStateChanges(im, m.Name, &t)...)
 	}
-	return withCopies(c, roles)
+	return withCopyChanges(c, roles)
 }
 
-func withCopies(c metadata.AlterMirror, changes []metadata.CopyChange) metadata.AlterMirror {
+func withCopyChanges(c metadata.AlterMirror, changes []metadata.CopyChange) metadata.AlterMirror {
 	if len(changes) > 0 {
 		c.With = append(c.With, metadata.AlterCopies{Changes: changes})
 	}

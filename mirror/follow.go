@@ -58,7 +58,7 @@ type Follower struct {
 	// sourceEpoch is the partition's current leader epoch at the source; -1 if the source has no
 	// epochs. Every request carries it, so that a leader in another epoch refuses the request.
 	sourceEpoch int32
-	search      search
+	search      commonEpochSearch
 	// outOfRangeAt is the fetch offset that the source last refused as out of range; -1 for none.
 	outOfRangeAt int64
 	// checkedStart is the source's log start at the last check. If the local log ends below that
@@ -70,16 +70,16 @@ type Follower struct {
 	// startWhileEmpty is the highest log start of the source that was seen while the local log was
 	// empty. The local log has no records below it, so its start may move there without a delay.
 	startWhileEmpty int64
-	// idleFor is how long nothing was appended, if that was longer than delete.retention.ms. The
-	// source may then have removed tombstones from the offsets below tombstoneRiskBelow.
+	// idleFor is how long nothing was appended, if that was longer than delete.retention.ms. In
+	// that time the source may have removed tombstones at offsets below tombstoneRiskBelow.
 	idleFor            time.Duration
 	tombstoneRiskBelow int64
 	source             sourceEnds
 }
 
-// search is the state of the search for the last leader epoch that the local log and the source
-// share. The search can take several requests (KIP-279).
-type search struct {
+// commonEpochSearch is the state of the search for the last leader epoch that the local log and the
+// source share. The search can take several requests (KIP-279).
+type commonEpochSearch struct {
 	// below is the highest leader epoch that the two logs may still share; -1 before the first answer.
 	below int32
 	// suspectedAt is the offset at which the logs diverge if the comparison of the last record finds
@@ -94,7 +94,9 @@ type search struct {
 // source reports a leader epoch that is too old, the follower waits for the time grace, in case the
 // metadata is only stale, before it fails the partition.
 func NewFollower(grace time.Duration) *Follower {
-	return &Follower{grace: grace, sourceEpoch: -1, outOfRangeAt: -1, search: search{below: -1, suspectedAt: -1}}
+	return &Follower{
+		grace: grace, sourceEpoch: -1, outOfRangeAt: -1, search: commonEpochSearch{below: -1, suspectedAt: -1},
+	}
 }
 
 // SetSourceEpoch tells the follower the leader epoch in the source's metadata. If the epoch has
@@ -176,7 +178,8 @@ const (
 	TombstonesMissed FailureReason = "tombstones"
 )
 
-// Failure says why a partition has stopped copying, and what `kctl mirror recover` must give up.
+// Failure says why a partition has stopped copying, and which records `kctl mirror recover` must
+// drop.
 type Failure struct {
 	Reason FailureReason
 	// At is where the log must be truncated to follow the source again.
@@ -186,7 +189,8 @@ type Failure struct {
 	Text string // the reason in words, for the status and the log
 }
 
-// CheckResponse is the source's answer to a check.
+// CheckResponse has the source's epoch end offset, log start and high watermark, with which the
+// local log is checked for divergence.
 type CheckResponse struct {
 	To    Request
 	Epoch int32 // the source's largest leader epoch at or below To.Epoch; -1 if it does not know
@@ -196,10 +200,11 @@ type CheckResponse struct {
 }
 
 // errSourceBehind is the reason to wait while the source names an epoch older than the log's.
-var errSourceBehind = errors.New("the source's leader epoch is older than the copied records")
+var errSourceBehind = errors.New("the source's leader epoch is older than the copied records' epoch")
 
-// maxStaleEpochs is more leader epochs than a stale leader is ever behind, and fewer than the jump
-// that the epochs make when a copy ends (metadata.EpochGap). So it tells these two cases apart.
+// maxStaleEpochs tells a stale source leader from a copy that has ended. A stale leader is never
+// this many leader epochs behind, and the end of a copy raises the epoch by more
+// (metadata.EpochGap).
 const maxStaleEpochs = 5000
 
 // Checked decides what follows from the source's answer to a check. It ignores the answer to a
@@ -216,7 +221,7 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 		return diverged(log.Start, log, "the source is at leader epoch %d, and this copy at %d",
 			f.sourceEpoch, log.LastEpoch)
 	}
-	shared, again, err := f.sharedEnd(r, log, local)
+	shared, again, err := f.commonPrefixEnd(r, log, local)
 	switch {
 	case err != nil || again:
 		return Step{Wait: err}
@@ -232,11 +237,11 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 	if log.Start == log.End || log.End <= r.Start { // the logs do not overlap, so nothing can be compared
 		f.phase = copying
 	}
-	f.observe(now, r.Start, r.End, log)
+	f.noteSourceOffsets(now, r.Start, r.End, log)
 	if r.Start < r.End || r.Start <= log.End {
 		return Step{}
 	}
-	a := f.arrival(log, r.End) // the source has no records, so only an empty batch can reach its start
+	a := f.newFetchedBatches(log, r.End) // the source has no records, so only an empty batch can reach its start
 	a.fill(r.Start)
 	return f.deliver(now, &a, log, local)
 }
@@ -255,10 +260,10 @@ func (f *Follower) waitsForStaleLeader(now time.Time, log LogState) bool {
 	return now.Sub(f.search.staleSince) < f.grace
 }
 
-// sharedEnd returns the offset up to which the leader epochs of the local log and the source agree.
-// again says that the source has named an epoch that the local log lacks, and must be asked about
-// an earlier one.
-func (f *Follower) sharedEnd(r CheckResponse, log LogState, local LocalLog) (end int64, again bool, err error) {
+// commonPrefixEnd returns the offset up to which the leader epochs of the local log and the source
+// agree. again says that the source has named an epoch that the local log lacks, and must be asked
+// about an earlier one.
+func (f *Follower) commonPrefixEnd(r CheckResponse, log LogState, local LocalLog) (end int64, again bool, err error) {
 	switch {
 	case f.sourceEpoch < 0 || log.LastEpoch < 0:
 		return log.End, false, nil

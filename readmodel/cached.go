@@ -19,9 +19,10 @@ var errStopped = errors.New("the broker is stopping")
 
 // cached computes a value on demand, on one goroutine, however many callers ask for it.
 type cached[T any] struct {
-	// compute returns a value whose inputs were all read after asOf, which is not before since.
+	// compute returns the value, and a time before which none of its inputs was read. That time
+	// must not be earlier than the argument since.
 	compute func(ctx context.Context, since time.Time) (value *T, asOf time.Time)
-	wake    chan struct{} // one slot
+	wake    chan struct{} // wakes the computing goroutine; has a buffer of one
 	stopped chan struct{}
 
 	mu           sync.Mutex
@@ -62,8 +63,9 @@ func (c *cached[T]) refresh(ctx context.Context) {
 	c.value, c.asOf, c.took, c.changed = value, asOf, time.Since(began), make(chan struct{})
 }
 
-// since waits for a value whose inputs were read after t. With an error it returns the last value, which may be nil.
-func (c *cached[T]) since(ctx context.Context, t time.Time) (*T, error) {
+// computedAfter waits for a value whose inputs were read after t. With an error it returns the last
+// value, which may be nil.
+func (c *cached[T]) computedAfter(ctx context.Context, t time.Time) (*T, error) {
 	for {
 		c.mu.Lock()
 		value, asOf, changed := c.value, c.asOf, c.changed
@@ -85,14 +87,15 @@ func (c *cached[T]) since(ctx context.Context, t time.Time) (*T, error) {
 	}
 }
 
-// recent returns a recent value, or after waiting the last one, which may be nil.
+// recent returns a recently computed value. If none is ready within the time limit, it returns the
+// last value, which may be nil.
 func (c *cached[T]) recent(ctx context.Context, wait time.Duration) *T {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	c.mu.Lock()
 	age := min(max(10*c.took, minRecent), maxRecent)
 	c.mu.Unlock()
-	value, _ := c.since(ctx, time.Now().Add(-age))
+	value, _ := c.computedAfter(ctx, time.Now().Add(-age))
 	return value
 }
 

@@ -15,14 +15,14 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Level is the cluster level of the model's calls.
+// Level is the cluster level that a broker must support to answer the read model's requests.
 const Level metadata.Level = 2
 
 // Reasons why a broker does not report.
 var (
-	ErrOldRelease = errors.New("it runs an older release")
+	ErrOldRelease = errors.New("the broker cannot report: it runs an older release")
 	errFenced     = errors.New("it is fenced")
-	errStarting   = errors.New("it is starting")
+	errStarting   = errors.New("the broker is starting")
 )
 
 // call is a request that the read model sends to a broker. Bodies are in gob, which decodes large
@@ -36,7 +36,7 @@ type call[Q, A any] struct {
 }
 
 var (
-	endsCall    = call[[]uuid.UUID, ends]{private.ModelEnds, 2 * time.Second, (*Model).serveEnds}
+	endsCall    = call[[]uuid.UUID, leaderLogStats]{private.ModelEnds, 2 * time.Second, (*Model).serveLogEnds}
 	reportCall  = call[time.Duration, *report]{private.ModelReport, 8 * time.Second, (*Model).serveReport}
 	groupCall   = call[string, *GroupDetail]{private.ModelGroup, 8 * time.Second, (*Model).serveGroup}
 	historyCall = call[historyQuery, [][]Count]{private.ModelHistory, 400 * time.Millisecond, (*Model).serveHistory}
@@ -72,7 +72,7 @@ func decode[T any](b []byte) (T, error) {
 		err = errors.New(e.Err)
 	}
 	if v := reflect.ValueOf(e.Body); err == nil && v.Kind() == reflect.Pointer && v.IsNil() {
-		err = errors.New("the answer is empty")
+		err = errors.New("the answer is empty: the broker sent no result")
 	}
 	return e.Body, err
 }

@@ -23,9 +23,12 @@ const (
 	// maxPositions is the most positions (a group's progress in one partition) that a report
 	// includes. With more, it includes none.
 	maxPositions = 100_000
-	// batchPositions bounds the positions in memory. A group has one for every partition of its topics, even without an offset.
+	// batchPositions bounds how many positions (a group's progress in one partition) are in memory
+	// at a time. A group has a position for every partition of its topics, even without a committed
+	// offset.
 	batchPositions = 500_000
-	// maxClients bounds the clients in a report. The rest share one row.
+	// maxClients bounds the clients that a report lists. All further clients are summed up in one
+	// row.
 	maxClients = 10_000
 
 	rateWindow    = 5 * time.Second
@@ -37,7 +40,7 @@ type report struct {
 	Node      private.Node
 	Topics    map[uuid.UUID]topicReport
 	Groups    []Group
-	Loading   bool // some groups are missing
+	Loading   bool // some groups are missing from the report
 	Clients   []Client
 	Telemetry []telemetry.Push
 	Requests  []Requests
@@ -45,12 +48,12 @@ type report struct {
 }
 
 type topicReport struct {
-	Stats replica.TopicStats // see foldFollowers
+	Stats replica.TopicStats // see mergeFollowerLogs
 	Rates Rates
 }
 
 func (m *Model) serveReport(ctx context.Context, maxAge time.Duration) (*report, error) {
-	return m.report.since(ctx, time.Now().Add(-maxAge))
+	return m.report.computedAfter(ctx, time.Now().Add(-maxAge))
 }
 
 // window keeps two earlier samples of a counter, so that rates do not depend on how often they are
@@ -60,7 +63,8 @@ type window[T any] struct {
 	olderAt, newerAt time.Time
 }
 
-// advance adds a sample. It returns one that is at least width old, or the first.
+// advance adds a sample. It returns an earlier sample that is at least as old as the duration
+// width, or the first sample if none is that old.
 func (w *window[T]) advance(now time.Time, width time.Duration, sample T) (before T, age time.Duration) {
 	if now.Sub(w.newerAt) >= width {
 		*w = window[T]{w.newer, sample, w.newerAt, now}
@@ -113,7 +117,7 @@ func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
 	loading = r.o.Groups.Each(read) != nil
 	detailed := im.PartitionCount() <= MaxDetailed && positions <= maxPositions
 	for len(batch) > 0 {
-		more := r.measure(ctx, im, batch, r.timestamps)
+		more := r.measureLag(ctx, im, batch, r.timestamps)
 		if len(used) == 0 {
 			used = more
 		} else {
@@ -133,7 +137,7 @@ func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
 		}
 	}
 	r.timestamps = used
-	r.tracks.sweep()
+	r.tracks.dropUnmeasured()
 	return all, loading
 }
 
@@ -143,16 +147,17 @@ func (r *reporter) topics(now time.Time) map[uuid.UUID]topicReport {
 	before, age := r.traffic.advance(now, rateWindow, traffic)
 	for t := range r.o.Set.Image().Topics() {
 		if stats, ok := replica.Stats(r.o.Set, t.ID); ok {
-			stats.Logs = foldFollowers(stats.Logs)
+			stats.Logs = mergeFollowerLogs(stats.Logs)
 			topics[t.ID], traffic[t.ID] = topicReport{stats, ratesBetween(before[t.ID], stats.Traffic, age)}, stats.Traffic
 		}
 	}
 	return topics
 }
 
-// foldFollowers replaces the logs that this broker does not lead with a single entry at the end. A
-// view needs only the sum of their sizes, also in earlier releases.
-func foldFollowers(logs []replica.LogStats) []replica.LogStats {
+// mergeFollowerLogs replaces the statistics of this broker's follower logs with a single entry at
+// the end of the list. A view needs only the sum of their sizes, and so do the views of earlier
+// releases.
+func mergeFollowerLogs(logs []replica.LogStats) []replica.LogStats {
 	led, rest := logs[:0], replica.LogStats{Index: math.MaxInt32}
 	for _, l := range logs {
 		if l.Leads {

@@ -10,23 +10,23 @@ import (
 // wall-clock step aborts nothing, and a new coordinator restarts all timeouts.
 //
 // The zero Clock is ready. It is not safe for concurrent use.
-type Clock struct{ seen map[string]open }
+type Clock struct{ seen map[string]openTxnTimer }
 
-type open struct {
+type openTxnTimer struct {
 	revision uint64
 	since    time.Duration
 }
 
 // Observe starts the timeout of each open transaction that it has not seen before.
 func (c *Clock) Observe(im *metadata.Image, mono time.Duration) {
-	next := make(map[string]open, len(c.seen))
+	next := make(map[string]openTxnTimer, len(c.seen))
 	for t := range im.BusyTxns() {
 		if t.State != metadata.TxnOngoing {
 			continue
 		}
 		o, ok := c.seen[t.ID]
 		if !ok || o.revision != t.Revision {
-			o = open{revision: t.Revision, since: mono}
+			o = openTxnTimer{revision: t.Revision, since: mono}
 		}
 		next[t.ID] = o
 	}
@@ -40,7 +40,7 @@ func (c *Clock) Overdue(im *metadata.Image, mono time.Duration, nowMillis int64,
 	var out []metadata.Command
 	for t := range im.BusyTxns() {
 		if o, ok := c.seen[t.ID]; ok && o.revision == t.Revision && mono-o.since >= r.timeout(t) {
-			out = append(out, fence(t, t.Epoch, nowMillis))
+			out = append(out, abortAndFence(t, t.Epoch, nowMillis))
 		}
 	}
 	return out
@@ -54,9 +54,9 @@ func (r Rules) timeout(t *metadata.Txn) time.Duration {
 	return d
 }
 
-// keptGrace is how much longer a transactional id lives while it has kept decisions (see Keeper),
-// which are dropped with it. The time is limited, because a leader never releases a decision that
-// its own snapshot lacked.
+// keptGrace delays the expiry of a transactional id while the metadata still keeps outcomes of its
+// transactions (see Keeper), because they would be dropped with the id. The delay is limited,
+// because a leader never releases an outcome that its own snapshot lacked.
 const keptGrace = 7 * 24 * time.Hour
 
 // Expired returns up to limit commands that remove transactional ids unused for longer than Expiry.

@@ -7,7 +7,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// ISRChange is the ISR that a partition's leader wants, decided in the given epochs (AlterPartition, KIP-497).
+// ISRChange is a leader's request for a new ISR, with the leader epoch and partition epoch on which
+// the request is based (AlterPartition, KIP-497).
 type ISRChange struct {
 	TopicID        uuid.UUID
 	Partition      int32
@@ -36,7 +37,7 @@ func (v View) ChangeISR(self metadata.Member, c ISRChange) (metadata.AlterPartit
 			WantEpoch: c.LeaderEpoch, HasEpoch: p.LeaderEpoch,
 		}
 	}
-	change := v.unchanged(t, c.Partition)
+	change := v.stateAsChange(t, c.Partition)
 	change.ISR = c.ISR
 	v.updateELR(&change, p)
 	if c.Successor != nil {
@@ -47,8 +48,9 @@ func (v View) ChangeISR(self metadata.Member, c ISRChange) (metadata.AlterPartit
 	}, nil
 }
 
-// LeaveISR takes a follower that cannot write out of those ISRs that keep min.insync.replicas members without it. In the
-// others it stays: its log is sound, and nothing could be committed without it anyway.
+// LeaveISR removes a follower that cannot write to its disk from each ISR that has
+// min.insync.replicas members without it. The follower stays in the smaller ISRs: its log is
+// intact, and nothing could be committed without it anyway.
 func (v View) LeaveISR(id metadata.BrokerID, of []Partition) (changes []metadata.PartitionChange) {
 	for _, p := range of {
 		if c, ok := v.Resign(id, p); ok && len(c.ISR) >= int(c.MinInsync) {
@@ -58,8 +60,8 @@ func (v View) LeaveISR(id metadata.BrokerID, of []Partition) (changes []metadata
 	return changes
 }
 
-// unchanged returns the partition's current state as a change, for the caller to edit.
-func (v View) unchanged(t *metadata.Topic, partition int32) metadata.PartitionChange {
+// stateAsChange returns the partition's current state as a change, for the caller to edit.
+func (v View) stateAsChange(t *metadata.Topic, partition int32) metadata.PartitionChange {
 	p := &t.Partitions[partition]
 	return metadata.PartitionChange{
 		TopicID: t.ID, Partition: partition, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch,
@@ -71,8 +73,8 @@ func (v View) unchanged(t *metadata.Topic, partition int32) metadata.PartitionCh
 // withoutFenced returns the change that only removes fenced brokers from the ISR.
 func (v View) withoutFenced(t *metadata.Topic, partition int32) metadata.PartitionChange {
 	p := &t.Partitions[partition]
-	c := v.unchanged(t, partition)
-	c.ISR = members(v.remaining(p))
+	c := v.stateAsChange(t, partition)
+	c.ISR = members(v.isrWithoutFenced(p))
 	v.updateELR(&c, p)
 	return c
 }
@@ -87,11 +89,11 @@ func members(ids []metadata.BrokerID) []metadata.Member {
 	return out
 }
 
-// sharedMembers caches recent ISR lists, so that the many changes of one command share the few
+// isrListCache caches recent ISR lists, so that the many changes of one command share the few
 // distinct ones.
-type sharedMembers [][]metadata.Member
+type isrListCache [][]metadata.Member
 
-func (s *sharedMembers) members(ids []metadata.BrokerID) []metadata.Member {
+func (s *isrListCache) members(ids []metadata.BrokerID) []metadata.Member {
 	const remembered = 16
 	if s == nil {
 		return members(ids)
@@ -106,7 +108,7 @@ func (s *sharedMembers) members(ids []metadata.BrokerID) []metadata.Member {
 	return list
 }
 
-// updateELR derives c's ELR from its ISR.
+// updateELR sets the eligible leader replicas (KIP-966) of the change c to match its new ISR.
 func (v View) updateELR(c *metadata.PartitionChange, p *metadata.Partition) {
 	if len(c.ISR) >= int(c.MinInsync) {
 		c.ELR = nil

@@ -6,7 +6,8 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// maxBrokerID leaves room above it for ids that are allotted.
+// maxBrokerID bounds the broker ids that move the counter of assigned ids, so that there is room
+// for more above it.
 const maxBrokerID = 1 << 30
 
 // registerBroker decides which roles a registering broker keeps:
@@ -15,7 +16,7 @@ const maxBrokerID = 1 << 30
 //   - A new incarnation with proof that its logs are intact stays in ISR and ELR. Partitions that it led get a new leader epoch, so
 //     clients and followers notice the restart (KIP-101).
 //   - Without proof it leaves ISR and ELR. Their former members are kept in LastKnown until a leader proposes a change. The last
-//     member stays and the partition becomes Unproven, unless that member is alone in LastKnown; see demote.
+//     member stays and the partition becomes Unproven, unless that member is alone in LastKnown.
 //
 // Leaderless partitions then elect a leader from ISR or ELR if possible. That broker may be down: after a cluster-wide power
 // failure, brokers look alive until they register again. They are then removed one by one, and the last one finds the LastKnown
@@ -44,8 +45,8 @@ func (im *Image) registerBroker(c RegisterBroker) (Delta, error) {
 		im.putBroker(&b)
 		d.Brokers = []BrokerID{b.ID}
 	}
-	im.forgetAllotment(b.ID)
-	d.Topics = im.changeTopics(func(t *Topic) func(*Partition) bool { return r.places(t.Name) })
+	im.dropIDReservation(b.ID)
+	d.Topics = im.changeTopics(func(t *Topic) func(*Partition) bool { return r.roleUpdater(t.Name) })
 	return d, nil
 }
 
@@ -53,15 +54,16 @@ func (im *Image) registerBroker(c RegisterBroker) (Delta, error) {
 type registration struct {
 	broker      *Broker
 	im          *Image // already contains the registering broker
-	sameProcess bool   // the incarnation is the one on record
-	sameDisk    bool   // its directories are those of the incarnation on record
+	sameProcess bool   // the broker is already registered with this incarnation
+	sameDisk    bool   // its log directories are those of the registered incarnation
 	proof       Proof
 	fsync       bool
 }
 
-// places returns the function that updates the broker's roles in a topic's partitions.
-func (r registration) places(topic string) func(*Partition) bool {
-	proven := r.sameProcess || r.sameDisk && (r.proof == ProofFull || r.proof == ProofSynced && r.im.fsync(topic, r.fsync))
+// roleUpdater returns the function that updates the broker's roles in a topic's partitions.
+func (r registration) roleUpdater(topic string) func(*Partition) bool {
+	proven := r.sameProcess || r.sameDisk &&
+		(r.proof == ProofFull || r.proof == ProofSynced && r.im.topicUsesFsync(topic, r.fsync))
 	return func(p *Partition) bool {
 		id := r.broker.ID
 		led := p.Leader == id
@@ -71,7 +73,7 @@ func (r registration) places(topic string) func(*Partition) bool {
 		}
 		demoted := !proven && (slices.Contains(p.ISR, id) || slices.Contains(p.ELR, id))
 		if demoted {
-			r.demote(p)
+			r.removeFromISRAndELR(p)
 		}
 		leads := p.Leader == NoBroker && p.elect(r.im)
 		if broke || leads {
@@ -81,13 +83,13 @@ func (r registration) places(topic string) func(*Partition) bool {
 	}
 }
 
-// demote removes the broker from the ISR and ELR of p, because it could not prove that its log is
-// intact. The last member of both stays.
-func (r registration) demote(p *Partition) {
+// removeFromISRAndELR removes the broker from the ISR and ELR of p, because it could not prove that
+// its log is intact. The last member of both stays.
+func (r registration) removeFromISRAndELR(p *Partition) {
 	id := r.broker.ID
 	known := p.LastKnown
 	if len(known) == 0 {
-		known = inOrder(p.Replicas, append(slices.Clip(p.ISR), p.ELR...))
+		known = inReplicaOrder(p.Replicas, append(slices.Clip(p.ISR), p.ELR...))
 	}
 	isr, elr := without(p.ISR, id), without(p.ELR, id)
 	if len(isr)+len(elr) > 0 {
@@ -102,9 +104,9 @@ func (r registration) demote(p *Partition) {
 	}
 }
 
-// fsync reports whether the topic has karst.durability=fsync. otherwise is the result if the image
-// does not set that option.
-func (im *Image) fsync(topic string, otherwise bool) bool {
+// topicUsesFsync reports whether the topic has karst.durability=fsync. otherwise is the result if
+// the image does not set that option.
+func (im *Image) topicUsesFsync(topic string, otherwise bool) bool {
 	for _, r := range []Resource{{ResourceTopic, topic}, {ResourceBroker, ""}} {
 		if v, ok := im.Configs(r)["karst.durability"]; ok {
 			return v == "fsync"
@@ -136,7 +138,8 @@ func (im *Image) setNextBrokerID(next BrokerID) {
 	im.nextBrokerID = next
 }
 
-// brokerWithIncarnation finds a broker that must have this incarnation.
+// brokerWithIncarnation returns a registered broker, or an error if the broker is not registered
+// with this incarnation (the id of one run of its process).
 func (im *Image) brokerWithIncarnation(id BrokerID, incarnation uuid.UUID) (*Broker, error) {
 	b, ok := im.Broker(id)
 	if !ok {
@@ -192,8 +195,8 @@ func (im *Image) unregisterBroker(c UnregisterBroker) (Delta, error) {
 	return Delta{Brokers: []BrokerID{c.ID}}, nil
 }
 
-// allotment is a broker id that was given to a node which has not registered yet.
-type allotment struct {
+// brokerIDReservation is a broker id that was given to a node which has not registered yet.
+type brokerIDReservation struct {
 	request uuid.UUID
 	id      BrokerID
 }
@@ -204,22 +207,22 @@ const maxAllotments = 1000
 
 // Allotted returns the broker id that AllotBrokerID gave to a request.
 func (im *Image) Allotted(request uuid.UUID) (BrokerID, bool) {
-	i, ok := im.findAllotment(request)
+	i, ok := im.findIDReservation(request)
 	if !ok {
 		return NoBroker, false
 	}
 	return im.allotted[i].id, true
 }
 
-func (im *Image) findAllotment(request uuid.UUID) (int, bool) {
-	return slices.BinarySearchFunc(im.allotted, request, func(a allotment, r uuid.UUID) int { return a.request.Compare(r) })
+func (im *Image) findIDReservation(request uuid.UUID) (int, bool) {
+	return slices.BinarySearchFunc(im.allotted, request, func(a brokerIDReservation, r uuid.UUID) int { return a.request.Compare(r) })
 }
 
 func (im *Image) allotBrokerID(c AllotBrokerID) (Delta, error) {
 	if c.Request.IsZero() || c.Want >= maxBrokerID || c.Want < NoBroker {
-		return Delta{}, refuse("broker id %d cannot be allotted", c.Want)
+		return Delta{}, refuse("broker id %d cannot be assigned to a new node", c.Want)
 	}
-	if _, ok := im.findAllotment(c.Request); ok {
+	if _, ok := im.findIDReservation(c.Request); ok {
 		return Delta{}, nil
 	}
 	id := c.Want
@@ -233,27 +236,29 @@ func (im *Image) allotBrokerID(c AllotBrokerID) (Delta, error) {
 		}
 		im.setNextBrokerID(id + 1)
 	}
-	im.putAllotment(allotment{c.Request, id})
+	im.putIDReservation(brokerIDReservation{c.Request, id})
 	return Delta{}, nil
 }
 
 func (im *Image) isAllotted(id BrokerID) bool {
-	return slices.ContainsFunc(im.allotted, func(a allotment) bool { return a.id == id })
+	return slices.ContainsFunc(im.allotted, func(a brokerIDReservation) bool { return a.id == id })
 }
 
-func (im *Image) putAllotment(a allotment) {
+func (im *Image) putIDReservation(a brokerIDReservation) {
 	list := slices.Clone(im.allotted)
 	if len(list) == maxAllotments {
 		im.checksum ^= list[0].sum()
 		list = list[1:]
 	}
-	i, _ := slices.BinarySearchFunc(list, a.request, func(a allotment, r uuid.UUID) int { return a.request.Compare(r) })
+	i, _ := slices.BinarySearchFunc(list, a.request, func(a brokerIDReservation, r uuid.UUID) int {
+		return a.request.Compare(r)
+	})
 	im.allotted = slices.Insert(list, i, a)
 	im.checksum ^= a.sum()
 }
 
-func (im *Image) forgetAllotment(id BrokerID) {
-	i := slices.IndexFunc(im.allotted, func(a allotment) bool { return a.id == id })
+func (im *Image) dropIDReservation(id BrokerID) {
+	i := slices.IndexFunc(im.allotted, func(a brokerIDReservation) bool { return a.id == id })
 	if i >= 0 {
 		im.checksum ^= im.allotted[i].sum()
 		im.allotted = slices.Delete(slices.Clone(im.allotted), i, i+1)

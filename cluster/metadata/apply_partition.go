@@ -31,13 +31,13 @@ func (im *Image) alterPartitions(c AlterPartitions) (Delta, error) {
 	return Delta{Topics: topics}, err
 }
 
-// changePartitions applies changes that a broker or the controller (NoBroker) proposes, each on its own. The error is that of the
-// first that was refused.
+// changePartitions applies each of the changes independently. by is the proposing broker, or
+// NoBroker for the controller. The error is the reason why the first refused change was refused.
 func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]TopicChange, error) {
 	var refused error
 	var out []TopicChange
 	at := map[uuid.UUID]int{}
-	lists := sharedLists{}
+	lists := brokerListCache{}
 	for begin := 0; begin < len(changes); { // changes usually arrive grouped by topic
 		id, end := changes[begin].TopicID, begin+1
 		for end < len(changes) && changes[end].TopicID == id {
@@ -56,7 +56,7 @@ func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]Top
 				p, err = im.changedPartition(t, c, by, lists)
 			}
 			if err != nil {
-				refused = first(refused, err)
+				refused = firstError(refused, err)
 				continue
 			}
 			if !changed {
@@ -72,18 +72,19 @@ func (im *Image) changePartitions(by BrokerID, changes []PartitionChange) ([]Top
 	return out, refused
 }
 
-// sharedLists interns the broker lists of one command. Its many partitions need few distinct lists.
-type sharedLists map[[4]BrokerID][]BrokerID
+// brokerListCache interns the broker lists of one command. Its many partitions need few distinct
+// lists.
+type brokerListCache map[[4]BrokerID][]BrokerID
 
-// inOrder returns the replicas that are in list, in the order of replicas. Equal results share one
-// slice.
-func (s sharedLists) inOrder(replicas, list []BrokerID) []BrokerID {
+// inReplicaOrder returns the replicas that are in list, in the order of replicas. Equal results
+// share one slice.
+func (s brokerListCache) inReplicaOrder(replicas, list []BrokerID) []BrokerID {
 	if len(list) == 0 {
 		return nil
 	}
 	var key [4]BrokerID
 	if len(replicas) > len(key) {
-		return inOrder(replicas, list)
+		return inReplicaOrder(replicas, list)
 	}
 	n := 0
 	for _, id := range replicas {
@@ -103,8 +104,8 @@ func (s sharedLists) inOrder(replicas, list []BrokerID) []BrokerID {
 	return known
 }
 
-// changedPartition checks a change and makes the partition it leads to.
-func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lists sharedLists) (Partition, error) {
+// changedPartition validates a change and returns the partition's resulting state.
+func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lists brokerListCache) (Partition, error) {
 	if c.Partition < 0 || int(c.Partition) >= len(t.Partitions) {
 		return Partition{}, refuse("topic %s has no partition %d", t.Name, c.Partition)
 	}
@@ -123,10 +124,10 @@ func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lis
 		isr = append(isr, m.Broker)
 	}
 	next := Partition{
-		Replicas: shared(old.Replicas, c.Replicas), ISR: lists.inOrder(c.Replicas, isr), ELR: lists.inOrder(c.Replicas, c.ELR),
-		Adding: lists.inOrder(c.Replicas, c.Adding), Removing: lists.inOrder(c.Replicas, c.Removing),
+		Replicas: reuseOrClone(old.Replicas, c.Replicas), ISR: lists.inReplicaOrder(c.Replicas, isr), ELR: lists.inReplicaOrder(c.Replicas, c.ELR),
+		Adding: lists.inReplicaOrder(c.Replicas, c.Adding), Removing: lists.inReplicaOrder(c.Replicas, c.Removing),
 		Leader: c.Leader, LeaderEpoch: old.LeaderEpoch, PartitionEpoch: old.PartitionEpoch + 1,
-		LastKnown: lists.inOrder(c.Replicas, old.LastKnown), Unproven: old.Unproven,
+		LastKnown: lists.inReplicaOrder(c.Replicas, old.LastKnown), Unproven: old.Unproven,
 		Copying: old.Copying, Rewind: old.Rewind,
 	}
 	if next.Leader != old.Leader || c.NewEpoch {
@@ -142,7 +143,7 @@ func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lis
 			return Partition{}, refuse("partition %s-%d: not all are replicas, or one is named twice", t.Name, c.Partition)
 		}
 	}
-	if reason := next.check(int(c.MinInsync)); reason != "" {
+	if reason := next.violatedInvariant(int(c.MinInsync)); reason != "" {
 		return Partition{}, refuse("partition %s-%d: %s", t.Name, c.Partition, reason)
 	}
 	if reason := im.checkLeader(old, &next, c.Kind, by); reason != "" {
@@ -151,8 +152,9 @@ func (im *Image) changedPartition(t *Topic, c *PartitionChange, by BrokerID, lis
 	return next, nil
 }
 
-// checkMembers requires that a broker joining the ISR is registered, with this incarnation, not fenced and not draining (KIP-841,
-// KIP-903). A fenced broker stays only where it is the last.
+// checkMembers requires that a broker joining the ISR is registered, with this incarnation, not
+// fenced and not draining (KIP-841, KIP-903). A fenced broker may stay in the ISR only as its last
+// member.
 func (im *Image) checkMembers(old *Partition, c *PartitionChange) error {
 	for _, m := range c.ISR {
 		b, ok := im.Broker(m.Broker)
@@ -172,10 +174,10 @@ func (im *Image) checkMembers(old *Partition, c *PartitionChange) error {
 	return nil
 }
 
-// check returns the invariant that p violates, or "". See alterPartitions.
-func (p *Partition) check(bar int) string {
+// violatedInvariant returns the invariant that p violates, or "". See alterPartitions.
+func (p *Partition) violatedInvariant(bar int) string {
 	switch {
-	case !different(p.Replicas):
+	case !isValidReplicaList(p.Replicas):
 		return "replicas must be different brokers"
 	case len(p.ISR)+len(p.ELR) == 0:
 		return "ISR and ELR must not both be empty"
@@ -193,7 +195,8 @@ func (p *Partition) check(bar int) string {
 	return ""
 }
 
-// checkLeader returns the reason why this kind of change may not produce next's leader, ISR and ELR, or "".
+// checkLeader returns why a change of this kind may not give a partition the leader, ISR and ELR of
+// the state next. It returns "" if the change is allowed.
 func (im *Image) checkLeader(old, next *Partition, kind ChangeKind, by BrokerID) string {
 	if b, ok := im.Broker(next.Leader); next.Leader != NoBroker && (!ok || b.Fenced) {
 		return "the leader is fenced"
@@ -249,7 +252,7 @@ func (p *Partition) elect(im *Image) bool {
 		return false
 	}
 	if !slices.Contains(p.ISR, id) {
-		p.ELR = without(inOrder(p.Replicas, append(slices.Clip(p.ISR), p.ELR...)), id)
+		p.ELR = without(inReplicaOrder(p.Replicas, append(slices.Clip(p.ISR), p.ELR...)), id)
 		p.ISR = []BrokerID{id}
 	}
 	p.Leader = id
@@ -268,16 +271,17 @@ func (im *Image) eligible(id BrokerID) bool {
 	return ok && !b.Fenced && !b.Draining
 }
 
-// shared returns old if list equals it, so that images share unchanged lists; otherwise a copy of list.
-func shared(old, list []BrokerID) []BrokerID {
+// reuseOrClone returns old if list equals it, so that images share unchanged lists; otherwise a
+// copy of list.
+func reuseOrClone(old, list []BrokerID) []BrokerID {
 	if slices.Equal(old, list) {
 		return old
 	}
 	return slices.Clone(list)
 }
 
-// inOrder returns the replicas that are in list, in the order of replicas.
-func inOrder(replicas, list []BrokerID) []BrokerID {
+// inReplicaOrder returns the replicas that are in list, in the order of replicas.
+func inReplicaOrder(replicas, list []BrokerID) []BrokerID {
 	if len(list) == 0 {
 		return nil
 	}
@@ -300,7 +304,7 @@ func without(list []BrokerID, id BrokerID) []BrokerID {
 	return slices.DeleteFunc(slices.Clone(list), func(o BrokerID) bool { return o == id })
 }
 
-func different(ids []BrokerID) bool {
+func isValidReplicaList(ids []BrokerID) bool {
 	for i, id := range ids {
 		if id < 0 || slices.Contains(ids[:i], id) {
 			return false
@@ -313,9 +317,9 @@ func overlap(a, b []BrokerID) bool {
 	return slices.ContainsFunc(a, func(id BrokerID) bool { return slices.Contains(b, id) })
 }
 
-// changeTopics updates partitions of all topics. The callback of returns the update function for a
-// topic, or nil to skip it. That function edits a copy of a partition and reports whether it
-// changed it.
+// changeTopics updates partitions of all topics. For each topic, the argument of returns a function
+// that updates a partition, or nil to skip the topic. The update function edits a copy of a
+// partition and reports whether it changed anything.
 func (im *Image) changeTopics(of func(*Topic) func(*Partition) bool) []TopicChange {
 	var changes []TopicChange
 	for t := range im.Topics() {
@@ -323,7 +327,7 @@ func (im *Image) changeTopics(of func(*Topic) func(*Partition) bool) []TopicChan
 		if change == nil {
 			continue
 		}
-		if next := t.with(change); next != t {
+		if next := t.withEditedPartitions(change); next != t {
 			changes = append(changes, TopicChange{t.ID, t.Name, t, next})
 		}
 	}
@@ -331,9 +335,9 @@ func (im *Image) changeTopics(of func(*Topic) func(*Partition) bool) []TopicChan
 	return changes
 }
 
-// with returns a copy of t in which change has edited the partitions, or t itself if it changed
-// none.
-func (t *Topic) with(change func(*Partition) bool) *Topic {
+// withEditedPartitions returns a copy of t in which change has edited the partitions, or t itself
+// if it changed none.
+func (t *Topic) withEditedPartitions(change func(*Partition) bool) *Topic {
 	next := t
 	var p Partition // declared outside the loop, because it escapes to the heap
 	for i := range t.Partitions {

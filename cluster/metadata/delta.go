@@ -23,7 +23,7 @@ type Delta struct {
 	Txns      bool // a transactional id changed
 	Security  bool // a user, ACL, quota or token, or the first use of a feature
 	Mirrors   bool // a mirror or one of its topics
-	// Archives are the partitions whose pointer changed. A deleted topic has no entries.
+	// Archives lists the partitions whose archive pointer changed. A deleted topic has no entries.
 	Archives []PartitionID
 	Claim    bool // the cluster's ownership of the object store changed
 	Restore  bool
@@ -34,7 +34,7 @@ type Delta struct {
 }
 
 func (d *Delta) addConfig(r Resource) {
-	if r.madeUp() {
+	if r.isPseudoBroker() {
 		d.MadeUp = append(d.MadeUp, r)
 	} else {
 		d.Configs = append(d.Configs, r)
@@ -44,10 +44,10 @@ func (d *Delta) addConfig(r Resource) {
 // Paced reports whether the throttle of any move (a Pace) changed.
 func (d Delta) Paced() bool { return slices.Contains(d.MadeUp, Paces) }
 
-// Revoked lists the principals whose revocation changed.
+// Revoked lists the principals for which the revocation of logins changed.
 func (d Delta) Revoked() (principals []string) {
 	for _, r := range d.MadeUp {
-		if principal, ok := r.revoked(); ok {
+		if principal, ok := r.revokedPrincipal(); ok {
 			principals = append(principals, principal)
 		}
 	}
@@ -71,7 +71,7 @@ func (d Delta) Merge(next Delta) Delta {
 // Merger adds up deltas that follow each other. It holds one entry for each thing that changed, however often it did;
 // a topic that was created and deleted meanwhile is dropped. The zero Merger is ready.
 type Merger struct {
-	topics    []TopicChange // Before and After nil: dropped
+	topics    []TopicChange // an entry whose Before and After are both nil is dropped
 	dropped   int
 	topicAt   map[uuid.UUID]int
 	brokers   []BrokerID

@@ -17,7 +17,8 @@ const NoBroker BrokerID = -1
 // LeaderEpoch counts the leaderships of a partition. It goes into the batches that a leader writes (KIP-101).
 type LeaderEpoch int32
 
-// PartitionEpoch counts all changes of a partition: a proposal made on an older one is refused.
+// PartitionEpoch rises with every change of a partition. A change that is based on an older epoch
+// is refused.
 type PartitionEpoch int32
 
 // Image is the state of the cluster after the command at Index. It is immutable, so any number of readers may hold it. A change
@@ -50,7 +51,7 @@ type Image struct {
 	partitionCount int
 	nextProducerID int64
 	nextBrokerID   BrokerID
-	allotted       []allotment
+	allotted       []brokerIDReservation
 	copies         copyHistory
 }
 
@@ -65,8 +66,9 @@ type Topic struct {
 type Partition struct {
 	Replicas []BrokerID // the first is the preferred leader
 	ISR      []BrokerID // in the order of Replicas
-	// ELR is the eligible leader replicas (KIP-966): they left the ISR while it was smaller than min.insync.replicas,
-	// and have everything below the high watermark, since that does not move as long as there are any.
+	// ELR lists the eligible leader replicas (KIP-966), which left the ISR while it was smaller
+	// than min.insync.replicas. They have every record below the high watermark, because the high
+	// watermark does not advance while the ELR has members.
 	ELR            []BrokerID
 	Adding         []BrokerID // part of Replicas while a reassignment runs (KIP-455)
 	Removing       []BrokerID
@@ -82,7 +84,8 @@ type Partition struct {
 	// LastKnown (see ChangeRecovered).
 	Unproven bool
 
-	// Copying is set while producers may not write; see copy.go.
+	// Copying is set while a mirror or a restore controls the partition, and producers may not
+	// write to it; see copy.go.
 	Copying *Copy
 	Rewind  Rewind
 }
@@ -111,7 +114,8 @@ type Endpoint struct {
 	Security string // PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL
 }
 
-// ProducerIDBlock is a range of producer ids that one broker may hand out. An id is in one block only, for ever.
+// ProducerIDBlock is a range of producer ids that one broker may hand out. No id is ever part of
+// two blocks.
 type ProducerIDBlock struct {
 	First int64
 	Count int32 // 0: none was allotted
@@ -128,13 +132,14 @@ const (
 	ResourceGroup         ResourceType = 32
 )
 
-// Resource is what settings belong to. A broker's name is its id in decimal; "" stands for all brokers.
+// Resource is a topic or other entity that has settings. A broker's name is its id in decimal; ""
+// stands for all brokers.
 type Resource struct {
 	Type ResourceType
 	Name string
 }
 
-// configSet is the settings of one resource. Version is the index at which they changed last.
+// readConfigSet is the settings of one resource. Version is the index at which they changed last.
 type configSet struct {
 	resource Resource
 	values   map[string]string
@@ -210,23 +215,23 @@ func (im *Image) ConfigVersion(r Resource) uint64 {
 // the pseudo-brokers that store revocations and the balancer's state.
 func (im *Image) ConfigResources() iter.Seq[Resource] {
 	return func(yield func(Resource) bool) {
-		im.configs.Values()(func(c *configSet) bool { return c.resource.madeUp() || yield(c.resource) })
+		im.configs.Values()(func(c *configSet) bool { return c.resource.isPseudoBroker() || yield(c.resource) })
 	}
 }
 
-// madeUp reports whether r is a pseudo-broker: a resource under which revocations or the balancer
-// store their state as if it were settings. Each kind has its own accessors, so that readers of
-// settings need not know about them. Released versions store this form, so it stays, but do not add
-// new state this way.
-func (r Resource) madeUp() bool {
-	_, revocation := r.revoked()
+// isPseudoBroker reports whether r is a pseudo-broker: a resource under which revocations or the
+// balancer store their state as if it were settings. Each kind has its own accessors, so that
+// readers of settings need not know about them. Released versions store this form, so it stays, but
+// do not add new state this way.
+func (r Resource) isPseudoBroker() bool {
+	_, revocation := r.revokedPrincipal()
 	return revocation || r == Paces || r == Balanced
 }
 
-// NearTopic finds the topic whose metrics would have the same name: '.' and '_' are the same there, so Kafka refuses
-// two topics that differ only in them. An exact match counts.
+// NearTopic finds the topic whose name equals the given one if '.' and '_' count as the same
+// character. Kafka refuses two such topics, because their metrics would have the same names.
 func (im *Image) NearTopic(name string) (string, bool) {
-	if key, special := nearKey(name); special {
+	if key, special := topicCollisionKey(name); special {
 		return im.near.Get(key)
 	}
 	_, ok := im.Topic(name)
@@ -237,9 +242,9 @@ func configKey(r Resource) []byte {
 	return append([]byte{byte(r.Type)}, r.Name...)
 }
 
-// nearKey returns the name with each '.' replaced by '_'. special is false if the name contains
-// neither character.
-func nearKey(name string) (key []byte, special bool) {
+// topicCollisionKey returns the name with each '.' replaced by '_'. special is false if the name
+// contains neither character.
+func topicCollisionKey(name string) (key []byte, special bool) {
 	key = []byte(name)
 	for i, c := range key {
 		if c == '.' || c == '_' {

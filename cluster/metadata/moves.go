@@ -28,7 +28,7 @@ var (
 type Pace struct {
 	BytesPerSecond int64          // what each broker may send, and fetch, for all these moves together
 	Auto           bool           // karst.balance=auto began the move
-	Epoch          PartitionEpoch // on which the reassignment was decided
+	Epoch          PartitionEpoch // the partition epoch on which the reassignment was decided
 	Target         []BrokerID
 }
 
@@ -78,8 +78,8 @@ func PacesOf(im *Image) map[PartitionID]Pace {
 	return all
 }
 
-// pacesFeature is the feature of throttled moves. It is in use only while one runs.
-func pacesFeature() feature {
+// moveThrottleFeature is the feature of throttled moves. It is in use only while one runs.
+func moveThrottleFeature() feature {
 	return feature{
 		level: BalanceLevel,
 		name:  "a move with --throttle",

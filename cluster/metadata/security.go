@@ -58,7 +58,8 @@ func (s *Security) Token(id string) (DelegationToken, bool) {
 	return s.Tokens.Get(DelegationToken{ID: id})
 }
 
-// AllTokens walks the delegation tokens, expired ones too, as package delegation takes them.
+// AllTokens iterates over the delegation tokens, including expired ones, as delegation.Token
+// values.
 func (s *Security) AllTokens() iter.Seq[delegation.Token] {
 	return func(yield func(delegation.Token) bool) {
 		s.Tokens.All()(func(t DelegationToken) bool { return yield(delegation.Token(t)) })
@@ -71,7 +72,7 @@ type Table[T Record] struct{ tree radix.Tree[Record] }
 // Len is the number of records.
 func (t Table[T]) Len() int { return t.tree.Len() }
 
-// Get finds the record that has the key fields of key.
+// Get finds the stored record whose key fields equal those of the argument.
 func (t Table[T]) Get(key T) (T, bool) {
 	r, _ := t.tree.Get(key.key())
 	found, ok := r.(T)
@@ -85,7 +86,8 @@ func (t Table[T]) All() iter.Seq[T] {
 	}
 }
 
-// AlterSecurity changes records atomically: Delete first, then Put. Except in Put, only a record's key fields count.
+// AlterSecurity changes users, ACLs, quotas and tokens atomically: Delete first, then Put. Outside
+// Put, only the key fields of an entry are read.
 type AlterSecurity struct {
 	Put, Delete         []Record
 	IfPresent, IfAbsent []Record // preconditions
@@ -112,7 +114,7 @@ func featuresOf(c Command) (f Feature) {
 		}
 		return max(f, SCRAMUsers) // an older broker cannot decode an empty command either
 	}
-	if usesCopies(c) {
+	if needsCopyLevel(c) {
 		return Copies
 	}
 	return 0
@@ -129,7 +131,7 @@ func (im *Image) alterSecurity(c AlterSecurity, uses Feature) (Delta, error) {
 	}
 	for _, r := range c.Put {
 		if a, ok := r.(ACL); ok && !a.storable() {
-			return Delta{}, refuse("an ACL with resource type %d and pattern type %d", a.Type, a.Pattern)
+			return Delta{}, refuse("an ACL with resource type %d and pattern type %d is not valid", a.Type, a.Pattern)
 		}
 		s.remove(r)
 		s.add(r)

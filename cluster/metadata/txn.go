@@ -34,11 +34,11 @@ func (s TxnState) String() string {
 	return txnStateNames[s]
 }
 
-// Prepared reports whether the transaction is decided and not over: markers are being written.
+// Prepared reports whether the commit or abort is decided, and its markers are still being written.
 func (s TxnState) Prepared() bool { return s == TxnPrepareCommit || s == TxnPrepareAbort }
 
-// TxnPartition is a partition in a transaction. It is named by the id of its topic: a topic that is deleted and made again
-// under its name is another one, and gets no marker.
+// TxnPartition is a partition in a transaction. It names the topic by id, so a topic that is
+// deleted and created again under the same name gets no marker.
 type TxnPartition struct {
 	Topic     uuid.UUID
 	Partition int32
@@ -65,7 +65,7 @@ type Txn struct {
 	State          TxnState
 	TimeoutMillis  int32
 	Partitions     []TxnPartition // sorted; of the open transaction, or of the one whose markers are written
-	StartedMillis  int64          // wall clock at the first partition, -1 when none is open
+	StartedMillis  int64          // when the first partition was added; -1 without an open transaction
 	UpdatedMillis  int64          // wall clock at the last change
 	// Version is the transaction protocol of the client that began the transaction: 2 when its epoch goes up with each
 	// transaction (KIP-890), else 0.
@@ -100,8 +100,8 @@ type InitTxn struct {
 	NowMillis          int64
 }
 
-// AddToTxn adds partitions to the open transaction, or begins one with them. With a transaction open it must be at
-// Revision; adding what is in it already changes nothing.
+// AddToTxn adds partitions to the open transaction, or begins a transaction with them. An open
+// transaction must be at Revision. Adding a partition a second time changes nothing.
 type AddToTxn struct {
 	ID         string
 	Revision   uint64
@@ -110,8 +110,8 @@ type AddToTxn struct {
 	NowMillis  int64
 }
 
-// PrepareTxn decides the open transaction, which must be at Revision. Once it is applied the outcome stands. Epoch is that
-// of the markers.
+// PrepareTxn commits or aborts the open transaction, which must be at Revision. Once the command is
+// applied, the outcome is final. Epoch is the producer epoch for the markers.
 type PrepareTxn struct {
 	ID             string
 	Revision       uint64
@@ -168,8 +168,9 @@ func (im *Image) BusyTxns() iter.Seq[*Txn] { return im.busyTxns.Values() }
 // TxnCount is the number of transactional ids.
 func (im *Image) TxnCount() int { return im.txns.Len() }
 
-// txnAt finds the transactional id, which must be at the revision; nil for revision 0.
-func (im *Image) txnAt(id string, revision uint64) (*Txn, error) {
+// txnAtRevision returns a transactional id's state, or an error if it is not at the given revision.
+// Revision 0 stands for an id that does not exist, and gives nil.
+func (im *Image) txnAtRevision(id string, revision uint64) (*Txn, error) {
 	t, ok := im.Txn(id)
 	have := uint64(0)
 	if ok {
@@ -199,9 +200,9 @@ func (im *Image) replaceTxn(old, next *Txn) (Delta, error) {
 		im.txns = im.txns.With([]byte(next.ID), next)
 	}
 	switch {
-	case next != nil && next.busy():
+	case next != nil && next.isOngoingOrPrepared():
 		im.busyTxns = im.busyTxns.With([]byte(next.ID), next)
-	case old != nil && old.busy():
+	case old != nil && old.isOngoingOrPrepared():
 		im.busyTxns = im.busyTxns.Without([]byte(old.ID))
 	}
 	if old != nil {
@@ -213,16 +214,16 @@ func (im *Image) replaceTxn(old, next *Txn) (Delta, error) {
 	return Delta{Txns: true}, nil
 }
 
-func (t *Txn) busy() bool { return t.State == TxnOngoing || t.State.Prepared() }
+func (t *Txn) isOngoingOrPrepared() bool { return t.State == TxnOngoing || t.State.Prepared() }
 
 func (im *Image) initTxn(c InitTxn) (Delta, error) {
-	old, err := im.txnAt(c.ID, c.Revision)
+	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {
 	case err != nil:
 		return Delta{}, err
 	case old == nil && im.TxnCount() >= MaxTxns:
-		return Delta{}, refuse("there are %d transactional ids already", MaxTxns)
-	case old != nil && old.busy():
+		return Delta{}, refuse("there are %d transactional ids already, which is the limit", MaxTxns)
+	case old != nil && old.isOngoingOrPrepared():
 		return Delta{}, refuse("transactional id %q has a transaction under way", c.ID)
 	case c.ID == "" || c.ProducerID < 0 || c.Epoch < 0 || c.TimeoutMillis <= 0:
 		return Delta{}, refuse("transactional id %q needs a producer id, an epoch and a timeout", c.ID)
@@ -236,12 +237,12 @@ func (im *Image) initTxn(c InitTxn) (Delta, error) {
 }
 
 func (im *Image) addToTxn(c AddToTxn) (Delta, error) {
-	old, err := im.txnAt(c.ID, c.Revision)
+	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {
 	case err != nil:
 		return Delta{}, err
 	case old == nil || old.State.Prepared():
-		return Delta{}, refuse("transactional id %q takes no partitions now", c.ID)
+		return Delta{}, refuse("the state of transactional id %q does not allow adding partitions", c.ID)
 	}
 	next := *old
 	if old.State != TxnOngoing {
@@ -251,7 +252,7 @@ func (im *Image) addToTxn(c AddToTxn) (Delta, error) {
 	next.Partitions = union(next.Partitions, c.Partitions)
 	switch {
 	case len(next.Partitions) > MaxTxnPartitions:
-		return Delta{}, refuse("transaction of %q with more than %d partitions", c.ID, MaxTxnPartitions)
+		return Delta{}, refuse("a transaction of %q with more than %d partitions is not allowed", c.ID, MaxTxnPartitions)
 	case old.State != TxnOngoing:
 		return im.putTxn(old, next)
 	case len(next.Partitions) == len(old.Partitions):
@@ -260,7 +261,8 @@ func (im *Image) addToTxn(c AddToTxn) (Delta, error) {
 	return im.replaceTxn(old, &next)
 }
 
-// union is the partitions of both lists, sorted. The first is sorted and not changed.
+// union returns the partitions of both lists, sorted. The first list must be sorted, and is not
+// modified.
 func union(sorted, more []TxnPartition) []TxnPartition {
 	out := append(slices.Clip(sorted), more...)
 	slices.SortFunc(out, comparePartition)
@@ -268,7 +270,7 @@ func union(sorted, more []TxnPartition) []TxnPartition {
 }
 
 func (im *Image) prepareTxn(c PrepareTxn) (Delta, error) {
-	old, err := im.txnAt(c.ID, c.Revision)
+	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {
 	case err != nil:
 		return Delta{}, err
@@ -288,12 +290,12 @@ func (im *Image) prepareTxn(c PrepareTxn) (Delta, error) {
 }
 
 func (im *Image) completeTxn(c CompleteTxn) (Delta, error) {
-	old, err := im.txnAt(c.ID, c.Revision)
+	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {
 	case err != nil:
 		return Delta{}, err
 	case old == nil || !old.State.Prepared():
-		return Delta{}, refuse("transactional id %q has no decided transaction", c.ID)
+		return Delta{}, refuse("transactional id %q has no prepared commit or abort", c.ID)
 	}
 	next := *old
 	next.State += TxnCompleteCommit - TxnPrepareCommit
@@ -305,11 +307,11 @@ func (im *Image) completeTxn(c CompleteTxn) (Delta, error) {
 }
 
 func (im *Image) forgetTxn(c ForgetTxn) (Delta, error) {
-	old, err := im.txnAt(c.ID, c.Revision)
+	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {
 	case err != nil:
 		return Delta{}, err
-	case old == nil || old.busy():
+	case old == nil || old.isOngoingOrPrepared():
 		return Delta{}, refuse("transactional id %q is in use", c.ID)
 	}
 	return im.replaceTxn(old, nil)
@@ -319,22 +321,22 @@ const hashTxn = 10 // the item kind with which a Txn's hash begins
 
 func (t *Txn) sum() uint64 {
 	h := newHasher(hashTxn)
-	h.text(1, t.ID)
-	h.signed(2, t.ProducerID)
-	h.signed(3, int64(t.Epoch))
-	h.signed(4, int64(t.LastEpoch))
-	h.signed(5, t.PreviousProducerID)
-	h.signed(6, t.NextProducerID)
-	h.signed(7, int64(t.State))
-	h.signed(8, int64(t.TimeoutMillis))
+	h.addString(1, t.ID)
+	h.addInt(2, t.ProducerID)
+	h.addInt(3, int64(t.Epoch))
+	h.addInt(4, int64(t.LastEpoch))
+	h.addInt(5, t.PreviousProducerID)
+	h.addInt(6, t.NextProducerID)
+	h.addInt(7, int64(t.State))
+	h.addInt(8, int64(t.TimeoutMillis))
 	for _, p := range t.Partitions {
-		h.id(9, p.Topic)
-		h.word(uint64(uint32(p.Partition)))
+		h.addUUID(9, p.Topic)
+		h.addWord(uint64(uint32(p.Partition)))
 	}
-	h.signed(10, t.StartedMillis)
-	h.signed(11, t.UpdatedMillis)
-	h.num(12, t.Revision)
-	h.signed(13, int64(t.Version))
+	h.addInt(10, t.StartedMillis)
+	h.addInt(11, t.UpdatedMillis)
+	h.addUint(12, t.Revision)
+	h.addInt(13, int64(t.Version))
 	return h.sum()
 }
 

@@ -29,7 +29,7 @@ const Unknown = -1
 // Role says what a plan may do with a broker.
 type Role int8
 
-// The roles.
+// The roles that a broker can have in a plan.
 const (
 	Closed  Role = iota // keeps its replicas and gets none; so does a broker that is not listed
 	Open                // gives and takes replicas
@@ -64,12 +64,12 @@ type Partition struct {
 // Goal says how much a plan may move.
 type Goal int8
 
-// The goals. Each includes those before it.
+// The goals of a plan. Each goal includes the goals before it.
 const (
 	Repair  Goal = iota // empty the leaving brokers, and reach each partition's Factor
-	Relieve             // and relieve full disks
-	Spread              // and spread each topic over racks and brokers
-	Even                // and even out bytes and traffic
+	Relieve             // also move replicas off full disks
+	Spread              // also spread each topic over racks and brokers
+	Even                // also even out bytes and traffic
 )
 
 // Request is the input of a plan.
@@ -77,8 +77,8 @@ type Request struct {
 	Brokers    []Broker
 	Partitions []Partition // the partitions of a topic must be adjacent
 	Goal       Goal
-	// KeepRacks leaves a replica on a leaving broker if no other can take it, or only one that would
-	// leave its partition in fewer racks.
+	// KeepRacks leaves a replica on a leaving broker if no other broker can take it, or if moving
+	// it would spread its partition over fewer racks.
 	KeepRacks bool
 }
 
@@ -87,7 +87,7 @@ type Move struct {
 	Topic    string
 	Index    int32
 	From, To []int32
-	Bytes    int64 // that are copied, for all new replicas together
+	Bytes    int64 // the bytes to copy, for all new replicas together
 }
 
 // A plan's summary uses the types that brokers send to kctl.
@@ -110,7 +110,8 @@ func Duration(s Summary, rate int64) (d time.Duration, ends bool) {
 	const longest = 100 * 365 * 24 * 3600 // seconds; more would overflow
 	ends = !slices.ContainsFunc(s.Brokers, func(b Share) bool { return b.Traffic >= rate })
 	for _, b := range s.Brokers {
-		// On average, half of the replicas are still catching up with their producers.
+		// On average, half of the moving replicas must copy their producers' new writes at the same
+		// time.
 		left := rate - int64(oneIf(ends))*b.Traffic/2
 		seconds := max(float64(b.In)/float64(left), float64(b.Out)/float64(rate))
 		d = max(d, time.Duration(min(seconds, longest)*float64(time.Second)))
@@ -142,20 +143,20 @@ func (e *FitError) Error() string {
 // Make plans moves. It does not modify the request. Error: *FitError.
 func Make(r Request) (Plan, error) {
 	s := newState(r)
-	if err := s.repair(); err != nil {
+	if err := s.makeMandatoryMoves(); err != nil {
 		return Plan{}, err
 	}
-	s.improve()
-	s.restoreOrder()
+	s.improvePlacement()
+	s.restoreReplicaOrder()
 	s.spreadLeaders()
 	return s.plan(), nil
 }
 
-// improve changes the placement until no rule can improve it further, which is why a second plan is
-// empty.
-func (s *state) improve() {
+// improvePlacement changes the placement until no rule can improve it further, which is why a
+// second plan is empty.
+func (s *state) improvePlacement() {
 	if s.Goal == Relieve {
-		s.relieve()
+		s.relieveFullDisks()
 	}
 	if s.Goal < Spread && s.steps == 0 {
 		return
@@ -163,21 +164,21 @@ func (s *state) improve() {
 	for polished := false; ; {
 		before := s.steps
 		if s.Goal >= Relieve {
-			s.relieve()
+			s.relieveFullDisks()
 		}
 		s.spreadRacks()
-		s.pin()
+		s.pinPartitionsToRacks()
 		s.spreadTopics()
 		if s.Goal == Even {
-			s.even(&s.bytes, bytesBegin, math.MaxInt)
+			s.balanceLoad(&s.bytes, bytesBegin, math.MaxInt)
 		}
 		if !polished && s.steps > 0 { // data moves anyway, so go well below the limit
 			polished = true
-			s.polish()
+			s.fineTuneBytes()
 			continue
 		}
 		if s.steps == before && s.Goal == Even {
-			s.even(&s.traffic, trafficBegin, math.MaxInt)
+			s.balanceLoad(&s.traffic, trafficBegin, math.MaxInt)
 		}
 		if s.steps == before {
 			return

@@ -18,7 +18,7 @@ type state struct {
 	open           int
 	parts          []part
 	topics         []topic
-	bytes, traffic measure
+	bytes, traffic loadMetric
 	data           float64 // the fraction of the total weight that is real data, not minWeight
 	steps          int
 }
@@ -39,7 +39,7 @@ type topic struct {
 }
 
 type part struct {
-	origin, on []int  // its brokers before the plan, and now
+	origin, on []int  // the partition's brokers before the plan, and now
 	inline     [6]int // backs origin and on if they fit, which saves a cache miss
 	size       int64  // Bytes, or an estimate
 	// pinned says that every rack has the same number of this partition's replicas, so none can
@@ -67,18 +67,18 @@ func newState(r Request) *state {
 		}
 	}
 	s.groupTopics()
-	s.bytes = measure{of: (*part).weight, load: make([]int64, len(s.brokers))}
-	s.traffic = measure{of: func(p *part) int64 { return p.Traffic }, load: make([]int64, len(s.brokers))}
+	s.bytes = loadMetric{of: (*part).weight, load: make([]int64, len(s.brokers))}
+	s.traffic = loadMetric{of: func(p *part) int64 { return p.Traffic }, load: make([]int64, len(s.brokers))}
 	var data, weight float64
 	for i := range s.parts {
 		p := &s.parts[i]
 		for _, b := range p.on {
-			s.count(p, b, 1)
+			s.addToBrokerTotals(p, b, 1)
 		}
 		data, weight = data+float64(p.size), weight+float64(p.weight())
 	}
 	s.data = data / max(weight, 1)
-	s.measureRoom()
+	s.computeDiskRoom()
 	return s
 }
 
@@ -157,7 +157,7 @@ const (
 	margin  = 0.05
 )
 
-func (s *state) measureRoom() {
+func (s *state) computeDiskRoom() {
 	var used, capacity float64
 	for _, b := range s.brokers[:s.open] {
 		if b.Capacity > 0 {
@@ -175,8 +175,8 @@ func (s *state) measureRoom() {
 	}
 }
 
-// count adds a replica of p to the totals of broker b, or subtracts it if sign is -1.
-func (s *state) count(p *part, b int, sign int64) {
+// addToBrokerTotals adds a replica of p to the totals of broker b, or subtracts it if sign is -1.
+func (s *state) addToBrokerTotals(p *part, b int, sign int64) {
 	if b < s.open {
 		p.topic.count[b] += int32(sign)
 	}
@@ -189,20 +189,20 @@ func (s *state) count(p *part, b int, sign int64) {
 // the replica list.
 func (s *state) move(p *part, from, to int) {
 	p.on[slices.Index(p.on, from)] = to
-	s.count(p, from, -1)
-	s.count(p, to, 1)
+	s.addToBrokerTotals(p, from, -1)
+	s.addToBrokerTotals(p, to, 1)
 	s.steps++
 }
 
-// crowding returns how many more replicas of the same partition a replica would share its rack with
-// after a move.
-func (s *state) crowding(p *part, from, to int) int {
-	return s.neighbours(p, from, to) - s.neighbours(p, from, from)
+// rackSharingIncrease returns how many more replicas of the same partition a replica would share
+// its rack with after a move.
+func (s *state) rackSharingIncrease(p *part, from, to int) int {
+	return s.replicasInRack(p, from, to) - s.replicasInRack(p, from, from)
 }
 
-// neighbours counts the replicas of p in the rack of broker b, without the one on the broker
+// replicasInRack counts the replicas of p in the rack of broker b, without the one on the broker
 // except.
-func (s *state) neighbours(p *part, except, b int) (n int) {
+func (s *state) replicasInRack(p *part, except, b int) (n int) {
 	for _, other := range p.on {
 		if other != except && s.brokers[other].rack == s.brokers[b].rack {
 			n++
@@ -211,7 +211,7 @@ func (s *state) neighbours(p *part, except, b int) (n int) {
 	return n
 }
 
-// accepts reports whether a broker may hold a replica of p, whatever its disk.
+// accepts reports whether a broker may hold a replica of p, regardless of its disk space.
 func (s *state) accepts(p *part, to int) bool {
 	return !p.isOn(to) && (p.isOrigin(to) || !slices.Contains(p.Avoid, s.brokers[to].ID))
 }
@@ -223,10 +223,11 @@ func (s *state) mayMove(p *part, from, to int) bool {
 }
 
 func (s *state) fits(p *part, from, to int) bool {
-	return s.accepts(p, to) && p.size <= s.brokers[to].room && s.crowding(p, from, to) <= 0
+	return s.accepts(p, to) && p.size <= s.brokers[to].room && s.rackSharingIncrease(p, from, to) <= 0
 }
 
-// largestFirst lists the partitions that may change. Small ones come last, and fill the gaps.
+// largestFirst lists the partitions that the plan may change, the largest first, so that the small
+// ones can even out what remains.
 func (s *state) largestFirst(keep func(*part) bool) (parts []*part) {
 	for i := range s.parts {
 		if p := &s.parts[i]; !p.Fixed && keep(p) {
@@ -237,9 +238,9 @@ func (s *state) largestFirst(keep func(*part) bool) (parts []*part) {
 	return parts
 }
 
-// restoreOrder puts the replicas that stay back into their order, which steps may have changed. New
-// replicas take the places of those that go.
-func (s *state) restoreOrder() {
+// restoreReplicaOrder puts the replicas that do not move back into their original order. New
+// replicas take the positions of the removed ones.
+func (s *state) restoreReplicaOrder() {
 	var added, order []int
 	for i := range s.parts {
 		p := &s.parts[i]

@@ -26,10 +26,10 @@ import (
 var (
 	ErrInstance     = errors.New("the client instance id is missing, has terminated or belongs to another user")
 	ErrSubscription = errors.New("the telemetry subscription has changed")
-	ErrTooEarly     = errors.New("the push interval has not passed")
+	ErrTooEarly     = errors.New("the client's push interval has not passed since its last metrics")
 	ErrTooLarge     = errors.New("the metrics exceed telemetry.max.bytes")
 	ErrCodec        = errors.New("the metrics have an unknown compression type")
-	ErrMalformed    = errors.New("the metrics are not in OTLP")
+	ErrMalformed    = errors.New("the metrics are not in OpenTelemetry's format (OTLP)")
 )
 
 const (
@@ -49,7 +49,7 @@ type Client struct {
 	Addr                                       netip.AddrPort
 }
 
-// Push is the last metrics of a client instance.
+// Push holds the metrics that a client instance pushed last.
 type Push struct {
 	Client
 	At      time.Time
@@ -61,7 +61,7 @@ type Push struct {
 	bytes        int
 }
 
-// Subscription is what a client has to push.
+// Subscription says which metrics a client has to push, and how often.
 type Subscription struct {
 	ID       int32
 	Metrics  []string // prefixes of names
@@ -74,7 +74,7 @@ type rule struct {
 	patterns map[string]*regexp.Regexp // by selector; nil matches nothing
 }
 
-// Receiver is safe for concurrent use.
+// Receiver accepts and stores the metrics that clients push. It is safe for concurrent use.
 type Receiver struct {
 	MaxBytes int32 // telemetry.max.bytes
 
@@ -83,7 +83,7 @@ type Receiver struct {
 	mu      sync.Mutex
 	pushes  map[uuid.UUID]Push
 	bytes   int
-	senders map[sender]int // bytes
+	senders map[sender]int // the stored bytes of each sender
 }
 
 type sender struct {
@@ -117,7 +117,7 @@ func (r *Receiver) Configure(im *metadata.Image) {
 	r.rules.Store(&rules)
 }
 
-// Wanted reports whether there is any subscription.
+// Wanted reports whether any subscription to client metrics exists.
 func (r *Receiver) Wanted() bool { return len(*r.rules.Load()) > 0 }
 
 func (r rule) matches(c Client) bool {

@@ -71,9 +71,10 @@ type Options struct {
 	Rules     txn.Rules
 	// IntactSince is cluster.Member.IntactSince. Nil: this broker has never lost a record.
 	IntactSince func() (index uint64, registered bool)
-	// AbortInterval is how often overdue transactions are looked for
-	// (transaction.abort.timed.out.transaction.cleanup.interval.ms), ExpireInterval unused transactional ids
-	// (transaction.remove.expired.transaction.cleanup.interval.ms). 0: Kafka's defaults.
+	// AbortInterval is how often timed-out transactions are aborted
+	// (transaction.abort.timed.out.transaction.cleanup.interval.ms). ExpireInterval is how often
+	// unused transactional ids are removed
+	// (transaction.remove.expired.transaction.cleanup.interval.ms). Zero selects Kafka's default.
 	AbortInterval, ExpireInterval time.Duration
 	Wall                          func() time.Time // nil: time.Now
 	Steady                        func() time.Time // the wall clock without its jumps, for expiry; nil: Wall
@@ -90,7 +91,7 @@ type Coordinator struct {
 	metrics *metrics
 	term    atomic.Uint64   // the term in which a barrier has made the image current
 	work    chan completion // completions to be started
-	marker  marker
+	marker  markerWriter
 
 	mu struct {
 		sync.Mutex
@@ -98,11 +99,11 @@ type Coordinator struct {
 		applied chan struct{}       // closed when the local partitions have applied the next image
 		working map[string]struct{} // transactional ids whose completion is running
 		parked  map[string]completion
-		calls   map[metadata.BrokerID]chan struct{} // see callsTo
+		calls   map[metadata.BrokerID]chan struct{} // see callLimiterFor
 	}
 }
 
-// Bounds of the work on markers.
+// Limits on the concurrent work of writing transaction markers.
 const (
 	workers   = 64   // requests for markers in flight to one broker
 	workQueue = 8192 // transactions completed at a time; sweep finds the overflow
@@ -139,18 +140,19 @@ func New(o Options) *Coordinator {
 func (c *Coordinator) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){c.completeAll, c.sweep, c.expire, c.maintainKept} {
+	for _, run := range []func(context.Context){c.completeAll, c.sweep, c.expireTxnIDs, c.maintainKeptDecisions} {
 		wg.Go(func() { run(ctx) })
 	}
-	err := c.follow(ctx)
+	err := c.followMetadata(ctx)
 	cancel()
 	wg.Wait()
 	c.marker.stop()
 	return err
 }
 
-// follow notifies waiters of each new image, and again once the local partitions have applied it.
-func (c *Coordinator) follow(ctx context.Context) error {
+// followMetadata notifies waiters of each new image, and again once the local partitions have
+// applied it.
+func (c *Coordinator) followMetadata(ctx context.Context) error {
 	sub := c.o.Subscribe()
 	for {
 		im, _, err := sub.Next(ctx)
@@ -165,11 +167,12 @@ func (c *Coordinator) follow(ctx context.Context) error {
 			return fmt.Errorf("follow the metadata: %w", err)
 		}
 		c.broadcast(&c.mu.applied)
-		c.marker.advance()
+		c.marker.retryParkedRequests()
 	}
 }
 
-// broadcast closes one of the channels under mu and puts a new one in its place.
+// broadcast wakes all goroutines that wait on a channel: under c.mu, it closes the channel and
+// replaces it with a new one.
 func (c *Coordinator) broadcast(who *chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -192,8 +195,9 @@ func (c *Coordinator) nextApplied() <-chan struct{} {
 	return c.mu.applied
 }
 
-// leading returns an error unless this broker is the coordinator. It passes a barrier once per term, so that the image is current.
-func (c *Coordinator) leading(ctx context.Context) error {
+// checkIsCoordinator returns an error unless this broker is the transaction coordinator. Once per
+// Raft term it waits for a barrier in the metadata log, so that its image is current.
+func (c *Coordinator) checkIsCoordinator(ctx context.Context) error {
 	if !c.o.Quorum.IsLeader() {
 		return ErrNotCoordinator
 	}
@@ -220,6 +224,6 @@ func (c *Coordinator) epoch() (int32, error) {
 	return int32(t), nil
 }
 
-func (c *Coordinator) mono() time.Duration { return time.Since(c.start) }
+func (c *Coordinator) monotonicNow() time.Duration { return time.Since(c.start) }
 
 func (c *Coordinator) wallMillis() int64 { return c.o.Wall().UnixMilli() }

@@ -24,7 +24,8 @@ import (
 // Nothing is stored about a sync. After a change of coordinator or leader, the producer's retry
 // asks again.
 
-// syncWait bounds one attempt. It is below the time after which clients give a request up.
+// syncWait bounds one attempt to sync a transaction's partitions. It is below the clients' request
+// timeout.
 const syncWait = 4 * time.Second
 
 // Syncs asks a leader to sync partitions of an open transaction on all in-sync replicas.
@@ -46,9 +47,9 @@ func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
 	byBroker := map[metadata.BrokerID][]metadata.TxnPartition{}
 	for _, at := range partitions {
 		switch topic, p := partitionOf(im, at); {
-		case p == nil: // deleted
+		case p == nil: // the topic was deleted
 		case p.Leader == metadata.NoBroker:
-			return fmt.Errorf("%w: %s-%d has no leader to sync it", txn.ErrBusy, topic, at.Partition)
+			return fmt.Errorf("%w: %s-%d has no leader to sync its log to disk", txn.ErrBusy, topic, at.Partition)
 		default:
 			byBroker[p.Leader] = append(byBroker[p.Leader], at)
 		}

@@ -23,15 +23,18 @@ import (
 
 const (
 	keptInterval = 200 * time.Millisecond
-	// keptPauseFactor is how many times as long as a round the pause after it lasts. That limits
-	// the work while many decisions cannot be released.
+	// keptPauseFactor sets the pause after each pass over the kept transaction outcomes, as a
+	// multiple of the time that the pass took. That limits the work while many outcomes cannot be
+	// released.
 	keptPauseFactor = 20
-	// maxKeptPause bounds the pause after a round that was slow because it had to load logs.
+	// maxKeptPause bounds the pause after a pass over the kept transaction outcomes. A pass can be
+	// slow because it had to load logs.
 	maxKeptPause = 2 * time.Second
 )
 
-// Continues reports whether a batch belongs to the transaction that is open in a log, whose guard
-// was taken before the call. If not, verify it and call EndEarlier.
+// Continues reports whether a batch belongs to the transaction that is already open in a
+// partition's log. The caller reads the producer's state (the guard) before the call. If the result
+// is false, the caller verifies the batch and calls EndEarlier.
 func (c *Coordinator) Continues(id string, p txn.Producer, at metadata.TxnPartition, g producer.TxnGuard) bool {
 	return txn.Log{Image: c.o.Quorum.Image(), ID: id, At: at, ProducerID: p.ID, Guard: g}.Continues(p.Epoch)
 }
@@ -51,7 +54,7 @@ func (c *Coordinator) EndEarlier(ctx context.Context, id string, p txn.Producer,
 		case !write:
 			return err
 		case tries == 0:
-			err = c.catchUp(ctx)
+			err = c.awaitLatestMetadata(ctx)
 		default:
 			err = c.marker.rewriteAndWait(ctx, part, l, d)
 		}
@@ -62,17 +65,18 @@ func (c *Coordinator) EndEarlier(ctx context.Context, id string, p txn.Producer,
 	return txn.ErrBusy
 }
 
-// catchUp returns once the image is not older than the call. An older one may lack the transaction
-// that is open in a log, if batches are not verified.
-func (c *Coordinator) catchUp(ctx context.Context) error {
-	if c.alone() {
+// awaitLatestMetadata waits until this broker has applied all metadata that was committed before
+// the call. If batches are not verified, older metadata may lack the transaction that is open in a
+// log.
+func (c *Coordinator) awaitLatestMetadata(ctx context.Context) error {
+	if c.isOnlyBroker() {
 		return nil
 	}
-	return c.confirm(ctx)
+	return c.confirmImageIsCurrent(ctx)
 }
 
-// rewrite writes the marker of a completed decision.
-func (m *marker) rewrite(p *replica.Partition, l txn.Log, d metadata.Decision, done func(error)) {
+// rewriteLostMarker writes a completed transaction's marker again, to a log that has lost it.
+func (m *markerWriter) rewriteLostMarker(p *replica.Partition, l txn.Log, d metadata.Decision, done func(error)) {
 	m.write(p, d, &l.Guard, int32(min(m.quorum.Term(), math.MaxInt32)), func(err error) {
 		if err == nil {
 			m.metrics.rewritten.Inc()
@@ -83,9 +87,9 @@ func (m *marker) rewrite(p *replica.Partition, l txn.Log, d metadata.Decision, d
 	})
 }
 
-func (m *marker) rewriteAndWait(ctx context.Context, p *replica.Partition, l txn.Log, d metadata.Decision) error {
+func (m *markerWriter) rewriteAndWait(ctx context.Context, p *replica.Partition, l txn.Log, d metadata.Decision) error {
 	answer := make(chan error, 1)
-	m.rewrite(p, l, d, func(err error) { answer <- err })
+	m.rewriteLostMarker(p, l, d, func(err error) { answer <- err })
 	select {
 	case err := <-answer:
 		return err
@@ -94,9 +98,9 @@ func (m *marker) rewriteAndWait(ctx context.Context, p *replica.Partition, l txn
 	}
 }
 
-// maintainKept rewrites lost markers and releases kept decisions, in rounds. It sleeps while there
-// are no kept decisions.
-func (c *Coordinator) maintainKept(ctx context.Context) {
+// maintainKeptDecisions periodically rewrites lost transaction markers, and releases the stored
+// outcomes whose markers are synced. It sleeps while no outcome is stored.
+func (c *Coordinator) maintainKeptDecisions(ctx context.Context) {
 	var keeper txn.Keeper
 	for {
 		applied := c.nextApplied()
@@ -104,8 +108,8 @@ func (c *Coordinator) maintainKept(ctx context.Context) {
 		c.metrics.kept.Set(float64(ledger.Len()))
 		lost, releases := keeper.Round(ledger, &c.marker)
 		pause := max(min(keptPauseFactor*time.Since(began), maxKeptPause), tick.Until(time.Now(), keptInterval))
-		if len(lost) > 0 && c.catchUp(ctx) == nil {
-			c.marker.rewriteAll(lost)
+		if len(lost) > 0 && c.awaitLatestMetadata(ctx) == nil {
+			c.marker.rewriteLostMarkers(lost)
 		}
 		c.proposeAll(ctx, releases)
 		if ledger.Len() == 0 {
@@ -120,25 +124,26 @@ func (c *Coordinator) maintainKept(ctx context.Context) {
 	}
 }
 
-// rewriteAll starts to write the markers that logs still lack. The next round sees the result.
-func (m *marker) rewriteAll(lost []txn.Log) {
+// rewriteLostMarkers starts to write the transaction markers that the logs have lost. It does not
+// wait: the next pass of maintainKeptDecisions sees the result.
+func (m *markerWriter) rewriteLostMarkers(lost []txn.Log) {
 	for _, was := range lost {
 		if l, p, err := m.producerState(was.ID, was.At, was.ProducerID); err == nil {
 			if d, ok := l.Lost(); ok {
-				m.rewrite(p, l, d, func(error) {})
+				m.rewriteLostMarker(p, l, d, func(error) {})
 			}
 		}
 	}
 }
 
 // Look implements txn.Leaderships.
-func (m *marker) Look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, bool) {
+func (m *markerWriter) Look(id string, at metadata.TxnPartition, producerID int64) (txn.Log, bool) {
 	l, _, err := m.producerState(id, at, producerID)
 	return l, err == nil
 }
 
 // Progress implements txn.Leaderships.
-func (m *marker) Progress(at metadata.TxnPartition) (txn.Progress, bool) {
+func (m *markerWriter) Progress(at metadata.TxnPartition) (txn.Progress, bool) {
 	p, err := m.set.ByID(at.Topic, at.Partition)
 	if err != nil {
 		return txn.Progress{}, false

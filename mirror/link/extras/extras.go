@@ -64,15 +64,15 @@ type Copier struct {
 	*Service
 	name string
 
-	// A round of copying holds its lock from reading the source until it has written here, so that
-	// older values never overwrite newer ones.
+	// Each copy of offsets or ACLs holds its lock from reading the source until it has written to
+	// this cluster, so that older values never overwrite newer ones.
 	groupsLock, accessLock tasks.Semaphore
 	seen                   map[string]*sourceGroup // the last read of each group, by id; guarded by groupsLock
 
-	groups, access atomic.Pointer[private.MirrorExtras] // the reports of the last rounds
+	groups, access atomic.Pointer[private.MirrorExtras] // the latest results for groups, and for ACLs and quotas
 }
 
-// Copier returns a Copier that knows nothing of earlier rounds.
+// Copier returns a new Copier for the named mirror, without any state from earlier copies.
 func (s *Service) Copier(name string) *Copier {
 	c := &Copier{Service: s, name: name, groupsLock: make(tasks.Semaphore, 1), accessLock: make(tasks.Semaphore, 1)}
 	c.seen = map[string]*sourceGroup{}
@@ -81,8 +81,11 @@ func (s *Service) Copier(name string) *Copier {
 	return c
 }
 
-// Report returns what the last rounds have copied, and what they could not copy.
-func (c *Copier) Report() private.MirrorExtras { return merge(*c.groups.Load(), *c.access.Load()) }
+// Report returns which group offsets, ACLs and quotas were last copied, and which could not be
+// copied.
+func (c *Copier) Report() private.MirrorExtras {
+	return mergeReports(*c.groups.Load(), *c.access.Load())
+}
 
 // Survey counts the groups, ACLs and quotas that a new mirror of the given topics would copy.
 // values are that mirror's settings. It writes nothing.
@@ -93,9 +96,9 @@ func (s *Service) Survey(ctx context.Context, source *kgo.Client, values map[str
 		return private.MirrorExtras{}, err
 	}
 	groups := readGroups(ctx, source, groupQuery{filter: settings.Groups, topics: setOf(topics)})
-	access := readAccess(ctx, source, values)
+	access := readSourceSecurity(ctx, source, values)
 	plan := mirror.PlanAccess(access.SourceAccess, settings.ACLs, &metadata.Mirror{}, s.o.Image().Security())
-	return merge(groups.report(), s.accessReport(access, plan)), errors.Join(groups.err, access.err)
+	return mergeReports(groups.report(), s.aclAndQuotaReport(access, plan)), errors.Join(groups.err, access.err)
 }
 
 // mirror returns the mirror as it is now, or nil if it is gone.
@@ -111,7 +114,7 @@ func (c *Copier) mirror() (*metadata.Mirror, mirror.Settings, error) {
 	return m, settings, nil
 }
 
-func merge(groups, access private.MirrorExtras) private.MirrorExtras {
+func mergeReports(groups, access private.MirrorExtras) private.MirrorExtras {
 	access.Groups = groups.Groups
 	access.Skipped = slices.Concat(capNotes(groups.Skipped), capNotes(access.Skipped))
 	access.MissingRights = slices.Concat(capNotes(groups.MissingRights), access.MissingRights)

@@ -25,7 +25,7 @@ const (
 	// maxResponseBytes is large enough for any batch that a source can hold. A fetch response has its
 	// first batch in full, whatever size was asked for.
 	maxResponseBytes = 1 << 30
-	// minGrace is the shortest grace period; see source.grace.
+	// minGrace is the lower bound of source.staleMetadataGrace.
 	minGrace = 2 * time.Second
 )
 
@@ -127,9 +127,9 @@ func (s *source) stop() {
 	s.running.Wait()
 }
 
-// grace is how long the source's metadata may be stale. A missing topic or a leader epoch that is
-// too old fails a partition only after it has lasted that long.
-func (s *source) grace() time.Duration { return max(s.settings.Refresh, minGrace) }
+// staleMetadataGrace is how long the source's metadata may be stale. A missing topic or a leader
+// epoch that is too old fails a partition only after it has lasted that long.
+func (s *source) staleMetadataGrace() time.Duration { return max(s.settings.Refresh, minGrace) }
 
 func (s *source) startRules(p *partition) mirror.StartRules {
 	if p.topic.view.Load().mirrored.ApplyDeletions {
