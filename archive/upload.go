@@ -12,7 +12,7 @@ import (
 // GiveUpAfter is how long failing uploads may hold back the compaction of a log.
 const GiveUpAfter = 6 * time.Hour
 
-var errDiverged = errors.New("the log does not continue the archive")
+var errDiverged = errors.New("the log does not continue the archive: it has diverged from the uploaded records")
 
 // Span is the part of one local segment that is not uploaded to the object store yet.
 type Span struct {
@@ -123,11 +123,11 @@ func (l *Leader) DecideCut(cut int64) (Plan, error) {
 	case l.Diverged:
 		return Plan{}, errDiverged
 	case l.Pointer.End > end:
-		return Plan{}, fmt.Errorf("the archive ends at offset %d, beyond the cut at %d", l.Pointer.End, cut)
+		return Plan{}, fmt.Errorf("the archive ends at offset %d, beyond the cut at %d, where the backup must end", l.Pointer.End, cut)
 	case l.Retention.Compact && l.Reach > end:
-		return Plan{}, fmt.Errorf("compaction has reached offset %d, beyond the cut at %d", l.Reach, cut)
+		return Plan{}, fmt.Errorf("compaction has reached offset %d, beyond the cut at %d, where the backup must end", l.Reach, cut)
 	case l.End < cut:
-		return Plan{}, fmt.Errorf("the log is committed and synced to offset %d, below the cut at %d", l.End, cut)
+		return Plan{}, fmt.Errorf("the log is committed and synced to offset %d, below the cut at %d, where the backup must end", l.End, cut)
 	}
 	return l.plan(end, end, false)
 }

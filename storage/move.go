@@ -215,7 +215,8 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 		return err
 	}
 	if room := j.to.watch.budget.Load(); room < l.Size() {
-		return &files.FullError{Dir: j.to.path, Err: fmt.Errorf("the log has %d bytes, %d are left above the reserve", l.Size(), room)}
+		return &files.FullError{Dir: j.to.path, Err: fmt.Errorf(
+			"the log has %d bytes, %d are left above the reserve of free disk space", l.Size(), room)}
 	}
 	unique, err := uuid.New(mv.o.Rand)
 	if err != nil {

@@ -182,9 +182,9 @@ func (d *Dirs) DeleteStray(s Stray, reason string) error {
 			continue
 		}
 		if !s.Kept && dir.isKept(s.Path) {
-			return fmt.Errorf("%s holds %s", s.Path, dirstate.KeepFile)
+			return fmt.Errorf("stray log %s is protected from deletion by its file %s", s.Path, dirstate.KeepFile)
 		}
 		return dir.deleteStray(s, reason)
 	}
-	return fmt.Errorf("%s is in no log directory", s.Path)
+	return fmt.Errorf("stray log %s is in no log directory", s.Path)
 }

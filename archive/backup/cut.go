@@ -111,7 +111,8 @@ func (c *cut) window(ctx context.Context) (*metadata.Image, error) {
 	if err != nil {
 		return c.t.o.Quorum.Image(), fmt.Errorf("the metadata log did not answer within %v: %w", holdTime, err)
 	} else if !archive.Undisturbed(before, after) {
-		return after, errors.New("a former controller ended a transaction while the offsets were chosen")
+		return after, errors.New("a former controller ended a transaction while the offsets were chosen " +
+			"for the backup, so the backup may hold only a part of that transaction")
 	}
 	return after, nil
 }

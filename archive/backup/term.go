@@ -274,7 +274,7 @@ func (t *term) setFailedLocked(notes []private.Note) {
 	case notes[0].Topic == "":
 		err = errors.New(notes[0].Text)
 	default: // The note names a topic, which only users with the Describe permission on it may see.
-		err = errors.New("the last backup is partial; `kctl backup status` names the partitions")
+		err = errors.New("the last backup is partial; `kctl backup status` names the partitions that lack records")
 	}
 	t.o.Failures.Report(failing.Work{Part: failing.Backups, Owner: t}, err)
 }

@@ -30,7 +30,7 @@ type attempt struct {
 
 const progressBytes = 256 << 10
 
-var errEnded = errors.New("the request has ended")
+var errEnded = errors.New("cannot read more upload data: the request has ended")
 
 func begin(ctx context.Context, timeout time.Duration) *attempt {
 	a := &attempt{timeout: timeout}
@@ -101,11 +101,11 @@ func (u *upload) Read(p []byte) (int, error) {
 		// The caller's reader may report a bad checksum only at its end. Read to that end before
 		// the last bytes are passed on, so that the store never gets a complete bad object.
 		if _, err = io.ReadFull(u.r, make([]byte, 1)); err == nil {
-			err = errors.New("the content is longer than announced")
+			err = errors.New("wrong upload size: the content is longer than announced")
 		}
 	}
 	if err == io.EOF && u.left > 0 {
-		err = fmt.Errorf("the content is %d bytes shorter than announced", u.left)
+		err = fmt.Errorf("wrong upload size: the content is %d bytes shorter than announced", u.left)
 	}
 	if err != nil && err != io.EOF {
 		u.a.mu.bodyErr = err

@@ -68,7 +68,7 @@ func (c *Client) Check(ctx context.Context, name string) (steps []Step) {
 	return steps
 }
 
-var errWrongAnswer = errors.New("wrong answer")
+var errWrongAnswer = errors.New("the object store gave a wrong answer")
 
 func expect(err error, ok bool, otherwise string) error {
 	if err != nil || ok {

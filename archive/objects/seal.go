@@ -75,7 +75,7 @@ func ParseKeys(text string) (keys Keys, err error) {
 		}
 	}
 	if len(keys) == 0 {
-		return nil, errors.New("there is no key")
+		return nil, errors.New("there is no key for encryption in the text")
 	}
 	return keys, nil
 }
@@ -210,7 +210,7 @@ func (keys Keys) open(name string, r io.Reader, size int64, want span) error {
 		last := chunk[1] == 1
 		switch {
 		case want.toEnd && last != (size == 0):
-			return fmt.Errorf("%w: it does not end where it ended when it was written", ErrDamaged)
+			return fmt.Errorf("%w: truncated or extended: it does not end where it ended when it was written", ErrDamaged)
 		case len(p) == 0 && (last || !want.toEnd):
 			return nil
 		}
@@ -236,5 +236,5 @@ func (keys Keys) of(name string, chunk []byte, position int64) (Key, error) {
 	if chunk[0] != sealVersion || slices.ContainsFunc(keys, opens) {
 		return Key{}, errAltered(position)
 	}
-	return Key{}, fmt.Errorf("%w: it needs the key with id %x, and the ids here are %v", ErrWrongKey, id, keys)
+	return Key{}, fmt.Errorf("%w: it needs the key with id %x, and the configured ids are %v", ErrWrongKey, id, keys)
 }

@@ -102,7 +102,7 @@ type Archived struct {
 func RestartAfter(l *Log, epoch int32, a Archived) error {
 	ps, _, ok := producer.DecodeSnapshot(a.Producers, l.config.Load().MaxProducers)
 	if !ok || a.Start < 0 || a.Start > a.End {
-		return fmt.Errorf("the archived state of offsets %d to %d is invalid", a.Start, a.End)
+		return fmt.Errorf("the archived epoch or producer state of offsets %d to %d is invalid", a.Start, a.End)
 	}
 	ps.Touch(l.o.Wall().UnixMilli())
 	return l.restartAt(epoch, a.End, func(int64) error {

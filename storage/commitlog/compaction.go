@@ -160,7 +160,7 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 }
 
 // ErrReplaced says that a truncation or deletion removed the segments that a compaction or move was working on.
-var ErrReplaced = errors.New("the log was truncated or deleted meanwhile")
+var ErrReplaced = errors.New("operation interrupted: the log was truncated or deleted meanwhile")
 
 // cleanable is the range of a log that may be compacted.
 type cleanable struct {

@@ -102,7 +102,7 @@ func (p *compactionPass) collectKeys() error {
 	return nil
 }
 
-var errMapFull = errors.New("key map is full")
+var errMapFull = errors.New("compaction's key map is full")
 
 // addKeys puts the keys of a batch into the key map. If the map fills up, it sets p.upper to the
 // first offset that did not fit.

@@ -161,7 +161,7 @@ func (c *FileCache) dropLocked(v evictable) {
 
 // errRetired says that a segment is no longer part of the log: it was truncated, compacted, moved
 // or deleted. The caller retries with the current list of segments.
-var errRetired = errors.New("segment was replaced")
+var errRetired = errors.New("the log segment was replaced or deleted while in use")
 
 // retiredBit is set in resource.state once it may not be acquired any more.
 const retiredBit = 1 << 62

@@ -142,7 +142,7 @@ func (s *segment) find(offset, limit int64) (located, bool, error) {
 	}
 }
 
-var errIndexWrong = errors.New("index contradicts the log")
+var errIndexWrong = errors.New("the segment's index contradicts the log")
 
 func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error) {
 	e, indexed, err := s.lookup(offset - s.base)

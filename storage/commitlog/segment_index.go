@@ -20,7 +20,7 @@ import (
 // missing, and a search by offset checks its entry against the batch that it points to. A wrong
 // index is rebuilt, and is never damage. If the files cannot be written, the index stays in memory.
 
-var errShortIndex = errors.New("index file is shorter than it was")
+var errShortIndex = errors.New("the index file is shorter than it was when it was loaded")
 
 // diskIndex returns the index of a closed segment. The first call verifies the files against the log. A nil result means
 // that the index is in memory.

@@ -162,7 +162,7 @@ func (w *writer) writeLocked(p []byte, now time.Time) error {
 		return nil
 	}
 	if err == nil {
-		err = fmt.Errorf("wrote %d of %d bytes", n, len(p))
+		err = fmt.Errorf("short write: wrote %d of %d bytes", n, len(p))
 	}
 	if terr := s.truncateToSize(f); terr != nil {
 		return w.health.fail(fmt.Errorf("truncate after a failed write: %w", errors.Join(terr, err)))

@@ -105,7 +105,7 @@ func parseCheckpoint(b []byte) (map[TopicPartition]int64, error) {
 		}
 		tp := TopicPartition{strings.Clone(topic), int32(p)}
 		if _, twice := m[tp]; twice {
-			return nil, fmt.Errorf("line %d names %s again", rows.at, tp)
+			return nil, fmt.Errorf("line %d names partition %s again", rows.at, tp)
 		}
 		m[tp] = o
 	}

@@ -122,7 +122,7 @@ func parseMetaProperties(b []byte) (MetaProperties, error) {
 	}
 	node, err := ParseNumber(ps[idKey], 32)
 	if err != nil {
-		return MetaProperties{}, fmt.Errorf("%s is %.20q", idKey, ps[idKey])
+		return MetaProperties{}, fmt.Errorf("%s has the invalid value %.20q", idKey, ps[idKey])
 	}
 	m.NodeID = int32(node)
 	if m.Version == 1 && m.ClusterID == "" {
@@ -148,7 +148,7 @@ func parseProperties(b []byte) (map[string]string, error) {
 	ps := make(map[string]string, len(list))
 	for _, p := range list {
 		if _, twice := ps[p.Name]; twice {
-			return nil, fmt.Errorf("%q occurs twice", p.Name)
+			return nil, fmt.Errorf("property %q occurs twice", p.Name)
 		}
 		ps[p.Name] = p.Value
 	}

@@ -67,7 +67,7 @@ func Seize(ctx context.Context, store objects.Store, previous, next archive.Owne
 
 // Occupied reports whether the store has a piece, a catalog or a backup below dir.
 func Occupied(ctx context.Context, store objects.Store, dir string) (bool, error) {
-	found := errors.New("found")
+	found := errors.New("the store is not empty")
 	err := Walk(ctx, store, dir, func(archive.Key, int64) error { return found })
 	if errors.Is(err, found) {
 		return true, nil

@@ -72,7 +72,7 @@ func (l *credentialChain) assumeRole(cc *credentials.CredContext) (credentials.V
 	case ofInstance && strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true"):
 		// minio-go does not honour this variable itself.
 		return credentials.Value{}, fmt.Errorf("%w: no credentials: there is no web identity or container role, "+
-			"and AWS_EC2_METADATA_DISABLED forbids asking for the instance's", objects.ErrRefused)
+			"and AWS_EC2_METADATA_DISABLED forbids asking for the instance's role", objects.ErrRefused)
 	}
 	role := &credentials.IAM{Region: l.region}
 	v, err := role.RetrieveWithCredContext(cc)

@@ -237,7 +237,7 @@ func (b *Bucket) Delete(ctx context.Context, names []string) error {
 func (b *Bucket) explain(err error) error {
 	if failure, ok := errors.AsType[*url.Error](err); ok {
 		if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
-			return fmt.Errorf("%w: %w; name its authority in karst.store.ca", objects.ErrRefused, failure.Err)
+			return fmt.Errorf("%w: %w; name its certificate authority in karst.store.ca", objects.ErrRefused, failure.Err)
 		}
 		return fmt.Errorf("reach %s: %w", b.endpoint.Host, failure.Err)
 	}

@@ -20,7 +20,7 @@ import (
 const recheckAfter = 12
 
 var (
-	errUnclaimed = errors.New("the cluster has not claimed the store yet")
+	errUnclaimed = errors.New("the cluster has not claimed the store yet, so no broker may upload to it")
 	errReleased  = errors.New(
 		"the cluster gave up its claim on the store when it was recovered: run kctl store claim")
 	errOwnerUnchecked = errors.New("this broker has not yet read who owns the store")
@@ -135,5 +135,5 @@ func (o *Owner) checkKey(ctx context.Context, im *metadata.Image) error {
 	if err == nil || lost(err) { // a missing or damaged catalog must not halt the other partitions
 		return nil
 	}
-	return fmt.Errorf("cannot read what the cluster has written last: %w", err)
+	return fmt.Errorf("cannot read what the cluster has written last to the object store: %w", err)
 }
