@@ -65,7 +65,7 @@ func (c *Catalog) Aborting(from, end int64) iter.Seq[Piece] {
 // Encode returns the catalog's bytes, and the pointer to commit to the metadata once they are
 // stored. It refuses a catalog that breaks an invariant, because DecodeCatalog would reject it.
 func (c *Catalog) Encode(id metadata.PartitionID, name metadata.ObjectName) ([]byte, metadata.Pointer, error) {
-	if reason := c.check(); reason != "" {
+	if reason := c.brokenInvariant(); reason != "" {
 		return nil, metadata.Pointer{}, fmt.Errorf("catalog %s is not written: %s", CatalogKey(id, name), reason)
 	}
 	e := newFrame(magicCatalog, CatalogKey(id, name))
@@ -126,7 +126,7 @@ func DecodeCatalog(id metadata.PartitionID, name metadata.ObjectName, p []byte) 
 	if producers := d.bytes(); len(producers) > 0 {
 		c.Producers = bytes.Clone(producers)
 	}
-	if reason := c.check(); reason != "" {
+	if reason := c.brokenInvariant(); reason != "" {
 		d.fail("%s", reason)
 	}
 	if err := d.finish(); err != nil {
@@ -135,8 +135,8 @@ func DecodeCatalog(id metadata.PartitionID, name metadata.ObjectName, p []byte) 
 	return c, nil
 }
 
-// check returns the invariant that c breaks, or "".
-func (c *Catalog) check() string {
+// brokenInvariant returns the invariant that c breaks, or "".
+func (c *Catalog) brokenInvariant() string {
 	if c.Start < 0 || c.Start > c.End || c.Stable > c.End {
 		return fmt.Sprintf("its start %d or its stable offset %d does not fit its end %d", c.Start, c.Stable, c.End)
 	}

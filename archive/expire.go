@@ -16,13 +16,13 @@ func (l *Leader) MayExpire(now time.Time) bool {
 		return l.Expire(now, nil) > l.Start
 	}
 	first := Span{Bytes: l.Pointer.OldestBytes, Millis: l.Pointer.OldestMillis}
-	return l.expires() && l.expired(now, first, l.Pointer.Bytes+SpanBytes(l.Waiting)-first.Bytes)
+	return l.appliesRetention() && l.expired(now, first, l.Pointer.Bytes+SpanBytes(l.Waiting)-first.Bytes)
 }
 
 // Expire returns the log start offset that retention.ms and retention.bytes call for. pieces are
 // those of the partition's current catalog.
 func (l *Leader) Expire(now time.Time, pieces []Piece) (start int64) {
-	if !l.expires() {
+	if !l.appliesRetention() {
 		return l.Start
 	}
 	var all []Span
@@ -42,9 +42,9 @@ func (l *Leader) Expire(now time.Time, pieces []Piece) (start int64) {
 	return start
 }
 
-// expires reports whether Expire applies retention to the partition. It does not for a topic that
+// appliesRetention reports whether Expire applies retention to the partition. It does not for a topic that
 // is backed up but not tiered, whose local log applies retention by itself.
-func (l *Leader) expires() bool {
+func (l *Leader) appliesRetention() bool {
 	return l.Tiered && l.Retention.Delete && !l.Hold && !l.Diverged && l.End >= l.Pointer.End
 }
 

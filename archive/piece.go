@@ -129,12 +129,12 @@ func (w *PieceBuilder) Finish(
 		e.ints(a.ProducerID, a.First, a.Last-a.First)
 	}
 	index := e.finish()
-	return x.describe(Piece{Name: name, IndexBytes: int64(len(index))}), index
+	return x.fillPieceEntry(Piece{Name: name, IndexBytes: int64(len(index))}), index
 }
 
-// describe returns p with its offsets, size, largest timestamp and AbortedFrom computed from the
+// fillPieceEntry returns p with its offsets, size, largest timestamp and AbortedFrom computed from the
 // index.
-func (x *Index) describe(p Piece) Piece {
+func (x *Index) fillPieceEntry(p Piece) Piece {
 	last := x.Blocks[len(x.Blocks)-1]
 	p.Start, p.End, p.Bytes = x.Blocks[0].Start, last.End, last.Position+last.Bytes
 	p.MaxMillis, p.AbortedFrom = -1, -1
@@ -167,7 +167,7 @@ func DecodeIndex(id metadata.PartitionID, piece Piece, p []byte) (*Index, error)
 		producer, first := d.int(), d.int()
 		x.Aborted = append(x.Aborted, files.AbortedTxn{ProducerID: producer, First: first, Last: first + d.int()})
 	}
-	if len(x.Blocks) == 0 || x.describe(piece) != piece {
+	if len(x.Blocks) == 0 || x.fillPieceEntry(piece) != piece {
 		d.fail("its index differs from its entry in the catalog")
 	}
 	if err := d.finish(); err != nil {

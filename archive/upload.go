@@ -100,17 +100,17 @@ func (p *Policy) Copies() bool { return p.Backup || p.Tiered && !p.CopyDisabled 
 // uploaded.
 func (l *Leader) Decide(now time.Time) (Plan, error) {
 	switch {
-	case l.shouldClear():
+	case l.shouldDropArchive():
 		return Plan{Clear: true}, nil
 	case l.Diverged:
 		return Plan{}, errDiverged
 	case !l.Tiered && !l.Backup, l.End < l.Unarchived(): // a new leader's high watermark may be behind
 		return Plan{}, nil
 	case !l.Copies():
-		return l.plan(l.Unarchived(), l.Unarchived(), false)
+		return l.planUpload(l.Unarchived(), l.Unarchived(), false)
 	}
 	due, end := l.due(now)
-	return l.plan(due, end, l.Retention.Compact && l.Pointer.Bytes > 2*l.Bytes)
+	return l.planUpload(due, end, l.Retention.Compact && l.Pointer.Bytes > 2*l.Bytes)
 }
 
 // DecideCut plans an upload that ends exactly at cut, the offset at which a backup ends. If the log
@@ -123,19 +123,22 @@ func (l *Leader) DecideCut(cut int64) (Plan, error) {
 	case l.Diverged:
 		return Plan{}, errDiverged
 	case l.Pointer.End > end:
-		return Plan{}, fmt.Errorf("the archive ends at offset %d, beyond the cut at %d, where the backup must end", l.Pointer.End, cut)
+		return Plan{}, fmt.Errorf("the archive ends at offset %d, beyond the cut at %d, where the backup ends",
+			l.Pointer.End, cut)
 	case l.Retention.Compact && l.Reach > end:
-		return Plan{}, fmt.Errorf("compaction has reached offset %d, beyond the cut at %d, where the backup must end", l.Reach, cut)
+		return Plan{}, fmt.Errorf("compaction has reached offset %d, beyond the cut at %d, where the backup ends",
+			l.Reach, cut)
 	case l.End < cut:
-		return Plan{}, fmt.Errorf("the log is committed and synced to offset %d, below the cut at %d, where the backup must end", l.End, cut)
+		return Plan{}, fmt.Errorf("the log is committed and synced to offset %d, below the cut at %d, where the backup ends",
+			l.End, cut)
 	}
-	return l.plan(end, end, false)
+	return l.planUpload(end, end, false)
 }
 
-// shouldClear reports whether to drop the partition's archive: it is no longer wanted, the log has
+// shouldDropArchive reports whether to drop the partition's archive: it is no longer wanted, the log has
 // diverged from it, or failing uploads hold back compaction. The archive is never dropped while it
 // has the only copy of records that clients can read.
-func (l *Leader) shouldClear() bool {
+func (l *Leader) shouldDropArchive() bool {
 	if !l.Pointer.Exists() || l.Start < l.LocalStart {
 		return false
 	}
@@ -143,9 +146,9 @@ func (l *Leader) shouldClear() bool {
 	return !l.Tiered && !l.Backup || l.Diverged || l.Retention.Compact && stuck
 }
 
-// plan returns the plan that uploads all records below the offset due, and full pieces up to the
+// planUpload returns the plan that uploads all records below the offset due, and full pieces up to the
 // offset end. bloated says that the archive of a compacted log is much larger than the log.
-func (l *Leader) plan(due, end int64, bloated bool) (Plan, error) {
+func (l *Leader) planUpload(due, end int64, bloated bool) (Plan, error) {
 	p := Plan{From: l.Unarchived(), Due: due, End: end, Anew: !l.Pointer.Exists() || l.Start > l.Pointer.End}
 	if l.Retention.Compact && (p.Anew || bloated || min(l.Reach, l.End) > l.Pointer.End) {
 		p = Plan{From: l.Start, Due: end, End: end, Anew: true, Whole: true}
@@ -167,7 +170,7 @@ func (l *Leader) plan(due, end int64, bloated bool) (Plan, error) {
 // second may be.
 func (l *Leader) due(now time.Time) (due, end int64) {
 	due, end = l.Unarchived(), l.Unarchived()
-	for _, s := range l.eligible(now) {
+	for _, s := range l.uploadableSpans(now) {
 		end = s.End
 		// Local retention rolls and deletes an active segment only once it is archived, so an
 		// expired segment is uploaded at once.
@@ -182,9 +185,9 @@ func (l *Leader) due(now time.Time) (due, end int64) {
 	return due, end
 }
 
-// eligible returns the waiting spans whose upload remote.copy.lag.* does not delay (KIP-1241).
+// uploadableSpans returns the waiting spans whose upload remote.copy.lag.* does not delay (KIP-1241).
 // Those settings do not apply to a topic that is backed up.
-func (l *Leader) eligible(now time.Time) []Span {
+func (l *Leader) uploadableSpans(now time.Time) []Span {
 	if l.Backup || l.CopyLag == 0 && l.CopyLagBytes == 0 {
 		return l.Waiting
 	}

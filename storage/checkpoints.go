@@ -62,9 +62,9 @@ func (p *syncProgress) add(n int64) {
 	tick.Wake(p.wake)
 }
 
-// take resets the count and returns true if at least n bytes were synced. Otherwise it returns
+// resetIfAtLeast resets the count and returns true if at least n bytes were synced. Otherwise it returns
 // false and keeps the count.
-func (p *syncProgress) take(n int64) bool {
+func (p *syncProgress) resetIfAtLeast(n int64) bool {
 	if p.bytes.Load() < n {
 		return false
 	}
@@ -110,7 +110,7 @@ func (c *checkpointer) writeLocked(kind int, always bool) error {
 	if !always && !c.outdated(kind) {
 		return nil
 	}
-	slots, logs := c.table.openIn(c.dir)
+	slots, logs := c.table.slotsAndLogsOf(c.dir)
 	now := make([]int64, len(slots))
 	entries := make([]files.CheckpointEntry, 0, len(slots))
 	for i, s := range slots {
@@ -118,7 +118,7 @@ func (c *checkpointer) writeLocked(kind int, always bool) error {
 			entries = append(entries, files.CheckpointEntry{Partition: s.tp, Offset: now[i]})
 		}
 	}
-	err := c.dir.writeRoot(dirstate.CheckpointFile(kind), files.EncodeCheckpoint(entries))
+	err := c.dir.writeRootFile(dirstate.CheckpointFile(kind), files.EncodeCheckpoint(entries))
 	for i, s := range slots {
 		switch {
 		case err == nil:
@@ -130,9 +130,9 @@ func (c *checkpointer) writeLocked(kind int, always bool) error {
 	return err
 }
 
-// writeRoot replaces a file in the root of a log directory. If the disk is full, it deletes the
+// writeRootFile replaces a file in the root of a log directory. If the disk is full, it deletes the
 // ballast file and tries again.
-func (dir *directory) writeRoot(name string, b []byte) error {
+func (dir *directory) writeRootFile(name string, b []byte) error {
 	err := vfs.WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
 	if files.IsDiskFull(err) && dir.dropBallast() {
 		err = vfs.WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
@@ -167,9 +167,9 @@ func (c *checkpointer) purgeStale(tp files.TopicPartition) error {
 	return c.purgeLocked()
 }
 
-// purgeAll rewrites the checkpoints if they still list any removed partition. That keeps the set of
+// purgeAllStale rewrites the checkpoints if they still list any removed partition. That keeps the set of
 // stale partitions small.
-func (c *checkpointer) purgeAll() error {
+func (c *checkpointer) purgeAllStale() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.stale) == 0 {
@@ -200,7 +200,7 @@ func (c *checkpointer) run(ctx context.Context) {
 	watermarks, recoveryPoints := time.NewTicker(c.o.HighWatermarkInterval), time.NewTicker(c.o.RecoveryPointInterval)
 	defer watermarks.Stop()
 	defer recoveryPoints.Stop()
-	space := time.NewTimer(c.dir.nextMeasure())
+	space := time.NewTimer(c.dir.nextSpaceCheck())
 	defer space.Stop()
 	for {
 		var err error
@@ -209,21 +209,21 @@ func (c *checkpointer) run(ctx context.Context) {
 			return
 		case <-watermarks.C:
 			err = errors.Join(c.write(dirstate.HighWatermark), c.write(dirstate.LogStart), c.writeManifest())
-			if c.progress.take(recoveryPointBytes / 16) {
+			if c.progress.resetIfAtLeast(recoveryPointBytes / 16) {
 				err = errors.Join(err, c.write(dirstate.RecoveryPoint))
 			}
 		case <-recoveryPoints.C:
-			c.progress.take(0)
+			c.progress.resetIfAtLeast(0)
 			// The cleaner writes its checkpoint after each pass but does not retry, so retry it
 			// here.
-			err = errors.Join(c.purgeAll(), c.write(dirstate.RecoveryPoint), c.write(dirstate.CleanerPoint))
+			err = errors.Join(c.purgeAllStale(), c.write(dirstate.RecoveryPoint), c.write(dirstate.CleanerPoint))
 		case <-c.progress.wake:
-			if c.progress.take(recoveryPointBytes) {
+			if c.progress.resetIfAtLeast(recoveryPointBytes) {
 				err = c.write(dirstate.RecoveryPoint)
 			}
 		case <-space.C:
 			c.dir.measureSpace()
-			space.Reset(c.dir.nextMeasure())
+			space.Reset(c.dir.nextSpaceCheck())
 		}
 		if errors.As(err, new(*files.OfflineError)) {
 			return

@@ -138,7 +138,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 		Now: c.clock.checkedNow(), MaxBytes: o.DedupeBytes / int64(max(1, o.Threads)), LoadFactor: o.LoadFactor,
 		Throttle: c.limiter.Wait,
 	})
-	c.metrics.cleaned(stats, c.o.Mono().Sub(began), err)
+	c.metrics.observeCompaction(stats, c.o.Mono().Sub(began), err)
 	if err == nil && stats.To <= stats.From {
 		err = commitlog.ErrReplaced // no progress: back off
 	}

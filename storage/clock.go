@@ -40,7 +40,7 @@ func newSteadyClock(wall, mono func() time.Time, logger *slog.Logger) *steadyClo
 // checkedNow returns the same as now, and logs each jump of the wall clock once.
 func (c *steadyClock) checkedNow() time.Time {
 	now := c.now()
-	if jump, fresh := c.jumped(); fresh {
+	if jump, fresh := c.detectJump(); fresh {
 		c.logger.Error("the wall clock jumped: retention follows the monotonic clock until it is corrected, for at most a day",
 			"jump", jump)
 	}
@@ -67,8 +67,8 @@ func (c *steadyClock) now() time.Time {
 	return wall
 }
 
-// jumped returns the ignored jump, and whether this call is the first to see it.
-func (c *steadyClock) jumped() (jump time.Duration, fresh bool) {
+// detectJump returns the ignored jump, and whether this call is the first to see it.
+func (c *steadyClock) detectJump() (jump time.Duration, fresh bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.since.IsZero() {

@@ -74,7 +74,7 @@ func (d *Dirs) chooseDir(r OpenRequest) (*directory, error) {
 	d.table.mu.RLock()
 	defer d.table.mu.RUnlock()
 	var best *directory
-	for _, dir := range d.candidates() {
+	for _, dir := range d.dirsForNewLogs() {
 		if err := dir.offline(); err != nil {
 			if !r.New && !dir.scanned {
 				return nil, err // the log may exist there
@@ -92,9 +92,9 @@ func (d *Dirs) chooseDir(r OpenRequest) (*directory, error) {
 	return best, nil
 }
 
-// candidates returns the directories that may get new logs: those that are not in
+// dirsForNewLogs returns the directories that may get new logs: those that are not in
 // cordoned.log.dirs. If that leaves no online directory, it returns all.
-func (d *Dirs) candidates() []*directory {
+func (d *Dirs) dirsForNewLogs() []*directory {
 	cordoned := d.limits.Load().Cordoned
 	open := slices.DeleteFunc(slices.Clone(d.dirs), func(dir *directory) bool {
 		return dir.offline() == nil && slices.ContainsFunc(cordoned, func(path string) bool {
@@ -107,9 +107,9 @@ func (d *Dirs) candidates() []*directory {
 	return d.dirs
 }
 
-// syncNames makes the names of new partition directories durable, with one sync for each log
+// syncNewDirEntries makes the names of new partition directories durable, with one sync for each log
 // directory.
-func (d *Dirs) syncNames(jobs []openJob) {
+func (d *Dirs) syncNewDirEntries(jobs []openJob) {
 	errs := map[*directory]error{}
 	for i := range jobs {
 		j := &jobs[i]

@@ -22,7 +22,7 @@ func (d *Dirs) Delete(tp files.TopicPartition) error { return d.remove(tp, files
 // Stray sets aside partitions that the cluster does not know: their directories are renamed, kept
 // for StrayKeep, and then deleted. A partition that has no log here is no error.
 func (d *Dirs) Stray(tps ...files.TopicPartition) error {
-	d.unlist(tps)
+	d.removeFromManifests(tps)
 	errs := make([]error, len(tps))
 	for i, tp := range tps {
 		errs[i] = d.remove(tp, files.SuffixStray)
@@ -122,7 +122,7 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 	}
 	if suffix == files.SuffixStray {
 		if s.replacedAt > 0 {
-			d.keepReplaced(s, aside)
+			d.recordReplacedLog(s, aside)
 		} else {
 			dir.addStray(aside, true)
 		}
@@ -151,14 +151,14 @@ type deletedDir struct {
 	due  time.Time // by the monotonic clock
 }
 
-// reaper holds the directories of deleted partitions in one log directory, until they are unlinked.
+// deletionQueue holds the directories of deleted partitions in one log directory, until they are unlinked.
 //
 // A deletion has two steps, because unlinking large files takes long. Delete only renames the
-// directory, which frees the partition's name at once. runReaper unlinks it after
+// directory, which frees the partition's name at once. runDeletions unlinks it after
 // file.delete.delay.ms. The new name marks the directory as deleted, so the list need not be
 // stored: the next start finds what is left. While the disk is stalled even the rename could hang,
 // so the reaper also holds the removals that were postponed.
-type reaper struct {
+type deletionQueue struct {
 	mu struct {
 		sync.Mutex
 		dirs      []deletedDir
@@ -167,21 +167,21 @@ type reaper struct {
 	wake chan struct{}
 }
 
-func (r *reaper) add(x deletedDir) {
+func (r *deletionQueue) add(x deletedDir) {
 	r.mu.Lock()
 	r.mu.dirs = append(r.mu.dirs, x)
 	r.mu.Unlock()
 	tick.Wake(r.wake)
 }
 
-func (r *reaper) postpone(tp files.TopicPartition) {
+func (r *deletionQueue) postpone(tp files.TopicPartition) {
 	r.mu.Lock()
 	r.mu.postponed = append(r.mu.postponed, tp)
 	r.mu.Unlock()
 	tick.Wake(r.wake)
 }
 
-func (r *reaper) takePostponed() (all []files.TopicPartition) {
+func (r *deletionQueue) takePostponed() (all []files.TopicPartition) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all, r.mu.postponed = r.mu.postponed, nil
@@ -189,7 +189,7 @@ func (r *reaper) takePostponed() (all []files.TopicPartition) {
 }
 
 // take removes and returns the directories that are due, and the time until the next one.
-func (r *reaper) take(now time.Time) (due []deletedDir, wait time.Duration) {
+func (r *deletionQueue) take(now time.Time) (due []deletedDir, wait time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	wait = time.Hour
@@ -205,9 +205,9 @@ func (r *reaper) take(now time.Time) (due []deletedDir, wait time.Duration) {
 	return due, wait
 }
 
-// runReaper unlinks the deleted partitions and expired strays of one log directory when they are
+// runDeletions unlinks the deleted partitions and expired strays of one log directory when they are
 // due, until ctx ends.
-func (d *Dirs) runReaper(ctx context.Context, dir *directory) {
+func (d *Dirs) runDeletions(ctx context.Context, dir *directory) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {

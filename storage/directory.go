@@ -49,9 +49,9 @@ type directory struct {
 	checkpoints  checkpointer
 	syncs        syncScheduler
 	preallocator preallocator
-	reaper       reaper
+	reaper       deletionQueue
 	strays       strayList
-	trims        trimQueue
+	trims        retentionQueue
 	hooks        logHooks
 	createMu     sync.Mutex // held from the check that a name is free until its directory is made
 }

@@ -81,7 +81,7 @@ type LogInfo struct {
 // directory that cannot be used is offline; it is an error if all are, if one belongs to another cluster or node
 // (*ForeignDirError), or if another process has one (vfs.ErrLocked).
 func OpenDirs(o DirsOptions) (*Dirs, error) {
-	o.fill()
+	o.setDefaults()
 	if len(o.Paths) == 0 {
 		return nil, errors.New("no log directory is configured")
 	}

@@ -36,7 +36,7 @@ func (dir *directory) measureSpace() {
 	dir.total.Store(total)
 	dir.free.Store(free)
 	dir.strayBytes.Store(strays)
-	reserve := dir.limits.Load().Reserve.of(total)
+	reserve := dir.limits.Load().Reserve.bytesFor(total)
 	room := free - reserve
 	if dir.watch.full.Load() {
 		room -= max(min(reserve/20, 64<<20), min(total/400, 1<<20))
@@ -52,8 +52,8 @@ func (dir *directory) measureSpace() {
 	}
 }
 
-// nextMeasure returns the time until the next measurement: half of what a fast disk needs to use up the budget.
-func (dir *directory) nextMeasure() time.Duration {
+// nextSpaceCheck returns the time until the next measurement: half of what a fast disk needs to use up the budget.
+func (dir *directory) nextSpaceCheck() time.Duration {
 	const fastest = 1 << 30 // bytes a second
 	left := time.Duration(float64(max(0, dir.watch.budget.Load())) / fastest * float64(time.Second) / 2)
 	return min(max(left, 250*time.Millisecond), 2*time.Second)

@@ -26,8 +26,8 @@ func (c *runClock) after(d time.Duration) <-chan time.Time {
 	return time.After(d)
 }
 
-// limit shortens the age of an operation to the time since the last pause.
-func (c *runClock) limit(age time.Duration) time.Duration {
+// capAtLastPause shortens the age of an operation to the time since the last pause.
+func (c *runClock) capAtLastPause(age time.Duration) time.Duration {
 	now := c.mono()
 	if now.Sub(c.due) > c.tolerance {
 		c.resumed = now
@@ -45,7 +45,7 @@ func (d *Dirs) watchDisks(ctx context.Context) {
 		case dir := <-d.failures:
 			d.takeOffline(dir, dir.offline())
 		case <-d.limitsChanged:
-		case <-clock.after(d.stallCheck()):
+		case <-clock.after(d.nextStallCheck()):
 		}
 		for _, dir := range d.dirs {
 			dir.updateStall(&clock)
@@ -62,8 +62,8 @@ func (d *Dirs) watchDisks(ctx context.Context) {
 // open: a write that returns late must not land in a file that was reopened meanwhile.
 func (dir *directory) updateStall(clock *runClock) {
 	w, limit := dir.watch, dir.limits.Load().Stall
-	age := w.longest()
-	overdue := clock.limit(age) > limit && limit > 0
+	age := w.oldestOpAge()
+	overdue := clock.capAtLastPause(age) > limit && limit > 0
 	switch stalled := w.stalled.Load() != nil; {
 	case dir.offline() != nil:
 		w.stalled.Store(nil)
@@ -76,8 +76,8 @@ func (dir *directory) updateStall(clock *runClock) {
 	}
 }
 
-// stallCheck is the time until the next check for overdue operations.
-func (d *Dirs) stallCheck() time.Duration {
+// nextStallCheck is the time until the next check for overdue operations.
+func (d *Dirs) nextStallCheck() time.Duration {
 	if slices.ContainsFunc(d.dirs, func(dir *directory) bool { return dir.watch.stalled.Load() != nil }) {
 		return stallPoll
 	}
@@ -87,9 +87,9 @@ func (d *Dirs) stallCheck() time.Duration {
 	return never
 }
 
-// await waits during a shutdown until the channel ended is closed. If the disk hangs meanwhile, it
+// awaitUnlessStalled waits during a shutdown until the channel ended is closed. If the disk hangs meanwhile, it
 // takes the directory offline and returns false.
-func (dir *directory) await(ended <-chan struct{}) bool {
+func (dir *directory) awaitUnlessStalled(ended <-chan struct{}) bool {
 	clock := runClock{mono: dir.o.Mono}
 	for {
 		select {
@@ -97,10 +97,10 @@ func (dir *directory) await(ended <-chan struct{}) bool {
 			return true
 		case <-clock.after(stallPoll):
 		}
-		if stall := dir.limits.Load().Stall; stall > 0 && clock.limit(dir.watch.longestOfAll()) > stall {
+		if stall := dir.limits.Load().Stall; stall > 0 && clock.capAtLastPause(dir.watch.oldestOpOrFSSyncAge()) > stall {
 			dir.watch.fail(&files.StallError{Dir: dir.path, After: stall})
 		}
-		if dir.offline() != nil && dir.watch.longestOfAll() > stallPoll {
+		if dir.offline() != nil && dir.watch.oldestOpOrFSSyncAge() > stallPoll {
 			return false
 		}
 	}

@@ -68,8 +68,8 @@ func (w *diskWatch) offlineError() error {
 	return nil
 }
 
-// begin records the start of an operation. The caller passes the result to end.
-func (w *diskWatch) begin() int {
+// beginOp records the start of an operation. The caller passes the result to end.
+func (w *diskWatch) beginOp() int {
 	at := max(1, int64(w.mono().Sub(w.base)))
 	i := int(w.next.Add(1) % uint32(len(w.running)))
 	for range len(w.running) {
@@ -82,7 +82,7 @@ func (w *diskWatch) begin() int {
 	return -1
 }
 
-func (w *diskWatch) end(i int) {
+func (w *diskWatch) endOp(i int) {
 	if i < 0 {
 		w.unmeasured.Add(-1)
 		return
@@ -90,8 +90,8 @@ func (w *diskWatch) end(i int) {
 	w.running[i].Store(0)
 }
 
-// longest is how long the oldest running operation has taken so far.
-func (w *diskWatch) longest() time.Duration {
+// oldestOpAge is how long the oldest running operation has taken so far.
+func (w *diskWatch) oldestOpAge() time.Duration {
 	oldest := int64(0)
 	for i := range w.running {
 		if at := w.running[i].Load(); at != 0 && (oldest == 0 || at < oldest) {
@@ -101,9 +101,9 @@ func (w *diskWatch) longest() time.Duration {
 	return w.since(oldest)
 }
 
-// longestOfAll is like longest, but also counts a running sync of the whole file system.
-func (w *diskWatch) longestOfAll() time.Duration {
-	return max(w.longest(), w.since(w.fsSyncStart.Load()))
+// oldestOpOrFSSyncAge is like longest, but also counts a running sync of the whole file system.
+func (w *diskWatch) oldestOpOrFSSyncAge() time.Duration {
+	return max(w.oldestOpAge(), w.since(w.fsSyncStart.Load()))
 }
 
 // since is how long ago an operation began; 0 for none.
@@ -114,8 +114,8 @@ func (w *diskWatch) since(at int64) time.Duration {
 	return w.mono().Sub(w.base) - time.Duration(at)
 }
 
-// wrote counts bytes against the budget.
-func (w *diskWatch) wrote(n int) {
+// countWritten counts bytes against the budget.
+func (w *diskWatch) countWritten(n int) {
 	if n > 0 && w.budget.Add(-int64(n)) < 0 && !w.full.Load() {
 		w.full.Store(true)
 	}
@@ -134,9 +134,9 @@ func (w *diskWatch) timed(f func() error) error {
 	if err := w.offlineError(); err != nil {
 		return err
 	}
-	i := w.begin()
+	i := w.beginOp()
 	err := f()
-	w.end(i)
+	w.endOp(i)
 	return w.failOnDiskFault(err)
 }
 
@@ -291,10 +291,10 @@ func (f *watchedFile) WriteAt(p []byte, off int64) (int, error) {
 	if err := f.w.offlineError(); err != nil {
 		return 0, err
 	}
-	i := f.w.begin()
+	i := f.w.beginOp()
 	n, err := f.File.WriteAt(p, off)
-	f.w.end(i)
-	return n, f.written(n, err)
+	f.w.endOp(i)
+	return n, f.recordWrite(n, err)
 }
 
 // Writev counts only the first buffer against the write budget. The rest is padding, which counts
@@ -303,14 +303,14 @@ func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
 	if err := f.w.offlineError(); err != nil {
 		return 0, err
 	}
-	i := f.w.begin()
+	i := f.w.beginOp()
 	n, err := f.File.Writev(bufs, off)
-	f.w.end(i)
-	return n, f.written(min(n, len(bufs[0])), err)
+	f.w.endOp(i)
+	return n, f.recordWrite(min(n, len(bufs[0])), err)
 }
 
-func (f *watchedFile) written(n int, err error) error {
-	f.w.wrote(n)
+func (f *watchedFile) recordWrite(n int, err error) error {
+	f.w.countWritten(n)
 	// Full before the reserve was reached: by a quota, or by another program.
 	if err != nil && f.slot != nil && files.IsDiskFull(err) {
 		f.w.full.Store(true)
@@ -318,7 +318,7 @@ func (f *watchedFile) written(n int, err error) error {
 	if f.slot != nil {
 		f.slot.wrote.Add(int64(n))
 		f.slot.markDirty()
-		f.slot.dir.preallocator.grew(f.slot, int64(n))
+		f.slot.dir.preallocator.noteGrowth(f.slot, int64(n))
 	}
 	return f.w.failOnDiskFault(err)
 }

@@ -28,8 +28,8 @@ func (dir *directory) recordPossibleLoss(reason string) error {
 // markTimeout limits the wait for a failure mark to be written, because its disk may hang.
 const markTimeout = time.Second
 
-// markPaths returns the paths at which a directory's failure mark is written.
-func (dir *directory) markPaths() []string {
+// failureMarkPaths returns the paths at which a directory's failure mark is written.
+func (dir *directory) failureMarkPaths() []string {
 	own := filepath.Join(dir.path, dirstate.FailureMark(dir.id))
 	if dir.o.DataDir == "" {
 		return []string{own}
@@ -46,7 +46,7 @@ func (dir *directory) markFailed() {
 		done := make(chan struct{})
 		go func() { // ends when the disk answers
 			defer close(done)
-			for _, path := range dir.markPaths() {
+			for _, path := range dir.failureMarkPaths() {
 				if err := files.WriteUnsynced(dir.o.FS, path, nil); err != nil {
 					dir.o.Logger.Warn("cannot mark the log directory as failed", "dir", dir.path, "err", err)
 				}
@@ -56,8 +56,8 @@ func (dir *directory) markFailed() {
 	})
 }
 
-// markedInDataDir reports whether the data directory holds the failure mark of a log directory.
-func (dir *directory) markedInDataDir() bool {
+// hasFailureMarkInDataDir reports whether the data directory holds the failure mark of a log directory.
+func (dir *directory) hasFailureMarkInDataDir() bool {
 	if dir.o.DataDir == "" {
 		return false
 	}
@@ -78,7 +78,7 @@ func (dir *directory) recordLastRun(last *dirstate.State) error {
 	if err := dir.checkpoints.writeManifest(); err != nil || !last.Failed {
 		return files.IgnoreDiskFull(err)
 	}
-	for _, path := range dir.markPaths() {
+	for _, path := range dir.failureMarkPaths() {
 		err = errors.Join(err, dir.o.FS.RemoveAll(path), dir.fs.SyncDir(filepath.Dir(path)))
 	}
 	return err

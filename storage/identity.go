@@ -40,9 +40,9 @@ func (e *EmptyDirError) Error() string {
 // purpose.
 const newFile = "karst.new"
 
-// identify locks all directories and verifies their owner. A returned error stops the start; an unusable directory only
+// identifyDirs locks all directories and verifies their owner. A returned error stops the start; an unusable directory only
 // goes offline.
-func (st *startup) identify() error {
+func (st *startup) identifyDirs() error {
 	records := make([]*dirstate.StartRecord, len(st.dirs))
 	var empty []*directory
 	for i, dir := range st.dirs {
@@ -66,7 +66,7 @@ func (st *startup) identify() error {
 			dir.watch.fail(err)
 		}
 	}
-	return st.refuseCopies()
+	return st.refuseDuplicateIDs()
 }
 
 // lockAndIdentify locks one directory, reads its start record and verifies its owner. fresh means
@@ -176,9 +176,9 @@ func (st *startup) assignID(dir *directory, version int) error {
 	return files.WriteMetaProperties(dir.fs, dir.path, m, st.o.Wall())
 }
 
-// refuseCopies takes a directory offline if it has the same id as another directory, of which it
+// refuseDuplicateIDs takes a directory offline if it has the same id as another directory, of which it
 // must be a copy.
-func (st *startup) refuseCopies() error {
+func (st *startup) refuseDuplicateIDs() error {
 	for i, dir := range st.dirs {
 		for _, other := range st.dirs[:i] {
 			if dir.offline() == nil && other.offline() == nil && dir.id == other.id {
@@ -209,9 +209,9 @@ func (st *startup) beginRun(dir *directory, last *dirstate.State) error {
 	}
 	dir.start = dirstate.StartRecord{
 		Meta:        files.MetaProperties{Version: 1, ClusterID: st.o.ClusterID, NodeID: st.o.NodeID, DirectoryID: dir.id},
-		Incarnation: st.incarnation, Boot: st.o.BootID(), Siblings: siblings, Known: startsAfter(old), Previous: old,
+		Incarnation: st.incarnation, Boot: st.o.BootID(), Siblings: siblings, Known: earlierRuns(old), Previous: old,
 	}
-	if lost := st.lostSibling(old); lost != "" {
+	if lost := st.missingLogDir(old); lost != "" {
 		st.o.Logger.Warn("log directory is gone: its partitions must be copied from other replicas", "dir", lost)
 		dir.start.Known = nil
 	}
@@ -222,9 +222,9 @@ func (st *startup) beginRun(dir *directory, last *dirstate.State) error {
 	return dir.start.Write(dir.fs, dir.path)
 }
 
-// lostSibling returns the path of a directory that the last run had and this one lacks, or "". An offline directory does
+// missingLogDir returns the path of a directory that the last run had and this one lacks, or "". An offline directory does
 // not count, because opening its logs fails.
-func (st *startup) lostSibling(last *dirstate.StartRecord) string {
+func (st *startup) missingLogDir(last *dirstate.StartRecord) string {
 	if last == nil {
 		return ""
 	}

@@ -76,8 +76,8 @@ func (d *Dirs) ConfirmStart() error {
 	return errors.Join(errs...)
 }
 
-// startsAfter returns the earlier runs to list in the record that follows last.
-func startsAfter(last *dirstate.StartRecord) []uuid.UUID {
+// earlierRuns returns the earlier runs to list in the record that follows last.
+func earlierRuns(last *dirstate.StartRecord) []uuid.UUID {
 	if last == nil {
 		return nil
 	}

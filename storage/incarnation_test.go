@@ -66,9 +66,9 @@ func TestStartsAreKnownUntilOneIsConfirmed(t *testing.T) {
 func TestListOfStartsIsBoundedAndKeepsTheOneOnRecord(t *testing.T) {
 	r := &dirstate.StartRecord{Incarnation: uuid.UUID{1}}
 	for n := range byte(100) {
-		r = &dirstate.StartRecord{Incarnation: uuid.UUID{n + 2}, Known: startsAfter(r)}
+		r = &dirstate.StartRecord{Incarnation: uuid.UUID{n + 2}, Known: earlierRuns(r)}
 	}
-	if known := startsAfter(r); len(known) != maxStarts || known[0] != (uuid.UUID{1}) || known[maxStarts-1] != (uuid.UUID{101}) {
+	if known := earlierRuns(r); len(known) != maxStarts || known[0] != (uuid.UUID{1}) || known[maxStarts-1] != (uuid.UUID{101}) {
 		t.Errorf("%d: %v", len(known), known)
 	}
 }

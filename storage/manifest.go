@@ -18,7 +18,7 @@ func (c *checkpointer) writeManifest() (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer func() { c.dir.reportCheckpoint(dirstate.ManifestFile, err) }()
-	if c.listed == c.eachListed(func(dirstate.ManifestEntry) {}) {
+	if c.listed == c.eachManifestEntry(func(dirstate.ManifestEntry) {}) {
 		return nil
 	}
 	m := dirstate.Manifest{Runs: [2]uuid.UUID{c.incarnation}}
@@ -26,16 +26,16 @@ func (c *checkpointer) writeManifest() (err error) {
 		m.Runs[1] = before.Incarnation
 	}
 	m.Logs = make([]dirstate.ManifestEntry, 0, len(c.table.slotsOf(c.dir)))
-	hash := c.eachListed(func(e dirstate.ManifestEntry) { m.Logs = append(m.Logs, e) })
-	if err := c.dir.writeRoot(dirstate.ManifestFile, m.Encode()); err != nil {
+	hash := c.eachManifestEntry(func(e dirstate.ManifestEntry) { m.Logs = append(m.Logs, e) })
+	if err := c.dir.writeRootFile(dirstate.ManifestFile, m.Encode()); err != nil {
 		return err
 	}
 	c.listed = hash
 	return nil
 }
 
-// eachListed visits the entries that the manifest should have, and returns their hash, never 0.
-func (c *checkpointer) eachListed(visit func(dirstate.ManifestEntry)) uint64 {
+// eachManifestEntry visits the entries that the manifest should have, and returns their hash, never 0.
+func (c *checkpointer) eachManifestEntry(visit func(dirstate.ManifestEntry)) uint64 {
 	var h maphash.Hash
 	h.SetSeed(c.seed)
 	slots := c.table.slotsOf(c.dir)
@@ -79,9 +79,9 @@ func (d *Dirs) recordOpened(jobs []openJob) {
 	}
 }
 
-// unlist takes partitions out of the manifests, with one write for each directory. Where that is not possible now,
+// removeFromManifests takes partitions out of the manifests, with one write for each directory. Where that is not possible now,
 // setAside does it for each partition.
-func (d *Dirs) unlist(tps []files.TopicPartition) {
+func (d *Dirs) removeFromManifests(tps []files.TopicPartition) {
 	slots := map[*directory][]*slot{}
 	d.table.mu.RLock()
 	for _, tp := range tps {

@@ -52,7 +52,7 @@ func (m *dirsMetrics) unregister() {
 	}
 }
 
-func (m *dirsMetrics) synced(took time.Duration, failed bool) {
+func (m *dirsMetrics) observeSync(took time.Duration, failed bool) {
 	m.syncs.Observe(took.Seconds())
 	if failed {
 		m.syncErrors.Inc()
@@ -86,7 +86,7 @@ func (m *cleanerMetrics) all() []prometheus.Collector {
 	return []prometheus.Collector{m.passes, m.errors, m.read, m.written, m.removed, m.seconds}
 }
 
-func (m *dirsMetrics) cleaned(s commitlog.CompactStats, took time.Duration, err error) {
+func (m *dirsMetrics) observeCompaction(s commitlog.CompactStats, took time.Duration, err error) {
 	c := &m.compaction
 	c.read.Add(float64(s.Read))
 	c.written.Add(float64(s.Written))
@@ -137,7 +137,7 @@ func dirGauges() []dirGauge {
 		gauge("unsynced_age_seconds", "Age of the oldest unsynced append in the log directory; 0 if there is none.",
 			func(dir *directory) float64 { return dir.unsyncedAge().Seconds() }),
 		gauge("slowest_write_seconds", "Age of the oldest write or sync in flight in the log directory.",
-			func(dir *directory) float64 { return dir.watch.longest().Seconds() }),
+			func(dir *directory) float64 { return dir.watch.oldestOpAge().Seconds() }),
 	}
 }
 

@@ -152,7 +152,7 @@ func (mv *mover) done() {
 	mv.mu.running, mv.mu.lag, mv.mu.size = nil, 0, 0
 }
 
-func (mv *mover) report(lag, size int64) {
+func (mv *mover) setProgress(lag, size int64) {
 	mv.mu.Lock()
 	mv.mu.lag, mv.mu.size = lag, size
 	mv.mu.Unlock()
@@ -231,7 +231,7 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 	err = m.Copy(ctx, commitlog.MoveHooks{
 		Pace:      func(n int64) error { return mv.throttle(ctx, n) },
 		Throttled: mv.limiter.Limits,
-		Progress:  mv.report,
+		Progress:  mv.setProgress,
 	})
 	if err == nil {
 		err = mv.complete(ctx, j, l, m, tmp)

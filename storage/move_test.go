@@ -235,7 +235,7 @@ func crashWhileMoving(t *testing.T, n int, power bool) (done bool) {
 }
 
 // pending is how many directories will be unlinked.
-func (r *reaper) pending() int {
+func (r *deletionQueue) pending() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.mu.dirs)

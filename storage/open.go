@@ -49,7 +49,7 @@ type openJob struct {
 // request.
 //
 // It works in phases, so that many logs can share their syncs: prepare makes the directories,
-// syncNames and syncDisks make them durable, and finish opens or recovers each log. Recovery uses
+// syncNewDirEntries and syncDisks make them durable, and finish opens or recovers each log. Recovery uses
 // RecoveryThreads per directory and leaves one processor free.
 func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.TopicPartition, *commitlog.Log, error)) error {
 	jobs := make([]openJob, len(rs))
@@ -66,15 +66,15 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 		seen[r.TopicPartition] = true
 	}
 	workers := min(len(rs), max(d.o.SyncWorkers, d.o.RecoveryThreads*len(d.dirs)))
-	tasks.Each(workers, len(jobs), func(i int) { d.prepare(ctx, &jobs[i], fresh >= d.o.ManyLogs) })
-	d.syncNames(jobs)
+	tasks.Each(workers, len(jobs), func(i int) { d.prepareLogDir(ctx, &jobs[i], fresh >= d.o.ManyLogs) })
+	d.syncNewDirEntries(jobs)
 	limits := d.newRecoveryLimits()
 	d.syncDisks(ctx, jobs, limits)
 	done := make(chan int, len(jobs))
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		tasks.Each(workers, len(jobs), func(i int) {
-			d.finish(ctx, &jobs[i], limits)
+			d.finishOpen(ctx, &jobs[i], limits)
 			done <- i
 		})
 	})
@@ -88,9 +88,9 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 	return ctx.Err()
 }
 
-// prepare acquires the slot, and ensures that the partition's directory and partition.metadata
+// prepareLogDir acquires the slot, and ensures that the partition's directory and partition.metadata
 // exist. If it creates them, they are not durable yet.
-func (d *Dirs) prepare(ctx context.Context, j *openJob, many bool) {
+func (d *Dirs) prepareLogDir(ctx context.Context, j *openJob, many bool) {
 	if j.err = errors.Join(j.err, ctx.Err()); j.err != nil {
 		return
 	}
@@ -114,7 +114,7 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob, many bool) {
 		d.table.assign(s, s.dir, uuid.UUID{})
 	}
 	if s.dir != nil && !s.id.IsZero() && !j.r.TopicID.IsZero() && s.id != j.r.TopicID {
-		if s, j.err = d.changeTopic(s, j.r.TopicID); j.err != nil {
+		if s, j.err = d.setAsideOldTopic(s, j.r.TopicID); j.err != nil {
 			j.slot = s
 			return
 		}
@@ -141,9 +141,9 @@ func (d *Dirs) prepare(ctx context.Context, j *openJob, many bool) {
 	}
 }
 
-// changeTopic sets aside the log of an earlier topic with the same name and returns the slot for the new one. It uses a
+// setAsideOldTopic sets aside the log of an earlier topic with the same name and returns the slot for the new one. It uses a
 // duplicate in another directory if that has the right id.
-func (d *Dirs) changeTopic(s *slot, id uuid.UUID) (*slot, error) {
+func (d *Dirs) setAsideOldTopic(s *slot, id uuid.UUID) (*slot, error) {
 	d.o.Logger.Warn("log of an earlier topic of that name is set aside",
 		"topic", s.tp.Topic, "partition", s.tp.Partition, "dir", s.dir.path, "id", s.id, "want", id)
 	n, err := d.setAside(s, files.SuffixStray)
@@ -172,8 +172,8 @@ func (d *Dirs) newRecoveryLimits() recoveryLimits {
 	return limits
 }
 
-// finish opens the log of a prepared job and releases its slot.
-func (d *Dirs) finish(ctx context.Context, j *openJob, limits recoveryLimits) {
+// finishOpen opens the log of a prepared job and releases its slot.
+func (d *Dirs) finishOpen(ctx context.Context, j *openJob, limits recoveryLimits) {
 	if j.slot == nil {
 		return
 	}

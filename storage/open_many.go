@@ -30,7 +30,7 @@ func (d *Dirs) syncDisks(ctx context.Context, jobs []openJob, limits recoveryLim
 		if !made && len(jobs) < dir.sharedSyncThreshold() {
 			return
 		}
-		tasks.Each(d.o.SyncWorkers, len(jobs), func(i int) { d.recoverEarly(ctx, jobs[i], limits) })
+		tasks.Each(d.o.SyncWorkers, len(jobs), func(i int) { d.recoverBeforeSync(ctx, jobs[i], limits) })
 		err := dir.disk.Sync()
 		if err != nil {
 			err = dir.offline()
@@ -41,9 +41,9 @@ func (d *Dirs) syncDisks(ctx context.Context, jobs []openJob, limits recoveryLim
 	})
 }
 
-// recoverEarly tries to recover a log before the sync of its file system. That is cheaper, but
+// recoverBeforeSync tries to recover a log before the sync of its file system. That is cheaper, but
 // works only after a kill, and only for a log with few unsynced records.
-func (d *Dirs) recoverEarly(ctx context.Context, j *openJob, limits recoveryLimits) {
+func (d *Dirs) recoverBeforeSync(ctx context.Context, j *openJob, limits recoveryLimits) {
 	if j.sharesSync || !j.slot.hint.SameBoot || ctx.Err() != nil {
 		return
 	}
@@ -64,7 +64,7 @@ func (d *Dirs) syncOpened(jobs []openJob) {
 				// Leave it to the flusher: nobody waits for this sync, and it would slow the start
 				// down.
 				j.slot.markDirty()
-			case j.slot.wantsSync():
+			case j.slot.markSyncWanted():
 				ask = append(ask, j.slot)
 			}
 		}

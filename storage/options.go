@@ -98,8 +98,8 @@ type DiskReserve struct {
 	MaxBytes int64
 }
 
-// of returns the reserve in bytes for a disk of total bytes.
-func (r DiskReserve) of(total int64) int64 {
+// bytesFor returns the reserve in bytes for a disk of total bytes.
+func (r DiskReserve) bytesFor(total int64) int64 {
 	switch {
 	case r == DiskReserve{}:
 		r = DiskReserve{Percent: 5, MaxBytes: 10 << 30}
@@ -112,7 +112,7 @@ func (r DiskReserve) of(total int64) int64 {
 	return r.MaxBytes
 }
 
-func (o *DirsOptions) fill() {
+func (o *DirsOptions) setDefaults() {
 	if o.FS == nil {
 		o.FS = vfs.OS()
 	}

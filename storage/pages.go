@@ -43,8 +43,8 @@ func newPageWindow(e *env) *pageWindow {
 	return p
 }
 
-// grew records that a slot's log has grown by about n bytes. It runs under the append lock.
-func (p *pageWindow) grew(s *slot, n int64) {
+// noteGrowth records that a slot's log has grown by about n bytes. It runs under the append lock.
+func (p *pageWindow) noteGrowth(s *slot, n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.grown[s] = struct{}{}
@@ -59,14 +59,14 @@ func (p *pageWindow) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-p.wake:
-			p.round(p.o.Mono())
+			p.trimWindows(p.o.Mono())
 		}
 	}
 }
 
-// round trims the windows that exceed their fair share. It frees at most twice what was written
+// trimWindows trims the windows that exceed their fair share. It frees at most twice what was written
 // since the last round, because a hypervisor takes back pages that stay free for a second or two.
-func (p *pageWindow) round(now time.Time) {
+func (p *pageWindow) trimWindows(now time.Time) {
 	p.mu.Lock()
 	grown, budget := p.mu.grown, 2*p.mu.written
 	p.mu.grown, p.mu.written = map[*slot]struct{}{}, 0

@@ -76,13 +76,13 @@ func (r *writeRate) paddingBlock(syncEvery time.Duration) int64 {
 	return 0
 }
 
-// grew records that a slot's log has grown by n bytes. It runs under the append lock.
-func (p *preallocator) grew(s *slot, n int64) {
+// noteGrowth records that a slot's log has grown by n bytes. It runs under the append lock.
+func (p *preallocator) noteGrowth(s *slot, n int64) {
 	total := s.grown.Add(n)
 	if total%notifyEveryBytes >= n {
 		return
 	}
-	p.pages.grew(s, max(n, notifyEveryBytes))
+	p.pages.noteGrowth(s, max(n, notifyEveryBytes))
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.watched[s] == nil {
@@ -127,7 +127,7 @@ func (p *preallocator) adjustAll() bool {
 	p.mu.Unlock()
 	for s, rate := range watched {
 		rate.update(s.grown.Load(), p.o.Mono())
-		if l := p.table.logOf(s); l == nil || !p.adjust(l, rate, p.dir.syncs.flushAfter(s)) {
+		if l := p.table.logOf(s); l == nil || !p.adjustSpace(l, rate, p.dir.syncs.flushAfter(s)) {
 			p.mu.Lock()
 			delete(p.mu.watched, s)
 			p.mu.Unlock()
@@ -136,8 +136,8 @@ func (p *preallocator) adjustAll() bool {
 	return len(watched) > 0
 }
 
-// adjust reserves or releases space for one log, and reports whether the log must still be watched.
-func (p *preallocator) adjust(l *commitlog.Log, rate *writeRate, syncEvery time.Duration) bool {
+// adjustSpace reserves or releases space for one log, and reports whether the log must still be watched.
+func (p *preallocator) adjustSpace(l *commitlog.Log, rate *writeRate, syncEvery time.Duration) bool {
 	budget, idle := p.dir.watch.budget.Load(), rate.at.Sub(rate.busyAt)
 	if syncEvery > flushRecheck && p.diskQuiet() { // no sync will finish the log's rolls soon
 		_ = l.FinishRolls() // the next call retries
@@ -159,7 +159,7 @@ func (p *preallocator) adjust(l *commitlog.Log, rate *writeRate, syncEvery time.
 // until the next measurement, so they may take at most half of it until then.
 func (p *preallocator) hasRoom(budget int64) bool {
 	total, free, err := p.dir.fs.Space(p.dir.path)
-	return err == nil && free-p.limits.Load().Reserve.of(total) >= max(2*minFreeBudget, budget/2)
+	return err == nil && free-p.limits.Load().Reserve.bytesFor(total) >= max(2*minFreeBudget, budget/2)
 }
 
 func (p *preallocator) diskQuiet() bool {

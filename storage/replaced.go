@@ -82,9 +82,9 @@ func (d *Dirs) ReleaseReplaced(tp files.TopicPartition, keep bool) {
 	}
 }
 
-// keepReplaced records that the stray at path is a replaced log. If the file cannot be written, it
+// recordReplacedLog records that the stray at path is a replaced log. If the file cannot be written, it
 // is an ordinary stray after the next start.
-func (e *env) keepReplaced(s *slot, path string) {
+func (e *env) recordReplacedLog(s *slot, path string) {
 	note := fmt.Appendf(nil, "%s %d\n", s.tp, s.replacedAt)
 	if err := vfs.WriteAtomic(s.dir.fs, filepath.Join(path, replacedFile), note); err != nil {
 		e.o.Logger.Warn("cannot record why a log was set aside", "dir", path, "err", err)
@@ -92,9 +92,9 @@ func (e *env) keepReplaced(s *slot, path string) {
 	e.replaced.add(s.tp, replacedLog{s.dir, path, s.replacedAt})
 }
 
-// findReplaced registers the stray at path as a replaced log, if it has a valid replacedFile. It
+// loadReplacedLog registers the stray at path as a replaced log, if it has a valid replacedFile. It
 // returns true then, and also if that file cannot be read, so that the stray does not expire.
-func (e *env) findReplaced(dir *directory, path string) bool {
+func (e *env) loadReplacedLog(dir *directory, path string) bool {
 	note, err := files.Read(dir.fs, filepath.Join(path, replacedFile), files.MaxMetaBytes)
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist)

@@ -19,19 +19,19 @@ const unlinkInterval = time.Second
 // retentionRetry is the pause after a failure of retention.
 const retentionRetry = 30 * time.Second
 
-// trimQueue holds the logs of a directory that need retention at once; see
+// retentionQueue holds the logs of a directory that need retention at once; see
 // commitlog.Options.OnTrimmed.
-type trimQueue struct {
+type retentionQueue struct {
 	logs sync.Map // keys are *Log
 	wake chan struct{}
 }
 
-func (q *trimQueue) add(l *commitlog.Log) {
+func (q *retentionQueue) add(l *commitlog.Log) {
 	q.logs.Store(l, nil)
 	tick.Wake(q.wake)
 }
 
-func (q *trimQueue) take() (logs []*commitlog.Log) {
+func (q *retentionQueue) take() (logs []*commitlog.Log) {
 	for l := range q.logs.Range {
 		q.logs.Delete(l)
 		logs = append(logs, l.(*commitlog.Log))
@@ -40,7 +40,7 @@ func (q *trimQueue) take() (logs []*commitlog.Log) {
 }
 
 // runRetention applies retention to all logs of a directory once per RetentionInterval, the first
-// time soon after the start. A log in the trimQueue gets it at once. It also unlinks deleted
+// time soon after the start. A log in the retentionQueue gets it at once. It also unlinks deleted
 // segments when their delay is over. If either fails for a log, it is retried after retentionRetry.
 func (dir *directory) runRetention(ctx context.Context) {
 	round := time.After(min(30*time.Second, dir.o.RetentionInterval))
@@ -85,7 +85,7 @@ func (dir *directory) runRetention(ctx context.Context) {
 		case <-unlink:
 			unlink = nil
 			for _, l := range slices.Collect(maps.Keys(waiting)) {
-				finished(l, dir.unlinkDue(l))
+				finished(l, dir.unlinkDueFiles(l))
 			}
 		}
 		if unlink == nil && len(waiting) > 0 {
@@ -97,8 +97,8 @@ func (dir *directory) runRetention(ctx context.Context) {
 	}
 }
 
-// unlinkDue unlinks the files of a log whose delay is over.
-func (dir *directory) unlinkDue(l *commitlog.Log) error {
+// unlinkDueFiles unlinks the files of a log whose delay is over.
+func (dir *directory) unlinkDueFiles(l *commitlog.Log) error {
 	if l.Err() != nil {
 		return nil // the files were removed with the log, or the next Open removes them
 	}

@@ -22,14 +22,14 @@ func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	for _, work := range []func(context.Context){dir.syncs.runFlusher, dir.preallocator.run, dir.checkpoints.run, dir.runRetention, dir.runScrubber} {
 		wg.Go(func() { work(ctx) })
 	}
-	wg.Go(func() { d.runReaper(ctx, dir) })
+	wg.Go(func() { d.runDeletions(ctx, dir) })
 	ended := make(chan struct{})
 	go func() {
 		wg.Wait()
 		close(ended)
 	}()
 	<-ctx.Done()
-	dir.await(ended)
+	dir.awaitUnlessStalled(ended)
 }
 
 // Close shuts down cleanly, after Run has returned. It syncs and closes all logs, then writes the checkpoints and the
@@ -53,7 +53,7 @@ func (d *Dirs) Close() error {
 
 // closeWithTimeout closes the directory and its logs, but gives up if the disk hangs.
 func (dir *directory) closeWithTimeout() error {
-	if stall := dir.watch.stalled.Load(); stall != nil && dir.watch.longest() > stall.After {
+	if stall := dir.watch.stalled.Load(); stall != nil && dir.watch.oldestOpAge() > stall.After {
 		dir.watch.fail(stall)
 	}
 	if dir.offline() != nil {
@@ -65,7 +65,7 @@ func (dir *directory) closeWithTimeout() error {
 		left = dir.close()
 		close(ended)
 	}()
-	if !dir.await(ended) {
+	if !dir.awaitUnlessStalled(ended) {
 		return dir.offline()
 	}
 	return left
@@ -73,7 +73,7 @@ func (dir *directory) closeWithTimeout() error {
 
 func (dir *directory) close() error {
 	defer dir.unlock()
-	slots, logs := dir.table.openIn(dir)
+	slots, logs := dir.table.slotsAndLogsOf(dir)
 	dir.syncs.syncAllOf(slots)
 	errs := make([]error, len(slots))
 	tasks.Each(dir.o.SyncWorkers, len(slots), func(i int) {

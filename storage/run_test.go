@@ -465,12 +465,12 @@ func TestClockStepForwardDeletesNothing(t *testing.T) {
 		if l.Start() != 0 {
 			t.Errorf("start %d", l.Start())
 		}
-		if jump, _ := d.clock.jumped(); jump < 364*24*time.Hour {
+		if jump, _ := d.clock.detectJump(); jump < 364*24*time.Hour {
 			t.Errorf("jump of %s is noticed", jump)
 		}
 		step.Store(0)
 		after(time.Hour)
-		if jump, _ := d.clock.jumped(); jump != 0 {
+		if jump, _ := d.clock.detectJump(); jump != 0 {
 			t.Errorf("jump of %s when the clock is back", jump)
 		}
 		step.Store(int64(365 * 24 * time.Hour))

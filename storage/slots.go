@@ -112,8 +112,8 @@ func (t *slotTable) logsOf(dir *directory) []*commitlog.Log {
 	return logs
 }
 
-// openIn lists the partitions of a directory with their logs, nil where not open.
-func (t *slotTable) openIn(dir *directory) ([]*slot, []*commitlog.Log) {
+// slotsAndLogsOf lists the partitions of a directory with their logs, nil where not open.
+func (t *slotTable) slotsAndLogsOf(dir *directory) ([]*slot, []*commitlog.Log) {
 	slots := t.slotsOf(dir)
 	logs := make([]*commitlog.Log, len(slots))
 	t.mu.RLock()

@@ -22,7 +22,7 @@ type startup struct {
 }
 
 func (st *startup) run() error {
-	if err := st.identify(); err != nil {
+	if err := st.identifyDirs(); err != nil {
 		return err
 	}
 	states := make([]*dirstate.State, len(st.dirs))
@@ -39,7 +39,7 @@ func (st *startup) run() error {
 			errs = append(errs, err)
 			continue
 		}
-		if err := st.activate(dir, states[i]); err != nil {
+		if err := st.startUsingDir(dir, states[i]); err != nil {
 			dir.watch.fail(err)
 			dir.offlineHandled.Store(true)
 			errs = append(errs, dir.offline())
@@ -60,7 +60,7 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 	if err != nil {
 		return nil, err
 	}
-	dir.clean, last.Failed = last.Shutdown.Clean, last.Failed || dir.markedInDataDir()
+	dir.clean, last.Failed = last.Shutdown.Clean, last.Failed || dir.hasFailureMarkInDataDir()
 	var found []*slot
 	for _, e := range last.Entries {
 		if !vfs.IsDir(dir.fs, dir.path, e) {
@@ -73,7 +73,7 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 			// An unfinished move's copy can go, because its original is in another directory.
 			dir.reaper.add(deletedDir{path: path, due: st.o.Mono()})
 		case files.SuffixStray:
-			if dir.isKept(path) || !st.findReplaced(dir, path) {
+			if dir.isKept(path) || !st.loadReplacedLog(dir, path) {
 				dir.addStray(path, false)
 			}
 		case "":
@@ -86,18 +86,18 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 	if len(found) >= st.o.ManyLogs {
 		growing.Go(func() { vfs.ExpectDescriptors(min(len(found), st.o.MaxOpenFiles)) })
 	}
-	tasks.Each(st.o.SyncWorkers, len(found), func(i int) { errs[i] = found[i].describe(last) })
+	tasks.Each(st.o.SyncWorkers, len(found), func(i int) { errs[i] = found[i].loadRecordedState(last) })
 	for i, s := range found {
 		if errs[i] != nil {
 			return nil, errs[i]
 		}
-		st.addFound(s, last)
+		st.addFoundPartition(s, last)
 	}
 	return last, nil
 }
 
-// describe fills in what is recorded about a partition that is on disk.
-func (s *slot) describe(last *dirstate.State) (err error) {
+// loadRecordedState fills in what is recorded about a partition that is on disk.
+func (s *slot) loadRecordedState(last *dirstate.State) (err error) {
 	s.hint, s.checkpointed = last.Hints(s.tp), last.Offsets(s.tp)
 	if known, ok := last.Shutdown.Logs[s.tp]; ok {
 		s.id = known.ID
@@ -107,8 +107,8 @@ func (s *slot) describe(last *dirstate.State) (err error) {
 	return err
 }
 
-// addFound puts the slot of a partition that is on disk into the table.
-func (st *startup) addFound(s *slot, last *dirstate.State) {
+// addFoundPartition puts the slot of a partition that is on disk into the table.
+func (st *startup) addFoundPartition(s *slot, last *dirstate.State) {
 	dir, tp := s.dir, s.tp
 	if s.id.IsZero() && !last.Records(s.path()) && dir.fs.Remove(s.path()) == nil {
 		// The directory was empty, left by a creation or a deletion; a new topic must not inherit
@@ -174,12 +174,12 @@ func (dir *directory) topicIDOf(tp files.TopicPartition) (uuid.UUID, error) {
 	return m.TopicID, err
 }
 
-// activate begins this run in a scanned directory. It writes the new start record, and then removes
+// startUsingDir begins this run in a scanned directory. It writes the new start record, and then removes
 // the markers of a clean shutdown. Both are on disk before any log is opened. If a marker cannot be
 // removed, the directory goes offline, because the marker would make a later crash look like a
 // clean shutdown (KAFKA-10101).
-func (st *startup) activate(dir *directory, last *dirstate.State) (err error) {
-	st.addAbsent(dir, last)
+func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err error) {
+	st.addMissingPartitions(dir, last)
 	dir.disk, err = dir.fs.OpenDisk(dir.path)
 	if dir.offline() != nil {
 		return err
@@ -204,10 +204,10 @@ func (st *startup) activate(dir *directory, last *dirstate.State) (err error) {
 	return nil
 }
 
-// addAbsent handles the partitions that a log directory's files list but that it does not hold. If
+// addMissingPartitions handles the partitions that a log directory's files list but that it does not hold. If
 // no other directory holds such a partition either, it gets a slot, and so keeps its checkpoints,
 // until it is deleted or repaired.
-func (st *startup) addAbsent(dir *directory, last *dirstate.State) {
+func (st *startup) addMissingPartitions(dir *directory, last *dirstate.State) {
 	for tp, id := range last.Absent {
 		if st.table.mu.slots[tp] == nil {
 			st.table.mu.slots[tp] = &slot{tp: tp, dir: dir, id: id, hint: last.Hints(tp), checkpointed: last.Offsets(tp)}

@@ -105,13 +105,13 @@ func (d *Dirs) RequestSync(l *commitlog.Log) {
 }
 
 func (s *slot) requestSync() {
-	if s.wantsSync() {
+	if s.markSyncWanted() {
 		s.dir.syncs.queue.push(s)
 	}
 }
 
-// wantsSync records that a sync is wanted and reports whether the caller has to put the slot into the queue.
-func (s *slot) wantsSync() bool {
+// markSyncWanted records that a sync is wanted and reports whether the caller has to put the slot into the queue.
+func (s *slot) markSyncWanted() bool {
 	for {
 		switch at := s.syncing.at.Load(); at {
 		case syncIdle:
@@ -155,7 +155,7 @@ func (sc *syncScheduler) syncOne(s *slot) {
 		began, wrote := sc.o.Mono(), s.wrote.Swap(0)
 		// A failed sync takes the directory offline through Options.Offline.
 		err := sc.dir.preallocator.trackSync(wrote, l.Sync)
-		sc.metrics.synced(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
+		sc.metrics.observeSync(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
 		sc.reportSync(l, err)
 		if err == nil {
 			s.dir.checkpoints.progress.add(wrote)
@@ -256,7 +256,7 @@ func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 			continue
 		}
 		e.slot.dirty.on.Store(false) // a write from now on marks it again
-		if e.slot.wantsSync() {
+		if e.slot.markSyncWanted() {
 			ask = append(ask, e.slot)
 		}
 	}

@@ -49,7 +49,7 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 	}
 	if len(shares) > 0 {
 		err := sc.dir.preallocator.trackSync(total, func() error { return commitlog.SyncTogether(sc.dir.disk, shares) })
-		sc.metrics.synced(sc.o.Mono().Sub(began), err != nil)
+		sc.metrics.observeSync(sc.o.Mono().Sub(began), err != nil)
 		for _, share := range shares {
 			share.Finish(err)
 		}

@@ -67,34 +67,34 @@ func newCut(t *term, im *metadata.Image) *cut {
 	return c
 }
 
-// take runs all steps of the cut. It returns the backup, still without a name and an expiry, and
+// takeBackup runs all steps of the cut. It returns the backup, still without a name and an expiry, and
 // notes that say why the backup is partial, if it is.
-func (c *cut) take(ctx context.Context, from *metadata.Image) (*archive.Point, []private.Note, error) {
+func (c *cut) takeBackup(ctx context.Context, from *metadata.Image) (*archive.Point, []private.Note, error) {
 	c.runStep(ctx, stepBegin, from.Index())
-	im, disturbed := c.window(ctx)
+	im, disturbed := c.chooseOffsets(ctx)
 	point := &archive.Point{Image: im, PointHead: archive.PointHead{TimeMillis: c.t.o.Wall().UnixMilli()}}
 	var notes []private.Note
 	if disturbed != nil {
 		notes = append(notes, private.Note{Text: "no consistent cut was possible: " + disturbed.Error()})
 	}
-	c.t.progress("leaders upload to the cut", -1)
+	c.t.setProgress("leaders upload to the cut", -1)
 	c.runStep(ctx, stepUpload, im.Index())
 	if ctx.Err() != nil {
 		return nil, nil, ctx.Err()
 	}
-	notes = append(notes, c.collect(point)...)
+	notes = append(notes, c.collectReports(point)...)
 	point.Partial = len(notes) > 0
 	return point, notes, nil
 }
 
-// window makes the leaders choose the backup's offsets while no transaction can end. It returns the
+// chooseOffsets makes the leaders choose the backup's offsets while no transaction can end. It returns the
 // metadata image for the backup, and an error if the offsets may not be consistent.
-func (c *cut) window(ctx context.Context) (*metadata.Image, error) {
+func (c *cut) chooseOffsets(ctx context.Context) (*metadata.Image, error) {
 	ctx, release := context.WithTimeout(ctx, holdTime)
 	defer release()
 	defer func(began time.Time) { c.t.metrics.held.Observe(time.Since(began).Seconds()) }(time.Now())
 	var before, after *metadata.Image
-	err := c.t.o.Gate.hold(ctx)
+	err := c.t.o.Gate.holdTxnEnds(ctx)
 	if err == nil {
 		before, err = c.t.image(ctx)
 	}
@@ -129,20 +129,20 @@ func (c *cut) runStep(ctx context.Context, step int32, index uint64) {
 		asking.Go(func() {
 			q := &wire.PbCutStep{Step: step, Cut: c.id, Index: index}
 			for again := true; again; {
-				a, err := c.t.call(ctx, b.id, q)
+				a, err := c.t.sendStep(ctx, b.id, q)
 				b.failure, b.reports = err, a.GetReports()
 				b.left.Store(a.GetBacklogBytes())
 				b.largest.Store(a.GetLargestBacklogBytes())
 				if again = err == nil && step == stepUpload && !a.GetUploaded(); again {
-					left, _ := c.backlog()
-					c.t.progress("leaders upload to the cut", left)
+					left, _ := c.uploadBacklog()
+					c.t.setProgress("leaders upload to the cut", left)
 				}
 			}
 		})
 	}
 }
 
-func (c *cut) backlog() (total, largest int64) {
+func (c *cut) uploadBacklog() (total, largest int64) {
 	for _, b := range c.brokers {
 		total, largest = total+b.left.Load(), max(largest, b.largest.Load())
 	}
@@ -161,12 +161,12 @@ func (c *cut) abandon(ctx context.Context) {
 	c.runStep(ctx, stepAbandon, 0)
 }
 
-// collect adds an entry to point.Cuts for each partition that is backed up. The notes name the
+// collectReports adds an entry to point.Cuts for each partition that is backed up. The notes name the
 // partitions whose upload did not reach the cut.
-func (c *cut) collect(point *archive.Point) (notes []private.Note) {
+func (c *cut) collectReports(point *archive.Point) (notes []private.Note) {
 	im, lagging := point.Image, 0
 	reports, reported, failures := c.reports()
-	skip, backedUp := beingRestored(im), c.t.backedUp(im)
+	skip, backedUp := beingRestored(im), c.t.backedUpFilter(im)
 	for t := range im.Topics() {
 		if skip[t.ID] || !reported[t.ID] && !backedUp(t.Name) {
 			continue

@@ -26,14 +26,14 @@ func purgeable(p *replica.Partition) bool {
 	return t.Archive.Backup && t.Retention.Age < 0 && t.Retention.Bytes < 0 && !t.Retention.Compact
 }
 
-// deletions holds the DeleteRecords requests that are delayed by one backup's cut.
-type deletions struct {
+// delayedDeletions holds the DeleteRecords requests that are delayed by one backup's cut.
+type delayedDeletions struct {
 	mu       sync.Mutex
 	waiting  []func()
 	released bool
 }
 
-func (d *deletions) add(deletion func()) (waits bool) {
+func (d *delayedDeletions) add(deletion func()) (waits bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.released {
@@ -42,7 +42,7 @@ func (d *deletions) add(deletion func()) (waits bool) {
 	return !d.released
 }
 
-func (d *deletions) release() {
+func (d *delayedDeletions) release() {
 	d.mu.Lock()
 	waiting := d.waiting
 	d.waiting, d.released = nil, true

@@ -72,9 +72,9 @@ func (g *Gate) leave() {
 	}
 }
 
-// hold closes the gate until ctx ends, even if the caller is stuck by then. It returns once all
+// holdTxnEnds closes the gate until ctx ends, even if the caller is stuck by then. It returns once all
 // proposals that passed the gate earlier have been answered.
-func (g *Gate) hold(ctx context.Context) error {
+func (g *Gate) holdTxnEnds(ctx context.Context) error {
 	opened, drained := make(chan struct{}), make(chan struct{})
 	g.mu.Lock()
 	g.mu.opened = opened

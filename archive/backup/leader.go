@@ -78,12 +78,12 @@ type leaderCut struct {
 	reports                 []*wire.PbCutReport
 
 	mu    sync.Mutex
-	parts []cutPart
+	parts []cutPartition
 
-	deletions deletions
+	deletions delayedDeletions
 }
 
-type cutPart struct {
+type cutPartition struct {
 	archive.Report
 	partition *replica.Partition
 	step      int32 // the step in which this partition's offset is chosen
@@ -130,14 +130,14 @@ func (l *leader) runCut(ctx context.Context, c *leaderCut) {
 	})
 	select {
 	case <-c.upload:
-		c.reports = l.uploadTo(ctx, c)
+		c.reports = l.uploadToCut(ctx, c)
 	case <-ctx.Done():
 	}
 }
 
-// serve carries out one step of a cut for the controller. It does not wait for a long upload, but
+// serveStep carries out one step of a cut for the controller. It does not wait for a long upload, but
 // answers that the upload is not finished.
-func (l *leader) serve(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer {
+func (l *leader) serveStep(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer {
 	a := &wire.PbCutAnswer{}
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
@@ -158,7 +158,7 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 	case stepBacklog:
 		return nil
 	case stepBegin:
-		return l.begin(ctx, q.GetCut())
+		return l.beginCut(ctx, q.GetCut())
 	}
 	l.mu.Lock()
 	c := l.active
@@ -169,9 +169,9 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 	tick.Wake(c.called)
 	switch q.GetStep() {
 	case stepInternal, stepOthers:
-		c.read(l.o.Quorum.Image, q.GetStep())
+		c.chooseOffsets(l.o.Quorum.Image, q.GetStep())
 	case stepUpload:
-		c.cutSchemas.Do(func() { c.read(l.o.Quorum.Image, stepUpload) })
+		c.cutSchemas.Do(func() { c.chooseOffsets(l.o.Quorum.Image, stepUpload) })
 		c.startUpload()
 		select {
 		case <-c.done:
@@ -189,8 +189,8 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 	return nil
 }
 
-// begin starts a cut on this broker. It abandons the previous cut, whose controller may be gone.
-func (l *leader) begin(ctx context.Context, id uint64) error {
+// beginCut starts a cut on this broker. It abandons the previous cut, whose controller may be gone.
+func (l *leader) beginCut(ctx context.Context, id uint64) error {
 	c := &leaderCut{
 		id: id, resume: l.o.Uploads.Pause(), parts: l.ledPartitions(), called: make(chan struct{}, 1),
 		upload: make(chan struct{}), abandoned: make(chan struct{}), done: make(chan struct{}),
@@ -215,7 +215,7 @@ func (l *leader) begin(ctx context.Context, id uint64) error {
 }
 
 // ledPartitions returns the backed-up partitions that this broker leads.
-func (l *leader) ledPartitions() (parts []cutPart) {
+func (l *leader) ledPartitions() (parts []cutPartition) {
 	im := l.o.Set.Image()
 	skip := beingRestored(im)
 	for t := range im.Topics() {
@@ -224,7 +224,7 @@ func (l *leader) ledPartitions() (parts []cutPart) {
 				continue
 			}
 			if p, err := l.o.Set.ByID(t.ID, int32(i)); err == nil && p.Settings().Topic.Archive.Backup {
-				part := cutPart{partition: p, step: stepOf(p), purgeable: purgeable(p)}
+				part := cutPartition{partition: p, step: cutStepOf(p), purgeable: purgeable(p)}
 				part.Topic, part.Partition, part.Epoch = t.ID, int32(i), t.Partitions[i].LeaderEpoch
 				part.Failure = "its leader was not asked for its offset in time"
 				parts = append(parts, part)
@@ -234,10 +234,10 @@ func (l *leader) ledPartitions() (parts []cutPart) {
 	return parts
 }
 
-// stepOf returns the step in which a partition's offset is chosen. The schema registry's topic
+// cutStepOf returns the step in which a partition's offset is chosen. The schema registry's topic
 // comes last, so that the backup has the schema of every record in it. No transaction writes to
 // that topic, so transactions need not be held back for it.
-func stepOf(p *replica.Partition) int32 {
+func cutStepOf(p *replica.Partition) int32 {
 	switch {
 	case metadata.IsInternal(p.Topic()):
 		return stepInternal
@@ -247,10 +247,10 @@ func stepOf(p *replica.Partition) int32 {
 	return stepOthers
 }
 
-// read chooses the backup's offset in each partition that belongs to step. Idle logs stay unloaded,
+// chooseOffsets chooses the backup's offset in each partition that belongs to step. Idle logs stay unloaded,
 // except those for which the metadata keeps a transaction's outcome: their markers must be checked,
 // and their leader loads them for that anyway.
-func (c *leaderCut) read(image func() *metadata.Image, step int32) {
+func (c *leaderCut) chooseOffsets(image func() *metadata.Image, step int32) {
 	kept := map[metadata.PartitionID][]txn.Log{}
 	for k := range metadata.LedgerOf(image()).All() {
 		for _, p := range k.Partitions {
@@ -267,14 +267,14 @@ func (c *leaderCut) read(image func() *metadata.Image, step int32) {
 	for i := range c.parts {
 		if p := &c.parts[i]; p.step == step {
 			p.Failure = ""
-			if err := p.read(image, kept[p.PartitionID]); err != nil {
+			if err := p.chooseOffset(image, kept[p.PartitionID]); err != nil {
 				p.Failure = err.Error()
 			}
 		}
 	}
 }
 
-func (p *cutPart) read(image func() *metadata.Image, kept []txn.Log) (err error) {
+func (p *cutPartition) chooseOffset(image func() *metadata.Image, kept []txn.Log) (err error) {
 	for _, l := range kept {
 		if l.Guard, err = p.partition.TxnGuard(l.ProducerID); err != nil {
 			return err
@@ -290,15 +290,15 @@ func (p *cutPart) read(image func() *metadata.Image, kept []txn.Log) (err error)
 	return err
 }
 
-// uploadTo uploads the partitions up to their chosen offsets. It returns a report for each
+// uploadToCut uploads the partitions up to their chosen offsets. It returns a report for each
 // partition, or nil if the cut was given up.
-func (l *leader) uploadTo(ctx context.Context, c *leaderCut) []*wire.PbCutReport {
+func (l *leader) uploadToCut(ctx context.Context, c *leaderCut) []*wire.PbCutReport {
 	c.mu.Lock()
 	parts := c.parts
 	c.parts = nil // so that a step that arrives late cannot change the offsets
 	c.mu.Unlock()
 	var targets []archive.Target
-	var of []*cutPart
+	var of []*cutPartition
 	for _, first := range []bool{true, false} {
 		// Purgeable partitions go first, because their DeleteRecords requests are delayed only
 		// briefly.
@@ -319,7 +319,7 @@ func (l *leader) uploadTo(ctx context.Context, c *leaderCut) []*wire.PbCutReport
 		p.Pointer = pointers.Pointer(p.Topic, p.Partition)
 		if errs[i] != nil {
 			p.Failure = errs[i].Error()
-		} else if p.purged() {
+		} else if p.lostToDeleteRecords() {
 			p.Failure = "records were deleted from it before they were in the backup"
 		}
 	}
@@ -330,7 +330,7 @@ func (l *leader) uploadTo(ctx context.Context, c *leaderCut) []*wire.PbCutReport
 	return reports
 }
 
-// purged reports whether DeleteRecords has removed records of the backup before they were uploaded.
-func (p *cutPart) purged() bool {
+// lostToDeleteRecords reports whether DeleteRecords has removed records of the backup before they were uploaded.
+func (p *cutPartition) lostToDeleteRecords() bool {
 	return p.purgeable && p.Start < p.End && p.Pointer.Start > p.Start
 }

@@ -29,10 +29,10 @@ const (
 	minInterimTime = time.Hour
 )
 
-// create makes a backup. It returns an error only if nothing was written: a partial backup is no
+// createBackup makes a backup. It returns an error only if nothing was written: a partial backup is no
 // error.
-func (t *term) create(ctx context.Context, keep bool, a *private.CreatedBackup) error {
-	if err := t.prepare(ctx); err != nil {
+func (t *term) createBackup(ctx context.Context, keep bool, a *private.CreatedBackup) error {
+	if err := t.prepareStore(ctx); err != nil {
 		return err
 	}
 	switch im, err := t.imageIfOwner(ctx); {
@@ -48,7 +48,7 @@ func (t *term) create(ctx context.Context, keep bool, a *private.CreatedBackup) 
 	}
 	backoff := tick.Backoff{First: firstPause, Factor: 4}
 	for n := 1; ; n++ {
-		if err := t.attempt(ctx, keep, n == attempts, a); err != nil || a.Point != nil {
+		if err := t.attemptBackup(ctx, keep, n == attempts, a); err != nil || a.Point != nil {
 			return err
 		}
 		if !tick.Sleep(ctx.Done(), backoff.Pause(n-1)) {
@@ -75,11 +75,11 @@ func (t *term) awaitBacklog(ctx context.Context) error {
 		im := t.o.Quorum.Image()
 		c := newCut(t, im)
 		c.runStep(ctx, stepBacklog, 0)
-		total, largest := c.backlog()
+		total, largest := c.uploadBacklog()
 		if total < least {
 			least, since = total, time.Now()
 		}
-		t.progress("leaders upload their backlog", total)
+		t.setProgress("leaders upload their backlog", total)
 		if largest <= t.settings(im).PieceBytes || time.Since(since) > backlogTimeout {
 			return nil
 		}
@@ -89,9 +89,9 @@ func (t *term) awaitBacklog(ctx context.Context) error {
 	}
 }
 
-// attempt takes one cut and writes it as a backup. If the backup would be partial and this is not
+// attemptBackup takes one cut and writes it as a backup. If the backup would be partial and this is not
 // the last attempt, it writes nothing and leaves a.Point nil.
-func (t *term) attempt(ctx context.Context, keep, last bool, a *private.CreatedBackup) error {
+func (t *term) attemptBackup(ctx context.Context, keep, last bool, a *private.CreatedBackup) error {
 	if err := t.writing.Acquire(ctx); err != nil {
 		return err
 	}
@@ -102,19 +102,19 @@ func (t *term) attempt(ctx context.Context, keep, last bool, a *private.CreatedB
 	}
 	c := newCut(t, im)
 	defer c.abandon(ctx)
-	point, notes, err := c.take(ctx, im)
+	point, notes, err := c.takeBackup(ctx, im)
 	if err != nil {
 		return err
 	}
 	if point.Partial && !last {
 		t.o.Logger.Debug("the cut is taken again", "reason", notes[0].Text)
-		t.progress("the cut is taken again", -1)
+		t.setProgress("the cut is taken again", -1)
 		return nil
 	}
-	if err := t.write(ctx, point, keep); err != nil {
+	if err := t.writeBackup(ctx, point, keep); err != nil {
 		return err
 	}
-	t.fail(notes)
+	t.recordFailure(notes)
 	a.Point = new(points.Describe(point.PointHead))
 	if point.Partial {
 		a.Point.Lagging = notes
@@ -135,19 +135,19 @@ func (t *term) writeInterim(ctx context.Context) error {
 		return err
 	}
 	head := archive.PointHead{TimeMillis: t.o.Wall().UnixMilli(), Partial: true, Interim: true}
-	return t.write(ctx, &archive.Point{PointHead: head, Image: im}, false)
+	return t.writeBackup(ctx, &archive.Point{PointHead: head, Image: im}, false)
 }
 
-// write gives a backup its name and expiry, and puts it into the object store. The caller holds
+// writeBackup gives a backup its name and expiry, and puts it into the object store. The caller holds
 // t.writing.
-func (t *term) write(ctx context.Context, p *archive.Point, keep bool) error {
+func (t *term) writeBackup(ctx context.Context, p *archive.Point, keep bool) error {
 	im, err := t.imageIfOwner(ctx)
 	if err != nil {
 		return err
 	} else if metadata.ArchivesOf(im).Claim() != metadata.ArchivesOf(p.Image).Claim() {
 		return archive.Refusedf("the ownership of the store changed during the backup")
 	}
-	p.Name, p.Cluster, p.Defaults = archive.NewName(p.Image, rand.Uint64()), im.ClusterID(), t.defaults(p.Image)
+	p.Name, p.Cluster, p.Defaults = archive.NewName(p.Image, rand.Uint64()), im.ClusterID(), t.topicDefaults(p.Image)
 	retention := t.settings(im).BackupRetention
 	if p.Interim {
 		retention = max(retention, minInterimTime)

@@ -281,7 +281,7 @@ func (b *broker) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Reques
 	if err := errors.Join(err, ctx.Err()); err != nil {
 		return nil, err
 	}
-	answer, err := proto.Marshal(b.rig.brokers[to].leader.serve(ctx, q))
+	answer, err := proto.Marshal(b.rig.brokers[to].leader.serveStep(ctx, q))
 	resp := req.ResponseKind()
 	return resp, errors.Join(err, resp.ReadFrom(answer))
 }

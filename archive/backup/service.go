@@ -97,7 +97,7 @@ func (s *Service) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		changed := s.o.Quorum.LeadershipChanged()
 		if s.o.Quorum.IsLeader() {
-			s.control(ctx)
+			s.runAsController(ctx)
 			continue
 		}
 		select {
@@ -108,9 +108,9 @@ func (s *Service) Run(ctx context.Context) error {
 	return nil
 }
 
-// control does the controller's work for one Raft term. It returns when the term has ended and all
+// runAsController does the controller's work for one Raft term. It returns when the term has ended and all
 // that work has stopped.
-func (s *Service) control(ctx context.Context) {
+func (s *Service) runAsController(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -118,8 +118,8 @@ func (s *Service) control(ctx context.Context) {
 	t := newTerm(s, ctx.Done())
 	s.term.Store(t)
 	defer s.term.Store(nil)
-	running.Go(func() { t.backUp(ctx) })
-	running.Go(func() { t.sweep(ctx) })
+	running.Go(func() { t.runBackups(ctx) })
+	running.Go(func() { t.runGarbageCollection(ctx) })
 	for changed := s.o.Quorum.LeadershipChanged(); ctx.Err() == nil && t.isCurrent(); {
 		select {
 		case <-changed:
@@ -133,14 +133,14 @@ func (s *Service) control(ctx context.Context) {
 // on the cluster port.
 func (s *Service) API() protocol.API {
 	return wire.CutStep.Route(func(c *protocol.Call, q *wire.PbCutStep) {
-		wire.CutStep.Reply(c, s.leader.serve(c.Ctx(), q))
+		wire.CutStep.Reply(c, s.leader.serveStep(c.Ctx(), q))
 	})
 }
 
-// call sends one step of a backup's cut to a broker, which may be this one.
-func (s *Service) call(ctx context.Context, to metadata.BrokerID, q *wire.PbCutStep) (a *wire.PbCutAnswer, err error) {
+// sendStep sends one step of a backup's cut to a broker, which may be this one.
+func (s *Service) sendStep(ctx context.Context, to metadata.BrokerID, q *wire.PbCutStep) (a *wire.PbCutAnswer, err error) {
 	if to == s.o.Self {
-		a = s.leader.serve(ctx, q)
+		a = s.leader.serveStep(ctx, q)
 	} else {
 		ctx, cancel := context.WithTimeout(ctx, callTime)
 		defer cancel()
@@ -177,15 +177,15 @@ func (s *Service) Status() private.BackupStatus {
 // Create begins a backup, and waits briefly for it. The client repeats the request with the same
 // q.Ticket to get the progress, and finally the result.
 func (s *Service) Create(ctx context.Context, q private.CreateBackupRequest) (a private.CreatedBackup, err error) {
-	t, err := s.controlling()
+	t, err := s.controllerTerm()
 	if err != nil {
 		return a, err
 	}
-	j, err := t.submit("create "+q.Ticket, func(ctx context.Context, j *job) error {
-		err := t.create(ctx, q.Keep, &j.created)
+	j, err := t.submitJob("create "+q.Ticket, func(ctx context.Context, j *job) error {
+		err := t.createBackup(ctx, q.Keep, &j.created)
 		if err != nil && ctx.Err() == nil && !errors.As(err, new(*archive.RefusedError)) {
 			// Show the failure in the status too, in case a script has ignored the error.
-			t.fail([]private.Note{{Text: err.Error()}})
+			t.recordFailure([]private.Note{{Text: err.Error()}})
 		}
 		return err
 	})
@@ -194,18 +194,18 @@ func (s *Service) Create(ctx context.Context, q private.CreateBackupRequest) (a 
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*uploadWait)
 	defer cancel()
-	if done, err := t.await(ctx, j); done {
+	if done, err := t.awaitJob(ctx, j); done {
 		return j.created, err
 	} else if err != nil {
 		return a, err
 	}
-	return t.waiting(), nil
+	return t.currentProgress(), nil
 }
 
 // Claim makes the cluster the owner of its object store again. If ctx ends first, the work
 // continues in the background, and the next call gets its result.
 func (s *Service) Claim(ctx context.Context, q private.ClaimRequest) (a private.Claimed, err error) {
-	t, err := s.controlling()
+	t, err := s.controllerTerm()
 	if err != nil {
 		return a, err
 	}
@@ -213,12 +213,12 @@ func (s *Service) Claim(ctx context.Context, q private.ClaimRequest) (a private.
 	if q.DryRun {
 		key = "dry claim"
 	}
-	j, err := t.submit(key, func(ctx context.Context, j *job) error { return t.claim(ctx, q.DryRun, &j.claimed) })
+	j, err := t.submitJob(key, func(ctx context.Context, j *job) error { return t.reclaimStore(ctx, q.DryRun, &j.claimed) })
 	if err != nil {
 		return a, err
 	}
-	if done, err := t.await(ctx, j); done {
-		t.forget(j)
+	if done, err := t.awaitJob(ctx, j); done {
+		t.forgetJob(j)
 		return j.claimed, err
 	} else if err != nil {
 		return a, err
@@ -228,7 +228,7 @@ func (s *Service) Claim(ctx context.Context, q private.ClaimRequest) (a private.
 
 // Delete removes a backup.
 func (s *Service) Delete(ctx context.Context, q private.DeleteBackupRequest) (private.Point, error) {
-	t, err := s.controlling()
+	t, err := s.controllerTerm()
 	if err != nil {
 		return private.Point{}, err
 	}
@@ -242,14 +242,14 @@ func (s *Service) Delete(ctx context.Context, q private.DeleteBackupRequest) (pr
 // WriteInterim writes an interim point: a partial backup of whatever has been uploaded so far. The
 // leaders are not asked to upload anything for it.
 func (s *Service) WriteInterim(ctx context.Context) error {
-	t, err := s.controlling()
+	t, err := s.controllerTerm()
 	if err != nil {
 		return err
 	}
 	return t.writeInterim(ctx)
 }
 
-func (s *Service) controlling() (*term, error) {
+func (s *Service) controllerTerm() (*term, error) {
 	if t := s.term.Load(); t != nil {
 		return t, nil
 	}

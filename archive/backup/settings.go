@@ -10,9 +10,9 @@ func (s *Service) settings(im *metadata.Image) config.Archive {
 	return config.ArchiveOf(s.o.Set.Layers(im, ""))
 }
 
-// backedUp returns a function that reports whether a topic has karst.backup=true. It also works for
+// backedUpFilter returns a function that reports whether a topic has karst.backup=true. It also works for
 // topics without a replica on this broker. For the name "" it reports the brokers' default.
-func (s *Service) backedUp(im *metadata.Image) func(topic string) bool {
+func (s *Service) backedUpFilter(im *metadata.Image) func(topic string) bool {
 	l := s.o.Set.Layers(im, "")
 	return func(topic string) bool {
 		l.Topic = im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
@@ -23,7 +23,7 @@ func (s *Service) backedUp(im *metadata.Image) func(topic string) bool {
 
 // enabled reports whether any topic is backed up, or new topics will be by default.
 func (s *Service) enabled(im *metadata.Image) bool {
-	backedUp := s.backedUp(im)
+	backedUp := s.backedUpFilter(im)
 	if backedUp("") {
 		return true
 	}
@@ -35,8 +35,8 @@ func (s *Service) enabled(im *metadata.Image) bool {
 	return false
 }
 
-// defaults returns the settings that apply to a topic which sets none itself.
-func (s *Service) defaults(im *metadata.Image) map[string]string {
+// topicDefaults returns the settings that apply to a topic which sets none itself.
+func (s *Service) topicDefaults(im *metadata.Image) map[string]string {
 	l, values := s.o.Set.Layers(im, ""), map[string]string{}
 	for _, o := range config.Options(config.ScopeTopic) {
 		if v, ok := l.TopicValue(o.Name); ok && !v.Null {

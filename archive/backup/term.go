@@ -87,7 +87,7 @@ func newTerm(s *Service, ended <-chan struct{}) *term {
 		Deleted:  func(n int) { s.metrics.deleted.Add(float64(n)) },
 	})
 	t.stale.Store(true)
-	t.progress("the controller is busy with the store", -1)
+	t.setProgress("the controller is busy with the store", -1)
 	return t
 }
 
@@ -106,9 +106,9 @@ func (t *term) image(ctx context.Context) (*metadata.Image, error) {
 	return im, nil
 }
 
-// backUp is the controller's loop. It takes ownership of an empty store, makes the scheduled
+// runBackups is the controller's loop. It takes ownership of an empty store, makes the scheduled
 // backups, and runs users' requests in between.
-func (t *term) backUp(ctx context.Context) {
+func (t *term) runBackups(ctx context.Context) {
 	poll := time.NewTimer(0)
 	defer poll.Stop()
 	var retry struct {
@@ -135,7 +135,7 @@ func (t *term) backUp(ctx context.Context) {
 				retry.at, retry.failures = time.Time{}, 0
 				continue
 			}
-			t.fail([]private.Note{{Text: err.Error()}})
+			t.recordFailure([]private.Note{{Text: err.Error()}})
 			// Two clusters that compete for one store both give up. The jitter keeps them from
 			// colliding again.
 			backoff := tick.Backoff{First: pollInterval, Max: maxRetryPause, Jitter: true}
@@ -154,13 +154,13 @@ func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 	if t.o.Level() < metadata.ArchiveLevel || im.ClusterID().IsZero() {
 		return tick.Base, nil
 	}
-	if err := t.prepare(ctx); err != nil {
+	if err := t.prepareStore(ctx); err != nil {
 		return 0, err
 	}
 	interval := t.settings(im).BackupInterval
 	enabled := t.enabled(im)
 	if !enabled {
-		t.fail(nil)
+		t.recordFailure(nil)
 	}
 	if interval == 0 || !enabled || restoringCluster(im) {
 		return tick.Until(time.Now(), pollInterval), nil
@@ -173,21 +173,21 @@ func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 		// which must not stop the backups.
 		return min(interval-age, tick.Until(time.Now(), pollInterval)), nil
 	}
-	return 0, t.create(ctx, false, new(private.CreatedBackup))
+	return 0, t.createBackup(ctx, false, new(private.CreatedBackup))
 }
 
-// prepare takes ownership of the object store if that is still empty, and lists its backups unless
+// prepareStore takes ownership of the object store if that is still empty, and lists its backups unless
 // they are known already.
-func (t *term) prepare(ctx context.Context) error {
+func (t *term) prepareStore(ctx context.Context) error {
 	if im := t.o.Quorum.Image(); metadata.ArchivesOf(im).Claim().State == metadata.ClaimNone {
-		if err := t.claimEmpty(ctx); err != nil {
+		if err := t.claimEmptyStore(ctx); err != nil {
 			return err
 		}
 	}
 	if !t.stale.Swap(false) {
 		return nil
 	}
-	err := t.scan(ctx)
+	err := t.scanBackups(ctx)
 	if err != nil {
 		t.stale.Store(true)
 	}
@@ -201,8 +201,8 @@ func restoringCluster(im *metadata.Image) bool {
 	return r.UnderWay() && r.Whole
 }
 
-// scan learns from the store when the last backups were made.
-func (t *term) scan(ctx context.Context) error {
+// scanBackups learns from the store when the last backups were made.
+func (t *term) scanBackups(ctx context.Context) error {
 	t.mu.Lock()
 	t.mu.last, t.mu.good, t.mu.scanned = archive.PointHead{}, archive.PointHead{}, false
 	t.mu.Unlock()
@@ -232,8 +232,8 @@ func (t *term) recordPointLocked(h archive.PointHead) {
 	}
 }
 
-// sweep collects the object store's garbage periodically, until ctx ends.
-func (t *term) sweep(ctx context.Context) {
+// runGarbageCollection collects the object store's garbage periodically, until ctx ends.
+func (t *term) runGarbageCollection(ctx context.Context) {
 	interval := t.settings(t.o.Quorum.Image()).SweepInterval
 	for wait := min(interval, firstSweep); tick.Sleep(ctx.Done(), wait); wait = interval {
 		if metadata.ArchivesOf(t.o.Quorum.Image()).Claim().State == metadata.ClaimNone {
@@ -255,8 +255,8 @@ func (t *term) sweep(ctx context.Context) {
 	}
 }
 
-// fail records why the last attempt gave no complete backup. nil clears the failure.
-func (t *term) fail(notes []private.Note) {
+// recordFailure records why the last attempt gave no complete backup. nil clears the failure.
+func (t *term) recordFailure(notes []private.Note) {
 	t.mu.Lock()
 	repeated := slices.Equal(t.mu.failed, notes)
 	t.setFailedLocked(notes)
@@ -294,21 +294,21 @@ func (t *term) status() private.BackupStatus {
 	return s
 }
 
-func (t *term) progress(waiting string, leftBytes int64) {
+func (t *term) setProgress(waiting string, leftBytes int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mu.progress = private.CreatedBackup{Waiting: waiting, LeftBytes: leftBytes}
 }
 
-func (t *term) waiting() private.CreatedBackup {
+func (t *term) currentProgress() private.CreatedBackup {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.mu.progress
 }
 
-// submit queues a job under key. If a job with that key is still remembered, it returns that job
+// submitJob queues a job under key. If a job with that key is still remembered, it returns that job
 // and queues nothing.
-func (t *term) submit(key string, run func(context.Context, *job) error) (*job, error) {
+func (t *term) submitJob(key string, run func(context.Context, *job) error) (*job, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if i := slices.IndexFunc(t.mu.jobs, func(j *job) bool { return j.key == key }); i >= 0 {
@@ -324,15 +324,15 @@ func (t *term) submit(key string, run func(context.Context, *job) error) (*job, 
 	}
 }
 
-func (t *term) forget(j *job) {
+func (t *term) forgetJob(j *job) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mu.jobs = slices.DeleteFunc(t.mu.jobs, func(o *job) bool { return o == j })
 }
 
-// await waits until a job is done or ctx ends. It returns the job's error, or a
+// awaitJob waits until a job is done or ctx ends. It returns the job's error, or a
 // *quorum.NotLeaderError if this broker has stopped being the controller.
-func (t *term) await(ctx context.Context, j *job) (done bool, err error) {
+func (t *term) awaitJob(ctx context.Context, j *job) (done bool, err error) {
 	select {
 	case <-j.done:
 		if j.err == nil || t.isCurrent() {

@@ -22,7 +22,7 @@ func (report Collector) Collect(out chan<- prometheus.Metric) {
 	a, g := report(), gauges(out)
 	if a.Store != "" {
 		g.set("archive_halted", "1 if the broker may not write to its store.", oneIf(a.Halted != ""))
-		g.topics(a)
+		g.exportTopics(a)
 	}
 	if b := a.Backups; b != nil {
 		g.set("backup_sweep_failing", "1 if the last sweep failed.", oneIf(b.SweepError != ""))
@@ -50,10 +50,10 @@ func (g gauges) set(name, help string, value float64) {
 	}
 }
 
-// topics exports the metrics of each topic. A broker counts only the partitions that it leads, so
+// exportTopics exports the metrics of each topic. A broker counts only the partitions that it leads, so
 // the sum over all brokers is right. Every broker knows a topic's archived bytes, so only the
 // controller exports those.
-func (g gauges) topics(a private.Archive) {
+func (g gauges) exportTopics(a private.Archive) {
 	byTopic := func(name, help string) func(string, float64) {
 		d := prometheus.NewDesc("karst_archive_"+name, help, []string{"topic"}, nil)
 		return func(topic string, value float64) {

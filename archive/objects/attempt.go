@@ -32,7 +32,7 @@ const progressBytes = 256 << 10
 
 var errEnded = errors.New("cannot read more upload data: the request has ended")
 
-func begin(ctx context.Context, timeout time.Duration) *attempt {
+func beginAttempt(ctx context.Context, timeout time.Duration) *attempt {
 	a := &attempt{timeout: timeout}
 	a.ctx, a.cancel = context.WithCancelCause(ctx)
 	a.timer = time.AfterFunc(timeout, func() { a.cancel(fmt.Errorf("the store did not answer within %v", timeout)) })

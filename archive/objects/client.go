@@ -65,8 +65,8 @@ func (c *Client) Close() {
 func (c *Client) Put(ctx context.Context, name string, body Body) error {
 	return c.do(ctx, Put, name, func(a *attempt) error {
 		stored, sent := name, a.watchBody(body)
-		if c.seals(name) {
-			stored, sent = sealedName(name), c.o.Keys.seal(name, sent)
+		if c.encrypts(name) {
+			stored, sent = encryptedName(name), c.o.Keys.encrypt(name, sent)
 		}
 		if err := c.backend.Put(a.ctx, stored, sent); err != nil {
 			return err
@@ -90,7 +90,7 @@ func (c *Client) Get(ctx context.Context, name string) (content []byte, err erro
 			return err
 		}
 		content = make([]byte, plainSize(size))
-		return c.o.Keys.open(name, r, size, span{p: content, toEnd: true})
+		return c.o.Keys.decrypt(name, r, size, contentRange{p: content, toEnd: true})
 	})
 	if err != nil {
 		return nil, err
@@ -109,7 +109,7 @@ func (c *Client) GetRange(ctx context.Context, name string, offset int64, p []by
 	return c.read(ctx, name, func(a *attempt, sealed bool) error {
 		from, length := offset, int64(len(p))
 		if sealed {
-			from, length = sealedRange(from, length)
+			from, length = encryptedRange(from, length)
 		}
 		r, size, err := a.open(c.backend, storedName(name, sealed), from, length)
 		if err != nil {
@@ -118,7 +118,7 @@ func (c *Client) GetRange(ctx context.Context, name string, offset int64, p []by
 		defer r.close()
 		switch {
 		case sealed:
-			return c.o.Keys.open(name, r, size, span{offset: offset, p: p})
+			return c.o.Keys.decrypt(name, r, size, contentRange{offset: offset, p: p})
 		case size < length:
 			return errShort(offset + length)
 		}
@@ -134,15 +134,15 @@ func errShort(end int64) error { return fmt.Errorf("%w: it has fewer than %d byt
 // readable, and a missing key is not mistaken for a missing object.
 func (c *Client) read(ctx context.Context, name string, get func(a *attempt, sealed bool) error) error {
 	return c.do(ctx, Get, name, func(a *attempt) error {
-		err := get(a, c.seals(name))
-		if errors.Is(err, ErrNotFound) && sealable(name) {
-			return get(a, !c.seals(name))
+		err := get(a, c.encrypts(name))
+		if errors.Is(err, ErrNotFound) && isEncryptable(name) {
+			return get(a, !c.encrypts(name))
 		}
 		return err
 	})
 }
 
-func (c *Client) seals(name string) bool { return len(c.o.Keys) > 0 && sealable(name) }
+func (c *Client) encrypts(name string) bool { return len(c.o.Keys) > 0 && isEncryptable(name) }
 
 // List implements Store.
 func (c *Client) List(ctx context.Context, dir string, each func(Object) error) error {
@@ -157,10 +157,10 @@ func (c *Client) List(ctx context.Context, dir string, each func(Object) error) 
 			return err
 		}
 		for _, o := range page {
-			if !isName(o.Name) {
+			if !isValidName(o.Name) {
 				continue
 			}
-			if name, sealed := unsealedName(o.Name); sealed {
+			if name, sealed := plainName(o.Name); sealed {
 				o = Object{Name: name, Size: plainSize(o.Size)}
 			}
 			if err := each(o); err != nil {
@@ -176,12 +176,12 @@ func (c *Client) List(ctx context.Context, dir string, each func(Object) error) 
 func (c *Client) Delete(ctx context.Context, names ...string) error {
 	var stored []string
 	for _, name := range names {
-		if !isName(name) {
+		if !isValidName(name) {
 			return fmt.Errorf("delete %q: %w", name, errName)
 		}
 		stored = append(stored, name)
-		if sealable(name) {
-			stored = append(stored, sealedName(name))
+		if isEncryptable(name) {
+			stored = append(stored, encryptedName(name))
 		}
 	}
 	for batch := range slices.Chunk(stored, DeleteBatch) {
@@ -195,10 +195,10 @@ func (c *Client) Delete(ctx context.Context, names ...string) error {
 
 var errName = fmt.Errorf("%w: not the name of an object", ErrRefused)
 
-// isName reports whether name is valid for an object. It rejects paths that could escape the
+// isValidName reports whether name is valid for an object. It rejects paths that could escape the
 // store's prefix, the folder markers that some S3 tools create, and hidden files, such as Dir's
 // temporary files and those that file systems create.
-func isName(name string) bool {
+func isValidName(name string) bool {
 	return fs.ValidPath(name) && !strings.HasPrefix(name, ".") && !strings.Contains(name, "/.")
 }
 
@@ -207,21 +207,21 @@ func (c *Client) do(ctx context.Context, op Op, name string, request func(*attem
 	switch {
 	case c.o.ReadOnly && (op == Put || op == Delete):
 		return fmt.Errorf("%s %s: %w: the store was opened for reading only", op, name, ErrRefused)
-	case op == List && name != "" && !(strings.HasSuffix(name, "/") && isName(name[:len(name)-1])),
-		op != List && !isName(name):
+	case op == List && name != "" && !(strings.HasSuffix(name, "/") && isValidName(name[:len(name)-1])),
+		op != List && !isValidName(name):
 		return fmt.Errorf("%s %q: %w", op, name, errName)
 	}
 	for n := 1; ; n++ {
 		if err = c.try(ctx, op, request); err == nil {
 			return nil
 		}
-		if n == c.o.Attempts || isFinal(err) || !tick.Sleep(ctx.Done(), backoff.Pause(n-1)) {
+		if n == c.o.Attempts || isPermanent(err) || !tick.Sleep(ctx.Done(), backoff.Pause(n-1)) {
 			return fmt.Errorf("%s %s: %w", op, cmp.Or(name, "the prefix"), err)
 		}
 	}
 }
 
-func isFinal(err error) bool {
+func isPermanent(err error) bool {
 	final := []error{ErrNotFound, ErrDenied, ErrRefused, ErrDamaged, ErrNoKey, ErrWrongKey}
 	_, ofBody := errors.AsType[bodyError](err)
 	return ofBody || slices.ContainsFunc(final, func(e error) bool { return errors.Is(err, e) })
@@ -235,7 +235,7 @@ func (c *Client) try(ctx context.Context, op Op, request func(*attempt) error) e
 		return err
 	}
 	defer c.slots[op].Release()
-	began, a := time.Now(), begin(ctx, c.o.Timeout)
+	began, a := time.Now(), beginAttempt(ctx, c.o.Timeout)
 	err := a.end(request(a))
 	if ctx.Err() != nil && err != nil {
 		return ctx.Err() // the caller gave up, which the metrics must not count as a store error

@@ -56,8 +56,8 @@ func NewDir(root string) *Dir {
 	return d
 }
 
-// start runs call in a goroutine, and returns the channel of its result.
-func (d *Dir) start(ctx context.Context, call func() error) <-chan error {
+// runInBackground runs call in a goroutine, and returns the channel of its result.
+func (d *Dir) runInBackground(ctx context.Context, call func() error) <-chan error {
 	done := make(chan error, 1)
 	select {
 	case d.calls <- struct{}{}:
@@ -84,7 +84,7 @@ func wait(ctx context.Context, done <-chan error) error {
 	}
 }
 
-func (d *Dir) file(name string) string { return filepath.Join(d.root, filepath.FromSlash(name)) }
+func (d *Dir) pathOf(name string) string { return filepath.Join(d.root, filepath.FromSlash(name)) }
 
 func (d *Dir) copy(w io.Writer, r io.Reader) error {
 	buffer := d.buffers.Get().(*[progressBytes]byte)
@@ -97,14 +97,14 @@ func (d *Dir) copy(w io.Writer, r io.Reader) error {
 // Put implements Backend. Its goroutine may still read body after Put has returned; the Client
 // makes those reads fail.
 func (d *Dir) Put(ctx context.Context, name string, body Body) error {
-	return wait(ctx, d.start(ctx, func() error {
+	return wait(ctx, d.runInBackground(ctx, func() error {
 		tmp := filepath.Join(d.root, tmpDir, rand.Text())
 		err := d.write(tmp, body)
 		if err == nil {
 			err = ctx.Err()
 		}
 		if err == nil {
-			err = d.publish(tmp, name)
+			err = d.renameIntoPlace(tmp, name)
 		}
 		if err != nil {
 			_ = d.fs.Remove(tmp)
@@ -116,7 +116,7 @@ func (d *Dir) Put(ctx context.Context, name string, body Body) error {
 }
 
 func (d *Dir) write(tmp string, body Body) error {
-	if err := d.prepare(); err != nil {
+	if err := d.prepareRoot(); err != nil {
 		return err
 	}
 	f, err := d.fs.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640)
@@ -132,9 +132,9 @@ func (d *Dir) write(tmp string, body Body) error {
 	return errors.Join(err, f.Close())
 }
 
-// prepare creates the root directory and removes stale temporary files. It does so at the first
+// prepareRoot creates the root directory and removes stale temporary files. It does so at the first
 // upload, and then once in each leftoverAge.
-func (d *Dir) prepare() error {
+func (d *Dir) prepareRoot() error {
 	now, tmp := time.Now(), filepath.Join(d.root, tmpDir)
 	if now.Sub(time.Unix(d.cleanedAt.Load(), 0)) < leftoverAge {
 		return nil
@@ -161,18 +161,18 @@ func (d *Dir) prepare() error {
 	return err
 }
 
-// publish renames a temporary file to its object's name. It then syncs every directory up to the
+// renameIntoPlace renames a temporary file to its object's name. It then syncs every directory up to the
 // root, because a concurrent upload may have created one of them and not synced it yet.
-func (d *Dir) publish(tmp, name string) error {
-	if err := d.fs.MkdirAll(d.file(path.Dir(name)), 0o750); err != nil {
+func (d *Dir) renameIntoPlace(tmp, name string) error {
+	if err := d.fs.MkdirAll(d.pathOf(path.Dir(name)), 0o750); err != nil {
 		return err
 	}
-	if err := d.fs.Rename(tmp, d.file(name)); err != nil {
+	if err := d.fs.Rename(tmp, d.pathOf(name)); err != nil {
 		return err
 	}
 	for dir := name; dir != "."; {
 		dir = path.Dir(dir)
-		if err := vfs.SyncDirIfPossible(d.fs, d.file(dir)); err != nil {
+		if err := vfs.SyncDirIfPossible(d.fs, d.pathOf(dir)); err != nil {
 			return err
 		}
 	}
@@ -185,8 +185,8 @@ func (d *Dir) Open(ctx context.Context, name string, offset, length int64) (io.R
 	context.AfterFunc(ctx, func() { _ = w.CloseWithError(ctx.Err()) })
 	var n int64
 	opened := make(chan error, 1)
-	d.start(ctx, func() error {
-		f, size, err := d.openFile(d.file(name))
+	d.runInBackground(ctx, func() error {
+		f, size, err := d.openFile(d.pathOf(name))
 		n = max(0, size-offset)
 		if length >= 0 {
 			n = min(n, length)
@@ -222,26 +222,26 @@ func (d *Dir) openFile(name string) (vfs.File, int64, error) {
 // List implements Backend. The token is the path of the last directory that the previous page
 // covered.
 func (d *Dir) List(ctx context.Context, dir, token string) ([]Object, string, error) {
-	w := walk{d: d}
+	w := listingWalk{d: d}
 	if token != "" {
 		w.after = strings.Split(token, "/")
 	}
-	if err := wait(ctx, d.start(ctx, func() error { return w.visit(path.Clean(dir)) })); err != nil {
+	if err := wait(ctx, d.runInBackground(ctx, func() error { return w.visit(path.Clean(dir)) })); err != nil {
 		return nil, "", err
 	}
 	return w.page, w.next, nil
 }
 
-// walk collects one page of a listing. It lists a directory's files before its subdirectories, and
+// listingWalk collects one page of a listing. It lists a directory's files before its subdirectories, and
 // never splits one directory's files between pages.
-type walk struct {
+type listingWalk struct {
 	d     *Dir
 	after []string
 	page  []Object
 	next  string
 }
 
-func (w *walk) visit(dir string) error {
+func (w *listingWalk) visit(dir string) error {
 	parts := strings.Split("./"+dir, "/")
 	if dir == "." {
 		parts = parts[:1]
@@ -250,7 +250,7 @@ func (w *walk) visit(dir string) error {
 	if listed && !slices.Equal(parts, w.after[:min(len(parts), len(w.after))]) {
 		return nil // earlier pages have covered this directory and everything below it
 	}
-	entries, err := w.d.fs.ReadDir(w.d.file(dir))
+	entries, err := w.d.fs.ReadDir(w.d.pathOf(dir))
 	if err != nil {
 		return ignoreMissing(err)
 	}
@@ -268,7 +268,7 @@ func (w *walk) visit(dir string) error {
 		w.next = strings.Join(parts, "/")
 	}
 	for _, e := range entries {
-		if w.next == "" && e.IsDir() && isName(e.Name()) && e.Name() != "lost+found" {
+		if w.next == "" && e.IsDir() && isValidName(e.Name()) && e.Name() != "lost+found" {
 			if err := w.visit(path.Join(dir, e.Name())); err != nil {
 				return err
 			}
@@ -287,17 +287,17 @@ func ignoreMissing(err error) error {
 // Delete implements Backend. It also removes the directories that become empty. If that makes a
 // concurrent upload fail, the Client retries the upload.
 func (d *Dir) Delete(ctx context.Context, names []string) error {
-	return wait(ctx, d.start(ctx, func() error {
+	return wait(ctx, d.runInBackground(ctx, func() error {
 		for _, name := range names {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			if err := d.fs.Remove(d.file(name)); ignoreMissing(err) != nil {
+			if err := d.fs.Remove(d.pathOf(name)); ignoreMissing(err) != nil {
 				return err
 			} else if err != nil {
 				continue
 			}
-			for dir := path.Dir(name); strings.Contains(dir, "/") && d.fs.Remove(d.file(dir)) == nil; {
+			for dir := path.Dir(name); strings.Contains(dir, "/") && d.fs.Remove(d.pathOf(dir)) == nil; {
 				dir = path.Dir(dir)
 			}
 		}

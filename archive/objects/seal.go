@@ -96,21 +96,21 @@ func nonce(header []byte, position int64) []byte {
 	return binary.BigEndian.AppendUint32(bytes.Clone(header[6:headerBytes]), uint32(position))
 }
 
-func sealable(name string) bool { return path.Ext(name) != "" }
+func isEncryptable(name string) bool { return path.Ext(name) != "" }
 
-func sealedName(name string) string {
+func encryptedName(name string) string {
 	ext := path.Ext(name)
 	return strings.TrimSuffix(name, ext) + sealedMark + ext
 }
 
 func storedName(name string, sealed bool) string {
 	if sealed {
-		return sealedName(name)
+		return encryptedName(name)
 	}
 	return name
 }
 
-func unsealedName(stored string) (name string, sealed bool) {
+func plainName(stored string) (name string, sealed bool) {
 	ext := path.Ext(stored)
 	stem, sealed := strings.CutSuffix(strings.TrimSuffix(stored, ext), sealedMark)
 	return stem + ext, sealed
@@ -120,26 +120,26 @@ func chunksOf(size, each int64) int64 { return max(1, (size+each-1)/each) }
 
 func plainSize(sealed int64) int64 { return max(0, sealed-chunksOf(sealed, sealedChunk)*sealBytes) }
 
-// sealedRange returns the byte range of the encrypted chunks that hold a given range of the plain
+// encryptedRange returns the byte range of the encrypted chunks that hold a given range of the plain
 // content.
-func sealedRange(offset, length int64) (from, n int64) {
+func encryptedRange(offset, length int64) (from, n int64) {
 	from = offset / chunkBytes * sealedChunk
 	return from, chunksOf(offset+length, chunkBytes)*sealedChunk - from
 }
 
-func (keys Keys) seal(name string, b Body) Body {
+func (keys Keys) encrypt(name string, b Body) Body {
 	header := [headerBytes]byte{sealVersion}
 	copy(header[2:], keys[0].id[:])
 	_, _ = rand.Read(header[6:]) // never fails
 	aead := keys[0].cipherOf(name)
 	return Body{Size: b.Size + chunksOf(b.Size, chunkBytes)*sealBytes, Open: func() io.Reader {
 		buffer := make([]byte, min(b.Size, chunkBytes)+sealBytes)
-		return &sealer{r: b.Open(), left: b.Size, aead: aead, header: header, buffer: buffer}
+		return &encryptingReader{r: b.Open(), left: b.Size, aead: aead, header: header, buffer: buffer}
 	}}
 }
 
-// sealer encrypts what it reads.
-type sealer struct {
+// encryptingReader encrypts what it reads.
+type encryptingReader struct {
 	r              io.Reader
 	left, position int64 // the plain bytes still to read, and the index of the next chunk
 	aead           cipher.AEAD
@@ -147,7 +147,7 @@ type sealer struct {
 	buffer, ready  []byte
 }
 
-func (s *sealer) Read(p []byte) (int, error) {
+func (s *encryptingReader) Read(p []byte) (int, error) {
 	if len(s.ready) == 0 {
 		if s.header[1] == 1 {
 			return 0, io.EOF
@@ -168,16 +168,16 @@ func (s *sealer) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// span is a part of an object's content.
-type span struct {
+// contentRange is a part of an object's content.
+type contentRange struct {
 	offset int64
 	p      []byte
 	toEnd  bool // the span must be the end of the object
 }
 
-// open decrypts chunks from r into want.p. r has size bytes, and begins with the chunk that holds
+// decrypt decrypts chunks from r into want.p. r has size bytes, and begins with the chunk that holds
 // the first wanted byte.
-func (keys Keys) open(name string, r io.Reader, size int64, want span) error {
+func (keys Keys) decrypt(name string, r io.Reader, size int64, want contentRange) error {
 	if len(keys) == 0 {
 		return ErrNoKey
 	}
@@ -195,7 +195,7 @@ func (keys Keys) open(name string, r io.Reader, size int64, want span) error {
 			return err
 		}
 		if aead == nil {
-			key, err := keys.of(name, chunk, position)
+			key, err := keys.keyForChunk(name, chunk, position)
 			if err != nil {
 				return err
 			}
@@ -210,7 +210,7 @@ func (keys Keys) open(name string, r io.Reader, size int64, want span) error {
 		last := chunk[1] == 1
 		switch {
 		case want.toEnd && last != (size == 0):
-			return fmt.Errorf("%w: truncated or extended: it does not end where it ended when it was written", ErrDamaged)
+			return fmt.Errorf("%w: wrong length: it does not end where it ended when it was written", ErrDamaged)
 		case len(p) == 0 && (last || !want.toEnd):
 			return nil
 		}
@@ -222,9 +222,9 @@ func errAltered(position int64) error {
 		"another name", ErrDamaged, position*sealedChunk)
 }
 
-// of returns the key whose id a chunk carries. If the id is unknown but one of the keys decrypts
+// keyForChunk returns the key whose id a chunk carries. If the id is unknown but one of the keys decrypts
 // the chunk anyway, the error says that the object is damaged, and not that a key is missing.
-func (keys Keys) of(name string, chunk []byte, position int64) (Key, error) {
+func (keys Keys) keyForChunk(name string, chunk []byte, position int64) (Key, error) {
 	id := [4]byte(chunk[2:])
 	if i := slices.IndexFunc(keys, func(k Key) bool { return k.id == id }); i >= 0 {
 		return keys[i], nil

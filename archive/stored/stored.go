@@ -63,7 +63,7 @@ func (p Partition) Blocks(ctx context.Context, piece archive.Piece, blocks []arc
 	if err := p.Store.GetRange(ctx, key, from, buffer[:size]); err != nil {
 		return nil, err
 	}
-	return checked(key, blocks, buffer[:size])
+	return verifyBlocks(key, blocks, buffer[:size])
 }
 
 // Whole returns all batches of a piece. It reads the batches and their index in one request.
@@ -76,10 +76,10 @@ func (p Partition) Whole(ctx context.Context, piece archive.Piece) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	return checked(key, index.Blocks, object[:piece.Bytes])
+	return verifyBlocks(key, index.Blocks, object[:piece.Bytes])
 }
 
-func checked(key string, blocks []archive.Block, batches []byte) ([]byte, error) {
+func verifyBlocks(key string, blocks []archive.Block, batches []byte) ([]byte, error) {
 	for _, b := range blocks {
 		if err := b.Check(key, batches[b.Position-blocks[0].Position:][:b.Bytes]); err != nil {
 			return nil, err

@@ -105,7 +105,7 @@ func (l *Log) afterAppend(a Appended, err error) (Appended, error) {
 		err = l.Sync()
 	}
 	if err != nil {
-		l.health.report()
+		l.health.reportOffline()
 		return Appended{First: -1, Last: -1, AppendTime: -1, LogStart: l.start.Load(), End: l.end.Load()}, err
 	}
 	return a, nil

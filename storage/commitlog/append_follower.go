@@ -27,11 +27,11 @@ func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
 	now := l.o.Wall()
 	l.writer.mu.Lock()
 	l.writer.startEpochLocked()
-	batches, err := l.writer.splitLocked(epoch, p)
+	batches, err := l.writer.splitBatchesLocked(epoch, p)
 	if newest := l.epochs.Load().current.Epoch; err == nil && epoch < newest {
 		err = &StaleEpochError{Epoch: epoch, Newest: newest}
 	}
-	if jump := lastJump(l.end.Load(), batches); err == nil && jump > 0 {
+	if jump := lastGapEnd(l.end.Load(), batches); err == nil && jump > 0 {
 		if err = l.removals.raise(0); err == nil {
 			err = l.gaps.skipped.raise(l.fs(), l.path(), jump)
 		}
@@ -39,7 +39,7 @@ func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
 	}
 	for err == nil && len(batches) > 0 {
 		var n int
-		n, err = l.writer.copyRunLocked(p, batches, now)
+		n, err = l.writer.writeBatchesLocked(p, batches, now)
 		for _, b := range batches[:n] {
 			p = p[len(b):]
 		}
@@ -53,9 +53,9 @@ func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
 	return a.End, err
 }
 
-// lastJump returns the base offset of the last batch that has a gap before it, if the batches are
+// lastGapEnd returns the base offset of the last batch that has a gap before it, if the batches are
 // appended to a log that ends at offset end. It returns 0 if there is no gap.
-func lastJump(end int64, batches []batch.Batch) (base int64) {
+func lastGapEnd(end int64, batches []batch.Batch) (base int64) {
 	for _, b := range batches {
 		if b.BaseOffset() > end {
 			base = b.BaseOffset()
@@ -80,10 +80,10 @@ func (w *writer) startsInside(p []byte) (base int64, inside bool) {
 	return b.BaseOffset(), b.BaseOffset() >= 0 && b.BaseOffset() < start && b.LastOffset() >= start
 }
 
-// splitLocked splits p into batches and checks all of them before the first is written. follows is
+// splitBatchesLocked splits p into batches and checks all of them before the first is written. follows is
 // the epoch of the leader that the follower follows. Batches of a newer epoch are refused: the
 // leader's log may have changed since the follower checked it for divergence.
-func (w *writer) splitLocked(follows int32, p []byte) ([]batch.Batch, error) {
+func (w *writer) splitBatchesLocked(follows int32, p []byte) ([]batch.Batch, error) {
 	if err := w.health.check(); err != nil {
 		return nil, err
 	}
@@ -113,10 +113,10 @@ func (w *writer) splitLocked(follows int32, p []byte) ([]batch.Batch, error) {
 	}
 }
 
-// copyRunLocked writes the first batches with one system call, as many as fit into the active
+// writeBatchesLocked writes the first batches with one system call, as many as fit into the active
 // segment, and returns their number. A control batch is written alone. p holds the same batches as
 // bytes.
-func (w *writer) copyRunLocked(p []byte, batches []batch.Batch, now time.Time) (n int, err error) {
+func (w *writer) writeBatchesLocked(p []byte, batches []batch.Batch, now time.Time) (n int, err error) {
 	if err := w.makeRoomLocked(batches[0], batches[0].BaseOffset(), now); err != nil {
 		return 0, err
 	}

@@ -109,7 +109,7 @@ func RestartAfter(l *Log, epoch int32, a Archived) error {
 		if err := l.truncator.restartAfterLocked(a, ps); err != nil {
 			return err
 		}
-		return l.removals.truncated()
+		return l.removals.afterTruncation()
 	})
 }
 
@@ -136,7 +136,7 @@ func (t *truncator) restartAfterLocked(a Archived, ps *producer.State) error {
 	}
 	history.current = files.EpochStart{Epoch: t.epochs.Load().current.Epoch, Start: a.End}
 	t.epochs.Store(history)
-	t.beginLocked(s, a.Start, ps)
+	t.publishEmptyLogLocked(s, a.Start, ps)
 	t.writer.mu.snapshotAt = a.End
 	return t.truncateEpochsLocked(a.End)
 }
@@ -173,7 +173,7 @@ func (r *recovery) archivedEpochs(stored []files.EpochStart) (*epochList, error)
 // checkArchivedProducers reports damage if a log has archived offsets but no producer snapshot at
 // its first segment. A transaction that is still open there would be forgotten, and its records
 // would look committed.
-func (c *completeness) checkArchivedProducers() (*files.CorruptError, error) {
+func (c *completenessCheck) checkArchivedProducers() (*files.CorruptError, error) {
 	if len(c.Bases) == 0 || c.lowestStart(c.Bases[0]) >= c.Bases[0] || c.recordedStart() >= c.Bases[0] {
 		return nil, nil
 	}

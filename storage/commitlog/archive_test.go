@@ -219,7 +219,7 @@ func TestCompactionStopsAtThePointerAndPauses(t *testing.T) {
 func archivedState(start int64, batches []batch.Batch) Archived {
 	epochs, ps := &epochList{last: -1}, producer.NewState(100)
 	for _, b := range batches {
-		epochs = epochs.with(b.LeaderEpoch(), b.BaseOffset())
+		epochs = epochs.withEpochAt(b.LeaderEpoch(), b.BaseOffset())
 		if m, ok := producer.ParseMarker(b); ok {
 			ps.ApplyMarker(m, fixture.T0.UnixMilli())
 		} else {

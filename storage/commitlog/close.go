@@ -13,7 +13,7 @@ func (l *Log) Close() error {
 	if l.closed.Swap(true) {
 		return nil
 	}
-	defer l.health.report()
+	defer l.health.reportOffline()
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
 	l.loader.mu.Lock()
@@ -24,7 +24,7 @@ func (l *Log) Close() error {
 		return err
 	}
 	l.writer.mu.Lock() // waits for an append that is in flight; later ones are refused
-	l.health.refuse(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
+	l.health.refuseAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
 	l.writer.mu.Unlock()
 	err := l.syncer.closeFiles()
 	if err == nil {
@@ -57,7 +57,7 @@ func (sy *syncer) closeFiles() error {
 		}
 	}
 	if x := active.mem.Load(); x != nil {
-		active.seal(x)
+		active.storeIndexChecksum(x)
 	}
 	if err := sy.writer.writeEpochs(); err != nil {
 		return err
@@ -75,12 +75,12 @@ func (sy *syncer) closeFiles() error {
 // Abandon closes the log without writing anything, after a disk failure or for a deletion. Reads in flight complete.
 func (l *Log) Abandon() {
 	l.closed.Store(true)
-	l.health.refuse(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
+	l.health.refuseAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
 	l.releaseFiles()
 }
 
 func (l *Log) releaseFiles() {
-	l.health.refuse(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
+	l.health.refuseAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
 	if l.segments.loaded() {
 		for _, s := range l.segments.all() {
 			s.retire()

@@ -124,7 +124,7 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 	if err := cp.log.Load(); err != nil {
 		return CompactStats{}, err
 	}
-	defer cp.health.report()
+	defer cp.health.reportOffline()
 	c, err := cp.cleanable(o.Now)
 	if err != nil || c.dirtyBytes == 0 {
 		return CompactStats{}, err
@@ -162,8 +162,8 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 // ErrReplaced says that a truncation or deletion removed the segments that a compaction or move was working on.
 var ErrReplaced = errors.New("operation interrupted: the log was truncated or deleted meanwhile")
 
-// cleanable is the range of a log that may be compacted.
-type cleanable struct {
+// cleanableRange is the range of a log that may be compacted.
+type cleanableRange struct {
 	segs  []*segment // all segments of the log
 	n     int        // the first n segments may be compacted
 	dirty int64      // first offset that was not cleaned yet
@@ -174,7 +174,7 @@ type cleanable struct {
 }
 
 // ratio is the dirty share of the cleanable bytes (min.cleanable.dirty.ratio).
-func (c *cleanable) ratio() float64 {
+func (c *cleanableRange) ratio() float64 {
 	if c.dirtyBytes == 0 {
 		return 0
 	}
@@ -183,8 +183,8 @@ func (c *cleanable) ratio() float64 {
 
 // cleanable determines what may be cleaned now: whole segments below the last stable offset, older than
 // min.compaction.lag.ms, on disk, and not the active one (Kafka: LogCleanerManager.cleanableOffsets).
-func (cp *Compactor) cleanable(now time.Time) (cleanable, error) {
-	c := cleanable{segs: cp.segments.all()}
+func (cp *Compactor) cleanable(now time.Time) (cleanableRange, error) {
+	c := cleanableRange{segs: cp.segments.all()}
 	limit := min(cp.stableOffset(), cp.synced.Load())
 	if config := cp.config.Load(); config.Hold || cp.pauses.Load() > 0 {
 		limit = -1
@@ -222,12 +222,12 @@ func (cp *Compactor) cleanable(now time.Time) (cleanable, error) {
 		c.dirtyBytes += c.segs[first].size.Load()
 	}
 	var err error
-	c.forced, err = cp.overdue(&c, now)
+	c.forced, err = cp.exceedsMaxLag(&c, now)
 	return c, err
 }
 
-// overdue reports whether the oldest record that was not cleaned is older than max.compaction.lag.ms.
-func (cp *Compactor) overdue(c *cleanable, now time.Time) (bool, error) {
+// exceedsMaxLag reports whether the oldest record that was not cleaned is older than max.compaction.lag.ms.
+func (cp *Compactor) exceedsMaxLag(c *cleanableRange, now time.Time) (bool, error) {
 	maximum := cp.config.Load().MaxCompactionLag
 	if maximum == math.MaxInt64 || c.dirtyBytes == 0 {
 		return false, nil

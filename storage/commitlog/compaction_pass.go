@@ -18,7 +18,7 @@ type compactionPass struct {
 	cp      *Compactor
 	ctx     context.Context // the context of that call
 	o       CompactOptions
-	c       cleanable
+	c       cleanableRange
 	keys    *keyMap
 	upper   int64 // the key map holds all keys of the offsets [c.dirty, upper)
 	aborted []files.TxnEntry
@@ -70,7 +70,7 @@ func (p *compactionPass) collectKeys() error {
 	dirty := p.c.segs[first:p.c.n]
 	records := int64(0)
 	for i, s := range dirty {
-		err := s.walkBatches(first+i, p.c.dirty, math.MaxInt64, func(w *walked) error {
+		err := s.walkBatches(first+i, p.c.dirty, math.MaxInt64, func(w *visitedBatch) error {
 			records += int64(w.header.RecordCount())
 			return p.ctx.Err()
 		})
@@ -82,7 +82,7 @@ func (p *compactionPass) collectKeys() error {
 	txns := newTxnTracker(p.aborted)
 	p.upper, p.markers = p.c.end, map[int64]int64{}
 	for _, s := range dirty {
-		err := p.batches(s, p.c.dirty, func(b batch.Batch) error {
+		err := p.visitBatches(s, p.c.dirty, func(b batch.Batch) error {
 			if b.Control() {
 				p.markers[b.ProducerID()] = b.BaseOffset()
 			}
@@ -125,9 +125,9 @@ func (p *compactionPass) addKeys(b batch.Batch) error {
 	return r.Err()
 }
 
-// batches verifies the checksums of a segment's batches and visits them, beginning with the batch
+// visitBatches verifies the checksums of a segment's batches and visits them, beginning with the batch
 // that holds offset from. A batch that cannot be decompressed counts as damage too.
-func (p *compactionPass) batches(s *segment, from int64, visit func(batch.Batch) error) error {
+func (p *compactionPass) visitBatches(s *segment, from int64, visit func(batch.Batch) error) error {
 	f, err := s.file.acquire()
 	if err != nil {
 		return asErrReplaced(err)
@@ -148,8 +148,8 @@ func (p *compactionPass) batches(s *segment, from int64, visit func(batch.Batch)
 			continue
 		}
 		if err == nil {
-			if h, err = sc.whole(h); err == nil {
-				err = sc.checksum(h)
+			if h, err = sc.wholeBatch(h); err == nil {
+				err = sc.verifyChecksum(h)
 			}
 		}
 		if err != nil {
@@ -157,7 +157,7 @@ func (p *compactionPass) batches(s *segment, from int64, visit func(batch.Batch)
 		}
 		err = visit(h)
 		if bad, ok := errors.AsType[*batch.InvalidError](err); ok {
-			return sc.bad(bad.Error(), 0, 0)
+			return sc.errCorrupt(bad.Error(), 0, 0)
 		}
 		if err == nil {
 			err = p.countBytes(int64(len(h)), &p.stats.Read)
@@ -204,7 +204,7 @@ func (p *compactionPass) groups() [][]*segment {
 			size += segs[j].size.Load()
 			index += segs[j].indexSize()
 			fits := size <= int64(cfg.SegmentBytes) && index <= int(cfg.SegmentIndexBytes) && segs[j+1].base-1-segs[i].base <= files.MaxRelOffset
-			if j > i && (!fits || cfg.tooFarApart(segs[i], segs[j])) {
+			if j > i && (!fits || cfg.exceedsSegmentAge(segs[i], segs[j])) {
 				break
 			}
 			j++
@@ -215,9 +215,9 @@ func (p *compactionPass) groups() [][]*segment {
 	return out
 }
 
-// tooFarApart reports whether two segments span more than segment.ms in a log with retention by time. A merged segment is
+// exceedsSegmentAge reports whether two segments span more than segment.ms in a log with retention by time. A merged segment is
 // as young as its newest record, so repeated merging would keep old records forever.
-func (c *Config) tooFarApart(first, last *segment) bool {
+func (c *Config) exceedsSegmentAge(first, last *segment) bool {
 	if !c.Delete || c.RetentionAge < 0 || c.SegmentAge == math.MaxInt64 || first.size.Load() == 0 {
 		return false
 	}
@@ -246,7 +246,7 @@ func (p *compactionPass) compactGroup(g []*segment) error {
 	defer w.discardUnused()
 	p.keepFrom, p.removedBelow = p.cp.removals.keptFrom(), 0
 	for _, s := range g {
-		err := p.batches(s, s.base, func(b batch.Batch) error { return w.add(s.base, b) })
+		err := p.visitBatches(s, s.base, func(b batch.Batch) error { return w.add(s.base, b) })
 		if err != nil {
 			return err
 		}
@@ -273,7 +273,7 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 	p.epoch = b.LeaderEpoch()
 	if b.Control() {
 		h, ok := b.DeleteHorizon()
-		drop = txnEmpty && ok && h <= p.o.Now.UnixMilli() && b.BaseOffset() < p.keepFrom && !p.holdsLastDecision(b)
+		drop = txnEmpty && ok && h <= p.o.Now.UnixMilli() && b.BaseOffset() < p.keepFrom && !p.isProducersLastMarker(b)
 	}
 	if drop && b.Control() {
 		entry, p.removedBelow = nil, b.NextOffset()
@@ -302,10 +302,10 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 	return out, entry, err
 }
 
-// holdsLastDecision reports whether a marker may be the last one of a known producer and carries
+// isProducersLastMarker reports whether a marker may be the last one of a known producer and carries
 // the id of the coordinator's decision. Such a marker stays: when the producer state is rebuilt
 // from the log, it tells which transaction is open after it (producer.TxnGuard.Ended).
-func (p *compactionPass) holdsLastDecision(b batch.Batch) bool {
+func (p *compactionPass) isProducersLastMarker(b batch.Batch) bool {
 	_, known := p.lastOf[b.ProducerID()]
 	return known && b.BaseOffset() >= p.markers[b.ProducerID()] && batch.MarkerDecision(b) != 0
 }

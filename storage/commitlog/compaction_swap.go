@@ -120,7 +120,7 @@ func (cp *Compactor) publishOutput(w *outputWriter) {
 	at := indexOfRun(segs, w.group) // the group is still there, because we hold state.syncing
 	list := slices.Concat(segs[:at], fresh, segs[at+len(w.group):])
 	if w.p.removedBelow > 0 {
-		cp.removals.change(func() { cp.segments.replace(list) })
+		cp.removals.publishNewVersion(func() { cp.segments.replace(list) })
 	} else {
 		cp.segments.replace(list)
 	}
@@ -156,7 +156,7 @@ func (cp *Compactor) finishReplace(w *outputWriter, now time.Time) error {
 	for _, o := range w.outs {
 		s := o.segment
 		s.mu.Lock()
-		s.useDiskLocked(o.x)
+		s.useDiskIndexLocked(o.x)
 		s.mu.Unlock()
 		s.abortedVerified.Store(true)
 		s.swapAborted.Store(nil)

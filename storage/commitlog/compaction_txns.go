@@ -12,12 +12,12 @@ import (
 // txnTracker follows a log's transactions to find aborted records and obsolete markers (Kafka:
 // CleanedTransactionMetadata). All are decided, because compaction stops at the last stable offset.
 type txnTracker struct {
-	aborted   []files.TxnEntry       // aborted transactions that begin later in the log, by first offset
-	open      map[int64]*abortedSeen // by producer: aborted transactions that began and whose marker did not come yet
-	committed map[int64]bool         // producers with committed records since their last marker
+	aborted   []files.TxnEntry          // aborted transactions that begin later in the log, by first offset
+	open      map[int64]*openAbortedTxn // by producer: aborted transactions that began and whose marker did not come yet
+	committed map[int64]bool            // producers with committed records since their last marker
 }
 
-type abortedSeen struct {
+type openAbortedTxn struct {
 	entry   files.TxnEntry
 	batches bool // a batch of the transaction was seen, even an emptied one
 }
@@ -25,7 +25,7 @@ type abortedSeen struct {
 func newTxnTracker(aborted []files.TxnEntry) *txnTracker {
 	all := slices.Clone(aborted)
 	slices.SortStableFunc(all, func(a, b files.TxnEntry) int { return cmp.Compare(a.First, b.First) })
-	return &txnTracker{aborted: all, open: map[int64]*abortedSeen{}, committed: map[int64]bool{}}
+	return &txnTracker{aborted: all, open: map[int64]*openAbortedTxn{}, committed: map[int64]bool{}}
 }
 
 // read processes the next batch. aborted means that the batch belongs to an aborted transaction.
@@ -34,14 +34,14 @@ func newTxnTracker(aborted []files.TxnEntry) *txnTracker {
 func (t *txnTracker) read(b batch.Batch) (aborted, txnEmpty bool, entry *files.TxnEntry) {
 	for len(t.aborted) > 0 && t.aborted[0].First <= b.LastOffset() {
 		if e := t.aborted[0]; e.Last >= b.BaseOffset() { // skip transactions that ended earlier
-			t.open[e.ProducerID] = &abortedSeen{entry: e}
+			t.open[e.ProducerID] = &openAbortedTxn{entry: e}
 		}
 		t.aborted = t.aborted[1:]
 	}
 	id := b.ProducerID()
 	switch {
 	case b.Control():
-		txnEmpty, entry = t.marker(b)
+		txnEmpty, entry = t.readMarker(b)
 		return false, txnEmpty, entry
 	case !b.Transactional():
 		return false, false, nil
@@ -54,7 +54,7 @@ func (t *txnTracker) read(b batch.Batch) (aborted, txnEmpty bool, entry *files.T
 	return false, false, nil
 }
 
-func (t *txnTracker) marker(b batch.Batch) (txnEmpty bool, entry *files.TxnEntry) {
+func (t *txnTracker) readMarker(b batch.Batch) (txnEmpty bool, entry *files.TxnEntry) {
 	m, ok := producer.ParseMarker(b)
 	if !ok || m.ProducerID == producer.ForgetID && t.open[m.ProducerID] == nil {
 		return false, nil // keep it: it ends no transaction, or it is the marker of producer.ForgetID

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// layout is what the listing of a partition's directory shows, without opening a file.
-type layout struct {
+// dirListing is what the listing of a partition's directory shows, without opening a file.
+type dirListing struct {
 	Bases        []int64       // base offsets of the .log files, ascending
 	orphans      []int64       // base offsets of index files without a .log file, ascending
 	Size         int64         // bytes of all .log files
@@ -21,8 +21,8 @@ type layout struct {
 	repaired     bool          // a repair has replaced a segment and left a .damaged file
 }
 
-func readLayout(entries []fs.DirEntry) (layout, error) {
-	var y layout
+func readLayout(entries []fs.DirEntry) (dirListing, error) {
+	var y dirListing
 	for _, e := range entries {
 		y.hasEpochFile = y.hasEpochFile || e.Name() == files.EpochFile
 		y.disputed = y.disputed || e.Name() == disputedFile
@@ -48,15 +48,15 @@ func readLayout(entries []fs.DirEntry) (layout, error) {
 	return y, nil
 }
 
-// orphanIn returns the first base offset in [from, to) that has an index file but no .log file.
-func (y *layout) orphanIn(from, to int64) (base int64, ok bool) {
+// orphanIndexIn returns the first base offset in [from, to) that has an index file but no .log file.
+func (y *dirListing) orphanIndexIn(from, to int64) (base int64, ok bool) {
 	if i, _ := slices.BinarySearch(y.orphans, from); i < len(y.orphans) && y.orphans[i] < to {
 		return y.orphans[i], true
 	}
 	return 0, false
 }
 
-// completeness finds records that are missing from a log. Checksums cannot: a log that has lost a
+// completenessCheck finds records that are missing from a log. Checksums cannot: a log that has lost a
 // whole segment, or the end of a file, has only valid batches. A replica that served such a log as
 // complete could make the others truncate theirs.
 //
@@ -64,22 +64,22 @@ func (y *layout) orphanIn(from, to int64) (base int64, ok bool) {
 // a clean shutdown, the gap marks, and index files whose segment is gone. Each check returns nil or
 // the damage, and changes nothing. Open and the offline Survey share the checks, so that they agree
 // on what is damage.
-type completeness struct {
-	layout
+type completenessCheck struct {
+	dirListing
 	o    *Options
 	gaps *gapMarks
 }
 
-func (c *completeness) path(base int64) string {
+func (c *completenessCheck) path(base int64) string {
 	return files.SegmentPath(c.o.Dir, base, files.SuffixLog)
 }
 
-func (c *completeness) missing(from, to int64) *files.CorruptError {
+func (c *completenessCheck) errMissingOffsets(from, to int64) *files.CorruptError {
 	return &files.CorruptError{Path: c.path(from), Reason: fmt.Sprintf("segment is missing: offsets %d to %d are in no file", from, to-1)}
 }
 
 // requiredStart returns the offset from which the local segments must have the log's records.
-func (c *completeness) requiredStart() int64 {
+func (c *completenessCheck) requiredStart() int64 {
 	start := c.recordedStart()
 	if c.o.CleanEnd == nil {
 		start = max(start, c.gaps.deleted.get())
@@ -88,7 +88,7 @@ func (c *completeness) requiredStart() int64 {
 }
 
 // recordedStart returns the log start offset from the clean shutdown marker or the checkpoint.
-func (c *completeness) recordedStart() int64 {
+func (c *completenessCheck) recordedStart() int64 {
 	if c.o.CleanEnd != nil {
 		return c.o.CleanEnd.Start
 	}
@@ -97,7 +97,7 @@ func (c *completeness) recordedStart() int64 {
 
 // lowestStart returns the lowest possible log start offset, if the first segment begins at offset
 // first. Only a tiered log can start below its first segment.
-func (c *completeness) lowestStart(first int64) int64 {
+func (c *completenessCheck) lowestStart(first int64) int64 {
 	if c.gaps.archived.get() < first {
 		return first
 	}
@@ -107,7 +107,7 @@ func (c *completeness) lowestStart(first int64) int64 {
 // recordedEnd returns the offset that the log is known to have reached, and for messages the name
 // of that offset. The high watermark counts only if there was no power cut, because the records
 // below it need not be synced.
-func (c *completeness) recordedEnd() (int64, string) {
+func (c *completenessCheck) recordedEnd() (int64, string) {
 	switch o := c.o; {
 	case o.CleanEnd != nil:
 		return o.CleanEnd.End, "end at the last clean stop"
@@ -119,13 +119,13 @@ func (c *completeness) recordedEnd() (int64, string) {
 
 // offsetsGuaranteed reports whether the log must match the recorded offsets. Otherwise they are
 // only hints.
-func (c *completeness) offsetsGuaranteed() bool { return c.o.Tracked || c.o.CleanEnd != nil }
+func (c *completenessCheck) offsetsGuaranteed() bool { return c.o.Tracked || c.o.CleanEnd != nil }
 
-func (c *completeness) checkStart() *files.CorruptError {
+func (c *completenessCheck) checkStart() *files.CorruptError {
 	// Only Karst writes this mark.
 	archived := c.gaps.archived.get() > max(c.recordedStart(), c.gaps.deleted.get())
 	if start := c.requiredStart(); (c.offsetsGuaranteed() || archived) && len(c.Bases) > 0 && c.Bases[0] > start {
-		return c.missing(start, c.Bases[0])
+		return c.errMissingOffsets(start, c.Bases[0])
 	}
 	return nil
 }
@@ -133,12 +133,12 @@ func (c *completeness) checkStart() *files.CorruptError {
 // checkBoundary compares t, the end of the segment at base, with next, the base offset of the
 // following segment. mayHaveGaps says that a program that writes no gap marks, such as Kafka, may
 // have compacted the log.
-func (c *completeness) checkBoundary(base int64, t tail, next int64, mayHaveGaps bool) *files.CorruptError {
+func (c *completenessCheck) checkBoundary(base int64, t tail, next int64, mayHaveGaps bool) *files.CorruptError {
 	if t.next > next {
 		return &files.CorruptError{Path: c.path(next), Reason: "segment overlaps the previous one", Want: t.next, Got: next}
 	}
-	if orphan, ok := c.orphanIn(t.next, next); ok {
-		return c.missing(orphan, next)
+	if orphan, ok := c.orphanIndexIn(t.next, next); ok {
+		return c.errMissingOffsets(orphan, next)
 	}
 	if t.next == next || mayHaveGaps || next <= c.gaps.compacted.get() {
 		return nil
@@ -150,13 +150,13 @@ func (c *completeness) checkBoundary(base int64, t tail, next int64, mayHaveGaps
 }
 
 // checkEnd checks the end of the log, which lies in the segment at base.
-func (c *completeness) checkEnd(base int64, t tail) *files.CorruptError {
+func (c *completenessCheck) checkEnd(base int64, t tail) *files.CorruptError {
 	if want, record := c.recordedEnd(); t.next < want && c.offsetsGuaranteed() {
 		return &files.CorruptError{Path: c.path(base), Pos: t.pos, Reason: "log ends below its " + record, Want: want, Got: t.next}
 	}
 	// A truncation removes a segment's index files before its .log file. So without a power cut,
 	// which can reorder the removals, an index file beyond the end proves that a segment was lost.
-	if orphan, ok := c.orphanIn(t.next, noLimit); ok && c.o.Tracked && c.o.SameBoot && !c.o.Clean {
+	if orphan, ok := c.orphanIndexIn(t.next, noLimit); ok && c.o.Tracked && c.o.SameBoot && !c.o.Clean {
 		return &files.CorruptError{Path: c.path(orphan), Reason: "segment is missing, though its index is there"}
 	}
 	return nil
@@ -165,7 +165,7 @@ func (c *completeness) checkEnd(base int64, t tail) *files.CorruptError {
 // checkSize compares the log's size with its size at the last clean shutdown. That finds a loss in
 // the compacted part of a log, where gaps in the offsets prove nothing. A log that an earlier
 // version has repaired is exempt: that repair shrank files and left the shutdown marker.
-func (c *completeness) checkSize() *files.CorruptError {
+func (c *completenessCheck) checkSize() *files.CorruptError {
 	if e := c.o.CleanEnd; e != nil && c.Size < e.Size && (c.o.Tracked || !c.repaired) {
 		return &files.CorruptError{
 			Path: c.o.Dir, Pos: -1, Reason: "segments have fewer bytes than at the last clean stop", Want: e.Size,
@@ -185,11 +185,11 @@ func (s *segment) findEnd(want int64) (tail, error) {
 	defer func() { _ = f.Close() }()
 	size := s.size.Load()
 	if pos := s.lastIndexedPos(); pos > 0 && pos < size {
-		if t, err := s.extend(newMemIndex(), f, pos, s.base, size); err == nil && t.next == want {
+		if t, err := s.extendIndex(newMemIndex(), f, pos, s.base, size); err == nil && t.next == want {
 			return t, nil
 		}
 	}
-	t, err := s.extend(newMemIndex(), f, 0, s.base, size)
+	t, err := s.extendIndex(newMemIndex(), f, 0, s.base, size)
 	// All records are there, and the rest of the file is unused space.
 	if files.IsCorrupt(err) && t.next == want {
 		err = nil

@@ -43,11 +43,11 @@ func (l *Log) AppendCopied(epoch int32, p []byte) (records, bytes int, err error
 		return 0, 0, &CopyEpochError{Copied: last, Own: epoch}
 	}
 	l.writer.mu.Lock()
-	// A leader's removal offset must not exceed its end; see admitLocked.
+	// A leader's removal offset must not exceed its end; see checkAppendLocked.
 	err = l.health.writeFailed(l.removals.lowerTo(l.End()))
 	l.writer.mu.Unlock()
 	if err != nil {
-		l.health.report()
+		l.health.reportOffline()
 		return 0, 0, err
 	}
 	_, err = l.AppendAsFollower(epoch, p)
@@ -85,7 +85,7 @@ func (l *Log) Rewind(current int32, r Rewind) (before int64, err error) {
 	if l.End() == before {
 		before = -1
 	}
-	defer l.health.report()
+	defer l.health.reportOffline()
 	l.writer.mu.Lock() // so that a move cannot switch directories meanwhile
 	defer l.writer.mu.Unlock()
 	return before, l.health.writeFailed(mark.raise(l.fs(), l.path(), int64(r.Epoch)))

@@ -164,7 +164,7 @@ func (h *history) checkState(l *Log, got []batch.Batch) error {
 	state := producer.NewState(100)
 	aborted := map[int64]int64{} // first offset by that of the marker
 	for _, b := range got {
-		epochs = epochs.with(b.LeaderEpoch(), b.BaseOffset())
+		epochs = epochs.withEpochAt(b.LeaderEpoch(), b.BaseOffset())
 		if m, ok := producer.ParseMarker(b); !ok {
 			state.Apply(b, fixture.T0.UnixMilli())
 		} else if first := state.ApplyMarker(m, fixture.T0.UnixMilli()); first >= 0 && !m.Commit {

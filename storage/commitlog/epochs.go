@@ -31,9 +31,9 @@ type EpochEnd struct {
 // newest is the newest epoch that is known, with data or without.
 func (e *epochList) newest() int32 { return max(e.last, e.current.Epoch) }
 
-// with returns the list as it is after a batch of the given epoch was appended at offset. A batch
+// withEpochAt returns the list as it is after a batch of the given epoch was appended at offset. A batch
 // without an epoch (-1) changes nothing.
-func (e *epochList) with(epoch int32, offset int64) *epochList {
+func (e *epochList) withEpochAt(epoch int32, offset int64) *epochList {
 	if epoch <= e.last {
 		return e
 	}
@@ -194,8 +194,8 @@ func epochsMatch(es []files.EpochStart, segs []*segment, start int64, lastEpoch 
 // (KAFKA-16541).
 func epochsFromHeaders(segs []*segment, from int64) ([]files.EpochStart, error) {
 	e := &epochList{current: files.EpochStart{Epoch: -1}, last: -1}
-	err := walk(segs, from, math.MaxInt64, func(w *walked) error {
-		e = e.with(w.header.LeaderEpoch(), max(from, w.header.BaseOffset()))
+	err := walk(segs, from, math.MaxInt64, func(w *visitedBatch) error {
+		e = e.withEpochAt(w.header.LeaderEpoch(), max(from, w.header.BaseOffset()))
 		return nil
 	})
 	return e.starts, err

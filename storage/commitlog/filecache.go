@@ -51,9 +51,9 @@ func (c *FileCache) nearLimit() bool { return c.used.Load() >= int64(c.max-c.max
 type evictable interface {
 	// Reports whether it was idle since the clock hand last passed, and clears its touched bit.
 	canEvict(dirtyToo bool) bool
-	evict() bool // closes the resource unless it is in use
-	setSlot(int) // sets its index in the ring, or -1; called under the cache's lock
-	slot() int
+	evict() bool       // closes the resource unless it is in use
+	setCacheIndex(int) // sets its index in the ring, or -1; called under the cache's lock
+	cacheIndex() int
 }
 
 // makeRoom reserves a slot for a later add or cancel, and closes idle resources until the cache is
@@ -62,7 +62,7 @@ func (c *FileCache) makeRoom() {
 	c.reserve()
 	var busy []evictable // victims that somebody acquired before they could be closed
 	for len(busy) < 16 {
-		v := c.victim()
+		v := c.takeIdleResource()
 		if v == nil {
 			break
 		}
@@ -83,9 +83,9 @@ func (c *FileCache) reserve() {
 	c.mu.Unlock()
 }
 
-// victim takes an idle resource out of the ring, if possible one without unsynced writes. It
+// takeIdleResource takes an idle resource out of the ring, if possible one without unsynced writes. It
 // returns nil if the cache has room or no resource is idle.
-func (c *FileCache) victim() evictable {
+func (c *FileCache) takeIdleResource() evictable {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.mu.ring)+c.mu.pending <= c.max {
@@ -110,7 +110,7 @@ func (c *FileCache) closeOneIdle() bool {
 	c.mu.Lock()
 	c.mu.pending += c.max
 	c.mu.Unlock()
-	v := c.victim()
+	v := c.takeIdleResource()
 	c.mu.Lock()
 	c.mu.pending -= c.max
 	c.mu.Unlock()
@@ -129,13 +129,13 @@ func (c *FileCache) closeOneIdle() bool {
 func (c *FileCache) add(v evictable) {
 	c.mu.Lock()
 	c.mu.pending--
-	v.setSlot(len(c.mu.ring))
+	v.setCacheIndex(len(c.mu.ring))
 	c.mu.ring = append(c.mu.ring, v)
 	c.mu.Unlock()
 }
 
-// cancel releases a reserved slot.
-func (c *FileCache) cancel() {
+// cancelReservation releases a reserved slot.
+func (c *FileCache) cancelReservation() {
 	c.mu.Lock()
 	c.mu.pending--
 	c.mu.Unlock()
@@ -148,15 +148,15 @@ func (c *FileCache) drop(v evictable) {
 }
 
 func (c *FileCache) dropLocked(v evictable) {
-	i, last := v.slot(), len(c.mu.ring)-1
+	i, last := v.cacheIndex(), len(c.mu.ring)-1
 	if i < 0 {
 		return
 	}
 	c.mu.ring[i] = c.mu.ring[last]
-	c.mu.ring[i].setSlot(i)
+	c.mu.ring[i].setCacheIndex(i)
 	c.mu.ring[last] = nil
 	c.mu.ring = c.mu.ring[:last]
-	v.setSlot(-1)
+	v.setCacheIndex(-1)
 }
 
 // errRetired says that a segment is no longer part of the log: it was truncated, compacted, moved
@@ -222,7 +222,7 @@ func (r *resource[T]) load() error {
 	r.cache.makeRoom()
 	v, err := r.open()
 	if err != nil {
-		r.cache.cancel()
+		r.cache.cancelReservation()
 		return err
 	}
 	r.v = v
@@ -319,5 +319,5 @@ func (r *resource[T]) close() {
 	_ = r.v.Close()
 }
 
-func (r *resource[T]) setSlot(i int) { r.at = i }
-func (r *resource[T]) slot() int     { return r.at }
+func (r *resource[T]) setCacheIndex(i int) { r.at = i }
+func (r *resource[T]) cacheIndex() int     { return r.at }

@@ -79,8 +79,8 @@ func (g *gapMarks) read(entries []fs.DirEntry) {
 	}
 }
 
-// allowsJump reports whether a batch that begins at base may leave a gap before it.
-func (g *gapMarks) allowsJump(base int64) bool {
+// allowsGapBefore reports whether a batch that begins at base may leave a gap before it.
+func (g *gapMarks) allowsGapBefore(base int64) bool {
 	return base <= max(g.compacted.get(), g.skipped.get())
 }
 

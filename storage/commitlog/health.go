@@ -35,8 +35,8 @@ func (h *health) check() error {
 	return nil
 }
 
-// refuse makes all later calls on the log fail with err. The log directory stays online.
-func (h *health) refuse(err error) { h.failed.CompareAndSwap(nil, &failure{err: err}) }
+// refuseAllCalls makes all later calls on the log fail with err. The log directory stays online.
+func (h *health) refuseAllCalls(err error) { h.failed.CompareAndSwap(nil, &failure{err: err}) }
 
 // fail takes the log offline after an I/O error that leaves the state of the disk unknown. The
 // caller must call report as soon as it holds no lock.
@@ -49,8 +49,8 @@ func (h *health) fail(err error) error {
 	return h.check()
 }
 
-// report calls Options.Offline, once, after fail.
-func (h *health) report() {
+// reportOffline calls Options.Offline, once, after fail.
+func (h *health) reportOffline() {
 	f := h.failed.Load()
 	if f == nil || !f.offline || f.reported.Swap(true) {
 		return

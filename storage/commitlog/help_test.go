@@ -68,7 +68,7 @@ func firstBatch(p []byte) (b batch.Batch, rest []byte, ok bool) {
 func (l *Log) Aborted(from, before int64) []files.AbortedTxn {
 	all, err := l.AbortedTxns(from, before)
 	if err != nil {
-		l.health.refuse(err)
+		l.health.refuseAllCalls(err)
 	}
 	return all
 }

@@ -77,12 +77,12 @@ func (all *mappings) acquire(file *resource[vfs.File], pos int64, n int) *mappin
 		}
 	}
 	if m != nil {
-		n = m.touch(pos, end)
+		n = m.recordRead(pos, end)
 	}
 	// Reads that got no mapping count towards the round too. Otherwise it might never end, and idle
 	// files would keep all mappings.
 	if n > 0 && all.touched.Add(int64(n)) > roundBytes {
-		all.endRound()
+		all.retireAll()
 	}
 	return m
 }
@@ -119,7 +119,7 @@ func (all *mappings) create(file *resource[vfs.File], end int64) *mapping {
 	return m
 }
 
-func (all *mappings) endRound() {
+func (all *mappings) retireAll() {
 	if all.touched.Swap(0) <= roundBytes {
 		return // another reader has ended the round
 	}
@@ -149,7 +149,7 @@ func (m *mapping) end() {
 		return
 	}
 	if m.users.Load() > 1 { // a client that does not read its socket could keep the pages resident for long
-		forgetPages(m.bytes)
+		releaseResidentPages(m.bytes)
 	}
 	m.release()
 }
@@ -170,9 +170,9 @@ func (m *mapping) release() {
 	}
 }
 
-// touch records a read of the bytes [pos, end), and estimates how much resident memory that read
+// recordRead records a read of the bytes [pos, end), and estimates how much resident memory that read
 // adds.
-func (m *mapping) touch(pos, end int64) (added int) {
+func (m *mapping) recordRead(pos, end int64) (added int) {
 	for i := pos / touchBytes; i*touchBytes < end; i++ {
 		word, bit := &m.touched[i/32], uint32(1)<<(i%32)
 		if word.Load()&bit == 0 {

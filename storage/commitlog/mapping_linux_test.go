@@ -103,7 +103,7 @@ func TestMappedBytesLastUntilTheirSliceEnds(t *testing.T) {
 		"close": func(_ *testing.T, l *Log) error { return l.Close() },
 		"end of the round": func(_ *testing.T, l *Log) error {
 			l.dir().cache.maps.touched.Store(roundBytes + 1)
-			l.dir().cache.maps.endRound()
+			l.dir().cache.maps.retireAll()
 			return nil
 		},
 	} {

@@ -12,6 +12,6 @@ func mapFile(*os.File, int64) ([]byte, error) { return nil, errors.ErrUnsupporte
 
 func unmap([]byte) {}
 
-func forgetPages([]byte) {}
+func releaseResidentPages([]byte) {}
 
 func loadPages([]byte, int64, int64) error { return errors.ErrUnsupported }

@@ -62,7 +62,7 @@ func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
 	defer func() { m.throttle = nil }() // Complete must not be throttled, because appends wait for it
 	for i := 0; i < moveRounds || h.Throttled(); i++ {
 		h.Progress(m.lag(), m.l.Size()-m.missingBytes())
-		err := m.catchUp(ctx)
+		err := m.copyMissingBytes(ctx)
 		if errors.Is(err, errRetired) && m.l.Err() == nil {
 			continue
 		}
@@ -73,8 +73,8 @@ func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
 	return nil
 }
 
-// catchUp copies and syncs the missing bytes.
-func (m *Move) catchUp(ctx context.Context) error {
+// copyMissingBytes copies and syncs the missing bytes.
+func (m *Move) copyMissingBytes(ctx context.Context) error {
 	for _, s := range m.l.segments.all() {
 		if err := m.copySegment(ctx, s); err != nil {
 			return err
@@ -127,11 +127,11 @@ func (m *Move) copySegment(ctx context.Context, s *segment) error {
 		_ = m.to.SetModTime(m.path(s, files.SuffixLog), t.ModTime())
 	}
 	m.copied[s] = size
-	return m.copyAborted(s)
+	return m.copyTxnIndex(s)
 }
 
-// copyAborted copies the transaction index; the other indexes are rebuilt.
-func (m *Move) copyAborted(s *segment) error {
+// copyTxnIndex copies the transaction index; the other indexes are rebuilt.
+func (m *Move) copyTxnIndex(s *segment) error {
 	if !s.hasAborted.Load() {
 		return nil
 	}
@@ -192,15 +192,15 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 	l := m.l
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
-	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.copyMetadata(o.TopicID)); err != nil {
+	if err := errors.Join(l.health.check(), m.copyMissingBytes(ctx), m.copyMetadata(o.TopicID)); err != nil {
 		return err
 	}
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
-	if err := errors.Join(l.health.check(), m.catchUp(ctx), m.removeStaleCopies()); err != nil {
+	if err := errors.Join(l.health.check(), m.copyMissingBytes(ctx), m.removeStaleCopies()); err != nil {
 		return err
 	}
-	err := errors.Join(m.snapshot(), m.copyHistory(), l.gaps.copyTo(m.to, m.tmp), l.removals.copyTo(m.to, m.tmp))
+	err := errors.Join(m.writeProducerSnapshot(), m.copyDeletedSegmentState(), l.gaps.copyTo(m.to, m.tmp), l.removals.copyTo(m.to, m.tmp))
 	if err != nil {
 		return err
 	}
@@ -234,14 +234,14 @@ func (m *Move) removeStaleCopies() error {
 	return nil
 }
 
-func (m *Move) snapshot() error {
+func (m *Move) writeProducerSnapshot() error {
 	end := m.l.end.Load()
 	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeSnapshot(m.l.writer.mu.producers))
 }
 
-// copyHistory copies the two files that describe deleted segments: the producer snapshot at the
+// copyDeletedSegmentState copies the two files that describe deleted segments: the producer snapshot at the
 // first segment, and the archived leader epochs.
-func (m *Move) copyHistory() error {
+func (m *Move) copyDeletedSegmentState() error {
 	from := m.l.dir()
 	for _, path := range []string{from.snapshotPath(m.l.segments.all()[0].base), from.archivedEpochsPath()} {
 		p, err := files.ReadIfExists(from.fs, path)

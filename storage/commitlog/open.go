@@ -16,7 +16,7 @@ import (
 func Open(o Options) (*Log, error) {
 	l := newLog(&o)
 	if o.Clean && o.CleanEnd != nil {
-		l.loader.restoreEnds(*o.CleanEnd)
+		l.loader.restoreOffsets(*o.CleanEnd)
 		if l.loader.unchangedSinceStop() {
 			return l, nil
 		}
@@ -25,7 +25,7 @@ func Open(o Options) (*Log, error) {
 	if err != nil {
 		l.Abandon()
 	}
-	l.health.report()
+	l.health.reportOffline()
 	if err != nil {
 		return nil, fmt.Errorf("open log %s: %w", o.Dir, err)
 	}
@@ -51,7 +51,7 @@ func newLog(o *Options) *Log {
 	st := &l.state
 	l.health.state = st
 	l.removals = &Removals{log: l}
-	l.removals.change(func() {})
+	l.removals.publishNewVersion(func() {})
 	l.loader = loader{log: l, o: o}
 	l.writer = writer{state: st}
 	l.reader = reader{state: st}
@@ -79,8 +79,8 @@ type loader struct {
 	o   *Options   // nil once the log is loaded
 }
 
-// restoreEnds sets the offsets of a log that is not loaded to those in the clean shutdown marker.
-func (ld *loader) restoreEnds(e Ends) {
+// restoreOffsets sets the offsets of a log that is not loaded to those in the clean shutdown marker.
+func (ld *loader) restoreOffsets(e Ends) {
 	l := ld.log
 	l.start.Store(e.Start)
 	l.setEnd(e.End)
@@ -125,12 +125,12 @@ func (ld *loader) loadOnce() error {
 		return l.health.check()
 	}
 	if err := ld.load(); err != nil {
-		l.health.refuse(err)
+		l.health.refuseAllCalls(err)
 	} else if last, current := l.LastEpoch(), l.writer.epochFence.Load()-1; current >= 0 && last > current {
 		// SetEpoch ran before the log was loaded, and could check only the epoch in the shutdown
 		// marker. The last epoch is read before the current one, because a newer leader may be
 		// appending already.
-		l.health.refuse(l.DisputeEpoch(current))
+		l.health.refuseAllCalls(l.DisputeEpoch(current))
 	}
 	return l.health.check()
 }
@@ -140,7 +140,7 @@ func (ld *loader) load() error {
 	l := ld.log
 	r, err := recoverLog(ld.o, l.dir(), l.gaps, &l.health)
 	if err == nil {
-		err = ld.install(r)
+		err = ld.publishRecovered(r)
 	}
 	if err != nil {
 		for _, s := range r.segs { // an open file would keep its space after its deletion
@@ -152,8 +152,8 @@ func (ld *loader) load() error {
 	return nil
 }
 
-// install publishes the recovered state.
-func (ld *loader) install(r *recovery) error {
+// publishRecovered publishes the recovered state.
+func (ld *loader) publishRecovered(r *recovery) error {
 	l, o := ld.log, ld.o
 	// Then the next sync writes the file, which is cheaper for many logs.
 	epochsDirty := r.epochsNew && o.Durable

@@ -53,8 +53,8 @@ func endPos(segs []*segment) bytePos {
 	return bytePos{last.base, last.size.Load()}
 }
 
-// in returns the position of p in s: 0 if p lies before s, and its size if p lies after it.
-func (p bytePos) in(s *segment) int64 {
+// posInSegment returns the position of p in s: 0 if p lies before s, and its size if p lies after it.
+func (p bytePos) posInSegment(s *segment) int64 {
 	size := s.size.Load()
 	switch {
 	case p.base < s.base:
@@ -69,7 +69,7 @@ func (p bytePos) in(s *segment) int64 {
 // bytesBetween returns the number of bytes between two positions, or 0 unless from lies before to.
 func bytesBetween(segs []*segment, from, to bytePos) (n int64) {
 	for _, s := range segs[segmentOf(segs, from.base) : max(segmentOf(segs, from.base), segmentOf(segs, to.base))+1] {
-		n += max(0, to.in(s)-from.in(s))
+		n += max(0, to.posInSegment(s)-from.posInSegment(s))
 	}
 	return n
 }
@@ -77,7 +77,7 @@ func bytesBetween(segs []*segment, from, to bytePos) (n int64) {
 // advance returns the position n bytes after p, at most the log's end.
 func advance(segs []*segment, p bytePos, n int64) bytePos {
 	for _, s := range segs[segmentOf(segs, p.base):] {
-		pos := p.in(s)
+		pos := p.posInSegment(s)
 		left := s.size.Load() - pos
 		if n < left {
 			return bytePos{s.base, pos + n}
@@ -111,7 +111,7 @@ func (st *state) evict(segs []*segment, from, to bytePos) (reached bytePos, n in
 		if s.base > to.base {
 			break
 		}
-		if start, end := from.in(s), to.in(s); start < end && s.evict(start-start%evictUnit, end) {
+		if start, end := from.posInSegment(s), to.posInSegment(s); start < end && s.evict(start-start%evictUnit, end) {
 			n += end - start
 		}
 	}
@@ -129,8 +129,8 @@ func (s *segment) evict(from, to int64) bool {
 	return true
 }
 
-// cached reports whether the byte at p is in the page cache. It returns true if it cannot find out.
-func cached(segs []*segment, p bytePos) bool {
+// inPageCache reports whether the byte at p is in the page cache. It returns true if it cannot find out.
+func inPageCache(segs []*segment, p bytePos) bool {
 	s := segs[segmentOf(segs, p.base)]
 	f, err := s.file.acquire()
 	if err != nil {

@@ -95,7 +95,7 @@ func (r *reader) noteRead(reader uint64, s *segment, pos, n int64, caughtUp bool
 		cold = true
 	}
 	if !cold && caughtUp && s.base == endPos(segs).base {
-		cache.noteTail(now)
+		cache.noteTailRead(now)
 	}
 	return cold
 }
@@ -104,10 +104,10 @@ func (r *reader) noteRead(reader uint64, s *segment, pos, n int64, caughtUp bool
 // whether the pages ahead of the reader must be loaded too.
 func (r *reader) checkPageCache(segs []*segment, read trackedReader) (cold bool) {
 	ahead := advance(segs, read.at, read.end-read.at.pos+probeDistance)
-	if cached(segs, ahead) {
+	if inPageCache(segs, ahead) {
 		ahead = read.at
 	}
-	if from, ok := r.tracker.Load().takeCold(segs, read, ahead); ok {
+	if from, ok := r.tracker.Load().recordDiskRead(segs, read, ahead); ok {
 		_, evicted := r.evict(segs, from, read.at)
 		r.dir().cache.Evictions.Stale.Add(evicted)
 	}
@@ -120,7 +120,7 @@ func (r *reader) checkPageCache(segs []*segment, read trackedReader) (cold bool)
 func (ps *readerTracker) record(segs []*segment, read trackedReader) (due, cold bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	p := ps.continuedLocked(segs, read)
+	p := ps.findReaderLocked(segs, read)
 	if p == nil {
 		return ps.addLocked(read), false
 	}
@@ -135,8 +135,8 @@ func (ps *readerTracker) record(segs []*segment, read trackedReader) (due, cold 
 	return due, p.at.before(p.coldTo)
 }
 
-// continuedLocked returns the reader whose last read this read continues or repeats, or nil.
-func (ps *readerTracker) continuedLocked(segs []*segment, read trackedReader) (found *trackedReader) {
+// findReaderLocked returns the reader whose last read this read continues or repeats, or nil.
+func (ps *readerTracker) findReaderLocked(segs []*segment, read trackedReader) (found *trackedReader) {
 	at := read.at
 	atOrPrevEnd := at // the start of a segment counts as the end of the previous segment
 	if i := segmentOf(segs, at.base); at.pos == 0 && i > 0 {
@@ -172,10 +172,10 @@ func (ps *readerTracker) addLocked(read trackedReader) (added bool) {
 	return added
 }
 
-// takeCold records that a reader will load the bytes up to position ahead from the disk. It returns
+// recordDiskRead records that a reader will load the bytes up to position ahead from the disk. It returns
 // the position from which the reader should now evict. ok is false if there is nothing to evict, or
 // if another reader follows closely and takes over the eviction.
-func (ps *readerTracker) takeCold(segs []*segment, read trackedReader, ahead bytePos) (from bytePos, ok bool) {
+func (ps *readerTracker) recordDiskRead(segs []*segment, read trackedReader, ahead bytePos) (from bytePos, ok bool) {
 	at := read.at
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

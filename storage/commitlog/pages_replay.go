@@ -31,11 +31,11 @@ type Replay struct {
 	Wanted int
 }
 
-// waiting reports whether the read belongs to an ongoing replay that has no allowance left. Such a
+// isThrottled reports whether the read belongs to an ongoing replay that has no allowance left. Such a
 // read only finds out whether the reader must still wait.
-func (l *Replay) waiting() bool { return l != nil && l.Ongoing && l.Allowed <= 0 }
+func (l *Replay) isThrottled() bool { return l != nil && l.Ongoing && l.Allowed <= 0 }
 
-func (c *FileCache) noteTail(nowMillis int64) {
+func (c *FileCache) noteTailRead(nowMillis int64) {
 	if c.lastTailRead.Load() != nowMillis {
 		c.lastTailRead.Store(nowMillis)
 	}
@@ -44,7 +44,7 @@ func (c *FileCache) noteTail(nowMillis int64) {
 // limitReplay applies the replay limit to a read of n bytes that begins at batch b, and returns how
 // many bytes the read gets. f is the file of s, and limit is the position at which its readable
 // bytes end.
-func (r *reader) limitReplay(l *Replay, s *segment, f vfs.File, b located, n, limit int64) (int64, error) {
+func (r *reader) limitReplay(l *Replay, s *segment, f vfs.File, b locatedBatch, n, limit int64) (int64, error) {
 	sinceTail := time.Duration(r.o.Wall().UnixMilli()-s.file.cache.lastTailRead.Load()) * time.Millisecond
 	nearEnd := limit-b.pos <= coldChunkBytes // spares the readers at the tail a check of the page cache
 	if sinceTail.Abs() >= tailReadTimeout || nearEnd || !needsDisk(f, b.pos+n, limit, l.Ongoing) {

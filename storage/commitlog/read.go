@@ -38,7 +38,7 @@ func (l *Log) Read(o ReadOptions) (Slice, error) {
 			}
 			continue
 		}
-		l.health.report()
+		l.health.reportOffline()
 		return s, err
 	}
 }
@@ -53,7 +53,7 @@ func (l *Log) Read(o ReadOptions) (Slice, error) {
 // no search either, because hints remembers where the last reads ended.
 type reader struct {
 	*state
-	hints   hints
+	hints   positionHints
 	repeats repeatedReads
 	tracker atomic.Pointer[readerTracker] // nil until the first read
 }
@@ -71,23 +71,23 @@ func (r *reader) readOnce(o ReadOptions) (Slice, error) {
 	if o.From < segs[0].base {
 		return Slice{}, &NotLocalError{Offset: o.From, LocalStart: segs[0].base}
 	}
-	if !o.Replay.waiting() && r.repeats.note(o.From) {
-		r.recheck(o.From)
+	if !o.Replay.isThrottled() && r.repeats.note(o.From) {
+		r.verifyBatchesFrom(o.From)
 	}
 	for i := segmentOf(segs, o.From); i < len(segs); i++ {
-		limit, err := r.limit(segs, i, before, end)
+		limit, err := r.readLimitPos(segs, i, before, end)
 		if err != nil {
 			return Slice{}, err
 		}
 		if pos, ok := r.hints.get(segs[i], o.From); ok && pos < limit && limit-pos <= int64(o.MaxBytes) {
-			return r.slice(segs[i], located{pos: pos}, limit, before, o) // everything fits, so no header is needed
+			return r.slice(segs[i], locatedBatch{pos: pos}, limit, before, o) // everything fits, so no header is needed
 		}
 		b, ok, err := r.locate(segs[i], o.From, limit)
 		if err != nil {
 			return Slice{}, err
 		}
-		if ok && b.base > o.From && !r.gaps.allowsJump(b.base) {
-			r.recheck(o.From)
+		if ok && b.base > o.From && !r.gaps.allowsGapBefore(b.base) {
+			r.verifyBatchesFrom(o.From)
 		}
 		if ok && b.base >= before {
 			return Slice{}, nil
@@ -101,7 +101,7 @@ func (r *reader) readOnce(o ReadOptions) (Slice, error) {
 
 // slice returns the Slice of segment s that begins at batch b and ends at position limit at the
 // latest. It applies the size limits in o and acquires the file.
-func (r *reader) slice(s *segment, b located, limit, before int64, o ReadOptions) (Slice, error) {
+func (r *reader) slice(s *segment, b locatedBatch, limit, before int64, o ReadOptions) (Slice, error) {
 	n := min(limit-b.pos, int64(max(0, o.MaxBytes)))
 	if o.WholeFirst {
 		n = max(n, min(b.size, limit-b.pos))
@@ -131,9 +131,9 @@ func (r *reader) slice(s *segment, b located, limit, before int64, o ReadOptions
 	return Slice{file: s.file, pos: b.pos, n: int(n), cold: cold}, nil
 }
 
-// limit returns the position in segment i at which a read must stop: the end of the last batch
+// readLimitPos returns the position in segment i at which a read must stop: the end of the last batch
 // whose offsets are all less than before. end is the log end offset that the caller saw.
-func (r *reader) limit(segs []*segment, i int, before, end int64) (int64, error) {
+func (r *reader) readLimitPos(segs []*segment, i int, before, end int64) (int64, error) {
 	s := segs[i]
 	if i+1 < len(segs) && before >= segs[i+1].base {
 		return s.size.Load(), nil
@@ -154,7 +154,7 @@ func (r *reader) limit(segs []*segment, i int, before, end int64) (int64, error)
 }
 
 // locate finds the batch that holds offset. It tries the hints before the index.
-func (r *reader) locate(s *segment, offset, limit int64) (located, bool, error) {
+func (r *reader) locate(s *segment, offset, limit int64) (locatedBatch, bool, error) {
 	if pos, ok := r.hints.get(s, offset); ok && pos < limit {
 		b, ok, err := s.batchAt(pos, limit)
 		if err != nil || ok && b.base <= offset && offset < b.next {
@@ -165,37 +165,37 @@ func (r *reader) locate(s *segment, offset, limit int64) (located, bool, error) 
 }
 
 // batchAt reads the header at a position where a batch is known to begin.
-func (s *segment) batchAt(pos, limit int64) (located, bool, error) {
+func (s *segment) batchAt(pos, limit int64) (locatedBatch, bool, error) {
 	f, err := s.file.acquire()
 	if err != nil {
-		return located{}, false, err
+		return locatedBatch{}, false, err
 	}
 	defer s.file.release()
 	sc := newScan(f, s.path, pos, limit, s.base, headerChunk)
 	defer sc.close()
 	h, err := sc.header()
 	if err != nil {
-		return located{}, false, err
+		return locatedBatch{}, false, err
 	}
 	return locate(h, pos), true, nil
 }
 
-// hints caches the positions at which recent reads ended, for readers at the end of the log. A reader skips the cache if
+// positionHints caches the positions at which recent reads ended, for readers at the end of the log. A reader skips the cache if
 // it is locked.
-type hints struct {
+type positionHints struct {
 	sync.Mutex
-	items []hint // nil until the log is read
+	items []positionHint // nil until the log is read
 	next  int
 }
 
-// hint says at which file position of segment s a read from offset begins.
-type hint struct {
+// positionHint says at which file position of segment s a read from offset begins.
+type positionHint struct {
 	s      *segment
 	offset int64 // the first offset at or after pos
 	pos    int64
 }
 
-func (h *hints) get(s *segment, offset int64) (int64, bool) {
+func (h *positionHints) get(s *segment, offset int64) (int64, bool) {
 	if !h.TryLock() {
 		return 0, false
 	}
@@ -208,7 +208,7 @@ func (h *hints) get(s *segment, offset int64) (int64, bool) {
 	return 0, false
 }
 
-func (h *hints) put(s *segment, offset, pos int64) {
+func (h *positionHints) put(s *segment, offset, pos int64) {
 	if !h.TryLock() {
 		return
 	}
@@ -220,14 +220,14 @@ func (h *hints) put(s *segment, offset, pos int64) {
 		}
 	}
 	if h.items == nil {
-		h.items = make([]hint, 8)
+		h.items = make([]positionHint, 8)
 	}
-	h.items[h.next] = hint{s, offset, pos}
+	h.items[h.next] = positionHint{s, offset, pos}
 	h.next = (h.next + 1) % len(h.items)
 }
 
 // forget drops all hints, which would keep replaced segments alive.
-func (h *hints) forget() {
+func (h *positionHints) forget() {
 	h.Lock()
 	defer h.Unlock()
 	h.items = nil
@@ -240,7 +240,7 @@ func (l *Log) AbortedTxns(from, before int64) ([]files.AbortedTxn, error) {
 		return nil, err
 	}
 	for {
-		all, err := l.reader.abortedOnce(from, before)
+		all, err := l.reader.tryListAborted(from, before)
 		if errors.Is(err, errRetired) && l.health.check() == nil {
 			continue
 		}
@@ -248,7 +248,7 @@ func (l *Log) AbortedTxns(from, before int64) ([]files.AbortedTxn, error) {
 	}
 }
 
-func (r *reader) abortedOnce(from, before int64) (all []files.AbortedTxn, err error) {
+func (r *reader) tryListAborted(from, before int64) (all []files.AbortedTxn, err error) {
 	segs := r.segments.all()
 	for i := segmentOf(segs, from); i < len(segs); i++ {
 		if !segs[i].hasAborted.Load() {

@@ -38,8 +38,8 @@ func (r *repeatedReads) note(offset int64) bool {
 	return n == recheckAfter
 }
 
-// recheck verifies the batches from offset on and reports damage to the log's owner.
-func (r *reader) recheck(offset int64) {
+// verifyBatchesFrom verifies the batches from offset on and reports damage to the log's owner.
+func (r *reader) verifyBatchesFrom(offset int64) {
 	interval := r.o.Wall().UnixNano() / int64(recheckInterval)
 	if r.o.OnDamaged == nil || r.damage.Load() != nil || r.repeats.checked.Swap(interval) == interval {
 		return
@@ -69,7 +69,7 @@ func (s *segment) checkFrom(offset, end int64) (int64, error) {
 	sc := newScan(f, s.path, first.pos, size, min(offset, first.base), recoverChunk)
 	defer sc.close()
 	for sc.pos < min(size, first.pos+first.size+recheckBytes) {
-		b, err := sc.checkedBelow(end)
+		b, err := sc.verifiedBatchBelow(end)
 		if err != nil {
 			return sc.next, err
 		}

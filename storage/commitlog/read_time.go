@@ -27,8 +27,8 @@ func (l *Log) OffsetForTime(timestamp, before int64) (TimeOffset, bool, error) {
 	if err := l.Load(); err != nil {
 		return TimeOffset{}, false, err
 	}
-	return l.reader.retryRetired(func() (TimeOffset, bool, error) {
-		return l.reader.search(timestamp, l.start.Load(), min(before, l.end.Load()))
+	return l.reader.retryIfReplaced(func() (TimeOffset, bool, error) {
+		return l.reader.searchByTime(timestamp, l.start.Load(), min(before, l.end.Load()))
 	})
 }
 
@@ -37,19 +37,19 @@ func (l *Log) MaxTimestamp() (TimeOffset, bool, error) {
 	if err := l.Load(); err != nil {
 		return TimeOffset{}, false, err
 	}
-	return l.reader.retryRetired(func() (TimeOffset, bool, error) {
-		t, ok, err := l.reader.searchLargest(false)
+	return l.reader.retryIfReplaced(func() (TimeOffset, bool, error) {
+		t, ok, err := l.reader.findMaxTimestamp(false)
 		if ok || err != nil {
 			return t, ok, err
 		}
-		return l.reader.searchLargest(true)
+		return l.reader.findMaxTimestamp(true)
 	})
 }
 
-// searchLargest finds the first record with the largest timestamp. It takes that timestamp from the
+// findMaxTimestamp finds the first record with the largest timestamp. It takes that timestamp from the
 // indexes or, if scan is true, from the batch headers. The indexes can mislead: they also count
 // batches that compaction has emptied, whose timestamp no record has.
-func (r *reader) searchLargest(scan bool) (TimeOffset, bool, error) {
+func (r *reader) findMaxTimestamp(scan bool) (TimeOffset, bool, error) {
 	start, end := r.start.Load(), r.end.Load()
 	largest := int64(-1)
 	segs := r.segments.all()
@@ -66,13 +66,13 @@ func (r *reader) searchLargest(scan bool) (TimeOffset, bool, error) {
 	if largest < 0 {
 		return TimeOffset{}, false, nil
 	}
-	return r.search(largest, start, end)
+	return r.searchByTime(largest, start, end)
 }
 
 // maxTimeFrom is the largest timestamp of the batches of s that have records and reach above start.
 func (s *segment) maxTimeFrom(start int64) (largest int64, err error) {
 	largest = -1
-	err = walk([]*segment{s}, start, math.MaxInt64, func(w *walked) error {
+	err = walk([]*segment{s}, start, math.MaxInt64, func(w *visitedBatch) error {
 		if w.header.RecordCount() > 0 {
 			largest = max(largest, w.header.MaxTimestamp())
 		}
@@ -81,11 +81,11 @@ func (s *segment) maxTimeFrom(start int64) (largest int64, err error) {
 	return largest, err
 }
 
-func (r *reader) retryRetired(f func() (TimeOffset, bool, error)) (TimeOffset, bool, error) {
+func (r *reader) retryIfReplaced(f func() (TimeOffset, bool, error)) (TimeOffset, bool, error) {
 	for {
 		t, ok, err := f()
 		if !errors.Is(err, errRetired) {
-			r.health.report()
+			r.health.reportOffline()
 			return t, ok, err
 		}
 		if err := r.health.check(); err != nil {
@@ -94,7 +94,7 @@ func (r *reader) retryRetired(f func() (TimeOffset, bool, error)) (TimeOffset, b
 	}
 }
 
-func (r *reader) search(timestamp, start, before int64) (TimeOffset, bool, error) {
+func (r *reader) searchByTime(timestamp, start, before int64) (TimeOffset, bool, error) {
 	segs := r.segments.all()
 	for i := segmentOf(segs, start); i < len(segs) && segs[i].base < before; i++ {
 		largest, _, err := segs[i].maxTime()
@@ -146,7 +146,7 @@ func (s *segment) searchTimeIn(f vfs.File, timestamp, start, before int64) (Time
 			return TimeOffset{}, false, err
 		}
 		if h.MaxTimestamp() >= timestamp && h.LastOffset() >= start {
-			b, err := sc.whole(h)
+			b, err := sc.wholeBatch(h)
 			if err != nil {
 				return TimeOffset{}, false, err
 			}

@@ -226,7 +226,7 @@ func TestNoTransactionIndexOfARetiredSegment(t *testing.T) {
 	if err := l.TruncateTo(fixture.AnyEpoch, s.base-1); err != nil {
 		t.Fatal(err)
 	}
-	err := s.storeAborted([]files.TxnEntry{{ProducerID: 1, First: s.base, Last: s.base + 1}})
+	err := s.storeTxnIndex([]files.TxnEntry{{ProducerID: 1, First: s.base, Last: s.base + 1}})
 	if !errors.Is(err, errRetired) {
 		t.Errorf("stored: %v", err)
 	}

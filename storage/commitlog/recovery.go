@@ -27,7 +27,7 @@ import (
 // can have left above the recovery point (see badTail). Any other fault is damage: Open fails and
 // leaves the records as they are.
 type recovery struct {
-	completeness
+	completenessCheck
 	dir    *partitionDir
 	health *health
 
@@ -57,8 +57,8 @@ type recovery struct {
 // recoverLog reads from a partition's directory what is needed to append and read. After an error,
 // the result is good only for closing the segments that it may have opened.
 func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*recovery, error) {
-	r := &recovery{completeness: completeness{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable, removedBelow: -1}
-	if err := r.list(); err != nil {
+	r := &recovery{completenessCheck: completenessCheck{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable, removedBelow: -1}
+	if err := r.listSegments(); err != nil {
 		return r, err
 	}
 	locateEnd := r.recoverFromCrash
@@ -68,7 +68,7 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 	if err := locateEnd(); err != nil {
 		return r, err
 	}
-	r.keepIndexFiles()
+	r.noteExistingIndexFiles()
 	err := r.markKnownGaps()
 	if files.IgnoreDiskFull(err) != nil {
 		return r, err
@@ -88,8 +88,8 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 	return r, nil
 }
 
-// list finds the segments, makes the first one in a new directory, and removes what an interrupted change left behind.
-func (r *recovery) list() error {
+// listSegments finds the segments, makes the first one in a new directory, and removes what an interrupted change left behind.
+func (r *recovery) listSegments() error {
 	if r.o.Empty {
 		s, err := r.dir.createSegment(0)
 		if err == nil {
@@ -108,7 +108,7 @@ func (r *recovery) list() error {
 		return err
 	}
 	r.gaps.read(entries)
-	if r.layout, err = readLayout(entries); err != nil {
+	if r.dirListing, err = readLayout(entries); err != nil {
 		return err
 	}
 	aborted := map[int64]bool{}
@@ -178,9 +178,9 @@ func (d *partitionDir) existingSegment(base int64, i fs.FileInfo) (*segment, err
 	return s, nil
 }
 
-// keepIndexFiles notes whether both index files of the active segment exist. While that segment is
+// noteExistingIndexFiles notes whether both index files of the active segment exist. While that segment is
 // too small for an index entry, syncs then need not open them.
-func (r *recovery) keepIndexFiles() {
+func (r *recovery) noteExistingIndexFiles() {
 	s, n := r.segs[len(r.segs)-1], len(r.indexFiles)
 	s.mem.Load().written.found = n >= 2 && r.indexFiles[n-2] == s.base && r.indexFiles[n-1] == s.base
 }
@@ -194,7 +194,7 @@ type tail struct {
 
 // loadTail opens the last segment after a clean shutdown.
 func (r *recovery) loadTail() error {
-	if err := r.checkClosed(len(r.segs) - 1); err != nil {
+	if err := r.checkClosedSegments(len(r.segs) - 1); err != nil {
 		return err
 	}
 	s := r.segs[len(r.segs)-1]
@@ -227,7 +227,7 @@ func (r *recovery) readTail(s *segment) (tail, error) {
 	if err != nil {
 		return tail{}, err
 	}
-	t, err := s.extend(x, f, pos, s.base, size)
+	t, err := s.extendIndex(x, f, pos, s.base, size)
 	if files.IsCorrupt(err) {
 		zero, zerr := zeroFrom(f, t.pos, size)
 		if zerr != nil || !zero {
@@ -308,7 +308,7 @@ func (r *recovery) loadEpochs() error {
 			return err
 		}
 		for _, e := range starts {
-			list = list.with(e.Epoch, e.Start)
+			list = list.withEpochAt(e.Epoch, e.Start)
 		}
 		starts, last = list.truncateStart(start).starts, max(last, list.last)
 	}
@@ -325,7 +325,7 @@ func (r *recovery) localEpochs(stored []files.EpochStart, readErr error, start i
 	if readErr == nil {
 		list := (&epochList{starts: stored}).truncateEnd(min(r.scannedFrom, r.tail.next))
 		for _, e := range r.epochs {
-			list = list.with(e.Epoch, e.Start)
+			list = list.withEpochAt(e.Epoch, e.Start)
 		}
 		starts := list.truncateStart(start).starts
 		if whole, err := epochsMatch(starts, r.segs, start, last); whole || err != nil {
@@ -350,14 +350,14 @@ func (r *recovery) lastEpoch() (int32, error) {
 			continue
 		}
 		epoch := int32(-1)
-		err := s.eachFromLastEntry(func(b located) { epoch = b.epoch })
+		err := s.visitFromLastIndexEntry(func(b locatedBatch) { epoch = b.epoch })
 		return epoch, err
 	}
 	return -1, nil
 }
 
-// eachFromLastEntry visits the batches from the index's last entry on.
-func (s *segment) eachFromLastEntry(visit func(located)) error {
+// visitFromLastIndexEntry visits the batches from the index's last entry on.
+func (s *segment) visitFromLastIndexEntry(visit func(locatedBatch)) error {
 	size := s.size.Load()
 	e, ok, err := s.lookup(files.MaxRelOffset)
 	if err != nil {
@@ -367,7 +367,7 @@ func (s *segment) eachFromLastEntry(visit func(located)) error {
 	if ok {
 		from += int64(e.Rel)
 	}
-	return s.walkBatches(0, from, 1<<62, func(w *walked) error {
+	return s.walkBatches(0, from, 1<<62, func(w *visitedBatch) error {
 		if w.pos < size {
 			visit(locate(w.header, w.pos))
 		}

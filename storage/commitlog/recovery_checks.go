@@ -36,9 +36,9 @@ func (r *recovery) checkEmpty() error {
 	return nil
 }
 
-// checkClosed checks that the log begins where it should, and that none of its first n segments has
+// checkClosedSegments checks that the log begins where it should, and that none of its first n segments has
 // an unexplained gap after it.
-func (r *recovery) checkClosed(n int) error {
+func (r *recovery) checkClosedSegments(n int) error {
 	if bad := r.checkStart(); bad != nil {
 		return bad
 	}
@@ -59,8 +59,8 @@ func (r *recovery) checkClosed(n int) error {
 }
 
 func (r *recovery) checkClosedSegment(s *segment, next int64) error {
-	if orphan, ok := r.orphanIn(s.base, next); ok && r.o.Tracked {
-		return r.missing(orphan, next)
+	if orphan, ok := r.orphanIndexIn(s.base, next); ok && r.o.Tracked {
+		return r.errMissingOffsets(orphan, next)
 	} else if !ok && (r.mayHaveGaps() || next <= max(r.gaps.compacted.get(), r.requiredStart())) {
 		r.lastSegmentGap = next
 		return nil
@@ -93,7 +93,7 @@ func (r *recovery) checkRecovered() error {
 	if want, record := r.recordedEnd(); end < want {
 		return r.reportPossibleLoss("%s ends at offset %d, below its %s %d", last.path, end, record, want)
 	}
-	if orphan, ok := r.orphanIn(r.requiredStart(), noLimit); ok {
+	if orphan, ok := r.orphanIndexIn(r.requiredStart(), noLimit); ok {
 		return r.reportPossibleLoss("%s is missing, though its index is there", r.path(orphan))
 	}
 	// A producer snapshot at the log end and above the recovery point suggests that the log was

@@ -25,7 +25,7 @@ func (r *recovery) recoverFromCrash() error {
 	}
 	recoveryPoint := max(r.o.RecoveryPoint, r.segs[0].base)
 	r.scannedFrom = recoveryPoint
-	if err := r.checkClosed(segmentOf(r.segs, recoveryPoint)); err != nil {
+	if err := r.checkClosedSegments(segmentOf(r.segs, recoveryPoint)); err != nil {
 		return err
 	}
 	if r.o.SyncFollows && recoveryPoint < r.segs[len(r.segs)-1].base {
@@ -43,7 +43,7 @@ func (r *recovery) recoverFromCrash() error {
 		if i+1 == len(r.segs) {
 			break
 		}
-		if err := r.recoverBoundary(i); err != nil {
+		if err := r.recoverGapAfter(i); err != nil {
 			return err
 		}
 		if i+1 < len(r.segs) {
@@ -189,7 +189,7 @@ func (s *segment) rewriteTail(f vfs.File, pos, recoveryPoint int64) error {
 	case err != nil || sc.end-sc.pos > maxRewriteBytes || s.hasAborted.Load():
 		return errSyncFirst
 	}
-	p, err := sc.fill(int(sc.end - sc.pos))
+	p, err := sc.bytesAtPos(int(sc.end - sc.pos))
 	if err == nil {
 		_, err = f.WriteAt(p, sc.pos)
 	}
@@ -217,7 +217,7 @@ func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, recove
 			return t, err
 		}
 		if h.LastOffset()-s.base > files.MaxRelOffset {
-			return t, sc.bad("offset is too far from the segment's base", s.base, h.LastOffset())
+			return t, sc.errCorrupt("offset is too far from the segment's base", s.base, h.LastOffset())
 		}
 		x.add(int32(h.LastOffset()-s.base), sc.pos, h.Size(), h.MaxTimestamp(), interval)
 		sc.skip(h)
@@ -228,15 +228,15 @@ func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, recove
 // checkBatch verifies the current batch: its checksum, and its base offset and leader epoch, which
 // the checksum does not cover.
 func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, error) {
-	b, err := sc.whole(h)
+	b, err := sc.wholeBatch(h)
 	if err == nil {
-		err = sc.checksum(b)
+		err = sc.verifyChecksum(b)
 	}
 	if err != nil {
 		return nil, err
 	}
 	r.compacted = r.compacted || wasCompacted(b)
-	if base := b.BaseOffset(); base > t.next && !r.gaps.allowsJump(base) && !r.mayHaveGaps() {
+	if base := b.BaseOffset(); base > t.next && !r.gaps.allowsGapBefore(base) && !r.mayHaveGaps() {
 		// The batch has an unexplained gap before it. After a real gap, the next batch follows this
 		// one. If this batch's base offset is damaged instead, the next batch has a lower offset.
 		b = slices.Clone(b[:batch.HeaderSize]) // peek overwrites the buffer that b points into
@@ -248,7 +248,7 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 			return nil, err
 		}
 		if !ok || next.base < b.NextOffset() {
-			return nil, sc.bad("offset jumps", t.next, base)
+			return nil, sc.errCorrupt("offset jumps", t.next, base)
 		}
 		r.compacted = true
 	}
@@ -267,10 +267,10 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 // wasCompacted reports whether compaction has removed records from b.
 func wasCompacted(b batch.Batch) bool { return b.RecordCount() <= b.LastOffsetDelta() }
 
-// recoverBoundary handles a gap after segment i. Above the recovery point, a power cut can explain
+// recoverGapAfter handles a gap after segment i. Above the recovery point, a power cut can explain
 // the gap: the end of this file did not reach the disk, although the next file did. The later
 // segments are then removed. Any other unexplained gap is damage.
-func (r *recovery) recoverBoundary(i int) error {
+func (r *recovery) recoverGapAfter(i int) error {
 	next, end := r.segs[i+1].base, r.tail.next
 	bad := r.checkBoundary(r.segs[i].base, r.tail, next, r.mayHaveGaps() || next-end > files.MaxRelOffset)
 	if bad == nil {
@@ -279,7 +279,7 @@ func (r *recovery) recoverBoundary(i int) error {
 		}
 		return nil
 	}
-	if _, orphan := r.orphanIn(end, next); orphan || r.o.SameBoot || end > next || end < r.scannedFrom {
+	if _, orphan := r.orphanIndexIn(end, next); orphan || r.o.SameBoot || end > next || end < r.scannedFrom {
 		return bad
 	}
 	return r.dropSegments(i + 1)
@@ -294,7 +294,7 @@ func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error 
 	if err != nil {
 		return err
 	}
-	if complete := rest.unused() && len(later) > 0 && later[0].base == t.next; !complete {
+	if complete := rest.isAllZeros() && len(later) > 0 && later[0].base == t.next; !complete {
 		if err := r.mayTruncate(rest, later, bad); err != nil {
 			return err
 		}
@@ -302,7 +302,7 @@ func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error 
 			return err
 		}
 	}
-	if !rest.unused() {
+	if !rest.isAllZeros() {
 		r.o.Logger.Warn("truncating a torn tail", "file", s.path, "pos", t.pos, "bytes", s.size.Load()-t.pos)
 	}
 	if err := f.Truncate(t.pos); err != nil {
@@ -326,13 +326,13 @@ func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error
 		}
 		return nil
 	}
-	if len(later) > 0 || !rest.interrupted() {
+	if len(later) > 0 || !rest.isInterruptedWrite() {
 		return bad
 	}
 	if short := r.checkEnd(rest.s.base, rest.tail); short != nil {
 		return short
 	}
-	if rest.unused() || rest.endsAtPage() {
+	if rest.isAllZeros() || rest.endsAtPage() {
 		return nil
 	}
 	return r.reportPossibleLoss("%s ends inside the batch at position %d", rest.s.path, rest.pos)

@@ -36,7 +36,7 @@ const maxTailBytes = 128 << 20
 
 func (s *segment) readBadTail(f vfs.File, t tail) (b *badTail, err error) {
 	b = &badTail{tail: t, s: s, size: s.size.Load()}
-	if b.zeros, err = trailingZeros(f, t.pos, b.size); err != nil || b.unused() {
+	if b.zeros, err = trailingZeros(f, t.pos, b.size); err != nil || b.isAllZeros() {
 		return b, err
 	}
 	if b.nextValid, err = nextValidBatch(f, s.path, t.pos+1, b.size, t.next+1); err != nil {
@@ -67,8 +67,8 @@ func trailingZeros(f vfs.File, pos, end int64) (int64, error) {
 	return pos, nil
 }
 
-// unused reports whether the tail is only zeros: space that was allocated in advance.
-func (b *badTail) unused() bool { return b.zeros == b.pos }
+// isAllZeros reports whether the tail is only zeros: space that was allocated in advance.
+func (b *badTail) isAllZeros() bool { return b.zeros == b.pos }
 
 // endsAtPage reports whether the written bytes end at a page boundary, as they do when a write is interrupted.
 func (b *badTail) endsAtPage() bool {
@@ -89,10 +89,10 @@ func (b *badTail) hasHeader() bool {
 	return len(b.p) >= batch.HeaderSize && batch.Batch(b.p).Magic() == 2
 }
 
-// written reports whether the checksum proves that the whole batch was written. That is so if the
+// wasFullyWritten reports whether the checksum proves that the whole batch was written. That is so if the
 // checksum matches, so that the damage lies in the header fields before it, or if one flipped bit
 // explains the difference.
-func (b *badTail) written() bool {
+func (b *badTail) wasFullyWritten() bool {
 	if len(b.p) < batch.MinSize {
 		return false
 	}
@@ -128,16 +128,18 @@ func (b *badTail) incomplete(unit int64) bool {
 	return b.nextValid == b.size && end < b.batchEnd() && (end < b.pos+batch.HeaderSize || b.hasHeader())
 }
 
-// interrupted reports whether a killed process can have left the tail.
-func (b *badTail) interrupted() bool { return b.unused() || b.incomplete(pageSize) && !b.written() }
+// isInterruptedWrite reports whether a killed process can have left the tail.
+func (b *badTail) isInterruptedWrite() bool {
+	return b.isAllZeros() || b.incomplete(pageSize) && !b.wasFullyWritten()
+}
 
 // lostInPowerCut reports whether a power cut can have left the tail. Nothing after a hole was
 // synced, so valid batches that follow a hole may be removed too.
 func (b *badTail) lostInPowerCut(later []*segment) (bool, error) {
 	switch {
-	case b.unused() || b.beginsWithHole():
+	case b.isAllZeros() || b.beginsWithHole():
 		return true, nil
-	case b.written():
+	case b.wasFullyWritten():
 		return false, nil
 	case b.incomplete(sectorSize) || b.hasHole() || b.tornInSector():
 		return true, nil
@@ -269,7 +271,7 @@ func validBatchAt(f vfs.File, path string, p []byte, pos, end, next int64) (bool
 	}
 	sc := newScan(f, path, pos, end, next, headerChunk)
 	defer sc.close()
-	_, err := sc.checked()
+	_, err := sc.verifiedBatch()
 	if files.IsCorrupt(err) {
 		return false, nil
 	}

@@ -72,11 +72,11 @@ func (r *Removals) Inherit(below, version int64) error {
 		l.writer.mu.Lock() // so that a move cannot switch directories meanwhile
 		err := l.health.writeFailed(r.raise(below))
 		l.writer.mu.Unlock()
-		l.health.report()
+		l.health.reportOffline()
 		if err != nil {
 			return err
 		}
-		r.change(func() {})
+		r.publishNewVersion(func() {})
 	}
 	r.copiedAt.Store(version)
 	return nil
@@ -105,9 +105,9 @@ func (r *Removals) keptFrom() int64 {
 	return noLimit
 }
 
-// change calls publish and picks a new version, both under the version's lock. Get therefore never
+// publishNewVersion calls publish and picks a new version, both under the version's lock. Get therefore never
 // returns the old version once readers can see what publish has changed.
-func (r *Removals) change(publish func()) {
+func (r *Removals) publishNewVersion(publish func()) {
 	r.version.Lock()
 	defer r.version.Unlock()
 	publish()
@@ -151,10 +151,10 @@ func (r *Removals) lowerTo(end int64) error {
 	return r.setLocked(min(end, r.below.Load()))
 }
 
-// truncated updates the record after a truncation of the log.
-func (r *Removals) truncated() error {
+// afterTruncation updates the record after a truncation of the log.
+func (r *Removals) afterTruncation() error {
 	r.copiedAt.Store(0)
-	r.change(func() {})
+	r.publishNewVersion(func() {})
 	return files.IgnoreDiskFull(r.lowerTo(r.log.End()))
 }
 

@@ -77,7 +77,7 @@ func (l *Log) ApplyRetention(now time.Time) error {
 	if err := l.Load(); err != nil {
 		return err
 	}
-	defer l.health.report()
+	defer l.health.reportOffline()
 	err := l.retention.deleteOldSegments(now)
 	c := l.config.Load()
 	l.writer.mu.Lock()
@@ -103,7 +103,7 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 	r.syncing.Lock()
 	defer r.syncing.Unlock()
 	if len(r.unlisted) > 0 {
-		if err := r.trashUnlisted(now); err != nil {
+		if err := r.trashRemovedSegments(now); err != nil {
 			return err
 		}
 	}
@@ -167,7 +167,7 @@ func (r *retention) deleteArchived(segs []*segment, n int, reasons []string, now
 	for _, s := range segs[:n] {
 		s.retireFully()
 	}
-	return r.discard(segs[:n], reasons, now)
+	return r.moveToTrash(segs[:n], reasons, now)
 }
 
 // writeSnapshot makes the producer snapshot at offset base durable. It rebuilds a snapshot that is
@@ -221,7 +221,7 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 			_ = r.gaps.deleted.raiseByRenaming(r.fs(), s.stem+files.SuffixTime, base)
 		}
 	}
-	if err := r.discard(segs[:n], reasons, now); err != nil || noRoom == nil {
+	if err := r.moveToTrash(segs[:n], reasons, now); err != nil || noRoom == nil {
 		return err
 	}
 	return errors.Join(r.trash.Unlink(time.Time{}), record())
@@ -248,8 +248,8 @@ func (r *retention) syncSnapshot(segs []*segment, base int64) ([]byte, error) {
 	return producer.EncodeSnapshot(ps), nil
 }
 
-// expired describes the segments at the front of a log that may be deleted.
-type expired struct {
+// expiredSegments describes the segments at the front of a log that may be deleted.
+type expiredSegments struct {
 	segments int
 	end      int64 // the offset after the last of these segments
 	reasons  []string
@@ -290,7 +290,7 @@ func (l limits) name() string {
 }
 
 // findExpired selects the oldest segments that lie below the log start or exceed the limits.
-func (r *retention) findExpired(l limits, now time.Time) (x expired, err error) {
+func (r *retention) findExpired(l limits, now time.Time) (x expiredSegments, err error) {
 	logEnd := r.end.Load() // read before the segments, so that it covers no record that the loop does not see
 	segs := r.segments.all()
 	excess := int64(-1)
@@ -321,7 +321,7 @@ func (r *retention) findExpired(l limits, now time.Time) (x expired, err error) 
 			}
 			reason = fmt.Sprintf("%s.ms=%d", l.name(), l.age.Milliseconds())
 		}
-		x = expired{i + 1, end, slices.Compact(append(x.reasons, reason))}
+		x = expiredSegments{i + 1, end, slices.Compact(append(x.reasons, reason))}
 	}
 	return x, nil
 }
@@ -334,18 +334,18 @@ func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {
 	return now.UnixMilli()-t > age.Milliseconds(), nil
 }
 
-// discard moves the files of segments that have left the list to the trash. If file descriptors run
+// moveToTrash moves the files of segments that have left the list to the trash. If file descriptors run
 // out, the next round of retention does the rest.
-func (r *retention) discard(segs []*segment, reasons []string, now time.Time) error {
+func (r *retention) moveToTrash(segs []*segment, reasons []string, now time.Time) error {
 	size := totalSize(segs)
 	r.segments.bytes.Add(-size)
 	r.o.Logger.Info("segments deleted", "first_offset", segs[0].base, "last_offset", r.segments.all()[0].base-1,
 		"segments", len(segs), "bytes", size, "reason", strings.Join(reasons, ", "))
 	r.unlisted = append(r.unlisted, segs...)
-	return r.trashUnlisted(now)
+	return r.trashRemovedSegments(now)
 }
 
-func (r *retention) trashUnlisted(now time.Time) error {
+func (r *retention) trashRemovedSegments(now time.Time) error {
 	due := now.Add(r.config.Load().FileDeleteDelay)
 	for ; len(r.unlisted) > 0; r.unlisted = r.unlisted[1:] {
 		s := r.unlisted[0]

@@ -37,7 +37,7 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 		}
 	}
 	if base > w.end.Load() {
-		if err := w.markWideGap(old, base); err != nil {
+		if err := w.recordOffsetGap(old, base); err != nil {
 			return err
 		}
 	}
@@ -52,10 +52,10 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 	return nil
 }
 
-// markWideGap records a gap between the old segment and a new one at base. A follower needs that
+// recordOffsetGap records a gap between the old segment and a new one at base. A follower needs that
 // when its leader's log skips more offsets than one segment can span. It syncs the old segment
 // first: recovery accepts no zeros before a gap, and would not notice a lost file below the mark.
-func (w *writer) markWideGap(old *segment, base int64) error {
+func (w *writer) recordOffsetGap(old *segment, base int64) error {
 	if err := errors.Join(files.Sync(w.fs(), old.path), w.dir().sync()); err != nil {
 		return w.health.syncDirFailed(err)
 	}
@@ -68,7 +68,7 @@ func (l *Log) FinishRolls() error {
 	if !l.segments.loaded() || len(unfinishedRolls(l.segments.all())) == 0 || !l.syncing.TryLock() {
 		return nil
 	}
-	defer l.health.report()
+	defer l.health.reportOffline()
 	defer l.syncing.Unlock()
 	if err := l.health.check(); err != nil {
 		return err
@@ -130,7 +130,7 @@ func (s *segment) close() error {
 	if err := s.flushIndexLocked(x); err != nil {
 		return err
 	}
-	s.useDiskLocked(x)
+	s.useDiskIndexLocked(x)
 	return nil
 }
 
@@ -144,14 +144,14 @@ func (w *writer) fits(s *segment, pending int, b batch.Batch, last int64, now ti
 	if have == 0 {
 		return true
 	}
-	return have+int64(len(b)) <= int64(c.SegmentBytes) && !w.aged(s, b.MaxTimestamp(), now) &&
+	return have+int64(len(b)) <= int64(c.SegmentBytes) && !w.exceedsSegmentAge(s, b.MaxTimestamp(), now) &&
 		!s.mem.Load().full(c.SegmentIndexBytes)
 }
 
-// aged reports whether the active segment is older than segment.ms. It compares the timestamp of
+// exceedsSegmentAge reports whether the active segment is older than segment.ms. It compares the timestamp of
 // the segment's first batch with maxTime, that of the next batch. If either is missing, it goes by
 // the clock.
-func (w *writer) aged(s *segment, maxTime int64, now time.Time) bool {
+func (w *writer) exceedsSegmentAge(s *segment, maxTime int64, now time.Time) bool {
 	c := w.config.Load()
 	limit := c.segmentAge(s).Milliseconds()
 	if s.firstTime >= 0 && maxTime >= 0 {

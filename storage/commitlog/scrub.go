@@ -82,7 +82,7 @@ func (s *segment) scrub(end int64, w ScrubHooks) (*Damage, error) {
 	defer sc.close()
 	sum, from := newSum(s.base), int64(0)
 	for {
-		h, err := sc.checkedBelow(end)
+		h, err := sc.verifiedBatchBelow(end)
 		if sc.pos > from && (err == io.EOF || sc.pos-from >= sumBytes) {
 			w.Verified(sum)
 			sum, from = newSum(sum.To), sc.pos

@@ -43,7 +43,7 @@ type segment struct {
 	// The entries of the transaction index while compaction swaps its file in; otherwise nil.
 	swapAborted atomic.Pointer[[]files.TxnEntry]
 
-	auxSyncs auxSyncs
+	auxSyncs extraSyncErrors
 	prealloc preallocation
 	rolled   atomic.Bool // the segment is closed, but finishRolls has not processed it yet
 
@@ -105,8 +105,8 @@ func (d *partitionDir) createFirstSegment(base int64) (*segment, error) {
 	return s, nil
 }
 
-// located is the file position and the main header fields of a batch that was found in a segment.
-type located struct {
+// locatedBatch is the file position and the main header fields of a batch that was found in a segment.
+type locatedBatch struct {
 	pos, size  int64
 	base, next int64
 	maxTime    int64
@@ -116,8 +116,8 @@ type located struct {
 	emptied    bool // compaction has removed all its records
 }
 
-func locate(h batch.Batch, pos int64) located {
-	return located{
+func locate(h batch.Batch, pos int64) locatedBatch {
+	return locatedBatch{
 		pos: pos, size: int64(h.Size()), base: h.BaseOffset(), next: h.NextOffset(), maxTime: h.MaxTimestamp(),
 		producerID: h.ProducerID(), epoch: h.LeaderEpoch(), control: h.Control(), emptied: h.RecordCount() == 0,
 	}
@@ -125,10 +125,10 @@ func locate(h batch.Batch, pos int64) located {
 
 // find returns the batch that holds offset, or else the next batch. It searches only below file
 // position limit. If the index contradicts the log, find rebuilds it.
-func (s *segment) find(offset, limit int64) (located, bool, error) {
+func (s *segment) find(offset, limit int64) (locatedBatch, bool, error) {
 	f, err := s.file.acquire()
 	if err != nil {
-		return located{}, false, err
+		return locatedBatch{}, false, err
 	}
 	defer s.file.release()
 	for try := 0; ; try++ {
@@ -137,21 +137,21 @@ func (s *segment) find(offset, limit int64) (located, bool, error) {
 			return b, ok, err
 		}
 		if err := s.rebuildIndex(f); err != nil {
-			return located{}, false, err
+			return locatedBatch{}, false, err
 		}
 	}
 }
 
 var errIndexWrong = errors.New("the segment's index contradicts the log")
 
-func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error) {
+func (s *segment) findIn(f vfs.File, offset, limit int64) (locatedBatch, bool, error) {
 	e, indexed, err := s.lookup(offset - s.base)
 	// The entry is for a batch that was appended after the caller chose its limit.
 	for err == nil && indexed && int64(e.Pos) >= limit {
 		e, indexed, err = s.lookup(int64(e.Rel) - 1)
 	}
 	if err != nil {
-		return located{}, false, err
+		return locatedBatch{}, false, err
 	}
 	sc := newScan(f, s.path, int64(e.Pos), limit, s.base, lookupChunk)
 	defer sc.close()
@@ -159,13 +159,13 @@ func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error)
 	for first := true; ; first = false {
 		h, err := sc.header()
 		if err == io.EOF {
-			return located{}, false, nil
+			return locatedBatch{}, false, nil
 		}
 		if first && indexed && (files.IsCorrupt(err) || err == nil && h.LastOffset() != s.base+int64(e.Rel)) {
-			return located{}, false, errIndexWrong
+			return locatedBatch{}, false, errIndexWrong
 		}
 		if err != nil {
-			return located{}, false, err
+			return locatedBatch{}, false, err
 		}
 		if h.LastOffset() >= offset {
 			return locate(h, sc.pos), true, nil

@@ -39,7 +39,7 @@ func (s *segment) diskIndex() (*diskIndex, error) {
 		return d, nil
 	}
 	if s.file.retired() {
-		return nil, s.indexRetired(f)
+		return nil, s.indexReplacedSegment(f)
 	}
 	x, err := s.loadIndex(f, s.size.Load())
 	if err != nil {
@@ -61,10 +61,10 @@ func (s *segment) rebuildIndex(f vfs.File) error {
 		return s.rebuildMemLocked(f)
 	}
 	if s.file.retired() {
-		return s.indexRetired(f)
+		return s.indexReplacedSegment(f)
 	}
 	x := newMemIndex()
-	if _, err := s.extend(x, f, 0, s.base, s.size.Load()); err != nil {
+	if _, err := s.extendIndex(x, f, 0, s.base, s.size.Load()); err != nil {
 		return err
 	}
 	if old := s.disk.Swap(nil); old != nil {
@@ -77,11 +77,11 @@ func (s *segment) rebuildIndex(f vfs.File) error {
 	return nil
 }
 
-// indexRetired builds an index in memory for the remaining readers of a replaced segment. It leaves
+// indexReplacedSegment builds an index in memory for the remaining readers of a replaced segment. It leaves
 // the index files alone, because they may already belong to the replacement.
-func (s *segment) indexRetired(f vfs.File) error {
+func (s *segment) indexReplacedSegment(f vfs.File) error {
 	x := newMemIndex()
-	_, err := s.extend(x, f, 0, s.base, s.size.Load())
+	_, err := s.extendIndex(x, f, 0, s.base, s.size.Load())
 	if err == nil {
 		s.mem.Store(x)
 	}
@@ -96,7 +96,7 @@ func (s *segment) rebuildMemLocked(f vfs.File) error {
 	for range 8 {
 		offsets, times := x.offsets.cur.Load(), x.times.cur.Load()
 		y := newMemIndex()
-		if _, err := s.extend(y, f, 0, s.base, s.size.Load()); err != nil {
+		if _, err := s.extendIndex(y, f, 0, s.base, s.size.Load()); err != nil {
 			return err
 		}
 		if x.offsets.cur.CompareAndSwap(offsets, y.offsets.cur.Load()) && x.times.cur.CompareAndSwap(times, y.times.cur.Load()) {
@@ -115,7 +115,7 @@ func (s *segment) loadIndex(f vfs.File, size int64) (*memIndex, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = s.extend(x, f, pos, s.base, size)
+	_, err = s.extendIndex(x, f, pos, s.base, size)
 	return x, err
 }
 
@@ -139,7 +139,7 @@ func (s *segment) readIndex(f vfs.File, size, trustBelow int64) (*memIndex, int6
 		return nil, 0, err
 	}
 	times, _ := files.DecodeTimes(p, files.MaxRelOffset)
-	sealed := s.sealed(offsets, times)
+	sealed := s.matchesIndexChecksum(offsets, times)
 	offsets = offsets[:sort.Search(len(offsets), func(i int) bool { return s.base+int64(offsets[i].Rel) >= trustBelow })]
 	if len(offsets) == 0 {
 		return x, 0, nil
@@ -158,7 +158,7 @@ func (s *segment) readIndex(f vfs.File, size, trustBelow int64) (*memIndex, int6
 	x.offsets.set(offsets)
 	x.times.set(times)
 	x.max.entry = t
-	if !s.matchesLog(f, offsets, size, t) {
+	if !s.indexMatchesLog(f, offsets, size, t) {
 		return newMemIndex(), 0, nil
 	}
 	end := offsets[len(offsets)-1]
@@ -173,9 +173,9 @@ func (s *segment) tooSmallForEntry(size int64) bool {
 	return size <= int64(s.dir.log.config.Load().IndexIntervalBytes)
 }
 
-// matchesLog verifies the last offset entry against the log, and also the time entry t unless its
+// indexMatchesLog verifies the last offset entry against the log, and also the time entry t unless its
 // timestamp is negative.
-func (s *segment) matchesLog(f vfs.File, offsets []files.OffsetEntry, size int64, t files.TimeEntry) bool {
+func (s *segment) indexMatchesLog(f vfs.File, offsets []files.OffsetEntry, size int64, t files.TimeEntry) bool {
 	last := offsets[len(offsets)-1]
 	sc := newScan(f, s.path, int64(last.Pos), size, s.base, lookupChunk)
 	defer sc.close()
@@ -200,10 +200,10 @@ func (s *segment) matchesLog(f vfs.File, offsets []files.OffsetEntry, size int64
 	}
 }
 
-// extend adds the batches between the file positions pos and size to the index x. The batch at pos
+// extendIndex adds the batches between the file positions pos and size to the index x. The batch at pos
 // has an entry already, unless pos is 0, and its base offset is at least next. extend returns how
 // far it came, even with an error.
-func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, error) {
+func (s *segment) extendIndex(x *memIndex, f vfs.File, pos, next, size int64) (tail, error) {
 	sc := newScan(f, s.path, pos, size, next, recoverChunk)
 	defer sc.close()
 	sc.sparse = true
@@ -218,7 +218,7 @@ func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, 
 			return t, err
 		}
 		if h.LastOffset()-s.base > files.MaxRelOffset {
-			return t, sc.bad("offset is too far from the segment's base", s.base, h.LastOffset())
+			return t, sc.errCorrupt("offset is too far from the segment's base", s.base, h.LastOffset())
 		}
 		x.add(int32(h.LastOffset()-s.base), sc.pos, h.Size(), h.MaxTimestamp(), interval)
 		t.epoch = h.LeaderEpoch()
@@ -231,34 +231,34 @@ func (s *segment) extend(x *memIndex, f vfs.File, pos, next, size int64) (tail, 
 func (s *segment) closeIndexLocked(x *memIndex) (*diskIndex, error) {
 	x.addTime()
 	offsets, times := x.offsets.view(), x.times.view()
-	changed, err := s.ensureFile(files.SuffixIndex, files.EncodeOffsets(nil, offsets))
+	changed, err := s.ensureIndexFile(files.SuffixIndex, files.EncodeOffsets(nil, offsets))
 	if err != nil {
 		return nil, err
 	}
-	changedTimes, err := s.ensureFile(files.SuffixTime, files.EncodeTimes(nil, times))
+	changedTimes, err := s.ensureIndexFile(files.SuffixTime, files.EncodeTimes(nil, times))
 	if err != nil {
 		return nil, err
 	}
 	if changed || changedTimes {
 		s.indexDirty.Store(true)
 	}
-	return s.useDiskLocked(x), nil
+	return s.useDiskIndexLocked(x), nil
 }
 
-// useDiskLocked makes searches go to the index files, which hold exactly x.
-func (s *segment) useDiskLocked(x *memIndex) *diskIndex {
+// useDiskIndexLocked makes searches go to the index files, which hold exactly x.
+func (s *segment) useDiskIndexLocked(x *memIndex) *diskIndex {
 	d := &diskIndex{nOffsets: len(x.offsets.view()), nTimes: len(x.times.view()), max: x.maxTime()}
-	d.offsets = s.mapped(files.SuffixIndex, d.nOffsets*files.OffsetEntrySize)
-	d.times = s.mapped(files.SuffixTime, d.nTimes*files.TimeEntrySize)
-	s.seal(x)
+	d.offsets = s.indexMapping(files.SuffixIndex, d.nOffsets*files.OffsetEntrySize)
+	d.times = s.indexMapping(files.SuffixTime, d.nTimes*files.TimeEntrySize)
+	s.storeIndexChecksum(x)
 	s.disk.Store(d)
 	s.mem.Store(nil)
 	return d
 }
 
-// ensureFile makes the index file with that suffix hold exactly p. It replaces the file and does
+// ensureIndexFile makes the index file with that suffix hold exactly p. It replaces the file and does
 // not overwrite it, because a reader may have it mapped.
-func (s *segment) ensureFile(suffix string, p []byte) (changed bool, err error) {
+func (s *segment) ensureIndexFile(suffix string, p []byte) (changed bool, err error) {
 	old, err := files.ReadIfExists(s.dir.fs, s.stem+suffix)
 	if err != nil {
 		return false, err
@@ -273,7 +273,7 @@ func (s *segment) ensureFile(suffix string, p []byte) (changed bool, err error) 
 	return true, s.dir.fs.Rename(tmp, s.stem+suffix)
 }
 
-func (s *segment) mapped(suffix string, size int) *resource[vfs.Mapping] {
+func (s *segment) indexMapping(suffix string, size int) *resource[vfs.Mapping] {
 	return newResource(s.dir.cache, func() (vfs.Mapping, error) {
 		f, err := s.dir.fs.OpenFile(s.stem+suffix, os.O_RDONLY, 0)
 		if err != nil {

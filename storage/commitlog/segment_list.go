@@ -59,14 +59,14 @@ func segmentOf(segs []*segment, offset int64) int {
 
 // findAt returns the batch that holds offset, or else the next batch, in a list of segments that
 // nobody writes to.
-func findAt(segs []*segment, offset int64) (located, bool, error) {
+func findAt(segs []*segment, offset int64) (locatedBatch, bool, error) {
 	for i := segmentOf(segs, offset); i < len(segs); i++ {
 		b, ok, err := segs[i].find(offset, segs[i].size.Load())
 		if ok || err != nil {
 			return b, ok, err
 		}
 	}
-	return located{}, false, nil
+	return locatedBatch{}, false, nil
 }
 
 // indexOfRun returns the index in segs at which the segments of run occur consecutively, or -1.

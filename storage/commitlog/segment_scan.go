@@ -65,7 +65,7 @@ func (s *scan) header() (batch.Batch, error) {
 	if s.pos == s.end {
 		return nil, io.EOF
 	}
-	p, err := s.fill(batch.HeaderSize)
+	p, err := s.bytesAtPos(batch.HeaderSize)
 	if err != nil {
 		return nil, err
 	}
@@ -73,26 +73,26 @@ func (s *scan) header() (batch.Batch, error) {
 	size := s.size(p)
 	switch {
 	case size < batch.MinSize || size > files.MaxSegmentBytes:
-		return nil, s.bad("impossible batch length", batch.MinSize, size)
+		return nil, s.errCorrupt("impossible batch length", batch.MinSize, size)
 	case h.Magic() != 2:
-		return nil, s.bad("not a batch of format 2", 2, int64(h.Magic()))
+		return nil, s.errCorrupt("not a batch of format 2", 2, int64(h.Magic()))
 	case h.BaseOffset() < s.next:
-		return nil, s.bad("offset goes back", s.next, h.BaseOffset())
+		return nil, s.errCorrupt("offset goes back", s.next, h.BaseOffset())
 	case h.LeaderEpoch() < -1:
-		return nil, s.bad("negative leader epoch", -1, int64(h.LeaderEpoch()))
+		return nil, s.errCorrupt("negative leader epoch", -1, int64(h.LeaderEpoch()))
 	case h.LastOffsetDelta() < 0:
-		return nil, s.bad("negative offset delta", 0, int64(h.LastOffsetDelta()))
+		return nil, s.errCorrupt("negative offset delta", 0, int64(h.LastOffsetDelta()))
 	case s.pos+size > s.end:
-		return nil, s.bad("batch extends past the end of the file", s.pos+size, s.end)
+		return nil, s.errCorrupt("batch extends past the end of the file", s.pos+size, s.end)
 	}
 	return h, nil
 }
 
 func (s *scan) size(p []byte) int64 { return 12 + int64(int32(binary.BigEndian.Uint32(p[8:]))) }
 
-// whole returns the batch whose header was just read. It does not verify the checksum.
-func (s *scan) whole(h batch.Batch) (batch.Batch, error) {
-	return s.fill(int(s.size(h)))
+// wholeBatch returns the batch whose header was just read. It does not verify the checksum.
+func (s *scan) wholeBatch(h batch.Batch) (batch.Batch, error) {
+	return s.bytesAtPos(int(s.size(h)))
 }
 
 // skip goes to the next batch.
@@ -102,10 +102,10 @@ func (s *scan) skip(h batch.Batch) {
 	s.pos += s.stride
 }
 
-// fill returns the n bytes at pos.
-func (s *scan) fill(n int) ([]byte, error) {
+// bytesAtPos returns the n bytes at pos.
+func (s *scan) bytesAtPos(n int) ([]byte, error) {
 	if s.pos+int64(n) > s.end {
-		return nil, s.bad("file ends inside a batch", s.pos+int64(n), s.end)
+		return nil, s.errCorrupt("file ends inside a batch", s.pos+int64(n), s.end)
 	}
 	if s.pos >= s.at && s.pos+int64(n) <= s.at+int64(s.have) {
 		return s.buf[s.pos-s.at:][:n:n], nil
@@ -126,49 +126,49 @@ func (s *scan) fill(n int) ([]byte, error) {
 	s.have = got
 	if got < n {
 		if err == io.EOF || err == nil {
-			return nil, s.bad("file is shorter than it was", s.pos+int64(n), s.pos+int64(got))
+			return nil, s.errCorrupt("file is shorter than it was", s.pos+int64(n), s.pos+int64(got))
 		}
 		return nil, err
 	}
 	return s.buf[:n:n], nil
 }
 
-func (s *scan) bad(reason string, want, got int64) error {
+func (s *scan) errCorrupt(reason string, want, got int64) error {
 	return &files.CorruptError{Path: s.path, Pos: s.pos, Reason: reason, Want: want, Got: got}
 }
 
-func (s *scan) checksum(b batch.Batch) error {
+func (s *scan) verifyChecksum(b batch.Batch) error {
 	if err := b.Check(); err != nil {
-		return s.bad(err.Error(), 0, 0)
+		return s.errCorrupt(err.Error(), 0, 0)
 	}
 	return nil
 }
 
-// checked returns the whole batch at pos, with its checksum verified; io.EOF at the end.
-func (s *scan) checked() (batch.Batch, error) {
+// verifiedBatch returns the whole batch at pos, with its checksum verified; io.EOF at the end.
+func (s *scan) verifiedBatch() (batch.Batch, error) {
 	b, err := s.header()
 	if err == nil {
-		b, err = s.whole(b)
+		b, err = s.wholeBatch(b)
 	}
 	if err == nil {
-		err = s.checksum(b)
+		err = s.verifyChecksum(b)
 	}
 	return b, err
 }
 
-// checkedBelow returns the verified batch at pos, like checked. It also refuses a batch that
+// verifiedBatchBelow returns the verified batch at pos, like checked. It also refuses a batch that
 // reaches offset end, where the next segment begins.
-func (s *scan) checkedBelow(end int64) (batch.Batch, error) {
-	b, err := s.checked()
+func (s *scan) verifiedBatchBelow(end int64) (batch.Batch, error) {
+	b, err := s.verifiedBatch()
 	if err == nil && b.NextOffset() > end {
-		err = s.bad("batch reaches into the next segment", end, b.NextOffset())
+		err = s.errCorrupt("batch reaches into the next segment", end, b.NextOffset())
 	}
 	return b, err
 }
 
 // peek describes the batch that follows b, the current batch, if a valid header follows. The scan
 // does not advance, but the bytes of b become invalid.
-func (s *scan) peek(b batch.Batch) (located, bool, error) {
+func (s *scan) peek(b batch.Batch) (locatedBatch, bool, error) {
 	defer func(pos int64) { s.pos = pos }(s.pos)
 	s.pos += s.size(b)
 	h, err := s.header()
@@ -178,5 +178,5 @@ func (s *scan) peek(b batch.Batch) (located, bool, error) {
 	if err == io.EOF || files.IsCorrupt(err) {
 		err = nil
 	}
-	return located{}, false, err
+	return locatedBatch{}, false, err
 }

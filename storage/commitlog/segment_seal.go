@@ -21,8 +21,8 @@ import (
 // minSealBytes is the least length of the walk, in bytes, for which an index gets a seal.
 const minSealBytes = 256 << 10
 
-// sealOf returns the seal of an index, and false if it needs none.
-func sealOf(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos int, needed bool) {
+// indexChecksum returns the seal of an index, and false if it needs none.
+func indexChecksum(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos int, needed bool) {
 	if len(offsets) == 0 {
 		return 0, false
 	}
@@ -38,18 +38,18 @@ func sealOf(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos int, ne
 	return 1 + int(sum%(1e9-1)), true
 }
 
-// seal records that index files with exactly the entries of x are complete.
-func (s *segment) seal(x *memIndex) {
-	if nanos, needed := sealOf(x.offsets.view(), x.times.view()); needed {
+// storeIndexChecksum records that index files with exactly the entries of x are complete.
+func (s *segment) storeIndexChecksum(x *memIndex) {
+	if nanos, needed := indexChecksum(x.offsets.view(), x.times.view()); needed {
 		at := time.Unix(s.dir.log.o.Wall().Unix()-1, int64(nanos))
 		// Without the seal, the next load only walks the segment.
 		_ = s.dir.fs.SetModTime(s.stem+files.SuffixTime, at)
 	}
 }
 
-// sealed reports whether the entries from the index files are those that were sealed.
-func (s *segment) sealed(offsets []files.OffsetEntry, times []files.TimeEntry) bool {
-	nanos, needed := sealOf(offsets, times)
+// matchesIndexChecksum reports whether the entries from the index files are those that were sealed.
+func (s *segment) matchesIndexChecksum(offsets []files.OffsetEntry, times []files.TimeEntry) bool {
+	nanos, needed := indexChecksum(offsets, times)
 	if !needed {
 		return false
 	}

@@ -25,9 +25,9 @@ func syncIfDirty(dirty *atomic.Bool, do func() error) error {
 }
 
 // sync makes the log file durable, and its transaction index.
-func (s *segment) sync() error { return s.syncIn(nil) }
+func (s *segment) sync() error { return s.syncInSteps(nil) }
 
-func (s *segment) syncIn(steps *SyncSteps) error {
+func (s *segment) syncInSteps(steps *SyncSteps) error {
 	if s.unsynced.Load() {
 		f, err := s.file.acquire() // before the flag is reset, or the cache could close the file unsynced
 		if err != nil {
@@ -58,15 +58,15 @@ func (s *segment) syncIndex() error {
 	})
 }
 
-// auxSyncs records the errors of the syncs of a .log file that run outside Log.Sync: before the
+// extraSyncErrors records the errors of the syncs of a .log file that run outside Log.Sync: before the
 // file cache closes the file, and after a failed write. Linux reports a write-back error only once
 // per descriptor, so Log.Sync must ask here for errors that it would not see itself.
-type auxSyncs struct {
+type extraSyncErrors struct {
 	mu  sync.Mutex
 	err error
 }
 
-func (ss *auxSyncs) sync(f vfs.File) error {
+func (ss *extraSyncErrors) sync(f vfs.File) error {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	ss.err = cmp.Or(ss.err, f.Sync())
@@ -74,7 +74,7 @@ func (ss *auxSyncs) sync(f vfs.File) error {
 }
 
 // failure waits for a running sync, and returns the first error that any of the syncs had.
-func (ss *auxSyncs) failure() error {
+func (ss *extraSyncErrors) failure() error {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	return ss.err

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// walked is the current batch of a walk.
-type walked struct {
+// visitedBatch is the current batch of a walk.
+type visitedBatch struct {
 	segment *segment
 	index   int // index of the segment in the list
 	pos     int64
@@ -20,10 +20,10 @@ type walked struct {
 }
 
 // whole is the batch with its records, valid until the next batch.
-func (w *walked) whole() (batch.Batch, error) { return w.sc.whole(w.header) }
+func (w *visitedBatch) whole() (batch.Batch, error) { return w.sc.wholeBatch(w.header) }
 
 // walk visits the headers of the batches that overlap [from, to). The segments must not be truncated meanwhile.
-func walk(segs []*segment, from, to int64, visit func(*walked) error) error {
+func walk(segs []*segment, from, to int64, visit func(*visitedBatch) error) error {
 	for i := segmentOf(segs, from); i < len(segs) && segs[i].base < to; i++ {
 		if err := segs[i].walkBatches(i, from, to, visit); err != nil {
 			return err
@@ -32,7 +32,7 @@ func walk(segs []*segment, from, to int64, visit func(*walked) error) error {
 	return nil
 }
 
-func (s *segment) walkBatches(index int, from, to int64, visit func(*walked) error) error {
+func (s *segment) walkBatches(index int, from, to int64, visit func(*visitedBatch) error) error {
 	size, pos := s.size.Load(), int64(0)
 	if from > s.base {
 		b, ok, err := s.find(from, size)
@@ -46,7 +46,7 @@ func (s *segment) walkBatches(index int, from, to int64, visit func(*walked) err
 		return err
 	}
 	defer s.file.release()
-	w := walked{segment: s, index: index, sc: newScan(f, s.path, pos, size, s.base, recoverChunk)}
+	w := visitedBatch{segment: s, index: index, sc: newScan(f, s.path, pos, size, s.base, recoverChunk)}
 	defer w.sc.close()
 	w.sc.sparse = true
 	for {
@@ -84,10 +84,10 @@ func WalkFile(fsys vfs.FS, path string, base int64, visit func(pos int64, b batc
 	for retries := 3; sc.pos < min(size, sc.end); {
 		b, bad := sc.header()
 		if bad == nil {
-			b, bad = sc.whole(b)
+			b, bad = sc.wholeBatch(b)
 		}
 		if bad == nil {
-			bad = sc.checksum(b)
+			bad = sc.verifyChecksum(b)
 		} else if !files.IsCorrupt(bad) {
 			return bad
 		} else if zero, err := zeroFrom(f, sc.pos, sc.end); err == nil && zero {

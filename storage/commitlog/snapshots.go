@@ -123,7 +123,7 @@ func (d *partitionDir) replayProducers(
 	if from >= to {
 		return ps, from, nil
 	}
-	err = walk(segs, from, to, func(w *walked) error {
+	err = walk(segs, from, to, func(w *visitedBatch) error {
 		if !w.header.Control() {
 			ps.Apply(w.header, now)
 			return nil
@@ -176,7 +176,7 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 		if !earlier {
 			i := segmentOf(segs, max(0, at-1))
 			ps.Backfill(func(visit func(batch.Batch)) error {
-				return segs[i].walkBatches(i, segs[i].base, at, func(w *walked) error { visit(w.header); return nil })
+				return segs[i].walkBatches(i, segs[i].base, at, func(w *visitedBatch) error { visit(w.header); return nil })
 			})
 		}
 		return ps, at, nil

@@ -58,7 +58,7 @@ func (r *reader) sumOnce(ctx context.Context, from, to int64) (Sum, error) {
 	}
 	sum := newSum(from)
 	for i := segmentOf(segs, from); i < len(segs) && sum.To < to; i++ {
-		limit, err := r.limit(segs, i, to, end)
+		limit, err := r.readLimitPos(segs, i, to, end)
 		if err != nil {
 			return sum, err
 		}

@@ -21,7 +21,7 @@ import (
 // only the records that cannot be read. Use NewSurvey, then Segment for each segment, then Finish.
 // Only MarkGaps changes files.
 type Survey struct {
-	completeness
+	completenessCheck
 	Entries  []fs.DirEntry
 	absent   bool       // the directory is missing
 	swapping bool       // a compaction was interrupted: segments are absent until Open completes it
@@ -55,7 +55,7 @@ type Finding struct {
 // NewSurvey lists the partition's directory. absent says that it is known to be missing.
 func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 	fsys, dir := o.FS, o.Dir
-	s = &Survey{completeness: completeness{o: &o, gaps: newGapMarks()}, absent: absent, end: tail{epoch: -1}}
+	s = &Survey{completenessCheck: completenessCheck{o: &o, gaps: newGapMarks()}, absent: absent, end: tail{epoch: -1}}
 	if s.Entries, err = fsys.ReadDir(dir); err != nil && !s.absent {
 		return nil, err
 	}
@@ -64,22 +64,22 @@ func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 	// optional: it only helps to tell which batch is damaged.
 	starts, _ := files.ReadEpochFile(fsys, filepath.Join(dir, files.EpochFile))
 	s.swapping, s.stored = len(swaps) > 0, &epochList{starts: starts, current: files.EpochStart{Epoch: -1}}
-	if s.layout, err = readLayout(s.Entries); err != nil {
+	if s.dirListing, err = readLayout(s.Entries); err != nil {
 		return nil, err
 	}
 	if bad := s.checkStart(); bad != nil && !s.swapping {
-		s.add(bad, -1, tail{next: s.requiredStart()}, s.Bases[0], 0)
+		s.addDamage(bad, -1, tail{next: s.requiredStart()}, s.Bases[0], 0)
 	}
 	bad, err := s.checkArchivedProducers()
 	if bad != nil {
-		s.add(bad, -1, tail{next: s.Bases[0]}, s.Bases[0], 0)
+		s.addDamage(bad, -1, tail{next: s.Bases[0]}, s.Bases[0], 0)
 	}
 	return s, err
 }
 
-// add records n damaged bytes that begin at t, in the segment with that base offset. to is the
+// addDamage records n damaged bytes that begin at t, in the segment with that base offset. to is the
 // offset at which the log continues.
-func (s *Survey) add(bad *files.CorruptError, base int64, t tail, to, n int64) {
+func (s *Survey) addDamage(bad *files.CorruptError, base int64, t tail, to, n int64) {
 	r := DamagedRange{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.Detail()}
 	if bad.Path != s.o.Dir {
 		r.File = filepath.Base(bad.Path)
@@ -90,8 +90,8 @@ func (s *Survey) add(bad *files.CorruptError, base int64, t tail, to, n int64) {
 // mayHaveGaps reports whether compaction may have left gaps without marks.
 func (s *Survey) mayHaveGaps() bool { return !s.o.Tracked && (s.o.Cleaned > 0 || s.compacted) }
 
-// limit is the offset up to which segment i should reach; 0 if that is unknown.
-func (s *Survey) limit(i int) int64 {
+// expectedEndOf is the offset up to which segment i should reach; 0 if that is unknown.
+func (s *Survey) expectedEndOf(i int) int64 {
 	if i+1 < len(s.Bases) {
 		return s.Bases[i+1]
 	}
@@ -121,7 +121,7 @@ func (s *Survey) scan(i, chunk int, use func(*scan) error) error {
 
 // Segment surveys segment i. Call it for each of Bases in order, then call Finish.
 func (s *Survey) Segment(i int) error {
-	if err := s.scan(i, recoverChunk, func(sc *scan) error { return s.batches(i, sc) }); err != nil {
+	if err := s.scan(i, recoverChunk, func(sc *scan) error { return s.checkBatches(i, sc) }); err != nil {
 		return err
 	}
 	if i+1 == len(s.Bases) || s.swapping {
@@ -129,14 +129,14 @@ func (s *Survey) Segment(i int) error {
 	}
 	next := s.Bases[i+1]
 	if bad := s.checkBoundary(s.Bases[i], s.end, next, s.mayHaveGaps()); bad != nil {
-		s.add(bad, s.Bases[i], s.end, next, 0)
+		s.addDamage(bad, s.Bases[i], s.end, next, 0)
 	} else if s.end.next < next {
 		s.lastSegmentGap = next
 	}
 	return nil
 }
 
-func (s *Survey) batches(i int, sc *scan) error {
+func (s *Survey) checkBatches(i int, sc *scan) error {
 	for {
 		s.end.pos, s.end.next = sc.pos, sc.next
 		b, err := s.nextBatch(i, sc)
@@ -171,7 +171,7 @@ func (s *Survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
 	if i+1 < len(s.Bases) && !s.swapping {
 		end = s.Bases[i+1]
 	}
-	b, err := sc.checkedBelow(end)
+	b, err := sc.verifiedBatchBelow(end)
 	if err != nil {
 		return nil, err
 	}
@@ -179,31 +179,31 @@ func (s *Survey) nextBatch(i int, sc *scan) (batch.Batch, error) {
 	this, epoch := locate(b, sc.pos), s.end.epoch
 	switch {
 	case this.epoch >= 0 && this.epoch < epoch:
-		return nil, sc.bad("leader epoch goes back", int64(epoch), int64(this.epoch))
+		return nil, sc.errCorrupt("leader epoch goes back", int64(epoch), int64(this.epoch))
 	case this.base == sc.next && this.epoch <= epoch:
 		return b, nil
 	}
-	after, ok, err := s.following(i, sc, b)
+	after, ok, err := s.batchAfter(i, sc, b)
 	switch {
 	case err != nil:
 		return nil, err
 	case ok && after.base < this.next && after.base >= sc.next+this.next-this.base,
-		!ok && this.base > sc.next && !s.gaps.allowsJump(this.base) && !s.mayHaveGaps():
-		return nil, sc.bad("offset jumps", sc.next, this.base)
+		!ok && this.base > sc.next && !s.gaps.allowsGapBefore(this.base) && !s.mayHaveGaps():
+		return nil, sc.errCorrupt("offset jumps", sc.next, this.base)
 	case s.disputed && this.epoch > epoch && (!ok || after.epoch < 0) && s.stored.at(noLimit) == this.epoch:
-		return nil, sc.bad("leader epoch is newer than the partition's", 0, 0)
+		return nil, sc.errCorrupt("leader epoch is newer than the partition's", 0, 0)
 	case ok && after.epoch >= max(0, epoch) && after.epoch < this.epoch && s.stored.at(this.base) != this.epoch:
-		return nil, sc.bad("leader epoch jumps", int64(after.epoch), int64(this.epoch))
+		return nil, sc.errCorrupt("leader epoch jumps", int64(after.epoch), int64(this.epoch))
 	}
-	return sc.fill(int(this.size))
+	return sc.bytesAtPos(int(this.size))
 }
 
-// following describes the batch after b, which may be in the next segment.
-func (s *Survey) following(i int, sc *scan, b batch.Batch) (after located, ok bool, err error) {
+// batchAfter describes the batch after b, which may be in the next segment.
+func (s *Survey) batchAfter(i int, sc *scan, b batch.Batch) (after locatedBatch, ok bool, err error) {
 	if sc.pos+int64(len(b)) < sc.end || i+1 == len(s.Bases) {
 		return sc.peek(b)
 	}
-	after = located{base: s.Bases[i+1], epoch: -1}
+	after = locatedBatch{base: s.Bases[i+1], epoch: -1}
 	err = s.scan(i+1, headerChunk, func(next *scan) error {
 		if h, err := next.header(); err == nil { // an error is reported when that segment is surveyed
 			after.epoch = h.LeaderEpoch()
@@ -218,7 +218,7 @@ func (s *Survey) skipDamage(i int, sc *scan, bad *files.CorruptError) (err error
 	if sc.pos, err = nextValidBatch(sc.f, sc.path, sc.pos+1, sc.end, sc.next+1); err != nil {
 		return err
 	}
-	to := s.limit(i)
+	to := s.expectedEndOf(i)
 	if sc.pos < sc.end {
 		h, err := sc.header()
 		if err != nil {
@@ -226,7 +226,7 @@ func (s *Survey) skipDamage(i int, sc *scan, bad *files.CorruptError) (err error
 		}
 		to = h.BaseOffset()
 	}
-	s.add(bad, s.Bases[i], s.end, to, sc.pos-s.end.pos)
+	s.addDamage(bad, s.Bases[i], s.end, to, sc.pos-s.end.pos)
 	sc.next = max(sc.next, to)
 	return nil
 }
@@ -239,14 +239,14 @@ func (s *Survey) Finish() {
 	} else {
 		s.end.next = named
 	}
-	bad, to := s.checkEnd(named, s.end), s.limit(len(s.Bases))
+	bad, to := s.checkEnd(named, s.end), s.expectedEndOf(len(s.Bases))
 	if s.absent {
 		bad, to = files.MissingDirectory(s.o.Dir), max(to, s.o.HighWatermark)
 	}
 	if bad != nil {
-		s.add(bad, last, s.end, to, 0)
+		s.addDamage(bad, last, s.end, to, 0)
 	} else if bad := s.checkSize(); bad != nil && len(s.Found) == 0 {
-		s.add(bad, -1, s.end, 0, 0)
+		s.addDamage(bad, -1, s.end, 0, 0)
 	}
 }
 

@@ -30,7 +30,7 @@ func (l *Log) Sync() error {
 	moved, err := l.syncer.syncLocked()
 	l.syncing.Unlock()
 	if err != nil {
-		l.health.report()
+		l.health.reportOffline()
 		return err
 	}
 	if moved && l.o.OnSynced != nil {
@@ -56,14 +56,14 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 	sy.syncingSince.Store(since)
 	defer sy.syncingSince.Store(0)
 	if err := sy.finishRolls(segs); err != nil {
-		return false, sy.syncLater(since, err)
+		return false, sy.markUnsyncedAgain(since, err)
 	}
 	if err := sy.syncSegments(segs); err != nil {
 		return false, sy.syncFailed(since, err)
 	}
 	if err := sy.writer.writeEpochs(); err != nil {
 		if files.IsDiskFull(err) { // the old epoch file and the batches are intact; the recovery point stays
-			return false, sy.syncLater(since, err)
+			return false, sy.markUnsyncedAgain(since, err)
 		}
 		return false, sy.syncFailed(since, err)
 	}
@@ -76,13 +76,13 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 // work to the next sync.
 func (sy *syncer) syncFailed(since int64, err error) error {
 	if files.IsOutOfDescriptors(err) {
-		return sy.syncLater(since, err)
+		return sy.markUnsyncedAgain(since, err)
 	}
 	return sy.health.fail(err)
 }
 
-// syncLater marks the appends as unsynced again and returns err.
-func (sy *syncer) syncLater(since int64, err error) error {
+// markUnsyncedAgain marks the appends as unsynced again and returns err.
+func (sy *syncer) markUnsyncedAgain(since int64, err error) error {
 	sy.writer.unsyncedSince.CompareAndSwap(0, since)
 	return err
 }
@@ -98,7 +98,7 @@ func (sy *syncer) syncSegments(segs []*segment) error {
 		if err := s.flushIndex(); err != nil {
 			sy.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
 		}
-		if err := s.syncIn(steps); err != nil {
+		if err := s.syncInSteps(steps); err != nil {
 			return err
 		}
 		if err := s.syncIndex(); err != nil {

@@ -112,7 +112,7 @@ func (p *SharedSync) Finish(err error) {
 
 // Notify calls the log's hooks and returns the result of the sync.
 func (p *SharedSync) Notify() error {
-	p.l.health.report()
+	p.l.health.reportOffline()
 	if p.err == nil && p.l.o.OnSynced != nil {
 		p.l.o.OnSynced(p.l, p.l.synced.Load())
 	}

@@ -161,7 +161,7 @@ func (t *Table) batches(i int, end int64, visit func(batch.Batch) error) (err er
 	sc := newScan(f, s.path, 0, s.size.Load(), s.base, recoverChunk)
 	defer sc.close()
 	for {
-		b, err := sc.checked()
+		b, err := sc.verifiedBatch()
 		if err == io.EOF || err == nil && b.BaseOffset() >= end {
 			return nil
 		}

@@ -47,7 +47,7 @@ func (l *Log) TruncateTo(epoch int32, to int64) error {
 	if err := l.readyToWrite(); err != nil {
 		return err
 	}
-	defer l.health.report()
+	defer l.health.reportOffline()
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
 	// The producer state at that offset is unknown, so empty the log, without raising its start.
@@ -62,7 +62,7 @@ func (l *Log) TruncateTo(epoch int32, to int64) error {
 		if err := l.truncator.truncateLocked(c); err != nil {
 			return err
 		}
-		return l.removals.truncated()
+		return l.removals.afterTruncation()
 	})
 }
 
@@ -132,7 +132,7 @@ func (t *truncator) emptyLocked(start int64) error {
 	if err := t.truncateAllLocked(start); err != nil {
 		return err
 	}
-	return t.removals.truncated()
+	return t.removals.afterTruncation()
 }
 
 // restartAt runs empty, a function that removes all records and restarts the log at newStart, with
@@ -144,7 +144,7 @@ func (l *Log) restartAt(epoch int32, newStart int64, empty func(newStart int64) 
 	if err := l.readyToWrite(); err != nil {
 		return err
 	}
-	defer l.health.report()
+	defer l.health.reportOffline()
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
 	// A crash may leave any prefix of the segments, or none, so the checkpoints are lowered to 0.
@@ -193,7 +193,7 @@ func (t *truncator) truncateLocked(c truncationPoint) (err error) {
 		return t.truncateEpochsLocked(c.to)
 	}
 	segs := t.segments.all()
-	t.lowerEnds(c.end)
+	t.lowerOffsets(c.end)
 	for n := len(segs) - 1; n > c.index; n-- { // the last one first, so that a crash in between leaves no gap
 		segs[n].retireFully()
 		if err := errors.Join(removeFiles(t.fs(), t.path(), segs[n].base), t.fs().SyncDir(t.path())); err != nil {
@@ -204,11 +204,11 @@ func (t *truncator) truncateLocked(c truncationPoint) (err error) {
 	if err != nil {
 		return err
 	}
-	return t.resumeLocked(append(slices.Clone(segs[:c.index]), s), c.end)
+	return t.publishTruncatedLocked(append(slices.Clone(segs[:c.index]), s), c.end)
 }
 
-// lowerEnds lowers the log's offsets to end, which hides the records that are about to be removed.
-func (t *truncator) lowerEnds(end int64) {
+// lowerOffsets lowers the log's offsets to end, which hides the records that are about to be removed.
+func (t *truncator) lowerOffsets(end int64) {
 	t.setEnd(end)
 	t.hw.Store(min(t.hw.Load(), end))
 	t.synced.Store(min(t.synced.Load(), end))
@@ -283,7 +283,7 @@ func (d *partitionDir) truncateIndex(s *segment, size, end int64) error {
 	if err != nil {
 		return err
 	}
-	if _, err := s.extend(x, f, pos, s.base, size); err != nil {
+	if _, err := s.extendIndex(x, f, pos, s.base, size); err != nil {
 		return err
 	}
 	if s.hasAborted.Load() {
@@ -292,7 +292,7 @@ func (d *partitionDir) truncateIndex(s *segment, size, end int64) error {
 			return err
 		}
 		entries = slices.DeleteFunc(entries, func(e files.TxnEntry) bool { return e.Last >= end })
-		if err := s.storeAborted(entries); err != nil {
+		if err := s.storeTxnIndex(entries); err != nil {
 			return err
 		}
 		x.aborted.set(entries)
@@ -309,8 +309,8 @@ func (d *partitionDir) truncateIndex(s *segment, size, end int64) error {
 	return nil
 }
 
-// resumeLocked publishes segs after a truncation and rebuilds the producer state and epochs to match.
-func (t *truncator) resumeLocked(segs []*segment, end int64) error {
+// publishTruncatedLocked publishes segs after a truncation and rebuilds the producer state and epochs to match.
+func (t *truncator) publishTruncatedLocked(segs []*segment, end int64) error {
 	names, err := t.dir().names()
 	if err != nil {
 		return err
@@ -357,7 +357,7 @@ func (t *truncator) truncateAllLocked(newStart int64) error {
 	if err := t.dir().dropAllSnapshots(); err != nil {
 		return err
 	}
-	t.beginLocked(s, newStart, producer.NewState(t.config.Load().MaxProducers))
+	t.publishEmptyLogLocked(s, newStart, producer.NewState(t.config.Load().MaxProducers))
 	return t.truncateEpochsLocked(0)
 }
 
@@ -366,7 +366,7 @@ func (t *truncator) truncateAllLocked(newStart int64) error {
 func (t *truncator) removeAllLocked(next int64) error {
 	old := append(slices.Clone(t.retention.unlisted), t.segments.all()...)
 	t.retention.unlisted = nil
-	t.lowerEnds(min(next, t.end.Load()))
+	t.lowerOffsets(min(next, t.end.Load()))
 	for n := len(old) - 1; n >= 0; n-- {
 		old[n].retireFully()
 		if err := errors.Join(removeFiles(t.fs(), t.path(), old[n].base), t.fs().SyncDir(t.path())); err != nil {
@@ -376,8 +376,8 @@ func (t *truncator) removeAllLocked(next int64) error {
 	return nil
 }
 
-// beginLocked publishes a log that consists of the empty segment s.
-func (t *truncator) beginLocked(s *segment, start int64, ps *producer.State) {
+// publishEmptyLogLocked publishes a log that consists of the empty segment s.
+func (t *truncator) publishEmptyLogLocked(s *segment, start int64, ps *producer.State) {
 	t.writer.mu.producers, t.writer.mu.snapshotAt, t.writer.mu.snapshotSize = ps, -1, 0
 	t.txns.Store(ps.Txns)
 	t.start.Store(start) // before the segments change, or the offsets below s would look archived

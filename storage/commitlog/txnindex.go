@@ -31,8 +31,8 @@ func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
 	entries, whole, err := s.readAborted()
 	if whole && err == nil && !s.abortedVerified.Load() {
 		// Entries that this process wrote itself need no long check against the log.
-		if sumAborted(0, entries...) != s.abortedSum.Load() {
-			whole, err = abortedMatch(entries, segs[:i+1])
+		if txnIndexChecksum(0, entries...) != s.abortedSum.Load() {
+			whole, err = txnIndexMatchesLog(entries, segs[:i+1])
 		}
 		s.abortedVerified.Store(whole)
 	}
@@ -46,8 +46,8 @@ func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
 	return r.rebuildTxnIndex(segs, i)
 }
 
-// sumAborted extends the checksum of a transaction index by entries.
-func sumAborted(sum uint32, entries ...files.TxnEntry) uint32 {
+// txnIndexChecksum extends the checksum of a transaction index by entries.
+func txnIndexChecksum(sum uint32, entries ...files.TxnEntry) uint32 {
 	return crc32.Update(sum, castagnoli, files.EncodeTxns(nil, entries))
 }
 
@@ -61,10 +61,10 @@ func (s *segment) readAborted() (entries []files.TxnEntry, whole bool, err error
 	return entries, whole && len(entries) > 0, nil
 }
 
-// abortedMatch verifies the entries of a transaction index against the log, because the file has no
+// txnIndexMatchesLog verifies the entries of a transaction index against the log, because the file has no
 // checksum. It skips batches that retention or compaction has removed. A marker that compaction has
 // emptied must have no entry: for readers, that transaction would never end.
-func abortedMatch(entries []files.TxnEntry, segs []*segment) (bool, error) {
+func txnIndexMatchesLog(entries []files.TxnEntry, segs []*segment) (bool, error) {
 	for _, e := range entries {
 		b, ok, err := findAt(segs, e.Last)
 		if err != nil {
@@ -102,12 +102,12 @@ func (r *reader) rebuildTxnIndex(segs []*segment, i int) ([]files.TxnEntry, erro
 	if err != nil {
 		return nil, err
 	}
-	return entries, s.storeAborted(entries)
+	return entries, s.storeTxnIndex(entries)
 }
 
-// storeAborted makes the transaction index hold exactly these entries. An unchanged file is marked for the next sync,
+// storeTxnIndex makes the transaction index hold exactly these entries. An unchanged file is marked for the next sync,
 // because its writer may not have synced it.
-func (s *segment) storeAborted(entries []files.TxnEntry) error {
+func (s *segment) storeTxnIndex(entries []files.TxnEntry) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.file.retired() { // the file may belong to the segment's replacement
@@ -146,7 +146,7 @@ func (r *recovery) txnRebuildStart() (int64, error) {
 			entries = entries[:n]
 		}
 		if err == nil && whole {
-			whole, err = abortedMatch(entries, r.segs)
+			whole, err = txnIndexMatchesLog(entries, r.segs)
 		}
 		if err != nil {
 			return 0, err
@@ -173,7 +173,7 @@ func (r *recovery) rebuildTxnIndexes(from int64, derived map[int][]files.TxnEntr
 		}
 		entries = append(entries, derived[i]...)
 		if s.hasAborted.Load() || len(entries) > 0 {
-			if err := s.storeAborted(entries); err != nil {
+			if err := s.storeTxnIndex(entries); err != nil {
 				return err
 			}
 		}

@@ -26,12 +26,12 @@ type Span struct {
 	Closed     bool  // the span reaches the end of a closed segment
 }
 
-// retried loads the log and calls read. It calls read again if a segment was replaced meanwhile.
-func (l Source) retried(read func(segs []*segment) error) error {
+// readWithRetry loads the log and calls read. It calls read again if a segment was replaced meanwhile.
+func (l Source) readWithRetry(read func(segs []*segment) error) error {
 	if err := l.Load(); err != nil {
 		return err
 	}
-	defer l.health.report()
+	defer l.health.reportOffline()
 	for {
 		if err := read(l.segments.all()); !errors.Is(err, errRetired) || l.health.check() != nil {
 			return err
@@ -42,7 +42,7 @@ func (l Source) retried(read func(segs []*segment) error) error {
 // locateRange returns the file positions in segment i between which lie the batches of the offsets
 // [from, before). The batch that holds from is included whole.
 func (l Source) locateRange(segs []*segment, i int, from, before int64) (pos, limit int64, err error) {
-	if limit, err = l.reader.limit(segs, i, before, l.End()); err != nil || from <= segs[i].base {
+	if limit, err = l.reader.readLimitPos(segs, i, before, l.End()); err != nil || from <= segs[i].base {
 		return 0, limit, err
 	}
 	b, ok, err := segs[i].find(from, limit)
@@ -59,7 +59,7 @@ func (l Source) Rolled() bool { return l.segments.loaded() && l.segments.active(
 // Spans divides [from, before) by segments. It reads a few headers at most.
 func (l Source) Spans(from, before int64) (spans []Span, err error) {
 	now := l.o.Wall().UnixMilli()
-	err = l.retried(func(segs []*segment) error {
+	err = l.readWithRetry(func(segs []*segment) error {
 		spans = nil
 		for i := segmentOf(segs, from); i < len(segs) && max(from, segs[i].base) < before; i++ {
 			s := Span{Start: max(from, segs[i].base), End: before}
@@ -87,7 +87,7 @@ func (l Source) Spans(from, before int64) (spans []Span, err error) {
 //
 // A wrong checksum or an unexplained gap marks the log as damaged, and is a *files.CorruptError.
 func (l Source) Verify(o ReadOptions, visit func(batch.Batch) error) (s Slice, err error) {
-	err = l.retried(func(segs []*segment) error {
+	err = l.readWithRetry(func(segs []*segment) error {
 		if o.From < segs[0].base {
 			return &OffsetRangeError{Offset: o.From, Start: segs[0].base, End: l.End()}
 		}
@@ -118,10 +118,10 @@ func (l Source) verify(s *segment, pos, limit int64, o ReadOptions, visit func(b
 	defer sc.close()
 	for next := o.From; err == nil && sc.pos-pos < int64(o.MaxBytes); next = sc.next {
 		var b batch.Batch
-		b, err = sc.checkedBelow(o.Before)
+		b, err = sc.verifiedBatchBelow(o.Before)
 		// The checksum does not cover the base offset.
 		if err == nil && b.BaseOffset() > next && !l.explainsGap(b.BaseOffset()) {
-			err = sc.bad("offsets are missing", next, b.BaseOffset())
+			err = sc.errCorrupt("offsets are missing", next, b.BaseOffset())
 		}
 		if err == nil {
 			err = visit(b)
@@ -157,7 +157,7 @@ func (l Source) Epochs() ([]files.EpochStart, error) {
 
 // ProducersAt rebuilds the producer state as of an offset. It may replay the headers of a segment.
 func (l Source) ProducersAt(offset int64) (ps *producer.State, err error) {
-	err = l.retried(func(segs []*segment) error {
+	err = l.readWithRetry(func(segs []*segment) error {
 		names, err := l.dir().names()
 		if err == nil {
 			ps, _, err = l.dir().replayProducers(segs, snapshotsIn(names), offset, offset, nil)

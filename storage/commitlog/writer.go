@@ -16,7 +16,7 @@ import (
 // writer appends to the active segment. It owns the append lock and the state that changes with
 // each batch.
 //
-// An append has four steps: admitLocked and the producer state may refuse it, makeRoomLocked may
+// An append has four steps: checkAppendLocked and the producer state may refuse it, makeRoomLocked may
 // roll the segment (roll.go), writeLocked writes it, and publishLocked shows it to readers. No step
 // waits for a sync; docs/performance.md lists the exceptions.
 //
@@ -45,7 +45,7 @@ func (w *writer) appendLocked(b batch.Batch, o AppendOptions) (Appended, error) 
 		}
 	}
 	epoch, now := o.Epoch, o.Now
-	if err := w.admitLocked(b, epoch); err != nil {
+	if err := w.checkAppendLocked(b, epoch); err != nil {
 		return Appended{}, err
 	}
 	dup, isDup, err := w.mu.producers.Check(b)
@@ -63,7 +63,7 @@ func (w *writer) appendLocked(b batch.Batch, o AppendOptions) (Appended, error) 
 	}
 	w.mu.producers.Apply(b, now.UnixMilli())
 	w.publishLocked(b)
-	return w.appended(b), nil
+	return w.appendResult(b), nil
 }
 
 func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, o AppendOptions) (Appended, error) {
@@ -73,7 +73,7 @@ func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, o AppendOp
 		}
 	}
 	epoch, now := o.Epoch, o.Now
-	if err := w.admitLocked(b, epoch); err != nil {
+	if err := w.checkAppendLocked(b, epoch); err != nil {
 		return Appended{}, err
 	}
 	if err := w.mu.producers.CheckMarker(m); err != nil {
@@ -89,11 +89,11 @@ func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, o AppendOp
 		return Appended{}, err
 	}
 	w.publishLocked(b)
-	return w.appended(b), nil
+	return w.appendResult(b), nil
 }
 
-// admitLocked makes the checks that do not depend on the producer: the log's health, the leader epoch and the batch size.
-func (w *writer) admitLocked(b batch.Batch, epoch int32) error {
+// checkAppendLocked makes the checks that do not depend on the producer: the log's health, the leader epoch and the batch size.
+func (w *writer) checkAppendLocked(b batch.Batch, epoch int32) error {
 	if err := w.health.check(); err != nil {
 		return err
 	}
@@ -182,7 +182,7 @@ func (w *writer) publishLocked(b batch.Batch) {
 	if s.firstTime < 0 {
 		s.firstTime = b.MaxTimestamp()
 	}
-	if e := epochs.with(b.LeaderEpoch(), b.BaseOffset()); e != epochs {
+	if e := epochs.withEpochAt(b.LeaderEpoch(), b.BaseOffset()); e != epochs {
 		w.epochs.Store(e)
 		w.mu.epochsDirty = true
 	}
@@ -192,7 +192,7 @@ func (w *writer) publishLocked(b batch.Batch) {
 	w.end.Store(b.NextOffset())
 }
 
-func (w *writer) appended(b batch.Batch) Appended {
+func (w *writer) appendResult(b batch.Batch) Appended {
 	a := Appended{
 		First: b.BaseOffset(), Last: b.LastOffset(), AppendTime: -1, LogStart: w.start.Load(), End: w.end.Load(),
 	}
@@ -208,28 +208,28 @@ func (w *writer) writeMarkerLocked(b []byte, m producer.Marker, now time.Time) e
 	s := w.segments.active()
 	e, aborts := w.mu.producers.Aborts(m)
 	if aborts {
-		if err := s.writeAborted(e); err != nil {
-			return w.health.writeFailed(errors.Join(err, w.undoAborted(s)))
+		if err := s.appendTxnEntry(e); err != nil {
+			return w.health.writeFailed(errors.Join(err, w.removeLastTxnEntry(s)))
 		}
 	}
 	if err := w.writeLocked(b, now); err != nil {
 		if aborts {
-			err = errors.Join(err, w.undoAborted(s))
+			err = errors.Join(err, w.removeLastTxnEntry(s))
 		}
 		return err
 	}
 	if aborts {
 		s.mem.Load().aborted.add(e)
-		s.abortedSum.Store(sumAborted(s.abortedSum.Load(), e))
+		s.abortedSum.Store(txnIndexChecksum(s.abortedSum.Load(), e))
 		s.hasAborted.Store(true)
 	}
 	w.mu.producers.ApplyMarker(m, now.UnixMilli())
 	return nil
 }
 
-// undoAborted removes a transaction index entry whose marker could not be written. If that fails,
+// removeLastTxnEntry removes a transaction index entry whose marker could not be written. If that fails,
 // the log goes offline: the transaction may still commit, and the entry would hide its records.
-func (w *writer) undoAborted(s *segment) error {
+func (w *writer) removeLastTxnEntry(s *segment) error {
 	f, err := w.fs().OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
 		err = errors.Join(f.Truncate(int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize)), f.Close())
@@ -241,8 +241,8 @@ func (w *writer) undoAborted(s *segment) error {
 	return nil
 }
 
-// writeAborted appends an entry to the file of the active segment's transaction index.
-func (s *segment) writeAborted(e files.TxnEntry) error {
+// appendTxnEntry appends an entry to the file of the active segment's transaction index.
+func (s *segment) appendTxnEntry(e files.TxnEntry) error {
 	f, err := s.dir.fs.OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err

@@ -197,8 +197,8 @@ func parseEpochs(b []byte) ([]EpochStart, error) {
 	return es, rows.err
 }
 
-// rows iterates over the entries of a checkpoint and verifies their count.
-type rows struct {
+// checkpointRows iterates over the entries of a checkpoint and verifies their count.
+type checkpointRows struct {
 	rest  string
 	line  string
 	at    int // line number, from 1
@@ -207,7 +207,7 @@ type rows struct {
 	err   error
 }
 
-func newRows(b []byte) (*rows, error) {
+func newRows(b []byte) (*checkpointRows, error) {
 	version, rest, _ := strings.Cut(string(b), "\n")
 	if version != "0" {
 		return nil, fmt.Errorf("version is %.20q, want 0", version)
@@ -217,10 +217,10 @@ func newRows(b []byte) (*rows, error) {
 	if !ok || err != nil {
 		return nil, fmt.Errorf("the number of entries is %.20q, which is not a number", count)
 	}
-	return &rows{rest: rest, at: 2, count: int(n)}, nil
+	return &checkpointRows{rest: rest, at: 2, count: int(n)}, nil
 }
 
-func (r *rows) next() bool {
+func (r *checkpointRows) next() bool {
 	if r.rest == "" {
 		if r.read != r.count {
 			r.err = fmt.Errorf("the file has %d entries, but its header says %d", r.read, r.count)

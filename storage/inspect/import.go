@@ -43,7 +43,7 @@ type ImportedPartition struct {
 func ImportScan(fsys vfs.FS, paths []string) (Import, error) {
 	scan := importScan{fs: fsys, out: Import{NodeID: -1}, topics: map[string]*ImportedTopic{}}
 	for _, path := range paths {
-		if err := scan.dir(path); err != nil {
+		if err := scan.scanLogDir(path); err != nil {
 			return Import{}, fmt.Errorf("scan %s: %w", path, err)
 		}
 	}
@@ -61,7 +61,7 @@ type importScan struct {
 	topics map[string]*ImportedTopic
 }
 
-func (c *importScan) dir(path string) error {
+func (c *importScan) scanLogDir(path string) error {
 	entries, err := c.fs.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -71,24 +71,24 @@ func (c *importScan) dir(path string) error {
 	}
 	switch m, err := files.ReadMetaProperties(c.fs, path); {
 	case err == nil:
-		if err := c.owner(m); err != nil {
+		if err := c.checkOwner(m); err != nil {
 			return err
 		}
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
-	starts, err := hintsOf(c.fs, path, files.LogStartFile)
+	starts, err := readOptionalCheckpoint(c.fs, path, files.LogStartFile)
 	if err != nil {
 		return err
 	}
-	cleaned, err := hintsOf(c.fs, path, files.CleanerPointFile)
+	cleaned, err := readOptionalCheckpoint(c.fs, path, files.CleanerPointFile)
 	if err != nil {
 		return err
 	}
 	ends := map[files.TopicPartition]int64{}
 	if _, err := c.fs.Stat(filepath.Join(path, dirstate.KafkaShutdownFile)); err == nil {
 		// After a clean shutdown, the recovery points are the log end offsets.
-		if ends, err = hintsOf(c.fs, path, files.RecoveryPointFile); err != nil {
+		if ends, err = readOptionalCheckpoint(c.fs, path, files.RecoveryPointFile); err != nil {
 			return err
 		}
 	}
@@ -101,7 +101,7 @@ func (c *importScan) dir(path string) error {
 		if end, ok := ends[tp]; ok {
 			p.End = end
 		}
-		if err := c.partition(filepath.Join(path, e.Name()), tp.Topic, p); err != nil {
+		if err := c.addPartition(filepath.Join(path, e.Name()), tp.Topic, p); err != nil {
 			return err
 		}
 		if _, ok := cleaned[tp]; ok {
@@ -111,8 +111,8 @@ func (c *importScan) dir(path string) error {
 	return nil
 }
 
-// hintsOf reads a checkpoint. A missing or damaged one is empty.
-func hintsOf(fsys vfs.FS, dir, name string) (map[files.TopicPartition]int64, error) {
+// readOptionalCheckpoint reads a checkpoint. A missing or damaged one is empty.
+func readOptionalCheckpoint(fsys vfs.FS, dir, name string) (map[files.TopicPartition]int64, error) {
 	m, err := files.ReadCheckpoint(fsys, filepath.Join(dir, name))
 	var damaged *files.CorruptError
 	if errors.Is(err, fs.ErrNotExist) || errors.As(err, &damaged) {
@@ -121,7 +121,7 @@ func hintsOf(fsys vfs.FS, dir, name string) (map[files.TopicPartition]int64, err
 	return m, err
 }
 
-func (c *importScan) owner(m files.MetaProperties) error {
+func (c *importScan) checkOwner(m files.MetaProperties) error {
 	if c.out.NodeID >= 0 && c.out.NodeID != m.NodeID {
 		return fmt.Errorf("it belongs to node %d, another directory to node %d", m.NodeID, c.out.NodeID)
 	}
@@ -135,7 +135,7 @@ func (c *importScan) owner(m files.MetaProperties) error {
 	return nil
 }
 
-func (c *importScan) partition(path, topic string, p ImportedPartition) error {
+func (c *importScan) addPartition(path, topic string, p ImportedPartition) error {
 	m, err := files.ReadPartitionMetadata(c.fs, path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -47,7 +47,7 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, erro
 	}
 	r := repair{survey: s, state: state, o: o, bases: s.Bases, fs: fsys, dir: dir, root: root}
 	for _, step := range []func() error{
-		r.begin, r.ensureSegment, r.rewriteAll, r.markGaps, r.resetRecoveryPoint, r.dropCaches, r.end,
+		r.begin, r.ensureSegment, r.rewriteAll, r.markGaps, r.resetRecoveryPoint, r.removeRebuildableFiles, r.end,
 	} {
 		if err := step(); err != nil {
 			return out, err
@@ -193,9 +193,9 @@ func copyShifted(f, to vfs.File, from, end, at int64) error {
 	return nil
 }
 
-// dropCaches removes the files that recovery rebuilds. It keeps the snapshot at the first segment, which describes deleted
+// removeRebuildableFiles removes the files that recovery rebuilds. It keeps the snapshot at the first segment, which describes deleted
 // segments.
-func (r *repair) dropCaches() error {
+func (r *repair) removeRebuildableFiles() error {
 	for _, e := range r.survey.Entries {
 		base, suffix, ok := files.ParseSegmentName(e.Name())
 		cache := ok && (suffix == files.SuffixIndex || suffix == files.SuffixTime || suffix == files.SuffixTxn ||

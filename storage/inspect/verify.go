@@ -62,14 +62,14 @@ func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
 		return Report{}, err
 	}
 	v := &verifier{fs: fsys, dir: dir, o: o, open: map[int64]int64{}}
-	s.Visit = v.batch
+	s.Visit = v.checkBatch
 	for _, e := range s.Entries {
 		_, suffix, ok := files.ParseSegmentName(e.Name())
 		switch {
 		case ok && suffix == files.SuffixLog:
-			err = v.segment(s, e)
+			err = v.checkSegment(s, e)
 		case ok && suffix == files.SuffixSnapshot:
-			err = v.snapshot(e.Name())
+			err = v.checkSnapshot(e.Name())
 		}
 		if err != nil {
 			return v.r, err
@@ -81,7 +81,7 @@ func Verify(fsys vfs.FS, dir string, o VerifyOptions) (Report, error) {
 		damage = append(damage, Problem{File: f.File, Pos: f.Pos, Reason: f.Reason})
 	}
 	v.r.Bytes, v.r.Problems = s.Size, append(damage, v.r.Problems...)
-	err = v.epochFile()
+	err = v.checkEpochFile()
 	return v.r, err
 }
 
@@ -101,11 +101,11 @@ type verifier struct {
 	maxTime int64
 }
 
-func (v *verifier) problem(file string, pos int64, cache bool, format string, args ...any) {
+func (v *verifier) addProblem(file string, pos int64, cache bool, format string, args ...any) {
 	v.r.Problems = append(v.r.Problems, Problem{file, pos, fmt.Sprintf(format, args...), cache})
 }
 
-func (v *verifier) segment(s *commitlog.Survey, file fs.DirEntry) error {
+func (v *verifier) checkSegment(s *commitlog.Survey, file fs.DirEntry) error {
 	info, err := file.Info()
 	if err != nil {
 		return err
@@ -120,13 +120,13 @@ func (v *verifier) segment(s *commitlog.Survey, file fs.DirEntry) error {
 	}
 	v.r.Segments++
 	for _, e := range v.offsets {
-		v.problem(v.name+files.SuffixIndex, -1, true, "no batch ends at offset %d and begins at %d", base+int64(e.Rel), e.Pos)
+		v.addProblem(v.name+files.SuffixIndex, -1, true, "no batch ends at offset %d and begins at %d", base+int64(e.Rel), e.Pos)
 	}
 	for _, e := range v.times {
-		v.problem(v.name+files.SuffixTime, -1, true, "timestamp %d is not the largest up to offset %d", e.Timestamp, base+int64(e.Rel))
+		v.addProblem(v.name+files.SuffixTime, -1, true, "timestamp %d is not the largest up to offset %d", e.Timestamp, base+int64(e.Rel))
 	}
 	for _, e := range v.aborted {
-		v.problem(v.name+files.SuffixTxn, -1, true, "producer %d aborted no transaction from offset %d to %d", e.ProducerID, e.First, e.Last)
+		v.addProblem(v.name+files.SuffixTxn, -1, true, "producer %d aborted no transaction from offset %d to %d", e.ProducerID, e.First, e.Last)
 	}
 	return nil
 }
@@ -139,24 +139,24 @@ func (v *verifier) readIndexes(size int64) error {
 	}
 	var whole bool
 	if v.offsets, whole = files.DecodeOffsets(p, size); !whole {
-		v.problem(v.name+files.SuffixIndex, int64(len(v.offsets)*files.OffsetEntrySize), true, "entries are out of order or outside the log")
+		v.addProblem(v.name+files.SuffixIndex, int64(len(v.offsets)*files.OffsetEntrySize), true, "entries are out of order or outside the log")
 	}
 	if p, err = files.ReadIfExists(v.fs, stem+files.SuffixTime); err != nil {
 		return err
 	}
 	if v.times, whole = files.DecodeTimes(p, files.MaxRelOffset); !whole {
-		v.problem(v.name+files.SuffixTime, int64(len(v.times)*files.TimeEntrySize), true, "entries are out of order")
+		v.addProblem(v.name+files.SuffixTime, int64(len(v.times)*files.TimeEntrySize), true, "entries are out of order")
 	}
 	if p, err = files.ReadIfExists(v.fs, stem+files.SuffixTxn); err != nil {
 		return err
 	}
 	if v.aborted, whole = files.DecodeTxns(p); !whole {
-		v.problem(v.name+files.SuffixTxn, int64(len(v.aborted)*files.TxnEntrySize), true, "damaged entry")
+		v.addProblem(v.name+files.SuffixTxn, int64(len(v.aborted)*files.TxnEntrySize), true, "damaged entry")
 	}
 	return nil
 }
 
-func (v *verifier) batch(b batch.Batch, base, pos int64) {
+func (v *verifier) checkBatch(b batch.Batch, base, pos int64) {
 	v.r.End = b.NextOffset()
 	v.r.Batches++
 	v.r.Records += int64(b.RecordCount())
@@ -170,7 +170,7 @@ func (v *verifier) batch(b batch.Batch, base, pos int64) {
 	if len(v.times) > 0 && base+int64(v.times[0].Rel) <= b.LastOffset() && v.times[0].Timestamp == b.MaxTimestamp() {
 		v.times = v.times[1:]
 	}
-	v.transaction(b)
+	v.checkTransaction(b)
 	if !v.o.Deep {
 		return
 	}
@@ -180,12 +180,12 @@ func (v *verifier) batch(b batch.Batch, base, pos int64) {
 	for err == nil && r.Next() {
 	}
 	if err = errors.Join(err, r.Err()); err != nil {
-		v.problem(v.name+files.SuffixLog, pos, false, "records cannot be read: %v", err)
+		v.addProblem(v.name+files.SuffixLog, pos, false, "records cannot be read: %v", err)
 	}
 }
 
-// transaction tracks open transactions and verifies the transaction index against them.
-func (v *verifier) transaction(b batch.Batch) {
+// checkTransaction tracks open transactions and verifies the transaction index against them.
+func (v *verifier) checkTransaction(b batch.Batch) {
 	id := b.ProducerID()
 	first, open := v.open[id]
 	kind, _, _ := batch.ParseControl(b) // a damaged marker ends nothing
@@ -202,27 +202,27 @@ func (v *verifier) transaction(b batch.Batch) {
 	}
 }
 
-func (v *verifier) snapshot(name string) error {
+func (v *verifier) checkSnapshot(name string) error {
 	p, err := files.ReadIfExists(v.fs, filepath.Join(v.dir, name))
 	if err != nil {
 		return err
 	}
 	if _, _, ok := producer.DecodeSnapshot(p, math.MaxInt); !ok {
-		v.problem(name, -1, true, "damaged snapshot")
+		v.addProblem(name, -1, true, "damaged snapshot")
 	}
 	return nil
 }
 
-func (v *verifier) epochFile() error {
+func (v *verifier) checkEpochFile() error {
 	es, err := files.ReadEpochFile(v.fs, filepath.Join(v.dir, files.EpochFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		if len(v.epochs) > 0 {
-			v.problem(files.EpochFile, -1, true, "missing")
+			v.addProblem(files.EpochFile, -1, true, "missing")
 		}
 		return nil
 	}
 	if files.IsCorrupt(err) {
-		v.problem(files.EpochFile, -1, true, "%v", err)
+		v.addProblem(files.EpochFile, -1, true, "%v", err)
 		return nil
 	}
 	if err != nil {
@@ -230,7 +230,7 @@ func (v *verifier) epochFile() error {
 	}
 	for _, e := range v.epochs {
 		if got := files.EpochAt(es, e.Start); got != e.Epoch && len(es) > 0 && e.Start >= es[0].Start {
-			v.problem(files.EpochFile, -1, true, "offset %d has epoch %d, the file says %d", e.Start, e.Epoch, got)
+			v.addProblem(files.EpochFile, -1, true, "offset %d has epoch %d, the file says %d", e.Start, e.Epoch, got)
 		}
 	}
 	return nil

@@ -72,10 +72,10 @@ func (ps *State) Aborts(m Marker) (files.TxnEntry, bool) {
 func (ps *State) ApplyMarker(m Marker, nowMs int64) (first int64) {
 	ps.noteOffsets(m.Offset, m.Offset)
 	if p := ps.byID[m.ProducerID]; m.ProducerID == ForgetID && (p == nil || p.txnFirst < 0) {
-		ps.forget()
+		ps.forgetProducers()
 		return -1
 	}
-	p := ps.get(m.ProducerID, m.Epoch, nowMs)
+	p := ps.getOrCreate(m.ProducerID, m.Epoch, nowMs)
 	p.coordinatorEpoch = max(p.coordinatorEpoch, m.CoordinatorEpoch)
 	p.timestamp, p.touched, p.marker = m.Timestamp, nowMs, m.Offset
 	p.ended = cmp.Or(m.Decision, EndedUnknown)

@@ -43,7 +43,7 @@ func EncodeSnapshot(ps *State) []byte {
 		last, _ := e.last()
 		p = be.AppendUint64(p, uint64(e.id))
 		p = be.AppendUint16(p, uint16(e.epoch))
-		p = appendSequenced(p, last, e.timestamp)
+		p = appendBatchEntry(p, last, e.timestamp)
 		p = be.AppendUint32(p, uint32(e.coordinatorEpoch))
 		p = be.AppendUint64(p, uint64(e.txnFirst))
 	}
@@ -53,7 +53,7 @@ func EncodeSnapshot(ps *State) []byte {
 		earlier := e.window[:max(0, e.n-1)]
 		p = append(p, byte(len(earlier)))
 		for _, s := range earlier {
-			p = appendSequenced(p, s, s.Timestamp)
+			p = appendBatchEntry(p, s, s.Timestamp)
 		}
 	}
 	if slices.ContainsFunc(all, (*entry).needsEndedBlock) {
@@ -72,7 +72,7 @@ func (p *entry) needsEndedBlock() bool {
 	return p.ended != EndedUnknown && (p.txnFirst >= 0 || p.coordinatorEpoch >= 0)
 }
 
-func appendSequenced(p []byte, s Batch, timestamp int64) []byte {
+func appendBatchEntry(p []byte, s Batch, timestamp int64) []byte {
 	p = binary.BigEndian.AppendUint32(p, uint32(s.LastSeq))
 	p = binary.BigEndian.AppendUint64(p, uint64(s.LastOffset))
 	p = binary.BigEndian.AppendUint32(p, uint32(s.OffsetDelta))
@@ -103,13 +103,13 @@ func DecodeSnapshot(p []byte, maxIDs int) (ps *State, earlier, ok bool) {
 		ps.put(e)
 	}
 	ps.restoreOpenTxns()
-	if p, earlier = decodeEarlier(p[n*snapshotEntrySize:], order); earlier {
-		decodeEnded(p, order)
+	if p, earlier = decodeEarlierBatches(p[n*snapshotEntrySize:], order); earlier {
+		decodeTxnDecisions(p, order)
 	}
 	return ps, earlier, true
 }
 
-func decodeEnded(p []byte, order []*entry) {
+func decodeTxnDecisions(p []byte, order []*entry) {
 	if p, ok := bytes.CutPrefix(p, []byte(endedMagic)); ok && len(p) >= 8*len(order) {
 		for i, e := range order {
 			e.ended = binary.BigEndian.Uint64(p[8*i:])
@@ -120,7 +120,7 @@ func decodeEnded(p []byte, order []*entry) {
 func decodeProducer(p []byte) *entry {
 	be := binary.BigEndian
 	e := newEntry(int64(be.Uint64(p)), int16(be.Uint16(p[8:])))
-	if s := decodeSequenced(p[10:]); s.LastSeq >= 0 {
+	if s := decodeBatchEntry(p[10:]); s.LastSeq >= 0 {
 		e.remember(s)
 	}
 	e.timestamp = int64(be.Uint64(p[26:]))
@@ -129,7 +129,7 @@ func decodeProducer(p []byte) *entry {
 	return e
 }
 
-func decodeSequenced(p []byte) Batch {
+func decodeBatchEntry(p []byte) Batch {
 	be := binary.BigEndian
 	s := Batch{
 		LastSeq: int32(be.Uint32(p)), LastOffset: int64(be.Uint64(p[4:])),
@@ -148,7 +148,7 @@ func firstSequence(last, delta int32) int32 {
 	return math.MaxInt32 - (delta - last) + 1
 }
 
-func decodeEarlier(p []byte, order []*entry) (rest []byte, ok bool) {
+func decodeEarlierBatches(p []byte, order []*entry) (rest []byte, ok bool) {
 	if len(p) < len(earlierMagic)+1 || string(p[:len(earlierMagic)]) != earlierMagic ||
 		p[len(earlierMagic)] != earlierVersion {
 		return nil, false
@@ -163,7 +163,7 @@ func decodeEarlier(p []byte, order []*entry) (rest []byte, ok bool) {
 		last, hasLast := e.last()
 		e.n = 0
 		for i := range n {
-			e.remember(decodeSequenced(p[i*earlierEntrySize:]))
+			e.remember(decodeBatchEntry(p[i*earlierEntrySize:]))
 		}
 		if hasLast {
 			e.remember(last)

@@ -144,7 +144,7 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 	if id < 0 {
 		return
 	}
-	p := ps.get(id, b.ProducerEpoch(), nowMs)
+	p := ps.getOrCreate(id, b.ProducerEpoch(), nowMs)
 	if !b.Transactional() { // snapshots drop this field for producers without transactions, so do the same here
 		p.ended = EndedUnknown
 	}
@@ -174,8 +174,8 @@ func (ps *State) noteOffsets(first, last int64) {
 	ps.next = last + 1
 }
 
-// get returns or creates a producer's entry. A newer epoch clears its batches.
-func (ps *State) get(id int64, epoch int16, nowMs int64) *entry {
+// getOrCreate returns or creates a producer's entry. A newer epoch clears its batches.
+func (ps *State) getOrCreate(id int64, epoch int16, nowMs int64) *entry {
 	p := ps.byID[id]
 	if p == nil {
 		ps.evict()

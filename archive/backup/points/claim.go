@@ -72,29 +72,29 @@ func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image) (Cl
 	case owner != archive.Owner{} && owner.Cluster != im.ClusterID():
 		return ClaimPlan{}, stored.Foreign(owner)
 	}
-	s := inventory{store: store, im: im, generation: max(claim.Generation, owner.Generation)}
+	s := storeInventory{store: store, im: im, generation: max(claim.Generation, owner.Generation)}
 	if err := s.readPoints(ctx, owner); err != nil {
 		return ClaimPlan{}, err
 	}
 	if claim.State == metadata.ClaimHeld && owner == archive.OwnerOf(im) && !s.ahead {
 		return ClaimPlan{Held: true, Next: owner}, nil
 	}
-	if err := s.list(ctx); err != nil {
+	if err := s.listObjects(ctx); err != nil {
 		return ClaimPlan{}, err
 	}
 	if claim.State == metadata.ClaimNone && owner == (archive.Owner{}) && len(s.sizes) > 0 {
 		return ClaimPlan{}, errOwnerless
 	}
-	if s.unrestored(claim) {
+	if s.clusterLacksStoredTopics(claim) {
 		return ClaimPlan{}, archive.Refusedf("this cluster has none of the topics in the store, and its backups would " +
 			"displace theirs: run kctl backup restore --take-over, or give it another prefix")
 	}
 	plan := ClaimPlan{Previous: owner, Next: archive.Owner{Cluster: im.ClusterID(), Generation: s.generation + 1}}
-	return plan, s.adopt(ctx, &plan)
+	return plan, s.planPointerChanges(ctx, &plan)
 }
 
-// inventory is what PlanClaim has found in the object store.
-type inventory struct {
+// storeInventory is what PlanClaim has found in the object store.
+type storeInventory struct {
 	store      objects.Store
 	im         *metadata.Image
 	generation uint32         // the highest generation in the metadata, the owner object or any object's name
@@ -104,7 +104,7 @@ type inventory struct {
 	catalogs   map[metadata.PartitionID][]metadata.ObjectName
 }
 
-func (s *inventory) readPoints(ctx context.Context, owner archive.Owner) error {
+func (s *storeInventory) readPoints(ctx context.Context, owner archive.Owner) error {
 	l, err := Scan(ctx, s.store)
 	if err != nil {
 		return err
@@ -131,7 +131,7 @@ func (s *inventory) readPoints(ctx context.Context, owner archive.Owner) error {
 	return err
 }
 
-func (s *inventory) list(ctx context.Context) error {
+func (s *storeInventory) listObjects(ctx context.Context) error {
 	s.sizes, s.catalogs = map[archive.Key]int64{}, map[metadata.PartitionID][]metadata.ObjectName{}
 	return Walk(ctx, s.store, archive.TopicsPrefix, func(k archive.Key, size int64) error {
 		s.sizes[k], s.generation = size, max(s.generation, k.Name.Generation)
@@ -142,10 +142,10 @@ func (s *inventory) list(ctx context.Context) error {
 	})
 }
 
-// unrestored reports whether this is a new cluster that has none of the topics in the store,
+// clusterLacksStoredTopics reports whether this is a new cluster that has none of the topics in the store,
 // although the store's owner object names it. That happens if it was started with a lost cluster's
 // karst.cluster.id, or if its take-over was cancelled.
-func (s *inventory) unrestored(claim metadata.Claim) (lacks bool) {
+func (s *storeInventory) clusterLacksStoredTopics(claim metadata.Claim) (lacks bool) {
 	r := metadata.RestoreOf(s.im)
 	cancelled := r != nil && r.Phase == metadata.RestoreCancelled && r.Generation == claim.Generation
 	if claim.State != metadata.ClaimNone && !cancelled {
@@ -161,9 +161,9 @@ func (s *inventory) unrestored(claim metadata.Claim) (lacks bool) {
 	return lacks
 }
 
-// adopt adds to the plan the partitions whose archive pointer must change, and notes for the
+// planPointerChanges adds to the plan the partitions whose archive pointer must change, and notes for the
 // operator.
-func (s *inventory) adopt(ctx context.Context, plan *ClaimPlan) error {
+func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan) error {
 	var ids []metadata.PartitionID
 	for t := range s.im.Topics() {
 		for i := range t.Partitions {
@@ -203,7 +203,7 @@ func (s *inventory) adopt(ctx context.Context, plan *ClaimPlan) error {
 // backup. Any catalog that was written later may have been committed too, and brokers may have
 // deleted local segments because of it. So among those catalogs the one with the highest end offset
 // wins. Earlier catalogs are garbage, which may be being deleted right now.
-func (s *inventory) newestWhole(ctx context.Context, id metadata.PartitionID) (metadata.Pointer, error) {
+func (s *storeInventory) newestWhole(ctx context.Context, id metadata.PartitionID) (metadata.Pointer, error) {
 	known := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
 	if s.newest != nil && s.newest.Pointer(id).Committed.Compare(known.Committed) > 0 {
 		known = s.newest.Pointer(id)
@@ -237,7 +237,7 @@ func (s *inventory) newestWhole(ctx context.Context, id metadata.PartitionID) (m
 	return best, nil
 }
 
-func (s *inventory) hasPieces(id metadata.PartitionID, c *archive.Catalog) bool {
+func (s *storeInventory) hasPieces(id metadata.PartitionID, c *archive.Catalog) bool {
 	return !slices.ContainsFunc(c.Pieces, func(p archive.Piece) bool {
 		return s.sizes[archive.Key{Kind: archive.KindPiece, Partition: id, Name: p.Name}] != p.ObjectBytes()
 	})
@@ -245,7 +245,7 @@ func (s *inventory) hasPieces(id metadata.PartitionID, c *archive.Catalog) bool 
 
 // notesOnMissingTopics returns a note for each topic of the newest backup that has partitions which
 // the cluster lacks. adopt has left only such partitions in s.catalogs.
-func (s *inventory) notesOnMissingTopics() (notes []private.Note) {
+func (s *storeInventory) notesOnMissingTopics() (notes []private.Note) {
 	if s.newest == nil {
 		return nil
 	}

@@ -47,7 +47,7 @@ func Scan(ctx context.Context, store objects.Store, known ...metadata.ObjectName
 	heads, errs := make([]archive.PointHead, len(names)), make([]error, len(names))
 	if err := Each(len(names), func(i int) error {
 		heads[i], errs[i] = ReadHead(ctx, store, names[i])
-		return unlessLost(errs[i])
+		return ignoreLostObject(errs[i])
 	}); err != nil {
 		return Listing{}, err
 	}
@@ -98,7 +98,7 @@ func Lost(err error) bool {
 		errors.Is(err, objects.ErrDamaged) || errors.Is(err, objects.ErrNoKey) || errors.Is(err, objects.ErrWrongKey)
 }
 
-func unlessLost(err error) error {
+func ignoreLostObject(err error) error {
 	if Lost(err) {
 		return nil
 	}

@@ -35,14 +35,14 @@ const (
 // can continue. Missing or damaged objects are reported in Problems. An error means that the check
 // could not be made.
 func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (private.Verified, error) {
-	point, err := find(ctx, store, q.Point)
+	point, err := findBackup(ctx, store, q.Point)
 	if err != nil {
 		return private.Verified{}, err
 	}
-	var parts []*part
+	var parts []*verifiedPartition
 	for id, pointer := range point.Pointers() {
 		t, _ := point.Image.TopicByID(id.Topic)
-		parts = append(parts, &part{Partition: stored.Partition{Store: store, ID: id}, topic: t.Name, pointer: pointer})
+		parts = append(parts, &verifiedPartition{Partition: stored.Partition{Store: store, ID: id}, topic: t.Name, pointer: pointer})
 	}
 	v := verifier{store: store, deep: q.Deep, parts: parts}
 	if q.Next != "" {
@@ -50,7 +50,7 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (
 			return private.Verified{}, archive.Refusedf("%q is no position in a backup", q.Next)
 		}
 	}
-	v.answer.Point = describeWhole(point)
+	v.answer.Point = describeWithLagging(point)
 	for until := time.Now().Add(stepTime); v.part < len(parts); {
 		if err := v.checkNextSpans(ctx); err != nil {
 			return private.Verified{}, err
@@ -69,8 +69,8 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (
 	return v.answer, nil
 }
 
-// find reads the backup that text names. If text is empty, it reads the newest complete backup.
-func find(ctx context.Context, store objects.Store, text string) (*archive.Point, error) {
+// findBackup reads the backup that text names. If text is empty, it reads the newest complete backup.
+func findBackup(ctx context.Context, store objects.Store, text string) (*archive.Point, error) {
 	if text == "" {
 		l, err := Scan(ctx, store)
 		if err != nil {
@@ -95,9 +95,9 @@ func find(ctx context.Context, store objects.Store, text string) (*archive.Point
 	return point, err
 }
 
-// describeWhole is like Describe, and also names the first partitions that lack their newest
+// describeWithLagging is like Describe, and also names the first partitions that lack their newest
 // records.
-func describeWhole(p *archive.Point) private.Point {
+func describeWithLagging(p *archive.Point) private.Point {
 	d := Describe(p.PointHead)
 	for _, c := range p.Cuts {
 		if t, ok := p.Image.TopicByID(c.Topic); ok && c.Lagging && len(d.Lagging) <= maxProblems {
@@ -114,13 +114,13 @@ func describeWhole(p *archive.Point) private.Point {
 type verifier struct {
 	store      objects.Store
 	deep       bool
-	parts      []*part
+	parts      []*verifiedPartition
 	part, span int
 	answer     private.Verified
 }
 
-// part is one partition of the backup that is being verified.
-type part struct {
+// verifiedPartition is one partition of the backup that is being verified.
+type verifiedPartition struct {
 	stored.Partition
 	topic   string
 	pointer metadata.Pointer
@@ -131,7 +131,7 @@ type part struct {
 // from+spanBytes). The first span of each partition is special. It has no piece, and carries the
 // problems that were found in the catalog and by CheckPieces.
 type span struct {
-	part           *part
+	part           *verifiedPartition
 	piece          archive.Piece
 	from           int64
 	objects, bytes int64
@@ -141,7 +141,7 @@ type span struct {
 // checkNextSpans checks the next spans in parallel.
 func (v *verifier) checkNextSpans(ctx context.Context) error {
 	if ahead := v.parts[v.part:min(v.part+parallel, len(v.parts))]; ahead[0].spans == nil {
-		if err := Each(len(ahead), func(i int) error { return v.load(ctx, ahead[i]) }); err != nil {
+		if err := Each(len(ahead), func(i int) error { return v.loadCatalog(ctx, ahead[i]) }); err != nil {
 			return err
 		}
 	}
@@ -170,9 +170,9 @@ func (v *verifier) checkNextSpans(ctx context.Context) error {
 	return nil
 }
 
-// load reads a partition's catalog, compares it with the backup's pointer and with the objects in
+// loadCatalog reads a partition's catalog, compares it with the backup's pointer and with the objects in
 // the store, and divides the remaining work into spans.
-func (v *verifier) load(ctx context.Context, p *part) error {
+func (v *verifier) loadCatalog(ctx context.Context, p *verifiedPartition) error {
 	first := span{part: p, objects: 1, bytes: p.pointer.Bytes}
 	c, err := p.Catalog(ctx, p.pointer.Catalog)
 	if err == nil {
@@ -181,7 +181,7 @@ func (v *verifier) load(ctx context.Context, p *part) error {
 	if err != nil {
 		first.problems = []error{err}
 		p.spans = []span{first}
-		return unlessLost(err)
+		return ignoreLostObject(err)
 	}
 	problems, err := CheckPieces(ctx, v.store, p.ID, c.Pieces)
 	if err != nil {
@@ -232,14 +232,14 @@ func CheckPieces(ctx context.Context, store objects.Store, id metadata.Partition
 		case i%(len(pieces)/samples+1) == 0:
 			problems[i] = store.GetRange(ctx, key.String(), size-1, make([]byte, 1))
 		}
-		if err := unlessLost(problems[i]); err != nil {
+		if err := ignoreLostObject(problems[i]); err != nil {
 			return nil, err
 		}
 	}
 	return problems, nil
 }
 
-func (p *part) checkCatalog(c *archive.Catalog) error {
+func (p *verifiedPartition) checkCatalog(c *archive.Catalog) error {
 	have, want := c.Pointer(p.pointer.Catalog, 0), p.pointer
 	if have.End == want.End && have.Bytes == want.Bytes && have.LastEpoch == want.LastEpoch {
 		return nil
@@ -260,7 +260,7 @@ func (s *span) check(ctx context.Context) error {
 	if Lost(err) {
 		s.problems = []error{err}
 	}
-	return unlessLost(err)
+	return ignoreLostObject(err)
 }
 
 func (s *span) read(ctx context.Context) error {

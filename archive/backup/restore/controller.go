@@ -56,8 +56,8 @@ type progress struct {
 	problems []private.Note
 }
 
-// fill copies the progress into the status of a restore. p may be nil.
-func (p *progress) fill(a *private.Restore) {
+// copyToStatus copies the progress into the status of a restore. p may be nil.
+func (p *progress) copyToStatus(a *private.Restore) {
 	if p != nil {
 		a.Step, a.LeftBytes, a.Copying, a.Errors = p.step, min(p.leftBytes, a.Bytes), p.Copying, slices.Clone(p.problems)
 	}
@@ -68,15 +68,15 @@ func (p *progress) fill(a *private.Restore) {
 func (a *attempt) coordinate(ctx context.Context) {
 	repeat(ctx, func() (err error) {
 		for acted := true; acted && err == nil; {
-			acted, err = a.step(ctx)
+			acted, err = a.runNextStep(ctx)
 		}
 		return err
 	})
 }
 
-func (a *attempt) step(ctx context.Context) (acted bool, _ error) {
+func (a *attempt) runNextStep(ctx context.Context) (acted bool, _ error) {
 	im := a.o.Quorum.Image()
-	r := a.current(im)
+	r := a.runningRestore(im)
 	if r == nil || !a.o.Quorum.IsLeader() {
 		a.lastProgress.Store(nil)
 		return false, nil
@@ -92,28 +92,28 @@ func (a *attempt) step(ctx context.Context) (acted bool, _ error) {
 	if waits {
 		return false, nil
 	}
-	err := a.act(ctx, step, im, topics)
+	err := a.executeStep(ctx, step, im, topics)
 	if err != nil && ctx.Err() == nil {
 		p.problems = append(slices.Clip(p.problems), private.Note{Text: err.Error()})
-		a.failIfLasting(ctx, "", err)
+		a.failIfPermanent(ctx, "", err)
 	}
 	a.lastProgress.Store(&p)
 	return true, err
 }
 
-// act carries out a step. im is the metadata image from which the step was chosen.
-func (a *attempt) act(ctx context.Context, step plan.Step, im *metadata.Image, topics []metadata.RestoredTopic) error {
+// executeStep carries out a step. im is the metadata image from which the step was chosen.
+func (a *attempt) executeStep(ctx context.Context, step plan.Step, im *metadata.Image, topics []metadata.RestoredTopic) error {
 	switch r := metadata.RestoreOf(im); {
 	case step == plan.Seize:
 		return a.takeOverStore(ctx)
 	case step == plan.Drain:
-		return a.drain(ctx, topics)
+		return a.requestReplicaSyncs(ctx, topics)
 	case step == plan.Open && r.Whole:
 		return a.openTopics(ctx, im, topics, nil)
 	case step == plan.Open:
-		return a.openWithGroups(ctx, r, im)
+		return a.commitOffsetsAndOpen(ctx, r, im)
 	case step == plan.WritePoint:
-		return a.writePoint(ctx, r)
+		return a.writeFirstBackup(ctx, r)
 	}
 	return a.finish(ctx)
 }
@@ -121,7 +121,7 @@ func (a *attempt) act(ctx context.Context, step plan.Step, im *metadata.Image, t
 // collectProgress asks all brokers for their reports, and adds them up. It accepts a partition's
 // report only from its current leader, in the current leader epoch.
 func (a *attempt) collectProgress(ctx context.Context, r *metadata.Restore, im *metadata.Image) (p progress) {
-	reports := a.reports(ctx, im)
+	reports := a.fetchReports(ctx, im)
 	for at, partition := range plan.Unopened(r, im) {
 		report, problem := reports[leadership{at, partition.Leader, partition.LeaderEpoch}], "it has no leader"
 		if partition.Leader != metadata.NoBroker {
@@ -160,7 +160,7 @@ type leadership struct {
 	epoch  metadata.LeaderEpoch
 }
 
-func (a *attempt) reports(ctx context.Context, im *metadata.Image) map[leadership]*wire.PbRestoreProgress {
+func (a *attempt) fetchReports(ctx context.Context, im *metadata.Image) map[leadership]*wire.PbRestoreProgress {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	q, brokers := &wire.PbRestoreQuery{Id: []byte(a.first.ID), Attempt: a.first.Attempt}, im.Brokers()
@@ -188,7 +188,7 @@ func (a *attempt) reports(ctx context.Context, im *metadata.Image) map[leadershi
 // takeOverStore makes this cluster the owner of the object store. The old cluster, if it still
 // runs, then stops uploading and deleting objects.
 func (a *attempt) takeOverStore(ctx context.Context) error {
-	src, err := a.open("")
+	src, err := a.openStore("")
 	if err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (a *attempt) takeOverStore(ctx context.Context) error {
 	if err := points.Seize(ctx, src.store, owner, mine); err != nil {
 		return err
 	}
-	return a.alter(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
+	return a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
 		c.With = []metadata.Command{metadata.SetClaim{
 			Previous: metadata.Claim{State: metadata.ClaimPending, Generation: mine.Generation},
 			Claim:    metadata.Claim{State: metadata.ClaimHeld, Generation: mine.Generation},
@@ -221,9 +221,9 @@ func copyChanges(topics []metadata.RestoredTopic, change metadata.CopyChange) []
 	return []metadata.Command{c}
 }
 
-// drain puts the topics into the phase in which their replicas sync to disk without delay.
-func (a *attempt) drain(ctx context.Context, topics []metadata.RestoredTopic) error {
-	return a.alter(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
+// requestReplicaSyncs puts the topics into the phase in which their replicas sync to disk without delay.
+func (a *attempt) requestReplicaSyncs(ctx context.Context, topics []metadata.RestoredTopic) error {
+	return a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
 		c.With = copyChanges(topics, metadata.CopyChange{Step: metadata.UpdateCopy, Copy: plan.Copy(metadata.CopyDraining)})
 		return nil
 	})
@@ -236,7 +236,7 @@ var errElection = errors.New("a partition has a new leader, which must check its
 // errElection: the new leader may lack records, and nothing is copied once a topic is open.
 func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics []metadata.RestoredTopic, notes []string,
 ) error {
-	return a.alter(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
+	return a.proposeChange(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
 		r := &c.Restore
 		for at, p := range plan.Unopened(r, im) {
 			if t, ok := then.TopicByID(r.Topics[at.Topic].ID); !ok || t.Partitions[at.Partition].LeaderEpoch != p.LeaderEpoch {
@@ -255,12 +255,12 @@ func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics [
 	})
 }
 
-// writePoint ends a take-over by writing the new owner's first backup, which records the archive
+// writeFirstBackup ends a take-over by writing the new owner's first backup, which records the archive
 // pointers adopted from the old cluster. Until then, only the old cluster's backups protect the
 // adopted objects from garbage collection.
-func (a *attempt) writePoint(ctx context.Context, r *metadata.Restore) error {
+func (a *attempt) writeFirstBackup(ctx context.Context, r *metadata.Restore) error {
 	if r.Phase != metadata.RestorePoint {
-		if err := a.alter(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
+		if err := a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
 			c.Restore.Phase = metadata.RestorePoint
 			return nil
 		}); err != nil {
@@ -274,7 +274,7 @@ func (a *attempt) writePoint(ctx context.Context, r *metadata.Restore) error {
 }
 
 func (a *attempt) finish(ctx context.Context) error {
-	return a.alter(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
+	return a.proposeChange(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
 		r, left := &c.Restore, 0
 		for _, t := range r.Topics {
 			if _, ok := im.TopicByID(t.ID); ok {

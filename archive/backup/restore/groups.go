@@ -29,14 +29,14 @@ import (
 // coordinators. It does so before it opens the topic to clients. Offsets that were committed in a
 // transaction count only if that transaction was committed.
 
-// openWithGroups commits the groups' offsets in a restored topic, and then opens the topic.
-func (a *attempt) openWithGroups(ctx context.Context, r *metadata.Restore, im *metadata.Image) error {
+// commitOffsetsAndOpen commits the groups' offsets in a restored topic, and then opens the topic.
+func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore, im *metadata.Image) error {
 	if a.groups == nil {
 		src := a.source.Load()
 		if src == nil {
 			return errors.New("the controller has not read the backup yet")
 		}
-		groups, err := src.groups(ctx, r.Topics[0])
+		groups, err := src.readGroupOffsets(ctx, r.Topics[0])
 		if points.Lost(err) && r.Partial { // with --partial, restore the records anyway
 			return a.openTopics(ctx, im, r.Topics, []string{fmt.Sprintf("No group gets its offsets: %v.", err)})
 		} else if err != nil {
@@ -56,18 +56,18 @@ func (a *attempt) openWithGroups(ctx context.Context, r *metadata.Restore, im *m
 	return a.openTopics(ctx, im, r.Topics, notes)
 }
 
-// groups reads from the backup the offsets that groups had in a topic. The result uses the name
+// readGroupOffsets reads from the backup the offsets that groups had in a topic. The result uses the name
 // under which the topic is restored.
-func (s *backupReader) groups(ctx context.Context, restored metadata.RestoredTopic) ([]extras.RestoredGroup, error) {
+func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.RestoredTopic) ([]extras.RestoredGroup, error) {
 	topic, ok := s.Main().Image.TopicByID(restored.Source)
 	if !ok {
 		topic, _ = s.Last().Image.TopicByID(restored.Source)
 	}
-	found := offsets{name: restored.Name, byGroup: map[groupKey]map[group.TopicPartition]mirror.Position{}}
+	found := groupOffsets{name: restored.Name, byGroup: map[groupKey]map[group.TopicPartition]mirror.Position{}}
 	for _, name := range []string{metadata.OffsetsTopic, metadata.ShareStateTopic} {
 		read := found.readCommitted
 		if name == metadata.ShareStateTopic {
-			read = found.readShared
+			read = found.readShareGroups
 		}
 		if t, ok := s.Topic(name); ok {
 			if err := points.Each(len(t.Partitions), func(i int) error {
@@ -90,7 +90,7 @@ func (s *backupReader) groups(ctx context.Context, restored metadata.RestoredTop
 func (s *backupReader) replay(ctx context.Context, part plan.Part, each func(batch.Batch) error) error {
 	producers := producer.NewState(math.MaxInt)
 	for _, span := range []plan.Span{part.Cut, part.Later} {
-		if _, err := s.scan(ctx, part.ID, span, 0, func(batches []byte) error {
+		if _, err := s.scanBatches(ctx, part.ID, span, 0, func(batches []byte) error {
 			for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
 				producers.Replay(b, 0)
 				if err := each(b); err != nil {
@@ -115,14 +115,14 @@ type groupKey struct {
 	share bool
 }
 
-// offsets collects the positions of groups in one topic.
-type offsets struct {
+// groupOffsets collects the positions of groups in one topic.
+type groupOffsets struct {
 	name    string // the name under which the topic is restored
 	mu      sync.Mutex
 	byGroup map[groupKey]map[group.TopicPartition]mirror.Position
 }
 
-func (o *offsets) add(k groupKey, partition int32, p mirror.Position) {
+func (o *groupOffsets) add(k groupKey, partition int32, p mirror.Position) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.byGroup[k] == nil {
@@ -131,7 +131,7 @@ func (o *offsets) add(k groupKey, partition int32, p mirror.Position) {
 	o.byGroup[k][group.TopicPartition{Topic: o.name, Partition: partition}] = p
 }
 
-func (o *offsets) readCommitted(t *metadata.Topic, scan func(func(batch.Batch) error) error) error {
+func (o *groupOffsets) readCommitted(t *metadata.Topic, scan func(func(batch.Batch) error) error) error {
 	groups, err := coordinator.ReadOffsets(t, scan)
 	for id, committed := range groups {
 		for _, c := range committed {
@@ -145,9 +145,9 @@ func (o *offsets) readCommitted(t *metadata.Topic, scan func(func(batch.Batch) e
 // maxStateBytes bounds what a batch of share states may decompress to.
 const maxStateBytes = 128 << 20
 
-// readShared reads the start offsets of share groups. It ignores acknowledgements above a start
+// readShareGroups reads the start offsets of share groups. It ignores acknowledgements above a start
 // offset, so those records are delivered again.
-func (o *offsets) readShared(t *metadata.Topic, scan func(func(batch.Batch) error) error) error {
+func (o *groupOffsets) readShareGroups(t *metadata.Topic, scan func(func(batch.Batch) error) error) error {
 	states, reader := map[share.Key]*share.State{}, batch.NewReader(maxStateBytes)
 	defer reader.Close()
 	err := scan(func(b batch.Batch) error {

@@ -26,9 +26,9 @@ const (
 	followerWait, followerPoll = time.Second, 2 * time.Millisecond
 )
 
-// leaders remembers how the copy of each partition that this broker leads has fared. It is only a
+// copyOutcomes remembers how the copy of each partition that this broker leads has fared. It is only a
 // cache: after a restart, the copiers find their progress in the logs.
-type leaders struct {
+type copyOutcomes struct {
 	sync.Mutex
 	outcomes map[*replica.Partition]outcome
 }
@@ -42,7 +42,7 @@ type outcome struct {
 	retry   time.Time // the earliest time for the next try
 }
 
-func (l *leaders) get(j job) outcome {
+func (l *copyOutcomes) get(j job) outcome {
 	l.Lock()
 	defer l.Unlock()
 	if o := l.outcomes[j.local]; o.busy || o.epoch == j.epoch {
@@ -51,7 +51,7 @@ func (l *leaders) get(j job) outcome {
 	return outcome{}
 }
 
-func (l *leaders) set(j job, o outcome) {
+func (l *copyOutcomes) set(j job, o outcome) {
 	l.Lock()
 	defer l.Unlock()
 	if l.outcomes == nil {
@@ -85,8 +85,8 @@ func (a *attempt) jobs() iter.Seq[job] {
 	}
 }
 
-// lead reads the backup, and then copies the partitions that this broker leads until ctx ends.
-func (a *attempt) lead(ctx context.Context) {
+// copyLedPartitions reads the backup, and then copies the partitions that this broker leads until ctx ends.
+func (a *attempt) copyLedPartitions(ctx context.Context) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	slots := make(chan struct{}, copiers)
@@ -102,7 +102,7 @@ func (a *attempt) lead(ctx context.Context) {
 			slots <- struct{}{} // needs no select on ctx: running copiers free their slots when ctx ends
 			a.leaders.set(j, outcome{busy: true, problem: o.problem})
 			all.Go(func() {
-				a.leaders.set(j, a.try(ctx, j))
+				a.leaders.set(j, a.tryCopy(ctx, j))
 				<-slots
 			})
 		}
@@ -114,10 +114,10 @@ func (a *attempt) readSource(ctx context.Context) error {
 	if a.source.Load() != nil {
 		return nil
 	}
-	src, err := a.reopen(ctx, a.first)
+	src, err := a.reopenBackups(ctx, a.first)
 	if err != nil {
 		a.sourceError.Store(new(err.Error()))
-		a.failIfLasting(ctx, "", err)
+		a.failIfPermanent(ctx, "", err)
 	}
 	a.source.Store(src)
 	return err
@@ -127,7 +127,7 @@ func (a *attempt) readSource(ctx context.Context) error {
 // catching up, or the leader is still loading the state of an archive that a take-over has adopted.
 var errWaits = errors.New("the partition does not accept restored batches yet")
 
-func (a *attempt) try(ctx context.Context, j job) outcome {
+func (a *attempt) tryCopy(ctx context.Context, j job) outcome {
 	src := a.source.Load()
 	c := copier{
 		job: j, Copier: replica.CopierOf(j.local), source: src,
@@ -143,7 +143,7 @@ func (a *attempt) try(ctx context.Context, j job) outcome {
 	case ctx.Err() != nil || errors.Is(err, errWaits) || errors.As(err, new(*replica.NotLeaderError)):
 		return outcome{}
 	}
-	a.failIfLasting(ctx, j.local.Topic(), fmt.Errorf("%s-%d: %w", j.local.Topic(), j.local.Index(), err))
+	a.failIfPermanent(ctx, j.local.Topic(), fmt.Errorf("%s-%d: %w", j.local.Topic(), j.local.Index(), err))
 	return outcome{problem: err.Error(), retry: time.Now().Add(errorPause)}
 }
 
@@ -162,7 +162,7 @@ type copier struct {
 }
 
 func (c *copier) run(ctx context.Context, a *attempt) error {
-	s, err := c.ready(ctx)
+	s, err := c.awaitWritable(ctx)
 	if err != nil {
 		return err
 	}
@@ -184,11 +184,11 @@ func (c *copier) run(ctx context.Context, a *attempt) error {
 	if err := c.advanceStart(ctx); err != nil {
 		return err
 	}
-	return c.close(ctx, a.o.Replicas.Image().NextProducerID(), a.o.Wall().UnixMilli())
+	return c.endOpenTxns(ctx, a.o.Replicas.Image().NextProducerID(), a.o.Wall().UnixMilli())
 }
 
-// ready waits briefly until the log accepts copied batches, and returns the log's state.
-func (c *copier) ready(ctx context.Context) (replica.CopyState, error) {
+// awaitWritable waits briefly until the log accepts copied batches, and returns the log's state.
+func (c *copier) awaitWritable(ctx context.Context) (replica.CopyState, error) {
 	for until := time.Now().Add(followerWait); ; {
 		s, err := c.State()
 		awaits, isAwaits := errors.AsType[*replica.AwaitsArchiveError](s.Blocked)
@@ -207,7 +207,7 @@ func (c *copier) ready(ctx context.Context) (replica.CopyState, error) {
 
 // append waits until the log is ready, and appends the batches that the given function returns.
 func (c *copier) append(ctx context.Context, batches func(replica.CopyState) []byte) error {
-	s, err := c.ready(ctx)
+	s, err := c.awaitWritable(ctx)
 	if err != nil {
 		return err
 	}
@@ -218,11 +218,11 @@ func (c *copier) append(ctx context.Context, batches func(replica.CopyState) []b
 }
 
 func (c *copier) copySpan(ctx context.Context, span plan.Span) error {
-	s, err := c.ready(ctx)
+	s, err := c.awaitWritable(ctx)
 	if err != nil {
 		return err
 	}
-	stopped, err := c.source.scan(ctx, c.part.ID, span, s.End, func(batches []byte) error {
+	stopped, err := c.source.scanBatches(ctx, c.part.ID, span, s.End, func(batches []byte) error {
 		return c.append(ctx, func(replica.CopyState) []byte { return batches })
 	})
 	if err != nil || stopped {
@@ -242,7 +242,7 @@ func (c *copier) copySpan(ctx context.Context, span plan.Span) error {
 // cannot pass the high watermark, so this may have to wait for the followers.
 func (c *copier) advanceStart(ctx context.Context) error {
 	for until := time.Now().Add(followerWait); ; {
-		switch s, err := c.ready(ctx); {
+		switch s, err := c.awaitWritable(ctx); {
 		case err != nil || s.Start >= c.part.Cut.Start:
 			return err
 		case s.HighWatermark >= c.part.Cut.Start:
@@ -253,25 +253,25 @@ func (c *copier) advanceStart(ctx context.Context) error {
 	}
 }
 
-// close appends commit or abort markers for the transactions that are open at the end of the
+// endOpenTxns appends commit or abort markers for the transactions that are open at the end of the
 // restored log. The markers get the leader epoch just below the current one, in which no other
 // leader has written. That epoch is above those of all copied batches, which tells a later leader
 // that the copying is finished.
-func (c *copier) close(ctx context.Context, nextProducerID, nowMillis int64) error {
+func (c *copier) endOpenTxns(ctx context.Context, nextProducerID, nowMillis int64) error {
 	producers, err := c.local.Producers()
 	if err != nil {
 		return err
 	}
-	if err := c.mark(ctx, c.source.Commits(c.part, producers, nowMillis)); err != nil {
+	if err := c.appendMarkers(ctx, c.source.Commits(c.part, producers, nowMillis)); err != nil {
 		return err
 	}
 	if producers, err = c.local.Producers(); err != nil {
 		return err
 	}
-	return c.mark(ctx, plan.Aborts(producers, c.copy, nextProducerID, nowMillis))
+	return c.appendMarkers(ctx, plan.Aborts(producers, c.copy, nextProducerID, nowMillis))
 }
 
-func (c *copier) mark(ctx context.Context, markers []batch.Batch) error {
+func (c *copier) appendMarkers(ctx context.Context, markers []batch.Batch) error {
 	return c.append(ctx, func(s replica.CopyState) []byte { return plan.Stamp(markers, s.End, c.epoch-1) })
 }
 

@@ -39,7 +39,7 @@ type rig struct {
 
 	// commitGroups stands in for the group coordinators. Set it before the restore starts.
 	commitGroups func([]extras.RestoredGroup) []*wire.PbGroupCopied
-	// writePoint stands in for package backup. Set it before a take-over starts.
+	// writeFirstBackup stands in for package backup. Set it before a take-over starts.
 	writePoint func() error
 
 	mu struct {

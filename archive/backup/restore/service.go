@@ -110,7 +110,7 @@ type attempt struct {
 	first       *metadata.Restore // the restore's state when this broker began the attempt
 	source      atomic.Pointer[backupReader]
 	sourceError atomic.Pointer[string] // why the backup could not be read yet
-	leaders     leaders
+	leaders     copyOutcomes
 	// lastProgress and groups are used only on the controller. groups belongs to the goroutine of
 	// coordinate, and is nil until the groups' offsets have been read from the backup.
 	lastProgress atomic.Pointer[progress]
@@ -129,8 +129,8 @@ func (a *attempt) run(ctx context.Context) {
 	a.running.Store(a)
 	var all sync.WaitGroup
 	all.Go(func() { a.coordinate(ctx) })
-	all.Go(func() { a.lead(ctx) })
-	for ctx.Err() == nil && a.current(a.o.Quorum.Image()) != nil {
+	all.Go(func() { a.copyLedPartitions(ctx) })
+	for ctx.Err() == nil && a.runningRestore(a.o.Quorum.Image()) != nil {
 		select {
 		case <-ctx.Done():
 		case <-a.changed:
@@ -144,9 +144,9 @@ func (a *attempt) run(ctx context.Context) {
 	}
 }
 
-// current returns the restore in a metadata image if that is still running as this attempt, and
+// runningRestore returns the restore in a metadata image if that is still running as this attempt, and
 // otherwise nil.
-func (a *attempt) current(im *metadata.Image) *metadata.Restore {
+func (a *attempt) runningRestore(im *metadata.Image) *metadata.Restore {
 	if r := metadata.RestoreOf(im); r.Runs() && r.ID == a.first.ID && r.Attempt == a.first.Attempt {
 		return r
 	}
@@ -168,11 +168,11 @@ func repeat(ctx context.Context, round func() error) {
 	}
 }
 
-// alter proposes a change of the restore's state to the metadata log. It proposes nothing if the
+// proposeChange proposes a change of the restore's state to the metadata log. It proposes nothing if the
 // attempt is over, or if change returns an error.
-func (a *attempt) alter(ctx context.Context, change func(*metadata.Image, *metadata.AlterRestore) error) error {
+func (a *attempt) proposeChange(ctx context.Context, change func(*metadata.Image, *metadata.AlterRestore) error) error {
 	return a.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
-		r := a.current(v.Image)
+		r := a.runningRestore(v.Image)
 		if r == nil {
 			return nil, nil
 		}
@@ -182,15 +182,15 @@ func (a *attempt) alter(ctx context.Context, change func(*metadata.Image, *metad
 	})
 }
 
-// failIfLasting marks the restore as failed if no retry can mend err. topic is the topic that the
+// failIfPermanent marks the restore as failed if no retry can mend err. topic is the topic that the
 // error is about, or "".
-func (a *attempt) failIfLasting(ctx context.Context, topic string, err error) {
+func (a *attempt) failIfPermanent(ctx context.Context, topic string, err error) {
 	if !points.Lost(err) && !errors.Is(err, objects.ErrDenied) && !errors.Is(err, objects.ErrRefused) &&
 		!errors.As(err, new(*archive.RefusedError)) && !errors.As(err, new(*commitlog.ContinuityError)) {
 		return
 	}
 	a.o.Logger.Error("restore has failed", "topic", topic, "err", err)
-	_ = a.alter(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
+	_ = a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
 		// If this proposal fails, the next try meets the same error and proposes again.
 		c.Restore.Failure = metadata.RestoreNote{Topic: topic, Text: fmt.Sprintf("broker %d: %v", a.o.Self, err)}
 		return nil

@@ -24,8 +24,8 @@ type backupReader struct {
 	close func()
 }
 
-// open opens the object store at the URL from, or the cluster's own store if that URL is empty.
-func (s *Service) open(from string) (*backupReader, error) {
+// openStore opens the object store at the URL from, or the cluster's own store if that URL is empty.
+func (s *Service) openStore(from string) (*backupReader, error) {
 	switch {
 	case from != "":
 		client, err := s.o.Open(from)
@@ -40,9 +40,9 @@ func (s *Service) open(from string) (*backupReader, error) {
 	return &backupReader{store: s.o.Store, close: func() {}}, nil
 }
 
-// reopen opens the store and reads the backups of a restore that has already begun.
-func (s *Service) reopen(ctx context.Context, r *metadata.Restore) (*backupReader, error) {
-	src, err := s.open(r.From)
+// reopenBackups opens the store and reads the backups of a restore that has already begun.
+func (s *Service) reopenBackups(ctx context.Context, r *metadata.Restore) (*backupReader, error) {
+	src, err := s.openStore(r.From)
 	if err != nil {
 		return nil, err
 	}
@@ -67,9 +67,9 @@ func (s *backupReader) read(ctx context.Context, c plan.Choice, untilMillis int6
 	return err
 }
 
-// choose finds and reads the backups that a request asks for. For the restore of a single topic it
+// chooseBackups finds and reads the backups that a request asks for. For the restore of a single topic it
 // goes back through older backups until one has the topic, which may have been deleted a while ago.
-func (s *backupReader) choose(ctx context.Context, l points.Listing, q private.RestoreRequest) error {
+func (s *backupReader) chooseBackups(ctx context.Context, l points.Listing, q private.RestoreRequest) error {
 	choices, err := plan.Choices(l.Heads, q)
 	if err != nil {
 		return refuseUnreadable(l, q, metadata.Stamp{}, err)
@@ -132,10 +132,10 @@ func followsTooLatePoint(heads []archive.PointHead, name metadata.ObjectName, at
 	return false
 }
 
-// scan reads a span's batches from the object store, starting at the offset from, and passes them
+// scanBatches reads a span's batches from the object store, starting at the offset from, and passes them
 // to each, many at a time. stopped reports that it ended early, at a batch whose timestamp is after
 // span.UntilMillis.
-func (s *backupReader) scan(
+func (s *backupReader) scanBatches(
 	ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, each func([]byte) error,
 ) (stopped bool, _ error) {
 	if from = max(from, span.Start); from >= span.End {

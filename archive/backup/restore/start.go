@@ -20,7 +20,7 @@ import (
 // Start begins a restore and returns its plan. If the same restore is already running or has
 // failed, Start joins or resumes it.
 func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (a private.RestorePlan, err error) {
-	if q.From, err = s.foreignURL(q.From); err != nil {
+	if q.From, err = s.otherStoreURL(q.From); err != nil {
 		return a, err
 	}
 	if err := plan.Check(q); err != nil {
@@ -30,7 +30,7 @@ func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (a privat
 		return a, err
 	}
 	if last := metadata.RestoreOf(s.o.Quorum.Image()); last.UnderWay() || last != nil && last.ID == q.ID {
-		a, err = s.join(ctx, last, q)
+		a, err = s.joinRestore(ctx, last, q)
 	} else {
 		a, err = s.begin(ctx, q)
 	}
@@ -38,9 +38,9 @@ func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (a privat
 	return a, err
 }
 
-// foreignURL validates the URL of the store that a request names. It returns the URL, or "" if that
+// otherStoreURL validates the URL of the store that a request names. It returns the URL, or "" if that
 // is the cluster's own store.
-func (s *Service) foreignURL(url string) (string, error) {
+func (s *Service) otherStoreURL(url string) (string, error) {
 	if url == "" {
 		return "", nil
 	}
@@ -55,14 +55,14 @@ func (s *Service) foreignURL(url string) (string, error) {
 }
 
 func (s *Service) begin(ctx context.Context, q private.RestoreRequest) (private.RestorePlan, error) {
-	src, err := s.open(q.From)
+	src, err := s.openStore(q.From)
 	if err != nil {
 		return private.RestorePlan{}, err
 	}
 	defer src.close()
 	q.ID = cmp.Or(q.ID, rand.Text())
-	in := plan.Input{Request: q, HasStore: s.o.Store != nil, NowMillis: s.o.Wall().UnixMilli(), Draw: draw}
-	if err := src.fill(ctx, &in); err != nil {
+	in := plan.Input{Request: q, HasStore: s.o.Store != nil, NowMillis: s.o.Wall().UnixMilli(), Draw: randomChoices}
+	if err := src.readPlanInput(ctx, &in); err != nil {
 		return private.RestorePlan{}, err
 	}
 	var p plan.Plan
@@ -83,13 +83,13 @@ func (s *Service) begin(ctx context.Context, q private.RestoreRequest) (private.
 	return p.RestorePlan, err
 }
 
-// fill reads from the object store what planning a restore needs, and puts it into in.
-func (s *backupReader) fill(ctx context.Context, in *plan.Input) error {
+// readPlanInput reads from the object store what planning a restore needs, and puts it into in.
+func (s *backupReader) readPlanInput(ctx context.Context, in *plan.Input) error {
 	l, err := points.Scan(ctx, s.store)
 	if err != nil {
 		return err
 	}
-	if err := s.choose(ctx, l, in.Request); err != nil {
+	if err := s.chooseBackups(ctx, l, in.Request); err != nil {
 		return err
 	}
 	in.Source, in.Heads, in.Newest = s.Source, l.Heads, s.Last().Image
@@ -127,7 +127,7 @@ func (s *backupReader) readOwner(ctx context.Context) (archive.Owner, error) {
 	return owner, err
 }
 
-func draw() controller.Draw {
+func randomChoices() controller.Draw {
 	id, _ := uuid.New(rand.Reader) // crypto/rand does not fail
 	return controller.Draw{ID: id, Start: binary.BigEndian.Uint64(id[8:])}
 }
@@ -143,11 +143,11 @@ func refuseAsBusy(r *metadata.Restore) error {
 	return archive.Refusedf("the restore of %s %s, or cancel it", what, state)
 }
 
-// join handles a request that arrives when the restore r exists. If the request asks for the same
+// joinRestore handles a request that arrives when the restore r exists. If the request asks for the same
 // restore, join returns its plan, and resumes it if it has failed. Any other request is refused.
-func (s *Service) join(ctx context.Context, r *metadata.Restore, q private.RestoreRequest,
+func (s *Service) joinRestore(ctx context.Context, r *metadata.Restore, q private.RestoreRequest,
 ) (private.RestorePlan, error) {
-	src, err := s.reopen(ctx, r)
+	src, err := s.reopenBackups(ctx, r)
 	if err != nil {
 		return private.RestorePlan{}, err
 	}
@@ -180,7 +180,7 @@ func (s *backupReader) matches(ctx context.Context, r *metadata.Restore, q priva
 	}
 	asked := backupReader{store: s.store}
 	l, err := points.Scan(ctx, s.store)
-	return err == nil && asked.choose(ctx, l, q) == nil && asked.Names(q.From) == r.RestoreSource
+	return err == nil && asked.chooseBackups(ctx, l, q) == nil && asked.Names(q.From) == r.RestoreSource
 }
 
 // Cancel ends a restore that has opened no topic yet, and deletes its topics. Cancelling a
@@ -251,8 +251,8 @@ func (s *Service) Status() *private.Restore {
 		a.State, a.Errors, a.LeftBytes, a.Copying = private.RestoreFailed, notesOf(r.Failure), -1, a.Partitions
 	default:
 		a.State, a.Step, a.LeftBytes, a.Copying = private.RestoreRunning, stepCopy, -1, a.Partitions
-		if at := s.running.Load(); at != nil && at.current(im) != nil {
-			at.lastProgress.Load().fill(a)
+		if at := s.running.Load(); at != nil && at.runningRestore(im) != nil {
+			at.lastProgress.Load().copyToStatus(a)
 		}
 	}
 	return a

@@ -58,12 +58,12 @@ type Sweeper struct {
 	mu    struct {
 		sync.Mutex
 		known       map[metadata.ObjectName]bool // backups that were written or seen, and not deleted
-		unconfirmed []unconfirmed                // oldest first
+		unconfirmed []unconfirmedBackup          // oldest first
 	}
 }
 
-// unconfirmed is the metadata image of a backup whose PUT has failed but may still take effect.
-type unconfirmed struct {
+// unconfirmedBackup is the metadata image of a backup whose PUT has failed but may still take effect.
+type unconfirmedBackup struct {
 	image *metadata.Image
 	until time.Time
 }
@@ -89,7 +89,7 @@ func (s *Sweeper) Doubt(p *archive.Point) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.known[p.Name] = true
-	s.mu.unconfirmed = append(s.mu.unconfirmed, unconfirmed{p.Image, s.o.Now().Add(s.o.Interval)})
+	s.mu.unconfirmed = append(s.mu.unconfirmed, unconfirmedBackup{p.Image, s.o.Now().Add(s.o.Interval)})
 }
 
 // addUnconfirmed keeps the objects of backups whose PUT may still take effect. It adds only the
@@ -98,7 +98,7 @@ func (s *Sweeper) addUnconfirmed(needed *archive.Needed) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.o.Now()
-	s.mu.unconfirmed = slices.DeleteFunc(s.mu.unconfirmed, func(d unconfirmed) bool { return !now.Before(d.until) })
+	s.mu.unconfirmed = slices.DeleteFunc(s.mu.unconfirmed, func(d unconfirmedBackup) bool { return !now.Before(d.until) })
 	var generation uint32
 	for _, d := range s.mu.unconfirmed {
 		if g := metadata.StampOf(d.image).Generation; g != generation {
@@ -146,7 +146,7 @@ func (s *Sweeper) Sweep(ctx context.Context) error {
 	}
 	needed := archive.NeededBy(im)
 	s.addUnconfirmed(needed)
-	if err := s.expire(ctx, generation, needed); err != nil {
+	if err := s.deleteExpiredBackups(ctx, generation, needed); err != nil {
 		return errors.Join(interimErr, err)
 	}
 	old := map[metadata.PartitionID][]archive.Key{}
@@ -158,7 +158,7 @@ func (s *Sweeper) Sweep(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	garbage, readErr := s.garbage(ctx, needed, old)
+	garbage, readErr := s.findGarbage(ctx, needed, old)
 	if err := s.remove(ctx, generation, garbage); err != nil {
 		return err
 	}
@@ -200,9 +200,9 @@ func (s *Sweeper) renewInterim(ctx context.Context, generation uint32) (used boo
 	return true, err
 }
 
-// expire deletes the backups that have expired, and adds to needed the objects of the backups that
+// deleteExpiredBackups deletes the backups that have expired, and adds to needed the objects of the backups that
 // stay.
-func (s *Sweeper) expire(ctx context.Context, generation uint32, needed *archive.Needed) error {
+func (s *Sweeper) deleteExpiredBackups(ctx context.Context, generation uint32, needed *archive.Needed) error {
 	if err := s.removing.Acquire(ctx); err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func (s *Sweeper) expire(ctx context.Context, generation uint32, needed *archive
 	if err != nil {
 		return err
 	} else if len(l.Unreadable) > 0 {
-		return unreadable(l.Unreadable[0].Name, l.Unreadable[0].Err)
+		return errUnreadableBackup(l.Unreadable[0].Name, l.Unreadable[0].Err)
 	}
 	im, err := s.checkMayDelete(ctx, generation)
 	if err != nil {
@@ -224,7 +224,7 @@ func (s *Sweeper) expire(ctx context.Context, generation uint32, needed *archive
 	for i, name := range slices.Concat(plan.Horizons, plan.Roots) {
 		switch p, err := points.Read(ctx, s.o.Store, name); {
 		case err != nil:
-			return unreadable(name, err)
+			return errUnreadableBackup(name, err)
 		case i < len(plan.Horizons):
 			needed.AddHorizon(p)
 		default:
@@ -238,14 +238,14 @@ func (s *Sweeper) expire(ctx context.Context, generation uint32, needed *archive
 	return s.remove(ctx, generation, keys)
 }
 
-func unreadable(name metadata.ObjectName, err error) error {
+func errUnreadableBackup(name metadata.ObjectName, err error) error {
 	return fmt.Errorf("nothing is deleted until backup %s can be read, or is deleted: %w", archive.FormatName(name), err)
 }
 
-// garbage returns the keys of those objects in old that no needed catalog lists. It skips a
+// findGarbage returns the keys of those objects in old that no needed catalog lists. It skips a
 // partition if one of its needed catalogs is missing or damaged, and then returns an error along
 // with the other partitions' keys.
-func (s *Sweeper) garbage(
+func (s *Sweeper) findGarbage(
 	ctx context.Context, needed *archive.Needed, old map[metadata.PartitionID][]archive.Key,
 ) (keys []string, err error) {
 	ids := slices.SortedFunc(maps.Keys(old), metadata.PartitionID.Compare)

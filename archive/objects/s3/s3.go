@@ -74,15 +74,15 @@ func New(o Options) (*Bucket, error) {
 	}
 	b.transport = func() http.RoundTripper { return o.Transport }
 	if o.Transport == nil {
-		b.connect(o.CA)
+		b.setUpTransport(o.CA)
 	}
 	b.credentials = credentials.New(newCredentialChain(o.Store, b.region, b.transport))
 	return b, nil
 }
 
-// connect prepares the HTTP transport. The system's certificate authorities are slow to load, so
+// setUpTransport prepares the HTTP transport. The system's certificate authorities are slow to load, so
 // they are loaded only at the first request.
-func (b *Bucket) connect(ca []byte) {
+func (b *Bucket) setUpTransport(ca []byte) {
 	b.network = &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
 		DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
@@ -111,10 +111,10 @@ func (b *Bucket) CloseIdleConnections() {
 	}
 }
 
-// core returns a minio-go client for one request. Such a client is cheap, because the transport and
+// newClient returns a minio-go client for one request. Such a client is cheap, because the transport and
 // the credentials are shared. minio-go's call for one page of a listing takes no context, so ctx is
 // passed through the client's transport.
-func (b *Bucket) core(ctx context.Context) (*minio.Core, error) {
+func (b *Bucket) newClient(ctx context.Context) (*minio.Core, error) {
 	c, err := minio.NewCore(b.endpoint.Host, &minio.Options{
 		Creds: b.credentials, Secure: b.endpoint.Scheme == "https", Region: b.region, MaxRetries: 1,
 		Transport: contextTransport{ctx, b.transport()},
@@ -138,7 +138,7 @@ func (w contextTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // Put implements objects.Backend.
 func (b *Bucket) Put(ctx context.Context, name string, body objects.Body) error {
-	c, err := b.core(ctx)
+	c, err := b.newClient(ctx)
 	if err != nil {
 		return err
 	}
@@ -149,12 +149,12 @@ func (b *Bucket) Put(ctx context.Context, name string, body objects.Body) error 
 	_, err = c.PutObject(ctx, b.name, b.prefix+name, body.Open(), body.Size,
 		base64.StdEncoding.EncodeToString(sum.Sum(nil)), "",
 		minio.PutObjectOptions{DisableContentSha256: true, ServerSideEncryption: b.sse})
-	return b.explain(err)
+	return b.translateError(err)
 }
 
 // Open implements objects.Backend.
 func (b *Bucket) Open(ctx context.Context, name string, offset, length int64) (io.ReadCloser, int64, error) {
-	c, err := b.core(ctx)
+	c, err := b.newClient(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -169,7 +169,7 @@ func (b *Bucket) Open(ctx context.Context, name string, offset, length int64) (i
 	case minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable:
 		return http.NoBody, 0, nil
 	case err != nil:
-		return nil, 0, b.explain(err)
+		return nil, 0, b.translateError(err)
 	case offset > 0 && !strings.HasPrefix(header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)):
 		err = fmt.Errorf("%w: the server does not serve ranges", objects.ErrRefused)
 	case info.Size < 0:
@@ -184,13 +184,13 @@ func (b *Bucket) Open(ctx context.Context, name string, offset, length int64) (i
 
 // List implements objects.Backend.
 func (b *Bucket) List(ctx context.Context, dir, token string) (page []objects.Object, next string, err error) {
-	c, err := b.core(ctx)
+	c, err := b.newClient(ctx)
 	if err != nil {
 		return nil, "", err
 	}
 	result, err := c.ListObjectsV2(b.name, b.prefix+dir, "", token, "", 1000)
 	if err != nil {
-		return nil, "", b.explain(err)
+		return nil, "", b.translateError(err)
 	}
 	if result.Name == "" {
 		// Any XML decodes without an error, and a web page must not be mistaken for an empty
@@ -210,7 +210,7 @@ func (b *Bucket) List(ctx context.Context, dir, token string) (page []objects.Ob
 
 // Delete implements objects.Backend.
 func (b *Bucket) Delete(ctx context.Context, names []string) error {
-	c, err := b.core(ctx)
+	c, err := b.newClient(ctx)
 	if err != nil {
 		return err
 	}
@@ -222,19 +222,19 @@ func (b *Bucket) Delete(ctx context.Context, names []string) error {
 		}
 	}, minio.RemoveObjectsOptions{})
 	if err != nil {
-		return b.explain(err)
+		return b.translateError(err)
 	}
 	for r := range results { // Read all results, even after an error: minio-go may yield again after a break.
 		if err == nil && minio.ToErrorResponse(r.Err).Code != minio.NoSuchKey {
-			err = b.explain(r.Err)
+			err = b.translateError(r.Err)
 		}
 	}
 	return cmp.Or(err, ctx.Err())
 }
 
-// explain translates an error from minio-go into one of the errors of package objects, where one
+// translateError translates an error from minio-go into one of the errors of package objects, where one
 // fits. Its message names the setting that mends the problem.
-func (b *Bucket) explain(err error) error {
+func (b *Bucket) translateError(err error) error {
 	if failure, ok := errors.AsType[*url.Error](err); ok {
 		if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
 			return fmt.Errorf("%w: %w; name its certificate authority in karst.store.ca", objects.ErrRefused, failure.Err)

@@ -169,7 +169,7 @@ func (c *cache) remove(e *entry) bool {
 	return true
 }
 
-func (c *cache) expire() {
+func (c *cache) dropIdle() {
 	for at := c.loaded.Front(); at != nil && time.Since(at.Value.(*entry).used) >= idleTime; at = c.loaded.Front() {
 		at.Value.(*entry).drop()
 	}

@@ -32,8 +32,8 @@ func errGap(end, localStart int64) error {
 	return fmt.Errorf("the archive ends at offset %d, below the first local offset %d", end, localStart)
 }
 
-// loaded is the result of a load. Its fields become those of the span.
-type loaded struct {
+// loadResult is the result of a load. Its fields become those of the span.
+type loadResult struct {
 	batches []byte
 	aborted []files.AbortedTxn
 	through int64
@@ -46,7 +46,7 @@ func (r *Reader) load(ctx context.Context, s *span, from int64) {
 		return
 	}
 	began := time.Now()
-	var got loaded
+	var got loadResult
 	c, old, err := r.catalog(ctx, s.id, s.localStart)
 	if err == nil {
 		got, err = r.loadFrom(ctx, c, s, from)
@@ -101,17 +101,17 @@ func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 	})
 }
 
-func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from int64) (got loaded, err error) {
+func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from int64) (got loadResult, err error) {
 	if from < c.Start || from >= c.End {
 		return got, fmt.Errorf("the archive has the offsets from %d to %d, and lacks %d", c.Start, c.End-1, from)
 	}
 	i := c.Find(from)
 	if i == len(c.Pieces) {
 		r.setRange(s, []archive.Block{{Start: from, End: c.End, Bytes: 1}})
-		return loaded{through: math.MaxInt64}, nil
+		return loadResult{through: math.MaxInt64}, nil
 	}
 	piece := c.Pieces[i]
-	blocks, whole, err := r.plan(ctx, s, piece, from)
+	blocks, whole, err := r.chooseBlocks(ctx, s, piece, from)
 	if err != nil {
 		return got, err
 	}
@@ -127,7 +127,7 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 		if err != nil {
 			return got, err
 		}
-		got.aborted = overlapping(got.aborted, index.Aborted, start, end)
+		got.aborted = appendOverlappingTxns(got.aborted, index.Aborted, start, end)
 	}
 	_, size := stored.Leading(blocks, math.MaxInt64)
 	if err := r.reserveMemory(ctx, s, size+txnBytes*int64(cap(got.aborted))); err != nil {
@@ -145,10 +145,10 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 	return got, err
 }
 
-// plan chooses which blocks of a piece a span loads, and sets the span's range. A small piece is
+// chooseBlocks chooses which blocks of a piece a span loads, and sets the span's range. A small piece is
 // treated as one block and read whole. That saves the request for its index, and lets read-ahead go
 // on to the next piece at once.
-func (r *Reader) plan(ctx context.Context, s *span, piece archive.Piece, from int64,
+func (r *Reader) chooseBlocks(ctx context.Context, s *span, piece archive.Piece, from int64,
 ) (blocks []archive.Block, whole bool, err error) {
 	r.mu.Lock()
 	limit := int64(archive.BlockBytes)

@@ -111,7 +111,7 @@ func (r *Reader) SetRate(bytesPerSecond int64) { r.rate.SetRate(float64(bytesPer
 
 // Read implements replica.Remote.
 func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.RemoteResult, error) {
-	s, pending, err := r.find(id, q)
+	s, pending, err := r.findOrLoadSpan(id, q)
 	if s == nil {
 		return replica.RemoteResult{Pending: pending}, err
 	}
@@ -124,7 +124,7 @@ func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.Remot
 		return res, err
 	}
 	if q.Committed {
-		res.Aborted, res.Through = overlapping(nil, s.aborted, q.From, res.End), s.through
+		res.Aborted, res.Through = appendOverlappingTxns(nil, s.aborted, q.From, res.End), s.through
 	}
 	r.metrics.servedBytes.Add(float64(res.Slice.Len()))
 	r.mu.Lock()
@@ -136,15 +136,15 @@ func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.Remot
 	case res.Slice.Len() > 0:
 		r.spanCache.pin(&s.entry, time.Now().Add(shortPinTime))
 	case lowMemory:
-		return replica.RemoteResult{Pending: r.pauseLocked()}, nil
+		return replica.RemoteResult{Pending: r.retryDelayLocked()}, nil
 	}
 	return res, nil
 }
 
-// find returns one of three things: the loaded span that has the offset q.From, a context that is
+// findOrLoadSpan returns one of three things: the loaded span that has the offset q.From, a context that is
 // done when the caller should try again, or the error of the span's load. It starts the load if
 // necessary.
-func (r *Reader) find(id replica.RemoteLog, q replica.RemoteRead) (*span, context.Context, error) {
+func (r *Reader) findOrLoadSpan(id replica.RemoteLog, q replica.RemoteRead) (*span, context.Context, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.spans[id].at(q.From)
@@ -155,8 +155,8 @@ func (r *Reader) find(id replica.RemoteLog, q replica.RemoteRead) (*span, contex
 		s = nil
 	}
 	if s == nil {
-		if s = r.startLocked(&span{id: id, from: q.From, localStart: q.LocalStart}); s == nil {
-			return nil, r.pauseLocked(), nil
+		if s = r.startLoadLocked(&span{id: id, from: q.From, localStart: q.LocalStart}); s == nil {
+			return nil, r.retryDelayLocked(), nil
 		}
 	}
 	s.wanted, s.used = true, time.Now()
@@ -201,8 +201,8 @@ func (s *span) serve(o commitlog.ReadOptions) (res replica.RemoteResult, last bo
 	return res, n == len(all), nil
 }
 
-// pauseLocked returns a context that ends within pauseTime. Readers share it.
-func (r *Reader) pauseLocked() context.Context {
+// retryDelayLocked returns a context that ends within pauseTime. Readers share it.
+func (r *Reader) retryDelayLocked() context.Context {
 	if r.pause == nil || r.pause.Err() != nil {
 		ctx, end := context.WithCancel(context.Background())
 		r.pause = ctx

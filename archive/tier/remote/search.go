@@ -20,7 +20,7 @@ func (r *Reader) Queue(search func()) bool {
 // request to the object store.
 func (r *Reader) OffsetForTime(ctx context.Context, q replica.RemoteRange, ts int64,
 ) (at commitlog.TimeOffset, found bool, err error) {
-	err = r.search(ctx, q, ts, func(c *archive.Catalog) error {
+	err = r.searchCatalog(ctx, q, ts, func(c *archive.Catalog) error {
 		for from := q.Start; from < q.Before && !found; {
 			i := c.FindTime(from, ts)
 			if i == len(c.Pieces) || c.Pieces[i].Start >= q.Before {
@@ -46,7 +46,7 @@ func (r *Reader) OffsetForTime(ctx context.Context, q replica.RemoteRange, ts in
 
 func (r *Reader) firstRecord(ctx context.Context, q replica.RemoteRange, block archive.Block, ts int64,
 ) (at commitlog.TimeOffset, found bool, err error) {
-	err = r.walk(ctx, q, block, func(b batch.Batch) error {
+	err = r.walkBlock(ctx, q, block, func(b batch.Batch) error {
 		if found || b.MaxTimestamp() < ts {
 			return nil
 		}
@@ -64,7 +64,7 @@ func (r *Reader) firstRecord(ctx context.Context, q replica.RemoteRange, block a
 // MaxTimestamp implements replica.Remote. The catalog has each piece's largest timestamp, so a
 // piece is read only if the log start offset lies inside it.
 func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor int64) (int64, error) {
-	err := r.search(ctx, q, floor+1, func(c *archive.Catalog) error {
+	err := r.searchCatalog(ctx, q, floor+1, func(c *archive.Catalog) error {
 		pieces := c.Pieces[c.Find(q.Start):]
 		for _, p := range pieces {
 			if p.Start >= q.Start {
@@ -85,7 +85,7 @@ func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor 
 		if blocks[0].MaxMillis <= floor {
 			return nil
 		}
-		return r.walk(ctx, q, blocks[0], func(b batch.Batch) error {
+		return r.walkBlock(ctx, q, blocks[0], func(b batch.Batch) error {
 			floor = max(floor, b.MaxTimestamp())
 			return nil
 		})
@@ -93,9 +93,9 @@ func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor 
 	return floor, err
 }
 
-// search calls f with the partition's catalog, and again with a newer catalog if the cached one was
+// searchCatalog calls f with the partition's catalog, and again with a newer catalog if the cached one was
 // stale. It does not call f if the metadata shows that all archived timestamps are below ts.
-func (r *Reader) search(ctx context.Context, q replica.RemoteRange, ts int64, f func(*archive.Catalog) error) error {
+func (r *Reader) searchCatalog(ctx context.Context, q replica.RemoteRange, ts int64, f func(*archive.Catalog) error) error {
 	switch p := r.o.Pointer(q.PartitionID); {
 	case p.Exists() && p.End < q.LocalStart:
 		return errGap(p.End, q.LocalStart)
@@ -113,13 +113,13 @@ func (r *Reader) search(ctx context.Context, q replica.RemoteRange, ts int64, f 
 	}
 }
 
-// walk calls f for each batch of a block, from offset q.Start on. Unlike Read, it waits for the
+// walkBlock calls f for each batch of a block, from offset q.Start on. Unlike Read, it waits for the
 // batches to be loaded.
-func (r *Reader) walk(ctx context.Context, q replica.RemoteRange, block archive.Block, f func(batch.Batch) error,
+func (r *Reader) walkBlock(ctx context.Context, q replica.RemoteRange, block archive.Block, f func(batch.Batch) error,
 ) error {
 	read := replica.RemoteRead{LocalStart: q.LocalStart}
 	for read.From = max(q.Start, block.Start); read.From < block.End; {
-		s, pending, err := r.find(q.RemoteLog, read)
+		s, pending, err := r.findOrLoadSpan(q.RemoteLog, read)
 		if err != nil {
 			return err
 		}

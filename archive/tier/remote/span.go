@@ -45,28 +45,28 @@ type span struct {
 // spanList is a partition's spans, in order and without overlap.
 type spanList []*span
 
-// after returns the index of the first span that ends above offset.
-func (l spanList) after(offset int64) int {
+// firstEndingAbove returns the index of the first span that ends above offset.
+func (l spanList) firstEndingAbove(offset int64) int {
 	return sort.Search(len(l), func(i int) bool { return l[i].end > offset })
 }
 
 func (l spanList) at(offset int64) *span {
-	if i := l.after(offset); i < len(l) && l[i].from <= offset {
+	if i := l.firstEndingAbove(offset); i < len(l) && l[i].from <= offset {
 		return l[i]
 	}
 	return nil
 }
 
-// startLocked queues the load of a new span, whose offset no other span covers. It returns nil if
+// startLoadLocked queues the load of a new span, whose offset no other span covers. It returns nil if
 // the queue is full.
-func (r *Reader) startLocked(s *span) *span {
+func (r *Reader) startLoadLocked(s *span) *span {
 	from := s.from
 	s.end = from + 1
-	r.beginLocked(&s.entry, func() { r.dropLocked(s) })
+	r.initEntryLocked(&s.entry, func() { r.dropLocked(s) })
 	if !r.loads.add(func(ctx context.Context) { r.load(ctx, s, from) }) {
 		return nil
 	}
-	r.spans[s.id] = slices.Insert(r.spans[s.id], r.spans[s.id].after(from), s)
+	r.spans[s.id] = slices.Insert(r.spans[s.id], r.spans[s.id].firstEndingAbove(from), s)
 	return s
 }
 
@@ -76,7 +76,7 @@ func (r *Reader) dropLocked(s *span) {
 	if !r.spanCache.remove(&s.entry) {
 		return
 	}
-	i := r.spans[s.id].after(s.from)
+	i := r.spans[s.id].firstEndingAbove(s.from)
 	if r.spans[s.id] = slices.Delete(r.spans[s.id], i, i+1); len(r.spans[s.id]) == 0 {
 		delete(r.spans, s.id)
 	}
@@ -94,7 +94,7 @@ func (r *Reader) setRange(s *span, blocks []archive.Block) []archive.Block {
 	}
 	from, end := min(s.from, blocks[0].Start), blocks[len(blocks)-1].End
 	list := r.spans[s.id]
-	for _, o := range list[list.after(from):] {
+	for _, o := range list[list.firstEndingAbove(from):] {
 		if o.from >= end {
 			break
 		}
@@ -104,7 +104,7 @@ func (r *Reader) setRange(s *span, blocks []archive.Block) []archive.Block {
 			end = o.from
 		}
 	}
-	for _, o := range slices.Clone(list[list.after(from):]) {
+	for _, o := range slices.Clone(list[list.firstEndingAbove(from):]) {
 		if o != s && o.from < end {
 			s.wanted = s.wanted || o.wanted
 			r.dropLocked(o)
@@ -141,7 +141,7 @@ func (r *Reader) fillWindowLocked(id replica.RemoteLog, from, localStart, window
 		switch {
 		case s == nil:
 			if r.loads.hasSpare() && r.spanCache.hasSpare(0) {
-				r.startLocked(&span{id: id, from: from, localStart: localStart, window: window})
+				r.startLoadLocked(&span{id: id, from: from, localStart: localStart, window: window})
 			}
 			return
 		case s.plannedBytes == 0:
@@ -152,9 +152,9 @@ func (r *Reader) fillWindowLocked(id replica.RemoteLog, from, localStart, window
 	}
 }
 
-// overlapping appends to the slice to those aborted transactions that may have records in [from,
+// appendOverlappingTxns appends to the slice to those aborted transactions that may have records in [from,
 // end).
-func overlapping(to, aborted []files.AbortedTxn, from, end int64) []files.AbortedTxn {
+func appendOverlappingTxns(to, aborted []files.AbortedTxn, from, end int64) []files.AbortedTxn {
 	for _, t := range aborted {
 		if t.First < end && t.Last >= from {
 			to = append(to, t)
@@ -163,22 +163,22 @@ func overlapping(to, aborted []files.AbortedTxn, from, end int64) []files.Aborte
 	return to
 }
 
-// beginLocked initializes a cache entry before its load, and starts the timer that drops idle
+// initEntryLocked initializes a cache entry before its load, and starts the timer that drops idle
 // entries if it is not running.
-func (r *Reader) beginLocked(e *entry, drop func()) {
+func (r *Reader) initEntryLocked(e *entry, drop func()) {
 	e.ended, e.finish = context.WithCancel(context.Background())
 	e.drop, e.used = drop, time.Now()
 	if r.expiry == nil {
-		r.expiry = time.AfterFunc(idleTime/2, r.expire)
+		r.expiry = time.AfterFunc(idleTime/2, r.dropIdleEntries)
 	}
 }
 
-// expire drops the cache entries that nobody has used for idleTime.
-func (r *Reader) expire() {
+// dropIdleEntries drops the cache entries that nobody has used for idleTime.
+func (r *Reader) dropIdleEntries() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.spanCache.expire()
-	r.tableCache.expire()
+	r.spanCache.dropIdle()
+	r.tableCache.dropIdle()
 	if len(r.spans)+len(r.tables) == 0 {
 		r.expiry = nil
 	} else {

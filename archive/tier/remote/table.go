@@ -125,7 +125,7 @@ func (r *Reader) getTable(ctx context.Context, key tableKey, how tableLoad) (*ta
 func (r *Reader) startTableLoadLocked(key tableKey, how tableLoad) *table {
 	l := &table{pointer: how.pointer}
 	r.tables[key] = l
-	r.beginLocked(&l.entry, func() {
+	r.initEntryLocked(&l.entry, func() {
 		if r.tableCache.remove(&l.entry) {
 			delete(r.tables, key)
 		}

@@ -103,7 +103,7 @@ func (c *committer) checkOwner(ctx context.Context, all []commit) []commit {
 // shows which entries were accepted.
 func (c *committer) propose(ctx context.Context, all []commit) {
 	var err error
-	for again := true; again; again = undecided(err) && c.pause(ctx) {
+	for again := true; again; again = isOutcomeUnknown(err) && c.pause(ctx) {
 		cmd := metadata.CommitArchives{Generation: metadata.ArchivesOf(c.o.Image()).Claim().Generation}
 		for _, e := range all {
 			if !e.Pointer.Exists() {
@@ -135,7 +135,7 @@ func (e *commit) outdated(im *metadata.Image) bool {
 	return im.ConfigVersion(topic) != e.decidedOn.ConfigVersion(topic)
 }
 
-func undecided(err error) bool {
+func isOutcomeUnknown(err error) bool {
 	return errors.As(err, new(*quorum.UnknownOutcomeError)) || errors.As(err, new(*quorum.NotLeaderError)) ||
 		errors.As(err, new(*quorum.BusyError))
 }

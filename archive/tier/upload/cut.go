@@ -41,7 +41,7 @@ func (u *Uploader) uploadTo(ctx context.Context, t archive.Target) error {
 		if err != nil {
 			return err
 		}
-		if running := u.begin(v); running != nil {
+		if running := u.markJobRunning(v); running != nil {
 			select {
 			case <-running:
 			case <-ctx.Done():
@@ -50,7 +50,7 @@ func (u *Uploader) uploadTo(ctx context.Context, t archive.Target) error {
 		}
 		j := job{u: u, id: t.PartitionID, epoch: t.Epoch, cut: t.End}
 		err = j.run(ctx)
-		u.end(ctx, v, &j, err)
+		u.finishJob(ctx, v, &j, err)
 		if err != nil && !errors.Is(err, errSuperseded) || err == nil && !j.committed {
 			return err
 		}

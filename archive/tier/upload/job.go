@@ -42,7 +42,7 @@ type job struct {
 	epoch metadata.LeaderEpoch
 	cut   int64 // the offset up to which a backup needs the partition uploaded, or noCut
 
-	*view
+	*partitionView
 	plan   archive.Plan
 	pieces []archive.Piece // the pieces that this job has uploaded
 	wrote  bool            // the store may have objects of this job
@@ -83,7 +83,7 @@ func (j *job) commit(ctx context.Context, p metadata.Pointer) error {
 // prepare plans the job and uploads its objects. It returns the archive pointer to commit, or nil
 // if there is nothing to commit.
 func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
-	if err := j.decide(ctx); err != nil {
+	if err := j.makePlan(ctx); err != nil {
 		return nil, err
 	}
 	if j.plan.Clear {
@@ -106,14 +106,14 @@ func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 	if err := j.u.o.Owner.await(ctx); err != nil {
 		return nil, err
 	}
-	previous, err := j.previous(ctx)
-	if lost(err) && !j.Tiered && j.Start >= j.LocalStart {
+	previous, err := j.readCatalog(ctx)
+	if isMissingOrDamaged(err) && !j.Tiered && j.Start >= j.LocalStart {
 		// The catalog is lost, but the local log still has all records. Clear the pointer, so that
 		// the next job uploads them again.
 		return &metadata.Pointer{}, err
 	}
 	if err == nil {
-		err = j.expire(ctx, previous)
+		err = j.applyRetention(ctx, previous)
 	}
 	if err == nil && j.plan.Whole {
 		err = j.pauseCompaction(ctx)
@@ -124,21 +124,21 @@ func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 	if j.plan.Anew {
 		previous = &archive.Catalog{}
 	}
-	return j.write(ctx, previous)
+	return j.writeObjects(ctx, previous)
 }
 
-// decide takes a new view of the partition and makes the job's plan. A repeated call fails if the
+// makePlan takes a new view of the partition and makes the job's plan. A repeated call fails if the
 // archive pointer has changed, because the job has already read the old pointer's catalog.
-func (j *job) decide(ctx context.Context) error {
+func (j *job) makePlan(ctx context.Context) error {
 	v, err := j.u.currentView(j.id, j.epoch)
-	if err != nil || j.view != nil && v.Pointer != j.Pointer {
+	if err != nil || j.partitionView != nil && v.Pointer != j.Pointer {
 		return errors.Join(errSuperseded, err)
 	}
-	j.view, j.plan = v, archive.Plan{}
+	j.partitionView, j.plan = v, archive.Plan{}
 	if j.cut != noCut {
 		v.End = max(j.cut, v.Start)
 		if err = replica.WaitOnDisk(ctx, v.part, j.epoch, v.End); err == nil {
-			err = j.u.measure(v)
+			err = j.u.measureBacklog(v)
 		}
 		if err == nil {
 			j.plan, err = v.DecideCut(j.cut)
@@ -155,28 +155,28 @@ func (j *job) decide(ctx context.Context) error {
 	if replica.WaitOnDisk(limited, v.part, j.epoch, v.End) != nil {
 		v.End = min(v.End, v.log.SyncedEnd())
 	}
-	if err = j.u.measure(v); err == nil {
+	if err = j.u.measureBacklog(v); err == nil {
 		j.plan, err = v.Decide(j.u.o.Now())
 	}
 	return err
 }
 
-// previous reads the partition's current catalog from the object store. Caching it between jobs
+// readCatalog reads the partition's current catalog from the object store. Caching it between jobs
 // would cost memory for every partition.
-func (j *job) previous(ctx context.Context) (*archive.Catalog, error) {
+func (j *job) readCatalog(ctx context.Context) (*archive.Catalog, error) {
 	if !j.Pointer.Exists() || j.plan.Anew {
 		return &archive.Catalog{}, nil
 	}
 	return stored.Partition{Store: j.u.o.Store, ID: j.id}.Catalog(ctx, j.Pointer.Catalog)
 }
 
-func lost(err error) bool {
+func isMissingOrDamaged(err error) bool {
 	return errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrDamaged) ||
 		errors.As(err, new(*archive.DamageError))
 }
 
-// expire raises the log start offset as far as retention asks, and then plans the job again.
-func (j *job) expire(ctx context.Context, c *archive.Catalog) error {
+// applyRetention raises the log start offset as far as retention asks, and then plans the job again.
+func (j *job) applyRetention(ctx context.Context, c *archive.Catalog) error {
 	start := j.Expire(j.u.o.Now(), c.Pieces)
 	if start == j.Start {
 		return nil
@@ -185,7 +185,7 @@ func (j *job) expire(ctx context.Context, c *archive.Catalog) error {
 		return err
 	}
 	j.u.o.Logger.Info("log start raised by retention", "topic", j.topic, "partition", j.id.Partition, "offset", start)
-	return j.decide(ctx)
+	return j.makePlan(ctx)
 }
 
 // pauseCompaction pauses the log's compaction, after waiting for a running pass to end. It then
@@ -194,7 +194,7 @@ func (j *job) pauseCompaction(ctx context.Context) error {
 	for {
 		if resume, ok := j.log.Compactor().Pause(); ok {
 			j.resume = resume
-			if err := j.decide(ctx); err != nil || j.plan.Whole {
+			if err := j.makePlan(ctx); err != nil || j.plan.Whole {
 				return err
 			}
 			return errSuperseded
@@ -205,8 +205,8 @@ func (j *job) pauseCompaction(ctx context.Context) error {
 	}
 }
 
-// write uploads the new pieces, and then a catalog that extends the catalog previous by them.
-func (j *job) write(ctx context.Context, previous *archive.Catalog) (*metadata.Pointer, error) {
+// writeObjects uploads the new pieces, and then a catalog that extends the catalog previous by them.
+func (j *job) writeObjects(ctx context.Context, previous *archive.Catalog) (*metadata.Pointer, error) {
 	// Read the leader epochs before the upload, because the log forgets those below its start
 	// offset, which may rise meanwhile. An archive pointer with a wrong last epoch would make the
 	// next leader drop its records.
@@ -230,7 +230,7 @@ func (j *job) write(ctx context.Context, previous *archive.Catalog) (*metadata.P
 		err = j.setProducers(next, producers)
 	}
 	if err == nil && failed == nil && len(j.pieces) > 0 {
-		err = j.merge(ctx, next)
+		err = j.mergeSmallPieces(ctx, next)
 	}
 	if err != nil {
 		return nil, err

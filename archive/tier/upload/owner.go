@@ -56,7 +56,7 @@ type ownerCheck struct {
 // the last check, and makes no request.
 func (o *Owner) Halted() error {
 	im, last := o.Image(), o.last.Load()
-	switch err := unclaimed(im); {
+	switch err := errIfUnclaimed(im); {
 	case err != nil:
 		return err
 	case last == nil || last.want != archive.OwnerOf(im):
@@ -65,7 +65,7 @@ func (o *Owner) Halted() error {
 	return last.err
 }
 
-func unclaimed(im *metadata.Image) error {
+func errIfUnclaimed(im *metadata.Image) error {
 	switch metadata.ArchivesOf(im).Claim().State {
 	case metadata.ClaimHeld:
 		return nil
@@ -81,7 +81,7 @@ func (o *Owner) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		pause := o.Interval
 		switch {
-		case unclaimed(o.Image()) != nil: // polling the metadata costs no request to the store
+		case errIfUnclaimed(o.Image()) != nil: // polling the metadata costs no request to the store
 			pause = min(pause, tick.Base)
 		case o.Halted() != nil || time.Since(o.last.Load().at) >= recheckAfter*o.Interval:
 			_ = o.check(ctx) // check saves its result for Halted
@@ -103,7 +103,7 @@ func (o *Owner) await(ctx context.Context) error {
 // check reads the owner object now.
 func (o *Owner) check(ctx context.Context) error {
 	im := o.Image()
-	if err := unclaimed(im); err != nil {
+	if err := errIfUnclaimed(im); err != nil {
 		return err
 	}
 	v := &ownerCheck{want: archive.OwnerOf(im), at: time.Now()}
@@ -132,7 +132,7 @@ func (o *Owner) checkKey(ctx context.Context, im *metadata.Image) error {
 	}
 	exists, err := stored.ReadNewest(ctx, o.Store, im)
 	o.hasKey.Store(exists && err == nil)
-	if err == nil || lost(err) { // a missing or damaged catalog must not halt the other partitions
+	if err == nil || isMissingOrDamaged(err) { // a missing or damaged catalog must not halt the other partitions
 		return nil
 	}
 	return fmt.Errorf("cannot read what the cluster has written last to the object store: %w", err)

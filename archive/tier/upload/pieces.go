@@ -50,7 +50,7 @@ func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64
 		if d == nil { // compaction has removed all remaining records
 			return j.plan.End, nil
 		}
-		if err := j.put(ctx, d); err != nil {
+		if err := j.putPiece(ctx, d); err != nil {
 			return at, err
 		}
 		j.pieces, at = append(j.pieces, d.Piece), d.End
@@ -99,8 +99,8 @@ func (j *job) preparePiece(ctx context.Context, from, before int64, producers *p
 	return d, nil
 }
 
-// put uploads a prepared piece, and releases its segment file.
-func (j *job) put(ctx context.Context, d *pendingPiece) error {
+// putPiece uploads a prepared piece, and releases its segment file.
+func (j *job) putPiece(ctx context.Context, d *pendingPiece) error {
 	defer d.batches.Release()
 	if err := j.u.rate.Wait(ctx, d.ObjectBytes()); err != nil {
 		return err
@@ -134,9 +134,9 @@ func (s *checkedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// merge uploads runs of small pieces again, each run as one piece, and replaces the runs in the
+// mergeSmallPieces uploads runs of small pieces again, each run as one piece, and replaces the runs in the
 // catalog c.
-func (j *job) merge(ctx context.Context, c *archive.Catalog) error {
+func (j *job) mergeSmallPieces(ctx context.Context, c *archive.Catalog) error {
 	from := max(j.log.LocalStart(), j.log.Compactor().Reach())
 	if len(c.Pieces) < archive.MergeCount || from >= c.End {
 		return nil
@@ -160,7 +160,7 @@ func (j *job) merge(ctx context.Context, c *archive.Catalog) error {
 			d.batches.Release()
 			break
 		}
-		if err := j.put(ctx, d); err != nil {
+		if err := j.putPiece(ctx, d); err != nil {
 			return err
 		}
 		j.u.metrics.merges.Inc()

@@ -31,7 +31,7 @@ type partitionState struct {
 
 // updateState applies change to a partition's upload state under the lock, and returns a copy of
 // the state.
-func (u *Uploader) updateState(v *view, change func(*partitionState)) partitionState {
+func (u *Uploader) updateState(v *partitionView, change func(*partitionState)) partitionState {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	t := u.mu.states[v.id]
@@ -46,12 +46,12 @@ func (u *Uploader) updateState(v *view, change func(*partitionState)) partitionS
 	return *t
 }
 
-// decided records the result of a scan: whether an upload is due, and the error that keeps it from
+// recordScan records the result of a scan: whether an upload is due, and the error that keeps it from
 // starting, if any.
-func (t *partitionState) decided(now time.Time, due bool, err error) {
+func (t *partitionState) recordScan(now time.Time, due bool, err error) {
 	if !due {
 		t.dueSince = time.Time{}
-		t.succeeded()
+		t.recordSuccess()
 		return
 	}
 	t.dueSince = cmp.Or(t.dueSince, now)
@@ -60,9 +60,9 @@ func (t *partitionState) decided(now time.Time, due bool, err error) {
 	}
 }
 
-// ended records the outcome of a job. After failures, the pause before the next job grows from one
+// recordJobEnd records the outcome of a job. After failures, the pause before the next job grows from one
 // interval to sixteen, with jitter.
-func (t *partitionState) ended(now time.Time, j *job, err error, interval time.Duration) {
+func (t *partitionState) recordJobEnd(now time.Time, j *job, err error, interval time.Duration) {
 	switch {
 	case err != nil:
 		pause := tick.Backoff{First: interval, Max: 16 * interval, Jitter: true}.Pause(t.failures)
@@ -75,11 +75,11 @@ func (t *partitionState) ended(now time.Time, j *job, err error, interval time.D
 		}
 		fallthrough
 	case j.committed:
-		t.succeeded()
+		t.recordSuccess()
 	}
 }
 
-func (t *partitionState) succeeded() {
+func (t *partitionState) recordSuccess() {
 	t.err, t.failures, t.failingSince, t.retryAt = nil, 0, time.Time{}, time.Time{}
 }
 

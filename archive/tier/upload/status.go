@@ -68,7 +68,7 @@ func (u *Uploader) topicStatus(im *metadata.Image, t *metadata.Topic, c config.T
 
 // status reports how far a partition's uploads are behind. The size of the records that were
 // appended after the last scan is estimated from the log's average record size.
-func (u *Uploader) status(v *view) private.Upload {
+func (u *Uploader) status(v *partitionView) private.Upload {
 	if v.err != nil {
 		return private.Upload{Error: v.err.Error()}
 	}
@@ -85,17 +85,17 @@ func (u *Uploader) status(v *view) private.Upload {
 	at := v.Unarchived()
 	for _, span := range t.spans {
 		if span.End > at {
-			s.LagBytes += share(span.Bytes, span.End-at, span.End-span.Start)
+			s.LagBytes += estimateBytes(span.Bytes, span.End-at, span.End-span.Start)
 			at = span.End
 		}
 	}
 	if v.End > at {
-		s.LagBytes += max(1, share(v.Bytes, v.End-at, v.End-v.LocalStart))
+		s.LagBytes += max(1, estimateBytes(v.Bytes, v.End-at, v.End-v.LocalStart))
 	}
 	return s
 }
 
-// share estimates the size of n offsets in a range that has the given bytes and number of offsets.
-func share(bytes, n, offsets int64) int64 {
+// estimateBytes estimates the size of n offsets in a range that has the given bytes and number of offsets.
+func estimateBytes(bytes, n, offsets int64) int64 {
 	return int64(float64(bytes) * min(1, float64(n)/float64(max(1, offsets))))
 }

@@ -101,14 +101,14 @@ func (u *Uploader) Run(ctx context.Context) error {
 	defer g.Wait()
 	g.Go(func() { u.commits.run(ctx) })
 	for ctx.Err() == nil {
-		u.scan(ctx, &g)
+		u.startDueJobs(ctx, &g)
 		tick.SleepOr(ctx.Done(), u.wake, tick.Until(time.Now(), u.o.Config.TaskInterval))
 	}
 	return nil
 }
 
-// scan starts a job for each partition that needs one, and forgets those that need nothing.
-func (u *Uploader) scan(ctx context.Context, g *sync.WaitGroup) {
+// startDueJobs starts a job for each partition that needs one, and forgets those that need nothing.
+func (u *Uploader) startDueJobs(ctx context.Context, g *sync.WaitGroup) {
 	tracked := map[metadata.PartitionID]bool{}
 	for v := range u.ledPartitions(u.o.Replicas.Image()) {
 		if v.err != nil || v.idle(u.o.Now()) {
@@ -116,7 +116,7 @@ func (u *Uploader) scan(ctx context.Context, g *sync.WaitGroup) {
 		}
 		tracked[v.id] = true
 		if u.needsJob(v) && u.jobs.Acquire(ctx) == nil {
-			u.start(ctx, g, v)
+			u.startJob(ctx, g, v)
 		}
 	}
 	u.mu.Lock()
@@ -128,13 +128,13 @@ func (u *Uploader) scan(ctx context.Context, g *sync.WaitGroup) {
 
 // needsJob reports whether to start an upload job for a partition now. If an upload is due but
 // cannot start, it records the reason.
-func (u *Uploader) needsJob(v *view) bool {
+func (u *Uploader) needsJob(v *partitionView) bool {
 	now := time.Now()
 	if t := u.updateState(v, func(*partitionState) {}); t.job != nil || v.Backup && u.pauses.Load() > 0 {
 		return false
 	}
 	var plan archive.Plan
-	err := u.measure(v)
+	err := u.measureBacklog(v)
 	if err == nil {
 		plan, err = v.Decide(u.o.Now())
 	}
@@ -142,14 +142,14 @@ func (u *Uploader) needsJob(v *view) bool {
 	if due && err == nil && !plan.Clear {
 		err = u.o.Owner.Halted()
 	}
-	t := u.updateState(v, func(t *partitionState) { t.decided(now, due, err) })
-	u.report(v, t.err)
+	t := u.updateState(v, func(t *partitionState) { t.recordScan(now, due, err) })
+	u.reportOutcome(v, t.err)
 	return due && err == nil && !now.Before(t.retryAt)
 }
 
-// report tells the failure tracker how a partition's uploads fare. The grace period covers the
+// reportOutcome tells the failure tracker how a partition's uploads fare. The grace period covers the
 // short time in which a broker has not yet read who owns the store.
-func (u *Uploader) report(v *view, err error) {
+func (u *Uploader) reportOutcome(v *partitionView, err error) {
 	u.o.Failures.Report(failing.Work{
 		Part: failing.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: partitionWork{u, v.id},
 		Grace: failing.Failover,
@@ -169,26 +169,26 @@ func (t partitionWork) Ended() bool {
 	return t.u.mu.states[t.id] == nil
 }
 
-// start runs an upload job in the background. The caller must have acquired the semaphore u.jobs,
+// startJob runs an upload job in the background. The caller must have acquired the semaphore u.jobs,
 // which start releases.
-func (u *Uploader) start(ctx context.Context, g *sync.WaitGroup, v *view) {
-	if u.begin(v) != nil { // a backup has started a job for this partition meanwhile
+func (u *Uploader) startJob(ctx context.Context, g *sync.WaitGroup, v *partitionView) {
+	if u.markJobRunning(v) != nil { // a backup has started a job for this partition meanwhile
 		u.jobs.Release()
 		return
 	}
 	g.Go(func() {
 		defer u.jobs.Release()
 		j := job{u: u, id: v.id, epoch: v.epoch, cut: noCut}
-		u.end(ctx, v, &j, j.run(ctx))
+		u.finishJob(ctx, v, &j, j.run(ctx))
 		if j.committed && !j.complete {
 			tick.Wake(u.wake)
 		}
 	})
 }
 
-// begin marks a partition as having a running job, and returns nil. If the partition has a job
+// markJobRunning marks a partition as having a running job, and returns nil. If the partition has a job
 // already, begin returns the channel that is closed when that job ends.
-func (u *Uploader) begin(v *view) (running <-chan struct{}) {
+func (u *Uploader) markJobRunning(v *partitionView) (running <-chan struct{}) {
 	u.updateState(v, func(t *partitionState) {
 		running = t.job
 		if t.job == nil {
@@ -198,8 +198,8 @@ func (u *Uploader) begin(v *view) (running <-chan struct{}) {
 	return running
 }
 
-// end records the outcome of a job.
-func (u *Uploader) end(ctx context.Context, v *view, j *job, err error) {
+// finishJob records the outcome of a job.
+func (u *Uploader) finishJob(ctx context.Context, v *partitionView, j *job, err error) {
 	if ctx.Err() != nil || errors.Is(err, errSuperseded) {
 		j.complete, err = false, nil // the job was cancelled or superseded, which is no failure
 	}
@@ -207,9 +207,9 @@ func (u *Uploader) end(ctx context.Context, v *view, j *job, err error) {
 	t := u.mu.states[v.id]
 	close(t.job)
 	t.job = nil
-	t.ended(time.Now(), j, err, u.o.Config.TaskInterval)
+	t.recordJobEnd(time.Now(), j, err, u.o.Config.TaskInterval)
 	failures := t.failures
-	u.report(v, t.err)
+	u.reportOutcome(v, t.err)
 	u.mu.Unlock()
 	if err == nil {
 		return

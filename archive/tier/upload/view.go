@@ -14,10 +14,10 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// view is a snapshot of a partition that this broker leads, with what is needed to decide on an
+// partitionView is a snapshot of a partition that this broker leads, with what is needed to decide on an
 // upload. Every scan makes one for each partition, so making it neither loads an idle log nor
-// touches a disk. Uploader.measure fills in the fields that do need the log.
-type view struct {
+// touches a disk. Uploader.measureBacklog fills in the fields that do need the log.
+type partitionView struct {
 	archive.Leader
 	id    metadata.PartitionID
 	topic string
@@ -30,8 +30,8 @@ type view struct {
 
 // ledPartitions yields a new view of each partition that this broker leads according to im, if the
 // partition is tiered, is backed up, or still has an archive.
-func (u *Uploader) ledPartitions(im *metadata.Image) iter.Seq[*view] {
-	return func(yield func(*view) bool) {
+func (u *Uploader) ledPartitions(im *metadata.Image) iter.Seq[*partitionView] {
+	return func(yield func(*partitionView) bool) {
 		for t := range im.Topics() {
 			for v := range u.ledPartitionsOf(im, t) {
 				if !yield(v) {
@@ -42,8 +42,8 @@ func (u *Uploader) ledPartitions(im *metadata.Image) iter.Seq[*view] {
 	}
 }
 
-func (u *Uploader) ledPartitionsOf(im *metadata.Image, t *metadata.Topic) iter.Seq[*view] {
-	return func(yield func(*view) bool) {
+func (u *Uploader) ledPartitionsOf(im *metadata.Image, t *metadata.Topic) iter.Seq[*partitionView] {
+	return func(yield func(*partitionView) bool) {
 		for i := range int32(len(t.Partitions)) {
 			if t.Partitions[i].Leader != u.o.Self {
 				continue
@@ -63,7 +63,7 @@ func (u *Uploader) ledPartitionsOf(im *metadata.Image, t *metadata.Topic) iter.S
 
 // currentView returns a new view of a partition. It fails unless this broker leads the partition in
 // that leader epoch.
-func (u *Uploader) currentView(id metadata.PartitionID, epoch metadata.LeaderEpoch) (*view, error) {
+func (u *Uploader) currentView(id metadata.PartitionID, epoch metadata.LeaderEpoch) (*partitionView, error) {
 	im := u.o.Replicas.Image()
 	t, ok := im.TopicByID(id.Topic)
 	if !ok || int(id.Partition) >= len(t.Partitions) {
@@ -77,9 +77,9 @@ func (u *Uploader) currentView(id metadata.PartitionID, epoch metadata.LeaderEpo
 	return v, v.err
 }
 
-func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Partition, e metadata.LeaderEpoch) *view {
+func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Partition, e metadata.LeaderEpoch) *partitionView {
 	c := &p.Settings().Topic
-	v := &view{id: metadata.PartitionID{Topic: t.ID, Partition: p.Index()}, topic: t.Name, epoch: e, im: im, part: p}
+	v := &partitionView{id: metadata.PartitionID{Topic: t.ID, Partition: p.Index()}, topic: t.Name, epoch: e, im: im, part: p}
 	v.Policy = archive.Policy{
 		TopicArchive: c.Archive, Retention: c.Retention,
 		PieceBytes: u.o.Config.PieceBytes, MaxWait: u.o.Config.UploadInterval,
@@ -100,18 +100,18 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 }
 
 // idle reports whether the partition has nothing to upload, expire or clear.
-func (v *view) idle(now time.Time) bool {
-	if v.End > v.Unarchived() || !v.continues() {
+func (v *partitionView) idle(now time.Time) bool {
+	if v.End > v.Unarchived() || !v.logContinuesArchive() {
 		return false
 	}
 	plan, err := v.Decide(now)
 	return err == nil && plan == archive.Plan{} && !v.MayExpire(now)
 }
 
-// continues reports whether the local log continues the archive: it reaches the archive's end
+// logContinuesArchive reports whether the local log continues the archive: it reaches the archive's end
 // offset, and has the same leader epoch there. It loads an idle log only if the log has records of
 // a later epoch.
-func (v *view) continues() bool {
+func (v *partitionView) logContinuesArchive() bool {
 	a := partition.Archived{Start: v.Pointer.Start, End: v.Pointer.End, LastEpoch: v.Pointer.LastEpoch}
 	log := partition.LogState{
 		Start: v.Start, LocalStart: v.LocalStart, End: v.log.End(), LastEpoch: metadata.LeaderEpoch(v.log.LastEpoch()),
@@ -121,12 +121,12 @@ func (v *view) continues() bool {
 	return a.HeldBy(log, v.part.EpochAt) || v.log.Err() != nil
 }
 
-// measure fills in the fields of a view that need the log or the partition's upload state. It loads
+// measureBacklog fills in the fields of a view that need the log or the partition's upload state. It loads
 // an idle log only if records wait for upload, and reads the log only if those records have changed
 // since the last call.
-func (u *Uploader) measure(v *view) error {
+func (u *Uploader) measureBacklog(v *partitionView) error {
 	t := u.updateState(v, func(*partitionState) {})
-	v.Diverged = !v.continues()
+	v.Diverged = !v.logContinuesArchive()
 	v.GaveUp = max(v.Start, v.Pointer.End) < v.LocalStart && v.log.GaveUp(v.LocalStart)
 	from, spans, last := v.Unarchived(), t.spans, len(t.spans)-1
 	switch {

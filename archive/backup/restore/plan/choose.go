@@ -40,7 +40,7 @@ type Choice struct{ Point, Next metadata.ObjectName }
 // the first choice that has the topic. heads are the headers of all backups, oldest first.
 func Choices(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, error) {
 	if q.Point != "" && !q.Exact {
-		return named(heads, q)
+		return choicesByName(heads, q)
 	}
 	usable := slices.DeleteFunc(slices.Clone(heads), func(h archive.PointHead) bool { return h.Partial && !q.Partial })
 	var choices []Choice
@@ -49,7 +49,7 @@ func Choices(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, err
 		if q.AtMs == 0 || h.TimeMillis <= q.AtMs {
 			if q.Exact && len(choices) == 0 && next.Generation != h.Name.Generation {
 				return nil, archive.Refusedf("--exact needs a backup that continues the one of %s: "+
-					"run `kctl backup create` on its cluster, or leave --exact out", timeOf(h.TimeMillis))
+					"run `kctl backup create` on its cluster, or leave --exact out", formatMillis(h.TimeMillis))
 			}
 			choices = append(choices, Choice{Point: h.Name})
 			if q.Exact && next.Generation == h.Name.Generation {
@@ -70,7 +70,7 @@ func Choices(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, err
 		return []Choice{{Next: next}}, nil
 	case len(usable) > 0:
 		return nil, archive.Unknownf("there is no backup up to %s: the oldest is of %s; --exact cuts it at that time",
-			timeOf(q.AtMs), timeOf(usable[0].TimeMillis))
+			formatMillis(q.AtMs), formatMillis(usable[0].TimeMillis))
 	case len(heads) > 0:
 		return nil, archive.Refusedf("the store has only partial backups, which may lack records or hold half " +
 			"a transaction: add --partial to accept that")
@@ -89,7 +89,7 @@ func checkNotEmptied(usable []archive.PointHead, q private.RestoreRequest) error
 	for i, h := range slices.Backward(usable) {
 		if h.Topics > 0 && i < len(usable)-1 {
 			return archive.Refusedf("the newest backup has no topics: the last one with some is --point %s, of %s",
-				archive.FormatName(h.Name), timeOf(h.TimeMillis))
+				archive.FormatName(h.Name), formatMillis(h.TimeMillis))
 		} else if h.Topics > 0 {
 			break
 		}
@@ -124,7 +124,7 @@ func NoTopic(heads []archive.PointHead, q private.RestoreRequest) error {
 	}
 	when, partial := "", ""
 	if q.AtMs != 0 {
-		when = " up to " + timeOf(q.AtMs)
+		when = " up to " + formatMillis(q.AtMs)
 	}
 	if !q.Partial && slices.ContainsFunc(heads, func(h archive.PointHead) bool { return h.Partial }) {
 		partial = " (only --partial looks into the partial ones)"
@@ -133,7 +133,7 @@ func NoTopic(heads []archive.PointHead, q private.RestoreRequest) error {
 		when, q.Topic, partial)
 }
 
-func named(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, error) {
+func choicesByName(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, error) {
 	i := slices.IndexFunc(heads, func(h archive.PointHead) bool { return archive.FormatName(h.Name) == q.Point })
 	switch {
 	case i < 0:
@@ -145,4 +145,4 @@ func named(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, error
 	return []Choice{{Point: heads[i].Name}}, nil
 }
 
-func timeOf(millis int64) string { return time.UnixMilli(millis).UTC().Format(time.RFC3339) }
+func formatMillis(millis int64) string { return time.UnixMilli(millis).UTC().Format(time.RFC3339) }

@@ -79,16 +79,16 @@ func Make(in Input) (Plan, error) {
 	}
 	var err error
 	if r.Whole {
-		err = p.cluster()
+		err = p.planWholeCluster()
 	} else {
-		err = p.oneTopic()
+		err = p.planSingleTopic()
 	}
 	if err != nil {
 		return Plan{}, err
 	}
 	if h, ok := skippedPartial(in.Heads, in.Source.Last().Name, q); ok {
 		p.warnf("", "The store has a later state, of %s, but only in partial backups. --partial restores that.",
-			timeOf(h.TimeMillis))
+			formatMillis(h.TimeMillis))
 	}
 	if p.fewerReplicas > 0 {
 		p.warnf("", "Topics that get fewer replicas than they had, for lack of brokers: %d.", p.fewerReplicas)
@@ -98,7 +98,7 @@ func Make(in Input) (Plan, error) {
 			(time.Duration(p.ageMillis) * time.Millisecond).Round(time.Second))
 	}
 	if q.Exact {
-		p.notef("", "Each partition ends at its first batch after %s, so a transaction may be cut in half.", timeOf(q.AtMs))
+		p.notef("", "Each partition ends at its first batch after %s, so a transaction may be cut in half.", formatMillis(q.AtMs))
 	}
 	return p.Plan, nil
 }
@@ -116,7 +116,7 @@ func (s Source) Names(from string) metadata.RestoreSource {
 	return names
 }
 
-func (p *planner) add(cs ...metadata.Command) (err error) {
+func (p *planner) addCommands(cs ...metadata.Command) (err error) {
 	for _, c := range cs {
 		if p.View.Image, _, err = p.View.Image.Apply(p.View.Image.Index(), c); err != nil {
 			return err
@@ -150,13 +150,13 @@ func AddNote(r *metadata.Restore, topic, text string) {
 	}
 }
 
-func (p *planner) oneTopic() error {
+func (p *planner) planSingleTopic() error {
 	q := p.Request
 	t, _ := p.Source.Topic(q.Topic)
 	name := cmp.Or(q.As, q.Topic)
 	if there, exists := p.View.Image.Topic(name); exists {
 		return fmt.Errorf("%w %s", &metadata.TopicExistsError{Name: name},
-			cmp.Or(alreadyDone(p.View.Image, there), "Restore it under a free name with --as."))
+			cmp.Or(alreadyRestoredHint(p.View.Image, there), "Restore it under a free name with --as."))
 	}
 	if !t.BackedUp() && !q.Partial {
 		return archive.Refusedf("the topic %s was only tiered, so its newest records are missing: "+
@@ -164,7 +164,7 @@ func (p *planner) oneTopic() error {
 	}
 	if p.NamesakeMillis != 0 {
 		p.warnf(name, "The topic %s was deleted and created again after %s, and this is the new one. "+
-			"For the old one, give --at a time just before its deletion.", q.Topic, timeOf(p.NamesakeMillis))
+			"For the old one, give --at a time just before its deletion.", q.Topic, formatMillis(p.NamesakeMillis))
 	}
 	if groups, ok := p.Source.Topic(metadata.OffsetsTopic); ok && !groups.Stored() {
 		p.warnf("", noGroups)
@@ -175,12 +175,12 @@ func (p *planner) oneTopic() error {
 
 const noGroups = "The offsets of groups are not in the backup: that needs karst.backup=true as the brokers' default."
 
-func (p *planner) cluster() error {
+func (p *planner) planWholeCluster() error {
 	from, here := p.Source.Main().Image, p.View.Image
 	if err := checkEmpty(here); err != nil {
 		return err
 	}
-	if err := p.add(clusterSettings(from, here, p.HasStore)...); err != nil {
+	if err := p.addCommands(clusterSettings(from, here, p.HasStore)...); err != nil {
 		return err
 	}
 	if err := p.addSecurity(from.Security(), here.Security()); err != nil {
@@ -189,8 +189,8 @@ func (p *planner) cluster() error {
 	for m := range metadata.MirrorsOf(from).All() {
 		p.warnf("", "The mirror %q is not restored. Its topics become ordinary ones.", m.Name)
 	}
-	for _, name := range p.Source.names() {
-		if err := p.clusterTopic(name); err != nil {
+	for _, name := range p.Source.topicNames() {
+		if err := p.planClusterTopic(name); err != nil {
 			return fmt.Errorf("topic %s: %w", name, err)
 		}
 	}
@@ -210,7 +210,7 @@ func (p *planner) cluster() error {
 	// owner object.
 	generation := max(p.Generation, claim.Generation) + 1
 	p.Begin.Restore.Generation = generation
-	return p.add(
+	return p.addCommands(
 		metadata.SetClaim{Previous: claim, Claim: metadata.Claim{State: metadata.ClaimPending, Generation: generation}},
 		metadata.AdoptArchives{Generation: generation, Entries: p.adoptions})
 }
@@ -219,24 +219,24 @@ func checkEmpty(im *metadata.Image) error {
 	for t := range im.Topics() {
 		if !metadata.IsOwn(t.Name) {
 			return archive.Refusedf("a whole cluster is restored only into one without topics, and this one has some, "+
-				"such as %s. %s", t.Name, cmp.Or(alreadyDone(im, t),
+				"such as %s. %s", t.Name, cmp.Or(alreadyRestoredHint(im, t),
 				"If clients have created them, stop those and delete the topics. Or restore single ones with --topic."))
 		}
 	}
 	return nil
 }
 
-// alreadyDone returns a hint if the last restore has created the topic t, and otherwise "". The
+// alreadyRestoredHint returns a hint if the last restore has created the topic t, and otherwise "". The
 // hint is for a user who repeats the command of a restore that has finished meanwhile.
-func alreadyDone(im *metadata.Image, t *metadata.Topic) string {
+func alreadyRestoredHint(im *metadata.Image, t *metadata.Topic) string {
 	r := metadata.RestoreOf(im)
 	if r == nil || !slices.ContainsFunc(r.Topics, func(made metadata.RestoredTopic) bool { return made.ID == t.ID }) {
 		return ""
 	}
-	return fmt.Sprintf("It comes from the last restore, which was done at %s.", timeOf(r.EndedMillis))
+	return fmt.Sprintf("It comes from the last restore, which was done at %s.", formatMillis(r.EndedMillis))
 }
 
-func (p *planner) clusterTopic(name string) error {
+func (p *planner) planClusterTopic(name string) error {
 	t, ok := p.Source.Topic(name)
 	switch {
 	case !ok:
@@ -249,7 +249,7 @@ func (p *planner) clusterTopic(name string) error {
 		return nil
 	}
 	if old, exists := p.View.Image.Topic(name); exists { // only an internal topic can exist already
-		if err := p.add(metadata.DeleteTopic{ID: old.ID}); err != nil {
+		if err := p.addCommands(metadata.DeleteTopic{ID: old.ID}); err != nil {
 			return err
 		}
 	}
@@ -258,7 +258,7 @@ func (p *planner) clusterTopic(name string) error {
 
 // topic adds the command that creates a topic.
 func (p *planner) topic(t Topic, name string) error {
-	create, err := p.create(t, name)
+	create, err := p.createTopicCommand(t, name)
 	if err != nil {
 		return err
 	}
@@ -287,7 +287,7 @@ func (p *planner) topic(t Topic, name string) error {
 	p.Topics = append(p.Topics, shown)
 	p.Begin.Restore.Topics = append(p.Begin.Restore.Topics,
 		metadata.RestoredTopic{Name: name, ID: create.ID, Source: t.ID, Bytes: shown.CopyBytes})
-	return p.add(create)
+	return p.addCommands(create)
 }
 
 func (p *planner) warnAbout(t Topic, name string, part Part) {
@@ -299,14 +299,14 @@ func (p *planner) warnAbout(t Topic, name string, part Part) {
 	}
 	if _, later := p.Source.Last().Cut(part.ID); part.Broken || !later || p.Source.Next == nil {
 		p.warnf(name, "%s-%d ends as it did at %s: what followed was deleted before the next backup.",
-			name, part.ID.Partition, timeOf(p.Source.Point.TimeMillis))
+			name, part.ID.Partition, formatMillis(p.Source.Point.TimeMillis))
 	}
 }
 
-// create returns the command that creates a restored topic, with its replicas assigned to brokers.
+// createTopicCommand returns the command that creates a restored topic, with its replicas assigned to brokers.
 // Topics keep their ids only in the restore of a whole cluster. An internal topic gets a new id
 // even then, because the topic that it replaces may have the old id.
-func (p *planner) create(t Topic, name string) (metadata.CreateTopic, error) {
+func (p *planner) createTopicCommand(t Topic, name string) (metadata.CreateTopic, error) {
 	first := &t.Partitions[0]
 	had := len(first.Replicas) - len(first.Adding)
 	factor := min(had, len(p.View.Image.Brokers()))

@@ -104,15 +104,15 @@ func (p *planner) addSecurity(from, here *metadata.Security) error {
 			p.ACLs++
 		}
 	}
-	quotas, tokens := lacking(from.Quotas, here.Quotas), lacking(from.Tokens, here.Tokens)
+	quotas, tokens := missingRecords(from.Quotas, here.Quotas), missingRecords(from.Tokens, here.Tokens)
 	p.Quotas, p.Tokens = len(quotas), len(tokens)
 	if add.Put = append(append(add.Put, quotas...), tokens...); len(add.Put) == 0 {
 		return nil
 	}
-	return p.add(add)
+	return p.addCommands(add)
 }
 
-func lacking[T metadata.Record](from, here metadata.Table[T]) (records []metadata.Record) {
+func missingRecords[T metadata.Record](from, here metadata.Table[T]) (records []metadata.Record) {
 	for r := range from.All() {
 		if _, ok := here.Get(r); !ok {
 			records = append(records, r)

@@ -66,8 +66,8 @@ func beingRestored(t *metadata.Topic) bool {
 	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return p.Copying != nil && p.Copying.Hold })
 }
 
-// names returns the sorted names of the topics in both backups.
-func (s Source) names() (names []string) {
+// topicNames returns the sorted names of the topics in both backups.
+func (s Source) topicNames() (names []string) {
 	for _, p := range s.points() {
 		for t := range p.Image.Topics() {
 			names = append(names, t.Name)
