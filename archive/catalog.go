@@ -49,9 +49,9 @@ func (c *Catalog) FindTime(from, millis int64) int {
 	return i
 }
 
-// Aborting yields the pieces whose indexes may list an aborted transaction with records in [from,
-// end). A transaction that is still open at c.End is in no piece's index. So if end is above
-// c.Stable, the caller must ask the local log too.
+// Aborting yields the archived objects (pieces) whose indexes may list an aborted transaction with
+// records in [from, end). A transaction that is still open at c.End is in no piece's index. So if
+// end is above c.Stable, the caller must ask the local log too.
 func (c *Catalog) Aborting(from, end int64) iter.Seq[Piece] {
 	return func(yield func(Piece) bool) {
 		for _, p := range c.Pieces[c.Find(from):] {

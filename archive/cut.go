@@ -31,7 +31,8 @@ import (
 //
 // The guarantee does not cover transactions in mirrored partitions, which another cluster decides.
 
-// Position is the state of a leader's log at the moment when a backup's cut is taken.
+// Position is the state of a leader's log at the moment when the leader chooses a backup's end
+// offset.
 type Position struct {
 	HighWatermark, End int64
 	// Behind says that this leader is new, and an earlier leader may have had a higher high
@@ -54,8 +55,8 @@ func (p Position) CutAt() int64 {
 }
 
 // Undisturbed reports whether no transaction was decided or completed between two metadata images
-// of one broker. During a cut the controller holds back the commands that do so, but a deposed
-// controller can still forward such a command.
+// of one broker. While a backup's offsets are chosen, the controller holds back the commands that
+// end transactions, but a deposed controller can still forward such a command.
 func Undisturbed(before, after *metadata.Image) bool {
 	return metadata.LastEnding(before) == metadata.LastEnding(after)
 }
@@ -68,10 +69,10 @@ type Target struct {
 }
 
 // Report is what a leader tells the controller about one partition, after it has uploaded the
-// partition up to a backup's cut.
+// partition up to a backup's end offset.
 type Report struct {
 	Target
-	Start   int64 // the log start offset when the cut was taken
+	Start   int64 // the log start offset when the backup's end offset was chosen
 	Pointer metadata.Pointer
 	Failure string // why the leader could not choose an offset or upload up to it
 }

@@ -42,15 +42,15 @@ func (l *Leader) Expire(now time.Time, pieces []Piece) (start int64) {
 	return start
 }
 
-// appliesRetention reports whether Expire applies retention to the partition. It does not for a topic that
-// is backed up but not tiered, whose local log applies retention by itself.
+// appliesRetention reports whether Expire applies retention to the partition. It does not for a
+// topic that is backed up but not tiered, whose local log applies retention by itself.
 func (l *Leader) appliesRetention() bool {
 	return l.Tiered && l.Retention.Delete && !l.Hold && !l.Diverged && l.End >= l.Pointer.End
 }
 
 // expired reports whether retention deletes s, by the same rules as for local segments. rest is the
-// number of bytes that follow s. retention.bytes leaves at least that setting's number of bytes,
-// and never deletes the newest records.
+// number of bytes in the log after s. Retention by size keeps at least retention.bytes bytes, and
+// never deletes the newest records.
 func (l *Leader) expired(now time.Time, s Span, rest int64) bool {
 	r := l.Retention
 	return r.Bytes >= 0 && rest >= max(1, r.Bytes) || r.Age >= 0 && older(s.Millis, r.Age, now)

@@ -44,7 +44,7 @@ func addChecksum(sum uint32, p []byte) uint32 {
 	return crc32.Update(sum, crc32.MakeTable(crc32.Castagnoli), p)
 }
 
-// encoder writes one frame.
+// encoder writes one frame: the checksummed envelope around a catalog, an index or a backup.
 type encoder struct{ p []byte }
 
 func newFrame(magic, key string) *encoder {
@@ -84,7 +84,8 @@ func (e *encoder) name(n metadata.ObjectName) {
 	e.p = binary.BigEndian.AppendUint64(e.p, n.Random)
 }
 
-// decoder reads one frame. It keeps the first error, and returns zeros from then on.
+// decoder reads one frame: the checksummed envelope around a catalog, an index or a backup. It
+// keeps the first error, and returns zeros from then on.
 type decoder struct {
 	key string
 	p   []byte

@@ -27,13 +27,14 @@ const (
 	KindPoint   Kind = "point"
 )
 
-// NewName returns the name for a new object. im is the metadata image on which its content was
-// decided. random must be a new random number for each object.
+// NewName returns the name for a new object. im is the metadata image on which the object's content
+// is based. random must be a new random number for each object.
 func NewName(im *metadata.Image, random uint64) metadata.ObjectName {
 	return metadata.ObjectName{Stamp: metadata.StampOf(im), Random: random}
 }
 
-// FormatName returns a name as text. The texts sort by generation, and then by Raft index.
+// FormatName returns an object's name as text. The texts sort by ownership generation, and then by
+// Raft index.
 func FormatName(n metadata.ObjectName) string {
 	return fmt.Sprintf("%08x-%016x-%016x", n.Generation, n.Index, n.Random)
 }

@@ -33,7 +33,7 @@ type Piece struct {
 	// AbortedFrom is the lowest first offset of the transactions whose abort marker is in this
 	// piece, or -1 if there are none. That offset may lie in an earlier piece.
 	AbortedFrom int64
-	Merges      int32 // how often the batches were uploaded again, merged into a larger piece
+	Merges      int32 // how often these batches were merged into a larger object and uploaded again
 }
 
 // ObjectBytes is the size of the object.
@@ -50,10 +50,10 @@ func (p Piece) AgeMillis() int64 {
 
 // Block is a run of whole batches in a piece.
 type Block struct {
-	Start, End      int64 // offsets, as in Piece
+	Start, End      int64 // the first offset, and the offset after the last batch
 	Position, Bytes int64 // the block's position and size in the piece's object
 	MaxMillis       int64
-	CRC             uint32 // CRC-32C of its bytes
+	CRC             uint32 // CRC-32C of the block's bytes
 }
 
 // Check returns a *DamageError unless p has the block's size and checksum. key is the object key of
@@ -81,7 +81,7 @@ func (x *Index) Find(offset int64) int {
 // PieceBuilder computes a piece's index from its batches. It keeps no batch: the caller writes them
 // to the object, back to back, and then the index. The zero PieceBuilder is ready.
 type PieceBuilder struct {
-	BlockBytes int64 // 0: the constant BlockBytes
+	BlockBytes int64 // the size limit of a block; 0 means the constant BlockBytes
 	blocks     []Block
 }
 
@@ -132,8 +132,8 @@ func (w *PieceBuilder) Finish(
 	return x.fillPieceEntry(Piece{Name: name, IndexBytes: int64(len(index))}), index
 }
 
-// fillPieceEntry returns p with its offsets, size, largest timestamp and AbortedFrom computed from the
-// index.
+// fillPieceEntry returns p with its offsets, size, largest timestamp and AbortedFrom computed from
+// the index.
 func (x *Index) fillPieceEntry(p Piece) Piece {
 	last := x.Blocks[len(x.Blocks)-1]
 	p.Start, p.End, p.Bytes = x.Blocks[0].Start, last.End, last.Position+last.Bytes

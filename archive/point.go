@@ -17,7 +17,7 @@ const PointHeadBytes = 256
 
 // PointHead is the header of a backup: what a list of backups shows.
 type PointHead struct {
-	Name       metadata.ObjectName // has the generation and Raft index of the backup's metadata image
+	Name       metadata.ObjectName // has the ownership generation and Raft index of the backup's metadata
 	Cluster    uuid.UUID
 	TimeMillis int64
 	// ExpiresMillis is when the backup expires. It is 0 for a backup made with --keep, which stays
@@ -41,8 +41,8 @@ type PointHead struct {
 // Kept reports whether the backup never expires, because it was made with --keep.
 func (h PointHead) Kept() bool { return h.ExpiresMillis == 0 }
 
-// ComparePoints orders backups by the generation and Raft index of their metadata. Their wall-clock
-// times only break ties.
+// ComparePoints orders backups by the ownership generation and Raft index of their metadata. Their
+// wall-clock times only break ties.
 func ComparePoints(a, b PointHead) int {
 	return cmp.Or(a.Name.Compare(b.Name.Stamp), cmp.Compare(a.TimeMillis, b.TimeMillis),
 		cmp.Compare(a.Name.Random, b.Name.Random))
@@ -116,7 +116,8 @@ func (p *Point) Pointers() iter.Seq2[metadata.PartitionID, metadata.Pointer] {
 	}
 }
 
-// summarize computes the header's counts and LastCommit from the metadata image and the cuts.
+// summarize computes the header's counts and LastCommit from the metadata image and the partitions'
+// entries in Cuts.
 func (p *Point) summarize() {
 	p.LastCommit, p.Topics, p.Partitions, p.Lagging, p.Bytes = metadata.Stamp{}, 0, 0, 0, 0
 	for t := range p.Image.Topics() {
@@ -207,7 +208,7 @@ func DecodePointHead(name metadata.ObjectName, p []byte) (PointHead, error) {
 		Topics: d.int(), Partitions: d.int(), Lagging: d.int(), Bytes: d.int(),
 		Partial: d.flag(), Interim: d.flag(), LastCommit: d.stamp(),
 	}
-	return h, d.err // the rest is padding
+	return h, d.err // the remaining bytes of the header are padding
 }
 
 // DecodePoint decodes a backup. It returns a *DamageError unless p is the intact backup of this

@@ -24,14 +24,15 @@ import (
 // A cluster adopts pointers from another generation only before it writes the first point of its
 // own generation. So any point can be deleted at any time: the next one becomes the horizon.
 
-// SweepPlan says which backups a garbage collection deletes, and which it must read to learn what
-// is still needed.
+// SweepPlan says which backups a garbage collection deletes, and which backups it must read to
+// learn which objects are still needed.
 type SweepPlan struct {
 	// Expired are the backups to delete. They must be gone from the store before any other object
 	// is deleted.
 	Expired []metadata.ObjectName
-	// Horizons are the backups to pass to Needed.AddHorizon, and Roots those to pass to
-	// Needed.AddRoot. If one of them cannot be read, no piece or catalog may be deleted.
+	// Horizons and Roots are the backups whose objects must be kept. Pass Horizons to
+	// Needed.AddHorizon, which also protects all later uploads, and Roots to Needed.AddRoot. If one of
+	// these backups cannot be read, no archived object may be deleted.
 	Horizons, Roots []metadata.ObjectName
 }
 
@@ -58,12 +59,13 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64) (SweepPl
 		case h.Name.Generation != horizon.Name.Generation:
 			horizon, plan.Horizons = h, append(plan.Horizons, h.Name)
 		case h.Name.Compare(horizon.LastCommit) < 0:
-			// A deposed controller may have written this point, with older pointers than the
-			// horizon has.
+			// A deposed controller may have written this backup. It may name older catalogs than the horizon
+			// does, which is the oldest backup that has not expired.
 			plan.Roots = append(plan.Roots, h.Name)
 		}
 	}
-	if horizon.Name.Generation != metadata.StampOf(im).Generation { // a backup in progress would be unprotected
+	// The objects of a backup in progress would be unprotected.
+	if horizon.Name.Generation != metadata.StampOf(im).Generation {
 		return SweepPlan{}, errors.New("the store has no recent backup that shows which objects are needed")
 	}
 	return plan, nil
@@ -119,13 +121,14 @@ func NeededBy(im *metadata.Image) *Needed {
 	return n
 }
 
-// AddImage is like AddHorizon, for a metadata image that is not part of a stored backup.
+// AddImage keeps the objects that a metadata image needs, and all later uploads of the same owner.
+// It is AddHorizon for metadata that is not part of a stored backup.
 func (n *Needed) AddImage(im *metadata.Image) {
 	n.AddHorizon(&Point{PointHead: PointHead{Name: NewName(im, 0)}, Image: im})
 }
 
-// AddHorizon keeps the objects that a backup needs, and all that later uploads of the same
-// generation have added or will add.
+// AddHorizon keeps the objects that a backup needs, and all that later uploads by the same owner of
+// the store have added or will add.
 func (n *Needed) AddHorizon(p *Point) {
 	n.horizons = append(n.horizons, p)
 	n.AddRoot(p)
@@ -149,9 +152,10 @@ func (n *Needed) Recent(k Key) bool {
 		})
 }
 
-// lowestNewStamp returns the lowest stamp that an object can have if it is added to a partition's
-// archive after the backup p. For a partition that p has, the backup's own stamp would be too high:
-// an upload may have begun before the backup, and be committed after it.
+// lowestNewStamp returns the lowest stamp (ownership generation and Raft index) that an object can
+// have if it is added to a partition's archive after the backup p. For a partition that p has, the
+// backup's own stamp would be too high: an upload may have begun before the backup, and be
+// committed after it.
 func (p *Point) lowestNewStamp(id metadata.PartitionID) metadata.Stamp {
 	if t, ok := p.Image.TopicByID(id.Topic); ok && int(id.Partition) < len(t.Partitions) {
 		return p.Pointer(id).Committed

@@ -27,7 +27,7 @@ type Policy struct {
 	config.TopicArchive
 	Retention  config.Retention
 	PieceBytes int64
-	MaxWait    time.Duration // how long records may wait for a piece to fill before they are uploaded
+	MaxWait    time.Duration // how long records may wait for upload if they are too few to fill an object
 }
 
 // Leader is what a partition's leader knows when it decides what to upload to the object store.
@@ -46,7 +46,7 @@ type Leader struct {
 	Start, LocalStart int64
 	End               int64  // the end of the records that are committed and synced
 	Bytes             int64  // the size of all local segments
-	Waiting           []Span // the records to upload: from Unarchived() to End
+	Waiting           []Span // the records to upload: the offsets from Unarchived() to End
 	// Reach is how far compaction has got: below this offset it may have removed records in favour
 	// of later ones.
 	Reach int64
@@ -57,7 +57,7 @@ type Leader struct {
 	// GaveUp says that a repair of the log has accepted the loss of the records between the
 	// archive's end and LocalStart. Uploads then continue at LocalStart.
 	GaveUp bool
-	// Hold is set while a restore keeps retention from deleting anything.
+	// Hold is set while a restore suspends retention for the partition.
 	Hold     bool
 	DiskFull bool
 
@@ -135,9 +135,9 @@ func (l *Leader) DecideCut(cut int64) (Plan, error) {
 	return l.planUpload(end, end, false)
 }
 
-// shouldDropArchive reports whether to drop the partition's archive: it is no longer wanted, the log has
-// diverged from it, or failing uploads hold back compaction. The archive is never dropped while it
-// has the only copy of records that clients can read.
+// shouldDropArchive reports whether to drop the partition's archive: it is no longer wanted, the
+// log has diverged from it, or failing uploads hold back compaction. The archive is never dropped
+// while it has the only copy of records that clients can read.
 func (l *Leader) shouldDropArchive() bool {
 	if !l.Pointer.Exists() || l.Start < l.LocalStart {
 		return false
@@ -146,8 +146,8 @@ func (l *Leader) shouldDropArchive() bool {
 	return !l.Tiered && !l.Backup || l.Diverged || l.Retention.Compact && stuck
 }
 
-// planUpload returns the plan that uploads all records below the offset due, and full pieces up to the
-// offset end. bloated says that the archive of a compacted log is much larger than the log.
+// planUpload returns the plan that uploads all records below the offset due, and full pieces up to
+// the offset end. bloated says that the archive of a compacted log is much larger than the log.
 func (l *Leader) planUpload(due, end int64, bloated bool) (Plan, error) {
 	p := Plan{From: l.Unarchived(), Due: due, End: end, Anew: !l.Pointer.Exists() || l.Start > l.Pointer.End}
 	if l.Retention.Compact && (p.Anew || bloated || min(l.Reach, l.End) > l.Pointer.End) {
@@ -179,14 +179,14 @@ func (l *Leader) due(now time.Time) (due, end int64) {
 		case s.Closed || asked || l.Waited >= l.MaxWait:
 			due = s.End
 		case s.Bytes >= l.PieceBytes:
-			due = s.Start + 1 // makes the job upload one piece, which will be full
+			due = s.Start + 1 // makes the job upload one object, which will have the full size
 		}
 	}
 	return due, end
 }
 
-// uploadableSpans returns the waiting spans whose upload remote.copy.lag.* does not delay (KIP-1241).
-// Those settings do not apply to a topic that is backed up.
+// uploadableSpans returns the waiting spans whose upload remote.copy.lag.* does not delay
+// (KIP-1241). Those settings do not apply to a topic that is backed up.
 func (l *Leader) uploadableSpans(now time.Time) []Span {
 	if l.Backup || l.CopyLag == 0 && l.CopyLagBytes == 0 {
 		return l.Waiting

@@ -32,7 +32,7 @@ type checkpointer struct {
 	*env
 	dir      *directory
 	progress syncProgress
-	seed     maphash.Seed // seed of the hash in listed
+	seed     maphash.Seed // seed for the manifest's hash in the field listed
 
 	mu sync.Mutex // guards the fields below; held during I/O, never by an append
 	// Partitions that have left the directory, but that a checkpoint still lists.
@@ -49,7 +49,8 @@ const unknownOffset = math.MaxInt64
 // points too.
 const recoveryPointBytes = 256 << 20
 
-// syncProgress counts what was synced in a directory since its recovery points were written.
+// syncProgress counts the bytes that were synced in a log directory since the directory's recovery
+// points were written.
 type syncProgress struct {
 	bytes atomic.Int64
 	wake  chan struct{}
@@ -62,8 +63,8 @@ func (p *syncProgress) add(n int64) {
 	tick.Wake(p.wake)
 }
 
-// resetIfAtLeast resets the count and returns true if at least n bytes were synced. Otherwise it returns
-// false and keeps the count.
+// resetIfAtLeast resets the count and returns true if at least n bytes were synced. Otherwise it
+// returns false and keeps the count.
 func (p *syncProgress) resetIfAtLeast(n int64) bool {
 	if p.bytes.Load() < n {
 		return false
@@ -72,7 +73,8 @@ func (p *syncProgress) resetIfAtLeast(n int64) bool {
 	return true
 }
 
-// checkpointOffset returns the offset to record for a slot, or -1 for none. The caller holds checkpointer.mu.
+// checkpointOffset returns the offset to record for a partition, or -1 for none. The caller holds
+// checkpointer.mu.
 func (s *slot) checkpointOffset(l *commitlog.Log, kind int) int64 {
 	if l == nil {
 		return s.hint.Offsets[kind] // not opened in this run: keep the recorded offset
@@ -167,8 +169,8 @@ func (c *checkpointer) purgeStale(tp files.TopicPartition) error {
 	return c.purgeLocked()
 }
 
-// purgeAllStale rewrites the checkpoints if they still list any removed partition. That keeps the set of
-// stale partitions small.
+// purgeAllStale rewrites the checkpoints if they still list any removed partition. That keeps the
+// set of stale partitions small.
 func (c *checkpointer) purgeAllStale() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -184,7 +186,7 @@ func (c *checkpointer) purgeLocked() error {
 			return err
 		}
 	}
-	c.stale = map[files.TopicPartition]bool{} // a cleared map would keep its size
+	c.stale = map[files.TopicPartition]bool{} // a new map, because a cleared map would keep its memory
 	return nil
 }
 
@@ -214,8 +216,8 @@ func (c *checkpointer) run(ctx context.Context) {
 			}
 		case <-recoveryPoints.C:
 			c.progress.resetIfAtLeast(0)
-			// The cleaner writes its checkpoint after each pass but does not retry, so retry it
-			// here.
+			// The log cleaner writes its checkpoint after each compaction, but does not retry a failed
+			// write. Retry that write here.
 			err = errors.Join(c.purgeAllStale(), c.write(dirstate.RecoveryPoint), c.write(dirstate.CleanerPoint))
 		case <-c.progress.wake:
 			if c.progress.resetIfAtLeast(recoveryPointBytes) {

@@ -102,8 +102,9 @@ func (c *cleaner) run(ctx context.Context) {
 	}
 }
 
-// dirtiest is the log that needs compaction most, nil when none does: one with records that are overdue, otherwise the
-// one with the largest share of uncleaned bytes above its min.cleanable.dirty.ratio.
+// dirtiest returns the log that needs compaction most, or nil if no log needs it. A log that
+// exceeds max.compaction.lag.ms comes first. Otherwise it is the log with the highest dirty ratio,
+// among those above min.cleanable.dirty.ratio.
 func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool, o *CleanerOptions) *commitlog.Log {
 	var best *commitlog.Log
 	maximum, largest, now := 0.0, 0.0, c.clock.checkedNow()
@@ -119,7 +120,7 @@ func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool,
 			if err != nil {
 				c.cleanFailed(l, err, o)
 			} else if need == 0 {
-				c.setFailure(l, nil) // no pass is due, so clear an earlier failure that no pass would clear
+				c.setFailure(l, nil) // no compaction is due, so none would clear an earlier failure
 			}
 			largest = max(largest, ratio)
 			if need > maximum {
@@ -185,7 +186,7 @@ func (c *cleaner) postpone(l *commitlog.Log, until time.Time) {
 	c.mu.notBefore[l] = until
 }
 
-// backingOff reports whether a failed log is still backing off.
+// backingOff reports whether a log whose compaction failed must still wait before the next try.
 func (c *cleaner) backingOff(l *commitlog.Log, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -20,7 +20,7 @@ type steadyClock struct {
 	mu         struct {
 		sync.Mutex
 		at, monoAt time.Time     // the last result of now, and the monotonic time of that call
-		since      time.Time     // by the monotonic clock: when a jump was first seen; zero without one
+		since      time.Time     // when a jump of the wall clock was first seen, by the monotonic clock; or zero
 		jump       time.Duration // how far the wall clock is off
 		logged     bool
 	}
@@ -67,7 +67,8 @@ func (c *steadyClock) now() time.Time {
 	return wall
 }
 
-// detectJump returns the ignored jump, and whether this call is the first to see it.
+// detectJump returns the size of the wall clock jump that is being ignored, and whether this call
+// is the first to see that jump.
 func (c *steadyClock) detectJump() (jump time.Duration, fresh bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -78,7 +79,7 @@ func (c *steadyClock) detectJump() (jump time.Duration, fresh bool) {
 	return c.mu.jump, fresh
 }
 
-// ignoredJump returns the ignored jump, or 0.
+// ignoredJump returns the size of the wall clock jump that is being ignored, or 0.
 func (c *steadyClock) ignoredJump() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

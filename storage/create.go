@@ -14,8 +14,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// create makes the directory of a new partition. many says that many logs are created at once.
-// create then syncs nothing, if syncDisks can later sync the whole file system for all of them.
+// create makes the directory of a new partition. If many logs are created at once (the parameter
+// many), create syncs nothing, provided that syncDisks can later sync the whole file system for all
+// of them.
 func (d *Dirs) create(j *openJob, many bool) error {
 	s, r := j.slot, *j.r
 	if !files.ValidTopic(r.Topic) || r.Partition < 0 {
@@ -77,7 +78,7 @@ func (d *Dirs) chooseDir(r OpenRequest) (*directory, error) {
 	for _, dir := range d.dirsForNewLogs() {
 		if err := dir.offline(); err != nil {
 			if !r.New && !dir.scanned {
-				return nil, err // the log may exist there
+				return nil, err // the log may already exist in the offline directory
 			}
 			continue
 		}
@@ -107,8 +108,8 @@ func (d *Dirs) dirsForNewLogs() []*directory {
 	return d.dirs
 }
 
-// syncNewDirEntries makes the names of new partition directories durable, with one sync for each log
-// directory.
+// syncNewDirEntries makes the names of new partition directories durable, with one sync for each
+// log directory.
 func (d *Dirs) syncNewDirEntries(jobs []openJob) {
 	errs := map[*directory]error{}
 	for i := range jobs {

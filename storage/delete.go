@@ -14,9 +14,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Delete removes a partition: its log refuses everything, the directory is renamed, and unlinked when
-// file.delete.delay.ms is over. Readers that hold a Slice finish. An unknown partition is no error. In a stalled
-// directory Delete and Stray return at once and take effect when the stall ends.
+// Delete removes a partition: its log refuses all calls, and its directory is renamed at once and
+// unlinked after file.delete.delay.ms. Reads in flight complete. An unknown partition is no error.
+// While the disk is stalled, Delete and Stray return at once and take effect when the stall ends.
 func (d *Dirs) Delete(tp files.TopicPartition) error { return d.remove(tp, files.SuffixDelete) }
 
 // Stray sets aside partitions that the cluster does not know: their directories are renamed, kept
@@ -32,8 +32,9 @@ func (d *Dirs) Stray(tps ...files.TopicPartition) error {
 
 func (d *Dirs) remove(tp files.TopicPartition, suffix string) error { return d.removeAt(tp, suffix, 0) }
 
-// removeAt takes a partition out of service and renames its directory with suffix. A non-zero
-// replacedAt is the index that Replace was given, and makes the result a replaced log.
+// removeAt takes a partition out of service and renames its directory with suffix. If Replace is
+// the caller, replacedAt is its metadata index, and the directory is kept until ReleaseReplaced.
+// Otherwise replacedAt is 0.
 func (d *Dirs) removeAt(tp files.TopicPartition, suffix string, replacedAt uint64) error {
 	s, err := d.table.acquire(tp)
 	if err != nil {
@@ -113,8 +114,8 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 	}
 	aside := filepath.Join(dir.path, files.AsideName(s.tp, unique, suffix))
 	if dir.fs.Rename(s.path(), aside) != nil {
-		// Unlist the log first, so that a half-moved one is not taken for damaged; the checkpointer
-		// retries and reports errors.
+		// Remove the log from the manifest first, so that a half-moved log is not mistaken for a damaged
+		// one. The checkpointer retries a failed write and reports its error.
 		_ = dir.checkpoints.writeManifest()
 		if err := moveFiles(dir.fs, s.path(), aside); err != nil {
 			return d.removeInPlace(s, suffix, err)
@@ -134,8 +135,8 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 	return nil
 }
 
-// removeInPlace deletes the files of a partition whose directory cannot be renamed. A stray is left
-// alone, because it may be the only copy.
+// removeInPlace deletes the files of a partition whose directory cannot be renamed. A stray log,
+// whose partition the cluster does not know, is left alone, because it may be the only copy.
 func (d *Dirs) removeInPlace(s *slot, suffix string, cause error) error {
 	if suffix == files.SuffixStray {
 		d.o.Logger.Warn("log cannot be set aside and stays where it is", "dir", s.path(), "err", cause)
@@ -151,13 +152,14 @@ type deletedDir struct {
 	due  time.Time // by the monotonic clock
 }
 
-// deletionQueue holds the directories of deleted partitions in one log directory, until they are unlinked.
+// deletionQueue holds the directories of deleted partitions in one log directory, until they are
+// unlinked.
 //
 // A deletion has two steps, because unlinking large files takes long. Delete only renames the
 // directory, which frees the partition's name at once. runDeletions unlinks it after
 // file.delete.delay.ms. The new name marks the directory as deleted, so the list need not be
 // stored: the next start finds what is left. While the disk is stalled even the rename could hang,
-// so the reaper also holds the removals that were postponed.
+// so the queue also holds the removals that were postponed.
 type deletionQueue struct {
 	mu struct {
 		sync.Mutex
@@ -213,8 +215,8 @@ func (d *Dirs) runDeletions(ctx context.Context, dir *directory) {
 	for {
 		due, wait := dir.reaper.take(d.o.Mono())
 		if len(due) > 0 {
-			// The manifest must not list what is unlinked now; the checkpointer retries and reports
-			// errors.
+			// The manifest must not list the directories that are unlinked now. The checkpointer retries a
+			// failed write and reports its error.
 			_ = dir.checkpoints.writeManifest()
 		}
 		for i, x := range due {

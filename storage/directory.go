@@ -21,7 +21,7 @@ const lockFile = ".lock"
 type directory struct {
 	*env
 	path           string // as configured
-	key            string // absolute path, as the start records list it
+	key            string // the absolute path, as the karst.start files list it
 	fs             watchedFS
 	watch          *diskWatch
 	lock           io.Closer
@@ -34,16 +34,18 @@ type directory struct {
 	clean    bool // the last run ended with a clean shutdown
 	doubts   dirstate.Doubts
 	markOnce sync.Once            // lets markFailed write its files only once
-	start    dirstate.StartRecord // the start record of this run
+	start    dirstate.StartRecord // the content of karst.start for this run of the process
 
-	count       int                     // number of slots; guarded by slotTable.mu
-	slots       atomic.Pointer[[]*slot] // this directory's slots in order, cached; nil after a change
+	count       int                     // number of partitions here; guarded by slotTable.mu
+	slots       atomic.Pointer[[]*slot] // this directory's partitions in order, cached; nil after a change
 	total, free atomic.Int64            // bytes at the last measurement; -1 if unknown
-	strayBytes  atomic.Int64            // size of the strays at that measurement
-	ballasted   atomic.Bool             // ballastFile exists
-	// The failure to create the ballast file was logged; only measureSpace uses it.
+	strayBytes  atomic.Int64            // size of the stray logs at the last measurement
+	ballasted   atomic.Bool             // the spare file that is deleted on a full disk (ballastFile) exists
+	// loggedNoBallast says that a failure to create the spare file (ballastFile) was already logged.
+	// Only measureSpace uses it.
 	loggedNoBallast bool
-	// The last logged value of "reserve reached"; only measureSpace uses it.
+	// loggedFull says whether the disk's reserve was reached when that was last logged. Only
+	// measureSpace uses it.
 	loggedFull bool
 
 	checkpoints  checkpointer

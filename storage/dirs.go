@@ -31,7 +31,7 @@ type Dirs struct {
 	mover   mover
 
 	confirmed     atomic.Bool                   // ConfirmStart was called
-	unaccounted   map[files.TopicPartition]bool // see startup.unaccounted
+	unaccounted   map[files.TopicPartition]bool // partitions that a checkpoint lists but that have no directory
 	limitsChanged chan struct{}                 // wakes watchDisks after SetLimits
 	failures      chan *directory               // failed directories, for watchDisks to take offline
 }
@@ -54,7 +54,7 @@ type FoundLog struct {
 	files.TopicPartition
 	TopicID    uuid.UUID // zero when partition.metadata is missing or damaged
 	Dir        string    // path of the log directory that holds it
-	Start, End int64     // from the clean marker or the checkpoints; End -1 when unknown without opening
+	Start, End int64     // from the clean shutdown marker or the checkpoints; End is -1 if unknown
 }
 
 // DirInfo describes a log directory.
@@ -62,19 +62,19 @@ type DirInfo struct {
 	Path          string
 	ID            uuid.UUID
 	Device        string // identifies its file system; empty when unknown
-	Err           error  // not nil: offline, and why
+	Err           error  // why the directory is offline; nil if it is online
 	Total, Usable int64  // bytes of the file system; -1 when unknown
-	StrayBytes    int64  // the part of the used bytes that strays take
+	StrayBytes    int64  // the bytes that stray logs take, of partitions that the cluster does not know
 	Logs          []LogInfo
 }
 
-// LogInfo describes one log in it.
+// LogInfo describes one log in a log directory.
 type LogInfo struct {
 	files.TopicPartition
 	TopicID uuid.UUID
 	Size    int64
-	Future  bool  // a copy that is being moved here
-	Lag     int64 // offsets that the copy lacks
+	Future  bool  // the log is the unfinished copy of a move to this directory
+	Lag     int64 // offsets that the unfinished copy still lacks
 }
 
 // OpenDirs locks the directories, checks their owner and reads what the last run left in them. It opens no log. A
@@ -165,7 +165,7 @@ func (d *Dirs) Describe() []DirInfo {
 	return out
 }
 
-// Space is Describe without the logs.
+// Space lists the log directories with their disk space, like Describe but without their logs.
 func (d *Dirs) Space() []DirInfo {
 	out := make([]DirInfo, len(d.dirs))
 	for i, dir := range d.dirs {
@@ -178,8 +178,8 @@ func (d *Dirs) Space() []DirInfo {
 	return out
 }
 
-// OnOffline adds a function that is called, without locks, when a directory goes offline after OpenDirs: with its path,
-// the first error and the partitions it held.
+// OnOffline adds a function to call when a log directory goes offline after OpenDirs. The function
+// is called without locks, and gets the directory's path, its first error and its partitions.
 func (d *Dirs) OnOffline(f func(path string, err error, lost []files.TopicPartition)) {
 	d.table.mu.Lock()
 	defer d.table.mu.Unlock()

@@ -22,7 +22,8 @@ const unlimitedBudget = 1 << 62
 // writes count the budget down between two measurements. Appends resume only slightly above the
 // reserve, to avoid flapping.
 func (dir *directory) measureSpace() {
-	// Read first, so that a stray that is deleted meanwhile counts until its space shows as free.
+	// Read the size of the stray logs before the free space. A stray log that is deleted in between
+	// then still counts until its space shows as free.
 	strays := dir.strays.bytes()
 	total, free, err := dir.fs.Space(dir.path)
 	if err != nil {
@@ -52,7 +53,8 @@ func (dir *directory) measureSpace() {
 	}
 }
 
-// nextSpaceCheck returns the time until the next measurement: half of what a fast disk needs to use up the budget.
+// nextSpaceCheck returns the time until the free space is measured again. That is half the time in
+// which a fast disk could write the bytes that are left above its reserve.
 func (dir *directory) nextSpaceCheck() time.Duration {
 	const fastest = 1 << 30 // bytes a second
 	left := time.Duration(float64(max(0, dir.watch.budget.Load())) / fastest * float64(time.Second) / 2)
@@ -63,7 +65,8 @@ func (dir *directory) nextSpaceCheck() time.Duration {
 // disk is full, so that checkpoints and the metadata log can still be written.
 const ballastFile = "karst.ballast"
 
-// updateBallast creates or deletes the ballast according to the free space. Only measureSpace calls it.
+// updateBallast creates or deletes the spare file (ballastFile) according to the free space. Only
+// measureSpace calls it.
 func (dir *directory) updateBallast(free, room int64) {
 	size := dir.o.Ballast
 	switch {
@@ -80,7 +83,7 @@ func (dir *directory) updateBallast(free, room int64) {
 	}
 }
 
-// dropBallast deletes the ballast and reports whether that freed space.
+// dropBallast deletes the spare file (ballastFile) and reports whether that freed space.
 func (dir *directory) dropBallast() bool {
 	if !dir.ballasted.Swap(false) {
 		return false
@@ -90,14 +93,14 @@ func (dir *directory) dropBallast() bool {
 	return err == nil
 }
 
-// MakeRoom deletes the ballast of log directories whose disk is almost full. Call it before any other write at startup, so
-// that a broker can restart on a full disk.
+// MakeRoom deletes the spare file karst.ballast in the log directories whose disk is almost full.
+// Call it before any other write at startup, so that a broker can restart on a full disk.
 func MakeRoom(fsys vfs.FS, paths []string, logger *slog.Logger) {
 	for _, path := range paths {
 		name := filepath.Join(path, ballastFile)
 		i, err := fsys.Stat(name)
 		if err != nil {
-			continue // no ballast; OpenDirs reports a missing directory
+			continue // there is no spare file to delete; OpenDirs reports a missing directory
 		}
 		if _, free, err := fsys.Space(path); err != nil || free >= i.Size()/2 {
 			continue

@@ -20,13 +20,15 @@ type runClock struct {
 	tolerance    time.Duration
 }
 
-// after is time.After, and notes when the timer is due, so that limit can tell if it fired late.
+// after is time.After, and notes when the timer is due, so that capAtLastPause can tell if it fired
+// late.
 func (c *runClock) after(d time.Duration) <-chan time.Time {
 	c.due, c.tolerance = c.mono().Add(d), max(d, 250*time.Millisecond)
 	return time.After(d)
 }
 
-// capAtLastPause shortens the age of an operation to the time since the last pause.
+// capAtLastPause shortens the age of a file operation to the time since the process was last
+// paused, so that a pause does not count as a disk stall.
 func (c *runClock) capAtLastPause(age time.Duration) time.Duration {
 	now := c.mono()
 	if now.Sub(c.due) > c.tolerance {
@@ -87,8 +89,8 @@ func (d *Dirs) nextStallCheck() time.Duration {
 	return never
 }
 
-// awaitUnlessStalled waits during a shutdown until the channel ended is closed. If the disk hangs meanwhile, it
-// takes the directory offline and returns false.
+// awaitUnlessStalled waits during a shutdown until the channel ended is closed. If the disk hangs
+// meanwhile, it takes the directory offline and returns false.
 func (dir *directory) awaitUnlessStalled(ended <-chan struct{}) bool {
 	clock := runClock{mono: dir.o.Mono}
 	for {
@@ -106,7 +108,8 @@ func (dir *directory) awaitUnlessStalled(ended <-chan struct{}) bool {
 	}
 }
 
-// stall returns the error of the slot's directory if that is stalled, or nil.
+// stall returns the error of the partition's log directory if its disk is stalled, and otherwise
+// nil.
 func (s *slot) stall() *files.StallError {
 	if s.dir == nil {
 		return nil

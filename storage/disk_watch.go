@@ -68,7 +68,7 @@ func (w *diskWatch) offlineError() error {
 	return nil
 }
 
-// beginOp records the start of an operation. The caller passes the result to end.
+// beginOp records the start of an operation. The caller passes the result to endOp.
 func (w *diskWatch) beginOp() int {
 	at := max(1, int64(w.mono().Sub(w.base)))
 	i := int(w.next.Add(1) % uint32(len(w.running)))
@@ -101,12 +101,12 @@ func (w *diskWatch) oldestOpAge() time.Duration {
 	return w.since(oldest)
 }
 
-// oldestOpOrFSSyncAge is like longest, but also counts a running sync of the whole file system.
+// oldestOpOrFSSyncAge is like oldestOpAge, but also counts a running sync of the whole file system.
 func (w *diskWatch) oldestOpOrFSSyncAge() time.Duration {
 	return max(w.oldestOpAge(), w.since(w.fsSyncStart.Load()))
 }
 
-// since is how long ago an operation began; 0 for none.
+// since returns how long ago a file operation began. It returns 0 if the start time at is 0.
 func (w *diskWatch) since(at int64) time.Duration {
 	if at == 0 {
 		return 0
@@ -114,7 +114,7 @@ func (w *diskWatch) since(at int64) time.Duration {
 	return w.mono().Sub(w.base) - time.Duration(at)
 }
 
-// countWritten counts bytes against the budget.
+// countWritten subtracts written bytes from the bytes that are left above the disk's reserve.
 func (w *diskWatch) countWritten(n int) {
 	if n > 0 && w.budget.Add(-int64(n)) < 0 && !w.full.Load() {
 		w.full.Store(true)
@@ -140,7 +140,8 @@ func (w *diskWatch) timed(f func() error) error {
 	return w.failOnDiskFault(err)
 }
 
-// watchedFS passes file operations through a diskWatch. With a slot, it also marks that slot's log as dirty on writes.
+// watchedFS passes file operations through a diskWatch. If its field slot is set, a write also
+// marks that partition's log as unsynced.
 type watchedFS struct {
 	inner vfs.FS
 	w     *diskWatch
@@ -196,7 +197,7 @@ func (f watchedFS) Remove(name string) error {
 }
 
 func (f watchedFS) RemoveAll(name string) error {
-	if err := f.w.offlineError(); err != nil { // not timed: a large tree may take long
+	if err := f.w.offlineError(); err != nil { // not watched for stalls: a large tree may take long
 		return err
 	}
 	return f.w.failOnDiskFault(f.inner.RemoveAll(name))
@@ -276,7 +277,7 @@ func (f watchedFS) Space(name string) (total, free int64, err error) {
 type watchedFile struct {
 	vfs.File
 	w    *diskWatch
-	slot *slot // set for a .log file; a write marks this slot as dirty
+	slot *slot // set for a .log file; a write marks this partition as unsynced
 }
 
 func (f *watchedFile) ReadAt(p []byte, off int64) (int, error) {
@@ -311,7 +312,7 @@ func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
 
 func (f *watchedFile) recordWrite(n int, err error) error {
 	f.w.countWritten(n)
-	// Full before the reserve was reached: by a quota, or by another program.
+	// The disk is full although its reserve was not reached, because of a quota or another program.
 	if err != nil && f.slot != nil && files.IsDiskFull(err) {
 		f.w.full.Store(true)
 	}

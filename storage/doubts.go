@@ -20,15 +20,16 @@ import (
 // accept no more writes, so its failure is recorded as an empty file, the failure mark, also in the
 // node's data directory.
 
-// recordPossibleLoss stores a doubt about this directory, durably.
+// recordPossibleLoss durably stores a reason to suspect that this log directory has lost records.
 func (dir *directory) recordPossibleLoss(reason string) error {
 	return dir.doubts.Add(dir.fs, dir.path, reason)
 }
 
-// markTimeout limits the wait for a failure mark to be written, because its disk may hang.
+// markTimeout limits the wait for the file that marks a log directory as failed to be written,
+// because its disk may hang.
 const markTimeout = time.Second
 
-// failureMarkPaths returns the paths at which a directory's failure mark is written.
+// failureMarkPaths returns the paths of the empty files that mark this log directory as failed.
 func (dir *directory) failureMarkPaths() []string {
 	own := filepath.Join(dir.path, dirstate.FailureMark(dir.id))
 	if dir.o.DataDir == "" {
@@ -37,14 +38,15 @@ func (dir *directory) failureMarkPaths() []string {
 	return []string{filepath.Join(dir.o.DataDir, dirstate.FailureMark(dir.id)), own}
 }
 
-// markFailed writes the failure mark of a directory that failed in this run, once.
+// markFailed writes the empty files that mark this log directory as failed in this run. It does so
+// only once.
 func (dir *directory) markFailed() {
 	if err := dir.offline(); err == nil || !dir.scanned || errors.As(err, new(*files.StallError)) {
 		return
 	}
 	dir.markOnce.Do(func() {
 		done := make(chan struct{})
-		go func() { // ends when the disk answers
+		go func() { // this goroutine ends when the disk answers
 			defer close(done)
 			for _, path := range dir.failureMarkPaths() {
 				if err := files.WriteUnsynced(dir.o.FS, path, nil); err != nil {
@@ -56,7 +58,8 @@ func (dir *directory) markFailed() {
 	})
 }
 
-// hasFailureMarkInDataDir reports whether the data directory holds the failure mark of a log directory.
+// hasFailureMarkInDataDir reports whether the node's data directory holds the file that marks this
+// log directory as failed.
 func (dir *directory) hasFailureMarkInDataDir() bool {
 	if dir.o.DataDir == "" {
 		return false
@@ -65,8 +68,8 @@ func (dir *directory) hasFailureMarkInDataDir() bool {
 	return err == nil
 }
 
-// recordLastRun stores how far the logs can be trusted after the way the last run ended: as a
-// doubt, and in the manifest. It must run before this run overwrites the evidence.
+// recordLastRun stores whether the logs may have lost records because of how the last run ended, in
+// karst.doubts and in the manifest. It must run before this run overwrites the evidence.
 func (dir *directory) recordLastRun(last *dirstate.State) error {
 	err := dir.doubts.Load(dir.fs, dir.path)
 	if err == nil && last.Failed {
@@ -84,8 +87,9 @@ func (dir *directory) recordLastRun(last *dirstate.State) error {
 	return err
 }
 
-// recordLateRecovery records a doubt if a log may have lost unsynced records, although Start would
-// report a clean shutdown or the same boot. That happens if the last run did not recover this log.
+// recordLateRecovery stores a reason to suspect lost records if a log may have lost unsynced
+// records, although Start would report a clean shutdown or the same boot. That happens if the last
+// run did not recover this log.
 func (s *slot) recordLateRecovery() error {
 	if run := &s.dir.start; s.hint.SameBoot || run.Previous == nil || run.Broken || len(s.dir.doubts.List()) > 0 {
 		return nil
@@ -93,8 +97,8 @@ func (s *slot) recordLateRecovery() error {
 	return s.dir.recordPossibleLoss(s.path() + " may not have been recovered since a power cut or an I/O error")
 }
 
-// recordOpenFailure records a doubt because a log failed to open. A doubt that cannot be stored
-// still counts in this run.
+// recordOpenFailure stores the failure to open a log as a reason to suspect lost records. If the
+// reason cannot be written, it still counts in this run.
 func (s *slot) recordOpenFailure(err error) {
 	if s.stall() != nil {
 		s.dir.doubts.AddInMemory(err.Error())

@@ -44,9 +44,9 @@ func (dir *directory) reportCheckpoint(name string, err error) {
 	dir.o.Failures.Report(failing.Work{Part: failing.Checkpoints, Name: name, Owner: dir}, err)
 }
 
-// reportUnlink records the outcome of deleting a log that has left service.
+// reportUnlink records the outcome of deleting the files of a removed log.
 func (dir *directory) reportUnlink(path string, err error) {
-	topic := files.PartitionAside(path).Topic // named separately, so that ACLs can hide the failure
+	topic := files.PartitionAside(path).Topic // the topic is a separate field, so that ACLs can hide the failure
 	dir.o.Failures.Report(failing.Work{Part: failing.Retention, Topic: topic, Name: path, Owner: dir}, err)
 }
 

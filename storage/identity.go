@@ -40,8 +40,8 @@ func (e *EmptyDirError) Error() string {
 // purpose.
 const newFile = "karst.new"
 
-// identifyDirs locks all directories and verifies their owner. A returned error stops the start; an unusable directory only
-// goes offline.
+// identifyDirs locks all directories and verifies their owner. A returned error stops the start; an
+// unusable directory only goes offline.
 func (st *startup) identifyDirs() error {
 	records := make([]*dirstate.StartRecord, len(st.dirs))
 	var empty []*directory
@@ -123,8 +123,9 @@ func (st *startup) checkOwner(dir *directory, m files.MetaProperties) error {
 	return nil
 }
 
-// isEmpty returns true if a directory without an owner holds no partitions, and otherwise an error:
-// such a directory must not be used.
+// isEmpty checks a log directory that has no meta.properties. It returns true if the directory
+// holds no partitions, and otherwise an error, because partitions of an unknown owner must not be
+// used.
 func (dir *directory) isEmpty() (bool, error) {
 	entries, err := dir.fs.ReadDir(dir.path)
 	if err != nil {
@@ -176,8 +177,8 @@ func (st *startup) assignID(dir *directory, version int) error {
 	return files.WriteMetaProperties(dir.fs, dir.path, m, st.o.Wall())
 }
 
-// refuseDuplicateIDs takes a directory offline if it has the same id as another directory, of which it
-// must be a copy.
+// refuseDuplicateIDs takes a directory offline if it has the same id as another directory, of which
+// it must be a copy.
 func (st *startup) refuseDuplicateIDs() error {
 	for i, dir := range st.dirs {
 		for _, other := range st.dirs[:i] {
@@ -189,7 +190,7 @@ func (st *startup) refuseDuplicateIDs() error {
 	return nil
 }
 
-// beginRun writes the record of this run into a directory.
+// beginRun writes the karst.start file of this run of the broker into a log directory.
 func (st *startup) beginRun(dir *directory, last *dirstate.State) error {
 	if st.incarnation.IsZero() {
 		id, err := uuid.New(st.o.Rand)
@@ -222,8 +223,8 @@ func (st *startup) beginRun(dir *directory, last *dirstate.State) error {
 	return dir.start.Write(dir.fs, dir.path)
 }
 
-// missingLogDir returns the path of a directory that the last run had and this one lacks, or "". An offline directory does
-// not count, because opening its logs fails.
+// missingLogDir returns the path of a log directory that the broker's last run had and this run
+// lacks, or "". An offline directory does not count, because opening its logs fails.
 func (st *startup) missingLogDir(last *dirstate.StartRecord) string {
 	if last == nil {
 		return ""

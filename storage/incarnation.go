@@ -8,7 +8,8 @@ import (
 	"github.com/karstlog/karst/storage/dirstate"
 )
 
-// maxStarts limits the runs in a start record. The last confirmed run and the newest ones are kept.
+// maxStarts limits how many runs of the broker karst.start lists. It keeps the last run that the
+// cluster registered, and the newest runs.
 const maxStarts = 32
 
 // Start summarizes what the directories record about this run and earlier ones.
@@ -25,9 +26,10 @@ type Start struct {
 	// Known lists the runs that all directories record: the last confirmed one and all since, including this one. If the
 	// cluster has registered another run, these directories are a copy, new or incomplete.
 	Known []uuid.UUID
-	// Clean says that the previous run shut down cleanly. SameBoot says that the machine has not rebooted since, so unsynced
-	// writes survived. Both cover all directories and are true for new ones. Both are false if any run since the last
-	// confirmed one started without either, because its losses persist.
+	// Clean says that the previous run shut down cleanly. SameBoot says that the machine has not
+	// rebooted since, so unsynced writes survived. Both cover all directories and are true for new
+	// ones. Both are false if any run since the last one that the cluster registered began after both
+	// a crash and a reboot, because the records that were lost then are still missing.
 	Clean, SameBoot bool
 	// Doubts lists why the logs may be incomplete in spite of Clean or SameBoot. It is complete after OpenAll, and it
 	// survives restarts until ConfirmStart.
@@ -62,7 +64,8 @@ func (d *Dirs) Start() Start {
 	return s
 }
 
-// ConfirmStart clears the earlier runs and all doubts. Call it once the cluster has registered this run.
+// ConfirmStart forgets the broker's earlier runs and all reasons to suspect lost records. Call it
+// once the cluster has registered this run.
 func (d *Dirs) ConfirmStart() error {
 	d.confirmed.Store(true)
 	var errs []error
@@ -76,14 +79,15 @@ func (d *Dirs) ConfirmStart() error {
 	return errors.Join(errs...)
 }
 
-// earlierRuns returns the earlier runs to list in the record that follows last.
+// earlierRuns returns the ids of the broker's earlier runs that the next karst.start must list.
+// last is the current content of that file.
 func earlierRuns(last *dirstate.StartRecord) []uuid.UUID {
 	if last == nil {
 		return nil
 	}
 	known := append(slices.Clone(last.Known), last.Incarnation)
 	if n := len(known); n > maxStarts {
-		// Keep the first, which may be the run that the cluster has registered.
+		// Keep the oldest run, which may be the run that the cluster has registered.
 		known = slices.Delete(known, 1, n-maxStarts+1)
 	}
 	return known

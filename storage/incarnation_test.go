@@ -68,7 +68,8 @@ func TestListOfStartsIsBoundedAndKeepsTheOneOnRecord(t *testing.T) {
 	for n := range byte(100) {
 		r = &dirstate.StartRecord{Incarnation: uuid.UUID{n + 2}, Known: earlierRuns(r)}
 	}
-	if known := earlierRuns(r); len(known) != maxStarts || known[0] != (uuid.UUID{1}) || known[maxStarts-1] != (uuid.UUID{101}) {
+	if known := earlierRuns(r); len(known) != maxStarts || known[0] != (uuid.UUID{1}) ||
+		known[maxStarts-1] != (uuid.UUID{101}) {
 		t.Errorf("%d: %v", len(known), known)
 	}
 }

@@ -34,7 +34,8 @@ func (c *checkpointer) writeManifest() (err error) {
 	return nil
 }
 
-// eachManifestEntry visits the entries that the manifest should have, and returns their hash, never 0.
+// eachManifestEntry visits the entries that the manifest should have, and returns a hash of those
+// entries, which is never 0.
 func (c *checkpointer) eachManifestEntry(visit func(dirstate.ManifestEntry)) uint64 {
 	var h maphash.Hash
 	h.SetSeed(c.seed)
@@ -79,8 +80,8 @@ func (d *Dirs) recordOpened(jobs []openJob) {
 	}
 }
 
-// removeFromManifests takes partitions out of the manifests, with one write for each directory. Where that is not possible now,
-// setAside does it for each partition.
+// removeFromManifests removes partitions from the manifests, with one write for each log directory.
+// If a manifest cannot be written now, setAside later removes each partition by itself.
 func (d *Dirs) removeFromManifests(tps []files.TopicPartition) {
 	slots := map[*directory][]*slot{}
 	d.table.mu.RLock()

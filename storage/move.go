@@ -60,8 +60,8 @@ const shortestMovePause = 10 * time.Millisecond
 // grows faster.
 func (d *Dirs) SetMoveRate(bytesPerSecond int64) { d.mover.limiter.SetRate(float64(bytesPerSecond)) }
 
-// throttle waits until the rate limit allows the n bytes that were just copied. It waits for them
-// in full, so that a move does not delay the next move.
+// throttle waits until the rate limit allows the n bytes that were just copied. It waits the whole
+// time that those bytes cost, so that the next move inherits no delay.
 func (mv *mover) throttle(ctx context.Context, n int64) error {
 	mv.limiter.Take(n, mv.o.Mono())
 	return mv.limiter.Wait(ctx, 0)
@@ -131,7 +131,7 @@ func (mv *mover) drop(tp files.TopicPartition) {
 	}
 }
 
-// next takes the first waiting job, and returns it with a context that drop can cancel.
+// next takes the first waiting job, and returns it with a context that mover.drop can cancel.
 func (mv *mover) next(ctx context.Context) (moveJob, context.Context, bool) {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()
@@ -242,8 +242,8 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 	return err
 }
 
-// complete puts the copy in service. It acquires the partition's slot, so that nobody opens or
-// deletes the partition meanwhile.
+// complete makes the copy the partition's log. It holds the partition's slot meanwhile, so that no
+// other goroutine opens or deletes the partition.
 func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *commitlog.Move, tmp string) error {
 	s, err := mv.table.acquire(j.tp)
 	if err != nil {
@@ -267,7 +267,7 @@ func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *c
 	}
 	mv.table.replaceMoved(s, n)
 	s.dir.checkpoints.markStale(j.tp)
-	// Record the log in the new directory before the old one drops it.
+	// Add the log to the new directory's checkpoints before the old directory's checkpoints drop it.
 	for kind := range dirstate.CheckpointKinds {
 		err = errors.Join(err, j.to.checkpoints.write(kind))
 	}

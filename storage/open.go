@@ -36,7 +36,7 @@ func (d *Dirs) Open(tp files.TopicPartition, id uuid.UUID, c commitlog.Config) (
 // openJob is one request in progress.
 type openJob struct {
 	r          *OpenRequest
-	slot       *slot // acquired by prepare, and released by finish
+	slot       *slot // acquired by prepareLogDir, and released by finishOpen
 	created    bool
 	sharesSync bool           // the log was created without a sync, and relies on syncDisks
 	durable    bool           // syncDisks has synced the log's files
@@ -45,12 +45,12 @@ type openJob struct {
 }
 
 // OpenAll opens logs in parallel, and calls the callback each with every log or its error, on the
-// caller's goroutine. OpenAll itself fails only if ctx ends, and even then it calls each for every
-// request.
+// caller's goroutine. OpenAll itself fails only if ctx ends, and even then it calls that callback
+// for every request.
 //
-// It works in phases, so that many logs can share their syncs: prepare makes the directories,
-// syncNewDirEntries and syncDisks make them durable, and finish opens or recovers each log. Recovery uses
-// RecoveryThreads per directory and leaves one processor free.
+// It works in phases, so that many logs can share their syncs: prepareLogDir makes the directories,
+// syncNewDirEntries and syncDisks make them durable, and finishOpen opens or recovers each log.
+// Recovery uses RecoveryThreads per directory and leaves one processor free.
 func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.TopicPartition, *commitlog.Log, error)) error {
 	jobs := make([]openJob, len(rs))
 	seen := make(map[files.TopicPartition]bool, len(rs))
@@ -88,8 +88,8 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 	return ctx.Err()
 }
 
-// prepareLogDir acquires the slot, and ensures that the partition's directory and partition.metadata
-// exist. If it creates them, they are not durable yet.
+// prepareLogDir takes exclusive use of the partition's slot, and ensures that the partition's
+// directory and partition.metadata exist. If it creates them, they are not durable yet.
 func (d *Dirs) prepareLogDir(ctx context.Context, j *openJob, many bool) {
 	if j.err = errors.Join(j.err, ctx.Err()); j.err != nil {
 		return
@@ -134,15 +134,17 @@ func (d *Dirs) prepareLogDir(ctx context.Context, j *openJob, many bool) {
 	case s.hint.Missing:
 		j.err = files.MissingDirectory(s.path())
 	case s.id.IsZero() && !j.r.TopicID.IsZero():
-		// Kafka before 2.8 wrote the directory, its creation was interrupted, or the file is damaged.
+		// The topic id is unknown: Kafka before 2.8 wrote the directory, or its creation was interrupted,
+		// or partition.metadata is damaged.
 		if j.err = files.WritePartitionMetadata(s.dir.fs, s.path(), files.PartitionMetadata{TopicID: j.r.TopicID}); j.err == nil {
 			d.table.assign(s, s.dir, j.r.TopicID)
 		}
 	}
 }
 
-// setAsideOldTopic sets aside the log of an earlier topic with the same name and returns the slot for the new one. It uses a
-// duplicate in another directory if that has the right id.
+// setAsideOldTopic sets aside the log of an earlier topic with the same name and returns the slot
+// for the new one. If another log directory has a log of this partition with the right topic id, it
+// uses that log.
 func (d *Dirs) setAsideOldTopic(s *slot, id uuid.UUID) (*slot, error) {
 	d.o.Logger.Warn("log of an earlier topic of that name is set aside",
 		"topic", s.tp.Topic, "partition", s.tp.Partition, "dir", s.dir.path, "id", s.id, "want", id)
@@ -204,7 +206,7 @@ func (d *Dirs) finishOpen(ctx context.Context, j *openJob, limits recoveryLimits
 	d.table.mu.Unlock()
 }
 
-// logOwner opens or recovers the log of a job.
+// openLog opens or recovers the log of a job.
 func (d *Dirs) openLog(j *openJob, limits recoveryLimits) (*commitlog.Log, error) {
 	s := j.slot
 	if err := s.recordLateRecovery(); err != nil {
@@ -245,7 +247,7 @@ func (g recoveryLimits) open(dir *directory, o commitlog.Options) (*commitlog.Lo
 	return commitlog.Open(o)
 }
 
-// logOptions returns the options with which a slot's log is opened.
+// logOptions returns the options with which a partition's log is opened.
 func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 	dir := s.dir
 	return s.hint.Apply(commitlog.Options{

@@ -49,7 +49,7 @@ func (d *Dirs) recoverBeforeSync(ctx context.Context, j *openJob, limits recover
 	}
 	o := d.logOptions(j.slot, j.r.Config)
 	o.Durable, o.SyncFollows = true, true
-	j.log, _ = limits.open(j.slot.dir, o) // after an error, finish tries again and reports it
+	j.log, _ = limits.open(j.slot.dir, o) // after an error, finishOpen tries again and reports it
 }
 
 // syncOpened schedules a sync for the logs whose recovery has left something unsynced.
@@ -61,7 +61,7 @@ func (d *Dirs) syncOpened(jobs []openJob) {
 			switch {
 			case !j.durable || j.log == nil || j.slot.dir != dir || j.log.OldestUnsynced().IsZero():
 			case !j.r.Config.Fsync && dir.syncs.flushAfter(j.slot) < flushRecheck:
-				// Leave it to the flusher: nobody waits for this sync, and it would slow the start
+				// Leave the sync to the periodic flusher: nobody waits for it, and it would slow the start
 				// down.
 				j.slot.markDirty()
 			case j.slot.markSyncWanted():

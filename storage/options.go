@@ -35,8 +35,8 @@ type DirsOptions struct {
 	Incarnation uuid.UUID // the id of this run of the process; zero generates one
 
 	Wall, Mono func() time.Time // nil is time.Now
-	// Like Mono, but it also runs while the machine is suspended; nil uses Mono if that is set,
-	// else the system's clock.
+	// Uptime is a monotonic clock that also runs while the machine is suspended. If it is nil, Mono is
+	// used, or the system's clock if Mono is nil too.
 	Uptime     func() time.Time
 	Logger     *slog.Logger // nil discards
 	Failures   *failing.Tracker

@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	trimEvery = 8 << 20 // bytes of appends between two rounds
-	// Bytes between two rounds for each busy log, if that is more, because a round visits every
-	// log.
+	trimEvery = 8 << 20 // bytes of appends between two evictions from the page cache
+	// trimPerLog, times the number of busy logs, replaces trimEvery if that is more, because each
+	// eviction visits every busy log.
 	trimPerLog     = 64 << 10
-	minWindowShare = 4 << 20 // the part of the window that every log keeps
+	minWindowShare = 4 << 20 // bytes of newest records that every log keeps in the page cache
 )
 
 // pageWindow limits how much of the page cache the records of the last minute take, to
@@ -27,13 +27,13 @@ const (
 type pageWindow struct {
 	*env
 	wake    chan struct{}
-	windows map[*slot]*commitlog.Window // only run uses it
+	windows map[*slot]*commitlog.Window // only the method run uses this map
 
 	mu struct {
 		sync.Mutex
-		grown   map[*slot]struct{} // the logs that were written since the last round
-		written int64              // bytes written since the last round
-		dueAt   int64              // the value of written that starts a round
+		grown   map[*slot]struct{} // the logs that were written since pages were last evicted
+		written int64              // bytes written since pages were last evicted
+		dueAt   int64              // pages are evicted when the field written reaches this value
 	}
 }
 
@@ -43,7 +43,8 @@ func newPageWindow(e *env) *pageWindow {
 	return p
 }
 
-// noteGrowth records that a slot's log has grown by about n bytes. It runs under the append lock.
+// noteGrowth records that a partition's log has grown by about n bytes. It runs under the append
+// lock.
 func (p *pageWindow) noteGrowth(s *slot, n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,8 +65,9 @@ func (p *pageWindow) run(ctx context.Context) {
 	}
 }
 
-// trimWindows trims the windows that exceed their fair share. It frees at most twice what was written
-// since the last round, because a hypervisor takes back pages that stay free for a second or two.
+// trimWindows evicts cached pages of the logs whose recent records exceed their fair share of the
+// page cache. It frees at most twice what was written since its last call, because a hypervisor
+// takes back pages that stay free for a second or two.
 func (p *pageWindow) trimWindows(now time.Time) {
 	p.mu.Lock()
 	grown, budget := p.mu.grown, 2*p.mu.written
@@ -113,5 +115,5 @@ func fairShare(total int64, sizes []int64) int64 {
 }
 
 // PageWindowFor is the default of DirsLimits.PageWindow for a machine or container with that much
-// memory: a twentieth, but at least 1 GiB or half of it.
+// memory: a twentieth of the memory, but at least the smaller of 1 GiB and half the memory.
 func PageWindowFor(memory int64) int64 { return max(memory/20, min(memory/2, 1<<30)) }

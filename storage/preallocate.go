@@ -18,10 +18,12 @@ const (
 	busyRate         = 128 << 10              // bytes per second from which a log gets preallocated space
 	secondsAhead     = 4                      // space is reserved for this many seconds of writes
 	idleAfter        = 3 * time.Second        // time below busyRate after which the space is released
-	// After this idle time the space is released even if the disk is never quiet.
+	// releaseAfter is the idle time after which a log's preallocated space is released, even if the
+	// disk is busy with syncs.
 	releaseAfter = time.Minute
-	quietBytes   = 2 << 20 // a disk is quiet while its running syncs cover less
-	// Below this write budget all space is released; new space needs twice as much.
+	quietBytes   = 2 << 20 // a disk counts as quiet while its running syncs cover fewer bytes
+	// If fewer than minFreeBudget bytes are left above the disk's reserve, all preallocated space is
+	// released. Preallocating needs twice as many free bytes.
 	minFreeBudget = 512 << 20
 )
 
@@ -46,7 +48,7 @@ type preallocator struct {
 
 // writeRate estimates how fast a log grows.
 type writeRate struct {
-	bytes      int64 // slot.grown at the last update
+	bytes      int64 // the bytes written to the log in this run, as of the last update
 	at, busyAt time.Time
 	perSecond  float64
 	hasSpace   bool // the log may have preallocated space
@@ -76,7 +78,7 @@ func (r *writeRate) paddingBlock(syncEvery time.Duration) int64 {
 	return 0
 }
 
-// noteGrowth records that a slot's log has grown by n bytes. It runs under the append lock.
+// noteGrowth records that a partition's log has grown by n bytes. It runs under the append lock.
 func (p *preallocator) noteGrowth(s *slot, n int64) {
 	total := s.grown.Add(n)
 	if total%notifyEveryBytes >= n {
@@ -120,7 +122,8 @@ func (p *preallocator) run(ctx context.Context) {
 	}
 }
 
-// adjustAll adjusts the space of the watched logs, and reports whether there were any.
+// adjustAll reserves or releases disk space for the logs that have grown lately, and reports
+// whether there were any such logs.
 func (p *preallocator) adjustAll() bool {
 	p.mu.Lock()
 	watched := maps.Clone(p.mu.watched)
@@ -136,7 +139,8 @@ func (p *preallocator) adjustAll() bool {
 	return len(watched) > 0
 }
 
-// adjustSpace reserves or releases space for one log, and reports whether the log must still be watched.
+// adjustSpace reserves or releases space for one log, and reports whether the log must still be
+// watched.
 func (p *preallocator) adjustSpace(l *commitlog.Log, rate *writeRate, syncEvery time.Duration) bool {
 	budget, idle := p.dir.watch.budget.Load(), rate.at.Sub(rate.busyAt)
 	if syncEvery > flushRecheck && p.diskQuiet() { // no sync will finish the log's rolls soon
@@ -155,8 +159,9 @@ func (p *preallocator) adjustSpace(l *commitlog.Log, rate *writeRate, syncEvery 
 	return true
 }
 
-// hasRoom reports whether more space may be reserved. The write budget does not count reservations
-// until the next measurement, so they may take at most half of it until then.
+// hasRoom reports whether more space may be reserved. Reservations are not subtracted from the
+// known free space until it is measured again. Until then they may take at most half of the bytes
+// above the disk's reserve.
 func (p *preallocator) hasRoom(budget int64) bool {
 	total, free, err := p.dir.fs.Space(p.dir.path)
 	return err == nil && free-p.limits.Load().Reserve.bytesFor(total) >= max(2*minFreeBudget, budget/2)

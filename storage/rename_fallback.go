@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// moveFiles renames a partition's directory file by file: overlayfs cannot rename a directory that came with the image.
-// After an error it moves the files back.
+// moveFiles renames a partition's directory file by file: overlayfs cannot rename a directory that
+// came with the container image. After an error it moves the files back.
 func moveFiles(fsys vfs.FS, from, to string) error {
 	if err := errors.Join(fsys.MkdirAll(to, 0o755), fsys.SyncDir(filepath.Dir(to))); err != nil {
 		return err

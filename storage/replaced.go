@@ -20,14 +20,16 @@ import (
 // metadata index that Replace was given.
 const replacedFile = "karst.replaced"
 
-// replacedLog is a directory that waits for ReleaseReplaced.
+// replacedLog is a follower's old log, which is kept while the follower copies the partition again,
+// until ReleaseReplaced.
 type replacedLog struct {
 	dir   *directory
 	path  string
 	index uint64
 }
 
-// replacedLogs holds one replaced log per partition at most.
+// replacedLogs holds the old logs that followers keep while they copy a partition again, at most
+// one for each partition.
 type replacedLogs struct {
 	sync.Mutex
 	of map[files.TopicPartition]replacedLog
@@ -53,7 +55,8 @@ func (d *Dirs) Replace(tp files.TopicPartition, index uint64) error {
 	return d.removeAt(tp, files.SuffixStray, max(1, index))
 }
 
-// Replaced lists the partitions that have a replaced log, with the index that Replace was given.
+// Replaced lists the partitions whose old log Replace has set aside, each with the metadata index
+// that Replace was given.
 func (d *Dirs) Replaced() map[files.TopicPartition]uint64 {
 	d.replaced.Lock()
 	defer d.replaced.Unlock()
@@ -64,8 +67,9 @@ func (d *Dirs) Replaced() map[files.TopicPartition]uint64 {
 	return all
 }
 
-// ReleaseReplaced deletes a replaced log in the background. With keep, it becomes an ordinary stray,
-// which is deleted after some days.
+// ReleaseReplaced gives up the old log that Replace has set aside, and deletes it in the
+// background. If keep is true, the log becomes an ordinary stray log instead, which is deleted
+// after some days.
 func (d *Dirs) ReleaseReplaced(tp files.TopicPartition, keep bool) {
 	d.replaced.Lock()
 	l, ok := d.replaced.of[tp]
@@ -82,8 +86,9 @@ func (d *Dirs) ReleaseReplaced(tp files.TopicPartition, keep bool) {
 	}
 }
 
-// recordReplacedLog records that the stray at path is a replaced log. If the file cannot be written, it
-// is an ordinary stray after the next start.
+// recordReplacedLog writes the file that marks the stray log at path as set aside by Replace, so
+// that the log does not expire. If the file cannot be written, the log is an ordinary stray log
+// after the next start.
 func (e *env) recordReplacedLog(s *slot, path string) {
 	note := fmt.Appendf(nil, "%s %d\n", s.tp, s.replacedAt)
 	if err := vfs.WriteAtomic(s.dir.fs, filepath.Join(path, replacedFile), note); err != nil {
@@ -92,8 +97,9 @@ func (e *env) recordReplacedLog(s *slot, path string) {
 	e.replaced.add(s.tp, replacedLog{s.dir, path, s.replacedAt})
 }
 
-// loadReplacedLog registers the stray at path as a replaced log, if it has a valid replacedFile. It
-// returns true then, and also if that file cannot be read, so that the stray does not expire.
+// loadReplacedLog registers the stray log at path as set aside by Replace, if its directory has a
+// valid replacedFile. It returns true in that case. It also returns true if that file cannot be
+// read, so that the log does not expire.
 func (e *env) loadReplacedLog(dir *directory, path string) bool {
 	note, err := files.Read(dir.fs, filepath.Join(path, replacedFile), files.MaxMetaBytes)
 	if err != nil {

@@ -97,7 +97,7 @@ func (dir *directory) runRetention(ctx context.Context) {
 	}
 }
 
-// unlinkDueFiles unlinks the files of a log whose delay is over.
+// unlinkDueFiles unlinks a log's deleted segment files once file.delete.delay.ms has passed.
 func (dir *directory) unlinkDueFiles(l *commitlog.Log) error {
 	if l.Err() != nil {
 		return nil // the files were removed with the log, or the next Open removes them

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// runDirectory does the work of one directory until ctx ends.
+// runDirectory does the background work of one log directory until ctx ends.
 func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	if dir.offline() != nil {
 		return

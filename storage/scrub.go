@@ -13,7 +13,7 @@ import (
 
 // ScrubOptions configure the background verification of checksums. The zero value disables it.
 type ScrubOptions struct {
-	Interval       time.Duration // from the beginning of one round to that of the next; 0 is a week
+	Interval       time.Duration // time between the starts of two passes over all logs; 0 is a week
 	BytesPerSecond int64         // read rate in each directory; 0 turns scrubbing off
 }
 
@@ -33,7 +33,7 @@ func (dir *directory) runScrubber(ctx context.Context) {
 	}
 	limiter := pace.Pacer{Clock: dir.o.Mono, Slack: time.Millisecond}
 	limiter.SetRate(float64(o.BytesPerSecond))
-	var began time.Time // when the last round began
+	var began time.Time // when the last pass over all logs began
 	var logs []*commitlog.Log
 	for wait := min(scrubDelay, o.Interval); tick.Sleep(ctx.Done(), wait); {
 		if now := dir.o.Mono(); len(logs) == 0 || now.Sub(began) >= o.Interval {
@@ -44,7 +44,7 @@ func (dir *directory) runScrubber(ctx context.Context) {
 			return
 		}
 		wait = max(time.Second, o.Interval-dir.o.Mono().Sub(began))
-		if len(logs) > 0 { // retry the logs that could not be read before the next round
+		if len(logs) > 0 { // before the next pass, retry the logs that could not be read
 			wait = min(wait, scrubDelay)
 		}
 	}

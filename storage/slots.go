@@ -22,14 +22,15 @@ type slot struct {
 	tp         files.TopicPartition
 	dir        *directory     // guarded by slotTable.mu until set
 	id         uuid.UUID      // guarded by slotTable.mu; zero when unknown
-	hint       dirstate.Hints // only for the slot's holder
+	hint       dirstate.Hints // what is recorded about the log; used only while the slot is acquired
 	duplicates []*slot        // the same partition in other directories, found at start
 
 	busy chan struct{}  // guarded by slotTable.mu; not nil while the slot is acquired
 	log  *commitlog.Log // guarded by slotTable.mu
 
-	pendingSuffix string // only for the slot's holder; set while a Delete or Stray waits for a stall to end
-	// Only for the slot's holder; the index that Replace was given, 0 for any other removal.
+	pendingSuffix string // set while a Delete or Stray waits for a disk stall to end; used only while the slot is acquired
+	// replacedAt is the metadata index that Replace was given, or 0 for any other removal. It is used
+	// only while the slot is acquired.
 	replacedAt uint64
 
 	unlisted atomic.Bool // the log is about to be set aside, so the manifest leaves it out
@@ -94,7 +95,7 @@ func (t *slotTable) slotsOf(dir *directory) []*slot {
 		}
 	}
 	slices.SortFunc(list, func(a, b *slot) int { return a.tp.Compare(b.tp) })
-	dir.slots.Store(&list) // not stale: every change of the map clears the cache under the write lock
+	dir.slots.Store(&list) // cannot be out of date: each change of the map clears this cache under the write lock
 	return list
 }
 
@@ -112,7 +113,8 @@ func (t *slotTable) logsOf(dir *directory) []*commitlog.Log {
 	return logs
 }
 
-// slotsAndLogsOf lists the partitions of a directory with their logs, nil where not open.
+// slotsAndLogsOf lists the partitions of a log directory, and the log of each. The log is nil if it
+// is not open.
 func (t *slotTable) slotsAndLogsOf(dir *directory) ([]*slot, []*commitlog.Log) {
 	slots := t.slotsOf(dir)
 	logs := make([]*commitlog.Log, len(slots))

@@ -17,7 +17,8 @@ import (
 // startup locks, identifies and scans the directories for OpenDirs. Nothing else runs yet, so it needs no mutex.
 type startup struct {
 	*env
-	// unaccounted partitions are in a checkpoint and have no directory, and no manifest says whether they were deleted.
+	// unaccounted has the partitions that a checkpoint lists but that have no directory. No manifest
+	// says whether they were deleted.
 	unaccounted map[files.TopicPartition]bool
 }
 
@@ -96,7 +97,8 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 	return last, nil
 }
 
-// loadRecordedState fills in what is recorded about a partition that is on disk.
+// loadRecordedState fills in the topic id of a partition that is on disk, and what the log
+// directory's files record about it.
 func (s *slot) loadRecordedState(last *dirstate.State) (err error) {
 	s.hint, s.checkpointed = last.Hints(s.tp), last.Offsets(s.tp)
 	if known, ok := last.Shutdown.Logs[s.tp]; ok {
@@ -111,13 +113,13 @@ func (s *slot) loadRecordedState(last *dirstate.State) (err error) {
 func (st *startup) addFoundPartition(s *slot, last *dirstate.State) {
 	dir, tp := s.dir, s.tp
 	if s.id.IsZero() && !last.Records(s.path()) && dir.fs.Remove(s.path()) == nil {
-		// The directory was empty, left by a creation or a deletion; a new topic must not inherit
-		// its checkpoints.
+		// The partition's directory was empty, left by an interrupted creation or deletion. A new topic
+		// must not inherit its checkpoints.
 		return
 	}
 	if first := st.table.mu.slots[tp]; first != nil {
 		base, _ := first.lastSegment()
-		drained := base < 0 && first.id.IsZero()                  // an interrupted moveFiles has emptied it
+		drained := base < 0 && first.id.IsZero()                  // an interrupted moveFiles has emptied this directory
 		if (s.id == first.id || drained) && s.longerThan(first) { // an interrupted move left both
 			st.table.mu.slots[tp] = s
 			first.dir.count--
@@ -174,10 +176,10 @@ func (dir *directory) topicIDOf(tp files.TopicPartition) (uuid.UUID, error) {
 	return m.TopicID, err
 }
 
-// startUsingDir begins this run in a scanned directory. It writes the new start record, and then removes
-// the markers of a clean shutdown. Both are on disk before any log is opened. If a marker cannot be
-// removed, the directory goes offline, because the marker would make a later crash look like a
-// clean shutdown (KAFKA-10101).
+// startUsingDir starts to use a log directory that has been scanned. It writes a new karst.start
+// file, and then removes the markers of a clean shutdown. Both changes are on disk before any log
+// is opened. If a marker cannot be removed, the directory goes offline, because the marker would
+// make a later crash look like a clean shutdown (KAFKA-10101).
 func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err error) {
 	st.addMissingPartitions(dir, last)
 	dir.disk, err = dir.fs.OpenDisk(dir.path)
@@ -204,9 +206,9 @@ func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err erro
 	return nil
 }
 
-// addMissingPartitions handles the partitions that a log directory's files list but that it does not hold. If
-// no other directory holds such a partition either, it gets a slot, and so keeps its checkpoints,
-// until it is deleted or repaired.
+// addMissingPartitions handles the partitions that a log directory's files list but that have no
+// directory there. If no other directory holds such a partition either, it gets a slot, and so
+// keeps its checkpoints, until it is deleted or repaired.
 func (st *startup) addMissingPartitions(dir *directory, last *dirstate.State) {
 	for tp, id := range last.Absent {
 		if st.table.mu.slots[tp] == nil {

@@ -25,21 +25,22 @@ import (
 // package cannot tell whether the records exist elsewhere. So it lists the strays for its caller,
 // and deletes one early only when it is told to.
 
-// strayFile records when a stray was set aside, in ms, so that restarts do not delay its expiry.
+// strayFile records when a stray log was set aside, in ms, so that restarts do not delay its
+// expiry.
 const strayFile = "karst.stray"
 
-// Stray is a log that is set aside.
+// Stray is a log that the cluster does not know, and that was set aside in place of being deleted.
 type Stray struct {
 	files.TopicPartition           // a very long topic name is cut short
 	TopicID              uuid.UUID // zero if it is not known
 	Path                 string
 	Bytes                int64
 	Since, Expires       time.Time // by the monotonic clock
-	Kept                 bool      // it holds dirstate.KeepFile, and does not expire
+	Kept                 bool      // the directory holds dirstate.KeepFile, so the log does not expire
 	Recent               bool      // the log was in service, or had its partition's name, earlier in this run
 }
 
-// strayList holds the strays of one log directory, without the replaced logs.
+// strayList holds the stray logs of one log directory, except the logs that Replace has set aside.
 type strayList struct {
 	mu struct {
 		sync.Mutex
@@ -118,7 +119,8 @@ func (dir *directory) isKept(path string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// expireStrays deletes the strays that are due, and returns the time until the next one.
+// expireStrays deletes the stray logs that have expired, and returns the time until the next one
+// expires.
 func (dir *directory) expireStrays(ctx context.Context) time.Duration {
 	wait := time.Hour
 	for _, s := range dir.strays.list() {
@@ -144,7 +146,8 @@ func (dir *directory) deleteStray(s Stray, reason string) error {
 	return nil // no sync: if a power cut brings the stray back, it is only listed again
 }
 
-// forgetStray drops a stray that is no longer on the disk from the list, and clears its failure.
+// forgetStray drops a stray that is no longer on the disk from the list, and clears any reported
+// failure to delete it.
 func (dir *directory) forgetStray(s Stray) {
 	dir.strays.drop(s.Path)
 	dir.reportUnlink(s.Path, nil)

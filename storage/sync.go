@@ -30,7 +30,7 @@ type syncScheduler struct {
 // syncStepBytes is the size of one step of a large sync. Smaller steps cost the disk much more of its bandwidth.
 const syncStepBytes = 8 << 20
 
-// syncState tracks a slot's queued or running sync.
+// syncState tracks a partition's queued or running sync.
 type syncState struct{ at atomic.Int32 }
 
 const (
@@ -40,7 +40,8 @@ const (
 	syncAgain   // a sync is in flight, and another one was requested
 )
 
-// syncQueue holds the slots of one directory that wait for a sync worker, each at most once.
+// syncQueue holds the partitions of one log directory that wait for a sync worker, each at most
+// once.
 type syncQueue struct {
 	mu struct {
 		sync.Mutex
@@ -63,8 +64,9 @@ func (q *syncQueue) push(slots ...*slot) {
 	}
 }
 
-// takeAll empties the queue for a shared sync, if the number of waiting slots is at least many and
-// no shared sync is running. The caller calls endSharedSync when it is done.
+// takeAll empties the queue, so that one sync of the whole file system can serve all waiting logs.
+// It does so only if their number reaches the threshold many, and no such sync is running. The
+// caller calls endSharedSync when it is done.
 func (q *syncQueue) takeAll(many int) []*slot {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -82,8 +84,8 @@ func (q *syncQueue) endSharedSync() {
 	q.mu.sharing = false
 }
 
-// pop returns the next slot. It returns nil if the queue is empty. It also returns nil while a
-// shared sync is running and enough slots wait for another one.
+// pop returns the next partition to sync, or nil if the queue is empty. It also returns nil while a
+// sync of the whole file system is running and enough partitions wait for another such sync.
 func (q *syncQueue) pop(many int) *slot {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -110,7 +112,8 @@ func (s *slot) requestSync() {
 	}
 }
 
-// markSyncWanted records that a sync is wanted and reports whether the caller has to put the slot into the queue.
+// markSyncWanted records that a sync is wanted and reports whether the caller has to put the slot
+// into the queue.
 func (s *slot) markSyncWanted() bool {
 	for {
 		switch at := s.syncing.at.Load(); at {
@@ -128,7 +131,7 @@ func (s *slot) markSyncWanted() bool {
 	}
 }
 
-// runWorker syncs what is queued in one directory until ctx ends.
+// runWorker syncs the queued logs of one log directory until ctx ends.
 func (sc *syncScheduler) runWorker(ctx context.Context) {
 	many := sc.dir.sharedSyncThreshold()
 	for ctx.Err() == nil {
@@ -255,7 +258,7 @@ func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 			heap.Push(due, e)
 			continue
 		}
-		e.slot.dirty.on.Store(false) // a write from now on marks it again
+		e.slot.dirty.on.Store(false) // the next write marks the log as unsynced again
 		if e.slot.markSyncWanted() {
 			ask = append(ask, e.slot)
 		}
@@ -291,7 +294,8 @@ type dueSlot struct {
 	checkAt time.Time // next check
 }
 
-// dueHeap orders slots by their next check.
+// dueHeap orders the partitions with unsynced writes by the time at which the flusher checks them
+// next.
 type dueHeap []dueSlot
 
 func (h dueHeap) Len() int           { return len(h) }

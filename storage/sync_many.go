@@ -25,10 +25,10 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 	type member struct {
 		slot  *slot
 		log   *commitlog.Log
-		wrote int64 // at least the bytes that the sync covers
+		wrote int64 // an upper bound for the bytes that the sync covers
 	}
 	var shares []*commitlog.SharedSync
-	var members []member // one for each share
+	var members []member // one for each log that takes part in the sync
 	var alone []*slot
 	var total int64
 	for _, s := range slots {

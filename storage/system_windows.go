@@ -2,6 +2,6 @@ package storage
 
 import "time"
 
-// Only a broker needs these, and none runs on Windows.
+// Only a broker needs these functions, and no broker runs on Windows.
 func timeSuspended() time.Duration { return 0 }
 func systemDiskFault(error) bool   { return false }

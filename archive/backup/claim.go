@@ -13,7 +13,7 @@ import (
 // adoptionsPerCommand is how many partitions' archive pointers go into one metadata command.
 const adoptionsPerCommand = 1000
 
-// claimEmptyStore makes the cluster the owner of an object store that holds no data yet.
+// claimEmptyStore records this cluster as the owner of an object store that holds no data yet.
 func (t *term) claimEmptyStore(ctx context.Context) error {
 	im, err := t.image(ctx)
 	if err != nil || metadata.ArchivesOf(im).Claim().State != metadata.ClaimNone {
@@ -25,9 +25,10 @@ func (t *term) claimEmptyStore(ctx context.Context) error {
 	return t.o.Quorum.Propose(ctx, metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
 }
 
-// reclaimStore makes the cluster the owner of its object store again, in a new generation, and points each
-// partition to its newest catalog there. No broker uploads or deletes anything until the last step
-// is committed, so after a crash claim can simply be run again.
+// reclaimStore makes the cluster the owner of its object store again, under a new ownership
+// generation number, and points each partition to its newest catalog there. No broker uploads or
+// deletes anything until the last step is committed, so after a crash reclaimStore can simply be
+// run again.
 func (t *term) reclaimStore(ctx context.Context, dry bool, a *private.Claimed) error {
 	im, err := t.image(ctx)
 	if err != nil {

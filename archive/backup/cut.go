@@ -42,8 +42,8 @@ type cut struct {
 	brokers []*cutBroker
 }
 
-// cutBroker is the controller's record of one broker that takes part in a cut. After a failure the
-// broker is left out of the remaining steps.
+// cutBroker is the controller's state for one broker that takes part in a backup. A broker that
+// fails is left out of the backup's remaining steps.
 type cutBroker struct {
 	id            metadata.BrokerID
 	failure       error
@@ -51,7 +51,8 @@ type cutBroker struct {
 	reports       []*wire.PbCutReport
 }
 
-// newCut prepares a cut in which every broker that leads a partition takes part.
+// newCut prepares one attempt to choose a backup's end offsets. Every broker that leads a partition
+// takes part.
 func newCut(t *term, im *metadata.Image) *cut {
 	leaders := map[metadata.BrokerID]bool{}
 	for topic := range im.Topics() {
@@ -67,8 +68,8 @@ func newCut(t *term, im *metadata.Image) *cut {
 	return c
 }
 
-// takeBackup runs all steps of the cut. It returns the backup, still without a name and an expiry, and
-// notes that say why the backup is partial, if it is.
+// takeBackup runs all steps of one attempt at a backup. It returns the backup, still without a name
+// and an expiry, and notes that say why the backup is partial, if it is.
 func (c *cut) takeBackup(ctx context.Context, from *metadata.Image) (*archive.Point, []private.Note, error) {
 	c.runStep(ctx, stepBegin, from.Index())
 	im, disturbed := c.chooseOffsets(ctx)
@@ -87,8 +88,8 @@ func (c *cut) takeBackup(ctx context.Context, from *metadata.Image) (*archive.Po
 	return point, notes, nil
 }
 
-// chooseOffsets makes the leaders choose the backup's offsets while no transaction can end. It returns the
-// metadata image for the backup, and an error if the offsets may not be consistent.
+// chooseOffsets makes the leaders choose the backup's offsets while no transaction can end. It
+// returns the metadata image for the backup, and an error if the offsets may not be consistent.
 func (c *cut) chooseOffsets(ctx context.Context) (*metadata.Image, error) {
 	ctx, release := context.WithTimeout(ctx, holdTime)
 	defer release()
@@ -149,8 +150,8 @@ func (c *cut) uploadBacklog() (total, largest int64) {
 	return total, largest
 }
 
-// abandon tells the brokers that failed in a step that the cut is over. They then resume their
-// uploads at once, and not only when their lease expires.
+// abandon tells the brokers that failed in a step that this attempt at a backup is over. Those
+// brokers then resume their periodic uploads at once, without waiting for their lease to expire.
 func (c *cut) abandon(ctx context.Context) {
 	c.brokers = slices.DeleteFunc(c.brokers, func(b *cutBroker) bool { return b.failure == nil })
 	for _, b := range c.brokers {
@@ -161,8 +162,8 @@ func (c *cut) abandon(ctx context.Context) {
 	c.runStep(ctx, stepAbandon, 0)
 }
 
-// collectReports adds an entry to point.Cuts for each partition that is backed up. The notes name the
-// partitions whose upload did not reach the cut.
+// collectReports adds an entry to point.Cuts for each partition that is backed up. The notes name
+// the partitions whose upload did not reach the backup's end offset.
 func (c *cut) collectReports(point *archive.Point) (notes []private.Note) {
 	im, lagging := point.Image, 0
 	reports, reported, failures := c.reports()
@@ -193,7 +194,7 @@ func (c *cut) collectReports(point *archive.Point) (notes []private.Note) {
 	return notes
 }
 
-// reports returns the leaders' reports by partition, the topics that occur in them, and the error
+// reports returns the leaders' reports by partition, the topics of those partitions, and the error
 // of each broker that has failed.
 func (c *cut) reports() (
 	reports map[metadata.PartitionID]archive.Report, topics map[uuid.UUID]bool, failures map[metadata.BrokerID]error,

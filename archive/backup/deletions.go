@@ -13,9 +13,9 @@ import (
 // application would make every attempt fail. Therefore DeleteRecords is delayed while a backup's
 // cut is under way, for the partitions that lose records in no other way.
 
-// maxDeletionDelay is how long DeleteRecords is delayed at most, counted from the beginning of a
-// backup's cut. It is below the timeouts of clients. Without a limit, an unreachable object store
-// would keep users from freeing disk space.
+// maxDeletionDelay is how long DeleteRecords is delayed at most, counted from the beginning of an
+// attempt at a backup. It is below the timeouts of clients. Without a limit, an unreachable object
+// store would keep users from freeing disk space.
 const maxDeletionDelay = 10 * time.Second
 
 // purgeable reports whether a partition is backed up and loses records only through DeleteRecords.
@@ -26,7 +26,7 @@ func purgeable(p *replica.Partition) bool {
 	return t.Archive.Backup && t.Retention.Age < 0 && t.Retention.Bytes < 0 && !t.Retention.Compact
 }
 
-// delayedDeletions holds the DeleteRecords requests that are delayed by one backup's cut.
+// delayedDeletions holds the DeleteRecords requests that are delayed by one attempt at a backup.
 type delayedDeletions struct {
 	mu       sync.Mutex
 	waiting  []func()

@@ -16,14 +16,14 @@ type Proposer func(context.Context, []metadata.Command) []error
 // While a backup chooses its offsets, the gate is closed and holds back the commands that decide or
 // complete a transaction. Otherwise a backup could have a transaction's commit marker in one
 // partition and lack its records in another. Producers and all other commands go on. The gate opens
-// when the context of hold ends, and not by a call, so a backup that hangs cannot block
+// when the context of holdTxnEnds ends, and not by a call, so a backup that hangs cannot block
 // transactions. The zero Gate is open.
 type Gate struct {
 	mu struct {
 		sync.Mutex
 		opened  chan struct{} // nil while the gate is open; closed when it opens
 		passing int           // proposals that have passed the gate and are not answered yet
-		drained chan struct{} // closed when passing falls to 0; nil: nobody waits for that
+		drained chan struct{} // closed when passing falls to 0; nil while no backup waits for that
 	}
 }
 
@@ -72,8 +72,8 @@ func (g *Gate) leave() {
 	}
 }
 
-// holdTxnEnds closes the gate until ctx ends, even if the caller is stuck by then. It returns once all
-// proposals that passed the gate earlier have been answered.
+// holdTxnEnds closes the gate until ctx ends, even if the caller is stuck by then. It returns once
+// all proposals that passed the gate earlier have been answered.
 func (g *Gate) holdTxnEnds(ctx context.Context) error {
 	opened, drained := make(chan struct{}), make(chan struct{})
 	g.mu.Lock()
@@ -88,7 +88,7 @@ func (g *Gate) holdTxnEnds(ctx context.Context) error {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		close(opened)
-		if g.mu.opened == opened { // otherwise a later call of hold has closed the gate again
+		if g.mu.opened == opened { // otherwise a later call of holdTxnEnds has closed the gate again
 			g.mu.opened = nil
 		}
 	})

@@ -19,11 +19,11 @@ import (
 // stay small while transactions are held back.
 const (
 	stepBacklog  = 1 // asks how many bytes wait for upload; it is not part of a cut
-	stepBegin    = 2 // pauses the periodic uploads, so that none goes beyond the cut
+	stepBegin    = 2 // pauses the periodic uploads, so that none passes the backup's end offsets
 	stepInternal = 3 // chooses the offsets in the internal topics
 	stepOthers   = 4 // chooses the offsets in the users' topics
 	stepUpload   = 5 // chooses the schema topic's offsets and uploads; repeated until that is done
-	stepAbandon  = 6 // gives the cut up, and resumes the periodic uploads
+	stepAbandon  = 6 // gives up this attempt at a backup, and resumes the periodic uploads
 )
 
 const (
@@ -60,11 +60,11 @@ type leader struct {
 	o      *Options
 	begun  chan *leaderCut
 	mu     sync.Mutex
-	active *leaderCut // the current cut, or the last one if none is running
+	active *leaderCut // the running attempt at a backup, or the last attempt if none is running
 }
 
-// leaderCut is the state of one backup's cut on one broker. mu guards parts until the channel
-// upload is closed.
+// leaderCut is one broker's state for one attempt at a backup. mu guards the field parts until the
+// channel upload is closed.
 type leaderCut struct {
 	id     uint64
 	resume func()
@@ -90,7 +90,7 @@ type cutPartition struct {
 	purgeable bool
 }
 
-// run serves the cuts that the controller begins, one after the other.
+// run serves the controller's attempts at a backup, one after the other.
 func (l *leader) run(ctx context.Context) {
 	for {
 		select {
@@ -102,8 +102,8 @@ func (l *leader) run(ctx context.Context) {
 	}
 }
 
-// runCut waits for the order to upload and carries it out, unless the cut is abandoned or its lease
-// expires. Then it resumes the periodic uploads.
+// runCut waits until the controller asks for the backup's upload, and then uploads. It stops early
+// if the attempt is abandoned or its lease expires. At the end it resumes the periodic uploads.
 func (l *leader) runCut(ctx context.Context, c *leaderCut) {
 	defer close(c.done)
 	defer c.resume()
@@ -135,8 +135,8 @@ func (l *leader) runCut(ctx context.Context, c *leaderCut) {
 	}
 }
 
-// serveStep carries out one step of a cut for the controller. It does not wait for a long upload, but
-// answers that the upload is not finished.
+// serveStep carries out one step of a backup for the controller. It does not wait for a long
+// upload, but answers that the upload is not finished.
 func (l *leader) serveStep(ctx context.Context, q *wire.PbCutStep) *wire.PbCutAnswer {
 	a := &wire.PbCutAnswer{}
 	ctx, cancel := context.WithTimeout(ctx, callTime)
@@ -189,7 +189,8 @@ func (l *leader) step(ctx context.Context, q *wire.PbCutStep, a *wire.PbCutAnswe
 	return nil
 }
 
-// beginCut starts a cut on this broker. It abandons the previous cut, whose controller may be gone.
+// beginCut starts an attempt at a backup on this broker. It abandons the previous attempt, whose
+// controller may be gone.
 func (l *leader) beginCut(ctx context.Context, id uint64) error {
 	c := &leaderCut{
 		id: id, resume: l.o.Uploads.Pause(), parts: l.ledPartitions(), called: make(chan struct{}, 1),
@@ -247,9 +248,9 @@ func cutStepOf(p *replica.Partition) int32 {
 	return stepOthers
 }
 
-// chooseOffsets chooses the backup's offset in each partition that belongs to step. Idle logs stay unloaded,
-// except those for which the metadata keeps a transaction's outcome: their markers must be checked,
-// and their leader loads them for that anyway.
+// chooseOffsets chooses the backup's offset in each partition that belongs to step. An idle log is
+// loaded only if the metadata keeps a transaction's outcome for its partition, because the
+// transaction's marker must then be checked.
 func (c *leaderCut) chooseOffsets(image func() *metadata.Image, step int32) {
 	kept := map[metadata.PartitionID][]txn.Log{}
 	for k := range metadata.LedgerOf(image()).All() {
@@ -291,7 +292,7 @@ func (p *cutPartition) chooseOffset(image func() *metadata.Image, kept []txn.Log
 }
 
 // uploadToCut uploads the partitions up to their chosen offsets. It returns a report for each
-// partition, or nil if the cut was given up.
+// partition, or nil if the attempt at a backup was given up.
 func (l *leader) uploadToCut(ctx context.Context, c *leaderCut) []*wire.PbCutReport {
 	c.mu.Lock()
 	parts := c.parts
@@ -300,8 +301,8 @@ func (l *leader) uploadToCut(ctx context.Context, c *leaderCut) []*wire.PbCutRep
 	var targets []archive.Target
 	var of []*cutPartition
 	for _, first := range []bool{true, false} {
-		// Purgeable partitions go first, because their DeleteRecords requests are delayed only
-		// briefly.
+		// Partitions that lose records only through DeleteRecords are uploaded first, because those
+		// requests are delayed only briefly.
 		for i := range parts {
 			if parts[i].Failure == "" && parts[i].purgeable == first {
 				targets, of = append(targets, parts[i].Target), append(of, &parts[i])
@@ -330,7 +331,8 @@ func (l *leader) uploadToCut(ctx context.Context, c *leaderCut) []*wire.PbCutRep
 	return reports
 }
 
-// lostToDeleteRecords reports whether DeleteRecords has removed records of the backup before they were uploaded.
+// lostToDeleteRecords reports whether DeleteRecords has removed records of the backup before they
+// were uploaded.
 func (p *cutPartition) lostToDeleteRecords() bool {
 	return p.purgeable && p.Start < p.End && p.Pointer.Start > p.Start
 }

@@ -16,21 +16,22 @@ import (
 )
 
 const (
-	// attempts is how often a consistent cut is tried before a partial backup is accepted. The
-	// pauses between the attempts begin at firstPause and grow fourfold, so that together they
-	// outlast the election of new leaders.
+	// attempts is how often a complete and consistent backup is tried before a partial backup is
+	// accepted. The pauses between the attempts begin at firstPause and grow fourfold, so that
+	// together they outlast the election of new leaders.
 	attempts   = 4
 	firstPause = 250 * time.Millisecond
 	// backlogTimeout is how long a backup waits for a large backlog of uploads that does not
 	// shrink.
 	backlogTimeout = time.Minute
-	// minInterimTime is the least retention of an interim point. The point must outlast the garbage
-	// collection that needs it, however short the retention of backups is.
+	// minInterimTime is the least retention of an interim point, the partial backup that garbage
+	// collection writes if there is no recent backup. The interim point must outlast that garbage
+	// collection, however short the retention of backups is.
 	minInterimTime = time.Hour
 )
 
-// createBackup makes a backup. It returns an error only if nothing was written: a partial backup is no
-// error.
+// createBackup makes a backup. It returns an error only if nothing was written: a partial backup is
+// no error.
 func (t *term) createBackup(ctx context.Context, keep bool, a *private.CreatedBackup) error {
 	if err := t.prepareStore(ctx); err != nil {
 		return err
@@ -67,8 +68,9 @@ func (t *term) imageIfOwner(ctx context.Context) (*metadata.Image, error) {
 	return im, stored.CheckOwner(ctx, t.o.Store, im)
 }
 
-// awaitBacklog waits until no partition has more than one piece left to upload. A backup's cut
-// pauses the periodic uploads and fails if any leader changes, so its own uploads must be short.
+// awaitBacklog waits until no partition has more than one object's worth of records left to upload.
+// A backup pauses the periodic uploads and fails if any leader changes, so its own uploads must be
+// short.
 func (t *term) awaitBacklog(ctx context.Context) error {
 	least, since := int64(math.MaxInt64), time.Now()
 	for {
@@ -89,8 +91,8 @@ func (t *term) awaitBacklog(ctx context.Context) error {
 	}
 }
 
-// attemptBackup takes one cut and writes it as a backup. If the backup would be partial and this is not
-// the last attempt, it writes nothing and leaves a.Point nil.
+// attemptBackup chooses end offsets once, uploads up to them and writes the backup. If the backup
+// would be partial and this is not the last attempt, it writes nothing and leaves a.Point nil.
 func (t *term) attemptBackup(ctx context.Context, keep, last bool, a *private.CreatedBackup) error {
 	if err := t.writing.Acquire(ctx); err != nil {
 		return err
@@ -138,8 +140,8 @@ func (t *term) writeInterim(ctx context.Context) error {
 	return t.writeBackup(ctx, &archive.Point{PointHead: head, Image: im}, false)
 }
 
-// writeBackup gives a backup its name and expiry, and puts it into the object store. The caller holds
-// t.writing.
+// writeBackup gives a backup its name and expiry, and puts it into the object store. The caller
+// holds t.writing.
 func (t *term) writeBackup(ctx context.Context, p *archive.Point, keep bool) error {
 	im, err := t.imageIfOwner(ctx)
 	if err != nil {

@@ -108,8 +108,8 @@ func (s *Service) Run(ctx context.Context) error {
 	return nil
 }
 
-// runAsController does the controller's work for one Raft term. It returns when the term has ended and all
-// that work has stopped.
+// runAsController does the controller's work for one Raft term. It returns when the term has ended
+// and all that work has stopped.
 func (s *Service) runAsController(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -137,8 +137,9 @@ func (s *Service) API() protocol.API {
 	})
 }
 
-// sendStep sends one step of a backup's cut to a broker, which may be this one.
-func (s *Service) sendStep(ctx context.Context, to metadata.BrokerID, q *wire.PbCutStep) (a *wire.PbCutAnswer, err error) {
+// sendStep sends one step of a backup to a broker, which may be this one.
+func (s *Service) sendStep(ctx context.Context, to metadata.BrokerID, q *wire.PbCutStep,
+) (a *wire.PbCutAnswer, err error) {
 	if to == s.o.Self {
 		a = s.leader.serveStep(ctx, q)
 	} else {
@@ -213,7 +214,9 @@ func (s *Service) Claim(ctx context.Context, q private.ClaimRequest) (a private.
 	if q.DryRun {
 		key = "dry claim"
 	}
-	j, err := t.submitJob(key, func(ctx context.Context, j *job) error { return t.reclaimStore(ctx, q.DryRun, &j.claimed) })
+	j, err := t.submitJob(key, func(ctx context.Context, j *job) error {
+		return t.reclaimStore(ctx, q.DryRun, &j.claimed)
+	})
 	if err != nil {
 		return a, err
 	}

@@ -10,8 +10,9 @@ func (s *Service) settings(im *metadata.Image) config.Archive {
 	return config.ArchiveOf(s.o.Set.Layers(im, ""))
 }
 
-// backedUpFilter returns a function that reports whether a topic has karst.backup=true. It also works for
-// topics without a replica on this broker. For the name "" it reports the brokers' default.
+// backedUpFilter returns a function that reports whether a topic has karst.backup=true. It also
+// works for topics without a replica on this broker. For the name "" it reports the brokers'
+// default.
 func (s *Service) backedUpFilter(im *metadata.Image) func(topic string) bool {
 	l := s.o.Set.Layers(im, "")
 	return func(topic string) bool {

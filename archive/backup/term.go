@@ -28,8 +28,8 @@ const (
 	// firstSweep is the longest that a new controller waits before its first garbage collection.
 	// The wait lets a backup that the previous controller was still writing arrive in the store.
 	firstSweep = 10 * time.Minute
-	// maxJobs is how many users' requests are remembered with their results. A quarter as many may
-	// be queued.
+	// maxJobs is how many users' requests are remembered with their results. At most maxJobs/4
+	// requests may wait in the queue.
 	maxJobs = 64
 )
 
@@ -55,10 +55,10 @@ type term struct {
 	mu struct {
 		sync.Mutex
 		jobs []*job // oldest first
-		// last is this cluster's newest backup, from which the schedule counts. good is its newest
-		// backup that is not partial.
+		// last is this cluster's newest backup, from which the next one is scheduled. good is the
+		// cluster's newest backup that is not partial.
 		last, good archive.PointHead
-		scanned    bool // last and good have been read from the store
+		scanned    bool // the fields last and good have been read from the store
 		failed     []private.Note
 		sweepError string
 		progress   private.CreatedBackup
@@ -176,8 +176,8 @@ func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 	return 0, t.createBackup(ctx, false, new(private.CreatedBackup))
 }
 
-// prepareStore takes ownership of the object store if that is still empty, and lists its backups unless
-// they are known already.
+// prepareStore takes ownership of the object store if that is still empty, and lists its backups
+// unless they are known already.
 func (t *term) prepareStore(ctx context.Context) error {
 	if im := t.o.Quorum.Image(); metadata.ArchivesOf(im).Claim().State == metadata.ClaimNone {
 		if err := t.claimEmptyStore(ctx); err != nil {
@@ -220,8 +220,8 @@ func (t *term) scanBackups(ctx context.Context) error {
 	return nil
 }
 
-// recordPointLocked records a backup as the newest one. It ignores interim points and other
-// clusters' backups.
+// recordPointLocked records a backup as the newest one. It ignores other clusters' backups, and the
+// interim backups that garbage collection writes.
 func (t *term) recordPointLocked(h archive.PointHead) {
 	if h.Interim || h.Cluster != t.o.Quorum.Image().ClusterID() {
 		return
@@ -279,7 +279,7 @@ func (t *term) setFailedLocked(notes []private.Note) {
 	t.o.Failures.Report(failing.Work{Part: failing.Backups, Owner: t}, err)
 }
 
-// Ended reports whether the term is over.
+// Ended reports whether the controller's Raft term is over.
 func (t *term) Ended() bool { return !t.isCurrent() }
 
 func (t *term) status() private.BackupStatus {

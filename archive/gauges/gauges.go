@@ -50,9 +50,9 @@ func (g gauges) set(name, help string, value float64) {
 	}
 }
 
-// exportTopics exports the metrics of each topic. A broker counts only the partitions that it leads, so
-// the sum over all brokers is right. Every broker knows a topic's archived bytes, so only the
-// controller exports those.
+// exportTopics exports the metrics of each topic. A broker counts only the partitions that it
+// leads, so the sum over all brokers is right. Every broker knows a topic's archived bytes, so only
+// the controller exports those.
 func (g gauges) exportTopics(a private.Archive) {
 	byTopic := func(name, help string) func(string, float64) {
 		d := prometheus.NewDesc("karst_archive_"+name, help, []string{"topic"}, nil)

@@ -16,14 +16,14 @@ type attempt struct {
 	cancel  context.CancelCauseFunc
 	timer   *time.Timer
 	timeout time.Duration
-	bytes   int64 // transferred, for the metrics
+	bytes   int64 // bytes transferred so far, for the metrics
 
 	// An HTTP transport may still read a request's body after the request has returned. mu is held
 	// during each read, so that no read reaches the caller's reader once ended is set.
 	mu struct {
 		sync.Mutex
 		ended   bool
-		pending int   // bytes since the deadline last moved
+		pending int   // bytes transferred since the timeout was last restarted
 		bodyErr error // the first error of the caller's reader
 	}
 }
@@ -120,7 +120,8 @@ type download struct {
 	r io.ReadCloser
 }
 
-// maxObjectBytes bounds what a store can make Get allocate. Pieces have at most 1 GiB of records.
+// maxObjectBytes bounds what a store can make Get allocate. An archived object has at most 1 GiB of
+// records.
 const maxObjectBytes = 2 << 30
 
 func (a *attempt) open(b Backend, name string, offset, length int64) (download, int64, error) {

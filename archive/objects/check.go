@@ -12,7 +12,7 @@ import (
 // CheckDir is the folder for the test objects that Client.Check writes. Nothing else reads them.
 const CheckDir = "checks/"
 
-// Step is the outcome of one kind of request in a check.
+// Step is the outcome of one kind of request in Client.Check, the test of an object store.
 type Step struct {
 	Op      Op
 	Took    time.Duration

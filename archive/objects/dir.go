@@ -33,7 +33,7 @@ type Dir struct {
 	calls     chan struct{} // a semaphore for the goroutines that do file operations
 	buffers   sync.Pool
 	cleanedAt atomic.Int64 // when stale temporary files were last removed, in Unix seconds
-	used      atomic.Bool  // this Dir has written or opened an object, so the root must not be empty
+	used      atomic.Bool  // an object was written or opened, so the root must not be empty now
 }
 
 const (
@@ -148,7 +148,7 @@ func (d *Dir) prepareRoot() error {
 		return err
 	}
 	for dir := d.root; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		// a parent that cannot be opened was not created by this broker
+		// Ignore the error: a parent directory that cannot be opened was not created by this broker.
 		_ = vfs.SyncDirIfPossible(d.fs, filepath.Dir(dir))
 	}
 	entries, err := d.fs.ReadDir(tmp)
@@ -161,8 +161,8 @@ func (d *Dir) prepareRoot() error {
 	return err
 }
 
-// renameIntoPlace renames a temporary file to its object's name. It then syncs every directory up to the
-// root, because a concurrent upload may have created one of them and not synced it yet.
+// renameIntoPlace renames a temporary file to its object's name. It then syncs every directory up
+// to the root, because a concurrent upload may have created one of them and not synced it yet.
 func (d *Dir) renameIntoPlace(tmp, name string) error {
 	if err := d.fs.MkdirAll(d.pathOf(path.Dir(name)), 0o750); err != nil {
 		return err
@@ -232,8 +232,8 @@ func (d *Dir) List(ctx context.Context, dir, token string) ([]Object, string, er
 	return w.page, w.next, nil
 }
 
-// listingWalk collects one page of a listing. It lists a directory's files before its subdirectories, and
-// never splits one directory's files between pages.
+// listingWalk collects one page of a listing. It lists a directory's files before its
+// subdirectories, and never splits one directory's files between pages.
 type listingWalk struct {
 	d     *Dir
 	after []string

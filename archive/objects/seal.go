@@ -120,8 +120,8 @@ func chunksOf(size, each int64) int64 { return max(1, (size+each-1)/each) }
 
 func plainSize(sealed int64) int64 { return max(0, sealed-chunksOf(sealed, sealedChunk)*sealBytes) }
 
-// encryptedRange returns the byte range of the encrypted chunks that hold a given range of the plain
-// content.
+// encryptedRange returns the byte range of the encrypted chunks that hold a given range of the
+// plain content.
 func encryptedRange(offset, length int64) (from, n int64) {
 	from = offset / chunkBytes * sealedChunk
 	return from, chunksOf(offset+length, chunkBytes)*sealedChunk - from
@@ -168,15 +168,15 @@ func (s *encryptingReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// contentRange is a part of an object's content.
+// contentRange is a range of an object's decrypted content.
 type contentRange struct {
 	offset int64
 	p      []byte
-	toEnd  bool // the span must be the end of the object
+	toEnd  bool // the range must reach the end of the object
 }
 
-// decrypt decrypts chunks from r into want.p. r has size bytes, and begins with the chunk that holds
-// the first wanted byte.
+// decrypt decrypts chunks from r into want.p. r has size bytes, and begins with the chunk that
+// holds the first wanted byte.
 func (keys Keys) decrypt(name string, r io.Reader, size int64, want contentRange) error {
 	if len(keys) == 0 {
 		return ErrNoKey
@@ -222,8 +222,9 @@ func errAltered(position int64) error {
 		"another name", ErrDamaged, position*sealedChunk)
 }
 
-// keyForChunk returns the key whose id a chunk carries. If the id is unknown but one of the keys decrypts
-// the chunk anyway, the error says that the object is damaged, and not that a key is missing.
+// keyForChunk returns the key whose id a chunk carries. If the id is unknown but one of the keys
+// decrypts the chunk anyway, the error says that the object is damaged, and not that a key is
+// missing.
 func (keys Keys) keyForChunk(name string, chunk []byte, position int64) (Key, error) {
 	id := [4]byte(chunk[2:])
 	if i := slices.IndexFunc(keys, func(k Key) bool { return k.id == id }); i >= 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Store is the reading half of objects.Store.
+// Store has the methods of objects.Store that read.
 type Store interface {
 	Get(ctx context.Context, name string) ([]byte, error)
 	GetRange(ctx context.Context, name string, offset int64, p []byte) error

@@ -53,8 +53,8 @@ func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
 	return a.End, err
 }
 
-// lastGapEnd returns the base offset of the last batch that has a gap before it, if the batches are
-// appended to a log that ends at offset end. It returns 0 if there is no gap.
+// lastGapEnd returns the base offset of the last of the batches that follows a gap in the offsets,
+// or 0 if there is no gap. end is the end offset of the log to which the batches are appended.
 func lastGapEnd(end int64, batches []batch.Batch) (base int64) {
 	for _, b := range batches {
 		if b.BaseOffset() > end {
@@ -80,9 +80,9 @@ func (w *writer) startsInside(p []byte) (base int64, inside bool) {
 	return b.BaseOffset(), b.BaseOffset() >= 0 && b.BaseOffset() < start && b.LastOffset() >= start
 }
 
-// splitBatchesLocked splits p into batches and checks all of them before the first is written. follows is
-// the epoch of the leader that the follower follows. Batches of a newer epoch are refused: the
-// leader's log may have changed since the follower checked it for divergence.
+// splitBatchesLocked splits p into batches and checks all of them before the first is written. The
+// parameter follows is the leader epoch that this follower knows. Batches of a newer epoch are
+// refused: the leader's log may have changed since the follower checked it for divergence.
 func (w *writer) splitBatchesLocked(follows int32, p []byte) ([]batch.Batch, error) {
 	if err := w.health.check(); err != nil {
 		return nil, err

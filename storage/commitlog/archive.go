@@ -59,7 +59,7 @@ func (e *NotLocalError) Error() string {
 func (l *Log) LocalStart() int64 { return l.localStart() }
 
 func (s *state) localStart() int64 {
-	base := s.segments.base.Load() // read before start, because ordinary retention changes start before base
+	base := s.segments.base.Load() // read before the log start, which ordinary retention raises first
 	return max(base, s.start.Load())
 }
 
@@ -158,8 +158,8 @@ func (s *state) saveArchivedEpochs(base int64) error {
 }
 
 // archivedEpochs returns the leader epochs of the offsets below the first segment. If
-// karst.archived-epochs is missing or damaged, it falls back on stored, the content of the ordinary
-// epoch file.
+// karst.archived-epochs is missing or damaged, it falls back on the parameter stored, which is the
+// content of the ordinary epoch file.
 func (r *recovery) archivedEpochs(stored []files.EpochStart) (*epochList, error) {
 	path := r.dir.archivedEpochsPath()
 	starts, err := files.ReadSealedEpochs(r.dir.fs, path)

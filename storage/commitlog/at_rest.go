@@ -48,7 +48,7 @@ func lastBatchIn(fsys vfs.FS, path string, base int64) (EpochEnd, error) {
 			return last, nil
 		}
 		if err != nil {
-			if padding, _ := zeroFrom(f, sc.pos, size); padding { // an error counts as no padding
+			if padding, _ := zeroFrom(f, sc.pos, size); padding { // a read error counts as "the rest is not zero padding"
 				return last, nil
 			}
 			return last, err

@@ -64,7 +64,8 @@ func (sy *syncer) closeFiles() error {
 	}
 	// The snapshot and the last index entries are not synced, so that ten thousand logs close in
 	// seconds. If a power cut loses them, the next Open detects that and rebuilds them. But if all
-	// records are archived, the existing snapshot could not be rebuilt, so it is not overwritten.
+	// records are only in the object store, the existing snapshot cannot be rebuilt from the log, so
+	// it is not overwritten.
 	onlyArchived := active.base > 0 && active.base <= sy.gaps.archived.get() && active.base == sy.end.Load()
 	if end := sy.end.Load(); sy.writer.mu.snapshotAt != end && !onlyArchived {
 		return sy.writer.writeSnapshotLocked(end)

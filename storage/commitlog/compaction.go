@@ -30,7 +30,7 @@ type Compactor struct {
 
 	mu        sync.Mutex            // held during a compaction pass or a move
 	failure   atomic.Pointer[error] // why the last pass failed
-	keyMapEnd atomic.Int64          // the latest pass drops records whose key recurs below this offset
+	keyMapEnd atomic.Int64          // the latest compaction drops records whose key recurs below this offset
 	pauses    atomic.Int32          // number of Pause calls that are not resumed yet
 }
 
@@ -65,16 +65,16 @@ func (cp *Compactor) Reach() int64 {
 	return max(removed, cp.cleaned.Load(), cp.keyMapEnd.Load())
 }
 
-// CompactStats says what one pass over a log did.
+// CompactStats says what one compaction of a log did.
 type CompactStats struct {
-	From, To      int64 // the newly compacted offsets; the next pass starts at To
+	From, To      int64 // the newly compacted offsets; the next compaction starts at To
 	Read, Written int64 // bytes, including the scan for keys
 	Before, After int64 // size of the compacted segments before and after the pass
 	Keys          int   // distinct keys in [From, To)
 	Full          bool  // the key map filled up before the end of the log
 }
 
-// CompactOptions are the clock and the limits of one pass.
+// CompactOptions are the clock and the limits of one compaction.
 type CompactOptions struct {
 	Now        time.Time
 	MaxBytes   int64                                    // memory for the key map
@@ -169,7 +169,7 @@ type cleanableRange struct {
 	dirty int64      // first offset that was not cleaned yet
 	end   int64      // base offset of segs[n]; compaction stops there
 
-	cleanBytes, dirtyBytes int64 // bytes of the first n segments that are compacted already, and that are not
+	cleanBytes, dirtyBytes int64 // sizes of the compacted and uncompacted parts of the first n segments
 	forced                 bool  // max.compaction.lag.ms forces a pass
 }
 
@@ -181,8 +181,9 @@ func (c *cleanableRange) ratio() float64 {
 	return float64(c.dirtyBytes) / float64(c.cleanBytes+c.dirtyBytes)
 }
 
-// cleanable determines what may be cleaned now: whole segments below the last stable offset, older than
-// min.compaction.lag.ms, on disk, and not the active one (Kafka: LogCleanerManager.cleanableOffsets).
+// cleanable returns the segments that may be compacted now. They are closed and synced, lie below
+// the last stable offset, and are older than min.compaction.lag.ms (Kafka:
+// LogCleanerManager.cleanableOffsets).
 func (cp *Compactor) cleanable(now time.Time) (cleanableRange, error) {
 	c := cleanableRange{segs: cp.segments.all()}
 	limit := min(cp.stableOffset(), cp.synced.Load())
@@ -216,7 +217,7 @@ func (cp *Compactor) cleanable(now time.Time) (cleanableRange, error) {
 			c.dirtyBytes += s.size.Load()
 		}
 	}
-	// The last pass ended inside this segment.
+	// The last compaction ended inside this segment.
 	if first := segmentOf(c.segs, c.dirty); first < c.n && c.segs[first].base < c.dirty {
 		c.cleanBytes -= c.segs[first].size.Load()
 		c.dirtyBytes += c.segs[first].size.Load()
@@ -226,7 +227,8 @@ func (cp *Compactor) cleanable(now time.Time) (cleanableRange, error) {
 	return c, err
 }
 
-// exceedsMaxLag reports whether the oldest record that was not cleaned is older than max.compaction.lag.ms.
+// exceedsMaxLag reports whether the oldest record that was not cleaned is older than
+// max.compaction.lag.ms.
 func (cp *Compactor) exceedsMaxLag(c *cleanableRange, now time.Time) (bool, error) {
 	maximum := cp.config.Load().MaxCompactionLag
 	if maximum == math.MaxInt64 || c.dirtyBytes == 0 {

@@ -22,7 +22,7 @@ type outputWriter struct {
 	outs    []*outputSegment
 	cur     *outputSegment
 	last    batch.Batch // header of the last batch that was read from the old segments
-	lastIn  int64       // base offset of the segment that held that batch
+	lastIn  int64       // base offset of the segment that held the last batch read
 	changed bool
 	done    bool // the output is swapped in, so its files must not be removed
 }
@@ -68,7 +68,7 @@ func (w *outputWriter) add(base int64, b batch.Batch) error {
 	if len(left) > 0 {
 		err = w.write(left)
 	}
-	if entry != nil { // the entry goes into the segment that has the marker
+	if entry != nil { // the transaction index entry goes into the segment with its marker
 		w.cur.aborted = append(w.cur.aborted, *entry)
 	}
 	return err
@@ -106,7 +106,8 @@ func (w *outputWriter) flush(o *outputSegment) error {
 
 // finish completes the files and makes them durable under their temporary names.
 func (w *outputWriter) finish() error {
-	// Recovery derives the replaced segments from the output's end offset, so the output must reach into the last of them.
+	// After a crash, recovery works out from the output's end offset which old segments it replaces.
+	// So the output must reach into the last old segment.
 	if len(w.last) > 0 && w.cur.next <= w.lastIn {
 		if err := w.write(batch.WithoutRecords(w.last)); err != nil {
 			return err

@@ -23,10 +23,10 @@ type compactionPass struct {
 	upper   int64 // the key map holds all keys of the offsets [c.dirty, upper)
 	aborted []files.TxnEntry
 	txns    *txnTracker
-	lastOf  map[int64]producer.LastBatch // by producer id
+	lastOf  map[int64]producer.LastBatch // each producer's last batch, by producer id
 	markers map[int64]int64              // by producer id: offset of its last marker in [c.dirty, upper)
 	horizon int64                        // ms: delete horizon for tombstones that have none yet
-	epoch   int32                        // leader epoch of the previous batch
+	epoch   int32                        // leader epoch of the previously read batch
 	stats   CompactStats
 
 	// These two fields are set anew for each group of segments.
@@ -41,7 +41,7 @@ func (w *writer) lastBatches() map[int64]producer.LastBatch {
 	return w.mu.producers.LastBatches()
 }
 
-// abortedAmong lists the aborted transactions that began below end.
+// abortedAmong lists the segments' aborted transactions that began below offset end.
 func (r *reader) abortedAmong(segs []*segment, end int64) ([]files.TxnEntry, error) {
 	var all []files.TxnEntry
 	for i, s := range segs {
@@ -125,8 +125,8 @@ func (p *compactionPass) addKeys(b batch.Batch) error {
 	return r.Err()
 }
 
-// visitBatches verifies the checksums of a segment's batches and visits them, beginning with the batch
-// that holds offset from. A batch that cannot be decompressed counts as damage too.
+// visitBatches verifies the checksums of a segment's batches and visits them, beginning with the
+// batch that holds offset from. A batch that cannot be decompressed counts as damage too.
 func (p *compactionPass) visitBatches(s *segment, from int64, visit func(batch.Batch) error) error {
 	f, err := s.file.acquire()
 	if err != nil {
@@ -215,8 +215,9 @@ func (p *compactionPass) groups() [][]*segment {
 	return out
 }
 
-// exceedsSegmentAge reports whether two segments span more than segment.ms in a log with retention by time. A merged segment is
-// as young as its newest record, so repeated merging would keep old records forever.
+// exceedsSegmentAge reports whether two segments span more than segment.ms in a log with retention
+// by time. A merged segment is as young as its newest record, so repeated merging would keep old
+// records forever.
 func (c *Config) exceedsSegmentAge(first, last *segment) bool {
 	if !c.Delete || c.RetentionAge < 0 || c.SegmentAge == math.MaxInt64 || first.size.Load() == 0 {
 		return false
@@ -302,9 +303,9 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 	return out, entry, err
 }
 
-// isProducersLastMarker reports whether a marker may be the last one of a known producer and carries
-// the id of the coordinator's decision. Such a marker stays: when the producer state is rebuilt
-// from the log, it tells which transaction is open after it (producer.TxnGuard.Ended).
+// isProducersLastMarker reports whether a marker may be the last one of a known producer and
+// carries the id of the coordinator's decision. Such a marker stays: when the producer state is
+// rebuilt from the log, it tells which transaction is open after it (producer.TxnGuard.Ended).
 func (p *compactionPass) isProducersLastMarker(b batch.Batch) bool {
 	_, known := p.lastOf[b.ProducerID()]
 	return known && b.BaseOffset() >= p.markers[b.ProducerID()] && batch.MarkerDecision(b) != 0

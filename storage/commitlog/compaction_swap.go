@@ -63,8 +63,8 @@ func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 	return nil
 }
 
-// renameToSwap does step 2 of the swap. If it fails, it removes all .swap files and the old
-// segments stay.
+// renameToSwap renames compaction's output from .cleaned to .swap, which commits the replacement of
+// the old segments. If it fails, it removes all .swap files and the old segments stay.
 func (cp *Compactor) renameToSwap(outs []*outputSegment) error {
 	err := cp.dir().renameAll(outs, files.SuffixCleaned, files.SuffixSwap)
 	if err == nil {
@@ -87,7 +87,7 @@ func (cp *Compactor) renameToSwap(outs []*outputSegment) error {
 	return cp.health.syncDirFailed(err)
 }
 
-// renameAll changes the suffix of all files of some outputs.
+// renameAll changes the suffix of all files of the given output segments.
 func (d *partitionDir) renameAll(outs []*outputSegment, from, to string) error {
 	for _, o := range slices.Backward(outs) {
 		for _, suffix := range segmentSuffixes() {
@@ -117,7 +117,7 @@ func (cp *Compactor) publishOutput(w *outputWriter) {
 	}
 	cp.writer.mu.Lock()
 	segs := cp.segments.all()
-	at := indexOfRun(segs, w.group) // the group is still there, because we hold state.syncing
+	at := indexOfRun(segs, w.group) // the old segments are still listed, as the caller holds state.syncing
 	list := slices.Concat(segs[:at], fresh, segs[at+len(w.group):])
 	if w.p.removedBelow > 0 {
 		cp.removals.publishNewVersion(func() { cp.segments.replace(list) })
@@ -133,7 +133,8 @@ func (cp *Compactor) publishOutput(w *outputWriter) {
 	cp.reader.hints.forget()
 }
 
-// finishReplace does steps 3 and 4 of the swap.
+// finishReplace renames the files of the replaced segments to .deleted, and gives compaction's
+// .swap files their final names.
 func (cp *Compactor) finishReplace(w *outputWriter, now time.Time) error {
 	due := now.Add(cp.config.Load().FileDeleteDelay)
 	for i, s := range w.group {
@@ -165,8 +166,9 @@ func (cp *Compactor) finishReplace(w *outputWriter, now time.Time) error {
 	return cp.dir().sync()
 }
 
-// finishSwap completes a swap that a crash interrupted in step 3 or 4, and undoes a swap that was
-// interrupted earlier. It returns the directory's entries afterwards.
+// finishSwap handles a crash during the replacement of segments by compaction's output. It
+// completes the replacement if all output was renamed to .swap, and otherwise undoes it. It returns
+// the directory's entries afterwards.
 func (d *partitionDir) finishSwap(entries []fs.DirEntry) ([]fs.DirEntry, error) {
 	swaps, undo := swapsIn(entries)
 	if len(swaps) == 0 {
@@ -254,7 +256,8 @@ func (d *partitionDir) completeSwap(entries []fs.DirEntry, swaps []string) error
 	return d.fs.SyncDir(d.path)
 }
 
-// removeReplaced removes the files of the segments that begin in [first, end) and are not the output.
+// removeReplaced removes the files of the segments that begin in [first, end) and are not
+// compaction's output.
 func (d *partitionDir) removeReplaced(entries []fs.DirEntry, first, end int64) error {
 	for _, e := range entries {
 		b, suffix, ok := files.ParseSegmentName(e.Name())

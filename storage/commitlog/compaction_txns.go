@@ -57,7 +57,7 @@ func (t *txnTracker) read(b batch.Batch) (aborted, txnEmpty bool, entry *files.T
 func (t *txnTracker) readMarker(b batch.Batch) (txnEmpty bool, entry *files.TxnEntry) {
 	m, ok := producer.ParseMarker(b)
 	if !ok || m.ProducerID == producer.ForgetID && t.open[m.ProducerID] == nil {
-		return false, nil // keep it: it ends no transaction, or it is the marker of producer.ForgetID
+		return false, nil // keep this marker: it ends no transaction, or belongs to producer.ForgetID
 	}
 	if m.Commit {
 		txnEmpty = !t.committed[m.ProducerID]
@@ -69,6 +69,7 @@ func (t *txnTracker) readMarker(b batch.Batch) (txnEmpty bool, entry *files.TxnE
 	if a == nil {
 		return true, nil
 	}
-	// The entry stays as long as the marker: a reader may have fetched the records before their removal.
+	// The transaction index entry stays as long as its marker does: a reader may have fetched the
+	// aborted records before their removal.
 	return !a.batches, &a.entry
 }

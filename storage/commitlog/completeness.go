@@ -15,9 +15,9 @@ type dirListing struct {
 	Bases        []int64       // base offsets of the .log files, ascending
 	orphans      []int64       // base offsets of index files without a .log file, ascending
 	Size         int64         // bytes of all .log files
-	infos        []fs.FileInfo // one for each of Bases
+	infos        []fs.FileInfo // the file info of each .log file, in the order of Bases
 	hasEpochFile bool          // there is an epoch file, so the log has held records
-	disputed     bool          // disputedFile exists
+	disputed     bool          // the file that marks the last batch's leader epoch as damaged exists
 	repaired     bool          // a repair has replaced a segment and left a .damaged file
 }
 
@@ -48,7 +48,8 @@ func readLayout(entries []fs.DirEntry) (dirListing, error) {
 	return y, nil
 }
 
-// orphanIndexIn returns the first base offset in [from, to) that has an index file but no .log file.
+// orphanIndexIn returns the first base offset in [from, to) that has an index file but no .log
+// file.
 func (y *dirListing) orphanIndexIn(from, to int64) (base int64, ok bool) {
 	if i, _ := slices.BinarySearch(y.orphans, from); i < len(y.orphans) && y.orphans[i] < to {
 		return y.orphans[i], true
@@ -56,9 +57,9 @@ func (y *dirListing) orphanIndexIn(from, to int64) (base int64, ok bool) {
 	return 0, false
 }
 
-// completenessCheck finds records that are missing from a log. Checksums cannot: a log that has lost a
-// whole segment, or the end of a file, has only valid batches. A replica that served such a log as
-// complete could make the others truncate theirs.
+// completenessCheck finds records that are missing from a log. Checksums cannot: a log that has
+// lost a whole segment, or the end of a file, has only valid batches. A replica that served such a
+// log as complete could make the others truncate theirs.
 //
 // So the checks compare the files with what was recorded about them: the checkpoints, the marker of
 // a clean shutdown, the gap marks, and index files whose segment is gone. Each check returns nil or
@@ -104,9 +105,9 @@ func (c *completenessCheck) lowestStart(first int64) int64 {
 	return min(first, c.gaps.deleted.get())
 }
 
-// recordedEnd returns the offset that the log is known to have reached, and for messages the name
-// of that offset. The high watermark counts only if there was no power cut, because the records
-// below it need not be synced.
+// recordedEnd returns the offset that the log is known to have reached, and a name for that offset
+// to use in error messages. The high watermark counts only if there was no power cut, because the
+// records below it need not be synced.
 func (c *completenessCheck) recordedEnd() (int64, string) {
 	switch o := c.o; {
 	case o.CleanEnd != nil:
@@ -117,12 +118,12 @@ func (c *completenessCheck) recordedEnd() (int64, string) {
 	return c.o.RecoveryPoint, "recovery point"
 }
 
-// offsetsGuaranteed reports whether the log must match the recorded offsets. Otherwise they are
-// only hints.
+// offsetsGuaranteed reports whether the log must match the offsets in the checkpoints and the
+// shutdown marker. Otherwise those offsets are only hints.
 func (c *completenessCheck) offsetsGuaranteed() bool { return c.o.Tracked || c.o.CleanEnd != nil }
 
 func (c *completenessCheck) checkStart() *files.CorruptError {
-	// Only Karst writes this mark.
+	// Only Karst, and not Kafka, writes the file that records segments deleted by local retention.
 	archived := c.gaps.archived.get() > max(c.recordedStart(), c.gaps.deleted.get())
 	if start := c.requiredStart(); (c.offsetsGuaranteed() || archived) && len(c.Bases) > 0 && c.Bases[0] > start {
 		return c.errMissingOffsets(start, c.Bases[0])
@@ -190,7 +191,7 @@ func (s *segment) findEnd(want int64) (tail, error) {
 		}
 	}
 	t, err := s.extendIndex(newMemIndex(), f, 0, s.base, size)
-	// All records are there, and the rest of the file is unused space.
+	// The segment has all its records, and the rest of the file is unused space.
 	if files.IsCorrupt(err) && t.next == want {
 		err = nil
 	}

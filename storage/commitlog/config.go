@@ -17,7 +17,7 @@ type Config struct {
 	SegmentIndexBytes  int32         // segment.index.bytes: a full index rolls its segment
 	IndexIntervalBytes int32         // index.interval.bytes: log bytes per index entry
 	SegmentAge         time.Duration // segment.ms: the active segment is rolled when its first batch is this old
-	SegmentJitter      time.Duration // segment.jitter.ms: up to this much earlier, different in each segment
+	SegmentJitter      time.Duration // segment.jitter.ms: rolls come up to this much earlier
 	RetentionBytes     int64         // retention.bytes: -1 for no bound
 	RetentionAge       time.Duration // retention.ms: negative for no bound
 	Delete, Compact    bool          // cleanup.policy; old segments are deleted only with Delete
@@ -31,7 +31,7 @@ type Config struct {
 	FileDeleteDelay    time.Duration // file.delete.delay.ms: from a segment's removal to the unlinking of its files
 	Preallocate        bool          // preallocate: a new segment's file gets its full length at once
 	ProducerExpiry     time.Duration // producer.id.expiration.ms: producers without writes are forgotten after it
-	MaxProducers       int           // most producers remembered per log; beyond it the longest idle are forgotten
+	MaxProducers       int           // the most producers per log; beyond it, the longest idle are dropped
 
 	// Hold and KeepProducersBelow are no topic settings. They come from the state of a partition
 	// that copies its records from another cluster or from a backup.
@@ -105,11 +105,12 @@ type Options struct {
 	TopicID   uuid.UUID // the creator of the directory writes it to partition.metadata
 	Config    Config
 
-	// From the directory's checkpoints; 0 when they are missing or damaged.
+	// These offsets come from the log directory's checkpoint files. Each is 0 if its file is missing
+	// or damaged.
 	RecoveryPoint, LogStart, HighWatermark int64
 	Cleaned                                int64 // compaction has processed all offsets below this one
 
-	Clean    bool  // the last stop was clean: nothing is scanned
+	Clean    bool  // the last shutdown was clean, so no batches are verified
 	CleanEnd *Ends // the log's offsets at a clean stop; no file is then opened until the log is used
 
 	// SameBoot says that there was no power cut and no failed sync since the log was last opened. All that was written
@@ -135,7 +136,8 @@ type Options struct {
 	Configs *ConfigPool // shared by the logs of a process; may be nil
 	// Limits the open files of a process's logs; nil gives this log its own cache.
 	Cache *FileCache
-	// Shared by the logs of a directory; with nil, large syncs are not split.
+	// Steps splits large syncs, and is shared by the logs of a directory. If it is nil, syncs are not
+	// split.
 	Steps   *SyncSteps
 	Full    *atomic.Bool                      // set while the directory's reserve is used up: appends are refused with FullError
 	Stalled *atomic.Pointer[files.StallError] // set while the disk is stalled: appends and truncations are refused with it

@@ -43,7 +43,8 @@ func (l *Log) AppendCopied(epoch int32, p []byte) (records, bytes int, err error
 		return 0, 0, &CopyEpochError{Copied: last, Own: epoch}
 	}
 	l.writer.mu.Lock()
-	// A leader's removal offset must not exceed its end; see checkAppendLocked.
+	// On a leader, the offset below which tombstones were removed must not exceed the log end; see
+	// checkAppendLocked.
 	err = l.health.writeFailed(l.removals.lowerTo(l.End()))
 	l.writer.mu.Unlock()
 	if err != nil {
@@ -62,11 +63,11 @@ func (l *Log) AppendCopied(epoch int32, p []byte) (records, bytes int, err error
 // It returns where the log ended before, or -1 if it has dropped nothing.
 func (l *Log) Rewind(current int32, r Rewind) (before int64, err error) {
 	mark := &l.gaps.rewound
-	if mark.get() >= int64(r.Epoch) || l.LastEpoch() >= r.Epoch { // done already, or the log has newer records
+	if mark.get() >= int64(r.Epoch) || l.LastEpoch() >= r.Epoch { // already rewound, or the log has newer records
 		return -1, nil
 	}
 	if _, err := l.fs().Stat(mark.path(l.path(), int64(r.Epoch))); err == nil {
-		return -1, nil // the mark's file shows that it was done, so an idle log need not be loaded
+		return -1, nil // a file name shows that the rewind is done, so the log stays unloaded
 	}
 	if err := l.readyToWrite(); err != nil || mark.get() >= int64(r.Epoch) {
 		return -1, err
@@ -91,7 +92,7 @@ func (l *Log) Rewind(current int32, r Rewind) (before int64, err error) {
 	return before, l.health.writeFailed(mark.raise(l.fs(), l.path(), int64(r.Epoch)))
 }
 
-// Rewind has the fields of metadata.Rewind.
+// Rewind asks to truncate a log once. It has the fields of metadata.Rewind.
 type Rewind struct {
 	Epoch, Previous int32
 	To              int64

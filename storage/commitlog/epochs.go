@@ -28,11 +28,11 @@ type EpochEnd struct {
 	End   int64
 }
 
-// newest is the newest epoch that is known, with data or without.
+// newest returns the newest leader epoch that the log knows, even if that epoch has no records yet.
 func (e *epochList) newest() int32 { return max(e.last, e.current.Epoch) }
 
-// withEpochAt returns the list as it is after a batch of the given epoch was appended at offset. A batch
-// without an epoch (-1) changes nothing.
+// withEpochAt returns the list as it is after a batch of the given epoch was appended at offset. A
+// batch without an epoch (-1) changes nothing.
 func (e *epochList) withEpochAt(epoch int32, offset int64) *epochList {
 	if epoch <= e.last {
 		return e

@@ -15,7 +15,7 @@ import (
 // nobody wait. It closes files without unsynced writes first. Any other file is synced before it is
 // closed, because a write-back error would be lost with the descriptor.
 type FileCache struct {
-	Evictions Evictions // switches and counts evictions from the kernel's page cache
+	Evictions Evictions // turns evictions from the kernel's page cache on, and counts them
 
 	lastTailRead atomic.Int64 // wall clock, ms, of the last read at the end of a log; see Replay
 
@@ -27,7 +27,7 @@ type FileCache struct {
 		sync.Mutex
 		ring    []evictable
 		hand    int
-		pending int // entries about to be added
+		pending int // number of entries that are reserved and not added yet
 	}
 }
 
@@ -49,18 +49,19 @@ func (c *FileCache) nearLimit() bool { return c.used.Load() >= int64(c.max-c.max
 
 // evictable is what the cache needs to know of a resource, whatever its type.
 type evictable interface {
-	// Reports whether it was idle since the clock hand last passed, and clears its touched bit.
+	// canEvict reports whether the resource has been idle since the cache's clock algorithm last
+	// visited it, and clears its recently-used bit.
 	canEvict(dirtyToo bool) bool
 	evict() bool       // closes the resource unless it is in use
-	setCacheIndex(int) // sets its index in the ring, or -1; called under the cache's lock
+	setCacheIndex(int) // sets the resource's index in the cache's ring, or -1; needs the cache's lock
 	cacheIndex() int
 }
 
-// makeRoom reserves a slot for a later add or cancel, and closes idle resources until the cache is
-// within its limit.
+// makeRoom reserves a slot for a later add or cancelReservation, and closes idle resources until
+// the cache is within its limit.
 func (c *FileCache) makeRoom() {
 	c.reserve()
-	var busy []evictable // victims that somebody acquired before they could be closed
+	var busy []evictable // resources that were acquired again before they could be closed
 	for len(busy) < 16 {
 		v := c.takeIdleResource()
 		if v == nil {
@@ -76,15 +77,15 @@ func (c *FileCache) makeRoom() {
 	}
 }
 
-// reserve counts a slot as taken, for a later add.
+// reserve counts one more cache entry as taken, for a later call of add.
 func (c *FileCache) reserve() {
 	c.mu.Lock()
 	c.mu.pending++
 	c.mu.Unlock()
 }
 
-// takeIdleResource takes an idle resource out of the ring, if possible one without unsynced writes. It
-// returns nil if the cache has room or no resource is idle.
+// takeIdleResource takes an idle resource out of the ring, if possible one without unsynced writes.
+// It returns nil if the cache has room or no resource is idle.
 func (c *FileCache) takeIdleResource() evictable {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -125,7 +126,7 @@ func (c *FileCache) closeOneIdle() bool {
 	return true
 }
 
-// add puts v into a slot that was reserved before.
+// add puts v into a cache entry that was reserved before.
 func (c *FileCache) add(v evictable) {
 	c.mu.Lock()
 	c.mu.pending--
@@ -134,7 +135,7 @@ func (c *FileCache) add(v evictable) {
 	c.mu.Unlock()
 }
 
-// cancelReservation releases a reserved slot.
+// cancelReservation releases a cache entry that was reserved and is not needed.
 func (c *FileCache) cancelReservation() {
 	c.mu.Lock()
 	c.mu.pending--
@@ -180,7 +181,7 @@ type resource[T io.Closer] struct {
 	at      int     // slot in the cache's ring, guarded by the cache's lock
 	mapped  mapSlot // the file's current mapping, if it is a .log file
 	mu      sync.Mutex
-	v       T // written under mu while state is 0
+	v       T // the open file or mapping; written under mu while state is 0
 }
 
 func newResource[T io.Closer](c *FileCache, open func() (T, error)) *resource[T] {
@@ -257,7 +258,7 @@ func (r *resource[T]) release() {
 }
 
 // retire makes later calls of acquire fail, and reports whether the resource is idle. An idle
-// resource is closed at once, and any other by its last user.
+// resource is closed at once, and one in use is closed by its last user.
 func (r *resource[T]) retire() (idle bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -283,7 +284,7 @@ func (r *resource[T]) retire() (idle bool) {
 func (r *resource[T]) canEvict(dirtyToo bool) bool {
 	n := r.state.Load()
 	if n&retiredBit != 0 {
-		return true // it was retired while it was out of the ring, and only needs to be dropped
+		return true // the resource was retired during its eviction, and need only be dropped
 	}
 	if n != 1 || r.touched.Swap(false) {
 		return false

@@ -32,7 +32,7 @@ type gapMarks struct {
 	// it is stored in the same way as the marks.
 	rewound gapMark
 
-	tracked atomic.Bool // the marks explain every gap
+	tracked atomic.Bool // each intended gap in the offsets has a mark, so any other gap is damage
 }
 
 // gapMark is an offset that is stored as the name of a file in the partition's directory, so that it changes
@@ -61,12 +61,13 @@ func newGapMarks() *gapMarks {
 	return g
 }
 
-// all lists the marks in the order of their prefixes.
+// all lists the log's gap marks, in the order of their file name prefixes.
 func (g *gapMarks) all() []*gapMark {
 	return []*gapMark{&g.deleted, &g.archived, &g.lost, &g.compacted, &g.skipped, &g.rewound}
 }
 
-// read takes the marks from the listing of a partition's directory.
+// read loads the offsets of the gap marks from the file names in the listing of a partition's
+// directory.
 func (g *gapMarks) read(entries []fs.DirEntry) {
 	for _, m := range g.all() {
 		for _, e := range entries {
@@ -79,12 +80,14 @@ func (g *gapMarks) read(entries []fs.DirEntry) {
 	}
 }
 
-// allowsGapBefore reports whether a batch that begins at base may leave a gap before it.
+// allowsGapBefore reports whether a batch that begins at offset base may have a gap in the offsets
+// before it.
 func (g *gapMarks) allowsGapBefore(base int64) bool {
 	return base <= max(g.compacted.get(), g.skipped.get())
 }
 
-// copyTo writes the marks into a directory that has none.
+// copyTo creates the files that record the log's intended offset gaps in another directory, which
+// has no such files yet.
 func (g *gapMarks) copyTo(fsys vfs.FS, dir string) error {
 	var err error
 	for _, m := range g.all() {
@@ -93,8 +96,8 @@ func (g *gapMarks) copyTo(fsys vfs.FS, dir string) error {
 	return err
 }
 
-// lowerTo lowers the marks after a truncation. first and last are the base offsets of the log's
-// first and last segment.
+// lowerTo lowers the recorded offsets of the log's intended gaps after a truncation. first and last
+// are the base offsets of the log's first and last segment.
 func (g *gapMarks) lowerTo(fsys vfs.FS, dir string, first, last int64) error {
 	var err error
 	if old := g.compacted.get(); old > last {
@@ -115,7 +118,8 @@ func (m *gapMark) raise(fsys vfs.FS, dir string, offset int64) error {
 	return m.set(fsys, dir, max(offset, m.get()))
 }
 
-// set changes the mark durably. The caller ensures that nobody else changes it meanwhile.
+// set changes the mark's offset durably. The caller ensures that no other goroutine changes the
+// mark meanwhile.
 func (m *gapMark) set(fsys vfs.FS, dir string, offset int64) error {
 	if offset == m.get() {
 		return nil

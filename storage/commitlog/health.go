@@ -39,7 +39,7 @@ func (h *health) check() error {
 func (h *health) refuseAllCalls(err error) { h.failed.CompareAndSwap(nil, &failure{err: err}) }
 
 // fail takes the log offline after an I/O error that leaves the state of the disk unknown. The
-// caller must call report as soon as it holds no lock.
+// caller must call reportOffline as soon as it holds no lock.
 func (h *health) fail(err error) error {
 	var already *files.OfflineError // err may be that of a log directory that is offline already
 	if !errors.As(err, &already) {
@@ -49,7 +49,7 @@ func (h *health) fail(err error) error {
 	return h.check()
 }
 
-// reportOffline calls Options.Offline, once, after fail.
+// reportOffline calls Options.Offline, at most once, if fail has recorded an I/O error.
 func (h *health) reportOffline() {
 	f := h.failed.Load()
 	if f == nil || !f.offline || f.reported.Swap(true) {

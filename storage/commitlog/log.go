@@ -39,7 +39,7 @@ type Log struct {
 func (l *Log) SetConfig(c Config) {
 	old := l.config.Swap(l.o.Configs.get(c))
 	// Run retention at once if the disk is full and the archive has grown. After an outage of the
-	// object store, producers should not have to wait for its next round.
+	// object store, producers should not have to wait for the next periodic run of retention.
 	if d := l.dir(); c.Archive.Tiered && c.Archive.End > old.Archive.End && d.fullError() != nil && d.trimmed != nil {
 		d.trimmed(l)
 	}
@@ -66,7 +66,8 @@ func (l *Log) End() int64 { return l.end.Load() }
 // SyncedEnd is the end of the synced records. It is also the recovery point, from which the log is read after a crash.
 func (l *Log) SyncedEnd() int64 { return l.synced.Load() }
 
-// HighWatermark is one past the last offset that every in-sync replica has, as far as this one knows.
+// HighWatermark is one past the last offset that every in-sync replica has, as far as this replica
+// knows.
 func (l *Log) HighWatermark() int64 { return l.hw.Load() }
 
 // SetHighWatermark raises the high watermark to hw, at most to the log end. Only a truncation lowers it.
@@ -119,7 +120,8 @@ type Checkpoint struct {
 
 // Checkpoint returns the offsets to record now. During a truncation they do not exceed the new end.
 func (l *Log) Checkpoint() Checkpoint {
-	// Read first: a truncation lifts the limit after it has lowered the offsets.
+	// Read the limit before the offsets: a truncation removes the limit only after it has lowered
+	// them.
 	limit := l.truncator.maxCheckpoint.Load()
 	return Checkpoint{
 		RecoveryPoint: min(limit, l.SyncedEnd()),

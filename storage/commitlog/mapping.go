@@ -10,7 +10,8 @@ import (
 const (
 	// maxMappings stays far below vm.max_map_count, and within 270 GiB of address space.
 	maxMappings = 128
-	// roundBytes is how many bytes readers may touch in one round, after which all mappings end.
+	// roundBytes is how many mapped bytes readers may touch before all mappings are retired. The time
+	// between two such retirements is called a round.
 	roundBytes = 32 << 20
 	// touchBytes is our estimate of how many bytes the kernel maps for one page fault.
 	touchBytes = 128 << 10
@@ -18,7 +19,7 @@ const (
 	// appends.
 	growthBytes = 64 << 20
 	// mapAtOnceBytes is the read size from which a file is mapped at once. A smaller read maps the
-	// file only if it is not the file's first read in this round.
+	// file only if it is not the file's first read since all mappings were last retired.
 	mapAtOnceBytes = 64 << 10
 )
 
@@ -33,13 +34,13 @@ const (
 // last reader releases it.
 type mappings struct {
 	round   atomic.Uint32
-	touched atomic.Int64 // bytes that readers have touched in this round
-	open    atomic.Int32 // number of mappings, including ended ones that a reader still holds
-	refused atomic.Bool  // an mmap call has failed in this round
+	touched atomic.Int64 // bytes that readers have touched since all mappings were last retired
+	open    atomic.Int32 // number of mappings, including retired ones that a reader still holds
+	refused atomic.Bool  // an mmap call has failed since all mappings were last retired
 
 	mu struct {
 		sync.Mutex
-		made []*mapping // the mappings of this round
+		made []*mapping // the mappings made since all mappings were last retired
 	}
 }
 
@@ -50,14 +51,16 @@ type mapping struct {
 	all     *mappings
 	slot    *mapSlot
 	bytes   []byte
-	users   atomic.Int32    // one for each reader, and one for slot until the mapping ends
+	users   atomic.Int32    // one for each reader, and one for the file until the mapping is retired
 	touched []atomic.Uint32 // a bitmap with one bit for each touchBytes of the file
 }
 
 // mapSlot is where an open file keeps its mapping.
 type mapSlot struct {
-	current     atomic.Pointer[mapping]
-	requestedIn atomic.Uint32 // one more than the last round in which a reader asked for a mapping
+	current atomic.Pointer[mapping]
+	// One more than the number of the last round (see roundBytes) in which a reader asked for a
+	// mapping.
+	requestedIn atomic.Uint32
 }
 
 // acquire returns a mapping that covers the n bytes at pos, or nil. The caller keeps the file open
@@ -79,8 +82,8 @@ func (all *mappings) acquire(file *resource[vfs.File], pos int64, n int) *mappin
 	if m != nil {
 		n = m.recordRead(pos, end)
 	}
-	// Reads that got no mapping count towards the round too. Otherwise it might never end, and idle
-	// files would keep all mappings.
+	// Reads that got no mapping also count towards roundBytes, the limit at which all mappings are
+	// retired. Otherwise that limit might never be reached, and idle files would keep all mappings.
 	if n > 0 && all.touched.Add(int64(n)) > roundBytes {
 		all.retireAll()
 	}
@@ -121,7 +124,7 @@ func (all *mappings) create(file *resource[vfs.File], end int64) *mapping {
 
 func (all *mappings) retireAll() {
 	if all.touched.Swap(0) <= roundBytes {
-		return // another reader has ended the round
+		return // another reader has already retired the mappings
 	}
 	all.round.Add(1)
 	all.refused.Store(false)
@@ -134,8 +137,8 @@ func (all *mappings) retireAll() {
 	}
 }
 
-// end ends the file's current mapping, so that the kernel can drop its pages from the page cache.
-// The next reader makes a new mapping.
+// end retires the file's current memory mapping, so that the kernel can drop its pages from the
+// page cache. The next reader makes a new mapping.
 func (s *mapSlot) end() {
 	if m := s.current.Load(); m != nil {
 		m.end()
@@ -170,8 +173,8 @@ func (m *mapping) release() {
 	}
 }
 
-// recordRead records a read of the bytes [pos, end), and estimates how much resident memory that read
-// adds.
+// recordRead records a read of the bytes [pos, end), and estimates how much resident memory that
+// read adds.
 func (m *mapping) recordRead(pos, end int64) (added int) {
 	for i := pos / touchBytes; i*touchBytes < end; i++ {
 		word, bit := &m.touched[i/32], uint32(1)<<(i%32)

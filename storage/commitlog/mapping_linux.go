@@ -30,8 +30,8 @@ func mapFile(f *os.File, n int64) (b []byte, err error) {
 // unmap ignores the error, because munmap cannot fail for a whole mapping.
 func unmap(b []byte) { _ = unix.Munmap(b) }
 
-// releaseResidentPages removes a mapping's pages from the process's resident memory. They stay in the page
-// cache, from where a later read maps them again.
+// releaseResidentPages removes a mapping's pages from the process's resident memory. They stay in
+// the page cache, from where a later read maps them again.
 func releaseResidentPages(b []byte) { _ = unix.Madvise(b, unix.MADV_DONTNEED) }
 
 // loadPages maps the pages of b[pos:end] in advance, and returns an error where touching them would

@@ -26,7 +26,7 @@ import (
 type Move struct {
 	l        *Log
 	to       vfs.FS
-	tmp      string // directory of the copy
+	tmp      string // the temporary directory that receives the copy
 	copied   map[*segment]int64
 	throttle func(n int64) error // limits the rate of the copy; nil for no limit
 }
@@ -56,7 +56,8 @@ type MoveHooks struct {
 }
 
 // Copy copies the log until at most finalCopyBytes are missing or moveRounds have passed. A
-// throttled move has no limit of rounds. A segment that is deleted meanwhile is no error.
+// throttled move ignores moveRounds and copies until it has caught up. A segment that is deleted
+// meanwhile is no error.
 func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
 	m.throttle = h.Pace
 	defer func() { m.throttle = nil }() // Complete must not be throttled, because appends wait for it
@@ -73,7 +74,7 @@ func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
 	return nil
 }
 
-// copyMissingBytes copies and syncs the missing bytes.
+// copyMissingBytes copies and syncs the bytes of the log that the new directory still lacks.
 func (m *Move) copyMissingBytes(ctx context.Context) error {
 	for _, s := range m.l.segments.all() {
 		if err := m.copySegment(ctx, s); err != nil {
@@ -185,9 +186,10 @@ func (m *Move) copyMetadata(id uuid.UUID) error {
 	return files.WritePartitionMetadata(m.to, m.tmp, files.PartitionMetadata{TopicID: id})
 }
 
-// Complete copies the rest, calls change to rename the directories, and switches the log to the directory that o
-// describes. Appends wait until both renames are durable, so that recovery never looks for a later record in the old
-// directory. If change fails, the log stays where it is.
+// Complete copies the remaining bytes, calls the function change to rename the directories, and
+// switches the log to the directory that o describes. Appends wait until both renames are durable,
+// so that recovery never looks for a later record in the old directory. If change fails, the log
+// stays where it is.
 func (m *Move) Complete(ctx context.Context, o Options, change func() error) error {
 	l := m.l
 	l.syncing.Lock()
@@ -200,7 +202,8 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 	if err := errors.Join(l.health.check(), m.copyMissingBytes(ctx), m.removeStaleCopies()); err != nil {
 		return err
 	}
-	err := errors.Join(m.writeProducerSnapshot(), m.copyDeletedSegmentState(), l.gaps.copyTo(m.to, m.tmp), l.removals.copyTo(m.to, m.tmp))
+	err := errors.Join(m.writeProducerSnapshot(), m.copyDeletedSegmentState(), l.gaps.copyTo(m.to, m.tmp),
+		l.removals.copyTo(m.to, m.tmp))
 	if err != nil {
 		return err
 	}
@@ -239,8 +242,8 @@ func (m *Move) writeProducerSnapshot() error {
 	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeSnapshot(m.l.writer.mu.producers))
 }
 
-// copyDeletedSegmentState copies the two files that describe deleted segments: the producer snapshot at the
-// first segment, and the archived leader epochs.
+// copyDeletedSegmentState copies the two files that describe deleted segments: the producer
+// snapshot at the first segment, and the archived leader epochs.
 func (m *Move) copyDeletedSegmentState() error {
 	from := m.l.dir()
 	for _, path := range []string{from.snapshotPath(m.l.segments.all()[0].base), from.archivedEpochsPath()} {

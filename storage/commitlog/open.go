@@ -79,7 +79,8 @@ type loader struct {
 	o   *Options   // nil once the log is loaded
 }
 
-// restoreOffsets sets the offsets of a log that is not loaded to those in the clean shutdown marker.
+// restoreOffsets sets the offsets of a log that is not loaded to those in the clean shutdown
+// marker.
 func (ld *loader) restoreOffsets(e Ends) {
 	l := ld.log
 	l.start.Store(e.Start)
@@ -135,7 +136,7 @@ func (ld *loader) loadOnce() error {
 	return l.health.check()
 }
 
-// load recovers the log and publishes the result.
+// load recovers the log and makes its segments and offsets visible to readers.
 func (ld *loader) load() error {
 	l := ld.log
 	r, err := recoverLog(ld.o, l.dir(), l.gaps, &l.health)
@@ -152,14 +153,17 @@ func (ld *loader) load() error {
 	return nil
 }
 
-// publishRecovered publishes the recovered state.
+// publishRecovered makes the segments, offsets and producers that recovery has found the state of
+// the log.
 func (ld *loader) publishRecovered(r *recovery) error {
 	l, o := ld.log, ld.o
-	// Then the next sync writes the file, which is cheaper for many logs.
+	// Leave the writing of the leader epoch file to the next sync, which is cheaper when many logs are
+	// opened.
 	epochsDirty := r.epochsNew && o.Durable
 	if r.epochsNew && !epochsDirty {
 		err := files.WriteEpochFile(l.fs(), l.dir().epochPath(), r.epochs)
-		// On a full disk the file waits, and so does the recovery point.
+		// On a full disk a later sync writes the leader epoch file, and the recovery point does not move
+		// until then.
 		if epochsDirty = files.IsDiskFull(err); err != nil && !epochsDirty {
 			return err
 		}

@@ -21,7 +21,7 @@ const evictUnit = 2 << 20
 // Evictions switches the eviction of pages on for all logs of a FileCache, and counts it.
 type Evictions struct {
 	On             atomic.Bool
-	Written, Stale atomic.Int64 // bytes evicted behind appends, and behind readers of old records
+	Written, Stale atomic.Int64 // bytes evicted after they were appended, and after a reader of old records passed them
 }
 
 // bytePos is a byte position in a log: the base offset of a segment, and a position in its file. It
@@ -53,7 +53,8 @@ func endPos(segs []*segment) bytePos {
 	return bytePos{last.base, last.size.Load()}
 }
 
-// posInSegment returns the position of p in s: 0 if p lies before s, and its size if p lies after it.
+// posInSegment returns the position of p in s: 0 if p lies before s, and the segment's size if p
+// lies after it.
 func (p bytePos) posInSegment(s *segment) int64 {
 	size := s.size.Load()
 	switch {
@@ -129,7 +130,8 @@ func (s *segment) evict(from, to int64) bool {
 	return true
 }
 
-// inPageCache reports whether the byte at p is in the page cache. It returns true if it cannot find out.
+// inPageCache reports whether the byte at p is in the page cache. It returns true if it cannot find
+// out.
 func inPageCache(segs []*segment, p bytePos) bool {
 	s := segs[segmentOf(segs, p.base)]
 	f, err := s.file.acquire()

@@ -21,8 +21,8 @@ const (
 	// probeDistance is how far ahead of a reader the page cache is checked. It lies beyond the
 	// kernel's read-ahead, so a page that is cached there was not loaded for this reader.
 	probeDistance = 16 << 20
-	// handOverBytes is the distance within which a reader evicts nothing, and leaves that to
-	// another reader that follows it.
+	// handOverBytes is a distance in the log. If a second reader follows within that distance, the
+	// first reader evicts no pages and leaves that to the second.
 	handOverBytes = 128 << 20
 )
 
@@ -42,11 +42,11 @@ type readerTracker struct {
 // trackedReader is what a readerTracker knows about one reader.
 type trackedReader struct {
 	reader uint64
-	at     bytePos // where its last read began
-	end    int64   // the position at which that read ended, in the same segment
-	readAt int64   // time of that read: wall clock, ms
+	at     bytePos // where the reader's last read began
+	end    int64   // the position at which the last read ended, in the same segment
+	readAt int64   // time of the last read: wall clock, ms
 
-	unchecked int64 // bytes that it has read since its last check of the page cache
+	unchecked int64 // bytes read since the reader's last check of the page cache
 	// The reader loads the bytes from coldFrom to coldTo from the disk, and evicts them once it has
 	// passed them.
 	coldFrom, coldTo bytePos
@@ -76,7 +76,7 @@ func (ps *readerTracker) limitToSlowest(to bytePos, now time.Time) bytePos {
 // noteRead records that a reader reads n bytes of s from pos on, and reports whether it loads
 // records from the disk. Such a reader evicts them behind itself, or it would push out the records
 // that everybody else needs. Records that it finds in the page cache stay there. caughtUp says that
-// the read takes all that s has for this reader.
+// the read reaches the end of what this reader may read in s.
 func (r *reader) noteRead(reader uint64, s *segment, pos, n int64, caughtUp bool) (cold bool) {
 	cache := r.dir().cache
 	if n <= batch.HeaderSize || !cache.Evictions.On.Load() { // a read of a single header does not count
@@ -172,9 +172,9 @@ func (ps *readerTracker) addLocked(read trackedReader) (added bool) {
 	return added
 }
 
-// recordDiskRead records that a reader will load the bytes up to position ahead from the disk. It returns
-// the position from which the reader should now evict. ok is false if there is nothing to evict, or
-// if another reader follows closely and takes over the eviction.
+// recordDiskRead records that a reader will load the bytes up to position ahead from the disk. It
+// returns the position from which the reader should now evict. ok is false if there is nothing to
+// evict, or if another reader follows closely and takes over the eviction.
 func (ps *readerTracker) recordDiskRead(segs []*segment, read trackedReader, ahead bytePos) (from bytePos, ok bool) {
 	at := read.at
 	ps.mu.Lock()

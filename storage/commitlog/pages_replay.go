@@ -16,23 +16,25 @@ import (
 // limit and all waiting are the caller's. Storage must not sleep while it sends a response, because
 // a slow response runs into the client's timeout.
 
-// tailReadTimeout is how long reads count as replays after somebody has read the newest records of a log.
+// tailReadTimeout is how long reads of uncached records stay rate-limited after a client has read
+// the newest records of any log.
 const tailReadTimeout = time.Second
 
 // Replay limits the size of a read if that read turns out to be a replay of uncached records.
 type Replay struct {
-	// Allowed is the most bytes that a replay gets. If it is positive, the first batch is returned
-	// whole even if it is larger.
+	// Allowed is the most bytes that a read of uncached records gets. If it is positive, the first
+	// batch is returned whole even if it is larger.
 	Allowed int
-	// Ongoing says that the reader's last read of this log was a replay.
+	// Ongoing says that the reader's last read of this log was a replay: a rate-limited read of
+	// uncached records.
 	Ongoing bool
 	// Wanted is a result: if the read is a replay, it is set to the bytes that the read would have
 	// got without the limit.
 	Wanted int
 }
 
-// isThrottled reports whether the read belongs to an ongoing replay that has no allowance left. Such a
-// read only finds out whether the reader must still wait.
+// isThrottled reports whether the reader is replaying uncached records and has used up its
+// allowance of bytes. Such a read only finds out whether the reader must still wait.
 func (l *Replay) isThrottled() bool { return l != nil && l.Ongoing && l.Allowed <= 0 }
 
 func (c *FileCache) noteTailRead(nowMillis int64) {
@@ -46,7 +48,7 @@ func (c *FileCache) noteTailRead(nowMillis int64) {
 // bytes end.
 func (r *reader) limitReplay(l *Replay, s *segment, f vfs.File, b locatedBatch, n, limit int64) (int64, error) {
 	sinceTail := time.Duration(r.o.Wall().UnixMilli()-s.file.cache.lastTailRead.Load()) * time.Millisecond
-	nearEnd := limit-b.pos <= coldChunkBytes // spares the readers at the tail a check of the page cache
+	nearEnd := limit-b.pos <= coldChunkBytes // saves readers of the newest records a page cache check
 	if sinceTail.Abs() >= tailReadTimeout || nearEnd || !needsDisk(f, b.pos+n, limit, l.Ongoing) {
 		return n, nil
 	}
@@ -54,7 +56,7 @@ func (r *reader) limitReplay(l *Replay, s *segment, f vfs.File, b locatedBatch, 
 	if l.Allowed <= 0 {
 		return 0, nil
 	}
-	if b.size == 0 { // the batch was found by a hint, so its header was not read
+	if b.size == 0 { // the batch's position was cached, so its header was not read
 		var err error
 		if b, _, err = s.batchAt(b.pos, limit); err != nil {
 			return 0, err

@@ -7,8 +7,9 @@ import "time"
 // memory.
 const windowAge = time.Minute
 
-// Window is the newest bytes of a busy log that are still in the page cache. Its owner trims it, so
-// that appends reuse those pages instead of taking fresh ones. It is for one goroutine.
+// Window is the newest bytes of a busy log that are still in the page cache. The caller evicts the
+// oldest of them with Trim, so that appends reuse those pages instead of taking fresh ones. A
+// Window is not safe for concurrent use.
 type Window struct {
 	l        *Log
 	from     bytePos
@@ -44,7 +45,7 @@ func (w *Window) Trim(n int64) int64 {
 	if c.Compact { // compaction will read all these records
 		return 0
 	}
-	needed := l.stableOffset() // followers in the ISR and consumers at read_committed still need the rest
+	needed := l.stableOffset() // in-sync followers and read_committed consumers still need later records
 	if c.Archive.Exists || c.Archive.Tiered {
 		needed = min(needed, c.Archive.End)
 	}

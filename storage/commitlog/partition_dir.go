@@ -32,7 +32,7 @@ func newPartitionDir(l *Log, o *Options) *partitionDir {
 		steps: o.Steps, full: o.Full, stalled: o.Stalled,
 		beforeTruncate: o.BeforeTruncate, trimmed: o.OnTrimmed, offline: o.Offline,
 	}
-	if before := l.dir(); before != nil { // the log is moving, and keeps its cache
+	if before := l.dir(); before != nil { // the log is moving to another directory, and keeps its file cache
 		d.cache = before.cache
 	}
 	d.path = d.cache.paths.store(o.Dir)

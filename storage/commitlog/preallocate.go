@@ -10,7 +10,8 @@ import (
 const (
 	// reserveFrom is the segment size below which no blocks are reserved.
 	reserveFrom = 1 << 20
-	// reserveStep bounds one allocation, during which the kernel blocks writes to the file.
+	// reserveStep bounds one allocation of disk blocks, during which the kernel blocks writes to the
+	// file.
 	reserveStep = 16 << 20
 	// unpaddedEnd is how many bytes before segment.bytes the padding stops, so that a roll has no
 	// zeros to remove. For small segments it is an eighth of segment.bytes.
@@ -29,11 +30,11 @@ const (
 type preallocation struct {
 	used   atomic.Bool  // the file may have reserved blocks or zeros after its last batch, and needs a trim
 	block  atomic.Int64 // writes are padded to a multiple of it; 0 for no padding
-	padded atomic.Int64 // end of the zeros
+	padded atomic.Int64 // the file position at which the padding zeros end
 
 	mu struct { // serializes reserving and trimming; an ordinary append never takes it
 		sync.Mutex
-		reserved int64 // end of the reserved blocks
+		reserved int64 // the file position at which the reserved disk blocks end
 	}
 }
 

@@ -49,8 +49,8 @@ func (l *Log) Read(o ReadOptions) (Slice, error) {
 //
 // A read returns a range of a file (Slice) and not the bytes, so that the records can go to a
 // socket without passing through this process's heap. Reads therefore verify no checksums; that is
-// left to the client, to recheck and to the scrubber. A reader at the end of the log usually needs
-// no search either, because hints remembers where the last reads ended.
+// left to the client, to verifyBatchesFrom and to the scrubber. A reader at the end of the log
+// usually needs no search either, because positionHints remembers where the last reads ended.
 type reader struct {
 	*state
 	hints   positionHints
@@ -131,8 +131,8 @@ func (r *reader) slice(s *segment, b locatedBatch, limit, before int64, o ReadOp
 	return Slice{file: s.file, pos: b.pos, n: int(n), cold: cold}, nil
 }
 
-// readLimitPos returns the position in segment i at which a read must stop: the end of the last batch
-// whose offsets are all less than before. end is the log end offset that the caller saw.
+// readLimitPos returns the position in segment i at which a read must stop: the end of the last
+// batch whose offsets are all less than before. end is the log end offset that the caller saw.
 func (r *reader) readLimitPos(segs []*segment, i int, before, end int64) (int64, error) {
 	s := segs[i]
 	if i+1 < len(segs) && before >= segs[i+1].base {
@@ -140,7 +140,7 @@ func (r *reader) readLimitPos(segs []*segment, i int, before, end int64) (int64,
 	}
 	size := s.size.Load()
 	if before == end && i+1 == len(segs) && r.pendingEnd.Load() == end {
-		return size, nil // no append has changed the segment's size since the caller read end
+		return size, nil // no append has changed the segment's size since the caller read the log end
 	}
 	if pos, ok := r.hints.get(s, before); ok {
 		return pos, nil
@@ -153,7 +153,8 @@ func (r *reader) readLimitPos(segs []*segment, i int, before, end int64) (int64,
 	return b.pos, nil
 }
 
-// locate finds the batch that holds offset. It tries the hints before the index.
+// locate finds the batch that holds offset. It tries the cached end positions of recent reads
+// before the index.
 func (r *reader) locate(s *segment, offset, limit int64) (locatedBatch, bool, error) {
 	if pos, ok := r.hints.get(s, offset); ok && pos < limit {
 		b, ok, err := s.batchAt(pos, limit)
@@ -180,8 +181,8 @@ func (s *segment) batchAt(pos, limit int64) (locatedBatch, bool, error) {
 	return locate(h, pos), true, nil
 }
 
-// positionHints caches the positions at which recent reads ended, for readers at the end of the log. A reader skips the cache if
-// it is locked.
+// positionHints caches the positions at which recent reads ended, for readers at the end of the
+// log. A reader skips the cache if it is locked.
 type positionHints struct {
 	sync.Mutex
 	items []positionHint // nil until the log is read
@@ -226,7 +227,7 @@ func (h *positionHints) put(s *segment, offset, pos int64) {
 	h.next = (h.next + 1) % len(h.items)
 }
 
-// forget drops all hints, which would keep replaced segments alive.
+// forget drops all cached read positions, which would keep replaced segments in memory.
 func (h *positionHints) forget() {
 	h.Lock()
 	defer h.Unlock()

@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	recheckAfter    = 8           // number of reads from one offset that cause a check
-	recheckInterval = time.Second // least time between two checks of one log
-	recheckBytes    = 1 << 20     // bytes that one check verifies after the first batch
+	recheckAfter    = 8           // number of reads from one offset after which its checksums are verified
+	recheckInterval = time.Second // least time between two such verifications in one log
+	recheckBytes    = 1 << 20     // bytes that one verification covers after the first batch
 )
 
 // repeatedReads notices that an offset is read repeatedly. Reads do not verify checksums, but a client or follower

@@ -20,9 +20,9 @@ type TimeOffset struct {
 // when they were appended.
 const maxUnpacked = 0
 
-// OffsetForTime finds the first record below before whose timestamp is at least timestamp; false when there is none.
-// The result is that record, not the batch it is in. Like MaxTimestamp it searches from LocalStart
-// on.
+// OffsetForTime finds the first record that has at least the given timestamp, among the offsets
+// less than the parameter before. It returns false if there is none. The result is the record's own
+// offset, not that of its batch. Like MaxTimestamp it searches from LocalStart on.
 func (l *Log) OffsetForTime(timestamp, before int64) (TimeOffset, bool, error) {
 	if err := l.Load(); err != nil {
 		return TimeOffset{}, false, err
@@ -46,8 +46,8 @@ func (l *Log) MaxTimestamp() (TimeOffset, bool, error) {
 	})
 }
 
-// findMaxTimestamp finds the first record with the largest timestamp. It takes that timestamp from the
-// indexes or, if scan is true, from the batch headers. The indexes can mislead: they also count
+// findMaxTimestamp finds the first record with the largest timestamp. It takes that timestamp from
+// the indexes or, if scan is true, from the batch headers. The indexes can mislead: they also count
 // batches that compaction has emptied, whose timestamp no record has.
 func (r *reader) findMaxTimestamp(scan bool) (TimeOffset, bool, error) {
 	start, end := r.start.Load(), r.end.Load()
@@ -175,7 +175,7 @@ func (s *segment) timePosition(timestamp, start int64) (int64, error) {
 		return s.size.Load(), err
 	}
 	if ok && from > start && (b.base > from || b.maxTime != e.Timestamp) {
-		return 0, errIndexWrong // the batch that the entry is about has another timestamp
+		return 0, errIndexWrong // the batch that the index entry points to has another timestamp
 	}
 	return b.pos, nil
 }

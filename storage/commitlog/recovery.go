@@ -40,7 +40,7 @@ type recovery struct {
 	indexFiles      []int64 // the base of each offset index and each time index, ascending
 	strayTxnIndexes []int64 // base offsets of transaction indexes whose segment was lost in a power cut
 
-	removedBelow int64 // the stored offset of Removals; -1 if its file is missing
+	removedBelow int64 // the offset below which tombstones were removed; -1 if its file is missing
 
 	snapshotAt  int64 // offset of the snapshot that was used
 	epochsNew   bool  // the epoch file has to be written
@@ -48,8 +48,9 @@ type recovery struct {
 	renamed     bool  // the directory has changed and must be synced
 	scannedFrom int64 // the offset from which recovery has verified every batch
 
-	// The base offsets of the last segment and of the last batch that have an accepted gap before
-	// them. If the log has no gap marks yet, markKnownGaps stores these offsets as its marks.
+	// lastSegmentGap and lastJump are the base offsets of the last segment and of the last batch that
+	// follow an accepted gap in the offsets. If the log has not recorded its gaps yet, markKnownGaps
+	// records these two offsets.
 	lastSegmentGap, lastJump int64
 	compacted                bool // a batch was shrunk by compaction or follows a gap
 }
@@ -57,7 +58,8 @@ type recovery struct {
 // recoverLog reads from a partition's directory what is needed to append and read. After an error,
 // the result is good only for closing the segments that it may have opened.
 func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*recovery, error) {
-	r := &recovery{completenessCheck: completenessCheck{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable, removedBelow: -1}
+	r := &recovery{completenessCheck: completenessCheck{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable,
+		removedBelow: -1}
 	if err := r.listSegments(); err != nil {
 		return r, err
 	}
@@ -88,7 +90,8 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 	return r, nil
 }
 
-// listSegments finds the segments, makes the first one in a new directory, and removes what an interrupted change left behind.
+// listSegments finds the segments, makes the first one in a new directory, and removes what an
+// interrupted change left behind.
 func (r *recovery) listSegments() error {
 	if r.o.Empty {
 		s, err := r.dir.createSegment(0)
@@ -178,8 +181,8 @@ func (d *partitionDir) existingSegment(base int64, i fs.FileInfo) (*segment, err
 	return s, nil
 }
 
-// noteExistingIndexFiles notes whether both index files of the active segment exist. While that segment is
-// too small for an index entry, syncs then need not open them.
+// noteExistingIndexFiles notes whether both index files of the active segment exist. While that
+// segment is too small for an index entry, syncs then need not open them.
 func (r *recovery) noteExistingIndexFiles() {
 	s, n := r.segs[len(r.segs)-1], len(r.indexFiles)
 	s.mem.Load().written.found = n >= 2 && r.indexFiles[n-2] == s.base && r.indexFiles[n-1] == s.base

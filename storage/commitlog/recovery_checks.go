@@ -19,7 +19,8 @@ func (r *recovery) reportPossibleLoss(format string, args ...any) error {
 	return r.o.OnDoubt(reason)
 }
 
-// mayHaveGaps reports whether compaction may have left gaps without marks.
+// mayHaveGaps reports whether compaction may have left offset gaps that no file records, as Kafka's
+// compaction does.
 func (r *recovery) mayHaveGaps() bool {
 	return !r.o.Tracked && (r.o.Config.Compact || r.o.Cleaned > 0 || r.compacted)
 }
@@ -36,8 +37,8 @@ func (r *recovery) checkEmpty() error {
 	return nil
 }
 
-// checkClosedSegments checks that the log begins where it should, and that none of its first n segments has
-// an unexplained gap after it.
+// checkClosedSegments checks that the log begins where it should, and that none of its first n
+// segments has an unexplained gap after it.
 func (r *recovery) checkClosedSegments(n int) error {
 	if bad := r.checkStart(); bad != nil {
 		return bad
@@ -75,7 +76,8 @@ func (r *recovery) checkClosedSegment(s *segment, next int64) error {
 	if t.next == next {
 		return nil
 	}
-	// Accept the gap: the topic may once have been compacted by a program that writes no gap marks.
+	// Accept the gap: the topic may once have been compacted by a program that does not record its
+	// offset gaps, such as Kafka.
 	r.lastSegmentGap = next
 	if r.o.Clean || r.mayHaveGaps() {
 		return nil
@@ -108,8 +110,8 @@ func (r *recovery) checkRecovered() error {
 	return nil
 }
 
-// markKnownGaps removes stale files and writes gap marks for the gaps that the log has now. From
-// then on any other gap is damage.
+// markKnownGaps removes stale files and records the offset gaps that the log has now as intended.
+// From then on any other gap is damage.
 func (r *recovery) markKnownGaps() error {
 	fsys, dir := r.o.FS, r.o.Dir
 	first, last := r.segs[0].base, r.segs[len(r.segs)-1].base
@@ -122,7 +124,7 @@ func (r *recovery) markKnownGaps() error {
 		err = errors.Join(err, fsys.Remove(files.SegmentPath(dir, base, files.SuffixTxn)), fsys.SyncDir(dir))
 	}
 	for _, base := range r.orphans {
-		if base != first { // if it is the first base, recovery has just created that segment anew
+		if base != first { // recovery has just created a new segment at the first base offset
 			err = errors.Join(err, removeFiles(fsys, dir, base), fsys.SyncDir(dir))
 		}
 	}

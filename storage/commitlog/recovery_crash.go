@@ -47,7 +47,7 @@ func (r *recovery) recoverFromCrash() error {
 			return err
 		}
 		if i+1 < len(r.segs) {
-			if err := r.segs[i].close(); err != nil { // the index then stays in memory
+			if err := r.segs[i].close(); err != nil { // after an error the segment's index stays in memory
 				r.o.Logger.Warn("index of a closed segment not written", "segment", r.segs[i].stem, "err", err)
 			}
 		}
@@ -56,9 +56,9 @@ func (r *recovery) recoverFromCrash() error {
 	return r.checkRecovered()
 }
 
-// resumeRolls finishes rolls that the crash interrupted, as far as the scan from the recovery point
-// does not; see finishRolls. It syncs the directory before any segment gets index files, and
-// removes the padding of a segment that ends exactly at the recovery point.
+// resumeRolls completes the segment rolls that a crash interrupted, unless the scan from the
+// recovery point will do so; see finishRolls. It syncs the directory before any segment gets index
+// files, and removes the padding of a segment that ends exactly at the recovery point.
 func (r *recovery) resumeRolls(recoveryPoint int64) error {
 	i := segmentOf(r.segs, recoveryPoint)
 	if i+1 < len(r.segs) && !r.o.Durable {
@@ -91,7 +91,7 @@ func (r *recovery) resumeRolls(recoveryPoint int64) error {
 		}
 		s.size.Store(t.pos)
 	}
-	return r.health.syncDirFailed(f.Sync()) // sync even if the killed process has done the trim
+	return r.health.syncDirFailed(f.Sync()) // sync even if the killed process has already truncated the padding
 }
 
 // recoverSegment verifies the batches of segment i from the recovery point on, truncates a torn
@@ -173,7 +173,7 @@ func (s *scan) skipBelow(offset int64) error {
 // errSyncFirst refuses a log that cannot be recovered with Options.SyncFollows.
 var errSyncFirst = errors.New("the log must be synced before it is recovered")
 
-// maxRewriteBytes is the longest tail that rewriteTail writes again.
+// maxRewriteBytes is the most bytes above the recovery point that rewriteTail writes again.
 const maxRewriteBytes = 16 << 10
 
 // rewriteTail ensures, like bypassCache, that the bytes that recovery reads are on the disk. It
@@ -286,8 +286,8 @@ func (r *recovery) recoverGapAfter(i int) error {
 }
 
 // truncateTornTail truncates segment i after its last valid batch and drops all later segments, if
-// the remaining bytes are an incomplete write. Otherwise they are damage, and it returns bad, the
-// error of the batch at t.
+// the remaining bytes are an incomplete write. Otherwise they are damage, and it returns its
+// parameter bad, which is the error of the invalid batch at t.
 func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error {
 	s, later := r.segs[i], r.segs[i+1:]
 	rest, err := s.readBadTail(f, t)
@@ -313,8 +313,9 @@ func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error 
 	return nil
 }
 
-// mayTruncate returns nil if the bad tail and the later segments may be removed. Otherwise it
-// returns the damage, which is usually bad.
+// mayTruncate returns nil if the bytes from the first invalid batch on, and the later segments, may
+// be removed. Otherwise it returns the error that describes the damage, which is usually its
+// parameter bad.
 func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error {
 	var c *files.CorruptError
 	if rest.next < r.scannedFrom || errors.As(bad, &c) && c.Intact {

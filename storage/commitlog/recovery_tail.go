@@ -16,9 +16,9 @@ import (
 // drop all acknowledged records after one damaged byte (Protocol-Aware Recovery, FAST 18).
 //
 // They ask what the crash can have left. A killed process leaves at most one incomplete batch at
-// the end of the file (interrupted). A power cut can also leave holes: sectors that were never
-// written and read as zeros, perhaps with valid batches after them (lostInPowerCut). If the
-// checksum shows that a batch was once written whole, it is damage (written).
+// the end of the file (isInterruptedWrite). A power cut can also leave holes: sectors that were
+// never written and read as zeros, perhaps with valid batches after them (lostInPowerCut). If the
+// checksum shows that a batch was once written whole, it is damage (wasFullyWritten).
 type badTail struct {
 	tail
 	s         *segment
@@ -31,7 +31,8 @@ type badTail struct {
 	sectors []byte
 }
 
-// maxTailBytes bounds badTail.p.
+// maxTailBytes limits how many bytes after the first invalid batch recovery reads into memory
+// (badTail.p).
 const maxTailBytes = 128 << 20
 
 func (s *segment) readBadTail(f vfs.File, t tail) (b *badTail, err error) {
@@ -67,7 +68,8 @@ func trailingZeros(f vfs.File, pos, end int64) (int64, error) {
 	return pos, nil
 }
 
-// isAllZeros reports whether the tail is only zeros: space that was allocated in advance.
+// isAllZeros reports whether the bytes after the last valid batch are only zeros: space that was
+// allocated in advance.
 func (b *badTail) isAllZeros() bool { return b.zeros == b.pos }
 
 // endsAtPage reports whether the written bytes end at a page boundary, as they do when a write is interrupted.
@@ -84,14 +86,14 @@ func (b *badTail) batchEnd() int64 {
 	return b.pos + max(batch.HeaderSize, 12+int64(int32(binary.BigEndian.Uint32(b.p[8:]))))
 }
 
-// hasHeader reports whether the tail begins like a batch.
+// hasHeader reports whether the bytes after the last valid batch begin like a batch header.
 func (b *badTail) hasHeader() bool {
 	return len(b.p) >= batch.HeaderSize && batch.Batch(b.p).Magic() == 2
 }
 
-// wasFullyWritten reports whether the checksum proves that the whole batch was written. That is so if the
-// checksum matches, so that the damage lies in the header fields before it, or if one flipped bit
-// explains the difference.
+// wasFullyWritten reports whether the checksum proves that the whole batch was written. That is so
+// if the checksum matches, so that the damage lies in the header fields before it, or if one
+// flipped bit explains the difference.
 func (b *badTail) wasFullyWritten() bool {
 	if len(b.p) < batch.MinSize {
 		return false
@@ -128,13 +130,14 @@ func (b *badTail) incomplete(unit int64) bool {
 	return b.nextValid == b.size && end < b.batchEnd() && (end < b.pos+batch.HeaderSize || b.hasHeader())
 }
 
-// isInterruptedWrite reports whether a killed process can have left the tail.
+// isInterruptedWrite reports whether the invalid bytes at the segment's end can come from a write
+// that a killed process left unfinished.
 func (b *badTail) isInterruptedWrite() bool {
 	return b.isAllZeros() || b.incomplete(pageSize) && !b.wasFullyWritten()
 }
 
-// lostInPowerCut reports whether a power cut can have left the tail. Nothing after a hole was
-// synced, so valid batches that follow a hole may be removed too.
+// lostInPowerCut reports whether a power cut can have left the invalid bytes at the segment's end.
+// Nothing after a hole was synced, so valid batches that follow a hole may be removed too.
 func (b *badTail) lostInPowerCut(later []*segment) (bool, error) {
 	switch {
 	case b.isAllZeros() || b.beginsWithHole():
@@ -212,7 +215,7 @@ func bitRot(p []byte) (at int, ok bool) {
 	}
 	b := batch.Batch(p)
 	diff := b.CRC() ^ crc32.Checksum(p[21:], castagnoli)
-	if bits.OnesCount32(diff) <= 1 { // 0 bits: the length or magic is damaged; 1 bit: the checksum itself is
+	if bits.OnesCount32(diff) <= 1 { // no bit differs: the length or magic is damaged; one bit: the checksum is
 		return 0, true
 	}
 	// A flipped bit changes the checksum by a value that depends only on the bit's distance from

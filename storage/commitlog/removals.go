@@ -27,11 +27,11 @@ const suffixRemoved = ".removed" + files.SuffixTmp
 type Removals struct {
 	log *Log
 
-	// below is one past the highest offset of a removed tombstone or marker. A follower inherits it
-	// from its leader before it appends the records around the gap. So it lies above the log's end
-	// while the follower is still copying.
+	// below is one past the highest offset of a removed tombstone or marker. A follower takes this
+	// offset from its leader before it appends the records around the gap. So the offset lies above
+	// the log's end while the follower is still copying.
 	below atomic.Int64
-	// copiedAt is the leader's version in the last response that this log has copied; 0 for none.
+	// the leader's removal version in the last copied response; 0 for none
 	copiedAt atomic.Int64
 	keepFrom atomic.Pointer[func() int64]
 
@@ -44,11 +44,12 @@ type Removals struct {
 	}
 	file struct {
 		sync.Mutex
-		stored bool // the file has the value of below; otherwise below is an estimate
+		stored bool // a file stores the offset below; otherwise that offset is an estimate
 	}
 }
 
-// Removals returns the log's record of removed tombstones and markers.
+// Removals returns the state that says how far compaction has removed tombstones and transaction
+// markers from the log.
 func (l *Log) Removals() *Removals { return l.removals }
 
 // Get returns one past the highest offset at which a tombstone or marker may be missing, and a
@@ -82,14 +83,16 @@ func (r *Removals) Inherit(below, version int64) error {
 	return nil
 }
 
-// CopiedAt returns the version of the last Inherit; 0 after a start or a truncation.
+// CopiedAt returns the leader's removal version that was last passed to Inherit. It is 0 after a
+// restart or a truncation.
 func (r *Removals) CopiedAt() int64 { return r.copiedAt.Load() }
 
 // Compacted returns the offset below which this log may lack records because later records replaced
 // them, by compaction here or on the leader from which it was copied. The log must be loaded.
 func (r *Removals) Compacted() int64 {
 	l := r.log
-	// Only committed records are compacted, but a log that Kafka wrote is marked up to its end.
+	// Only committed records are compacted. But in a log that Kafka wrote, gaps are recorded as
+	// possible up to the log end.
 	copied := min(l.gaps.skipped.get(), l.HighWatermark())
 	return min(l.End(), max(l.cleaned.Load(), l.gaps.compacted.get(), copied, r.below.Load()))
 }
@@ -105,8 +108,9 @@ func (r *Removals) keptFrom() int64 {
 	return noLimit
 }
 
-// publishNewVersion calls publish and picks a new version, both under the version's lock. Get therefore never
-// returns the old version once readers can see what publish has changed.
+// publishNewVersion calls the function publish, which removes records, and picks a new removal
+// version, both under the version's lock. Get therefore never returns the old version once readers
+// can see what publish has changed.
 func (r *Removals) publishNewVersion(publish func()) {
 	r.version.Lock()
 	defer r.version.Unlock()
@@ -114,9 +118,10 @@ func (r *Removals) publishNewVersion(publish func()) {
 	r.version.n = 1 + rand.Int64N(noLimit)
 }
 
-// load sets the offset to found, which recovery took from the file's name, or -1 if there was no
-// file. Without the file, another program may have removed tombstones wherever it compacted. The
-// same holds for a log that is not tracked, because Kafka compacts and leaves the file as it is.
+// load sets the offset below which tombstones were removed. found is the offset in the name of the
+// .removed.tmp file, or -1 if there is no such file. Without the file, another program may have
+// removed tombstones wherever it compacted. The same holds unless Options.Tracked is set, because
+// Kafka compacts and leaves the file as it is.
 func (r *Removals) load(found int64, tracked bool) error {
 	r.file.Lock()
 	defer r.file.Unlock()
@@ -131,17 +136,17 @@ func (r *Removals) load(found int64, tracked bool) error {
 	return nil
 }
 
-// raise stores a new removal offset, unless a higher one is known. raise(0) only ensures that the
-// file exists. It must precede anything that changes the result of Compacted, or the next start
-// would estimate the offset from that result.
+// raise stores a new offset below which tombstones were removed, unless a higher one is known.
+// raise(0) only ensures that the file exists. It must precede anything that changes the result of
+// Compacted, or the next start would estimate the offset from that result.
 func (r *Removals) raise(below int64) error {
 	r.file.Lock()
 	defer r.file.Unlock()
 	return r.setLocked(max(below, r.below.Load()))
 }
 
-// lowerTo lowers the removal offset to end, if it is higher. New records will be written from there
-// on, and nothing has been removed from those.
+// lowerTo lowers the offset below which tombstones were removed to the log end offset end, if it is
+// higher. New records will be written from end on, and compaction has removed none of those.
 func (r *Removals) lowerTo(end int64) error {
 	if r.below.Load() <= end {
 		return nil
@@ -151,7 +156,8 @@ func (r *Removals) lowerTo(end int64) error {
 	return r.setLocked(min(end, r.below.Load()))
 }
 
-// afterTruncation updates the record after a truncation of the log.
+// afterTruncation updates the state of removed tombstones and markers after a truncation of the
+// log.
 func (r *Removals) afterTruncation() error {
 	r.copiedAt.Store(0)
 	r.publishNewVersion(func() {})
@@ -172,13 +178,14 @@ func (r *Removals) setLocked(below int64) error {
 	if err != nil {
 		return err
 	}
-	r.below.Store(below) // the file has this name now, even if the sync fails
+	r.below.Store(below) // the file's name has the new offset now, even if the sync fails
 	err = dir.sync()
 	r.file.stored = err == nil
 	return err
 }
 
-// copyTo writes the offset into the directory that the log moves to.
+// copyTo stores the offset below which tombstones were removed in the directory that the log moves
+// to.
 func (r *Removals) copyTo(fsys vfs.FS, dir string) error {
 	r.file.Lock()
 	defer r.file.Unlock()

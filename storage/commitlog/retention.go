@@ -113,7 +113,7 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 		r.writer.mu.Unlock()
 	}
 	limits := r.limits()
-	if limits.local { // mark the log as tiered, so that a repair does not raise its start either
+	if limits.local { // record that the log is tiered, so that a repair keeps its start offset
 		if err := files.IgnoreDiskFull(r.gaps.archived.raise(r.fs(), r.path(), 1)); err != nil {
 			return err
 		}
@@ -142,10 +142,12 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 }
 
 // deleteArchived deletes the first n segments and keeps the log start offset. Unlike deleteOldest,
-// it needs disk space first, for the snapshot, the epochs and the marks that describe those
-// segments. The disk's reserve provides that space.
+// it needs disk space first, for the files that describe the deleted segments: the producer
+// snapshot, the leader epochs and the record of the offset gap. The disk's reserve provides that
+// space.
 func (r *retention) deleteArchived(segs []*segment, n int, reasons []string, now time.Time) error {
-	// After a crash, any of these may be the first segment and need its snapshot.
+	// After a crash, any of these segments may be the log's first, and would then need its producer
+	// snapshot.
 	for _, s := range segs[1 : n+1] {
 		if err := r.writeSnapshot(segs, s.base); err != nil {
 			return err
@@ -181,8 +183,8 @@ func (r *retention) writeSnapshot(segs []*segment, base int64) error {
 }
 
 // deleteOldest deletes the first n segments and raises the log start offset. On a full disk it
-// renames one of their time indexes to get the gap mark, and writes a missing snapshot only after
-// their space is free.
+// renames one of their time indexes into the file that records the deletion, and writes a missing
+// snapshot only after their space is free.
 func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now time.Time) error {
 	for _, s := range segs[1:n] { // after a crash, any of these may be the first segment and need its snapshot
 		if err := r.writeSnapshot(segs, s.base); files.IsDiskFull(err) {
@@ -217,7 +219,7 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	r.writer.mu.Unlock()
 	for _, s := range segs[:n] {
 		s.retireFully()
-		if noRoom != nil { // if this fails too, the second call of record reports the error
+		if noRoom != nil { // if this fails too, recording the deletion fails below and reports the error
 			_ = r.gaps.deleted.raiseByRenaming(r.fs(), s.stem+files.SuffixTime, base)
 		}
 	}
@@ -255,7 +257,7 @@ type expiredSegments struct {
 	reasons  []string
 }
 
-// limits are the bounds that retention enforces in one round.
+// limits are the size and the age that one run of retention enforces.
 type limits struct {
 	bytes int64         // negative for no bound
 	age   time.Duration // negative for no bound
@@ -273,9 +275,9 @@ func (r *retention) limits() limits {
 	case !c.Delete:
 		return limits{}
 	case r.start.Load() < r.localStart():
-		// The log has archived offsets although its settings do not say that it is tiered. They may
-		// come from outdated metadata, so delete nothing. Only AdvanceStart and Archive.Dropped
-		// give up archived records.
+		// The log has archived offsets although its settings do not say that it is tiered. The settings
+		// may come from outdated metadata, so delete nothing. Only AdvanceStart and Archive.Dropped give
+		// up archived records.
 		return limits{}
 	default:
 		return limits{bytes: c.RetentionBytes, age: c.RetentionAge, below: noLimit}
@@ -334,8 +336,8 @@ func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {
 	return now.UnixMilli()-t > age.Milliseconds(), nil
 }
 
-// moveToTrash moves the files of segments that have left the list to the trash. If file descriptors run
-// out, the next round of retention does the rest.
+// moveToTrash moves the files of segments that have left the list to the trash. If file descriptors
+// run out, the next run of retention does the rest.
 func (r *retention) moveToTrash(segs []*segment, reasons []string, now time.Time) error {
 	size := totalSize(segs)
 	r.segments.bytes.Add(-size)

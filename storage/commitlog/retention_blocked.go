@@ -34,7 +34,8 @@ const longTransaction = time.Hour
 // Blockage returns what blocks retention or compaction, or nil.
 func (l *Log) Blockage() *Blockage { return l.retention.blocked.Load() }
 
-// updateBlockage runs after retention. It keeps the previous result if a segment cannot be read.
+// updateBlockage records what keeps retention or compaction from shrinking the log. It runs after
+// retention, and keeps the previous result if a segment cannot be read.
 func (r *retention) updateBlockage(now time.Time) {
 	c, segs := r.config.Load(), r.segments.all()
 	var h *Blockage

@@ -52,9 +52,10 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 	return nil
 }
 
-// recordOffsetGap records a gap between the old segment and a new one at base. A follower needs that
-// when its leader's log skips more offsets than one segment can span. It syncs the old segment
-// first: recovery accepts no zeros before a gap, and would not notice a lost file below the mark.
+// recordOffsetGap records a gap between the old segment and a new one at base. A follower needs
+// that when its leader's log skips more offsets than one segment can span. It syncs the old segment
+// first: recovery accepts no zeros before a gap, and would not notice a lost file below the
+// recorded gap.
 func (w *writer) recordOffsetGap(old *segment, base int64) error {
 	if err := errors.Join(files.Sync(w.fs(), old.path), w.dir().sync()); err != nil {
 		return w.health.syncDirFailed(err)
@@ -76,7 +77,8 @@ func (l *Log) FinishRolls() error {
 	return l.finishRolls(l.segments.all())
 }
 
-// unfinishedRolls returns the closed segments among segs that finishRolls has not seen.
+// unfinishedRolls returns the closed segments among segs whose index files finishRolls has yet to
+// write.
 func unfinishedRolls(segs []*segment) []*segment {
 	last := len(segs) - 1
 	first := last
@@ -101,8 +103,8 @@ func (s *state) finishRolls(segs []*segment) error {
 	for _, old := range rolled {
 		// Frees reserved blocks; rollLocked has removed the padding.
 		_ = old.trim()
-		// Sync the trim too, or a power cut could bring the zeros back below the recovery point,
-		// where recovery does not look.
+		// Sync the truncation of the padding too, or a power cut could bring the zeros back below the
+		// recovery point, where recovery does not look.
 		old.unsynced.Store(true)
 		if old.base < segs[segmentOf(segs, s.synced.Load())].base { // later syncs begin after this segment
 			if err := old.sync(); err != nil {
@@ -148,9 +150,9 @@ func (w *writer) fits(s *segment, pending int, b batch.Batch, last int64, now ti
 		!s.mem.Load().full(c.SegmentIndexBytes)
 }
 
-// exceedsSegmentAge reports whether the active segment is older than segment.ms. It compares the timestamp of
-// the segment's first batch with maxTime, that of the next batch. If either is missing, it goes by
-// the clock.
+// exceedsSegmentAge reports whether the active segment is older than segment.ms. It compares the
+// timestamp of the segment's first batch with maxTime, that of the next batch. If either is
+// missing, it goes by the clock.
 func (w *writer) exceedsSegmentAge(s *segment, maxTime int64, now time.Time) bool {
 	c := w.config.Load()
 	limit := c.segmentAge(s).Milliseconds()

@@ -34,7 +34,7 @@ func (l *Log) Damaged() *Damage {
 	return d
 }
 
-// MarkDamaged records damage and reports whether it is the first.
+// MarkDamaged records damage and reports whether the log had no known damage before.
 func (l *Log) MarkDamaged(d Damage) bool { return l.damage.CompareAndSwap(nil, &d) }
 
 // ScrubHooks throttle and observe Log.Scrub.

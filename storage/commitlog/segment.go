@@ -26,10 +26,11 @@ type segment struct {
 	file *resource[vfs.File]
 	size atomic.Int64 // bytes of complete batches; readers see no more
 
-	// The index is in mem while the segment is active and in disk once it is closed. disk is loaded on first use.
+	// The field mem has the index while the segment is active, and the field disk once it is closed.
+	// The latter is loaded on first use.
 	mem  atomic.Pointer[memIndex]
 	disk atomic.Pointer[diskIndex]
-	mu   sync.Mutex // held while disk is loaded, and while index files are written
+	mu   sync.Mutex // held while the on-disk index is loaded, and while index files are written
 
 	unsynced      atomic.Bool  // the .log file has unsynced bytes
 	unsyncedBytes atomic.Int64 // an estimate of how many bytes are unsynced
@@ -47,7 +48,7 @@ type segment struct {
 	prealloc preallocation
 	rolled   atomic.Bool // the segment is closed, but finishRolls has not processed it yet
 
-	// Only the writer uses these.
+	// Only the goroutine that appends uses these fields.
 	firstTime int64 // largest timestamp of the first batch, -1 while there is none
 	created   int64 // when the segment was created, or last modified if it was found on disk: wall clock, ms
 }
@@ -105,7 +106,8 @@ func (d *partitionDir) createFirstSegment(base int64) (*segment, error) {
 	return s, nil
 }
 
-// locatedBatch is the file position and the main header fields of a batch that was found in a segment.
+// locatedBatch is the file position and the main header fields of a batch that was found in a
+// segment.
 type locatedBatch struct {
 	pos, size  int64
 	base, next int64
@@ -146,7 +148,7 @@ var errIndexWrong = errors.New("the segment's index contradicts the log")
 
 func (s *segment) findIn(f vfs.File, offset, limit int64) (locatedBatch, bool, error) {
 	e, indexed, err := s.lookup(offset - s.base)
-	// The entry is for a batch that was appended after the caller chose its limit.
+	// The index entry is for a batch that was appended after the caller chose its limit.
 	for err == nil && indexed && int64(e.Pos) >= limit {
 		e, indexed, err = s.lookup(int64(e.Rel) - 1)
 	}
@@ -230,7 +232,7 @@ func isUnreadableIndex(err error) bool {
 	return fault || errors.Is(err, fs.ErrNotExist) || errors.Is(err, errShortIndex)
 }
 
-// readMapped passes an index file to read, unless it has no entries.
+// readMapped passes an index file to the function read, unless the file has no entries.
 func readMapped(file *resource[vfs.Mapping], entries int, read func([]byte)) error {
 	if entries == 0 {
 		return nil

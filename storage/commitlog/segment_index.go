@@ -77,8 +77,8 @@ func (s *segment) rebuildIndex(f vfs.File) error {
 	return nil
 }
 
-// indexReplacedSegment builds an index in memory for the remaining readers of a replaced segment. It leaves
-// the index files alone, because they may already belong to the replacement.
+// indexReplacedSegment builds an index in memory for the remaining readers of a replaced segment.
+// It leaves the index files alone, because they may already belong to the replacement.
 func (s *segment) indexReplacedSegment(f vfs.File) error {
 	x := newMemIndex()
 	_, err := s.extendIndex(x, f, 0, s.base, s.size.Load())
@@ -173,8 +173,8 @@ func (s *segment) tooSmallForEntry(size int64) bool {
 	return size <= int64(s.dir.log.config.Load().IndexIntervalBytes)
 }
 
-// indexMatchesLog verifies the last offset entry against the log, and also the time entry t unless its
-// timestamp is negative.
+// indexMatchesLog verifies the last offset entry against the log, and also the time entry t unless
+// its timestamp is negative.
 func (s *segment) indexMatchesLog(f vfs.File, offsets []files.OffsetEntry, size int64, t files.TimeEntry) bool {
 	last := offsets[len(offsets)-1]
 	sc := newScan(f, s.path, int64(last.Pos), size, s.base, lookupChunk)
@@ -200,9 +200,9 @@ func (s *segment) indexMatchesLog(f vfs.File, offsets []files.OffsetEntry, size 
 	}
 }
 
-// extendIndex adds the batches between the file positions pos and size to the index x. The batch at pos
-// has an entry already, unless pos is 0, and its base offset is at least next. extend returns how
-// far it came, even with an error.
+// extendIndex adds the batches between the file positions pos and size to the index x. The batch at
+// pos has an entry already, unless pos is 0, and its base offset is at least next. extend returns
+// how far it came, even with an error.
 func (s *segment) extendIndex(x *memIndex, f vfs.File, pos, next, size int64) (tail, error) {
 	sc := newScan(f, s.path, pos, size, next, recoverChunk)
 	defer sc.close()
@@ -256,8 +256,8 @@ func (s *segment) useDiskIndexLocked(x *memIndex) *diskIndex {
 	return d
 }
 
-// ensureIndexFile makes the index file with that suffix hold exactly p. It replaces the file and does
-// not overwrite it, because a reader may have it mapped.
+// ensureIndexFile makes the index file with that suffix hold exactly p. It replaces the file and
+// does not overwrite it, because a reader may have it mapped.
 func (s *segment) ensureIndexFile(suffix string, p []byte) (changed bool, err error) {
 	old, err := files.ReadIfExists(s.dir.fs, s.stem+suffix)
 	if err != nil {
@@ -291,8 +291,8 @@ func (s *segment) indexMapping(suffix string, size int) *resource[vfs.Mapping] {
 type writtenEntries struct {
 	offsets, times int
 	made           bool
-	// The files exist from an earlier run; they need no update while the segment is too small for
-	// an entry.
+	// found says that the index files exist from an earlier run. They need no update while the segment
+	// is too small for an index entry.
 	found bool
 }
 
@@ -308,7 +308,7 @@ func (s *segment) flushIndex() error {
 	return s.flushIndexLocked(x)
 }
 
-// completeIndex makes the next flushIndex leave files that Kafka can use without a recovery.
+// completeIndex makes the next flushIndex leave index files that Kafka can use without a recovery.
 func (s *segment) completeIndex() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

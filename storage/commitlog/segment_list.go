@@ -10,7 +10,8 @@ import (
 type segmentList struct {
 	list  atomic.Pointer[[]*segment] // nil until the log is loaded
 	bytes atomic.Int64               // total size of the segments; known before the log is loaded
-	// base offset of the first segment; also known before loading, and set before list.
+	// base is the base offset of the first segment. It is known before the log is loaded, and is set
+	// before the field list.
 	base atomic.Int64
 }
 

@@ -66,7 +66,7 @@ type memIndex struct {
 	times   appendOnly[files.TimeEntry]
 	aborted appendOnly[files.TxnEntry]
 
-	max struct { // its lock is held only for a moment, so readers may take it
+	max struct { // locked only for a moment, so that readers may take the lock
 		sync.Mutex
 		entry files.TimeEntry // largest timestamp, -1 for none, and the last offset of the first batch that has it
 	}

@@ -156,8 +156,8 @@ func (s *scan) verifiedBatch() (batch.Batch, error) {
 	return b, err
 }
 
-// verifiedBatchBelow returns the verified batch at pos, like checked. It also refuses a batch that
-// reaches offset end, where the next segment begins.
+// verifiedBatchBelow returns the verified batch at pos, like verifiedBatch. It also refuses a batch
+// that reaches offset end, where the next segment begins.
 func (s *scan) verifiedBatchBelow(end int64) (batch.Batch, error) {
 	b, err := s.verifiedBatch()
 	if err == nil && b.NextOffset() > end {

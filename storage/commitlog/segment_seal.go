@@ -18,10 +18,12 @@ import (
 // file, and leaves the files as Kafka writes them. If either file changes in any way, or is copied
 // without its times, or if the file system rounds them, the segment is walked again.
 
-// minSealBytes is the least length of the walk, in bytes, for which an index gets a seal.
+// minSealBytes is how many bytes a load would have to scan after the time index's last entry before
+// the index gets a checksum (a seal) that saves that scan.
 const minSealBytes = 256 << 10
 
-// indexChecksum returns the seal of an index, and false if it needs none.
+// indexChecksum returns the checksum that proves a segment's index files complete. needed is false
+// if scanning the segment is so cheap that the index needs no checksum.
 func indexChecksum(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos int, needed bool) {
 	if len(offsets) == 0 {
 		return 0, false
@@ -38,16 +40,18 @@ func indexChecksum(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos 
 	return 1 + int(sum%(1e9-1)), true
 }
 
-// storeIndexChecksum records that index files with exactly the entries of x are complete.
+// storeIndexChecksum records that index files with exactly the entries of x are complete. It stores
+// their checksum in the time index's modification time.
 func (s *segment) storeIndexChecksum(x *memIndex) {
 	if nanos, needed := indexChecksum(x.offsets.view(), x.times.view()); needed {
 		at := time.Unix(s.dir.log.o.Wall().Unix()-1, int64(nanos))
-		// Without the seal, the next load only walks the segment.
+		// Ignore the error: without the stored checksum, the next load just scans the segment.
 		_ = s.dir.fs.SetModTime(s.stem+files.SuffixTime, at)
 	}
 }
 
-// matchesIndexChecksum reports whether the entries from the index files are those that were sealed.
+// matchesIndexChecksum reports whether the entries from the index files match the checksum that
+// storeIndexChecksum has stored, and are therefore complete.
 func (s *segment) matchesIndexChecksum(offsets []files.OffsetEntry, times []files.TimeEntry) bool {
 	nanos, needed := indexChecksum(offsets, times)
 	if !needed {

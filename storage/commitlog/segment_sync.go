@@ -29,7 +29,7 @@ func (s *segment) sync() error { return s.syncInSteps(nil) }
 
 func (s *segment) syncInSteps(steps *SyncSteps) error {
 	if s.unsynced.Load() {
-		f, err := s.file.acquire() // before the flag is reset, or the cache could close the file unsynced
+		f, err := s.file.acquire() // acquire before the unsynced flag is reset, or the cache could close the file unsynced
 		if err != nil {
 			return err
 		}
@@ -58,9 +58,9 @@ func (s *segment) syncIndex() error {
 	})
 }
 
-// extraSyncErrors records the errors of the syncs of a .log file that run outside Log.Sync: before the
-// file cache closes the file, and after a failed write. Linux reports a write-back error only once
-// per descriptor, so Log.Sync must ask here for errors that it would not see itself.
+// extraSyncErrors records the errors of the syncs of a .log file that run outside Log.Sync: before
+// the file cache closes the file, and after a failed write. Linux reports a write-back error only
+// once per descriptor, so Log.Sync must ask here for errors that it would not see itself.
 type extraSyncErrors struct {
 	mu  sync.Mutex
 	err error

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// visitedBatch is the current batch of a walk.
+// visitedBatch is the batch that the function walk is visiting.
 type visitedBatch struct {
 	segment *segment
 	index   int // index of the segment in the list
@@ -19,7 +19,7 @@ type visitedBatch struct {
 	sc      *scan
 }
 
-// whole is the batch with its records, valid until the next batch.
+// whole returns the batch with its records. The bytes are valid until the next batch is visited.
 func (w *visitedBatch) whole() (batch.Batch, error) { return w.sc.wholeBatch(w.header) }
 
 // walk visits the headers of the batches that overlap [from, to). The segments must not be truncated meanwhile.
@@ -66,9 +66,9 @@ func (s *segment) walkBatches(index int, from, to int64, visit func(*visitedBatc
 	}
 }
 
-// WalkFile visits the batches of a .log file. For a batch with a wrong checksum, visit gets the
-// batch and the error bad. If the rest of the file cannot be parsed, visit gets only bad, and the
-// walk ends.
+// WalkFile visits the batches of a .log file. For a batch with a wrong checksum, the function visit
+// gets the batch and an error. If the rest of the file cannot be parsed, visit gets only the error,
+// and the walk ends.
 func WalkFile(fsys vfs.FS, path string, base int64, visit func(pos int64, b batch.Batch, bad error) error) error {
 	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {

@@ -110,7 +110,8 @@ func (s *segment) offsetAfter(pos, from, before int64) int64 {
 	if end == before {
 		return before
 	}
-	// The index has no checksum, and an end that is too low would expose aborted records. Verify it against the log.
+	// The offset index has no checksum, and an end offset that is too low would expose aborted
+	// records. Verify the offset against the log.
 	if b, ok, err := s.find(end, size); err == nil && ok && b.pos >= pos {
 		return min(b.base, before)
 	}

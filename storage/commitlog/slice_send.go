@@ -57,7 +57,7 @@ func (s *Slice) WriteTo(w io.Writer) (sent int64, err error) {
 	return s.copyTo(w, sent)
 }
 
-// SendfileDisabler is a vfs.File that wants to know when its file system refuses sendfile.
+// SendfileDisabler is a vfs.File that is told when its file system refuses sendfile.
 type SendfileDisabler interface{ DisableSendfile(cause error) }
 
 // writeTCP sends the bytes with sendfile. If it returns early without an error, the caller must
@@ -98,7 +98,8 @@ func (s *Slice) writeTLS(w io.Writer) (sent int64, err error) {
 			sent += int64(n)
 		})
 		m.release()
-		// It is unknown how much was sent, so the write has failed; pread only finds the cause.
+		// The number of bytes sent is unknown, so the write has failed. The pread here only finds out the
+		// cause.
 		if fault != nil {
 			_, err = s.copyTo(io.Discard, sent)
 			err = cmp.Or(err, fault)
@@ -109,8 +110,8 @@ func (s *Slice) writeTLS(w io.Writer) (sent int64, err error) {
 
 var copyBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
 
-// copyTo sends the bytes after the first sent ones through a buffer. It returns the total number of
-// bytes sent, including those first ones.
+// copyTo sends the rest of the Slice through a buffer. The parameter sent is how many bytes were
+// sent before. It returns the total number of bytes sent, including those.
 func (s *Slice) copyTo(w io.Writer, sent int64) (int64, error) {
 	buf := copyBuffers.Get().(*[64 << 10]byte)
 	defer copyBuffers.Put(buf)

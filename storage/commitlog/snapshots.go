@@ -110,8 +110,8 @@ func (d *partitionDir) dropAllSnapshots() error {
 
 // replayProducers rebuilds the producer state as of offset to. It begins with the newest valid
 // snapshot at or below atMost, whose offset it returns as from, and applies the batches after it.
-// The callback each, unless nil, gets every aborted transaction and the index of the segment that
-// holds its marker.
+// Unless the callback each is nil, it gets every aborted transaction and the index of the segment
+// that holds its marker.
 func (d *partitionDir) replayProducers(
 	segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry),
 ) (ps *producer.State, from int64, err error) {

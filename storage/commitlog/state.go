@@ -31,8 +31,8 @@ type state struct {
 type offsets struct {
 	start atomic.Int64
 	end   atomic.Int64 // the log end offset as readers see it
-	// Changes before the active segment's size does, and end after it; they are equal between
-	// appends.
+	// pendingEnd is the log end offset including the append in progress. It changes before the active
+	// segment's size does, and the field end changes afterwards. Between appends the two are equal.
 	pendingEnd atomic.Int64
 	hw         atomic.Int64
 	synced     atomic.Int64 // the end of the synced records, which is also the recovery point

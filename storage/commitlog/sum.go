@@ -19,7 +19,8 @@ type Sum struct {
 	Whole bool
 }
 
-// sumBytes is about how many bytes of batches the scrubber puts into one sum.
+// sumBytes is about how many bytes of batches the scrubber puts into one checksum for comparing
+// replicas.
 const sumBytes = 8 << 20
 
 func newSum(from int64) Sum { return Sum{From: from, To: from, Whole: true} }

@@ -61,7 +61,7 @@ func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 	}
 	s.gaps.read(s.Entries)
 	swaps, _ := swapsIn(s.Entries)
-	// optional: it only helps to tell which batch is damaged.
+	// The leader epoch file is optional here: it only helps to tell which batch is damaged.
 	starts, _ := files.ReadEpochFile(fsys, filepath.Join(dir, files.EpochFile))
 	s.swapping, s.stored = len(swaps) > 0, &epochList{starts: starts, current: files.EpochStart{Epoch: -1}}
 	if s.dirListing, err = readLayout(s.Entries); err != nil {
@@ -77,8 +77,8 @@ func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 	return s, err
 }
 
-// addDamage records n damaged bytes that begin at t, in the segment with that base offset. to is the
-// offset at which the log continues.
+// addDamage records n damaged bytes that begin at t, in the segment with that base offset. to is
+// the offset at which the log continues.
 func (s *Survey) addDamage(bad *files.CorruptError, base int64, t tail, to, n int64) {
 	r := DamagedRange{Pos: bad.Pos, Bytes: n, From: t.next, To: max(t.next, to), Reason: bad.Detail()}
 	if bad.Path != s.o.Dir {
@@ -87,7 +87,8 @@ func (s *Survey) addDamage(bad *files.CorruptError, base int64, t tail, to, n in
 	s.Found = append(s.Found, Finding{r, base, t.pos, t.epoch})
 }
 
-// mayHaveGaps reports whether compaction may have left gaps without marks.
+// mayHaveGaps reports whether compaction may have left offset gaps that no file records, as Kafka's
+// compaction does.
 func (s *Survey) mayHaveGaps() bool { return !s.o.Tracked && (s.o.Cleaned > 0 || s.compacted) }
 
 // expectedEndOf is the offset up to which segment i should reach; 0 if that is unknown.
@@ -102,7 +103,7 @@ func (s *Survey) expectedEndOf(i int) int64 {
 	return 0
 }
 
-// scan opens segment i and passes it to use.
+// scan opens segment i and passes a scan of its batches to the function use.
 func (s *Survey) scan(i, chunk int, use func(*scan) error) error {
 	path := s.path(s.Bases[i])
 	f, err := s.o.FS.OpenFile(path, os.O_RDONLY, 0)
@@ -231,7 +232,7 @@ func (s *Survey) skipDamage(i int, sc *scan, bad *files.CorruptError) (err error
 	return nil
 }
 
-// Finish compares the end of the log with what is recorded.
+// Finish compares the end of the log with the checkpoints and the clean shutdown marker.
 func (s *Survey) Finish() {
 	last, named := int64(-1), s.o.LogStart
 	if n := len(s.Bases); n > 0 {
@@ -250,8 +251,8 @@ func (s *Survey) Finish() {
 	}
 }
 
-// MarkGaps writes gap marks, so that Open accepts the gaps that remain after a repair. first is the
-// base offset of the first segment.
+// MarkGaps records the offset gaps that remain after a repair, so that Open accepts them. first is
+// the base offset of the first segment.
 func (s *Survey) MarkGaps(first int64) error {
 	mark := &s.gaps.deleted
 	var err error

@@ -79,7 +79,7 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 	return p
 }
 
-// postpone leaves the work of p to the next sync.
+// postpone leaves the log's unsynced appends, which p was to cover, to the next sync.
 func (sy *syncer) postpone(p *SharedSync) {
 	sy.writer.unsyncedSince.CompareAndSwap(0, p.since)
 	if p.epochs {

@@ -30,8 +30,8 @@ type Table struct {
 	aborted []files.TxnEntry
 }
 
-// Progress is how far a log's records are committed and decided. Stable was read no later than
-// HighWatermark, and Undecided no earlier.
+// Progress is how far a log's records are committed and decided. The fields are read in this order:
+// Stable, HighWatermark, Undecided.
 type Progress struct {
 	Stable, HighWatermark int64
 	Undecided             int64 // the first offset of the oldest undecided transaction; -1 for none
@@ -91,7 +91,7 @@ type TablePart struct {
 	Part, Parts uint32
 }
 
-// Halves returns two parts that together have the keys of p.
+// Halves splits p into two parts, each with about half of p's keys.
 func (p TablePart) Halves() (a, b TablePart) {
 	a = p
 	a.Parts *= 2
@@ -175,8 +175,8 @@ func (t *Table) batches(i int, end int64, visit func(batch.Batch) error) (err er
 	}
 }
 
-// deletedKey is the value of a tombstone in a Table's key map. That map stores no offsets: for any
-// other record it has a positive checksum of the record's offset and value.
+// deletedKey is the value of a tombstone in a Table's key map. For any other record, the map has a
+// positive checksum of the record's offset and value.
 const deletedKey = 0
 
 func addToTable(keys *keyMap, b batch.Batch, p TablePart) error {

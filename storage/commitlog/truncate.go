@@ -25,7 +25,8 @@ type truncator struct {
 	writer    *writer
 	reader    *reader
 	retention *retention
-	// The limit for the offsets of Log.Checkpoint during a truncation; otherwise noLimit.
+	// maxCheckpoint caps the offsets that Log.Checkpoint returns during a truncation. At other times
+	// it is noLimit.
 	maxCheckpoint atomic.Int64
 }
 
@@ -135,8 +136,8 @@ func (t *truncator) emptyLocked(start int64) error {
 	return t.removals.afterTruncation()
 }
 
-// restartAt runs empty, a function that removes all records and restarts the log at newStart, with
-// the locks and checks that a truncation needs.
+// restartAt runs the function empty, which removes all records and restarts the log at newStart,
+// with the locks and checks that a truncation needs.
 func (l *Log) restartAt(epoch int32, newStart int64, empty func(newStart int64) error) error {
 	if newStart < 0 {
 		return &OffsetRangeError{Offset: newStart, Start: l.Start(), End: l.End()}
@@ -184,7 +185,7 @@ func (t *truncator) run(epoch int32, to int64, f func() error) error {
 }
 
 func (t *truncator) truncateLocked(c truncationPoint) (err error) {
-	if c.atEnd { // look again: an append may have come before we took the append lock
+	if c.atEnd { // search again: an append may have come before the append lock was taken
 		if c, err = t.findTruncationPoint(c.to); err != nil {
 			return err
 		}
@@ -207,7 +208,8 @@ func (t *truncator) truncateLocked(c truncationPoint) (err error) {
 	return t.publishTruncatedLocked(append(slices.Clone(segs[:c.index]), s), c.end)
 }
 
-// lowerOffsets lowers the log's offsets to end, which hides the records that are about to be removed.
+// lowerOffsets lowers the log's offsets to end, which hides the records that are about to be
+// removed.
 func (t *truncator) lowerOffsets(end int64) {
 	t.setEnd(end)
 	t.hw.Store(min(t.hw.Load(), end))
@@ -309,7 +311,8 @@ func (d *partitionDir) truncateIndex(s *segment, size, end int64) error {
 	return nil
 }
 
-// publishTruncatedLocked publishes segs after a truncation and rebuilds the producer state and epochs to match.
+// publishTruncatedLocked publishes segs after a truncation and rebuilds the producer state and
+// epochs to match.
 func (t *truncator) publishTruncatedLocked(segs []*segment, end int64) error {
 	names, err := t.dir().names()
 	if err != nil {
@@ -335,7 +338,8 @@ func (t *truncator) truncateEpochsLocked(end int64) error {
 	e := t.epochs.Load().truncateEnd(end)
 	t.epochs.Store(e)
 	err := files.WriteEpochFile(t.fs(), t.dir().epochPath(), e.starts)
-	// On a full disk a later sync writes the file, and the recovery point waits for that.
+	// On a full disk a later sync writes the leader epoch file, and the recovery point does not move
+	// until then.
 	t.writer.mu.epochsDirty = files.IsDiskFull(err)
 	if t.writer.mu.epochsDirty {
 		return nil

@@ -30,7 +30,7 @@ func (r *reader) abortedIn(segs []*segment, i int) ([]files.TxnEntry, error) {
 	}
 	entries, whole, err := s.readAborted()
 	if whole && err == nil && !s.abortedVerified.Load() {
-		// Entries that this process wrote itself need no long check against the log.
+		// Transaction index entries that this process wrote itself need no slow check against the log.
 		if txnIndexChecksum(0, entries...) != s.abortedSum.Load() {
 			whole, err = txnIndexMatchesLog(entries, segs[:i+1])
 		}
@@ -61,9 +61,9 @@ func (s *segment) readAborted() (entries []files.TxnEntry, whole bool, err error
 	return entries, whole && len(entries) > 0, nil
 }
 
-// txnIndexMatchesLog verifies the entries of a transaction index against the log, because the file has no
-// checksum. It skips batches that retention or compaction has removed. A marker that compaction has
-// emptied must have no entry: for readers, that transaction would never end.
+// txnIndexMatchesLog verifies the entries of a transaction index against the log, because the file
+// has no checksum. It skips batches that retention or compaction has removed. A marker that
+// compaction has emptied must have no entry: for readers, that transaction would never end.
 func txnIndexMatchesLog(entries []files.TxnEntry, segs []*segment) (bool, error) {
 	for _, e := range entries {
 		b, ok, err := findAt(segs, e.Last)
@@ -105,8 +105,8 @@ func (r *reader) rebuildTxnIndex(segs []*segment, i int) ([]files.TxnEntry, erro
 	return entries, s.storeTxnIndex(entries)
 }
 
-// storeTxnIndex makes the transaction index hold exactly these entries. An unchanged file is marked for the next sync,
-// because its writer may not have synced it.
+// storeTxnIndex makes the transaction index hold exactly these entries. An unchanged file is marked
+// for the next sync, because its writer may not have synced it.
 func (s *segment) storeTxnIndex(entries []files.TxnEntry) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,7 +138,7 @@ func (r *recovery) txnRebuildStart() (int64, error) {
 			continue
 		}
 		entries, whole, err := s.readAborted()
-		// The entry's marker was never written, or the entry is wrong.
+		// The abort marker of the last index entry was never written, or the entry is wrong.
 		if n := len(entries); n > 0 && entries[n-1].Last >= r.tail.next {
 			whole = false
 		}

@@ -26,7 +26,8 @@ type Span struct {
 	Closed     bool  // the span reaches the end of a closed segment
 }
 
-// readWithRetry loads the log and calls read. It calls read again if a segment was replaced meanwhile.
+// readWithRetry loads the log and calls read. It calls read again if a segment was replaced
+// meanwhile.
 func (l Source) readWithRetry(read func(segs []*segment) error) error {
 	if err := l.Load(); err != nil {
 		return err

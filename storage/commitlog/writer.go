@@ -16,9 +16,9 @@ import (
 // writer appends to the active segment. It owns the append lock and the state that changes with
 // each batch.
 //
-// An append has four steps: checkAppendLocked and the producer state may refuse it, makeRoomLocked may
-// roll the segment (roll.go), writeLocked writes it, and publishLocked shows it to readers. No step
-// waits for a sync; docs/performance.md lists the exceptions.
+// An append has four steps: checkAppendLocked and the producer state may refuse it, makeRoomLocked
+// may roll the segment (roll.go), writeLocked writes it, and publishLocked shows it to readers. No
+// step waits for a sync; docs/performance.md lists the exceptions.
 //
 // The log has no write buffer. A batch goes to the page cache with one system call before its
 // offset is visible, so a killed process loses no appended record, and readers find every record in
@@ -27,14 +27,14 @@ import (
 type writer struct {
 	*state
 	epochFence    atomic.Int32 // one more than the epoch of the last SetEpoch; older epochs may not write
-	unsyncedSince atomic.Int64 // wall clock, ns, of the oldest append that no sync has started to cover; 0 for none
+	unsyncedSince atomic.Int64 // when the oldest append that no sync covers yet was made: wall clock, ns; 0 for none
 
 	mu struct { // the append lock
 		sync.Mutex
 		producers    *producer.State
 		epochsDirty  bool  // the epoch file is out of date
 		snapshotAt   int64 // offset of the newest producer snapshot, -1 if unknown
-		snapshotSize int64 // size of the active segment at that snapshot
+		snapshotSize int64 // size of the active segment when the newest snapshot was written
 	}
 }
 
@@ -92,7 +92,8 @@ func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, o AppendOp
 	return w.appendResult(b), nil
 }
 
-// checkAppendLocked makes the checks that do not depend on the producer: the log's health, the leader epoch and the batch size.
+// checkAppendLocked makes the checks that do not depend on the producer: the log's health, the
+// leader epoch and the batch size.
 func (w *writer) checkAppendLocked(b batch.Batch, epoch int32) error {
 	if err := w.health.check(); err != nil {
 		return err
@@ -104,8 +105,8 @@ func (w *writer) checkAppendLocked(b batch.Batch, epoch int32) error {
 	if c := w.config.Load(); len(b) > int(c.SegmentBytes) {
 		return &SegmentTooSmallError{Size: len(b), SegmentBytes: int(c.SegmentBytes)}
 	}
-	// A replica that was elected while it was still copying may have a removal offset above its
-	// end.
+	// A replica may have been elected while it was still copying its leader's log. Its offset below
+	// which tombstones were removed may then lie above its log end.
 	if err := w.removals.lowerTo(w.end.Load()); err != nil {
 		return w.health.writeFailed(err)
 	}
@@ -227,8 +228,9 @@ func (w *writer) writeMarkerLocked(b []byte, m producer.Marker, now time.Time) e
 	return nil
 }
 
-// removeLastTxnEntry removes a transaction index entry whose marker could not be written. If that fails,
-// the log goes offline: the transaction may still commit, and the entry would hide its records.
+// removeLastTxnEntry removes a transaction index entry whose marker could not be written. If that
+// fails, the log goes offline: the transaction may still commit, and the entry would hide its
+// records.
 func (w *writer) removeLastTxnEntry(s *segment) error {
 	f, err := w.fs().OpenFile(s.stem+files.SuffixTxn, os.O_RDWR|os.O_CREATE, 0o644)
 	if err == nil {
@@ -248,6 +250,6 @@ func (s *segment) appendTxnEntry(e files.TxnEntry) error {
 		return err
 	}
 	_, err = f.WriteAt(files.EncodeTxns(nil, []files.TxnEntry{e}), int64(len(s.mem.Load().aborted.view())*files.TxnEntrySize))
-	s.abortedDirty.Store(true) // after the write, as in writeLocked
+	s.abortedDirty.Store(true) // set after the write, or a running sync could reset it and miss the entry
 	return errors.Join(err, f.Close())
 }

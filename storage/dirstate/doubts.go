@@ -17,7 +17,8 @@ import (
 // doubtsFile lists, one per line, why the logs of a directory may be incomplete. An empty file also counts.
 const doubtsFile = "karst.doubts"
 
-// maxDoubts bounds the reasons that are kept for a directory. One is enough to take effect.
+// maxDoubts limits how many reasons to suspect lost records are stored for a log directory. A
+// single reason already has the full effect.
 const maxDoubts = 16
 
 // Doubts are signs, short of proof, that a log directory has lost records. They are stored until
@@ -27,7 +28,7 @@ type Doubts struct {
 	reasons atomic.Pointer[[]string]
 }
 
-// List returns the reasons. It takes no lock.
+// List returns the reasons to suspect that the log directory has lost records. It takes no lock.
 func (x *Doubts) List() []string {
 	if p := x.reasons.Load(); p != nil {
 		return *p
@@ -35,7 +36,7 @@ func (x *Doubts) List() []string {
 	return nil
 }
 
-// Load reads the reasons that earlier runs recorded.
+// Load reads the reasons to suspect lost records that earlier runs of the broker have stored.
 func (x *Doubts) Load(fsys vfs.FS, dir string) error {
 	b, err := files.ReadIfExists(fsys, filepath.Join(dir, doubtsFile))
 	if b != nil {
@@ -45,7 +46,7 @@ func (x *Doubts) Load(fsys vfs.FS, dir string) error {
 	return err
 }
 
-// Add records a reason durably. On a full disk the file may stay empty.
+// Add durably stores a reason to suspect lost records. On a full disk the file may stay empty.
 func (x *Doubts) Add(fsys vfs.FS, dir, reason string) error {
 	x.writing.Lock()
 	defer x.writing.Unlock()
@@ -59,10 +60,11 @@ func (x *Doubts) Add(fsys vfs.FS, dir, reason string) error {
 	return errors.Join(files.IgnoreDiskFull(err), fsys.SyncDir(dir))
 }
 
-// AddInMemory records a reason for this run only, unless there is one already. It never waits for the disk.
+// AddInMemory records a reason to suspect lost records for this run only, unless a reason is known
+// already. It never waits for the disk.
 func (x *Doubts) AddInMemory(reason string) { x.reasons.CompareAndSwap(nil, &[]string{reason}) }
 
-// Clear forgets the reasons. The caller syncs the directory.
+// Clear removes all reasons to suspect lost records. The caller syncs the directory.
 func (x *Doubts) Clear(fsys vfs.FS, dir string) error {
 	x.writing.Lock()
 	defer x.writing.Unlock()

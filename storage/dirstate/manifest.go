@@ -13,7 +13,7 @@ import (
 // ManifestFile lists the partitions of a log directory with their topic ids, which the checkpoints lack.
 const ManifestFile = "karst.partitions"
 
-// Manifest is the content of that file.
+// Manifest is the content of karst.partitions, which lists a log directory's partitions.
 type Manifest struct {
 	// Runs are the ids of the run that wrote the file and of the run before it. Both are needed,
 	// because the file is written before karst.start. If karst.start names neither, a version that
@@ -35,7 +35,7 @@ type Trust struct {
 	SameBoot bool // see commitlog.Options.SameBoot
 }
 
-// Encode returns the content of the file.
+// Encode returns the content of the manifest file.
 func (m Manifest) Encode() []byte {
 	b := make([]byte, 0, 64*(2+len(m.Logs)))
 	b = fmt.Appendf(b, "%s 1\nrun %s\nrun %s\n", ManifestFile, m.Runs[0], m.Runs[1])

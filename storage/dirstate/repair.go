@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// BeginRepair records a doubt and removes the clean shutdown markers, before the log in dir is changed.
+// BeginRepair records that the log directory may have lost records, and removes the clean shutdown
+// markers, before the log in dir is changed.
 func (s *State) BeginRepair(fsys vfs.FS, dir string) error {
 	if _, err := fsys.Stat(filepath.Join(s.path, files.MetaPropertiesFile)); errors.Is(err, fs.ErrNotExist) {
 		return nil // the log is a copy outside any log directory

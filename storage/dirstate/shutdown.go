@@ -24,13 +24,14 @@ const (
 	KafkaShutdownFile = ".kafka_cleanshutdown"
 )
 
-// kafkaStop is the content of Kafka's marker, with an unknown broker epoch.
+// kafkaStop is the content of Kafka's clean shutdown marker, with an unknown broker epoch.
 const kafkaStop = `{"version":0,"brokerEpoch":-1}`
 
 // Shutdown describes how the last run ended. The zero value means a crash.
 type Shutdown struct {
 	Clean bool
-	// Nil if only Kafka's marker is there, which covers all logs without listing them.
+	// Logs has the cleanly closed logs. It is nil if only Kafka's shutdown marker exists, which covers
+	// all logs without listing them.
 	Logs map[files.TopicPartition]ClosedLog
 }
 
@@ -40,7 +41,7 @@ type ClosedLog struct {
 	Ends commitlog.Ends
 }
 
-// stopRecord is the content of Karst's marker.
+// stopRecord is the content of Karst's clean shutdown marker.
 type stopRecord struct {
 	incarnation  uuid.UUID // the run that stopped; if karst.start names another, a later run crashed
 	boot         string
@@ -129,7 +130,8 @@ func readCleanStop(fsys vfs.FS, dir string, start *StartRecord, logger *slog.Log
 	return Shutdown{true, stop.logs}, nil
 }
 
-// rootFilesChecksum is a checksum over the files beside the marker that Kafka rewrites at each stop.
+// rootFilesChecksum returns a checksum of those files in the log directory's root that Kafka
+// rewrites at each shutdown.
 func rootFilesChecksum(fsys vfs.FS, dir string) (uint32, error) {
 	sum := uint32(0)
 	for _, name := range []string{files.RecoveryPointFile, files.HighWatermarkFile, files.LogStartFile, KafkaShutdownFile} {
@@ -142,7 +144,7 @@ func rootFilesChecksum(fsys vfs.FS, dir string) (uint32, error) {
 	return sum, nil
 }
 
-// RemoveShutdownMarkers removes both markers and makes that durable.
+// RemoveShutdownMarkers removes Karst's and Kafka's clean shutdown markers, durably.
 func RemoveShutdownMarkers(fsys vfs.FS, dir string) error {
 	for _, name := range []string{ShutdownFile, KafkaShutdownFile} {
 		if err := fsys.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -152,7 +154,8 @@ func RemoveShutdownMarkers(fsys vfs.FS, dir string) error {
 	return fsys.SyncDir(dir)
 }
 
-// WriteShutdownMarkers declares the run's end clean. It is the last thing that is written.
+// WriteShutdownMarkers records that this run has shut down cleanly. The markers must be the last
+// files that the run writes.
 func WriteShutdownMarkers(fsys vfs.FS, dir string, run *StartRecord, logs map[files.TopicPartition]ClosedLog) error {
 	if err := vfs.WriteAtomic(fsys, filepath.Join(dir, KafkaShutdownFile), []byte(kafkaStop)); err != nil {
 		return err

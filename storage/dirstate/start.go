@@ -26,10 +26,11 @@ type StartRecord struct {
 	Incarnation uuid.UUID            // the random id of this run of the process
 	Boot        string               // the kernel's boot id during this run
 	Siblings    map[string]uuid.UUID // the ids of all log directories of the node, including this one, by path
-	// The ids of earlier runs: the last that the cluster registered, and all since.
+	// Known has the ids of earlier runs of the broker: the last run that the cluster registered, and
+	// all later runs.
 	Known    []uuid.UUID
-	Broken   bool         // unsynced data may have been lost since the last confirmed run
-	Previous *StartRecord // the record of the previous run; not stored in this one
+	Broken   bool         // unsynced data may have been lost since the cluster last registered a run
+	Previous *StartRecord // the previous run's karst.start; kept only in memory
 }
 
 const brokenLine = "broken yes"
@@ -91,7 +92,8 @@ func parseStartRecord(b []byte) (StartRecord, error) {
 	return r, f.err
 }
 
-// ReadStart reads the record of the last run; nil when there is none or it is damaged.
+// ReadStart reads the karst.start file of the broker's last run. It returns nil if the file is
+// missing or damaged.
 func ReadStart(fsys vfs.FS, dir string) (*StartRecord, error) {
 	b, err := files.Read(fsys, filepath.Join(dir, StartFile), files.MaxMetaBytes)
 	var damaged *files.CorruptError
@@ -108,7 +110,7 @@ func ReadStart(fsys vfs.FS, dir string) (*StartRecord, error) {
 	return &r, nil
 }
 
-// Write replaces the record in dir durably.
+// Write replaces the karst.start file in dir durably.
 func (r *StartRecord) Write(fsys vfs.FS, dir string) error {
 	return vfs.WriteAtomic(fsys, filepath.Join(dir, StartFile), r.encode())
 }

@@ -23,7 +23,7 @@ type State struct {
 	Shutdown    Shutdown
 	Checkpoints map[files.TopicPartition]Offsets
 	Listed      map[files.TopicPartition]ManifestEntry // nil without a valid manifest
-	// Topic ids of partitions that should have a directory and have none.
+	// Absent has the topic ids of the partitions that should have a directory but have none.
 	Absent   map[files.TopicPartition]uuid.UUID
 	Entries  []fs.DirEntry
 	sameBoot bool // the machine has not rebooted since the last run
@@ -126,7 +126,8 @@ func (s *State) Missing() []string {
 	return out
 }
 
-// Records reports whether dir is the directory of a recorded partition, whether it exists or not.
+// Records reports whether the log directory's files list the partition whose directory is dir, even
+// if dir is missing.
 func (s *State) Records(dir string) bool {
 	_, listed := s.Listed[files.PartitionOf(dir)]
 	_, closed := s.Shutdown.Logs[files.PartitionOf(dir)]
@@ -140,9 +141,10 @@ func (s *State) LogOptions(fsys vfs.FS, dir string) (o commitlog.Options, missin
 	return h.Apply(commitlog.Options{FS: fsys, Dir: dir, TopicID: s.Absent[tp]}), h.Missing
 }
 
-// Hints is all that is recorded about one partition.
+// Hints returns all that the log directory's checkpoints, manifest and shutdown marker say about
+// one partition.
 func (s *State) Hints(tp files.TopicPartition) Hints {
-	// Kafka's marker covers all logs.
+	// Kafka's clean shutdown marker covers all logs.
 	h := Hints{Offsets: s.Offsets(tp), Clean: s.Shutdown.Clean && s.Shutdown.Logs == nil}
 	if known, ok := s.Shutdown.Logs[tp]; ok {
 		h.Clean, h.Ends = true, &known.Ends
@@ -175,7 +177,7 @@ type Hints struct {
 	Created bool // the log was created in this run
 }
 
-// Apply copies the hints into the options of a log.
+// Apply copies what the log directory's files say about a log into the log's options.
 func (h *Hints) Apply(o commitlog.Options) commitlog.Options {
 	o.RecoveryPoint, o.HighWatermark = max(0, h.Offsets[RecoveryPoint]), max(0, h.Offsets[HighWatermark])
 	o.LogStart, o.Cleaned = max(0, h.Offsets[LogStart]), max(0, h.Offsets[CleanerPoint])

@@ -29,10 +29,11 @@ const ChecksumName = "karst:crc32c"
 // MaxCheckpointBytes limits the size of a checkpoint. It allows a million partitions with the longest names.
 const MaxCheckpointBytes = 512 << 20
 
-// ReadCheckpoint reads an offset checkpoint file (Kafka's OffsetCheckpointFile, version 0): per partition an offset. An
-// empty file has no entries, as Kafka leaves it before the first write. Anything that does not parse to the last byte,
-// or does not match the checksum that Karst adds, is a *CorruptError, which callers treat like a missing file
-// (fs.ErrNotExist): a checkpoint only saves work.
+// ReadCheckpoint reads an offset checkpoint file (Kafka's OffsetCheckpointFile, version 0), which
+// has one offset for each partition. An empty file has no entries, as Kafka leaves it before the
+// first write. Anything that does not parse to the last byte, or does not match the checksum that
+// Karst adds, is a *CorruptError, which callers treat like a missing file (fs.ErrNotExist): a
+// checkpoint only saves work.
 func ReadCheckpoint(fs vfs.FS, path string) (map[TopicPartition]int64, error) {
 	return readParsed(fs, path, MaxCheckpointBytes, parseCheckpoint)
 }
@@ -72,7 +73,8 @@ func appendCheckpointLine(b []byte, tp TopicPartition, offset int64) []byte {
 	return append(strconv.AppendInt(b, offset, 10), '\n')
 }
 
-// appendChecksumLine ends a checkpoint; its header counts this line too.
+// appendChecksumLine appends the line with the checksum to a checkpoint file. The count of entries
+// in the file's header includes that line.
 func appendChecksumLine(b []byte) []byte {
 	return appendCheckpointLine(b, TopicPartition{Topic: ChecksumName}, int64(Checksum(b)))
 }

@@ -83,7 +83,7 @@ func relativeTo(dir string, err error) error {
 // retention and DeleteRecords still work.
 type FullError struct {
 	Dir string
-	Err error // from the system, nil when the reserve was reached
+	Err error // the system's error; nil if only the disk's reserve was reached
 }
 
 func (e *FullError) Error() string {

@@ -68,7 +68,7 @@ func DecodeOffsets(p []byte, logSize int64) (es []OffsetEntry, whole bool) {
 	last := OffsetEntry{Rel: -1, Pos: -1}
 	for i := range n {
 		e := offsetAt(p, i)
-		// Only zeros follow; no real entry has position 0.
+		// Only zeros follow. No real index entry has position 0.
 		if e == (OffsetEntry{}) && AllZero(p[i*OffsetEntrySize:]) {
 			return es, true
 		}

@@ -101,7 +101,8 @@ func isUnwritableParent(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EINVAL)
 }
 
-// readParsed reads a small file whole and parses it. An error of parse becomes a *CorruptError.
+// readParsed reads a small file whole and parses it. An error from the function parse becomes a
+// *CorruptError.
 func readParsed[T any](fs vfs.FS, path string, maxBytes int64, parse func([]byte) (T, error)) (T, error) {
 	var none T
 	b, err := Read(fs, path, maxBytes)

@@ -38,7 +38,7 @@ func WritePartitionMetadata(fs vfs.FS, dir string, m PartitionMetadata) error {
 	return vfs.WriteAtomic(fs, filepath.Join(dir, PartitionMetadataFile), m.Encode())
 }
 
-// Encode gives Kafka's 43 bytes; there is no final newline.
+// Encode returns the 43 bytes that Kafka writes to partition.metadata, without a final newline.
 func (m PartitionMetadata) Encode() []byte {
 	return []byte("version: 0\ntopic_id: " + m.TopicID.String())
 }
@@ -86,7 +86,8 @@ func WriteMetaProperties(fs vfs.FS, dir string, m MetaProperties, now time.Time)
 	return vfs.WriteAtomic(fs, filepath.Join(dir, MetaPropertiesFile), m.encode(now))
 }
 
-// encode writes what java.util.Properties would, in Kafka's order; ids need no escapes, a chosen cluster id might.
+// encode returns the file as Kafka writes it with java.util.Properties, with the keys in the same
+// order. Random ids need no escapes, but a cluster id that an operator chose may.
 func (m MetaProperties) encode(now time.Time) []byte {
 	var b strings.Builder
 	b.WriteString("#\n#" + now.UTC().Format("Mon Jan 02 15:04:05 MST 2006") + "\n")
@@ -136,7 +137,8 @@ func parseMetaProperties(b []byte) (MetaProperties, error) {
 	return m, nil
 }
 
-// parseProperties refuses what is not text, and a key that comes twice.
+// parseProperties parses a Java properties file. It refuses bytes that are not text, and duplicate
+// keys.
 func parseProperties(b []byte) (map[string]string, error) {
 	if !utf8.Valid(b) {
 		return nil, fmt.Errorf("the file is not UTF-8 text")
@@ -173,10 +175,11 @@ func escapeProperty(s string) string {
 	return b.String()
 }
 
-// IsDamagedID reports whether got is want with one or two damaged characters. Two random ids differ in about half of their
-// bits. Without this check the log would be set aside as another topic's.
+// IsDamagedID reports whether the topic id got is the id want with one or two damaged characters.
+// Two random ids differ in about half of their bits. Without this check the log would be set aside
+// as another topic's.
 func IsDamagedID(got, want uuid.UUID) bool {
-	// Only random (version 4) ids: made-up ones may differ in few bits.
+	// Compare only random (version 4) ids, because two hand-made ids may differ in just a few bits.
 	random := want[6]>>4 == 4 && want[8]>>6 == 2
 	differ := 0
 	for i := range got {

@@ -51,7 +51,8 @@ const SuffixDamaged = ".damaged"
 // EpochFile is the name of the leader epoch history in a partition's directory.
 const EpochFile = "leader-epoch-checkpoint"
 
-// SegmentName is the file name stem of base: 20 digits.
+// SegmentName returns the name of a segment's files without their suffix: the base offset in 20
+// digits.
 func SegmentName(base int64) string { return fmt.Sprintf("%020d", base) }
 
 // SegmentPath is the path of the file with that suffix of the segment at base.
@@ -116,7 +117,8 @@ func PartitionAside(dir string) TopicPartition {
 	return PartitionOf(name[:max(0, strings.LastIndexByte(name, '.'))])
 }
 
-// AsideName is the name for a partition's directory that leaves service: unique, and within the 255 bytes of a name.
+// AsideName returns a new name for the directory of a partition that is deleted, stray or being
+// moved. The name is unique, and fits the file system's limit of 255 bytes.
 func AsideName(tp TopicPartition, unique uuid.UUID, suffix string) string {
 	tail := fmt.Sprintf(".%x%s", unique[:], suffix)
 	partition := "-" + strconv.Itoa(int(tp.Partition))

@@ -13,7 +13,7 @@ type TxnEntry struct{ ProducerID, First, Last, Stable int64 }
 // AbortedTxn is a transaction that a reader at read_committed has to leave out.
 type AbortedTxn struct {
 	ProducerID int64
-	First      int64 // its first offset
+	First      int64 // the transaction's first offset
 	Last       int64 // offset of the abort marker
 }
 

@@ -18,14 +18,14 @@ type DumpEntry struct {
 	Pos int64 // byte position of batches and index entries
 
 	Batch    batch.Batch // valid until visit returns
-	Bad      error       // with Batch, its checksum is wrong; without, the rest of the file cannot be read
+	Bad      error       // if Batch is set, its checksum is wrong; otherwise the rest of the file is unreadable
 	Offset   *IndexEntry
 	Time     *TimeIndexEntry
 	Aborted  *files.AbortedTxn
 	Producer *producer.Info
 	Epoch    *files.EpochStart
 	TopicID  *files.PartitionMetadata
-	Ends     map[files.TopicPartition]int64 // a whole checkpoint
+	Ends     map[files.TopicPartition]int64 // all offsets of a checkpoint file
 }
 
 // IndexEntry is an entry of an offset index.

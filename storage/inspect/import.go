@@ -16,12 +16,12 @@ import (
 
 // Import describes log directories that Apache Kafka wrote.
 type Import struct {
-	ClusterID string          // empty when no directory says so
-	NodeID    int32           // -1 when no directory says so
+	ClusterID string          // empty if no log directory names a cluster
+	NodeID    int32           // -1 if no log directory names a node
 	Topics    []ImportedTopic // by name, including internal topics
 }
 
-// ImportedTopic is one topic in them.
+// ImportedTopic is one topic in the log directories that Kafka wrote.
 type ImportedTopic struct {
 	Name       string
 	ID         uuid.UUID           // zero when Kafka was older than 2.8
@@ -33,7 +33,7 @@ type ImportedTopic struct {
 // ImportedPartition is one partition's log.
 type ImportedPartition struct {
 	Partition  int32
-	Start, End int64 // End -1 when unknown without opening
+	Start, End int64 // the log's offsets; End is -1 if it is unknown without opening the log
 	LastEpoch  int32 // newest leader epoch, -1 when unknown
 }
 
@@ -111,7 +111,8 @@ func (c *importScan) scanLogDir(path string) error {
 	return nil
 }
 
-// readOptionalCheckpoint reads a checkpoint. A missing or damaged one is empty.
+// readOptionalCheckpoint reads an offset checkpoint file. It treats a missing or damaged file as
+// empty.
 func readOptionalCheckpoint(fsys vfs.FS, dir, name string) (map[files.TopicPartition]int64, error) {
 	m, err := files.ReadCheckpoint(fsys, filepath.Join(dir, name))
 	var damaged *files.CorruptError

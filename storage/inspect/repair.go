@@ -56,7 +56,8 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, erro
 	return out, nil
 }
 
-// repair changes the files according to a survey. If it is interrupted, it can be run again.
+// repair rewrites a log's files without the damage that a commitlog.Survey has found. If it is
+// interrupted, it can be run again.
 type repair struct {
 	survey    *commitlog.Survey
 	state     *dirstate.State
@@ -68,7 +69,8 @@ type repair struct {
 
 func (r *repair) begin() error { return r.state.BeginRepair(r.fs, r.dir) }
 
-// ensureSegment gives a log that lost all its segments an empty one at its recorded end.
+// ensureSegment gives a log that lost all its segments an empty segment at the end offset that the
+// checkpoints record.
 func (r *repair) ensureSegment() error {
 	if len(r.bases) > 0 {
 		return nil
@@ -193,8 +195,8 @@ func copyShifted(f, to vfs.File, from, end, at int64) error {
 	return nil
 }
 
-// removeRebuildableFiles removes the files that recovery rebuilds. It keeps the snapshot at the first segment, which describes deleted
-// segments.
+// removeRebuildableFiles removes the files that recovery rebuilds. It keeps the snapshot at the
+// first segment, which describes deleted segments.
 func (r *repair) removeRebuildableFiles() error {
 	for _, e := range r.survey.Entries {
 		base, suffix, ok := files.ParseSegmentName(e.Name())

@@ -19,7 +19,8 @@ import (
 // VerifyOptions says how closely Verify looks.
 type VerifyOptions struct {
 	Deep bool // unpack every batch and read its records too
-	// State is that of the log directory around the partition. nil reads it; callers with many partitions read it once.
+	// State is what the log directory's files record about the partition. If it is nil, Verify reads
+	// those files. A caller with many partitions should read them once and set State.
 	State *dirstate.State
 }
 
@@ -37,7 +38,7 @@ type Report struct {
 	Start, End int64 // offsets of the first batch and after the last one
 	Segments   int
 	Batches    int64
-	Records    int64 // as the headers count them
+	Records    int64 // the number of records according to the batch headers
 	Bytes      int64
 	Problems   []Problem // damage first, each kind in the order of the files' names
 }
@@ -120,13 +121,16 @@ func (v *verifier) checkSegment(s *commitlog.Survey, file fs.DirEntry) error {
 	}
 	v.r.Segments++
 	for _, e := range v.offsets {
-		v.addProblem(v.name+files.SuffixIndex, -1, true, "no batch ends at offset %d and begins at %d", base+int64(e.Rel), e.Pos)
+		v.addProblem(v.name+files.SuffixIndex, -1, true, "no batch ends at offset %d and begins at %d", base+int64(e.Rel),
+			e.Pos)
 	}
 	for _, e := range v.times {
-		v.addProblem(v.name+files.SuffixTime, -1, true, "timestamp %d is not the largest up to offset %d", e.Timestamp, base+int64(e.Rel))
+		v.addProblem(v.name+files.SuffixTime, -1, true, "timestamp %d is not the largest up to offset %d", e.Timestamp,
+			base+int64(e.Rel))
 	}
 	for _, e := range v.aborted {
-		v.addProblem(v.name+files.SuffixTxn, -1, true, "producer %d aborted no transaction from offset %d to %d", e.ProducerID, e.First, e.Last)
+		v.addProblem(v.name+files.SuffixTxn, -1, true, "producer %d aborted no transaction from offset %d to %d",
+			e.ProducerID, e.First, e.Last)
 	}
 	return nil
 }
@@ -139,7 +143,8 @@ func (v *verifier) readIndexes(size int64) error {
 	}
 	var whole bool
 	if v.offsets, whole = files.DecodeOffsets(p, size); !whole {
-		v.addProblem(v.name+files.SuffixIndex, int64(len(v.offsets)*files.OffsetEntrySize), true, "entries are out of order or outside the log")
+		v.addProblem(v.name+files.SuffixIndex, int64(len(v.offsets)*files.OffsetEntrySize), true,
+			"entries are out of order or outside the log")
 	}
 	if p, err = files.ReadIfExists(v.fs, stem+files.SuffixTime); err != nil {
 		return err
@@ -174,7 +179,7 @@ func (v *verifier) checkBatch(b batch.Batch, base, pos int64) {
 	if !v.o.Deep {
 		return
 	}
-	r := batch.NewReader(0) // no limit
+	r := batch.NewReader(0) // 0 sets no limit on the decompressed size
 	defer r.Close()
 	err := r.Reset(b)
 	for err == nil && r.Next() {

@@ -37,9 +37,9 @@ func ClosingMarkers(producers []Info, localIDsBelow, nowMs int64) (markers []bat
 	return markers
 }
 
-// forgetProducers applies the marker of ForgetID: it drops all producers but those with an open transaction,
-// whose outcome readers still need. Only a log that was copied from another copy can have an open
-// transaction at this marker.
+// forgetProducers applies the marker of ForgetID: it drops all producers but those with an open
+// transaction, whose outcome readers still need. Only a log that was copied from another copy can
+// have an open transaction at this marker.
 func (ps *State) forgetProducers() {
 	maps.DeleteFunc(ps.byID, func(_ int64, p *entry) bool { return p.txnFirst < 0 })
 }

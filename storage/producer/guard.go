@@ -9,10 +9,10 @@ type TxnGuard struct {
 	Epoch  int16 // newest epoch of the producer, -1 when it is unknown here
 	First  int64 // first offset of its open transaction, -1 for none
 	Marker int64 // offset of its last marker, -1 for none since the log was opened
-	// Ended is the id of the coordinator's decision (batch.Marker.Decision) in the producer's last
-	// marker of Epoch. It is 0 if the log has had no such marker, and EndedUnknown if the id is not
-	// known. An open transaction began after that decision. The value is derived from the log, and
-	// snapshots store it.
+	// Ended identifies the coordinator's commit or abort decision (batch.Marker.Decision) in the
+	// producer's last marker with the producer epoch Epoch. It is 0 if the log has had no such marker,
+	// and EndedUnknown if the id is not known. If a transaction is open, it began after that decision.
+	// The value is derived from the log, and snapshots store it.
 	Ended uint64
 }
 

@@ -68,7 +68,8 @@ func (ps *State) Aborts(m Marker) (files.TxnEntry, bool) {
 	}, true
 }
 
-// ApplyMarker ends the producer's transaction. first is where it began, -1 when none was open.
+// ApplyMarker ends the producer's transaction. The result first is the transaction's first offset,
+// or -1 if no transaction was open.
 func (ps *State) ApplyMarker(m Marker, nowMs int64) (first int64) {
 	ps.noteOffsets(m.Offset, m.Offset)
 	if p := ps.byID[m.ProducerID]; m.ProducerID == ForgetID && (p == nil || p.txnFirst < 0) {

@@ -66,8 +66,9 @@ func EncodeSnapshot(ps *State) []byte {
 	return p
 }
 
-// needsEndedBlock reports whether a snapshot must store p.ended: the producer uses transactions,
-// and the value is not EndedUnknown, which a snapshot without the block implies.
+// needsEndedBlock reports whether a snapshot must store the id of the producer's last commit or
+// abort decision (p.ended). It must if the producer uses transactions and the id is known. A
+// snapshot without that block implies EndedUnknown.
 func (p *entry) needsEndedBlock() bool {
 	return p.ended != EndedUnknown && (p.txnFirst >= 0 || p.coordinatorEpoch >= 0)
 }

@@ -29,7 +29,7 @@ func (s Batch) FirstOffset() int64 { return s.LastOffset - int64(s.OffsetDelta) 
 type entry struct {
 	id               int64
 	epoch            int16
-	n                int8 // batches in window
+	n                int8 // number of batches in the field window
 	window           [dedupeWindow]Batch
 	coordinatorEpoch int32  // of the last transaction marker, -1 for none
 	txnFirst         int64  // first offset of the open transaction, -1 for none
@@ -66,7 +66,7 @@ func (p *entry) remember(s Batch) {
 type State struct {
 	byID map[int64]*entry
 	Txns *Txns
-	max  int // maximum number of ids
+	max  int // maximum number of producer ids
 	// next is the offset after the last batch that was applied, or -1 if the state was just read
 	// from a snapshot. skipped is set once a batch began above next, which means that retention or
 	// compaction has removed batches before it.
@@ -129,7 +129,7 @@ func (ps *State) Check(b batch.Batch) (dup Batch, isDup bool, err error) {
 	return Batch{}, false, nil
 }
 
-// nextSequence wraps: the sequence after 2147483647 is 0.
+// nextSequence returns the sequence number after s. The sequence after 2147483647 is 0.
 func nextSequence(s int32) int32 {
 	if s == math.MaxInt32 {
 		return 0
@@ -149,8 +149,8 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 		p.ended = EndedUnknown
 	}
 	if b.BaseSequence() >= 0 {
-		// A gap in the sequences means that batches were deleted, and perhaps markers too. That
-		// matters only if no marker has been seen: retention deletes the oldest batches and
+		// A gap in the sequences means that batches were deleted, and perhaps markers too. That matters
+		// only if no marker of this producer has been applied. Retention deletes the oldest batches and
 		// compaction keeps the last marker, so a marker that was applied is the right one.
 		last, _ := p.last()
 		if ps.skipped && p.ended == 0 && p.txnFirst < 0 && b.BaseSequence() != nextSequence(last.LastSeq) {
@@ -225,7 +225,8 @@ func (ps *State) evict() {
 	}
 }
 
-// sorted returns all producers ordered by id, as snapshots and Infos list them.
+// sorted returns all producers ordered by id, which is the order in snapshots and in the result of
+// Infos.
 func (ps *State) sorted() []*entry {
 	all := make([]*entry, 0, len(ps.byID))
 	for _, p := range ps.byID {

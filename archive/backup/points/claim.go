@@ -97,9 +97,9 @@ func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image) (Cl
 type storeInventory struct {
 	store      objects.Store
 	im         *metadata.Image
-	generation uint32         // the highest generation in the metadata, the owner object or any object's name
+	generation uint32         // the highest ownership generation in the metadata or the store
 	newest     *archive.Point // this cluster's newest backup; nil: there is none
-	ahead      bool           // that backup is newer than the cluster's metadata
+	ahead      bool           // the newest backup is newer than the cluster's metadata
 	sizes      map[archive.Key]int64
 	catalogs   map[metadata.PartitionID][]metadata.ObjectName
 }
@@ -142,9 +142,9 @@ func (s *storeInventory) listObjects(ctx context.Context) error {
 	})
 }
 
-// clusterLacksStoredTopics reports whether this is a new cluster that has none of the topics in the store,
-// although the store's owner object names it. That happens if it was started with a lost cluster's
-// karst.cluster.id, or if its take-over was cancelled.
+// clusterLacksStoredTopics reports whether this is a new cluster that has none of the topics in the
+// store, although the store names this cluster as its owner. That happens if the cluster was
+// started with a lost cluster's karst.cluster.id, or if a restore with --take-over was cancelled.
 func (s *storeInventory) clusterLacksStoredTopics(claim metadata.Claim) (lacks bool) {
 	r := metadata.RestoreOf(s.im)
 	cancelled := r != nil && r.Phase == metadata.RestoreCancelled && r.Generation == claim.Generation
@@ -161,8 +161,8 @@ func (s *storeInventory) clusterLacksStoredTopics(claim metadata.Claim) (lacks b
 	return lacks
 }
 
-// planPointerChanges adds to the plan the partitions whose archive pointer must change, and notes for the
-// operator.
+// planPointerChanges adds to the plan the partitions whose archive pointer must change, and notes
+// for the operator.
 func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan) error {
 	var ids []metadata.PartitionID
 	for t := range s.im.Topics() {

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/archive/stored"
 )
 
-// claimsPrefix holds the flags of Seize: each cluster that is about to write the owner object first
-// puts an object here.
+// claimsPrefix is the folder for the flag objects of Seize. A cluster puts a flag object there to
+// announce that it is about to write the store's owner object.
 const claimsPrefix = "claims/"
 
 // Seize changes the store's owner from previous to next, like a compare-and-swap. It also succeeds
@@ -24,11 +24,12 @@ const claimsPrefix = "claims/"
 // object, lists the flags of other clusters, and only then reads the owner. The flag stays until
 // the owner is written for certain, because a PUT that has failed may still take effect.
 func Seize(ctx context.Context, store objects.Store, previous, next archive.Owner) error {
-	// Flags are kept by the generation of the previous owner, so the flag of a cluster that died
-	// here blocks nobody after the next change of owner.
+	// Each ownership generation has its own folder of flag objects. So the flag of a cluster that
+	// crashed at this step blocks no other cluster after the next change of owner.
 	dir := fmt.Sprintf("%s%d/", claimsPrefix, previous.Generation)
 	own := dir + next.Cluster.String() + "."
-	// Each try has a new name, so that a delayed DELETE of an earlier try cannot remove this flag.
+	// Each try names its flag object anew, so that a delayed DELETE from an earlier try cannot remove
+	// the new flag.
 	flag := own + rand.Text() + ".claim"
 	if err := store.Put(ctx, flag, objects.Bytes(next.Encode())); err != nil {
 		return err
@@ -52,8 +53,8 @@ func Seize(ctx context.Context, store objects.Store, previous, next archive.Owne
 	case owner != previous:
 		err = archive.Refusedf("cluster %s has just claimed the store", owner.Cluster)
 	case rival != "":
-		// The flags of this cluster's earlier tries stay, because their PUT of the owner object may
-		// still take effect.
+		// Keep the flag objects of this cluster's earlier tries, because those tries' PUTs of the owner
+		// object may still take effect.
 		flags, err = flags[:1], archive.Refusedf(
 			"another cluster is claiming the store; if there is none, delete the object %s", rival)
 	default:
@@ -61,7 +62,7 @@ func Seize(ctx context.Context, store objects.Store, previous, next archive.Owne
 			return err
 		}
 	}
-	_ = store.Delete(ctx, flags...) // a leftover flag can only hold up another cluster
+	_ = store.Delete(ctx, flags...) // a leftover flag object can only delay another cluster
 	return err
 }
 

@@ -63,7 +63,8 @@ func Scan(ctx context.Context, store objects.Store, known ...metadata.ObjectName
 	return l, nil
 }
 
-// Walk calls each with the key and size of every piece, catalog and backup below dir, in any order.
+// Walk calls the function each with the key and size of every piece, catalog and backup below dir,
+// in any order.
 func Walk(ctx context.Context, store objects.Store, dir string, each func(archive.Key, int64) error) error {
 	return store.List(ctx, dir, func(o objects.Object) error {
 		if k, ok := archive.ParseKey(o.Name); ok {

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// stepTime is how long one call of Verify keeps starting new checks.
+	// stepTime is the time after which one call of Verify starts no further checks.
 	stepTime = 2 * time.Second
-	// spanBytes is about how much of a piece one request reads. Multiplied by the constant
-	// parallel, it bounds the memory of a check.
+	// spanBytes is about how many bytes of archived batches one request reads. Multiplied by the
+	// constant parallel, it bounds the memory of a check.
 	spanBytes = 1 << 20
 	// maxProblems is the number of problems at which Verify returns early, which bounds the size of
 	// its answer.
@@ -42,7 +42,8 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (
 	var parts []*verifiedPartition
 	for id, pointer := range point.Pointers() {
 		t, _ := point.Image.TopicByID(id.Topic)
-		parts = append(parts, &verifiedPartition{Partition: stored.Partition{Store: store, ID: id}, topic: t.Name, pointer: pointer})
+		parts = append(parts, &verifiedPartition{Partition: stored.Partition{Store: store, ID: id}, topic: t.Name,
+			pointer: pointer})
 	}
 	v := verifier{store: store, deep: q.Deep, parts: parts}
 	if q.Next != "" {
@@ -69,7 +70,8 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (
 	return v.answer, nil
 }
 
-// findBackup reads the backup that text names. If text is empty, it reads the newest complete backup.
+// findBackup reads the backup that text names. If text is empty, it reads the newest complete
+// backup.
 func findBackup(ctx context.Context, store objects.Store, text string) (*archive.Point, error) {
 	if text == "" {
 		l, err := Scan(ctx, store)
@@ -124,7 +126,7 @@ type verifiedPartition struct {
 	stored.Partition
 	topic   string
 	pointer metadata.Pointer
-	spans   []span // nil until its catalog is read; then at least one
+	spans   []span // nil until the partition's catalog is read; then never empty
 }
 
 // span is a unit of verification: the blocks of a piece that begin at the bytes [from,
@@ -162,7 +164,7 @@ func (v *verifier) checkNextSpans(ctx context.Context) error {
 		v.answer.Objects, v.answer.Bytes = v.answer.Objects+s.objects, v.answer.Bytes+s.bytes
 		for _, err := range s.problems[:min(len(s.problems), maxProblems)] {
 			n := private.Note{Topic: s.part.topic, Text: fmt.Sprintf("%s-%d: %v", s.part.topic, s.part.ID.Partition, err)}
-			if !slices.Contains(v.answer.Problems, n) { // each span of a piece reports its damaged index
+			if !slices.Contains(v.answer.Problems, n) { // several spans of one piece may report the same damaged index
 				v.answer.Problems = append(v.answer.Problems, n)
 			}
 		}
@@ -170,8 +172,8 @@ func (v *verifier) checkNextSpans(ctx context.Context) error {
 	return nil
 }
 
-// loadCatalog reads a partition's catalog, compares it with the backup's pointer and with the objects in
-// the store, and divides the remaining work into spans.
+// loadCatalog reads a partition's catalog, compares it with the backup's pointer and with the
+// objects in the store, and divides the remaining work into spans.
 func (v *verifier) loadCatalog(ctx context.Context, p *verifiedPartition) error {
 	first := span{part: p, objects: 1, bytes: p.pointer.Bytes}
 	c, err := p.Catalog(ctx, p.pointer.Catalog)
@@ -203,7 +205,7 @@ func (v *verifier) loadCatalog(ctx context.Context, p *verifiedPartition) error 
 	return nil
 }
 
-// samples is the most pieces of a partition from which CheckPieces reads a byte.
+// samples limits from how many of a partition's archived objects (pieces) CheckPieces reads a byte.
 const samples = 4
 
 // CheckPieces returns for each piece nil, or why it cannot be read. It compares the names and sizes

@@ -48,7 +48,7 @@ const (
 	maxProblems   = 20
 )
 
-// progress is what the controller has learnt from one round of the brokers' reports.
+// progress is what the controller has learnt from asking each broker once for its report.
 type progress struct {
 	step      string
 	leftBytes int64 // -1: unknown
@@ -102,7 +102,8 @@ func (a *attempt) runNextStep(ctx context.Context) (acted bool, _ error) {
 }
 
 // executeStep carries out a step. im is the metadata image from which the step was chosen.
-func (a *attempt) executeStep(ctx context.Context, step plan.Step, im *metadata.Image, topics []metadata.RestoredTopic) error {
+func (a *attempt) executeStep(ctx context.Context, step plan.Step, im *metadata.Image, topics []metadata.RestoredTopic,
+) error {
 	switch r := metadata.RestoreOf(im); {
 	case step == plan.Seize:
 		return a.takeOverStore(ctx)
@@ -170,7 +171,7 @@ func (a *attempt) fetchReports(ctx context.Context, im *metadata.Image) map[lead
 		if b.ID == a.o.Self {
 			answers[i] = a.report(q)
 		} else if !b.Fenced {
-			// A broker that does not answer leaves nil, and is asked again in the next round.
+			// A broker that does not answer gets a nil entry, and is asked again at the next poll.
 			calls.Go(func() { answers[i], _ = wire.RestoreReport.Call(ctx, a.o.Peers, b.ID, q) })
 		}
 	}
@@ -221,7 +222,8 @@ func copyChanges(topics []metadata.RestoredTopic, change metadata.CopyChange) []
 	return []metadata.Command{c}
 }
 
-// requestReplicaSyncs puts the topics into the phase in which their replicas sync to disk without delay.
+// requestReplicaSyncs switches the topics to the restore phase in which their replicas sync to disk
+// without delay.
 func (a *attempt) requestReplicaSyncs(ctx context.Context, topics []metadata.RestoredTopic) error {
 	return a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
 		c.With = copyChanges(topics, metadata.CopyChange{Step: metadata.UpdateCopy, Copy: plan.Copy(metadata.CopyDraining)})
@@ -231,9 +233,10 @@ func (a *attempt) requestReplicaSyncs(ctx context.Context, topics []metadata.Res
 
 var errElection = errors.New("a partition has a new leader, which must check its restored log first")
 
-// openTopics ends the copying and opens the topics to producers. then is the metadata image for
-// which the leaders reported complete logs. If a leader epoch has changed since, openTopics returns
-// errElection: the new leader may lack records, and nothing is copied once a topic is open.
+// openTopics ends the copying and opens the topics to producers. The parameter then is the metadata
+// image for which the leaders reported complete logs. If a leader epoch has changed since,
+// openTopics returns errElection: the new leader may lack records, and nothing is copied once a
+// topic is open.
 func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics []metadata.RestoredTopic, notes []string,
 ) error {
 	return a.proposeChange(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
@@ -255,9 +258,9 @@ func (a *attempt) openTopics(ctx context.Context, then *metadata.Image, topics [
 	})
 }
 
-// writeFirstBackup ends a take-over by writing the new owner's first backup, which records the archive
-// pointers adopted from the old cluster. Until then, only the old cluster's backups protect the
-// adopted objects from garbage collection.
+// writeFirstBackup ends a take-over by writing the new owner's first backup, which records the
+// archive pointers adopted from the old cluster. Until then, only the old cluster's backups protect
+// the adopted objects from garbage collection.
 func (a *attempt) writeFirstBackup(ctx context.Context, r *metadata.Restore) error {
 	if r.Phase != metadata.RestorePoint {
 		if err := a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {

@@ -56,9 +56,10 @@ func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore,
 	return a.openTopics(ctx, im, r.Topics, notes)
 }
 
-// readGroupOffsets reads from the backup the offsets that groups had in a topic. The result uses the name
-// under which the topic is restored.
-func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.RestoredTopic) ([]extras.RestoredGroup, error) {
+// readGroupOffsets reads from the backup the offsets that groups had in a topic. The result uses
+// the name under which the topic is restored.
+func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.RestoredTopic,
+) ([]extras.RestoredGroup, error) {
 	topic, ok := s.Main().Image.TopicByID(restored.Source)
 	if !ok {
 		topic, _ = s.Last().Image.TopicByID(restored.Source)
@@ -85,8 +86,9 @@ func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.R
 	return groups, nil
 }
 
-// replay calls each with the batches of a partition in the backup, and then with a commit marker
-// for each open transaction that was decided to commit. The other open transactions get no marker.
+// replay calls the function each with the batches of a partition in the backup, and then with a
+// commit marker for each open transaction that was decided to commit. The other open transactions
+// get no marker.
 func (s *backupReader) replay(ctx context.Context, part plan.Part, each func(batch.Batch) error) error {
 	producers := producer.NewState(math.MaxInt)
 	for _, span := range []plan.Span{part.Cut, part.Later} {
@@ -142,11 +144,11 @@ func (o *groupOffsets) readCommitted(t *metadata.Topic, scan func(func(batch.Bat
 	return err
 }
 
-// maxStateBytes bounds what a batch of share states may decompress to.
+// maxStateBytes limits the decompressed size of one batch of share group states.
 const maxStateBytes = 128 << 20
 
-// readShareGroups reads the start offsets of share groups. It ignores acknowledgements above a start
-// offset, so those records are delivered again.
+// readShareGroups reads the start offsets of share groups. It ignores acknowledgements above a
+// start offset, so those records are delivered again.
 func (o *groupOffsets) readShareGroups(t *metadata.Topic, scan func(func(batch.Batch) error) error) error {
 	states, reader := map[share.Key]*share.State{}, batch.NewReader(maxStateBytes)
 	defer reader.Close()

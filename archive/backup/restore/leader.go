@@ -21,13 +21,13 @@ import (
 const (
 	// copiers is how many partitions a broker copies at a time. Each copy has a buffer of 4 MiB.
 	copiers = 8
-	// A copier waits up to followerWait for its followers to catch up, and checks every
-	// followerPoll. After that it yields to another partition.
+	// A copier waits up to followerWait for its followers to catch up, and checks every followerPoll.
+	// After that, another partition gets its turn.
 	followerWait, followerPoll = time.Second, 2 * time.Millisecond
 )
 
-// copyOutcomes remembers how the copy of each partition that this broker leads has fared. It is only a
-// cache: after a restart, the copiers find their progress in the logs.
+// copyOutcomes remembers how the copy of each partition that this broker leads has fared. It is
+// only a cache: after a restart, the copiers find their progress in the logs.
 type copyOutcomes struct {
 	sync.Mutex
 	outcomes map[*replica.Partition]outcome
@@ -85,7 +85,8 @@ func (a *attempt) jobs() iter.Seq[job] {
 	}
 }
 
-// copyLedPartitions reads the backup, and then copies the partitions that this broker leads until ctx ends.
+// copyLedPartitions reads the backup, and then copies the partitions that this broker leads until
+// ctx ends.
 func (a *attempt) copyLedPartitions(ctx context.Context) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -168,13 +169,13 @@ func (c *copier) run(ctx context.Context, a *attempt) error {
 	}
 	adopted := a.first.Generation != 0 && c.local.Settings().Log.Archive.Tiered && c.part.Cut.Pointer.Exists()
 	if adopted {
-		// The adopted pieces stay in the store and are not copied. Check them now, or a missing
-		// piece would show only when a consumer reads it.
+		// Archived objects that are adopted from the old cluster stay in the store and are not copied.
+		// Check them now, or a missing object would show only when a consumer reads it.
 		if err := c.source.checkPieces(ctx, c.part.ID, c.part.Cut); err != nil {
 			return err
 		}
 	}
-	if s.LastEpoch <= c.part.LastEpoch() { // a later epoch means that all batches are copied
+	if s.LastEpoch <= c.part.LastEpoch() { // a later leader epoch in the log means that all batches are copied
 		for _, span := range []plan.Span{c.part.Cut, c.part.Later} {
 			if err := c.copySpan(ctx, span); err != nil {
 				return err

@@ -117,8 +117,8 @@ type attempt struct {
 	groups       *[]extras.RestoredGroup
 }
 
-// minPause is the shortest pause between two rounds of repeat, and errorPause the pause after an
-// error.
+// minPause is the shortest pause between two calls that repeat makes, and errorPause is the pause
+// after an error.
 const (
 	minPause   = 20 * time.Millisecond
 	errorPause = 500 * time.Millisecond
@@ -144,8 +144,8 @@ func (a *attempt) run(ctx context.Context) {
 	}
 }
 
-// runningRestore returns the restore in a metadata image if that is still running as this attempt, and
-// otherwise nil.
+// runningRestore returns the restore's state from a metadata image. It returns nil if the restore
+// that this attempt works on is no longer running.
 func (a *attempt) runningRestore(im *metadata.Image) *metadata.Restore {
 	if r := metadata.RestoreOf(im); r.Runs() && r.ID == a.first.ID && r.Attempt == a.first.Attempt {
 		return r
@@ -153,8 +153,8 @@ func (a *attempt) runningRestore(im *metadata.Image) *metadata.Restore {
 	return nil
 }
 
-// repeat calls round until ctx ends. After a slow round it pauses longer, so that polling many
-// partitions takes only a small share of a CPU.
+// repeat calls the function round again and again until ctx ends. After a slow call it pauses
+// longer, so that polling many partitions takes only a small share of a CPU.
 func repeat(ctx context.Context, round func() error) {
 	for {
 		began := time.Now()
@@ -168,8 +168,8 @@ func repeat(ctx context.Context, round func() error) {
 	}
 }
 
-// proposeChange proposes a change of the restore's state to the metadata log. It proposes nothing if the
-// attempt is over, or if change returns an error.
+// proposeChange proposes a change of the restore's state to the metadata log. It proposes nothing
+// if the attempt is over, or if change returns an error.
 func (a *attempt) proposeChange(ctx context.Context, change func(*metadata.Image, *metadata.AlterRestore) error) error {
 	return a.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
 		r := a.runningRestore(v.Image)

@@ -24,7 +24,8 @@ type backupReader struct {
 	close func()
 }
 
-// openStore opens the object store at the URL from, or the cluster's own store if that URL is empty.
+// openStore opens the object store at the URL from, or the cluster's own store if that URL is
+// empty.
 func (s *Service) openStore(from string) (*backupReader, error) {
 	switch {
 	case from != "":
@@ -67,8 +68,9 @@ func (s *backupReader) read(ctx context.Context, c plan.Choice, untilMillis int6
 	return err
 }
 
-// chooseBackups finds and reads the backups that a request asks for. For the restore of a single topic it
-// goes back through older backups until one has the topic, which may have been deleted a while ago.
+// chooseBackups finds and reads the backups that a request asks for. For the restore of a single
+// topic it goes back through older backups until one has the topic, which may have been deleted a
+// while ago.
 func (s *backupReader) chooseBackups(ctx context.Context, l points.Listing, q private.RestoreRequest) error {
 	choices, err := plan.Choices(l.Heads, q)
 	if err != nil {
@@ -108,8 +110,8 @@ func (s *backupReader) earlierTopicMillis(ctx context.Context, heads []archive.P
 }
 
 // refuseUnreadable returns a refusal if one of the unreadable backups may be the one that the
-// request means, so that an older backup is not silently restored in its place. Without such a
-// backup it returns the error otherwise, which may be nil.
+// request means, so that an older backup is not silently restored in its place. If there is no such
+// backup, it returns its parameter otherwise, which may be nil.
 func refuseUnreadable(l points.Listing, q private.RestoreRequest, chosen metadata.Stamp, otherwise error) error {
 	for _, u := range l.Unreadable {
 		name := archive.FormatName(u.Name)
@@ -121,8 +123,8 @@ func refuseUnreadable(l points.Listing, q private.RestoreRequest, chosen metadat
 	return otherwise
 }
 
-// followsTooLatePoint reports whether the named backup is newer than one that was made after
-// atMillis. Then it is too late as well, even if its own time cannot be read.
+// followsTooLatePoint reports whether an older backup than the named one was already made after
+// atMillis. If so, the named backup is after atMillis too, even if its own time cannot be read.
 func followsTooLatePoint(heads []archive.PointHead, name metadata.ObjectName, atMillis int64) bool {
 	for _, h := range heads {
 		if atMillis != 0 && h.TimeMillis > atMillis && h.Name.Compare(name.Stamp) < 0 {
@@ -132,9 +134,9 @@ func followsTooLatePoint(heads []archive.PointHead, name metadata.ObjectName, at
 	return false
 }
 
-// scanBatches reads a span's batches from the object store, starting at the offset from, and passes them
-// to each, many at a time. stopped reports that it ended early, at a batch whose timestamp is after
-// span.UntilMillis.
+// scanBatches reads a span's batches from the object store, starting at the offset from, and passes
+// them to the function each, many at a time. stopped reports that it ended early, at a batch whose
+// timestamp is after span.UntilMillis.
 func (s *backupReader) scanBatches(
 	ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, each func([]byte) error,
 ) (stopped bool, _ error) {

@@ -38,8 +38,8 @@ func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (a privat
 	return a, err
 }
 
-// otherStoreURL validates the URL of the store that a request names. It returns the URL, or "" if that
-// is the cluster's own store.
+// otherStoreURL validates the URL of the store that a request names. It returns the URL, or "" if
+// that is the cluster's own store.
 func (s *Service) otherStoreURL(url string) (string, error) {
 	if url == "" {
 		return "", nil
@@ -98,8 +98,8 @@ func (s *backupReader) readPlanInput(ctx context.Context, in *plan.Input) error 
 	}
 	newest := l.Heads[len(l.Heads)-1].Name
 	if newest != s.Last().Name && in.Request.Topic == "" {
-		// Only a whole cluster needs the newest backup's leader epochs. A single topic gets a new
-		// id.
+		// Only the restore of a whole cluster needs the newest backup's leader epochs. A topic that is
+		// restored alone gets a new topic id.
 		p, err := points.Read(ctx, s.store, newest)
 		if err == nil {
 			in.Newest = p.Image
@@ -143,8 +143,9 @@ func refuseAsBusy(r *metadata.Restore) error {
 	return archive.Refusedf("the restore of %s %s, or cancel it", what, state)
 }
 
-// joinRestore handles a request that arrives when the restore r exists. If the request asks for the same
-// restore, join returns its plan, and resumes it if it has failed. Any other request is refused.
+// joinRestore handles a request that arrives when the restore r exists. If the request asks for the
+// same restore, join returns its plan, and resumes it if it has failed. Any other request is
+// refused.
 func (s *Service) joinRestore(ctx context.Context, r *metadata.Restore, q private.RestoreRequest,
 ) (private.RestorePlan, error) {
 	src, err := s.reopenBackups(ctx, r)
@@ -191,7 +192,7 @@ func (s *Service) Cancel(ctx context.Context, q private.CancelRestoreRequest) (a
 		r := metadata.RestoreOf(v.Image)
 		switch named := r != nil && (q.ID == "" || q.ID == r.ID); {
 		case named && q.ID != "" && r.Phase == metadata.RestoreCancelled:
-			// The client repeats a request that succeeded, because the answer was lost.
+			// The cancellation has succeeded already. The client repeats it because the response was lost.
 			return nil, nil
 		case !named || !r.UnderWay():
 			return nil, archive.Unknownf("no such restore is under way")

@@ -30,11 +30,11 @@ type Options struct {
 	// Image returns a metadata image with all changes committed before the call. It fails if this
 	// broker is no longer the controller.
 	Image func(context.Context) (*metadata.Image, error)
-	// WriteInterim writes an interim point (see archive.PointHead). It first waits for any backup
-	// that is being written.
+	// WriteInterim writes an interim point, a partial backup of what is uploaded so far (see
+	// archive.PointHead). It first waits for any backup that is being written.
 	WriteInterim func(context.Context) error
 	Now          func() time.Time // a clock that ignores jumps
-	Interval     time.Duration    // between two sweeps
+	Interval     time.Duration    // the time between two garbage collections
 	Deleted      func(objects int)
 }
 
@@ -51,9 +51,9 @@ type Sweeper struct {
 	// removing is a lock that is held from listing the backups until some of them are deleted.
 	// Otherwise a sweep and an operator could each delete one of the last two complete backups.
 	removing tasks.Semaphore
-	// clean has the partitions in which the last sweep found no garbage, with a digest of their old
-	// objects and needed catalogs. While the digest stays the same, later sweeps need not read the
-	// partition's catalogs.
+	// clean maps each partition in which the last garbage collection found nothing to delete to a hash
+	// of its old objects and needed catalogs. While that hash stays the same, the partition's catalogs
+	// need not be read again.
 	clean map[metadata.PartitionID]uint64
 	mu    struct {
 		sync.Mutex
@@ -62,7 +62,8 @@ type Sweeper struct {
 	}
 }
 
-// unconfirmedBackup is the metadata image of a backup whose PUT has failed but may still take effect.
+// unconfirmedBackup is the metadata image of a backup whose PUT has failed but may still take
+// effect.
 type unconfirmedBackup struct {
 	image *metadata.Image
 	until time.Time
@@ -75,8 +76,8 @@ func New(o Options) *Sweeper {
 	return s
 }
 
-// Know records that a backup is in the store. Sweeps then look for it even if the store's listing
-// lacks it.
+// Know records that a backup is in the store. Garbage collection then looks for that backup even if
+// the store's listing lacks it.
 func (s *Sweeper) Know(name metadata.ObjectName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -92,8 +93,9 @@ func (s *Sweeper) Doubt(p *archive.Point) {
 	s.mu.unconfirmed = append(s.mu.unconfirmed, unconfirmedBackup{p.Image, s.o.Now().Add(s.o.Interval)})
 }
 
-// addUnconfirmed keeps the objects of backups whose PUT may still take effect. It adds only the
-// oldest image of each generation, which also protects the objects of all later images.
+// addUnconfirmed keeps the objects of backups whose PUT may still take effect. For each ownership
+// generation it adds only the oldest backup's metadata, which also protects the objects of the
+// later backups.
 func (s *Sweeper) addUnconfirmed(needed *archive.Needed) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,8 +140,8 @@ func (s *Sweeper) Sweep(ctx context.Context) error {
 		return err
 	}
 	generation := metadata.StampOf(im).Generation
-	// The sweep goes on if the interim point cannot be written: the store may be full, and then it
-	// needs the sweep most.
+	// Garbage collection goes on even if the interim backup cannot be written: the store may be full,
+	// and then it needs the deletions most.
 	used, interimErr := s.renewInterim(ctx, generation)
 	if !used {
 		return interimErr
@@ -182,8 +184,9 @@ func (s *Sweeper) checkMayDelete(ctx context.Context, generation uint32) (*metad
 	return im, stored.CheckOwner(ctx, s.o.Store, im)
 }
 
-// renewInterim writes an interim point if archive.NeedsInterim asks for one. In a store without any
-// data it writes nothing, and returns false.
+// renewInterim writes an interim point, a partial backup of what is uploaded so far, if
+// archive.NeedsInterim says that garbage collection needs one. In a store without any data it
+// writes nothing, and returns false.
 func (s *Sweeper) renewInterim(ctx context.Context, generation uint32) (used bool, err error) {
 	l, err := s.Scan(ctx)
 	if err != nil {
@@ -200,8 +203,8 @@ func (s *Sweeper) renewInterim(ctx context.Context, generation uint32) (used boo
 	return true, err
 }
 
-// deleteExpiredBackups deletes the backups that have expired, and adds to needed the objects of the backups that
-// stay.
+// deleteExpiredBackups deletes the backups that have expired, and adds to needed the objects of the
+// backups that stay.
 func (s *Sweeper) deleteExpiredBackups(ctx context.Context, generation uint32, needed *archive.Needed) error {
 	if err := s.removing.Acquire(ctx); err != nil {
 		return err
@@ -308,8 +311,8 @@ func (s *Sweeper) remove(ctx context.Context, generation uint32, keys []string) 
 	return nil
 }
 
-// Delete removes one backup, even an unreadable one. The next sweep removes the objects that only
-// this backup needed.
+// Delete removes one backup, even an unreadable one. The next garbage collection removes the
+// objects that only this backup needed.
 func (s *Sweeper) Delete(ctx context.Context, q private.DeleteBackupRequest) (private.Point, error) {
 	name, err := points.ParseName(q.Point)
 	if err != nil {

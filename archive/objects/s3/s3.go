@@ -48,7 +48,7 @@ type Bucket struct {
 	region       string
 	sse          encrypt.ServerSide
 	credentials  *credentials.Credentials
-	transport    func() http.RoundTripper // made at the first use
+	transport    func() http.RoundTripper // creates the HTTP transport at its first use
 	network      *http.Transport          // nil if Options.Transport is set
 }
 
@@ -80,8 +80,8 @@ func New(o Options) (*Bucket, error) {
 	return b, nil
 }
 
-// setUpTransport prepares the HTTP transport. The system's certificate authorities are slow to load, so
-// they are loaded only at the first request.
+// setUpTransport prepares the HTTP transport. The system's certificate authorities are slow to
+// load, so they are loaded only at the first request.
 func (b *Bucket) setUpTransport(ca []byte) {
 	b.network = &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
@@ -111,9 +111,9 @@ func (b *Bucket) CloseIdleConnections() {
 	}
 }
 
-// newClient returns a minio-go client for one request. Such a client is cheap, because the transport and
-// the credentials are shared. minio-go's call for one page of a listing takes no context, so ctx is
-// passed through the client's transport.
+// newClient returns a minio-go client for one request. Such a client is cheap, because the
+// transport and the credentials are shared. minio-go's call for one page of a listing takes no
+// context, so ctx is passed through the client's transport.
 func (b *Bucket) newClient(ctx context.Context) (*minio.Core, error) {
 	c, err := minio.NewCore(b.endpoint.Host, &minio.Options{
 		Creds: b.credentials, Secure: b.endpoint.Scheme == "https", Region: b.region, MaxRetries: 1,
@@ -232,8 +232,8 @@ func (b *Bucket) Delete(ctx context.Context, names []string) error {
 	return cmp.Or(err, ctx.Err())
 }
 
-// translateError translates an error from minio-go into one of the errors of package objects, where one
-// fits. Its message names the setting that mends the problem.
+// translateError translates an error from minio-go into one of the errors of package objects, where
+// one fits. Its message names the setting that mends the problem.
 func (b *Bucket) translateError(err error) error {
 	if failure, ok := errors.AsType[*url.Error](err); ok {
 		if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {

@@ -12,11 +12,12 @@ import (
 )
 
 const (
-	// pinTime is how long a loaded span is protected from eviction while it waits for its reader.
-	// Without that, many concurrent readers would evict each other's spans before any was read.
+	// pinTime is how long a loaded range of batches (a span) is protected from eviction while it waits
+	// for its reader. Without that, many concurrent readers would evict each other's spans before any
+	// was read.
 	pinTime = 10 * time.Second
-	// shortPinTime replaces pinTime once a reader has read a part of the span, or has probably gone
-	// away.
+	// shortPinTime protects cached batches from eviction in place of pinTime, once their reader has
+	// read some of them or has probably gone away.
 	shortPinTime = 2 * time.Second
 	// idleTime is how long an unused entry stays in the cache if no other entry needs its memory.
 	idleTime = 30 * time.Second
@@ -53,7 +54,7 @@ type cache struct {
 	size, used  int64
 	loaded      list.List       // the loaded entries (*entry), the least recently used first
 	firstWaiter tasks.Semaphore // a lock, held by the load that is first in line for memory
-	freed       chan struct{}   // wakes that load when memory may have become free
+	freed       chan struct{}   // wakes the first waiting load when memory may have become free
 }
 
 func newCache(mu *sync.Mutex, pool *memory.Pool, size int64) *cache {
@@ -107,7 +108,7 @@ func (c *cache) tryReserve(e *entry, n int64) (wait time.Duration) {
 }
 
 // hasSpare reports whether read-ahead may take n more bytes. Half of the cache must remain free or
-// evictable, for the loads that readers wait for.
+// evictable, for the loads that a reader is waiting for.
 func (c *cache) hasSpare(n int64) bool {
 	now, needed := time.Now(), c.used+n
 	for at := c.loaded.Front(); at != nil && needed > c.size/2; at = at.Next() {

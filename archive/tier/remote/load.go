@@ -32,7 +32,8 @@ func errGap(end, localStart int64) error {
 	return fmt.Errorf("the archive ends at offset %d, below the first local offset %d", end, localStart)
 }
 
-// loadResult is the result of a load. Its fields become those of the span.
+// loadResult is the result of loading batches from the object store. Its fields are copied to the
+// cached span.
 type loadResult struct {
 	batches []byte
 	aborted []files.AbortedTxn
@@ -59,8 +60,8 @@ func (r *Reader) load(ctx context.Context, s *span, from int64) {
 	case err == nil:
 		pinned := pinTime
 		if time.Since(s.used) > pinTime {
-			// Nobody has asked for the span for long. A fetch that still waits for it will read it
-			// at once.
+			// No reader has asked for these batches for a long time, so protect them from eviction only
+			// briefly. A fetch that still waits for them will read them at once.
 			pinned = shortPinTime
 		}
 		s.batches, s.aborted, s.through = &got.batches, got.aborted, got.through
@@ -77,8 +78,8 @@ func (r *Reader) load(ctx context.Context, s *span, from int64) {
 func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 	r.metrics.failures.Inc()
 	if r.o.Failures != nil {
-		// A successful read of other offsets does not show that these are readable again, so the
-		// reported failure ends only by its Expiry.
+		// A successful read of other offsets does not show that these offsets are readable again. So no
+		// success clears the reported failure; it only expires.
 		r.o.Failures.Report(failing.Work{
 			Part: failing.ArchiveReads, Topic: r.o.Topic(s.id.Topic), Partition: s.id.Partition,
 			Grace: failing.Failover, Expiry: failing.Recent,
@@ -145,9 +146,9 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 	return got, err
 }
 
-// chooseBlocks chooses which blocks of a piece a span loads, and sets the span's range. A small piece is
-// treated as one block and read whole. That saves the request for its index, and lets read-ahead go
-// on to the next piece at once.
+// chooseBlocks chooses which blocks of a piece a span loads, and sets the span's range. A small
+// piece is treated as one block and read whole. That saves the request for its index, and lets
+// read-ahead go on to the next piece at once.
 func (r *Reader) chooseBlocks(ctx context.Context, s *span, piece archive.Piece, from int64,
 ) (blocks []archive.Block, whole bool, err error) {
 	r.mu.Lock()

@@ -39,8 +39,8 @@ const (
 	loadWorkers, searchWorkers = 48, 16
 	maxLoads, maxSearches      = 4096, 1 << 16 // how many of each may be queued
 
-	// smallBytes is how much a read may still return while the broker's memory for unsent responses
-	// is used up.
+	// smallBytes is how many bytes a read may still return while the broker's memory for unsent
+	// responses is used up.
 	smallBytes = 32 << 10
 	// pauseTime is how long a reader waits before it tries again, if the queue of loads is full or
 	// memory is short.
@@ -53,7 +53,7 @@ type Options struct {
 	// Pointer returns a partition's archive pointer from the metadata. The result must be at least
 	// as new as the pointer that the partition's log has applied.
 	Pointer  func(metadata.PartitionID) metadata.Pointer
-	Memory   *memory.Budget // its StoreCache must be set
+	Memory   *memory.Budget // the broker's memory budget, whose StoreCache must be set
 	Logger   *slog.Logger
 	Failures *failing.Tracker
 	// Topic returns a topic's name, for reports of failures. It must not block. It may be nil if
@@ -141,9 +141,9 @@ func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.Remot
 	return res, nil
 }
 
-// findOrLoadSpan returns one of three things: the loaded span that has the offset q.From, a context that is
-// done when the caller should try again, or the error of the span's load. It starts the load if
-// necessary.
+// findOrLoadSpan returns one of three things: the loaded span that has the offset q.From, a context
+// that is done when the caller should try again, or the error of the span's load. It starts the
+// load if necessary.
 func (r *Reader) findOrLoadSpan(id replica.RemoteLog, q replica.RemoteRead) (*span, context.Context, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

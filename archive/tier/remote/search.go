@@ -93,9 +93,11 @@ func (r *Reader) MaxTimestamp(ctx context.Context, q replica.RemoteRange, floor 
 	return floor, err
 }
 
-// searchCatalog calls f with the partition's catalog, and again with a newer catalog if the cached one was
-// stale. It does not call f if the metadata shows that all archived timestamps are below ts.
-func (r *Reader) searchCatalog(ctx context.Context, q replica.RemoteRange, ts int64, f func(*archive.Catalog) error) error {
+// searchCatalog calls f with the partition's catalog, and again with a newer catalog if the cached
+// one was stale. It does not call f if the metadata shows that all archived timestamps are below
+// ts.
+func (r *Reader) searchCatalog(ctx context.Context, q replica.RemoteRange, ts int64, f func(*archive.Catalog) error,
+) error {
 	switch p := r.o.Pointer(q.PartitionID); {
 	case p.Exists() && p.End < q.LocalStart:
 		return errGap(p.End, q.LocalStart)
@@ -113,8 +115,8 @@ func (r *Reader) searchCatalog(ctx context.Context, q replica.RemoteRange, ts in
 	}
 }
 
-// walkBlock calls f for each batch of a block, from offset q.Start on. Unlike Read, it waits for the
-// batches to be loaded.
+// walkBlock calls f for each batch of a block, from offset q.Start on. Unlike Read, it waits for
+// the batches to be loaded.
 func (r *Reader) walkBlock(ctx context.Context, q replica.RemoteRange, block archive.Block, f func(batch.Batch) error,
 ) error {
 	read := replica.RemoteRead{LocalStart: q.LocalStart}

@@ -15,8 +15,8 @@ const (
 	// aheadBytes is the most that is read ahead for one reader, in requests of up to rangeBytes
 	// each.
 	aheadBytes, rangeBytes = 8 << 20, 2 << 20
-	// leastAheadBytes is the least that one span counts towards aheadBytes. That bounds the number
-	// of read-ahead requests when pieces are small.
+	// leastAheadBytes is the least that one read-ahead request counts towards the limit aheadBytes.
+	// That bounds the number of requests when the archived objects are small.
 	leastAheadBytes = 512 << 10
 )
 
@@ -34,12 +34,12 @@ type span struct {
 	plannedBytes int64 // the size of the blocks to load, at least 1; 0 until setRange is called
 
 	localStart int64 // the first local offset of the log when the load was started
-	window     int64 // bytes to read ahead, this span included; 0 if the span is no read-ahead
-	wanted     bool  // a reader has asked for it
+	window     int64 // bytes to read ahead, including this span; 0 unless it is a read-ahead
+	wanted     bool  // a reader has asked for this span
 
 	batches *[]byte // may include offsets outside [from, end); empty if compaction left no batch
 	aborted []files.AbortedTxn
-	through int64 // aborted is complete for the transactions that were aborted below this offset
+	through int64 // the field aborted has all transactions aborted below this offset
 }
 
 // spanList is a partition's spans, in order and without overlap.
@@ -57,8 +57,8 @@ func (l spanList) at(offset int64) *span {
 	return nil
 }
 
-// startLoadLocked queues the load of a new span, whose offset no other span covers. It returns nil if
-// the queue is full.
+// startLoadLocked queues the load of a new span, whose offset no other span covers. It returns nil
+// if the queue is full.
 func (r *Reader) startLoadLocked(s *span) *span {
 	from := s.from
 	s.end = from + 1
@@ -152,8 +152,8 @@ func (r *Reader) fillWindowLocked(id replica.RemoteLog, from, localStart, window
 	}
 }
 
-// appendOverlappingTxns appends to the slice to those aborted transactions that may have records in [from,
-// end).
+// appendOverlappingTxns selects the aborted transactions that may have records in the offsets
+// [from, end), and appends them to the first slice.
 func appendOverlappingTxns(to, aborted []files.AbortedTxn, from, end int64) []files.AbortedTxn {
 	for _, t := range aborted {
 		if t.First < end && t.Last >= from {

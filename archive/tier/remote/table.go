@@ -91,7 +91,7 @@ func (r *Reader) index(ctx context.Context, id replica.RemoteLog, piece archive.
 type tableLoad struct {
 	objectBytes int64
 	pointer     metadata.Pointer
-	serves      func(metadata.Pointer) bool // whether a cached catalog will do; nil for an index
+	serves      func(metadata.Pointer) bool // reports whether a cached catalog is new enough; nil for an index
 	read        func(context.Context, *table) error
 }
 

@@ -57,7 +57,7 @@ type job struct {
 func (j *job) run(ctx context.Context) error {
 	defer func() {
 		if j.resume != nil {
-			j.resume() // The log knows the new end of the archive by now, and does not compact beyond it.
+			j.resume() // The log knows the archive's new end offset by now, and does not compact beyond it.
 		}
 	}()
 	next, err := j.prepare(ctx)
@@ -127,7 +127,7 @@ func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 	return j.writeObjects(ctx, previous)
 }
 
-// makePlan takes a new view of the partition and makes the job's plan. A repeated call fails if the
+// makePlan reads the partition's current state and plans the upload. A repeated call fails if the
 // archive pointer has changed, because the job has already read the old pointer's catalog.
 func (j *job) makePlan(ctx context.Context) error {
 	v, err := j.u.currentView(j.id, j.epoch)
@@ -175,7 +175,8 @@ func isMissingOrDamaged(err error) bool {
 		errors.As(err, new(*archive.DamageError))
 }
 
-// applyRetention raises the log start offset as far as retention asks, and then plans the job again.
+// applyRetention raises the log start offset as far as retention asks, and then plans the job
+// again.
 func (j *job) applyRetention(ctx context.Context, c *archive.Catalog) error {
 	start := j.Expire(j.u.o.Now(), c.Pieces)
 	if start == j.Start {
@@ -205,7 +206,8 @@ func (j *job) pauseCompaction(ctx context.Context) error {
 	}
 }
 
-// writeObjects uploads the new pieces, and then a catalog that extends the catalog previous by them.
+// writeObjects uploads the new objects of batches (pieces), and then a catalog that lists both the
+// previous and the new pieces.
 func (j *job) writeObjects(ctx context.Context, previous *archive.Catalog) (*metadata.Pointer, error) {
 	// Read the leader epochs before the upload, because the log forgets those below its start
 	// offset, which may rise meanwhile. An archive pointer with a wrong last epoch would make the
@@ -224,7 +226,7 @@ func (j *job) writeObjects(ctx context.Context, previous *archive.Catalog) (*met
 	}
 	next := previous.Next(j.Start, end, j.pieces, epochs)
 	if j.plan.Anew || end != previous.End {
-		if failed != nil { // the producer state includes batches of the piece that failed
+		if failed != nil { // the producer state already includes batches whose upload failed
 			producers = nil
 		}
 		err = j.setProducers(next, producers)

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// recheckAfter is how many task intervals pass between two reads of the store's owner object while
-// the check succeeds. That is a minute by default.
+// recheckAfter is how many periods of remote.log.manager.task.interval.ms pass between two reads of
+// the store's owner object while the check succeeds. That is a minute by default.
 const recheckAfter = 12
 
 var (
@@ -91,8 +91,8 @@ func (o *Owner) Run(ctx context.Context) error {
 	return nil
 }
 
-// await is like Halted, but reads the owner object at once if it has not been checked since the
-// cluster took the ownership.
+// await returns why this broker must not use the object store, like Halted. But it first reads the
+// store's owner object, if that has not been checked since the cluster became the owner.
 func (o *Owner) await(ctx context.Context) error {
 	if err := o.Halted(); !errors.Is(err, errOwnerUnchecked) {
 		return err
@@ -100,7 +100,7 @@ func (o *Owner) await(ctx context.Context) error {
 	return o.check(ctx)
 }
 
-// check reads the owner object now.
+// check reads the store's owner object now, and saves the result for Halted.
 func (o *Owner) check(ctx context.Context) error {
 	im := o.Image()
 	if err := errIfUnclaimed(im); err != nil {

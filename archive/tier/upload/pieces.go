@@ -27,7 +27,7 @@ import (
 type pendingPiece struct {
 	archive.Piece
 	batches commitlog.Slice
-	sum     uint32 // the CRC-32C of all its batches
+	sum     uint32 // the CRC-32C of all the piece's batches
 	index   []byte
 }
 
@@ -36,10 +36,10 @@ type pendingPiece struct {
 func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64, error) {
 	at := j.plan.From
 	for at < j.plan.End && (j.plan.Whole || len(j.pieces) < maxPieces) {
-		if at >= j.plan.Due { // beyond Due, only full pieces are uploaded
+		if at >= j.plan.Due { // beyond the offset Due, only objects of full size are uploaded
 			spans, err := spansOf(j.log, at, j.plan.End)
 			if err != nil || len(spans) == 0 || spans[0].Bytes < j.PieceBytes {
-				// No full piece is left. There are no spans at all if the records have been deleted.
+				// Too few records are left to fill an object, or none if they have been deleted.
 				return at, err
 			}
 		}
@@ -134,8 +134,8 @@ func (s *checkedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// mergeSmallPieces uploads runs of small pieces again, each run as one piece, and replaces the runs in the
-// catalog c.
+// mergeSmallPieces uploads runs of small pieces again, each run as one piece, and replaces the runs
+// in the catalog c.
 func (j *job) mergeSmallPieces(ctx context.Context, c *archive.Catalog) error {
 	from := max(j.log.LocalStart(), j.log.Compactor().Reach())
 	if len(c.Pieces) < archive.MergeCount || from >= c.End {

@@ -13,15 +13,15 @@ import (
 // memory, and losing it does no harm.
 type partitionState struct {
 	epoch metadata.LeaderEpoch
-	job   chan struct{} // closed when the running job ends; nil without one
+	job   chan struct{} // closed when the running upload job ends; nil if no job runs
 
 	// spans are the records that waited for upload at the last measurement. Copies of the state
 	// share the slice, so it is replaced and never modified.
 	spans []archive.Span
 
-	// waitingSince is since when records have waited for upload, dueSince since when an upload has
-	// been due, and failingSince since when uploads have failed. Each is zero while that is not the
-	// case.
+	// waitingSince is the time since which records have waited for upload. dueSince is the time at
+	// which an upload became due, and failingSince the time at which uploads began to fail. Each is
+	// zero while its condition does not hold.
 	waitingSince, dueSince, failingSince time.Time
 
 	err      error
@@ -46,8 +46,8 @@ func (u *Uploader) updateState(v *partitionView, change func(*partitionState)) p
 	return *t
 }
 
-// recordScan records the result of a scan: whether an upload is due, and the error that keeps it from
-// starting, if any.
+// recordScan records the result of a scan: whether an upload is due, and the error that keeps it
+// from starting, if any.
 func (t *partitionState) recordScan(now time.Time, due bool, err error) {
 	if !due {
 		t.dueSince = time.Time{}
@@ -60,8 +60,8 @@ func (t *partitionState) recordScan(now time.Time, due bool, err error) {
 	}
 }
 
-// recordJobEnd records the outcome of a job. After failures, the pause before the next job grows from one
-// interval to sixteen, with jitter.
+// recordJobEnd records the outcome of a job. After failures, the pause before the next job grows
+// from one interval to sixteen, with jitter.
 func (t *partitionState) recordJobEnd(now time.Time, j *job, err error, interval time.Duration) {
 	switch {
 	case err != nil:

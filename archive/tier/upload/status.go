@@ -95,7 +95,8 @@ func (u *Uploader) status(v *partitionView) private.Upload {
 	return s
 }
 
-// estimateBytes estimates the size of n offsets in a range that has the given bytes and number of offsets.
+// estimateBytes estimates how many bytes n offsets take, from the total bytes and the total number
+// of offsets of their range.
 func estimateBytes(bytes, n, offsets int64) int64 {
 	return int64(float64(bytes) * min(1, float64(n)/float64(max(1, offsets))))
 }

@@ -107,7 +107,8 @@ func (u *Uploader) Run(ctx context.Context) error {
 	return nil
 }
 
-// startDueJobs starts a job for each partition that needs one, and forgets those that need nothing.
+// startDueJobs starts an upload job for each partition that needs one, and drops the state of
+// partitions that have nothing to upload.
 func (u *Uploader) startDueJobs(ctx context.Context, g *sync.WaitGroup) {
 	tracked := map[metadata.PartitionID]bool{}
 	for v := range u.ledPartitions(u.o.Replicas.Image()) {
@@ -147,8 +148,8 @@ func (u *Uploader) needsJob(v *partitionView) bool {
 	return due && err == nil && !now.Before(t.retryAt)
 }
 
-// reportOutcome tells the failure tracker how a partition's uploads fare. The grace period covers the
-// short time in which a broker has not yet read who owns the store.
+// reportOutcome tells the failure tracker whether a partition's uploads succeed or fail. The grace
+// period covers the short time in which a broker has not yet read who owns the store.
 func (u *Uploader) reportOutcome(v *partitionView, err error) {
 	u.o.Failures.Report(failing.Work{
 		Part: failing.Uploads, Topic: v.topic, Partition: v.id.Partition, Owner: partitionWork{u, v.id},
@@ -169,8 +170,8 @@ func (t partitionWork) Ended() bool {
 	return t.u.mu.states[t.id] == nil
 }
 
-// startJob runs an upload job in the background. The caller must have acquired the semaphore u.jobs,
-// which start releases.
+// startJob runs an upload job in the background. The caller must have acquired the semaphore
+// u.jobs, which start releases.
 func (u *Uploader) startJob(ctx context.Context, g *sync.WaitGroup, v *partitionView) {
 	if u.markJobRunning(v) != nil { // a backup has started a job for this partition meanwhile
 		u.jobs.Release()
@@ -186,8 +187,8 @@ func (u *Uploader) startJob(ctx context.Context, g *sync.WaitGroup, v *partition
 	})
 }
 
-// markJobRunning marks a partition as having a running job, and returns nil. If the partition has a job
-// already, begin returns the channel that is closed when that job ends.
+// markJobRunning marks a partition as having a running job, and returns nil. If the partition has a
+// job already, begin returns the channel that is closed when that job ends.
 func (u *Uploader) markJobRunning(v *partitionView) (running <-chan struct{}) {
 	u.updateState(v, func(t *partitionState) {
 		running = t.job

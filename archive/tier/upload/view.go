@@ -14,15 +14,15 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// partitionView is a snapshot of a partition that this broker leads, with what is needed to decide on an
-// upload. Every scan makes one for each partition, so making it neither loads an idle log nor
+// partitionView is a snapshot of a partition that this broker leads, with what is needed to decide
+// on an upload. Every scan makes one for each partition, so making it neither loads an idle log nor
 // touches a disk. Uploader.measureBacklog fills in the fields that do need the log.
 type partitionView struct {
 	archive.Leader
 	id    metadata.PartitionID
 	topic string
 	epoch metadata.LeaderEpoch
-	im    *metadata.Image // the metadata that Pointer is from; new objects are named after it
+	im    *metadata.Image // the metadata that Pointer is from; its Raft index names new objects
 	part  *replica.Partition
 	log   commitlog.Source
 	err   error // why this broker cannot serve the partition; the log's offsets are then not set
@@ -77,9 +77,11 @@ func (u *Uploader) currentView(id metadata.PartitionID, epoch metadata.LeaderEpo
 	return v, v.err
 }
 
-func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Partition, e metadata.LeaderEpoch) *partitionView {
+func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Partition, e metadata.LeaderEpoch,
+) *partitionView {
 	c := &p.Settings().Topic
-	v := &partitionView{id: metadata.PartitionID{Topic: t.ID, Partition: p.Index()}, topic: t.Name, epoch: e, im: im, part: p}
+	v := &partitionView{id: metadata.PartitionID{Topic: t.ID, Partition: p.Index()}, topic: t.Name, epoch: e, im: im,
+		part: p}
 	v.Policy = archive.Policy{
 		TopicArchive: c.Archive, Retention: c.Retention,
 		PieceBytes: u.o.Config.PieceBytes, MaxWait: u.o.Config.UploadInterval,
@@ -99,7 +101,7 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 	return v
 }
 
-// idle reports whether the partition has nothing to upload, expire or clear.
+// idle reports whether the partition has no records to upload or expire, and no archive to drop.
 func (v *partitionView) idle(now time.Time) bool {
 	if v.End > v.Unarchived() || !v.logContinuesArchive() {
 		return false
@@ -108,9 +110,9 @@ func (v *partitionView) idle(now time.Time) bool {
 	return err == nil && plan == archive.Plan{} && !v.MayExpire(now)
 }
 
-// logContinuesArchive reports whether the local log continues the archive: it reaches the archive's end
-// offset, and has the same leader epoch there. It loads an idle log only if the log has records of
-// a later epoch.
+// logContinuesArchive reports whether the local log continues the archive: it reaches the archive's
+// end offset, and has the same leader epoch there. It loads an idle log only if the log has records
+// of a later epoch.
 func (v *partitionView) logContinuesArchive() bool {
 	a := partition.Archived{Start: v.Pointer.Start, End: v.Pointer.End, LastEpoch: v.Pointer.LastEpoch}
 	log := partition.LogState{
@@ -121,9 +123,9 @@ func (v *partitionView) logContinuesArchive() bool {
 	return a.HeldBy(log, v.part.EpochAt) || v.log.Err() != nil
 }
 
-// measureBacklog fills in the fields of a view that need the log or the partition's upload state. It loads
-// an idle log only if records wait for upload, and reads the log only if those records have changed
-// since the last call.
+// measureBacklog fills in the fields of v that need the log or the partition's upload state. It
+// loads an idle log only if records wait for upload, and reads the log only if those records have
+// changed since the last call.
 func (u *Uploader) measureBacklog(v *partitionView) error {
 	t := u.updateState(v, func(*partitionState) {})
 	v.Diverged = !v.logContinuesArchive()

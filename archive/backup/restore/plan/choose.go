@@ -32,8 +32,8 @@ func Check(q private.RestoreRequest) error {
 	return &controller.RequestError{Reason: reason}
 }
 
-// Choice names the one or two backups that a restore reads; see Source. The zero name stands for
-// none.
+// Choice names the one or two backups that a restore reads; see Source. A zero name means no
+// backup.
 type Choice struct{ Point, Next metadata.ObjectName }
 
 // Choices lists the backups that fit a request, the best first. The restore of a single topic takes
@@ -53,7 +53,7 @@ func Choices(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, err
 			}
 			choices = append(choices, Choice{Point: h.Name})
 			if q.Exact && next.Generation == h.Name.Generation {
-				// Backups of different generations are not combined: after a take-over, the same
+				// Backups of different owners of the store are not combined: after a take-over, the same
 				// offsets may hold other records.
 				choices[len(choices)-1].Next = next
 			}

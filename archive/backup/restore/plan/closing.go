@@ -28,8 +28,8 @@ func (s Source) Commits(part Part, producers []producer.Info, nowMillis int64) (
 	return markers
 }
 
-// nearIDs is the distance from this cluster's next producer id within which an id may be one that
-// this cluster gives out.
+// nearIDs is a distance between producer ids. This cluster may give out any id that is within that
+// distance of its next producer id.
 const nearIDs = 1 << 36
 
 // Aborts returns abort markers for all open transactions of a restored log. If one of the log's

@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Copy returns the metadata state of a partition that is being restored. In that state, retention
-// and compaction remove nothing.
+// Copy returns the metadata.Copy state of a partition that is being restored. In that state,
+// retention and compaction remove nothing.
 func Copy(phase metadata.CopyPhase) metadata.Copy {
 	return metadata.Copy{Phase: phase, Owner: "a restore", Hold: true}
 }
@@ -26,8 +26,8 @@ type Input struct {
 	Request private.RestoreRequest
 	Source  Source
 	Heads   []archive.PointHead // the headers of all backups in the store, oldest first
-	// NamesakeMillis is the time of an older backup in which a different topic had the requested
-	// name, or 0 if none was found.
+	// NamesakeMillis is the time of an older backup that has a different topic of the requested name,
+	// such as one that was deleted and recreated. It is 0 if none was found.
 	NamesakeMillis int64
 	// Newest is the metadata of the newest backup in the store. Clients may have seen its leader
 	// epochs, so the restored topics get higher ones.
@@ -98,7 +98,8 @@ func Make(in Input) (Plan, error) {
 			(time.Duration(p.ageMillis) * time.Millisecond).Round(time.Second))
 	}
 	if q.Exact {
-		p.notef("", "Each partition ends at its first batch after %s, so a transaction may be cut in half.", formatMillis(q.AtMs))
+		p.notef("", "Each partition ends at its first batch after %s, so a transaction may be cut in half.",
+			formatMillis(q.AtMs))
 	}
 	return p.Plan, nil
 }
@@ -206,8 +207,8 @@ func (p *planner) planWholeCluster() error {
 		p.Source.Main().Defaults["karst.backup"] == "true" {
 		p.warnf("", "This cluster's default is not karst.backup=true, so the backups do not go on.")
 	}
-	// The ownership starts as pending. The controller confirms it after it has written the store's
-	// owner object.
+	// The cluster's ownership of the store starts as pending. The controller confirms the ownership
+	// after it has written the store's owner object.
 	generation := max(p.Generation, claim.Generation) + 1
 	p.Begin.Restore.Generation = generation
 	return p.addCommands(
@@ -226,8 +227,8 @@ func checkEmpty(im *metadata.Image) error {
 	return nil
 }
 
-// alreadyRestoredHint returns a hint if the last restore has created the topic t, and otherwise "". The
-// hint is for a user who repeats the command of a restore that has finished meanwhile.
+// alreadyRestoredHint returns a hint if the last restore has created the topic t, and otherwise "".
+// The hint is for a user who repeats the command of a restore that has finished meanwhile.
 func alreadyRestoredHint(im *metadata.Image, t *metadata.Topic) string {
 	r := metadata.RestoreOf(im)
 	if r == nil || !slices.ContainsFunc(r.Topics, func(made metadata.RestoredTopic) bool { return made.ID == t.ID }) {
@@ -303,9 +304,9 @@ func (p *planner) warnAbout(t Topic, name string, part Part) {
 	}
 }
 
-// createTopicCommand returns the command that creates a restored topic, with its replicas assigned to brokers.
-// Topics keep their ids only in the restore of a whole cluster. An internal topic gets a new id
-// even then, because the topic that it replaces may have the old id.
+// createTopicCommand returns the command that creates a restored topic, with its replicas assigned
+// to brokers. Topics keep their ids only in the restore of a whole cluster. An internal topic gets
+// a new id even then, because the topic that it replaces may have the old id.
 func (p *planner) createTopicCommand(t Topic, name string) (metadata.CreateTopic, error) {
 	first := &t.Partitions[0]
 	had := len(first.Replicas) - len(first.Adding)

@@ -5,9 +5,9 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// setRegistryOwnership removes the setting that makes a topic the schema registry's own, unless the
-// topic is restored under its own name and with all its schemas. A registry that could write to an
-// empty topic would give new schemas the ids that restored records use.
+// setRegistryOwnership removes the setting that marks a topic as the schema registry's storage,
+// unless the topic is restored under its original name and with all its schemas. A registry that
+// could write to an empty topic would give new schemas the ids that restored records use.
 func (p *planner) setRegistryOwnership(t Topic, name string, configs map[string]string) {
 	switch {
 	case !controller.OwnedByRegistry(t.In.Image, t.Name):

@@ -23,9 +23,9 @@ var inherited = []string{
 // needsStore reports whether a setting is one that a cluster without an object store refuses.
 func needsStore(name string) bool { return name == "remote.storage.enable" || name == "karst.backup" }
 
-// restoredSettings returns the settings for the restored topic. here has this cluster's defaults.
-// ageMillis is the backup's age, which is added to retention.ms so that no record expires on
-// arrival.
+// restoredSettings returns the settings for the restored topic. The parameter here has this
+// cluster's defaults. ageMillis is the backup's age, which is added to retention.ms so that no
+// record expires on arrival.
 func (t Topic) restoredSettings(here config.Layers, hasStore bool, ageMillis int64) map[string]string {
 	set := map[string]string{}
 	maps.Copy(set, t.In.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}))

@@ -38,8 +38,8 @@ func (s Source) points() []*archive.Point {
 // Topic is a topic as a backup has it.
 type Topic struct {
 	*metadata.Topic
-	// In is the older of the backups that has the topic, or the newer if only that one backs the
-	// topic up.
+	// In is the older of the two backups that have the topic. It is the newer backup if only that one
+	// covers the topic's records.
 	In *archive.Point
 }
 
@@ -84,7 +84,7 @@ func (t Topic) BackedUp() bool {
 	return ok
 }
 
-// Stored reports whether the topic was backed up or has anything in the store.
+// Stored reports whether the topic was backed up or has any records in the object store.
 func (t Topic) Stored() bool {
 	for i := range t.Partitions {
 		if t.In.Pointer(metadata.PartitionID{Topic: t.ID, Partition: int32(i)}).Exists() {
@@ -113,8 +113,8 @@ func (s Span) Take(batches []byte) (taken []byte, stopped bool) {
 	return batches, false
 }
 
-// Part is what one partition copies: first Cut, from the backup Source.Point, and then Later, from
-// Source.Next. Each may be empty.
+// Part is the two ranges of offsets that one partition copies: first Cut, from the older backup
+// (Source.Point), and then Later, from the newer backup (Source.Next). Either range may be empty.
 type Part struct {
 	ID         metadata.PartitionID // the partition's id in the backup
 	Cut, Later Span
@@ -123,7 +123,7 @@ type Part struct {
 	Broken bool
 }
 
-// Part returns what a partition copies.
+// Part returns the ranges of offsets that the restore copies for one partition.
 func (s Source) Part(topic uuid.UUID, partition int32) Part {
 	p := Part{ID: metadata.PartitionID{Topic: topic, Partition: partition}}
 	p.Cut, p.Later = spanOf(s.Point, p.ID, math.MaxInt64), spanOf(s.Next, p.ID, s.UntilMillis)
@@ -131,8 +131,8 @@ func (s Source) Part(topic uuid.UUID, partition int32) Part {
 		p.Cut.Start, p.Cut.End = p.Later.Start, p.Later.Start
 	}
 	if p.Later.Pointer.Exists() {
-		// The later catalog may still have records that DeleteRecords had hidden by the time of its
-		// backup.
+		// The newer backup's catalog may still list records that DeleteRecords had removed from the log
+		// by the time of that backup.
 		p.Later.Start = p.Later.Pointer.Start
 	}
 	p.Broken = p.Later.Start > p.Cut.End
@@ -159,7 +159,7 @@ func spanOf(p *archive.Point, id metadata.PartitionID, until int64) Span {
 	if c, ok := p.Cut(id); ok {
 		s.Start, s.End = c.Start, c.End
 	}
-	if s.Start >= s.End { // an empty range needs no catalog
+	if s.Start >= s.End { // an empty range of offsets needs no catalog of archived objects
 		return Span{Start: s.End, End: s.End, UntilMillis: until}
 	}
 	return s

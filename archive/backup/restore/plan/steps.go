@@ -27,7 +27,7 @@ func Unopened(r *metadata.Restore, im *metadata.Image) iter.Seq2[Place, *metadat
 	}
 }
 
-// Step is what the controller does next.
+// Step is what the controller does next in a restore.
 type Step int8
 
 // The steps, in their order.
