@@ -64,7 +64,8 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64) (SweepPl
 			plan.Roots = append(plan.Roots, h.Name)
 		}
 	}
-	// The objects of a backup in progress would be unprotected.
+	// Without a backup by the store's current owner, the objects of a backup in progress would be
+	// unprotected.
 	if horizon.Name.Generation != metadata.StampOf(im).Generation {
 		return SweepPlan{}, errors.New("the store has no recent backup that shows which objects are needed")
 	}

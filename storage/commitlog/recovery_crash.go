@@ -71,7 +71,7 @@ func (r *recovery) resumeRolls(recoveryPoint int64) error {
 	}
 	s := r.segs[i-1]
 	t, err := s.findEnd(recoveryPoint)
-	if files.IsCorrupt(err) { // checkClosed has already decided that this is no damage
+	if files.IsCorrupt(err) { // checkClosedSegments has already decided that this is no damage
 		return nil
 	} else if err != nil {
 		return err
