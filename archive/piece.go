@@ -33,7 +33,7 @@ type Piece struct {
 	// AbortedFrom is the lowest first offset of the transactions whose abort marker is in this
 	// piece, or -1 if there are none. That offset may lie in an earlier piece.
 	AbortedFrom int64
-	Merges      int32 // how often the batches were uploaded again, merged into a larger piece
+	Merges      int32 // how often these batches were merged into a larger object and uploaded again
 }
 
 // ObjectBytes is the size of the object.
@@ -50,10 +50,10 @@ func (p Piece) AgeMillis() int64 {
 
 // Block is a run of whole batches in a piece.
 type Block struct {
-	Start, End      int64 // offsets, as in Piece
+	Start, End      int64 // the first offset, and the offset after the last batch
 	Position, Bytes int64 // the block's position and size in the piece's object
 	MaxMillis       int64
-	CRC             uint32 // CRC-32C of its bytes
+	CRC             uint32 // CRC-32C of the block's bytes
 }
 
 // Check returns a *DamageError unless p has the block's size and checksum. key is the object key of
@@ -81,7 +81,7 @@ func (x *Index) Find(offset int64) int {
 // PieceBuilder computes a piece's index from its batches. It keeps no batch: the caller writes them
 // to the object, back to back, and then the index. The zero PieceBuilder is ready.
 type PieceBuilder struct {
-	BlockBytes int64 // 0: the constant BlockBytes
+	BlockBytes int64 // the size limit of a block; 0 means the constant BlockBytes
 	blocks     []Block
 }
 
@@ -89,7 +89,7 @@ type PieceBuilder struct {
 // reach the archive.
 func (w *PieceBuilder) Add(b batch.Batch) error {
 	if err := b.Check(); err != nil {
-		return fmt.Errorf("the batch after %d bytes of the piece: %w", w.Bytes(), err)
+		return fmt.Errorf("the batch after %d bytes of the archived object: %w", w.Bytes(), err)
 	}
 	n, size := len(w.blocks), int64(len(b))
 	if b.BaseOffset() < 0 || b.NextOffset() <= b.BaseOffset() || n > 0 && b.BaseOffset() < w.blocks[n-1].End {
@@ -129,12 +129,12 @@ func (w *PieceBuilder) Finish(
 		e.ints(a.ProducerID, a.First, a.Last-a.First)
 	}
 	index := e.finish()
-	return x.describe(Piece{Name: name, IndexBytes: int64(len(index))}), index
+	return x.fillPieceEntry(Piece{Name: name, IndexBytes: int64(len(index))}), index
 }
 
-// describe returns p with its offsets, size, largest timestamp and AbortedFrom computed from the
-// index.
-func (x *Index) describe(p Piece) Piece {
+// fillPieceEntry returns p with its offsets, size, largest timestamp and AbortedFrom computed from
+// the index.
+func (x *Index) fillPieceEntry(p Piece) Piece {
 	last := x.Blocks[len(x.Blocks)-1]
 	p.Start, p.End, p.Bytes = x.Blocks[0].Start, last.End, last.Position+last.Bytes
 	p.MaxMillis, p.AbortedFrom = -1, -1
@@ -167,7 +167,7 @@ func DecodeIndex(id metadata.PartitionID, piece Piece, p []byte) (*Index, error)
 		producer, first := d.int(), d.int()
 		x.Aborted = append(x.Aborted, files.AbortedTxn{ProducerID: producer, First: first, Last: first + d.int()})
 	}
-	if len(x.Blocks) == 0 || x.describe(piece) != piece {
+	if len(x.Blocks) == 0 || x.fillPieceEntry(piece) != piece {
 		d.fail("its index differs from its entry in the catalog")
 	}
 	if err := d.finish(); err != nil {

@@ -32,7 +32,7 @@ type checkpointer struct {
 	*env
 	dir      *directory
 	progress syncProgress
-	seed     maphash.Seed // seed of the hash in listed
+	seed     maphash.Seed // seed for the manifest's hash in the field listed
 
 	mu sync.Mutex // guards the fields below; held during I/O, never by an append
 	// Partitions that have left the directory, but that a checkpoint still lists.
@@ -49,7 +49,8 @@ const unknownOffset = math.MaxInt64
 // points too.
 const recoveryPointBytes = 256 << 20
 
-// syncProgress counts what was synced in a directory since its recovery points were written.
+// syncProgress counts the bytes that were synced in a log directory since the directory's recovery
+// points were written.
 type syncProgress struct {
 	bytes atomic.Int64
 	wake  chan struct{}
@@ -62,9 +63,9 @@ func (p *syncProgress) add(n int64) {
 	tick.Wake(p.wake)
 }
 
-// take resets the count and returns true if at least n bytes were synced. Otherwise it returns
-// false and keeps the count.
-func (p *syncProgress) take(n int64) bool {
+// resetIfAtLeast resets the count and returns true if at least n bytes were synced. Otherwise it
+// returns false and keeps the count.
+func (p *syncProgress) resetIfAtLeast(n int64) bool {
 	if p.bytes.Load() < n {
 		return false
 	}
@@ -72,7 +73,8 @@ func (p *syncProgress) take(n int64) bool {
 	return true
 }
 
-// checkpointOffset returns the offset to record for a slot, or -1 for none. The caller holds checkpointer.mu.
+// checkpointOffset returns the offset to record for a partition, or -1 for none. The caller holds
+// checkpointer.mu.
 func (s *slot) checkpointOffset(l *commitlog.Log, kind int) int64 {
 	if l == nil {
 		return s.hint.Offsets[kind] // not opened in this run: keep the recorded offset
@@ -110,7 +112,7 @@ func (c *checkpointer) writeLocked(kind int, always bool) error {
 	if !always && !c.outdated(kind) {
 		return nil
 	}
-	slots, logs := c.table.openIn(c.dir)
+	slots, logs := c.table.slotsAndLogsOf(c.dir)
 	now := make([]int64, len(slots))
 	entries := make([]files.CheckpointEntry, 0, len(slots))
 	for i, s := range slots {
@@ -118,7 +120,7 @@ func (c *checkpointer) writeLocked(kind int, always bool) error {
 			entries = append(entries, files.CheckpointEntry{Partition: s.tp, Offset: now[i]})
 		}
 	}
-	err := c.dir.writeRoot(dirstate.CheckpointFile(kind), files.EncodeCheckpoint(entries))
+	err := c.dir.writeRootFile(dirstate.CheckpointFile(kind), files.EncodeCheckpoint(entries))
 	for i, s := range slots {
 		switch {
 		case err == nil:
@@ -130,9 +132,9 @@ func (c *checkpointer) writeLocked(kind int, always bool) error {
 	return err
 }
 
-// writeRoot replaces a file in the root of a log directory. If the disk is full, it deletes the
+// writeRootFile replaces a file in the root of a log directory. If the disk is full, it deletes the
 // ballast file and tries again.
-func (dir *directory) writeRoot(name string, b []byte) error {
+func (dir *directory) writeRootFile(name string, b []byte) error {
 	err := vfs.WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
 	if files.IsDiskFull(err) && dir.dropBallast() {
 		err = vfs.WriteAtomic(dir.fs, filepath.Join(dir.path, name), b)
@@ -167,9 +169,9 @@ func (c *checkpointer) purgeStale(tp files.TopicPartition) error {
 	return c.purgeLocked()
 }
 
-// purgeAll rewrites the checkpoints if they still list any removed partition. That keeps the set of
-// stale partitions small.
-func (c *checkpointer) purgeAll() error {
+// purgeAllStale rewrites the checkpoints if they still list any removed partition. That keeps the
+// set of stale partitions small.
+func (c *checkpointer) purgeAllStale() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.stale) == 0 {
@@ -184,7 +186,7 @@ func (c *checkpointer) purgeLocked() error {
 			return err
 		}
 	}
-	c.stale = map[files.TopicPartition]bool{} // a cleared map would keep its size
+	c.stale = map[files.TopicPartition]bool{} // a new map, because a cleared map would keep its memory
 	return nil
 }
 
@@ -200,7 +202,7 @@ func (c *checkpointer) run(ctx context.Context) {
 	watermarks, recoveryPoints := time.NewTicker(c.o.HighWatermarkInterval), time.NewTicker(c.o.RecoveryPointInterval)
 	defer watermarks.Stop()
 	defer recoveryPoints.Stop()
-	space := time.NewTimer(c.dir.nextMeasure())
+	space := time.NewTimer(c.dir.nextSpaceCheck())
 	defer space.Stop()
 	for {
 		var err error
@@ -209,21 +211,21 @@ func (c *checkpointer) run(ctx context.Context) {
 			return
 		case <-watermarks.C:
 			err = errors.Join(c.write(dirstate.HighWatermark), c.write(dirstate.LogStart), c.writeManifest())
-			if c.progress.take(recoveryPointBytes / 16) {
+			if c.progress.resetIfAtLeast(recoveryPointBytes / 16) {
 				err = errors.Join(err, c.write(dirstate.RecoveryPoint))
 			}
 		case <-recoveryPoints.C:
-			c.progress.take(0)
-			// The cleaner writes its checkpoint after each pass but does not retry, so retry it
-			// here.
-			err = errors.Join(c.purgeAll(), c.write(dirstate.RecoveryPoint), c.write(dirstate.CleanerPoint))
+			c.progress.resetIfAtLeast(0)
+			// The log cleaner writes its checkpoint after each compaction, but does not retry a failed
+			// write. Retry that write here.
+			err = errors.Join(c.purgeAllStale(), c.write(dirstate.RecoveryPoint), c.write(dirstate.CleanerPoint))
 		case <-c.progress.wake:
-			if c.progress.take(recoveryPointBytes) {
+			if c.progress.resetIfAtLeast(recoveryPointBytes) {
 				err = c.write(dirstate.RecoveryPoint)
 			}
 		case <-space.C:
 			c.dir.measureSpace()
-			space.Reset(c.dir.nextMeasure())
+			space.Reset(c.dir.nextSpaceCheck())
 		}
 		if errors.As(err, new(*files.OfflineError)) {
 			return

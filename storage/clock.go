@@ -20,7 +20,7 @@ type steadyClock struct {
 	mu         struct {
 		sync.Mutex
 		at, monoAt time.Time     // the last result of now, and the monotonic time of that call
-		since      time.Time     // by the monotonic clock: when a jump was first seen; zero without one
+		since      time.Time     // when a jump of the wall clock was first seen, by the monotonic clock; or zero
 		jump       time.Duration // how far the wall clock is off
 		logged     bool
 	}
@@ -40,7 +40,7 @@ func newSteadyClock(wall, mono func() time.Time, logger *slog.Logger) *steadyClo
 // checkedNow returns the same as now, and logs each jump of the wall clock once.
 func (c *steadyClock) checkedNow() time.Time {
 	now := c.now()
-	if jump, fresh := c.jumped(); fresh {
+	if jump, fresh := c.detectJump(); fresh {
 		c.logger.Error("the wall clock jumped: retention follows the monotonic clock until it is corrected, for at most a day",
 			"jump", jump)
 	}
@@ -67,8 +67,9 @@ func (c *steadyClock) now() time.Time {
 	return wall
 }
 
-// jumped returns the ignored jump, and whether this call is the first to see it.
-func (c *steadyClock) jumped() (jump time.Duration, fresh bool) {
+// detectJump returns the size of the wall clock jump that is being ignored, and whether this call
+// is the first to see that jump.
+func (c *steadyClock) detectJump() (jump time.Duration, fresh bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.since.IsZero() {
@@ -78,7 +79,7 @@ func (c *steadyClock) jumped() (jump time.Duration, fresh bool) {
 	return c.mu.jump, fresh
 }
 
-// ignoredJump returns the ignored jump, or 0.
+// ignoredJump returns the size of the wall clock jump that is being ignored, or 0.
 func (c *steadyClock) ignoredJump() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

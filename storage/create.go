@@ -14,8 +14,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// create makes the directory of a new partition. many says that many logs are created at once.
-// create then syncs nothing, if syncDisks can later sync the whole file system for all of them.
+// create makes the directory of a new partition. If many logs are created at once (the parameter
+// many), create syncs nothing, provided that syncDisks can later sync the whole file system for all
+// of them.
 func (d *Dirs) create(j *openJob, many bool) error {
 	s, r := j.slot, *j.r
 	if !files.ValidTopic(r.Topic) || r.Partition < 0 {
@@ -74,10 +75,10 @@ func (d *Dirs) chooseDir(r OpenRequest) (*directory, error) {
 	d.table.mu.RLock()
 	defer d.table.mu.RUnlock()
 	var best *directory
-	for _, dir := range d.candidates() {
+	for _, dir := range d.dirsForNewLogs() {
 		if err := dir.offline(); err != nil {
 			if !r.New && !dir.scanned {
-				return nil, err // the log may exist there
+				return nil, err // the log may already exist in the offline directory
 			}
 			continue
 		}
@@ -92,9 +93,9 @@ func (d *Dirs) chooseDir(r OpenRequest) (*directory, error) {
 	return best, nil
 }
 
-// candidates returns the directories that may get new logs: those that are not in
+// dirsForNewLogs returns the directories that may get new logs: those that are not in
 // cordoned.log.dirs. If that leaves no online directory, it returns all.
-func (d *Dirs) candidates() []*directory {
+func (d *Dirs) dirsForNewLogs() []*directory {
 	cordoned := d.limits.Load().Cordoned
 	open := slices.DeleteFunc(slices.Clone(d.dirs), func(dir *directory) bool {
 		return dir.offline() == nil && slices.ContainsFunc(cordoned, func(path string) bool {
@@ -107,9 +108,9 @@ func (d *Dirs) candidates() []*directory {
 	return d.dirs
 }
 
-// syncNames makes the names of new partition directories durable, with one sync for each log
-// directory.
-func (d *Dirs) syncNames(jobs []openJob) {
+// syncNewDirEntries makes the names of new partition directories durable, with one sync for each
+// log directory.
+func (d *Dirs) syncNewDirEntries(jobs []openJob) {
 	errs := map[*directory]error{}
 	for i := range jobs {
 		j := &jobs[i]

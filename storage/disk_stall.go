@@ -20,14 +20,16 @@ type runClock struct {
 	tolerance    time.Duration
 }
 
-// after is time.After, and notes when the timer is due, so that limit can tell if it fired late.
+// after is time.After, and notes when the timer is due, so that capAtLastPause can tell if it fired
+// late.
 func (c *runClock) after(d time.Duration) <-chan time.Time {
 	c.due, c.tolerance = c.mono().Add(d), max(d, 250*time.Millisecond)
 	return time.After(d)
 }
 
-// limit shortens the age of an operation to the time since the last pause.
-func (c *runClock) limit(age time.Duration) time.Duration {
+// capAtLastPause shortens the age of a file operation to the time since the process was last
+// paused, so that a pause does not count as a disk stall.
+func (c *runClock) capAtLastPause(age time.Duration) time.Duration {
 	now := c.mono()
 	if now.Sub(c.due) > c.tolerance {
 		c.resumed = now
@@ -45,7 +47,7 @@ func (d *Dirs) watchDisks(ctx context.Context) {
 		case dir := <-d.failures:
 			d.takeOffline(dir, dir.offline())
 		case <-d.limitsChanged:
-		case <-clock.after(d.stallCheck()):
+		case <-clock.after(d.nextStallCheck()):
 		}
 		for _, dir := range d.dirs {
 			dir.updateStall(&clock)
@@ -62,8 +64,8 @@ func (d *Dirs) watchDisks(ctx context.Context) {
 // open: a write that returns late must not land in a file that was reopened meanwhile.
 func (dir *directory) updateStall(clock *runClock) {
 	w, limit := dir.watch, dir.limits.Load().Stall
-	age := w.longest()
-	overdue := clock.limit(age) > limit && limit > 0
+	age := w.oldestOpAge()
+	overdue := clock.capAtLastPause(age) > limit && limit > 0
 	switch stalled := w.stalled.Load() != nil; {
 	case dir.offline() != nil:
 		w.stalled.Store(nil)
@@ -76,8 +78,8 @@ func (dir *directory) updateStall(clock *runClock) {
 	}
 }
 
-// stallCheck is the time until the next check for overdue operations.
-func (d *Dirs) stallCheck() time.Duration {
+// nextStallCheck is the time until the next check for overdue operations.
+func (d *Dirs) nextStallCheck() time.Duration {
 	if slices.ContainsFunc(d.dirs, func(dir *directory) bool { return dir.watch.stalled.Load() != nil }) {
 		return stallPoll
 	}
@@ -87,9 +89,9 @@ func (d *Dirs) stallCheck() time.Duration {
 	return never
 }
 
-// await waits during a shutdown until the channel ended is closed. If the disk hangs meanwhile, it
-// takes the directory offline and returns false.
-func (dir *directory) await(ended <-chan struct{}) bool {
+// awaitUnlessStalled waits during a shutdown until the channel ended is closed. If the disk hangs
+// meanwhile, it takes the directory offline and returns false.
+func (dir *directory) awaitUnlessStalled(ended <-chan struct{}) bool {
 	clock := runClock{mono: dir.o.Mono}
 	for {
 		select {
@@ -97,16 +99,17 @@ func (dir *directory) await(ended <-chan struct{}) bool {
 			return true
 		case <-clock.after(stallPoll):
 		}
-		if stall := dir.limits.Load().Stall; stall > 0 && clock.limit(dir.watch.longestOfAll()) > stall {
+		if stall := dir.limits.Load().Stall; stall > 0 && clock.capAtLastPause(dir.watch.oldestOpOrFSSyncAge()) > stall {
 			dir.watch.fail(&files.StallError{Dir: dir.path, After: stall})
 		}
-		if dir.offline() != nil && dir.watch.longestOfAll() > stallPoll {
+		if dir.offline() != nil && dir.watch.oldestOpOrFSSyncAge() > stallPoll {
 			return false
 		}
 	}
 }
 
-// stall returns the error of the slot's directory if that is stalled, or nil.
+// stall returns the error of the partition's log directory if its disk is stalled, and otherwise
+// nil.
 func (s *slot) stall() *files.StallError {
 	if s.dir == nil {
 		return nil

@@ -68,8 +68,8 @@ func (w *diskWatch) offlineError() error {
 	return nil
 }
 
-// begin records the start of an operation. The caller passes the result to end.
-func (w *diskWatch) begin() int {
+// beginOp records the start of an operation. The caller passes the result to endOp.
+func (w *diskWatch) beginOp() int {
 	at := max(1, int64(w.mono().Sub(w.base)))
 	i := int(w.next.Add(1) % uint32(len(w.running)))
 	for range len(w.running) {
@@ -82,7 +82,7 @@ func (w *diskWatch) begin() int {
 	return -1
 }
 
-func (w *diskWatch) end(i int) {
+func (w *diskWatch) endOp(i int) {
 	if i < 0 {
 		w.unmeasured.Add(-1)
 		return
@@ -90,8 +90,8 @@ func (w *diskWatch) end(i int) {
 	w.running[i].Store(0)
 }
 
-// longest is how long the oldest running operation has taken so far.
-func (w *diskWatch) longest() time.Duration {
+// oldestOpAge is how long the oldest running operation has taken so far.
+func (w *diskWatch) oldestOpAge() time.Duration {
 	oldest := int64(0)
 	for i := range w.running {
 		if at := w.running[i].Load(); at != 0 && (oldest == 0 || at < oldest) {
@@ -101,12 +101,12 @@ func (w *diskWatch) longest() time.Duration {
 	return w.since(oldest)
 }
 
-// longestOfAll is like longest, but also counts a running sync of the whole file system.
-func (w *diskWatch) longestOfAll() time.Duration {
-	return max(w.longest(), w.since(w.fsSyncStart.Load()))
+// oldestOpOrFSSyncAge is like oldestOpAge, but also counts a running sync of the whole file system.
+func (w *diskWatch) oldestOpOrFSSyncAge() time.Duration {
+	return max(w.oldestOpAge(), w.since(w.fsSyncStart.Load()))
 }
 
-// since is how long ago an operation began; 0 for none.
+// since returns how long ago a file operation began. It returns 0 if the start time at is 0.
 func (w *diskWatch) since(at int64) time.Duration {
 	if at == 0 {
 		return 0
@@ -114,8 +114,8 @@ func (w *diskWatch) since(at int64) time.Duration {
 	return w.mono().Sub(w.base) - time.Duration(at)
 }
 
-// wrote counts bytes against the budget.
-func (w *diskWatch) wrote(n int) {
+// countWritten subtracts written bytes from the bytes that are left above the disk's reserve.
+func (w *diskWatch) countWritten(n int) {
 	if n > 0 && w.budget.Add(-int64(n)) < 0 && !w.full.Load() {
 		w.full.Store(true)
 	}
@@ -134,13 +134,14 @@ func (w *diskWatch) timed(f func() error) error {
 	if err := w.offlineError(); err != nil {
 		return err
 	}
-	i := w.begin()
+	i := w.beginOp()
 	err := f()
-	w.end(i)
+	w.endOp(i)
 	return w.failOnDiskFault(err)
 }
 
-// watchedFS passes file operations through a diskWatch. With a slot, it also marks that slot's log as dirty on writes.
+// watchedFS passes file operations through a diskWatch. If its field slot is set, a write also
+// marks that partition's log as unsynced.
 type watchedFS struct {
 	inner vfs.FS
 	w     *diskWatch
@@ -196,7 +197,7 @@ func (f watchedFS) Remove(name string) error {
 }
 
 func (f watchedFS) RemoveAll(name string) error {
-	if err := f.w.offlineError(); err != nil { // not timed: a large tree may take long
+	if err := f.w.offlineError(); err != nil { // not watched for stalls: a large tree may take long
 		return err
 	}
 	return f.w.failOnDiskFault(f.inner.RemoveAll(name))
@@ -276,7 +277,7 @@ func (f watchedFS) Space(name string) (total, free int64, err error) {
 type watchedFile struct {
 	vfs.File
 	w    *diskWatch
-	slot *slot // set for a .log file; a write marks this slot as dirty
+	slot *slot // set for a .log file; a write marks this partition as unsynced
 }
 
 func (f *watchedFile) ReadAt(p []byte, off int64) (int, error) {
@@ -291,10 +292,10 @@ func (f *watchedFile) WriteAt(p []byte, off int64) (int, error) {
 	if err := f.w.offlineError(); err != nil {
 		return 0, err
 	}
-	i := f.w.begin()
+	i := f.w.beginOp()
 	n, err := f.File.WriteAt(p, off)
-	f.w.end(i)
-	return n, f.written(n, err)
+	f.w.endOp(i)
+	return n, f.recordWrite(n, err)
 }
 
 // Writev counts only the first buffer against the write budget. The rest is padding, which counts
@@ -303,22 +304,22 @@ func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
 	if err := f.w.offlineError(); err != nil {
 		return 0, err
 	}
-	i := f.w.begin()
+	i := f.w.beginOp()
 	n, err := f.File.Writev(bufs, off)
-	f.w.end(i)
-	return n, f.written(min(n, len(bufs[0])), err)
+	f.w.endOp(i)
+	return n, f.recordWrite(min(n, len(bufs[0])), err)
 }
 
-func (f *watchedFile) written(n int, err error) error {
-	f.w.wrote(n)
-	// Full before the reserve was reached: by a quota, or by another program.
+func (f *watchedFile) recordWrite(n int, err error) error {
+	f.w.countWritten(n)
+	// The disk is full although its reserve was not reached, because of a quota or another program.
 	if err != nil && f.slot != nil && files.IsDiskFull(err) {
 		f.w.full.Store(true)
 	}
 	if f.slot != nil {
 		f.slot.wrote.Add(int64(n))
 		f.slot.markDirty()
-		f.slot.dir.preallocator.grew(f.slot, int64(n))
+		f.slot.dir.preallocator.noteGrowth(f.slot, int64(n))
 	}
 	return f.w.failOnDiskFault(err)
 }

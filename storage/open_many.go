@@ -30,7 +30,7 @@ func (d *Dirs) syncDisks(ctx context.Context, jobs []openJob, limits recoveryLim
 		if !made && len(jobs) < dir.sharedSyncThreshold() {
 			return
 		}
-		tasks.Each(d.o.SyncWorkers, len(jobs), func(i int) { d.recoverEarly(ctx, jobs[i], limits) })
+		tasks.Each(d.o.SyncWorkers, len(jobs), func(i int) { d.recoverBeforeSync(ctx, jobs[i], limits) })
 		err := dir.disk.Sync()
 		if err != nil {
 			err = dir.offline()
@@ -41,15 +41,15 @@ func (d *Dirs) syncDisks(ctx context.Context, jobs []openJob, limits recoveryLim
 	})
 }
 
-// recoverEarly tries to recover a log before the sync of its file system. That is cheaper, but
+// recoverBeforeSync tries to recover a log before the sync of its file system. That is cheaper, but
 // works only after a kill, and only for a log with few unsynced records.
-func (d *Dirs) recoverEarly(ctx context.Context, j *openJob, limits recoveryLimits) {
+func (d *Dirs) recoverBeforeSync(ctx context.Context, j *openJob, limits recoveryLimits) {
 	if j.sharesSync || !j.slot.hint.SameBoot || ctx.Err() != nil {
 		return
 	}
 	o := d.logOptions(j.slot, j.r.Config)
 	o.Durable, o.SyncFollows = true, true
-	j.log, _ = limits.open(j.slot.dir, o) // after an error, finish tries again and reports it
+	j.log, _ = limits.open(j.slot.dir, o) // after an error, finishOpen tries again and reports it
 }
 
 // syncOpened schedules a sync for the logs whose recovery has left something unsynced.
@@ -61,10 +61,10 @@ func (d *Dirs) syncOpened(jobs []openJob) {
 			switch {
 			case !j.durable || j.log == nil || j.slot.dir != dir || j.log.OldestUnsynced().IsZero():
 			case !j.r.Config.Fsync && dir.syncs.flushAfter(j.slot) < flushRecheck:
-				// Leave it to the flusher: nobody waits for this sync, and it would slow the start
+				// Leave the sync to the periodic flusher: nobody waits for it, and it would slow the start
 				// down.
 				j.slot.markDirty()
-			case j.slot.wantsSync():
+			case j.slot.markSyncWanted():
 				ask = append(ask, j.slot)
 			}
 		}

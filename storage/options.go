@@ -35,8 +35,8 @@ type DirsOptions struct {
 	Incarnation uuid.UUID // the id of this run of the process; zero generates one
 
 	Wall, Mono func() time.Time // nil is time.Now
-	// Like Mono, but it also runs while the machine is suspended; nil uses Mono if that is set,
-	// else the system's clock.
+	// Uptime is a monotonic clock that also runs while the machine is suspended. If it is nil, Mono is
+	// used, or the system's clock if Mono is nil too.
 	Uptime     func() time.Time
 	Logger     *slog.Logger // nil discards
 	Failures   *failing.Tracker
@@ -98,8 +98,8 @@ type DiskReserve struct {
 	MaxBytes int64
 }
 
-// of returns the reserve in bytes for a disk of total bytes.
-func (r DiskReserve) of(total int64) int64 {
+// bytesFor returns the reserve in bytes for a disk of total bytes.
+func (r DiskReserve) bytesFor(total int64) int64 {
 	switch {
 	case r == DiskReserve{}:
 		r = DiskReserve{Percent: 5, MaxBytes: 10 << 30}
@@ -112,7 +112,7 @@ func (r DiskReserve) of(total int64) int64 {
 	return r.MaxBytes
 }
 
-func (o *DirsOptions) fill() {
+func (o *DirsOptions) setDefaults() {
 	if o.FS == nil {
 		o.FS = vfs.OS()
 	}

@@ -25,10 +25,10 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 	type member struct {
 		slot  *slot
 		log   *commitlog.Log
-		wrote int64 // at least the bytes that the sync covers
+		wrote int64 // an upper bound for the bytes that the sync covers
 	}
 	var shares []*commitlog.SharedSync
-	var members []member // one for each share
+	var members []member // one for each log that takes part in the sync
 	var alone []*slot
 	var total int64
 	for _, s := range slots {
@@ -49,7 +49,7 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 	}
 	if len(shares) > 0 {
 		err := sc.dir.preallocator.trackSync(total, func() error { return commitlog.SyncTogether(sc.dir.disk, shares) })
-		sc.metrics.synced(sc.o.Mono().Sub(began), err != nil)
+		sc.metrics.observeSync(sc.o.Mono().Sub(began), err != nil)
 		for _, share := range shares {
 			share.Finish(err)
 		}

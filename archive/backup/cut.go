@@ -42,8 +42,8 @@ type cut struct {
 	brokers []*cutBroker
 }
 
-// cutBroker is the controller's record of one broker that takes part in a cut. After a failure the
-// broker is left out of the remaining steps.
+// cutBroker is the controller's state for one broker that takes part in a backup. A broker that
+// fails is left out of the backup's remaining steps.
 type cutBroker struct {
 	id            metadata.BrokerID
 	failure       error
@@ -51,7 +51,8 @@ type cutBroker struct {
 	reports       []*wire.PbCutReport
 }
 
-// newCut prepares a cut in which every broker that leads a partition takes part.
+// newCut prepares one attempt to choose a backup's end offsets. Every broker that leads a partition
+// takes part.
 func newCut(t *term, im *metadata.Image) *cut {
 	leaders := map[metadata.BrokerID]bool{}
 	for topic := range im.Topics() {
@@ -67,34 +68,34 @@ func newCut(t *term, im *metadata.Image) *cut {
 	return c
 }
 
-// take runs all steps of the cut. It returns the backup, still without a name and an expiry, and
-// notes that say why the backup is partial, if it is.
-func (c *cut) take(ctx context.Context, from *metadata.Image) (*archive.Point, []private.Note, error) {
+// takeBackup runs all steps of one attempt at a backup. It returns the backup, still without a name
+// and an expiry, and notes that say why the backup is partial, if it is.
+func (c *cut) takeBackup(ctx context.Context, from *metadata.Image) (*archive.Point, []private.Note, error) {
 	c.runStep(ctx, stepBegin, from.Index())
-	im, disturbed := c.window(ctx)
+	im, disturbed := c.chooseOffsets(ctx)
 	point := &archive.Point{Image: im, PointHead: archive.PointHead{TimeMillis: c.t.o.Wall().UnixMilli()}}
 	var notes []private.Note
 	if disturbed != nil {
 		notes = append(notes, private.Note{Text: "no consistent cut was possible: " + disturbed.Error()})
 	}
-	c.t.progress("leaders upload to the cut", -1)
+	c.t.setProgress("leaders upload to the cut", -1)
 	c.runStep(ctx, stepUpload, im.Index())
 	if ctx.Err() != nil {
 		return nil, nil, ctx.Err()
 	}
-	notes = append(notes, c.collect(point)...)
+	notes = append(notes, c.collectReports(point)...)
 	point.Partial = len(notes) > 0
 	return point, notes, nil
 }
 
-// window makes the leaders choose the backup's offsets while no transaction can end. It returns the
-// metadata image for the backup, and an error if the offsets may not be consistent.
-func (c *cut) window(ctx context.Context) (*metadata.Image, error) {
+// chooseOffsets makes the leaders choose the backup's offsets while no transaction can end. It
+// returns the metadata image for the backup, and an error if the offsets may not be consistent.
+func (c *cut) chooseOffsets(ctx context.Context) (*metadata.Image, error) {
 	ctx, release := context.WithTimeout(ctx, holdTime)
 	defer release()
 	defer func(began time.Time) { c.t.metrics.held.Observe(time.Since(began).Seconds()) }(time.Now())
 	var before, after *metadata.Image
-	err := c.t.o.Gate.hold(ctx)
+	err := c.t.o.Gate.holdTxnEnds(ctx)
 	if err == nil {
 		before, err = c.t.image(ctx)
 	}
@@ -111,7 +112,8 @@ func (c *cut) window(ctx context.Context) (*metadata.Image, error) {
 	if err != nil {
 		return c.t.o.Quorum.Image(), fmt.Errorf("the metadata log did not answer within %v: %w", holdTime, err)
 	} else if !archive.Undisturbed(before, after) {
-		return after, errors.New("a former controller ended a transaction while the offsets were chosen")
+		return after, errors.New("a former controller ended a transaction while the offsets were chosen " +
+			"for the backup, so the backup may hold only a part of that transaction")
 	}
 	return after, nil
 }
@@ -128,28 +130,28 @@ func (c *cut) runStep(ctx context.Context, step int32, index uint64) {
 		asking.Go(func() {
 			q := &wire.PbCutStep{Step: step, Cut: c.id, Index: index}
 			for again := true; again; {
-				a, err := c.t.call(ctx, b.id, q)
+				a, err := c.t.sendStep(ctx, b.id, q)
 				b.failure, b.reports = err, a.GetReports()
 				b.left.Store(a.GetBacklogBytes())
 				b.largest.Store(a.GetLargestBacklogBytes())
 				if again = err == nil && step == stepUpload && !a.GetUploaded(); again {
-					left, _ := c.backlog()
-					c.t.progress("leaders upload to the cut", left)
+					left, _ := c.uploadBacklog()
+					c.t.setProgress("leaders upload to the cut", left)
 				}
 			}
 		})
 	}
 }
 
-func (c *cut) backlog() (total, largest int64) {
+func (c *cut) uploadBacklog() (total, largest int64) {
 	for _, b := range c.brokers {
 		total, largest = total+b.left.Load(), max(largest, b.largest.Load())
 	}
 	return total, largest
 }
 
-// abandon tells the brokers that failed in a step that the cut is over. They then resume their
-// uploads at once, and not only when their lease expires.
+// abandon tells the brokers that failed in a step that this attempt at a backup is over. Those
+// brokers then resume their periodic uploads at once, without waiting for their lease to expire.
 func (c *cut) abandon(ctx context.Context) {
 	c.brokers = slices.DeleteFunc(c.brokers, func(b *cutBroker) bool { return b.failure == nil })
 	for _, b := range c.brokers {
@@ -160,12 +162,12 @@ func (c *cut) abandon(ctx context.Context) {
 	c.runStep(ctx, stepAbandon, 0)
 }
 
-// collect adds an entry to point.Cuts for each partition that is backed up. The notes name the
-// partitions whose upload did not reach the cut.
-func (c *cut) collect(point *archive.Point) (notes []private.Note) {
+// collectReports adds an entry to point.Cuts for each partition that is backed up. The notes name
+// the partitions whose upload did not reach the backup's end offset.
+func (c *cut) collectReports(point *archive.Point) (notes []private.Note) {
 	im, lagging := point.Image, 0
 	reports, reported, failures := c.reports()
-	skip, backedUp := beingRestored(im), c.t.backedUp(im)
+	skip, backedUp := beingRestored(im), c.t.backedUpFilter(im)
 	for t := range im.Topics() {
 		if skip[t.ID] || !reported[t.ID] && !backedUp(t.Name) {
 			continue
@@ -192,7 +194,7 @@ func (c *cut) collect(point *archive.Point) (notes []private.Note) {
 	return notes
 }
 
-// reports returns the leaders' reports by partition, the topics that occur in them, and the error
+// reports returns the leaders' reports by partition, the topics of those partitions, and the error
 // of each broker that has failed.
 func (c *cut) reports() (
 	reports map[metadata.PartitionID]archive.Report, topics map[uuid.UUID]bool, failures map[metadata.BrokerID]error,

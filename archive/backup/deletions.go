@@ -13,9 +13,9 @@ import (
 // application would make every attempt fail. Therefore DeleteRecords is delayed while a backup's
 // cut is under way, for the partitions that lose records in no other way.
 
-// maxDeletionDelay is how long DeleteRecords is delayed at most, counted from the beginning of a
-// backup's cut. It is below the timeouts of clients. Without a limit, an unreachable object store
-// would keep users from freeing disk space.
+// maxDeletionDelay is how long DeleteRecords is delayed at most, counted from the beginning of an
+// attempt at a backup. It is below the timeouts of clients. Without a limit, an unreachable object
+// store would keep users from freeing disk space.
 const maxDeletionDelay = 10 * time.Second
 
 // purgeable reports whether a partition is backed up and loses records only through DeleteRecords.
@@ -26,14 +26,14 @@ func purgeable(p *replica.Partition) bool {
 	return t.Archive.Backup && t.Retention.Age < 0 && t.Retention.Bytes < 0 && !t.Retention.Compact
 }
 
-// deletions holds the DeleteRecords requests that are delayed by one backup's cut.
-type deletions struct {
+// delayedDeletions holds the DeleteRecords requests that are delayed by one attempt at a backup.
+type delayedDeletions struct {
 	mu       sync.Mutex
 	waiting  []func()
 	released bool
 }
 
-func (d *deletions) add(deletion func()) (waits bool) {
+func (d *delayedDeletions) add(deletion func()) (waits bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.released {
@@ -42,7 +42,7 @@ func (d *deletions) add(deletion func()) (waits bool) {
 	return !d.released
 }
 
-func (d *deletions) release() {
+func (d *delayedDeletions) release() {
 	d.mu.Lock()
 	waiting := d.waiting
 	d.waiting, d.released = nil, true

@@ -16,23 +16,23 @@ type attempt struct {
 	cancel  context.CancelCauseFunc
 	timer   *time.Timer
 	timeout time.Duration
-	bytes   int64 // transferred, for the metrics
+	bytes   int64 // bytes transferred so far, for the metrics
 
 	// An HTTP transport may still read a request's body after the request has returned. mu is held
 	// during each read, so that no read reaches the caller's reader once ended is set.
 	mu struct {
 		sync.Mutex
 		ended   bool
-		pending int   // bytes since the deadline last moved
+		pending int   // bytes transferred since the timeout was last restarted
 		bodyErr error // the first error of the caller's reader
 	}
 }
 
 const progressBytes = 256 << 10
 
-var errEnded = errors.New("the request has ended")
+var errEnded = errors.New("cannot read more upload data: the request has ended")
 
-func begin(ctx context.Context, timeout time.Duration) *attempt {
+func beginAttempt(ctx context.Context, timeout time.Duration) *attempt {
 	a := &attempt{timeout: timeout}
 	a.ctx, a.cancel = context.WithCancelCause(ctx)
 	a.timer = time.AfterFunc(timeout, func() { a.cancel(fmt.Errorf("the store did not answer within %v", timeout)) })
@@ -101,11 +101,11 @@ func (u *upload) Read(p []byte) (int, error) {
 		// The caller's reader may report a bad checksum only at its end. Read to that end before
 		// the last bytes are passed on, so that the store never gets a complete bad object.
 		if _, err = io.ReadFull(u.r, make([]byte, 1)); err == nil {
-			err = errors.New("the content is longer than announced")
+			err = errors.New("wrong upload size: the content is longer than announced")
 		}
 	}
 	if err == io.EOF && u.left > 0 {
-		err = fmt.Errorf("the content is %d bytes shorter than announced", u.left)
+		err = fmt.Errorf("wrong upload size: the content is %d bytes shorter than announced", u.left)
 	}
 	if err != nil && err != io.EOF {
 		u.a.mu.bodyErr = err
@@ -120,7 +120,8 @@ type download struct {
 	r io.ReadCloser
 }
 
-// maxObjectBytes bounds what a store can make Get allocate. Pieces have at most 1 GiB of records.
+// maxObjectBytes bounds what a store can make Get allocate. An archived object has at most 1 GiB of
+// records.
 const maxObjectBytes = 2 << 30
 
 func (a *attempt) open(b Backend, name string, offset, length int64) (download, int64, error) {

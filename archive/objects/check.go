@@ -12,7 +12,7 @@ import (
 // CheckDir is the folder for the test objects that Client.Check writes. Nothing else reads them.
 const CheckDir = "checks/"
 
-// Step is the outcome of one kind of request in a check.
+// Step is the outcome of one kind of request in Client.Check, the test of an object store.
 type Step struct {
 	Op      Op
 	Took    time.Duration
@@ -68,7 +68,7 @@ func (c *Client) Check(ctx context.Context, name string) (steps []Step) {
 	return steps
 }
 
-var errWrongAnswer = errors.New("wrong answer")
+var errWrongAnswer = errors.New("the object store gave a wrong answer")
 
 func expect(err error, ok bool, otherwise string) error {
 	if err != nil || ok {

@@ -59,7 +59,7 @@ func (e *NotLocalError) Error() string {
 func (l *Log) LocalStart() int64 { return l.localStart() }
 
 func (s *state) localStart() int64 {
-	base := s.segments.base.Load() // read before start, because ordinary retention changes start before base
+	base := s.segments.base.Load() // read before the log start, which ordinary retention raises first
 	return max(base, s.start.Load())
 }
 
@@ -102,14 +102,14 @@ type Archived struct {
 func RestartAfter(l *Log, epoch int32, a Archived) error {
 	ps, _, ok := producer.DecodeSnapshot(a.Producers, l.config.Load().MaxProducers)
 	if !ok || a.Start < 0 || a.Start > a.End {
-		return fmt.Errorf("the archived state of offsets %d to %d is invalid", a.Start, a.End)
+		return fmt.Errorf("the archived epoch or producer state of offsets %d to %d is invalid", a.Start, a.End)
 	}
 	ps.Touch(l.o.Wall().UnixMilli())
 	return l.restartAt(epoch, a.End, func(int64) error {
 		if err := l.truncator.restartAfterLocked(a, ps); err != nil {
 			return err
 		}
-		return l.removals.truncated()
+		return l.removals.afterTruncation()
 	})
 }
 
@@ -136,7 +136,7 @@ func (t *truncator) restartAfterLocked(a Archived, ps *producer.State) error {
 	}
 	history.current = files.EpochStart{Epoch: t.epochs.Load().current.Epoch, Start: a.End}
 	t.epochs.Store(history)
-	t.beginLocked(s, a.Start, ps)
+	t.publishEmptyLogLocked(s, a.Start, ps)
 	t.writer.mu.snapshotAt = a.End
 	return t.truncateEpochsLocked(a.End)
 }
@@ -158,8 +158,8 @@ func (s *state) saveArchivedEpochs(base int64) error {
 }
 
 // archivedEpochs returns the leader epochs of the offsets below the first segment. If
-// karst.archived-epochs is missing or damaged, it falls back on stored, the content of the ordinary
-// epoch file.
+// karst.archived-epochs is missing or damaged, it falls back on the parameter stored, which is the
+// content of the ordinary epoch file.
 func (r *recovery) archivedEpochs(stored []files.EpochStart) (*epochList, error) {
 	path := r.dir.archivedEpochsPath()
 	starts, err := files.ReadSealedEpochs(r.dir.fs, path)
@@ -173,7 +173,7 @@ func (r *recovery) archivedEpochs(stored []files.EpochStart) (*epochList, error)
 // checkArchivedProducers reports damage if a log has archived offsets but no producer snapshot at
 // its first segment. A transaction that is still open there would be forgotten, and its records
 // would look committed.
-func (c *completeness) checkArchivedProducers() (*files.CorruptError, error) {
+func (c *completenessCheck) checkArchivedProducers() (*files.CorruptError, error) {
 	if len(c.Bases) == 0 || c.lowestStart(c.Bases[0]) >= c.Bases[0] || c.recordedStart() >= c.Bases[0] {
 		return nil, nil
 	}

@@ -15,7 +15,7 @@ import (
 // nobody wait. It closes files without unsynced writes first. Any other file is synced before it is
 // closed, because a write-back error would be lost with the descriptor.
 type FileCache struct {
-	Evictions Evictions // switches and counts evictions from the kernel's page cache
+	Evictions Evictions // turns evictions from the kernel's page cache on, and counts them
 
 	lastTailRead atomic.Int64 // wall clock, ms, of the last read at the end of a log; see Replay
 
@@ -27,7 +27,7 @@ type FileCache struct {
 		sync.Mutex
 		ring    []evictable
 		hand    int
-		pending int // entries about to be added
+		pending int // number of entries that are reserved and not added yet
 	}
 }
 
@@ -49,20 +49,21 @@ func (c *FileCache) nearLimit() bool { return c.used.Load() >= int64(c.max-c.max
 
 // evictable is what the cache needs to know of a resource, whatever its type.
 type evictable interface {
-	// Reports whether it was idle since the clock hand last passed, and clears its touched bit.
+	// canEvict reports whether the resource has been idle since the cache's clock algorithm last
+	// visited it, and clears its recently-used bit.
 	canEvict(dirtyToo bool) bool
-	evict() bool // closes the resource unless it is in use
-	setSlot(int) // sets its index in the ring, or -1; called under the cache's lock
-	slot() int
+	evict() bool       // closes the resource unless it is in use
+	setCacheIndex(int) // sets the resource's index in the cache's ring, or -1; needs the cache's lock
+	cacheIndex() int
 }
 
-// makeRoom reserves a slot for a later add or cancel, and closes idle resources until the cache is
-// within its limit.
+// makeRoom reserves a slot for a later add or cancelReservation, and closes idle resources until
+// the cache is within its limit.
 func (c *FileCache) makeRoom() {
 	c.reserve()
-	var busy []evictable // victims that somebody acquired before they could be closed
+	var busy []evictable // resources that were acquired again before they could be closed
 	for len(busy) < 16 {
-		v := c.victim()
+		v := c.takeIdleResource()
 		if v == nil {
 			break
 		}
@@ -76,16 +77,16 @@ func (c *FileCache) makeRoom() {
 	}
 }
 
-// reserve counts a slot as taken, for a later add.
+// reserve counts one more cache entry as taken, for a later call of add.
 func (c *FileCache) reserve() {
 	c.mu.Lock()
 	c.mu.pending++
 	c.mu.Unlock()
 }
 
-// victim takes an idle resource out of the ring, if possible one without unsynced writes. It
-// returns nil if the cache has room or no resource is idle.
-func (c *FileCache) victim() evictable {
+// takeIdleResource takes an idle resource out of the ring, if possible one without unsynced writes.
+// It returns nil if the cache has room or no resource is idle.
+func (c *FileCache) takeIdleResource() evictable {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.mu.ring)+c.mu.pending <= c.max {
@@ -110,7 +111,7 @@ func (c *FileCache) closeOneIdle() bool {
 	c.mu.Lock()
 	c.mu.pending += c.max
 	c.mu.Unlock()
-	v := c.victim()
+	v := c.takeIdleResource()
 	c.mu.Lock()
 	c.mu.pending -= c.max
 	c.mu.Unlock()
@@ -125,17 +126,17 @@ func (c *FileCache) closeOneIdle() bool {
 	return true
 }
 
-// add puts v into a slot that was reserved before.
+// add puts v into a cache entry that was reserved before.
 func (c *FileCache) add(v evictable) {
 	c.mu.Lock()
 	c.mu.pending--
-	v.setSlot(len(c.mu.ring))
+	v.setCacheIndex(len(c.mu.ring))
 	c.mu.ring = append(c.mu.ring, v)
 	c.mu.Unlock()
 }
 
-// cancel releases a reserved slot.
-func (c *FileCache) cancel() {
+// cancelReservation releases a cache entry that was reserved and is not needed.
+func (c *FileCache) cancelReservation() {
 	c.mu.Lock()
 	c.mu.pending--
 	c.mu.Unlock()
@@ -148,20 +149,20 @@ func (c *FileCache) drop(v evictable) {
 }
 
 func (c *FileCache) dropLocked(v evictable) {
-	i, last := v.slot(), len(c.mu.ring)-1
+	i, last := v.cacheIndex(), len(c.mu.ring)-1
 	if i < 0 {
 		return
 	}
 	c.mu.ring[i] = c.mu.ring[last]
-	c.mu.ring[i].setSlot(i)
+	c.mu.ring[i].setCacheIndex(i)
 	c.mu.ring[last] = nil
 	c.mu.ring = c.mu.ring[:last]
-	v.setSlot(-1)
+	v.setCacheIndex(-1)
 }
 
 // errRetired says that a segment is no longer part of the log: it was truncated, compacted, moved
 // or deleted. The caller retries with the current list of segments.
-var errRetired = errors.New("segment was replaced")
+var errRetired = errors.New("the log segment was replaced or deleted while in use")
 
 // retiredBit is set in resource.state once it may not be acquired any more.
 const retiredBit = 1 << 62
@@ -180,7 +181,7 @@ type resource[T io.Closer] struct {
 	at      int     // slot in the cache's ring, guarded by the cache's lock
 	mapped  mapSlot // the file's current mapping, if it is a .log file
 	mu      sync.Mutex
-	v       T // written under mu while state is 0
+	v       T // the open file or mapping; written under mu while state is 0
 }
 
 func newResource[T io.Closer](c *FileCache, open func() (T, error)) *resource[T] {
@@ -222,7 +223,7 @@ func (r *resource[T]) load() error {
 	r.cache.makeRoom()
 	v, err := r.open()
 	if err != nil {
-		r.cache.cancel()
+		r.cache.cancelReservation()
 		return err
 	}
 	r.v = v
@@ -257,7 +258,7 @@ func (r *resource[T]) release() {
 }
 
 // retire makes later calls of acquire fail, and reports whether the resource is idle. An idle
-// resource is closed at once, and any other by its last user.
+// resource is closed at once, and one in use is closed by its last user.
 func (r *resource[T]) retire() (idle bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -283,7 +284,7 @@ func (r *resource[T]) retire() (idle bool) {
 func (r *resource[T]) canEvict(dirtyToo bool) bool {
 	n := r.state.Load()
 	if n&retiredBit != 0 {
-		return true // it was retired while it was out of the ring, and only needs to be dropped
+		return true // the resource was retired during its eviction, and need only be dropped
 	}
 	if n != 1 || r.touched.Swap(false) {
 		return false
@@ -319,5 +320,5 @@ func (r *resource[T]) close() {
 	_ = r.v.Close()
 }
 
-func (r *resource[T]) setSlot(i int) { r.at = i }
-func (r *resource[T]) slot() int     { return r.at }
+func (r *resource[T]) setCacheIndex(i int) { r.at = i }
+func (r *resource[T]) cacheIndex() int     { return r.at }

@@ -35,11 +35,11 @@ func (h *health) check() error {
 	return nil
 }
 
-// refuse makes all later calls on the log fail with err. The log directory stays online.
-func (h *health) refuse(err error) { h.failed.CompareAndSwap(nil, &failure{err: err}) }
+// refuseAllCalls makes all later calls on the log fail with err. The log directory stays online.
+func (h *health) refuseAllCalls(err error) { h.failed.CompareAndSwap(nil, &failure{err: err}) }
 
 // fail takes the log offline after an I/O error that leaves the state of the disk unknown. The
-// caller must call report as soon as it holds no lock.
+// caller must call reportOffline as soon as it holds no lock.
 func (h *health) fail(err error) error {
 	var already *files.OfflineError // err may be that of a log directory that is offline already
 	if !errors.As(err, &already) {
@@ -49,8 +49,8 @@ func (h *health) fail(err error) error {
 	return h.check()
 }
 
-// report calls Options.Offline, once, after fail.
-func (h *health) report() {
+// reportOffline calls Options.Offline, at most once, if fail has recorded an I/O error.
+func (h *health) reportOffline() {
 	f := h.failed.Load()
 	if f == nil || !f.offline || f.reported.Swap(true) {
 		return

@@ -25,7 +25,7 @@ func (r *recovery) recoverFromCrash() error {
 	}
 	recoveryPoint := max(r.o.RecoveryPoint, r.segs[0].base)
 	r.scannedFrom = recoveryPoint
-	if err := r.checkClosed(segmentOf(r.segs, recoveryPoint)); err != nil {
+	if err := r.checkClosedSegments(segmentOf(r.segs, recoveryPoint)); err != nil {
 		return err
 	}
 	if r.o.SyncFollows && recoveryPoint < r.segs[len(r.segs)-1].base {
@@ -43,11 +43,11 @@ func (r *recovery) recoverFromCrash() error {
 		if i+1 == len(r.segs) {
 			break
 		}
-		if err := r.recoverBoundary(i); err != nil {
+		if err := r.recoverGapAfter(i); err != nil {
 			return err
 		}
 		if i+1 < len(r.segs) {
-			if err := r.segs[i].close(); err != nil { // the index then stays in memory
+			if err := r.segs[i].close(); err != nil { // after an error the segment's index stays in memory
 				r.o.Logger.Warn("index of a closed segment not written", "segment", r.segs[i].stem, "err", err)
 			}
 		}
@@ -56,9 +56,9 @@ func (r *recovery) recoverFromCrash() error {
 	return r.checkRecovered()
 }
 
-// resumeRolls finishes rolls that the crash interrupted, as far as the scan from the recovery point
-// does not; see finishRolls. It syncs the directory before any segment gets index files, and
-// removes the padding of a segment that ends exactly at the recovery point.
+// resumeRolls completes the segment rolls that a crash interrupted, unless the scan from the
+// recovery point will do so; see finishRolls. It syncs the directory before any segment gets index
+// files, and removes the padding of a segment that ends exactly at the recovery point.
 func (r *recovery) resumeRolls(recoveryPoint int64) error {
 	i := segmentOf(r.segs, recoveryPoint)
 	if i+1 < len(r.segs) && !r.o.Durable {
@@ -71,7 +71,7 @@ func (r *recovery) resumeRolls(recoveryPoint int64) error {
 	}
 	s := r.segs[i-1]
 	t, err := s.findEnd(recoveryPoint)
-	if files.IsCorrupt(err) { // checkClosed has already decided that this is no damage
+	if files.IsCorrupt(err) { // checkClosedSegments has already decided that this is no damage
 		return nil
 	} else if err != nil {
 		return err
@@ -91,7 +91,7 @@ func (r *recovery) resumeRolls(recoveryPoint int64) error {
 		}
 		s.size.Store(t.pos)
 	}
-	return r.health.syncDirFailed(f.Sync()) // sync even if the killed process has done the trim
+	return r.health.syncDirFailed(f.Sync()) // sync even if the killed process has already truncated the padding
 }
 
 // recoverSegment verifies the batches of segment i from the recovery point on, truncates a torn
@@ -173,7 +173,7 @@ func (s *scan) skipBelow(offset int64) error {
 // errSyncFirst refuses a log that cannot be recovered with Options.SyncFollows.
 var errSyncFirst = errors.New("the log must be synced before it is recovered")
 
-// maxRewriteBytes is the longest tail that rewriteTail writes again.
+// maxRewriteBytes is the most bytes above the recovery point that rewriteTail writes again.
 const maxRewriteBytes = 16 << 10
 
 // rewriteTail ensures, like bypassCache, that the bytes that recovery reads are on the disk. It
@@ -189,7 +189,7 @@ func (s *segment) rewriteTail(f vfs.File, pos, recoveryPoint int64) error {
 	case err != nil || sc.end-sc.pos > maxRewriteBytes || s.hasAborted.Load():
 		return errSyncFirst
 	}
-	p, err := sc.fill(int(sc.end - sc.pos))
+	p, err := sc.bytesAtPos(int(sc.end - sc.pos))
 	if err == nil {
 		_, err = f.WriteAt(p, sc.pos)
 	}
@@ -217,7 +217,7 @@ func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, recove
 			return t, err
 		}
 		if h.LastOffset()-s.base > files.MaxRelOffset {
-			return t, sc.bad("offset is too far from the segment's base", s.base, h.LastOffset())
+			return t, sc.errCorrupt("offset is too far from the segment's base", s.base, h.LastOffset())
 		}
 		x.add(int32(h.LastOffset()-s.base), sc.pos, h.Size(), h.MaxTimestamp(), interval)
 		sc.skip(h)
@@ -228,15 +228,15 @@ func (r *recovery) checkBatches(s *segment, x *memIndex, f vfs.File, pos, recove
 // checkBatch verifies the current batch: its checksum, and its base offset and leader epoch, which
 // the checksum does not cover.
 func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, error) {
-	b, err := sc.whole(h)
+	b, err := sc.wholeBatch(h)
 	if err == nil {
-		err = sc.checksum(b)
+		err = sc.verifyChecksum(b)
 	}
 	if err != nil {
 		return nil, err
 	}
 	r.compacted = r.compacted || wasCompacted(b)
-	if base := b.BaseOffset(); base > t.next && !r.gaps.allowsJump(base) && !r.mayHaveGaps() {
+	if base := b.BaseOffset(); base > t.next && !r.gaps.allowsGapBefore(base) && !r.mayHaveGaps() {
 		// The batch has an unexplained gap before it. After a real gap, the next batch follows this
 		// one. If this batch's base offset is damaged instead, the next batch has a lower offset.
 		b = slices.Clone(b[:batch.HeaderSize]) // peek overwrites the buffer that b points into
@@ -248,7 +248,7 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 			return nil, err
 		}
 		if !ok || next.base < b.NextOffset() {
-			return nil, sc.bad("offset jumps", t.next, base)
+			return nil, sc.errCorrupt("offset jumps", t.next, base)
 		}
 		r.compacted = true
 	}
@@ -267,10 +267,10 @@ func (r *recovery) checkBatch(sc *scan, h batch.Batch, t tail) (batch.Batch, err
 // wasCompacted reports whether compaction has removed records from b.
 func wasCompacted(b batch.Batch) bool { return b.RecordCount() <= b.LastOffsetDelta() }
 
-// recoverBoundary handles a gap after segment i. Above the recovery point, a power cut can explain
+// recoverGapAfter handles a gap after segment i. Above the recovery point, a power cut can explain
 // the gap: the end of this file did not reach the disk, although the next file did. The later
 // segments are then removed. Any other unexplained gap is damage.
-func (r *recovery) recoverBoundary(i int) error {
+func (r *recovery) recoverGapAfter(i int) error {
 	next, end := r.segs[i+1].base, r.tail.next
 	bad := r.checkBoundary(r.segs[i].base, r.tail, next, r.mayHaveGaps() || next-end > files.MaxRelOffset)
 	if bad == nil {
@@ -279,22 +279,22 @@ func (r *recovery) recoverBoundary(i int) error {
 		}
 		return nil
 	}
-	if _, orphan := r.orphanIn(end, next); orphan || r.o.SameBoot || end > next || end < r.scannedFrom {
+	if _, orphan := r.orphanIndexIn(end, next); orphan || r.o.SameBoot || end > next || end < r.scannedFrom {
 		return bad
 	}
 	return r.dropSegments(i + 1)
 }
 
 // truncateTornTail truncates segment i after its last valid batch and drops all later segments, if
-// the remaining bytes are an incomplete write. Otherwise they are damage, and it returns bad, the
-// error of the batch at t.
+// the remaining bytes are an incomplete write. Otherwise they are damage, and it returns its
+// parameter bad, which is the error of the invalid batch at t.
 func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error {
 	s, later := r.segs[i], r.segs[i+1:]
 	rest, err := s.readBadTail(f, t)
 	if err != nil {
 		return err
 	}
-	if complete := rest.unused() && len(later) > 0 && later[0].base == t.next; !complete {
+	if complete := rest.isAllZeros() && len(later) > 0 && later[0].base == t.next; !complete {
 		if err := r.mayTruncate(rest, later, bad); err != nil {
 			return err
 		}
@@ -302,7 +302,7 @@ func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error 
 			return err
 		}
 	}
-	if !rest.unused() {
+	if !rest.isAllZeros() {
 		r.o.Logger.Warn("truncating a torn tail", "file", s.path, "pos", t.pos, "bytes", s.size.Load()-t.pos)
 	}
 	if err := f.Truncate(t.pos); err != nil {
@@ -313,8 +313,9 @@ func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error 
 	return nil
 }
 
-// mayTruncate returns nil if the bad tail and the later segments may be removed. Otherwise it
-// returns the damage, which is usually bad.
+// mayTruncate returns nil if the bytes from the first invalid batch on, and the later segments, may
+// be removed. Otherwise it returns the error that describes the damage, which is usually its
+// parameter bad.
 func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error {
 	var c *files.CorruptError
 	if rest.next < r.scannedFrom || errors.As(bad, &c) && c.Intact {
@@ -326,13 +327,13 @@ func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error
 		}
 		return nil
 	}
-	if len(later) > 0 || !rest.interrupted() {
+	if len(later) > 0 || !rest.isInterruptedWrite() {
 		return bad
 	}
 	if short := r.checkEnd(rest.s.base, rest.tail); short != nil {
 		return short
 	}
-	if rest.unused() || rest.endsAtPage() {
+	if rest.isAllZeros() || rest.endsAtPage() {
 		return nil
 	}
 	return r.reportPossibleLoss("%s ends inside the batch at position %d", rest.s.path, rest.pos)

@@ -77,7 +77,7 @@ func (l *Log) ApplyRetention(now time.Time) error {
 	if err := l.Load(); err != nil {
 		return err
 	}
-	defer l.health.report()
+	defer l.health.reportOffline()
 	err := l.retention.deleteOldSegments(now)
 	c := l.config.Load()
 	l.writer.mu.Lock()
@@ -103,7 +103,7 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 	r.syncing.Lock()
 	defer r.syncing.Unlock()
 	if len(r.unlisted) > 0 {
-		if err := r.trashUnlisted(now); err != nil {
+		if err := r.trashRemovedSegments(now); err != nil {
 			return err
 		}
 	}
@@ -113,7 +113,7 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 		r.writer.mu.Unlock()
 	}
 	limits := r.limits()
-	if limits.local { // mark the log as tiered, so that a repair does not raise its start either
+	if limits.local { // record that the log is tiered, so that a repair keeps its start offset
 		if err := files.IgnoreDiskFull(r.gaps.archived.raise(r.fs(), r.path(), 1)); err != nil {
 			return err
 		}
@@ -142,10 +142,12 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 }
 
 // deleteArchived deletes the first n segments and keeps the log start offset. Unlike deleteOldest,
-// it needs disk space first, for the snapshot, the epochs and the marks that describe those
-// segments. The disk's reserve provides that space.
+// it needs disk space first, for the files that describe the deleted segments: the producer
+// snapshot, the leader epochs and the record of the offset gap. The disk's reserve provides that
+// space.
 func (r *retention) deleteArchived(segs []*segment, n int, reasons []string, now time.Time) error {
-	// After a crash, any of these may be the first segment and need its snapshot.
+	// After a crash, any of these segments may be the log's first, and would then need its producer
+	// snapshot.
 	for _, s := range segs[1 : n+1] {
 		if err := r.writeSnapshot(segs, s.base); err != nil {
 			return err
@@ -167,7 +169,7 @@ func (r *retention) deleteArchived(segs []*segment, n int, reasons []string, now
 	for _, s := range segs[:n] {
 		s.retireFully()
 	}
-	return r.discard(segs[:n], reasons, now)
+	return r.moveToTrash(segs[:n], reasons, now)
 }
 
 // writeSnapshot makes the producer snapshot at offset base durable. It rebuilds a snapshot that is
@@ -181,8 +183,8 @@ func (r *retention) writeSnapshot(segs []*segment, base int64) error {
 }
 
 // deleteOldest deletes the first n segments and raises the log start offset. On a full disk it
-// renames one of their time indexes to get the gap mark, and writes a missing snapshot only after
-// their space is free.
+// renames one of their time indexes into the file that records the deletion, and writes a missing
+// snapshot only after their space is free.
 func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now time.Time) error {
 	for _, s := range segs[1:n] { // after a crash, any of these may be the first segment and need its snapshot
 		if err := r.writeSnapshot(segs, s.base); files.IsDiskFull(err) {
@@ -217,11 +219,11 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	r.writer.mu.Unlock()
 	for _, s := range segs[:n] {
 		s.retireFully()
-		if noRoom != nil { // if this fails too, the second call of record reports the error
+		if noRoom != nil { // if this fails too, recording the deletion fails below and reports the error
 			_ = r.gaps.deleted.raiseByRenaming(r.fs(), s.stem+files.SuffixTime, base)
 		}
 	}
-	if err := r.discard(segs[:n], reasons, now); err != nil || noRoom == nil {
+	if err := r.moveToTrash(segs[:n], reasons, now); err != nil || noRoom == nil {
 		return err
 	}
 	return errors.Join(r.trash.Unlink(time.Time{}), record())
@@ -248,14 +250,14 @@ func (r *retention) syncSnapshot(segs []*segment, base int64) ([]byte, error) {
 	return producer.EncodeSnapshot(ps), nil
 }
 
-// expired describes the segments at the front of a log that may be deleted.
-type expired struct {
+// expiredSegments describes the segments at the front of a log that may be deleted.
+type expiredSegments struct {
 	segments int
 	end      int64 // the offset after the last of these segments
 	reasons  []string
 }
 
-// limits are the bounds that retention enforces in one round.
+// limits are the size and the age that one run of retention enforces.
 type limits struct {
 	bytes int64         // negative for no bound
 	age   time.Duration // negative for no bound
@@ -273,9 +275,9 @@ func (r *retention) limits() limits {
 	case !c.Delete:
 		return limits{}
 	case r.start.Load() < r.localStart():
-		// The log has archived offsets although its settings do not say that it is tiered. They may
-		// come from outdated metadata, so delete nothing. Only AdvanceStart and Archive.Dropped
-		// give up archived records.
+		// The log has archived offsets although its settings do not say that it is tiered. The settings
+		// may come from outdated metadata, so delete nothing. Only AdvanceStart and Archive.Dropped give
+		// up archived records.
 		return limits{}
 	default:
 		return limits{bytes: c.RetentionBytes, age: c.RetentionAge, below: noLimit}
@@ -290,7 +292,7 @@ func (l limits) name() string {
 }
 
 // findExpired selects the oldest segments that lie below the log start or exceed the limits.
-func (r *retention) findExpired(l limits, now time.Time) (x expired, err error) {
+func (r *retention) findExpired(l limits, now time.Time) (x expiredSegments, err error) {
 	logEnd := r.end.Load() // read before the segments, so that it covers no record that the loop does not see
 	segs := r.segments.all()
 	excess := int64(-1)
@@ -321,7 +323,7 @@ func (r *retention) findExpired(l limits, now time.Time) (x expired, err error) 
 			}
 			reason = fmt.Sprintf("%s.ms=%d", l.name(), l.age.Milliseconds())
 		}
-		x = expired{i + 1, end, slices.Compact(append(x.reasons, reason))}
+		x = expiredSegments{i + 1, end, slices.Compact(append(x.reasons, reason))}
 	}
 	return x, nil
 }
@@ -334,18 +336,18 @@ func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {
 	return now.UnixMilli()-t > age.Milliseconds(), nil
 }
 
-// discard moves the files of segments that have left the list to the trash. If file descriptors run
-// out, the next round of retention does the rest.
-func (r *retention) discard(segs []*segment, reasons []string, now time.Time) error {
+// moveToTrash moves the files of segments that have left the list to the trash. If file descriptors
+// run out, the next run of retention does the rest.
+func (r *retention) moveToTrash(segs []*segment, reasons []string, now time.Time) error {
 	size := totalSize(segs)
 	r.segments.bytes.Add(-size)
 	r.o.Logger.Info("segments deleted", "first_offset", segs[0].base, "last_offset", r.segments.all()[0].base-1,
 		"segments", len(segs), "bytes", size, "reason", strings.Join(reasons, ", "))
 	r.unlisted = append(r.unlisted, segs...)
-	return r.trashUnlisted(now)
+	return r.trashRemovedSegments(now)
 }
 
-func (r *retention) trashUnlisted(now time.Time) error {
+func (r *retention) trashRemovedSegments(now time.Time) error {
 	due := now.Add(r.config.Load().FileDeleteDelay)
 	for ; len(r.unlisted) > 0; r.unlisted = r.unlisted[1:] {
 		s := r.unlisted[0]

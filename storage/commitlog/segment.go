@@ -26,10 +26,11 @@ type segment struct {
 	file *resource[vfs.File]
 	size atomic.Int64 // bytes of complete batches; readers see no more
 
-	// The index is in mem while the segment is active and in disk once it is closed. disk is loaded on first use.
+	// The field mem has the index while the segment is active, and the field disk once it is closed.
+	// The latter is loaded on first use.
 	mem  atomic.Pointer[memIndex]
 	disk atomic.Pointer[diskIndex]
-	mu   sync.Mutex // held while disk is loaded, and while index files are written
+	mu   sync.Mutex // held while the on-disk index is loaded, and while index files are written
 
 	unsynced      atomic.Bool  // the .log file has unsynced bytes
 	unsyncedBytes atomic.Int64 // an estimate of how many bytes are unsynced
@@ -43,11 +44,11 @@ type segment struct {
 	// The entries of the transaction index while compaction swaps its file in; otherwise nil.
 	swapAborted atomic.Pointer[[]files.TxnEntry]
 
-	auxSyncs auxSyncs
+	auxSyncs extraSyncErrors
 	prealloc preallocation
 	rolled   atomic.Bool // the segment is closed, but finishRolls has not processed it yet
 
-	// Only the writer uses these.
+	// Only the goroutine that appends uses these fields.
 	firstTime int64 // largest timestamp of the first batch, -1 while there is none
 	created   int64 // when the segment was created, or last modified if it was found on disk: wall clock, ms
 }
@@ -105,8 +106,9 @@ func (d *partitionDir) createFirstSegment(base int64) (*segment, error) {
 	return s, nil
 }
 
-// located is the file position and the main header fields of a batch that was found in a segment.
-type located struct {
+// locatedBatch is the file position and the main header fields of a batch that was found in a
+// segment.
+type locatedBatch struct {
 	pos, size  int64
 	base, next int64
 	maxTime    int64
@@ -116,8 +118,8 @@ type located struct {
 	emptied    bool // compaction has removed all its records
 }
 
-func locate(h batch.Batch, pos int64) located {
-	return located{
+func locate(h batch.Batch, pos int64) locatedBatch {
+	return locatedBatch{
 		pos: pos, size: int64(h.Size()), base: h.BaseOffset(), next: h.NextOffset(), maxTime: h.MaxTimestamp(),
 		producerID: h.ProducerID(), epoch: h.LeaderEpoch(), control: h.Control(), emptied: h.RecordCount() == 0,
 	}
@@ -125,10 +127,10 @@ func locate(h batch.Batch, pos int64) located {
 
 // find returns the batch that holds offset, or else the next batch. It searches only below file
 // position limit. If the index contradicts the log, find rebuilds it.
-func (s *segment) find(offset, limit int64) (located, bool, error) {
+func (s *segment) find(offset, limit int64) (locatedBatch, bool, error) {
 	f, err := s.file.acquire()
 	if err != nil {
-		return located{}, false, err
+		return locatedBatch{}, false, err
 	}
 	defer s.file.release()
 	for try := 0; ; try++ {
@@ -137,21 +139,21 @@ func (s *segment) find(offset, limit int64) (located, bool, error) {
 			return b, ok, err
 		}
 		if err := s.rebuildIndex(f); err != nil {
-			return located{}, false, err
+			return locatedBatch{}, false, err
 		}
 	}
 }
 
-var errIndexWrong = errors.New("index contradicts the log")
+var errIndexWrong = errors.New("the segment's index contradicts the log")
 
-func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error) {
+func (s *segment) findIn(f vfs.File, offset, limit int64) (locatedBatch, bool, error) {
 	e, indexed, err := s.lookup(offset - s.base)
-	// The entry is for a batch that was appended after the caller chose its limit.
+	// The index entry is for a batch that was appended after the caller chose its limit.
 	for err == nil && indexed && int64(e.Pos) >= limit {
 		e, indexed, err = s.lookup(int64(e.Rel) - 1)
 	}
 	if err != nil {
-		return located{}, false, err
+		return locatedBatch{}, false, err
 	}
 	sc := newScan(f, s.path, int64(e.Pos), limit, s.base, lookupChunk)
 	defer sc.close()
@@ -159,13 +161,13 @@ func (s *segment) findIn(f vfs.File, offset, limit int64) (located, bool, error)
 	for first := true; ; first = false {
 		h, err := sc.header()
 		if err == io.EOF {
-			return located{}, false, nil
+			return locatedBatch{}, false, nil
 		}
 		if first && indexed && (files.IsCorrupt(err) || err == nil && h.LastOffset() != s.base+int64(e.Rel)) {
-			return located{}, false, errIndexWrong
+			return locatedBatch{}, false, errIndexWrong
 		}
 		if err != nil {
-			return located{}, false, err
+			return locatedBatch{}, false, err
 		}
 		if h.LastOffset() >= offset {
 			return locate(h, sc.pos), true, nil
@@ -230,7 +232,7 @@ func isUnreadableIndex(err error) bool {
 	return fault || errors.Is(err, fs.ErrNotExist) || errors.Is(err, errShortIndex)
 }
 
-// readMapped passes an index file to read, unless it has no entries.
+// readMapped passes an index file to the function read, unless the file has no entries.
 func readMapped(file *resource[vfs.Mapping], entries int, read func([]byte)) error {
 	if entries == 0 {
 		return nil

@@ -10,7 +10,8 @@ import (
 type segmentList struct {
 	list  atomic.Pointer[[]*segment] // nil until the log is loaded
 	bytes atomic.Int64               // total size of the segments; known before the log is loaded
-	// base offset of the first segment; also known before loading, and set before list.
+	// base is the base offset of the first segment. It is known before the log is loaded, and is set
+	// before the field list.
 	base atomic.Int64
 }
 
@@ -59,14 +60,14 @@ func segmentOf(segs []*segment, offset int64) int {
 
 // findAt returns the batch that holds offset, or else the next batch, in a list of segments that
 // nobody writes to.
-func findAt(segs []*segment, offset int64) (located, bool, error) {
+func findAt(segs []*segment, offset int64) (locatedBatch, bool, error) {
 	for i := segmentOf(segs, offset); i < len(segs); i++ {
 		b, ok, err := segs[i].find(offset, segs[i].size.Load())
 		if ok || err != nil {
 			return b, ok, err
 		}
 	}
-	return located{}, false, nil
+	return locatedBatch{}, false, nil
 }
 
 // indexOfRun returns the index in segs at which the segments of run occur consecutively, or -1.

@@ -110,8 +110,8 @@ func (d *partitionDir) dropAllSnapshots() error {
 
 // replayProducers rebuilds the producer state as of offset to. It begins with the newest valid
 // snapshot at or below atMost, whose offset it returns as from, and applies the batches after it.
-// The callback each, unless nil, gets every aborted transaction and the index of the segment that
-// holds its marker.
+// Unless the callback each is nil, it gets every aborted transaction and the index of the segment
+// that holds its marker.
 func (d *partitionDir) replayProducers(
 	segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry),
 ) (ps *producer.State, from int64, err error) {
@@ -123,7 +123,7 @@ func (d *partitionDir) replayProducers(
 	if from >= to {
 		return ps, from, nil
 	}
-	err = walk(segs, from, to, func(w *walked) error {
+	err = walk(segs, from, to, func(w *visitedBatch) error {
 		if !w.header.Control() {
 			ps.Apply(w.header, now)
 			return nil
@@ -176,7 +176,7 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 		if !earlier {
 			i := segmentOf(segs, max(0, at-1))
 			ps.Backfill(func(visit func(batch.Batch)) error {
-				return segs[i].walkBatches(i, segs[i].base, at, func(w *walked) error { visit(w.header); return nil })
+				return segs[i].walkBatches(i, segs[i].base, at, func(w *visitedBatch) error { visit(w.header); return nil })
 			})
 		}
 		return ps, at, nil

@@ -19,7 +19,8 @@ type Sum struct {
 	Whole bool
 }
 
-// sumBytes is about how many bytes of batches the scrubber puts into one sum.
+// sumBytes is about how many bytes of batches the scrubber puts into one checksum for comparing
+// replicas.
 const sumBytes = 8 << 20
 
 func newSum(from int64) Sum { return Sum{From: from, To: from, Whole: true} }
@@ -58,7 +59,7 @@ func (r *reader) sumOnce(ctx context.Context, from, to int64) (Sum, error) {
 	}
 	sum := newSum(from)
 	for i := segmentOf(segs, from); i < len(segs) && sum.To < to; i++ {
-		limit, err := r.limit(segs, i, to, end)
+		limit, err := r.readLimitPos(segs, i, to, end)
 		if err != nil {
 			return sum, err
 		}

@@ -79,7 +79,7 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 	return p
 }
 
-// postpone leaves the work of p to the next sync.
+// postpone leaves the log's unsynced appends, which p was to cover, to the next sync.
 func (sy *syncer) postpone(p *SharedSync) {
 	sy.writer.unsyncedSince.CompareAndSwap(0, p.since)
 	if p.epochs {
@@ -112,7 +112,7 @@ func (p *SharedSync) Finish(err error) {
 
 // Notify calls the log's hooks and returns the result of the sync.
 func (p *SharedSync) Notify() error {
-	p.l.health.report()
+	p.l.health.reportOffline()
 	if p.err == nil && p.l.o.OnSynced != nil {
 		p.l.o.OnSynced(p.l, p.l.synced.Load())
 	}

@@ -29,10 +29,11 @@ const ChecksumName = "karst:crc32c"
 // MaxCheckpointBytes limits the size of a checkpoint. It allows a million partitions with the longest names.
 const MaxCheckpointBytes = 512 << 20
 
-// ReadCheckpoint reads an offset checkpoint file (Kafka's OffsetCheckpointFile, version 0): per partition an offset. An
-// empty file has no entries, as Kafka leaves it before the first write. Anything that does not parse to the last byte,
-// or does not match the checksum that Karst adds, is a *CorruptError, which callers treat like a missing file
-// (fs.ErrNotExist): a checkpoint only saves work.
+// ReadCheckpoint reads an offset checkpoint file (Kafka's OffsetCheckpointFile, version 0), which
+// has one offset for each partition. An empty file has no entries, as Kafka leaves it before the
+// first write. Anything that does not parse to the last byte, or does not match the checksum that
+// Karst adds, is a *CorruptError, which callers treat like a missing file (fs.ErrNotExist): a
+// checkpoint only saves work.
 func ReadCheckpoint(fs vfs.FS, path string) (map[TopicPartition]int64, error) {
 	return readParsed(fs, path, MaxCheckpointBytes, parseCheckpoint)
 }
@@ -72,7 +73,8 @@ func appendCheckpointLine(b []byte, tp TopicPartition, offset int64) []byte {
 	return append(strconv.AppendInt(b, offset, 10), '\n')
 }
 
-// appendChecksumLine ends a checkpoint; its header counts this line too.
+// appendChecksumLine appends the line with the checksum to a checkpoint file. The count of entries
+// in the file's header includes that line.
 func appendChecksumLine(b []byte) []byte {
 	return appendCheckpointLine(b, TopicPartition{Topic: ChecksumName}, int64(Checksum(b)))
 }
@@ -105,7 +107,7 @@ func parseCheckpoint(b []byte) (map[TopicPartition]int64, error) {
 		}
 		tp := TopicPartition{strings.Clone(topic), int32(p)}
 		if _, twice := m[tp]; twice {
-			return nil, fmt.Errorf("line %d names %s again", rows.at, tp)
+			return nil, fmt.Errorf("line %d names partition %s again", rows.at, tp)
 		}
 		m[tp] = o
 	}
@@ -197,8 +199,8 @@ func parseEpochs(b []byte) ([]EpochStart, error) {
 	return es, rows.err
 }
 
-// rows iterates over the entries of a checkpoint and verifies their count.
-type rows struct {
+// checkpointRows iterates over the entries of a checkpoint and verifies their count.
+type checkpointRows struct {
 	rest  string
 	line  string
 	at    int // line number, from 1
@@ -207,7 +209,7 @@ type rows struct {
 	err   error
 }
 
-func newRows(b []byte) (*rows, error) {
+func newRows(b []byte) (*checkpointRows, error) {
 	version, rest, _ := strings.Cut(string(b), "\n")
 	if version != "0" {
 		return nil, fmt.Errorf("version is %.20q, want 0", version)
@@ -217,10 +219,10 @@ func newRows(b []byte) (*rows, error) {
 	if !ok || err != nil {
 		return nil, fmt.Errorf("the number of entries is %.20q, which is not a number", count)
 	}
-	return &rows{rest: rest, at: 2, count: int(n)}, nil
+	return &checkpointRows{rest: rest, at: 2, count: int(n)}, nil
 }
 
-func (r *rows) next() bool {
+func (r *checkpointRows) next() bool {
 	if r.rest == "" {
 		if r.read != r.count {
 			r.err = fmt.Errorf("the file has %d entries, but its header says %d", r.read, r.count)

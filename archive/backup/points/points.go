@@ -47,7 +47,7 @@ func Scan(ctx context.Context, store objects.Store, known ...metadata.ObjectName
 	heads, errs := make([]archive.PointHead, len(names)), make([]error, len(names))
 	if err := Each(len(names), func(i int) error {
 		heads[i], errs[i] = ReadHead(ctx, store, names[i])
-		return unlessLost(errs[i])
+		return ignoreLostObject(errs[i])
 	}); err != nil {
 		return Listing{}, err
 	}
@@ -63,7 +63,8 @@ func Scan(ctx context.Context, store objects.Store, known ...metadata.ObjectName
 	return l, nil
 }
 
-// Walk calls each with the key and size of every piece, catalog and backup below dir, in any order.
+// Walk calls the function each with the key and size of every piece, catalog and backup below dir,
+// in any order.
 func Walk(ctx context.Context, store objects.Store, dir string, each func(archive.Key, int64) error) error {
 	return store.List(ctx, dir, func(o objects.Object) error {
 		if k, ok := archive.ParseKey(o.Name); ok {
@@ -98,7 +99,7 @@ func Lost(err error) bool {
 		errors.Is(err, objects.ErrDamaged) || errors.Is(err, objects.ErrNoKey) || errors.Is(err, objects.ErrWrongKey)
 }
 
-func unlessLost(err error) error {
+func ignoreLostObject(err error) error {
 	if Lost(err) {
 		return nil
 	}

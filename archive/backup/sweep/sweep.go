@@ -30,11 +30,11 @@ type Options struct {
 	// Image returns a metadata image with all changes committed before the call. It fails if this
 	// broker is no longer the controller.
 	Image func(context.Context) (*metadata.Image, error)
-	// WriteInterim writes an interim point (see archive.PointHead). It first waits for any backup
-	// that is being written.
+	// WriteInterim writes an interim point, a partial backup of what is uploaded so far (see
+	// archive.PointHead). It first waits for any backup that is being written.
 	WriteInterim func(context.Context) error
 	Now          func() time.Time // a clock that ignores jumps
-	Interval     time.Duration    // between two sweeps
+	Interval     time.Duration    // the time between two garbage collections
 	Deleted      func(objects int)
 }
 
@@ -51,19 +51,20 @@ type Sweeper struct {
 	// removing is a lock that is held from listing the backups until some of them are deleted.
 	// Otherwise a sweep and an operator could each delete one of the last two complete backups.
 	removing tasks.Semaphore
-	// clean has the partitions in which the last sweep found no garbage, with a digest of their old
-	// objects and needed catalogs. While the digest stays the same, later sweeps need not read the
-	// partition's catalogs.
+	// clean maps each partition in which the last garbage collection found nothing to delete to a hash
+	// of its old objects and needed catalogs. While that hash stays the same, the partition's catalogs
+	// need not be read again.
 	clean map[metadata.PartitionID]uint64
 	mu    struct {
 		sync.Mutex
 		known       map[metadata.ObjectName]bool // backups that were written or seen, and not deleted
-		unconfirmed []unconfirmed                // oldest first
+		unconfirmed []unconfirmedBackup          // oldest first
 	}
 }
 
-// unconfirmed is the metadata image of a backup whose PUT has failed but may still take effect.
-type unconfirmed struct {
+// unconfirmedBackup is the metadata image of a backup whose PUT has failed but may still take
+// effect.
+type unconfirmedBackup struct {
 	image *metadata.Image
 	until time.Time
 }
@@ -75,8 +76,8 @@ func New(o Options) *Sweeper {
 	return s
 }
 
-// Know records that a backup is in the store. Sweeps then look for it even if the store's listing
-// lacks it.
+// Know records that a backup is in the store. Garbage collection then looks for that backup even if
+// the store's listing lacks it.
 func (s *Sweeper) Know(name metadata.ObjectName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,16 +90,17 @@ func (s *Sweeper) Doubt(p *archive.Point) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.known[p.Name] = true
-	s.mu.unconfirmed = append(s.mu.unconfirmed, unconfirmed{p.Image, s.o.Now().Add(s.o.Interval)})
+	s.mu.unconfirmed = append(s.mu.unconfirmed, unconfirmedBackup{p.Image, s.o.Now().Add(s.o.Interval)})
 }
 
-// addUnconfirmed keeps the objects of backups whose PUT may still take effect. It adds only the
-// oldest image of each generation, which also protects the objects of all later images.
+// addUnconfirmed keeps the objects of backups whose PUT may still take effect. For each ownership
+// generation it adds only the oldest backup's metadata, which also protects the objects of the
+// later backups.
 func (s *Sweeper) addUnconfirmed(needed *archive.Needed) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.o.Now()
-	s.mu.unconfirmed = slices.DeleteFunc(s.mu.unconfirmed, func(d unconfirmed) bool { return !now.Before(d.until) })
+	s.mu.unconfirmed = slices.DeleteFunc(s.mu.unconfirmed, func(d unconfirmedBackup) bool { return !now.Before(d.until) })
 	var generation uint32
 	for _, d := range s.mu.unconfirmed {
 		if g := metadata.StampOf(d.image).Generation; g != generation {
@@ -138,15 +140,15 @@ func (s *Sweeper) Sweep(ctx context.Context) error {
 		return err
 	}
 	generation := metadata.StampOf(im).Generation
-	// The sweep goes on if the interim point cannot be written: the store may be full, and then it
-	// needs the sweep most.
+	// Garbage collection goes on even if the interim backup cannot be written: the store may be full,
+	// and then it needs the deletions most.
 	used, interimErr := s.renewInterim(ctx, generation)
 	if !used {
 		return interimErr
 	}
 	needed := archive.NeededBy(im)
 	s.addUnconfirmed(needed)
-	if err := s.expire(ctx, generation, needed); err != nil {
+	if err := s.deleteExpiredBackups(ctx, generation, needed); err != nil {
 		return errors.Join(interimErr, err)
 	}
 	old := map[metadata.PartitionID][]archive.Key{}
@@ -158,7 +160,7 @@ func (s *Sweeper) Sweep(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	garbage, readErr := s.garbage(ctx, needed, old)
+	garbage, readErr := s.findGarbage(ctx, needed, old)
 	if err := s.remove(ctx, generation, garbage); err != nil {
 		return err
 	}
@@ -182,8 +184,9 @@ func (s *Sweeper) checkMayDelete(ctx context.Context, generation uint32) (*metad
 	return im, stored.CheckOwner(ctx, s.o.Store, im)
 }
 
-// renewInterim writes an interim point if archive.NeedsInterim asks for one. In a store without any
-// data it writes nothing, and returns false.
+// renewInterim writes an interim point, a partial backup of what is uploaded so far, if
+// archive.NeedsInterim says that garbage collection needs one. In a store without any data it
+// writes nothing, and returns false.
 func (s *Sweeper) renewInterim(ctx context.Context, generation uint32) (used bool, err error) {
 	l, err := s.Scan(ctx)
 	if err != nil {
@@ -200,9 +203,9 @@ func (s *Sweeper) renewInterim(ctx context.Context, generation uint32) (used boo
 	return true, err
 }
 
-// expire deletes the backups that have expired, and adds to needed the objects of the backups that
-// stay.
-func (s *Sweeper) expire(ctx context.Context, generation uint32, needed *archive.Needed) error {
+// deleteExpiredBackups deletes the backups that have expired, and adds to needed the objects of the
+// backups that stay.
+func (s *Sweeper) deleteExpiredBackups(ctx context.Context, generation uint32, needed *archive.Needed) error {
 	if err := s.removing.Acquire(ctx); err != nil {
 		return err
 	}
@@ -211,7 +214,7 @@ func (s *Sweeper) expire(ctx context.Context, generation uint32, needed *archive
 	if err != nil {
 		return err
 	} else if len(l.Unreadable) > 0 {
-		return unreadable(l.Unreadable[0].Name, l.Unreadable[0].Err)
+		return errUnreadableBackup(l.Unreadable[0].Name, l.Unreadable[0].Err)
 	}
 	im, err := s.checkMayDelete(ctx, generation)
 	if err != nil {
@@ -224,7 +227,7 @@ func (s *Sweeper) expire(ctx context.Context, generation uint32, needed *archive
 	for i, name := range slices.Concat(plan.Horizons, plan.Roots) {
 		switch p, err := points.Read(ctx, s.o.Store, name); {
 		case err != nil:
-			return unreadable(name, err)
+			return errUnreadableBackup(name, err)
 		case i < len(plan.Horizons):
 			needed.AddHorizon(p)
 		default:
@@ -238,14 +241,14 @@ func (s *Sweeper) expire(ctx context.Context, generation uint32, needed *archive
 	return s.remove(ctx, generation, keys)
 }
 
-func unreadable(name metadata.ObjectName, err error) error {
+func errUnreadableBackup(name metadata.ObjectName, err error) error {
 	return fmt.Errorf("nothing is deleted until backup %s can be read, or is deleted: %w", archive.FormatName(name), err)
 }
 
-// garbage returns the keys of those objects in old that no needed catalog lists. It skips a
+// findGarbage returns the keys of those objects in old that no needed catalog lists. It skips a
 // partition if one of its needed catalogs is missing or damaged, and then returns an error along
 // with the other partitions' keys.
-func (s *Sweeper) garbage(
+func (s *Sweeper) findGarbage(
 	ctx context.Context, needed *archive.Needed, old map[metadata.PartitionID][]archive.Key,
 ) (keys []string, err error) {
 	ids := slices.SortedFunc(maps.Keys(old), metadata.PartitionID.Compare)
@@ -308,8 +311,8 @@ func (s *Sweeper) remove(ctx context.Context, generation uint32, keys []string) 
 	return nil
 }
 
-// Delete removes one backup, even an unreadable one. The next sweep removes the objects that only
-// this backup needed.
+// Delete removes one backup, even an unreadable one. The next garbage collection removes the
+// objects that only this backup needed.
 func (s *Sweeper) Delete(ctx context.Context, q private.DeleteBackupRequest) (private.Point, error) {
 	name, err := points.ParseName(q.Point)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 // store, at most.
 const decodedRatio = 4
 
-var errNoPointer = errors.New("the cluster's metadata names no catalog for the partition")
+var errNoPointer = errors.New("the cluster's metadata names no catalog for the partition's archived records")
 
 // tableKey identifies the index of a piece in the cache. With a zero piece, it identifies the
 // partition's catalog.
@@ -91,7 +91,7 @@ func (r *Reader) index(ctx context.Context, id replica.RemoteLog, piece archive.
 type tableLoad struct {
 	objectBytes int64
 	pointer     metadata.Pointer
-	serves      func(metadata.Pointer) bool // whether a cached catalog will do; nil for an index
+	serves      func(metadata.Pointer) bool // reports whether a cached catalog is new enough; nil for an index
 	read        func(context.Context, *table) error
 }
 
@@ -125,7 +125,7 @@ func (r *Reader) getTable(ctx context.Context, key tableKey, how tableLoad) (*ta
 func (r *Reader) startTableLoadLocked(key tableKey, how tableLoad) *table {
 	l := &table{pointer: how.pointer}
 	r.tables[key] = l
-	r.beginLocked(&l.entry, func() {
+	r.initEntryLocked(&l.entry, func() {
 		if r.tableCache.remove(&l.entry) {
 			delete(r.tables, key)
 		}

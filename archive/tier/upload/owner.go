@@ -15,12 +15,12 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// recheckAfter is how many task intervals pass between two reads of the store's owner object while
-// the check succeeds. That is a minute by default.
+// recheckAfter is how many periods of remote.log.manager.task.interval.ms pass between two reads of
+// the store's owner object while the check succeeds. That is a minute by default.
 const recheckAfter = 12
 
 var (
-	errUnclaimed = errors.New("the cluster has not claimed the store yet")
+	errUnclaimed = errors.New("the cluster has not claimed the store yet, so no broker may upload to it")
 	errReleased  = errors.New(
 		"the cluster gave up its claim on the store when it was recovered: run kctl store claim")
 	errOwnerUnchecked = errors.New("this broker has not yet read who owns the store")
@@ -56,7 +56,7 @@ type ownerCheck struct {
 // the last check, and makes no request.
 func (o *Owner) Halted() error {
 	im, last := o.Image(), o.last.Load()
-	switch err := unclaimed(im); {
+	switch err := errIfUnclaimed(im); {
 	case err != nil:
 		return err
 	case last == nil || last.want != archive.OwnerOf(im):
@@ -65,7 +65,7 @@ func (o *Owner) Halted() error {
 	return last.err
 }
 
-func unclaimed(im *metadata.Image) error {
+func errIfUnclaimed(im *metadata.Image) error {
 	switch metadata.ArchivesOf(im).Claim().State {
 	case metadata.ClaimHeld:
 		return nil
@@ -81,7 +81,7 @@ func (o *Owner) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		pause := o.Interval
 		switch {
-		case unclaimed(o.Image()) != nil: // polling the metadata costs no request to the store
+		case errIfUnclaimed(o.Image()) != nil: // polling the metadata costs no request to the store
 			pause = min(pause, tick.Base)
 		case o.Halted() != nil || time.Since(o.last.Load().at) >= recheckAfter*o.Interval:
 			_ = o.check(ctx) // check saves its result for Halted
@@ -91,8 +91,8 @@ func (o *Owner) Run(ctx context.Context) error {
 	return nil
 }
 
-// await is like Halted, but reads the owner object at once if it has not been checked since the
-// cluster took the ownership.
+// await returns why this broker must not use the object store, like Halted. But it first reads the
+// store's owner object, if that has not been checked since the cluster became the owner.
 func (o *Owner) await(ctx context.Context) error {
 	if err := o.Halted(); !errors.Is(err, errOwnerUnchecked) {
 		return err
@@ -100,10 +100,10 @@ func (o *Owner) await(ctx context.Context) error {
 	return o.check(ctx)
 }
 
-// check reads the owner object now.
+// check reads the store's owner object now, and saves the result for Halted.
 func (o *Owner) check(ctx context.Context) error {
 	im := o.Image()
-	if err := unclaimed(im); err != nil {
+	if err := errIfUnclaimed(im); err != nil {
 		return err
 	}
 	v := &ownerCheck{want: archive.OwnerOf(im), at: time.Now()}
@@ -132,8 +132,8 @@ func (o *Owner) checkKey(ctx context.Context, im *metadata.Image) error {
 	}
 	exists, err := stored.ReadNewest(ctx, o.Store, im)
 	o.hasKey.Store(exists && err == nil)
-	if err == nil || lost(err) { // a missing or damaged catalog must not halt the other partitions
+	if err == nil || isMissingOrDamaged(err) { // a missing or damaged catalog must not halt the other partitions
 		return nil
 	}
-	return fmt.Errorf("cannot read what the cluster has written last: %w", err)
+	return fmt.Errorf("cannot read what the cluster has written last to the object store: %w", err)
 }

@@ -27,7 +27,7 @@ import (
 type pendingPiece struct {
 	archive.Piece
 	batches commitlog.Slice
-	sum     uint32 // the CRC-32C of all its batches
+	sum     uint32 // the CRC-32C of all the piece's batches
 	index   []byte
 }
 
@@ -36,10 +36,10 @@ type pendingPiece struct {
 func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64, error) {
 	at := j.plan.From
 	for at < j.plan.End && (j.plan.Whole || len(j.pieces) < maxPieces) {
-		if at >= j.plan.Due { // beyond Due, only full pieces are uploaded
+		if at >= j.plan.Due { // beyond the offset Due, only objects of full size are uploaded
 			spans, err := spansOf(j.log, at, j.plan.End)
 			if err != nil || len(spans) == 0 || spans[0].Bytes < j.PieceBytes {
-				// No full piece is left. There are no spans at all if the records have been deleted.
+				// Too few records are left to fill an object, or none if they have been deleted.
 				return at, err
 			}
 		}
@@ -50,7 +50,7 @@ func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64
 		if d == nil { // compaction has removed all remaining records
 			return j.plan.End, nil
 		}
-		if err := j.put(ctx, d); err != nil {
+		if err := j.putPiece(ctx, d); err != nil {
 			return at, err
 		}
 		j.pieces, at = append(j.pieces, d.Piece), d.End
@@ -99,8 +99,8 @@ func (j *job) preparePiece(ctx context.Context, from, before int64, producers *p
 	return d, nil
 }
 
-// put uploads a prepared piece, and releases its segment file.
-func (j *job) put(ctx context.Context, d *pendingPiece) error {
+// putPiece uploads a prepared piece, and releases its segment file.
+func (j *job) putPiece(ctx context.Context, d *pendingPiece) error {
 	defer d.batches.Release()
 	if err := j.u.rate.Wait(ctx, d.ObjectBytes()); err != nil {
 		return err
@@ -134,9 +134,9 @@ func (s *checkedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// merge uploads runs of small pieces again, each run as one piece, and replaces the runs in the
-// catalog c.
-func (j *job) merge(ctx context.Context, c *archive.Catalog) error {
+// mergeSmallPieces uploads runs of small pieces again, each run as one piece, and replaces the runs
+// in the catalog c.
+func (j *job) mergeSmallPieces(ctx context.Context, c *archive.Catalog) error {
 	from := max(j.log.LocalStart(), j.log.Compactor().Reach())
 	if len(c.Pieces) < archive.MergeCount || from >= c.End {
 		return nil
@@ -160,7 +160,7 @@ func (j *job) merge(ctx context.Context, c *archive.Catalog) error {
 			d.batches.Release()
 			break
 		}
-		if err := j.put(ctx, d); err != nil {
+		if err := j.putPiece(ctx, d); err != nil {
 			return err
 		}
 		j.u.metrics.merges.Inc()

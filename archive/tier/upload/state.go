@@ -13,15 +13,15 @@ import (
 // memory, and losing it does no harm.
 type partitionState struct {
 	epoch metadata.LeaderEpoch
-	job   chan struct{} // closed when the running job ends; nil without one
+	job   chan struct{} // closed when the running upload job ends; nil if no job runs
 
 	// spans are the records that waited for upload at the last measurement. Copies of the state
 	// share the slice, so it is replaced and never modified.
 	spans []archive.Span
 
-	// waitingSince is since when records have waited for upload, dueSince since when an upload has
-	// been due, and failingSince since when uploads have failed. Each is zero while that is not the
-	// case.
+	// waitingSince is the time since which records have waited for upload. dueSince is the time at
+	// which an upload became due, and failingSince the time at which uploads began to fail. Each is
+	// zero while its condition does not hold.
 	waitingSince, dueSince, failingSince time.Time
 
 	err      error
@@ -31,7 +31,7 @@ type partitionState struct {
 
 // updateState applies change to a partition's upload state under the lock, and returns a copy of
 // the state.
-func (u *Uploader) updateState(v *view, change func(*partitionState)) partitionState {
+func (u *Uploader) updateState(v *partitionView, change func(*partitionState)) partitionState {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	t := u.mu.states[v.id]
@@ -46,12 +46,12 @@ func (u *Uploader) updateState(v *view, change func(*partitionState)) partitionS
 	return *t
 }
 
-// decided records the result of a scan: whether an upload is due, and the error that keeps it from
-// starting, if any.
-func (t *partitionState) decided(now time.Time, due bool, err error) {
+// recordScan records the result of a scan: whether an upload is due, and the error that keeps it
+// from starting, if any.
+func (t *partitionState) recordScan(now time.Time, due bool, err error) {
 	if !due {
 		t.dueSince = time.Time{}
-		t.succeeded()
+		t.recordSuccess()
 		return
 	}
 	t.dueSince = cmp.Or(t.dueSince, now)
@@ -60,9 +60,9 @@ func (t *partitionState) decided(now time.Time, due bool, err error) {
 	}
 }
 
-// ended records the outcome of a job. After failures, the pause before the next job grows from one
-// interval to sixteen, with jitter.
-func (t *partitionState) ended(now time.Time, j *job, err error, interval time.Duration) {
+// recordJobEnd records the outcome of a job. After failures, the pause before the next job grows
+// from one interval to sixteen, with jitter.
+func (t *partitionState) recordJobEnd(now time.Time, j *job, err error, interval time.Duration) {
 	switch {
 	case err != nil:
 		pause := tick.Backoff{First: interval, Max: 16 * interval, Jitter: true}.Pause(t.failures)
@@ -75,11 +75,11 @@ func (t *partitionState) ended(now time.Time, j *job, err error, interval time.D
 		}
 		fallthrough
 	case j.committed:
-		t.succeeded()
+		t.recordSuccess()
 	}
 }
 
-func (t *partitionState) succeeded() {
+func (t *partitionState) recordSuccess() {
 	t.err, t.failures, t.failingSince, t.retryAt = nil, 0, time.Time{}, time.Time{}
 }
 

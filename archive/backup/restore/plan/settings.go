@@ -23,9 +23,9 @@ var inherited = []string{
 // needsStore reports whether a setting is one that a cluster without an object store refuses.
 func needsStore(name string) bool { return name == "remote.storage.enable" || name == "karst.backup" }
 
-// restoredSettings returns the settings for the restored topic. here has this cluster's defaults.
-// ageMillis is the backup's age, which is added to retention.ms so that no record expires on
-// arrival.
+// restoredSettings returns the settings for the restored topic. The parameter here has this
+// cluster's defaults. ageMillis is the backup's age, which is added to retention.ms so that no
+// record expires on arrival.
 func (t Topic) restoredSettings(here config.Layers, hasStore bool, ageMillis int64) map[string]string {
 	set := map[string]string{}
 	maps.Copy(set, t.In.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}))
@@ -104,15 +104,15 @@ func (p *planner) addSecurity(from, here *metadata.Security) error {
 			p.ACLs++
 		}
 	}
-	quotas, tokens := lacking(from.Quotas, here.Quotas), lacking(from.Tokens, here.Tokens)
+	quotas, tokens := missingRecords(from.Quotas, here.Quotas), missingRecords(from.Tokens, here.Tokens)
 	p.Quotas, p.Tokens = len(quotas), len(tokens)
 	if add.Put = append(append(add.Put, quotas...), tokens...); len(add.Put) == 0 {
 		return nil
 	}
-	return p.add(add)
+	return p.addCommands(add)
 }
 
-func lacking[T metadata.Record](from, here metadata.Table[T]) (records []metadata.Record) {
+func missingRecords[T metadata.Record](from, here metadata.Table[T]) (records []metadata.Record) {
 	for r := range from.All() {
 		if _, ok := here.Get(r); !ok {
 			records = append(records, r)
