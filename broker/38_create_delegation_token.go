@@ -19,7 +19,7 @@ import (
 
 var (
 	errNoTokens        = errors.New("delegation tokens are disabled: set delegation.token.secret.key")
-	errTokenNeedsLogin = errors.New("token requests need a login that does not use a token")
+	errTokenNeedsLogin = errors.New("delegation token requests need a login that does not use a token")
 )
 
 // CreateDelegationToken, key 38, versions 0-3. Answers when this broker accepts a login with the token.
@@ -86,7 +86,7 @@ func (h *accountsAPI) checkNotRevoked(c *protocol.Call, t delegation.Token) erro
 		return fmt.Errorf("%w: %w", errTokenDenied, err)
 	}
 	if l := h.store.Logins(); t.Owner != t.Requester && l.DeletedAt(t.Owner) != 0 && !l.HasUser(t.Owner) {
-		return fmt.Errorf("%w: its owner was deleted", errTokenDenied)
+		return fmt.Errorf("%w: the user who would own the token was deleted", errTokenDenied)
 	}
 	return nil
 }

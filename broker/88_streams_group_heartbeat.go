@@ -80,7 +80,7 @@ func (h streamsAPI) checkTopics(c *protocol.Call, t *streams.Topology) error {
 			return fmt.Errorf("%w: %s", streams.ErrInvalidTopology, err.Error())
 		}
 		if metadata.IsInternal(name) {
-			return fmt.Errorf("%w: the topic %s belongs to the brokers", streams.ErrInvalidTopology, name)
+			return fmt.Errorf("%w: the topic %s belongs to the brokers (it is internal)", streams.ErrInvalidTopology, name)
 		}
 	}
 	return nil

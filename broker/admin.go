@@ -183,9 +183,9 @@ func (a *adminAPI) awaitApplied(ctx context.Context) {
 
 var (
 	errDeletionDisabled = errors.New("topic deletion is disabled")
-	errEndpointType     = errors.New("the given endpoint type is not served here")
+	errEndpointType     = errors.New("the requested endpoint type is not served by this broker")
 	errDuplicateTopic   = errors.New("the topic is named twice in the request")
 	errElectionType     = errors.New("unknown type of election")
-	errFeatureLevel     = errors.New("the feature level is refused")
+	errFeatureLevel     = errors.New("the request to change the feature level is refused")
 	errBadRequest       = &controller.RequestError{Reason: "The request contradicts itself."}
 )

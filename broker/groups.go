@@ -77,8 +77,8 @@ func (h *groupAPI) admitMember(c *protocol.Call, id string) error {
 
 var (
 	errNoTxnCoordinator   = errors.New("the transaction coordinator is not available")
-	errNoShareCoordinator = errors.New("share groups need a higher cluster level")
-	errShareKey           = errors.New("the key of a share coordinator is group:topicId:partition")
+	errNoShareCoordinator = errors.New("share groups need a higher cluster level: upgrade all brokers")
+	errShareKey           = errors.New("the key of a share coordinator must be group:topicId:partition")
 	errNameTooLong        = errors.New("a string is longer than 32767 bytes")
 	errInternalPartitions = errors.New("an internal topic's partition count is fixed: it decides where groups are stored")
 )

@@ -99,7 +99,7 @@ func (t *table) add(e *entry) error {
 			e.name = fmt.Sprintf("Private%d", e.Key)
 		}
 	default:
-		return fmt.Errorf("protocol: api %d is neither Kafka's nor private", e.Key)
+		return fmt.Errorf("protocol: api %d is outside the ranges of Kafka's and of private API keys", e.Key)
 	}
 	t.sorted = append(t.sorted, e)
 	return nil

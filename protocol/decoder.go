@@ -41,7 +41,7 @@ type bodyDecoder interface {
 // decode reads the body into req. kmsg decodes from a copy, so the frame is released.
 func (c *Call) decode(req kmsg.Request) error {
 	if limit := cmp.Or(c.api.MaxBodyBytes, maxBodyBytes); len(c.body) > limit {
-		return fmt.Errorf("%w: body of %d bytes", ErrMalformed, len(c.body))
+		return fmt.Errorf("%w: the body of %d bytes is too large", ErrMalformed, len(c.body))
 	}
 	entries, err := c.entries()
 	if err != nil {

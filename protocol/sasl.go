@@ -64,7 +64,8 @@ func (s *saslSession) admit(h header, now time.Time) error {
 	case s.loggedIn || key == keyAPIVersions:
 		return nil
 	}
-	return s.conn.loginFailed(s.identity(""), h.clientID, fmt.Errorf("%s request before the SASL login", h.api.name))
+	return s.conn.loginFailed(s.identity(""), h.clientID,
+		fmt.Errorf("unexpected %s request before the SASL login", h.api.name))
 }
 
 // advance does the SASL work between two requests: it runs a login without request headers, closes

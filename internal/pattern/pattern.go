@@ -27,10 +27,10 @@ func Lazy(expr string) func() *regexp.Regexp {
 // makes of it: a{1000} is a thousand instructions, and \pL five kilobytes.
 func Compile(expr string) (*regexp.Regexp, error) {
 	if len(expr) > 2*maxTerms {
-		return nil, fmt.Errorf("it is longer than %d bytes", 2*maxTerms)
+		return nil, fmt.Errorf("the expression is longer than %d bytes", 2*maxTerms)
 	}
 	if strings.Count(expr, `\p`)+strings.Count(expr, `\P`) > maxClasses {
-		return nil, fmt.Errorf("it has more than %d Unicode classes", maxClasses)
+		return nil, fmt.Errorf("the expression is too complex: it has more than %d Unicode classes", maxClasses)
 	}
 	if tree, err := syntax.Parse(expr, syntax.Perl); err == nil && terms(tree) > maxTerms {
 		return nil, fmt.Errorf("its repetitions expand to more than %d terms; use + or * for {n,m}", maxTerms)

@@ -17,7 +17,7 @@ const (
 )
 
 // ErrNoHeadings means that no line at the top of a table names a known column.
-var ErrNoHeadings = errors.New("no line of headings")
+var ErrNoHeadings = errors.New("the table has no line of headings")
 
 // Layout says how to recognise a table.
 type Layout struct {

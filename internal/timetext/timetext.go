@@ -111,5 +111,5 @@ func inRegion(clock time.Time, name string) (time.Time, error) {
 	case afterFits && !beforeFits:
 		return clock.Add(-after), nil
 	}
-	return time.Time{}, fmt.Errorf("the clocks of %s skip or repeat it", name)
+	return time.Time{}, fmt.Errorf("the clocks of %s skip or repeat it when they change (daylight saving)", name)
 }

@@ -16,7 +16,7 @@ import (
 // ErrCrashed is the error of every operation after a simulated crash.
 var ErrCrashed = errors.New("process crashed")
 
-var errAfterCrash = fmt.Errorf("%w before", ErrCrashed)
+var errAfterCrash = fmt.Errorf("%w before this operation", ErrCrashed)
 
 // Kind says what an operation does.
 type Kind string

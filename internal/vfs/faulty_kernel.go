@@ -20,7 +20,7 @@ func FailSyncs(err error) func(Op) *Fault {
 }
 
 // errIgnored makes a sync of the whole disk succeed without writing anything.
-var errIgnored = errors.New("sync is ignored")
+var errIgnored = errors.New("simulated fault: the sync is ignored")
 
 // ReadOnly is a file system that turned read-only after an error: every change fails, but syncfs succeeds.
 func ReadOnly(op Op) *Fault {

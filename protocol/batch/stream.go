@@ -17,7 +17,7 @@ const yieldBytes = 512 << 10
 const briefBytes = 1 << 20
 
 // errTruncated reports records that are shorter than their declared lengths.
-var errTruncated = errors.New("records end early")
+var errTruncated = errors.New("the batch's records end early")
 
 // stream reads the decompressed payload of a batch sequentially. Its errors are *InvalidError, except for io.EOF from fill.
 // The zero value is an empty stream.
@@ -85,7 +85,7 @@ func (s *stream) fill() error {
 		return s.unpackError(err)
 	}
 	if s.total += len(p); s.total > s.limit {
-		return &InvalidError{Reason: fmt.Sprintf("payload unpacks to more than %d bytes", s.limit)}
+		return &InvalidError{Reason: fmt.Sprintf("payload decompresses to more than %d bytes", s.limit)}
 	}
 	if before := s.total - len(p); s.limit > briefBytes && before > 0 && before/yieldBytes != s.total/yieldBytes {
 		runtime.Gosched()

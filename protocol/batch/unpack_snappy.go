@@ -22,7 +22,7 @@ const (
 
 var (
 	errSnappyBlock = errors.New("snappy block is corrupt")
-	errSnappyClaim = errors.New("snappy block claims to unpack to more than it can")
+	errSnappyClaim = errors.New("snappy block claims to decompress to more than it can hold")
 )
 
 type snappyUnpacker struct {
@@ -87,7 +87,7 @@ func (u *snappyUnpacker) unpack(block []byte) ([]byte, error) {
 		return nil, errSnappyClaim
 	}
 	if size > u.limit {
-		return nil, fmt.Errorf("snappy block unpacks to %d bytes, more than the limit of %d", size, u.limit)
+		return nil, fmt.Errorf("snappy block decompresses to %d bytes, more than the limit of %d", size, u.limit)
 	}
 	if !plainSnappy(block) {
 		return nil, errSnappyBlock

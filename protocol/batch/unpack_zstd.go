@@ -86,7 +86,7 @@ func (u *zstdUnpacker) begin() ([]byte, error) {
 		return nil, noEOF(err)
 	}
 	if h.HasFCS && h.FrameContentSize > uint64(u.limit) {
-		return nil, fmt.Errorf("zstd frame unpacks to %d bytes, more than the limit of %d", h.FrameContentSize, u.limit)
+		return nil, fmt.Errorf("zstd frame decompresses to %d bytes, more than the limit of %d", h.FrameContentSize, u.limit)
 	}
 	size := min(max(zstdChunk, zstdGuess*len(u.src)), zstdWhole)
 	large := len(u.src) > zstdWhole/8
@@ -97,7 +97,7 @@ func (u *zstdUnpacker) begin() ([]byte, error) {
 	if u.limit <= zstdNoStream {
 		out, err := u.unpackWhole(u.limit)
 		if errors.Is(err, zstd.ErrDecoderSizeExceeded) {
-			err = fmt.Errorf("payload unpacks to more than %d bytes", u.limit)
+			err = fmt.Errorf("payload decompresses to more than %d bytes", u.limit)
 		}
 		return out, err
 	}

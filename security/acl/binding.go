@@ -44,11 +44,11 @@ func (b Binding) String() string {
 func (b Binding) Check() error {
 	switch {
 	case b.Type < Topic || b.Type > User:
-		return fmt.Errorf("%w: resource type %s", ErrInvalid, b.Type)
+		return fmt.Errorf("%w: resource type %s is not allowed in an ACL", ErrInvalid, b.Type)
 	case b.Pattern != Literal && b.Pattern != Prefixed:
 		return fmt.Errorf("%w: pattern type %s, expected LITERAL or PREFIXED", ErrInvalid, b.Pattern)
 	case b.Operation < All || b.Operation > TwoPhaseCommit:
-		return fmt.Errorf("%w: operation %s", ErrInvalid, b.Operation)
+		return fmt.Errorf("%w: operation %s is not allowed in an ACL", ErrInvalid, b.Operation)
 	case b.Permission != Allow && b.Permission != Deny:
 		return fmt.Errorf("%w: permission %s, expected Allow or Deny", ErrInvalid, b.Permission)
 	case max(len(b.Name), len(b.Principal), len(b.Host)) > maxText:

@@ -128,7 +128,7 @@ func parseList(der []byte, trusted []*x509.Certificate) (revocationList, error) 
 	if len(issuers) > 0 && !slices.ContainsFunc(issuers, func(ca *x509.Certificate) bool {
 		return ca.CheckSignature(parsed.SignatureAlgorithm, parsed.RawTBSRevocationList, parsed.Signature) == nil
 	}) {
-		return l, fmt.Errorf("the list of %s is not signed by that authority", l.issuerName)
+		return l, fmt.Errorf("the list of certificates revoked by %s is not signed by that authority", l.issuerName)
 	}
 	for _, entry := range parsed.RevokedCertificateEntries {
 		l.serials[entry.SerialNumber.Text(16)] = entry.ReasonCode != reasonRemoveFromCRL
@@ -154,9 +154,9 @@ func (r *revocations) checkReplaces(old *revocations, trusted []*x509.Certificat
 		}
 		switch {
 		case found && !newer:
-			return fmt.Errorf("the list of %s is older than the one in force", before.issuerName)
+			return fmt.Errorf("the list of certificates revoked by %s is older than the one in force", before.issuerName)
 		case !found && len(before.issuersAmong(trusted)) > 0:
-			return fmt.Errorf("the list of %s is missing", before.issuerName)
+			return fmt.Errorf("the list of certificates revoked by %s is missing", before.issuerName)
 		}
 	}
 	return nil

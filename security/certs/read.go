@@ -50,7 +50,7 @@ func ReadKeyPair(data []byte, password, keyPassword string) (*tls.Certificate, e
 		return nil, err
 	}
 	if len(c.keys) == 0 {
-		return nil, errors.New("holds no private key")
+		return nil, errors.New("the file holds no private key")
 	}
 	for _, key := range c.keys {
 		for _, leaf := range c.certs {
@@ -90,7 +90,7 @@ func (c *contents) read(data []byte) (err error) {
 		err = c.readPKCS12(data)
 	}
 	if err == nil && len(c.certs) == 0 {
-		return errors.New("holds no certificate")
+		return errors.New("the file holds no certificate")
 	}
 	return err
 }

@@ -84,7 +84,7 @@ func Open(key string, stored Settings) (Settings, error) {
 
 func (s Settings) open(key, name string) (string, error) {
 	if key == "" {
-		return "", fmt.Errorf("%s is sealed, and this broker has no karst.mirror.key; set the key of the other brokers", name)
+		return "", fmt.Errorf("%s is encrypted, and this broker has no karst.mirror.key; set the key of the other brokers", name)
 	}
 	aead, err := newCipher(key, name)
 	if err != nil {
@@ -93,7 +93,7 @@ func (s Settings) open(key, name string) (string, error) {
 	text, ok := strings.CutPrefix(s[name], sealPrefix)
 	sealed, err := base64.RawStdEncoding.DecodeString(text)
 	if !ok || err != nil {
-		return "", fmt.Errorf("%s is not a sealed value; give it again with `kctl mirror alter`", name)
+		return "", fmt.Errorf("%s is not a sealed value (an encrypted secret); give it again with `kctl mirror alter`", name)
 	}
 	secret, err := aead.Open(nil, nil, sealed, s.binding(name))
 	if err != nil {

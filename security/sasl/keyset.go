@@ -129,7 +129,7 @@ func (k *KeySet) open(ctx context.Context) (io.ReadCloser, error) {
 	}
 	if resp.StatusCode != http.StatusOK {
 		resp.Body.Close()
-		return nil, fmt.Errorf("HTTP status %s", resp.Status)
+		return nil, fmt.Errorf("the key set's server answered with HTTP status %s", resp.Status)
 	}
 	return resp.Body, nil
 }

@@ -35,7 +35,7 @@ func (b *Bearer) IDToken(token, clientID, nonce string) (Holder, error) {
 	case err != nil:
 		return Holder{}, err
 	case subtle.ConstantTimeCompare([]byte(c.text("nonce")), []byte(nonce)) != 1:
-		return Holder{}, errors.New("the token belongs to another login")
+		return Holder{}, errors.New("the token belongs to another login: its nonce does not match")
 	case (c["azp"] != nil || len(c.list("aud")) > 1) && c.text("azp") != clientID:
 		return Holder{}, errors.New("the token was issued to another client")
 	case c.time("iat").IsZero():

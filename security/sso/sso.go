@@ -150,14 +150,14 @@ func (p *Provider) discover(ctx context.Context) error {
 	}
 	defer func() { _ = resp.Body.Close() }() // only read
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("HTTP status %s", resp.Status)
+		return fmt.Errorf("the provider answered with HTTP status %s", resp.Status)
 	}
 	e := &endpoints{fetched: time.Now()}
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxDiscoveryBytes)).Decode(e); err != nil {
 		return err
 	}
 	if e.Issuer != p.o.Issuer {
-		return fmt.Errorf("the configuration names another issuer, %.200q", e.Issuer)
+		return fmt.Errorf("the provider's OpenID configuration names another issuer, %.200q", e.Issuer)
 	}
 	if err := errors.Join(CheckURL(e.Authorization), CheckURL(e.Token)); err != nil {
 		return err
