@@ -36,7 +36,7 @@ type produceAPI struct {
 	wall    func() time.Time
 	hint    leaderHint
 	metrics *metrics
-	txns    txnGate
+	txns    txnVerifier
 	guard   *Guard
 	schemas validation.Registry
 	pool    *sync.Pool
@@ -54,12 +54,12 @@ func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	}
 	p := h.pool.Get().(*produce)
 	p.call, p.api = c, h
-	p.begin(r)
+	p.prepareResponse(r)
 	if r.HasTransactionalID {
 		p.denied = p.checkTxnID(r)
 		p.verifyTxns(r)
 	}
-	p.appendAll(r)
+	p.appendAllPartitions(r)
 	switch {
 	case r.Acks == 0:
 		p.endWithoutReply()
@@ -69,7 +69,7 @@ func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 		timeout := r.Timeout
 		c.ReleaseRequest()
 		c.Hold(resultBytes * cap(p.all))
-		p.await(timeout)
+		p.awaitReplication(timeout)
 	}
 }
 
@@ -119,9 +119,9 @@ const maxKeptResults = 4096
 // resultBytes is about the memory that one partition takes while its request waits.
 const resultBytes = 256
 
-// begin prepares for a request. It allocates the whole response up front, so that pointers into it
-// stay valid.
-func (p *produce) begin(r *protocol.ProduceRequest) {
+// prepareResponse prepares for a request. It allocates the whole response up front, so that
+// pointers into it stay valid.
+func (p *produce) prepareResponse(r *protocol.ProduceRequest) {
 	n := 0
 	for i := range r.Topics {
 		n += len(r.Topics[i].Partitions)
@@ -136,9 +136,9 @@ func (p *produce) begin(r *protocol.ProduceRequest) {
 	}
 }
 
-// appendAll appends the records of all partitions. It leaves in p.waits the partitions that the
-// response must wait for.
-func (p *produce) appendAll(r *protocol.ProduceRequest) {
+// appendAllPartitions appends the records of all partitions. It leaves in p.waits the partitions
+// that the response must wait for.
+func (p *produce) appendAllPartitions(r *protocol.ProduceRequest) {
 	p.findPartitions(r)
 	p.appendWithHelpers(r)
 	left := p.waits[:0]
@@ -181,9 +181,9 @@ func (p *produce) findPartitions(r *protocol.ProduceRequest) {
 	}
 }
 
-// append validates and stores the records of one partition. With acks=all it sets w.End unless they
-// are already committed.
-func (p *produce) append(r *protocol.ProduceRequest, w *produceWait) error {
+// appendPartition validates and stores the records of one partition. With acks=all it sets w.End
+// unless they are already committed.
+func (p *produce) appendPartition(r *protocol.ProduceRequest, w *produceWait) error {
 	admitted, err := p.validateRecords(r, w.partition, w.records)
 	w.records = nil
 	if err != nil {
@@ -193,7 +193,7 @@ func (p *produce) append(r *protocol.ProduceRequest, w *produceWait) error {
 		return nil
 	}
 	p.opts.Records = admitted.Records
-	a, err := p.store(r, w.partition, admitted.Batch)
+	a, err := p.storeBatch(r, w.partition, admitted.Batch)
 	p.rebuilt.Release()
 	if err != nil {
 		return err
@@ -205,14 +205,16 @@ func (p *produce) append(r *protocol.ProduceRequest, w *produceWait) error {
 	return nil
 }
 
-// store appends a batch. If its transaction changed since the verification, it verifies again and
-// retries.
-func (p *produce) store(r *protocol.ProduceRequest, part *replica.Partition, b batch.Batch) (replica.Appended, error) {
+// storeBatch appends a batch. If its transaction changed since the verification, it verifies again
+// and retries.
+func (p *produce) storeBatch(
+	r *protocol.ProduceRequest, part *replica.Partition, b batch.Batch,
+) (replica.Appended, error) {
 	if !b.Transactional() {
 		return part.Append(b, p.opts)
 	}
 	for tries := 1; ; tries++ {
-		guard, err := p.guardOf(part)
+		guard, err := p.txnGuardOf(part)
 		if err != nil {
 			return replica.Appended{}, err
 		}
@@ -244,7 +246,7 @@ func (p *produce) reply() {
 		if w := &p.waits[i]; w.err != nil {
 			base := w.result.BaseOffset
 			p.refuse(w.err, w.partition, w.result)
-			if !appendedAnyway(w.err) {
+			if !appendedDespiteError(w.err) {
 				base = -1
 			}
 			w.result.BaseOffset = base
@@ -257,8 +259,8 @@ func (p *produce) reply() {
 	}
 }
 
-// appendedAnyway reports whether the records are in the log although acks=all failed.
-func appendedAnyway(err error) bool {
+// appendedDespiteError reports whether the records are in the log although acks=all failed.
+func appendedDespiteError(err error) bool {
 	return errors.Is(err, errTimedOut) || codeOf(err) == codeShrunkAfterAppend
 }
 
@@ -277,12 +279,12 @@ func (p *produce) recycle() {
 	pool.Put(p)
 }
 
-// await answers once all partitions of acks=all are committed, or the request times out.
-func (p *produce) await(timeout time.Duration) {
+// awaitReplication answers once all partitions of acks=all are committed, or the request times out.
+func (p *produce) awaitReplication(timeout time.Duration) {
 	p.waiting.Store(int32(len(p.waits)) + 1)
 	p.expired.Store(false)
 	if p.timer == nil {
-		p.timer = time.AfterFunc(max(timeout, 0), p.timedOut)
+		p.timer = time.AfterFunc(max(timeout, 0), p.onTimeout)
 	} else {
 		p.timer.Reset(max(timeout, 0))
 	}
@@ -294,10 +296,10 @@ func (p *produce) await(timeout time.Duration) {
 	if p.expired.Load() { // the timer came before the last Await
 		p.cancelWaits()
 	}
-	p.waitEnded()
+	p.countCompletedWait()
 }
 
-func (p *produce) timedOut() {
+func (p *produce) onTimeout() {
 	p.expired.Store(true)
 	p.cancelWaits()
 }
@@ -307,7 +309,7 @@ func (p *produce) cancelWaits() {
 	for i := range waits {
 		if w := &waits[i]; w.partition.Forget(&w.CommitWait) {
 			w.err = errTimedOut
-			p.waitEnded()
+			p.countCompletedWait()
 		}
 	}
 }
@@ -315,11 +317,11 @@ func (p *produce) cancelWaits() {
 // Committed ends the wait for one partition.
 func (w *produceWait) Committed(_ *replica.CommitWait, err error) {
 	w.err = err
-	w.produce.waitEnded()
+	w.produce.countCompletedWait()
 }
 
-// waitEnded counts a completed wait. The last one sends the response.
-func (p *produce) waitEnded() {
+// countCompletedWait counts a completed wait. The last one sends the response.
+func (p *produce) countCompletedWait() {
 	if p.waiting.Add(-1) == 0 {
 		p.reply()
 	}

@@ -37,7 +37,7 @@ type fetchAPI struct {
 	quotas   *Quotas
 	maxBytes int // fetch.max.bytes: caps a response, whatever the client requests
 
-	converting *conversions
+	converting *conversionMemoryGauge
 	parked     atomic.Int64  // partitions of all parked fetches
 	check      time.Duration // how often a parked fetch checks that its connection is open
 	pool       *sync.Pool
@@ -49,7 +49,7 @@ func (h *fetchAPI) apis() []protocol.API {
 
 func (h *fetchAPI) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 	f := h.pool.Get().(*fetch)
-	f.begin(h, c, r)
+	f.initFromRequest(h, c, r)
 	if err := f.openSession(r); err != nil {
 		c.ReplyFetch(&protocol.FetchResponse{ErrorCode: codeOf(err)})
 		f.recycle()
@@ -87,7 +87,7 @@ type fetch struct {
 	// paused is set once the fetch has waited only because of karst.replay.bytes.per.second.
 	paused bool
 
-	converting conversion
+	converting conversionReservation
 }
 
 // fetchItem is one partition of a fetch.
@@ -109,7 +109,7 @@ func newFetch() any {
 // connectionCheck is the default of fetchAPI.check. Tests use other intervals.
 const connectionCheck = 5 * time.Second
 
-func (f *fetch) begin(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
+func (f *fetch) initFromRequest(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
 	f.api, f.call, f.version = h, c, c.Version()
 	f.maxBytes = h.maxBytes
 	allowed, throttled := h.quotas.fetchAllowance(c, h.maxBytes)
@@ -118,7 +118,7 @@ func (f *fetch) begin(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
 		f.maxBytes = min(allowed, max(int(r.MaxBytes), 0))
 	}
 	if f.version <= lastConverted {
-		f.maxBytes = min(f.maxBytes, bytesInMemory(c.Memory()))
+		f.maxBytes = min(f.maxBytes, maxInMemoryResponseBytes(c.Memory()))
 	}
 	f.minBytes = min(int(r.MinBytes), f.maxBytes)
 	f.deadline = c.Received().Add(r.MaxWait)
@@ -134,28 +134,28 @@ func (f *fetch) begin(h *fetchAPI, c *protocol.Call, r *protocol.FetchRequest) {
 // wake.
 func (f *fetch) resume() {
 	f.mu.Lock()
-	reuse := !f.over && f.attempt()
+	reuse := !f.over && f.readAndAnswerOrPark()
 	f.mu.Unlock()
 	if reuse {
 		f.recycle()
 	}
 }
 
-// attempt reads the partitions once, and then answers or parks. It reports whether f was answered
-// and may be reused.
-func (f *fetch) attempt() (reuse bool) {
+// readAndAnswerOrPark reads the partitions once, and then answers or parks. It reports whether f
+// was answered and may be reused.
+func (f *fetch) readAndAnswerOrPark() (reuse bool) {
 	f.wait.Unpark()
-	bytes, due, replay := f.readLimited()
+	bytes, due, replay := f.readUnderReplayQuota()
 	if replay.held {
 		f.answerWithin(replay.pause)
 	}
 	if !due && bytes < f.minBytes && len(f.items) > 0 && time.Now().Before(f.deadline) && f.mayPark() {
 		f.paused = replay.held && replay.alone
-		f.park(bytes)
+		f.waitForMoreBytes(bytes)
 		return false
 	}
-	f.end()
-	f.api.quotas.fetched(f.call, bytes)
+	f.markFinished()
+	f.api.quotas.chargeFetchedBytes(f.call, bytes)
 	if f.version <= lastConverted && bytes > 0 {
 		f.beginConversion(bytes, usualRecordBytes)
 		defer f.endConversion()
@@ -168,21 +168,22 @@ func (f *fetch) attempt() (reuse bool) {
 	return !f.timed || f.timer.Stop()
 }
 
-// readLimited calls read under the rate limit for replays (reads from the disk), if there is one.
-func (f *fetch) readLimited() (bytes int, due bool, replay replayOutcome) {
+// readUnderReplayQuota calls readPartitions under the rate limit for replays (reads from the disk),
+// if there is one.
+func (f *fetch) readUnderReplayQuota() (bytes int, due bool, replay replayOutcome) {
 	r := f.api.quotas.replayer(f.call)
 	if r == nil {
-		bytes, due = f.read(nil)
+		bytes, due = f.readPartitions(nil)
 		return bytes, due, replay
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range f.items {
-		f.items[i].find(f)
+		f.items[i].findPartition(f)
 	}
-	r.begin(f.items, time.Now())
-	bytes, due = f.read(r)
-	replay = r.end()
+	r.beginFetchAttempt(f.items, time.Now())
+	bytes, due = f.readPartitions(r)
+	replay = r.endFetchAttempt()
 	return bytes, due || replay.served, replay
 }
 
@@ -190,14 +191,15 @@ func (f *fetch) readLimited() (bytes int, due bool, replay replayOutcome) {
 func (f *fetch) answerWithin(d time.Duration) {
 	if at := time.Now().Add(d); at.Before(f.deadline) {
 		f.deadline = at
-		if f.timed && f.timer.Stop() { // otherwise tick is about to run, and sets the timer
+		if f.timed && f.timer.Stop() { // otherwise onTimer is about to run, and sets the timer
 			f.timer.Reset(d)
 		}
 	}
 }
 
-// read reads each partition in order, within the remaining byte limits. due means that the response must not wait.
-func (f *fetch) read(replays *replayer) (bytes int, due bool) {
+// readPartitions reads each partition in order, within the remaining byte limits. due means that
+// the response must not wait.
+func (f *fetch) readPartitions(replays *replayer) (bytes int, due bool) {
 	left, held := f.maxBytes, 0
 	whole := f.version >= 3 && !f.throttled
 	// Every attempt authorizes again, so that a revoked permission also stops a session and a
@@ -205,7 +207,7 @@ func (f *fetch) read(replays *replayer) (bytes int, due bool) {
 	access := topicAccess{guard: f.api.guard, set: f.api.set, op: acl.Read}
 	for i := range f.items {
 		it := &f.items[i]
-		it.find(f)
+		it.findPartition(f)
 		if denied := f.authorize(&access, it); denied != nil {
 			it.err = denied
 		}
@@ -216,10 +218,10 @@ func (f *fetch) read(replays *replayer) (bytes int, due bool) {
 		it.seen = it.part.Readable()
 		it.res, it.err = replays.read(it, replica.ReadRequest{
 			From: it.from, MaxBytes: min(left, max(int(it.maxBytes), 0)), Committed: f.committed,
-			WholeFirst:   whole || bytes == 0 && f.wantsMore(it),
+			WholeFirst:   whole || bytes == 0 && f.oldClientExceedsBrokerLimit(it),
 			CurrentEpoch: metadata.LeaderEpoch(it.currentEpoch), FetchedEpoch: metadata.LeaderEpoch(it.fetchedEpoch),
 			Anywhere: f.anywhere, Rack: f.rack, Asked: f.call.Received(), Reader: f.call.Conn().ID,
-			LocalOnly: held > 0 && held >= bytesInMemory(f.call.Memory()),
+			LocalOnly: held > 0 && held >= maxInMemoryResponseBytes(f.call.Memory()),
 		})
 		due = due || it.err != nil || it.res.Diverging != nil || it.res.HasPreferred
 		if n := it.res.Slice.Len(); n > 0 {
@@ -236,19 +238,19 @@ func (f *fetch) authorize(access *topicAccess, it *fetchItem) error {
 	switch {
 	case !f.follower:
 		return access.check(f.call, it.part, it.name, it.id)
-	case f.api.guard.cluster(f.call, acl.ClusterAction) != nil:
+	case f.api.guard.checkCluster(f.call, acl.ClusterAction) != nil:
 		return errTopicDenied
 	}
 	return nil
 }
 
-// find looks up the partition, unless the session has cached it and it still exists.
-func (it *fetchItem) find(f *fetch) {
+// findPartition looks up the partition, unless the session has cached it and it still exists.
+func (it *fetchItem) findPartition(f *fetch) {
 	it.err, it.res = nil, replica.ReadResult{}
 	switch {
 	case it.part != nil && !it.part.Gone():
 	case f.version >= 13:
-		it.findByID(f.api.set)
+		it.findPartitionByTopicID(f.api.set)
 	default:
 		it.part, it.err = f.api.set.Get(it.name, it.partition)
 	}
@@ -258,9 +260,9 @@ func (it *fetchItem) find(f *fetch) {
 	}
 }
 
-// findByID looks up the partition by its topic id. If the topic was deleted, a session keeps its
-// old partition, whose name shows whether the topic was created again (KIP-516).
-func (it *fetchItem) findByID(set *replica.Set) {
+// findPartitionByTopicID looks up the partition by its topic id. If the topic was deleted, a
+// session keeps its old partition, whose name shows whether the topic was created again (KIP-516).
+func (it *fetchItem) findPartitionByTopicID(set *replica.Set) {
 	old := it.part
 	it.part, it.err = set.ByID(it.id, it.partition)
 	if it.member == nil || old == nil || codeOf(it.err) != codeUnknownTopicID {
@@ -306,15 +308,16 @@ func (f *fetch) mayPark() bool {
 	return true
 }
 
-// end marks the request as finished and releases its share of maxParked.
-func (f *fetch) end() {
+// markFinished marks the request as finished and releases its share of maxParked.
+func (f *fetch) markFinished() {
 	f.over = true
 	f.api.parked.Add(-int64(f.holds))
 	f.holds = 0
 }
 
-// park waits for the missing bytes. It releases the records read so far, because the next attempt reads again.
-func (f *fetch) park(have int) {
+// waitForMoreBytes waits for the missing bytes. It releases the records read so far, because the
+// next attempt reads again.
+func (f *fetch) waitForMoreBytes(have int) {
 	f.wait.Arm(int64(f.minBytes-have), len(f.items))
 	for i := range f.items {
 		it := &f.items[i]
@@ -333,15 +336,15 @@ func (f *fetch) park(have int) {
 	f.timed = true
 	after := min(time.Until(f.deadline), f.api.check)
 	if f.timer == nil {
-		f.timer = time.AfterFunc(after, f.tick)
+		f.timer = time.AfterFunc(after, f.onTimer)
 	} else {
 		f.timer.Reset(after)
 	}
 }
 
-// tick ends the wait at the deadline. It also unparks a fetch whose connection has closed, because such a fetch loses its
-// wake-up.
-func (f *fetch) tick() {
+// onTimer ends the wait at the deadline. It also unparks a fetch whose connection has closed,
+// because such a fetch loses its wake-up.
+func (f *fetch) onTimer() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.over {
@@ -350,7 +353,7 @@ func (f *fetch) tick() {
 	if f.call.Ctx().Err() != nil {
 		f.wait.Disarm()
 		f.wait.Unpark()
-		f.end()
+		f.markFinished()
 		return
 	}
 	left := time.Until(f.deadline)

@@ -102,7 +102,7 @@ func (h *followerAPI) session(c *protocol.Call, r *protocol.FetchRequest) (*foll
 	who := replica.Follower{Broker: metadata.BrokerID(r.ReplicaID), Epoch: r.ReplicaEpoch}
 	switch {
 	case r.SessionEpoch == 0:
-		return h.begin(c, who), nil
+		return h.startSession(c, who), nil
 	case s == nil || s.feed.Follower() != who:
 		return nil, errSessionNotFound
 	case s.feed.Ended(): // the follower starts a new session, perhaps on this connection
@@ -114,10 +114,10 @@ func (h *followerAPI) session(c *protocol.Call, r *protocol.FetchRequest) (*foll
 	return s, nil
 }
 
-func (h *followerAPI) begin(c *protocol.Call, who replica.Follower) *follower {
+func (h *followerAPI) startSession(c *protocol.Call, who replica.Follower) *follower {
 	s := &follower{api: h, feed: h.set.OpenFollowerSession(who)}
-	s.wake = s.woken
-	s.wait.timer = time.AfterFunc(time.Hour, func() { s.woken(true) })
+	s.wake = s.wakeParkedFetch
+	s.wait.timer = time.AfterFunc(time.Hour, func() { s.wakeParkedFetch(true) })
 	s.wait.timer.Stop()
 	h.mu.Lock()
 	h.mu.byID[s.feed.ID()] = s
@@ -145,24 +145,24 @@ func (s *follower) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 	}
 	s.mu.epoch++
 	s.mu.maxBytes = min(s.api.maxBytes, int(r.MaxBytes))
-	s.take(r)
-	s.feed.Touch(s.sentAfter(r))
+	s.applyRequestToSession(r)
+	s.feed.Touch(s.earliestSendTime(r))
 	if r.MaxWait <= 0 || !s.park(c, pollDeadline(c.Received(), r.MaxWait)) {
 		s.answer(c)
 	}
 }
 
-// sentAfter returns a time before which the follower cannot have sent r. A follower sends a request
-// only when it has received all earlier answers, or all but the last if the request carries changes
-// and the session's id is known.
-func (s *follower) sentAfter(r *protocol.FetchRequest) time.Time {
+// earliestSendTime returns a time before which the follower cannot have sent r. A follower sends a
+// request only when it has received all earlier answers, or all but the last if the request carries
+// changes and the session's id is known.
+func (s *follower) earliestSendTime(r *protocol.FetchRequest) time.Time {
 	if len(r.Topics)+len(r.Forgotten) > 0 && r.SessionEpoch != 1 {
 		return s.mu.answered[1]
 	}
 	return s.mu.answered[0]
 }
 
-func (s *follower) take(r *protocol.FetchRequest) {
+func (s *follower) applyRequestToSession(r *protocol.FetchRequest) {
 	for i := range r.Forgotten {
 		for _, p := range r.Forgotten[i].Partitions {
 			s.feed.Forget(r.Forgotten[i].ID, p)
@@ -209,8 +209,9 @@ func (s *follower) park(c *protocol.Call, deadline time.Time) bool {
 	return true
 }
 
-// woken wakes the parked fetch. It is called by the replicas, with locks held, and by the timer.
-func (s *follower) woken(urgent bool) {
+// wakeParkedFetch wakes the parked fetch. It is called by the replicas, with locks held, and by the
+// timer.
+func (s *follower) wakeParkedFetch(urgent bool) {
 	w := &s.wait
 	w.Lock()
 	defer w.Unlock()
@@ -218,16 +219,16 @@ func (s *follower) woken(urgent bool) {
 	case w.call == nil:
 	case urgent:
 		c := w.call
-		c.Later(func() { s.resume(c) })
+		c.Later(func() { s.answerParkedFetch(c) })
 	case !w.soon:
 		w.soon = true
 		w.timer.Reset(min(time.Until(w.deadline), offsetUpdateDelay))
 	}
 }
 
-// resume answers the parked fetch, unless the arrival of a newer fetch has already caused its
-// answer.
-func (s *follower) resume(c *protocol.Call) {
+// answerParkedFetch answers the parked fetch, unless the arrival of a newer fetch has already
+// caused its answer.
+func (s *follower) answerParkedFetch(c *protocol.Call) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w := &s.wait
@@ -262,7 +263,7 @@ func (s *follower) answer(c *protocol.Call) {
 	first := 0
 	for i := range m.reads {
 		read := &m.reads[i]
-		followerResult(read, &m.parts[i])
+		fillFollowerResult(read, &m.parts[i])
 		if i == 0 || read.TopicID != m.reads[i-1].TopicID {
 			first = i
 			m.resp.Topics = append(m.resp.Topics, protocol.FetchTopicResult{ID: read.TopicID})
@@ -279,9 +280,9 @@ func (s *follower) answer(c *protocol.Call) {
 	}
 }
 
-// followerResult writes one partition's part of the answer. With OFFSET_OUT_OF_RANGE, the stable offset field carries the
-// log end offset.
-func followerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult) {
+// fillFollowerResult writes one partition's part of the answer. With OFFSET_OUT_OF_RANGE, the
+// stable offset field carries the log end offset.
+func fillFollowerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult) {
 	*out = protocol.FetchPartitionResult{Index: r.Partition, HighWatermark: -1, StableOffset: -1, LogStart: -1}
 	var outside *commitlog.OffsetRangeError
 	var archived *commitlog.NotLocalError
@@ -304,12 +305,12 @@ func followerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult)
 	if r.Slice.Len() > 0 {
 		slice := r.Slice
 		r.Slice = commitlog.Slice{}
-		out.Records = unmapped{&slice}
+		out.Records = unmappedFileRange{&slice}
 	}
 }
 
-// unmapped wraps a file range so that a follower's records are not sent from a memory mapping.
-// Mappings save no CPU time there, and raise the p99 latency of producers.
-type unmapped struct{ *commitlog.Slice }
+// unmappedFileRange wraps a file range so that a follower's records are not sent from a memory
+// mapping. Mappings save no CPU time there, and raise the p99 latency of producers.
+type unmappedFileRange struct{ *commitlog.Slice }
 
-func (unmapped) Mapped() []byte { return nil }
+func (unmappedFileRange) Mapped() []byte { return nil }

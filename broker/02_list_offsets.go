@@ -80,13 +80,13 @@ func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 			l := offsetLookup{version: r.Version, index: q.Partition, timestamp: q.Timestamp, out: &out.Partitions[j]}
 			err := cmp.Or(denied, errDuplicatePartition)
 			if denied == nil && twice[fetchKey{name: t.Topic, partition: q.Partition}] == 1 {
-				err = l.open(h.set, r, t.Topic, q)
+				err = l.resolvePartition(h.set, r, t.Topic, q)
 			}
 			switch {
 			case err != nil:
-				*l.out = l.failed(err)
+				*l.out = l.errorResult(err)
 			case r.Version == 0:
-				*l.out = l.empty()
+				*l.out = l.emptyResult()
 				l.out.OldStyleOffsets = oldStyleOffsets(l.part, l.ends, q)
 			case l.searchesArchive():
 				slow = append(slow, l)
@@ -112,16 +112,16 @@ func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 // requests are served meanwhile.
 func replyAfterSearches(c *protocol.Call, resp kmsg.Response, lookups []offsetLookup, timeout time.Duration) {
 	for i := range lookups {
-		*lookups[i].out = lookups[i].failed(errTimedOut)
+		*lookups[i].out = lookups[i].errorResult(errTimedOut)
 	}
 	c.ReleaseBody()
 	ctx, cancel := context.WithTimeout(c.Ctx(), timeout)
-	s := &searches{lookups: lookups, left: len(lookups), ended: cancel}
+	s := &archiveSearches{lookups: lookups, left: len(lookups), ended: cancel}
 	budget := c.Memory()
 	for i, l := range lookups {
 		l.out = nil // a search may stay queued long after the reply, and must not hold the response
-		if err := replica.QueueSearch(l.part, func() { s.done(ctx, i, l.answer(ctx, budget)) }); err != nil {
-			s.done(ctx, i, l.failed(err))
+		if err := replica.QueueSearch(l.part, func() { s.recordResult(ctx, i, l.answer(ctx, budget)) }); err != nil {
+			s.recordResult(ctx, i, l.errorResult(err))
 		}
 	}
 	context.AfterFunc(ctx, func() {
@@ -132,15 +132,15 @@ func replyAfterSearches(c *protocol.Call, resp kmsg.Response, lookups []offsetLo
 	})
 }
 
-// searches holds the lookups of one request that wait for the object store.
-type searches struct {
+// archiveSearches holds the lookups of one request that wait for the object store.
+type archiveSearches struct {
 	mu      sync.Mutex
 	lookups []offsetLookup // nil from the reply on
 	left    int
 	ended   func()
 }
 
-func (s *searches) done(ctx context.Context, i int, a listedOffset) {
+func (s *archiveSearches) recordResult(ctx context.Context, i int, a listedOffset) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if ctx.Err() == nil {
@@ -165,10 +165,10 @@ type offsetLookup struct {
 	visible int64 // the end at the client's isolation level
 }
 
-func (l *offsetLookup) open(set *replica.Set, r *kmsg.ListOffsetsRequest, topic string,
+func (l *offsetLookup) resolvePartition(set *replica.Set, r *kmsg.ListOffsetsRequest, topic string,
 	q *kmsg.ListOffsetsRequestTopicPartition,
 ) (err error) {
-	if err := checkSpecial(r.Version, q.Timestamp); err != nil {
+	if err := checkSpecialTimestamp(r.Version, q.Timestamp); err != nil {
 		return err
 	}
 	if l.part, err = set.Get(topic, q.Partition); err != nil {
@@ -189,14 +189,14 @@ func (l *offsetLookup) searchesArchive() bool {
 		(l.timestamp == tsMax || l.timestamp >= 0 && l.timestamp <= replica.PointerOf(l.part).NewestMillis)
 }
 
-func (l *offsetLookup) empty() listedOffset {
+func (l *offsetLookup) emptyResult() listedOffset {
 	a := kmsg.NewListOffsetsResponseTopicPartition()
 	a.Partition = l.index
 	return a
 }
 
-func (l *offsetLookup) failed(err error) listedOffset {
-	a := l.empty()
+func (l *offsetLookup) errorResult(err error) listedOffset {
+	a := l.emptyResult()
 	a.ErrorCode = listOffsetsCode(err, l.version)
 	return a
 }
@@ -204,7 +204,7 @@ func (l *offsetLookup) failed(err error) listedOffset {
 // answer looks up the offset for version 1 and later. Fields stay -1 if no offset is found.
 func (l *offsetLookup) answer(ctx context.Context, budget *memory.Budget) listedOffset {
 	if l.timestamp < 0 && l.timestamp != tsMax {
-		return l.position()
+		return l.answerSpecialTimestamp()
 	}
 	var at commitlog.TimeOffset
 	var found bool
@@ -214,27 +214,28 @@ func (l *offsetLookup) answer(ctx context.Context, budget *memory.Budget) listed
 	} else {
 		at, found, err = l.part.OffsetForTime(ctx, l.timestamp, l.visible, budget)
 	}
-	a := l.empty()
+	a := l.emptyResult()
 	switch {
 	case ctx.Err() != nil:
-		return l.failed(errTimedOut)
+		return l.errorResult(errTimedOut)
 	case err != nil:
-		return l.failed(err)
+		return l.errorResult(err)
 	case found && at.Offset < l.visible:
 		a.Offset, a.Timestamp, a.LeaderEpoch = at.Offset, at.Timestamp, at.Epoch
 	case l.ends.Behind != nil:
-		return l.failed(l.ends.Behind)
+		return l.errorResult(l.ends.Behind)
 	}
 	return a
 }
 
-// position answers the special timestamps that need no search, as Kafka's UnifiedLog does.
-func (l *offsetLookup) position() listedOffset {
-	a := l.empty()
+// answerSpecialTimestamp answers the special timestamps that need no search, as Kafka's UnifiedLog
+// does.
+func (l *offsetLookup) answerSpecialTimestamp() listedOffset {
+	a := l.emptyResult()
 	tiered := l.part.Settings().Topic.Archive.Tiered // clients see nothing of a mere backup
 	switch pointer := replica.PointerOf(l.part); {
 	case l.timestamp == tsLatest && l.ends.Behind != nil:
-		return l.failed(l.ends.Behind)
+		return l.errorResult(l.ends.Behind)
 	case l.timestamp == tsLatest:
 		a.Offset, a.LeaderEpoch = l.visible, int32(l.ends.Epoch)
 		return a
@@ -256,8 +257,8 @@ func (l *offsetLookup) position() listedOffset {
 	return a
 }
 
-// checkSpecial refuses a timestamp below 0 that the request's version does not know.
-func checkSpecial(version int16, ts int64) error {
+// checkSpecialTimestamp refuses a timestamp below 0 that the request's version does not know.
+func checkSpecialTimestamp(version int16, ts int64) error {
 	from := int16(0)
 	switch {
 	case ts >= tsEarliest:

@@ -28,11 +28,12 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 	clusterID := im.ClusterID().String()
 	resp.ClusterID = &clusterID
 	resp.ControllerID = a.controllerID()
-	resp.AuthorizedOperations = a.guard.operations(c, req.IncludeClusterAuthorizedOperations, acl.Cluster, acl.ClusterName)
+	resp.AuthorizedOperations = a.guard.authorizedOperations(c, req.IncludeClusterAuthorizedOperations, acl.Cluster,
+		acl.ClusterName)
 	for _, b := range im.Brokers() {
 		if e, ok := endpoint(b, c.Conn().Listener); ok && !b.Fenced {
 			rb := kmsg.NewMetadataResponseBroker()
-			rb.NodeID, rb.Host, rb.Port, rb.Rack = int32(b.ID), e.Host, e.Port, optional(b.Rack)
+			rb.NodeID, rb.Host, rb.Port, rb.Rack = int32(b.ID), e.Host, e.Port, nilIfEmpty(b.Rack)
 			resp.Brokers = append(resp.Brokers, rb)
 		}
 	}
@@ -41,22 +42,23 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 	case all:
 		for t := range im.Topics() {
 			if a.guard.allows(c, acl.Describe, acl.Topic, t.Name) {
-				operations := a.guard.operations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, t.Name)
-				resp.Topics = append(resp.Topics, describe(im, t, operations))
+				operations := a.guard.authorizedOperations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, t.Name)
+				resp.Topics = append(resp.Topics, topicMetadata(im, t, operations))
 			}
 		}
-	case byIDTooEarly(req):
+	case usesTopicIDBeforeV12(req):
 		for _, t := range req.Topics {
 			resp.Topics = append(resp.Topics, unknownTopic(t.Topic, t.TopicID, codeInvalidRequest))
 		}
 	default:
 		resp.Topics = a.requestedTopics(c, im, req)
 	}
-	a.dismissals.reply(c, resp, withholdLapsed(a.set, a.id, resp.Topics))
+	a.dismissals.replyOrDisconnect(c, resp, hideLapsedLeaderships(a.set, a.id, resp.Topics))
 }
 
-// byIDTooEarly reports a lookup by topic id in version 10 or 11, which have the field but do not support it (KAFKA-10774).
-func byIDTooEarly(req *kmsg.MetadataRequest) bool {
+// usesTopicIDBeforeV12 reports a lookup by topic id in version 10 or 11, which have the field but
+// do not support it (KAFKA-10774).
+func usesTopicIDBeforeV12(req *kmsg.MetadataRequest) bool {
 	if req.Version > 11 {
 		return false
 	}
@@ -96,7 +98,7 @@ func (a *adminAPI) requestedTopics(
 			t = unknownTopic(nil, w.id, codeUnknown)
 		default:
 			t = a.topicByName(c, im, req, w.name)
-			if t.ErrorCode == codeUnknownTopic && a.mayCreate(req) && a.quotas.autoCreate(c, a.admin.View().Defaults.NumPartitions) {
+			if t.ErrorCode == codeUnknownTopic && a.mayAutoCreateTopics(req) && a.quotas.chargeAutoCreate(c, a.admin.View().Defaults.NumPartitions) {
 				create = append(create, w.name)
 			}
 		}
@@ -133,17 +135,18 @@ func (a *adminAPI) topicByName(c *protocol.Call, im *metadata.Image, req *kmsg.M
 	case a.guard.check(c, acl.Describe, acl.Topic, name) != nil:
 		code = codeTopicNotAuthorized
 	case exists:
-		return describe(im, t, a.guard.operations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, name))
+		return topicMetadata(im, t, a.guard.authorizedOperations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, name))
 	case metadata.CheckTopicName(name) != nil:
 		code = codeInvalidTopic
-	case a.mayCreate(req) && a.guard.createTopic(c, name, "auto-creation") != nil:
+	case a.mayAutoCreateTopics(req) && a.guard.checkCreateTopic(c, name, "auto-creation") != nil:
 		code = codeTopicNotAuthorized
 	}
 	return unknownTopic(&name, uuid.UUID{}, code)
 }
 
-// mayCreate reports whether missing topics may be auto-created. Clients cannot opt out before version 4.
-func (a *adminAPI) mayCreate(req *kmsg.MetadataRequest) bool {
+// mayAutoCreateTopics reports whether missing topics may be auto-created. Clients cannot opt out
+// before version 4.
+func (a *adminAPI) mayAutoCreateTopics(req *kmsg.MetadataRequest) bool {
 	return a.autoCreate && (req.Version < 4 || req.AllowAutoTopicCreation)
 }
 
@@ -156,7 +159,7 @@ func unknownTopic(name *string, id uuid.UUID, code int16) kmsg.MetadataResponseT
 	return t
 }
 
-func describe(im *metadata.Image, t *metadata.Topic, operations int32) kmsg.MetadataResponseTopic {
+func topicMetadata(im *metadata.Image, t *metadata.Topic, operations int32) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	name := t.Name
 	out.Topic, out.TopicID, out.IsInternal = &name, t.ID, metadata.IsInternal(t.Name)
@@ -167,14 +170,14 @@ func describe(im *metadata.Image, t *metadata.Topic, operations int32) kmsg.Meta
 		p, rp := &t.Partitions[i], &out.Partitions[i]
 		rp.Partition, rp.Leader, rp.LeaderEpoch = int32(i), int32(p.Leader), int32(p.LeaderEpoch)
 		like := i - 1
-		for like >= max(0, i-replicaOrders) && !sameLists(p, &t.Partitions[like]) {
+		for like >= max(0, i-replicaOrders) && !sameReplicaLists(p, &t.Partitions[like]) {
 			like--
 		}
 		if like >= max(0, i-replicaOrders) {
 			q := &out.Partitions[like]
 			rp.Replicas, rp.ISR, rp.OfflineReplicas = q.Replicas, q.ISR, q.OfflineReplicas
 		} else {
-			rp.Replicas, rp.ISR, rp.OfflineReplicas = ids(p.Replicas), inSync(im, *p), offline(im, *p)
+			rp.Replicas, rp.ISR, rp.OfflineReplicas = ids(p.Replicas), reportedISR(im, *p), offlineReplicas(im, *p)
 		}
 		if p.Leader == metadata.NoBroker {
 			rp.ErrorCode = codeLeaderNotAvailable
@@ -183,6 +186,6 @@ func describe(im *metadata.Image, t *metadata.Topic, operations int32) kmsg.Meta
 	return out
 }
 
-func sameLists(a, b *metadata.Partition) bool {
+func sameReplicaLists(a, b *metadata.Partition) bool {
 	return slices.Equal(a.Replicas, b.Replicas) && slices.Equal(a.ISR, b.ISR)
 }

@@ -19,25 +19,25 @@ import (
 // v9 GROUP_ID_NOT_FOUND
 // v10 topic ids (KIP-848)
 func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest) {
-	if !checkNameLengths(c, req.Group, req.MemberID, text(req.InstanceID)) {
+	if !checkNameLengths(c, req.Group, req.MemberID, orEmpty(req.InstanceID)) {
 		return
 	}
 	o := &offsetCommit{call: c, resp: kmsg.NewPtrOffsetCommitResponse(), set: commitSet{im: h.set.Image(), byID: req.Version >= 10}}
 	o.set.guard, o.set.denied = h.guard, h.guard.check(c, acl.Read, acl.Group, req.Group)
 	r := &group.Commit{
-		MemberID: req.MemberID, InstanceID: text(req.InstanceID), Generation: req.Generation, Retention: -1, KnowsEpochs: req.Version >= 9,
+		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation, Retention: -1, KnowsEpochs: req.Version >= 9,
 	}
 	if req.RetentionTimeMillis >= 0 && req.Version >= 2 && req.Version <= 4 {
 		r.Retention = time.Duration(min(req.RetentionTimeMillis, maxRetentionMillis)) * time.Millisecond
 	}
 	for i := range req.Topics {
-		o.topic(&req.Topics[i])
+		o.queueTopicOffsets(&req.Topics[i])
 	}
 	if r.Offsets = o.set.offsets; len(r.Offsets) == 0 {
 		c.Reply(o.resp)
 		return
 	}
-	h.call(req.Group, r, o.done)
+	h.sendToCoordinator(req.Group, r, o.sendResponse)
 }
 
 // maxRetentionMillis keeps a client's retention within what a time.Duration can hold.
@@ -50,26 +50,26 @@ type offsetCommit struct {
 	set  commitSet
 }
 
-// topic rejects unknown partitions and queues the rest for the coordinator.
-func (o *offsetCommit) topic(t *kmsg.OffsetCommitRequestTopic) {
+// queueTopicOffsets rejects unknown partitions and queues the rest for the coordinator.
+func (o *offsetCommit) queueTopicOffsets(t *kmsg.OffsetCommitRequestTopic) {
 	out := kmsg.NewOffsetCommitResponseTopic()
-	name, missing := o.set.name(o.call, t.Topic, t.TopicID)
+	name, missing := o.set.authorizedTopicName(o.call, t.Topic, t.TopicID)
 	out.Topic, out.TopicID = name, t.TopicID
 	for _, p := range t.Partitions {
 		a := kmsg.NewOffsetCommitResponseTopicPartition()
 		a.Partition = p.Partition
 		a.ErrorCode = o.set.add(missing, commitIndex{len(o.resp.Topics), len(out.Partitions)}, group.CommitOffset{
-			Topic: name, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: text(p.Metadata),
+			Topic: name, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata),
 		})
 		out.Partitions = append(out.Partitions, a)
 	}
 	o.resp.Topics = append(o.resp.Topics, out)
 }
 
-// done sends the response.
-func (o *offsetCommit) done(a group.Answer, err error) {
-	o.set.answer(a, err, func(at commitIndex, err error) {
-		o.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = codeSince(err, o.call.Version(), 9)
+// sendResponse sends the response.
+func (o *offsetCommit) sendResponse(a group.Answer, err error) {
+	o.set.setOffsetErrors(a, err, func(at commitIndex, err error) {
+		o.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = codeForVersion(err, o.call.Version(), 9)
 	})
 	o.call.Reply(o.resp)
 }

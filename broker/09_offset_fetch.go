@@ -29,13 +29,13 @@ func (h *groupAPI) offsetFetch(c *protocol.Call, req *kmsg.OffsetFetchRequest) {
 	im := h.set.Image()
 	resp := kmsg.NewPtrOffsetFetchResponse()
 	if req.Version < 8 {
-		h.fetchOne(c, im, req, resp)
+		h.fetchSingleGroupOffsets(c, im, req, resp)
 		c.Reply(resp)
 		return
 	}
 	resp.Groups = make([]kmsg.OffsetFetchResponseGroup, 0, len(req.Groups))
-	var whole repeats[string]
-	f := offsetFetch{call: c, image: im, again: new(repeats[groupOffset])}
+	var whole repeatLimiter[string]
+	f := offsetFetch{call: c, image: im, again: new(repeatLimiter[groupOffset])}
 	for i := range req.Groups {
 		q := &req.Groups[i]
 		if !checkNameLengths(c, q.Group) {
@@ -44,10 +44,10 @@ func (h *groupAPI) offsetFetch(c *protocol.Call, req *kmsg.OffsetFetchRequest) {
 		if q.Topics == nil && whole.omit(q.Group) {
 			continue
 		}
-		g := h.fetchGroup(f, req, q)
+		g := h.fetchGroupOffsets(f, req, q)
 		resp.Groups = append(resp.Groups, g)
 		if q.Topics == nil {
-			whole.answered(offsetRows(&g))
+			whole.countAnswerSize(offsetResponseSize(&g))
 		}
 	}
 	c.Reply(resp)
@@ -59,18 +59,18 @@ type groupOffset struct {
 	group.TopicPartition
 }
 
-func offsetRows(g *kmsg.OffsetFetchResponseGroup) (rows, bytes int) {
+func offsetResponseSize(g *kmsg.OffsetFetchResponseGroup) (rows, bytes int) {
 	for _, t := range g.Topics {
 		rows, bytes = rows+len(t.Partitions), bytes+len(t.Topic)
 		for _, p := range t.Partitions {
-			bytes += len(text(p.Metadata))
+			bytes += len(orEmpty(p.Metadata))
 		}
 	}
 	return rows, bytes
 }
 
-// fetchOne serves the single-group versions by converting from the multi-group form.
-func (h *groupAPI) fetchOne(c *protocol.Call, im *metadata.Image, req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) {
+// fetchSingleGroupOffsets serves the single-group versions by converting from the multi-group form.
+func (h *groupAPI) fetchSingleGroupOffsets(c *protocol.Call, im *metadata.Image, req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) {
 	q := kmsg.OffsetFetchRequestGroup{Group: req.Group}
 	if req.Topics != nil {
 		q.Topics = make([]kmsg.OffsetFetchRequestGroupTopic, len(req.Topics))
@@ -78,7 +78,7 @@ func (h *groupAPI) fetchOne(c *protocol.Call, im *metadata.Image, req *kmsg.Offs
 	for i, t := range req.Topics {
 		q.Topics[i] = kmsg.OffsetFetchRequestGroupTopic{Topic: t.Topic, Partitions: t.Partitions}
 	}
-	g := h.fetchGroup(offsetFetch{call: c, image: im, again: new(repeats[groupOffset])}, req, &q)
+	g := h.fetchGroupOffsets(offsetFetch{call: c, image: im, again: new(repeatLimiter[groupOffset])}, req, &q)
 	resp.ErrorCode = g.ErrorCode
 	for _, t := range g.Topics {
 		out := kmsg.OffsetFetchResponseTopic{Topic: t.Topic, Partitions: make([]kmsg.OffsetFetchResponseTopicPartition, len(t.Partitions))}
@@ -91,17 +91,18 @@ func (h *groupAPI) fetchOne(c *protocol.Call, im *metadata.Image, req *kmsg.Offs
 	}
 }
 
-// fetchGroup answers for one group. Versions 0 and 1 have no group-level error, so each partition carries it.
-func (h *groupAPI) fetchGroup(f offsetFetch, req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequestGroup,
+// fetchGroupOffsets answers for one group. Versions 0 and 1 have no group-level error, so each
+// partition carries it.
+func (h *groupAPI) fetchGroupOffsets(f offsetFetch, req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequestGroup,
 ) kmsg.OffsetFetchResponseGroup {
 	c, version := f.call, req.Version
 	out := kmsg.NewOffsetFetchResponseGroup()
 	out.Group = q.Group
 	f.guard, f.version, f.out = h.guard, version, &out
 	var fenced error
-	err := h.view(c, q.Group, func(g *group.Group) {
+	err := h.visitGroupIfAuthorized(c, q.Group, func(g *group.Group) {
 		if version >= 9 {
-			if fenced = g.MayFetch(text(q.MemberID), q.MemberEpoch); fenced != nil {
+			if fenced = g.MayFetch(orEmpty(q.MemberID), q.MemberEpoch); fenced != nil {
 				return
 			}
 		}
@@ -109,25 +110,25 @@ func (h *groupAPI) fetchGroup(f offsetFetch, req *kmsg.OffsetFetchRequest, q *km
 			f.unstable = g.Unstable
 		}
 		if q.Topics == nil {
-			f.all(g)
+			f.listAllOffsets(g)
 			return
 		}
 		for i := range q.Topics {
-			f.topic(&q.Topics[i], func(name string, p int32) (group.Offset, bool) { return g.Offset(name, p) })
+			f.addTopicResults(&q.Topics[i], func(name string, p int32) (group.Offset, bool) { return g.Offset(name, p) })
 		}
 	})
 	if err = cmp.Or(err, fenced); err == nil {
-		f.resume(h.groups)
+		f.adjustForLostRecords(h.groups)
 		return out
 	}
 	out.ErrorCode = offsetFetchCode(err)
 	if !errors.Is(err, errGroupDenied) {
-		h.ensureTopic()
+		h.ensureOffsetsTopic()
 	}
 	if version < 2 {
 		f.failed = out.ErrorCode
 		for i := range q.Topics {
-			f.topic(&q.Topics[i], func(string, int32) (group.Offset, bool) { return group.Offset{}, false })
+			f.addTopicResults(&q.Topics[i], func(string, int32) (group.Offset, bool) { return group.Offset{}, false })
 		}
 	}
 	return out
@@ -140,8 +141,8 @@ type offsetFetch struct {
 	image   *metadata.Image
 	version int16
 	out     *kmsg.OffsetFetchResponseGroup
-	again   *repeats[groupOffset] // tracks repeated partitions across the whole request
-	failed  int16                 // if not 0, the error code for every partition
+	again   *repeatLimiter[groupOffset] // tracks repeated partitions across the whole request
+	failed  int16                       // if not 0, the error code for every partition
 	// unstable reports whether a partition has a pending transactional commit. It is nil if the client does not require
 	// stable offsets.
 	unstable func(topic string, partition int32) bool
@@ -150,9 +151,9 @@ type offsetFetch struct {
 	noted map[group.TopicPartition]group.Offset
 }
 
-// resume replaces each noted offset with the offset at which the group should resume after the
-// loss.
-func (f *offsetFetch) resume(groups *coordinator.Coordinator) {
+// adjustForLostRecords replaces each noted offset with the offset at which the group should resume
+// after the loss.
+func (f *offsetFetch) adjustForLostRecords(groups *coordinator.Coordinator) {
 	for _, t := range f.out.Topics {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
@@ -163,8 +164,8 @@ func (f *offsetFetch) resume(groups *coordinator.Coordinator) {
 	}
 }
 
-// all lists every offset of the group.
-func (f *offsetFetch) all(g *group.Group) {
+// listAllOffsets lists every offset of the group.
+func (f *offsetFetch) listAllOffsets(g *group.Group) {
 	offsets := g.Offsets()
 	for len(offsets) > 0 {
 		name := offsets[0].Topic
@@ -177,7 +178,7 @@ func (f *offsetFetch) all(g *group.Group) {
 		for len(offsets) > 0 && offsets[0].Topic == name {
 			o := &offsets[0]
 			if coordinator.Current(now, &o.Offset) {
-				t.Partitions = append(t.Partitions, f.stable(name, o.Partition, &o.Offset))
+				t.Partitions = append(t.Partitions, f.resultIfStable(name, o.Partition, &o.Offset))
 			}
 			offsets = offsets[1:]
 		}
@@ -187,8 +188,10 @@ func (f *offsetFetch) all(g *group.Group) {
 	}
 }
 
-// topic builds the results for the requested partitions of one topic.
-func (f *offsetFetch) topic(q *kmsg.OffsetFetchRequestGroupTopic, offset func(string, int32) (group.Offset, bool)) {
+// addTopicResults builds the results for the requested partitions of one topic.
+func (f *offsetFetch) addTopicResults(
+	q *kmsg.OffsetFetchRequestGroupTopic, offset func(string, int32) (group.Offset, bool),
+) {
 	t := kmsg.NewOffsetFetchResponseGroupTopic()
 	t.Topic, t.TopicID = q.Topic, q.TopicID
 	failed := f.failed
@@ -206,15 +209,15 @@ func (f *offsetFetch) topic(q *kmsg.OffsetFetchRequestGroupTopic, offset func(st
 	}
 	t.Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, 0, len(q.Partitions))
 	for _, p := range q.Partitions {
-		a := f.partition(p, nil)
+		a := f.partitionResult(p, nil)
 		a.ErrorCode = failed
 		if failed == codeNone {
-			a = f.stable(t.Topic, p, nil)
+			a = f.resultIfStable(t.Topic, p, nil)
 			if o, ok := offset(t.Topic, p); ok && coordinator.Current(now, &o) {
-				if o.Metadata != "" && f.repeatsTooMuch(t.Topic, p, o.Metadata) {
+				if o.Metadata != "" && f.omitsRepeatedOffset(t.Topic, p, o.Metadata) {
 					continue
 				}
-				a = f.stable(t.Topic, p, &o)
+				a = f.resultIfStable(t.Topic, p, &o)
 			}
 		}
 		t.Partitions = append(t.Partitions, a)
@@ -222,18 +225,21 @@ func (f *offsetFetch) topic(q *kmsg.OffsetFetchRequestGroupTopic, offset func(st
 	f.out.Topics = append(f.out.Topics, t)
 }
 
-// repeatsTooMuch reports whether to omit an offset because the request has named it too often; see
-// repeats.
-func (f *offsetFetch) repeatsTooMuch(topic string, partition int32, metadata string) bool {
+// omitsRepeatedOffset reports whether to omit an offset because the request has named it too often;
+// see repeatLimiter.
+func (f *offsetFetch) omitsRepeatedOffset(topic string, partition int32, metadata string) bool {
 	omit := f.again.omit(groupOffset{f.out.Group, group.TopicPartition{Topic: topic, Partition: partition}})
-	f.again.answered(0, len(metadata))
+	f.again.countAnswerSize(0, len(metadata))
 	return omit
 }
 
-// stable returns the result for a partition, which is an error while its offset is unstable.
-func (f *offsetFetch) stable(topic string, index int32, o *group.Offset) kmsg.OffsetFetchResponseGroupTopicPartition {
+// resultIfStable returns the result for a partition, which is an error while its offset is
+// unstable.
+func (f *offsetFetch) resultIfStable(
+	topic string, index int32, o *group.Offset,
+) kmsg.OffsetFetchResponseGroupTopicPartition {
 	if f.unstable != nil && f.unstable(topic, index) {
-		a := f.partition(index, nil)
+		a := f.partitionResult(index, nil)
 		a.ErrorCode = codeUnstableOffset
 		return a
 	}
@@ -243,10 +249,10 @@ func (f *offsetFetch) stable(topic string, index int32, o *group.Offset) kmsg.Of
 		}
 		f.noted[group.TopicPartition{Topic: topic, Partition: index}] = *o
 	}
-	return f.partition(index, o)
+	return f.partitionResult(index, o)
 }
 
-func (f *offsetFetch) partition(index int32, o *group.Offset) kmsg.OffsetFetchResponseGroupTopicPartition {
+func (f *offsetFetch) partitionResult(index int32, o *group.Offset) kmsg.OffsetFetchResponseGroupTopicPartition {
 	a := kmsg.NewOffsetFetchResponseGroupTopicPartition()
 	a.Partition, a.Offset, a.LeaderEpoch, a.Metadata = index, -1, -1, new(string)
 	if o != nil {

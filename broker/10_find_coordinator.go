@@ -34,53 +34,53 @@ func (h *groupAPI) findCoordinator(c *protocol.Call, req *kmsg.FindCoordinatorRe
 	}
 	resp := req.ResponseKind().(*kmsg.FindCoordinatorResponse)
 	if req.Version < 4 {
-		k := h.locate(c, req.CoordinatorType, req.CoordinatorKey)
+		k := h.locateCoordinator(c, req.CoordinatorType, req.CoordinatorKey)
 		resp.ErrorCode, resp.ErrorMessage, resp.NodeID, resp.Host, resp.Port = k.ErrorCode, k.ErrorMessage, k.NodeID, k.Host, k.Port
 		if k.ErrorCode == codeNone {
 			none := "NONE"
 			resp.ErrorMessage = &none
 		}
-		h.dismissals.reply(c, resp, h.cannotKnow(k))
+		h.dismissals.replyOrDisconnect(c, resp, h.withholdsCoordinator(k))
 		return
 	}
 	for _, key := range req.CoordinatorKeys {
-		resp.Coordinators = append(resp.Coordinators, h.locate(c, req.CoordinatorType, key))
+		resp.Coordinators = append(resp.Coordinators, h.locateCoordinator(c, req.CoordinatorType, key))
 	}
-	h.dismissals.reply(c, resp, slices.ContainsFunc(resp.Coordinators, h.cannotKnow))
+	h.dismissals.replyOrDisconnect(c, resp, slices.ContainsFunc(resp.Coordinators, h.withholdsCoordinator))
 }
 
-// cannotKnow reports whether k names no coordinator although another broker may well know the
-// coordinator.
-func (h *groupAPI) cannotKnow(k kmsg.FindCoordinatorResponseCoordinator) bool {
+// withholdsCoordinator reports whether k names no coordinator although another broker may well know
+// the coordinator.
+func (h *groupAPI) withholdsCoordinator(k kmsg.FindCoordinatorResponseCoordinator) bool {
 	return k.ErrorCode == codeOf(coordinator.ErrNotAvailable) && h.set.Isolated()
 }
 
-func (h *groupAPI) locate(c *protocol.Call, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
+func (h *groupAPI) locateCoordinator(c *protocol.Call, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
 	k := kmsg.NewFindCoordinatorResponseCoordinator()
 	k.Key, k.NodeID, k.Port = key, -1, -1
 	none := ""
 	k.ErrorMessage = &none
-	if err := h.mayLocate(c, kind, key); err != nil {
-		k.ErrorCode, k.ErrorMessage = codeOf(err), message(err)
+	if err := h.authorizeLookup(c, kind, key); err != nil {
+		k.ErrorCode, k.ErrorMessage = codeOf(err), errorMessage(err)
 		return k
 	}
 	id, at, err := h.coordinatorOf(c.Conn().Listener, kind, key)
 	if err != nil {
-		k.ErrorCode, k.ErrorMessage = codeOf(err), message(err)
+		k.ErrorCode, k.ErrorMessage = codeOf(err), errorMessage(err)
 		return k
 	}
 	k.NodeID, k.Host, k.Port = int32(id), at.Host, at.Port
 	return k
 }
 
-func (h *groupAPI) mayLocate(c *protocol.Call, kind int8, key string) error {
+func (h *groupAPI) authorizeLookup(c *protocol.Call, kind int8, key string) error {
 	switch kind {
 	case keyGroup:
 		return h.guard.check(c, acl.Describe, acl.Group, key)
 	case keyTxn:
 		return h.guard.check(c, acl.Describe, acl.TransactionalID, key)
 	}
-	return h.guard.cluster(c, acl.ClusterAction)
+	return h.guard.checkCluster(c, acl.ClusterAction)
 }
 
 func (h *groupAPI) coordinatorOf(listener string, kind int8, key string) (metadata.BrokerID, metadata.Endpoint, error) {
@@ -93,7 +93,7 @@ func (h *groupAPI) coordinatorOf(listener string, kind int8, key string) (metada
 		if err != nil {
 			return -1, metadata.Endpoint{}, err
 		}
-		return coordinatorAt(h.set.Image(), leader, listener)
+		return coordinatorEndpoint(h.set.Image(), leader, listener)
 	default:
 		return -1, metadata.Endpoint{}, errInvalidRequest
 	}
@@ -101,17 +101,17 @@ func (h *groupAPI) coordinatorOf(listener string, kind int8, key string) (metada
 	im := h.set.Image()
 	t, ok := im.Topic(coordinator.Topic)
 	if !ok {
-		h.ensureTopic()
+		h.ensureOffsetsTopic()
 		return -1, metadata.Endpoint{}, coordinator.ErrNotAvailable
 	}
 	partition := group.PartitionFor(key, int32(len(t.Partitions)))
 	if h.set.Lapsed(t.ID, partition) {
 		return -1, metadata.Endpoint{}, coordinator.ErrNotAvailable
 	}
-	return coordinatorAt(im, t.Partitions[partition].Leader, listener)
+	return coordinatorEndpoint(im, t.Partitions[partition].Leader, listener)
 }
 
-func coordinatorAt(im *metadata.Image, leader metadata.BrokerID, listener string) (metadata.BrokerID, metadata.Endpoint, error) {
+func coordinatorEndpoint(im *metadata.Image, leader metadata.BrokerID, listener string) (metadata.BrokerID, metadata.Endpoint, error) {
 	b, ok := im.Broker(leader)
 	if !ok {
 		return -1, metadata.Endpoint{}, coordinator.ErrNotAvailable

@@ -20,22 +20,22 @@ import (
 // v8 reason (KIP-800)
 // v9 skip assignment (KIP-814)
 func (h *groupAPI) joinGroup(c *protocol.Call, req *kmsg.JoinGroupRequest) {
-	if !checkNameLengths(c, req.Group, req.MemberID, req.ProtocolType, text(req.InstanceID), text(req.Reason)) {
+	if !checkNameLengths(c, req.Group, req.MemberID, req.ProtocolType, orEmpty(req.InstanceID), orEmpty(req.Reason)) {
 		return
 	}
 	if err := h.admitMember(c, req.Group); err != nil {
-		h.joinRefused(c, req, err)
+		h.replyJoinError(c, req, err)
 		return
 	}
-	fresh, err := freshID()
+	fresh, err := randomMemberID()
 	if err != nil {
-		h.joinRefused(c, req, err)
+		h.replyJoinError(c, req, err)
 		return
 	}
 	r := &group.Join{
-		MemberID: req.MemberID, InstanceID: text(req.InstanceID), ClientID: c.ClientID(), ClientHost: clientHost(c),
+		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), ClientID: c.ClientID(), ClientHost: clientHost(c),
 		ProtocolType: req.ProtocolType, Session: millis(req.SessionTimeoutMillis), Rebalance: millis(req.RebalanceTimeoutMillis),
-		Fresh: fresh, TwoStep: req.Version >= 4, SkipAssignment: req.Version >= 9, Reason: text(req.Reason),
+		Fresh: fresh, TwoStep: req.Version >= 4, SkipAssignment: req.Version >= 9, Reason: orEmpty(req.Reason),
 		Protocols: make([]group.Protocol, len(req.Protocols)),
 	}
 	if req.Version == 0 {
@@ -50,12 +50,12 @@ func (h *groupAPI) joinGroup(c *protocol.Call, req *kmsg.JoinGroupRequest) {
 		r.Protocols[i] = group.Protocol{Name: p.Name, Metadata: p.Metadata}
 	}
 	if size > maxJoinBytes {
-		h.joinRefused(c, req, &batch.TooLargeError{Size: size, Max: maxJoinBytes})
+		h.replyJoinError(c, req, &batch.TooLargeError{Size: size, Max: maxJoinBytes})
 		return
 	}
-	h.call(req.Group, r, func(a group.Answer, err error) {
+	h.sendToCoordinator(req.Group, r, func(a group.Answer, err error) {
 		if err != nil {
-			h.joinRefused(c, req, err)
+			h.replyJoinError(c, req, err)
 			return
 		}
 		c.Reply(joinAnswer(a.(*group.JoinAnswer)))
@@ -68,8 +68,8 @@ const maxJoinBytes = 1 << 20
 
 func millis(n int32) time.Duration { return time.Duration(n) * time.Millisecond }
 
-// joinRefused answers with an error and the member id that the client gave, or is to use.
-func (h *groupAPI) joinRefused(c *protocol.Call, req *kmsg.JoinGroupRequest, err error) {
+// replyJoinError answers with an error and the member id that the client gave, or is to use.
+func (h *groupAPI) replyJoinError(c *protocol.Call, req *kmsg.JoinGroupRequest, err error) {
 	resp := kmsg.NewPtrJoinGroupResponse()
 	resp.ErrorCode, resp.Generation, resp.MemberID = codeOf(err), -1, req.MemberID
 	if required, ok := errors.AsType[*group.MemberIDRequiredError](err); ok {
@@ -88,7 +88,7 @@ func joinAnswer(a *group.JoinAnswer) *kmsg.JoinGroupResponse {
 	resp.Members = make([]kmsg.JoinGroupResponseMember, len(a.Members))
 	for i := range a.Members {
 		m := &a.Members[i]
-		resp.Members[i] = kmsg.JoinGroupResponseMember{MemberID: m.MemberID, InstanceID: optional(m.InstanceID), ProtocolMetadata: m.Metadata}
+		resp.Members[i] = kmsg.JoinGroupResponseMember{MemberID: m.MemberID, InstanceID: nilIfEmpty(m.InstanceID), ProtocolMetadata: m.Metadata}
 	}
 	return resp
 }

@@ -10,7 +10,7 @@ import (
 // Heartbeat, key 12, versions 0-4: renews a member's session and tells it when to rejoin.
 // v3 static members (KIP-345)
 func (h *groupAPI) heartbeat(c *protocol.Call, req *kmsg.HeartbeatRequest) {
-	if !checkNameLengths(c, req.Group, req.MemberID, text(req.InstanceID)) {
+	if !checkNameLengths(c, req.Group, req.MemberID, orEmpty(req.InstanceID)) {
 		return
 	}
 	answer := func(_ group.Answer, err error) {
@@ -22,6 +22,6 @@ func (h *groupAPI) heartbeat(c *protocol.Call, req *kmsg.HeartbeatRequest) {
 		answer(nil, err)
 		return
 	}
-	r := &group.Heartbeat{MemberID: req.MemberID, InstanceID: text(req.InstanceID), Generation: req.Generation}
-	h.call(req.Group, r, answer)
+	r := &group.Heartbeat{MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation}
+	h.sendToCoordinator(req.Group, r, answer)
 }

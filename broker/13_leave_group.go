@@ -25,12 +25,12 @@ func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
 		r.Members = []group.Leaver{{MemberID: req.MemberID}}
 	}
 	for _, m := range req.Members {
-		if !checkNameLengths(c, m.MemberID, text(m.InstanceID)) {
+		if !checkNameLengths(c, m.MemberID, orEmpty(m.InstanceID)) {
 			return
 		}
-		r.Members = append(r.Members, group.Leaver{MemberID: m.MemberID, InstanceID: text(m.InstanceID), Reason: text(m.Reason)})
+		r.Members = append(r.Members, group.Leaver{MemberID: m.MemberID, InstanceID: orEmpty(m.InstanceID), Reason: orEmpty(m.Reason)})
 	}
-	h.call(req.Group, r, func(a group.Answer, err error) {
+	h.sendToCoordinator(req.Group, r, func(a group.Answer, err error) {
 		resp := kmsg.NewPtrLeaveGroupResponse()
 		resp.ErrorCode = codeOf(err)
 		if err != nil {
@@ -43,7 +43,7 @@ func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
 				continue
 			}
 			m := kmsg.NewLeaveGroupResponseMember()
-			m.MemberID, m.InstanceID, m.ErrorCode = l.MemberID, optional(l.InstanceID), codeOf(l.Err)
+			m.MemberID, m.InstanceID, m.ErrorCode = l.MemberID, nilIfEmpty(l.InstanceID), codeOf(l.Err)
 			resp.Members = append(resp.Members, m)
 		}
 		c.Reply(resp)

@@ -11,12 +11,13 @@ import (
 // v3 static members (KIP-345)
 // v5 protocol type and name are checked
 func (h *groupAPI) syncGroup(c *protocol.Call, req *kmsg.SyncGroupRequest) {
-	if !checkNameLengths(c, req.Group, req.MemberID, text(req.InstanceID), text(req.ProtocolType), text(req.Protocol)) {
+	if !checkNameLengths(c, req.Group, req.MemberID, orEmpty(req.InstanceID), orEmpty(req.ProtocolType),
+		orEmpty(req.Protocol)) {
 		return
 	}
 	r := &group.Sync{
-		MemberID: req.MemberID, InstanceID: text(req.InstanceID), Generation: req.Generation,
-		ProtocolType: text(req.ProtocolType), Protocol: text(req.Protocol), Assignments: make([]group.Assignment, len(req.GroupAssignment)),
+		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation,
+		ProtocolType: orEmpty(req.ProtocolType), Protocol: orEmpty(req.Protocol), Assignments: make([]group.Assignment, len(req.GroupAssignment)),
 	}
 	for i, a := range req.GroupAssignment {
 		r.Assignments[i] = group.Assignment{MemberID: a.MemberID, Data: a.MemberAssignment}
@@ -38,5 +39,5 @@ func (h *groupAPI) syncGroup(c *protocol.Call, req *kmsg.SyncGroupRequest) {
 		answer(nil, err)
 		return
 	}
-	h.call(req.Group, r, answer)
+	h.sendToCoordinator(req.Group, r, answer)
 }

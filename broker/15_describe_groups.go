@@ -20,16 +20,16 @@ func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequ
 	}
 	resp := kmsg.NewPtrDescribeGroupsResponse()
 	resp.Groups = make([]kmsg.DescribeGroupsResponseGroup, 0, len(req.Groups))
-	var again repeats[string]
+	var again repeatLimiter[string]
 	for _, id := range req.Groups {
 		if again.omit(id) {
 			continue
 		}
 		g := kmsg.NewDescribeGroupsResponseGroup()
-		g.Group, g.AuthorizedOperations = id, h.guard.operations(c, req.IncludeAuthorizedOperations, acl.Group, id)
+		g.Group, g.AuthorizedOperations = id, h.guard.authorizedOperations(c, req.IncludeAuthorizedOperations, acl.Group, id)
 		d := group.Description{State: group.Dead}
 		var missing error
-		err := h.view(c, id, func(x *group.Group) {
+		err := h.visitGroupIfAuthorized(c, id, func(x *group.Group) {
 			if _, missing = x.As(group.Classic); missing == nil {
 				d = x.Describe()
 			}
@@ -38,7 +38,7 @@ func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequ
 			err = missing
 		}
 		if err != nil {
-			g.ErrorCode, g.ErrorMessage, g.State = codeOf(err), message(err), group.Dead.String()
+			g.ErrorCode, g.ErrorMessage, g.State = codeOf(err), errorMessage(err), group.Dead.String()
 			if errors.Is(err, errGroupDenied) {
 				g.State, g.AuthorizedOperations = "", notAsked
 			}
@@ -46,11 +46,11 @@ func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequ
 			continue
 		}
 		g.State, g.ProtocolType, g.Protocol = d.State.String(), d.ProtocolType, d.Protocol
-		again.answered(0, len(g.ProtocolType)+len(g.Protocol))
+		again.countAnswerSize(0, len(g.ProtocolType)+len(g.Protocol))
 		for i := range d.Members {
 			m := &d.Members[i]
 			g.Members = append(g.Members, describedMember(m))
-			again.answered(0, len(m.MemberID)+len(m.InstanceID)+len(m.ClientID)+len(m.Metadata)+len(m.Assignment))
+			again.countAnswerSize(0, len(m.MemberID)+len(m.InstanceID)+len(m.ClientID)+len(m.Metadata)+len(m.Assignment))
 		}
 		resp.Groups = append(resp.Groups, g)
 	}
@@ -59,7 +59,7 @@ func (h *groupAPI) describeGroups(c *protocol.Call, req *kmsg.DescribeGroupsRequ
 
 func describedMember(m *group.MemberDescription) kmsg.DescribeGroupsResponseGroupMember {
 	out := kmsg.NewDescribeGroupsResponseGroupMember()
-	out.MemberID, out.InstanceID, out.ClientID, out.ClientHost = m.MemberID, optional(m.InstanceID), m.ClientID, m.ClientHost
+	out.MemberID, out.InstanceID, out.ClientID, out.ClientHost = m.MemberID, nilIfEmpty(m.InstanceID), m.ClientID, m.ClientHost
 	out.ProtocolMetadata, out.MemberAssignment = m.Metadata, m.Assignment
 	return out
 }

@@ -36,18 +36,18 @@ func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest)
 		switch n := names[t.Topic]; {
 		case n == 1:
 			detail := fmt.Sprintf("%d partitions, replication factor %d", t.NumPartitions, t.ReplicationFactor)
-			err := a.guard.createTopic(c, t.Topic, dryRun(req.ValidateOnly, detail))
+			err := a.guard.checkCreateTopic(c, t.Topic, markIfDryRun(req.ValidateOnly, detail))
 			if err == nil {
 				err = quota.reserve(t.Topic, a.partitionsToCreate(t))
 			}
 			if err != nil {
-				resp.Topics = append(resp.Topics, createdTopic(t.Topic, err))
+				resp.Topics = append(resp.Topics, createTopicResult(t.Topic, err))
 				continue
 			}
 			topics = append(topics, newTopic(t))
 		case n > 1: // a duplicate topic gets a single result
 			names[t.Topic] = 0
-			resp.Topics = append(resp.Topics, createdTopic(t.Topic, errDuplicateTopic))
+			resp.Topics = append(resp.Topics, createTopicResult(t.Topic, errDuplicateTopic))
 		}
 	}
 	if len(topics) > 0 {
@@ -56,8 +56,8 @@ func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest)
 			a.awaitApplied(ctx)
 		}
 		for i, r := range results {
-			quota.settle(topics[i].Name, r.Err)
-			t := createdTopic(topics[i].Name, r.Err)
+			quota.recordOutcome(topics[i].Name, r.Err)
+			t := createTopicResult(topics[i].Name, r.Err)
 			if r.Err == nil {
 				a.fillCreated(c, &t, r.Topic, topics[i], req.ValidateOnly)
 			}
@@ -88,9 +88,9 @@ func newTopic(t *kmsg.CreateTopicsRequestTopic) controller.NewTopic {
 	return n
 }
 
-func createdTopic(name string, err error) kmsg.CreateTopicsResponseTopic {
+func createTopicResult(name string, err error) kmsg.CreateTopicsResponseTopic {
 	t := kmsg.NewCreateTopicsResponseTopic()
-	t.Topic, t.ErrorCode, t.ErrorMessage = name, codeOf(err), message(err)
+	t.Topic, t.ErrorCode, t.ErrorMessage = name, codeOf(err), errorMessage(err)
 	t.NumPartitions, t.ReplicationFactor = -1, -1
 	return t
 }
@@ -109,12 +109,12 @@ func (a *adminAPI) fillCreated(c *protocol.Call, out *kmsg.CreateTopicsResponseT
 	layers := a.admin.View().Layers()
 	layers.Topic = map[string]string{}
 	for _, s := range asked.Configs {
-		layers.Topic[s.Name] = text(s.Value)
+		layers.Topic[s.Name] = orEmpty(s.Value)
 	}
 	for _, o := range config.Options(config.ScopeTopic) {
 		v, _ := layers.TopicValue(o.Name)
 		s := kmsg.NewCreateTopicsResponseTopicConfig()
-		s.Name, s.Value, s.Source, s.IsSensitive = o.Name, shown(o, v), int8(v.Source), o.Sensitive
+		s.Name, s.Value, s.Source, s.IsSensitive = o.Name, visibleConfigValue(o, v), int8(v.Source), o.Sensitive
 		out.Configs = append(out.Configs, s)
 	}
 }

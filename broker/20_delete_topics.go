@@ -30,7 +30,7 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 		row := len(resp.Topics)
 		rt := kmsg.NewDeleteTopicsResponseTopic()
 		rt.Topic, rt.TopicID = t.Topic, t.TopicID
-		topic, err := a.deletable(c, im, t)
+		topic, err := a.findDeletableTopic(c, im, t)
 		if topic != nil && errors.Is(err, errTopicDenied) && a.guard.allows(c, acl.Describe, acl.Topic, topic.Name) {
 			rt.Topic = &topic.Name
 		}
@@ -39,7 +39,7 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 		}
 		if err == nil {
 			if first, twice := seen[topic.ID]; twice {
-				refuse(&resp.Topics[first], errDuplicateTopic)
+				setDeleteTopicError(&resp.Topics[first], errDuplicateTopic)
 				continue
 			}
 			seen[topic.ID] = row
@@ -47,13 +47,13 @@ func (a *adminAPI) deleteTopics(c *protocol.Call, req *kmsg.DeleteTopicsRequest)
 			rt.Topic, rt.TopicID = &topic.Name, topic.ID
 			doomed, rows = append(doomed, topic.ID), append(rows, row)
 		}
-		refuse(&rt, err)
+		setDeleteTopicError(&rt, err)
 		resp.Topics = append(resp.Topics, rt)
 	}
 	a.deleteAll(doomed, rows, resp, func(ids []uuid.UUID) []error {
 		errs := a.admin.DeleteTopics(ctx, ids)
 		for i, err := range errs {
-			quota.settle(ids[i].String(), err)
+			quota.recordOutcome(ids[i].String(), err)
 		}
 		a.awaitApplied(ctx)
 		return errs
@@ -75,15 +75,15 @@ func (a *adminAPI) deleteAll(doomed []uuid.UUID, rows []int, resp *kmsg.DeleteTo
 		return
 	}
 	for i, err := range del(ids) {
-		refuse(&resp.Topics[at[i]], err)
+		setDeleteTopicError(&resp.Topics[at[i]], err)
 	}
 }
 
-func refuse(t *kmsg.DeleteTopicsResponseTopic, err error) {
-	t.ErrorCode, t.ErrorMessage = codeOf(err), message(err)
+func setDeleteTopicError(t *kmsg.DeleteTopicsResponseTopic, err error) {
+	t.ErrorCode, t.ErrorMessage = codeOf(err), errorMessage(err)
 }
 
-func (a *adminAPI) deletable(c *protocol.Call, im *metadata.Image, t kmsg.DeleteTopicsRequestTopic) (*metadata.Topic, error) {
+func (a *adminAPI) findDeletableTopic(c *protocol.Call, im *metadata.Image, t kmsg.DeleteTopicsRequestTopic) (*metadata.Topic, error) {
 	if !a.deleteEnabled {
 		return nil, errDeletionDisabled
 	}

@@ -38,23 +38,24 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 				continue
 			}
 			left.Add(1)
-			h.deleteTo(t.Topic, &t.Partitions[j], time.Duration(r.TimeoutMillis)*time.Millisecond, func(low int64, err error) {
-				a.LowWatermark, a.ErrorCode = low, codeOf(err)
-				done()
-			})
+			h.deleteRecordsBefore(t.Topic, &t.Partitions[j], time.Duration(r.TimeoutMillis)*time.Millisecond,
+				func(low int64, err error) {
+					a.LowWatermark, a.ErrorCode = low, codeOf(err)
+					done()
+				})
 		}
 	}
 	done()
 }
 
-// deleteTo advances the log start offset of one partition, and calls done exactly once with the
-// result.
-func (h *offsetsAPI) deleteTo(topic string, q *kmsg.DeleteRecordsRequestTopicPartition, timeout time.Duration,
-	done func(lowWatermark int64, err error),
+// deleteRecordsBefore advances the log start offset of one partition, and calls done exactly once
+// with the result.
+func (h *offsetsAPI) deleteRecordsBefore(topic string, q *kmsg.DeleteRecordsRequestTopicPartition,
+	timeout time.Duration, done func(lowWatermark int64, err error),
 ) {
 	p, err := h.set.Get(topic, q.Partition)
 	if err == nil {
-		err = checkTrimmable(p)
+		err = checkRecordsDeletable(p)
 	}
 	if err != nil {
 		done(-1, err)
@@ -75,8 +76,8 @@ func (h *offsetsAPI) deleteTo(topic string, q *kmsg.DeleteRecordsRequestTopicPar
 	}
 }
 
-// checkTrimmable refuses topics whose oldest records may be the current value of a key.
-func checkTrimmable(p *replica.Partition) error {
+// checkRecordsDeletable refuses topics whose oldest records may be the current value of a key.
+func checkRecordsDeletable(p *replica.Partition) error {
 	switch policy := p.Settings().Topic.Retention; {
 	case metadata.IsInternal(p.Topic()):
 		return errInternalTopic

@@ -26,7 +26,7 @@ type ProducerIDs interface {
 const producerIDWait = 5 * time.Second
 
 func (h *txnAPI) initProducerID(c *protocol.Call, r *kmsg.InitProducerIDRequest) {
-	if !checkNameLengths(c, text(r.TransactionalID)) {
+	if !checkNameLengths(c, orEmpty(r.TransactionalID)) {
 		return
 	}
 	resp := kmsg.NewPtrInitProducerIDResponse()
@@ -34,12 +34,12 @@ func (h *txnAPI) initProducerID(c *protocol.Call, r *kmsg.InitProducerIDRequest)
 	if err != nil {
 		p = txn.Producer{ID: -1, Epoch: -1}
 	}
-	resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = codeSince(err, r.Version, 4), p.ID, p.Epoch
+	resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = codeForVersion(err, r.Version, 4), p.ID, p.Epoch
 	c.Reply(resp)
 }
 
 func (h *txnAPI) newProducer(c *protocol.Call, r *kmsg.InitProducerIDRequest) (txn.Producer, error) {
-	if err := h.mayInit(c, r.TransactionalID); err != nil {
+	if err := h.authorizeInitProducer(c, r.TransactionalID); err != nil {
 		return txn.Producer{}, err
 	}
 	timeout := time.Duration(r.TransactionTimeoutMillis) * time.Millisecond
@@ -67,9 +67,9 @@ func (h *txnAPI) newProducer(c *protocol.Call, r *kmsg.InitProducerIDRequest) (t
 	return txn.Producer{ID: id}, nil
 }
 
-func (h *txnAPI) mayInit(c *protocol.Call, txnID *string) error {
+func (h *txnAPI) authorizeInitProducer(c *protocol.Call, txnID *string) error {
 	if txnID == nil {
-		return h.guard.idempotentWrite(c)
+		return h.guard.checkIdempotentWrite(c)
 	}
 	return h.guard.check(c, acl.Write, acl.TransactionalID, *txnID)
 }

@@ -28,7 +28,7 @@ func (h *offsetsAPI) offsetForLeaderEpoch(c *protocol.Call, r *kmsg.OffsetForLea
 		for _, q := range t.Partitions {
 			e, err := commitlog.EpochEnd{Epoch: -1, End: -1}, denied
 			if err == nil {
-				e, err = h.endOf(t.Topic, q)
+				e, err = h.leaderEpochEnd(t.Topic, q)
 			}
 			a := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
 			a.Partition, a.ErrorCode = q.Partition, codeOf(err)
@@ -40,7 +40,9 @@ func (h *offsetsAPI) offsetForLeaderEpoch(c *protocol.Call, r *kmsg.OffsetForLea
 	c.Reply(resp)
 }
 
-func (h *offsetsAPI) endOf(topic string, q kmsg.OffsetForLeaderEpochRequestTopicPartition) (commitlog.EpochEnd, error) {
+func (h *offsetsAPI) leaderEpochEnd(
+	topic string, q kmsg.OffsetForLeaderEpochRequestTopicPartition,
+) (commitlog.EpochEnd, error) {
 	none := commitlog.EpochEnd{Epoch: -1, End: -1}
 	p, err := h.set.Get(topic, q.Partition)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequest) {
 	resp := req.ResponseKind().(*kmsg.AddPartitionsToTxnResponse)
 	if req.Version >= 4 {
-		if err := h.guard.cluster(c, acl.ClusterAction); err != nil {
+		if err := h.guard.checkCluster(c, acl.ClusterAction); err != nil {
 			resp.ErrorCode = codeOf(err)
 			c.Reply(resp)
 			return
@@ -43,7 +43,7 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 		out.Topic = t.Topic
 		for j, p := range t.Partitions {
 			each := kmsg.NewAddPartitionsToTxnResponseTopicPartition()
-			each.Partition, each.ErrorCode = p, codeSince(a.errs[i][j], req.Version, 2)
+			each.Partition, each.ErrorCode = p, codeForVersion(a.errs[i][j], req.Version, 2)
 			out.Partitions = append(out.Partitions, each)
 		}
 		resp.Topics = append(resp.Topics, out)
@@ -53,7 +53,7 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 
 // addForClient adds nothing, and reveals nothing about the producer, if the caller lacks a
 // permission.
-func (h *txnAPI) addForClient(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequest) *txnAdd {
+func (h *txnAPI) addForClient(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequest) *txnPartitionsToAdd {
 	a := newTxnAdd(h.set.Image())
 	idDenied := h.guard.check(c, acl.Write, acl.TransactionalID, req.TransactionalID)
 	allowed := idDenied == nil
@@ -65,17 +65,17 @@ func (h *txnAPI) addForClient(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequ
 		switch {
 		case denied != nil:
 			allowed = false
-			a.refuse(len(t.Partitions), denied)
+			a.refuseTopic(len(t.Partitions), denied)
 		case metadata.IsInternal(t.Topic): // internal topics are added only by AddOffsetsToTxn
-			a.refuse(len(t.Partitions), errInternalInTxn)
+			a.refuseTopic(len(t.Partitions), errInternalInTxn)
 		default:
-			a.topic(t.Topic, t.Partitions)
+			a.addTopic(t.Topic, t.Partitions)
 		}
 	}
 	if allowed {
-		h.add(c, req.TransactionalID, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, a)
+		h.addAllOrNone(c, req.TransactionalID, txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, a)
 	} else {
-		a.fail(errNotAttempted)
+		a.failRemaining(errNotAttempted)
 	}
 	return a
 }
@@ -85,13 +85,13 @@ func (h *txnAPI) addBatched(c *protocol.Call, version int16, t *kmsg.AddPartitio
 ) kmsg.AddPartitionsToTxnResponseTransaction {
 	a := newTxnAdd(h.set.Image())
 	for _, topic := range t.Topics {
-		a.topic(topic.Topic, topic.Partitions)
+		a.addTopic(topic.Topic, topic.Partitions)
 	}
 	p := txn.Producer{ID: t.ProducerID, Epoch: t.ProducerEpoch}
 	if t.VerifyOnly {
 		h.verifyOnly(c, t.TransactionalID, p, a)
 	} else {
-		h.add(c, t.TransactionalID, p, a)
+		h.addAllOrNone(c, t.TransactionalID, p, a)
 	}
 	out := kmsg.NewAddPartitionsToTxnResponseTransaction()
 	out.TransactionalID = t.TransactionalID
@@ -111,17 +111,17 @@ func (h *txnAPI) addBatched(c *protocol.Call, version int16, t *kmsg.AddPartitio
 	return out
 }
 
-// txnAdd holds the partitions to add, by topic, with a result for each.
-type txnAdd struct {
+// txnPartitionsToAdd holds the partitions to add, by topic, with a result for each.
+type txnPartitionsToAdd struct {
 	image *metadata.Image
 	at    []metadata.TxnPartition
 	errs  [][]error
 	bad   bool // some partition cannot be added
 }
 
-func newTxnAdd(im *metadata.Image) *txnAdd { return &txnAdd{image: im} }
+func newTxnAdd(im *metadata.Image) *txnPartitionsToAdd { return &txnPartitionsToAdd{image: im} }
 
-func (a *txnAdd) topic(name string, partitions []int32) {
+func (a *txnPartitionsToAdd) addTopic(name string, partitions []int32) {
 	at, errs := partitionsOf(a.image, name, partitions)
 	for _, err := range errs {
 		a.bad = a.bad || err != nil
@@ -130,14 +130,14 @@ func (a *txnAdd) topic(name string, partitions []int32) {
 	a.errs = append(a.errs, errs)
 }
 
-// refuse notes a topic of which no partition can be added.
-func (a *txnAdd) refuse(partitions int, err error) {
+// refuseTopic notes a topic of which no partition can be added.
+func (a *txnPartitionsToAdd) refuseTopic(partitions int, err error) {
 	a.bad = true
 	a.errs = append(a.errs, slices.Repeat([]error{err}, partitions))
 }
 
-// fail sets err for every partition that has no error yet.
-func (a *txnAdd) fail(err error) {
+// failRemaining sets err for every partition that has no error yet.
+func (a *txnPartitionsToAdd) failRemaining(err error) {
 	for _, topic := range a.errs {
 		for i := range topic {
 			if topic[i] == nil {
@@ -147,26 +147,26 @@ func (a *txnAdd) fail(err error) {
 	}
 }
 
-// add adds all partitions to the transaction, or none if any of them does not exist.
-func (h *txnAPI) add(c *protocol.Call, id string, p txn.Producer, a *txnAdd) {
+// addAllOrNone adds all partitions to the transaction, or none if any of them does not exist.
+func (h *txnAPI) addAllOrNone(c *protocol.Call, id string, p txn.Producer, a *txnPartitionsToAdd) {
 	switch {
 	case id == "":
-		a.fail(errInvalidRequest)
+		a.failRemaining(errInvalidRequest)
 		return
-	case a.bad && !h.unknownProducer(c, id, p, a):
-		a.fail(errNotAttempted)
+	case a.bad && !h.failIfProducerUnknown(c, id, p, a):
+		a.failRemaining(errNotAttempted)
 		return
 	case a.bad:
 		return
 	}
 	ctx, cancel := txnContext(c)
 	defer cancel()
-	a.fail(h.txns.Add(ctx, id, p, a.at))
+	a.failRemaining(h.txns.Add(ctx, id, p, a.at))
 }
 
-// unknownProducer reports whether the producer is unknown or fenced. If so, it sets that error for
-// every partition, because it takes precedence over unknown partitions.
-func (h *txnAPI) unknownProducer(c *protocol.Call, id string, p txn.Producer, a *txnAdd) bool {
+// failIfProducerUnknown reports whether the producer is unknown or fenced. If so, it sets that
+// error for every partition, because it takes precedence over unknown partitions.
+func (h *txnAPI) failIfProducerUnknown(c *protocol.Call, id string, p txn.Producer, a *txnPartitionsToAdd) bool {
 	ctx, cancel := txnContext(c)
 	defer cancel()
 	err := h.txns.Verify(ctx, id, p, []metadata.TxnPartition{{}})[0]
@@ -181,7 +181,7 @@ func (h *txnAPI) unknownProducer(c *protocol.Call, id string, p txn.Producer, a 
 	return false
 }
 
-func (h *txnAPI) verifyOnly(c *protocol.Call, id string, p txn.Producer, a *txnAdd) {
+func (h *txnAPI) verifyOnly(c *protocol.Call, id string, p txn.Producer, a *txnPartitionsToAdd) {
 	ctx, cancel := txnContext(c)
 	defer cancel()
 	errs := h.txns.Verify(ctx, id, p, a.at)

@@ -17,7 +17,7 @@ func (h *txnAPI) addOffsetsToTxn(c *protocol.Call, req *kmsg.AddOffsetsToTxnRequ
 		return
 	}
 	resp := kmsg.NewPtrAddOffsetsToTxnResponse()
-	resp.ErrorCode = codeSince(h.addOffsets(c, req), req.Version, 2)
+	resp.ErrorCode = codeForVersion(h.addOffsets(c, req), req.Version, 2)
 	c.Reply(resp)
 }
 

@@ -18,7 +18,7 @@ func (h *txnAPI) endTxn(c *protocol.Call, req *kmsg.EndTxnRequest) {
 		return
 	}
 	resp := kmsg.NewPtrEndTxnResponse()
-	p, err := h.end(c, req)
+	p, err := h.commitOrAbort(c, req)
 	resp.ErrorCode = endTxnCode(err, req.Version)
 	if err != nil {
 		p = txn.Producer{ID: -1, Epoch: -1}
@@ -27,7 +27,7 @@ func (h *txnAPI) endTxn(c *protocol.Call, req *kmsg.EndTxnRequest) {
 	c.Reply(resp)
 }
 
-func (h *txnAPI) end(c *protocol.Call, req *kmsg.EndTxnRequest) (txn.Producer, error) {
+func (h *txnAPI) commitOrAbort(c *protocol.Call, req *kmsg.EndTxnRequest) (txn.Producer, error) {
 	if err := h.guard.check(c, acl.Write, acl.TransactionalID, req.TransactionalID); err != nil {
 		return txn.Producer{}, err
 	}

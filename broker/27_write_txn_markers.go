@@ -37,19 +37,19 @@ func (h *txnAPI) writeTxnMarkers(c *protocol.Call, req *kmsg.WriteTxnMarkersRequ
 				detail := fmt.Sprintf("%.249s-%d: producer %d, commit %t", t.Topic, p, m.ProducerID, m.Committed)
 				if err := h.guard.checkChange(c, op, acl.Cluster, acl.ClusterName, detail); err != nil {
 					at.ErrorCode = codeOf(err)
-					w.end()
+					w.countMarkerDone()
 					continue
 				}
 				h.txns.Write(t.Topic, p, batch.Marker{
 					ProducerID: m.ProducerID, ProducerEpoch: m.ProducerEpoch, Commit: m.Committed, CoordinatorEpoch: m.CoordinatorEpoch,
 				}, func(err error) {
 					at.ErrorCode = codeOf(err)
-					w.end()
+					w.countMarkerDone()
 				})
 			}
 		}
 	}
-	w.end()
+	w.countMarkerDone()
 }
 
 // txnMarkers is a WriteTxnMarkers request in flight.
@@ -59,7 +59,7 @@ type txnMarkers struct {
 	open atomic.Int32
 }
 
-func (w *txnMarkers) end() {
+func (w *txnMarkers) countMarkerDone() {
 	if w.open.Add(-1) == 0 {
 		w.call.Reply(w.resp)
 	}

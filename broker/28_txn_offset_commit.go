@@ -18,33 +18,33 @@ import (
 // v5 adds the group to the transaction itself (KIP-890)
 // v6 topic ids
 func (h *txnAPI) txnOffsetCommit(c *protocol.Call, req *kmsg.TxnOffsetCommitRequest) {
-	if !checkNameLengths(c, req.TransactionalID, req.Group, req.MemberID, text(req.InstanceID)) {
+	if !checkNameLengths(c, req.TransactionalID, req.Group, req.MemberID, orEmpty(req.InstanceID)) {
 		return
 	}
 	o := &txnOffsetCommit{call: c, resp: kmsg.NewPtrTxnOffsetCommitResponse(), set: commitSet{im: h.set.Image(), byID: req.Version >= 6}}
 	o.set.guard, o.set.denied = h.guard, h.mayCommitOffsets(c, req.TransactionalID, req.Group)
 	p := txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
-	r := &group.TxnCommit{Producer: group.Producer(p), MemberID: req.MemberID, InstanceID: text(req.InstanceID), Generation: req.Generation}
+	r := &group.TxnCommit{Producer: group.Producer(p), MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation}
 	if req.Version < 3 {
 		r.Generation = -1
 	}
 	for i := range req.Topics {
-		o.topic(&req.Topics[i])
+		o.queueTopicOffsets(&req.Topics[i])
 	}
 	if r.Offsets = o.set.offsets; len(r.Offsets) == 0 {
 		c.Reply(o.resp)
 		return
 	}
-	guard, err := h.admitOffsets(c, req, p)
+	guard, err := h.ensureGroupInTxn(c, req, p)
 	if err != nil {
-		o.done(nil, err)
+		o.sendResponse(nil, err)
 		return
 	}
-	h.groups.CallInTxn(req.Group, r, guard, o.done)
+	h.groups.CallInTxn(req.Group, r, guard, o.sendResponse)
 }
 
-// admitOffsets makes sure that the partition of the group is in the transaction.
-func (h *txnAPI) admitOffsets(c *protocol.Call, req *kmsg.TxnOffsetCommitRequest, p txn.Producer) (producer.TxnGuard, error) {
+// ensureGroupInTxn makes sure that the partition of the group is in the transaction.
+func (h *txnAPI) ensureGroupInTxn(c *protocol.Call, req *kmsg.TxnOffsetCommitRequest, p txn.Producer) (producer.TxnGuard, error) {
 	if req.TransactionalID == "" || p.ID < 0 || p.Epoch < 0 {
 		return producer.TxnGuard{}, errInvalidRequest
 	}
@@ -53,7 +53,7 @@ func (h *txnAPI) admitOffsets(c *protocol.Call, req *kmsg.TxnOffsetCommitRequest
 		return producer.TxnGuard{}, err
 	}
 	guard, err := h.groups.TxnGuard(req.Group, p.ID)
-	gate := txnGate{txns: h.txns, verify: h.verify}
+	gate := txnVerifier{txns: h.txns, verify: h.verify}
 	if err != nil || gate.isOpen(req.TransactionalID, p, at, guard) {
 		return guard, err
 	}
@@ -76,26 +76,26 @@ type txnOffsetCommit struct {
 	set  commitSet
 }
 
-// topic sets the error for partitions that do not exist, and queues the others for the group's
-// coordinator.
-func (o *txnOffsetCommit) topic(t *kmsg.TxnOffsetCommitRequestTopic) {
+// queueTopicOffsets sets the error for partitions that do not exist, and queues the others for the
+// group's coordinator.
+func (o *txnOffsetCommit) queueTopicOffsets(t *kmsg.TxnOffsetCommitRequestTopic) {
 	out := kmsg.NewTxnOffsetCommitResponseTopic()
-	name, missing := o.set.name(o.call, t.Topic, t.TopicID)
+	name, missing := o.set.authorizedTopicName(o.call, t.Topic, t.TopicID)
 	out.Topic, out.TopicID = name, t.TopicID
 	for _, p := range t.Partitions {
 		a := kmsg.NewTxnOffsetCommitResponseTopicPartition()
 		a.Partition = p.Partition
 		a.ErrorCode = o.set.add(missing, commitIndex{len(o.resp.Topics), len(out.Partitions)}, group.CommitOffset{
-			Topic: name, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: text(p.Metadata),
+			Topic: name, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata),
 		})
 		out.Partitions = append(out.Partitions, a)
 	}
 	o.resp.Topics = append(o.resp.Topics, out)
 }
 
-// done sends the response.
-func (o *txnOffsetCommit) done(a group.Answer, err error) {
-	o.set.answer(a, err, func(at commitIndex, err error) {
+// sendResponse sends the response.
+func (o *txnOffsetCommit) sendResponse(a group.Answer, err error) {
+	o.set.setOffsetErrors(a, err, func(at commitIndex, err error) {
 		o.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = txnOffsetCommitCode(err, o.call.Version())
 	})
 	o.call.Reply(o.resp)

@@ -28,19 +28,19 @@ func (h aclAPI) apis() []protocol.API {
 	return []protocol.API{protocol.Route(0, 3, h.describeACLs), protocol.Route(0, 3, h.createACLs), protocol.Route(0, 3, h.deleteACLs)}
 }
 
-// catchUp applies the changes that other brokers have acknowledged. Without a quorum it gives up, and the caller
-// answers from the ACLs that this broker enforces.
-func (h aclAPI) catchUp(c *protocol.Call) {
+// syncMetadata applies the changes that other brokers have acknowledged. Without a quorum it gives
+// up, and the caller answers from the ACLs that this broker enforces.
+func (h aclAPI) syncMetadata(c *protocol.Call) {
 	const timeoutMillis = 3000
 	ctx, cancel := adminContext(c, timeoutMillis)
 	defer cancel()
 	_ = h.guard.Store.Sync(ctx)
 }
 
-// admit checks that there is an authorizer and that the caller has the given permission on the
-// cluster.
-func (h aclAPI) admit(c *protocol.Call, op acl.Operation, detail string) error {
-	if !h.guard.enforces() {
+// authorizeACLRequest checks that there is an authorizer and that the caller has the given
+// permission on the cluster.
+func (h aclAPI) authorizeACLRequest(c *protocol.Call, op acl.Operation, detail string) error {
+	if !h.guard.hasAuthorizer() {
 		return errNoAuthorizer
 	}
 	return h.guard.checkChange(c, op, acl.Cluster, acl.ClusterName, detail)
@@ -56,12 +56,12 @@ func (h aclAPI) describeACLs(c *protocol.Call, req *kmsg.DescribeACLsRequest) {
 		Principal: req.Principal, Host: req.Host, Operation: acl.Operation(req.Operation), Permission: acl.Permission(req.PermissionType),
 	}
 	resp := kmsg.NewPtrDescribeACLsResponse()
-	if err := cmp.Or(h.admit(c, acl.Describe, ""), f.Check()); err != nil {
-		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+	if err := cmp.Or(h.authorizeACLRequest(c, acl.Describe, ""), f.Check()); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 		c.Reply(resp)
 		return
 	}
-	h.catchUp(c)
+	h.syncMetadata(c)
 	var last acl.Binding
 	for b := range h.guard.ACLs().Find(f) {
 		if b.Type != last.Type || b.Name != last.Name || b.Pattern != last.Pattern {

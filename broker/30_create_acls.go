@@ -14,7 +14,7 @@ import (
 func (h aclAPI) createACLs(c *protocol.Call, req *kmsg.CreateACLsRequest) {
 	ctx, cancel := adminContext(c, 0)
 	defer cancel()
-	failure := h.admit(c, acl.Alter, fmt.Sprintf("%d ACLs", len(req.Creations)))
+	failure := h.authorizeACLRequest(c, acl.Alter, fmt.Sprintf("%d ACLs", len(req.Creations)))
 	invalid := make([]error, len(req.Creations))
 	var valid []acl.Binding
 	for i := 0; i < len(req.Creations) && failure == nil; i++ {
@@ -34,7 +34,8 @@ func (h aclAPI) createACLs(c *protocol.Call, req *kmsg.CreateACLsRequest) {
 	resp := kmsg.NewPtrCreateACLsResponse()
 	for _, err := range invalid {
 		err = cmp.Or(err, failure)
-		resp.Results = append(resp.Results, kmsg.CreateACLsResponseResult{ErrorCode: codeOf(err), ErrorMessage: message(err)})
+		resp.Results = append(resp.Results,
+			kmsg.CreateACLsResponseResult{ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)})
 	}
 	c.Reply(resp)
 }
@@ -46,6 +47,6 @@ func (h aclAPI) audit(c *protocol.Call, changed []acl.Binding, err error) {
 		outcome = "; error: " + err.Error()
 	}
 	for _, b := range changed {
-		h.guard.changed(c, b.Type, b.Name, b.String()+outcome, true)
+		h.guard.auditChange(c, b.Type, b.Name, b.String()+outcome, true)
 	}
 }

@@ -26,15 +26,15 @@ func (h aclAPI) deleteACLs(c *protocol.Call, req *kmsg.DeleteACLsRequest) {
 			Principal: f.Principal, Host: f.Host, Operation: acl.Operation(f.Operation), Permission: acl.Permission(f.PermissionType),
 		}
 	}
-	failure := h.admit(c, acl.Alter, fmt.Sprintf("%d filters", len(req.Filters)))
+	failure := h.authorizeACLRequest(c, acl.Alter, fmt.Sprintf("%d filters", len(req.Filters)))
 	if failure == nil {
-		failure = h.guard.Store.Alter(ctx, d.decide)
+		failure = h.guard.Store.Alter(ctx, d.buildDeleteCommand)
 		h.audit(c, d.deleted, failure)
 	}
 	resp := kmsg.NewPtrDeleteACLsResponse()
 	for i, f := range d.filters {
 		err := cmp.Or(failure, f.Check())
-		out := kmsg.DeleteACLsResponseResult{ErrorCode: codeOf(err), ErrorMessage: message(err)}
+		out := kmsg.DeleteACLsResponseResult{ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)}
 		if err == nil {
 			out.MatchingACLs = matchingACLs(d.matches[i])
 		}
@@ -50,7 +50,7 @@ type aclDeletion struct {
 	deleted []acl.Binding   // without duplicates
 }
 
-func (d *aclDeletion) decide(state *metadata.Security) (cmd metadata.AlterSecurity, _ error) {
+func (d *aclDeletion) buildDeleteCommand(state *metadata.Security) (cmd metadata.AlterSecurity, _ error) {
 	d.matches, d.deleted = make([][]acl.Binding, len(d.filters)), nil
 	total := 0
 	for i, f := range d.filters {

@@ -22,8 +22,8 @@ import (
 // v1 source and synonyms (KIP-226)
 // v3 type and documentation (KIP-569)
 func (a *adminAPI) describeConfigs(c *protocol.Call, req *kmsg.DescribeConfigsRequest) {
-	resp := &configRows{DescribeConfigsResponse: &kmsg.DescribeConfigsResponse{Version: req.Version}}
-	var again repeats[metadata.Resource]
+	resp := &encodedConfigsResponse{DescribeConfigsResponse: &kmsg.DescribeConfigsResponse{Version: req.Version}}
+	var again repeatLimiter[metadata.Resource]
 	for _, r := range req.Resources {
 		resource := resourceOf(r.ResourceType, r.ResourceName)
 		if again.omit(resource) {
@@ -31,18 +31,18 @@ func (a *adminAPI) describeConfigs(c *protocol.Call, req *kmsg.DescribeConfigsRe
 		}
 		out := kmsg.NewDescribeConfigsResponseResource()
 		out.ResourceType, out.ResourceName = r.ResourceType, r.ResourceName
-		kind, name := configOwner(resource)
+		kind, name := aclResourceOfConfig(resource)
 		err := a.guard.check(c, acl.DescribeConfigs, kind, name)
-		defaults := onlyDefaults(a.admin.Image(), resource)
+		defaults := hasOnlyDefaultConfigs(a.admin.Image(), resource)
 		if err == nil && defaults && resp.defaults >= maxDefaultsBytes {
 			err = errManyDefaults
 		}
 		if err == nil {
 			out.Configs, err = a.configs(&r, req)
 		}
-		out.ErrorCode, out.ErrorMessage = codeOf(err), message(err)
+		out.ErrorCode, out.ErrorMessage = codeOf(err), errorMessage(err)
 		size := resp.add(out)
-		again.answered(0, size)
+		again.countAnswerSize(0, size)
 		if defaults {
 			resp.defaults += size
 		}
@@ -50,8 +50,8 @@ func (a *adminAPI) describeConfigs(c *protocol.Call, req *kmsg.DescribeConfigsRe
 	c.Reply(resp)
 }
 
-// configOwner returns the resource whose ACLs protect a set of settings.
-func configOwner(r metadata.Resource) (acl.ResourceType, string) {
+// aclResourceOfConfig returns the resource whose ACLs protect a set of settings.
+func aclResourceOfConfig(r metadata.Resource) (acl.ResourceType, string) {
 	switch r.Type {
 	case metadata.ResourceTopic:
 		return acl.Topic, r.Name
@@ -81,47 +81,48 @@ func (a *adminAPI) configs(r *kmsg.DescribeConfigsRequestResource, req *kmsg.Des
 			return nil, &metadata.UnknownTopicError{Name: r.ResourceName}
 		}
 		layers.Topic = own
-		return entries(topicOptions(), r.ConfigNames, req, layers.TopicValue), nil
+		return configEntries(topicOptions(), r.ConfigNames, req, layers.TopicValue), nil
 	case resourceBroker:
 		if r.ResourceName == "" {
 			return clusterDefaults(own, r.ConfigNames, req), nil
 		}
-		if err := a.thisBroker(r.ResourceName); err != nil {
+		if err := a.checkIsThisBroker(r.ResourceName); err != nil {
 			return nil, err
 		}
-		layers.Static = a.withListeners(layers.Static, view.Image)
-		return entries(layers.BrokerOptions(), r.ConfigNames, req, layers.ShownBrokerValue), nil
+		layers.Static = a.withAdvertisedListeners(layers.Static, view.Image)
+		return configEntries(layers.BrokerOptions(), r.ConfigNames, req, layers.ShownBrokerValue), nil
 	case resourceBrokerLogger:
-		return a.describeLoggers(r.ConfigNames), a.thisBroker(r.ResourceName)
+		return a.describeLoggers(r.ConfigNames), a.checkIsThisBroker(r.ResourceName)
 	case resourceGroup:
 		if r.ResourceName == "" {
 			return nil, &controller.RequestError{Reason: "The name of a group must not be empty."}
 		}
 		layers.Group = own
-		return entries(config.Options(config.ScopeGroup), r.ConfigNames, req, layers.GroupValue), nil
+		return configEntries(config.Options(config.ScopeGroup), r.ConfigNames, req, layers.GroupValue), nil
 	case resourceClientMetrics:
 		if r.ResourceName == "" {
 			return nil, &controller.RequestError{Reason: "The name of a client metrics subscription must not be empty."}
 		}
 		layers.ClientMetrics = own
-		return entries(config.Options(config.ScopeClientMetrics), r.ConfigNames, req, layers.ClientMetricsValue), nil
+		return configEntries(config.Options(config.ScopeClientMetrics), r.ConfigNames, req, layers.ClientMetricsValue), nil
 	}
 	return nil, &controller.RequestError{Reason: "Unsupported resource type " + strconv.Itoa(int(r.ResourceType)) + "."}
 }
 
 var errOtherBroker = errors.New("a broker's settings must be requested from that broker")
 
-// thisBroker returns an error unless a resource name is this broker's id.
-func (a *adminAPI) thisBroker(name string) error {
+// checkIsThisBroker returns an error unless a resource name is this broker's id.
+func (a *adminAPI) checkIsThisBroker(name string) error {
 	if name != strconv.Itoa(int(a.id)) {
 		return errOtherBroker
 	}
 	return nil
 }
 
-// withListeners fills in advertised.listeners if it is not set. The value derives from listeners, and a port of 0 is known
-// only after binding. Clients read it, and kafka-python expects it to be static.
-func (a *adminAPI) withListeners(static map[string]string, im *metadata.Image) map[string]string {
+// withAdvertisedListeners fills in advertised.listeners if it is not set. The value derives from
+// listeners, and a port of 0 is known only after binding. Clients read it, and kafka-python expects
+// it to be static.
+func (a *adminAPI) withAdvertisedListeners(static map[string]string, im *metadata.Image) map[string]string {
 	const name = "advertised.listeners"
 	self, ok := im.Broker(a.id)
 	if _, set := static[name]; set || !ok {
@@ -139,8 +140,8 @@ func (a *adminAPI) withListeners(static map[string]string, im *metadata.Image) m
 	return out
 }
 
-// entries describes the requested options, or all if no names are given.
-func entries(options []config.Option, names []string, req *kmsg.DescribeConfigsRequest, value func(string) (config.Value, bool)) []configEntry {
+// configEntries describes the requested options, or all if no names are given.
+func configEntries(options []config.Option, names []string, req *kmsg.DescribeConfigsRequest, value func(string) (config.Value, bool)) []configEntry {
 	out := []configEntry{}
 	for _, o := range options {
 		if len(names) > 0 && !slices.Contains(names, o.Name) {
@@ -151,8 +152,9 @@ func entries(options []config.Option, names []string, req *kmsg.DescribeConfigsR
 			continue
 		}
 		o.Sensitive = o.Sensitive || v.Option.Sensitive
-		e := entry(o, req)
-		e.Value, e.Source, e.IsDefault = shown(o, v), kmsg.ConfigSource(v.Source), v.Source == config.SourceDefault
+		e := newConfigEntry(o, req)
+		e.Value, e.Source, e.IsDefault = visibleConfigValue(o, v), kmsg.ConfigSource(v.Source),
+			v.Source == config.SourceDefault
 		e.ReadOnly = o.Update == config.ReadOnly
 		if req.IncludeSynonyms {
 			for _, s := range v.Synonyms {
@@ -173,14 +175,14 @@ func clusterDefaults(own map[string]string, names []string, req *kmsg.DescribeCo
 			set = append(set, o)
 		}
 	}
-	return entries(set, names, req, layers.BrokerValue)
+	return configEntries(set, names, req, layers.BrokerValue)
 }
 
-func entry(o config.Option, req *kmsg.DescribeConfigsRequest) configEntry {
+func newConfigEntry(o config.Option, req *kmsg.DescribeConfigsRequest) configEntry {
 	e := kmsg.NewDescribeConfigsResponseResourceConfig()
 	e.Name, e.IsSensitive, e.ConfigType = o.Name, o.Sensitive, kmsg.ConfigType(o.Type)
 	if req.IncludeDocumentation {
-		e.Documentation = optional(o.Doc)
+		e.Documentation = nilIfEmpty(o.Doc)
 	}
 	return e
 }
@@ -194,8 +196,8 @@ func synonym(o config.Option, s config.Synonym) kmsg.DescribeConfigsResponseReso
 	return out
 }
 
-// shown returns the value to send: null if it is unset or sensitive.
-func shown(o config.Option, v config.Value) *string {
+// visibleConfigValue returns the value to send: null if it is unset or sensitive.
+func visibleConfigValue(o config.Option, v config.Value) *string {
 	if v.Null || o.Sensitive {
 		return nil
 	}

@@ -25,10 +25,10 @@ func (a *adminAPI) alterConfigs(c *protocol.Call, req *kmsg.AlterConfigsRequest)
 			changes[i].Ops = append(changes[i].Ops, controller.ConfigOp{Name: s.Name, Op: controller.OpSet, Value: s.Value})
 		}
 	}
-	for i, err := range a.alter(ctx, c, changes, req.ValidateOnly) {
+	for i, err := range a.applyConfigChanges(ctx, c, changes, req.ValidateOnly) {
 		r := kmsg.NewAlterConfigsResponseResource()
 		r.ResourceType, r.ResourceName = req.Resources[i].ResourceType, req.Resources[i].ResourceName
-		r.ErrorCode, r.ErrorMessage = codeOf(err), message(err)
+		r.ErrorCode, r.ErrorMessage = codeOf(err), errorMessage(err)
 		resp.Resources = append(resp.Resources, r)
 	}
 	c.Reply(resp)
@@ -61,8 +61,9 @@ func (a *adminAPI) checkOwnSettings(c controller.ConfigChange) error {
 	return nil
 }
 
-// alter changes settings and waits until they are in force here. A resource that the request names twice is not changed.
-func (a *adminAPI) alter(ctx context.Context, call *protocol.Call, changes []controller.ConfigChange, validateOnly bool) []error {
+// applyConfigChanges changes settings and waits until they are in force here. A resource that the
+// request names twice is not changed.
+func (a *adminAPI) applyConfigChanges(ctx context.Context, call *protocol.Call, changes []controller.ConfigChange, validateOnly bool) []error {
 	errs := make([]error, len(changes))
 	times := make(map[metadata.Resource]int, len(changes))
 	for _, c := range changes {
@@ -71,8 +72,8 @@ func (a *adminAPI) alter(ctx context.Context, call *protocol.Call, changes []con
 	var once []controller.ConfigChange
 	var rows []int
 	for i, c := range changes {
-		kind, name := configOwner(c.Resource)
-		if errs[i] = a.guard.checkChange(call, acl.AlterConfigs, kind, name, dryRun(validateOnly, changedSettings(c))); errs[i] != nil {
+		kind, name := aclResourceOfConfig(c.Resource)
+		if errs[i] = a.guard.checkChange(call, acl.AlterConfigs, kind, name, markIfDryRun(validateOnly, changedSettings(c))); errs[i] != nil {
 			continue
 		}
 		if times[c.Resource] > 1 {

@@ -39,13 +39,13 @@ func (h *logDirsAPI) alterReplicaLogDirs(c *protocol.Call, r *kmsg.AlterReplicaL
 // move starts to move one log to another directory. Its error distinguishes a partition that does
 // not exist from one without a replica on this broker.
 func (h *logDirsAPI) move(c *protocol.Call, topic string, partition int32, dir string) error {
-	if err := h.guard.alterCluster(c, "%.249s-%d to %.512s", topic, partition, dir); err != nil {
+	if err := h.guard.checkAlterCluster(c, "%.249s-%d to %.512s", topic, partition, dir); err != nil {
 		return err
 	}
 	err := h.dirs.Move(files.TopicPartition{Topic: topic, Partition: partition}, dir)
 	if codeOf(err) != codeReplicaNotHere {
 		return err
 	}
-	_, missing := known(h.set.Image(), topic, partition)
+	_, missing := topicIDOfPartition(h.set.Image(), topic, partition)
 	return cmp.Or(missing, err)
 }

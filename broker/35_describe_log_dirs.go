@@ -36,7 +36,7 @@ func (h *logDirsAPI) apis() []protocol.API {
 func (h *logDirsAPI) describeLogDirs(c *protocol.Call, r *kmsg.DescribeLogDirsRequest) {
 	wanted := wantedPartitions(r)
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
-	if err := h.guard.cluster(c, acl.Describe); err != nil {
+	if err := h.guard.checkCluster(c, acl.Describe); err != nil {
 		resp.ErrorCode = codeOf(err)
 		c.Reply(resp)
 		return

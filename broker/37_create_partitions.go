@@ -25,19 +25,19 @@ func (a *adminAPI) createPartitions(c *protocol.Call, req *kmsg.CreatePartitions
 	var more []controller.MorePartitions
 	for _, t := range req.Topics {
 		if names[t.Topic] == 1 {
-			err := a.guard.checkChange(c, acl.Alter, acl.Topic, t.Topic, dryRun(req.ValidateOnly, fmt.Sprintf("%d partitions", t.Count)))
+			err := a.guard.checkChange(c, acl.Alter, acl.Topic, t.Topic, markIfDryRun(req.ValidateOnly, fmt.Sprintf("%d partitions", t.Count)))
 			if topic, ok := a.admin.Image().Topic(t.Topic); ok && err == nil {
 				err = quota.reserve(t.Topic, int(t.Count)-len(topic.Partitions))
 			}
 			if err != nil || metadata.IsInternal(t.Topic) {
-				resp.Topics = append(resp.Topics, grownTopic(t.Topic, cmp.Or(err, errInternalPartitions)))
+				resp.Topics = append(resp.Topics, createPartitionsResult(t.Topic, cmp.Or(err, errInternalPartitions)))
 				continue
 			}
 			more = append(more, morePartitions(t))
 			continue
 		}
 		if names[t.Topic] > 1 {
-			resp.Topics = append(resp.Topics, grownTopic(t.Topic, errDuplicateTopic))
+			resp.Topics = append(resp.Topics, createPartitionsResult(t.Topic, errDuplicateTopic))
 		}
 		names[t.Topic] = 0
 	}
@@ -47,8 +47,8 @@ func (a *adminAPI) createPartitions(c *protocol.Call, req *kmsg.CreatePartitions
 			a.awaitApplied(ctx)
 		}
 		for i, err := range errs {
-			quota.settle(more[i].Name, err)
-			resp.Topics = append(resp.Topics, grownTopic(more[i].Name, err))
+			quota.recordOutcome(more[i].Name, err)
+			resp.Topics = append(resp.Topics, createPartitionsResult(more[i].Name, err))
 		}
 	}
 	quota.finish()
@@ -66,8 +66,8 @@ func morePartitions(t kmsg.CreatePartitionsRequestTopic) controller.MorePartitio
 	return m
 }
 
-func grownTopic(name string, err error) kmsg.CreatePartitionsResponseTopic {
+func createPartitionsResult(name string, err error) kmsg.CreatePartitionsResponseTopic {
 	t := kmsg.NewCreatePartitionsResponseTopic()
-	t.Topic, t.ErrorCode, t.ErrorMessage = name, codeOf(err), message(err)
+	t.Topic, t.ErrorCode, t.ErrorMessage = name, codeOf(err), errorMessage(err)
 	return t
 }

@@ -26,13 +26,13 @@ var (
 // v3 another owner than the requester (KIP-373)
 func (h *accountsAPI) createToken(c *protocol.Call, req *kmsg.CreateDelegationTokenRequest) {
 	t := delegation.Token{Owner: c.Identity().Principal, Requester: c.Identity().Principal}
-	if name := text(req.OwnerPrincipalName); name != "" {
-		t.Owner = text(req.OwnerPrincipalType) + ":" + name
+	if name := orEmpty(req.OwnerPrincipalName); name != "" {
+		t.Owner = orEmpty(req.OwnerPrincipalType) + ":" + name
 	}
 	for _, r := range req.Renewers {
 		t.Renewers = append(t.Renewers, r.PrincipalType+":"+r.PrincipalName)
 	}
-	err := h.issue(c, &t, req.MaxLifetimeMillis)
+	err := h.issueToken(c, &t, req.MaxLifetimeMillis)
 	resp := &kmsg.CreateDelegationTokenResponse{ErrorCode: codeOf(err), IssueTimestamp: -1, ExpiryTimestamp: -1, MaxTimestamp: -1}
 	resp.PrincipalType, resp.PrincipalName, _ = strings.Cut(t.Owner, ":")
 	resp.TokenRequesterPrincipalType, resp.TokenRequesterPrincipalName, _ = strings.Cut(t.Requester, ":")
@@ -43,8 +43,8 @@ func (h *accountsAPI) createToken(c *protocol.Call, req *kmsg.CreateDelegationTo
 	c.Reply(resp)
 }
 
-// issue completes a token and stores it.
-func (h *accountsAPI) issue(c *protocol.Call, t *delegation.Token, lifetime int64) error {
+// issueToken completes a token and stores it.
+func (h *accountsAPI) issueToken(c *protocol.Call, t *delegation.Token, lifetime int64) error {
 	if err := h.tokensAllowed(c); err != nil {
 		return err
 	}
@@ -58,18 +58,18 @@ func (h *accountsAPI) issue(c *protocol.Call, t *delegation.Token, lifetime int6
 		return err
 	}
 	t.ID = id.String()
-	err = h.alter(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) (err error) {
+	err = h.alterSecurity(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) (err error) {
 		if err = h.checkNotRevoked(c, *t); err == nil {
 			*t, err = h.tokens.Create(s.AllTokens(), *t, h.wall().UnixMilli(), lifetime)
 		}
-		h.guard.changed(c, acl.DelegationToken, t.ID, "create a token for "+t.Owner, err == nil)
+		h.guard.auditChange(c, acl.DelegationToken, t.ID, "create a token for "+t.Owner, err == nil)
 		cmd.Put = []metadata.Record{metadata.DelegationToken(*t)}
 		return err
 	})
 	// A revocation that was committed just before the token could not delete it, so check again.
 	refusal := h.checkNotRevoked(c, *t)
 	if refusal != nil && t.IssuedMillis != 0 {
-		h.guard.changed(c, acl.DelegationToken, t.ID, "withdraw the token: "+refusal.Error(), true)
+		h.guard.auditChange(c, acl.DelegationToken, t.ID, "withdraw the token: "+refusal.Error(), true)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Ctx()), revokeTimeout) // the connection is closing
 		defer cancel()
 		err = h.store.Alter(ctx, func(*metadata.Security) (metadata.AlterSecurity, error) {
@@ -96,8 +96,8 @@ func (h *accountsAPI) checkNotRevoked(c *protocol.Call, t delegation.Token) erro
 func (h *accountsAPI) tokensAllowed(c *protocol.Call) error {
 	who, enabled := c.Identity(), h.tokens.SecretKey != ""
 	switch {
-	case (who.Mechanism == "" || who.ViaToken) && (enabled || h.guard.enforces()):
-		h.guard.changed(c, acl.DelegationToken, "", errTokenNeedsLogin.Error(), false)
+	case (who.Mechanism == "" || who.ViaToken) && (enabled || h.guard.hasAuthorizer()):
+		h.guard.auditChange(c, acl.DelegationToken, "", errTokenNeedsLogin.Error(), false)
 		return errTokenNeedsLogin
 	case !enabled:
 		return errNoTokens

@@ -39,15 +39,15 @@ func (h *accountsAPI) changeToken(c *protocol.Call, mac []byte, verb string,
 	if err := h.tokensAllowed(c); err != nil {
 		return err
 	}
-	return h.alter(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) error {
+	return h.alterSecurity(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) error {
 		t, err := h.tokens.Find(s.AllTokens(), mac, c.Identity().Principal)
-		if errors.Is(err, delegation.ErrNotRenewer) && h.endsAnyToken(c) {
+		if errors.Is(err, delegation.ErrNotRenewer) && h.mayExpireAnyToken(c) {
 			err = nil
 		}
 		if err == nil {
 			err = fill(t, cmd)
 		}
-		h.guard.changed(c, acl.DelegationToken, t.ID, verb, err == nil)
+		h.guard.auditChange(c, acl.DelegationToken, t.ID, verb, err == nil)
 		return err
 	})
 }

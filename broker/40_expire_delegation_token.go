@@ -34,9 +34,9 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 	c.Reply(resp)
 }
 
-// endsAnyToken reports whether the caller may expire the tokens of others. Without an authorizer
-// nobody may.
-func (h *accountsAPI) endsAnyToken(c *protocol.Call) bool {
-	return c.Key() == int16(kmsg.ExpireDelegationToken) && h.guard.enforces() &&
+// mayExpireAnyToken reports whether the caller may expire the tokens of others. Without an
+// authorizer nobody may.
+func (h *accountsAPI) mayExpireAnyToken(c *protocol.Call) bool {
+	return c.Key() == int16(kmsg.ExpireDelegationToken) && h.guard.hasAuthorizer() &&
 		h.guard.allows(c, acl.Alter, acl.Cluster, acl.ClusterName)
 }

@@ -23,16 +23,16 @@ func (h *accountsAPI) describeTokens(c *protocol.Call, req *kmsg.DescribeDelegat
 	for _, o := range req.Owners {
 		asked[o.PrincipalType+":"+o.PrincipalName] = true
 	}
-	for t := range h.current(c).AllTokens() {
+	for t := range h.currentSecurity(c).AllTokens() {
 		selected := req.Owners == nil || slices.ContainsFunc(delegation.Principals(t), func(p string) bool { return asked[p] })
-		if selected && h.maySee(c, t) {
+		if selected && h.mayDescribeToken(c, t) {
 			resp.TokenDetails = append(resp.TokenDetails, h.tokenDetail(t))
 		}
 	}
 	c.Reply(resp)
 }
 
-func (h *accountsAPI) maySee(c *protocol.Call, t delegation.Token) bool {
+func (h *accountsAPI) mayDescribeToken(c *protocol.Call, t delegation.Token) bool {
 	return slices.Contains(delegation.Principals(t), c.Identity().Principal) ||
 		h.guard.allows(c, acl.Describe, acl.DelegationToken, t.ID) || h.guard.allows(c, acl.DescribeTokens, acl.User, t.Owner)
 }

@@ -36,12 +36,12 @@ func (h *groupAPI) deleteGroups(c *protocol.Call, req *kmsg.DeleteGroupsRequest)
 	for i := range resp.Groups {
 		g := &resp.Groups[i]
 		if err := h.guard.check(c, acl.Delete, acl.Group, g.Group); err != nil {
-			g.ErrorCode, g.ErrorMessage = codeOf(err), message(err)
+			g.ErrorCode, g.ErrorMessage = codeOf(err), errorMessage(err)
 			ended()
 			continue
 		}
 		h.deleteGroup(c, g.Group, func(_ group.Answer, err error) {
-			g.ErrorCode, g.ErrorMessage = codeOf(err), message(err)
+			g.ErrorCode, g.ErrorMessage = codeOf(err), errorMessage(err)
 			ended()
 		})
 	}

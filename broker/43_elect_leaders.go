@@ -37,7 +37,8 @@ func (a *adminAPI) electLeaders(c *protocol.Call, req *kmsg.ElectLeadersRequest)
 		}
 	}
 	var elections []cluster.Election
-	if err := a.guard.alterCluster(c, "unclean %t, %s", req.ElectionType == electUnclean, partitionList(of)); err != nil {
+	if err := a.guard.checkAlterCluster(c, "unclean %t, %s", req.ElectionType == electUnclean,
+		partitionList(of)); err != nil {
 		resp.ErrorCode = codeOf(err)
 		for _, p := range of {
 			elections = append(elections, cluster.Election{Partition: p, Err: err})
@@ -53,7 +54,7 @@ func (a *adminAPI) electLeaders(c *protocol.Call, req *kmsg.ElectLeadersRequest)
 		}
 		t := &resp.Topics[at[e.Topic]]
 		rp := kmsg.NewElectLeadersResponseTopicPartition()
-		rp.Partition, rp.ErrorCode, rp.ErrorMessage = e.Partition.Partition, codeOf(e.Err), message(e.Err)
+		rp.Partition, rp.ErrorCode, rp.ErrorMessage = e.Partition.Partition, codeOf(e.Err), errorMessage(e.Err)
 		t.Partitions = append(t.Partitions, rp)
 	}
 	c.Reply(resp)

@@ -19,10 +19,10 @@ func (a *adminAPI) incrementalAlterConfigs(c *protocol.Call, req *kmsg.Increment
 			changes[i].Ops = append(changes[i].Ops, controller.ConfigOp{Name: s.Name, Op: controller.Op(s.Op), Value: s.Value})
 		}
 	}
-	for i, err := range a.alter(ctx, c, changes, req.ValidateOnly) {
+	for i, err := range a.applyConfigChanges(ctx, c, changes, req.ValidateOnly) {
 		r := kmsg.NewIncrementalAlterConfigsResponseResource()
 		r.ResourceType, r.ResourceName = req.Resources[i].ResourceType, req.Resources[i].ResourceName
-		r.ErrorCode, r.ErrorMessage = codeOf(err), message(err)
+		r.ErrorCode, r.ErrorMessage = codeOf(err), errorMessage(err)
 		resp.Resources = append(resp.Resources, r)
 	}
 	c.Reply(resp)

@@ -33,8 +33,8 @@ func (a *adminAPI) alterReassignments(c *protocol.Call, req *kmsg.AlterPartition
 			rs = append(rs, r)
 		}
 	}
-	denied := a.guard.alterCluster(c, "%d partitions", len(rs))
-	resp.ErrorCode, resp.ErrorMessage = codeOf(denied), message(denied)
+	denied := a.guard.checkAlterCluster(c, "%d partitions", len(rs))
+	resp.ErrorCode, resp.ErrorMessage = codeOf(denied), errorMessage(denied)
 	errs := slices.Repeat([]error{denied}, len(rs))
 	if denied == nil {
 		errs = a.admin.Reassign(ctx, rs)
@@ -45,10 +45,11 @@ func (a *adminAPI) alterReassignments(c *protocol.Call, req *kmsg.AlterPartition
 		rt.Topic = req.Topics[0].Topic
 		for _, p := range req.Topics[0].Partitions {
 			rp := kmsg.NewAlterPartitionAssignmentsResponseTopicPartition()
-			rp.Partition, rp.ErrorCode, rp.ErrorMessage = p.Partition, codeOf(errs[i]), message(errs[i])
+			rp.Partition, rp.ErrorCode, rp.ErrorMessage = p.Partition, codeOf(errs[i]), errorMessage(errs[i])
 			rt.Partitions = append(rt.Partitions, rp)
 			if errs[i] == nil {
-				a.guard.changed(c, acl.Topic, rt.Topic, fmt.Sprintf("partition %d to brokers %v", p.Partition, p.Replicas), true)
+				a.guard.auditChange(c, acl.Topic, rt.Topic, fmt.Sprintf("partition %d to brokers %v", p.Partition, p.Replicas),
+					true)
 			}
 			i++
 		}

@@ -15,8 +15,8 @@ import (
 // and unknown ones, are left out.
 func (a *adminAPI) listReassignments(c *protocol.Call, req *kmsg.ListPartitionReassignmentsRequest) {
 	resp := req.ResponseKind().(*kmsg.ListPartitionReassignmentsResponse)
-	if err := a.guard.cluster(c, acl.Describe); err != nil {
-		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+	if err := a.guard.checkCluster(c, acl.Describe); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 		c.Reply(resp)
 		return
 	}

@@ -32,7 +32,7 @@ func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest)
 		for j, p := range t.Partitions {
 			a := kmsg.NewOffsetDeleteResponseTopicPartition()
 			a.Partition = p.Partition
-			_, err := known(im, t.Topic, p.Partition)
+			_, err := topicIDOfPartition(im, t.Topic, p.Partition)
 			if a.ErrorCode = codeOf(cmp.Or(denied, err)); a.ErrorCode == codeNone {
 				r.Partitions = append(r.Partitions, group.TopicPartition{Topic: t.Topic, Partition: p.Partition})
 				at = append(at, place{i, j})
@@ -41,7 +41,7 @@ func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	h.call(req.Group, r, func(a group.Answer, err error) {
+	h.sendToCoordinator(req.Group, r, func(a group.Answer, err error) {
 		if err != nil { // Kafka lists no topics then
 			resp.ErrorCode, resp.Topics = codeOf(err), nil
 			c.Reply(resp)

@@ -15,12 +15,12 @@ import (
 func (h *accountsAPI) describeQuotas(c *protocol.Call, req *kmsg.DescribeClientQuotasRequest) {
 	match, err := h.quotaFilter(c, req)
 	if err != nil {
-		c.Reply(&kmsg.DescribeClientQuotasResponse{ErrorCode: codeOf(err), ErrorMessage: message(err)})
+		c.Reply(&kmsg.DescribeClientQuotasResponse{ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)})
 		return
 	}
 	entries := []kmsg.DescribeClientQuotasResponseEntry{} // the Java client fails on null
 	var last metadata.QuotaEntity
-	for q := range h.current(c).Quotas.All() { // sorted by entity
+	for q := range h.currentSecurity(c).Quotas.All() { // sorted by entity
 		if !match(q.Entity) {
 			continue
 		}
@@ -38,7 +38,7 @@ func (h *accountsAPI) describeQuotas(c *protocol.Call, req *kmsg.DescribeClientQ
 }
 
 func (h *accountsAPI) quotaFilter(c *protocol.Call, req *kmsg.DescribeClientQuotasRequest) (func(metadata.QuotaEntity) bool, error) {
-	if err := h.guard.cluster(c, acl.DescribeConfigs); err != nil {
+	if err := h.guard.checkCluster(c, acl.DescribeConfigs); err != nil {
 		return nil, err
 	}
 	var components []quota.Component

@@ -31,7 +31,7 @@ func (h *accountsAPI) alterQuotas(c *protocol.Call, req *kmsg.AlterClientQuotasR
 	}
 	var failed error
 	if !req.ValidateOnly && slices.Contains(errs, nil) {
-		failed = h.alter(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) error {
+		failed = h.alterSecurity(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) error {
 			for i, change := range changes {
 				if errs[i] == nil {
 					change.addTo(cmd, s)
@@ -43,7 +43,7 @@ func (h *accountsAPI) alterQuotas(c *protocol.Call, req *kmsg.AlterClientQuotasR
 	resp := kmsg.NewPtrAlterClientQuotasResponse()
 	for i, e := range req.Entries {
 		err := cmp.Or(errs[i], failed)
-		out := kmsg.AlterClientQuotasResponseEntry{ErrorCode: codeOf(err), ErrorMessage: message(err)}
+		out := kmsg.AlterClientQuotasResponseEntry{ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)}
 		for _, p := range e.Entity {
 			out.Entity = append(out.Entity, kmsg.AlterClientQuotasResponseEntryEntity{Type: p.Type, Name: p.Name})
 		}
@@ -73,7 +73,7 @@ func (h *accountsAPI) readQuotaChange(c *protocol.Call, e kmsg.AlterClientQuotas
 	for _, p := range e.Entity {
 		parts = append(parts, quota.Part{Type: p.Type, Name: p.Name})
 	}
-	detail := dryRun(dry, quota.Describe(parts)+": "+describeQuotaOps(e.Ops))
+	detail := markIfDryRun(dry, quota.Describe(parts)+": "+describeQuotaOps(e.Ops))
 	if err := h.guard.checkChange(c, acl.AlterConfigs, acl.Cluster, acl.ClusterName, detail); err != nil {
 		return ch, err
 	}

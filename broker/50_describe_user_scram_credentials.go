@@ -20,11 +20,11 @@ var (
 
 // DescribeUserScramCredentials, key 50, version 0 (KIP-554). Without names it lists all users. Salts and keys are never sent.
 func (h *accountsAPI) describeUsers(c *protocol.Call, req *kmsg.DescribeUserSCRAMCredentialsRequest) {
-	if err := h.guard.cluster(c, acl.Describe); err != nil {
-		c.Reply(&kmsg.DescribeUserSCRAMCredentialsResponse{ErrorCode: codeOf(err), ErrorMessage: message(err)})
+	if err := h.guard.checkCluster(c, acl.Describe); err != nil {
+		c.Reply(&kmsg.DescribeUserSCRAMCredentialsResponse{ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)})
 		return
 	}
-	s, times := h.current(c), map[string]int{}
+	s, times := h.currentSecurity(c), map[string]int{}
 	for _, u := range req.Users {
 		times[u.Name]++
 	}
@@ -40,7 +40,7 @@ func (h *accountsAPI) describeUsers(c *protocol.Call, req *kmsg.DescribeUserSCRA
 			infos, err = nil, errDuplicateUser
 		}
 		resp.Results = append(resp.Results, kmsg.DescribeUserSCRAMCredentialsResponseResult{
-			User: user, ErrorCode: codeOf(err), ErrorMessage: message(err), CredentialInfos: infos,
+			User: user, ErrorCode: codeOf(err), ErrorMessage: errorMessage(err), CredentialInfos: infos,
 		})
 	}
 	c.Reply(resp)

@@ -22,7 +22,7 @@ func (h *accountsAPI) alterUsers(c *protocol.Call, req *kmsg.AlterUserSCRAMCrede
 	changes := h.readUserChanges(c, req)
 	var failed error
 	if slices.ContainsFunc(changes, func(ch *userChange) bool { return ch.err == nil }) {
-		failed = h.alter(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) error {
+		failed = h.alterSecurity(c, func(s *metadata.Security, cmd *metadata.AlterSecurity) error {
 			var gone []string
 			for _, ch := range changes {
 				ch.addTo(cmd, s)
@@ -40,21 +40,22 @@ func (h *accountsAPI) alterUsers(c *protocol.Call, req *kmsg.AlterUserSCRAMCrede
 		})
 	}
 	if failed == nil {
-		failed = h.revokeDeleted(c, changes)
+		failed = h.revokeDeletedUsers(c, changes)
 	}
 	resp := kmsg.NewPtrAlterUserSCRAMCredentialsResponse()
 	for _, ch := range changes {
 		err := cmp.Or(ch.err, failed)
 		resp.Results = append(resp.Results, kmsg.AlterUserSCRAMCredentialsResponseResult{
-			User: ch.record.User, ErrorCode: codeOf(err), ErrorMessage: message(err),
+			User: ch.record.User, ErrorCode: codeOf(err), ErrorMessage: errorMessage(err),
 		})
 	}
 	c.Reply(resp)
 }
 
-// revokeDeleted ends the access of the users that have lost their last credential. The response
-// cannot report brokers that did not confirm the revocation. Those apply it when they catch up.
-func (h *accountsAPI) revokeDeleted(c *protocol.Call, changes []*userChange) error {
+// revokeDeletedUsers ends the access of the users that have lost their last credential. The
+// response cannot report brokers that did not confirm the revocation. Those apply it when they
+// catch up.
+func (h *accountsAPI) revokeDeletedUsers(c *protocol.Call, changes []*userChange) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Ctx()), revokeTimeout)
 	defer cancel()
 	var gone []string
@@ -102,7 +103,7 @@ func (h *accountsAPI) readUserChanges(c *protocol.Call, req *kmsg.AlterUserSCRAM
 	byUser := map[string]*userChange{}
 	add := func(verb, user string, m scram.Mechanism) *userChange {
 		ch := &userChange{record: metadata.CredentialKey(user, m)}
-		ch.err = cmp.Or(h.guard.alterCluster(c, "%s %s of user %s", verb, m, user), checkUser(user, m))
+		ch.err = cmp.Or(h.guard.checkAlterCluster(c, "%s %s of user %s", verb, m, user), checkUser(user, m))
 		if earlier := byUser[user]; earlier == nil {
 			byUser[user], changes = ch, append(changes, ch)
 		} else if !errors.Is(earlier.err, errClusterDenied) {

@@ -24,8 +24,8 @@ func (a *adminAPI) describeQuorum(c *protocol.Call, req *kmsg.DescribeQuorumRequ
 	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.DescribeQuorumResponse)
-	if err := a.guard.cluster(c, acl.Describe); err != nil {
-		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+	if err := a.guard.checkCluster(c, acl.Describe); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 		c.Reply(resp)
 		return
 	}
@@ -45,7 +45,7 @@ func (a *adminAPI) describeQuorum(c *protocol.Call, req *kmsg.DescribeQuorumRequ
 	}
 	info, err := a.admin.DescribeQuorum(ctx)
 	if err != nil {
-		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 		c.Reply(resp)
 		return
 	}
@@ -53,7 +53,7 @@ func (a *adminAPI) describeQuorum(c *protocol.Call, req *kmsg.DescribeQuorumRequ
 	rt.Topic = metadata.QuorumTopic
 	rt.Partitions = []kmsg.DescribeQuorumResponseTopicPartition{quorumPartition(info, time.Now())}
 	resp.Topics = append(resp.Topics, rt)
-	a.quorumNodes(resp, info)
+	a.fillQuorumNodes(resp, info)
 	c.Reply(resp)
 }
 
@@ -63,7 +63,7 @@ func quorumPartition(info cluster.QuorumInfo, now time.Time) kmsg.DescribeQuorum
 	for _, s := range info.Servers {
 		r := kmsg.NewDescribeQuorumResponseTopicPartitionReplicaState()
 		r.ReplicaID, r.LogEndOffset = int32(s.Broker), int64(s.LogEnd)
-		r.ReplicaDirectoryID = directoryOf(s.ID)
+		r.ReplicaDirectoryID = raftDirectoryID(s.ID)
 		if s.Contact >= 0 {
 			r.LastFetchTimestamp = now.Add(-s.Contact).UnixMilli()
 			r.LastCaughtUpTimestamp = r.LastFetchTimestamp
@@ -77,8 +77,8 @@ func quorumPartition(info cluster.QuorumInfo, now time.Time) kmsg.DescribeQuorum
 	return p
 }
 
-// directoryOf is the id of the Raft directory in a server's id.
-func directoryOf(server string) uuid.UUID {
+// raftDirectoryID is the id of the Raft directory in a server's id.
+func raftDirectoryID(server string) uuid.UUID {
 	for i := range len(server) {
 		if server[i] == '-' {
 			if id, err := uuid.Parse(server[i+1:]); err == nil {
@@ -90,8 +90,8 @@ func directoryOf(server string) uuid.UUID {
 	return uuid.UUID{}
 }
 
-// quorumNodes says where the servers listen: on their brokers' cluster ports.
-func (a *adminAPI) quorumNodes(resp *kmsg.DescribeQuorumResponse, info cluster.QuorumInfo) {
+// fillQuorumNodes says where the servers listen: on their brokers' cluster ports.
+func (a *adminAPI) fillQuorumNodes(resp *kmsg.DescribeQuorumResponse, info cluster.QuorumInfo) {
 	im := a.set.Image()
 	for _, s := range info.Servers {
 		b, ok := im.Broker(s.Broker)

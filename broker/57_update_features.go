@@ -12,19 +12,19 @@ import (
 // v2 no results by feature
 func (a *adminAPI) updateFeatures(c *protocol.Call, req *kmsg.UpdateFeaturesRequest) {
 	resp := req.ResponseKind().(*kmsg.UpdateFeaturesResponse)
-	if err := a.guard.alterCluster(c, "feature levels"); err != nil {
-		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+	if err := a.guard.checkAlterCluster(c, "feature levels"); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 		c.Reply(resp)
 		return
 	}
 	for _, u := range req.FeatureUpdates {
 		err := checkFeature(a.admin, u.Feature, u.MaxVersionLevel)
 		if err != nil && resp.ErrorCode == codeNone {
-			resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+			resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 		}
 		if req.Version <= 1 {
 			r := kmsg.NewUpdateFeaturesResponseResult()
-			r.Feature, r.ErrorCode, r.ErrorMessage = u.Feature, codeOf(err), message(err)
+			r.Feature, r.ErrorCode, r.ErrorMessage = u.Feature, codeOf(err), errorMessage(err)
 			resp.Results = append(resp.Results, r)
 		}
 	}

@@ -13,10 +13,10 @@ import (
 func (a *adminAPI) describeCluster(c *protocol.Call, req *kmsg.DescribeClusterRequest) {
 	resp := req.ResponseKind().(*kmsg.DescribeClusterResponse)
 	resp.EndpointType = req.EndpointType
-	resp.ClusterAuthorizedOperations = a.guard.operations(c, req.IncludeClusterAuthorizedOperations, acl.Cluster, acl.ClusterName)
+	resp.ClusterAuthorizedOperations = a.guard.authorizedOperations(c, req.IncludeClusterAuthorizedOperations, acl.Cluster, acl.ClusterName)
 	resp.ControllerID = -1
 	if req.Version >= 1 && req.EndpointType != 1 {
-		resp.ErrorCode, resp.ErrorMessage = codeOf(errEndpointType), message(errEndpointType)
+		resp.ErrorCode, resp.ErrorMessage = codeOf(errEndpointType), errorMessage(errEndpointType)
 		c.Reply(resp)
 		return
 	}
@@ -29,7 +29,7 @@ func (a *adminAPI) describeCluster(c *protocol.Call, req *kmsg.DescribeClusterRe
 			continue
 		}
 		rb := kmsg.NewDescribeClusterResponseBroker()
-		rb.NodeID, rb.Host, rb.Port, rb.Rack, rb.IsFenced = int32(b.ID), e.Host, e.Port, optional(b.Rack), b.Fenced
+		rb.NodeID, rb.Host, rb.Port, rb.Rack, rb.IsFenced = int32(b.ID), e.Host, e.Port, nilIfEmpty(b.Rack), b.Fenced
 		resp.Brokers = append(resp.Brokers, rb)
 	}
 	c.Reply(resp)

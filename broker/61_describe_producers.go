@@ -13,7 +13,7 @@ import (
 // DescribeProducers, key 61, version 0 (KIP-664): the producers that a partition's leader remembers.
 func (h *offsetsAPI) describeProducers(c *protocol.Call, r *kmsg.DescribeProducersRequest) {
 	resp := kmsg.NewPtrDescribeProducersResponse()
-	var again repeats[fetchKey]
+	var again repeatLimiter[fetchKey]
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		out := kmsg.NewDescribeProducersResponseTopic()
@@ -25,7 +25,7 @@ func (h *offsetsAPI) describeProducers(c *protocol.Call, r *kmsg.DescribeProduce
 			}
 			p := h.producers(t.Topic, partition, denied)
 			out.Partitions = append(out.Partitions, p)
-			again.answered(len(p.ActiveProducers), 0)
+			again.countAnswerSize(len(p.ActiveProducers), 0)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}

@@ -12,13 +12,13 @@ func (a *adminAPI) unregisterBroker(c *protocol.Call, req *kmsg.UnregisterBroker
 	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.UnregisterBrokerResponse)
-	if err := a.guard.alterCluster(c, "broker %d", req.BrokerID); err != nil {
-		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+	if err := a.guard.checkAlterCluster(c, "broker %d", req.BrokerID); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 		c.Reply(resp)
 		return
 	}
 	err := a.admin.RemoveBroker(ctx, metadata.BrokerID(req.BrokerID))
-	resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+	resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 	a.awaitApplied(ctx)
 	c.Reply(resp)
 }

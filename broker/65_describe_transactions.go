@@ -15,7 +15,7 @@ func (h *txnAPI) describeTransactions(c *protocol.Call, req *kmsg.DescribeTransa
 	ctx, cancel := txnContext(c)
 	defer cancel()
 	im, unavailable := h.txns.Current(ctx)
-	var again repeats[string]
+	var again repeatLimiter[string]
 	for _, id := range req.TransactionalIDs {
 		if again.omit(id) {
 			continue
@@ -32,7 +32,7 @@ func (h *txnAPI) describeTransactions(c *protocol.Call, req *kmsg.DescribeTransa
 		default:
 			describeTxn(im, &out, h.guard.filter(c, acl.Describe, acl.Topic))
 			if t, ok := im.Txn(id); ok {
-				again.answered(len(t.Partitions), 0)
+				again.countAnswerSize(len(t.Partitions), 0)
 			}
 		}
 		resp.TransactionStates = append(resp.TransactionStates, out)

@@ -74,7 +74,7 @@ func newTxnFilter(req *kmsg.ListTransactionsRequest, now time.Time) (*txnFilter,
 	}
 	f.states = slices.Compact(slices.Sorted(slices.Values(f.states)))
 	f.none = len(req.StateFilters) > 0 && len(f.states) == 0
-	if req.Version >= 2 && text(req.TransactionalIDPattern) != "" {
+	if req.Version >= 2 && orEmpty(req.TransactionalIDPattern) != "" {
 		var err error
 		if f.pattern, err = pattern.Compile("^(?:" + *req.TransactionalIDPattern + ")$"); err != nil {
 			return nil, err

@@ -19,13 +19,14 @@ import (
 // ConsumerGroupHeartbeat, key 68, versions 0-1 (KIP-848). Answered when the group's changes so far are committed.
 // v1 regular expressions; the client makes its member id (KIP-1082)
 func (h *groupAPI) consumerGroupHeartbeat(c *protocol.Call, req *kmsg.ConsumerGroupHeartbeatRequest) {
-	if !checkNameLengths(c, req.Group, req.MemberID, text(req.InstanceID), text(req.RackID), text(req.SubscribedTopicRegex), text(req.ServerAssignor)) ||
+	if !checkNameLengths(c, req.Group, req.MemberID, orEmpty(req.InstanceID), orEmpty(req.RackID),
+		orEmpty(req.SubscribedTopicRegex), orEmpty(req.ServerAssignor)) ||
 		!checkNameLengths(c, req.SubscribedTopicNames...) {
 		return
 	}
 	done := func(a group.Answer, err error) {
 		resp := kmsg.NewPtrConsumerGroupHeartbeatResponse()
-		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 		if a, ok := a.(*consumer.HeartbeatAnswer); ok {
 			resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = &req.MemberID, a.Epoch, int32(a.Interval.Milliseconds())
 			resp.Assignment = consumerAssignment(a.Assignment)
@@ -37,7 +38,7 @@ func (h *groupAPI) consumerGroupHeartbeat(c *protocol.Call, req *kmsg.ConsumerGr
 		done(nil, err)
 		return
 	}
-	h.call(req.Group, r, done)
+	h.sendToCoordinator(req.Group, r, done)
 }
 
 // admitConsumer authorizes and validates a heartbeat. It fills in the member id of a version 0 join.
@@ -69,7 +70,7 @@ func (h *groupAPI) admitConsumer(c *protocol.Call, req *kmsg.ConsumerGroupHeartb
 	if err != nil {
 		return nil, err
 	}
-	return r, h.useGroupType(c, metadata.ConsumerGroups, req.Group, r)
+	return r, h.recordGroupTypeInUse(c, metadata.ConsumerGroups, req.Group, r)
 }
 
 func (h *groupAPI) servesConsumerGroups() error {
@@ -81,12 +82,12 @@ func (h *groupAPI) servesConsumerGroups() error {
 
 func (h *groupAPI) consumerHeartbeat(c *protocol.Call, req *kmsg.ConsumerGroupHeartbeatRequest) *consumer.Heartbeat {
 	r := &consumer.Heartbeat{
-		Caller: roster.Caller{MemberID: req.MemberID, InstanceID: text(req.InstanceID), Epoch: req.MemberEpoch},
-		RackID: text(req.RackID), ClientID: c.ClientID(), ClientHost: clientHost(c), Connection: c.Conn().Remote.String(),
+		Caller: roster.Caller{MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Epoch: req.MemberEpoch},
+		RackID: orEmpty(req.RackID), ClientID: c.ClientID(), ClientHost: clientHost(c), Connection: c.Conn().Remote.String(),
 		RebalanceTimeout: millis(req.RebalanceTimeoutMillis), Topics: req.SubscribedTopicNames, Regex: req.SubscribedTopicRegex,
 		Assignor: req.ServerAssignor, Rights: consumer.Rights{MayDescribe: h.guard.filter(c, acl.Describe, acl.Topic)},
 	}
-	if h.guard.enforces() {
+	if h.guard.hasAuthorizer() {
 		r.Rights.Holder = c.Identity().Principal + r.ClientHost
 	}
 	if req.Topics != nil {

@@ -28,9 +28,9 @@ func (h *groupAPI) consumerGroupDescribe(c *protocol.Call, req *kmsg.ConsumerGro
 		seen[id] = true
 		g, err := h.describeConsumerGroup(c, id)
 		if err != nil {
-			g = kmsg.ConsumerGroupDescribeResponseGroup{ErrorCode: codeOf(err), ErrorMessage: message(err)}
+			g = kmsg.ConsumerGroupDescribeResponseGroup{ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)}
 		}
-		g.Group, g.AuthorizedOperations = id, h.guard.operations(c, req.IncludeAuthorizedOperations && err == nil, acl.Group, id)
+		g.Group, g.AuthorizedOperations = id, h.guard.authorizedOperations(c, req.IncludeAuthorizedOperations && err == nil, acl.Group, id)
 		resp.Groups = append(resp.Groups, g)
 	}
 	c.Reply(resp)
@@ -75,7 +75,7 @@ func describedConsumer(im *metadata.Image, m *consumer.MemberDescription) kmsg.C
 		return a
 	}
 	out := kmsg.ConsumerGroupDescribeResponseGroupMember{
-		MemberID: m.ID, InstanceID: optional(m.InstanceID), RackID: optional(m.RackID), MemberEpoch: m.Epoch,
+		MemberID: m.ID, InstanceID: nilIfEmpty(m.InstanceID), RackID: nilIfEmpty(m.RackID), MemberEpoch: m.Epoch,
 		ClientID: m.ClientID, ClientHost: m.ClientHost, SubscribedTopics: m.Topics, SubscribedTopicRegex: &m.Regex,
 		Assignment: named(m.Assigned), TargetAssignment: named(m.Target),
 	}

@@ -24,7 +24,7 @@ const (
 // v1 any types, none given means all
 func (a *adminAPI) listConfigResources(c *protocol.Call, req *kmsg.ListConfigResourcesRequest) {
 	resp := req.ResponseKind().(*kmsg.ListConfigResourcesResponse)
-	if err := a.guard.cluster(c, acl.DescribeConfigs); err != nil {
+	if err := a.guard.checkCluster(c, acl.DescribeConfigs); err != nil {
 		resp.ErrorCode = codeOf(err)
 		c.Reply(resp)
 		return

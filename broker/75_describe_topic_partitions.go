@@ -26,7 +26,7 @@ func (a *adminAPI) describeTopicPartitions(c *protocol.Call, req *kmsg.DescribeT
 	}
 	left := max(min(a.maxDescribe, req.ResponsePartitionLimit), 1)
 	im := a.set.Image()
-	for name := range wantedNames(im, req) {
+	for name := range requestedTopicNames(im, req) {
 		from := int32(0)
 		if req.Cursor != nil {
 			if name < req.Cursor.Topic {
@@ -44,7 +44,7 @@ func (a *adminAPI) describeTopicPartitions(c *protocol.Call, req *kmsg.DescribeT
 			break
 		}
 		t := kmsg.NewDescribeTopicPartitionsResponseTopic()
-		t.Topic, t.IsInternal, t.AuthorizedOperations = &name, metadata.IsInternal(name), a.guard.operations(c, true, acl.Topic, name)
+		t.Topic, t.IsInternal, t.AuthorizedOperations = &name, metadata.IsInternal(name), a.guard.authorizedOperations(c, true, acl.Topic, name)
 		topic, ok := im.Topic(name)
 		switch {
 		case a.guard.check(c, acl.Describe, acl.Topic, name) != nil:
@@ -81,8 +81,8 @@ func validCursor(req *kmsg.DescribeTopicPartitionsRequest) bool {
 	return req.Cursor.Partition >= 0 && (len(req.Topics) == 0 || slices.ContainsFunc(req.Topics, named))
 }
 
-// wantedNames walks the names asked for, or all, in order and each once.
-func wantedNames(im *metadata.Image, req *kmsg.DescribeTopicPartitionsRequest) iter.Seq[string] {
+// requestedTopicNames walks the names asked for, or all, in order and each once.
+func requestedTopicNames(im *metadata.Image, req *kmsg.DescribeTopicPartitionsRequest) iter.Seq[string] {
 	if len(req.Topics) == 0 {
 		return func(yield func(string) bool) {
 			for t := range im.Topics() {
@@ -109,8 +109,8 @@ func cursor(topic string, partition int32) *kmsg.DescribeTopicPartitionsResponse
 func describePartition(im *metadata.Image, i int32, p metadata.Partition) kmsg.DescribeTopicPartitionsResponseTopicPartition {
 	out := kmsg.NewDescribeTopicPartitionsResponseTopicPartition()
 	out.Partition, out.LeaderID, out.LeaderEpoch = i, int32(p.Leader), int32(p.LeaderEpoch)
-	out.Replicas, out.ISR, out.OfflineReplicas = ids(p.Replicas), inSync(im, p), offline(im, p)
-	out.EligibleLeaderReplicas, out.LastKnownELR = eligible(im, p), ids(p.LastKnown)
+	out.Replicas, out.ISR, out.OfflineReplicas = ids(p.Replicas), reportedISR(im, p), offlineReplicas(im, p)
+	out.EligibleLeaderReplicas, out.LastKnownELR = eligibleLeaderReplicas(im, p), ids(p.LastKnown)
 	if p.Leader == metadata.NoBroker {
 		out.ErrorCode = codeLeaderNotAvailable
 	}

@@ -13,7 +13,7 @@ import (
 
 // ShareGroupHeartbeat, key 76, version 1 (KIP-932): joins, stays in or leaves a share group.
 func (h *shareAPI) shareGroupHeartbeat(c *protocol.Call, req *kmsg.ShareGroupHeartbeatRequest) {
-	if !checkNameLengths(c, req.MemberID, text(req.RackID)) || !checkNameLengths(c, req.SubscribedTopicNames...) {
+	if !checkNameLengths(c, req.MemberID, orEmpty(req.RackID)) || !checkNameLengths(c, req.SubscribedTopicNames...) {
 		return
 	}
 	beat := &share.Heartbeat{
@@ -22,7 +22,7 @@ func (h *shareAPI) shareGroupHeartbeat(c *protocol.Call, req *kmsg.ShareGroupHea
 	}
 	reply := func(answer group.Answer, err error) {
 		resp := kmsg.NewPtrShareGroupHeartbeatResponse()
-		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 		if a, ok := answer.(*share.HeartbeatAnswer); ok && err == nil {
 			resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = &req.MemberID, a.Epoch, int32(a.Interval.Milliseconds())
 			resp.Assignment = shareAssignment(a.Assignment)
@@ -35,17 +35,17 @@ func (h *shareAPI) shareGroupHeartbeat(c *protocol.Call, req *kmsg.ShareGroupHea
 	r := &group.KindRequest{Type: group.Share, Create: beat.Epoch == roster.JoinEpoch, Body: beat}
 	err := h.admitHeartbeat(c, req.GroupID, beat)
 	if err == nil {
-		err = h.useGroupType(c, metadata.ShareGroups, req.GroupID, r)
+		err = h.recordGroupTypeInUse(c, metadata.ShareGroups, req.GroupID, r)
 	}
 	if err != nil {
 		reply(nil, err)
 		return
 	}
-	h.call(req.GroupID, r, reply)
+	h.sendToCoordinator(req.GroupID, r, reply)
 }
 
 func (h *shareAPI) admitHeartbeat(c *protocol.Call, id string, beat *share.Heartbeat) error {
-	if err := h.admit(c, acl.Read, id); err != nil {
+	if err := h.authorizeShareGroup(c, acl.Read, id); err != nil {
 		return err
 	}
 	for _, topic := range beat.Topics {

@@ -23,16 +23,16 @@ func (h *shareAPI) shareGroupDescribe(c *protocol.Call, req *kmsg.ShareGroupDesc
 		seen[id] = true
 		g, err := h.describeShareGroup(c, id)
 		if err != nil {
-			g = kmsg.ShareGroupDescribeResponseGroup{ErrorCode: codeOf(err), ErrorMessage: message(err)}
+			g = kmsg.ShareGroupDescribeResponseGroup{ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)}
 		}
-		g.GroupID, g.AuthorizedOperations = id, h.guard.operations(c, req.IncludeAuthorizedOperations && err == nil, acl.Group, id)
+		g.GroupID, g.AuthorizedOperations = id, h.guard.authorizedOperations(c, req.IncludeAuthorizedOperations && err == nil, acl.Group, id)
 		resp.Groups = append(resp.Groups, g)
 	}
 	c.Reply(resp)
 }
 
 func (h *shareAPI) describeShareGroup(c *protocol.Call, id string) (out kmsg.ShareGroupDescribeResponseGroup, err error) {
-	if err := h.admit(c, acl.Describe, id); err != nil {
+	if err := h.authorizeShareGroup(c, acl.Describe, id); err != nil {
 		return out, err
 	}
 	var topics []string
@@ -58,7 +58,7 @@ func (h *shareAPI) describeShareGroup(c *protocol.Call, id string) (out kmsg.Sha
 
 func (h *shareAPI) describeShareMember(m *share.Member) kmsg.ShareGroupDescribeResponseGroupMember {
 	out := kmsg.ShareGroupDescribeResponseGroupMember{
-		MemberID: m.ID, RackID: optional(m.RackID), MemberEpoch: m.Epoch, ClientID: m.ClientID, ClientHost: m.ClientHost,
+		MemberID: m.ID, RackID: nilIfEmpty(m.RackID), MemberEpoch: m.Epoch, ClientID: m.ClientID, ClientHost: m.ClientHost,
 		SubscribedTopicNames: m.Data,
 	}
 	for _, id := range roster.TopicIDs(m.Assigned) {

@@ -21,7 +21,7 @@ import (
 func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 	maxBytes, throttled := h.quotas.fetchAllowance(c, min(int(req.MaxBytes), h.maxBytes))
 	r := delivery.Request{
-		Group: text(req.GroupID), Member: text(req.MemberID), Epoch: req.ShareSessionEpoch, Renewing: req.IsRenewAck,
+		Group: orEmpty(req.GroupID), Member: orEmpty(req.MemberID), Epoch: req.ShareSessionEpoch, Renewing: req.IsRenewAck,
 		Fetch: &delivery.Fetch{
 			Deadline: c.Received().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond),
 			MinBytes: min(int(req.MinBytes), maxBytes), MaxBytes: maxBytes,
@@ -61,18 +61,18 @@ func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 		for _, r := range done.Results {
 			size += r.Bytes
 		}
-		h.quotas.fetched(c, size)
+		h.quotas.chargeFetchedBytes(c, size)
 		c.ReplyShareFetch(h.shareFetchResponse(c, done))
 	})
 	if err != nil {
-		c.Reply(&kmsg.ShareFetchResponse{ErrorCode: codeOf(err), ErrorMessage: message(err)})
+		c.Reply(&kmsg.ShareFetchResponse{ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)})
 	}
 }
 
 // serveSession authorizes a share request and passes it on to its session. A non-empty fault says
 // why the request is invalid. Either serveSession returns an error or reply is called.
 func (h *shareAPI) serveSession(c *protocol.Call, r delivery.Request, fault string, reply func(delivery.Response)) error {
-	if err := h.admit(c, acl.Read, r.Group); err != nil {
+	if err := h.authorizeShareGroup(c, acl.Read, r.Group); err != nil {
 		return err
 	}
 	if r.Group == "" || r.Member == "" || len(r.Member) > maxName {
@@ -95,8 +95,8 @@ func (h *shareAPI) shareFetchResponse(c *protocol.Call, done delivery.Response) 
 	records := make([][]protocol.FileRange, len(done.Results))
 	for i, r := range done.Results {
 		p := kmsg.ShareFetchResponseTopicPartition{
-			Partition: r.Partition, ErrorCode: shareFetchCode(r.Err), ErrorMessage: message(r.Err),
-			AcknowledgeErrorCode: codeOf(r.AckErr), AcknowledgeErrorMessage: message(r.AckErr),
+			Partition: r.Partition, ErrorCode: shareFetchCode(r.Err), ErrorMessage: errorMessage(r.Err),
+			AcknowledgeErrorCode: codeOf(r.AckErr), AcknowledgeErrorMessage: errorMessage(r.AckErr),
 		}
 		records[i] = r.Records
 		p.CurrentLeader.LeaderID, p.CurrentLeader.LeaderEpoch = -1, -1
@@ -117,7 +117,7 @@ func (h *shareAPI) shareFetchResponse(c *protocol.Call, done delivery.Response) 
 	}
 	for _, e := range endpoints {
 		resp.NodeEndpoints = append(resp.NodeEndpoints, kmsg.ShareFetchResponseNodeEndpoint{
-			NodeID: e.NodeID, Host: e.Host, Port: e.Port, Rack: optional(e.Rack),
+			NodeID: e.NodeID, Host: e.Host, Port: e.Port, Rack: nilIfEmpty(e.Rack),
 		})
 	}
 	return resp, records

@@ -11,7 +11,7 @@ import (
 // ShareAcknowledge, key 79, versions 1-2 (KIP-932): a ShareFetch that acquires nothing.
 // v2 renewal of locks (KIP-1222)
 func (h *shareAPI) shareAcknowledge(c *protocol.Call, req *kmsg.ShareAcknowledgeRequest) {
-	r := delivery.Request{Group: text(req.GroupID), Member: text(req.MemberID), Epoch: req.ShareSessionEpoch, Renewing: req.IsRenewAck}
+	r := delivery.Request{Group: orEmpty(req.GroupID), Member: orEmpty(req.MemberID), Epoch: req.ShareSessionEpoch, Renewing: req.IsRenewAck}
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
 			named := delivery.PartitionAcks{TopicPartition: share.TopicPartition{Topic: t.TopicID, Partition: p.Partition}}
@@ -23,15 +23,15 @@ func (h *shareAPI) shareAcknowledge(c *protocol.Call, req *kmsg.ShareAcknowledge
 	}
 	err := h.serveSession(c, r, "", func(done delivery.Response) {
 		resp, _ := h.shareFetchResponse(c, done) // it has no records
-		c.Reply(acknowledgedOf(resp))
+		c.Reply(toAcknowledgeResponse(resp))
 	})
 	if err != nil {
-		c.Reply(&kmsg.ShareAcknowledgeResponse{ErrorCode: codeOf(err), ErrorMessage: message(err)})
+		c.Reply(&kmsg.ShareAcknowledgeResponse{ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)})
 	}
 }
 
-// acknowledgedOf keeps what a ShareFetch response says about acknowledgements.
-func acknowledgedOf(f *kmsg.ShareFetchResponse) *kmsg.ShareAcknowledgeResponse {
+// toAcknowledgeResponse keeps what a ShareFetch response says about acknowledgements.
+func toAcknowledgeResponse(f *kmsg.ShareFetchResponse) *kmsg.ShareAcknowledgeResponse {
 	resp := &kmsg.ShareAcknowledgeResponse{AcquisitionLockTimeoutMillis: f.AcquisitionLockTimeoutMillis}
 	for _, t := range f.Topics {
 		topic := kmsg.ShareAcknowledgeResponseTopic{TopicID: t.TopicID}

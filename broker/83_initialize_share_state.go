@@ -21,7 +21,7 @@ func (h *shareAPI) initializeShareState(c *protocol.Call, req *kmsg.InitializeSh
 		for _, p := range t.Partitions {
 			_, err := next()
 			topic.Partitions = append(topic.Partitions, kmsg.InitializeShareGroupStateResponseTopicPartition{
-				Partition: p.Partition, ErrorCode: codeOf(err), ErrorMessage: message(err),
+				Partition: p.Partition, ErrorCode: codeOf(err), ErrorMessage: errorMessage(err),
 			})
 		}
 		resp.Topics = append(resp.Topics, topic)

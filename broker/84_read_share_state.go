@@ -27,7 +27,7 @@ func (h *shareAPI) readShareState(c *protocol.Call, req *kmsg.ReadShareGroupStat
 				})
 			}
 			topic.Partitions = append(topic.Partitions, kmsg.ReadShareGroupStateResponseTopicPartition{
-				Partition: p.Partition, ErrorCode: codeOf(err), ErrorMessage: message(err),
+				Partition: p.Partition, ErrorCode: codeOf(err), ErrorMessage: errorMessage(err),
 				StateEpoch: s.StateEpoch, StartOffset: s.Start, StateBatches: batches,
 			})
 		}

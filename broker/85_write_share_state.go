@@ -27,7 +27,7 @@ func (h *shareAPI) writeShareState(c *protocol.Call, req *kmsg.WriteShareGroupSt
 		for _, p := range t.Partitions {
 			_, err := next()
 			topic.Partitions = append(topic.Partitions, kmsg.WriteShareGroupStateResponseTopicPartition{
-				Partition: p.Partition, ErrorCode: codeOf(err), ErrorMessage: message(err),
+				Partition: p.Partition, ErrorCode: codeOf(err), ErrorMessage: errorMessage(err),
 			})
 		}
 		resp.Topics = append(resp.Topics, topic)

@@ -23,7 +23,7 @@ func (h *shareAPI) deleteShareState(c *protocol.Call, req *kmsg.DeleteShareGroup
 		for _, p := range t.Partitions {
 			_, err := next()
 			topic.Partitions = append(topic.Partitions, kmsg.DeleteShareGroupStateResponseTopicPartition{
-				Partition: p.Partition, ErrorCode: codeOf(err), ErrorMessage: message(err),
+				Partition: p.Partition, ErrorCode: codeOf(err), ErrorMessage: errorMessage(err),
 			})
 		}
 		resp.Topics = append(resp.Topics, topic)

@@ -21,7 +21,7 @@ func (h *shareAPI) summarizeShareState(c *protocol.Call, req *kmsg.ReadShareGrou
 		for _, p := range t.Partitions {
 			s, err := next()
 			topic.Partitions = append(topic.Partitions, kmsg.ReadShareGroupStateSummaryResponseTopicPartition{
-				Partition: p.Partition, ErrorCode: codeOf(err), ErrorMessage: message(err),
+				Partition: p.Partition, ErrorCode: codeOf(err), ErrorMessage: errorMessage(err),
 				StateEpoch: s.StateEpoch, LeaderEpoch: s.LeaderEpoch, StartOffset: s.Start, DeliveryCompleteCount: s.Complete,
 			})
 		}

@@ -28,7 +28,8 @@ const maxCreatedPerHeartbeat = 100
 // StreamsGroupHeartbeat, key 88, versions 0-1 (KIP-1071).
 // v1 a 64-bit recovery lag, the status for missing client tags
 func (h streamsAPI) streamsGroupHeartbeat(c *protocol.Call, req *kmsg.StreamsGroupHeartbeatRequest) {
-	if !checkNameLengths(c, req.Group, req.MemberID, text(req.InstanceID), text(req.RackID), text(req.ProcessID)) {
+	if !checkNameLengths(c, req.Group, req.MemberID, orEmpty(req.InstanceID), orEmpty(req.RackID),
+		orEmpty(req.ProcessID)) {
 		return
 	}
 	done := func(answer group.Answer, err error) {
@@ -37,31 +38,34 @@ func (h streamsAPI) streamsGroupHeartbeat(c *protocol.Call, req *kmsg.StreamsGro
 		if err == nil {
 			h.answer(c, req, answer.(*streams.Answer), resp)
 		}
-		resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 		c.Reply(resp)
 	}
-	r, err := h.admit(c, req)
+	r, err := h.admitHeartbeat(c, req)
 	if err != nil {
 		done(nil, err)
 		return
 	}
-	h.call(req.Group, r, done)
+	h.sendToCoordinator(req.Group, r, done)
 }
 
-// admit authorizes and validates a heartbeat.
-func (h streamsAPI) admit(c *protocol.Call, req *kmsg.StreamsGroupHeartbeatRequest) (*group.KindRequest, error) {
+// admitHeartbeat authorizes and validates a heartbeat.
+func (h streamsAPI) admitHeartbeat(
+	c *protocol.Call, req *kmsg.StreamsGroupHeartbeatRequest,
+) (*group.KindRequest, error) {
 	if err := h.guard.check(c, acl.Read, acl.Group, req.Group); err != nil {
 		return nil, err
 	}
 	beat := streamsHeartbeat(c, req)
-	if err := cmp.Or(h.checkTopics(c, beat.Topology), h.enabled(), checkStreamsFields(req), beat.Check()); err != nil {
+	if err := cmp.Or(h.checkTopics(c, beat.Topology), h.checkEnabled(), checkStreamsFields(req),
+		beat.Check()); err != nil {
 		return nil, err
 	}
 	r := &group.KindRequest{Type: group.Streams, Create: beat.Topology != nil, Body: beat}
-	return r, h.useGroupType(c, metadata.StreamsGroups, req.Group, r)
+	return r, h.recordGroupTypeInUse(c, metadata.StreamsGroups, req.Group, r)
 }
 
-func (h streamsAPI) enabled() error {
+func (h streamsAPI) checkEnabled() error {
 	if !h.groups.Config("").Streams.Enabled {
 		return fmt.Errorf("%w: group.coordinator.rebalance.protocols does not list streams", errVersionTooOld)
 	}
@@ -139,7 +143,7 @@ func (h streamsAPI) answer(
 // it.
 func (h streamsAPI) createInternalTopics(c *protocol.Call, id string, topics []streams.InternalTopic) (failure string) {
 	for _, t := range topics[:min(len(topics), maxCreatedPerHeartbeat)] {
-		if err := h.guard.createTopic(c, t.Name, "internal topic of the streams group "+id); err != nil {
+		if err := h.guard.checkCreateTopic(c, t.Name, "internal topic of the streams group "+id); err != nil {
 			failure = cmp.Or(failure, "; the member is not authorized to create "+t.Name)
 			continue
 		}
@@ -148,7 +152,7 @@ func (h streamsAPI) createInternalTopics(c *protocol.Call, id string, topics []s
 			topic.Configs = append(topic.Configs, controller.ConfigValue{Name: p.Key, Value: &p.Value})
 		}
 		if _, err := h.admin.View().CreateTopic(topic, controller.Draw{}); err == nil {
-			if !h.quotas.autoCreate(c, t.Partitions) {
+			if !h.quotas.chargeAutoCreate(c, t.Partitions) {
 				return "; " + errMutationQuota.Error()
 			}
 			h.admin.CreateLater(topic)

@@ -31,11 +31,11 @@ func (h streamsAPI) streamsGroupDescribe(c *protocol.Call, req *kmsg.StreamsGrou
 		seen[id] = true
 		g := kmsg.NewStreamsGroupDescribeResponseGroup()
 		d, err := h.describe(c, id)
-		g.Group, g.ErrorCode, g.ErrorMessage = id, codeOf(err), message(err)
+		g.Group, g.ErrorCode, g.ErrorMessage = id, codeOf(err), errorMessage(err)
 		if err == nil {
 			g.State, g.Epoch, g.AssignmentEpoch, g.AssignorName = d.State.String(), d.Epoch, d.TargetEpoch, new(streams.Assignor)
 			g.Topology, g.Members = wireTopology(&d.Topology), convertAll(d.Members, wireStreamsMember)
-			g.AuthorizedOperations = h.guard.operations(c, req.IncludeAuthorizedOperations, acl.Group, id)
+			g.AuthorizedOperations = h.guard.authorizedOperations(c, req.IncludeAuthorizedOperations, acl.Group, id)
 			if req.IncludeTopologyDescription {
 				g.TopologyDescriptionStatus = descriptionNotStored
 			}
@@ -47,7 +47,7 @@ func (h streamsAPI) streamsGroupDescribe(c *protocol.Call, req *kmsg.StreamsGrou
 
 // describe needs Describe on every topic of the topology, and does not name one that is denied.
 func (h streamsAPI) describe(c *protocol.Call, id string) (d streams.Description, err error) {
-	viewErr := h.view(c, id, func(g *group.Group) {
+	viewErr := h.visitGroupIfAuthorized(c, id, func(g *group.Group) {
 		var m group.Membership
 		if m, err = g.As(group.Streams); err == nil {
 			d = m.(*streams.Group).Describe()
@@ -82,7 +82,7 @@ func wireStreamsMember(m streams.MemberDescription) kmsg.StreamsGroupDescribeRes
 		return kmsg.TaskOffset{SubtopologyID: o.Subtopology, Partition: o.Partition, Offset: o.Offset}
 	}
 	out := kmsg.StreamsGroupDescribeResponseGroupMember{
-		MemberID: m.MemberID, MemberEpoch: m.Epoch, InstanceID: optional(m.InstanceID), RackID: optional(m.RackID),
+		MemberID: m.MemberID, MemberEpoch: m.Epoch, InstanceID: nilIfEmpty(m.InstanceID), RackID: nilIfEmpty(m.RackID),
 		ClientID: m.ClientID, ClientHost: m.ClientHost, TopologyEpoch: m.TopologyEpoch, ProcessID: m.ProcessID,
 		TaskOffsets: convertAll(m.Offsets, offset), TaskEndOffsets: convertAll(m.EndOffsets, offset),
 		Assignment: wireAssignment(m.Assignment), TargetAssignment: wireAssignment(m.Target),

@@ -23,7 +23,7 @@ func (h *shareAPI) describeShareOffsets(c *protocol.Call, req *kmsg.DescribeShar
 		seen[g.GroupID] = true
 		topics, err := h.shareOffsets(c, g.GroupID, g.Topics)
 		resp.Groups = append(resp.Groups, kmsg.DescribeShareGroupOffsetsResponseGroup{
-			GroupID: g.GroupID, Topics: topics, ErrorCode: codeOf(err), ErrorMessage: message(err),
+			GroupID: g.GroupID, Topics: topics, ErrorCode: codeOf(err), ErrorMessage: errorMessage(err),
 		})
 	}
 	c.Reply(resp)
@@ -33,7 +33,7 @@ func (h *shareAPI) describeShareOffsets(c *protocol.Call, req *kmsg.DescribeShar
 // caller may see.
 func (h *shareAPI) shareOffsets(c *protocol.Call, id string, asked []kmsg.DescribeShareGroupOffsetsRequestGroupTopic,
 ) (topics []kmsg.DescribeShareGroupOffsetsResponseGroupTopic, err error) {
-	if err := h.admit(c, acl.Describe, id); err != nil {
+	if err := h.authorizeShareGroup(c, acl.Describe, id); err != nil {
 		return nil, err
 	}
 	var stored []share.Position
@@ -51,7 +51,7 @@ func (h *shareAPI) shareOffsets(c *protocol.Call, id string, asked []kmsg.Descri
 		byPartition[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = l
 	}
 	if asked == nil {
-		asked = askForAll(stored)
+		asked = requestForAllPartitions(stored)
 	}
 	for _, t := range asked {
 		topic, denied := kmsg.DescribeShareGroupOffsetsResponseGroupTopic{Topic: t.Topic}, h.guard.check(c, acl.Describe, acl.Topic, t.Topic)
@@ -60,7 +60,8 @@ func (h *shareAPI) shareOffsets(c *protocol.Call, id string, asked []kmsg.Descri
 		}
 		for _, partition := range t.Partitions {
 			p := kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition{
-				Partition: partition, StartOffset: share.NoStart, Lag: -1, ErrorCode: codeOf(denied), ErrorMessage: message(denied),
+				Partition: partition, StartOffset: share.NoStart, Lag: -1, ErrorCode: codeOf(denied),
+				ErrorMessage: errorMessage(denied),
 			}
 			if l, ok := byPartition[group.TopicPartition{Topic: t.Topic, Partition: partition}]; ok {
 				p.StartOffset, p.LeaderEpoch = l.Offset, l.LeaderEpoch
@@ -75,7 +76,7 @@ func (h *shareAPI) shareOffsets(c *protocol.Call, id string, asked []kmsg.Descri
 	return topics, nil
 }
 
-func askForAll(stored []share.Position) (asked []kmsg.DescribeShareGroupOffsetsRequestGroupTopic) {
+func requestForAllPartitions(stored []share.Position) (asked []kmsg.DescribeShareGroupOffsetsRequestGroupTopic) {
 	for i, p := range stored {
 		if i == 0 || p.Name != stored[i-1].Name {
 			asked = append(asked, kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: p.Name})

@@ -14,19 +14,19 @@ import (
 // delivery state of those partitions.
 func (h *shareAPI) alterShareOffsets(c *protocol.Call, req *kmsg.AlterShareGroupOffsetsRequest) {
 	topics, err := h.resetShareGroup(c, req)
-	c.Reply(&kmsg.AlterShareGroupOffsetsResponse{Topics: topics, ErrorCode: codeOf(err), ErrorMessage: message(err)})
+	c.Reply(&kmsg.AlterShareGroupOffsetsResponse{Topics: topics, ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)})
 }
 
 func (h *shareAPI) resetShareGroup(c *protocol.Call, req *kmsg.AlterShareGroupOffsetsRequest,
 ) (topics []kmsg.AlterShareGroupOffsetsResponseTopic, err error) {
-	if err := h.admit(c, acl.Read, req.GroupID); err != nil {
+	if err := h.authorizeShareGroup(c, acl.Read, req.GroupID); err != nil {
 		return nil, err
 	}
 	var positions []share.Position
 	for _, t := range req.Topics {
 		topic, denied := kmsg.AlterShareGroupOffsetsResponseTopic{Topic: t.Topic}, h.guard.check(c, acl.Read, acl.Topic, t.Topic)
 		for _, p := range t.Partitions {
-			id, err := known(h.set.Image(), t.Topic, p.Partition)
+			id, err := topicIDOfPartition(h.set.Image(), t.Topic, p.Partition)
 			if err = cmp.Or(denied, err); err == nil {
 				topic.TopicID = id
 				positions = append(positions, share.Position{
@@ -34,7 +34,7 @@ func (h *shareAPI) resetShareGroup(c *protocol.Call, req *kmsg.AlterShareGroupOf
 				})
 			}
 			topic.Partitions = append(topic.Partitions, kmsg.AlterShareGroupOffsetsResponseTopicPartition{
-				Partition: p.Partition, ErrorCode: codeOf(err), ErrorMessage: message(err),
+				Partition: p.Partition, ErrorCode: codeOf(err), ErrorMessage: errorMessage(err),
 			})
 		}
 		topics = append(topics, topic)
@@ -42,10 +42,10 @@ func (h *shareAPI) resetShareGroup(c *protocol.Call, req *kmsg.AlterShareGroupOf
 	if len(positions) == 0 {
 		return topics, nil
 	}
-	if err := h.use(c); err != nil {
+	if err := h.recordShareGroupsInUse(c); err != nil {
 		return nil, err
 	}
-	h.ensureTopic()
+	h.ensureOffsetsTopic()
 	if err := h.share.Admin.Reset(c.Ctx(), req.GroupID, positions); err != nil {
 		return nil, err
 	}

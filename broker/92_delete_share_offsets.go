@@ -13,19 +13,19 @@ var errNoShareOffsets = errors.New("the share group has no offsets for this topi
 
 // DeleteShareGroupOffsets, key 92, version 0 (KIP-932): deletes an empty share group's state for whole topics.
 func (h *shareAPI) deleteShareOffsets(c *protocol.Call, req *kmsg.DeleteShareGroupOffsetsRequest) {
-	topics, err := h.forgetTopics(c, req)
-	c.Reply(&kmsg.DeleteShareGroupOffsetsResponse{Topics: topics, ErrorCode: codeOf(err), ErrorMessage: message(err)})
+	topics, err := h.deleteTopicOffsets(c, req)
+	c.Reply(&kmsg.DeleteShareGroupOffsetsResponse{Topics: topics, ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)})
 }
 
-func (h *shareAPI) forgetTopics(c *protocol.Call, req *kmsg.DeleteShareGroupOffsetsRequest,
+func (h *shareAPI) deleteTopicOffsets(c *protocol.Call, req *kmsg.DeleteShareGroupOffsetsRequest,
 ) (topics []kmsg.DeleteShareGroupOffsetsResponseTopic, err error) {
-	if err := h.admit(c, acl.Delete, req.GroupID); err != nil {
+	if err := h.authorizeShareGroup(c, acl.Delete, req.GroupID); err != nil {
 		return nil, err
 	}
 	var allowed []string
 	for _, t := range req.Topics {
 		if err := h.guard.check(c, acl.Read, acl.Topic, t.Topic); err != nil {
-			topics = append(topics, kmsg.DeleteShareGroupOffsetsResponseTopic{Topic: t.Topic, ErrorCode: codeOf(err), ErrorMessage: message(err)})
+			topics = append(topics, kmsg.DeleteShareGroupOffsetsResponseTopic{Topic: t.Topic, ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)})
 		} else {
 			allowed = append(allowed, t.Topic)
 		}
@@ -40,7 +40,7 @@ func (h *shareAPI) forgetTopics(c *protocol.Call, req *kmsg.DeleteShareGroupOffs
 	for _, name := range allowed {
 		t := kmsg.DeleteShareGroupOffsetsResponseTopic{Topic: name, TopicID: found[name]}
 		if _, ok := found[name]; !ok {
-			t.ErrorCode, t.ErrorMessage = codeOf(errNoShareOffsets), message(errNoShareOffsets)
+			t.ErrorCode, t.ErrorMessage = codeOf(errNoShareOffsets), errorMessage(errNoShareOffsets)
 		}
 		topics = append(topics, t)
 	}

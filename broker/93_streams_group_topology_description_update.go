@@ -15,6 +15,6 @@ import (
 func (h streamsAPI) updateTopologyDescription(c *protocol.Call, req *kmsg.StreamsGroupTopologyDescriptionUpdateRequest) {
 	resp := kmsg.NewPtrStreamsGroupTopologyDescriptionUpdateResponse()
 	err := cmp.Or(h.guard.check(c, acl.Read, acl.Group, req.Group), fmt.Errorf("%w: topology descriptions are not stored", errVersionTooOld))
-	resp.ErrorCode, resp.ErrorMessage = codeOf(err), message(err)
+	resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
 	c.Reply(resp)
 }

@@ -37,17 +37,19 @@ func (h *accountsAPI) apis() []protocol.API {
 // syncMillis is how long a listing waits for changes that other brokers have acknowledged.
 const syncMillis = 2000
 
-// current returns the users, tokens and quotas for a listing. Without a quorum, it is the last
-// state that this broker knows.
-func (h *accountsAPI) current(c *protocol.Call) *metadata.Security {
+// currentSecurity returns the users, tokens and quotas for a listing. Without a quorum, it is the
+// last state that this broker knows.
+func (h *accountsAPI) currentSecurity(c *protocol.Call) *metadata.Security {
 	ctx, cancel := adminContext(c, syncMillis)
 	defer cancel()
 	_ = h.store.Sync(ctx)
 	return h.store.State()
 }
 
-// alter proposes the command that fill builds from the current state.
-func (h *accountsAPI) alter(c *protocol.Call, fill func(*metadata.Security, *metadata.AlterSecurity) error) error {
+// alterSecurity proposes the command that fill builds from the current state.
+func (h *accountsAPI) alterSecurity(
+	c *protocol.Call, fill func(*metadata.Security, *metadata.AlterSecurity) error,
+) error {
 	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	return h.store.Alter(ctx, func(s *metadata.Security) (cmd metadata.AlterSecurity, err error) {

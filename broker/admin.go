@@ -57,7 +57,7 @@ type adminAPI struct {
 	deleteEnabled bool  // delete.topic.enable
 	maxDescribe   int32 // max.request.partition.size.limit
 	level         *slog.LevelVar
-	dismissals    dismissals
+	dismissals    leaderlessConnections
 }
 
 func newAdminAPI(o Options) *adminAPI {
@@ -114,9 +114,10 @@ func ids(brokers []metadata.BrokerID) []int32 {
 	return out
 }
 
-// inSync returns the ISR to report to clients. Karst keeps the last member in the ISR while its broker is down, because it
-// has all records. Apache Kafka reports such a replica as eligible instead.
-func inSync(im *metadata.Image, p metadata.Partition) []int32 {
+// reportedISR returns the ISR to report to clients. Karst keeps the last member in the ISR while
+// its broker is down, because it has all records. Apache Kafka reports such a replica as eligible
+// instead.
+func reportedISR(im *metadata.Image, p metadata.Partition) []int32 {
 	out := []int32{}
 	for _, id := range p.ISR {
 		if b, ok := im.Broker(id); ok && !b.Fenced {
@@ -126,9 +127,10 @@ func inSync(im *metadata.Image, p metadata.Partition) []int32 {
 	return out
 }
 
-// eligible returns the eligible leader replicas to report to clients: those that may lead but are not in the reported ISR.
-func eligible(im *metadata.Image, p metadata.Partition) []int32 {
-	isr, out := inSync(im, p), []int32{}
+// eligibleLeaderReplicas returns the eligible leader replicas to report to clients: those that may
+// lead but are not in the reported ISR.
+func eligibleLeaderReplicas(im *metadata.Image, p metadata.Partition) []int32 {
+	isr, out := reportedISR(im, p), []int32{}
 	for _, id := range p.Replicas {
 		may := slices.Contains(p.ELR, id) || slices.Contains(p.ISR, id) && !p.Unproven
 		if may && !slices.Contains(isr, int32(id)) {
@@ -138,8 +140,8 @@ func eligible(im *metadata.Image, p metadata.Partition) []int32 {
 	return out
 }
 
-// offline lists the replicas whose broker is down.
-func offline(im *metadata.Image, p metadata.Partition) []int32 {
+// offlineReplicas lists the replicas whose broker is down.
+func offlineReplicas(im *metadata.Image, p metadata.Partition) []int32 {
 	out := []int32{}
 	for _, r := range p.Replicas {
 		if b, ok := im.Broker(r); !ok || b.Fenced {
@@ -149,8 +151,8 @@ func offline(im *metadata.Image, p metadata.Partition) []int32 {
 	return out
 }
 
-// message returns err's text for a response, or nil if err is nil.
-func message(err error) *string {
+// errorMessage returns err's text for a response, or nil if err is nil.
+func errorMessage(err error) *string {
 	if err == nil {
 		return nil
 	}
@@ -158,7 +160,7 @@ func message(err error) *string {
 	return &text
 }
 
-func optional(s string) *string {
+func nilIfEmpty(s string) *string {
 	if s == "" {
 		return nil
 	}

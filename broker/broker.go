@@ -87,7 +87,7 @@ func New(o Options) *Broker {
 	hint := leaderHint{set: o.Set}
 	fetches := &fetchAPI{
 		set: o.Set, hint: hint, metrics: m, guard: o.Guard,
-		sessions: newSessionCache(o.SessionSlots, sessionPartitions(o.SessionBytes)),
+		sessions: newSessionCache(o.SessionSlots, sessionPartitionLimit(o.SessionBytes)),
 		maxBytes: o.FetchMaxBytes, converting: newConversions(), check: connectionCheck, pool: &sync.Pool{New: newFetch}, quotas: o.Quotas,
 	}
 	m.watchFetches(fetches)
@@ -96,7 +96,7 @@ func New(o Options) *Broker {
 	return &Broker{set: o.Set, admin: o.Admin, verify: verify, telemetry: o.Telemetry, groups: []handlers{
 		&produceAPI{
 			set: o.Set, wall: o.Wall, hint: hint, metrics: m, pool: &sync.Pool{New: newProduce},
-			txns: txnGate{txns: o.Txns, verify: verify}, guard: o.Guard, schemas: o.Schemas,
+			txns: txnVerifier{txns: o.Txns, verify: verify}, guard: o.Guard, schemas: o.Schemas,
 		},
 		fetches,
 		&offsetsAPI{set: o.Set, guard: o.Guard, afterBackup: o.AfterCut},

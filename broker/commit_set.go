@@ -20,11 +20,12 @@ type commitSet struct {
 
 type commitIndex struct{ topic, partition int }
 
-// name returns the name of a topic of the request, and an error if its id is unknown or the caller may not commit to it.
-func (s *commitSet) name(c *protocol.Call, topic string, id [16]byte) (string, error) {
+// authorizedTopicName returns the name of a topic of the request, and an error if its id is unknown
+// or the caller may not commit to it.
+func (s *commitSet) authorizedTopicName(c *protocol.Call, topic string, id [16]byte) (string, error) {
 	err := s.denied
 	if err == nil && s.byID {
-		topic, err = nameOf(s.im, id)
+		topic, err = topicNameByID(s.im, id)
 	}
 	if err != nil {
 		return topic, err
@@ -37,7 +38,7 @@ func (s *commitSet) name(c *protocol.Call, topic string, id [16]byte) (string, e
 func (s *commitSet) add(missing error, at commitIndex, o group.CommitOffset) int16 {
 	err := missing
 	if err == nil {
-		o.TopicID, err = known(s.im, o.Topic, o.Partition)
+		o.TopicID, err = topicIDOfPartition(s.im, o.Topic, o.Partition)
 	}
 	if err == nil {
 		s.at, s.offsets = append(s.at, at), append(s.offsets, o)
@@ -45,8 +46,9 @@ func (s *commitSet) add(missing error, at commitIndex, o group.CommitOffset) int
 	return codeOf(err)
 }
 
-// answer sets the error of each offset. An error of the whole request applies to all of them.
-func (s *commitSet) answer(a group.Answer, err error, put func(at commitIndex, err error)) {
+// setOffsetErrors sets the error of each offset. An error of the whole request applies to all of
+// them.
+func (s *commitSet) setOffsetErrors(a group.Answer, err error, put func(at commitIndex, err error)) {
 	for i, at := range s.at {
 		each := err
 		if err == nil {
@@ -56,8 +58,8 @@ func (s *commitSet) answer(a group.Answer, err error, put func(at commitIndex, e
 	}
 }
 
-// nameOf finds the topic with an id.
-func nameOf(im *metadata.Image, id [16]byte) (string, error) {
+// topicNameByID finds the topic with an id.
+func topicNameByID(im *metadata.Image, id [16]byte) (string, error) {
 	t, ok := im.TopicByID(id)
 	if !ok {
 		return "", &metadata.UnknownTopicIDError{ID: id}

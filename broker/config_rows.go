@@ -17,23 +17,23 @@ const maxDefaultsBytes = 24 << 20
 var errManyDefaults = fmt.Errorf("%w: the request names too many groups or subscriptions; use several requests",
 	errInvalidRequest)
 
-// configRows is a DescribeConfigs response whose resources are encoded one by one. As structs they
-// take four times as much, and tools ask for all topics at once.
-type configRows struct {
+// encodedConfigsResponse is a DescribeConfigs response whose resources are encoded one by one. As
+// structs they take four times as much, and tools ask for all topics at once.
+type encodedConfigsResponse struct {
 	*kmsg.DescribeConfigsResponse // without resources
 	rows                          [][]byte
 	scratch                       []byte
 	defaults                      int // bytes of the resources that have only default settings
 }
 
-// onlyDefaults reports whether a resource gets an answer with default settings although nothing is
-// stored about it.
-func onlyDefaults(im *metadata.Image, r metadata.Resource) bool {
+// hasOnlyDefaultConfigs reports whether a resource gets an answer with default settings although
+// nothing is stored about it.
+func hasOnlyDefaultConfigs(im *metadata.Image, r metadata.Resource) bool {
 	return (r.Type == metadata.ResourceGroup || r.Type == metadata.ResourceClientMetrics) && len(im.Configs(r)) == 0
 }
 
 // add encodes a resource and returns its size.
-func (r *configRows) add(resource kmsg.DescribeConfigsResponseResource) int {
+func (r *encodedConfigsResponse) add(resource kmsg.DescribeConfigsResponseResource) int {
 	one := kmsg.DescribeConfigsResponse{Version: r.Version, Resources: []kmsg.DescribeConfigsResponseResource{resource}}
 	r.scratch = one.AppendTo(r.scratch[:0])
 	row := r.scratch[4+4:] // after the throttle time and the count
@@ -45,7 +45,7 @@ func (r *configRows) add(resource kmsg.DescribeConfigsResponseResource) int {
 }
 
 // AppendTo is part of kmsg.Response.
-func (r *configRows) AppendTo(b []byte) []byte {
+func (r *encodedConfigsResponse) AppendTo(b []byte) []byte {
 	size := 16
 	for _, row := range r.rows {
 		size += len(row)

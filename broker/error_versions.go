@@ -9,16 +9,17 @@ import (
 // Clients treat a code that they do not expect from an API as fatal. These functions hold the exceptions to errorTable
 // that depend on the API and its version.
 
-// codeSince returns err's current code if the request version is at least first, and its older code otherwise.
-func codeSince(err error, version, first int16) int16 {
+// codeForVersion returns err's current code if the request version is at least first, and its older
+// code otherwise.
+func codeForVersion(err error, version, first int16) int16 {
 	if version < first {
-		return oldCodeOf(err)
+		return codeForOldClients(err)
 	}
 	return codeOf(err)
 }
 
 func produceCode(err error, version int16) int16 {
-	code := codeSince(err, version, 4)
+	code := codeForVersion(err, version, 4)
 	if code == codeConcurrentTxns && version < txnVersion2 {
 		return codeNotEnoughReplicas
 	}
@@ -29,13 +30,13 @@ func produceCode(err error, version int16) int16 {
 // the transaction and continue (KIP-360).
 func endTxnCode(err error, version int16) int16 {
 	if codeOf(err) == codeTransactionAbortable {
-		return codeSince(err, version, 4)
+		return codeForVersion(err, version, 4)
 	}
-	return codeSince(err, version, 2)
+	return codeForVersion(err, version, 2)
 }
 
 func listOffsetsCode(err error, version int16) int16 {
-	code := codeSince(err, version, 4)
+	code := codeForVersion(err, version, 4)
 	if code == codeOffsetNotAvailable && version < 5 { // KIP-207
 		return codeLeaderNotAvailable
 	}
@@ -52,7 +53,7 @@ func offsetFetchCode(err error) int16 {
 
 func txnOffsetCommitCode(err error, version int16) int16 {
 	if errors.Is(err, group.ErrGenerationOfNoGroup) || errors.Is(err, group.ErrStaleEpoch) {
-		return codeSince(err, version, 6)
+		return codeForVersion(err, version, 6)
 	}
 	code := codeOf(err)
 	if code == codeConcurrentTxns && version < 5 {

@@ -191,7 +191,7 @@ func TestErrorsAreFoundThroughWrapping(t *testing.T) {
 		if got := codeOf(c.err); got != c.new {
 			t.Errorf("codeOf(%v) = %d, want %d", c.err, got, c.new)
 		}
-		if got := oldCodeOf(c.err); got != c.old {
+		if got := codeForOldClients(c.err); got != c.old {
 			t.Errorf("oldCodeOf(%v) = %d, want %d", c.err, got, c.old)
 		}
 	}

@@ -44,7 +44,7 @@ func (f *fetch) answer() *protocol.FetchResponse {
 			start = n
 			a.resp.Topics = append(a.resp.Topics, protocol.FetchTopicResult{Name: it.name, ID: it.id})
 		}
-		f.result(it, &a.parts[n])
+		f.fillPartitionResult(it, &a.parts[n])
 		n, last = n+1, it
 		t := &a.resp.Topics[len(a.resp.Topics)-1]
 		t.Partitions = a.parts[start:n:n]
@@ -65,21 +65,21 @@ func (it *fetchItem) recordSent(f *fetch) bool {
 	m.sentState = now
 	records := it.res.Slice.Len() > 0
 	if records {
-		f.session.rotateLocked(m)
+		f.session.moveToEndLocked(m)
 	}
 	return f.full || changed || records || it.res.Diverging != nil || it.res.HasPreferred
 }
 
 func (it *fetchItem) sameTopic(o *fetchItem) bool { return it.name == o.name && it.id == o.id }
 
-// result writes one partition's part of the answer.
-func (f *fetch) result(it *fetchItem, out *protocol.FetchPartitionResult) {
+// fillPartitionResult writes one partition's part of the answer.
+func (f *fetch) fillPartitionResult(it *fetchItem, out *protocol.FetchPartitionResult) {
 	*out = protocol.FetchPartitionResult{Index: it.partition, HighWatermark: -1, StableOffset: -1, LogStart: -1}
 	if it.err == nil && it.res.Slice.Len() > 0 {
-		f.records(it, out)
+		f.fillRecords(it, out)
 	}
 	if it.err != nil {
-		f.failed(it, out)
+		f.fillPartitionError(it, out)
 		return
 	}
 	out.HighWatermark, out.StableOffset, out.LogStart = it.res.HighWatermark, it.res.StableOffset, it.res.LogStart
@@ -90,11 +90,11 @@ func (f *fetch) result(it *fetchItem, out *protocol.FetchPartitionResult) {
 		out.HasPreferred, out.Preferred = true, int32(it.res.Preferred)
 	}
 	if f.committed {
-		out.Aborted = aborted(it.res.Aborted)
+		out.Aborted = wireAbortedTxns(it.res.Aborted)
 	}
 }
 
-func aborted(txns []files.AbortedTxn) []protocol.AbortedTransaction {
+func wireAbortedTxns(txns []files.AbortedTxn) []protocol.AbortedTransaction {
 	list := make([]protocol.AbortedTransaction, len(txns)) // empty, not null, to a reader of committed records
 	for i, t := range txns {
 		list[i] = protocol.AbortedTransaction{ProducerID: t.ProducerID, First: t.First}
@@ -102,11 +102,11 @@ func aborted(txns []files.AbortedTxn) []protocol.AbortedTransaction {
 	return list
 }
 
-func (f *fetch) failed(it *fetchItem, out *protocol.FetchPartitionResult) {
+func (f *fetch) fillPartitionError(it *fetchItem, out *protocol.FetchPartitionResult) {
 	out.ErrorCode = codeOf(it.err)
 	countRefusal(f.api.metrics.fetchErrors, it.part, out.ErrorCode)
 	if f.version < 6 {
-		out.ErrorCode = oldCodeOf(it.err)
+		out.ErrorCode = codeForOldClients(it.err)
 	}
 	if f.version < 16 {
 		return
@@ -117,9 +117,9 @@ func (f *fetch) failed(it *fetchItem, out *protocol.FetchPartitionResult) {
 	}
 }
 
-// records moves the item's file range into the response, or down-converts it for an old client. The item no longer owns the
-// range.
-func (f *fetch) records(it *fetchItem, out *protocol.FetchPartitionResult) {
+// fillRecords moves the item's file range into the response, or down-converts it for an old client.
+// The item no longer owns the range.
+func (f *fetch) fillRecords(it *fetchItem, out *protocol.FetchPartitionResult) {
 	slice := it.res.Slice // escapes to the heap until the response is sent
 	it.res.Slice = commitlog.Slice{}
 	it.part.Sent(int64(slice.Len()))
@@ -138,7 +138,7 @@ func (f *fetch) openSession(r *protocol.FetchRequest) error {
 				f.api.sessions.remove(s)
 			}
 		}
-		f.fromRequest(r)
+		f.takeRequestPartitions(r)
 		if f.version >= 7 && r.SessionEpoch == 0 && !f.follower {
 			f.createSession()
 		}
@@ -147,17 +147,17 @@ func (f *fetch) openSession(r *protocol.FetchRequest) error {
 	return f.continueSession(r)
 }
 
-// fromRequest takes the partitions that the request names.
-func (f *fetch) fromRequest(r *protocol.FetchRequest) {
+// takeRequestPartitions takes the partitions that the request names.
+func (f *fetch) takeRequestPartitions(r *protocol.FetchRequest) {
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		for j := range t.Partitions {
-			f.items = append(f.items, fetchItem{fetchTarget: target(t, &t.Partitions[j])})
+			f.items = append(f.items, fetchItem{fetchTarget: newFetchTarget(t, &t.Partitions[j])})
 		}
 	}
 }
 
-func target(t *protocol.FetchTopic, p *protocol.FetchPartition) fetchTarget {
+func newFetchTarget(t *protocol.FetchTopic, p *protocol.FetchPartition) fetchTarget {
 	return fetchTarget{
 		fetchKey: fetchKey{name: t.Name, id: t.ID, partition: p.Index},
 		from:     p.Offset, maxBytes: p.MaxBytes, currentEpoch: p.CurrentEpoch, fetchedEpoch: p.LastFetchedEpoch,
@@ -170,7 +170,7 @@ func (f *fetch) createSession() {
 	for i := range f.items {
 		targets[i] = f.items[i].fetchTarget
 	}
-	if slices.ContainsFunc(targets, fetchTarget.tooLong) {
+	if slices.ContainsFunc(targets, fetchTarget.topicNameTooLong) {
 		return
 	}
 	s := f.api.sessions.create(targets, f.version >= 13, f.call.Received())
@@ -178,7 +178,7 @@ func (f *fetch) createSession() {
 		return
 	}
 	f.session = s
-	f.fromSession()
+	f.takeSessionPartitions()
 }
 
 func (f *fetch) continueSession(r *protocol.FetchRequest) error {
@@ -190,7 +190,7 @@ func (f *fetch) continueSession(r *protocol.FetchRequest) error {
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		for j := range t.Partitions {
-			u.set = append(u.set, target(t, &t.Partitions[j]))
+			u.set = append(u.set, newFetchTarget(t, &t.Partitions[j]))
 		}
 	}
 	for i := range r.Forgotten {
@@ -199,7 +199,7 @@ func (f *fetch) continueSession(r *protocol.FetchRequest) error {
 			u.forget = append(u.forget, fetchKey{name: t.Name, id: t.ID, partition: p})
 		}
 	}
-	if slices.ContainsFunc(u.set, fetchTarget.tooLong) {
+	if slices.ContainsFunc(u.set, fetchTarget.topicNameTooLong) {
 		f.api.sessions.remove(s)
 		return errSessionNotFound
 	}
@@ -208,12 +208,12 @@ func (f *fetch) continueSession(r *protocol.FetchRequest) error {
 		return err
 	}
 	f.session, f.full = s, false
-	f.fromSession()
+	f.takeSessionPartitions()
 	return nil
 }
 
-// fromSession takes the partitions of the session, in its order.
-func (f *fetch) fromSession() {
+// takeSessionPartitions takes the partitions of the session, in its order.
+func (f *fetch) takeSessionPartitions() {
 	s := f.session
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -27,22 +27,24 @@ const (
 	snappyRatio = 22
 )
 
-// conversions counts the bytes that down-conversions have reserved, for a metric.
-type conversions struct{ held atomic.Int64 }
+// conversionMemoryGauge counts the bytes that down-conversions have reserved, for a metric.
+type conversionMemoryGauge struct{ held atomic.Int64 }
 
-func newConversions() *conversions { return &conversions{} }
+func newConversions() *conversionMemoryGauge { return &conversionMemoryGauge{} }
 
-// conversion is the memory that one response has reserved for down-conversion.
-type conversion struct {
+// conversionReservation is the memory that one response has reserved for down-conversion.
+type conversionReservation struct {
 	reservation   memory.Claim
 	reservedBytes int
 	raw           int // bytes of batches that the reservation covers; 0: nothing may be converted
 	recordBytes   int // the largest record that the reservation covers
 }
 
-// bytesInMemory bounds the converted or archived records of a response, so that several responses
-// fit in the memory pool.
-func bytesInMemory(b *memory.Budget) int { return int(min(b.Clients.Responses.Size()/8, 8<<20)) }
+// maxInMemoryResponseBytes bounds the converted or archived records of a response, so that several
+// responses fit in the memory pool.
+func maxInMemoryResponseBytes(b *memory.Budget) int {
+	return int(min(b.Clients.Responses.Size()/8, 8<<20))
+}
 
 // beginConversion waits for the memory to convert raw bytes of batches with records up to a size.
 func (f *fetch) beginConversion(raw, recordBytes int) {
@@ -58,14 +60,14 @@ func (f *fetch) beginConversion(raw, recordBytes int) {
 		reservation.Release()
 		return
 	}
-	f.converting = conversion{reservation: reservation, reservedBytes: need, raw: raw, recordBytes: recordBytes}
+	f.converting = conversionReservation{reservation: reservation, reservedBytes: need, raw: raw, recordBytes: recordBytes}
 	f.api.converting.held.Add(int64(need))
 }
 
 func (f *fetch) endConversion() {
 	f.api.converting.held.Add(-int64(f.converting.reservedBytes))
 	f.converting.reservation.Release()
-	f.converting = conversion{}
+	f.converting = conversionReservation{}
 }
 
 // convert builds a message set for a request of version 0 to 3, and releases the slice. It returns
@@ -83,14 +85,14 @@ func (f *fetch) convert(it *fetchItem, slice *commitlog.Slice) ([]byte, error) {
 		}
 		it.from = next
 		it.res, err = it.part.Read(replica.ReadRequest{
-			From: next, MaxBytes: min(f.maxBytes, int(it.maxBytes)), WholeFirst: f.wholeFirst(it),
+			From: next, MaxBytes: min(f.maxBytes, int(it.maxBytes)), WholeFirst: f.firstBatchMayExceedLimit(it),
 			CurrentEpoch: -1, FetchedEpoch: -1, Reader: f.call.Conn().ID,
 		})
 		if err != nil || it.res.Slice.Len() == 0 {
 			return nil, err
 		}
 		*slice, it.res.Slice = it.res.Slice, commitlog.Slice{}
-		f.api.quotas.fetched(f.call, slice.Len())
+		f.api.quotas.chargeFetchedBytes(f.call, slice.Len())
 		if slice.Len() > f.converting.raw && f.out.spent == 0 { // it must not wait while it holds message sets
 			f.beginConversion(slice.Len(), usualRecordBytes)
 		}
@@ -100,7 +102,7 @@ func (f *fetch) convert(it *fetchItem, slice *commitlog.Slice) ([]byte, error) {
 // convertSlice converts one slice of the log, and reserves more memory if a large record needs it.
 // next has the same meaning as in batch.DownConvert.
 func (f *fetch) convertSlice(it *fetchItem, slice *commitlog.Slice) (set []byte, next int64, err error) {
-	set, next, err = f.convertReserved(it, slice)
+	set, next, err = f.convertWithinReservation(it, slice)
 	largest := max(f.call.Memory().RecordBytes, it.part.Rules().MaxBytes)
 	if _, large := errors.AsType[*batch.TooLargeError](err); !large || f.converting.recordBytes >= largest {
 		return set, next, err
@@ -109,12 +111,13 @@ func (f *fetch) convertSlice(it *fetchItem, slice *commitlog.Slice) (set []byte,
 		return nil, it.from, nil
 	}
 	f.beginConversion(f.converting.raw, largest)
-	return f.convertReserved(it, slice)
+	return f.convertWithinReservation(it, slice)
 }
 
-// convertReserved converts a slice within the memory that is already reserved. It keeps to the
-// client's size limits, except for the first batch. The topic's decompression limit also applies.
-func (f *fetch) convertReserved(it *fetchItem, slice *commitlog.Slice) (set []byte, next int64, err error) {
+// convertWithinReservation converts a slice within the memory that is already reserved. It keeps to
+// the client's size limits, except for the first batch. The topic's decompression limit also
+// applies.
+func (f *fetch) convertWithinReservation(it *fetchItem, slice *commitlog.Slice) (set []byte, next int64, err error) {
 	if slice.Len() > f.converting.raw || f.out.spent > 0 && f.out.spent >= f.maxBytes {
 		return nil, it.from, nil
 	}
@@ -129,20 +132,22 @@ func (f *fetch) convertReserved(it *fetchItem, slice *commitlog.Slice) (set []by
 	f.api.metrics.fetchConverted(magic)
 	set, next, err = batch.DownConvert(nil, batches, magic, batch.DownOptions{
 		From: it.from, MaxBytes: max(1, min(f.maxBytes-f.out.spent, int(it.maxBytes))),
-		WholeFirst:           f.wholeFirst(it),
+		WholeFirst:           f.firstBatchMayExceedLimit(it),
 		MaxDecompressedBytes: it.part.Rules().MaxDecompressedBytes, MaxRecordBytes: f.converting.recordBytes,
 	})
 	f.out.spent += len(set)
 	return set, next, err
 }
 
-// wholeFirst reports whether a partition's first batch may exceed the size limits of the fetch.
-func (f *fetch) wholeFirst(it *fetchItem) bool {
-	return f.version == 3 || f.out.spent == 0 && f.wantsMore(it)
+// firstBatchMayExceedLimit reports whether a partition's first batch may exceed the size limits of
+// the fetch.
+func (f *fetch) firstBatchMayExceedLimit(it *fetchItem) bool {
+	return f.version == 3 || f.out.spent == 0 && f.oldClientExceedsBrokerLimit(it)
 }
 
-// wantsMore reports whether a client below version 3 allows more than the broker gives in one response. It gets the first
-// batch whole like a newer one, or it would be stuck there.
-func (f *fetch) wantsMore(it *fetchItem) bool {
+// oldClientExceedsBrokerLimit reports whether a client below version 3 allows more than the broker
+// gives in one response. It gets the first batch whole like a newer one, or it would be stuck
+// there.
+func (f *fetch) oldClientExceedsBrokerLimit(it *fetchItem) bool {
 	return f.version < 3 && !f.throttled && int(it.maxBytes) > f.maxBytes
 }

@@ -48,16 +48,16 @@ const (
 	forgetAfter = 5 * time.Minute
 )
 
-// replays holds the broker's state for karst.replay.bytes.per.second.
-type replays struct {
+// replayQuota holds the broker's state for karst.replay.bytes.per.second.
+type replayQuota struct {
 	rateLimiter pace.Pacer
 	portion     atomic.Int64 // bytes
 	readers     sync.Map     // *replayer, by the id of its connection
 	throttled   prometheus.Counter
 }
 
-func newReplays() *replays {
-	return &replays{
+func newReplayQuota() *replayQuota {
+	return &replayQuota{
 		rateLimiter: pace.Pacer{Burst: 2 * replayPause}, // a client may pause for as long as its fetch has
 		throttled: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_replay_throttle_seconds_total",
@@ -70,7 +70,7 @@ func newReplays() *replays {
 // limit.
 func (q *Quotas) SetReplayRate(perSecond int64) { q.replays.setRate(perSecond) }
 
-func (all *replays) setRate(perSecond int64) {
+func (all *replayQuota) setRate(perSecond int64) {
 	if perSecond <= 0 {
 		perSecond = pace.Unlimited
 	}
@@ -93,19 +93,19 @@ func (q *Quotas) replayer(c *protocol.Call) *replayer {
 	return r.(*replayer)
 }
 
-func (all *replays) newReplayer(now time.Time) *replayer {
-	return &replayer{all: all, turn: all.rateLimiter.Queue(0, now), parts: map[*replica.Partition]*replayed{}}
+func (all *replayQuota) newReplayer(now time.Time) *replayer {
+	return &replayer{all: all, turn: all.rateLimiter.Queue(0, now), parts: map[*replica.Partition]*replayedPartition{}}
 }
 
-// replayer applies the replay quota to one connection. A fetch calls begin, then allow and got for
-// each partition, and then end. It holds mu meanwhile, since a connection may have several fetches
-// in flight.
+// replayer applies the replay quota to one connection. A fetch calls beginFetchAttempt, then
+// readLimitFor and countBytesRead for each partition, and then endFetchAttempt. It holds mu
+// meanwhile, since a connection may have several fetches in flight.
 type replayer struct {
-	all *replays
+	all *replayQuota
 
 	mu       sync.Mutex
 	turn     pace.Turn
-	parts    map[*replica.Partition]*replayed // the partitions that the connection has replayed
+	parts    map[*replica.Partition]*replayedPartition // the partitions that the connection has replayed
 	sweptAt  time.Time
 	othersAt time.Time // when it last fetched a partition that it does not replay
 	heldAt   time.Time // time of the last attempt, if that held a partition back
@@ -118,9 +118,9 @@ type replayer struct {
 	held, served, others bool
 }
 
-// replayed is the quota state of a partition that a connection reads from the disk, or has read
-// from it.
-type replayed struct {
+// replayedPartition is the quota state of a partition that a connection reads from the disk, or has
+// read from it.
+type replayedPartition struct {
 	readable  int64     // the partition's counter of bytes at the last read
 	credit    int64     // quota-free bytes earned by growth; negative after a larger batch
 	share     int       // its bytes of the current portion
@@ -131,26 +131,26 @@ type replayed struct {
 	offeredAt time.Time // when it last got a share
 }
 
-// begin starts an attempt. If it is the connection's turn, it divides a portion among the
-// partitions.
-func (r *replayer) begin(items []fetchItem, now time.Time) {
+// beginFetchAttempt starts an attempt. If it is the connection's turn, it divides a portion among
+// the partitions.
+func (r *replayer) beginFetchAttempt(items []fetchItem, now time.Time) {
 	r.now, r.spare, r.charged, r.held, r.served, r.others = now, 0, 0, false, false, false
 	if now.Sub(r.sweptAt) > forgetAfter {
 		r.sweptAt = now
-		maps.DeleteFunc(r.parts, func(_ *replica.Partition, p *replayed) bool {
+		maps.DeleteFunc(r.parts, func(_ *replica.Partition, p *replayedPartition) bool {
 			return now.Sub(p.probedAt) > forgetAfter
 		})
 	}
 	if r.all.rateLimiter.Until(r.turn, now) > 0 {
 		return
 	}
-	var waiting []*replayed
+	var waiting []*replayedPartition
 	for i := range items {
 		if p := r.parts[items[i].part]; p != nil && p.wanted > 0 {
 			waiting = append(waiting, p)
 		}
 	}
-	slices.SortStableFunc(waiting, func(a, b *replayed) int { return a.offeredAt.Compare(b.offeredAt) })
+	slices.SortStableFunc(waiting, func(a, b *replayedPartition) int { return a.offeredAt.Compare(b.offeredAt) })
 	r.spare = int(r.all.portion.Load())
 	for _, p := range waiting {
 		if r.spare > 0 {
@@ -160,9 +160,9 @@ func (r *replayer) begin(items []fetchItem, now time.Time) {
 	}
 }
 
-// allow returns the limit for a read of the item, or nil if the item is held back and must not be
-// read.
-func (r *replayer) allow(it *fetchItem) *commitlog.Replay {
+// readLimitFor returns the limit for a read of the item, or nil if the item is held back and must
+// not be read.
+func (r *replayer) readLimitFor(it *fetchItem) *commitlog.Replay {
 	p := r.parts[it.part]
 	if p == nil {
 		r.limit = commitlog.Replay{Allowed: r.spare}
@@ -181,18 +181,18 @@ func (r *replayer) allow(it *fetchItem) *commitlog.Replay {
 	return &r.limit
 }
 
-// got counts the n bytes that a read returned under the limit from allow. It reports whether the
-// limit has been slowing that partition down for a while.
-func (r *replayer) got(it *fetchItem, n int) (slowed bool) {
+// countBytesRead counts the n bytes that a read returned under the limit from readLimitFor. It
+// reports whether the limit has been slowing that partition down for a while.
+func (r *replayer) countBytesRead(it *fetchItem, n int) (slowed bool) {
 	p, wanted := r.parts[it.part], r.limit.Wanted
 	if p == nil && wanted > 0 {
-		p = &replayed{readable: it.seen, share: r.spare}
+		p = &replayedPartition{readable: it.seen, share: r.spare}
 		r.parts[it.part] = p
 	}
 	if wanted == 0 {
 		r.others = true
 		if p != nil {
-			*p = replayed{readable: it.seen, since: p.since, probedAt: r.now}
+			*p = replayedPartition{readable: it.seen, since: p.since, probedAt: r.now}
 		}
 		return false
 	}
@@ -221,8 +221,8 @@ type replayOutcome struct {
 	alone  bool          // the connection reads nothing but replays
 }
 
-// end finishes an attempt and charges the bytes that it has read to the quota.
-func (r *replayer) end() replayOutcome {
+// endFetchAttempt finishes an attempt and charges the bytes that it has read to the quota.
+func (r *replayer) endFetchAttempt() replayOutcome {
 	if r.charged > 0 {
 		r.turn = r.all.rateLimiter.Queue(r.charged, r.now)
 	}
@@ -252,12 +252,12 @@ func (r *replayer) read(it *fetchItem, q replica.ReadRequest) (replica.ReadResul
 	if r == nil {
 		return it.part.Read(q)
 	}
-	if q.Replay = r.allow(it); q.Replay == nil {
+	if q.Replay = r.readLimitFor(it); q.Replay == nil {
 		q.MaxBytes, q.WholeFirst = 0, false // the response still needs its offsets
 		return it.part.Read(q)
 	}
 	res, err := it.part.Read(q)
-	if r.got(it, res.Slice.Len()) {
+	if r.countBytesRead(it, res.Slice.Len()) {
 		it.part.NoteThrottled(it.from)
 	}
 	return res, err

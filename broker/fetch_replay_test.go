@@ -30,10 +30,10 @@ func (r *madeUpReader) fetch(began time.Time, at time.Duration) {
 		items[i] = fetchItem{part: l.part, seen: l.growth * at.Milliseconds() / 1000}
 		items[i].from = l.read
 	}
-	r.begin(items, began.Add(at))
+	r.beginFetchAttempt(items, began.Add(at))
 	for i, l := range r.logs {
 		l.longestWait = max(l.longestWait, at-l.got)
-		limit := r.allow(&items[i])
+		limit := r.readLimitFor(&items[i])
 		if limit == nil {
 			continue
 		}
@@ -42,17 +42,17 @@ func (r *madeUpReader) fetch(began time.Time, at time.Duration) {
 			limit.Wanted = int(n)
 			n = min(n, max(int64(limit.Allowed)/l.batch, min(int64(limit.Allowed), 1))*l.batch)
 		}
-		r.got(&items[i], int(n))
+		r.countBytesRead(&items[i], int(n))
 		if n > 0 {
 			l.read, l.got = l.read+n, at
 		}
 	}
-	r.last = r.end()
+	r.last = r.endFetchAttempt()
 }
 
 // replayFor lets each reader fetch every 10 ms, and returns the bytes that all have read.
 func replayFor(d time.Duration, rate int64, readers ...*madeUpReader) (read int64) {
-	all, began := newReplays(), time.Unix(1e9, 0)
+	all, began := newReplayQuota(), time.Unix(1e9, 0)
 	all.setRate(rate)
 	for _, r := range readers {
 		r.replayer = all.newReplayer(began)

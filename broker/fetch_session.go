@@ -25,9 +25,9 @@ type fetchTarget struct {
 	fetchedEpoch int32 // -1 not given
 }
 
-// tooLong reports whether the name is longer than any topic's. A session must not keep such a name,
-// which may have 32 KiB.
-func (t fetchTarget) tooLong() bool { return len(t.name) > 249 }
+// topicNameTooLong reports whether the name is longer than any topic's. A session must not keep
+// such a name, which may have 32 KiB.
+func (t fetchTarget) topicNameTooLong() bool { return len(t.name) > 249 }
 
 // sentState is a partition's state as last sent to the session's client. Only changes are sent (KIP-227).
 type sentState struct {
@@ -70,7 +70,7 @@ func newSession(id int32, byIDs bool, now time.Time) *session {
 	return s
 }
 
-func (s *session) pushLocked(p *sessionPartition) {
+func (s *session) appendPartitionLocked(p *sessionPartition) {
 	r := &s.mu.ring
 	p.prev, p.next = r.prev, r
 	r.prev.next, r.prev = p, p
@@ -81,8 +81,9 @@ func (p *sessionPartition) unlink() {
 	p.prev, p.next = nil, nil
 }
 
-// setLocked adds a partition or updates its fetch parameters. An update keeps its position in the read order.
-func (s *session) setLocked(t fetchTarget) (added bool) {
+// setPartitionLocked adds a partition or updates its fetch parameters. An update keeps its position
+// in the read order.
+func (s *session) setPartitionLocked(t fetchTarget) (added bool) {
 	if p, ok := s.mu.parts[t.fetchKey]; ok {
 		t.name = p.name // the key's own copy
 		p.fetchTarget = t
@@ -90,11 +91,11 @@ func (s *session) setLocked(t fetchTarget) (added bool) {
 	}
 	p := &sessionPartition{fetchTarget: t, sentState: nothingSent}
 	s.mu.parts[p.fetchKey] = p
-	s.pushLocked(p)
+	s.appendPartitionLocked(p)
 	return true
 }
 
-func (s *session) forgetLocked(k fetchKey) (removed bool) {
+func (s *session) forgetPartitionLocked(k fetchKey) (removed bool) {
 	p, ok := s.mu.parts[k]
 	if !ok {
 		return false
@@ -104,13 +105,13 @@ func (s *session) forgetLocked(k fetchKey) (removed bool) {
 	return true
 }
 
-// rotateLocked moves p to the end of the read order, so that no partition starves.
-func (s *session) rotateLocked(p *sessionPartition) {
+// moveToEndLocked moves p to the end of the read order, so that no partition starves.
+func (s *session) moveToEndLocked(p *sessionPartition) {
 	if p.next == nil { // forgotten meanwhile
 		return
 	}
 	p.unlink()
-	s.pushLocked(p)
+	s.appendPartitionLocked(p)
 }
 
 // eachLocked visits the partitions in the order of reading.
@@ -128,8 +129,9 @@ const (
 	maxSessionPartitions = 250_000
 )
 
-// sessionPartitions is how many partitions the sessions may have within a number of bytes; 0 is no limit.
-func sessionPartitions(bytes int64) int {
+// sessionPartitionLimit is how many partitions the sessions may have within a number of bytes; 0 is
+// no limit.
+func sessionPartitionLimit(bytes int64) int {
 	if bytes <= 0 {
 		return maxSessionPartitions
 	}
@@ -177,7 +179,7 @@ func (c *sessionCache) create(targets []fetchTarget, byIDs bool, now time.Time) 
 	s := newSession(c.freeIDLocked(), byIDs, now)
 	s.mu.Lock()
 	for _, t := range targets {
-		s.setLocked(t)
+		s.setPartitionLocked(t)
 	}
 	c.mu.partitions += len(s.mu.parts)
 	s.mu.Unlock()
@@ -204,7 +206,7 @@ func (c *sessionCache) makeRoomLocked(size int, now time.Time) bool {
 	var idleSince time.Time
 	smallest := size
 	for _, s := range c.mu.byID {
-		used, n := s.use()
+		used, n := s.lastUseAndSize()
 		if now.Sub(used) > sessionIdle && (idle == nil || used.Before(idleSince)) {
 			idle, idleSince = s, used
 		}
@@ -219,7 +221,7 @@ func (c *sessionCache) makeRoomLocked(size int, now time.Time) bool {
 	if victim == nil {
 		return false
 	}
-	if _, n := victim.use(); c.mu.partitions-n+size > c.maxPartitions {
+	if _, n := victim.lastUseAndSize(); c.mu.partitions-n+size > c.maxPartitions {
 		return false // evicting one session would not make enough room
 	}
 	c.removeLocked(victim)
@@ -227,7 +229,7 @@ func (c *sessionCache) makeRoomLocked(size int, now time.Time) bool {
 	return true
 }
 
-func (s *session) use() (lastUsed time.Time, partitions int) {
+func (s *session) lastUseAndSize() (lastUsed time.Time, partitions int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.lastUsed, len(s.mu.parts)
@@ -243,7 +245,7 @@ func (c *sessionCache) remove(s *session) {
 }
 
 func (c *sessionCache) removeLocked(s *session) {
-	_, n := s.use()
+	_, n := s.lastUseAndSize()
 	delete(c.mu.byID, s.id)
 	c.mu.partitions -= n
 }
@@ -275,12 +277,12 @@ func (c *sessionCache) update(s *session, u sessionUpdate) (over bool, err error
 		return false, errSessionTopicIDs
 	}
 	for _, k := range u.forget {
-		if s.forgetLocked(k) {
+		if s.forgetPartitionLocked(k) {
 			c.mu.partitions--
 		}
 	}
 	for _, t := range u.set {
-		if s.setLocked(t) {
+		if s.setPartitionLocked(t) {
 			c.mu.partitions++
 		}
 	}
@@ -289,12 +291,12 @@ func (c *sessionCache) update(s *session, u sessionUpdate) (over bool, err error
 	if c.mu.partitions > c.maxPartitions || len(s.mu.parts) == 0 {
 		delete(c.mu.byID, s.id)
 		c.mu.partitions -= len(s.mu.parts)
-		return len(s.mu.parts) == 0, ifErr(len(s.mu.parts) > 0, errSessionNotFound)
+		return len(s.mu.parts) == 0, errorIf(len(s.mu.parts) > 0, errSessionNotFound)
 	}
 	return false, nil
 }
 
-func ifErr(yes bool, err error) error {
+func errorIf(yes bool, err error) error {
 	if yes {
 		return err
 	}

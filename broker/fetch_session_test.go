@@ -43,7 +43,7 @@ func TestSessionFollowsIncrementalChanges(t *testing.T) {
 	if got := s.mu.parts[fetchKey{name: "b"}].from; got != 77 {
 		t.Errorf("b is read from %d, want 77", got)
 	}
-	s.rotateLocked(s.mu.parts[fetchKey{name: "b"}])
+	s.moveToEndLocked(s.mu.parts[fetchKey{name: "b"}])
 	if got := s.names(); !slices.Equal(got, []string{"c", "d", "b"}) {
 		t.Errorf("order after b had records: %v", got)
 	}

@@ -30,7 +30,7 @@ type groupAPI struct {
 	quotas *Quotas
 	conf   config.Groups
 
-	dismissals dismissals
+	dismissals leaderlessConnections
 }
 
 func newGroupAPI(o Options) *groupAPI {
@@ -98,7 +98,7 @@ func checkNameLengths(c *protocol.Call, names ...string) bool {
 	return true
 }
 
-func (h *groupAPI) ensureTopic() {
+func (h *groupAPI) ensureOffsetsTopic() {
 	if h.groups.Partitions() == 0 {
 		EnsureGroupTopic(h.admin, h.conf)
 	}
@@ -122,23 +122,23 @@ func EnsureGroupTopic(admin Admin, conf config.Groups) {
 	})
 }
 
-// call passes a request to the group. done receives the answer or the error.
-func (h *groupAPI) call(id string, r group.Request, done coordinator.Done) {
-	h.ensureTopic()
+// sendToCoordinator passes a request to the group. done receives the answer or the error.
+func (h *groupAPI) sendToCoordinator(id string, r group.Request, done coordinator.Done) {
+	h.ensureOffsetsTopic()
 	h.groups.Call(id, r, done)
 }
 
-// view calls a function with a group, if the caller may describe that group.
-func (h *groupAPI) view(c *protocol.Call, id string, visit func(*group.Group)) error {
+// visitGroupIfAuthorized calls a function with a group, if the caller may describe that group.
+func (h *groupAPI) visitGroupIfAuthorized(c *protocol.Call, id string, visit func(*group.Group)) error {
 	if err := h.guard.check(c, acl.Describe, acl.Group, id); err != nil {
 		return err
 	}
 	return h.groups.View(id, visit)
 }
 
-// useGroupType records the first use of a group type before r writes records that an older broker
-// would skip. That happens when r creates a group or reaches an imported one.
-func (h *groupAPI) useGroupType(c *protocol.Call, f metadata.Feature, id string, r *group.KindRequest) error {
+// recordGroupTypeInUse records the first use of a group type before r writes records that an older
+// broker would skip. That happens when r creates a group or reaches an imported one.
+func (h *groupAPI) recordGroupTypeInUse(c *protocol.Call, f metadata.Feature, id string, r *group.KindRequest) error {
 	if h.admin.Image().Security().InUse(f) {
 		return nil
 	}
@@ -157,8 +157,8 @@ func (h *groupAPI) useGroupType(c *protocol.Call, f metadata.Feature, id string,
 	return nil
 }
 
-// freshID returns the random part of a member id, in Kafka's format.
-func freshID() (string, error) {
+// randomMemberID returns the random part of a member id, in Kafka's format.
+func randomMemberID() (string, error) {
 	id, err := uuid.New(rand.Reader)
 	if err != nil {
 		return "", err
@@ -170,15 +170,15 @@ func freshID() (string, error) {
 // clientHost is the caller's address as Java writes one without a name.
 func clientHost(c *protocol.Call) string { return "/" + c.Conn().Remote.Addr().Unmap().String() }
 
-func text(s *string) string {
+func orEmpty(s *string) string {
 	if s == nil {
 		return ""
 	}
 	return *s
 }
 
-// known checks that a partition exists and returns the id of its topic.
-func known(im *metadata.Image, topic string, partition int32) (uuid.UUID, error) {
+// topicIDOfPartition checks that a partition exists and returns the id of its topic.
+func topicIDOfPartition(im *metadata.Image, topic string, partition int32) (uuid.UUID, error) {
 	t, ok := im.Topic(topic)
 	if !ok {
 		return uuid.UUID{}, &metadata.UnknownTopicError{Name: topic}

@@ -37,32 +37,32 @@ var (
 	}
 )
 
-// enforces reports whether there is an authorizer.
-func (g *Guard) enforces() bool { return g != nil && g.Policy != nil }
+// hasAuthorizer reports whether there is an authorizer.
+func (g *Guard) hasAuthorizer() bool { return g != nil && g.Policy != nil }
 
 // Decide answers a request from the current ACLs. It writes nothing to the audit log.
 func (g *Guard) Decide(q acl.Request) acl.Decision {
-	if !g.enforces() {
+	if !g.hasAuthorizer() {
 		return acl.Decision{Allowed: true, Reason: acl.NoAuthorizer}
 	}
 	return g.Policy.Decide(g.ACLs(), q)
 }
 
-func accessBy(who *protocol.Identity, op acl.Operation, t acl.ResourceType, name string) acl.Request {
+func aclRequestOf(who *protocol.Identity, op acl.Operation, t acl.ResourceType, name string) acl.Request {
 	return acl.Request{Principal: who.Principal, Host: who.Host, Operation: op, Type: t, Name: name}
 }
 
 // allows reports whether the caller has a permission, without writing to the audit log. It is for
 // resources that the client did not name, such as the entries of a list.
 func (g *Guard) allows(c *protocol.Call, op acl.Operation, t acl.ResourceType, name string) bool {
-	return !g.enforces() || g.Decide(accessBy(c.Identity(), op, t, name)).Allowed
+	return !g.hasAuthorizer() || g.Decide(aclRequestOf(c.Identity(), op, t, name)).Allowed
 }
 
 // filter returns a function that does what allows does, and that may be used after the call has
 // ended. It always uses the current ACLs.
 func (g *Guard) filter(c *protocol.Call, op acl.Operation, t acl.ResourceType) func(name string) bool {
 	who := c.Identity()
-	return func(name string) bool { return g.Decide(accessBy(who, op, t, name)).Allowed }
+	return func(name string) bool { return g.Decide(aclRequestOf(who, op, t, name)).Allowed }
 }
 
 // check returns an error unless the caller has the permission. It audits a refusal, and also an
@@ -71,13 +71,13 @@ func (g *Guard) check(c *protocol.Call, op acl.Operation, t acl.ResourceType, na
 	return g.checkChange(c, op, t, name, "")
 }
 
-// cluster calls check for the cluster resource.
-func (g *Guard) cluster(c *protocol.Call, op acl.Operation) error {
+// checkCluster calls check for the cluster resource.
+func (g *Guard) checkCluster(c *protocol.Call, op acl.Operation) error {
 	return g.check(c, op, acl.Cluster, acl.ClusterName)
 }
 
-// alterCluster requires Alter on the cluster, and describes the change for the audit log.
-func (g *Guard) alterCluster(c *protocol.Call, format string, args ...any) error {
+// checkAlterCluster requires Alter on the cluster, and describes the change for the audit log.
+func (g *Guard) checkAlterCluster(c *protocol.Call, format string, args ...any) error {
 	if g == nil {
 		return nil
 	}
@@ -89,37 +89,38 @@ func (g *Guard) checkChange(c *protocol.Call, op acl.Operation, t acl.ResourceTy
 	if g == nil {
 		return nil
 	}
-	q := accessBy(c.Identity(), op, t, name)
+	q := aclRequestOf(c.Identity(), op, t, name)
 	return g.enforce(c, q, g.Decide(q), detail)
 }
 
-// createTopic authorizes the creation of a topic. It accepts Create on the cluster or on the topic.
-func (g *Guard) createTopic(c *protocol.Call, name, detail string) error {
+// checkCreateTopic authorizes the creation of a topic. It accepts Create on the cluster or on the
+// topic.
+func (g *Guard) checkCreateTopic(c *protocol.Call, name, detail string) error {
 	if g == nil {
 		return nil
 	}
-	q := accessBy(c.Identity(), acl.Create, acl.Topic, name)
-	d := g.Decide(accessBy(c.Identity(), acl.Create, acl.Cluster, acl.ClusterName))
+	q := aclRequestOf(c.Identity(), acl.Create, acl.Topic, name)
+	d := g.Decide(aclRequestOf(c.Identity(), acl.Create, acl.Cluster, acl.ClusterName))
 	if !d.Allowed {
 		d = g.Decide(q)
 	}
 	return g.enforce(c, q, d, detail)
 }
 
-// idempotentWrite authorizes an idempotent producer. It accepts IdempotentWrite on the cluster or
-// Write on any topic (KIP-679).
-func (g *Guard) idempotentWrite(c *protocol.Call) error {
+// checkIdempotentWrite authorizes an idempotent producer. It accepts IdempotentWrite on the cluster
+// or Write on any topic (KIP-679).
+func (g *Guard) checkIdempotentWrite(c *protocol.Call) error {
 	if g.allows(c, acl.IdempotentWrite, acl.Cluster, acl.ClusterName) ||
-		g.Policy.AllowsAny(g.ACLs(), accessBy(c.Identity(), acl.Write, acl.Topic, "")) {
+		g.Policy.AllowsAny(g.ACLs(), aclRequestOf(c.Identity(), acl.Write, acl.Topic, "")) {
 		return nil
 	}
-	return g.cluster(c, acl.IdempotentWrite)
+	return g.checkCluster(c, acl.IdempotentWrite)
 }
 
 // enforce audits a decision and turns a refusal into an error. The error omits the resource's name, because a client
 // that sent a topic id must not learn it.
 func (g *Guard) enforce(c *protocol.Call, q acl.Request, d acl.Decision, detail string) error {
-	if change := isChange(c.Key(), q); g.Audit != nil && (change || !d.Allowed) {
+	if change := isAdminChange(c.Key(), q); g.Audit != nil && (change || !d.Allowed) {
 		e := auditEvent(c, q.Type, q.Name, detail, d.Allowed)
 		e.Operation, e.Rule = q.Operation.String(), d.Rule()
 		if !change {
@@ -133,8 +134,8 @@ func (g *Guard) enforce(c *protocol.Call, q acl.Request, d acl.Decision, detail 
 	return fmt.Errorf("%w: %.256s lacks the %s permission", refusals[q.Type], q.Principal, q.Operation)
 }
 
-// changed writes a change to the audit log that is not authorized by an ACL.
-func (g *Guard) changed(c *protocol.Call, t acl.ResourceType, name, detail string, allowed bool) {
+// auditChange writes a change to the audit log that is not authorized by an ACL.
+func (g *Guard) auditChange(c *protocol.Call, t acl.ResourceType, name, detail string, allowed bool) {
 	if g != nil {
 		g.Audit.Log(auditEvent(c, t, name, detail, allowed))
 	}
@@ -151,8 +152,8 @@ func auditEvent(c *protocol.Call, t acl.ResourceType, name, detail string, allow
 	}
 }
 
-// isChange reports whether a request uses the permission for an administrative change.
-func isChange(key int16, q acl.Request) bool {
+// isAdminChange reports whether a request uses the permission for an administrative change.
+func isAdminChange(key int16, q acl.Request) bool {
 	switch q.Operation {
 	case acl.Create, acl.Delete, acl.Alter, acl.AlterConfigs, acl.CreateTokens:
 		return true
@@ -162,8 +163,8 @@ func isChange(key int16, q acl.Request) bool {
 
 const validateOnlyMark = "validate only: "
 
-// dryRun marks the description of a change that is only validated.
-func dryRun(validateOnly bool, detail string) string {
+// markIfDryRun marks the description of a change that is only validated.
+func markIfDryRun(validateOnly bool, detail string) string {
 	if validateOnly {
 		return validateOnlyMark + detail
 	}
@@ -179,8 +180,9 @@ var operationsOf = [...][]acl.Operation{
 	acl.Cluster: {acl.Create, acl.Alter, acl.Describe, acl.ClusterAction, acl.DescribeConfigs, acl.AlterConfigs, acl.IdempotentWrite},
 }
 
-// operations returns the caller's authorized operations as a bit set (KIP-430). It is empty without Describe.
-func (g *Guard) operations(c *protocol.Call, asked bool, t acl.ResourceType, name string) (bits int32) {
+// authorizedOperations returns the caller's authorized operations as a bit set (KIP-430). It is
+// empty without Describe.
+func (g *Guard) authorizedOperations(c *protocol.Call, asked bool, t acl.ResourceType, name string) (bits int32) {
 	if !asked {
 		return notAsked
 	}
@@ -209,7 +211,7 @@ type topicAccess struct {
 // has no name to check, and keeps the error of the lookup.
 func (a *topicAccess) check(c *protocol.Call, part *replica.Partition, name string, id uuid.UUID) error {
 	switch {
-	case !a.guard.enforces():
+	case !a.guard.hasAuthorizer():
 		return nil
 	case part != nil:
 		name = part.Topic()

@@ -26,7 +26,7 @@ func (c Caller) Sees(t acl.ResourceType, name string) bool { return c.May(acl.De
 
 // Denied reports whether an ACL denies a permission, as opposed to none allowing it.
 func (c Caller) Denied(op acl.Operation, t acl.ResourceType, name string) bool {
-	d := c.guard.Decide(accessBy(c.call.Identity(), op, t, name))
+	d := c.guard.Decide(aclRequestOf(c.call.Identity(), op, t, name))
 	return !d.Allowed && d.Reason == acl.MatchingACL
 }
 

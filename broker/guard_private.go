@@ -44,8 +44,8 @@ func (h aclAPI) checkACL(c *protocol.Call, question private.ACLQuestion) {
 		private.CheckACL.Reply(c, private.ACLDecision{Failure: PrivateFailure(err)})
 		return
 	}
-	if h.guard.enforces() {
-		h.catchUp(c)
+	if h.guard.hasAuthorizer() {
+		h.syncMetadata(c)
 	}
 	d := h.guard.Decide(q)
 	answer := private.ACLDecision{Allowed: d.Allowed, Basis: string(d.Reason)}

@@ -30,13 +30,13 @@ func TestClientsAreToldWhoIsThere(t *testing.T) {
 		{"it was removed", []metadata.BrokerID{4}, nil, false, []int32{}, []int32{4}, []int32{2, 3, 4}},
 	} {
 		p.ISR, p.ELR, p.Unproven = c.isr, c.elr, c.unproven
-		if got := inSync(im, p); !slices.Equal(got, c.seen) {
+		if got := reportedISR(im, p); !slices.Equal(got, c.seen) {
 			t.Errorf("%s: ISR %v, want %v", c.name, got, c.seen)
 		}
-		if got := eligible(im, p); !slices.Equal(got, c.mayLead) {
+		if got := eligibleLeaderReplicas(im, p); !slices.Equal(got, c.mayLead) {
 			t.Errorf("%s: eligible %v, want %v", c.name, got, c.mayLead)
 		}
-		if got := offline(im, p); !slices.Equal(got, c.notThereNow) {
+		if got := offlineReplicas(im, p); !slices.Equal(got, c.notThereNow) {
 			t.Errorf("%s: offline %v, want %v", c.name, got, c.notThereNow)
 		}
 	}

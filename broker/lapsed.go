@@ -22,19 +22,20 @@ import (
 // closed. A tool that asks once is not affected.
 const dismissAfter = time.Second
 
-// dismissals remembers when each connection first got a response that withheld a leader.
-type dismissals struct{ since sync.Map } // by protocol.ConnInfo.ID
+// leaderlessConnections remembers when each connection first got a response that withheld a leader.
+type leaderlessConnections struct{ since sync.Map } // by protocol.ConnInfo.ID
 
-// reply sends a response. If it withholds a leader, the connection may be closed instead.
-func (d *dismissals) reply(c *protocol.Call, resp kmsg.Response, withholds bool) {
-	if withholds && d.due(c) {
+// replyOrDisconnect sends a response. If it withholds a leader, the connection may be closed
+// instead.
+func (d *leaderlessConnections) replyOrDisconnect(c *protocol.Call, resp kmsg.Response, withholds bool) {
+	if withholds && d.isDueToClose(c) {
 		c.Fail(errCutOff)
 		return
 	}
 	c.Reply(resp)
 }
 
-func (d *dismissals) due(c *protocol.Call) bool {
+func (d *leaderlessConnections) isDueToClose(c *protocol.Call) bool {
 	id := c.Conn().ID
 	first, known := d.since.LoadOrStore(id, c.Received())
 	if !known {
@@ -43,9 +44,9 @@ func (d *dismissals) due(c *protocol.Call) bool {
 	return c.Received().Sub(first.(time.Time)) >= dismissAfter
 }
 
-// withholdLapsed takes this broker's lapsed leaderships out of a Metadata response, and reports
-// whether it had any.
-func withholdLapsed(set *replica.Set, self metadata.BrokerID, topics []kmsg.MetadataResponseTopic) (found bool) {
+// hideLapsedLeaderships takes this broker's lapsed leaderships out of a Metadata response, and
+// reports whether it had any.
+func hideLapsedLeaderships(set *replica.Set, self metadata.BrokerID, topics []kmsg.MetadataResponseTopic) (found bool) {
 	for i := range topics {
 		for j := range topics[i].Partitions {
 			if p := &topics[i].Partitions[j]; p.Leader == int32(self) && set.Lapsed(topics[i].TopicID, p.Partition) {

@@ -32,7 +32,7 @@ func (a *adminAPI) describeLoggers(names []string) []configEntry {
 // alterLoggers changes the level until this process ends. It returns *controller.RequestError for an unsupported operation,
 // and *config.ValueError for a logger or a level that does not exist.
 func (a *adminAPI) alterLoggers(c controller.ConfigChange, validateOnly bool) error {
-	if err := a.thisBroker(c.Resource.Name); err != nil {
+	if err := a.checkIsThisBroker(c.Resource.Name); err != nil {
 		return err
 	}
 	if c.Replace {

@@ -30,7 +30,7 @@ func TestLevelOfTheLoggerIsChangedAtRunTime(t *testing.T) {
 		}
 	}
 	alter := func(c controller.ConfigChange, dry bool) error {
-		return a.alter(t.Context(), nil, []controller.ConfigChange{c}, dry)[0]
+		return a.applyConfigChanges(t.Context(), nil, []controller.ConfigChange{c}, dry)[0]
 	}
 	if got := described(); got != "INFO" {
 		t.Errorf("at first: %s", got)

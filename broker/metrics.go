@@ -89,8 +89,8 @@ func countRefusal(refusals *prometheus.CounterVec, p *replica.Partition, code in
 	refusals.WithLabelValues(topic, strconv.Itoa(int(code))).Inc()
 }
 
-// produceConversions counts a rewritten message set by the magic of its first entry.
-func (m *metrics) produceConversions(set []byte) {
+// countProduceConversion counts a rewritten message set by the magic of its first entry.
+func (m *metrics) countProduceConversion(set []byte) {
 	const magicAt = 16
 	if len(set) > magicAt {
 		m.produceConv.WithLabelValues(strconv.Itoa(int(set[magicAt]))).Inc()

@@ -24,12 +24,12 @@ func (p *produce) appendWithHelpers(r *protocol.ProduceRequest) {
 	p.taken.Store(0)
 	// A transaction's verifications belong to one goroutine.
 	if len(p.waits) < 3 || r.HasTransactionalID || p.call.Timed() {
-		p.appendRest(r, p)
+		p.appendRemainingPartitions(r, p)
 		return
 	}
 	var took time.Duration
 	for began := time.Now(); took < slowAfter; took = time.Since(began) {
-		if !p.appendNext(r, p) {
+		if !p.appendNextPartition(r, p) {
 			p.wakes.Fire()
 			return
 		}
@@ -41,7 +41,7 @@ func (p *produce) appendWithHelpers(r *protocol.ProduceRequest) {
 	for ; wanted > 0 && int(p.api.slow.Load()) < runtime.GOMAXPROCS(0); wanted-- {
 		p.startHelper(r)
 	}
-	p.appendRest(r, p)
+	p.appendRemainingPartitions(r, p)
 	p.api.slow.Add(-1)
 	p.helpers.Wait()
 }
@@ -54,25 +54,26 @@ func (p *produce) startHelper(r *protocol.ProduceRequest) {
 	h.opts.Wakes = &h.wakes
 	p.api.slow.Add(1)
 	p.helpers.Go(func() {
-		h.appendRest(r, p)
+		h.appendRemainingPartitions(r, p)
 		h.api.slow.Add(-1)
 		h.recycle()
 	})
 }
 
-// appendRest appends partitions of a request until none is left, and then wakes their followers.
-func (p *produce) appendRest(r *protocol.ProduceRequest, of *produce) {
-	for p.appendNext(r, of) {
+// appendRemainingPartitions appends partitions of a request until none is left, and then wakes
+// their followers.
+func (p *produce) appendRemainingPartitions(r *protocol.ProduceRequest, of *produce) {
+	for p.appendNextPartition(r, of) {
 	}
 	p.wakes.Fire()
 }
 
-// appendNext takes the next partition of a request, if there is one.
-func (p *produce) appendNext(r *protocol.ProduceRequest, of *produce) bool {
+// appendNextPartition takes the next partition of a request, if there is one.
+func (p *produce) appendNextPartition(r *protocol.ProduceRequest, of *produce) bool {
 	i := int(of.taken.Add(1)) - 1
 	if i >= len(of.waits) {
 		return false
 	}
-	of.waits[i].err = p.append(r, &of.waits[i])
+	of.waits[i].err = p.appendPartition(r, &of.waits[i])
 	return true
 }

@@ -18,9 +18,9 @@ const (
 // admitFunc is batch.Admit or batch.AdmitLegacy.
 type admitFunc func([]byte, *batch.Rules) (batch.Admitted, error)
 
-// admit validates records once the budget has room for their decoder. If it makes a new batch,
-// p.rebuilt holds the memory reservation for that batch.
-func (p *produce) admit(records []byte, admit admitFunc) (batch.Admitted, error) {
+// validateWithinBudget validates records once the budget has room for their decoder. If it makes a
+// new batch, p.rebuilt holds the memory reservation for that batch.
+func (p *produce) validateWithinBudget(records []byte, admit admitFunc) (batch.Admitted, error) {
 	budget := p.call.Memory()
 	p.rules.MaxRecordBytes = max(budget.RecordBytes, p.rules.MaxBytes)
 	need := batch.AdmitBytes(records, &p.rules)
@@ -29,7 +29,7 @@ func (p *produce) admit(records []byte, admit admitFunc) (batch.Admitted, error)
 	}
 	var ok bool
 	if p.rebuilt, ok = budget.Validation.Try(need); ok {
-		return p.admitReserved(records, admit)
+		return p.validateInReservedMemory(records, admit)
 	}
 	p.wakes.Fire() // the request's earlier batches need not wait
 	limit := p.rules.MaxDecompressedBytes
@@ -38,25 +38,27 @@ func (p *produce) admit(records []byte, admit admitFunc) (batch.Admitted, error)
 		if lowered {
 			p.rules.MaxDecompressedBytes = smallDecompressedBytes
 		}
-		a, err := p.admitWaiting(budget.SmallValidation, records, admit)
+		a, err := p.waitForMemoryAndValidate(budget.SmallValidation, records, admit)
 		if _, invalid := errors.AsType[*batch.InvalidError](err); !invalid || !lowered {
 			return a, err
 		}
 		p.rules.MaxDecompressedBytes = limit
 	}
-	return p.admitWaiting(budget.Validation, records, admit)
+	return p.waitForMemoryAndValidate(budget.Validation, records, admit)
 }
 
-func (p *produce) admitWaiting(pool *memory.Pool, records []byte, admit admitFunc) (a batch.Admitted, err error) {
+func (p *produce) waitForMemoryAndValidate(
+	pool *memory.Pool, records []byte, admit admitFunc,
+) (a batch.Admitted, err error) {
 	if p.rebuilt, err = pool.WaitToWork(p.call.Ctx(), batch.AdmitBytes(records, &p.rules), len(records)); err != nil {
 		return a, errTimedOut // the connection or the broker has ended; a client may retry
 	}
-	return p.admitReserved(records, admit)
+	return p.validateInReservedMemory(records, admit)
 }
 
-// admitReserved validates records within reserved memory. It releases the decoder's memory before
-// the append, which may wait.
-func (p *produce) admitReserved(records []byte, admit admitFunc) (batch.Admitted, error) {
+// validateInReservedMemory validates records within reserved memory. It releases the decoder's
+// memory before the append, which may wait.
+func (p *produce) validateInReservedMemory(records []byte, admit admitFunc) (batch.Admitted, error) {
 	a, err := admit(records, &p.rules)
 	if a.Rebuilt {
 		p.rebuilt.Shrink(cap(a.Batch))

@@ -76,7 +76,7 @@ func (p *produce) validateRecords(r *protocol.ProduceRequest, part *replica.Part
 func (p *produce) validateMessageSet(part *replica.Partition, records []byte) (batch.Admitted, error) {
 	a, err := p.admitWithSchemas(part, records, batch.AdmitLegacy)
 	if err == nil && a.Rebuilt {
-		p.api.metrics.produceConversions(records)
+		p.api.metrics.countProduceConversion(records)
 	}
 	return a, err
 }

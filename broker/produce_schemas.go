@@ -8,26 +8,26 @@ import (
 	"github.com/karstlog/karst/schema/registry/validation"
 )
 
-// admitWithSchemas is admit for a topic that validates schemas. If this broker's copy of the
-// registry may be out of date, it first catches up, holding no lock and no memory for a decoder. If
-// a record needs more memory than was reserved, the validation likewise starts again, with a larger
-// reservation.
+// admitWithSchemas is validateWithinBudget for a topic that validates schemas. If this broker's
+// copy of the registry may be out of date, it first catches up, holding no lock and no memory for a
+// decoder. If a record needs more memory than was reserved, the validation likewise starts again,
+// with a larger reservation.
 func (p *produce) admitWithSchemas(part *replica.Partition, records []byte, admit admitFunc) (batch.Admitted, error) {
 	rules := &part.Settings().Topic.Schemas
 	if !rules.Key.Validate && !rules.Value.Validate {
-		return p.admit(records, admit)
+		return p.validateWithinBudget(records, admit)
 	}
 	check := validation.New(p.api.schemas, part.Topic(), rules)
 	p.rules.Check = check
-	before := p.rules // admit may lower a limit
-	a, err := p.admit(records, admit)
+	before := p.rules // the validation may lower a limit
+	a, err := p.validateWithinBudget(records, admit)
 	for errors.Is(err, batch.ErrUndecided) {
 		p.wakes.Fire() // the request's earlier batches need not wait
 		if !check.CatchUp(p.call.Ctx()) {
 			break
 		}
 		p.rules = before
-		a, err = p.admit(records, admit)
+		a, err = p.validateWithinBudget(records, admit)
 	}
 	return a, err
 }

@@ -21,7 +21,7 @@ const maxTxnChecks = 3
 
 // txnCheck is the verification of a partition in which a batch starts a transaction.
 type txnCheck struct {
-	gate     txnGate
+	gate     txnVerifier
 	id       string // transactional id
 	part     *replica.Partition
 	producer txn.Producer
@@ -29,7 +29,7 @@ type txnCheck struct {
 	err      error
 }
 
-func (a *txnCheck) at() metadata.TxnPartition {
+func (a *txnCheck) txnPartition() metadata.TxnPartition {
 	return metadata.TxnPartition{Topic: a.part.TopicID(), Partition: a.part.Index()}
 }
 
@@ -71,7 +71,7 @@ func producerOf(records []byte) txn.Producer {
 // addTxnCheck queues a check with the partition's guard, unless the transaction is already open there.
 func (p *produce) addTxnCheck(a txnCheck) {
 	a.guard, a.err = a.part.TxnGuard(a.producer.ID)
-	if a.err == nil && a.gate.isOpen(a.id, a.producer, a.at(), a.guard) {
+	if a.err == nil && a.gate.isOpen(a.id, a.producer, a.txnPartition(), a.guard) {
 		return
 	}
 	p.txnChecks = append(p.txnChecks, a)
@@ -93,7 +93,7 @@ func (p *produce) verifyProducer(r *protocol.ProduceRequest, list []txnCheck) {
 	var at []metadata.TxnPartition
 	for i := range list {
 		if list[i].err == nil {
-			at = append(at, list[i].at())
+			at = append(at, list[i].txnPartition())
 		}
 	}
 	if len(at) == 0 {
@@ -124,8 +124,8 @@ func (p *produce) reverifyTxn(r *protocol.ProduceRequest, part *replica.Partitio
 	p.runTxnChecks(r, p.txnChecks[n:])
 }
 
-// guardOf returns the result of a partition's verification, or nil if none was needed.
-func (p *produce) guardOf(part *replica.Partition) (*producer.TxnGuard, error) {
+// txnGuardOf returns the result of a partition's verification, or nil if none was needed.
+func (p *produce) txnGuardOf(part *replica.Partition) (*producer.TxnGuard, error) {
 	for i := range p.txnChecks {
 		if a := &p.txnChecks[i]; a.part == part {
 			return &a.guard, a.err

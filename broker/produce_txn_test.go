@@ -34,17 +34,17 @@ func TestAskingAgainForgetsNoOtherPartition(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := &produce{}
-	gate := txnGate{txns: txncoordinator.New(txncoordinator.Options{Quorum: fixedQuorum{im: r.im}, Set: r.set})}
+	gate := txnVerifier{txns: txncoordinator.New(txncoordinator.Options{Quorum: fixedQuorum{im: r.im}, Set: r.set})}
 	for _, part := range parts {
 		p.txnChecks = append(p.txnChecks, txnCheck{
 			gate: gate, part: part, producer: txn.Producer{ID: 7}, guard: producer.TxnGuard{Epoch: -1, First: -1, Marker: 3},
 		})
 	}
 	p.reverifyTxn(nil, parts[0], txn.Producer{ID: 7})
-	if g, err := p.guardOf(parts[0]); g != nil || err != nil {
+	if g, err := p.txnGuardOf(parts[0]); g != nil || err != nil {
 		t.Errorf("the transaction is open, and yet: %+v, %v", g, err)
 	}
-	if g, err := p.guardOf(parts[1]); err != nil || g == nil || g.Marker != 3 {
+	if g, err := p.txnGuardOf(parts[1]); err != nil || g == nil || g.Marker != 3 {
 		t.Errorf("the other partition's guard is %+v, %v", g, err)
 	}
 }

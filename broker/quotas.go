@@ -38,7 +38,7 @@ type Quotas struct {
 	limiter         *quota.Limiter
 	connectionRates atomic.Pointer[map[string]int32]
 	throttled       *prometheus.CounterVec
-	replays         *replays
+	replays         *replayQuota
 
 	index    atomic.Pointer[quotaIndex]
 	indexing sync.Mutex
@@ -56,7 +56,7 @@ func NewQuotas(c config.Quotas, state func() *metadata.Security, r prometheus.Re
 	}, []string{"quota"})}
 	q.index.Store(&quotaIndex{rules: quota.NewRules(nil)})
 	q.SetConnectionRates(c.ConnectionRates)
-	q.replays = newReplays()
+	q.replays = newReplayQuota()
 	r.MustRegister(q.throttled, q.replays.throttled)
 	return q
 }
@@ -80,10 +80,10 @@ func (q *Quotas) rules() *quota.Rules {
 	return q.index.Load().rules
 }
 
-func (q *Quotas) unused() bool { return q == nil || q.state().Quotas.Len() == 0 }
+func (q *Quotas) hasNoClientQuotas() bool { return q == nil || q.state().Quotas.Len() == 0 }
 
 func (q *Quotas) limit(c *protocol.Call, k quota.Kind) (quota.Limit, bool) {
-	if q.unused() {
+	if q.hasNoClientQuotas() {
 		return quota.Limit{}, false
 	}
 	return q.rules().ForClient(k, strings.TrimPrefix(c.Identity().Principal, "User:"), c.ClientID())
@@ -107,20 +107,20 @@ func (q *Quotas) throttle(c *protocol.Call, k quota.Kind, d time.Duration) {
 
 // Admit refuses a connection over its address's quota, and delays one over the rate of its listener or of the broker.
 func (q *Quotas) Admit(ctx context.Context, listener string, host netip.Addr) bool {
-	if limit, ok := q.rules().ForHost(host); ok && !q.admit(ctx, limit, 0) {
+	if limit, ok := q.rules().ForHost(host); ok && !q.admitConnection(ctx, limit, 0) {
 		return false
 	}
 	for _, name := range [...]string{listener, ""} {
 		// With a rate of 0 Kafka still admits one connection a second.
 		rate, ok := (*q.connectionRates.Load())[name]
-		if ok && !q.admit(ctx, quota.ForListener(name, float64(max(rate, 1))), maxAdmissionDelay) {
+		if ok && !q.admitConnection(ctx, quota.ForListener(name, float64(max(rate, 1))), maxAdmissionDelay) {
 			return false
 		}
 	}
 	return true
 }
 
-func (q *Quotas) admit(ctx context.Context, limit quota.Limit, maxWait time.Duration) bool {
+func (q *Quotas) admitConnection(ctx context.Context, limit quota.Limit, maxWait time.Duration) bool {
 	now := time.Now()
 	delay := q.limiter.Charge(now, limit, 1)
 	if delay == 0 {
@@ -137,7 +137,7 @@ func (q *Quotas) admit(ctx context.Context, limit quota.Limit, maxWait time.Dura
 
 // Begin charges the bytes of a Produce, whatever its outcome, and throttles a client that has used up its handler time.
 func (q *Quotas) Begin(c *protocol.Call) (timed bool) {
-	if q.unused() {
+	if q.hasNoClientQuotas() {
 		return false
 	}
 	switch kmsg.Key(c.Key()) {
@@ -174,12 +174,14 @@ func (q *Quotas) fetchAllowance(c *protocol.Call, maxBytes int) (allowed int, th
 	return min(allowed, maxBytes), delay > 0
 }
 
-// fetched charges the record bytes of a fetch response.
-func (q *Quotas) fetched(c *protocol.Call, bytes int) { q.charge(c, quota.Fetch, float64(bytes)) }
+// chargeFetchedBytes charges the record bytes of a fetch response.
+func (q *Quotas) chargeFetchedBytes(c *protocol.Call, bytes int) {
+	q.charge(c, quota.Fetch, float64(bytes))
+}
 
-// mutations applies controller_mutation_rate to one request (KIP-599). Partitions are reserved before the change, so that
-// concurrent requests see each other, and refunded if it fails.
-type mutations struct {
+// mutationQuota applies controller_mutation_rate to one request (KIP-599). Partitions are reserved
+// before the change, so that concurrent requests see each other, and refunded if it fails.
+type mutationQuota struct {
 	quotas   *Quotas
 	call     *protocol.Call
 	strict   bool // the version can report a refusal; older ones are served and then throttled
@@ -187,16 +189,16 @@ type mutations struct {
 	reserved map[string]float64 // by topic
 }
 
-func (q *Quotas) mutations(c *protocol.Call, strictFrom int16, validateOnly bool) *mutations {
+func (q *Quotas) mutations(c *protocol.Call, strictFrom int16, validateOnly bool) *mutationQuota {
 	if validateOnly {
 		q = nil
 	}
-	return &mutations{quotas: q, call: c, strict: c.Version() >= strictFrom, reserved: map[string]float64{}}
+	return &mutationQuota{quotas: q, call: c, strict: c.Version() >= strictFrom, reserved: map[string]float64{}}
 }
 
 // reserve charges the partitions of one topic's change. It admits a change of any size while some
 // budget is left.
-func (m *mutations) reserve(topic string, partitions int) error {
+func (m *mutationQuota) reserve(topic string, partitions int) error {
 	delay, applies := m.quotas.charge(m.call, quota.Mutation, 0)
 	switch {
 	case !applies || partitions <= 0:
@@ -210,8 +212,9 @@ func (m *mutations) reserve(topic string, partitions int) error {
 	return nil
 }
 
-// settle records the outcome of a topic's change. If it succeeded, its partitions stay charged.
-func (m *mutations) settle(topic string, err error) {
+// recordOutcome records the outcome of a topic's change. If it succeeded, its partitions stay
+// charged.
+func (m *mutationQuota) recordOutcome(topic string, err error) {
 	if err == nil {
 		delete(m.reserved, topic)
 	}
@@ -219,7 +222,7 @@ func (m *mutations) settle(topic string, err error) {
 
 // finish refunds the partitions of the changes that did not succeed, and sets the throttle time.
 // Call it before the reply.
-func (m *mutations) finish() {
+func (m *mutationQuota) finish() {
 	var refund float64
 	for _, partitions := range m.reserved {
 		refund += partitions
@@ -230,7 +233,8 @@ func (m *mutations) finish() {
 	}
 }
 
-// autoCreate charges a topic that Metadata or a streams heartbeat creates, and returns false if the budget is used up.
-func (q *Quotas) autoCreate(c *protocol.Call, partitions int32) bool {
+// chargeAutoCreate charges a topic that Metadata or a streams heartbeat creates, and returns false
+// if the budget is used up.
+func (q *Quotas) chargeAutoCreate(c *protocol.Call, partitions int32) bool {
 	return q.mutations(c, 0, false).reserve("", int(partitions)) == nil
 }

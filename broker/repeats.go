@@ -4,11 +4,11 @@ package broker
 // than once.
 const repeatBytes = 1 << 20
 
-// repeats limits the response to a request that names one resource many times. Kafka answers each
-// mention, so a name of a few bytes multiplies all that is stored under it. Karst does the same up
-// to repeatBytes, and then omits resources that the response already has. First mentions are always
-// answered, since the cluster's own size bounds them. The zero value is ready to use.
-type repeats[K comparable] struct {
+// repeatLimiter limits the response to a request that names one resource many times. Kafka answers
+// each mention, so a name of a few bytes multiplies all that is stored under it. Karst does the
+// same up to repeatBytes, and then omits resources that the response already has. First mentions
+// are always answered, since the cluster's own size bounds them. The zero value is ready to use.
+type repeatLimiter[K comparable] struct {
 	seen  map[K]struct{}
 	again bool // the last key was a repeat
 	spent int
@@ -16,7 +16,7 @@ type repeats[K comparable] struct {
 
 // omit reports whether to leave the resource key out of the response, because it is a repeat beyond
 // the limit.
-func (r *repeats[K]) omit(key K) bool {
+func (r *repeatLimiter[K]) omit(key K) bool {
 	if _, r.again = r.seen[key]; !r.again {
 		if r.seen == nil {
 			r.seen = map[K]struct{}{}
@@ -26,9 +26,9 @@ func (r *repeats[K]) omit(key K) bool {
 	return r.again && r.spent >= repeatBytes
 }
 
-// answered counts the size of the answer about the last key: its rows, and the bytes of their
-// texts.
-func (r *repeats[K]) answered(rows, bytes int) {
+// countAnswerSize counts the size of the answer about the last key: its rows, and the bytes of
+// their texts.
+func (r *repeatLimiter[K]) countAnswerSize(rows, bytes int) {
 	const rowBytes = 128
 	if r.again {
 		r.spent += (1+rows)*rowBytes + bytes

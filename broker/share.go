@@ -54,8 +54,9 @@ const (
 	codeShareSessionLimit  int16 = 133
 )
 
-// admit checks the caller's permission on a group, and that the cluster serves share groups.
-func (h *shareAPI) admit(c *protocol.Call, op acl.Operation, id string) error {
+// authorizeShareGroup checks the caller's permission on a group, and that the cluster serves share
+// groups.
+func (h *shareAPI) authorizeShareGroup(c *protocol.Call, op acl.Operation, id string) error {
 	if err := h.guard.check(c, op, acl.Group, id); err != nil {
 		return err
 	}
@@ -72,10 +73,10 @@ func (h *groupAPI) checkShareLevel() error {
 	return checkGroupLevel(h.admin, "a share group")
 }
 
-// use records in the metadata that the cluster uses share groups, which keeps brokers of older
-// releases out. Call it before writing the first record of a share group.
-func (h *shareAPI) use(c *protocol.Call) error {
-	return h.useGroupType(c, metadata.ShareGroups, "", &group.KindRequest{Create: true})
+// recordShareGroupsInUse records in the metadata that the cluster uses share groups, which keeps
+// brokers of older releases out. Call it before writing the first record of a share group.
+func (h *shareAPI) recordShareGroupsInUse(c *protocol.Call) error {
+	return h.recordGroupTypeInUse(c, metadata.ShareGroups, "", &group.KindRequest{Create: true})
 }
 
 // deleteGroup deletes a group of any type. A share group's states go first.
@@ -83,12 +84,12 @@ func (h *groupAPI) deleteGroup(c *protocol.Call, id string, done coordinator.Don
 	var kind group.Type
 	switch err := h.groups.View(id, func(g *group.Group) { kind = g.Type() }); {
 	case err != nil:
-		h.ensureTopic()
+		h.ensureOffsetsTopic()
 		done(nil, err)
 	case kind == group.Share:
 		done(nil, h.share.Admin.DeleteGroup(c.Ctx(), id))
 	default:
-		h.call(id, &group.Delete{}, done)
+		h.sendToCoordinator(id, &group.Delete{}, done)
 	}
 }
 
@@ -118,7 +119,7 @@ func (r *stateRequest) add(topic [16]byte, partition int32, args share.State) {
 
 // applyState runs the operations. Each call of next returns one result, in order.
 func (h *shareAPI) applyState(c *protocol.Call, r stateRequest) (next func() (share.State, error)) {
-	refusal := h.guard.cluster(c, acl.ClusterAction)
+	refusal := h.guard.checkCluster(c, acl.ClusterAction)
 	switch {
 	case refusal != nil:
 	case r.group == "" || len(r.group) > maxName:
@@ -127,7 +128,7 @@ func (h *shareAPI) applyState(c *protocol.Call, r stateRequest) (next func() (sh
 		refusal = h.checkShareLevel()
 	}
 	if refusal == nil && r.kind == share.OpInitialize {
-		refusal = h.use(c)
+		refusal = h.recordShareGroupsInUse(c)
 	}
 	im, errs := h.set.Image(), make([]error, len(r.ops))
 	var valid []share.Op

@@ -35,12 +35,12 @@ func streamsHeartbeat(c *protocol.Call, req *kmsg.StreamsGroupHeartbeatRequest) 
 		return streams.Pair{Key: t.Key, Value: t.Value}
 	}
 	h := &streams.Heartbeat{
-		Caller: roster.Caller{MemberID: req.MemberID, InstanceID: text(req.InstanceID), Epoch: req.MemberEpoch},
+		Caller: roster.Caller{MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Epoch: req.MemberEpoch},
 		Client: streams.Client{
-			ProcessID: text(req.ProcessID), Tags: convertAll(req.ClientTags, tag),
+			ProcessID: orEmpty(req.ProcessID), Tags: convertAll(req.ClientTags, tag),
 			Offsets: convertAll(req.TaskOffsets, offset), EndOffsets: convertAll(req.TaskEndOffsets, offset),
 		},
-		RackID: text(req.RackID), ClientID: c.ClientID(), ClientHost: clientHost(c),
+		RackID: orEmpty(req.RackID), ClientID: c.ClientID(), ClientHost: clientHost(c),
 		RebalanceTimeout: millis(req.RebalanceTimeoutMillis), Shutdown: req.ShutdownApplication,
 	}
 	if e := req.UserEndpoint; e != nil {

@@ -29,7 +29,7 @@ type txnAPI struct {
 	set    *replica.Set
 	groups *coordinator.Coordinator
 	conf   config.Transactions
-	verify *atomic.Bool // shared with txnGate.verify
+	verify *atomic.Bool // shared with txnVerifier.verify
 	ensure func()       // starts creating __consumer_offsets
 
 	logger   *slog.Logger
@@ -86,14 +86,14 @@ func partitionsOf(im *metadata.Image, topic string, partitions []int32) ([]metad
 	out, errs := make([]metadata.TxnPartition, len(partitions)), make([]error, len(partitions))
 	for i, p := range partitions {
 		var id uuid.UUID
-		id, errs[i] = known(im, topic, p)
+		id, errs[i] = topicIDOfPartition(im, topic, p)
 		out[i] = metadata.TxnPartition{Topic: id, Partition: p}
 	}
 	return out, errs
 }
 
-// txnGate verifies the transaction of a batch on the partition's leader, before the append.
-type txnGate struct {
+// txnVerifier verifies the transaction of a batch on the partition's leader, before the append.
+type txnVerifier struct {
 	txns   *txncoordinator.Coordinator
 	verify *atomic.Bool // transaction.partition.verification.enable
 }
@@ -102,7 +102,7 @@ type txnGate struct {
 // are added to it (transaction version 2), else they must be in it. It then ends the producer's
 // earlier transactions in those partitions, if their markers were lost in a power failure. Each
 // result is nil or an error of package txn or its coordinator.
-func (g txnGate) addOrVerify(ctx context.Context, id string, p txn.Producer, at []metadata.TxnPartition, begin bool) []error {
+func (g txnVerifier) addOrVerify(ctx context.Context, id string, p txn.Producer, at []metadata.TxnPartition, begin bool) []error {
 	errs := make([]error, len(at))
 	switch {
 	case begin:
@@ -120,7 +120,7 @@ func (g txnGate) addOrVerify(ctx context.Context, id string, p txn.Producer, at 
 
 // isOpen reports whether the log already has the producer's current transaction open, so that no
 // verification is needed. The guard was taken before the call.
-func (g txnGate) isOpen(id string, p txn.Producer, at metadata.TxnPartition, guard producer.TxnGuard) bool {
+func (g txnVerifier) isOpen(id string, p txn.Producer, at metadata.TxnPartition, guard producer.TxnGuard) bool {
 	return guard.First >= 0 && guard.Epoch == p.Epoch && g.txns.Continues(id, p, at, guard)
 }
 

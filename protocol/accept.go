@@ -31,7 +31,7 @@ func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) err
 		switch {
 		case err == nil:
 			failures = 0
-			if c := s.enter(ctx, l, nc); c != nil {
+			if c := s.admitWithLoginSlot(ctx, l, nc); c != nil {
 				g.Go(c.run)
 			}
 		case ctx.Err() != nil:
@@ -53,7 +53,7 @@ func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) err
 func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 	ip := addrPort(nc.RemoteAddr()).Addr()
 	s.mu.Lock()
-	reached := s.limitLocked(l, ip)
+	reached := s.reachedLimitLocked(l, ip)
 	if reached == noLimit && ctx.Err() == nil {
 		c := newConn(ctx, s, l, nc)
 		s.mu.conns[c] = struct{}{}
@@ -63,7 +63,7 @@ func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 			s.mu.limited++
 		}
 		s.mu.Unlock()
-		s.tune(nc)
+		s.setSocketOptions(nc)
 		l.metrics.accepted.Inc()
 		l.metrics.open.Inc()
 		return c
@@ -91,8 +91,8 @@ const (
 	addressLimit
 )
 
-// limitLocked says which limit is reached.
-func (s *Server) limitLocked(l *listener, ip netip.Addr) connectionLimit {
+// reachedLimitLocked says which limit is reached.
+func (s *Server) reachedLimitLocked(l *listener, ip netip.Addr) connectionLimit {
 	limit, ok := s.opts.ConnectionsPerIP[ip]
 	if !ok {
 		limit = s.opts.MaxConnectionsPerIP
@@ -110,8 +110,8 @@ func (s *Server) limitLocked(l *listener, ip netip.Addr) connectionLimit {
 	return noLimit
 }
 
-// tune sets the socket's options. TCP_NODELAY is Go's default.
-func (s *Server) tune(nc net.Conn) {
+// setSocketOptions sets the socket's options. TCP_NODELAY is Go's default.
+func (s *Server) setSocketOptions(nc net.Conn) {
 	tcp, ok := nc.(*net.TCPConn)
 	if !ok {
 		return
@@ -124,8 +124,8 @@ func (s *Server) tune(nc net.Conn) {
 	}
 }
 
-// forget unregisters a closed connection.
-func (s *Server) forget(c *conn, reason error) {
+// unregisterConn unregisters a closed connection.
+func (s *Server) unregisterConn(c *conn, reason error) {
 	ip := c.info.Load().Remote.Addr()
 	s.mu.Lock()
 	delete(s.mu.conns, c)
@@ -138,7 +138,7 @@ func (s *Server) forget(c *conn, reason error) {
 	}
 	s.mu.Unlock()
 	c.l.metrics.open.Dec()
-	s.metrics.ended.WithLabelValues(endLabel(reason)).Inc()
+	s.metrics.ended.WithLabelValues(closeReasonLabel(reason)).Inc()
 	info := c.info.Load()
 	s.log.Debug("connection ended", "listener", c.l.Name, "remote", info.Remote, "client", info.ClientName, "err", reason)
 }
@@ -153,8 +153,9 @@ func (s *Server) connections() []*conn {
 // now is the time since the server was made; never zero.
 func (s *Server) now() time.Duration { return max(1, time.Since(s.started)) }
 
-// watch ends connections whose peer has stalled or is gone. It enforces the timeouts of all connections.
-func (s *Server) watch(ctx context.Context) {
+// enforceTimeouts ends connections whose peer has stalled or is gone. It enforces the timeouts of
+// all connections.
+func (s *Server) enforceTimeouts(ctx context.Context) {
 	interval := min(max(min(s.opts.IdleTimeout, s.opts.StallTimeout)/8, 5*time.Millisecond), time.Second)
 	t := time.NewTicker(interval)
 	defer t.Stop()
@@ -165,10 +166,10 @@ func (s *Server) watch(ctx context.Context) {
 		case <-t.C:
 		}
 		allow := s.opts.timeouts(s.buffers.Waiting() > 0)
-		s.shed()
+		s.closeSlowReaders()
 		now := s.now()
 		for _, c := range s.connections() {
-			c.check(now, allow)
+			c.closeIfTimedOutOrGone(now, allow)
 		}
 	}
 }

@@ -52,8 +52,8 @@ func RouteNew[R kmsg.Request](key, minVersion, maxVersion int16, newRequest func
 	}}
 }
 
-// entry is an API in the server's table, with values that are computed once.
-type entry struct {
+// apiEntry is an API in the server's table, with values that are computed once.
+type apiEntry struct {
 	API
 	name     string
 	shapes   []string // the request body's layout by version (see shape.go); nil if unknown
@@ -61,31 +61,31 @@ type entry struct {
 	metrics  *apiMetrics
 }
 
-// table finds an API by its key. Kafka's keys are below 128 and index an array. The few private
+// apiTable finds an API by its key. Kafka's keys are below 128 and index an array. The few private
 // keys are in a short list.
-type table struct {
-	low     [128]*entry
-	private []*entry // keys of 10000 and more, by key
-	sorted  []*entry // all, by key, with ApiVersions
+type apiTable struct {
+	low     [128]*apiEntry
+	private []*apiEntry // keys of 10000 and more, by key
+	sorted  []*apiEntry // all, by key, with ApiVersions
 }
 
 // firstPrivateKey is the first of the keys that Apache Kafka will never use. They are listed to kctl only.
 const firstPrivateKey = 10000
 
-func newTable(apis []API) (*table, error) {
-	t := &table{}
+func newTable(apis []API) (*apiTable, error) {
+	t := &apiTable{}
 	for _, a := range apis {
-		e := &entry{API: a, name: kmsg.NameForKey(a.Key), flexible: a.firstFlexible()}
-		e.shapes = shapesOf(a.Key, a.Max)
+		e := &apiEntry{API: a, name: kmsg.NameForKey(a.Key), flexible: a.firstFlexibleVersion()}
+		e.shapes = requestLayoutsOf(a.Key, a.Max)
 		if err := t.add(e); err != nil {
 			return nil, err
 		}
 	}
-	slices.SortFunc(t.sorted, func(a, b *entry) int { return int(a.Key) - int(b.Key) })
+	slices.SortFunc(t.sorted, func(a, b *apiEntry) int { return int(a.Key) - int(b.Key) })
 	return t, nil
 }
 
-func (t *table) add(e *entry) error {
+func (t *apiTable) add(e *apiEntry) error {
 	switch {
 	case e.Key < 0 || e.Min < 0 || e.Max < e.Min || e.Serve == nil:
 		return fmt.Errorf("protocol: api %d versions %d-%d cannot be served", e.Key, e.Min, e.Max)
@@ -106,7 +106,7 @@ func (t *table) add(e *entry) error {
 }
 
 // find returns nil for a key that is not served.
-func (t *table) find(key int16) *entry {
+func (t *apiTable) find(key int16) *apiEntry {
 	if key >= 0 && int(key) < len(t.low) {
 		return t.low[key]
 	}
@@ -118,8 +118,9 @@ func (t *table) find(key int16) *entry {
 	return nil
 }
 
-// firstFlexible returns the first version with tagged fields (KIP-482), according to kmsg. Private keys always have them.
-func (a API) firstFlexible() int16 {
+// firstFlexibleVersion returns the first version with tagged fields (KIP-482), according to kmsg.
+// Private keys always have them.
+func (a API) firstFlexibleVersion() int16 {
 	req := kmsg.RequestForKey(a.Key)
 	if req == nil {
 		return 0

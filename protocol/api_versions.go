@@ -53,7 +53,8 @@ func (s *Server) serveAPIVersions(c *Call, req *kmsg.ApiVersionsRequest) {
 
 // checkClient returns the error code for an invalid request, or 0.
 func (s *Server) checkClient(c *Call, req *kmsg.ApiVersionsRequest) int16 {
-	if req.Version >= 3 && !(softwareName(req.ClientSoftwareName) && softwareName(req.ClientSoftwareVersion)) {
+	if req.Version >= 3 &&
+		!(isValidSoftwareName(req.ClientSoftwareName) && isValidSoftwareName(req.ClientSoftwareVersion)) {
 		return codeInvalidRequest
 	}
 	if req.Version < 5 || (req.ClusterID == nil && req.NodeID == -1) {
@@ -75,9 +76,9 @@ func (s *Server) clusterID() string {
 	return s.opts.ClusterID()
 }
 
-// softwareName reports whether a client's name or version is valid under KIP-511: letters, digits, dots and dashes, the last
-// two not at the ends.
-func softwareName(name string) bool {
+// isValidSoftwareName reports whether a client's name or version is valid under KIP-511: letters,
+// digits, dots and dashes, the last two not at the ends.
+func isValidSoftwareName(name string) bool {
 	for i := range len(name) {
 		switch ch := name[i]; {
 		case ch >= 'a' && ch <= 'z', ch >= 'A' && ch <= 'Z', ch >= '0' && ch <= '9':
@@ -92,12 +93,13 @@ func softwareName(name string) bool {
 // setClientSoftware stores the client's software name and version on the connection.
 func (c *Call) setClientSoftware(name, version string) {
 	info := *c.conn.info.Load()
-	info.ClientName, info.ClientVersion = shortened(name), shortened(version)
+	info.ClientName, info.ClientVersion = truncatedCopy(name), truncatedCopy(version)
 	c.conn.info.Store(&info)
 }
 
-// shortened returns a copy of a name's start, so that a connection does not keep a whole request.
-func shortened(name string) string { return strings.Clone(name[:min(len(name), maxInternedBytes)]) }
+// truncatedCopy returns a copy of a name's start, so that a connection does not keep a whole
+// request.
+func truncatedCopy(name string) string { return strings.Clone(name[:min(len(name), maxInternedBytes)]) }
 
 // The features whose APIs are listed only while they are finalized. Clients choose their group protocol by the list.
 const (
@@ -106,8 +108,8 @@ const (
 	FeatureStreamsGroups  = "streams.version"
 )
 
-// offers reports whether the feature that an API belongs to, if any, is finalized.
-func (f Features) offers(key int16) bool {
+// enablesAPI reports whether the feature that an API belongs to, if any, is finalized.
+func (f Features) enablesAPI(key int16) bool {
 	var name string
 	switch key {
 	case 68, 69:
@@ -127,14 +129,14 @@ func (f Features) offers(key int16) bool {
 func (s *Server) listAPIs(resp *kmsg.ApiVersionsResponse, req *kmsg.ApiVersionsRequest, features Features) {
 	private := req.Version >= 3 && req.ClientSoftwareName == privateClient
 	for _, e := range s.table.sorted {
-		if e.Key >= firstPrivateKey && !private || !features.offers(e.Key) {
+		if e.Key >= firstPrivateKey && !private || !features.enablesAPI(e.Key) {
 			continue
 		}
-		resp.ApiKeys = append(resp.ApiKeys, e.listed())
+		resp.ApiKeys = append(resp.ApiKeys, e.versionRange())
 	}
 }
 
-func (e *entry) listed() kmsg.ApiVersionsResponseApiKey {
+func (e *apiEntry) versionRange() kmsg.ApiVersionsResponseApiKey {
 	k := kmsg.NewApiVersionsResponseApiKey()
 	k.ApiKey, k.MinVersion, k.MaxVersion = e.Key, e.Min, e.Max
 	return k
@@ -165,9 +167,9 @@ func listFeatures(resp *kmsg.ApiVersionsResponse, version int16, all Features) {
 
 // newVersionFallback builds the handler for ApiVersions requests that are too new. It responds in version 0 with the supported
 // range of ApiVersions, so that the client retries with one of those (KIP-511).
-func (s *Server) newVersionFallback() *entry {
+func (s *Server) newVersionFallback() *apiEntry {
 	e := *s.table.find(keyAPIVersions)
-	own := e.listed()
+	own := e.versionRange()
 	e.Serve = func(c *Call) {
 		c.ReleaseBody()
 		resp := kmsg.NewPtrApiVersionsResponse()

@@ -39,14 +39,15 @@ func newBacklog(pools *memory.Connections) backlog {
 	}
 }
 
-// park charges the connection for a call whose handler has returned without answering it.
-func (b *backlog) park(c *Call) {
+// chargeWaitingCall charges the connection for a call whose handler has returned without answering
+// it.
+func (b *backlog) chargeWaitingCall(c *Call) {
 	c.charged = callBytes + len(c.clientID) + c.holds
 	b.calls.Add(c.charged)
 }
 
-// answer replaces a call's charge as a waiting request with the charge for its response.
-func (b *backlog) answer(c *Call, now func() time.Duration) {
+// chargeResponse replaces a call's charge as a waiting request with the charge for its response.
+func (b *backlog) chargeResponse(c *Call, now func() time.Duration) {
 	b.calls.Add(-c.charged)
 	c.charged = responseBytes + len(c.clientID)
 	if c.out != nil {
@@ -59,8 +60,8 @@ func (b *backlog) answer(c *Call, now func() time.Duration) {
 	}
 }
 
-// short reports whether memory is so low that the connection must not add to its backlog.
-func (b *backlog) short() bool {
+// memoryIsLow reports whether memory is so low that the connection must not add to its backlog.
+func (b *backlog) memoryIsLow() bool {
 	return b.calls.Charged() > 0 && b.calls.Pool.Full() || b.responses.Charged() > 0 && !b.responses.Pool.Ample()
 }
 
@@ -70,30 +71,31 @@ func (c *Call) Memory() *memory.Budget { return c.conn.srv.opts.Memory }
 // Hold says that the handler keeps about n bytes until it answers. Call it within API.Serve.
 func (c *Call) Hold(n int) { c.holds += n }
 
-// unread returns the bytes charged for the connection's unsent responses, and since when they have
-// waited.
-func (r *replies) unread() (bytes int, since time.Duration) {
+// unreadBytes returns the bytes charged for the connection's unsent responses, and since when they
+// have waited.
+func (r *replies) unreadBytes() (bytes int, since time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.backlog.responses.Charged(), r.mu.backlog.since
 }
 
-// shed runs Server.shed, but only if this connection holds unread responses itself. Closing
-// hundreds of other connections takes long, and a client with a small request must not wait for
-// that.
-func (c *conn) shed() {
+// closeSlowReaders runs Server.closeSlowReaders, but only if this connection holds unread responses
+// itself. Closing hundreds of other connections takes long, and a client with a small request must
+// not wait for that.
+func (c *conn) closeSlowReaders() {
 	if !c.srv.memory.Responses.Full() {
 		return
 	}
-	if bytes, _ := c.replies.unread(); bytes > 0 {
-		c.srv.shed()
+	if bytes, _ := c.replies.unreadBytes(); bytes > 0 {
+		c.srv.closeSlowReaders()
 	}
 }
 
-// shed closes connections while unread responses take more than twice their pool. It spares the
-// newest, so that a response of any size can be sent alone. Other brokers are never closed.
-// Closing a socket waits for its reader, so shed must not be called from within a read.
-func (s *Server) shed() {
+// closeSlowReaders closes connections while unread responses take more than twice their pool. It
+// spares the newest, so that a response of any size can be sent alone. Other brokers are never
+// closed. Closing a socket waits for its reader, so closeSlowReaders must not be called from within
+// a read.
+func (s *Server) closeSlowReaders() {
 	pool := s.memory.Responses
 	if pool.Used() <= 2*pool.Size() || s.opts.Internal {
 		return
@@ -105,7 +107,7 @@ func (s *Server) shed() {
 	}
 	var holders []holder
 	for _, c := range s.connections() {
-		if bytes, since := c.replies.unread(); bytes > 0 {
+		if bytes, since := c.replies.unreadBytes(); bytes > 0 {
 			holders = append(holders, holder{c, bytes, since})
 		}
 	}

@@ -49,29 +49,30 @@ func newBuffers(r memory.Requests, poison bool) *buffers {
 	return &buffers{Requests: r, poison: poison}
 }
 
-// class returns the exponent of the smallest buffer size that holds n bytes.
-func class(n int) int { return max(minClass, bits.Len(uint(n-1))) }
+// sizeClass returns the exponent of the smallest buffer size that holds n bytes.
+func sizeClass(n int) int { return max(minClass, bits.Len(uint(n-1))) }
 
-// size returns the capacity of the buffer that is allocated for n bytes.
-func size(n int) int {
-	if c := class(n); c <= maxClass {
+// bufferCapacity returns the capacity of the buffer that is allocated for n bytes.
+func bufferCapacity(n int) int {
+	if c := sizeClass(n); c <= maxClass {
 		return 1 << c
 	}
 	const step = 1 << 20
 	return max(n, (n+step-1)&^(step-1)) // the sum may overflow
 }
 
-// try returns a buffer of n bytes or more, or nil when the pool has no room.
-func (p *buffers) try(from *memory.Pool, n int) *buffer {
-	reservation, ok := from.Try(size(n))
+// tryAllocate returns a buffer of n bytes or more, or nil when the pool has no room.
+func (p *buffers) tryAllocate(from *memory.Pool, n int) *buffer {
+	reservation, ok := from.Try(bufferCapacity(n))
 	if !ok {
 		return nil
 	}
 	return p.make(n, reservation)
 }
 
-// allowance returns the small buffer that a connection may have outside the budget, nil while it is in use.
-func (p *buffers) allowance(taken *atomic.Bool) *buffer {
+// unbudgetedBuffer returns the small buffer that a connection may have outside the budget, nil
+// while it is in use.
+func (p *buffers) unbudgetedBuffer(taken *atomic.Bool) *buffer {
 	if !taken.CompareAndSwap(false, true) {
 		return nil
 	}
@@ -83,8 +84,8 @@ func (p *buffers) allowance(taken *atomic.Bool) *buffer {
 // make returns a buffer of size(n) bytes, which takes over the memory reservation.
 func (p *buffers) make(n int, reservation memory.Claim) *buffer {
 	var b *buffer
-	if c := class(n); c > maxClass {
-		b = p.huge(size(n))
+	if c := sizeClass(n); c > maxClass {
+		b = p.allocateHuge(bufferCapacity(n))
 	} else if b, _ = p.pools[c].Get().(*buffer); b == nil {
 		b = &buffer{owner: p, bytes: make([]byte, 1<<c)}
 	}
@@ -93,7 +94,7 @@ func (p *buffers) make(n int, reservation memory.Claim) *buffer {
 	return b
 }
 
-func (p *buffers) huge(n int) *buffer {
+func (p *buffers) allocateHuge(n int) *buffer {
 	p.spares.Lock()
 	for i, spare := range p.spares.list {
 		if b := spare.Value(); b != nil && len(b.bytes) == n {
@@ -106,7 +107,7 @@ func (p *buffers) huge(n int) *buffer {
 	return &buffer{owner: p, bytes: memory.Allocate(n)}
 }
 
-func (p *buffers) spare(b *buffer) {
+func (p *buffers) keepAsSpare(b *buffer) {
 	p.spares.Lock()
 	defer p.spares.Unlock()
 	p.spares.list[p.spares.next] = weak.Make(b)
@@ -115,8 +116,9 @@ func (p *buffers) spare(b *buffer) {
 
 func (b *buffer) retain() { b.refs.Add(1) }
 
-// alone reports whether only the reader references the buffer. A true result stays true until the reader adds a reference.
-func (b *buffer) alone() bool { return b.refs.Load() == 1 }
+// hasSingleReference reports whether only the reader references the buffer. A true result stays
+// true until the reader adds a reference.
+func (b *buffer) hasSingleReference() bool { return b.refs.Load() == 1 }
 
 func (b *buffer) release() {
 	switch n := b.refs.Add(-1); {
@@ -132,10 +134,10 @@ func (b *buffer) release() {
 			b.bytes[i] = poison
 		}
 	}
-	if c := class(len(b.bytes)); c <= maxClass {
+	if c := sizeClass(len(b.bytes)); c <= maxClass {
 		p.pools[c].Put(b)
 	} else {
-		p.spare(b)
+		p.keepAsSpare(b)
 	}
 	if small != nil {
 		small.Store(false)

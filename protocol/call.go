@@ -15,7 +15,7 @@ import (
 // connection is gone is not an error: what the answer held is released.
 type Call struct {
 	conn           *conn
-	api            *entry
+	api            *apiEntry
 	version        int16
 	hasBigBodySlot bool // this call holds the server's one slot for decoding a big body
 	timed          bool // see Timed
@@ -117,19 +117,19 @@ func (c *Call) ReplyFetch(r *FetchResponse) {
 // ReplyParts answers with a body that the caller has encoded itself, and takes ownership of p. File
 // ranges are read and sent on a goroutine of the connection, never on the caller's.
 func (c *Call) ReplyParts(p *Parts) {
-	c.answer()
+	c.markAnswered()
 	c.conn.finish(c, p)
 }
 
 // NoReply ends a call that gets no answer: Produce with acks=0.
 func (c *Call) NoReply() {
-	c.answer()
+	c.markAnswered()
 	c.conn.finish(c, nil)
 }
 
 // Fail closes the connection instead of answering. Earlier responses are still sent if they are complete.
 func (c *Call) Fail(reason error) {
-	c.answer()
+	c.markAnswered()
 	c.conn.fail(c, reason)
 }
 
@@ -157,13 +157,15 @@ func (c *Call) ReleaseRequest() {
 	}
 }
 
-func (c *Call) answer() {
+func (c *Call) markAnswered() {
 	if c.answered.Swap(true) {
 		panic(fmt.Sprintf("protocol: %s call answered twice", c.api.name))
 	}
 	c.ReleaseRequest()
 }
 
-// answerTags reports whether the answer's header has tagged fields. ApiVersions' never has: the client that asks may not
-// know of them yet.
-func (c *Call) answerTags() bool { return c.version >= c.api.flexible && c.api.Key != keyAPIVersions }
+// responseHeaderHasTags reports whether the answer's header has tagged fields. ApiVersions' never
+// has: the client that asks may not know of them yet.
+func (c *Call) responseHeaderHasTags() bool {
+	return c.version >= c.api.flexible && c.api.Key != keyAPIVersions
+}

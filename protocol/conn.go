@@ -32,7 +32,7 @@ type conn struct {
 	ctx      context.Context // what Call.Ctx gives
 	cancel   context.CancelFunc
 	info     atomic.Pointer[ConnInfo]
-	frames   frames
+	frames   frameReader
 	replies  replies
 	activity activity
 	names    interner
@@ -62,7 +62,8 @@ func newConn(ctx context.Context, s *Server, l *listener, nc net.Conn) *conn {
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	c.info.Store(&ConnInfo{ID: s.nextID.Add(1), Listener: l.Name, Remote: addrPort(nc.RemoteAddr()), Local: addrPort(nc.LocalAddr())})
 	c.identity.Store(&Identity{Principal: Anonymous, Host: c.info.Load().Remote.Addr(), Listener: l.Name})
-	c.frames = frames{ctx: c.ctx, buffers: s.buffers, maxBytes: s.opts.MaxFrameBytes, idle: c.idle, busy: c.activity.work}
+	c.frames = frameReader{ctx: c.ctx, buffers: s.buffers, maxBytes: s.opts.MaxFrameBytes, idle: c.flushBeforeBlocking,
+		busy: c.activity.recordReaderResumed}
 	c.frames.open(nc)
 	c.names.account = memory.Account{Pool: s.memory.Buffers, Free: freeNameBytes}
 	c.replies.open(c)
@@ -73,7 +74,7 @@ func (r *replies) open(c *conn) {
 	r.writer = answerWriter{nc: c.nc, raw: c.frames.raw, buffers: c.srv.memory.Buffers}
 	r.activity, r.now, r.maxInFlight = &c.activity, c.srv.now, c.srv.opts.MaxInFlight
 	r.heavyQueue = c.srv.heavyQueue
-	r.metrics, r.shed, r.mu.backlog = c.srv.metrics, c.shed, newBacklog(c.srv.memory)
+	r.metrics, r.shed, r.mu.backlog = c.srv.metrics, c.closeSlowReaders, newBacklog(c.srv.memory)
 	r.wake, r.room = make(chan struct{}, 1), make(chan struct{}, 1)
 }
 
@@ -87,13 +88,13 @@ func addrPort(a net.Addr) netip.AddrPort {
 
 // run serves the connection until it ends.
 func (c *conn) run() {
-	c.activity.framed(c.srv.now())
+	c.activity.recordFrameComplete(c.srv.now())
 	reason := c.serve()
 	c.logTLSOnPlainListener(reason)
 	_ = c.replies.flush() // best effort; the first error remains the reason
 	c.end(reason)
 	c.late.Wait()
-	c.frames.drop()
+	c.frames.releaseBuffer()
 	c.names.forget()
 	c.loginSlot().Leave()
 }
@@ -105,7 +106,7 @@ func (c *conn) serve() (reason error) {
 		c.reset()
 		return errNotAdmitted
 	}
-	if err := c.secure(); err != nil {
+	if err := c.setUpTLSAndSASL(); err != nil {
 		return err
 	}
 	for heavy := false; ; {
@@ -114,8 +115,8 @@ func (c *conn) serve() (reason error) {
 			return err
 		}
 		if heavy {
-			c.frames.shrink()
-			c.srv.heavyQueue.pass()
+			c.frames.shrinkBuffer()
+			c.srv.heavyQueue.waitForTurn()
 		} else {
 			runtime.Gosched()
 		}
@@ -124,14 +125,14 @@ func (c *conn) serve() (reason error) {
 
 // serveTurn handles requests until the connection should yield the CPU. It reports whether the turn
 // was heavy: its requests or responses were large, or more requests are buffered. queued says that
-// the connection has just waited in the heavyQueue.
+// the connection has just waited in the cpuHeavyQueue.
 func (c *conn) serveTurn(queued bool) (heavy bool, err error) {
 	requests, bytes, flushed := 0, 0, 0
 	var crowdedAt time.Duration
 	sent := c.replies.sent.Load()
 	moved := func() int { return bytes + int(c.replies.sent.Load()-sent) }
 	for ; requests < turnRequests && moved() < turnBytes; requests++ {
-		if err := c.waitForRoom(); err != nil {
+		if err := c.waitForInFlightSlot(); err != nil {
 			return false, err
 		}
 		if err := c.ctx.Err(); err != nil { // skip the buffered requests of a closed connection
@@ -142,9 +143,9 @@ func (c *conn) serveTurn(queued bool) (heavy bool, err error) {
 			return false, err
 		}
 		bytes += len(f.bytes)
-		if crowdedAt == 0 && c.srv.heavyQueue.crowded() {
-			if !queued && c.looksHeavy(f) {
-				c.srv.heavyQueue.pass()
+		if crowdedAt == 0 && c.srv.heavyQueue.isFull() {
+			if !queued && c.looksCPUHeavy(f) {
+				c.srv.heavyQueue.waitForTurn()
 			}
 			crowdedAt = c.srv.now()
 		}
@@ -164,40 +165,40 @@ func (c *conn) serveTurn(queued bool) (heavy bool, err error) {
 	return moved() > requests*chunkBytes || c.frames.w > c.frames.r, c.replies.flush()
 }
 
-// looksHeavy reports, before a request is handled, whether it names many topics or partitions or
+// looksCPUHeavy reports, before a request is handled, whether it names many topics or partitions or
 // more requests follow it. Without this check, the first requests of many connections would all run
 // ahead of a small request. A Produce request's size does not count, since that is mostly records.
-func (c *conn) looksHeavy(f frame) bool {
+func (c *conn) looksCPUHeavy(f frame) bool {
 	isProduce := len(f.bytes) >= 2 && binary.BigEndian.Uint16(f.bytes) == keyProduce
 	return !isProduce && (len(f.bytes) > wideBytes || c.frames.w > c.frames.r)
 }
 
-// idle runs before the reader blocks. It sends the responses that are complete.
-func (c *conn) idle(r reading, got int) error {
+// flushBeforeBlocking runs before the reader blocks. It sends the responses that are complete.
+func (c *conn) flushBeforeBlocking(r readerWait, got int) error {
 	if err := c.replies.flush(); err != nil {
 		return err
 	}
-	c.activity.wait(c.srv.now(), r, got)
+	c.activity.recordWait(c.srv.now(), r, got)
 	return nil
 }
 
-// waitForRoom waits while too many requests are in flight.
-func (c *conn) waitForRoom() error {
+// waitForInFlightSlot waits while too many requests are in flight.
+func (c *conn) waitForInFlightSlot() error {
 	for c.replies.full() {
-		c.frames.shrink()
+		c.frames.shrinkBuffer()
 		if err := c.replies.flush(); err != nil {
 			return err
 		}
 		if !c.replies.full() {
 			return nil
 		}
-		c.activity.wait(c.srv.now(), readingRoom, 0)
+		c.activity.recordWait(c.srv.now(), readingRoom, 0)
 		select {
 		case <-c.replies.room:
 		case <-c.ctx.Done():
 			return c.ctx.Err()
 		}
-		c.activity.work()
+		c.activity.recordReaderResumed()
 	}
 	return nil
 }
@@ -213,8 +214,8 @@ func (c *conn) dispatch(f frame) error {
 		f.buf.release()
 		return err
 	}
-	c.activity.framed(now.Sub(c.srv.started))
-	c.usage.note(h.api.Key, h.version, h.clientID)
+	c.activity.recordFrameComplete(now.Sub(c.srv.started))
+	c.usage.recordRequest(h.api.Key, h.version, h.clientID)
 	call := &Call{conn: c, api: h.api, version: h.version, corr: h.corr, clientID: h.clientID, received: now, size: len(f.bytes) + 4, body: h.rest}
 	call.frame.Store(f.buf)
 	if !h.api.burst {
@@ -225,18 +226,18 @@ func (c *conn) dispatch(f frame) error {
 	}
 	c.replies.add(call)
 	c.handle(call)
-	if err := c.served(call); err != nil || c.sasl == nil {
+	if err := c.afterHandlerReturned(call); err != nil || c.sasl == nil {
 		return err
 	}
-	return c.sasl.advance()
+	return c.sasl.runBetweenRequests()
 }
 
-// served runs after a handler has returned. It starts the connection's second goroutine if that has
-// a response to wait for or a callback to run.
-func (c *conn) served(call *Call) error {
-	late, failed := c.replies.served(call)
+// afterHandlerReturned runs after a handler has returned. It starts the connection's second
+// goroutine if that has a response to wait for or a callback to run.
+func (c *conn) afterHandlerReturned(call *Call) error {
+	late, failed := c.replies.markHandlerReturned(call)
 	c.releaseBigBodySlot(call)
-	c.shed()
+	c.closeSlowReaders()
 	if failed != nil {
 		return failed
 	}
@@ -245,14 +246,14 @@ func (c *conn) served(call *Call) error {
 	}
 	if late && !c.hasLate {
 		c.hasLate = true
-		c.late.Go(func() { c.end(c.replies.late(c.ctx)) })
+		c.late.Go(func() { c.end(c.replies.writeLateResponses(c.ctx)) })
 	}
 	return nil
 }
 
 // acquireBigBodySlot waits until no other request with a big body is being handled.
 func (c *conn) acquireBigBodySlot(call *Call) error {
-	if err := c.idle(readingNothing, 0); err != nil {
+	if err := c.flushBeforeBlocking(readingNothing, 0); err != nil {
 		return err
 	}
 	select {
@@ -283,13 +284,13 @@ func (c *conn) end(reason error) {
 	c.ending.Do(func() {
 		c.reason = reason
 		c.cancel()
-		if answered := c.replies.end(); !answered && c.stopped() {
+		if answered := c.replies.discardUnsent(); !answered && c.stopped() {
 			c.reset()
 		} else if s := c.tls.Load(); s != nil {
 			s.notifyClose()
 		}
 		c.nc.Close()
-		c.srv.forget(c, reason)
+		c.srv.unregisterConn(c, reason)
 	})
 }
 
@@ -308,10 +309,10 @@ func (c *conn) reset() {
 	}
 }
 
-// check closes the connection if it has timed out or the peer has closed it.
-func (c *conn) check(now time.Duration, allow timeouts) {
+// closeIfTimedOutOrGone closes the connection if it has timed out or the peer has closed it.
+func (c *conn) closeIfTimedOutOrGone(now time.Duration, allow timeouts) {
 	if c.srv.memory.Responses.Full() && !c.srv.opts.Internal {
-		bytes, _ := c.replies.unread()
+		bytes, _ := c.replies.unreadBytes()
 		allow.holdsUnread = bytes > 0
 	}
 	end, ask := c.activity.check(now, c.replies.busy(), allow)

@@ -43,7 +43,7 @@ func (c *Call) decode(req kmsg.Request) error {
 	if limit := cmp.Or(c.api.MaxBodyBytes, maxBodyBytes); len(c.body) > limit {
 		return fmt.Errorf("%w: the body of %d bytes is too large", ErrMalformed, len(c.body))
 	}
-	entries, err := c.entries()
+	entries, err := c.countListEntries()
 	if err != nil {
 		return err
 	}
@@ -62,12 +62,13 @@ func (c *Call) decode(req kmsg.Request) error {
 	return nil
 }
 
-// entries counts the list entries in a client's request, unless the request is too small to matter.
-func (c *Call) entries() (int, error) {
+// countListEntries counts the list entries in a client's request, unless the request is too small
+// to matter.
+func (c *Call) countListEntries() (int, error) {
 	if len(c.body) <= lightBodyBytes || c.api.shapes == nil || c.conn.srv.opts.Internal {
 		return 0, nil
 	}
-	return weigh(c.api.shapes[c.version], c.version >= c.api.flexible, c.body)
+	return countWeightedEntries(c.api.shapes[c.version], c.version >= c.api.flexible, c.body)
 }
 
 // decodeProduceOrFetch decodes a Produce or Fetch request. A client's request with very many
@@ -103,16 +104,16 @@ type decoder struct {
 	b   []byte
 	bad bool
 
-	entries int  // the most entries that a list may have in total; see count
+	entries int  // the most entries that a list may have in total; see checkEntryLimit
 	many    bool // a list exceeded that limit
 }
 
 // errManyEntries reports a list with more entries than the decoder was allowed.
 var errManyEntries = fmt.Errorf("%w: too many topics, partitions or other entries", ErrMalformed)
 
-// count checks that a list may grow by the given number of entries, and returns that number. Beyond
-// d.entries in total, it fails the decoder.
-func (d *decoder) count(have, more int) int {
+// checkEntryLimit checks that a list may grow by the given number of entries, and returns that
+// number. Beyond d.entries in total, it fails the decoder.
+func (d *decoder) checkEntryLimit(have, more int) int {
 	if have+more > d.entries {
 		d.many = true
 		d.fail()
@@ -246,8 +247,9 @@ func (d *decoder) name(flexible bool, names *interner) string {
 	return names.intern(b)
 }
 
-// array reads the length of an array whose elements have at least elementBytes. None of the arrays may be null.
-func (d *decoder) array(flexible bool, elementBytes int) int {
+// arrayLen reads the length of an array whose elements have at least elementBytes. None of the
+// arrays may be null.
+func (d *decoder) arrayLen(flexible bool, elementBytes int) int {
 	n := 0
 	if flexible {
 		n = d.compactLen()

@@ -27,12 +27,12 @@ func Facts() []Fact {
 	facts := make([]Fact, 0, len(lines))
 	for _, line := range lines[1:] {
 		col := strings.Split(line, "\t")
-		facts = append(facts, Fact{Key: number(col[0]), Name: col[1], Intent: col[2], Min: number(col[3]), Max: number(col[4])})
+		facts = append(facts, Fact{Key: mustParseInt16(col[0]), Name: col[1], Intent: col[2], Min: mustParseInt16(col[3]), Max: mustParseInt16(col[4])})
 	}
 	return facts
 }
 
-func number(s string) int16 {
+func mustParseInt16(s string) int16 {
 	if s == "-" {
 		return -1
 	}
@@ -66,8 +66,9 @@ func CompareFacts(apis []API) []string {
 	return diff
 }
 
-// checkServed refuses a table that advertises unsupported APIs or versions, because clients would use them.
-func checkServed(apis []API) error {
+// checkAPIsSupported refuses a table that advertises unsupported APIs or versions, because clients
+// would use them.
+func checkAPIsSupported(apis []API) error {
 	facts := map[int16]Fact{}
 	for _, f := range Facts() {
 		facts[f.Key] = f

@@ -57,7 +57,7 @@ func (r *FetchRequest) decodeUpTo(entries int, version int16, body []byte, names
 
 func (r *FetchRequest) decodeTopics(d *decoder, version int16, names *interner) {
 	flexible := version >= 12
-	for n := d.count(0, d.array(flexible, 2)); n > 0 && !d.bad; n-- {
+	for n := d.checkEntryLimit(0, d.arrayLen(flexible, 2)); n > 0 && !d.bad; n-- {
 		var t FetchTopic
 		if version >= 13 {
 			t.ID = d.uuid()
@@ -65,7 +65,7 @@ func (r *FetchRequest) decodeTopics(d *decoder, version int16, names *interner) 
 			t.Name = d.name(flexible, names)
 		}
 		first := len(r.partitions)
-		for m := d.count(first, d.array(flexible, 16)); m > 0 && !d.bad; m-- {
+		for m := d.checkEntryLimit(first, d.arrayLen(flexible, 16)); m > 0 && !d.bad; m-- {
 			r.partitions = append(r.partitions, d.fetchPartition(version))
 		}
 		t.Partitions = r.partitions[first:len(r.partitions):len(r.partitions)]
@@ -113,7 +113,7 @@ func (d *decoder) fetchPartition(version int16) FetchPartition {
 
 func (r *FetchRequest) decodeForgotten(d *decoder, version int16, names *interner) {
 	flexible := version >= 12
-	for n := d.count(0, d.array(flexible, 2)); n > 0 && !d.bad; n-- {
+	for n := d.checkEntryLimit(0, d.arrayLen(flexible, 2)); n > 0 && !d.bad; n-- {
 		var t ForgottenTopic
 		if version >= 13 {
 			t.ID = d.uuid()
@@ -121,7 +121,7 @@ func (r *FetchRequest) decodeForgotten(d *decoder, version int16, names *interne
 			t.Name = d.name(flexible, names)
 		}
 		first := len(r.indexes)
-		for m := d.count(first, d.array(flexible, 4)); m > 0 && !d.bad; m-- {
+		for m := d.checkEntryLimit(first, d.arrayLen(flexible, 4)); m > 0 && !d.bad; m-- {
 			r.indexes = append(r.indexes, d.int32())
 		}
 		t.Partitions = r.indexes[first:len(r.indexes):len(r.indexes)]

@@ -39,7 +39,7 @@ func AppendFollowerFetch(dst []byte, correlation int32, r *FetchRequest) []byte 
 		dst = append(dst, t.ID[:]...)
 		dst = appendArrayLen(dst, len(t.Partitions), true)
 		for j := range t.Partitions {
-			dst = appendFollowed(dst, &t.Partitions[j])
+			dst = appendFollowerPartition(dst, &t.Partitions[j])
 		}
 		dst = append(dst, 0)
 	}
@@ -61,7 +61,7 @@ func AppendFollowerFetch(dst []byte, correlation int32, r *FetchRequest) []byte 
 	return dst
 }
 
-func appendFollowed(dst []byte, p *FetchPartition) []byte {
+func appendFollowerPartition(dst []byte, p *FetchPartition) []byte {
 	dst = appendInt32(dst, p.Index)
 	dst = appendInt32(dst, p.CurrentEpoch)
 	dst = appendInt64(dst, p.Offset)
@@ -113,9 +113,9 @@ func (a *FollowerAnswer) Decode(frame []byte) (correlation int32, err error) {
 	d.skipTags()
 	d.int32() // throttle time
 	a.ErrorCode, a.SessionID = d.int16(), d.int32()
-	for n := d.array(true, 16+2); n > 0 && !d.bad; n-- {
+	for n := d.arrayLen(true, 16+2); n > 0 && !d.bad; n-- {
 		id := d.uuid()
-		for m := d.array(true, 37); m > 0 && !d.bad; m-- {
+		for m := d.arrayLen(true, 37); m > 0 && !d.bad; m-- {
 			p := d.followedPartition()
 			p.TopicID = id
 			a.Partitions = append(a.Partitions, p)

@@ -78,7 +78,7 @@ func followerAnswer() *FetchResponse {
 func encodedAnswer(r *FetchResponse) []byte {
 	p := NewParts()
 	EncodeFetch(FollowerFetchVersion, r, p)
-	return p.buf[p.head(42, true)+4:]
+	return p.buf[p.writeFrameHeader(42, true)+4:]
 }
 
 func TestFollowerDecodesWhatTheLeaderAnswers(t *testing.T) {

@@ -21,14 +21,14 @@ const shrinkBytes = 2 << 10
 // errNoBuffer says that the socket cannot be read until memory for a buffer is available.
 var errNoBuffer = errors.New("no buffer memory is free to read the request")
 
-// frames splits a connection's bytes into frames. Requests that arrive together are read together;
-// a request larger than a chunk is read straight into a buffer of its own. A connection that waits
-// between two requests holds no buffer at all.
+// frameReader splits a connection's bytes into frames. Requests that arrive together are read
+// together; a request larger than a chunk is read straight into a buffer of its own. A connection
+// that waits between two requests holds no buffer at all.
 //
 // Chunks are taken only while half of their memory pool is free. After that, a request gets a
 // buffer of its own size, and a large request waits while holding only the connection's small
 // allowance buffer. So waiting requests never hold memory that a small request needs.
-type frames struct {
+type frameReader struct {
 	ctx       context.Context
 	nc        net.Conn
 	raw       syscall.RawConn // nil: no TCP connection or no rawSockets; read without looking ahead
@@ -36,8 +36,8 @@ type frames struct {
 	loginSlot *lobby.Seat // charged for each frame; nil once the client has logged in
 	minBytes  int
 	maxBytes  int
-	idle      func(reading, int) error // called before the socket, or memory, is waited for; must not close the socket
-	busy      func()                   // called after a wait for the socket has ended
+	idle      func(readerWait, int) error // called before the socket, or memory, is waited for; must not close the socket
+	busy      func()                      // called after a wait for the socket has ended
 
 	readSocket func(fd uintptr, dst []byte) (int, error) // never blocks; decrypts on a TLS connection
 	unseen     int                                       // bytes that TLS may have taken from the kernel
@@ -64,7 +64,7 @@ type frame struct {
 	bytes []byte
 }
 
-func (f *frames) open(nc net.Conn) {
+func (f *frameReader) open(nc net.Conn) {
 	f.nc, f.readSocket, f.minBytes = nc, readSocket, minFrameBytes
 	if tcp, ok := nc.(*net.TCPConn); ok && rawSockets {
 		f.raw, _ = tcp.SyscallConn()
@@ -73,8 +73,8 @@ func (f *frames) open(nc net.Conn) {
 }
 
 // next returns the next frame. io.EOF: the peer ended the connection between frames.
-func (f *frames) next() (frame, error) {
-	if err := f.need(4); err != nil {
+func (f *frameReader) next() (frame, error) {
+	if err := f.bufferAtLeast(4); err != nil {
 		return frame{}, err
 	}
 	n := int32(binary.BigEndian.Uint32(f.buf.bytes[f.r:]))
@@ -87,9 +87,9 @@ func (f *frames) next() (frame, error) {
 	}
 	f.large = total > chunkBytes
 	if f.large {
-		return f.nextLarge(total)
+		return f.readLargeFrame(total)
 	}
-	if err := f.need(total); err != nil {
+	if err := f.bufferAtLeast(total); err != nil {
 		return frame{}, err
 	}
 	view := f.buf.bytes[f.r+4 : f.r+total : f.r+total]
@@ -98,21 +98,21 @@ func (f *frames) next() (frame, error) {
 	return frame{f.buf, view}, nil
 }
 
-// need reads until n bytes of the next frame are buffered. n must not exceed chunkBytes.
-func (f *frames) need(n int) error {
+// bufferAtLeast reads until n bytes of the next frame are buffered. n must not exceed chunkBytes.
+func (f *frameReader) bufferAtLeast(n int) error {
 	for f.w-f.r < n {
 		if err := f.makeRoom(n); err != nil {
 			return err
 		}
 		got, err := f.read(nil, f.w-f.r)
 		if errors.Is(err, errNoBuffer) {
-			if err = f.replace(n); err == nil {
+			if err = f.replaceBuffer(n); err == nil {
 				continue
 			}
 		}
 		if err != nil {
 			if f.w > f.r {
-				err = unexpected(err)
+				err = asUnexpectedEOF(err)
 			}
 			return err
 		}
@@ -122,85 +122,86 @@ func (f *frames) need(n int) error {
 }
 
 // makeRoom ensures that n bytes from f.r on fit in the buffer.
-func (f *frames) makeRoom(n int) error {
+func (f *frameReader) makeRoom(n int) error {
 	if f.buf == nil {
 		return nil // allocated once data arrives
 	}
 	if f.r == f.w {
-		if f.end < len(f.buf.bytes) || !f.buf.alone() && f.end-f.w < smallBytes || !f.mayKeep() {
-			f.drop()
+		if f.end < len(f.buf.bytes) || !f.buf.hasSingleReference() && f.end-f.w < smallBytes || !f.mayKeepBuffer() {
+			f.releaseBuffer()
 			return nil
 		}
-		if f.buf.alone() {
+		if f.buf.hasSingleReference() {
 			f.r, f.w = 0, 0
 		}
 	}
 	if f.end-f.r >= n && f.w < f.end {
 		return nil
 	}
-	if f.end >= n && f.buf.alone() {
+	if f.end >= n && f.buf.hasSingleReference() {
 		f.w = copy(f.buf.bytes, f.buf.bytes[f.r:f.w])
 		f.r = 0
 		return nil
 	}
-	return f.replace(n)
+	return f.replaceBuffer(n)
 }
 
-// mayKeep reports whether the empty buffer may be used for the next requests.
-func (f *frames) mayKeep() bool {
+// mayKeepBuffer reports whether the empty buffer may be used for the next requests.
+func (f *frameReader) mayKeepBuffer() bool {
 	return f.buf.small != nil || len(f.buf.bytes) == chunkBytes && f.buffers.Small.Ample()
 }
 
-// replace moves the buffered bytes to a buffer for n bytes. Before it waits, it sends the completed responses.
-func (f *frames) replace(n int) error {
-	if b := f.take(n); b != nil {
-		f.move(b, len(b.bytes))
+// replaceBuffer moves the buffered bytes to a buffer for n bytes. Before it waits, it sends the
+// completed responses.
+func (f *frameReader) replaceBuffer(n int) error {
+	if b := f.tryTakeBuffer(n); b != nil {
+		f.moveToBuffer(b, len(b.bytes))
 		return nil
 	}
 	pool := f.buffers.Small
-	reservation, ok := pool.Try(size(n))
+	reservation, ok := pool.Try(bufferCapacity(n))
 	switch {
 	case ok:
 	case f.buf != nil && f.buf.small == nil: // the old buffer must be released before waiting for a new one
-		reservation = pool.Force(size(n))
+		reservation = pool.Force(bufferCapacity(n))
 	default:
 		err := f.idle(readingMemory, 0)
 		if err == nil {
-			reservation, err = pool.Wait(f.ctx, size(n))
+			reservation, err = pool.Wait(f.ctx, bufferCapacity(n))
 		}
 		if err != nil {
 			return err
 		}
 	}
-	f.move(f.buffers.make(n, reservation), n)
+	f.moveToBuffer(f.buffers.make(n, reservation), n)
 	return nil
 }
 
-// take returns a buffer for n bytes or more without waiting: a chunk, or else the connection's
-// small allowance buffer. It returns nil if neither is available.
-func (f *frames) take(n int) *buffer {
+// tryTakeBuffer returns a buffer for n bytes or more without waiting: a chunk, or else the
+// connection's small allowance buffer. It returns nil if neither is available.
+func (f *frameReader) tryTakeBuffer(n int) *buffer {
 	if pool := f.buffers.Small; f.loginSlot == nil && pool.Ample() && pool.Size() >= 2*chunkBytes {
-		if b := f.buffers.try(pool, chunkBytes); b != nil {
+		if b := f.buffers.tryAllocate(pool, chunkBytes); b != nil {
 			return b
 		}
 	}
 	if n <= smallBytes {
-		return f.buffers.allowance(&f.taken)
+		return f.buffers.unbudgetedBuffer(&f.taken)
 	}
 	return nil
 }
 
-// move copies the buffered bytes to another buffer, which may be filled up to end.
-func (f *frames) move(b *buffer, end int) {
+// moveToBuffer copies the buffered bytes to another buffer, which may be filled up to end.
+func (f *frameReader) moveToBuffer(b *buffer, end int) {
 	n := 0
 	if f.buf != nil {
 		n = copy(b.bytes, f.buf.bytes[f.r:f.w])
 	}
-	f.drop()
+	f.releaseBuffer()
 	f.buf, f.w, f.end = b, n, end
 }
 
-func (f *frames) drop() {
+func (f *frameReader) releaseBuffer() {
 	if f.buf != nil {
 		f.buf.release()
 	}
@@ -208,7 +209,7 @@ func (f *frames) drop() {
 }
 
 // read reads into dst, or into the buffer at f.w if dst is nil. It calls f.idle before it blocks.
-func (f *frames) read(dst []byte, got int) (int, error) {
+func (f *frameReader) read(dst []byte, got int) (int, error) {
 	a := &f.attempt
 	a.dst, a.got, a.n, a.err, a.waited = dst, got, 0, nil, false
 	if f.raw == nil {
@@ -225,12 +226,12 @@ func (f *frames) read(dst []byte, got int) (int, error) {
 }
 
 // readPlain reads from a connection that does not support non-blocking reads.
-func (f *frames) readPlain() (int, error) {
+func (f *frameReader) readPlain() (int, error) {
 	if err := f.idle(f.waitsFor(), f.attempt.got); err != nil {
 		return 0, err
 	}
 	defer f.busy()
-	dst := f.space()
+	dst := f.nextReadSlice()
 	if dst == nil {
 		return 0, errNoBuffer
 	}
@@ -238,9 +239,9 @@ func (f *frames) readPlain() (int, error) {
 }
 
 // tryRead reads once, and returns false to be called again when the socket can be read.
-func (f *frames) tryRead(fd uintptr) bool {
+func (f *frameReader) tryRead(fd uintptr) bool {
 	a := &f.attempt
-	dst := f.space()
+	dst := f.nextReadSlice()
 	if dst == nil {
 		a.err = errNoBuffer
 		return true
@@ -267,10 +268,10 @@ func (f *frames) tryRead(fd uintptr) bool {
 }
 
 // beforeWait releases the memory that a silent peer must not pin, and sends the completed responses.
-func (f *frames) beforeWait() error {
+func (f *frameReader) beforeWait() error {
 	a := &f.attempt
 	if a.dst == nil {
-		f.shrink()
+		f.shrinkBuffer()
 	}
 	if a.waited {
 		return nil
@@ -279,37 +280,37 @@ func (f *frames) beforeWait() error {
 	return f.idle(f.waitsFor(), a.got)
 }
 
-func (f *frames) waitsFor() reading {
+func (f *frameReader) waitsFor() readerWait {
 	if f.attempt.got == 0 {
 		return readingRequest
 	}
 	return readingRest
 }
 
-// shrink releases a chunk that is empty or whose bytes fit in the allowance.
-func (f *frames) shrink() {
+// shrinkBuffer releases a chunk that is empty or whose bytes fit in the allowance.
+func (f *frameReader) shrinkBuffer() {
 	switch have := f.w - f.r; {
 	case f.buf == nil:
 	case have == 0:
-		f.drop()
+		f.releaseBuffer()
 	case have <= shrinkBytes && f.buf.small == nil:
-		if b := f.buffers.allowance(&f.taken); b != nil {
-			f.move(b, smallBytes)
+		if b := f.buffers.unbudgetedBuffer(&f.taken); b != nil {
+			f.moveToBuffer(b, smallBytes)
 		}
 	}
 }
 
-// space returns the slice that the next read fills, or nil if no memory is available.
-func (f *frames) space() []byte {
+// nextReadSlice returns the slice that the next read fills, or nil if no memory is available.
+func (f *frameReader) nextReadSlice() []byte {
 	if f.attempt.dst != nil {
 		return f.attempt.dst
 	}
 	if f.buf == nil {
-		b := f.take(4)
+		b := f.tryTakeBuffer(4)
 		if b == nil {
 			return nil
 		}
-		f.move(b, len(b.bytes))
+		f.moveToBuffer(b, len(b.bytes))
 	}
 	dst := f.buf.bytes[f.w:f.end]
 	if f.large && f.w-f.r < firstBytes && len(dst) > firstBytes {
@@ -318,8 +319,8 @@ func (f *frames) space() []byte {
 	return dst
 }
 
-// unexpected turns io.EOF into the error for a connection that ended within a frame.
-func unexpected(err error) error {
+// asUnexpectedEOF turns io.EOF into the error for a connection that ended within a frame.
+func asUnexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}

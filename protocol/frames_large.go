@@ -30,36 +30,37 @@ const (
 	maxArrivalPause = 256 * time.Millisecond
 )
 
-// nextLarge moves what has arrived into a buffer of the frame's own and reads the rest into that.
-func (f *frames) nextLarge(total int) (frame, error) {
+// readLargeFrame moves what has arrived into a buffer of the frame's own and reads the rest into
+// that.
+func (f *frameReader) readLargeFrame(total int) (frame, error) {
 	got := f.w - f.r // all of this frame: it is larger than a chunk
-	if err := f.awaitFirst(total, got); err != nil {
+	if err := f.awaitFirstBytes(total, got); err != nil {
 		return frame{}, err
 	}
-	b := f.buffers.try(f.buffers.Large, total)
+	b := f.buffers.tryAllocate(f.buffers.Large, total)
 	if b == nil {
-		reservation, err := f.awaitLarge(total, got)
+		reservation, err := f.awaitLargeFrameMemory(total, got)
 		if err != nil {
 			return frame{}, err
 		}
 		b = f.buffers.make(total, reservation)
 	}
 	copy(b.bytes, f.buf.bytes[f.r:f.w])
-	f.drop()
+	f.releaseBuffer()
 	for got < total {
 		n, err := f.read(b.bytes[got:total], max(got, firstBytes)) // for the timeouts, it holds memory
 		if err != nil {
 			b.release()
-			return frame{}, unexpected(err)
+			return frame{}, asUnexpectedEOF(err)
 		}
 		got += n
 	}
 	return frame{b, b.bytes[4:total:total]}, nil
 }
 
-// awaitFirst waits until a frame's first bytes have arrived, so that announcing a large size alone
-// takes no memory.
-func (f *frames) awaitFirst(total, got int) error {
+// awaitFirstBytes waits until a frame's first bytes have arrived, so that announcing a large size
+// alone takes no memory.
+func (f *frameReader) awaitFirstBytes(total, got int) error {
 	missing := firstBytes - got
 	if total > mediumBytes {
 		missing += firstBytes
@@ -87,7 +88,7 @@ func (f *frames) awaitFirst(total, got int) error {
 // They may never come: the kernel counts a packet against the receive buffer until its last byte is
 // read, so a few unread bytes can keep the window shut. It then calls the socket readable although
 // the low-water mark is not reached.
-func (f *frames) tryPeek(fd uintptr) bool {
+func (f *frameReader) tryPeek(fd uintptr) bool {
 	a := &f.attempt
 	closed := a.waited && peerClosed(fd) // before counting: the last bytes may come with the close
 	if n, err := queuedBytes(fd); err != nil || n >= a.n {
@@ -107,29 +108,29 @@ func (f *frames) tryPeek(fd uintptr) bool {
 	return f.tryPeek(fd)
 }
 
-// awaitLarge sends the completed responses and then waits for a large frame's memory.
-func (f *frames) awaitLarge(total, got int) (memory.Claim, error) {
-	f.shrink()
+// awaitLargeFrameMemory sends the completed responses and then waits for a large frame's memory.
+func (f *frameReader) awaitLargeFrameMemory(total, got int) (memory.Claim, error) {
+	f.shrinkBuffer()
 	if err := f.idle(readingMemory, 0); err != nil {
 		return memory.Claim{}, err
 	}
 	if f.raw == nil || total > mediumBytes {
-		return f.buffers.Large.Wait(f.ctx, size(total))
+		return f.buffers.Large.Wait(f.ctx, bufferCapacity(total))
 	}
 	missing := total - got - f.unseen
 	if !f.hasArrived(missing) {
 		_ = f.raw.Control(func(fd uintptr) { makeRoomFor(fd, total) }) // the next read reports a closed socket
-		if reservation, ok, err := f.awaitLargeOrArrival(total, missing); ok || err != nil {
+		if reservation, ok, err := f.awaitMemoryOrArrival(total, missing); ok || err != nil {
 			return reservation, err
 		}
 	}
-	return f.awaitArrived(total)
+	return f.awaitMemoryForArrivedFrame(total)
 }
 
-// awaitLargeOrArrival waits for the frame's memory. It returns without a reservation if the frame's
-// missing bytes arrive in the kernel first.
-func (f *frames) awaitLargeOrArrival(total, missing int) (reservation memory.Claim, ok bool, err error) {
-	ticket := f.buffers.Large.Queue(size(total))
+// awaitMemoryOrArrival waits for the frame's memory. It returns without a reservation if the
+// frame's missing bytes arrive in the kernel first.
+func (f *frameReader) awaitMemoryOrArrival(total, missing int) (reservation memory.Claim, ok bool, err error) {
+	ticket := f.buffers.Large.Queue(bufferCapacity(total))
 	backoff := tick.Backoff{First: minArrivalPause, Max: maxArrivalPause}
 	timer := time.NewTimer(backoff.First)
 	defer timer.Stop()
@@ -148,12 +149,13 @@ func (f *frames) awaitLargeOrArrival(total, missing int) (reservation memory.Cla
 	}
 }
 
-// awaitArrived takes the memory of a complete frame from the pool that has room first.
-func (f *frames) awaitArrived(total int) (memory.Claim, error) {
-	if reservation, ok := f.buffers.Arrived.Try(size(total)); ok {
+// awaitMemoryForArrivedFrame takes the memory of a complete frame from the pool that has room
+// first.
+func (f *frameReader) awaitMemoryForArrivedFrame(total int) (memory.Claim, error) {
+	if reservation, ok := f.buffers.Arrived.Try(bufferCapacity(total)); ok {
 		return reservation, nil
 	}
-	arrived, large := f.buffers.Arrived.Queue(size(total)), f.buffers.Large.Queue(size(total))
+	arrived, large := f.buffers.Arrived.Queue(bufferCapacity(total)), f.buffers.Large.Queue(bufferCapacity(total))
 	select {
 	case <-arrived.Granted():
 		large.Cancel()
@@ -168,7 +170,7 @@ func (f *frames) awaitArrived(total int) (memory.Claim, error) {
 	}
 }
 
-func (f *frames) hasArrived(missing int) (arrived bool) {
+func (f *frameReader) hasArrived(missing int) (arrived bool) {
 	_ = f.raw.Control(func(fd uintptr) {
 		n, err := queuedBytes(fd)
 		arrived = err == nil && n >= missing

@@ -2,7 +2,7 @@ package protocol
 
 // header is a request header, resolved against the API table.
 type header struct {
-	api      *entry
+	api      *apiEntry
 	version  int16
 	corr     int32
 	clientID string

@@ -329,7 +329,7 @@ func TestPausedReaderKeepsItsConnection(t *testing.T) {
 	var o ServerOptions
 	o.setDefaults()
 	var p activity
-	p.write(time.Second, 1000)
+	p.recordWrite(time.Second, 1000)
 	for _, c := range []struct {
 		after     time.Duration
 		lowMemory bool

@@ -25,10 +25,10 @@ func newLoginBuffers(poison bool) *buffers {
 	return newBuffers(memory.Requests{Small: unbounded, Large: unbounded, Arrived: unbounded}, poison)
 }
 
-// enter admits an accepted connection. If the listener requires a login, it may first wait for room
-// among the unauthenticated connections.
-func (s *Server) enter(ctx context.Context, l *listener, nc net.Conn) *conn {
-	s.displace(ctx, l, nc)
+// admitWithLoginSlot admits an accepted connection. If the listener requires a login, it may first
+// wait for room among the unauthenticated connections.
+func (s *Server) admitWithLoginSlot(ctx context.Context, l *listener, nc net.Conn) *conn {
+	s.evictUnauthenticated(ctx, l, nc)
 	if l.Security == nil {
 		return s.admit(ctx, l, nc)
 	}
@@ -53,10 +53,11 @@ func (s *Server) enter(ctx context.Context, l *listener, nc net.Conn) *conn {
 	return c
 }
 
-// displace closes a connection that has not logged in, if a limit would refuse the new one.
-func (s *Server) displace(ctx context.Context, l *listener, nc net.Conn) {
+// evictUnauthenticated closes a connection that has not logged in, if a limit would refuse the new
+// one.
+func (s *Server) evictUnauthenticated(ctx context.Context, l *listener, nc net.Conn) {
 	s.mu.Lock()
-	reached := s.limitLocked(l, addrPort(nc.RemoteAddr()).Addr())
+	reached := s.reachedLimitLocked(l, addrPort(nc.RemoteAddr()).Addr())
 	s.mu.Unlock()
 	if reached == noLimit {
 		return

@@ -72,14 +72,14 @@ func TestArrivedRequestDoesNotWait(t *testing.T) {
 	defer nc.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	f := frames{ctx: ctx, buffers: newBuffers(smallBudget().Clients.Requests, false), idle: func(reading, int) error { return nil }}
+	f := frameReader{ctx: ctx, buffers: newBuffers(smallBudget().Clients.Requests, false), idle: func(readerWait, int) error { return nil }}
 	f.open(nc)
 	exhaust(t, f.buffers.Large)
 	testkit.Eventually(t, "the bytes have arrived", func() bool { return f.hasArrived(missing) })
-	if _, err := f.awaitLarge(total, total-missing-1); err == nil {
+	if _, err := f.awaitLargeFrameMemory(total, total-missing-1); err == nil {
 		t.Error("a request that lacks a byte got memory")
 	}
-	if _, err := f.awaitLarge(total, total-missing); err != nil || f.buffers.Arrived.Used() == 0 {
+	if _, err := f.awaitLargeFrameMemory(total, total-missing); err != nil || f.buffers.Arrived.Used() == 0 {
 		t.Errorf("a complete request: %v, %d bytes claimed", err, f.buffers.Arrived.Used())
 	}
 }

@@ -76,7 +76,7 @@ func newMetrics(s *Server) *metrics {
 		}, []string{"reason"}),
 	}
 	m.collectors = []prometheus.Collector{
-		releasedBytes{table: s.table, desc: prometheus.NewDesc(prefix+"request_bytes",
+		legacyBytesCollector{table: s.table, desc: prometheus.NewDesc(prefix+"request_bytes",
 			"The same as "+prefix+"traffic_bytes_total, under its former name and label.", []string{"api", "dir"}, nil)},
 		m.requests, m.seconds, m.bytes, m.inFlight, m.open, m.accepted, m.rejected, m.ended,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -94,7 +94,7 @@ func newMetrics(s *Server) *metrics {
 	return m
 }
 
-func (m *metrics) api(s *Server, e *entry) *apiMetrics {
+func (m *metrics) api(s *Server, e *apiEntry) *apiMetrics {
 	a := &apiMetrics{
 		started: s, first: e.Min, seconds: m.seconds.WithLabelValues(e.name),
 		in: m.bytes.WithLabelValues(e.name, "in"), out: m.bytes.WithLabelValues(e.name, "out"),
@@ -114,19 +114,19 @@ func (m *metrics) listener(name string) *listenerMetrics {
 	}
 }
 
-// releasedBytes also exports the traffic counters under the name that earlier releases used,
+// legacyBytesCollector also exports the traffic counters under the name that earlier releases used,
 // request_bytes, which breaks Prometheus' conventions. The new name is not that one with _total,
 // because OpenMetrics would take the two for one family.
-type releasedBytes struct {
+type legacyBytesCollector struct {
 	desc  *prometheus.Desc
-	table *table
+	table *apiTable
 }
 
 // Describe implements prometheus.Collector.
-func (r releasedBytes) Describe(to chan<- *prometheus.Desc) { to <- r.desc }
+func (r legacyBytesCollector) Describe(to chan<- *prometheus.Desc) { to <- r.desc }
 
 // Collect implements prometheus.Collector.
-func (r releasedBytes) Collect(to chan<- prometheus.Metric) {
+func (r legacyBytesCollector) Collect(to chan<- prometheus.Metric) {
 	seen := map[string]bool{} // keys that kmsg does not know share a name, and so their counters
 	for _, e := range r.table.sorted {
 		if seen[e.name] {
@@ -141,16 +141,16 @@ func (r releasedBytes) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// done counts a call whose response of n bytes was sent.
-func (a *apiMetrics) done(c *Call, n int, now time.Duration) {
+// countResponse counts a call whose response of n bytes was sent.
+func (a *apiMetrics) countResponse(c *Call, n int, now time.Duration) {
 	a.versions[c.version-a.first].Inc()
 	a.seconds.Observe((now - c.received.Sub(a.started.started)).Seconds())
 	a.in.Add(float64(c.size))
 	a.out.Add(float64(n))
 }
 
-// endLabel is the label value for why a connection ended.
-func endLabel(reason error) string {
+// closeReasonLabel is the label value for why a connection ended.
+func closeReasonLabel(reason error) string {
 	var size *FrameSizeError
 	var unsupported *UnsupportedError
 	switch {

@@ -78,8 +78,9 @@ func (p *Parts) Discard() {
 	}
 }
 
-// head writes size and correlation id before the body and returns where in buf the frame begins.
-func (p *Parts) head(correlation int32, tags bool) int {
+// writeFrameHeader writes size and correlation id before the body and returns where in buf the
+// frame begins.
+func (p *Parts) writeFrameHeader(correlation int32, tags bool) int {
 	start := 1
 	if tags {
 		start = 0

@@ -168,11 +168,11 @@ func TestPartsSize(t *testing.T) {
 	if p.Len() != 11 {
 		t.Errorf("Len %d, want 11", p.Len())
 	}
-	start := p.head(5, false)
+	start := p.writeFrameHeader(5, false)
 	if diff := cmp.Diff([]byte{0, 0, 0, 15, 0, 0, 0, 5, 'a', 'b', 'c', 'd'}, p.buf[start:]); diff != "" {
 		t.Error(diff)
 	}
-	start = p.head(6, true)
+	start = p.writeFrameHeader(6, true)
 	if diff := cmp.Diff([]byte{0, 0, 0, 16, 0, 0, 0, 6, 0, 'a'}, p.buf[start:start+10]); diff != "" {
 		t.Error(diff)
 	}

@@ -25,7 +25,7 @@ func (r *ProduceRequest) decodeUpTo(entries int, version int16, body []byte, nam
 	}
 	r.Acks = d.int16()
 	r.Timeout = time.Duration(d.int32()) * time.Millisecond
-	for n := d.count(0, d.array(flexible, 2)); n > 0 && !d.bad; n-- {
+	for n := d.checkEntryLimit(0, d.arrayLen(flexible, 2)); n > 0 && !d.bad; n-- {
 		var t ProduceTopic
 		if version >= 13 {
 			t.ID = d.uuid()
@@ -46,7 +46,7 @@ func (r *ProduceRequest) decodeUpTo(entries int, version int16, body []byte, nam
 
 func (r *ProduceRequest) decodePartitions(d *decoder, flexible bool) []ProducePartition {
 	first := len(r.partitions)
-	for n := d.count(first, d.array(flexible, 6)); n > 0 && !d.bad; n-- {
+	for n := d.checkEntryLimit(first, d.arrayLen(flexible, 6)); n > 0 && !d.bad; n-- {
 		p := ProducePartition{Index: d.int32(), Records: d.bytes(flexible)}
 		if flexible {
 			d.skipTags()

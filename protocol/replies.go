@@ -13,15 +13,16 @@ import (
 const maxPendingBytes = 1 << 20
 
 // replies writes a connection's responses in request order. Two goroutines may write: the reader before it waits, and the
-// second goroutine (late) when an answer comes from elsewhere. Only one writes at a time.
+// second goroutine (writeLateResponses) when an answer comes from elsewhere. Only one writes at a
+// time.
 type replies struct {
 	writer      answerWriter
 	activity    *activity
 	now         func() time.Duration
 	maxInFlight int
 	metrics     *metrics
-	heavyQueue  *heavyQueue
-	shed        func()       // see conn.shed
+	heavyQueue  *cpuHeavyQueue
+	shed        func()       // see conn.closeSlowReaders
 	sent        atomic.Int64 // bytes of all responses so far
 
 	wake chan struct{} // signals that the second goroutine has work
@@ -57,13 +58,14 @@ func (r *replies) add(c *Call) {
 	r.metrics.inFlight.Inc()
 }
 
-// served records that Serve has returned. late reports that the second goroutine has work.
-func (r *replies) served(c *Call) (late bool, failed error) {
+// markHandlerReturned records that Serve has returned. late reports that the second goroutine has
+// work.
+func (r *replies) markHandlerReturned(c *Call) (late bool, failed error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.serving = nil
 	if !c.done && !r.mu.ended {
-		r.mu.backlog.park(c)
+		r.mu.backlog.chargeWaitingCall(c)
 	}
 	return !c.done || len(r.mu.laters) > 0, r.mu.failed
 }
@@ -79,7 +81,7 @@ func (r *replies) finish(c *Call, p *Parts) {
 		return
 	}
 	c.done, c.out = true, p
-	r.mu.backlog.answer(c, r.now)
+	r.mu.backlog.chargeResponse(c, r.now)
 	if p != nil {
 		r.mu.bytes += p.Len()
 	}
@@ -117,7 +119,7 @@ func (r *replies) flush() error {
 		return nil
 	}
 	for {
-		batch, bytes := r.takeLocked()
+		batch, bytes := r.takeFinishedLocked()
 		if batch == nil {
 			return nil
 		}
@@ -140,8 +142,8 @@ func (r *replies) flush() error {
 	}
 }
 
-// takeLocked removes the finished calls from the front of the queue.
-func (r *replies) takeLocked() (batch *Call, bytes int) {
+// takeFinishedLocked removes the finished calls from the front of the queue.
+func (r *replies) takeFinishedLocked() (batch *Call, bytes int) {
 	var last *Call
 	n := 0
 	for c := r.mu.head; c != nil && c.done && !r.mu.ended; c = c.next {
@@ -176,11 +178,11 @@ func (r *replies) write(batch *Call, bytes int) (charged int, now time.Duration,
 		defer r.heavyQueue.endWrite()
 	}
 	if bytes > 0 {
-		r.activity.write(r.now(), bytes)
+		r.activity.recordWrite(r.now(), bytes)
 	}
 	err = r.writer.write(batch)
 	now = r.now()
-	r.activity.write(now, 0)
+	r.activity.recordWrite(now, 0)
 	for c := batch; c != nil; c = c.next {
 		n := 0
 		if c.out != nil {
@@ -188,7 +190,7 @@ func (r *replies) write(batch *Call, bytes int) (charged int, now time.Duration,
 			c.out.Discard()
 			c.out = nil
 		}
-		c.api.metrics.done(c, n, now)
+		c.api.metrics.countResponse(c, n, now)
 		charged += c.charged
 	}
 	return charged, now, err
@@ -198,7 +200,7 @@ func (r *replies) write(batch *Call, bytes int) (charged int, now time.Duration,
 func (r *replies) full() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.mu.count >= r.maxInFlight || r.mu.bytes > maxPendingBytes || r.mu.backlog.short()
+	return r.mu.count >= r.maxInFlight || r.mu.bytes > maxPendingBytes || r.mu.backlog.memoryIsLow()
 }
 
 // busy reports whether a request is in flight.
@@ -208,16 +210,17 @@ func (r *replies) busy() bool {
 	return r.mu.count > 0
 }
 
-// late runs deferred callbacks and writes responses that complete after their handler returned. It
-// is the second goroutine of a connection, and returns when the connection must be closed.
-func (r *replies) late(ctx context.Context) error {
+// writeLateResponses runs deferred callbacks and writes responses that complete after their handler
+// returned. It is the second goroutine of a connection, and returns when the connection must be
+// closed.
+func (r *replies) writeLateResponses(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-r.wake:
 		}
-		for _, f := range r.takeLaters() {
+		for _, f := range r.takeDeferredCallbacks() {
 			f()
 		}
 		r.shed()
@@ -230,7 +233,7 @@ func (r *replies) late(ctx context.Context) error {
 	}
 }
 
-func (r *replies) takeLaters() []func() {
+func (r *replies) takeDeferredCallbacks() []func() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	fs := r.mu.laters
@@ -244,8 +247,9 @@ func (r *replies) failure() error {
 	return r.mu.failed
 }
 
-// end drops the unsent responses and reports whether any request was answered. Later responses are discarded.
-func (r *replies) end() (answered bool) {
+// discardUnsent drops the unsent responses and reports whether any request was answered. Later
+// responses are discarded.
+func (r *replies) discardUnsent() (answered bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.ended {

@@ -68,18 +68,18 @@ func (s *saslSession) admit(h header, now time.Time) error {
 		fmt.Errorf("unexpected %s request before the SASL login", h.api.name))
 }
 
-// advance does the SASL work between two requests: it runs a login without request headers, closes
-// after a failed login, and switches to the shared buffers after a successful one.
-func (s *saslSession) advance() error {
+// runBetweenRequests does the SASL work between two requests: it runs a login without request
+// headers, closes after a failed login, and switches to the shared buffers after a successful one.
+func (s *saslSession) runBetweenRequests() error {
 	if s.bare {
-		if err := s.exchangeBare(); err != nil {
+		if err := s.loginWithoutHeaders(); err != nil {
 			return err
 		}
 	}
 	if s.closing {
 		// kafka-python discards a response that arrives together with the end of the stream, so the client closes first.
 		s.conn.nc.SetReadDeadline(time.Now().Add(closeLinger))
-		_ = s.conn.frames.need(1) // writes the response before it waits
+		_ = s.conn.frames.bufferAtLeast(1) // writes the response before it waits
 		return errLogin
 	}
 	if s.loggedIn {
@@ -136,11 +136,12 @@ func (c *Call) SASLAuthenticate(message []byte) (reply []byte, lifetime time.Dur
 func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration, err error) {
 	c := s.conn
 	if s.failure == nil {
-		c.activity.wait(c.srv.now(), readingRoom, 0) // a client that hangs up leaves the queue of password checks
+		// A client that hangs up leaves the queue of password checks.
+		c.activity.recordWait(c.srv.now(), readingRoom, 0)
 		c.loginSlot().Work()
 		step := s.exchange(c.ctx, message)
 		c.loginSlot().Wait()
-		c.activity.work()
+		c.activity.recordReaderResumed()
 		switch before := c.identity.Load().Principal; {
 		case c.ctx.Err() != nil:
 			if !c.stopped() { // otherwise password guesses that hang up early would leave no trace
@@ -163,7 +164,7 @@ func (s *saslSession) step(message []byte) (reply []byte, lifetime time.Duration
 		}
 	}
 	s.closing = true
-	c.frames.drop()
+	c.frames.releaseBuffer()
 	tick.Sleep(c.ctx.Done(), c.l.Security().FailureDelay)
 	return nil, 0, s.failure
 }
@@ -196,8 +197,9 @@ func (s *saslSession) succeed(step Step) (lifetime time.Duration) {
 	return lifetime
 }
 
-// exchangeBare runs the login after a handshake v0. A failure closes the connection without a response.
-func (s *saslSession) exchangeBare() error {
+// loginWithoutHeaders runs the login after a handshake v0. A failure closes the connection without
+// a response.
+func (s *saslSession) loginWithoutHeaders() error {
 	c := s.conn
 	if err := c.replies.flush(); err != nil {
 		return err
@@ -207,7 +209,7 @@ func (s *saslSession) exchangeBare() error {
 		if err != nil {
 			return err
 		}
-		c.activity.framed(c.srv.now())
+		c.activity.recordFrameComplete(c.srv.now())
 		reply, _, err := s.step(f.bytes)
 		f.buf.release()
 		if err != nil {

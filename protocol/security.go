@@ -64,8 +64,8 @@ type LoginError struct {
 
 func (e *LoginError) Error() string { return e.Message }
 
-// secure runs the TLS handshake and prepares the SASL login, if the listener uses them.
-func (c *conn) secure() error {
+// setUpTLSAndSASL runs the TLS handshake and prepares the SASL login, if the listener uses them.
+func (c *conn) setUpTLSAndSASL() error {
 	if c.l.Security == nil {
 		return nil
 	}
@@ -117,14 +117,14 @@ func (c *conn) logTLSOnPlainListener(reason error) {
 	}
 }
 
-// lineLimit allows 20 log lines in 10 seconds.
-type lineLimit struct {
+// logRateLimit allows 20 log lines in 10 seconds.
+type logRateLimit struct {
 	mu    sync.Mutex
 	until time.Duration
 	left  int
 }
 
-func (l *lineLimit) allow(now time.Duration) bool {
+func (l *logRateLimit) allow(now time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if now >= l.until {

@@ -94,7 +94,7 @@ type Feature struct {
 type Server struct {
 	opts      ServerOptions
 	log       *slog.Logger
-	table     *table
+	table     *apiTable
 	listeners []*listener
 	memory    *memory.Connections
 	buffers   *buffers
@@ -104,11 +104,11 @@ type Server struct {
 
 	loginBuffers *buffers      // for unauthenticated connections; their login slots are charged instead
 	handshakes   chan struct{} // a slot for each TLS handshake that may compute; half of the cores stay free
-	heavyQueue   *heavyQueue
-	failureLines lineLimit
+	heavyQueue   *cpuHeavyQueue
+	failureLines logRateLimit
 
 	bigBodies       chan struct{} // a token for the one big body that may be decoded
-	versionFallback *entry        // answers ApiVersions requests that are too new
+	versionFallback *apiEntry     // answers ApiVersions requests that are too new
 
 	mu struct {
 		sync.Mutex
@@ -140,11 +140,11 @@ func NewServer(o ServerOptions) (*Server, error) {
 	}
 	s.buffers = newBuffers(s.memory.Requests, o.Poison)
 	s.loginBuffers = newLoginBuffers(o.Poison)
-	s.heavyQueue = newHeavyQueue()
+	s.heavyQueue = newCPUHeavyQueue()
 	s.handshakes = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 	var err error
 	if !o.Internal {
-		err = checkServed(o.APIs)
+		err = checkAPIsSupported(o.APIs)
 	}
 	if err != nil {
 		return nil, err
@@ -237,7 +237,7 @@ func (s *Server) Run(ctx context.Context) error {
 			}
 		})
 	}
-	g.Go(func() { s.watch(ctx) })
+	g.Go(func() { s.enforceTimeouts(ctx) })
 	<-ctx.Done()
 	err := s.Close()
 	for _, c := range s.connections() {

@@ -27,14 +27,14 @@ const (
 	nameStep = 64
 )
 
-// shapesOf returns the shapes of an API by version, or nil if the table lacks it.
-func shapesOf(key, maxVersion int16) (shapes []string) {
+// requestLayoutsOf returns the shapes of an API by version, or nil if the table lacks it.
+func requestLayoutsOf(key, maxVersion int16) (shapes []string) {
 	_, row, _ := strings.Cut(shapesTSV, fmt.Sprintf("\n%d\t", key))
 	row, _, _ = strings.Cut(row, "\n")
 	_, row, _ = strings.Cut(row, "\t")
 	for field := range strings.FieldsSeq(row) {
 		from, shape, _ := strings.Cut(field, ":")
-		shapes = shapes[:min(len(shapes), int(number(from)))]
+		shapes = shapes[:min(len(shapes), int(mustParseInt16(from)))]
 		for len(shapes) <= int(maxVersion) {
 			shapes = append(shapes, shape)
 		}
@@ -48,9 +48,9 @@ type entryCounter struct {
 	flexible bool
 }
 
-// weigh returns the weighted number of list entries in a body. It returns ErrMalformed for a
-// damaged body, and for more than maxWeight entries.
-func weigh(shape string, flexible bool, body []byte) (int, error) {
+// countWeightedEntries returns the weighted number of list entries in a body. It returns
+// ErrMalformed for a damaged body, and for more than maxWeight entries.
+func countWeightedEntries(shape string, flexible bool, body []byte) (int, error) {
 	s := entryCounter{decoder{b: body}, flexible}
 	s.walk(shape, 1)
 	return s.entries, s.err()
@@ -73,8 +73,8 @@ func (s *entryCounter) walk(shape string, weight int) {
 		case 't':
 			s.tags(func(uint32, decoder) { s.add(1, 1) })
 		case '[', '(':
-			end := closing(shape, i)
-			for n := s.elements(kind, weight); n > 0 && !s.bad; n-- {
+			end := closingBracket(shape, i)
+			for n := s.readElementCount(kind, weight); n > 0 && !s.bad; n-- {
 				s.walk(shape[i+1:end], weight)
 			}
 			i = end
@@ -84,9 +84,9 @@ func (s *entryCounter) walk(shape string, weight int) {
 	}
 }
 
-// elements reads how many times the bracketed part of the shape follows, and adds those entries to
-// the count.
-func (s *entryCounter) elements(bracket byte, weight int) (n int) {
+// readElementCount reads how many times the bracketed part of the shape follows, and adds those
+// entries to the count.
+func (s *entryCounter) readElementCount(bracket byte, weight int) (n int) {
 	switch {
 	case bracket == '(':
 		if s.int8() != -1 {
@@ -110,8 +110,8 @@ func (s *entryCounter) add(n, weight int) {
 	s.entries += n * weight
 }
 
-// closing returns where the bracket at open is closed.
-func closing(shape string, open int) int {
+// closingBracket returns where the bracket at open is closed.
+func closingBracket(shape string, open int) int {
 	for i, depth := open, 0; ; i++ {
 		switch shape[i] {
 		case '[', '(':

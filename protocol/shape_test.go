@@ -37,7 +37,7 @@ func TestShapesAreThoseOfKmsg(t *testing.T) {
 		if f.Intent == "refuse" || f.Key == keyProduce || f.Key == keyFetch {
 			continue
 		}
-		shapes := shapesOf(f.Key, f.Max)
+		shapes := requestLayoutsOf(f.Key, f.Max)
 		if shapes == nil {
 			t.Errorf("shapes.tsv lacks %s", f.Name)
 		}
@@ -72,8 +72,8 @@ func TestEntriesOfARequestAreBounded(t *testing.T) {
 		{"a long name that each row repeats", producers(strings.Repeat("x", 20_000), 2_000), errManyEntries},
 		{"empty names", &kmsg.DescribeGroupsRequest{Version: 5, Groups: make([]string, maxWeight+1)}, errManyEntries},
 	} {
-		shape := shapesOf(c.req.Key(), c.req.MaxVersion())[c.req.GetVersion()]
-		if _, err := weigh(shape, c.req.IsFlexible(), c.req.AppendTo(nil)); !errors.Is(err, c.want) {
+		shape := requestLayoutsOf(c.req.Key(), c.req.MaxVersion())[c.req.GetVersion()]
+		if _, err := countWeightedEntries(shape, c.req.IsFlexible(), c.req.AppendTo(nil)); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}
 	}

@@ -65,7 +65,7 @@ func (c *conn) nextFrame() (frame, error) {
 	if err := c.waitWhileMuted(); err != nil {
 		return frame{}, err
 	}
-	if err := c.frames.need(4); err != nil {
+	if err := c.frames.bufferAtLeast(4); err != nil {
 		return frame{}, err
 	}
 	if err := c.waitWhileMuted(); err != nil {
@@ -76,8 +76,8 @@ func (c *conn) nextFrame() (frame, error) {
 
 func (c *conn) waitWhileMuted() error {
 	for until := c.mutedUntil.Load(); until != 0; until = c.mutedUntil.Load() {
-		c.frames.shrink()
-		if err := c.idle(readingRoom, 0); err != nil {
+		c.frames.shrinkBuffer()
+		if err := c.flushBeforeBlocking(readingRoom, 0); err != nil {
 			return err
 		}
 		c.usage.throttled.Add(max(0, until-int64(c.srv.now())))
@@ -85,8 +85,8 @@ func (c *conn) waitWhileMuted() error {
 		if c.ctx.Err() != nil {
 			return c.ctx.Err()
 		}
-		c.activity.framed(c.srv.now()) // throttled time is not idle time
-		c.activity.work()
+		c.activity.recordFrameComplete(c.srv.now()) // throttled time is not idle time
+		c.activity.recordReaderResumed()
 		c.mutedUntil.CompareAndSwap(until, 0)
 	}
 	return nil

@@ -13,15 +13,15 @@ const (
 	lowMemoryRate  = 256 << 10
 )
 
-// reading is what the reading goroutine of a connection waits for.
-type reading int8
+// readerWait is what the reading goroutine of a connection waits for.
+type readerWait int8
 
 const (
-	readingNothing reading = iota // not waiting: a request is being handled
-	readingRequest                // the first byte of a request
-	readingRest                   // the rest of a request
-	readingRoom                   // something other than the socket: an answer to leave, the end of a throttle, a password check
-	readingMemory                 // a buffer
+	readingNothing readerWait = iota // not waiting: a request is being handled
+	readingRequest                   // the first byte of a request
+	readingRest                      // the rest of a request
+	readingRoom                      // something other than the socket: an answer to leave, the end of a throttle, a password check
+	readingMemory                    // a buffer
 )
 
 // activity records what a connection is waiting for and since when. One server goroutine checks all connections, so reads and
@@ -29,7 +29,7 @@ const (
 type activity struct {
 	mu struct {
 		sync.Mutex
-		reading      reading
+		reading      readerWait
 		active       time.Duration // when the last request ended or the last answer left
 		frameSince   time.Duration // start of the wait for a partial frame; 0: none
 		got          int           // bytes of that frame received so far
@@ -57,8 +57,8 @@ func (o *ServerOptions) timeouts(lowMemory bool) timeouts {
 	return p
 }
 
-// wait records that the reader blocks after got bytes of a frame.
-func (p *activity) wait(now time.Duration, r reading, got int) {
+// recordWait records that the reader blocks after got bytes of a frame.
+func (p *activity) recordWait(now time.Duration, r readerWait, got int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.reading, p.mu.got = r, got
@@ -70,22 +70,22 @@ func (p *activity) wait(now time.Duration, r reading, got int) {
 	}
 }
 
-// work records that the reader has resumed.
-func (p *activity) work() {
+// recordReaderResumed records that the reader has resumed.
+func (p *activity) recordReaderResumed() {
 	p.mu.Lock()
 	p.mu.reading = readingNothing
 	p.mu.Unlock()
 }
 
-// framed notes that a frame is complete.
-func (p *activity) framed(now time.Duration) {
+// recordFrameComplete notes that a frame is complete.
+func (p *activity) recordFrameComplete(now time.Duration) {
 	p.mu.Lock()
 	p.mu.active, p.mu.frameSince, p.mu.got = now, 0, 0
 	p.mu.Unlock()
 }
 
-// write records the start of a write of n bytes, or its end if n is 0.
-func (p *activity) write(now time.Duration, n int) {
+// recordWrite records the start of a write of n bytes, or its end if n is 0.
+func (p *activity) recordWrite(now time.Duration, n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.writing, p.mu.writingSince = n, now
@@ -99,17 +99,18 @@ func (p *activity) check(now time.Duration, inFlight bool, allow timeouts) (end 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	m := &p.mu
-	if m.writingSince > 0 && now-m.writingSince > allowed(allow.unread, m.writing, minRate) {
+	if m.writingSince > 0 && now-m.writingSince > transferTimeLimit(allow.unread, m.writing, minRate) {
 		return ErrStalled, false
 	}
-	if m.writingSince > 0 && allow.holdsUnread && now-m.writingSince > allowed(lowMemoryStall, m.writing, lowMemoryRate) {
+	if m.writingSince > 0 && allow.holdsUnread &&
+		now-m.writingSince > transferTimeLimit(lowMemoryStall, m.writing, lowMemoryRate) {
 		return errUnread, false
 	}
 	switch m.reading {
 	case readingRest:
-		limit := allowed(allow.stall, m.got, minRate)
+		limit := transferTimeLimit(allow.stall, m.got, minRate)
 		if allow.lowMemory && m.got > smallBytes {
-			limit = min(limit, allowed(lowMemoryStall, m.got, lowMemoryRate))
+			limit = min(limit, transferTimeLimit(lowMemoryStall, m.got, lowMemoryRate))
 		}
 		if now-m.frameSince > limit {
 			return ErrStalled, false
@@ -124,7 +125,7 @@ func (p *activity) check(now time.Duration, inFlight bool, allow timeouts) (end 
 	return nil, false
 }
 
-// allowed returns the time limit for transferring a number of bytes.
-func allowed(stall time.Duration, bytes int, rate time.Duration) time.Duration {
+// transferTimeLimit returns the time limit for transferring a number of bytes.
+func transferTimeLimit(stall time.Duration, bytes int, rate time.Duration) time.Duration {
 	return stall + time.Duration(bytes)*time.Second/rate
 }

@@ -61,7 +61,7 @@ func (c *conn) startTLS(security *Security) error {
 	who.Principal, who.Mechanism = "", "SSL"
 	if err != nil {
 		// A peer that leaves without an alert is a port probe or a client that exits.
-		if errors.Is(err, io.EOF) || endLabel(err) == "broken" || c.ctx.Err() != nil {
+		if errors.Is(err, io.EOF) || closeReasonLabel(err) == "broken" || c.ctx.Err() != nil {
 			return err
 		}
 		if header, ok := errors.AsType[tls.RecordHeaderError](err); ok && header.Conn != nil {

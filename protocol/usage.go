@@ -19,7 +19,7 @@ type usage struct {
 	versions [128]int8 // by API key: the last version plus one
 }
 
-func (u *usage) note(key, version int16, clientID string) {
+func (u *usage) recordRequest(key, version int16, clientID string) {
 	u.requests.Add(1)
 	if int(key) < len(u.versions) && (u.versions[key] != int8(version+1) || u.clientID != clientID) {
 		u.mu.Lock()

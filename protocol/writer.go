@@ -38,12 +38,12 @@ type answerWriter struct {
 }
 
 var (
-	collectPool = sync.Pool{New: func() any { return &collector{out: make([]byte, 0, collectBytes)} }}
-	leanPool    = sync.Pool{New: func() any { return &collector{out: make([]byte, 0, leanBytes)} }}
+	collectPool = sync.Pool{New: func() any { return &writeBuffer{out: make([]byte, 0, collectBytes)} }}
+	leanPool    = sync.Pool{New: func() any { return &writeBuffer{out: make([]byte, 0, leanBytes)} }}
 )
 
-// collector gathers the bytes of several responses for one write to the socket.
-type collector struct {
+// writeBuffer gathers the bytes of several responses for one write to the socket.
+type writeBuffer struct {
 	answerWriter
 	out         []byte       // never grows
 	whole       int          // out[:whole] holds only complete responses
@@ -66,7 +66,7 @@ func (w *answerWriter) write(batch *Call) error {
 	var err error
 	switch {
 	case direct:
-		_, err = w.nc.Write(p.buf[p.head(batch.corr, batch.answerTags()):])
+		_, err = w.nc.Write(p.buf[p.writeFrameHeader(batch.corr, batch.responseHeaderHasTags()):])
 	case buffered:
 		err = w.collect(batch, &collectPool)
 	default:
@@ -95,34 +95,34 @@ func (w *answerWriter) reserveBuffers(direct bool, p *Parts) (memory.Claim, bool
 }
 
 func (w *answerWriter) collect(batch *Call, from *sync.Pool) error {
-	o := from.Get().(*collector)
+	o := from.Get().(*writeBuffer)
 	o.answerWriter = *w
 	for c := batch; c != nil && o.err == nil; c = c.next {
 		if c.out != nil {
-			o.parts(c.out, c.out.head(c.corr, c.answerTags()))
+			o.addParts(c.out, c.out.writeFrameHeader(c.corr, c.responseHeaderHasTags()))
 		}
 	}
 	o.flush()
 	err := o.err
 	o.clear()
-	*o = collector{out: o.out, mappedParts: o.mappedParts}
+	*o = writeBuffer{out: o.out, mappedParts: o.mappedParts}
 	from.Put(o)
 	return err
 }
 
-func (o *collector) parts(p *Parts, start int) {
+func (o *writeBuffer) addParts(p *Parts, start int) {
 	o.whole = len(o.out)
 	for _, f := range p.files {
-		o.bytes(p.buf[start:f.at])
+		o.addBytes(p.buf[start:f.at])
 		start = f.at
 		if o.err == nil {
-			o.file(f.file)
+			o.addFileRange(f.file)
 		}
 	}
-	o.bytes(p.buf[start:])
+	o.addBytes(p.buf[start:])
 }
 
-func (o *collector) bytes(b []byte) {
+func (o *writeBuffer) addBytes(b []byte) {
 	switch {
 	case o.err != nil:
 	case len(b) >= min(directBytes, cap(o.out)):
@@ -135,15 +135,16 @@ func (o *collector) bytes(b []byte) {
 	}
 }
 
-func (o *collector) append(b []byte) {
+func (o *writeBuffer) append(b []byte) {
 	if len(o.out)+len(b) > cap(o.out) {
 		o.flush()
 	}
 	o.out = append(o.out, b...)
 }
 
-// file adds a file range. A short read closes the connection, after the earlier responses are sent.
-func (o *collector) file(f FileRange) {
+// addFileRange adds a file range. A short read closes the connection, after the earlier responses
+// are sent.
+func (o *writeBuffer) addFileRange(f FileRange) {
 	n := f.Len()
 	if o.addMapped(f) {
 		return
@@ -156,7 +157,7 @@ func (o *collector) file(f FileRange) {
 		o.copyPieces(r, n)
 		return
 	}
-	o.flushAhead()
+	o.flushBeforeSendfile()
 	if o.err != nil {
 		return
 	}
@@ -167,8 +168,8 @@ func (o *collector) file(f FileRange) {
 	o.err = err
 }
 
-// copyPieces sends a range through the collector's own buffer.
-func (o *collector) copyPieces(r io.ReaderAt, n int) {
+// copyPieces sends a range through the writeBuffer's own buffer.
+func (o *writeBuffer) copyPieces(r io.ReaderAt, n int) {
 	o.flush()
 	for at := 0; at < n && o.err == nil; {
 		piece := o.out[:min(cap(o.out), n-at)]
@@ -181,7 +182,7 @@ func (o *collector) copyPieces(r io.ReaderAt, n int) {
 	}
 }
 
-func (o *collector) copyFile(f FileRange, n int) {
+func (o *writeBuffer) copyFile(f FileRange, n int) {
 	if len(o.out)+n > cap(o.out) {
 		o.flush()
 		if o.err != nil {
@@ -203,9 +204,10 @@ func (o *collector) copyFile(f FileRange, n int) {
 	o.out = out
 }
 
-// flushAhead writes what is collected before a range that the kernel sends. MSG_MORE keeps the two together: a header in a
-// packet of its own would wake the reader twice, which costs about 10 % on loopback.
-func (o *collector) flushAhead() {
+// flushBeforeSendfile writes what is collected before a range that the kernel sends. MSG_MORE keeps
+// the two together: a header in a packet of its own would wake the reader twice, which costs about
+// 10 % on loopback.
+func (o *writeBuffer) flushBeforeSendfile() {
 	if o.raw == nil || o.err != nil {
 		o.flush()
 		return
@@ -213,7 +215,7 @@ func (o *collector) flushAhead() {
 	o.send(msgMore)
 }
 
-func (o *collector) flush() {
+func (o *writeBuffer) flush() {
 	if o.err != nil || len(o.out)+len(o.mappedParts) == 0 {
 		return
 	}

@@ -23,7 +23,7 @@ type mappedRange interface {
 	Mapped() []byte
 }
 
-// mappedPart is a file range that is sent from its mapping, just before collector.out[at:].
+// mappedPart is a file range that is sent from its mapping, just before writeBuffer.out[at:].
 type mappedPart struct {
 	at    int
 	bytes []byte
@@ -31,7 +31,7 @@ type mappedPart struct {
 }
 
 // addMapped adds a range to the write without copying it, and reports whether that was possible.
-func (o *collector) addMapped(f FileRange) bool {
+func (o *writeBuffer) addMapped(f FileRange) bool {
 	m, ok := f.(mappedRange)
 	if !ok || o.raw == nil || f.Len() < minMappedBytes || f.Len() >= maxMappedBytes {
 		return false
@@ -49,7 +49,7 @@ func (o *collector) addMapped(f FileRange) bool {
 
 // send writes what is collected to the socket. If a mapping faults, the unsent ranges are read from
 // their files instead, and a read error ends the connection.
-func (o *collector) send(flags int) {
+func (o *writeBuffer) send(flags int) {
 	defer o.clear()
 	rest, at := make([][]byte, 0, 2*len(o.mappedParts)+1), 0
 	for _, l := range o.mappedParts {
@@ -61,7 +61,7 @@ func (o *collector) send(flags int) {
 	}
 	for i, piece := range rest {
 		if after := len(rest) - 1 - i; after%2 == 1 { // every second piece is a mapped range
-			if piece, o.err = o.mappedParts[len(o.mappedParts)-1-after/2].reread(len(piece)); o.err != nil {
+			if piece, o.err = o.mappedParts[len(o.mappedParts)-1-after/2].readTailFromFile(len(piece)); o.err != nil {
 				return
 			}
 		}
@@ -71,8 +71,8 @@ func (o *collector) send(flags int) {
 	}
 }
 
-// reread returns the last n bytes of the range, from its file.
-func (l mappedPart) reread(n int) ([]byte, error) {
+// readTailFromFile returns the last n bytes of the range, from its file.
+func (l mappedPart) readTailFromFile(n int) ([]byte, error) {
 	b, err := l.from.Append(nil)
 	if err != nil || len(b) != len(l.bytes) {
 		return nil, errors.Join(&ShortFileError{Want: int64(len(l.bytes)), Got: int64(len(b))}, err)
@@ -81,14 +81,14 @@ func (l mappedPart) reread(n int) ([]byte, error) {
 }
 
 // writeAll writes the pieces to the socket. After an error, it also returns the unsent rest.
-func (o *collector) writeAll(pieces [][]byte, flags int) (rest [][]byte, failed error) {
-	rest = advance(pieces, 0)
+func (o *writeBuffer) writeAll(pieces [][]byte, flags int) (rest [][]byte, failed error) {
+	rest = dropWrittenBytes(pieces, 0)
 	err := o.raw.Write(func(fd uintptr) bool {
 		for len(rest) > 0 && failed == nil {
 			n, err := writePieces(fd, rest, flags)
 			switch err {
 			case nil:
-				rest = advance(rest, n)
+				rest = dropWrittenBytes(rest, n)
 			case syscall.EINTR:
 			case syscall.EAGAIN:
 				return false
@@ -101,8 +101,9 @@ func (o *collector) writeAll(pieces [][]byte, flags int) (rest [][]byte, failed 
 	return rest, cmp.Or(failed, err)
 }
 
-// advance removes the first n bytes from the pieces, and any empty pieces that follow them.
-func advance(pieces [][]byte, n int) [][]byte {
+// dropWrittenBytes removes the first n bytes from the pieces, and any empty pieces that follow
+// them.
+func dropWrittenBytes(pieces [][]byte, n int) [][]byte {
 	for len(pieces) > 0 && n >= len(pieces[0]) {
 		pieces, n = pieces[1:], n-len(pieces[0])
 	}
@@ -112,6 +113,6 @@ func advance(pieces [][]byte, n int) [][]byte {
 	return pieces
 }
 
-func (o *collector) clear() {
+func (o *writeBuffer) clear() {
 	o.out, o.whole, o.mappedParts = o.out[:0], 0, slices.Delete(o.mappedParts, 0, len(o.mappedParts))
 }

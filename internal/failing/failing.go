@@ -67,11 +67,11 @@ type Owner interface {
 }
 
 // While returns an Owner that lasts while wanted returns true. Each call returns a different one.
-func While(wanted func() bool) Owner { return &condition{wanted} }
+func While(wanted func() bool) Owner { return &conditionOwner{wanted} }
 
-type condition struct{ wanted func() bool }
+type conditionOwner struct{ wanted func() bool }
 
-func (c *condition) Ended() bool { return !c.wanted() }
+func (c *conditionOwner) Ended() bool { return !c.wanted() }
 
 // Until returns an Owner that ends with ctx.
 func Until(ctx context.Context) Owner { return contextOwner{ctx.Done()} }
@@ -101,22 +101,22 @@ type Tracker struct {
 
 	mu struct {
 		sync.Mutex
-		failed   map[Work]attempts
+		failed   map[Work]failedAttempts
 		retrying map[Work]bool
 	}
 }
 
-// attempts describes consecutive failed attempts of one job.
-type attempts struct {
+// failedAttempts describes consecutive failed attempts of one job.
+type failedAttempts struct {
 	first, last time.Time
 	err         error
 }
 
-func (a attempts) expired(w Work, now time.Time) bool {
+func (a failedAttempts) expired(w Work, now time.Time) bool {
 	return w.Expiry > 0 && now.Sub(a.last) > w.Expiry
 }
 
-func (a attempts) lasting(w Work, now time.Time) bool {
+func (a failedAttempts) outlastsGrace(w Work, now time.Time) bool {
 	if w.Expiry > 0 {
 		now = a.last
 	}
@@ -126,7 +126,7 @@ func (a attempts) lasting(w Work, now time.Time) bool {
 // NewTracker returns a Tracker without failures.
 func NewTracker() *Tracker {
 	t := &Tracker{retries: tasks.New()}
-	t.mu.failed, t.mu.retrying = map[Work]attempts{}, map[Work]bool{}
+	t.mu.failed, t.mu.retrying = map[Work]failedAttempts{}, map[Work]bool{}
 	return t
 }
 
@@ -200,7 +200,7 @@ func (t *Tracker) Failures() (out []Failure) {
 	}
 	now := time.Now()
 	t.mu.Lock()
-	maps.DeleteFunc(t.mu.failed, func(w Work, a attempts) bool { return a.expired(w, now) })
+	maps.DeleteFunc(t.mu.failed, func(w Work, a failedAttempts) bool { return a.expired(w, now) })
 	t.count.Store(int64(len(t.mu.failed)))
 	failed := maps.Clone(t.mu.failed)
 	t.mu.Unlock()
@@ -208,7 +208,7 @@ func (t *Tracker) Failures() (out []Failure) {
 		switch {
 		case w.Owner != nil && w.Owner.Ended():
 			t.Report(w, nil)
-		case a.lasting(w, now):
+		case a.outlastsGrace(w, now):
 			out = append(out, Failure{Work: w, Err: a.err, For: now.Sub(a.first)})
 		}
 	}

@@ -17,7 +17,7 @@ type Conn struct {
 func (c *Conn) Read(b []byte) (int, error) {
 	c.Seat.update(func() { // under the lock, or it could undo a concurrent call of handle
 		if !c.handling.Load() {
-			c.Seat.waitLocked()
+			c.Seat.markWaitingLocked()
 		}
 	})
 	n, err := c.Conn.Read(b)
@@ -31,8 +31,8 @@ func (c *Conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// handle records that a whole HTTP request has arrived and its handler runs.
-func (c *Conn) handle() {
+// markHandlerRunning records that a whole HTTP request has arrived and its handler runs.
+func (c *Conn) markHandlerRunning() {
 	c.handling.Store(true)
 	c.Seat.Work()
 }

@@ -51,12 +51,12 @@ func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Li
 		if c, ok := r.Context().Value(connKey{}).(*Conn); ok {
 			defer c.handling.Store(false)
 			if r.ContentLength == 0 {
-				c.handle()
+				c.markHandlerRunning()
 			} else if r.Method == http.MethodPost {
 				// In a copy, because net/http looks at the type of its own request's body. With
 				// another type it would wait for a body that it has not asked the client to send.
 				served = new(*r)
-				served.Body = form{r.Body, c}
+				served.Body = trackedBody{r.Body, c}
 			}
 		}
 		next.ServeHTTP(w, served)
@@ -141,17 +141,17 @@ func (s *Seat) endRequest(stays bool) {
 	}
 }
 
-// form wraps a request body. Once it is read to the end, the peer counts as waiting for the broker,
-// for example for a password check.
-type form struct {
+// trackedBody wraps a request body. Once it is read to the end, the peer counts as waiting for the
+// broker, for example for a password check.
+type trackedBody struct {
 	io.ReadCloser
 	conn *Conn
 }
 
-func (f form) Read(b []byte) (int, error) {
+func (f trackedBody) Read(b []byte) (int, error) {
 	n, err := f.ReadCloser.Read(b)
 	if n > 0 && errors.Is(err, io.EOF) {
-		f.conn.handle()
+		f.conn.markHandlerRunning()
 	}
 	return n, err
 }

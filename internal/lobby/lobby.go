@@ -73,7 +73,7 @@ type Lobby struct {
 		sync.Mutex
 		seats    []*Seat
 		bytes    int
-		shares   map[origin]*share
+		shares   map[origin]*originUsage
 		growing  map[string]chan struct{} // by port: a lock for the one connection that evicts others to grow
 		ports    map[string]int           // the number of seats, by port
 		admitted usage                    // authenticated HTTP requests, which have the same limit again
@@ -85,8 +85,8 @@ type Lobby struct {
 
 type usage struct{ seats, bytes int }
 
-// share is the number of connections and the memory that one origin holds.
-type share struct {
+// originUsage is the number of connections and the memory that one origin holds.
+type originUsage struct {
 	usage
 	growing chan struct{} // a lock, so that one connection of the origin queues to grow
 }
@@ -105,7 +105,7 @@ func New(o Options) *Lobby {
 	}
 	l.size.bytes = cmp.Or(o.Bytes, DefaultBytes)
 	l.size.seats = cmp.Or(o.Seats, l.size.bytes)
-	l.mu.shares, l.mu.ports = map[origin]*share{}, map[string]int{}
+	l.mu.shares, l.mu.ports = map[origin]*originUsage{}, map[string]int{}
 	l.mu.growing = map[string]chan struct{}{}
 	l.register(o.Registry)
 	return l
@@ -115,7 +115,7 @@ func New(o Options) *Lobby {
 // limit is reached and no connection may be evicted yet. If ctx ends first, it closes the
 // connection.
 func (l *Lobby) Enter(ctx context.Context, port string, nc net.Conn, cost Cost) (*Seat, error) {
-	s := &Seat{lobby: l, origin: origin{port, network(nc)}, cost: cost, evicted: make(chan struct{})}
+	s := &Seat{lobby: l, origin: origin{port, peerNetwork(nc)}, cost: cost, evicted: make(chan struct{})}
 	s.close = func() { Reset(nc) }
 	acquire := func() bool {
 		full := len(l.mu.seats) >= l.size.seats || !l.fitsLocked(cost.Base, false)
@@ -140,7 +140,7 @@ func (l *Lobby) Displace(ctx context.Context, ports []string) {
 		return !slices.ContainsFunc(ports, func(port string) bool { return l.mu.ports[port] > 0 })
 	}
 	match := func(o origin) bool { return slices.Contains(ports, o.port) }
-	for !l.try(none) && !l.evict(match, nil) {
+	for !l.tryReserve(none) && !l.evict(match, nil) {
 		if !l.pause(ctx.Done()) {
 			return
 		}
@@ -150,7 +150,7 @@ func (l *Lobby) Displace(ctx context.Context, ports []string) {
 // DisplaceFrom is Displace for a limit on connections from nc's address. It never waits, because
 // other connections would wait behind it.
 func (l *Lobby) DisplaceFrom(nc net.Conn, ports []string) {
-	from := network(nc)
+	from := peerNetwork(nc)
 	l.evict(func(o origin) bool { return o.network == from && slices.Contains(ports, o.port) }, nil)
 }
 
@@ -163,7 +163,7 @@ func (l *Lobby) fitsLocked(more int, small bool) bool {
 
 // makeRoom evicts connections other than own until reserve, which runs under the lock, succeeds.
 func (l *Lobby) makeRoom(stop <-chan struct{}, reserve func() bool, own *Seat) bool {
-	for !l.try(reserve) {
+	for !l.tryReserve(reserve) {
 		if !l.evict(func(origin) bool { return true }, own) && !l.pause(stop) {
 			return false
 		}
@@ -171,7 +171,7 @@ func (l *Lobby) makeRoom(stop <-chan struct{}, reserve func() bool, own *Seat) b
 	return true
 }
 
-func (l *Lobby) try(reserve func() bool) bool {
+func (l *Lobby) tryReserve(reserve func() bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return reserve()
@@ -196,7 +196,7 @@ func (l *Lobby) evict(match func(origin) bool, own *Seat) bool {
 	if now.Sub(l.mu.closedAt) > shortageDuration {
 		l.mu.silenceLimit = maxSilenceLimit
 	}
-	s := l.victimLocked(now, match, own)
+	s := l.nextToEvictLocked(now, match, own)
 	if s == nil {
 		l.mu.Unlock()
 		return false
@@ -220,9 +220,9 @@ func (l *Lobby) evict(match func(origin) bool, own *Seat) bool {
 	return true
 }
 
-// victimLocked returns the connection that is furthest past its time limit, or nil if none is past
-// it.
-func (l *Lobby) victimLocked(now time.Time, match func(origin) bool, own *Seat) (victim *Seat) {
+// nextToEvictLocked returns the connection that is furthest past its time limit, or nil if none is
+// past it.
+func (l *Lobby) nextToEvictLocked(now time.Time, match func(origin) bool, own *Seat) (victim *Seat) {
 	origins, bytes := 0, 0
 	for o, share := range l.mu.shares {
 		if match(o) {
@@ -233,7 +233,7 @@ func (l *Lobby) victimLocked(now time.Time, match func(origin) bool, own *Seat) 
 	for _, s := range l.mu.seats {
 		overdue := now.Sub(s.entered) - maxSeatAge
 		if !s.since.IsZero() && 2*s.share.bytes >= mean {
-			overdue = max(overdue, s.waited+now.Sub(s.since)-s.allowed(l.mu.silenceLimit))
+			overdue = max(overdue, s.waited+now.Sub(s.since)-s.allowedSilence(l.mu.silenceLimit))
 		}
 		if overdue > most && s != own && match(s.origin) {
 			victim, most = s, overdue
@@ -242,9 +242,9 @@ func (l *Lobby) victimLocked(now time.Time, match func(origin) bool, own *Seat) 
 	return victim
 }
 
-// network returns a peer's address. For IPv6 it returns the /64 network, since one host has all its
-// addresses.
-func network(nc net.Conn) netip.Addr {
+// peerNetwork returns a peer's address. For IPv6 it returns the /64 network, since one host has all
+// its addresses.
+func peerNetwork(nc net.Conn) netip.Addr {
 	tcp, ok := nc.RemoteAddr().(*net.TCPAddr)
 	if !ok {
 		return netip.Addr{}

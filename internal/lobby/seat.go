@@ -41,7 +41,7 @@ type Seat struct {
 	// Guarded by the lobby's lock.
 	close    func()
 	index    int // in the lobby's seats
-	share    *share
+	share    *originUsage
 	admitted bool
 	exempt   bool
 	bytes    int // charged
@@ -68,9 +68,9 @@ func (s *Seat) update(change func()) {
 func (s *Seat) CloseWith(f func()) { s.update(func() { s.close = f }) }
 
 // Wait records that the connection is waiting for its peer, or because of its peer.
-func (s *Seat) Wait() { s.update(s.waitLocked) }
+func (s *Seat) Wait() { s.update(s.markWaitingLocked) }
 
-func (s *Seat) waitLocked() {
+func (s *Seat) markWaitingLocked() {
 	if s.since.IsZero() {
 		s.since = time.Now()
 	}
@@ -97,8 +97,9 @@ func (s *Seat) Answered() {
 	s.Wait()
 }
 
-// allowed returns how long the peer may be silent. A peer that has been answered gets longer.
-func (s *Seat) allowed(silenceLimit time.Duration) time.Duration {
+// allowedSilence returns how long the peer may be silent. A peer that has been answered gets
+// longer.
+func (s *Seat) allowedSilence(silenceLimit time.Duration) time.Duration {
 	if s.answers > 0 {
 		return max(minRoundTrip, 2*silenceLimit)
 	}
@@ -126,12 +127,12 @@ func (s *Seat) Receive(n int) error {
 		s.chargeLocked(bytes)
 		return true
 	}
-	if l.try(grow) {
+	if l.tryReserve(grow) {
 		return nil
 	}
 	s.Wait()
 	defer s.Work()
-	s.growInTurn(grow)
+	s.queueForMoreMemory(grow)
 	select {
 	case <-s.evicted:
 		return ErrEvicted
@@ -140,9 +141,10 @@ func (s *Seat) Receive(n int) error {
 	}
 }
 
-// growInTurn evicts other connections until reserve succeeds. Each port has its own queue for that,
-// with one entry for each address, so that nobody waits behind a whole flood from another address.
-func (s *Seat) growInTurn(reserve func() bool) {
+// queueForMoreMemory evicts other connections until reserve succeeds. Each port has its own queue
+// for that, with one entry for each address, so that nobody waits behind a whole flood from another
+// address.
+func (s *Seat) queueForMoreMemory(reserve func() bool) {
 	var turns []chan struct{}
 	s.update(func() { turns = append(turns, s.share.growing, s.lobby.mu.growing[s.origin.port]) })
 	for _, turn := range turns {
@@ -178,7 +180,7 @@ func (s *Seat) Network() netip.Addr {
 func (s *Seat) acquireLocked() {
 	m := &s.lobby.mu
 	if s.share = m.shares[s.origin]; s.share == nil {
-		s.share = &share{growing: make(chan struct{}, 1)}
+		s.share = &originUsage{growing: make(chan struct{}, 1)}
 		m.shares[s.origin] = s.share
 	}
 	if m.growing[s.origin.port] == nil {

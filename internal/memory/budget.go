@@ -137,15 +137,15 @@ func New(o Options) *Budget {
 	if o.Requests <= 0 {
 		clients, brokers = rest/4, rest/16
 	}
-	b.Clients, b.Brokers = newConnections("", clients, rest), newConnections("cluster_", brokers, rest/4)
+	b.Clients, b.Brokers = newConnectionPools("", clients, rest), newConnectionPools("cluster_", brokers, rest/4)
 	if o.Requests <= 0 { // small requests keep their eighth, so that slow senders do not fill it sooner
 		more := (limit - rest) / 8
 		b.Clients.Requests.Small.size += more
 		b.Console.size -= more
 	}
-	b.Validation = newWork("validation", rest/16, cores)
-	b.SmallValidation = newWork("small_validation", rest/64, cores)
-	b.Reading = newWork("reading", rest/16, cores)
+	b.Validation = newCPUWorkPool("validation", rest/16, cores)
+	b.SmallValidation = newCPUWorkPool("small_validation", rest/64, cores)
+	b.Reading = newCPUWorkPool("reading", rest/16, cores)
 	b.Mirror = NewPool("mirror", rest/64)
 	if o.Cache > 0 {
 		b.StoreCache, b.StoreUpload = NewPool("store_cache", o.Cache), NewPool("store_upload", limit/64)
@@ -157,24 +157,24 @@ func New(o Options) *Budget {
 	return b
 }
 
-func newConnections(prefix string, requests, limit int64) *Connections {
+func newConnectionPools(prefix string, requests, limit int64) *Connections {
 	return &Connections{
-		Requests: newRequests(prefix, requests),
+		Requests: newRequestPools(prefix, requests),
 		Calls:    NewPool(prefix+"calls", limit/32), Responses: NewPool(prefix+"responses", limit/20),
 		Buffers: NewPool(prefix+"buffers", limit/24),
 	}
 }
 
-func newRequests(prefix string, size int64) Requests {
+func newRequestPools(prefix string, size int64) Requests {
 	return Requests{
 		Small: NewPool(prefix+"small_requests", size/2), Large: NewPool(prefix+"large_requests", size/8*3),
 		Arrived: NewPool(prefix+"arrived_requests", size/8),
 	}
 }
 
-// newWork makes a pool for CPU-bound work. It grants at most one reservation for each core: more
-// would not finish sooner, and would make small requests wait for a core.
-func newWork(name string, size, cores int64) *Pool {
+// newCPUWorkPool makes a pool for CPU-bound work. It grants at most one reservation for each core:
+// more would not finish sooner, and would make small requests wait for a core.
+func newCPUWorkPool(name string, size, cores int64) *Pool {
 	p := NewPool(name, size)
 	p.least = size / max(2, cores)
 	return p

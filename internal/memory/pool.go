@@ -71,7 +71,7 @@ func (p *Pool) Full() bool { return p.used.Load() >= p.size }
 // Try reserves n bytes if they are free and nobody waits.
 func (p *Pool) Try(n int) (Claim, bool) {
 	c := p.reservation(n)
-	if p.waiting.Load() > 0 || !p.take(c.bytes) {
+	if p.waiting.Load() > 0 || !p.tryReserveBytes(c.bytes) {
 		return Claim{}, false
 	}
 	return c, true
@@ -106,7 +106,7 @@ func (p *Pool) WaitToWork(ctx context.Context, n, work int) (Claim, error) {
 
 func (p *Pool) reservation(n int) Claim { return Claim{p, max(int64(n), p.least)} }
 
-func (p *Pool) take(n int64) bool {
+func (p *Pool) tryReserveBytes(n int64) bool {
 	for {
 		used := p.used.Load()
 		if used > 0 && used+n > p.size {
@@ -155,7 +155,7 @@ func (p *Pool) queue(n, work int) *Ticket {
 }
 
 func (p *Pool) grantLocked() {
-	for len(p.mu.waiters) > 0 && p.take(p.mu.waiters[0].reservation.bytes) {
+	for len(p.mu.waiters) > 0 && p.tryReserveBytes(p.mu.waiters[0].reservation.bytes) {
 		t := p.mu.waiters[0]
 		p.mu.served += 1 + t.asked/int64(len(p.mu.waiters))
 		p.mu.waiters = slices.Delete(p.mu.waiters, 0, 1)

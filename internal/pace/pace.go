@@ -64,7 +64,7 @@ func (p *Pacer) Take(n int64, now time.Time) time.Duration {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.earnLocked(*rate, now)
+	p.refillLocked(*rate, now)
 	p.mu.taken += float64(n)
 	return pauseFor(p.mu.taken-p.mu.earned, *rate)
 }
@@ -79,7 +79,7 @@ func (p *Pacer) Queue(n int64, now time.Time) Turn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if rate := p.rate.Load(); rate != nil {
-		p.earnLocked(*rate, now)
+		p.refillLocked(*rate, now)
 		p.mu.taken += float64(n)
 	}
 	return Turn(p.mu.taken)
@@ -93,7 +93,7 @@ func (p *Pacer) Until(turn Turn, now time.Time) time.Duration {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.earnLocked(*rate, now)
+	p.refillLocked(*rate, now)
 	return pauseFor(float64(turn)-p.mu.earned, *rate)
 }
 
@@ -119,7 +119,7 @@ func (p *Pacer) now() time.Time {
 	return p.Clock()
 }
 
-func (p *Pacer) earnLocked(rate float64, now time.Time) {
+func (p *Pacer) refillLocked(rate float64, now time.Time) {
 	if p.mu.at.IsZero() {
 		p.mu.at = now
 	}

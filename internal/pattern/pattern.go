@@ -32,20 +32,20 @@ func Compile(expr string) (*regexp.Regexp, error) {
 	if strings.Count(expr, `\p`)+strings.Count(expr, `\P`) > maxClasses {
 		return nil, fmt.Errorf("the expression is too complex: it has more than %d Unicode classes", maxClasses)
 	}
-	if tree, err := syntax.Parse(expr, syntax.Perl); err == nil && terms(tree) > maxTerms {
+	if tree, err := syntax.Parse(expr, syntax.Perl); err == nil && estimateInstructions(tree) > maxTerms {
 		return nil, fmt.Errorf("its repetitions expand to more than %d terms; use + or * for {n,m}", maxTerms)
 	}
 	return regexp.Compile(expr)
 }
 
-// terms is about the number of instructions that re compiles to.
-func terms(re *syntax.Regexp) int {
+// estimateInstructions is about the number of instructions that re compiles to.
+func estimateInstructions(re *syntax.Regexp) int {
 	size := 1
 	if re.Op == syntax.OpLiteral {
 		size = len(re.Rune)
 	}
 	for _, sub := range re.Sub {
-		size += max(1, re.Min, re.Max) * terms(sub)
+		size += max(1, re.Min, re.Max) * estimateInstructions(sub)
 	}
 	return size
 }

@@ -72,7 +72,7 @@ var neededEscape = pattern.Lazy(`\\[\\:=#! ]|\\u[0-9a-fA-F]{4}|^\\$`)
 // next reads the next logical line that is neither empty nor a comment.
 func (r *reader) next() bool {
 	for r.rest != "" {
-		s := r.natural()
+		s := r.readPhysicalLine()
 		if s == "" || s[0] == '#' || s[0] == '!' {
 			continue
 		}
@@ -80,13 +80,13 @@ func (r *reader) next() bool {
 		name, value := split(s)
 		r.verbatim = r.plain(name) && strings.Contains(neededEscape().ReplaceAllString(value, ""), `\`)
 		var b strings.Builder
-		for continued(s) && !r.verbatim {
+		for continuesOnNextLine(s) && !r.verbatim {
 			b.WriteString(s[:len(s)-1])
 			if r.rest == "" {
 				s = ""
 				break
 			}
-			s = r.natural()
+			s = r.readPhysicalLine()
 		}
 		b.WriteString(s)
 		r.logical = b.String()
@@ -95,8 +95,9 @@ func (r *reader) next() bool {
 	return false
 }
 
-// natural reads one physical line, without its leading blanks and its end (\n, \r or both).
-func (r *reader) natural() string {
+// readPhysicalLine reads one physical line, without its leading blanks and its end (\n, \r or
+// both).
+func (r *reader) readPhysicalLine() string {
 	r.line++
 	i := strings.IndexAny(r.rest, "\r\n")
 	s := r.rest
@@ -111,8 +112,8 @@ func (r *reader) natural() string {
 
 const blanks = " \t\f"
 
-// continued says whether the line ends in an odd number of backslashes.
-func continued(s string) bool {
+// continuesOnNextLine says whether the line ends in an odd number of backslashes.
+func continuesOnNextLine(s string) bool {
 	n := 0
 	for n < len(s) && s[len(s)-1-n] == '\\' {
 		n++

@@ -51,7 +51,7 @@ func (r Resolver) Resolve(value string) (result Result, err error) {
 	result.Literal = value
 	result.Value = reference().ReplaceAllStringFunc(value, func(found string) string {
 		m := reference().FindStringSubmatch(found)
-		if !slices.Contains(list(r.Settings[Setting]), m[1]) {
+		if !slices.Contains(splitList(r.Settings[Setting]), m[1]) {
 			return found
 		}
 		secret, failure := r.get(m[1], m[2], m[3])
@@ -69,12 +69,12 @@ func HasReference(value string) bool { return reference().MatchString(value) }
 
 // Honoured lists the names of those settings of the providers that have an effect.
 func (r Resolver) Honoured() (names []string) {
-	for _, provider := range list(r.Settings[Setting]) {
-		switch class := r.name(provider, "class"); r.Settings[class] {
+	for _, provider := range splitList(r.Settings[Setting]) {
+		switch class := r.settingName(provider, "class"); r.Settings[class] {
 		case kafkaPackage + "EnvVarConfigProvider":
-			names = append(names, class, r.name(provider, patternParameter))
+			names = append(names, class, r.settingName(provider, patternParameter))
 		case kafkaPackage + "FileConfigProvider", kafkaPackage + "DirectoryConfigProvider":
-			names = append(names, class, r.name(provider, pathsParameter))
+			names = append(names, class, r.settingName(provider, pathsParameter))
 		}
 	}
 	return names
@@ -82,8 +82,9 @@ func (r Resolver) Honoured() (names []string) {
 
 const pathsParameter, patternParameter = "param.allowed.paths", "param.allowlist.pattern"
 
-// name returns the name of a provider's setting. One that comes from a variable is in lower case.
-func (r Resolver) name(provider, suffix string) string {
+// settingName returns the name of a provider's setting. One that comes from a variable is in lower
+// case.
+func (r Resolver) settingName(provider, suffix string) string {
 	name := Setting + "." + provider + "." + suffix
 	if _, set := r.Settings[name]; set {
 		return name
@@ -92,7 +93,7 @@ func (r Resolver) name(provider, suffix string) string {
 }
 
 func (r Resolver) get(provider, path, key string) (string, error) {
-	switch class := r.name(provider, "class"); r.Settings[class] {
+	switch class := r.settingName(provider, "class"); r.Settings[class] {
 	case kafkaPackage + "EnvVarConfigProvider":
 		return r.variable(provider, path, key)
 	case kafkaPackage + "FileConfigProvider":
@@ -115,7 +116,7 @@ func (r Resolver) variable(provider, path, name string) (string, error) {
 	if path != "" {
 		return "", errors.New("a variable has no path; write ${" + provider + ":NAME}")
 	}
-	option := r.name(provider, patternParameter)
+	option := r.settingName(provider, patternParameter)
 	if pattern, set := r.Settings[option]; set {
 		allowed, err := regexp.Compile(pattern)
 		if err != nil {
@@ -150,7 +151,7 @@ func (r Resolver) property(provider, path, key string) (string, error) {
 }
 
 func (r Resolver) read(provider, path string) (string, error) {
-	path, err := r.allow(r.name(provider, pathsParameter), path)
+	path, err := r.allowedPath(r.settingName(provider, pathsParameter), path)
 	if err != nil {
 		return "", err
 	}
@@ -161,9 +162,9 @@ func (r Resolver) read(provider, path string) (string, error) {
 	return string(data), err
 }
 
-// allow returns the path to read if the allow-list covers it. It follows symbolic links first, so
-// that none leads out of the list.
-func (r Resolver) allow(option, path string) (string, error) {
+// allowedPath returns the path to read if the allow-list covers it. It follows symbolic links
+// first, so that none leads out of the list.
+func (r Resolver) allowedPath(option, path string) (string, error) {
 	if r.Settings[option] == "" {
 		return path, nil
 	}
@@ -175,7 +176,7 @@ func (r Resolver) allow(option, path string) (string, error) {
 		return "", err
 	}
 	allowed := false
-	for _, root := range list(r.Settings[option]) {
+	for _, root := range splitList(r.Settings[option]) {
 		if !filepath.IsAbs(root) {
 			return "", fmt.Errorf("%s: %s is not an absolute path", option, root)
 		}
@@ -191,7 +192,7 @@ func (r Resolver) allow(option, path string) (string, error) {
 	return real, nil
 }
 
-func list(text string) (items []string) {
+func splitList(text string) (items []string) {
 	for item := range strings.SplitSeq(text, ",") {
 		if item = strings.TrimSpace(item); item != "" {
 			items = append(items, item)

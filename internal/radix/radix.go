@@ -51,9 +51,9 @@ type tree struct{ root any } // nil or a *iradix.Tree[any]
 
 var empty any = iradix.New[any]()
 
-// open returns the library's tree. It is not a method, because importers read the signatures of all
-// methods.
-func open(t tree) *iradix.Tree[any] {
+// libraryTree returns the library's tree. It is not a method, because importers read the signatures
+// of all methods.
+func libraryTree(t tree) *iradix.Tree[any] {
 	if t.root == nil {
 		t.root = empty
 	}
@@ -61,23 +61,23 @@ func open(t tree) *iradix.Tree[any] {
 }
 
 //go:noinline
-func (t tree) len() int { return open(t).Len() }
+func (t tree) len() int { return libraryTree(t).Len() }
 
 //go:noinline
 func (t tree) get(key []byte) any {
-	v, _ := open(t).Get(key)
+	v, _ := libraryTree(t).Get(key)
 	return v
 }
 
 //go:noinline
 func (t tree) with(key []byte, v any) tree {
-	next, _, _ := open(t).Insert(key, v)
+	next, _, _ := libraryTree(t).Insert(key, v)
 	return tree{next}
 }
 
 //go:noinline
 func (t tree) withAll(n int, entry func(i int) ([]byte, any)) tree {
-	txn := open(t).Txn()
+	txn := libraryTree(t).Txn()
 	for i := range n {
 		txn.Insert(entry(i))
 	}
@@ -86,12 +86,14 @@ func (t tree) withAll(n int, entry func(i int) ([]byte, any)) tree {
 
 //go:noinline
 func (t tree) without(key []byte) tree {
-	next, _, _ := open(t).Delete(key)
+	next, _, _ := libraryTree(t).Delete(key)
 	return tree{next}
 }
 
 //go:noinline
-func (t tree) walk(stop func([]byte, any) bool) { open(t).Root().Walk(stop) }
+func (t tree) walk(stop func([]byte, any) bool) { libraryTree(t).Root().Walk(stop) }
 
 //go:noinline
-func (t tree) walkPath(key []byte, stop func([]byte, any) bool) { open(t).Root().WalkPath(key, stop) }
+func (t tree) walkPath(key []byte, stop func([]byte, any) bool) {
+	libraryTree(t).Root().WalkPath(key, stop)
+}

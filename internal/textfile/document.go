@@ -30,7 +30,7 @@ func YAML[T any](text []byte) ([]T, error) {
 		if isNull(root) {
 			continue
 		}
-		if err := (&shape{tag: "yaml"}).verify(root, reflect.TypeFor[T]()); err != nil {
+		if err := (&typeChecker{tag: "yaml"}).verify(root, reflect.TypeFor[T]()); err != nil {
 			return nil, err
 		}
 		var v T
@@ -60,7 +60,7 @@ func JSON[T any](text []byte, line int, v *T, warn Warn) error {
 	}
 	tree := jsonTree{decoder: json.NewDecoder(bytes.NewReader(text)), text: text, line: line}
 	tree.decoder.UseNumber()
-	if err := (&shape{tag: "json", warn: warn}).verify(tree.node(), reflect.TypeFor[T]()); err != nil {
+	if err := (&typeChecker{tag: "json", warn: warn}).verify(tree.node(), reflect.TypeFor[T]()); err != nil {
 		return err
 	}
 	return json.Unmarshal(text, v)

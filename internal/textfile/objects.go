@@ -12,7 +12,7 @@ import (
 
 // Objects reads a stream of JSON objects: one on each line, indented over several lines, or inside arrays.
 type Objects struct {
-	in      *meter
+	in      *countingReader
 	decoder *json.Decoder
 	inArray bool
 	last    json.RawMessage
@@ -20,17 +20,17 @@ type Objects struct {
 
 // NewObjects returns a reader of JSON objects. It refuses an object of more than about maxBytes.
 func NewObjects(r io.Reader, maxBytes int) *Objects {
-	in := &meter{r: r, limit: maxBytes}
+	in := &countingReader{r: r, limit: maxBytes}
 	return &Objects{in: in, decoder: json.NewDecoder(in)}
 }
 
-// meter counts lines, and the bytes read for the current object.
-type meter struct {
+// countingReader counts lines, and the bytes read for the current object.
+type countingReader struct {
 	r                  io.Reader
 	lines, used, limit int
 }
 
-func (m *meter) Read(p []byte) (int, error) {
+func (m *countingReader) Read(p []byte) (int, error) {
 	if m.used > m.limit {
 		return 0, fmt.Errorf("an object is larger than %d bytes", m.limit)
 	}

@@ -129,7 +129,7 @@ func stringEnd(text []byte, i int) int {
 		return invalid
 	}
 	for i++; ; i += 2 {
-		switch i = plainEnd(text, i); {
+		switch i = plainTextEnd(text, i); {
 		case at(text, i) == '"':
 			return i + 1
 		case at(text, i) != '\\':
@@ -150,10 +150,10 @@ func isHex(text []byte, i int) bool {
 	return true
 }
 
-// plainEnd finds the next quote, backslash or control character, checking eight bytes at a time.
-// The subtraction sets the high bit of each byte that is smaller than the subtracted one. Later
-// bytes may be false matches, but the first match is exact.
-func plainEnd(text []byte, i int) int {
+// plainTextEnd finds the next quote, backslash or control character, checking eight bytes at a
+// time. The subtraction sets the high bit of each byte that is smaller than the subtracted one.
+// Later bytes may be false matches, but the first match is exact.
+func plainTextEnd(text []byte, i int) int {
 	const each = 0x0101010101010101
 	for ; i+8 <= len(text); i += 8 {
 		w := binary.LittleEndian.Uint64(text[i:])

@@ -13,9 +13,10 @@ import (
 
 const maxProblems = 20
 
-// shape checks a document against the Go type it will be decoded into. The decoders' own errors name Go types, and they
-// accept repeated fields (JSON) and fractions for integers (YAML). Reflection keeps the struct the only list of fields.
-type shape struct {
+// typeChecker checks a document against the Go type it will be decoded into. The decoders' own
+// errors name Go types, and they accept repeated fields (JSON) and fractions for integers (YAML).
+// Reflection keeps the struct the only list of fields.
+type typeChecker struct {
 	tag      string // of struct fields: json or yaml
 	warn     Warn   // for unknown fields; nil makes them errors
 	problems []error
@@ -27,13 +28,13 @@ type anchorUse struct {
 	as   reflect.Type
 }
 
-func (s *shape) verify(root *yaml.Node, t reflect.Type) error {
+func (s *typeChecker) verify(root *yaml.Node, t reflect.Type) error {
 	s.anchors = map[anchorUse]bool{}
 	s.check("the document", root, t)
 	return errors.Join(s.problems...)
 }
 
-func (s *shape) fail(n *yaml.Node, format string, args ...any) {
+func (s *typeChecker) fail(n *yaml.Node, format string, args ...any) {
 	if len(s.problems) < maxProblems {
 		s.problems = append(s.problems, fmt.Errorf("line %d: %s", n.Line, fmt.Sprintf(format, args...)))
 	}
@@ -41,7 +42,7 @@ func (s *shape) fail(n *yaml.Node, format string, args ...any) {
 
 func isNull(n *yaml.Node) bool { return n.ShortTag() == "!!null" }
 
-func (s *shape) check(name string, n *yaml.Node, t reflect.Type) {
+func (s *typeChecker) check(name string, n *yaml.Node, t reflect.Type) {
 	if n.Kind == yaml.AliasNode {
 		if n = n.Alias; s.anchors[anchorUse{n, t}] {
 			return
@@ -53,7 +54,7 @@ func (s *shape) check(name string, n *yaml.Node, t reflect.Type) {
 	}
 	want := func(ok bool, what string) bool {
 		if !ok {
-			s.fail(n, "%s: want %s, found %s", name, what, found(n))
+			s.fail(n, "%s: want %s, found %s", name, what, describeNode(n))
 		}
 		return ok
 	}
@@ -82,7 +83,7 @@ func (s *shape) check(name string, n *yaml.Node, t reflect.Type) {
 	}
 }
 
-func found(n *yaml.Node) string {
+func describeNode(n *yaml.Node) string {
 	switch {
 	case n.Kind == yaml.MappingNode:
 		return "names with values"
@@ -96,7 +97,7 @@ func found(n *yaml.Node) string {
 	return fmt.Sprintf("%.40s", n.Value)
 }
 
-func (s *shape) checkMapping(n *yaml.Node, t reflect.Type) {
+func (s *typeChecker) checkMapping(n *yaml.Node, t reflect.Type) {
 	names, fields := s.fieldsOf(t)
 	given := map[string]*yaml.Node{}
 	for pair := range slices.Chunk(n.Content, 2) {
@@ -107,7 +108,7 @@ func (s *shape) checkMapping(n *yaml.Node, t reflect.Type) {
 		}
 		switch {
 		case key.Kind == yaml.MappingNode || key.Kind == yaml.SequenceNode:
-			s.fail(key, "want a name, found %s", found(key))
+			s.fail(key, "want a name, found %s", describeNode(key))
 		case given[key.Value] != nil:
 			s.fail(key, "%s is given twice", key.Value)
 		case key.Tag == "!!merge" && value.Kind == yaml.SequenceNode:
@@ -133,7 +134,7 @@ func (s *shape) checkMapping(n *yaml.Node, t reflect.Type) {
 }
 
 // fieldsOf lists the tagged fields of a struct; a map has none.
-func (s *shape) fieldsOf(t reflect.Type) (names []string, fields []reflect.StructField) {
+func (s *typeChecker) fieldsOf(t reflect.Type) (names []string, fields []reflect.StructField) {
 	if t.Kind() != reflect.Struct {
 		return nil, nil
 	}

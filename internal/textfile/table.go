@@ -63,12 +63,12 @@ func NewTable(r io.Reader, layout Layout, warn Warn) (*Table, error) {
 		}
 		if sep, ok := t.takeHeadings(line, layout); ok {
 			t.above++
-			t.begin(in, line, sep)
+			t.startReadingRows(in, line, sep)
 			return t, t.skipTitles(titles, sep)
 		}
-		if sep, ok := layout.bareSeparator(line); ok && len(titles) == 0 {
+		if sep, ok := layout.separatorWithoutHeadings(line); ok && len(titles) == 0 {
 			t.padded = true
-			t.begin(io.MultiReader(strings.NewReader(line), in), line, sep)
+			t.startReadingRows(io.MultiReader(strings.NewReader(line), in), line, sep)
 			return t, nil
 		}
 		titles = append(titles, strings.TrimSpace(line))
@@ -151,7 +151,7 @@ func (t *Table) takeHeadings(line string, layout Layout) (sep rune, ok bool) {
 
 func isNumber(cell string) bool { return cell != "" && strings.Trim(cell, "0123456789") == "" }
 
-func (l Layout) bareSeparator(line string) (rune, bool) {
+func (l Layout) separatorWithoutHeadings(line string) (rune, bool) {
 	for _, sep := range separators {
 		if l.BareCells > 0 && len(split(line, sep)) >= l.BareCells {
 			return sep, true
@@ -160,7 +160,7 @@ func (l Layout) bareSeparator(line string) (rune, bool) {
 	return 0, false
 }
 
-func (t *Table) begin(in io.Reader, firstLine string, sep rune) {
+func (t *Table) startReadingRows(in io.Reader, firstLine string, sep rune) {
 	if strings.HasSuffix(firstLine, "\r") {
 		in = crToLF{in}
 	}

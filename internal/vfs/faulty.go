@@ -114,13 +114,15 @@ func (f *Faulty) SetHook(hook func(Op) *Fault) {
 }
 
 // FailNth fails the nth operation from now, counted from 1 over the given kinds, all of them if none is given.
-func (f *Faulty) FailNth(n int, err error, kinds ...Kind) { f.plan(nthFault{n, kinds, err, false}) }
+func (f *Faulty) FailNth(n int, err error, kinds ...Kind) {
+	f.scheduleFault(nthFault{n, kinds, err, false})
+}
 
 // CrashAt simulates a crash at the nth operation from now. A write is half done, any other operation not at all. All later
 // operations fail with ErrCrashed.
-func (f *Faulty) CrashAt(n int, kinds ...Kind) { f.plan(nthFault{n, kinds, ErrCrashed, true}) }
+func (f *Faulty) CrashAt(n int, kinds ...Kind) { f.scheduleFault(nthFault{n, kinds, ErrCrashed, true}) }
 
-func (f *Faulty) plan(p nthFault) {
+func (f *Faulty) scheduleFault(p nthFault) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mu.nextID++
@@ -178,8 +180,8 @@ func (f *Faulty) Ops() []Op {
 	return slices.Clone(f.mu.ops)
 }
 
-// before counts op and returns its fault, or nil.
-func (f *Faulty) before(op Op) error {
+// faultFor counts op and returns its fault, or nil.
+func (f *Faulty) faultFor(op Op) error {
 	hook, err := f.count(op)
 	if err != nil || hook == nil {
 		return err
@@ -226,7 +228,7 @@ func (f *Faulty) OpenFile(name string, flag int, perm fs.FileMode) (File, error)
 	if op.Kind == Open && flag&os.O_TRUNC != 0 {
 		op.Kind = Truncate
 	}
-	if err := f.before(op); err != nil {
+	if err := f.faultFor(op); err != nil {
 		return nil, err
 	}
 	file, err := f.inner.OpenFile(name, flag, perm)
@@ -238,7 +240,7 @@ func (f *Faulty) OpenFile(name string, flag int, perm fs.FileMode) (File, error)
 
 // Stat implements FS.
 func (f *Faulty) Stat(name string) (fs.FileInfo, error) {
-	if err := f.before(Op{Kind: Stat, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: Stat, Path: name}); err != nil {
 		return nil, err
 	}
 	return f.inner.Stat(name)
@@ -246,7 +248,7 @@ func (f *Faulty) Stat(name string) (fs.FileInfo, error) {
 
 // ReadDir implements FS.
 func (f *Faulty) ReadDir(name string) ([]fs.DirEntry, error) {
-	if err := f.before(Op{Kind: ReadDir, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: ReadDir, Path: name}); err != nil {
 		return nil, err
 	}
 	return f.inner.ReadDir(name)
@@ -258,7 +260,7 @@ func (f *Faulty) MkdirAll(name string, perm fs.FileMode) error {
 	if _, err := f.inner.Stat(name); err == nil {
 		kind = Stat
 	}
-	if err := f.before(Op{Kind: kind, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: kind, Path: name}); err != nil {
 		return err
 	}
 	return f.inner.MkdirAll(name, perm)
@@ -266,7 +268,7 @@ func (f *Faulty) MkdirAll(name string, perm fs.FileMode) error {
 
 // Rename implements FS.
 func (f *Faulty) Rename(from, to string) error {
-	if err := f.before(Op{Kind: Rename, Path: from, To: to}); err != nil {
+	if err := f.faultFor(Op{Kind: Rename, Path: from, To: to}); err != nil {
 		return err
 	}
 	return f.inner.Rename(from, to)
@@ -274,7 +276,7 @@ func (f *Faulty) Rename(from, to string) error {
 
 // SetModTime implements FS.
 func (f *Faulty) SetModTime(name string, t time.Time) error {
-	if err := f.before(Op{Kind: SetTime, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: SetTime, Path: name}); err != nil {
 		return err
 	}
 	return f.inner.SetModTime(name, t)
@@ -282,7 +284,7 @@ func (f *Faulty) SetModTime(name string, t time.Time) error {
 
 // Remove implements FS.
 func (f *Faulty) Remove(name string) error {
-	if err := f.before(Op{Kind: Remove, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: Remove, Path: name}); err != nil {
 		return err
 	}
 	return f.inner.Remove(name)
@@ -313,7 +315,7 @@ func (f *Faulty) RemoveAll(name string) error {
 
 // SyncDir implements FS.
 func (f *Faulty) SyncDir(name string) error {
-	if err := f.before(Op{Kind: SyncDir, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: SyncDir, Path: name}); err != nil {
 		return err
 	}
 	return f.inner.SyncDir(name)
@@ -321,7 +323,7 @@ func (f *Faulty) SyncDir(name string) error {
 
 // Lock implements FS.
 func (f *Faulty) Lock(name string) (io.Closer, error) {
-	if err := f.before(Op{Kind: Lock, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: Lock, Path: name}); err != nil {
 		return nil, err
 	}
 	return f.inner.Lock(name)
@@ -329,7 +331,7 @@ func (f *Faulty) Lock(name string) (io.Closer, error) {
 
 // Space implements FS.
 func (f *Faulty) Space(name string) (total, free int64, err error) {
-	if err := f.before(Op{Kind: Space, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: Space, Path: name}); err != nil {
 		return 0, 0, err
 	}
 	return f.inner.Space(name)
@@ -337,7 +339,7 @@ func (f *Faulty) Space(name string) (total, free int64, err error) {
 
 // OpenDisk implements FS.
 func (f *Faulty) OpenDisk(name string) (Disk, error) {
-	if err := f.before(Op{Kind: Open, Path: name}); err != nil {
+	if err := f.faultFor(Op{Kind: Open, Path: name}); err != nil {
 		return nil, err
 	}
 	d, err := f.inner.OpenDisk(name)
@@ -355,7 +357,7 @@ type faultyDisk struct {
 
 // Sync fails in the same way as a file's Sync, but for all files.
 func (d *faultyDisk) Sync() error {
-	err := d.f.before(Op{Kind: SyncDisk, Path: d.path})
+	err := d.f.faultFor(Op{Kind: SyncDisk, Path: d.path})
 	if err == nil {
 		return d.Disk.Sync()
 	}
@@ -374,7 +376,7 @@ type faultyFile struct {
 }
 
 func (f *faultyFile) ReadAt(p []byte, off int64) (int, error) {
-	if err := f.f.before(Op{Kind: Read, Path: f.Name(), Off: off, Len: len(p)}); err != nil {
+	if err := f.f.faultFor(Op{Kind: Read, Path: f.Name(), Off: off, Len: len(p)}); err != nil {
 		return 0, err
 	}
 	return f.File.ReadAt(p, off)
@@ -387,7 +389,7 @@ func (f *faultyFile) Writev(bufs [][]byte, off int64) (int, error) {
 	for _, b := range bufs {
 		total += len(b)
 	}
-	err := f.f.before(Op{Kind: Write, Path: f.Name(), Off: off, Len: total})
+	err := f.f.faultFor(Op{Kind: Write, Path: f.Name(), Off: off, Len: total})
 	if err == nil {
 		return f.File.Writev(bufs, off)
 	}
@@ -424,7 +426,7 @@ func (f *faultyFile) SyncPrefix(n int64) (bool, error) {
 }
 
 func (f *faultyFile) beforeSync(n int64) error {
-	err := f.f.before(Op{Kind: Sync, Path: f.Name(), Len: int(n)})
+	err := f.f.faultFor(Op{Kind: Sync, Path: f.Name(), Len: int(n)})
 	if l, ok := f.File.(interface{ loseDirty() }); ok && err != nil && !errors.Is(err, ErrCrashed) {
 		l.loseDirty()
 	}
@@ -432,21 +434,21 @@ func (f *faultyFile) beforeSync(n int64) error {
 }
 
 func (f *faultyFile) Reserve(off, n int64) error {
-	if err := f.f.before(Op{Kind: Reserve, Path: f.Name(), Off: off, Len: int(n)}); err != nil {
+	if err := f.f.faultFor(Op{Kind: Reserve, Path: f.Name(), Off: off, Len: int(n)}); err != nil {
 		return err
 	}
 	return f.File.Reserve(off, n)
 }
 
 func (f *faultyFile) Truncate(size int64) error {
-	if err := f.f.before(Op{Kind: Truncate, Path: f.Name(), Off: size}); err != nil {
+	if err := f.f.faultFor(Op{Kind: Truncate, Path: f.Name(), Off: size}); err != nil {
 		return err
 	}
 	return f.File.Truncate(size)
 }
 
 func (f *faultyFile) Map(n int64) (Mapping, error) {
-	if err := f.f.before(Op{Kind: Map, Path: f.Name(), Len: int(n)}); err != nil {
+	if err := f.f.faultFor(Op{Kind: Map, Path: f.Name(), Len: int(n)}); err != nil {
 		return nil, err
 	}
 	return f.File.Map(n)

@@ -34,8 +34,9 @@ type Mem struct {
 	capacity, used atomic.Int64 // bytes
 }
 
-// take reserves up to n bytes of the disk and says how many fit. A negative n gives bytes back.
-func (m *Mem) take(n int64) int64 {
+// reserveSpace reserves up to n bytes of the disk and says how many fit. A negative n gives bytes
+// back.
+func (m *Mem) reserveSpace(n int64) int64 {
 	for {
 		used := m.used.Load()
 		fit := min(n, max(0, m.capacity.Load()-used))
@@ -102,7 +103,7 @@ func (m *Mem) SetCapacity(n int64) { m.capacity.Store(n) }
 
 func pathError(op, path string, err error) error { return &fs.PathError{Op: op, Path: path, Err: err} }
 
-func parts(name string) []string {
+func splitPath(name string) []string {
 	name = strings.Trim(filepath.Clean("/"+name), "/")
 	if name == "" {
 		return nil
@@ -130,7 +131,7 @@ func (m *Mem) storedNameLocked(d *memDir, name string) string {
 
 func (m *Mem) lookupLocked(name string) (memNode, error) {
 	var n memNode = m.mu.root
-	for _, p := range parts(name) {
+	for _, p := range splitPath(name) {
 		d, ok := n.(*memDir)
 		if !ok {
 			return nil, syscall.ENOTDIR
@@ -144,7 +145,7 @@ func (m *Mem) lookupLocked(name string) (memNode, error) {
 
 // parentLocked finds the directory that holds name, and name's last part.
 func (m *Mem) parentLocked(name string) (*memDir, string, error) {
-	ps := parts(name)
+	ps := splitPath(name)
 	if len(ps) == 0 {
 		return nil, "", syscall.EINVAL
 	}
@@ -186,9 +187,9 @@ func (m *Mem) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	}
 	f := &memFile{m: m, node: n, name: name, flag: flag, life: m.life.Load()}
 	if flag&os.O_TRUNC != 0 && flag&(os.O_WRONLY|os.O_RDWR) != 0 {
-		m.take(n.truncate(0))
+		m.reserveSpace(n.truncate(0))
 	}
-	n.open(1)
+	n.countOpen(1)
 	return f, nil
 }
 
@@ -269,7 +270,7 @@ func (m *Mem) MkdirAll(name string, perm fs.FileMode) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	d := m.mu.root
-	for _, p := range parts(name) {
+	for _, p := range splitPath(name) {
 		switch n := d.entries[m.storedNameLocked(d, p)].(type) {
 		case nil:
 			sub := newMemDir(m.wall())
@@ -321,7 +322,7 @@ func (m *Mem) renameLocked(from, to string) error {
 		if n == memNode(old) {
 			return nil
 		}
-		m.take(-old.unlink())
+		m.reserveSpace(-old.unlink())
 	}
 	m.changeLocked(changePart{fd, fbase, nil}, changePart{td, tbase, n})
 	return nil
@@ -350,7 +351,7 @@ func (m *Mem) removeLocked(name string) error {
 			return syscall.ENOTEMPTY
 		}
 	case *inode:
-		m.take(-n.unlink())
+		m.reserveSpace(-n.unlink())
 	}
 	m.changeLocked(changePart{d, base, nil})
 	return nil
@@ -482,7 +483,7 @@ func (d *memDisk) Close() error { return nil }
 func (d *memDisk) loseDirty() {
 	d.m.mu.Lock()
 	defer d.m.mu.Unlock()
-	d.m.eachLocked(func(*memDir) {}, (*inode).loseDirty)
+	d.m.eachLocked(func(*memDir) {}, (*inode).loseDirtyPages)
 }
 
 // eachLocked visits all directories and files that have a name. The order of the visits does not

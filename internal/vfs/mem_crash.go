@@ -11,7 +11,7 @@ import (
 func (m *Mem) KillProcess() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.nextLifeLocked()
+	m.invalidateOpenFilesLocked()
 }
 
 // PowerCut simulates a power failure. It keeps or loses each unsynced page and directory change,
@@ -19,14 +19,14 @@ func (m *Mem) KillProcess() {
 func (m *Mem) PowerCut() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.failPowerLocked(keeper{m.mu.rng, []float64{0, 0.5, 0.5, 0.9, 1}[m.mu.rng.IntN(5)]})
+	m.failPowerLocked(survivalChooser{m.mu.rng, []float64{0, 0.5, 0.5, 0.9, 1}[m.mu.rng.IntN(5)]})
 }
 
 // LoseUnsynced simulates a power failure that loses everything that was not synced.
 func (m *Mem) LoseUnsynced() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.failPowerLocked(keeper{m.mu.rng, 0})
+	m.failPowerLocked(survivalChooser{m.mu.rng, 0})
 }
 
 // BootID identifies the boot of the machine that a Mem simulates: it changes with each power
@@ -41,22 +41,23 @@ func BootID(fsys FS) string {
 	return ""
 }
 
-// keeper decides which unsynced data survives a power failure: each item with probability p.
-type keeper struct {
+// survivalChooser decides which unsynced data survives a power failure: each item with probability
+// p.
+type survivalChooser struct {
 	rng *rand.Rand
 	p   float64
 }
 
-func (k keeper) keeps() bool { return k.p > 0 && k.rng.Float64() < k.p }
+func (k survivalChooser) keeps() bool { return k.p > 0 && k.rng.Float64() < k.p }
 
-func (m *Mem) nextLifeLocked() {
+func (m *Mem) invalidateOpenFilesLocked() {
 	m.life.Add(1)
 	clear(m.mu.locks)
 }
 
-func (m *Mem) failPowerLocked(k keeper) {
+func (m *Mem) failPowerLocked(k survivalChooser) {
 	m.boots.Add(1)
-	m.nextLifeLocked()
+	m.invalidateOpenFilesLocked()
 	var changes []*dirChange
 	m.mu.root.collectChanges(map[*memDir]bool{}, &changes)
 	slices.SortFunc(changes, func(a, b *dirChange) int { return a.seq - b.seq })
@@ -98,7 +99,7 @@ func (d *memDir) collectChanges(seen map[*memDir]bool, out *[]*dirChange) {
 
 // survivingTree copies the durable tree, so that files opened before the power failure cannot
 // change it.
-func (d *memDir) survivingTree(k keeper, inodes map[*inode]*inode) *memDir {
+func (d *memDir) survivingTree(k survivalChooser, inodes map[*inode]*inode) *memDir {
 	n := newMemDir(d.modTime)
 	for _, name := range slices.Sorted(maps.Keys(d.durable)) {
 		switch node := d.durable[name].(type) {

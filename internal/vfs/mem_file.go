@@ -42,8 +42,9 @@ func (i *inode) info(name string) memInfo {
 	return memInfo{name: name, size: int64(len(i.data)), mode: i.perm, modTime: i.modTime}
 }
 
-// touchLocked records the content on disk of the pages that hold [from, to) before they are changed.
-func (i *inode) touchLocked(from, to int64) {
+// markDirtyLocked records the content on disk of the pages that hold [from, to) before they are
+// changed.
+func (i *inode) markDirtyLocked(from, to int64) {
 	if from >= to {
 		return
 	}
@@ -70,7 +71,7 @@ func (i *inode) truncate(size int64) int64 {
 	defer i.mu.Unlock()
 	old := int64(len(i.data))
 	if size < old {
-		i.touchLocked(size, old)
+		i.markDirtyLocked(size, old)
 		i.data = slices.Clone(i.data[:size]) // what was truncated must not show when the file grows again
 	} else {
 		i.growLocked(size)
@@ -88,7 +89,7 @@ func (i *inode) write(b []byte, off int64, now time.Time) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	end := off + int64(len(b))
-	i.touchLocked(off, end)
+	i.markDirtyLocked(off, end)
 	i.growLocked(end)
 	copy(i.data[off:], b)
 	i.modTime = now
@@ -110,8 +111,9 @@ func (i *inode) syncPrefix(n int64) {
 	maps.DeleteFunc(i.dirty, func(page int64, _ []byte) bool { return page*pageSize < n || page*pageSize >= size })
 }
 
-// loseDirty is what Linux may do when it could not write: the pages count as clean from now on.
-func (i *inode) loseDirty() {
+// loseDirtyPages is what Linux may do when it could not write: the pages count as clean from now
+// on.
+func (i *inode) loseDirtyPages() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.lost == nil {
@@ -121,8 +123,8 @@ func (i *inode) loseDirty() {
 	i.dirty = nil
 }
 
-// open counts an opening (1) or closing (-1) and returns the bytes that became free.
-func (i *inode) open(n int) int64 {
+// countOpen counts an opening (1) or closing (-1) and returns the bytes that became free.
+func (i *inode) countOpen(n int) int64 {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.opens += n
@@ -144,7 +146,7 @@ func (i *inode) freedLocked() int64 {
 }
 
 // afterPowerFailure returns the file as a power failure leaves it.
-func (i *inode) afterPowerFailure(k keeper) *inode {
+func (i *inode) afterPowerFailure(k survivalChooser) *inode {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	size := i.synced
@@ -238,12 +240,12 @@ func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 	}
 	size, _ := f.Size()
 	if grow := off + int64(len(p)) - size; grow > 0 {
-		if fit := f.m.take(grow); fit < grow {
+		if fit := f.m.reserveSpace(grow); fit < grow {
 			p = p[:max(0, int64(len(p))-(grow-fit))]
 			if len(p) > 0 {
 				f.node.write(p, off, f.m.wall())
 			} else {
-				f.m.take(-fit)
+				f.m.reserveSpace(-fit)
 			}
 			return len(p), pathError("write", f.name, syscall.ENOSPC)
 		}
@@ -347,14 +349,14 @@ func (f *memFile) Close() error {
 	if f.closed.Swap(true) {
 		return pathError("close", f.name, fs.ErrClosed)
 	}
-	freed := f.node.open(-1)
+	freed := f.node.countOpen(-1)
 	if f.life == f.m.life.Load() {
-		f.m.take(-freed)
+		f.m.reserveSpace(-freed)
 	}
 	return nil
 }
 
-func (f *memFile) loseDirty() { f.node.loseDirty() }
+func (f *memFile) loseDirty() { f.node.loseDirtyPages() }
 
 type memMapping []byte
 

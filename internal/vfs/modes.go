@@ -22,7 +22,7 @@ func OthersCanRead(path string, patterns ...string) bool {
 		path, err = filepath.EvalSymlinks(path)
 	}
 	for dir := path; err == nil && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if !permits(filepath.Dir(dir), 0o001) {
+		if !hasPermissionBit(filepath.Dir(dir), 0o001) {
 			return false
 		}
 	}
@@ -31,9 +31,9 @@ func OthersCanRead(path string, patterns ...string) bool {
 
 func anyReadable(path string, patterns []string) bool {
 	if len(patterns) == 0 {
-		return permits(path, 0o004)
+		return hasPermissionBit(path, 0o004)
 	}
-	if !permits(path, 0o001) {
+	if !hasPermissionBit(path, 0o001) {
 		return false
 	}
 	entries, _ := os.ReadDir(path) // it may be a file, or gone
@@ -43,7 +43,7 @@ func anyReadable(path string, patterns []string) bool {
 	})
 }
 
-func permits(path string, bit fs.FileMode) bool {
+func hasPermissionBit(path string, bit fs.FileMode) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode()&bit != 0
 }

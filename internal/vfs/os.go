@@ -18,7 +18,7 @@ type osFS struct{}
 
 func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	perm &^= others
-	f, err := openQuietly(name, flag, perm)
+	f, err := openWithoutAtime(name, flag, perm)
 	if err != nil {
 		return nil, err
 	}
@@ -30,8 +30,8 @@ func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	return &osFile{File: f, raw: raw}, nil
 }
 
-// openQuietly opens a file whose reads do not change its access time, if that is allowed.
-func openQuietly(name string, flag int, perm fs.FileMode) (*os.File, error) {
+// openWithoutAtime opens a file whose reads do not change its access time, if that is allowed.
+func openWithoutAtime(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	if flag&os.O_EXCL == 0 { // with O_EXCL, a failed open could not be retried
 		// Only the file's owner may use noAccessTime.
 		if f, err := open(name, flag|noAccessTime, perm); !errors.Is(err, syscall.EPERM) {
@@ -42,7 +42,7 @@ func openQuietly(name string, flag int, perm fs.FileMode) (*os.File, error) {
 }
 
 func (osFS) ReadDir(name string) ([]fs.DirEntry, error) {
-	d, err := openQuietly(name, os.O_RDONLY|onlyDirectory, 0)
+	d, err := openWithoutAtime(name, os.O_RDONLY|onlyDirectory, 0)
 	if err != nil {
 		return nil, err
 	}

@@ -8,7 +8,7 @@ import (
 
 // TestSpaceLeavesOutWhatIsKept: of 100 blocks 20 are used and 60 are kept for root, so that 20 of 40 are free.
 func TestSpaceLeavesOutWhatIsKept(t *testing.T) {
-	total, free := space(&unix.Statfs_t{Blocks: 100, Bfree: 80, Bavail: 20, Bsize: 4096})
+	total, free := totalAndFreeBytes(&unix.Statfs_t{Blocks: 100, Bfree: 80, Bavail: 20, Bsize: 4096})
 	if total != 40*4096 || free != 20*4096 {
 		t.Errorf("total %d, free %d", total/4096, free/4096)
 	}
@@ -16,7 +16,7 @@ func TestSpaceLeavesOutWhatIsKept(t *testing.T) {
 
 // These are the numbers of a 465 GiB disk behind Docker Desktop's virtiofs.
 func TestSpaceCountsFragments(t *testing.T) {
-	total, free := space(&unix.Statfs_t{Bsize: 1 << 20, Frsize: 4096, Blocks: 122045436, Bfree: 112183139, Bavail: 112183139})
+	total, free := totalAndFreeBytes(&unix.Statfs_t{Bsize: 1 << 20, Frsize: 4096, Blocks: 122045436, Bfree: 112183139, Bavail: 112183139})
 	if total>>30 != 465 || free>>30 != 427 {
 		t.Errorf("total %d GiB, free %d GiB", total>>30, free>>30)
 	}

@@ -46,13 +46,13 @@ func (osFS) Space(name string) (total, free int64, err error) {
 	if err := ignoringEINTR(func() error { return unix.Statfs(name, &s) }); err != nil {
 		return 0, 0, &fs.PathError{Op: "statfs", Path: name, Err: err}
 	}
-	total, free = space(&s)
+	total, free = totalAndFreeBytes(&s)
 	return total, free, nil
 }
 
-// space excludes the blocks reserved for root from both results, as df does for its percentage. An unprivileged process
-// cannot use them.
-func space(s *unix.Statfs_t) (total, free int64) {
+// totalAndFreeBytes excludes the blocks reserved for root from both results, as df does for its
+// percentage. An unprivileged process cannot use them.
+func totalAndFreeBytes(s *unix.Statfs_t) (total, free int64) {
 	kept := s.Bfree - min(s.Bavail, s.Bfree)
 	unit := blockSize(s)
 	return int64(s.Blocks-kept) * unit, int64(s.Bavail) * unit

@@ -66,7 +66,7 @@ type Admitted struct {
 // The errors are those of this package: *CorruptError, *InvalidError, *TimestampError, *TooLargeError,
 // *UnsupportedCodecError and ErrProducerEpoch. On an error the bytes are unchanged. See LogValidator in Kafka.
 func Admit(set []byte, r *Rules) (Admitted, error) {
-	b, err := single(set)
+	b, err := onlyBatch(set)
 	if err != nil {
 		return Admitted{}, err
 	}
@@ -82,7 +82,7 @@ func Admit(set []byte, r *Rules) (Admitted, error) {
 	if err := checkHeader(b, r); err != nil {
 		return Admitted{}, err
 	}
-	target := r.target(b.Codec())
+	target := r.storedCodec(b.Codec())
 	if r.skipsRecords() && target == b.Codec() {
 		return admitHeader(b, r)
 	}
@@ -91,16 +91,16 @@ func Admit(set []byte, r *Rules) (Admitted, error) {
 
 func (r *Rules) skipsRecords() bool { return r.HeaderOnly && !r.Compacted && r.Check == nil }
 
-// target is the codec that a batch of codec c is stored with.
-func (r *Rules) target(c Codec) Codec {
+// storedCodec is the codec that a batch of codec c is stored with.
+func (r *Rules) storedCodec(c Codec) Codec {
 	if r.Producer {
 		return c
 	}
 	return r.Target
 }
 
-// single returns the only batch in the records of a Produce request.
-func single(set []byte) (Batch, error) {
+// onlyBatch returns the only batch in the records of a Produce request.
+func onlyBatch(set []byte) (Batch, error) {
 	first, rest, err := cutEntry(set)
 	if err != nil {
 		return nil, err
@@ -179,11 +179,11 @@ func checkHeader(b Batch, r *Rules) error {
 func admitHeader(b Batch, r *Rules) (Admitted, error) {
 	bounds := r.bounds()
 	for _, ts := range [...]int64{b.BaseTimestamp(), b.MaxTimestamp()} {
-		if !bounds.admit(ts) {
+		if !bounds.contains(ts) {
 			return Admitted{}, &TimestampError{Records: []RecordError{{Message: bounds.refusal(ts)}}}
 		}
 	}
-	r.stamp(b, b.MaxTimestamp(), false)
+	r.stampTimestamps(b, b.MaxTimestamp(), false)
 	return Admitted{Batch: b, Records: int(b.RecordCount())}, nil
 }
 
@@ -192,7 +192,8 @@ func admitRecords(b Batch, r *Rules, target Codec) (Admitted, error) {
 	var s stream
 	repack := target != b.Codec()
 	if repack {
-		s.tee = newPacker(target, r.Level, append(make([]byte, 0, len(b)), b[:HeaderSize]...), sizeLimitOr(r.MaxBytes), false)
+		s.tee = newCompressor(target, r.Level, append(make([]byte, 0, len(b)), b[:HeaderSize]...),
+			sizeLimitOrDefault(r.MaxBytes), false)
 		defer s.tee.drop()
 	}
 	tee := s.tee
@@ -208,7 +209,7 @@ func admitRecords(b Batch, r *Rules, target Codec) (Admitted, error) {
 		b = Batch(out)
 		b.setCodec(target)
 	}
-	r.stamp(b, c.maxTimestamp, repack)
+	r.stampTimestamps(b, c.maxTimestamp, repack)
 	return Admitted{Batch: b, Records: int(b.RecordCount()), Rebuilt: repack}, nil
 }
 
@@ -218,9 +219,9 @@ func (b Batch) setCodec(c Codec) {
 	binary.BigEndian.PutUint16(b[posAttrs:], uint16(b.Attributes()&^maskCodec|int16(c)))
 }
 
-// stamp sets the header's timestamp fields as the topic requires. Only the cleaner may set a delete horizon. It recomputes
-// the CRC if it changed a field or stale is set.
-func (r *Rules) stamp(b Batch, maxTimestamp int64, stale bool) {
+// stampTimestamps sets the header's timestamp fields as the topic requires. Only the cleaner may
+// set a delete horizon. It recomputes the CRC if it changed a field or stale is set.
+func (r *Rules) stampTimestamps(b Batch, maxTimestamp int64, stale bool) {
 	attrs := b.Attributes() &^ (bitAppend | bitHorizon)
 	if r.LogAppendTime {
 		attrs |= bitAppend

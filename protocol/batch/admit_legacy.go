@@ -19,15 +19,15 @@ func AdmitLegacy(set []byte, r *Rules) (Admitted, error) {
 	if first[posMagic] == magicV2 {
 		return Admit(set, r)
 	}
-	if err := r.fits(first); err != nil {
+	if err := r.checkEntrySize(first); err != nil {
 		return Admitted{}, err
 	}
-	m, err := entry(first).parse()
+	m, err := messageSetEntry(first).parse()
 	if err != nil {
 		return Admitted{}, err
 	}
 	if m.codec == None {
-		return admitPlain(set, m.magic, r)
+		return admitUncompressedSet(set, m.magic, r)
 	}
 	second, _, err := cutEntry(rest)
 	if err != nil {
@@ -39,7 +39,7 @@ func AdmitLegacy(set []byte, r *Rules) (Admitted, error) {
 	return admitWrapper(&m, r)
 }
 
-func (r *Rules) fits(entry []byte) error {
+func (r *Rules) checkEntrySize(entry []byte) error {
 	if r.MaxBytes > 0 && len(entry) > r.MaxBytes {
 		return &TooLargeError{Size: len(entry), Max: r.MaxBytes}
 	}
@@ -56,7 +56,7 @@ func newConverter(r *Rules, source Codec) *converter {
 	return &converter{
 		checker: checker{bounds: r.bounds(), compacted: r.Compacted, content: r.Check},
 		w: NewBuilder(BuilderOptions{
-			Codec: r.target(source), Level: r.Level, MaxBytes: r.MaxBytes, LeaderEpoch: -1,
+			Codec: r.storedCodec(source), Level: r.Level, MaxBytes: r.MaxBytes, LeaderEpoch: -1,
 			LogAppendTime: r.LogAppendTime, AppendTime: r.Now,
 		}),
 	}
@@ -65,7 +65,7 @@ func newConverter(r *Rules, source Codec) *converter {
 // add takes the next message. Records that the topic refuses are only noted, so that all of them can be named.
 func (c *converter) add(m *legacyRecord) error {
 	noKey := m.key == nil && c.compacted
-	if noKey || !c.bounds.admit(m.timestamp) {
+	if noKey || !c.bounds.contains(m.timestamp) {
 		c.refuse(false, noKey, m.timestamp)
 	} else if c.content != nil {
 		if refusal := c.content.Check(m.key, m.value, nil); refusal != nil {
@@ -83,7 +83,7 @@ func (c *converter) add(m *legacyRecord) error {
 
 func (c *converter) finish() (Admitted, error) {
 	defer c.w.Drop()
-	if err := c.verdict(); err != nil {
+	if err := c.refusedRecordsError(); err != nil {
 		return Admitted{}, err
 	}
 	n := c.w.Len()
@@ -94,8 +94,9 @@ func (c *converter) finish() (Admitted, error) {
 	return Admitted{Batch: b, Records: n, Rebuilt: true}, nil
 }
 
-// admitPlain rewrites a set of entries without a codec. A last entry that is not whole is ignored.
-func admitPlain(set []byte, magic int8, r *Rules) (Admitted, error) {
+// admitUncompressedSet rewrites a set of entries without a codec. A last entry that is not whole is
+// ignored.
+func admitUncompressedSet(set []byte, magic int8, r *Rules) (Admitted, error) {
 	c := newConverter(r, None)
 	defer c.w.Drop()
 	for {
@@ -107,7 +108,7 @@ func admitPlain(set []byte, magic int8, r *Rules) (Admitted, error) {
 			return c.finish()
 		}
 		set = rest
-		if err := r.fits(e); err != nil {
+		if err := r.checkEntrySize(e); err != nil {
 			return Admitted{}, err
 		}
 		m, err := parsePlain(e)
@@ -130,7 +131,7 @@ func parsePlain(e []byte) (legacyRecord, error) {
 	if e[posMagic] == magicV2 {
 		return legacyRecord{}, invalidf("record batch follows messages of an older format")
 	}
-	return entry(e).parse()
+	return messageSetEntry(e).parse()
 }
 
 // admitWrapper rewrites the messages inside a compressed one.
@@ -157,7 +158,7 @@ func admitWrapper(wrapper *legacyRecord, r *Rules) (Admitted, error) {
 		if err != nil {
 			return Admitted{}, err
 		}
-		m, err := inner(e, wrapper)
+		m, err := parseInnerMessage(e, wrapper)
 		if err != nil {
 			return Admitted{}, err
 		}
@@ -171,9 +172,9 @@ func admitWrapper(wrapper *legacyRecord, r *Rules) (Admitted, error) {
 	return c.finish()
 }
 
-// inner reads one message of a wrapper. Its offset is ignored: KIP-31 asks for 0, 1, 2 ..., but kafka-node and old sarama
-// send 0 throughout, and Kafka accepts that (KAFKA-9669).
-func inner(e entry, wrapper *legacyRecord) (legacyRecord, error) {
+// parseInnerMessage reads one message of a wrapper. Its offset is ignored: KIP-31 asks for 0, 1, 2
+// ..., but kafka-node and old sarama send 0 throughout, and Kafka accepts that (KAFKA-9669).
+func parseInnerMessage(e messageSetEntry, wrapper *legacyRecord) (legacyRecord, error) {
 	m, err := parsePlain(e)
 	if err != nil {
 		return m, err

@@ -85,7 +85,7 @@ func BenchmarkUnpack(b *testing.B) {
 			if err := s.open(batch.Codec(), batch.Payload(), 0); err != nil {
 				b.Fatal(err)
 			}
-			for s.fill() == nil {
+			for s.loadNextChunk() == nil {
 			}
 			s.close()
 		}

@@ -36,7 +36,7 @@ type BuilderOptions struct {
 // and a block. Build or Drop must end it. Not safe for concurrent use.
 type Builder struct {
 	o             BuilderOptions
-	pack          *packer
+	pack          *compressor
 	scratch       []byte
 	count         int32
 	lastDelta     int32
@@ -52,7 +52,7 @@ func NewBuilder(o BuilderOptions) *Builder {
 	if !o.HasProducer && o.ProducerID == 0 && o.ProducerEpoch == 0 && o.BaseSequence == 0 {
 		w.o.ProducerID, w.o.ProducerEpoch, w.o.BaseSequence = -1, -1, -1
 	}
-	w.pack = newPacker(o.Codec, o.Level, make([]byte, HeaderSize, 512), sizeLimitOr(o.MaxBytes), false)
+	w.pack = newCompressor(o.Codec, o.Level, make([]byte, HeaderSize, 512), sizeLimitOrDefault(o.MaxBytes), false)
 	if !o.Codec.known() {
 		w.err = invalidf("unknown %s", o.Codec)
 	}
@@ -72,24 +72,24 @@ func (w *Builder) append(r *Record) error {
 	for _, h := range r.Headers {
 		size += varintSize(int64(len(h.Key))) + len(h.Key) + fieldSize(h.Value)
 	}
-	if err := w.begin(r, size); err != nil {
+	if err := w.beginRecord(r, size); err != nil {
 		return err
 	}
-	w.field(r.Key, r.Key == nil)
-	w.field(r.Value, r.Value == nil)
+	w.appendField(r.Key, r.Key == nil)
+	w.appendField(r.Value, r.Value == nil)
 	w.scratch = appendVarint(w.scratch, int64(len(r.Headers)))
 	for _, h := range r.Headers {
-		w.field(h.Key, false)
-		w.field(h.Value, h.Value == nil)
+		w.appendField(h.Key, false)
+		w.appendField(h.Value, h.Value == nil)
 	}
 	w.flush()
 	return w.err
 }
 
-// begin counts a record and puts what stands before its key into scratch. rest is the bytes from
-// the key on.
-func (w *Builder) begin(r *Record, rest int) error {
-	delta, err := w.delta(r)
+// beginRecord counts a record and puts what stands before its key into scratch. rest is the bytes
+// from the key on.
+func (w *Builder) beginRecord(r *Record, rest int) error {
+	delta, err := w.offsetDelta(r)
 	if err != nil {
 		return err
 	}
@@ -102,15 +102,15 @@ func (w *Builder) begin(r *Record, rest int) error {
 	ts := r.Timestamp - w.baseTimestamp
 	size := 1 + varintSize(ts) + varintSize(int64(delta)) + rest
 	if size > math.MaxInt32 {
-		return &TooLargeError{Size: size, Max: sizeLimitOr(w.o.MaxBytes)}
+		return &TooLargeError{Size: size, Max: sizeLimitOrDefault(w.o.MaxBytes)}
 	}
 	w.scratch = append(appendVarint(w.scratch[:0], int64(size)), 0)
 	w.scratch = appendVarint(appendVarint(w.scratch, ts), int64(delta))
 	return nil
 }
 
-// delta is the offset of r relative to the batch.
-func (w *Builder) delta(r *Record) (int32, error) {
+// offsetDelta is the offset of r relative to the batch.
+func (w *Builder) offsetDelta(r *Record) (int32, error) {
 	if !w.o.KeepOffsets {
 		return w.count, nil
 	}
@@ -121,8 +121,8 @@ func (w *Builder) delta(r *Record) (int32, error) {
 	return int32(delta), nil
 }
 
-// field adds a length-prefixed field. Long fields go to the packer directly.
-func (w *Builder) field(p []byte, null bool) {
+// appendField adds a length-prefixed field. Long fields go to the compressor directly.
+func (w *Builder) appendField(p []byte, null bool) {
 	if null {
 		w.scratch = appendVarint(w.scratch, -1)
 		return
@@ -172,12 +172,12 @@ func (w *Builder) Build() (Batch, error) {
 		return nil, err
 	}
 	b := Batch(out)
-	w.header(b)
+	w.writeHeader(b)
 	b.renewCRC()
 	return b, nil
 }
 
-func (w *Builder) header(b Batch) {
+func (w *Builder) writeHeader(b Batch) {
 	attrs := uint16(w.o.Codec)
 	for bit, on := range [...]bool{3: w.o.LogAppendTime, 4: w.o.Transactional, 5: w.o.Control} {
 		if on {

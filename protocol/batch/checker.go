@@ -32,7 +32,7 @@ func (r *Rules) bounds() timeBounds {
 	return b
 }
 
-func (b timeBounds) admit(ts int64) bool {
+func (b timeBounds) contains(ts int64) bool {
 	return ts >= b.first && ts <= b.last || ts == noTimestamp
 }
 
@@ -47,9 +47,9 @@ type checker struct {
 	baseTimestamp int64
 	compacted     bool
 	maxUnpacked   int
-	content       RecordCheck // may be nil
-	maxRecord     int         // the largest record that the RecordCheck gets
-	key, value    passedPart  // of the last record that the RecordCheck accepted
+	content       RecordCheck      // may be nil
+	maxRecord     int              // the largest record that the RecordCheck gets
+	key, value    lastAcceptedPart // of the last record that the RecordCheck accepted
 
 	index        int32 // of the next record
 	maxTimestamp int64
@@ -73,7 +73,7 @@ func (c *checker) check(s *stream, b Batch) error {
 		return err
 	}
 	defer s.close()
-	if err := c.walk(s, b.RecordCount()); err != nil {
+	if err := c.checkRecords(s, b.RecordCount()); err != nil {
 		return err
 	}
 	ended, err := s.ended()
@@ -83,16 +83,16 @@ func (c *checker) check(s *stream, b Batch) error {
 	if !ended {
 		return invalidf("record batch has more bytes than its %d records take", b.RecordCount())
 	}
-	return c.verdict()
+	return c.refusedRecordsError()
 }
 
-func (c *checker) walk(s *stream, count int32) error {
+func (c *checker) checkRecords(s *stream, count int32) error {
 	if c.content != nil {
 		s.maxTake = c.maxRecord
-		return c.walkWhole(s, count)
+		return c.checkRecordsWithContent(s, count)
 	}
 	for c.index < count {
-		s.buf = c.skim(s.buf, count)
+		s.buf = c.skipValidRecordsFast(s.buf, count)
 		if c.index == count {
 			break
 		}
@@ -104,11 +104,11 @@ func (c *checker) walk(s *stream, count int32) error {
 			s.buf = s.buf[n:]
 		} else {
 			var err error
-			if h, err = s.headAcross(); err != nil {
+			if h, err = s.readRecordAcrossChunks(); err != nil {
 				return err
 			}
 		}
-		c.record(h)
+		c.checkRecord(h)
 	}
 	return nil
 }
@@ -117,10 +117,10 @@ func (c *checker) malformed(why string) error {
 	return invalidf("record %d: %s", c.index, why)
 }
 
-func (c *checker) record(h head) {
+func (c *checker) checkRecord(h recordSummary) {
 	ts := c.baseTimestamp + h.timestampDelta
 	c.maxTimestamp = max(c.maxTimestamp, ts)
-	if h.offsetDelta != c.index || h.nullKey && c.compacted || !c.bounds.admit(ts) {
+	if h.offsetDelta != c.index || h.nullKey && c.compacted || !c.bounds.contains(ts) {
 		c.refuse(h.offsetDelta != c.index, h.nullKey && c.compacted, ts)
 	}
 	c.index++
@@ -132,7 +132,7 @@ func (c *checker) refuse(wrongOffset, noKey bool, ts int64) {
 	switch {
 	case noKey:
 		message = "Compacted topic cannot accept message without key."
-	case !c.bounds.admit(ts):
+	case !c.bounds.contains(ts):
 		message = c.bounds.refusal(ts)
 		c.wrongTimestamp = true
 	case wrongOffset:
@@ -144,8 +144,8 @@ func (c *checker) refuse(wrongOffset, noKey bool, ts int64) {
 	}
 }
 
-// verdict is the error for the records that were refused.
-func (c *checker) verdict() error {
+// refusedRecordsError is the error for the records that were refused.
+func (c *checker) refusedRecordsError() error {
 	if c.wrong == 0 {
 		return nil
 	}

@@ -311,7 +311,7 @@ func TestLargePayloadWithinTheLimitStreams(t *testing.T) {
 	const size = 100 << 20
 	for name, c := range map[string]Codec{"lz4": LZ4, "gzip": Gzip} {
 		var packed []byte
-		p := newPacker(c, 1, nil, 1<<30, false)
+		p := newCompressor(c, 1, nil, 1<<30, false)
 		_ = p.write(bombRecord(size))
 		for range size >> 20 {
 			_ = p.write(make([]byte, 1<<20))

@@ -67,8 +67,8 @@ func (w *Builder) appendKept(b Batch, k Kept) error {
 		case !ok:
 			return r.Err()
 		case size > WholeRecordBytes:
-			err = w.copyLarge(r, size, k.Keep(i))
-		case r.whole(size) && k.Keep(i):
+			err = w.copyLargeRecord(r, size, k.Keep(i))
+		case r.readWholeRecord(size) && k.Keep(i):
 			err = w.Append(*r.Record())
 		}
 		if err != nil {

@@ -28,30 +28,31 @@ func AdmitBytes(set []byte, r *Rules) int {
 		return 0
 	}
 	if set[posMagic] != magicV2 {
-		return admitLegacyBytes(set, r)
+		return admitLegacyMemory(set, r)
 	}
 	b := Batch(set)
 	if len(b) < HeaderSize {
 		return 0
 	}
-	codec, target := b.Codec(), r.target(b.Codec())
+	codec, target := b.Codec(), r.storedCodec(b.Codec())
 	if codec == target && (codec == None || r.skipsRecords()) {
-		return r.checkBytes(codec)
+		return r.recordCheckMemory(codec)
 	}
-	n := decodeBytes(codec, set[HeaderSize:], limitOr(r.MaxDecompressedBytes)) + r.checkBytes(codec)
+	n := decoderMemory(codec, set[HeaderSize:], decompressLimitOrDefault(r.MaxDecompressedBytes)) +
+		r.recordCheckMemory(codec)
 	if codec != target {
-		n += r.rebuildBytes(codec, len(set))
+		n += r.recompressionMemory(codec, len(set))
 	}
 	return n
 }
 
-func admitLegacyBytes(set []byte, r *Rules) int {
+func admitLegacyMemory(set []byte, r *Rules) int {
 	const posAttributes = posMagic + 1
 	if len(set) <= posAttributes {
 		return 0
 	}
 	codec := Codec(set[posAttributes] & maskCodec)
-	n := r.rebuildBytes(codec, len(set)) + r.checkBytes(codec)
+	n := r.recompressionMemory(codec, len(set)) + r.recordCheckMemory(codec)
 	if codec == None {
 		return n
 	}
@@ -62,19 +63,20 @@ func admitLegacyBytes(set []byte, r *Rules) int {
 	case LZ4:
 		ratio, block = lz4LargestRatio, lz4LargestBlock
 	}
-	all := min(ratio*min(len(set), formatLimit/4/ratio), limitOr(r.MaxDecompressedBytes))
-	return n + stateBytes + min(all, block) + min(all, limitOr(r.MaxRecordBytes)) // an inner message is needed whole
+	all := min(ratio*min(len(set), formatLimit/4/ratio), decompressLimitOrDefault(r.MaxDecompressedBytes))
+	// An inner message is needed whole.
+	return n + stateBytes + min(all, block) + min(all, decompressLimitOrDefault(r.MaxRecordBytes))
 }
 
-// rebuildBytes covers the encoder and the new batch, which grows by doubling.
-func (r *Rules) rebuildBytes(source Codec, size int) int {
+// recompressionMemory covers the encoder and the new batch, which grows by doubling.
+func (r *Rules) recompressionMemory(source Codec, size int) int {
 	if source != None {
-		size = limitOr(r.MaxDecompressedBytes)
+		size = decompressLimitOrDefault(r.MaxDecompressedBytes)
 	}
-	return encodeBytes(r.target(source), r.Level) + 2*min(size, sizeLimitOr(r.MaxBytes), formatLimit/8)
+	return encoderMemory(r.storedCodec(source), r.Level) + 2*min(size, sizeLimitOrDefault(r.MaxBytes), formatLimit/8)
 }
 
-func encodeBytes(c Codec, level int) int {
+func encoderMemory(c Codec, level int) int {
 	switch {
 	case c == None:
 		return 0
@@ -86,8 +88,8 @@ func encodeBytes(c Codec, level int) int {
 	return 4 << 20
 }
 
-// decodeBytes bounds what a stream allocates for a payload that may decompress to limit bytes.
-func decodeBytes(c Codec, payload []byte, limit int) int {
+// decoderMemory bounds what a stream allocates for a payload that may decompress to limit bytes.
+func decoderMemory(c Codec, payload []byte, limit int) int {
 	switch c {
 	case None:
 		return 0

@@ -38,7 +38,7 @@ func DownConvert(dst []byte, batches []byte, magic int8, o DownOptions) (set []b
 		b, rest, err := Next(batches)
 		if err == nil {
 			batches = rest
-			err = d.batch(b)
+			err = d.convertBatch(b)
 		}
 		if err == nil {
 			next = max(next, b.NextOffset())
@@ -63,8 +63,8 @@ type downConverter struct {
 	scratch []byte
 }
 
-// batch converts one batch whole, or as many of its plain entries as fit.
-func (d *downConverter) batch(b Batch) error {
+// convertBatch converts one batch whole, or as many of its plain entries as fit.
+func (d *downConverter) convertBatch(b Batch) error {
 	if b.Control() || b.LastOffset() < d.o.From {
 		return nil
 	}
@@ -75,20 +75,20 @@ func (d *downConverter) batch(b Batch) error {
 		return err
 	}
 	if b.Codec() == None {
-		return d.plain(b)
+		return d.convertUncompressed(b)
 	}
-	return d.wrapper(b)
+	return d.convertCompressed(b)
 }
 
-// room is how many bytes dst may hold; the first entry may have any size with WholeFirst.
-func (d *downConverter) room() int {
+// outputLimit is how many bytes dst may hold; the first entry may have any size with WholeFirst.
+func (d *downConverter) outputLimit() int {
 	if d.o.MaxBytes <= 0 || d.o.WholeFirst && len(d.dst) == d.start {
-		return sizeLimitOr(0)
+		return sizeLimitOrDefault(0)
 	}
 	return d.start + d.o.MaxBytes
 }
 
-func (d *downConverter) plain(b Batch) error {
+func (d *downConverter) convertUncompressed(b Batch) error {
 	for d.r.Next() {
 		rec := d.r.Record()
 		if rec.Offset < d.o.From {
@@ -96,7 +96,7 @@ func (d *downConverter) plain(b Batch) error {
 		}
 		m := d.message(rec)
 		m.logAppend = b.LogAppendTime()
-		if len(d.dst)+overhead+minMessageSize(d.magic)+len(rec.Key)+len(rec.Value) > d.room() {
+		if len(d.dst)+overhead+minMessageSize(d.magic)+len(rec.Key)+len(rec.Value) > d.outputLimit() {
 			return errFull
 		}
 		d.dst = appendEntry(d.dst, &m, rec.Offset)
@@ -108,20 +108,21 @@ func (d *downConverter) message(rec *Record) legacyRecord {
 	return legacyRecord{magic: d.magic, timestamp: rec.Timestamp, key: rec.Key, value: rec.Value}
 }
 
-// wrapper compresses a batch as one message. Its header is written last, when the offset and timestamp are known.
-func (d *downConverter) wrapper(b Batch) error {
+// convertCompressed compresses a batch as one message. Its header is written last, when the offset
+// and timestamp are known.
+func (d *downConverter) convertCompressed(b Batch) error {
 	if !d.r.Next() {
 		return d.r.Err() // compaction left no record
 	}
 	w := legacyRecord{magic: d.magic, codec: b.Codec(), logAppend: b.LogAppendTime()}
 	head := len(appendLegacyField(appendLegacyField(beginEntry(d.scratch[:0], &w, 0), nil), []byte{}))
-	start, room := len(d.dst), d.room()
+	start, room := len(d.dst), d.outputLimit()
 	capped := d.o.MaxRecordBytes > 0 && room-start > max(d.o.MaxRecordBytes, d.o.MaxBytes, 2*len(b))
 	if capped {
 		room = start + max(d.o.MaxRecordBytes, d.o.MaxBytes, 2*len(b))
 	}
 	d.dst = append(d.dst, make([]byte, head)...)
-	pack := newPacker(w.codec, 0, d.dst, room, d.magic == 0)
+	pack := newCompressor(w.codec, 0, d.dst, room, d.magic == 0)
 	last, maxTimestamp, err := d.packMessages(pack)
 	if err == nil {
 		d.dst, err = pack.finish()
@@ -148,7 +149,7 @@ func (d *downConverter) wrapper(b Batch) error {
 
 // packMessages writes the current record and all after it as inner messages. Their offsets are relative to the first in
 // magic 1 (KIP-31).
-func (d *downConverter) packMessages(pack *packer) (last, maxTimestamp int64, err error) {
+func (d *downConverter) packMessages(pack *compressor) (last, maxTimestamp int64, err error) {
 	base := d.r.Record().Offset
 	if d.magic == 0 {
 		base = 0

@@ -24,7 +24,7 @@ func unwrap(t testing.TB, set []byte) ([]byte, legacyRecord) {
 	if err != nil || e == nil || len(rest) != 0 {
 		t.Fatalf("not one entry: %v, %d bytes more", err, len(rest))
 	}
-	w, err := entry(e).parse()
+	w, err := messageSetEntry(e).parse()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +60,8 @@ func TestDownConvertedBatchIsWhatJavaWouldHaveSent(t *testing.T) {
 				gotInner, gotWrapper := unwrap(t, got)
 				wantInner, wantWrapper := unwrap(t, want)
 				wantSame(t, gotInner, wantInner)
-				if entry(got).offset() != entry(want).offset() || gotWrapper.timestamp != wantWrapper.timestamp ||
+				if messageSetEntry(got).offset() != messageSetEntry(want).offset() ||
+					gotWrapper.timestamp != wantWrapper.timestamp ||
 					gotWrapper.codec != wantWrapper.codec || gotWrapper.key != nil {
 					t.Error(gotWrapper, wantWrapper)
 				}
@@ -94,7 +95,7 @@ func TestDownConvertKeepsOffsetsWithGaps(t *testing.T) {
 		set := down(t, compacted(t, None), magic, DownOptions{})
 		for len(set) > 0 {
 			e, rest, _ := cutEntry(set)
-			got, set = append(got, entry(e).offset()), rest
+			got, set = append(got, messageSetEntry(e).offset()), rest
 		}
 		wantSame(t, got, []int64{102, 105, 109})
 
@@ -103,15 +104,15 @@ func TestDownConvertKeepsOffsetsWithGaps(t *testing.T) {
 		got = nil
 		for len(inner) > 0 {
 			e, rest, _ := cutEntry(inner)
-			got, inner = append(got, entry(e).offset()), rest
+			got, inner = append(got, messageSetEntry(e).offset()), rest
 		}
 		want := []int64{102, 105, 109}
 		if magic == 1 {
 			want = []int64{0, 3, 7}
 		}
 		wantSame(t, got, want)
-		if entry(set).offset() != 109 {
-			t.Error(entry(set).offset())
+		if messageSetEntry(set).offset() != 109 {
+			t.Error(messageSetEntry(set).offset())
 		}
 	}
 }
@@ -119,7 +120,7 @@ func TestDownConvertKeepsOffsetsWithGaps(t *testing.T) {
 func TestDownConvertMarksAppendTime(t *testing.T) {
 	o := BuilderOptions{LogAppendTime: true, AppendTime: start + 77}
 	set := down(t, build(t, o, some(1)...), 1, DownOptions{})
-	m, _ := entry(set).parse()
+	m, _ := messageSetEntry(set).parse()
 	if !m.logAppend || m.timestamp != start+77 {
 		t.Error(m)
 	}
@@ -142,7 +143,7 @@ func TestDownConvertDropsControlAndOlderBatches(t *testing.T) {
 		set := down(t, all, 1, o)
 		for len(set) > 0 {
 			e, rest, _ := cutEntry(set)
-			out, set = append(out, entry(e).offset()), rest
+			out, set = append(out, messageSetEntry(e).offset()), rest
 		}
 		return out
 	}

@@ -154,7 +154,7 @@ func FuzzDownConvert(f *testing.F) {
 					if err != nil || e == nil {
 						t.Fatal("not whole entries", err)
 					}
-					if _, err := entry(e).parse(); err != nil {
+					if _, err := messageSetEntry(e).parse(); err != nil {
 						t.Fatal(err)
 					}
 					set = rest

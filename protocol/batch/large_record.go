@@ -14,16 +14,16 @@ const WholeRecordBytes = 1 << 20
 func (r *Reader) NextWithin(limit int) bool {
 	size, ok := r.nextSize()
 	if !ok || size <= limit {
-		return ok && r.whole(size)
+		return ok && r.readWholeRecord(size)
 	}
-	f := r.openLarge(size)
+	f := r.openLargeRecord(size)
 	if n := f.varint32(); n >= 0 {
 		r.rec.Key = []byte{}
-		f.pass(int(n), func(p []byte) { r.rec.Key = append(r.rec.Key, p...) })
+		f.visitChunks(int(n), func(p []byte) { r.rec.Key = append(r.rec.Key, p...) })
 	}
 	if n := f.varint32(); n >= 0 {
 		r.rec.Value = []byte{}
-		f.pass(int(n), func(p []byte) { r.cutSum = crc32.Update(r.cutSum, castagnoli, p) })
+		f.visitChunks(int(n), func(p []byte) { r.cutSum = crc32.Update(r.cutSum, castagnoli, p) })
 	}
 	f.skipHeaders()
 	r.err = f.err
@@ -41,9 +41,9 @@ func (r *Reader) ValueSum() uint32 {
 	return crc32.Checksum(r.rec.Value, castagnoli)
 }
 
-// openLarge reads a record's offset and timestamp, and returns its fields from the key on.
-func (r *Reader) openLarge(size int) *fields {
-	f := &fields{s: &r.s, left: size}
+// openLargeRecord reads a record's offset and timestamp, and returns its fields from the key on.
+func (r *Reader) openLargeRecord(size int) *fieldReader {
+	f := &fieldReader{s: &r.s, left: size}
 	f.skip(1) // attributes, none defined
 	r.rec = Record{Timestamp: r.baseTimestamp + f.varint64()}
 	r.rec.Offset = r.baseOffset + int64(f.varint32())
@@ -54,13 +54,13 @@ func (r *Reader) openLarge(size int) *fields {
 	return f
 }
 
-// pass hands the next n bytes to the function visit, one chunk at a time.
-func (f *fields) pass(n int, visit func([]byte)) {
+// visitChunks hands the next n bytes to the function visit, one chunk at a time.
+func (f *fieldReader) visitChunks(n int, visit func([]byte)) {
 	if n > f.left {
 		f.fail(badLength)
 	}
 	for n > 0 && f.err == nil {
-		if f.err = f.s.need(); f.err == nil {
+		if f.err = f.s.ensureUnreadByte(); f.err == nil {
 			part := min(n, len(f.s.buf))
 			visit(f.s.buf[:part])
 			f.s.buf, f.left, n = f.s.buf[part:], f.left-part, n-part
@@ -68,19 +68,19 @@ func (f *fields) pass(n int, visit func([]byte)) {
 	}
 }
 
-// copyLarge adds the next record of r, which has size bytes, to the batch. If keep is false, it
-// skips the record.
-func (w *Builder) copyLarge(r *Reader, size int, keep bool) error {
-	f := r.openLarge(size)
+// copyLargeRecord adds the next record of r, which has size bytes, to the batch. If keep is false,
+// it skips the record.
+func (w *Builder) copyLargeRecord(r *Reader, size int, keep bool) error {
+	f := r.openLargeRecord(size)
 	if !keep || f.err != nil {
 		f.skip(f.left)
 		return f.err
 	}
-	if err := w.begin(&r.rec, f.left); err != nil {
+	if err := w.beginRecord(&r.rec, f.left); err != nil {
 		return err
 	}
 	w.flush()
-	f.pass(f.left, func(p []byte) {
+	f.visitChunks(f.left, func(p []byte) {
 		if w.err == nil {
 			w.err = w.pack.write(p)
 		}

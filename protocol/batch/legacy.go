@@ -20,8 +20,9 @@ const (
 	legacyCRCStart = 16
 )
 
-// entry is a view over one whole entry of a message set of magic 0 or 1, checked by parse.
-type entry []byte
+// messageSetEntry is a view over one whole entry of a message set of magic 0 or 1, checked by
+// parse.
+type messageSetEntry []byte
 
 // legacyRecord is a decoded entry.
 type legacyRecord struct {
@@ -34,7 +35,7 @@ type legacyRecord struct {
 }
 
 // parse checks size and CRC (*CorruptError) and cuts the entry into fields (*InvalidError).
-func (e entry) parse() (legacyRecord, error) {
+func (e messageSetEntry) parse() (legacyRecord, error) {
 	r := legacyRecord{magic: int8(e[posMagic]), timestamp: noTimestamp}
 	if len(e)-overhead < minMessageSize(r.magic) {
 		return r, &CorruptError{Reason: "message is smaller than its format allows"}
@@ -84,7 +85,7 @@ func legacyField(p []byte) (field, rest []byte, ok bool) {
 }
 
 // takeEntry returns the next entry of a decompressed message set, or io.EOF at its end.
-func (s *stream) takeEntry() (entry, error) {
+func (s *stream) takeEntry() (messageSetEntry, error) {
 	ended, err := s.ended()
 	if err != nil {
 		return nil, err

@@ -36,7 +36,7 @@ func message(magic int8, offset, ts int64, key, value []byte) []byte {
 // wrap is one wrapper around a set.
 func wrap(t testing.TB, w legacyRecord, offset int64, inner ...[]byte) []byte {
 	t.Helper()
-	p := newPacker(w.codec, 0, nil, 1<<30, w.magic == 0)
+	p := newCompressor(w.codec, 0, nil, 1<<30, w.magic == 0)
 	for _, e := range inner {
 		if err := p.write(e); err != nil {
 			t.Fatal(err)
@@ -272,7 +272,7 @@ func TestOldLZ4FramesHaveTheWrongChecksum(t *testing.T) {
 	_ = refusedLegacy[*InvalidError](t, bad, open())
 }
 
-func (e entry) offset() int64 { return int64(binary.BigEndian.Uint64(e)) }
+func (e messageSetEntry) offset() int64 { return int64(binary.BigEndian.Uint64(e)) }
 
 func TestInnerOffsetsAreIgnored(t *testing.T) {
 	for _, c := range oldCodecs[1:] {

@@ -9,10 +9,10 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// packer compresses what is written to it and appends it to out. It stops with a *TooLargeError as soon as out is longer
-// than max bytes, so that recompressing a decompression bomb costs no more than a batch. Every packer must be finished or
-// dropped.
-type packer struct {
+// compressor compresses what is written to it and appends it to out. It stops with a *TooLargeError
+// as soon as out is longer than max bytes, so that recompressing a decompression bomb costs no more
+// than a batch. Every compressor must be finished or dropped.
+type compressor struct {
 	out     []byte
 	max     int
 	codec   Codec
@@ -21,27 +21,27 @@ type packer struct {
 	release func()         // returns the encoder to its pool
 }
 
-// newPacker appends to dst, whose bytes count for max. level 0 is the codec's default; oldLZ4 writes frames for message
-// sets of magic 0.
-func newPacker(c Codec, level int, dst []byte, max int, oldLZ4 bool) *packer {
-	p := &packer{out: dst, max: max, codec: c, level: level}
+// newCompressor appends to dst, whose bytes count for max. level 0 is the codec's default; oldLZ4
+// writes frames for message sets of magic 0.
+func newCompressor(c Codec, level int, dst []byte, max int, oldLZ4 bool) *compressor {
+	p := &compressor{out: dst, max: max, codec: c, level: level}
 	switch c {
 	case Gzip:
-		p.gzip()
+		p.startGzip()
 	case Snappy:
-		p.blocks(snappyPackers.Get().(*snappyPacker), &snappyPackers)
+		p.startBlockEncoder(snappyPackers.Get().(*snappyCompressor), &snappyPackers)
 	case LZ4:
-		w := lz4Packers.Get().(*lz4Packer)
+		w := lz4Packers.Get().(*lz4Compressor)
 		w.level, w.old = level, oldLZ4
-		p.blocks(w, &lz4Packers)
+		p.startBlockEncoder(w, &lz4Packers)
 	case Zstd:
-		p.zstd()
+		p.startZstd()
 	}
 	return p
 }
 
 // write compresses b.
-func (p *packer) write(b []byte) error {
+func (p *compressor) write(b []byte) error {
 	if p.encoder == nil {
 		_, err := p.append(b)
 		return err
@@ -51,7 +51,7 @@ func (p *packer) write(b []byte) error {
 }
 
 // finish flushes the encoder and returns dst with the compressed bytes.
-func (p *packer) finish() ([]byte, error) {
+func (p *compressor) finish() ([]byte, error) {
 	var err error
 	if p.encoder != nil {
 		err = p.encoder.Close()
@@ -60,15 +60,15 @@ func (p *packer) finish() ([]byte, error) {
 	return p.out, err
 }
 
-// drop discards the output and releases the packer.
-func (p *packer) drop() {
+// drop discards the output and releases the compressor.
+func (p *compressor) drop() {
 	if p.release != nil {
 		p.release()
 		p.release, p.encoder = nil, nil
 	}
 }
 
-func (p *packer) append(b []byte) (int, error) {
+func (p *compressor) append(b []byte) (int, error) {
 	if size := len(p.out) + len(b); size > p.max {
 		return 0, &TooLargeError{Size: size, Max: p.max}
 	}
@@ -76,14 +76,14 @@ func (p *packer) append(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// sink is what encoders write to.
-type sink struct{ p *packer }
+// encoderOutput is what encoders write to.
+type encoderOutput struct{ p *compressor }
 
-func (s sink) Write(b []byte) (int, error) { return s.p.append(b) }
+func (s encoderOutput) Write(b []byte) (int, error) { return s.p.append(b) }
 
 var gzipPackers [gzip.BestCompression + 1]sync.Pool // by level, 0 for the default
 
-func (p *packer) gzip() {
+func (p *compressor) startGzip() {
 	slot, level := p.level, p.level
 	if level < gzip.BestSpeed || level > gzip.BestCompression {
 		slot, level = 0, gzip.DefaultCompression
@@ -92,7 +92,7 @@ func (p *packer) gzip() {
 	if z == nil {
 		z, _ = gzip.NewWriterLevel(nil, level) // the level is one of its own
 	}
-	z.Reset(sink{p})
+	z.Reset(encoderOutput{p})
 	p.encoder = z
 	p.release = func() {
 		z.Reset(nil)
@@ -102,7 +102,7 @@ func (p *packer) gzip() {
 
 var zstdPackers [zstd.SpeedBestCompression + 1]sync.Pool // by the encoder's own levels
 
-func (p *packer) zstd() {
+func (p *compressor) startZstd() {
 	level := zstd.SpeedDefault
 	if p.level != 0 {
 		level = zstd.EncoderLevelFromZstd(p.level)
@@ -116,7 +116,7 @@ func (p *packer) zstd() {
 			panic(err) // the options are constants
 		}
 	}
-	z.Reset(sink{p})
+	z.Reset(encoderOutput{p})
 	p.encoder = z
 	p.release = func() {
 		z.Reset(nil)
@@ -130,10 +130,10 @@ const zstdPackWindow = 1 << 20
 // blockEncoder is an encoder of ours that cuts its input into blocks.
 type blockEncoder interface {
 	io.WriteCloser
-	reset(to *packer)
+	reset(to *compressor)
 }
 
-func (p *packer) blocks(w blockEncoder, pool *sync.Pool) {
+func (p *compressor) startBlockEncoder(w blockEncoder, pool *sync.Pool) {
 	w.reset(p)
 	p.encoder = w
 	p.release = func() {
@@ -142,21 +142,21 @@ func (p *packer) blocks(w blockEncoder, pool *sync.Pool) {
 	}
 }
 
-// snappyPacker writes the framing of snappy-java, which old Java clients need.
-type snappyPacker struct {
-	to      *packer
+// snappyCompressor writes the framing of snappy-java, which old Java clients need.
+type snappyCompressor struct {
+	to      *compressor
 	started bool
 	block   []byte
 	packed  []byte
 }
 
-var snappyPackers = sync.Pool{New: func() any { return &snappyPacker{block: make([]byte, 0, xerialBlock)} }}
+var snappyPackers = sync.Pool{New: func() any { return &snappyCompressor{block: make([]byte, 0, xerialBlock)} }}
 
-func (w *snappyPacker) reset(to *packer) { w.to, w.started, w.block = to, false, w.block[:0] }
+func (w *snappyCompressor) reset(to *compressor) { w.to, w.started, w.block = to, false, w.block[:0] }
 
-func (w *snappyPacker) Write(b []byte) (int, error) { return cutBlocks(&w.block, b, w.flush) }
+func (w *snappyCompressor) Write(b []byte) (int, error) { return cutBlocks(&w.block, b, w.flush) }
 
-func (w *snappyPacker) flush() error {
+func (w *snappyCompressor) flush() error {
 	if !w.started {
 		w.started = true
 		if _, err := w.to.append(xerialHead[:]); err != nil {
@@ -166,7 +166,7 @@ func (w *snappyPacker) flush() error {
 	if len(w.block) == 0 {
 		return nil
 	}
-	w.packed = room(w.packed, s2.MaxEncodedLen(xerialBlock)+4)
+	w.packed = bufferOfSize(w.packed, s2.MaxEncodedLen(xerialBlock)+4)
 	n := len(s2.EncodeSnappy(w.packed[4:], w.block))
 	putInt32(w.packed, int32(n))
 	w.block = w.block[:0]
@@ -174,7 +174,7 @@ func (w *snappyPacker) flush() error {
 	return err
 }
 
-func (w *snappyPacker) Close() error { return w.flush() }
+func (w *snappyCompressor) Close() error { return w.flush() }
 
 var xerialHead = [xerialHeader]byte{0x82, 'S', 'N', 'A', 'P', 'P', 'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1}
 
@@ -199,7 +199,7 @@ func Compress(dst []byte, c Codec, level int, src []byte) ([]byte, error) {
 	if !c.known() {
 		return dst, invalidf("unknown %s", c)
 	}
-	p := newPacker(c, level, dst, formatLimit, false)
+	p := newCompressor(c, level, dst, formatLimit, false)
 	if err := p.write(src); err != nil {
 		p.drop()
 		return dst, err

@@ -15,9 +15,10 @@ const (
 	lz4BlockID      = 4 // of 64 KiB
 )
 
-// lz4Packer writes frames as Java clients do and can read: independent blocks of 64 KiB, no checksums.
-type lz4Packer struct {
-	to       *packer
+// lz4Compressor writes frames as Java clients do and can read: independent blocks of 64 KiB, no
+// checksums.
+type lz4Compressor struct {
+	to       *compressor
 	level    int
 	old      bool
 	started  bool
@@ -27,13 +28,13 @@ type lz4Packer struct {
 	thorough *lz4.CompressorHC // made when first needed: it is large
 }
 
-var lz4Packers = sync.Pool{New: func() any { return &lz4Packer{block: make([]byte, 0, lz4SmallBlock)} }}
+var lz4Packers = sync.Pool{New: func() any { return &lz4Compressor{block: make([]byte, 0, lz4SmallBlock)} }}
 
-func (w *lz4Packer) reset(to *packer) { w.to, w.started, w.block = to, false, w.block[:0] }
+func (w *lz4Compressor) reset(to *compressor) { w.to, w.started, w.block = to, false, w.block[:0] }
 
-func (w *lz4Packer) Write(b []byte) (int, error) { return cutBlocks(&w.block, b, w.flush) }
+func (w *lz4Compressor) Write(b []byte) (int, error) { return cutBlocks(&w.block, b, w.flush) }
 
-func (w *lz4Packer) Close() error {
+func (w *lz4Compressor) Close() error {
 	if err := w.flush(); err != nil {
 		return err
 	}
@@ -41,17 +42,17 @@ func (w *lz4Packer) Close() error {
 	return err
 }
 
-func (w *lz4Packer) flush() error {
+func (w *lz4Compressor) flush() error {
 	if !w.started {
 		w.started = true
-		if err := w.begin(); err != nil {
+		if err := w.writeFrameHeader(); err != nil {
 			return err
 		}
 	}
 	if len(w.block) == 0 {
 		return nil
 	}
-	w.packed = room(w.packed, 4+lz4.CompressBlockBound(lz4SmallBlock))
+	w.packed = bufferOfSize(w.packed, 4+lz4.CompressBlockBound(lz4SmallBlock))
 	n, err := w.compress(w.packed[4:])
 	if err != nil {
 		return err
@@ -67,7 +68,7 @@ func (w *lz4Packer) flush() error {
 	return err
 }
 
-func (w *lz4Packer) compress(dst []byte) (int, error) {
+func (w *lz4Compressor) compress(dst []byte) (int, error) {
 	if w.level <= 0 || w.level == lz4DefaultLevel {
 		return w.fast.CompressBlock(w.block, dst)
 	}
@@ -78,8 +79,9 @@ func (w *lz4Packer) compress(dst []byte) (int, error) {
 	return w.thorough.CompressBlock(w.block, dst)
 }
 
-// begin writes the frame's header. Old clients expect the checksum to cover the magic number too (KIP-57).
-func (w *lz4Packer) begin() error {
+// writeFrameHeader writes the frame's header. Old clients expect the checksum to cover the magic
+// number too (KIP-57).
+func (w *lz4Compressor) writeFrameHeader() error {
 	h := [7]byte{0x04, 0x22, 0x4d, 0x18, lz4Version | lz4Independent, lz4BlockID << 4}
 	h[6] = byte(xxh32(h[4:6]) >> 8)
 	if w.old {

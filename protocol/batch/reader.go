@@ -60,7 +60,7 @@ func (r *Reader) Reset(b Batch) error {
 // Next goes to the next record; false at the end and on an error, which Err tells.
 func (r *Reader) Next() bool {
 	size, ok := r.nextSize()
-	return ok && r.whole(size)
+	return ok && r.readWholeRecord(size)
 }
 
 // nextSize reads the length of the next record.
@@ -77,8 +77,8 @@ func (r *Reader) nextSize() (int, bool) {
 	return int(size), err == nil
 }
 
-// whole reads the record behind its length.
-func (r *Reader) whole(size int) bool {
+// readWholeRecord reads the record behind its length.
+func (r *Reader) readWholeRecord(size int) bool {
 	body, err := r.s.take(size)
 	if err == nil {
 		err = r.parse(body)
@@ -101,7 +101,7 @@ func (r *Reader) NextPosition() bool {
 	}
 	if n > 0 {
 		r.s.buf = r.s.buf[n:]
-	} else if h, r.err = r.s.headAcross(); r.err != nil {
+	} else if h, r.err = r.s.readRecordAcrossChunks(); r.err != nil {
 		return false
 	}
 	r.rec = Record{Offset: r.baseOffset + int64(h.offsetDelta), Timestamp: r.baseTimestamp + h.timestampDelta}
@@ -174,12 +174,12 @@ func (r *Reader) Err() error { return r.err }
 // Close gives the pooled memory back. The reader can be used again after Reset.
 func (r *Reader) Close() {
 	r.s.close()
-	r.rec = Record{Headers: keepHeaders(r.rec.Headers)}
+	r.rec = Record{Headers: reusableHeaders(r.rec.Headers)}
 	r.left = 0
 }
 
-// keepHeaders empties headers for the next batch; a very long list is not kept.
-func keepHeaders(h []Header) []Header {
+// reusableHeaders empties headers for the next batch; a very long list is not kept.
+func reusableHeaders(h []Header) []Header {
 	if cap(h) > 1024 {
 		return nil
 	}

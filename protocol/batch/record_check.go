@@ -39,8 +39,9 @@ func prefixOf(b []byte) Need {
 	return 1 << 41
 }
 
-// passedPart is the deciding part of the key or the value of the last record that was accepted.
-type passedPart struct{ need, prefix Need }
+// lastAcceptedPart is the deciding part of the key or the value of the last record that was
+// accepted.
+type lastAcceptedPart struct{ need, prefix Need }
 
 // ErrUndecided says that a RecordCheck lacks the facts for a verdict. The batch is unchanged, and
 // may be admitted again.
@@ -58,25 +59,25 @@ const (
 
 func (r *Rules) checkedRecordLimit() int { return max(checkedRecordBytes, r.MaxBytes) }
 
-// checkBytes is about what a RecordCheck and the records for it take.
-func (r *Rules) checkBytes(c Codec) int {
+// recordCheckMemory is about what a RecordCheck and the records for it take.
+func (r *Rules) recordCheckMemory(c Codec) int {
 	if r.Check == nil {
 		return 0
 	}
 	if c == None {
 		return r.Check.Bytes()
 	}
-	return r.Check.Bytes() + min(r.checkedRecordLimit(), limitOr(r.MaxDecompressedBytes))
+	return r.Check.Bytes() + min(r.checkedRecordLimit(), decompressLimitOrDefault(r.MaxDecompressedBytes))
 }
 
-// walkWhole is walk for a topic with a RecordCheck.
-func (c *checker) walkWhole(s *stream, count int32) error {
+// checkRecordsWithContent is checkRecords for a topic with a RecordCheck.
+func (c *checker) checkRecordsWithContent(s *stream, count int32) error {
 	var headers []Header
 	ofKey, ofValue := c.content.Needs()
 	// No record has this prefix, so the first is always checked.
-	c.key, c.value = passedPart{ofKey, NeedsAll}, passedPart{ofValue, NeedsAll}
+	c.key, c.value = lastAcceptedPart{ofKey, NeedsAll}, lastAcceptedPart{ofValue, NeedsAll}
 	for c.index < count {
-		s.buf = c.skim(s.buf, count)
+		s.buf = c.skipValidRecordsFast(s.buf, count)
 		if c.index == count {
 			break
 		}
@@ -86,7 +87,7 @@ func (c *checker) walkWhole(s *stream, count int32) error {
 		}
 		r := cursor{p: body}
 		r.byte() // attributes, none defined
-		h := head{timestampDelta: r.varint64(), offsetDelta: r.varint32()}
+		h := recordSummary{timestampDelta: r.varint64(), offsetDelta: r.varint32()}
 		key, value := r.field(), r.field()
 		h.nullKey, headers = key == nil, r.headers(headers[:0])
 		if r.bad != "" {
@@ -99,7 +100,7 @@ func (c *checker) walkWhole(s *stream, count int32) error {
 			c.index++
 			continue
 		}
-		c.record(h)
+		c.checkRecord(h)
 		if len(headers) == 0 && ofKey != NeedsAll && ofValue != NeedsAll {
 			c.key.prefix, c.value.prefix = prefixOf(key)&ofKey, prefixOf(value)&ofValue
 		}

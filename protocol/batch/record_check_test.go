@@ -148,7 +148,7 @@ func FuzzRecordCheck(f *testing.F) {
 			r := open()
 			r.Check = check
 			c, s := newChecker(make(Batch, HeaderSize), r), stream{buf: payload}
-			ok := c.walk(&s, int32(count)) == nil && c.verdict() == nil && len(s.buf) == 0
+			ok := c.checkRecords(&s, int32(count)) == nil && c.refusedRecordsError() == nil && len(s.buf) == 0
 			return ok, c.maxTimestamp
 		}
 		plain, newest := verdict(nil)

@@ -1,7 +1,7 @@
 package batch
 
-// head holds the fields of a record that validation needs. Keys and values are skipped.
-type head struct {
+// recordSummary holds the fields of a record that validation needs. Keys and values are skipped.
+type recordSummary struct {
 	timestampDelta int64
 	offsetDelta    int32
 	nullKey        bool
@@ -21,7 +21,7 @@ const (
 //
 // Nearly every record has lengths below 8192 and no headers: those are read here, with numbers of at most two bytes, and
 // all others by parseAnyHead.
-func parseHead(p []byte) (h head, n int, bad string) {
+func parseHead(p []byte) (h recordSummary, n int, bad string) {
 	size, at := shortVarint(p, 0)
 	n = at + int(size>>1)
 	if at == 0 || size&1 != 0 || n > len(p) {
@@ -68,10 +68,10 @@ func shortVarint(p []byte, at int) (u uint32, next int) {
 }
 
 // parseAnyHead is parseHead for all records.
-func parseAnyHead(p []byte) (h head, n int, bad string) {
+func parseAnyHead(p []byte) (h recordSummary, n int, bad string) {
 	size, at := varint32(p)
 	if at <= 0 {
-		return h, 0, tooLong(at)
+		return h, 0, varintFault(at)
 	}
 	if size < 0 {
 		return h, 0, badSize
@@ -109,7 +109,7 @@ func parseAnyHead(p []byte) (h head, n int, bad string) {
 	return h, n, skipHeaders(p)
 }
 
-func tooLong(n int) string {
+func varintFault(n int) string {
 	if n < 0 {
 		return badVarint
 	}
@@ -157,15 +157,15 @@ func skipHeaders(p []byte) string {
 	return ""
 }
 
-// headAcross reads a record that spans chunks, without copying its bytes.
-func (s *stream) headAcross() (head, error) {
+// readRecordAcrossChunks reads a record that spans chunks, without copying its bytes.
+func (s *stream) readRecordAcrossChunks() (recordSummary, error) {
 	size, err := s.varint32()
 	if err != nil {
-		return head{}, err
+		return recordSummary{}, err
 	}
-	f := fields{s: s, left: int(size)}
+	f := fieldReader{s: s, left: int(size)}
 	f.skip(1)
-	h := head{timestampDelta: f.varint64(), offsetDelta: f.varint32()}
+	h := recordSummary{timestampDelta: f.varint64(), offsetDelta: f.varint32()}
 	h.nullKey = f.field(-1) < 0
 	f.field(-1)
 	f.skipHeaders()
@@ -173,7 +173,7 @@ func (s *stream) headAcross() (head, error) {
 }
 
 // skipHeaders reads the rest of the record.
-func (f *fields) skipHeaders() {
+func (f *fieldReader) skipHeaders() {
 	count := f.varint32()
 	if count < 0 || int(count) > f.left/2 {
 		f.fail(badHeaders)
@@ -187,20 +187,21 @@ func (f *fields) skipHeaders() {
 	}
 }
 
-// fields reads the fields of one record from a stream. It keeps the first error, after which its results are meaningless.
-type fields struct {
+// fieldReader reads the fields of one record from a stream. It keeps the first error, after which
+// its results are meaningless.
+type fieldReader struct {
 	s    *stream
 	left int // bytes of the record
 	err  error
 }
 
-func (f *fields) fail(reason string) {
+func (f *fieldReader) fail(reason string) {
 	if f.err == nil {
 		f.err = &InvalidError{Reason: reason}
 	}
 }
 
-func (f *fields) skip(n int) {
+func (f *fieldReader) skip(n int) {
 	if n > f.left {
 		f.fail(badLength)
 	}
@@ -211,7 +212,7 @@ func (f *fields) skip(n int) {
 }
 
 // field skips a field and returns its length. A length below least is an error.
-func (f *fields) field(least int32) int32 {
+func (f *fieldReader) field(least int32) int32 {
 	size := f.varint32()
 	if size < least {
 		f.fail(badLength)
@@ -222,32 +223,32 @@ func (f *fields) field(least int32) int32 {
 	return size
 }
 
-func (f *fields) varint32() int32 {
+func (f *fieldReader) varint32() int32 {
 	var b [5]byte
-	v, n := varint32(f.gather(b[:]))
+	v, n := varint32(f.readVarintBytes(b[:]))
 	if n <= 0 {
 		f.fail(badVarint)
 	}
 	return v
 }
 
-func (f *fields) varint64() int64 {
+func (f *fieldReader) varint64() int64 {
 	var b [10]byte
-	v, n := varint64(f.gather(b[:]))
+	v, n := varint64(f.readVarintBytes(b[:]))
 	if n <= 0 {
 		f.fail(badVarint)
 	}
 	return v
 }
 
-// gather takes the bytes of one number.
-func (f *fields) gather(b []byte) []byte {
+// readVarintBytes takes the bytes of one number.
+func (f *fieldReader) readVarintBytes(b []byte) []byte {
 	for i := range b {
 		if f.left <= 0 {
 			f.fail(badLength)
 		}
 		if f.err == nil {
-			f.err = f.s.need()
+			f.err = f.s.ensureUnreadByte()
 		}
 		if f.err != nil {
 			return nil

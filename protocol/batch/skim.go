@@ -2,16 +2,16 @@ package batch
 
 import "encoding/binary"
 
-// skimBytes is what skim reads of a record's start without looking at its size: a size of two
-// bytes, the attributes and one word.
+// skimBytes is what skipValidRecordsFast reads of a record's start without looking at its size: a
+// size of two bytes, the attributes and one word.
 const skimBytes = 11
 
-// skim is the fast path of validation. It skips the records at the start of p that are usual and
-// valid, up to the count-th record of the batch, and returns the rest. A usual record has no
-// headers, only varints of at most two bytes, and nothing that a RecordCheck must see. skim refuses
-// nothing: walk examines the record at which skim stops. Being one loop without calls makes skim
-// twice as fast as walk.
-func (c *checker) skim(p []byte, count int32) []byte {
+// skipValidRecordsFast is the fast path of validation. It skips the records at the start of p that
+// are usual and valid, up to the count-th record of the batch, and returns the rest. A usual record
+// has no headers, only varints of at most two bytes, and nothing that a RecordCheck must see. The
+// fast path refuses nothing: checkRecords examines the record at which the fast path stops. Being
+// one loop without calls makes the fast path twice as fast as checkRecords.
+func (c *checker) skipValidRecordsFast(p []byte, count int32) []byte {
 	offset, end := uint64(c.index)<<1, uint64(count)<<1 // zigzag, as all numbers here
 	passed := ^uint64(0)                                // the last timestamp delta
 	for ; offset < end && len(p) >= skimBytes; offset += 2 {
@@ -27,15 +27,15 @@ func (c *checker) skim(p []byte, count int32) []byte {
 		if size&1 != 0 || last >= uint64(len(p)) || p[last] != 0 {
 			break
 		}
-		delta, word, at := cutShort(word, at)
-		has, word, at := cutShort(word, at)
-		key, _, at := cutShort(word, at)
+		delta, word, at := shortVarintFromWord(word, at)
+		has, word, at := shortVarintFromWord(word, at)
+		key, _, at := shortVarintFromWord(word, at)
 		keyAt := at
 		at += key >> 1
 		if has != offset || key&1 != 0 && (key != 1 || c.compacted) || at >= last {
 			break
 		}
-		value, _, at := cutShort(uint64(p[at])|uint64(p[at+1])<<8, at)
+		value, _, at := shortVarintFromWord(uint64(p[at])|uint64(p[at+1])<<8, at)
 		if value&1 != 0 && value != 1 || at+value>>1 != last {
 			break
 		}
@@ -46,7 +46,7 @@ func (c *checker) skim(p []byte, count int32) []byte {
 		}
 		if delta != passed {
 			ts := c.baseTimestamp + (int64(delta>>1) ^ -int64(delta&1))
-			if !c.bounds.admit(ts) {
+			if !c.bounds.contains(ts) {
 				break
 			}
 			passed, c.maxTimestamp = delta, max(c.maxTimestamp, ts)
@@ -57,10 +57,10 @@ func (c *checker) skim(p []byte, count int32) []byte {
 	return p
 }
 
-// cutShort reads a varint of one or two bytes from the low end of a word that was loaded at
-// position at. If the varint is longer, the returned position lies beyond every record, so that the
-// caller's next bounds check fails.
-func cutShort(word, at uint64) (u, rest, next uint64) {
+// shortVarintFromWord reads a varint of one or two bytes from the low end of a word that was loaded
+// at position at. If the varint is longer, the returned position lies beyond every record, so that
+// the caller's next bounds check fails.
+func shortVarintFromWord(word, at uint64) (u, rest, next uint64) {
 	if word&0x80 == 0 {
 		return word & 0x7f, word >> 8, at + 1
 	}

@@ -11,13 +11,13 @@ func checkSkim(t *testing.T, payload []byte, count int32, compacted bool) int32 
 	t.Helper()
 	fast := checker{bounds: timeBounds{900, 1100}, baseTimestamp: 1000, compacted: compacted, maxTimestamp: noTimestamp}
 	slow, rest := fast, payload
-	got := fast.skim(payload, count)
+	got := fast.skipValidRecordsFast(payload, count)
 	for slow.index < fast.index {
 		h, n, bad := parseAnyHead(rest)
 		if n == 0 || bad != "" {
 			t.Fatalf("skim passed record %d of %x: %q", slow.index, payload, bad)
 		}
-		slow.record(h)
+		slow.checkRecord(h)
 		rest = rest[n:]
 	}
 	if slow.wrong > 0 || fast.index > count || len(got) != len(rest) || fast.maxTimestamp != slow.maxTimestamp {

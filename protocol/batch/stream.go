@@ -19,17 +19,17 @@ const briefBytes = 1 << 20
 // errTruncated reports records that are shorter than their declared lengths.
 var errTruncated = errors.New("the batch's records end early")
 
-// stream reads the decompressed payload of a batch sequentially. Its errors are *InvalidError, except for io.EOF from fill.
-// The zero value is an empty stream.
+// stream reads the decompressed payload of a batch sequentially. Its errors are *InvalidError,
+// except for io.EOF from loadNextChunk. The zero value is an empty stream.
 type stream struct {
 	buf     []byte // unread part of the current chunk
-	src     unpacker
+	src     decompressor
 	codec   Codec
 	total   int // bytes decompressed so far
 	limit   int
-	maxTake int     // bytes that take may gather; 0: no limit
-	scratch []byte  // of take
-	tee     *packer // receives every chunk, to recompress during validation
+	maxTake int         // bytes that take may gather; 0: no limit
+	scratch []byte      // of take
+	tee     *compressor // receives every chunk, to recompress during validation
 }
 
 // open begins with the payload of a batch.
@@ -39,12 +39,12 @@ func (s *stream) open(c Codec, payload []byte, limit int) error {
 
 // openAs also takes the frames that old clients wrote with oldLZ4.
 func (s *stream) openAs(c Codec, payload []byte, limit int, oldLZ4 bool) error {
-	*s = stream{codec: c, limit: limitOr(limit), scratch: s.scratch, tee: s.tee}
+	*s = stream{codec: c, limit: decompressLimitOrDefault(limit), scratch: s.scratch, tee: s.tee}
 	if c == None {
 		s.buf = payload
-		return s.copyOut()
+		return s.teeChunk()
 	}
-	src, err := newUnpacker(c, payload, s.limit, oldLZ4)
+	src, err := newDecompressor(c, payload, s.limit, oldLZ4)
 	if err != nil {
 		return s.unpackError(err)
 	}
@@ -52,15 +52,15 @@ func (s *stream) openAs(c Codec, payload []byte, limit int, oldLZ4 bool) error {
 	return nil
 }
 
-// close releases the unpacker, which invalidates the bytes from take and fill.
+// close releases the decompressor, which invalidates the bytes from take and loadNextChunk.
 func (s *stream) close() {
 	if s.src != nil {
 		s.src.release()
 	}
-	*s = stream{scratch: keep(s.scratch)}
+	*s = stream{scratch: keepIfPoolable(s.scratch)}
 }
 
-func (s *stream) copyOut() error {
+func (s *stream) teeChunk() error {
 	if s.tee == nil || len(s.buf) == 0 {
 		return nil
 	}
@@ -71,8 +71,8 @@ func (s *stream) unpackError(err error) error {
 	return &InvalidError{Reason: fmt.Sprintf("payload cannot be decompressed with %s: %v", s.codec, err)}
 }
 
-// fill replaces the exhausted chunk with the next one. It returns io.EOF at the end.
-func (s *stream) fill() error {
+// loadNextChunk replaces the exhausted chunk with the next one. It returns io.EOF at the end.
+func (s *stream) loadNextChunk() error {
 	s.buf = nil
 	if s.src == nil {
 		return io.EOF
@@ -91,15 +91,15 @@ func (s *stream) fill() error {
 		runtime.Gosched()
 	}
 	s.buf = p
-	return s.copyOut()
+	return s.teeChunk()
 }
 
-// need ensures that the current chunk has at least one byte.
-func (s *stream) need() error {
+// ensureUnreadByte ensures that the current chunk has at least one byte.
+func (s *stream) ensureUnreadByte() error {
 	if len(s.buf) > 0 {
 		return nil
 	}
-	if err := s.fill(); err != nil {
+	if err := s.loadNextChunk(); err != nil {
 		if err == io.EOF {
 			return &InvalidError{Reason: errTruncated.Error()}
 		}
@@ -113,7 +113,7 @@ func (s *stream) ended() (bool, error) {
 	if len(s.buf) > 0 {
 		return false, nil
 	}
-	err := s.fill()
+	err := s.loadNextChunk()
 	if err == io.EOF {
 		return true, nil
 	}
@@ -124,7 +124,7 @@ func (s *stream) skip(n int) error {
 	for n > len(s.buf) {
 		n -= len(s.buf)
 		s.buf = nil
-		if err := s.need(); err != nil {
+		if err := s.ensureUnreadByte(); err != nil {
 			return err
 		}
 	}
@@ -153,7 +153,7 @@ func (s *stream) gather(n int) ([]byte, error) {
 		if s.maxTake > 0 && len(s.scratch) >= s.maxTake {
 			return nil, &TooLargeError{Size: n, Max: s.maxTake}
 		}
-		if err := s.need(); err != nil {
+		if err := s.ensureUnreadByte(); err != nil {
 			return nil, err
 		}
 		part := min(n-len(s.scratch), len(s.buf))
@@ -171,7 +171,7 @@ func (s *stream) varint32() (int32, error) {
 	}
 	var b [5]byte
 	for i := range b {
-		if err := s.need(); err != nil {
+		if err := s.ensureUnreadByte(); err != nil {
 			return 0, err
 		}
 		b[i], s.buf = s.buf[0], s.buf[1:]

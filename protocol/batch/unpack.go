@@ -19,39 +19,41 @@ const (
 	gzipChunk = 64 << 10
 )
 
-// unpacker decompresses a payload in chunks, so that the whole result need not be in memory. release returns it to its pool.
-type unpacker interface {
+// decompressor decompresses a payload in chunks, so that the whole result need not be in memory.
+// release returns it to its pool.
+type decompressor interface {
 	// next returns the next non-empty chunk, valid until the next call, or io.EOF.
 	next() ([]byte, error)
 	release()
 }
 
-// newUnpacker starts decompressing src. limit bounds allocations based on sizes in headers; the caller must limit the total
-// output. oldLZ4 is for message sets of magic 0, see newLZ4Unpacker.
-func newUnpacker(c Codec, src []byte, limit int, oldLZ4 bool) (unpacker, error) {
+// newDecompressor starts decompressing src. limit bounds allocations based on sizes in headers; the
+// caller must limit the total output. oldLZ4 is for message sets of magic 0, see
+// newLZ4Decompressor.
+func newDecompressor(c Codec, src []byte, limit int, oldLZ4 bool) (decompressor, error) {
 	switch c {
 	case Gzip:
-		return newGzipUnpacker(src)
+		return newGzipDecompressor(src)
 	case Snappy:
-		return newSnappyUnpacker(src, limit), nil
+		return newSnappyDecompressor(src, limit), nil
 	case LZ4:
-		return newLZ4Unpacker(src, oldLZ4)
+		return newLZ4Decompressor(src, oldLZ4)
 	case Zstd:
-		return newZstdUnpacker(src, limit), nil
+		return newZstdDecompressor(src, limit), nil
 	}
 	return nil, fmt.Errorf("unknown %s", c)
 }
 
-type gzipUnpacker struct {
+type gzipDecompressor struct {
 	src bytes.Reader
 	z   gzip.Reader // reads members one after the other as one stream
 	buf [gzipChunk]byte
 }
 
-var gzipUnpackers = sync.Pool{New: func() any { return new(gzipUnpacker) }}
+var gzipUnpackers = sync.Pool{New: func() any { return new(gzipDecompressor) }}
 
-func newGzipUnpacker(src []byte) (unpacker, error) {
-	u := gzipUnpackers.Get().(*gzipUnpacker)
+func newGzipDecompressor(src []byte) (decompressor, error) {
+	u := gzipUnpackers.Get().(*gzipDecompressor)
 	u.src.Reset(src)
 	if err := u.z.Reset(&u.src); err != nil {
 		u.release()
@@ -60,7 +62,7 @@ func newGzipUnpacker(src []byte) (unpacker, error) {
 	return u, nil
 }
 
-func (u *gzipUnpacker) next() ([]byte, error) {
+func (u *gzipDecompressor) next() ([]byte, error) {
 	for {
 		n, err := u.z.Read(u.buf[:])
 		if n > 0 {
@@ -72,7 +74,7 @@ func (u *gzipUnpacker) next() ([]byte, error) {
 	}
 }
 
-func (u *gzipUnpacker) release() {
+func (u *gzipDecompressor) release() {
 	u.src.Reset(nil)
 	gzipUnpackers.Put(u)
 }
@@ -85,16 +87,16 @@ func noEOF(err error) error {
 	return err
 }
 
-// room returns a buffer with space for n bytes. It reuses buf if that is large enough.
-func room(buf []byte, n int) []byte {
+// bufferOfSize returns a buffer with space for n bytes. It reuses buf if that is large enough.
+func bufferOfSize(buf []byte, n int) []byte {
 	if cap(buf) >= n {
 		return buf[:n]
 	}
 	return make([]byte, n)
 }
 
-// keep returns buf if it is small enough to be pooled.
-func keep(buf []byte) []byte {
+// keepIfPoolable returns buf if it is small enough to be pooled.
+func keepIfPoolable(buf []byte) []byte {
 	if cap(buf) > keepBytes {
 		return nil
 	}
@@ -111,7 +113,7 @@ func Decompress(dst []byte, c Codec, src []byte, limit int) ([]byte, error) {
 	defer s.close()
 	for {
 		dst = append(dst, s.buf...)
-		if err := s.fill(); err != nil {
+		if err := s.loadNextChunk(); err != nil {
 			if err == io.EOF {
 				err = nil
 			}
@@ -120,14 +122,14 @@ func Decompress(dst []byte, c Codec, src []byte, limit int) ([]byte, error) {
 	}
 }
 
-func limitOr(limit int) int {
+func decompressLimitOrDefault(limit int) int {
 	if limit <= 0 || limit > formatLimit {
 		return formatLimit
 	}
 	return limit
 }
 
-func sizeLimitOr(maxBytes int) int {
+func sizeLimitOrDefault(maxBytes int) int {
 	if maxBytes <= 0 {
 		return math.MaxInt32
 	}

@@ -33,10 +33,10 @@ var (
 	errLZ4Block    = errors.New("LZ4 block is larger than the frame allows")
 )
 
-// lz4Unpacker reads one LZ4 frame (https://github.com/lz4/lz4, doc/lz4_Frame_format.md) as Kafka does: what follows the
-// frame is ignored and the checksum of the content is skipped, since the batch has a CRC. Linked blocks are refused
-// because Java clients cannot read them.
-type lz4Unpacker struct {
+// lz4Decompressor reads one LZ4 frame (https://github.com/lz4/lz4, doc/lz4_Frame_format.md) as
+// Kafka does: what follows the frame is ignored and the checksum of the content is skipped, since
+// the batch has a CRC. Linked blocks are refused because Java clients cannot read them.
+type lz4Decompressor struct {
 	rest     []byte // of the frame
 	flags    byte
 	maxBlock int
@@ -44,11 +44,11 @@ type lz4Unpacker struct {
 	buf      []byte
 }
 
-var lz4Unpackers = sync.Pool{New: func() any { return new(lz4Unpacker) }}
+var lz4Unpackers = sync.Pool{New: func() any { return new(lz4Decompressor) }}
 
-// newLZ4Unpacker reads the frame's header. With old its checksum is ignored: clients computed it over the wrong
-// bytes in message sets of magic 0 (KIP-57).
-func newLZ4Unpacker(src []byte, old bool) (unpacker, error) {
+// newLZ4Decompressor reads the frame's header. With old its checksum is ignored: clients computed
+// it over the wrong bytes in message sets of magic 0 (KIP-57).
+func newLZ4Decompressor(src []byte, old bool) (decompressor, error) {
 	if len(src) < 7 || binary.LittleEndian.Uint32(src) != lz4Magic {
 		return nil, errLZ4Frame
 	}
@@ -66,13 +66,13 @@ func newLZ4Unpacker(src []byte, old bool) (unpacker, error) {
 	if !old && byte(xxh32(src[4:end])>>8) != src[end] {
 		return nil, errLZ4Checksum
 	}
-	u := lz4Unpackers.Get().(*lz4Unpacker)
+	u := lz4Unpackers.Get().(*lz4Decompressor)
 	u.rest, u.flags, u.ended = src[end+1:], flags, false
 	u.maxBlock = lz4SmallBlock << (2 * (block>>4 - 4))
 	return u, nil
 }
 
-func (u *lz4Unpacker) next() ([]byte, error) {
+func (u *lz4Decompressor) next() ([]byte, error) {
 	for !u.ended {
 		block, raw, err := u.block()
 		if err != nil {
@@ -93,7 +93,7 @@ func (u *lz4Unpacker) next() ([]byte, error) {
 }
 
 // block cuts the next block off the frame; the end mark is an empty raw one.
-func (u *lz4Unpacker) block() (block []byte, raw bool, err error) {
+func (u *lz4Decompressor) block() (block []byte, raw bool, err error) {
 	if len(u.rest) < 4 {
 		return nil, false, io.ErrUnexpectedEOF
 	}
@@ -126,13 +126,13 @@ func (u *lz4Unpacker) block() (block []byte, raw bool, err error) {
 }
 
 // unpack first tries a buffer that fits most blocks, then the largest that this block can need.
-func (u *lz4Unpacker) unpack(block []byte) ([]byte, error) {
+func (u *lz4Decompressor) unpack(block []byte) ([]byte, error) {
 	most := min(u.maxBlock, lz4LargestRatio*len(block)+16)
 	usual := min(most, max(lz4SmallBlock, lz4UsualRatio*len(block)))
-	u.buf = room(u.buf, usual)
+	u.buf = bufferOfSize(u.buf, usual)
 	n, err := lz4.UncompressBlock(block, u.buf)
 	if err != nil && usual < most {
-		u.buf = room(u.buf, most)
+		u.buf = bufferOfSize(u.buf, most)
 		n, err = lz4.UncompressBlock(block, u.buf)
 	}
 	if err != nil {
@@ -141,7 +141,7 @@ func (u *lz4Unpacker) unpack(block []byte) ([]byte, error) {
 	return u.buf[:n], nil
 }
 
-func (u *lz4Unpacker) release() {
-	u.rest, u.buf = nil, keep(u.buf)
+func (u *lz4Decompressor) release() {
+	u.rest, u.buf = nil, keepIfPoolable(u.buf)
 	lz4Unpackers.Put(u)
 }

@@ -25,17 +25,17 @@ var (
 	errSnappyClaim = errors.New("snappy block claims to decompress to more than it can hold")
 )
 
-type snappyUnpacker struct {
+type snappyDecompressor struct {
 	rest  []byte
 	limit int
 	raw   bool
 	buf   []byte
 }
 
-var snappyUnpackers = sync.Pool{New: func() any { return new(snappyUnpacker) }}
+var snappyUnpackers = sync.Pool{New: func() any { return new(snappyDecompressor) }}
 
-func newSnappyUnpacker(src []byte, limit int) unpacker {
-	u := snappyUnpackers.Get().(*snappyUnpacker)
+func newSnappyDecompressor(src []byte, limit int) decompressor {
+	u := snappyUnpackers.Get().(*snappyDecompressor)
 	u.rest, u.limit, u.raw = src, limit, !isXerial(src)
 	if !u.raw {
 		u.rest = src[xerialHeader:]
@@ -47,7 +47,7 @@ func isXerial(p []byte) bool {
 	return len(p) >= xerialHeader && binary.BigEndian.Uint64(p) == xerialMagic
 }
 
-func (u *snappyUnpacker) next() ([]byte, error) {
+func (u *snappyDecompressor) next() ([]byte, error) {
 	if u.raw {
 		block := u.rest
 		u.rest, u.raw = nil, false
@@ -78,7 +78,7 @@ func (u *snappyUnpacker) next() ([]byte, error) {
 	return nil, io.EOF
 }
 
-func (u *snappyUnpacker) unpack(block []byte) ([]byte, error) {
+func (u *snappyDecompressor) unpack(block []byte) ([]byte, error) {
 	size, err := s2.DecodedLen(block)
 	if err != nil {
 		return nil, err
@@ -89,16 +89,17 @@ func (u *snappyUnpacker) unpack(block []byte) ([]byte, error) {
 	if size > u.limit {
 		return nil, fmt.Errorf("snappy block decompresses to %d bytes, more than the limit of %d", size, u.limit)
 	}
-	if !plainSnappy(block) {
+	if !isStandardSnappy(block) {
 		return nil, errSnappyBlock
 	}
-	u.buf = room(u.buf, size)
+	u.buf = bufferOfSize(u.buf, size)
 	return s2.Decode(u.buf, block)
 }
 
-// plainSnappy reports whether a block is standard Snappy. The decoder also reads S2, in which a copy of offset 0 repeats the
-// last one; no Kafka client but Go's could read that. Blocks that end inside an element are left to the decoder.
-func plainSnappy(block []byte) bool {
+// isStandardSnappy reports whether a block is standard Snappy. The decoder also reads S2, in which
+// a copy of offset 0 repeats the last one; no Kafka client but Go's could read that. Blocks that
+// end inside an element are left to the decoder.
+func isStandardSnappy(block []byte) bool {
 	_, i := binary.Uvarint(block)
 	for i < len(block)-1 {
 		tag := block[i]
@@ -107,7 +108,7 @@ func plainSnappy(block []byte) bool {
 		}
 		step := int(snappySteps[tag])
 		if step == 0 {
-			step = longLiteral(block[i:])
+			step = longLiteralSize(block[i:])
 		}
 		i += step
 	}
@@ -134,8 +135,8 @@ var snappySteps = func() (steps [256]uint8) {
 	return steps
 }()
 
-// longLiteral is the size of a literal whose length takes one to four bytes.
-func longLiteral(p []byte) int {
+// longLiteralSize is the size of a literal whose length takes one to four bytes.
+func longLiteralSize(p []byte) int {
 	extra := int(p[0]>>2) - 59
 	if extra >= len(p) {
 		return len(p)
@@ -147,7 +148,7 @@ func longLiteral(p []byte) int {
 	return 1 + extra + n + 1
 }
 
-func (u *snappyUnpacker) release() {
-	u.rest, u.buf = nil, keep(u.buf)
+func (u *snappyDecompressor) release() {
+	u.rest, u.buf = nil, keepIfPoolable(u.buf)
 	snappyUnpackers.Put(u)
 }

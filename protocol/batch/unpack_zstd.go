@@ -29,8 +29,8 @@ const (
 	zstdChunk = 128 << 10
 )
 
-// zstdUnpacker decompresses small payloads whole and others as a stream through a window.
-type zstdUnpacker struct {
+// zstdDecompressor decompresses small payloads whole and others as a stream through a window.
+type zstdDecompressor struct {
 	src    []byte
 	limit  int
 	state  zstdState
@@ -49,7 +49,7 @@ const (
 )
 
 var zstdUnpackers = sync.Pool{New: func() any {
-	return &zstdUnpacker{whole: newZstdDecoder(zstdMaxWindow, true)}
+	return &zstdDecompressor{whole: newZstdDecoder(zstdMaxWindow, true)}
 }}
 
 // newZstdDecoder makes a decoder that works on the goroutine of its caller.
@@ -62,13 +62,13 @@ func newZstdDecoder(window uint64, limitToCap bool) *zstd.Decoder {
 	return d
 }
 
-func newZstdUnpacker(src []byte, limit int) unpacker {
-	u := zstdUnpackers.Get().(*zstdUnpacker)
+func newZstdDecompressor(src []byte, limit int) decompressor {
+	u := zstdUnpackers.Get().(*zstdDecompressor)
 	u.src, u.limit, u.state = src, limit, zstdFresh
 	return u
 }
 
-func (u *zstdUnpacker) next() ([]byte, error) {
+func (u *zstdDecompressor) next() ([]byte, error) {
 	switch u.state {
 	case zstdStreaming:
 		return u.read()
@@ -80,7 +80,7 @@ func (u *zstdUnpacker) next() ([]byte, error) {
 
 // begin reads the header of the first frame to choose how to unpack. The header is untrusted, so the initial allocation
 // stays small whatever size it declares.
-func (u *zstdUnpacker) begin() ([]byte, error) {
+func (u *zstdDecompressor) begin() ([]byte, error) {
 	var h zstd.Header
 	if err := h.Decode(u.src); err != nil {
 		return nil, noEOF(err)
@@ -123,8 +123,8 @@ func windowOf(h *zstd.Header) uint64 {
 	return h.WindowSize
 }
 
-func (u *zstdUnpacker) unpackWhole(size int) ([]byte, error) {
-	u.buf = room(u.buf, size+zstdSlack)
+func (u *zstdDecompressor) unpackWhole(size int) ([]byte, error) {
+	u.buf = bufferOfSize(u.buf, size+zstdSlack)
 	out, err := u.whole.DecodeAll(u.src, u.buf[:0:size+zstdSlack])
 	if err != nil {
 		return nil, noEOF(err)
@@ -136,12 +136,12 @@ func (u *zstdUnpacker) unpackWhole(size int) ([]byte, error) {
 	return out, nil
 }
 
-func (u *zstdUnpacker) beginStream() ([]byte, error) {
+func (u *zstdDecompressor) beginStream() ([]byte, error) {
 	if u.stream == nil {
 		u.stream = newZstdDecoder(zstdWindow, false)
 	}
 	u.reader.Reset(u.src)
-	u.buf = room(u.buf, zstdChunk)
+	u.buf = bufferOfSize(u.buf, zstdChunk)
 	if err := u.stream.Reset(&u.reader); err != nil {
 		return nil, noEOF(err)
 	}
@@ -149,7 +149,7 @@ func (u *zstdUnpacker) beginStream() ([]byte, error) {
 	return u.read()
 }
 
-func (u *zstdUnpacker) read() ([]byte, error) {
+func (u *zstdDecompressor) read() ([]byte, error) {
 	for {
 		n, err := u.stream.Read(u.buf[:zstdChunk])
 		if n > 0 {
@@ -161,8 +161,8 @@ func (u *zstdUnpacker) read() ([]byte, error) {
 	}
 }
 
-func (u *zstdUnpacker) release() {
-	u.src, u.buf = nil, keep(u.buf)
+func (u *zstdDecompressor) release() {
+	u.src, u.buf = nil, keepIfPoolable(u.buf)
 	if u.stream != nil {
 		u.reader.Reset(nil)
 		_ = u.stream.Reset(nil) // releases the source; the error is expected

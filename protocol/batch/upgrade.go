@@ -36,7 +36,7 @@ func Upgrade(set []byte, from int64) (b Batch, rest []byte, err error) {
 	u := upgrader{from: from, like: first}
 	defer u.drop()
 	if first.codec == None {
-		rest, err = u.addRun(set)
+		rest, err = u.addUncompressedRun(set)
 	} else {
 		err = u.addWrapped(Batch(e).BaseOffset())
 	}
@@ -75,9 +75,9 @@ func (u *upgrader) drop() {
 	}
 }
 
-// addRun adds plain messages while one batch can describe them. A message that it cannot read ends
-// the run, and the next call of Upgrade reports it.
-func (u *upgrader) addRun(set []byte) (rest []byte, err error) {
+// addUncompressedRun adds plain messages while one batch can describe them. A message that it
+// cannot read ends the run, and the next call of Upgrade reports it.
+func (u *upgrader) addUncompressedRun(set []byte) (rest []byte, err error) {
 	base := Batch(set).BaseOffset()
 	for rest = set; len(set)-len(rest) < plainRunBytes; {
 		e, after, err := cutEntry(rest)
@@ -134,7 +134,7 @@ func eachWrapped(wrapper *legacyRecord, visit func(offset int64, m *legacyRecord
 		case err != nil:
 			return err
 		}
-		m, err := inner(e, wrapper)
+		m, err := parseInnerMessage(e, wrapper)
 		if err == nil {
 			err = visit(Batch(e).BaseOffset(), &m)
 		}
@@ -152,7 +152,7 @@ func Empty(from, to int64, epoch int32) Batch {
 	defer w.Drop()
 	w.lastDelta = int32(to - 1 - from)
 	b := make(Batch, HeaderSize)
-	w.header(b)
+	w.writeHeader(b)
 	b.renewCRC()
 	return b
 }

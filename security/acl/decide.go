@@ -55,9 +55,9 @@ func (p *Policy) Decide(s *Set, q Request) Decision {
 	}
 	var decisive *rule
 	covered := false
-	s.covering(q.Type, q.Name, func(rs rules) {
+	s.visitPatternsCovering(q.Type, q.Name, func(rs rules) {
 		covered = true
-		decisive = stronger(decisive, rs.match(&q))
+		decisive = winningRule(decisive, rs.match(&q))
 	})
 	switch {
 	case decisive != nil:
@@ -95,7 +95,7 @@ func (rs rules) match(q *Request) (best *rule) {
 		i, _ := slices.BinarySearchFunc(rs, principal, func(r *rule, p string) int { return strings.Compare(r.Principal, p) })
 		for ; i < len(rs) && rs[i].Principal == principal; i++ {
 			if rs[i].applies(q) {
-				best = stronger(best, rs[i])
+				best = winningRule(best, rs[i])
 			}
 		}
 	}
@@ -107,9 +107,9 @@ func (r *rule) applies(q *Request) bool {
 		(r.Host == Wildcard || r.network.Contains(q.Host.Unmap().WithZone("")))
 }
 
-// stronger returns the rule that wins: a Deny wins over an Allow, and otherwise the first rule
+// winningRule returns the rule that wins: a Deny wins over an Allow, and otherwise the first rule
 // wins. Either may be nil.
-func stronger(first, second *rule) *rule {
+func winningRule(first, second *rule) *rule {
 	if first == nil || second != nil && first.Permission == Allow && second.Permission == Deny {
 		return second
 	}

@@ -31,12 +31,12 @@ func (s *Set) tree(t ResourceType, p PatternType) radix.Tree[rules] {
 	return s.trees[t][p]
 }
 
-// key views a name as bytes for a lookup, which does not write to them.
-func key(name string) []byte { return unsafe.Slice(unsafe.StringData(name), len(name)) }
+// lookupKey views a name as bytes for a lookup, which does not write to them.
+func lookupKey(name string) []byte { return unsafe.Slice(unsafe.StringData(name), len(name)) }
 
 // locate returns the rules of b's resource pattern and b's position among them.
 func (s *Set) locate(b Binding) (rs rules, at int, found bool) {
-	rs, _ = s.tree(b.Type, b.Pattern).Get(key(b.Name))
+	rs, _ = s.tree(b.Type, b.Pattern).Get(lookupKey(b.Name))
 	at, found = slices.BinarySearchFunc(rs, b, func(r *rule, b Binding) int { return compareEntries(&r.Binding, &b) })
 	return rs, at, found
 }
@@ -107,7 +107,7 @@ func (s *Set) Find(f Filter) iter.Seq[Binding] {
 		}
 		for t := Topic; t <= User; t++ {
 			if f.Name != nil {
-				s.covering(t, *f.Name, visit)
+				s.visitPatternsCovering(t, *f.Name, visit)
 			} else {
 				s.each(t, visit)
 			}
@@ -124,14 +124,15 @@ func (s *Set) each(t ResourceType, visit func(rules)) {
 	}
 }
 
-// covering visits the resource patterns that include a name: the name itself, its prefixes and the wildcard.
-func (s *Set) covering(t ResourceType, name string, visit func(rules)) {
+// visitPatternsCovering visits the resource patterns that include a name: the name itself, its
+// prefixes and the wildcard.
+func (s *Set) visitPatternsCovering(t ResourceType, name string, visit func(rules)) {
 	literal := s.tree(t, Literal)
-	if rs, ok := literal.Get(key(name)); ok && name != Wildcard {
+	if rs, ok := literal.Get(lookupKey(name)); ok && name != Wildcard {
 		visit(rs)
 	}
-	s.tree(t, Prefixed).Prefixes(key(name), visit)
-	if rs, ok := literal.Get(key(Wildcard)); ok {
+	s.tree(t, Prefixed).Prefixes(lookupKey(name), visit)
+	if rs, ok := literal.Get(lookupKey(Wildcard)); ok {
 		visit(rs)
 	}
 }

@@ -71,9 +71,9 @@ type line struct {
 	Dropped int `json:"dropped,omitempty"` // the line stands for this many events of its class
 }
 
-// gaps counts dropped events. For changes it keeps the requests' names, so that nobody can hide
-// what kind of change was made by spending the budget first.
-type gaps map[string]int
+// droppedCounts counts dropped events. For changes it keeps the requests' names, so that nobody can
+// hide what kind of change was made by spending the budget first.
+type droppedCounts map[string]int
 
 // Logger writes the audit log. A nil Logger records nothing.
 type Logger struct {
@@ -87,25 +87,25 @@ type Logger struct {
 
 	// unwritten counts the events that failed writes have lost, until a line of the log says so.
 	// Only Run uses it.
-	unwritten map[class]int
+	unwritten map[eventClass]int
 
 	// Run resets the counts every second. While it waits for the disk they stay, which bounds the queue.
 	mu      sync.Mutex
 	queue   []line
 	counts  map[account]int
-	repeats map[Event]int    // without their Call
-	inCall  map[Event]bool   // the events that each request has recorded
-	dropped map[account]gaps // by spent budget, or else by whole class
-	own     debts[account]
-	shared  debts[Kind] // the shared budgets of refusals
+	repeats map[Event]int             // without their Call
+	inCall  map[Event]bool            // the events that each request has recorded
+	dropped map[account]droppedCounts // by spent budget, or else by whole class
+	own     budgetRefillTimes[account]
+	shared  budgetRefillTimes[Kind] // the shared budgets of refusals
 }
 
 // New returns a logger that writes to out while Run runs. It reports failed writes to log.
 func New(out io.Writer, log *slog.Logger, now func() time.Time) *Logger {
 	return &Logger{
 		out: out, log: log, now: now, wake: make(chan struct{}, 1),
-		counts: map[account]int{}, repeats: map[Event]int{}, inCall: map[Event]bool{}, dropped: map[account]gaps{},
-		own: debts[account]{}, shared: debts[Kind]{}, unwritten: map[class]int{},
+		counts: map[account]int{}, repeats: map[Event]int{}, inCall: map[Event]bool{}, dropped: map[account]droppedCounts{},
+		own: budgetRefillTimes[account]{}, shared: budgetRefillTimes[Kind]{}, unwritten: map[eventClass]int{},
 	}
 }
 
@@ -148,24 +148,24 @@ func (e Event) callKey() Event {
 // account that has that limit.
 func (l *Logger) admit(e Event) (account, bool) {
 	now, who := l.now(), e.account()
-	everybody := account{class: who.class}
+	everybody := account{eventClass: who.eventClass}
 	counted, most := who, maxOthers
-	if who.class == changes {
+	if who.eventClass == changes {
 		most = maxChanges
 	} else if !e.Allowed {
 		counted = everybody
 	}
 	e.Call = CallID{}
 	switch {
-	case l.own.spent(who, who.allowance(), now):
+	case l.own.isExhausted(who, who.allowance(), now):
 		return who, false
 	case l.counts[counted] >= most:
 		return counted, false
-	case l.repeats[e] >= maxRepeats, !e.Allowed && l.shared.spent(e.Kind, refusalAllowance, now):
+	case l.repeats[e] >= maxRepeats, !e.Allowed && l.shared.isExhausted(e.Kind, refusalAllowance, now):
 		return everybody, false
 	}
 	l.counts[counted]++
-	if who.class != changes {
+	if who.eventClass != changes {
 		l.repeats[e]++
 	}
 	l.own.charge(who, who.allowance(), e.size(), now)
@@ -185,9 +185,9 @@ func (e Event) size() int {
 func (l *Logger) drop(who account, e Event) (first bool) {
 	l.lost.Add(1)
 	if first = l.dropped[who] == nil; first {
-		l.dropped[who] = gaps{}
+		l.dropped[who] = droppedCounts{}
 	}
-	if who.class != changes {
+	if who.eventClass != changes {
 		e.Request = ""
 	}
 	l.dropped[who][e.Request]++
@@ -238,7 +238,7 @@ func (l *Logger) resetLimits() {
 			l.enqueue(e, n)
 		}
 	}
-	l.own.forgetRepaid(now)
+	l.own.forgetRefilled(now)
 	clear(l.inCall)
 	clear(l.counts)
 	clear(l.repeats)
@@ -251,14 +251,14 @@ func (l *Logger) write() {
 	l.queue = nil
 	l.mu.Unlock()
 	enc, failedBefore := json.NewEncoder(l.out), len(l.unwritten) > 0
-	err := l.writeGaps(enc)
+	err := l.writeLostEventCounts(enc)
 	for i := range lines {
 		if err == nil {
 			err = enc.Encode(&lines[i])
 		}
 		if err != nil {
 			l.lost.Add(1)
-			l.unwritten[class{kind: lines[i].Kind, allowed: lines[i].Allowed}] += max(1, lines[i].Dropped)
+			l.unwritten[eventClass{kind: lines[i].Kind, allowed: lines[i].Allowed}] += max(1, lines[i].Dropped)
 		}
 	}
 	if err != nil && !failedBefore {
@@ -267,8 +267,8 @@ func (l *Logger) write() {
 	l.Failures.Report(failing.Work{Part: failing.Audit}, err)
 }
 
-// writeGaps says in the log how many events of each class could not be written.
-func (l *Logger) writeGaps(enc *json.Encoder) error {
+// writeLostEventCounts says in the log how many events of each class could not be written.
+func (l *Logger) writeLostEventCounts(enc *json.Encoder) error {
 	for c, n := range l.unwritten {
 		gap := line{Time: l.now().UTC().Format(timeLayout), Event: Event{Kind: c.kind, Allowed: c.allowed}, Dropped: n}
 		if err := enc.Encode(&gap); err != nil {

@@ -12,36 +12,36 @@ import (
 // fill the files, and suppresses no line of anybody else. Anybody can cause refusals, so all
 // refusals of one kind also share a budget.
 
-// allowance is the size of a budget: its burst and its rate.
-type allowance struct{ burst, perSecond int }
+// budgetSize is the size of a budget: its burst and its rate.
+type budgetSize struct{ burst, perSecond int }
 
 var (
-	changeAllowance  = allowance{16 << 20, 2 << 10} // one request may create tens of thousands of ACLs
-	loginAllowance   = allowance{4 << 20, 4 << 10}  // enough for many clients with one user to restart
-	otherAllowance   = allowance{1 << 20, 1 << 10}
-	refusalAllowance = allowance{4 << 20, 16 << 10} // shared by all principals
+	changeAllowance  = budgetSize{16 << 20, 2 << 10} // one request may create tens of thousands of ACLs
+	loginAllowance   = budgetSize{4 << 20, 4 << 10}  // enough for many clients with one user to restart
+	otherAllowance   = budgetSize{1 << 20, 1 << 10}
+	refusalAllowance = budgetSize{4 << 20, 16 << 10} // shared by all principals
 )
 
-// class is a set of events that is limited apart from the others.
-type class struct {
+// eventClass is a set of events that is limited apart from the others.
+type eventClass struct {
 	kind    Kind
 	allowed bool
 	trial   bool // of a request that is only validated
 }
 
-var changes = class{kind: Change, allowed: true}
+var changes = eventClass{kind: Change, allowed: true}
 
 // account identifies whom an event is charged to. Without principal and host it stands for the
 // whole class.
 type account struct {
-	class
+	eventClass
 	principal, host string
 }
 
 // account returns whom an event is charged to. A failed login is charged to its address, because
 // its user name is unverified.
 func (e Event) account() account {
-	a := account{class: class{e.Kind, e.Allowed, e.Trial}}
+	a := account{eventClass: eventClass{e.Kind, e.Allowed, e.Trial}}
 	if e.Kind != Login || e.Allowed {
 		a.principal = e.Principal
 	} else if addr, err := netip.ParseAddr(e.Host); err == nil && addr.Is6() {
@@ -52,31 +52,31 @@ func (e Event) account() account {
 	return a
 }
 
-func (c class) allowance() allowance {
+func (c eventClass) allowance() budgetSize {
 	switch c {
 	case changes:
 		return changeAllowance
-	case class{kind: Login, allowed: true}:
+	case eventClass{kind: Login, allowed: true}:
 		return loginAllowance
 	}
 	return otherAllowance
 }
 
-// debts holds the time at which each budget will be full again.
-type debts[K comparable] map[K]time.Time
+// budgetRefillTimes holds the time at which each budget will be full again.
+type budgetRefillTimes[K comparable] map[K]time.Time
 
-func (d debts[K]) spent(k K, a allowance, now time.Time) bool {
+func (d budgetRefillTimes[K]) isExhausted(k K, a budgetSize, now time.Time) bool {
 	return d[k].Sub(now) > a.timeFor(a.burst)
 }
 
-func (d debts[K]) charge(k K, a allowance, bytes int, now time.Time) {
+func (d budgetRefillTimes[K]) charge(k K, a budgetSize, bytes int, now time.Time) {
 	d[k] = now.Add(max(d[k].Sub(now), 0) + a.timeFor(bytes))
 }
 
-func (d debts[K]) forgetRepaid(now time.Time) {
+func (d budgetRefillTimes[K]) forgetRefilled(now time.Time) {
 	maps.DeleteFunc(d, func(_ K, repaid time.Time) bool { return !repaid.After(now) })
 }
 
-func (a allowance) timeFor(bytes int) time.Duration {
+func (a budgetSize) timeFor(bytes int) time.Duration {
 	return time.Duration(bytes) * time.Second / time.Duration(a.perSecond)
 }

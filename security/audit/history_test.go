@@ -34,7 +34,7 @@ func TestFailedLoginsCannotRotateTheHistoryAway(t *testing.T) {
 
 func TestOnePrincipalCannotRotateTheHistoryAway(t *testing.T) {
 	testkit.Slow(t)
-	for _, c := range []class{
+	for _, c := range []eventClass{
 		changes, {Change, true, true}, {Change, false, false}, {Login, true, false}, {Access, true, false},
 	} {
 		var out bytes.Buffer

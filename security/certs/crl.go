@@ -37,9 +37,9 @@ type revocationList struct {
 	serials                map[string]bool
 }
 
-// isOf reports whether the list comes from this issuer. It compares key ids too, because the old
-// and the new authority of a rotation may have the same name.
-func (l revocationList) isOf(issuer, keyID []byte) bool {
+// isIssuedBy reports whether the list comes from this issuer. It compares key ids too, because the
+// old and the new authority of a rotation may have the same name.
+func (l revocationList) isIssuedBy(issuer, keyID []byte) bool {
 	return bytes.Equal(l.issuer, issuer) && (len(l.keyID) == 0 || len(keyID) == 0 || bytes.Equal(l.keyID, keyID))
 }
 
@@ -53,7 +53,7 @@ func (m *Material) Check(state tls.ConnectionState) error {
 		for _, cert := range chain {
 			serial := cert.SerialNumber.Text(16)
 			for _, l := range m.revoked.lists {
-				if l.serials[serial] && l.isOf(cert.RawIssuer, cert.AuthorityKeyId) {
+				if l.serials[serial] && l.isIssuedBy(cert.RawIssuer, cert.AuthorityKeyId) {
 					return fmt.Errorf("%w: %s, serial number %s", ErrRevoked, cert.Subject, serial)
 				}
 			}
@@ -80,7 +80,7 @@ func (c Config) readRevocations(old *revocations, trusted []*x509.Certificate) (
 		renewed.lists, err = parseLists(text, trusted)
 	}
 	if err == nil && old != nil {
-		err = renewed.checkReplaces(old, trusted)
+		err = renewed.checkMayReplace(old, trusted)
 	}
 	if err != nil {
 		return old, fmt.Errorf("revocation list %s: %w", c.CRL, err)
@@ -138,17 +138,17 @@ func parseList(der []byte, trusted []*x509.Certificate) (revocationList, error) 
 
 func (l revocationList) issuersAmong(trusted []*x509.Certificate) []*x509.Certificate {
 	return slices.DeleteFunc(slices.Clone(trusted), func(ca *x509.Certificate) bool {
-		return !l.isOf(ca.RawSubject, ca.SubjectKeyId)
+		return !l.isIssuedBy(ca.RawSubject, ca.SubjectKeyId)
 	})
 }
 
-// checkReplaces refuses a file that goes back to an older list, or lacks the list of a trusted
+// checkMayReplace refuses a file that goes back to an older list, or lacks the list of a trusted
 // authority.
-func (r *revocations) checkReplaces(old *revocations, trusted []*x509.Certificate) error {
+func (r *revocations) checkMayReplace(old *revocations, trusted []*x509.Certificate) error {
 	for _, before := range old.lists {
 		found, newer := false, false
 		for _, l := range r.lists {
-			if l.isOf(before.issuer, before.keyID) {
+			if l.isIssuedBy(before.issuer, before.keyID) {
 				found, newer = true, newer || !l.thisUpdate.Before(before.thisUpdate)
 			}
 		}
@@ -162,8 +162,8 @@ func (r *revocations) checkReplaces(old *revocations, trusted []*x509.Certificat
 	return nil
 }
 
-// outdated returns an error if a list is past its next update.
-func (r *revocations) outdated(path string, now time.Time) error {
+// checkNotOverdue returns an error if a list is past its next update.
+func (r *revocations) checkNotOverdue(path string, now time.Time) error {
 	if r == nil {
 		return nil
 	}

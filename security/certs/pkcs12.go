@@ -28,7 +28,7 @@ var (
 	oidSHA256          = asn1.ObjectIdentifier{2, 16, 840, 1, 101, 3, 4, 2, 1}
 )
 
-func (c *contents) readPKCS12(data []byte) error {
+func (c *storeContents) readPKCS12(data []byte) error {
 	key, leaf, others, err := pkcs12.DecodeChain(data, c.password)
 	switch {
 	case err == nil:
@@ -47,7 +47,7 @@ func (c *contents) readPKCS12(data []byte) error {
 	return nil
 }
 
-func (c *contents) readSeveralKeys(data []byte) error {
+func (c *storeContents) readSeveralKeys(data []byte) error {
 	//lint:ignore SA1019 It is deprecated for mislabelling keys, and addKey ignores the label.
 	blocks, err := pkcs12.ToPEM(data, c.password)
 	if err != nil {
@@ -83,14 +83,15 @@ func decodeWithoutKey(data []byte, password string) (*x509.Certificate, []*x509.
 	if err != nil {
 		return nil, nil, err
 	}
-	_, first, others, err := pkcs12.DecodeChain(pack(password, items.Bytes, typed(oidKeyBag, key)), password)
+	_, first, others, err := pkcs12.DecodeChain(buildPKCS12(password, items.Bytes, encodeTypedValue(oidKeyBag, key)),
+		password)
 	return first, others, err
 }
 
 // addEncryptedKey decrypts a PKCS #8 key. At least one certificate must have been added.
-func (c *contents) addEncryptedKey(der []byte) error {
-	certificate := typed(oidCertBag, typed(oidX509, encode(c.certs[0].Raw)))
-	key, _, _, err := pkcs12.DecodeChain(pack(c.keyPassword, nil, typed(oidEncryptedKeyBag, der), certificate), c.keyPassword)
+func (c *storeContents) addEncryptedKey(der []byte) error {
+	certificate := encodeTypedValue(oidCertBag, encodeTypedValue(oidX509, encode(c.certs[0].Raw)))
+	key, _, _, err := pkcs12.DecodeChain(buildPKCS12(c.keyPassword, nil, encodeTypedValue(oidEncryptedKeyBag, der), certificate), c.keyPassword)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errKeyPassword, err)
 	}
@@ -98,9 +99,9 @@ func (c *contents) addEncryptedKey(der []byte) error {
 	return nil
 }
 
-// pack builds a PKCS12 file from encoded items and one more item that holds bags.
-func pack(password string, items []byte, bags ...[]byte) []byte {
-	safe := sequence(items, typed(oidData, encode(sequence(bags...))))
+// buildPKCS12 builds a PKCS12 file from encoded items and one more item that holds bags.
+func buildPKCS12(password string, items []byte, bags ...[]byte) []byte {
+	safe := sequence(items, encodeTypedValue(oidData, encode(sequence(bags...))))
 
 	// The MAC key by RFC 7292 appendix B, with one iteration and a salt of one block.
 	const block = sha256.BlockSize
@@ -115,11 +116,11 @@ func pack(password string, items []byte, bags ...[]byte) []byte {
 	mac.Write(safe)
 
 	digest := sequence(sequence(encode(oidSHA256)), encode(mac.Sum(nil)))
-	return sequence(encode(3), typed(oidData, encode(safe)), sequence(digest, encode(salt), encode(1)))
+	return sequence(encode(3), encodeTypedValue(oidData, encode(safe)), sequence(digest, encode(salt), encode(1)))
 }
 
-// typed encodes SEQUENCE { kind, [0] value }.
-func typed(kind asn1.ObjectIdentifier, value []byte) []byte {
+// encodeTypedValue encodes SEQUENCE { kind, [0] value }.
+func encodeTypedValue(kind asn1.ObjectIdentifier, value []byte) []byte {
 	return sequence(encode(kind), encode(asn1.RawValue{Class: asn1.ClassContextSpecific, IsCompound: true, Bytes: value}))
 }
 

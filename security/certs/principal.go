@@ -92,15 +92,16 @@ func ParseRules(text string) (Rules, error) {
 			if err := cmp.Or(errs[:]...); err != nil {
 				return nil, fmt.Errorf("%w (look-around and back references are not supported)", err)
 			}
-			r.template, r.letterCase = template(m[2], r.pattern.NumSubexp()), m[3]
+			r.template, r.letterCase = convertJavaReplacement(m[2], r.pattern.NumSubexp()), m[3]
 		}
 		rules, text = append(rules, r), text[len(m[0]):]
 	}
 	return rules, nil
 }
 
-// template converts Java's replacement syntax. $12 is the longest group number that exists, or else literal text.
-func template(replacement string, groups int) string {
+// convertJavaReplacement converts Java's replacement syntax. $12 is the longest group number that
+// exists, or else literal text.
+func convertJavaReplacement(replacement string, groups int) string {
 	return replacementPart().ReplaceAllStringFunc(replacement, func(part string) string {
 		if strings.HasPrefix(part, "${") {
 			return part

@@ -24,8 +24,8 @@ var (
 	errKeyPassword   = errors.New("the key's password (ssl.key.password) is wrong or missing")
 )
 
-// contents collects the entries of a store.
-type contents struct {
+// storeContents collects the entries of a store.
+type storeContents struct {
 	password, keyPassword string
 	wantKeys              bool
 
@@ -35,7 +35,7 @@ type contents struct {
 
 // ReadCertificates returns every certificate of a PEM, DER, JKS or PKCS12 file, at least one.
 func ReadCertificates(data []byte, password string) ([]*x509.Certificate, error) {
-	c := contents{password: password}
+	c := storeContents{password: password}
 	if err := c.read(data); err != nil {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func ReadCertificates(data []byte, password string) ([]*x509.Certificate, error)
 // ReadKeyPair returns the first key of a PEM, JKS or PKCS12 file that has a certificate, with its chain.
 // An empty keyPassword means the store's password. Concatenate a PEM key and chain that come separately.
 func ReadKeyPair(data []byte, password, keyPassword string) (*tls.Certificate, error) {
-	c := contents{password: password, keyPassword: cmp.Or(keyPassword, password), wantKeys: true}
+	c := storeContents{password: password, keyPassword: cmp.Or(keyPassword, password), wantKeys: true}
 	if err := c.read(data); err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func ReadKeyPair(data []byte, password, keyPassword string) (*tls.Certificate, e
 }
 
 // chain returns leaf and then its issuers. Stores hold them in any order, and among unrelated certificates.
-func (c *contents) chain(leaf *x509.Certificate) (der [][]byte) {
+func (c *storeContents) chain(leaf *x509.Certificate) (der [][]byte) {
 	chain := []*x509.Certificate{leaf}
 	for i := 0; i < len(chain); i++ {
 		der = append(der, chain[i].Raw)
@@ -78,7 +78,7 @@ func (c *contents) chain(leaf *x509.Certificate) (der [][]byte) {
 	return der
 }
 
-func (c *contents) read(data []byte) (err error) {
+func (c *storeContents) read(data []byte) (err error) {
 	switch {
 	case bytes.HasPrefix(data, []byte("\xfe\xed\xfe\xed")):
 		err = c.readJKS(data)
@@ -95,7 +95,7 @@ func (c *contents) read(data []byte) (err error) {
 	return err
 }
 
-func (c *contents) addCertificate(der []byte) error {
+func (c *storeContents) addCertificate(der []byte) error {
 	cert, err := x509.ParseCertificate(der)
 	if err == nil {
 		c.certs = append(c.certs, cert)
@@ -103,7 +103,7 @@ func (c *contents) addCertificate(der []byte) error {
 	return err
 }
 
-func (c *contents) addKey(der []byte) error {
+func (c *storeContents) addKey(der []byte) error {
 	if key, err := x509.ParsePKCS8PrivateKey(der); err == nil {
 		c.keys = append(c.keys, key)
 	} else if key, err := x509.ParsePKCS1PrivateKey(der); err == nil {
@@ -124,7 +124,7 @@ var (
 	pemSpace = strings.NewReplacer(`\n`, "", `\r`, "", `\`, "", " ", "", "\t", "")
 )
 
-func (c *contents) readPEM(text string) error {
+func (c *storeContents) readPEM(text string) error {
 	blocks := pemBlock().FindAllStringSubmatch(text, -1)
 	if len(blocks) != strings.Count(text, pemBegin) {
 		return errors.New("a PEM block has no END line")
@@ -156,7 +156,7 @@ func (c *contents) readPEM(text string) error {
 	return nil
 }
 
-func (c *contents) readJKS(data []byte) error {
+func (c *storeContents) readJKS(data []byte) error {
 	store := keystore.New(keystore.WithOrderedAliases(), keystore.WithCaseExactAliases())
 	switch err := store.Load(bytes.NewReader(data), []byte(c.password)); {
 	case err == nil:

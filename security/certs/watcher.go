@@ -119,7 +119,7 @@ func (w *Watcher) reload(now time.Time) {
 
 func (w *Watcher) reportLists(s *Source, err error, now time.Time) {
 	if err == nil {
-		err = s.Current().revoked.outdated(s.config.CRL, now)
+		err = s.Current().revoked.checkNotOverdue(s.config.CRL, now)
 	}
 	w.Failures.Report(failing.Work{Part: failing.Certificates, Name: "the revocation lists of " + s.name}, err)
 	if err == nil {

@@ -56,7 +56,7 @@ type Tokens func(context.Context) (string, error)
 // Bearer returns the OAUTHBEARER mechanism. It gets a token for each login, so that a client
 // outlives its first token.
 func (s Settings) Bearer(tokens Tokens) sasl.Mechanism {
-	extensions := s.under(ExtensionName)
+	extensions := s.withPrefixStripped(ExtensionName)
 	return oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
 		token, err := tokens(ctx)
 		return oauth.Auth{Token: token, Extensions: extensions}, err
@@ -65,7 +65,7 @@ func (s Settings) Bearer(tokens Tokens) sasl.Mechanism {
 
 // Tokens returns the source of tokens that the settings describe.
 func (s Settings) Tokens() (Tokens, error) {
-	switch token, claims := s[Token], s.under(ClaimName); {
+	switch token, claims := s[Token], s.withPrefixStripped(ClaimName); {
 	case token != "":
 		return func(context.Context) (string, error) { return token, nil }, nil
 	case s[TokenEndpoint] != "":
@@ -88,7 +88,7 @@ func (s Settings) issuedTokens() (Tokens, error) {
 	if s[ClientID] == "" {
 		return nil, errors.New(TokenEndpoint + " needs " + ClientID + " and " + ClientSecret)
 	}
-	trust, err := s.under(OAuthPrefix).TLS()
+	trust, err := s.withPrefixStripped(OAuthPrefix).TLS()
 	if err != nil {
 		return nil, err
 	}

@@ -42,7 +42,7 @@ func Seal(key string, stored, changes Settings) (Settings, error) {
 	// Unchanged secrets are not decrypted, so that a change of filters works on a broker without
 	// the key.
 	kept := slices.DeleteFunc(next.secrets(), func(name string) bool { return changes[name] != "" })
-	switch same := slices.Equal(stored.binding(""), next.binding("")); {
+	switch same := slices.Equal(stored.associatedData(""), next.associatedData("")); {
 	case !same && len(kept) > 0:
 		return nil, fmt.Errorf("the address or another setting of the connection changes, so give %s again",
 			strings.Join(kept, " and "))
@@ -52,7 +52,7 @@ func Seal(key string, stored, changes Settings) (Settings, error) {
 	plain := maps.Clone(next)
 	for _, name := range kept {
 		var err error
-		if plain[name], err = stored.open(key, name); err != nil {
+		if plain[name], err = stored.decryptSecret(key, name); err != nil {
 			return nil, err
 		}
 	}
@@ -64,7 +64,7 @@ func Seal(key string, stored, changes Settings) (Settings, error) {
 		if err != nil {
 			return nil, err
 		}
-		sealed := aead.Seal(nil, nil, []byte(plain[name]), plain.binding(name))
+		sealed := aead.Seal(nil, nil, []byte(plain[name]), plain.associatedData(name))
 		next[name] = sealPrefix + base64.RawStdEncoding.EncodeToString(sealed)
 	}
 	return next, nil
@@ -75,16 +75,17 @@ func Open(key string, stored Settings) (Settings, error) {
 	plain := maps.Clone(stored)
 	for _, name := range stored.secrets() {
 		var err error
-		if plain[name], err = stored.open(key, name); err != nil {
+		if plain[name], err = stored.decryptSecret(key, name); err != nil {
 			return nil, err
 		}
 	}
 	return plain, nil
 }
 
-func (s Settings) open(key, name string) (string, error) {
+func (s Settings) decryptSecret(key, name string) (string, error) {
 	if key == "" {
-		return "", fmt.Errorf("%s is encrypted, and this broker has no karst.mirror.key; set the key of the other brokers", name)
+		return "", fmt.Errorf("%s is encrypted, and this broker has no karst.mirror.key; "+
+			"set the key of the other brokers", name)
 	}
 	aead, err := newCipher(key, name)
 	if err != nil {
@@ -95,7 +96,7 @@ func (s Settings) open(key, name string) (string, error) {
 	if !ok || err != nil {
 		return "", fmt.Errorf("%s is not a sealed value (an encrypted secret); give it again with `kctl mirror alter`", name)
 	}
-	secret, err := aead.Open(nil, nil, sealed, s.binding(name))
+	secret, err := aead.Open(nil, nil, sealed, s.associatedData(name))
 	if err != nil {
 		return "", fmt.Errorf("%s does not open with this broker's karst.mirror.key; "+
 			"set the same key on all brokers, or give the secret again with `kctl mirror alter`", name)
@@ -103,8 +104,8 @@ func (s Settings) open(key, name string) (string, error) {
 	return string(secret), nil
 }
 
-// binding encodes a secret's name and the settings that decide who gets to see it.
-func (s Settings) binding(secret string) []byte {
+// associatedData encodes a secret's name and the settings that decide who gets to see it.
+func (s Settings) associatedData(secret string) []byte {
 	b := fmt.Appendf(nil, "%d:%s", len(secret), secret)
 	for _, name := range slices.Sorted(maps.Keys(s)) {
 		if IsSetting(name) && !IsSecret(name) {

@@ -160,8 +160,8 @@ func (s Settings) secrets() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(s)), func(name string) bool { return !IsSecret(name) })
 }
 
-// under returns the settings that start with prefix, by their remaining names.
-func (s Settings) under(prefix string) Settings {
+// withPrefixStripped returns the settings that start with prefix, by their remaining names.
+func (s Settings) withPrefixStripped(prefix string) Settings {
 	found := Settings{}
 	for name, value := range s {
 		if rest, ok := strings.CutPrefix(name, prefix); ok {

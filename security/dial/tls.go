@@ -25,13 +25,13 @@ func (s Settings) TLS() (*tls.Config, error) {
 		}
 		c.Certificates = []tls.Certificate{pair}
 	}
-	s.loosen(c)
+	s.disableTLSChecks(c)
 	return c, nil
 }
 
-// loosen drops the checks that the settings turn off. Without the check of host names the chain
-// is still checked, as in Kafka's clients.
-func (s Settings) loosen(c *tls.Config) {
+// disableTLSChecks drops the checks that the settings turn off. Without the check of host names the
+// chain is still checked, as in Kafka's clients.
+func (s Settings) disableTLSChecks(c *tls.Config) {
 	c.InsecureSkipVerify = strings.EqualFold(s[Verification], "false")
 	if c.InsecureSkipVerify || s[HostCheck] != NoHostCheck {
 		return

@@ -27,11 +27,11 @@ const (
 // Kafka's sampled windows, but a saturating client then gets an even rate instead of a sawtooth. It is safe for concurrent use.
 type Limiter struct {
 	window time.Duration
-	meters [kinds]meter
+	meters [kinds]bucketSet
 }
 
-// meter holds the buckets of one kind.
-type meter struct {
+// bucketSet holds the buckets of one kind.
+type bucketSet struct {
 	burst float64 // seconds of the rate that an idle account may use at once
 	seed  maphash.Seed
 
@@ -52,7 +52,7 @@ func NewLimiter(c config.Quotas) *Limiter {
 	l := &Limiter{window: c.Window}
 	burst := float64(max(c.Windows-1, 1)) * c.Window.Seconds()
 	for k := range l.meters {
-		l.meters[k] = meter{burst: burst, seed: maphash.MakeSeed(), buckets: map[uint64]*bucket{}}
+		l.meters[k] = bucketSet{burst: burst, seed: maphash.MakeSeed(), buckets: map[uint64]*bucket{}}
 	}
 	l.meters[Mutation].burst = float64(c.MutationWindows) * c.MutationWindow.Seconds()
 	return l
@@ -94,7 +94,7 @@ func (l *Limiter) Allowance(now time.Time, limit Limit, connection uint64) (byte
 }
 
 // bucket returns the account's bucket, drained up to now.
-func (m *meter) bucket(now time.Time, limit Limit) *bucket {
+func (m *bucketSet) bucket(now time.Time, limit Limit) *bucket {
 	if now.Sub(m.swept) >= sweepInterval {
 		m.sweep(now)
 	}
@@ -115,7 +115,7 @@ func (m *meter) bucket(now time.Time, limit Limit) *bucket {
 	return b
 }
 
-func (m *meter) sweep(now time.Time) {
+func (m *bucketSet) sweep(now time.Time) {
 	m.swept = now
 	maps.DeleteFunc(m.buckets, func(_ uint64, b *bucket) bool {
 		maps.DeleteFunc(b.waiting, func(_ uint64, until time.Time) bool { return now.Sub(until) > sweepInterval })
@@ -128,7 +128,7 @@ func (b *bucket) levelAt(now time.Time) float64 {
 }
 
 // delay is the time until the level is back at the burst, in the protocol's whole milliseconds.
-func (m *meter) delay(b *bucket) time.Duration {
+func (m *bucketSet) delay(b *bucket) time.Duration {
 	seconds := min(max(b.level/b.rate-m.burst, 0), maxDelay.Seconds())
 	return time.Duration(seconds * float64(time.Second)).Round(time.Millisecond)
 }

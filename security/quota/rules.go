@@ -36,8 +36,8 @@ func NewRules(quotas []Rule) *Rules {
 	return r
 }
 
-// candidates lists the ways in which a rule can cover a name, the most specific first.
-func candidates(name string) [3]Name {
+// matchingRuleNames lists the ways in which a rule can cover a name, the most specific first.
+func matchingRuleNames(name string) [3]Name {
 	return [3]Name{{Scope: Exact, Name: name}, {Scope: Default}, {}}
 }
 
@@ -46,8 +46,8 @@ func (r *Rules) ForClient(k Kind, user, clientID string) (Limit, bool) {
 	if len(r.rates[k]) == 0 {
 		return Limit{}, false
 	}
-	for _, u := range candidates(user) {
-		for _, c := range candidates(clientID) {
+	for _, u := range matchingRuleNames(user) {
+		for _, c := range matchingRuleNames(clientID) {
 			rule := Entity{User: u, ClientID: c}
 			if rate, ok := r.rates[k][rule]; ok {
 				return Limit{k, rate, Entity{User: u.resolve(user), ClientID: c.resolve(clientID)}, rule}, true
@@ -60,7 +60,7 @@ func (r *Rules) ForClient(k Kind, user, clientID string) (Limit, bool) {
 // ForHost finds the connection quota of an address.
 func (r *Rules) ForHost(host netip.Addr) (Limit, bool) {
 	name := host.String()
-	for _, ip := range candidates(name) {
+	for _, ip := range matchingRuleNames(name) {
 		rule := Entity{IP: ip}
 		if rate, ok := r.rates[Connection][rule]; ok {
 			return Limit{Connection, rate, Entity{IP: ip.resolve(name)}, rule}, true

@@ -48,7 +48,7 @@ type Accounts struct {
 	saltSeed []byte
 	cacheKey []byte
 	slots    chan struct{} // one for each running key derivation; half of the cores stay free
-	guesses  guesses
+	guesses  guessThrottle
 
 	mu      sync.Mutex
 	derived map[string]scram.Credential // of correct passwords, by a keyed hash of the derivation's input
@@ -88,9 +88,9 @@ func (a *Accounts) matches(ctx context.Context, static map[string]string, user, 
 	return ok
 }
 
-// throttled runs the step of a login that checks the client's proof, and throttles failures as
-// CheckPassword does.
-func (a *Accounts) throttled(ctx context.Context, user string, check func() protocol.Step) protocol.Step {
+// runThrottledStep runs the step of a login that checks the client's proof, and throttles failures
+// as CheckPassword does.
+func (a *Accounts) runThrottledStep(ctx context.Context, user string, check func() protocol.Step) protocol.Step {
 	step := failed(userPrefix+user, "Authentication failed", "the connection ended")
 	a.guesses.attempt(ctx, user, func() bool {
 		step = check()
@@ -115,7 +115,7 @@ func (a *Accounts) derive(
 	if c, ok := a.cached(key); ok {
 		return c, correct(c)
 	}
-	leave, ok := a.guesses.queueToDerive(ctx, like.Salt)
+	leave, ok := a.guesses.queueForKeyDerivation(ctx, like.Salt)
 	if !ok {
 		return like, false
 	}

@@ -36,9 +36,9 @@ const (
 	maxQueues = 10_000
 )
 
-// guesses throttles password guessing. It holds the queues in which logins wait. The zero value is
-// ready to use.
-type guesses struct {
+// guessThrottle throttles password guessing. It holds the queues in which logins wait. The zero
+// value is ready to use.
+type guessThrottle struct {
 	mu struct {
 		sync.Mutex
 		queues   map[queueKey]*loginQueue
@@ -58,12 +58,12 @@ type queueKey struct {
 type loginQueue struct {
 	turn    chan struct{}
 	pause   time.Duration // the delay that each failure causes
-	members int           // guarded by guesses.mu
+	members int           // guarded by guessThrottle.mu
 	paidAt  time.Time     // when the delay for past failures ends; guarded by turn
 }
 
 // attempt runs check, and returns its result. It returns false without a check if ctx ends first.
-func (g *guesses) attempt(ctx context.Context, user string, check func() bool) bool {
+func (g *guessThrottle) attempt(ctx context.Context, user string, check func() bool) bool {
 	if lobby.From(ctx) == nil { // the login did not come from a network connection
 		return check()
 	}
@@ -71,7 +71,7 @@ func (g *guesses) attempt(ctx context.Context, user string, check func() bool) b
 	if g.checkInTurn(ctx, queueKey{from: from, user: sha256.Sum256([]byte(user))}, check) {
 		return true
 	}
-	if l, leave := g.enter(ctx, queueKey{from: from}); l != nil {
+	if l, leave := g.awaitTurn(ctx, queueKey{from: from}); l != nil {
 		defer leave()
 		if l.await(ctx) {
 			l.fail()
@@ -83,7 +83,7 @@ func (g *guesses) attempt(ctx context.Context, user string, check func() bool) b
 	return false
 }
 
-func (g *guesses) noteHangUp(from netip.Addr) {
+func (g *guessThrottle) noteHangUp(from netip.Addr) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.mu.hungUp == nil || len(g.mu.hungUp) >= maxQueues {
@@ -93,9 +93,9 @@ func (g *guesses) noteHangUp(from netip.Addr) {
 	g.mu.hungUp[from] = time.Now().Add(min(owed, hangUpsLast))
 }
 
-// checkShared runs check. If the address often disconnects before the answer, the check waits in
-// the queue that all its users share.
-func (g *guesses) checkShared(ctx context.Context, from netip.Addr, check func() bool) bool {
+// checkInAddressQueue runs check. If the address often disconnects before the answer, the check
+// waits in the queue that all its users share.
+func (g *guessThrottle) checkInAddressQueue(ctx context.Context, from netip.Addr, check func() bool) bool {
 	g.mu.Lock()
 	hangsUp := time.Until(g.mu.hungUp[from]) > freeFailures*failurePause
 	g.mu.Unlock()
@@ -105,8 +105,8 @@ func (g *guesses) checkShared(ctx context.Context, from netip.Addr, check func()
 	return g.checkInQueue(ctx, queueKey{from: from, shared: true}, check)
 }
 
-func (g *guesses) checkInQueue(ctx context.Context, key queueKey, check func() bool) bool {
-	l, leave := g.enter(ctx, key)
+func (g *guessThrottle) checkInQueue(ctx context.Context, key queueKey, check func() bool) bool {
+	l, leave := g.awaitTurn(ctx, key)
 	if l == nil {
 		return false
 	}
@@ -121,14 +121,14 @@ func (g *guesses) checkInQueue(ctx context.Context, key queueKey, check func() b
 	return true
 }
 
-func (g *guesses) checkInTurn(ctx context.Context, key queueKey, check func() bool) bool {
+func (g *guessThrottle) checkInTurn(ctx context.Context, key queueKey, check func() bool) bool {
 	g.mu.Lock()
 	familiar := g.mu.familiar[key]
 	g.mu.Unlock()
 	if familiar {
 		return check()
 	}
-	if !g.checkInQueue(ctx, key, func() bool { return g.checkShared(ctx, key.from, check) }) {
+	if !g.checkInQueue(ctx, key, func() bool { return g.checkInAddressQueue(ctx, key.from, check) }) {
 		return false
 	}
 	g.mu.Lock()
@@ -140,15 +140,15 @@ func (g *guesses) checkInTurn(ctx context.Context, key queueKey, check func() bo
 	return true
 }
 
-// queueToDerive waits for a key derivation. Each address has one position in the queue for
+// queueForKeyDerivation waits for a key derivation. Each address has one position in the queue for
 // derivations, and its users take turns for that position. The salt tells users apart.
-func (g *guesses) queueToDerive(ctx context.Context, salt []byte) (leave func(), ok bool) {
+func (g *guessThrottle) queueForKeyDerivation(ctx context.Context, salt []byte) (leave func(), ok bool) {
 	from := lobby.From(ctx).Network()
-	user, leaveUser := g.enter(ctx, queueKey{from: from, user: sha256.Sum256(salt), deriving: true})
+	user, leaveUser := g.awaitTurn(ctx, queueKey{from: from, user: sha256.Sum256(salt), deriving: true})
 	if user == nil {
 		return nil, false
 	}
-	address, leaveAddress := g.enter(ctx, queueKey{from: from, deriving: true})
+	address, leaveAddress := g.awaitTurn(ctx, queueKey{from: from, deriving: true})
 	if address == nil {
 		leaveUser()
 		return nil, false
@@ -156,9 +156,9 @@ func (g *guesses) queueToDerive(ctx context.Context, salt []byte) (leave func(),
 	return func() { leaveAddress(); leaveUser() }, true
 }
 
-// enter waits for the turn in a login queue. It returns nil if ctx ends first.
-func (g *guesses) enter(ctx context.Context, key queueKey) (l *loginQueue, leave func()) {
-	l = g.join(key)
+// awaitTurn waits for the turn in a login queue. It returns nil if ctx ends first.
+func (g *guessThrottle) awaitTurn(ctx context.Context, key queueKey) (l *loginQueue, leave func()) {
+	l = g.joinQueue(key)
 	loginSlot := lobby.From(ctx)
 	loginSlot.Wait() // otherwise waiting guessers could not be evicted
 	defer loginSlot.Work()
@@ -166,15 +166,15 @@ func (g *guesses) enter(ctx context.Context, key queueKey) (l *loginQueue, leave
 	case l.turn <- struct{}{}:
 		return l, func() {
 			<-l.turn
-			g.part(key, l)
+			g.leaveQueue(key, l)
 		}
 	case <-ctx.Done():
-		g.part(key, l)
+		g.leaveQueue(key, l)
 		return nil, nil
 	}
 }
 
-func (g *guesses) join(key queueKey) *loginQueue {
+func (g *guessThrottle) joinQueue(key queueKey) *loginQueue {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	l := g.mu.queues[key]
@@ -195,7 +195,7 @@ func (g *guesses) join(key queueKey) *loginQueue {
 	return l
 }
 
-func (g *guesses) part(key queueKey, l *loginQueue) {
+func (g *guessThrottle) leaveQueue(key queueKey, l *loginQueue) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if l.members--; l.members == 0 && !l.paidAt.After(time.Now()) {

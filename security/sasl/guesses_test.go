@@ -32,7 +32,7 @@ func TestGuessesAreSlowedAndHonestLoginsAreNot(t *testing.T) {
 	right := func() bool { return true }
 	for _, familiar := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			var g guesses
+			var g guessThrottle
 			here, elsewhere := fromAddress(t, 1), fromAddress(t, 2)
 			if familiar {
 				g.attempt(here, "admin", right)
@@ -65,7 +65,7 @@ func TestGuessesAreSlowedAndHonestLoginsAreNot(t *testing.T) {
 
 func TestGuessersWhoHangUpAndTryManyUsersAreSlowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var g guesses
+		var g guessThrottle
 		here, right := fromAddress(t, 1), func() bool { return true }
 		g.attempt(here, "admin", right)
 		attack, stop := context.WithCancel(here)
@@ -103,9 +103,9 @@ func TestGuessersWhoHangUpAndTryManyUsersAreSlowed(t *testing.T) {
 func TestGuessersHaveOnePlaceInTheQueueOfDerivations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const derivation = 10 * time.Millisecond
-		var g guesses
+		var g guessThrottle
 		derive := func(ctx context.Context, salt string) {
-			if leave, ok := g.queueToDerive(ctx, []byte(salt)); ok {
+			if leave, ok := g.queueForKeyDerivation(ctx, []byte(salt)); ok {
 				time.Sleep(derivation)
 				leave()
 			}

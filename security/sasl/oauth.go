@@ -109,7 +109,7 @@ func (b *Bearer) validate(token string) (claims, error) {
 	case strings.TrimSpace(c.text(b.SubjectClaim)) == "":
 		return nil, fmt.Errorf("the token has no %s claim", b.SubjectClaim)
 	}
-	return c, cmp.Or(checkPurpose(token, c), b.checkLifetime(c))
+	return c, cmp.Or(checkTokenType(token, c), b.checkLifetime(c))
 }
 
 // Unsecured returns the payload of a token without a signature. Anybody can make such a token.

@@ -62,8 +62,8 @@ var (
 
 const logoutEvent = "http://schemas.openid.net/event/backchannel-logout"
 
-// checkPurpose refuses an authentic token that was not made for a login.
-func checkPurpose(token string, c claims) error {
+// checkTokenType refuses an authentic token that was not made for a login.
+func checkTokenType(token string, c claims) error {
 	var header claims
 	encoded, _, _ := strings.Cut(token, ".")
 	text, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(strings.Join(strings.Fields(encoded), ""), "="))

@@ -57,18 +57,18 @@ func TestSCRAMFollowsRFC7677(t *testing.T) {
 	a, s := newAccounts()
 	begin := func(nonce string) *scramLogin {
 		login := &scramLogin{accounts: a, mechanism: scram.SHA256, nonce: nonce}
-		login.first(t.Context(), rfcFirst)
+		login.handleClientFirst(t.Context(), rfcFirst)
 		return login
 	}
-	if got := begin(rfcNonce).final(rfcFinal); !got.Done || string(got.Reply) != "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=" {
+	if got := begin(rfcNonce).handleClientFinal(rfcFinal); !got.Done || string(got.Reply) != "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=" {
 		t.Errorf("%+v", got)
 	}
-	if begin("other").final(rfcFinal).Done {
+	if begin("other").handleClientFinal(rfcFinal).Done {
 		t.Error("a replay succeeded")
 	}
 	login := begin(rfcNonce)
 	clear(s.users)
-	if login.final(rfcFinal).Done {
+	if login.handleClientFinal(rfcFinal).Done {
 		t.Error("a user who was deleted during the login got in")
 	}
 }

@@ -44,9 +44,9 @@ func (s *scramLogin) step(ctx context.Context, message []byte) protocol.Step {
 	case len(message) > maxSCRAMBytes:
 		return s.fail("the message is too long")
 	case s.transcript == "":
-		return s.first(ctx, string(message))
+		return s.handleClientFirst(ctx, string(message))
 	}
-	return s.accounts.throttled(ctx, s.name, func() protocol.Step { return s.final(string(message)) })
+	return s.accounts.runThrottledStep(ctx, s.name, func() protocol.Step { return s.handleClientFinal(string(message)) })
 }
 
 func (s *scramLogin) fail(cause string) protocol.Step {
@@ -68,7 +68,7 @@ var (
 	finalMessage = pattern.Lazy(`^(c=(` + base64Text + `),r=(` + printable + `)` + extensions + `),p=(` + base64Text + `)$`)
 )
 
-func (s *scramLogin) first(ctx context.Context, message string) protocol.Step {
+func (s *scramLogin) handleClientFirst(ctx context.Context, message string) protocol.Step {
 	fields := firstMessage().FindStringSubmatch(message)
 	if fields == nil || !utf8.ValidString(message) {
 		return s.fail("malformed first message")
@@ -98,7 +98,7 @@ func (s *scramLogin) first(ctx context.Context, message string) protocol.Step {
 	return protocol.Step{Reply: []byte(reply)}
 }
 
-func (s *scramLogin) final(message string) protocol.Step {
+func (s *scramLogin) handleClientFinal(message string) protocol.Step {
 	m := s.mechanism
 	fields := finalMessage().FindStringSubmatch(message)
 	if fields == nil || !utf8.ValidString(message) {

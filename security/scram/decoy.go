@@ -16,9 +16,9 @@ import (
 // is chosen on a hash ring, so a change of one user changes only a share of the decoys.
 
 // Decoys makes credentials for names that have none. It is immutable.
-type Decoys struct{ ring []model }
+type Decoys struct{ ring []imitatedUser }
 
-type model struct {
+type imitatedUser struct {
 	position    []byte
 	credentials []Credential // of one user
 }
@@ -28,12 +28,12 @@ func NewDecoys(credentials iter.Seq2[string, Credential]) *Decoys {
 	d, previous := &Decoys{}, ""
 	for user, c := range credentials {
 		if len(d.ring) == 0 || user != previous {
-			d.ring, previous = append(d.ring, model{position: SHA256.HMAC(c.ServerKey, []byte("position"))}), user
+			d.ring, previous = append(d.ring, imitatedUser{position: SHA256.HMAC(c.ServerKey, []byte("position"))}), user
 		}
 		last := &d.ring[len(d.ring)-1]
 		last.credentials = append(last.credentials, c)
 	}
-	slices.SortFunc(d.ring, func(a, b model) int { return bytes.Compare(a.position, b.position) })
+	slices.SortFunc(d.ring, func(a, b imitatedUser) int { return bytes.Compare(a.position, b.position) })
 	return d
 }
 
@@ -46,7 +46,7 @@ const Strongest Mechanism = 0
 func (d *Decoys) For(name string, m Mechanism, seed []byte) Credential {
 	like := Credential{Mechanism: SHA512, Iterations: MinIterations, Salt: make([]byte, saltBytes), ServerKey: seed}
 	if len(d.ring) > 0 {
-		i, _ := slices.BinarySearchFunc(d.ring, SHA256.Sum([]byte(name)), func(e model, position []byte) int {
+		i, _ := slices.BinarySearchFunc(d.ring, SHA256.Sum([]byte(name)), func(e imitatedUser, position []byte) int {
 			return bytes.Compare(e.position, position)
 		})
 		all := d.ring[i%len(d.ring)].credentials
