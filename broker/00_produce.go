@@ -253,7 +253,8 @@ func (p *produce) reply() {
 		}
 	}
 	p.call.ReplyProduce(&p.resp)
-	// A timer that has fired may still use p, so p is left to the garbage collector in that case.
+	// A timer that has fired may still use p. In that case p is not reused, and is left to the
+	// garbage collector.
 	if p.timer == nil || len(p.waits) == 0 || p.timer.Stop() {
 		p.recycle()
 	}
@@ -293,7 +294,7 @@ func (p *produce) awaitReplication(timeout time.Duration) {
 		w.Done = w
 		w.partition.Await(&w.CommitWait)
 	}
-	if p.expired.Load() { // the timer came before the last Await
+	if p.expired.Load() { // the timeout passed while the waits were being registered
 		p.cancelWaits()
 	}
 	p.countCompletedWait()
@@ -314,13 +315,14 @@ func (p *produce) cancelWaits() {
 	}
 }
 
-// Committed ends the wait for one partition.
+// Committed is called when the wait for one partition's records to be replicated has ended.
 func (w *produceWait) Committed(_ *replica.CommitWait, err error) {
 	w.err = err
 	w.produce.countCompletedWait()
 }
 
-// countCompletedWait counts a completed wait. The last one sends the response.
+// countCompletedWait counts one partition whose wait for replication has ended. When no partition
+// is waiting any more, it sends the response.
 func (p *produce) countCompletedWait() {
 	if p.waiting.Add(-1) == 0 {
 		p.reply()

@@ -76,15 +76,16 @@ type fetch struct {
 	session   *session
 	full      bool // all partitions are in the answer, not only those that changed
 
-	mu    sync.Mutex // one attempt at a time
+	mu    sync.Mutex // serializes the attempts to read and answer
 	over  bool       // the fetch is answered, or its connection is gone
 	items []fetchItem
 	wait  replica.Waiter
 	timer *time.Timer
 	timed bool // the timer was started for this request
-	holds int  // the partitions that it adds to fetchAPI.parked
+	holds int  // how many partitions this fetch has added to fetchAPI.parked
 	out   fetchAnswer
-	// paused is set once the fetch has waited only because of karst.replay.bytes.per.second.
+	// paused is set once the fetch has had to wait for no other reason than the limit on reads from
+	// the disk, karst.replay.bytes.per.second.
 	paused bool
 
 	converting conversionReservation
@@ -130,8 +131,8 @@ func (f *fetch) initFromRequest(h *fetchAPI, c *protocol.Call, r *protocol.Fetch
 	f.items = f.items[:0]
 }
 
-// resume reads and answers, or parks (again). It runs on the connection's goroutines: from the handler, and after every
-// wake.
+// resume reads the partitions, and then answers the fetch or makes it wait again. It runs on the
+// connection's goroutines: first from the handler, and then after every wake-up.
 func (f *fetch) resume() {
 	f.mu.Lock()
 	reuse := !f.over && f.readAndAnswerOrPark()
@@ -284,7 +285,8 @@ const (
 	smallFetchPartitions = 16
 )
 
-// mayPark reserves a share of maxParked. A fetch that names more partitions than exist has duplicates and may not wait.
+// mayPark reports whether the fetch may wait for records, and counts its partitions against
+// maxParked. A fetch that names more partitions than exist has duplicates and may not wait.
 func (f *fetch) mayPark() bool {
 	n := len(f.items)
 	if f.holds > 0 {

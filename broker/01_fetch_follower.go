@@ -55,7 +55,8 @@ type follower struct {
 		parts      []protocol.FetchPartitionResult
 	}
 
-	// The parked fetch. Its lock must be a leaf lock, because the wake-up callback takes it while holding others.
+	// wait holds the fetch that is waiting for records. No other lock may be taken under its lock,
+	// because the wake-up callback takes it while holding other locks.
 	wait struct {
 		sync.Mutex
 		call     *protocol.Call // nil: none
@@ -152,9 +153,9 @@ func (s *follower) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 	}
 }
 
-// earliestSendTime returns a time before which the follower cannot have sent r. A follower sends a
-// request only when it has received all earlier answers, or all but the last if the request carries
-// changes and the session's id is known.
+// earliestSendTime returns a time before which the follower cannot have sent r. A follower normally
+// sends a request only after it has received all earlier answers. If the request changes the
+// session and the session's id is known, the last answer may still be outstanding.
 func (s *follower) earliestSendTime(r *protocol.FetchRequest) time.Time {
 	if len(r.Topics)+len(r.Forgotten) > 0 && r.SessionEpoch != 1 {
 		return s.mu.answered[1]
@@ -226,8 +227,8 @@ func (s *follower) wakeParkedFetch(urgent bool) {
 	}
 }
 
-// answerParkedFetch answers the parked fetch, unless the arrival of a newer fetch has already
-// caused its answer.
+// answerParkedFetch answers the waiting fetch. It does nothing if a newer fetch has arrived,
+// because the waiting one was answered then.
 func (s *follower) answerParkedFetch(c *protocol.Call) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -287,7 +288,7 @@ func fillFollowerResult(r *replica.FollowerRead, out *protocol.FetchPartitionRes
 	var outside *commitlog.OffsetRangeError
 	var archived *commitlog.NotLocalError
 	switch {
-	case errors.As(r.Err, &archived): // consumers are served from the store instead
+	case errors.As(r.Err, &archived): // consumers would read from the object store
 		out.ErrorCode, out.LogStart = kerr.OffsetMovedToTieredStorage.Code, r.LogStart
 		return
 	case errors.As(r.Err, &outside):

@@ -135,7 +135,7 @@ func replyAfterSearches(c *protocol.Call, resp kmsg.Response, lookups []offsetLo
 // archiveSearches holds the lookups of one request that wait for the object store.
 type archiveSearches struct {
 	mu      sync.Mutex
-	lookups []offsetLookup // nil from the reply on
+	lookups []offsetLookup // nil once the response has been sent
 	left    int
 	ended   func()
 }
@@ -183,7 +183,7 @@ func (l *offsetLookup) resolvePartition(set *replica.Set, r *kmsg.ListOffsetsReq
 	return err
 }
 
-// searchesArchive reports whether the answer is likely to need the store.
+// searchesArchive reports whether the lookup is likely to read from the object store.
 func (l *offsetLookup) searchesArchive() bool {
 	return l.ends.Start < l.ends.LocalStart &&
 		(l.timestamp == tsMax || l.timestamp >= 0 && l.timestamp <= replica.PointerOf(l.part).NewestMillis)
@@ -232,7 +232,7 @@ func (l *offsetLookup) answer(ctx context.Context, budget *memory.Budget) listed
 // does.
 func (l *offsetLookup) answerSpecialTimestamp() listedOffset {
 	a := l.emptyResult()
-	tiered := l.part.Settings().Topic.Archive.Tiered // clients see nothing of a mere backup
+	tiered := l.part.Settings().Topic.Archive.Tiered // a backup without tiering is invisible to clients
 	switch pointer := replica.PointerOf(l.part); {
 	case l.timestamp == tsLatest && l.ends.Behind != nil:
 		return l.errorResult(l.ends.Behind)

@@ -104,7 +104,7 @@ func (a *adminAPI) requestedTopics(
 		}
 		out = append(out, t)
 	}
-	if i := slices.Index(create, metadata.OffsetsTopic); i >= 0 { // it has defaults of its own
+	if i := slices.Index(create, metadata.OffsetsTopic); i >= 0 { // that topic has its own default settings
 		create = slices.Delete(create, i, i+1)
 		EnsureGroupTopic(a.admin, a.groups)
 	}

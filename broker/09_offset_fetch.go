@@ -53,7 +53,7 @@ func (h *groupAPI) offsetFetch(c *protocol.Call, req *kmsg.OffsetFetchRequest) {
 	c.Reply(resp)
 }
 
-// groupOffset names a committed offset.
+// groupOffset identifies one partition's committed offset in one group.
 type groupOffset struct {
 	id string
 	group.TopicPartition
@@ -151,8 +151,8 @@ type offsetFetch struct {
 	noted map[group.TopicPartition]group.Offset
 }
 
-// adjustForLostRecords replaces each noted offset with the offset at which the group should resume
-// after the loss.
+// adjustForLostRecords handles partitions that have lost records. It replaces each committed offset
+// in f.noted with the offset at which the group should resume after the loss.
 func (f *offsetFetch) adjustForLostRecords(groups *coordinator.Coordinator) {
 	for _, t := range f.out.Topics {
 		for i := range t.Partitions {

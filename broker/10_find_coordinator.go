@@ -21,7 +21,7 @@ import (
 // v4 several keys at once (KIP-699)
 // v6 share groups (KIP-932)
 
-// Kinds of keys.
+// The key types of a FindCoordinator request.
 const (
 	keyGroup = 0
 	keyTxn   = 1
@@ -49,8 +49,8 @@ func (h *groupAPI) findCoordinator(c *protocol.Call, req *kmsg.FindCoordinatorRe
 	h.dismissals.replyOrDisconnect(c, resp, slices.ContainsFunc(resp.Coordinators, h.withholdsCoordinator))
 }
 
-// withholdsCoordinator reports whether k names no coordinator although another broker may well know
-// the coordinator.
+// withholdsCoordinator reports whether the result k names no coordinator, although another broker
+// may well know the coordinator.
 func (h *groupAPI) withholdsCoordinator(k kmsg.FindCoordinatorResponseCoordinator) bool {
 	return k.ErrorCode == codeOf(coordinator.ErrNotAvailable) && h.set.Isolated()
 }
@@ -97,7 +97,8 @@ func (h *groupAPI) coordinatorOf(listener string, kind int8, key string) (metada
 	default:
 		return -1, metadata.Endpoint{}, errInvalidRequest
 	}
-	// Use the image that the local replicas have applied, so that this broker names itself only once it accepts the role.
+	// Use the metadata image that the local replicas have applied, so that this broker names itself
+	// as coordinator only once it accepts the group's requests.
 	im := h.set.Image()
 	t, ok := im.Topic(coordinator.Topic)
 	if !ok {

@@ -68,7 +68,8 @@ const maxJoinBytes = 1 << 20
 
 func millis(n int32) time.Duration { return time.Duration(n) * time.Millisecond }
 
-// replyJoinError answers with an error and the member id that the client gave, or is to use.
+// replyJoinError answers a JoinGroup with an error. The response carries the member id that the
+// client sent, or the new id with which it must join again.
 func (h *groupAPI) replyJoinError(c *protocol.Call, req *kmsg.JoinGroupRequest, err error) {
 	resp := kmsg.NewPtrJoinGroupResponse()
 	resp.ErrorCode, resp.Generation, resp.MemberID = codeOf(err), -1, req.MemberID

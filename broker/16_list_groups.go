@@ -36,8 +36,8 @@ func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 	c.Reply(resp)
 }
 
-// groupFilter ignores case, and an empty one matches all. Its cost for a group does not grow with
-// its length.
+// groupFilter returns a function that reports whether a group's state or type is among names,
+// ignoring case. An empty list matches everything. The check takes constant time.
 func groupFilter(names []string) func(value string) bool {
 	wanted := map[string]bool{}
 	for _, name := range names {

@@ -51,8 +51,8 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 	c.Reply(resp)
 }
 
-// addForClient adds nothing, and reveals nothing about the producer, if the caller lacks a
-// permission.
+// addForClient serves the form of the request that producers send. If the caller lacks a
+// permission, it adds no partition and reveals nothing about the producer.
 func (h *txnAPI) addForClient(c *protocol.Call, req *kmsg.AddPartitionsToTxnRequest) *txnPartitionsToAdd {
 	a := newTxnAdd(h.set.Image())
 	idDenied := h.guard.check(c, acl.Write, acl.TransactionalID, req.TransactionalID)

@@ -28,8 +28,9 @@ func (h aclAPI) apis() []protocol.API {
 	return []protocol.API{protocol.Route(0, 3, h.describeACLs), protocol.Route(0, 3, h.createACLs), protocol.Route(0, 3, h.deleteACLs)}
 }
 
-// syncMetadata applies the changes that other brokers have acknowledged. Without a quorum it gives
-// up, and the caller answers from the ACLs that this broker enforces.
+// syncMetadata waits until this broker has applied the ACL changes that other brokers have
+// acknowledged. Without a quorum it gives up, and the caller answers from the ACLs that this broker
+// enforces.
 func (h aclAPI) syncMetadata(c *protocol.Call) {
 	const timeoutMillis = 3000
 	ctx, cancel := adminContext(c, timeoutMillis)

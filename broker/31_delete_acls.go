@@ -43,7 +43,8 @@ func (h aclAPI) deleteACLs(c *protocol.Call, req *kmsg.DeleteACLsRequest) {
 	c.Reply(resp)
 }
 
-// aclDeletion is a request's filters and what they matched in the latest attempt.
+// aclDeletion holds the filters of a DeleteAcls request, and the ACLs that they matched in the
+// latest attempt to delete.
 type aclDeletion struct {
 	filters []acl.Filter
 	matches [][]acl.Binding // by filter

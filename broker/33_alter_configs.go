@@ -47,7 +47,8 @@ func changedSettings(c controller.ConfigChange) string {
 	return fmt.Sprintf("%s %q: %s", kmsg.ConfigResourceType(c.Resource.Type), c.Resource.Name, strings.Join(names, ", "))
 }
 
-// checkOwnSettings runs Options.CheckSettings on a change that is otherwise valid. The controller reports other faults.
+// checkOwnSettings refuses a change of settings that this broker could not apply (see
+// Options.CheckSettings). It leaves a change that is invalid for other reasons to the controller.
 func (a *adminAPI) checkOwnSettings(c controller.ConfigChange) error {
 	if a.checkSettings == nil || c.Resource.Type != metadata.ResourceBroker || c.Resource.Name == "" {
 		return nil
@@ -63,7 +64,9 @@ func (a *adminAPI) checkOwnSettings(c controller.ConfigChange) error {
 
 // applyConfigChanges changes settings and waits until they are in force here. A resource that the
 // request names twice is not changed.
-func (a *adminAPI) applyConfigChanges(ctx context.Context, call *protocol.Call, changes []controller.ConfigChange, validateOnly bool) []error {
+func (a *adminAPI) applyConfigChanges(
+	ctx context.Context, call *protocol.Call, changes []controller.ConfigChange, validateOnly bool,
+) []error {
 	errs := make([]error, len(changes))
 	times := make(map[metadata.Resource]int, len(changes))
 	for _, c := range changes {

@@ -43,7 +43,7 @@ func (h *accountsAPI) createToken(c *protocol.Call, req *kmsg.CreateDelegationTo
 	c.Reply(resp)
 }
 
-// issueToken completes a token and stores it.
+// issueToken fills in the remaining fields of a new delegation token and stores it in the metadata.
 func (h *accountsAPI) issueToken(c *protocol.Call, t *delegation.Token, lifetime int64) error {
 	if err := h.tokensAllowed(c); err != nil {
 		return err
@@ -66,7 +66,8 @@ func (h *accountsAPI) issueToken(c *protocol.Call, t *delegation.Token, lifetime
 		cmd.Put = []metadata.Record{metadata.DelegationToken(*t)}
 		return err
 	})
-	// A revocation that was committed just before the token could not delete it, so check again.
+	// If the user was revoked just before the token was committed, that revocation did not delete
+	// the token. So check for a revocation again.
 	refusal := h.checkNotRevoked(c, *t)
 	if refusal != nil && t.IssuedMillis != 0 {
 		h.guard.auditChange(c, acl.DelegationToken, t.ID, "withdraw the token: "+refusal.Error(), true)

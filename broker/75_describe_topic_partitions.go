@@ -37,7 +37,7 @@ func (a *adminAPI) describeTopicPartitions(c *protocol.Call, req *kmsg.DescribeT
 			}
 		}
 		if len(req.Topics) == 0 && !a.guard.allows(c, acl.Describe, acl.Topic, name) {
-			continue // before the cursor can name it
+			continue // skip it here, so that no cursor reveals its name
 		}
 		if left <= 0 {
 			resp.NextCursor = cursor(name, from)
@@ -81,7 +81,8 @@ func validCursor(req *kmsg.DescribeTopicPartitionsRequest) bool {
 	return req.Cursor.Partition >= 0 && (len(req.Topics) == 0 || slices.ContainsFunc(req.Topics, named))
 }
 
-// requestedTopicNames walks the names asked for, or all, in order and each once.
+// requestedTopicNames yields the topic names of the request in order, without duplicates. If the
+// request names no topic, it yields the names of all topics.
 func requestedTopicNames(im *metadata.Image, req *kmsg.DescribeTopicPartitionsRequest) iter.Seq[string] {
 	if len(req.Topics) == 0 {
 		return func(yield func(string) bool) {

@@ -30,7 +30,8 @@ func (h *shareAPI) shareAcknowledge(c *protocol.Call, req *kmsg.ShareAcknowledge
 	}
 }
 
-// toAcknowledgeResponse keeps what a ShareFetch response says about acknowledgements.
+// toAcknowledgeResponse builds a ShareAcknowledge response from the acknowledgement results of a
+// ShareFetch response.
 func toAcknowledgeResponse(f *kmsg.ShareFetchResponse) *kmsg.ShareAcknowledgeResponse {
 	resp := &kmsg.ShareAcknowledgeResponse{AcquisitionLockTimeoutMillis: f.AcquisitionLockTimeoutMillis}
 	for _, t := range f.Topics {

@@ -16,7 +16,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// Kafka's values of two settings that it hides from users and sends to members.
+// Kafka has two internal settings that users cannot see, and whose values it sends to the members
+// of streams groups. These are Kafka's values.
 const (
 	taskOffsetIntervalMillis = 60_000
 	acceptableRecoveryLag    = 10_000
@@ -90,7 +91,8 @@ func (h streamsAPI) checkTopics(c *protocol.Call, t *streams.Topology) error {
 	return nil
 }
 
-// checkStreamsFields refuses what a streams.Heartbeat cannot express.
+// checkStreamsFields refuses a request with fields that a streams.Heartbeat cannot represent, such
+// as an empty id or a topic pattern.
 func checkStreamsFields(req *kmsg.StreamsGroupHeartbeatRequest) error {
 	for _, id := range []*string{&req.Group, req.InstanceID, req.RackID} {
 		if id != nil && strings.TrimSpace(*id) == "" {

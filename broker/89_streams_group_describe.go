@@ -45,7 +45,8 @@ func (h streamsAPI) streamsGroupDescribe(c *protocol.Call, req *kmsg.StreamsGrou
 	c.Reply(resp)
 }
 
-// describe needs Describe on every topic of the topology, and does not name one that is denied.
+// describe returns the description of a streams group. The caller needs Describe on every topic of
+// the topology; a refusal does not name the denied topic.
 func (h streamsAPI) describe(c *protocol.Call, id string) (d streams.Description, err error) {
 	viewErr := h.visitGroupIfAuthorized(c, id, func(g *group.Group) {
 		var m group.Membership

@@ -29,14 +29,16 @@ type Admin interface {
 	DescribeQuorum(ctx context.Context) (cluster.QuorumInfo, error)
 	// AutoCreate creates topics in the background with the default settings; names that cannot be created are dropped.
 	AutoCreate(names []string)
-	// CreateLater creates one topic in the background, as described.
+	// CreateLater creates one topic in the background, with the partitions and settings that t
+	// gives.
 	CreateLater(t controller.NewTopic)
 	// View returns the controller's input: the current state of the cluster.
 	View() controller.View
 	Leader() (metadata.BrokerID, bool)
 	Image() *metadata.Image
 	Security() cluster.Security
-	// Support is the cluster level that each broker supports.
+	// Support returns the highest cluster level (Karst's feature version) that each broker
+	// supports.
 	Support() metadata.Support
 	// UseFeature records the first use of a feature, after which older brokers cannot join.
 	UseFeature(ctx context.Context, f metadata.Feature) error

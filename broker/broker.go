@@ -59,7 +59,7 @@ type Options struct {
 	// is the moment at which a backup fixes its offsets. AfterCut may be nil.
 	AfterCut func(*replica.Partition, func())
 
-	// Schemas serves the topics that validate schemas.
+	// Schemas is the schema registry that is used for topics which validate their records' schemas.
 	Schemas validation.Registry
 
 	Telemetry *telemetry.Receiver // nil: a receiver without subscriptions is used

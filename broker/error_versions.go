@@ -9,8 +9,8 @@ import (
 // Clients treat a code that they do not expect from an API as fatal. These functions hold the exceptions to errorTable
 // that depend on the API and its version.
 
-// codeForVersion returns err's current code if the request version is at least first, and its older
-// code otherwise.
+// codeForVersion returns the error code for err. A request whose version is below first gets the
+// older code that its client understands.
 func codeForVersion(err error, version, first int16) int16 {
 	if version < first {
 		return codeForOldClients(err)

@@ -209,8 +209,9 @@ var errorTable = []errorRow{
 	rowForErrorValue(telemetry.ErrCodec, codeUnsupportedCodec),
 	rowForErrorValue(telemetry.ErrMalformed, codeInvalidRecord),
 
-	// These rows come before the storage errors. They wrap the reason why a group's partition could
-	// not be written, and the group's members must not get the code of that reason.
+	// The coordinator's errors come before the storage errors in this table. They may wrap the
+	// storage error for which a write to __consumer_offsets failed, and a group's members must get
+	// the coordinator's code, not the storage error's.
 	rowForErrorValue(coordinator.ErrNotCoordinator, codeNotCoordinator),
 	rowForErrorValue(coordinator.ErrLoading, codeLoading),
 	rowForErrorValue(coordinator.ErrNotAvailable, codeNoCoordinator),
@@ -251,7 +252,7 @@ var errorTable = []errorRow{
 	rowForErrorType[group.NotFoundError](codeGroupNotFound),
 	rowForErrorValue(streams.ErrInvalidTopology, codeInvalidTopology),
 	rowForErrorType[*group.MemberIDRequiredError](codeMemberIDRequired),
-	rowForErrorType[*group.CorruptError](codeUnknown), // met by the loader only
+	rowForErrorType[*group.CorruptError](codeUnknown), // occurs only while groups are loaded
 	rowForErrorType[*group.UnknownTypeError](codeUnknown),
 
 	rowForErrorValue(store.ErrNotCoordinator, codeNotCoordinator),
@@ -303,7 +304,7 @@ var errorTable = []errorRow{
 	rowForErrorType[*files.OfflineError](codeStorage).withOldCode(codeNotLeader),
 	rowForErrorType[*files.FullError](codeStorage).withOldCode(codeNotLeader),
 	rowForErrorType[*commitlog.SegmentTooSmallError](codeRecordListTooLarge),
-	rowForErrorType[*commitlog.ContinuityError](codeUnknown), // a follower's, never a client's
+	rowForErrorType[*commitlog.ContinuityError](codeUnknown), // only followers get it
 
 	rowForErrorValue(commitlog.ErrReplaced, codeUnknown), // only background work gets it
 	rowForErrorValue(commitlog.ErrClosed, codeStorage).withOldCode(codeNotLeader),

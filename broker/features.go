@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// groupLevel is the cluster level of consumer, share and streams groups. Below it, such a group would break when its
-// coordinator moved to an older broker.
+// groupLevel is the lowest cluster level (Karst's feature version) that allows consumer, share and
+// streams groups. Below it, such a group would break when its coordinator moved to an older broker.
 const groupLevel metadata.Level = 2
 
 // feature is one of Kafka's features (KIP-584). Its level follows from the cluster level and is not stored.
@@ -63,8 +63,8 @@ func checkGroupLevel(admin Admin, what string) error {
 	return checkLevel(admin, what, groupLevel, errVersionTooOld)
 }
 
-// checkLevel returns nil if the cluster has reached the needed level. Otherwise it wraps refusal in
-// an error that names the brokers which keep the level down.
+// checkLevel returns nil if the cluster has reached the needed level. Otherwise it returns an error
+// that wraps refusal and names the brokers that must be upgraded first.
 func checkLevel(admin Admin, what string, need metadata.Level, refusal error) error {
 	support := admin.Support()
 	if have := support.InForce(admin.Image()); have < need {

@@ -164,7 +164,8 @@ func newFetchTarget(t *protocol.FetchTopic, p *protocol.FetchPartition) fetchTar
 	}
 }
 
-// createSession keeps the items as a session if there is room; otherwise the client goes on with full fetches.
+// createSession stores the fetch's partitions as a new fetch session. If the session cache has no
+// room, the client goes on with full fetches.
 func (f *fetch) createSession() {
 	targets := make([]fetchTarget, len(f.items))
 	for i := range f.items {

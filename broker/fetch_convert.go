@@ -18,7 +18,8 @@ import (
 const (
 	// lastConverted is the last Fetch version that needs down-conversion.
 	lastConverted = 3
-	// smallConversionBytes of batches are converted even while memory is short.
+	// smallConversionBytes is the size up to which a response's batches are down-converted even
+	// while memory is short.
 	smallConversionBytes = 32 << 10
 	// usualRecordBytes is the largest record that a conversion expects at first.
 	usualRecordBytes = 1 << 20
@@ -46,7 +47,8 @@ func maxInMemoryResponseBytes(b *memory.Budget) int {
 	return int(min(b.Clients.Responses.Size()/8, 8<<20))
 }
 
-// beginConversion waits for the memory to convert raw bytes of batches with records up to a size.
+// beginConversion waits until memory is reserved for a down-conversion. raw is the size of the
+// batches to convert, and recordBytes the size of the largest record that is expected.
 func (f *fetch) beginConversion(raw, recordBytes int) {
 	f.endConversion()
 	budget := f.call.Memory()
@@ -145,9 +147,9 @@ func (f *fetch) firstBatchMayExceedLimit(it *fetchItem) bool {
 	return f.version == 3 || f.out.spent == 0 && f.oldClientExceedsBrokerLimit(it)
 }
 
-// oldClientExceedsBrokerLimit reports whether a client below version 3 allows more than the broker
-// gives in one response. It gets the first batch whole like a newer one, or it would be stuck
-// there.
+// oldClientExceedsBrokerLimit reports whether a client below Fetch version 3 accepts more bytes
+// than the broker sends in one response. Such a client gets its first batch whole, as newer clients
+// do. Otherwise it could never get past a large batch.
 func (f *fetch) oldClientExceedsBrokerLimit(it *fetchItem) bool {
 	return f.version < 3 && !f.throttled && int(it.maxBytes) > f.maxBytes
 }

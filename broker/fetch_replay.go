@@ -34,17 +34,17 @@ const (
 	// connection reads. The Java client omits partitions for which it has buffered records, and has
 	// only one fetch in flight.
 	shortReplayPause = 10 * time.Millisecond
-	// growthCreditFactor times the bytes appended to a partition may be read by each of its readers
-	// outside the quota, so that every reader catches up.
+	// growthCreditFactor lets readers catch up despite the replay quota: for each byte appended to
+	// a partition, each of its readers may read this many bytes without being charged.
 	growthCreditFactor = 2
 	// probeEvery is how often to check whether a throttled partition's records are now in the page
 	// cache.
 	probeEvery = 250 * time.Millisecond
-	// recentFetchWindow is how long a connection's last fetch is taken to show what the connection
-	// reads.
+	// recentFetchWindow is how long after a fetch the connection still counts as a reader of that
+	// fetch's partitions.
 	recentFetchWindow = time.Second
-	// forgetAfter is how long a partition keeps its credit without a fetch: the default of
-	// max.poll.interval.ms.
+	// forgetAfter is how long a connection keeps its quota-free bytes for a partition that it no
+	// longer fetches. It equals the default of max.poll.interval.ms.
 	forgetAfter = 5 * time.Minute
 )
 
@@ -58,7 +58,7 @@ type replayQuota struct {
 
 func newReplayQuota() *replayQuota {
 	return &replayQuota{
-		rateLimiter: pace.Pacer{Burst: 2 * replayPause}, // a client may pause for as long as its fetch has
+		rateLimiter: pace.Pacer{Burst: 2 * replayPause}, // covers the fetch's wait and the client's pause
 		throttled: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_replay_throttle_seconds_total",
 			Help: "Time for which karst.replay.bytes.per.second has held back records, summed over connections.",
@@ -123,16 +123,16 @@ type replayer struct {
 type replayedPartition struct {
 	readable  int64     // the partition's counter of bytes at the last read
 	credit    int64     // quota-free bytes earned by growth; negative after a larger batch
-	share     int       // its bytes of the current portion
+	share     int       // bytes that the partition may read in the current turn
 	wanted    int       // bytes wanted by the last read; 0: that read was no replay
-	from      int64     // offset of that read
+	from      int64     // the offset of the last read
 	since     time.Time // time of its first replay
-	probedAt  time.Time // the time of that read
-	offeredAt time.Time // when it last got a share
+	probedAt  time.Time // the time of the last read
+	offeredAt time.Time // when the partition was last granted bytes
 }
 
-// beginFetchAttempt starts an attempt. If it is the connection's turn, it divides a portion among
-// the partitions.
+// beginFetchAttempt starts one read of a fetch's partitions. If the quota grants the connection its
+// next portion of bytes, it divides that portion among the partitions.
 func (r *replayer) beginFetchAttempt(items []fetchItem, now time.Time) {
 	r.now, r.spare, r.charged, r.held, r.served, r.others = now, 0, 0, false, false, false
 	if now.Sub(r.sweptAt) > forgetAfter {

@@ -85,7 +85,7 @@ func (p *sessionPartition) unlink() {
 // in the read order.
 func (s *session) setPartitionLocked(t fetchTarget) (added bool) {
 	if p, ok := s.mu.parts[t.fetchKey]; ok {
-		t.name = p.name // the key's own copy
+		t.name = p.name // reuse the string that the map's key holds
 		p.fetchTarget = t
 		return false
 	}
@@ -107,7 +107,7 @@ func (s *session) forgetPartitionLocked(k fetchKey) (removed bool) {
 
 // moveToEndLocked moves p to the end of the read order, so that no partition starves.
 func (s *session) moveToEndLocked(p *sessionPartition) {
-	if p.next == nil { // forgotten meanwhile
+	if p.next == nil { // the partition has left the session meanwhile
 		return
 	}
 	p.unlink()
@@ -122,15 +122,16 @@ func (s *session) eachLocked(visit func(*sessionPartition)) {
 }
 
 const (
-	// sessionIdle protects a session from eviction. Any new session may evict one that has been idle this long, and a larger
-	// session may evict one that is this old (Kafka: FetchSessionCache, EVICTION_MS).
+	// sessionIdle protects a fetch session from being evicted by a new one. Any new session may
+	// evict a session that has been idle this long. It may also evict a smaller session that was
+	// created this long ago (Kafka: FetchSessionCache, EVICTION_MS).
 	sessionIdle = 2 * time.Minute
 	// maxSessionPartitions bounds the memory of all sessions together; at about 300 bytes each.
 	maxSessionPartitions = 250_000
 )
 
-// sessionPartitionLimit is how many partitions the sessions may have within a number of bytes; 0 is
-// no limit.
+// sessionPartitionLimit returns how many partitions all fetch sessions together may hold, given
+// their memory budget in bytes. 0 bytes means that no budget is set.
 func sessionPartitionLimit(bytes int64) int {
 	if bytes <= 0 {
 		return maxSessionPartitions

@@ -136,8 +136,9 @@ func (h *groupAPI) visitGroupIfAuthorized(c *protocol.Call, id string, visit fun
 	return h.groups.View(id, visit)
 }
 
-// recordGroupTypeInUse records the first use of a group type before r writes records that an older
-// broker would skip. That happens when r creates a group or reaches an imported one.
+// recordGroupTypeInUse records in the metadata that a group type is in use, which keeps older
+// brokers out of the cluster. It must run before the request r writes group records that an older
+// broker would skip, that is, when r creates a group or reaches an imported one.
 func (h *groupAPI) recordGroupTypeInUse(c *protocol.Call, f metadata.Feature, id string, r *group.KindRequest) error {
 	if h.admin.Image().Security().InUse(f) {
 		return nil
@@ -167,7 +168,7 @@ func randomMemberID() (string, error) {
 	return x[:8] + "-" + x[8:12] + "-" + x[12:16] + "-" + x[16:20] + "-" + x[20:], nil
 }
 
-// clientHost is the caller's address as Java writes one without a name.
+// clientHost returns the caller's IP address in the form that Kafka reports, such as /10.0.0.1.
 func clientHost(c *protocol.Call) string { return "/" + c.Conn().Remote.Addr().Unmap().String() }
 
 func orEmpty(s *string) string {

@@ -58,8 +58,9 @@ func (g *Guard) allows(c *protocol.Call, op acl.Operation, t acl.ResourceType, n
 	return !g.hasAuthorizer() || g.Decide(aclRequestOf(c.Identity(), op, t, name)).Allowed
 }
 
-// filter returns a function that does what allows does, and that may be used after the call has
-// ended. It always uses the current ACLs.
+// filter returns a function that reports whether the caller may perform op on a named resource. The
+// function writes nothing to the audit log, always uses the current ACLs, and may be used after the
+// call has ended.
 func (g *Guard) filter(c *protocol.Call, op acl.Operation, t acl.ResourceType) func(name string) bool {
 	who := c.Identity()
 	return func(name string) bool { return g.Decide(aclRequestOf(who, op, t, name)).Allowed }
@@ -134,7 +135,7 @@ func (g *Guard) enforce(c *protocol.Call, q acl.Request, d acl.Decision, detail 
 	return fmt.Errorf("%w: %.256s lacks the %s permission", refusals[q.Type], q.Principal, q.Operation)
 }
 
-// auditChange writes a change to the audit log that is not authorized by an ACL.
+// auditChange writes a change to the audit log. It checks no ACL.
 func (g *Guard) auditChange(c *protocol.Call, t acl.ResourceType, name, detail string, allowed bool) {
 	if g != nil {
 		g.Audit.Log(auditEvent(c, t, name, detail, allowed))
@@ -196,7 +197,8 @@ func (g *Guard) authorizedOperations(c *protocol.Call, asked bool, t acl.Resourc
 	return bits
 }
 
-// topicAccess authorizes the partitions of a Produce or Fetch, with one decision for a run of the same topic.
+// topicAccess authorizes the partitions of a Produce or Fetch. Consecutive partitions of one topic
+// share one ACL decision.
 type topicAccess struct {
 	guard *Guard
 	set   *replica.Set

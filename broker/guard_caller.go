@@ -5,8 +5,9 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// Caller lets the handler of a private request filter its answer as the related Kafka request
-// would. The permission on the cluster only admits the request. A Caller is valid until the reply.
+// Caller is the sender of one of kctl's private requests. A permission on the cluster only allows
+// sending the request. The handler uses the Caller to leave out of its answer what the related
+// Kafka request would hide. A Caller is valid until the reply.
 type Caller struct {
 	guard *Guard
 	call  *protocol.Call

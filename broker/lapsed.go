@@ -44,8 +44,8 @@ func (d *leaderlessConnections) isDueToClose(c *protocol.Call) bool {
 	return c.Received().Sub(first.(time.Time)) >= dismissAfter
 }
 
-// hideLapsedLeaderships takes this broker's lapsed leaderships out of a Metadata response, and
-// reports whether it had any.
+// hideLapsedLeaderships removes this broker as leader from a Metadata response, for partitions
+// where it can no longer be sure that it leads. It reports whether there were any.
 func hideLapsedLeaderships(set *replica.Set, self metadata.BrokerID, topics []kmsg.MetadataResponseTopic) (found bool) {
 	for i := range topics {
 		for j := range topics[i].Partitions {

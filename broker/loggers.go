@@ -13,12 +13,14 @@ import (
 // rootLogger is the only logger. Its level applies to the whole broker (KIP-412).
 const rootLogger = "root"
 
-// logLevels are Kafka's names for levels. There is none below debug and none above error here.
+// logLevels maps Kafka's names of log levels to Karst's levels. Karst has no level below debug or
+// above error.
 var logLevels = map[string]slog.Level{
 	"TRACE": slog.LevelDebug, "DEBUG": slog.LevelDebug, "INFO": slog.LevelInfo, "WARN": slog.LevelWarn, "ERROR": slog.LevelError, "FATAL": slog.LevelError,
 }
 
-// describeLoggers answers for the loggers of this broker; there are none when its level is not known.
+// describeLoggers lists this broker's loggers with their levels. The list is empty if the broker
+// was not given a log level that can be changed.
 func (a *adminAPI) describeLoggers(names []string) []configEntry {
 	if a.level == nil || len(names) > 0 && !slices.Contains(names, rootLogger) {
 		return nil

@@ -80,7 +80,8 @@ func (m *metrics) produceFailed(p *replica.Partition, code int16) {
 	countRefusal(m.produceErrors, p, code)
 }
 
-// countRefusal counts a refusal. A topic that does not exist gets no series of its own: clients could make any number.
+// countRefusal counts a refused request for a partition. A topic that does not exist gets no time
+// series of its own, because clients could then create any number of series.
 func countRefusal(refusals *prometheus.CounterVec, p *replica.Partition, code int16) {
 	topic := ""
 	if p != nil {

@@ -22,7 +22,8 @@ const (
 // appendWithHelpers appends the records of all p.waits.
 func (p *produce) appendWithHelpers(r *protocol.ProduceRequest) {
 	p.taken.Store(0)
-	// A transaction's verifications belong to one goroutine.
+	// A transactional request gets no helpers, because only one goroutine may use its
+	// verifications.
 	if len(p.waits) < 3 || r.HasTransactionalID || p.call.Timed() {
 		p.appendRemainingPartitions(r, p)
 		return

@@ -19,7 +19,8 @@ const txnVersion2 = 12
 // maxTxnChecks bounds the attempts to verify and append a batch while the producer's transaction keeps changing.
 const maxTxnChecks = 3
 
-// txnCheck is the verification of a partition in which a batch starts a transaction.
+// txnCheck verifies that a partition belongs to the producer's transaction, before the
+// transaction's first batch is appended there.
 type txnCheck struct {
 	gate     txnVerifier
 	id       string // transactional id
@@ -68,7 +69,9 @@ func producerOf(records []byte) txn.Producer {
 	return txn.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
 }
 
-// addTxnCheck queues a check with the partition's guard, unless the transaction is already open there.
+// addTxnCheck queues the verification of a partition, together with the guard that detects a later
+// change of the transaction. It does nothing if the partition's log already has the transaction
+// open.
 func (p *produce) addTxnCheck(a txnCheck) {
 	a.guard, a.err = a.part.TxnGuard(a.producer.ID)
 	if a.err == nil && a.gate.isOpen(a.id, a.producer, a.txnPartition(), a.guard) {
@@ -77,7 +80,8 @@ func (p *produce) addTxnCheck(a txnCheck) {
 	p.txnChecks = append(p.txnChecks, a)
 }
 
-// runTxnChecks verifies each run of partitions that share a producer. A request normally has one run.
+// runTxnChecks verifies the queued partitions, with one call for consecutive partitions of the same
+// producer. A request normally has only one producer.
 func (p *produce) runTxnChecks(r *protocol.ProduceRequest, list []txnCheck) {
 	for len(list) > 0 {
 		n := 1

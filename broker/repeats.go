@@ -26,8 +26,8 @@ func (r *repeatLimiter[K]) omit(key K) bool {
 	return r.again && r.spent >= repeatBytes
 }
 
-// countAnswerSize counts the size of the answer about the last key: its rows, and the bytes of
-// their texts.
+// countAnswerSize counts the size of the result for the key that was last passed to omit: the
+// number of its rows, and the bytes of their strings.
 func (r *repeatLimiter[K]) countAnswerSize(rows, bytes int) {
 	const rowBytes = 128
 	if r.again {

@@ -79,7 +79,8 @@ func (h *shareAPI) recordShareGroupsInUse(c *protocol.Call) error {
 	return h.recordGroupTypeInUse(c, metadata.ShareGroups, "", &group.KindRequest{Create: true})
 }
 
-// deleteGroup deletes a group of any type. A share group's states go first.
+// deleteGroup deletes a group of any type. For a share group, it first deletes the delivery state
+// of its partitions.
 func (h *groupAPI) deleteGroup(c *protocol.Call, id string, done coordinator.Done) {
 	var kind group.Type
 	switch err := h.groups.View(id, func(g *group.Group) { kind = g.Type() }); {
@@ -105,7 +106,8 @@ func (h *groupAPI) shareCoordinator(key string) (metadata.BrokerID, error) {
 	return leader, err
 }
 
-// stateRequest collects the operations of one of the APIs 83 to 87. Karst's brokers use the cluster port instead.
+// stateRequest collects the operations of one request about share group state (API keys 83 to 87).
+// Only outside tools send these requests; Karst's brokers use the cluster port instead.
 type stateRequest struct {
 	kind  share.OpKind
 	group string

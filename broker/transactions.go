@@ -20,8 +20,9 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// txnAPI holds the handlers of transactions. A call that waits for the metadata log holds up the requests behind it on its
-// connection: they are the same producer's, and depend on it.
+// txnAPI holds the handlers of transactions. A call that waits for the metadata log delays the
+// later requests of its connection. That is harmless: they come from the same producer, and depend
+// on the call's result.
 type txnAPI struct {
 	txns   *txncoordinator.Coordinator
 	ids    ProducerIDs
@@ -98,10 +99,10 @@ type txnVerifier struct {
 	verify *atomic.Bool // transaction.partition.verification.enable
 }
 
-// addOrVerify makes sure that partitions are in the open transaction of a producer. With begin they
-// are added to it (transaction version 2), else they must be in it. It then ends the producer's
-// earlier transactions in those partitions, if their markers were lost in a power failure. Each
-// result is nil or an error of package txn or its coordinator.
+// addOrVerify makes sure that partitions are in a producer's open transaction. If begin is set, it
+// adds them to the transaction (transaction version 2); otherwise it only verifies that they were
+// added. It then ends the producer's earlier transactions in those partitions, if their markers
+// were lost in a power failure. Each result is nil or an error of package txn or its coordinator.
 func (g txnVerifier) addOrVerify(ctx context.Context, id string, p txn.Producer, at []metadata.TxnPartition, begin bool) []error {
 	errs := make([]error, len(at))
 	switch {
@@ -119,7 +120,7 @@ func (g txnVerifier) addOrVerify(ctx context.Context, id string, p txn.Producer,
 }
 
 // isOpen reports whether the log already has the producer's current transaction open, so that no
-// verification is needed. The guard was taken before the call.
+// verification is needed. The caller must get guard from the partition before this call.
 func (g txnVerifier) isOpen(id string, p txn.Producer, at metadata.TxnPartition, guard producer.TxnGuard) bool {
 	return guard.First >= 0 && guard.Epoch == p.Epoch && g.txns.Continues(id, p, at, guard)
 }

@@ -91,7 +91,8 @@ const (
 	addressLimit
 )
 
-// reachedLimitLocked says which limit is reached.
+// reachedLimitLocked returns the connection limit, if any, that refuses a new connection from ip on
+// l.
 func (s *Server) reachedLimitLocked(l *listener, ip netip.Addr) connectionLimit {
 	limit, ok := s.opts.ConnectionsPerIP[ip]
 	if !ok {

@@ -101,7 +101,8 @@ func (c *Call) setClientSoftware(name, version string) {
 // request.
 func truncatedCopy(name string) string { return strings.Clone(name[:min(len(name), maxInternedBytes)]) }
 
-// The features whose APIs are listed only while they are finalized. Clients choose their group protocol by the list.
+// The APIs of these features are listed in ApiVersions only while the feature is finalized
+// (enabled). Clients choose their group protocol by that list.
 const (
 	FeatureConsumerGroups = "group.version"
 	FeatureShareGroups    = "share.version"

@@ -164,8 +164,8 @@ func (c *Call) markAnswered() {
 	c.ReleaseRequest()
 }
 
-// responseHeaderHasTags reports whether the answer's header has tagged fields. ApiVersions' never
-// has: the client that asks may not know of them yet.
+// responseHeaderHasTags reports whether the response header has tagged fields. That of ApiVersions
+// never has them, because the client may not know yet that the broker supports them.
 func (c *Call) responseHeaderHasTags() bool {
 	return c.version >= c.api.flexible && c.api.Key != keyAPIVersions
 }

@@ -24,7 +24,7 @@ const (
 	flushBytes   = 128 << 10
 )
 
-// conn is one connection. Its first goroutine is run.
+// conn is one connection of a server. Its reading goroutine executes conn.run.
 type conn struct {
 	srv      *Server
 	l        *listener

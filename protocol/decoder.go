@@ -25,8 +25,8 @@ const (
 	decodedFactor = 4
 	// maxEntries is how many topics, and how many partitions, a Produce or Fetch request may name.
 	maxEntries = 1 << 17
-	// maxKept is how many topics or partitions a pooled request keeps allocated for reuse. Requests
-	// that name more are handled one at a time.
+	// maxKept is how many topics or partitions a pooled request keeps allocated for reuse. The
+	// server handles only one request at a time that names more than that.
 	maxKept = 4096
 )
 

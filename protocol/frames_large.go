@@ -17,8 +17,9 @@ import (
 // queues for a second pool, whose reservations never wait for a client.
 
 const (
-	// firstBytes is how much of a large frame must have arrived before memory is reserved for it. A
-	// frame above mediumBytes needs twice as much, unless the kernel accepts no more.
+	// firstBytes is how much of a large frame must have arrived before memory is reserved for it.
+	// For a frame above mediumBytes, twice as much must have arrived, unless the socket's receive
+	// buffer is full.
 	firstBytes = 16 << 10
 	// mediumBytes is the largest frame that may wait in the kernel. Clients send 1 MiB by default.
 	mediumBytes = 2 << 20
@@ -30,10 +31,10 @@ const (
 	maxArrivalPause = 256 * time.Millisecond
 )
 
-// readLargeFrame moves what has arrived into a buffer of the frame's own and reads the rest into
-// that.
+// readLargeFrame reads a frame that is larger than a chunk. It moves the bytes received so far into
+// a dedicated buffer, and reads the rest into that buffer.
 func (f *frameReader) readLargeFrame(total int) (frame, error) {
-	got := f.w - f.r // all of this frame: it is larger than a chunk
+	got := f.w - f.r // all these bytes belong to this frame, which exceeds a chunk
 	if err := f.awaitFirstBytes(total, got); err != nil {
 		return frame{}, err
 	}
@@ -48,7 +49,7 @@ func (f *frameReader) readLargeFrame(total int) (frame, error) {
 	copy(b.bytes, f.buf.bytes[f.r:f.w])
 	f.releaseBuffer()
 	for got < total {
-		n, err := f.read(b.bytes[got:total], max(got, firstBytes)) // for the timeouts, it holds memory
+		n, err := f.read(b.bytes[got:total], max(got, firstBytes)) // the timeouts must see that memory is held
 		if err != nil {
 			b.release()
 			return frame{}, asUnexpectedEOF(err)
@@ -149,8 +150,8 @@ func (f *frameReader) awaitMemoryOrArrival(total, missing int) (reservation memo
 	}
 }
 
-// awaitMemoryForArrivedFrame takes the memory of a complete frame from the pool that has room
-// first.
+// awaitMemoryForArrivedFrame reserves memory for a frame that the kernel has received completely.
+// It uses whichever of the two pools for large frames has room first.
 func (f *frameReader) awaitMemoryForArrivedFrame(total int) (memory.Claim, error) {
 	if reservation, ok := f.buffers.Arrived.Try(bufferCapacity(total)); ok {
 		return reservation, nil

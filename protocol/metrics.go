@@ -114,9 +114,9 @@ func (m *metrics) listener(name string) *listenerMetrics {
 	}
 }
 
-// legacyBytesCollector also exports the traffic counters under the name that earlier releases used,
-// request_bytes, which breaks Prometheus' conventions. The new name is not that one with _total,
-// because OpenMetrics would take the two for one family.
+// legacyBytesCollector also exports the traffic counters under request_bytes, the name that earlier
+// releases used and that breaks Prometheus' conventions. The current name is not simply
+// request_bytes_total, because OpenMetrics would take the two names for one metric family.
 type legacyBytesCollector struct {
 	desc  *prometheus.Desc
 	table *apiTable

@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// After StallTimeout, a peer counts as slow and not as stalled if it transfers minRate bytes per second. Stricter limits
-// apply to a partial frame or an unread response that holds memory while others need some.
+// A transfer may take StallTimeout, plus the time that its bytes need at minRate bytes per second.
+// Stricter limits apply to a partial frame or an unread response that holds memory while other
+// connections need memory.
 const (
 	minRate        = 8 << 10
 	lowMemoryStall = 2 * time.Second

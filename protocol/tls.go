@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// corkBytes of TLS records leave with one system call. crypto/tls alone makes one call for each 16 KiB.
+// corkBytes is how many bytes of TLS records are collected for one system call. crypto/tls alone
+// makes one call for each 16 KiB.
 const corkBytes = 256 << 10
 
 var corkPool = sync.Pool{New: func() any { return new([corkBytes]byte) }}
@@ -111,7 +112,8 @@ func (s *tlsSocket) Read(dst []byte) (int, error) {
 	return max(n, 0), err
 }
 
-// readHandshake returns with a slot for the computation that follows. No slot is held while waiting for the peer.
+// readHandshake reads bytes of the TLS handshake, and then takes one of the server's handshake
+// slots, which limit concurrent cryptographic work. No slot is held while waiting for the peer.
 func (s *tlsSocket) readHandshake(ctx context.Context, dst []byte) (int, error) {
 	s.releaseSlot()
 	loginSlot := s.owner.loginSlot()
@@ -130,7 +132,7 @@ func (s *tlsSocket) readHandshake(ctx context.Context, dst []byte) (int, error) 
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
-	if !s.received && s.owner.closedByPeer() { // the client gave up in the queue: save the signature
+	if !s.received && s.owner.closedByPeer() { // the client has left: skip the costly signing
 		return 0, io.EOF
 	}
 	s.received = true

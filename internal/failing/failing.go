@@ -193,7 +193,7 @@ func (t *Tracker) endRetry(w Work) bool {
 	return true
 }
 
-// Failures lists what has been failing for its Grace at least, the oldest first.
+// Failures lists the work that has been failing for at least its Work.Grace, oldest failure first.
 func (t *Tracker) Failures() (out []Failure) {
 	if t == nil || t.count.Load() == 0 {
 		return nil

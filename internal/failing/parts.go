@@ -4,7 +4,7 @@ package failing
 // releases.
 type Part string
 
-// The parts.
+// The kinds of background work.
 const (
 	Groups       Part = "group-coordinator"
 	ShareGroups  Part = "share-coordinator"

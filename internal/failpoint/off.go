@@ -16,11 +16,11 @@ const (
 	BeforeComplete = "before-complete" // all markers are written
 )
 
-// At waits for as long as the id is held at the step.
+// At blocks for as long as a test pauses the transactional id at the step.
 func At(step, id string) {}
 
-// Here reports whether the id is held at the step.
+// Here reports whether a test pauses the transactional id at the step.
 func Here(step, id string) bool { return false }
 
-// Marker reports whether the marker to a partition is held.
+// Marker reports whether a test holds back the transaction's marker for a partition.
 func Marker(id, topic string, partition int32) bool { return false }

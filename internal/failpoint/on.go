@@ -16,14 +16,14 @@ const (
 	BeforeComplete = "before-complete"
 )
 
-// At waits for as long as the id is held at the step.
+// At blocks for as long as a test pauses the transactional id at the step.
 func At(step, id string) {
 	for Here(step, id) {
 		time.Sleep(5 * time.Millisecond)
 	}
 }
 
-// Here reports whether the id is held at the step.
+// Here reports whether a test pauses the transactional id at the step.
 func Here(step, id string) bool {
 	dir := os.Getenv("KARST_TEST_FAILPOINTS")
 	if dir == "" {
@@ -42,7 +42,7 @@ func Here(step, id string) bool {
 	return err == nil
 }
 
-// Marker reports whether the marker to a partition is held.
+// Marker reports whether a test holds back the transaction's marker for a partition.
 func Marker(id, topic string, partition int32) bool {
 	return Here("before-marker."+topic+"-"+strconv.Itoa(int(partition)), id)
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// timeout bounds how long an unreachable broker delays the partitions of the others.
+// timeout bounds how long one unreachable broker can delay consuming from the other brokers.
 const timeout = 10 * time.Second
 
 // Offsets are positions by topic and partition.

@@ -53,8 +53,9 @@ func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Li
 			if r.ContentLength == 0 {
 				c.markHandlerRunning()
 			} else if r.Method == http.MethodPost {
-				// In a copy, because net/http looks at the type of its own request's body. With
-				// another type it would wait for a body that it has not asked the client to send.
+				// The body is replaced in a copy of the request, because net/http checks the type
+				// of the original request's body. With another type, it would wait for a body that
+				// it has not asked the client to send.
 				served = new(*r)
 				served.Body = trackedBody{r.Body, c}
 			}
@@ -62,7 +63,8 @@ func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Li
 		next.ServeHTTP(w, served)
 		r.MultipartForm = served.MultipartForm // net/http removes its temporary files
 		if r.ContentLength != 0 {
-			// net/http keeps a request whose body is missing, for half a second even after an eviction.
+			// Free the headers now. net/http keeps a request whose body has not arrived for half a
+			// second, even after its connection was evicted.
 			r.Header = nil
 		}
 	})

@@ -37,9 +37,10 @@ const (
 	// Logins that have begun can thus finish.
 	smallSeat = 256 << 10
 
-	// The silence limit is how long a peer may be silent while other connections wait for room. In
-	// that time, the kernel's accept queue of some thousand connections advances by as many as the
-	// Lobby holds. A client's first bytes need no round trip, and arrive while it is in that queue.
+	// The silence limit is how long an unauthenticated peer may send nothing while other
+	// connections wait for room. Within each such period, the Lobby can replace all its connections
+	// with new ones from the kernel's accept queue, which holds some thousand. A client's first
+	// bytes need no round trip, and arrive while it is in that queue.
 	maxSilenceLimit      = 500 * time.Millisecond
 	minSilenceLimit      = 15 * time.Millisecond
 	minRoundTrip         = 100 * time.Millisecond // the lowest limit for a peer that has been answered
@@ -76,7 +77,7 @@ type Lobby struct {
 		shares   map[origin]*originUsage
 		growing  map[string]chan struct{} // by port: a lock for the one connection that evicts others to grow
 		ports    map[string]int           // the number of seats, by port
-		admitted usage                    // authenticated HTTP requests, which have the same limit again
+		admitted usage                    // authenticated HTTP requests, under a separate limit of the same size
 
 		silenceLimit       time.Duration
 		closedAt, warnedAt time.Time
@@ -262,5 +263,5 @@ func Reset(nc net.Conn) {
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0) // without it, the close is an orderly one
 	}
-	_ = nc.Close() // nothing is lost that the peer was promised
+	_ = nc.Close() // the connection is being dropped, so the error does not matter
 }

@@ -15,10 +15,10 @@ var ErrEvicted = errors.New("the connection was closed before its login, to make
 // takes more round trips.
 const maxAnswers = 8
 
-// Cost estimates the memory of an unauthenticated connection. It need not know which of the peer's
-// bytes are kept, because all of them are charged until the login.
+// Cost estimates the memory of an unauthenticated connection. Every byte that the peer sends before
+// its login is charged, whether the connection keeps it or not.
 type Cost struct {
-	Base    int // the goroutine, the buffers, and what the first Free bytes become
+	Base    int // the goroutine, the buffers, and the cost of the first Free bytes received
 	Free    int
 	PerByte int // for each further byte: its copies, and what it is parsed into
 }
@@ -29,8 +29,8 @@ var (
 	TLS   = Cost{Base: 64 << 10, Free: 4 << 10, PerByte: 4}
 )
 
-// Seat is the slot that one unauthenticated connection holds in the Lobby. It starts in the state
-// that Work sets. The methods of a nil Seat, and of a released one, do nothing.
+// Seat is the slot that one unauthenticated connection holds in the Lobby. At first the peer counts
+// as waiting for the broker (see Work). The methods of a nil or released Seat do nothing.
 type Seat struct {
 	lobby    *Lobby
 	origin   origin
@@ -44,7 +44,7 @@ type Seat struct {
 	share    *originUsage
 	admitted bool
 	exempt   bool
-	bytes    int // charged
+	bytes    int // the memory that the connection is charged
 	received int
 	answers  int
 	entered  time.Time

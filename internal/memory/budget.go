@@ -29,7 +29,8 @@ const (
 
 	maxHTTP   = 64 << 20
 	maxParsed = 32 << 20
-	// The registry's schemas may take defaultStored without a limit, and never more than maxStored.
+	// The schema registry may store defaultStored bytes if the process has no memory limit, and
+	// never more than maxStored.
 	defaultStored = 128 << 20
 	maxStored     = 1 << 30
 )
@@ -120,8 +121,8 @@ func New(o Options) *Budget {
 		limit = max(defaultLimit, cores*limitPerCore)
 	}
 	http, calls, parsed := min(limit/16, maxHTTP), limit/64, min(limit/64, maxParsed)
-	// The other pools take three quarters of rest. That leaves just enough for http, calls and
-	// parsed.
+	// The other pools take three quarters of rest, which leaves just enough for the HTTP API, the
+	// schema registry's calls and the cache of parsed schemas.
 	rest := limit - (http+calls+parsed)/3*4
 	b := &Budget{
 		ParkedBytes: rest / 32, SessionBytes: rest / 32, Console: NewPool("console", rest/16),

@@ -56,7 +56,8 @@ func (p *Pacer) SetRate(perSecond float64) {
 // Limits reports whether there is a limit.
 func (p *Pacer) Limits() bool { return p.rate.Load() != nil }
 
-// Take counts n units without waiting. It returns the pause that the debt now calls for, or 0.
+// Take counts n units without waiting. It returns how long the caller should pause to keep to the
+// rate, or 0.
 func (p *Pacer) Take(n int64, now time.Time) time.Duration {
 	rate := p.rate.Load()
 	if rate == nil {

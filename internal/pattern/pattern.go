@@ -23,8 +23,9 @@ func Lazy(expr string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expr) })
 }
 
-// Compile is regexp.Compile for what a client sends. Its length does not bound what Go's compiler
-// makes of it: a{1000} is a thousand instructions, and \pL five kilobytes.
+// Compile is regexp.Compile with size limits, for an expression that a client sends. A short
+// expression can compile to a large program: a{1000} is a thousand instructions, and \pL five
+// kilobytes.
 func Compile(expr string) (*regexp.Regexp, error) {
 	if len(expr) > 2*maxTerms {
 		return nil, fmt.Errorf("the expression is longer than %d bytes", 2*maxTerms)

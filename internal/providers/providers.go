@@ -67,7 +67,7 @@ func (r Resolver) Resolve(value string) (result Result, err error) {
 // HasReference reports whether a value contains something of the form ${PROVIDER:KEY}.
 func HasReference(value string) bool { return reference().MatchString(value) }
 
-// Honoured lists the names of those settings of the providers that have an effect.
+// Honoured lists the names of the config providers' settings that take effect.
 func (r Resolver) Honoured() (names []string) {
 	for _, provider := range splitList(r.Settings[Setting]) {
 		switch class := r.settingName(provider, "class"); r.Settings[class] {
@@ -82,8 +82,8 @@ func (r Resolver) Honoured() (names []string) {
 
 const pathsParameter, patternParameter = "param.allowed.paths", "param.allowlist.pattern"
 
-// settingName returns the name of a provider's setting. One that comes from a variable is in lower
-// case.
+// settingName returns the name of a provider's setting. A setting that was given as an environment
+// variable has its name in lower case.
 func (r Resolver) settingName(provider, suffix string) string {
 	name := Setting + "." + provider + "." + suffix
 	if _, set := r.Settings[name]; set {

@@ -1,4 +1,5 @@
-// Package tasks gives goroutines that start on demand an owner.
+// Package tasks runs goroutines so that their owner can cancel them, wait for them and limit their
+// number.
 package tasks
 
 import (

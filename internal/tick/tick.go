@@ -27,7 +27,7 @@ func Until(now time.Time, interval time.Duration) time.Duration {
 // Sleep waits for d. It returns false as soon as stop is closed.
 func Sleep(stop <-chan struct{}, d time.Duration) bool { return SleepOr(stop, nil, d) }
 
-// SleepOr is Sleep that also returns false when it receives from wake.
+// SleepOr is like Sleep, but also ends early, and returns false, when it receives from wake.
 func SleepOr(stop, wake <-chan struct{}, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

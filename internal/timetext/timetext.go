@@ -68,7 +68,8 @@ func Date(s string) (time.Time, error) {
 	return t, nil
 }
 
-// inZone returns the moment at which the clocks of a zone show what clock shows in UTC.
+// inZone reads the date and time of clock, which is given in UTC, as local time in zone, and
+// returns that moment.
 func inZone(clock time.Time, zone string) (time.Time, error) {
 	if zone == "" || utcForm().MatchString(zone) {
 		return clock, nil
@@ -93,7 +94,8 @@ func inZone(clock time.Time, zone string) (time.Time, error) {
 	return time.Time{}, fmt.Errorf("the zone %.20q is unknown or ambiguous", zone) // CST and IST name several
 }
 
-// inRegion tries the offsets that the region has on the day before and on the day after.
+// inRegion reads clock as local time in a region such as Europe/Paris. It tries the UTC offsets of
+// the day before and the day after, to detect a change of daylight saving time.
 func inRegion(clock time.Time, name string) (time.Time, error) {
 	region, err := time.LoadLocation(name)
 	if err != nil {

@@ -143,7 +143,7 @@ func (f *Faulty) Crashed() bool {
 	return f.mu.crashed
 }
 
-// Heal forgets all planned faults, the hook and a crash.
+// Heal removes all planned faults and the hook, and undoes a simulated crash.
 func (f *Faulty) Heal() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -22,8 +22,8 @@ const (
 	sectorSize = 512 // a disk writes a sector whole or not at all
 )
 
-// inode is a file in memory. data is what a reader sees. The disk holds the same, except for the size in synced and the
-// pages in dirty and lost.
+// inode is a file in memory. data is the content that a reader sees. The simulated disk has the
+// same content, except that its size is synced and that the pages in dirty and lost differ.
 type inode struct {
 	mu      sync.RWMutex
 	data    []byte
@@ -174,7 +174,7 @@ func (i *inode) afterPowerFailure(k survivalChooser) *inode {
 				kept = k.rng.Int64N(pageSize) / sectorSize * sectorSize // torn
 			}
 		}
-		// Beyond the end, as the reader saw it, there was nothing to write.
+		// Bytes beyond the file's current end were never written, so they cannot reach the disk.
 		restore(p, i.dirty[p], min(kept, max(0, int64(len(i.data))-p*pageSize)))
 	}
 	for p, onDisk := range i.lost {

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// OS is the file system of the machine. What it creates is closed to other users.
+// OS returns the real file system. Files and directories that it creates give no permissions to
+// users other than their owner and group.
 func OS() FS { return osFS{} }
 
 type osFS struct{}
@@ -78,8 +79,9 @@ func (osFS) SyncDir(name string) error {
 	return err
 }
 
-// osFile adds to os.File what it lacks. The raw connection holds the descriptor while a system call runs, so that a
-// Close in between cannot hand the number to another file.
+// osFile implements File on an os.File. System calls go through syscall.RawConn, which keeps the
+// descriptor open while they run. A concurrent Close therefore cannot hand its number to another
+// file.
 type osFile struct {
 	*os.File
 	raw syscall.RawConn
@@ -96,8 +98,8 @@ func (f *osFile) Size() (int64, error) {
 // maxIOV is the most buffers that Linux takes in one call (IOV_MAX).
 const maxIOV = 1024
 
-// writevAll calls write until all is written. bufs is not changed: what a short write left of a buffer is written from
-// a copy of the slice header.
+// writevAll calls write until all of bufs is written. It continues after a short write without
+// modifying bufs.
 func writevAll(bufs [][]byte, off int64, write func([][]byte, int64) (int, error)) (done int, err error) {
 	skip := 0 // bytes of bufs[0] that are written
 	for {

@@ -74,8 +74,8 @@ func (f *osFile) CacheBlock() int64 {
 	return 0
 }
 
-// largestFolio is the largest unit of the page cache. The kernel keeps a unit that an eviction
-// request covers only in part.
+// largestFolio is the size of the page cache's largest unit (folio). The kernel does not evict a
+// folio that an eviction request covers only in part.
 const largestFolio = 2 << 20
 
 func (f *osFile) DropCache(off int64) {

@@ -7,8 +7,9 @@ import (
 	"os"
 )
 
-// On Windows kctl only reads log files. Storage renames and removes open files and syncs directories, which Windows
-// refuses. Every writer locks its directory first, so Lock is where it stops.
+// On Windows, kctl only reads log files. A broker renames and removes open files and syncs
+// directories, all of which Windows refuses. Every writer locks its directory first, so Lock
+// returns this error.
 var errReadOnly = errors.New("a data directory cannot be opened on Windows: use WSL or the container image")
 
 // DescriptorLimit returns how many handles a process may have.

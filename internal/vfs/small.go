@@ -1,6 +1,7 @@
 package vfs
 
-// SmallReader is an FS with a quick way to read a small file. A start reads several for each log.
+// SmallReader is an FS with a quick way to read a small file. At startup, a broker reads several
+// such files for each log.
 type SmallReader interface {
 	// ReadSmall returns the file's content. Without ok, the caller must open and read it instead.
 	ReadSmall(name string) (p []byte, ok bool)

@@ -62,7 +62,8 @@ func newConverter(r *Rules, source Codec) *converter {
 	}
 }
 
-// add takes the next message. Records that the topic refuses are only noted, so that all of them can be named.
+// add converts the next message. If the topic refuses the record, add notes that and goes on, so
+// that the final error can name all refused records.
 func (c *converter) add(m *legacyRecord) error {
 	noKey := m.key == nil && c.compacted
 	if noKey || !c.bounds.contains(m.timestamp) {

@@ -86,8 +86,8 @@ func (w *Builder) append(r *Record) error {
 	return w.err
 }
 
-// beginRecord counts a record and puts what stands before its key into scratch. rest is the bytes
-// from the key on.
+// beginRecord counts a record, and encodes the fields before its key into scratch. rest is the
+// encoded size of the key, value and headers.
 func (w *Builder) beginRecord(r *Record, rest int) error {
 	delta, err := w.offsetDelta(r)
 	if err != nil {

@@ -15,10 +15,12 @@ const (
 	stateBytes = 512 << 10
 	// gzipRatio is the largest compression ratio of DEFLATE.
 	gzipRatio = 1032
-	// zstdStreamBytes covers the attempt to decompress at one go, and then a stream with its window.
+	// zstdStreamBytes bounds the memory of a zstd decoder that first tries to decompress a payload
+	// at once, and then falls back to streaming with a window.
 	zstdStreamBytes = zstdWhole + zstdWindow + 2<<20
-	// StoredDecodeBytes covers the decoder of a batch that has passed Admit and is not read yet,
-	// unless it is a Snappy block or has a zstd window above 8 MiB.
+	// StoredDecodeBytes bounds the decoder's memory for a stored batch, for callers that must
+	// reserve it before they read the batch. A Snappy block, or a zstd window above 8 MiB, may need
+	// more.
 	StoredDecodeBytes = zstdStreamBytes
 )
 
@@ -68,7 +70,8 @@ func admitLegacyMemory(set []byte, r *Rules) int {
 	return n + stateBytes + min(all, block) + min(all, decompressLimitOrDefault(r.MaxRecordBytes))
 }
 
-// recompressionMemory covers the encoder and the new batch, which grows by doubling.
+// recompressionMemory bounds the memory for the encoder and for the new batch, whose buffer grows
+// by doubling.
 func (r *Rules) recompressionMemory(source Codec, size int) int {
 	if source != None {
 		size = decompressLimitOrDefault(r.MaxDecompressedBytes)

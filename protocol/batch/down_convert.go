@@ -80,7 +80,8 @@ func (d *downConverter) convertBatch(b Batch) error {
 	return d.convertCompressed(b)
 }
 
-// outputLimit is how many bytes dst may hold; the first entry may have any size with WholeFirst.
+// outputLimit returns how many bytes dst may hold. With WholeFirst, the first entry may have any
+// size.
 func (d *downConverter) outputLimit() int {
 	if d.o.MaxBytes <= 0 || d.o.WholeFirst && len(d.dst) == d.start {
 		return sizeLimitOrDefault(0)

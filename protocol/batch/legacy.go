@@ -114,7 +114,7 @@ func errSmallInner() error {
 	return &CorruptError{Reason: "inner message is smaller than its format allows"}
 }
 
-// appendEntry appends an entry with everything but the offset in place.
+// appendEntry appends r to dst as a message set entry with the given offset.
 func appendEntry(dst []byte, r *legacyRecord, offset int64) []byte {
 	start := len(dst)
 	dst = beginEntry(dst, r, offset)

@@ -21,8 +21,9 @@ type compressor struct {
 	release func()         // returns the encoder to its pool
 }
 
-// newCompressor appends to dst, whose bytes count for max. level 0 is the codec's default; oldLZ4
-// writes frames for message sets of magic 0.
+// newCompressor returns a compressor that appends to dst. The bytes already in dst count toward the
+// limit max. A level of 0 is the codec's default. oldLZ4 selects the LZ4 frames of magic 0 message
+// sets.
 func newCompressor(c Codec, level int, dst []byte, max int, oldLZ4 bool) *compressor {
 	p := &compressor{out: dst, max: max, codec: c, level: level}
 	switch c {
@@ -90,7 +91,7 @@ func (p *compressor) startGzip() {
 	}
 	z, _ := gzipPackers[slot].Get().(*gzip.Writer)
 	if z == nil {
-		z, _ = gzip.NewWriterLevel(nil, level) // the level is one of its own
+		z, _ = gzip.NewWriterLevel(nil, level) // cannot fail: the level is valid
 	}
 	z.Reset(encoderOutput{p})
 	p.encoder = z
@@ -178,7 +179,8 @@ func (w *snappyCompressor) Close() error { return w.flush() }
 
 var xerialHead = [xerialHeader]byte{0x82, 'S', 'N', 'A', 'P', 'P', 'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1}
 
-// cutBlocks gathers b in block and calls flush, which empties it, whenever it is full.
+// cutBlocks appends b to block piece by piece. Whenever block is full, it calls flush, which must
+// empty block.
 func cutBlocks(block *[]byte, b []byte, flush func() error) (int, error) {
 	size := len(b)
 	for len(b) > 0 {

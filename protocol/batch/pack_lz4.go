@@ -8,11 +8,11 @@ import (
 )
 
 const (
-	// lz4DefaultLevel is the default of compression.lz4.level; at it Kafka uses the fast compressor, at the others the
-	// high-compression one.
+	// lz4DefaultLevel is the default of compression.lz4.level. Kafka uses the fast compressor at
+	// this level, and the high-compression one at all other levels.
 	lz4DefaultLevel = 9
-	lz4MaxLevel     = 9 // of the library; Kafka's levels up to 17 are the same from there on
-	lz4BlockID      = 4 // of 64 KiB
+	lz4MaxLevel     = 9 // the library's highest; Kafka's levels 10 to 17 map to it
+	lz4BlockID      = 4 // the frame format's code for blocks of 64 KiB
 )
 
 // lz4Compressor writes frames as Java clients do and can read: independent blocks of 64 KiB, no

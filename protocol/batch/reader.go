@@ -29,7 +29,7 @@ type Reader struct {
 	noHeaders bool // headers are checked, but not returned
 
 	cut    bool   // see NextWithin
-	cutSum uint32 // of the value that was cut
+	cutSum uint32 // checksum of the value that NextWithin left out
 
 	left          int32 // records to come
 	baseOffset    int64
@@ -77,7 +77,7 @@ func (r *Reader) nextSize() (int, bool) {
 	return int(size), err == nil
 }
 
-// readWholeRecord reads the record behind its length.
+// readWholeRecord reads and parses the next record, whose length prefix has already been read.
 func (r *Reader) readWholeRecord(size int) bool {
 	body, err := r.s.take(size)
 	if err == nil {

@@ -10,8 +10,8 @@ type RecordCheck interface {
 	// Check returns why a record is refused, or nil. The arguments are valid during the call. An
 	// error that wraps ErrUndecided ends the batch's validation and is returned as it is.
 	Check(key, value []byte, headers []Header) error
-	// Bytes bounds what Check holds at a time. If a record needs more, Check raises it and is
-	// undecided.
+	// Bytes is the most memory that Check uses at a time. If a record needs more, Check raises this
+	// value and returns ErrUndecided.
 	Bytes() int
 	// Needs says which parts of a key and a value decide the outcome for a record without headers.
 	// If a record has the same parts as the last one that Check accepted, Check need not be called
@@ -19,10 +19,11 @@ type RecordCheck interface {
 	Needs() (key, value Need)
 }
 
-// Need is a part of a key or value.
+// Need says which part of a key or value a RecordCheck must see.
 type Need uint64
 
-// The parts. Each is a mask for the result of prefixOf, which never sets the highest bit.
+// The values of Need. Each is a bit mask for the result of prefixOf, which never sets the highest
+// bit.
 const (
 	NeedsNothing Need = 0
 	NeedsPrefix  Need = 1<<42 - 1 // the first five bytes, or that it is shorter or null
@@ -39,12 +40,12 @@ func prefixOf(b []byte) Need {
 	return 1 << 41
 }
 
-// lastAcceptedPart is the deciding part of the key or the value of the last record that was
-// accepted.
+// lastAcceptedPart remembers, for the last record that the RecordCheck accepted, the part of its
+// key or value on which that result depended.
 type lastAcceptedPart struct{ need, prefix Need }
 
-// ErrUndecided says that a RecordCheck lacks the facts for a verdict. The batch is unchanged, and
-// may be admitted again.
+// ErrUndecided says that a RecordCheck cannot accept or refuse a record yet, for example because it
+// needs more memory. The batch is unchanged, and the caller may validate it again.
 var ErrUndecided = errors.New("the records cannot be validated now")
 
 const (
@@ -59,7 +60,8 @@ const (
 
 func (r *Rules) checkedRecordLimit() int { return max(checkedRecordBytes, r.MaxBytes) }
 
-// recordCheckMemory is about what a RecordCheck and the records for it take.
+// recordCheckMemory estimates the memory of the RecordCheck and of the records that are passed to
+// it.
 func (r *Rules) recordCheckMemory(c Codec) int {
 	if r.Check == nil {
 		return 0

@@ -116,7 +116,7 @@ func varintFault(n int) string {
 	return ""
 }
 
-// skipField drops a length of k bytes and the field behind it; -1 is null.
+// skipField skips a field of size bytes and its length prefix of k bytes. A size of -1 means null.
 func skipField(p []byte, size int32, k int) ([]byte, string) {
 	if k <= 0 {
 		return nil, badVarint

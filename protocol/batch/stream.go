@@ -11,9 +11,8 @@ import (
 // and a small request would wait that long for each decoder ahead of it.
 const yieldBytes = 512 << 10
 
-// briefBytes is the highest limit of decompressed bytes under which a stream never yields. Such a
-// stream ends soon anyway, and if it yielded, small batches that wait for its memory would have to
-// wait for a round of the scheduler too.
+// briefBytes is the decompression limit up to which a stream never yields the CPU. Such a stream
+// ends soon anyway. Yielding would only delay the small batches that wait for its memory.
 const briefBytes = 1 << 20
 
 // errTruncated reports records that are shorter than their declared lengths.
@@ -28,7 +27,7 @@ type stream struct {
 	total   int // bytes decompressed so far
 	limit   int
 	maxTake int         // bytes that take may gather; 0: no limit
-	scratch []byte      // of take
+	scratch []byte      // where take joins bytes from several chunks
 	tee     *compressor // receives every chunk, to recompress during validation
 }
 
@@ -37,7 +36,8 @@ func (s *stream) open(c Codec, payload []byte, limit int) error {
 	return s.openAs(c, payload, limit, false)
 }
 
-// openAs also takes the frames that old clients wrote with oldLZ4.
+// openAs is like open. If oldLZ4 is set, it also accepts the LZ4 frames that clients wrote in magic
+// 0 message sets.
 func (s *stream) openAs(c Codec, payload []byte, limit int, oldLZ4 bool) error {
 	*s = stream{codec: c, limit: decompressLimitOrDefault(limit), scratch: s.scratch, tee: s.tee}
 	if c == None {

@@ -37,7 +37,7 @@ var (
 // Kafka does: what follows the frame is ignored and the checksum of the content is skipped, since
 // the batch has a CRC. Linked blocks are refused because Java clients cannot read them.
 type lz4Decompressor struct {
-	rest     []byte // of the frame
+	rest     []byte // the unread part of the frame
 	flags    byte
 	maxBlock int
 	ended    bool
@@ -46,14 +46,14 @@ type lz4Decompressor struct {
 
 var lz4Unpackers = sync.Pool{New: func() any { return new(lz4Decompressor) }}
 
-// newLZ4Decompressor reads the frame's header. With old its checksum is ignored: clients computed
-// it over the wrong bytes in message sets of magic 0 (KIP-57).
+// newLZ4Decompressor reads the frame's header. If old is set, it ignores the header's checksum,
+// which clients computed over the wrong bytes in message sets of magic 0 (KIP-57).
 func newLZ4Decompressor(src []byte, old bool) (decompressor, error) {
 	if len(src) < 7 || binary.LittleEndian.Uint32(src) != lz4Magic {
 		return nil, errLZ4Frame
 	}
 	flags, block := src[4], src[5]
-	end := 6 // of the descriptor
+	end := 6 // where the frame descriptor ends
 	if flags&lz4ContentSize != 0 {
 		end += 8
 	}

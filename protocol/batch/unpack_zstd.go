@@ -20,7 +20,8 @@ const (
 	zstdMaxWhole  = 32 << 20
 	// zstdWhole is the largest payload that is decompressed at one go: it saves the stream's copy.
 	zstdWhole = 4 << 20
-	// zstdNoStream is the limit up to which no stream is used, whose window would be larger than all output.
+	// zstdNoStream is the decompression limit up to which a payload is never streamed, because the
+	// stream's window would be larger than the whole output.
 	zstdNoStream = 1 << 20
 	// zstdGuess is the compression ratio first assumed for frames of unknown size (Java, librdkafka).
 	zstdGuess = 32
@@ -109,7 +110,8 @@ func (u *zstdDecompressor) begin() ([]byte, error) {
 	if err == nil || err == io.EOF {
 		return out, err
 	}
-	// It did not fit, or it is damaged: the decoder does not always tell which. The second try does.
+	// Either the output did not fit in the buffer, or the frame is damaged. The decoder's error
+	// does not always say which, but a second attempt with more room does.
 	if window <= zstdWindow {
 		return u.beginStream()
 	}

@@ -75,8 +75,8 @@ func (u *upgrader) drop() {
 	}
 }
 
-// addUncompressedRun adds plain messages while one batch can describe them. A message that it
-// cannot read ends the run, and the next call of Upgrade reports it.
+// addUncompressedRun adds consecutive uncompressed messages for as long as they fit in one batch.
+// It stops at a message that it cannot read, and the next call of Upgrade reports that message.
 func (u *upgrader) addUncompressedRun(set []byte) (rest []byte, err error) {
 	base := Batch(set).BaseOffset()
 	for rest = set; len(set)-len(rest) < plainRunBytes; {

@@ -6,7 +6,7 @@ var (
 	DescribeArchive = Method[ArchiveRequest, Archive]{DescribeArchiveKey}
 	// CheckStore tries each operation on the store.
 	CheckStore = Method[Empty, StoreCheck]{10071}
-	// ClaimStore goes to the controller.
+	// ClaimStore makes the cluster the owner of its object store. It is sent to the controller.
 	ClaimStore = Method[ClaimRequest, Claimed]{10072}
 )
 
@@ -48,7 +48,8 @@ type ArchivedTopic struct {
 	Tiered         bool   `json:"tiered"`
 	Backup         bool   `json:"backup"`
 	PartitionCount int    `json:"partition_count"`
-	// ArchivedBytes covers all partitions, since every broker has their pointers.
+	// ArchivedBytes covers all partitions of the topic, since every broker's metadata says what
+	// each partition has archived.
 	ArchivedBytes int64 `json:"archived_bytes"`
 	// Led counts the partitions that the answering broker leads. Upload covers only those.
 	Led int `json:"led"`
@@ -61,8 +62,8 @@ type ArchivedTopic struct {
 type Upload struct {
 	LocalBytes int64 `json:"local_bytes"` // of the leader's log
 	LagBytes   int64 `json:"lag_bytes"`   // committed, and not archived yet
-	// LagMs is how long an upload has been due without being committed. Records that wait for a
-	// full piece or for the next backup are not due.
+	// LagMs is how long an upload has been due without being committed. Records are not due while
+	// they wait for enough data to fill an object, or for the next backup.
 	LagMs int64 `json:"lag_ms"`
 	// Error says why the last upload failed, or why the leader serves nobody until it has read from
 	// the store. A success clears it.
@@ -93,7 +94,7 @@ type StoreStep struct {
 	Error     string `json:"error,omitempty"`
 	// Permission is what the store refused, such as s3:PutObject.
 	Permission string `json:"permission,omitempty"`
-	Skipped    bool   `json:"skipped,omitempty"` // it needs a step that failed
+	Skipped    bool   `json:"skipped,omitempty"` // not tried, because an earlier step failed
 }
 
 // ClaimRequest makes this cluster the owner of its store again.
@@ -108,11 +109,12 @@ type Claimed struct {
 	// Already says that the cluster owned the store, so that nothing changed.
 	Already    bool   `json:"already,omitempty"`
 	Generation int64  `json:"generation"`
-	Partitions int    `json:"partitions"` // whose newest catalog is adopted
+	Partitions int    `json:"partitions"` // partitions whose newest catalog in the store is adopted
 	Notes      []Note `json:"notes,omitempty"`
 }
 
-// Note is a whole sentence. Topic is set if the text names a topic, so that ACLs can hide it.
+// Note is a message for the user, as a whole sentence. Topic is set if the text names a topic, so
+// that ACLs can hide the note.
 type Note struct {
 	Topic string `json:"topic,omitempty"`
 	Text  string `json:"text"`

@@ -26,7 +26,7 @@ type Point struct {
 	// records are incomplete in it.
 	Partial bool   `json:"partial,omitempty"`
 	Lagging []Note `json:"lagging,omitempty"`
-	// Error says why the point cannot be read. Only Name is known then.
+	// Error says why the backup cannot be read. Only Name is known then.
 	Error string `json:"error,omitempty"`
 }
 
@@ -47,7 +47,8 @@ type BackupStatus struct {
 	LastGood   string `json:"last_good,omitempty"` // its name
 	// Failed says why the last attempt produced no complete backup. A success clears it.
 	Failed []Note `json:"failed,omitempty"`
-	// SweepError says why the last sweep failed. A success clears it.
+	// SweepError says why the last sweep, which deletes unneeded objects from the store, failed. A
+	// success clears it.
 	SweepError string `json:"sweep_error,omitempty"`
 	// Unsealed says that the backups hold password hashes and are not encrypted.
 	Unsealed bool `json:"unsealed,omitempty"`
@@ -57,14 +58,14 @@ type BackupStatus struct {
 // answer has a Point or a Failure. A controller that does not know the ticket begins a backup.
 type CreateBackupRequest struct {
 	Ticket string `json:"ticket"`
-	Keep   bool   `json:"keep,omitempty"` // the point does not expire
+	Keep   bool   `json:"keep,omitempty"` // the backup does not expire
 }
 
 // CreatedBackup is the state of a backup that a CreateBackupRequest asked for.
 type CreatedBackup struct {
 	Failure
 	Point     *Point `json:"point,omitempty"` // once it is in the store; it may be partial
-	LeftBytes int64  `json:"left_bytes"`      // to upload before that; -1: unknown
+	LeftBytes int64  `json:"left_bytes"`      // still to upload; -1: unknown
 	Waiting   string `json:"waiting,omitempty"`
 	Notes     []Note `json:"notes,omitempty"`
 }
@@ -102,9 +103,9 @@ type DeletedBackup struct {
 
 // RestoreRequest starts the restore of a topic, or of the whole cluster if Topic is empty.
 type RestoreRequest struct {
-	// ID is chosen by the client. A request with the ID of the last restore starts nothing, so it can
-	// be repeated after a lost answer. One that asks for the same as a running or failed restore
-	// resumes that, and is answered with its ID.
+	// ID is chosen by the client. A request with the ID of the last restore starts nothing, so it
+	// can be repeated after a lost answer. A request with the same parameters as a running or
+	// failed restore resumes that restore, and the answer carries that restore's ID.
 	ID    string `json:"id"`
 	Topic string `json:"topic,omitempty"`
 	As    string `json:"as,omitempty"` // "": under its own name
@@ -113,7 +114,7 @@ type RestoreRequest struct {
 	Point    string `json:"point,omitempty"`
 	AtMs     int64  `json:"at_ms,omitempty"`
 	Exact    bool   `json:"exact,omitempty"`   // stop each partition at its first batch after AtMs
-	Partial  bool   `json:"partial,omitempty"` // a partial point may be used
+	Partial  bool   `json:"partial,omitempty"` // a partial backup may be used
 	TakeOver bool   `json:"take_over,omitempty"`
 	From     string `json:"from,omitempty"` // the URL of another prefix, which is only read
 	DryRun   bool   `json:"dry_run,omitempty"`

@@ -1,10 +1,11 @@
 package private
 
-// The requests about moves. Brokers up to level 2 lack them.
+// The requests about replica moves (reassignments). Brokers up to cluster level 2 lack them.
 var (
 	// StartMoves begins throttled reassignments. The throttle ends with them.
 	StartMoves = Method[MovesRequest, StartedMoves]{StartMovesKey}
-	// DescribeBalance asks the controller how even the cluster is, and what it does about that.
+	// DescribeBalance asks the controller how evenly replicas are spread over the brokers, and
+	// which moves it makes or plans.
 	DescribeBalance = Method[BalanceRequest, Balance]{DescribeBalanceKey}
 )
 
@@ -45,8 +46,8 @@ type BalanceRequest struct {
 // Balance is the state of balancing.
 type Balance struct {
 	Auto    bool   `json:"auto"`
-	Cause   string `json:"cause,omitempty"`  // why auto moves replicas, or wants to
-	Paused  string `json:"paused,omitempty"` // why it begins no move
+	Cause   string `json:"cause,omitempty"`  // why automatic balancing wants to move replicas
+	Paused  string `json:"paused,omitempty"` // why automatic balancing starts no move
 	Running int    `json:"running_moves"`
 	Waiting int    `json:"waiting_moves"`
 	// Plan is what a rebalance would do. It is nil while a broker is away or replicas move.
@@ -93,15 +94,16 @@ type Load struct {
 	Bytes    int64 `json:"bytes"`
 }
 
-// Stranded is a replica of a broker that is down, and that no move can replace.
+// Stranded is a replica whose broker is down, and that cannot be moved to another broker.
 type Stranded struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	// Lost says that no other replica is known to have all committed records. The fields below it
 	// are zero if the partition has a leader.
 	Lost bool `json:"lost,omitempty"`
-	// LiveEnd is the end of the longest log on a live broker, or -1 if such a replica did not tell.
-	// ArchiveEnd is the end of what the object store has. Both are 0 if there is nothing.
+	// LiveEnd is the highest log end offset among the replicas on live brokers, or -1 if one of
+	// them did not report it. ArchiveEnd is the end offset in the object store. Each is 0 if there
+	// are no such records.
 	LiveEnd    int64 `json:"live_end,omitempty"`
 	ArchiveEnd int64 `json:"archive_end,omitempty"`
 	// AlsoDown are the other brokers that have a replica and are down.

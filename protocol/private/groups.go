@@ -4,8 +4,9 @@ package private
 var (
 	// DescribeGroups is answered by the coordinator of each group.
 	DescribeGroups = Method[GroupsRequest, Groups]{10020}
-	// Measure is sent between brokers, on the cluster port only. It is released and stays JSON;
-	// new calls between brokers go in cluster/wire.
+	// Measure asks a leader how far offsets are from the ends of their logs. Brokers send it to
+	// each other on the cluster port only. Its body stays JSON because released brokers use it; new
+	// calls between brokers go in cluster/wire.
 	Measure = Method[MeasureRequest, Measured]{10021}
 )
 
@@ -47,9 +48,9 @@ type Rebalance struct {
 	Reason     string `json:"reason"` // as the client gave it (KIP-800)
 	StartedMs  int64  `json:"started_ms"`
 	TookMs     int64  `json:"took_ms"`
-	Members    int    `json:"members"`                  // afterwards
-	Removed    int    `json:"removed"`                  // that did not join in time
-	Late       string `json:"late_member_id,omitempty"` // one of those
+	Members    int    `json:"members"`                  // the number of members after the rebalance
+	Removed    int    `json:"removed"`                  // members removed for not rejoining in time
+	Late       string `json:"late_member_id,omitempty"` // one of the removed members
 }
 
 // MeasureRequest asks the leader of partitions how far some offsets are from the ends of their

@@ -4,8 +4,8 @@ package private
 var (
 	// DescribeLogs is answered by each broker for the logs that it has.
 	DescribeLogs = Method[Empty, Logs]{10006}
-	// Checksum is sent by followers to leaders, on the cluster port only. It is released and stays
-	// JSON; new calls between brokers go in cluster/wire.
+	// Checksum is sent by followers to leaders, on the cluster port only. Its body stays JSON
+	// because released brokers use it; new calls between brokers go in cluster/wire.
 	Checksum = Method[ChecksumRequest, ChecksumAnswer]{10022}
 )
 
@@ -19,11 +19,11 @@ type Logs struct {
 
 	Broker int32 `json:"broker"`
 	Logs   []Log `json:"logs"`
-	More   int   `json:"more"` // that were left out
+	More   int   `json:"more"` // how many more logs have a problem but are not listed
 	// ClockJumpMs is the size of a wall clock jump that is being ignored. Meanwhile retention uses the monotonic clock.
 	ClockJumpMs int64 `json:"clock_jump_ms"`
-	// Settings lists the values that are still read as an earlier release read them. Every broker
-	// reports those of topics and of the cluster.
+	// Settings lists the configuration values that keep the meaning which an earlier release gave
+	// them. Every broker reports such values of all topics and of the cluster.
 	Settings []Setting `json:"settings,omitempty"`
 	// UnknownPolicy lists the imported topics whose cleanup policy under Kafka is not known.
 	UnknownPolicy []UnknownPolicy `json:"unknown_policy,omitempty"`
@@ -35,7 +35,7 @@ type Logs struct {
 	Security *Security `json:"security,omitempty"`
 	// Failing is Node.Background with the details that the caller may see.
 	Failing []FailingPart `json:"failing,omitempty"`
-	// Strays sums up the logs that are set aside, for each topic and reason.
+	// Strays sums up the stray logs, which are on disk but not served, by topic and reason.
 	Strays []Strays `json:"strays,omitempty"`
 }
 
@@ -54,8 +54,8 @@ type Setting struct {
 // UnknownPolicy is an imported topic whose cleanup policy nobody has set since the import.
 type UnknownPolicy struct {
 	Topic string `json:"topic"`
-	// Kept is true if the import made it keep every record. Otherwise an earlier release imported
-	// it, and retention runs with the broker's defaults.
+	// Kept is true if the import configured the topic to keep every record. Otherwise an earlier
+	// release imported the topic, and retention runs with the broker's defaults.
 	Kept bool `json:"kept"`
 }
 
@@ -88,8 +88,8 @@ type Log struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Kind      string `json:"kind"`
-	Reason    string `json:"reason"` // words
-	From      int64  `json:"from"`   // offsets that it is about
+	Reason    string `json:"reason"` // the problem in words
+	From      int64  `json:"from"`   // the first offset that the problem affects
 	To        int64  `json:"to"`
 	Bytes     int64  `json:"bytes"`
 	UntilMs   int64  `json:"until_ms"` // when it ends by itself, since 1970; 0: not known
@@ -108,7 +108,8 @@ type ChecksumRequest struct {
 	To        int64  `json:"to"`
 }
 
-// ChecksumAnswer is the checksum of the batch headers. A range that is not whole was compacted and cannot be compared.
+// ChecksumAnswer is the checksum of the batch headers in a range of offsets. If compaction has
+// removed part of the range, the checksum cannot be compared.
 type ChecksumAnswer struct {
 	From  int64  `json:"from"`
 	To    int64  `json:"to"`

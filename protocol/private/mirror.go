@@ -88,8 +88,8 @@ type MirrorLag struct {
 	RecordsPerSecond float64 `json:"records_per_second"`
 	BytesPerSecond   float64 `json:"bytes_per_second"`
 	LeftMs           int64   `json:"left_ms"` // until the lag is gone; -1 also if it does not shrink
-	// Last is set while the source does not answer. LagRecords is then a lower bound, and is
-	// reported as -1 (unknown) instead of 0.
+	// Last is the last known lag, and is set while the source cluster does not answer. LagRecords
+	// is then only a lower bound, so a lag of 0 is reported as -1 (unknown).
 	Last *LastLag `json:"last,omitempty"`
 }
 
@@ -105,7 +105,7 @@ type MirrorTopic struct {
 	ID             string `json:"id"`
 	SourceID       string `json:"source_id,omitempty"`
 	State          string `json:"state"`
-	Deleted        bool   `json:"deleted,omitempty"` // here
+	Deleted        bool   `json:"deleted,omitempty"` // the topic was deleted in this cluster
 	PartitionCount int    `json:"partition_count"`
 	MirrorLag
 	Partitions []MirrorPartition `json:"partitions,omitempty"`
@@ -171,7 +171,7 @@ type MirrorPlan struct {
 type PlannedTopic struct {
 	Name       string `json:"name"`
 	Partitions int    `json:"partitions"`
-	Records    int64  `json:"records"` // offsets, so gaps count too
+	Records    int64  `json:"records"` // counts offsets, including gaps
 	Bytes      int64  `json:"bytes"`
 	Adopted    bool   `json:"adopted,omitempty"` // it exists here with the same id, and becomes read-only
 	Refused    string `json:"refused,omitempty"` // why it cannot be copied
@@ -210,7 +210,7 @@ type ChangeMirrorRequest struct {
 // MirrorChanged says what a change did, or would do.
 type MirrorChanged struct {
 	Failure
-	Topics []string `json:"topics"` // those that it concerns
+	Topics []string `json:"topics"` // the topics that the change affects
 	// Losses has an entry for each partition that a failover or a recovery affects.
 	Losses []MirrorLoss `json:"losses,omitempty"`
 	Notes  []MirrorNote `json:"notes,omitempty"`
@@ -224,8 +224,8 @@ type MirrorLoss struct {
 	// transactions that the failover aborts.
 	LagRecords int64     `json:"lag_records"`
 	Aborted    []OpenTxn `json:"aborted,omitempty"`
-	// A recovery removes the local offsets from From up to To. With Anew it copies the partition
-	// again.
+	// A recovery removes the local offsets from From up to To. If Anew is set, it copies the whole
+	// partition again.
 	From   int64  `json:"from"`
 	To     int64  `json:"to"`
 	Anew   bool   `json:"anew,omitempty"`

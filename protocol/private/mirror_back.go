@@ -12,7 +12,7 @@ type BackStep string
 // The values of BackStep.
 const (
 	BackRead   BackStep = "read"   // changes nothing
-	BackBegin  BackStep = "begin"  // makes stopped topics read-only and holds their cleanup
+	BackBegin  BackStep = "begin"  // makes stopped topics read-only and pauses their cleanup
 	BackThaw   BackStep = "thaw"   // lifts the freeze at the source
 	BackStore  BackStep = "mark"   // replaces the mark Prev of one topic by Next
 	BackDone   BackStep = "done"   // records that the source has everything
@@ -38,7 +38,8 @@ type BackMark struct {
 	Source     int64 `json:"source"`
 	From       int64 `json:"from"`
 	To         int64 `json:"to"`
-	// ProducerEpoch rises to fence a batch of an earlier mark that may still arrive.
+	// ProducerEpoch is raised to fence a batch that was sent earlier and may still arrive at the
+	// source.
 	ProducerEpoch int32 `json:"producer_epoch"`
 }
 

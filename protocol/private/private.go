@@ -58,12 +58,14 @@ type Broker struct {
 	OutOfSync   int    `json:"replicas_out_of_sync"`
 	// FencedMs is how long the answering broker has known that this broker is fenced.
 	FencedMs int64 `json:"fenced_ms,omitempty"`
-	// Awaited counts the leaderless partitions that wait for this fenced broker, and AwaitedTopics names their topics.
+	// Awaited counts the partitions that have no leader until this fenced broker returns.
+	// AwaitedTopics names their topics.
 	Awaited       int      `json:"awaited_partitions,omitempty"`
 	AwaitedTopics []string `json:"awaited_topics,omitempty"`
 }
 
-// Server is a member of the metadata log's quorum. Match and ContactMs are known to the leader alone; -1: not known.
+// Server is a member of the metadata log's quorum. Only the quorum's leader knows Match and
+// ContactMs; -1 means unknown.
 type Server struct {
 	ID        string `json:"id"`
 	Broker    int32  `json:"broker"`
@@ -94,8 +96,9 @@ type Node struct {
 	Applied  uint64      `json:"applied_index"`
 	Snapshot uint64      `json:"last_index"`
 
-	// SupportedLevel is the highest cluster level that the broker's build supports, and
-	// ClusterLevel is the level in force. A broker of level 1 sends neither.
+	// SupportedLevel is the highest cluster level (Karst's feature version) that the broker's
+	// release supports, and ClusterLevel is the level in force. Releases that support only level 1
+	// send neither field.
 	SupportedLevel int32 `json:"supported_level"`
 	ClusterLevel   int32 `json:"cluster_level"`
 
@@ -143,8 +146,8 @@ type Certificate struct {
 type Stranger struct {
 	Addr      string `json:"address"`
 	ClusterID string `json:"cluster_id"`
-	// Visitor says that the foreign broker contacted this one, and that this broker does not look
-	// for a member at that address.
+	// Visitor says that the foreign broker made the contact, from an address at which this broker
+	// expects no member of its cluster.
 	Visitor bool `json:"visitor,omitempty"`
 }
 
@@ -180,10 +183,11 @@ type DecommissionRequest struct {
 	Cancel bool  `json:"cancel"`
 	Status bool  `json:"status"`
 	DryRun bool  `json:"dry_run"`
-	// Throttle is in bytes per second. A broker that sends no Plan ignores it.
+	// Throttle limits the moves, in bytes per second. Older brokers, whose answer has no Plan,
+	// ignore it.
 	Throttle int64 `json:"throttle,omitempty"`
-	// Partly says that the caller knows of stranded replicas. Otherwise they fail the dry run,
-	// because an earlier kctl would wait for them for ever.
+	// Partly says that the caller understands stranded replicas (see Stranded). Without it, such
+	// replicas make the dry run fail, because an older kctl would wait for them for ever.
 	Partly bool `json:"partly,omitempty"`
 	// GiveUp lists the stranded replicas to abandon, exactly as a dry run reported them.
 	GiveUp []Stranded `json:"give_up,omitempty"`
@@ -214,7 +218,7 @@ type RemoveRequest struct {
 type Done struct {
 	Failure
 	Leaders  int `json:"leaders"`  // leaderships that the broker still has, or would lose
-	Replicas int `json:"replicas"` // likewise
+	Replicas int `json:"replicas"` // replicas that the broker still has, or would lose
 }
 
 // Failure is the reason for a refusal. The zero value means success.
@@ -314,5 +318,5 @@ type response[A any] struct {
 	denied error
 }
 
-// RequestKind is part of kmsg.Response. Nobody makes a request from an answer.
+// RequestKind is part of kmsg.Response. Karst never calls it.
 func (r *response[A]) RequestKind() kmsg.Request { return nil }

@@ -20,8 +20,8 @@ type TopicProgress struct {
 	// Lag counts the records that are left to read, in the partitions that could be measured.
 	Lag        int64 `json:"lag,omitempty"`
 	Unmeasured int   `json:"unmeasured,omitempty"` // partitions
-	// Uncommitted is the part of Lag in partitions without an offset. The group may have begun at
-	// their end, so those partitions count for neither TimeLagMs, Retention nor Stuck.
+	// Uncommitted is the part of Lag in partitions without a committed offset. The group may have
+	// begun reading at their end, so TimeLagMs, Retention and Stuck ignore those partitions.
 	Uncommitted int64 `json:"uncommitted,omitempty"`
 	TimeLagMs   int64 `json:"time_lag_ms,omitempty"`
 	Lost        int64 `json:"lost,omitempty"` // records between the offsets and the log starts
@@ -37,8 +37,9 @@ type TopicProgress struct {
 	Stuck  Standing  `json:"stuck,omitzero"` // with unread records and a member
 	Held   Standing  `json:"held,omitzero"`  // at an open transaction
 
-	// Slowest is the partition with TimeLagMs. OthersTimeLagMs is the median of the other
-	// partitions with an offset. Slowest.Partitions is 0 if there are none, and otherwise 1.
+	// Slowest is the partition with the largest time lag, which is TimeLagMs. OthersTimeLagMs is
+	// the median time lag of the other partitions with a committed offset. Slowest.Partitions is 0
+	// if there are none, and otherwise 1.
 	Slowest         Standing `json:"slowest,omitzero"`
 	OthersTimeLagMs int64    `json:"others_time_lag_ms,omitempty"`
 	// WatchedMs is how long the coordinator has been measuring. A partition can count as Stuck only
@@ -63,7 +64,7 @@ type Retention struct {
 // Standing describes the partition in which a group's committed offset has not moved for the
 // longest time.
 type Standing struct {
-	Partitions int    `json:"partitions"` // that stand still; 0: none
+	Partitions int    `json:"partitions"` // how many partitions make no progress; 0: none
 	Partition  int32  `json:"partition"`
 	Offset     int64  `json:"offset"`
 	SinceMs    int64  `json:"since_ms"`

@@ -3,8 +3,8 @@ package private
 // GroupLags asks any broker for the lag of all groups, measured after the request arrived.
 var GroupLags = Method[LagsRequest, Lags]{10044}
 
-// LagsRequest holds the options of GroupLags. A broker of level 2 ignores them and reports no
-// Progress.
+// LagsRequest holds the options of GroupLags. A release that supports only cluster level 2 ignores
+// the options and reports no Progress.
 type LagsRequest struct {
 	Progress bool     `json:"progress,omitempty"` // also fill in Lags.Progress
 	Groups   []string `json:"groups,omitempty"`   // only these; empty: all
@@ -13,7 +13,7 @@ type LagsRequest struct {
 	Trouble bool `json:"trouble,omitempty"`
 }
 
-// Lags leaves out the groups that could not be measured completely.
+// Lags is the answer to GroupLags. It leaves out the groups that could not be measured completely.
 type Lags struct {
 	Groups map[string]TotalLag `json:"groups"`
 	// Progress also has the groups that were measured in part.

@@ -30,9 +30,10 @@ type Security struct {
 type Port struct {
 	Name      string `json:"name,omitempty"` // of a listener
 	Exposed   bool   `json:"exposed"`        // other machines can reach it
-	Encrypted bool   `json:"encrypted"`      // always, not only if the peer likes
+	Encrypted bool   `json:"encrypted"`      // TLS is required, not optional
 	Login     bool   `json:"login"`          // every peer must log in
-	// Cleartext says that a login may send the password or the token itself, as SCRAM does not.
+	// Cleartext says that the port allows a login that sends the password or the token itself, such
+	// as PLAIN. SCRAM does not send it.
 	Cleartext bool `json:"cleartext,omitempty"`
 	// AnyToken says that OAuth tokens pass without a signature, or from any issuer or for any
 	// audience.

@@ -35,5 +35,5 @@ type Strays struct {
 	Bytes       int64   `json:"bytes"`
 	Reason      string  `json:"reason"`
 	Kept        bool    `json:"kept,omitempty"`
-	ExpiresInMs int64   `json:"expires_in_ms"` // the first of them, unless they are kept
+	ExpiresInMs int64   `json:"expires_in_ms"` // until the first log expires, unless the logs are kept
 }

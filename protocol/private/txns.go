@@ -7,7 +7,8 @@ type OpenTxn struct {
 	ProducerID int64  `json:"producer_id"`
 	Epoch      int16  `json:"producer_epoch"`
 	Start      int64  `json:"start_offset"`
-	// Coordinator is what the coordinator knows of the producer; nil: nothing.
+	// Coordinator is the transaction coordinator's state for the producer, or nil if the
+	// coordinator does not know the producer.
 	Coordinator *TxnKnowledge `json:"coordinator,omitempty"`
 }
 

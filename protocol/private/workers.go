@@ -50,12 +50,13 @@ func (w *Workers) work(ctx context.Context) {
 }
 
 // Queue returns the protocol.API that serves the method on a worker. If the queue is full, the
-// request gets the answer busy.
+// value busy is sent as the answer.
 func (m Method[Q, A]) Queue(w *Workers, busy A, serve func(context.Context, Q) A) protocol.API {
 	return m.QueueCall(w, busy, func(ctx context.Context, _ *protocol.Call, q Q) A { return serve(ctx, q) })
 }
 
-// QueueCall is Queue for an answer that depends on who asks, or on which listener.
+// QueueCall is like Queue, but also passes the call to serve, for answers that depend on the caller
+// or on its listener.
 func (m Method[Q, A]) QueueCall(w *Workers, busy A, serve func(context.Context, *protocol.Call, Q) A) protocol.API {
 	return m.Route(func(c *protocol.Call, q Q) {
 		select {

@@ -67,7 +67,8 @@ func (b Binding) Check() error {
 	return nil
 }
 
-// network returns the addresses that a host stands for. The result for any other text is invalid and contains nothing.
+// network returns the range of addresses that an ACL's host (an IP address or a CIDR network)
+// matches. For any other text it returns an invalid prefix, which contains no address.
 func network(host string) netip.Prefix {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return netip.PrefixFrom(a, a.BitLen())

@@ -41,9 +41,11 @@ type Event struct {
 	Rule         string `json:"rule,omitempty"`
 	Detail       string `json:"detail,omitempty"` // the content of a change, or why a login failed
 
-	// Call groups the events of one request, if it is set. Its identical events make one line.
+	// Call identifies the request that caused the event, if it is set. Identical events of one
+	// request are written as one line.
 	Call CallID `json:"-"`
-	// Trial marks a request that is only validated. It changes nothing, and makes one line.
+	// Trial marks a validate-only request. Such a request changes nothing, and gets only one line
+	// in the log.
 	Trial bool `json:"-"`
 }
 
@@ -89,13 +91,14 @@ type Logger struct {
 	// Only Run uses it.
 	unwritten map[eventClass]int
 
-	// Run resets the counts every second. While it waits for the disk they stay, which bounds the queue.
+	// Run resets these counts every second. While Run waits for the disk they are not reset, which
+	// bounds the queue.
 	mu      sync.Mutex
 	queue   []line
 	counts  map[account]int
 	repeats map[Event]int             // without their Call
 	inCall  map[Event]bool            // the events that each request has recorded
-	dropped map[account]droppedCounts // by spent budget, or else by whole class
+	dropped map[account]droppedCounts // by the account that ran out, or else by event class
 	own     budgetRefillTimes[account]
 	shared  budgetRefillTimes[Kind] // the shared budgets of refusals
 }

@@ -113,8 +113,9 @@ func parseLists(text string, trusted []*x509.Certificate) (lists []revocationLis
 	return lists, nil
 }
 
-// parseList verifies the signature if the trust store has the issuer. The list of an intermediate
-// authority, whose certificate peers send, is enforced unverified: it can only refuse more.
+// parseList parses one revocation list, and verifies its signature if the trust store has the
+// issuer. The list of an intermediate authority, whose certificate only peers send, is enforced
+// without verification. That is safe, because a list can only refuse certificates.
 func parseList(der []byte, trusted []*x509.Certificate) (revocationList, error) {
 	parsed, err := x509.ParseRevocationList(der)
 	if err != nil {

@@ -99,8 +99,8 @@ func ParseRules(text string) (Rules, error) {
 	return rules, nil
 }
 
-// convertJavaReplacement converts Java's replacement syntax. $12 is the longest group number that
-// exists, or else literal text.
+// convertJavaReplacement converts a replacement string from Java's syntax to Go's. As in Java, $12
+// means group 12 if that group exists, and otherwise group 1 followed by a 2.
 func convertJavaReplacement(replacement string, groups int) string {
 	return replacementPart().ReplaceAllStringFunc(replacement, func(part string) string {
 		if strings.HasPrefix(part, "${") {

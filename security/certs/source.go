@@ -35,7 +35,7 @@ type Config struct {
 
 // Material is one immutable version of a key and the trusted certificates.
 type Material struct {
-	Certificate *tls.Certificate    // with Leaf
+	Certificate *tls.Certificate    // its Leaf field is set
 	Pool        *x509.CertPool      // nil: the system's
 	Trusted     []*x509.Certificate // the certificates in Pool
 

@@ -23,7 +23,7 @@ const (
 // maxRemovals bounds the result of Expired.
 const maxRemovals = 50_000
 
-// The refusals.
+// The errors with which a token request is refused.
 var (
 	ErrNotFound      = errors.New("no delegation token has this HMAC")
 	ErrNotRenewer    = errors.New("only the owner and the renewers may change a delegation token")

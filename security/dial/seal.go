@@ -104,7 +104,8 @@ func (s Settings) decryptSecret(key, name string) (string, error) {
 	return string(secret), nil
 }
 
-// associatedData encodes a secret's name and the settings that decide who gets to see it.
+// associatedData returns the additional data that AES-GCM authenticates with a secret: the secret's
+// name, and the connection's settings that are not secret.
 func (s Settings) associatedData(secret string) []byte {
 	b := fmt.Appendf(nil, "%d:%s", len(secret), secret)
 	for _, name := range slices.Sorted(maps.Keys(s)) {

@@ -25,7 +25,7 @@ type User struct {
 	Credentials []scram.Credential `json:"credentials"`
 	Admin       bool               `json:"admin,omitempty"` // the user gets ACLs that allow everything
 	// RequestedMillis is when an operator asked for this user, in Unix milliseconds. A user who was
-	// deleted after that is not created again; 0 therefore never brings one back.
+	// deleted after that time is not created again. With 0, a deleted user is never created again.
 	RequestedMillis int64 `json:"requested_ms,omitempty"`
 }
 

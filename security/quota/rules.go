@@ -15,7 +15,8 @@ type Limit struct {
 	Kind Kind
 	Rate float64 // units a second
 
-	// Clients with the same account share a budget. It is the rule's entity, with the client's names for defaults.
+	// rule is the entity of the quota that applies. account is that entity with each default name
+	// replaced by the client's own name. Clients with the same account share a budget.
 	account, rule Entity
 }
 

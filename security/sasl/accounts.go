@@ -104,9 +104,9 @@ func (a *Accounts) decoy(name string, m scram.Mechanism) scram.Credential {
 	return a.store.Decoys().For(name, m, a.saltSeed)
 }
 
-// derive computes a password's credential with the salt and iteration count of the credential like,
-// and caches it if it is correct. A changed user has another stored key, so old entries never
-// match.
+// derive computes the SCRAM credential of a password, using the salt and iteration count of an
+// existing credential. It caches the result if the password is correct. Changing a user's password
+// changes the stored key, so old cache entries never match.
 func (a *Accounts) derive(
 	ctx context.Context, like scram.Credential, password string, correct func(scram.Credential) bool,
 ) (scram.Credential, bool) {

@@ -32,7 +32,7 @@ const (
 	sharedPause = 50 * time.Millisecond
 	// hangUpsLast is the longest time for which early disconnects count against an address.
 	hangUpsLast = 5 * time.Minute
-	// maxQueues is the number of login queues from which the empty ones are forgotten.
+	// maxQueues is the number of login queues at which the empty queues are removed.
 	maxQueues = 10_000
 )
 

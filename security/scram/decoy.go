@@ -15,7 +15,7 @@ import (
 // that user's server key, which is secret and the same on all brokers and after a restart. The user
 // is chosen on a hash ring, so a change of one user changes only a share of the decoys.
 
-// Decoys makes credentials for names that have none. It is immutable.
+// Decoys makes fake credentials for user names that do not exist. It is immutable.
 type Decoys struct{ ring []imitatedUser }
 
 type imitatedUser struct {
