@@ -15,12 +15,12 @@ import (
 func (h *accountsAPI) describeQuotas(c *protocol.Call, req *kmsg.DescribeClientQuotasRequest) {
 	match, err := h.quotaFilter(c, req)
 	if err != nil {
-		c.Reply(&kmsg.DescribeClientQuotasResponse{ErrorCode: codeOf(err), ErrorMessage: message(err)})
+		c.Reply(&kmsg.DescribeClientQuotasResponse{ErrorCode: codeOf(err), ErrorMessage: errorMessage(err)})
 		return
 	}
 	entries := []kmsg.DescribeClientQuotasResponseEntry{} // the Java client fails on null
 	var last metadata.QuotaEntity
-	for q := range h.current(c).Quotas.All() { // sorted by entity
+	for q := range h.currentSecurity(c).Quotas.All() { // sorted by entity
 		if !match(q.Entity) {
 			continue
 		}
@@ -38,13 +38,13 @@ func (h *accountsAPI) describeQuotas(c *protocol.Call, req *kmsg.DescribeClientQ
 }
 
 func (h *accountsAPI) quotaFilter(c *protocol.Call, req *kmsg.DescribeClientQuotasRequest) (func(metadata.QuotaEntity) bool, error) {
-	if err := h.guard.cluster(c, acl.DescribeConfigs); err != nil {
+	if err := h.guard.checkCluster(c, acl.DescribeConfigs); err != nil {
 		return nil, err
 	}
 	var components []quota.Component
 	for _, r := range req.Components {
 		if r.MatchType < kmsg.QuotasMatchTypeExact || r.MatchType > kmsg.QuotasMatchTypeAny {
-			return nil, fmt.Errorf("%w: match type %d", quota.ErrInvalid, r.MatchType)
+			return nil, fmt.Errorf("%w: the filter has the unknown match type %d", quota.ErrInvalid, r.MatchType)
 		}
 		if (r.MatchType == kmsg.QuotasMatchTypeExact) != (r.Match != nil) {
 			return nil, fmt.Errorf("%w: an exact match needs a name, and other matches take none", quota.ErrInvalid)

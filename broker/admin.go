@@ -29,14 +29,16 @@ type Admin interface {
 	DescribeQuorum(ctx context.Context) (cluster.QuorumInfo, error)
 	// AutoCreate creates topics in the background with the default settings; names that cannot be created are dropped.
 	AutoCreate(names []string)
-	// CreateLater creates one topic in the background, as described.
+	// CreateLater creates one topic in the background, with the partitions and settings that t
+	// gives.
 	CreateLater(t controller.NewTopic)
 	// View returns the controller's input: the current state of the cluster.
 	View() controller.View
 	Leader() (metadata.BrokerID, bool)
 	Image() *metadata.Image
 	Security() cluster.Security
-	// Support is the cluster level that each broker supports.
+	// Support returns the highest cluster level (Karst's feature version) that each broker
+	// supports.
 	Support() metadata.Support
 	// UseFeature records the first use of a feature, after which older brokers cannot join.
 	UseFeature(ctx context.Context, f metadata.Feature) error
@@ -57,7 +59,7 @@ type adminAPI struct {
 	deleteEnabled bool  // delete.topic.enable
 	maxDescribe   int32 // max.request.partition.size.limit
 	level         *slog.LevelVar
-	dismissals    dismissals
+	dismissals    leaderlessConnections
 }
 
 func newAdminAPI(o Options) *adminAPI {
@@ -114,9 +116,10 @@ func ids(brokers []metadata.BrokerID) []int32 {
 	return out
 }
 
-// inSync returns the ISR to report to clients. Karst keeps the last member in the ISR while its broker is down, because it
-// has all records. Apache Kafka reports such a replica as eligible instead.
-func inSync(im *metadata.Image, p metadata.Partition) []int32 {
+// reportedISR returns the ISR to report to clients. Karst keeps the last member in the ISR while
+// its broker is down, because it has all records. Apache Kafka reports such a replica as eligible
+// instead.
+func reportedISR(im *metadata.Image, p metadata.Partition) []int32 {
 	out := []int32{}
 	for _, id := range p.ISR {
 		if b, ok := im.Broker(id); ok && !b.Fenced {
@@ -126,9 +129,10 @@ func inSync(im *metadata.Image, p metadata.Partition) []int32 {
 	return out
 }
 
-// eligible returns the eligible leader replicas to report to clients: those that may lead but are not in the reported ISR.
-func eligible(im *metadata.Image, p metadata.Partition) []int32 {
-	isr, out := inSync(im, p), []int32{}
+// eligibleLeaderReplicas returns the eligible leader replicas to report to clients: those that may
+// lead but are not in the reported ISR.
+func eligibleLeaderReplicas(im *metadata.Image, p metadata.Partition) []int32 {
+	isr, out := reportedISR(im, p), []int32{}
 	for _, id := range p.Replicas {
 		may := slices.Contains(p.ELR, id) || slices.Contains(p.ISR, id) && !p.Unproven
 		if may && !slices.Contains(isr, int32(id)) {
@@ -138,8 +142,8 @@ func eligible(im *metadata.Image, p metadata.Partition) []int32 {
 	return out
 }
 
-// offline lists the replicas whose broker is down.
-func offline(im *metadata.Image, p metadata.Partition) []int32 {
+// offlineReplicas lists the replicas whose broker is down.
+func offlineReplicas(im *metadata.Image, p metadata.Partition) []int32 {
 	out := []int32{}
 	for _, r := range p.Replicas {
 		if b, ok := im.Broker(r); !ok || b.Fenced {
@@ -149,8 +153,8 @@ func offline(im *metadata.Image, p metadata.Partition) []int32 {
 	return out
 }
 
-// message returns err's text for a response, or nil if err is nil.
-func message(err error) *string {
+// errorMessage returns err's text for a response, or nil if err is nil.
+func errorMessage(err error) *string {
 	if err == nil {
 		return nil
 	}
@@ -158,7 +162,7 @@ func message(err error) *string {
 	return &text
 }
 
-func optional(s string) *string {
+func nilIfEmpty(s string) *string {
 	if s == "" {
 		return nil
 	}
@@ -183,9 +187,9 @@ func (a *adminAPI) awaitApplied(ctx context.Context) {
 
 var (
 	errDeletionDisabled = errors.New("topic deletion is disabled")
-	errEndpointType     = errors.New("the given endpoint type is not served here")
+	errEndpointType     = errors.New("the requested endpoint type is not served by this broker")
 	errDuplicateTopic   = errors.New("the topic is named twice in the request")
 	errElectionType     = errors.New("unknown type of election")
-	errFeatureLevel     = errors.New("the feature level is refused")
+	errFeatureLevel     = errors.New("the request to change the feature level is refused")
 	errBadRequest       = &controller.RequestError{Reason: "The request contradicts itself."}
 )

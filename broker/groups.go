@@ -30,7 +30,7 @@ type groupAPI struct {
 	quotas *Quotas
 	conf   config.Groups
 
-	dismissals dismissals
+	dismissals leaderlessConnections
 }
 
 func newGroupAPI(o Options) *groupAPI {
@@ -77,8 +77,8 @@ func (h *groupAPI) admitMember(c *protocol.Call, id string) error {
 
 var (
 	errNoTxnCoordinator   = errors.New("the transaction coordinator is not available")
-	errNoShareCoordinator = errors.New("share groups need a higher cluster level")
-	errShareKey           = errors.New("the key of a share coordinator is group:topicId:partition")
+	errNoShareCoordinator = errors.New("share groups need a higher cluster level: upgrade all brokers")
+	errShareKey           = errors.New("the key of a share coordinator must be group:topicId:partition")
 	errNameTooLong        = errors.New("a string is longer than 32767 bytes")
 	errInternalPartitions = errors.New("an internal topic's partition count is fixed: it decides where groups are stored")
 )
@@ -98,7 +98,7 @@ func checkNameLengths(c *protocol.Call, names ...string) bool {
 	return true
 }
 
-func (h *groupAPI) ensureTopic() {
+func (h *groupAPI) ensureOffsetsTopic() {
 	if h.groups.Partitions() == 0 {
 		EnsureGroupTopic(h.admin, h.conf)
 	}
@@ -122,23 +122,24 @@ func EnsureGroupTopic(admin Admin, conf config.Groups) {
 	})
 }
 
-// call passes a request to the group. done receives the answer or the error.
-func (h *groupAPI) call(id string, r group.Request, done coordinator.Done) {
-	h.ensureTopic()
+// sendToCoordinator passes a request to the group. done receives the answer or the error.
+func (h *groupAPI) sendToCoordinator(id string, r group.Request, done coordinator.Done) {
+	h.ensureOffsetsTopic()
 	h.groups.Call(id, r, done)
 }
 
-// view calls a function with a group, if the caller may describe that group.
-func (h *groupAPI) view(c *protocol.Call, id string, visit func(*group.Group)) error {
+// visitGroupIfAuthorized calls a function with a group, if the caller may describe that group.
+func (h *groupAPI) visitGroupIfAuthorized(c *protocol.Call, id string, visit func(*group.Group)) error {
 	if err := h.guard.check(c, acl.Describe, acl.Group, id); err != nil {
 		return err
 	}
 	return h.groups.View(id, visit)
 }
 
-// useGroupType records the first use of a group type before r writes records that an older broker
-// would skip. That happens when r creates a group or reaches an imported one.
-func (h *groupAPI) useGroupType(c *protocol.Call, f metadata.Feature, id string, r *group.KindRequest) error {
+// recordGroupTypeInUse records in the metadata that a group type is in use, which keeps older
+// brokers out of the cluster. It must run before the request r writes group records that an older
+// broker would skip, that is, when r creates a group or reaches an imported one.
+func (h *groupAPI) recordGroupTypeInUse(c *protocol.Call, f metadata.Feature, id string, r *group.KindRequest) error {
 	if h.admin.Image().Security().InUse(f) {
 		return nil
 	}
@@ -157,8 +158,8 @@ func (h *groupAPI) useGroupType(c *protocol.Call, f metadata.Feature, id string,
 	return nil
 }
 
-// freshID returns the random part of a member id, in Kafka's format.
-func freshID() (string, error) {
+// randomMemberID returns the random part of a member id, in Kafka's format.
+func randomMemberID() (string, error) {
 	id, err := uuid.New(rand.Reader)
 	if err != nil {
 		return "", err
@@ -167,18 +168,18 @@ func freshID() (string, error) {
 	return x[:8] + "-" + x[8:12] + "-" + x[12:16] + "-" + x[16:20] + "-" + x[20:], nil
 }
 
-// clientHost is the caller's address as Java writes one without a name.
+// clientHost returns the caller's IP address in the form that Kafka reports, such as /10.0.0.1.
 func clientHost(c *protocol.Call) string { return "/" + c.Conn().Remote.Addr().Unmap().String() }
 
-func text(s *string) string {
+func orEmpty(s *string) string {
 	if s == nil {
 		return ""
 	}
 	return *s
 }
 
-// known checks that a partition exists and returns the id of its topic.
-func known(im *metadata.Image, topic string, partition int32) (uuid.UUID, error) {
+// topicIDOfPartition checks that a partition exists and returns the id of its topic.
+func topicIDOfPartition(im *metadata.Image, topic string, partition int32) (uuid.UUID, error) {
 	t, ok := im.Topic(topic)
 	if !ok {
 		return uuid.UUID{}, &metadata.UnknownTopicError{Name: topic}

@@ -5,8 +5,9 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// Caller lets the handler of a private request filter its answer as the related Kafka request
-// would. The permission on the cluster only admits the request. A Caller is valid until the reply.
+// Caller is the sender of one of kctl's private requests. A permission on the cluster only allows
+// sending the request. The handler uses the Caller to leave out of its answer what the related
+// Kafka request would hide. A Caller is valid until the reply.
 type Caller struct {
 	guard *Guard
 	call  *protocol.Call
@@ -26,7 +27,7 @@ func (c Caller) Sees(t acl.ResourceType, name string) bool { return c.May(acl.De
 
 // Denied reports whether an ACL denies a permission, as opposed to none allowing it.
 func (c Caller) Denied(op acl.Operation, t acl.ResourceType, name string) bool {
-	d := c.guard.Decide(accessBy(c.call.Identity(), op, t, name))
+	d := c.guard.Decide(aclRequestOf(c.call.Identity(), op, t, name))
 	return !d.Allowed && d.Reason == acl.MatchingACL
 }
 

@@ -44,8 +44,8 @@ func (h aclAPI) checkACL(c *protocol.Call, question private.ACLQuestion) {
 		private.CheckACL.Reply(c, private.ACLDecision{Failure: PrivateFailure(err)})
 		return
 	}
-	if h.guard.enforces() {
-		h.catchUp(c)
+	if h.guard.hasAuthorizer() {
+		h.syncMetadata(c)
 	}
 	d := h.guard.Decide(q)
 	answer := private.ACLDecision{Allowed: d.Allowed, Basis: string(d.Reason)}
@@ -63,7 +63,7 @@ func parseQuestion(in private.ACLQuestion) (q acl.Request, err error) {
 		return q, fmt.Errorf("%w: host %q is not an IP address", errInvalidRequest, in.Host)
 	}
 	if q.Operation == acl.All {
-		return q, fmt.Errorf("%w: no request needs All; name one operation", errInvalidRequest)
+		return q, fmt.Errorf("%w: the operation All cannot be checked; name one operation", errInvalidRequest)
 	}
 	return q, acl.Binding{
 		Type: q.Type, Name: q.Name, Pattern: acl.Literal, Principal: q.Principal, Host: acl.Wildcard, Operation: q.Operation,

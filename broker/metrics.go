@@ -80,7 +80,8 @@ func (m *metrics) produceFailed(p *replica.Partition, code int16) {
 	countRefusal(m.produceErrors, p, code)
 }
 
-// countRefusal counts a refusal. A topic that does not exist gets no series of its own: clients could make any number.
+// countRefusal counts a refused request for a partition. A topic that does not exist gets no time
+// series of its own, because clients could then create any number of series.
 func countRefusal(refusals *prometheus.CounterVec, p *replica.Partition, code int16) {
 	topic := ""
 	if p != nil {
@@ -89,8 +90,8 @@ func countRefusal(refusals *prometheus.CounterVec, p *replica.Partition, code in
 	refusals.WithLabelValues(topic, strconv.Itoa(int(code))).Inc()
 }
 
-// produceConversions counts a rewritten message set by the magic of its first entry.
-func (m *metrics) produceConversions(set []byte) {
+// countProduceConversion counts a rewritten message set by the magic of its first entry.
+func (m *metrics) countProduceConversion(set []byte) {
 	const magicAt = 16
 	if len(set) > magicAt {
 		m.produceConv.WithLabelValues(strconv.Itoa(int(set[magicAt]))).Inc()

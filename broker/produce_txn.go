@@ -19,9 +19,10 @@ const txnVersion2 = 12
 // maxTxnChecks bounds the attempts to verify and append a batch while the producer's transaction keeps changing.
 const maxTxnChecks = 3
 
-// txnCheck is the verification of a partition in which a batch starts a transaction.
+// txnCheck verifies that a partition belongs to the producer's transaction, before the
+// transaction's first batch is appended there.
 type txnCheck struct {
-	gate     txnGate
+	gate     txnVerifier
 	id       string // transactional id
 	part     *replica.Partition
 	producer txn.Producer
@@ -29,7 +30,7 @@ type txnCheck struct {
 	err      error
 }
 
-func (a *txnCheck) at() metadata.TxnPartition {
+func (a *txnCheck) txnPartition() metadata.TxnPartition {
 	return metadata.TxnPartition{Topic: a.part.TopicID(), Partition: a.part.Index()}
 }
 
@@ -68,16 +69,19 @@ func producerOf(records []byte) txn.Producer {
 	return txn.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
 }
 
-// addTxnCheck queues a check with the partition's guard, unless the transaction is already open there.
+// addTxnCheck queues the verification of a partition, together with the guard that detects a later
+// change of the transaction. It does nothing if the partition's log already has the transaction
+// open.
 func (p *produce) addTxnCheck(a txnCheck) {
 	a.guard, a.err = a.part.TxnGuard(a.producer.ID)
-	if a.err == nil && a.gate.isOpen(a.id, a.producer, a.at(), a.guard) {
+	if a.err == nil && a.gate.isOpen(a.id, a.producer, a.txnPartition(), a.guard) {
 		return
 	}
 	p.txnChecks = append(p.txnChecks, a)
 }
 
-// runTxnChecks verifies each run of partitions that share a producer. A request normally has one run.
+// runTxnChecks verifies the queued partitions, with one call for consecutive partitions of the same
+// producer. A request normally has only one producer.
 func (p *produce) runTxnChecks(r *protocol.ProduceRequest, list []txnCheck) {
 	for len(list) > 0 {
 		n := 1
@@ -93,7 +97,7 @@ func (p *produce) verifyProducer(r *protocol.ProduceRequest, list []txnCheck) {
 	var at []metadata.TxnPartition
 	for i := range list {
 		if list[i].err == nil {
-			at = append(at, list[i].at())
+			at = append(at, list[i].txnPartition())
 		}
 	}
 	if len(at) == 0 {
@@ -124,8 +128,8 @@ func (p *produce) reverifyTxn(r *protocol.ProduceRequest, part *replica.Partitio
 	p.runTxnChecks(r, p.txnChecks[n:])
 }
 
-// guardOf returns the result of a partition's verification, or nil if none was needed.
-func (p *produce) guardOf(part *replica.Partition) (*producer.TxnGuard, error) {
+// txnGuardOf returns the result of a partition's verification, or nil if none was needed.
+func (p *produce) txnGuardOf(part *replica.Partition) (*producer.TxnGuard, error) {
 	for i := range p.txnChecks {
 		if a := &p.txnChecks[i]; a.part == part {
 			return &a.guard, a.err

@@ -20,8 +20,9 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// txnAPI holds the handlers of transactions. A call that waits for the metadata log holds up the requests behind it on its
-// connection: they are the same producer's, and depend on it.
+// txnAPI holds the handlers of transactions. A call that waits for the metadata log delays the
+// later requests of its connection. That is harmless: they come from the same producer, and depend
+// on the call's result.
 type txnAPI struct {
 	txns   *txncoordinator.Coordinator
 	ids    ProducerIDs
@@ -29,7 +30,7 @@ type txnAPI struct {
 	set    *replica.Set
 	groups *coordinator.Coordinator
 	conf   config.Transactions
-	verify *atomic.Bool // shared with txnGate.verify
+	verify *atomic.Bool // shared with txnVerifier.verify
 	ensure func()       // starts creating __consumer_offsets
 
 	logger   *slog.Logger
@@ -86,23 +87,23 @@ func partitionsOf(im *metadata.Image, topic string, partitions []int32) ([]metad
 	out, errs := make([]metadata.TxnPartition, len(partitions)), make([]error, len(partitions))
 	for i, p := range partitions {
 		var id uuid.UUID
-		id, errs[i] = known(im, topic, p)
+		id, errs[i] = topicIDOfPartition(im, topic, p)
 		out[i] = metadata.TxnPartition{Topic: id, Partition: p}
 	}
 	return out, errs
 }
 
-// txnGate verifies the transaction of a batch on the partition's leader, before the append.
-type txnGate struct {
+// txnVerifier verifies the transaction of a batch on the partition's leader, before the append.
+type txnVerifier struct {
 	txns   *txncoordinator.Coordinator
 	verify *atomic.Bool // transaction.partition.verification.enable
 }
 
-// addOrVerify makes sure that partitions are in the open transaction of a producer. With begin they
-// are added to it (transaction version 2), else they must be in it. It then ends the producer's
-// earlier transactions in those partitions, if their markers were lost in a power failure. Each
-// result is nil or an error of package txn or its coordinator.
-func (g txnGate) addOrVerify(ctx context.Context, id string, p txn.Producer, at []metadata.TxnPartition, begin bool) []error {
+// addOrVerify makes sure that partitions are in a producer's open transaction. If begin is set, it
+// adds them to the transaction (transaction version 2); otherwise it only verifies that they were
+// added. It then ends the producer's earlier transactions in those partitions, if their markers
+// were lost in a power failure. Each result is nil or an error of package txn or its coordinator.
+func (g txnVerifier) addOrVerify(ctx context.Context, id string, p txn.Producer, at []metadata.TxnPartition, begin bool) []error {
 	errs := make([]error, len(at))
 	switch {
 	case begin:
@@ -119,8 +120,8 @@ func (g txnGate) addOrVerify(ctx context.Context, id string, p txn.Producer, at 
 }
 
 // isOpen reports whether the log already has the producer's current transaction open, so that no
-// verification is needed. The guard was taken before the call.
-func (g txnGate) isOpen(id string, p txn.Producer, at metadata.TxnPartition, guard producer.TxnGuard) bool {
+// verification is needed. The caller must get guard from the partition before this call.
+func (g txnVerifier) isOpen(id string, p txn.Producer, at metadata.TxnPartition, guard producer.TxnGuard) bool {
 	return guard.First >= 0 && guard.Epoch == p.Epoch && g.txns.Continues(id, p, at, guard)
 }
 

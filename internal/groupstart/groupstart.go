@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// timeout bounds how long an unreachable broker delays the partitions of the others.
+// timeout bounds how long one unreachable broker can delay consuming from the other brokers.
 const timeout = 10 * time.Second
 
 // Offsets are positions by topic and partition.
@@ -70,7 +70,7 @@ func resolve(ctx context.Context, cl *kgo.Client, assigned map[string]map[int32]
 	wanted.Each(func(topic string, partition int32) {
 		o, ok := listed.Lookup(topic, partition)
 		if !ok || o.Err != nil || o.Offset < 0 {
-			errs = append(errs, fmt.Errorf("%s-%d: its leader gave no offset", topic, partition))
+			errs = append(errs, fmt.Errorf("%s-%d: its leader gave no offset to start consuming from", topic, partition))
 			return
 		}
 		if starts[topic] == nil {

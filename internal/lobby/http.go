@@ -51,18 +51,20 @@ func (l *Lobby) Guard(server *http.Server, tcp net.Listener, secure bool) net.Li
 		if c, ok := r.Context().Value(connKey{}).(*Conn); ok {
 			defer c.handling.Store(false)
 			if r.ContentLength == 0 {
-				c.handle()
+				c.markHandlerRunning()
 			} else if r.Method == http.MethodPost {
-				// In a copy, because net/http looks at the type of its own request's body. With
-				// another type it would wait for a body that it has not asked the client to send.
+				// The body is replaced in a copy of the request, because net/http checks the type
+				// of the original request's body. With another type, it would wait for a body that
+				// it has not asked the client to send.
 				served = new(*r)
-				served.Body = form{r.Body, c}
+				served.Body = trackedBody{r.Body, c}
 			}
 		}
 		next.ServeHTTP(w, served)
 		r.MultipartForm = served.MultipartForm // net/http removes its temporary files
 		if r.ContentLength != 0 {
-			// net/http keeps a request whose body is missing, for half a second even after an eviction.
+			// Free the headers now. net/http keeps a request whose body has not arrived for half a
+			// second, even after its connection was evicted.
 			r.Header = nil
 		}
 	})
@@ -141,17 +143,17 @@ func (s *Seat) endRequest(stays bool) {
 	}
 }
 
-// form wraps a request body. Once it is read to the end, the peer counts as waiting for the broker,
-// for example for a password check.
-type form struct {
+// trackedBody wraps a request body. Once it is read to the end, the peer counts as waiting for the
+// broker, for example for a password check.
+type trackedBody struct {
 	io.ReadCloser
 	conn *Conn
 }
 
-func (f form) Read(b []byte) (int, error) {
+func (f trackedBody) Read(b []byte) (int, error) {
 	n, err := f.ReadCloser.Read(b)
 	if n > 0 && errors.Is(err, io.EOF) {
-		f.conn.handle()
+		f.conn.markHandlerRunning()
 	}
 	return n, err
 }

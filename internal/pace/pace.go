@@ -56,7 +56,8 @@ func (p *Pacer) SetRate(perSecond float64) {
 // Limits reports whether there is a limit.
 func (p *Pacer) Limits() bool { return p.rate.Load() != nil }
 
-// Take counts n units without waiting. It returns the pause that the debt now calls for, or 0.
+// Take counts n units without waiting. It returns how long the caller should pause to keep to the
+// rate, or 0.
 func (p *Pacer) Take(n int64, now time.Time) time.Duration {
 	rate := p.rate.Load()
 	if rate == nil {
@@ -64,7 +65,7 @@ func (p *Pacer) Take(n int64, now time.Time) time.Duration {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.earnLocked(*rate, now)
+	p.refillLocked(*rate, now)
 	p.mu.taken += float64(n)
 	return pauseFor(p.mu.taken-p.mu.earned, *rate)
 }
@@ -79,7 +80,7 @@ func (p *Pacer) Queue(n int64, now time.Time) Turn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if rate := p.rate.Load(); rate != nil {
-		p.earnLocked(*rate, now)
+		p.refillLocked(*rate, now)
 		p.mu.taken += float64(n)
 	}
 	return Turn(p.mu.taken)
@@ -93,7 +94,7 @@ func (p *Pacer) Until(turn Turn, now time.Time) time.Duration {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.earnLocked(*rate, now)
+	p.refillLocked(*rate, now)
 	return pauseFor(float64(turn)-p.mu.earned, *rate)
 }
 
@@ -119,7 +120,7 @@ func (p *Pacer) now() time.Time {
 	return p.Clock()
 }
 
-func (p *Pacer) earnLocked(rate float64, now time.Time) {
+func (p *Pacer) refillLocked(rate float64, now time.Time) {
 	if p.mu.at.IsZero() {
 		p.mu.at = now
 	}

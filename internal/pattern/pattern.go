@@ -23,29 +23,30 @@ func Lazy(expr string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expr) })
 }
 
-// Compile is regexp.Compile for what a client sends. Its length does not bound what Go's compiler
-// makes of it: a{1000} is a thousand instructions, and \pL five kilobytes.
+// Compile is regexp.Compile with size limits, for an expression that a client sends. A short
+// expression can compile to a large program: a{1000} is a thousand instructions, and \pL five
+// kilobytes.
 func Compile(expr string) (*regexp.Regexp, error) {
 	if len(expr) > 2*maxTerms {
-		return nil, fmt.Errorf("it is longer than %d bytes", 2*maxTerms)
+		return nil, fmt.Errorf("the expression is longer than %d bytes", 2*maxTerms)
 	}
 	if strings.Count(expr, `\p`)+strings.Count(expr, `\P`) > maxClasses {
-		return nil, fmt.Errorf("it has more than %d Unicode classes", maxClasses)
+		return nil, fmt.Errorf("the expression is too complex: it has more than %d Unicode classes", maxClasses)
 	}
-	if tree, err := syntax.Parse(expr, syntax.Perl); err == nil && terms(tree) > maxTerms {
+	if tree, err := syntax.Parse(expr, syntax.Perl); err == nil && estimateInstructions(tree) > maxTerms {
 		return nil, fmt.Errorf("its repetitions expand to more than %d terms; use + or * for {n,m}", maxTerms)
 	}
 	return regexp.Compile(expr)
 }
 
-// terms is about the number of instructions that re compiles to.
-func terms(re *syntax.Regexp) int {
+// estimateInstructions is about the number of instructions that re compiles to.
+func estimateInstructions(re *syntax.Regexp) int {
 	size := 1
 	if re.Op == syntax.OpLiteral {
 		size = len(re.Rune)
 	}
 	for _, sub := range re.Sub {
-		size += max(1, re.Min, re.Max) * terms(sub)
+		size += max(1, re.Min, re.Max) * estimateInstructions(sub)
 	}
 	return size
 }

@@ -11,14 +11,15 @@ import (
 	"time"
 )
 
-// OS is the file system of the machine. What it creates is closed to other users.
+// OS returns the real file system. Files and directories that it creates give no permissions to
+// users other than their owner and group.
 func OS() FS { return osFS{} }
 
 type osFS struct{}
 
 func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	perm &^= others
-	f, err := openQuietly(name, flag, perm)
+	f, err := openWithoutAtime(name, flag, perm)
 	if err != nil {
 		return nil, err
 	}
@@ -30,8 +31,8 @@ func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	return &osFile{File: f, raw: raw}, nil
 }
 
-// openQuietly opens a file whose reads do not change its access time, if that is allowed.
-func openQuietly(name string, flag int, perm fs.FileMode) (*os.File, error) {
+// openWithoutAtime opens a file whose reads do not change its access time, if that is allowed.
+func openWithoutAtime(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	if flag&os.O_EXCL == 0 { // with O_EXCL, a failed open could not be retried
 		// Only the file's owner may use noAccessTime.
 		if f, err := open(name, flag|noAccessTime, perm); !errors.Is(err, syscall.EPERM) {
@@ -42,7 +43,7 @@ func openQuietly(name string, flag int, perm fs.FileMode) (*os.File, error) {
 }
 
 func (osFS) ReadDir(name string) ([]fs.DirEntry, error) {
-	d, err := openQuietly(name, os.O_RDONLY|onlyDirectory, 0)
+	d, err := openWithoutAtime(name, os.O_RDONLY|onlyDirectory, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -78,8 +79,9 @@ func (osFS) SyncDir(name string) error {
 	return err
 }
 
-// osFile adds to os.File what it lacks. The raw connection holds the descriptor while a system call runs, so that a
-// Close in between cannot hand the number to another file.
+// osFile implements File on an os.File. System calls go through syscall.RawConn, which keeps the
+// descriptor open while they run. A concurrent Close therefore cannot hand its number to another
+// file.
 type osFile struct {
 	*os.File
 	raw syscall.RawConn
@@ -96,8 +98,8 @@ func (f *osFile) Size() (int64, error) {
 // maxIOV is the most buffers that Linux takes in one call (IOV_MAX).
 const maxIOV = 1024
 
-// writevAll calls write until all is written. bufs is not changed: what a short write left of a buffer is written from
-// a copy of the slice header.
+// writevAll calls write until all of bufs is written. It continues after a short write without
+// modifying bufs.
 func writevAll(bufs [][]byte, off int64, write func([][]byte, int64) (int, error)) (done int, err error) {
 	skip := 0 // bytes of bufs[0] that are written
 	for {

@@ -10,8 +10,8 @@ type RecordCheck interface {
 	// Check returns why a record is refused, or nil. The arguments are valid during the call. An
 	// error that wraps ErrUndecided ends the batch's validation and is returned as it is.
 	Check(key, value []byte, headers []Header) error
-	// Bytes bounds what Check holds at a time. If a record needs more, Check raises it and is
-	// undecided.
+	// Bytes is the most memory that Check uses at a time. If a record needs more, Check raises this
+	// value and returns ErrUndecided.
 	Bytes() int
 	// Needs says which parts of a key and a value decide the outcome for a record without headers.
 	// If a record has the same parts as the last one that Check accepted, Check need not be called
@@ -19,10 +19,11 @@ type RecordCheck interface {
 	Needs() (key, value Need)
 }
 
-// Need is a part of a key or value.
+// Need says which part of a key or value a RecordCheck must see.
 type Need uint64
 
-// The parts. Each is a mask for the result of prefixOf, which never sets the highest bit.
+// The values of Need. Each is a bit mask for the result of prefixOf, which never sets the highest
+// bit.
 const (
 	NeedsNothing Need = 0
 	NeedsPrefix  Need = 1<<42 - 1 // the first five bytes, or that it is shorter or null
@@ -39,11 +40,12 @@ func prefixOf(b []byte) Need {
 	return 1 << 41
 }
 
-// passedPart is the deciding part of the key or the value of the last record that was accepted.
-type passedPart struct{ need, prefix Need }
+// lastAcceptedPart remembers, for the last record that the RecordCheck accepted, the part of its
+// key or value on which that result depended.
+type lastAcceptedPart struct{ need, prefix Need }
 
-// ErrUndecided says that a RecordCheck lacks the facts for a verdict. The batch is unchanged, and
-// may be admitted again.
+// ErrUndecided says that a RecordCheck cannot accept or refuse a record yet, for example because it
+// needs more memory. The batch is unchanged, and the caller may validate it again.
 var ErrUndecided = errors.New("the records cannot be validated now")
 
 const (
@@ -58,25 +60,26 @@ const (
 
 func (r *Rules) checkedRecordLimit() int { return max(checkedRecordBytes, r.MaxBytes) }
 
-// checkBytes is about what a RecordCheck and the records for it take.
-func (r *Rules) checkBytes(c Codec) int {
+// recordCheckMemory estimates the memory of the RecordCheck and of the records that are passed to
+// it.
+func (r *Rules) recordCheckMemory(c Codec) int {
 	if r.Check == nil {
 		return 0
 	}
 	if c == None {
 		return r.Check.Bytes()
 	}
-	return r.Check.Bytes() + min(r.checkedRecordLimit(), limitOr(r.MaxDecompressedBytes))
+	return r.Check.Bytes() + min(r.checkedRecordLimit(), decompressLimitOrDefault(r.MaxDecompressedBytes))
 }
 
-// walkWhole is walk for a topic with a RecordCheck.
-func (c *checker) walkWhole(s *stream, count int32) error {
+// checkRecordsWithContent is checkRecords for a topic with a RecordCheck.
+func (c *checker) checkRecordsWithContent(s *stream, count int32) error {
 	var headers []Header
 	ofKey, ofValue := c.content.Needs()
 	// No record has this prefix, so the first is always checked.
-	c.key, c.value = passedPart{ofKey, NeedsAll}, passedPart{ofValue, NeedsAll}
+	c.key, c.value = lastAcceptedPart{ofKey, NeedsAll}, lastAcceptedPart{ofValue, NeedsAll}
 	for c.index < count {
-		s.buf = c.skim(s.buf, count)
+		s.buf = c.skipValidRecordsFast(s.buf, count)
 		if c.index == count {
 			break
 		}
@@ -86,7 +89,7 @@ func (c *checker) walkWhole(s *stream, count int32) error {
 		}
 		r := cursor{p: body}
 		r.byte() // attributes, none defined
-		h := head{timestampDelta: r.varint64(), offsetDelta: r.varint32()}
+		h := recordSummary{timestampDelta: r.varint64(), offsetDelta: r.varint32()}
 		key, value := r.field(), r.field()
 		h.nullKey, headers = key == nil, r.headers(headers[:0])
 		if r.bad != "" {
@@ -99,7 +102,7 @@ func (c *checker) walkWhole(s *stream, count int32) error {
 			c.index++
 			continue
 		}
-		c.record(h)
+		c.checkRecord(h)
 		if len(headers) == 0 && ofKey != NeedsAll && ofValue != NeedsAll {
 			c.key.prefix, c.value.prefix = prefixOf(key)&ofKey, prefixOf(value)&ofValue
 		}

@@ -20,7 +20,8 @@ const (
 	zstdMaxWhole  = 32 << 20
 	// zstdWhole is the largest payload that is decompressed at one go: it saves the stream's copy.
 	zstdWhole = 4 << 20
-	// zstdNoStream is the limit up to which no stream is used, whose window would be larger than all output.
+	// zstdNoStream is the decompression limit up to which a payload is never streamed, because the
+	// stream's window would be larger than the whole output.
 	zstdNoStream = 1 << 20
 	// zstdGuess is the compression ratio first assumed for frames of unknown size (Java, librdkafka).
 	zstdGuess = 32
@@ -29,8 +30,8 @@ const (
 	zstdChunk = 128 << 10
 )
 
-// zstdUnpacker decompresses small payloads whole and others as a stream through a window.
-type zstdUnpacker struct {
+// zstdDecompressor decompresses small payloads whole and others as a stream through a window.
+type zstdDecompressor struct {
 	src    []byte
 	limit  int
 	state  zstdState
@@ -49,7 +50,7 @@ const (
 )
 
 var zstdUnpackers = sync.Pool{New: func() any {
-	return &zstdUnpacker{whole: newZstdDecoder(zstdMaxWindow, true)}
+	return &zstdDecompressor{whole: newZstdDecoder(zstdMaxWindow, true)}
 }}
 
 // newZstdDecoder makes a decoder that works on the goroutine of its caller.
@@ -62,13 +63,13 @@ func newZstdDecoder(window uint64, limitToCap bool) *zstd.Decoder {
 	return d
 }
 
-func newZstdUnpacker(src []byte, limit int) unpacker {
-	u := zstdUnpackers.Get().(*zstdUnpacker)
+func newZstdDecompressor(src []byte, limit int) decompressor {
+	u := zstdUnpackers.Get().(*zstdDecompressor)
 	u.src, u.limit, u.state = src, limit, zstdFresh
 	return u
 }
 
-func (u *zstdUnpacker) next() ([]byte, error) {
+func (u *zstdDecompressor) next() ([]byte, error) {
 	switch u.state {
 	case zstdStreaming:
 		return u.read()
@@ -80,13 +81,13 @@ func (u *zstdUnpacker) next() ([]byte, error) {
 
 // begin reads the header of the first frame to choose how to unpack. The header is untrusted, so the initial allocation
 // stays small whatever size it declares.
-func (u *zstdUnpacker) begin() ([]byte, error) {
+func (u *zstdDecompressor) begin() ([]byte, error) {
 	var h zstd.Header
 	if err := h.Decode(u.src); err != nil {
 		return nil, noEOF(err)
 	}
 	if h.HasFCS && h.FrameContentSize > uint64(u.limit) {
-		return nil, fmt.Errorf("zstd frame unpacks to %d bytes, more than the limit of %d", h.FrameContentSize, u.limit)
+		return nil, fmt.Errorf("zstd frame decompresses to %d bytes, more than the limit of %d", h.FrameContentSize, u.limit)
 	}
 	size := min(max(zstdChunk, zstdGuess*len(u.src)), zstdWhole)
 	large := len(u.src) > zstdWhole/8
@@ -97,7 +98,7 @@ func (u *zstdUnpacker) begin() ([]byte, error) {
 	if u.limit <= zstdNoStream {
 		out, err := u.unpackWhole(u.limit)
 		if errors.Is(err, zstd.ErrDecoderSizeExceeded) {
-			err = fmt.Errorf("payload unpacks to more than %d bytes", u.limit)
+			err = fmt.Errorf("payload decompresses to more than %d bytes", u.limit)
 		}
 		return out, err
 	}
@@ -109,7 +110,8 @@ func (u *zstdUnpacker) begin() ([]byte, error) {
 	if err == nil || err == io.EOF {
 		return out, err
 	}
-	// It did not fit, or it is damaged: the decoder does not always tell which. The second try does.
+	// Either the output did not fit in the buffer, or the frame is damaged. The decoder's error
+	// does not always say which, but a second attempt with more room does.
 	if window <= zstdWindow {
 		return u.beginStream()
 	}
@@ -123,8 +125,8 @@ func windowOf(h *zstd.Header) uint64 {
 	return h.WindowSize
 }
 
-func (u *zstdUnpacker) unpackWhole(size int) ([]byte, error) {
-	u.buf = room(u.buf, size+zstdSlack)
+func (u *zstdDecompressor) unpackWhole(size int) ([]byte, error) {
+	u.buf = bufferOfSize(u.buf, size+zstdSlack)
 	out, err := u.whole.DecodeAll(u.src, u.buf[:0:size+zstdSlack])
 	if err != nil {
 		return nil, noEOF(err)
@@ -136,12 +138,12 @@ func (u *zstdUnpacker) unpackWhole(size int) ([]byte, error) {
 	return out, nil
 }
 
-func (u *zstdUnpacker) beginStream() ([]byte, error) {
+func (u *zstdDecompressor) beginStream() ([]byte, error) {
 	if u.stream == nil {
 		u.stream = newZstdDecoder(zstdWindow, false)
 	}
 	u.reader.Reset(u.src)
-	u.buf = room(u.buf, zstdChunk)
+	u.buf = bufferOfSize(u.buf, zstdChunk)
 	if err := u.stream.Reset(&u.reader); err != nil {
 		return nil, noEOF(err)
 	}
@@ -149,7 +151,7 @@ func (u *zstdUnpacker) beginStream() ([]byte, error) {
 	return u.read()
 }
 
-func (u *zstdUnpacker) read() ([]byte, error) {
+func (u *zstdDecompressor) read() ([]byte, error) {
 	for {
 		n, err := u.stream.Read(u.buf[:zstdChunk])
 		if n > 0 {
@@ -161,8 +163,8 @@ func (u *zstdUnpacker) read() ([]byte, error) {
 	}
 }
 
-func (u *zstdUnpacker) release() {
-	u.src, u.buf = nil, keep(u.buf)
+func (u *zstdDecompressor) release() {
+	u.src, u.buf = nil, keepIfPoolable(u.buf)
 	if u.stream != nil {
 		u.reader.Reset(nil)
 		_ = u.stream.Reset(nil) // releases the source; the error is expected

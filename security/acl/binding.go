@@ -44,11 +44,11 @@ func (b Binding) String() string {
 func (b Binding) Check() error {
 	switch {
 	case b.Type < Topic || b.Type > User:
-		return fmt.Errorf("%w: resource type %s", ErrInvalid, b.Type)
+		return fmt.Errorf("%w: resource type %s is not allowed in an ACL", ErrInvalid, b.Type)
 	case b.Pattern != Literal && b.Pattern != Prefixed:
 		return fmt.Errorf("%w: pattern type %s, expected LITERAL or PREFIXED", ErrInvalid, b.Pattern)
 	case b.Operation < All || b.Operation > TwoPhaseCommit:
-		return fmt.Errorf("%w: operation %s", ErrInvalid, b.Operation)
+		return fmt.Errorf("%w: operation %s is not allowed in an ACL", ErrInvalid, b.Operation)
 	case b.Permission != Allow && b.Permission != Deny:
 		return fmt.Errorf("%w: permission %s, expected Allow or Deny", ErrInvalid, b.Permission)
 	case max(len(b.Name), len(b.Principal), len(b.Host)) > maxText:
@@ -67,7 +67,8 @@ func (b Binding) Check() error {
 	return nil
 }
 
-// network returns the addresses that a host stands for. The result for any other text is invalid and contains nothing.
+// network returns the range of addresses that an ACL's host (an IP address or a CIDR network)
+// matches. For any other text it returns an invalid prefix, which contains no address.
 func network(host string) netip.Prefix {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return netip.PrefixFrom(a, a.BitLen())

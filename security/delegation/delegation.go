@@ -23,7 +23,7 @@ const (
 // maxRemovals bounds the result of Expired.
 const maxRemovals = 50_000
 
-// The refusals.
+// The errors with which a token request is refused.
 var (
 	ErrNotFound      = errors.New("no delegation token has this HMAC")
 	ErrNotRenewer    = errors.New("only the owner and the renewers may change a delegation token")
@@ -57,7 +57,7 @@ func (i Issuer) Create(all iter.Seq[Token], t Token, now, lifetime int64) (Token
 		}
 	}
 	if size > maxPrincipalBytes {
-		return t, fmt.Errorf("%w: the principals have more than %d bytes", ErrLimit, maxPrincipalBytes)
+		return t, fmt.Errorf("%w: the token's principal names have more than %d bytes", ErrLimit, maxPrincipalBytes)
 	}
 	held := 0
 	for other := range all {

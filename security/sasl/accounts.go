@@ -48,7 +48,7 @@ type Accounts struct {
 	saltSeed []byte
 	cacheKey []byte
 	slots    chan struct{} // one for each running key derivation; half of the cores stay free
-	guesses  guesses
+	guesses  guessThrottle
 
 	mu      sync.Mutex
 	derived map[string]scram.Credential // of correct passwords, by a keyed hash of the derivation's input
@@ -88,9 +88,9 @@ func (a *Accounts) matches(ctx context.Context, static map[string]string, user, 
 	return ok
 }
 
-// throttled runs the step of a login that checks the client's proof, and throttles failures as
-// CheckPassword does.
-func (a *Accounts) throttled(ctx context.Context, user string, check func() protocol.Step) protocol.Step {
+// runThrottledStep runs the step of a login that checks the client's proof, and throttles failures
+// as CheckPassword does.
+func (a *Accounts) runThrottledStep(ctx context.Context, user string, check func() protocol.Step) protocol.Step {
 	step := failed(userPrefix+user, "Authentication failed", "the connection ended")
 	a.guesses.attempt(ctx, user, func() bool {
 		step = check()
@@ -104,9 +104,9 @@ func (a *Accounts) decoy(name string, m scram.Mechanism) scram.Credential {
 	return a.store.Decoys().For(name, m, a.saltSeed)
 }
 
-// derive computes a password's credential with the salt and iteration count of the credential like,
-// and caches it if it is correct. A changed user has another stored key, so old entries never
-// match.
+// derive computes the SCRAM credential of a password, using the salt and iteration count of an
+// existing credential. It caches the result if the password is correct. Changing a user's password
+// changes the stored key, so old cache entries never match.
 func (a *Accounts) derive(
 	ctx context.Context, like scram.Credential, password string, correct func(scram.Credential) bool,
 ) (scram.Credential, bool) {
@@ -115,7 +115,7 @@ func (a *Accounts) derive(
 	if c, ok := a.cached(key); ok {
 		return c, correct(c)
 	}
-	leave, ok := a.guesses.queueToDerive(ctx, like.Salt)
+	leave, ok := a.guesses.queueForKeyDerivation(ctx, like.Salt)
 	if !ok {
 		return like, false
 	}

@@ -35,7 +35,7 @@ func (b *Bearer) IDToken(token, clientID, nonce string) (Holder, error) {
 	case err != nil:
 		return Holder{}, err
 	case subtle.ConstantTimeCompare([]byte(c.text("nonce")), []byte(nonce)) != 1:
-		return Holder{}, errors.New("the token belongs to another login")
+		return Holder{}, errors.New("the token belongs to another login: its nonce does not match")
 	case (c["azp"] != nil || len(c.list("aud")) > 1) && c.text("azp") != clientID:
 		return Holder{}, errors.New("the token was issued to another client")
 	case c.time("iat").IsZero():
@@ -62,8 +62,8 @@ var (
 
 const logoutEvent = "http://schemas.openid.net/event/backchannel-logout"
 
-// checkPurpose refuses an authentic token that was not made for a login.
-func checkPurpose(token string, c claims) error {
+// checkTokenType refuses an authentic token that was not made for a login.
+func checkTokenType(token string, c claims) error {
 	var header claims
 	encoded, _, _ := strings.Cut(token, ".")
 	text, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(strings.Join(strings.Fields(encoded), ""), "="))
