@@ -51,7 +51,7 @@ func (n *Node) watchMemory(ctx context.Context) error {
 		if (above-memoryChecks)%ownerChecks == 0 {
 			owner = n.largestMemoryOwner()
 		}
-		err := fmt.Errorf("%s are in use with a limit of %s; the largest owner is %s, with about %s",
+		err := fmt.Errorf("%s of memory are in use with a limit of %s; the largest owner is %s, with about %s",
 			humanize.Size(live), limit, owner.name, humanize.Size(owner.bytes))
 		n.failures.Report(work, err)
 		if above == memoryChecks {

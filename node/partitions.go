@@ -117,7 +117,7 @@ func (n *Node) join(ctx context.Context, parts *stages) error {
 		NextProducerID: n.quorum.Image().NextProducerID(),
 	}
 	if err := n.cluster.Register(ctx, b); err != nil {
-		return errors.Join(fmt.Errorf("register: %w", err), n.server.Close())
+		return errors.Join(fmt.Errorf("register the broker: %w", err), n.server.Close())
 	}
 	n.enter("recovering partitions")
 	if err := n.finishImport(ctx, parts, last); err != nil {

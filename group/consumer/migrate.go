@@ -31,7 +31,7 @@ func (g *Group) convert(old *group.Metadata, protocols map[string][]group.Protoc
 	case !g.config().Upgrade:
 		return nil, errors.New("online upgrade is disabled by group.consumer.migration.policy")
 	case old.ProtocolType != protocolType:
-		return nil, fmt.Errorf("its protocol type is %q", old.ProtocolType)
+		return nil, fmt.Errorf("the group is not of consumers: its protocol type is %q", old.ProtocolType)
 	}
 	im, taken := g.cluster.Image(), map[roster.Unit[uuid.UUID]]bool{}
 	for _, r := range old.Members {

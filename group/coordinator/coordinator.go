@@ -34,7 +34,7 @@ const Topic = metadata.OffsetsTopic
 // Errors that make a client find the coordinator again or retry later.
 var (
 	ErrNotCoordinator = errors.New("this broker does not coordinate the group")      // NOT_COORDINATOR
-	ErrLoading        = errors.New("the coordinator is still reading its partition") // COORDINATOR_LOAD_IN_PROGRESS
+	ErrLoading        = errors.New("the coordinator is still loading its partition") // COORDINATOR_LOAD_IN_PROGRESS
 	ErrNotAvailable   = errors.New("the coordinator is temporarily unavailable")     // COORDINATOR_NOT_AVAILABLE
 )
 

@@ -21,8 +21,8 @@ import (
 // Errors of operations on a State.
 var (
 	ErrNoState      = errors.New("the share group has no state for this partition: no member has subscribed to it")
-	ErrStateEpoch   = errors.New("the share state has a newer state epoch")
-	ErrLeaderEpoch  = errors.New("the share state belongs to a newer leader")
+	ErrStateEpoch   = errors.New("the request is fenced: the share state has a newer state epoch")
+	ErrLeaderEpoch  = errors.New("the request is fenced: the share state belongs to a newer leader")
 	ErrInvalidState = errors.New("the share state has a negative epoch or a malformed batch")
 )
 

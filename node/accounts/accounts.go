@@ -46,7 +46,7 @@ type Keeper struct {
 // Start creates the users of the first-users file and of the settings.
 func (k *Keeper) Start(ctx context.Context) error {
 	if err := k.load(); err != nil {
-		return fmt.Errorf("first users: %w", err)
+		return fmt.Errorf("load the first users: %w", err)
 	}
 	limited, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()

@@ -42,7 +42,7 @@ func (h *Handlers) prune(_ context.Context, q private.PruneRequest) (a private.P
 		case !slices.Contains(q.Paths, s.Path):
 			continue
 		case s.Kept && !q.Kept:
-			err = fmt.Errorf("%s holds karst.keep", s.Path)
+			err = fmt.Errorf("%s holds karst.keep, a file that protects it from deletion", s.Path)
 		default:
 			err = h.o.Dirs.DeleteStray(s.Stray, "kctl broker prune")
 		}

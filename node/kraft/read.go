@@ -89,7 +89,7 @@ func (r *replay) snapshot(fsys vfs.FS, path string) error {
 func (r *replay) logBatch(b batch.Batch) error {
 	from := r.next
 	if b.BaseOffset() > from {
-		return fmt.Errorf("offsets %d to %d are missing", from, b.BaseOffset()-1)
+		return fmt.Errorf("offsets %d to %d are missing from Kafka's metadata log", from, b.BaseOffset()-1)
 	}
 	if r.next = max(from, b.NextOffset()); r.next == from || b.Control() {
 		return nil
@@ -132,7 +132,7 @@ func eachBatch(fsys vfs.FS, path string, visit func(batch.Batch) error) (left in
 		}
 		size, ok := batch.PeekSize(header)
 		if !ok || size < batch.MinSize || size > maxBatchBytes {
-			return 0, fmt.Errorf("invalid batch length %d bytes before the end", left)
+			return 0, fmt.Errorf("invalid batch length in the header that starts %d bytes before the end of the file", left)
 		}
 		if int64(size) > left {
 			break

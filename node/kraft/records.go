@@ -95,7 +95,7 @@ func (s *State) apply(value []byte) error {
 	frame, kind, version := r.Uvarint(), r.Uvarint(), r.Uvarint()
 	switch decode := decoders[kind]; {
 	case !r.Ok() || frame != 1:
-		return errors.New("not a metadata record")
+		return errors.New("the value is not a metadata record of Kafka")
 	case kind == beginTransaction || kind == abortTransaction:
 		s.inTransaction, s.pending = kind == beginTransaction, nil
 	case kind == endTransaction:

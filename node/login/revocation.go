@@ -32,7 +32,7 @@ type Proof struct {
 var (
 	errRevoked     = errors.New("the principal was revoked")
 	errUserDeleted = errors.New("the user was deleted")
-	errTokenEnded  = errors.New("the delegation token has ended")
+	errTokenEnded  = errors.New("the delegation token has expired or was removed")
 	errOldBearer   = errors.New("the token was issued before its principal was revoked")
 	errUndated     = errors.New("the token has no iat claim, and its principal was revoked; see kctl user revoke --undo")
 )

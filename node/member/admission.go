@@ -160,13 +160,13 @@ func (m *Member) admitBroker(ctx context.Context, q *wire.PbJoin) (metadata.Brok
 func (m *Member) mayReplace(ctx context.Context, b *metadata.Broker) error {
 	conn, peer, err := m.link.DialAddr(ctx, b.ClusterAddr, link.Kafka)
 	if err != nil {
-		return fmt.Errorf("broker %d at %s is not known to be dead yet", b.ID, b.ClusterAddr)
+		return fmt.Errorf("broker %d at %s is not known to be dead yet, so its id cannot be reused", b.ID, b.ClusterAddr)
 	}
 	_ = conn.Close()
 	if b.ID == m.self.Load().Broker || peer.Broker == b.ID {
 		return &forming.RefusedError{Reason: fmt.Sprintf("broker %d at %s is alive: start this one with another --id, or without one", b.ID, b.ClusterAddr)}
 	}
-	return fmt.Errorf("broker %d at %s is not known to be dead yet", b.ID, b.ClusterAddr)
+	return fmt.Errorf("broker %d at %s is not known to be dead yet, so its id cannot be reused", b.ID, b.ClusterAddr)
 }
 
 // addServer adds a broker to the Raft quorum as a nonvoter. If the quorum has a server of the same

@@ -56,7 +56,7 @@ func (o Options) Finish(ctx context.Context, c *cluster.Cluster, dirs *storage.D
 	if s.NextProducerID > counter {
 		o.Logger.Info("skipping producer ids that the logs may remember", "from", counter, "to", s.NextProducerID)
 		if err := cluster.SkipProducerIDs(ctx, c.Member, s.NextProducerID); err != nil {
-			return false, fmt.Errorf("skip producer ids: %w", err)
+			return false, fmt.Errorf("skip producer ids that Kafka may have used: %w", err)
 		}
 	}
 	return s.ReleaseTxns, nil

@@ -136,7 +136,7 @@ func decodeTxn(value []byte) (kafkaTxn, error) {
 	case version != 0 && version != 1:
 		return t, fmt.Errorf("record version %d is from a newer Kafka", version)
 	case t.State < 0 || t.State > txnDead || t.ProducerID < 0 || t.Epoch < 0 || t.TimeoutMillis <= 0:
-		return t, errors.New("invalid state, producer or timeout")
+		return t, errors.New("the transaction's record has an invalid state, producer or timeout")
 	}
 	return t, r.Complete()
 }

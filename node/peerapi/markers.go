@@ -95,7 +95,7 @@ func (c Txns) Sync(ctx context.Context, broker metadata.BrokerID, s txncoordinat
 	case wire.PbSyncOutcome_SYNC_RECORDS_LOST:
 		return txn.ErrRecordsLost
 	default:
-		return fmt.Errorf("broker %d has not synced the partitions", broker)
+		return fmt.Errorf("broker %d has not synced the partitions of the transaction to disk", broker)
 	}
 }
 

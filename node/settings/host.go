@@ -217,7 +217,7 @@ func runShell(command string) (string, error) {
 	b, err := cmd.Output()
 	out := strings.TrimSpace(string(b))
 	if err == nil && out == "" {
-		err = errors.New("no output")
+		err = errors.New("the command gave no output")
 	}
 	if err != nil && stderr.Len() > 0 {
 		err = fmt.Errorf("%w: %s", err, strings.TrimSpace(stderr.String()))

@@ -58,7 +58,7 @@ func (d *decoder) run(root *node, in []byte) error {
 		return f.Err()
 	}
 	if len(d.in) > 0 {
-		return fmt.Errorf("the value ends after %d of the %d bytes", len(in)-len(d.in), len(in))
+		return fmt.Errorf("trailing bytes: the value ends after %d of the %d bytes", len(in)-len(d.in), len(in))
 	}
 	return nil
 }

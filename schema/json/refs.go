@@ -169,7 +169,7 @@ func (c *catalog) find(ref string, from *resource) (*jsontree.Value, *resource, 
 	case r == nil && strings.Contains(base, "://json-schema.org/"):
 		return &jsontree.Value{Kind: jsontree.Bool, Text: "true"}, from, nil // a metaschema is not enforced
 	case r == nil:
-		return nil, nil, errors.New("it is none of the schema's references, and files and URLs are never loaded")
+		return nil, nil, errors.New("the target is none of the schema's references, and files and URLs are never loaded")
 	}
 	if plain, err := url.PathUnescape(fragment); err == nil {
 		fragment = plain
@@ -180,7 +180,7 @@ func (c *catalog) find(ref string, from *resource) (*jsontree.Value, *resource, 
 	if v := r.anchors[fragment]; v != nil {
 		return v, r, nil
 	}
-	return nil, nil, errors.New("there is no such anchor")
+	return nil, nil, errors.New("there is no such anchor in the referenced schema")
 }
 
 func (c *catalog) resourceAt(base string, from *resource) *resource {

@@ -197,7 +197,7 @@ func (w *attempt) settle(ctx context.Context, topic []byte) error {
 	owned := p.Settings().Topic.Schemas.Owner
 	if owned {
 		if err := replica.WaitCommitted(ctx, p, ends.Epoch, ends.End); err != nil {
-			return fmt.Errorf("an earlier change is not replicated yet: %w", err)
+			return fmt.Errorf("an earlier change of the schemas is not replicated yet: %w", err)
 		}
 	}
 	if w.base, err = w.copy.catchUp(ctx, false); err != nil {

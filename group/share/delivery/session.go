@@ -14,7 +14,7 @@ import (
 var (
 	ErrNoSession    = errors.New("the share session does not exist")
 	ErrSessionEpoch = errors.New("the share session expects another epoch")
-	ErrSessionLimit = errors.New("the broker has group.share.max.share.sessions share sessions")
+	ErrSessionLimit = errors.New("the broker has reached its limit group.share.max.share.sessions")
 	ErrSessionSize  = errors.New("the share session names more partitions than the cluster has")
 )
 

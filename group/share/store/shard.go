@@ -213,7 +213,7 @@ func (sh *shard) load() error {
 		return err
 	}
 	if ends.HighWatermark < ends.End {
-		return errors.New("the end of the log is not committed yet")
+		return errors.New("the share state is not loaded: the end of the log is not committed yet")
 	}
 	sh.states, sh.end, sh.mustSyncEnd = map[share.Key]*share.State{}, ends.End, ends.End
 	updated, damaged := map[share.Key]bool{}, 0

@@ -246,7 +246,7 @@ func (c *Check) hold(v version, f schema.Frame) (schema.Schema, error) {
 		return parsed, nil
 	}
 	if len(c.held) >= 2 && c.heldBytes > maxHeldBytes {
-		return nil, errors.New("its batch names too many large schemas; send smaller batches")
+		return nil, errors.New("the record batch names too many large schemas; send smaller batches")
 	}
 	parsed, bytes, err := c.state.Parse(v.subject, v.number)
 	if err != nil {
