@@ -35,7 +35,7 @@ func (g *Group) Describe() Description {
 	if c.state == Stable {
 		d.Protocol = c.protocol
 	}
-	for _, m := range c.inOrder() {
+	for _, m := range c.sortedMembers() {
 		md := MemberDescription{
 			MemberID: m.id, InstanceID: m.instanceID, ClientID: m.client.id, ClientHost: m.client.host, Assignment: m.assignment,
 		}

@@ -14,7 +14,7 @@ func (g *Group) Expire(now Now) Decision {
 		return s.out
 	}
 	var tps []TopicPartition
-	inFlight := g.writes.touched()
+	inFlight := g.writes.partitionsInFlight()
 	for _, o := range g.Offsets() {
 		if !inFlight[o.TopicPartition] && g.expired(&o, now) {
 			tps = append(tps, o.TopicPartition)

@@ -86,23 +86,23 @@ type Reply struct {
 type Group struct {
 	id     string
 	conf   *Config
-	commit offsets // the committed offsets
-	stored stored  // the committed records about the membership
-	class  classic // the classic protocol's state in memory
-	writes writes  // decided but not yet applied
-	pend   pending // offsets of open transactions
-	kind   kind    // the members, if the group is not classic
+	commit offsets           // the committed offsets
+	stored storedMembership  // the committed records about the membership
+	class  classic           // the classic protocol's state in memory
+	writes writesInFlight    // decided but not yet applied
+	pend   pendingTxnOffsets // offsets of open transactions
+	kind   membershipRunner  // the members, if the group is not classic
 }
 
-// stored is the group's membership according to the committed records.
-type stored struct {
+// storedMembership is the group's membership according to the committed records.
+type storedMembership struct {
 	exists  bool
 	meta    Metadata
 	typ     Type // of the newest record that is no tombstone
 	records keptRecords
 }
 
-func (s *stored) apply(r Record) {
+func (s *storedMembership) apply(r Record) {
 	switch r := r.(type) {
 	case *MetadataRecord:
 		s.exists, s.meta = false, Metadata{}
@@ -155,9 +155,9 @@ func (g *Group) resumeClassic(now Now, m *Metadata) {
 	if len(c.members) > 0 {
 		c.state = Stable
 	}
-	c.subscribe()
+	c.collectSubscriptions()
 	if len(c.members) > 0 && c.leader == "" { // see Step.Downgrade
-		g.rebalance(&step{now: now}, cause{kind: CauseDowngrade})
+		g.rebalance(&step{now: now}, rebalanceCause{kind: CauseDowngrade})
 	}
 	g.updateDeadline()
 }
@@ -210,7 +210,7 @@ func (g *Group) Committed(now Now, w Write) Decision {
 func (g *Group) Refused(now Now, w Write, err error) Decision {
 	s := &step{now: now}
 	if f := g.endWrite(w); f != nil {
-		g.abandon(s, w, f, err)
+		g.failWrite(s, w, f, err)
 		if f.kind {
 			g.kind.rollBack(s, w, err)
 		}
@@ -223,7 +223,7 @@ func (g *Group) Refused(now Now, w Write, err error) Decision {
 func (g *Group) Overdue(now Now, w Write, err error) Decision {
 	s := &step{now: now}
 	if f := g.writes.open[w]; f != nil {
-		g.abandon(s, w, f, err)
+		g.failWrite(s, w, f, err)
 	}
 	return s.out
 }
@@ -232,7 +232,7 @@ func (g *Group) Overdue(now Now, w Write, err error) Decision {
 // group. The group is of no use afterwards.
 func (g *Group) Close(err error) []Reply {
 	s := &step{}
-	for _, t := range g.waiting() {
+	for _, t := range g.unansweredTickets() {
 		s.refuse(t, err)
 	}
 	return s.out.Replies

@@ -28,9 +28,9 @@ func (g *Group) join(s *step, r *Join) error {
 	if r.MemberID != "" && !g.exists() {
 		return ErrUnknownMember
 	}
-	if !g.hasRoom(r) {
+	if !g.hasRoomForMember(r) {
 		delete(g.class.reserved, r.MemberID)
-		g.maybeComplete(s)
+		g.maybeEndJoinPhase(s)
 		return ErrMaxSize
 	}
 	if !g.class.admitsProtocols(r.ProtocolType, r.Protocols) {
@@ -61,9 +61,10 @@ func (r *Join) tooLong() bool {
 		slices.ContainsFunc(r.Protocols, func(p Protocol) bool { return len(p.Name) > maxString })
 }
 
-// hasRoom enforces the maximum group size. During the join phase only the members that have joined count. In other states
-// existing members may always rejoin, including static ones without their member id.
-func (g *Group) hasRoom(r *Join) bool {
+// hasRoomForMember enforces the maximum group size. During the join phase only the members that
+// have joined count. In other states existing members may always rejoin, including static ones
+// without their member id.
+func (g *Group) hasRoomForMember(r *Join) bool {
 	c := &g.class
 	m := c.members[r.MemberID]
 	if r.MemberID == "" && r.InstanceID != "" {
@@ -85,20 +86,20 @@ func (g *Group) joinNew(s *step, r *Join) error {
 	if r.InstanceID != "" {
 		id := r.InstanceID + "-" + r.Fresh
 		if old := c.members[c.instances[r.InstanceID]]; old != nil {
-			g.replace(s, r, old, id)
+			g.replaceStaticMember(s, r, old, id)
 			return nil
 		}
-		g.add(s, r, id)
+		g.addMember(s, r, id)
 		return nil
 	}
 	id := r.ClientID + "-" + r.Fresh
 	if !r.TwoStep {
-		g.add(s, r, id)
+		g.addMember(s, r, id)
 		return nil
 	}
 	until := s.now.Mono + r.Session
 	c.reserved.add(id, until)
-	c.due(until)
+	c.noteDeadline(until)
 	return &MemberIDRequiredError{MemberID: id}
 }
 
@@ -107,10 +108,10 @@ func (g *Group) rejoin(s *step, r *Join) error {
 	c := &g.class
 	if _, ok := c.reserved[r.MemberID]; ok && r.InstanceID == "" {
 		delete(c.reserved, r.MemberID)
-		g.add(s, r, r.MemberID)
+		g.addMember(s, r, r.MemberID)
 		return nil
 	}
-	m, err := c.fence(r.MemberID, r.InstanceID)
+	m, err := c.checkMemberIDs(r.MemberID, r.InstanceID)
 	if err != nil {
 		return err
 	}
@@ -122,8 +123,8 @@ func (g *Group) rejoin(s *step, r *Join) error {
 	case c.state == Stable && same && m.id != c.leader:
 		g.repeatJoinAnswer(s, m, false)
 	default:
-		g.park(s, m, r)
-		g.rebalance(s, cause{g.rejoinCause(m, same), m.id, r.Reason})
+		g.parkJoin(s, m, r)
+		g.rebalance(s, rebalanceCause{g.rejoinCause(m, same), m.id, r.Reason})
 	}
 	return nil
 }
@@ -138,12 +139,12 @@ func (g *Group) rejoinCause(m *member, same bool) Cause {
 
 // repeatJoinAnswer responds with the current generation.
 func (g *Group) repeatJoinAnswer(s *step, m *member, withMembers bool) {
-	s.answer(s.ticket, g.joined(m, withMembers))
-	g.class.renew(m, s.now)
+	s.answer(s.ticket, g.joinAnswer(m, withMembers))
+	g.class.renewSession(m, s.now)
 }
 
-// add creates a member and starts a rebalance.
-func (g *Group) add(s *step, r *Join, id string) {
+// addMember creates a member and starts a rebalance.
+func (g *Group) addMember(s *step, r *Join, id string) {
 	c := &g.class
 	m := &member{
 		id: id, instanceID: r.InstanceID, client: client{r.ClientID, r.ClientHost},
@@ -160,14 +161,14 @@ func (g *Group) add(s *step, r *Join, id string) {
 	if c.state == PreparingRebalance {
 		c.round.newcomer = true
 	}
-	g.rebalance(s, cause{CauseJoined, id, r.Reason})
+	g.rebalance(s, rebalanceCause{CauseJoined, id, r.Reason})
 }
 
-// park holds the member's JoinGroup until the join phase ends. An earlier JoinGroup of that member, presumably from a lost
-// connection, gets a retriable error.
-func (g *Group) park(s *step, m *member, r *Join) {
+// parkJoin holds the member's JoinGroup until the join phase ends. An earlier JoinGroup of that
+// member, presumably from a lost connection, gets a retriable error.
+func (g *Group) parkJoin(s *step, m *member, r *Join) {
 	c := &g.class
-	g.adopt(m, r)
+	g.updateFromJoin(m, r)
 	if m.join != 0 {
 		s.refuse(m.join, ErrRebalanceInProgress)
 		c.joining--
@@ -176,12 +177,12 @@ func (g *Group) park(s *step, m *member, r *Join) {
 	c.joining++
 }
 
-// adopt updates the member from its JoinGroup request.
-func (g *Group) adopt(m *member, r *Join) {
-	g.class.count(m.protocols, -1)
+// updateFromJoin updates the member from its JoinGroup request.
+func (g *Group) updateFromJoin(m *member, r *Join) {
+	g.class.countProtocols(m.protocols, -1)
 	m.client = client{r.ClientID, r.ClientHost}
 	m.session, m.rebalance, m.protocols = r.Session, r.rebalanceTimeout(), distinct(r.Protocols)
-	g.class.count(m.protocols, 1)
+	g.class.countProtocols(m.protocols, 1)
 }
 
 // rebalanceTimeout is how long the member may take to rejoin. Version 0 has only the session timeout.
@@ -203,9 +204,10 @@ func distinct(ps []Protocol) []Protocol {
 	return out
 }
 
-// replace handles a static member that returns without its member id. It replaces the old member, whose waiting calls are
-// fenced (KIP-345). A Stable group does not rebalance if the subscription is unchanged.
-func (g *Group) replace(s *step, r *Join, old *member, id string) {
+// replaceStaticMember handles a static member that returns without its member id. It replaces the
+// old member, whose waiting calls are fenced (KIP-345). A Stable group does not rebalance if the
+// subscription is unchanged.
+func (g *Group) replaceStaticMember(s *step, r *Join, old *member, id string) {
 	c := &g.class
 	wasLeader, leaderBefore := c.leader == old.id, c.leader
 	s.refuse(old.join, ErrFencedInstance)
@@ -214,24 +216,24 @@ func (g *Group) replace(s *step, r *Join, old *member, id string) {
 	m := *old
 	m.id, m.join, m.sync, m.fresh, m.syncPending = id, 0, 0, false, false
 	c.insert(&m)
-	g.adopt(&m, r)
+	g.updateFromJoin(&m, r)
 	if wasLeader {
 		c.leader = id
 	}
-	c.renew(&m, s.now)
-	same := c.choose() == c.protocol && c.sameTopics(old, &m)
+	c.renewSession(&m, s.now)
+	same := c.chooseProtocol() == c.protocol && c.sameTopics(old, &m)
 	if c.state != Stable || !same {
-		g.park(s, &m, r)
-		g.rebalance(s, cause{g.staticRejoinCause(same), id, r.Reason})
+		g.parkJoin(s, &m, r)
+		g.rebalance(s, rebalanceCause{g.staticRejoinCause(same), id, r.Reason})
 		return
 	}
-	a := g.joined(&m, wasLeader && r.SkipAssignment)
+	a := g.joinAnswer(&m, wasLeader && r.SkipAssignment)
 	a.SkipAssignment = wasLeader && r.SkipAssignment
 	if !r.SkipAssignment {
 		// A client without SkipAssignment must not see itself as the leader, or it would compute new assignments.
 		a.Leader = leaderBefore
 	}
-	g.write(s, &pendingWrite{held: []Reply{{Ticket: s.ticket, Answer: a}}}, g.record(nil, s.now))
+	g.write(s, &pendingWrite{held: []Reply{{Ticket: s.ticket, Answer: a}}}, g.metadataRecord(nil, s.now))
 }
 
 func (g *Group) staticRejoinCause(same bool) Cause {

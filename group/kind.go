@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// kind runs a group's Membership and changes the group's type.
-type kind struct {
+// membershipRunner runs a group's Membership and changes the group's type.
+type membershipRunner struct {
 	g       *Group
 	typ     Type
 	members Membership  // nil: Classic
@@ -19,11 +19,11 @@ type kind struct {
 // load builds the group's members from its stored records. The newest record decides the group's
 // type, because a release that served only classic groups may have written a classic record over an
 // imported consumer group.
-func (k *kind) load(now Now, st *stored) {
+func (k *membershipRunner) load(now Now, st *storedMembership) {
 	g := k.g
 	g.class = newClassic()
 	k.typ, k.members, k.ahead = Classic, nil, st.records.clone()
-	k.ahead.share(&st.records)
+	k.ahead.shareIfEqual(&st.records)
 	if load := g.conf.Kinds[st.typ]; load != nil && st.records.Len() > 0 {
 		k.typ, k.members = st.typ, load(g.id, now, st.records.records())
 	} else if st.exists {
@@ -33,7 +33,7 @@ func (k *kind) load(now Now, st *stored) {
 
 // decide handles a request for a consumer, share or streams group. It returns false for requests
 // that are left to the classic protocol or concern offsets.
-func (k *kind) decide(s *step, r Request) bool {
+func (k *membershipRunner) decide(s *step, r Request) bool {
 	var body any = r
 	var err error
 	_, mixed := k.members.(Mixed)
@@ -42,7 +42,7 @@ func (k *kind) decide(s *step, r Request) bool {
 		body = r.Body
 		_, err = k.g.As(r.Type)
 		if err != nil && r.Create && k.typ == Classic && k.g.conf.Kinds[r.Type] != nil {
-			if err = k.create(s, r, err); err == nil {
+			if err = k.createMembership(s, r, err); err == nil {
 				return true
 			}
 		}
@@ -52,7 +52,7 @@ func (k *kind) decide(s *step, r Request) bool {
 		}
 		err = k.g.checkJoin(r)
 		if err == nil && k.members.Len() == 0 && k.typ != Share {
-			if err = k.replaceEmpty(s, r); err == nil {
+			if err = k.convertEmptyToClassic(s, r); err == nil {
 				return false
 			}
 		} else if err == nil && !mixed {
@@ -71,25 +71,25 @@ func (k *kind) decide(s *step, r Request) bool {
 	if err != nil {
 		s.refuse(s.ticket, err)
 	} else {
-		k.run(s, func(s *Step) error { return k.members.Decide(s, body) })
+		k.runStep(s, func(s *Step) error { return k.members.Decide(s, body) })
 	}
 	return true
 }
 
-func (k *kind) run(s *step, decide func(*Step) error) {
+func (k *membershipRunner) runStep(s *step, decide func(*Step) error) {
 	st := &Step{Now: s.now, kind: k, ticket: s.ticket}
 	if err := decide(st); err != nil {
 		st.reply(nil, err)
 	}
-	k.finish(s, st)
+	k.finishStep(s, st)
 }
 
-// finish turns what a Membership decided in a Step into the group's Decision. Answers wait for the
-// newest write, because they may depend on it.
-func (k *kind) finish(s *step, st *Step) {
+// finishStep turns what a Membership decided in a Step into the group's Decision. Answers wait for
+// the newest write, because they may depend on it.
+func (k *membershipRunner) finishStep(s *step, st *Step) {
 	g := k.g
 	if m := st.downgrade; m != nil {
-		st.records = append(append(st.records, k.reset()...), &MetadataRecord{Group: g.id, Metadata: m})
+		st.records = append(append(st.records, k.discardMembership()...), &MetadataRecord{Group: g.id, Metadata: m})
 		g.resumeClassic(s.now, m)
 	}
 	s.out.Job = st.job
@@ -112,14 +112,14 @@ func (k *kind) finish(s *step, st *Step) {
 	}
 }
 
-func (k *kind) write(s *step, f *pendingWrite, rs []Record) {
+func (k *membershipRunner) write(s *step, f *pendingWrite, rs []Record) {
 	f.kind = true
 	k.g.write(s, f, rs...)
 	k.last, s.out.Caller = s.out.Write, s.ticket
 }
 
-// reset discards the Membership and returns the tombstones of its records.
-func (k *kind) reset() (tombstones []Record) {
+// discardMembership discards the Membership and returns the tombstones of its records.
+func (k *membershipRunner) discardMembership() (tombstones []Record) {
 	for _, key := range k.ahead.records().keys() {
 		tombstones = append(tombstones, &KindRecord{Group: k.g.id, Key: key})
 	}
@@ -127,9 +127,9 @@ func (k *kind) reset() (tombstones []Record) {
 	return tombstones
 }
 
-// create handles the first request of a new Membership. It returns the error mismatch if a classic
-// group already has the id.
-func (k *kind) create(s *step, r *KindRequest, mismatch error) error {
+// createMembership handles the first request of a new Membership. It returns the error mismatch if
+// a classic group already has the id.
+func (k *membershipRunner) createMembership(s *step, r *KindRequest, mismatch error) error {
 	g := k.g
 	if err := g.checkID(); err != nil {
 		return err
@@ -140,7 +140,7 @@ func (k *kind) create(s *step, r *KindRequest, mismatch error) error {
 		return mismatch
 	}
 	before := *k
-	st := &Step{Now: s.now, kind: k, ticket: s.ticket, records: k.reset()}
+	st := &Step{Now: s.now, kind: k, ticket: s.ticket, records: k.discardMembership()}
 	if g.exists() || len(g.writes.open) > 0 {
 		st.records = append(st.records, &MetadataRecord{Group: g.id})
 	}
@@ -152,7 +152,7 @@ func (k *kind) create(s *step, r *KindRequest, mismatch error) error {
 			protocols[id] = m.protocols
 		}
 		// A member in its first round owns nothing and may not know its id. It joins again as a new one.
-		old := g.record(nil, s.now).Metadata
+		old := g.metadataRecord(nil, s.now).Metadata
 		old.Members = slices.DeleteFunc(old.Members, func(m MemberRecord) bool { return g.class.members[m.ID].fresh })
 		err = mixed.Upgrade(st, old, protocols)
 	}
@@ -168,33 +168,34 @@ func (k *kind) create(s *step, r *KindRequest, mismatch error) error {
 	} else {
 		k.endClassic(s, ErrRebalanceInProgress)
 	}
-	k.finish(s, st)
+	k.finishStep(s, st)
 	return nil
 }
 
 // endClassic fails the parked calls of the classic protocol and forgets its members.
-func (k *kind) endClassic(s *step, err error) {
-	for _, m := range k.g.class.inOrder() {
+func (k *membershipRunner) endClassic(s *step, err error) {
+	for _, m := range k.g.class.sortedMembers() {
 		s.refuse(m.join, err)
 		s.refuse(m.sync, err)
 	}
 	k.g.class = newClassic()
 }
 
-// replaceEmpty makes a group without members a classic one, for a member that is about to join.
-func (k *kind) replaceEmpty(s *step, r *Join) error {
+// convertEmptyToClassic makes a group without members a classic one, for a member that is about to
+// join.
+func (k *membershipRunner) convertEmptyToClassic(s *step, r *Join) error {
 	switch {
 	case r.MemberID != "":
 		return ErrUnknownMember
 	case !k.g.class.admitsProtocols(r.ProtocolType, r.Protocols):
 		return ErrInconsistentProtocol
 	}
-	k.write(s, &pendingWrite{}, append(k.reset(), k.g.record(nil, s.now)))
+	k.write(s, &pendingWrite{}, append(k.discardMembership(), k.g.metadataRecord(nil, s.now)))
 	return nil
 }
 
 // rollBack returns to the state before a refused write. Earlier writes are in the log; later ones are cancelled.
-func (k *kind) rollBack(s *step, refused Write, err error) {
+func (k *membershipRunner) rollBack(s *step, refused Write, err error) {
 	g := k.g
 	k.endClassic(s, err)
 	for _, j := range k.jobs {
@@ -205,7 +206,7 @@ func (k *kind) rollBack(s *step, refused Write, err error) {
 	st.records = st.records.clone()
 	for _, w := range slices.Sorted(maps.Keys(g.writes.open)) {
 		if w > refused {
-			g.abandon(s, w, g.endWrite(w), err)
+			g.failWrite(s, w, g.endWrite(w), err)
 			continue
 		}
 		k.last = w
@@ -218,7 +219,7 @@ func (k *kind) rollBack(s *step, refused Write, err error) {
 
 // mayCommit checks an offset commit. The Membership decides about commits of members. Tools may
 // commit while the group is empty.
-func (k *kind) mayCommit(r *Commit) error {
+func (k *membershipRunner) mayCommit(r *Commit) error {
 	c, ok := k.members.(Committer)
 	switch {
 	case !ok:
@@ -230,7 +231,7 @@ func (k *kind) mayCommit(r *Commit) error {
 	return c.MayCommit(r)
 }
 
-func (k *kind) mayCommitInTxn(r *TxnCommit) error {
+func (k *membershipRunner) mayCommitInTxn(r *TxnCommit) error {
 	if k.typ != Share && r.Generation < 0 && r.MemberID == "" && r.InstanceID == "" {
 		return nil
 	}

@@ -103,9 +103,9 @@ func (rs *keptRecords) set(k Key, value []byte) {
 	}
 }
 
-// share saves memory: if other holds the same few records, as it does when no write is in flight,
-// both use one copy.
-func (rs *keptRecords) share(other *keptRecords) {
+// shareIfEqual saves memory: if other holds the same few records, as it does when no write is in
+// flight, both use one copy.
+func (rs *keptRecords) shareIfEqual(other *keptRecords) {
 	same := func(a, b mapEntry[Key, []byte]) bool { return a.key == b.key && bytes.Equal(a.value, b.value) }
 	if slices.EqualFunc(rs.few, other.few, same) {
 		rs.few = other.few

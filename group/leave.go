@@ -5,11 +5,11 @@ func (g *Group) heartbeat(s *step, r *Heartbeat) error {
 	if err := g.checkID(); err != nil {
 		return err
 	}
-	m, err := g.class.current(r.MemberID, r.InstanceID, r.Generation)
+	m, err := g.class.checkGeneration(r.MemberID, r.InstanceID, r.Generation)
 	if err != nil {
 		return err
 	}
-	g.class.renew(m, s.now)
+	g.class.renewSession(m, s.now)
 	if g.class.state == PreparingRebalance {
 		return ErrRebalanceInProgress
 	}
@@ -24,19 +24,19 @@ func (g *Group) leave(s *step, r *Leave) error {
 		return err
 	}
 	a := &LeaveAnswer{}
-	why, gone := cause{}, false
+	why, gone := rebalanceCause{}, false
 	for _, l := range r.Members {
 		id, err := g.leaveOne(s, l)
 		a.Results = append(a.Results, LeaveResult{l.MemberID, l.InstanceID, err})
 		if id != "" && !gone {
-			why, gone = cause{CauseLeft, id, l.Reason}, true
+			why, gone = rebalanceCause{CauseLeft, id, l.Reason}, true
 		}
 	}
 	s.answer(s.ticket, a)
 	if gone {
 		g.rebalance(s, why)
 	} else {
-		g.maybeComplete(s)
+		g.maybeEndJoinPhase(s)
 	}
 	return nil
 }
@@ -52,7 +52,7 @@ func (g *Group) leaveOne(s *step, l Leaver) (id string, err error) {
 	if memberID == "" && l.InstanceID != "" {
 		memberID = c.instances[l.InstanceID]
 	}
-	m, err := c.fence(memberID, l.InstanceID)
+	m, err := c.checkMemberIDs(memberID, l.InstanceID)
 	if err != nil {
 		return "", err
 	}

@@ -33,12 +33,13 @@ type client struct {
 	id, host string
 }
 
-// parked reports whether the member waits for the coordinator. It cannot send heartbeats then, so its session is suspended.
-func (m *member) parked() bool { return m.join != 0 || m.sync != 0 }
+// awaitsAnswer reports whether the member waits for the coordinator. It cannot send heartbeats
+// then, so its session is suspended.
+func (m *member) awaitsAnswer() bool { return m.join != 0 || m.sync != 0 }
 
 // expired reports whether the session is over.
 func (m *member) expired(mono time.Duration) bool {
-	return mono >= m.deadline && (m.fresh || !m.parked())
+	return mono >= m.deadline && (m.fresh || !m.awaitsAnswer())
 }
 
 // metadata is what the member sent for a protocol.
@@ -71,9 +72,9 @@ type classic struct {
 	instances map[string]string // instance id -> member id
 	supported map[string]int    // protocol -> members that support it
 	joining   int               // members with a parked JoinGroup
-	reserved  reserved
+	reserved  pendingMemberIDs
 	topics    topics // subscribed
-	round     round
+	round     runningRebalance
 	history   []Rebalance
 	wake      time.Duration // lower bound of the next deadline
 }
@@ -82,8 +83,8 @@ func newClassic() classic {
 	return classic{since: -1, topics: topics{known: true}, wake: never}
 }
 
-// due registers a deadline at the time d, so that Tick runs no later than that.
-func (c *classic) due(d time.Duration) { c.wake = min(c.wake, d) }
+// noteDeadline registers a deadline at the time d, so that Tick runs no later than that.
+func (c *classic) noteDeadline(d time.Duration) { c.wake = min(c.wake, d) }
 
 // insert adds a member.
 func (c *classic) insert(m *member) {
@@ -97,8 +98,8 @@ func (c *classic) insert(m *member) {
 	if m.join != 0 {
 		c.joining++
 	}
-	c.count(m.protocols, 1)
-	c.due(m.deadline)
+	c.countProtocols(m.protocols, 1)
+	c.noteDeadline(m.deadline)
 }
 
 // remove deletes a member. The caller must answer its parked calls.
@@ -110,14 +111,14 @@ func (c *classic) remove(m *member) {
 	if m.join != 0 {
 		c.joining--
 	}
-	c.count(m.protocols, -1)
+	c.countProtocols(m.protocols, -1)
 	if c.leader == m.id {
 		c.leader = ""
 	}
 }
 
-// count updates the number of members that support each protocol.
-func (c *classic) count(ps []Protocol, by int) {
+// countProtocols updates the number of members that support each protocol.
+func (c *classic) countProtocols(ps []Protocol, by int) {
 	for _, p := range ps {
 		if c.supported[p.Name] += by; c.supported[p.Name] == 0 {
 			delete(c.supported, p.Name)
@@ -137,9 +138,9 @@ func (c *classic) admitsProtocols(protocolType string, ps []Protocol) bool {
 		slices.ContainsFunc(ps, func(p Protocol) bool { return c.supported[p.Name] == len(c.members) })
 }
 
-// choose is the protocol of the next generation: each member votes for the first of its list that all support. The leader's
-// preference breaks ties.
-func (c *classic) choose() string {
+// chooseProtocol is the protocol of the next generation: each member votes for the first of its
+// list that all support. The leader's preference breaks ties.
+func (c *classic) chooseProtocol() string {
 	votes := map[string]int{}
 	for _, m := range c.members {
 		for _, p := range m.protocols {
@@ -164,8 +165,8 @@ func (c *classic) choose() string {
 	return names[0]
 }
 
-// inOrder lists the members by id, so that decisions are deterministic.
-func (c *classic) inOrder() []*member {
+// sortedMembers lists the members by id, so that decisions are deterministic.
+func (c *classic) sortedMembers() []*member {
 	return slices.SortedFunc(maps.Values(c.members), func(a, b *member) int { return cmp.Compare(a.id, b.id) })
 }
 
@@ -178,8 +179,9 @@ func (c *classic) maxRebalanceTimeout() time.Duration {
 	return d
 }
 
-// fence validates the caller's ids. A fenced instance id takes precedence over an unknown member id.
-func (c *classic) fence(memberID, instanceID string) (*member, error) {
+// checkMemberIDs validates the caller's ids. A fenced instance id takes precedence over an unknown
+// member id.
+func (c *classic) checkMemberIDs(memberID, instanceID string) (*member, error) {
 	if instanceID != "" {
 		id, ok := c.instances[instanceID]
 		if !ok {
@@ -196,9 +198,10 @@ func (c *classic) fence(memberID, instanceID string) (*member, error) {
 	return m, nil
 }
 
-// current validates the caller's ids and generation. A member in its first rebalance has no generation yet.
-func (c *classic) current(memberID, instanceID string, generation int32) (*member, error) {
-	m, err := c.fence(memberID, instanceID)
+// checkGeneration validates the caller's ids and generation. A member in its first rebalance has no
+// generation yet.
+func (c *classic) checkGeneration(memberID, instanceID string, generation int32) (*member, error) {
+	m, err := c.checkMemberIDs(memberID, instanceID)
 	if err != nil {
 		return nil, err
 	}
@@ -208,14 +211,14 @@ func (c *classic) current(memberID, instanceID string, generation int32) (*membe
 	return m, nil
 }
 
-// renew starts the member's session again.
-func (c *classic) renew(m *member, now Now) {
+// renewSession starts the member's session again.
+func (c *classic) renewSession(m *member, now Now) {
 	m.deadline = now.Mono + m.session
-	c.due(m.deadline)
+	c.noteDeadline(m.deadline)
 }
 
-// enter changes the state.
-func (c *classic) enter(s State, now Now) {
+// enterState changes the state.
+func (c *classic) enterState(s State, now Now) {
 	c.state, c.since = s, now.Wall
 }
 
@@ -225,8 +228,8 @@ type topics struct {
 	names map[string]struct{}
 }
 
-// subscribe finds out what the members of the new generation subscribe to.
-func (c *classic) subscribe() {
+// collectSubscriptions finds out what the members of the new generation subscribe to.
+func (c *classic) collectSubscriptions() {
 	c.topics = topics{known: true, names: map[string]struct{}{}}
 	if len(c.members) > 0 && c.protocolType != consumerType {
 		c.topics.known = false
@@ -258,17 +261,17 @@ func (g *Group) Subscribed(topic string) bool {
 	return ok
 }
 
-// reserved holds the ids that were handed out to new members who have not joined with them yet (KIP-394), and when each
-// is dropped.
-type reserved map[string]time.Duration
+// pendingMemberIDs holds the ids that were handed out to new members who have not joined with them
+// yet (KIP-394), and when each is dropped.
+type pendingMemberIDs map[string]time.Duration
 
 // maxReserved bounds the ids reserved for clients that never return. At the limit, the id that expires first is evicted.
 const maxReserved = 10_000
 
 // add reserves an id until a time.
-func (r *reserved) add(id string, until time.Duration) {
+func (r *pendingMemberIDs) add(id string, until time.Duration) {
 	if *r == nil {
-		*r = reserved{}
+		*r = pendingMemberIDs{}
 	}
 	if len(*r) >= maxReserved {
 		first, at := "", never

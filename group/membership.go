@@ -90,7 +90,7 @@ func (g *Group) MayFetch(memberID string, epoch int32) error {
 type Step struct {
 	Now Now
 
-	kind      *kind
+	kind      *membershipRunner
 	ticket    Ticket // zero once answered
 	replies   []Reply
 	records   []Record
@@ -136,7 +136,7 @@ func (s *Step) Offload(work func(), then func(*Step) error) {
 func (s *Step) Downgrade(m *Metadata) { s.downgrade = m }
 
 // Rebalanced adds a finished rebalance to the group's History.
-func (s *Step) Rebalanced(r Rebalance) { s.kind.g.class.record(r) }
+func (s *Step) Rebalanced(r Rebalance) { s.kind.g.class.addToHistory(r) }
 
 // Job is a long computation, such as an assignment.
 type Job struct {
@@ -152,7 +152,7 @@ func (g *Group) Finish(now Now, j *Job) Decision {
 	s, k := &step{now: now, ticket: j.ticket}, &g.kind
 	k.jobs = slices.DeleteFunc(k.jobs, func(other *Job) bool { return other == j })
 	if j.of == k.members {
-		k.run(s, j.then)
+		k.runStep(s, j.then)
 	} else {
 		s.refuse(j.ticket, ErrUnknownMember)
 	}

@@ -51,11 +51,11 @@ func (g *Group) Offsets() []CommittedOffset {
 	for tp, o := range g.commit.all() {
 		out = append(out, CommittedOffset{tp, o.unpack()})
 	}
-	slices.SortFunc(out, func(a, b CommittedOffset) int { return inOrder(a.TopicPartition, b.TopicPartition) })
+	slices.SortFunc(out, func(a, b CommittedOffset) int { return comparePartitions(a.TopicPartition, b.TopicPartition) })
 	return out
 }
 
-func inOrder(a, b TopicPartition) int {
+func comparePartitions(a, b TopicPartition) int {
 	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
@@ -126,14 +126,14 @@ func (g *Group) mayCommit(s *step, r *Commit) error {
 	if r.Generation < 0 && r.MemberID == "" && r.InstanceID == "" {
 		return ErrUnknownMember
 	}
-	m, err := c.current(r.MemberID, r.InstanceID, r.Generation)
+	m, err := c.checkGeneration(r.MemberID, r.InstanceID, r.Generation)
 	if err != nil {
 		return err
 	}
 	if c.state == CompletingRebalance {
 		return ErrRebalanceInProgress
 	}
-	c.renew(m, s.now)
+	c.renewSession(m, s.now)
 	return nil
 }
 
@@ -155,7 +155,7 @@ func (g *Group) deleteOffsets(s *step, r *DeleteOffsets) error {
 	}
 	a := &DeleteOffsetsAnswer{Errs: make([]error, len(r.Partitions))}
 	var tps []TopicPartition
-	inFlight := g.writes.touched()
+	inFlight := g.writes.partitionsInFlight()
 	for i, tp := range r.Partitions {
 		if !r.Gone && g.Subscribed(tp.Topic) {
 			a.Errs[i] = ErrSubscribed
@@ -208,7 +208,7 @@ func (g *Group) delete(s *step) error {
 		return ErrNonEmpty
 	}
 	clear(g.class.reserved)
-	g.writeTombstones(s, &pendingWrite{held: []Reply{{Ticket: s.ticket, Answer: &DeleteAnswer{}}}, offsets: g.partitions()})
+	g.writeTombstones(s, &pendingWrite{held: []Reply{{Ticket: s.ticket, Answer: &DeleteAnswer{}}}, offsets: g.partitionsWithOffsets()})
 	return nil
 }
 
@@ -223,14 +223,14 @@ func (g *Group) writeTombstones(s *step, f *pendingWrite) {
 		g.write(s, f, rs...)
 		return
 	}
-	g.kind.write(s, f, append(rs, g.kind.reset()...))
+	g.kind.write(s, f, append(rs, g.kind.discardMembership()...))
 }
 
-// partitions lists, in order, the partitions with an offset that is stored or in flight.
-func (g *Group) partitions() []TopicPartition {
-	tps := g.writes.touched()
+// partitionsWithOffsets lists, in order, the partitions with an offset that is stored or in flight.
+func (g *Group) partitionsWithOffsets() []TopicPartition {
+	tps := g.writes.partitionsInFlight()
 	for tp := range g.commit.all() {
 		tps[tp] = true
 	}
-	return slices.SortedFunc(maps.Keys(tps), inOrder)
+	return slices.SortedFunc(maps.Keys(tps), comparePartitions)
 }

@@ -10,8 +10,8 @@ import (
 // before it knows its id, and its client may be gone; Kafka has the same five minutes.
 const newMemberTimeout = 5 * time.Minute
 
-// round is a rebalance in progress: first the members join, then they sync.
-type round struct {
+// runningRebalance is a rebalance in progress: first the members join, then they sync.
+type runningRebalance struct {
 	deadline  time.Duration // end of the join or sync phase; late members are removed
 	initial   bool          // started in an Empty group: it waits out the initial delay
 	newcomer  bool          // a member joined during the current delay
@@ -20,11 +20,11 @@ type round struct {
 	started   Now
 	removed   int    // members that were removed for being late
 	late      string // id of the first removed member
-	cause     cause
+	cause     rebalanceCause
 }
 
-// cause is why a round began.
-type cause struct {
+// rebalanceCause is why a round began.
+type rebalanceCause struct {
 	kind   Cause
 	member string
 	reason string // as the client put it (KIP-800)
@@ -68,52 +68,53 @@ func (g *Group) History() []Rebalance {
 }
 
 // rebalance starts a rebalance, or continues the running one.
-func (g *Group) rebalance(s *step, why cause) {
+func (g *Group) rebalance(s *step, why rebalanceCause) {
 	if g.class.state == PreparingRebalance {
-		g.maybeComplete(s)
+		g.maybeEndJoinPhase(s)
 		return
 	}
 	c := &g.class
-	g.dropSyncs(s, ErrRebalanceInProgress)
+	g.failParkedSyncs(s, ErrRebalanceInProgress)
 	initial := c.state == Empty
-	c.round = round{started: s.now, cause: why, initial: initial}
+	c.round = runningRebalance{started: s.now, cause: why, initial: initial}
 	wait := c.maxRebalanceTimeout()
 	if initial {
 		wait = g.conf.InitialDelay
 		c.round.remaining = max(c.maxRebalanceTimeout()-wait, 0)
 	}
 	c.round.deadline = s.now.Mono + wait
-	c.due(c.round.deadline)
-	c.enter(PreparingRebalance, s.now)
+	c.noteDeadline(c.round.deadline)
+	c.enterState(PreparingRebalance, s.now)
 	for _, m := range c.members {
 		m.syncPending = false
 	}
 	if initial && wait <= 0 {
-		g.complete(s)
+		g.endJoinPhase(s)
 		return
 	}
-	g.maybeComplete(s)
+	g.maybeEndJoinPhase(s)
 }
 
-// dropSyncs answers every parked SyncGroup with an error.
-func (g *Group) dropSyncs(s *step, err error) {
+// failParkedSyncs answers every parked SyncGroup with an error.
+func (g *Group) failParkedSyncs(s *step, err error) {
 	if g.class.state != CompletingRebalance {
 		return
 	}
-	for _, m := range g.class.inOrder() {
+	for _, m := range g.class.sortedMembers() {
 		if m.sync != 0 {
 			s.refuse(m.sync, err)
 			m.sync = 0
-			g.class.renew(m, s.now)
+			g.class.renewSession(m, s.now)
 		}
 	}
 }
 
-// maybeComplete ends the join phase once all members have joined and no reserved id is outstanding.
-func (g *Group) maybeComplete(s *step) {
+// maybeEndJoinPhase ends the join phase once all members have joined and no reserved id is
+// outstanding.
+func (g *Group) maybeEndJoinPhase(s *step) {
 	c := &g.class
 	if c.state == PreparingRebalance && !c.round.initial && c.joining == len(c.members) && len(c.reserved) == 0 {
-		g.complete(s)
+		g.endJoinPhase(s)
 	}
 }
 
@@ -126,17 +127,18 @@ func (g *Group) joinTimedOut(s *step) {
 		r.newcomer = false
 		r.remaining -= wait
 		r.deadline = s.now.Mono + wait
-		g.class.due(r.deadline)
+		g.class.noteDeadline(r.deadline)
 		return
 	}
-	g.complete(s)
+	g.endJoinPhase(s)
 }
 
-// complete ends the join phase. It removes dynamic members that have not joined, and sends the generation and leader to
-// those that have. Absent static members stay until their session expires; Kafka removes them when they fail to sync.
-func (g *Group) complete(s *step) {
+// endJoinPhase ends the join phase. It removes dynamic members that have not joined, and sends the
+// generation and leader to those that have. Absent static members stay until their session expires;
+// Kafka removes them when they fail to sync.
+func (g *Group) endJoinPhase(s *step) {
 	c := &g.class
-	for _, m := range c.inOrder() {
+	for _, m := range c.sortedMembers() {
 		if m.join == 0 && m.instanceID == "" {
 			c.remove(m)
 			c.round.removed, c.round.late = c.round.removed+1, cmp.Or(c.round.late, m.id)
@@ -145,32 +147,32 @@ func (g *Group) complete(s *step) {
 	if len(c.members) > 0 && c.joining == 0 {
 		// Only absent static members remain. Wait until they return or their sessions expire.
 		c.round.deadline = s.now.Mono + c.maxRebalanceTimeout()
-		c.due(c.round.deadline)
+		c.noteDeadline(c.round.deadline)
 		return
 	}
 	c.generation++
-	g.remember(s.now)
+	g.recordRebalance(s.now)
 	if len(c.members) == 0 {
 		c.protocol, c.leader = "", ""
-		c.enter(Empty, s.now)
-		c.subscribe()
-		g.write(s, &pendingWrite{}, g.record(nil, s.now))
+		c.enterState(Empty, s.now)
+		c.collectSubscriptions()
+		g.write(s, &pendingWrite{}, g.metadataRecord(nil, s.now))
 		return
 	}
-	g.elect()
-	c.protocol = c.choose()
-	c.subscribe()
-	c.enter(CompletingRebalance, s.now)
+	g.electLeader()
+	c.protocol = c.chooseProtocol()
+	c.collectSubscriptions()
+	c.enterState(CompletingRebalance, s.now)
 	g.answerJoins(s)
 }
 
-// elect keeps the leader if it has joined, otherwise the first member that has is the leader.
-func (g *Group) elect() {
+// electLeader keeps the leader if it has joined, otherwise the first member that has is the leader.
+func (g *Group) electLeader() {
 	c := &g.class
 	if m := c.members[c.leader]; m != nil && m.join != 0 {
 		return
 	}
-	for _, m := range c.inOrder() {
+	for _, m := range c.sortedMembers() {
 		if m.join != 0 {
 			c.leader = m.id
 			return
@@ -182,44 +184,44 @@ func (g *Group) elect() {
 func (g *Group) answerJoins(s *step) {
 	c := &g.class
 	c.round.deadline = s.now.Mono + c.maxRebalanceTimeout()
-	c.due(c.round.deadline)
-	for _, m := range c.inOrder() {
+	c.noteDeadline(c.round.deadline)
+	for _, m := range c.sortedMembers() {
 		if m.join == 0 {
 			continue
 		}
-		s.answer(m.join, g.joined(m, m.id == c.leader))
+		s.answer(m.join, g.joinAnswer(m, m.id == c.leader))
 		m.join = 0
 		m.fresh, m.syncPending = false, true
-		c.renew(m, s.now)
+		c.renewSession(m, s.now)
 	}
 	c.joining = 0
 }
 
-// joined builds a member's JoinGroup answer for the current generation.
-func (g *Group) joined(m *member, withMembers bool) *JoinAnswer {
+// joinAnswer builds a member's JoinGroup answer for the current generation.
+func (g *Group) joinAnswer(m *member, withMembers bool) *JoinAnswer {
 	c := &g.class
 	a := &JoinAnswer{
 		MemberID: m.id, Generation: c.generation, ProtocolType: c.protocolType, Protocol: c.protocol, Leader: c.leader,
 	}
 	if withMembers {
-		for _, m := range c.inOrder() {
+		for _, m := range c.sortedMembers() {
 			a.Members = append(a.Members, JoinMember{m.id, m.instanceID, m.metadata(c.protocol)})
 		}
 	}
 	return a
 }
 
-// remember adds the round to the history.
-func (g *Group) remember(now Now) {
+// recordRebalance adds the round to the history.
+func (g *Group) recordRebalance(now Now) {
 	c := &g.class
-	c.record(Rebalance{
+	c.addToHistory(Rebalance{
 		Generation: c.generation, Cause: c.round.cause.kind, Member: c.round.cause.member, Reason: truncateReason(c.round.cause.reason),
 		Started: c.round.started.Wall, Took: now.Mono - c.round.started.Mono, Members: len(c.members), Removed: c.round.removed,
 		Late: c.round.late,
 	})
 }
 
-func (c *classic) record(r Rebalance) {
+func (c *classic) addToHistory(r Rebalance) {
 	if len(c.history) == maxHistory {
 		c.history = append(c.history[:0:0], c.history[1:]...)
 	}

@@ -492,7 +492,7 @@ func (s *sim) check() {
 		s.failf("offsets are %v, applied were %v", got, s.state)
 	}
 	held := 0
-	for _, t := range s.g.waiting() {
+	for _, t := range s.g.unansweredTickets() {
 		held++
 		if s.calls[t] == nil {
 			s.failf("ticket %d waits and is answered", t)

@@ -6,7 +6,7 @@ func (g *Group) sync(s *step, r *Sync) error {
 		return err
 	}
 	c := &g.class
-	m, err := c.current(r.MemberID, r.InstanceID, r.Generation)
+	m, err := c.checkGeneration(r.MemberID, r.InstanceID, r.Generation)
 	if err != nil {
 		return err
 	}
@@ -20,35 +20,35 @@ func (g *Group) sync(s *step, r *Sync) error {
 		s.refuse(m.sync, ErrRebalanceInProgress) // an earlier SyncGroup, from a lost connection
 		m.sync, m.syncPending = s.ticket, false
 		if m.id == c.leader && c.round.assign == 0 {
-			g.assign(s, r.Assignments)
+			g.writeAssignments(s, r.Assignments)
 		}
 	default:
 		m.syncPending = false
-		c.renew(m, s.now)
-		s.answer(s.ticket, g.synced(m))
+		c.renewSession(m, s.now)
+		s.answer(s.ticket, g.syncAnswer(m))
 	}
 	return nil
 }
 
-// synced builds a member's SyncGroup answer.
-func (g *Group) synced(m *member) *SyncAnswer {
+// syncAnswer builds a member's SyncGroup answer.
+func (g *Group) syncAnswer(m *member) *SyncAnswer {
 	return &SyncAnswer{ProtocolType: g.class.protocolType, Protocol: g.class.protocol, Assignment: m.assignment}
 }
 
-// assign writes the generation with the leader's assignments. Assignments for unknown members are dropped, and a member
-// without one gets an empty one.
-func (g *Group) assign(s *step, as []Assignment) {
+// writeAssignments writes the generation with the leader's assignments. Assignments for unknown
+// members are dropped, and a member without one gets an empty one.
+func (g *Group) writeAssignments(s *step, as []Assignment) {
 	data := make(map[string][]byte, len(as))
 	for _, a := range as {
 		data[a.MemberID] = a.Data
 	}
 	f := &pendingWrite{assign: true}
-	g.write(s, f, g.record(data, s.now))
+	g.write(s, f, g.metadataRecord(data, s.now))
 	g.class.round.assign = s.out.Write
 }
 
-// assigned makes the group Stable: the assignments are committed.
-func (g *Group) assigned(s *step) {
+// becomeStable makes the group Stable: the assignments are committed.
+func (g *Group) becomeStable(s *step) {
 	c := &g.class
 	for i := range g.stored.meta.Members {
 		r := &g.stored.meta.Members[i]
@@ -56,25 +56,26 @@ func (g *Group) assigned(s *step) {
 			m.assignment = r.Assignment
 		}
 	}
-	c.enter(Stable, s.now)
+	c.enterState(Stable, s.now)
 	c.round.assign = 0
-	for _, m := range c.inOrder() {
+	for _, m := range c.sortedMembers() {
 		if m.sync == 0 {
 			continue
 		}
-		s.answer(m.sync, g.synced(m))
+		s.answer(m.sync, g.syncAnswer(m))
 		m.sync = 0
-		c.renew(m, s.now)
+		c.renewSession(m, s.now)
 	}
 }
 
-// record builds the group's stored form. If data is not nil, it replaces the members' assignments.
-func (g *Group) record(data map[string][]byte, now Now) *MetadataRecord {
+// metadataRecord builds the group's stored form. If data is not nil, it replaces the members'
+// assignments.
+func (g *Group) metadataRecord(data map[string][]byte, now Now) *MetadataRecord {
 	c := &g.class
 	meta := &Metadata{
 		ProtocolType: c.protocolType, Generation: c.generation, Protocol: c.protocol, Leader: c.leader, StateTime: now.Wall,
 	}
-	for _, m := range c.inOrder() {
+	for _, m := range c.sortedMembers() {
 		assignment := m.assignment
 		if data != nil {
 			assignment = data[m.id]

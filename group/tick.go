@@ -18,27 +18,27 @@ func (g *Group) NextDeadline() (time.Duration, bool) {
 func (g *Group) Tick(now Now) Decision {
 	s := &step{now: now}
 	if m := g.kind.members; m != nil {
-		g.kind.run(s, func(s *Step) error { m.Tick(s); return nil })
+		g.kind.runStep(s, func(s *Step) error { m.Tick(s); return nil })
 		return s.out
 	}
 	if now.Mono < g.class.wake {
 		return s.out
 	}
-	g.dropReserved(now)
-	g.endSessions(s)
-	g.endSyncs(s)
+	g.expirePendingIDs(now)
+	g.expireSessions(s)
+	g.removeUnsyncedMembers(s)
 	c := &g.class
 	if c.state == PreparingRebalance && now.Mono >= c.round.deadline {
 		g.joinTimedOut(s)
 	} else {
-		g.maybeComplete(s)
+		g.maybeEndJoinPhase(s)
 	}
 	g.updateDeadline()
 	return s.out
 }
 
-// dropReserved removes the reserved ids that have expired.
-func (g *Group) dropReserved(now Now) {
+// expirePendingIDs removes the reserved ids that have expired.
+func (g *Group) expirePendingIDs(now Now) {
 	for id, until := range g.class.reserved {
 		if now.Mono >= until {
 			delete(g.class.reserved, id)
@@ -46,13 +46,13 @@ func (g *Group) dropReserved(now Now) {
 	}
 }
 
-// endSessions removes the members whose session has expired.
-func (g *Group) endSessions(s *step) {
+// expireSessions removes the members whose session has expired.
+func (g *Group) expireSessions(s *step) {
 	g.removeAndRebalance(s, CauseSession, func(m *member) bool { return m.expired(s.now.Mono) })
 }
 
-// endSyncs removes the members that joined and did not ask for their assignments.
-func (g *Group) endSyncs(s *step) {
+// removeUnsyncedMembers removes the members that joined and did not ask for their assignments.
+func (g *Group) removeUnsyncedMembers(s *step) {
 	c := &g.class
 	if s.now.Mono < c.round.deadline || c.state != CompletingRebalance && c.state != Stable {
 		return
@@ -63,14 +63,14 @@ func (g *Group) endSyncs(s *step) {
 // removeAndRebalance removes the selected members and starts a rebalance.
 func (g *Group) removeAndRebalance(s *step, kind Cause, out func(*member) bool) {
 	var gone []string
-	for _, m := range g.class.inOrder() {
+	for _, m := range g.class.sortedMembers() {
 		if out(m) {
 			g.removeMember(s, m)
 			gone = append(gone, m.id)
 		}
 	}
 	if len(gone) > 0 {
-		g.rebalance(s, cause{kind: kind, member: gone[0]})
+		g.rebalance(s, rebalanceCause{kind: kind, member: gone[0]})
 	}
 }
 
@@ -80,21 +80,21 @@ func (g *Group) updateDeadline() {
 	c.wake = never
 	owing := false
 	for _, m := range c.members {
-		if m.fresh || !m.parked() {
-			c.due(m.deadline)
+		if m.fresh || !m.awaitsAnswer() {
+			c.noteDeadline(m.deadline)
 		}
 		owing = owing || m.syncPending
 	}
 	for _, until := range c.reserved {
-		c.due(until)
+		c.noteDeadline(until)
 	}
 	if c.state == PreparingRebalance || owing {
-		c.due(c.round.deadline)
+		c.noteDeadline(c.round.deadline)
 	}
 }
 
-// waiting lists every ticket that is not answered.
-func (g *Group) waiting() []Ticket {
+// unansweredTickets lists every ticket that is not answered.
+func (g *Group) unansweredTickets() []Ticket {
 	var ts []Ticket
 	for _, m := range g.class.members {
 		ts = append(ts, m.join, m.sync)

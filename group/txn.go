@@ -28,8 +28,8 @@ type Producer struct {
 	Epoch int16
 }
 
-// pending holds the offsets of open transactions.
-type pending struct {
+// pendingTxnOffsets holds the offsets of open transactions.
+type pendingTxnOffsets struct {
 	byProducer map[int64][]pendingRecord
 	unstable   map[TopicPartition]int    // number of pending or in-flight records
 	seq        uint64                    // numbers offset records in the order of the log
@@ -41,8 +41,8 @@ type pendingRecord struct {
 	seq uint64
 }
 
-// begin allocates the maps on first use. Most groups never need them.
-func (p *pending) begin() {
+// initMaps allocates the maps on first use. Most groups never need them.
+func (p *pendingTxnOffsets) initMaps() {
 	if p.unstable == nil {
 		p.byProducer = map[int64][]pendingRecord{}
 		p.unstable, p.inForce = map[TopicPartition]int{}, map[TopicPartition]uint64{}
@@ -50,16 +50,16 @@ func (p *pending) begin() {
 }
 
 // supersede records a non-transactional commit, which overrides the earlier pending commits of its partition.
-func (p *pending) supersede(tp TopicPartition) {
+func (p *pendingTxnOffsets) supersede(tp TopicPartition) {
 	if p.unstable[tp] > 0 {
 		p.seq++
 		p.inForce[tp] = p.seq
 	}
 }
 
-// hold adds n, which is 1 or -1, to the count of unstable offsets.
-func (p *pending) hold(tps []TopicPartition, n int) {
-	p.begin()
+// countUnstable adds n, which is 1 or -1, to the count of unstable offsets.
+func (p *pendingTxnOffsets) countUnstable(tps []TopicPartition, n int) {
+	p.initMaps()
 	for _, tp := range tps {
 		if p.unstable[tp] += n; p.unstable[tp] <= 0 {
 			delete(p.unstable, tp)
@@ -82,7 +82,7 @@ func (g *Group) txnCommit(s *step, r *TxnCommit) error {
 		return nil
 	}
 	f.txn = true
-	g.pend.hold(f.offsets, 1)
+	g.pend.countUnstable(f.offsets, 1)
 	g.write(s, f, rs...)
 	s.out.Producer = &r.Producer
 	return nil
@@ -100,21 +100,21 @@ func (g *Group) mayCommitInTxn(s *step, r *TxnCommit) error {
 	if !g.exists() && len(g.pend.byProducer) == 0 {
 		return ErrGenerationOfNoGroup
 	}
-	m, err := g.class.current(r.MemberID, r.InstanceID, r.Generation)
+	m, err := g.class.checkGeneration(r.MemberID, r.InstanceID, r.Generation)
 	if err != nil {
 		return err
 	}
-	g.class.renew(m, s.now)
+	g.class.renewSession(m, s.now)
 	return nil
 }
 
 // ApplyTxn applies a replicated record of an open transaction. The offset stays pending until EndTxn.
 func (g *Group) ApplyTxn(producer int64, r Record) {
 	if o, ok := r.(*OffsetRecord); ok {
-		g.pend.begin()
+		g.pend.initMaps()
 		g.pend.seq++
 		g.pend.byProducer[producer] = append(g.pend.byProducer[producer], pendingRecord{o, g.pend.seq})
-		g.pend.hold([]TopicPartition{{o.Topic, o.Partition}}, 1)
+		g.pend.countUnstable([]TopicPartition{{o.Topic, o.Partition}}, 1)
 	}
 }
 
@@ -126,7 +126,7 @@ func (g *Group) EndTxn(producer int64, commit bool) {
 			g.commit.set(tp, r.Offset)
 			g.pend.inForce[tp] = r.seq
 		}
-		g.pend.hold([]TopicPartition{tp}, -1)
+		g.pend.countUnstable([]TopicPartition{tp}, -1)
 	}
 	delete(g.pend.byProducer, producer)
 }

@@ -1,14 +1,14 @@
 package group
 
-// writes tracks the writes that are decided but not yet committed.
-type writes struct {
+// writesInFlight tracks the writes that are decided but not yet committed.
+type writesInFlight struct {
 	last     Write
 	open     map[Write]*pendingWrite // nil while no write is in flight
 	deleting Write                   // the write with the group's tombstone, if any
 }
 
-// touched returns the partitions with an offset in flight.
-func (w *writes) touched() map[TopicPartition]bool {
+// partitionsInFlight returns the partitions with an offset in flight.
+func (w *writesInFlight) partitionsInFlight() map[TopicPartition]bool {
 	tps := map[TopicPartition]bool{}
 	for _, f := range w.open {
 		for _, tp := range f.offsets {
@@ -55,13 +55,13 @@ func (g *Group) Writing(w Write) bool { return g.writes.open[w] != nil }
 func (g *Group) endWrite(id Write) *pendingWrite {
 	f := g.writes.end(id)
 	if f != nil && f.txn {
-		g.pend.hold(f.offsets, -1)
+		g.pend.countUnstable(f.offsets, -1)
 	}
 	return f
 }
 
 // end removes a write from those in flight, and returns it.
-func (w *writes) end(id Write) *pendingWrite {
+func (w *writesInFlight) end(id Write) *pendingWrite {
 	f := w.open[id]
 	if f == nil {
 		return nil
@@ -80,10 +80,10 @@ func (w *writes) end(id Write) *pendingWrite {
 func (g *Group) writeCommitted(s *step, id Write, f *pendingWrite) {
 	c := &g.class
 	if f.kind {
-		g.kind.ahead.share(&g.stored.records)
+		g.kind.ahead.shareIfEqual(&g.stored.records)
 	}
 	if f.assign && c.round.assign == id {
-		g.assigned(s)
+		g.becomeStable(s)
 	}
 	if f.delete && c.state == Empty && !g.stored.exists {
 		// The next request finds a new group.
@@ -91,8 +91,9 @@ func (g *Group) writeCommitted(s *step, id Write, f *pendingWrite) {
 	}
 }
 
-// abandon fails the calls that wait for a write. If the write held assignments, the group rebalances again.
-func (g *Group) abandon(s *step, id Write, f *pendingWrite, err error) {
+// failWrite fails the calls that wait for a write. If the write held assignments, the group
+// rebalances again.
+func (g *Group) failWrite(s *step, id Write, f *pendingWrite, err error) {
 	for _, r := range f.held {
 		s.refuse(r.Ticket, err)
 	}
@@ -101,7 +102,7 @@ func (g *Group) abandon(s *step, id Write, f *pendingWrite, err error) {
 		g.kind.dropped++
 	}
 	if f.assign && g.class.round.assign == id {
-		g.dropSyncs(s, err)
-		g.rebalance(s, cause{kind: CauseUnwritten, member: g.class.leader})
+		g.failParkedSyncs(s, err)
+		g.rebalance(s, rebalanceCause{kind: CauseUnwritten, member: g.class.leader})
 	}
 }

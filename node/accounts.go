@@ -11,7 +11,7 @@ import (
 
 // openAccounts creates the first users before clients are served.
 func (n *Node) openAccounts(ctx context.Context, parts *stages) error {
-	n.enter("creating the first users")
+	n.enterPhase("creating the first users")
 	c := n.o.Config
 	if c.Authorization.AllowIfNoACL && slices.ContainsFunc(c.FirstUsers, func(u config.FirstUser) bool { return u.Admin }) {
 		n.log.Warn("the ACLs of karst.admin.user cover every resource, so allow.everyone.if.no.acl.found lets nobody else in: " +

@@ -36,7 +36,7 @@ func (n *Node) openCluster(ctx context.Context, parts *stages) error {
 	case some:
 		return n.openMember(ctx, parts)
 	}
-	return n.identify()
+	return n.resolveNodeID()
 }
 
 // refuseLostMetadata stops a member whose metadata log is gone. Under its old identity it could vote twice in one term.
@@ -54,9 +54,9 @@ func (n *Node) refuseLostMetadata() error {
 		"or move cluster.json away and start with --id %[2]d and --join to get the log from the other brokers", dir, r.Node, r.ClusterID)
 }
 
-// wasAlone reports whether the data belongs to a standalone broker: it has a metadata log but no record of forming a
-// cluster.
-func (n *Node) wasAlone(r forming.Record) (bool, error) {
+// wasStandalone reports whether the data belongs to a standalone broker: it has a metadata log but
+// no record of forming a cluster.
+func (n *Node) wasStandalone(r forming.Record) (bool, error) {
 	if n.o.Memory || !r.ClusterID.IsZero() || r.Promise != nil {
 		return false, nil
 	}
@@ -69,12 +69,12 @@ func (n *Node) openMember(ctx context.Context, parts *stages) error {
 	if err := n.refuseLostMetadata(); err != nil {
 		return err
 	}
-	n.enter("looking for the cluster")
+	n.enterPhase("looking for the cluster")
 	if err := n.openConsole(ctx, parts); err != nil { // /readyz reports what the start waits for
 		return err
 	}
 	m, err := member.Open(ctx, member.Options{
-		Config: n.o.Config, FS: n.o.FS, Incarnation: n.incarnation, Logger: n.log, Registry: n.registry, Certs: n.certs, Waiting: n.enter,
+		Config: n.o.Config, FS: n.o.FS, Incarnation: n.incarnation, Logger: n.log, Registry: n.registry, Certs: n.certs, Waiting: n.enterPhase,
 		Start: func(name string, run func(context.Context) error) { parts.start(name, run, nil) }, Lobby: n.lobby,
 		Failures: n.failures,
 	})
@@ -82,8 +82,8 @@ func (n *Node) openMember(ctx context.Context, parts *stages) error {
 		return err
 	}
 	n.member, n.peers = m, peerapi.Client{Link: m.Link()}
-	if alone, err := n.wasAlone(m.Record()); alone || err != nil {
-		return errors.Join(err, n.identify())
+	if alone, err := n.wasStandalone(m.Record()); alone || err != nil {
+		return errors.Join(err, n.resolveNodeID())
 	}
 	if n.clusterID, n.id, err = m.Find(ctx); err != nil {
 		return err
@@ -100,8 +100,9 @@ func (n *Node) openMember(ctx context.Context, parts *stages) error {
 // IsRemoval reports whether a node has stopped because it was removed from its cluster.
 func IsRemoval(err error) bool { return errors.As(err, new(*quorum.RemovedError)) }
 
-// catchUp waits until this broker is a server of the metadata log and has applied all that was committed before.
-func (n *Node) catchUp(ctx context.Context) error {
+// awaitMetadataLog waits until this broker is a server of the metadata log and has applied all that
+// was committed before.
+func (n *Node) awaitMetadataLog(ctx context.Context) error {
 	if err := n.member.JoinQuorum(ctx, n.quorum); err != nil {
 		return err
 	}
@@ -109,7 +110,7 @@ func (n *Node) catchUp(ctx context.Context) error {
 	if err := n.member.Await(ctx, reason, n.member.Barrier); err != nil {
 		return fmt.Errorf("metadata log: %w", err)
 	}
-	if err := n.form(ctx); err != nil {
+	if err := n.formCluster(ctx); err != nil {
 		return err
 	}
 	return n.member.Settle(n.clusterID, n.id)

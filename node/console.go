@@ -49,8 +49,8 @@ func (s *stages) serveHTTP(name string, server *http.Server, l net.Listener) {
 	}, nil)
 }
 
-// notReady lists the reasons why the node is not ready, for /readyz.
-func (n *Node) notReady() []string {
+// notReadyReasons lists the reasons why the node is not ready, for /readyz.
+func (n *Node) notReadyReasons() []string {
 	if p := n.phase.Load(); p != nil {
 		return []string{*p}
 	}
@@ -70,8 +70,9 @@ func (n *Node) notReady() []string {
 	return reasons
 }
 
-// splits lists the other clusters at this broker's join addresses. Call it only on a ready node.
-func (n *Node) splits() []string {
+// otherClusterWarnings lists the other clusters at this broker's join addresses. Call it only on a
+// ready node.
+func (n *Node) otherClusterWarnings() []string {
 	if n.member == nil {
 		return nil
 	}

@@ -58,8 +58,8 @@ func (n *Node) portHandler() http.Handler {
 func (n *Node) monitoringHandler(logins *httpLogins) http.Handler {
 	c := n.o.Config
 	o := console.Options{
-		Metrics: n.metricsHandler(), NotReady: n.notReady, Loopback: n.loopbackHTTP(), PublicMetrics: c.PublicMetrics,
-		Hosts: c.HTTPHosts, Critical: n.splits,
+		Metrics: n.metricsHandler(), NotReady: n.notReadyReasons, Loopback: n.loopbackHTTP(), PublicMetrics: c.PublicMetrics,
+		Hosts: c.HTTPHosts, Critical: n.otherClusterWarnings,
 	}
 	if n.httpNeedsLogin() {
 		o.Authorize = logins.authorize

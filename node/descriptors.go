@@ -21,5 +21,5 @@ func connectionLimit(configured int, descriptors uint64) int {
 // connectionLimit's reserve free.
 func maxUnauthenticated(descriptors uint64) int { return int(min(max(descriptors/24, 8), 1<<20)) }
 
-// descriptors is the limit on open files; the runtime has raised it as far as it may.
-func descriptors() uint64 { return vfs.DescriptorLimit() }
+// openFileLimit is the limit on open files; the runtime has raised it as far as it may.
+func openFileLimit() uint64 { return vfs.DescriptorLimit() }

@@ -53,7 +53,7 @@ func (n *Node) applySettings(im *metadata.Image) {
 	n.server.SetConnectionLimits(connectionLimits(b.Network))
 	n.quotas.SetConnectionRates(b.Quotas.ConnectionRates)
 	n.quotas.SetReplayRate(replayRate(b.Storage))
-	n.dirs.SetCleaner(cleaner(b.Storage.Cleaner))
+	n.dirs.SetCleaner(cleanerOptions(b.Storage.Cleaner))
 	n.quorum.SetStallLimit(b.Storage.MetadataStall)
 	n.dirs.SetMoveRate(b.Storage.MoveBytesPerSecond)
 	n.dirs.SetLimits(dirsLimits(b.Storage))
@@ -84,7 +84,7 @@ func (n *Node) effectiveSettings(im *metadata.Image) (*config.Broker, error) {
 
 func connectionLimits(c config.Network) protocol.ConnectionLimits {
 	return protocol.ConnectionLimits{
-		Max: connectionLimit(int(c.MaxConnections), descriptors()), MaxPerIP: int(c.MaxConnectionsPerIP), PerIP: perIP(c.PerIPOverrides),
+		Max: connectionLimit(int(c.MaxConnections), openFileLimit()), MaxPerIP: int(c.MaxConnectionsPerIP), PerIP: resolveIPLimits(c.PerIPOverrides),
 		PerListener: c.PerListener,
 	}
 }

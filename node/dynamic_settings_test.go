@@ -83,7 +83,7 @@ func TestDirectoriesWorkAsConfigured(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := cleaner(b.Storage.Cleaner)
+	c := cleanerOptions(b.Storage.Cleaner)
 	if c.Threads != 3 || c.DedupeBytes != 1_000_000 || c.LoadFactor != 0.6 || c.BytesPerSecond != 5000 || c.Backoff != 700*time.Millisecond {
 		t.Errorf("%+v", c)
 	}

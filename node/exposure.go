@@ -15,9 +15,10 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// exposure gathers the facts behind doctor's security findings. DescribeConfigs would not do: it
-// lacks what the broker derives, such as an open cluster port, and cannot see the modes of files.
-func (n *Node) exposure() *private.Security {
+// securityFacts gathers the facts behind doctor's security findings. DescribeConfigs would not do:
+// it lacks what the broker derives, such as an open cluster port, and cannot see the modes of
+// files.
+func (n *Node) securityFacts() *private.Security {
 	c, im := n.o.Config, n.quorum.Image()
 	current, err := n.loginSettings(im)
 	if err != nil { // then the changes at run time were not applied

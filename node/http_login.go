@@ -39,8 +39,8 @@ type httpLogins struct {
 	audited map[audit.Event]time.Time
 }
 
-// attempt is an HTTP login whose credentials have been checked.
-type attempt struct {
+// loginAttempt is an HTTP login whose credentials have been checked.
+type loginAttempt struct {
 	sasl.Holder // only the principal is set, unless the login used a token
 
 	mechanism string
@@ -51,20 +51,20 @@ type attempt struct {
 // Request is part of console.Logins. A header takes precedence over a certificate.
 func (h *httpLogins) Request(r *http.Request) (console.Login, error) {
 	if user, password, ok := r.BasicAuth(); ok {
-		return h.password(r, user, password, false)
+		return h.loginByPassword(r, user, password, false)
 	}
 	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
-		return h.token(r, strings.TrimSpace(token))
+		return h.loginByToken(r, strings.TrimSpace(token))
 	}
 	if h.ownPort && r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
-		return h.certificate(r)
+		return h.loginByCertificate(r)
 	}
 	return console.Login{}, console.ErrNoCredentials
 }
 
 // Password is part of console.Logins.
 func (h *httpLogins) Password(r *http.Request, user, password string) (console.Login, error) {
-	return h.password(r, strings.Clone(user), strings.Clone(password), true) // a session must not hold the form
+	return h.loginByPassword(r, strings.Clone(user), strings.Clone(password), true) // a session must not hold the form
 }
 
 // StartSignOn is part of console.Logins.
@@ -75,25 +75,25 @@ func (h *httpLogins) StartSignOn(r *http.Request, a sso.Attempt) (string, error)
 // FinishSignOn is part of console.Logins.
 func (h *httpLogins) FinishSignOn(r *http.Request, a sso.Attempt, code string) (console.Login, error) {
 	who, err := h.n.logins.FinishSignOn(r.Context(), a, code)
-	return h.decide(r, attempt{Holder: who, mechanism: "OIDC", session: true}, err)
+	return h.finishLogin(r, loginAttempt{Holder: who, mechanism: "OIDC", session: true}, err)
 }
 
-// password logs a user in by password. It keeps the password and checks it at every request, so
-// that a changed password or a deleted user ends the session.
-func (h *httpLogins) password(r *http.Request, user, password string, session bool) (console.Login, error) {
-	a := attempt{Holder: sasl.Holder{Principal: "User:" + user}, mechanism: "PLAIN", session: session}
+// loginByPassword logs a user in by password. It keeps the password and checks it at every request,
+// so that a changed password or a deleted user ends the session.
+func (h *httpLogins) loginByPassword(r *http.Request, user, password string, session bool) (console.Login, error) {
+	a := loginAttempt{Holder: sasl.Holder{Principal: "User:" + user}, mechanism: "PLAIN", session: session}
 	a.valid = func(r *http.Request) error {
 		if !h.n.logins.CheckPassword(r.Context(), user, password) {
 			return errPassword
 		}
 		return nil
 	}
-	return h.decide(r, a, a.valid(r))
+	return h.finishLogin(r, a, a.valid(r))
 }
 
-func (h *httpLogins) token(r *http.Request, token string) (console.Login, error) {
+func (h *httpLogins) loginByToken(r *http.Request, token string) (console.Login, error) {
 	who, err := h.n.logins.CheckToken(token)
-	return h.decide(r, attempt{Holder: who, mechanism: "OAUTHBEARER", valid: func(*http.Request) error {
+	return h.finishLogin(r, loginAttempt{Holder: who, mechanism: "OAUTHBEARER", valid: func(*http.Request) error {
 		if time.Now().After(who.Expires) {
 			return errors.New("the token has expired")
 		}
@@ -101,20 +101,20 @@ func (h *httpLogins) token(r *http.Request, token string) (console.Login, error)
 	}}, err)
 }
 
-func (h *httpLogins) certificate(r *http.Request) (console.Login, error) {
+func (h *httpLogins) loginByCertificate(r *http.Request) (console.Login, error) {
 	principal, err := h.n.logins.CheckCertificate(r.TLS)
-	a := attempt{Holder: sasl.Holder{Principal: principal}, mechanism: "SSL", valid: func(r *http.Request) error {
+	a := loginAttempt{Holder: sasl.Holder{Principal: principal}, mechanism: "SSL", valid: func(r *http.Request) error {
 		_, err := h.n.logins.CheckCertificate(r.TLS)
 		return err
 	}}
-	result, err := h.decide(r, a, err)
+	result, err := h.finishLogin(r, a, err)
 	result.Automatic = true
 	return result, err
 }
 
-// decide completes a login attempt: it checks for a revocation, writes the audit log, and delays a
-// failure.
-func (h *httpLogins) decide(r *http.Request, a attempt, failure error) (console.Login, error) {
+// finishLogin completes a login attempt: it checks for a revocation, writes the audit log, and
+// delays a failure.
+func (h *httpLogins) finishLogin(r *http.Request, a loginAttempt, failure error) (console.Login, error) {
 	var ended func() error
 	if failure == nil {
 		ended, failure = h.n.logins.Admit(login.Proof{Principal: a.Principal, Bearer: !a.Expires.IsZero(), Issued: a.Issued})
@@ -130,7 +130,7 @@ func (h *httpLogins) decide(r *http.Request, a attempt, failure error) (console.
 		tick.Sleep(r.Context().Done(), failedLoginDelay)
 		return console.Login{}, failure
 	}
-	if a.session || h.due(event) {
+	if a.session || h.needsAuditLine(event) {
 		event.Request = r.URL.Path
 		h.n.audit.Log(event)
 	}
@@ -139,8 +139,8 @@ func (h *httpLogins) decide(r *http.Request, a attempt, failure error) (console.
 	}}, nil
 }
 
-// due reports whether a login has no recent line in the audit log.
-func (h *httpLogins) due(event audit.Event) bool {
+// needsAuditLine reports whether a login has no recent line in the audit log.
+func (h *httpLogins) needsAuditLine(event audit.Event) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if last, ok := h.audited[event]; ok && time.Since(last) < loginAuditInterval {

@@ -19,8 +19,9 @@ import (
 // firstNodeID is the id of a node that was not given one and is the first of its cluster.
 const firstNodeID = 1
 
-// identify returns the configured node id, else the one stored in the directories, else firstNodeID.
-func (n *Node) identify() error {
+// resolveNodeID returns the configured node id, else the one stored in the directories, else
+// firstNodeID.
+func (n *Node) resolveNodeID() error {
 	given := n.o.Config.NodeID
 	if given >= 0 {
 		n.id = metadata.BrokerID(given)
@@ -37,9 +38,9 @@ func (n *Node) identify() error {
 	return nil
 }
 
-// form gives a new cluster its id; an existing cluster has one in its image. With --import the topics of Kafka's directories
-// become the first commands of the metadata log.
-func (n *Node) form(ctx context.Context) error {
+// formCluster gives a new cluster its id; an existing cluster has one in its image. With --import
+// the topics of Kafka's directories become the first commands of the metadata log.
+func (n *Node) formCluster(ctx context.Context) error {
 	if id := n.quorum.Image().ClusterID(); !id.IsZero() {
 		if !n.clusterID.IsZero() && id != n.clusterID {
 			return &cluster.ForeignClusterError{Directories: n.clusterID, Log: id}
@@ -52,7 +53,7 @@ func (n *Node) form(ctx context.Context) error {
 		return err
 	}
 	if len(found.Topics) > 0 && !n.o.Config.Import {
-		return foreignError(n.o.Config.LogDirs, found)
+		return unknownTopicsError(n.o.Config.LogDirs, found)
 	}
 	id := n.clusterID
 	if id.IsZero() { // no id was agreed with other brokers
@@ -88,7 +89,7 @@ func (n *Node) refuseJointImport(r forming.Record) error {
 		"or remove the new cluster.json and raft there and %s", strings.Join(c.LogDirs, ", "), len(found.Topics), c.Data, settings.ImportAdvice)
 }
 
-func foreignError(dirs []string, found inspect.Import) error {
+func unknownTopicsError(dirs []string, found inspect.Import) error {
 	names := make([]string, 0, len(found.Topics))
 	for _, t := range found.Topics {
 		names = append(names, t.Name)

@@ -27,7 +27,7 @@ func (n *Node) createInitialTopics(ctx context.Context, parts *stages) error {
 	if len(pending) == 0 {
 		return nil
 	}
-	n.enter("creating the topics of karst.create.topics")
+	n.enterPhase("creating the topics of karst.create.topics")
 	limited, cancel := context.WithTimeout(ctx, initialTopicsTimeout)
 	defer cancel()
 	for len(n.quorum.Image().Brokers()) < int(n.o.Config.Cluster.BootstrapExpect) && tick.Sleep(limited.Done(), 20*time.Millisecond) {

@@ -37,8 +37,9 @@ func (n *Node) endpoints() []metadata.Endpoint {
 	return out
 }
 
-// perIP resolves max.connections.per.ip.overrides; a name that does not resolve is ignored.
-func perIP(overrides map[string]int32) map[netip.Addr]int {
+// resolveIPLimits resolves max.connections.per.ip.overrides; a name that does not resolve is
+// ignored.
+func resolveIPLimits(overrides map[string]int32) map[netip.Addr]int {
 	out := make(map[netip.Addr]int, len(overrides))
 	for host, limit := range overrides {
 		addrs, err := net.LookupIP(host)

@@ -26,7 +26,7 @@ func (n *Node) lockData(ctx context.Context) (io.Closer, error) {
 	if !errors.Is(err, vfs.ErrLocked) {
 		return lock, err
 	}
-	n.enter("waiting for another process to release " + data)
+	n.enterPhase("waiting for another process to release " + data)
 	n.log.Warn("another process has the data directory: waiting for it to end", "dir", data, "most", lockTimeout)
 	retry := time.NewTicker(10 * time.Millisecond)
 	defer retry.Stop()

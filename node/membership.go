@@ -35,7 +35,7 @@ func (n *Node) openMembership() error {
 	o := cluster.Options{
 		Quorum: n.quorum, BrokerID: n.id, ClusterID: n.clusterID, Config: n.o.Config, Static: n.o.Static, Logger: n.log, Registry: n.registry,
 		Start: cluster.Start{Incarnation: start.Incarnation, Known: start.Known},
-		Proof: n.proof, CannotWrite: n.cannotWrite, Unservable: n.unservable,
+		Proof: n.logCompletenessProof, CannotWrite: n.cannotWrite, Unservable: n.replicaOffline,
 		Failures: n.failures,
 		Confirm:  n.dirs.ConfirmStart,
 		LogEnd:   n.logEnd,
@@ -49,7 +49,7 @@ func (n *Node) openMembership() error {
 	return err
 }
 
-func (n *Node) proof() metadata.Proof {
+func (n *Node) logCompletenessProof() metadata.Proof {
 	s := n.dirs.Start()
 	if len(s.Doubts) > 0 {
 		n.log.Warn("logs may be incomplete; replicas rejoin their in-sync sets after catching up", "cause", s.Doubts[0])
@@ -76,8 +76,8 @@ func (n *Node) cannotWrite() bool {
 	return slices.ContainsFunc(n.dirs.Problems(), func(p storage.DirProblem) bool { return p.Kind != storage.DirOffline })
 }
 
-// unservable reports whether this broker's replica of a partition is offline.
-func (n *Node) unservable(topic uuid.UUID, partition int32) bool {
+// replicaOffline reports whether this broker's replica of a partition is offline.
+func (n *Node) replicaOffline(topic uuid.UUID, partition int32) bool {
 	p, err := n.set.ByID(topic, partition)
 	return err == nil && p.Offline()
 }
@@ -162,13 +162,13 @@ func (n *Node) serveBrokers(parts *stages) error {
 	return n.member.Serve(n.cluster)
 }
 
-// leave hands over this broker's leaderships while it still serves clients. It gives up if the metadata log has no leader,
-// as when the other brokers stopped first.
-func (n *Node) leave() {
+// handOverLeaderships hands over this broker's leaderships while it still serves clients. It gives
+// up if the metadata log has no leader, as when the other brokers stopped first.
+func (n *Node) handOverLeaderships() {
 	if n.member == nil {
 		return
 	}
-	n.enter("handing over")
+	n.enterPhase("handing over")
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	var watch sync.WaitGroup

@@ -21,7 +21,7 @@ func (n *Node) registerMetrics() {
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), build,
 		failureMetrics(n.failures),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "karst_ready", Help: "1 while /readyz reports that this broker is ready."}, func() float64 {
-			if len(n.notReady()) > 0 {
+			if len(n.notReadyReasons()) > 0 {
 				return 0
 			}
 			return 1

@@ -68,7 +68,7 @@ type Node struct {
 	log      *slog.Logger
 	registry *prometheus.Registry
 	failures *failing.Tracker
-	ready    *gate
+	ready    *oneTimeSignal
 	started  time.Time
 
 	id        metadata.BrokerID
@@ -120,9 +120,9 @@ func New(o Options) *Node {
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}
-	n := &Node{o: o, log: o.Logger, registry: prometheus.NewRegistry(), ready: newGate()}
+	n := &Node{o: o, log: o.Logger, registry: prometheus.NewRegistry(), ready: newOneTimeSignal()}
 	n.failures = failing.NewTracker()
-	n.enter("starting")
+	n.enterPhase("starting")
 	return n
 }
 
@@ -171,7 +171,7 @@ func (n *Node) Started() time.Duration { return time.Since(n.started) }
 // Gatherer has the node's metrics.
 func (n *Node) Gatherer() prometheus.Gatherer { return n.registry }
 
-func (n *Node) enter(phase string) { n.phase.Store(&phase) }
+func (n *Node) enterPhase(phase string) { n.phase.Store(&phase) }
 
 // Run builds the parts in order, serves until ctx ends, and stops them in reverse. It returns nil after a clean shutdown,
 // and otherwise the error that stopped the node.
@@ -184,7 +184,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	defer fail(nil)
 	parts := &stages{fail: fail}
 	defer func() {
-		n.enter("stopping")
+		n.enterPhase("stopping")
 		err = parts.stop(err)
 	}()
 	n.registerMetrics()
@@ -192,7 +192,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 		return err
 	}
 	parts.start("start-up progress", n.reportProgress, nil)
-	n.lobby = lobby.New(lobby.Options{Seats: maxUnauthenticated(descriptors()), Logger: n.log, Registry: n.registry})
+	n.lobby = lobby.New(lobby.Options{Seats: maxUnauthenticated(openFileLimit()), Logger: n.log, Registry: n.registry})
 	n.certs = certs.NewWatcher(n.log, n.registry)
 	n.certs.Failures = n.failures
 	parts.start("certificates", n.certs.Run, nil)
@@ -204,7 +204,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	// so that a second process reports the locked directory and not a port in use.
 	for _, step := range []func(context.Context, *stages) error{
 		n.openCluster, n.openMetadata, n.openLogs, n.openGuard, n.openLogins, n.openConsole,
-		n.listen, n.join, n.openAccounts, n.createInitialTopics, n.serve,
+		n.listen, n.recoverAndRegister, n.openAccounts, n.createInitialTopics, n.serve,
 	} {
 		if err := step(ctx, parts); err != nil {
 			if cause := context.Cause(ctx); cause != nil && errors.Is(err, context.Canceled) {
@@ -219,7 +219,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
 		return err
 	}
-	n.leave()
+	n.handOverLeaderships()
 	return nil
 }
 
@@ -232,7 +232,7 @@ func ignoreCanceled(err error) error {
 
 // openMetadata starts the metadata log and waits until the image includes the last committed entry.
 func (n *Node) openMetadata(ctx context.Context, parts *stages) error {
-	n.enter("reading the metadata log")
+	n.enterPhase("reading the metadata log")
 	o := quorum.Options{LocalID: n.id, Logger: n.log, Registry: n.registry, Fatal: n.o.Fatal, StallLimit: n.o.Config.Storage.MetadataStall}
 	n.departures = replica.NewDepartures(n.id)
 	o.OnTopics = n.departures.Observe
@@ -249,12 +249,12 @@ func (n *Node) openMetadata(ctx context.Context, parts *stages) error {
 	n.quorum = q
 	parts.start("metadata log", q.Run, q.Close)
 	if n.member != nil {
-		return n.catchUp(ctx)
+		return n.awaitMetadataLog(ctx)
 	}
 	if err := q.Barrier(ctx); err != nil {
 		return fmt.Errorf("metadata log: %w", err)
 	}
-	return n.form(ctx)
+	return n.formCluster(ctx)
 }
 
 // listen binds the listeners, so that the addresses are known; nobody is served yet.
@@ -270,7 +270,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	n.txns = n.newTxns()
 	n.quotas = broker.NewQuotas(c.Quotas, n.cluster.Security().State, n.registry)
 	n.mirrors = n.newMirrors(n.budget)
-	n.schemas = n.newSchemas()
+	n.schemas = n.newSchemaRegistry()
 	pushes := telemetry.NewReceiver(c.Metrics.TelemetryMaxBytes)
 	n.handlers = broker.New(broker.Options{
 		CheckSettings: n.checkLoginChange,
@@ -286,20 +286,20 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		ID: n.id, Name: c.Cluster.Name, Version: n.o.Version, Started: n.started, Wall: n.o.Wall, Certs: n.certs,
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
 		UnknownPolicy: func() []private.UnknownPolicy { return n.importOptions().UnknownPolicy(n.cluster.View()) },
-		Security:      n.exposure,
+		Security:      n.securityFacts,
 		Bound:         func(listener string) net.Addr { return n.server.Addr(listener) },
 		Outdated:      c.Outdated, Guard: n.guard, Mirrors: n.mirrors.Service, Archive: stored, Restores: n.restores,
 		Failures: n.failures,
 	})
 	n.registry.MustRegister(n.archiveGauges(kctl))
-	n.model = n.newModel(kctl, pushes)
+	n.model = n.newReadModel(kctl, pushes)
 	guarded := append(n.wireBalancer(kctl), kctl.GroupLags(n.model.Lags))
 	kctlAPIs := append(n.guard.PrivateAPIs(append(kctl.APIs(), guarded...)), n.schemas.API())
 	o := protocol.ServerOptions{
 		APIs: append(n.handlers.APIs(), kctlAPIs...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
 		MaxFrameBytes: int(c.Network.MaxRequestBytes), Memory: n.budget, Lobby: n.lobby, IdleTimeout: c.Network.IdleTimeout,
-		MaxConnections: connectionLimit(int(c.Network.MaxConnections), descriptors()), MaxConnectionsPerIP: int(c.Network.MaxConnectionsPerIP),
-		ConnectionsPerIP: perIP(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
+		MaxConnections: connectionLimit(int(c.Network.MaxConnections), openFileLimit()), MaxConnectionsPerIP: int(c.Network.MaxConnectionsPerIP),
+		ConnectionsPerIP: resolveIPLimits(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
 	}
 	for _, l := range n.clientListeners() {
 		o.Listeners = append(o.Listeners, protocol.ListenerOptions{Name: l.Name, Addr: l.Addr(), Security: n.logins.Security(l.Name)})

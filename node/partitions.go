@@ -20,7 +20,7 @@ import (
 
 // openLogs opens the log directories.
 func (n *Node) openLogs(ctx context.Context, parts *stages) error {
-	n.enter("recovering partitions")
+	n.enterPhase("recovering partitions")
 	before, existing := n.quorum.Image().Broker(n.id)
 	if existing && before.RaftServer != "" {
 		existing = before.RaftServer == n.quorum.ServerID() // otherwise a broker whose data is lost had this id
@@ -35,7 +35,7 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 		OnDamaged:             func(l *commitlog.Log, d commitlog.Damage) { n.set.Damaged(l, d) },
 		OnVerified:            func(ctx context.Context, l *commitlog.Log, s commitlog.Sum) { n.set.Compare(ctx, l, s) },
 		HighWatermarkInterval: c.HighWatermarkInterval, RecoveryPointInterval: c.RecoveryPointInterval,
-		Cleaner: cleaner(c.Cleaner), Ballast: 16 << 20,
+		Cleaner: cleanerOptions(c.Cleaner), Ballast: 16 << 20,
 		Scrub: storage.ScrubOptions{Interval: c.ScrubInterval, BytesPerSecond: c.ScrubBytesPerSecond},
 	})
 	if err != nil {
@@ -62,7 +62,7 @@ func dirsLimits(c config.Storage) storage.DirsLimits {
 		c.PageWindow = storage.PageWindowFor(memory.Total(os.DirFS("/")))
 	}
 	return storage.DirsLimits{
-		FlushInterval: c.FlushInterval, Stall: c.DiskStall, Reserve: reserve(c.DiskReserve), Cordoned: c.Cordoned,
+		FlushInterval: c.FlushInterval, Stall: c.DiskStall, Reserve: diskReserve(c.DiskReserve), Cordoned: c.Cordoned,
 		PageWindow: c.PageWindow,
 	}
 }
@@ -75,7 +75,7 @@ func replayRate(c config.Storage) int64 {
 	return c.ReplayBytesPerSecond
 }
 
-func cleaner(c config.Cleaner) storage.CleanerOptions {
+func cleanerOptions(c config.Cleaner) storage.CleanerOptions {
 	o := storage.CleanerOptions{
 		Threads: c.Threads, DedupeBytes: c.DedupeBytes, LoadFactor: c.LoadFactor, BytesPerSecond: c.BytesPerSecond, Backoff: c.Backoff,
 	}
@@ -85,7 +85,7 @@ func cleaner(c config.Cleaner) storage.CleanerOptions {
 	return o
 }
 
-func reserve(r config.Reserve) storage.DiskReserve {
+func diskReserve(r config.Reserve) storage.DiskReserve {
 	const most = 10 << 30
 	switch {
 	case r.Percent > 0:
@@ -99,14 +99,15 @@ func reserve(r config.Reserve) storage.DiskReserve {
 // levelTimeout bounds how long a founder of a cluster waits for the other founders to register.
 const levelTimeout = 10 * time.Second
 
-// join recovers the logs, registers this broker, and waits until its partitions are in their roles.
-func (n *Node) join(ctx context.Context, parts *stages) error {
+// recoverAndRegister recovers the logs, registers this broker, and waits until its partitions are
+// in their roles.
+func (n *Node) recoverAndRegister(ctx context.Context, parts *stages) error {
 	if err := n.set.Recover(ctx, n.quorum.Image()); err != nil {
 		return errors.Join(err, n.server.Close())
 	}
 	b := metadata.Broker{ID: n.id, Incarnation: n.incarnation, Rack: n.o.Config.Rack, Endpoints: n.endpoints()}
 	if n.member != nil {
-		n.enter("registering")
+		n.enterPhase("registering")
 		b.ClusterAddr, b.RaftServer = n.member.Addr(), n.quorum.ServerID()
 		parts.onStop("cluster", n.deregister)
 	}
@@ -119,7 +120,7 @@ func (n *Node) join(ctx context.Context, parts *stages) error {
 	if err := n.cluster.Register(ctx, b); err != nil {
 		return errors.Join(fmt.Errorf("register the broker: %w", err), n.server.Close())
 	}
-	n.enter("recovering partitions")
+	n.enterPhase("recovering partitions")
 	if err := n.finishImport(ctx, parts, last); err != nil {
 		return errors.Join(err, n.server.Close())
 	}

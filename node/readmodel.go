@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/readmodel/telemetry"
 )
 
-func (n *Node) newModel(kctl *kctlapi.Handlers, pushes *telemetry.Receiver) *readmodel.Model {
+func (n *Node) newReadModel(kctl *kctlapi.Handlers, pushes *telemetry.Receiver) *readmodel.Model {
 	pool := &peerapi.Pool{Level: metadata.FirstLevel, InForce: n.cluster.Level}
 	peers := peerapi.ModelPeers{Pool: pool, Support: n.cluster.Support}
 	if n.member != nil {

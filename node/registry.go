@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/schema/registry"
 )
 
-// newSchemas builds the schema registry. The partitions and the groups must exist first.
-func (n *Node) newSchemas() *registry.Service {
+// newSchemaRegistry builds the schema registry. The partitions and the groups must exist first.
+func (n *Node) newSchemaRegistry() *registry.Service {
 	peers := &peerapi.Pool{Level: metadata.SchemaLevel, InForce: n.cluster.Level}
 	if n.member != nil {
 		peers.Link = n.member.Link()

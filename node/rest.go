@@ -161,7 +161,7 @@ func (n *Node) startRecordsAPI(parts *stages) {
 	n.api.records = rest.New(rest.Options{
 		ID: n.id, Dial: n.relay.Dial, Image: n.set.Image, Layers: n.set.Layers, Decide: n.guard.Decide,
 		Security: n.cluster.Security().State,
-		Audit:    n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, descriptors()/16)),
+		Audit:    n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, openFileLimit()/16)),
 		Schemas: func(ctx context.Context, u rest.User, q private.SchemaCall) private.SchemaAnswer {
 			return n.schemas.Serve(ctx, httpIdentity(u.Principal, u.Host), q)
 		},

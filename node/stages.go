@@ -52,29 +52,29 @@ func (s *stages) stop(cause error) error {
 		st.cancel()
 		<-st.done
 		if !errors.Is(cause, st.err) {
-			errs = append(errs, named(st.name, st.err))
+			errs = append(errs, wrapWithName(st.name, st.err))
 		}
 		if st.last != nil {
-			errs = append(errs, named(st.name, st.last()))
+			errs = append(errs, wrapWithName(st.name, st.last()))
 		}
 	}
 	s.list = nil
 	return errors.Join(errs...)
 }
 
-func named(name string, err error) error {
+func wrapWithName(name string, err error) error {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return nil
 	}
 	return fmt.Errorf("%s: %w", name, err)
 }
 
-// gate is a one-time signal.
-type gate struct {
+// oneTimeSignal is a one-time signal.
+type oneTimeSignal struct {
 	once sync.Once
 	c    chan struct{}
 }
 
-func newGate() *gate { return &gate{c: make(chan struct{})} }
+func newOneTimeSignal() *oneTimeSignal { return &oneTimeSignal{c: make(chan struct{})} }
 
-func (g *gate) open() { g.once.Do(func() { close(g.c) }) }
+func (g *oneTimeSignal) open() { g.once.Do(func() { close(g.c) }) }

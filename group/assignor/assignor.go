@@ -49,15 +49,15 @@ type member struct {
 	target roster.Partitions
 }
 
-// class is a set of members that share a subscription.
-type class struct {
+// subscriptionClass is a set of members that share a subscription.
+type subscriptionClass struct {
 	id      int
 	members []*member
 }
 
 type topic struct {
 	*Topic
-	classes     []*class
+	classes     []*subscriptionClass
 	subscribers int
 	partitions  []*partition
 }
@@ -76,21 +76,21 @@ func (p *partition) giveTo(m *member) {
 	m.load++
 }
 
-// problem is the input of an assignor, with pointers between members, topics and partitions for
-// quick lookups.
-type problem struct {
+// assignmentInput is the input of an assignor, with pointers between members, topics and partitions
+// for quick lookups.
+type assignmentInput struct {
 	topics  []*topic
 	members []*member
 }
 
-func newProblem(topics []Topic, members []Member) *problem {
-	pr := &problem{}
+func newAssignmentInput(topics []Topic, members []Member) *assignmentInput {
+	pr := &assignmentInput{}
 	byName, byID := map[string]*topic{}, map[uuid.UUID]*topic{}
 	for i := range topics {
 		t := &topic{Topic: &topics[i]}
 		byName[t.Name], byID[t.ID], pr.topics = t, t, append(pr.topics, t)
 	}
-	racks, classes := map[string]rackSet{}, map[*Subscription]*class{}
+	racks, classes := map[string]rackSet{}, map[*Subscription]*subscriptionClass{}
 	for i := range members {
 		m := &member{Member: &members[i], target: roster.Partitions{}}
 		if m.Rack != "" && racks[m.Rack] == 0 {
@@ -98,7 +98,7 @@ func newProblem(topics []Topic, members []Member) *problem {
 		}
 		c := classes[m.Subscription]
 		if c == nil {
-			c = &class{id: i}
+			c = &subscriptionClass{id: i}
 			classes[m.Subscription] = c
 			for _, name := range m.Subscription.Topics {
 				if t := byName[name]; t != nil {
@@ -109,7 +109,7 @@ func newProblem(topics []Topic, members []Member) *problem {
 		m.rack, c.members, pr.members = racks[m.Rack], append(c.members, m), append(pr.members, m)
 	}
 	for _, t := range pr.topics {
-		t.prepare(racks)
+		t.initPartitions(racks)
 	}
 	pr.topics = slices.DeleteFunc(pr.topics, func(t *topic) bool { return t.subscribers == 0 })
 	slices.SortFunc(pr.topics, func(a, b *topic) int { return cmp.Or(a.subscribers-b.subscribers, cmp.Compare(a.Name, b.Name)) })
@@ -123,7 +123,7 @@ func newProblem(topics []Topic, members []Member) *problem {
 	return pr
 }
 
-func (t *topic) prepare(racks map[string]rackSet) {
+func (t *topic) initPartitions(racks map[string]rackSet) {
 	for _, c := range t.classes {
 		t.subscribers += len(c.members)
 	}
@@ -148,7 +148,7 @@ func (t *topic) leastLoaded(racks rackSet) (best *member) {
 	return best
 }
 
-func (pr *problem) targets() []roster.Partitions {
+func (pr *assignmentInput) targets() []roster.Partitions {
 	for _, t := range pr.topics {
 		for i, p := range t.partitions {
 			p.owner.target.Add(t.ID, int32(i))

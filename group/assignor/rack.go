@@ -1,28 +1,28 @@
 package assignor
 
-func (p *partition) localTo(m *member) bool { return p.racks&m.rack != 0 }
+func (p *partition) hasReplicaInRackOf(m *member) bool { return p.racks&m.rack != 0 }
 
-// localize moves and swaps partitions so that more are read in a rack that has a replica, and
-// reports whether it changed anything. It prefers to swap with partitions that change their owner
-// anyway.
-func localize(all []*partition) bool {
+// improveRackLocality moves and swaps partitions so that more are read in a rack that has a
+// replica, and reports whether it changed anything. It prefers to swap with partitions that change
+// their owner anyway.
+func improveRackLocality(all []*partition) bool {
 	var moving []*partition
 	for _, p := range all {
 		if p.owner != p.previous {
 			moving = append(moving, p)
 		}
 	}
-	return localizeAmong(moving) || localizeAmong(all)
+	return swapForRackLocality(moving) || swapForRackLocality(all)
 }
 
-func localizeAmong(all []*partition) (improved bool) {
+func swapForRackLocality(all []*partition) (improved bool) {
 	// Partitions whose owners and replicas are in the same racks need the same swap partners, so
 	// they share one scan. That keeps a pass linear.
 	type situation struct{ owner, replicas rackSet }
 	scanned := map[situation]int{}
 	for _, p := range all {
 		from := p.owner
-		if p.racks == 0 || p.localTo(from) {
+		if p.racks == 0 || p.hasReplicaInRackOf(from) {
 			continue
 		}
 		if to := p.topic.leastLoaded(p.racks); to != nil && to.load < from.load {
@@ -45,6 +45,6 @@ func localizeAmong(all []*partition) (improved bool) {
 
 // worthSwapping reports whether p becomes local by a swap in which q loses nothing.
 func (p *partition) worthSwapping(q *partition) bool {
-	return p.localTo(q.owner) && (q.localTo(p.owner) || !q.localTo(q.owner)) &&
+	return p.hasReplicaInRackOf(q.owner) && (q.hasReplicaInRackOf(p.owner) || !q.hasReplicaInRackOf(q.owner)) &&
 		q.owner.Subscription.Has(p.topic.Name) && p.owner.Subscription.Has(q.topic.Name)
 }

@@ -11,7 +11,7 @@ import (
 // Range divides each topic into ranges of neighbouring partitions, one for each subscriber. Topics with the same subscribers
 // and partition count are divided alike, so that a member can join them by key. Racks may break up the ranges.
 func Range(topics []Topic, members []Member) []roster.Partitions {
-	pr := newProblem(topics, members)
+	pr := newAssignmentInput(topics, members)
 	bundles := map[string][]*topic{}
 	for _, t := range pr.topics {
 		key := binary.AppendUvarint(nil, uint64(len(t.partitions)))
@@ -28,7 +28,7 @@ func Range(topics []Topic, members []Member) []roster.Partitions {
 				first[i].previous = cmp.Or(first[i].previous, p.previous)
 			}
 		}
-		bundle[0].divide()
+		bundle[0].divideIntoRanges()
 		for _, t := range bundle[1:] {
 			for i, p := range t.partitions {
 				p.owner = first[i].owner
@@ -38,7 +38,7 @@ func Range(topics []Topic, members []Member) []roster.Partitions {
 	return pr.targets()
 }
 
-func (t *topic) divide() {
+func (t *topic) divideIntoRanges() {
 	var members []*member
 	for _, c := range t.classes {
 		members = append(members, c.members...)
@@ -57,7 +57,7 @@ func (t *topic) divide() {
 	} else {
 		giveRanges(t.partitions, members)
 	}
-	for localize(t.partitions) {
+	for improveRackLocality(t.partitions) {
 		continue
 	}
 }

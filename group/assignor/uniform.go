@@ -9,7 +9,7 @@ import (
 // Uniform spreads all partitions evenly: no member has two more than another member that could take one of them. With equal
 // subscriptions and no racks, it moves the fewest partitions possible.
 func Uniform(topics []Topic, members []Member) []roster.Partitions {
-	pr := newProblem(topics, members)
+	pr := newAssignmentInput(topics, members)
 	var all []*partition
 	for _, t := range pr.topics {
 		all = append(all, t.partitions...)
@@ -25,15 +25,15 @@ func Uniform(topics []Topic, members []Member) []roster.Partitions {
 		}
 	}
 	// This ends: level makes the loads more even, and localize improves locality without making them less even.
-	for len(all) > 0 && (level(pr.members, all) || localize(all)) {
+	for len(all) > 0 && (evenOutLoads(pr.members, all) || improveRackLocality(all)) {
 		continue
 	}
 	return pr.targets()
 }
 
-// level offers each partition once to a member with at least two fewer, always from the most loaded member. It reports
-// whether one moved.
-func level(members []*member, all []*partition) (moved bool) {
+// evenOutLoads offers each partition once to a member with at least two fewer, always from the most
+// loaded member. It reports whether one moved.
+func evenOutLoads(members []*member, all []*partition) (moved bool) {
 	offers := map[*member][]*partition{} // taken from the end, which has the partitions that move anyway
 	for _, kept := range []bool{true, false} {
 		for _, p := range all {

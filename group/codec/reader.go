@@ -37,8 +37,8 @@ func (r *Reader) Fail(reason string) {
 	r.Rest = nil
 }
 
-// take returns the next n bytes, or nil if fewer remain.
-func (r *Reader) take(n int) []byte {
+// nextBytes returns the next n bytes, or nil if fewer remain.
+func (r *Reader) nextBytes(n int) []byte {
 	if n < 0 || n > len(r.Rest) {
 		r.Fail("cut off")
 		return nil
@@ -50,7 +50,7 @@ func (r *Reader) take(n int) []byte {
 
 // Int16 reads a big-endian integer.
 func (r *Reader) Int16() int16 {
-	if b := r.take(2); b != nil {
+	if b := r.nextBytes(2); b != nil {
 		return int16(binary.BigEndian.Uint16(b))
 	}
 	return 0
@@ -58,7 +58,7 @@ func (r *Reader) Int16() int16 {
 
 // Int32 reads a big-endian integer.
 func (r *Reader) Int32() int32 {
-	if b := r.take(4); b != nil {
+	if b := r.nextBytes(4); b != nil {
 		return int32(binary.BigEndian.Uint32(b))
 	}
 	return 0
@@ -66,7 +66,7 @@ func (r *Reader) Int32() int32 {
 
 // Int64 reads a big-endian integer.
 func (r *Reader) Int64() int64 {
-	if b := r.take(8); b != nil {
+	if b := r.nextBytes(8); b != nil {
 		return int64(binary.BigEndian.Uint64(b))
 	}
 	return 0
@@ -87,8 +87,8 @@ func (r *Reader) Millis() time.Duration {
 	return time.Duration(max(r.Int32(), 0)) * time.Millisecond
 }
 
-// compact reads a length that is stored plus one; zero is null.
-func (r *Reader) compact() int {
+// compactLength reads a length that is stored plus one; zero is null.
+func (r *Reader) compactLength() int {
 	n := r.uvarint()
 	if n > uint64(len(r.Rest))+1 {
 		r.Fail("length beyond the end")
@@ -101,21 +101,21 @@ func (r *Reader) compact() int {
 func (r *Reader) String() string {
 	n := 0
 	if r.Flexible {
-		n = r.compact()
+		n = r.compactLength()
 	} else {
 		n = int(r.Int16())
 	}
 	if n < -1 {
 		r.Fail("negative length")
 	}
-	return string(r.take(max(n, 0)))
+	return string(r.nextBytes(max(n, 0)))
 }
 
 // Bytes returns a copy of a byte string; null reads as nil.
 func (r *Reader) Bytes() []byte {
 	n := 0
 	if r.Flexible {
-		n = r.compact()
+		n = r.compactLength()
 	} else {
 		n = int(r.Int32())
 	}
@@ -125,14 +125,14 @@ func (r *Reader) Bytes() []byte {
 	if n < 0 {
 		return nil
 	}
-	return bytes.Clone(r.take(n))
+	return bytes.Clone(r.nextBytes(n))
 }
 
 // Count reads the length of an array whose elements have at least smallest bytes each.
 func (r *Reader) Count(smallest int) int {
 	n := 0
 	if r.Flexible {
-		n = r.compact()
+		n = r.compactLength()
 	} else {
 		n = int(r.Int32())
 	}
@@ -154,7 +154,7 @@ func (r *Reader) Tags(each func(tag uint64, data []byte)) {
 			r.Fail("tagged field beyond the end")
 			return
 		}
-		data := r.take(int(size))
+		data := r.nextBytes(int(size))
 		if r.Err == nil && each != nil {
 			each(tag, data)
 		}
@@ -163,7 +163,7 @@ func (r *Reader) Tags(each func(tag uint64, data []byte)) {
 
 // Int8 reads one byte.
 func (r *Reader) Int8() int8 {
-	if b := r.take(1); b != nil {
+	if b := r.nextBytes(1); b != nil {
 		return int8(b[0])
 	}
 	return 0
@@ -171,7 +171,7 @@ func (r *Reader) Int8() int8 {
 
 // UUID reads 16 bytes.
 func (r *Reader) UUID() (id uuid.UUID) {
-	copy(id[:], r.take(len(id)))
+	copy(id[:], r.nextBytes(len(id)))
 	return id
 }
 

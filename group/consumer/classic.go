@@ -21,11 +21,11 @@ type classicMember struct {
 	joining   bool             // its JoinGroup waits for an assignment
 }
 
-func (c *classicMember) names() (names []string) {
+func (c *classicMember) protocolNames() (names []string) {
 	for _, p := range c.protocols {
 		names = append(names, p.Name)
 	}
-	return sorted(names)
+	return sortedUnique(names)
 }
 
 // metadata is the member's subscription for a protocol, or else for its first one.
@@ -61,10 +61,10 @@ func (g *Group) classicJoin(s *group.Step, r *group.Join) error {
 	}
 	m.ClientID, m.ClientHost, m.RebalanceTimeout = r.ClientID, r.ClientHost, cmp.Or(max(r.Rebalance, 0), r.Session)
 	classic := &classicMember{session: r.Session, protocols: r.Protocols, joining: true}
-	g.update(s, m, choices{names: sub.topics, classic: classic}, sub.rack)
-	g.followTopics(s)
+	g.updateMember(s, m, memberSettings{names: sub.topics, classic: classic}, sub.rack)
+	g.bumpIfTopicsChanged(s)
 	// The assignment interval does not apply: it would cost the member a second rebalance.
-	return g.Retarget(s, m, 0, g.plan, func(s *group.Step) error {
+	return g.Retarget(s, m, 0, g.planAssignment, func(s *group.Step) error {
 		classic.joining = false
 		g.reconcile(s, m, sub.owned)
 		g.Await(s.Now, m, m.Progress == roster.Unrevoked)
@@ -100,8 +100,8 @@ func (g *Group) findClassic(memberID, instanceID string) (*member, error) {
 	return m, err
 }
 
-// touchClassic checks the caller of a SyncGroup or Heartbeat and renews its session.
-func (g *Group) touchClassic(s *group.Step, c roster.Caller) (*member, error) {
+// renewClassicSession checks the caller of a SyncGroup or Heartbeat and renews its session.
+func (g *Group) renewClassicSession(s *group.Step, c roster.Caller) (*member, error) {
 	m, err := g.findClassic(c.MemberID, c.InstanceID)
 	switch {
 	case err != nil:
@@ -116,13 +116,14 @@ func (g *Group) touchClassic(s *group.Step, c roster.Caller) (*member, error) {
 }
 
 func (g *Group) classicSync(s *group.Step, r *group.Sync) error {
-	m, err := g.touchClassic(s, roster.Caller{MemberID: r.MemberID, InstanceID: r.InstanceID, Epoch: r.Generation})
+	m, err := g.renewClassicSession(s, roster.Caller{MemberID: r.MemberID, InstanceID: r.InstanceID, Epoch: r.Generation})
 	if err != nil {
 		return err
 	}
 	protocol := cmp.Or(r.Protocol, m.Data.classic.protocols[0].Name)
 	switch {
-	case cmp.Or(r.ProtocolType, protocolType) != protocolType || !slices.Contains(m.Data.classic.names(), protocol):
+	case cmp.Or(r.ProtocolType, protocolType) != protocolType ||
+		!slices.Contains(m.Data.classic.protocolNames(), protocol):
 		return group.ErrInconsistentProtocol
 	case m.Epoch < g.TargetEpoch && m.Progress != roster.Unrevoked:
 		return group.ErrRebalanceInProgress
@@ -133,11 +134,11 @@ func (g *Group) classicSync(s *group.Step, r *group.Sync) error {
 }
 
 func (g *Group) classicHeartbeat(s *group.Step, r *group.Heartbeat) error {
-	m, err := g.touchClassic(s, roster.Caller{MemberID: r.MemberID, InstanceID: r.InstanceID, Epoch: r.Generation})
+	m, err := g.renewClassicSession(s, roster.Caller{MemberID: r.MemberID, InstanceID: r.InstanceID, Epoch: r.Generation})
 	if err != nil {
 		return err
 	}
-	g.followTopics(s)
+	g.bumpIfTopicsChanged(s)
 	if g.mustRejoin(m) {
 		g.Await(s.Now, m, true)
 		return group.ErrRebalanceInProgress

@@ -25,7 +25,7 @@ func decodeSubscription(data []byte, im *metadata.Image) (classicSubscription, e
 	if version < 0 {
 		r.Fail("negative version")
 	}
-	sub := classicSubscription{topics: sorted(r.Strings()), owned: roster.Partitions{}}
+	sub := classicSubscription{topics: sortedUnique(r.Strings()), owned: roster.Partitions{}}
 	r.Bytes()                            // the assignor's user data
 	if version >= 1 && len(r.Rest) > 0 { // kafkajs and kafka-go write version 1 with the fields of version 0
 		sub.owned = readNamedPartitions(r, im)

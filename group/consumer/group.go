@@ -25,22 +25,22 @@ type Cluster struct {
 
 // Group holds the members of one consumer group.
 type Group struct {
-	*roster.Roster[uuid.UUID, details]
+	*roster.Roster[uuid.UUID, memberDetails]
 
 	id        string
 	cluster   Cluster
-	topics    topics
+	topics    subscribedTopics
 	patterns  map[string]*pattern // by regular expression; nil until there is one
-	votes     counts              // by assignor: the members that ask for it
-	protocols counts              // by name: the classic members that support it
+	votes     nameCounts          // by assignor: the members that ask for it
+	protocols nameCounts          // by name: the classic members that support it
 	classics  int                 // members of the classic protocol
 }
 
-type member = roster.Member[uuid.UUID, details]
+type member = roster.Member[uuid.UUID, memberDetails]
 
-// details holds the data that only members of consumer groups have.
-type details struct {
-	choices
+// memberDetails holds the data that only members of consumer groups have.
+type memberDetails struct {
+	memberSettings
 	subscription *assignor.Subscription // the union of names and matched
 	matched      []string               // the topics that regex matches and the member may describe
 	resolved     bool                   // matched is up to date for this regex and these permissions
@@ -48,19 +48,19 @@ type details struct {
 	connection   string // the connection of the member's last heartbeat
 }
 
-// choices holds the settings that a member asks for in its heartbeats. They are stored in its
-// record.
-type choices struct {
+// memberSettings holds the settings that a member asks for in its heartbeats. They are stored in
+// its record.
+type memberSettings struct {
 	names    []string // sorted
 	regex    string
 	assignor string
 	classic  *classicMember // nil: it uses the consumer protocol
 }
 
-// counts is a counter for each name. Entries that reach zero are removed.
-type counts struct{ group.SmallMap[string, int] }
+// nameCounts is a counter for each name. Entries that reach zero are removed.
+type nameCounts struct{ group.SmallMap[string, int] }
 
-func (c *counts) add(name string, n int) {
+func (c *nameCounts) add(name string, n int) {
 	if n += c.Get(name); n == 0 {
 		c.Delete(name)
 	} else {
@@ -73,22 +73,22 @@ func (c Cluster) Load(id string, now group.Now, rs group.Records) group.Membersh
 	g := &Group{id: id, cluster: c}
 	var epoch int32
 	epoch, g.topics.hash = decodeGroup(rs[group.Key{Type: typeGroup}])
-	g.Roster = roster.Load(roster.Schema[uuid.UUID, details]{
+	g.Roster = roster.Load(roster.Schema[uuid.UUID, memberDetails]{
 		Member: memberCodec, Target: targetCodec, Current: currentCodec, TargetEpochType: typeTargetEpoch,
-		SaveGroup: g.save, Session: g.session,
+		SaveGroup: g.saveGroupEpoch, Session: g.sessionTimeout,
 		Replaceable: func(m *member) bool { return m.Data.classic != nil },
 		Removed: func(s *group.Step, m *member) {
-			g.choose(s, m, choices{})
+			g.setMemberSettings(s, m, memberSettings{})
 			g.topics.release(m.Data.subscription)
 		},
 	}, now, epoch, rs)
 	matches := map[string][]string{}
 	for regex, value := range rs.Of(typeRegex) {
-		matches[regex] = sorted(codec.ReadValue(value).Strings())
+		matches[regex] = sortedUnique(codec.ReadValue(value).Strings())
 	}
 	for _, m := range g.Members() {
 		m.Data.matched = matches[m.Data.regex]
-		g.count(m.Data.choices, 1)
+		g.tallySettings(m.Data.memberSettings, 1)
 		g.topics.subscribe(m)
 	}
 	for regex, p := range g.patterns {
@@ -99,21 +99,22 @@ func (c Cluster) Load(id string, now group.Now, rs group.Records) group.Membersh
 
 func (g *Group) config() *config.ConsumerGroup { return &g.cluster.Config(g.id).Consumer }
 
-func (g *Group) session(m *member) time.Duration {
+func (g *Group) sessionTimeout(m *member) time.Duration {
 	if c := m.Data.classic; c != nil {
 		return c.session
 	}
 	return g.config().SessionTimeout
 }
 
-// save writes the group epoch with the hash of the topics that the next assignment is for.
-func (g *Group) save(s *group.Step) {
+// saveGroupEpoch writes the group epoch with the hash of the topics that the next assignment is
+// for.
+func (g *Group) saveGroupEpoch(s *group.Step) {
 	g.topics.refresh(s.Now, g.cluster.Image())
 	s.Put(typeGroup, "", encodeGroup(g.Epoch, g.topics.hash))
 }
 
-// count adds a member's choices to the group's tallies, or removes them; n is 1 or -1.
-func (g *Group) count(c choices, n int) {
+// tallySettings adds a member's choices to the group's tallies, or removes them; n is 1 or -1.
+func (g *Group) tallySettings(c memberSettings, n int) {
 	g.votes.add(c.assignor, n)
 	if c.regex != "" {
 		if g.patterns == nil {
@@ -126,17 +127,17 @@ func (g *Group) count(c choices, n int) {
 	}
 	if c.classic != nil {
 		g.classics += n
-		for _, name := range c.classic.names() {
+		for _, name := range c.classic.protocolNames() {
 			g.protocols.add(name, n)
 		}
 	}
 }
 
-// choose replaces a member's choices.
-func (g *Group) choose(s *group.Step, m *member, c choices) {
+// setMemberSettings replaces a member's choices.
+func (g *Group) setMemberSettings(s *group.Step, m *member, c memberSettings) {
 	d := &m.Data
-	g.count(c, 1)
-	g.count(d.choices, -1)
+	g.tallySettings(c, 1)
+	g.tallySettings(d.memberSettings, -1)
 	if p := g.patterns[d.regex]; p != nil && p.users == 0 {
 		delete(g.patterns, d.regex)
 		s.Put(typeRegex, d.regex, nil)
@@ -144,7 +145,7 @@ func (g *Group) choose(s *group.Step, m *member, c choices) {
 	if c.regex == "" {
 		d.matched = nil
 	}
-	d.choices, d.resolved = c, d.resolved && c.regex == d.regex
+	d.memberSettings, d.resolved = c, d.resolved && c.regex == d.regex
 }
 
 // Assignor is the assignor that most members ask for. The order of group.consumer.assignors breaks a tie.

@@ -35,7 +35,7 @@ type HeartbeatAnswer struct {
 
 // Request checks what does not depend on the group, outside its lock, and wraps the heartbeat for group.Group.Decide.
 func (r *Heartbeat) Request(c *config.ConsumerGroup) (*group.KindRequest, error) {
-	if problem := r.problem(); problem != "" {
+	if problem := r.whyInvalid(); problem != "" {
 		return nil, fmt.Errorf("%w: %s", group.ErrInvalidRequest, problem)
 	}
 	if r.Assignor != nil && !slices.Contains(c.Assignors, *r.Assignor) {
@@ -46,11 +46,11 @@ func (r *Heartbeat) Request(c *config.ConsumerGroup) (*group.KindRequest, error)
 			return nil, err
 		}
 	}
-	r.Topics = sorted(r.Topics)
+	r.Topics = sortedUnique(r.Topics)
 	return &group.KindRequest{Type: group.Consumer, Create: r.Epoch == roster.JoinEpoch, Body: r}, nil
 }
 
-func (r *Heartbeat) problem() string {
+func (r *Heartbeat) whyInvalid() string {
 	switch {
 	case strings.TrimSpace(r.MemberID) == "":
 		return "the member id is empty"
@@ -68,16 +68,16 @@ func (r *Heartbeat) problem() string {
 	return ""
 }
 
-// full reports whether the member sends everything, as it does after an error.
-func (r *Heartbeat) full() bool {
+// hasAllFields reports whether the member sends everything, as it does after an error.
+func (r *Heartbeat) hasAllFields() bool {
 	return r.RebalanceTimeout >= 0 && (r.Topics != nil || r.Regex != nil) && r.Owned != nil
 }
 
 // appliedTo applies the heartbeat's fields to the member's earlier choices. A join starts from
 // empty choices.
-func (r *Heartbeat) appliedTo(c choices) choices {
+func (r *Heartbeat) appliedTo(c memberSettings) memberSettings {
 	if r.Epoch == roster.JoinEpoch {
-		c = choices{}
+		c = memberSettings{}
 	}
 	if r.Topics != nil {
 		c.names = r.Topics
@@ -116,18 +116,18 @@ func (g *Group) heartbeat(s *group.Step, r *Heartbeat) error {
 	}
 	if reconnected || r.RebalanceTimeout >= 0 || r.RackID != "" || r.Topics != nil || r.Regex != nil || r.Assignor != nil {
 		m.ClientID, m.ClientHost = r.ClientID, r.ClientHost
-		g.update(s, m, r.appliedTo(m.Data.choices), cmp.Or(r.RackID, m.RackID))
+		g.updateMember(s, m, r.appliedTo(m.Data.memberSettings), cmp.Or(r.RackID, m.RackID))
 	}
-	return g.resolve(s, m, func(s *group.Step) error {
-		g.followTopics(s)
+	return g.resolveRegex(s, m, func(s *group.Step) error {
+		g.bumpIfTopicsChanged(s)
 		interval := conf.AssignmentInterval
 		if !conf.AssignmentIntervalSet {
 			interval = g.Interval(s.Now, interval)
 		}
-		return g.Retarget(s, m, interval, g.plan, func(s *group.Step) error {
+		return g.Retarget(s, m, interval, g.planAssignment, func(s *group.Step) error {
 			send := g.reconcile(s, m, r.Owned)
 			a := &HeartbeatAnswer{Epoch: m.Epoch, Interval: g.Interval(s.Now, conf.HeartbeatInterval)}
-			if send || reconnected || r.full() {
+			if send || reconnected || r.hasAllFields() {
 				a.Assignment = m.Assigned
 			}
 			s.Answer(a)
@@ -145,12 +145,13 @@ func (g *Group) leave(s *group.Step, r *Heartbeat) error {
 	return nil
 }
 
-// update stores a member's metadata, and raises the group epoch if the assignor's input changed.
-func (g *Group) update(s *group.Step, m *member, c choices, rack string) {
-	before, chosen := m.Data.choices, g.Assignor()
+// updateMember stores a member's metadata, and raises the group epoch if the assignor's input
+// changed.
+func (g *Group) updateMember(s *group.Step, m *member, c memberSettings, rack string) {
+	before, chosen := m.Data.memberSettings, g.Assignor()
 	changed := rack != m.RackID || c.regex != before.regex
 	m.RackID = rack
-	g.choose(s, m, c)
+	g.setMemberSettings(s, m, c)
 	g.Touch(s.Now, m) // the session timeout depends on the protocol
 	g.Save(s, m)
 	if g.topics.subscribe(m) || changed || chosen != g.Assignor() {
@@ -158,8 +159,9 @@ func (g *Group) update(s *group.Step, m *member, c choices, rack string) {
 	}
 }
 
-// followTopics raises the group epoch if subscribed topics were created, deleted, enlarged or moved to other racks.
-func (g *Group) followTopics(s *group.Step) {
+// bumpIfTopicsChanged raises the group epoch if subscribed topics were created, deleted, enlarged
+// or moved to other racks.
+func (g *Group) bumpIfTopicsChanged(s *group.Step) {
 	if g.topics.refresh(s.Now, g.cluster.Image()) {
 		g.Bump(s)
 	}
@@ -178,7 +180,7 @@ func (g *Group) reconcile(s *group.Step, m *member, owned roster.Partitions) (se
 	})
 }
 
-func (g *Group) plan(members []*member) func() []roster.Partitions {
+func (g *Group) planAssignment(members []*member) func() []roster.Partitions {
 	in := make([]assignor.Member, len(members))
 	for i, m := range members {
 		in[i] = assignor.Member{ID: m.ID, InstanceID: m.InstanceID, Rack: m.RackID, Subscription: m.Data.subscription, Previous: m.Target}

@@ -11,12 +11,12 @@ import (
 
 // Upgrade implements group.Mixed. Members keep their ids, their generation as the epoch, and their partitions.
 func (g *Group) Upgrade(s *group.Step, old *group.Metadata, protocols map[string][]group.Protocol) error {
-	members, err := g.convert(old, protocols)
+	members, err := g.convertClassicMembers(old, protocols)
 	if err != nil {
 		return group.NotFoundError(fmt.Sprintf("Cannot upgrade classic group %s to a consumer group: %v.", g.id, err))
 	}
 	for _, m := range members {
-		g.count(m.Data.choices, 1)
+		g.tallySettings(m.Data.memberSettings, 1)
 		g.topics.subscribe(m)
 	}
 	g.Adopt(s, max(old.Generation, 1), members)
@@ -26,7 +26,8 @@ func (g *Group) Upgrade(s *group.Step, old *group.Metadata, protocols map[string
 	return nil
 }
 
-func (g *Group) convert(old *group.Metadata, protocols map[string][]group.Protocol) (members []*member, _ error) {
+func (g *Group) convertClassicMembers(old *group.Metadata, protocols map[string][]group.Protocol,
+) (members []*member, _ error) {
 	switch {
 	case !g.config().Upgrade:
 		return nil, errors.New("online upgrade is disabled by group.consumer.migration.policy")
@@ -46,7 +47,7 @@ func (g *Group) convert(old *group.Metadata, protocols map[string][]group.Protoc
 		}
 		m := &member{
 			ID: r.ID, InstanceID: r.InstanceID, RackID: sub.rack, ClientID: r.ClientID, ClientHost: r.ClientHost, RebalanceTimeout: r.Rebalance,
-			Epoch: old.Generation, PreviousEpoch: old.Generation, Data: details{choices: choices{names: sub.topics, classic: classic}},
+			Epoch: old.Generation, PreviousEpoch: old.Generation, Data: memberDetails{memberSettings: memberSettings{names: sub.topics, classic: classic}},
 		}
 		// If the leader assigned a partition twice, the first member keeps it and the other must revoke it (KAFKA-21684).
 		m.Assigned = assigned.Filter(func(topic uuid.UUID, p int32) bool {

@@ -18,9 +18,11 @@ const (
 )
 
 var (
-	memberCodec  = roster.Codec[uuid.UUID, details]{Type: typeMember, Encode: encodeMember, Decode: decodeMember}
-	targetCodec  = roster.Codec[uuid.UUID, details]{Type: typeTarget, Encode: encodeTarget, Decode: decodeTarget}
-	currentCodec = roster.Codec[uuid.UUID, details]{Type: typeCurrent, Encode: encodeCurrent, Decode: decodeCurrent}
+	memberCodec  = roster.Codec[uuid.UUID, memberDetails]{Type: typeMember, Encode: encodeMember, Decode: decodeMember}
+	targetCodec  = roster.Codec[uuid.UUID, memberDetails]{Type: typeTarget, Encode: encodeTarget, Decode: decodeTarget}
+	currentCodec = roster.Codec[uuid.UUID, memberDetails]{
+		Type: typeCurrent, Encode: encodeCurrentAssignment, Decode: decodeCurrentAssignment,
+	}
 )
 
 func encodeGroup(epoch int32, hash int64) []byte {
@@ -59,7 +61,7 @@ func encodeMember(m *member) []byte {
 func decodeMember(m *member, r *codec.Reader) {
 	d := &m.Data
 	m.InstanceID, m.RackID, m.ClientID, m.ClientHost = r.String(), r.String(), r.String(), r.String()
-	d.names, d.regex, m.RebalanceTimeout, d.assignor = sorted(r.Strings()), r.String(), r.Millis(), r.String()
+	d.names, d.regex, m.RebalanceTimeout, d.assignor = sortedUnique(r.Strings()), r.String(), r.Millis(), r.String()
 	r.Tags(func(tag uint64, data []byte) {
 		t := codec.ReadTag(data)
 		if tag != 0 || t.Int8() <= 0 {
@@ -82,13 +84,13 @@ func encodeTarget(m *member) []byte {
 
 func decodeTarget(m *member, r *codec.Reader) { m.Target = roster.ReadPartitions(r, nil) }
 
-func encodeCurrent(m *member) []byte {
+func encodeCurrentAssignment(m *member) []byte {
 	w := codec.Value().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.Progress))
 	w = roster.AppendPartitions(w, m.Assigned, &m.Since)
 	return roster.AppendPartitions(w, m.Revoking, &m.Since).Tags()
 }
 
-func decodeCurrent(m *member, r *codec.Reader) {
+func decodeCurrentAssignment(m *member, r *codec.Reader) {
 	m.Epoch, m.PreviousEpoch, m.Progress = r.Int32(), r.Int32(), roster.Progress(r.Int8())
 	m.Assigned, m.Revoking = roster.ReadPartitions(r, &m.Since), roster.ReadPartitions(r, &m.Since)
 }

@@ -49,8 +49,9 @@ func compile(regex string) (*regexp.Regexp, error) {
 	return re, nil
 }
 
-// match lists the topics whose whole name matches, sorted. An imported expression that does not compile matches none.
-func match(regex string, im *metadata.Image) (names []string) {
+// matchingTopics lists the topics whose whole name matches, sorted. An imported expression that
+// does not compile matches none.
+func matchingTopics(regex string, im *metadata.Image) (names []string) {
 	re, err := compile(regex)
 	if err != nil {
 		return nil
@@ -60,16 +61,16 @@ func match(regex string, im *metadata.Image) (names []string) {
 			names = append(names, t.Name)
 		}
 	}
-	return sorted(names)
+	return sortedUnique(names)
 }
 
 func filter(names []string, keep func(string) bool) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !keep(name) })
 }
 
-// resolve brings the matches of m's regular expression up to date, outside the lock, and then calls
-// the callback then. Each member gets the matches that it may describe itself.
-func (g *Group) resolve(s *group.Step, m *member, then func(*group.Step) error) error {
+// resolveRegex brings the matches of m's regular expression up to date, outside the lock, and then
+// calls the callback then. Each member gets the matches that it may describe itself.
+func (g *Group) resolveRegex(s *group.Step, m *member, then func(*group.Step) error) error {
 	regex, im := m.Data.regex, g.cluster.Image()
 	p := g.patterns[regex]
 	if p == nil || m.Data.resolved && !p.stale(s.Now, im) {
@@ -91,7 +92,7 @@ func (g *Group) resolve(s *group.Step, m *member, then func(*group.Step) error) 
 	var all []string
 	visible, resume := map[string][]string{}, g.Resume(m, then)
 	s.Offload(func() {
-		all = match(regex, im)
+		all = matchingTopics(regex, im)
 		for holder, r := range permissions {
 			visible[holder] = filter(all, r.MayDescribe)
 		}

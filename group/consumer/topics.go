@@ -11,20 +11,20 @@ import (
 	"github.com/karstlog/karst/group/codec"
 )
 
-// topics tracks what the members subscribe to, and the metadata of those topics.
-type topics struct {
-	lists   group.SmallMap[string, *sharedList] // the distinct subscriptions, by listKey
-	names   counts                              // by topic: the lists that have it
-	known   []knownTopic                        // the subscribed topics that exist
-	brokers []*metadata.Broker                  // the brokers whose racks are recorded in known
-	hash    int64                               // of known; stored with the group epoch, to detect changes after a load
+// subscribedTopics tracks what the members subscribe to, and the metadata of those topics.
+type subscribedTopics struct {
+	lists   group.SmallMap[string, *sharedSubscription] // the distinct subscriptions, by listKey
+	names   nameCounts                                  // by topic: the lists that have it
+	known   []knownTopic                                // the subscribed topics that exist
+	brokers []*metadata.Broker                          // the brokers whose racks are recorded in known
+	hash    int64                                       // of known; stored with the group epoch to detect changes on load
 
 	fresh     bool   // names has not changed since the last refresh
 	index     uint64 // of the image at the last refresh
 	refreshed time.Duration
 }
 
-type sharedList struct {
+type sharedSubscription struct {
 	assignor.Subscription
 	users int
 }
@@ -37,18 +37,18 @@ type knownTopic struct {
 
 func listKey(names []string) string { return string(codec.Writer{}.Strings(names)) }
 
-// sorted sorts names in place and drops duplicates.
-func sorted(names []string) []string {
+// sortedUnique sorts names in place and drops duplicates.
+func sortedUnique(names []string) []string {
 	slices.Sort(names)
 	return slices.Compact(names)
 }
 
 // subscribe derives a member's subscription from its names and matches, and reports whether it changed.
-func (t *topics) subscribe(m *member) bool {
+func (t *subscribedTopics) subscribe(m *member) bool {
 	d := &m.Data
 	old, names := d.subscription, d.names
 	if len(d.matched) > 0 {
-		names = sorted(slices.Concat(names, d.matched))
+		names = sortedUnique(slices.Concat(names, d.matched))
 	}
 	if old != nil && slices.Equal(old.Topics, names) {
 		return false
@@ -56,9 +56,9 @@ func (t *topics) subscribe(m *member) bool {
 	key := listKey(names)
 	list := t.lists.Get(key)
 	if list == nil {
-		list = &sharedList{Subscription: assignor.Subscription{Topics: names}}
+		list = &sharedSubscription{Subscription: assignor.Subscription{Topics: names}}
 		t.lists.Set(key, list)
-		t.count(names, 1)
+		t.countSubscribers(names, 1)
 	}
 	list.users++
 	d.subscription = &list.Subscription
@@ -72,16 +72,16 @@ func (t *topics) subscribe(m *member) bool {
 	return true
 }
 
-func (t *topics) release(s *assignor.Subscription) {
+func (t *subscribedTopics) release(s *assignor.Subscription) {
 	key := listKey(s.Topics)
 	list := t.lists.Get(key)
 	if list.users--; list.users == 0 {
 		t.lists.Delete(key)
-		t.count(s.Topics, -1)
+		t.countSubscribers(s.Topics, -1)
 	}
 }
 
-func (t *topics) count(names []string, n int) {
+func (t *subscribedTopics) countSubscribers(names []string, n int) {
 	before := t.names.Len()
 	for _, name := range names {
 		t.names.add(name, n)
@@ -94,7 +94,7 @@ func (t *topics) count(names []string, n int) {
 const refreshPause = 50 * time.Microsecond
 
 // refresh looks the topics up and reports whether their hash changed.
-func (t *topics) refresh(now group.Now, im *metadata.Image) bool {
+func (t *subscribedTopics) refresh(now group.Now, im *metadata.Image) bool {
 	if t.fresh && (im.Index() == t.index || now.Mono-t.refreshed < time.Duration(t.names.Len())*refreshPause) {
 		return false
 	}
@@ -111,7 +111,7 @@ func (t *topics) refresh(now group.Now, im *metadata.Image) bool {
 		if source, ok := im.Topic(name); ok {
 			k := cache[name]
 			if k.source != source {
-				k = knownFrom(im, source)
+				k = newKnownTopic(im, source)
 			}
 			t.known = append(t.known, k)
 			t.hash += k.hash
@@ -123,7 +123,7 @@ func (t *topics) refresh(now group.Now, im *metadata.Image) bool {
 // noRacks is the shared, read-only list of racks for the topics of a cluster without racks.
 var noRacks [256][]string
 
-func knownFrom(im *metadata.Image, source *metadata.Topic) knownTopic {
+func newKnownTopic(im *metadata.Image, source *metadata.Topic) knownTopic {
 	out := assignor.Topic{Name: source.Name, ID: source.ID, Racks: make([][]string, len(source.Partitions))}
 	w, racked := codec.Writer{}.UUID(source.ID), false
 	for i := range source.Partitions {
@@ -133,7 +133,7 @@ func knownFrom(im *metadata.Image, source *metadata.Topic) knownTopic {
 				racks, racked = append(racks, b.Rack), true
 			}
 		}
-		out.Racks[i] = sorted(racks)
+		out.Racks[i] = sortedUnique(racks)
 		w = w.Strings(out.Racks[i])
 	}
 	if !racked && len(out.Racks) <= len(noRacks) {
@@ -144,7 +144,7 @@ func knownFrom(im *metadata.Image, source *metadata.Topic) knownTopic {
 	return knownTopic{Topic: out, source: source, hash: int64(h.Sum64())}
 }
 
-func (t *topics) snapshot() []assignor.Topic {
+func (t *subscribedTopics) snapshot() []assignor.Topic {
 	out := make([]assignor.Topic, 0, len(t.known))
 	for _, k := range t.known {
 		out = append(out, k.Topic)
@@ -153,7 +153,7 @@ func (t *topics) snapshot() []assignor.Topic {
 }
 
 // Subscriptions implements group.Membership.
-func (g *Group) Subscriptions() []string { return sorted(g.topics.names.Keys()) }
+func (g *Group) Subscriptions() []string { return sortedUnique(g.topics.names.Keys()) }
 
 // Subscribed implements group.Membership.
 func (g *Group) Subscribed(topic string) bool { return g.topics.names.Get(topic) > 0 }

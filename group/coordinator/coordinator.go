@@ -111,7 +111,7 @@ func New(o Options) *Coordinator {
 	}
 	c.failures = o.Failures
 	c.settings = NewSettings(o.BrokerID, o.Static)
-	c.groups.Kinds = c.kinds()
+	c.groups.Kinds = c.groupLoaders()
 	c.shards.Store(&[]*shard{})
 	c.metrics = newMetrics(c, o.Registry)
 	return c
@@ -122,9 +122,9 @@ func New(o Options) *Coordinator {
 func (c *Coordinator) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	wg.Go(func() { c.schedule(ctx) })
-	wg.Go(func() { c.expire(ctx) })
-	err := c.follow(ctx, &wg)
+	wg.Go(func() { c.runTimers(ctx) })
+	wg.Go(func() { c.expireOffsetsLoop(ctx) })
+	err := c.followMetadata(ctx, &wg)
 	cancel()
 	wg.Wait()
 	for _, s := range *c.shards.Swap(&[]*shard{}) {
@@ -156,7 +156,7 @@ func (c *Coordinator) shardOf(id string) (*shard, error) {
 	shards := *c.shards.Load()
 	i := int(group.PartitionFor(id, n))
 	if i >= len(shards) || shards[i] == nil {
-		return nil, c.missing(i)
+		return nil, c.noShardError(i)
 	}
 	if shards[i].part.AwaitConfirmed() != nil {
 		return nil, ErrNotCoordinator
@@ -164,9 +164,9 @@ func (c *Coordinator) shardOf(id string) (*shard, error) {
 	return shards[i], nil
 }
 
-// missing returns the error for a partition of __consumer_offsets that has no shard here. A new
-// leader lacks the shard only briefly.
-func (c *Coordinator) missing(partition int) error {
+// noShardError returns the error for a partition of __consumer_offsets that has no shard here. A
+// new leader lacks the shard only briefly.
+func (c *Coordinator) noShardError(partition int) error {
 	if p, err := c.set.Get(Topic, int32(partition)); err == nil && p.Confirmed() {
 		return ErrLoading
 	}
@@ -180,7 +180,7 @@ type Done func(a group.Answer, err error)
 // Call passes a request to a group. Done may be called before Call returns, or much later.
 func (c *Coordinator) Call(id string, r group.Request, done Done) {
 	if commit, ok := r.(*group.Commit); ok {
-		c.noteEpochs(commit.Offsets)
+		c.fillUnseenEpochs(commit.Offsets)
 	}
 	s, err := c.shardOf(id)
 	if err == nil {
@@ -198,7 +198,7 @@ func (c *Coordinator) View(id string, f func(*group.Group)) error {
 	if err != nil {
 		return err
 	}
-	return s.view(id, f)
+	return s.viewGroup(id, f)
 }
 
 // Each calls f with every group that this broker coordinates, in no order; groups that do not exist are left out. ErrLoading
@@ -206,7 +206,7 @@ func (c *Coordinator) View(id string, f func(*group.Group)) error {
 func (c *Coordinator) Each(f func(*group.Group)) error {
 	var err error
 	for _, s := range *c.shards.Load() {
-		if s != nil && (!s.confirmed() || s.each(f) != nil) {
+		if s != nil && (!s.leadershipConfirmed() || s.eachGroup(f) != nil) {
 			err = ErrLoading
 		}
 	}

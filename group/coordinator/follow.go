@@ -12,15 +12,15 @@ import (
 	"github.com/karstlog/karst/group"
 )
 
-// follow makes and drops shards as the leadership of the partitions moves, and drops the offsets of deleted topics. It
-// acts on an image only when the partitions have taken their roles.
-func (c *Coordinator) follow(ctx context.Context, wg *sync.WaitGroup) error {
+// followMetadata makes and drops shards as the leadership of the partitions moves, and drops the
+// offsets of deleted topics. It acts on an image only when the partitions have taken their roles.
+func (c *Coordinator) followMetadata(ctx context.Context, wg *sync.WaitGroup) error {
 	sub := c.sub()
 	var topic *metadata.Topic
 	for {
-		im, delta, err := c.next(ctx, sub, topic)
+		im, delta, err := c.nextImage(ctx, sub, topic)
 		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-			c.reconcile(ctx, wg, topic)
+			c.reconcileShards(ctx, wg, topic)
 			continue
 		}
 		if err == nil {
@@ -37,21 +37,22 @@ func (c *Coordinator) follow(ctx context.Context, wg *sync.WaitGroup) error {
 			switch {
 			case t.Name == Topic:
 				topic, _ = im.Topic(Topic) // a restore replaces it, which makes two changes
-				c.reconcile(ctx, wg, topic)
+				c.reconcileShards(ctx, wg, topic)
 			case t.Before != nil && t.After == nil:
 				deleted = append(deleted, t.Name)
 			}
 		}
 		if c.lacksLog(topic) {
-			c.reconcile(ctx, wg, topic)
+			c.reconcileShards(ctx, wg, topic)
 		}
-		c.dropTopics(deleted)
+		c.dropOffsetsOfTopics(deleted)
 	}
 }
 
-// next waits for the next image. It times out while a partition lacks its log, because a log that
-// could not be opened on a full or stalled disk is opened later, without a change of the image.
-func (c *Coordinator) next(ctx context.Context, sub replica.Subscription, t *metadata.Topic) (*metadata.Image, metadata.Delta, error) {
+// nextImage waits for the next image. It times out while a partition lacks its log, because a log
+// that could not be opened on a full or stalled disk is opened later, without a change of the
+// image.
+func (c *Coordinator) nextImage(ctx context.Context, sub replica.Subscription, t *metadata.Topic) (*metadata.Image, metadata.Delta, error) {
 	if c.lacksLog(t) {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, loadRetryDelay)
@@ -76,8 +77,8 @@ func (c *Coordinator) coordinates(p *metadata.Partition) bool {
 	return p.Leader == c.self && p.Copying == nil
 }
 
-// reconcile creates and drops shards to match the partitions that this broker leads.
-func (c *Coordinator) reconcile(ctx context.Context, wg *sync.WaitGroup, t *metadata.Topic) {
+// reconcileShards creates and drops shards to match the partitions that this broker leads.
+func (c *Coordinator) reconcileShards(ctx context.Context, wg *sync.WaitGroup, t *metadata.Topic) {
 	old := *c.shards.Load()
 	var next []*shard
 	if t != nil {
@@ -112,9 +113,9 @@ func (c *Coordinator) reconcile(ctx context.Context, wg *sync.WaitGroup, t *meta
 	}
 }
 
-// dropTopics removes the offsets of deleted topics, so that a recreated topic does not inherit them. KIP-211 only lets them
-// expire.
-func (c *Coordinator) dropTopics(names []string) {
+// dropOffsetsOfTopics removes the offsets of deleted topics, so that a recreated topic does not
+// inherit them. KIP-211 only lets them expire.
+func (c *Coordinator) dropOffsetsOfTopics(names []string) {
 	if len(names) == 0 {
 		return
 	}
@@ -126,15 +127,15 @@ func (c *Coordinator) dropTopics(names []string) {
 }
 
 // Current reports whether an offset belongs to the topic that now has its topic name. now is that
-// topic, or nil if there is none. The check is needed because the tombstones of dropTopics can be
-// lost in a failover or a power failure.
+// topic, or nil if there is none. The check is needed because the tombstones of dropOffsetsOfTopics
+// can be lost in a failover or a power failure.
 func Current(now *metadata.Topic, o *group.Offset) bool {
 	return o.TopicID.IsZero() || now != nil && o.TopicID == now.ID
 }
 
-// dropOrphans repeats dropTopics after a load, for the offsets that Current cannot judge: the record of
-// an offset with a retention of its own has no topic id.
-func (s *shard) dropOrphans() {
+// dropOrphanedOffsets repeats dropOffsetsOfTopics after a load, for the offsets that Current cannot
+// judge: the record of an offset with a retention of its own has no topic id.
+func (s *shard) dropOrphanedOffsets() {
 	s.dropOffsets(func(o *group.CommittedOffset) bool {
 		_, exists := s.c.set.Image().Topic(o.Topic)
 		return o.ExpireTime >= 0 && !exists
@@ -142,7 +143,7 @@ func (s *shard) dropOrphans() {
 }
 
 func (s *shard) dropOffsets(match func(*group.CommittedOffset) bool) {
-	s.forEach(func(e *entry, now group.Now) group.Decision {
+	s.decideForEachGroup(func(e *groupEntry, now group.Now) group.Decision {
 		var gone []group.TopicPartition
 		for _, o := range e.Offsets() {
 			if match(&o) {

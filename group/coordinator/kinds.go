@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/group/share"
 )
 
-// kinds lists the group types that are served besides the classic one, with their loaders.
-func (c *Coordinator) kinds() map[group.Type]group.Loader {
+// groupLoaders lists the group types that are served besides the classic one, with their loaders.
+func (c *Coordinator) groupLoaders() map[group.Type]group.Loader {
 	return map[group.Type]group.Loader{
 		group.Consumer: consumer.Cluster{Image: c.set.Image, Config: c.Config}.Load,
 		group.Share:    share.Loader(shareEnv{c}),

@@ -63,7 +63,7 @@ func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
 	var offsets []group.CommittedOffset
 	var shared []share.Position
 	err := c.View(id, func(g *group.Group) { offsets, shared = g.Offsets(), SharePartitions(g) })
-	out := c.places(offsets)
+	out := c.unmeasuredLags(offsets)
 	if len(shared) > 0 {
 		out, err = c.ShareLags(ctx, id, shared)
 	}
@@ -74,7 +74,7 @@ func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
 	return out, nil
 }
 
-func (c *Coordinator) places(offsets []group.CommittedOffset) []Lag {
+func (c *Coordinator) unmeasuredLags(offsets []group.CommittedOffset) []Lag {
 	out, im := make([]Lag, 0, len(offsets)), c.set.Image()
 	for _, o := range offsets {
 		if t, _ := im.Topic(o.Topic); Current(t, &o.Offset) {

@@ -21,7 +21,7 @@ var errSlowLoad = errors.New("groups are not loaded: the partition is still bein
 // load replays the partition and activates the shard. It retries until the leadership ends.
 func (s *shard) load(ctx context.Context) {
 	work := failing.Work{Part: failing.Groups, Topic: Topic, Partition: s.part.Index()}
-	work.Owner = failing.While(func() bool { return !s.replaced() })
+	work.Owner = failing.While(func() bool { return !s.leaderEpochEnded() })
 	defer s.c.failures.Report(work, nil)
 	firstAttempt := work // groups also wait during the first attempt, before any failure
 	firstAttempt.Grace = failing.Failover
@@ -29,7 +29,7 @@ func (s *shard) load(ctx context.Context) {
 	for {
 		err := s.loadOnce(ctx)
 		s.c.failures.Report(firstAttempt, nil)
-		if err == nil || ctx.Err() != nil || s.replaced() {
+		if err == nil || ctx.Err() != nil || s.leaderEpochEnded() {
 			return
 		}
 		s.c.failures.Report(work, err)
@@ -41,8 +41,8 @@ func (s *shard) load(ctx context.Context) {
 	}
 }
 
-// replaced reports whether the shard's leader epoch has ended.
-func (s *shard) replaced() bool {
+// leaderEpochEnded reports whether the shard's leader epoch has ended.
+func (s *shard) leaderEpochEnded() bool {
 	leader, epoch := s.part.Leader()
 	return leader != s.c.self || epoch != s.epoch || s.part.Gone()
 }
@@ -67,8 +67,8 @@ func (s *shard) loadOnce(ctx context.Context) error {
 		return err
 	}
 	s.activate(l.groups)
-	s.dropOrphans()
-	s.c.metrics.loaded(time.Since(began), l.records)
+	s.dropOrphanedOffsets()
+	s.c.metrics.observeLoad(time.Since(began), l.records)
 	if l.damaged > 0 {
 		s.c.logger.Warn("skipped unreadable group records", "topic", Topic, "partition", s.part.Index(),
 			"records", l.damaged)
@@ -100,7 +100,7 @@ func (s *shard) activate(groups map[string]*group.Group) {
 			s.mu.due.set(e, when)
 		}
 	}
-	s.planLocked()
+	s.updateDeadlineLocked()
 }
 
 // maxRecordBytes bounds what a batch of groups may decompress to.
@@ -150,7 +150,7 @@ func ReadOffsets(topic *metadata.Topic, scan func(func(batch.Batch) error) error
 
 func (l *loader) batch(b batch.Batch) error {
 	if b.Control() {
-		return l.marker(b)
+		return l.replayTxnMarker(b)
 	}
 	if err := l.reader.Reset(b); err != nil {
 		return err
@@ -173,8 +173,8 @@ func (l *loader) batch(b batch.Batch) error {
 	return l.reader.Err()
 }
 
-// marker applies or discards the pending offsets of a transaction.
-func (l *loader) marker(b batch.Batch) error {
+// replayTxnMarker applies or discards the pending offsets of a transaction.
+func (l *loader) replayTxnMarker(b batch.Batch) error {
 	kind, _, err := batch.ParseControl(b)
 	if !kind.EndsTxn() { // damaged, or emptied by compaction
 		return err

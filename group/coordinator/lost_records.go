@@ -12,8 +12,8 @@ import (
 // records the epoch, if this broker has a replica in which to look it up, and later moves the
 // offset back to where the lost records began.
 
-// noteEpochs fills in UnseenEpoch for the offsets that come without a leader epoch.
-func (c *Coordinator) noteEpochs(offsets []group.CommitOffset) {
+// fillUnseenEpochs fills in UnseenEpoch for the offsets that come without a leader epoch.
+func (c *Coordinator) fillUnseenEpochs(offsets []group.CommitOffset) {
 	for i := range offsets {
 		o := &offsets[i]
 		if o.LeaderEpoch >= 0 {

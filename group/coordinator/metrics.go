@@ -32,7 +32,7 @@ func newMetrics(c *Coordinator, r prometheus.Registerer) *metrics {
 		return prometheus.NewDesc(name, help, labels, nil)
 	}
 	if r != nil {
-		r.MustRegister(m.loadFailures, m.loadSeconds, m.loadRecords, &collector{
+		r.MustRegister(m.loadFailures, m.loadSeconds, m.loadRecords, &groupCountCollector{
 			c:       c,
 			groups:  desc("karst_group_groups", "Groups that this broker coordinates, by state.", "state"),
 			types:   desc("karst_group_groups_by_type", "Groups that this broker coordinates, by protocol.", "type"),
@@ -45,30 +45,30 @@ func newMetrics(c *Coordinator, r prometheus.Registerer) *metrics {
 	return m
 }
 
-func (m *metrics) loaded(took time.Duration, records int) {
+func (m *metrics) observeLoad(took time.Duration, records int) {
 	m.loadSeconds.Observe(took.Seconds())
 	m.loadRecords.Add(float64(records))
 }
 
-// collector counts groups at each scrape.
-type collector struct {
+// groupCountCollector counts groups at each scrape.
+type groupCountCollector struct {
 	c                                    *Coordinator
 	groups, members, partitions, waiting *prometheus.Desc
 	types                                *prometheus.Desc
 }
 
 // Describe implements prometheus.Collector.
-func (k *collector) Describe(out chan<- *prometheus.Desc) {
+func (k *groupCountCollector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{k.groups, k.types, k.members, k.partitions, k.waiting} {
 		out <- d
 	}
 }
 
 // Collect implements prometheus.Collector.
-func (k *collector) Collect(out chan<- prometheus.Metric) {
+func (k *groupCountCollector) Collect(out chan<- prometheus.Metric) {
 	states := map[group.State]int{}
 	types := map[group.Type]int{}
-	phases := map[phase]int{}
+	phases := map[shardPhase]int{}
 	members, waiting := 0, 0
 	for _, s := range *k.c.shards.Load() {
 		if s == nil {

@@ -10,15 +10,15 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// schedule runs the timers of all shards on one goroutine.
-func (c *Coordinator) schedule(ctx context.Context) {
+// runTimers runs the timers of all shards on one goroutine.
+func (c *Coordinator) runTimers(ctx context.Context) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
-		next := c.earliest()
+		next := c.earliestDeadline()
 		c.sleeping.Store(next)
 		// A shard that set an earlier deadline before the store above sent no wake-up.
-		next = min(next, c.earliest())
+		next = min(next, c.earliestDeadline())
 		wait := time.Hour
 		if next != maxTime {
 			wait = min(wait, time.Duration(next)-time.Since(c.start))
@@ -44,7 +44,7 @@ func (c *Coordinator) schedule(ctx context.Context) {
 	}
 }
 
-func (c *Coordinator) earliest() int64 {
+func (c *Coordinator) earliestDeadline() int64 {
 	next := int64(maxTime)
 	for _, s := range *c.shards.Load() {
 		if s != nil {
@@ -54,8 +54,9 @@ func (c *Coordinator) earliest() int64 {
 	return next
 }
 
-// planLocked computes the shard's next deadline and wakes the scheduler if it would sleep past it.
-func (s *shard) planLocked() {
+// updateDeadlineLocked computes the shard's next deadline and wakes the scheduler if it would sleep
+// past it.
+func (s *shard) updateDeadlineLocked() {
 	next := int64(maxTime)
 	if len(s.mu.due) > 0 {
 		next = int64(s.mu.due[0].due)
@@ -79,13 +80,13 @@ func (s *shard) tick() {
 	s.mu.Lock()
 	for len(s.mu.due) > 0 && s.mu.due[0].due <= now.Mono {
 		e := s.mu.due[0]
-		out = s.takeLocked(out, e, e.Tick(now))
+		out = s.applyDecisionLocked(out, e, e.Tick(now))
 		if e.at >= 0 && e.due <= now.Mono { // still due: defer it to the next tick
 			s.mu.due.set(e, now.Mono+time.Millisecond)
 		}
 	}
 	out = s.timeOutWritesLocked(now, out)
-	s.planLocked()
+	s.updateDeadlineLocked()
 	s.mu.Unlock()
 	out.send()
 	s.flush()
@@ -103,7 +104,7 @@ func (s *shard) timeOutWritesLocked(now group.Now, out outbox) outbox {
 			break
 		}
 		w.overdue = true
-		out = s.overdueLocked(out, now, w, err)
+		out = s.failOverdueLocked(out, now, w, err)
 	}
 	return out
 }
@@ -111,8 +112,8 @@ func (s *shard) timeOutWritesLocked(now group.Now, out outbox) outbox {
 // expireChunk is how many groups are searched for expired offsets before the shard's lock is released.
 const expireChunk = 100
 
-// expire removes expired offsets every offsets.retention.check.interval.ms.
-func (c *Coordinator) expire(ctx context.Context) {
+// expireOffsetsLoop removes expired offsets every offsets.retention.check.interval.ms.
+func (c *Coordinator) expireOffsetsLoop(ctx context.Context) {
 	ticker := time.NewTicker(c.conf.RetentionCheck)
 	defer ticker.Stop()
 	for {
@@ -123,20 +124,21 @@ func (c *Coordinator) expire(ctx context.Context) {
 		}
 		for _, s := range *c.shards.Load() {
 			if s != nil && ctx.Err() == nil {
-				s.expire()
+				s.expireOffsets()
 			}
 		}
 	}
 }
 
-// expire removes the offsets that are old by both clocks, so that a wall clock that jumps ahead expires nothing.
-// Restored offsets count from the restore: no group could commit while the cluster was gone.
-func (s *shard) expire() {
+// expireOffsets removes the offsets that are old by both clocks, so that a wall clock that jumps
+// ahead expires nothing. Restored offsets count from the restore: no group could commit while the
+// cluster was gone.
+func (s *shard) expireOffsets() {
 	steady, keepUntil := s.c.steady().UnixMilli(), int64(0)
 	if r := metadata.RestoreOf(s.c.set.Image()); r != nil && r.GroupsMillis > 0 {
 		keepUntil = r.GroupsMillis + s.c.conf.Retention.Milliseconds()
 	}
-	s.forEach(func(e *entry, now group.Now) group.Decision {
+	s.decideForEachGroup(func(e *groupEntry, now group.Now) group.Decision {
 		if now.Wall = min(now.Wall, steady); now.Wall < keepUntil && len(e.Offsets()) > 0 {
 			return group.Decision{}
 		}
@@ -144,8 +146,8 @@ func (s *shard) expire() {
 	})
 }
 
-// forEach runs a decision on every group, in chunks.
-func (s *shard) forEach(decide func(*entry, group.Now) group.Decision) {
+// decideForEachGroup runs a decision on every group, in chunks.
+func (s *shard) decideForEachGroup(decide func(*groupEntry, group.Now) group.Decision) {
 	s.mu.Lock()
 	ids := make([]string, 0, len(s.mu.groups))
 	if s.mu.phase == phaseActive {
@@ -161,10 +163,10 @@ func (s *shard) forEach(decide func(*entry, group.Now) group.Decision) {
 		s.mu.Lock()
 		for _, id := range ids[:n] {
 			if e := s.mu.groups[id]; e != nil && s.mu.phase == phaseActive {
-				out = s.takeLocked(out, e, decide(e, now))
+				out = s.applyDecisionLocked(out, e, decide(e, now))
 			}
 		}
-		s.planLocked()
+		s.updateDeadlineLocked()
 		s.mu.Unlock()
 		out.send()
 		s.flush()

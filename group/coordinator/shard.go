@@ -29,9 +29,9 @@ type shard struct {
 
 	mu struct {
 		sync.Mutex
-		phase    phase
-		groups   map[string]*entry
-		due      dueHeap
+		phase    shardPhase
+		groups   map[string]*groupEntry
+		due      deadlineHeap
 		calls    map[group.Ticket]Done // not answered
 		tickets  group.Ticket          // the last one given
 		queue    []write               // decided, not appended
@@ -46,17 +46,17 @@ const maxTime = math.MaxInt64
 // maxGroups bounds the groups of a shard that calls can make; loading is not bounded.
 const maxGroups = 200_000
 
-// phase is a shard's lifecycle state.
-type phase int8
+// shardPhase is a shard's lifecycle state.
+type shardPhase int8
 
 const (
-	phaseLoading phase = iota
+	phaseLoading shardPhase = iota
 	phaseActive
 	phaseClosed
 )
 
-// entry is a group with its next deadline.
-type entry struct {
+// groupEntry is a group with its next deadline.
+type groupEntry struct {
 	*group.Group
 	due time.Duration
 	at  int // index in the heap; -1: nothing is due
@@ -65,7 +65,7 @@ type entry struct {
 // write holds the records of one decision, or a transaction marker, until they are committed.
 type write struct {
 	txn     *txnWrite // set for transactional writes
-	of      *entry
+	of      *groupEntry
 	id      group.Write
 	caller  group.Ticket // see group.Decision
 	records []group.Record
@@ -78,16 +78,16 @@ func newShard(c *Coordinator, p *replica.Partition, epoch metadata.LeaderEpoch) 
 	_, err := p.Ends(epoch)
 	s := &shard{c: c, part: p, epoch: epoch, hadLog: err == nil}
 	s.next.Store(maxTime)
-	s.mu.groups = map[string]*entry{}
+	s.mu.groups = map[string]*groupEntry{}
 	s.mu.calls = map[group.Ticket]Done{}
 	s.mu.pending = pendingGroups{}
 	return s
 }
 
 // outbox collects answers under the lock, to be delivered after unlocking.
-type outbox []outgoing
+type outbox []outgoingAnswer
 
-type outgoing struct {
+type outgoingAnswer struct {
 	done   Done
 	answer group.Answer
 	err    error
@@ -99,9 +99,10 @@ func (o outbox) send() {
 	}
 }
 
-// confirmed reports whether the followers confirm the leadership. If not, another broker may coordinate the groups by now,
-// with newer offsets and generations. It takes the partition's lock, so call it without the shard's.
-func (s *shard) confirmed() bool { return s.part.Confirmed() }
+// leadershipConfirmed reports whether the followers confirm the leadership. If not, another broker
+// may coordinate the groups by now, with newer offsets and generations. It takes the partition's
+// lock, so call it without the shard's.
+func (s *shard) leadershipConfirmed() bool { return s.part.Confirmed() }
 
 // readyLocked refuses while the shard cannot answer. A partition that has changed its leader or epoch is noticed here before
 // the shard is told.
@@ -137,33 +138,33 @@ func (s *shard) call(id string, r group.Request, guard *producer.TxnGuard, done 
 	s.mu.calls[t] = done
 	var out outbox
 	d := e.Decide(now, t, r)
-	out = s.takeLocked(out, e, d)
+	out = s.applyDecisionLocked(out, e, d)
 	if d.Producer != nil {
 		s.mu.queue[len(s.mu.queue)-1].txn = &txnWrite{producer: *d.Producer, guard: guard}
 	}
-	s.planLocked()
+	s.updateDeadlineLocked()
 	s.mu.Unlock()
 	out.send()
 	s.flush()
 	return nil
 }
 
-// work runs a group's job outside the lock, on the goroutine of the call that caused it.
-func (s *shard) work(e *entry, j *group.Job) {
+// runJob runs a group's job outside the lock, on the goroutine of the call that caused it.
+func (s *shard) runJob(e *groupEntry, j *group.Job) {
 	s.flush()
 	j.Run()
 	now := s.c.now()
 	var out outbox
 	s.mu.Lock()
 	if s.mu.phase == phaseActive {
-		out = s.takeLocked(out, e, e.Finish(now, j))
-		s.planLocked()
+		out = s.applyDecisionLocked(out, e, e.Finish(now, j))
+		s.updateDeadlineLocked()
 	}
 	s.mu.Unlock()
 	out.send()
 }
 
-func (s *shard) view(id string, f func(*group.Group)) error {
+func (s *shard) viewGroup(id string, f func(*group.Group)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.readyLocked(); err != nil {
@@ -177,7 +178,7 @@ func (s *shard) view(id string, f func(*group.Group)) error {
 	return nil
 }
 
-func (s *shard) each(f func(*group.Group)) error {
+func (s *shard) eachGroup(f func(*group.Group)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.phase == phaseClosed {
@@ -194,14 +195,15 @@ func (s *shard) each(f func(*group.Group)) error {
 	return nil
 }
 
-func (s *shard) addLocked(g *group.Group) *entry {
-	e := &entry{Group: g, at: -1}
+func (s *shard) addLocked(g *group.Group) *groupEntry {
+	e := &groupEntry{Group: g, at: -1}
 	s.mu.groups[g.ID()] = e
 	return e
 }
 
-// takeLocked carries out a decision: answers go to the outbox and records to the queue. It drops a vacant group.
-func (s *shard) takeLocked(out outbox, e *entry, d group.Decision) outbox {
+// applyDecisionLocked carries out a decision: answers go to the outbox and records to the queue. It
+// drops a vacant group.
+func (s *shard) applyDecisionLocked(out outbox, e *groupEntry, d group.Decision) outbox {
 	for _, r := range d.Replies {
 		out = s.replyLocked(out, r)
 	}
@@ -209,7 +211,7 @@ func (s *shard) takeLocked(out outbox, e *entry, d group.Decision) outbox {
 		s.mu.queue = append(s.mu.queue, write{of: e, id: d.Write, caller: d.Caller, records: d.Records})
 	}
 	if d.Job != nil {
-		out = append(out, outgoing{done: func(group.Answer, error) { s.work(e, d.Job) }})
+		out = append(out, outgoingAnswer{done: func(group.Answer, error) { s.runJob(e, d.Job) }})
 	}
 	if e.Vacant() {
 		if s.mu.groups[e.ID()] == e {
@@ -232,7 +234,7 @@ func (s *shard) replyLocked(out outbox, r group.Reply) outbox {
 		return out
 	}
 	delete(s.mu.calls, r.Ticket)
-	return append(out, outgoing{done, r.Answer, r.Err})
+	return append(out, outgoingAnswer{done, r.Answer, r.Err})
 }
 
 // close fails all waiting calls with err. Appended records may still be committed; the next leader then finds them in the
@@ -249,9 +251,9 @@ func (s *shard) close(err error) {
 			out = s.replyLocked(out, r)
 		}
 	}
-	out = s.closeMarkersLocked(out, err)
+	out = s.failMarkersLocked(out, err)
 	for t, done := range s.mu.calls { // none should be left
-		out = append(out, outgoing{done, nil, err})
+		out = append(out, outgoingAnswer{done, nil, err})
 		delete(s.mu.calls, t)
 	}
 	s.mu.groups, s.mu.queue, s.mu.flight, s.mu.due = nil, nil, nil, nil
@@ -260,25 +262,25 @@ func (s *shard) close(err error) {
 	out.send()
 }
 
-// dueHeap orders the groups by deadline.
-type dueHeap []*entry
+// deadlineHeap orders the groups by deadline.
+type deadlineHeap []*groupEntry
 
-func (h dueHeap) Len() int           { return len(h) }
-func (h dueHeap) Less(i, j int) bool { return h[i].due < h[j].due }
-func (h dueHeap) Swap(i, j int) {
+func (h deadlineHeap) Len() int           { return len(h) }
+func (h deadlineHeap) Less(i, j int) bool { return h[i].due < h[j].due }
+func (h deadlineHeap) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
 	h[i].at, h[j].at = i, j
 }
 
 // Push implements heap.Interface.
-func (h *dueHeap) Push(x any) {
-	e := x.(*entry)
+func (h *deadlineHeap) Push(x any) {
+	e := x.(*groupEntry)
 	e.at = len(*h)
 	*h = append(*h, e)
 }
 
 // Pop implements heap.Interface.
-func (h *dueHeap) Pop() any {
+func (h *deadlineHeap) Pop() any {
 	old := *h
 	e := old[len(old)-1]
 	old[len(old)-1] = nil
@@ -288,7 +290,7 @@ func (h *dueHeap) Pop() any {
 }
 
 // set updates e's deadline. maxTime removes e from the heap.
-func (h *dueHeap) set(e *entry, when time.Duration) {
+func (h *deadlineHeap) set(e *groupEntry, when time.Duration) {
 	switch {
 	case when == maxTime && e.at >= 0:
 		heap.Remove(h, e.at)

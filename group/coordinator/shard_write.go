@@ -38,9 +38,9 @@ func (s *shard) append(ws []write) []write {
 		s.appendMarker(ws[0])
 		return ws[1:]
 	}
-	b, n, records, err := s.pack(ws)
+	b, n, records, err := s.buildBatch(ws)
 	if err != nil {
-		return s.refused(ws[:n], ws[n:], err)
+		return s.refuseWrites(ws[:n], ws[n:], err)
 	}
 	o := replica.AppendOptions{Acks: -1, Now: s.c.wall(), Records: records}
 	if x := ws[0].txn; x != nil {
@@ -48,14 +48,14 @@ func (s *shard) append(ws []write) []write {
 	}
 	a, err := s.part.AppendIn(s.epoch, b, o)
 	if err != nil {
-		return s.refused(ws[:n], ws[n:], err)
+		return s.refuseWrites(ws[:n], ws[n:], err)
 	}
-	s.appended(ws[:n], a)
+	s.trackAppended(ws[:n], a)
 	return ws[n:]
 }
 
-// appended tracks appended writes until they are committed.
-func (s *shard) appended(ws []write, a replica.Appended) {
+// trackAppended tracks appended writes until they are committed.
+func (s *shard) trackAppended(ws []write, a replica.Appended) {
 	end := a.Last + 1
 	now := s.c.now().Mono
 	s.mu.Lock()
@@ -65,14 +65,14 @@ func (s *shard) appended(ws []write, a replica.Appended) {
 			ws[i].end, ws[i].since = end, now
 		}
 		s.mu.flight = append(s.mu.flight, ws...)
-		s.planLocked()
+		s.updateDeadlineLocked()
 	}
 	s.mu.Unlock()
 	if !active { // groups were answered when the shard was closed
-		endMarkers(ws, ErrNotCoordinator)
+		answerMarkers(ws, ErrNotCoordinator)
 	}
 	if a.Committed {
-		s.committed(end)
+		s.applyCommitted(end)
 		return
 	}
 	w := &commitWait{shard: s}
@@ -80,9 +80,9 @@ func (s *shard) appended(ws []write, a replica.Appended) {
 	s.part.Await(&w.CommitWait)
 }
 
-// pack builds a batch from the writes ws. If even the first write does not fit, it alone is refused
-// with a *batch.TooLargeError. A transactional write gets a batch of its own.
-func (s *shard) pack(ws []write) (b batch.Batch, taken, records int, err error) {
+// buildBatch builds a batch from the writes ws. If even the first write does not fit, it alone is
+// refused with a *batch.TooLargeError. A transactional write gets a batch of its own.
+func (s *shard) buildBatch(ws []write) (b batch.Batch, taken, records int, err error) {
 	limit := s.part.Rules().MaxBytes
 	now := s.c.wall().UnixMilli()
 	// Like Kafka's coordinator, write sequence 0 although the batch has no producer.
@@ -147,9 +147,10 @@ func sizeOf(rs []group.Record) int {
 	return n
 }
 
-// refused tells the groups that the log did not take their records. It returns rest without the writes that build on them.
-func (s *shard) refused(ws, rest []write, err error) []write {
-	err = translate(err)
+// refuseWrites tells the groups that the log did not take their records. It returns rest without
+// the writes that build on them.
+func (s *shard) refuseWrites(ws, rest []write, err error) []write {
+	err = toCoordinatorError(err)
 	now := s.c.now()
 	var out outbox
 	s.mu.Lock()
@@ -161,9 +162,9 @@ func (s *shard) refused(ws, rest []write, err error) []write {
 					d.Replies[i].Err = fmt.Errorf("%w: %w", ErrNotAvailable, err)
 				}
 			}
-			out = s.takeLocked(out, w.of, d)
+			out = s.applyDecisionLocked(out, w.of, d)
 		}
-		s.planLocked()
+		s.updateDeadlineLocked()
 	}
 	cancelled := func(w write) bool { return w.of != nil && (s.mu.phase != phaseActive || !w.of.Writing(w.id)) }
 	rest, s.mu.queue = slices.DeleteFunc(rest, cancelled), slices.DeleteFunc(s.mu.queue, cancelled)
@@ -172,9 +173,9 @@ func (s *shard) refused(ws, rest []write, err error) []write {
 	return rest
 }
 
-// translate maps an append error to one that makes the client find the coordinator again or retry. Size errors pass
-// unchanged.
-func translate(err error) error {
+// toCoordinatorError maps an append error to one that makes the client find the coordinator again
+// or retry. Size errors pass unchanged.
+func toCoordinatorError(err error) error {
 	var moved *replica.NotLeaderError
 	var large *batch.TooLargeError
 	switch {
@@ -197,15 +198,15 @@ type commitWait struct {
 func (w *commitWait) Committed(_ *replica.CommitWait, err error) {
 	var shrunk *replica.ShrunkAfterAppendError
 	if err == nil || errors.As(err, &shrunk) {
-		w.shard.committed(w.End)
+		w.shard.applyCommitted(w.End)
 		w.shard.flush()
 		return
 	}
-	w.shard.close(translate(err))
+	w.shard.close(toCoordinatorError(err))
 }
 
-// committed applies the writes below the high watermark and notifies their groups.
-func (s *shard) committed(end int64) {
+// applyCommitted applies the writes below the high watermark and notifies their groups.
+func (s *shard) applyCommitted(end int64) {
 	now := s.c.now()
 	var out outbox
 	s.mu.Lock()
@@ -220,12 +221,12 @@ func (s *shard) committed(end int64) {
 		for _, r := range w.records {
 			w.of.Apply(r)
 		}
-		out = s.takeLocked(out, w.of, w.of.Committed(now, w.id))
+		out = s.applyDecisionLocked(out, w.of, w.of.Committed(now, w.id))
 	}
 	if s.mu.flight = s.mu.flight[n:]; len(s.mu.flight) == 0 {
 		s.mu.flight = nil
 	}
-	s.planLocked()
+	s.updateDeadlineLocked()
 	s.mu.Unlock()
 	out.send()
 }

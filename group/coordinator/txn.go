@@ -21,11 +21,11 @@ import (
 type txnWrite struct {
 	producer group.Producer
 	guard    *producer.TxnGuard // for an offset commit: taken before the transaction was verified
-	mark     *mark              // nil for an offset commit
+	mark     *pendingMarker     // nil for an offset commit
 }
 
-// mark is a transaction marker in flight.
-type mark struct {
+// pendingMarker is a transaction marker in flight.
+type pendingMarker struct {
 	batch   batch.Batch
 	options replica.MarkerOptions
 	commit  bool
@@ -33,18 +33,18 @@ type mark struct {
 }
 
 // pendingGroups are the groups that a producer's open transaction has committed offsets of.
-type pendingGroups map[int64]map[*entry]struct{}
+type pendingGroups map[int64]map[*groupEntry]struct{}
 
-func (p pendingGroups) add(producer int64, e *entry) {
+func (p pendingGroups) add(producer int64, e *groupEntry) {
 	if p[producer] == nil {
-		p[producer] = map[*entry]struct{}{}
+		p[producer] = map[*groupEntry]struct{}{}
 	}
 	p[producer][e] = struct{}{}
 }
 
 // take removes the groups of a producer, in order.
-func (p pendingGroups) take(producer int64) []*entry {
-	list := slices.SortedFunc(maps.Keys(p[producer]), func(a, b *entry) int { return cmp.Compare(a.ID(), b.ID()) })
+func (p pendingGroups) take(producer int64) []*groupEntry {
+	list := slices.SortedFunc(maps.Keys(p[producer]), func(a, b *groupEntry) int { return cmp.Compare(a.ID(), b.ID()) })
 	delete(p, producer)
 	return list
 }
@@ -78,7 +78,7 @@ func (c *Coordinator) TxnGuard(id string, producerID int64) (producer.TxnGuard, 
 	}
 	g, err := s.part.TxnGuard(producerID)
 	if err != nil {
-		return producer.TxnGuard{}, translate(err)
+		return producer.TxnGuard{}, toCoordinatorError(err)
 	}
 	return g, nil
 }
@@ -86,7 +86,7 @@ func (c *Coordinator) TxnGuard(id string, producerID int64) (producer.TxnGuard, 
 // CallInTxn is Call for a commit inside of a transaction. Further errors: *producer.TxnChangedError (the transaction is not the
 // one that was asked about), *producer.EpochError.
 func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.TxnGuard, done Done) {
-	c.noteEpochs(r.Offsets)
+	c.fillUnseenEpochs(r.Offsets)
 	s, err := c.shardOf(id)
 	if err == nil {
 		err = s.call(id, r, &guard, done)
@@ -101,7 +101,7 @@ func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.Tx
 func (c *Coordinator) Mark(partition int32, b batch.Batch, o replica.MarkerOptions, done func(error)) {
 	shards := *c.shards.Load()
 	if int(partition) >= len(shards) || shards[partition] == nil {
-		done(c.missing(int(partition)))
+		done(c.noShardError(int(partition)))
 		return
 	}
 	kind, _, err := batch.ParseControl(b)
@@ -112,7 +112,7 @@ func (c *Coordinator) Mark(partition int32, b batch.Batch, o replica.MarkerOptio
 	s := shards[partition]
 	w := write{txn: &txnWrite{
 		producer: group.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()},
-		mark:     &mark{batch: b, options: o, commit: kind == batch.ControlCommit, done: done},
+		mark:     &pendingMarker{batch: b, options: o, commit: kind == batch.ControlCommit, done: done},
 	}}
 	s.mu.Lock()
 	err = s.readyLocked()
@@ -136,7 +136,7 @@ func (s *shard) appendMarker(w write) {
 		m.done(err)
 		return
 	}
-	s.appended([]write{w}, a)
+	s.trackAppended([]write{w}, a)
 }
 
 // txnCommittedLocked applies a transactional write that is below the high watermark.
@@ -147,28 +147,28 @@ func (s *shard) txnCommittedLocked(out outbox, now group.Now, w write) outbox {
 			w.of.ApplyTxn(producer, r)
 		}
 		s.mu.pending.add(producer, w.of)
-		return s.takeLocked(out, w.of, w.of.Committed(now, w.id))
+		return s.applyDecisionLocked(out, w.of, w.of.Committed(now, w.id))
 	}
 	for _, e := range s.mu.pending.take(producer) {
 		e.EndTxn(producer, w.txn.mark.commit)
-		out = s.takeLocked(out, e, group.Decision{})
+		out = s.applyDecisionLocked(out, e, group.Decision{})
 	}
-	return append(out, outgoing{done: func(_ group.Answer, err error) { w.txn.mark.done(err) }})
+	return append(out, outgoingAnswer{done: func(_ group.Answer, err error) { w.txn.mark.done(err) }})
 }
 
-// closeMarkersLocked answers the markers that are queued or not committed.
-func (s *shard) closeMarkersLocked(out outbox, err error) outbox {
+// failMarkersLocked answers the markers that are queued or not committed.
+func (s *shard) failMarkersLocked(out outbox, err error) outbox {
 	for _, w := range slices.Concat(s.mu.queue, s.mu.flight) {
 		if w.txn != nil && w.txn.mark != nil {
 			done := w.txn.mark.done
-			out = append(out, outgoing{done: func(_ group.Answer, err error) { done(err) }, err: err})
+			out = append(out, outgoingAnswer{done: func(_ group.Answer, err error) { done(err) }, err: err})
 		}
 	}
 	return out
 }
 
-// endMarkers answers the markers among writes.
-func endMarkers(ws []write, err error) {
+// answerMarkers answers the markers among writes.
+func answerMarkers(ws []write, err error) {
 	for _, w := range ws {
 		if w.txn != nil && w.txn.mark != nil {
 			w.txn.mark.done(err)
@@ -176,14 +176,14 @@ func endMarkers(ws []write, err error) {
 	}
 }
 
-// overdueLocked answers for a write that is not committed in time.
-func (s *shard) overdueLocked(out outbox, now group.Now, w *write, err error) outbox {
+// failOverdueLocked answers for a write that is not committed in time.
+func (s *shard) failOverdueLocked(out outbox, now group.Now, w *write, err error) outbox {
 	if w.txn == nil || w.txn.mark == nil {
-		return s.takeLocked(out, w.of, w.of.Overdue(now, w.id, err))
+		return s.applyDecisionLocked(out, w.of, w.of.Overdue(now, w.id, err))
 	}
 	done := w.txn.mark.done
 	w.txn.mark.done = func(error) {}
-	return append(out, outgoing{done: func(_ group.Answer, err error) { done(err) }, err: err})
+	return append(out, outgoingAnswer{done: func(_ group.Answer, err error) { done(err) }, err: err})
 }
 
 // isTxnError reports whether err must reach a transactional producer untranslated.

@@ -64,7 +64,7 @@ func (r *Roster[K, D]) setTarget(s *group.Step, epoch int32, members []*Member[K
 	for i, m := range members {
 		if r.members.Get(m.ID) == m && (m.Target == nil || !m.Target.Equal(targets[i])) {
 			m.Target = targets[i]
-			r.put(s, m, r.schema.Target)
+			r.putRecords(s, m, r.schema.Target)
 		}
 	}
 	r.TargetEpoch, r.targetTime = epoch, s.Now.Wall
@@ -105,17 +105,17 @@ func (r *Roster[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], w
 		target = target.Filter(func(k K, _ int32) bool { return wanted(k) })
 	}
 	if surplus := before.Minus(target); mayOwn(surplus) {
-		r.move(s, m, Unrevoked, before.Minus(surplus), surplus)
+		r.setProgress(s, m, Unrevoked, before.Minus(surplus), surplus)
 		return true
 	}
-	r.hold(m, before.Filter(target.Has), nil)
+	r.setHeldPartitions(m, before.Filter(target.Has), nil)
 	next := target.Filter(func(k K, p int32) bool { return before.Has(k, p) || !r.Blocked(m, k, p) })
 	m.Epoch = r.TargetEpoch
 	progress := Reached
 	if !next.Equal(target) {
 		progress = Unreleased
 	}
-	r.move(s, m, progress, next, nil)
+	r.setProgress(s, m, progress, next, nil)
 	return send || !next.Equal(before)
 }
 
@@ -140,18 +140,19 @@ func (r *Roster[K, D]) Holders(k K, partition int32) []*Member[K, D] {
 	return r.holders[u]
 }
 
-func (r *Roster[K, D]) move(s *group.Step, m *Member[K, D], p Progress, assigned, revoking Set[K]) {
+func (r *Roster[K, D]) setProgress(s *group.Step, m *Member[K, D], p Progress, assigned, revoking Set[K]) {
 	m.Progress = p
-	r.hold(m, assigned, revoking)
+	r.setHeldPartitions(m, assigned, revoking)
 	r.track(m)
 	r.Await(s.Now, m, false)
 	r.Await(s.Now, m, p == Unrevoked)
-	r.put(s, m, r.schema.Current)
+	r.putRecords(s, m, r.schema.Current)
 	r.maybeEndRebalance(s)
 }
 
-// hold sets the partitions that a member has assigned and those that it has yet to revoke.
-func (r *Roster[K, D]) hold(m *Member[K, D], assigned, revoking Set[K]) {
+// setHeldPartitions sets the partitions that a member has assigned and those that it has yet to
+// revoke.
+func (r *Roster[K, D]) setHeldPartitions(m *Member[K, D], assigned, revoking Set[K]) {
 	if len(assigned) > 0 && assigned.Equal(m.Target) {
 		assigned = m.Target // one copy is enough
 	}
@@ -212,7 +213,7 @@ func (r *Roster[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset
 		o := &c.Offsets[i]
 		since, held := m.Since.Lookup(Unit[K]{key(o), o.Partition})
 		if !held || c.Generation < since || c.Generation > m.Epoch {
-			return stale(c.Generation, m.Epoch)
+			return staleEpochError(c.Generation, m.Epoch)
 		}
 	}
 	return nil
@@ -222,11 +223,11 @@ func (r *Roster[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset
 func (r *Roster[K, D]) MayFetch(memberID string, epoch int32) error {
 	m, err := r.Find(memberID, "")
 	if err == nil && epoch != m.Epoch {
-		return stale(epoch, m.Epoch)
+		return staleEpochError(epoch, m.Epoch)
 	}
 	return err
 }
 
-func stale(got, want int32) error {
+func staleEpochError(got, want int32) error {
 	return fmt.Errorf("%w (got %d, expected %d)", group.ErrStaleEpoch, got, want)
 }

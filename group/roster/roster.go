@@ -91,7 +91,7 @@ type Roster[K comparable, D any] struct {
 	emptySince int64
 	changed    time.Duration // when the group epoch last rose
 	wake       time.Duration // no deadline is earlier
-	history    history
+	history    rebalanceTracker
 }
 
 // Load builds the roster of a group whose stored group epoch is epoch, or 0. A member with an unreadable record is left out,
@@ -133,7 +133,7 @@ func (r *Roster[K, D]) Adopt(s *group.Step, epoch int32, members []*Member[K, D]
 	r.schema.SaveGroup(s)
 	for _, m := range members {
 		r.insert(s.Now, m)
-		r.put(s, m, r.schema.Member, r.schema.Target, r.schema.Current)
+		r.putRecords(s, m, r.schema.Member, r.schema.Target, r.schema.Current)
 	}
 	r.saveTargetEpoch(s)
 }
@@ -142,20 +142,20 @@ func (r *Roster[K, D]) insert(now group.Now, m *Member[K, D]) {
 	if r.holders == nil && r.Len() == 1 {
 		r.holders = map[Unit[K]][]*Member[K, D]{}
 		first := r.Members()[0]
-		r.hold(first, first.Assigned, first.Revoking)
+		r.setHeldPartitions(first, first.Assigned, first.Revoking)
 	}
 	r.members.Set(m.ID, m)
 	if m.InstanceID != "" {
 		r.instances.Set(m.InstanceID, m)
 	}
-	r.hold(m, m.Assigned, m.Revoking)
+	r.setHeldPartitions(m, m.Assigned, m.Revoking)
 	r.track(m)
 	r.Touch(now, m)
 	r.Await(now, m, false)
 	r.Await(now, m, m.Progress == Unrevoked)
 }
 
-func (r *Roster[K, D]) put(s *group.Step, m *Member[K, D], parts ...Codec[K, D]) {
+func (r *Roster[K, D]) putRecords(s *group.Step, m *Member[K, D], parts ...Codec[K, D]) {
 	for _, c := range parts {
 		s.Put(c.Type, m.ID, c.Encode(m))
 	}
@@ -249,14 +249,14 @@ func (r *Roster[K, D]) join(s *group.Step, c Caller, maxSize int) (m *Member[K, 
 
 // Rename replaces a static member's id with that of its successor, which fences the old member id.
 func (r *Roster[K, D]) Rename(s *group.Step, m *Member[K, D], id string) {
-	r.erase(s, m)
+	r.eraseMember(s, m)
 	m.ID, m.Epoch, m.PreviousEpoch = id, JoinEpoch, JoinEpoch
 	r.members.Set(id, m)
 	r.track(m)
-	r.put(s, m, r.schema.Member, r.schema.Target, r.schema.Current)
+	r.putRecords(s, m, r.schema.Member, r.schema.Target, r.schema.Current)
 }
 
-func (r *Roster[K, D]) erase(s *group.Step, m *Member[K, D]) {
+func (r *Roster[K, D]) eraseMember(s *group.Step, m *Member[K, D]) {
 	r.members.Delete(m.ID)
 	for _, typ := range []int16{r.schema.Current.Type, r.schema.Target.Type, r.schema.Member.Type} {
 		s.Put(typ, m.ID, nil)
@@ -264,7 +264,7 @@ func (r *Roster[K, D]) erase(s *group.Step, m *Member[K, D]) {
 }
 
 // Save writes the member's metadata if it changed.
-func (r *Roster[K, D]) Save(s *group.Step, m *Member[K, D]) { r.put(s, m, r.schema.Member) }
+func (r *Roster[K, D]) Save(s *group.Step, m *Member[K, D]) { r.putRecords(s, m, r.schema.Member) }
 
 // Bump raises the group epoch, so that a new target assignment will be computed.
 func (r *Roster[K, D]) Bump(s *group.Step) {
@@ -289,7 +289,7 @@ func (r *Roster[K, D]) Leave(s *group.Step, c Caller) error {
 	for _, u := range m.Since.Keys() {
 		m.Since.Set(u, JoinEpoch)
 	}
-	r.move(s, m, Reached, m.Assigned, nil)
+	r.setProgress(s, m, Reached, m.Assigned, nil)
 	return nil
 }
 
@@ -300,8 +300,8 @@ func (r *Roster[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
 	}
 	r.history.begin(s.Now, group.CauseLeft, members[0].ID)
 	for _, m := range members {
-		r.erase(s, m)
-		r.hold(m, nil, nil)
+		r.eraseMember(s, m)
+		r.setHeldPartitions(m, nil, nil)
 		r.instances.Delete(m.InstanceID)
 		r.behind.Delete(m)
 		if r.schema.Removed != nil {
@@ -380,7 +380,7 @@ func (r *Roster[K, D]) State() group.State {
 // Interval is the heartbeat interval for an answer. Members learn of changes only through heartbeats, so it is short while
 // the group reconciles. It stays short for one configured interval after a change, because members tend to start together.
 func (r *Roster[K, D]) Interval(now group.Now, configured time.Duration) time.Duration {
-	if r.settled() && (r.changed == never || now.Mono-r.changed >= configured) {
+	if r.allReconciled() && (r.changed == never || now.Mono-r.changed >= configured) {
 		return configured
 	}
 	const shortest, perMember, longest = 100 * time.Millisecond, 2 * time.Millisecond, time.Second

@@ -61,7 +61,7 @@ func (p *Partition) Acknowledge(now time.Duration, member string, acks []Ack) er
 		if !p.Config.Renew && slices.Contains(a.Types, Renew) {
 			return ErrNoRenewal
 		}
-		if !p.holds(member, a.First, a.Last) {
+		if !p.holdsLocks(member, a.First, a.Last) {
 			return fmt.Errorf("offsets %d-%d: %w", a.First, a.Last, ErrNotAcquired)
 		}
 	}
@@ -74,15 +74,15 @@ func (p *Partition) Acknowledge(now time.Duration, member string, acks []Ack) er
 			if i < len(a.Types) {
 				last = a.First + int64(i) - 1
 			}
-			p.each(first, last, func(r *run) { p.acknowledge(now, r, kind) })
+			p.eachRun(first, last, func(r *offsetRun) { p.acknowledge(now, r, kind) })
 		}
 	}
-	p.settle()
+	p.advanceStartAndMerge()
 	return nil
 }
 
-func (p *Partition) holds(member string, first, last int64) bool {
-	for i := p.find(first); i < len(p.runs) && p.runs[i].First <= last; i++ {
+func (p *Partition) holdsLocks(member string, first, last int64) bool {
+	for i := p.findRun(first); i < len(p.runs) && p.runs[i].First <= last; i++ {
 		if p.runs[i].Status != Acquired || p.runs[i].member != member {
 			return false
 		}
@@ -90,14 +90,14 @@ func (p *Partition) holds(member string, first, last int64) bool {
 	return last < p.end
 }
 
-func (p *Partition) acknowledge(now time.Duration, r *run, kind int8) {
+func (p *Partition) acknowledge(now time.Duration, r *offsetRun, kind int8) {
 	switch kind {
 	case Gap:
-		r.become(Archived)
+		r.setStatus(Archived)
 		p.dirty = true
 	case Accept:
 		p.events.Accepted += r.Len()
-		r.become(Acknowledged)
+		r.setStatus(Acknowledged)
 		p.dirty = true
 	case Release:
 		p.events.Released += r.Len()

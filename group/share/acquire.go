@@ -27,31 +27,31 @@ func (a *Acquisition) Full() bool { return a.Left <= 0 || a.isolated }
 // Next returns the first offset at or after from that can be acquired, which may be beyond the end
 // of the log. It reports false if the partition's limit of locked records is reached.
 func (p *Partition) Next(from int64) (int64, bool) {
-	for i := p.find(from); i < len(p.runs); i++ {
+	for i := p.findRun(from); i < len(p.runs); i++ {
 		if r := &p.runs[i]; r.Status == Available {
 			return max(from, r.First), true
 		}
 	}
-	return p.end, from <= p.end && p.room() > 0
+	return p.end, from <= p.end && p.inFlightRoom() > 0
 }
 
-func (p *Partition) room() int64 { return int64(p.Config.MaxLocks) - (p.end - p.start) }
+func (p *Partition) inFlightRoom() int64 { return int64(p.Config.MaxLocks) - (p.end - p.start) }
 
 // Acquire locks available records of the record batch with the offsets from first to last, and reports whether there were
 // any. Record batches must be offered in order.
 func (p *Partition) Acquire(now time.Duration, a *Acquisition, first, last int64) (acquired bool) {
-	defer p.settle()
+	defer p.advanceStartAndMerge()
 	for from := first; !a.isolated && (a.Left > 0 || acquired && !a.Exact); {
 		at, ok := p.Next(from)
 		if !ok || at > last {
 			break
 		}
-		n := p.grant(a, at, last, last-first+1)
+		n := p.acquirableCount(a, at, last, last-first+1)
 		if n == 0 {
 			break
 		}
-		p.grow(at + n)
-		p.each(at, at+n-1, func(r *run) {
+		p.extendInFlight(at + n)
+		p.eachRun(at, at+n-1, func(r *offsetRun) {
 			r.Status, r.member, r.until = Acquired, a.Member, now+p.Config.LockDuration
 			r.Deliveries++
 			a.add(r.Batch)
@@ -61,20 +61,20 @@ func (p *Partition) Acquire(now time.Duration, a *Acquisition, first, last int64
 	return acquired
 }
 
-// grant returns how many offsets of a record batch the acquisition gets, starting at the offset at.
-// The batch ends at the offset last.
+// acquirableCount returns how many offsets of a record batch the acquisition gets, starting at the
+// offset at. The batch ends at the offset last.
 //
 // From half the delivery limit on, records go out in ever smaller groups and finally alone, so that
 // a record that crashes its consumer does not use up the deliveries of its neighbours.
-func (p *Partition) grant(a *Acquisition, at, last, batchLen int64) int64 {
-	n, room := last-at+1, p.room()+maxOvershoot
+func (p *Partition) acquirableCount(a *Acquisition, at, last, batchLen int64) int64 {
+	n, room := last-at+1, p.inFlightRoom()+maxOvershoot
 	if a.Exact {
-		n, room = min(n, a.Left), p.room()
+		n, room = min(n, a.Left), p.inFlightRoom()
 	}
 	if at == p.end {
 		return min(n, room)
 	}
-	r := p.runs[p.find(at)]
+	r := p.runs[p.findRun(at)]
 	n = min(n, r.Last-at+1)
 	limit, deliveries := p.Config.DeliveryLimit, int(r.Deliveries)
 	halvings := deliveries - max(2, (limit+1)/2) + 1
@@ -97,18 +97,18 @@ func (a *Acquisition) add(b Batch) {
 		a.Batches = append(a.Batches, b)
 		return
 	}
-	a.Batches = extend(a.Batches, b)
+	a.Batches = appendMerged(a.Batches, b)
 }
 
 // Undo takes back records that were acquired and not sent. That does not count as a delivery.
 func (p *Partition) Undo(member string, batches []Batch) {
 	for _, b := range batches {
-		p.each(b.First, b.Last, func(r *run) {
+		p.eachRun(b.First, b.Last, func(r *offsetRun) {
 			if r.Status == Acquired && r.member == member && r.Deliveries == b.Deliveries {
-				r.become(Available)
+				r.setStatus(Available)
 				r.Deliveries--
 			}
 		})
 	}
-	p.settle()
+	p.advanceStartAndMerge()
 }

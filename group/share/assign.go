@@ -11,8 +11,8 @@ import (
 // Assignor is the name of the only assignor.
 const Assignor = "simple"
 
-// plan implements roster.Plan.
-func (g *Group) plan(members []*Member) func() []roster.Partitions {
+// planAssignment implements roster.Plan.
+func (g *Group) planAssignment(members []*Member) func() []roster.Partitions {
 	g.urgent = false
 	topics := map[string][]TopicPartition{}
 	for name := range g.subscribers {
@@ -28,8 +28,8 @@ func (g *Group) plan(members []*Member) func() []roster.Partitions {
 	return func() []roster.Partitions { return assign(topics, subscriptions, previous) }
 }
 
-// pool holds the partitions of all topics that have the same subscribers.
-type pool struct {
+// partitionPool holds the partitions of all topics that have the same subscribers.
+type partitionPool struct {
 	members    []int
 	partitions []TopicPartition
 }
@@ -43,10 +43,10 @@ func assign(topics map[string][]TopicPartition, subscriptions [][]string, previo
 			subscribers[name] = append(subscribers[name], m)
 		}
 	}
-	pools := map[string]pool{}
+	pools := map[string]partitionPool{}
 	for _, name := range slices.Sorted(maps.Keys(topics)) {
 		key := fmt.Sprint(subscribers[name])
-		pools[key] = pool{subscribers[name], append(pools[key].partitions, topics[name]...)}
+		pools[key] = partitionPool{subscribers[name], append(pools[key].partitions, topics[name]...)}
 	}
 	for _, pl := range pools {
 		pl.assign(previous, targets)
@@ -54,7 +54,7 @@ func assign(topics map[string][]TopicPartition, subscriptions [][]string, previo
 	return targets
 }
 
-func (pl pool) assign(previous, targets []roster.Partitions) {
+func (pl partitionPool) assign(previous, targets []roster.Partitions) {
 	index := make(map[TopicPartition]int, len(pl.partitions))
 	for p, tp := range pl.partitions {
 		index[tp] = p
@@ -69,18 +69,19 @@ func (pl pool) assign(previous, targets []roster.Partitions) {
 	}
 	give := func(m, p int) { targets[pl.members[m]].Add(pl.partitions[p].Topic, pl.partitions[p].Partition) }
 	if len(pl.partitions) >= len(pl.members) {
-		for p, m := range spread(memberOf, len(pl.members)) {
+		for p, m := range spreadOverBins(memberOf, len(pl.members)) {
 			give(m, p)
 		}
 		return
 	}
-	for m, p := range spread(partitionOf, len(pl.partitions)) {
+	for m, p := range spreadOverBins(partitionOf, len(pl.partitions)) {
 		give(m, p)
 	}
 }
 
-// spread puts items into bins whose loads differ by one at most. binOf has each item's previous bin, or -1, and is updated.
-func spread(binOf []int, bins int) []int {
+// spreadOverBins puts items into bins whose loads differ by one at most. binOf has each item's
+// previous bin, or -1, and is updated.
+func spreadOverBins(binOf []int, bins int) []int {
 	load, quota, extra := make([]int, bins), len(binOf)/bins, len(binOf)%bins
 	put := func(bin int) bool {
 		if load[bin] == quota && extra > 0 {

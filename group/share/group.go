@@ -59,7 +59,7 @@ func Loader(env Env) group.Loader {
 		v := codec.ReadValue(rs[group.Key{Type: typeGroup}])
 		g.Roster, g.hash = roster.Load(g.schema(), now, v.Int32(), rs), v.Int64()
 		for _, m := range g.Members() {
-			g.count(m.Data, 1)
+			g.countSubscribers(m.Data, 1)
 		}
 		return g
 	}
@@ -72,7 +72,7 @@ func (g *Group) schema() roster.Schema[uuid.UUID, []string] {
 		SaveGroup: func(s *group.Step) { s.Put(typeGroup, "", codec.Value().Int32(g.Epoch).Int64(g.hash).Tags()) },
 		Session:   func(*Member) time.Duration { return g.env.Config(g.id).SessionTimeout },
 		Removed: func(_ *group.Step, m *Member) {
-			g.count(m.Data, -1)
+			g.countSubscribers(m.Data, -1)
 			g.hash = g.currentHash()
 		},
 		Member: part{
@@ -81,7 +81,7 @@ func (g *Group) schema() roster.Schema[uuid.UUID, []string] {
 				return codec.Value().Nullable(m.RackID).String(m.ClientID).String(m.ClientHost).Strings(m.Data).Tags()
 			},
 			Decode: func(m *Member, r *codec.Reader) {
-				m.RackID, m.ClientID, m.ClientHost, m.Data = r.String(), r.String(), r.String(), sorted(r.Strings())
+				m.RackID, m.ClientID, m.ClientHost, m.Data = r.String(), r.String(), r.String(), sortedUnique(r.Strings())
 			},
 		},
 		Target: part{
@@ -101,9 +101,11 @@ func (g *Group) schema() roster.Schema[uuid.UUID, []string] {
 	}
 }
 
-func sorted(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
+func sortedUnique(names []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
 
-func (g *Group) count(topics []string, by int) {
+func (g *Group) countSubscribers(topics []string, by int) {
 	g.fresh = false
 	for _, name := range topics {
 		if g.subscribers[name] += by; g.subscribers[name] == 0 {
@@ -164,11 +166,11 @@ func (g *Group) Decide(s *group.Step, request any) error {
 	case Sync:
 		s.Answer(g.pendingOps(s))
 	case Synced:
-		g.synced(s, r)
+		g.recordSynced(s, r)
 	case Reset:
-		return g.reset(s, r)
+		return g.resetStartOffsets(s, r)
 	case Forget:
-		return g.forget(s, r)
+		return g.markForDeletion(s, r)
 	default:
 		return group.ErrInvalidRequest
 	}
@@ -193,9 +195,9 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 		m.RackID = *h.RackID
 	}
 	var wanted func(uuid.UUID) bool // takes away dropped topics before there is a new target
-	if topics := sorted(h.Topics); h.Topics != nil && !slices.Equal(topics, m.Data) {
-		g.count(m.Data, -1)
-		g.count(topics, 1)
+	if topics := sortedUnique(h.Topics); h.Topics != nil && !slices.Equal(topics, m.Data) {
+		g.countSubscribers(m.Data, -1)
+		g.countSubscribers(topics, 1)
 		m.Data, changed = topics, true
 		wanted = func(id uuid.UUID) bool {
 			_, ok := slices.BinarySearch(topics, g.ledger.names[id])
@@ -203,7 +205,7 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 		}
 	}
 	g.Save(s, m)
-	if g.refresh(s) || changed {
+	if g.refreshTopics(s) || changed {
 		g.Bump(s)
 	}
 	interval := conf.AssignmentInterval
@@ -212,7 +214,7 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 	} else if !conf.AssignmentIntervalSet {
 		interval = g.Interval(s.Now, interval)
 	}
-	return g.Retarget(s, m, interval, g.plan, func(s *group.Step) error {
+	return g.Retarget(s, m, interval, g.planAssignment, func(s *group.Step) error {
 		send := g.Reconcile(s, m, nil, wanted)
 		a := &HeartbeatAnswer{Epoch: m.Epoch, Interval: g.Interval(s.Now, conf.HeartbeatInterval), NeedsSync: g.needsSync(s.Now)}
 		if len(g.ledger.initializing) > 0 {
@@ -227,9 +229,9 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 	})
 }
 
-// refresh adds new partitions of the subscribed topics to the group's list of states, and reports
-// whether the assignor's input changed.
-func (g *Group) refresh(s *group.Step) bool {
+// refreshTopics adds new partitions of the subscribed topics to the group's list of states, and
+// reports whether the assignor's input changed.
+func (g *Group) refreshTopics(s *group.Step) bool {
 	version := g.env.Version()
 	if g.fresh && version == g.version {
 		return false
@@ -237,11 +239,11 @@ func (g *Group) refresh(s *group.Step) bool {
 	for name := range g.subscribers {
 		id, partitions := g.env.Topic(name)
 		for p := range partitions {
-			g.ledger.want(name, TopicPartition{id, p})
+			g.ledger.markForInit(name, TopicPartition{id, p})
 		}
 	}
 	for id := range g.ledger.names {
-		if !g.exists(id) {
+		if !g.topicExists(id) {
 			g.verifyAt = 0
 		}
 	}

@@ -49,28 +49,28 @@ type Position struct {
 	Offset int64
 }
 
-func (l *ledger) want(name string, tp TopicPartition) {
+func (l *ledger) markForInit(name string, tp TopicPartition) {
 	if !l.deleting[tp.Topic] && !l.initialized.Has(tp.Topic, tp.Partition) && !l.initializing.Has(tp.Topic, tp.Partition) {
 		l.names[tp.Topic] = name
 		l.initializing.Add(tp.Topic, tp.Partition)
 	}
 }
 
-func (l *ledger) drop(id uuid.UUID) {
+func (l *ledger) dropTopic(id uuid.UUID) {
 	delete(l.names, id)
 	delete(l.initializing, id)
 	delete(l.initialized, id)
 	delete(l.deleting, id)
 }
 
-func (g *Group) exists(id uuid.UUID) bool {
+func (g *Group) topicExists(id uuid.UUID) bool {
 	current, _ := g.env.Topic(g.ledger.names[id])
 	return current == id
 }
 
 // Partitions lists the existing partitions that have a State, by topic name and partition. Their offsets are not set.
 func (g *Group) Partitions() (out []Position) {
-	for _, name := range sorted(slices.Collect(maps.Values(g.ledger.names))) {
+	for _, name := range sortedUnique(slices.Collect(maps.Values(g.ledger.names))) {
 		id, _ := g.env.Topic(name)
 		for _, p := range g.ledger.initialized[id] {
 			out = append(out, Position{Name: name, TopicPartition: TopicPartition{id, p}})
@@ -83,7 +83,7 @@ func (g *Group) needsSync(now group.Now) bool {
 	return len(g.ledger.initializing)+len(g.ledger.deleting) > 0 || now.Mono >= g.verifyAt
 }
 
-func (g *Group) op(kind OpKind, tp TopicPartition, start int64) Op {
+func (g *Group) newOp(kind OpKind, tp TopicPartition, start int64) Op {
 	return Op{Kind: kind, Key: Key{g.id, tp}, State: State{StateEpoch: g.Epoch, Start: start}}
 }
 
@@ -95,7 +95,7 @@ func (g *Group) pendingOps(s *group.Step) (ops []Op) {
 	for _, id := range sortedIDs(l.names) {
 		add := func(kind OpKind, start int64, partitions ...int32) {
 			for _, p := range partitions {
-				ops = append(ops, g.op(kind, TopicPartition{id, p}, start))
+				ops = append(ops, g.newOp(kind, TopicPartition{id, p}, start))
 			}
 		}
 		switch {
@@ -104,7 +104,7 @@ func (g *Group) pendingOps(s *group.Step) (ops []Op) {
 			for p := range max(partitions, 1) {
 				add(OpDelete, 0, p)
 			}
-		case !g.exists(id):
+		case !g.topicExists(id):
 			add(OpDelete, 0, slices.Concat(l.initializing[id], l.initialized[id])...)
 		default:
 			add(OpEnsure, l.firstOffset(id), l.initializing[id]...)
@@ -126,11 +126,11 @@ func (l *ledger) firstOffset(id uuid.UUID) int64 {
 	return NoStart
 }
 
-func (g *Group) synced(s *group.Step, ops []Op) {
+func (g *Group) recordSynced(s *group.Step, ops []Op) {
 	l, ready := &g.ledger, map[TopicPartition]bool{}
 	for _, op := range ops {
 		if op.Kind == OpDelete {
-			l.drop(op.Key.Topic)
+			l.dropTopic(op.Key.Topic)
 		}
 		ready[op.Key.TopicPartition] = true
 	}
@@ -144,7 +144,7 @@ func (g *Group) synced(s *group.Step, ops []Op) {
 	s.Answer(nil)
 }
 
-func (g *Group) reset(s *group.Step, positions Reset) error {
+func (g *Group) resetStartOffsets(s *group.Step, positions Reset) error {
 	if g.Len() > 0 {
 		return group.ErrNonEmpty
 	}
@@ -154,25 +154,25 @@ func (g *Group) reset(s *group.Step, positions Reset) error {
 		if _, known := g.ledger.names[at.Topic]; !known { // the topic's other partitions must not later count as added
 			_, partitions := g.env.Topic(at.Name)
 			for p := range partitions {
-				g.ledger.want(at.Name, TopicPartition{at.Topic, p})
-				others = append(others, g.op(OpEnsure, TopicPartition{at.Topic, p}, NoStart))
+				g.ledger.markForInit(at.Name, TopicPartition{at.Topic, p})
+				others = append(others, g.newOp(OpEnsure, TopicPartition{at.Topic, p}, NoStart))
 			}
 		}
-		g.ledger.want(at.Name, at.TopicPartition)
-		ops = append(ops, g.op(OpInitialize, at.TopicPartition, at.Offset))
+		g.ledger.markForInit(at.Name, at.TopicPartition)
+		ops = append(ops, g.newOp(OpInitialize, at.TopicPartition, at.Offset))
 	}
 	g.saveLedger(s)
 	s.Answer(append(ops, others...))
 	return nil
 }
 
-func (g *Group) forget(s *group.Step, f Forget) error {
+func (g *Group) markForDeletion(s *group.Step, f Forget) error {
 	if g.Len() > 0 {
 		return group.ErrNonEmpty
 	}
-	l, found, topics := &g.ledger, map[string]uuid.UUID{}, sorted(f.Topics)
+	l, found, topics := &g.ledger, map[string]uuid.UUID{}, sortedUnique(f.Topics)
 	for id, name := range l.names {
-		if _, named := slices.BinarySearch(topics, name); (f.All || named) && g.exists(id) {
+		if _, named := slices.BinarySearch(topics, name); (f.All || named) && g.topicExists(id) {
 			delete(l.initializing, id)
 			delete(l.initialized, id)
 			l.deleting[id], found[name] = true, id

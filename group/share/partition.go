@@ -19,13 +19,13 @@ type Partition struct {
 
 	owner      State // the epochs from OpClaim, without batches
 	start, end int64
-	runs       []run // cover [start, end) in order
+	runs       []offsetRun // cover [start, end) in order
 	dirty      bool
 	events     Events
 }
 
-// run is a range of offsets that have the same delivery state.
-type run struct {
+// offsetRun is a range of offsets that have the same delivery state.
+type offsetRun struct {
 	Batch
 	member string        // holds the lock of an Acquired run
 	until  time.Duration // when the lock expires, on the caller's monotonic clock
@@ -47,14 +47,14 @@ func NewPartition(s State, reset int64, conf *config.ShareGroup) *Partition {
 	}
 	p.end = p.start
 	for _, b := range overlay(s.Batches, nil, p.start) {
-		p.grow(b.First)
-		r := run{Batch: b}
+		p.extendInFlight(b.First)
+		r := offsetRun{Batch: b}
 		if b.Status == Available || b.Status == Acquired {
 			p.release(&r)
 		}
 		p.runs, p.end = append(p.runs, r), b.Last+1
 	}
-	p.settle()
+	p.advanceStartAndMerge()
 	return p
 }
 
@@ -74,7 +74,7 @@ func (p *Partition) Snapshot() State {
 			r.Status = Available
 		}
 		if r.Status != Available || r.Deliveries > 0 {
-			s.Batches = extend(s.Batches, r.Batch)
+			s.Batches = appendMerged(s.Batches, r.Batch)
 		}
 	}
 	return s
@@ -98,15 +98,15 @@ func (p *Partition) Count(s Status) (n int64) {
 
 // Expire releases the records whose locks have timed out.
 func (p *Partition) Expire(now time.Duration) {
-	p.events.Expired += p.releaseIf(func(r *run) bool { return r.until <= now })
+	p.events.Expired += p.releaseIf(func(r *offsetRun) bool { return r.until <= now })
 }
 
 // ReleaseAll releases the records of a member whose session has ended.
 func (p *Partition) ReleaseAll(member string) {
-	p.events.Released += p.releaseIf(func(r *run) bool { return r.member == member })
+	p.events.Released += p.releaseIf(func(r *offsetRun) bool { return r.member == member })
 }
 
-func (p *Partition) releaseIf(match func(*run) bool) (n int64) {
+func (p *Partition) releaseIf(match func(*offsetRun) bool) (n int64) {
 	for i := range p.runs {
 		if r := &p.runs[i]; r.Status == Acquired && match(r) {
 			n += r.Len()
@@ -114,31 +114,31 @@ func (p *Partition) releaseIf(match func(*run) bool) (n int64) {
 		}
 	}
 	if n > 0 {
-		p.settle()
+		p.advanceStartAndMerge()
 	}
 	return n
 }
 
 // release makes records available, so that the next fetch redelivers them. It needs no save below
 // the delivery limit: an acquired record is already stored as available.
-func (p *Partition) release(r *run) {
-	r.become(Available)
+func (p *Partition) release(r *offsetRun) {
+	r.setStatus(Available)
 	if int(r.Deliveries) >= p.Config.DeliveryLimit {
 		p.events.Exhausted += r.Len()
 		p.giveUp(r)
 	}
 }
 
-func (p *Partition) giveUp(r *run) {
+func (p *Partition) giveUp(r *offsetRun) {
 	p.dirty = true
 	if p.Config.DeadLetters.Topic == "" {
-		r.become(Archived)
+		r.setStatus(Archived)
 		return
 	}
-	r.become(Archiving)
+	r.setStatus(Archiving)
 }
 
-func (r *run) become(s Status) { r.Status, r.member, r.until = s, "", 0 }
+func (r *offsetRun) setStatus(s Status) { r.Status, r.member, r.until = s, "", 0 }
 
 // DeadLetters returns the first offsets, at most limit, that wait for the dead-letter topic.
 func (p *Partition) DeadLetters(limit int64) (out []Batch) {
@@ -156,22 +156,22 @@ func (p *Partition) Archive(batches []Batch) {
 	for _, b := range batches {
 		p.archive(b.First, b.Last, Archiving)
 	}
-	p.settle()
+	p.advanceStartAndMerge()
 }
 
 // Skip completes offsets that hold nothing to deliver: transaction markers, aborted records and gaps left by compaction.
 func (p *Partition) Skip(first, last int64) {
 	if first <= last {
-		p.grow(last + 1)
+		p.extendInFlight(last + 1)
 		p.archive(first, last, Available)
-		p.settle()
+		p.advanceStartAndMerge()
 	}
 }
 
 func (p *Partition) archive(first, last int64, from Status) {
-	p.each(first, last, func(r *run) {
+	p.eachRun(first, last, func(r *offsetRun) {
 		if r.Status == from {
-			r.become(Archived)
+			r.setStatus(Archived)
 			p.dirty = true
 		}
 	})
@@ -182,26 +182,26 @@ func (p *Partition) Trim(logStart int64) {
 	if logStart <= p.start {
 		return
 	}
-	p.grow(logStart)
-	p.each(p.start, logStart-1, func(r *run) { r.become(Archived) })
-	p.settle()
+	p.extendInFlight(logStart)
+	p.eachRun(p.start, logStart-1, func(r *offsetRun) { r.setStatus(Archived) })
+	p.advanceStartAndMerge()
 }
 
-// grow extends the range of offsets in flight up to end.
-func (p *Partition) grow(end int64) {
+// extendInFlight extends the range of offsets in flight up to end.
+func (p *Partition) extendInFlight(end int64) {
 	if end > p.end {
-		p.runs, p.end = append(p.runs, run{Batch: Batch{First: p.end, Last: end - 1}}), end
+		p.runs, p.end = append(p.runs, offsetRun{Batch: Batch{First: p.end, Last: end - 1}}), end
 	}
 }
 
-// find returns the index of the first run that ends at or after an offset.
-func (p *Partition) find(offset int64) int {
+// findRun returns the index of the first run that ends at or after an offset.
+func (p *Partition) findRun(offset int64) int {
 	return sort.Search(len(p.runs), func(i int) bool { return p.runs[i].Last >= offset })
 }
 
-// split makes a run begin at an offset that is in flight, and returns the index of that run.
-func (p *Partition) split(offset int64) int {
-	i := p.find(offset)
+// splitRunAt makes a run begin at an offset that is in flight, and returns the index of that run.
+func (p *Partition) splitRunAt(offset int64) int {
+	i := p.findRun(offset)
 	if i == len(p.runs) || p.runs[i].First >= offset {
 		return i
 	}
@@ -210,17 +210,18 @@ func (p *Partition) split(offset int64) int {
 	return i + 1
 }
 
-// each lets f change exactly the offsets from first to last that are in flight. The caller must settle afterwards.
-func (p *Partition) each(first, last int64, f func(*run)) {
-	from := p.split(first)
-	for i, to := from, p.split(last+1); i < to; i++ {
+// eachRun lets f change exactly the offsets from first to last that are in flight. The caller must
+// settle afterwards.
+func (p *Partition) eachRun(first, last int64, f func(*offsetRun)) {
+	from := p.splitRunAt(first)
+	for i, to := from, p.splitRunAt(last+1); i < to; i++ {
 		f(&p.runs[i])
 	}
 }
 
-// settle advances the start offset past complete records, and merges neighbouring runs that are
-// equal.
-func (p *Partition) settle() {
+// advanceStartAndMerge advances the start offset past complete records, and merges neighbouring
+// runs that are equal.
+func (p *Partition) advanceStartAndMerge() {
 	kept := p.runs[:0]
 	for _, r := range p.runs {
 		n := len(kept) - 1

@@ -44,8 +44,8 @@ type fates [512]struct {
 type simLeader struct {
 	*Partition
 	fates        *fates
-	locks        map[int64]run
-	held         []run // delivered, and not acknowledged yet
+	locks        map[int64]offsetRun
+	held         []offsetRun // delivered, and not acknowledged yet
 	save         *Op
 	saving, next []func(ok bool)
 }
@@ -88,7 +88,7 @@ func (w *world) produce() {
 func (w *world) elect() {
 	w.epoch += w.Int32N(2) // a leader also reloads within its epoch
 	w.require(w.store(Op{Kind: OpClaim, State: State{LeaderEpoch: w.epoch}}) == nil, "the claim failed", 0)
-	w.leaders = append(w.leaders, &simLeader{Partition: NewPartition(*w.state, 0, &w.conf), fates: w.fates, locks: map[int64]run{}})
+	w.leaders = append(w.leaders, &simLeader{Partition: NewPartition(*w.state, 0, &w.conf), fates: w.fates, locks: map[int64]offsetRun{}})
 }
 
 func (w *world) reset() {
@@ -161,7 +161,7 @@ func (w *world) fetch(l *simLeader, member string) {
 		at = b.Last + 1
 	}
 	w.require(!a.Exact || a.Left >= 0, "more records than asked for", at)
-	lock, finished := run{member: member, until: w.now + w.conf.LockDuration}, int64(-1)
+	lock, finished := offsetRun{member: member, until: w.now + w.conf.LockDuration}, int64(-1)
 	for _, o := range offsets(a.Batches...) {
 		w.require(l.locks[o].until <= w.now, "acquired while it is locked", o)
 		l.locks[o] = lock
@@ -186,7 +186,7 @@ func (w *world) fetch(l *simLeader, member string) {
 			w.require(l.fates[o].delivered <= w.conf.DeliveryLimit, "delivered beyond the limit", o)
 		}
 		for _, b := range a.Batches {
-			l.held = append(l.held, run{Batch: b, member: member})
+			l.held = append(l.held, offsetRun{Batch: b, member: member})
 		}
 	})
 }
@@ -195,7 +195,7 @@ func (p *Partition) statusOf(offset int64) Status {
 	if offset < p.start {
 		return Archived
 	}
-	return p.runs[p.find(offset)].Status
+	return p.runs[p.findRun(offset)].Status
 }
 
 func (w *world) acknowledge(l *simLeader, choices ...int8) {
@@ -217,8 +217,8 @@ func (w *world) acknowledge(l *simLeader, choices ...int8) {
 		delete(l.locks, o)
 		switch kind, f := ack.Types[o-h.First], &l.fates[o]; kind {
 		case Renew:
-			l.locks[o] = run{member: h.member, until: w.now + w.conf.LockDuration}
-			l.held = append(l.held, run{Batch: Batch{First: o, Last: o}, member: h.member})
+			l.locks[o] = offsetRun{member: h.member, until: w.now + w.conf.LockDuration}
+			l.held = append(l.held, offsetRun{Batch: Batch{First: o, Last: o}, member: h.member})
 		case Accept, Reject:
 			f.accepted, f.rejected = f.accepted || kind == Accept, f.rejected || kind == Reject
 			l.next = append(l.next, func(ok bool) { f.confirmed = f.confirmed || ok })

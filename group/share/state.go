@@ -69,8 +69,8 @@ func (b Batch) malformed() bool {
 	return b.First < 0 || b.Last < b.First || b.Last == math.MaxInt64 || b.Status < Available || b.Status > Archived || b.Deliveries < 0
 }
 
-// behind reports whether b's delivery state comes before c's in the life of a record.
-func (b Batch) behind(c Batch) bool {
+// hasEarlierStateThan reports whether b's delivery state comes before c's in the life of a record.
+func (b Batch) hasEarlierStateThan(c Batch) bool {
 	stage := [...]int{Available: 0, Acquired: 0, Archiving: 1, Acknowledged: 2, Archived: 2}
 	return cmp.Or(stage[b.Status]-stage[c.Status], int(b.Deliveries-c.Deliveries)) < 0
 }
@@ -252,16 +252,16 @@ func overlay(a, b []Batch, from int64) []Batch {
 			piece.Last = min(piece.Last, b[0].First-1)
 		default:
 			piece.Last = min(piece.Last, b[0].Last)
-			if piece.behind(b[0]) {
+			if piece.hasEarlierStateThan(b[0]) {
 				piece.Status, piece.Deliveries = b[0].Status, b[0].Deliveries
 			}
 		}
-		out, from = extend(out, piece), piece.Last+1
+		out, from = appendMerged(out, piece), piece.Last+1
 	}
 }
 
-// extend appends b, as part of the last batch if it continues that.
-func extend(batches []Batch, b Batch) []Batch {
+// appendMerged appends b, as part of the last batch if it continues that.
+func appendMerged(batches []Batch, b Batch) []Batch {
 	if n := len(batches) - 1; n >= 0 && batches[n].continuedBy(b) {
 		batches[n].Last = b.Last
 		return batches

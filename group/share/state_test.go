@@ -79,7 +79,7 @@ func TestOverlapsKeepTheMostAdvancedState(t *testing.T) {
 			b.Last = b.First + rng.Int64N(10)
 			batches = append(batches, b)
 			for _, o := range offsets(b) {
-				if want[o].behind(b) {
+				if want[o].hasEarlierStateThan(b) {
 					want[o] = Batch{Status: b.Status, Deliveries: b.Deliveries}
 				}
 			}

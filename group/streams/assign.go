@@ -23,8 +23,8 @@ type process struct {
 	load    int
 }
 
-// slot is a task while it is being assigned.
-type slot struct {
+// taskSlot is a task while it is being assigned.
+type taskSlot struct {
 	Task
 	owner   *candidate   // the member that ran the task before
 	warm    []*candidate // members that held the task's state before
@@ -52,14 +52,14 @@ func assign(t *Topology, counts map[string]int32, members []*candidate, standbys
 			m.racks = append(m.racks, m.tag(key))
 		}
 	}
-	var stateful, stateless []*slot
+	var stateful, stateless []*taskSlot
 	for _, s := range t.Subtopologies {
 		list := &stateless
 		if len(s.Changelogs) > 0 {
 			list = &stateful
 		}
 		for p := range counts[s.ID] {
-			*list = append(*list, &slot{Task: Task{s.ID, p}})
+			*list = append(*list, &taskSlot{Task: Task{s.ID, p}})
 		}
 	}
 	a, all := &assignor{members: members}, slices.Concat(stateful, stateless)
@@ -70,8 +70,8 @@ func assign(t *Topology, counts map[string]int32, members []*candidate, standbys
 	return a.targets(all)
 }
 
-func (a *assignor) locateState(slots []*slot) {
-	byTask := make(map[Task]*slot, len(slots))
+func (a *assignor) locateState(slots []*taskSlot) {
+	byTask := make(map[Task]*taskSlot, len(slots))
 	for _, s := range slots {
 		byTask[s.Task] = s
 	}
@@ -91,7 +91,7 @@ func (a *assignor) locateState(slots []*slot) {
 	}
 }
 
-func (a *assignor) place(s *slot, m *candidate) {
+func (a *assignor) place(s *taskSlot, m *candidate) {
 	s.holders = append(s.holders, m)
 	m.load++
 	m.process.load++
@@ -105,21 +105,21 @@ func byLoad(a, b *candidate) int {
 	return cmp.Or(a.load-b.load, a.process.load*len(b.process.members)-b.process.load*len(a.process.members))
 }
 
-// threads lists all members that run in the same processes as the given members.
-func threads(members []*candidate) (all []*candidate) {
+// membersOfSameProcesses lists all members that run in the same processes as the given members.
+func membersOfSameProcesses(members []*candidate) (all []*candidate) {
 	for _, m := range members {
 		all = append(all, m.process.members...)
 	}
 	return all
 }
 
-func (a *assignor) placeActive(slots []*slot) {
+func (a *assignor) placeActive(slots []*taskSlot) {
 	total := a.placed + len(slots)
 	quota, extras := total/len(a.members), total%len(a.members) // the remainder: so many members may have one task more
 	for _, m := range a.members {
 		extras -= max(m.load-quota, 0)
 	}
-	offer := func(s *slot, to ...*candidate) {
+	offer := func(s *taskSlot, to ...*candidate) {
 		if len(s.holders) > 0 || len(to) == 0 {
 			return
 		}
@@ -129,7 +129,7 @@ func (a *assignor) placeActive(slots []*slot) {
 		}
 	}
 	// In this order a member with too many tasks keeps some of each subtopology.
-	for _, s := range slices.SortedStableFunc(slices.Values(slots), func(a, b *slot) int { return cmp.Compare(a.Partition, b.Partition) }) {
+	for _, s := range slices.SortedStableFunc(slices.Values(slots), func(a, b *taskSlot) int { return cmp.Compare(a.Partition, b.Partition) }) {
 		if s.owner != nil {
 			offer(s, s.owner)
 		}
@@ -138,8 +138,8 @@ func (a *assignor) placeActive(slots []*slot) {
 		offer(s, s.warm...)
 	}
 	for _, s := range slots {
-		offer(s, threads(s.warm)...)
-		offer(s, threads(s.onDisk)...)
+		offer(s, membersOfSameProcesses(s.warm)...)
+		offer(s, membersOfSameProcesses(s.onDisk)...)
 	}
 	for _, s := range slots {
 		offer(s, a.members...)
@@ -148,7 +148,7 @@ func (a *assignor) placeActive(slots []*slot) {
 
 // placeStandbys first keeps standbys where their state is, so that new standbys do not take their
 // members.
-func (a *assignor) placeStandbys(slots []*slot, copies int) {
+func (a *assignor) placeStandbys(slots []*taskSlot, copies int) {
 	quota := (a.placed + copies*len(slots) + len(a.members) - 1) / len(a.members)
 	for _, onlyWarm := range []bool{true, false} {
 		for _, s := range slots {
@@ -163,13 +163,13 @@ func (a *assignor) placeStandbys(slots []*slot, copies int) {
 	}
 }
 
-func (a *assignor) bestStandby(s *slot, quota int) (best *candidate) {
+func (a *assignor) bestStandby(s *taskSlot, quota int) (best *candidate) {
 	var bestSpread, bestWarmth int
 	for _, m := range a.members {
 		if slices.ContainsFunc(s.holders, m.sameProcess) {
 			continue
 		}
-		spread, stateAffinity := s.spread(m), s.stateAffinity(m, quota)
+		spread, stateAffinity := s.distinctRackTags(m), s.stateAffinity(m, quota)
 		if best == nil || cmp.Or(spread-bestSpread, stateAffinity-bestWarmth, byLoad(best, m)) > 0 {
 			best, bestSpread, bestWarmth = m, spread, stateAffinity
 		}
@@ -177,8 +177,9 @@ func (a *assignor) bestStandby(s *slot, quota int) (best *candidate) {
 	return best
 }
 
-// spread counts the rack tags in which a member differs from every member that holds the task.
-func (s *slot) spread(m *candidate) (n int) {
+// distinctRackTags counts the rack tags in which a member differs from every member that holds the
+// task.
+func (s *taskSlot) distinctRackTags(m *candidate) (n int) {
 	for i, rack := range m.racks {
 		if rack != "" && !slices.ContainsFunc(s.holders, func(h *candidate) bool { return h.racks[i] == rack }) {
 			n++
@@ -189,7 +190,7 @@ func (s *slot) spread(m *candidate) (n int) {
 
 // stateAffinity ranks a member by how close it is to the task's state: 2 if it held the state, 1 if
 // its process has the state, and otherwise 0. A member that has reached its quota gets 0.
-func (s *slot) stateAffinity(m *candidate, quota int) int {
+func (s *taskSlot) stateAffinity(m *candidate, quota int) int {
 	switch {
 	case m.load >= quota:
 		return 0
@@ -201,16 +202,16 @@ func (s *slot) stateAffinity(m *candidate, quota int) int {
 	return 0
 }
 
-func (a *assignor) targets(slots []*slot) []taskRoles {
+func (a *assignor) targets(slots []*taskSlot) []taskRoles {
 	targets, of := make([]taskRoles, len(a.members)), map[*candidate]taskRoles{}
 	for i, m := range a.members {
 		targets[i] = taskRoles{}
 		of[m] = targets[i]
 	}
 	for _, s := range slots {
-		of[s.holders[0]].Add(inputOf(s.Subtopology), s.Partition)
+		of[s.holders[0]].Add(inputRole(s.Subtopology), s.Partition)
 		for _, m := range s.holders {
-			of[m].Add(stateOf(s.Subtopology), s.Partition)
+			of[m].Add(stateRole(s.Subtopology), s.Partition)
 		}
 	}
 	return targets

@@ -44,7 +44,7 @@ func checkTargets(counts map[string]int32, clients []Client, targets []taskRoles
 	var all, stateful []int
 	processes, zones := map[string]bool{}, map[string]bool{}
 	for i, c := range targets {
-		all, stateful = append(all, len(c[inputOf("0")])+len(c[inputOf("1")])), append(stateful, len(c[inputOf("1")]))
+		all, stateful = append(all, len(c[inputRole("0")])+len(c[inputRole("1")])), append(stateful, len(c[inputRole("1")]))
 		processes[clients[i].ProcessID], zones[clients[i].tag("zone")] = true, true
 	}
 	if slices.Max(all)-slices.Min(all) > 1 || slices.Max(stateful)-slices.Min(stateful) > 1 {
@@ -54,10 +54,10 @@ func checkTargets(counts map[string]int32, clients []Client, targets []taskRoles
 		for p := range counts[id] {
 			active, held, inProcesses, inZones := 0, 0, map[string]bool{}, map[string]bool{}
 			for i, c := range targets {
-				if c.Has(inputOf(id), p) {
+				if c.Has(inputRole(id), p) {
 					active++
 				}
-				if c.Has(stateOf(id), p) {
+				if c.Has(stateRole(id), p) {
 					held, inProcesses[clients[i].ProcessID], inZones[clients[i].tag("zone")] = held+1, true, true
 				}
 			}
@@ -71,7 +71,7 @@ func checkTargets(counts map[string]int32, clients []Client, targets []taskRoles
 
 func TestTasksFollowTheirState(t *testing.T) {
 	clients := []Client{{ProcessID: "A"}, {ProcessID: "B", Offsets: []TaskOffset{{Task{"1", 2}, 5}}}, {ProcessID: "C"}}
-	targets := reassign(map[string]int32{"1": 3}, clients, []taskRoles{2: {stateOf("1"): {0}}}, 0)
+	targets := reassign(map[string]int32{"1": 3}, clients, []taskRoles{2: {stateRole("1"): {0}}}, 0)
 	for i, want := range []string{" 1_1", " 1_2", " 1_0"} {
 		if got := show(assignmentOf(targets[i]).Active); got != want {
 			t.Errorf("member %d has%s, want%s", i, got, want)

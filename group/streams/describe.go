@@ -88,7 +88,8 @@ func (g *Group) Describe() Description {
 	if g.topology != nil {
 		d.Topology.Epoch = g.topology.Epoch
 		for _, s := range g.topology.Subtopologies {
-			s.Changelogs, s.RepartitionSources = g.layout.sized(s.Changelogs), g.layout.sized(s.RepartitionSources)
+			s.Changelogs = g.layout.withPartitionCounts(s.Changelogs)
+			s.RepartitionSources = g.layout.withPartitionCounts(s.RepartitionSources)
 			d.Topology.Subtopologies = append(d.Topology.Subtopologies, s)
 		}
 	}

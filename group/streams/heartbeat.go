@@ -95,7 +95,7 @@ func (g *Group) Decide(s *group.Step, request any) error {
 		g.delayUntil, g.shutdownBy = s.Now.Mono+conf.InitialDelay, ""
 	}
 	g.noteShutdown(h)
-	moved := g.update(m, h)
+	moved := g.updateMember(m, h)
 	g.Save(s, m)
 	if first || g.topology == nil {
 		g.setTopology(h.Topology)
@@ -115,7 +115,7 @@ func (g *Group) Decide(s *group.Step, request any) error {
 	if !conf.AssignmentIntervalSet {
 		interval = g.Interval(s.Now, interval)
 	}
-	return g.Retarget(s, m, interval, g.plan(conf), answer)
+	return g.Retarget(s, m, interval, g.planAssignment(conf), answer)
 }
 
 func (g *Group) leave(s *group.Step, h *Heartbeat) error {
@@ -162,8 +162,9 @@ func (t *Topology) canonical() []byte {
 	return (&Topology{t.Epoch, slices.SortedFunc(slices.Values(t.Subtopologies), byID)}).encode()
 }
 
-// update copies what a heartbeat says into its member. It reports whether that concerns the assignor.
-func (g *Group) update(m *member, h *Heartbeat) bool {
+// updateMember copies what a heartbeat says into its member. It reports whether that concerns the
+// assignor.
+func (g *Group) updateMember(m *member, h *Heartbeat) bool {
 	c, before := &m.Data, m.Data
 	if h.Epoch == roster.JoinEpoch {
 		*c = Client{TopologyEpoch: h.Topology.Epoch}
@@ -188,7 +189,7 @@ func (g *Group) update(m *member, h *Heartbeat) bool {
 	return c.ProcessID != before.ProcessID || !slices.Equal(c.Tags, before.Tags)
 }
 
-func (g *Group) plan(conf *config.StreamsGroup) roster.Plan[taskRole, Client] {
+func (g *Group) planAssignment(conf *config.StreamsGroup) roster.Plan[taskRole, Client] {
 	return func(members []*member) func() []taskRoles {
 		topology, tasks := g.topology, g.layout.tasks
 		if g.layout.problem != nil {

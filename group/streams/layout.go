@@ -100,7 +100,7 @@ func (l *layout) copartition(t *Topology, count func(string) int32) (conflict st
 			for _, i := range c.RepartitionSources {
 				names = append(names, s.RepartitionSources[i].Name)
 			}
-			if conflict := l.align(names, fixed); conflict != "" {
+			if conflict := l.alignPartitionCounts(names, fixed); conflict != "" {
 				return conflict
 			}
 		}
@@ -108,10 +108,10 @@ func (l *layout) copartition(t *Topology, count func(string) int32) (conflict st
 	return ""
 }
 
-// align gives co-partitioned topics the partition count of the fixed ones among them, or else the
-// largest of their counts.
-func (l *layout) align(topics []string, fixed map[string]bool) (conflict string) {
-	model, n := "", l.largest(topics)
+// alignPartitionCounts gives co-partitioned topics the partition count of the fixed ones among
+// them, or else the largest of their counts.
+func (l *layout) alignPartitionCounts(topics []string, fixed map[string]bool) (conflict string) {
+	model, n := "", l.maxPartitionCount(topics)
 	if i := slices.IndexFunc(topics, func(name string) bool { return fixed[name] }); i >= 0 {
 		model, n = topics[i], l.partitions[topics[i]]
 	}
@@ -124,7 +124,7 @@ func (l *layout) align(topics []string, fixed map[string]bool) (conflict string)
 	return ""
 }
 
-func (l *layout) largest(topics []string) (n int32) {
+func (l *layout) maxPartitionCount(topics []string) (n int32) {
 	for _, name := range topics {
 		n = max(n, l.partitions[name])
 	}
@@ -137,7 +137,7 @@ func (l *layout) countTasks(t *Topology) (conflict string) {
 	var total int64
 	changelogs := map[string]int32{}
 	for _, s := range t.Subtopologies {
-		n := l.largest(s.inputs())
+		n := l.maxPartitionCount(s.inputs())
 		l.tasks[s.ID], total = n, total+int64(n)
 		for _, c := range s.Changelogs {
 			changelogs[c.Name] = cmp.Or(l.partitions[c.Name], max(changelogs[c.Name], n))
@@ -153,7 +153,7 @@ func (l *layout) countTasks(t *Topology) (conflict string) {
 func (l *layout) findMissing(t *Topology, count func(string) int32) (conflict string) {
 	seen := map[string]bool{}
 	for _, s := range t.Subtopologies {
-		for _, topic := range l.sized(slices.Concat(s.RepartitionSources, s.Changelogs)) {
+		for _, topic := range l.withPartitionCounts(slices.Concat(s.RepartitionSources, s.Changelogs)) {
 			switch n := count(topic.Name); {
 			case n == 0 && !seen[topic.Name]:
 				l.missing, seen[topic.Name] = append(l.missing, topic), true
@@ -166,8 +166,8 @@ func (l *layout) findMissing(t *Topology, count func(string) int32) (conflict st
 	return ""
 }
 
-// sized returns a copy of topics with their partition counts filled in.
-func (l *layout) sized(topics []InternalTopic) []InternalTopic {
+// withPartitionCounts returns a copy of topics with their partition counts filled in.
+func (l *layout) withPartitionCounts(topics []InternalTopic) []InternalTopic {
 	out := slices.Clone(topics)
 	for i := range out {
 		out[i].Partitions = cmp.Or(l.partitions[out[i].Name], out[i].Partitions)

@@ -15,14 +15,14 @@ const (
 	typeTopology    = 23
 )
 
-// basis is the input of the assignor, apart from the members, as of the group epoch.
-type basis struct {
+// assignmentBasis is the input of the assignor, apart from the members, as of the group epoch.
+type assignmentBasis struct {
 	topicsHash int64
 	validated  int32 // the topology's epoch if all its topics are in order, else -1
 	settings   []Pair
 }
 
-func encodeGroup(epoch int32, b basis) []byte {
+func encodeGroup(epoch int32, b assignmentBasis) []byte {
 	var validated codec.Writer
 	if b.validated != -1 {
 		validated = validated.Int32(b.validated)
@@ -30,8 +30,8 @@ func encodeGroup(epoch int32, b basis) []byte {
 	return codec.Value().Int32(epoch).Int64(b.topicsHash).Tags(validated, appendPairs(nil, b.settings))
 }
 
-func decodeGroup(r *codec.Reader) (epoch int32, b basis) {
-	epoch, b = r.Int32(), basis{topicsHash: r.Int64(), validated: -1}
+func decodeGroup(r *codec.Reader) (epoch int32, b assignmentBasis) {
+	epoch, b = r.Int32(), assignmentBasis{topicsHash: r.Int64(), validated: -1}
 	r.Tags(func(tag uint64, data []byte) {
 		switch tag {
 		case 0:
@@ -68,13 +68,14 @@ func encodeTarget(m *member) []byte { return appendTaskRoles(codec.Value(), m.Ta
 
 func decodeTarget(m *member, r *codec.Reader) { m.Target = readTaskRoles(r, nil) }
 
-// encodeCurrent numbers the member's progress from 1, unlike the records of consumer groups.
-func encodeCurrent(m *member) []byte {
+// encodeCurrentAssignment numbers the member's progress from 1, unlike the records of consumer
+// groups.
+func encodeCurrentAssignment(m *member) []byte {
 	w := codec.Value().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.Progress) + 1)
 	return appendTaskRoles(appendTaskRoles(w, m.Assigned, &m.Since), m.Revoking, &m.Since).Tags()
 }
 
-func decodeCurrent(m *member, r *codec.Reader) {
+func decodeCurrentAssignment(m *member, r *codec.Reader) {
 	m.Epoch, m.PreviousEpoch, m.Progress = r.Int32(), r.Int32(), roster.Progress(r.Int8()-1)
 	m.Assigned = readTaskRoles(r, &m.Since)
 	m.Revoking = readTaskRoles(r, &m.Since).Minus(m.Assigned) // an active task that becomes a standby keeps its state

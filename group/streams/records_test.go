@@ -54,8 +54,8 @@ func TestRecordsAreKafkas(t *testing.T) {
 			decodeTarget(m, reader)
 			got = encodeTarget(m)
 		case typeCurrent:
-			decodeCurrent(m, reader)
-			got = encodeCurrent(m)
+			decodeCurrentAssignment(m, reader)
+			got = encodeCurrentAssignment(m)
 		}
 		if reader.Err != nil || !bytes.Equal(got, r.Value) {
 			t.Errorf("type %d: %v\n got %x\nwant %x", r.Type, reader.Err, got, r.Value)

@@ -194,7 +194,7 @@ func (s *sim) checkExclusive(t *thread) {
 }
 
 func (s *sim) commit(t *thread) {
-	for _, p := range t.owned[inputOf("1")] {
+	for _, p := range t.owned[inputRole("1")] {
 		s.serial++
 		offset, member := s.serial, s.member(t)
 		s.call(&group.Commit{

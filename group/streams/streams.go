@@ -60,7 +60,7 @@ type member = roster.Member[taskRole, Client]
 type Group struct {
 	*roster.Roster[taskRole, Client]
 	env   Env
-	basis basis
+	basis assignmentBasis
 
 	topology *Topology           // nil in a new group
 	topics   []string            // all of the topology
@@ -80,13 +80,15 @@ func Load(env Env, now group.Now, rs group.Records) *Group {
 	epoch, basis := decodeGroup(codec.ReadValue(rs[group.Key{Type: typeGroup}]))
 	g := &Group{env: env, basis: basis}
 	g.Roster = roster.Load(roster.Schema[taskRole, Client]{
-		Member:          roster.Codec[taskRole, Client]{Type: typeMember, Encode: encodeMember, Decode: decodeMember},
-		Target:          roster.Codec[taskRole, Client]{Type: typeTarget, Encode: encodeTarget, Decode: decodeTarget},
-		Current:         roster.Codec[taskRole, Client]{Type: typeCurrent, Encode: encodeCurrent, Decode: decodeCurrent},
+		Member: roster.Codec[taskRole, Client]{Type: typeMember, Encode: encodeMember, Decode: decodeMember},
+		Target: roster.Codec[taskRole, Client]{Type: typeTarget, Encode: encodeTarget, Decode: decodeTarget},
+		Current: roster.Codec[taskRole, Client]{
+			Type: typeCurrent, Encode: encodeCurrentAssignment, Decode: decodeCurrentAssignment,
+		},
 		TargetEpochType: typeTargetEpoch,
 		SaveGroup:       func(s *group.Step) { s.Put(typeGroup, "", encodeGroup(g.Epoch, g.basis)) },
 		Session:         func(*member) time.Duration { return env.Config().SessionTimeout },
-		Blocked:         g.blocked,
+		Blocked:         g.mustWaitForTask,
 		Removed:         func(*group.Step, *member) { g.directory = nil },
 	}, now, epoch, rs)
 	r := codec.ReadValue(rs[group.Key{Type: typeTopology}])
@@ -133,7 +135,7 @@ func hash(b []byte) int64 {
 func (g *Group) refreshBasis(conf *config.StreamsGroup) bool {
 	g.refreshLayout()
 	old := g.basis
-	g.basis = basis{topicsHash: g.layoutHash, validated: -1, settings: []Pair{{"num.standby.replicas", strconv.Itoa(conf.Standbys)}}}
+	g.basis = assignmentBasis{topicsHash: g.layoutHash, validated: -1, settings: []Pair{{"num.standby.replicas", strconv.Itoa(conf.Standbys)}}}
 	if g.layout.problem == nil {
 		g.basis.validated = g.topology.Epoch
 	}
@@ -143,14 +145,14 @@ func (g *Group) refreshBasis(conf *config.StreamsGroup) bool {
 	return old.topicsHash != g.basis.topicsHash || !slices.Equal(old.settings, g.basis.settings)
 }
 
-// blocked reports whether a member must wait for a task. It gives the same answer for a task's
-// state and its input (see taskRole), so that a member gets both together.
-func (g *Group) blocked(m *member, k taskRole, partition int32) bool {
-	input := inputOf(k.subtopology)
+// mustWaitForTask reports whether a member must wait for a task. It gives the same answer for a
+// task's state and its input (see taskRole), so that a member gets both together.
+func (g *Group) mustWaitForTask(m *member, k taskRole, partition int32) bool {
+	input := inputRole(k.subtopology)
 	if m.Target.Has(input, partition) && len(g.Holders(input, partition)) > 0 {
 		return true
 	}
-	return slices.ContainsFunc(g.Holders(stateOf(k.subtopology), partition), func(h *member) bool {
+	return slices.ContainsFunc(g.Holders(stateRole(k.subtopology), partition), func(h *member) bool {
 		return h != m && h.Data.ProcessID == m.Data.ProcessID
 	})
 }
@@ -179,5 +181,5 @@ func (g *Group) Subscribed(topic string) bool {
 
 // MayCommit accepts an older epoch only for the inputs of tasks that the member has run since.
 func (g *Group) MayCommit(c *group.Commit) error {
-	return g.CheckCommit(c, func(o *group.CommitOffset) taskRole { return inputOf(g.reader[o.Topic]) })
+	return g.CheckCommit(c, func(o *group.CommitOffset) taskRole { return inputRole(g.reader[o.Topic]) })
 }

@@ -31,8 +31,8 @@ type taskRole struct {
 
 type taskRoles = roster.Set[taskRole]
 
-func inputOf(subtopology string) taskRole { return taskRole{subtopology, true} }
-func stateOf(subtopology string) taskRole { return taskRole{subtopology, false} }
+func inputRole(subtopology string) taskRole { return taskRole{subtopology, true} }
+func stateRole(subtopology string) taskRole { return taskRole{subtopology, false} }
 
 // taskRoles converts an assignment to the roster's form. It returns nil for a nil assignment.
 func (a *Assignment) taskRoles() taskRoles {
@@ -41,11 +41,11 @@ func (a *Assignment) taskRoles() taskRoles {
 	}
 	c := taskRoles{}
 	for id, partitions := range a.Active {
-		c.Add(inputOf(id), partitions...)
-		c.Add(stateOf(id), partitions...)
+		c.Add(inputRole(id), partitions...)
+		c.Add(stateRole(id), partitions...)
 	}
 	for id, partitions := range a.Standby {
-		c.Add(stateOf(id), partitions...)
+		c.Add(stateRole(id), partitions...)
 	}
 	return c
 }
@@ -55,7 +55,7 @@ func assignmentOf(c taskRoles) Assignment {
 	for k, p := range c.All() {
 		if k.input {
 			a.Active.Add(k.subtopology, p)
-		} else if !c.Has(inputOf(k.subtopology), p) {
+		} else if !c.Has(inputRole(k.subtopology), p) {
 			a.Standby.Add(k.subtopology, p)
 		}
 	}
@@ -79,7 +79,7 @@ func appendTasks(w codec.Writer, tasks Tasks, since epochs) codec.Writer {
 		if since != nil {
 			tag = tag.Count(len(tasks[id]))
 			for _, p := range tasks[id] {
-				tag = tag.Int32(since.Get(roster.Unit[taskRole]{Key: inputOf(id), Partition: p}))
+				tag = tag.Int32(since.Get(roster.Unit[taskRole]{Key: inputRole(id), Partition: p}))
 			}
 		}
 		w = w.String(id).Int32s(tasks[id]).Tags(tag)
@@ -105,7 +105,7 @@ func readTasks(r *codec.Reader, into Tasks, since epochs) {
 				return
 			}
 			for i, p := range partitions {
-				since.Set(roster.Unit[taskRole]{Key: inputOf(id), Partition: p}, granted[i])
+				since.Set(roster.Unit[taskRole]{Key: inputRole(id), Partition: p}, granted[i])
 			}
 		})
 	}

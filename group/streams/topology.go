@@ -67,7 +67,7 @@ func (t *Topology) check() error {
 	derived := t.derivePartitions(func(string) int32 { return 1 })
 	seen := map[string]bool{}
 	for _, s := range t.Subtopologies {
-		problem := s.problem(derived)
+		problem := s.whyInvalid(derived)
 		if seen[s.ID] {
 			problem = "appears twice"
 		}
@@ -79,7 +79,7 @@ func (t *Topology) check() error {
 	return nil
 }
 
-func (s *Subtopology) problem(derived map[string]int32) string {
+func (s *Subtopology) whyInvalid(derived map[string]int32) string {
 	if len(s.Changelogs) > 0 && len(s.inputs()) == 0 {
 		return "has state but reads no topic"
 	}

@@ -87,7 +87,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 // load adds the missing users of the settings to the file, and reads it.
 func (k *Keeper) load() (err error) {
 	for _, given := range k.Config.FirstUsers {
-		if exists(k.Store.State(), given.Name) || k.staysDeleted(firstusers.User{Name: given.Name}) {
+		if userExists(k.Store.State(), given.Name) || k.wasDeletedMeanwhile(firstusers.User{Name: given.Name}) {
 			continue
 		}
 		u, err := firstusers.NewUser(given.Name, given.Password)
@@ -132,9 +132,9 @@ func (k *Keeper) createPending(ctx context.Context, stop <-chan struct{}) error 
 
 var errExists, errDeleted = errors.New("the user exists"), errors.New("the user was deleted")
 
-// staysDeleted reports, and logs, whether a pending user has been deleted since its creation was
-// requested.
-func (k *Keeper) staysDeleted(u firstusers.User) bool {
+// wasDeletedMeanwhile reports, and logs, whether a pending user has been deleted since its creation
+// was requested.
+func (k *Keeper) wasDeletedMeanwhile(u firstusers.User) bool {
 	if k.Store.Logins().DeletedAt("User:"+u.Name) <= u.RequestedMillis {
 		return false
 	}
@@ -145,15 +145,15 @@ func (k *Keeper) staysDeleted(u firstusers.User) bool {
 }
 
 func (k *Keeper) create(ctx context.Context, u firstusers.User) error {
-	cmd := creation(u)
+	cmd := createUserCommand(u)
 	if err := k.Store.Check(cmd); err != nil { // needs no round trip, unlike Alter
 		return err
 	}
 	err := k.Store.Alter(ctx, func(s *metadata.Security) (metadata.AlterSecurity, error) {
-		if exists(s, u.Name) {
+		if userExists(s, u.Name) {
 			return cmd, errExists
 		}
-		if k.staysDeleted(u) {
+		if k.wasDeletedMeanwhile(u) {
 			return cmd, errDeleted
 		}
 		return cmd, nil
@@ -175,15 +175,16 @@ func (k *Keeper) create(ctx context.Context, u firstusers.User) error {
 	return nil
 }
 
-func exists(s *metadata.Security, user string) bool {
+func userExists(s *metadata.Security, user string) bool {
 	return slices.ContainsFunc(scram.Mechanisms, func(m scram.Mechanism) bool {
 		_, ok := s.Credential(user, m)
 		return ok
 	})
 }
 
-// creation is the command that creates a user. Its precondition settles a race between brokers that start together.
-func creation(u firstusers.User) (cmd metadata.AlterSecurity) {
+// createUserCommand is the command that creates a user. Its precondition settles a race between
+// brokers that start together.
+func createUserCommand(u firstusers.User) (cmd metadata.AlterSecurity) {
 	for _, m := range scram.Mechanisms {
 		cmd.IfAbsent = append(cmd.IfAbsent, metadata.CredentialKey(u.Name, m))
 	}

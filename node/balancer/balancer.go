@@ -94,12 +94,12 @@ func (b *Balancer) Step(ctx context.Context, first bool) {
 // measure implements balance.Facts.Measure.
 func (b *Balancer) measure(ctx context.Context, fresh bool) (m controller.Measures, trouble string) {
 	if fresh {
-		return measureBy(ctx, b.o.Model.Fresh)
+		return measureCluster(ctx, b.o.Model.Fresh)
 	}
-	return measureBy(ctx, b.o.Model.View)
+	return measureCluster(ctx, b.o.Model.View)
 }
 
-func measureBy(ctx context.Context, read func(context.Context) (*readmodel.View, error),
+func measureCluster(ctx context.Context, read func(context.Context) (*readmodel.View, error),
 ) (m controller.Measures, trouble string) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()

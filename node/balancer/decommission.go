@@ -46,7 +46,7 @@ func (b *Balancer) decommission(ctx context.Context, q private.DecommissionReque
 		}
 	case q.Status: // a status request needs only Describe, so it must come before any change
 	case len(q.GiveUp) > 0:
-		err = b.o.Cluster.GiveUp(ctx, id, agreedIn(q))
+		err = b.o.Cluster.GiveUp(ctx, id, acceptedStranded(q))
 	default:
 		_, err = b.o.Cluster.Decommission(ctx, e)
 	}
@@ -56,7 +56,7 @@ func (b *Balancer) decommission(ctx context.Context, q private.DecommissionReque
 	return a
 }
 
-func agreedIn(q private.DecommissionRequest) []controller.Stranded {
+func acceptedStranded(q private.DecommissionRequest) []controller.Stranded {
 	agreed := make([]controller.Stranded, len(q.GiveUp))
 	for i, s := range q.GiveUp {
 		agreed[i] = controller.Stranded{Partition: controller.Partition{Topic: s.Topic, Partition: s.Partition}, Lost: s.Lost}

@@ -24,7 +24,7 @@ func (b *Balancer) APIs(w *private.Workers, guard *broker.Guard) []protocol.API 
 			return b.describe(ctx)
 		}
 		who := guard.Caller(c)
-		return b.inputs(ctx, func(topic string) bool { return who.Sees(acl.Topic, topic) })
+		return b.measuredInputs(ctx, func(topic string) bool { return who.Sees(acl.Topic, topic) })
 	}
 	return []protocol.API{
 		private.StartMoves.Queue(w, private.StartedMoves{Failure: busy}, b.startMoves),
@@ -65,18 +65,18 @@ func (b *Balancer) describe(ctx context.Context) (a private.Balance) {
 	if s := b.status.Load(); s != nil && a.Auto && b.o.Quorum.IsLeader() {
 		a.Cause, a.Paused, a.Running, a.Waiting = s.Cause, s.Paused, s.Running, s.Waiting
 	}
-	if !atRest(v.Image) {
+	if !isStableWithoutMoves(v.Image) {
 		return a
 	}
-	if m, trouble := measureBy(ctx, b.o.Model.ViewForAdvice); trouble == "" {
+	if m, trouble := measureCluster(ctx, b.o.Model.ViewForAdvice); trouble == "" {
 		plan, _ := planner.Make(controller.Layout(v, m, planner.Even)) // no broker leaves, so everything fits
 		a.Plan = &plan.Summary
 	}
 	return a
 }
 
-// atRest reports whether there are several brokers, all alive, and no replica moves.
-func atRest(im *metadata.Image) bool {
+// isStableWithoutMoves reports whether there are several brokers, all alive, and no replica moves.
+func isStableWithoutMoves(im *metadata.Image) bool {
 	for _, b := range im.Brokers() {
 		if b.Fenced || b.Draining {
 			return false
@@ -92,9 +92,9 @@ func atRest(im *metadata.Image) bool {
 	return len(im.Brokers()) > 1
 }
 
-func (b *Balancer) inputs(ctx context.Context, sees func(topic string) bool) private.Balance {
+func (b *Balancer) measuredInputs(ctx context.Context, sees func(topic string) bool) private.Balance {
 	im, a := b.o.Quorum.Image(), private.Balance{Traffic: map[string]int64{}}
-	m, _ := measureBy(ctx, b.o.Model.ViewForAdvice)
+	m, _ := measureCluster(ctx, b.o.Model.ViewForAdvice)
 	for t := range im.Topics() {
 		if traffic := m.Topics[t.ID].Traffic; traffic > 0 && sees(t.Name) {
 			a.Traffic[t.Name] = traffic

@@ -20,15 +20,15 @@ func failingParts(failures *failing.Tracker, visible func(failing.Work) bool) (o
 	return out
 }
 
-// publicWork reports whether any user may see a failure's details, because they can name nothing
-// that ACLs hide.
-func publicWork(w failing.Work) bool { return metadata.IsInternal(w.Topic) && w.Group == "" }
+// isVisibleToAll reports whether any user may see a failure's details, because they can name
+// nothing that ACLs hide.
+func isVisibleToAll(w failing.Work) bool { return metadata.IsInternal(w.Topic) && w.Group == "" }
 
-// seesWork reports whether the caller may see the details of a failure. It requires DescribeConfigs
-// where an error may quote a setting, such as a path or a URL.
-func seesWork(who caller, w failing.Work) bool {
+// maySeeFailure reports whether the caller may see the details of a failure. It requires
+// DescribeConfigs where an error may quote a setting, such as a path or a URL.
+func maySeeFailure(who caller, w failing.Work) bool {
 	switch {
-	case publicWork(w):
+	case isVisibleToAll(w):
 		return true
 	case w.Group != "" && !who.Sees(acl.Group, w.Group):
 		return false

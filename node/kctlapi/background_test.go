@@ -27,9 +27,9 @@ func TestFailuresAreCountedForAllAndExplainedByRight(t *testing.T) {
 		sees  func(failing.Work) bool
 		shown int
 	}{
-		{publicWork, 1},
-		{func(w failing.Work) bool { return seesWork(who, w) }, 2},
-		{func(w failing.Work) bool { return seesWork(denying{}, w) }, 5},
+		{isVisibleToAll, 1},
+		{func(w failing.Work) bool { return maySeeFailure(who, w) }, 2},
+		{func(w failing.Work) bool { return maySeeFailure(denying{}, w) }, 5},
 	} {
 		parts, shown := failingParts(failures, c.sees), 0
 		for _, p := range parts {

@@ -22,7 +22,7 @@ func (h *Handlers) countReplicas(id metadata.BrokerID) (leaders, replicas int) {
 	return 0, 0
 }
 
-func (h *Handlers) drain(ctx context.Context, q private.DrainRequest) (a private.Done) {
+func (h *Handlers) drainBroker(ctx context.Context, q private.DrainRequest) (a private.Done) {
 	id := metadata.BrokerID(q.Broker)
 	_, known := h.o.Quorum.Image().Broker(id)
 	switch {
@@ -36,7 +36,7 @@ func (h *Handlers) drain(ctx context.Context, q private.DrainRequest) (a private
 	return a
 }
 
-func (h *Handlers) remove(ctx context.Context, q private.RemoveRequest) (a private.Done) {
+func (h *Handlers) removeBroker(ctx context.Context, q private.RemoveRequest) (a private.Done) {
 	id := metadata.BrokerID(q.Broker)
 	_, known := h.o.Quorum.Image().Broker(id)
 	a.Leaders, a.Replicas = h.countReplicas(id)

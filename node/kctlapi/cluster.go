@@ -37,7 +37,7 @@ func (h *Handlers) describeCluster(ctx context.Context, call *protocol.Call, _ p
 	for _, b := range im.Brokers() {
 		c.Brokers = append(c.Brokers, h.describeBroker(im, b, call.Conn().Listener, c.Servers))
 	}
-	hideAwaited(&c, h.o.Guard.Caller(call))
+	hideWaitingTopics(&c, h.o.Guard.Caller(call))
 	return c
 }
 
@@ -166,7 +166,7 @@ func (h *Handlers) DescribeNode() private.Node {
 	if err := h.o.Quorum.WriteProblem(); err != nil {
 		out.MetadataError = err.Error()
 	}
-	out.Background = &private.Background{Failing: failingParts(h.o.Failures, publicWork)}
+	out.Background = &private.Background{Failing: failingParts(h.o.Failures, isVisibleToAll)}
 	out.OfflineReplicas, _ = h.o.Set.Offline()
 	out.LogBytes = new(replica.LogBytes(h.o.Set))
 	for _, p := range h.o.Dirs.Problems() {

@@ -10,24 +10,24 @@ import (
 // growthWindow is a little below a minute, because the read model polls the broker once a minute.
 const growthWindow = 55 * time.Second
 
-// growth remembers two earlier readings of the log directories, so that a doctor need not wait for
-// a second one to see how fast a disk fills.
-type growth struct {
+// diskGrowth remembers two earlier readings of the log directories, so that a doctor need not wait
+// for a second one to see how fast a disk fills.
+type diskGrowth struct {
 	mu           sync.Mutex
-	older, newer reading
+	older, newer diskReading
 }
 
-type reading struct {
+type diskReading struct {
 	at     time.Time
 	usable map[string]int64 // by path
 }
 
 // observe compares directories with a reading that is at least growthWindow old, if there is one.
-func (g *growth) observe(now time.Time, dirs []private.Directory) {
+func (g *diskGrowth) observe(now time.Time, dirs []private.Directory) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if now.Sub(g.newer.at) >= growthWindow {
-		g.older, g.newer = g.newer, reading{now, map[string]int64{}}
+		g.older, g.newer = g.newer, diskReading{now, map[string]int64{}}
 		for _, d := range dirs {
 			g.newer.usable[d.Path] = d.Usable
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 func TestGrowthCoversAtLeastAWindow(t *testing.T) {
-	var g growth
+	var g diskGrowth
 	began := time.Now()
 	// The disk loses a byte each second.
 	for _, step := range []struct{ second, want int64 }{{0, 0}, {50, 0}, {60, 60}, {61, 61}, {110, 110}, {120, 60}} {

@@ -55,7 +55,7 @@ type Handlers struct {
 	MirrorWorkers *private.Workers
 	StoreWorkers  *private.Workers // nil without a store
 	o             Options
-	growth        growth
+	growth        diskGrowth
 }
 
 // New returns the handlers. It starts no goroutine: the caller runs the workers.
@@ -74,12 +74,12 @@ func (h *Handlers) APIs() []protocol.API {
 	return append([]protocol.API{
 		private.DescribeCluster.QueueCall(w, private.Cluster{AnsweredBy: int32(h.o.ID), Controller: -1}, h.describeCluster),
 		private.DescribeNode.Route(h.describeNode),
-		private.Drain.Queue(w, private.Done{Failure: busy}, h.drain),
-		private.Remove.Queue(w, private.Done{Failure: busy}, h.remove),
+		private.Drain.Queue(w, private.Done{Failure: busy}, h.drainBroker),
+		private.Remove.Queue(w, private.Done{Failure: busy}, h.removeBroker),
 		private.DescribeGroups.QueueCall(w, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
 		private.DescribeLogs.QueueCall(w, noLogs, h.describeLogs),
 		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
-		private.Prune.Queue(w, private.Pruned{Failure: busy}, h.prune),
+		private.Prune.Queue(w, private.Pruned{Failure: busy}, h.pruneStrayLogs),
 		private.Revoke.Route(h.revoke),
 	}, append(h.mirrorAPIs(), h.archiveAPIs()...)...)
 }

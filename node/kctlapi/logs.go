@@ -42,15 +42,15 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 		a.More = len(a.Logs) - maxProblems
 		a.Logs = a.Logs[:maxProblems]
 	}
-	h.nameDirectories(a.Logs)
+	h.fillDirectories(a.Logs)
 	who := h.o.Guard.Caller(c)
 	hideLogs(&a, who)
-	a.Failing = failingParts(h.o.Failures, func(w failing.Work) bool { return seesWork(who, w) })
+	a.Failing = failingParts(h.o.Failures, func(w failing.Work) bool { return maySeeFailure(who, w) })
 	return a
 }
 
-// nameDirectories fills in each log's directory, for the commands that work on its files.
-func (h *Handlers) nameDirectories(logs []private.Log) {
+// fillDirectories fills in each log's directory, for the commands that work on its files.
+func (h *Handlers) fillDirectories(logs []private.Log) {
 	if len(logs) == 0 {
 		return
 	}
@@ -91,14 +91,14 @@ func describeProblem(t replica.Problem) private.Log {
 		if !h.Until.IsZero() {
 			out.UntilMs = h.Until.UnixMilli()
 		}
-		out.Reason, out.HeldBy = heldBy(h), string(h.Reason)
+		out.Reason, out.HeldBy = describeBlockage(h), string(h.Reason)
 	}
 	return out
 }
 
-// heldBy describes what blocks a log's cleanup. A kctl of level 1 matches the words "timestamps",
-// "replicas" and "transaction" in the text.
-func heldBy(h *commitlog.Blockage) string {
+// describeBlockage describes what blocks a log's cleanup. A kctl of level 1 matches the words
+// "timestamps", "replicas" and "transaction" in the text.
+func describeBlockage(h *commitlog.Blockage) string {
 	switch h.Reason {
 	case commitlog.BlockedByTimestamps:
 		return "records have timestamps that lay ahead of the time at which they were written"

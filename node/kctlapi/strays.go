@@ -32,9 +32,9 @@ func (h *Handlers) sumStrays() (sums []private.Strays) {
 	return sums
 }
 
-// prune deletes stray logs. It deletes only paths that it lists itself, so a request cannot name
-// any other path. A path that is no longer a stray log is not an error.
-func (h *Handlers) prune(_ context.Context, q private.PruneRequest) (a private.Pruned) {
+// pruneStrayLogs deletes stray logs. It deletes only paths that it lists itself, so a request
+// cannot name any other path. A path that is no longer a stray log is not an error.
+func (h *Handlers) pruneStrayLogs(_ context.Context, q private.PruneRequest) (a private.Pruned) {
 	for _, s := range h.sortedStrays() {
 		var err error
 		switch {

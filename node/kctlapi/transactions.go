@@ -14,7 +14,7 @@ import (
 // would seem unknown. searched is false if this broker could not get current metadata.
 func (h *Handlers) hangingTransactions(ctx context.Context) (found []private.OpenTxn, searched bool) {
 	open := h.openTransactions()
-	if found = hangingIn(h.o.Quorum.Image(), open); len(found) == 0 {
+	if found = filterHanging(h.o.Quorum.Image(), open); len(found) == 0 {
 		return nil, true
 	}
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
@@ -22,7 +22,7 @@ func (h *Handlers) hangingTransactions(ctx context.Context) (found []private.Ope
 	if h.o.Quorum.Barrier(ctx) != nil { // the image may lack a transaction that has just begun
 		return nil, false
 	}
-	found = hangingIn(h.o.Quorum.Image(), found)
+	found = filterHanging(h.o.Quorum.Image(), found)
 	return health.StillHanging(h.openTransactions(), found), true // without those that ended meanwhile
 }
 
@@ -52,8 +52,8 @@ func (h *Handlers) openTransactions() (open []private.OpenTxn) {
 	return open
 }
 
-// hangingIn returns those of the open transactions that are hanging according to the metadata
+// filterHanging returns those of the open transactions that are hanging according to the metadata
 // image.
-func hangingIn(im *metadata.Image, open []private.OpenTxn) []private.OpenTxn {
+func filterHanging(im *metadata.Image, open []private.OpenTxn) []private.OpenTxn {
 	return slices.DeleteFunc(health.Consult(im, open), func(t private.OpenTxn) bool { return !health.Hangs(t) })
 }

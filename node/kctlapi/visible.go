@@ -59,9 +59,9 @@ func hideLogs(a *private.Logs, who caller) {
 	}
 }
 
-// hideAwaited removes the hidden topics from those that wait for a fenced broker. The count of
-// waiting partitions stays.
-func hideAwaited(c *private.Cluster, who caller) {
+// hideWaitingTopics removes the hidden topics from those that wait for a fenced broker. The count
+// of waiting partitions stays.
+func hideWaitingTopics(c *private.Cluster, who caller) {
 	for i := range c.Brokers {
 		b := &c.Brokers[i]
 		b.AwaitedTopics = slices.DeleteFunc(b.AwaitedTopics, func(topic string) bool { return !who.Sees(acl.Topic, topic) })

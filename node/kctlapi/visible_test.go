@@ -43,7 +43,7 @@ func TestAnswersHideWhatTheCallerMayNotSee(t *testing.T) {
 
 	who := denying{"salaries": acl.All, "unread-salaries": acl.Read, acl.ClusterName: acl.DescribeConfigs}
 	hideLogs(l, who)
-	hideAwaited(&answers.Cluster, who)
+	hideWaitingTopics(&answers.Cluster, who)
 	hideTopicsOf(&answers.Group, who)
 	text, err := json.Marshal(answers)
 	if err != nil || strings.Contains(string(text), "salaries") || strings.Count(string(text), "public") != 7 {

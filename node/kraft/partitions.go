@@ -43,7 +43,7 @@ func readBrokers(r *kbin.Reader) (ids []int32) {
 	return ids
 }
 
-func (s *State) partition(r *kbin.Reader) error {
+func (s *State) applyPartition(r *kbin.Reader) error {
 	const tagELR = 1
 	number, topic := r.Int32(), uuid.UUID(r.Uuid())
 	p := &Partition{Replicas: readBrokers(r), ISR: readBrokers(r)}
@@ -101,7 +101,7 @@ func (p *Partition) setISR(isr []int32, batch int64) {
 }
 
 func (s *State) fence(r *kbin.Reader) error {
-	s.stop(r.Int32())
+	s.noteBrokerStopped(r.Int32())
 	return nil
 }
 
@@ -119,12 +119,12 @@ func (s *State) changeBroker(r *kbin.Reader) error {
 	case fenced != nil && fenced.Int8() < 0:
 		delete(s.stopped, broker)
 	case fenced != nil || tags[tagShutdown] != nil:
-		s.stop(broker)
+		s.noteBrokerStopped(broker)
 	}
 	return nil
 }
 
-func (s *State) stop(broker int32) {
+func (s *State) noteBrokerStopped(broker int32) {
 	if _, stopped := s.stopped[broker]; !stopped {
 		s.stopped[broker] = s.batch
 	}

@@ -52,12 +52,12 @@ func Read(fsys vfs.FS, dir string) (*State, error) {
 		}
 	}
 	if snapshot != "" {
-		if err := r.snapshot(fsys, snapshot); err != nil {
+		if err := r.applySnapshot(fsys, snapshot); err != nil {
 			return nil, fmt.Errorf("%s: %w", snapshot, err)
 		}
 	}
 	for _, path := range segments {
-		if r.state.TornBytes, err = eachBatch(fsys, path, r.logBatch); err != nil {
+		if r.state.TornBytes, err = eachBatch(fsys, path, r.applyLogBatch); err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
 	}
@@ -70,11 +70,11 @@ type replay struct {
 	next  int64 // the first offset of the log that the state lacks
 }
 
-func (r *replay) snapshot(fsys vfs.FS, path string) error {
+func (r *replay) applySnapshot(fsys vfs.FS, path string) error {
 	complete := false
 	_, err := eachBatch(fsys, path, func(b batch.Batch) error {
 		if !b.Control() {
-			return r.records(b, 0)
+			return r.applyRecords(b, 0)
 		}
 		kind, _, err := batch.ParseControl(b)
 		complete = kind == snapshotFooter
@@ -86,7 +86,7 @@ func (r *replay) snapshot(fsys vfs.FS, path string) error {
 	return err
 }
 
-func (r *replay) logBatch(b batch.Batch) error {
+func (r *replay) applyLogBatch(b batch.Batch) error {
 	from := r.next
 	if b.BaseOffset() > from {
 		return fmt.Errorf("offsets %d to %d are missing from Kafka's metadata log", from, b.BaseOffset()-1)
@@ -95,10 +95,10 @@ func (r *replay) logBatch(b batch.Batch) error {
 		return nil
 	}
 	r.state.batch = b.BaseOffset()
-	return r.records(b, from)
+	return r.applyRecords(b, from)
 }
 
-func (r *replay) records(b batch.Batch, from int64) error {
+func (r *replay) applyRecords(b batch.Batch, from int64) error {
 	records := batch.NewReader(maxBatchBytes)
 	defer records.Close()
 	if err := records.Reset(b); err != nil {

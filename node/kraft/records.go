@@ -71,19 +71,19 @@ type decoder struct {
 
 // decoders are keyed by Kafka's record type. docs/migration.md says why the other types are skipped.
 var decoders = map[uint32]decoder{
-	2:  {(*State).topic, 0},
-	3:  {(*State).partition, 2},
-	4:  {(*State).config, 0},
+	2:  {(*State).applyTopic, 0},
+	3:  {(*State).applyPartition, 2},
+	4:  {(*State).applyConfig, 0},
 	5:  {(*State).changePartition, 2},
 	7:  {(*State).fence, 0},
 	8:  {(*State).unfence, 0},
 	9:  {(*State).removeTopic, 0},
-	10: {(*State).token, 0},
-	11: {(*State).user, 0},
-	14: {(*State).quota, 0},
-	15: {(*State).producerIDs, 0},
+	10: {(*State).applyToken, 0},
+	11: {(*State).applyUser, 0},
+	14: {(*State).applyQuota, 0},
+	15: {(*State).applyProducerIDs, 0},
 	17: {(*State).changeBroker, math.MaxUint32}, // later versions only add tagged fields
-	18: {(*State).acl, 0},
+	18: {(*State).applyACL, 0},
 	19: {(*State).removeACL, 0},
 	22: {(*State).removeUser, 0},
 	26: {(*State).removeToken, 0},
@@ -99,7 +99,7 @@ func (s *State) apply(value []byte) error {
 	case kind == beginTransaction || kind == abortTransaction:
 		s.inTransaction, s.pending = kind == beginTransaction, nil
 	case kind == endTransaction:
-		return s.commit()
+		return s.commitTxn()
 	case kind > lastType && !slices.Contains(s.UnknownTypes, kind):
 		s.UnknownTypes = append(s.UnknownTypes, kind)
 	case decode.apply == nil:
@@ -116,7 +116,7 @@ func (s *State) apply(value []byte) error {
 	return nil
 }
 
-func (s *State) commit() error {
+func (s *State) commitTxn() error {
 	pending := s.pending
 	s.inTransaction, s.pending = false, nil
 	for _, value := range pending {
@@ -127,7 +127,7 @@ func (s *State) commit() error {
 	return nil
 }
 
-func (s *State) topic(r *kbin.Reader) error {
+func (s *State) applyTopic(r *kbin.Reader) error {
 	name := r.CompactString()
 	s.Topics[r.Uuid()] = name
 	return nil
@@ -142,14 +142,14 @@ func (s *State) removeTopic(r *kbin.Reader) error {
 	return nil
 }
 
-func (s *State) producerIDs(r *kbin.Reader) error {
+func (s *State) applyProducerIDs(r *kbin.Reader) error {
 	r.Int32() // broker
 	r.Int64() // its epoch
 	s.NextProducerID = max(s.NextProducerID, r.Int64())
 	return nil
 }
 
-func (s *State) config(r *kbin.Reader) error {
+func (s *State) applyConfig(r *kbin.Reader) error {
 	resource := metadata.Resource{Type: metadata.ResourceType(r.Int8()), Name: r.CompactString()}
 	name, value := r.CompactString(), r.CompactNullableString()
 	switch {
@@ -163,7 +163,7 @@ func (s *State) config(r *kbin.Reader) error {
 	return nil
 }
 
-func (s *State) token(r *kbin.Reader) error {
+func (s *State) applyToken(r *kbin.Reader) error {
 	t := metadata.DelegationToken{Owner: r.CompactString(), Requester: r.CompactString()}
 	for n := r.CompactArrayLen(); n > 0 && r.Ok(); n-- {
 		t.Renewers = append(t.Renewers, r.CompactString())
@@ -182,7 +182,7 @@ func readUserKey(r *kbin.Reader) userKey {
 	return userKey{r.CompactString(), scram.Mechanism(r.Int8())}
 }
 
-func (s *State) user(r *kbin.Reader) error {
+func (s *State) applyUser(r *kbin.Reader) error {
 	key := readUserKey(r)
 	c := metadata.CredentialKey(key.name, key.mechanism)
 	c.Salt, c.StoredKey, c.ServerKey = slices.Clone(r.CompactBytes()), slices.Clone(r.CompactBytes()), slices.Clone(r.CompactBytes())
@@ -196,7 +196,7 @@ func (s *State) removeUser(r *kbin.Reader) error {
 	return nil
 }
 
-func (s *State) quota(r *kbin.Reader) error {
+func (s *State) applyQuota(r *kbin.Reader) error {
 	var parts []quota.Part
 	for n := r.CompactArrayLen(); n > 0 && r.Ok(); n-- {
 		parts = append(parts, quota.Part{Type: r.CompactString(), Name: r.CompactNullableString()})
@@ -212,7 +212,7 @@ func (s *State) quota(r *kbin.Reader) error {
 	return err
 }
 
-func (s *State) acl(r *kbin.Reader) error {
+func (s *State) applyACL(r *kbin.Reader) error {
 	id := r.Uuid()
 	s.Records[id] = metadata.ACL{
 		Type: acl.ResourceType(r.Int8()), Name: r.CompactString(), Pattern: acl.PatternType(r.Int8()),

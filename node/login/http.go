@@ -24,7 +24,7 @@ func OpenPort(static *config.Broker, o Options) (*Port, error) {
 		return nil, nil
 	}
 	l := &listener{name: config.HTTPListener}
-	s := &state{settings: config.Login{TLS: static.Logins[config.HTTPListener].TLS}}
+	s := &listenerSecurity{settings: config.Login{TLS: static.Logins[config.HTTPListener].TLS}}
 	if err := errors.Join(check(l.name, s.settings)...); err != nil {
 		return nil, err
 	}

@@ -57,13 +57,14 @@ type Listeners struct {
 
 type listener struct {
 	name    string
-	current atomic.Pointer[state]
+	current atomic.Pointer[listenerSecurity]
 	source  *certs.Source
 	keys    *sasl.KeySet
 }
 
-// state is the immutable security configuration built from one version of a listener's settings.
-type state struct {
+// listenerSecurity is the immutable security configuration built from one version of a listener's
+// settings.
+type listenerSecurity struct {
 	protocol.Security
 	settings config.Login
 	users    map[string]string // passwords from JAAS
@@ -79,7 +80,7 @@ func Check(b *config.Broker) (errs []error) {
 }
 
 func check(name string, settings config.Login) []error {
-	p := &problems{listener: name}
+	p := &settingErrors{listener: name}
 	for _, option := range slices.Sorted(maps.Keys(settings.Classes)) {
 		p.checkClass(option, settings.Classes[option], "BrokerJwtValidator")
 	}
@@ -95,20 +96,20 @@ func check(name string, settings config.Login) []error {
 	return p.errs
 }
 
-// problems collects the errors in one listener's settings.
-type problems struct {
+// settingErrors collects the errors in one listener's settings.
+type settingErrors struct {
 	listener string
 	errs     []error
 }
 
-func (p *problems) add(option, format string, args ...any) {
+func (p *settingErrors) add(option, format string, args ...any) {
 	p.errs = append(p.errs, &config.ConflictError{
 		Names:  []string{config.ListenerPrefix(p.listener) + option, option},
 		Reason: fmt.Sprintf("%s: listener %s: %s", option, p.listener, fmt.Sprintf(format, args...)),
 	})
 }
 
-func (p *problems) checkClass(option, class string, builtIn ...string) {
+func (p *settingErrors) checkClass(option, class string, builtIn ...string) {
 	if class != "" && !slices.Contains(builtIn, kafkaClass(class)) {
 		p.add(option, "the Java class %s cannot run here; remove it to use the built-in logins", class)
 	}
@@ -178,7 +179,7 @@ func (ls *Listeners) configure(l *listener, settings config.Login) error {
 	if err != nil {
 		return err
 	}
-	s := &state{settings: settings, Security: protocol.Security{Report: ls.report}}
+	s := &listenerSecurity{settings: settings, Security: protocol.Security{Report: ls.reportLogin}}
 	if settings.SASL != nil {
 		err = ls.configureSASL(l, s)
 	}
@@ -230,7 +231,7 @@ func (ls *Listeners) CheckPassword(ctx context.Context, user, password string) b
 	return !static && ls.accounts.CheckPassword(ctx, nil, user, password)
 }
 
-func (ls *Listeners) report(who protocol.Identity, clientID string, failure error) {
+func (ls *Listeners) reportLogin(who protocol.Identity, clientID string, failure error) {
 	event := audit.Event{
 		Kind: audit.Login, Allowed: failure == nil, Principal: who.Principal, Host: who.Host.String(),
 		Listener: who.Listener, Mechanism: who.Mechanism, ClientID: clientID,

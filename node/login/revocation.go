@@ -83,12 +83,12 @@ func (ls *Listeners) watchLogins(s *protocol.Security) {
 	}
 	for name, m := range s.SASL {
 		start := m.Start
-		m.Start = func() protocol.Exchange { return ls.watched(start()) }
+		m.Start = func() protocol.Exchange { return ls.withRevocationCheck(start()) }
 		s.SASL[name] = m
 	}
 }
 
-func (ls *Listeners) watched(exchange protocol.Exchange) protocol.Exchange {
+func (ls *Listeners) withRevocationCheck(exchange protocol.Exchange) protocol.Exchange {
 	return func(ctx context.Context, message []byte) protocol.Step {
 		before := ls.o.Revocations()
 		step := exchange(ctx, message)

@@ -31,7 +31,7 @@ var loginModules = map[string]string{
 	"OAUTHBEARER": "OAuthBearerLoginModule",
 }
 
-func (p *problems) checkSASL(s *config.SASL) {
+func (p *settingErrors) checkSASL(s *config.SASL) {
 	const option, choices = "sasl.enabled.mechanisms", "SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER"
 	if len(s.Mechanisms) == 0 {
 		p.add(option, "name at least one of %s", choices)
@@ -46,7 +46,7 @@ func (p *problems) checkSASL(s *config.SASL) {
 			continue
 		case loginModules[m.Name] == "":
 			p.add(option, "%s is not supported; use %s", m.Name, choices)
-		case m.Name == "OAUTHBEARER" && !unsecured(m, s.OAuth):
+		case m.Name == "OAUTHBEARER" && !allowsUnsignedTokens(m, s.OAuth):
 			p.checkSignedTokens(s.OAuth)
 		}
 		p.checkClass("sasl.server.callback.handler.class", m.Handler,
@@ -57,13 +57,13 @@ func (p *problems) checkSASL(s *config.SASL) {
 	}
 }
 
-// unsecured reports whether tokens without a signature are switched on. The general switch never weakens a listener
-// that is set up for signed tokens.
-func unsecured(m config.Mechanism, o config.OAuth) bool {
+// allowsUnsignedTokens reports whether tokens without a signature are switched on. The general
+// switch never weakens a listener that is set up for signed tokens.
+func allowsUnsignedTokens(m config.Mechanism, o config.OAuth) bool {
 	return kafkaClass(m.Handler) == unsecuredHandler || o.Unsecured && o.KeySetURL == "" && m.Handler == ""
 }
 
-func (p *problems) checkSignedTokens(o config.OAuth) {
+func (p *settingErrors) checkSignedTokens(o config.OAuth) {
 	if _, err := keySetOptions(o); err != nil {
 		p.add(keySetOption, "%v", err)
 	}
@@ -129,7 +129,7 @@ func readJAASFile(readFile func(string) ([]byte, error), path, listener string) 
 	return sections["KafkaServer"], err
 }
 
-func (ls *Listeners) configureSASL(l *listener, s *state) error {
+func (ls *Listeners) configureSASL(l *listener, s *listenerSecurity) error {
 	settings := s.settings.SASL
 	modules, err := readJAASFile(os.ReadFile, settings.JAASFile, l.name)
 	if err != nil {
@@ -152,12 +152,12 @@ func (ls *Listeners) configureSASL(l *listener, s *state) error {
 			s.users = plainUsers(options)
 			mechanism.Start = func() protocol.Exchange { return ls.accounts.Plain(s.users) }
 		default:
-			bearer, err := ls.bearer(l, m, settings.OAuth, options)
+			bearer, err := ls.newBearer(l, m, settings.OAuth, options)
 			if err != nil {
 				return err
 			}
 			mechanism.Start = func() protocol.Exchange { return bearer.Step }
-			if !unsecured(m, settings.OAuth) {
+			if !allowsUnsignedTokens(m, settings.OAuth) {
 				s.bearer = bearer
 			}
 		}
@@ -176,8 +176,8 @@ func plainUsers(options map[string]string) map[string]string {
 	return users
 }
 
-func (ls *Listeners) bearer(l *listener, m config.Mechanism, o config.OAuth, jaas map[string]string) (*sasl.Bearer, error) {
-	if unsecured(m, o) {
+func (ls *Listeners) newBearer(l *listener, m config.Mechanism, o config.OAuth, jaas map[string]string) (*sasl.Bearer, error) {
+	if allowsUnsignedTokens(m, o) {
 		ls.o.Logger.Warn("listener accepts unsigned OAUTHBEARER tokens: anybody can log in as any user", "listener", l.name)
 		skew, err := strconv.ParseUint(cmp.Or(jaas["unsecuredValidatorAllowableClockSkewMs"], "0"), 10, 31)
 		if err != nil {

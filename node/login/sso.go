@@ -18,12 +18,12 @@ type singleSignOn struct {
 	bearer   *sasl.Bearer
 }
 
-// issuers returns the listeners that single sign-on can take its issuer from. The HTTP port's own
-// settings win.
-func issuers(b *config.Broker) (names []string) {
+// listenersWithIssuer returns the listeners that single sign-on can take its issuer from. The HTTP
+// port's own settings win.
+func listenersWithIssuer(b *config.Broker) (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(b.Logins)) {
 		s := b.Logins[name].SASL
-		signed := func(m config.Mechanism) bool { return m.Name == "OAUTHBEARER" && !unsecured(m, s.OAuth) }
+		signed := func(m config.Mechanism) bool { return m.Name == "OAUTHBEARER" && !allowsUnsignedTokens(m, s.OAuth) }
 		if s == nil || !slices.ContainsFunc(s.Mechanisms, signed) {
 			continue
 		}
@@ -40,7 +40,7 @@ func checkSingleSignOn(b *config.Broker) []error {
 		return nil
 	}
 	const option = "karst.console.oidc.client.id"
-	p, names := &problems{listener: config.HTTPListener}, issuers(b)
+	p, names := &settingErrors{listener: config.HTTPListener}, listenersWithIssuer(b)
 	if len(names) == 0 {
 		p.add(option, "single sign-on needs signed tokens; set listener.name.http.%s", keySetOption)
 		return p.errs
@@ -69,7 +69,7 @@ func (ls *Listeners) openSingleSignOn(static *config.Broker) error {
 	if err := errors.Join(checkSingleSignOn(static)...); c == nil || err != nil {
 		return err
 	}
-	for _, name := range issuers(static) {
+	for _, name := range listenersWithIssuer(static) {
 		l := ls.byName[name]
 		if bearer := l.current.Load().bearer; bearer != nil {
 			ls.sso = &singleSignOn{clientID: c.ClientID, bearer: bearer, Provider: sso.New(sso.Options{

@@ -17,7 +17,7 @@ var clientAuth = map[string]tls.ClientAuthType{
 	"none": tls.NoClientCert, "requested": tls.VerifyClientCertIfGiven, "required": tls.RequireAndVerifyClientCert,
 }
 
-func (p *problems) checkTLS(t *config.TLS) {
+func (p *settingErrors) checkTLS(t *config.TLS) {
 	switch {
 	case t.KeyStore == "" && t.ChainPEM == "":
 		p.add("ssl.keystore.location", "TLS needs a key and a certificate; name a PEM, PKCS12 or JKS file")
@@ -88,7 +88,7 @@ func tlsConfig(t *config.TLS) (c *tls.Config, skipped []string, err error) {
 	return c, skipped, nil
 }
 
-func (ls *Listeners) configureTLS(l *listener, s *state) error {
+func (ls *Listeners) configureTLS(l *listener, s *listenerSecurity) error {
 	t := s.settings.TLS
 	rules, err := certs.ParseRules(t.PrincipalRules)
 	if err != nil {

@@ -21,28 +21,28 @@ const (
 	admissionTimeout = 1500 * time.Millisecond
 )
 
-// admission is a queued join request.
-type admission struct {
+// queuedJoin is a queued join request.
+type queuedJoin struct {
 	call *protocol.Call
 	q    *wire.PbJoin
 }
 
-// addresses holds the addresses of brokers that were admitted and have not registered yet.
-type addresses struct {
+// admittedAddresses holds the addresses of brokers that were admitted and have not registered yet.
+type admittedAddresses struct {
 	mu struct {
 		sync.Mutex
 		byID map[metadata.BrokerID]string
 	}
 }
 
-func (a *addresses) get(id metadata.BrokerID) (string, bool) {
+func (a *admittedAddresses) get(id metadata.BrokerID) (string, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	addr, ok := a.mu.byID[id]
 	return addr, ok
 }
 
-func (a *addresses) put(id metadata.BrokerID, addr string) {
+func (a *admittedAddresses) put(id metadata.BrokerID, addr string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.mu.byID == nil || len(a.mu.byID) > maxAdmissions*16 {
@@ -75,7 +75,7 @@ func (m *Member) serveJoin(c *protocol.Call, q *wire.PbJoin) {
 		return
 	}
 	select {
-	case m.admissions <- admission{c, q}:
+	case m.admissions <- queuedJoin{c, q}:
 	default:
 		a := m.publicJoinAnswer()
 		a.Wait = "many brokers join at once"
@@ -92,8 +92,8 @@ func (m *Member) publicJoinAnswer() *wire.PbJoined {
 	}
 }
 
-// admit handles the queued join requests, one after the other, until ctx ends.
-func (m *Member) admit(ctx context.Context) error {
+// runJoinQueue handles the queued join requests, one after the other, until ctx ends.
+func (m *Member) runJoinQueue(ctx context.Context) error {
 	for {
 		select {
 		case a := <-m.admissions:

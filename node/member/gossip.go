@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// openForming reads the data directory's record and starts gossip.
-func (m *Member) openForming(ctx context.Context) error {
+// loadRecordAndGossip reads the data directory's record and starts gossip.
+func (m *Member) loadRecordAndGossip(ctx context.Context) error {
 	c, t := m.o.Config, m.o.Config.Cluster
 	keys, err := gossipKeys(t.GossipKeyFile)
 	if err != nil {
@@ -49,7 +49,8 @@ func (m *Member) openForming(ctx context.Context) error {
 	})
 	m.gossip, err = gossip.New(gossip.Options{
 		BindAddr: t.GossipAddr, Advertise: host.AdvertisedGossip(t, m.addr),
-		Label: t.Name, Keys: keys, Logger: m.o.Logger, Registry: m.o.Registry, Missing: m.missing, Lobby: m.o.Lobby,
+		Label: t.Name, Keys: keys, Logger: m.o.Logger, Registry: m.o.Registry, Missing: m.missingGossipAddrs,
+		Lobby: m.o.Lobby,
 		Registered: func() bool {
 			q := m.quorum.Load()
 			if q == nil || r.Settled {
@@ -72,7 +73,7 @@ func (m *Member) openForming(ctx context.Context) error {
 	}
 	m.forming, err = forming.New(forming.Options{
 		FS: m.o.FS, Dir: c.Data, Join: join, Seeds: m.seeds, Gossip: m.gossip, Peers: peers{m}, Logger: m.o.Logger, ClusterID: own,
-		Explain: m.withFailures,
+		Explain: m.withUnreachablePeers,
 		Waiting: func(reason string) {
 			if t.FromVoters {
 				reason += " (taken from Kafka's quorum settings: " + strings.Join(t.Join, ",") + ")"
@@ -114,9 +115,9 @@ func (m *Member) observeGossip(g gossip.Member, s gossip.State) {
 	m.o.Logger.Debug("gossip", "broker", g.Broker, "addr", g.ClusterAddr, "state", s.String())
 }
 
-// missing returns the gossip addresses of registered brokers that gossip does not list, and those of --join while it lists no
-// member.
-func (m *Member) missing(known []gossip.Member) []string {
+// missingGossipAddrs returns the gossip addresses of registered brokers that gossip does not list,
+// and those of --join while it lists no member.
+func (m *Member) missingGossipAddrs(known []gossip.Member) []string {
 	var addrs []string
 	if len(known) == 0 {
 		addrs = append(addrs, m.seeds...)

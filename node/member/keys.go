@@ -35,8 +35,8 @@ type keys struct {
 	}
 }
 
-// followKeys applies changes of the files until ctx ends.
-func (m *Member) followKeys(ctx context.Context) error {
+// watchKeyFiles applies changes of the files until ctx ends.
+func (m *Member) watchKeyFiles(ctx context.Context) error {
 	rejected := ""
 	for tick.Sleep(ctx.Done(), keysInterval) {
 		m.recheckPeers()

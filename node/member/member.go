@@ -60,26 +60,26 @@ type Member struct {
 	seeds      []string                        // --join without this process
 	found      forming.Outcome
 	keys       keys
-	admitted   addresses
-	admissions chan admission
+	admitted   admittedAddresses
+	admissions chan queuedJoin
 
 	startedAlone atomic.Bool // started alone although karst.bootstrap.expect is above 1
 }
 
 // Open binds the cluster port and starts gossip.
 func Open(ctx context.Context, o Options) (*Member, error) {
-	m := &Member{o: o, admissions: make(chan admission, maxAdmissions)}
+	m := &Member{o: o, admissions: make(chan queuedJoin, maxAdmissions)}
 	m.self.Store(&link.Hello{Broker: metadata.NoBroker})
 	if err := m.openLink(); err != nil {
 		return nil, err
 	}
-	if err := m.openForming(ctx); err != nil {
+	if err := m.loadRecordAndGossip(ctx); err != nil {
 		return nil, errors.Join(err, m.listener.Close())
 	}
 	o.Start("cluster port", m.link.Run)
 	o.Start("cluster port for new brokers", m.joinServer.Run)
 	if m.keys.source != nil || o.Config.Cluster.GossipKeyFile != "" {
-		o.Start("keys between brokers", m.followKeys)
+		o.Start("keys between brokers", m.watchKeyFiles)
 	}
 	return m, nil
 }
@@ -107,7 +107,7 @@ func (m *Member) Announce(ctx context.Context) error {
 	if err := m.refuseDuplicate(ctx); err != nil {
 		return err
 	}
-	return m.publish(m.found.ClusterID, m.found.Node)
+	return m.publishIdentity(m.found.ClusterID, m.found.Node)
 }
 
 // ConfigureQuorum sets the options that connect the metadata log to the other brokers.
@@ -139,7 +139,7 @@ func (m *Member) Settle(clusterID uuid.UUID, id metadata.BrokerID) error {
 	if err := m.forming.Known(clusterID, id); err != nil {
 		return err
 	}
-	return m.publish(clusterID, id)
+	return m.publishIdentity(clusterID, id)
 }
 
 // Serve passes gossip on to c and begins to admit new brokers.
@@ -148,14 +148,14 @@ func (m *Member) Serve(c *cluster.Cluster) error {
 	for _, g := range m.gossip.Members() {
 		m.observeGossip(g, gossip.Alive)
 	}
-	m.o.Start("new brokers", m.admit)
+	m.o.Start("new brokers", m.runJoinQueue)
 	m.noteIfAlone()
 	self := m.self.Load()
-	return m.publish(self.ClusterID, self.Broker)
+	return m.publishIdentity(self.ClusterID, self.Broker)
 }
 
-// publish sets this process's identity on the cluster port and in gossip.
-func (m *Member) publish(clusterID uuid.UUID, id metadata.BrokerID) error {
+// publishIdentity sets this process's identity on the cluster port and in gossip.
+func (m *Member) publishIdentity(clusterID uuid.UUID, id metadata.BrokerID) error {
 	m.self.Store(&link.Hello{ClusterID: clusterID, Broker: id, Incarnation: m.o.Incarnation})
 	meta := m.gossip.Meta()
 	meta.ClusterID, meta.Broker, meta.Incarnation, meta.Expect = clusterID, int32(id), m.o.Incarnation, 0

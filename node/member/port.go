@@ -70,7 +70,7 @@ func (m *Member) openLink() error {
 		m.link = link.New(link.Options{
 			Listener: m.listener, TLS: secure, AllowPlain: t.TLS == config.TLSAllow, Logger: m.o.Logger, Registry: m.o.Registry,
 			Hello: func() link.Hello { return m.hello() }, Check: func(peer link.Hello, _ byte) error { return m.checkPeer(peer) },
-			Addr: func(id metadata.BrokerID) (string, bool) { return m.addrOf(id) }, Locate: m.locate, Lobby: m.o.Lobby,
+			Addr: func(id metadata.BrokerID) (string, bool) { return m.addrOf(id) }, Locate: m.gossipIPOf, Lobby: m.o.Lobby,
 		})
 		m.joinServer, err = protocol.NewServer(protocol.ServerOptions{
 			APIs:      []protocol.API{wire.Form.Route(m.serveForm), wire.Join.Route(m.serveJoin)},

@@ -15,8 +15,8 @@ import (
 // explainInterval is how often a start that waits for other brokers renews its reason.
 const explainInterval = 500 * time.Millisecond
 
-// withFailures adds to the reason for a wait each peer that cannot be reached, and why.
-func (m *Member) withFailures(reason string) string {
+// withUnreachablePeers adds to the reason for a wait each peer that cannot be reached, and why.
+func (m *Member) withUnreachablePeers(reason string) string {
 	lines := slices.Concat(m.gossip.Failures(m.seeds), m.link.Failures())
 	return strings.Join(append([]string{reason}, lines...), "; ")
 }
@@ -28,7 +28,7 @@ func (m *Member) Await(ctx context.Context, reason string, wait func(context.Con
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for tick.Sleep(done, explainInterval) {
-			m.o.Waiting(m.withFailures(*cmp.Or(m.cause.Load(), &reason)))
+			m.o.Waiting(m.withUnreachablePeers(*cmp.Or(m.cause.Load(), &reason)))
 		}
 	})
 	defer wg.Wait()
@@ -36,9 +36,9 @@ func (m *Member) Await(ctx context.Context, reason string, wait func(context.Con
 	return wait(ctx)
 }
 
-// locate returns the IP address from which the broker with a cluster address gossips. With it, an
-// outage of the name servers does not separate brokers that have met.
-func (m *Member) locate(clusterAddr string) string {
+// gossipIPOf returns the IP address from which the broker with a cluster address gossips. With it,
+// an outage of the name servers does not separate brokers that have met.
+func (m *Member) gossipIPOf(clusterAddr string) string {
 	for _, g := range m.gossip.Members() {
 		if g.ClusterAddr != clusterAddr {
 			continue

@@ -30,7 +30,7 @@ func (m *Member) Barrier(ctx context.Context) error {
 	go func() {
 		defer close(removed)
 		for n := 1; tick.Sleep(ctx.Done(), removalCheck); n++ {
-			leader, lacks := m.askLeader(ctx, q)
+			leader, lacks := m.checkMembership(ctx, q)
 			m.cause.Store(m.causeOfWait(q, leader))
 			// This broker's own log may end with a removal that was never committed, so give a
 			// leader time to overwrite that entry.
@@ -62,10 +62,10 @@ func (m *Member) causeOfWait(q *quorum.Quorum, leader metadata.BrokerID) *string
 		"check that %s leads here from there", leader, m.addr))
 }
 
-// askLeader finds the leader among the brokers that gossip knows, and reports whether the leader's
-// quorum lacks this broker. A broker that was down when it was removed has no other way to learn of
-// the removal.
-func (m *Member) askLeader(ctx context.Context, q *quorum.Quorum) (leader metadata.BrokerID, lacks bool) {
+// checkMembership finds the leader among the brokers that gossip knows, and reports whether the
+// leader's quorum lacks this broker. A broker that was down when it was removed has no other way to
+// learn of the removal.
+func (m *Member) checkMembership(ctx context.Context, q *quorum.Quorum) (leader metadata.BrokerID, lacks bool) {
 	for _, g := range m.gossip.Members() {
 		if g.Broker == int32(m.Record().Node) || g.ClusterID != m.Record().ClusterID {
 			continue

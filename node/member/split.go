@@ -18,20 +18,20 @@ import (
 // since its start. Otherwise it returns 0. A cluster that is being shrunk to one broker thus has no
 // finding until the restart that can change the setting.
 func (m *Member) AloneOf() int32 {
-	if !m.startedAlone.Load() || !m.alone() {
+	if !m.startedAlone.Load() || !m.isOnlyBroker() {
 		return 0
 	}
 	return m.o.Config.Cluster.BootstrapExpect
 }
 
-func (m *Member) alone() bool {
+func (m *Member) isOnlyBroker() bool {
 	q := m.quorum.Load()
 	servers, _ := q.Servers() // it fails only while the node stops
 	return len(servers) == 1 && len(q.Image().Brokers()) <= 1
 }
 
 func (m *Member) noteIfAlone() {
-	if expect := m.o.Config.Cluster.BootstrapExpect; expect > 1 && m.alone() {
+	if expect := m.o.Config.Cluster.BootstrapExpect; expect > 1 && m.isOnlyBroker() {
 		m.startedAlone.Store(true)
 		m.o.Logger.Warn("this broker is a cluster of its own: karst.bootstrap.expect counts only with an empty "+
 			"data directory; `kctl doctor` says what to do", "expect", expect)

@@ -15,17 +15,17 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-// history says which programs have used a broker's log directories. Only the metadata of the last
-// one describes them.
-type history int8
+// usageHistory says which programs have used a broker's log directories. Only the metadata of the
+// last one describes them.
+type usageHistory int8
 
 const (
-	kafkaOnly  history = iota // only Kafka has used them, or nothing has
-	karstLast                 // Kafka may have come before
-	kafkaAgain                // Kafka has run after Karst
+	kafkaOnly  usageHistory = iota // only Kafka has used them, or nothing has
+	karstLast                      // Kafka may have come before
+	kafkaAgain                     // Kafka has run after Karst
 )
 
-func readHistory(fsys vfs.FS, dirs []string) (history, error) {
+func readHistory(fsys vfs.FS, dirs []string) (usageHistory, error) {
 	h := kafkaOnly
 	for _, dir := range dirs {
 		start, err := fsys.Stat(filepath.Join(dir, dirstate.StartFile))
@@ -69,8 +69,8 @@ func kafkaRanSince(fsys vfs.FS, dir string, start fs.FileInfo) (bool, error) {
 	return err == nil && !last.Shutdown.Clean, err
 }
 
-// find returns the path of a name in the first directory that has it.
-func find(fsys vfs.FS, dirs []string, name string) (string, bool) {
+// findInDirs returns the path of a name in the first directory that has it.
+func findInDirs(fsys vfs.FS, dirs []string, name string) (string, bool) {
 	for _, dir := range dirs {
 		path := filepath.Join(dir, name)
 		if _, err := fsys.Stat(path); !errors.Is(err, fs.ErrNotExist) {
@@ -106,7 +106,7 @@ func (o Options) strays() (paths []string) {
 
 func (p *Plan) planDirs() error {
 	if strays := p.o.strays(); len(strays) > 0 {
-		p.note("these logs were set aside, and are neither imported nor deleted: %s", list(strays))
+		p.note("these logs were set aside, and are neither imported nor deleted: %s", joinNames(strays))
 	}
 	for _, dir := range p.o.Config.LogDirs {
 		if data := filepath.Clean(p.o.Config.Data); len(p.logs) > 0 && strings.HasPrefix(data, filepath.Clean(dir)+"/") {

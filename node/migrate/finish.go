@@ -44,7 +44,7 @@ func (o Options) Finish(ctx context.Context, c *cluster.Cluster, dirs *storage.D
 		if !s.found && last.SameDisks {
 			known = o.inspectEarlierImport(&s, c.View(), dirs.Found(), counter)
 		}
-		if known = aboveLogs(known, dirs); known > counter {
+		if known = raiseAboveLoggedIDs(known, dirs); known > counter {
 			s.NextProducerID = max(s.NextProducerID, known+cluster.ProducerIDDistance)
 		}
 	}
@@ -62,8 +62,8 @@ func (o Options) Finish(ctx context.Context, c *cluster.Cluster, dirs *storage.D
 	return s.ReleaseTxns, nil
 }
 
-// aboveLogs returns next, raised above the producer ids in the open logs.
-func aboveLogs(next int64, dirs *storage.Dirs) int64 {
+// raiseAboveLoggedIDs returns next, raised above the producer ids in the open logs.
+func raiseAboveLoggedIDs(next int64, dirs *storage.Dirs) int64 {
 	var ids []int64
 	for _, f := range dirs.Found() {
 		if l, ok := dirs.Get(f.TopicPartition); ok {
@@ -75,16 +75,16 @@ func aboveLogs(next int64, dirs *storage.Dirs) int64 {
 		}
 	}
 	slices.Sort(ids)
-	return above(next, ids...)
+	return raiseAboveIDs(next, ids...)
 }
 
 // inspectEarlierImport finds the local topics that an earlier release imported, and records those
 // whose policy it could not know. It changes no setting. next is the cluster's producer id counter.
 // If the earlier release left it near Kafka's counter, the result is a value above both. Otherwise
 // the result is next.
-func (o Options) inspectEarlierImport(s *state, v controller.View, logs []storage.FoundLog, next int64) int64 {
+func (o Options) inspectEarlierImport(s *importState, v controller.View, logs []storage.FoundLog, next int64) int64 {
 	var kafka *kraft.State
-	if dir, found := find(o.FS, o.dirs(), kraft.DirName); found && len(logs) > 0 {
+	if dir, found := findInDirs(o.FS, o.dirs(), kraft.DirName); found && len(logs) > 0 {
 		kafka, _ = kraft.Read(o.FS, dir) // without it, no policy is known
 	}
 	imported := false
@@ -113,7 +113,7 @@ func (o Options) inspectEarlierImport(s *state, v controller.View, logs []storag
 		return next
 	}
 	if kafka != nil {
-		next = above(next, kafka.NextProducerID)
+		next = raiseAboveIDs(next, kafka.NextProducerID)
 	}
 	return next + 1
 }
@@ -135,16 +135,16 @@ func (o Options) UnknownPolicy(v controller.View) (topics []private.UnknownPolic
 	l := v.Layers()
 	for t := range v.Image.Topics() {
 		l.Topic = v.Image.Configs(topicResource(t.Name))
-		if kept := controller.HasUnknownPolicy(l.Topic); kept || earlier[t.ID.String()] && !policyChosen(l) {
+		if kept := controller.HasUnknownPolicy(l.Topic); kept || earlier[t.ID.String()] && !hasExplicitRetention(l) {
 			topics = append(topics, private.UnknownPolicy{Topic: t.Name, Kept: kept})
 		}
 	}
 	return topics
 }
 
-// policyChosen reports whether a topic's retention time is set at run time, or its cleanup policy
-// does not delete by time.
-func policyChosen(l config.Layers) bool {
+// hasExplicitRetention reports whether a topic's retention time is set at run time, or its cleanup
+// policy does not delete by time.
+func hasExplicitRetention(l config.Layers) bool {
 	policy, _ := l.TopicValue("cleanup.policy")
 	retention, _ := l.TopicValue("retention.ms")
 	return !strings.Contains(policy.Value, "delete") ||

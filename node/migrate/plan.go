@@ -44,7 +44,7 @@ type Plan struct {
 	Losses []string
 
 	o       Options
-	history history
+	history usageHistory
 	kafka   *kraft.State // nil without a usable metadata log
 	// view has the planned commands applied, so each is checked against the earlier ones.
 	view     controller.View
@@ -62,7 +62,7 @@ func (o Options) Plan() (*Plan, error) {
 	if err := refuseRunning(o.FS, o.dirs()); err != nil {
 		return nil, err
 	}
-	if mark, found := find(o.FS, o.Config.LogDirs, copyingFile); found {
+	if mark, found := findInDirs(o.FS, o.Config.LogDirs, copyingFile); found {
 		return nil, fmt.Errorf("%s is an unfinished copy: remove it and run kctl storage import again", filepath.Dir(mark))
 	}
 	found, err := inspect.ImportScan(o.FS, o.Config.LogDirs)
@@ -121,7 +121,7 @@ func (p *Plan) note(format string, args ...any) {
 	p.Notes = append(p.Notes, fmt.Sprintf(format, args...))
 }
 
-func (p *Plan) lose(format string, args ...any) {
+func (p *Plan) noteLoss(format string, args ...any) {
 	p.Losses = append(p.Losses, fmt.Sprintf(format, args...))
 }
 
@@ -154,8 +154,8 @@ func (o Options) dirs() []string {
 	return o.Config.LogDirs
 }
 
-// list joins names for a note, and leaves out the end of a long list.
-func list(names []string) string {
+// joinNames joins names for a note, and leaves out the end of a long list.
+func joinNames(names []string) string {
 	const most = 100
 	if len(names) > most {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)

@@ -19,7 +19,7 @@ import (
 func (p *Plan) readMetadata() error {
 	const lost = "users, ACLs, quotas and settings are not imported, and partitions on other brokers can go unnoticed"
 	auth := p.o.Config.Authorization
-	dir, found := find(p.o.FS, p.o.dirs(), kraft.DirName)
+	dir, found := findInDirs(p.o.FS, p.o.dirs(), kraft.DirName)
 	var why string
 	switch {
 	case p.history == karstLast:
@@ -31,7 +31,7 @@ func (p *Plan) readMetadata() error {
 	default:
 		s, err := kraft.Read(p.o.FS, dir)
 		if err == nil {
-			err = p.checkCurrent(dir, s)
+			err = p.refuseOutdatedMetadata(dir, s)
 		}
 		if err == nil {
 			p.useMetadata(dir, s)
@@ -48,14 +48,15 @@ func (p *Plan) readMetadata() error {
 	}
 	p.note("%s: %s", why, lost)
 	if auth.Enabled && auth.AllowIfNoACL {
-		p.lose("without Kafka's ACLs, allow.everyone.if.no.acl.found=true opens every topic to every user: " +
+		p.noteLoss("without Kafka's ACLs, allow.everyone.if.no.acl.found=true opens every topic to every user: " +
 			"set it to false until the ACLs are created again")
 	}
 	return nil
 }
 
-// checkCurrent refuses a metadata log that is not the one with which Kafka last used the directories.
-func (p *Plan) checkCurrent(dir string, s *kraft.State) error {
+// refuseOutdatedMetadata refuses a metadata log that is not the one with which Kafka last used the
+// directories.
+func (p *Plan) refuseOutdatedMetadata(dir string, s *kraft.State) error {
 	owner, err := files.ReadMetaProperties(p.o.FS, filepath.Dir(dir))
 	if err == nil && p.Found.ClusterID != "" && owner.ClusterID != p.Found.ClusterID {
 		return fmt.Errorf("%s belongs to cluster %s, the logs to cluster %s", dir, owner.ClusterID, p.Found.ClusterID)

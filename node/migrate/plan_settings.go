@@ -53,7 +53,7 @@ func (p *Plan) planDefaults() error {
 		}
 	}
 	if len(skipped) > 0 {
-		p.note("these run-time settings of Kafka's brokers are not imported: %s", list(skipped))
+		p.note("these run-time settings of Kafka's brokers are not imported: %s", joinNames(skipped))
 	}
 	return p.planSettings(allBrokers, values)
 }

@@ -64,7 +64,7 @@ func (p *Plan) planTopics() error {
 	}
 	if len(unknown) > 0 {
 		p.note("the policy that Kafka had for these topics is unknown, so they keep every record and are not compacted "+
-			"until you set their cleanup.policy or retention.ms: %s", list(unknown))
+			"until you set their cleanup.policy or retention.ms: %s", joinNames(unknown))
 	}
 	if retention, _ := (&config.Layers{Static: p.o.Static}).TopicValue("retention.ms"); len(topics) > 0 &&
 		retention.Source == config.SourceDefault {
@@ -109,7 +109,7 @@ func (p *Plan) planPartitions(t topic) (count int32, epoch metadata.LeaderEpoch)
 	var behind, missing []string
 	for _, part := range t.Partitions {
 		l := partitionLog{TopicPartition: files.TopicPartition{Topic: t.Name, Partition: part.Partition}, end: part.End}
-		l.path, _ = find(p.o.FS, p.o.Config.LogDirs, l.String())
+		l.path, _ = findInDirs(p.o.FS, p.o.Config.LogDirs, l.String())
 		l.inSync = true
 		if t.listed {
 			kafkas := p.kafka.Partitions[t.ID][part.Partition]
@@ -134,10 +134,11 @@ func (p *Plan) planPartitions(t topic) (count int32, epoch metadata.LeaderEpoch)
 		}
 	}
 	if len(missing) > 0 {
-		p.lose("%s has %s, and these are not here: %s", t.Name, humanize.Count(int(count), "partition"), list(missing))
+		p.noteLoss("%s has %s, and these are not here: %s", t.Name, humanize.Count(int(count), "partition"),
+			joinNames(missing))
 	}
 	if len(behind) > 0 {
-		p.lose("%s has partitions whose replica here was not in sync: %s", t.Name, list(behind))
+		p.noteLoss("%s has partitions whose replica here was not in sync: %s", t.Name, joinNames(behind))
 	}
 	return count, epoch
 }
@@ -165,7 +166,7 @@ func (p *Plan) topicSettings(t topic, create metadata.CreateTopic, compacts bool
 	}
 	had := kafkaLayers(p.kafka, p.o, t.Name)
 	if tiered, _ := had.TopicValue("remote.storage.enable"); tiered.Value == "true" {
-		p.lose("%s uses tiered storage, and the records that are only there are not imported; "+
+		p.noteLoss("%s uses tiered storage, and the records that are only there are not imported; "+
 			"a mirror copies them all (kctl mirror create)", t.Name)
 		had.Topic = maps.Clone(had.Topic)
 		delete(had.Topic, "remote.storage.enable") // the topic's remaining records stay on the local disks

@@ -24,7 +24,7 @@ func (p *Plan) planTxns() error {
 		}
 		state, err := readTxnLog(p.o.FS, l.path, l.end >= 0)
 		if err != nil {
-			p.lose("the transactions in %s are unknown: %v", l, err)
+			p.noteLoss("the transactions in %s are unknown: %v", l, err)
 			continue
 		}
 		p.txns = append(p.txns, state.txns...)
@@ -37,17 +37,17 @@ func (p *Plan) planTxns() error {
 			decided = append(decided, t.ID)
 		case t.State != metadata.TxnOngoing:
 		case int64(t.TimeoutMillis) > limit && !t.overdue(p.o.Wall().UnixMilli()):
-			p.lose("the open transaction of %s has a timeout of %d ms and would be aborted after %d: "+
+			p.noteLoss("the open transaction of %s has a timeout of %d ms and would be aborted after %d: "+
 				"raise transaction.max.timeout.ms", t.ID, t.TimeoutMillis, limit)
 		default:
 			open = append(open, t.ID)
 		}
 	}
 	if len(decided) > 0 {
-		p.note("these transactions are finished as Kafka decided: %s", list(decided))
+		p.note("these transactions are finished as Kafka decided: %s", joinNames(decided))
 	}
 	if len(open) > 0 {
-		p.note("these transactions are open, and are aborted unless their producers end them in time: %s", list(open))
+		p.note("these transactions are open, and are aborted unless their producers end them in time: %s", joinNames(open))
 	}
 	return nil
 }
@@ -56,8 +56,8 @@ func (p *Plan) planTxns() error {
 func (p *Plan) planProducers() error {
 	busy := map[int64]*kafkaTxn{}
 	for i, t := range p.txns {
-		p.nextProducerID = above(p.nextProducerID, t.ProducerID, t.NextProducerID)
-		if t.busy() {
+		p.nextProducerID = raiseAboveIDs(p.nextProducerID, t.ProducerID, t.NextProducerID)
+		if t.inProgress() {
 			busy[t.ProducerID] = &p.txns[i]
 		}
 	}
@@ -70,7 +70,7 @@ func (p *Plan) planProducers() error {
 			return fmt.Errorf("read the producers of %s: %w", l, err)
 		}
 		for _, info := range producers {
-			p.nextProducerID = above(p.nextProducerID, info.ID)
+			p.nextProducerID = raiseAboveIDs(p.nextProducerID, info.ID)
 			switch t := busy[info.ID]; {
 			case info.TxnFirst < 0:
 			case t != nil && slices.Contains(t.partitions, l.TopicPartition) && t.State.Prepared():
@@ -90,8 +90,8 @@ func (p *Plan) planProducers() error {
 // counter will never reach an id that is further away, so such an id is ignored.
 const producerIDReach = 100_000_000_000
 
-// above returns next, raised above each of the ids that is within producerIDReach of it.
-func above(next int64, ids ...int64) int64 {
+// raiseAboveIDs returns next, raised above each of the ids that is within producerIDReach of it.
+func raiseAboveIDs(next int64, ids ...int64) int64 {
 	for _, id := range ids {
 		if id >= next && id-next < producerIDReach {
 			next = id + 1
@@ -100,15 +100,16 @@ func above(next int64, ids ...int64) int64 {
 	return next
 }
 
-func (t kafkaTxn) busy() bool { return t.State == metadata.TxnOngoing || t.State.Prepared() }
+func (t kafkaTxn) inProgress() bool { return t.State == metadata.TxnOngoing || t.State.Prepared() }
 
 func (t kafkaTxn) overdue(nowMillis int64) bool {
 	return t.State == metadata.TxnOngoing && t.StartedMillis+int64(t.TimeoutMillis) < nowMillis
 }
 
-// next returns the command that brings the image one step closer to t, or nil when it is there.
-// Each command needs the revision that the previous one left, so they are proposed in rounds.
-func (t kafkaTxn) next(im *metadata.Image, nowMillis int64) metadata.Command {
+// nextCommand returns the command that brings the image one step closer to t, or nil when it is
+// there. Each command needs the revision that the previous one left, so they are proposed in
+// rounds.
+func (t kafkaTxn) nextCommand(im *metadata.Image, nowMillis int64) metadata.Command {
 	if t.overdue(nowMillis) && t.Epoch < math.MaxInt16 { // Kafka would abort it at its start
 		t.State, t.LastEpoch, t.Epoch, t.UpdatedMillis = metadata.TxnPrepareAbort, t.Epoch, t.Epoch+1, nowMillis
 	}
@@ -133,7 +134,7 @@ func (t kafkaTxn) next(im *metadata.Image, nowMillis int64) metadata.Command {
 			ID: t.ID, Revision: have.Revision, Epoch: t.Epoch, LastEpoch: t.LastEpoch, NextProducerID: t.NextProducerID,
 			Commit: t.State == metadata.TxnPrepareCommit || t.State == metadata.TxnCompleteCommit, NowMillis: t.UpdatedMillis,
 		}
-	case have.State.Prepared() && !t.busy(): // the producer may still retry its EndTxn
+	case have.State.Prepared() && !t.inProgress(): // the producer may still retry its EndTxn
 		return metadata.CompleteTxn{ID: t.ID, Revision: have.Revision, NowMillis: t.UpdatedMillis}
 	}
 	return nil

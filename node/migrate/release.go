@@ -73,7 +73,7 @@ func (o Options) releaseEnded(l *txnLog, im *metadata.Image) error {
 	var ended []string
 	l.txns = slices.DeleteFunc(l.txns, func(t kafkaTxn) bool {
 		now, ok := im.Txn(t.ID)
-		if ok && t.busy() && now.StartedMillis == t.StartedMillis {
+		if ok && t.inProgress() && now.StartedMillis == t.StartedMillis {
 			return false
 		}
 		ended = append(ended, t.ID)
@@ -82,5 +82,5 @@ func (o Options) releaseEnded(l *txnLog, im *metadata.Image) error {
 	if len(ended) == 0 {
 		return nil
 	}
-	return l.forget(o.FS, ended, o.Wall().UnixMilli())
+	return l.appendTombstones(o.FS, ended, o.Wall().UnixMilli())
 }

@@ -36,7 +36,7 @@ func (o Options) Run(ctx context.Context, q *quorum.Quorum) error {
 	if len(p.logs) > 0 && !isEmpty(q.Image()) && o.loadState().Unfinished != p.digest() {
 		return o.changedError()
 	}
-	err = o.saveState(state{
+	err = o.saveState(importState{
 		Unfinished: p.digest(), NextProducerID: p.nextProducerID + cluster.ProducerIDDistance, ReleaseTxns: len(p.txns) > 0,
 	})
 	if err == nil {
@@ -96,7 +96,7 @@ func (p *Plan) store(ctx context.Context, q *quorum.Quorum) error {
 	}
 	for now := p.o.Wall().UnixMilli(); ; commands = nil {
 		for _, t := range p.txns {
-			if c := t.next(q.Image(), now); c != nil {
+			if c := t.nextCommand(q.Image(), now); c != nil {
 				commands = append(commands, c)
 			}
 		}

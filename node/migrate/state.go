@@ -11,9 +11,9 @@ import (
 // stateFile holds the state in the data directory. Earlier releases ignore it.
 const stateFile = "import.json"
 
-// state records the work that an import leaves for later starts. Without the state file, a start
-// looks for the traces of an import by an earlier release.
-type state struct {
+// importState records the work that an import leaves for later starts. Without the state file, a
+// start looks for the traces of an import by an earlier release.
+type importState struct {
 	// Unfinished is the digest of the import's plan. It is set from before the plan's first command
 	// until the broker has registered.
 	Unfinished string `json:"unfinished,omitempty"`
@@ -30,16 +30,16 @@ type state struct {
 
 func (o Options) statePath() string { return filepath.Join(o.Config.Data, stateFile) }
 
-func (o Options) loadState() (s state) {
+func (o Options) loadState() (s importState) {
 	b, err := files.ReadIfExists(o.FS, o.statePath())
 	if err != nil || json.Unmarshal(b, &s) != nil {
-		return state{}
+		return importState{}
 	}
 	s.found = true
 	return s
 }
 
-func (o Options) saveState(s state) error {
+func (o Options) saveState(s importState) error {
 	b, err := json.Marshal(s)
 	if err != nil {
 		return err

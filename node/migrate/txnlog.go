@@ -129,7 +129,7 @@ func decodeTxn(value []byte) (kafkaTxn, error) {
 	if v := tagged[tagVersion]; v != nil && v.Int16() >= 2 {
 		t.Version, t.LastEpoch = 2, t.Epoch-1 // the decision raised the epoch (KIP-890)
 	}
-	if !t.busy() {
+	if !t.inProgress() {
 		t.partitions = nil
 	}
 	switch {
@@ -141,8 +141,8 @@ func decodeTxn(value []byte) (kafkaTxn, error) {
 	return t, r.Complete()
 }
 
-// forget appends a tombstone for each id, as Kafka does when one expires.
-func (l *txnLog) forget(fsys vfs.FS, ids []string, nowMillis int64) error {
+// appendTombstones appends a tombstone for each id, as Kafka does when one expires.
+func (l *txnLog) appendTombstones(fsys vfs.FS, ids []string, nowMillis int64) error {
 	const perBatch = 100
 	var out []byte
 	for chunk := range slices.Chunk(ids, perBatch) {

@@ -31,8 +31,8 @@ func (c Client) Measure(ctx context.Context, leader metadata.BrokerID, places []
 	return out
 }
 
-// serveMeasure answers other brokers for partitions that are led here.
-func (s *Server) serveMeasure(c *protocol.Call, q private.MeasureRequest) {
+// serveLag answers other brokers for partitions that are led here.
+func (s *Server) serveLag(c *protocol.Call, q private.MeasureRequest) {
 	a := private.Measured{Distances: []private.Distance{}}
 	for _, p := range q.Places {
 		a.Distances = append(a.Distances, private.Distance(s.groups.Measure(coordinator.Place(p))))

@@ -52,8 +52,8 @@ func (c Txns) Mark(ctx context.Context, broker metadata.BrokerID, m txncoordinat
 	return errs, nil
 }
 
-// serveMarks writes the transaction markers that the transaction coordinator asks for.
-func (s *Server) serveMarks(c *protocol.Call, q *wire.PbMarks) {
+// serveTxnMarkers writes the transaction markers that the transaction coordinator asks for.
+func (s *Server) serveTxnMarkers(c *protocol.Call, q *wire.PbMarks) {
 	if q.GetSync() != nil {
 		s.serveSync(c, q.GetId(), q.GetSync())
 		return

@@ -48,8 +48,8 @@ func NewServer(set *replica.Set, groups *coordinator.Coordinator, txns *txncoord
 func (s *Server) APIs() []protocol.API {
 	busy := private.ChecksumAnswer{Failure: broker.PrivateFailure(private.ErrBusy)}
 	return []protocol.API{
-		wire.Mark.Route(s.serveMarks),
-		private.Measure.Route(s.serveMeasure),
+		wire.Mark.Route(s.serveTxnMarkers),
+		private.Measure.Route(s.serveLag),
 		private.Checksum.Queue(s.Workers, busy, s.serveChecksum),
 	}
 }

@@ -28,7 +28,7 @@ type Pool struct {
 
 // Call implements wire.Caller.
 func (p *Pool) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
-	c := p.take(to)
+	c := p.takeIdleClient(to)
 	if c == nil {
 		if p.Link == nil || p.InForce() < p.Level {
 			return nil, fmt.Errorf("the call to broker %d needs cluster level %d: upgrade all brokers first", to, p.Level)
@@ -52,7 +52,7 @@ func (p *Pool) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request)
 	return resp, err
 }
 
-func (p *Pool) take(to metadata.BrokerID) (c *link.Client) {
+func (p *Pool) takeIdleClient(to metadata.BrokerID) (c *link.Client) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.idle == nil {

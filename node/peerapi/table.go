@@ -49,14 +49,14 @@ func TableAPI(set *replica.Set, tables *replica.Tables) protocol.API {
 		case len(q.GetTopic()) != len(uuid.UUID{}):
 			c.Fail(errors.New("malformed topic id"))
 		case q.GetStray() != nil:
-			serveHolding(set, c, q)
+			serveStrayCheck(set, c, q)
 		default:
-			serveTable(tables, c, q)
+			serveTableChecksum(tables, c, q)
 		}
 	})
 }
 
-func serveHolding(set *replica.Set, c *protocol.Call, q *wire.PbTable) {
+func serveStrayCheck(set *replica.Set, c *protocol.Call, q *wire.PbTable) {
 	holding, _ := set.Holds(replica.HoldRequest{ // empty after an error, and the caller asks again
 		TopicID: uuid.UUID(q.GetTopic()), Partition: q.GetPartition(),
 		Last: commitlog.EpochEnd{Epoch: q.GetStray().GetLeaderEpoch(), End: q.GetStray().GetEnd()},
@@ -64,7 +64,7 @@ func serveHolding(set *replica.Set, c *protocol.Call, q *wire.PbTable) {
 	wire.Table.Reply(c, &wire.PbTableSum{Holding: string(holding)})
 }
 
-func serveTable(tables *replica.Tables, c *protocol.Call, q *wire.PbTable) {
+func serveTableChecksum(tables *replica.Tables, c *protocol.Call, q *wire.PbTable) {
 	a := tables.Answer(replica.TableRequest{
 		TopicID: uuid.UUID(q.GetTopic()), Partition: q.GetPartition(), Epoch: metadata.LeaderEpoch(q.GetLeaderEpoch()),
 		TablePart: commitlog.TablePart{From: q.GetFrom(), To: q.GetTo(), Part: q.GetPart(), Parts: q.GetParts()},

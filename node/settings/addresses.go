@@ -20,8 +20,8 @@ import (
 // several addresses, and earlier releases advertised the bound address in its place. This file
 // settles the first two before any port opens, and checks the third.
 
-// placement holds the state while placeBroker chooses the addresses.
-type placement struct {
+// addressChooser holds the state while chooseAddresses chooses the addresses.
+type addressChooser struct {
 	l       *loader
 	b       *config.Broker
 	remote  bool // --join leads to another machine
@@ -29,14 +29,15 @@ type placement struct {
 	widened bool // the cluster port listens on every interface in place of its name
 }
 
-// placeBroker chooses the addresses to bind and the host of the cluster port that others are told.
-func (l *loader) placeBroker(b *config.Broker) {
+// chooseAddresses chooses the addresses to bind and the host of the cluster port that others are
+// told.
+func (l *loader) chooseAddresses(b *config.Broker) {
 	record, member, _ := forming.Load(l.host.files, b.Data) // the start reports a damaged record
-	p := &placement{l: l, b: b, upgrade: member && l.existing && !record.Named}
+	p := &addressChooser{l: l, b: b, upgrade: member && l.existing && !record.Named}
 	c := &b.Cluster
 	given := hostOf(c.ClusterAddr)
 	p.checkListenerCertificates()
-	p.readJoin()
+	p.resolveJoinHosts()
 	p.bindAll(c.Enabled || member)
 	if !c.Enabled && !member {
 		return
@@ -46,13 +47,13 @@ func (l *loader) placeBroker(b *config.Broker) {
 	if len(hosts) == 0 {
 		return // the start reports that no interface can be reached
 	}
-	host := p.coveredHost(hosts)
+	host := p.firstCertifiedHost(hosts)
 	c.ClusterAdvertise = net.JoinHostPort(host, cmp.Or(portOf(c.ClusterAdvertise), "0"))
 }
 
 // checkListenerCertificates warns if a listener's certificate lacks its advertised host. That is
 // not an error, because clients may be configured not to verify host names.
-func (p *placement) checkListenerCertificates() {
+func (p *addressChooser) checkListenerCertificates() {
 	for _, a := range p.b.Advertised {
 		t := p.b.Logins[a.Name].TLS
 		if t == nil {
@@ -74,9 +75,9 @@ func (p *placement) checkListenerCertificates() {
 	}
 }
 
-// readJoin finds out where the other brokers are. A name that does not resolve yet is taken for
-// another machine, unless several brokers run on this machine.
-func (p *placement) readJoin() {
+// resolveJoinHosts finds out where the other brokers are. A name that does not resolve yet is taken
+// for another machine, unless several brokers run on this machine.
+func (p *addressChooser) resolveJoinHosts() {
 	c, unresolved, local := p.b.Cluster, false, false
 	for _, addr := range c.Join {
 		switch ips := p.l.host.resolve(hostOf(addr)); {
@@ -92,7 +93,7 @@ func (p *placement) readJoin() {
 	p.remote = p.remote || unresolved && !local
 }
 
-func (p *placement) bindAll(clustered bool) {
+func (p *addressChooser) bindAll(clustered bool) {
 	b, c := p.b, &p.b.Cluster
 	all := []string{b.HTTPAddr, b.RESTPort.Addr, b.RegistryPort.Addr}
 	if clustered {
@@ -123,7 +124,7 @@ func (p *placement) bindAll(clustered bool) {
 // including addr. A name that means loopback only on this machine is replaced by every interface if
 // --join leads to other machines: local clients need loopback, and nothing here shows which address
 // the other brokers know.
-func (p *placement) bind(addr, option string, all []string) string {
+func (p *addressChooser) bind(addr, option string, all []string) string {
 	name, port := hostOf(addr), portOf(addr)
 	if !isName(name) || IsLoopback(name) {
 		return addr
@@ -158,17 +159,17 @@ func (p *placement) bind(addr, option string, all []string) string {
 
 // advertiseGossip drops an advertised loopback host, which would send other brokers to their own
 // machines. AdvertisedGossip then chooses one.
-func (p *placement) advertiseGossip() {
+func (p *addressChooser) advertiseGossip() {
 	c := &p.b.Cluster
 	name := hostOf(c.GossipAdvertise)
-	if c.GossipAdvertise != "" && (isWildcard(name) || p.remote && p.l.host.isAlias(name)) {
+	if c.GossipAdvertise != "" && (isWildcard(name) || p.remote && p.l.host.isLoopbackAlias(name)) {
 		c.GossipAdvertise = net.JoinHostPort("", portOf(c.GossipAdvertise))
 	}
 }
 
 // clusterHosts lists the hosts under which others may reach the cluster port, the best first. given
 // is the host of karst.cluster.addr as the operator wrote it.
-func (p *placement) clusterHosts(given string) []string {
+func (p *addressChooser) clusterHosts(given string) []string {
 	c := p.b.Cluster
 	if told := hostOf(c.ClusterAdvertise); !isWildcard(told) {
 		return []string{told}
@@ -196,7 +197,7 @@ func (p *placement) clusterHosts(given string) []string {
 
 // ownHosts returns this machine's addresses and names, under which a port on every interface can be
 // reached.
-func (p *placement) ownHosts() (hosts []string) {
+func (p *addressChooser) ownHosts() (hosts []string) {
 	c := p.b.Cluster
 	if a, ok := p.l.host.sourceAddr(c.Join); ok && !p.upgrade {
 		hosts = append(hosts, a)
@@ -227,7 +228,7 @@ func (p *placement) ownHosts() (hosts []string) {
 
 // clusterCertificate returns the certificate of the cluster port. It returns nil without TLS, and
 // for files that the start will refuse.
-func (p *placement) clusterCertificate() *x509.Certificate {
+func (p *addressChooser) clusterCertificate() *x509.Certificate {
 	c := p.b.Cluster
 	if c.TLSCert == "" || c.TLS == config.TLSOff {
 		return nil
@@ -239,10 +240,10 @@ func (p *placement) clusterCertificate() *x509.Certificate {
 	return m.Certificate.Leaf
 }
 
-// coveredHost returns the first of hosts that the certificate covers. If it covers none, no other
-// broker would accept this one. The start is then refused if it could only found a new cluster or
-// wait for ever.
-func (p *placement) coveredHost(hosts []string) string {
+// firstCertifiedHost returns the first of hosts that the certificate covers. If it covers none, no
+// other broker would accept this one. The start is then refused if it could only found a new
+// cluster or wait for ever.
+func (p *addressChooser) firstCertifiedHost(hosts []string) string {
 	leaf := p.clusterCertificate()
 	if leaf == nil {
 		return hosts[0]

@@ -25,9 +25,9 @@ var (
 	placeholder     = pattern.Lazy(`[$_]?\{+[^}]*\}+|\$\([^)]*\)|\$[A-Za-z_]\w*|<[^>]+>|%[A-Z_]+%|^~`)
 )
 
-// correction recognizes the syntax of other file formats in a value. It returns a hint with the
+// syntaxHint recognizes the syntax of other file formats in a value. It returns a hint with the
 // correct line, to append to an error message.
-func (s setting) correction() string {
+func (s setting) syntaxHint() string {
 	if o, _ := config.Lookup(config.ScopeBroker, s.name); o.Hides(s.value) || s.secret {
 		return ""
 	}
@@ -49,13 +49,13 @@ func (l *loader) checkLocations() {
 		s, value := l.raw[name], l.value(name)
 		switch {
 		case strings.Contains(pathEscape().ReplaceAllString(s.written, ""), `\`):
-			l.refuseNew(fmt.Sprintf("a backslash starts an escape in a properties file, so this names the directory %q; write %s=%s",
+			l.refuseAtFirstStart(fmt.Sprintf("a backslash starts an escape in a properties file, so this names the directory %q; write %s=%s",
 				value, name, strings.ReplaceAll(s.written, `\`, "/")), name)
 		case strings.ContainsFunc(strings.Join(config.SplitList(value), ","), func(r rune) bool { return !unicode.IsPrint(r) }):
-			l.refuseNew(fmt.Sprintf("%q contains an invisible character; remove it", value), name)
+			l.refuseAtFirstStart(fmt.Sprintf("%q contains an invisible character; remove it", value), name)
 		case strings.Contains(value, ";/") ||
-			strings.Contains(strings.Join(config.SplitList(value), ","), " /") && s.correction() == "":
-			l.refuseNew(fmt.Sprintf("%q would be one directory; separate directories by commas", value), name)
+			strings.Contains(strings.Join(config.SplitList(value), ","), " /") && s.syntaxHint() == "":
+			l.refuseAtFirstStart(fmt.Sprintf("%q would be one directory; separate directories by commas", value), name)
 		case driveLetter().MatchString(value):
 			l.warn(value+" is a Windows path; here it names a directory below the working directory", name)
 		}
@@ -72,23 +72,24 @@ func (l *loader) checkLiteral(name string) {
 		return
 	}
 	value := l.value(name)
-	if fix := l.raw[name].correction(); fix != "" {
-		l.refuseNew(strings.TrimPrefix(fix, "; "), name)
+	if fix := l.raw[name].syntaxHint(); fix != "" {
+		l.refuseAtFirstStart(strings.TrimPrefix(fix, "; "), name)
 	} else if !utf8.ValidString(value) && l.raw[name].written != "" {
-		l.refuseNew(textfile.ErrNotUTF8.Error(), name)
+		l.refuseAtFirstStart(textfile.ErrNotUTF8.Error(), name)
 	} else if found := placeholder().FindString(value); found != "" && l.raw[name].source != flagSource {
-		l.refuseNew(found+" is not expanded here; write the value itself", name)
+		l.refuseAtFirstStart(found+" is not expanded here; write the value itself", name)
 	}
 }
 
-// checkUnserved refuses settings that promise a storage location or a retention for data which
-// Karst would not provide.
-func (l *loader) checkUnserved() {
+// refuseUnmetStorageSettings refuses settings that promise a storage location or a retention for
+// data which Karst would not provide.
+func (l *loader) refuseUnmetStorageSettings() {
 	if name := "karst.delete.grace"; strings.ContainsAny(l.value(name), "123456789") {
-		l.refuseNew("a deleted topic cannot be restored; remove this setting, and use ACLs or delete.topic.enable=false", name)
+		l.refuseAtFirstStart("a deleted topic cannot be restored; remove this setting, and use ACLs or delete.topic.enable=false", name)
 	}
 	if name := "confluent.tier.enable"; l.isTrue(name) {
-		l.refuseNew("this tiers no topic here; write "+name+"=false, and use karst.store and remote.storage.enable", name)
+		l.refuseAtFirstStart("this tiers no topic here; write "+name+"=false, and use karst.store and remote.storage.enable",
+			name)
 	}
 	for _, s := range []struct{ name, instead string }{
 		{"confluent.log.placement.constraints", "set broker.rack on every broker"},
@@ -99,7 +100,7 @@ func (l *loader) checkUnserved() {
 		{"brokerid", "write node.id=" + l.value("brokerid")},
 	} {
 		if l.has(s.name) {
-			l.refuseNew("this setting is not supported; remove it and "+s.instead, s.name)
+			l.refuseAtFirstStart("this setting is not supported; remove it and "+s.instead, s.name)
 		}
 	}
 }
@@ -110,7 +111,7 @@ func (l *loader) checkKindOfFile() {
 	for _, name := range l.names() {
 		rest, isVariable := strings.CutPrefix(strings.Replace(name, "KAFKA_CFG_", "KAFKA_", 1), "KAFKA_")
 		if option, known := optionOf(rest); isVariable && known {
-			l.refuseNew("this is the name of an environment variable; write "+option+" instead", name)
+			l.refuseAtFirstStart("this is the name of an environment variable; write "+option+" instead", name)
 		}
 	}
 	for _, name := range []string{"node.id", "broker.id", "log.dirs", "log.dir", "advertised.listeners"} {
@@ -122,7 +123,7 @@ func (l *loader) checkKindOfFile() {
 		{"clusters", "MirrorMaker 2"}, {"key.converter", "Kafka Connect"}, {"clientPort", "ZooKeeper"}, {"bootstrap.servers", "a client"},
 	} {
 		if l.raw[s.name].written != "" {
-			l.refuseNew("this file configures "+s.program+", not a broker; give the broker's server.properties", s.name)
+			l.refuseAtFirstStart("this file configures "+s.program+", not a broker; give the broker's server.properties", s.name)
 			return
 		}
 	}
@@ -135,7 +136,7 @@ func (l *loader) checkInitialTopics() {
 		l.rewrite(option, strings.ReplaceAll(l.value(option), separator, " "))
 	}
 	if _, err := config.ParseInitialTopics(l.value(option)); err != nil {
-		l.refuseNew(err.Error()+l.raw[option].correction(), option)
+		l.refuseAtFirstStart(err.Error()+l.raw[option].syntaxHint(), option)
 		l.rewrite(option, "")
 	}
 }

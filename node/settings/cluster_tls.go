@@ -13,7 +13,7 @@ import (
 // else may.
 func (l *loader) secureCluster(b *config.Broker) {
 	l.guardClusterPort(b)
-	l.placeBroker(b)
+	l.chooseAddresses(b)
 }
 
 // guardClusterPort decides what to do if clients must log in but the cluster port has no

@@ -36,7 +36,7 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 	var env environment
 	for _, kv := range slices.Sorted(slices.Values(environ)) {
 		name, value, _ := strings.Cut(kv, "=")
-		if value == "" || reserved(name) || strings.HasSuffix(name, "_PORT") && fromOrchestrator(name, value) {
+		if value == "" || isReservedVariable(name) || strings.HasSuffix(name, "_PORT") && fromOrchestrator(name, value) {
 			continue
 		}
 		s, known, err := variable(name, value, readFile)
@@ -69,9 +69,10 @@ func rank(variable string) string {
 	return "0"
 }
 
-// reserved reports whether a variable is not a broker setting: it belongs to Karst's own tests and
-// images, or to an application's admin client. The latter must not become karst.admin.user.
-func reserved(name string) bool {
+// isReservedVariable reports whether a variable is not a broker setting: it belongs to Karst's own
+// tests and images, or to an application's admin client. The latter must not become
+// karst.admin.user.
+func isReservedVariable(name string) bool {
 	return strings.HasPrefix(name, "KARST_TEST_") || name == imageVariable ||
 		strings.HasPrefix(name, "KAFKA_ADMIN_")
 }
@@ -110,7 +111,7 @@ func variable(name, value string, readFile func(string) ([]byte, error)) (s sett
 			return setting{name: option, value: strings.TrimRight(string(b), "\r\n"), source: name}, true, nil
 		}
 	}
-	return setting{name: spelled(rest, apacheSpelling), value: value, source: name}, false, nil
+	return setting{name: spellAsOption(rest, apacheSpelling), value: value, source: name}, false, nil
 }
 
 func looksLikePath(value string) bool {
@@ -120,12 +121,12 @@ func looksLikePath(value string) bool {
 // optionOf finds the option for a variable name without its prefix. KARST_DATA may stand for KARST_KARST_DATA.
 func optionOf(rest string) (string, bool) {
 	for _, sp := range []*strings.Replacer{apacheSpelling, confluentSpelling} {
-		name := spelled(rest, sp)
+		name := spellAsOption(rest, sp)
 		for _, n := range []string{name, "karst." + name} {
 			if _, ok := config.Lookup(config.ScopeBroker, n); ok {
 				return n, true
 			}
-			if _, ok := retired(n); ok {
+			if _, ok := retiredReason(n); ok {
 				return n, true
 			}
 		}
@@ -140,7 +141,7 @@ var (
 	confluentSpelling = strings.NewReplacer("___", "_", "__", "-", "_", ".")
 )
 
-func spelled(rest string, r *strings.Replacer) string { return strings.ToLower(r.Replace(rest)) }
+func spellAsOption(rest string, r *strings.Replacer) string { return strings.ToLower(r.Replace(rest)) }
 
 // variableOf is the usual environment variable for an option.
 func variableOf(option string) string {

@@ -90,9 +90,9 @@ func (h *Host) ownAddr(name string) (string, bool) {
 	return "", false
 }
 
-// isCalled reports whether a name or address refers to this machine. It does not rely on DNS alone, which learns of a new
-// container late.
-func (h *Host) isCalled(name string) bool {
+// isOwnName reports whether a name or address refers to this machine. It does not rely on DNS
+// alone, which learns of a new container late.
+func (h *Host) isOwnName(name string) bool {
 	if short, _, _ := strings.Cut(name, "."); name == h.name || short == h.name {
 		return true
 	}
@@ -104,8 +104,9 @@ func (h *Host) isForeign(a netip.Addr) bool {
 	return !a.IsLoopback() && !a.IsUnspecified() && !slices.Contains(h.addrs(), a.WithZone(""))
 }
 
-// isAlias reports whether a name is loopback here and may be this machine's address elsewhere.
-func (h *Host) isAlias(name string) bool {
+// isLoopbackAlias reports whether a name is loopback here and may be this machine's address
+// elsewhere.
+func (h *Host) isLoopbackAlias(name string) bool {
 	return isName(name) && !IsLoopback(name) && slices.ContainsFunc(h.resolve(name), netip.Addr.IsLoopback)
 }
 

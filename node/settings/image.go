@@ -41,16 +41,16 @@ func (l *loader) detectImage() {
 	}
 }
 
-// imageDirectories chooses the data directory in a container. Metadata goes to the volume that holds the logs: logs that
-// outlive their metadata cannot be served.
-func (l *loader) imageDirectories() {
-	if l.holdsBroker(imageData) {
+// chooseImageDataDir chooses the data directory in a container. Metadata goes to the volume that
+// holds the logs: logs that outlive their metadata cannot be served.
+func (l *loader) chooseImageDataDir() {
+	if l.holdsBrokerData(imageData) {
 		l.keepImageData()
 		return
 	}
 	// Karst's first container image, when started with a custom command, used the default directory
 	// in the working directory.
-	if slices.ContainsFunc([]string{"karst.data", "log.dirs", "log.dir"}, l.has) || l.holdsBroker(l.dataDir()) {
+	if slices.ContainsFunc([]string{"karst.data", "log.dirs", "log.dir"}, l.has) || l.holdsBrokerData(l.dataDir()) {
 		return
 	}
 	if dir, ok := l.mountedLogDir(); ok {
@@ -70,7 +70,7 @@ func (l *loader) keepImageData() {
 	}
 	mounted := func(name string) bool { return l.mountedFile && l.raw[name].written != "" }
 	fromVariable := l.getenv(l.raw["karst.data"].source) != ""
-	if l.has("karst.data") && (fromVariable || mounted("karst.data")) && !l.holdsBroker(l.dataDir()) {
+	if l.has("karst.data") && (fromVariable || mounted("karst.data")) && !l.holdsBrokerData(l.dataDir()) {
 		drop("karst.data")
 	}
 	l.derive("karst.data", imageData, imageSource)
@@ -92,7 +92,7 @@ func (l *loader) mountedLogDir() (string, bool) {
 			dirs = slices.Insert(dirs, 0, "/kafka/"+e.Name())
 		}
 	}
-	if i := slices.IndexFunc(dirs, func(dir string) bool { return l.holdsBroker(dir + "/.karst") }); i >= 0 {
+	if i := slices.IndexFunc(dirs, func(dir string) bool { return l.holdsBrokerData(dir + "/.karst") }); i >= 0 {
 		return dirs[i], true
 	}
 	mounted := map[string]bool{}
@@ -113,8 +113,8 @@ func (l *loader) mountedLogDir() (string, bool) {
 	return "", false
 }
 
-// imageListeners makes a container reachable from the host and from other containers.
-func (l *loader) imageListeners() {
+// deriveImageListeners makes a container reachable from the host and from other containers.
+func (l *loader) deriveImageListeners() {
 	if l.has("process.roles") || l.has(votersOption) {
 		l.derive(controllerNamesOption, "CONTROLLER", imageSource)
 	}
@@ -197,7 +197,7 @@ func (l *loader) commandOutput(variable, option string) (string, bool) {
 	if l.CompatImage {
 		l.refuse(text, option)
 	} else {
-		l.refuseNew(text, option)
+		l.refuseAtFirstStart(text, option)
 	}
 	return "", false
 }

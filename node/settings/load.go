@@ -124,25 +124,25 @@ func Load(o Options) (*Loaded, error) {
 		return nil, err
 	}
 	secrets{l}.readSecrets(false)
-	l.translate()
+	l.translateKafkaSettings()
 	l.checkKindOfFile()
 	l.checkInitialTopics()
-	old := &review{loader: l}
+	old := &outdatedReview{loader: l}
 	storeMarker := old.translateStore()
 	old.checkAmbiguousUnits()
 	l.classifyAll()
 	b := l.parseBroker()
 	clusterID := l.clusterID()
 	l.checkLocations()
-	l.checkUnserved()
-	old.checkMeanings(b)
+	l.refuseUnmetStorageSettings()
+	old.checkKafkaDifferences(b)
 	l.checkZooKeeper()
-	l.summarize()
+	l.finishEntries()
 	if len(l.errs) > 0 {
 		return l.Loaded, secrets{l}.hideSecrets()
 	}
 	b.ClusterID, b.SecretFiles, b.Store.Marker = clusterID, l.secretFiles(), storeMarker
-	l.complete(b)
+	l.addHostDefaults(b)
 	old.noteOutdated(b)
 	l.checkReplication(b)
 	l.secureCluster(b)
@@ -264,7 +264,7 @@ func (l *loader) classify(s setting) (Entry, error) {
 			e.Class, e.Reason = UnknownName, properties.MaskedAdvice
 			return e, nil
 		}
-		if reason, ok := retired(s.name); ok {
+		if reason, ok := retiredReason(s.name); ok {
 			e.Class, e.Reason = NoEffect, reason
 			return e, nil
 		}
@@ -281,7 +281,7 @@ func (l *loader) classify(s setting) (Entry, error) {
 	}
 	v, err := o.Canonical(s.value)
 	if err != nil {
-		return e, fmt.Errorf("%w%s", err, s.correction())
+		return e, fmt.Errorf("%w%s", err, s.syntaxHint())
 	}
 	l.Static[s.name], l.Sources[s.name] = v, s.source
 	if s.secret {
@@ -300,9 +300,9 @@ func classOf(t config.Treatment) Class {
 	return NoEffect
 }
 
-// summarize gives each entry its final class. It gives one warning for each reason why settings
+// finishEntries gives each entry its final class. It gives one warning for each reason why settings
 // have no effect, and one for each unknown setting.
-func (l *loader) summarize() {
+func (l *loader) finishEntries() {
 	names := map[string][]string{}
 	for i := range l.Entries {
 		e := &l.Entries[i]
@@ -351,7 +351,7 @@ func (l *loader) parseBroker() *config.Broker {
 		if conflict, ok := errors.AsType[*config.ConflictError](err); ok {
 			l.reject(err, conflict.Names...)
 		} else if bad, ok := errors.AsType[*config.ValueError](err); ok {
-			l.reject(fmt.Errorf("%w%s", err, l.raw[bad.Name].correction()), bad.Name)
+			l.reject(fmt.Errorf("%w%s", err, l.raw[bad.Name].syntaxHint()), bad.Name)
 		} else if err != nil {
 			l.reject(err)
 		}
@@ -359,8 +359,8 @@ func (l *loader) parseBroker() *config.Broker {
 	return b
 }
 
-// complete adds what depends on this machine and on how the broker was started.
-func (l *loader) complete(b *config.Broker) {
+// addHostDefaults adds what depends on this machine and on how the broker was started.
+func (l *loader) addHostDefaults(b *config.Broker) {
 	name := sync.OnceValue(l.host.advertisedName)
 	for i := range b.Advertised {
 		if a := &b.Advertised[i]; a.Host == "" {

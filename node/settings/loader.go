@@ -32,24 +32,25 @@ type loader struct {
 	secretTexts []string // see secrets.go
 }
 
-// translate derives Karst's settings from those of Kafka and its images. Each step sees the results of the earlier ones.
-func (l *loader) translate() {
+// translateKafkaSettings derives Karst's settings from those of Kafka and its images. Each step
+// sees the results of the earlier ones.
+func (l *loader) translateKafkaSettings() {
 	for _, name := range l.names() {
 		if o, _ := config.Lookup(config.ScopeBroker, name); o.Type == config.TypeList {
 			l.rewrite(name, strings.TrimRight(l.value(name), ", ")) // Kafka 3 accepts a comma at the end
 		}
 	}
 	if l.image != "" {
-		l.imageDirectories()
+		l.chooseImageDataDir()
 	}
 	l.translateMetadataDir()
-	l.existing = l.holdsBroker(l.dataDir())
+	l.existing = l.holdsBrokerData(l.dataDir())
 	if l.image != "" {
 		l.runCommands()
 	}
 	l.translateHostAndPort()
 	if l.image != "" {
-		l.imageListeners()
+		l.deriveImageListeners()
 	}
 	if l.o.AsKafka && !l.has("advertised.listeners") {
 		l.derive("listeners", "PLAINTEXT://:9092", "default of Kafka")
@@ -62,7 +63,7 @@ func (l *loader) translate() {
 func (l *loader) translateMetadataDir() {
 	const option = "metadata.log.dir"
 	data, logDirs := config.Directories(l.values())
-	if !l.has(option) || l.given("karst.data") || l.holdsBroker(data) {
+	if !l.has(option) || l.given("karst.data") || l.holdsBrokerData(data) {
 		return
 	}
 	if !l.has("log.dir") {
@@ -70,7 +71,7 @@ func (l *loader) translateMetadataDir() {
 	}
 	delete(l.raw, "karst.data")
 	l.derive("karst.data", filepath.Join(l.value(option), ".karst"), "from "+option)
-	l.use(option)
+	l.markUsed(option)
 }
 
 func (l *loader) dataDir() string {
@@ -78,7 +79,7 @@ func (l *loader) dataDir() string {
 	return data
 }
 
-func (l *loader) holdsBroker(data string) bool { return l.host.exists(filepath.Join(data, "raft")) }
+func (l *loader) holdsBrokerData(data string) bool { return l.host.exists(filepath.Join(data, "raft")) }
 
 func (l *loader) names() []string { return slices.Sorted(maps.Keys(l.raw)) }
 
@@ -144,7 +145,7 @@ func (l *loader) rewrite(name, value string) {
 	l.raw[name] = s
 }
 
-func (l *loader) use(names ...string) {
+func (l *loader) markUsed(names ...string) {
 	for _, name := range names {
 		l.used[name] = true
 	}
@@ -170,10 +171,10 @@ func (l *loader) refuse(text string, names ...string) {
 	l.reject(errors.New(Warning{Names: names, Text: text}.String()), names...)
 }
 
-// refuseNew rejects settings, but only at a broker's first start. A broker that has data, or that a
-// program embeds, may have run with these settings under an earlier version; an upgrade must not
-// stop it, so it gets a warning.
-func (l *loader) refuseNew(text string, names ...string) {
+// refuseAtFirstStart rejects settings, but only at a broker's first start. A broker that has data,
+// or that a program embeds, may have run with these settings under an earlier version; an upgrade
+// must not stop it, so it gets a warning.
+func (l *loader) refuseAtFirstStart(text string, names ...string) {
 	if !l.existing && !l.o.Embedded {
 		l.refuse(text, names...)
 		return

@@ -25,12 +25,12 @@ func (l *loader) translateLogins() {
 	secrets{l}.readSecrets(true)
 	if hasTLS {
 		l.watchPEMFiles()
-		l.secretsDirectory()
-		l.bitnamiCertificates(names)
+		l.deriveFromSecretsDir()
+		l.deriveBitnamiCertificates(names)
 	}
 	if hasSASL {
-		l.javaProperty("java.security.auth.login.config", "karst.sasl.jaas.file")
-		l.javaProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", "karst.sasl.oauthbearer.allowed.urls")
+		l.deriveFromJVMProperty("java.security.auth.login.config", "karst.sasl.jaas.file")
+		l.deriveFromJVMProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", "karst.sasl.oauthbearer.allowed.urls")
 		if !l.has("sasl.kerberos.service.name") { // otherwise Kafka's default, GSSAPI, is meant, and is refused
 			l.derive("sasl.enabled.mechanisms", "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN", "default")
 		}
@@ -98,8 +98,9 @@ func (l *loader) watchPEMFiles() {
 	}
 }
 
-// secretsDirectory reads the variables with which the images of Apache and Confluent name files in /etc/kafka/secrets.
-func (l *loader) secretsDirectory() {
+// deriveFromSecretsDir reads the variables with which the images of Apache and Confluent name files
+// in /etc/kafka/secrets.
+func (l *loader) deriveFromSecretsDir() {
 	for _, v := range []struct{ variable, option string }{
 		{"KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location"},
 		{"KAFKA_SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location"},
@@ -130,8 +131,9 @@ func (l *loader) deriveFromFile(option, file, variable string) {
 	l.derive(option, strings.TrimRight(string(text), "\r\n"), variable)
 }
 
-// bitnamiCertificates finds the stores where Bitnami's image expects them, and applies its variables and defaults.
-func (l *loader) bitnamiCertificates(listeners []string) {
+// deriveBitnamiCertificates finds the stores where Bitnami's image expects them, and applies its
+// variables and defaults.
+func (l *loader) deriveBitnamiCertificates(listeners []string) {
 	const source = "mounted certificates"
 	files := map[string]string{"ssl.keystore.location": "kafka.keystore.jks", "ssl.truststore.location": "kafka.truststore.jks"}
 	if strings.EqualFold(l.getenv("KAFKA_TLS_TYPE"), "PEM") {
@@ -170,8 +172,9 @@ func (l *loader) deriveFromVariable(option, variable string) {
 	}
 }
 
-// javaProperty takes an option from -Dproperty=value among the JVM's arguments. The last one wins.
-func (l *loader) javaProperty(property, option string) {
+// deriveFromJVMProperty takes an option from -Dproperty=value among the JVM's arguments. The last
+// one wins.
+func (l *loader) deriveFromJVMProperty(property, option string) {
 	for _, variable := range []string{"KAFKA_OPTS", "EXTRA_ARGS", "JAVA_TOOL_OPTIONS"} {
 		for _, argument := range slices.Backward(strings.Fields(l.getenv(variable))) {
 			if value, ok := strings.CutPrefix(strings.Trim(argument, `"'`), "-D"+property+"="); ok {

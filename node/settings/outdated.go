@@ -17,14 +17,14 @@ import (
 // broker that joins a cluster, because it must behave like the members, which may have the same
 // configuration file.
 
-// review collects, during one run of Load, the values that earlier releases misread.
-type review struct {
+// outdatedReview collects, during one run of Load, the values that earlier releases misread.
+type outdatedReview struct {
 	*loader
 	kept []config.Outdated
 }
 
-// outdated refuses or reports one value that an earlier release misread.
-func (l *review) outdated(o config.Outdated) {
+// reportMisreadValue refuses or reports one value that an earlier release misread.
+func (l *outdatedReview) reportMisreadValue(o config.Outdated) {
 	if l.isFirstStart() && !l.mayJoin() {
 		l.reject(o, o.Name)
 		return
@@ -34,15 +34,15 @@ func (l *review) outdated(o config.Outdated) {
 	l.kept = append(l.kept, o)
 }
 
-func (l *review) isFirstStart() bool { return !l.existing && !l.o.Embedded }
+func (l *outdatedReview) isFirstStart() bool { return !l.existing && !l.o.Embedded }
 
 // mayJoin reports whether the broker might join an existing cluster. That is possible even with
 // karst.bootstrap.expect, which a broker that lost its disk still has.
-func (l *review) mayJoin() bool { return l.has("karst.join") && !l.isTrue("karst.bootstrap") }
+func (l *outdatedReview) mayJoin() bool { return l.has("karst.join") && !l.isTrue("karst.bootstrap") }
 
 // noteOutdated passes the values that keep their old meaning to the node. Only the node finds out
 // whether it founds a cluster, and so whether to refuse them.
-func (l *review) noteOutdated(b *config.Broker) {
+func (l *outdatedReview) noteOutdated(b *config.Broker) {
 	b.Outdated = l.kept
 	if l.isFirstStart() {
 		for _, o := range l.kept {
@@ -53,7 +53,7 @@ func (l *review) noteOutdated(b *config.Broker) {
 
 // checkAmbiguousUnits finds durations such as 6M, and rewrites them to the minutes that earlier
 // releases took them for.
-func (l *review) checkAmbiguousUnits() {
+func (l *outdatedReview) checkAmbiguousUnits() {
 	for _, name := range l.names() {
 		value := l.value(name)
 		o, _ := config.Lookup(config.ScopeBroker, name)
@@ -61,21 +61,21 @@ func (l *review) checkAmbiguousUnits() {
 			continue
 		}
 		l.rewrite(name, strings.ToLower(value))
-		l.outdated(config.Outdated{
+		l.reportMisreadValue(config.Outdated{
 			Name: name, Reason: value + " is ambiguous: M is read as minutes, not as months", Fix: config.UnitAdvice(value),
 		})
 	}
 }
 
-// checkMeanings reports zeros and secrets that Kafka interprets differently. b is nil after other
-// errors.
-func (l *review) checkMeanings(b *config.Broker) {
+// checkKafkaDifferences reports zeros and secrets that Kafka interprets differently. b is nil after
+// other errors.
+func (l *outdatedReview) checkKafkaDifferences(b *config.Broker) {
 	if b == nil {
 		return
 	}
 	layers := config.Layers{Static: l.Static}
 	for _, o := range append(layers.Outdated(), login.Placeholders(b, l.o.ReadFile)...) {
-		l.outdated(o)
+		l.reportMisreadValue(o)
 	}
 	for _, name := range l.names() {
 		if o, _ := config.Lookup(config.ScopeBroker, name); o.Sensitive && o.Treatment == config.Honour {
@@ -85,17 +85,17 @@ func (l *review) checkMeanings(b *config.Broker) {
 }
 
 // checkSecret looks for the characters at which Java's reading of a secret differs from Karst's.
-func (l *review) checkSecret(s setting) {
+func (l *outdatedReview) checkSecret(s setting) {
 	const escape = `write each character outside ASCII as \uXXXX`
 	fromImage := strings.HasPrefix(s.source, "KAFKA_") && !strings.HasSuffix(s.source, "_FILE") && !s.derived
 	switch {
 	case !s.secret && providers.HasReference(s.value):
-		l.outdated(config.Outdated{
+		l.reportMisreadValue(config.Outdated{
 			Name: s.name, Reason: "the ${...} in it is read as text, because config.providers is not set",
 			Fix: "name its provider in config.providers",
 		})
 	case !utf8.ValidString(s.written):
-		l.outdated(config.Outdated{
+		l.reportMisreadValue(config.Outdated{
 			Name: s.name, Reason: "the secret is not UTF-8 and is read byte by byte, but Kafka reads ISO 8859-1", Fix: escape,
 		})
 	case utf8.RuneCountInString(s.written) != len(s.written):

@@ -14,7 +14,7 @@ import (
 // source. The defaults follow as comments, since setting some of them would change their meaning. Secrets are masked.
 func (l *Loaded) Print(w io.Writer) error {
 	var set, defaults strings.Builder
-	resolved := l.resolved()
+	resolved := l.resolvedLocations()
 	layers := config.Layers{Static: l.Static}
 	for _, v := range layers.DescribeBroker() {
 		name := v.Option.Name
@@ -25,7 +25,7 @@ func (l *Loaded) Print(w io.Writer) error {
 		if shown, _ := layers.ShownBrokerValue(name); v.Option.Sensitive || shown.Option.Sensitive {
 			value = hidden
 		} else if v.Source == config.SourceStatic || isResolved {
-			value = l.hide(value) // it may derive from a secret
+			value = l.maskSecrets(value) // it may derive from a secret
 		}
 		switch {
 		case isResolved || v.Source == config.SourceStatic:
@@ -47,8 +47,8 @@ var adaptiveDefaults = map[string]string{
 	"leader.imbalance.check.interval.seconds": "5",
 }
 
-// resolved returns the addresses and directories that the broker will use, by option.
-func (l *Loaded) resolved() map[string]string {
+// resolvedLocations returns the addresses and directories that the broker will use, by option.
+func (l *Loaded) resolvedLocations() map[string]string {
 	b := l.Broker
 	out := map[string]string{
 		"listeners": joinListeners(b.Listeners), "advertised.listeners": joinListeners(b.Advertised),
@@ -66,7 +66,7 @@ func (l *Loaded) resolved() map[string]string {
 	return out
 }
 
-func (l *Loaded) hide(value string) string {
+func (l *Loaded) maskSecrets(value string) string {
 	if l.redact == nil {
 		return value
 	}

@@ -44,7 +44,7 @@ func (l *loader) clusterGiven() bool {
 // number of brokers, and gossip takes the place of the controller listener.
 func (l *loader) translateQuorum() {
 	if l.has(controllerNamesOption) {
-		l.use(controllerNamesOption)
+		l.markUsed(controllerNamesOption)
 	}
 	if l.clusterGiven() {
 		return
@@ -55,16 +55,17 @@ func (l *loader) translateQuorum() {
 	}
 	record, _, _ := forming.Load(l.host.files, l.dataDir()) // the start reports a damaged record
 	soleVoter := len(q.voters) == 1 && q.self != nil
-	l.use(q.option, "process.roles")
+	l.markUsed(q.option, "process.roles")
 	switch {
 	case record.FromVoters:
 	case soleVoter && (l.existing || !l.othersCanJoin(q)):
 		return
 	case l.o.Embedded:
-		l.refuseNew("not used by an embedded broker, which runs alone unless karst.join or karst.bootstrap is set", q.option)
+		l.refuseAtFirstStart("not used by an embedded broker, which runs alone unless karst.join or karst.bootstrap is set",
+			q.option)
 		return
 	case l.existing:
-		l.refuseNew("the data belongs to a cluster that was formed without this setting, and clusters cannot be merged; to get one cluster, "+
+		l.refuseAtFirstStart("the data belongs to a cluster that was formed without this setting, and clusters cannot be merged; to get one cluster, "+
 			"keep one broker's data and set karst.bootstrap=true there, and start the others with empty directories and karst.join=THAT-HOST:7946", q.option)
 		return
 	case !soleVoter && l.holdsKafkaData():
@@ -103,12 +104,12 @@ func (l *loader) readQuorum() (kafkaQuorum, bool) {
 	for _, entry := range config.SplitList(l.value(q.option)) {
 		v, ok := parseVoter(entry)
 		if !ok {
-			l.refuseNew(fmt.Sprintf("%q is not of the form ID@HOST:PORT or HOST:PORT%s",
-				entry, l.raw[q.option].correction()), q.option)
+			l.refuseAtFirstStart(fmt.Sprintf("%q is not of the form ID@HOST:PORT or HOST:PORT%s",
+				entry, l.raw[q.option].syntaxHint()), q.option)
 			return q, false
 		}
 		if slices.ContainsFunc(q.voters, func(o voter) bool { return o.Addr() == v.Addr() || o.id != "" && o.id == v.id }) {
-			l.refuseNew(entry+" repeats the id or address of another voter", q.option)
+			l.refuseAtFirstStart(entry+" repeats the id or address of another voter", q.option)
 			return q, false
 		}
 		q.voters = append(q.voters, v)
@@ -149,7 +150,7 @@ func (l *loader) findSelf(q kafkaQuorum) *voter {
 		advertised := slices.ContainsFunc(l.listeners("advertised.listeners"), func(a config.Listener) bool {
 			return a.Name == l.controllerName() && a.Host == v.Host
 		})
-		if advertised || isWildcard(v.Host) || l.host.isCalled(v.Host) {
+		if advertised || isWildcard(v.Host) || l.host.isOwnName(v.Host) {
 			return &v
 		}
 	}
@@ -163,7 +164,7 @@ func (l *loader) othersCanJoin(q kafkaQuorum) bool {
 		return true
 	}
 	return !l.o.Embedded && q.listener != nil && l.controllerProtocol() == "PLAINTEXT" &&
-		!IsLoopback(q.self.Host) && l.host.isCalled(q.self.Host) && !l.host.inUse(q.listener.Addr())
+		!IsLoopback(q.self.Host) && l.host.isOwnName(q.self.Host) && !l.host.inUse(q.listener.Addr())
 }
 
 func (l *loader) holdsKafkaData() bool {
@@ -264,7 +265,7 @@ func (l *loader) checkZooKeeper() {
 	} {
 		// Cluster managers number even a single broker from 101 or 1001.
 		if n := l.number(name); n > 1 && n < 100 && !l.isTrue("karst.import") && !l.existing {
-			l.refuseNew(fmt.Sprintf("%s=%d suggests several brokers, and they cannot find each other through ZooKeeper; %s", name, n, advice), option)
+			l.refuseAtFirstStart(fmt.Sprintf("%s=%d suggests several brokers, and they cannot find each other through ZooKeeper; %s", name, n, advice), option)
 			return
 		}
 	}

@@ -51,8 +51,8 @@ var retiredNames = []struct{ name, reason string }{
 	{"ssl.engine.factory.", "no plug-ins"},
 }
 
-// retired says why a setting that Kafka's brokers once had is accepted without effect.
-func retired(name string) (reason string, ok bool) {
+// retiredReason says why a setting that Kafka's brokers once had is accepted without effect.
+func retiredReason(name string) (reason string, ok bool) {
 	for _, r := range retiredNames {
 		if name == r.name || strings.HasSuffix(r.name, ".") && strings.HasPrefix(name, r.name) {
 			return r.reason, true
@@ -92,7 +92,7 @@ func (l *loader) translateHostAndPort() {
 	if l.image == "" && !l.o.AsKafka {
 		// Outside of an image, KAFKA_PORT is usually meant for an application's client.
 		if len(old) > 1 || l.raw["port"].source != "KAFKA_PORT" {
-			l.refuseNew("removed in Kafka 3.0 and not used; write "+strings.Join(lines, " and "), old...)
+			l.refuseAtFirstStart("removed in Kafka 3.0 and not used; write "+strings.Join(lines, " and "), old...)
 		}
 		return
 	}
@@ -100,5 +100,5 @@ func (l *loader) translateHostAndPort() {
 		name, value, _ := strings.Cut(line, "=")
 		l.derive(name, value, "from "+strings.Join(old, ", "))
 	}
-	l.use(old...)
+	l.markUsed(old...)
 }

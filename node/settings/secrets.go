@@ -31,7 +31,7 @@ type secrets struct{ *loader }
 func (l secrets) readSecrets(ofListeners bool) {
 	r := l.resolver()
 	if l.has(providers.Setting) {
-		l.use(append(r.Honoured(), providers.Setting)...)
+		l.markUsed(append(r.Honoured(), providers.Setting)...)
 	}
 	for _, name := range l.names() {
 		o, known := config.Lookup(config.ScopeBroker, name)
@@ -77,7 +77,8 @@ func (l secrets) reportMisplacedSecret(s setting) {
 		// No file has this name, and the error of opening it would print the key.
 		l.refuse("its value holds a private key; the text of a key belongs in ssl.keystore.key", s.name)
 	case !strings.Contains(s.value, "://") || strings.Contains(s.value, "="):
-		l.refuseNew(`its value seems to hold another setting with a secret; is there a \ at the end of its line?`, s.name)
+		l.refuseAtFirstStart(`its value seems to hold another setting with a secret; is there a \ at the end of its line?`,
+			s.name)
 	}
 }
 
@@ -127,6 +128,6 @@ func (l secrets) hideSecrets() error {
 
 func isSettingName(name string) bool {
 	_, known := config.Lookup(config.ScopeBroker, name)
-	_, old := retired(name)
+	_, old := retiredReason(name)
 	return known || old && !properties.HasGluedSecret(name)
 }

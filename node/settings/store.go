@@ -28,7 +28,7 @@ var pluginOptions = [...]struct{ plugin, own string }{
 //
 // Earlier releases ignored those settings, and an upgrade must not start to use a bucket. So a
 // broker that has data derives its store only if it did at its first start.
-func (l *review) translateStore() (marker string) {
+func (l *outdatedReview) translateStore() (marker string) {
 	if !l.has(storeOption) && l.isTrue(tieringOption) {
 		marker = filepath.Join(l.dataDir(), "store-from-rsm-config")
 		if l.existing && !l.host.exists(marker) || !l.derivePluginStore() {
@@ -47,7 +47,7 @@ func (l *review) translateStore() (marker string) {
 	for _, o := range pluginOptions {
 		if name := pluginPrefix + o.plugin; l.has(name) && !l.has(o.own) {
 			l.derive(o.own, l.value(name), "from "+name)
-			l.use(name)
+			l.markUsed(name)
 			if l.has(providers.Setting) {
 				secrets{l.loader}.resolve(secrets{l.loader}.resolver(), l.raw[o.own])
 			}
@@ -59,18 +59,18 @@ func (l *review) translateStore() (marker string) {
 	return marker
 }
 
-func (l *review) derivePluginStore() bool {
+func (l *outdatedReview) derivePluginStore() bool {
 	const bucket, prefix = pluginPrefix + "storage.s3.bucket.name", pluginPrefix + "key.prefix"
 	if l.has(bucket) {
 		l.derive(storeOption, "s3://"+l.value(bucket)+"/"+l.value(prefix), "from "+bucket)
-		l.use(bucket, prefix)
+		l.markUsed(bucket, prefix)
 	}
 	return l.has(storeOption)
 }
 
 // ignoreTiering ignores the tiering settings of a broker without an object store. Earlier releases
 // neither checked nor used these settings, so a bad value must not stop their upgrade.
-func (l *review) ignoreTiering() {
+func (l *outdatedReview) ignoreTiering() {
 	for _, name := range l.names() {
 		if !isAboutStore(name) {
 			continue
@@ -80,13 +80,13 @@ func (l *review) ignoreTiering() {
 		case !known || o.Treatment != config.Honour:
 			continue
 		case (name == tieringOption || name == "karst.backup") && l.isTrue(name):
-			l.outdated(config.Outdated{
+			l.reportMisreadValue(config.Outdated{
 				Name: name, Reason: "there is no store, so all records stay on the local disks",
 				Fix: "set karst.store (--store), or write " + name + "=false",
 			})
 			l.rewrite(name, "false")
 		case o.Check(l.value(name)) != nil && !strings.HasPrefix(name, "karst."):
-			l.refuseNew(o.Check(l.value(name)).Error(), name)
+			l.refuseAtFirstStart(o.Check(l.value(name)).Error(), name)
 			l.rewrite(name, o.Default)
 		}
 	}

@@ -87,16 +87,16 @@ type field struct {
 
 func (n *node) isNamed() bool { return n.name.short != "" }
 
-// label is the name of a type as a branch of a union.
-func (n *node) label() string {
+// branchName is the name of a type as a branch of a union.
+func (n *node) branchName() string {
 	if n.isNamed() {
 		return n.name.String()
 	}
 	return string(n.kind)
 }
 
-// shape returns the kind of JSON value that represents the type, which must not be a union.
-func (n *node) shape() jsontree.Kind {
+// jsonKind returns the kind of JSON value that represents the type, which must not be a union.
+func (n *node) jsonKind() jsontree.Kind {
 	switch n.kind {
 	case kindNull:
 		return jsontree.Null
@@ -116,7 +116,7 @@ func (n *node) shape() jsontree.Kind {
 func (n *node) String() string {
 	switch {
 	case n.isNamed():
-		return string(n.kind) + " " + jsontree.Clip(n.label())
+		return string(n.kind) + " " + jsontree.Clip(n.branchName())
 	case n.kind != kindUnion:
 		return string(n.kind)
 	}
@@ -127,7 +127,7 @@ func (n *node) String() string {
 		} else if i > 0 {
 			list += ", "
 		}
-		list += jsontree.Clip(b.label())
+		list += jsontree.Clip(b.branchName())
 	}
 	return "union [" + list + "]"
 }

@@ -19,30 +19,30 @@ func (s *parsed) Reads(old schema.Schema, _ schema.Policy) ([]schema.Refusal, er
 		return nil, fmt.Errorf("an Avro schema cannot be compared with one of type %s", old.Type())
 	}
 	var c comparison
-	return c.Result(cmp.Or(s.root.name.short, string(s.root.kind)), c.reads(s.root, writer.root))
+	return c.Result(cmp.Or(s.root.name.short, string(s.root.kind)), c.checkReadable(s.root, writer.root))
 }
 
 type comparison struct{ compare.Run[*node] }
 
-func (c *comparison) reads(r, w *node) (found compare.Refusals) {
+func (c *comparison) checkReadable(r, w *node) (found compare.Refusals) {
 	switch {
 	case !c.Spend(1):
 		return nil
 	case w.kind == kindUnion:
 		for _, branch := range w.branches {
-			found = c.Add(found, "", c.reads(r, branch))
+			found = c.Add(found, "", c.checkReadable(r, branch))
 		}
 		return found
 	case r.kind == kindUnion:
-		return c.anyBranch(r, w)
+		return c.compareWithAnyBranch(r, w)
 	case !promotes(w.kind, r.kind):
 		return c.Refuse("TYPE_MISMATCH", "the reader's %s cannot read the writer's %s", r, w)
 	case r.kind == kindArray:
-		return c.Add(nil, "[]", c.reads(r.item, w.item))
+		return c.Add(nil, "[]", c.checkReadable(r.item, w.item))
 	case r.kind == kindMap:
-		return c.Add(nil, "{}", c.reads(r.item, w.item))
+		return c.Add(nil, "{}", c.checkReadable(r.item, w.item))
 	case r.isNamed():
-		return c.Pair(r, w, func() compare.Refusals { return c.named(r, w) })
+		return c.Pair(r, w, func() compare.Refusals { return c.compareNamed(r, w) })
 	}
 	return nil
 }
@@ -67,16 +67,16 @@ func (c *comparison) sameName(r, w *node) bool {
 	return r.name.short == w.name.short || slices.Contains(r.aliases, w.name)
 }
 
-func (c *comparison) anyBranch(r, w *node) compare.Refusals {
+func (c *comparison) compareWithAnyBranch(r, w *node) compare.Refusals {
 	// Most often the branch has kept its name, and a union of thousands need not be searched.
-	if i, ok := r.index[w.label()]; ok && len(c.reads(r.branches[i], w)) == 0 {
+	if i, ok := r.index[w.branchName()]; ok && len(c.checkReadable(r.branches[i], w)) == 0 {
 		return nil
 	}
 	var nearest compare.Refusals
 	c.Spend(len(r.branches) / 16)
 	for _, branch := range r.branches {
 		if promotes(w.kind, branch.kind) && c.sameName(branch, w) {
-			if nearest = c.reads(branch, w); len(nearest) == 0 {
+			if nearest = c.checkReadable(branch, w); len(nearest) == 0 {
 				return nil
 			}
 		}
@@ -89,10 +89,10 @@ func (c *comparison) anyBranch(r, w *node) compare.Refusals {
 	return c.Add(found, "", nearest)
 }
 
-func (c *comparison) named(r, w *node) (found compare.Refusals) {
+func (c *comparison) compareNamed(r, w *node) (found compare.Refusals) {
 	if !c.sameName(r, w) {
 		found = c.Refuse("NAME_MISMATCH", "the reader's %s is called %s by the writer; keep the name, or add it "+
-			"to the reader's aliases", r, jsontree.Quote(w.label()))
+			"to the reader's aliases", r, jsontree.Quote(w.branchName()))
 	}
 	switch {
 	case r.kind == kindRecord:
@@ -100,7 +100,7 @@ func (c *comparison) named(r, w *node) (found compare.Refusals) {
 			found = c.Add(found, "."+jsontree.Clip(r.fields[i].name), c.field(&r.fields[i], w))
 		}
 	case r.kind == kindEnum:
-		found = c.Add(found, "", c.enum(r, w))
+		found = c.Add(found, "", c.compareEnum(r, w))
 	case r.size != w.size:
 		found = c.Add(found, "", c.Refuse("FIXED_SIZE_MISMATCH", "the reader's %s has %d bytes and the writer's has %d",
 			r, r.size, w.size))
@@ -118,7 +118,7 @@ func (c *comparison) field(f *field, w *node) compare.Refusals {
 	}
 	switch {
 	case ok:
-		return c.reads(f.typ, w.fields[i].typ)
+		return c.checkReadable(f.typ, w.fields[i].typ)
 	case f.fallback != nil:
 		return nil
 	}
@@ -126,7 +126,7 @@ func (c *comparison) field(f *field, w *node) compare.Refusals {
 		"the writer has no field %s, so the reader needs a default for it", jsontree.Quote(f.name))
 }
 
-func (c *comparison) enum(r, w *node) compare.Refusals {
+func (c *comparison) compareEnum(r, w *node) compare.Refusals {
 	if r.fallback != nil {
 		if _, ok := r.index[r.fallback.Text]; ok {
 			return nil

@@ -91,18 +91,18 @@ func (d *decoder) value(n *node) (f fault) {
 		f = d.text(n)
 	case kindEnum:
 		var i int
-		if i, f = d.choice(n, len(n.symbols)); f == nil && d.print {
+		if i, f = d.readIndex(n, len(n.symbols)); f == nil && d.print {
 			d.out = jsontree.AppendString(d.out, n.symbols[i])
 		}
 	case kindRecord:
 		f = d.record(n)
 	case kindArray:
 		d.emit("[")
-		f = d.blocks(n)
+		f = d.arrayOrMap(n)
 		d.emit("]")
 	case kindMap:
 		d.emit("{")
-		f = d.blocks(n)
+		f = d.arrayOrMap(n)
 		d.emit("}")
 	default:
 		f = d.union(n)
@@ -131,8 +131,8 @@ func (d *decoder) take(n int64) ([]byte, fault) {
 	return b, nil
 }
 
-// sized reads a length, and then that many bytes.
-func (d *decoder) sized(isText bool) ([]byte, fault) {
+// lengthPrefixed reads a length, and then that many bytes.
+func (d *decoder) lengthPrefixed(isText bool) ([]byte, fault) {
 	n, f := d.long()
 	if f != nil {
 		return nil, f
@@ -144,8 +144,8 @@ func (d *decoder) sized(isText bool) ([]byte, fault) {
 	return b, f
 }
 
-// choice reads the index of a symbol or a branch.
-func (d *decoder) choice(n *node, count int) (int, fault) {
+// readIndex reads the index of a symbol or a branch.
+func (d *decoder) readIndex(n *node, count int) (int, fault) {
 	i, f := d.long()
 	if f == nil && (i < 0 || i >= int64(count)) {
 		f = jsontree.Faultf("the %s has no entry with the index %d", n, i)
@@ -205,7 +205,7 @@ func (d *decoder) text(n *node) (f fault) {
 	if n.kind == kindFixed {
 		b, f = d.take(int64(n.size))
 	} else {
-		b, f = d.sized(n.kind == kindString)
+		b, f = d.lengthPrefixed(n.kind == kindString)
 	}
 	switch {
 	case n.precision > 0 && len(b) > maxPrecision:
@@ -264,8 +264,8 @@ func (d *decoder) record(n *node) fault {
 	return nil
 }
 
-// blocks reads an array or a map. A negative count is followed by the size of its block.
-func (d *decoder) blocks(n *node) fault {
+// arrayOrMap reads an array or a map. A negative count is followed by the size of its block.
+func (d *decoder) arrayOrMap(n *node) fault {
 	for index := 0; ; {
 		count, f := d.long()
 		if f != nil || count == 0 {
@@ -302,7 +302,7 @@ func (d *decoder) item(n *node, index int) fault {
 		}
 		return nil
 	}
-	key, f := d.sized(true)
+	key, f := d.lengthPrefixed(true)
 	if f != nil {
 		return f
 	}
@@ -316,7 +316,7 @@ func (d *decoder) item(n *node, index int) fault {
 }
 
 func (d *decoder) union(n *node) fault {
-	i, f := d.choice(n, len(n.branches))
+	i, f := d.readIndex(n, len(n.branches))
 	if f != nil {
 		return f
 	}
@@ -325,14 +325,14 @@ func (d *decoder) union(n *node) fault {
 		return f
 	}
 	if d.print && n.isAmbiguous(branch, d.out[start:]) {
-		d.out = append(slices.Insert(d.out, start, jsontree.AppendName([]byte{'{'}, branch.label())...), '}')
+		d.out = append(slices.Insert(d.out, start, jsontree.AppendName([]byte{'{'}, branch.branchName())...), '}')
 	}
 	return nil
 }
 
 // isAmbiguous reports whether Encode could take the JSON of a branch for another value of union n.
 func (n *node) isAmbiguous(branch *node, json []byte) bool {
-	switch shape := branch.shape(); {
+	switch shape := branch.jsonKind(); {
 	case n.shapes[shape] > 1:
 		return true
 	case shape == jsontree.Number:

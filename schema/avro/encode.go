@@ -36,11 +36,11 @@ func (s *parsed) encode(json []byte, standard bool) (schema.Payload, error) {
 	return p, s.Validate(p) // a record beyond the decoder's limits could not be shown later
 }
 
-// mode says whether the JSON being encoded is a record or a schema's default.
-type mode uint8
+// encodeMode says whether the JSON being encoded is a record or a schema's default.
+type encodeMode uint8
 
 const (
-	userValue mode = iota
+	userValue encodeMode = iota
 	// useDefault is a default from the schema: unions are bare, and logical types do not count.
 	useDefault
 	// checkDefault only checks a default, and no more closely than Java, whose schemas must pass.
@@ -49,7 +49,7 @@ const (
 
 type encoder struct {
 	out   []byte
-	mode  mode
+	mode  encodeMode
 	steps int // steps left; trying the branches of nested unions multiplies them
 	depth int
 
@@ -58,7 +58,7 @@ type encoder struct {
 
 func (e *encoder) long(v int64) { e.out = binary.AppendVarint(e.out, v) }
 
-func (e *encoder) sized(b []byte) {
+func (e *encoder) lengthPrefixed(b []byte) {
 	e.long(int64(len(b)))
 	e.out = append(e.out, b...)
 }
@@ -85,7 +85,7 @@ func (e *encoder) value(n *node, v *jsontree.Value) fault {
 	case kindFloat, kindDouble:
 		return e.float(n, v)
 	case kindString:
-		e.sized([]byte(v.Text))
+		e.lengthPrefixed([]byte(v.Text))
 	case kindBytes, kindFixed:
 		return e.bytes(n, v)
 	case kindEnum:
@@ -98,7 +98,7 @@ func (e *encoder) value(n *node, v *jsontree.Value) fault {
 	case kindRecord:
 		return e.record(n, v)
 	case kindArray, kindMap:
-		return e.block(n, v)
+		return e.arrayOrMap(n, v)
 	case kindUnion:
 		return e.union(n, v)
 	}
@@ -108,7 +108,7 @@ func (e *encoder) value(n *node, v *jsontree.Value) fault {
 // fits reports whether the kind of v can stand for a value of n.
 func (e *encoder) fits(n *node, v *jsontree.Value) bool {
 	switch {
-	case n.kind == kindUnion || v.Kind == n.shape():
+	case n.kind == kindUnion || v.Kind == n.jsonKind():
 		return true
 	case v.Kind == jsontree.String && (n.kind == kindFloat || n.kind == kindDouble):
 		return e.mode != userValue || v.Text == "NaN" || v.Text == "Infinity" || v.Text == "-Infinity"
@@ -196,7 +196,7 @@ func (e *encoder) bytes(n *node, v *jsontree.Value) (f fault) {
 	case f != nil:
 		return f
 	case n.kind == kindBytes:
-		e.sized(b)
+		e.lengthPrefixed(b)
 	case len(b) != n.size:
 		return jsontree.Faultf("the %s has %d bytes, and %s needs %d", n, n.size, v.Brief(), len(b))
 	default:
@@ -275,14 +275,14 @@ func (e *encoder) field(f *field, v *jsontree.Value) fault {
 	return bad
 }
 
-func (e *encoder) block(n *node, v *jsontree.Value) fault {
+func (e *encoder) arrayOrMap(n *node, v *jsontree.Value) fault {
 	if len(v.Items) > 0 {
 		e.long(int64(len(v.Items)))
 	}
 	for i := range v.Items {
 		item := &v.Items[i]
 		if n.kind == kindMap {
-			e.sized([]byte(item.Name))
+			e.lengthPrefixed([]byte(item.Name))
 		}
 		if f := e.value(n.item, item); f != nil && n.kind == kindMap {
 			return f.In(item.Name)
@@ -315,7 +315,7 @@ func (e *encoder) union(n *node, v *jsontree.Value) fault {
 	e.steps -= len(n.branches) / 16
 	for wanted := range ranks {
 		for i, branch := range n.branches {
-			if e.steps >= 0 && e.fits(branch, v) && e.rank(branch, v) == wanted && try(i, v) {
+			if e.steps >= 0 && e.fits(branch, v) && e.rankBranch(branch, v) == wanted && try(i, v) {
 				return nil
 			}
 		}
@@ -338,16 +338,16 @@ const (
 	ranks
 )
 
-// rank says how well a union's branch suits a value. A branch that would round a number ranks below
-// one that would not.
-func (e *encoder) rank(branch *node, v *jsontree.Value) int {
+// rankBranch says how well a union's branch suits a value. A branch that would round a number ranks
+// below one that would not.
+func (e *encoder) rankBranch(branch *node, v *jsontree.Value) int {
 	rounds := func(bits int) bool {
 		f, err := strconv.ParseFloat(v.Text, bits)
 		kept := jsontree.Value{Text: strconv.FormatFloat(f, 'e', -1, bits)}
 		return e.mode == userValue && (err != nil || kept.Decimal() != v.Decimal())
 	}
 	switch {
-	case branch.shape() != v.Kind:
+	case branch.jsonKind() != v.Kind:
 		return rankOther
 	case branch.kind == kindFloat && rounds(32):
 		return rankRoundedFloat

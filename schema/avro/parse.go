@@ -72,7 +72,7 @@ func blankComments(b []byte) []byte {
 func (p *parser) parse(v *jsontree.Value, space string) (*node, error) {
 	switch v.Kind {
 	case jsontree.String:
-		return p.use(v.Text, space)
+		return p.lookUpType(v.Text, space)
 	case jsontree.Array:
 		return p.union(v, space)
 	case jsontree.Object:
@@ -81,9 +81,9 @@ func (p *parser) parse(v *jsontree.Value, space string) (*node, error) {
 	return nil, fmt.Errorf("a type must be a name, an object or an array, not %s", v.Brief())
 }
 
-// use returns the type of a name. A name without a dot is looked up in the namespace space, and
-// then without a namespace.
-func (p *parser) use(text, space string) (*node, error) {
+// lookUpType returns the type of a name. A name without a dot is looked up in the namespace space,
+// and then without a namespace.
+func (p *parser) lookUpType(text, space string) (*node, error) {
 	if kind(text).isPrimitive() {
 		return &node{kind: kind(text)}, nil
 	}
@@ -135,10 +135,10 @@ func (p *parser) union(v *jsontree.Value, space string) (*node, error) {
 		if branch.kind == kindUnion {
 			return nil, errors.New("a union must not be a branch of a union")
 		}
-		if _, twice := n.index[branch.label()]; twice {
-			return nil, fmt.Errorf("a union has %s twice", jsontree.Quote(branch.label()))
+		if _, twice := n.index[branch.branchName()]; twice {
+			return nil, fmt.Errorf("a union has %s twice", jsontree.Quote(branch.branchName()))
 		}
-		n.index[branch.label()], n.branches = i, append(n.branches, branch)
+		n.index[branch.branchName()], n.branches = i, append(n.branches, branch)
 	}
 	p.unions = append(p.unions, n)
 	return n, nil
@@ -150,15 +150,15 @@ func (p *parser) object(v *jsontree.Value, space string) (*node, error) {
 		return nil, errors.New(`a type that is an object needs "type", and it must be a string`)
 	}
 	n := &node{kind: kind(typ)}
-	n.props = without(v.Items, "type", "name", "namespace", "doc", "aliases", "fields", "symbols", "size",
+	n.props = withoutKeys(v.Items, "type", "name", "namespace", "doc", "aliases", "fields", "symbols", "size",
 		"items", "values")
 	var err error
 	switch n.kind {
 	case "error":
 		n.kind, n.isError = kindRecord, true
-		return p.named(n, v, space)
+		return p.defineNamedType(n, v, space)
 	case kindRecord, kindEnum, kindFixed:
-		return p.named(n, v, space)
+		return p.defineNamedType(n, v, space)
 	case kindArray, kindMap:
 		item := v.Get(n.itemKey())
 		if item == nil {
@@ -167,7 +167,7 @@ func (p *parser) object(v *jsontree.Value, space string) (*node, error) {
 		n.item, err = p.parse(item, space)
 	default:
 		if !n.kind.isPrimitive() {
-			return p.use(typ, space)
+			return p.lookUpType(typ, space)
 		}
 		n.readLogicalType(v)
 	}
@@ -181,7 +181,7 @@ func (n *node) itemKey() string {
 	return "items"
 }
 
-func without(members []jsontree.Value, reserved ...string) (rest []jsontree.Value) {
+func withoutKeys(members []jsontree.Value, reserved ...string) (rest []jsontree.Value) {
 	for _, m := range members {
 		if !slices.Contains(reserved, m.Name) {
 			rest = append(rest, m)
@@ -197,16 +197,16 @@ func (n *node) readLogicalType(v *jsontree.Value) {
 	if n.logical != "decimal" || n.kind != kindBytes && n.kind != kindFixed {
 		return
 	}
-	precision, _ := count(v.Get("precision"))
-	scale, ok := count(v.Get("scale"))
+	precision, _ := nonNegativeInt(v.Get("precision"))
+	scale, ok := nonNegativeInt(v.Get("scale"))
 	if (ok || v.Get("scale") == nil) && scale <= precision && precision <= maxPrecision &&
 		(n.kind == kindBytes || n.size > 0 && n.size <= maxPrecision) {
 		n.precision, n.scale = precision, scale
 	}
 }
 
-// count reads an integer that is not negative.
-func count(v *jsontree.Value) (int, bool) {
+// nonNegativeInt reads an integer that is not negative.
+func nonNegativeInt(v *jsontree.Value) (int, bool) {
 	if v == nil || v.Kind != jsontree.Number {
 		return 0, false
 	}
@@ -214,9 +214,9 @@ func count(v *jsontree.Value) (int, bool) {
 	return int(n), err == nil
 }
 
-// named defines a record, an enum or a fixed.
-func (p *parser) named(n *node, v *jsontree.Value, space string) (*node, error) {
-	if err := p.heading(n, v, space); err != nil {
+// defineNamedType defines a record, an enum or a fixed.
+func (p *parser) defineNamedType(n *node, v *jsontree.Value, space string) (*node, error) {
+	if err := p.readNameAndAliases(n, v, space); err != nil {
 		return nil, err
 	}
 	earlier := p.names[n.name]
@@ -237,7 +237,7 @@ func (p *parser) named(n *node, v *jsontree.Value, space string) (*node, error) 
 		err = p.enum(n, v)
 	default:
 		var ok bool
-		if n.size, ok = count(v.Get("size")); !ok {
+		if n.size, ok = nonNegativeInt(v.Get("size")); !ok {
 			err = errors.New(`"size" must be a number of bytes`)
 		}
 		n.readLogicalType(v)
@@ -253,7 +253,7 @@ func (p *parser) named(n *node, v *jsontree.Value, space string) (*node, error) 
 	return earlier, nil
 }
 
-func (p *parser) heading(n *node, v *jsontree.Value, space string) error {
+func (p *parser) readNameAndAliases(n *node, v *jsontree.Value, space string) error {
 	text, ok := v.Str("name")
 	if !ok {
 		return fmt.Errorf(`the type %s needs a "name"`, n.kind)
@@ -332,7 +332,7 @@ func (p *parser) record(n *node, v *jsontree.Value) error {
 
 func (p *parser) field(f *field, v *jsontree.Value, space string) (err error) {
 	f.doc, f.fallback = docOf(v), v.Get("default")
-	f.props = without(v.Items, "name", "type", "doc", "default", "order", "aliases")
+	f.props = withoutKeys(v.Items, "name", "type", "doc", "default", "order", "aliases")
 	if order := v.Get("order"); order != nil && !strings.EqualFold(order.Text, "ascending") {
 		if f.order = strings.ToLower(order.Text); f.order != "descending" && f.order != "ignore" {
 			return errors.New(`"order" must be ascending, descending or ignore`)
@@ -357,7 +357,7 @@ func (p *parser) enum(n *node, v *jsontree.Value) error {
 	if !ok {
 		return errors.New(`"symbols" must be an array of strings`)
 	}
-	n.index, n.props = make(map[string]int, len(n.symbols)), without(n.props, "default")
+	n.index, n.props = make(map[string]int, len(n.symbols)), withoutKeys(n.props, "default")
 	for i, symbol := range n.symbols {
 		if _, twice := n.index[symbol]; twice {
 			return fmt.Errorf("it has the symbol %s twice", jsontree.Quote(symbol))
@@ -379,25 +379,27 @@ func (p *parser) enum(n *node, v *jsontree.Value) error {
 // sameDefinition reports whether two definitions of one name describe the same bytes.
 func sameDefinition(a, b *node) bool {
 	return a.kind == b.kind && a.size == b.size && slices.Equal(a.symbols, b.symbols) &&
-		slices.EqualFunc(a.fields, b.fields, func(x, y field) bool { return x.name == y.name && sameUse(x.typ, y.typ) })
+		slices.EqualFunc(a.fields, b.fields,
+			func(x, y field) bool { return x.name == y.name && sameTypeReference(x.typ, y.typ) })
 }
 
-func sameUse(a, b *node) bool {
+func sameTypeReference(a, b *node) bool {
 	if a == b || a == nil || b == nil || a.isNamed() || b.isNamed() {
 		return a == b
 	}
-	return a.kind == b.kind && sameUse(a.item, b.item) && slices.EqualFunc(a.branches, b.branches, sameUse)
+	return a.kind == b.kind && sameTypeReference(a.item, b.item) &&
+		slices.EqualFunc(a.branches, b.branches, sameTypeReference)
 }
 
 func (p *parser) finish() error {
 	for _, n := range p.early {
 		if n.kind == "" {
-			return fmt.Errorf("the type %s is not defined, here or in a reference", jsontree.Quote(n.label()))
+			return fmt.Errorf("the type %s is not defined, here or in a reference", jsontree.Quote(n.branchName()))
 		}
 	}
 	for _, u := range p.unions {
 		for _, branch := range u.branches {
-			u.shapes[branch.shape()]++
+			u.shapes[branch.jsonKind()]++
 		}
 	}
 	e := encoder{mode: checkDefault, steps: schema.MaxSteps}

@@ -26,9 +26,9 @@ func (s *parsed) print(style jsontree.Style, expand bool) string {
 func (p *printer) node(n *node, space string) {
 	switch {
 	case n.isNamed() && (p.defined[n] || n.imported && !p.expand):
-		p.out = jsontree.AppendString(p.out, p.use(n.name, space))
+		p.out = jsontree.AppendString(p.out, p.shortestName(n.name, space))
 	case n.isNamed():
-		p.named(n, space)
+		p.printNamedType(n, space)
 	case n.kind == kindUnion:
 		p.out = append(p.out, '[')
 		for _, branch := range n.branches {
@@ -49,8 +49,8 @@ func (p *printer) node(n *node, space string) {
 	}
 }
 
-// use returns the shortest spelling of the name n within the namespace space.
-func (p *printer) use(n name, space string) string {
+// shortestName returns the shortest spelling of the name n within the namespace space.
+func (p *printer) shortestName(n name, space string) string {
 	switch {
 	case n.space == space && !kind(n.short).isPrimitive():
 		return n.short
@@ -60,7 +60,7 @@ func (p *printer) use(n name, space string) string {
 	return n.String()
 }
 
-func (p *printer) named(n *node, space string) {
+func (p *printer) printNamedType(n *node, space string) {
 	p.defined[n], p.out = true, append(p.out, '{')
 	if n.isError {
 		p.text("type", "error")

@@ -18,7 +18,7 @@ func (s *parsed) Reads(old schema.Schema, p schema.Policy) ([]schema.Refusal, er
 		return nil, fmt.Errorf("a JSON schema cannot be compared with one of type %s", old.Type())
 	}
 	c := comparison{shapes: shapes{}, lenient: p == schema.Lenient}
-	return c.Result("#", c.nodes(s.root, writer.root))
+	return c.Result("#", c.compareNodes(s.root, writer.root))
 }
 
 type refusals = compare.Refusals
@@ -30,46 +30,48 @@ type comparison struct {
 	lenient bool
 }
 
-func (c *comparison) nodes(r, w *node) refusals { return c.reads(c.shapes.of(r), c.shapes.of(w)) }
+func (c *comparison) compareNodes(r, w *node) refusals {
+	return c.checkReadable(c.shapes.shapeOf(r), c.shapes.shapeOf(w))
+}
 
-func (c *comparison) reads(r, w *shape) refusals {
+func (c *comparison) checkReadable(r, w *shape) refusals {
 	if !c.Spend(1) || w.kind == kindNever || r.kind == kindAny {
 		return nil
 	}
 	if !r.isCombined() && !w.isCombined() && r.family() != w.family() {
-		return c.otherType(r, w)
+		return c.refuseOtherType(r, w)
 	}
 	return c.Pair(r, w, func() refusals {
 		switch {
 		case len(r.branches) == 1:
-			return c.reads(r.branches[0], w)
+			return c.checkReadable(r.branches[0], w)
 		case len(w.branches) == 1:
-			return c.reads(r, w.branches[0])
+			return c.checkReadable(r, w.branches[0])
 		case r.isCombined() && w.isCombined():
-			return c.combined(r, w)
+			return c.compareCombinators(r, w)
 		case r.kind == kindAnyOf || r.kind == kindOneOf:
-			return c.anyPair(r.branches, []*shape{w}, func() refusals { return c.otherType(r, w) })
+			return c.checkAnyPairReadable(r.branches, []*shape{w}, func() refusals { return c.refuseOtherType(r, w) })
 		case w.kind == kindAllOf:
-			return c.anyPair([]*shape{r}, w.branches, func() refusals { return c.otherType(r, w) })
+			return c.checkAnyPairReadable([]*shape{r}, w.branches, func() refusals { return c.refuseOtherType(r, w) })
 		case r.family() != w.family():
-			return c.otherType(r, w)
+			return c.refuseOtherType(r, w)
 		}
-		return c.keywords(r, w)
+		return c.compareKeywords(r, w)
 	})
 }
 
-func (c *comparison) otherType(r, w *shape) refusals {
+func (c *comparison) refuseOtherType(r, w *shape) refusals {
 	return c.Refuse("TYPE_CHANGED", "the reader has %s where the writer has %s", r, w)
 }
 
-// anyPair passes if any of the readers can read any of the writers. Otherwise it prefers the
-// refusals of a pair from the same family, which are more informative than those that the function
-// unlike returns.
-func (c *comparison) anyPair(readers, writers []*shape, unlike func() refusals) refusals {
+// checkAnyPairReadable passes if any of the readers can read any of the writers. Otherwise it
+// prefers the refusals of a pair from the same family, which are more informative than those that
+// the function unlike returns.
+func (c *comparison) checkAnyPairReadable(readers, writers []*shape, unlike func() refusals) refusals {
 	var nearest refusals
 	for _, r := range readers {
 		for _, w := range writers {
-			found := c.reads(r, w)
+			found := c.checkReadable(r, w)
 			if len(found) == 0 {
 				return nil
 			}
@@ -84,7 +86,7 @@ func (c *comparison) anyPair(readers, writers []*shape, unlike func() refusals) 
 	return nearest
 }
 
-func (c *comparison) combined(r, w *shape) refusals {
+func (c *comparison) compareCombinators(r, w *shape) refusals {
 	switch {
 	case r.kind != w.kind && r.kind != kindAnyOf:
 		return c.Refuse("COMBINED_TYPE_CHANGED", "the reader has %s where the writer has %s", r, w)
@@ -93,11 +95,11 @@ func (c *comparison) combined(r, w *shape) refusals {
 	case w.kind != kindAllOf && len(r.branches) < len(w.branches):
 		return c.Refuse("SUM_TYPE_NARROWED", "the reader's %s has fewer branches than the writer's %s", r, w)
 	}
-	short, long, reads := w.branches, r.branches, func(a, b *shape) refusals { return c.reads(b, a) }
+	short, long, reads := w.branches, r.branches, func(a, b *shape) refusals { return c.checkReadable(b, a) }
 	if len(long) < len(short) {
-		short, long, reads = long, short, c.reads
+		short, long, reads = long, short, c.checkReadable
 	}
-	m := matching{partner: make([]int, len(long)), fits: func(i, j int) bool {
+	m := branchMatching{partner: make([]int, len(long)), fits: func(i, j int) bool {
 		return len(reads(short[i], long[j])) == 0
 	}}
 	for i, branch := range short {
@@ -116,15 +118,15 @@ func (c *comparison) combined(r, w *shape) refusals {
 	return nil
 }
 
-// matching gives each branch of one list its own partner in another, by augmenting paths.
-type matching struct {
+// branchMatching gives each branch of one list its own partner in another, by augmenting paths.
+type branchMatching struct {
 	fits    func(i, j int) bool
 	partner []int // for each branch j, its partner's index i plus 1; 0 while it has none
 }
 
 // findPartner finds a partner for the branch i. It first tries the same position in the other list,
 // where an unchanged branch would be.
-func (m *matching) findPartner(i int, tried []bool) bool {
+func (m *branchMatching) findPartner(i int, tried []bool) bool {
 	for k := range m.partner {
 		j := (i + k) % len(m.partner)
 		if tried[j] || !m.fits(i, j) {
@@ -139,37 +141,39 @@ func (m *matching) findPartner(i int, tried []bool) bool {
 	return false
 }
 
-// keywords compares two shapes of one family.
-func (c *comparison) keywords(r, w *shape) refusals {
+// compareKeywords compares two shapes of one family.
+func (c *comparison) compareKeywords(r, w *shape) refusals {
 	rn, wn := r.node, w.node
 	switch r.family() {
 	case kindEnum:
-		return c.values("ENUM_ARRAY_NARROWED", rn.enum, wn.enum)
+		return c.compareValues("ENUM_ARRAY_NARROWED", rn.enum, wn.enum)
 	case kindConst:
-		return c.values("ENUM_ARRAY_CHANGED", rn.constant, wn.constant)
+		return c.compareValues("ENUM_ARRAY_CHANGED", rn.constant, wn.constant)
 	case kindNot:
-		if len(c.nodes(wn.not, rn.not)) > 0 {
+		if len(c.compareNodes(wn.not, rn.not)) > 0 {
 			return c.Refuse("NOT_TYPE_EXTENDED", `the reader's "not" excludes more than the writer's`)
 		}
 	case "string":
-		return c.Add(c.bounds(rn, wn, jsontree.String), "", c.pattern(rn.pattern, wn.pattern))
+		return c.Add(c.compareBounds(rn, wn, jsontree.String), "", c.comparePatterns(rn.pattern, wn.pattern))
 	case "number":
-		found := c.Add(c.bounds(rn, wn, jsontree.Number), "", c.multiple(rn.multipleOf, wn.multipleOf))
+		found := c.Add(c.compareBounds(rn, wn, jsontree.Number), "", c.compareMultipleOf(rn.multipleOf, wn.multipleOf))
 		if r.kind == "integer" && w.kind == "number" {
 			found = c.Add(found, "", c.Refuse("TYPE_NARROWED", "the reader has integer where the writer has number"))
 		}
 		return found
 	case "array":
-		members := c.array(rn.array.compared(true), wn.array.compared(rn.combines() || !wn.combines()))
-		return c.Add(c.bounds(rn, wn, jsontree.Array), "", members)
+		members := c.compareArrays(rn.array.forComparison(true),
+			wn.array.forComparison(rn.hasCombinators() || !wn.hasCombinators()))
+		return c.Add(c.compareBounds(rn, wn, jsontree.Array), "", members)
 	case "object":
-		members := c.object(rn.object.compared(true), wn.object.compared(rn.combines() || !wn.combines()))
-		return c.Add(c.bounds(rn, wn, jsontree.Object), "", members)
+		members := c.compareObjects(rn.object.forComparison(true),
+			wn.object.forComparison(rn.hasCombinators() || !wn.hasCombinators()))
+		return c.Add(c.compareBounds(rn, wn, jsontree.Object), "", members)
 	}
 	return nil
 }
 
-func (c *comparison) values(rule string, r, w *values) refusals {
+func (c *comparison) compareValues(rule string, r, w *enumValues) refusals {
 	c.Spend(len(w.keys) / 4)
 	for i, key := range w.keys {
 		if !r.has[key] {
@@ -179,7 +183,7 @@ func (c *comparison) values(rule string, r, w *values) refusals {
 	return nil
 }
 
-func (c *comparison) bounds(r, w *node, of jsontree.Kind) (found refusals) {
+func (c *comparison) compareBounds(r, w *node, of jsontree.Kind) (found refusals) {
 	for _, b := range r.bounds {
 		if b.of != of {
 			continue
@@ -200,7 +204,7 @@ func (c *comparison) bounds(r, w *node, of jsontree.Kind) (found refusals) {
 	return found
 }
 
-func (c *comparison) pattern(r, w *pattern) refusals {
+func (c *comparison) comparePatterns(r, w *pattern) refusals {
 	switch {
 	case r == nil || w != nil && r.text == w.text:
 		return nil
@@ -211,7 +215,7 @@ func (c *comparison) pattern(r, w *pattern) refusals {
 		jsontree.Quote(r.text), jsontree.Quote(w.text))
 }
 
-func (c *comparison) multiple(r, w *jsontree.Value) refusals {
+func (c *comparison) compareMultipleOf(r, w *jsontree.Value) refusals {
 	switch {
 	case r == nil || w != nil && c.Spend(len(r.Text)) && w.Decimal().IsMultipleOf(r.Decimal()):
 		return nil

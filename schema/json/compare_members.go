@@ -8,18 +8,18 @@ import (
 	"github.com/karstlog/karst/schema/internal/jsontree"
 )
 
-// combines reports whether a subschema may evaluate items or properties that n does not list. If
-// so, a writer's unevaluatedItems or unevaluatedProperties does not limit what a reader without
+// hasCombinators reports whether a subschema may evaluate items or properties that n does not list.
+// If so, a writer's unevaluatedItems or unevaluatedProperties does not limit what a reader without
 // such subschemas must accept.
-func (n *node) combines() bool {
+func (n *node) hasCombinators() bool {
 	return n.ref != nil || n.when != nil || len(n.allOf)+len(n.anyOf)+len(n.oneOf) > 0 ||
 		n.array != nil && n.array.contains != nil ||
 		n.object != nil && slices.ContainsFunc(n.object.dependents, func(d dependent) bool { return d.schema != nil })
 }
 
-// compared returns the array rules to compare. If closes is set, unevaluatedItems serves as the
-// schema of the items that have no other.
-func (a *arrayRules) compared(closes bool) *arrayRules {
+// forComparison returns the array rules to compare. If closes is set, unevaluatedItems serves as
+// the schema of the items that have no other.
+func (a *arrayRules) forComparison(closes bool) *arrayRules {
 	rules := *cmp.Or(a, &arrayRules{})
 	if closes && rules.tuple == nil {
 		rules.items = cmp.Or(rules.items, rules.unevaluated)
@@ -29,9 +29,9 @@ func (a *arrayRules) compared(closes bool) *arrayRules {
 	return &rules
 }
 
-// compared returns the object rules to compare. If closes is set, unevaluatedProperties serves as
-// the schema of the properties that have no other.
-func (o *objectRules) compared(closes bool) *objectRules {
+// forComparison returns the object rules to compare. If closes is set, unevaluatedProperties serves
+// as the schema of the properties that have no other.
+func (o *objectRules) forComparison(closes bool) *objectRules {
 	rules := *cmp.Or(o, &objectRules{})
 	if closes {
 		rules.additional = cmp.Or(rules.additional, rules.unevaluated)
@@ -39,35 +39,35 @@ func (o *objectRules) compared(closes bool) *objectRules {
 	return &rules
 }
 
-func (c *comparison) array(r, w *arrayRules) (found refusals) {
+func (c *comparison) compareArrays(r, w *arrayRules) (found refusals) {
 	if r.unique && !w.unique {
 		found = c.Refuse("UNIQUE_ITEMS_ADDED", "the reader demands unique items, and the writer does not")
 	}
-	found = c.Add(found, "/items", c.nodes(r.items, w.items))
+	found = c.Add(found, "/items", c.compareNodes(r.items, w.items))
 	for i := 0; i < max(len(r.tuple), len(w.tuple)) && c.Spend(1); i++ {
-		changes := c.nodes(r.at(i), w.at(i))
+		changes := c.compareNodes(r.tupleSchemaAt(i), w.tupleSchemaAt(i))
 		switch {
 		case len(changes) == 0:
-		case i >= len(w.tuple) && c.shapes.of(w.additional).kind == kindAny:
+		case i >= len(w.tuple) && c.shapes.shapeOf(w.additional).kind == kindAny:
 			changes = c.Refuse("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", "the writer allows any value at this position")
-		case i >= len(r.tuple) && c.shapes.of(r.additional).kind == kindNever:
+		case i >= len(r.tuple) && c.shapes.shapeOf(r.additional).kind == kindNever:
 			changes = c.Refuse("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL", "the reader allows no item at this position")
 		}
 		found = c.Add(found, "/items/"+strconv.Itoa(i), changes)
 	}
-	return c.Add(found, "/additionalItems", c.rest("ADDITIONAL_ITEMS_REMOVED", r.additional, w.additional))
+	return c.Add(found, "/additionalItems", c.compareAdditional("ADDITIONAL_ITEMS_REMOVED", r.additional, w.additional))
 }
 
-// rest compares the schemas for the items or properties that are not listed.
-func (c *comparison) rest(rule string, r, w *node) refusals {
-	found := c.nodes(r, w)
-	if len(found) > 0 && c.shapes.of(r).kind == kindNever {
+// compareAdditional compares the schemas for the items or properties that are not listed.
+func (c *comparison) compareAdditional(rule string, r, w *node) refusals {
+	found := c.compareNodes(r, w)
+	if len(found) > 0 && c.shapes.shapeOf(r).kind == kindNever {
 		return c.Refuse(rule, "the writer allows more than those that it lists, and the reader does not")
 	}
 	return found
 }
 
-func (c *comparison) object(r, w *objectRules) (found refusals) {
+func (c *comparison) compareObjects(r, w *objectRules) (found refusals) {
 	if !c.Spend((len(r.properties) + len(w.properties) + len(r.required) + len(w.required)) / 4) {
 		return nil
 	}
@@ -79,14 +79,14 @@ func (c *comparison) object(r, w *objectRules) (found refusals) {
 	}
 	for _, p := range r.properties {
 		if old := w.byName[p.name]; old != nil {
-			add(p.name, c.nodes(p.schema, old))
+			add(p.name, c.compareNodes(p.schema, old))
 		} else if !c.lenient || required[p.name] && !hasDefault(p.schema) {
-			add(p.name, c.added(p, w))
+			add(p.name, c.checkAddedProperty(p, w))
 		}
 	}
 	for _, p := range w.properties {
 		if r.byName[p.name] == nil && !c.lenient {
-			add(p.name, c.removed(p, r))
+			add(p.name, c.checkRemovedProperty(p, r))
 		}
 	}
 	for _, name := range r.required {
@@ -95,8 +95,8 @@ func (c *comparison) object(r, w *objectRules) (found refusals) {
 				"the reader requires %s and has no default for it, but the writer may leave it out", jsontree.Quote(name)))
 		}
 	}
-	found = c.Add(found, "", c.unlisted(r, w))
-	return c.Add(found, "", c.dependents(r, w))
+	found = c.Add(found, "", c.compareUnlisted(r, w))
+	return c.Add(found, "", c.compareDependents(r, w))
 }
 
 func setOf(names []string) map[string]bool {
@@ -109,22 +109,22 @@ func setOf(names []string) map[string]bool {
 
 func hasDefault(n *node) bool { return n != nil && (n.hasDefault || n.target().hasDefault) }
 
-// covering returns the schema for a property that o does not list.
-func (c *comparison) covering(o *objectRules, name string) *node {
+// schemaForUnlisted returns the schema for a property that o does not list.
+func (c *comparison) schemaForUnlisted(o *objectRules, name string) *node {
 	for _, p := range o.patterns {
-		if !c.Spend(p.pattern.steps(name)) || p.pattern.re != nil && p.pattern.re.MatchString(name) {
+		if !c.Spend(p.pattern.matchCost(name)) || p.pattern.re != nil && p.pattern.re.MatchString(name) {
 			return p.schema
 		}
 	}
 	return o.additional
 }
 
-func (c *comparison) added(p property, w *objectRules) refusals {
-	old := c.covering(w, p.name)
+func (c *comparison) checkAddedProperty(p property, w *objectRules) refusals {
+	old := c.schemaForUnlisted(w, p.name)
 	switch {
-	case len(c.nodes(p.schema, old)) == 0:
+	case len(c.compareNodes(p.schema, old)) == 0:
 		return nil
-	case c.shapes.of(old).kind == kindAny:
+	case c.shapes.shapeOf(old).kind == kindAny:
 		return c.Refuse("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", "only the reader lists %s, and the writer's object "+
 			`is open, so it may hold any value there; close objects with "additionalProperties": false from their `+
 			"first version on, or set the compatibility policy LENIENT", jsontree.Quote(p.name))
@@ -133,12 +133,12 @@ func (c *comparison) added(p property, w *objectRules) refusals {
 		"only the reader lists %s, and it refuses values that the writer allows there", jsontree.Quote(p.name))
 }
 
-func (c *comparison) removed(p property, r *objectRules) refusals {
-	now := c.covering(r, p.name)
+func (c *comparison) checkRemovedProperty(p property, r *objectRules) refusals {
+	now := c.schemaForUnlisted(r, p.name)
 	switch {
-	case len(c.nodes(now, p.schema)) == 0:
+	case len(c.compareNodes(now, p.schema)) == 0:
 		return nil
-	case c.shapes.of(now).kind == kindNever:
+	case c.shapes.shapeOf(now).kind == kindNever:
 		return c.Refuse("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
 			"only the writer lists %s, and the reader's object is closed", jsontree.Quote(p.name))
 	}
@@ -146,8 +146,8 @@ func (c *comparison) removed(p property, r *objectRules) refusals {
 		"only the writer lists %s, and the reader refuses some of its values", jsontree.Quote(p.name))
 }
 
-// unlisted compares patternProperties and additionalProperties.
-func (c *comparison) unlisted(r, w *objectRules) (found refusals) {
+// compareUnlisted compares patternProperties and additionalProperties.
+func (c *comparison) compareUnlisted(r, w *objectRules) (found refusals) {
 	if !c.Spend(len(r.patterns) * len(w.patterns) / 16) {
 		return nil
 	}
@@ -159,21 +159,22 @@ func (c *comparison) unlisted(r, w *objectRules) (found refusals) {
 	}
 	for _, p := range r.patterns {
 		if old, both := under(w, p.pattern); both || !c.lenient {
-			found = c.Add(found, "/patternProperties/"+jsontree.Clip(p.pattern.text), c.nodes(p.schema, old))
+			found = c.Add(found, "/patternProperties/"+jsontree.Clip(p.pattern.text), c.compareNodes(p.schema, old))
 		}
 	}
 	for _, p := range w.patterns {
 		if now, both := under(r, p.pattern); !both && !c.lenient {
-			found = c.Add(found, "/patternProperties/"+jsontree.Clip(p.pattern.text), c.nodes(now, p.schema))
+			found = c.Add(found, "/patternProperties/"+jsontree.Clip(p.pattern.text), c.compareNodes(now, p.schema))
 		}
 	}
-	if c.lenient && c.shapes.of(r.additional).kind == kindNever {
+	if c.lenient && c.shapes.shapeOf(r.additional).kind == kindNever {
 		return found
 	}
-	return c.Add(found, "/additionalProperties", c.rest("ADDITIONAL_PROPERTIES_REMOVED", r.additional, w.additional))
+	return c.Add(found, "/additionalProperties",
+		c.compareAdditional("ADDITIONAL_PROPERTIES_REMOVED", r.additional, w.additional))
 }
 
-func (c *comparison) dependents(r, w *objectRules) (found refusals) {
+func (c *comparison) compareDependents(r, w *objectRules) (found refusals) {
 	if len(r.dependents) == 0 {
 		return nil
 	}
@@ -188,10 +189,10 @@ func (c *comparison) dependents(r, w *objectRules) (found refusals) {
 		}
 	}
 	for _, d := range r.dependents {
-		changes := c.nodes(d.schema, nil)
+		changes := c.compareNodes(d.schema, nil)
 		for _, old := range schemas[d.name] {
 			if len(changes) > 0 {
-				changes = c.nodes(d.schema, old)
+				changes = c.compareNodes(d.schema, old)
 			}
 		}
 		if len(changes) > 0 && schemas[d.name] == nil {

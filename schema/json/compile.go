@@ -16,14 +16,14 @@ import (
 type compiler struct {
 	catalog
 	nodes       map[*jsontree.Value]*node
-	queue       []task // every node, in the order in which they are filled
+	queue       []compileTask // every node, in the order in which they are filled
 	patterns    map[string]*pattern
 	patternSize int
 	at          int   // index of the current task
 	err         error // the first error
 }
 
-type task struct {
+type compileTask struct {
 	node   *node
 	text   *jsontree.Value
 	parent int    // the task of the enclosing schema; -1 for the root and a $ref's target
@@ -45,9 +45,9 @@ func (c *compiler) compile(text *jsontree.Value, imports []schema.Import) (*node
 	if err != nil {
 		return nil, err
 	}
-	root := c.enqueue(task{text: text, parent: -1, step: "#"}, main)
+	root := c.enqueue(compileTask{text: text, parent: -1, step: "#"}, main)
 	for c.at = 0; c.at < len(c.queue) && c.err == nil; c.at++ {
-		c.fill(c.queue[c.at].node, c.queue[c.at].text)
+		c.compileNode(c.queue[c.at].node, c.queue[c.at].text)
 	}
 	for c.at = 0; c.at < len(c.queue) && c.err == nil; c.at++ {
 		n := c.queue[c.at].node
@@ -72,7 +72,7 @@ func (c *compiler) fail(format string, args ...any) {
 	c.err = fmt.Errorf("at %s: %s", path, fmt.Sprintf(format, args...))
 }
 
-func (c *compiler) enqueue(t task, r *resource) *node {
+func (c *compiler) enqueue(t compileTask, r *resource) *node {
 	if n := c.nodes[t.text]; n != nil {
 		return n
 	}
@@ -82,27 +82,28 @@ func (c *compiler) enqueue(t task, r *resource) *node {
 	if !r.used {
 		r.used = true
 		for _, name := range slices.Sorted(maps.Keys(r.dynamic)) {
-			r.dynamic[name] = c.enqueue(task{text: r.anchors[name], parent: -1, step: "#" + name}, r)
+			r.dynamic[name] = c.enqueue(compileTask{text: r.anchors[name], parent: -1, step: "#" + name}, r)
 		}
 	}
 	return t.node
 }
 
-// sub returns the node of a subschema of the current task.
-func (c *compiler) sub(v *jsontree.Value, step string) *node {
-	return c.enqueue(task{text: v, parent: c.at, step: "/" + step}, c.queue[c.at].node.resource)
+// subschema returns the node of a subschema of the current task.
+func (c *compiler) subschema(v *jsontree.Value, step string) *node {
+	return c.enqueue(compileTask{text: v, parent: c.at, step: "/" + step}, c.queue[c.at].node.resource)
 }
 
-func (c *compiler) subs(v *jsontree.Value) []*node {
+func (c *compiler) subschemas(v *jsontree.Value) []*node {
 	list := []*node{}
 	for i := range c.items(v, jsontree.Array) {
-		list = append(list, c.sub(&v.Items[i], fmt.Sprintf("%s/%d", v.Name, i)))
+		list = append(list, c.subschema(&v.Items[i], fmt.Sprintf("%s/%d", v.Name, i)))
 	}
 	return list
 }
 
-// is reports whether the value of the keyword v has the given kind, and records an error if not.
-func (c *compiler) is(v *jsontree.Value, kind jsontree.Kind) bool {
+// expectKind reports whether the value of the keyword v has the given kind, and records an error if
+// not.
+func (c *compiler) expectKind(v *jsontree.Value, kind jsontree.Kind) bool {
 	if v.Kind != kind {
 		c.fail("%s must be of type %s, not %s", jsontree.Quote(v.Name), kind, v.Brief())
 	}
@@ -110,7 +111,7 @@ func (c *compiler) is(v *jsontree.Value, kind jsontree.Kind) bool {
 }
 
 func (c *compiler) items(v *jsontree.Value, kind jsontree.Kind) []jsontree.Value {
-	if !c.is(v, kind) {
+	if !c.expectKind(v, kind) {
 		return nil
 	}
 	return v.Items
@@ -124,7 +125,7 @@ func (c *compiler) strings(v *jsontree.Value) []string {
 	return list
 }
 
-func (c *compiler) fill(n *node, v *jsontree.Value) {
+func (c *compiler) compileNode(n *node, v *jsontree.Value) {
 	if v.Kind != jsontree.Object {
 		n.never = v.Text == "false"
 		if v.Kind != jsontree.Bool {
@@ -141,8 +142,8 @@ func (c *compiler) fill(n *node, v *jsontree.Value) {
 		}
 	}
 	for i := range v.Items {
-		if k := &v.Items[i]; d >= since(k.Name) {
-			c.keyword(n, k, v)
+		if k := &v.Items[i]; d >= firstDraftWith(k.Name) {
+			c.compileKeyword(n, k, v)
 		}
 	}
 	if dynamic := cmp.Or(v.Get("$dynamicRef"), v.Get("$recursiveRef")); dynamic != nil && d >= 2019 {
@@ -155,8 +156,8 @@ func (c *compiler) fill(n *node, v *jsontree.Value) {
 	}
 }
 
-// since returns the first draft that has a keyword.
-func since(keyword string) draft {
+// firstDraftWith returns the first draft that has a keyword.
+func firstDraftWith(keyword string) draft {
 	switch keyword {
 	case "const", "contains", "propertyNames":
 		return 6
@@ -172,7 +173,7 @@ func since(keyword string) draft {
 }
 
 func (c *compiler) ref(k *jsontree.Value, from *resource) *node {
-	if !c.is(k, jsontree.String) {
+	if !c.expectKind(k, jsontree.String) {
 		return nil
 	}
 	v, r, err := c.find(k.Text, from)
@@ -180,7 +181,7 @@ func (c *compiler) ref(k *jsontree.Value, from *resource) *node {
 		c.fail("%s %s: %v", k.Name, k.Brief(), err)
 		return nil
 	}
-	return c.enqueue(task{text: v, parent: -1, step: k.Text}, r)
+	return c.enqueue(compileTask{text: v, parent: -1, step: k.Text}, r)
 }
 
 func (c *compiler) dynamicRef(n *node, k *jsontree.Value) {
@@ -195,38 +196,38 @@ func (c *compiler) dynamicRef(n *node, k *jsontree.Value) {
 	}
 }
 
-// keyword reads member k of the schema v.
-func (c *compiler) keyword(n *node, k, v *jsontree.Value) {
+// compileKeyword reads member k of the schema v.
+func (c *compiler) compileKeyword(n *node, k, v *jsontree.Value) {
 	switch k.Name {
 	case "type":
-		c.types(n, k)
+		c.compileTypes(n, k)
 	case "enum":
-		n.enum = newValues(c.items(k, jsontree.Array))
+		n.enum = newEnumValues(c.items(k, jsontree.Array))
 	case "const":
-		n.constant = newValues([]jsontree.Value{*k})
+		n.constant = newEnumValues([]jsontree.Value{*k})
 	case "multipleOf":
 		n.multipleOf = k
-		if c.is(k, jsontree.Number) && k.Decimal().Sign <= 0 {
+		if c.expectKind(k, jsontree.Number) && k.Decimal().Sign <= 0 {
 			c.fail(`"multipleOf" must be greater than 0`)
 		}
 	case "pattern":
-		if c.is(k, jsontree.String) {
+		if c.expectKind(k, jsontree.String) {
 			n.pattern = c.pattern(k.Text)
 		}
 	case "allOf":
-		n.allOf = c.subs(k)
+		n.allOf = c.subschemas(k)
 	case "anyOf":
-		n.anyOf = c.subs(k)
+		n.anyOf = c.subschemas(k)
 	case "oneOf":
-		n.oneOf = c.subs(k)
+		n.oneOf = c.subschemas(k)
 	case "not":
-		n.not = c.sub(k, k.Name)
+		n.not = c.subschema(k, k.Name)
 	case "if":
-		n.when = c.sub(k, k.Name)
+		n.when = c.subschema(k, k.Name)
 	case "then":
-		n.then = c.sub(k, k.Name)
+		n.then = c.subschema(k, k.Name)
 	case "else":
-		n.otherwise = c.sub(k, k.Name)
+		n.otherwise = c.subschema(k, k.Name)
 	case "items", "prefixItems", "additionalItems", "contains", "uniqueItems", "unevaluatedItems":
 		n.array = cmp.Or(n.array, &arrayRules{})
 		c.arrayKeyword(n.array, k)
@@ -235,11 +236,11 @@ func (c *compiler) keyword(n *node, k, v *jsontree.Value) {
 		n.object = cmp.Or(n.object, &objectRules{})
 		c.objectKeyword(n.object, k)
 	default:
-		c.bound(n, k, v)
+		c.compileBound(n, k, v)
 	}
 }
 
-func (c *compiler) types(n *node, k *jsontree.Value) {
+func (c *compiler) compileTypes(n *node, k *jsontree.Value) {
 	n.types = []string{k.Text}
 	if k.Kind != jsontree.String {
 		n.types = c.strings(k)
@@ -253,8 +254,8 @@ func (c *compiler) types(n *node, k *jsontree.Value) {
 	}
 }
 
-func newValues(list []jsontree.Value) *values {
-	set := &values{list: list, has: make(map[string]bool, len(list))}
+func newEnumValues(list []jsontree.Value) *enumValues {
+	set := &enumValues{list: list, has: make(map[string]bool, len(list))}
 	for i := range list {
 		key := string(list[i].Append(nil, jsontree.Canonical))
 		set.keys, set.has[key] = append(set.keys, key), true
@@ -300,8 +301,8 @@ func boundKindOf(keyword string) (boundKind, bool) {
 	return kind, ok && exclusive == kind.exclusive
 }
 
-// bound reads the keyword k if it is one that limits a number or a length.
-func (c *compiler) bound(n *node, k, v *jsontree.Value) {
+// compileBound reads the keyword k if it is one that limits a number or a length.
+func (c *compiler) compileBound(n *node, k, v *jsontree.Value) {
 	kind, ok := boundKindOf(k.Name)
 	if !ok {
 		return
@@ -313,7 +314,7 @@ func (c *compiler) bound(n *node, k, v *jsontree.Value) {
 			return
 		}
 	}
-	if c.is(limit, jsontree.Number) {
+	if c.expectKind(limit, jsontree.Number) {
 		n.bounds = append(n.bounds, bound{k.Name, jsontree.Clip(limit.Text), limit.Decimal(), kind})
 	}
 }
@@ -321,28 +322,28 @@ func (c *compiler) bound(n *node, k, v *jsontree.Value) {
 func (c *compiler) arrayKeyword(a *arrayRules, k *jsontree.Value) {
 	switch {
 	case k.Name == "prefixItems" || k.Name == "items" && k.Kind == jsontree.Array:
-		a.tuple = c.subs(k)
+		a.tuple = c.subschemas(k)
 	case k.Name == "items":
-		a.items = c.sub(k, k.Name)
+		a.items = c.subschema(k, k.Name)
 	case k.Name == "additionalItems":
-		a.additional = c.sub(k, k.Name)
+		a.additional = c.subschema(k, k.Name)
 	case k.Name == "contains":
-		a.contains = c.sub(k, k.Name)
+		a.contains = c.subschema(k, k.Name)
 	case k.Name == "uniqueItems":
-		a.unique = c.is(k, jsontree.Bool) && k.Text == "true"
+		a.unique = c.expectKind(k, jsontree.Bool) && k.Text == "true"
 	default:
-		a.unevaluated = c.sub(k, k.Name)
+		a.unevaluated = c.subschema(k, k.Name)
 	}
 }
 
 func (c *compiler) objectKeyword(o *objectRules, k *jsontree.Value) {
 	switch k.Name {
 	case "additionalProperties":
-		o.additional = c.sub(k, k.Name)
+		o.additional = c.subschema(k, k.Name)
 	case "propertyNames":
-		o.names = c.sub(k, k.Name)
+		o.names = c.subschema(k, k.Name)
 	case "unevaluatedProperties":
-		o.unevaluated = c.sub(k, k.Name)
+		o.unevaluated = c.subschema(k, k.Name)
 	case "required":
 		o.required = c.strings(k)
 	default:
@@ -358,7 +359,7 @@ func (c *compiler) objectMember(o *objectRules, keyword string, m *jsontree.Valu
 		o.dependents = append(o.dependents, dependent{property{name: m.Name}, c.strings(m)})
 		return
 	}
-	p := property{m.Name, c.sub(m, keyword+"/"+m.Name)}
+	p := property{m.Name, c.subschema(m, keyword+"/"+m.Name)}
 	switch keyword {
 	case "properties":
 		if o.byName == nil {

@@ -24,7 +24,7 @@ type node struct {
 	dynamic *string // the anchor that may redirect ref, for $dynamicRef and $recursiveRef
 
 	types          []string
-	enum, constant *values
+	enum, constant *enumValues
 	bounds         []bound
 	multipleOf     *jsontree.Value
 	pattern        *pattern
@@ -73,8 +73,8 @@ type dependent struct {
 	required []string
 }
 
-// values holds the values of an enum, or the single value of a const.
-type values struct {
+// enumValues holds the values of an enum, or the single value of a const.
+type enumValues struct {
 	list []jsontree.Value
 	keys []string // the canonical text of each
 	has  map[string]bool

@@ -67,5 +67,5 @@ func sizeOf(re *syntax.Regexp) int {
 	return size * max(1, re.Min, re.Max)
 }
 
-// steps is the cost of matching s, in the steps of a comparison or a validation.
-func (p *pattern) steps(s string) int { return 1 + len(s)*p.size/1024 }
+// matchCost is the cost of matching s, in the steps of a comparison or a validation.
+func (p *pattern) matchCost(s string) int { return 1 + len(s)*p.size/1024 }

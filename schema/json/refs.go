@@ -61,7 +61,7 @@ type catalog struct {
 // addTexts lists the resources of a schema and its references, and returns the schema's own.
 func (c *catalog) addTexts(text *jsontree.Value, imports []schema.Import) (*resource, error) {
 	main := c.add(&url.URL{Scheme: "schema", Path: "/"}, text, draftOf(text, 7))
-	if err := c.scan(text, main); err != nil {
+	if err := c.scanForIDs(text, main); err != nil {
 		return nil, err
 	}
 	for _, im := range imports {
@@ -72,7 +72,7 @@ func (c *catalog) addTexts(text *jsontree.Value, imports []schema.Import) (*reso
 				uri = &url.URL{Scheme: "schema", Path: "/" + im.Name}
 			}
 			r := c.add(uri, v, draftOf(v, main.draft))
-			c.byName[im.Name], err = r, c.scan(v, r)
+			c.byName[im.Name], err = r, c.scanForIDs(v, r)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("reference %q: %w", im.Name, err)
@@ -84,11 +84,11 @@ func (c *catalog) addTexts(text *jsontree.Value, imports []schema.Import) (*reso
 func (c *catalog) add(uri *url.URL, root *jsontree.Value, d draft) *resource {
 	r := &resource{root: root, draft: d, anchors: map[string]*jsontree.Value{}, dynamic: map[string]*node{}}
 	c.byRoot[root] = r
-	c.name(r, uri)
+	c.registerURI(r, uri)
 	return r
 }
 
-func (c *catalog) name(r *resource, uri *url.URL) {
+func (c *catalog) registerURI(r *resource, uri *url.URL) {
 	r.uri = uri
 	if key := withoutFragment(uri); c.byURI[key] == nil {
 		c.byURI[key] = r
@@ -100,25 +100,26 @@ func withoutFragment(uri *url.URL) string {
 	return key
 }
 
-// scan finds the ids and anchors in v, also below unknown keywords.
-func (c *catalog) scan(v *jsontree.Value, r *resource) error {
-	r, err := c.identify(v, r)
+// scanForIDs finds the ids and anchors in v, also below unknown keywords.
+func (c *catalog) scanForIDs(v *jsontree.Value, r *resource) error {
+	r, err := c.registerIDAndAnchors(v, r)
 	for i := 0; err == nil && i < len(v.Items); i++ {
 		switch member := &v.Items[i]; member.Name {
 		case "enum", "const", "default", "examples": // these hold data
 		case "properties", "patternProperties", "definitions", "$defs", "dependencies", "dependentSchemas":
 			for j := 0; err == nil && j < len(member.Items); j++ {
-				err = c.scan(&member.Items[j], r)
+				err = c.scanForIDs(&member.Items[j], r)
 			}
 		default:
-			err = c.scan(member, r)
+			err = c.scanForIDs(member, r)
 		}
 	}
 	return err
 }
 
-// identify notes the id and the anchors of v, and returns the resource that v belongs to.
-func (c *catalog) identify(v *jsontree.Value, r *resource) (*resource, error) {
+// registerIDAndAnchors notes the id and the anchors of v, and returns the resource that v belongs
+// to.
+func (c *catalog) registerIDAndAnchors(v *jsontree.Value, r *resource) (*resource, error) {
 	id, _ := v.Str("$id")
 	if r.draft == 4 {
 		id, _ = v.Str("id")
@@ -132,7 +133,7 @@ func (c *catalog) identify(v *jsontree.Value, r *resource) (*resource, error) {
 			return nil, fmt.Errorf("the $id %s has more than %d bytes", jsontree.Quote(id), maxURIBytes)
 		}
 		if v == r.root {
-			c.name(r, uri)
+			c.registerURI(r, uri)
 		} else {
 			r = c.add(uri, v, draftOf(v, r.draft))
 		}
@@ -175,7 +176,7 @@ func (c *catalog) find(ref string, from *resource) (*jsontree.Value, *resource, 
 		fragment = plain
 	}
 	if fragment == "" || fragment[0] == '/' {
-		return c.follow(fragment, r)
+		return c.followPointer(fragment, r)
 	}
 	if v := r.anchors[fragment]; v != nil {
 		return v, r, nil
@@ -194,8 +195,8 @@ func (c *catalog) resourceAt(base string, from *resource) *resource {
 	return c.byURI[withoutFragment(uri)]
 }
 
-// follow walks a JSON pointer (RFC 6901).
-func (c *catalog) follow(pointer string, r *resource) (*jsontree.Value, *resource, error) {
+// followPointer walks a JSON pointer (RFC 6901).
+func (c *catalog) followPointer(pointer string, r *resource) (*jsontree.Value, *resource, error) {
 	v := r.root
 	for _, step := range strings.Split(pointer, "/")[1:] {
 		step = strings.ReplaceAll(strings.ReplaceAll(step, "~1", "/"), "~0", "~")

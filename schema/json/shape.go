@@ -38,8 +38,8 @@ func (n *node) target() *node {
 // shapes makes the shape of each node once, so that pairs of them can be recognized.
 type shapes map[*node]*shape
 
-// of returns the shape of n. An absent schema allows any value.
-func (all shapes) of(n *node) *shape {
+// shapeOf returns the shape of n. An absent schema allows any value.
+func (all shapes) shapeOf(n *node) *shape {
 	if n != nil {
 		n = n.target()
 	}
@@ -69,7 +69,7 @@ func (all shapes) parts(n *node) (parts []*shape) {
 		}
 		part := &shape{kind: kind, node: n}
 		for _, branch := range branches {
-			part.branches = append(part.branches, all.of(branch))
+			part.branches = append(part.branches, all.shapeOf(branch))
 		}
 		parts = append(parts, part)
 	}
@@ -92,7 +92,7 @@ func (all shapes) parts(n *node) (parts []*shape) {
 	add(n.anyOf != nil, kindAnyOf, n.anyOf...)
 	add(n.oneOf != nil, kindOneOf, n.oneOf...)
 	if n.ref != nil {
-		parts = append(parts, all.of(n.ref))
+		parts = append(parts, all.shapeOf(n.ref))
 	}
 	return parts
 }

@@ -57,18 +57,18 @@ type visit struct {
 	value  *jsontree.Value
 }
 
-// marks says which items of an array or object a keyword has evaluated. It is nil unless an
-// unevaluatedItems or unevaluatedProperties waits for it.
-type marks []bool
+// evaluatedItems says which items of an array or object a keyword has evaluated. It is nil unless
+// an unevaluatedItems or unevaluatedProperties waits for it.
+type evaluatedItems []bool
 
-func (m marks) set(i int) {
+func (m evaluatedItems) set(i int) {
 	if m != nil {
 		m[i] = true
 	}
 }
 
 // check validates v, and adds to seen if v is valid.
-func (w *validator) check(n *node, v *jsontree.Value, seen marks) fault {
+func (w *validator) check(n *node, v *jsontree.Value, seen evaluatedItems) fault {
 	w.steps -= 1 + len(v.Items)/4 + len(v.Text)/64
 	if w.depth > maxCallDepth {
 		w.steps = -1
@@ -79,20 +79,20 @@ func (w *validator) check(n *node, v *jsontree.Value, seen marks) fault {
 	case n.never:
 		return jsontree.Faultf("the schema does not allow it")
 	}
-	var own marks
+	var own evaluatedItems
 	rest := n.unevaluated(v)
 	if seen != nil || rest != nil {
-		own = make(marks, len(v.Items))
+		own = make(evaluatedItems, len(v.Items))
 	}
 	outer := len(w.scope)
 	if len(n.resource.dynamic) > 0 && !slices.Contains(w.scope, n.resource) {
 		w.scope = append(w.scope, n.resource)
 	}
 	w.depth++
-	f := w.keywords(n, v, own)
+	f := w.checkKeywords(n, v, own)
 	for i := 0; f == nil && rest != nil && i < len(own); i++ {
 		if !own[i] {
-			f = w.item(rest, v, i, own)
+			f = w.checkItem(rest, v, i, own)
 		}
 	}
 	w.depth, w.scope = w.depth-1, w.scope[:outer]
@@ -111,8 +111,8 @@ func (n *node) unevaluated(v *jsontree.Value) *node {
 	return nil
 }
 
-// item validates an item or a member of v, if n is a schema.
-func (w *validator) item(n *node, v *jsontree.Value, i int, seen marks) fault {
+// checkItem validates an item or a member of v, if n is a schema.
+func (w *validator) checkItem(n *node, v *jsontree.Value, i int, seen evaluatedItems) fault {
 	if n == nil {
 		return nil
 	}
@@ -126,27 +126,27 @@ func (w *validator) item(n *node, v *jsontree.Value, i int, seen marks) fault {
 	return f.In(v.Items[i].Name)
 }
 
-// try is check for a schema that may fail without failing the record.
-func (w *validator) try(n *node, v *jsontree.Value, seen marks) fault {
+// checkBranch is check for a schema that may fail without failing the record.
+func (w *validator) checkBranch(n *node, v *jsontree.Value, seen evaluatedItems) fault {
 	w.trying++
 	f := w.check(n, v, seen)
 	w.trying--
 	return f
 }
 
-func (w *validator) keywords(n *node, v *jsontree.Value, seen marks) fault {
+func (w *validator) checkKeywords(n *node, v *jsontree.Value, seen evaluatedItems) fault {
 	f := w.plain(n, v)
 	if f == nil && v.Kind == jsontree.Array && n.array != nil {
-		f = w.array(n, v, seen)
+		f = w.checkArray(n, v, seen)
 	}
 	if f == nil && v.Kind == jsontree.Object && n.object != nil {
-		f = w.object(n.object, v, seen)
+		f = w.checkObject(n.object, v, seen)
 	}
 	if f == nil && n.ref != nil {
-		f = w.ref(n, v, seen)
+		f = w.checkRef(n, v, seen)
 	}
 	if f == nil {
-		f = w.combined(n, v, seen)
+		f = w.checkCombinators(n, v, seen)
 	}
 	return f
 }
@@ -160,13 +160,13 @@ func (w *validator) plain(n *node, v *jsontree.Value) fault {
 	if n.types != nil && !slices.ContainsFunc(n.types, func(t string) bool { return hasType(v, t) }) {
 		return jsontree.Faultf("%s is not of type %s", v.Brief(), strings.Join(n.types, " or "))
 	}
-	for _, allowed := range [...]*values{n.enum, n.constant} {
+	for _, allowed := range [...]*enumValues{n.enum, n.constant} {
 		if allowed != nil && !allowed.has[w.key(v)] {
 			return jsontree.Faultf("%s is not among the allowed values: %s", v.Brief(), allowed)
 		}
 	}
 	for i := range n.bounds {
-		if b := &n.bounds[i]; b.of == v.Kind && b.of != jsontree.Null && !b.allows(measure(v)) {
+		if b := &n.bounds[i]; b.of == v.Kind && b.of != jsontree.Null && !b.allows(numberOrLength(v)) {
 			return jsontree.Faultf("%s breaks the %s of %s", v.Brief(), b.keyword, b.text)
 		}
 	}
@@ -182,7 +182,7 @@ func (w *validator) plain(n *node, v *jsontree.Value) fault {
 	return nil
 }
 
-func (set *values) String() string {
+func (set *enumValues) String() string {
 	var shown []string
 	for i := range set.list[:min(len(set.list), 8)] {
 		shown = append(shown, set.list[i].Brief())
@@ -200,12 +200,12 @@ func (w *validator) key(v *jsontree.Value) string {
 }
 
 func (w *validator) matches(p *pattern, s string) bool {
-	w.steps -= p.steps(s)
+	w.steps -= p.matchCost(s)
 	return w.steps >= 0 && p.re.MatchString(s)
 }
 
-// measure returns what a bound limits: a number itself, or a length.
-func measure(v *jsontree.Value) jsontree.Decimal {
+// numberOrLength returns what a bound limits: a number itself, or a length.
+func numberOrLength(v *jsontree.Value) jsontree.Decimal {
 	switch v.Kind {
 	case jsontree.Number:
 		return v.Decimal()
@@ -222,7 +222,7 @@ func (b *bound) allows(d jsontree.Decimal) bool {
 	return beyond < 0 || beyond == 0 && !b.exclusive
 }
 
-func (w *validator) ref(n *node, v *jsontree.Value, seen marks) fault {
+func (w *validator) checkRef(n *node, v *jsontree.Value, seen evaluatedItems) fault {
 	target := n.ref
 	for i := len(w.scope) - 1; n.dynamic != nil && i >= 0; i-- {
 		target = cmp.Or(w.scope[i].dynamic[*n.dynamic], target)
@@ -247,47 +247,48 @@ func (w *validator) ref(n *node, v *jsontree.Value, seen marks) fault {
 // maxKnown bounds the memory of validator.known.
 const maxKnown = 1 << 14
 
-func (w *validator) combined(n *node, v *jsontree.Value, seen marks) fault {
+func (w *validator) checkCombinators(n *node, v *jsontree.Value, seen evaluatedItems) fault {
 	for _, branch := range n.allOf {
 		if f := w.check(branch, v, seen); f != nil {
 			return f
 		}
 	}
 	if n.anyOf != nil {
-		if _, f := w.branches(n.anyOf, v, seen, seen == nil); f != nil {
+		if _, f := w.countMatchingBranches(n.anyOf, v, seen, seen == nil); f != nil {
 			return f
 		}
 	}
 	if n.oneOf != nil {
-		if passed, f := w.branches(n.oneOf, v, seen, false); f != nil {
+		if passed, f := w.countMatchingBranches(n.oneOf, v, seen, false); f != nil {
 			return f
 		} else if passed > 1 {
 			return jsontree.Faultf("%s matches %d branches of a oneOf", v.Brief(), passed)
 		}
 	}
-	if n.not != nil && w.try(n.not, v, nil) == nil {
+	if n.not != nil && w.checkBranch(n.not, v, nil) == nil {
 		return jsontree.Faultf(`%s matches the schema under "not"`, v.Brief())
 	}
 	if n.when == nil {
 		return nil
-	} else if w.try(n.when, v, seen) == nil {
+	} else if w.checkBranch(n.when, v, seen) == nil {
 		return w.check(n.then, v, seen)
 	}
 	return w.check(n.otherwise, v, seen)
 }
 
-// branches counts the schemas in list that v matches. If there is none, the fault is the one that
-// lies deepest within v.
-func (w *validator) branches(list []*node, v *jsontree.Value, seen marks, oneIsEnough bool) (int, fault) {
+// countMatchingBranches counts the schemas in list that v matches. If there is none, the fault is
+// the one that lies deepest within v.
+func (w *validator) countMatchingBranches(list []*node, v *jsontree.Value, seen evaluatedItems, oneIsEnough bool,
+) (int, fault) {
 	passed, depth := 0, 0
 	var deepest fault
 	for _, branch := range list {
-		if f := w.try(branch, v, seen); f == nil {
+		if f := w.checkBranch(branch, v, seen); f == nil {
 			passed++
 			if oneIsEnough || w.steps < 0 {
 				break
 			}
-		} else if d := f.Depth(); d > depth || d == depth && branch.admits(v) {
+		} else if d := f.Depth(); d > depth || d == depth && branch.namesTypeOf(v) {
 			deepest, depth = f, d
 		}
 	}
@@ -300,15 +301,15 @@ func (w *validator) branches(list []*node, v *jsontree.Value, seen marks, oneIsE
 	return 0, jsontree.Faultf("%s matches none of the %d alternatives", v.Brief(), len(list))
 }
 
-// admits reports whether n names the type of v.
-func (n *node) admits(v *jsontree.Value) bool {
+// namesTypeOf reports whether n names the type of v.
+func (n *node) namesTypeOf(v *jsontree.Value) bool {
 	return slices.ContainsFunc(n.target().types, func(t string) bool { return hasType(v, t) })
 }
 
-func (w *validator) array(n *node, v *jsontree.Value, seen marks) fault {
+func (w *validator) checkArray(n *node, v *jsontree.Value, seen evaluatedItems) fault {
 	a := n.array
 	for i := range v.Items {
-		if f := w.item(cmp.Or(a.items, a.at(i)), v, i, seen); f != nil {
+		if f := w.checkItem(cmp.Or(a.items, a.tupleSchemaAt(i)), v, i, seen); f != nil {
 			return f
 		}
 	}
@@ -323,23 +324,23 @@ func (w *validator) array(n *node, v *jsontree.Value, seen marks) fault {
 		}
 	}
 	if a.contains != nil {
-		return w.contains(n, v, seen)
+		return w.checkContains(n, v, seen)
 	}
 	return nil
 }
 
-// at returns the schema for a position of a tuple, or nil.
-func (a *arrayRules) at(i int) *node {
+// tupleSchemaAt returns the schema for a position of a tuple, or nil.
+func (a *arrayRules) tupleSchemaAt(i int) *node {
 	if i < len(a.tuple) {
 		return a.tuple[i]
 	}
 	return a.additional
 }
 
-func (w *validator) contains(n *node, v *jsontree.Value, seen marks) fault {
+func (w *validator) checkContains(n *node, v *jsontree.Value, seen evaluatedItems) fault {
 	count, needsOne := 0, true
 	for i := range v.Items {
-		if w.try(n.array.contains, &v.Items[i], nil) == nil {
+		if w.checkBranch(n.array.contains, &v.Items[i], nil) == nil {
 			count++
 			seen.set(i)
 		}
@@ -359,7 +360,7 @@ func (w *validator) contains(n *node, v *jsontree.Value, seen marks) fault {
 	return nil
 }
 
-func (w *validator) object(o *objectRules, v *jsontree.Value, seen marks) fault {
+func (w *validator) checkObject(o *objectRules, v *jsontree.Value, seen evaluatedItems) fault {
 	has := func(name string) bool { return v.Get(name) != nil }
 	if len(v.Items) > 32 && len(o.required)+len(o.dependents) > 0 {
 		names := make(map[string]bool, len(v.Items))
@@ -375,7 +376,7 @@ func (w *validator) object(o *objectRules, v *jsontree.Value, seen marks) fault 
 		}
 	}
 	for i := range v.Items {
-		if f := w.member(o, v, i, seen); f != nil {
+		if f := w.checkMember(o, v, i, seen); f != nil {
 			return f
 		}
 	}
@@ -394,7 +395,7 @@ func (w *validator) object(o *objectRules, v *jsontree.Value, seen marks) fault 
 	return nil
 }
 
-func (w *validator) member(o *objectRules, v *jsontree.Value, i int, seen marks) fault {
+func (w *validator) checkMember(o *objectRules, v *jsontree.Value, i int, seen evaluatedItems) fault {
 	name := v.Items[i].Name
 	if o.names != nil {
 		if f := w.check(o.names, &jsontree.Value{Kind: jsontree.String, Text: name}, nil); f != nil {
@@ -402,17 +403,17 @@ func (w *validator) member(o *objectRules, v *jsontree.Value, i int, seen marks)
 		}
 	}
 	own := o.byName[name]
-	f, covered := w.item(own, v, i, seen), own != nil
+	f, covered := w.checkItem(own, v, i, seen), own != nil
 	for j := 0; f == nil && j < len(o.patterns) && w.steps >= 0; j++ {
 		if p := o.patterns[j]; p.pattern.re == nil { // it might match, so the member is let through
 			covered, w.steps = true, w.steps-1
 			seen.set(i)
 		} else if w.matches(p.pattern, name) {
-			f, covered = w.item(p.schema, v, i, seen), true
+			f, covered = w.checkItem(p.schema, v, i, seen), true
 		}
 	}
 	if f != nil || covered {
 		return f
 	}
-	return w.item(o.additional, v, i, seen)
+	return w.checkItem(o.additional, v, i, seen)
 }

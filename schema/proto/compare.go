@@ -35,21 +35,21 @@ func (s *parsed) Reads(old schema.Schema, _ schema.Policy) ([]schema.Refusal, er
 		c.refuse("PACKAGE_CHANGED", "package",
 			"the reader's package is %q and the writer's is %q; keep the package", r, w)
 	}
-	c.match(message{&messageProto{NestedType: s.root.MessageType}, s.root.GetPackage(), s.root},
+	c.enqueuePair(message{&messageProto{NestedType: s.root.MessageType}, s.root.GetPackage(), s.root},
 		message{&messageProto{NestedType: writer.root.MessageType}, writer.root.GetPackage(), writer.root})
 	for steps := 0; len(c.queue) > 0 && len(c.refusals) < schema.MaxRefusals; c.queue = c.queue[1:] {
 		r, w := c.queue[0][0], c.queue[0][1]
 		if steps += 1 + len(r.Field) + len(w.Field) + len(r.NestedType) + len(w.NestedType); steps > schema.MaxSteps {
 			return nil, schema.ErrTooComplex
 		}
-		c.nested(r, w)
-		c.fields(r, w)
+		c.compareNested(r, w)
+		c.compareFields(r, w)
 	}
 	return c.refusals, nil
 }
 
-// match queues two messages for comparison, unless they have been queued before.
-func (c *comparison) match(r, w message) {
+// enqueuePair queues two messages for comparison, unless they have been queued before.
+func (c *comparison) enqueuePair(r, w message) {
 	if pair := [2]*messageProto{r.messageProto, w.messageProto}; !c.queued[pair] {
 		c.queued[pair], c.queue = true, append(c.queue, [2]message{r, w})
 	}
@@ -61,14 +61,14 @@ func (c *comparison) refuse(rule, path, format string, args ...any) {
 	}
 }
 
-func (c *comparison) nested(r, w message) {
+func (c *comparison) compareNested(r, w message) {
 	for _, m := range w.NestedType {
-		if isEntry(m) {
+		if isMapEntry(m) {
 			continue // it is compared with its field
 		}
 		name := join(w.name, m.GetName())
 		if found := c.reader[join(r.name, m.GetName())]; found.file == r.file {
-			c.match(found, c.writer[name])
+			c.enqueuePair(found, c.writer[name])
 		} else {
 			c.refuse("MESSAGE_REMOVED", name,
 				"the reader lacks the writer's message %s; both must have it", m.GetName())
@@ -76,14 +76,14 @@ func (c *comparison) nested(r, w message) {
 	}
 }
 
-func (c *comparison) fields(r, w message) {
+func (c *comparison) compareFields(r, w message) {
 	readers, writers := r.byNumber(), w.byNumber()
 	oneofs := map[string]bool{}
 	for _, f := range r.Field {
 		rf := field{f, r}
 		oneofs[rf.oneof()] = true
 		if wf, ok := writers[f.GetNumber()]; ok {
-			c.field(rf, wf)
+			c.compareField(rf, wf)
 		} else if rf.label() == "required" {
 			c.refuse("REQUIRED_FIELD_ADDED", rf.path(),
 				"the reader requires %s, which the writer lacks; make it optional", rf)
@@ -100,12 +100,12 @@ func (c *comparison) fields(r, w message) {
 				"the writer has %s in oneof %s, and the reader does not; both must have it there", wf, name)
 		}
 	}
-	c.movedIntoOneofs(r, writers)
+	c.checkMovesIntoOneofs(r, writers)
 }
 
-// movedIntoOneofs refuses a oneof with two fields that the writer can set together: the reader
+// checkMovesIntoOneofs refuses a oneof with two fields that the writer can set together: the reader
 // would keep only the last.
-func (c *comparison) movedIntoOneofs(r message, writers map[int32]field) {
+func (c *comparison) checkMovesIntoOneofs(r message, writers map[int32]field) {
 	first := map[string]field{} // for each of the reader's oneofs, as the writer has it
 	for _, f := range r.Field {
 		rf := field{f, r}
@@ -127,7 +127,7 @@ func (c *comparison) movedIntoOneofs(r message, writers map[int32]field) {
 	}
 }
 
-func (c *comparison) field(r, w field) {
+func (c *comparison) compareField(r, w field) {
 	rt, wt := r.typeIn(c.reader), w.typeIn(c.writer)
 	if rt.class != wt.class {
 		rule := "FIELD_KIND_CHANGED"
@@ -141,7 +141,7 @@ func (c *comparison) field(r, w field) {
 		return
 	}
 	if rt.message.messageProto != nil {
-		c.match(rt.message, wt.message)
+		c.enqueuePair(rt.message, wt.message)
 	}
 	if rl, wl := r.label(), w.label(); rt.kind == "scalar" && rt.class != "bytes" && rl != "" && wl != "" && rl != wl {
 		c.refuse("FIELD_NUMERIC_LABEL_CHANGED", r.path(),
@@ -159,7 +159,7 @@ type fieldType struct {
 
 func (f field) typeIn(all map[string]message) fieldType {
 	entry := all[strings.TrimPrefix(f.GetTypeName(), ".")]
-	if !isEntry(entry.messageProto) || len(entry.Field) != 2 {
+	if !isMapEntry(entry.messageProto) || len(entry.Field) != 2 {
 		return f.elementType(all)
 	}
 	key, value := field{entry.Field[0], entry}.elementType(all), field{entry.Field[1], entry}.elementType(all)
@@ -192,7 +192,7 @@ func (f field) delimited() bool {
 	encoding := cmp.Or(f.GetOptions().GetFeatures().GetMessageEncoding(),
 		f.in.file.GetOptions().GetFeatures().GetMessageEncoding())
 	return f.GetType() == descriptorpb.FieldDescriptorProto_TYPE_GROUP ||
-		encoding == descriptorpb.FeatureSet_DELIMITED && !isEntry(f.in.messageProto)
+		encoding == descriptorpb.FeatureSet_DELIMITED && !isMapEntry(f.in.messageProto)
 }
 
 func (f field) label() string {

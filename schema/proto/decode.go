@@ -41,7 +41,7 @@ func (s *parsed) Decode(p schema.Payload) (_ []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &walker{types: types, view: &view{}}
+	w := &payloadChecker{types: types, view: &decodeNotes{}}
 	m, err := w.decode(descriptor, p.Bytes, 0)
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func (s *parsed) Decode(p schema.Payload) (_ []byte, err error) {
 		Resolver: anyOrEmpty{types}, UseProtoNames: true, EmitDefaultValues: true, AllowPartial: true,
 	}.Marshal(m)
 	if err != nil {
-		return nil, plain(err)
+		return nil, withoutProtoPrefix(err)
 	}
 	var out bytes.Buffer
 	if err := json.Compact(&out, spaced); err != nil {
@@ -59,13 +59,14 @@ func (s *parsed) Decode(p schema.Payload) (_ []byte, err error) {
 	return w.view.annotate(out.Bytes())
 }
 
-func (w *walker) decode(descriptor protoreflect.MessageDescriptor, b []byte, depth int) (*dynamicpb.Message, error) {
-	if err := w.message(descriptor, b, depth); err != nil {
+func (w *payloadChecker) decode(descriptor protoreflect.MessageDescriptor, b []byte, depth int,
+) (*dynamicpb.Message, error) {
+	if err := w.checkMessage(descriptor, b, depth); err != nil {
 		return nil, err
 	}
 	m := dynamicpb.NewMessage(descriptor)
 	if err := (proto.UnmarshalOptions{Resolver: w.types, AllowPartial: true}).Unmarshal(b, m); err != nil {
-		return nil, plain(err)
+		return nil, withoutProtoPrefix(err)
 	}
 	if !w.view.hasAny {
 		return m, nil
@@ -74,7 +75,7 @@ func (w *walker) decode(descriptor protoreflect.MessageDescriptor, b []byte, dep
 }
 
 // checkAnys checks the content of each Any in m, which protojson would unpack without any limit.
-func (w *walker) checkAnys(m protoreflect.Message, depth int) error {
+func (w *payloadChecker) checkAnys(m protoreflect.Message, depth int) error {
 	fields := m.Descriptor().Fields()
 	if m.Descriptor().FullName() == anyName {
 		url, content := m.Get(fields.ByNumber(1)).String(), m.Get(fields.ByNumber(2)).Bytes()
@@ -85,7 +86,7 @@ func (w *walker) checkAnys(m protoreflect.Message, depth int) error {
 			}
 			return nil
 		}
-		if err := w.view.grow(len(content)); err != nil { // each level copies it
+		if err := w.view.countGrowth(len(content)); err != nil { // each level copies it
 			return err
 		}
 		_, err = w.decode(t.Descriptor(), content, depth+1)
@@ -130,14 +131,14 @@ func (r anyOrEmpty) FindMessageByURL(url string) (protoreflect.MessageType, erro
 	return (*emptypb.Empty)(nil).ProtoReflect().Type(), nil
 }
 
-// view holds what Decode learns about a record before it builds the messages. It may be nil.
-type view struct {
+// decodeNotes holds what Decode learns about a record before it builds the messages. It may be nil.
+type decodeNotes struct {
 	growth  int
 	hasAny  bool
 	unknown []string
 }
 
-func (v *view) enter(m protoreflect.MessageDescriptor) error {
+func (v *decodeNotes) enter(m protoreflect.MessageDescriptor) error {
 	if v == nil {
 		return nil
 	}
@@ -146,10 +147,10 @@ func (v *view) enter(m protoreflect.MessageDescriptor) error {
 	for i := range fields.Len() {
 		size += len(fields.Get(i).Name()) + len(`"":"",`)
 	}
-	return v.grow(size)
+	return v.countGrowth(size)
 }
 
-func (v *view) grow(size int) error {
+func (v *decodeNotes) countGrowth(size int) error {
 	if v == nil {
 		return nil
 	}
@@ -159,7 +160,7 @@ func (v *view) grow(size int) error {
 	return nil
 }
 
-func (v *view) note(format string, args ...any) {
+func (v *decodeNotes) note(format string, args ...any) {
 	if len(v.unknown) < maxNotes {
 		if note := fmt.Sprintf(format, args...); !slices.Contains(v.unknown, note) {
 			v.unknown = append(v.unknown, note)
@@ -168,7 +169,7 @@ func (v *view) note(format string, args ...any) {
 }
 
 // annotate adds unknownKey to a record's JSON if the JSON leaves out parts of the record.
-func (v *view) annotate(object []byte) ([]byte, error) {
+func (v *decodeNotes) annotate(object []byte) ([]byte, error) {
 	if len(v.unknown) == 0 {
 		return object, nil
 	}

@@ -33,21 +33,21 @@ func (s *parsed) Encode(text []byte, name string) (_ schema.Payload, err error) 
 	m := dynamicpb.NewMessage(descriptor)
 	reader := protojson.UnmarshalOptions{Resolver: types, AllowPartial: true, RecursionLimit: schema.MaxDepth}
 	if err := reader.Unmarshal(text, m); err != nil {
-		return schema.Payload{}, locate(text, plain(err))
+		return schema.Payload{}, withFieldPath(text, withoutProtoPrefix(err))
 	}
 	// An empty message has no bytes, but it is not a null.
 	b, err := proto.MarshalOptions{Deterministic: true, AllowPartial: true}.MarshalAppend([]byte{}, m)
 	if err != nil {
-		return schema.Payload{}, plain(err)
+		return schema.Payload{}, withoutProtoPrefix(err)
 	}
-	if err := (&walker{types: types}).message(descriptor, b, 0); err != nil {
+	if err := (&payloadChecker{types: types}).checkMessage(descriptor, b, 0); err != nil {
 		return schema.Payload{}, err
 	}
 	return schema.Payload{Message: path, Bytes: b}, nil
 }
 
-// locate replaces the position in an error of protojson by the path of the field there.
-func locate(text []byte, err error) error {
+// withFieldPath replaces the position in an error of protojson by the path of the field there.
+func withFieldPath(text []byte, err error) error {
 	before, rest, _ := strings.Cut(err.Error(), "(line ")
 	position, cause, _ := strings.Cut(rest, "): ")
 	var line, column, offset int

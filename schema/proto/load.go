@@ -29,7 +29,7 @@ const (
 	metaName       = "confluent/meta.proto"
 
 	maxFullName = 1000       // bytes of a message's full name, which the linker copies for each field
-	maxLinkCost = 50_000_000 // see loader.charge; a few seconds
+	maxLinkCost = 50_000_000 // see loader.checkLinkCost; a few seconds
 )
 
 // builtins has the files that serializers import without a reference. As text they cost nothing
@@ -88,7 +88,7 @@ func (l *loader) load(name, text string) (*fileProto, string, error) {
 func (l *loader) printDescriptor(name string, b []byte) (string, error) {
 	file, decoder := &fileProto{}, proto.UnmarshalOptions{AllowPartial: true, RecursionLimit: schema.MaxDepth}
 	if err := decoder.Unmarshal(b, file); err != nil {
-		return "", fmt.Errorf("the schema is base64, but not a FileDescriptorProto: %w", plain(err))
+		return "", fmt.Errorf("the schema is base64, but not a FileDescriptorProto: %w", withoutProtoPrefix(err))
 	}
 	if err := checkPrintable(file); err != nil {
 		return "", err
@@ -101,7 +101,7 @@ func (l *loader) printDescriptor(name string, b []byte) (string, error) {
 		custom = custom || len(o.GetUnknown()) > 0 || features.GetFeatures() != nil
 	})
 	if custom {
-		if !slices.Contains(file.Dependency, metaName) && usesMeta(file) {
+		if !slices.Contains(file.Dependency, metaName) && usesConfluentOptions(file) {
 			file.Dependency = append(file.Dependency, metaName)
 		}
 		l.cost += 10 * float64(l.bytes) // the symbols of all imports are collected again
@@ -111,7 +111,7 @@ func (l *loader) printDescriptor(name string, b []byte) (string, error) {
 		}
 		decoder.Resolver = linker.ResolverFromFile(result)
 		if err := decoder.Unmarshal(b, file); err != nil {
-			return "", fmt.Errorf("an option of the descriptor is malformed: %w", plain(err))
+			return "", fmt.Errorf("an option of the descriptor is malformed: %w", withoutProtoPrefix(err))
 		}
 	}
 	text := printFile(file, style{})
@@ -126,7 +126,7 @@ func (l *loader) link(name, text string, symbols *linker.Symbols) (linker.Result
 	}
 	file := unlinked.FileDescriptorProto()
 	written := file.Dependency
-	if !slices.Contains(written, metaName) && usesMeta(file) {
+	if !slices.Contains(written, metaName) && usesConfluentOptions(file) {
 		file.Dependency = append(slices.Clip(written), metaName)
 	}
 	var imports linker.Files
@@ -137,15 +137,15 @@ func (l *loader) link(name, text string, symbols *linker.Symbols) (linker.Result
 		}
 		imports = append(imports, imported)
 	}
-	if err := l.charge(file, text); err != nil {
+	if err := l.checkLinkCost(file, text); err != nil {
 		return nil, err
 	}
 	result, err := linker.Link(unlinked, imports, symbols, ignoringErrors("unknown extension ", "invalid extension: "))
-	if err = failure(err); err != nil {
+	if err = compileError(err); err != nil {
 		return nil, err
 	}
 	if _, err := options.InterpretOptionsLenient(result); err != nil {
-		return nil, failure(err)
+		return nil, compileError(err)
 	}
 	result.RemoveAST()
 	file.Dependency = written
@@ -153,13 +153,13 @@ func (l *loader) link(name, text string, symbols *linker.Symbols) (linker.Result
 }
 
 func parse(name, text string) (parser.Result, error) {
-	text, err := prepare(text)
+	text, err := checkAndWrapText(text)
 	if err != nil {
 		return nil, err
 	}
 	tree, err := parser.Parse(name, strings.NewReader(text), ignoringErrors())
 	if err != nil {
-		return nil, failure(err)
+		return nil, compileError(err)
 	}
 	// The parser knows only edition 2023. That of 2024 encodes records in the same way.
 	newer := tree.Edition != nil && tree.Edition.Edition.AsString() == "2024"
@@ -171,7 +171,7 @@ func parse(name, text string) (parser.Result, error) {
 		"first value of enum have numeric value zero",
 		"allow_alias is true but no values are aliases",
 	))
-	if err = failure(err); err != nil {
+	if err = compileError(err); err != nil {
 		return nil, err
 	}
 	file := result.FileDescriptorProto()
@@ -190,12 +190,12 @@ type edition2023 struct{ ast.StringValueNode }
 
 func (edition2023) AsString() string { return "2023" }
 
-// usesMeta reports whether a file has one of Confluent's options. They work without their import,
-// and must: clients encrypt the fields that they tag.
-func usesMeta(file *fileProto) (found bool) {
+// usesConfluentOptions reports whether a file has one of Confluent's options. They work without
+// their import, and must: clients encrypt the fields that they tag.
+func usesConfluentOptions(file *fileProto) (found bool) {
 	const metaNumber = 1088
 	eachOptions(file.ProtoReflect(), func(o protoreflect.Message) {
-		for _, u := range unresolved(o) {
+		for _, u := range unresolvedOptions(o) {
 			found = found || len(u.Name) > 0 && u.Name[0].GetIsExtension() &&
 				strings.HasPrefix(strings.TrimPrefix(u.Name[0].GetNamePart(), "."), "confluent.")
 		}
@@ -252,10 +252,10 @@ type importError struct {
 
 func (e importError) Error() string { return fmt.Sprintf("in %q: %v", e.name, e.err) }
 
-// charge estimates the linker's work before it starts, and refuses too much. The linker looks for
-// each name under each prefix of the package in each visible file, and follows public imports along
-// every way to a file. For each oneof and map, it searches the whole message.
-func (l *loader) charge(file *fileProto, text string) error {
+// checkLinkCost estimates the linker's work before it starts, and refuses too much. The linker
+// looks for each name under each prefix of the package in each visible file, and follows public
+// imports along every way to a file. For each oneof and map, it searches the whole message.
+func (l *loader) checkLinkCost(file *fileProto, text string) error {
 	files, public := 1, 1
 	for _, name := range file.Dependency {
 		files += l.visible[name]
@@ -287,8 +287,9 @@ func ignoringErrors(phrases ...string) *reporter.Handler {
 	}, nil))
 }
 
-// failure rewords an error of the compiler for the user. It returns nil if all errors were ignored.
-func failure(err error) error {
+// compileError rewords an error of the compiler for the user. It returns nil if all errors were
+// ignored.
+func compileError(err error) error {
 	if errors.Is(err, reporter.ErrInvalidSource) {
 		return nil
 	}
@@ -298,8 +299,8 @@ func failure(err error) error {
 	return err
 }
 
-// plain removes the prefix from an error of the Protobuf runtime, which varies the prefix's
-// whitespace on purpose.
-func plain(err error) error {
+// withoutProtoPrefix removes the prefix from an error of the Protobuf runtime, which varies the
+// prefix's whitespace on purpose.
+func withoutProtoPrefix(err error) error {
 	return errors.New(strings.TrimPrefix(strings.ReplaceAll(err.Error(), "\u00a0", " "), "proto: "))
 }

@@ -101,12 +101,12 @@ func (p *printer) imports() (lines []string) {
 func (p *printer) message(head, scope string, m *messageProto) {
 	p.block(head, m.Options, func() {
 		for _, r := range m.ReservedRange {
-			p.line("reserved %s;", span(r.GetStart(), r.GetEnd()-1, int32(protowire.MaxValidNumber)))
+			p.line("reserved %s;", formatRange(r.GetStart(), r.GetEnd()-1, int32(protowire.MaxValidNumber)))
 		}
 		p.reservedNames(m.ReservedName)
 		for _, r := range m.ExtensionRange {
-			numbers := span(r.GetStart(), r.GetEnd()-1, int32(protowire.MaxValidNumber))
-			p.line("extensions %s%s;", numbers, bracket(p.options(r.Options)))
+			numbers := formatRange(r.GetStart(), r.GetEnd()-1, int32(protowire.MaxValidNumber))
+			p.line("extensions %s%s;", numbers, inBrackets(p.options(r.Options)))
 		}
 		p.members(join(scope, m.GetName()), m)
 		for _, e := range m.EnumType {
@@ -124,7 +124,7 @@ type statement struct {
 // members prints the fields, extensions and nested messages of m. A group declares a field and a
 // message at once, so the three lists are merged in such a way that each keeps its order.
 func (p *printer) members(name string, m *messageProto) {
-	groups := p.groups(name, m)
+	groups := p.groupMessageIndexes(name, m)
 	fields := m.Field
 	if p.sorted && len(groups) == 0 {
 		fields = slices.SortedStableFunc(slices.Values(fields), func(a, b *fieldProto) int {
@@ -152,8 +152,9 @@ func (p *printer) members(name string, m *messageProto) {
 	printUpTo(len(m.NestedType))
 }
 
-// groups returns the index of the nested message of each field and extension that is a group.
-func (p *printer) groups(name string, m *messageProto) map[*fieldProto]int {
+// groupMessageIndexes returns the index of the nested message of each field and extension that is a
+// group.
+func (p *printer) groupMessageIndexes(name string, m *messageProto) map[*fieldProto]int {
 	byType, groups := map[string]*fieldProto{}, map[*fieldProto]int{}
 	for _, f := range slices.Concat(m.Field, m.Extension) {
 		if f.GetType() == descriptorpb.FieldDescriptorProto_TYPE_GROUP {
@@ -191,7 +192,7 @@ func (p *printer) statement(name string, m *messageProto, fields []*fieldProto, 
 	body := func() {
 		for _, f := range fields {
 			head := strings.TrimPrefix(label(p.file, f)+" ", " ")
-			tail := fmt.Sprintf(" = %d%s", f.GetNumber(), bracket(p.fieldOptions(f)))
+			tail := fmt.Sprintf(" = %d%s", f.GetNumber(), inBrackets(p.fieldOptions(f)))
 			if i, ok := groups[f]; ok {
 				p.message(head+"group "+m.NestedType[i].GetName()+tail, name, m.NestedType[i])
 			} else {
@@ -230,11 +231,11 @@ func scalarName(f *fieldProto) string {
 func (p *printer) enum(e *enumProto) {
 	p.block("enum "+e.GetName(), e.Options, func() {
 		for _, r := range e.ReservedRange {
-			p.line("reserved %s;", span(r.GetStart(), r.GetEnd(), math.MaxInt32))
+			p.line("reserved %s;", formatRange(r.GetStart(), r.GetEnd(), math.MaxInt32))
 		}
 		p.reservedNames(e.ReservedName)
 		for _, v := range e.Value {
-			p.line("%s = %d%s;", v.GetName(), v.GetNumber(), bracket(p.options(v.Options)))
+			p.line("%s = %d%s;", v.GetName(), v.GetNumber(), inBrackets(p.options(v.Options)))
 		}
 	})
 }
@@ -263,7 +264,7 @@ func (p *printer) reservedNames(names []string) {
 	}
 }
 
-func span(first, last, highest int32) string {
+func formatRange(first, last, highest int32) string {
 	switch last {
 	case first:
 		return strconv.Itoa(int(first))

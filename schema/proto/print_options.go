@@ -18,7 +18,7 @@ import (
 // uninterpretedOption is the field in which every kind of options keeps those that are unresolved.
 const uninterpretedOption = 999
 
-func unresolved(options protoreflect.Message) []*descriptorpb.UninterpretedOption {
+func unresolvedOptions(options protoreflect.Message) []*descriptorpb.UninterpretedOption {
 	return options.Interface().(interface {
 		GetUninterpretedOption() []*descriptorpb.UninterpretedOption
 	}).GetUninterpretedOption()
@@ -32,7 +32,7 @@ func (p *printer) optionLines(options proto.Message) []string {
 	return lines
 }
 
-func bracket(options []string) string {
+func inBrackets(options []string) string {
 	if len(options) == 0 {
 		return ""
 	}
@@ -74,14 +74,14 @@ func (p *printer) options(options proto.Message) (list []string) {
 		return nil
 	}
 	list = p.assignments("", options.ProtoReflect())
-	for _, u := range unresolved(options.ProtoReflect()) {
+	for _, u := range unresolvedOptions(options.ProtoReflect()) {
 		list = append(list, p.unresolvedOption(u))
 	}
 	return list
 }
 
 func (p *printer) assignments(prefix string, m protoreflect.Message) (list []string) {
-	for _, f := range populated(m) {
+	for _, f := range populatedFields(m) {
 		name := prefix + p.optionName(f)
 		v := m.Get(f)
 		switch {
@@ -89,7 +89,7 @@ func (p *printer) assignments(prefix string, m protoreflect.Message) (list []str
 		case name == "features" || prefix != "" && f.Message() != nil && !f.IsList() && !f.IsMap():
 			list = append(list, p.assignments(name+".", v.Message())...)
 		default:
-			for _, element := range elements(f, v) {
+			for _, element := range valueLiterals(f, v) {
 				list = append(list, name+" = "+element)
 			}
 		}
@@ -111,7 +111,7 @@ func (p *printer) optionName(f protoreflect.FieldDescriptor) string {
 	return "(" + name + ")"
 }
 
-func populated(m protoreflect.Message) (fields []protoreflect.FieldDescriptor) {
+func populatedFields(m protoreflect.Message) (fields []protoreflect.FieldDescriptor) {
 	for f := range m.Range {
 		fields = append(fields, f)
 	}
@@ -119,8 +119,8 @@ func populated(m protoreflect.Message) (fields []protoreflect.FieldDescriptor) {
 	return fields
 }
 
-// elements returns the literal of each value of a field. A map's entries get a fixed order.
-func elements(f protoreflect.FieldDescriptor, v protoreflect.Value) (list []string) {
+// valueLiterals returns the literal of each value of a field. A map's entries get a fixed order.
+func valueLiterals(f protoreflect.FieldDescriptor, v protoreflect.Value) (list []string) {
 	if f.IsList() {
 		for i := range v.List().Len() {
 			list = append(list, literal(f, v.List().Get(i)))
@@ -153,17 +153,17 @@ func literal(f protoreflect.FieldDescriptor, v protoreflect.Value) string {
 			return string(value.Name())
 		}
 	case protoreflect.MessageKind, protoreflect.GroupKind:
-		return aggregate(v.Message())
+		return messageLiteral(v.Message())
 	}
 	return v.String()
 }
 
-// aggregate prints a message. It repeats a field that has several messages, because protobuf.js
-// cannot parse a list of them.
-func aggregate(m protoreflect.Message) string {
+// messageLiteral prints a message. It repeats a field that has several messages, because
+// protobuf.js cannot parse a list of them.
+func messageLiteral(m protoreflect.Message) string {
 	var parts []string
-	for _, f := range populated(m) {
-		values := elements(f, m.Get(f))
+	for _, f := range populatedFields(m) {
+		values := valueLiterals(f, m.Get(f))
 		if f.IsList() && f.Message() == nil {
 			values = []string{"[" + strings.Join(values, ", ") + "]"}
 		}

@@ -118,9 +118,9 @@ func (s *parsed) nameAt(path []int, countEntries bool) string {
 	name, list := s.root.GetPackage(), s.root.MessageType
 	for _, i := range path {
 		if !countEntries {
-			list = slices.DeleteFunc(slices.Clone(list), isEntry)
+			list = slices.DeleteFunc(slices.Clone(list), isMapEntry)
 		}
-		if i < 0 || i >= len(list) || isEntry(list[i]) {
+		if i < 0 || i >= len(list) || isMapEntry(list[i]) {
 			return ""
 		}
 		name, list = join(name, list[i].GetName()), list[i].NestedType
@@ -141,7 +141,7 @@ func (s *parsed) pathOf(name string) ([]int, error) {
 	}
 	var names []string
 	eachMessage(s.root, func(m message) {
-		if !isEntry(m.messageProto) && len(names) < 20 {
+		if !isMapEntry(m.messageProto) && len(names) < 20 {
 			names = append(names, m.name)
 		}
 	})
@@ -150,7 +150,7 @@ func (s *parsed) pathOf(name string) ([]int, error) {
 
 func findPath(list []*messageProto, name string) (path []int) {
 	for part := range strings.SplitSeq(name, ".") {
-		i := slices.IndexFunc(list, func(m *messageProto) bool { return m.GetName() == part && !isEntry(m) })
+		i := slices.IndexFunc(list, func(m *messageProto) bool { return m.GetName() == part && !isMapEntry(m) })
 		if i < 0 {
 			return nil
 		}
@@ -194,7 +194,7 @@ func eachOptions(descriptor protoreflect.Message, visit func(protoreflect.Messag
 	})
 }
 
-func isEntry(m *messageProto) bool { return m.GetOptions().GetMapEntry() }
+func isMapEntry(m *messageProto) bool { return m.GetOptions().GetMapEntry() }
 
 // inOneof reports whether a field is in a oneof that was written, and not implied by "optional".
 func inOneof(f *fieldProto) bool { return f.OneofIndex != nil && !f.GetProto3Optional() }

@@ -13,9 +13,9 @@ const (
 	maxLine = 4096 // bytes after which prepare breaks a line
 )
 
-// prepare checks the limits that must hold before the parser runs. It also breaks very long lines,
-// because the parser finds a token's column by reading its line from the start.
-func prepare(text string) (string, error) {
+// checkAndWrapText checks the limits that must hold before the parser runs. It also breaks very
+// long lines, because the parser finds a token's column by reading its line from the start.
+func checkAndWrapText(text string) (string, error) {
 	var out strings.Builder
 	depth, dots, column := 0, 0, 0
 	for token := range tokens(text) {

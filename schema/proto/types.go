@@ -21,21 +21,22 @@ func (s *parsed) buildTypes() (_ *dynamicpb.Types, err error) {
 	for _, file := range s.files {
 		built := descriptorpb.File_google_protobuf_descriptor_proto
 		if _, builtin := descriptorFile(); file != builtin {
-			built, err = protodesc.NewFile(repaired(file), &files)
+			built, err = protodesc.NewFile(withoutToleratedFaults(file), &files)
 		}
 		if err == nil {
 			err = files.RegisterFile(built)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("no record can have this schema: %w", plain(err))
+			return nil, fmt.Errorf("no record can have this schema: %w", withoutProtoPrefix(err))
 		}
 	}
 	return dynamicpb.NewTypes(&files), nil
 }
 
-// repaired returns a copy of a file without the faults that the registry accepts and protoc does
-// not: an enum without 0 first, allow_alias without aliases, a JSON name that is a field name too.
-func repaired(file *fileProto) *fileProto {
+// withoutToleratedFaults returns a copy of a file without the faults that the registry accepts and
+// protoc does not: an enum without 0 first, allow_alias without aliases, a JSON name that is a
+// field name too.
+func withoutToleratedFaults(file *fileProto) *fileProto {
 	file = proto.CloneOf(file)
 	enums := slices.Clone(file.EnumType)
 	eachMessage(file, func(m message) {
@@ -87,7 +88,7 @@ func (s *parsed) messageAt(path []int) (protoreflect.MessageDescriptor, *dynamic
 	}
 	t, err := types.FindMessageByName(protoreflect.FullName(name))
 	if err != nil {
-		return nil, nil, fmt.Errorf("message %s: %w", name, plain(err))
+		return nil, nil, fmt.Errorf("message %s: %w", name, withoutProtoPrefix(err))
 	}
 	return t.Descriptor(), types, nil
 }

@@ -21,17 +21,17 @@ func (s *parsed) Validate(p schema.Payload) error {
 	if err != nil {
 		return err
 	}
-	return (&walker{types: types}).message(m, p.Bytes, 0)
+	return (&payloadChecker{types: types}).checkMessage(m, p.Bytes, 0)
 }
 
-// walker checks the bytes of a message against its descriptor.
-type walker struct {
+// payloadChecker checks the bytes of a message against its descriptor.
+type payloadChecker struct {
 	types *dynamicpb.Types
 	// view is set when the record is to be shown. Then what the schema lacks is noted, not refused.
-	view *view
+	view *decodeNotes
 }
 
-func (w *walker) message(m protoreflect.MessageDescriptor, b []byte, depth int) error {
+func (w *payloadChecker) checkMessage(m protoreflect.MessageDescriptor, b []byte, depth int) error {
 	if depth >= schema.MaxDepth {
 		return errRecordTooDeep
 	}
@@ -51,9 +51,9 @@ func (w *walker) message(m protoreflect.MessageDescriptor, b []byte, depth int) 
 		}
 		value := b[n : n+size]
 		b = b[n+size:]
-		f, err := w.find(m, number)
+		f, err := w.findField(m, number)
 		if f != nil {
-			err = w.field(f, wire, value, depth)
+			err = w.checkField(f, wire, value, depth)
 		}
 		if err != nil {
 			return err
@@ -71,8 +71,9 @@ func (w *walker) message(m protoreflect.MessageDescriptor, b []byte, depth int) 
 	return nil
 }
 
-// find returns nil and no error for a field that is skipped.
-func (w *walker) find(m protoreflect.MessageDescriptor, number protowire.Number) (protoreflect.FieldDescriptor, error) {
+// findField returns nil and no error for a field that is skipped.
+func (w *payloadChecker) findField(m protoreflect.MessageDescriptor, number protowire.Number,
+) (protoreflect.FieldDescriptor, error) {
 	if f := m.Fields().ByNumber(number); f != nil {
 		return f, nil
 	}
@@ -90,8 +91,8 @@ func (w *walker) find(m protoreflect.MessageDescriptor, number protowire.Number)
 	return nil, nil
 }
 
-// field checks one occurrence of a field. b is its value, and is known to be complete.
-func (w *walker) field(f protoreflect.FieldDescriptor, wire protowire.Type, b []byte, depth int) error {
+// checkField checks one occurrence of a field. b is its value, and is known to be complete.
+func (w *payloadChecker) checkField(f protoreflect.FieldDescriptor, wire protowire.Type, b []byte, depth int) error {
 	want := wireType(f.Kind())
 	if wire == protowire.BytesType {
 		b, _ = protowire.ConsumeBytes(b)
@@ -101,11 +102,11 @@ func (w *walker) field(f protoreflect.FieldDescriptor, wire protowire.Type, b []
 		return fmt.Errorf("%s: the bytes are not of type %s", f.FullName(), f.Kind())
 	case want == protowire.StartGroupType:
 		b, _ = protowire.ConsumeGroup(f.Number(), b)
-		return w.message(f.Message(), b, depth+1)
+		return w.checkMessage(f.Message(), b, depth+1)
 	case f.Kind() == protoreflect.MessageKind:
-		return w.message(f.Message(), b, depth+1)
+		return w.checkMessage(f.Message(), b, depth+1)
 	case want != protowire.BytesType:
-		return w.numbers(f, b)
+		return w.checkNumbers(f, b)
 	case f.Kind() == protoreflect.StringKind && !utf8.Valid(b):
 		if strict, ok := f.(interface{ EnforceUTF8() bool }); ok && strict.EnforceUTF8() {
 			return fmt.Errorf("%s: the string is not UTF-8", f.FullName())
@@ -114,8 +115,8 @@ func (w *walker) field(f protoreflect.FieldDescriptor, wire protowire.Type, b []
 	return nil
 }
 
-// numbers checks one number, or a packed list.
-func (w *walker) numbers(f protoreflect.FieldDescriptor, b []byte) error {
+// checkNumbers checks one number, or a packed list.
+func (w *payloadChecker) checkNumbers(f protoreflect.FieldDescriptor, b []byte) error {
 	for wire, enum := wireType(f.Kind()), f.Enum(); len(b) > 0; {
 		n := protowire.ConsumeFieldValue(f.Number(), wire, b)
 		if n < 0 {
@@ -124,7 +125,7 @@ func (w *walker) numbers(f protoreflect.FieldDescriptor, b []byte) error {
 		if enum != nil {
 			v, _ := protowire.ConsumeVarint(b)
 			if value := enum.Values().ByNumber(protoreflect.EnumNumber(v)); value != nil {
-				if err := w.view.grow(len(value.Name())); err != nil {
+				if err := w.view.countGrowth(len(value.Name())); err != nil {
 					return err
 				}
 			} else if enum.IsClosed() && w.view == nil {

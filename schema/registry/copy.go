@@ -34,8 +34,8 @@ type snapshot struct {
 	epoch metadata.LeaderEpoch
 }
 
-// foreign reports whether the topic belongs to another registry or a mirror.
-func (s *snapshot) foreign() bool { return !s.owned && !s.topic.IsZero() }
+// hasOtherOwner reports whether the topic belongs to another registry or a mirror.
+func (s *snapshot) hasOtherOwner() bool { return !s.owned && !s.topic.IsZero() }
 
 // localCopy is this broker's copy of the registry. It changes only by replaying committed records,
 // and only when a request asks for it, so an idle registry costs nothing.
@@ -62,9 +62,10 @@ type localCopy struct {
 // errLeaderBusy is the error of a request that gave up waiting for the requests before it.
 var errLeaderBusy = errors.New("earlier requests still wait for the leader of the schemas topic")
 
-// catchUp returns a copy with every write that was acknowledged before the call. Without strict, a
-// leader that has just been cut off may answer, which is good enough to find a schema by its id.
-func (c *localCopy) catchUp(ctx context.Context, strict bool) (*snapshot, error) {
+// catchUpWithLeader returns a copy with every write that was acknowledged before the call. Without
+// strict, a leader that has just been cut off may answer, which is good enough to find a schema by
+// its id.
+func (c *localCopy) catchUpWithLeader(ctx context.Context, strict bool) (*snapshot, error) {
 	arrived := c.begun.Load()
 	if c.turn.Acquire(ctx) != nil {
 		return nil, errLeaderBusy
@@ -75,15 +76,15 @@ func (c *localCopy) catchUp(ctx context.Context, strict bool) (*snapshot, error)
 	}
 	round := c.begun.Add(1)
 	if err := c.read(ctx, strict); err != nil {
-		c.leader.o.Failures.Retry(c.work(), err, func(ctx context.Context) error {
+		c.leader.o.Failures.Retry(c.failingWork(), err, func(ctx context.Context) error {
 			ctx, cancel := context.WithTimeout(ctx, shortLeaderTimeout) // requests wait for their turn meanwhile
 			defer cancel()
-			_, err := c.catchUp(ctx, strict)
+			_, err := c.catchUpWithLeader(ctx, strict)
 			return err
 		})
 		return nil, err
 	}
-	c.leader.o.Failures.Report(c.work(), nil)
+	c.leader.o.Failures.Report(c.failingWork(), nil)
 	c.done = round
 	if strict {
 		c.doneStrict = round
@@ -91,7 +92,7 @@ func (c *localCopy) catchUp(ctx context.Context, strict bool) (*snapshot, error)
 	return c.shown.Load(), nil
 }
 
-func (c *localCopy) work() failing.Work {
+func (c *localCopy) failingWork() failing.Work {
 	return failing.Work{Part: failing.Registry, Topic: c.leader.o.Topic, Grace: failing.Failover}
 }
 
@@ -102,13 +103,13 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 	}
 	if t == nil {
 		if c.building == nil || !c.topic.IsZero() {
-			c.restart(uuid.UUID{})
+			c.resetForTopic(uuid.UUID{})
 			c.shown.Store(&snapshot{state: c.building})
 		}
 		return nil
 	}
 	if t.ID != c.topic {
-		c.restart(t.ID)
+		c.resetForTopic(t.ID)
 	}
 	// The pages of a load share their buffers. Garbage would let the heap grow to twice the state.
 	var batches []byte
@@ -119,11 +120,11 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 			return err
 		}
 		if page.GetRestart() {
-			c.restart(t.ID)
+			c.resetForTopic(t.ID)
 		}
 		batches = page.GetBatches()
 		if err := c.replay(batches, &pending); err != nil {
-			c.restart(t.ID)
+			c.resetForTopic(t.ID)
 			return fmt.Errorf("the schemas topic cannot be read: %w", err)
 		}
 		c.at = page.GetTo()
@@ -136,7 +137,7 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 	}
 }
 
-func (c *localCopy) restart(topic uuid.UUID) {
+func (c *localCopy) resetForTopic(topic uuid.UUID) {
 	c.building, c.topic, c.at, c.epoch = state.New(c.leader.o.Memory.Schemas.ParsedBytes), topic, nil, noRecords
 	if !topic.IsZero() {
 		c.loads.Add(1)

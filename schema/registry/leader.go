@@ -116,7 +116,7 @@ func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead, buf []byte) (*w
 func (l *leader) write(ctx context.Context, q *wire.PbSchemaWrite) *wire.PbSchemaWritten {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(q.GetTimeoutMs())*time.Millisecond)
 	defer cancel()
-	w := attempt{leader: l}
+	w := writeAttempt{leader: l}
 	result, err := w.run(ctx, q)
 	a := &wire.PbSchemaWritten{Appended: w.appended}
 	if err == nil {
@@ -130,8 +130,8 @@ func (l *leader) write(ctx context.Context, q *wire.PbSchemaWrite) *wire.PbSchem
 	return a
 }
 
-// attempt holds the state of one write.
-type attempt struct {
+// writeAttempt holds the state of one write.
+type writeAttempt struct {
 	*leader
 	p        *replica.Partition
 	epoch    metadata.LeaderEpoch
@@ -139,7 +139,7 @@ type attempt struct {
 	appended bool
 }
 
-func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Result, err error) {
+func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Result, err error) {
 	var change state.Change
 	if err := json.Unmarshal(q.GetChange(), &change); err != nil {
 		return none, err
@@ -148,7 +148,7 @@ func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Re
 		return none, errLeaderBusy
 	}
 	defer w.writing.Release()
-	if err := w.settle(ctx, q.GetTopic()); err != nil {
+	if err := w.awaitFullReplay(ctx, q.GetTopic()); err != nil {
 		return none, err
 	}
 	if !w.base.owned {
@@ -159,7 +159,7 @@ func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Re
 			return none, err
 		}
 		w.appended = false
-		if err := w.settle(ctx, q.GetTopic()); err != nil {
+		if err := w.awaitFullReplay(ctx, q.GetTopic()); err != nil {
 			return none, err
 		}
 	}
@@ -176,7 +176,7 @@ func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Re
 
 // decide decides on a change. It also limits the size of the state, which every broker must hold in
 // memory.
-func (w *attempt) decide(c state.Change) (state.Decision, error) {
+func (w *writeAttempt) decide(c state.Change) (state.Decision, error) {
 	d, err := w.base.state.Decide(c)
 	if limit := w.o.Memory.Schemas.StoredBytes; err == nil && len(d.Records) > 0 && c.Kind == state.Register &&
 		storedBytes(w.base.state) > limit {
@@ -186,9 +186,9 @@ func (w *attempt) decide(c state.Change) (state.Decision, error) {
 	return d, err
 }
 
-// settle waits until the whole log is committed and replayed. The log may end with the batch of a
-// write that timed out.
-func (w *attempt) settle(ctx context.Context, topic []byte) error {
+// awaitFullReplay waits until the whole log is committed and replayed. The log may end with the
+// batch of a write that timed out.
+func (w *writeAttempt) awaitFullReplay(ctx context.Context, topic []byte) error {
 	p, ends, err := w.partition(topic)
 	if err != nil {
 		return err
@@ -200,7 +200,7 @@ func (w *attempt) settle(ctx context.Context, topic []byte) error {
 			return fmt.Errorf("an earlier change of the schemas is not replicated yet: %w", err)
 		}
 	}
-	if w.base, err = w.copy.catchUp(ctx, false); err != nil {
+	if w.base, err = w.copy.catchUpWithLeader(ctx, false); err != nil {
 		return err
 	}
 	if w.base.topic != p.TopicID() || w.base.owned != owned || owned && w.base.end != ends.End {
@@ -209,9 +209,9 @@ func (w *attempt) settle(ctx context.Context, topic []byte) error {
 	return nil
 }
 
-func (w *attempt) append(ctx context.Context, records ...state.Record) error {
+func (w *writeAttempt) append(ctx context.Context, records ...state.Record) error {
 	now := w.o.Wall()
-	b, err := w.build(records, now)
+	b, err := w.buildBatch(records, now)
 	if err != nil {
 		return err
 	}
@@ -231,9 +231,9 @@ func (w *attempt) append(ctx context.Context, records ...state.Record) error {
 	return nil
 }
 
-// build makes the batch for the records. It obeys max.message.bytes, because a mirror's cut-over
-// uses that setting to stop writes at its source.
-func (w *attempt) build(records []state.Record, now time.Time) (batch.Batch, error) {
+// buildBatch makes the batch for the records. It obeys max.message.bytes, because a mirror's
+// cut-over uses that setting to stop writes at its source.
+func (w *writeAttempt) buildBatch(records []state.Record, now time.Time) (batch.Batch, error) {
 	limit := w.p.Rules().MaxBytes
 	builder := batch.NewBuilder(batch.BuilderOptions{})
 	defer builder.Drop()

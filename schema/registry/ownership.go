@@ -25,8 +25,8 @@ import (
 // Karapace elect their writer.
 const otherRegistryProtocol = "sr"
 
-// topicCall serves private.RegistryTopicPath.
-func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTopic, err error) {
+// serveOwnership serves private.RegistryTopicPath.
+func (u *userCall) serveOwnership(ctx context.Context, uri string) (t private.RegistryTopic, err error) {
 	_, query, _ := strings.Cut(uri, "?")
 	dryRun := query == "dryRun=true"
 	if !dryRun && query != "" && query != "dryRun=false" { // a misspelt dry run must not be a real one
@@ -40,8 +40,8 @@ func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTop
 	default:
 		return t, state.Errorf(state.CodeNoMethod, "The method must be GET, POST or DELETE.")
 	}
-	if !u.decide(operation(op), "").Allowed {
-		return t, u.audited(&state.Error{
+	if !u.authorize(aclOperation(op), "").Allowed {
+		return t, u.auditIfDenied(&state.Error{
 			Code: state.CodeDenied, Message: fmt.Sprintf("Access denied: this needs %s on the cluster", op),
 			Denied: &state.Need{Operation: op},
 		})
@@ -51,7 +51,7 @@ func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTop
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	now, err := u.catchUp(ctx, true)
+	now, err := u.catchUpWithLeader(ctx, true)
 	if err != nil {
 		return t, err
 	}
@@ -63,10 +63,11 @@ func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTop
 	}
 	changes := op == state.Alter && now.owned != owned
 	if changes && !dryRun {
-		u.log(audit.Change, acl.Alter, "", fmt.Sprintf("%s=%v on the topic %s", config.RegistryOwner, owned, u.o.Topic))
+		u.writeAuditEvent(audit.Change, acl.Alter, "",
+			fmt.Sprintf("%s=%v on the topic %s", config.RegistryOwner, owned, u.o.Topic))
 	}
 	if changes {
-		if now, err = u.mark(ctx, owned, dryRun); err != nil {
+		if now, err = u.setTopicOwned(ctx, owned, dryRun); err != nil {
 			return t, err
 		}
 	}
@@ -77,9 +78,9 @@ func (u *user) topicCall(ctx context.Context, uri string) (t private.RegistryTop
 	}, nil
 }
 
-// mark records whether Karst owns the topic, and returns once the topic's leader has applied the
-// change.
-func (s *Service) mark(ctx context.Context, owned, dryRun bool) (now *snapshot, err error) {
+// setTopicOwned records whether Karst owns the topic, and returns once the topic's leader has
+// applied the change.
+func (s *Service) setTopicOwned(ctx context.Context, owned, dryRun bool) (now *snapshot, err error) {
 	if err := retry(ctx, func() error {
 		if owned {
 			if err := s.checkNoOtherRegistry(ctx); err != nil {
@@ -95,7 +96,7 @@ func (s *Service) mark(ctx context.Context, owned, dryRun bool) (now *snapshot, 
 		return nil, err
 	}
 	err = retry(ctx, func() (err error) {
-		if now, err = s.copy.catchUp(ctx, false); err == nil && !dryRun && now.owned != owned {
+		if now, err = s.copy.catchUpWithLeader(ctx, false); err == nil && !dryRun && now.owned != owned {
 			return errors.New("the leader of the schemas topic has not applied the change yet")
 		}
 		return err

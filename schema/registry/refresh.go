@@ -15,9 +15,9 @@ const (
 	refreshTimeout = 100 * time.Millisecond
 )
 
-// refresh limits how often validation catches up with the leader, so that Produce requests do not
-// ask the leader each time.
-type refresh struct {
+// refreshLimiter limits how often validation catches up with the leader, so that Produce requests
+// do not ask the leader each time.
+type refreshLimiter struct {
 	sync.Mutex
 	due     time.Time
 	failure error // error of the last catch-up that an unknown schema caused
@@ -45,7 +45,7 @@ func (s *Service) CatchUp(ctx context.Context, miss bool) (err error) {
 	if !miss {
 		ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 		defer cancel()
-		_, err = s.copy.catchUp(ctx, false)
+		_, err = s.copy.catchUpWithLeader(ctx, false)
 		return err
 	}
 	r := &s.refresh
@@ -59,7 +59,7 @@ func (s *Service) CatchUp(ctx context.Context, miss bool) (err error) {
 	}
 	limited, cancel := context.WithTimeout(ctx, shortLeaderTimeout)
 	defer cancel()
-	if _, err = s.catchUp(limited, true); err != nil && ctx.Err() == nil {
+	if _, err = s.catchUpWithLeader(limited, true); err != nil && ctx.Err() == nil {
 		r.Lock()
 		defer r.Unlock()
 		r.failure, r.failed = err, time.Now()

@@ -80,7 +80,7 @@ type Service struct {
 	copy    *localCopy
 	leader  *leaderClient
 	calls   atomic.Int64
-	refresh refresh
+	refresh refreshLimiter
 }
 
 // New returns the registry of this broker. It starts no goroutine, and does not read the topic yet.
@@ -125,10 +125,10 @@ func (s *Service) checkLevel() error {
 	return nil
 }
 
-// catchUp is localCopy.catchUp with retries.
-func (s *Service) catchUp(ctx context.Context, strict bool) (now *snapshot, err error) {
+// catchUpWithLeader is localCopy.catchUpWithLeader with retries.
+func (s *Service) catchUpWithLeader(ctx context.Context, strict bool) (now *snapshot, err error) {
 	err = retry(ctx, func() (err error) {
-		now, err = s.copy.catchUp(ctx, strict)
+		now, err = s.copy.catchUpWithLeader(ctx, strict)
 		return err
 	})
 	return now, err

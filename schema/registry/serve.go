@@ -77,17 +77,17 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol
 	routes.ServeHTTP(watchedAnswer{w, r, s.o.Memory}, r, u)
 }
 
-func (s *Service) newUser(who protocol.Identity, method, uri string, bodyBytes int) *user {
+func (s *Service) newUser(who protocol.Identity, method, uri string, bodyBytes int) *userCall {
 	s.calls.Add(1)
 	uri, _, _ = strings.Cut(uri, "?")
-	return &user{Service: s, who: who, method: method, path: uri, bodyBytes: bodyBytes}
+	return &userCall{Service: s, who: who, method: method, path: uri, bodyBytes: bodyBytes}
 }
 
-func (u *user) serve(ctx context.Context, q private.SchemaCall) private.SchemaAnswer {
+func (u *userCall) serve(ctx context.Context, q private.SchemaCall) private.SchemaAnswer {
 	if u.path != private.RegistryTopicPath {
 		return private.SchemaAnswer(routes.Serve(ctx, u, routes.Call(q)))
 	}
-	t, err := u.topicCall(ctx, q.URI)
+	t, err := u.serveOwnership(ctx, q.URI)
 	if err != nil {
 		return private.SchemaAnswer(routes.Refusal(err))
 	}
@@ -96,7 +96,7 @@ func (u *user) serve(ctx context.Context, q private.SchemaCall) private.SchemaAn
 
 // reserveMemory makes a large call wait for its share of the memory budget. It reserves only once
 // for each call.
-func (u *user) reserveMemory(ctx context.Context, s *state.State) (err error) {
+func (u *userCall) reserveMemory(ctx context.Context, s *state.State) (err error) {
 	need := parseRatio * u.bodyBytes
 	switch path.Base(u.path) {
 	case "schemas":
@@ -129,7 +129,7 @@ func errNoMemory() error {
 // the size is known only at the body's end.
 type countedBody struct {
 	io.ReadCloser
-	user        *user
+	user        *userCall
 	reservation *memory.Claim
 	dog         *stall.Watchdog
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// user implements routes.Backend for one call of one user.
-type user struct {
+// userCall implements routes.Backend for one call of one user.
+type userCall struct {
 	*Service
 	who      protocol.Identity
 	clientID string
@@ -29,10 +29,10 @@ type user struct {
 }
 
 // ClusterID implements routes.Backend.
-func (u *user) ClusterID() string { return u.o.ClusterID() }
+func (u *userCall) ClusterID() string { return u.o.ClusterID() }
 
 // Read implements routes.Backend.
-func (u *user) Read(ctx context.Context, immutable bool, query func(state.View) error) error {
+func (u *userCall) Read(ctx context.Context, immutable bool, query func(state.View) error) error {
 	if err := u.checkLevel(); err != nil {
 		return err
 	}
@@ -40,23 +40,23 @@ func (u *user) Read(ctx context.Context, immutable bool, query func(state.View) 
 	defer cancel()
 	if immutable { // any copy with the id has the right schema; only a miss needs the leader
 		short, cancel := context.WithTimeout(ctx, shortLeaderTimeout)
-		_, _ = u.catchUp(short, false) // on failure the older copy is used
+		_, _ = u.catchUpWithLeader(short, false) // on failure the older copy is used
 		cancel()
 		if now := u.copy.shown.Load(); now != nil && u.query(ctx, now, query) == nil {
 			return nil
 		}
 	}
 	var err error
-	if u.current, err = u.catchUp(ctx, true); err != nil {
+	if u.current, err = u.catchUpWithLeader(ctx, true); err != nil {
 		return err
 	}
-	return u.audited(u.query(ctx, u.current, query))
+	return u.auditIfDenied(u.query(ctx, u.current, query))
 }
 
-func (u *user) query(ctx context.Context, now *snapshot, query func(state.View) error) error {
+func (u *userCall) query(ctx context.Context, now *snapshot, query func(state.View) error) error {
 	// Before Karst served another registry's topic, only users who may read that topic could see
 	// it. Keep it so.
-	if now.foreign() && !u.decide(acl.Read, u.o.Topic).Allowed {
+	if now.hasOtherOwner() && !u.authorize(acl.Read, u.o.Topic).Allowed {
 		return &state.Error{
 			Code: state.CodeDenied, Denied: &state.Need{Operation: "Read", Topic: u.o.Topic},
 			Message: "Access denied: until `kctl schema adopt`, this needs Read on the topic " + u.o.Topic,
@@ -66,12 +66,12 @@ func (u *user) query(ctx context.Context, now *snapshot, query func(state.View) 
 		return err
 	}
 	return query(state.View{State: now.state, May: func(n state.Need) bool {
-		return u.decide(operation(n.Operation), n.Topic).Allowed
+		return u.authorize(aclOperation(n.Operation), n.Topic).Allowed
 	}})
 }
 
 // Write implements routes.Backend.
-func (u *user) Write(ctx context.Context, c state.Change) (result state.Result, err error) {
+func (u *userCall) Write(ctx context.Context, c state.Change) (result state.Result, err error) {
 	if err := u.checkLevel(); err != nil {
 		return result, err
 	}
@@ -79,7 +79,7 @@ func (u *user) Write(ctx context.Context, c state.Change) (result state.Result, 
 	defer cancel()
 	now := u.current // a registration has just done a Read
 	if now == nil {
-		if now, err = u.catchUp(ctx, true); err != nil {
+		if now, err = u.catchUpWithLeader(ctx, true); err != nil {
 			return result, err
 		}
 	}
@@ -88,16 +88,16 @@ func (u *user) Write(ctx context.Context, c state.Change) (result state.Result, 
 		c, need, err = v.Authorize(c)
 		return err
 	}); err != nil {
-		return result, u.audited(err)
+		return result, u.auditIfDenied(err)
 	}
-	u.log(audit.Change, operation(need.Operation), need.Topic, describe(c))
+	u.writeAuditEvent(audit.Change, aclOperation(need.Operation), need.Topic, describe(c))
 	if now.topic.IsZero() { // only a change that is really written creates the topic
 		if d, err := now.state.Decide(c); err != nil || len(d.Records) == 0 {
 			return d.Result, err
 		}
 	}
 	err = retry(ctx, func() (err error) {
-		result, err = u.send(ctx, &c)
+		result, err = u.trySendChange(ctx, &c)
 		return err
 	})
 	if err != nil && c.Repeat && state.AsError(err).Code == state.CodeNoLeader {
@@ -106,8 +106,9 @@ func (u *user) Write(ctx context.Context, c state.Change) (result state.Result, 
 	return result, err
 }
 
-// send makes one attempt to write a change. If the attempt may have been written, it sets c.Repeat.
-func (u *user) send(ctx context.Context, c *state.Change) (result state.Result, err error) {
+// trySendChange makes one attempt to write a change. If the attempt may have been written, it sets
+// c.Repeat.
+func (u *userCall) trySendChange(ctx context.Context, c *state.Change) (result state.Result, err error) {
 	t, err := u.leader.topic(ctx)
 	if err != nil {
 		return result, err
@@ -137,7 +138,7 @@ func describe(c state.Change) string {
 	return string(state.JSON(c))
 }
 
-func operation(op state.Operation) acl.Operation {
+func aclOperation(op state.Operation) acl.Operation {
 	for _, known := range [...]acl.Operation{acl.Describe, acl.Read, acl.Write, acl.Delete, acl.AlterConfigs, acl.Alter} {
 		if known.String() == string(op) {
 			return known
@@ -146,8 +147,8 @@ func operation(op state.Operation) acl.Operation {
 	panic("registry: no ACL has the operation " + op)
 }
 
-// access builds the ACL request for an operation on a topic, or on the cluster if topic is "".
-func (u *user) access(op acl.Operation, topic string) acl.Request {
+// aclRequest builds the ACL request for an operation on a topic, or on the cluster if topic is "".
+func (u *userCall) aclRequest(op acl.Operation, topic string) acl.Request {
 	q := acl.Request{Principal: u.who.Principal, Host: u.who.Host, Operation: op, Type: acl.Topic, Name: topic}
 	if topic == "" {
 		q.Type, q.Name = acl.Cluster, acl.ClusterName
@@ -155,25 +156,25 @@ func (u *user) access(op acl.Operation, topic string) acl.Request {
 	return q
 }
 
-func (u *user) decide(op acl.Operation, topic string) acl.Decision {
-	return u.o.Decide(u.access(op, topic))
+func (u *userCall) authorize(op acl.Operation, topic string) acl.Decision {
+	return u.o.Decide(u.aclRequest(op, topic))
 }
 
-// audited writes err to the audit log if it is a refusal for lack of a permission.
-func (u *user) audited(err error) error {
+// auditIfDenied writes err to the audit log if it is a refusal for lack of a permission.
+func (u *userCall) auditIfDenied(err error) error {
 	if e, ok := errors.AsType[*state.Error](err); ok && e.Denied != nil {
 		kind := audit.Change
-		if op := operation(e.Denied.Operation); u.method == http.MethodGet || op == acl.Describe || op == acl.Read {
+		if op := aclOperation(e.Denied.Operation); u.method == http.MethodGet || op == acl.Describe || op == acl.Read {
 			kind = audit.Access
 		}
-		u.log(kind, operation(e.Denied.Operation), e.Denied.Topic, u.method+" "+u.path)
+		u.writeAuditEvent(kind, aclOperation(e.Denied.Operation), e.Denied.Topic, u.method+" "+u.path)
 	}
 	return err
 }
 
-func (u *user) log(kind audit.Kind, op acl.Operation, topic, detail string) {
+func (u *userCall) writeAuditEvent(kind audit.Kind, op acl.Operation, topic, detail string) {
 	const maxDetail = 512
-	q := u.access(op, topic)
+	q := u.aclRequest(op, topic)
 	d := u.o.Decide(q)
 	u.o.Audit.Log(audit.Event{
 		Kind: kind, Allowed: d.Allowed, Rule: d.Rule(), Principal: q.Principal, Host: q.Host.String(),

@@ -42,7 +42,7 @@ func (a *Admin) SyncLater(id string) {
 	}
 	started := a.tasks.Go(func(ctx context.Context) {
 		defer a.unlock(id)
-		if err := a.carryOut(ctx, id, share.Sync{}); err != nil && ctx.Err() == nil {
+		if err := a.requestAndApplyOps(ctx, id, share.Sync{}); err != nil && ctx.Err() == nil {
 			a.logger.Warn("cannot initialize the state of a share group; the next heartbeat retries", "group", id, "err", err)
 		}
 	})
@@ -53,18 +53,18 @@ func (a *Admin) SyncLater(id string) {
 
 // Reset sets start offsets in an empty group, which it creates if need be.
 func (a *Admin) Reset(ctx context.Context, id string, positions []share.Position) error {
-	return a.locked(ctx, id, func() error {
-		if err := a.carryOut(ctx, id, share.Sync{}); err != nil && !errors.Is(err, group.ErrNotFound) {
+	return a.withGroupLock(ctx, id, func() error {
+		if err := a.requestAndApplyOps(ctx, id, share.Sync{}); err != nil && !errors.Is(err, group.ErrNotFound) {
 			return err
 		}
-		return a.carryOut(ctx, id, share.Reset(positions))
+		return a.requestAndApplyOps(ctx, id, share.Reset(positions))
 	})
 }
 
 // DeleteOffsets deletes an empty group's states for topics, and returns those of them that had any.
 func (a *Admin) DeleteOffsets(ctx context.Context, id string, topics []string) (found map[string]uuid.UUID, err error) {
-	err = a.locked(ctx, id, func() error {
-		found, err = a.forget(ctx, id, share.Forget{Topics: topics})
+	err = a.withGroupLock(ctx, id, func() error {
+		found, err = a.deleteStates(ctx, id, share.Forget{Topics: topics})
 		return err
 	})
 	return found, err
@@ -72,8 +72,8 @@ func (a *Admin) DeleteOffsets(ctx context.Context, id string, topics []string) (
 
 // DeleteGroup deletes an empty group after its states.
 func (a *Admin) DeleteGroup(ctx context.Context, id string) error {
-	return a.locked(ctx, id, func() error {
-		_, err := a.forget(ctx, id, share.Forget{All: true})
+	return a.withGroupLock(ctx, id, func() error {
+		_, err := a.deleteStates(ctx, id, share.Forget{All: true})
 		if err == nil {
 			_, err = a.call(ctx, id, &group.Delete{})
 		}
@@ -81,17 +81,18 @@ func (a *Admin) DeleteGroup(ctx context.Context, id string) error {
 	})
 }
 
-func (a *Admin) forget(ctx context.Context, id string, f share.Forget) (map[string]uuid.UUID, error) {
-	answer, err := a.ask(ctx, id, f)
+func (a *Admin) deleteStates(ctx context.Context, id string, f share.Forget) (map[string]uuid.UUID, error) {
+	answer, err := a.callShareGroup(ctx, id, f)
 	if err != nil {
 		return nil, err
 	}
-	return answer.(map[string]uuid.UUID), a.carryOut(ctx, id, share.Sync{})
+	return answer.(map[string]uuid.UUID), a.requestAndApplyOps(ctx, id, share.Sync{})
 }
 
-// carryOut sends a request that is answered with operations, applies them and reports back.
-func (a *Admin) carryOut(ctx context.Context, id string, request any) error {
-	answer, err := a.ask(ctx, id, request)
+// requestAndApplyOps sends a request that is answered with operations, applies them and reports
+// back.
+func (a *Admin) requestAndApplyOps(ctx context.Context, id string, request any) error {
+	answer, err := a.callShareGroup(ctx, id, request)
 	ops, _ := answer.([]share.Op)
 	if len(ops) == 0 {
 		return err
@@ -101,11 +102,11 @@ func (a *Admin) carryOut(ctx context.Context, id string, request any) error {
 			return r.Err
 		}
 	}
-	_, err = a.ask(ctx, id, share.Synced(ops))
+	_, err = a.callShareGroup(ctx, id, share.Synced(ops))
 	return err
 }
 
-func (a *Admin) ask(ctx context.Context, id string, body any) (group.Answer, error) {
+func (a *Admin) callShareGroup(ctx context.Context, id string, body any) (group.Answer, error) {
 	_, create := body.(share.Reset)
 	return a.call(ctx, id, &group.KindRequest{Type: group.Share, Create: create, Body: body})
 }
@@ -121,7 +122,7 @@ func (a *Admin) call(ctx context.Context, id string, r group.Request) (group.Ans
 	}
 }
 
-func (a *Admin) locked(ctx context.Context, id string, change func() error) error {
+func (a *Admin) withGroupLock(ctx context.Context, id string, change func() error) error {
 	for other := a.tryLock(id); other != nil; other = a.tryLock(id) {
 		select {
 		case <-other:

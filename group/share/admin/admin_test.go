@@ -77,7 +77,7 @@ func (r *rig) is(err, want error) {
 }
 
 func (r *rig) gone() bool {
-	_, err := r.ask(r.t.Context(), "g", share.Sync{})
+	_, err := r.callShareGroup(r.t.Context(), "g", share.Sync{})
 	return errors.Is(err, group.ErrNotFound)
 }
 
@@ -133,7 +133,7 @@ func TestGroupWithAMemberKeepsItsStates(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.openStore()
 		r.is(r.reset("jobs", 5), nil)
-		_, err := r.ask(t.Context(), "g", &share.Heartbeat{MemberID: "m", Topics: []string{"jobs"}})
+		_, err := r.callShareGroup(t.Context(), "g", &share.Heartbeat{MemberID: "m", Topics: []string{"jobs"}})
 		r.is(err, nil)
 		r.is(r.reset("jobs", 0), group.ErrNonEmpty)
 		_, err = r.DeleteOffsets(t.Context(), "g", []string{"jobs"})
@@ -168,7 +168,7 @@ func TestGroupIsNotDeletedBeforeItsStates(t *testing.T) {
 func TestChangesOfOneGroupTakeTurns(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.openStore()
-		r.is(r.locked(t.Context(), "g", func() error {
+		r.is(r.withGroupLock(t.Context(), "g", func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			r.is(r.DeleteGroup(ctx, "g"), context.DeadlineExceeded)

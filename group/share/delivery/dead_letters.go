@@ -29,10 +29,10 @@ const (
 // dead letters then.
 var errDeadLetterTopic = errors.New("the dead-letter topic cannot be used")
 
-// forward writes the queue's dead letters (KIP-1191) until none is left. A record stays in flight
-// until its letter is committed and synced, so a failover or a power failure may repeat a letter
-// and cannot lose one.
-func (q *queue) forward(ctx context.Context) {
+// forwardDeadLetters writes the queue's dead letters (KIP-1191) until none is left. A record stays
+// in flight until its letter is committed and synced, so a failover or a power failure may repeat a
+// letter and cannot lose one.
+func (q *queue) forwardDeadLetters(ctx context.Context) {
 	work := q.failingWork(failing.DeadLetters)
 	defer q.s.o.Failures.Report(work, nil)
 	for failed := false; !q.closed.Load(); {
@@ -49,7 +49,7 @@ func (q *queue) forward(ctx context.Context) {
 			err = q.writeLetters(ctx, due)
 		}
 		if errors.Is(err, errDeadLetterTopic) {
-			q.s.metrics.dropped(q, due, err)
+			q.s.metrics.reportDroppedLetters(q, due, err)
 			err = nil
 		}
 		q.s.o.Failures.Report(work, err)
@@ -95,8 +95,8 @@ func (s *Service) deadLetterTopic(ctx context.Context, conf config.DeadLetters) 
 	return t, min(int(settings.Records.MaxBatchBytes), maxLetterBytes), nil
 }
 
-// letters builds and sends the batches of dead letters for one round.
-type letters struct {
+// deadLetterWriter builds and sends the batches of dead letters for one round.
+type deadLetterWriter struct {
 	*queue
 	conf     *config.ShareGroup
 	topic    *metadata.Topic
@@ -111,7 +111,7 @@ func (q *queue) writeLetters(ctx context.Context, due []share.Batch) error {
 	if err != nil {
 		return err
 	}
-	l := &letters{queue: q, conf: conf, topic: topic, maxBytes: maxBytes - batch.HeaderSize}
+	l := &deadLetterWriter{queue: q, conf: conf, topic: topic, maxBytes: maxBytes - batch.HeaderSize}
 	reader := batch.NewReader(q.part.Rules().MaxDecompressedBytes)
 	defer reader.Close()
 	err = replica.Scan(ctx, q.part, q.epoch, due[0].First, due[len(due)-1].Last+1, chunkBytes, func(b batch.Batch) error {
@@ -122,7 +122,7 @@ func (q *queue) writeLetters(ctx context.Context, due []share.Batch) error {
 				here = append(here, d)
 			}
 		}
-		if len(here) == 0 || hidden(b, nil) {
+		if len(here) == 0 || isUndeliverable(b, nil) {
 			return nil
 		}
 		return l.addBatch(ctx, reader, b, here)
@@ -135,7 +135,7 @@ func (q *queue) writeLetters(ctx context.Context, due []share.Batch) error {
 
 // addBatch adds the dead letters for offsets of one record batch. If the batch cannot be
 // decompressed, its letters have no copy of the record.
-func (l *letters) addBatch(ctx context.Context, reader *batch.Reader, b batch.Batch, due []share.Batch) error {
+func (l *deadLetterWriter) addBatch(ctx context.Context, reader *batch.Reader, b batch.Batch, due []share.Batch) error {
 	damage := reader.Reset(b)
 	more := damage == nil && reader.NextWithin(l.maxBytes)
 	for _, d := range due {
@@ -151,7 +151,7 @@ func (l *letters) addBatch(ctx context.Context, reader *batch.Reader, b batch.Ba
 			} else if damage == nil && reader.Err() == nil {
 				continue // removed by compaction
 			}
-			if err := l.add(ctx, l.letter(original, d.Deliveries)); err != nil {
+			if err := l.add(ctx, l.buildDeadLetter(original, d.Deliveries)); err != nil {
 				return err
 			}
 		}
@@ -159,9 +159,9 @@ func (l *letters) addBatch(ctx context.Context, reader *batch.Reader, b batch.Ba
 	return nil
 }
 
-// letter builds the dead letter for a record, with Kafka's headers. It includes a copy of the
-// record if the group asks for that and the topic allows the size.
-func (l *letters) letter(original *batch.Record, deliveries int16) batch.Record {
+// buildDeadLetter builds the dead letter for a record, with Kafka's headers. It includes a copy of
+// the record if the group asks for that and the topic allows the size.
+func (l *deadLetterWriter) buildDeadLetter(original *batch.Record, deliveries int16) batch.Record {
 	cause := "Offset rejected by client."
 	if int(deliveries) >= l.conf.DeliveryLimit {
 		cause = "Offset delivery count exceeded the threshold."
@@ -193,7 +193,7 @@ func sizeOf(r *batch.Record) int {
 	return size
 }
 
-func (l *letters) add(ctx context.Context, r batch.Record) error {
+func (l *deadLetterWriter) add(ctx context.Context, r batch.Record) error {
 	if l.size+sizeOf(&r) > l.maxBytes {
 		if err := l.send(ctx); err != nil {
 			return err
@@ -204,7 +204,7 @@ func (l *letters) add(ctx context.Context, r batch.Record) error {
 }
 
 // send commits the pending letters and archives their records, so that a retry of the round does not repeat them.
-func (l *letters) send(ctx context.Context) error {
+func (l *deadLetterWriter) send(ctx context.Context) error {
 	if len(l.pending) == 0 {
 		return nil
 	}

@@ -52,12 +52,12 @@ type Result struct {
 	Bytes       int                  // of Records
 	Acquired    []share.Batch
 
-	acked *queue // the queue that took the acknowledgements
-	saved *save  // the write that stores the acknowledgements
+	acked *queue     // the queue that took the acknowledgements
+	saved *stateSave // the write that stores the acknowledgements
 }
 
-// exchange is one ShareFetch or ShareAcknowledge request in progress.
-type exchange struct {
+// shareCall is one ShareFetch or ShareAcknowledge request in progress.
+type shareCall struct {
 	Request
 	s         *Service
 	session   *session
@@ -71,8 +71,8 @@ type exchange struct {
 // Serve advances the session and applies the acknowledgements. Unless it returns an error, it calls reply from another
 // goroutine once the acknowledgements and the acquisitions are stored.
 func (s *Service) Serve(r Request, reply func(Response)) error {
-	x := &exchange{Request: r, s: s, index: map[share.TopicPartition]*Result{}}
-	if err := s.enter(x); err != nil {
+	x := &shareCall{Request: r, s: s, index: map[share.TopicPartition]*Result{}}
+	if err := s.advanceSession(x); err != nil {
 		return err
 	}
 	for _, p := range r.Partitions {
@@ -87,7 +87,7 @@ func (s *Service) Serve(r Request, reply func(Response)) error {
 	return nil
 }
 
-func (x *exchange) result(tp share.TopicPartition) *Result {
+func (x *shareCall) result(tp share.TopicPartition) *Result {
 	if x.index[tp] == nil {
 		x.index[tp] = &Result{TopicPartition: tp}
 		x.results = append(x.results, x.index[tp])
@@ -95,7 +95,7 @@ func (x *exchange) result(tp share.TopicPartition) *Result {
 	return x.index[tp]
 }
 
-func (x *exchange) queue(tp share.TopicPartition) (*queue, error) {
+func (x *shareCall) queue(tp share.TopicPartition) (*queue, error) {
 	t, ok := x.s.o.Set.Image().TopicByID(tp.Topic)
 	if !ok {
 		return nil, &metadata.UnknownTopicIDError{ID: tp.Topic}
@@ -106,7 +106,7 @@ func (x *exchange) queue(tp share.TopicPartition) (*queue, error) {
 	return x.s.queue(share.Key{Group: x.Group, TopicPartition: tp})
 }
 
-func (x *exchange) acknowledge(res *Result, acks []share.Ack) error {
+func (x *shareCall) acknowledge(res *Result, acks []share.Ack) error {
 	q, err := x.queue(res.TopicPartition)
 	if err != nil {
 		return err
@@ -121,7 +121,7 @@ func (x *exchange) acknowledge(res *Result, acks []share.Ack) error {
 }
 
 // flushAcks starts to save the acknowledgements. A fetch acquires first, so that one write covers both.
-func (x *exchange) flushAcks() {
+func (x *shareCall) flushAcks() {
 	for _, res := range x.results {
 		if res.acked != nil && res.saved == nil {
 			res.saved = res.acked.flush()
@@ -129,10 +129,10 @@ func (x *exchange) flushAcks() {
 	}
 }
 
-func (x *exchange) finish(ctx context.Context) Response {
+func (x *shareCall) finish(ctx context.Context) Response {
 	switch {
 	case x.Epoch == CloseSession:
-		x.s.release(x.session)
+		x.s.releaseRecords(x.session)
 	case x.Fetch != nil && x.Fetch.MaxRecords > 0:
 		x.fetch(ctx)
 	}

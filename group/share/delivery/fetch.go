@@ -20,7 +20,7 @@ type fetchedPartition struct {
 }
 
 // fetch acquires records, and waits for some until the deadline.
-func (x *exchange) fetch(ctx context.Context) {
+func (x *shareCall) fetch(ctx context.Context) {
 	for _, tp := range x.added { // the offsets may have been reset since the last member left
 		if q, err := x.queue(tp); err == nil {
 			q.update((*share.Partition).Touch)
@@ -31,10 +31,10 @@ func (x *exchange) fetch(ctx context.Context) {
 	deadline := time.NewTimer(time.Until(x.Fetch.Deadline))
 	defer deadline.Stop()
 	for done := false; !done; {
-		fetchable, failed := x.watch(wake)
+		fetchable, failed := x.watchPartitions(wake)
 		last := failed || len(fetchable) == 0 || !time.Now().Before(x.Fetch.Deadline) ||
 			x.waiting.Err() != nil || ctx.Err() != nil
-		done = (last || x.hasMinBytes(fetchable)) && x.attempt(ctx, fetchable, wake) || last
+		done = (last || x.hasMinBytes(fetchable)) && x.tryAcquire(ctx, fetchable, wake) || last
 		x.flushAcks()
 		if !done {
 			appends.Arm(1, len(fetchable))
@@ -63,8 +63,9 @@ func (x *exchange) fetch(ctx context.Context) {
 	}
 }
 
-// watch looks up the session's partitions and reports whether one has an error for the client.
-func (x *exchange) watch(wake signal) (fetchable []fetchedPartition, failed bool) {
+// watchPartitions looks up the session's partitions and reports whether one has an error for the
+// client.
+func (x *shareCall) watchPartitions(wake signal) (fetchable []fetchedPartition, failed bool) {
 	for _, tp := range x.fetchable {
 		q, err := x.queue(tp)
 		if err == nil {
@@ -84,7 +85,7 @@ func (x *exchange) watch(wake signal) (fetchable []fetchedPartition, failed bool
 
 // hasMinBytes reports whether the logs have enough bytes from their first available records on.
 // Archived records are always enough.
-func (x *exchange) hasMinBytes(fetchable []fetchedPartition) bool {
+func (x *shareCall) hasMinBytes(fetchable []fetchedPartition) bool {
 	missing := x.Fetch.MinBytes
 	if missing <= 1 {
 		return true
@@ -101,18 +102,19 @@ func (x *exchange) hasMinBytes(fetchable []fetchedPartition) bool {
 	return false
 }
 
-// attempt acquires and saves what is available, and reports whether there is something to answer.
-func (x *exchange) attempt(ctx context.Context, fetchable []fetchedPartition, wake signal) (answer bool) {
+// tryAcquire acquires and saves what is available, and reports whether there is something to
+// answer.
+func (x *shareCall) tryAcquire(ctx context.Context, fetchable []fetchedPartition, wake signal) (answer bool) {
 	x.session.fetching.Lock()
 	defer x.session.fetching.Unlock()
-	var reads []*read
+	var reads []*partitionRead
 	records, bytes := x.Fetch.MaxRecords, x.Fetch.MaxBytes
 	for i, src := range fetchable {
 		if !src.ready || records <= 0 || bytes <= 0 || x.waiting.Err() != nil {
 			continue
 		}
-		x.s.hold(x.session, src.key.TopicPartition)
-		r := &read{queue: src.queue, maxBytes: bytes, wholeFirst: len(reads) == 0}
+		x.s.trackPartition(x.session, src.key.TopicPartition)
+		r := &partitionRead{queue: src.queue, maxBytes: bytes, wholeFirst: len(reads) == 0}
 		r.Acquisition = share.Acquisition{Member: x.Member, Left: records, Exact: x.Fetch.Exact, BatchSize: x.Fetch.BatchSize}
 		more, err := r.run(x.waiting, x.Fetch.Memory)
 		r.saved, fetchable[i].pending = src.flush(), r.pending

@@ -79,8 +79,8 @@ func (m *metrics) countDeliveries(batches []share.Batch) {
 	}
 }
 
-// dropped reports records that are archived without their dead letters.
-func (m *metrics) dropped(q *queue, batches []share.Batch, cause error) {
+// reportDroppedLetters reports records that are archived without their dead letters.
+func (m *metrics) reportDroppedLetters(q *queue, batches []share.Batch, cause error) {
 	for _, b := range batches {
 		m.lettersDropped.Add(float64(b.Len()))
 	}

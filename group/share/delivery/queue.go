@@ -42,26 +42,27 @@ type queue struct {
 	failure        error            // of the last load or save; nothing is acquired meanwhile
 	working        bool             // a goroutine loads or saves
 	forwarding     bool             // a goroutine writes dead letters
-	saving, next   *save            // the save in flight, and the one that will follow it
+	saving, next   *stateSave       // the save in flight, and the one that will follow it
 	saved          time.Duration
 	waiters        map[signal]struct{}
 }
 
-// save is one write of the state. All changes made while another is in flight share the next one.
-type save struct {
+// stateSave is one write of the state. All changes made while another is in flight share the next
+// one.
+type stateSave struct {
 	done chan struct{}
 	err  error
 }
 
-func finished(err error) *save {
-	w := &save{done: make(chan struct{}), err: err}
+func finishedSave(err error) *stateSave {
+	w := &stateSave{done: make(chan struct{}), err: err}
 	close(w.done)
 	return w
 }
 
-var nothingToSave = finished(nil)
+var nothingToSave = finishedSave(nil)
 
-func (w *save) wait(ctx context.Context) error {
+func (w *stateSave) wait(ctx context.Context) error {
 	select {
 	case <-w.done:
 		return w.err
@@ -87,7 +88,7 @@ func (q *queue) watch(c signal) (ready bool, failure error) {
 	}
 	q.waiters[c] = struct{}{}
 	if q.sharePartition == nil && q.failure == nil {
-		q.workLocked()
+		q.startWorkerLocked()
 	}
 	return q.sharePartition != nil && q.failure == nil, q.failure
 }
@@ -123,17 +124,17 @@ func (q *queue) update(f func(*share.Partition)) {
 }
 
 // flush starts to save the changes so far, and returns the write that covers them.
-func (q *queue) flush() *save {
+func (q *queue) flush() *stateSave {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
 	case q.closed.Load():
-		return finished(errClosed)
+		return finishedSave(errClosed)
 	case q.sharePartition != nil && q.sharePartition.Dirty():
 		if q.next == nil {
-			q.next = &save{done: make(chan struct{})}
+			q.next = &stateSave{done: make(chan struct{})}
 		}
-		q.workLocked()
+		q.startWorkerLocked()
 		return q.next
 	case q.saving != nil:
 		return q.saving
@@ -141,14 +142,14 @@ func (q *queue) flush() *save {
 	return nothingToSave
 }
 
-func (q *queue) workLocked() {
+func (q *queue) startWorkerLocked() {
 	if !q.working {
-		q.working = q.s.tasks.Go(q.work)
+		q.working = q.s.tasks.Go(q.loadAndSaveState)
 	}
 }
 
-// work loads the state if need be, and saves it for as long as flush asks for that.
-func (q *queue) work(ctx context.Context) {
+// loadAndSaveState loads the state if need be, and saves it for as long as flush asks for that.
+func (q *queue) loadAndSaveState(ctx context.Context) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.sharePartition == nil {
@@ -156,7 +157,7 @@ func (q *queue) work(ctx context.Context) {
 		p, err := q.load(ctx)
 		q.mu.Lock()
 		q.sharePartition = p
-		q.outcomeLocked(err)
+		q.noteOutcomeLocked(err)
 		q.wakeLocked()
 	}
 	for q.next != nil {
@@ -174,15 +175,15 @@ func (q *queue) work(ctx context.Context) {
 				q.closeLocked()
 			}
 		}
-		q.outcomeLocked(w.err)
+		q.noteOutcomeLocked(w.err)
 		q.saving = nil
 		close(w.done)
 	}
 	q.working = false
 }
 
-// outcomeLocked notes how a load or save ended.
-func (q *queue) outcomeLocked(err error) {
+// noteOutcomeLocked notes how a load or save ended.
+func (q *queue) noteOutcomeLocked(err error) {
 	switch {
 	case err == nil:
 		q.saved = q.s.now()
@@ -190,7 +191,7 @@ func (q *queue) outcomeLocked(err error) {
 			q.wakeLocked()
 		}
 		if !q.forwarding && q.sharePartition.Count(share.Archiving) > 0 {
-			q.forwarding = q.s.tasks.Go(q.forward)
+			q.forwarding = q.s.tasks.Go(q.forwardDeadLetters)
 		}
 	case errors.Is(err, store.ErrNotAvailable):
 		q.s.metrics.stateFailures.Inc()
@@ -251,12 +252,12 @@ func (q *queue) load(ctx context.Context) (*share.Partition, error) {
 			reset = at.Offset
 		}
 	}
-	return share.NewPartition(q.surviving(*r.State), reset, conf), nil
+	return share.NewPartition(q.withoutLostRecords(*r.State), reset, conf), nil
 }
 
-// surviving returns the state without the records that the log has lost in a power failure or an
-// unclean election. New records get their offsets, and would otherwise count as done.
-func (q *queue) surviving(s share.State) share.State {
+// withoutLostRecords returns the state without the records that the log has lost in a power failure
+// or an unclean election. New records get their offsets, and would otherwise count as done.
+func (q *queue) withoutLostRecords(s share.State) share.State {
 	if s.UnseenEpoch == 0 {
 		return s
 	}

@@ -36,10 +36,10 @@ var (
 	batches = sync.Pool{New: func() any { return new([]byte) }}
 )
 
-// read is what one fetch takes from one queue. Batches pass through memory one chunk at a time, to
-// be verified and acquired. The response refers to their position in the file, so a consumer that
-// reads slowly holds no memory.
-type read struct {
+// partitionRead is what one fetch takes from one queue. Batches pass through memory one chunk at a
+// time, to be verified and acquired. The response refers to their position in the file, so a
+// consumer that reads slowly holds no memory.
+type partitionRead struct {
 	share.Acquisition
 	queue      *queue
 	maxBytes   int
@@ -47,7 +47,7 @@ type read struct {
 	records    []protocol.FileRange
 	last       *commitlog.Slice // the last element of records
 	bytes      int              // the total size of records
-	saved      *save
+	saved      *stateSave
 	pending    context.Context // set if the next records are being loaded from the archive
 }
 
@@ -79,7 +79,7 @@ func (q *queue) readNext(from int64, maxBytes int) (res replica.ReadResult, at i
 // run acquires records and notes where their batches are. It reports whether it stopped early and
 // should be repeated. Reading one chunk needs no memory reservation, so a consumer that keeps up
 // never waits behind lagging ones.
-func (r *read) run(ctx context.Context, pool *memory.Pool) (more bool, err error) {
+func (r *partitionRead) run(ctx context.Context, pool *memory.Pool) (more bool, err error) {
 	q := r.queue
 	q.reading.Lock()
 	defer q.reading.Unlock()
@@ -106,7 +106,7 @@ func (r *read) run(ctx context.Context, pool *memory.Pool) (more bool, err error
 		if before := total - n; before > 0 && before/yieldBytes != total/yieldBytes {
 			runtime.Gosched()
 		}
-		from, more, err = r.takeChunk(&res, at)
+		from, more, err = r.loadAndAcquire(&res, at)
 		if !more || from <= at {
 			return false, err
 		}
@@ -114,8 +114,8 @@ func (r *read) run(ctx context.Context, pool *memory.Pool) (more bool, err error
 	return true, nil
 }
 
-// takeChunk loads the bytes of a read result, passes them to take, and releases the result.
-func (r *read) takeChunk(res *replica.ReadResult, at int64) (next int64, more bool, err error) {
+// loadAndAcquire loads the bytes of a read result, passes them to take, and releases the result.
+func (r *partitionRead) loadAndAcquire(res *replica.ReadResult, at int64) (next int64, more bool, err error) {
 	defer res.Slice.Release()
 	pool := &chunks
 	if res.Slice.Len() > chunkBytes {
@@ -123,7 +123,7 @@ func (r *read) takeChunk(res *replica.ReadResult, at int64) (next int64, more bo
 	}
 	chunk := pool.Get().(*[]byte)
 	if *chunk, err = res.Slice.Append((*chunk)[:0]); err == nil {
-		r.queue.update(func(p *share.Partition) { next, more, err = r.take(p, *chunk, at, res) })
+		r.queue.update(func(p *share.Partition) { next, more, err = r.acquireBatches(p, *chunk, at, res) })
 	}
 	if len(*chunk) <= usualBatchBytes {
 		pool.Put(chunk)
@@ -131,8 +131,10 @@ func (r *read) takeChunk(res *replica.ReadResult, at int64) (next int64, more bo
 	return next, more, err
 }
 
-// take offers the batches of a chunk that was read from an offset. It returns the offset after them, and whether to go on.
-func (r *read) take(p *share.Partition, chunk []byte, at int64, res *replica.ReadResult) (int64, bool, error) {
+// acquireBatches offers the batches of a chunk that was read from an offset. It returns the offset
+// after them, and whether to go on.
+func (r *partitionRead) acquireBatches(p *share.Partition, chunk []byte, at int64, res *replica.ReadResult,
+) (int64, bool, error) {
 	now := r.queue.s.now()
 	for !r.Full() {
 		b, rest, err := batch.Next(chunk)
@@ -147,20 +149,21 @@ func (r *read) take(p *share.Partition, chunk []byte, at int64, res *replica.Rea
 		}
 		p.Skip(at, b.BaseOffset()-1)
 		switch {
-		case hidden(b, res.Aborted):
+		case isUndeliverable(b, res.Aborted):
 			p.Skip(b.BaseOffset(), b.LastOffset())
 		case r.bytes+len(b) > r.maxBytes && (r.bytes > 0 || !r.wholeFirst):
 			return at, false, nil
 		case p.Acquire(now, &r.Acquisition, b.BaseOffset(), b.LastOffset()):
-			r.deliver(&res.Slice, res.Slice.Len()-len(chunk), len(b))
+			r.addToResponse(&res.Slice, res.Slice.Len()-len(chunk), len(b))
 		}
 		at, chunk = b.NextOffset(), rest
 	}
 	return at, false, nil
 }
 
-// deliver adds n bytes of a log slice, starting at the position at, to the response's records.
-func (r *read) deliver(from *commitlog.Slice, at, n int) {
+// addToResponse adds n bytes of a log slice, starting at the position at, to the response's
+// records.
+func (r *partitionRead) addToResponse(from *commitlog.Slice, at, n int) {
 	r.bytes += n
 	if r.last == nil || !r.last.Extend(from, at, n) {
 		r.last = new(from.Part(at, n))
@@ -168,8 +171,8 @@ func (r *read) deliver(from *commitlog.Slice, at, n int) {
 	}
 }
 
-// hidden reports whether a batch has nothing for a consumer.
-func hidden(b batch.Batch, aborted []files.AbortedTxn) bool {
+// isUndeliverable reports whether a batch has nothing for a consumer.
+func isUndeliverable(b batch.Batch, aborted []files.AbortedTxn) bool {
 	return b.Control() || b.RecordCount() == 0 || b.Transactional() && slices.ContainsFunc(aborted, func(t files.AbortedTxn) bool {
 		return t.ProducerID == b.ProducerID() && t.First <= b.BaseOffset() && b.BaseOffset() <= t.Last
 	})

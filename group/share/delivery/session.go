@@ -45,8 +45,8 @@ type session struct {
 	interrupt  context.CancelFunc // ends the wait of the last fetch
 }
 
-// enter checks the session epoch of a request, and advances the session.
-func (s *Service) enter(x *exchange) error {
+// advanceSession checks the session epoch of a request, and advances the session.
+func (s *Service) advanceSession(x *shareCall) error {
 	key := sessionKey{x.Group, x.Member}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,7 +76,7 @@ func (s *Service) enter(x *exchange) error {
 	conn := x.Conn
 	if x.Epoch == OpenSession { // a member that opens its session again keeps its locks
 		ss.unhook()
-		ss.conn, ss.unhook = conn, context.AfterFunc(conn, func() { s.disconnected(ss, conn) })
+		ss.conn, ss.unhook = conn, context.AfterFunc(conn, func() { s.endOnDisconnect(ss, conn) })
 		s.sessions[key] = ss
 	}
 	x.session, ss.epoch = ss, x.Epoch%math.MaxInt32+1
@@ -84,7 +84,7 @@ func (s *Service) enter(x *exchange) error {
 }
 
 // beginFetchLocked updates the partitions of a session. A session has one waiting fetch at most.
-func (s *Service) beginFetchLocked(ss *session, x *exchange) error {
+func (s *Service) beginFetchLocked(ss *session, x *shareCall) error {
 	partitions := ss.partitions
 	if x.Epoch == OpenSession {
 		partitions = nil
@@ -122,18 +122,18 @@ func (s *Service) removeLocked(ss *session) {
 	ss.interrupt()
 }
 
-func (s *Service) disconnected(ss *session, conn context.Context) {
+func (s *Service) endOnDisconnect(ss *session, conn context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.sessions[ss.key] == ss && ss.conn == conn {
 		s.removeLocked(ss)
-		s.tasks.Go(func(context.Context) { s.release(ss) })
+		s.tasks.Go(func(context.Context) { s.releaseRecords(ss) })
 	}
 }
 
-// release frees the records of a removed session. It waits for a fetch in progress, which takes its own records back
-// without counting a delivery.
-func (s *Service) release(ss *session) {
+// releaseRecords frees the records of a removed session. It waits for a fetch in progress, which
+// takes its own records back without counting a delivery.
+func (s *Service) releaseRecords(ss *session) {
 	ss.fetching.Lock()
 	defer ss.fetching.Unlock()
 	s.mu.Lock()
@@ -152,9 +152,9 @@ func (s *Service) release(ss *session) {
 	}
 }
 
-// hold records that a session is about to acquire records of a partition, so that they are released
-// when the session ends.
-func (s *Service) hold(ss *session, tp share.TopicPartition) {
+// trackPartition records that a session is about to acquire records of a partition, so that they
+// are released when the session ends.
+func (s *Service) trackPartition(ss *session, tp share.TopicPartition) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ss.holds[tp] = struct{}{}

@@ -34,19 +34,19 @@ func withSessions(t *testing.T, test func(*testing.T, *sessions)) {
 }
 
 // send enters a request that names partitions. Without a fetch it is an acknowledgement.
-func (s *sessions) send(member string, epoch int32, fetch *Fetch, want error, partitions ...int32) *exchange {
+func (s *sessions) send(member string, epoch int32, fetch *Fetch, want error, partitions ...int32) *shareCall {
 	s.t.Helper()
-	x := &exchange{Request: Request{Conn: s.conn, Group: "g", Member: member, Epoch: epoch, Fetch: fetch}}
+	x := &shareCall{Request: Request{Conn: s.conn, Group: "g", Member: member, Epoch: epoch, Fetch: fetch}}
 	for _, p := range partitions {
 		x.Partitions = append(x.Partitions, PartitionAcks{TopicPartition: share.TopicPartition{Partition: p}})
 	}
-	if err := s.enter(x); !errors.Is(err, want) {
+	if err := s.advanceSession(x); !errors.Is(err, want) {
 		s.t.Fatalf("%s at epoch %d: got %v, want %v", member, epoch, err, want)
 	}
 	return x
 }
 
-func (s *sessions) wantSources(x *exchange, want string) {
+func (s *sessions) wantSources(x *shareCall, want string) {
 	s.t.Helper()
 	var got []int32
 	for _, tp := range x.fetchable {

@@ -17,38 +17,38 @@ const (
 	maxCallBytes = 1 << 20
 )
 
-// lane is a queue that batches the operations for one partition of Topic. One call is in flight at
-// a time, made by one of the callers that wait. A partition that cannot commit therefore delays no
-// other.
-type lane struct {
+// opQueue is a queue that batches the operations for one partition of Topic. One call is in flight
+// at a time, made by one of the callers that wait. A partition that cannot commit therefore delays
+// no other.
+type opQueue struct {
 	store     *Store
 	partition int32
 	turn      chan struct{} // one slot, held during a call
 
 	mu      sync.Mutex
-	waiting []*pending
+	waiting []*queuedOp
 }
 
-// pending is an operation that waits in a lane.
-type pending struct {
+// queuedOp is an operation that waits in a lane.
+type queuedOp struct {
 	op       share.Op
 	deadline time.Time
 	result   chan Result // one slot
 }
 
-func (s *Store) lane(partition int32) *lane {
+func (s *Store) queueFor(partition int32) *opQueue {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.lanes[partition] == nil {
-		s.lanes[partition] = &lane{store: s, partition: partition, turn: make(chan struct{}, 1)}
+		s.lanes[partition] = &opQueue{store: s, partition: partition, turn: make(chan struct{}, 1)}
 	}
 	return s.lanes[partition]
 }
 
-func (l *lane) do(ops []share.Op) []Result {
-	own, deadline := make([]*pending, len(ops)), time.Now().Add(l.store.o.Config.WriteTimeout)
+func (l *opQueue) do(ops []share.Op) []Result {
+	own, deadline := make([]*queuedOp, len(ops)), time.Now().Add(l.store.o.Config.WriteTimeout)
 	for i, op := range ops {
-		own[i] = &pending{op: op, deadline: deadline, result: make(chan Result, 1)}
+		own[i] = &queuedOp{op: op, deadline: deadline, result: make(chan Result, 1)}
 	}
 	l.mu.Lock()
 	l.waiting = append(l.waiting, own...)
@@ -71,7 +71,7 @@ func (l *lane) do(ops []share.Op) []Result {
 
 // flush sends the waiting operations in one call. At least one must be waiting. Operations that
 // must be retried keep their position in the queue.
-func (l *lane) flush() {
+func (l *opQueue) flush() {
 	var ops []share.Op
 	l.mu.Lock()
 	for size := 0; len(ops) < len(l.waiting) && size < maxCallBytes; {
@@ -80,7 +80,7 @@ func (l *lane) flush() {
 	}
 	taken := l.waiting[:len(ops)]
 	l.mu.Unlock()
-	var retry []*pending
+	var retry []*queuedOp
 	for i, r := range l.call(ops) {
 		transient := errors.Is(r.Err, ErrNotAvailable) || errors.Is(r.Err, ErrNotCoordinator)
 		if transient && time.Now().Before(taken[i].deadline) && l.store.ctx.Err() == nil {
@@ -100,11 +100,11 @@ func (l *lane) flush() {
 	}
 }
 
-func (l *lane) call(ops []share.Op) []Result {
+func (l *opQueue) call(ops []share.Op) []Result {
 	s := l.store
 	_, leader, err := s.Locate(ops[0].Key.String())
 	if err != nil || leader < 0 {
-		return failed(len(ops), ErrNotAvailable)
+		return failedResults(len(ops), ErrNotAvailable)
 	}
 	if leader == s.o.BrokerID {
 		return s.apply(l.partition, ops)
@@ -113,7 +113,7 @@ func (l *lane) call(ops []share.Op) []Result {
 	defer cancel()
 	results, err := s.callPeer(ctx, leader, ops)
 	if err != nil {
-		return failed(len(ops), fmt.Errorf("%w: %v", ErrNotAvailable, err))
+		return failedResults(len(ops), fmt.Errorf("%w: %v", ErrNotAvailable, err))
 	}
 	return results
 }

@@ -35,14 +35,14 @@ type shard struct {
 func (s *Store) apply(partition int32, ops []share.Op) []Result {
 	sh, err := s.shard(partition)
 	if err != nil {
-		return failed(len(ops), ErrNotCoordinator)
+		return failedResults(len(ops), ErrNotCoordinator)
 	}
 	results, end, mustSyncEnd, err := sh.apply(ops)
 	if err == nil {
-		err = sh.await(end, mustSyncEnd)
+		err = sh.awaitCommit(end, mustSyncEnd)
 	}
 	if err != nil {
-		return failed(len(ops), unavailable(err))
+		return failedResults(len(ops), unavailable(err))
 	}
 	return results
 }
@@ -72,7 +72,7 @@ func (s *Store) shard(partition int32) (*shard, error) {
 	return s.shards[partition], nil
 }
 
-func (sh *shard) await(end, mustSyncEnd int64) error {
+func (sh *shard) awaitCommit(end, mustSyncEnd int64) error {
 	ctx, cancel := context.WithTimeout(sh.store.ctx, sh.store.o.Config.WriteTimeout)
 	defer cancel()
 	if err := replica.WaitCommitted(ctx, sh.part, sh.epoch, end); err != nil {
@@ -104,9 +104,9 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 		if !ok {
 			old = sh.states[op.Key]
 		}
-		op.Current = op.Kind == share.OpClaim && isCurrent(im, &op)
+		op.Current = op.Kind == share.OpClaim && hasCurrentEpoch(im, &op)
 		next, err := op.Apply(old, now)
-		if size := recordSize(op.Key, next); next != old && size > sh.room() {
+		if size := recordSize(op.Key, next); next != old && size > sh.batchSizeLimit() {
 			next, err = old, fmt.Errorf("%w: its %d bytes exceed max.message.bytes of %s", ErrNotAvailable, size, Topic)
 		}
 		if next != old {
@@ -158,7 +158,7 @@ func (sh *shard) Ended() bool {
 	return err != nil
 }
 
-func isCurrent(im *metadata.Image, op *share.Op) bool {
+func hasCurrentEpoch(im *metadata.Image, op *share.Op) bool {
 	t, ok := im.TopicByID(op.Key.Topic)
 	i := int(op.Key.Partition)
 	return ok && i >= 0 && i < len(t.Partitions) && int32(t.Partitions[i].LeaderEpoch) <= op.LeaderEpoch
@@ -173,14 +173,14 @@ func recordSize(k share.Key, s *share.State) int {
 	return size
 }
 
-func (sh *shard) room() int { return sh.part.Rules().MaxBytes - batch.HeaderSize }
+func (sh *shard) batchSizeLimit() int { return sh.part.Rules().MaxBytes - batch.HeaderSize }
 
 // append writes records in as few batches as possible, and applies those that the log took.
 func (sh *shard) append(records []share.StateRecord) error {
 	now := sh.store.o.Wall()
 	for len(records) > 0 {
 		build, n := batch.NewBuilder(batch.BuilderOptions{Codec: batch.Codec(sh.store.o.Config.Codec)}), 0
-		for room := sh.room(); n < len(records); n++ {
+		for room := sh.batchSizeLimit(); n < len(records); n++ {
 			r := records[n]
 			if room -= recordSize(r.Key, r.State); room < 0 && n > 0 {
 				break

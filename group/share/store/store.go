@@ -53,7 +53,7 @@ type Store struct {
 
 	mu     sync.Mutex
 	shards map[int32]*shard
-	lanes  map[int32]*lane
+	lanes  map[int32]*opQueue
 }
 
 // Result is the outcome of an operation.
@@ -64,7 +64,7 @@ type Result struct {
 
 // New makes a Store.
 func New(o Options) *Store {
-	s := &Store{o: o, shards: map[int32]*shard{}, lanes: map[int32]*lane{}}
+	s := &Store{o: o, shards: map[int32]*shard{}, lanes: map[int32]*opQueue{}}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s
 }
@@ -104,22 +104,22 @@ func (s *Store) Do(ctx context.Context, ops ...share.Op) []Result {
 			break
 		}
 		if time.Now().After(deadline) || !tick.Sleep(ctx.Done(), retryPause) {
-			return failed(len(ops), err)
+			return failedResults(len(ops), err)
 		}
 	}
-	return s.scatter(ops, func(partition int32, ops []share.Op) []Result { return s.lane(partition).do(ops) })
+	return s.runPerPartition(ops, func(partition int32, ops []share.Op) []Result { return s.queueFor(partition).do(ops) })
 }
 
 // DoHere is Do without routing and retries.
-func (s *Store) DoHere(ops []share.Op) []Result { return s.scatter(ops, s.apply) }
+func (s *Store) DoHere(ops []share.Op) []Result { return s.runPerPartition(ops, s.apply) }
 
-// scatter runs f concurrently for the operations of each partition of Topic.
-func (s *Store) scatter(ops []share.Op, f func(int32, []share.Op) []Result) []Result {
+// runPerPartition runs f concurrently for the operations of each partition of Topic.
+func (s *Store) runPerPartition(ops []share.Op, f func(int32, []share.Op) []Result) []Result {
 	places := map[int32][]int{}
 	for i := range ops {
 		partition, _, err := s.Locate(ops[i].Key.String())
 		if err != nil {
-			return failed(len(ops), err)
+			return failedResults(len(ops), err)
 		}
 		if len(ops) == 1 {
 			return f(partition, ops)
@@ -143,7 +143,7 @@ func (s *Store) scatter(ops []share.Op, f func(int32, []share.Op) []Result) []Re
 	return results
 }
 
-func failed(n int, err error) []Result {
+func failedResults(n int, err error) []Result {
 	results := make([]Result, n)
 	for i := range results {
 		results[i].Err = err

@@ -136,8 +136,8 @@ type parser struct {
 	err   error
 }
 
-// next skips what separates values and returns the byte after it.
-func (p *parser) next() byte {
+// skipSeparators skips what separates values and returns the byte after it.
+func (p *parser) skipSeparators() byte {
 	for {
 		switch c := p.rest[0]; c {
 		case ' ', '\t', '\r', '\n', ',', ':':
@@ -150,9 +150,9 @@ func (p *parser) next() byte {
 
 func (p *parser) value() Value {
 	kind := Number
-	switch p.next() {
+	switch p.skipSeparators() {
 	case '{':
-		return Value{Kind: Object, Items: withoutRepeats(p.items(true))}
+		return Value{Kind: Object, Items: withoutDuplicateKeys(p.items(true))}
 	case '[':
 		return Value{Kind: Array, Items: p.items(false)}
 	case '"':
@@ -177,7 +177,7 @@ func (p *parser) value() Value {
 func (p *parser) items(named bool) []Value {
 	start := len(p.stack)
 	p.rest = p.rest[1:]
-	for c := p.next(); c != '}' && c != ']'; c = p.next() {
+	for c := p.skipSeparators(); c != '}' && c != ']'; c = p.skipSeparators() {
 		name := ""
 		if named {
 			name = p.quoted()
@@ -208,7 +208,7 @@ func (p *parser) quoted() string {
 	return s
 }
 
-func withoutRepeats(members []Value) []Value {
+func withoutDuplicateKeys(members []Value) []Value {
 	if len(members) < 2 {
 		return members
 	}

@@ -104,7 +104,7 @@ func Clip(s string) string {
 // so that a comparison of two texts shows one line for one field.
 func (v *Value) AppendIndented(b []byte, depth int) []byte {
 	const width, maxBytes = 100, 4 << 20 // indentation could make a deep text a hundred times longer
-	if len(v.Items) == 0 || len(b) > maxBytes || depth >= 2 && v.room(width-2*depth) >= 0 {
+	if len(v.Items) == 0 || len(b) > maxBytes || depth >= 2 && v.columnsLeft(width-2*depth) >= 0 {
 		return v.Append(b, AsGiven)
 	}
 	brackets := "[]"
@@ -124,11 +124,11 @@ func (v *Value) AppendIndented(b []byte, depth int) []byte {
 	return append(append(append(b, '\n'), strings.Repeat("  ", depth)...), brackets[1])
 }
 
-// room returns about how many of the columns are left after printing v on one line.
-func (v *Value) room(columns int) int {
+// columnsLeft returns about how many of the columns are left after printing v on one line.
+func (v *Value) columnsLeft(columns int) int {
 	columns -= len(v.Name) + len(v.Text) + 5
 	for i := 0; i < len(v.Items) && columns >= 0; i++ {
-		columns = v.Items[i].room(columns)
+		columns = v.Items[i].columnsLeft(columns)
 	}
 	return columns
 }

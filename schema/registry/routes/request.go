@@ -26,8 +26,8 @@ type request struct {
 	err       error
 }
 
-// match reports whether the segments have a route's path.
-func match(path string, segments []string) bool {
+// matchesPath reports whether the segments have a route's path.
+func matchesPath(path string, segments []string) bool {
 	for _, segment := range segments {
 		var want string
 		if want, path, _ = strings.Cut(path, "/"); want != segment && !strings.HasPrefix(want, "{") {
@@ -37,7 +37,7 @@ func match(path string, segments []string) bool {
 	return path == ""
 }
 
-func (r *request) bind(path string, segments []string) {
+func (r *request) bindPathParams(path string, segments []string) {
 	r.variables = map[string]string{}
 	for i, name := range strings.Split(path, "/") {
 		if strings.HasPrefix(name, "{") {
@@ -156,15 +156,15 @@ func (r *request) write(c state.Change) (state.Result, error) {
 	return r.backend.Write(r.ctx, c)
 }
 
-func answer[T any](v T, err error) ([]byte, error) {
+func jsonAnswer[T any](v T, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
 	return state.JSON(v), nil
 }
 
-// list answers the part of a query's result that the parameters offset and limit select.
-func list[T any](r *request, query func(state.View) ([]T, error)) ([]byte, error) {
+// pagedList answers the part of a query's result that the parameters offset and limit select.
+func pagedList[T any](r *request, query func(state.View) ([]T, error)) ([]byte, error) {
 	number := func(name string) int {
 		n, err := strconv.Atoi(r.query.Get(name))
 		if err != nil && r.query.Get(name) != "" {
@@ -178,5 +178,5 @@ func list[T any](r *request, query func(state.View) ([]T, error)) ([]byte, error
 	if limit > 0 {
 		all = all[:min(limit, len(all))]
 	}
-	return answer(append([]T{}, all...), err)
+	return jsonAnswer(append([]T{}, all...), err)
 }

@@ -64,7 +64,7 @@ func TestEveryRouteChecksItsRight(t *testing.T) {
 	}
 	fill := strings.NewReplacer("{subject}", "t-value", "{version}", "1", "{id}", "1",
 		"{guid}", schema.FormatGUID(md5.Sum([]byte(record("R")))))
-	for _, route := range table() {
+	for _, route := range routeTable() {
 		row, ok := rows[route.method+" "+route.path]
 		if !ok {
 			t.Errorf("%s /%s has no row", route.method, route.path)

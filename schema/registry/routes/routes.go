@@ -47,18 +47,18 @@ type route struct {
 	serve        func(*request) ([]byte, error)
 }
 
-func table() []route {
+func routeTable() []route {
 	const get, post, put, del = http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete
 	return []route{
-		{get, "", constant("{}")},
-		{post, "", constant("{}")},
+		{get, "", constantHandler("{}")},
+		{post, "", constantHandler("{}")},
 		{get, "schemas/ids/{id}", byID},
 		{get, "schemas/ids/{id}/schema", textByID},
 		{get, "schemas/ids/{id}/subjects", subjectsOfID},
 		{get, "schemas/ids/{id}/versions", versionsOfID},
 		{get, "schemas/guids/{guid}", byGUID},
 		{get, "schemas/guids/{guid}/ids", idsOfGUID},
-		{get, "schemas/types", constant(`["JSON","PROTOBUF","AVRO"]`)},
+		{get, "schemas/types", constantHandler(`["JSON","PROTOBUF","AVRO"]`)},
 		{get, "schemas", listSchemas},
 		{get, "subjects", listSubjects},
 		{post, "subjects/{subject}", lookup},
@@ -70,8 +70,8 @@ func table() []route {
 		{del, "subjects/{subject}/versions/{version}", deleteVersion},
 		{get, "subjects/{subject}/versions/{version}/schema", textByVersion},
 		{get, "subjects/{subject}/versions/{version}/referencedby", referencedBy},
-		{post, "compatibility/subjects/{subject}/versions", check},
-		{post, "compatibility/subjects/{subject}/versions/{version}", check},
+		{post, "compatibility/subjects/{subject}/versions", checkCompatibility},
+		{post, "compatibility/subjects/{subject}/versions/{version}", checkCompatibility},
 		{get, "config", getConfig},
 		{put, "config", setConfig},
 		{del, "config", deleteConfig},
@@ -87,8 +87,8 @@ func table() []route {
 		{get, "contexts", listContexts},
 		{get, "v1/metadata/id", clusterID},
 		// Serializers ask for associations before their first record. There are none.
-		{get, "associations/resources/{resource}", constant("[]")},
-		{get, "associations/resources/{namespace}/{resource}", constant("[]")},
+		{get, "associations/resources/{resource}", constantHandler("[]")},
+		{get, "associations/resources/{namespace}/{resource}", constantHandler("[]")},
 	}
 }
 
@@ -134,12 +134,12 @@ func serve(ctx context.Context, b Backend, c Call) ([]byte, error) {
 		segments = segments[2:]
 	}
 	var other error
-	for _, route := range table() {
-		if !match(route.path, segments) {
+	for _, route := range routeTable() {
+		if !matchesPath(route.path, segments) {
 			continue
 		}
 		if route.method == c.Method {
-			r.bind(route.path, segments)
+			r.bindPathParams(route.path, segments)
 			return route.serve(r)
 		}
 		other = state.Errorf(state.CodeNoMethod, "This path does not take the method %.20s", c.Method)
@@ -151,7 +151,7 @@ func tooLarge() error {
 	return state.Errorf(state.CodeTooLarge, "The request has more than %d bytes", MaxBodyBytes)
 }
 
-func constant(body string) func(*request) ([]byte, error) {
+func constantHandler(body string) func(*request) ([]byte, error) {
 	return func(*request) ([]byte, error) { return []byte(body), nil }
 }
 

@@ -19,8 +19,8 @@ type SubjectVersion struct {
 	Version int32  `json:"version"`
 }
 
-// form returns the form that the parameter "format" asks for, if the type has it.
-func (r *request) form(t schema.Type) schema.Form {
+// requestedForm returns the form that the parameter "format" asks for, if the type has it.
+func (r *request) requestedForm(t schema.Type) schema.Form {
 	f := schema.Form(r.query.Get("format"))
 	if f == schema.Resolved && t == schema.Avro || f == schema.Serialized && t == schema.Protobuf {
 		return f
@@ -28,42 +28,42 @@ func (r *request) form(t schema.Type) schema.Form {
 	return schema.Stored
 }
 
-// one runs a query for a single version, and prints its schema in the requested form.
-func (r *request) one(immutable bool, query func(state.View) (state.Version, error)) (state.Version, error) {
+// queryVersion runs a query for a single version, and prints its schema in the requested form.
+func (r *request) queryVersion(immutable bool, query func(state.View) (state.Version, error)) (state.Version, error) {
 	return read(r, immutable, func(view state.View) (state.Version, error) {
 		v, err := query(view)
-		if err != nil || r.form(v.Type) == schema.Stored {
+		if err != nil || r.requestedForm(v.Type) == schema.Stored {
 			return v, err
 		}
-		v.Text, err = view.State.Print(v, r.form(v.Type))
+		v.Text, err = view.State.Print(v, r.requestedForm(v.Type))
 		return v, err
 	})
 }
 
-func (r *request) hint() string { return r.qualify(r.query.Get("subject")) }
+func (r *request) subjectHint() string { return r.qualify(r.query.Get("subject")) }
 
 func (r *request) byID() (state.Version, error) {
 	id := r.id()
-	return r.one(true, func(v state.View) (state.Version, error) { return v.ByID(id, r.hint()) })
+	return r.queryVersion(true, func(v state.View) (state.Version, error) { return v.ByID(id, r.subjectHint()) })
 }
 
 func (r *request) byVersion() (state.Version, error) {
 	version := r.version()
-	return r.one(false, func(v state.View) (state.Version, error) {
+	return r.queryVersion(false, func(v state.View) (state.Version, error) {
 		return v.Version(r.subject(), version, r.flag("deleted"))
 	})
 }
 
-func text(v state.Version, err error) ([]byte, error) { return []byte(v.Text), err }
+func schemaText(v state.Version, err error) ([]byte, error) { return []byte(v.Text), err }
 
-func byID(r *request) ([]byte, error)          { return answer(r.byID()) }
-func textByID(r *request) ([]byte, error)      { return text(r.byID()) }
-func byVersion(r *request) ([]byte, error)     { return answer(r.byVersion()) }
-func textByVersion(r *request) ([]byte, error) { return text(r.byVersion()) }
+func byID(r *request) ([]byte, error)          { return jsonAnswer(r.byID()) }
+func textByID(r *request) ([]byte, error)      { return schemaText(r.byID()) }
+func byVersion(r *request) ([]byte, error)     { return jsonAnswer(r.byVersion()) }
+func textByVersion(r *request) ([]byte, error) { return schemaText(r.byVersion()) }
 
 func byGUID(r *request) ([]byte, error) {
 	guid := r.guid()
-	return answer(r.one(true, func(v state.View) (state.Version, error) { return v.ByGUID(guid) }))
+	return jsonAnswer(r.queryVersion(true, func(v state.View) (state.Version, error) { return v.ByGUID(guid) }))
 }
 
 func byMetadata(r *request) ([]byte, error) {
@@ -74,20 +74,20 @@ func byMetadata(r *request) ([]byte, error) {
 	for i := range min(len(keys), len(values)) {
 		properties[keys[i]] = values[i]
 	}
-	return answer(r.one(false, func(v state.View) (state.Version, error) {
+	return jsonAnswer(r.queryVersion(false, func(v state.View) (state.Version, error) {
 		return v.WithProperties(r.subject(), properties, r.flag("deleted"))
 	}))
 }
 
 func idsOfGUID(r *request) ([]byte, error) {
 	guid := r.guid()
-	return list(r, func(v state.View) ([]state.ContextID, error) { return v.IDs(guid) })
+	return pagedList(r, func(v state.View) ([]state.ContextID, error) { return v.IDs(guid) })
 }
 
 func subjectsOfID(r *request) ([]byte, error) {
 	id := r.id()
-	return list(r, func(v state.View) (subjects []string, err error) {
-		uses, err := v.Uses(id, r.hint(), r.flag("deleted"))
+	return pagedList(r, func(v state.View) (subjects []string, err error) {
+		uses, err := v.Uses(id, r.subjectHint(), r.flag("deleted"))
 		for _, use := range uses {
 			subjects = append(subjects, use.Subject)
 		}
@@ -97,8 +97,8 @@ func subjectsOfID(r *request) ([]byte, error) {
 
 func versionsOfID(r *request) ([]byte, error) {
 	id := r.id()
-	return list(r, func(v state.View) (versions []SubjectVersion, err error) {
-		uses, err := v.Uses(id, r.hint(), r.flag("deleted"))
+	return pagedList(r, func(v state.View) (versions []SubjectVersion, err error) {
+		uses, err := v.Uses(id, r.subjectHint(), r.flag("deleted"))
 		for _, use := range uses {
 			versions = append(versions, SubjectVersion{use.Subject, use.Version})
 		}
@@ -108,33 +108,35 @@ func versionsOfID(r *request) ([]byte, error) {
 
 func referencedBy(r *request) ([]byte, error) {
 	version := r.version()
-	return list(r, func(v state.View) ([]int32, error) { return v.ReferencedBy(r.subject(), version, r.flag("deleted")) })
+	return pagedList(r, func(v state.View) ([]int32, error) {
+		return v.ReferencedBy(r.subject(), version, r.flag("deleted"))
+	})
 }
 
 func listSchemas(r *request) ([]byte, error) {
-	return list(r, func(v state.View) ([]state.Version, error) { return v.Schemas(r.filter("")), nil })
+	return pagedList(r, func(v state.View) ([]state.Version, error) { return v.Schemas(r.filter("")), nil })
 }
 
 func listSubjects(r *request) ([]byte, error) {
-	return list(r, func(v state.View) ([]string, error) { return v.Subjects(r.filter(state.AllContexts)), nil })
+	return pagedList(r, func(v state.View) ([]string, error) { return v.Subjects(r.filter(state.AllContexts)), nil })
 }
 
 func listVersions(r *request) ([]byte, error) {
-	return list(r, func(v state.View) ([]int32, error) { return v.Versions(r.subject(), r.filter("")) })
+	return pagedList(r, func(v state.View) ([]int32, error) { return v.Versions(r.subject(), r.filter("")) })
 }
 
 func listContexts(r *request) ([]byte, error) {
-	return list(r, func(v state.View) ([]string, error) { return v.Contexts(), nil })
+	return pagedList(r, func(v state.View) ([]string, error) { return v.Contexts(), nil })
 }
 
 func lookup(r *request) ([]byte, error) {
 	body := decode[state.Version](r)
-	return answer(r.one(false, func(v state.View) (state.Version, error) {
+	return jsonAnswer(r.queryVersion(false, func(v state.View) (state.Version, error) {
 		return v.Lookup(r.subject(), body.Schema, r.flag("normalize"), r.flag("deleted"))
 	}))
 }
 
-func check(r *request) ([]byte, error) {
+func checkCompatibility(r *request) ([]byte, error) {
 	version, body := r.version(), decode[state.Version](r)
 	reasons, err := read(r, false, func(v state.View) ([]string, error) {
 		return v.Check(r.subject(), version, body.Schema, r.flag("normalize"))
@@ -143,7 +145,7 @@ func check(r *request) ([]byte, error) {
 	if r.flag("verbose") {
 		c.Messages = append([]string{}, reasons...)
 	}
-	return answer(c, err)
+	return jsonAnswer(c, err)
 }
 
 // register handles a registration. If the subject already has the schema, it answers from this
@@ -164,15 +166,15 @@ func register(r *request) ([]byte, error) {
 		result, err = r.write(c)
 		found = result.Version
 	}
-	if err != nil || r.form(found.Type) == schema.Stored {
-		return answer(found, err)
+	if err != nil || r.requestedForm(found.Type) == schema.Stored {
+		return jsonAnswer(found, err)
 	}
-	return answer(r.one(false, func(state.View) (state.Version, error) { return found, nil }))
+	return jsonAnswer(r.queryVersion(false, func(state.View) (state.Version, error) { return found, nil }))
 }
 
 func deleteSubject(r *request) ([]byte, error) {
 	result, err := r.write(state.Change{Kind: state.DeleteSubject, Permanent: r.flag("permanent")})
-	return answer(result.Versions, err)
+	return jsonAnswer(result.Versions, err)
 }
 
 func deleteVersion(r *request) ([]byte, error) {
@@ -180,5 +182,5 @@ func deleteVersion(r *request) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return answer(result.Versions[0], nil)
+	return jsonAnswer(result.Versions[0], nil)
 }

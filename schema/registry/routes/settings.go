@@ -20,14 +20,14 @@ type ModeBody struct {
 }
 
 func getConfig(r *request) ([]byte, error) {
-	return answer(read(r, false, func(v state.View) (state.Config, error) {
-		return v.Config(r.subject(), r.inherited())
+	return jsonAnswer(read(r, false, func(v state.View) (state.Config, error) {
+		return v.Config(r.subject(), r.wantsInherited())
 	}))
 }
 
-// inherited reports whether the settings in force are asked for. A client whose URL names a context
-// takes that context for the whole registry, which always has settings.
-func (r *request) inherited() bool { return r.flag("defaultToGlobal") || len(r.variables) == 0 }
+// wantsInherited reports whether the settings in force are asked for. A client whose URL names a
+// context takes that context for the whole registry, which always has settings.
+func (r *request) wantsInherited() bool { return r.flag("defaultToGlobal") || len(r.variables) == 0 }
 
 func setConfig(r *request) ([]byte, error) {
 	body := decode[ConfigUpdate](r)
@@ -35,25 +35,25 @@ func setConfig(r *request) ([]byte, error) {
 	result, err := r.write(state.Change{Kind: state.SetConfig, Config: body.Config})
 	set := ConfigUpdate{result.Config.Level, result.Config}
 	set.Level = ""
-	return answer(set, err)
+	return jsonAnswer(set, err)
 }
 
 func deleteConfig(r *request) ([]byte, error) {
 	result, err := r.write(state.Change{Kind: state.DeleteConfig})
-	return answer(result.Config, err)
+	return jsonAnswer(result.Config, err)
 }
 
 func getMode(r *request) ([]byte, error) {
-	mode, err := read(r, false, func(v state.View) (state.Mode, error) { return v.Mode(r.subject(), r.inherited()) })
-	return answer(ModeBody{mode}, err)
+	mode, err := read(r, false, func(v state.View) (state.Mode, error) { return v.Mode(r.subject(), r.wantsInherited()) })
+	return jsonAnswer(ModeBody{mode}, err)
 }
 
 func setMode(r *request) ([]byte, error) {
 	result, err := r.write(state.Change{Kind: state.SetMode, Mode: decode[ModeBody](r).Mode, Force: r.flag("force")})
-	return answer(ModeBody{result.Mode}, err)
+	return jsonAnswer(ModeBody{result.Mode}, err)
 }
 
 func deleteMode(r *request) ([]byte, error) {
 	result, err := r.write(state.Change{Kind: state.DeleteMode})
-	return answer(ModeBody{result.Mode}, err)
+	return jsonAnswer(ModeBody{result.Mode}, err)
 }

@@ -68,20 +68,20 @@ func (k Kind) deletes() bool { return strings.HasPrefix(string(k), "delete-") }
 func (v View) Authorize(c Change) (Change, Need, error) {
 	c.Subject, c.Mode = canonical(c.Subject), Mode(strings.ToUpper(string(c.Mode)))
 	if c.Kind == Register || c.Kind == DeleteVersion || c.Kind == DeleteSubject {
-		v, c.Subject = v.follow(c.Subject)
+		v, c.Subject = v.followAlias(c.Subject)
 	}
-	need := c.need()
+	need := c.neededPermission()
 	err := v.require(need)
 	switch alias := c.Config.Alias; {
 	case err != nil:
 	case !utf8.ValidString(c.Subject): // JSON would carry another name to the leader
 		err = checkName(c.Subject)
 	case c.Kind == Register:
-		if c.Schema, err = v.admit(c.Subject, c.Schema); err == nil {
-			c.Lookalikes = v.lookalikes(c)
+		if c.Schema, err = v.checkSubmitted(c.Subject, c.Schema); err == nil {
+			c.Lookalikes = v.maybeEquivalentIDs(c)
 		}
 	case c.Kind == SetConfig && alias != nil && *alias != "":
-		err = v.require(needOf(Describe, Qualify(contextOf(c.Subject), *alias)))
+		err = v.require(permissionFor(Describe, Qualify(contextOf(c.Subject), *alias)))
 	case c.Kind.deletes():
 		var d Decision
 		d, err = v.State.decide(c)
@@ -93,16 +93,16 @@ func (v View) Authorize(c Change) (Change, Need, error) {
 	return c, need, err
 }
 
-func (c Change) need() Need {
+func (c Change) neededPermission() Need {
 	switch {
 	case isContext(c.Subject), c.Kind == Register && c.ID > 0, c.Kind == SetMode && c.Mode == Import:
 		return Need{Operation: Alter}
 	case c.Kind == Register:
-		return needOf(Write, c.Subject)
+		return permissionFor(Write, c.Subject)
 	case c.Kind == DeleteVersion || c.Kind == DeleteSubject:
-		return needOf(Delete, c.Subject)
+		return permissionFor(Delete, c.Subject)
 	}
-	return needOf(AlterConfigs, c.Subject)
+	return permissionFor(AlterConfigs, c.Subject)
 }
 
 // Decide returns the records for a change that Authorize returned, and changes nothing. No record

@@ -13,11 +13,11 @@ import (
 // level. Version 0 checks against the versions that a registration would. A subject without live
 // versions takes every valid schema.
 func (v View) Check(subject string, version int32, s Schema, normalize bool) ([]string, error) {
-	v, subject = v.follow(subject)
-	if err := v.require(needOf(Describe, subject)); err != nil {
+	v, subject = v.followAlias(subject)
+	if err := v.require(permissionFor(Describe, subject)); err != nil {
 		return nil, err
 	}
-	s, err := v.admit(subject, s)
+	s, err := v.checkSubmitted(subject, s)
 	if err != nil {
 		return nil, err
 	}
@@ -33,12 +33,12 @@ func (v View) Check(subject string, version int32, s Schema, normalize bool) ([]
 	if err := c.checkNew(); err != nil {
 		return nil, err
 	}
-	return c.refusals(live)
+	return c.incompatibilities(live)
 }
 
-// refusals compares the parsed candidate with versions, as the subject's settings ask. It returns
-// the reasons for the newest version that has any.
-func (c *candidate) refusals(versions []*entry) ([]string, error) {
+// incompatibilities compares the parsed candidate with versions, as the subject's settings ask. It
+// returns the reasons for the newest version that has any.
+func (c *candidate) incompatibilities(versions []*entry) ([]string, error) {
 	config := c.state.config(c.subject)
 	direction, transitive := strings.CutSuffix(strings.ToUpper(string(config.Level)), "_TRANSITIVE")
 	if direction == "NONE" {

@@ -22,18 +22,18 @@ func (s *State) deleteVersion(subject string, version int32, permanent bool) (De
 			"Version %d of subject '%s' was soft deleted; permanent=true removes it", e.version, subject)
 	}
 	gone := []*entry{e}
-	d := Decision{Result: Result{Versions: numbers(gone)}}
+	d := Decision{Result: Result{Versions: versionNumbers(gone)}}
 	if permanent {
-		d.Records = s.purge(gone, len(versions) == 1)
+		d.Records = s.hardDeleteRecords(gone, len(versions) == 1)
 	} else {
-		d.Records = s.mark(e, true)
+		d.Records = s.softDeleteRecords(e, true)
 	}
 	return d, cmp.Or(s.checkWritable(subject), s.checkUnreferenced(gone, permanent))
 }
 
 func (s *State) deleteSubject(subject string, permanent bool) (Decision, error) {
 	all := s.versions(subject, true)
-	live := visible(all, false)
+	live := visibleVersions(all, false)
 	switch {
 	case len(all) == 0:
 		return Decision{}, noSubject(subject)
@@ -41,16 +41,16 @@ func (s *State) deleteSubject(subject string, permanent bool) (Decision, error) 
 		return Decision{}, Errorf(CodeSubjectNotDeleted,
 			"Subject '%s' must be deleted softly before it is deleted permanently", subject)
 	case permanent:
-		d := Decision{s.purge(all, true), Result{Versions: numbers(all)}}
+		d := Decision{s.hardDeleteRecords(all, true), Result{Versions: versionNumbers(all)}}
 		return d, cmp.Or(s.checkWritable(subject), s.checkUnreferenced(all, true))
 	case len(live) == 0:
 		return Decision{}, Errorf(CodeSubjectDeleted, "Subject '%s' was soft deleted; permanent=true removes it", subject)
 	}
 	// Compaction will drop the subject's earlier DELETE_SUBJECT, so this one must do its work too:
 	// it covers the deleted versions, and those that CLEAR_SUBJECT hides get their tombstones.
-	d := Decision{Result: Result{Versions: numbers(live)}}
+	d := Decision{Result: Result{Versions: versionNumbers(live)}}
 	if len(get(s, s.mu.cleared, subject)) > 0 {
-		d.Records = append([]Record{s.highestIDs()}, s.clearedTombstones(subject)...)
+		d.Records = append([]Record{s.highestIDsRecord()}, s.clearedTombstones(subject)...)
 	}
 	mark := subjectValue{Subject: subject, Version: find(all, Latest).version}
 	d.Records = append(d.Records, subjectRecord(keyDeleteSubject, mark))
@@ -61,7 +61,7 @@ func (s *State) deleteSubject(subject string, permanent bool) (Decision, error) 
 // soft-deleted schema is still served, so it holds its references against a permanent deletion.
 func (s *State) checkUnreferenced(gone []*entry, permanent bool) error {
 	for _, e := range gone {
-		referrers := filter(visible(get(s, s.mu.referrers, e.key()), permanent), func(r *entry) bool {
+		referrers := filter(visibleVersions(get(s, s.mu.referrers, e.key()), permanent), func(r *entry) bool {
 			return find(gone, r.version) != r
 		})
 		if len(referrers) > 0 {
@@ -72,10 +72,10 @@ func (s *State) checkUnreferenced(gone []*entry, permanent bool) error {
 	return nil
 }
 
-// purge returns the records that remove versions of one subject for good. With last, the subject's
-// settings go too.
-func (s *State) purge(gone []*entry, last bool) []Record {
-	records := []Record{s.highestIDs()}
+// hardDeleteRecords returns the records that remove versions of one subject for good. With last,
+// the subject's settings go too.
+func (s *State) hardDeleteRecords(gone []*entry, last bool) []Record {
+	records := []Record{s.highestIDsRecord()}
 	for _, e := range gone {
 		records = append(records, s.tombstones(e.key())...)
 	}
@@ -88,8 +88,8 @@ func (s *State) purge(gone []*entry, last bool) []Record {
 	return records
 }
 
-// highestIDs is the record that keeps ids from being given out again after compaction.
-func (s *State) highestIDs() Record {
+// highestIDsRecord is the record that keeps ids from being given out again after compaction.
+func (s *State) highestIDsRecord() Record {
 	return s.SkipIDs(0)[0]
 }
 
@@ -120,9 +120,9 @@ func (s *State) tombstones(k key) []Record {
 	return records
 }
 
-// mark returns the records that soft-delete a version, or that undo its soft deletion.
-func (s *State) mark(e *entry, deleted bool) []Record {
-	v := e.answer()
+// softDeleteRecords returns the records that soft-delete a version, or that undo its soft deletion.
+func (s *State) softDeleteRecords(e *entry, deleted bool) []Record {
+	v := e.toVersion()
 	v.Deleted = deleted
 	return append([]Record{v.record()}, s.rewriteConflicts([]*entry{e})...)
 }
@@ -136,7 +136,7 @@ func (s *State) rewriteConflicts(changed []*entry) []Record {
 		all := get(s, s.mu.ids, e.schemaID())
 		for _, conflicting := range all {
 			if conflicting.guid != all[0].guid && find(changed, conflicting.version) != conflicting {
-				records = append(append(records, s.tombstones(conflicting.key())...), conflicting.answer().record())
+				records = append(append(records, s.tombstones(conflicting.key())...), conflicting.toVersion().record())
 			}
 		}
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/karstlog/karst/schema/formats"
 )
 
-// admit checks a schema that a user sent for a subject, as far as that needs no parser. It returns
-// the schema with its type, and with numbers in place of references to the latest version.
-func (v View) admit(subject string, s Schema) (Schema, error) {
+// checkSubmitted checks a schema that a user sent for a subject, as far as that needs no parser. It
+// returns the schema with its type, and with numbers in place of references to the latest version.
+func (v View) checkSubmitted(subject string, s Schema) (Schema, error) {
 	var err error
 	if s.Type, err = schema.ParseType(string(s.Type)); err != nil {
 		return s, invalid(err)
@@ -32,7 +32,7 @@ func (v View) admit(subject string, s Schema) (Schema, error) {
 	}
 	s.References = slices.Clone(s.References)
 	for i, r := range s.References {
-		e, err := v.version(target(subject, r).Subject, r.Version, true)
+		e, err := v.version(referencedKey(subject, r).Subject, r.Version, true)
 		if err != nil && AsError(err).Code == CodeDenied {
 			return s, err
 		} else if err != nil {
@@ -100,7 +100,7 @@ func (c *candidate) among(versions []*entry) (*entry, error) {
 	slices.Reverse(versions)
 	sameText := func() *entry {
 		same := filter(versions, func(e *entry) bool { return e.Text == c.Text && c.sameReferences(e) })
-		if i := slices.IndexFunc(same, c.sameAttachments); i >= 0 {
+		if i := slices.IndexFunc(same, c.sameMetadataAndRules); i >= 0 {
 			return same[i]
 		}
 		return first(same)
@@ -137,7 +137,7 @@ func first(entries []*entry) *entry {
 	return entries[0]
 }
 
-func (c *candidate) sameAttachments(e *entry) bool {
+func (c *candidate) sameMetadataAndRules(e *entry) bool {
 	return c.metadata == e.Metadata.canonical() && c.rules == e.RuleSet.canonical()
 }
 
@@ -154,20 +154,20 @@ func (c *candidate) sameReferences(e *entry) bool {
 
 // Lookup returns the version of a subject that is the same schema as s.
 func (v View) Lookup(subject string, s Schema, normalize, deleted bool) (Version, error) {
-	v, subject = v.follow(subject)
+	v, subject = v.followAlias(subject)
 	return v.lookup(subject, s, normalize, deleted)
 }
 
 func (v View) lookup(subject string, s Schema, normalize, deleted bool) (Version, error) {
 	versions := v.State.versions(subject, deleted)
 	none, missing := noSubject(subject), Errorf(CodeNoSchema, "Schema not found in subject '%s'", subject)
-	if err := v.require(needOf(Describe, subject)); err != nil {
+	if err := v.require(permissionFor(Describe, subject)); err != nil {
 		versions, none, missing = filter(versions, v.mayRead), err, err
 	}
 	if len(versions) == 0 {
 		return Version{}, none
 	}
-	s, err := v.admit(subject, s)
+	s, err := v.checkSubmitted(subject, s)
 	if err != nil {
 		return Version{}, err
 	}
@@ -175,7 +175,7 @@ func (v View) lookup(subject string, s Schema, normalize, deleted bool) (Version
 	if e == nil {
 		return Version{}, cmp.Or(err, missing)
 	}
-	return e.answer(), nil
+	return e.toVersion(), nil
 }
 
 // Known returns the live version that answers a registration without any change. That needs only
@@ -183,10 +183,11 @@ func (v View) lookup(subject string, s Schema, normalize, deleted bool) (Version
 // registry.
 func (v View) Known(c Change) (Version, bool) {
 	found, err := v.Lookup(c.Subject, c.Schema, c.Normalize, false)
-	return found, err == nil && c.accepts(found)
+	return found, err == nil && c.matchesIDAndVersion(found)
 }
 
-// accepts reports whether a version has the id and the number that a registration asks for.
-func (c Change) accepts(v Version) bool {
+// matchesIDAndVersion reports whether a version has the id and the number that a registration asks
+// for.
+func (c Change) matchesIDAndVersion(v Version) bool {
 	return (c.ID <= 0 || c.ID == v.ID) && (c.Version <= 0 || c.Version == v.Version)
 }

@@ -17,8 +17,8 @@ const (
 	maxSubjectBytes = 4096
 )
 
-// split returns the context of a subject and its name there.
-func split(subject string) (context, name string) {
+// splitContext returns the context of a subject and its name there.
+func splitContext(subject string) (context, name string) {
 	if !strings.HasPrefix(subject, ":.") {
 		return defaultContext, subject
 	}
@@ -27,7 +27,7 @@ func split(subject string) (context, name string) {
 }
 
 func contextOf(subject string) string {
-	context, _ := split(subject)
+	context, _ := splitContext(subject)
 	return context
 }
 
@@ -38,7 +38,7 @@ func Qualify(context, subject string) string {
 		if !strings.HasPrefix(subject, ":.") {
 			return subject
 		}
-		if context, subject = split(subject); context != defaultContext {
+		if context, subject = splitContext(subject); context != defaultContext {
 			break
 		}
 	}
@@ -49,13 +49,13 @@ func canonical(subject string) string { return Qualify(defaultContext, subject) 
 
 // isContext reports whether a canonical name stands for a context and not for a subject.
 func isContext(subject string) bool {
-	_, name := split(subject)
+	_, name := splitContext(subject)
 	return name == ""
 }
 
 // checkName refuses a name that cannot be written. It takes the name of a context too.
 func checkName(subject string) error {
-	context, name := split(subject)
+	context, name := splitContext(subject)
 	odd := func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._-", r)
 	}

@@ -81,7 +81,7 @@ func (s *State) source(subject string, sch Schema) (schema.Source, error) {
 func qualified(subject string, references []schema.Reference) []schema.Reference {
 	list := make([]schema.Reference, len(references))
 	for i, r := range references {
-		r.Subject = target(subject, r).Subject
+		r.Subject = referencedKey(subject, r).Subject
 		list[i] = r
 	}
 	return list

@@ -14,7 +14,7 @@ type View struct {
 	// that.
 	May func(Need) bool
 	// If a subject is an alias whose target the user may not see, a refusal names the alias's topic
-	// instead of the target's; see follow.
+	// instead of the target's; see followAlias.
 	aliasTopic, hiddenTopic string
 }
 
@@ -36,10 +36,11 @@ const (
 	Alter        Operation = "Alter" // only on the cluster
 )
 
-// needOf returns the permission for an operation on a subject. The subjects T-key and T-value map
-// to the topic T in every context, and any other subject maps to a topic of its own name.
-func needOf(op Operation, subject string) Need {
-	_, name := split(subject)
+// permissionFor returns the permission for an operation on a subject. The subjects T-key and
+// T-value map to the topic T in every context, and any other subject maps to a topic of its own
+// name.
+func permissionFor(op Operation, subject string) Need {
+	_, name := splitContext(subject)
 	for _, suffix := range []string{"-key", "-value"} {
 		if topic, ok := strings.CutSuffix(name, suffix); ok && topic != "" {
 			return Need{op, topic}
@@ -50,27 +51,27 @@ func needOf(op Operation, subject string) Need {
 
 func (v View) may(n Need) bool { return v.May == nil || v.May(n) }
 
-func (v View) mayDescribe(subject string) bool { return v.may(needOf(Describe, subject)) }
+func (v View) mayDescribe(subject string) bool { return v.may(permissionFor(Describe, subject)) }
 
 func (v View) require(n Need) error {
 	if v.may(n) {
 		return nil
 	}
-	return v.denied(n)
+	return v.deniedError(n)
 }
 
-// follow resolves an alias. It returns the subject that a name stands for, and the view to continue
-// with. An alias's target is one of its settings, so a user who may not read those settings gets
-// the same refusals as for an ordinary subject of that name.
-func (v View) follow(subject string) (View, string) {
-	target := v.State.resolve(subject)
+// followAlias resolves an alias. It returns the subject that a name stands for, and the view to
+// continue with. An alias's target is one of its settings, so a user who may not read those
+// settings gets the same refusals as for an ordinary subject of that name.
+func (v View) followAlias(subject string) (View, string) {
+	target := v.State.resolveAlias(subject)
 	if subject = canonical(subject); target != subject && !v.mayDescribe(subject) && !v.mayDescribe(target) {
-		v.aliasTopic, v.hiddenTopic = needOf(Describe, subject).Topic, needOf(Describe, target).Topic
+		v.aliasTopic, v.hiddenTopic = permissionFor(Describe, subject).Topic, permissionFor(Describe, target).Topic
 	}
 	return v, target
 }
 
-func (v View) denied(n Need) error {
+func (v View) deniedError(n Need) error {
 	resource := fmt.Sprintf("the topic %q", n.Topic)
 	switch n.Topic {
 	case "":
@@ -112,7 +113,7 @@ func (v View) firstReadable(entries []*entry) (*entry, error) {
 		}
 	}
 	if best == nil {
-		n := needOf(Describe, slices.MinFunc(entries, byName).subject)
+		n := permissionFor(Describe, slices.MinFunc(entries, byName).subject)
 		return nil, &Error{CodeDenied, "Access denied: this needs Describe on a topic whose subject has the schema", &n}
 	}
 	return best, nil

@@ -20,7 +20,7 @@ type Filter struct {
 }
 
 func (f Filter) apply(versions []*entry) []*entry {
-	versions = visible(versions, f.Deleted || f.DeletedOnly)
+	versions = visibleVersions(versions, f.Deleted || f.DeletedOnly)
 	if f.DeletedOnly {
 		versions = filter(versions, func(e *entry) bool { return e.deleted.Load() })
 	}
@@ -34,15 +34,15 @@ func byName(a, b *entry) int {
 	return cmp.Or(cmp.Compare(a.subject, b.subject), cmp.Compare(a.version, b.version))
 }
 
-func answers(entries []*entry) []Version {
+func toVersions(entries []*entry) []Version {
 	list := make([]Version, len(entries))
 	for i, e := range entries {
-		list[i] = e.answer()
+		list[i] = e.toVersion()
 	}
 	return list
 }
 
-func numbers(entries []*entry) []int32 {
+func versionNumbers(entries []*entry) []int32 {
 	list := make([]int32, len(entries))
 	for i, e := range entries {
 		list[i] = e.version
@@ -54,10 +54,10 @@ func numbers(entries []*entry) []int32 {
 // without a live version.
 func (v View) Subjects(f Filter) []string {
 	prefix, anywhere := strings.CutPrefix(f.Prefix, AllContexts)
-	context, prefix := split(prefix)
+	context, prefix := splitContext(prefix)
 	list := []string{}
 	for subject, versions := range copyOf(v.State, v.State.mu.subjects) {
-		c, name := split(subject)
+		c, name := splitContext(subject)
 		if !strings.HasPrefix(name, prefix) || !anywhere && c != context {
 			continue
 		}
@@ -76,7 +76,7 @@ func (v View) Schemas(f Filter) []Version {
 	for _, subject := range v.Subjects(Filter{Prefix: f.Prefix, Deleted: true}) {
 		entries = append(entries, f.apply(v.State.versions(subject, true))...)
 	}
-	return answers(entries)
+	return toVersions(entries)
 }
 
 // Contexts returns the default context and the others, sorted. It leaves out a context that has
@@ -97,8 +97,8 @@ func (v View) Contexts() []string {
 
 // subject returns the versions of a subject or its alias, if the user may describe it.
 func (v View) subject(subject string, deleted bool) ([]*entry, error) {
-	v, subject = v.follow(subject)
-	if err := v.require(needOf(Describe, subject)); err != nil {
+	v, subject = v.followAlias(subject)
+	if err := v.require(permissionFor(Describe, subject)); err != nil {
 		return nil, err
 	}
 	if versions := v.State.versions(subject, deleted); len(versions) > 0 {
@@ -110,30 +110,30 @@ func (v View) subject(subject string, deleted bool) ([]*entry, error) {
 // Versions returns the numbers of a subject's versions.
 func (v View) Versions(subject string, f Filter) ([]int32, error) {
 	versions, err := v.subject(subject, f.Deleted || f.DeletedOnly)
-	return numbers(f.apply(versions)), err
+	return versionNumbers(f.apply(versions)), err
 }
 
 // Version returns one version of a subject; with deleted, also a soft-deleted one.
 func (v View) Version(subject string, version int32, deleted bool) (Version, error) {
-	v, subject = v.follow(subject)
+	v, subject = v.followAlias(subject)
 	e, err := v.version(subject, version, deleted)
 	if err != nil {
 		return Version{}, err
 	}
-	return e.answer(), nil
+	return e.toVersion(), nil
 }
 
 func (v View) version(subject string, version int32, deleted bool) (*entry, error) {
 	versions := v.State.versions(subject, deleted)
 	// A soft-deleted version is the latest only if there is no live one.
-	if live := visible(versions, !deleted); version == Latest && len(live) > 0 {
+	if live := visibleVersions(versions, !deleted); version == Latest && len(live) > 0 {
 		versions = live
 	}
 	switch e := find(versions, version); {
 	case e != nil && v.mayRead(e):
 		return e, nil
 	case e != nil || !v.mayDescribe(subject):
-		return nil, v.denied(needOf(Describe, subject))
+		return nil, v.deniedError(permissionFor(Describe, subject))
 	case len(versions) == 0:
 		return nil, noSubject(subject)
 	}
@@ -152,7 +152,7 @@ func (v View) WithProperties(subject string, properties map[string]string, delet
 	if len(versions) == 0 {
 		return Version{}, Errorf(CodeNoSchema, "Schema not found: no version of '%s' has these properties", subject)
 	}
-	return find(versions, Latest).answer(), nil
+	return find(versions, Latest).toVersion(), nil
 }
 
 func (s Schema) property(name string) string {
@@ -164,13 +164,13 @@ func (s Schema) property(name string) string {
 
 // ReferencedBy returns the sorted ids of the readable schemas that reference a version.
 func (v View) ReferencedBy(subject string, version int32, deleted bool) ([]int32, error) {
-	v, subject = v.follow(subject)
+	v, subject = v.followAlias(subject)
 	e, err := v.version(subject, version, true)
 	if err != nil {
 		return nil, err
 	}
 	ids := []int32{}
-	for _, r := range filter(visible(get(v.State, v.State.mu.referrers, e.key()), deleted), v.mayRead) {
+	for _, r := range filter(visibleVersions(get(v.State, v.State.mu.referrers, e.key()), deleted), v.mayRead) {
 		ids = append(ids, r.id)
 	}
 	slices.Sort(ids)
@@ -180,25 +180,25 @@ func (v View) ReferencedBy(subject string, version int32, deleted bool) ([]int32
 // ByID returns a version, live or soft-deleted, that has an id. hint is a subject or a context, or
 // "". It chooses the context, and the subject among those that have the id.
 func (v View) ByID(id int32, hint string) (Version, error) {
-	holders, hinted := v.State.locate(id, hint)
+	holders, hinted := v.State.locateID(id, hint)
 	if len(holders) == 0 {
 		return Version{}, Errorf(CodeNoSchema, "Schema %d not found", id)
 	}
 	if hinted != nil && v.mayRead(hinted) {
-		return hinted.answer(), nil
+		return hinted.toVersion(), nil
 	}
 	e, err := v.firstReadable(holders)
 	if err != nil {
 		return Version{}, err
 	}
-	return e.answer(), nil
+	return e.toVersion(), nil
 }
 
-// locate returns the versions that have an id, and the hint's version among them. Deserializers
+// locateID returns the versions that have an id, and the hint's version among them. Deserializers
 // know no context, so a plain subject is also looked for in the other contexts.
-func (s *State) locate(id int32, hint string) (holders []*entry, hinted *entry) {
+func (s *State) locateID(id int32, hint string) (holders []*entry, hinted *entry) {
 	under := func(subject string) ([]*entry, *entry) {
-		holders := s.holders(schemaID{contextOf(subject), id})
+		holders := s.versionsWithID(schemaID{contextOf(subject), id})
 		var newest *entry
 		for _, e := range holders {
 			if e.subject == subject && (newest == nil || e.version > newest.version) {
@@ -207,7 +207,7 @@ func (s *State) locate(id int32, hint string) (holders []*entry, hinted *entry) 
 		}
 		return holders, newest
 	}
-	subject := s.resolve(hint)
+	subject := s.resolveAlias(hint)
 	holders, hinted = under(subject)
 	if hinted != nil || subject == "" || strings.HasPrefix(hint, ":.") || contextOf(subject) != defaultContext {
 		return holders, hinted
@@ -225,10 +225,10 @@ func (v View) Uses(id int32, hint string, deleted bool) ([]Version, error) {
 	if _, err := v.ByID(id, hint); err != nil {
 		return nil, err
 	}
-	holders, _ := v.State.locate(id, hint)
-	holders = filter(visible(holders, deleted), v.mayRead)
+	holders, _ := v.State.locateID(id, hint)
+	holders = filter(visibleVersions(holders, deleted), v.mayRead)
 	slices.SortFunc(holders, byName)
-	return answers(holders), nil
+	return toVersions(holders), nil
 }
 
 // ByGUID returns a version, live or soft-deleted, that has a GUID.
@@ -241,7 +241,7 @@ func (v View) ByGUID(guid [16]byte) (Version, error) {
 	if err != nil {
 		return Version{}, err
 	}
-	return e.answer(), nil
+	return e.toVersion(), nil
 }
 
 // ContextID is an id with the context in which it counts.
@@ -268,7 +268,7 @@ func (v View) IDs(guid [16]byte) ([]ContextID, error) {
 // Find returns the number of the version of a subject, or of its alias, that a frame names, and
 // the subject that has it. It prefers a live version, and does not allocate. 0 means none.
 func (s *State) Find(subject string, f schema.Frame) (resolved string, version int32, deleted bool) {
-	resolved = s.resolve(subject)
+	resolved = s.resolveAlias(subject)
 	for _, e := range slices.Backward(s.versions(resolved, true)) {
 		if f.ByGUID && e.guid == f.GUID || !f.ByGUID && e.id == f.ID {
 			version, deleted = e.version, e.deleted.Load()

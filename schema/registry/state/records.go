@@ -51,8 +51,8 @@ func (k key) appendTo(b []byte) []byte {
 	return append(b, `,"magic":0}`...)
 }
 
-// spells reports whether b is exactly what key.bytes returns.
-func (k key) spells(b []byte) bool { return bytes.Equal(b, k.appendTo(make([]byte, 0, 256))) }
+// isEncodedAs reports whether b is exactly what key.bytes returns.
+func (k key) isEncodedAs(b []byte) bool { return bytes.Equal(b, k.appendTo(make([]byte, 0, 256))) }
 
 // readKey decodes a key. Nearly all keys name a version and are spelled as Karst writes them, so it
 // tries that form first.
@@ -61,7 +61,8 @@ func readKey(b []byte) (key, error) {
 	quoted, rest, _ := bytes.Cut(rest, []byte(`","version":`))
 	subject, ok := unquote(quoted)
 	version, err := strconv.ParseInt(string(bytes.TrimSuffix(rest, []byte(`,"magic":1}`))), 10, 32)
-	if guess := (key{Type: keySchema, Subject: subject, Version: int32(version)}); ok && err == nil && guess.spells(b) {
+	if guess := (key{Type: keySchema, Subject: subject, Version: int32(version)}); ok && err == nil &&
+		guess.isEncodedAs(b) {
 		return guess, nil
 	}
 	var k key

@@ -19,14 +19,15 @@ func (s *State) register(c Change) (Decision, error) {
 		return Decision{}, err
 	}
 	var err error
-	if c.Schema, err = (View{State: s}).admit(c.Subject, c.Schema); err != nil {
+	if c.Schema, err = (View{State: s}).checkSubmitted(c.Subject, c.Schema); err != nil {
 		return Decision{}, err
 	}
 	mode := s.mode(c.Subject)
 	if mode == Import && c.ID > 0 {
 		return s.importVersion(c)
 	}
-	if known, err := (View{State: s}).lookup(c.Subject, c.Schema, c.Normalize, false); err == nil && c.accepts(known) {
+	if known, err := (View{State: s}).lookup(c.Subject, c.Schema, c.Normalize, false); err == nil &&
+		c.matchesIDAndVersion(known) {
 		return Decision{Result: Result{Version: known}}, nil
 	}
 	switch {
@@ -42,12 +43,12 @@ func (s *State) register(c Change) (Decision, error) {
 
 func (s *State) addVersion(c Change) (Decision, error) {
 	all := s.versions(c.Subject, true)
-	live := visible(all, false)
+	live := visibleVersions(all, false)
 	cand := s.candidate(c.Subject, c.Schema.inherit(find(live, Latest)), c.Normalize)
 	if err := cmp.Or(s.checkNoDefaults(c.Subject), cand.checkNew()); err != nil {
 		return Decision{}, err
 	}
-	refusals, err := cand.refusals(live)
+	refusals, err := cand.incompatibilities(live)
 	if err != nil {
 		return Decision{}, err
 	}
@@ -63,18 +64,18 @@ func (s *State) addVersion(c Change) (Decision, error) {
 		return Decision{}, Errorf(CodeInvalidSchema, "The next version of subject '%s' is %d, not %d",
 			c.Subject, v.Version, c.Version)
 	}
-	if e := cand.stored(all, c.Lookalikes); e != nil {
+	if e := cand.findReusableID(all, c.Lookalikes); e != nil {
 		v.ID, v.Schema = e.id, e.Schema
 	} else if v.ID = get(s, s.mu.highest, contextOf(c.Subject)) + 1; v.ID < 0 {
 		return Decision{}, Errorf(CodeNotPermitted, "Context '%s' has no id left: %d is taken",
 			contextOf(c.Subject), math.MaxInt32)
 	}
-	d := s.write(v)
+	d := s.decideNewVersion(v)
 	replaced := filter(all, func(e *entry) bool {
 		return e.id == v.ID && e.deleted.Load() && len(get(s, s.mu.referrers, e.key())) == 0
 	})
 	if len(replaced) > 0 {
-		d.Records = append(d.Records, s.purge(replaced, false)...)
+		d.Records = append(d.Records, s.hardDeleteRecords(replaced, false)...)
 	}
 	return d, nil
 }
@@ -129,11 +130,11 @@ func nextVersion(all []*entry) (int32, error) {
 // maxLookalikes bounds the schemas of other subjects that one registration parses.
 const maxLookalikes = 100
 
-// lookalikes returns the newest ids whose schemas may be equivalent to the one being registered.
-// Avro and JSON Schema are stored in one form, so the GUID finds them. Protobuf is stored as given,
-// so it is sought by the name of its message. Whoever shares an id gets its text, comments
-// included, so the user must be able to read that already.
-func (v View) lookalikes(c Change) (ids []int32) {
+// maybeEquivalentIDs returns the newest ids whose schemas may be equivalent to the one being
+// registered. Avro and JSON Schema are stored in one form, so the GUID finds them. Protobuf is
+// stored as given, so it is sought by the name of its message. Whoever shares an id gets its text,
+// comments included, so the user must be able to read that already.
+func (v View) maybeEquivalentIDs(c Change) (ids []int32) {
 	if c.Schema.Type != schema.Protobuf {
 		return nil
 	}
@@ -143,7 +144,7 @@ func (v View) lookalikes(c Change) (ids []int32) {
 	}
 	parts := strings.Split(cand.parsed.RecordName([]int{0}), ".")
 	slices.Reverse(parts) // the message's own name is the most selective part
-	for _, e := range v.State.within(Qualify(contextOf(c.Subject), "")) {
+	for _, e := range v.State.versionsInScope(Qualify(contextOf(c.Subject), "")) {
 		lacks := func(part string) bool { return !strings.Contains(e.Text, part) }
 		if e.Type == cand.Type && !slices.ContainsFunc(parts, lacks) && cand.sameReferences(e) && v.mayRead(e) {
 			ids = append(ids, e.id)
@@ -153,12 +154,12 @@ func (v View) lookalikes(c Change) (ids []int32) {
 	return ids[max(0, len(ids)-maxLookalikes):]
 }
 
-// stored returns a version in the context whose id the candidate can share, or nil. own holds the
-// versions of the candidate's subject.
-func (c *candidate) stored(own []*entry, lookalikes []int32) *entry {
+// findReusableID returns a version in the context whose id the candidate can share, or nil. own
+// holds the versions of the candidate's subject.
+func (c *candidate) findReusableID(own []*entry, lookalikes []int32) *entry {
 	s, context := c.state, contextOf(c.subject)
 	usable := func(e *entry) bool {
-		return contextOf(e.subject) == context && e.Type == c.Type && c.sameReferences(e) && c.sameAttachments(e) &&
+		return contextOf(e.subject) == context && e.Type == c.Type && c.sameReferences(e) && c.sameMetadataAndRules(e) &&
 			get(s, s.mu.ids, e.schemaID())[0].guid == e.guid
 	}
 	newestFirst := func(entries []*entry, keep func(*entry) bool) []*entry {
@@ -172,7 +173,7 @@ func (c *candidate) stored(own []*entry, lookalikes []int32) *entry {
 	}
 	alike := newestFirst(own, func(e *entry) bool { return e.deleted.Load() })
 	for _, id := range slices.Backward(lookalikes) {
-		if e := first(filter(s.holders(schemaID{context, id}), usable)); e != nil {
+		if e := first(filter(s.versionsWithID(schemaID{context, id}), usable)); e != nil {
 			alike = append(alike, e)
 		}
 	}
@@ -189,14 +190,14 @@ func (s *State) importVersion(c Change) (Decision, error) {
 	if c.Schema.Type != schema.Protobuf && !json.Valid([]byte(c.Schema.Text)) {
 		return Decision{}, invalid(errors.New("it is not JSON"))
 	}
-	if e := first(s.holders(schemaID{contextOf(c.Subject), c.ID})); e != nil && !e.equal(c.Schema) {
+	if e := first(s.versionsWithID(schemaID{contextOf(c.Subject), c.ID})); e != nil && !e.equal(c.Schema) {
 		return Decision{}, Errorf(CodeNotPermitted, "Id %d already belongs to another schema", c.ID)
 	}
 	all := s.versions(c.Subject, true)
 	v := Version{Subject: c.Subject, Version: c.Version, ID: c.ID, Schema: c.Schema, Deleted: c.Deleted}
 	if v.Version <= 0 {
 		var err error
-		if e := find(filter(visible(all, c.Deleted), func(e *entry) bool { return e.id == c.ID }), Latest); e != nil {
+		if e := find(filter(visibleVersions(all, c.Deleted), func(e *entry) bool { return e.id == c.ID }), Latest); e != nil {
 			v.Version = e.version
 		} else if v.Version, err = nextVersion(all); err != nil {
 			return Decision{}, err
@@ -205,27 +206,27 @@ func (s *State) importVersion(c Change) (Decision, error) {
 	e := find(all, v.Version)
 	switch {
 	case e == nil:
-		return s.write(v), nil
+		return s.decideNewVersion(v), nil
 	case e.id != c.ID || !e.equal(c.Schema):
 		return Decision{}, Errorf(CodeNotPermitted, "Version %d of subject '%s' already has the schema with id %d",
 			e.version, c.Subject, e.id)
 	}
-	d := Decision{Result: Result{Version: e.answer()}}
+	d := Decision{Result: Result{Version: e.toVersion()}}
 	if d.Result.Version.Deleted && !c.Deleted {
 		d.Result.Version.Deleted = false
-		d.Records = s.mark(e, false)
+		d.Records = s.softDeleteRecords(e, false)
 	}
 	return d, nil
 }
 
-// write decides to store a new version.
-func (s *State) write(v Version) Decision {
+// decideNewVersion decides to store a new version.
+func (s *State) decideNewVersion(v Version) Decision {
 	var d Decision
 	if context := contextOf(v.Subject); context != defaultContext && !get(s, s.mu.contexts, context) {
 		d.Records = []Record{{key{Type: keyContext, Context: context}.bytes(), JSON(contextValue{"default", context})}}
 	}
 	if slices.Contains(get(s, s.mu.cleared, v.Subject), v.Version) {
-		d.Records = append(d.Records, s.highestIDs()) // the new record replaces one with another id
+		d.Records = append(d.Records, s.highestIDsRecord()) // the new record replaces one with another id
 	}
 	d.Records = append(d.Records, v.record())
 	v.GUID = schema.FormatGUID(v.guid())

@@ -31,8 +31,8 @@ type Foreign struct {
 	OverrideRuleSet    *json.RawMessage `json:"overrideRuleSet,omitempty"`
 }
 
-// or returns c with its unset fields filled in from other.
-func (c Config) or(other Config) Config {
+// withDefaults returns c with its unset fields filled in from other.
+func (c Config) withDefaults(other Config) Config {
 	f, o := c.Foreign, other.Foreign
 	return Config{
 		cmp.Or(c.Alias, other.Alias), cmp.Or(c.Normalize, other.Normalize), cmp.Or(c.Level, other.Level),
@@ -72,24 +72,24 @@ func (s *State) setting(keyType, scope string) (subjectValue, bool) {
 	return v, ok
 }
 
-// scopes returns where the settings of a subject or context come from, the nearest first.
-func scopes(subject string) []string {
+// settingScopes returns where the settings of a subject or context come from, the nearest first.
+func settingScopes(subject string) []string {
 	return []string{subject, Qualify(contextOf(subject), ""), Qualify(globalContext, "")}
 }
 
 // config returns the settings in force.
 func (s *State) config(subject string) Config {
 	var c Config
-	for _, scope := range scopes(subject) {
+	for _, scope := range settingScopes(subject) {
 		v, _ := s.setting(keyConfig, scope)
-		c = c.or(v.Config)
+		c = c.withDefaults(v.Config)
 	}
-	return c.or(Config{Level: Levels()[0]})
+	return c.withDefaults(Config{Level: Levels()[0]})
 }
 
 // mode returns the mode in force.
 func (s *State) mode(subject string) Mode {
-	for _, scope := range scopes(subject) {
+	for _, scope := range settingScopes(subject) {
 		if v, _ := s.setting(keyMode, scope); v.Mode != "" {
 			return v.Mode
 		}
@@ -97,8 +97,8 @@ func (s *State) mode(subject string) Mode {
 	return ReadWrite
 }
 
-// resolve returns the subject that a name stands for. An alias of an alias is not followed.
-func (s *State) resolve(subject string) string {
+// resolveAlias returns the subject that a name stands for. An alias of an alias is not followed.
+func (s *State) resolveAlias(subject string) string {
 	subject = canonical(subject)
 	if v, _ := s.setting(keyConfig, subject); v.Alias != nil && *v.Alias != "" && !isContext(subject) {
 		return Qualify(contextOf(subject), *v.Alias)
@@ -146,7 +146,7 @@ func (v View) Mode(subject string, inherited bool) (Mode, error) {
 
 func (v View) setting(keyType, subject string, inherited bool) (subjectValue, error) {
 	if !isContext(subject) && !v.mayDescribe(subject) {
-		return subjectValue{}, v.denied(needOf(Describe, subject))
+		return subjectValue{}, v.deniedError(permissionFor(Describe, subject))
 	}
 	own, ok := v.State.setting(keyType, subject)
 	switch {
@@ -164,7 +164,7 @@ func (s *State) setConfig(subject string, c Config) (Decision, error) {
 		return Decision{}, err
 	}
 	own, _ := s.setting(keyConfig, subject)
-	record := subjectRecord(keyConfig, subjectValue{Subject: subject, Config: c.or(own.Config)})
+	record := subjectRecord(keyConfig, subjectValue{Subject: subject, Config: c.withDefaults(own.Config)})
 	return Decision{[]Record{record}, Result{Config: c}}, nil
 }
 
@@ -196,7 +196,7 @@ func (s *State) setMode(subject string, m Mode, force bool) (Decision, error) {
 	if m != ReadWrite && m != ReadOnly && m != Import {
 		return Decision{}, Errorf(CodeInvalidMode, "Invalid mode %.100q: it must be READWRITE, READONLY or IMPORT", m)
 	}
-	if m == Import && !force && s.mode(subject) != Import && len(visible(s.within(subject), false)) > 0 {
+	if m == Import && !force && s.mode(subject) != Import && len(visibleVersions(s.versionsInScope(subject), false)) > 0 {
 		return Decision{}, Errorf(CodeNotPermitted, "%s has schemas, so IMPORT mode needs force=true", describe(subject))
 	}
 	return Decision{[]Record{subjectRecord(keyMode, subjectValue{Subject: subject, Mode: m})}, Result{Mode: m}}, nil

@@ -67,14 +67,14 @@ func (e *entry) key() key { return key{Type: keySchema, Subject: e.subject, Vers
 
 func (e *entry) schemaID() schemaID { return schemaID{contextOf(e.subject), e.id} }
 
-func (e *entry) bytes() int { return len(e.subject) + len(e.Text) + e.attachedBytes() }
+func (e *entry) sizeInBytes() int { return len(e.subject) + len(e.Text) + e.attachedBytes() }
 
-func (e *entry) answer() Version {
+func (e *entry) toVersion() Version {
 	return Version{e.subject, e.version, e.id, schema.FormatGUID(e.guid), e.Schema, e.deleted.Load()}
 }
 
-// target returns the key of the version that a subject's reference points to.
-func target(subject string, r schema.Reference) key {
+// referencedKey returns the key of the version that a subject's reference points to.
+func referencedKey(subject string, r schema.Reference) key {
 	return key{Type: keySchema, Subject: Qualify(contextOf(subject), r.Subject), Version: r.Version}
 }
 
@@ -137,7 +137,7 @@ func (t *tables) apply(r Record) bool {
 		}
 		return ok
 	}
-	if ok && !k.spells(r.Key) {
+	if ok && !k.isEncodedAs(r.Key) {
 		remove(t.spellings, k, string(r.Key))
 		if r.Value != nil {
 			t.spellings[k] = append(t.spellings[k], string(r.Key))
@@ -194,7 +194,7 @@ func (t *tables) applySubject(k key, value []byte) bool {
 			}
 		}
 	case keyClearSubject:
-		for _, e := range t.within(k.Subject) {
+		for _, e := range t.versionsInScope(k.Subject) {
 			if e.deleted.Load() {
 				t.drop(e)
 				t.cleared[e.subject] = append(t.cleared[e.subject], e.version)
@@ -206,8 +206,8 @@ func (t *tables) applySubject(k key, value []byte) bool {
 	return true
 }
 
-// within returns the versions of a subject or, in no order, those of a context.
-func (t *tables) within(scope string) []*entry {
+// versionsInScope returns the versions of a subject or, in no order, those of a context.
+func (t *tables) versionsInScope(scope string) []*entry {
 	if !isContext(scope) {
 		return t.subjects[scope]
 	}
@@ -235,11 +235,11 @@ func (t *tables) add(e *entry) {
 	t.highest[id.context] = max(t.highest[id.context], e.id)
 	t.guids[e.guid] = append(t.guids[e.guid], e)
 	for _, r := range e.References {
-		k := target(e.subject, r)
+		k := referencedKey(e.subject, r)
 		t.referrers[k] = append(t.referrers[k], e)
 	}
 	t.counts.Versions++
-	t.counts.Bytes += e.bytes()
+	t.counts.Bytes += e.sizeInBytes()
 }
 
 func (t *tables) drop(e *entry) {
@@ -250,10 +250,10 @@ func (t *tables) drop(e *entry) {
 	remove(t.ids, e.schemaID(), e)
 	remove(t.guids, e.guid, e)
 	for _, r := range e.References {
-		remove(t.referrers, target(e.subject, r), e)
+		remove(t.referrers, referencedKey(e.subject, r), e)
 	}
 	t.counts.Versions--
-	t.counts.Bytes -= e.bytes()
+	t.counts.Bytes -= e.sizeInBytes()
 }
 
 // remove replaces the list of k by one without v.
@@ -296,18 +296,18 @@ func copyOf[K comparable, V any](s *State, m map[K]V) map[K]V {
 	return maps.Clone(m)
 }
 
-func (s *State) within(scope string) []*entry {
+func (s *State) versionsInScope(scope string) []*entry {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.mu.within(scope)
+	return s.mu.versionsInScope(scope)
 }
 
 // versions returns the live versions of a subject, or with deleted all of them.
 func (s *State) versions(subject string, deleted bool) []*entry {
-	return visible(get(s, s.mu.subjects, subject), deleted)
+	return visibleVersions(get(s, s.mu.subjects, subject), deleted)
 }
 
-func visible(entries []*entry, deleted bool) []*entry {
+func visibleVersions(entries []*entry, deleted bool) []*entry {
 	if deleted {
 		return entries
 	}
@@ -318,9 +318,9 @@ func filter(entries []*entry, keep func(*entry) bool) []*entry {
 	return slices.DeleteFunc(slices.Clone(entries), func(e *entry) bool { return !keep(e) })
 }
 
-// holders returns the versions that have an id and its schema. Registries with an unfenced writer
-// have given one id to two schemas, and then the first schema in the log counts.
-func (s *State) holders(id schemaID) []*entry {
+// versionsWithID returns the versions that have an id and its schema. Registries with an unfenced
+// writer have given one id to two schemas, and then the first schema in the log counts.
+func (s *State) versionsWithID(id schemaID) []*entry {
 	all := get(s, s.mu.ids, id)
 	conflicting := func(e *entry) bool { return e.guid != all[0].guid }
 	if slices.ContainsFunc(all, conflicting) {

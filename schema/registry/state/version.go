@@ -112,9 +112,9 @@ func (m *Metadata) canonical() string {
 	if m == nil {
 		return "{}"
 	}
-	c := Metadata{Tags: map[string][]string{}, Properties: m.Properties, Sensitive: set(m.Sensitive)}
+	c := Metadata{Tags: map[string][]string{}, Properties: m.Properties, Sensitive: sortedUnique(m.Sensitive)}
 	for path, tags := range m.Tags {
-		c.Tags[path] = set(tags)
+		c.Tags[path] = sortedUnique(tags)
 	}
 	return string(JSON(c))
 }
@@ -128,15 +128,17 @@ func (rs *RuleSet) canonical() string {
 	for _, rules := range []*[]Rule{&c.Migration, &c.Domain, &c.Encoding} {
 		*rules = slices.Clone(*rules)
 		for i, r := range *rules {
-			(*rules)[i].Tags = set(r.Tags)
+			(*rules)[i].Tags = sortedUnique(r.Tags)
 		}
 	}
 	return string(JSON(c))
 }
 
-func set(texts []string) []string { return slices.Compact(slices.Sorted(slices.Values(texts))) }
+func sortedUnique(texts []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(texts)))
+}
 
-func appendSet(b []byte, texts []string) []byte { return appendAll(b, set(texts)...) }
+func appendSet(b []byte, texts []string) []byte { return appendAll(b, sortedUnique(texts)...) }
 
 func appendMap(b []byte, m map[string]string) []byte {
 	for _, k := range slices.Sorted(maps.Keys(m)) {

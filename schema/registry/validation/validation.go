@@ -40,7 +40,7 @@ type Check struct {
 	state      *state.State // may be nil
 	topic      string
 	payload    bool
-	key, value side
+	key, value keyOrValue
 	// held has the batch's schemas. If the registry's cache is too small for them all, each record
 	// with another id than the last would be parsed anew.
 	held      map[version]schema.Schema
@@ -60,9 +60,9 @@ type version struct {
 	number  int32
 }
 
-// side holds the state for checking either the keys or the values. It remembers the last schema
-// that passed, which is nearly always that of the next record too.
-type side struct {
+// keyOrValue holds the state for checking either the keys or the values. It remembers the last
+// schema that passed, which is nearly always that of the next record too.
+type keyOrValue struct {
 	config.SchemaRule
 	name, header string
 
@@ -77,8 +77,8 @@ type side struct {
 func New(r Registry, topic string, rules *config.TopicSchemas) *Check {
 	c := &Check{
 		registry: r, topic: topic, payload: rules.Payload,
-		key:   side{SchemaRule: rules.Key, name: "key", header: schema.KeyHeader},
-		value: side{SchemaRule: rules.Value, name: "value", header: schema.ValueHeader},
+		key:   keyOrValue{SchemaRule: rules.Key, name: "key", header: schema.KeyHeader},
+		value: keyOrValue{SchemaRule: rules.Value, name: "value", header: schema.ValueHeader},
 	}
 	c.state, c.due = r.Current()
 	if c.payload {
@@ -111,9 +111,9 @@ func (c *Check) CatchUp(ctx context.Context) bool {
 // Bytes implements batch.RecordCheck.
 func (c *Check) Bytes() int { return c.reserved }
 
-// fit checks that the reserved memory covers the batch's schemas and a JSON tree. If not, it asks
-// for at least double, which keeps the attempts few.
-func (c *Check) fit(treeBytes int) error {
+// checkReservedMemory checks that the reserved memory covers the batch's schemas and a JSON tree.
+// If not, it asks for at least double, which keeps the attempts few.
+func (c *Check) checkReservedMemory(treeBytes int) error {
 	if need := c.manyBytes + treeBytes; need > c.reserved {
 		c.wanted = max(need, 2*c.reserved)
 		return batch.ErrUndecided
@@ -124,7 +124,7 @@ func (c *Check) fit(treeBytes int) error {
 // Needs implements batch.RecordCheck.
 func (c *Check) Needs() (key, value batch.Need) { return c.needs(&c.key), c.needs(&c.value) }
 
-func (c *Check) needs(s *side) batch.Need {
+func (c *Check) needs(s *keyOrValue) batch.Need {
 	switch {
 	case !s.Validate:
 		return batch.NeedsNothing
@@ -147,7 +147,7 @@ func (c *Check) Check(key, value []byte, headers []batch.Header) error {
 	return nil
 }
 
-func (c *Check) check(s *side, data []byte, headers []batch.Header) error {
+func (c *Check) check(s *keyOrValue, data []byte, headers []batch.Header) error {
 	var header []byte
 	for _, h := range headers {
 		if string(h.Key) == s.header {
@@ -164,7 +164,7 @@ func (c *Check) check(s *side, data []byte, headers []batch.Header) error {
 	return fmt.Errorf("the topic validates schemas, and the %s is refused: %w", s.name, err)
 }
 
-func (c *Check) checkFrame(s *side, f schema.Frame) error {
+func (c *Check) checkFrame(s *keyOrValue, f schema.Frame) error {
 	if c.due {
 		return batch.ErrUndecided
 	}
@@ -173,7 +173,7 @@ func (c *Check) checkFrame(s *side, f schema.Frame) error {
 	}
 	same := s.known && s.id == f.ID && s.guid == f.GUID
 	if !same {
-		if err := c.find(s, f); err != nil {
+		if err := c.findSchema(s, f); err != nil {
 			return err
 		}
 	}
@@ -196,7 +196,7 @@ func (c *Check) checkFrame(s *side, f schema.Frame) error {
 	}
 	if s.parsed.Type() == schema.JSON {
 		tree, _ := schema.CheckValues(p.Bytes) // Validate refuses the same, and builds no tree
-		if err := c.fit(tree); err != nil {
+		if err := c.checkReservedMemory(tree); err != nil {
 			return err
 		}
 	}
@@ -210,19 +210,19 @@ func (c *Check) checkFrame(s *side, f schema.Frame) error {
 	}
 }
 
-// find looks up the schema that a frame names, and stores it in the side. With the record name
-// strategies, the subject follows from the schema, and is checked afterwards.
-func (c *Check) find(s *side, f schema.Frame) (err error) {
+// findSchema looks up the schema that a frame names, and stores it in the side. With the record
+// name strategies, the subject follows from the schema, and is checked afterwards.
+func (c *Check) findSchema(s *keyOrValue, f schema.Frame) (err error) {
 	s.known, s.parsed = false, nil
 	var v state.Version
 	view := (state.View{State: c.state})
 	switch {
 	case c.state == nil:
-		return c.miss("the registry is not loaded")
+		return c.missingSchemaError("the registry is not loaded")
 	case s.Strategy == config.TopicNameStrategy:
 		subject := c.topic + "-" + s.name
 		if v.Subject, v.Version, _ = c.state.Find(subject, f); v.Version == 0 {
-			return c.miss("schema %s is no version of the subject %s", nameOf(f), subject)
+			return c.missingSchemaError("schema %s is no version of the subject %s", nameOf(f), subject)
 		}
 	case f.ByGUID:
 		v, err = view.ByGUID(f.GUID)
@@ -230,10 +230,10 @@ func (c *Check) find(s *side, f schema.Frame) (err error) {
 		v, err = view.ByID(f.ID, "")
 	}
 	if err != nil {
-		return c.miss("the registry has no schema %s", nameOf(f))
+		return c.missingSchemaError("the registry has no schema %s", nameOf(f))
 	}
 	if c.needs(s) == batch.NeedsAll {
-		if s.parsed, err = c.hold(version{v.Subject, v.Version}, f); err != nil {
+		if s.parsed, err = c.parseAndKeep(version{v.Subject, v.Version}, f); err != nil {
 			return err
 		}
 	}
@@ -241,7 +241,7 @@ func (c *Check) find(s *side, f schema.Frame) (err error) {
 	return nil
 }
 
-func (c *Check) hold(v version, f schema.Frame) (schema.Schema, error) {
+func (c *Check) parseAndKeep(v version, f schema.Frame) (schema.Schema, error) {
 	if parsed := c.held[v]; parsed != nil {
 		return parsed, nil
 	}
@@ -250,7 +250,7 @@ func (c *Check) hold(v version, f schema.Frame) (schema.Schema, error) {
 	}
 	parsed, bytes, err := c.state.Parse(v.subject, v.number)
 	if err != nil {
-		return nil, c.miss("schema %s cannot be parsed", nameOf(f)) // err may name another user's subject
+		return nil, c.missingSchemaError("schema %s cannot be parsed", nameOf(f)) // err may name another user's subject
 	}
 	if c.held == nil {
 		c.held = map[version]schema.Schema{}
@@ -259,12 +259,12 @@ func (c *Check) hold(v version, f schema.Frame) (schema.Schema, error) {
 	if len(c.held) > 2 {
 		c.manyBytes += bytes
 	}
-	return parsed, c.fit(0)
+	return parsed, c.checkReservedMemory(0)
 }
 
 // checkRecordName checks a schema under a record name strategy. Its error names no subject, because
 // the producer may have no permission to know it.
-func (c *Check) checkRecordName(s *side, f schema.Frame, message []int) error {
+func (c *Check) checkRecordName(s *keyOrValue, f schema.Frame, message []int) error {
 	subject := s.parsed.RecordName(message)
 	if subject == "" {
 		return fmt.Errorf("schema %s has no record name, which the topic's subject name strategy needs", nameOf(f))
@@ -273,14 +273,14 @@ func (c *Check) checkRecordName(s *side, f schema.Frame, message []int) error {
 		subject = c.topic + "-" + subject
 	}
 	if _, version, _ := c.state.Find(subject, f); version == 0 {
-		return c.miss("schema %s is no version of the subject that its record name gives it", nameOf(f))
+		return c.missingSchemaError("schema %s is no version of the subject that its record name gives it", nameOf(f))
 	}
 	return nil
 }
 
-// miss reports a missing schema. That is a refusal only if the copy is known to be up to date, and
-// otherwise batch.ErrUndecided.
-func (c *Check) miss(format string, args ...any) error {
+// missingSchemaError reports a missing schema. That is a refusal only if the copy is known to be up
+// to date, and otherwise batch.ErrUndecided.
+func (c *Check) missingSchemaError(format string, args ...any) error {
 	switch {
 	case c.caughtUp:
 		return fmt.Errorf(format, args...)
