@@ -115,7 +115,7 @@ func (n *Node) newClusterID(found inspect.Import) (uuid.UUID, error) {
 	}
 	id, err := uuid.Parse(text)
 	if err != nil {
-		return uuid.UUID{}, fmt.Errorf("choose the id of the cluster: %w", err)
+		return uuid.UUID{}, fmt.Errorf("parse the id of the cluster: %w", err)
 	}
 	return id, nil
 }

@@ -32,7 +32,7 @@ func ForgetPromise(data string, dry bool) (string, error) {
 	case err != nil:
 		return "", err
 	case !found || r.Promise == nil:
-		return "", fmt.Errorf("the broker in %s has made no promise to form a cluster", data)
+		return "", fmt.Errorf("nothing to forget: the broker in %s has made no promise to form a cluster", data)
 	case !r.ClusterID.IsZero():
 		return "", fmt.Errorf("%s already belongs to the formed cluster %s", data, r.ClusterID)
 	}

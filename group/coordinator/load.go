@@ -16,7 +16,8 @@ import (
 // loadRetryDelay is how long after a failed load the next one starts.
 const loadRetryDelay = time.Second
 
-var errSlowLoad = errors.New("groups are not loaded: the partition is still being read, or its last records are not on enough replicas yet")
+var errSlowLoad = errors.New("groups are not loaded: the partition is still being read, " +
+	"or its last records are not on enough replicas yet")
 
 // load replays the partition and activates the shard. It retries until the leadership ends.
 func (s *shard) load(ctx context.Context) {

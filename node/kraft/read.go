@@ -81,7 +81,7 @@ func (r *replay) applySnapshot(fsys vfs.FS, path string) error {
 		return err
 	})
 	if err == nil && !complete {
-		return errors.New("the snapshot is incomplete")
+		return errors.New("cannot read Kafka's metadata: the snapshot is incomplete")
 	}
 	return err
 }

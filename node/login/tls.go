@@ -71,7 +71,8 @@ func tlsConfig(t *config.TLS) (c *tls.Config, skipped []string, err error) {
 			}
 		}
 		if versions = slices.DeleteFunc(versions, func(v uint16) bool { return !slices.Contains(usable, v) }); len(versions) == 0 {
-			return nil, nil, errors.New("none of these is a safe, supported suite for ssl.enabled.protocols; remove the setting")
+			return nil, nil, errors.New("no usable cipher suite: none of these is a safe, supported suite " +
+				"for ssl.enabled.protocols; remove the setting")
 		}
 		// crypto/tls chooses among the suites of TLS 1.3 by itself, so the list can only be enforced afterwards.
 		if slices.Contains(versions, tls.VersionTLS13) && !slices.Contains(c.CipherSuites, tls.TLS_AES_128_GCM_SHA256) {

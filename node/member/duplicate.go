@@ -62,7 +62,8 @@ func (m *Member) checkDuplicate(ctx context.Context) error {
 		a, err := wire.Join.CallAddr(limited, m.link, g.ClusterAddr, &wire.PbJoin{Probe: true})
 		cancel()
 		if err == nil && toID(a.Directory) == own && a.Gossip != m.gossip.Addr() {
-			return fmt.Errorf("broker %d at %s is alive, and this data is a copy of its data directory: start the copy where that broker cannot be reached, or start an empty --data instead",
+			return fmt.Errorf("broker %d at %s is alive, and this data is a copy of its data directory: "+
+				"start the copy where that broker cannot be reached, or start an empty --data instead",
 				m.forming.Record().Node, g.ClusterAddr)
 		}
 	}

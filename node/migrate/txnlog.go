@@ -85,7 +85,7 @@ func applyTxnRecord(byID map[string]kafkaTxn, key, value []byte) error {
 	}
 	id := k.String()
 	if !k.Ok() || id == "" {
-		return errors.New("a record has no transactional id")
+		return errors.New("in __transaction_state, a record has no transactional id")
 	}
 	delete(byID, id)
 	if value == nil {

@@ -360,7 +360,7 @@ func (p *parser) enum(n *node, v *jsontree.Value) error {
 	n.index, n.props = make(map[string]int, len(n.symbols)), withoutKeys(n.props, "default")
 	for i, symbol := range n.symbols {
 		if _, twice := n.index[symbol]; twice {
-			return fmt.Errorf("it has the symbol %s twice", jsontree.Quote(symbol))
+			return fmt.Errorf("invalid enum: it has the symbol %s twice", jsontree.Quote(symbol))
 		}
 		n.index[symbol] = i
 		if err := p.checkName("symbol", symbol); err != nil {
@@ -370,7 +370,7 @@ func (p *parser) enum(n *node, v *jsontree.Value) error {
 	if symbol, ok := v.Str("default"); ok {
 		n.fallback = v.Get("default")
 		if _, known := n.index[symbol]; !known && p.strict {
-			return fmt.Errorf("the default %s is none of its symbols", jsontree.Quote(symbol))
+			return fmt.Errorf("invalid enum: the default %s is none of its symbols", jsontree.Quote(symbol))
 		}
 	}
 	return nil

@@ -27,7 +27,7 @@ const (
 )
 
 var (
-	errPageFull = errors.New("the page of records is full")
+	errPageFull = errors.New("response size limit reached: the page of records is full")
 	errChanged  = errors.New("the schemas topic has changed meanwhile")
 )
 

@@ -107,7 +107,7 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 		op.Current = op.Kind == share.OpClaim && hasCurrentEpoch(im, &op)
 		next, err := op.Apply(old, now)
 		if size := recordSize(op.Key, next); next != old && size > sh.batchSizeLimit() {
-			next, err = old, fmt.Errorf("%w: its %d bytes exceed max.message.bytes of %s", ErrNotAvailable, size, Topic)
+			next, err = old, fmt.Errorf("%w: the record is too large: its %d bytes exceed max.message.bytes of %s", ErrNotAvailable, size, Topic)
 		}
 		if next != old {
 			changed[op.Key], needsSync = next, needsSync || mustSync(&op, old, next)

@@ -188,7 +188,7 @@ func (c *candidate) findReusableID(own []*entry, lookalikes []int32) *entry {
 // It need not parse: other registries have taken schemas that Karst cannot read.
 func (s *State) importVersion(c Change) (Decision, error) {
 	if c.Schema.Type != schema.Protobuf && !json.Valid([]byte(c.Schema.Text)) {
-		return Decision{}, invalid(errors.New("it is not JSON"))
+		return Decision{}, invalid(errors.New("cannot import the schema: it is not JSON"))
 	}
 	if e := first(s.versionsWithID(schemaID{contextOf(c.Subject), c.ID})); e != nil && !e.equal(c.Schema) {
 		return Decision{}, Errorf(CodeNotPermitted, "Id %d already belongs to another schema", c.ID)
