@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// Refusals of calls. The comments name Kafka's error.
+// The errors with which a group refuses a request. The comments name Kafka's error codes.
 var (
 	ErrInvalidGroupID       = errors.New("group id is empty or too long")                                    // INVALID_GROUP_ID
 	ErrTooLong              = errors.New("a name in the request is too long to be stored")                   // INVALID_REQUEST

@@ -41,7 +41,8 @@ func (g *Group) expired(o *CommittedOffset, now Now) bool {
 	return now.Wall-since >= g.conf.Retention.Milliseconds()
 }
 
-// unusedSince is the time from which the retention of an offset counts; false while it cannot expire.
+// unusedSince returns the time from which an offset's retention counts. It returns false while the
+// offset cannot expire.
 func (g *Group) unusedSince(o *CommittedOffset) (int64, bool) {
 	c := &g.class
 	switch m := g.kind.members; {

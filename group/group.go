@@ -23,7 +23,7 @@ import (
 	"time"
 )
 
-// Now is one reading of both clocks.
+// Now is one reading of the wall clock and the monotonic clock.
 type Now struct {
 	Mono time.Duration // monotonic: for sessions and rebalances, which a wall clock step must not end
 	Wall int64         // milliseconds since 1970: times in records, retention of offsets
@@ -61,9 +61,9 @@ type Decision struct {
 	Replies []Reply  // send now. Calls of other members that were parked may be among them
 	Write   Write    // not zero: append Records, then call Committed or Refused with it, exactly once
 	Records []Record // append as one batch, before the records of any later decision of this group
-	// Producer is set when Records belong to its transaction: then the batch is that producer's,
-	// and once it is committed the coordinator calls ApplyTxn with each instead of Apply, and
-	// EndTxn when the transaction's marker is committed.
+	// Producer is set when Records belong to a transaction. The batch then carries that producer's
+	// id. Once the batch is committed, the coordinator passes each record to ApplyTxn instead of
+	// Apply. It calls EndTxn when the transaction's marker is committed.
 	Producer *Producer
 	Job      *Job   // not nil: call its Run outside the lock, then Finish
 	Caller   Ticket // for a Membership's write: the call that caused it; others also wait
@@ -127,8 +127,8 @@ func New(id string, c *Config) *Group {
 // ID is the group id.
 func (g *Group) ID() string { return g.id }
 
-// Apply updates the group from a committed record. Records come in the order of the log, at loading and afterwards; those of
-// other groups and a second application of the same record change nothing that matters.
+// Apply updates the group from a committed record. Records come in log order, both during loading
+// and afterwards. A record of another group, or a record that is applied twice, does no harm.
 func (g *Group) Apply(r Record) {
 	switch r := r.(type) {
 	case *OffsetRecord:
@@ -140,9 +140,9 @@ func (g *Group) Apply(r Record) {
 	}
 }
 
-// Resume makes this broker the group's coordinator. Call it after Apply of everything that was in
-// the log when it became the leader. The sessions of the stored members start now, so the failover
-// does not count against them.
+// Resume makes this broker the group's coordinator. Call it after applying all records that were in
+// the log when the broker became the leader. The sessions of the stored members start now, so the
+// time of the failover does not make them expire.
 func (g *Group) Resume(now Now) { g.kind.load(now, &g.stored) }
 
 // resumeClassic starts the classic protocol at a stored generation.
@@ -162,7 +162,8 @@ func (g *Group) resumeClassic(now Now, m *Metadata) {
 	g.updateDeadline()
 }
 
-// Decide answers a request, or parks it, and says what must be written.
+// Decide handles a request. The Decision holds the records to write and the answer, unless the
+// request has to wait.
 func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 	s := &step{now: now, ticket: t}
 	if g.kind.decide(s, r) {
@@ -228,8 +229,8 @@ func (g *Group) Overdue(now Now, w Write, err error) Decision {
 	return s.out
 }
 
-// Close answers every parked or held call with err, in the order of their tickets: this broker no longer coordinates the
-// group. The group is of no use afterwards.
+// Close fails every waiting call with err, in the order of their tickets, because this broker no
+// longer coordinates the group. The Group must not be used afterwards.
 func (g *Group) Close(err error) []Reply {
 	s := &step{}
 	for _, t := range g.unansweredTickets() {

@@ -103,7 +103,8 @@ func (g *Group) joinNew(s *step, r *Join) error {
 	return &MemberIDRequiredError{MemberID: id}
 }
 
-// rejoin handles a JoinGroup with a reserved or existing member id.
+// rejoin handles a JoinGroup with a member id: that of an existing member, or one that a new member
+// got with MEMBER_ID_REQUIRED.
 func (g *Group) rejoin(s *step, r *Join) error {
 	c := &g.class
 	if _, ok := c.reserved[r.MemberID]; ok && r.InstanceID == "" {
@@ -243,10 +244,10 @@ func (g *Group) staticRejoinCause(same bool) Cause {
 	return CauseChanged
 }
 
-// sameTopics reports whether a returning static member subscribes to the topics of its predecessor.
-// Its metadata as a whole differs often, because a sticky assignor adds the partitions that the
-// member owned. Kafka compares nothing here, so that new topics of a static member wait for the
-// next rebalance.
+// sameTopics reports whether a returning static member subscribes to the same topics as its
+// predecessor. Comparing the whole metadata would not do, because a sticky assignor adds the
+// partitions that the member owned. Kafka compares nothing here, so there a static member's new
+// topics wait for the next rebalance.
 func (c *classic) sameTopics(old, m *member) bool {
 	if c.protocolType != consumerType {
 		return true

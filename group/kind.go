@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// membershipRunner runs a group's Membership and changes the group's type.
+// membershipRunner drives the Membership of a consumer, share or streams group, and converts the
+// group from one type to another.
 type membershipRunner struct {
 	g       *Group
 	typ     Type
@@ -151,7 +152,8 @@ func (k *membershipRunner) createMembership(s *step, r *KindRequest, mismatch er
 		for id, m := range g.class.members {
 			protocols[id] = m.protocols
 		}
-		// A member in its first round owns nothing and may not know its id. It joins again as a new one.
+		// A member in its first rebalance owns no partitions and may not know its id. It joins
+		// again as a new member.
 		old := g.metadataRecord(nil, s.now).Metadata
 		old.Members = slices.DeleteFunc(old.Members, func(m MemberRecord) bool { return g.class.members[m.ID].fresh })
 		err = mixed.Upgrade(st, old, protocols)
@@ -194,7 +196,8 @@ func (k *membershipRunner) convertEmptyToClassic(s *step, r *Join) error {
 	return nil
 }
 
-// rollBack returns to the state before a refused write. Earlier writes are in the log; later ones are cancelled.
+// rollBack returns the group to its state before a write that the log refused. Earlier writes are
+// in the log; later writes are cancelled.
 func (k *membershipRunner) rollBack(s *step, refused Write, err error) {
 	g := k.g
 	k.endClassic(s, err)

@@ -91,7 +91,7 @@ func (rs Records) keys() []Key {
 	})
 }
 
-// keptRecords are Records as a Group stores them.
+// keptRecords holds the same data as Records, in the compact form in which a Group stores it.
 type keptRecords struct{ SmallMap[Key, []byte] }
 
 func (rs *keptRecords) set(k Key, value []byte) {

@@ -41,7 +41,8 @@ func (g *Group) leave(s *step, r *Leave) error {
 	return nil
 }
 
-// leaveOne removes one member, or drops a reserved id, and returns the id of the member that is gone.
+// leaveOne removes one member, or withdraws an id that a new member was given but has not joined
+// with yet. It returns that id.
 func (g *Group) leaveOne(s *step, l Leaver) (id string, err error) {
 	c := &g.class
 	if _, ok := c.reserved[l.MemberID]; ok && l.InstanceID == "" {

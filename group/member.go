@@ -59,7 +59,8 @@ func (m *member) sameProtocols(ps []Protocol) bool {
 	})
 }
 
-// classic is the in-memory membership, which can be ahead of the stored one.
+// classic holds the members of a group with the classic protocol. It can be ahead of the committed
+// records.
 type classic struct {
 	state        State // Empty when there is nothing yet
 	since        int64 // when the state began, milliseconds; -1 unknown
@@ -138,8 +139,8 @@ func (c *classic) admitsProtocols(protocolType string, ps []Protocol) bool {
 		slices.ContainsFunc(ps, func(p Protocol) bool { return c.supported[p.Name] == len(c.members) })
 }
 
-// chooseProtocol is the protocol of the next generation: each member votes for the first of its
-// list that all support. The leader's preference breaks ties.
+// chooseProtocol picks the protocol of the next generation. Each member votes for the first
+// protocol in its list that all members support. The leader's preference breaks ties.
 func (c *classic) chooseProtocol() string {
 	votes := map[string]int{}
 	for _, m := range c.members {
@@ -217,7 +218,7 @@ func (c *classic) renewSession(m *member, now Now) {
 	c.noteDeadline(m.deadline)
 }
 
-// enterState changes the state.
+// enterState moves the group into the state s.
 func (c *classic) enterState(s State, now Now) {
 	c.state, c.since = s, now.Wall
 }
@@ -265,10 +266,11 @@ func (g *Group) Subscribed(topic string) bool {
 // yet (KIP-394), and when each is dropped.
 type pendingMemberIDs map[string]time.Duration
 
-// maxReserved bounds the ids reserved for clients that never return. At the limit, the id that expires first is evicted.
+// maxReserved limits the member ids that were handed out to clients which have not joined with
+// them. At the limit, the id that expires first is evicted.
 const maxReserved = 10_000
 
-// add reserves an id until a time.
+// add keeps a member id valid for a JoinGroup until the given time.
 func (r *pendingMemberIDs) add(id string, until time.Duration) {
 	if *r == nil {
 		*r = pendingMemberIDs{}

@@ -47,17 +47,20 @@ type Committer interface {
 
 // Mixed is a Membership that also serves classic members: its Decide gets *Join, *Sync, *Heartbeat and *Leave.
 type Mixed interface {
-	// Upgrade takes over the members of a classic group. protocols is by member id.
+	// Upgrade takes over the members of a classic group. protocols maps each member id to the
+	// protocols that the member supports.
 	Upgrade(s *Step, m *Metadata, protocols map[string][]Protocol) error
 }
 
-// Loader builds a Membership from the records of a group, which it must not keep; a new group has none. Sessions start now.
+// Loader builds a Membership from the records of a group. It must not keep the records. A new group
+// has no records. The members' sessions start now.
 type Loader func(id string, now Now, rs Records) Membership
 
 // KindRequest is a request to a Membership. A group of another type refuses it with ErrNotFound.
 type KindRequest struct {
 	Type Type
-	// Create makes the group, or converts a classic one. It has no effect if the request fails or puts no record.
+	// Create allows the request to create the group, or to convert a classic group. That does not
+	// happen if the request fails or writes no record.
 	Create bool
 	Body   any
 }
@@ -108,9 +111,9 @@ func (s *Step) reply(a Answer, err error) {
 	s.ticket = 0
 }
 
-// Dropped returns a counter that rises whenever answers are replaced by errors because a write is
-// overdue. The Membership keeps its state then, so it must send again whatever it normally tells a
-// member only once.
+// Dropped returns a counter that rises whenever answers are replaced by errors because a write
+// timed out. The Membership keeps its state in that case, so it must repeat whatever it normally
+// tells a member only once.
 func (s *Step) Dropped() uint64 { return s.kind.dropped }
 
 // Put writes a record unless its key has that value already. A nil value is a tombstone. A step's records are one batch.
@@ -123,8 +126,8 @@ func (s *Step) Put(typ int16, name string, value []byte) {
 	}
 }
 
-// Offload ends the step with work that runs outside the lock and so must not touch the Membership.
-// Other requests are decided meanwhile. Afterwards the callback then continues the request, unless
+// Offload ends the step with work that runs outside the lock, and so must not touch the Membership.
+// Other requests are handled meanwhile. Afterwards the function then continues the request, unless
 // the Membership was discarded.
 func (s *Step) Offload(work func(), then func(*Step) error) {
 	s.job = &Job{Run: work, then: then, ticket: s.ticket, of: s.kind.members}

@@ -6,7 +6,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// offsets is what was committed, by topic and partition.
+// offsets holds a group's committed offsets, by topic and partition.
 type offsets struct {
 	count   int
 	commits int64

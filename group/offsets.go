@@ -18,8 +18,8 @@ type Offset struct {
 	CommitTime  int64     // milliseconds since 1970
 	ExpireTime  int64     // milliseconds since 1970 if the client asked for a retention of its own, else -1
 	TopicID     uuid.UUID // zero: not known
-	// UnseenEpoch stands in for a LeaderEpoch that the client did not send: the group has read no record
-	// of this leader epoch or a later one. 0: not known. Kafka has no such field.
+	// UnseenEpoch is set when the client sent no LeaderEpoch. It is a leader epoch from which on
+	// the group has read no record, or 0 if that is unknown. Kafka has no such field.
 	UnseenEpoch int32
 	// Copied says that a mirror, not a client of this cluster, wrote the offset. It needs a
 	// TopicID. Kafka has no such field.
@@ -37,7 +37,8 @@ func (g *Group) Offset(topic string, partition int32) (Offset, bool) {
 	return g.commit.get(topic, partition)
 }
 
-// Progress visits the committed offsets in no order. It returns how many were ever applied, also while loading.
+// Progress visits the committed offsets in no order. It returns how many offset commits were
+// applied so far, including those replayed from the log.
 func (g *Group) Progress(visit func(topic string, partition int32, offset int64)) (commits int64) {
 	for tp, o := range g.commit.all() {
 		visit(tp.Topic, tp.Partition, o.offset)
@@ -189,7 +190,7 @@ func (g *Group) mayDeleteOffsets(r *DeleteOffsets) error {
 	return nil
 }
 
-// tombstones remove the offsets of partitions.
+// tombstones returns the records that remove the committed offsets of the partitions.
 func (g *Group) tombstones(tps []TopicPartition) []Record {
 	rs := make([]Record, len(tps), len(tps)+1)
 	for i, tp := range tps {

@@ -95,8 +95,8 @@ func AppendKey(dst []byte, r Record) []byte {
 	return dst
 }
 
-// AppendValue appends the record's value; that of a tombstone is null, which is not the same as empty, and nothing is
-// appended.
+// AppendValue appends the record's value. It appends nothing for a tombstone, whose value must be
+// written as null and not as empty.
 func AppendValue(dst []byte, r Record) []byte {
 	if r.Tombstone() {
 		return dst
@@ -181,7 +181,8 @@ func appendInt32(dst []byte, v int32) []byte { return binary.BigEndian.AppendUin
 
 func appendInt64(dst []byte, v int64) []byte { return binary.BigEndian.AppendUint64(dst, uint64(v)) }
 
-// appendString relies on its caller for len(s) <= maxString: names are checked when a request is decided.
+// appendString appends a string with a 16-bit length. The caller must ensure len(s) <= maxString;
+// names are checked when a request is handled.
 func appendString(dst []byte, s string) []byte {
 	return append(appendInt16(dst, int16(len(s))), s...)
 }

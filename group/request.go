@@ -72,7 +72,8 @@ type Leaver struct {
 	Reason     string // KIP-800
 }
 
-// Commit is OffsetCommit (8). Topics and partitions that do not exist have been answered before; they are not in it.
+// Commit is an OffsetCommit request (key 8). The caller has already refused and removed the topics
+// and partitions that do not exist.
 type Commit struct {
 	MemberID    string // empty with Generation -1: a consumer that assigns itself, or a tool
 	InstanceID  string
@@ -117,9 +118,9 @@ func (*Commit) isRequest()        {}
 func (*DeleteOffsets) isRequest() {}
 func (*Delete) isRequest()        {}
 
-// Answer is what a request is answered with when it is not refused as a whole: *JoinAnswer, *SyncAnswer,
-// *HeartbeatAnswer, *LeaveAnswer, *CommitAnswer, *DeleteOffsetsAnswer, *DeleteAnswer, or a type of a Membership.
-// Answers share byte slices with the group: read only.
+// Answer is the response to a request that is not refused as a whole: *JoinAnswer, *SyncAnswer,
+// *HeartbeatAnswer, *LeaveAnswer, *CommitAnswer, *DeleteOffsetsAnswer, *DeleteAnswer, or a type
+// that a Membership defines. Answers share byte slices with the group, so they must not be changed.
 type Answer any
 
 // JoinAnswer answers Join. Members is empty for all but the leader.

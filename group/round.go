@@ -23,7 +23,7 @@ type runningRebalance struct {
 	cause     rebalanceCause
 }
 
-// rebalanceCause is why a round began.
+// rebalanceCause says why a rebalance began.
 type rebalanceCause struct {
 	kind   Cause
 	member string
@@ -109,8 +109,8 @@ func (g *Group) failParkedSyncs(s *step, err error) {
 	}
 }
 
-// maybeEndJoinPhase ends the join phase once all members have joined and no reserved id is
-// outstanding.
+// maybeEndJoinPhase ends the join phase once all members have joined, and no new member has yet to
+// join with the id that it was given (KIP-394).
 func (g *Group) maybeEndJoinPhase(s *step) {
 	c := &g.class
 	if c.state == PreparingRebalance && !c.round.initial && c.joining == len(c.members) && len(c.reserved) == 0 {
@@ -166,7 +166,8 @@ func (g *Group) endJoinPhase(s *step) {
 	g.answerJoins(s)
 }
 
-// electLeader keeps the leader if it has joined, otherwise the first member that has is the leader.
+// electLeader keeps the group's leader if that member has rejoined. Otherwise the first member that
+// has joined becomes the leader.
 func (g *Group) electLeader() {
 	c := &g.class
 	if m := c.members[c.leader]; m != nil && m.join != 0 {
@@ -211,7 +212,7 @@ func (g *Group) joinAnswer(m *member, withMembers bool) *JoinAnswer {
 	return a
 }
 
-// recordRebalance adds the round to the history.
+// recordRebalance adds the rebalance to the group's history.
 func (g *Group) recordRebalance(now Now) {
 	c := &g.class
 	c.addToHistory(Rebalance{

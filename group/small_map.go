@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// SmallMap is a map whose few entries cost no more than their size. Go's own has room for at least
-// eight, and most groups have one member and one topic. The zero value is empty.
+// SmallMap is a map that takes little memory while it has few entries. Go's map has room for at
+// least eight, and most groups have one member and one topic. The zero value is an empty map.
 type SmallMap[K comparable, V any] struct {
 	few  []mapEntry[K, V] // without spare capacity, unless entries were deleted
 	many map[K]V          // replaces few above maxFew

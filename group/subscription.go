@@ -9,7 +9,7 @@ import (
 // consumerType is the protocol type of consumers: their metadata is a subscription.
 const consumerType = "consumer"
 
-// errSubscription is metadata that is not a subscription.
+// errSubscription says that a member's metadata cannot be parsed as a consumer's subscription.
 var errSubscription = errors.New("metadata is not a consumer's subscription")
 
 // SubscribedTopics reads the topics out of a subscription of the consumer protocol (ConsumerProtocolSubscription, any

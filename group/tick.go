@@ -14,7 +14,8 @@ func (g *Group) NextDeadline() (time.Duration, bool) {
 	return g.class.wake, g.class.wake != never
 }
 
-// Tick handles the expired deadlines of reserved ids, sessions, and the sync and join phases.
+// Tick handles expired deadlines: of member ids handed to new members, of sessions, and of the sync
+// and join phases.
 func (g *Group) Tick(now Now) Decision {
 	s := &step{now: now}
 	if m := g.kind.members; m != nil {
@@ -37,7 +38,8 @@ func (g *Group) Tick(now Now) Decision {
 	return s.out
 }
 
-// expirePendingIDs removes the reserved ids that have expired.
+// expirePendingIDs withdraws the member ids that were handed to new members who did not join with
+// them in time.
 func (g *Group) expirePendingIDs(now Now) {
 	for id, until := range g.class.reserved {
 		if now.Mono >= until {
@@ -93,7 +95,7 @@ func (g *Group) updateDeadline() {
 	}
 }
 
-// unansweredTickets lists every ticket that is not answered.
+// unansweredTickets lists the tickets of all calls that have not been answered.
 func (g *Group) unansweredTickets() []Ticket {
 	var ts []Ticket
 	for _, m := range g.class.members {

@@ -49,7 +49,8 @@ func (p *pendingTxnOffsets) initMaps() {
 	}
 }
 
-// supersede records a non-transactional commit, which overrides the earlier pending commits of its partition.
+// supersede notes a non-transactional commit, which overrides the earlier commits of open
+// transactions for the same partition.
 func (p *pendingTxnOffsets) supersede(tp TopicPartition) {
 	if p.unstable[tp] > 0 {
 		p.seq++
@@ -57,7 +58,8 @@ func (p *pendingTxnOffsets) supersede(tp TopicPartition) {
 	}
 }
 
-// countUnstable adds n, which is 1 or -1, to the count of unstable offsets.
+// countUnstable adds n, which is 1 or -1, to each partition's count of offsets in open
+// transactions.
 func (p *pendingTxnOffsets) countUnstable(tps []TopicPartition, n int) {
 	p.initMaps()
 	for _, tp := range tps {

@@ -30,7 +30,7 @@ type pendingWrite struct {
 	txn     bool  // the write is transactional: its offsets are unstable until the marker
 }
 
-// write makes records part of the decision. A decision has at most one write.
+// write adds records to the step's Decision. A decision has at most one write.
 func (g *Group) write(s *step, f *pendingWrite, rs ...Record) {
 	if s.out.Write != 0 {
 		panic("group: a second write in one decision")

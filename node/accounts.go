@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/node/accounts"
 )
 
-// openAccounts creates the first users before clients are served.
+// openAccounts creates the initial users before clients are served.
 func (n *Node) openAccounts(ctx context.Context, parts *stages) error {
 	n.enterPhase("creating the first users")
 	c := n.o.Config

@@ -46,8 +46,9 @@ func (n *Node) openStore() (*nodeStore, error) {
 	return &nodeStore{Client: client, n: n}, nil
 }
 
-// check tries each kind of request. It then reads what the cluster has written, which shows a
-// directory that is not shared and a key that differs between brokers.
+// check tries each kind of request on the object store. It then reads what the cluster has written
+// there, which reveals a directory that is not shared between brokers or a key that differs between
+// them.
 func (s *nodeStore) check(ctx context.Context) (steps []private.StoreStep) {
 	if !s.checking.TryLock() {
 		return []private.StoreStep{{Operation: "check", Error: "another check is running on this broker"}}

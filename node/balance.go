@@ -14,8 +14,8 @@ import (
 // the balancer does not move tiered partitions.
 const storeProbeTimeout = 3 * time.Second
 
-// wireBalancer hands the balancer to the controller, and returns its routes for kctl. It needs the
-// read model, and the cluster must not run yet.
+// wireBalancer hands the balancer to the controller, and returns the balancer's routes for kctl.
+// Call it after the read model is built and before the cluster runs.
 func (n *Node) wireBalancer(kctl *kctlapi.Handlers) []protocol.API {
 	b := balancer.New(balancer.Options{
 		Quorum: n.quorum, Cluster: n.cluster, Model: n.model, Logger: n.log, Failures: n.failures,

@@ -100,8 +100,8 @@ func (n *Node) openMember(ctx context.Context, parts *stages) error {
 // IsRemoval reports whether a node has stopped because it was removed from its cluster.
 func IsRemoval(err error) bool { return errors.As(err, new(*quorum.RemovedError)) }
 
-// awaitMetadataLog waits until this broker is a server of the metadata log and has applied all that
-// was committed before.
+// awaitMetadataLog waits until this broker is a member of the Raft quorum and has applied all
+// metadata that was committed before the call.
 func (n *Node) awaitMetadataLog(ctx context.Context) error {
 	if err := n.member.JoinQuorum(ctx, n.quorum); err != nil {
 		return err

@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/node/settings"
 )
 
-// Handler serves health, readiness and metrics. It has no pages, because the node cannot know who reaches it.
+// Handler serves health, readiness and metrics. It omits the web console, because the node cannot
+// know who can reach the server that mounts the handler.
 func (n *Node) Handler() http.Handler { return n.monitoringHandler(&httpLogins{n: n}) }
 
 func (n *Node) openConsole(ctx context.Context, parts *stages) error {

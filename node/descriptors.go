@@ -2,7 +2,8 @@ package node
 
 import "github.com/karstlog/karst/internal/vfs"
 
-// maxLogFiles caps the logs' share of the file descriptors, which is otherwise half, as in package storage.
+// maxLogFiles caps the file descriptors that are set aside for the logs. Below the cap, the logs
+// get half of the descriptors, as in package storage.
 const maxLogFiles = 10_000
 
 // connectionLimit returns max.connections, lowered to leave file descriptors for the logs, checkpoints, snapshots and new
@@ -21,5 +22,6 @@ func connectionLimit(configured int, descriptors uint64) int {
 // connectionLimit's reserve free.
 func maxUnauthenticated(descriptors uint64) int { return int(min(max(descriptors/24, 8), 1<<20)) }
 
-// openFileLimit is the limit on open files; the runtime has raised it as far as it may.
+// openFileLimit returns the process's limit on open files, which Go's runtime has already raised as
+// far as it may.
 func openFileLimit() uint64 { return vfs.DescriptorLimit() }

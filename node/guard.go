@@ -17,7 +17,8 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// openGuard sets up the authorizer and the audit log. Without both, the guard stays nil and costs nothing.
+// openGuard sets up the authorizer and the audit log. If neither is configured, n.guard stays nil
+// and costs nothing.
 func (n *Node) openGuard(_ context.Context, parts *stages) (err error) {
 	if n.audit, err = startAudit(n.o, n.failures, parts); err != nil {
 		return fmt.Errorf("open the audit log (karst.audit.log): %w", err)
@@ -26,8 +27,8 @@ func (n *Node) openGuard(_ context.Context, parts *stages) (err error) {
 		Name: "karst_audit_events_lost_total", Help: "Audit events that exceeded a rate limit or could not be written.",
 	}, func() float64 { return float64(n.audit.Lost()) }))
 
-	// The quorum's image is the newest one: a revoked permission does not wait for a slow log
-	// directory.
+	// Use the quorum's metadata image, which is the newest, so that revoking a permission does not
+	// wait for a slow log directory.
 	acls := func() *acl.Set { return n.quorum.Image().Security().ACLs }
 	c := n.o.Config.Authorization
 	var policy *acl.Policy
@@ -42,7 +43,7 @@ func (n *Node) openGuard(_ context.Context, parts *stages) (err error) {
 	return nil
 }
 
-// startAudit returns nil if there is no audit log.
+// startAudit starts the audit log. It returns nil if none is configured.
 func startAudit(o Options, failures *failing.Tracker, parts *stages) (*audit.Logger, error) {
 	byDefault := config.AuditOff
 	if !o.Memory && (o.Config.Authorization.Enabled || o.Config.Authenticates()) {

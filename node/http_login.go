@@ -20,19 +20,20 @@ import (
 const (
 	// failedLoginDelay slows down the guessing of passwords on the HTTP port.
 	failedLoginDelay = 100 * time.Millisecond
-	// A scraper logs in with every request. The audit log gets one line for each interval.
+	// A metrics scraper logs in with every request, so the audit log gets only one line per login
+	// and interval.
 	loginAuditInterval = 10 * time.Minute
 	maxAuditedLogins   = 10_000
 )
 
 var errPassword = errors.New("wrong user or password")
 
-// httpLogins is the console.Logins of a node. It accepts what the listeners accept, and every way
-// to log in ends in decide, so none can miss the audit log.
+// httpLogins implements console.Logins for a node. It accepts the credentials that the listeners
+// accept. Every kind of login ends in finishLogin, so each one reaches the audit log.
 type httpLogins struct {
 	n *Node
-	// ownPort is false for the handler that a program mounts: another server has verified the
-	// certificates of its requests, against authorities that the node does not know.
+	// ownPort is false when another program mounts the handler in its own server. That server has
+	// then verified the client certificates, against authorities that the node does not know.
 	ownPort bool
 
 	mu      sync.Mutex

@@ -6,7 +6,8 @@ import (
 	"github.com/karstlog/karst/node/login"
 )
 
-// openHTTPS reads the certificate of the HTTP port. A member of a cluster opens that port first.
+// openHTTPS reads the certificate of the HTTP port. A member of a cluster opens that port before
+// all others.
 func (n *Node) openHTTPS() (err error) {
 	n.https, err = login.OpenPort(n.o.Config, login.Options{Certs: n.certs, Logger: n.log})
 	return err

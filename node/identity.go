@@ -38,8 +38,8 @@ func (n *Node) resolveNodeID() error {
 	return nil
 }
 
-// formCluster gives a new cluster its id; an existing cluster has one in its image. With --import
-// the topics of Kafka's directories become the first commands of the metadata log.
+// formCluster gives a new cluster its id; an existing cluster already has one in its metadata. With
+// --import, the topics in Kafka's log directories become the first commands of the metadata log.
 func (n *Node) formCluster(ctx context.Context) error {
 	if id := n.quorum.Image().ClusterID(); !id.IsZero() {
 		if !n.clusterID.IsZero() && id != n.clusterID {
@@ -74,8 +74,9 @@ func (n *Node) formCluster(ctx context.Context) error {
 	return nil
 }
 
-// refuseJointImport stops a broker that has logs from founding a cluster with others. The fastest founder would decide
-// which partitions exist, and the others would set theirs aside.
+// refuseJointImport stops a broker that has logs from forming a new cluster together with other
+// brokers. The fastest broker would decide which partitions exist, and the others would set their
+// logs aside as strays.
 func (n *Node) refuseJointImport(r forming.Record) error {
 	if r.Settled || r.Promise == nil || len(r.Promise.Members) == 1 {
 		return nil

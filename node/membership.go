@@ -70,8 +70,8 @@ func proofOf(s storage.Start) metadata.Proof {
 	return metadata.ProofSynced
 }
 
-// cannotWrite reports whether a log directory is full or stalled. The replicas of an offline one leave their ISRs
-// themselves.
+// cannotWrite reports whether a log directory is full or stalled. An offline directory does not
+// count, because its replicas leave their ISRs by themselves.
 func (n *Node) cannotWrite() bool {
 	return slices.ContainsFunc(n.dirs.Problems(), func(p storage.DirProblem) bool { return p.Kind != storage.DirOffline })
 }
@@ -186,7 +186,8 @@ func (n *Node) handOverLeaderships() {
 	watch.Wait()
 }
 
-// deregister tells the others when the partitions are closed, so that nobody waits for this broker.
+// deregister tells the other brokers that this broker has closed its partitions, so that none of
+// them waits for it.
 func (n *Node) deregister() error {
 	n.cluster.Deregister(context.Background())
 	n.member.Gossip().Leave()

@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 )
 
-// newBudget divides karst.memory.limit, or else the limit that the runtime has from GOMEMLIMIT or the
-// container, and registers the metrics of the pools.
+// newBudget divides the memory limit among the pools and registers their metrics. The limit is
+// karst.memory.limit, or else the one that Go's runtime has from GOMEMLIMIT or the container.
 func newBudget(c *config.Broker, registry prometheus.Registerer) *memory.Budget {
 	o := memory.Options{
 		Limit: cmp.Or(c.Process.MemoryLimit, memory.RuntimeLimit()), Requests: c.Network.QueuedMaxRequestBytes,

@@ -52,11 +52,13 @@ type Options struct {
 	Level  *slog.LevelVar    // Logger's level, which clients may change; nil: fixed
 	// Memory keeps everything in memory: for tests. Nothing is left when the node stops.
 	Memory bool
-	// FS replaces the file system; nil: the real one, or with Memory one in memory.
+	// FS replaces the file system. If it is nil, the node uses the real file system, or an
+	// in-memory one if Memory is set.
 	FS      vfs.FS
 	Wall    func() time.Time // nil: time.Now; record timestamps and retention follow it
 	Version string           // of this build, for metrics
-	// Fatal is called when the node must not go on and may be stuck in I/O; nil: Run returns the error.
+	// Fatal is called when the node must not go on and may be stuck in I/O. If it is nil, Run
+	// returns the error.
 	Fatal func(error)
 	// Poison overwrites released request buffers, so that tests detect a use after release.
 	Poison bool

@@ -96,11 +96,12 @@ func diskReserve(r config.Reserve) storage.DiskReserve {
 	return storage.DiskReserve{MaxBytes: -1}
 }
 
-// levelTimeout bounds how long a founder of a cluster waits for the other founders to register.
+// levelTimeout limits how long a broker that forms a new cluster waits for the other initial
+// brokers to register.
 const levelTimeout = 10 * time.Second
 
-// recoverAndRegister recovers the logs, registers this broker, and waits until its partitions are
-// in their roles.
+// recoverAndRegister recovers the logs, registers this broker, and waits until its replicas have
+// become leaders or followers.
 func (n *Node) recoverAndRegister(ctx context.Context, parts *stages) error {
 	if err := n.set.Recover(ctx, n.quorum.Image()); err != nil {
 		return errors.Join(err, n.server.Close())

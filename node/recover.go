@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// Recover makes the broker whose data this is the only voter of its cluster; see quorum.Recover. The broker must not run.
+// Recover makes the broker with the given data directory the only voter of its cluster; see
+// quorum.Recover. The broker must be stopped.
 func Recover(data string, dry bool) (quorum.Recovery, error) {
 	lock, err := lockOffline(data)
 	if err != nil {

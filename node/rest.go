@@ -81,8 +81,8 @@ func apiPorts(c *config.Broker) []apiPort {
 	return slices.DeleteFunc(all, func(p apiPort) bool { return p.Addr == "" })
 }
 
-// withAPIs adds /v1 and /registry to the HTTP port. They come before its ServeMux, which would
-// redirect paths with such names as "..".
+// withAPIs adds /v1 and /registry to the HTTP port. These paths are matched before the port's
+// ServeMux, which would redirect a path that contains a name such as "..".
 func (n *Node) withAPIs(logins *httpLogins, next http.Handler) http.Handler {
 	c := n.o.Config
 	records := n.recordsHandler(newAPIGate(logins, c.HTTPAddr, restOption))

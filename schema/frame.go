@@ -6,7 +6,8 @@ import (
 	"fmt"
 )
 
-// The headers that name a record's schema. Of several with one name, the last counts.
+// The record headers that name the schema of a key or value. If a header is repeated, the last one
+// counts.
 const (
 	KeyHeader   = "__key_schema_id"
 	ValueHeader = "__value_schema_id"
@@ -20,7 +21,7 @@ const (
 // ErrNoFrame says that a key or value names no schema.
 var ErrNoFrame = errors.New("it does not begin with a schema id (the byte 0 and four more), and no header has one")
 
-// Payload is a key or a value without its frame.
+// Payload is a record's key or value without the prefix that names its schema.
 type Payload struct {
 	// Message is the path of a Protobuf message: its index in the file, then in each parent.
 	// It is nil for the other formats.
@@ -32,7 +33,8 @@ type Payload struct {
 	Pathless []byte
 }
 
-// Frame is the schema that a key or a value names. It is a view of the record's bytes.
+// Frame is a record's key or value, split into the schema id or GUID and the rest. It refers to the
+// record's bytes without copying them.
 type Frame struct {
 	ID     int32
 	GUID   [16]byte
@@ -63,7 +65,8 @@ func Split(header, data []byte) (Frame, error) {
 	return f, nil
 }
 
-// Payload returns what the frame surrounds, once the type of its schema is known.
+// Payload returns the data after the schema id. It needs the schema's type, because only Protobuf
+// has a message path there.
 func (f Frame) Payload(t Type) (Payload, error) {
 	p := Payload{Bytes: f.after}
 	if t == Protobuf {

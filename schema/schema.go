@@ -44,8 +44,9 @@ type Schema interface {
 	Type() Type
 	// Text returns the schema in a form. A form that the format does not have gives Stored.
 	Text(Form) string
-	// Key is equal for two texts that are the same schema; references, metadata and rules are the
-	// caller's to compare. With normalize, it is the key of the Normalized text.
+	// Key returns a string that is equal for two texts of the same schema. It ignores references,
+	// metadata and rules, which the caller must compare. With normalize, it is the key of the
+	// Normalized text.
 	Key(normalize bool) string
 	// Reads returns the reasons why this schema cannot read data written with old, at most
 	// MaxRefusals of them. It returns none if the schemas are compatible. old has the same Type;

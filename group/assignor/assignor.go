@@ -136,7 +136,8 @@ func (t *topic) initPartitions(racks map[string]rackSet) {
 	}
 }
 
-// leastLoaded returns the subscriber with the fewest partitions, or nil. Unless racks is empty, it must be in one of them.
+// leastLoaded returns the topic's subscriber with the fewest partitions, or nil. Unless racks is
+// empty, only subscribers in one of those racks count.
 func (t *topic) leastLoaded(racks rackSet) (best *member) {
 	for _, c := range t.classes {
 		for _, m := range c.members {

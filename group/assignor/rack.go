@@ -2,7 +2,7 @@ package assignor
 
 func (p *partition) hasReplicaInRackOf(m *member) bool { return p.racks&m.rack != 0 }
 
-// improveRackLocality moves and swaps partitions so that more are read in a rack that has a
+// improveRackLocality moves and swaps partitions so that more of them are read in a rack that has a
 // replica, and reports whether it changed anything. It prefers to swap with partitions that change
 // their owner anyway.
 func improveRackLocality(all []*partition) bool {
@@ -43,7 +43,8 @@ func swapForRackLocality(all []*partition) (improved bool) {
 	return improved
 }
 
-// worthSwapping reports whether p becomes local by a swap in which q loses nothing.
+// worthSwapping reports whether swapping the owners of p and q gives p an owner in a rack with one
+// of its replicas, without taking that advantage from q.
 func (p *partition) worthSwapping(q *partition) bool {
 	return p.hasReplicaInRackOf(q.owner) && (q.hasReplicaInRackOf(p.owner) || !q.hasReplicaInRackOf(q.owner)) &&
 		q.owner.Subscription.Has(p.topic.Name) && p.owner.Subscription.Has(q.topic.Name)

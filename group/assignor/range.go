@@ -74,7 +74,8 @@ func keepsRackLayout(all []*partition, members []*member) bool {
 	return racks != 0 && had[nil] == 0 && !slices.ContainsFunc(members, func(m *member) bool { return had[m] < share || had[m] > share+1 })
 }
 
-// giveRanges gives each range to the member that had most of it, and the remaining ones to the others in order.
+// giveRanges gives each range of partitions to the member that owned most of them before. The
+// remaining ranges go to the other members in order.
 func giveRanges(all []*partition, members []*member) {
 	type spanOverlap struct {
 		by      *member

@@ -24,15 +24,16 @@ func Uniform(topics []Topic, members []Member) []roster.Partitions {
 			p.giveTo(p.topic.leastLoaded(0))
 		}
 	}
-	// This ends: level makes the loads more even, and localize improves locality without making them less even.
+	// The loop terminates: evenOutLoads makes the loads more even, and improveRackLocality never
+	// makes them less even.
 	for len(all) > 0 && (evenOutLoads(pr.members, all) || improveRackLocality(all)) {
 		continue
 	}
 	return pr.targets()
 }
 
-// evenOutLoads offers each partition once to a member with at least two fewer, always from the most
-// loaded member. It reports whether one moved.
+// evenOutLoads offers each partition once to a member that has at least two partitions fewer than
+// its owner, starting at the most loaded member. It reports whether a partition moved.
 func evenOutLoads(members []*member, all []*partition) (moved bool) {
 	offers := map[*member][]*partition{} // taken from the end, which has the partitions that move anyway
 	for _, kept := range []bool{true, false} {

@@ -29,7 +29,7 @@ func ReadValue(value []byte) *Reader {
 // ReadTag starts reading the content of a tagged field.
 func ReadTag(data []byte) *Reader { return &Reader{Rest: data, Flexible: true} }
 
-// Fail stops the reader with an error, unless it has one.
+// Fail stops the reader with an error, unless the reader has already failed.
 func (r *Reader) Fail(reason string) {
 	if r.Err == nil {
 		r.Err = errors.New(reason)

@@ -28,12 +28,14 @@ func (c *classicMember) protocolNames() (names []string) {
 	return sortedUnique(names)
 }
 
-// metadata is the member's subscription for a protocol, or else for its first one.
+// metadata returns the member's subscription for a protocol. If the member lacks that protocol, it
+// returns the subscription for the member's first protocol.
 func (c *classicMember) metadata(protocol string) []byte {
 	return c.protocols[max(0, slices.IndexFunc(c.protocols, func(p group.Protocol) bool { return p.Name == protocol }))].Metadata
 }
 
-// commonProtocol is the first of protocols that all classic members support. The group needs one to become classic again.
+// commonProtocol returns the first of the given protocols that all classic members support. The
+// group needs such a protocol to become a classic group again.
 func (g *Group) commonProtocol(protocols []group.Protocol) (string, bool) {
 	for _, p := range protocols {
 		if g.protocols.Get(p.Name) == g.classics {

@@ -57,7 +57,8 @@ func decodeAssignment(data []byte, im *metadata.Image) (roster.Partitions, error
 	return assigned, nil
 }
 
-// readNamedPartitions leaves out topics that do not exist.
+// readNamedPartitions reads a list of topic names with their partitions. It leaves out topics that
+// do not exist.
 func readNamedPartitions(r *codec.Reader, im *metadata.Image) roster.Partitions {
 	lists := map[string][]int32{}
 	for range r.Count(6) {

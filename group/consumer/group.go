@@ -113,7 +113,7 @@ func (g *Group) saveGroupEpoch(s *group.Step) {
 	s.Put(typeGroup, "", encodeGroup(g.Epoch, g.topics.hash))
 }
 
-// tallySettings adds a member's choices to the group's tallies, or removes them; n is 1 or -1.
+// tallySettings adds a member's settings to the group's counts (n is 1), or removes them (n is -1).
 func (g *Group) tallySettings(c memberSettings, n int) {
 	g.votes.add(c.assignor, n)
 	if c.regex != "" {
@@ -133,7 +133,7 @@ func (g *Group) tallySettings(c memberSettings, n int) {
 	}
 }
 
-// setMemberSettings replaces a member's choices.
+// setMemberSettings replaces the settings that a member has asked for.
 func (g *Group) setMemberSettings(s *group.Step, m *member, c memberSettings) {
 	d := &m.Data
 	g.tallySettings(c, 1)

@@ -68,13 +68,14 @@ func (r *Heartbeat) whyInvalid() string {
 	return ""
 }
 
-// hasAllFields reports whether the member sends everything, as it does after an error.
+// hasAllFields reports whether the heartbeat sets all fields, as a member's heartbeat does after an
+// error.
 func (r *Heartbeat) hasAllFields() bool {
 	return r.RebalanceTimeout >= 0 && (r.Topics != nil || r.Regex != nil) && r.Owned != nil
 }
 
-// appliedTo applies the heartbeat's fields to the member's earlier choices. A join starts from
-// empty choices.
+// appliedTo returns the member's earlier settings c, updated with the fields that the heartbeat
+// sets. A joining member starts from empty settings.
 func (r *Heartbeat) appliedTo(c memberSettings) memberSettings {
 	if r.Epoch == roster.JoinEpoch {
 		c = memberSettings{}

@@ -67,8 +67,9 @@ func (g *Group) convertClassicMembers(old *group.Metadata, protocols map[string]
 	return members, nil
 }
 
-// targetIsComplete reports whether the targets are exactly the subscribed partitions, each with a subscriber. They are not
-// if the classic group was in a rebalance.
+// targetIsComplete reports whether the members' target assignments cover exactly the subscribed
+// partitions, and give each partition to one of its subscribers. That is not so if the classic
+// group was rebalancing.
 func (g *Group) targetIsComplete() bool {
 	im, missing := g.cluster.Image(), 0
 	for _, t := range g.topics.known {

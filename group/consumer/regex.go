@@ -24,7 +24,8 @@ type pattern struct {
 	users  int
 	stored []string // the topics in its record
 
-	// The metadata image against which the pattern was last resolved for all its members, and when.
+	// The index of the metadata image against which the pattern was last matched for all its
+	// members, and the time of that match.
 	index      uint64
 	topicCount int
 	resolved   time.Duration
@@ -68,8 +69,8 @@ func filter(names []string, keep func(string) bool) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !keep(name) })
 }
 
-// resolveRegex brings the matches of m's regular expression up to date, outside the lock, and then
-// calls the callback then. Each member gets the matches that it may describe itself.
+// resolveRegex matches the member's regular expression against the topics again, outside the lock,
+// and then calls the function then. Each member gets only the topics that it may describe.
 func (g *Group) resolveRegex(s *group.Step, m *member, then func(*group.Step) error) error {
 	regex, im := m.Data.regex, g.cluster.Image()
 	p := g.patterns[regex]

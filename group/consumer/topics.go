@@ -89,8 +89,8 @@ func (t *subscribedTopics) countSubscribers(names []string, n int) {
 	t.fresh = t.fresh && t.names.Len() == before
 }
 
-// refreshPause is the pause between two refreshes, for each subscribed topic. It limits the time
-// spent on refreshes, since every transaction makes a new image.
+// refreshPause is the pause per subscribed topic between two lookups of the topics' metadata. It
+// limits the time spent on lookups, since every transaction makes a new metadata image.
 const refreshPause = 50 * time.Microsecond
 
 // refresh looks the topics up and reports whether their hash changed.

@@ -58,7 +58,8 @@ type Options struct {
 	Remote func(ctx context.Context, leader metadata.BrokerID, places []Place) []Distance
 }
 
-// Coordinator holds the shards of this broker.
+// Coordinator coordinates the groups of this broker. It has one shard for each partition of
+// __consumer_offsets that the broker leads.
 type Coordinator struct {
 	self     metadata.BrokerID
 	set      *replica.Set
@@ -133,7 +134,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	return err
 }
 
-// now reads both clocks.
+// now reads the wall clock and the monotonic clock.
 func (c *Coordinator) now() group.Now {
 	return group.Now{Mono: time.Since(c.start), Wall: c.wall().UnixMilli()}
 }

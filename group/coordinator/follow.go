@@ -12,8 +12,9 @@ import (
 	"github.com/karstlog/karst/group"
 )
 
-// followMetadata makes and drops shards as the leadership of the partitions moves, and drops the
-// offsets of deleted topics. It acts on an image only when the partitions have taken their roles.
+// followMetadata creates and drops shards as the leadership of the partitions moves, and drops the
+// offsets of deleted topics. It acts on a metadata image only after the local replicas have become
+// leaders or followers according to that image.
 func (c *Coordinator) followMetadata(ctx context.Context, wg *sync.WaitGroup) error {
 	sub := c.sub()
 	var topic *metadata.Topic
@@ -71,8 +72,9 @@ func (c *Coordinator) lacksLog(t *metadata.Topic) bool {
 	return false
 }
 
-// coordinates reports whether a partition gets a shard here. One that is being restored has none:
-// its log is not complete, and it is opened only after the topics that its offsets point into.
+// coordinates reports whether this broker should have a shard for a partition. A partition that is
+// being restored gets no shard: its log is incomplete, and is opened only after the topics for
+// which it stores offsets.
 func (c *Coordinator) coordinates(p *metadata.Partition) bool {
 	return p.Leader == c.self && p.Copying == nil
 }
@@ -126,15 +128,15 @@ func (c *Coordinator) dropOffsetsOfTopics(names []string) {
 	}
 }
 
-// Current reports whether an offset belongs to the topic that now has its topic name. now is that
-// topic, or nil if there is none. The check is needed because the tombstones of dropOffsetsOfTopics
-// can be lost in a failover or a power failure.
+// Current reports whether an offset was committed for the topic now, and not for a deleted topic of
+// the same name. now is nil if no topic has that name. The check is needed because the tombstones
+// of dropOffsetsOfTopics can be lost in a failover or a power failure.
 func Current(now *metadata.Topic, o *group.Offset) bool {
 	return o.TopicID.IsZero() || now != nil && o.TopicID == now.ID
 }
 
-// dropOrphanedOffsets repeats dropOffsetsOfTopics after a load, for the offsets that Current cannot
-// judge: the record of an offset with a retention of its own has no topic id.
+// dropOrphanedOffsets removes offsets of deleted topics after a load. It is for the offsets that
+// Current cannot check: the record of an offset with its own retention time has no topic id.
 func (s *shard) dropOrphanedOffsets() {
 	s.dropOffsets(func(o *group.CommittedOffset) bool {
 		_, exists := s.c.set.Image().Topic(o.Topic)

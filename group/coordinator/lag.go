@@ -85,7 +85,8 @@ func (c *Coordinator) unmeasuredLags(offsets []group.CommittedOffset) []Lag {
 	return out
 }
 
-// MeasureAll fills in distances: of partitions led here from their logs, of others by asking their leaders.
+// MeasureAll fills in how far each offset is from the end of its partition. It reads the logs of
+// the partitions that this broker leads, and asks the leaders of the others.
 func (c *Coordinator) MeasureAll(ctx context.Context, lags []Lag) {
 	elsewhere := map[metadata.BrokerID][]int{}
 	im := c.set.Image()

@@ -79,7 +79,7 @@ func (s *shard) loadOnce(ctx context.Context) error {
 	return nil
 }
 
-// activate starts the groups that were loaded. From here on the shard answers.
+// activate starts the groups that were loaded. From then on the shard serves requests.
 func (s *shard) activate(groups map[string]*group.Group) {
 	now := s.c.now()
 	s.mu.Lock()
@@ -104,7 +104,7 @@ func (s *shard) activate(groups map[string]*group.Group) {
 	s.updateDeadlineLocked()
 }
 
-// maxRecordBytes bounds what a batch of groups may decompress to.
+// maxRecordBytes limits the decompressed size of a batch in __consumer_offsets.
 const maxRecordBytes = 128 << 20
 
 // loader replays the log of a partition of __consumer_offsets into groups.
@@ -125,8 +125,9 @@ func newLoader(conf *group.Config) *loader {
 	}
 }
 
-// ReadOffsets returns the committed offsets of one topic by group, from a partition of Topic that
-// is kept elsewhere. scan must call its argument with each batch, in order.
+// ReadOffsets returns one topic's committed offsets by group. It reads them from a partition of
+// __consumer_offsets that is stored outside this broker's logs. scan must call its argument with
+// each batch, in order.
 func ReadOffsets(topic *metadata.Topic, scan func(func(batch.Batch) error) error,
 ) (map[string][]group.CommittedOffset, error) {
 	l := newLoader(&group.Config{})

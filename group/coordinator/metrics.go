@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/group"
 )
 
-// metrics counts what groups do here.
+// metrics holds the Prometheus metrics of the group coordinator.
 type metrics struct {
 	loadFailures prometheus.Counter
 	loadSeconds  prometheus.Histogram

@@ -17,7 +17,8 @@ func (c *Coordinator) runTimers(ctx context.Context) {
 	for {
 		next := c.earliestDeadline()
 		c.sleeping.Store(next)
-		// A shard that set an earlier deadline before the store above sent no wake-up.
+		// Check the deadlines again: a shard that set an earlier one before the Store call above
+		// sent no wake-up.
 		next = min(next, c.earliestDeadline())
 		wait := time.Hour
 		if next != maxTime {
@@ -130,9 +131,9 @@ func (c *Coordinator) expireOffsetsLoop(ctx context.Context) {
 	}
 }
 
-// expireOffsets removes the offsets that are old by both clocks, so that a wall clock that jumps
-// ahead expires nothing. Restored offsets count from the restore: no group could commit while the
-// cluster was gone.
+// expireOffsets removes the offsets whose retention has passed by both the wall clock and the
+// monotonic clock, so a wall clock that jumps ahead expires nothing. The retention of restored
+// offsets starts at the restore, because no group could commit while the cluster was gone.
 func (s *shard) expireOffsets() {
 	steady, keepUntil := s.c.steady().UnixMilli(), int64(0)
 	if r := metadata.RestoreOf(s.c.set.Image()); r != nil && r.GroupsMillis > 0 {
@@ -146,7 +147,8 @@ func (s *shard) expireOffsets() {
 	})
 }
 
-// decideForEachGroup runs a decision on every group, in chunks.
+// decideForEachGroup calls decide for every group and applies its decision. It releases the lock
+// after each chunk of groups.
 func (s *shard) decideForEachGroup(decide func(*groupEntry, group.Now) group.Decision) {
 	s.mu.Lock()
 	ids := make([]string, 0, len(s.mu.groups))

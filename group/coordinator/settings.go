@@ -18,7 +18,8 @@ type Settings struct {
 	parsed map[string]*config.GroupConfig // by group id; groups without settings of their own share ""
 }
 
-// NewSettings returns the resolver of a broker that was started with the settings static.
+// NewSettings returns the Settings of a broker. static holds the settings with which the broker was
+// started.
 func NewSettings(self metadata.BrokerID, static map[string]string) *Settings {
 	return &Settings{broker: metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(self))}, static: static}
 }

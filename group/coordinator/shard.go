@@ -43,7 +43,8 @@ type shard struct {
 
 const maxTime = math.MaxInt64
 
-// maxGroups bounds the groups of a shard that calls can make; loading is not bounded.
+// maxGroups limits how many groups requests can create in one shard. Loading from the log ignores
+// the limit.
 const maxGroups = 200_000
 
 // shardPhase is a shard's lifecycle state.
@@ -104,8 +105,8 @@ func (o outbox) send() {
 // lock, so call it without the shard's.
 func (s *shard) leadershipConfirmed() bool { return s.part.Confirmed() }
 
-// readyLocked refuses while the shard cannot answer. A partition that has changed its leader or epoch is noticed here before
-// the shard is told.
+// readyLocked returns an error while the shard cannot serve requests. It notices a new leader or
+// leader epoch of the partition even before the shard is told.
 func (s *shard) readyLocked() error {
 	leader, epoch := s.part.Leader()
 	switch {
@@ -201,8 +202,8 @@ func (s *shard) addLocked(g *group.Group) *groupEntry {
 	return e
 }
 
-// applyDecisionLocked carries out a decision: answers go to the outbox and records to the queue. It
-// drops a vacant group.
+// applyDecisionLocked carries out a group's decision: it puts the answers into the outbox and
+// queues the records for writing. It drops a group that has no state left.
 func (s *shard) applyDecisionLocked(out outbox, e *groupEntry, d group.Decision) outbox {
 	for _, r := range d.Replies {
 		out = s.replyLocked(out, r)

@@ -147,8 +147,8 @@ func sizeOf(rs []group.Record) int {
 	return n
 }
 
-// refuseWrites tells the groups that the log did not take their records. It returns rest without
-// the writes that build on them.
+// refuseWrites tells the groups that the log rejected the writes ws. It returns the queued writes
+// rest without those that depend on a rejected write.
 func (s *shard) refuseWrites(ws, rest []write, err error) []write {
 	err = toCoordinatorError(err)
 	now := s.c.now()

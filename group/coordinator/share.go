@@ -39,7 +39,7 @@ func SharePartitions(g *group.Group) []share.Position {
 
 // ShareLags returns the start offsets of a share group, not yet measured. It leaves out partitions that have none.
 func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []share.Position) (lags []Lag, err error) {
-	// Merely viewing an imported group must not create the topic.
+	// Viewing an imported share group must not create __share_group_state.
 	if _, ok := c.set.Image().Topic(metadata.ShareStateTopic); !ok {
 		return nil, nil
 	}

@@ -32,7 +32,8 @@ type pendingMarker struct {
 	done    func(error)
 }
 
-// pendingGroups are the groups that a producer's open transaction has committed offsets of.
+// pendingGroups maps a producer id to the groups for which that producer's open transaction has
+// committed offsets.
 type pendingGroups map[int64]map[*groupEntry]struct{}
 
 func (p pendingGroups) add(producer int64, e *groupEntry) {
@@ -42,7 +43,7 @@ func (p pendingGroups) add(producer int64, e *groupEntry) {
 	p[producer][e] = struct{}{}
 }
 
-// take removes the groups of a producer, in order.
+// take removes a producer's groups from the map, and returns them in order.
 func (p pendingGroups) take(producer int64) []*groupEntry {
 	list := slices.SortedFunc(maps.Keys(p[producer]), func(a, b *groupEntry) int { return cmp.Compare(a.ID(), b.ID()) })
 	delete(p, producer)
@@ -83,8 +84,9 @@ func (c *Coordinator) TxnGuard(id string, producerID int64) (producer.TxnGuard, 
 	return g, nil
 }
 
-// CallInTxn is Call for a commit inside of a transaction. Further errors: *producer.TxnChangedError (the transaction is not the
-// one that was asked about), *producer.EpochError.
+// CallInTxn is Call for an offset commit in a transaction. It can also fail with
+// *producer.EpochError, or with *producer.TxnChangedError if the open transaction is no longer the
+// one that was verified.
 func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.TxnGuard, done Done) {
 	c.fillUnseenEpochs(r.Offsets)
 	s, err := c.shardOf(id)
@@ -156,7 +158,8 @@ func (s *shard) txnCommittedLocked(out outbox, now group.Now, w write) outbox {
 	return append(out, outgoingAnswer{done: func(_ group.Answer, err error) { w.txn.mark.done(err) }})
 }
 
-// failMarkersLocked answers the markers that are queued or not committed.
+// failMarkersLocked fails the callers of all transaction markers that are queued or not yet
+// committed.
 func (s *shard) failMarkersLocked(out outbox, err error) outbox {
 	for _, w := range slices.Concat(s.mu.queue, s.mu.flight) {
 		if w.txn != nil && w.txn.mark != nil {
@@ -167,7 +170,7 @@ func (s *shard) failMarkersLocked(out outbox, err error) outbox {
 	return out
 }
 
-// answerMarkers answers the markers among writes.
+// answerMarkers reports err to the caller of each write in ws that is a transaction marker.
 func answerMarkers(ws []write, err error) {
 	for _, w := range ws {
 		if w.txn != nil && w.txn.mark != nil {
@@ -176,7 +179,7 @@ func answerMarkers(ws []write, err error) {
 	}
 }
 
-// failOverdueLocked answers for a write that is not committed in time.
+// failOverdueLocked fails the callers of a write that was not committed in time.
 func (s *shard) failOverdueLocked(out outbox, now group.Now, w *write, err error) outbox {
 	if w.txn == nil || w.txn.mark == nil {
 		return s.applyDecisionLocked(out, w.of, w.of.Overdue(now, w.id, err))

@@ -24,9 +24,9 @@ const (
 // targets in the order of the members.
 type Plan[K comparable, D any] func(members []*Member[K, D]) func() []Set[K]
 
-// Retarget computes a new target if the group epoch calls for one, none is being computed, and the
-// last one is at least interval old. Either way it continues m's request by calling the callback
-// then.
+// Retarget computes a new target assignment if the group epoch has risen, no computation is
+// running, and the last assignment is at least interval old. In any case it continues the member's
+// request by calling the function then.
 func (r *Roster[K, D]) Retarget(
 	s *group.Step, m *Member[K, D], interval time.Duration, plan Plan[K, D], then func(*group.Step) error,
 ) error {
@@ -82,9 +82,11 @@ func (r *Roster[K, D]) saveTargetEpoch(s *group.Step) {
 	s.Put(r.schema.TargetEpochType, "", codec.Value().Int32(r.TargetEpoch).Tags(stamp))
 }
 
-// Reconcile moves a member toward its target: first it revokes what it must give up, then it gets the target epoch and the
-// partitions that are free. owned is nil if the heartbeat does not say what the member owns. Unless wanted is nil, the member
-// keeps and gets only keys for which it is true. The result says that the answer must carry m.Assigned.
+// Reconcile moves a member toward its target assignment. The member first revokes the partitions
+// that it must give up. It then gets the target epoch and those of its new partitions that are
+// free. owned is nil if the heartbeat does not list the member's partitions. wanted, unless nil,
+// selects the keys that the member may keep and get. The result reports whether the answer must
+// carry m.Assigned.
 func (r *Roster[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], wanted func(K) bool) (send bool) {
 	send = !m.informed || m.dropped != s.Dropped()
 	m.informed, m.dropped = true, s.Dropped()
@@ -127,7 +129,8 @@ func (r *Roster[K, D]) Blocked(m *Member[K, D], k K, partition int32) bool {
 	return len(r.Holders(k, partition)) > 0
 }
 
-// Holders lists the members that have a partition assigned or have yet to revoke it. A Shared roster has none.
+// Holders lists the members that have a partition assigned or have yet to revoke it. The list is
+// empty if Schema.Shared is set.
 func (r *Roster[K, D]) Holders(k K, partition int32) []*Member[K, D] {
 	u := Unit[K]{k, partition}
 	if r.holders == nil && !r.schema.Shared {

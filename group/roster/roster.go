@@ -34,7 +34,7 @@ type Member[K comparable, D any] struct {
 	RebalanceTimeout             time.Duration
 	Data                         D
 
-	// Only the Roster and the decoders of a Schema set the rest.
+	// The remaining fields are set only by the Roster and by the decoders of a Schema.
 
 	Epoch, PreviousEpoch       int32
 	Progress                   Progress
@@ -56,11 +56,11 @@ type Codec[K comparable, D any] struct {
 	Decode func(*Member[K, D], *codec.Reader)
 }
 
-// Schema is what differs between the types of groups.
+// Schema holds the record formats and rules that differ between consumer, share and streams groups.
 type Schema[K comparable, D any] struct {
 	Member, Target, Current Codec[K, D]
 	TargetEpochType         int16
-	// SaveGroup puts the record with the group epoch.
+	// SaveGroup writes the record that holds the group epoch.
 	SaveGroup func(*group.Step)
 	// Session is the session timeout of a member.
 	Session func(*Member[K, D]) time.Duration
@@ -324,7 +324,8 @@ func (r *Roster[K, D]) Touch(now group.Now, m *Member[K, D]) {
 	r.wake = min(r.wake, m.session)
 }
 
-// Await starts the member's rebalance timeout unless it is running, or stops it.
+// Await starts or stops the member's rebalance timeout. A timeout that is already running is not
+// restarted.
 func (r *Roster[K, D]) Await(now group.Now, m *Member[K, D], waiting bool) {
 	if !waiting {
 		m.rebalance = never
@@ -337,7 +338,7 @@ func (r *Roster[K, D]) Await(now group.Now, m *Member[K, D], waiting bool) {
 // NextDeadline is when Tick may have something to do.
 func (r *Roster[K, D]) NextDeadline() (time.Duration, bool) { return r.wake, r.wake != never }
 
-// maxExpired keeps the tombstones of one Tick within a batch.
+// maxExpired limits the members that one Tick removes, so that their tombstones fit into one batch.
 const maxExpired = 200
 
 // Tick removes the members whose session or rebalance timeout has passed.

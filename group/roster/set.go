@@ -95,7 +95,8 @@ func TopicIDs(s Partitions) []uuid.UUID {
 	return slices.SortedFunc(maps.Keys(s), func(a, b uuid.UUID) int { return bytes.Compare(a[:], b[:]) })
 }
 
-// AppendPartitions writes an array of topic ids with their partitions. Unless since is nil, each has its assignment epochs.
+// AppendPartitions writes an array of topic ids with their partitions. Unless since is nil, it also
+// writes the epoch at which each partition was assigned.
 func AppendPartitions(w codec.Writer, s Partitions, since *Epochs[uuid.UUID]) codec.Writer {
 	w = w.Count(len(s))
 	for _, id := range TopicIDs(s) {

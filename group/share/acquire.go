@@ -4,15 +4,17 @@ import (
 	"time"
 )
 
-// maxOvershoot is how far a whole record batch may exceed the limit of locks. It keeps a snapshot below the size of a
-// message even if every offset has a state of its own.
+// maxOvershoot is how many records a whole record batch may lock beyond the limit of record locks.
+// It keeps a snapshot of the share state below the maximum message size, even if every offset has a
+// different state.
 const maxOvershoot = 20_000
 
 // Acquisition collects the records that one fetch acquires from one partition.
 type Acquisition struct {
 	Member string
 	Left   int64 // records that the fetch still wants
-	// Exact makes Left a hard limit (KIP-1206). Otherwise the last record batch is acquired to its end.
+	// Exact makes Left, the number of records still wanted, a hard limit (KIP-1206). Otherwise the
+	// last record batch is acquired to its end.
 	Exact bool
 	// BatchSize is the number of records after which a new element of Batches begins, at the next record batch.
 	BatchSize int64

@@ -34,7 +34,8 @@ type partitionPool struct {
 	partitions []TopicPartition
 }
 
-// assign gives every partition a member and every member a partition of each of its pools, evenly and with few moves.
+// assign gives every partition to at least one member, and every member at least one partition of
+// each partitionPool that it subscribes to. It spreads the partitions evenly and moves few of them.
 func assign(topics map[string][]TopicPartition, subscriptions [][]string, previous []roster.Partitions) []roster.Partitions {
 	targets, subscribers := make([]roster.Partitions, len(subscriptions)), map[string][]int{}
 	for m, names := range subscriptions {

@@ -12,8 +12,9 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// verifyInterval is how often a group with members makes sure that all its states exist. One can be missing after an
-// import without __share_group_state, or after a DeleteShareGroupState.
+// verifyInterval is how often a group with members checks that all its share states exist. A state
+// can be missing after an import without __share_group_state, or after a DeleteShareGroupState
+// request.
 const verifyInterval = time.Minute
 
 // ledger lists the partitions for which a group has a State. The states are stored in another
@@ -34,8 +35,8 @@ type (
 	Synced []Op
 	// Reset sets start offsets in an empty group. No operation may be outstanding.
 	Reset []Position
-	// Forget marks the states of topics in an empty group for deletion by the next Sync. It is answered with a
-	// map[string]uuid.UUID of the topics that had any.
+	// Forget marks an empty group's share states of some topics for deletion by the next Sync. The
+	// answer is a map[string]uuid.UUID of the topics that had a state.
 	Forget struct {
 		All    bool
 		Topics []string
@@ -207,7 +208,8 @@ func (l *ledger) encode() []byte {
 	return w.Tags()
 }
 
-// decodeLedger returns an empty ledger for a missing or damaged value. Heartbeats fill it again and keep the states.
+// decodeLedger returns an empty ledger for a missing or damaged value. Later heartbeats list the
+// partitions again, and the stored share states are kept.
 func decodeLedger(value []byte) ledger {
 	l := ledger{map[uuid.UUID]string{}, roster.Partitions{}, roster.Partitions{}, map[uuid.UUID]bool{}}
 	r := codec.ReadValue(value)

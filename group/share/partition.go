@@ -38,7 +38,8 @@ type Events struct {
 	Exhausted                             int64 // the delivery limit was reached
 }
 
-// NewPartition resumes from the result of an OpClaim. It begins at reset if the state has no start offset.
+// NewPartition builds a Partition from the state that an OpClaim returned. If the state has no
+// start offset, the partition starts at the offset reset.
 func NewPartition(s State, reset int64, conf *config.ShareGroup) *Partition {
 	p := &Partition{Config: conf, owner: s, start: s.Start}
 	p.owner.Batches = nil
@@ -61,8 +62,8 @@ func NewPartition(s State, reset int64, conf *config.ShareGroup) *Partition {
 // Dirty reports whether there are changes since the last Snapshot.
 func (p *Partition) Dirty() bool { return p.dirty }
 
-// Touch makes the partition dirty: after a failed save, or to find out whether this leader still
-// owns the stored state.
+// Touch marks the partition as changed, so that it is saved again. That retries a failed save, or
+// tests whether this leader still owns the stored state.
 func (p *Partition) Touch() { p.dirty = true }
 
 // Snapshot returns the arguments of an OpSave and clears Dirty.
@@ -151,7 +152,7 @@ func (p *Partition) DeadLetters(limit int64) (out []Batch) {
 	return out
 }
 
-// Archive completes offsets that DeadLetters returned.
+// Archive marks offsets that DeadLetters returned as archived.
 func (p *Partition) Archive(batches []Batch) {
 	for _, b := range batches {
 		p.archive(b.First, b.Last, Archiving)
@@ -159,7 +160,8 @@ func (p *Partition) Archive(batches []Batch) {
 	p.advanceStartAndMerge()
 }
 
-// Skip completes offsets that hold nothing to deliver: transaction markers, aborted records and gaps left by compaction.
+// Skip marks offsets as done that hold nothing to deliver: transaction markers, aborted records and
+// gaps left by compaction.
 func (p *Partition) Skip(first, last int64) {
 	if first <= last {
 		p.extendInFlight(last + 1)
@@ -210,8 +212,8 @@ func (p *Partition) splitRunAt(offset int64) int {
 	return i + 1
 }
 
-// eachRun lets f change exactly the offsets from first to last that are in flight. The caller must
-// settle afterwards.
+// eachRun calls f, which may change them, for the runs that cover exactly the in-flight offsets
+// from first to last. The caller must call advanceStartAndMerge afterwards.
 func (p *Partition) eachRun(first, last int64, f func(*offsetRun)) {
 	from := p.splitRunAt(first)
 	for i, to := from, p.splitRunAt(last+1); i < to; i++ {

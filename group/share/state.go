@@ -110,7 +110,8 @@ func (s State) Truncated(end int64) State {
 // OpKind is an operation on a State. The numbers are sent between brokers.
 type OpKind int8
 
-// The first five are Kafka's APIs 83 to 87. Brokers use the others, which stay safe when they are repeated or delayed.
+// The first five operations are Kafka's APIs 83 to 87. Karst's brokers use the other operations,
+// which are safe even when they are repeated or delayed.
 const (
 	OpInitialize OpKind = iota + 1 // replaces the state by an empty one at Start
 	OpRead                         // returns the state and stores a newer LeaderEpoch
@@ -202,7 +203,8 @@ func (op *Op) write(old *State, now int64) (*State, error) {
 	return next, nil
 }
 
-// merged adds an update. Neither the start offset nor a record ever moves back, so the order of updates does not matter.
+// merged returns the state with an update applied. Neither the start offset nor a record's delivery
+// state ever moves back, so the order of updates does not matter.
 func (s *State) merged(update *State) *State {
 	next := *s
 	next.LeaderEpoch, next.Start = max(s.LeaderEpoch, update.LeaderEpoch), max(s.Start, update.Start)
@@ -260,7 +262,7 @@ func overlay(a, b []Batch, from int64) []Batch {
 	}
 }
 
-// appendMerged appends b, as part of the last batch if it continues that.
+// appendMerged appends b to the list, or merges it into the last batch if b continues that batch.
 func appendMerged(batches []Batch, b Batch) []Batch {
 	if n := len(batches) - 1; n >= 0 && batches[n].continuedBy(b) {
 		batches[n].Last = b.Last

@@ -21,7 +21,8 @@ const (
 // StateRecord is a record of __share_group_state.
 type StateRecord struct {
 	Key Key
-	// Update marks a record that adds to the last snapshot. Karst reads these, and writes only their tombstones.
+	// Update marks a record that holds changes since the last snapshot. Karst reads such records,
+	// but writes only tombstones for them.
 	Update bool
 	State  *State // nil: a tombstone
 }

@@ -146,8 +146,8 @@ func (a *assignor) placeActive(slots []*taskSlot) {
 	}
 }
 
-// placeStandbys first keeps standbys where their state is, so that new standbys do not take their
-// members.
+// placeStandbys assigns the standby tasks. It first keeps existing standbys where their state is,
+// so that new standbys do not use up those members' capacity.
 func (a *assignor) placeStandbys(slots []*taskSlot, copies int) {
 	quota := (a.placed + copies*len(slots) + len(a.members) - 1) / len(a.members)
 	for _, onlyWarm := range []bool{true, false} {

@@ -56,7 +56,8 @@ func invalid(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", group.ErrInvalidRequest, fmt.Sprintf(format, args...))
 }
 
-// Check validates what does not depend on the group. A Group must get checked heartbeats only.
+// Check validates the parts of a heartbeat that do not depend on the group. Call it before passing
+// the heartbeat to a Group.
 func (h *Heartbeat) Check() error {
 	switch {
 	case h.MemberID == "":
@@ -162,8 +163,8 @@ func (t *Topology) canonical() []byte {
 	return (&Topology{t.Epoch, slices.SortedFunc(slices.Values(t.Subtopologies), byID)}).encode()
 }
 
-// updateMember copies what a heartbeat says into its member. It reports whether that concerns the
-// assignor.
+// updateMember copies the heartbeat's fields into the member. It reports whether the assignor's
+// input changed.
 func (g *Group) updateMember(m *member, h *Heartbeat) bool {
 	c, before := &m.Data, m.Data
 	if h.Epoch == roster.JoinEpoch {

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// maxTasks keeps the records of a member that runs every task within one batch.
+// maxTasks limits the tasks of a topology, so that the records of a member that runs every task fit
+// into one batch.
 const maxTasks = 50_000
 
 // layout is a topology applied to the topics that exist. It does not change once it is made.
@@ -80,7 +81,8 @@ func (t *Topology) derivePartitions(count func(string) int32) map[string]int32 {
 	return partitions
 }
 
-// copartition aligns the inputs of each join. A repartition topic that exists keeps its count, whoever derived it.
+// copartition gives the input topics of each join the same partition count. An existing repartition
+// topic keeps its count.
 func (l *layout) copartition(t *Topology, count func(string) int32) (conflict string) {
 	fixed := map[string]bool{}
 	for _, s := range t.Subtopologies {
@@ -108,8 +110,8 @@ func (l *layout) copartition(t *Topology, count func(string) int32) (conflict st
 	return ""
 }
 
-// alignPartitionCounts gives co-partitioned topics the partition count of the fixed ones among
-// them, or else the largest of their counts.
+// alignPartitionCounts gives co-partitioned topics one partition count: that of the topics marked
+// in fixed, or else the largest of their counts.
 func (l *layout) alignPartitionCounts(topics []string, fixed map[string]bool) (conflict string) {
 	model, n := "", l.maxPartitionCount(topics)
 	if i := slices.IndexFunc(topics, func(name string) bool { return fixed[name] }); i >= 0 {

@@ -15,7 +15,8 @@ const (
 	typeTopology    = 23
 )
 
-// assignmentBasis is the input of the assignor, apart from the members, as of the group epoch.
+// assignmentBasis is what the assignor's result depends on besides the members, as of the current
+// group epoch.
 type assignmentBasis struct {
 	topicsHash int64
 	validated  int32 // the topology's epoch if all its topics are in order, else -1
@@ -68,8 +69,8 @@ func encodeTarget(m *member) []byte { return appendTaskRoles(codec.Value(), m.Ta
 
 func decodeTarget(m *member, r *codec.Reader) { m.Target = readTaskRoles(r, nil) }
 
-// encodeCurrentAssignment numbers the member's progress from 1, unlike the records of consumer
-// groups.
+// encodeCurrentAssignment encodes a member's current assignment. It numbers the member's state from
+// 1, unlike the records of consumer groups.
 func encodeCurrentAssignment(m *member) []byte {
 	w := codec.Value().Int32(m.Epoch).Int32(m.PreviousEpoch).Int8(int8(m.Progress) + 1)
 	return appendTaskRoles(appendTaskRoles(w, m.Assigned, &m.Since), m.Revoking, &m.Since).Tags()
@@ -81,7 +82,8 @@ func decodeCurrentAssignment(m *member, r *codec.Reader) {
 	m.Revoking = readTaskRoles(r, &m.Since).Minus(m.Assigned) // an active task that becomes a standby keeps its state
 }
 
-// encode writes empty lists for source topic patterns, which no broker accepts yet.
+// encode returns the topology in its stored form. The lists of source topic patterns are empty,
+// because no broker accepts patterns yet.
 func (t *Topology) encode() []byte {
 	return appendList(codec.Value().Int32(t.Epoch), t.Subtopologies, func(w codec.Writer, s Subtopology) codec.Writer {
 		w = appendTopics(w.String(s.ID).Strings(s.Sources).Count(0), s.Changelogs)

@@ -37,7 +37,8 @@ type Client struct {
 	ProcessID     string
 	Endpoint      *Endpoint // application.server
 	Tags          []Pair
-	// Offsets and EndOffsets are sums over the changelogs of the tasks that it has state of. They are not stored.
+	// Offsets and EndOffsets hold, for each task of which the client has local state, the sum of
+	// the offsets in that task's changelogs. They are not stored.
 	Offsets, EndOffsets []TaskOffset
 }
 
@@ -131,7 +132,8 @@ func hash(b []byte) int64 {
 	return int64(h.Sum64())
 }
 
-// refreshBasis reports whether topics or settings call for a new target.
+// refreshBasis reports whether topics or settings have changed so that a new target assignment is
+// needed.
 func (g *Group) refreshBasis(conf *config.StreamsGroup) bool {
 	g.refreshLayout()
 	old := g.basis
@@ -157,7 +159,8 @@ func (g *Group) mustWaitForTask(m *member, k taskRole, partition int32) bool {
 	})
 }
 
-// State is NotReady while the members lack topics.
+// State returns the group's state, which is NotReady while topics that the members need are
+// missing.
 func (g *Group) State() group.State {
 	if g.Len() > 0 && (g.topology == nil || g.layout.problem != nil) {
 		return group.NotReady
@@ -179,7 +182,8 @@ func (g *Group) Subscribed(topic string) bool {
 	return ok && g.Len() > 0
 }
 
-// MayCommit accepts an older epoch only for the inputs of tasks that the member has run since.
+// MayCommit checks an offset commit. It accepts an older member epoch only for the input partitions
+// of tasks that the member has run since that epoch.
 func (g *Group) MayCommit(c *group.Commit) error {
 	return g.CheckCommit(c, func(o *group.CommitOffset) taskRole { return inputRole(g.reader[o.Topic]) })
 }

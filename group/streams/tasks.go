@@ -17,7 +17,8 @@ type Task struct {
 // Tasks holds partitions by subtopology.
 type Tasks = roster.Set[string]
 
-// Assignment is the tasks of one member. Warm-up tasks are never assigned, and count as standbys where they are read.
+// Assignment holds the tasks of one member. Karst never assigns warm-up tasks, and treats those
+// that it reads as standby tasks.
 type Assignment struct{ Active, Standby Tasks }
 
 // taskRole is the key under which the roster tracks tasks. A standby task needs the task's local

@@ -73,7 +73,8 @@ func (b *Balancer) Step(ctx context.Context, first bool) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	for _, c := range d.Commands {
-		// Measuring takes time, in which the term may have ended or balancing been switched off.
+		// While the brokers were measured, this broker may have ceased to be the controller, or
+		// balancing may have been switched off.
 		if ctx.Err() != nil || !balance.IsOn(b.o.Cluster.View().Layers()) {
 			return
 		}

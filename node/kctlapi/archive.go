@@ -45,8 +45,8 @@ type Restores interface {
 }
 
 // archiveAPIs returns the routes for tiering and backups. Requests that wait for the object store
-// have their own workers, so that a silent store delays no status request. A broker without a store
-// does not start those workers.
+// have their own workers, so that an unresponsive store delays no status request. A broker without
+// an object store does not start those workers.
 func (h *Handlers) archiveAPIs() []protocol.API {
 	w, busy := h.MirrorWorkers, broker.PrivateFailure(private.ErrBusy)
 	if h.StoreWorkers != nil {
@@ -65,7 +65,8 @@ func (h *Handlers) archiveAPIs() []protocol.API {
 	}
 }
 
-// DescribeArchive is this broker's part of the status, with no name hidden.
+// DescribeArchive returns this broker's part of the status of tiering and backups, without applying
+// ACLs.
 func (h *Handlers) DescribeArchive(q private.ArchiveRequest) (a private.Archive) {
 	if o := h.o.Archive; o != nil {
 		a = o.Uploads(q)
@@ -114,8 +115,8 @@ func (h *Handlers) listBackups(ctx context.Context, c *protocol.Call, _ private.
 	return a
 }
 
-// verifyBackup and the handlers below it hide no names: Alter on the cluster can grant any
-// permission.
+// verifyBackup and the handlers below it do not filter names by ACLs: they require Alter on the
+// cluster, with which a user can grant any permission anyway.
 func (h *Handlers) verifyBackup(ctx context.Context, q private.VerifyRequest) (a private.Verified) {
 	failure := h.withStore(func(o *Archive) (err error) {
 		a, err = o.Backups.Verify(ctx, q)
@@ -192,7 +193,8 @@ func (h *Handlers) asController(work func(*Archive) error) private.Failure {
 	})
 }
 
-// checkController returns nil on the controller of a cluster whose level allows a store.
+// checkController returns an error unless this broker is the controller and the cluster's level
+// supports an object store.
 func (h *Handlers) checkController() error {
 	const need = metadata.ArchiveLevel
 	if !h.o.Quorum.IsLeader() {

@@ -7,8 +7,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// failingParts lists every kind of background work that fails, whoever asks. It adds the details
-// only for the work that visible accepts.
+// failingParts lists every kind of background work that is failing, regardless of the caller's
+// permissions. It adds details only for the work for which visible returns true.
 func failingParts(failures *failing.Tracker, visible func(failing.Work) bool) (out []private.FailingPart) {
 	for _, s := range failures.Summaries() {
 		p := private.FailingPart{Part: string(s.Part), Count: s.Count, ForMs: s.For.Milliseconds()}

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// countReplicas counts what a broker leads and holds.
+// countReplicas counts the partitions that a broker leads, and the replicas that it holds.
 func (h *Handlers) countReplicas(id metadata.BrokerID) (leaders, replicas int) {
 	im := h.o.Quorum.Image()
 	if b, ok := im.Broker(id); ok {

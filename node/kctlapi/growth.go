@@ -10,8 +10,8 @@ import (
 // growthWindow is a little below a minute, because the read model polls the broker once a minute.
 const growthWindow = 55 * time.Second
 
-// diskGrowth remembers two earlier readings of the log directories, so that a doctor need not wait
-// for a second one to see how fast a disk fills.
+// diskGrowth remembers two earlier readings of the log directories' sizes, so that kctl doctor can
+// tell how fast a disk fills without waiting for a second reading.
 type diskGrowth struct {
 	mu           sync.Mutex
 	older, newer diskReading

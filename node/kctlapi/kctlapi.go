@@ -42,7 +42,8 @@ type Options struct {
 	Failures *failing.Tracker
 	// Bound returns the address on which a client listener listens; nil for an unknown name.
 	Bound func(listener string) net.Addr
-	// UnknownPolicy lists the imported topics whose policy nobody has set; nil: none.
+	// UnknownPolicy lists the imported topics whose cleanup and retention settings are unknown and
+	// have not been set since. It may be nil.
 	UnknownPolicy func() []private.UnknownPolicy
 	Security      func() *private.Security // nil: not reported
 

@@ -96,8 +96,8 @@ func describeProblem(t replica.Problem) private.Log {
 	return out
 }
 
-// describeBlockage describes what blocks a log's cleanup. A kctl of level 1 matches the words
-// "timestamps", "replicas" and "transaction" in the text.
+// describeBlockage describes what blocks a log's cleanup. Keep the words "timestamps", "replicas"
+// and "transaction" in the texts: the kctl of releases with cluster level 1 matches them.
 func describeBlockage(h *commitlog.Blockage) string {
 	switch h.Reason {
 	case commitlog.BlockedByTimestamps:

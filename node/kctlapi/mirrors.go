@@ -16,12 +16,12 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// catchUpTimeout bounds how long the status of one mirror waits for the newest metadata. Then it
-// shows what this broker has.
+// catchUpTimeout limits how long a request for a mirror's status waits for the newest metadata.
+// After that, the status is built from the metadata that this broker has.
 const catchUpTimeout = time.Second
 
-// mirrorAPIs returns the routes for mirrors. Changes have workers of their own, because they wait
-// for a source that may be silent.
+// mirrorAPIs returns the routes for mirrors. Requests that change a mirror have their own workers,
+// because they wait for a source cluster that may not respond.
 func (h *Handlers) mirrorAPIs() []protocol.API {
 	busy := broker.PrivateFailure(private.ErrBusy)
 	return []protocol.API{
@@ -61,7 +61,8 @@ func bootstrapList(im *metadata.Image, listener string) string {
 	return strings.Join(list, ",")
 }
 
-// createMirror and changeMirror hide no names: Alter on the cluster can grant any permission.
+// createMirror and changeMirror do not filter names by ACLs: they require Alter on the cluster,
+// with which a user can grant any permission anyway.
 func (h *Handlers) createMirror(ctx context.Context, q private.CreateMirrorRequest) private.MirrorPlan {
 	plan, err := h.o.Mirrors.Create(ctx, q)
 	plan.Failure = broker.PrivateFailure(err)

@@ -19,8 +19,8 @@ import (
 // revokeTimeout bounds the changes of the metadata in a revocation.
 const revokeTimeout = 10 * time.Second
 
-// revoke runs on the connection and not on a worker, so that busy workers cannot delay it. It goes
-// on if the client leaves: half a revocation is worse than a whole one.
+// revoke revokes a principal's logins. It runs on the connection's goroutine, so that busy workers
+// cannot delay it. It continues if the client disconnects, so that no revocation stays half done.
 func (h *Handlers) revoke(c *protocol.Call, q private.RevokeRequest) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Ctx()), revokeTimeout)
 	defer cancel()

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// sortedStrays orders by topic, reason and partition.
+// sortedStrays returns the stray logs, ordered by topic, reason and partition.
 func (h *Handlers) sortedStrays() []replica.Stray {
 	return slices.SortedFunc(slices.Values(h.o.Set.Strays()), func(a, b replica.Stray) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Partition, b.Partition))

@@ -59,8 +59,8 @@ func hideLogs(a *private.Logs, who caller) {
 	}
 }
 
-// hideWaitingTopics removes the hidden topics from those that wait for a fenced broker. The count
-// of waiting partitions stays.
+// hideWaitingTopics removes the topics that the caller may not see from the list of topics that
+// wait for a fenced broker. The count of waiting partitions stays.
 func hideWaitingTopics(c *private.Cluster, who caller) {
 	for i := range c.Brokers {
 		b := &c.Brokers[i]

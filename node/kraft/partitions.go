@@ -18,7 +18,7 @@ type Partition struct {
 }
 
 // InSync reports whether a broker's replica had every committed record when the broker stopped. A
-// broker leaves the ISR in its own shutdown, which does not count against it.
+// replica that left the ISR only because of that shutdown counts as in sync.
 func (s *State) InSync(p *Partition, broker int32) bool {
 	left, hasLeft := p.left[broker]
 	stopped, hasStopped := s.stopped[broker]

@@ -17,7 +17,8 @@ import (
 
 // State is the part of Kafka's metadata that Karst takes over.
 type State struct {
-	// Records are keyed by Kafka's identity of each: an ACL's id, a token's id, a userKey or a quota without its value.
+	// Records holds ACLs, delegation tokens, users and quotas. The key is how Kafka identifies
+	// each: an ACL's id, a token's id, a userKey, or a quota without its value.
 	Records map[any]metadata.Record
 	Topics  map[uuid.UUID]string
 	Configs map[metadata.Resource]map[string]string

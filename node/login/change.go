@@ -17,7 +17,7 @@ import (
 // text would serve as a password.
 var placeholder = pattern.Lazy(`\$\{[\w.-]+:[^}]*\}`)
 
-// securitySettings selects the TLS and SASL settings among those that were made for one broker at run time.
+// securitySettings selects the TLS and SASL settings from a broker's dynamic settings.
 func securitySettings(dynamic map[string]string) map[string]string {
 	selected := map[string]string{}
 	for name, value := range dynamic {
@@ -29,8 +29,9 @@ func securitySettings(dynamic map[string]string) map[string]string {
 	return selected
 }
 
-// Effective returns the static settings with a broker's run-time security settings. It leaves out the other run-time
-// settings, so that a conflict among them cannot bring back a removed user or CA.
+// Effective returns the static settings combined with a broker's dynamic TLS and SASL settings. It
+// leaves out the other dynamic settings, so that an error in those cannot bring back a removed user
+// or CA.
 func Effective(static, dynamic map[string]string) (*config.Broker, error) {
 	merged := map[string]string{}
 	maps.Copy(merged, static)

@@ -18,7 +18,8 @@ import (
 // has only the static settings.
 type Port struct{ l *listener }
 
-// OpenPort returns nil if no HTTP port has TLS. It uses only the Certs and the Logger of o.
+// OpenPort loads the TLS settings of the HTTP ports. It returns nil if no HTTP port has TLS. Of the
+// options, it uses only Certs and Logger.
 func OpenPort(static *config.Broker, o Options) (*Port, error) {
 	if static.Logins[config.HTTPListener].TLS == nil {
 		return nil, nil

@@ -203,7 +203,7 @@ func (ls *Listeners) Security(name string) func() *protocol.Security {
 	return func() *protocol.Security { return &l.current.Load().Security }
 }
 
-// WarnIfOpen logs a listener that other machines can use without a login.
+// WarnIfOpen logs a warning if other machines can use a listener without a login.
 func (ls *Listeners) WarnIfOpen(name string, bound net.Addr) {
 	if l := ls.byName[name]; l != nil {
 		if s := l.current.Load().settings; s.SASL != nil || s.TLS.ClientAuth == "required" {

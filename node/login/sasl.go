@@ -57,8 +57,8 @@ func (p *settingErrors) checkSASL(s *config.SASL) {
 	}
 }
 
-// allowsUnsignedTokens reports whether tokens without a signature are switched on. The general
-// switch never weakens a listener that is set up for signed tokens.
+// allowsUnsignedTokens reports whether OAUTHBEARER tokens without a signature are accepted. The
+// broker-wide setting never allows them on a listener that is set up for signed tokens.
 func allowsUnsignedTokens(m config.Mechanism, o config.OAuth) bool {
 	return kafkaClass(m.Handler) == unsecuredHandler || o.Unsecured && o.KeySetURL == "" && m.Handler == ""
 }

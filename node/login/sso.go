@@ -18,8 +18,8 @@ type singleSignOn struct {
 	bearer   *sasl.Bearer
 }
 
-// listenersWithIssuer returns the listeners that single sign-on can take its issuer from. The HTTP
-// port's own settings win.
+// listenersWithIssuer returns the listeners from which single sign-on can take its OAuth issuer.
+// The HTTP port's own settings take precedence.
 func listenersWithIssuer(b *config.Broker) (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(b.Logins)) {
 		s := b.Logins[name].SASL

@@ -51,7 +51,7 @@ func (a *admittedAddresses) put(id metadata.BrokerID, addr string) {
 	a.mu.byID[id] = addr
 }
 
-// serveForm handles a request for a promise to form a cluster.
+// serveForm handles another broker's request that this broker agree to form a new cluster with it.
 func (m *Member) serveForm(c *protocol.Call, q *wire.PbForm) {
 	p := forming.Promise{ClusterID: toID(q.ClusterId), From: toID(q.From)}
 	for _, m := range q.Members {
@@ -83,7 +83,8 @@ func (m *Member) serveJoin(c *protocol.Call, q *wire.PbJoin) {
 	}
 }
 
-// publicJoinAnswer returns the part of a join response that any non-member may see.
+// publicJoinAnswer returns the part of a join response that even a broker outside the cluster may
+// see.
 func (m *Member) publicJoinAnswer() *wire.PbJoined {
 	a := m.forming.Answer()
 	return &wire.PbJoined{

@@ -37,7 +37,8 @@ func (m *Member) refuseDuplicate(ctx context.Context) error {
 	return nil
 }
 
-// watchDuplicates checks until this broker is registered. From then on it is the duplicate that must stop.
+// watchDuplicates looks for a running copy of this broker until this broker is registered. After
+// that, it is the copy that must stop.
 func (m *Member) watchDuplicates(ctx context.Context) error {
 	for tick.Sleep(ctx.Done(), duplicatePoll) {
 		if c := m.cluster.Load(); c != nil && !c.Incarnation().IsZero() {

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// loadRecordAndGossip reads the data directory's record and starts gossip.
+// loadRecordAndGossip reads what the data directory stores about its cluster, and starts gossip.
 func (m *Member) loadRecordAndGossip(ctx context.Context) error {
 	c, t := m.o.Config, m.o.Config.Cluster
 	keys, err := gossipKeys(t.GossipKeyFile)
@@ -115,8 +115,8 @@ func (m *Member) observeGossip(g gossip.Member, s gossip.State) {
 	m.o.Logger.Debug("gossip", "broker", g.Broker, "addr", g.ClusterAddr, "state", s.String())
 }
 
-// missingGossipAddrs returns the gossip addresses of registered brokers that gossip does not list,
-// and those of --join while it lists no member.
+// missingGossipAddrs returns the gossip addresses of the registered brokers that gossip does not
+// list. While gossip lists no member, it also returns the addresses of --join.
 func (m *Member) missingGossipAddrs(known []gossip.Member) []string {
 	var addrs []string
 	if len(known) == 0 {

@@ -35,7 +35,7 @@ type keys struct {
 	}
 }
 
-// watchKeyFiles applies changes of the files until ctx ends.
+// watchKeyFiles applies changes of the certificate and gossip key files until ctx ends.
 func (m *Member) watchKeyFiles(ctx context.Context) error {
 	rejected := ""
 	for tick.Sleep(ctx.Done(), keysInterval) {

@@ -134,7 +134,7 @@ func (m *Member) JoinQuorum(ctx context.Context, q *quorum.Quorum) error {
 	return m.forming.Admit(ctx, func() bool { return !q.Image().ClusterID().IsZero() })
 }
 
-// Settle stores and publishes the ids that the metadata log has confirmed.
+// Settle stores and publishes the cluster id and the broker id that the metadata log has confirmed.
 func (m *Member) Settle(clusterID uuid.UUID, id metadata.BrokerID) error {
 	if err := m.forming.Known(clusterID, id); err != nil {
 		return err
@@ -162,7 +162,8 @@ func (m *Member) publishIdentity(clusterID uuid.UUID, id metadata.BrokerID) erro
 	return m.gossip.SetMeta(meta)
 }
 
-// firstServers is the first configuration of the metadata log, when this node writes it.
+// firstServers returns the initial Raft configuration of the metadata log, if this node is the one
+// that writes it.
 func firstServers(out forming.Outcome) []quorum.Server {
 	var servers []quorum.Server
 	for i, c := range out.Bootstrap {

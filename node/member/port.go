@@ -17,8 +17,9 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// listenCluster binds the cluster port. Kafka's settings name no port for it, so a broker that they configure takes the
-// port of its last start, else the preferred one, else any. The data directory remembers the choice and gossip announces it.
+// listenCluster binds the cluster port. Kafka's settings have no option for this port. A broker
+// that is configured with them therefore takes the port of its last start, else the preferred port,
+// else any free port. The data directory stores the choice, and gossip announces it.
 func (m *Member) listenCluster() (net.Listener, error) {
 	c := m.o.Config
 	if !c.Cluster.FromVoters {
@@ -94,7 +95,7 @@ func (m *Member) hello() link.Hello {
 	return h
 }
 
-// checkPeer refuses the peers that the link cannot judge by itself: another process with this
+// checkPeer refuses peers that the link's own checks would let through: another process with this
 // broker's id, and members of an older generation of the cluster.
 func (m *Member) checkPeer(peer link.Hello) error {
 	self := m.hello()

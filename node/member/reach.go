@@ -12,10 +12,12 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// explainInterval is how often a start that waits for other brokers renews its reason.
+// explainInterval is how often a starting broker that waits for other brokers updates the reason
+// that it reports.
 const explainInterval = 500 * time.Millisecond
 
-// withUnreachablePeers adds to the reason for a wait each peer that cannot be reached, and why.
+// withUnreachablePeers extends the reason for a wait with each peer that cannot be reached, and the
+// error for that peer.
 func (m *Member) withUnreachablePeers(reason string) string {
 	lines := slices.Concat(m.gossip.Failures(m.seeds), m.link.Failures())
 	return strings.Join(append([]string{reason}, lines...), "; ")
@@ -36,8 +38,8 @@ func (m *Member) Await(ctx context.Context, reason string, wait func(context.Con
 	return wait(ctx)
 }
 
-// gossipIPOf returns the IP address from which the broker with a cluster address gossips. With it,
-// an outage of the name servers does not separate brokers that have met.
+// gossipIPOf returns the IP address from which the broker with the given cluster address gossips.
+// Brokers that have met can thus still reach each other while DNS is down.
 func (m *Member) gossipIPOf(clusterAddr string) string {
 	for _, g := range m.gossip.Members() {
 		if g.ClusterAddr != clusterAddr {

@@ -14,9 +14,9 @@ import (
 // later. Such a broker keeps running, because it may hold records. It reports the signs that the
 // operator meant it to be part of a larger cluster.
 
-// AloneOf returns karst.bootstrap.expect if that is more than 1, and the broker has been alone
-// since its start. Otherwise it returns 0. A cluster that is being shrunk to one broker thus has no
-// finding until the restart that can change the setting.
+// AloneOf returns karst.bootstrap.expect if that is more than 1 and the broker has been the only
+// one since its start. Otherwise it returns 0. So a cluster that is being shrunk to one broker is
+// not reported before the next restart, at which the operator can change the setting.
 func (m *Member) AloneOf() int32 {
 	if !m.startedAlone.Load() || !m.isOnlyBroker() {
 		return 0

@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/security/certs"
 )
 
-// openTLS returns the source of the cluster port's TLS configuration; nil: plain text.
+// openTLS returns a function that gives the cluster port's current TLS configuration, or nil if the
+// port has no TLS.
 func (m *Member) openTLS() (func() *tls.Config, error) {
 	if err := settings.CheckClusterPort(m.o.Config); err != nil {
 		return nil, err

@@ -15,8 +15,8 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 )
 
-// usageHistory says which programs have used a broker's log directories. Only the metadata of the
-// last one describes them.
+// usageHistory says whether Kafka, Karst or both have used a broker's log directories. Only the
+// metadata of the program that ran last describes the directories correctly.
 type usageHistory int8
 
 const (
@@ -80,8 +80,8 @@ func findInDirs(fsys vfs.FS, dirs []string, name string) (string, bool) {
 	return "", false
 }
 
-// refuseRunning returns an error if Kafka has locked one of the directories. Its kind of lock does
-// not conflict with the kind that Karst takes.
+// refuseRunning returns an error if a running Kafka has locked one of the directories. Karst's own
+// lock would not detect that, because the two kinds of file lock do not conflict.
 func refuseRunning(fsys vfs.FS, dirs []string) error {
 	for _, dir := range dirs {
 		if hasRecordLock(fsys, filepath.Join(dir, ".lock")) {

@@ -24,7 +24,8 @@ import (
 type LastRun struct {
 	SameDisks bool // there was such a run, and it had these log directories
 	Clean     bool // it stopped cleanly
-	// NextProducerID is the cluster's counter before this run's registration took a block.
+	// NextProducerID is the cluster's producer id counter before this run's registration took a
+	// block of ids.
 	NextProducerID int64
 }
 
@@ -78,10 +79,10 @@ func raiseAboveLoggedIDs(next int64, dirs *storage.Dirs) int64 {
 	return raiseAboveIDs(next, ids...)
 }
 
-// inspectEarlierImport finds the local topics that an earlier release imported, and records those
-// whose policy it could not know. It changes no setting. next is the cluster's producer id counter.
-// If the earlier release left it near Kafka's counter, the result is a value above both. Otherwise
-// the result is next.
+// inspectEarlierImport finds the local topics that an earlier release of Karst imported, and notes
+// those that were imported without their cleanup and retention settings. It changes no setting.
+// next is the cluster's producer id counter. If the earlier release left that counter close to
+// Kafka's, the result is a value above both. Otherwise the result is next.
 func (o Options) inspectEarlierImport(s *importState, v controller.View, logs []storage.FoundLog, next int64) int64 {
 	var kafka *kraft.State
 	if dir, found := findInDirs(o.FS, o.dirs(), kraft.DirName); found && len(logs) > 0 {
@@ -126,7 +127,8 @@ func beganAtLaterEpoch(t *metadata.Topic) bool {
 	})
 }
 
-// UnknownPolicy lists the imported topics whose policy nobody has set.
+// UnknownPolicy lists the topics that were imported without their cleanup and retention settings,
+// and for which nobody has set them since.
 func (o Options) UnknownPolicy(v controller.View) (topics []private.UnknownPolicy) {
 	earlier := map[string]bool{}
 	for _, id := range o.loadState().UnknownPolicy {

@@ -40,13 +40,15 @@ type Plan struct {
 	MetadataDir string
 	// Notes say what is not imported as it was, and what to do about it.
 	Notes []string
-	// Losses stop the import unless karst.import.accept.loss is set.
+	// Losses describe what the import would lose. They stop the import unless
+	// karst.import.accept.loss is set.
 	Losses []string
 
 	o       Options
 	history usageHistory
 	kafka   *kraft.State // nil without a usable metadata log
-	// view has the planned commands applied, so each is checked against the earlier ones.
+	// view is the metadata with the planned commands applied, so that each new command is checked
+	// against the earlier ones.
 	view     controller.View
 	commands []metadata.Command // topics and settings
 	records  []metadata.Record  // users, ACLs, quotas and tokens

@@ -31,8 +31,9 @@ func runTimeSettings(s *kraft.State, broker metadata.BrokerID) map[string]string
 	return values
 }
 
-// planDefaults makes the broker's run-time settings the cluster's defaults. That includes those set
-// for this broker alone: they governed these logs, and must also govern the replicas made of them.
+// planDefaults makes the broker's dynamic settings the cluster's defaults. That includes the
+// settings for this broker alone: they applied to these logs, and must also apply to the logs'
+// future replicas on other brokers.
 func (p *Plan) planDefaults() error {
 	if p.kafka == nil {
 		return nil
@@ -58,7 +59,8 @@ func (p *Plan) planDefaults() error {
 	return p.planSettings(allBrokers, values)
 }
 
-// isThrottle reports whether a setting belongs to a move of replicas, which is not imported.
+// isThrottle reports whether a setting throttles a partition reassignment. Reassignments are not
+// imported.
 func isThrottle(name string) bool {
 	return strings.Contains(name, ".throttled.") || name == "replica.alter.log.dirs.io.max.bytes.per.second"
 }
@@ -131,7 +133,8 @@ func policyKnown(l config.Layers, compacts bool) bool {
 	return !strings.Contains(policy.Value, "delete") || retention.Source != config.SourceDefault
 }
 
-// samePolicy reports whether two sets of layers remove the same records.
+// samePolicy reports whether two sets of settings have the same cleanup and retention, and so
+// remove the same records.
 func samePolicy(a, b config.Layers) bool {
 	return !slices.ContainsFunc(policySettings, func(name string) bool {
 		x, _ := a.TopicValue(name)

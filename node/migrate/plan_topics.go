@@ -154,7 +154,8 @@ func (p *Plan) offsetsPartitions(t topic, found int32) int32 {
 	return found
 }
 
-// topicSettings returns the settings of a topic that create will make.
+// topicSettings returns the settings to import for a topic. create is the command that will create
+// the topic.
 func (p *Plan) topicSettings(t topic, create metadata.CreateTopic, compacts bool) (map[string]string, error) {
 	if !t.listed {
 		return controller.WithUnknownPolicy(nil), nil

@@ -106,9 +106,9 @@ func (t kafkaTxn) overdue(nowMillis int64) bool {
 	return t.State == metadata.TxnOngoing && t.StartedMillis+int64(t.TimeoutMillis) < nowMillis
 }
 
-// nextCommand returns the command that brings the image one step closer to t, or nil when it is
-// there. Each command needs the revision that the previous one left, so they are proposed in
-// rounds.
+// nextCommand returns the next command that moves the transactional id in the metadata image toward
+// the state t, or nil once it has that state. Each command needs the revision that the previous one
+// produced, so they are proposed one after another.
 func (t kafkaTxn) nextCommand(im *metadata.Image, nowMillis int64) metadata.Command {
 	if t.overdue(nowMillis) && t.Epoch < math.MaxInt16 { // Kafka would abort it at its start
 		t.State, t.LastEpoch, t.Epoch, t.UpdatedMillis = metadata.TxnPrepareAbort, t.Epoch, t.Epoch+1, nowMillis

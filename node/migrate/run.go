@@ -17,8 +17,9 @@ import (
 
 const recordsPerCommand = 100
 
-// Run imports into a cluster that has no id yet. No log is opened before it has one, so nothing is
-// deleted under half of the settings. After a crash, Run goes on if the plan is still the same.
+// Run imports Kafka's directories into a cluster that has no id yet. No log is opened before the
+// cluster has its id, so no record is deleted while only some of the settings are imported. After a
+// crash, Run continues if the plan is still the same.
 func (o Options) Run(ctx context.Context, q *quorum.Quorum) error {
 	p, err := o.Plan()
 	if err != nil {
@@ -106,8 +107,9 @@ func (p *Plan) store(ctx context.Context, q *quorum.Quorum) error {
 	}
 }
 
-// RefuseOutdated stops the start of a formed cluster's broker if Kafka has used its log directories
-// since, or does now. Karst would remove Kafka's new topics and apply outdated retention limits.
+// RefuseOutdated stops the start of a broker whose cluster already exists, if Kafka is using the
+// broker's log directories or has used them since Karst did. Karst would remove Kafka's new topics
+// and apply outdated retention limits.
 func (o Options) RefuseOutdated() error {
 	if err := refuseRunning(o.FS, o.Config.LogDirs); err != nil {
 		return err

@@ -17,12 +17,14 @@ type importState struct {
 	// Unfinished is the digest of the import's plan. It is set from before the plan's first command
 	// until the broker has registered.
 	Unfinished string `json:"unfinished,omitempty"`
-	// NextProducerID is the value that the cluster's counter must reach before this broker gives
-	// out an id.
+	// NextProducerID is the value that the cluster's producer id counter must reach before this
+	// broker gives out a producer id.
 	NextProducerID int64 `json:"next_producer_id,omitempty"`
-	// ReleaseTxns says that Kafka's __transaction_state still has ids that were imported.
+	// ReleaseTxns says that Kafka's __transaction_state still holds transactional ids that were
+	// imported.
 	ReleaseTxns bool `json:"release_txns,omitempty"`
-	// UnknownPolicy has the ids of the topics that an earlier release imported without their policy.
+	// UnknownPolicy has the ids of the topics that an earlier release imported without their
+	// cleanup and retention settings.
 	UnknownPolicy []string `json:"unknown_policy,omitempty"`
 
 	found bool // the file exists and is intact

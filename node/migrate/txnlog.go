@@ -22,7 +22,8 @@ import (
 const (
 	txnTopic         = "__transaction_state"
 	maxTxnBatchBytes = 128 << 20
-	// txnDead is the state of an id that Kafka is removing. The states below it have Karst's numbers.
+	// txnDead is Kafka's state of a transactional id that is being removed. The lower states have
+	// the same numbers in Kafka and Karst.
 	txnDead = 6
 )
 

@@ -14,11 +14,13 @@ import (
 // maxIdle is how many unused connections a Pool keeps to one broker.
 const maxIdle = 64
 
-// Pool gives each call a connection of its own. It is for calls that wait for replication, which would hold up the
-// heartbeats on the shared connection. The link closes the connections when it ends.
+// Pool gives each call to another broker a connection of its own. It is for calls that wait for
+// replication, which would hold up the heartbeats on the shared connection. The connections are
+// closed together with the link.
 type Pool struct {
 	Link *link.Link // nil on a broker that runs alone
-	// Level is the cluster level of the calls. None is sent while InForce is below it.
+	// Level is the cluster level that the calls need. No call is sent while InForce returns a lower
+	// level.
 	Level   metadata.Level
 	InForce func() metadata.Level
 

@@ -29,8 +29,8 @@ type addressChooser struct {
 	widened bool // the cluster port listens on every interface in place of its name
 }
 
-// chooseAddresses chooses the addresses to bind and the host of the cluster port that others are
-// told.
+// chooseAddresses chooses the addresses to bind, and the host that is advertised for the cluster
+// port.
 func (l *loader) chooseAddresses(b *config.Broker) {
 	record, member, _ := forming.Load(l.host.files, b.Data) // the start reports a damaged record
 	p := &addressChooser{l: l, b: b, upgrade: member && l.existing && !record.Named}
@@ -75,8 +75,8 @@ func (p *addressChooser) checkListenerCertificates() {
 	}
 }
 
-// resolveJoinHosts finds out where the other brokers are. A name that does not resolve yet is taken
-// for another machine, unless several brokers run on this machine.
+// resolveJoinHosts determines whether the addresses of --join are on other machines. A name that
+// does not resolve yet counts as another machine, unless several brokers run on this machine.
 func (p *addressChooser) resolveJoinHosts() {
 	c, unresolved, local := p.b.Cluster, false, false
 	for _, addr := range c.Join {
@@ -186,8 +186,9 @@ func (p *addressChooser) clusterHosts(given string) []string {
 	if len(ips) == 0 {
 		return []string{given}
 	}
-	// Brokers that have used the address so far may be unable to resolve the name, unless --join
-	// has it. A name that also leads to other machines does not identify this one.
+	// Brokers that have so far used the IP address may be unable to resolve the host name, unless
+	// --join lists that name. A name that also resolves to other machines does not identify this
+	// machine.
 	inJoin := slices.ContainsFunc(c.Join, func(addr string) bool { return strings.EqualFold(hostOf(addr), given) })
 	if p.upgrade && !inJoin || slices.ContainsFunc(p.l.host.resolve(given), p.l.host.isForeign) {
 		return []string{ips[0].String(), given}
@@ -240,9 +241,9 @@ func (p *addressChooser) clusterCertificate() *x509.Certificate {
 	return m.Certificate.Leaf
 }
 
-// firstCertifiedHost returns the first of hosts that the certificate covers. If it covers none, no
-// other broker would accept this one. The start is then refused if it could only found a new
-// cluster or wait for ever.
+// firstCertifiedHost returns the first of the hosts for which the cluster certificate is valid. If
+// there is no such host, no other broker would accept this broker. The start is then refused if the
+// broker could only form a new cluster or wait for ever.
 func (p *addressChooser) firstCertifiedHost(hosts []string) string {
 	leaf := p.clusterCertificate()
 	if leaf == nil {

@@ -81,8 +81,8 @@ func (l *loader) checkLiteral(name string) {
 	}
 }
 
-// refuseUnmetStorageSettings refuses settings that promise a storage location or a retention for
-// data which Karst would not provide.
+// refuseUnmetStorageSettings refuses settings that ask for a storage location or a retention which
+// Karst would not provide.
 func (l *loader) refuseUnmetStorageSettings() {
 	if name := "karst.delete.grace"; strings.ContainsAny(l.value(name), "123456789") {
 		l.refuseAtFirstStart("a deleted topic cannot be restored; remove this setting, and use ACLs or delete.topic.enable=false", name)

@@ -10,7 +10,7 @@ import (
 )
 
 // secureCluster decides how the cluster port is protected: how other brokers connect to it, and who
-// else may.
+// else may connect.
 func (l *loader) secureCluster(b *config.Broker) {
 	l.guardClusterPort(b)
 	l.chooseAddresses(b)

@@ -84,7 +84,8 @@ func fromOrchestrator(name, value string) bool {
 		strings.HasPrefix(value, "tcp://") || strings.HasPrefix(value, "udp://")
 }
 
-// variable turns one variable into a setting; known says that it names an option, or an old one of Kafka's.
+// variable turns one environment variable into a setting. known reports whether the variable names
+// an option, or a setting of an older Kafka.
 func variable(name, value string, readFile func(string) ([]byte, error)) (s setting, known bool, err error) {
 	if name == "CLUSTER_ID" {
 		return setting{name: "karst.cluster.id", value: value, source: name}, true, nil

@@ -110,8 +110,8 @@ func (h *Host) isLoopbackAlias(name string) bool {
 	return isName(name) && !IsLoopback(name) && slices.ContainsFunc(h.resolve(name), netip.Addr.IsLoopback)
 }
 
-// CheckReachable returns an error if a broker advertises loopback although --join leads to other
-// machines, and not to loopback too.
+// CheckReachable returns an error if a broker advertises a loopback address although --join lists
+// only other machines.
 func (h *Host) CheckReachable(t config.Cluster, clusterAddr string) error {
 	if !IsLoopback(hostOf(clusterAddr)) {
 		return nil
@@ -187,7 +187,8 @@ func interfaceAddrs() []netip.Addr {
 	return out
 }
 
-// lookupHost puts IPv4 addresses first, so the first one is that which net.Listen binds.
+// lookupHost resolves a host name. It puts IPv4 addresses first, so that the first address is the
+// one that net.Listen binds.
 func lookupHost(name string) []netip.Addr {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()

@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/internal/pattern"
 )
 
-// Karst's container images set KARST_IMAGE. It turns on defaults that are weaker than every other source of settings.
+// Karst's container images set KARST_IMAGE. That variable turns on defaults which every other
+// source of settings overrides.
 const (
 	imageVariable = "KARST_IMAGE"
 	imagePlain    = "plain"
@@ -172,7 +173,8 @@ func (l *loader) runCommands() {
 			if out, ok := l.commandOutput(strings.Trim(placeholder, "_{}"), name); ok {
 				return out
 			}
-			// Only a broker with existing data starts now. It keeps the image's default address.
+			// After the failed command, only a broker with existing data may start. It keeps the
+			// container image's default address.
 			return map[string]string{"_{HOSTNAME_COMMAND}": "localhost", "_{PORT_COMMAND}": "9092"}[placeholder]
 		}))
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/karstlog/karst/node/login"
 )
 
-// Options is where the settings come from, strongest first.
+// Options lists the sources of the settings, in order of precedence, the highest first.
 type Options struct {
 	// Flags are settings given by flags of their own, by option name ("listeners", "karst.data").
 	Flags map[string]string
@@ -37,10 +37,11 @@ type Options struct {
 	Strict bool
 	// AsKafka applies Kafka's default listener and its old host and port settings, for kafka-server-start.
 	AsKafka bool
-	// Embedded is for a broker inside another program: doubtful settings are warnings, never errors.
+	// Embedded is for a broker inside another program. Questionable settings then cause warnings,
+	// never errors.
 	Embedded bool
-	// ForLater says that no broker starts now. Ports that are in use do not count then: the broker
-	// that these settings are for may hold them.
+	// ForLater says that the settings are only checked and no broker starts now. A port that is in
+	// use is then no problem, because the broker with these settings may be the one that uses it.
 	ForLater bool
 
 	host *Host // nil: this machine
@@ -48,14 +49,15 @@ type Options struct {
 
 // Loaded is the outcome of Load.
 type Loaded struct {
-	// Static are the settings in canonical form, by name: what config.Layers.Static takes. Names that are no options are
-	// left out; hidden ones are in it and are not shown by config.
+	// Static holds the settings in canonical form, by name, for config.Layers.Static. Unknown names
+	// are left out. Hidden options are included, although package config does not show them.
 	Static   map[string]string
 	Broker   *config.Broker
 	Warnings []Warning
 	Sources  map[string]string // where each of Static came from: "flag", "--set", a variable, a file and its line
 	Entries  []Entry           // every setting that was found, by name
-	// IgnoredVariables counts the variables under KAFKA_ that are no settings, for one line at debug.
+	// IgnoredVariables counts the KAFKA_* variables that name no setting. The count is logged at
+	// the debug level.
 	IgnoredVariables int
 	// CompatImage says that the process runs in the image that stands in for Kafka's images.
 	CompatImage bool
@@ -149,7 +151,8 @@ func Load(o Options) (*Loaded, error) {
 	return l.Loaded, secrets{l}.hideSecrets()
 }
 
-// read merges the sources, weakest first; within a source the last setting of a name counts.
+// read merges the sources of settings in rising order of precedence. Within one source, the last
+// setting of a name wins.
 func (l *loader) read() error {
 	file, fileErr := l.o.readProperties()
 	env, envErr := readEnviron(l.o.Environ, l.o.ReadFile)
@@ -204,8 +207,9 @@ func splitSets(sets []string) ([]setting, error) {
 	return out, nil
 }
 
-// merge lets stronger layers replace weaker ones. A setting also overrides its synonyms in weaker layers:
-// KAFKA_LOG_RETENTION_HOURS in the environment wins over log.retention.ms in the file.
+// merge merges layers of settings, of which later layers take precedence. A setting also overrides
+// its synonyms in earlier layers: KAFKA_LOG_RETENTION_HOURS in the environment wins over
+// log.retention.ms in the file.
 func merge(layers [][]setting) map[string]setting {
 	out := map[string]setting{}
 	depth := map[string]int{}

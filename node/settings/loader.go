@@ -13,7 +13,7 @@ import (
 )
 
 // loader holds the state of one run of Load. It collects all problems, so that the operator can
-// correct them in one round.
+// correct them all at once.
 type loader struct {
 	*Loaded
 	o    Options
@@ -155,8 +155,8 @@ func (l *loader) warn(text string, names ...string) {
 	l.Warnings = append(l.Warnings, Warning{Names: names, Text: text})
 }
 
-// reject stops the start because of some settings. The error says where the first of them with a
-// known source was set.
+// reject records an error about the named settings, which stops the start. The error also says
+// where the first of those settings with a known source was set.
 func (l *loader) reject(err error, names ...string) {
 	for _, name := range names {
 		l.rejected[name] = strings.TrimPrefix(l.rejected[name]+"; "+err.Error(), "; ")

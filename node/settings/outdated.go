@@ -40,8 +40,8 @@ func (l *outdatedReview) isFirstStart() bool { return !l.existing && !l.o.Embedd
 // karst.bootstrap.expect, which a broker that lost its disk still has.
 func (l *outdatedReview) mayJoin() bool { return l.has("karst.join") && !l.isTrue("karst.bootstrap") }
 
-// noteOutdated passes the values that keep their old meaning to the node. Only the node finds out
-// whether it founds a cluster, and so whether to refuse them.
+// noteOutdated passes the values that earlier releases misread on to the node. Only the node learns
+// whether it forms a new cluster, and so whether to refuse those values.
 func (l *outdatedReview) noteOutdated(b *config.Broker) {
 	b.Outdated = l.kept
 	if l.isFirstStart() {
@@ -67,8 +67,8 @@ func (l *outdatedReview) checkAmbiguousUnits() {
 	}
 }
 
-// checkKafkaDifferences reports zeros and secrets that Kafka interprets differently. b is nil after
-// other errors.
+// checkKafkaDifferences reports zero values and secrets that Kafka interprets differently from
+// Karst. b is nil if the settings have other errors.
 func (l *outdatedReview) checkKafkaDifferences(b *config.Broker) {
 	if b == nil {
 		return

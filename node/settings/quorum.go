@@ -95,7 +95,8 @@ func (l *loader) checkQuorum(q kafkaQuorum) {
 	}
 }
 
-// readQuorum returns false if no usable quorum is configured.
+// readQuorum reads Kafka's controller quorum from the settings. It returns false if no usable
+// quorum is configured.
 func (l *loader) readQuorum() (kafkaQuorum, bool) {
 	q := kafkaQuorum{option: votersOption}
 	if !l.has(q.option) {
@@ -157,8 +158,9 @@ func (l *loader) findSelf(q kafkaQuorum) *voter {
 	return nil
 }
 
-// othersCanJoin reports whether a single voter opens the cluster ports, for brokers with process.roles=broker. A voter
-// that other machines cannot reach runs alone and opens none.
+// othersCanJoin reports whether the only voter of a quorum opens its cluster ports, so that brokers
+// with process.roles=broker can join. A voter that other machines cannot reach runs alone and opens
+// no cluster port.
 func (l *loader) othersCanJoin(q kafkaQuorum) bool {
 	if l.has("karst.gossip.addr") {
 		return true
@@ -201,8 +203,9 @@ func (l *loader) deriveCluster(q kafkaQuorum) {
 	if q.self == nil || len(join) > 1 {
 		l.derive("karst.join", strings.Join(join, ","), source)
 	}
-	// Without voter ids, a controller may fail to recognize its own address. It still counts as a
-	// founder: all candidates meet at the same addresses, and any extra ones join later.
+	// Without voter ids, a controller may fail to recognize its own address. It may still take part
+	// in forming the cluster: all candidates meet at the same addresses, and surplus ones join
+	// later.
 	if q.self != nil || len(join) > 1 && q.voters[0].id == "" && q.listener != nil {
 		l.derive("karst.bootstrap.expect", strconv.Itoa(len(join)), source)
 	}
@@ -235,7 +238,8 @@ func (l *loader) gossipListener(q kafkaQuorum) config.Listener {
 	return gossip
 }
 
-// preferredClusterPort is the default port, or 0 if a listener of this broker needs it or another broker on this machine may.
+// preferredClusterPort returns the default cluster port. It returns 0 if a listener of this broker
+// uses that port, or if another broker on this machine may use it.
 func (l *loader) preferredClusterPort(q kafkaQuorum, gossip config.Listener) string {
 	own := slices.Concat(l.listeners("listeners"), []config.Listener{gossip})
 	if !l.has("listeners") {

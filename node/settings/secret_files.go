@@ -8,8 +8,9 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// secretFiles lists the properties file if a secret stands in it, and the files of _FILE variables
-// with secrets. A reference to a config provider is no secret.
+// secretFiles lists the files that hold secrets: the properties file if it contains one, and the
+// files that _FILE variables name for secret options. A reference to a config provider is not a
+// secret.
 func (l *loader) secretFiles() (files []string) {
 	for _, name := range l.names() {
 		s := l.raw[name]

@@ -25,9 +25,9 @@ const minRedacted = 4
 // secrets is the part of a loader that resolves secrets and hides them in messages.
 type secrets struct{ *loader }
 
-// readSecrets resolves the secrets either of the options with a listener's prefix or of all other
-// options. The prefixed options are read later, because which of them a variable overrides is known
-// only once the listeners are.
+// readSecrets resolves the secrets in the options with a listener prefix if ofListeners is set, and
+// otherwise in all other options. The prefixed options are resolved later, because it depends on
+// the listeners which of them a variable overrides.
 func (l secrets) readSecrets(ofListeners bool) {
 	r := l.resolver()
 	if l.has(providers.Setting) {
@@ -68,7 +68,8 @@ func (l secrets) resolve(r providers.Resolver, s setting) {
 	}
 }
 
-// reportMisplacedSecret is for a secret in the value of an option that is not sensitive.
+// reportMisplacedSecret reports a secret that is found in the value of an option that is not marked
+// sensitive.
 func (l secrets) reportMisplacedSecret(s setting) {
 	s.secret = true
 	l.raw[s.name], l.secretTexts = s, append(l.secretTexts, s.value)
@@ -84,8 +85,9 @@ func (l secrets) reportMisplacedSecret(s setting) {
 
 var wordSeparators = pattern.Lazy(`[\s,;="'\\]+|://|@`)
 
-// redactor returns a function that hides the secrets in a text. Checks split lists, quote and
-// change the case of letters, so it also looks for each word of a secret, in any case.
+// redactor returns a function that hides the secrets in a text. A message may quote a value in
+// parts or in another letter case, so the function also looks for each word of a secret, ignoring
+// case.
 func (l secrets) redactor() func(string) string {
 	var parts []string
 	for _, secret := range l.secretTexts {

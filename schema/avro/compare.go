@@ -82,7 +82,7 @@ func (c *comparison) compareWithAnyBranch(r, w *node) compare.Refusals {
 		}
 	}
 	found := c.Refuse("MISSING_UNION_BRANCH", "no branch of the reader's %s can read the writer's %s", r, w)
-	// In a chain of optional records, make sure that the innermost cause is reported.
+	// In a chain of optional records, make sure that the innermost incompatibility is reported.
 	if len(nearest) > 0 && nearest[0].Rule == found[0].Rule {
 		return nearest
 	}

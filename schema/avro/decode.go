@@ -27,8 +27,9 @@ const (
 
 type fault = *jsontree.Fault
 
-// Decode prints Avro's JSON encoding, with two changes that Encode reads back: a decimal is a
-// string such as "1.50", and a union's value stands without its branch unless that is ambiguous.
+// Decode prints Avro's JSON encoding, with two changes that Encode accepts: a decimal is a string
+// such as "1.50", and a union's value is not wrapped in its branch name unless it would be
+// ambiguous.
 func (s *parsed) Decode(p schema.Payload) ([]byte, error) {
 	d := decoder{print: true, out: make([]byte, 0, 64+2*len(p.Bytes))}
 	if err := d.run(s.root, p.Bytes); err != nil {
@@ -330,7 +331,8 @@ func (d *decoder) union(n *node) fault {
 	return nil
 }
 
-// isAmbiguous reports whether Encode could take the JSON of a branch for another value of union n.
+// isAmbiguous reports whether Encode could mistake the unwrapped JSON of a branch for a value of
+// another branch of the union n.
 func (n *node) isAmbiguous(branch *node, json []byte) bool {
 	switch shape := branch.jsonKind(); {
 	case n.shapes[shape] > 1:

@@ -41,9 +41,11 @@ type encodeMode uint8
 
 const (
 	userValue encodeMode = iota
-	// useDefault is a default from the schema: unions are bare, and logical types do not count.
+	// useDefault encodes a default from the schema: a union's value is not wrapped in a branch
+	// name, and logical types are ignored.
 	useDefault
-	// checkDefault only checks a default, and no more closely than Java, whose schemas must pass.
+	// checkDefault only validates a default. It is no stricter than Java's library, whose schemas
+	// must be accepted.
 	checkDefault
 )
 
@@ -294,8 +296,8 @@ func (e *encoder) arrayOrMap(n *node, v *jsontree.Value) fault {
 	return nil
 }
 
-// union takes the branch that v names. Otherwise it takes the first branch of the best rank that
-// can hold v.
+// union encodes v as a union. It uses the branch that v names, or else the first of the best-ranked
+// branches that can hold v.
 func (e *encoder) union(n *node, v *jsontree.Value) fault {
 	var faults []fault
 	try := func(i int, v *jsontree.Value) bool {

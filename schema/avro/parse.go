@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// maxNameBytes bounds a name and a namespace, which every type within it repeats.
+	// maxNameBytes limits the length of a name and of a namespace, because every type in a
+	// namespace repeats it.
 	maxNameBytes = 1024
 	// maxPrecision is the most digits of a decimal, as in PostgreSQL. Wider ones count as bytes.
 	maxPrecision = 1000

@@ -118,7 +118,8 @@ func (c *comparison) compareCombinators(r, w *shape) refusals {
 	return nil
 }
 
-// branchMatching gives each branch of one list its own partner in another, by augmenting paths.
+// branchMatching pairs each branch of one list with a different branch of another list (bipartite
+// matching by augmenting paths).
 type branchMatching struct {
 	fits    func(i, j int) bool
 	partner []int // for each branch j, its partner's index i plus 1; 0 while it has none

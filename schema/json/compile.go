@@ -11,8 +11,8 @@ import (
 	"github.com/karstlog/karst/schema/internal/jsontree"
 )
 
-// compiler turns text into nodes. It takes only what the root reaches, as Confluent does: an unused
-// definition may be broken.
+// compiler turns the text of a JSON Schema into nodes. Like Confluent's registry, it compiles only
+// what the root schema uses, so an unused definition may be invalid.
 type compiler struct {
 	catalog
 	nodes       map[*jsontree.Value]*node

@@ -49,8 +49,8 @@ type resource struct {
 	used    bool
 }
 
-// catalog holds every resource that a $ref can reach. Nothing is ever loaded from a file or the
-// network.
+// catalog holds every schema resource that a $ref can reach. Nothing is ever loaded from a file or
+// the network.
 type catalog struct {
 	byURI   map[string]*resource
 	byName  map[string]*resource // references, by the name that they were given

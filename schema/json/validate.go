@@ -57,8 +57,8 @@ type visit struct {
 	value  *jsontree.Value
 }
 
-// evaluatedItems says which items of an array or object a keyword has evaluated. It is nil unless
-// an unevaluatedItems or unevaluatedProperties waits for it.
+// evaluatedItems says which items of an array or members of an object some keyword has evaluated.
+// It is nil unless an unevaluatedItems or unevaluatedProperties keyword needs it.
 type evaluatedItems []bool
 
 func (m evaluatedItems) set(i int) {
@@ -67,7 +67,8 @@ func (m evaluatedItems) set(i int) {
 	}
 }
 
-// check validates v, and adds to seen if v is valid.
+// check validates the value v against the schema n. If v is valid, it marks the evaluated items in
+// seen.
 func (w *validator) check(n *node, v *jsontree.Value, seen evaluatedItems) fault {
 	w.steps -= 1 + len(v.Items)/4 + len(v.Text)/64
 	if w.depth > maxCallDepth {
@@ -111,7 +112,7 @@ func (n *node) unevaluated(v *jsontree.Value) *node {
 	return nil
 }
 
-// checkItem validates an item or a member of v, if n is a schema.
+// checkItem validates the item or member i of v against the schema n, unless n is nil.
 func (w *validator) checkItem(n *node, v *jsontree.Value, i int, seen evaluatedItems) fault {
 	if n == nil {
 		return nil
@@ -126,7 +127,8 @@ func (w *validator) checkItem(n *node, v *jsontree.Value, i int, seen evaluatedI
 	return f.In(v.Items[i].Name)
 }
 
-// checkBranch is check for a schema that may fail without failing the record.
+// checkBranch validates v like check, for a schema whose failure does not make the whole record
+// invalid.
 func (w *validator) checkBranch(n *node, v *jsontree.Value, seen evaluatedItems) fault {
 	w.trying++
 	f := w.check(n, v, seen)

@@ -17,8 +17,8 @@ import (
 
 const (
 	anyName = "google.protobuf.Any"
-	// unknownKey is the JSON key that lists what the record has and the schema lacks. Encode
-	// refuses the key, so nobody loses those parts by editing the JSON and sending it again.
+	// unknownKey is the JSON key that lists the parts of a record which its schema lacks. Encode
+	// refuses this key, so that nobody loses those parts by editing the JSON and sending it again.
 	unknownKey = "@unknown"
 	maxNotes   = 20
 	// maxGrowth bounds the memory that showing a record takes beyond its own bytes. Two bytes can
@@ -32,7 +32,8 @@ const (
 func (s *parsed) Decode(p schema.Payload) (_ []byte, err error) {
 	defer recoverPanic(&err)
 	if p.Pathless != nil && s.RecordName(p.Message) == "" {
-		// Only a full match counts, or any bytes would be shown as unknown fields.
+		// Accept the bytes only if they match the first message completely. Otherwise any bytes
+		// would be shown as unknown fields.
 		if first := (schema.Payload{Bytes: p.Pathless}); s.Validate(first) == nil {
 			p = first
 		}

@@ -83,8 +83,9 @@ func (l *loader) load(name, text string) (*fileProto, string, error) {
 	return result.FileDescriptorProto(), text, nil
 }
 
-// printDescriptor turns a FileDescriptorProto into text. Custom options are only numbers and bytes
-// until the file is linked, so it is printed twice. One that no import defines is left out.
+// printDescriptor turns a FileDescriptorProto into .proto text. Custom options are only numbers and
+// bytes until the file is linked, so the file is printed twice. An option that no import defines is
+// left out.
 func (l *loader) printDescriptor(name string, b []byte) (string, error) {
 	file, decoder := &fileProto{}, proto.UnmarshalOptions{AllowPartial: true, RecursionLimit: schema.MaxDepth}
 	if err := decoder.Unmarshal(b, file); err != nil {
@@ -161,7 +162,8 @@ func parse(name, text string) (parser.Result, error) {
 	if err != nil {
 		return nil, compileError(err)
 	}
-	// The parser knows only edition 2023. That of 2024 encodes records in the same way.
+	// The parser knows only edition 2023. Edition 2024 encodes records in the same way, so it is
+	// parsed as 2023.
 	newer := tree.Edition != nil && tree.Edition.Edition.AsString() == "2024"
 	if newer {
 		tree.Edition.Edition = edition2023{tree.Edition.Edition}
@@ -190,8 +192,8 @@ type edition2023 struct{ ast.StringValueNode }
 
 func (edition2023) AsString() string { return "2023" }
 
-// usesConfluentOptions reports whether a file has one of Confluent's options. They work without
-// their import, and must: clients encrypt the fields that they tag.
+// usesConfluentOptions reports whether a file has one of Confluent's options. These options must
+// work even without their import, because clients encrypt the fields that the options tag.
 func usesConfluentOptions(file *fileProto) (found bool) {
 	const metaNumber = 1088
 	eachOptions(file.ProtoReflect(), func(o protoreflect.Message) {

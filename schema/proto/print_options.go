@@ -15,7 +15,8 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// uninterpretedOption is the field in which every kind of options keeps those that are unresolved.
+// uninterpretedOption is the number of the field in which every options message keeps its
+// unresolved options.
 const uninterpretedOption = 999
 
 func unresolvedOptions(options protoreflect.Message) []*descriptorpb.UninterpretedOption {

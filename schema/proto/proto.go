@@ -36,8 +36,9 @@ type parsed struct {
 	text  string
 	file  *fileProto
 	files []*fileProto // the schema and all its imports, each file after its own imports
-	// root is the file whose messages records refer to. That is file, unless file only re-exports
-	// one public import; serializers then count the imported messages.
+	// root is the file whose messages the records refer to. It is the same as the field file,
+	// unless that file only re-exports one public import; serializers then index the imported
+	// file's messages.
 	root     *fileProto
 	messages func() map[string]message // the messages of all files, by full name
 	types    func() (*dynamicpb.Types, error)

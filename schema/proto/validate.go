@@ -71,7 +71,8 @@ func (w *payloadChecker) checkMessage(m protoreflect.MessageDescriptor, b []byte
 	return nil
 }
 
-// findField returns nil and no error for a field that is skipped.
+// findField returns the descriptor of the field with a number. It returns nil and no error for a
+// field that is to be skipped.
 func (w *payloadChecker) findField(m protoreflect.MessageDescriptor, number protowire.Number,
 ) (protoreflect.FieldDescriptor, error) {
 	if f := m.Fields().ByNumber(number); f != nil {

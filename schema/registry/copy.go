@@ -20,7 +20,8 @@ import (
 // maxRecordBytes bounds a record that is replayed. It is above any that a registry accepts.
 const maxRecordBytes = 16 << 20
 
-// noRecords is the epoch of a copy that has no records. It is above every leader epoch.
+// noRecords is the leader epoch of a local copy of the registry that has no records. It is above
+// every real leader epoch.
 const noRecords = math.MaxInt32
 
 // snapshot is this broker's copy of the registry after it has reached the leader's high watermark.
@@ -44,11 +45,13 @@ type localCopy struct {
 	shown  atomic.Pointer[snapshot] // nil before the first load
 	loads  atomic.Int64
 
-	// Requests share a round of catching up, but only a round that began after they arrived. An
-	// earlier round may lack a write that was acknowledged meanwhile.
+	// Concurrent requests share one read from the leader, but only a read that began after they
+	// arrived. An earlier read may lack a write that was acknowledged meanwhile. begun counts the
+	// reads.
 	begun atomic.Uint64
 	turn  tasks.Semaphore // guards the rest
-	// The numbers of the last successful rounds, without and with a confirmed leadership.
+	// The numbers of the last successful reads from the leader: of any read, and of a read for
+	// which the leader confirmed its leadership.
 	done, doneStrict uint64
 
 	// The state into which the next page of records is replayed. If a request gives up during a
@@ -62,9 +65,9 @@ type localCopy struct {
 // errLeaderBusy is the error of a request that gave up waiting for the requests before it.
 var errLeaderBusy = errors.New("earlier requests still wait for the leader of the schemas topic")
 
-// catchUpWithLeader returns a copy with every write that was acknowledged before the call. Without
-// strict, a leader that has just been cut off may answer, which is good enough to find a schema by
-// its id.
+// catchUpWithLeader returns a copy of the registry with every write that was acknowledged before
+// the call. Unless strict is set, a leader that has just been cut off may answer, which is good
+// enough to find a schema by its id.
 func (c *localCopy) catchUpWithLeader(ctx context.Context, strict bool) (*snapshot, error) {
 	arrived := c.begun.Load()
 	if c.turn.Acquire(ctx) != nil {
@@ -111,7 +114,8 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 	if t.ID != c.topic {
 		c.resetForTopic(t.ID)
 	}
-	// The pages of a load share their buffers. Garbage would let the heap grow to twice the state.
+	// All responses of one load reuse the same buffers. Otherwise garbage would let the heap grow
+	// to twice the size of the state.
 	var batches []byte
 	var pending pendingRecords
 	for {
@@ -144,7 +148,8 @@ func (c *localCopy) resetForTopic(topic uuid.UUID) {
 	}
 }
 
-// replay applies whole batches. Like other registries, it does not care about transactions.
+// replay applies whole batches of the schemas topic. Like other registries, it ignores whether a
+// transaction was committed or aborted.
 func (c *localCopy) replay(batches []byte, pending *pendingRecords) error {
 	r := batch.NewReader(0)
 	defer r.Close()

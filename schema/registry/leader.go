@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// pageBytes is the size above which a page gets no more batches.
+	// pageBytes is the size at which the leader stops adding batches to one response (a page).
 	pageBytes = 256 << 10
 	scanBytes = 32 << 10
 	// idGap is how many schema ids are left out after a restore or the end of a mirror. The old
@@ -39,7 +39,8 @@ type leader struct {
 	writing tasks.Semaphore
 }
 
-// partition returns the local replica if its high watermark covers all that was ever acknowledged.
+// partition returns the local replica of the schemas topic, provided that its high watermark covers
+// every acknowledged write.
 func (l *leader) partition(topic []byte) (*replica.Partition, replica.Ends, error) {
 	if len(topic) != len(uuid.UUID{}) {
 		return nil, replica.Ends{}, errors.New("malformed topic id")
@@ -55,8 +56,8 @@ func (l *leader) partition(topic []byte) (*replica.Partition, replica.Ends, erro
 	return p, ends, err
 }
 
-// confirmLeadership checks that no later leader has committed anything. The followers confirm that
-// fastest. If too few of them are left, the metadata log does.
+// confirmLeadership checks that no later leader has committed anything. Asking the followers is
+// fastest. If too few followers are left, it asks the metadata log.
 func (l *leader) confirmLeadership(ctx context.Context, p *replica.Partition, epoch metadata.LeaderEpoch) error {
 	if !replica.Unrivalled(p) {
 		if err := l.o.Barrier(ctx); err != nil {
@@ -111,8 +112,9 @@ func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead, buf []byte) (*w
 	return page, nil
 }
 
-// write decides on a change with all earlier ones committed and replayed, and answers once it is
-// committed too. The leader epoch fences it: a deposed leader can commit nothing.
+// write decides on a change once all earlier changes are committed and replayed, and answers once
+// the new change is committed too. The leader epoch fences the write: a deposed leader can commit
+// nothing.
 func (l *leader) write(ctx context.Context, q *wire.PbSchemaWrite) *wire.PbSchemaWritten {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(q.GetTimeoutMs())*time.Millisecond)
 	defer cancel()
@@ -167,7 +169,7 @@ func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none sta
 	if err == nil && len(d.Records) > 0 {
 		return d.Result, w.append(ctx, d.Records...)
 	}
-	// Without a commit, nothing else confirms the leadership.
+	// No record is committed in this case, so the leadership must be confirmed explicitly.
 	if unconfirmed := w.confirmLeadership(ctx, w.p, w.epoch); unconfirmed != nil {
 		return none, unconfirmed
 	}

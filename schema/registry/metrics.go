@@ -2,10 +2,12 @@ package registry
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Describe implements prometheus.Collector. It lists nothing, so that a start spends nothing on it.
+// Describe implements prometheus.Collector. It describes no metrics, so that registering the
+// collector costs no time at startup.
 func (s *Service) Describe(chan<- *prometheus.Desc) {}
 
-// Collect implements prometheus.Collector. The sizes are those of this broker's last request.
+// Collect implements prometheus.Collector. It reports the registry's sizes as of the last request
+// that this broker served.
 func (s *Service) Collect(to chan<- prometheus.Metric) {
 	add := func(name, help string, kind prometheus.ValueType, value int) {
 		to <- prometheus.MustNewConstMetric(prometheus.NewDesc("karst_registry_"+name, help, nil, nil), kind, float64(value))

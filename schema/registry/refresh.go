@@ -39,8 +39,8 @@ func (s *Service) Current() (_ *state.State, due bool) {
 	return now.state, due
 }
 
-// CatchUp implements validation.Registry. For a moment after a failure it fails at once, so that a
-// request with many partitions does not wait for each.
+// CatchUp implements validation.Registry. For a short time after a failure it fails at once, so
+// that a Produce request with many partitions does not wait once for each partition.
 func (s *Service) CatchUp(ctx context.Context, miss bool) (err error) {
 	if !miss {
 		ctx, cancel := context.WithTimeout(ctx, refreshTimeout)

@@ -54,8 +54,8 @@ func (u *userCall) Read(ctx context.Context, immutable bool, query func(state.Vi
 }
 
 func (u *userCall) query(ctx context.Context, now *snapshot, query func(state.View) error) error {
-	// Before Karst served another registry's topic, only users who may read that topic could see
-	// it. Keep it so.
+	// While the topic belongs to another registry, only users who may read the topic may see its
+	// schemas, as before Karst served them.
 	if now.hasOtherOwner() && !u.authorize(acl.Read, u.o.Topic).Allowed {
 		return &state.Error{
 			Code: state.CodeDenied, Denied: &state.Need{Operation: "Read", Topic: u.o.Topic},

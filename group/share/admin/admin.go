@@ -32,10 +32,11 @@ func New(groups *coordinator.Coordinator, states *store.Store, logger *slog.Logg
 	return &Admin{groups: groups, store: states, logger: logger, tasks: tasks.New(), busy: map[string]chan struct{}{}}
 }
 
-// Run owns the background work until ctx ends.
+// Run lets the Admin's background work run until ctx ends.
 func (a *Admin) Run(ctx context.Context) error { return a.tasks.Run(ctx) }
 
-// SyncLater carries out a group's outstanding operations in the background, unless the group is busy. Heartbeats retry.
+// SyncLater carries out a group's outstanding operations on the share states in the background. It
+// does nothing while another change of the group runs; a later heartbeat then calls it again.
 func (a *Admin) SyncLater(id string) {
 	if a.tryLock(id) != nil {
 		return
@@ -61,7 +62,8 @@ func (a *Admin) Reset(ctx context.Context, id string, positions []share.Position
 	})
 }
 
-// DeleteOffsets deletes an empty group's states for topics, and returns those of them that had any.
+// DeleteOffsets deletes an empty group's share states for the given topics. It returns the topics
+// that had a state.
 func (a *Admin) DeleteOffsets(ctx context.Context, id string, topics []string) (found map[string]uuid.UUID, err error) {
 	err = a.withGroupLock(ctx, id, func() error {
 		found, err = a.deleteStates(ctx, id, share.Forget{Topics: topics})
@@ -70,7 +72,7 @@ func (a *Admin) DeleteOffsets(ctx context.Context, id string, topics []string) (
 	return found, err
 }
 
-// DeleteGroup deletes an empty group after its states.
+// DeleteGroup deletes the share states of an empty group, and then the group.
 func (a *Admin) DeleteGroup(ctx context.Context, id string) error {
 	return a.withGroupLock(ctx, id, func() error {
 		_, err := a.deleteStates(ctx, id, share.Forget{All: true})
@@ -89,8 +91,8 @@ func (a *Admin) deleteStates(ctx context.Context, id string, f share.Forget) (ma
 	return answer.(map[string]uuid.UUID), a.requestAndApplyOps(ctx, id, share.Sync{})
 }
 
-// requestAndApplyOps sends a request that is answered with operations, applies them and reports
-// back.
+// requestAndApplyOps sends a request to the group, which answers with operations on share states.
+// It applies those operations and reports the success to the group.
 func (a *Admin) requestAndApplyOps(ctx context.Context, id string, request any) error {
 	answer, err := a.callShareGroup(ctx, id, request)
 	ops, _ := answer.([]share.Op)

@@ -65,7 +65,7 @@ func (q *queue) forwardDeadLetters(ctx context.Context) {
 	}
 }
 
-// deadLetterTopic returns the topic and its largest batch.
+// deadLetterTopic returns the dead-letter topic and the largest batch size that it accepts.
 func (s *Service) deadLetterTopic(ctx context.Context, conf config.DeadLetters) (*metadata.Topic, int, error) {
 	unusable := func(why string) (*metadata.Topic, int, error) {
 		return nil, 0, fmt.Errorf("%w: %q %s", errDeadLetterTopic, conf.Topic, why)
@@ -95,7 +95,7 @@ func (s *Service) deadLetterTopic(ctx context.Context, conf config.DeadLetters) 
 	return t, min(int(settings.Records.MaxBatchBytes), maxLetterBytes), nil
 }
 
-// deadLetterWriter builds and sends the batches of dead letters for one round.
+// deadLetterWriter builds and sends the dead-letter batches for one list of records that are due.
 type deadLetterWriter struct {
 	*queue
 	conf     *config.ShareGroup
@@ -203,7 +203,8 @@ func (l *deadLetterWriter) add(ctx context.Context, r batch.Record) error {
 	return nil
 }
 
-// send commits the pending letters and archives their records, so that a retry of the round does not repeat them.
+// send commits the pending dead letters and archives their original records, so that a retry does
+// not write those dead letters again.
 func (l *deadLetterWriter) send(ctx context.Context) error {
 	if len(l.pending) == 0 {
 		return nil

@@ -102,8 +102,8 @@ func (x *shareCall) hasMinBytes(fetchable []fetchedPartition) bool {
 	return false
 }
 
-// tryAcquire acquires and saves what is available, and reports whether there is something to
-// answer.
+// tryAcquire acquires the available records and saves the state. It reports whether the fetch has
+// something to respond with.
 func (x *shareCall) tryAcquire(ctx context.Context, fetchable []fetchedPartition, wake signal) (answer bool) {
 	x.session.fetching.Lock()
 	defer x.session.fetching.Unlock()

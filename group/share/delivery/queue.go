@@ -47,8 +47,8 @@ type queue struct {
 	waiters        map[signal]struct{}
 }
 
-// stateSave is one write of the state. All changes made while another is in flight share the next
-// one.
+// stateSave is one write of a share partition's state. All changes that are made while a write is
+// in flight go into the next write.
 type stateSave struct {
 	done chan struct{}
 	err  error
@@ -148,7 +148,8 @@ func (q *queue) startWorkerLocked() {
 	}
 }
 
-// loadAndSaveState loads the state if need be, and saves it for as long as flush asks for that.
+// loadAndSaveState loads the share partition's state if necessary, and then saves it until no flush
+// is waiting.
 func (q *queue) loadAndSaveState(ctx context.Context) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -255,8 +256,9 @@ func (q *queue) load(ctx context.Context) (*share.Partition, error) {
 	return share.NewPartition(q.withoutLostRecords(*r.State), reset, conf), nil
 }
 
-// withoutLostRecords returns the state without the records that the log has lost in a power failure
-// or an unclean election. New records get their offsets, and would otherwise count as done.
+// withoutLostRecords returns the state without the offsets of records that the log has lost in a
+// power failure or an unclean election. New records reuse those offsets, and would otherwise count
+// as processed.
 func (q *queue) withoutLostRecords(s share.State) share.State {
 	if s.UnseenEpoch == 0 {
 		return s

@@ -114,7 +114,8 @@ func (r *partitionRead) run(ctx context.Context, pool *memory.Pool) (more bool, 
 	return true, nil
 }
 
-// loadAndAcquire loads the bytes of a read result, passes them to take, and releases the result.
+// loadAndAcquire loads the bytes of a read result, passes them to acquireBatches, and releases the
+// result.
 func (r *partitionRead) loadAndAcquire(res *replica.ReadResult, at int64) (next int64, more bool, err error) {
 	defer res.Slice.Release()
 	pool := &chunks
@@ -131,8 +132,8 @@ func (r *partitionRead) loadAndAcquire(res *replica.ReadResult, at int64) (next 
 	return next, more, err
 }
 
-// acquireBatches offers the batches of a chunk that was read from an offset. It returns the offset
-// after them, and whether to go on.
+// acquireBatches acquires records from the batches of a chunk, which was read from the offset at.
+// It returns the offset after those batches, and whether to read on.
 func (r *partitionRead) acquireBatches(p *share.Partition, chunk []byte, at int64, res *replica.ReadResult,
 ) (int64, bool, error) {
 	now := r.queue.s.now()

@@ -66,7 +66,7 @@ func New(o Options) *Service {
 	return s
 }
 
-// Run owns the service's goroutines until ctx ends.
+// Run lets the service's goroutines run until ctx ends.
 func (s *Service) Run(ctx context.Context) error { return s.tasks.Run(ctx) }
 
 func (s *Service) now() time.Duration { return time.Since(s.started) }

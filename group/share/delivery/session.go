@@ -18,7 +18,7 @@ var (
 	ErrSessionSize  = errors.New("the share session names more partitions than the cluster has")
 )
 
-// Session epochs with a meaning.
+// The share session epochs that have a special meaning.
 const (
 	OpenSession  = 0
 	CloseSession = -1
@@ -32,7 +32,8 @@ type sessionKey struct{ group, member string }
 // session is a member's state at this broker. It ends with the connection that opened it.
 type session struct {
 	key sessionKey
-	// fetching is held from acquiring records until it is decided whether they are sent.
+	// fetching is locked from the time a fetch acquires records until it either sends or returns
+	// them.
 	fetching sync.Mutex
 
 	// Guarded by Service.mu.

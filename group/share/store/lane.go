@@ -17,9 +17,9 @@ const (
 	maxCallBytes = 1 << 20
 )
 
-// opQueue is a queue that batches the operations for one partition of Topic. One call is in flight
-// at a time, made by one of the callers that wait. A partition that cannot commit therefore delays
-// no other.
+// opQueue batches the operations for one partition of __share_group_state. One call per queue is in
+// flight at a time, and one of the waiting callers makes it. A partition that cannot commit
+// therefore delays no other partition.
 type opQueue struct {
 	store     *Store
 	partition int32

@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// outcomes numbers the errors of operations for the wire. Rows are only ever appended.
+// outcomes gives each error of an operation its number between brokers. Add new errors only at the
+// end.
 var outcomes = []error{
 	nil, ErrNotAvailable, ErrNotCoordinator, share.ErrNoState, share.ErrStateEpoch, share.ErrLeaderEpoch, share.ErrInvalidState,
 }

@@ -16,8 +16,9 @@ import (
 // maxBatchBytes bounds what a batch of Topic may decompress to.
 const maxBatchBytes = 128 << 20
 
-// shard is one partition of Topic in one leadership of this broker. Its states include what is appended and not yet
-// committed, so every result waits for the high watermark, also that of a read.
+// shard holds the share states of one partition of __share_group_state during one leader epoch of
+// this broker. The states include uncommitted records, so every result waits for the high
+// watermark, even the result of a read.
 type shard struct {
 	store *Store
 	part  *replica.Partition
@@ -54,7 +55,8 @@ func unavailable(err error) error {
 	return fmt.Errorf("%w: %v", ErrNotAvailable, err)
 }
 
-// shard returns the shard of the present leadership, once all that earlier leaders appended is committed.
+// shard returns the shard of the current leader epoch, once all records of earlier leaders are
+// committed.
 func (s *Store) shard(partition int32) (*shard, error) {
 	part, err := s.o.Set.Get(Topic, partition)
 	if err != nil {
@@ -107,7 +109,8 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 		op.Current = op.Kind == share.OpClaim && hasCurrentEpoch(im, &op)
 		next, err := op.Apply(old, now)
 		if size := recordSize(op.Key, next); next != old && size > sh.batchSizeLimit() {
-			next, err = old, fmt.Errorf("%w: the record is too large: its %d bytes exceed max.message.bytes of %s", ErrNotAvailable, size, Topic)
+			next, err = old, fmt.Errorf("%w: the record is too large: its %d bytes exceed max.message.bytes of %s",
+				ErrNotAvailable, size, Topic)
 		}
 		if next != old {
 			changed[op.Key], needsSync = next, needsSync || mustSync(&op, old, next)
@@ -129,8 +132,8 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 	return results, sh.end, sh.mustSyncEnd, err
 }
 
-// loadLocked loads the states, unless that is done. After a failure it is retried without a
-// request.
+// loadLocked loads the share states, unless they are loaded. A failed load is retried even if no
+// request arrives.
 func (sh *shard) loadLocked() error {
 	if sh.states != nil {
 		return nil

@@ -22,7 +22,7 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// Topic is where the state is kept.
+// Topic is the internal topic that stores the state of share partitions.
 const Topic = metadata.ShareStateTopic
 
 // Errors that a retry can fix. The operation may have taken effect.
@@ -110,7 +110,7 @@ func (s *Store) Do(ctx context.Context, ops ...share.Op) []Result {
 	return s.runPerPartition(ops, func(partition int32, ops []share.Op) []Result { return s.queueFor(partition).do(ops) })
 }
 
-// DoHere is Do without routing and retries.
+// DoHere applies operations on this broker only. Unlike Do, it neither forwards nor retries them.
 func (s *Store) DoHere(ops []share.Op) []Result { return s.runPerPartition(ops, s.apply) }
 
 // runPerPartition runs f concurrently for the operations of each partition of Topic.

@@ -27,7 +27,8 @@ type Run[N comparable] struct {
 	depth  int
 }
 
-// Pair returns the refusals of check for a pair, and calls it only if they are not known.
+// Pair returns the incompatibilities that check finds for a pair of types. It calls check only if
+// the result for that pair is not cached.
 func (r *Run[N]) Pair(reader, writer N, check func() Refusals) Refusals {
 	pair := [2]N{reader, writer}
 	if r.depth > maxDepth {

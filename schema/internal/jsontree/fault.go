@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// Fault says which part of a record is wrong. It never changes; the path grows as it is returned.
+// Fault says which part of a record is wrong. It is immutable; each caller that returns it makes a
+// copy with a longer path.
 type Fault struct {
 	text  string // the message, or with inner one step of the path
 	inner *Fault

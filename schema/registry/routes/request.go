@@ -14,8 +14,8 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// request is a call on its way through a route. The methods that read its parameters keep the first
-// error, which read and write then return.
+// request is an API call while its route handles it. The methods that parse its parameters store
+// the first error, which read and write then return.
 type request struct {
 	ctx       context.Context
 	backend   Backend
@@ -26,7 +26,7 @@ type request struct {
 	err       error
 }
 
-// matchesPath reports whether the segments have a route's path.
+// matchesPath reports whether the segments of a request's path match the path pattern of a route.
 func matchesPath(path string, segments []string) bool {
 	for _, segment := range segments {
 		var want string
@@ -163,7 +163,8 @@ func jsonAnswer[T any](v T, err error) ([]byte, error) {
 	return state.JSON(v), nil
 }
 
-// pagedList answers the part of a query's result that the parameters offset and limit select.
+// pagedList runs a query and returns the part of its result that the parameters offset and limit
+// select.
 func pagedList[T any](r *request, query func(state.View) ([]T, error)) ([]byte, error) {
 	number := func(name string) int {
 		n, err := strconv.Atoi(r.query.Get(name))

@@ -18,9 +18,9 @@ const MaxBodyBytes = 4 << 20
 
 // Backend is the registry as one user reaches it.
 type Backend interface {
-	// Read calls query on a state that has every write acknowledged so far, and returns its error.
-	// An immutable query asks for an id or a GUID. Without a leader it may get an older state, and
-	// then a status of 404 must become CodeNoLeader.
+	// Read calls query on a state that has every write acknowledged so far, and returns the query's
+	// error. immutable marks a lookup by id or GUID. Without a leader such a query may get an older
+	// state, and a status of 404 must then become CodeNoLeader.
 	Read(ctx context.Context, immutable bool, query func(state.View) error) error
 	// Write authorizes a change, and returns once it is committed.
 	Write(ctx context.Context, c state.Change) (state.Result, error)
@@ -41,7 +41,7 @@ type Answer struct {
 	Body   []byte
 }
 
-// route is one method and path. A segment in braces matches any.
+// route is one HTTP method and path pattern of the API. A segment in braces matches any segment.
 type route struct {
 	method, path string
 	serve        func(*request) ([]byte, error)
@@ -86,7 +86,8 @@ func routeTable() []route {
 		{del, "mode/{subject}", deleteMode},
 		{get, "contexts", listContexts},
 		{get, "v1/metadata/id", clusterID},
-		// Serializers ask for associations before their first record. There are none.
+		// Confluent's serializers ask for associations before their first record. Karst has no
+		// associations.
 		{get, "associations/resources/{resource}", constantHandler("[]")},
 		{get, "associations/resources/{namespace}/{resource}", constantHandler("[]")},
 	}

@@ -7,19 +7,20 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// Compatibility is the answer of a check.
+// Compatibility is the response to a compatibility check.
 type Compatibility struct {
 	IsCompatible bool     `json:"is_compatible"`
 	Messages     []string `json:"messages,omitzero"` // with verbose=true
 }
 
-// SubjectVersion names a version that has an id.
+// SubjectVersion names one of the subject versions that use a schema id.
 type SubjectVersion struct {
 	Subject string `json:"subject"`
 	Version int32  `json:"version"`
 }
 
-// requestedForm returns the form that the parameter "format" asks for, if the type has it.
+// requestedForm returns the form in which the parameter "format" asks to print a schema, if the
+// schema type has that form.
 func (r *request) requestedForm(t schema.Type) schema.Form {
 	f := schema.Form(r.query.Get("format"))
 	if f == schema.Resolved && t == schema.Avro || f == schema.Serialized && t == schema.Protobuf {

@@ -25,8 +25,9 @@ func getConfig(r *request) ([]byte, error) {
 	}))
 }
 
-// wantsInherited reports whether the settings in force are asked for. A client whose URL names a
-// context takes that context for the whole registry, which always has settings.
+// wantsInherited reports whether the request asks for the effective settings, including inherited
+// ones. A client whose URL names a context treats that context as the whole registry, which always
+// has settings.
 func (r *request) wantsInherited() bool { return r.flag("defaultToGlobal") || len(r.variables) == 0 }
 
 func setConfig(r *request) ([]byte, error) {

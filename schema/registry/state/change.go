@@ -8,7 +8,7 @@ import (
 // Kind is the kind of a Change.
 type Kind string
 
-// The kinds. Their texts travel between brokers and stand in the audit log.
+// The kinds of changes. Their texts are sent between brokers and appear in the audit log.
 const (
 	Register      Kind = "register"
 	DeleteVersion Kind = "delete-version"
@@ -105,8 +105,8 @@ func (c Change) neededPermission() Need {
 	return permissionFor(AlterConfigs, c.Subject)
 }
 
-// Decide returns the records for a change that Authorize returned, and changes nothing. No record
-// may be written between the last that the state has applied and these.
+// Decide returns the records for a change that Authorize returned. It does not change the state.
+// The caller must append them directly after the last record that the state has applied.
 func (s *State) Decide(c Change) (Decision, error) {
 	d, err := s.decide(c)
 	if err == nil {

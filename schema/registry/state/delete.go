@@ -46,8 +46,9 @@ func (s *State) deleteSubject(subject string, permanent bool) (Decision, error) 
 	case len(live) == 0:
 		return Decision{}, Errorf(CodeSubjectDeleted, "Subject '%s' was soft deleted; permanent=true removes it", subject)
 	}
-	// Compaction will drop the subject's earlier DELETE_SUBJECT, so this one must do its work too:
-	// it covers the deleted versions, and those that CLEAR_SUBJECT hides get their tombstones.
+	// Compaction will drop the subject's earlier DELETE_SUBJECT record, so the new record must
+	// replace it: it also covers the versions that are already deleted. Versions that a
+	// CLEAR_SUBJECT record hides get tombstones.
 	d := Decision{Result: Result{Versions: versionNumbers(live)}}
 	if len(get(s, s.mu.cleared, subject)) > 0 {
 		d.Records = append([]Record{s.highestIDsRecord()}, s.clearedTombstones(subject)...)
@@ -57,8 +58,8 @@ func (s *State) deleteSubject(subject string, permanent bool) (Decision, error) 
 	return d, cmp.Or(s.checkWritable(subject), s.checkUnreferenced(live, false))
 }
 
-// checkUnreferenced refuses to delete versions of one subject that others still need. A
-// soft-deleted schema is still served, so it holds its references against a permanent deletion.
+// checkUnreferenced refuses to delete versions of a subject that other schemas still reference. A
+// soft-deleted schema is still served, so its references block a permanent deletion.
 func (s *State) checkUnreferenced(gone []*entry, permanent bool) error {
 	for _, e := range gone {
 		referrers := filter(visibleVersions(get(s, s.mu.referrers, e.key()), permanent), func(r *entry) bool {
@@ -72,8 +73,8 @@ func (s *State) checkUnreferenced(gone []*entry, permanent bool) error {
 	return nil
 }
 
-// hardDeleteRecords returns the records that remove versions of one subject for good. With last,
-// the subject's settings go too.
+// hardDeleteRecords returns the records that permanently remove versions of one subject. If last is
+// set, they also remove the subject's settings.
 func (s *State) hardDeleteRecords(gone []*entry, last bool) []Record {
 	records := []Record{s.highestIDsRecord()}
 	for _, e := range gone {
@@ -88,7 +89,8 @@ func (s *State) hardDeleteRecords(gone []*entry, last bool) []Record {
 	return records
 }
 
-// highestIDsRecord is the record that keeps ids from being given out again after compaction.
+// highestIDsRecord returns the record that stores the highest schema ids, so that no id is given
+// out again after compaction.
 func (s *State) highestIDsRecord() Record {
 	return s.SkipIDs(0)[0]
 }
@@ -110,8 +112,8 @@ func (s *State) clearedTombstones(subject string) []Record {
 	return records
 }
 
-// tombstones deletes a key in all its spellings. Compaction would keep one that is left out, and
-// its value would return at the next start.
+// tombstones returns a tombstone for each byte encoding in which a key occurs in the topic.
+// Compaction would keep an encoding that is left out, and its value would return at the next start.
 func (s *State) tombstones(k key) []Record {
 	records := []Record{{Key: k.bytes()}}
 	for _, spelling := range get(s, s.mu.spellings, k) {
@@ -128,8 +130,9 @@ func (s *State) softDeleteRecords(e *entry, deleted bool) []Record {
 }
 
 // rewriteConflicts returns the records to append after versions of one subject are rewritten or
-// removed. If a different schema has the same id as one of those versions, it could become the
-// first in the log, and so take over the id. These records move it to the end of the log.
+// removed. A different schema may have the same id as one of those versions. That schema could now
+// become the first with the id in the log, and so take over the id. The records prevent that by
+// rewriting it at the end of the log.
 func (s *State) rewriteConflicts(changed []*entry) []Record {
 	var records []Record
 	for _, e := range changed {

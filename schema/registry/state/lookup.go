@@ -89,9 +89,9 @@ func (c *candidate) parse(isNew bool) error {
 	return nil
 }
 
-// among returns the one of versions that is the same schema as the candidate, or nil. It prefers
-// the same text, and then the newest version. A serializer sends no metadata and no rules, so if no
-// version is exactly equal, absent metadata and rules match any.
+// among returns the version in the list that has the same schema as the candidate, or nil. It
+// prefers the same text, and then the newest version. A serializer sends no metadata and no rules,
+// so if no version is exactly equal, absent metadata and rules match any.
 func (c *candidate) among(versions []*entry) (*entry, error) {
 	versions = filter(versions, func(e *entry) bool {
 		return e.Type == c.Type && (c.Metadata == nil || c.metadata == e.Metadata.canonical()) &&

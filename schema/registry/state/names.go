@@ -31,8 +31,8 @@ func contextOf(subject string) string {
 	return context
 }
 
-// Qualify returns the one spelling of a subject as seen from a context, such as ".staging". A
-// subject that names a context of its own keeps it.
+// Qualify returns the canonical name of a subject that is given within a context, such as
+// ".staging". A subject that names its own context keeps that context.
 func Qualify(context, subject string) string {
 	for context == defaultContext || strings.HasPrefix(subject, ":.") {
 		if !strings.HasPrefix(subject, ":.") {
@@ -53,7 +53,7 @@ func isContext(subject string) bool {
 	return name == ""
 }
 
-// checkName refuses a name that cannot be written. It takes the name of a context too.
+// checkName refuses a subject name that cannot be stored. It also accepts the name of a context.
 func checkName(subject string) error {
 	context, name := splitContext(subject)
 	odd := func(r rune) bool {

@@ -87,7 +87,8 @@ func qualified(subject string, references []schema.Reference) []schema.Reference
 	return list
 }
 
-// keyForm says which text of a schema a key belongs to.
+// keyForm says from which printed form of a schema a comparison key (schema.Schema.Key) is
+// computed.
 type keyForm int
 
 const (
@@ -102,8 +103,9 @@ func digest(p schema.Schema, normalize bool) [sha256.Size]byte {
 	return sha256.Sum256([]byte(p.Key(normalize)))
 }
 
-// hasKey reports whether a stored version has a key. The version keeps its digest, so a search
-// among many versions parses each only once. One that cannot be parsed has no key.
+// hasKey reports whether the comparison key of a stored version has the digest want. The version
+// caches its digest, so a search among many versions parses each only once. A version that cannot
+// be parsed matches nothing.
 func (s *State) hasKey(e *entry, form keyForm, want [sha256.Size]byte) bool {
 	if d := e.keys[form].Load(); d != nil {
 		return *d == want

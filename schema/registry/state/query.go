@@ -194,8 +194,9 @@ func (v View) ByID(id int32, hint string) (Version, error) {
 	return e.toVersion(), nil
 }
 
-// locateID returns the versions that have an id, and the hint's version among them. Deserializers
-// know no context, so a plain subject is also looked for in the other contexts.
+// locateID returns the versions that have a schema id and, separately, the one among them that
+// belongs to the subject hint. Deserializers know no contexts, so a subject without a context is
+// also looked up in the other contexts.
 func (s *State) locateID(id int32, hint string) (holders []*entry, hinted *entry) {
 	under := func(subject string) ([]*entry, *entry) {
 		holders := s.versionsWithID(schemaID{contextOf(subject), id})

@@ -25,7 +25,8 @@ const (
 	keyNoop          = "NOOP"
 )
 
-// key is what a record's key means. Other registries spell the same key with other bytes.
+// key is the decoded key of a record in the schemas topic. Other registries encode the same key
+// with different bytes.
 type key struct {
 	Type    string `json:"keytype"`
 	Subject string `json:"subject"`
@@ -33,7 +34,7 @@ type key struct {
 	Context string `json:"context"`
 }
 
-// bytes spells a key as Confluent's registry does. Compaction compares these bytes.
+// bytes encodes a key as Confluent's registry does. Compaction compares these bytes.
 func (k key) bytes() []byte { return k.appendTo(nil) }
 
 func (k key) appendTo(b []byte) []byte {

@@ -130,10 +130,11 @@ func nextVersion(all []*entry) (int32, error) {
 // maxLookalikes bounds the schemas of other subjects that one registration parses.
 const maxLookalikes = 100
 
-// maybeEquivalentIDs returns the newest ids whose schemas may be equivalent to the one being
-// registered. Avro and JSON Schema are stored in one form, so the GUID finds them. Protobuf is
-// stored as given, so it is sought by the name of its message. Whoever shares an id gets its text,
-// comments included, so the user must be able to read that already.
+// maybeEquivalentIDs returns the newest ids whose schemas may be equivalent to the schema being
+// registered. Avro and JSON Schema are stored in a canonical form, so their GUID finds them.
+// Protobuf is stored as given, so it is looked up by the name of its message. A subject that reuses
+// an id also gets that id's text, comments included, so only ids that the user may already read
+// count.
 func (v View) maybeEquivalentIDs(c Change) (ids []int32) {
 	if c.Schema.Type != schema.Protobuf {
 		return nil

@@ -19,7 +19,7 @@ type Config struct {
 	Foreign
 }
 
-// Foreign holds the settings that only Confluent's registry can set. They are kept and shown.
+// Foreign holds the settings that only Confluent's registry can set. Karst keeps and shows them.
 type Foreign struct {
 	AliasForDEKs       *json.RawMessage `json:"aliasForDeks,omitempty"`
 	ValidateFields     *json.RawMessage `json:"validateFields,omitempty"`
@@ -124,8 +124,9 @@ func describe(subject string) string {
 	return "Subject '" + subject + "'"
 }
 
-// Config returns the settings of a subject or context, and with inherited those in force. For ""
-// it always returns those in force. Every user may read the settings of a context.
+// Config returns the settings of a subject or context. If inherited is set, or the subject is "",
+// it returns the effective settings, including inherited ones. Every user may read the settings of
+// a context.
 func (v View) Config(subject string, inherited bool) (Config, error) {
 	subject = canonical(subject)
 	own, err := v.setting(keyConfig, subject, inherited)

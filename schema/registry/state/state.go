@@ -53,7 +53,8 @@ type schemaID struct {
 	id      int32
 }
 
-// entry is a stored version. Only its field deleted changes, and keys is computed when needed.
+// entry is a stored version of a subject. It is immutable, except for the field deleted and the
+// field keys, which is computed on demand.
 type entry struct {
 	Schema
 	subject     string
@@ -167,7 +168,8 @@ func (t *tables) applySchema(k key, r Record) bool {
 		old.deleted.Store(v.Deleted)
 		return true
 	}
-	// In Redpanda, whose keys have "seq", the loser of a race for a version leaves a void record.
+	// Redpanda's keys have a "seq" field. When two Redpanda writers race for a version, the loser
+	// leaves a record that must be ignored.
 	if old != nil && bytes.Contains(r.Key, []byte(`"seq":`)) {
 		return true
 	}
@@ -256,7 +258,7 @@ func (t *tables) drop(e *entry) {
 	t.counts.Bytes -= e.sizeInBytes()
 }
 
-// remove replaces the list of k by one without v.
+// remove replaces the list m[k] by a copy without the element v.
 func remove[K, V comparable](m map[K][]V, k K, v V) {
 	switch i := slices.Index(m[k], v); {
 	case i < 0:
@@ -282,7 +284,7 @@ func find(versions []*entry, version int32) *entry {
 	return nil
 }
 
-// get reads one of the state's maps, which are never replaced.
+// get looks up a key in one of the state's maps. The maps themselves are never replaced.
 func get[K comparable, V any](s *State, m map[K]V, k K) V {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -318,8 +320,9 @@ func filter(entries []*entry, keep func(*entry) bool) []*entry {
 	return slices.DeleteFunc(slices.Clone(entries), func(e *entry) bool { return !keep(e) })
 }
 
-// versionsWithID returns the versions that have an id and its schema. Registries with an unfenced
-// writer have given one id to two schemas, and then the first schema in the log counts.
+// versionsWithID returns the versions that have a schema id. Registries with an unfenced writer
+// have given one id to two schemas. In that case only the versions with the first schema in the log
+// are returned.
 func (s *State) versionsWithID(id schemaID) []*entry {
 	all := get(s, s.mu.ids, id)
 	conflicting := func(e *entry) bool { return e.guid != all[0].guid }

@@ -24,7 +24,8 @@ type Version struct {
 	Deleted bool `json:"deleted,omitempty"`
 }
 
-// Schema is what an id stands for. The fields have the order of the stored record.
+// Schema is the content that a schema id identifies. The fields are in the order of the stored
+// record.
 type Schema struct {
 	Type       schema.Type        `json:"schemaType,omitempty"`
 	References []schema.Reference `json:"references,omitempty"`

@@ -27,22 +27,22 @@ type Registry interface {
 	// Current returns the copy as it is now, or nil. If due is set, the caller must call CatchUp,
 	// so that deletions take effect.
 	Current() (s *state.State, due bool)
-	// CatchUp brings the copy up to date, and waits for a second at most. miss says that a schema
-	// was not found. A nil result then means that the copy has every write that was acknowledged
-	// before the call.
+	// CatchUp brings the local copy of the registry up to date, and waits for a second at most.
+	// miss says that a schema was not found. In that case a nil error means that the copy has every
+	// write that was acknowledged before the call.
 	CatchUp(ctx context.Context, miss bool) error
 }
 
-// Check is the batch.RecordCheck of one batch. It never waits: if the copy may be out of date it
-// returns batch.ErrUndecided, and the caller tries again after CatchUp.
+// Check is the batch.RecordCheck of one batch. It never waits. If the local copy of the registry
+// may be out of date, it returns batch.ErrUndecided, and the caller tries again after CatchUp.
 type Check struct {
 	registry   Registry
 	state      *state.State // may be nil
 	topic      string
 	payload    bool
 	key, value keyOrValue
-	// held has the batch's schemas. If the registry's cache is too small for them all, each record
-	// with another id than the last would be parsed anew.
+	// held keeps the parsed schemas of this batch. Without it, a registry cache that is too small
+	// for them all would parse a schema again whenever the id changes between records.
 	held      map[version]schema.Schema
 	heldBytes int
 	// reserved is the memory of this attempt. If that was too little, wanted is the memory for the
@@ -90,7 +90,7 @@ func New(r Registry, topic string, rules *config.TopicSchemas) *Check {
 // CatchUp updates the registry's copy after batch.ErrUndecided. It reports whether another attempt
 // may have a different result.
 func (c *Check) CatchUp(ctx context.Context) bool {
-	// Nothing is held while the caller waits.
+	// Release the parsed schemas, so that they take no memory while the caller waits.
 	c.held, c.heldBytes, c.manyBytes, c.key.known, c.value.known = nil, 0, 0, false, false
 	if c.wanted > c.reserved {
 		c.reserved = c.wanted
@@ -112,7 +112,7 @@ func (c *Check) CatchUp(ctx context.Context) bool {
 func (c *Check) Bytes() int { return c.reserved }
 
 // checkReservedMemory checks that the reserved memory covers the batch's schemas and a JSON tree.
-// If not, it asks for at least double, which keeps the attempts few.
+// If not, it asks for at least twice as much, so that few attempts are needed.
 func (c *Check) checkReservedMemory(treeBytes int) error {
 	if need := c.manyBytes + treeBytes; need > c.reserved {
 		c.wanted = max(need, 2*c.reserved)
@@ -134,7 +134,7 @@ func (c *Check) needs(s *keyOrValue) batch.Need {
 	return batch.NeedsPrefix
 }
 
-// Check implements batch.RecordCheck. Nulls pass.
+// Check implements batch.RecordCheck. A null key or value is always accepted.
 func (c *Check) Check(key, value []byte, headers []batch.Header) error {
 	if c.key.Validate && key != nil {
 		if err := c.check(&c.key, key, headers); err != nil {
@@ -210,8 +210,8 @@ func (c *Check) checkFrame(s *keyOrValue, f schema.Frame) error {
 	}
 }
 
-// findSchema looks up the schema that a frame names, and stores it in the side. With the record
-// name strategies, the subject follows from the schema, and is checked afterwards.
+// findSchema looks up the schema that a frame names, and stores it in s. With the record name
+// strategies, the subject follows from the schema, and is checked afterwards.
 func (c *Check) findSchema(s *keyOrValue, f schema.Frame) (err error) {
 	s.known, s.parsed = false, nil
 	var v state.Version
