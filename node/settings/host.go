@@ -111,7 +111,7 @@ func (h *Host) isLoopbackAlias(name string) bool {
 }
 
 // CheckReachable returns an error if a broker advertises a loopback address although --join lists
-// only other machines.
+// another machine and no loopback address.
 func (h *Host) CheckReachable(t config.Cluster, clusterAddr string) error {
 	if !IsLoopback(hostOf(clusterAddr)) {
 		return nil
