@@ -23,7 +23,7 @@ import (
 	"time"
 )
 
-// Now is one reading of both clocks.
+// Now is one reading of the wall clock and the monotonic clock.
 type Now struct {
 	Mono time.Duration // monotonic: for sessions and rebalances, which a wall clock step must not end
 	Wall int64         // milliseconds since 1970: times in records, retention of offsets
@@ -61,9 +61,9 @@ type Decision struct {
 	Replies []Reply  // send now. Calls of other members that were parked may be among them
 	Write   Write    // not zero: append Records, then call Committed or Refused with it, exactly once
 	Records []Record // append as one batch, before the records of any later decision of this group
-	// Producer is set when Records belong to its transaction: then the batch is that producer's,
-	// and once it is committed the coordinator calls ApplyTxn with each instead of Apply, and
-	// EndTxn when the transaction's marker is committed.
+	// Producer is set when Records belong to a transaction. The batch then carries that producer's
+	// id. Once the batch is committed, the coordinator passes each record to ApplyTxn instead of
+	// Apply. It calls EndTxn when the transaction's marker is committed.
 	Producer *Producer
 	Job      *Job   // not nil: call its Run outside the lock, then Finish
 	Caller   Ticket // for a Membership's write: the call that caused it; others also wait
@@ -86,23 +86,23 @@ type Reply struct {
 type Group struct {
 	id     string
 	conf   *Config
-	commit offsets // the committed offsets
-	stored stored  // the committed records about the membership
-	class  classic // the classic protocol's state in memory
-	writes writes  // decided but not yet applied
-	pend   pending // offsets of open transactions
-	kind   kind    // the members, if the group is not classic
+	commit offsets           // the committed offsets
+	stored storedMembership  // the committed records about the membership
+	class  classic           // the classic protocol's state in memory
+	writes writesInFlight    // decided but not yet applied
+	pend   pendingTxnOffsets // offsets of open transactions
+	kind   membershipRunner  // the members, if the group is not classic
 }
 
-// stored is the group's membership according to the committed records.
-type stored struct {
+// storedMembership is the group's membership according to the committed records.
+type storedMembership struct {
 	exists  bool
 	meta    Metadata
 	typ     Type // of the newest record that is no tombstone
 	records keptRecords
 }
 
-func (s *stored) apply(r Record) {
+func (s *storedMembership) apply(r Record) {
 	switch r := r.(type) {
 	case *MetadataRecord:
 		s.exists, s.meta = false, Metadata{}
@@ -127,8 +127,8 @@ func New(id string, c *Config) *Group {
 // ID is the group id.
 func (g *Group) ID() string { return g.id }
 
-// Apply updates the group from a committed record. Records come in the order of the log, at loading and afterwards; those of
-// other groups and a second application of the same record change nothing that matters.
+// Apply updates the group from a committed record. Records come in log order, both during loading
+// and afterwards. A record of another group, or a record that is applied twice, does no harm.
 func (g *Group) Apply(r Record) {
 	switch r := r.(type) {
 	case *OffsetRecord:
@@ -140,9 +140,9 @@ func (g *Group) Apply(r Record) {
 	}
 }
 
-// Resume makes this broker the group's coordinator. Call it after Apply of everything that was in
-// the log when it became the leader. The sessions of the stored members start now, so the failover
-// does not count against them.
+// Resume makes this broker the group's coordinator. Call it after applying all records that were in
+// the log when the broker became the leader. The sessions of the stored members start now, so the
+// time of the failover does not make them expire.
 func (g *Group) Resume(now Now) { g.kind.load(now, &g.stored) }
 
 // resumeClassic starts the classic protocol at a stored generation.
@@ -155,14 +155,15 @@ func (g *Group) resumeClassic(now Now, m *Metadata) {
 	if len(c.members) > 0 {
 		c.state = Stable
 	}
-	c.subscribe()
+	c.collectSubscriptions()
 	if len(c.members) > 0 && c.leader == "" { // see Step.Downgrade
-		g.rebalance(&step{now: now}, cause{kind: CauseDowngrade})
+		g.rebalance(&step{now: now}, rebalanceCause{kind: CauseDowngrade})
 	}
 	g.updateDeadline()
 }
 
-// Decide answers a request, or parks it, and says what must be written.
+// Decide handles a request. The Decision holds the records to write and the answer, unless the
+// request has to wait.
 func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 	s := &step{now: now, ticket: t}
 	if g.kind.decide(s, r) {
@@ -210,7 +211,7 @@ func (g *Group) Committed(now Now, w Write) Decision {
 func (g *Group) Refused(now Now, w Write, err error) Decision {
 	s := &step{now: now}
 	if f := g.endWrite(w); f != nil {
-		g.abandon(s, w, f, err)
+		g.failWrite(s, w, f, err)
 		if f.kind {
 			g.kind.rollBack(s, w, err)
 		}
@@ -223,16 +224,16 @@ func (g *Group) Refused(now Now, w Write, err error) Decision {
 func (g *Group) Overdue(now Now, w Write, err error) Decision {
 	s := &step{now: now}
 	if f := g.writes.open[w]; f != nil {
-		g.abandon(s, w, f, err)
+		g.failWrite(s, w, f, err)
 	}
 	return s.out
 }
 
-// Close answers every parked or held call with err, in the order of their tickets: this broker no longer coordinates the
-// group. The group is of no use afterwards.
+// Close fails every waiting call with err, in the order of their tickets, because this broker no
+// longer coordinates the group. The Group must not be used afterwards.
 func (g *Group) Close(err error) []Reply {
 	s := &step{}
-	for _, t := range g.waiting() {
+	for _, t := range g.unansweredTickets() {
 		s.refuse(t, err)
 	}
 	return s.out.Replies

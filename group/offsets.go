@@ -18,8 +18,8 @@ type Offset struct {
 	CommitTime  int64     // milliseconds since 1970
 	ExpireTime  int64     // milliseconds since 1970 if the client asked for a retention of its own, else -1
 	TopicID     uuid.UUID // zero: not known
-	// UnseenEpoch stands in for a LeaderEpoch that the client did not send: the group has read no record
-	// of this leader epoch or a later one. 0: not known. Kafka has no such field.
+	// UnseenEpoch is set when the client sent no LeaderEpoch. It is a leader epoch from which on
+	// the group has read no record, or 0 if that is unknown. Kafka has no such field.
 	UnseenEpoch int32
 	// Copied says that a mirror, not a client of this cluster, wrote the offset. It needs a
 	// TopicID. Kafka has no such field.
@@ -37,7 +37,8 @@ func (g *Group) Offset(topic string, partition int32) (Offset, bool) {
 	return g.commit.get(topic, partition)
 }
 
-// Progress visits the committed offsets in no order. It returns how many were ever applied, also while loading.
+// Progress visits the committed offsets in no order. It returns how many offset commits were
+// applied so far, including those replayed from the log.
 func (g *Group) Progress(visit func(topic string, partition int32, offset int64)) (commits int64) {
 	for tp, o := range g.commit.all() {
 		visit(tp.Topic, tp.Partition, o.offset)
@@ -51,11 +52,11 @@ func (g *Group) Offsets() []CommittedOffset {
 	for tp, o := range g.commit.all() {
 		out = append(out, CommittedOffset{tp, o.unpack()})
 	}
-	slices.SortFunc(out, func(a, b CommittedOffset) int { return inOrder(a.TopicPartition, b.TopicPartition) })
+	slices.SortFunc(out, func(a, b CommittedOffset) int { return comparePartitions(a.TopicPartition, b.TopicPartition) })
 	return out
 }
 
-func inOrder(a, b TopicPartition) int {
+func comparePartitions(a, b TopicPartition) int {
 	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
@@ -126,14 +127,14 @@ func (g *Group) mayCommit(s *step, r *Commit) error {
 	if r.Generation < 0 && r.MemberID == "" && r.InstanceID == "" {
 		return ErrUnknownMember
 	}
-	m, err := c.current(r.MemberID, r.InstanceID, r.Generation)
+	m, err := c.checkGeneration(r.MemberID, r.InstanceID, r.Generation)
 	if err != nil {
 		return err
 	}
 	if c.state == CompletingRebalance {
 		return ErrRebalanceInProgress
 	}
-	c.renew(m, s.now)
+	c.renewSession(m, s.now)
 	return nil
 }
 
@@ -155,7 +156,7 @@ func (g *Group) deleteOffsets(s *step, r *DeleteOffsets) error {
 	}
 	a := &DeleteOffsetsAnswer{Errs: make([]error, len(r.Partitions))}
 	var tps []TopicPartition
-	inFlight := g.writes.touched()
+	inFlight := g.writes.partitionsInFlight()
 	for i, tp := range r.Partitions {
 		if !r.Gone && g.Subscribed(tp.Topic) {
 			a.Errs[i] = ErrSubscribed
@@ -189,7 +190,7 @@ func (g *Group) mayDeleteOffsets(r *DeleteOffsets) error {
 	return nil
 }
 
-// tombstones remove the offsets of partitions.
+// tombstones returns the records that remove the committed offsets of the partitions.
 func (g *Group) tombstones(tps []TopicPartition) []Record {
 	rs := make([]Record, len(tps), len(tps)+1)
 	for i, tp := range tps {
@@ -208,7 +209,7 @@ func (g *Group) delete(s *step) error {
 		return ErrNonEmpty
 	}
 	clear(g.class.reserved)
-	g.writeTombstones(s, &pendingWrite{held: []Reply{{Ticket: s.ticket, Answer: &DeleteAnswer{}}}, offsets: g.partitions()})
+	g.writeTombstones(s, &pendingWrite{held: []Reply{{Ticket: s.ticket, Answer: &DeleteAnswer{}}}, offsets: g.partitionsWithOffsets()})
 	return nil
 }
 
@@ -223,14 +224,14 @@ func (g *Group) writeTombstones(s *step, f *pendingWrite) {
 		g.write(s, f, rs...)
 		return
 	}
-	g.kind.write(s, f, append(rs, g.kind.reset()...))
+	g.kind.write(s, f, append(rs, g.kind.discardMembership()...))
 }
 
-// partitions lists, in order, the partitions with an offset that is stored or in flight.
-func (g *Group) partitions() []TopicPartition {
-	tps := g.writes.touched()
+// partitionsWithOffsets lists, in order, the partitions with an offset that is stored or in flight.
+func (g *Group) partitionsWithOffsets() []TopicPartition {
+	tps := g.writes.partitionsInFlight()
 	for tp := range g.commit.all() {
 		tps[tp] = true
 	}
-	return slices.SortedFunc(maps.Keys(tps), inOrder)
+	return slices.SortedFunc(maps.Keys(tps), comparePartitions)
 }

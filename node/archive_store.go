@@ -40,14 +40,15 @@ func (n *Node) openStore() (*nodeStore, error) {
 			err = errors.Join(f.Close(), n.o.FS.SyncDir(n.o.Config.Data))
 		}
 		if err != nil {
-			return nil, fmt.Errorf("remember that the store comes from rsm.config.*: %w", err)
+			return nil, fmt.Errorf("write the file to remember that the store comes from rsm.config.*: %w", err)
 		}
 	}
 	return &nodeStore{Client: client, n: n}, nil
 }
 
-// check tries each kind of request. It then reads what the cluster has written, which shows a
-// directory that is not shared and a key that differs between brokers.
+// check tries each kind of request on the object store. It then reads what the cluster has written
+// there, which reveals a directory that is not shared between brokers or a key that differs between
+// them.
 func (s *nodeStore) check(ctx context.Context) (steps []private.StoreStep) {
 	if !s.checking.TryLock() {
 		return []private.StoreStep{{Operation: "check", Error: "another check is running on this broker"}}

@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/node/settings"
 )
 
-// Handler serves health, readiness and metrics. It has no pages, because the node cannot know who reaches it.
+// Handler serves health, readiness and metrics. It omits the web console, because the node cannot
+// know who can reach the server that mounts the handler.
 func (n *Node) Handler() http.Handler { return n.monitoringHandler(&httpLogins{n: n}) }
 
 func (n *Node) openConsole(ctx context.Context, parts *stages) error {
@@ -49,8 +50,8 @@ func (s *stages) serveHTTP(name string, server *http.Server, l net.Listener) {
 	}, nil)
 }
 
-// notReady lists the reasons why the node is not ready, for /readyz.
-func (n *Node) notReady() []string {
+// notReadyReasons lists the reasons why the node is not ready, for /readyz.
+func (n *Node) notReadyReasons() []string {
 	if p := n.phase.Load(); p != nil {
 		return []string{*p}
 	}
@@ -70,8 +71,9 @@ func (n *Node) notReady() []string {
 	return reasons
 }
 
-// splits lists the other clusters at this broker's join addresses. Call it only on a ready node.
-func (n *Node) splits() []string {
+// otherClusterWarnings lists the other clusters at this broker's join addresses. Call it only on a
+// ready node.
+func (n *Node) otherClusterWarnings() []string {
 	if n.member == nil {
 		return nil
 	}

@@ -35,7 +35,7 @@ func (n *Node) openMembership() error {
 	o := cluster.Options{
 		Quorum: n.quorum, BrokerID: n.id, ClusterID: n.clusterID, Config: n.o.Config, Static: n.o.Static, Logger: n.log, Registry: n.registry,
 		Start: cluster.Start{Incarnation: start.Incarnation, Known: start.Known},
-		Proof: n.proof, CannotWrite: n.cannotWrite, Unservable: n.unservable,
+		Proof: n.logCompletenessProof, CannotWrite: n.cannotWrite, Unservable: n.replicaOffline,
 		Failures: n.failures,
 		Confirm:  n.dirs.ConfirmStart,
 		LogEnd:   n.logEnd,
@@ -49,7 +49,7 @@ func (n *Node) openMembership() error {
 	return err
 }
 
-func (n *Node) proof() metadata.Proof {
+func (n *Node) logCompletenessProof() metadata.Proof {
 	s := n.dirs.Start()
 	if len(s.Doubts) > 0 {
 		n.log.Warn("logs may be incomplete; replicas rejoin their in-sync sets after catching up", "cause", s.Doubts[0])
@@ -70,14 +70,14 @@ func proofOf(s storage.Start) metadata.Proof {
 	return metadata.ProofSynced
 }
 
-// cannotWrite reports whether a log directory is full or stalled. The replicas of an offline one leave their ISRs
-// themselves.
+// cannotWrite reports whether a log directory is full or stalled. An offline directory does not
+// count, because its replicas leave their ISRs by themselves.
 func (n *Node) cannotWrite() bool {
 	return slices.ContainsFunc(n.dirs.Problems(), func(p storage.DirProblem) bool { return p.Kind != storage.DirOffline })
 }
 
-// unservable reports whether this broker's replica of a partition is offline.
-func (n *Node) unservable(topic uuid.UUID, partition int32) bool {
+// replicaOffline reports whether this broker's replica of a partition is offline.
+func (n *Node) replicaOffline(topic uuid.UUID, partition int32) bool {
 	p, err := n.set.ByID(topic, partition)
 	return err == nil && p.Offline()
 }
@@ -162,13 +162,13 @@ func (n *Node) serveBrokers(parts *stages) error {
 	return n.member.Serve(n.cluster)
 }
 
-// leave hands over this broker's leaderships while it still serves clients. It gives up if the metadata log has no leader,
-// as when the other brokers stopped first.
-func (n *Node) leave() {
+// handOverLeaderships hands over this broker's leaderships while it still serves clients. It gives
+// up if the metadata log has no leader, as when the other brokers stopped first.
+func (n *Node) handOverLeaderships() {
 	if n.member == nil {
 		return
 	}
-	n.enter("handing over")
+	n.enterPhase("handing over")
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	var watch sync.WaitGroup
@@ -186,7 +186,8 @@ func (n *Node) leave() {
 	watch.Wait()
 }
 
-// deregister tells the others when the partitions are closed, so that nobody waits for this broker.
+// deregister tells the other brokers that this broker has closed its partitions, so that none of
+// them waits for it.
 func (n *Node) deregister() error {
 	n.cluster.Deregister(context.Background())
 	n.member.Gossip().Leave()

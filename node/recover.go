@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// Recover makes the broker whose data this is the only voter of its cluster; see quorum.Recover. The broker must not run.
+// Recover makes the broker with the given data directory the only voter of its cluster; see
+// quorum.Recover. The broker must be stopped.
 func Recover(data string, dry bool) (quorum.Recovery, error) {
 	lock, err := lockOffline(data)
 	if err != nil {
@@ -32,7 +33,7 @@ func ForgetPromise(data string, dry bool) (string, error) {
 	case err != nil:
 		return "", err
 	case !found || r.Promise == nil:
-		return "", fmt.Errorf("the broker in %s has made no promise to form a cluster", data)
+		return "", fmt.Errorf("nothing to forget: the broker in %s has made no promise to form a cluster", data)
 	case !r.ClusterID.IsZero():
 		return "", fmt.Errorf("%s already belongs to the formed cluster %s", data, r.ClusterID)
 	}

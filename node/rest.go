@@ -81,8 +81,8 @@ func apiPorts(c *config.Broker) []apiPort {
 	return slices.DeleteFunc(all, func(p apiPort) bool { return p.Addr == "" })
 }
 
-// withAPIs adds /v1 and /registry to the HTTP port. They come before its ServeMux, which would
-// redirect paths with such names as "..".
+// withAPIs adds /v1 and /registry to the HTTP port. These paths are matched before the port's
+// ServeMux, which would redirect a path that contains a name such as "..".
 func (n *Node) withAPIs(logins *httpLogins, next http.Handler) http.Handler {
 	c := n.o.Config
 	records := n.recordsHandler(newAPIGate(logins, c.HTTPAddr, restOption))
@@ -161,7 +161,7 @@ func (n *Node) startRecordsAPI(parts *stages) {
 	n.api.records = rest.New(rest.Options{
 		ID: n.id, Dial: n.relay.Dial, Image: n.set.Image, Layers: n.set.Layers, Decide: n.guard.Decide,
 		Security: n.cluster.Security().State,
-		Audit:    n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, descriptors()/16)),
+		Audit:    n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, openFileLimit()/16)),
 		Schemas: func(ctx context.Context, u rest.User, q private.SchemaCall) private.SchemaAnswer {
 			return n.schemas.Serve(ctx, httpIdentity(u.Principal, u.Host), q)
 		},

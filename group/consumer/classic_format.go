@@ -25,7 +25,7 @@ func decodeSubscription(data []byte, im *metadata.Image) (classicSubscription, e
 	if version < 0 {
 		r.Fail("negative version")
 	}
-	sub := classicSubscription{topics: sorted(r.Strings()), owned: roster.Partitions{}}
+	sub := classicSubscription{topics: sortedUnique(r.Strings()), owned: roster.Partitions{}}
 	r.Bytes()                            // the assignor's user data
 	if version >= 1 && len(r.Rest) > 0 { // kafkajs and kafka-go write version 1 with the fields of version 0
 		sub.owned = readNamedPartitions(r, im)
@@ -57,7 +57,8 @@ func decodeAssignment(data []byte, im *metadata.Image) (roster.Partitions, error
 	return assigned, nil
 }
 
-// readNamedPartitions leaves out topics that do not exist.
+// readNamedPartitions reads a list of topic names with their partitions. It leaves out topics that
+// do not exist.
 func readNamedPartitions(r *codec.Reader, im *metadata.Image) roster.Partitions {
 	lists := map[string][]int32{}
 	for range r.Count(6) {

@@ -63,7 +63,7 @@ func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
 	var offsets []group.CommittedOffset
 	var shared []share.Position
 	err := c.View(id, func(g *group.Group) { offsets, shared = g.Offsets(), SharePartitions(g) })
-	out := c.places(offsets)
+	out := c.unmeasuredLags(offsets)
 	if len(shared) > 0 {
 		out, err = c.ShareLags(ctx, id, shared)
 	}
@@ -74,7 +74,7 @@ func (c *Coordinator) Lag(ctx context.Context, id string) ([]Lag, error) {
 	return out, nil
 }
 
-func (c *Coordinator) places(offsets []group.CommittedOffset) []Lag {
+func (c *Coordinator) unmeasuredLags(offsets []group.CommittedOffset) []Lag {
 	out, im := make([]Lag, 0, len(offsets)), c.set.Image()
 	for _, o := range offsets {
 		if t, _ := im.Topic(o.Topic); Current(t, &o.Offset) {
@@ -85,7 +85,8 @@ func (c *Coordinator) places(offsets []group.CommittedOffset) []Lag {
 	return out
 }
 
-// MeasureAll fills in distances: of partitions led here from their logs, of others by asking their leaders.
+// MeasureAll fills in how far each offset is from the end of its partition. It reads the logs of
+// the partitions that this broker leads, and asks the leaders of the others.
 func (c *Coordinator) MeasureAll(ctx context.Context, lags []Lag) {
 	elsewhere := map[metadata.BrokerID][]int{}
 	im := c.set.Image()

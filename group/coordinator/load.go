@@ -16,12 +16,13 @@ import (
 // loadRetryDelay is how long after a failed load the next one starts.
 const loadRetryDelay = time.Second
 
-var errSlowLoad = errors.New("the partition is still being read, or its last records are not on enough replicas yet")
+var errSlowLoad = errors.New("groups are not loaded: the partition is still being read, " +
+	"or its last records are not on enough replicas yet")
 
 // load replays the partition and activates the shard. It retries until the leadership ends.
 func (s *shard) load(ctx context.Context) {
 	work := failing.Work{Part: failing.Groups, Topic: Topic, Partition: s.part.Index()}
-	work.Owner = failing.While(func() bool { return !s.replaced() })
+	work.Owner = failing.While(func() bool { return !s.leaderEpochEnded() })
 	defer s.c.failures.Report(work, nil)
 	firstAttempt := work // groups also wait during the first attempt, before any failure
 	firstAttempt.Grace = failing.Failover
@@ -29,7 +30,7 @@ func (s *shard) load(ctx context.Context) {
 	for {
 		err := s.loadOnce(ctx)
 		s.c.failures.Report(firstAttempt, nil)
-		if err == nil || ctx.Err() != nil || s.replaced() {
+		if err == nil || ctx.Err() != nil || s.leaderEpochEnded() {
 			return
 		}
 		s.c.failures.Report(work, err)
@@ -41,8 +42,8 @@ func (s *shard) load(ctx context.Context) {
 	}
 }
 
-// replaced reports whether the shard's leader epoch has ended.
-func (s *shard) replaced() bool {
+// leaderEpochEnded reports whether the shard's leader epoch has ended.
+func (s *shard) leaderEpochEnded() bool {
 	leader, epoch := s.part.Leader()
 	return leader != s.c.self || epoch != s.epoch || s.part.Gone()
 }
@@ -67,8 +68,8 @@ func (s *shard) loadOnce(ctx context.Context) error {
 		return err
 	}
 	s.activate(l.groups)
-	s.dropOrphans()
-	s.c.metrics.loaded(time.Since(began), l.records)
+	s.dropOrphanedOffsets()
+	s.c.metrics.observeLoad(time.Since(began), l.records)
 	if l.damaged > 0 {
 		s.c.logger.Warn("skipped unreadable group records", "topic", Topic, "partition", s.part.Index(),
 			"records", l.damaged)
@@ -78,7 +79,7 @@ func (s *shard) loadOnce(ctx context.Context) error {
 	return nil
 }
 
-// activate starts the groups that were loaded. From here on the shard answers.
+// activate starts the groups that were loaded. From then on the shard serves requests.
 func (s *shard) activate(groups map[string]*group.Group) {
 	now := s.c.now()
 	s.mu.Lock()
@@ -100,10 +101,10 @@ func (s *shard) activate(groups map[string]*group.Group) {
 			s.mu.due.set(e, when)
 		}
 	}
-	s.planLocked()
+	s.updateDeadlineLocked()
 }
 
-// maxRecordBytes bounds what a batch of groups may decompress to.
+// maxRecordBytes limits the decompressed size of a batch in __consumer_offsets.
 const maxRecordBytes = 128 << 20
 
 // loader replays the log of a partition of __consumer_offsets into groups.
@@ -124,8 +125,9 @@ func newLoader(conf *group.Config) *loader {
 	}
 }
 
-// ReadOffsets returns the committed offsets of one topic by group, from a partition of Topic that
-// is kept elsewhere. scan must call its argument with each batch, in order.
+// ReadOffsets returns one topic's committed offsets by group. It reads them from a partition of
+// __consumer_offsets that is stored outside this broker's logs. scan must call its argument with
+// each batch, in order.
 func ReadOffsets(topic *metadata.Topic, scan func(func(batch.Batch) error) error,
 ) (map[string][]group.CommittedOffset, error) {
 	l := newLoader(&group.Config{})
@@ -150,7 +152,7 @@ func ReadOffsets(topic *metadata.Topic, scan func(func(batch.Batch) error) error
 
 func (l *loader) batch(b batch.Batch) error {
 	if b.Control() {
-		return l.marker(b)
+		return l.replayTxnMarker(b)
 	}
 	if err := l.reader.Reset(b); err != nil {
 		return err
@@ -173,8 +175,8 @@ func (l *loader) batch(b batch.Batch) error {
 	return l.reader.Err()
 }
 
-// marker applies or discards the pending offsets of a transaction.
-func (l *loader) marker(b batch.Batch) error {
+// replayTxnMarker applies or discards the pending offsets of a transaction.
+func (l *loader) replayTxnMarker(b batch.Batch) error {
 	kind, _, err := batch.ParseControl(b)
 	if !kind.EndsTxn() { // damaged, or emptied by compaction
 		return err

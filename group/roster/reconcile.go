@@ -24,9 +24,9 @@ const (
 // targets in the order of the members.
 type Plan[K comparable, D any] func(members []*Member[K, D]) func() []Set[K]
 
-// Retarget computes a new target if the group epoch calls for one, none is being computed, and the
-// last one is at least interval old. Either way it continues m's request by calling the callback
-// then.
+// Retarget computes a new target assignment if the group epoch has risen, no computation is
+// running, and the last assignment is at least interval old. In any case it continues the member's
+// request by calling the function then.
 func (r *Roster[K, D]) Retarget(
 	s *group.Step, m *Member[K, D], interval time.Duration, plan Plan[K, D], then func(*group.Step) error,
 ) error {
@@ -64,7 +64,7 @@ func (r *Roster[K, D]) setTarget(s *group.Step, epoch int32, members []*Member[K
 	for i, m := range members {
 		if r.members.Get(m.ID) == m && (m.Target == nil || !m.Target.Equal(targets[i])) {
 			m.Target = targets[i]
-			r.put(s, m, r.schema.Target)
+			r.putRecords(s, m, r.schema.Target)
 		}
 	}
 	r.TargetEpoch, r.targetTime = epoch, s.Now.Wall
@@ -82,9 +82,11 @@ func (r *Roster[K, D]) saveTargetEpoch(s *group.Step) {
 	s.Put(r.schema.TargetEpochType, "", codec.Value().Int32(r.TargetEpoch).Tags(stamp))
 }
 
-// Reconcile moves a member toward its target: first it revokes what it must give up, then it gets the target epoch and the
-// partitions that are free. owned is nil if the heartbeat does not say what the member owns. Unless wanted is nil, the member
-// keeps and gets only keys for which it is true. The result says that the answer must carry m.Assigned.
+// Reconcile moves a member toward its target assignment. The member first revokes the partitions
+// that it must give up. It then gets the target epoch and those of its new partitions that are
+// free. owned is nil if the heartbeat does not list the member's partitions. wanted, unless nil,
+// selects the keys that the member may keep and get. The result reports whether the answer must
+// carry m.Assigned.
 func (r *Roster[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], wanted func(K) bool) (send bool) {
 	send = !m.informed || m.dropped != s.Dropped()
 	m.informed, m.dropped = true, s.Dropped()
@@ -105,17 +107,17 @@ func (r *Roster[K, D]) Reconcile(s *group.Step, m *Member[K, D], owned Set[K], w
 		target = target.Filter(func(k K, _ int32) bool { return wanted(k) })
 	}
 	if surplus := before.Minus(target); mayOwn(surplus) {
-		r.move(s, m, Unrevoked, before.Minus(surplus), surplus)
+		r.setProgress(s, m, Unrevoked, before.Minus(surplus), surplus)
 		return true
 	}
-	r.hold(m, before.Filter(target.Has), nil)
+	r.setHeldPartitions(m, before.Filter(target.Has), nil)
 	next := target.Filter(func(k K, p int32) bool { return before.Has(k, p) || !r.Blocked(m, k, p) })
 	m.Epoch = r.TargetEpoch
 	progress := Reached
 	if !next.Equal(target) {
 		progress = Unreleased
 	}
-	r.move(s, m, progress, next, nil)
+	r.setProgress(s, m, progress, next, nil)
 	return send || !next.Equal(before)
 }
 
@@ -127,7 +129,8 @@ func (r *Roster[K, D]) Blocked(m *Member[K, D], k K, partition int32) bool {
 	return len(r.Holders(k, partition)) > 0
 }
 
-// Holders lists the members that have a partition assigned or have yet to revoke it. A Shared roster has none.
+// Holders lists the members that have a partition assigned or have yet to revoke it. The list is
+// empty if Schema.Shared is set.
 func (r *Roster[K, D]) Holders(k K, partition int32) []*Member[K, D] {
 	u := Unit[K]{k, partition}
 	if r.holders == nil && !r.schema.Shared {
@@ -140,18 +143,19 @@ func (r *Roster[K, D]) Holders(k K, partition int32) []*Member[K, D] {
 	return r.holders[u]
 }
 
-func (r *Roster[K, D]) move(s *group.Step, m *Member[K, D], p Progress, assigned, revoking Set[K]) {
+func (r *Roster[K, D]) setProgress(s *group.Step, m *Member[K, D], p Progress, assigned, revoking Set[K]) {
 	m.Progress = p
-	r.hold(m, assigned, revoking)
+	r.setHeldPartitions(m, assigned, revoking)
 	r.track(m)
 	r.Await(s.Now, m, false)
 	r.Await(s.Now, m, p == Unrevoked)
-	r.put(s, m, r.schema.Current)
+	r.putRecords(s, m, r.schema.Current)
 	r.maybeEndRebalance(s)
 }
 
-// hold sets the partitions that a member has assigned and those that it has yet to revoke.
-func (r *Roster[K, D]) hold(m *Member[K, D], assigned, revoking Set[K]) {
+// setHeldPartitions sets the partitions that a member has assigned and those that it has yet to
+// revoke.
+func (r *Roster[K, D]) setHeldPartitions(m *Member[K, D], assigned, revoking Set[K]) {
 	if len(assigned) > 0 && assigned.Equal(m.Target) {
 		assigned = m.Target // one copy is enough
 	}
@@ -212,7 +216,7 @@ func (r *Roster[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset
 		o := &c.Offsets[i]
 		since, held := m.Since.Lookup(Unit[K]{key(o), o.Partition})
 		if !held || c.Generation < since || c.Generation > m.Epoch {
-			return stale(c.Generation, m.Epoch)
+			return staleEpochError(c.Generation, m.Epoch)
 		}
 	}
 	return nil
@@ -222,11 +226,11 @@ func (r *Roster[K, D]) CheckCommit(c *group.Commit, key func(*group.CommitOffset
 func (r *Roster[K, D]) MayFetch(memberID string, epoch int32) error {
 	m, err := r.Find(memberID, "")
 	if err == nil && epoch != m.Epoch {
-		return stale(epoch, m.Epoch)
+		return staleEpochError(epoch, m.Epoch)
 	}
 	return err
 }
 
-func stale(got, want int32) error {
+func staleEpochError(got, want int32) error {
 	return fmt.Errorf("%w (got %d, expected %d)", group.ErrStaleEpoch, got, want)
 }

@@ -21,8 +21,8 @@ import (
 // Errors of operations on a State.
 var (
 	ErrNoState      = errors.New("the share group has no state for this partition: no member has subscribed to it")
-	ErrStateEpoch   = errors.New("the share state has a newer state epoch")
-	ErrLeaderEpoch  = errors.New("the share state belongs to a newer leader")
+	ErrStateEpoch   = errors.New("the request is fenced: the share state has a newer state epoch")
+	ErrLeaderEpoch  = errors.New("the request is fenced: the share state belongs to a newer leader")
 	ErrInvalidState = errors.New("the share state has a negative epoch or a malformed batch")
 )
 
@@ -69,8 +69,8 @@ func (b Batch) malformed() bool {
 	return b.First < 0 || b.Last < b.First || b.Last == math.MaxInt64 || b.Status < Available || b.Status > Archived || b.Deliveries < 0
 }
 
-// behind reports whether b's delivery state comes before c's in the life of a record.
-func (b Batch) behind(c Batch) bool {
+// hasEarlierStateThan reports whether b's delivery state comes before c's in the life of a record.
+func (b Batch) hasEarlierStateThan(c Batch) bool {
 	stage := [...]int{Available: 0, Acquired: 0, Archiving: 1, Acknowledged: 2, Archived: 2}
 	return cmp.Or(stage[b.Status]-stage[c.Status], int(b.Deliveries-c.Deliveries)) < 0
 }
@@ -110,7 +110,8 @@ func (s State) Truncated(end int64) State {
 // OpKind is an operation on a State. The numbers are sent between brokers.
 type OpKind int8
 
-// The first five are Kafka's APIs 83 to 87. Brokers use the others, which stay safe when they are repeated or delayed.
+// The first five operations are Kafka's APIs 83 to 87. Karst's brokers use the other operations,
+// which are safe even when they are repeated or delayed.
 const (
 	OpInitialize OpKind = iota + 1 // replaces the state by an empty one at Start
 	OpRead                         // returns the state and stores a newer LeaderEpoch
@@ -202,7 +203,8 @@ func (op *Op) write(old *State, now int64) (*State, error) {
 	return next, nil
 }
 
-// merged adds an update. Neither the start offset nor a record ever moves back, so the order of updates does not matter.
+// merged returns the state with an update applied. Neither the start offset nor a record's delivery
+// state ever moves back, so the order of updates does not matter.
 func (s *State) merged(update *State) *State {
 	next := *s
 	next.LeaderEpoch, next.Start = max(s.LeaderEpoch, update.LeaderEpoch), max(s.Start, update.Start)
@@ -252,16 +254,16 @@ func overlay(a, b []Batch, from int64) []Batch {
 			piece.Last = min(piece.Last, b[0].First-1)
 		default:
 			piece.Last = min(piece.Last, b[0].Last)
-			if piece.behind(b[0]) {
+			if piece.hasEarlierStateThan(b[0]) {
 				piece.Status, piece.Deliveries = b[0].Status, b[0].Deliveries
 			}
 		}
-		out, from = extend(out, piece), piece.Last+1
+		out, from = appendMerged(out, piece), piece.Last+1
 	}
 }
 
-// extend appends b, as part of the last batch if it continues that.
-func extend(batches []Batch, b Batch) []Batch {
+// appendMerged appends b to the list, or merges it into the last batch if b continues that batch.
+func appendMerged(batches []Batch, b Batch) []Batch {
 	if n := len(batches) - 1; n >= 0 && batches[n].continuedBy(b) {
 		batches[n].Last = b.Last
 		return batches

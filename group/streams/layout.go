@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// maxTasks keeps the records of a member that runs every task within one batch.
+// maxTasks limits the tasks of a topology, so that the records of a member that runs every task fit
+// into one batch.
 const maxTasks = 50_000
 
 // layout is a topology applied to the topics that exist. It does not change once it is made.
@@ -80,7 +81,8 @@ func (t *Topology) derivePartitions(count func(string) int32) map[string]int32 {
 	return partitions
 }
 
-// copartition aligns the inputs of each join. A repartition topic that exists keeps its count, whoever derived it.
+// copartition gives the input topics of each join the same partition count. An existing repartition
+// topic keeps its count.
 func (l *layout) copartition(t *Topology, count func(string) int32) (conflict string) {
 	fixed := map[string]bool{}
 	for _, s := range t.Subtopologies {
@@ -100,7 +102,7 @@ func (l *layout) copartition(t *Topology, count func(string) int32) (conflict st
 			for _, i := range c.RepartitionSources {
 				names = append(names, s.RepartitionSources[i].Name)
 			}
-			if conflict := l.align(names, fixed); conflict != "" {
+			if conflict := l.alignPartitionCounts(names, fixed); conflict != "" {
 				return conflict
 			}
 		}
@@ -108,10 +110,10 @@ func (l *layout) copartition(t *Topology, count func(string) int32) (conflict st
 	return ""
 }
 
-// align gives co-partitioned topics the partition count of the fixed ones among them, or else the
-// largest of their counts.
-func (l *layout) align(topics []string, fixed map[string]bool) (conflict string) {
-	model, n := "", l.largest(topics)
+// alignPartitionCounts gives co-partitioned topics one partition count: that of the topics marked
+// in fixed, or else the largest of their counts.
+func (l *layout) alignPartitionCounts(topics []string, fixed map[string]bool) (conflict string) {
+	model, n := "", l.maxPartitionCount(topics)
 	if i := slices.IndexFunc(topics, func(name string) bool { return fixed[name] }); i >= 0 {
 		model, n = topics[i], l.partitions[topics[i]]
 	}
@@ -124,7 +126,7 @@ func (l *layout) align(topics []string, fixed map[string]bool) (conflict string)
 	return ""
 }
 
-func (l *layout) largest(topics []string) (n int32) {
+func (l *layout) maxPartitionCount(topics []string) (n int32) {
 	for _, name := range topics {
 		n = max(n, l.partitions[name])
 	}
@@ -137,7 +139,7 @@ func (l *layout) countTasks(t *Topology) (conflict string) {
 	var total int64
 	changelogs := map[string]int32{}
 	for _, s := range t.Subtopologies {
-		n := l.largest(s.inputs())
+		n := l.maxPartitionCount(s.inputs())
 		l.tasks[s.ID], total = n, total+int64(n)
 		for _, c := range s.Changelogs {
 			changelogs[c.Name] = cmp.Or(l.partitions[c.Name], max(changelogs[c.Name], n))
@@ -153,7 +155,7 @@ func (l *layout) countTasks(t *Topology) (conflict string) {
 func (l *layout) findMissing(t *Topology, count func(string) int32) (conflict string) {
 	seen := map[string]bool{}
 	for _, s := range t.Subtopologies {
-		for _, topic := range l.sized(slices.Concat(s.RepartitionSources, s.Changelogs)) {
+		for _, topic := range l.withPartitionCounts(slices.Concat(s.RepartitionSources, s.Changelogs)) {
 			switch n := count(topic.Name); {
 			case n == 0 && !seen[topic.Name]:
 				l.missing, seen[topic.Name] = append(l.missing, topic), true
@@ -166,8 +168,8 @@ func (l *layout) findMissing(t *Topology, count func(string) int32) (conflict st
 	return ""
 }
 
-// sized returns a copy of topics with their partition counts filled in.
-func (l *layout) sized(topics []InternalTopic) []InternalTopic {
+// withPartitionCounts returns a copy of topics with their partition counts filled in.
+func (l *layout) withPartitionCounts(topics []InternalTopic) []InternalTopic {
 	out := slices.Clone(topics)
 	for i := range out {
 		out[i].Partitions = cmp.Or(l.partitions[out[i].Name], out[i].Partitions)

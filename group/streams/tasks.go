@@ -17,7 +17,8 @@ type Task struct {
 // Tasks holds partitions by subtopology.
 type Tasks = roster.Set[string]
 
-// Assignment is the tasks of one member. Warm-up tasks are never assigned, and count as standbys where they are read.
+// Assignment holds the tasks of one member. Karst never assigns warm-up tasks, and treats those
+// that it reads as standby tasks.
 type Assignment struct{ Active, Standby Tasks }
 
 // taskRole is the key under which the roster tracks tasks. A standby task needs the task's local
@@ -31,8 +32,8 @@ type taskRole struct {
 
 type taskRoles = roster.Set[taskRole]
 
-func inputOf(subtopology string) taskRole { return taskRole{subtopology, true} }
-func stateOf(subtopology string) taskRole { return taskRole{subtopology, false} }
+func inputRole(subtopology string) taskRole { return taskRole{subtopology, true} }
+func stateRole(subtopology string) taskRole { return taskRole{subtopology, false} }
 
 // taskRoles converts an assignment to the roster's form. It returns nil for a nil assignment.
 func (a *Assignment) taskRoles() taskRoles {
@@ -41,11 +42,11 @@ func (a *Assignment) taskRoles() taskRoles {
 	}
 	c := taskRoles{}
 	for id, partitions := range a.Active {
-		c.Add(inputOf(id), partitions...)
-		c.Add(stateOf(id), partitions...)
+		c.Add(inputRole(id), partitions...)
+		c.Add(stateRole(id), partitions...)
 	}
 	for id, partitions := range a.Standby {
-		c.Add(stateOf(id), partitions...)
+		c.Add(stateRole(id), partitions...)
 	}
 	return c
 }
@@ -55,7 +56,7 @@ func assignmentOf(c taskRoles) Assignment {
 	for k, p := range c.All() {
 		if k.input {
 			a.Active.Add(k.subtopology, p)
-		} else if !c.Has(inputOf(k.subtopology), p) {
+		} else if !c.Has(inputRole(k.subtopology), p) {
 			a.Standby.Add(k.subtopology, p)
 		}
 	}
@@ -79,7 +80,7 @@ func appendTasks(w codec.Writer, tasks Tasks, since epochs) codec.Writer {
 		if since != nil {
 			tag = tag.Count(len(tasks[id]))
 			for _, p := range tasks[id] {
-				tag = tag.Int32(since.Get(roster.Unit[taskRole]{Key: inputOf(id), Partition: p}))
+				tag = tag.Int32(since.Get(roster.Unit[taskRole]{Key: inputRole(id), Partition: p}))
 			}
 		}
 		w = w.String(id).Int32s(tasks[id]).Tags(tag)
@@ -105,7 +106,7 @@ func readTasks(r *codec.Reader, into Tasks, since epochs) {
 				return
 			}
 			for i, p := range partitions {
-				since.Set(roster.Unit[taskRole]{Key: inputOf(id), Partition: p}, granted[i])
+				since.Set(roster.Unit[taskRole]{Key: inputRole(id), Partition: p}, granted[i])
 			}
 		})
 	}

@@ -73,7 +73,8 @@ func (b *Balancer) Step(ctx context.Context, first bool) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	for _, c := range d.Commands {
-		// Measuring takes time, in which the term may have ended or balancing been switched off.
+		// While the brokers were measured, this broker may have ceased to be the controller, or
+		// balancing may have been switched off.
 		if ctx.Err() != nil || !balance.IsOn(b.o.Cluster.View().Layers()) {
 			return
 		}
@@ -94,12 +95,12 @@ func (b *Balancer) Step(ctx context.Context, first bool) {
 // measure implements balance.Facts.Measure.
 func (b *Balancer) measure(ctx context.Context, fresh bool) (m controller.Measures, trouble string) {
 	if fresh {
-		return measureBy(ctx, b.o.Model.Fresh)
+		return measureCluster(ctx, b.o.Model.Fresh)
 	}
-	return measureBy(ctx, b.o.Model.View)
+	return measureCluster(ctx, b.o.Model.View)
 }
 
-func measureBy(ctx context.Context, read func(context.Context) (*readmodel.View, error),
+func measureCluster(ctx context.Context, read func(context.Context) (*readmodel.View, error),
 ) (m controller.Measures, trouble string) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()

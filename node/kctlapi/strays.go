@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// sortedStrays orders by topic, reason and partition.
+// sortedStrays returns the stray logs, ordered by topic, reason and partition.
 func (h *Handlers) sortedStrays() []replica.Stray {
 	return slices.SortedFunc(slices.Values(h.o.Set.Strays()), func(a, b replica.Stray) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Partition, b.Partition))
@@ -32,9 +32,9 @@ func (h *Handlers) sumStrays() (sums []private.Strays) {
 	return sums
 }
 
-// prune deletes stray logs. It deletes only paths that it lists itself, so a request cannot name
-// any other path. A path that is no longer a stray log is not an error.
-func (h *Handlers) prune(_ context.Context, q private.PruneRequest) (a private.Pruned) {
+// pruneStrayLogs deletes stray logs. It deletes only paths that it lists itself, so a request
+// cannot name any other path. A path that is no longer a stray log is not an error.
+func (h *Handlers) pruneStrayLogs(_ context.Context, q private.PruneRequest) (a private.Pruned) {
 	for _, s := range h.sortedStrays() {
 		var err error
 		switch {
@@ -42,7 +42,7 @@ func (h *Handlers) prune(_ context.Context, q private.PruneRequest) (a private.P
 		case !slices.Contains(q.Paths, s.Path):
 			continue
 		case s.Kept && !q.Kept:
-			err = fmt.Errorf("%s holds karst.keep", s.Path)
+			err = fmt.Errorf("%s holds karst.keep, a file that protects it from deletion", s.Path)
 		default:
 			err = h.o.Dirs.DeleteStray(s.Stray, "kctl broker prune")
 		}

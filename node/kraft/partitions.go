@@ -18,7 +18,7 @@ type Partition struct {
 }
 
 // InSync reports whether a broker's replica had every committed record when the broker stopped. A
-// broker leaves the ISR in its own shutdown, which does not count against it.
+// replica that left the ISR only because of that shutdown counts as in sync.
 func (s *State) InSync(p *Partition, broker int32) bool {
 	left, hasLeft := p.left[broker]
 	stopped, hasStopped := s.stopped[broker]
@@ -43,7 +43,7 @@ func readBrokers(r *kbin.Reader) (ids []int32) {
 	return ids
 }
 
-func (s *State) partition(r *kbin.Reader) error {
+func (s *State) applyPartition(r *kbin.Reader) error {
 	const tagELR = 1
 	number, topic := r.Int32(), uuid.UUID(r.Uuid())
 	p := &Partition{Replicas: readBrokers(r), ISR: readBrokers(r)}
@@ -70,7 +70,7 @@ func (s *State) changePartition(r *kbin.Reader) error {
 	number := r.Int32()
 	p := s.Partitions[r.Uuid()][number]
 	if p == nil {
-		return errors.New("the record changes a partition that does not exist")
+		return errors.New("Kafka's metadata record changes a partition that does not exist")
 	}
 	for tag, field := range ReadTags(r) {
 		switch tag {
@@ -101,7 +101,7 @@ func (p *Partition) setISR(isr []int32, batch int64) {
 }
 
 func (s *State) fence(r *kbin.Reader) error {
-	s.stop(r.Int32())
+	s.noteBrokerStopped(r.Int32())
 	return nil
 }
 
@@ -119,12 +119,12 @@ func (s *State) changeBroker(r *kbin.Reader) error {
 	case fenced != nil && fenced.Int8() < 0:
 		delete(s.stopped, broker)
 	case fenced != nil || tags[tagShutdown] != nil:
-		s.stop(broker)
+		s.noteBrokerStopped(broker)
 	}
 	return nil
 }
 
-func (s *State) stop(broker int32) {
+func (s *State) noteBrokerStopped(broker int32) {
 	if _, stopped := s.stopped[broker]; !stopped {
 		s.stopped[broker] = s.batch
 	}

@@ -52,12 +52,12 @@ func Read(fsys vfs.FS, dir string) (*State, error) {
 		}
 	}
 	if snapshot != "" {
-		if err := r.snapshot(fsys, snapshot); err != nil {
+		if err := r.applySnapshot(fsys, snapshot); err != nil {
 			return nil, fmt.Errorf("%s: %w", snapshot, err)
 		}
 	}
 	for _, path := range segments {
-		if r.state.TornBytes, err = eachBatch(fsys, path, r.logBatch); err != nil {
+		if r.state.TornBytes, err = eachBatch(fsys, path, r.applyLogBatch); err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
 	}
@@ -70,35 +70,35 @@ type replay struct {
 	next  int64 // the first offset of the log that the state lacks
 }
 
-func (r *replay) snapshot(fsys vfs.FS, path string) error {
+func (r *replay) applySnapshot(fsys vfs.FS, path string) error {
 	complete := false
 	_, err := eachBatch(fsys, path, func(b batch.Batch) error {
 		if !b.Control() {
-			return r.records(b, 0)
+			return r.applyRecords(b, 0)
 		}
 		kind, _, err := batch.ParseControl(b)
 		complete = kind == snapshotFooter
 		return err
 	})
 	if err == nil && !complete {
-		return errors.New("the snapshot is incomplete")
+		return errors.New("cannot read Kafka's metadata: the snapshot is incomplete")
 	}
 	return err
 }
 
-func (r *replay) logBatch(b batch.Batch) error {
+func (r *replay) applyLogBatch(b batch.Batch) error {
 	from := r.next
 	if b.BaseOffset() > from {
-		return fmt.Errorf("offsets %d to %d are missing", from, b.BaseOffset()-1)
+		return fmt.Errorf("offsets %d to %d are missing from Kafka's metadata log", from, b.BaseOffset()-1)
 	}
 	if r.next = max(from, b.NextOffset()); r.next == from || b.Control() {
 		return nil
 	}
 	r.state.batch = b.BaseOffset()
-	return r.records(b, from)
+	return r.applyRecords(b, from)
 }
 
-func (r *replay) records(b batch.Batch, from int64) error {
+func (r *replay) applyRecords(b batch.Batch, from int64) error {
 	records := batch.NewReader(maxBatchBytes)
 	defer records.Close()
 	if err := records.Reset(b); err != nil {
@@ -132,7 +132,7 @@ func eachBatch(fsys vfs.FS, path string, visit func(batch.Batch) error) (left in
 		}
 		size, ok := batch.PeekSize(header)
 		if !ok || size < batch.MinSize || size > maxBatchBytes {
-			return 0, fmt.Errorf("invalid batch length %d bytes before the end", left)
+			return 0, fmt.Errorf("invalid batch length in the header that starts %d bytes before the end of the file", left)
 		}
 		if int64(size) > left {
 			break

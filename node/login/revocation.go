@@ -32,7 +32,7 @@ type Proof struct {
 var (
 	errRevoked     = errors.New("the principal was revoked")
 	errUserDeleted = errors.New("the user was deleted")
-	errTokenEnded  = errors.New("the delegation token has ended")
+	errTokenEnded  = errors.New("the delegation token has expired or was removed")
 	errOldBearer   = errors.New("the token was issued before its principal was revoked")
 	errUndated     = errors.New("the token has no iat claim, and its principal was revoked; see kctl user revoke --undo")
 )
@@ -83,12 +83,12 @@ func (ls *Listeners) watchLogins(s *protocol.Security) {
 	}
 	for name, m := range s.SASL {
 		start := m.Start
-		m.Start = func() protocol.Exchange { return ls.watched(start()) }
+		m.Start = func() protocol.Exchange { return ls.withRevocationCheck(start()) }
 		s.SASL[name] = m
 	}
 }
 
-func (ls *Listeners) watched(exchange protocol.Exchange) protocol.Exchange {
+func (ls *Listeners) withRevocationCheck(exchange protocol.Exchange) protocol.Exchange {
 	return func(ctx context.Context, message []byte) protocol.Step {
 		before := ls.o.Revocations()
 		step := exchange(ctx, message)

@@ -21,28 +21,28 @@ const (
 	admissionTimeout = 1500 * time.Millisecond
 )
 
-// admission is a queued join request.
-type admission struct {
+// queuedJoin is a queued join request.
+type queuedJoin struct {
 	call *protocol.Call
 	q    *wire.PbJoin
 }
 
-// addresses holds the addresses of brokers that were admitted and have not registered yet.
-type addresses struct {
+// admittedAddresses holds the addresses of brokers that were admitted and have not registered yet.
+type admittedAddresses struct {
 	mu struct {
 		sync.Mutex
 		byID map[metadata.BrokerID]string
 	}
 }
 
-func (a *addresses) get(id metadata.BrokerID) (string, bool) {
+func (a *admittedAddresses) get(id metadata.BrokerID) (string, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	addr, ok := a.mu.byID[id]
 	return addr, ok
 }
 
-func (a *addresses) put(id metadata.BrokerID, addr string) {
+func (a *admittedAddresses) put(id metadata.BrokerID, addr string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.mu.byID == nil || len(a.mu.byID) > maxAdmissions*16 {
@@ -51,7 +51,7 @@ func (a *addresses) put(id metadata.BrokerID, addr string) {
 	a.mu.byID[id] = addr
 }
 
-// serveForm handles a request for a promise to form a cluster.
+// serveForm handles another broker's request that this broker agree to form a new cluster with it.
 func (m *Member) serveForm(c *protocol.Call, q *wire.PbForm) {
 	p := forming.Promise{ClusterID: toID(q.ClusterId), From: toID(q.From)}
 	for _, m := range q.Members {
@@ -75,7 +75,7 @@ func (m *Member) serveJoin(c *protocol.Call, q *wire.PbJoin) {
 		return
 	}
 	select {
-	case m.admissions <- admission{c, q}:
+	case m.admissions <- queuedJoin{c, q}:
 	default:
 		a := m.publicJoinAnswer()
 		a.Wait = "many brokers join at once"
@@ -83,7 +83,8 @@ func (m *Member) serveJoin(c *protocol.Call, q *wire.PbJoin) {
 	}
 }
 
-// publicJoinAnswer returns the part of a join response that any non-member may see.
+// publicJoinAnswer returns the part of a join response that even a broker outside the cluster may
+// see.
 func (m *Member) publicJoinAnswer() *wire.PbJoined {
 	a := m.forming.Answer()
 	return &wire.PbJoined{
@@ -92,8 +93,8 @@ func (m *Member) publicJoinAnswer() *wire.PbJoined {
 	}
 }
 
-// admit handles the queued join requests, one after the other, until ctx ends.
-func (m *Member) admit(ctx context.Context) error {
+// runJoinQueue handles the queued join requests, one after the other, until ctx ends.
+func (m *Member) runJoinQueue(ctx context.Context) error {
 	for {
 		select {
 		case a := <-m.admissions:
@@ -160,13 +161,13 @@ func (m *Member) admitBroker(ctx context.Context, q *wire.PbJoin) (metadata.Brok
 func (m *Member) mayReplace(ctx context.Context, b *metadata.Broker) error {
 	conn, peer, err := m.link.DialAddr(ctx, b.ClusterAddr, link.Kafka)
 	if err != nil {
-		return fmt.Errorf("broker %d at %s is not known to be dead yet", b.ID, b.ClusterAddr)
+		return fmt.Errorf("broker %d at %s is not known to be dead yet, so its id cannot be reused", b.ID, b.ClusterAddr)
 	}
 	_ = conn.Close()
 	if b.ID == m.self.Load().Broker || peer.Broker == b.ID {
 		return &forming.RefusedError{Reason: fmt.Sprintf("broker %d at %s is alive: start this one with another --id, or without one", b.ID, b.ClusterAddr)}
 	}
-	return fmt.Errorf("broker %d at %s is not known to be dead yet", b.ID, b.ClusterAddr)
+	return fmt.Errorf("broker %d at %s is not known to be dead yet, so its id cannot be reused", b.ID, b.ClusterAddr)
 }
 
 // addServer adds a broker to the Raft quorum as a nonvoter. If the quorum has a server of the same

@@ -37,7 +37,8 @@ func (m *Member) refuseDuplicate(ctx context.Context) error {
 	return nil
 }
 
-// watchDuplicates checks until this broker is registered. From then on it is the duplicate that must stop.
+// watchDuplicates looks for a running copy of this broker until this broker is registered. After
+// that, it is the copy that must stop.
 func (m *Member) watchDuplicates(ctx context.Context) error {
 	for tick.Sleep(ctx.Done(), duplicatePoll) {
 		if c := m.cluster.Load(); c != nil && !c.Incarnation().IsZero() {
@@ -62,7 +63,8 @@ func (m *Member) checkDuplicate(ctx context.Context) error {
 		a, err := wire.Join.CallAddr(limited, m.link, g.ClusterAddr, &wire.PbJoin{Probe: true})
 		cancel()
 		if err == nil && toID(a.Directory) == own && a.Gossip != m.gossip.Addr() {
-			return fmt.Errorf("broker %d at %s is alive, and this data is a copy of its: start it where that one cannot be reached, or start an empty --data instead",
+			return fmt.Errorf("broker %d at %s is alive, and this data is a copy of its data directory: "+
+				"start the copy where that broker cannot be reached, or start an empty --data instead",
 				m.forming.Record().Node, g.ClusterAddr)
 		}
 	}

@@ -17,8 +17,9 @@ import (
 
 const recordsPerCommand = 100
 
-// Run imports into a cluster that has no id yet. No log is opened before it has one, so nothing is
-// deleted under half of the settings. After a crash, Run goes on if the plan is still the same.
+// Run imports Kafka's directories into a cluster that has no id yet. No log is opened before the
+// cluster has its id, so no record is deleted while only some of the settings are imported. After a
+// crash, Run continues if the plan is still the same.
 func (o Options) Run(ctx context.Context, q *quorum.Quorum) error {
 	p, err := o.Plan()
 	if err != nil {
@@ -36,7 +37,7 @@ func (o Options) Run(ctx context.Context, q *quorum.Quorum) error {
 	if len(p.logs) > 0 && !isEmpty(q.Image()) && o.loadState().Unfinished != p.digest() {
 		return o.changedError()
 	}
-	err = o.saveState(state{
+	err = o.saveState(importState{
 		Unfinished: p.digest(), NextProducerID: p.nextProducerID + cluster.ProducerIDDistance, ReleaseTxns: len(p.txns) > 0,
 	})
 	if err == nil {
@@ -96,7 +97,7 @@ func (p *Plan) store(ctx context.Context, q *quorum.Quorum) error {
 	}
 	for now := p.o.Wall().UnixMilli(); ; commands = nil {
 		for _, t := range p.txns {
-			if c := t.next(q.Image(), now); c != nil {
+			if c := t.nextCommand(q.Image(), now); c != nil {
 				commands = append(commands, c)
 			}
 		}
@@ -106,8 +107,9 @@ func (p *Plan) store(ctx context.Context, q *quorum.Quorum) error {
 	}
 }
 
-// RefuseOutdated stops the start of a formed cluster's broker if Kafka has used its log directories
-// since, or does now. Karst would remove Kafka's new topics and apply outdated retention limits.
+// RefuseOutdated stops the start of a broker whose cluster already exists, if Kafka is using the
+// broker's log directories or has used them since Karst did. Karst would remove Kafka's new topics
+// and apply outdated retention limits.
 func (o Options) RefuseOutdated() error {
 	if err := refuseRunning(o.FS, o.Config.LogDirs); err != nil {
 		return err

@@ -11,18 +11,20 @@ import (
 // stateFile holds the state in the data directory. Earlier releases ignore it.
 const stateFile = "import.json"
 
-// state records the work that an import leaves for later starts. Without the state file, a start
-// looks for the traces of an import by an earlier release.
-type state struct {
+// importState records the work that an import leaves for later starts. Without the state file, a
+// start looks for the traces of an import by an earlier release.
+type importState struct {
 	// Unfinished is the digest of the import's plan. It is set from before the plan's first command
 	// until the broker has registered.
 	Unfinished string `json:"unfinished,omitempty"`
-	// NextProducerID is the value that the cluster's counter must reach before this broker gives
-	// out an id.
+	// NextProducerID is the value that the cluster's producer id counter must reach before this
+	// broker gives out a producer id.
 	NextProducerID int64 `json:"next_producer_id,omitempty"`
-	// ReleaseTxns says that Kafka's __transaction_state still has ids that were imported.
+	// ReleaseTxns says that Kafka's __transaction_state still holds transactional ids that were
+	// imported.
 	ReleaseTxns bool `json:"release_txns,omitempty"`
-	// UnknownPolicy has the ids of the topics that an earlier release imported without their policy.
+	// UnknownPolicy has the ids of the topics that an earlier release imported without their
+	// cleanup and retention settings.
 	UnknownPolicy []string `json:"unknown_policy,omitempty"`
 
 	found bool // the file exists and is intact
@@ -30,16 +32,16 @@ type state struct {
 
 func (o Options) statePath() string { return filepath.Join(o.Config.Data, stateFile) }
 
-func (o Options) loadState() (s state) {
+func (o Options) loadState() (s importState) {
 	b, err := files.ReadIfExists(o.FS, o.statePath())
 	if err != nil || json.Unmarshal(b, &s) != nil {
-		return state{}
+		return importState{}
 	}
 	s.found = true
 	return s
 }
 
-func (o Options) saveState(s state) error {
+func (o Options) saveState(s importState) error {
 	b, err := json.Marshal(s)
 	if err != nil {
 		return err

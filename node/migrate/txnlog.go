@@ -22,7 +22,8 @@ import (
 const (
 	txnTopic         = "__transaction_state"
 	maxTxnBatchBytes = 128 << 20
-	// txnDead is the state of an id that Kafka is removing. The states below it have Karst's numbers.
+	// txnDead is Kafka's state of a transactional id that is being removed. The lower states have
+	// the same numbers in Kafka and Karst.
 	txnDead = 6
 )
 
@@ -85,7 +86,7 @@ func applyTxnRecord(byID map[string]kafkaTxn, key, value []byte) error {
 	}
 	id := k.String()
 	if !k.Ok() || id == "" {
-		return errors.New("a record has no transactional id")
+		return errors.New("in __transaction_state, a record has no transactional id")
 	}
 	delete(byID, id)
 	if value == nil {
@@ -129,20 +130,20 @@ func decodeTxn(value []byte) (kafkaTxn, error) {
 	if v := tagged[tagVersion]; v != nil && v.Int16() >= 2 {
 		t.Version, t.LastEpoch = 2, t.Epoch-1 // the decision raised the epoch (KIP-890)
 	}
-	if !t.busy() {
+	if !t.inProgress() {
 		t.partitions = nil
 	}
 	switch {
 	case version != 0 && version != 1:
 		return t, fmt.Errorf("record version %d is from a newer Kafka", version)
 	case t.State < 0 || t.State > txnDead || t.ProducerID < 0 || t.Epoch < 0 || t.TimeoutMillis <= 0:
-		return t, errors.New("invalid state, producer or timeout")
+		return t, errors.New("the transaction's record has an invalid state, producer or timeout")
 	}
 	return t, r.Complete()
 }
 
-// forget appends a tombstone for each id, as Kafka does when one expires.
-func (l *txnLog) forget(fsys vfs.FS, ids []string, nowMillis int64) error {
+// appendTombstones appends a tombstone for each id, as Kafka does when one expires.
+func (l *txnLog) appendTombstones(fsys vfs.FS, ids []string, nowMillis int64) error {
 	const perBatch = 100
 	var out []byte
 	for chunk := range slices.Chunk(ids, perBatch) {

@@ -37,7 +37,8 @@ func (c Txns) Mark(ctx context.Context, broker metadata.BrokerID, m txncoordinat
 		return nil, err
 	}
 	if len(a.GetOutcomes()) != len(m.Partitions) {
-		return nil, fmt.Errorf("broker %d answered for %d of %d markers", broker, len(a.GetOutcomes()), len(m.Partitions))
+		return nil, fmt.Errorf("broker %d answered for %d of %d markers of a transaction", broker, len(a.GetOutcomes()),
+			len(m.Partitions))
 	}
 	errs := make([]error, len(m.Partitions))
 	for i, outcome := range a.GetOutcomes() {
@@ -52,8 +53,8 @@ func (c Txns) Mark(ctx context.Context, broker metadata.BrokerID, m txncoordinat
 	return errs, nil
 }
 
-// serveMarks writes the transaction markers that the transaction coordinator asks for.
-func (s *Server) serveMarks(c *protocol.Call, q *wire.PbMarks) {
+// serveTxnMarkers writes the transaction markers that the transaction coordinator asks for.
+func (s *Server) serveTxnMarkers(c *protocol.Call, q *wire.PbMarks) {
 	if q.GetSync() != nil {
 		s.serveSync(c, q.GetId(), q.GetSync())
 		return
@@ -95,7 +96,7 @@ func (c Txns) Sync(ctx context.Context, broker metadata.BrokerID, s txncoordinat
 	case wire.PbSyncOutcome_SYNC_RECORDS_LOST:
 		return txn.ErrRecordsLost
 	default:
-		return fmt.Errorf("broker %d has not synced the partitions", broker)
+		return fmt.Errorf("broker %d has not synced the partitions of the transaction to disk", broker)
 	}
 }
 

@@ -14,11 +14,13 @@ import (
 // maxIdle is how many unused connections a Pool keeps to one broker.
 const maxIdle = 64
 
-// Pool gives each call a connection of its own. It is for calls that wait for replication, which would hold up the
-// heartbeats on the shared connection. The link closes the connections when it ends.
+// Pool gives each call to another broker a connection of its own. It is for calls that wait for
+// replication, which would hold up the heartbeats on the shared connection. The connections are
+// closed together with the link.
 type Pool struct {
 	Link *link.Link // nil on a broker that runs alone
-	// Level is the cluster level of the calls. None is sent while InForce is below it.
+	// Level is the cluster level that the calls need. No call is sent while InForce returns a lower
+	// level.
 	Level   metadata.Level
 	InForce func() metadata.Level
 
@@ -28,10 +30,10 @@ type Pool struct {
 
 // Call implements wire.Caller.
 func (p *Pool) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
-	c := p.take(to)
+	c := p.takeIdleClient(to)
 	if c == nil {
 		if p.Link == nil || p.InForce() < p.Level {
-			return nil, fmt.Errorf("the call to broker %d needs cluster level %d", to, p.Level)
+			return nil, fmt.Errorf("the call to broker %d needs cluster level %d: upgrade all brokers first", to, p.Level)
 		}
 		c = p.Link.Client(to)
 	}
@@ -52,7 +54,7 @@ func (p *Pool) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request)
 	return resp, err
 }
 
-func (p *Pool) take(to metadata.BrokerID) (c *link.Client) {
+func (p *Pool) takeIdleClient(to metadata.BrokerID) (c *link.Client) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.idle == nil {

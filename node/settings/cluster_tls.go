@@ -10,10 +10,10 @@ import (
 )
 
 // secureCluster decides how the cluster port is protected: how other brokers connect to it, and who
-// else may.
+// else may connect.
 func (l *loader) secureCluster(b *config.Broker) {
 	l.guardClusterPort(b)
-	l.placeBroker(b)
+	l.chooseAddresses(b)
 }
 
 // guardClusterPort decides what to do if clients must log in but the cluster port has no

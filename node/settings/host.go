@@ -90,9 +90,9 @@ func (h *Host) ownAddr(name string) (string, bool) {
 	return "", false
 }
 
-// isCalled reports whether a name or address refers to this machine. It does not rely on DNS alone, which learns of a new
-// container late.
-func (h *Host) isCalled(name string) bool {
+// isOwnName reports whether a name or address refers to this machine. It does not rely on DNS
+// alone, which learns of a new container late.
+func (h *Host) isOwnName(name string) bool {
 	if short, _, _ := strings.Cut(name, "."); name == h.name || short == h.name {
 		return true
 	}
@@ -104,13 +104,14 @@ func (h *Host) isForeign(a netip.Addr) bool {
 	return !a.IsLoopback() && !a.IsUnspecified() && !slices.Contains(h.addrs(), a.WithZone(""))
 }
 
-// isAlias reports whether a name is loopback here and may be this machine's address elsewhere.
-func (h *Host) isAlias(name string) bool {
+// isLoopbackAlias reports whether a name is loopback here and may be this machine's address
+// elsewhere.
+func (h *Host) isLoopbackAlias(name string) bool {
 	return isName(name) && !IsLoopback(name) && slices.ContainsFunc(h.resolve(name), netip.Addr.IsLoopback)
 }
 
-// CheckReachable returns an error if a broker advertises loopback although --join leads to other
-// machines, and not to loopback too.
+// CheckReachable returns an error if a broker advertises a loopback address although --join lists
+// another machine and no loopback address.
 func (h *Host) CheckReachable(t config.Cluster, clusterAddr string) error {
 	if !IsLoopback(hostOf(clusterAddr)) {
 		return nil
@@ -186,7 +187,8 @@ func interfaceAddrs() []netip.Addr {
 	return out
 }
 
-// lookupHost puts IPv4 addresses first, so the first one is that which net.Listen binds.
+// lookupHost resolves a host name. It puts IPv4 addresses first, so that the first address is the
+// one that net.Listen binds.
 func lookupHost(name string) []netip.Addr {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
@@ -217,7 +219,7 @@ func runShell(command string) (string, error) {
 	b, err := cmd.Output()
 	out := strings.TrimSpace(string(b))
 	if err == nil && out == "" {
-		err = errors.New("no output")
+		err = errors.New("the command gave no output")
 	}
 	if err != nil && stderr.Len() > 0 {
 		err = fmt.Errorf("%w: %s", err, strings.TrimSpace(stderr.String()))

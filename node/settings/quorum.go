@@ -44,7 +44,7 @@ func (l *loader) clusterGiven() bool {
 // number of brokers, and gossip takes the place of the controller listener.
 func (l *loader) translateQuorum() {
 	if l.has(controllerNamesOption) {
-		l.use(controllerNamesOption)
+		l.markUsed(controllerNamesOption)
 	}
 	if l.clusterGiven() {
 		return
@@ -55,16 +55,17 @@ func (l *loader) translateQuorum() {
 	}
 	record, _, _ := forming.Load(l.host.files, l.dataDir()) // the start reports a damaged record
 	soleVoter := len(q.voters) == 1 && q.self != nil
-	l.use(q.option, "process.roles")
+	l.markUsed(q.option, "process.roles")
 	switch {
 	case record.FromVoters:
 	case soleVoter && (l.existing || !l.othersCanJoin(q)):
 		return
 	case l.o.Embedded:
-		l.refuseNew("not used by an embedded broker, which runs alone unless karst.join or karst.bootstrap is set", q.option)
+		l.refuseAtFirstStart("not used by an embedded broker, which runs alone unless karst.join or karst.bootstrap is set",
+			q.option)
 		return
 	case l.existing:
-		l.refuseNew("the data belongs to a cluster that was formed without this setting, and clusters cannot be merged; to get one cluster, "+
+		l.refuseAtFirstStart("the data belongs to a cluster that was formed without this setting, and clusters cannot be merged; to get one cluster, "+
 			"keep one broker's data and set karst.bootstrap=true there, and start the others with empty directories and karst.join=THAT-HOST:7946", q.option)
 		return
 	case !soleVoter && l.holdsKafkaData():
@@ -94,7 +95,8 @@ func (l *loader) checkQuorum(q kafkaQuorum) {
 	}
 }
 
-// readQuorum returns false if no usable quorum is configured.
+// readQuorum reads Kafka's controller quorum from the settings. It returns false if no usable
+// quorum is configured.
 func (l *loader) readQuorum() (kafkaQuorum, bool) {
 	q := kafkaQuorum{option: votersOption}
 	if !l.has(q.option) {
@@ -103,12 +105,12 @@ func (l *loader) readQuorum() (kafkaQuorum, bool) {
 	for _, entry := range config.SplitList(l.value(q.option)) {
 		v, ok := parseVoter(entry)
 		if !ok {
-			l.refuseNew(fmt.Sprintf("%q is not of the form ID@HOST:PORT or HOST:PORT%s",
-				entry, l.raw[q.option].correction()), q.option)
+			l.refuseAtFirstStart(fmt.Sprintf("%q is not of the form ID@HOST:PORT or HOST:PORT%s",
+				entry, l.raw[q.option].syntaxHint()), q.option)
 			return q, false
 		}
 		if slices.ContainsFunc(q.voters, func(o voter) bool { return o.Addr() == v.Addr() || o.id != "" && o.id == v.id }) {
-			l.refuseNew(entry+" repeats the id or address of another voter", q.option)
+			l.refuseAtFirstStart(entry+" repeats the id or address of another voter", q.option)
 			return q, false
 		}
 		q.voters = append(q.voters, v)
@@ -149,21 +151,22 @@ func (l *loader) findSelf(q kafkaQuorum) *voter {
 		advertised := slices.ContainsFunc(l.listeners("advertised.listeners"), func(a config.Listener) bool {
 			return a.Name == l.controllerName() && a.Host == v.Host
 		})
-		if advertised || isWildcard(v.Host) || l.host.isCalled(v.Host) {
+		if advertised || isWildcard(v.Host) || l.host.isOwnName(v.Host) {
 			return &v
 		}
 	}
 	return nil
 }
 
-// othersCanJoin reports whether a single voter opens the cluster ports, for brokers with process.roles=broker. A voter
-// that other machines cannot reach runs alone and opens none.
+// othersCanJoin reports whether the only voter of a quorum opens its cluster ports, so that brokers
+// with process.roles=broker can join. A voter that other machines cannot reach runs alone and opens
+// no cluster port.
 func (l *loader) othersCanJoin(q kafkaQuorum) bool {
 	if l.has("karst.gossip.addr") {
 		return true
 	}
 	return !l.o.Embedded && q.listener != nil && l.controllerProtocol() == "PLAINTEXT" &&
-		!IsLoopback(q.self.Host) && l.host.isCalled(q.self.Host) && !l.host.inUse(q.listener.Addr())
+		!IsLoopback(q.self.Host) && l.host.isOwnName(q.self.Host) && !l.host.inUse(q.listener.Addr())
 }
 
 func (l *loader) holdsKafkaData() bool {
@@ -200,8 +203,9 @@ func (l *loader) deriveCluster(q kafkaQuorum) {
 	if q.self == nil || len(join) > 1 {
 		l.derive("karst.join", strings.Join(join, ","), source)
 	}
-	// Without voter ids, a controller may fail to recognize its own address. It still counts as a
-	// founder: all candidates meet at the same addresses, and any extra ones join later.
+	// Without voter ids, a controller may fail to recognize its own address. It may still take part
+	// in forming the cluster: all candidates meet at the same addresses, and surplus ones join
+	// later.
 	if q.self != nil || len(join) > 1 && q.voters[0].id == "" && q.listener != nil {
 		l.derive("karst.bootstrap.expect", strconv.Itoa(len(join)), source)
 	}
@@ -234,7 +238,8 @@ func (l *loader) gossipListener(q kafkaQuorum) config.Listener {
 	return gossip
 }
 
-// preferredClusterPort is the default port, or 0 if a listener of this broker needs it or another broker on this machine may.
+// preferredClusterPort returns the default cluster port. It returns 0 if a listener of this broker
+// uses that port, or if another broker on this machine may use it.
 func (l *loader) preferredClusterPort(q kafkaQuorum, gossip config.Listener) string {
 	own := slices.Concat(l.listeners("listeners"), []config.Listener{gossip})
 	if !l.has("listeners") {
@@ -264,7 +269,7 @@ func (l *loader) checkZooKeeper() {
 	} {
 		// Cluster managers number even a single broker from 101 or 1001.
 		if n := l.number(name); n > 1 && n < 100 && !l.isTrue("karst.import") && !l.existing {
-			l.refuseNew(fmt.Sprintf("%s=%d suggests several brokers, and they cannot find each other through ZooKeeper; %s", name, n, advice), option)
+			l.refuseAtFirstStart(fmt.Sprintf("%s=%d suggests several brokers, and they cannot find each other through ZooKeeper; %s", name, n, advice), option)
 			return
 		}
 	}

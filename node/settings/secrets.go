@@ -25,13 +25,13 @@ const minRedacted = 4
 // secrets is the part of a loader that resolves secrets and hides them in messages.
 type secrets struct{ *loader }
 
-// readSecrets resolves the secrets either of the options with a listener's prefix or of all other
-// options. The prefixed options are read later, because which of them a variable overrides is known
-// only once the listeners are.
+// readSecrets resolves the secrets in the options with a listener prefix if ofListeners is set, and
+// otherwise in all other options. The prefixed options are resolved later, because it depends on
+// the listeners which of them a variable overrides.
 func (l secrets) readSecrets(ofListeners bool) {
 	r := l.resolver()
 	if l.has(providers.Setting) {
-		l.use(append(r.Honoured(), providers.Setting)...)
+		l.markUsed(append(r.Honoured(), providers.Setting)...)
 	}
 	for _, name := range l.names() {
 		o, known := config.Lookup(config.ScopeBroker, name)
@@ -68,7 +68,8 @@ func (l secrets) resolve(r providers.Resolver, s setting) {
 	}
 }
 
-// reportMisplacedSecret is for a secret in the value of an option that is not sensitive.
+// reportMisplacedSecret reports a secret that is found in the value of an option that is not marked
+// sensitive.
 func (l secrets) reportMisplacedSecret(s setting) {
 	s.secret = true
 	l.raw[s.name], l.secretTexts = s, append(l.secretTexts, s.value)
@@ -77,14 +78,16 @@ func (l secrets) reportMisplacedSecret(s setting) {
 		// No file has this name, and the error of opening it would print the key.
 		l.refuse("its value holds a private key; the text of a key belongs in ssl.keystore.key", s.name)
 	case !strings.Contains(s.value, "://") || strings.Contains(s.value, "="):
-		l.refuseNew(`its value seems to hold another setting with a secret; is there a \ at the end of its line?`, s.name)
+		l.refuseAtFirstStart(`its value seems to hold another setting with a secret; is there a \ at the end of its line?`,
+			s.name)
 	}
 }
 
 var wordSeparators = pattern.Lazy(`[\s,;="'\\]+|://|@`)
 
-// redactor returns a function that hides the secrets in a text. Checks split lists, quote and
-// change the case of letters, so it also looks for each word of a secret, in any case.
+// redactor returns a function that hides the secrets in a text. A message may quote a value in
+// parts or in another letter case, so the function also looks for each word of a secret, ignoring
+// case.
 func (l secrets) redactor() func(string) string {
 	var parts []string
 	for _, secret := range l.secretTexts {
@@ -127,6 +130,6 @@ func (l secrets) hideSecrets() error {
 
 func isSettingName(name string) bool {
 	_, known := config.Lookup(config.ScopeBroker, name)
-	_, old := retired(name)
+	_, old := retiredReason(name)
 	return known || old && !properties.HasGluedSecret(name)
 }

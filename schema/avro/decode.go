@@ -27,8 +27,9 @@ const (
 
 type fault = *jsontree.Fault
 
-// Decode prints Avro's JSON encoding, with two changes that Encode reads back: a decimal is a
-// string such as "1.50", and a union's value stands without its branch unless that is ambiguous.
+// Decode prints Avro's JSON encoding, with two changes that Encode accepts: a decimal is a string
+// such as "1.50", and a union's value is not wrapped in its branch name unless it would be
+// ambiguous.
 func (s *parsed) Decode(p schema.Payload) ([]byte, error) {
 	d := decoder{print: true, out: make([]byte, 0, 64+2*len(p.Bytes))}
 	if err := d.run(s.root, p.Bytes); err != nil {
@@ -58,7 +59,7 @@ func (d *decoder) run(root *node, in []byte) error {
 		return f.Err()
 	}
 	if len(d.in) > 0 {
-		return fmt.Errorf("the value ends after %d of the %d bytes", len(in)-len(d.in), len(in))
+		return fmt.Errorf("trailing bytes: the value ends after %d of the %d bytes", len(in)-len(d.in), len(in))
 	}
 	return nil
 }
@@ -91,18 +92,18 @@ func (d *decoder) value(n *node) (f fault) {
 		f = d.text(n)
 	case kindEnum:
 		var i int
-		if i, f = d.choice(n, len(n.symbols)); f == nil && d.print {
+		if i, f = d.readIndex(n, len(n.symbols)); f == nil && d.print {
 			d.out = jsontree.AppendString(d.out, n.symbols[i])
 		}
 	case kindRecord:
 		f = d.record(n)
 	case kindArray:
 		d.emit("[")
-		f = d.blocks(n)
+		f = d.arrayOrMap(n)
 		d.emit("]")
 	case kindMap:
 		d.emit("{")
-		f = d.blocks(n)
+		f = d.arrayOrMap(n)
 		d.emit("}")
 	default:
 		f = d.union(n)
@@ -131,8 +132,8 @@ func (d *decoder) take(n int64) ([]byte, fault) {
 	return b, nil
 }
 
-// sized reads a length, and then that many bytes.
-func (d *decoder) sized(isText bool) ([]byte, fault) {
+// lengthPrefixed reads a length, and then that many bytes.
+func (d *decoder) lengthPrefixed(isText bool) ([]byte, fault) {
 	n, f := d.long()
 	if f != nil {
 		return nil, f
@@ -144,8 +145,8 @@ func (d *decoder) sized(isText bool) ([]byte, fault) {
 	return b, f
 }
 
-// choice reads the index of a symbol or a branch.
-func (d *decoder) choice(n *node, count int) (int, fault) {
+// readIndex reads the index of a symbol or a branch.
+func (d *decoder) readIndex(n *node, count int) (int, fault) {
 	i, f := d.long()
 	if f == nil && (i < 0 || i >= int64(count)) {
 		f = jsontree.Faultf("the %s has no entry with the index %d", n, i)
@@ -205,7 +206,7 @@ func (d *decoder) text(n *node) (f fault) {
 	if n.kind == kindFixed {
 		b, f = d.take(int64(n.size))
 	} else {
-		b, f = d.sized(n.kind == kindString)
+		b, f = d.lengthPrefixed(n.kind == kindString)
 	}
 	switch {
 	case n.precision > 0 && len(b) > maxPrecision:
@@ -264,8 +265,8 @@ func (d *decoder) record(n *node) fault {
 	return nil
 }
 
-// blocks reads an array or a map. A negative count is followed by the size of its block.
-func (d *decoder) blocks(n *node) fault {
+// arrayOrMap reads an array or a map. A negative count is followed by the size of its block.
+func (d *decoder) arrayOrMap(n *node) fault {
 	for index := 0; ; {
 		count, f := d.long()
 		if f != nil || count == 0 {
@@ -302,7 +303,7 @@ func (d *decoder) item(n *node, index int) fault {
 		}
 		return nil
 	}
-	key, f := d.sized(true)
+	key, f := d.lengthPrefixed(true)
 	if f != nil {
 		return f
 	}
@@ -316,7 +317,7 @@ func (d *decoder) item(n *node, index int) fault {
 }
 
 func (d *decoder) union(n *node) fault {
-	i, f := d.choice(n, len(n.branches))
+	i, f := d.readIndex(n, len(n.branches))
 	if f != nil {
 		return f
 	}
@@ -325,14 +326,15 @@ func (d *decoder) union(n *node) fault {
 		return f
 	}
 	if d.print && n.isAmbiguous(branch, d.out[start:]) {
-		d.out = append(slices.Insert(d.out, start, jsontree.AppendName([]byte{'{'}, branch.label())...), '}')
+		d.out = append(slices.Insert(d.out, start, jsontree.AppendName([]byte{'{'}, branch.branchName())...), '}')
 	}
 	return nil
 }
 
-// isAmbiguous reports whether Encode could take the JSON of a branch for another value of union n.
+// isAmbiguous reports whether Encode could mistake the unwrapped JSON of a branch for a value of
+// another branch of the union n.
 func (n *node) isAmbiguous(branch *node, json []byte) bool {
-	switch shape := branch.shape(); {
+	switch shape := branch.jsonKind(); {
 	case n.shapes[shape] > 1:
 		return true
 	case shape == jsontree.Number:

@@ -20,7 +20,8 @@ import (
 // maxRecordBytes bounds a record that is replayed. It is above any that a registry accepts.
 const maxRecordBytes = 16 << 20
 
-// noRecords is the epoch of a copy that has no records. It is above every leader epoch.
+// noRecords is the leader epoch of a local copy of the registry that has no records. It is above
+// every real leader epoch.
 const noRecords = math.MaxInt32
 
 // snapshot is this broker's copy of the registry after it has reached the leader's high watermark.
@@ -34,8 +35,8 @@ type snapshot struct {
 	epoch metadata.LeaderEpoch
 }
 
-// foreign reports whether the topic belongs to another registry or a mirror.
-func (s *snapshot) foreign() bool { return !s.owned && !s.topic.IsZero() }
+// hasOtherOwner reports whether the topic belongs to another registry or a mirror.
+func (s *snapshot) hasOtherOwner() bool { return !s.owned && !s.topic.IsZero() }
 
 // localCopy is this broker's copy of the registry. It changes only by replaying committed records,
 // and only when a request asks for it, so an idle registry costs nothing.
@@ -44,11 +45,13 @@ type localCopy struct {
 	shown  atomic.Pointer[snapshot] // nil before the first load
 	loads  atomic.Int64
 
-	// Requests share a round of catching up, but only a round that began after they arrived. An
-	// earlier round may lack a write that was acknowledged meanwhile.
+	// Concurrent requests share one read from the leader, but only a read that began after they
+	// arrived. An earlier read may lack a write that was acknowledged meanwhile. begun counts the
+	// reads.
 	begun atomic.Uint64
 	turn  tasks.Semaphore // guards the rest
-	// The numbers of the last successful rounds, without and with a confirmed leadership.
+	// The numbers of the last successful reads from the leader: of any read, and of a read for
+	// which the leader confirmed its leadership.
 	done, doneStrict uint64
 
 	// The state into which the next page of records is replayed. If a request gives up during a
@@ -62,9 +65,10 @@ type localCopy struct {
 // errLeaderBusy is the error of a request that gave up waiting for the requests before it.
 var errLeaderBusy = errors.New("earlier requests still wait for the leader of the schemas topic")
 
-// catchUp returns a copy with every write that was acknowledged before the call. Without strict, a
-// leader that has just been cut off may answer, which is good enough to find a schema by its id.
-func (c *localCopy) catchUp(ctx context.Context, strict bool) (*snapshot, error) {
+// catchUpWithLeader returns a copy of the registry with every write that was acknowledged before
+// the call. Unless strict is set, a leader that has just been cut off may answer, which is good
+// enough to find a schema by its id.
+func (c *localCopy) catchUpWithLeader(ctx context.Context, strict bool) (*snapshot, error) {
 	arrived := c.begun.Load()
 	if c.turn.Acquire(ctx) != nil {
 		return nil, errLeaderBusy
@@ -75,15 +79,15 @@ func (c *localCopy) catchUp(ctx context.Context, strict bool) (*snapshot, error)
 	}
 	round := c.begun.Add(1)
 	if err := c.read(ctx, strict); err != nil {
-		c.leader.o.Failures.Retry(c.work(), err, func(ctx context.Context) error {
+		c.leader.o.Failures.Retry(c.failingWork(), err, func(ctx context.Context) error {
 			ctx, cancel := context.WithTimeout(ctx, shortLeaderTimeout) // requests wait for their turn meanwhile
 			defer cancel()
-			_, err := c.catchUp(ctx, strict)
+			_, err := c.catchUpWithLeader(ctx, strict)
 			return err
 		})
 		return nil, err
 	}
-	c.leader.o.Failures.Report(c.work(), nil)
+	c.leader.o.Failures.Report(c.failingWork(), nil)
 	c.done = round
 	if strict {
 		c.doneStrict = round
@@ -91,7 +95,7 @@ func (c *localCopy) catchUp(ctx context.Context, strict bool) (*snapshot, error)
 	return c.shown.Load(), nil
 }
 
-func (c *localCopy) work() failing.Work {
+func (c *localCopy) failingWork() failing.Work {
 	return failing.Work{Part: failing.Registry, Topic: c.leader.o.Topic, Grace: failing.Failover}
 }
 
@@ -102,15 +106,16 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 	}
 	if t == nil {
 		if c.building == nil || !c.topic.IsZero() {
-			c.restart(uuid.UUID{})
+			c.resetForTopic(uuid.UUID{})
 			c.shown.Store(&snapshot{state: c.building})
 		}
 		return nil
 	}
 	if t.ID != c.topic {
-		c.restart(t.ID)
+		c.resetForTopic(t.ID)
 	}
-	// The pages of a load share their buffers. Garbage would let the heap grow to twice the state.
+	// All responses of one load reuse the same buffers. Otherwise garbage would let the heap grow
+	// to twice the size of the state.
 	var batches []byte
 	var pending pendingRecords
 	for {
@@ -119,11 +124,11 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 			return err
 		}
 		if page.GetRestart() {
-			c.restart(t.ID)
+			c.resetForTopic(t.ID)
 		}
 		batches = page.GetBatches()
 		if err := c.replay(batches, &pending); err != nil {
-			c.restart(t.ID)
+			c.resetForTopic(t.ID)
 			return fmt.Errorf("the schemas topic cannot be read: %w", err)
 		}
 		c.at = page.GetTo()
@@ -136,14 +141,15 @@ func (c *localCopy) read(ctx context.Context, strict bool) error {
 	}
 }
 
-func (c *localCopy) restart(topic uuid.UUID) {
+func (c *localCopy) resetForTopic(topic uuid.UUID) {
 	c.building, c.topic, c.at, c.epoch = state.New(c.leader.o.Memory.Schemas.ParsedBytes), topic, nil, noRecords
 	if !topic.IsZero() {
 		c.loads.Add(1)
 	}
 }
 
-// replay applies whole batches. Like other registries, it does not care about transactions.
+// replay applies whole batches of the schemas topic. Like other registries, it ignores whether a
+// transaction was committed or aborted.
 func (c *localCopy) replay(batches []byte, pending *pendingRecords) error {
 	r := batch.NewReader(0)
 	defer r.Close()

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// pageBytes is the size above which a page gets no more batches.
+	// pageBytes is the size at which the leader stops adding batches to one response (a page).
 	pageBytes = 256 << 10
 	scanBytes = 32 << 10
 	// idGap is how many schema ids are left out after a restore or the end of a mirror. The old
@@ -27,7 +27,7 @@ const (
 )
 
 var (
-	errPageFull = errors.New("the page of records is full")
+	errPageFull = errors.New("response size limit reached: the page of records is full")
 	errChanged  = errors.New("the schemas topic has changed meanwhile")
 )
 
@@ -39,7 +39,8 @@ type leader struct {
 	writing tasks.Semaphore
 }
 
-// partition returns the local replica if its high watermark covers all that was ever acknowledged.
+// partition returns the local replica of the schemas topic, provided that its high watermark covers
+// every acknowledged write.
 func (l *leader) partition(topic []byte) (*replica.Partition, replica.Ends, error) {
 	if len(topic) != len(uuid.UUID{}) {
 		return nil, replica.Ends{}, errors.New("malformed topic id")
@@ -55,8 +56,8 @@ func (l *leader) partition(topic []byte) (*replica.Partition, replica.Ends, erro
 	return p, ends, err
 }
 
-// confirmLeadership checks that no later leader has committed anything. The followers confirm that
-// fastest. If too few of them are left, the metadata log does.
+// confirmLeadership checks that no later leader has committed anything. Asking the followers is
+// fastest. If too few followers are left, it asks the metadata log.
 func (l *leader) confirmLeadership(ctx context.Context, p *replica.Partition, epoch metadata.LeaderEpoch) error {
 	if !replica.Unrivalled(p) {
 		if err := l.o.Barrier(ctx); err != nil {
@@ -111,12 +112,13 @@ func (l *leader) page(ctx context.Context, q *wire.PbSchemaRead, buf []byte) (*w
 	return page, nil
 }
 
-// write decides on a change with all earlier ones committed and replayed, and answers once it is
-// committed too. The leader epoch fences it: a deposed leader can commit nothing.
+// write decides on a change once all earlier changes are committed and replayed, and answers once
+// the new change is committed too. The leader epoch fences the write: a deposed leader can commit
+// nothing.
 func (l *leader) write(ctx context.Context, q *wire.PbSchemaWrite) *wire.PbSchemaWritten {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(q.GetTimeoutMs())*time.Millisecond)
 	defer cancel()
-	w := attempt{leader: l}
+	w := writeAttempt{leader: l}
 	result, err := w.run(ctx, q)
 	a := &wire.PbSchemaWritten{Appended: w.appended}
 	if err == nil {
@@ -130,8 +132,8 @@ func (l *leader) write(ctx context.Context, q *wire.PbSchemaWrite) *wire.PbSchem
 	return a
 }
 
-// attempt holds the state of one write.
-type attempt struct {
+// writeAttempt holds the state of one write.
+type writeAttempt struct {
 	*leader
 	p        *replica.Partition
 	epoch    metadata.LeaderEpoch
@@ -139,7 +141,7 @@ type attempt struct {
 	appended bool
 }
 
-func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Result, err error) {
+func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Result, err error) {
 	var change state.Change
 	if err := json.Unmarshal(q.GetChange(), &change); err != nil {
 		return none, err
@@ -148,7 +150,7 @@ func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Re
 		return none, errLeaderBusy
 	}
 	defer w.writing.Release()
-	if err := w.settle(ctx, q.GetTopic()); err != nil {
+	if err := w.awaitFullReplay(ctx, q.GetTopic()); err != nil {
 		return none, err
 	}
 	if !w.base.owned {
@@ -159,7 +161,7 @@ func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Re
 			return none, err
 		}
 		w.appended = false
-		if err := w.settle(ctx, q.GetTopic()); err != nil {
+		if err := w.awaitFullReplay(ctx, q.GetTopic()); err != nil {
 			return none, err
 		}
 	}
@@ -167,7 +169,7 @@ func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Re
 	if err == nil && len(d.Records) > 0 {
 		return d.Result, w.append(ctx, d.Records...)
 	}
-	// Without a commit, nothing else confirms the leadership.
+	// No record is committed in this case, so the leadership must be confirmed explicitly.
 	if unconfirmed := w.confirmLeadership(ctx, w.p, w.epoch); unconfirmed != nil {
 		return none, unconfirmed
 	}
@@ -176,7 +178,7 @@ func (w *attempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none state.Re
 
 // decide decides on a change. It also limits the size of the state, which every broker must hold in
 // memory.
-func (w *attempt) decide(c state.Change) (state.Decision, error) {
+func (w *writeAttempt) decide(c state.Change) (state.Decision, error) {
 	d, err := w.base.state.Decide(c)
 	if limit := w.o.Memory.Schemas.StoredBytes; err == nil && len(d.Records) > 0 && c.Kind == state.Register &&
 		storedBytes(w.base.state) > limit {
@@ -186,9 +188,9 @@ func (w *attempt) decide(c state.Change) (state.Decision, error) {
 	return d, err
 }
 
-// settle waits until the whole log is committed and replayed. The log may end with the batch of a
-// write that timed out.
-func (w *attempt) settle(ctx context.Context, topic []byte) error {
+// awaitFullReplay waits until the whole log is committed and replayed. The log may end with the
+// batch of a write that timed out.
+func (w *writeAttempt) awaitFullReplay(ctx context.Context, topic []byte) error {
 	p, ends, err := w.partition(topic)
 	if err != nil {
 		return err
@@ -197,10 +199,10 @@ func (w *attempt) settle(ctx context.Context, topic []byte) error {
 	owned := p.Settings().Topic.Schemas.Owner
 	if owned {
 		if err := replica.WaitCommitted(ctx, p, ends.Epoch, ends.End); err != nil {
-			return fmt.Errorf("an earlier change is not replicated yet: %w", err)
+			return fmt.Errorf("an earlier change of the schemas is not replicated yet: %w", err)
 		}
 	}
-	if w.base, err = w.copy.catchUp(ctx, false); err != nil {
+	if w.base, err = w.copy.catchUpWithLeader(ctx, false); err != nil {
 		return err
 	}
 	if w.base.topic != p.TopicID() || w.base.owned != owned || owned && w.base.end != ends.End {
@@ -209,9 +211,9 @@ func (w *attempt) settle(ctx context.Context, topic []byte) error {
 	return nil
 }
 
-func (w *attempt) append(ctx context.Context, records ...state.Record) error {
+func (w *writeAttempt) append(ctx context.Context, records ...state.Record) error {
 	now := w.o.Wall()
-	b, err := w.build(records, now)
+	b, err := w.buildBatch(records, now)
 	if err != nil {
 		return err
 	}
@@ -231,9 +233,9 @@ func (w *attempt) append(ctx context.Context, records ...state.Record) error {
 	return nil
 }
 
-// build makes the batch for the records. It obeys max.message.bytes, because a mirror's cut-over
-// uses that setting to stop writes at its source.
-func (w *attempt) build(records []state.Record, now time.Time) (batch.Batch, error) {
+// buildBatch makes the batch for the records. It obeys max.message.bytes, because a mirror's
+// cut-over uses that setting to stop writes at its source.
+func (w *writeAttempt) buildBatch(records []state.Record, now time.Time) (batch.Batch, error) {
 	limit := w.p.Rules().MaxBytes
 	builder := batch.NewBuilder(batch.BuilderOptions{})
 	defer builder.Drop()

@@ -16,8 +16,9 @@ import (
 // maxBatchBytes bounds what a batch of Topic may decompress to.
 const maxBatchBytes = 128 << 20
 
-// shard is one partition of Topic in one leadership of this broker. Its states include what is appended and not yet
-// committed, so every result waits for the high watermark, also that of a read.
+// shard holds the share states of one partition of __share_group_state during one leader epoch of
+// this broker. The states include uncommitted records, so every result waits for the high
+// watermark, even the result of a read.
 type shard struct {
 	store *Store
 	part  *replica.Partition
@@ -35,14 +36,14 @@ type shard struct {
 func (s *Store) apply(partition int32, ops []share.Op) []Result {
 	sh, err := s.shard(partition)
 	if err != nil {
-		return failed(len(ops), ErrNotCoordinator)
+		return failedResults(len(ops), ErrNotCoordinator)
 	}
 	results, end, mustSyncEnd, err := sh.apply(ops)
 	if err == nil {
-		err = sh.await(end, mustSyncEnd)
+		err = sh.awaitCommit(end, mustSyncEnd)
 	}
 	if err != nil {
-		return failed(len(ops), unavailable(err))
+		return failedResults(len(ops), unavailable(err))
 	}
 	return results
 }
@@ -54,7 +55,8 @@ func unavailable(err error) error {
 	return fmt.Errorf("%w: %v", ErrNotAvailable, err)
 }
 
-// shard returns the shard of the present leadership, once all that earlier leaders appended is committed.
+// shard returns the shard of the current leader epoch, once all records of earlier leaders are
+// committed.
 func (s *Store) shard(partition int32) (*shard, error) {
 	part, err := s.o.Set.Get(Topic, partition)
 	if err != nil {
@@ -72,7 +74,7 @@ func (s *Store) shard(partition int32) (*shard, error) {
 	return s.shards[partition], nil
 }
 
-func (sh *shard) await(end, mustSyncEnd int64) error {
+func (sh *shard) awaitCommit(end, mustSyncEnd int64) error {
 	ctx, cancel := context.WithTimeout(sh.store.ctx, sh.store.o.Config.WriteTimeout)
 	defer cancel()
 	if err := replica.WaitCommitted(ctx, sh.part, sh.epoch, end); err != nil {
@@ -104,10 +106,11 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 		if !ok {
 			old = sh.states[op.Key]
 		}
-		op.Current = op.Kind == share.OpClaim && isCurrent(im, &op)
+		op.Current = op.Kind == share.OpClaim && hasCurrentEpoch(im, &op)
 		next, err := op.Apply(old, now)
-		if size := recordSize(op.Key, next); next != old && size > sh.room() {
-			next, err = old, fmt.Errorf("%w: its %d bytes exceed max.message.bytes of %s", ErrNotAvailable, size, Topic)
+		if size := recordSize(op.Key, next); next != old && size > sh.batchSizeLimit() {
+			next, err = old, fmt.Errorf("%w: the record is too large: its %d bytes exceed max.message.bytes of %s",
+				ErrNotAvailable, size, Topic)
 		}
 		if next != old {
 			changed[op.Key], needsSync = next, needsSync || mustSync(&op, old, next)
@@ -129,8 +132,8 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 	return results, sh.end, sh.mustSyncEnd, err
 }
 
-// loadLocked loads the states, unless that is done. After a failure it is retried without a
-// request.
+// loadLocked loads the share states, unless they are loaded. A failed load is retried even if no
+// request arrives.
 func (sh *shard) loadLocked() error {
 	if sh.states != nil {
 		return nil
@@ -158,7 +161,7 @@ func (sh *shard) Ended() bool {
 	return err != nil
 }
 
-func isCurrent(im *metadata.Image, op *share.Op) bool {
+func hasCurrentEpoch(im *metadata.Image, op *share.Op) bool {
 	t, ok := im.TopicByID(op.Key.Topic)
 	i := int(op.Key.Partition)
 	return ok && i >= 0 && i < len(t.Partitions) && int32(t.Partitions[i].LeaderEpoch) <= op.LeaderEpoch
@@ -173,14 +176,14 @@ func recordSize(k share.Key, s *share.State) int {
 	return size
 }
 
-func (sh *shard) room() int { return sh.part.Rules().MaxBytes - batch.HeaderSize }
+func (sh *shard) batchSizeLimit() int { return sh.part.Rules().MaxBytes - batch.HeaderSize }
 
 // append writes records in as few batches as possible, and applies those that the log took.
 func (sh *shard) append(records []share.StateRecord) error {
 	now := sh.store.o.Wall()
 	for len(records) > 0 {
 		build, n := batch.NewBuilder(batch.BuilderOptions{Codec: batch.Codec(sh.store.o.Config.Codec)}), 0
-		for room := sh.room(); n < len(records); n++ {
+		for room := sh.batchSizeLimit(); n < len(records); n++ {
 			r := records[n]
 			if room -= recordSize(r.Key, r.State); room < 0 && n > 0 {
 				break
@@ -213,7 +216,7 @@ func (sh *shard) load() error {
 		return err
 	}
 	if ends.HighWatermark < ends.End {
-		return errors.New("the end of the log is not committed yet")
+		return errors.New("the share state is not loaded: the end of the log is not committed yet")
 	}
 	sh.states, sh.end, sh.mustSyncEnd = map[share.Key]*share.State{}, ends.End, ends.End
 	updated, damaged := map[share.Key]bool{}, 0

@@ -18,9 +18,9 @@ const MaxBodyBytes = 4 << 20
 
 // Backend is the registry as one user reaches it.
 type Backend interface {
-	// Read calls query on a state that has every write acknowledged so far, and returns its error.
-	// An immutable query asks for an id or a GUID. Without a leader it may get an older state, and
-	// then a status of 404 must become CodeNoLeader.
+	// Read calls query on a state that has every write acknowledged so far, and returns the query's
+	// error. immutable marks a lookup by id or GUID. Without a leader such a query may get an older
+	// state, and a status of 404 must then become CodeNoLeader.
 	Read(ctx context.Context, immutable bool, query func(state.View) error) error
 	// Write authorizes a change, and returns once it is committed.
 	Write(ctx context.Context, c state.Change) (state.Result, error)
@@ -41,24 +41,24 @@ type Answer struct {
 	Body   []byte
 }
 
-// route is one method and path. A segment in braces matches any.
+// route is one HTTP method and path pattern of the API. A segment in braces matches any segment.
 type route struct {
 	method, path string
 	serve        func(*request) ([]byte, error)
 }
 
-func table() []route {
+func routeTable() []route {
 	const get, post, put, del = http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete
 	return []route{
-		{get, "", constant("{}")},
-		{post, "", constant("{}")},
+		{get, "", constantHandler("{}")},
+		{post, "", constantHandler("{}")},
 		{get, "schemas/ids/{id}", byID},
 		{get, "schemas/ids/{id}/schema", textByID},
 		{get, "schemas/ids/{id}/subjects", subjectsOfID},
 		{get, "schemas/ids/{id}/versions", versionsOfID},
 		{get, "schemas/guids/{guid}", byGUID},
 		{get, "schemas/guids/{guid}/ids", idsOfGUID},
-		{get, "schemas/types", constant(`["JSON","PROTOBUF","AVRO"]`)},
+		{get, "schemas/types", constantHandler(`["JSON","PROTOBUF","AVRO"]`)},
 		{get, "schemas", listSchemas},
 		{get, "subjects", listSubjects},
 		{post, "subjects/{subject}", lookup},
@@ -70,8 +70,8 @@ func table() []route {
 		{del, "subjects/{subject}/versions/{version}", deleteVersion},
 		{get, "subjects/{subject}/versions/{version}/schema", textByVersion},
 		{get, "subjects/{subject}/versions/{version}/referencedby", referencedBy},
-		{post, "compatibility/subjects/{subject}/versions", check},
-		{post, "compatibility/subjects/{subject}/versions/{version}", check},
+		{post, "compatibility/subjects/{subject}/versions", checkCompatibility},
+		{post, "compatibility/subjects/{subject}/versions/{version}", checkCompatibility},
 		{get, "config", getConfig},
 		{put, "config", setConfig},
 		{del, "config", deleteConfig},
@@ -86,9 +86,10 @@ func table() []route {
 		{del, "mode/{subject}", deleteMode},
 		{get, "contexts", listContexts},
 		{get, "v1/metadata/id", clusterID},
-		// Serializers ask for associations before their first record. There are none.
-		{get, "associations/resources/{resource}", constant("[]")},
-		{get, "associations/resources/{namespace}/{resource}", constant("[]")},
+		// Confluent's serializers ask for associations before their first record. Karst has no
+		// associations.
+		{get, "associations/resources/{resource}", constantHandler("[]")},
+		{get, "associations/resources/{namespace}/{resource}", constantHandler("[]")},
 	}
 }
 
@@ -134,12 +135,12 @@ func serve(ctx context.Context, b Backend, c Call) ([]byte, error) {
 		segments = segments[2:]
 	}
 	var other error
-	for _, route := range table() {
-		if !match(route.path, segments) {
+	for _, route := range routeTable() {
+		if !matchesPath(route.path, segments) {
 			continue
 		}
 		if route.method == c.Method {
-			r.bind(route.path, segments)
+			r.bindPathParams(route.path, segments)
 			return route.serve(r)
 		}
 		other = state.Errorf(state.CodeNoMethod, "This path does not take the method %.20s", c.Method)
@@ -151,7 +152,7 @@ func tooLarge() error {
 	return state.Errorf(state.CodeTooLarge, "The request has more than %d bytes", MaxBodyBytes)
 }
 
-func constant(body string) func(*request) ([]byte, error) {
+func constantHandler(body string) func(*request) ([]byte, error) {
 	return func(*request) ([]byte, error) { return []byte(body), nil }
 }
 

@@ -25,7 +25,8 @@ const (
 	keyNoop          = "NOOP"
 )
 
-// key is what a record's key means. Other registries spell the same key with other bytes.
+// key is the decoded key of a record in the schemas topic. Other registries encode the same key
+// with different bytes.
 type key struct {
 	Type    string `json:"keytype"`
 	Subject string `json:"subject"`
@@ -33,7 +34,7 @@ type key struct {
 	Context string `json:"context"`
 }
 
-// bytes spells a key as Confluent's registry does. Compaction compares these bytes.
+// bytes encodes a key as Confluent's registry does. Compaction compares these bytes.
 func (k key) bytes() []byte { return k.appendTo(nil) }
 
 func (k key) appendTo(b []byte) []byte {
@@ -51,8 +52,8 @@ func (k key) appendTo(b []byte) []byte {
 	return append(b, `,"magic":0}`...)
 }
 
-// spells reports whether b is exactly what key.bytes returns.
-func (k key) spells(b []byte) bool { return bytes.Equal(b, k.appendTo(make([]byte, 0, 256))) }
+// isEncodedAs reports whether b is exactly what key.bytes returns.
+func (k key) isEncodedAs(b []byte) bool { return bytes.Equal(b, k.appendTo(make([]byte, 0, 256))) }
 
 // readKey decodes a key. Nearly all keys name a version and are spelled as Karst writes them, so it
 // tries that form first.
@@ -61,7 +62,8 @@ func readKey(b []byte) (key, error) {
 	quoted, rest, _ := bytes.Cut(rest, []byte(`","version":`))
 	subject, ok := unquote(quoted)
 	version, err := strconv.ParseInt(string(bytes.TrimSuffix(rest, []byte(`,"magic":1}`))), 10, 32)
-	if guess := (key{Type: keySchema, Subject: subject, Version: int32(version)}); ok && err == nil && guess.spells(b) {
+	if guess := (key{Type: keySchema, Subject: subject, Version: int32(version)}); ok && err == nil &&
+		guess.isEncodedAs(b) {
 		return guess, nil
 	}
 	var k key

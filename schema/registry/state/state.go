@@ -53,7 +53,8 @@ type schemaID struct {
 	id      int32
 }
 
-// entry is a stored version. Only its field deleted changes, and keys is computed when needed.
+// entry is a stored version of a subject. It is immutable, except for the field deleted and the
+// field keys, which is computed on demand.
 type entry struct {
 	Schema
 	subject     string
@@ -67,14 +68,14 @@ func (e *entry) key() key { return key{Type: keySchema, Subject: e.subject, Vers
 
 func (e *entry) schemaID() schemaID { return schemaID{contextOf(e.subject), e.id} }
 
-func (e *entry) bytes() int { return len(e.subject) + len(e.Text) + e.attachedBytes() }
+func (e *entry) sizeInBytes() int { return len(e.subject) + len(e.Text) + e.attachedBytes() }
 
-func (e *entry) answer() Version {
+func (e *entry) toVersion() Version {
 	return Version{e.subject, e.version, e.id, schema.FormatGUID(e.guid), e.Schema, e.deleted.Load()}
 }
 
-// target returns the key of the version that a subject's reference points to.
-func target(subject string, r schema.Reference) key {
+// referencedKey returns the key of the version that a subject's reference points to.
+func referencedKey(subject string, r schema.Reference) key {
 	return key{Type: keySchema, Subject: Qualify(contextOf(subject), r.Subject), Version: r.Version}
 }
 
@@ -137,7 +138,7 @@ func (t *tables) apply(r Record) bool {
 		}
 		return ok
 	}
-	if ok && !k.spells(r.Key) {
+	if ok && !k.isEncodedAs(r.Key) {
 		remove(t.spellings, k, string(r.Key))
 		if r.Value != nil {
 			t.spellings[k] = append(t.spellings[k], string(r.Key))
@@ -167,7 +168,8 @@ func (t *tables) applySchema(k key, r Record) bool {
 		old.deleted.Store(v.Deleted)
 		return true
 	}
-	// In Redpanda, whose keys have "seq", the loser of a race for a version leaves a void record.
+	// Redpanda's keys have a "seq" field. When two Redpanda writers race for a version, the loser
+	// leaves a record that must be ignored.
 	if old != nil && bytes.Contains(r.Key, []byte(`"seq":`)) {
 		return true
 	}
@@ -194,7 +196,7 @@ func (t *tables) applySubject(k key, value []byte) bool {
 			}
 		}
 	case keyClearSubject:
-		for _, e := range t.within(k.Subject) {
+		for _, e := range t.versionsInScope(k.Subject) {
 			if e.deleted.Load() {
 				t.drop(e)
 				t.cleared[e.subject] = append(t.cleared[e.subject], e.version)
@@ -206,8 +208,8 @@ func (t *tables) applySubject(k key, value []byte) bool {
 	return true
 }
 
-// within returns the versions of a subject or, in no order, those of a context.
-func (t *tables) within(scope string) []*entry {
+// versionsInScope returns the versions of a subject or, in no order, those of a context.
+func (t *tables) versionsInScope(scope string) []*entry {
 	if !isContext(scope) {
 		return t.subjects[scope]
 	}
@@ -235,11 +237,11 @@ func (t *tables) add(e *entry) {
 	t.highest[id.context] = max(t.highest[id.context], e.id)
 	t.guids[e.guid] = append(t.guids[e.guid], e)
 	for _, r := range e.References {
-		k := target(e.subject, r)
+		k := referencedKey(e.subject, r)
 		t.referrers[k] = append(t.referrers[k], e)
 	}
 	t.counts.Versions++
-	t.counts.Bytes += e.bytes()
+	t.counts.Bytes += e.sizeInBytes()
 }
 
 func (t *tables) drop(e *entry) {
@@ -250,13 +252,13 @@ func (t *tables) drop(e *entry) {
 	remove(t.ids, e.schemaID(), e)
 	remove(t.guids, e.guid, e)
 	for _, r := range e.References {
-		remove(t.referrers, target(e.subject, r), e)
+		remove(t.referrers, referencedKey(e.subject, r), e)
 	}
 	t.counts.Versions--
-	t.counts.Bytes -= e.bytes()
+	t.counts.Bytes -= e.sizeInBytes()
 }
 
-// remove replaces the list of k by one without v.
+// remove replaces the list m[k] by a copy without the element v.
 func remove[K, V comparable](m map[K][]V, k K, v V) {
 	switch i := slices.Index(m[k], v); {
 	case i < 0:
@@ -282,7 +284,7 @@ func find(versions []*entry, version int32) *entry {
 	return nil
 }
 
-// get reads one of the state's maps, which are never replaced.
+// get looks up a key in one of the state's maps. The maps themselves are never replaced.
 func get[K comparable, V any](s *State, m map[K]V, k K) V {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -296,18 +298,18 @@ func copyOf[K comparable, V any](s *State, m map[K]V) map[K]V {
 	return maps.Clone(m)
 }
 
-func (s *State) within(scope string) []*entry {
+func (s *State) versionsInScope(scope string) []*entry {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.mu.within(scope)
+	return s.mu.versionsInScope(scope)
 }
 
 // versions returns the live versions of a subject, or with deleted all of them.
 func (s *State) versions(subject string, deleted bool) []*entry {
-	return visible(get(s, s.mu.subjects, subject), deleted)
+	return visibleVersions(get(s, s.mu.subjects, subject), deleted)
 }
 
-func visible(entries []*entry, deleted bool) []*entry {
+func visibleVersions(entries []*entry, deleted bool) []*entry {
 	if deleted {
 		return entries
 	}
@@ -318,9 +320,10 @@ func filter(entries []*entry, keep func(*entry) bool) []*entry {
 	return slices.DeleteFunc(slices.Clone(entries), func(e *entry) bool { return !keep(e) })
 }
 
-// holders returns the versions that have an id and its schema. Registries with an unfenced writer
-// have given one id to two schemas, and then the first schema in the log counts.
-func (s *State) holders(id schemaID) []*entry {
+// versionsWithID returns the versions that have a schema id. Registries with an unfenced writer
+// have given one id to two schemas. In that case only the versions with the first schema in the log
+// are returned.
+func (s *State) versionsWithID(id schemaID) []*entry {
 	all := get(s, s.mu.ids, id)
 	conflicting := func(e *entry) bool { return e.guid != all[0].guid }
 	if slices.ContainsFunc(all, conflicting) {

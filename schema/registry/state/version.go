@@ -24,7 +24,8 @@ type Version struct {
 	Deleted bool `json:"deleted,omitempty"`
 }
 
-// Schema is what an id stands for. The fields have the order of the stored record.
+// Schema is the content that a schema id identifies. The fields are in the order of the stored
+// record.
 type Schema struct {
 	Type       schema.Type        `json:"schemaType,omitempty"`
 	References []schema.Reference `json:"references,omitempty"`
@@ -112,9 +113,9 @@ func (m *Metadata) canonical() string {
 	if m == nil {
 		return "{}"
 	}
-	c := Metadata{Tags: map[string][]string{}, Properties: m.Properties, Sensitive: set(m.Sensitive)}
+	c := Metadata{Tags: map[string][]string{}, Properties: m.Properties, Sensitive: sortedUnique(m.Sensitive)}
 	for path, tags := range m.Tags {
-		c.Tags[path] = set(tags)
+		c.Tags[path] = sortedUnique(tags)
 	}
 	return string(JSON(c))
 }
@@ -128,15 +129,17 @@ func (rs *RuleSet) canonical() string {
 	for _, rules := range []*[]Rule{&c.Migration, &c.Domain, &c.Encoding} {
 		*rules = slices.Clone(*rules)
 		for i, r := range *rules {
-			(*rules)[i].Tags = set(r.Tags)
+			(*rules)[i].Tags = sortedUnique(r.Tags)
 		}
 	}
 	return string(JSON(c))
 }
 
-func set(texts []string) []string { return slices.Compact(slices.Sorted(slices.Values(texts))) }
+func sortedUnique(texts []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(texts)))
+}
 
-func appendSet(b []byte, texts []string) []byte { return appendAll(b, set(texts)...) }
+func appendSet(b []byte, texts []string) []byte { return appendAll(b, sortedUnique(texts)...) }
 
 func appendMap(b []byte, m map[string]string) []byte {
 	for _, k := range slices.Sorted(maps.Keys(m)) {

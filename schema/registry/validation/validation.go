@@ -27,22 +27,22 @@ type Registry interface {
 	// Current returns the copy as it is now, or nil. If due is set, the caller must call CatchUp,
 	// so that deletions take effect.
 	Current() (s *state.State, due bool)
-	// CatchUp brings the copy up to date, and waits for a second at most. miss says that a schema
-	// was not found. A nil result then means that the copy has every write that was acknowledged
-	// before the call.
+	// CatchUp brings the local copy of the registry up to date, and waits for a second at most.
+	// miss says that a schema was not found. In that case a nil error means that the copy has every
+	// write that was acknowledged before the call.
 	CatchUp(ctx context.Context, miss bool) error
 }
 
-// Check is the batch.RecordCheck of one batch. It never waits: if the copy may be out of date it
-// returns batch.ErrUndecided, and the caller tries again after CatchUp.
+// Check is the batch.RecordCheck of one batch. It never waits. If the local copy of the registry
+// may be out of date, it returns batch.ErrUndecided, and the caller tries again after CatchUp.
 type Check struct {
 	registry   Registry
 	state      *state.State // may be nil
 	topic      string
 	payload    bool
-	key, value side
-	// held has the batch's schemas. If the registry's cache is too small for them all, each record
-	// with another id than the last would be parsed anew.
+	key, value keyOrValue
+	// held keeps the parsed schemas of this batch. Without it, a registry cache that is too small
+	// for them all would parse a schema again whenever the id changes between records.
 	held      map[version]schema.Schema
 	heldBytes int
 	// reserved is the memory of this attempt. If that was too little, wanted is the memory for the
@@ -60,9 +60,9 @@ type version struct {
 	number  int32
 }
 
-// side holds the state for checking either the keys or the values. It remembers the last schema
-// that passed, which is nearly always that of the next record too.
-type side struct {
+// keyOrValue holds the state for checking either the keys or the values. It remembers the last
+// schema that passed, which is nearly always that of the next record too.
+type keyOrValue struct {
 	config.SchemaRule
 	name, header string
 
@@ -77,8 +77,8 @@ type side struct {
 func New(r Registry, topic string, rules *config.TopicSchemas) *Check {
 	c := &Check{
 		registry: r, topic: topic, payload: rules.Payload,
-		key:   side{SchemaRule: rules.Key, name: "key", header: schema.KeyHeader},
-		value: side{SchemaRule: rules.Value, name: "value", header: schema.ValueHeader},
+		key:   keyOrValue{SchemaRule: rules.Key, name: "key", header: schema.KeyHeader},
+		value: keyOrValue{SchemaRule: rules.Value, name: "value", header: schema.ValueHeader},
 	}
 	c.state, c.due = r.Current()
 	if c.payload {
@@ -90,7 +90,7 @@ func New(r Registry, topic string, rules *config.TopicSchemas) *Check {
 // CatchUp updates the registry's copy after batch.ErrUndecided. It reports whether another attempt
 // may have a different result.
 func (c *Check) CatchUp(ctx context.Context) bool {
-	// Nothing is held while the caller waits.
+	// Release the parsed schemas, so that they take no memory while the caller waits.
 	c.held, c.heldBytes, c.manyBytes, c.key.known, c.value.known = nil, 0, 0, false, false
 	if c.wanted > c.reserved {
 		c.reserved = c.wanted
@@ -111,9 +111,9 @@ func (c *Check) CatchUp(ctx context.Context) bool {
 // Bytes implements batch.RecordCheck.
 func (c *Check) Bytes() int { return c.reserved }
 
-// fit checks that the reserved memory covers the batch's schemas and a JSON tree. If not, it asks
-// for at least double, which keeps the attempts few.
-func (c *Check) fit(treeBytes int) error {
+// checkReservedMemory checks that the reserved memory covers the batch's schemas and a JSON tree.
+// If not, it asks for at least twice as much, so that few attempts are needed.
+func (c *Check) checkReservedMemory(treeBytes int) error {
 	if need := c.manyBytes + treeBytes; need > c.reserved {
 		c.wanted = max(need, 2*c.reserved)
 		return batch.ErrUndecided
@@ -124,7 +124,7 @@ func (c *Check) fit(treeBytes int) error {
 // Needs implements batch.RecordCheck.
 func (c *Check) Needs() (key, value batch.Need) { return c.needs(&c.key), c.needs(&c.value) }
 
-func (c *Check) needs(s *side) batch.Need {
+func (c *Check) needs(s *keyOrValue) batch.Need {
 	switch {
 	case !s.Validate:
 		return batch.NeedsNothing
@@ -134,7 +134,7 @@ func (c *Check) needs(s *side) batch.Need {
 	return batch.NeedsPrefix
 }
 
-// Check implements batch.RecordCheck. Nulls pass.
+// Check implements batch.RecordCheck. A null key or value is always accepted.
 func (c *Check) Check(key, value []byte, headers []batch.Header) error {
 	if c.key.Validate && key != nil {
 		if err := c.check(&c.key, key, headers); err != nil {
@@ -147,7 +147,7 @@ func (c *Check) Check(key, value []byte, headers []batch.Header) error {
 	return nil
 }
 
-func (c *Check) check(s *side, data []byte, headers []batch.Header) error {
+func (c *Check) check(s *keyOrValue, data []byte, headers []batch.Header) error {
 	var header []byte
 	for _, h := range headers {
 		if string(h.Key) == s.header {
@@ -164,7 +164,7 @@ func (c *Check) check(s *side, data []byte, headers []batch.Header) error {
 	return fmt.Errorf("the topic validates schemas, and the %s is refused: %w", s.name, err)
 }
 
-func (c *Check) checkFrame(s *side, f schema.Frame) error {
+func (c *Check) checkFrame(s *keyOrValue, f schema.Frame) error {
 	if c.due {
 		return batch.ErrUndecided
 	}
@@ -173,7 +173,7 @@ func (c *Check) checkFrame(s *side, f schema.Frame) error {
 	}
 	same := s.known && s.id == f.ID && s.guid == f.GUID
 	if !same {
-		if err := c.find(s, f); err != nil {
+		if err := c.findSchema(s, f); err != nil {
 			return err
 		}
 	}
@@ -196,7 +196,7 @@ func (c *Check) checkFrame(s *side, f schema.Frame) error {
 	}
 	if s.parsed.Type() == schema.JSON {
 		tree, _ := schema.CheckValues(p.Bytes) // Validate refuses the same, and builds no tree
-		if err := c.fit(tree); err != nil {
+		if err := c.checkReservedMemory(tree); err != nil {
 			return err
 		}
 	}
@@ -210,19 +210,19 @@ func (c *Check) checkFrame(s *side, f schema.Frame) error {
 	}
 }
 
-// find looks up the schema that a frame names, and stores it in the side. With the record name
+// findSchema looks up the schema that a frame names, and stores it in s. With the record name
 // strategies, the subject follows from the schema, and is checked afterwards.
-func (c *Check) find(s *side, f schema.Frame) (err error) {
+func (c *Check) findSchema(s *keyOrValue, f schema.Frame) (err error) {
 	s.known, s.parsed = false, nil
 	var v state.Version
 	view := (state.View{State: c.state})
 	switch {
 	case c.state == nil:
-		return c.miss("the registry is not loaded")
+		return c.missingSchemaError("the registry is not loaded")
 	case s.Strategy == config.TopicNameStrategy:
 		subject := c.topic + "-" + s.name
 		if v.Subject, v.Version, _ = c.state.Find(subject, f); v.Version == 0 {
-			return c.miss("schema %s is no version of the subject %s", nameOf(f), subject)
+			return c.missingSchemaError("schema %s is no version of the subject %s", nameOf(f), subject)
 		}
 	case f.ByGUID:
 		v, err = view.ByGUID(f.GUID)
@@ -230,10 +230,10 @@ func (c *Check) find(s *side, f schema.Frame) (err error) {
 		v, err = view.ByID(f.ID, "")
 	}
 	if err != nil {
-		return c.miss("the registry has no schema %s", nameOf(f))
+		return c.missingSchemaError("the registry has no schema %s", nameOf(f))
 	}
 	if c.needs(s) == batch.NeedsAll {
-		if s.parsed, err = c.hold(version{v.Subject, v.Version}, f); err != nil {
+		if s.parsed, err = c.parseAndKeep(version{v.Subject, v.Version}, f); err != nil {
 			return err
 		}
 	}
@@ -241,16 +241,16 @@ func (c *Check) find(s *side, f schema.Frame) (err error) {
 	return nil
 }
 
-func (c *Check) hold(v version, f schema.Frame) (schema.Schema, error) {
+func (c *Check) parseAndKeep(v version, f schema.Frame) (schema.Schema, error) {
 	if parsed := c.held[v]; parsed != nil {
 		return parsed, nil
 	}
 	if len(c.held) >= 2 && c.heldBytes > maxHeldBytes {
-		return nil, errors.New("its batch names too many large schemas; send smaller batches")
+		return nil, errors.New("the record batch names too many large schemas; send smaller batches")
 	}
 	parsed, bytes, err := c.state.Parse(v.subject, v.number)
 	if err != nil {
-		return nil, c.miss("schema %s cannot be parsed", nameOf(f)) // err may name another user's subject
+		return nil, c.missingSchemaError("schema %s cannot be parsed", nameOf(f)) // err may name another user's subject
 	}
 	if c.held == nil {
 		c.held = map[version]schema.Schema{}
@@ -259,12 +259,12 @@ func (c *Check) hold(v version, f schema.Frame) (schema.Schema, error) {
 	if len(c.held) > 2 {
 		c.manyBytes += bytes
 	}
-	return parsed, c.fit(0)
+	return parsed, c.checkReservedMemory(0)
 }
 
 // checkRecordName checks a schema under a record name strategy. Its error names no subject, because
 // the producer may have no permission to know it.
-func (c *Check) checkRecordName(s *side, f schema.Frame, message []int) error {
+func (c *Check) checkRecordName(s *keyOrValue, f schema.Frame, message []int) error {
 	subject := s.parsed.RecordName(message)
 	if subject == "" {
 		return fmt.Errorf("schema %s has no record name, which the topic's subject name strategy needs", nameOf(f))
@@ -273,14 +273,14 @@ func (c *Check) checkRecordName(s *side, f schema.Frame, message []int) error {
 		subject = c.topic + "-" + subject
 	}
 	if _, version, _ := c.state.Find(subject, f); version == 0 {
-		return c.miss("schema %s is no version of the subject that its record name gives it", nameOf(f))
+		return c.missingSchemaError("schema %s is no version of the subject that its record name gives it", nameOf(f))
 	}
 	return nil
 }
 
-// miss reports a missing schema. That is a refusal only if the copy is known to be up to date, and
-// otherwise batch.ErrUndecided.
-func (c *Check) miss(format string, args ...any) error {
+// missingSchemaError reports a missing schema. That is a refusal only if the copy is known to be up
+// to date, and otherwise batch.ErrUndecided.
+func (c *Check) missingSchemaError(format string, args ...any) error {
 	switch {
 	case c.caughtUp:
 		return fmt.Errorf(format, args...)
