@@ -114,7 +114,7 @@ func lowest(lists []kadm.ListedOffsets, at topicPartition) (int64, error) {
 	for _, listed := range lists {
 		l, ok := listed.Lookup(at.topic, at.partition)
 		if !ok || l.Err != nil || l.Offset < 0 {
-			return 0, cmp.Or(l.Err, errors.New("its leader gave no offset"))
+			return 0, cmp.Or(l.Err, errors.New("the partition's leader gave no offset"))
 		}
 		least = min(least, l.Offset)
 	}

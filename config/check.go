@@ -62,7 +62,7 @@ func parseValid(t Type, valid string) (checker, error) {
 		}
 		return checkOneOf(parts, anyCase), nil
 	}
-	return nil, fmt.Errorf("cannot read %q", valid)
+	return nil, fmt.Errorf("cannot parse %q as a description of valid values", valid)
 }
 
 func nonEmpty(v string) string {

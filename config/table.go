@@ -137,7 +137,7 @@ func parseTable(tsv string) (*options, error) {
 		}
 		f := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
 		if len(f) != columns {
-			return nil, fmt.Errorf("%d columns in %q", len(f), line)
+			return nil, fmt.Errorf("wrong number of columns (%d) in the row %q", len(f), line)
 		}
 		o, err := parseOption(f)
 		if err != nil {

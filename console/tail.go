@@ -18,7 +18,7 @@ import (
 const tailInterval = 200 * time.Millisecond
 
 // errStreamed means that the response has been written.
-var errStreamed = errors.New("streamed")
+var errStreamed = errors.New("the response was already sent as a stream")
 
 // tailStream sends the newest records of each interval as server-sent events. It skips the others instead of falling behind.
 func tailStream(v *visit, t *metadata.Topic) error {

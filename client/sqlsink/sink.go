@@ -180,7 +180,7 @@ func (s *Sink) storeRecords(ctx context.Context, at topicPartition, records []*R
 	}
 	records, err := from.withoutStored(records)
 	if err != nil {
-		return fmt.Errorf("sqlsink: %s-%d: %w; set next_offset in %s to where it shall continue",
+		return fmt.Errorf("sqlsink: %s-%d: %w; set next_offset in %s to the offset to resume from",
 			at.topic, at.partition, err, s.o.Table)
 	}
 	if len(records) == 0 {

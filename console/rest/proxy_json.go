@@ -84,7 +84,7 @@ func (h *proxyHeaders) UnmarshalJSON(text []byte) error {
 // written as a tombstone.
 func readMembers(object []byte, target func(name string) any) error {
 	if object[0] != '{' {
-		return errors.New("it must be an object")
+		return errors.New("the JSON value must be an object")
 	}
 	for name, value := range textfile.Members(object) {
 		switch into := target(name).(type) {

@@ -52,7 +52,7 @@ func (c *Client) usableSpaceOf(ctx context.Context, id int32) (usableSpace, erro
 	dirs := c.Directories(ctx, id, a)
 	for _, d := range dirs {
 		if d.Error == "" && (d.Total <= 0 || d.Usable < 0) {
-			return r, fmt.Errorf("broker %d does not know how much is free in %s", id, d.Path)
+			return r, fmt.Errorf("broker %d does not report the free disk space of %s", id, d.Path)
 		}
 	}
 	reserve := c.reserveOf(ctx, id)

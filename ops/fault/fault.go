@@ -106,7 +106,7 @@ func WithMessage(err error, message string) error {
 }
 
 // ErrNoAnswer is the outcome of an item that a response leaves out.
-var ErrNoAnswer = errors.New("the broker's answer does not mention it")
+var ErrNoAnswer = errors.New("the broker's response has no result for this item")
 
 // Item is the outcome for one item of a request. An item that is missing from the response has
 // failed: with the request's error, if there is one.

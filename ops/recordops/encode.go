@@ -163,11 +163,11 @@ func (g *inputPart) set(suffix string, raw json.RawMessage) error {
 		g.failed = true
 	case "_message":
 		if json.Unmarshal(raw, &g.message) != nil {
-			return errors.New("want a string")
+			return errors.New("the name of a Protobuf message must be a JSON string")
 		}
 	case "_schema_id":
 		if json.Unmarshal(raw, &g.id) != nil {
-			return errors.New("want a schema's id")
+			return errors.New("a schema id must be a 32-bit integer")
 		}
 	}
 	return nil

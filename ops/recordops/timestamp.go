@@ -29,7 +29,7 @@ func RecordTime(text string) (time.Time, error) {
 
 func CheckTimestamp(text string, t time.Time) error {
 	if t.Before(time.Unix(0, math.MinInt64)) || t.After(time.Unix(0, math.MaxInt64)) {
-		return fmt.Errorf("%s is outside the years 1678 to 2261, which can be written; "+
+		return fmt.Errorf("%s is outside the years 1678 to 2261, the range of supported timestamps; "+
 			"numbers are milliseconds since 1970", text)
 	}
 	return nil

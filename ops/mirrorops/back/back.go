@@ -191,7 +191,7 @@ func (j Job) move(ctx context.Context, topics []rawlog.Topic, rows []Row) error 
 	}
 	for i, t := range topics {
 		if len(state.Topics[i].Partitions) != len(t.Local) {
-			return fmt.Errorf("topic %s has just got more partitions", t.Name)
+			return fmt.Errorf("partitions were added to topic %s while the command was running", t.Name)
 		}
 		for n, local := range t.Local {
 			local.Demand(state.Topics[i].Partitions[n].LeaderEpoch)

@@ -165,7 +165,7 @@ func (p *Partition) Fetch(ctx context.Context, offset int64) (page Page, err err
 		case errors.Is(err, kerr.OffsetOutOfRange):
 			page.Start, err = p.reader(false).Offset(ctx, p.PartitionLog, logread.Start)
 			if err == nil && page.Start <= offset {
-				return fmt.Errorf("the log now ends before offset %d", offset)
+				return fmt.Errorf("the log was truncated, and now ends before offset %d", offset)
 			}
 		case err == nil && firstBatch(f.RecordBatches) == nil:
 			return fmt.Errorf("the broker sends nothing for offset %d", offset)

@@ -91,7 +91,7 @@ func readClientSection(file, mechanism string, system map[string]string) (map[st
 		}
 		return m.Options, nil
 	}
-	return nil, errors.New("it has no section KafkaClient with a login for this mechanism")
+	return nil, errors.New("the JAAS file has no section KafkaClient with a login for this mechanism")
 }
 
 // addJVMTrust uses the JVM's trust store, unless the client's properties name their own.

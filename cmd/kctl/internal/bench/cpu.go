@@ -54,7 +54,7 @@ func processTime(pid uint64) (time.Duration, error) {
 	// The program's name comes before these fields, and may hold spaces and parentheses.
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 	if len(fields) < 13 {
-		return 0, fmt.Errorf("process %d: its status has no times", pid)
+		return 0, fmt.Errorf("process %d: its stat file in /proc has no CPU times", pid)
 	}
 	var user, system int64
 	_, err = fmt.Sscan(fields[11]+" "+fields[12], &user, &system)
@@ -81,5 +81,5 @@ func scrapedTime(ctx context.Context, u *url.URL) (time.Duration, error) {
 			return time.Duration(seconds * float64(time.Second)), err
 		}
 	}
-	return 0, errors.Join(lines.Err(), fmt.Errorf("%s answers %s, without %s", u.Redacted(), answer.Status, metric))
+	return 0, errors.Join(lines.Err(), fmt.Errorf("%s (%s) lacks the metric %s", u.Redacted(), answer.Status, metric))
 }

@@ -94,7 +94,7 @@ func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
 	}
 	remarkNoEffect(remark, unused)
 	if len(g.Connection)+len(g.Filters) == 0 {
-		return g, errors.New("it has no setting of a mirror, such as bootstrap.servers or topics.include")
+		return g, errors.New("the file has no setting of a mirror, such as bootstrap.servers or topics.include")
 	}
 	return g, nil
 }

@@ -111,7 +111,7 @@ func (m *mirrorMaker) settingEquals(f flow, name, value string) bool {
 func (m *mirrorMaker) chooseFlow(mirrorName string) error {
 	if _, ok := m.lines["clusters"]; !ok {
 		if m.value("source.cluster.bootstrap.servers") == "" {
-			return errors.New("it looks like a file of MirrorMaker, but has neither clusters nor " +
+			return errors.New("this looks like a file of MirrorMaker, but has neither clusters nor " +
 				"source.cluster.bootstrap.servers")
 		}
 		m.flow.source = cmp.Or(m.value("source.cluster.alias"), "source")

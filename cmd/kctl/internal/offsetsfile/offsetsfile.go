@@ -131,7 +131,7 @@ func checkOffsetHeadings(t *textfile.Table, warn textfile.Warn) error {
 		if name == "" {
 			ignored = append(ignored, t.Headings[i])
 		} else if slices.Index(t.Columns, name) < i {
-			return fmt.Errorf("two columns hold the %s", name)
+			return fmt.Errorf("the table has more than one column for the %s", name)
 		}
 	}
 	if len(ignored) > 0 {
