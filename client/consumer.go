@@ -178,7 +178,8 @@ func (c *Consumer) onStartOffsets(ctx context.Context, cl *kgo.Client, starts gr
 	}
 }
 
-// commitStarts commits the pending start positions of the partitions that have not moved since.
+// commitStarts commits the pending start offsets of the partitions whose position has not moved
+// since they were assigned.
 func (c *Consumer) commitStarts(ctx context.Context) error {
 	pending := groupstart.Offsets{}
 	c.mu.Lock()
@@ -301,9 +302,10 @@ func (c *Consumer) fetch(ctx context.Context, limit int) (records []*Record, err
 const rejoinPause = 100 * time.Millisecond
 
 // Run polls and passes the records to handle. It returns nil when ctx ends, or the first error of
-// Poll or handle; it outlives those that ConsumerOptions.Report describes. Records that arrive
-// together with an error of Poll are handled first. With AtLeastOnce it commits the handled records
-// before it returns, and the next Run or Poll delivers the records of a failed handle again.
+// Poll or handle. The errors that ConsumerOptions.Report describes do not end Run. Records that
+// arrive together with an error of Poll are handled first. With AtLeastOnce, Run commits the
+// handled records before it returns; if handle fails, the next Run or Poll delivers its records
+// again.
 func (c *Consumer) Run(ctx context.Context, handle func(context.Context, []*Record) error) error {
 	for {
 		records, errs := c.poll(ctx, 0)

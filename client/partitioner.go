@@ -15,8 +15,9 @@ func RoundRobin() Partitioner { return kgo.RoundRobinPartitioner() }
 // Explicit sends each record to the partition that it names in Partition.
 func Explicit() Partitioner { return kgo.ManualPartitioner() }
 
-// Custom chooses by a function of the record and the number of partitions, which returns 0 to partitions-1 (any other result
-// fails the record). It is called from one goroutine at a time for each topic.
+// Custom returns a partitioner that calls choose with the record and the number of partitions.
+// choose must return 0 to partitions-1; any other result fails the record. It is called from one
+// goroutine at a time for each topic.
 func Custom(choose func(r *Record, partitions int) int) Partitioner {
 	return kgo.BasicConsistentPartitioner(func(string) func(*Record, int) int { return choose })
 }

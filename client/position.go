@@ -38,7 +38,8 @@ func Latest() Position { return Position{kind: latest} }
 // Offset is an offset, the same in each partition.
 func Offset(o int64) Position { return Position{offset, o} }
 
-// At is the first record at or after a time, by the records' timestamps; the end when there is none.
+// At is the position of the first record whose timestamp is at or after t, or the end of the
+// partition if there is no such record.
 func At(t time.Time) Position { return Position{instant, t.UnixMilli()} }
 
 func (p Position) offset() kgo.Offset {

@@ -65,8 +65,8 @@ func (c *Consumer) setOffsets(offsets map[topicPartition]int64) {
 	c.cl.SetOffsets(set)
 }
 
-// dropForeignSeeksLocked forgets the positions in partitions that went to other members. They
-// would be stale by the time that such a partition comes here.
+// dropForeignSeeksLocked forgets the pending seeks in partitions that are assigned to other
+// members. Those offsets would be stale if such a partition were later assigned to this member.
 func (c *Consumer) dropForeignSeeksLocked() {
 	for _, partitions := range c.mu.assigned {
 		if len(partitions) > 0 {
@@ -86,12 +86,14 @@ func (c *Consumer) pollContext(ctx context.Context) (context.Context, context.Ca
 	if len(c.mu.seeks.to) == 0 {
 		return ctx, func() {}
 	}
-	// Never in the past: a poll with an ended context does not look at the buffered records.
+	// The timeout is never zero or negative, because a poll with an expired context does not return
+	// the buffered records.
 	return context.WithTimeout(ctx, max(time.Until(c.mu.seeks.due), firstSeekPause))
 }
 
-// confirmSeeks ends the pending seeks of the partitions that have delivered records. It drops the
-// records of those that began elsewhere, and moves them now.
+// confirmSeeks ends the pending seeks of the partitions that have delivered records. If a
+// partition's first record is not at the offset of its seek, confirmSeeks drops that partition's
+// records and seeks again.
 func (c *Consumer) confirmSeeks(records []*Record) []*Record {
 	missed := map[topicPartition]int64{}
 	c.mu.Lock()

@@ -70,7 +70,8 @@ func (p *brokerParser) firstUsers(listeners []Listener) (users []FirstUser) {
 	} else if admin.Name != "" {
 		users = append(users, admin)
 	}
-	// Bitnami's compose files often name client users although no listener asks for a login.
+	// The client users are ignored unless a listener uses SASL. Bitnami's compose files often name
+	// client users although no listener asks for a login.
 	if !slices.ContainsFunc(listeners, func(l Listener) bool { return strings.HasPrefix(l.Protocol, "SASL_") }) {
 		return users
 	}

@@ -55,7 +55,8 @@ type TopicArchive struct {
 	CopyLagBytes int64
 }
 
-// ArchiveOf reads the settings in force. Each was checked when it was set.
+// ArchiveOf returns the effective settings for tiering and backup. Each value was validated when it
+// was set.
 func ArchiveOf(l Layers) Archive { return (&parser{layers: &l, scope: ScopeBroker}).archive() }
 
 // StoreOf reads the settings of a store, for a program that is no broker.
@@ -159,7 +160,7 @@ func notInBucketName(r rune) bool {
 	return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune(".-_", r))
 }
 
-// How options.tsv describes the two options that are URLs.
+// The descriptions of valid values that options.tsv gives for the two options that are URLs.
 const storeURL, endpointURL = "s3://BUCKET/PREFIX, file:///DIRECTORY", "http[s]://HOST[:PORT]"
 
 func checkLocation(v string) string {

@@ -67,8 +67,8 @@ func (p *parser) checkLocalRetention(unit string) error {
 	return nil
 }
 
-// CheckTieringOff refuses a change of a topic's settings that would drop its remote records without
-// being told to (KIP-950).
+// CheckTieringOff refuses a change of a topic's settings that would delete its tiered records,
+// unless the settings explicitly ask for that deletion (KIP-950).
 func CheckTieringOff(before, after map[string]string) error {
 	was := parser{layers: &Layers{Topic: before}, scope: ScopeTopic}
 	is := parser{layers: &Layers{Topic: after}, scope: ScopeTopic}

@@ -2,7 +2,8 @@ package config
 
 import "time"
 
-// Broker is the broker's settings, typed. Names in comments are the options.
+// Broker holds a broker's settings as typed values. The comments on its fields name the options
+// that they come from.
 type Broker struct {
 	NodeID      int32  // node.id, broker.id; -1: not given
 	Rack        string // broker.rack; empty: none
@@ -31,7 +32,8 @@ type Broker struct {
 
 	SingleSignOn *SingleSignOn // nil: off
 
-	// OptionalAddrs are default addresses among Listeners and HTTPAddr: if one is in use, the broker starts without it.
+	// OptionalAddrs lists the addresses among Listeners and HTTPAddr that are only defaults. If
+	// such an address is in use, the broker starts without listening on it.
 	OptionalAddrs []string
 	Logins        map[string]Login // by listener name, and HTTPListener; a PLAINTEXT listener has no entry
 
@@ -64,8 +66,9 @@ type Broker struct {
 	Store         Store
 	Archive       Archive
 
-	// Outdated are the static settings that keep the meaning of an earlier release. Package
-	// node/settings fills it in, and sets FoundingError if they forbid founding a cluster.
+	// Outdated lists the static settings that are still interpreted as an earlier release did.
+	// Package node/settings fills it in, and sets FoundingError if a new cluster must not be
+	// created with those settings.
 	Outdated      []Outdated
 	FoundingError error
 	// SecretFiles are the files from which package node/settings has read secrets.
@@ -172,7 +175,8 @@ type Groups struct {
 	LoadBufferBytes  int           // offsets.load.buffer.size
 	Partitions       int32         // offsets.topic.num.partitions; used only at creation
 	SegmentBytes     int32         // offsets.topic.segment.bytes, at least 1 MiB; likewise
-	// ReplicationFactor is offsets.topic.replication.factor, for the creation only; see Groups.Replicas.
+	// ReplicationFactor is offsets.topic.replication.factor. It applies only when
+	// __consumer_offsets is created; see Groups.Replicas.
 	ReplicationFactor int16
 	Codec             int8 // offsets.topic.compression.codec, by Kafka's number
 }
@@ -209,7 +213,8 @@ type Cluster struct {
 	FromVoters, AnyClusterPort bool
 }
 
-// Warning is a setting that is accepted and does not do what one might expect.
+// Warning describes a setting that is accepted but does not have the effect that its user may
+// expect.
 type Warning struct {
 	Names []string // options, in order
 	Text  string   // a sentence in lower case without the names

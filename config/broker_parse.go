@@ -66,7 +66,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	return b, p.warnings, nil
 }
 
-// brokerParser is a parser that also warns.
+// brokerParser parses a broker's settings, and collects warnings as well as errors.
 type brokerParser struct {
 	parser
 	warnings []Warning
@@ -293,7 +293,8 @@ func (p *brokerParser) process() Process {
 	return c
 }
 
-// The ports of a cluster's brokers when none are given, on the host of the first listener.
+// The default ports for traffic between the brokers of a cluster. They are opened on the host of
+// the first listener.
 const (
 	DefaultClusterPort = 9093
 	DefaultGossipPort  = 7946
@@ -341,7 +342,8 @@ func (p *brokerParser) cluster(listeners []Listener) Cluster {
 	return t
 }
 
-// Directories returns the data directory and the log directories of static settings, whatever else is wrong with them.
+// Directories returns the data directory and the log directories that static settings name. It
+// works even if other settings are invalid.
 func Directories(static map[string]string) (data string, logs []string) {
 	p := &brokerParser{parser: parser{layers: &Layers{Static: static}, scope: ScopeBroker}}
 	b := Broker{Data: p.string("karst.data")}
@@ -349,8 +351,9 @@ func Directories(static map[string]string) (data string, logs []string) {
 	return b.Data, b.LogDirs
 }
 
-// directories finds the log directories: log.dirs, else log.dir, else log/ in the data directory. With log.dirs alone the
-// data directory is .karst in the first of them, so that a Kafka file that knows only log.dirs is enough.
+// directories finds the log directories: log.dirs, else log.dir, else log/ in the data directory.
+// If only log.dirs is set, the data directory is .karst in the first log directory, so that Kafka's
+// server.properties works unchanged.
 func (p *brokerParser) directories(b *Broker) {
 	name := "log.dirs"
 	if !p.isSet(name) {

@@ -127,7 +127,7 @@ func checkElements(allowed []string) checker {
 	}
 }
 
-// checkThrottled reads the replicas that a reassignment throttles: all of them, or partition:broker pairs.
+// checkThrottled validates a list of throttled replicas: "*" for all, or partition:broker pairs.
 func checkThrottled(v string) string {
 	const reason = "Value must be the literal '*' or replicas in the form [partition]:[broker],[partition]:[broker],..."
 	if v == "*" {
@@ -170,12 +170,13 @@ func checkPrincipals(v string) string {
 	return ""
 }
 
-// clientSelectors are what a client can be chosen by (KIP-714).
+// clientSelectors are the attributes by which a metrics subscription can match clients (KIP-714).
 var clientSelectors = []string{
 	"client_instance_id", "client_id", "client_software_name", "client_software_version", "client_source_address", "client_source_port",
 }
 
-// checkSelectors reads the clients that a subscription is for: selector=regular expression, several joined by commas.
+// checkSelectors validates the patterns by which a metrics subscription matches clients:
+// selector=REGEX, separated by commas.
 func checkSelectors(v string) string {
 	for _, e := range SplitList(v) {
 		selector, pattern, ok := strings.Cut(e, "=")

@@ -14,7 +14,7 @@ type ReadOnlyError struct {
 	Reason string
 }
 
-// Error is a sentence beginning with the reason, as Kafka puts it.
+// Error returns a sentence that begins with the reason, in Kafka's wording.
 func (e *ReadOnlyError) Error() string { return e.Reason + ": [" + e.Name + "]" }
 
 // CheckTopic checks the whole set of a topic's own settings, one by one and together with the inherited values (l.Topic is
@@ -75,7 +75,8 @@ func CheckGroup(l Layers, set map[string]string) error {
 	return nil
 }
 
-// groupBounds are the broker options that bound a group's option; an empty one is no bound.
+// groupBounds maps a group's option to the broker options that give its minimum and maximum. An
+// empty name means that there is no such bound.
 var groupBounds = map[string][2]string{
 	"consumer.session.timeout.ms":      {"group.consumer.min.session.timeout.ms", "group.consumer.max.session.timeout.ms"},
 	"consumer.heartbeat.interval.ms":   {"group.consumer.min.heartbeat.interval.ms", "group.consumer.max.heartbeat.interval.ms"},
@@ -133,7 +134,8 @@ func CheckBroker(name, value string, wholeCluster bool) error {
 		}
 	}
 	if (strings.HasPrefix(name, backupOption) || strings.HasPrefix(name, "karst.balance")) && !wholeCluster {
-		// Leaders and the controller change, and must agree on what is backed up and what is moved.
+		// Any broker may become a leader or the controller, so all must agree on the settings for
+		// backups and for balancing.
 		return &ConflictError{Names: []string{name}, Reason: name + " cannot be set for one broker; set it for all"}
 	}
 	if name == "max.connections.per.ip.overrides" {
@@ -230,7 +232,8 @@ func (l *Layers) DescribeClusterDefault() []Value {
 	return out
 }
 
-// unknownValue describes a setting without an option; ok is false for hidden options.
+// unknownValue describes a broker setting whose name is not in the table of options. It returns
+// false for a hidden option, and for a name that is not set.
 func (l *Layers) unknownValue(name string) (Value, bool) {
 	if _, known := Lookup(ScopeBroker, name); known || isProvidedMark(name) {
 		return Value{}, false

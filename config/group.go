@@ -8,22 +8,25 @@ import (
 	"github.com/karstlog/karst/internal/timetext"
 )
 
-// GroupConfig is a group's settings in force, typed: its own over the broker's group.* options. It covers the kinds of
-// groups that the broker assigns; classic groups are configured by Groups.
+// GroupConfig holds a group's effective settings: the group's own settings override the broker's
+// group.* options. It covers consumer, share and streams groups, whose assignments the broker
+// computes; Groups configures classic groups.
 type GroupConfig struct {
 	Consumer ConsumerGroup
 	Share    ShareGroup
 	Streams  StreamsGroup
 }
 
-// Membership is the settings that the three kinds have in common. KIND stands for consumer, share or streams.
+// Membership holds the settings that consumer, share and streams groups have in common. In the
+// names of options, KIND stands for consumer, share or streams.
 type Membership struct {
 	Enabled            bool          // group.coordinator.rebalance.protocols; share groups are always enabled, as in Kafka
 	SessionTimeout     time.Duration // KIND.session.timeout.ms
 	HeartbeatInterval  time.Duration // KIND.heartbeat.interval.ms
 	AssignmentInterval time.Duration // KIND.assignment.interval.ms
 	MaxSize            int           // group.KIND.max.size, in members
-	// AssignmentIntervalSet is false for the built-in default, which small groups shorten.
+	// AssignmentIntervalSet is false if the interval is the built-in default. Small groups use a
+	// shorter interval in that case.
 	AssignmentIntervalSet bool
 }
 
@@ -154,7 +157,8 @@ var assignorClasses = map[string]string{
 	"org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor": "sticky",
 }
 
-// assignors splits group.KIND.assignors into built-in ones and plug-ins. If it names no built-in one, all are offered.
+// assignors splits the list group.KIND.assignors into built-in assignors and plug-ins. If the list
+// names no built-in assignor, all built-in ones are offered.
 func (p *parser) assignors(kind string) (known, plugins []string) {
 	option := "group." + kind + ".assignors"
 	builtIn := SplitList(p.option(option).Default)

@@ -9,7 +9,8 @@ import (
 // The names of client listeners are in upper case, so it cannot collide with one of them.
 const HTTPListener = "http"
 
-// HTTPPort is a further HTTP port. It has the certificates and the logins of HTTPListener.
+// HTTPPort is an additional HTTP port. It uses the same certificates and logins as the main HTTP
+// port, HTTPListener.
 type HTTPPort struct {
 	Addr string // host:port; empty: not opened
 	TLS  bool
@@ -59,7 +60,8 @@ func checkOrigins(value string) string {
 // HTTPS reports whether the HTTP port uses TLS.
 func (b *Broker) HTTPS() bool { return b.Logins[HTTPListener].TLS != nil && !b.HTTPPlain }
 
-// http reads the addresses and the security of the HTTP ports. The listeners have been read.
+// http reads the addresses and the security settings of the HTTP ports. b.Listeners must have been
+// read before.
 func (p *brokerParser) http(b *Broker) {
 	s := prefixedOptions{p, []string{ListenerPrefix(HTTPListener)}}
 	var login Login

@@ -30,7 +30,8 @@ type Layers struct {
 	Broker         map[string]string // set at run time for this broker
 	ClusterDefault map[string]string // set at run time for all brokers
 	Static         map[string]string // file, environment, flags
-	// Brokers is how many brokers are registered, 0 when not known: replication by default is over min(3, Brokers).
+	// Brokers is the number of registered brokers, or 0 if unknown. The default replication factor
+	// is min(3, Brokers).
 	Brokers int
 }
 
@@ -51,8 +52,9 @@ type Synonym struct {
 	Source      Source
 }
 
-// TopicValue resolves a topic's option: the topic's own setting, else its broker synonyms, else the default. ok is false
-// when there is no such option. The values of sensitive options are left out, here and below.
+// TopicValue resolves a topic's option: the topic's own setting, else its broker synonyms, else the
+// default. ok is false when there is no such option. Like the other methods that return a Value, it
+// leaves out the values of sensitive options.
 func (l *Layers) TopicValue(name string) (v Value, ok bool) {
 	return l.resourceValue(ScopeTopic, name)
 }

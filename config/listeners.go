@@ -100,7 +100,8 @@ func (p *brokerParser) controllerNames() []string {
 	return names
 }
 
-// addresses reads a list of listeners without those of skip.
+// addresses parses an option that lists listeners, and leaves out the listeners whose names are in
+// skip.
 func (p *brokerParser) addresses(option string, skip []string) []Listener {
 	var out []Listener
 	for _, s := range p.list(option) {
@@ -136,7 +137,7 @@ func isWildcardHost(advertised []Listener) []Listener {
 	return out
 }
 
-// protocolMap reads listener.security.protocol.map; nil: it was not set.
+// protocolMap reads listener.security.protocol.map. It returns nil if that option is not set.
 func (p *brokerParser) protocolMap() map[string]string {
 	const option = "listener.security.protocol.map"
 	if !p.isSet(option) {

@@ -2,7 +2,8 @@ package config
 
 import "time"
 
-// Metrics configures the read model and what is served from it.
+// Metrics configures the read model, which is the broker's summary of the cluster's state, and the
+// metrics that are served from it.
 type Metrics struct {
 	Compat            []string // karst.metrics.compat
 	HistoryBytes      int64    // karst.console.history.bytes

@@ -11,7 +11,7 @@ type Mirror struct {
 	ThrottledRate int64         // mirror.replication.throttled.rate, in bytes per second
 }
 
-// MirrorOf reads the settings in force. Each was checked when it was set.
+// MirrorOf returns the effective settings for mirrors. Each value was validated when it was set.
 func MirrorOf(l Layers) Mirror { return (&parser{layers: &l, scope: ScopeBroker}).mirror() }
 
 func (p *parser) mirror() Mirror {

@@ -68,9 +68,10 @@ type Treatment int8
 const (
 	// Honour: the option has the same effect as in Kafka.
 	Honour Treatment = iota + 1
-	// Later: it is checked, kept and shown, and takes effect once the part named in Option.Reason is served.
+	// Later: the option is validated, stored and shown, but takes effect only once Karst implements
+	// the feature that Option.Reason names.
 	Later
-	// Ignore: it is checked, kept and shown, and will not have an effect; Option.Reason says why.
+	// Ignore: the option is validated, stored and shown, but has no effect; Option.Reason says why.
 	Ignore
 	// Hidden: a Kafka option without a counterpart here (ZooKeeper, KRaft roles, plug-ins). Accepted
 	// in a file without effect, and at run time where Kafka accepts it; not listed, not shown.
@@ -95,7 +96,8 @@ const (
 	Hours
 )
 
-// Option is one row of the table. Options are values; nothing in them may be changed.
+// Option describes one setting: it is a row of options.tsv. Callers must not modify an Option or
+// its slices.
 type Option struct {
 	Name  string
 	Type  Type

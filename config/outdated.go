@@ -13,7 +13,8 @@ import (
 // stores 0 as exactZero instead, which means what it means in Kafka. The difference is in the text,
 // so it needs no new command in the metadata log, and earlier releases still read the value.
 
-// exactZero is how a command stores a 0 that is meant literally. Clients see "0".
+// exactZero is the stored spelling of a 0 that really means zero. It differs from a stored "0",
+// which keeps the meaning that earlier releases gave it. Clients see "0".
 const exactZero = "+0000"
 
 func hasExactZero(name string) bool {
@@ -23,8 +24,8 @@ func hasExactZero(name string) bool {
 	}, name)
 }
 
-// Outdated is a value that is read as an earlier release read it, which is not how Kafka reads it
-// or not what people mean by it.
+// Outdated is a setting whose value is still interpreted as an earlier release did, although Kafka
+// interprets it differently or users mean something else by it.
 type Outdated struct {
 	Name   string // the option that holds the value
 	Source Source
@@ -55,7 +56,8 @@ func (p *parser) storedSetting(name string) Synonym {
 	return Synonym{Name: name, Source: SourceDefault}
 }
 
-// isLegacyZero reports whether an option is 0 in the sense of earlier releases.
+// isLegacyZero reports whether an option has a 0 that keeps the meaning of earlier releases, as
+// opposed to exactZero.
 func (p *parser) isLegacyZero(name string) bool {
 	return p.int64(name) == 0 && p.storedSetting(name).Value != exactZero
 }
@@ -82,7 +84,8 @@ func (p *parser) retentionLimits() (bytes int64, age time.Duration) {
 	return 0, time.Millisecond
 }
 
-// maxConnectionsPerIP returns -1 if only the addresses of the overrides may connect.
+// maxConnectionsPerIP reads max.connections.per.ip. It returns -1 if only the addresses in
+// max.connections.per.ip.overrides may connect.
 func (p *parser) maxConnectionsPerIP() int32 {
 	if p.storedSetting(perIPOption).Value == exactZero && p.string(overridesOption) != "" {
 		return -1
@@ -92,8 +95,8 @@ func (p *parser) maxConnectionsPerIP() int32 {
 
 const perIPOption, overridesOption = "max.connections.per.ip", "max.connections.per.ip.overrides"
 
-// Outdated lists the zeros in force that keep the meaning of earlier releases. With l.Topic it
-// includes that topic's; Outdated.Source tells them from the broker's.
+// Outdated lists the effective settings whose value 0 is still interpreted as earlier releases did.
+// It includes a topic's settings if l.Topic is set; Outdated.Source tells those from the broker's.
 func (l *Layers) Outdated() (found []Outdated) {
 	topic, broker := &parser{layers: l, scope: ScopeTopic}, &parser{layers: l, scope: ScopeBroker}
 	add := func(s Synonym, reason, fix string) {
@@ -125,8 +128,8 @@ func (l *Layers) Outdated() (found []Outdated) {
 	return found
 }
 
-// CheckConnectionLimits refuses a change from before to after that would lock out every client,
-// also the one that could undo it. l has the broker's other settings.
+// CheckConnectionLimits refuses a change of settings that would lock out every client, including
+// the client that could undo the change. l holds the broker's other settings.
 func CheckConnectionLimits(l Layers, before, after map[string]string) error {
 	const total = "max.connections"
 	if after[total] == "0" && before[total] != "0" {
@@ -140,8 +143,9 @@ func CheckConnectionLimits(l Layers, before, after map[string]string) error {
 	return nil
 }
 
-// KeepOldZeros is for a request that replaces all settings of a resource. A tool sends the values
-// that it does not change as it read them, so a 0 that was there before keeps its meaning.
+// KeepOldZeros keeps the meaning that earlier releases gave to a stored 0 when a request replaces
+// all settings of a resource. A tool sends back the values that it does not change, so such a 0
+// must not become a literal zero.
 func KeepOldZeros(before, after map[string]string) {
 	for name, value := range after {
 		if old := strings.TrimSpace(before[name]); value == exactZero && old != "" && strings.Trim(old, "+-0") == "" {

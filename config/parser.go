@@ -66,7 +66,8 @@ func (p *parser) int64(name string) int64 {
 
 func (p *parser) int32(name string) int32 { return int32(p.int64(name)) } // INT was checked to fit
 
-// duration reads a time; -1 and below, where the option admits them, are -1 ("no limit").
+// duration reads an option with a unit of time. A negative value, if the option allows it, gives
+// -1, which means "no limit".
 func (p *parser) duration(name string) time.Duration { return p.option(name).duration(p.int64(name)) }
 
 // duration converts n from the option's unit. An overflow gives the longest duration.

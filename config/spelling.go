@@ -23,7 +23,8 @@ func isDecimal(v string) bool {
 	return err == nil && strings.Trim(v, "0123456789.eE+-") == ""
 }
 
-// Spelling checks a value and returns the text to store. That is Text, except for exactZero.
+// Spelling validates a value and returns the text to store. That is the result of Text, except that
+// a 0 becomes exactZero for the options in which earlier releases gave 0 another meaning.
 func (o Option) Spelling(value string) (string, error) {
 	text, err := o.Text(value)
 	if text == "0" && hasExactZero(o.Name) {

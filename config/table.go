@@ -31,7 +31,8 @@ var table = sync.OnceValue(func() *options {
 // Scopes lists all scopes, the most commonly used first.
 func Scopes() []Scope { return []Scope{ScopeTopic, ScopeBroker, ScopeGroup, ScopeClientMetrics} }
 
-// Options returns the options of a scope by name, without the hidden ones. The slice is the caller's.
+// Options returns the options of a scope, sorted by name and without the hidden ones. The caller
+// may modify the slice.
 func Options(s Scope) []Option {
 	var out []Option
 	for _, o := range table().all {
@@ -91,7 +92,8 @@ func baseName(name string) (string, bool) {
 
 const listenerPrefix = "listener.name."
 
-// tableName is the name under which the option stands in the table: the one it overrides for a listener's option.
+// tableName returns the name under which the option is listed in options.tsv. For a listener's
+// option, that is the name without the listener's prefix.
 func (o Option) tableName() string {
 	if base, ok := baseName(o.Name); ok {
 		return base

@@ -73,9 +73,9 @@ type Replication struct {
 	LeaderThrottled, FollowerThrottled []string
 }
 
-// ParseTopic makes the typed settings of the topic whose own settings are l.Topic. Values that do not parse are refused
-// with a *ValueError, or a *ConflictError where two do not go together; it fails only for layers that were not checked
-// on the way in.
+// ParseTopic returns the typed settings of the topic whose own settings are l.Topic. It returns a
+// *ValueError for an invalid value, and a *ConflictError for two values that contradict each other.
+// Neither happens if the layers were validated when they were stored.
 func ParseTopic(l Layers) (TopicConfig, error) {
 	p := parser{layers: &l, scope: ScopeTopic}
 	c := TopicConfig{

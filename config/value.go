@@ -36,7 +36,8 @@ func (o Option) Canonical(value string) (string, error) {
 	return out, nil
 }
 
-// parse brings v to its canonical form by type alone; reason says what is wrong with it.
+// parse converts v to its canonical form, and checks only that it fits the option's type. If v does
+// not, reason says why.
 func (o Option) parse(v string) (out, reason string) {
 	switch o.Type {
 	case TypeBoolean:
@@ -62,7 +63,7 @@ func (o Option) parse(v string) (out, reason string) {
 	return v, ""
 }
 
-// parseList drops duplicates, as Kafka does.
+// parseList returns the canonical form of a list value. It drops duplicates, as Kafka does.
 func parseList(v string) (out, reason string) {
 	list := SplitList(v)
 	for _, e := range list {

@@ -12,8 +12,8 @@ import (
 	"github.com/karstlog/karst/console/page"
 )
 
-// action offers a form, and runs do if this request submits it. After a failure the form keeps its
-// contents.
+// action adds a form to the page, and runs do if this request submits that form. After a failure,
+// the form keeps the values that the user has entered.
 func (v *visit) action(f page.Form, do func() error) {
 	if !v.featureAllowed(v.site.Write) {
 		if note := (page.Note{Tone: page.Info, Text: readOnly}); !slices.Contains(v.Notes, note) {

@@ -16,8 +16,8 @@ type Options struct {
 	Metrics http.Handler
 	// NotReady returns the reasons why this broker should get no clients now; none means ready.
 	NotReady func() []string
-	// Critical lists what is wrong with a broker that is ready. It leaves the status of /readyz
-	// alone, so that the broker stays in service. It may be nil.
+	// Critical lists the critical problems of a broker that is nevertheless ready. They do not
+	// change the status of /readyz, so that the broker stays in service. It may be nil.
 	Critical func() []string
 	// Loopback says that only this machine can reach the port. It adds /debug/pprof.
 	Loopback bool

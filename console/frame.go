@@ -54,8 +54,8 @@ func ownVersion(v *visit) string {
 
 const maxMatches = 12
 
-// jumpPage finds pages, topics, groups and brokers by a part of their name. Whole names come
-// first, then beginnings, then short names.
+// jumpPage finds pages, topics, groups and brokers by a part of their name. It lists exact matches
+// first, then matches at the start of a name, and shorter names before longer ones.
 func jumpPage(v *visit) error {
 	v.addQueryForm("Find", page.Field{Name: "q", Label: "Name", Type: "search", Hint: "topic, group, broker or page"})
 	type match struct {

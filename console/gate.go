@@ -10,9 +10,10 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Gate decides who reaches an API for programs: the HTTP API and the schema registry. They have no
-// cookies, but browsers still send certificates and passwords by themselves, and a developer's
-// broker needs neither. So the gate also keeps out the pages of other sites.
+// Gate controls access to the APIs for programs: the HTTP API and the schema registry. These APIs
+// use no cookies, but browsers still send certificates and passwords automatically, and a
+// developer's broker needs no login at all. So the gate also refuses requests from the web pages of
+// other sites.
 type Gate struct {
 	// Ready reports whether the broker has started.
 	Ready func() bool
@@ -23,8 +24,8 @@ type Gate struct {
 	// Forwarded says that other machines may reach the port nevertheless, through a port forwarder
 	// that leaves no trace in requests.
 	Forwarded bool
-	// OwnPort is the setting that gives the API a port of its own, or "" on that port. Without
-	// security, only that port serves other machines.
+	// OwnPort names the setting that gives the API a port of its own. It is "" if the gate is for
+	// that port. Without security, only that port serves other machines.
 	OwnPort string
 	// Hosts lists the names that are accepted in the Host header, beside addresses and localhost.
 	Hosts func() []string

@@ -32,7 +32,8 @@ func stateBadge(state string) page.Badge {
 	return badge(page.Warn, state)
 }
 
-// visiblePart leaves out the topics that the user may not describe, and their lag.
+// visiblePart returns a group without the topics that the user may not describe, and without the
+// lag in those topics.
 func (v *visit) visiblePart(g readmodel.Group) (_ readmodel.Group, whole bool) {
 	hidden := func(t readmodel.TopicLag) bool { return !v.seesTopic(t.Topic) }
 	if !slices.ContainsFunc(g.Topics, hidden) {
@@ -207,8 +208,8 @@ func resetPage(v *visit, detail *readmodel.GroupDetail) error {
 	return nil
 }
 
-// planReset covers the chosen partitions of the visible topics. A shift needs an offset to start
-// from, so it leaves out partitions without one.
+// planReset plans an offset reset for the chosen partitions of the topics that the user may see. A
+// relative shift needs a committed offset to start from, so it skips partitions without one.
 func planReset(v *visit, g readmodel.Group) ([]groupops.OffsetMove, error) {
 	target, err := resetTarget(v.param("to"), strings.TrimSpace(v.param("at")))
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 
 var tones = map[health.Severity]page.Tone{health.Critical: page.Bad, health.Warning: page.Warn, health.Info: page.Info}
 
-// showFindings shows findings, the most urgent first. Exports also have the column ID, because their
-// column Finding keeps the names that the console has released.
+// showFindings shows findings, the most urgent first. Exports have the additional column ID,
+// because their column Finding must keep the names that earlier releases of the console used.
 func showFindings(v *visit, c health.Cluster, found []health.Finding) {
 	leadWithHealth(v, c, found)
 	var rows [][]any

@@ -39,11 +39,12 @@ type Login struct {
 	Principal string
 	// Automatic says that the browser presents the credentials by itself, as it does a certificate.
 	Automatic bool
-	// Holds reports whether the login is still valid. Sessions and streams ask it again and again.
+	// Holds reports whether the login is still valid. Sessions and streams call it repeatedly.
 	Holds func(*http.Request) bool
 }
 
-// admit checks the host, the form's origin and token, and the login.
+// admit decides whether a request may reach its page. It checks the Host header, the origin and
+// CSRF token of a posted form, and the login.
 func (v *visit) admit(rt route) error {
 	if v.Backend == nil {
 		return refuse(http.StatusServiceUnavailable, "The broker is starting. /readyz says what it is waiting for.")

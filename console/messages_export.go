@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/ops/recordops"
 )
 
-// exportMessages adds the table that JSON and CSV have. Key and Value are always the stored bytes.
+// exportMessages adds the table of records for the JSON and CSV exports. Its columns Key and Value
+// always hold the stored bytes, and not the decoded ones.
 func (b browser) exportMessages(found []*records.Record) {
 	var rows [][]any
 	for _, r := range found {

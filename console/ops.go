@@ -13,7 +13,8 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// ops is the client for the operations that the console shares with kctl. It acts as the user.
+// ops returns the client for package ops, whose operations the console shares with kctl. The client
+// has the permissions of the logged-in user.
 func (v *visit) ops() ops.Client {
 	return ops.Client{
 		Kafka: v.client, Admin: v.admin, Timeout: pageTimeout, Now: time.Now,

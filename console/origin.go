@@ -34,7 +34,8 @@ func hostName(hostPort string) string {
 	return strings.ToLower(strings.TrimSuffix((&url.URL{Host: hostPort}).Hostname(), "."))
 }
 
-// knownHost keeps out web pages that point a name of their own at this broker (DNS rebinding).
+// knownHost reports whether a request's Host header is acceptable. The check keeps out web pages
+// that point a DNS name of their own at this broker (DNS rebinding).
 func knownHost(r *http.Request, names []string) bool {
 	host := hostName(r.Host)
 	if _, err := netip.ParseAddr(host); err == nil || strings.HasSuffix("."+host, ".localhost") {

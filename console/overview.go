@@ -113,7 +113,8 @@ func leadWithHealth(v *visit, c health.Cluster, found []health.Finding) {
 	}
 }
 
-// firstOffline names a partition without a leader, if possible one of an application.
+// firstOffline names a partition without a leader. It prefers a partition of a topic that is not
+// internal.
 func (v *visit) firstOffline() (name string) {
 	for _, t := range v.view.Topics {
 		if t.Leaderless == 0 || !v.seesTopic(t.Name) {

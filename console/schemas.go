@@ -29,7 +29,8 @@ func schemaRoutes() []route {
 	}
 }
 
-// schemaVisit is a visit with the user's client of the registry.
+// schemaVisit is a request for a page about schemas, with a registry client that has the user's
+// permissions.
 type schemaVisit struct {
 	*visit
 	registry *schemaops.Client

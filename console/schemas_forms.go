@@ -19,8 +19,8 @@ const (
 	inherit     = "Inherit"
 )
 
-// offerSchema adds the form that registers or compares a schema. It starts from a version, if the
-// page shows one.
+// offerSchema adds the form that registers or compares a schema. The form is filled in from the
+// schema version that the page shows, if any.
 func (v schemaVisit) offerSchema(from state.Version) {
 	var references []string
 	for _, r := range from.References {
@@ -104,7 +104,8 @@ func (v schemaVisit) compareSchema(draft state.Version) error {
 	return nil
 }
 
-// settings shows the settings of a subject, or for "" of the registry, and offers to change them.
+// settings shows the settings of a subject, or of the whole registry if subject is "", and adds the
+// forms that change them.
 func (v schemaVisit) settings(subject string) error {
 	config, err := v.registry.Settings(v.ctx, subject)
 	if err != nil {
@@ -187,8 +188,9 @@ func (v schemaVisit) setMode(subject string, own bool) (err error) {
 	return err
 }
 
-// offerDeletion offers the next step for the version and for its subject. The titles name both the
-// version and the step, so a form from an older page cannot delete something else.
+// offerDeletion adds the forms that delete a schema version and its subject: a soft deletion first,
+// then a permanent one. Each title names the version and the kind of deletion, so a form from an
+// older page cannot delete something else.
 func (v schemaVisit) offerDeletion(s state.Version, subjectDeleted bool) {
 	offer := func(what string, version int32, permanent bool) {
 		title, verb := "Delete "+what, "Deleted"

@@ -21,7 +21,8 @@ type session struct {
 	expires time.Time
 }
 
-// sessions live in the memory of one broker. A browser without a login has a cookie but no entry.
+// sessions holds the login sessions, in the memory of one broker. A browser that is not logged in
+// has a cookie but no session.
 type sessions struct {
 	key      []byte
 	mu       sync.Mutex

@@ -28,8 +28,8 @@ var usualSettings = []string{
 	retentionTime, retentionSize, cleanupPolicy, "min.insync.replicas", "max.message.bytes", "compression.type",
 }
 
-// settingsTable lists the settings of one resource, with the defaults last. The rows change them
-// for target.
+// settingsTable lists the settings of one resource, with the defaults last. The form in each row
+// changes that setting on the resource target.
 func settingsTable(v *visit, target ops.Resource, described kadm.ResourceConfigs) error {
 	var set, defaults [][]any
 	for _, r := range described {

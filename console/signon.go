@@ -34,7 +34,8 @@ func signOnRoutes() []route {
 
 func signOnLink(next string) string { return signOnPath + "?next=" + url.QueryEscape(next) }
 
-// signOn runs one step. A failure is shown with the offer to try again.
+// signOn runs one step of single sign-on. After a failure, the page shows the error and offers to
+// try again.
 func signOn(v *visit, rt route) error {
 	if err := rt.show(v); err != nil {
 		v.fail(err)

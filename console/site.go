@@ -55,8 +55,8 @@ type PageOptions struct {
 	Backend func() *Backend
 	// Logins is nil if security is off.
 	Logins Logins
-	// SignOn offers single sign-on. The provider sends the browser back to RedirectURL; empty: to the
-	// address that the browser has used.
+	// SignOn enables single sign-on. The identity provider sends the browser back to RedirectURL
+	// or, if that is empty, to the address that the browser has used.
 	SignOn      bool
 	RedirectURL string
 	// Without security, Loopback or Records allows reading records, and Loopback or Write allows changes.

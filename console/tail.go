@@ -20,7 +20,8 @@ const tailInterval = 200 * time.Millisecond
 // errStreamed means that the response has been written.
 var errStreamed = errors.New("the response was already sent as a stream")
 
-// tailStream sends the newest records of each interval as server-sent events. It skips the others instead of falling behind.
+// tailStream sends a topic's newest records at intervals, as server-sent events. If too many
+// records arrive, it skips the older ones instead of falling behind.
 func tailStream(v *visit, t *metadata.Topic) error {
 	if v.Format() != "" {
 		return invalid("A live tail cannot be exported.")

@@ -66,8 +66,9 @@ type waitingPartition struct {
 	readmodel.Partition
 }
 
-// hangingRows lists the transactions that a partition holds open and no coordinator will end. This
-// broker's metadata may be behind, so a transaction counts only if the view already had its start.
+// hangingRows lists the transactions that are open in a partition although no coordinator will end
+// them. This broker's metadata may be behind, so a transaction counts only if it began below the
+// high watermark that the read model had already reported.
 func hangingRows(v *visit, waiting []waitingPartition) (rows [][]any) {
 	slices.SortFunc(waiting, func(a, b waitingPartition) int {
 		return cmp.Compare(b.HighWatermark-b.Stable, a.HighWatermark-a.Stable)

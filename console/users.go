@@ -133,8 +133,8 @@ func deleteUserForm(user page.Field) page.Form {
 	return page.Form{Title: "Delete user", Help: endsLogins + "The user's ACLs stay.", Fields: []page.Field{user}}
 }
 
-// addUserForm returns the form that creates a user. With open, every user may do everything,
-// so the form offers no roles.
+// addUserForm returns the form that creates a user. If the parameter open is true, every user may
+// do everything, so the form offers no roles.
 func addUserForm(open bool) page.Form {
 	f := page.Form{Title: "Add user", Help: "The password is generated, and shown once.", Fields: []page.Field{
 		{Name: "user", Label: "Name"},

@@ -155,7 +155,8 @@ func (v *visit) history(span time.Duration, series ...readmodel.Series) (time.Ti
 	return h.Start, trends
 }
 
-// charts draws series over the span that the user chose. now has their present values.
+// charts adds a chart of each series over the time span that the user chose. The parameter now
+// holds the current value of each series.
 func (v *visit) charts(series []readmodel.Series, now ...readmodel.Count) {
 	span := 15 * time.Minute
 	v.Span = "15m"

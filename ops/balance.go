@@ -9,11 +9,12 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ErrNoBalancer means that the brokers are Apache Kafka, or of level 2 or less.
+// ErrNoBalancer means that the brokers are Apache Kafka, or Karst brokers at cluster level 2 or
+// less.
 var ErrNoBalancer = errors.New("the brokers have no balancer")
 
-// DescribeBalance asks any broker. Only the controller knows what karst.balance=auto does: see
-// BalanceOf.
+// DescribeBalance asks any broker for the status of balancing. Only the controller knows what
+// karst.balance=auto is doing: see BalanceOf.
 func DescribeBalance(ctx context.Context, c Client, q private.BalanceRequest) (private.Balance, error) {
 	b, err := c.BrokerWith(ctx, private.DescribeBalanceKey, ErrNoBalancer)
 	if err != nil {
@@ -23,8 +24,9 @@ func DescribeBalance(ctx context.Context, c Client, q private.BalanceRequest) (p
 	return a, cmp.Or(err, a.Err())
 }
 
-// BalanceOf asks the controller of a surveyed cluster. It returns the zero value if there is no
-// controller that has the request, and a health.Gap if the controller does not answer.
+// BalanceOf asks the controller of a surveyed cluster for the status of balancing. It returns the
+// zero value if there is no controller that supports the request, and a health.Gap if the
+// controller does not answer.
 func BalanceOf(ctx context.Context, c Client, cluster health.Cluster) (private.Balance, []health.Gap) {
 	if cluster.Nodes[cluster.Controller].LogBytes == nil || len(cluster.Brokers) < 2 {
 		return private.Balance{}, nil
@@ -32,7 +34,7 @@ func BalanceOf(ctx context.Context, c Client, cluster health.Cluster) (private.B
 	return BalanceAt(ctx, c, cluster.Controller)
 }
 
-// BalanceAt is BalanceOf for a controller that is known to have the request.
+// BalanceAt is BalanceOf for a controller that is known to support the request.
 func BalanceAt(ctx context.Context, c Client, controller int32) (private.Balance, []health.Gap) {
 	// The timeout is doubled because the controller queries other brokers before it answers.
 	ctx, cancel := context.WithTimeout(ctx, 2*ResponseTimeout)

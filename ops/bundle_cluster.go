@@ -14,9 +14,9 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// BundleCluster adds a snapshot to b, and what else the brokers say about themselves, their topics
-// and their groups. Each part has a timeout of its own, so that a broker which hangs costs only its
-// parts.
+// BundleCluster adds a health snapshot to the bundle, and the brokers' further details about
+// themselves, their topics and their groups. Each part has its own timeout, so a broker that hangs
+// makes only its own parts fail.
 func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot) {
 	first := *s
 	first.Later = nil
@@ -38,8 +38,8 @@ func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot
 	AddPart(b, "groups.json", "state and committed offsets of each group", groups, err)
 }
 
-// plainText matches the settings whose text is shown. Any other text may be a URL with a password,
-// a user's name, or a secret under the wrong name.
+// plainText matches the names of the settings whose text values a bundle may show. The value of any
+// other setting may be a URL with a password, a user's name, or a secret under the wrong name.
 var plainText = pattern.Lazy(`^((advertised\.)?listeners|listener\.security\.protocol\.map|log\.dirs?|` +
 	`broker\.rack|.*(cleanup\.policy|compression\.type|timestamp\.type|ssl\.client\.auth|` +
 	`sasl\.enabled\.mechanisms|throttled\.replicas)|` +

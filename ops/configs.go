@@ -145,7 +145,7 @@ func (c Client) ConfigRows(ctx context.Context, r Resource, keys []string) ([]Co
 	return out, nil
 }
 
-// RowsOf flattens a response.
+// RowsOf converts a DescribeConfigs response into one row for each setting.
 func RowsOf(resp *kmsg.DescribeConfigsResponse) ([]ConfigRow, error) {
 	var out []ConfigRow
 	for _, res := range resp.Resources {

@@ -108,7 +108,7 @@ func timeInWords(ms int64) (words string, exact bool) {
 	return "", false
 }
 
-// FromWords is ConfigText, and also reads what Explain writes.
+// FromWords is ConfigText, but also accepts the wording that Explain produces, such as "7 days".
 func (r Resource) FromWords(name, text string) string {
 	o, _ := config.Lookup(r.Scope(), name)
 	lower := strings.ToLower(text)

@@ -21,7 +21,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Gather completes the result of Survey with what checks need. The cluster is empty for Apache Kafka.
+// Gather builds the snapshot that the given health checks need, starting from the result of Survey.
+// The parameter cluster is empty for Apache Kafka.
 func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []health.Check) (*health.Snapshot, error) {
 	var needs health.Parts
 	for _, k := range checks {

@@ -80,7 +80,8 @@ func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 	}
 }
 
-// hanging takes the results of the leaders that have searched, and searches the other partitions.
+// hanging returns the hanging transactions that the leaders have found themselves, and searches the
+// remaining partitions with Kafka's requests.
 func (c Client) hanging(ctx context.Context, led map[int32]kadm.TopicsSet,
 	reports []private.Logs,
 ) (found []private.OpenTxn, err error) {
@@ -164,7 +165,8 @@ func OpenTxnOf(p kadm.DescribedProducer) private.OpenTxn {
 	}
 }
 
-// Producers returns the first error of a partition, and the sorted producers of the others.
+// Producers returns the sorted producers of the partitions that could be described, and the first
+// error among the other partitions.
 func (c Client) Producers(ctx context.Context, partitions kadm.TopicsSet) ([]kadm.DescribedProducer, error) {
 	if len(partitions) == 0 { // an empty set would ask for all topics
 		return nil, nil

@@ -127,8 +127,8 @@ func LostBroker(err error) bool {
 	return unanswered || errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF)
 }
 
-// RetryLostBroker repeats a request to several brokers until a lost one has left the metadata. It leaves half of --timeout
-// for the rest of the command.
+// RetryLostBroker repeats a request that goes to several brokers until a dead broker has left the
+// metadata. It leaves half of --timeout for the rest of the command.
 func RetryLostBroker[T any](ctx context.Context, c Client, ask func() (T, error)) (answer T, err error) {
 	failover := Retry{Retriable: LostBroker, Pause: 100 * time.Millisecond, Timeout: min(c.Timeout/2, FailoverTimeout)}
 	err = failover.Do(ctx, func() error {
@@ -251,7 +251,8 @@ func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog)
 	return out, nil
 }
 
-// OfPartitions keeps the logs of the wanted partitions; nil is all. A partition that no topic has is an error.
+// OfPartitions returns the logs of the wanted partitions, or all logs if wanted is nil. A partition
+// that no topic has is an error.
 func OfPartitions(logs []PartitionLog, wanted []int32) ([]PartitionLog, error) {
 	if wanted == nil {
 		return logs, nil
@@ -265,7 +266,8 @@ func OfPartitions(logs []PartitionLog, wanted []int32) ([]PartitionLog, error) {
 	return kept, nil
 }
 
-// LatestRecords asks for the largest timestamp of each partition (KIP-734); missing where a broker does not answer.
+// LatestRecords returns the largest timestamp of each partition (KIP-734). Partitions whose broker
+// does not answer are missing from the result.
 func (c Client) LatestRecords(ctx context.Context, topics ...string) map[TopicPartition]int64 {
 	out := map[TopicPartition]int64{}
 	listed, err := c.Admin.ListMaxTimestampOffsets(ctx, topics...)

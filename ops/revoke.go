@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ErrCannotRevoke means that no broker has the request: they are Apache Kafka, or of level 2 or
-// less.
+// ErrCannotRevoke means that no broker has the request: they are Apache Kafka, or Karst brokers at
+// cluster level 2 or less.
 var ErrCannotRevoke = errors.New("no broker of this cluster can end a user's connections")
 
 // Revocation is a stored revocation, with the brokers that have not confirmed it.

@@ -146,7 +146,7 @@ func (sv *survey) collect(ctx context.Context) error {
 	return nil
 }
 
-// add takes an answer and asks the brokers that it names for the first time.
+// add records a broker's answer, and asks those brokers in the answer that have not been asked yet.
 func (sv *survey) add(ctx context.Context, a surveyAnswer) error {
 	sv.got = append(slices.DeleteFunc(sv.got, func(old surveyAnswer) bool {
 		return old.from == a.from && a.cluster.ClusterID != ""
@@ -166,8 +166,9 @@ func (sv *survey) add(ctx context.Context, a surveyAnswer) error {
 	return nil
 }
 
-// merge builds the result from the answers of the first cluster. Brokers of other clusters have the
-// same ids, and must not pass for its members. A broker that was too busy names no cluster.
+// merge builds the result from the answers of the first seed's cluster. Brokers of other clusters
+// use the same ids, and must not be mistaken for its members. The answer of a broker that was too
+// busy has no cluster id.
 func (sv *survey) merge() {
 	sv.sn = health.Cluster{Nodes: map[int32]private.Node{}}
 	var contacts []health.Contact

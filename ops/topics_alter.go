@@ -37,7 +37,8 @@ func (c Client) CreateTopics(ctx context.Context, dry bool,
 	return out, nil
 }
 
-// AddPartitions is like CreateTopics, for topics that exist.
+// AddPartitions adds partitions to existing topics. Its results and its dry run are as for
+// CreateTopics.
 func (c Client) AddPartitions(ctx context.Context, dry bool,
 	topics ...kmsg.CreatePartitionsRequestTopic,
 ) ([]TopicOutcome, error) {
@@ -54,7 +55,8 @@ func (c Client) AddPartitions(ctx context.Context, dry bool,
 	return out, nil
 }
 
-// DeleteTopics is like CreateTopics. Other brokers may still list the topics: see WaitForAbsence.
+// DeleteTopics deletes topics, and returns the outcomes as CreateTopics does. Other brokers may
+// still list the topics: see WaitForAbsence.
 func (c Client) DeleteTopics(ctx context.Context, names ...string) ([]TopicOutcome, error) {
 	req := kmsg.NewPtrDeleteTopicsRequest()
 	req.TimeoutMillis, req.TopicNames = c.timeoutMillis(), names

@@ -69,14 +69,15 @@ type Sink struct {
 	mu struct {
 		sync.Mutex
 		at map[topicPartition]progress
-		// outdated is set if the last claim found a newer generation in the database. If that
-		// happens once, the group has dropped this member meanwhile. If it happens twice in a row,
-		// the group's generations have started again from the beginning.
+		// outdated is set if the last attempt to take ownership of a partition found a newer
+		// generation in the database. If that happens once, the group has dropped this member
+		// meanwhile. If it happens twice in a row, the group's generations have started again from
+		// the beginning.
 		outdated bool
 	}
 }
 
-// progress is how far a partition is stored.
+// progress says up to which offset a partition's records are stored in the database.
 type progress struct {
 	next  int64 // the offset that the database has, -1: none yet
 	epoch int32 // the leader epoch of the record before next, -1: not known
@@ -85,7 +86,8 @@ type progress struct {
 	uncommitted bool
 }
 
-// claimError is a failure of the database during a claim. franz-go returns it from a poll.
+// claimError is a database failure while the sink takes ownership of newly assigned partitions.
+// franz-go returns it from a poll.
 type claimError struct{ error }
 
 func (e claimError) Unwrap() error { return e.error }
@@ -115,8 +117,9 @@ func New(o Options) (*Sink, error) {
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		// The group's offsets are committed only for lag monitoring. The sink never resumes from them.
 		kgo.AutoCommitMarks(), kgo.AdjustFetchOffsetsFn(s.claim),
-		// Otherwise a partition can leave and return while its records wait to be stored. The new claim
-		// renews offset and generation, so the database would accept what another member has stored.
+		// Without this option, a partition could be revoked and assigned again while its records
+		// wait to be stored. The new assignment would renew the offset and the generation, so the
+		// database would accept records that another member has already stored.
 		kgo.BlockRebalanceOnPoll(),
 	}, o.Extra...)
 	if err := kgo.ValidateOpts(s.opts...); err != nil {
@@ -209,8 +212,8 @@ func (s *Sink) storeRecords(ctx context.Context, at topicPartition, records []*R
 	return nil
 }
 
-// withoutStored drops the records that are stored already. The client goes back when the log has
-// lost its end. A record below the stored offset is then new if a later leader wrote it.
+// withoutStored drops the records that are already in the database. The client seeks back when the
+// log was truncated, so a record below the stored offset counts as new if a later leader wrote it.
 func (p progress) withoutStored(records []*Record) ([]*Record, error) {
 	if records[0].Offset >= p.next || p.uncommitted {
 		return records, nil
@@ -265,8 +268,8 @@ func (s *Sink) claim(ctx context.Context, given map[string]map[int32]kgo.Offset)
 	return given, nil
 }
 
-// claimFailed marks an error of a claim as one that ends Run, unless rejoining the group may
-// resolve it.
+// claimFailed marks an error from taking ownership of partitions as one that ends Run, unless
+// rejoining the group may resolve it.
 func (s *Sink) claimFailed(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -46,7 +46,8 @@ func (s store) create(ctx context.Context, db *sql.DB) error {
 	return err
 }
 
-// claim writes the generation of the owner, which fences older owners, and returns the offset, -1 for none.
+// claim takes ownership of a partition: it writes this member's group generation, which fences
+// older owners. It returns the stored offset, or -1 if there is none.
 func (s store) claim(ctx context.Context, tx *sql.Tx, at topicPartition, generation int32) (int64, error) {
 	res, err := tx.ExecContext(ctx, s.statement(`UPDATE TABLE_ SET generation = ? WHERE sink = ? AND topic = ? AND part = ? AND generation <= ?`),
 		generation, s.group, at.topic, at.partition, generation)

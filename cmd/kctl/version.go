@@ -11,7 +11,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// Set by the linker (see Makefile); without it the Go tool's record of the working tree is used.
+// The linker sets these variables (see Makefile). If it has not, the version control information
+// that the Go tool embeds is used.
 var version, commit, date string
 
 func buildInfo() ui.Build {

@@ -36,10 +36,11 @@ func (p *Page) Diff(title, before, after string) *CodeBlock {
 	return c
 }
 
-// Include adds what another html/template has written. Exports lack it.
+// Include adds HTML that another html/template has rendered. The JSON and CSV exports omit it.
 func (p *Page) Include(html template.HTML) { p.blocks = append(p.blocks, block{HTML: html}) }
 
-// shownBlocks returns the blocks above the charts, or those below.
+// shownBlocks returns the blocks to show above the page's charts if top is set, and otherwise those
+// below the charts.
 func (p *Page) shownBlocks(top bool) (shown []block) {
 	for _, b := range p.blocks {
 		if t := b.Table; t == nil && !top || t != nil && t.Top == top && !t.Unseen {

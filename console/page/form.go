@@ -15,7 +15,7 @@ type Form struct {
 	// Main makes this form's button the page's main button. If no form sets it, the first form
 	// without Danger gets that button.
 	Main bool
-	// Open puts it on the page instead of behind a button.
+	// Open shows the form expanded on the page, and not behind a button.
 	Open   bool
 	Danger bool
 }

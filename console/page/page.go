@@ -41,7 +41,7 @@ type Page struct {
 	incomplete bool
 }
 
-// Frame is what surrounds every page.
+// Frame holds the parts that surround the content of every page, such as the menu.
 type Frame struct {
 	Cluster, Version string
 	Menu             []MenuGroup
@@ -74,7 +74,7 @@ type Note struct {
 	Text string
 }
 
-// Tile is a headline value.
+// Tile is a labelled value that a page shows prominently at its top.
 type Tile struct {
 	Label string
 	Value any
@@ -102,7 +102,7 @@ func (p *Page) Incomplete(text string) {
 	p.Note(Warn, text)
 }
 
-// Tile adds a headline value.
+// Tile adds a labelled value that is shown prominently at the top of the page.
 func (p *Page) Tile(label string, value any) { p.Tiles = append(p.Tiles, Tile{label, value}) }
 
 // With returns the page's address with parameters replaced. An empty value removes one.
@@ -117,7 +117,7 @@ func (p *Page) With(pairs ...string) string {
 	return (&url.URL{Path: p.URL.Path, RawQuery: q.Encode()}).String()
 }
 
-// Without returns the page's other parameters.
+// Without returns the page's query parameters, except the named ones.
 func (p *Page) Without(names ...string) url.Values {
 	q := p.URL.Query()
 	for _, name := range append(names, "done", "said", "seal") {

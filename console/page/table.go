@@ -39,8 +39,9 @@ var keyReplacer = strings.NewReplacer(" ", "_", "-", "_")
 
 func keyOf(title string) string { return keyReplacer.Replace(strings.ToLower(title)) }
 
-// Table adds a table, and takes over rows. The title and the comma-separated columns also name it in exports, so they must be
-// constants, and renaming one changes the JSON.
+// Table adds a table, and takes ownership of the slice rows. The title and the comma-separated
+// column names are also the keys in exports, so they must be constants: renaming one changes the
+// JSON.
 func (p *Page) Table(title, columns string, rows [][]any) *Table {
 	q := p.URL.Query()
 	t := &Table{ID: keyOf(title), Title: title, export: p.Format() != ""}
@@ -113,7 +114,8 @@ func (t *Table) Hide(titles ...string) {
 	}
 }
 
-// Add appends a column that exports lack. It asks value only for the rows that are shown.
+// Add appends a column that only the HTML page has. It calls the function value only for the rows
+// that are shown.
 func (t *Table) Add(title string, value func(row []any) any) {
 	if t.export {
 		return
@@ -124,7 +126,7 @@ func (t *Table) Add(title string, value func(row []any) any) {
 	t.Heads = append(t.Heads, Head{Title: title, Kind: kindOf(t.Rows, len(t.Heads))})
 }
 
-// Text returns a value as exports have it.
+// Text formats a cell's value as it appears in the JSON and CSV exports.
 func Text(value any) string { return textOf(exportValue(value)) }
 
 func textOf(v any) string {
@@ -191,8 +193,9 @@ func (t *Table) writeCSV(w io.Writer) error {
 	return csv.NewWriter(w).WriteAll(lines)
 }
 
-// withoutFormula puts an apostrophe wherever a spreadsheet could start a formula. That includes the places after a semicolon,
-// tab or line break, where one that expects another separator starts a new cell.
+// withoutFormula puts an apostrophe wherever a spreadsheet could read the text as a formula. That
+// includes the positions after a semicolon, tab or line break, where a spreadsheet that expects
+// another separator starts a new cell.
 func withoutFormula(text string) string {
 	var b strings.Builder
 	start := true

@@ -55,7 +55,8 @@ type Hinted struct {
 	Hint  string
 }
 
-// Bar is a whole number, or a link to one, with a bar that is full when it reaches Of.
+// Bar is an integer, or a link that shows one, drawn with a bar that is full when the integer
+// reaches Of.
 type Bar struct {
 	Value any
 	Of    int64
@@ -142,7 +143,7 @@ func exportValue(value any) any {
 	return fmt.Sprint(value)
 }
 
-// Words returns a value as pages show it.
+// Words formats a cell's value as the HTML pages show it.
 func Words(value any) string { return cellOf(value).Text }
 
 func instant(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }

@@ -11,14 +11,14 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// State is why a consumer with read_committed does not get a record.
+// State says why a read_committed consumer does not receive a record.
 type State string
 
 // The states. Most records have none.
 const (
 	Aborted State = "aborted"
-	// Pending is a transactional record from the last stable offset on. Its transaction, or one
-	// that began earlier, is open.
+	// Pending marks a transactional record at or after the last stable offset. Its own transaction,
+	// or one that began earlier, is still open.
 	Pending State = "pending"
 )
 
@@ -97,9 +97,9 @@ func (c *collector) add(b logread.Batch) error {
 	return nil
 }
 
-// excludesAll reports whether Excludes rules out every record of a batch, which is faster than
-// decoding them. After a batch that it cannot exclude, it does not try the rest of the response:
-// those keys may have a schema too.
+// excludesAll reports whether the filter Topic.Excludes rules out every record of a batch, which is
+// faster than decoding the records. Once a batch cannot be excluded, the rest of the response is
+// not tested, because its keys may have a schema too.
 func (c *collector) excludesAll(b logread.Batch) bool {
 	if c.Excludes == nil {
 		return false

@@ -24,7 +24,7 @@ func (c Cursor) String() string {
 	return strings.Join(parts, "-")
 }
 
-// ParseCursor reads a cursor for a topic with so many partitions.
+// ParseCursor parses a cursor for a topic with the given number of partitions.
 func ParseCursor(text string, partitions int) (Cursor, error) {
 	c := Cursor{}
 	for part := range strings.SplitSeq(text, "-") {
@@ -70,8 +70,9 @@ type partition struct {
 	failed bool
 }
 
-// Run returns the next records, merged by timestamp, and what remains. If the limit of bytes or time ends the page, order
-// across partitions is approximate, but no record is skipped or repeated. Partitions that fail stay in the cursor.
+// Run returns the next records, merged by timestamp, and the cursor of the offsets that remain
+// unread. If the limit of bytes or time ends the page, the order across partitions is approximate,
+// but no record is skipped or repeated. Partitions that fail stay in the cursor.
 func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, failure error) {
 	var all []*partition
 	for _, p := range slices.Sorted(maps.Keys(c)) {

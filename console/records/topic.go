@@ -81,7 +81,7 @@ func (t Topic) Bounds(ctx context.Context) (Cursor, error) {
 // Fetch reads from the start of a range. It waits only for archived records.
 func (t Topic) Fetch(ctx context.Context, partition int32, r Range) (Chunk, error) {
 	log := logread.FromImage(t.Topic, partition)
-	// Only an answer to read_committed lists the aborted transactions.
+	// Only the response to a read_committed fetch lists the aborted transactions.
 	reader := logread.Reader{Send: t.send, Committed: true, MaxBytes: fetchBytes}
 	f, err := reader.Fetch(ctx, log, r.From)
 	if err == nil && len(f.RecordBatches) == 0 && r.From >= f.LastStableOffset && !t.Committed {
@@ -100,8 +100,8 @@ func (t Topic) Fetch(ctx context.Context, partition int32, r Range) (Chunk, erro
 	return t.chunkOf(f, r)
 }
 
-// fetchArchived follows an empty answer. If the offset is archived, it fetches again and waits for
-// the records. Otherwise the empty answer stands: there are no more records.
+// fetchArchived is called after a fetch has returned no records. If the offset is in the object
+// store, it fetches again and waits for the records. Otherwise there really are no more records.
 func fetchArchived(ctx context.Context, reader logread.Reader, at logread.Position, empty *logread.Fetched,
 ) (*logread.Fetched, error) {
 	local, err := reader.Offset(ctx, at.PartitionLog, logread.LocalStart)

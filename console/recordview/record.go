@@ -72,7 +72,8 @@ func Address(r *records.Record) string {
 	return fmt.Sprintf("/topic/record?name=%s&partition=%d&offset=%d", r.Topic, r.Partition, r.Offset)
 }
 
-// Record prepares a record for its template. view is of the same record.
+// Record prepares a record for the HTML template. The parameter view is the decoded form of the
+// same record.
 func (s Style) Record(r *records.Record, view *recordops.View) Record {
 	shown := Record{
 		Partition: r.Partition, Offset: r.Offset, State: r.State, Address: Address(r), Whole: s.Whole,

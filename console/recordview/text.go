@@ -124,7 +124,7 @@ type node struct {
 	Open        bool
 }
 
-// tree turns JSON into at most a number of nodes.
+// tree converts JSON into nodes for display, up to a limit of nodes and of bytes.
 type tree struct {
 	mark    *regexp.Regexp
 	nodes   int

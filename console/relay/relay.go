@@ -114,7 +114,8 @@ func (s stream) Write(p []byte) (int, error) {
 	return s.Conn.Write(p)
 }
 
-// Client returns a client that acts as a principal. The caller closes it.
+// Client returns a Kafka client whose requests have the permissions of a principal. The caller
+// closes it.
 func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo.Client, error) {
 	h := header{principal, host, r.widestListener()}
 	text, err := h.encode()
@@ -206,7 +207,8 @@ func (r *Relay) dial(ctx context.Context, to metadata.BrokerID) (net.Conn, error
 	case !known || r.o.Link == nil:
 		return nil, fmt.Errorf("there is no broker %d", to)
 	case r.o.Support()[b.ID] == metadata.FirstLevel:
-		// Reported as a failed dial, so that the client tries another broker where any will do.
+		// The error is reported as a failed dial, so that the client tries another broker if any
+		// broker can serve the request.
 		return nil, &net.OpError{Op: "dial", Err: fmt.Errorf("broker %d runs a release without the console: upgrade it", b.ID)}
 	default:
 		c, _, err := r.o.Link.DialAddr(ctx, b.ClusterAddr, link.Console)

@@ -21,8 +21,8 @@ import (
 // that. Without the CRC, a truncated cursor would send partitions back to their start.
 type cursor struct {
 	topic uuid.UUID
-	// only says that partitions without a position are not read. Otherwise they are read from their
-	// start.
+	// only says that the reader skips partitions for which the cursor has no position. Otherwise it
+	// reads them from their start.
 	only      bool
 	turn      int32 // counts pages, to choose the partition that goes first
 	positions map[int32]readPosition
@@ -30,8 +30,8 @@ type cursor struct {
 
 type readPosition struct {
 	offset int64 // the next to read
-	// epoch is the leader epoch of the batch before it, or -1. With it, the leader notices that an
-	// unclean election has replaced records that the client has read (KIP-595).
+	// epoch is the leader epoch of the batch before the offset, or -1. With the epoch, the leader
+	// notices that an unclean election has replaced records that the client has read (KIP-595).
 	epoch int32
 }
 

@@ -174,7 +174,8 @@ func (f *fetcher) fetchAvailable() error {
 	}
 }
 
-// fetchFromEachLeader fetches once from each leader without waiting, until out is full.
+// fetchFromEachLeader fetches once from each leader without waiting, until the response text is
+// full.
 func (f *fetcher) fetchFromEachLeader() (moved bool, _ error) {
 	all, _, err := f.plan()
 	for _, p := range all {
@@ -263,8 +264,8 @@ func (p *poll) epochs() map[int32]int32 {
 	return all
 }
 
-// readResponse renders the response of a poll into out, and reports whether the cursor has moved.
-// It notes retriable failures, and returns the others.
+// readResponse renders the records of a poll's response into the response text, and reports whether
+// the cursor has moved. It records retriable failures, and returns other failures.
 func (f *fetcher) readResponse(p *poll) (moved bool, _ error) {
 	resp := &kmsg.FetchResponse{Version: logread.FetchVersion}
 	if p.err == nil {
@@ -312,7 +313,7 @@ func (f *fetcher) advance(got *logread.Fetched) error {
 	}
 	switch err := partitionError(got.Partition, got.ErrorCode, nil); {
 	case errors.Is(err, kerr.OffsetOutOfRange) && at.epoch >= 0:
-		// The leader gives the same answer if it has only deleted the records before the offset,
+		// The leader gives the same answer if it has merely deleted the records before the offset,
 		// and their epoch with them. The next fetch names no epoch, which tells the two cases
 		// apart.
 		at.epoch = -1

@@ -73,7 +73,7 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 	return l, c.closeOnError(l, err)
 }
 
-// frameFor returns a buffer that need not grow while it takes the batches of a request.
+// frameFor returns a buffer that is large enough to encode a request with all its record batches.
 func frameFor(req kmsg.Request) []byte {
 	const headerBytes, partitionBytes = 128, 16
 	size := headerBytes
@@ -110,8 +110,9 @@ func (c *call) receive(l *brokerConn, resp kmsg.Response, buffer []byte) error {
 	return nil
 }
 
-// closeOnError closes a link after an error, and returns nil if there is no error. If the broker
-// has closed the link, the idle links to that broker are dead too, and are closed as well.
+// closeOnError closes a broker connection after an error, and returns nil if there is no error. If
+// the broker has closed the connection, the idle connections to that broker are dead too, and are
+// closed as well.
 func (c *call) closeOnError(l *brokerConn, err error) error {
 	if err == nil {
 		return nil

@@ -56,9 +56,9 @@ func (o *output) maxBytes() int {
 	return int(min(max(free/2, share, smallPageBytes), maxPageBytes))
 }
 
-// reserve reserves the memory to read a response of the given size. If the pool for texts is full,
-// it first waits there while holding no memory. A waiter on that pool makes clients that have
-// stopped reading give up their texts.
+// reserve reserves the memory to read a fetch response of the given size. If the memory pool for
+// response texts is full, it first waits on that pool while holding no memory. Such waiting makes
+// clients that have stopped reading give up their buffered texts.
 func (o *output) reserve(ctx context.Context, size int) (memory.Claim, error) {
 	pools := o.memory.HTTP
 	for {

@@ -139,8 +139,8 @@ func (c *call) recordOfQuery() (*kgo.Record, error) {
 	return r, nil
 }
 
-// addLines reads records as kctl does. The query's key and partition are for lines without one,
-// and its headers for all.
+// addLines parses lines of JSON into records, as kctl does. The key and partition from the URL's
+// query apply to lines that lack their own, and the query's headers are added to every record.
 func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Record) error {
 	add := func(r *kgo.Record) error {
 		if r.Key == nil {

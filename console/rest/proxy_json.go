@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/schema"
 )
 
-// format says how JSON stands for a key or a value. The names are those of v3, in lower case.
+// format says how a key or a value is represented in JSON. The names are those of the REST Proxy's
+// v3 API, in lower case.
 type format string
 
 const (
@@ -54,7 +55,8 @@ func (f format) bytes(data json.RawMessage) ([]byte, error) {
 	return decoded, nil
 }
 
-// proxyHeaders are the headers of v3, which have a name, and of Strimzi's v2, which have a key.
+// proxyHeaders are record headers in the JSON of the REST Proxy's v3 API, which calls a header's
+// key "name", or of Strimzi's v2 API, which calls it "key".
 type proxyHeaders []kgo.RecordHeader
 
 // UnmarshalJSON limits the number of headers, because three bytes of JSON can become a header that
@@ -94,7 +96,8 @@ func readMembers(object []byte, target func(name string) any) error {
 			*into = value
 		default:
 			err := json.Unmarshal(value, into)
-			// The error's own text names Go's types.
+			// Replace the JSON decoder's error, whose text names Go types that mean nothing to a
+			// client.
 			if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 				return fmt.Errorf("%s cannot be this %s", name, wrong.Value)
 			} else if err != nil {

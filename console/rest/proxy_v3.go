@@ -56,7 +56,7 @@ func (d *dataV3) read(object []byte) error {
 	return readMembers(object, func(name string) any { return targets[name] })
 }
 
-// resultV3 is the line for a record that is written.
+// resultV3 is the response line for a record that was written.
 type resultV3 struct {
 	ErrorCode   int        `json:"error_code"`
 	ClusterID   string     `json:"cluster_id"`
@@ -172,8 +172,9 @@ func (s *streamV3) admit() error {
 	return err
 }
 
-// write writes at most limit records: that of an object, and those that have arrived behind it. It
-// returns a line for each. A record that cannot be encoded is the last.
+// write produces the record of a JSON object, and further records that have already arrived, up to
+// limit in all. It returns a response line for each record. It stops after a record that cannot be
+// encoded.
 func (s *streamV3) write(object []byte, limit int) (lines []byte) {
 	w, err := newWrite(s.c, s.topic)
 	if err != nil {

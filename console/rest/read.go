@@ -162,8 +162,8 @@ func (f *fetcher) wantedPartitions() (wanted []int32, _ error) {
 	return slices.Compact(wanted), nil
 }
 
-// resolve gives each wanted partition that is not in the cursor yet the offset that the parameter
-// start names.
+// resolve finds the first offset to read, from the query parameter start, for each wanted partition
+// that is not in the cursor yet.
 func (f *fetcher) resolve(start string, wanted []int32) error {
 	if after, ok := strings.CutPrefix(start, " "); ok { // a query reads a plus as a blank
 		start = "+" + after
@@ -219,8 +219,8 @@ func (f *fetcher) offsetsAt(text string, logs []ops.PartitionLog, into map[ops.T
 	})
 }
 
-// page answers with one page. It first takes the records that are there, from one leader after the
-// other. Only if there are none does it wait, for all leaders at once.
+// page responds with one page of records. It first fetches the available records from one leader
+// after the other. Only if there are none does it wait for new records, at all leaders at once.
 func (f *fetcher) page(wait time.Duration) error {
 	begun, out := time.Now(), &f.out
 	if err := f.fetchAvailable(); err != nil {

@@ -46,17 +46,18 @@ type Options struct {
 	Dial   func(ctx context.Context, principal string, host netip.Addr, to metadata.BrokerID) (net.Conn, error)
 	Image  func() *metadata.Image
 	Layers func(im *metadata.Image, topic string) config.Layers
-	// Security has every change that this broker has acknowledged; Image may be older.
+	// Security returns the security metadata, with every change that this broker has acknowledged.
+	// The metadata from Image may be older.
 	Security func() *metadata.Security
 	Decide   func(acl.Request) acl.Decision
 	Audit    *audit.Logger // nil: none
 	Memory   *memory.Budget
 	Readers  int // at most MaxReaders
-	// Schemas answers a call of the schema registry, with the rights of a user.
+	// Schemas answers a call of the schema registry, with the permissions of a user.
 	Schemas func(context.Context, User, private.SchemaCall) private.SchemaAnswer
 }
 
-// User is who sends a request.
+// User identifies the sender of a request.
 type User struct {
 	Principal string
 	Host      netip.Addr

@@ -45,7 +45,7 @@ func (s *Service) throttle(principal string, request kmsg.Key, pause time.Durati
 	}
 }
 
-// pause is how long the user must wait before a request.
+// pause returns how long a quota makes the user wait before sending a request of the given API.
 func (c *call) pause(request kmsg.Key) time.Duration {
 	t, quotas := &c.s.throttles, c.s.o.Security().Quotas
 	t.mu.Lock()

@@ -101,7 +101,7 @@ func partitionsOf(t *metadata.Topic) []int32 {
 	return all
 }
 
-// logsOf returns the starts and ends of partitions. It waits for a change of leaders.
+// logsOf returns the start and end offsets of partitions. It retries while their leaders change.
 func (c *call) logsOf(t *metadata.Topic, partitions []int32, committed bool) (logs []ops.PartitionLog, err error) {
 	var starts, ends map[int32]int64
 	err = c.retry(func() (err error) {
@@ -118,7 +118,8 @@ func (c *call) logsOf(t *metadata.Topic, partitions []int32, committed bool) (lo
 	return logs, err
 }
 
-// listOffsets asks each leader once. With an error, some partitions are missing.
+// listOffsets sends one ListOffsets request to each leader. If it returns an error, the result
+// lacks some partitions.
 func (c *call) listOffsets(t *metadata.Topic, partitions []int32, timestamp int64, committed bool,
 ) (map[int32]int64, error) {
 	t, err := c.currentTopic(t)

@@ -89,8 +89,8 @@ func (b *body) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// grow reserves at once all memory that the body can need, because nobody may wait for memory while
-// holding some.
+// grow reserves all memory that the body can need in one step, because a request must not wait for
+// memory while it holds some.
 func (b *body) grow() (err error) {
 	size, pool := int64(maxBodyBytes), b.c.s.o.Memory.HTTP.Bodies
 	if told := b.c.r.ContentLength; told > 0 {
@@ -104,8 +104,8 @@ func (b *body) grow() (err error) {
 	return nil
 }
 
-// finish ends the reading, and fits the memory claim to the bytes that were read. The caller
-// releases the claim.
+// finish ends the reading of the body, and shrinks the memory reservation to the bytes that were
+// read. The caller releases the reservation.
 func (b *body) finish() error {
 	b.watchdog.Stop()
 	if b.large {

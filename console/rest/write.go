@@ -181,7 +181,8 @@ func (w *write) chunkFor(partition int32, size int) *chunk {
 	return ch
 }
 
-// send gives every record an outcome. Each round sends the next batch of every partition.
+// send produces all batches, and records the outcome of each. It sends one batch of every partition
+// at a time.
 func (w *write) send() (err error) {
 	for _, all := range w.chunks {
 		for _, ch := range all {

@@ -18,7 +18,7 @@ const pollInterval = 100 * time.Millisecond
 // Points reads the backups (restore points) in an object store: through a cluster, or directly.
 type Points interface {
 	List(context.Context) ([]private.Point, error)
-	// VerifyStep checks the next part of a point.
+	// VerifyStep verifies the next part of a backup.
 	VerifyStep(context.Context, private.VerifyRequest) (private.Verified, error)
 }
 
@@ -51,13 +51,14 @@ func Verify(ctx context.Context, from Points, q private.VerifyRequest, progress 
 	}
 }
 
-// Gone reports whether Verify has failed because the store does not have the point any more.
+// Gone reports whether Verify has failed because the backup is no longer in the object store.
 func Gone(err error) bool {
 	f, ok := errors.AsType[*fault.Error](err)
 	return ok && f.Kind == fault.NotFound
 }
 
-// Create makes a backup, and returns once its point is in the store. The point may be partial.
+// Create makes a backup, and returns once the backup is in the object store. The backup may be
+// partial.
 func (c *Client) Create(ctx context.Context, keep bool, progress func(Progress)) (private.CreatedBackup, error) {
 	q := private.CreateBackupRequest{Ticket: rand.Text(), Keep: keep}
 	var most int64 // the most bytes that were ever left to upload

@@ -20,14 +20,15 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ErrUnsupported means that the brokers are Apache Kafka, or of level 2 or less.
+// ErrUnsupported means that the brokers are Apache Kafka, or Karst brokers at cluster level 2 or
+// less.
 var ErrUnsupported error = &fault.Error{
 	Kind: fault.Precondition, Text: "this cluster has no store and no backups",
 	Advice: "they need Karst at cluster level 3; `kctl cluster status` shows the level",
 }
 
-// answerTimeout is longer than private.Timeout, so that a broker whose own time runs out can still
-// answer what it has waited for.
+// answerTimeout is longer than private.Timeout, so that a broker that reaches its own timeout can
+// still report what it was waiting for.
 const answerTimeout = private.Timeout + ops.ResponseTimeout
 
 // Client reaches a cluster. One goroutine at a time may use it.
@@ -36,7 +37,8 @@ type Client struct {
 	last *kgo.Broker // the broker that answered last; nil: look for the controller
 }
 
-// Open derives a client that waits long enough for the store. The caller closes it.
+// Open derives a client whose timeout is long enough for operations on the object store. The caller
+// closes it.
 func Open(c ops.Client) (_ *Client, err error) {
 	if c.Kafka, err = c.Derive(kgo.RequestTimeoutOverhead(answerTimeout)); err != nil {
 		return nil, err
@@ -50,8 +52,8 @@ func (c *Client) Close() { c.Kafka.Close() }
 // answer is the answer to a private request.
 type answer interface{ Refusal() private.Failure }
 
-// call sends a request to the controller, or to any broker while there is none. All requests may
-// be repeated, so it outlasts the loss of a broker and a change of controller.
+// call sends a request to the controller, or to any broker while there is no controller. All
+// requests are idempotent, so it retries after the loss of a broker or a change of controller.
 func call[Q any, A answer](ctx context.Context, c *Client, m private.Method[Q, A], q Q) (a A, err error) {
 	failover := ops.Retry{Retriable: retriable, Pause: 100 * time.Millisecond, Timeout: c.Timeout}
 	err = failover.Do(ctx, func() (err error) {

@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// StartRestore begins a restore, or returns only its plan. The ID of a failed one resumes it.
+// StartRestore begins a restore, or in a dry run returns only its plan. A request with the ID of a
+// failed restore resumes that restore.
 func (c *Client) StartRestore(ctx context.Context, q private.RestoreRequest) (private.RestorePlan, error) {
 	q.ID = cmp.Or(q.ID, rand.Text())
 	return call(ctx, c, private.StartRestore, q)

@@ -89,8 +89,8 @@ func TieredBytes(ctx context.Context, c ops.Client) map[string]int64 {
 	return bytes
 }
 
-// CheckStore lets every registered broker try its store. A broker that cannot be asked has a
-// Failure, so that a check never passes because somebody was left out.
+// CheckStore makes every registered broker test its access to the object store. The result for an
+// unreachable broker has a Failure, so that the check never passes because a broker was left out.
 func (c *Client) CheckStore(ctx context.Context) ([]private.StoreCheck, error) {
 	if _, err := call(ctx, c, private.DescribeArchive, statusOnly); err != nil {
 		return nil, err

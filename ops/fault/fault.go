@@ -108,8 +108,8 @@ func WithMessage(err error, message string) error {
 // ErrNoAnswer is the outcome of an item that a response leaves out.
 var ErrNoAnswer = errors.New("the broker's response has no result for this item")
 
-// Item is the outcome for one item of a request. An item that is missing from the response has
-// failed: with the request's error, if there is one.
+// Item returns the outcome for one item of a request, such as a topic. An item that is missing from
+// the response has failed, with the error of the whole request if there is one.
 func Item(found bool, own, request error) error {
 	if found {
 		return own
@@ -135,7 +135,8 @@ func (s *Several) First() error { return (*s)[0] }
 // All combines the errors that are not nil.
 func All(errs ...error) error { return Each(errs, func(err error) error { return err }) }
 
-// Each collects the errors of independent things, so that one missing topic does not hide the others.
+// Each calls do for every element and combines the errors, so that one failure, such as a missing
+// topic, does not hide the others.
 func Each[T any](things []T, do func(T) error) error {
 	var errs Several
 	for _, t := range things {

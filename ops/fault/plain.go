@@ -7,15 +7,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// Go and franz-go describe a broker that is away in their own terms, and export no types for most
-// of these errors. Whatever shows an error or a warning passes its text through Plain.
+// Go and franz-go describe an unreachable broker in their own terms, and export no types for most
+// of these errors. All code that shows an error or a warning therefore passes its text through
+// Plain.
 
 const (
 	clientLacksRequest = "broker is too old; the broker has already indicated it will not know how to handle the request"
 	clientLacksKey     = "request key is unknown"
 )
 
-// Plain rewrites the phrases of libraries in a text.
+// Plain replaces the error phrases of Go and franz-go in a text by plain words.
 func Plain(text string) string {
 	return strings.NewReplacer(
 		clientLacksController, "the cluster has no controller",

@@ -47,8 +47,8 @@ func CommitMoves(ctx context.Context, c ops.Client, moves []OffsetMove) error {
 	})
 }
 
-// commitGroup commits without being a member, which a coordinator allows while the group has none. Each move gets its
-// status from the answer.
+// commitGroup commits a group's offsets without being a member, which a coordinator allows while
+// the group has no members. It sets the status of each OffsetMove from the response.
 func commitGroup(ctx context.Context, c ops.Client, group string, moves []*OffsetMove) error {
 	offsets := kadm.Offsets{}
 	for _, m := range moves {

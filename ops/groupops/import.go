@@ -25,7 +25,7 @@ func (o SavedOffset) Place() ops.TopicPartition {
 	return ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}
 }
 
-// OffsetsFile holds saved offsets by group; "" has the rows that name none.
+// OffsetsFile holds saved offsets by group. Rows that name no group are under the key "".
 type OffsetsFile map[string][]SavedOffset
 
 // Of returns the offsets to import for a group: its own rows if the file names the group, and

@@ -57,7 +57,8 @@ func (g *ConsumerGroup) progress(now time.Time) private.GroupProgress {
 	for _, p := range g.Partitions { // sorted
 		if n := len(out.Topics); n == 0 || out.Topics[n-1].Topic != p.Topic {
 			reads := slices.ContainsFunc(g.Members, func(m GroupMember) bool { return len(m.Topics[p.Topic]) > 0 })
-			// Assignments are incomplete during a rebalance. The row of FillTotals stands for all topics.
+			// Assignments are incomplete during a rebalance, so every topic then counts as
+			// subscribed. A row without a topic comes from FillTotals, and stands for all topics.
 			reads = reads || len(g.Members) > 0 && (g.State != "Stable" || p.Topic == "")
 			out.Topics = append(out.Topics, private.TopicProgress{Topic: p.Topic, Subscribed: reads})
 		}

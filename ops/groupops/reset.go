@@ -23,8 +23,8 @@ type OffsetMove struct {
 	End      int64 // of the log; 0 if it is unknown
 	epoch    int32 // leader epoch to commit; -1: unknown
 	metadata string
-	// restored says that more than the offset changes: the move comes from a file, or is of a share
-	// group.
+	// restored says that the move counts as a change even if the offset stays the same, because it
+	// comes from a file or belongs to a share group.
 	restored bool
 	share    bool // the group is created as a share group if it does not exist
 	Note     string
@@ -222,6 +222,7 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 // ErrTarget means that a target does not follow TargetGrammar.
 var ErrTarget = fault.Invalidf("want %s", TargetGrammar)
 
-// TargetGrammar is what Reset.Target takes. The caller reads the last two into Reset.Copied.
+// TargetGrammar lists the forms of Reset.Target. For the last two forms, the caller reads the
+// offsets itself and puts them into Reset.Copied.
 const TargetGrammar = "start, end, OFFSET, @TIME, @-1h, +N or -N (from where it is), current, " +
 	"P:OFFSET,P:OFFSET, group:OTHER, file:FILE"

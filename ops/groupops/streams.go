@@ -76,8 +76,8 @@ func describeStreams(ctx context.Context, c ops.Client, groups []*ConsumerGroup)
 	return nil
 }
 
-// topicsOf returns the inputs by subtopology, and for each topic whether it is internal. A source topic that serves as a
-// changelog is not.
+// topicsOf returns a topology's input topics by subtopology, and for each topic whether it is
+// internal. A source topic that also serves as a changelog is not internal.
 func topicsOf(t *kmsg.StreamsGroupDescribeResponseGroupTopology) (inputs map[string][]string, internal map[string]bool) {
 	if t == nil {
 		return nil, nil

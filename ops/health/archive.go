@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// No finding about the store makes the cluster unhealthy. Producers and local readers work without
-// it, and a rolling restart may be what brings it back.
+// No finding about the object store makes the cluster unhealthy. Producers and readers of local
+// data work without the store, and a rolling restart may be needed to restore access to it.
 
 // uploadLagLimit is how long an upload may be due before it is reported.
 const uploadLagLimit = 5 * time.Minute
@@ -72,7 +72,7 @@ func storeMissing(s *Snapshot) (out []Finding) {
 
 func storeHalted(s *Snapshot) (out []Finding) {
 	for _, r := range s.Archive {
-		// Otherwise storeMissing reports it.
+		// The check storeMissing reports the other cases.
 		if r.Halted != "" && (r.Store != "" || s.Archive.Store() == "") {
 			fix := checkStore
 			if needsOwnership(r.Halted) {

@@ -49,8 +49,9 @@ func (a Archive) Restore() *private.Restore {
 	return nil
 }
 
-// Topics sums up the leaders' reports, by name. The Upload of a topic is unknown unless each of its
-// partitions has exactly one leader that reported. Hidden topics are left out.
+// Topics merges the leaders' reports into one for each topic, sorted by name. The Upload of a topic
+// is unknown unless each of its partitions has exactly one leader that reported. Topics that the
+// user may not describe are left out.
 func (a Archive) Topics() (topics []private.ArchivedTopic) {
 	sums := map[string]private.ArchivedTopic{}
 	for _, r := range a {
@@ -74,7 +75,8 @@ func (a Archive) Topics() (topics []private.ArchivedTopic) {
 	return topics
 }
 
-// Total sums up all topics, the hidden ones too. Each report lists them all.
+// Total sums up all topics, including those that the user may not describe. Every broker's report
+// lists all topics, so their sizes are not added across brokers.
 func (a Archive) Total() (archivedBytes int64, u private.Upload) {
 	var led, partitions int
 	for _, r := range a {
@@ -137,7 +139,7 @@ func UploadText(archivedBytes int64, u private.Upload) string {
 	return text
 }
 
-// LastBackupText is the age of the newest complete point.
+// LastBackupText describes the age of the newest complete backup.
 func LastBackupText(b *private.BackupStatus, now time.Time) string {
 	switch {
 	case b == nil || b.LastGoodMs < 0:

@@ -13,8 +13,8 @@ import (
 type partRule struct {
 	effect   string
 	severity Severity
-	// stopsClients makes the cluster unhealthy. Other failures do not hold up a rolling restart,
-	// which may be what mends them.
+	// stopsClients says that the failure affects clients, and so makes the cluster unhealthy. Other
+	// failures do not hold up a rolling restart, which may be what repairs them.
 	stopsClients bool
 	fix          string // default: retriedFix
 	// toldBy lists the ids of findings that describe this failure better, and replace it.
@@ -90,7 +90,8 @@ func ruleOf(part failing.Part) partRule {
 	return warns("background work fails") // a kind of work that only a later release knows
 }
 
-// failures has a finding for each broker and each of the chosen parts that fails there.
+// failures returns a finding for each broker and each chosen kind of background work that fails on
+// that broker.
 func (s *Snapshot) failures(chosen func(failing.Part) bool) (out []Finding) {
 	for _, m := range s.Members() {
 		for _, p := range s.failingOn(m) {

@@ -16,8 +16,8 @@ import (
 
 const brokerDown, noControllerID = "broker-down", "no-controller"
 
-// lostMajority lists the silent voters, if the cluster has no controller because of them. Where the
-// voters are not known, all brokers count.
+// lostMajority lists the voters that do not answer, if their absence leaves the cluster without a
+// controller. If the voters are not known, all brokers count as voters.
 func (c Cluster) lostMajority() (ids []int32) {
 	voters := c.Voters()
 	for _, m := range c.Members() {

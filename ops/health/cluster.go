@@ -18,8 +18,8 @@ type Cluster struct {
 // Member is a registered broker.
 type Member struct {
 	private.Broker
-	// State is that of the metadata, or "no answer" for a silent broker and "dead" for one that is
-	// also fenced.
+	// State is the broker's state in the metadata. It is "no answer" if the broker does not answer,
+	// and "dead" if the broker is also fenced.
 	State        string
 	Node         private.Node
 	Responded    bool
@@ -69,7 +69,8 @@ func (c Cluster) LiveVoters() (n int) {
 	return n
 }
 
-// Newest is a broker that supports the highest level.
+// Newest returns the broker that supports the highest cluster level, which is one of the newest
+// release.
 func (c Cluster) Newest() (best private.Node) {
 	for _, n := range c.Nodes {
 		if n.SupportedLevel > best.SupportedLevel {
@@ -79,7 +80,8 @@ func (c Cluster) Newest() (best private.Node) {
 	return best
 }
 
-// Level is the cluster level in force on all brokers that answered. Those of level 1 report none.
+// Level returns the cluster level that is in force on all brokers that answered. A broker at level
+// 1 does not report its level.
 func (c Cluster) Level() int32 {
 	var levels []int32
 	for _, n := range c.Nodes {
@@ -91,7 +93,8 @@ func (c Cluster) Level() int32 {
 	return slices.Min(levels)
 }
 
-// LevelHeldBack names the members that keep the cluster below a level that others support; empty if there are none.
+// LevelHeldBack names the brokers that keep the cluster level below the level that other brokers
+// support. It is empty if there are none.
 func (c Cluster) LevelHeldBack() string {
 	highest := c.Newest().SupportedLevel
 	var names []string

@@ -8,10 +8,10 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 )
 
-// People paste the commands of a fix, and scripts run them. So a command has every value that is
-// known, and a word in capitals only where the user must choose. It needs no terminal: one that
-// would ask has --yes, as its last flag, and the fix says what it gives up. The tests in
-// test/advice run them as they are printed.
+// People paste the commands in a finding's fix, and scripts run them. So a command contains every
+// value that is known, and has a placeholder in capitals only where the user must choose. A command
+// needs no terminal: if it would ask for confirmation, its last flag is --yes, and the fix says
+// what is lost by running it. The tests in test/advice run the commands as they are printed.
 
 // commandOn formats a command, with or without backquotes, whose first argument is the name of a
 // topic or a mirror. What follows the name is either flags or arguments. A name may begin with a
@@ -31,5 +31,5 @@ func commandOn(format, name string, more ...any) string {
 	}
 }
 
-// onlyTopic is the value of a mirror's --topics, which takes patterns, for exactly one topic.
+// onlyTopic returns the pattern for a mirror command's --topics that matches exactly one topic.
 func onlyTopic(name string) string { return humanize.ShellWord(regexp.QuoteMeta(name)) }

@@ -112,8 +112,8 @@ func (s *Snapshot) disks() []Disk {
 	return out
 }
 
-// fileSystems is disks with one entry for each file system, under its first directory. others names
-// the rest of them.
+// fileSystems lists the online log directories with one entry for each file system, under the path
+// of its first directory. The result others lists the further directories on each file system.
 func (s *Snapshot) fileSystems() (out []Disk, others map[Disk][]string) {
 	dirs := map[int32][]private.Directory{}
 	for _, d := range s.Disks {
@@ -199,7 +199,8 @@ func (s *Snapshot) growth(d Disk) (bytes int64, span time.Duration) {
 	return 0, 0
 }
 
-// fullIn extrapolates the growth. soon is false beyond 12 hours.
+// fullIn estimates from a disk's growth how long it will take to fill up. The result soon is false
+// if that is more than 12 hours.
 func (s *Snapshot) fullIn(d Disk) (left time.Duration, soon bool) {
 	bytes, span := s.growth(d)
 	seconds := float64(d.Usable) / float64(max(bytes, 1)) * span.Seconds()

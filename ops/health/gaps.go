@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// NotChecked is the id of the findings about Gaps. They come with any choice of checks.
+// NotChecked is the id of the findings about data that could not be gathered (Gap). These findings
+// are reported whichever checks are chosen.
 const NotChecked = "not-checked"
 
 // HangingGap is Gap.What when the search for hanging transactions has failed.
@@ -31,7 +32,8 @@ func (g Gap) Finding() Finding {
 	return f
 }
 
-// gapFindings puts the gaps of a cluster that has lost its quorum below that cause.
+// gapFindings returns a finding for each Gap. If the cluster has lost its quorum, they are marked
+// as consequences of that loss.
 func (s *Snapshot) gapFindings() (out []Finding) {
 	for _, g := range s.Gaps {
 		f := g.Finding()

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Reason names a kind of sentence about a group. Scripts select by it.
+// Reason identifies a kind of Sentence about a consumer group's progress. Scripts select by it.
 type Reason string
 
 // The reasons.
@@ -41,7 +41,8 @@ var reasonOrder = [...]Reason{
 }
 
 const (
-	// behindFrom is the time lag up to which a group keeps up. Clients commit every few seconds.
+	// behindFrom is the time lag from which a group counts as behind. A shorter lag is normal,
+	// because clients commit only every few seconds.
 	behindFrom = 30 * time.Second
 	// troubleFrom is how long an open transaction may block a group, or how far the group may fall
 	// behind, before that causes a warning.
@@ -58,8 +59,8 @@ const (
 	farBehind = 5
 )
 
-// Sentence says one thing about a group. Its Severity is Warning for trouble, Info for what may be
-// meant that way, and empty if all is well.
+// Sentence is one statement about a group's progress. Its Severity is Warning for a problem, Info
+// for something that may be intended, and empty if all is well.
 type Sentence struct {
 	Reason       Reason
 	Severity     Severity
@@ -139,7 +140,8 @@ func followsArrivals(t private.TopicProgress) bool {
 	return t.Lag == 0 || t.SpanMs > 0 && 2*t.Read >= t.Arrived
 }
 
-// topicProgress is what the sentences about one topic are made of.
+// topicProgress holds the data from which the sentences about a group's progress in one topic are
+// built.
 type topicProgress struct {
 	private.TopicProgress
 	group   string
@@ -252,7 +254,8 @@ func (t topicProgress) retentionRisk() []Sentence {
 	}}
 }
 
-// enoughRetention is a limit that lasts for twice the lossHorizon, rounded up to two digits.
+// enoughRetention returns a retention limit to suggest: one that lasts for twice the lossHorizon,
+// rounded up to two significant digits.
 func enoughRetention(r private.Retention) string {
 	if r.Limit == 0 {
 		return "VALUE"
@@ -522,7 +525,8 @@ func Visible(p private.GroupProgress, seesTopic, seesTxn func(string) bool) priv
 // maxGroupFindings keeps the findings about groups from burying the others.
 const maxGroupFindings = 20
 
-// Trouble is what the doctor says of a group: its most urgent warning, and that it is throttled.
+// Trouble returns what `kctl doctor` reports about a group: its most urgent warning, and whether it
+// is throttled.
 func Trouble(p private.GroupProgress) (s Sentence, ok bool) {
 	all := Explain(p)
 	s = all[0]

@@ -45,8 +45,8 @@ func Headline(c Cluster, offline string, now time.Time) string {
 	return sentence(parts)
 }
 
-// sentence joins parts and then named into a sentence. It capitalizes the first of parts, but none
-// of named, because those begin with a name.
+// sentence joins clauses into a sentence: first those in parts, then those in named. It capitalizes
+// the first clause only if it is from parts, because the clauses in named begin with a name.
 func sentence(parts []string, named ...string) string {
 	if len(parts) > 0 {
 		parts[0] = strings.ToUpper(parts[0][:1]) + parts[0][1:]
@@ -94,5 +94,6 @@ func downSince(c Cluster, m Member, now time.Time) (text string) {
 	return text
 }
 
-// startMargin is how long a broker that starts may take to learn who is fenced.
+// startMargin is how long a broker that has just started may take to learn which brokers are
+// fenced.
 const startMargin = 10 * time.Second

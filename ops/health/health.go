@@ -37,7 +37,7 @@ type Finding struct {
 	Setting bool
 	Mirror  string // the mirror that it is about, if any
 	Group   string // the group that it is about, if any
-	// Cause names the brokers whose absence it follows from, if any. See Below.
+	// Cause names the absent brokers that have caused this finding, if any. See Below.
 	Cause string
 	// Weakness says that the cluster works, but is not protected as a security review would ask.
 	Weakness bool
@@ -48,7 +48,7 @@ type Finding struct {
 	toldBy    []string // see withoutRepeats
 }
 
-// Check is the rule for one id.
+// Check is the rule that produces the findings with one id.
 type Check struct {
 	ID, Doc string
 	Needs   Parts

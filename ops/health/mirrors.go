@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// No finding about a mirror makes the cluster unhealthy. Each needs a decision or a change at the
-// source, and a rolling restart must not wait for that.
+// No finding about a mirror makes the cluster unhealthy. Each such finding needs a decision or a
+// change at the source cluster, and a rolling restart must not wait for that.
 
 // mirrorLagLimit is the lag from which a mirror is reported.
 const mirrorLagLimit = 5 * time.Minute

@@ -139,8 +139,8 @@ func (s *Snapshot) isRemoved(id int32) bool {
 	return len(s.Nodes) > 0 && !slices.ContainsFunc(s.Brokers, func(b private.Broker) bool { return b.ID == id })
 }
 
-// decommissionCommand is the command that goes on without a broker that is down. It gives replicas
-// up only if some are known to have no leader to copy from, or no broker to go to.
+// decommissionCommand returns the command that decommissions a broker which is down. The command
+// abandons replicas only if some are known to have no leader to copy from, or no broker to move to.
 func (s *Snapshot) decommissionCommand(id int32) string {
 	stranded := func(p Partition) bool {
 		spare := func(l Listener) bool { return !slices.Contains(p.Replicas, l.Broker) }
@@ -171,8 +171,8 @@ func underMinISR(s *Snapshot) []Finding {
 		}
 		return f
 	})
-	// Only for a leaderless partition that the snapshot lists is it known whether the brokers'
-	// count includes it.
+	// The brokers' count may include leaderless partitions. Whether it includes one is known only
+	// if the snapshot lists that partition.
 	others, doubtful := s.Partitions.UnderMinISR-n, s.Partitions.Leaderless
 	for _, t := range s.Topics {
 		for _, p := range t.Partitions {

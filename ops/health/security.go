@@ -34,8 +34,8 @@ func securityChecks() []Check {
 	}
 }
 
-// AboutSecurity reports whether a review of security wants the findings of an id. It wants brokers
-// that do not answer too, because nothing is known of them.
+// AboutSecurity reports whether the findings with an id belong in a security review. That includes
+// the findings about brokers that do not answer, because their settings are unknown.
 func AboutSecurity(id string) bool {
 	return slices.ContainsFunc(securityChecks(), func(c Check) bool { return c.ID == id }) ||
 		strings.HasPrefix(id, "certificate-") || slices.Contains([]string{"crl-outdated", "broker-down", "broker-silent"}, id)

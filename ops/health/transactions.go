@@ -21,13 +21,16 @@ func Hangs(t private.OpenTxn) bool {
 	if c == nil || !c.Includes {
 		return true
 	}
-	// A later transaction has added the partition. A decision raises the epoch before the markers.
+	// The transaction hangs if a later transaction of the producer has added the partition. A
+	// higher epoch alone does not show that: the coordinator also raises the epoch when it decides,
+	// before it writes the markers.
 	return c.State == metadata.TxnOngoing.String() && c.Epoch > t.Epoch
 }
 
-// Consult returns open transactions with what the metadata knows of their producers. It leaves out
-// those of deleted topics, and those in a copy, which its source ends. It walks all transactional
-// ids only for producers that are not busy.
+// Consult returns open transactions together with their producers' state in the metadata. It leaves
+// out transactions in deleted topics, and in mirrored topics, where the source cluster ends them.
+// It searches the transactional ids with an unfinished transaction first, and all ids only for the
+// producers that it has not found there.
 func Consult(im *metadata.Image, open []private.OpenTxn) (out []private.OpenTxn) {
 	known := map[int64]*metadata.Txn{}
 	for _, t := range open {
@@ -118,7 +121,7 @@ func ExplainHanging(t private.OpenTxn) (knows, fix string) {
 		commit + " or " + abort
 }
 
-// StillHanging keeps the transactions of second that were in first too.
+// StillHanging returns the transactions that both of two successive searches have found.
 func StillHanging(first, second []private.OpenTxn) []private.OpenTxn {
 	seen := map[private.OpenTxn]bool{}
 	for _, t := range first {

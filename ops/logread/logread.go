@@ -54,7 +54,7 @@ func FromImage(t *metadata.Topic, partition int32) ops.PartitionLog {
 // Transport sends a request to a broker and returns the response.
 type Transport func(ctx context.Context, broker int32, req kmsg.Request) (kmsg.Response, error)
 
-// Once sends each request once through a client.
+// Once returns a Transport that sends each request through a client, without retries.
 func Once(cl *kgo.Client) Transport {
 	return func(ctx context.Context, broker int32, req kmsg.Request) (kmsg.Response, error) {
 		return cl.Broker(int(broker)).Request(ctx, req)
@@ -219,7 +219,8 @@ func (r Reader) FetchAll(ctx context.Context, positions []Position) ([]*Fetched,
 	return all, kerr.ErrorForCode(resp.ErrorCode)
 }
 
-// ErrLeftOut means that a response does not mention the partition, as that of a throttled fetch.
+// ErrLeftOut means that a fetch response omits the partition, as the response to a throttled fetch
+// does.
 var ErrLeftOut = errors.New("the broker sent no records; a quota may be exceeded")
 
 // Fetch reads one partition from an offset on. The partition's error code is returned as an error.

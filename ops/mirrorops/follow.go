@@ -24,8 +24,8 @@ const (
 	staleFor = 2 * time.Second
 )
 
-// Follow polls a mirror's status until done returns true or an error. It outlasts the loss of a
-// broker. It returns the last status that it has seen.
+// Follow polls a mirror's status until done returns true or an error. It keeps polling after the
+// loss of a broker. It returns the last status that it has seen.
 func (c Client) Follow(ctx context.Context, name string, done func(private.Mirror) (bool, error),
 ) (last private.Mirror, _ error) {
 	for {
@@ -105,8 +105,8 @@ func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress
 type endWatch struct {
 	failover bool
 	topics   []string // those that the request has changed
-	// named also covers the topics that an earlier, interrupted request has left STOPPING, and
-	// those that have joined a cut-over since.
+	// named matches the topics to wait for. It also covers the topics that an earlier, interrupted
+	// request has left STOPPING, and those that have joined a cut-over since.
 	named   mirror.Filter
 	resumed time.Time // since when some topic is being copied again; zero: none is
 	open    []string  // the named topics that take writes

@@ -16,7 +16,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ErrUnsupported means that the brokers are Apache Kafka, or of level 2 or less.
+// ErrUnsupported means that the brokers are Apache Kafka, or Karst brokers at cluster level 2 or
+// less.
 var ErrUnsupported error = &fault.Error{
 	Kind: fault.Precondition, Text: "no broker of this cluster has mirrors",
 	Advice: "-b names the Karst cluster that gets the copy, not the source; it needs cluster level 3",
@@ -55,7 +56,8 @@ func (c Client) Status(ctx context.Context, name string, partitions bool) (priva
 	return all.Mirrors[i], nil
 }
 
-// Create makes a mirror, or only its plan. A refusal comes with the plan, as far as it is known.
+// Create creates a mirror, or in a dry run returns only its plan. If the brokers refuse, it returns
+// the known part of the plan along with the error.
 func (c Client) Create(ctx context.Context, q private.CreateMirrorRequest) (private.MirrorPlan, error) {
 	plan, err := callWithFullTimeout(ctx, c, private.CreateMirror, private.CreateMirrorKey, q)
 	if err == nil {
@@ -104,9 +106,9 @@ func callWithFullTimeout[Q, A any](ctx context.Context, c Client, m private.Meth
 
 const listAdvice = "`kctl mirror list` shows what exists"
 
-// refusalError turns a failure into an error. Its code gives only the kind: Kafka's name for the
-// code, and the advice for it, would speak of topics or of this cluster where the mirror or its
-// source is meant.
+// refusalError turns a broker's failure into an error. The Kafka error code only decides the
+// error's kind: the code's name and the usual advice would refer to topics or to this cluster,
+// although the failure is about the mirror or its source.
 func refusalError(f private.Failure) error {
 	if f.Err() == nil {
 		return nil

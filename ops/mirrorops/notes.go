@@ -90,7 +90,8 @@ func pendingNotes(t private.MirrorTopic, now time.Time) (notes []Note) {
 	return notes
 }
 
-// Omissions lists what a mirror or a plan leaves to the operator.
+// Omissions returns notes about what a mirror, existing or planned, does not copy, so that the
+// operator must do it.
 func Omissions(x private.MirrorExtras) []Note {
 	notes := append(ofKind("missing-right", x.MissingRights), ofKind("skipped", x.Skipped)...)
 	if len(x.UsersToCreate) > 0 {

@@ -9,7 +9,7 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// ReassignmentFile is Kafka's format.
+// ReassignmentFile is the JSON file format of kafka-reassign-partitions.
 type ReassignmentFile struct {
 	Version    int                     `json:"version"`
 	Partitions []ReassignmentPartition `json:"partitions" required:"true"`

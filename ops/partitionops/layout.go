@@ -35,7 +35,8 @@ func LiveBrokers(ctx context.Context, c ops.Client) ([]planner.Broker, error) {
 }
 
 // readLayout describes the cluster to the planner, as it will be when the running moves have ended.
-// It uses Kafka's requests. Karst from level 3 on adds the traffic, and the brokers that are away.
+// It uses Kafka's requests. From cluster level 3 on, Karst also supplies the partitions' traffic
+// and the brokers that are down.
 func readLayout(ctx context.Context, c ops.Client) (rows []PartitionRow, r planner.Request, err error) {
 	if r.Brokers, err = LiveBrokers(ctx, c); err != nil {
 		return nil, r, err
@@ -64,8 +65,8 @@ func readLayout(ctx context.Context, c ops.Client) (rows []PartitionRow, r plann
 	return rows, r, nil
 }
 
-// readSizes fills in the disks and the sizes of the leaders' logs, as far as brokers answer. kadm
-// would put every replica into a map.
+// readSizes fills in the disks and the sizes of the leaders' logs, for the brokers that answer. It
+// does not use kadm, which would build a map entry for every replica.
 func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r planner.Request) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()

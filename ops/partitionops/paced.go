@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ErrNoThrottle refuses a throttle on Apache Kafka, or on brokers of level 2 or less.
+// ErrNoThrottle refuses a throttle on Apache Kafka, or on Karst brokers at cluster level 2 or less.
 var ErrNoThrottle error = &fault.Error{
 	Kind: fault.Precondition, Text: "nothing was moved: this throttle needs Karst at cluster level 3",
 	Advice: "`kctl kafka-reassign-partitions --execute --throttle` works on every cluster",

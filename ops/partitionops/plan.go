@@ -142,7 +142,8 @@ func AppendMove(moves []ReplicaMove, r PartitionRow, to []int32) []ReplicaMove {
 	return append(moves, ReplicaMove{r.TopicPartition, r.Origin(), to, "planned"})
 }
 
-// Describe says what a plan copies, and how long that takes at a throttle; 0 is none.
+// Describe says how much a plan copies, and how long that takes at the given throttle rate. A rate
+// of 0 means no throttle.
 func Describe(p private.Plan, throttle int64) string {
 	text := fmt.Sprintf("%s to change, %s to copy in %s", humanize.Count(p.Partitions, "partition"),
 		humanize.Size(p.Bytes), humanize.Count(p.Replicas, "replica"))

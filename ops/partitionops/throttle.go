@@ -27,7 +27,8 @@ type Copy struct{ From, To []int32 }
 // Copies holds a Copy for each moving partition.
 type Copies map[ops.TopicPartition]Copy
 
-// Add includes a move. Add running moves first: a move that replaces one has the same sources.
+// Add records the source and destination brokers of moves. Add the running moves first, because a
+// move that replaces a running one keeps that move's sources.
 func (all Copies) Add(moves ...ReplicaMove) {
 	for _, m := range moves {
 		c, moving := all[m.TopicPartition]
@@ -48,8 +49,8 @@ func (all Copies) Brokers() (ids []int32) {
 	return slices.Compact(ids)
 }
 
-// Lists returns the changes that put the replicas on their topics' lists. Set replaces
-// a list, as Kafka's tool does; Append keeps what is on it.
+// Lists returns the config changes that put the moving replicas on their topics' lists of throttled
+// replicas. The operation Set replaces a list, as Kafka's tool does; Append keeps its entries.
 func (all Copies) Lists(op kmsg.IncrementalAlterConfigOp) (changes []ops.Alteration) {
 	leaders, followers := map[string][]string{}, map[string][]string{}
 	pairs := func(to map[string][]string, tp ops.TopicPartition, ids []int32) {

@@ -58,8 +58,9 @@ func cutCondition(text string) (c Condition, rest string, err error) {
 	return c, rest, nil
 }
 
-// holds is true if any of the field's values, or of their elements, compares as asked; for != if
-// none is equal. A record without the field meets no condition.
+// holds reports whether a record meets the condition: any of the field's values, or of their
+// elements, must compare as asked. For !=, no value may be equal. A record without the field meets
+// no condition.
 func (c Condition) holds(r *View) bool {
 	values := c.path.In(r)
 	for _, v := range values {

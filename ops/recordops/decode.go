@@ -28,7 +28,8 @@ type Codec struct {
 
 	registry *schemaops.Client
 	failures map[schemaName]failedLookup
-	// guesses counts, by topic, the absent schema ids that 8-byte numbers seemed to name.
+	// guesses counts, by topic, the failed lookups of schema ids that came from 8-byte keys or
+	// values. Those may be plain numbers: see maxGuesses.
 	guesses map[string]int
 	// recent has the last schemas found, which spares most records a call of the registry's client.
 	recent [2]cachedSchema
@@ -68,7 +69,8 @@ const (
 	maxGuesses = 32
 )
 
-// part is the key or the value.
+// part stands for the key or the value of records, with the name of the header that can name its
+// schema.
 type part struct{ name, header string }
 
 var keyPart, valuePart = part{"key", schema.KeyHeader}, part{"value", schema.ValueHeader}
@@ -192,7 +194,8 @@ func (v *View) Decoded() *kgo.Record {
 	return &r
 }
 
-// err is the cause of a failure among the parts that were used.
+// err returns why the key or the value could not be decoded. It covers only those that have been
+// accessed.
 func (v *View) err() error { return cmp.Or(v.value.Err, v.key.Err) }
 
 func (v *View) decode(f *Field, p part) {

@@ -10,13 +10,15 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// The functions of this file work on the text of valid JSON. That keeps the order of fields and
-// the digits of numbers, and a search builds no tree for the records that it passes.
+// The functions of this file work on the text of valid JSON, without parsing it into values. That
+// keeps the order of fields and the digits of numbers, and spares a search the cost of building a
+// tree for every record.
 
 // Document returns data without the blanks around it if it is valid JSON, and otherwise nil.
 func Document(data []byte) []byte {
 	data = bytes.Trim(data, " \t\r\n")
-	// Plain text fails the first test, which is much cheaper than the error of the second.
+	// Plain text usually fails the test of the first byte, which is much cheaper than a failed JSON
+	// validation.
 	if len(data) == 0 || strings.IndexByte(`{["-0123456789tfn`, data[0]) < 0 || !json.Valid(data) {
 		return nil
 	}
@@ -49,7 +51,8 @@ func skipSeparators(text []byte) []byte {
 	return text
 }
 
-// cutValue takes the first value off text, which ends with the bracket of that value's parent.
+// cutValue splits the first JSON value off text. The text must end with the closing bracket of the
+// object or array that contains the value.
 func cutValue(text []byte) (value, rest []byte) {
 	end, open := 0, 0
 	for ; ; end++ {
@@ -104,7 +107,7 @@ type Path struct {
 
 func (p Path) String() string { return p.text }
 
-// Step writes the name of one field as a path does.
+// Step formats one field name as an element of a Path.
 func Step(name string) string {
 	if name == "" || name == ofKey || name == ofHeader || strings.ContainsAny(name, pathEnds+`."[]`) {
 		return string(AppendString(nil, []byte(name)))
@@ -166,7 +169,7 @@ func cutWord(text, ends string) (word string, quoted bool, rest string) {
 	return text, false, ""
 }
 
-// In returns the JSON of each value that the path names in a record.
+// In returns the JSON of each value that the path selects in a record.
 func (p Path) In(r *View) (values [][]byte) {
 	switch p.root {
 	case ofKey:

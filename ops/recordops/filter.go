@@ -21,13 +21,13 @@ type Filter struct {
 	Regex *regexp.Regexp // likewise, or in their bytes
 	Where []Condition
 
-	// Undecoded counts the records that were turned down although a part that the filter looked at
-	// could not be decoded. Cause is why the first one could not.
+	// Undecoded counts the records that the filter has rejected while it could not decode their key
+	// or value. Cause is the decoding error of the first such record.
 	Undecoded int64
 	Cause     error
 }
 
-// IsSet reports whether the filter can turn a record down.
+// IsSet reports whether the filter has any condition, and so can reject a record.
 func (f *Filter) IsSet() bool {
 	return f.Key != nil || f.Text != nil || f.Regex != nil || f.Where != nil
 }

@@ -153,7 +153,8 @@ func AppendString(b, v []byte) []byte {
 	return append(b, '"')
 }
 
-// parseLine reads all of a line but key and value, which may need a schema.
+// parseLine parses a JSON line into a record, except for the key and the value, which may need a
+// schema.
 func parseLine(line []byte) (r *kgo.Record, key, value inputPart, err error) {
 	r = &kgo.Record{Partition: -1}
 	err = textfile.Fields(line, func(name string, raw json.RawMessage) (err error) {

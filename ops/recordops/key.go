@@ -35,8 +35,8 @@ func (k *Key) isRaw(key []byte) bool {
 	return key != nil && (bytes.Equal(key, k.text) || k.number != nil && bytes.Equal(key, k.number))
 }
 
-// Excludes is a quick test for most keys that do not match: those that can name no schema. headers
-// are those of the record, as they are stored.
+// Excludes quickly rules out most record keys that do not match, namely those that cannot have a
+// schema. The parameter headers holds the record's headers in their stored form.
 func (k *Key) Excludes(key, headers []byte) bool {
 	return (len(key) == 0 || key[0] != 0) && !k.isRaw(key) &&
 		(len(headers) < len(schema.KeyHeader) || !bytes.Contains(headers, []byte(schema.KeyHeader)))

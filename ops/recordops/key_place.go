@@ -147,8 +147,8 @@ func keysFrom(ctx context.Context, cl *kgo.Client, g ops.PartitionLog, from int6
 	return keys, nil
 }
 
-// maxSampledBatch bounds how many bytes of a batch are decompressed. The sample does without the
-// records after those.
+// maxSampledBatch limits how many bytes of a batch are decompressed for the sample of keys. The
+// records beyond the limit are skipped.
 const maxSampledBatch = 4 << 20
 
 var errNoSample = errors.New("the broker sent no records")

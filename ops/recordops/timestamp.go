@@ -38,8 +38,9 @@ func CheckTimestamp(text string, t time.Time) error {
 // RestoreTimestamps calls RestoreTimestamp for each record.
 func RestoreTimestamps(fetches kgo.Fetches) { fetches.EachRecord(RestoreTimestamp) }
 
-// RestoreTimestamp undoes the wrap-around in a fetched record, such as that of a producer that
-// wrote microseconds. 10^6 is 2^6 times an odd number, so the product keeps 58 bits of the time.
+// RestoreTimestamp undoes the overflow of a fetched record's timestamp, which occurs for example if
+// a producer wrote microseconds. franz-go multiplies the milliseconds by 10^6, which is 2^6 times
+// an odd number, so the product still determines the low 58 bits of the timestamp.
 func RestoreTimestamp(r *kgo.Record) {
 	const inverse = 0x790fb65668c26139 // of 15625, modulo 2^64
 	r.Timestamp = time.UnixMilli(int64(uint64(r.Timestamp.UnixNano())*inverse) >> 6)

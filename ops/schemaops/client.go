@@ -144,8 +144,8 @@ func (c *Client) Version(ctx context.Context, subject string, n int32, deleted b
 		nil))
 }
 
-// ByID returns the schema of an id. hint is the subject that it is expected under, or "". Other
-// registries may leave out the subject and the version.
+// ByID returns the schema with an id. hint is the subject under which the schema is expected, or
+// "". Other registries may leave out the subject and the version.
 func (c *Client) ByID(ctx context.Context, id int32, hint string) (state.Version, error) {
 	uri := "/schemas/ids/" + strconv.Itoa(int(id))
 	if hint != "" {
@@ -161,15 +161,16 @@ func (c *Client) ByGUID(ctx context.Context, guid string) (state.Version, error)
 	return withDefaultType(call[state.Version](ctx, c, http.MethodGet, "/schemas/guids/"+escape(guid), nil))
 }
 
-// Register adds v.Schema to v.Subject, unless that has it. v.ID and v.Version are for IMPORT mode.
-// Other registries may answer with the id alone.
+// Register adds v.Schema to v.Subject, unless the subject already has that schema. v.ID and
+// v.Version are for IMPORT mode. Other registries may answer with the id alone.
 func (c *Client) Register(ctx context.Context, v state.Version, normalize bool) (state.Version, error) {
 	body := state.JSON(state.Version{ID: v.ID, Version: v.Version, Schema: v.Schema})
 	uri := subjectPath(v.Subject) + "/versions" + normalizeQuery(normalize)
 	return withDefaultType(call[state.Version](ctx, c, http.MethodPost, uri, body))
 }
 
-// Lookup returns the live version of a subject that has a schema.
+// Lookup returns the version under which a subject has the given schema. It ignores deleted
+// versions.
 func (c *Client) Lookup(ctx context.Context, subject string, s state.Schema, normalize bool) (state.Version, error) {
 	uri := subjectPath(subject) + normalizeQuery(normalize)
 	return withDefaultType(call[state.Version](ctx, c, http.MethodPost, uri, state.JSON(s)))
@@ -184,7 +185,8 @@ func normalizeQuery(on bool) string {
 	return ""
 }
 
-// Check compares a schema with one version, or for version 0 as a registration would.
+// Check tests a schema's compatibility with one version of a subject. For version 0, it makes the
+// same tests as a registration would.
 func (c *Client) Check(ctx context.Context, subject string, n int32, s state.Schema) (routes.Compatibility, error) {
 	path := subjectPath(subject) + "/versions"
 	if n != 0 {
@@ -205,7 +207,8 @@ func (c *Client) Delete(ctx context.Context, subject string, n int32, permanent 
 	return []int32{n}, nil
 }
 
-// Config returns a subject's own settings, or with inherited those in force.
+// Config returns a subject's own settings or, if the parameter inherited is true, its effective
+// settings.
 func (c *Client) Config(ctx context.Context, subject string, inherited bool) (state.Config, error) {
 	uri := settingPath("/config", subject) + flag("defaultToGlobal", inherited)
 	return call[state.Config](ctx, c, http.MethodGet, uri, nil)
@@ -225,14 +228,15 @@ func (c *Client) DeleteConfig(ctx context.Context, subject string) error {
 	return err
 }
 
-// Mode returns a subject's own mode, or with inherited the one in force.
+// Mode returns a subject's own mode or, if the parameter inherited is true, its effective mode.
 func (c *Client) Mode(ctx context.Context, subject string, inherited bool) (state.Mode, error) {
 	uri := settingPath("/mode", subject) + flag("defaultToGlobal", inherited)
 	a, err := call[routes.ModeBody](ctx, c, http.MethodGet, uri, nil)
 	return a.Mode, err
 }
 
-// SetMode sets a mode, or for "" removes it. force allows IMPORT despite live versions.
+// SetMode sets a subject's mode, or removes it if the mode is "". The parameter force allows IMPORT
+// although the subject has versions that are not deleted.
 func (c *Client) SetMode(ctx context.Context, subject string, mode state.Mode, force bool) error {
 	method, body := http.MethodPut, state.JSON(routes.ModeBody{Mode: mode})
 	if mode == "" {
@@ -247,7 +251,7 @@ func (c *Client) Topic(ctx context.Context) (private.RegistryTopic, error) {
 	return call[private.RegistryTopic](ctx, c, http.MethodGet, private.RegistryTopicPath, nil)
 }
 
-// Own adopts the registry's topic, or with owned false releases it.
+// Own makes the built-in registry the owner of its topic, or releases the topic if owned is false.
 func (c *Client) Own(ctx context.Context, owned, dryRun bool) (private.RegistryTopic, error) {
 	method := http.MethodDelete
 	if owned {

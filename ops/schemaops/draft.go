@@ -129,7 +129,8 @@ func (v Verdict) Err() error {
 	return &fault.Error{Kind: fault.Precondition, Text: v.Text}
 }
 
-// Compare checks a schema against one version, or for version 0 as a registration would.
+// Compare tests a schema's compatibility with one version of a subject. For version 0, it makes the
+// same tests as a registration would.
 func (c *Client) Compare(ctx context.Context, subject string, version int32, s state.Schema) (Verdict, error) {
 	answer, err := c.Check(ctx, subject, version, s)
 	if err != nil {
@@ -160,7 +161,8 @@ func (c *Client) Compare(ctx context.Context, subject string, version int32, s s
 	return Verdict{Text: "the schema is compatible with " + under}, nil
 }
 
-// Existing returns the live version of a subject that has a schema, if there is one.
+// Existing returns the version under which a subject has the given schema, if there is one that is
+// not deleted.
 func (c *Client) Existing(ctx context.Context, v state.Version, normalize bool) (state.Version, bool, error) {
 	found, err := c.Lookup(ctx, v.Subject, v.Schema, normalize)
 	if code := Code(err); code == state.CodeNoSubject || code == state.CodeNoSchema {

@@ -15,7 +15,7 @@ import (
 type Parsed struct {
 	Version state.Version
 	schema.Schema
-	// Bytes is about the memory that it takes.
+	// Bytes estimates the memory that the parsed schema takes.
 	Bytes int
 }
 
@@ -86,7 +86,8 @@ func (c *Client) Parse(ctx context.Context, v state.Version) (*Parsed, error) {
 	return p, nil
 }
 
-// inContextOf returns a version's references, whose subjects are in its own context.
+// inContextOf returns a version's references, with their subjects qualified by that version's
+// schema context.
 func inContextOf(v state.Version) []schema.Reference {
 	context := "."
 	if strings.HasPrefix(v.Subject, ":.") {

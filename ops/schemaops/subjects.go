@@ -65,8 +65,9 @@ func (c *Client) PlanDeletion(ctx context.Context, subject string, version int32
 	return d, c.checkUnreferenced(ctx, d)
 }
 
-// CheckOwned gives a dry run the refusal that any change gets while the topic is not adopted. It
-// passes where the topic cannot be seen: in another registry, or without Describe on the cluster.
+// CheckOwned returns the error that any change would get while the registry does not own its topic,
+// so that a dry run fails too. It returns nil if the topic cannot be inspected: in another
+// registry, or without Describe on the cluster.
 func (c *Client) CheckOwned(ctx context.Context) error {
 	if t, err := c.Topic(ctx); err == nil && t.Exists && !t.Owned {
 		return &fault.Error{Kind: fault.Precondition, Err: state.NotOwned(t.Name)}
@@ -129,7 +130,8 @@ func (c *Client) ReferencedBy(ctx context.Context, v state.Version, deleted bool
 	return ids, err
 }
 
-// Beside returns the full name of a subject that a version of referrer references.
+// Beside returns the full name, including the schema context, of a subject that a version of the
+// subject referrer references.
 func Beside(referrer, subject string) string {
 	v := state.Version{Subject: referrer, Schema: state.Schema{References: []schema.Reference{{Subject: subject}}}}
 	return inContextOf(v)[0].Subject

@@ -21,7 +21,8 @@ import (
 // maxAnswerBytes bounds what is read from another registry.
 const maxAnswerBytes = 256 << 20
 
-// ErrUnsupported means that the brokers are Apache Kafka, or of level 2 or less.
+// ErrUnsupported means that the brokers are Apache Kafka, or Karst brokers at cluster level 2 or
+// less.
 var ErrUnsupported error = &fault.Error{
 	Kind: fault.Precondition, Text: "this cluster has no schema registry",
 	Advice: "it needs Karst at cluster level 3; --registry URL names another registry",
@@ -30,7 +31,8 @@ var ErrUnsupported error = &fault.Error{
 // Transport sends one call of the REST API as one user. A refusal is an answer, not an error.
 type Transport func(context.Context, private.SchemaCall) (private.SchemaAnswer, error)
 
-// New reaches the brokers' own registry by Kafka's protocol, and outlasts the loss of a broker.
+// New returns a client that reaches the brokers' own registry over Kafka's protocol, and retries
+// after the loss of a broker.
 func New(c ops.Client) *Client {
 	var last atomic.Pointer[kgo.Broker] // the broker that answered last
 	return Over(func(ctx context.Context, q private.SchemaCall) (a private.SchemaAnswer, err error) {
@@ -59,7 +61,8 @@ func New(c ops.Client) *Client {
 	})
 }
 
-// AtURL reaches any registry over HTTP. A user and a password in the URL are sent as Basic.
+// AtURL returns a client that reaches any registry over HTTP. A user and a password in the URL are
+// sent as HTTP Basic authentication.
 func AtURL(base string, client *http.Client) *Client {
 	return Over(func(ctx context.Context, q private.SchemaCall) (a private.SchemaAnswer, err error) {
 		r, err := http.NewRequestWithContext(ctx, q.Method, strings.TrimRight(base, "/")+q.URI, bytes.NewReader(q.Body))

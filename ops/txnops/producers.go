@@ -29,7 +29,8 @@ func (p Producer) Start() *int64 {
 	return &p.CurrentTxnStartOffset
 }
 
-// DescribeProducers lists the producers of topics, sorted; partitions empty: all.
+// DescribeProducers lists the producers of topics, sorted. If partitions is empty, it covers all
+// partitions.
 func DescribeProducers(ctx context.Context, c ops.Client, topics []string, partitions []int) ([]Producer, error) {
 	found, err := c.Admin.ListTopicsWithInternal(ctx, topics...)
 	if err != nil {
@@ -83,7 +84,8 @@ func FindHanging(ctx context.Context, c ops.Client, topics []string) ([]Producer
 	described := map[string][]Producer{}
 	var out []Producer
 	for _, t := range hanging {
-		// The description only fills more columns, and needs more permissions.
+		// Describing the producers only fills in more columns and needs more permissions, so the
+		// transaction is reported even if that fails.
 		if _, ok := described[t.Topic]; !ok {
 			described[t.Topic], _ = DescribeProducers(ctx, c, []string{t.Topic}, nil)
 		}

@@ -52,8 +52,8 @@ type Row struct {
 	local *rawlog.Partition
 }
 
-// Run checks all that it can, and only then makes the topics read-only, lifts the freeze, and sends
-// the records and the offsets of groups.
+// Run first makes all checks that it can. Only then does it make the local topics read-only, make
+// the source's topics writable again, and send the records and the groups' offsets.
 func (j Job) Run(ctx context.Context) ([]Row, error) {
 	topics, rows, err := j.check(ctx)
 	if err != nil {
@@ -122,7 +122,8 @@ func (j Job) check(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 	return topics, rows, err
 }
 
-// checkTopic refuses a topic that the source cannot take, and warns of what it will not get.
+// checkTopic refuses a topic whose records cannot be sent back to the source cluster, and warns of
+// anything that the source will not receive.
 func (j Job) checkTopic(t rawlog.Topic, partitions int) error {
 	warn := j.Local.Warn
 	format := rawlog.Value(t.SourceSettings, "message.format.version")

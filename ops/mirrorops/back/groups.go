@@ -118,7 +118,8 @@ func offsetsOf(ctx context.Context, c ops.Client, name string) (offsets kadm.Off
 	return offsets, fault.About("group "+name, err)
 }
 
-// sendOffsets gives the groups at the source the positions that they have here.
+// sendOffsets commits the local groups' positions at the source cluster, translated into the
+// source's offsets.
 func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 	groups, err := j.awaitGroups(ctx)
 	if err != nil {
@@ -135,7 +136,8 @@ func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 		var offsets kadm.Offsets
 		for i, r := range rows {
 			if o, ok := g.offsets.Lookup(r.Topic, r.Partition); ok {
-				// With an epoch of this cluster, Java's consumer would wait for the source to reach it.
+				// The leader epoch is left out. If it were an epoch of this cluster, Java's
+				// consumer would wait for the source to reach that epoch.
 				o.At, o.LeaderEpoch = translated[i][o.At], -1
 				offsets.Add(o)
 			}

@@ -54,15 +54,17 @@ type Partition struct {
 	at position
 }
 
-// position says how far the records have arrived.
+// position says up to which offset a partition's records have arrived at the source.
 type position struct {
 	local, source   int64 // the next offset on each side
 	epoch, sequence int32
-	// until is the end of a marked range that begins at local and has not arrived; 0: there is none.
+	// until is the end of a batch that the progress mark announces, but that has not arrived at the
+	// source. The batch begins at the offset local. until is 0 if there is no such batch.
 	until int64
 }
 
-// errOvertaken says that another run has stored a mark or sent a batch meanwhile.
+// errOvertaken says that another run of the job has meanwhile stored a progress mark or sent a
+// batch.
 var errOvertaken = errors.New("another `kctl mirror back` is sending the same records")
 
 // Locate finds out how far earlier runs came. It fails if anybody else has written to the source.
@@ -105,7 +107,8 @@ func (p *Partition) locate(ctx context.Context) error {
 	return nil
 }
 
-// countArrived returns how many records the marked batch has at the source; 0 if it is not there.
+// countArrived returns how many records of the batch in the progress mark are at the source. It is
+// 0 if the batch has not arrived.
 func (p *Partition) countArrived(ctx context.Context, m private.BackMark, source rawlog.Bounds) (int64, error) {
 	if source.End == m.Source {
 		return 0, nil
@@ -185,8 +188,9 @@ func (p *Partition) send(ctx context.Context, end int64) error {
 		switch {
 		case err != nil:
 		case len(records) == 0:
-			// This replica has compacted the marked range away. The next batch gets a new producer
-			// epoch, so that the old batch cannot be taken for it.
+			// Compaction has removed the offset range of the progress mark from this replica. The
+			// next batch gets a new producer epoch, so that the old batch cannot be mistaken for
+			// it.
 			p.at = position{local: p.at.until, source: p.at.source, epoch: p.at.epoch + 1}
 		default:
 			if err := p.sendBatch(ctx, records, codec); err != nil {
@@ -205,8 +209,9 @@ func nextCommitted(ctx context.Context, in *rawlog.Cursor) (*rawlog.Record, erro
 	}
 }
 
-// fitsInBatch reports whether a record belongs to a batch that has size bytes so far. A marked
-// range is sent as it is, because an earlier batch for it may still arrive instead.
+// fitsInBatch reports whether a record can be added to a batch that has size bytes so far. The
+// offset range of a stored progress mark is always sent as exactly one batch, because an earlier
+// batch for that range may still arrive in its place.
 func (p *Partition) fitsInBatch(r *rawlog.Record, size int) bool {
 	if p.at.until != 0 {
 		return r.Offset < p.at.until
@@ -283,7 +288,8 @@ func (p *Partition) markAndAppend(ctx context.Context, m private.BackMark, recor
 // Sent is how many records the source has got, from all runs.
 func (p *Partition) Sent() int64 { return p.at.source - p.Cut }
 
-// Shift is how much lower the last record's offset is at the source. At 0, all offsets are equal.
+// Shift returns the last record's local offset minus its offset at the source. If that is 0, every
+// record has the same offset in both clusters.
 func (p *Partition) Shift() int64 { return p.at.local - p.at.source }
 
 // Translate maps the local offsets of groups to the source's offsets, once Send is done. The result

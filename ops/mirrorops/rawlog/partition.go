@@ -20,9 +20,9 @@ const pageBytes = 1 << 20
 // Partition is a Log in a cluster. Each call follows changes of leader for up to the client's
 // timeout. It is not safe for concurrent use.
 type Partition struct {
-	// PartitionLog is from the last lookup, and has no Start and End. Leader is -1 when the next
-	// call must look it up. Epoch is -1 if the cluster reports none, and ID is zero before Kafka
-	// 2.8.
+	// PartitionLog holds the result of the last metadata lookup, without Start and End. Leader is
+	// -1 when the next call must look it up. Epoch is -1 if the cluster reports none, and ID is
+	// zero before Kafka 2.8.
 	ops.PartitionLog
 
 	client   ops.Client
@@ -55,8 +55,8 @@ func leaders(ctx context.Context, c ops.Client, topic string) ([]ops.PartitionLo
 	return logs, err
 }
 
-// Retry repeats a request that a change of leader or a lost broker fails, for up to the client's
-// timeout. It returns the last cause, not the timeout.
+// Retry repeats a request that fails because of a leader change or a lost broker, for up to the
+// client's timeout. It returns the request's last error, and not a timeout error.
 func Retry(ctx context.Context, c ops.Client, ask func(context.Context) error) error {
 	return ops.Retry{Retriable: retriable, Pause: 50 * time.Millisecond, Timeout: c.Timeout}.Do(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, c.Timeout)

@@ -30,7 +30,8 @@ func (s Sides) Counter(n int) (oneDone func()) {
 	}
 }
 
-// Topic is a mirrored topic on both sides. They may have different numbers of partitions.
+// Topic is a mirrored topic in the source cluster and in the local cluster. The two may have
+// different numbers of partitions.
 type Topic struct {
 	private.MirrorTopic
 	Local, Source                 []*Partition
@@ -51,7 +52,8 @@ func (s Sides) CheckSource(ctx context.Context, m private.Mirror) error {
 	})
 }
 
-// OtherTopics lists the topics of one side that are selected, but not among the mirror's.
+// OtherTopics lists the topics of one cluster that the selection includes but that the mirror does
+// not have.
 func OtherTopics(ctx context.Context, c ops.Client, mirrored []private.MirrorTopic, selected func(string) bool,
 ) (names []string, err error) {
 	has := map[string]bool{}
@@ -70,7 +72,7 @@ func OtherTopics(ctx context.Context, c ops.Client, mirrored []private.MirrorTop
 	return names, err
 }
 
-// Open finds a topic on both sides.
+// Open looks up a mirrored topic in both clusters.
 func (s Sides) Open(ctx context.Context, status private.MirrorTopic) (t Topic, err error) {
 	t.MirrorTopic = status
 	if t.Local, t.LocalSettings, err = open(ctx, s.Local, t.Name); err != nil {

@@ -15,11 +15,13 @@ import (
 // they are called suspects. When there are too many suspects, half of the key hashes are left to a
 // later pass over the logs. Memory thus stays bounded, and time grows instead.
 
-// maxKeys is how many suspects a partition holds at once. They take up to about 64 MiB.
+// maxKeys limits how many keys that may differ are remembered for one partition at once. They take
+// up to about 64 MiB.
 const maxKeys = 800_000
 
-// confirmations is in how many passes a key must differ to be reported. A key differs once if
-// compaction removes its tombstone after the value was read and before the tombstone is.
+// confirmations is the number of passes in which a key must differ before it is reported. A key can
+// differ in a single pass if compaction removes its tombstone after the pass has read the value but
+// before it reads the tombstone.
 const confirmations = 3
 
 // digest is a 128-bit hash of a record's key. The seeds are random, so nobody can craft keys that
@@ -35,7 +37,8 @@ type digestShard struct {
 
 func (s digestShard) has(d digest) bool { return d[0]&(1<<s.bits-1) == s.value }
 
-// lastOffsets holds the offset of a key's value on both sides, or none.
+// lastOffsets holds the offset of a key's last value, if there is one, in the source and in the
+// copy.
 type lastOffsets struct{ source, copy int64 }
 
 const none = -1
@@ -81,7 +84,8 @@ func (k *keys) track(s step) {
 	}
 }
 
-// compareKeys judges the suspects of the first pass, and makes the passes that were put off.
+// compareKeys decides which of the keys that the first pass has remembered really differ. It also
+// runs the passes that were postponed to save memory.
 func (c *Check) compareKeys(ctx context.Context, k *keys) error {
 	for {
 		for i := 0; i < confirmations && len(k.suspects) > 0; i++ {
@@ -108,8 +112,8 @@ func (c *Check) compareKeys(ctx context.Context, k *keys) error {
 	}
 }
 
-// clearSuspects removes the suspects whose last values are equal on both sides, or differ for a
-// legitimate reason.
+// clearSuspects forgets the remembered keys whose last values are equal in the source and the copy,
+// or differ for a legitimate reason.
 func (c *Check) clearSuspects(ctx context.Context, k *keys) error {
 	for d := range k.suspects {
 		k.suspects[d] = lastOffsets{none, none}

@@ -28,7 +28,7 @@ const (
 	Different  Verdict = "different"
 )
 
-// Pair is a partition on both sides.
+// Pair is a partition in the source cluster together with its copy.
 type Pair struct {
 	Source, Copy rawlog.Log
 	Compacted    bool // on either side
@@ -67,7 +67,8 @@ type Check struct {
 // Plan prepares the comparison of a partition. The range to compare is all that the source holds
 // now.
 func Plan(ctx context.Context, p Pair) (*Check, error) {
-	// The copy is asked first: only then is it never ahead of a healthy source.
+	// The copy's offsets are read before the source's. In the other order, the copy could seem to
+	// be ahead of a healthy source.
 	copied, source, err := p.bounds(ctx)
 	if err != nil {
 		return nil, err
@@ -124,7 +125,7 @@ func (c *Check) Run(ctx context.Context, deadline <-chan struct{}) Result {
 	return *r
 }
 
-// awaitRange sets From and To to what can be read on both sides.
+// awaitRange sets From and To to the offset range that can be read in both the source and the copy.
 func (c *Check) awaitRange(ctx context.Context, deadline <-chan struct{}) error {
 	r := &c.result
 	r.From = min(c.from, c.target)

@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/ops/mirrorops/rawlog"
 )
 
-// step is an offset at which at least one side has a record.
+// step is an offset at which the source, the copy or both have a record.
 type step struct {
 	source, copy *rawlog.Record
 	trimmed      bool // the side without a record starts behind this offset
@@ -35,7 +35,8 @@ func (s *side) advance(ctx context.Context) (err error) {
 	}
 }
 
-// walk reads the range on both sides, in the order of offsets. It returns the highest start.
+// walk reads the compared range from the source and the copy, in the order of offsets. It returns
+// the highest log start offset that it has seen.
 func (c *Check) walk(ctx context.Context, visit func(step)) (start int64, err error) {
 	source := side{name: "the source", cursor: rawlog.NewCursor(c.pair.Source, c.result.From, c.result.To)}
 	copied := side{name: "the copy", cursor: rawlog.NewCursor(c.pair.Copy, c.result.From, c.result.To)}

@@ -32,7 +32,7 @@ type Resource struct {
 	Pattern acl.PatternType
 }
 
-// Selects reports whether r, taken as a filter, selects b.
+// Selects reports whether the resource pattern r, used as an ACL filter, matches the binding b.
 func (r Resource) Selects(b acl.Binding) bool {
 	return acl.Filter{Type: r.Type, Name: &r.Name, Pattern: r.Pattern, Operation: acl.AnyOperation, Permission: acl.AnyPermission}.Matches(b)
 }
@@ -52,7 +52,8 @@ func (r Resource) Bind(to ops.ACLs, permission acl.Permission, principals, hosts
 	}
 }
 
-// ParseEnum reads the name of a value from first to last, in any letter case and with or without _ and -.
+// ParseEnum parses the name of an enum value in the range first to last. It ignores letter case,
+// underscores and hyphens.
 func ParseEnum[T interface {
 	~int8
 	fmt.Stringer
@@ -80,8 +81,8 @@ func ParseOperations(names []string) (operations []acl.Operation, err error) {
 	return operations, nil
 }
 
-// Principal completes a bare user name. Brokers compare the type exactly, so "user:" is corrected
-// too.
+// Principal turns a bare user name into User:NAME. Brokers compare the principal's type exactly, so
+// the prefix "user:" is corrected too.
 func Principal(text string) string {
 	switch kind, name, typed := strings.Cut(text, ":"); {
 	case !typed:

@@ -76,8 +76,9 @@ func clientFileName(s *ui.Session, c *cli.Context) string {
 	return cmp.Or(c.String("command-config"), s.Getenv("KCTL_COMMAND_CONFIG"))
 }
 
-// ReadClientFile returns the properties of a file under the names that kctl reads; none for "". It
-// reads the file once, since it may be a pipe.
+// ReadClientFile returns the properties in a client's configuration file, with aliases replaced by
+// the names that PropertyName gives. An empty file name gives no properties. The file is read only
+// once, since it may be a pipe.
 func ReadClientFile(s *ui.Session, file string) (map[string]string, error) {
 	if file != "" && s.ClientFile == nil {
 		text, err := s.ReadText(file)
@@ -105,7 +106,8 @@ func ClientLines(text string) ([]properties.Property, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A password that both kinds of client know is read as the rest of the file suggests.
+	// Java and librdkafka treat backslashes differently. A password property that both know is
+	// parsed in the syntax that the file's other properties suggest.
 	if slices.ContainsFunc(lines, func(l properties.Property) bool { return isLibrdkafkaOnly(l.Name) }) {
 		lines, _ = properties.ParseMixed(text, func(name string) bool { // it fails on fewer lines
 			return isLibrdkafkaOnly(name) || strings.HasSuffix(name, ".password")
@@ -114,8 +116,8 @@ func ClientLines(text string) ([]properties.Property, error) {
 	return lines, nil
 }
 
-// ClientValues returns the values of a file's lines under the names that kctl reads, with references
-// to config providers resolved. It warns of the lines that it does not know.
+// ClientValues returns the properties in a file's lines, keyed by PropertyName, with references to
+// config providers resolved. It warns of unknown properties.
 func ClientValues(s *ui.Session, file string, lines []properties.Property) (map[string]string, error) {
 	values, ownName := map[string]string{}, map[string]bool{}
 	for _, l := range properties.Mask(lines, func(name string) bool {

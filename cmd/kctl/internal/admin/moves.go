@@ -44,7 +44,8 @@ type MoveBar struct {
 	shown bool
 }
 
-// NewMoveBar starts with the bytes that a plan copies; 0 if that is not known.
+// NewMoveBar returns a progress bar for moves that copy the given number of bytes, which is 0 if
+// unknown.
 func NewMoveBar(s *ui.Session, bytes int64) *MoveBar {
 	b := &MoveBar{s: s, total: bytes, next: s.Now()}
 	if !s.ErrTTY {
@@ -53,7 +54,8 @@ func NewMoveBar(s *ui.Session, bytes int64) *MoveBar {
 	return b
 }
 
-// Show draws the bar if that is due. Only then does it call bytesLeft, which asks the brokers.
+// Show redraws the progress bar if an update is due. Only then does it call bytesLeft, which asks
+// the brokers.
 func (b *MoveBar) Show(done, all int, bytesLeft func() (left int64, known bool)) {
 	if b.s.Now().Before(b.next) {
 		return

@@ -49,7 +49,8 @@ func addRenamed(to dial.Settings, toPrefix string, options map[string]string, pr
 	}
 }
 
-// tokenReference is the token itself, @FILE or env:NAME. It is empty if tokens are issued or made.
+// tokenReference returns the configured OAuth token, given literally, as @FILE or as env:NAME. It
+// is empty if the properties configure no such fixed token.
 func (p *Properties) tokenReference() string {
 	if file, ok := strings.CutPrefix(p.Values[dial.TokenEndpoint], "file:"); ok {
 		return cmp.Or(p.Values[dial.Token], "@"+strings.TrimPrefix(file, "//"))
@@ -71,8 +72,8 @@ func (p *Properties) oauthBearer(login dial.Settings) (sasl.Mechanism, error) {
 	return login.Bearer(tokens), err
 }
 
-// storedTokens reads the token again for each login. It keeps the last one if that fails, since the
-// file may be a pipe.
+// storedTokens returns a source of OAuth tokens that reads the configured token again for each
+// login. If reading fails, the source keeps the last token, since the file may be a pipe.
 func (p *Properties) storedTokens(first string) dial.Tokens {
 	var last atomic.Pointer[string]
 	last.Store(&first)

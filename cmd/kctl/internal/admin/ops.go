@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// Ops is the client for the operations that kctl shares with the console.
+// Ops returns the client for package ops, whose operations kctl shares with the console.
 func (l *Client) Ops() ops.Client { return l.Client }
 
 // MatchingTopics is Topics, reduced to the names that match the value of --regex.

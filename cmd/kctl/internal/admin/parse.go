@@ -41,7 +41,8 @@ func ParseResource(args []string) (ops.Resource, []string, error) {
 
 const ResourceUsage = "topic NAME | broker ID | broker default | group NAME | client-metrics NAME"
 
-// ParsePartitions reads "0,2-4" as a sorted set; empty is all.
+// ParsePartitions parses a list such as "0,2-4" into sorted partition numbers. The empty text
+// stands for all partitions.
 func ParsePartitions(s string) ([]int32, error) {
 	var out []int32
 	for _, part := range strings.Split(s, ",") {
@@ -120,7 +121,8 @@ func NewTopic(c *cli.Context) (kmsg.CreateTopicsRequestTopic, error) {
 	return t, err
 }
 
-// parseAssignments reads "0:1,2;1:2,3".
+// parseAssignments parses replica assignments such as "0:1,2;1:2,3": a partition before each colon,
+// and its brokers after it.
 func parseAssignments(given []string) ([]kmsg.CreateTopicsRequestTopicReplicaAssignment, error) {
 	var out []kmsg.CreateTopicsRequestTopicReplicaAssignment
 	for _, part := range strings.Split(strings.Join(given, ";"), ";") {

@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// Profiles is a file of named clusters: .kctl.yaml of a project, else config.yaml of the user.
+// Profiles is a file of named clusters: a project's .kctl.yaml, or the user's config.yaml.
 type Profiles struct {
 	Current  string             `yaml:"current,omitempty"`
 	Profiles map[string]Profile `yaml:"profiles,omitempty"`
@@ -102,7 +102,8 @@ func chosenProfile(s *ui.Session, c *cli.Context) (Profile, error) {
 	return FindProfile(s, cmp.Or(c.String("profile"), s.Getenv("KCTL_PROFILE")))
 }
 
-// FindProfile looks in the project's file, then in the user's. "" is the current profile.
+// FindProfile finds a profile by name, first in the project's file and then in the user's. The
+// empty name stands for the current profile.
 func FindProfile(s *ui.Session, name string) (Profile, error) {
 	var files []string
 	if f := ProjectProfiles(); f != "" {

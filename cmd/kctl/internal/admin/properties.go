@@ -141,8 +141,9 @@ func NewProperties(s *ui.Session, values map[string]string) *Properties {
 	return &Properties{Values: values, getenv: s.Getenv, file: values}
 }
 
-// Plain returns the protocol, TLS and SASL as values that a broker can use: it reads the stores,
-// JAAS text, files and variables that the properties name. The address is not among them.
+// Plain returns the security protocol and the TLS and SASL settings as literal values that a broker
+// can use. It reads the key stores, JAAS text, files and environment variables that the properties
+// refer to. The result has no bootstrap address.
 func (p *Properties) Plain() (dial.Settings, error) {
 	plain := dial.Settings{dial.Protocol: p.protocol()}
 	withTLS, withSASL, err := plain.Layers()

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/internal/providers"
 )
 
-// resolveProviders replaces the references to the providers that config.providers names, as Kafka's
-// clients do, in the properties that kctl reads.
+// resolveProviders replaces references to config providers (config.providers) by their values, as
+// Kafka's clients do. It does so only in the properties that kctl uses.
 func resolveProviders(s *ui.Session, values map[string]string) error {
 	r := providers.Resolver{Settings: values, Getenv: s.Getenv, ReadFile: s.ReadText}
 	for _, name := range slices.Sorted(maps.Keys(values)) {

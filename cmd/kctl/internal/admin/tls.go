@@ -83,8 +83,9 @@ func (p *Properties) addCertificate(s dial.Settings) error {
 	return asUsage(s.Present(pair))
 }
 
-// readStore reads the first property that is set and returns its name, or "". inline holds PEM
-// text, the others name files.
+// readStore reads a key store or trust store from the first of the given properties that is set,
+// and returns that property's name, or "". The property inline holds PEM text; the others name
+// files.
 func (p *Properties) readStore(inline string, files ...string) (data []byte, from string, err error) {
 	if v := p.Values[inline]; v != "" {
 		return []byte(strings.ReplaceAll(v, `\n`, "\n")), inline, nil

@@ -230,8 +230,9 @@ func (p *applyPlan) compare(m *manifest) error {
 	return exit.AllOf(topicsErr, exit.Each(order, func(r ops.Resource) error { return p.planConfigs(r, settings[r]) }))
 }
 
-// settings merges the entries for each resource; otherwise --prune would let one entry remove what another sets. others
-// are the resources that are not under topics.
+// settings merges the manifest's entries for each resource; otherwise --prune would let one entry
+// remove what another sets. The result others lists the resources that are not in the manifest's
+// topics section.
 func (m *manifest) settings() (all map[ops.Resource]map[string]yaml.Node, others []ops.Resource, _ error) {
 	all = map[ops.Resource]map[string]yaml.Node{}
 	for _, t := range m.Topics {

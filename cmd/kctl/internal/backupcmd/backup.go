@@ -53,8 +53,8 @@ func withCluster[T any](do func(*ui.Session, *cli.Context, *archiveops.Client) (
 }
 
 // checkArguments checks the number of arguments against the command's ArgsUsage. It also refuses
-// empty values, as an unset shell variable gives them: without --topic, a restore takes the
-// whole cluster.
+// empty values, which an unset shell variable produces: with an empty --topic, a restore would
+// restore the whole cluster.
 func checkArguments(c *cli.Context) error {
 	least, most := 0, 0
 	if usage := c.Command.ArgsUsage; usage != "" {
@@ -99,7 +99,7 @@ func noteTexts(notes []private.Note) []string {
 	return all
 }
 
-// printNotes prints the first notes. JSON has them all.
+// printNotes prints the first few notes of a result. The JSON output has all of them.
 func printNotes(s *ui.Session, notes []private.Note) {
 	const most = 20
 	for _, n := range notes[:min(len(notes), most)] {

@@ -20,8 +20,8 @@ func fromFlags() []cli.Flag {
 	}
 }
 
-// withPoints runs do on the store that --from names, or else on that of the cluster. The settings
-// of the store come from the same places as a broker's.
+// withPoints runs do on the backups in the object store that --from names, or else in the cluster's
+// store. The store's settings are loaded in the same way as a broker's.
 func withPoints[T any](do func(*ui.Session, *cli.Context, archiveops.Points) (T, error),
 ) func(*ui.Session, *cli.Context) (T, error) {
 	return func(s *ui.Session, c *cli.Context) (none T, _ error) {

@@ -87,8 +87,8 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []priva
 	return rows, nil
 }
 
-// pointsToVerify returns the backups that the command line selects. A point without a name
-// stands for the newest complete backup.
+// pointsToVerify returns the backups that the command line selects. An entry without a name stands
+// for the newest complete backup.
 func pointsToVerify(c *cli.Context, from archiveops.Points) ([]private.Point, error) {
 	if !c.Bool("all") {
 		return []private.Point{{Name: c.Args().First()}}, nil

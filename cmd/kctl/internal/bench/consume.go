@@ -163,8 +163,8 @@ func benchTail(s *ui.Session, c *cli.Context) (benchResult, error) {
 	return q.measure(s, c, m, slices.Concat(readers, writers))
 }
 
-// futureSpans returns a span for each partition of a topic that covers the records which are yet to
-// be written.
+// futureSpans returns, for each partition of a topic, an offset range that covers the records which
+// are yet to be written.
 func futureSpans(ctx context.Context, l *admin.Client, topic string) (spans []recordio.Span, _ error) {
 	logs, err := l.Logs(ctx, []string{topic}, kgo.ReadUncommitted())
 	for _, g := range logs {

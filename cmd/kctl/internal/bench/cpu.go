@@ -16,7 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-// cpuSource tells the user and system time that a broker has used so far.
+// cpuSource returns the CPU time, user plus system, that a broker has used so far.
 type cpuSource func(context.Context) (time.Duration, error)
 
 // parseCPUSources reads each source once, so that a wrong one is known before the load begins.

@@ -98,11 +98,12 @@ func (m *meter) result(workload, topic string, elapsed time.Duration) benchResul
 	}
 }
 
-// worker is one client or connection. It begins nothing new once its context has ended.
+// worker runs the load of one client or connection. It starts no new request once its context has
+// ended.
 type worker func(context.Context) error
 
-// measure runs the workers, and counts from the end of the warm-up until the last has ended. The
-// first error ends them all.
+// measure runs the workers, and measures from the end of the warm-up until the last worker has
+// ended. The first error stops all workers.
 func (w window) measure(s *ui.Session, c *cli.Context, m *meter, workers []worker) (benchResult, error) {
 	var running sync.WaitGroup
 	defer running.Wait()

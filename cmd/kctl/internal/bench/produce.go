@@ -130,7 +130,7 @@ func parseSize(c *cli.Context, flag string, otherwise int64) (int64, error) {
 	return size, err
 }
 
-// recordsPerClient is how many of --records a client sends.
+// recordsPerClient returns one client's share of the total that --records gives.
 func (q load) recordsPerClient(client int) int64 {
 	if q.records == 0 {
 		return recordio.NoEnd
@@ -185,7 +185,8 @@ func producers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []wor
 	return workers, nil
 }
 
-// producer is one client that sends until the time is over or its share is sent.
+// producer is one benchmark client. It sends until the run's time is over or it has sent its share
+// of the records.
 type producer struct {
 	load
 	m      *meter
@@ -194,7 +195,7 @@ type producer struct {
 	values *recordio.Generator
 }
 
-// next waits until a record is due. It returns nil at the end.
+// next waits until the next record is due, and returns it. It returns nil when the run is over.
 func (p *producer) next(ctx context.Context) *kgo.Record {
 	if p.left <= 0 || p.pace.Wait(ctx, p.size) != nil {
 		return nil

@@ -35,8 +35,8 @@ func (q consumers) rawWorkers(ctx context.Context, l *admin.Client, shares [][]r
 	return workers, nil
 }
 
-// fetchSpans reads the spans of one leader, one request at a time. It takes the fetch sizes from
-// the options of the client limits.
+// fetchSpans fetches the offset ranges of one leader's partitions, one request at a time. The
+// parameter limits is a client that only supplies the fetch sizes from its options.
 func (q consumers) fetchSpans(w *rawConn, limits *kgo.Client, from leader, m *meter) error {
 	request, answer := kmsg.NewPtrFetchRequest(), &kmsg.FetchResponse{}
 	request.MaxWaitMillis = int32(min(w.timeout/2, 500*time.Millisecond).Milliseconds())
@@ -83,7 +83,8 @@ func (q consumers) fetchSpans(w *rawConn, limits *kgo.Client, from leader, m *me
 	return nil
 }
 
-// countBatches counts the whole batches of a span, and moves its start behind them.
+// countBatches adds the records and bytes of the complete batches in data to the meter, and
+// advances the start of the offset range s past them.
 func countBatches(data []byte, s *recordio.Span, m *meter) error {
 	var records, bytes int64
 	for s.From < s.End {

@@ -26,7 +26,7 @@ const (
 	rawInFlight    = 5
 )
 
-// rawLoad is what all connections of --raw send.
+// rawLoad holds the load that all connections of a produce benchmark with --raw share.
 type rawLoad struct {
 	load
 	m     *meter
@@ -87,7 +87,8 @@ type encodedRequest struct {
 	records int64
 }
 
-// prepare spreads the leader's partitions evenly over as few requests as fit.
+// prepare encodes the produce requests for one leader. It spreads the leader's partitions evenly
+// over as few requests as the size limit allows.
 func (r *rawLoad) prepare(w *rawConn, to leader) (requests []encodedRequest, version int16) {
 	divideUp := func(a, b int) int { return (a + b - 1) / b }
 	n := divideUp(len(to.spans), max(1, rawRequestSize/len(r.batch)))
@@ -112,7 +113,7 @@ type inFlightRequest struct {
 	sent    time.Time
 }
 
-// run sends until ctx ends, and then waits for the answers.
+// run sends produce requests until ctx ends, and then waits for the outstanding responses.
 func (r *rawLoad) run(ctx context.Context, w *rawConn, to leader, pace *recordio.Pacer) error {
 	requests, version := r.prepare(w, to)
 	ctx, cancel := context.WithCancel(ctx)

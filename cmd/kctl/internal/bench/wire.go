@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/protocol/rawconn"
 )
 
-// leader is a broker and the spans of one topic that it leads.
+// leader is a broker, with the offset ranges of the benchmark topic's partitions that it leads.
 type leader struct {
 	addr    string
 	topic   string
@@ -26,7 +26,7 @@ type leader struct {
 	spans   []recordio.Span
 }
 
-// leadersOf groups spans, of which there is at least one.
+// leadersOf groups offset ranges by the leader of their partition. spans must not be empty.
 func leadersOf(ctx context.Context, l *admin.Client, spans []recordio.Span) (leaders []leader, _ error) {
 	topic := spans[0].Log.Topic
 	cluster, err := l.Metadata(ctx, []string{topic})
@@ -48,8 +48,9 @@ func leadersOf(ctx context.Context, l *admin.Client, spans []recordio.Span) (lea
 	return leaders, nil
 }
 
-// rawConn is a connection of --raw. A client library would encode each request anew, and allocate
-// each response. One goroutine may send while another receives.
+// rawConn is a direct connection to a broker, for --raw. It avoids a client library, which would
+// encode each request anew and allocate each response. One goroutine may send while another
+// receives.
 type rawConn struct {
 	conn     rawconn.Conn
 	timeout  time.Duration
@@ -131,8 +132,8 @@ func (w *rawConn) send(request []byte) error {
 	return err
 }
 
-// receive reads the next response into a, which must have the version of its request. The bytes
-// that it points to are valid until the next call.
+// receive reads the next response into a, which must have the version of its request. The byte
+// slices in the response are valid until the next call.
 func (w *rawConn) receive(a kmsg.Response) error {
 	if err := w.conn.SetReadDeadline(time.Now().Add(w.timeout)); err != nil {
 		return err

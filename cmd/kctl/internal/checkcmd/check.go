@@ -85,9 +85,9 @@ func dialableAddr(addr string) string {
 	return addr
 }
 
-// probeReadiness returns why a broker is not ready, or what is critical. Without roots it accepts
-// any certificate, as the probes of Kubernetes do: a probe dials an address that no certificate
-// names.
+// probeReadiness returns why a broker is not ready, or its critical problems. If no trusted CAs are
+// given it accepts any certificate, as the probes of Kubernetes do: a probe dials an address that
+// no certificate names.
 func probeReadiness(ctx context.Context, addr string, secure bool, roots *x509.CertPool) ([]string, error) {
 	url := "http://" + addr + "/readyz"
 	if secure {

@@ -24,13 +24,14 @@ const (
 	clockSlack        = time.Hour // certificates are valid from so long ago: other clocks may lag
 )
 
-// authority signs certificates. The zero pair signs each certificate with its own key.
+// authority is a certificate authority. If its key pair is zero, it makes self-signed certificates.
 type authority struct {
 	pair tls.Certificate
 	now  time.Time
 }
 
-// openAuthority reads base.key, or creates it. base.pem receives the certificate alone.
+// openAuthority reads a certificate authority from the file base+".key", or creates it. The file
+// base+".pem" gets the certificate without the key.
 func openAuthority(base, name string, now time.Time) (*authority, error) {
 	a := &authority{now: now}
 	data, err := os.ReadFile(base + ".key")
@@ -90,7 +91,8 @@ func (a *authority) sign(template x509.Certificate, name string, lifetime time.D
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})), err
 }
 
-// issue writes a key and its certificate into one file, so that a broker never reads half of a renewal.
+// issue writes a new key and its certificate into one file, so that a broker never reads a renewed
+// key with the old certificate.
 func (a *authority) issue(path, name string, hosts []string, lifetime time.Duration, usage ...x509.ExtKeyUsage) error {
 	template := x509.Certificate{KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: usage}
 	for _, host := range hosts {

@@ -135,7 +135,8 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 type issuer struct {
 	dir              string
 	clients, cluster *authority
-	// The brokers' files. During a rotation they have two entries.
+	// The contents of the CA file and of the gossip key file that each broker gets. During a
+	// rotation, each holds two entries.
 	trusted, gossipKeys []byte
 }
 

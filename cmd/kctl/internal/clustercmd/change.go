@@ -179,8 +179,9 @@ type evacuation struct {
 	bytesLeft func(private.Progress) (left int64, known bool)
 	replicas  int // that the broker had at first
 	giveUp    []private.Stranded
-	// onlyReplicas says that the broker has answered, and has no log that is set aside. A dead
-	// broker may have the last copy of a partition that this or an earlier command gave up.
+	// onlyReplicas says that the broker has answered and keeps no log apart from its assigned
+	// replicas. A dead broker may hold the last copy of a partition that this or an earlier command
+	// gave up.
 	onlyReplicas bool
 	unregistered bool // it was removed by force
 }
@@ -198,7 +199,8 @@ func (e evacuation) step(ctx context.Context, q private.DecommissionRequest) (p 
 	return p, err
 }
 
-// removeBroker asks the controller to remove a broker. If that broker is the controller, it hands over first.
+// removeBroker asks the controller to remove a broker. If that broker is the controller, it first
+// hands the leadership to another broker.
 func removeBroker(ctx context.Context, l *admin.Client, q private.RemoveRequest) error {
 	sn, err := admin.TakeSnapshot(ctx, l)
 	if err == nil && sn.Controller == q.Broker {

@@ -88,9 +88,9 @@ func healthReasons(sn health.Cluster, least int) []health.Finding {
 	return reasons
 }
 
-// withOtherFindings returns doctor's warnings and critical findings, and those of reasons that
-// they do not cover. It gathers the cluster's state only once, because probes wait for the
-// result. It also prints the status of the object store.
+// withOtherFindings returns the warnings and critical findings of `kctl doctor`, plus the findings
+// in reasons that those do not cover. It gathers the cluster's state only once, because probes wait
+// for the result. It also prints the status of the object store.
 func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
 	reasons []health.Finding,
 ) []health.Finding {

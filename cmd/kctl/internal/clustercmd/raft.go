@@ -91,7 +91,8 @@ func raftTransfer(s *ui.Session, c *cli.Context) error {
 	return err
 }
 
-// transferController makes the controller hand over, and returns the cluster once the election has ended.
+// transferController makes the controller hand its leadership to another broker, and returns the
+// cluster's state once the election has ended.
 func transferController(ctx context.Context, l *admin.Client, before health.Cluster) (health.Cluster, error) {
 	b, closeIt, err := dialBroker(l, before, before.Controller)
 	if err != nil {

@@ -95,7 +95,8 @@ func newGossipKey() []byte {
 	return []byte(base64.StdEncoding.EncodeToString(key) + "\n")
 }
 
-// forBrokers returns the file that brokers get, and what they report once they have read it.
+// forBrokers returns the contents of the CA or gossip key file that brokers get, and the key ring
+// that a broker reports once it has read that file.
 func (s secret) forBrokers() (file []byte, ring private.KeyRing, err error) {
 	for _, content := range [][]byte{s.current, s.next, s.old} {
 		if content != nil && s.isCA() {
@@ -119,7 +120,8 @@ func (s secret) forBrokers() (file []byte, ring private.KeyRing, err error) {
 	return file, ring, nil
 }
 
-// publish brings the brokers' directories up to date, and returns them.
+// publish writes the secret's current state into each broker's directory, and returns those
+// directories.
 func (s secret) publish(now time.Time) (dirs []string, err error) {
 	root := filepath.Dir(s.path)
 	file, _, err := s.forBrokers()
@@ -145,8 +147,8 @@ func (s secret) publish(now time.Time) (dirs []string, err error) {
 	return dirs, err
 }
 
-// reissue replaces a broker's certificate of another authority by one with the same hosts and
-// lifetime.
+// reissue replaces a broker's certificate if the current authority has not signed it. The new
+// certificate has the same hosts and lifetime.
 func (s secret) reissue(dir string, now time.Time) error {
 	path := filepath.Join(dir, "cluster.pem")
 	old, err := tls.LoadX509KeyPair(path, path)

@@ -35,7 +35,8 @@ func printStranded(s *ui.Session, id int32, all []private.Stranded) {
 	}
 }
 
-// outcomeIfGivenUp says what becomes of a partition whose stranded replica is given up.
+// outcomeIfGivenUp says what becomes of a partition if the decommission abandons a replica that
+// cannot be moved.
 func outcomeIfGivenUp(r private.Stranded) (text string) {
 	switch {
 	case !r.Lost && len(r.AlsoDown) > 0:
@@ -90,8 +91,9 @@ func strandedError(id int32, prefix string, p private.Progress) error {
 	}
 }
 
-// awaitServing waits until the lost partitions serve clients again. Copying from the object store
-// takes as long as a move, so only an explicit --timeout limits it.
+// awaitServing waits until the partitions that lost their replicas serve clients again. Copying
+// from the object store takes as long as a reassignment, so only an explicit --timeout limits the
+// wait.
 func awaitServing(s *ui.Session, c *cli.Context, l *admin.Client, givenUp []private.Stranded) error {
 	var waiting []ops.TopicPartition
 	for _, r := range givenUp {

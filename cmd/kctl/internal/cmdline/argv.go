@@ -48,7 +48,7 @@ func (inv Invocation) Value(name string) string {
 	return ""
 }
 
-// Leaf is the command to run, nil for kctl alone.
+// Leaf returns the command to run, or nil if the command line names no command.
 func (inv Invocation) Leaf() *cli.Command {
 	if len(inv.Path) == 0 {
 		return nil

@@ -32,7 +32,8 @@ func ConfigPairs(given []string) ([]output.Member, error) {
 	return out, nil
 }
 
-// NeedArgs checks the number of arguments. A negative maximum means that there is no upper limit.
+// NeedArgs checks that the number of arguments is between least and most. A negative most means
+// that there is no upper limit.
 func NeedArgs(c *cli.Context, least, most int, what string) error {
 	switch n := c.Args().Len(); {
 	case n < least:

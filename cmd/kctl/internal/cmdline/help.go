@@ -45,7 +45,7 @@ func Help(s *ui.Session, tree []*cli.Command, inv Invocation) (done bool, err er
 	return false, nil
 }
 
-// Under puts commands under a heading of the help. Those without a heading are not listed there.
+// Under lists commands under a heading in the help. The help omits commands without a heading.
 func Under(heading string, commands ...*cli.Command) []*cli.Command {
 	for _, c := range commands {
 		c.Category = heading
@@ -124,7 +124,8 @@ func writeTerms(w io.Writer, pairs [][]string, width int) {
 	}
 }
 
-// shellUnit is a word of the shell, quotes included, together with the flag in front of it.
+// shellUnit matches a part of an example that must stay on one line: a shell word with its quotes,
+// and the flag in front of it.
 var shellUnit = pattern.Lazy(`(?:-[-\w.]+ [^-\s'"]|-[-\w.]+ '[^']*'|'[^']*'|"[^"]*"|\S)+`)
 
 // wrapExample breaks a command line with backslashes, so that it can be pasted into a shell as printed.

@@ -41,8 +41,8 @@ func (inv Invocation) Context(ctx context.Context) (*cli.Context, error) {
 	return c, nil
 }
 
-// fixFlagValues gives a flag's value to its other names, and undoes cli's splitting of lists at
-// commas: cleanup.policy=compact,delete is one value.
+// fixFlagValues copies a flag's value to the flag's aliases. It also undoes package cli's splitting
+// of lists at commas: cleanup.policy=compact,delete is one value.
 func (inv Invocation) fixFlagValues(set *flag.FlagSet, names []string) error {
 	var given string
 	var values []string
@@ -68,7 +68,7 @@ func (inv Invocation) fixFlagValues(set *flag.FlagSet, names []string) error {
 	return nil
 }
 
-// Run runs the command of a context.
+// Run runs the action of the command that c holds.
 func Run(c *cli.Context) error {
 	if before := c.Command.Before; before != nil {
 		if err := before(c); err != nil {

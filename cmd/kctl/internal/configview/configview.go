@@ -72,7 +72,7 @@ func AlterationColumns() []output.Column[ops.Alteration] {
 	}
 }
 
-// Alter sends changes to settings of one or more resources and waits until they show.
+// Alter changes settings of one or more resources, and waits until the brokers show the new values.
 func Alter(s *ui.Session, c *cli.Context, changes []ops.Alteration) ([]ops.Alteration, error) {
 	l, ctx, closeClient, err := admin.Open(s, c)
 	if err != nil {

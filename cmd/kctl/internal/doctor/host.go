@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// leastDescriptors and leastMaps are what a broker with thousands of partitions needs.
+// leastDescriptors and leastMaps are the numbers of file descriptors and memory maps that a broker
+// with thousands of partitions needs.
 const (
 	leastDescriptors = 100_000
 	leastMaps        = 32_768 // logs hold at most 10,000 mappings; Linux allows 65,530 by default
@@ -74,7 +75,8 @@ func checkSwap(*machine) []health.Finding {
 	return judgeSwap(string(b), swappiness)
 }
 
-// judgeSwap looks at the text of /proc/swaps, whose first line has the headings.
+// judgeSwap returns findings about swap, given the text of /proc/swaps and vm.swappiness. The
+// text's first line has the headings.
 func judgeSwap(swaps string, swappiness int64) []health.Finding {
 	if strings.Count(strings.TrimSpace(swaps), "\n") == 0 || swappiness <= 10 {
 		return nil
@@ -172,7 +174,7 @@ func judgeSyncs(dir string, took []time.Duration) []health.Finding {
 	}
 }
 
-// syncTimes writes and syncs small blocks, and returns the times in order.
+// syncTimes writes and fsyncs small blocks, and returns the sorted latencies.
 func syncTimes(dir string, n int) ([]time.Duration, error) {
 	f, err := os.CreateTemp(dir, "kctl-doctor-*")
 	if err != nil {

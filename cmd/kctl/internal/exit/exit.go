@@ -44,7 +44,8 @@ func (f *Error) Error() string {
 
 func (f *Error) Unwrap() error { return f.Err }
 
-// Is lets operations recognise a refused login.
+// Is makes an error with the exit status for a refused login match fault.ErrDenied, which package
+// ops tests for.
 func (f *Error) Is(target error) bool { return f.Status == Denied && target == fault.ErrDenied }
 
 // Usagef is an error in the command line.
@@ -193,7 +194,8 @@ var Codes = map[int16]Code{
 	117: {Usage, ""},
 }
 
-// Outcome is the status of a row after the broker has answered.
+// Outcome returns the status to print for a change, given the error with which the broker has
+// answered.
 func Outcome(err error, success string) string {
 	if err != nil {
 		return "failed"

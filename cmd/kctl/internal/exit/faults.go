@@ -2,7 +2,8 @@ package exit
 
 import "github.com/karstlog/karst/ops/fault"
 
-// Commands build their errors as operations do. These shorthands save them a second import.
+// Commands build their errors with package fault, as package ops does. These shorthands save the
+// commands a second import.
 
 // About is fault.About.
 func About(thing string, err error) error { return fault.About(thing, err) }

@@ -53,7 +53,7 @@ func logDumpCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// dumper prints entries of one file after the other.
+// dumper prints the entries of log files for `kctl log dump`, one file after the other.
 type dumper struct {
 	s       *ui.Session
 	jsonl   bool

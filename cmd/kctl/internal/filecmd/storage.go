@@ -176,8 +176,9 @@ func dataDirs(c *cli.Context) ([]string, error) {
 
 var partitionDirName = pattern.Lazy(`^.+-[0-9]+$`)
 
-// partitionDirs finds the directories of partitions in a data directory, a log directory, or the directory itself. It
-// includes those that a log directory records and does not hold.
+// partitionDirs finds the partition directories under root, which is a data directory, a log
+// directory or a partition directory. It includes partitions that a log directory lists although
+// their directories are missing.
 func partitionDirs(fs vfs.FS, root string) ([]string, error) {
 	parent := filepath.Join(root, "..")
 	if state, err := dirstate.Read(fs, parent); err == nil && state.Records(root) {

@@ -216,8 +216,8 @@ func copyDir(c *cli.Context, from, to string, mode fs.FileMode) error {
 	return vfs.OS().SyncDir(to)
 }
 
-// copyFile copies a file with its time. It does not link: the broker goes on writing to the last segment, and Kafka's
-// files stay as they are.
+// copyFile copies a file and keeps its modification time. It makes no hard link, because the broker
+// goes on writing to the last segment, and Kafka's files must stay unchanged.
 func copyFile(from, to string) (err error) {
 	in, err := os.Open(from)
 	if err != nil {

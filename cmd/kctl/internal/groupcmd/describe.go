@@ -126,7 +126,7 @@ func eta(p groupops.GroupPartition) string {
 	return units.ShortDuration(time.Duration(float64(*p.Lag) / *p.Rate * float64(time.Second)))
 }
 
-// summary is the group in one line.
+// summary returns the facts that describe a group in one line.
 func summary(g *groupops.ConsumerGroup) []string {
 	parts := []string{ui.Printable(g.ID)}
 	if g.Kind != "" {

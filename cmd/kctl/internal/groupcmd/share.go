@@ -47,7 +47,7 @@ func onlyShare(c *cli.Context) bool {
 	return slices.ContainsFunc(c.Lineage(), func(c *cli.Context) bool { return c.Command != nil && c.Command.Name == shareNoun })
 }
 
-// checkTypes refuses arguments of `kctl share-group` that name other groups.
+// checkTypes refuses arguments of `kctl share-group` that name groups which are not share groups.
 func checkTypes(ctx context.Context, l *admin.Client, c *cli.Context) error {
 	if !onlyShare(c) {
 		return nil

@@ -16,7 +16,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// ExplainCommand is `kctl explain`. It adopts a copy of `kctl config explain`.
+// ExplainCommand is `kctl explain`. explainConfig is a copy of the command `kctl config explain`,
+// and becomes the subcommand `kctl explain config`.
 func ExplainCommand(s *ui.Session, explainConfig *cli.Command) *cli.Command {
 	explainConfig.Name = "config"
 	explainConfig.Description = cmdline.Describe("The same as kctl config explain.", "kctl explain config retention.ms",

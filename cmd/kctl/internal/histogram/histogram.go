@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Histogram counts durations in buckets of at most 1.6 % width: 64 to every power of two of nanoseconds.
+// Histogram counts durations in buckets that are at most 1.6 % wide: each power of two of
+// nanoseconds is divided into 64 buckets.
 type Histogram struct {
 	mu struct {
 		sync.Mutex

@@ -64,7 +64,8 @@ func aliases(s *ui.Session) []Alias {
 	}
 }
 
-// toolsAlias lists the other aliases, for scripts that create the links.
+// toolsAlias returns the tool that lists the names of all other Kafka tools, for scripts that
+// create links to kctl under those names.
 func toolsAlias(s *ui.Session) Alias {
 	return Alias{
 		name: "kafka-tools", usage: "list the names of Kafka's tools that kctl answers to",
@@ -199,7 +200,7 @@ func exceptionName(k *kerr.Error) string {
 	return b.String() + "Exception"
 }
 
-// aliasCall is one call of a tool.
+// aliasCall is one invocation of one of Kafka's tools, with its parsed options.
 type aliasCall struct {
 	s      *ui.Session
 	ctx    context.Context
@@ -221,7 +222,7 @@ func (a *aliasCall) value(name string) string {
 	return v[len(v)-1]
 }
 
-// firstValue is the value of the first of some options that was given.
+// firstValue returns the value of the first of the named options that the command line has, or "".
 func (a *aliasCall) firstValue(names ...string) string {
 	for _, n := range names {
 		if a.has(n) {
@@ -357,7 +358,7 @@ func (a *aliasCall) context(properties ...string) (*cli.Context, error) {
 
 func (a *aliasCall) print(format string, args ...any) { fmt.Fprintf(a.s.Out, format+"\n", args...) }
 
-// int reads a number.
+// int returns an option's value as an integer, or the parameter otherwise if the option is absent.
 func (a *aliasCall) int(name string, otherwise int) (int, error) {
 	v := a.value(name)
 	if v == "" {

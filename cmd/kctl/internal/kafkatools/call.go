@@ -77,8 +77,8 @@ func (a *aliasCall) commaList(name string) []string {
 	return out
 }
 
-// printPadded prints rows with every cell padded to its column's width and followed by sep. least
-// are the smallest widths of the first columns.
+// printPadded prints rows with every cell padded to its column's width and followed by sep. The
+// parameter least gives the minimum widths of the first columns.
 func (a *aliasCall) printPadded(rows [][]any, sep string, least ...int) {
 	widths := make([]int, len(rows[0]))
 	copy(widths, least)

@@ -63,7 +63,8 @@ func rackOrNull(rack *string) string { return *cmp.Or(rack, new("null")) }
 // controllerKeys are the APIs that Kafka does not serve to clients.
 var controllerKeys = []int16{4, 5, 6, 7, 52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82}
 
-// apiLines has a line for each API that clients know, served or not.
+// apiLines returns a line of output for each API that clients know, whether or not the broker
+// serves it.
 func apiLines(served []kmsg.ApiVersionsResponseApiKey) []string {
 	javaName := strings.NewReplacer("SASL", "Sasl", "ACLs", "Acls", "SCRAM", "Scram", "ID", "Id", "PartitionAssignments",
 		"PartitionReassignments")

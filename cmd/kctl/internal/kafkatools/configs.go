@@ -70,7 +70,8 @@ var entityOptions = []entityOption{
 	{"client-metrics", "client-metrics", false},
 }
 
-// entity owns configs or quotas. Without a name it means its type's default if isDefault is set, otherwise all entities of the type.
+// entity is an owner of configs or quotas, such as a topic or a user. An entity without a name
+// stands for its type's default if isDefault is set, and otherwise for all entities of the type.
 type entity struct {
 	kind, name string
 	named      bool

@@ -20,7 +20,8 @@ import (
 // quotaTypes maps the tool's entity types to the protocol's.
 var quotaTypes = map[string]string{"clients": "client-id", "users": "user", "ips": "ip"}
 
-// quotaEntity leaves out the parts that have neither a name nor --entity-default.
+// quotaEntity converts the command line's entities into the entity of a quota. It leaves out those
+// that have neither a name nor --entity-default.
 func quotaEntity(parts []entity) ops.QuotaEntity {
 	out := ops.QuotaEntity{}
 	for _, e := range parts {

@@ -219,7 +219,8 @@ func producerOptions(a *aliasCall, client map[string]string) ([]kgo.Opt, error) 
 	return append(opts, kgo.ProducerBatchCompression(codec), kgo.ProducerLinger(units.Millis(linger))), nil
 }
 
-// consoleReader makes records of lines: [headers TAB] [key TAB] value.
+// consoleReader parses the console producer's input lines into records. A line has the form
+// [headers TAB] [key TAB] value.
 type consoleReader struct {
 	in                                 *bufio.Reader
 	parseKey, parseHeaders, ignore     bool
@@ -476,8 +477,8 @@ func consoleOffset(text string, otherwise kgo.Offset) (kgo.Offset, error) {
 	return kgo.NewOffset().At(n), nil
 }
 
-// printRecords writes records until there are enough, or none comes for the given time. Offsets of records that were fetched
-// and not written are not committed.
+// printRecords prints records until the maximum number is reached, or no record arrives for the
+// given time. It does not commit the offsets of records that were fetched but not printed.
 func printRecords(a *aliasCall, cl *kgo.Client, f *consoleFormat, most int, timeout time.Duration) (n int, err error) {
 	for most < 0 || n < most {
 		limit := 0

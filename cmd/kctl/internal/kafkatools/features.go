@@ -60,7 +60,8 @@ func featureLevelName(feature string, level int16) string {
 	return fmt.Sprint(level)
 }
 
-// metadataLevel reads the name of a level; a bare release ("4.0") is its last level.
+// metadataLevel parses the name of a metadata.version level. A bare release, such as "4.0", means
+// the last level of that release.
 func metadataLevel(version string) (int16, error) {
 	for i, name := range slices.Backward(metadataLevels) {
 		if release, _, _ := strings.Cut(name, "-"); version == name || strings.HasPrefix(version+".", release+".") {

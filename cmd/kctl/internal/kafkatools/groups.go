@@ -121,7 +121,7 @@ func (t groupTool) change(ctx context.Context, a *aliasCall, l *admin.Client, ac
 	return t.resetOffsets(ctx, a, l, names, topics)
 }
 
-// isForOtherTool reports whether a group belongs to one of the other tools.
+// isForOtherTool reports whether a group has a type that another of Kafka's group tools handles.
 func (t groupTool) isForOtherTool(_ string, g kadm.ListedGroup) bool {
 	kind := groupops.TypeOf(g)
 	return kind != t.kind && (kind != groupops.Classic || t.kind != groupops.Consumer)
@@ -198,7 +198,7 @@ func withoutColumns(lines [][]string, headings ...string) [][]string {
 	return lines
 }
 
-// verboseOnly removes columns unless --verbose is given.
+// verboseOnly removes the columns with the given headings, unless --verbose is given.
 func (a *aliasCall) verboseOnly(lines [][]string, headings ...string) [][]string {
 	if a.has("verbose") {
 		return lines

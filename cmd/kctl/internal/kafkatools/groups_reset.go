@@ -64,7 +64,8 @@ func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Clie
 	return err
 }
 
-// planResets plans for all groups before any is changed.
+// planResets plans the offset resets of all groups, so that errors show before any group is
+// changed.
 func planResets(
 	ctx context.Context, a *aliasCall, l *admin.Client, names []string, target string, topics topicChoice,
 ) (all []groupops.OffsetMove, err error) {
@@ -115,7 +116,8 @@ func groupsInFile(a *aliasCall, file groupops.OffsetsFile, names []string) ([]st
 	})
 }
 
-// refuseActive refuses a group with members, as Kafka's tool does before it asks for anything.
+// refuseActive returns an error for a group that has members. Kafka's tool also makes this check
+// first.
 func refuseActive(ctx context.Context, a *aliasCall, l *admin.Client, group string) error {
 	groups, err := groupops.DescribeGroups(ctx, l.Ops(), []string{group})
 	if errors.Is(err, kerr.GroupIDNotFound) {

@@ -107,7 +107,8 @@ func listAt(ctx context.Context, a *aliasCall, l *admin.Client, names []string) 
 	}
 }
 
-// exactOffsets asks for the first record at or after a time; -1 where there is none (kadm would ask for the end instead).
+// exactOffsets returns the offset of each partition's first record at or after a time, or -1 if
+// there is none. kadm would return the end offset in that case.
 func exactOffsets(ctx context.Context, l *admin.Client, ms int64, names []string) (kadm.ListedOffsets, error) {
 	found, err := l.Admin.ListOffsetsAfterMilli(ctx, ms, names...)
 	if err != nil {

@@ -56,8 +56,8 @@ func producerPerfAlias() Alias {
 	}
 }
 
-// perfProperties merges the client properties of the file and the command line. It warns of those that would change a
-// measurement of the Java client and do not change this one.
+// perfProperties merges the client properties of the file and the command line. It warns of
+// properties that affect a benchmark with the Java client but have no effect here.
 func (a *aliasCall) perfProperties() (map[string]string, error) {
 	props, err := admin.ReadClientFile(a.s, a.firstValue("command-config", "producer.config", "consumer.config"))
 	if err != nil {
@@ -133,7 +133,8 @@ type producerPerf struct {
 	report          time.Duration
 	txnDuration     time.Duration // 0: no transactions
 
-	// The client calls back from one goroutine at a time; only the callbacks touch these before the last flush.
+	// These statistics need no lock: the client runs its callbacks one at a time, and only the
+	// callbacks use the statistics before the last flush.
 	all, steady, window sendStats
 }
 

@@ -45,7 +45,8 @@ func runClassAlias() Alias {
 	return Alias{
 		name: "kafka-run-class", usage: "as Kafka's script, for the classes of Kafka's own tools", raw: true,
 		about: "Runs the tool whose main class is named, with the arguments that follow. It runs no Java.",
-		// Only for the help: the tool that is run reads the options.
+		// These options serve only the help text. The tool that the class names parses the real
+		// options.
 		options: []aliasOption{{"bootstrap-server", valueOption, "`HOST:PORT`; this and all other options go to the tool"}},
 		examples: []string{
 			"kctl kafka-run-class kafka.tools.GetOffsetShell --bootstrap-server localhost:9092",
@@ -56,7 +57,8 @@ func runClassAlias() Alias {
 }
 
 func runClass(a *aliasCall) error {
-	// Of the script's own options before the class, -name and -loggc are about the JVM's log files.
+	// The class name may follow options of kafka-run-class itself. -name and -loggc concern only
+	// the JVM's log files, and are ignored.
 	at := slices.IndexFunc(a.operands, func(w string) bool {
 		return strings.HasPrefix(w, "kafka.") || strings.HasPrefix(w, "org.apache.kafka.")
 	})

@@ -55,7 +55,8 @@ func serverStart(a *aliasCall) error {
 	return launch.RunBroker(a.ctx, a.s, loaded, true)
 }
 
-// startDaemon runs the same call without -daemon in a session of its own.
+// startDaemon starts the same command line without -daemon as a background process, in a new
+// session.
 func startDaemon(a *aliasCall) error {
 	program, err := os.Executable()
 	if err != nil {

@@ -129,7 +129,8 @@ func formatLogDirs(a *aliasCall, b *config.Broker) error {
 	return nil
 }
 
-// checkFormatOptions refuses options that the first start would not follow: only the broker's settings decide how it forms a cluster.
+// checkFormatOptions refuses options that the broker's first start would ignore: only the broker's
+// settings decide how it forms a cluster.
 func checkFormatOptions(a *aliasCall, t config.Cluster) error {
 	expected := int(max(t.BootstrapExpect, 1))
 	switch controllers := len(config.SplitList(a.value("initial-controllers"))); {

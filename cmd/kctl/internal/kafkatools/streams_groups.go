@@ -52,7 +52,8 @@ func (t groupTool) changeStreamsGroups(ctx context.Context, a *aliasCall, l *adm
 			topics[g.ID] = g.Topology.Sources
 		}
 		internal = append(internal, slices.DeleteFunc(g.Topology.Internal, func(name string) bool {
-			// Any member can call a topic its changelog. Only the application's prefix shows that it owns the topic.
+			// A member can declare any topic as its changelog. Only the application id as a prefix
+			// of the name shows that the application owns the topic.
 			return !strings.HasPrefix(name, g.ID+"-") || slices.Contains(g.Topology.Missing, name)
 		})...)
 	}

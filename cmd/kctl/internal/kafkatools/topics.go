@@ -163,7 +163,8 @@ func kafkaAssignment(s string) ([]kmsg.CreateTopicsRequestTopicReplicaAssignment
 }
 
 // selectedTopics returns the topics selected by --topic (an anchored regular expression) or
-// --topic-id. With must, an empty result is an error unless --if-exists is given.
+// --topic-id. If the parameter must is true, an empty result is an error unless --if-exists is
+// given.
 func selectedTopics(ctx context.Context, a *aliasCall, l *admin.Client, must bool,
 ) ([]kmsg.MetadataResponseTopic, error) {
 	topics, err := l.Topics(ctx, nil, !a.has("exclude-internal"))
@@ -274,7 +275,8 @@ func (a *aliasCall) wantsPartition(p kmsg.MetadataResponseTopicPartition, adding
 	return len(p.ISR) == minISR
 }
 
-// topicOverrides are the settings of topics that are not defaults, as KEY=VALUE, and min.insync.replicas.
+// topicOverrides returns each topic's non-default settings, and always min.insync.replicas, as
+// KEY=VALUE.
 func topicOverrides(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) (map[string][]string, map[string]int,
 	error,
 ) {

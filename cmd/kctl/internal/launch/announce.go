@@ -73,7 +73,7 @@ func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 	return b
 }
 
-// portURL returns "" for a port that is not open.
+// portURL returns the URL of one of the broker's HTTP ports, or "" if that port is not open.
 func portURL(c *config.Broker, p config.HTTPPort, addr net.Addr) string {
 	switch bound, open := addr.(*net.TCPAddr); {
 	case !open:
@@ -86,8 +86,8 @@ func portURL(c *config.Broker, p config.HTTPPort, addr net.Addr) string {
 	return "http://" + addr.String()
 }
 
-// certifiedHost is the host that the HTTP port's certificate most likely names: the one that was
-// given, or for a wildcard the one that clients are told.
+// certifiedHost returns the host that the HTTP port's certificate most likely names: the configured
+// host, or the advertised host if the port listens on a wildcard address.
 func certifiedHost(c *config.Broker, given string, bound *net.TCPAddr) string {
 	if host, _, err := net.SplitHostPort(given); err == nil && !bound.IP.IsUnspecified() {
 		return host
@@ -140,7 +140,8 @@ func (b banner) writeText(w io.Writer) {
 	}
 }
 
-// writeJSON uses the form of the log, for collectors that read stdout and stderr as one stream. It ignores the log level.
+// writeJSON writes the banner as a JSON log line, for collectors that read stdout and stderr as one
+// stream. It ignores the log level.
 func (b banner) writeJSON(w io.Writer) {
 	log := slog.New(slog.NewJSONHandler(w, nil))
 	log.Info(strings.TrimSpace(strings.ReplaceAll(b.summary(), "\n", " ")),
@@ -150,7 +151,8 @@ func (b banner) writeJSON(w io.Writer) {
 	}
 }
 
-// typedName is how the user can call kctl again: by the name that started it, unless that is a link for one of Kafka's tools.
+// typedName returns the program name to show in suggested commands. That is the name by which kctl
+// was started, unless that name is a link for one of Kafka's tools.
 func typedName(argv0 string, executable func() (string, error)) string {
 	if strings.HasPrefix(filepath.Base(argv0), "kafka-") {
 		path, err := executable()

@@ -107,8 +107,9 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	return nil
 }
 
-// permissionAdvice says what to do about a file that the broker may not use. A container has no
-// names for its users, and a bind mount keeps the host's owner, so the advice gives the numbers.
+// permissionAdvice says what to do about a file that the broker may not access. The advice gives
+// numeric user ids, because a container has no names for its users and a bind mount keeps the
+// host's owner.
 func permissionAdvice(compatImage bool) string {
 	if compatImage {
 		return "start the container as root once (user: root): it takes over the volume and then changes to uid 1001"

@@ -12,7 +12,7 @@ import (
 	"syscall"
 )
 
-// The user of the -compat image, as in Bitnami's.
+// The user and group ids of the -compat container image, which are the same as in Bitnami's image.
 const (
 	imageUID = 1001
 	imageGID = 0
@@ -72,7 +72,9 @@ func resolveRootsLinks(path string) (string, error) {
 	return resolved, nil
 }
 
-// chownTree follows only root's links to the directory, and none inside it. Links keep their owner.
+// chownTree gives a directory and its contents to the image's user. In the path to the directory it
+// follows only symbolic links that root owns, and inside the directory it follows none. Links keep
+// their owner.
 func chownTree(dir string) error {
 	dir, err := resolveRootsLinks(dir)
 	if err != nil {
@@ -105,7 +107,7 @@ func chownTree(dir string) error {
 	})
 }
 
-// Detached lets a child process outlive the terminal.
+// Detached returns the process attributes that let a child process outlive the terminal.
 func Detached() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
 
 // HoldLock locks a file until it is closed or the process ends.

@@ -17,8 +17,9 @@ const (
 )
 
 // releaseAfterGrowth calls release when the live heap has grown and the process has been quiet
-// since. Making or recovering many partitions leaves as much garbage as they need themselves, and
-// Go would keep that memory. The function sleeps between collections, and returns when ctx ends.
+// since. Creating or recovering many partitions leaves as much garbage as the partitions themselves
+// need, and Go would not return that memory to the system. The function sleeps between garbage
+// collections, and returns when ctx ends.
 func releaseAfterGrowth(ctx context.Context, quietFor time.Duration, release func()) {
 	var settled int64 // the live heap after the last release
 	for collected := nextCollection(); ; {

@@ -117,7 +117,8 @@ func goBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow, err er
 	return rows, err
 }
 
-// topicsToReturn leaves out the topics that have nothing to do, and says why.
+// topicsToReturn returns the topics on which `kctl mirror back` must work. It tells the user why it
+// skips the others.
 func topicsToReturn(s *ui.Session, m private.Mirror, cancel bool) (topics []private.MirrorTopic, err error) {
 	for _, t := range m.Topics {
 		switch {

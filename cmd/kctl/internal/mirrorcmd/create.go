@@ -71,7 +71,7 @@ func createCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// plan is what a new mirror copies.
+// plan describes the topics that a new mirror will copy.
 type plan struct {
 	private.MirrorPlan
 	name, source, status string

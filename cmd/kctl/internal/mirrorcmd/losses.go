@@ -19,7 +19,7 @@ import (
 
 // A failover and a recovery can lose records. Both show what is lost and ask before they act.
 
-// loss is what one partition loses.
+// loss describes the records that one partition loses in a failover or a recovery.
 type loss struct {
 	private.MirrorLoss
 	status string

@@ -75,7 +75,8 @@ func (b *bothSides) selects(topic string) bool {
 	return b.settings.Selects(topic) && b.named.Match(topic)
 }
 
-// connectSource opens the source, and checks that it is the mirror's.
+// connectSource connects to the source cluster, and checks that it is the cluster for which the
+// mirror was created.
 func (b *bothSides) connectSource(s *ui.Session, c *cli.Context) (closeClient func(), err error) {
 	if b.Source, closeClient, err = openSource(s, c, b.status.Settings); err != nil {
 		return nil, err

@@ -43,7 +43,8 @@ func sourceFlags() []cli.Flag {
 	}
 }
 
-// givenSettings merges the source's flags. Later ones win: the file, the profile, -c, --from.
+// givenSettings merges the settings that the flags give for the source cluster. In order of rising
+// precedence, they come from the file, the profile, -c and --from.
 func givenSettings(s *ui.Session, c *cli.Context) (g mirrorconfig.Given, err error) {
 	g = mirrorconfig.New()
 	for _, name := range []string{"mirror-config", "from-profile"} {

@@ -282,8 +282,8 @@ func watch(s *ui.Session, c *cli.Context, poll func() (*status, error)) error {
 	}
 }
 
-// newNotes returns the notes of now that before lacks. Notes count as equal if their kind,
-// topic and group are, even if the figures in their texts have changed.
+// newNotes returns the notes that are in the list now but not in the list before. Notes count as
+// equal if their kind, topic and group are, even if the figures in their texts have changed.
 func newNotes(before, now []mirrorops.Note) []mirrorops.Note {
 	seen := map[[3]string]bool{}
 	for _, n := range before {

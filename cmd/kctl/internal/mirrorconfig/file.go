@@ -33,8 +33,8 @@ type Given struct {
 	// Whole says that Connection comes from a file or a profile and is thus complete: a stored
 	// connection setting that it lacks is to be removed.
 	Whole bool
-	// MirrorMaker says that the file is MirrorMaker's. Target is its address of the cluster that
-	// gets the copy, if any.
+	// MirrorMaker says that the settings come from a MirrorMaker 2 file. Target is that file's
+	// address of the target cluster, if it has one.
 	MirrorMaker bool
 	Target      string
 }
@@ -119,8 +119,8 @@ func filterValue(l properties.Property, remark func(string, ...any)) (string, er
 }
 
 // defaultProviders declares Kafka's config providers under their usual names, unless the file
-// declares its own. A connector's file leaves that to its worker, and ${env:NAME} would serve as a
-// password.
+// declares its own. A connector's file relies on the Connect worker to declare them; without them,
+// the literal text ${env:NAME} would be used as a password.
 func defaultProviders(lines []properties.Property) []properties.Property {
 	if slices.ContainsFunc(lines, func(l properties.Property) bool { return l.Name == providers.Setting }) {
 		return nil

@@ -19,8 +19,8 @@ import (
 // to that flow. What would give other topics or records than under MirrorMaker is refused or
 // reported.
 
-// mirrorMakerNames are MirrorMaker's filters under the mirror's names. The old names come first,
-// so that the new ones win.
+// mirrorMakerNames pairs the names of MirrorMaker's filter settings with a mirror's names for them.
+// MirrorMaker's deprecated names come first, so that its current names win.
 var mirrorMakerNames = [][2]string{
 	{"topics", mirror.TopicsInclude},
 	{"topics.blacklist", mirror.TopicsExclude},
@@ -37,7 +37,7 @@ const mirrorMakerExcludes = `mm2.*\.internal,.*\.replica,__.*`
 
 const identityPolicy = "org.apache.kafka.connect.mirror.IdentityReplicationPolicy"
 
-// flow is one direction between two of a file's clusters.
+// flow is one direction of replication between two clusters of a MirrorMaker file.
 type flow struct{ source, target string }
 
 func (f flow) String() string { return f.source + "->" + f.target }
@@ -57,8 +57,8 @@ func isMirrorMakerFile(lines []properties.Property) bool {
 	})
 }
 
-// fromMirrorMaker returns the lines that a file for this mirror would have, and the address of the
-// flow's target.
+// fromMirrorMaker converts a MirrorMaker file into the equivalent settings of a mirror. It also
+// returns the address of the flow's target cluster.
 func fromMirrorMaker(lines []properties.Property, mirrorName string, remark func(string, ...any),
 ) (own []properties.Property, target string, err error) {
 	m := &mirrorMaker{lines: map[string]properties.Property{}, used: map[string]bool{}, remark: remark}
@@ -90,7 +90,8 @@ func (m *mirrorMaker) value(name string) string {
 	return strings.TrimSpace(m.lines[name].Value)
 }
 
-// setting returns the line that applies to a flow: its own, else the one for all flows.
+// setting returns a setting for one flow: the line with the flow's prefix, or else the line that
+// applies to all flows.
 func (m *mirrorMaker) setting(f flow, name string) (properties.Property, bool) {
 	own := f.String() + "." + name
 	m.used[name], m.used[own] = true, true
@@ -150,7 +151,7 @@ func (m *mirrorMaker) chooseFlow(mirrorName string) error {
 	return nil
 }
 
-// checkRecordsAndNames refuses what changes the records or the names of topics.
+// checkRecordsAndNames refuses MirrorMaker settings that transform records or rename topics.
 func (m *mirrorMaker) checkRecordsAndNames() error {
 	for _, name := range []string{"transforms", "topic.filter.class", "group.filter.class"} {
 		if l, _ := m.setting(m.flow, name); l.Value != "" && !strings.Contains(l.Value, ".mirror.Default") {
@@ -177,7 +178,8 @@ func (m *mirrorMaker) checkRecordsAndNames() error {
 	return nil
 }
 
-// connection returns the source's client properties. Later levels win.
+// connection returns the client properties for the source cluster. Properties with a more specific
+// prefix take precedence.
 func (m *mirrorMaker) connection() []properties.Property {
 	source, f := m.flow.source+".", m.flow.String()+"."
 	found := map[string]properties.Property{}

@@ -101,8 +101,9 @@ var replaces = map[string][]string{
 	dial.ClientID: {"sasl.jaas.config"},
 }
 
-// Dial returns the connection to the source: what was given, completed by the stored settings. The
-// stored secrets are hidden, so they must be given again.
+// Dial returns the settings for connecting to the source: those that the user has given, completed
+// by the mirror's stored settings. Brokers hide the stored secrets, so the user must give those
+// again.
 func (g Given) Dial(s *ui.Session, stored map[string]string) (dial.Settings, error) {
 	isGiven := func(name string) bool { return g.Connection[name] != "" }
 	kept, hidden := map[string]string{}, []string(nil)

@@ -17,7 +17,8 @@ import (
 	"github.com/karstlog/karst/ops/groupops"
 )
 
-// savedColumns are in the order of `group export -o csv`. Kafka's tool writes the first four, or three without the group.
+// savedColumns lists the columns in the order of `group export -o csv`. Kafka's tool writes only
+// the first four columns, or three of them without the group.
 var savedColumns = []string{"group", "topic", "partition", "offset", "leader_epoch", "metadata"}
 
 const wantOffsets = "want topic,partition,offset or group,topic,partition,offset"

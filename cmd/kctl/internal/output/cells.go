@@ -69,9 +69,9 @@ func SizeColumn[T any](key, head, doc string, bytes func(T) int64) Column[T] {
 // Was is the text for a count whose current value is unknown. n is the last known value.
 func Was(n int64) string { return "unknown (was " + units.FormatCount(n) + ")" }
 
-// StaleColumn is a column of counts that may be out of date. A table then shows "unknown" with the
-// last value. Scripts get a count above 0 as it is, because they look for exactly those, and null
-// in place of a 0 that proves nothing.
+// StaleColumn is a column of counts that may be out of date. A table shows such a count as
+// "unknown", with the last known value. Output for scripts keeps a stale count above 0, because
+// scripts look for exactly those, and has null in place of a stale 0, which proves nothing.
 func StaleColumn[T any](key, head, doc string, count func(T) (n int, stale bool)) Column[T] {
 	return Column[T]{
 		Key: key, Head: head, Doc: doc, Right: true,

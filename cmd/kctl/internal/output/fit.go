@@ -32,16 +32,17 @@ func tableWidths(lines [][]string) (total int, widths []int) {
 	return total, widths
 }
 
-// FitTo gives a table within a report the report's width, which $COLUMNS sets also for a pipe.
+// FitTo sets the width that a table within a report must fit. Unlike the terminal's width, that
+// width also applies to a pipe if $COLUMNS is set.
 func (p *Printer) FitTo(width int) {
 	if p.Format == "table" {
 		p.width = width
 	}
 }
 
-// fit shortens the ids of members and takes columns out until a table fits the terminal. The note
-// names those that had content. No name is cut, so a table with long ones may stay too wide. lines
-// begin with the headings.
+// fit shortens member ids and drops columns until a table fits the terminal. The returned note
+// names the dropped columns that had content. Names are never truncated, so a table with long names
+// may stay too wide. The first of lines holds the headings.
 func (p *Printer) fit(keys []string, lines [][]string) (kept []int, note string) {
 	total, widths := tableWidths(lines)
 	if i := slices.IndexFunc(keys, isMember); i >= 0 && p.width > 0 && total > p.width {

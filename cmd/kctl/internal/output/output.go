@@ -19,8 +19,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// Column is one property of the rows a command prints: the key in json, yaml, csv and templates, and a column of the
-// table. Keys are snake_case and stay; heads and texts may change.
+// Column is one property of the rows that a command prints: a key in json, yaml, csv and templates,
+// and a column of the table. Keys are snake_case and stable across releases; headings and cell
+// texts may change.
 type Column[T any] struct {
 	Key   string
 	Head  string // of the table; "" is the key in capitals, "-" is not in tables
@@ -284,7 +285,8 @@ func parseTemplate(text string) (*template.Template, error) {
 	return template.New("-o").Option("missingkey=error").Parse(text)
 }
 
-// template runs -o go=TEMPLATE over each row; it sees what json shows.
+// template runs the template of -o go=TEMPLATE on each row. The template sees the same keys and
+// values as -o json.
 func (p *Printer) template(rows []Object) error {
 	for _, o := range rows {
 		b, err := JSONBytes(o)
@@ -442,7 +444,7 @@ func WriteLines(w io.Writer, lines [][]string, right []bool) error {
 	return nil
 }
 
-// PrintSchema says what the keys of a command's json mean.
+// PrintSchema prints a description of each key in a command's JSON output.
 func PrintSchema[T any](p *Printer, cols []Column[T]) error {
 	var lines [][]string
 	for _, c := range cols {

@@ -73,8 +73,8 @@ func sorted[T any](p *Printer, cols []Column[T], rows []T) ([]T, error) {
 	return out, nil
 }
 
-// sortedIndexes returns the indexes of values: numbers from the largest, then text from A, then
-// what is not known. reverse leaves the unknown at the end.
+// sortedIndexes returns the indexes of values in sort order: numbers descending, then texts
+// ascending, then unknown values. Unknown values stay last even if reverse is set.
 func sortedIndexes(values []any, reverse bool) []int {
 	type key struct {
 		index, kind int

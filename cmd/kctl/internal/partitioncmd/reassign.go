@@ -181,7 +181,8 @@ func partitionReassign(ctx context.Context, m *mover) ([]partitionops.ReplicaMov
 func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context,
 	only map[string][]int32,
 ) ([]partitionops.ReplicaMove, error) {
-	// A mistyped name must not read as "nothing is moving".
+	// Check that the named partitions exist. Otherwise a mistyped name would give the answer
+	// "nothing is moving".
 	if _, err := partitionops.ChosenPartitions(ctx, l.Ops(), only); err != nil {
 		return nil, err
 	}

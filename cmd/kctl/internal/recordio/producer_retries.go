@@ -42,7 +42,8 @@ func (r *RetryLog) noteRefusal(summary string) {
 	}
 }
 
-// Explain returns the timeout that a producer gave up with, and the last error if there was one.
+// Explain returns the error for a producer that has timed out. It includes the reason for the last
+// retry, if there was one.
 func (r *RetryLog) Explain(text string) error {
 	f := &exit.Error{Status: exit.Timeout, Text: text}
 	if last := r.last.Load(); last != nil {

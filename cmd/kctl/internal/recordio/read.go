@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/ops/recordops"
 )
 
-// MaxRecordsBytes bounds what the records of one batch may become when they are unpacked.
+// MaxRecordsBytes limits the size of one batch's records after decompression.
 const MaxRecordsBytes = 1 << 30
 
 const NoEnd = math.MaxInt64
@@ -43,7 +43,7 @@ const Silence = 3 * time.Second
 // recordHandler handles a record and says whether more are wanted.
 type recordHandler func(*kgo.FetchPartition, *kgo.Record) (more bool, err error)
 
-// reader reads spans until all are at their end.
+// reader reads offset ranges of partitions until it has reached the end of each.
 type reader struct {
 	l       *admin.Client
 	cl      *kgo.Client
@@ -52,7 +52,8 @@ type reader struct {
 	take    recordHandler
 	pause   func() error // called before waiting
 	quiet   time.Time    // start of the idle period
-	// These record whether Hint was called with 0, and with a number above 0.
+	// hintedEnd records that the callback Hint was called with 0 unread ranges, and hintedUnread
+	// that it was called with more.
 	hintedEnd, hintedUnread bool
 	throttle                throttleWatch
 }
@@ -219,8 +220,8 @@ func SkipEmpty(ctx context.Context, l *admin.Client, sp Span, isolation kgo.Isol
 	return next, nil
 }
 
-// giveHint explains why no records arrive. Silence does not prove that the spans are at their ends:
-// a broker that throttles sends nothing either.
+// giveHint explains why no records arrive. The lack of records does not prove that the reader is at
+// the end of its partitions: a broker that throttles sends nothing either.
 func (r *reader) giveHint(ctx context.Context) error {
 	now := r.l.Session.Now()
 	if r.q.Hint == nil || r.hintedEnd || now.Sub(r.quiet) < Silence {

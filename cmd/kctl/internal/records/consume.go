@@ -239,7 +239,7 @@ func noteMoreRecords(s *ui.Session, spans []recordio.Span, shown int) {
 	}
 }
 
-// planSpans finds out what to read of each partition.
+// planSpans determines the offset range to read in each partition.
 func planSpans(l *admin.Client, c *cli.Context, q consumeOptions) ([]recordio.Span, error) {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()
@@ -403,8 +403,9 @@ type fetchedRecord struct {
 	r *kgo.Record
 }
 
-// tail writes the last records of all partitions together. Markers, compaction and --grep leave gaps, so it looks further
-// back until it has enough or has seen everything.
+// tail prints the newest records across all partitions. Transaction markers, compaction and --grep
+// leave gaps between offsets, so tail reads further and further back until it has enough records or
+// has read everything.
 func tail(ctx context.Context, l *admin.Client, q consumeOptions, spans []recordio.Span, out *recordOutput) error {
 	var found []fetchedRecord
 	for back := int64(q.tail); ; back *= 8 {

@@ -60,7 +60,8 @@ func parseChoice(c *cli.Context, terminal bool) (ch choice, err error) {
 	return ch, nil
 }
 
-// choose says whether a record is wanted. view is nil unless it is to be decoded.
+// choose reports whether a record passes the filters. The result view is nil unless the record is
+// to be printed decoded.
 func (o *recordOutput) choose(r *kgo.Record) (view *recordops.View, wanted bool) {
 	q := &o.q.choice
 	if q.decode || q.filter.IsSet() {
@@ -76,7 +77,8 @@ func (o *recordOutput) choose(r *kgo.Record) (view *recordops.View, wanted bool)
 	return view, q.grep == nil || q.grep.Match(shown.Key) || q.grep.Match(shown.Value)
 }
 
-// maxRawNotes is the number of causes that are printed. Many causes hold an offset or a length.
+// maxRawNotes limits how many different reasons for undecodable records are printed. Many reasons
+// contain an offset or a length, and so differ for each record.
 const maxRawNotes = 10
 
 // warnOfUndecoded says why a record is not decoded, once for each cause.
@@ -103,7 +105,8 @@ func (o *recordOutput) warnOfMissedRecords() {
 	}
 }
 
-// keySpans splits spans into those where the key belongs and the others.
+// keySpans splits offset ranges into those of the partitions to which the searched key belongs, and
+// those of the other partitions.
 func keySpans(ctx context.Context, l *admin.Client, out *recordOutput, spans []recordio.Span,
 ) (own, others []recordio.Span) {
 	for len(spans) > 0 {

@@ -48,7 +48,8 @@ func newRecordWriter(format, output string, metaOnly bool) (recordWriter, error)
 		strings.Join(known, ", "))
 }
 
-// decodedWriter returns nil for the formats that need only the decoded key and value.
+// decodedWriter returns the function that formats a decoded record for an output format. It returns
+// nil for the formats that need only the decoded key and value.
 func decodedWriter(output string) func([]byte, *recordops.View) []byte {
 	switch output {
 	case "jsonl":

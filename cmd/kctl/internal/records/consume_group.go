@@ -24,7 +24,8 @@ import (
 	"github.com/karstlog/karst/ops/recordops"
 )
 
-// groupReading consumes as a group member from the committed offsets. -s applies to partitions without one.
+// groupReading consumes as a group member, from the committed offsets. The flag -s gives the start
+// of partitions without a committed offset.
 type groupReading struct {
 	s      *ui.Session
 	l      *admin.Client
@@ -278,8 +279,8 @@ func (r *groupReading) ownedPartitions() (partitions []ops.TopicPartition) {
 	return partitions
 }
 
-// commitLast commits what was read, and then what skipEmptyTails has skipped, which would count as
-// lag.
+// commitLast commits the records that were read. It then also commits the offsets that
+// skipEmptyTails has skipped, which would otherwise count as lag.
 func (r *groupReading) commitLast(ctx context.Context) error {
 	if err := r.cl.CommitUncommittedOffsets(ctx); err != nil {
 		return err

@@ -320,7 +320,9 @@ func recordFiller(c *cli.Context, defaults *kgo.Record, now time.Time, warn text
 	}, nil
 }
 
-// checkTarget creates a missing topic or fails at once, instead of after the producer's retries.
+// checkTarget checks that the topic and partition to produce to exist, and creates the topic with
+// --auto-create. A missing topic thus fails at once, and not only after the retries of the
+// producer.
 func checkTarget(l *admin.Client, c *cli.Context, q produceOptions) error {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()

@@ -20,7 +20,8 @@ import (
 	"github.com/karstlog/karst/ops/recordops"
 )
 
-// source yields records until io.EOF. Partition is -1 where the input names none.
+// source yields the records of the input until io.EOF. A record's Partition is -1 if the input
+// names no partition.
 type source interface {
 	Next() (*kgo.Record, error)
 }
@@ -183,7 +184,8 @@ func (s *jsonSource) Next() (*kgo.Record, error) {
 	return r, nil
 }
 
-// checkTimestamp warns of seconds, or a spreadsheet's day number, where milliseconds belong.
+// checkTimestamp warns if a record's timestamp looks like seconds or like a spreadsheet's day
+// number, and not like milliseconds.
 func checkTimestamp(r *kgo.Record, warn textfile.Warn) {
 	if r.Timestamp.UTC().Year() == 1970 {
 		warn("timestamp %d is in 1970, so retention may delete the record at once; numbers are milliseconds, not seconds or days",
@@ -198,7 +200,8 @@ func endOrUsage(err error) error {
 	return exit.Usagef("%s", err)
 }
 
-// parseSource reads by a format of the client library, which is also rpk's, with kcat's %s for the value.
+// parseSource parses the input by a format string of franz-go, which rpk also uses. It accepts
+// kcat's %s for the value too.
 func parseSource(format string, r io.Reader, warn textfile.Warn) (source, error) {
 	plain, special, _ := cutSpecial(format)
 	if special != nil {

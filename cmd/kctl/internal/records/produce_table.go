@@ -71,7 +71,8 @@ func (s *tableSource) Next() (*kgo.Record, error) {
 	if err != nil {
 		return nil, endOrUsage(err)
 	}
-	// Any text is a valid key, so these rows are sent.
+	// A row that looks like a total or like repeated headings is still produced, because any text
+	// is a valid key.
 	if row.IsTotal() || s.table.RepeatsHeadings(row) {
 		s.warn("line %d looks like a total or like headings, and is sent as a record", row.Line)
 	}

@@ -103,7 +103,7 @@ func (r registry) subjects(ctx context.Context, prefix string, deleted bool) (ro
 	if err != nil {
 		return nil, err
 	}
-	// This call only spares a request for each subject, so its error is ignored. Other
+	// This bulk call only saves one request for each subject, so its error is ignored. Other
 	// registries lack the call, or truncate its answer.
 	some, _ := r.Schemas(ctx, state.Filter{Prefix: prefix, LatestOnly: true})
 	latest := map[string]state.Version{}

@@ -29,7 +29,8 @@ func draftFlags(more ...cli.Flag) []cli.Flag {
 	}, more...)...)
 }
 
-// draftOf reads the subject and the file, which may also be the second argument.
+// draftOf reads the subject and the schema file that the command line names. The file may also be
+// given as the second argument.
 func draftOf(s *ui.Session, c *cli.Context) (d schemaops.Draft, err error) {
 	if d.Subject, err = subjectOf(c, 1, 2); err != nil {
 		return d, err

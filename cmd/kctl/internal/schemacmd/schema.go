@@ -73,8 +73,8 @@ func withRegistry[T any](s *ui.Session, c *cli.Context, do func(context.Context,
 	return do(ctx, r)
 }
 
-// subjectOf returns the first argument. An empty one, as from an unset variable, must not mean
-// the whole registry.
+// subjectOf returns the subject, which is the first argument. It refuses an empty argument, which
+// an unset shell variable produces and which would mean the whole registry.
 func subjectOf(c *cli.Context, least, most int) (string, error) {
 	if err := cmdline.NeedArgs(c, least, most, "the subject"); err != nil {
 		return "", err

@@ -111,7 +111,7 @@ func (r rules) operationsOn(t acl.ResourceType) []acl.Operation {
 	return operations
 }
 
-// selects reports whether b fits every kind of flag that was given.
+// selects reports whether an ACL binding matches every filter flag that was given.
 func (r rules) selects(b acl.Binding) bool {
 	named := r.allow
 	if b.Permission == acl.Deny {
@@ -123,7 +123,8 @@ func (r rules) selects(b acl.Binding) bool {
 		(len(r.resources) == 0 || slices.ContainsFunc(r.resources, func(x aclrules.Resource) bool { return x.Selects(b) }))
 }
 
-// bindings returns the ACLs to create. Each operation goes to the resources on which it has a meaning.
+// bindings returns the ACLs to create. Each operation is bound only to the resource types to which
+// it applies.
 func (r rules) bindings() ([]acl.Binding, error) {
 	if len(r.resources) == 0 && slices.Equal(r.roles, []string{"admin"}) {
 		for t := range aclrules.Operations {

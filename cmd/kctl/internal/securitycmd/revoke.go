@@ -54,8 +54,9 @@ func userRevoke(s *ui.Session, c *cli.Context) ([]userRow, error) {
 	return []userRow{u}, err
 }
 
-// revoke sends a revocation. The status is "done" only if no broker can still serve the old
-// logins. The timeout starts here, so the time at a prompt does not count.
+// revoke asks the brokers to end a principal's access. The status is "done" only if no broker can
+// still serve the principal's existing logins. The timeout starts here, so the time at a prompt
+// does not count.
 func revoke(l *admin.Client, c *cli.Context, q private.RevokeRequest) (status string, err error) {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()

@@ -14,7 +14,8 @@ import (
 	"github.com/karstlog/karst/node/settings"
 )
 
-// serveOptions are the flags that set an option each; the rest of the options go through --set.
+// serveOptions lists the flags of `kctl serve` that each set one broker setting. All other settings
+// are given with --set.
 var serveOptions = []struct{ flag, option, usage string }{
 	{"id", "node.id", "this broker's id, 0 and up (default: what the data says, else the cluster allots one)"},
 	{"data", "karst.data", "directory for everything the broker keeps (default ./karst-data)"},

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// Session has no terminal and an environment of its own.
+// Session returns a session for a test, with the given stdin and environment and without a
+// terminal.
 func Session(stdin string, env map[string]string) (s *ui.Session, out, errOut *bytes.Buffer) {
 	out, errOut = &bytes.Buffer{}, &bytes.Buffer{}
 	return &ui.Session{

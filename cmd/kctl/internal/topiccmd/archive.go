@@ -80,7 +80,8 @@ func uploadMembers(archivedBytes int64, u private.Upload) output.Object {
 	}
 }
 
-// archivedPartitionColumns extends the table of partitions. t may be nil.
+// archivedPartitionColumns returns the columns about the object store that extend the table of
+// partitions. t may be nil.
 func archivedPartitionColumns(t *private.ArchivedTopic) []output.Column[partitionDetail] {
 	if t == nil {
 		return nil

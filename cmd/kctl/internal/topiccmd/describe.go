@@ -226,7 +226,7 @@ func (f partitionFacts) of(topic string, p kmsg.MetadataResponseTopicPartition) 
 	return d
 }
 
-// summary is the topic in one line.
+// summary returns the facts that describe a topic in one line.
 func (d topicDetail) summary() []string {
 	partitions := strings.ReplaceAll(humanize.Count(d.topicRow.partitions, "partition"), ",", "") // scripts read it
 	parts := []string{d.name, "id " + d.id, partitions, fmt.Sprintf("rf %d", d.replication)}

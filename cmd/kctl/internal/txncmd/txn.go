@@ -137,7 +137,7 @@ func txnDescribeCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// txnDetailColumns show the partitions in tables too.
+// txnDetailColumns is txnColumns, except that tables also show the partitions of each transaction.
 func txnDetailColumns() []output.Column[txnops.Transaction] {
 	cols := txnColumns()
 	last := &cols[len(cols)-1]

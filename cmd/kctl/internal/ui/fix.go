@@ -10,12 +10,13 @@ import (
 var (
 	// fixWord is a word of a sentence, in which a command in backquotes counts as one.
 	fixWord = pattern.Lazy("(`[^`]*`|[^ ])+")
-	// shellWord keeps the spaces between quotes.
+	// shellWord matches one word of a shell command, including spaces between quotes.
 	shellWord = pattern.Lazy(`(\\.|'[^']*'|[^ ])+`)
 )
 
-// WrapFix is Wrap for advice whose commands people paste. Half a command may do something else than
-// the whole, so a command is broken only if it is longer than a line, and then with a backslash.
+// WrapFix is Wrap for advice with commands that people paste. Half a command may have another
+// effect than the whole, so a command is broken only if it is longer than a line, and then with a
+// backslash.
 func WrapFix(prefix, fix string, width int) string {
 	words := fixWord().FindAllString(fix, -1)
 	if strings.HasPrefix(fix, "kctl ") {

@@ -58,7 +58,8 @@ var kafkaOutputs = []struct {
 	},
 }
 
-// ExplainKafkaOutput replaces the error of a file that was saved from one of Kafka's tools.
+// ExplainKafkaOutput replaces a file's parse error by an explanation, if the file is the saved
+// output of one of Kafka's tools.
 func ExplainKafkaOutput(text []byte, err error) error {
 	if err == nil || json.Valid(text) {
 		return err

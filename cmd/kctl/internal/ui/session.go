@@ -35,8 +35,8 @@ type Session struct {
 	Build    Build
 
 	ClientFile map[string]string // of --command-config; nil until it is read
-	// NoController says that the cluster was found without a controller. That is then the likely
-	// cause of a timeout, and more patience or another address would not help.
+	// NoController says that the cluster was found to have no controller. That is then the likely
+	// cause of a timeout, and a longer --timeout or another address would not help.
 	NoController atomic.Bool
 }
 
@@ -78,8 +78,8 @@ func (s *Session) Say(format string, args ...any) {
 	fmt.Fprintln(s.Stderr, text)
 }
 
-// Progress returns a function that says a line from time to time: first after 3 s, then every 2 s
-// on a terminal and every 10 s elsewhere.
+// Progress returns a function that prints a progress line at intervals: first after 3 s, then every
+// 2 s on a terminal and every 10 s elsewhere.
 func (s *Session) Progress() func(line string) {
 	interval, next := 10*time.Second, s.Now().Add(3*time.Second)
 	if s.ErrTTY {

@@ -102,8 +102,9 @@ func Printable(text string) string {
 	return b.String()
 }
 
-// WriteRecord writes a formatted record to stdout. On a terminal, a record with control characters is escaped; the test is
-// on the record, so that colours in the user's own format work.
+// WriteRecord writes a formatted record to stdout. On a terminal, a record with control characters
+// is escaped. Only the record's own bytes are checked for those, so that colours in the user's
+// format still work.
 func (s *Session) WriteRecord(r *kgo.Record, formatted []byte) error {
 	unsafe := func(h kgo.RecordHeader) bool {
 		return strings.ContainsFunc(h.Key, isControl) || bytes.ContainsFunc(h.Value, isControl)

@@ -57,7 +57,8 @@ func ParseTime(s string, now time.Time) (time.Time, error) {
 	return t, nil
 }
 
-// Millis converts the milliseconds of one of Kafka's options. Too many become the longest duration.
+// Millis converts the milliseconds of one of Kafka's options to a duration. An overflow gives the
+// longest duration.
 func Millis(n int) time.Duration {
 	const most = math.MaxInt64 / int64(time.Millisecond)
 	return time.Duration(max(-most, min(int64(n), most))) * time.Millisecond
