@@ -178,9 +178,9 @@ func (c *Consumer) onStartOffsets(ctx context.Context, cl *kgo.Client, starts gr
 	}
 }
 
-// commitStarts commits the pending start offsets of the partitions whose position has not moved
-// since they were assigned.
-func (c *Consumer) commitStarts(ctx context.Context) error {
+// commitStartOffsets commits the pending start offsets of the partitions whose position has not
+// moved since they were assigned.
+func (c *Consumer) commitStartOffsets(ctx context.Context) error {
 	pending := groupstart.Offsets{}
 	c.mu.Lock()
 	for topic, partitions := range c.mu.starts {
@@ -191,12 +191,12 @@ func (c *Consumer) commitStarts(ctx context.Context) error {
 	c.mu.Unlock()
 	err := groupstart.Commit(ctx, c.cl, pending)
 	if err == nil {
-		c.dropStarts(pending)
+		c.dropStartOffsets(pending)
 	}
 	return err
 }
 
-func (c *Consumer) dropStarts(of groupstart.Offsets) {
+func (c *Consumer) dropStartOffsets(of groupstart.Offsets) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for topic, partitions := range of {
@@ -206,11 +206,11 @@ func (c *Consumer) dropStarts(of groupstart.Offsets) {
 	}
 }
 
-func (c *Consumer) assign(got map[string][]int32) { c.change(got, true) }
+func (c *Consumer) assign(got map[string][]int32) { c.setAssigned(got, true) }
 
-func (c *Consumer) unassign(lost map[string][]int32) { c.change(lost, false) }
+func (c *Consumer) unassign(lost map[string][]int32) { c.setAssigned(lost, false) }
 
-func (c *Consumer) change(partitions map[string][]int32, have bool) {
+func (c *Consumer) setAssigned(partitions map[string][]int32, have bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for topic, ps := range partitions {
@@ -377,7 +377,7 @@ func (c *Consumer) Commit(ctx context.Context) error {
 		return ErrNoGroup
 	}
 	c.repeatSeeks()
-	startsErr := c.commitStarts(ctx)
+	startsErr := c.commitStartOffsets(ctx)
 	if c.delivery == AtLeastOnce {
 		c.cl.MarkCommitRecords(c.handled...)
 		c.handled = nil

@@ -77,7 +77,7 @@ func (c *Consumer) Rewind(ctx context.Context, to Position) error {
 			if to.kind == offset {
 				continue
 			}
-			if offsets[at], err = lowest(lists, at); err != nil {
+			if offsets[at], err = lowestOffset(lists, at); err != nil {
 				return fmt.Errorf("find the offset of %s-%d: %w", topic, p, err)
 			}
 		}
@@ -110,7 +110,7 @@ func (c *Consumer) listOffsets(ctx context.Context, to Position, topics []string
 	return []kadm.ListedOffsets{listed, stable}, err
 }
 
-func lowest(lists []kadm.ListedOffsets, at topicPartition) (int64, error) {
+func lowestOffset(lists []kadm.ListedOffsets, at topicPartition) (int64, error) {
 	least := int64(math.MaxInt64)
 	for _, listed := range lists {
 		l, ok := listed.Lookup(at.topic, at.partition)

@@ -61,7 +61,7 @@ func (c *Consumer) seek(offsets map[topicPartition]int64) {
 
 func (c *Consumer) setOffsets(offsets map[topicPartition]int64) {
 	set := epochOffsets(offsets)
-	c.dropStarts(set)
+	c.dropStartOffsets(set)
 	c.cl.SetOffsets(set)
 }
 

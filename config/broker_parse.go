@@ -59,7 +59,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 	var err error
 	b.InitialTopics, err = ParseInitialTopics(p.string("karst.create.topics"))
 	p.fail(err)
-	p.defaults(&l)
+	p.checkTopicDefaults(&l)
 	if p.err != nil {
 		return nil, nil, errors.Join(p.errs...)
 	}
@@ -90,8 +90,8 @@ func (p *brokerParser) checkAll(static map[string]string) {
 	}
 }
 
-// defaults validates the topic defaults that result from the static settings.
-func (p *brokerParser) defaults(l *Layers) {
+// checkTopicDefaults validates the topic defaults that result from the static settings.
+func (p *brokerParser) checkTopicDefaults(l *Layers) {
 	_, err := ParseTopic(Layers{Broker: l.Broker, ClusterDefault: l.ClusterDefault, Static: l.Static})
 	p.fail(err)
 	p.fail(CheckArchiveDefaults(Layers{Static: l.Static}))

@@ -14,16 +14,16 @@ import (
 // checker returns why a canonical value is invalid, or "" if it is valid.
 type checker func(value string) string
 
-// parseValid makes the checker for a description in the form of Kafka's documentation: "[0,...]", "[1,...,9] or -1",
-// "[compact, delete]", "non-empty string".
-func parseValid(t Type, valid string) (checker, error) {
+// parseValidValues makes the checker for a description in the form of Kafka's documentation:
+// "[0,...]", "[1,...,9] or -1", "[compact, delete]", "non-empty string".
+func parseValidValues(t Type, valid string) (checker, error) {
 	switch valid {
 	case "":
 		return nil, nil
 	case "non-empty string", "non-empty list":
 		return nonEmpty, nil
 	case "[partitionId]:[brokerId],[partitionId]:[brokerId],...":
-		return checkThrottled, nil
+		return checkThrottledReplicas, nil
 	case "[latest, earliest, by_duration:PnDTnHnMn.nS]":
 		return checkOffsetReset, nil
 	case "semicolon-separated Type:name":
@@ -127,8 +127,9 @@ func checkElements(allowed []string) checker {
 	}
 }
 
-// checkThrottled validates a list of throttled replicas: "*" for all, or partition:broker pairs.
-func checkThrottled(v string) string {
+// checkThrottledReplicas validates a list of throttled replicas: "*" for all, or partition:broker
+// pairs.
+func checkThrottledReplicas(v string) string {
 	const reason = "Value must be the literal '*' or replicas in the form [partition]:[broker],[partition]:[broker],..."
 	if v == "*" {
 		return ""

@@ -87,7 +87,7 @@ func ParseGroup(l Layers) GroupConfig {
 
 type groupParser struct{ group, broker parser }
 
-func (p *groupParser) bounded(name string) int64 {
+func (p *groupParser) clampedToBounds(name string) int64 {
 	n := p.group.int64(name)
 	if p.group.source(name) != SourceGroup {
 		return n
@@ -99,9 +99,9 @@ func (p *groupParser) bounded(name string) int64 {
 func (p *groupParser) membership(kind string) Membership {
 	return Membership{
 		Enabled:            kind == "share" || slices.Contains(p.broker.list("group.coordinator.rebalance.protocols"), kind),
-		SessionTimeout:     millis(p.bounded(kind + ".session.timeout.ms")),
-		HeartbeatInterval:  millis(p.bounded(kind + ".heartbeat.interval.ms")),
-		AssignmentInterval: millis(p.bounded(kind + ".assignment.interval.ms")),
+		SessionTimeout:     millis(p.clampedToBounds(kind + ".session.timeout.ms")),
+		HeartbeatInterval:  millis(p.clampedToBounds(kind + ".heartbeat.interval.ms")),
+		AssignmentInterval: millis(p.clampedToBounds(kind + ".assignment.interval.ms")),
 		MaxSize:            int(p.broker.int32("group." + kind + ".max.size")),
 
 		AssignmentIntervalSet: p.group.isSet(kind + ".assignment.interval.ms"),
@@ -124,9 +124,9 @@ func (p *groupParser) share() ShareGroup {
 	age, _ := timetext.ISODuration(duration) // 0 without a duration, and the longest if it does not fit
 	return ShareGroup{
 		Membership:    p.membership("share"),
-		LockDuration:  millis(p.bounded("share.record.lock.duration.ms")),
-		DeliveryLimit: int(p.bounded("share.delivery.count.limit")),
-		MaxLocks:      int(p.bounded("share.partition.max.record.locks")),
+		LockDuration:  millis(p.clampedToBounds("share.record.lock.duration.ms")),
+		DeliveryLimit: int(p.clampedToBounds("share.delivery.count.limit")),
+		MaxLocks:      int(p.clampedToBounds("share.partition.max.record.locks")),
 		Renew:         p.group.bool("share.renew.acknowledge.enable"),
 		ReadCommitted: p.group.string("share.isolation.level") == "read_committed",
 		OffsetReset:   reset,
@@ -144,7 +144,7 @@ func (p *groupParser) streams() StreamsGroup {
 	return StreamsGroup{
 		Membership:   p.membership("streams"),
 		InitialDelay: p.group.duration("streams.initial.rebalance.delay.ms"),
-		Standbys:     int(p.bounded("streams.num.standby.replicas")),
+		Standbys:     int(p.clampedToBounds("streams.num.standby.replicas")),
 		RackTags:     p.group.list("streams.rack.aware.assignment.tags"),
 	}
 }

@@ -78,7 +78,7 @@ func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 		return Value{}, false
 	}
 	v := Value{Option: *o}
-	v.Value, v.Null, v.Source = l.effective(o)
+	v.Value, v.Null, v.Source = l.effectiveValue(o)
 	v.Text = v.Value
 	if own, set := l.resourceLayer(s)[name]; set {
 		v.Text = o.shownText(own)
@@ -110,7 +110,7 @@ func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 	if base, isListeners := baseName(name); isListeners {
 		names = []string{name, base}
 	}
-	v.Value, v.Null, v.Source = l.effective(&o)
+	v.Value, v.Null, v.Source = l.effectiveValue(&o)
 	v.Synonyms = l.brokerSynonyms(names)
 	for len(v.Synonyms) > 0 && v.Synonyms[0].Name != name {
 		v.Synonyms = v.Synonyms[1:] // less specific names appear only below the requested one
@@ -130,7 +130,7 @@ func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 // Like BrokerDuration and BrokerBool, it panics for a name that is not in the table of options.
 func (l *Layers) BrokerInt(name string) int64 {
 	o := mustFind(ScopeBroker, name)
-	v, _, _ := l.effective(o)
+	v, _, _ := l.effectiveValue(o)
 	n, err := strconv.ParseInt(strings.TrimSpace(v), 10, 64)
 	if err != nil {
 		n, _ = strconv.ParseInt(l.defaultOf(o), 10, 64) // 0 for an option without a default
@@ -147,7 +147,7 @@ func (l *Layers) BrokerDuration(name string) time.Duration {
 // BrokerBool is BrokerInt for an option that is true or false.
 func (l *Layers) BrokerBool(name string) bool {
 	o := mustFind(ScopeBroker, name)
-	v, _, _ := l.effective(o)
+	v, _, _ := l.effectiveValue(o)
 	return v == "true" || v != "false" && o.Default == "true"
 }
 
@@ -177,8 +177,8 @@ func (l *Layers) synonym(name, raw string, src Source) Synonym {
 	return Synonym{Name: name, Value: o.shownText(raw), Source: src}
 }
 
-// effective returns the effective value without building the list of synonyms.
-func (l *Layers) effective(o *Option) (value string, null bool, src Source) {
+// effectiveValue returns the effective value without building the list of synonyms.
+func (l *Layers) effectiveValue(o *Option) (value string, null bool, src Source) {
 	if o.Scope != ScopeBroker {
 		if raw, set := l.resourceLayer(o.Scope)[o.Name]; set {
 			return o.canonicalOrRaw(raw), false, ownSource(o.Scope)

@@ -67,8 +67,8 @@ func (p *brokerParser) listeners(b *Broker) {
 	before := len(p.errs)
 	protocols := p.protocolMap()
 	controllers := p.controllerNames()
-	advertised := p.addresses("advertised.listeners", controllers)
-	b.Listeners = p.addresses("listeners", controllers)
+	advertised := p.parseListeners("advertised.listeners", controllers)
+	b.Listeners = p.parseListeners("listeners", controllers)
 	if len(p.errs) > before {
 		return // incomplete lists cannot be compared
 	}
@@ -82,7 +82,7 @@ func (p *brokerParser) listeners(b *Broker) {
 		l := &b.Listeners[i]
 		l.Protocol = p.protocol(l.Name, protocols)
 	}
-	p.advertise(b, advertised)
+	p.setAdvertised(b, advertised)
 }
 
 // controllerNames are the listeners of Kafka's own quorum, which do not serve clients.
@@ -100,9 +100,9 @@ func (p *brokerParser) controllerNames() []string {
 	return names
 }
 
-// addresses parses an option that lists listeners, and leaves out the listeners whose names are in
-// skip.
-func (p *brokerParser) addresses(option string, skip []string) []Listener {
+// parseListeners parses an option that lists listeners, and leaves out the listeners whose names
+// are in skip.
+func (p *brokerParser) parseListeners(option string, skip []string) []Listener {
 	var out []Listener
 	for _, s := range p.list(option) {
 		l, err := ParseListener(s)
@@ -177,8 +177,8 @@ func (p *brokerParser) protocol(name string, m map[string]string) string {
 	return "PLAINTEXT"
 }
 
-// advertise chooses the advertised address of each listener.
-func (p *brokerParser) advertise(b *Broker, given []Listener) {
+// setAdvertised chooses the advertised address of each listener.
+func (p *brokerParser) setAdvertised(b *Broker, given []Listener) {
 	for _, l := range b.Listeners {
 		told := l
 		if told.Host == "0.0.0.0" || told.Host == "::" {

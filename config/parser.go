@@ -29,7 +29,7 @@ func mustFind(s Scope, name string) *Option {
 // file may hold anything.
 func (p *parser) string(name string) string {
 	o := p.option(name)
-	v, null, src := p.layers.effective(o)
+	v, null, src := p.layers.effectiveValue(o)
 	if null || src == SourceDefault {
 		return v
 	}
@@ -46,7 +46,7 @@ func (p *parser) fail(err error) {
 }
 
 func (p *parser) source(name string) Source {
-	_, _, src := p.layers.effective(p.option(name))
+	_, _, src := p.layers.effectiveValue(p.option(name))
 	return src
 }
 

@@ -187,7 +187,7 @@ func parseOption(f []string) (Option, error) {
 	}
 	o.Unit = unitOf(o.Name, o.Type)
 	var err error
-	o.check, err = parseValid(o.Type, o.Valid)
+	o.check, err = parseValidValues(o.Type, o.Valid)
 	return o, err
 }
 

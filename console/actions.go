@@ -52,7 +52,7 @@ func hiddenField(name, value string) page.Field {
 
 // destructiveAction is an action that the user confirms by typing a word.
 func (v *visit) destructiveAction(f page.Form, word string, do func() error) {
-	v.action(confirmed(f, word), func() error {
+	v.action(withConfirmationField(f, word), func() error {
 		if v.input("confirm") != word {
 			return invalid("Nothing was changed. Type %s to confirm.", word)
 		}
@@ -60,14 +60,14 @@ func (v *visit) destructiveAction(f page.Form, word string, do func() error) {
 	})
 }
 
-func confirmed(f page.Form, word string) page.Form {
+func withConfirmationField(f page.Form, word string) page.Form {
 	f.Danger, f.Fields = true, append(f.Fields, page.Field{Name: "confirm", Label: "Type " + word + " to confirm"})
 	return f
 }
 
-// inRow returns a table cell whose button opens the form f in place, or an empty cell if the
+// rowFormCell returns a table cell whose button opens the form f in place, or an empty cell if the
 // console may not change anything. The action with the same title receives the submitted form.
-func (v *visit) inRow(label string, f page.Form) any {
+func (v *visit) rowFormCell(label string, f page.Form) any {
 	if !v.featureAllowed(v.site.Write) {
 		return ""
 	}

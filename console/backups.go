@@ -56,7 +56,7 @@ func backupsPage(v *visit) error {
 	v.Table("Topics", "Topic, Use, Local, Archived, To upload, Due for, Error", topics)
 	if status.Store() != "" {
 		v.Note(page.Info, "The store is "+status.Store()+".")
-		showPoints(v)
+		showBackups(v)
 	}
 	return nil
 }
@@ -86,9 +86,9 @@ func showRestore(v *visit, r *private.Restore, now time.Time) {
 	tableIfAny(v, "Last restore", "Subject, State, Point, Started, Size, Step, Copied, Time left", rows)
 }
 
-// showPoints adds the table of backups. It is the only part of the page that waits for the
+// showBackups adds the table of backups. It is the only part of the page that waits for the
 // object store.
-func showPoints(v *visit) {
+func showBackups(v *visit) {
 	ctx, cancel := v.shortContext()
 	defer cancel()
 	list, err := private.ListBackups.Call(ctx, v.client.SeedBrokers()[0], private.Empty{})

@@ -59,7 +59,7 @@ func warnOfAbsentBrokers(v *visit) {
 		return
 	}
 	if v.Leading == nil && v.mayDescribeCluster() {
-		v.Lead(page.Bad, health.Headline(v.healthCluster(), v.firstOffline(), time.Now()))
+		v.Lead(page.Bad, health.Headline(v.healthCluster(), v.firstLeaderlessPartition(), time.Now()))
 	}
 	missing := "No report from " + health.BrokerList(v.view.Silent) +
 		": some sizes, rates, groups and clients are unknown."
@@ -91,7 +91,7 @@ func brokersPage(v *visit) error {
 			name.Hint = "controller"
 		}
 		rows = append(rows, []any{
-			name, brokerState(v, b.ID, b.State), v.addressesOf(b.ID), b.Rack, lastKnown(v, b.Leaders), b.Replicas,
+			name, brokerState(v, b.ID, b.State), v.addressesOf(b.ID), b.Rack, lastKnownCell(v, b.Leaders), b.Replicas,
 			page.Bar{Value: page.Bytes(b.Size), Of: largest},
 			page.Rate(b.BytesIn), page.Rate(b.BytesOut), b.Connections,
 		})
@@ -116,7 +116,7 @@ func brokerPage(v *visit) error {
 	if b.Rack != "" {
 		v.Tile("Rack", b.Rack)
 	}
-	v.Tile("Leaders", lastKnown(v, b.Leaders))
+	v.Tile("Leaders", lastKnownCell(v, b.Leaders))
 	v.Tile("Replicas", b.Replicas)
 	if b.Node == nil {
 		showAbsentBroker(v, b)

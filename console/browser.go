@@ -111,10 +111,10 @@ func parseFilter(v *visit) (f *recordops.Filter, err error) {
 
 var errBusy = errors.New("too many searches are running: try again")
 
-// reserve waits until fewer scans than the limit are running, and then for memory from the
+// reserveScan waits until fewer scans than the limit are running, and then for memory from the
 // pool. It returns how many bytes of records the scan may keep, and a function that releases
 // both.
-func (b *browser) reserve(bytes int) (granted int, release func(), _ error) {
+func (b *browser) reserveScan(bytes int) (granted int, release func(), _ error) {
 	scans := b.v.site.scans
 	select {
 	case scans <- struct{}{}:
@@ -136,7 +136,7 @@ func (b *browser) reserve(bytes int) (granted int, release func(), _ error) {
 }
 
 func (b browser) scan(c records.Cursor, backward bool, bytes int) ([]*records.Record, records.Cursor, error) {
-	bytes, release, err := b.reserve(bytes)
+	bytes, release, err := b.reserveScan(bytes)
 	if err != nil {
 		return nil, c, err
 	}
@@ -155,7 +155,7 @@ func (b browser) scan(c records.Cursor, backward bool, bytes int) ([]*records.Re
 // keyPartitions finds the partitions to which producers would have written the key that the user
 // searches for. bounds has the first and last offsets of each whole partition.
 func (b browser) keyPartitions(bounds records.Cursor) recordops.Place {
-	_, release, err := b.reserve(0)
+	_, release, err := b.reserveScan(0)
 	if err != nil {
 		return recordops.Place{}
 	}

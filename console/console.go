@@ -56,21 +56,21 @@ func Handler(o Options) http.Handler { return o.endpoints().mux() }
 func (o Options) endpoints() endpoints {
 	all := endpoints{
 		"GET /healthz": func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, struct{}{}) },
-		"GET /readyz":  o.ready,
+		"GET /readyz":  o.serveReadiness,
 		"GET /metrics": o.metrics,
 	}
 	if o.Loopback {
-		all["/debug/pprof/"] = o.profile(pprof.Index)
-		all["/debug/pprof/profile"] = o.profile(pprof.Profile)
-		all["/debug/pprof/symbol"] = o.profile(pprof.Symbol)
-		all["/debug/pprof/trace"] = o.profile(pprof.Trace)
+		all["/debug/pprof/"] = o.guardProfiler(pprof.Index)
+		all["/debug/pprof/profile"] = o.guardProfiler(pprof.Profile)
+		all["/debug/pprof/symbol"] = o.guardProfiler(pprof.Symbol)
+		all["/debug/pprof/trace"] = o.guardProfiler(pprof.Trace)
 	}
 	return all
 }
 
-// ready serves /readyz. Everybody gets the status, but the reasons go only to clients that may
-// read the metrics, and to probes on this machine.
-func (o Options) ready(w http.ResponseWriter, r *http.Request) {
+// serveReadiness serves /readyz. Everybody gets the status, but the reasons go only to clients that
+// may read the metrics, and to probes on this machine.
+func (o Options) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	shown := func(reasons []string) []string {
 		if len(reasons) > 0 && o.needsLogin(r) && !isLocalRequest(r) {
 			if _, verdict := o.Authorize(r, acl.Describe); verdict != http.StatusOK {
@@ -109,9 +109,9 @@ func (o Options) needsLogin(r *http.Request) bool {
 	return o.Authorize != nil && !o.PublicMetrics && (!o.Loopback || !isLocalRequest(r) || !knownHost(r, nil))
 }
 
-// profile wraps a pprof handler in stricter access checks than the metrics have, because a
+// guardProfiler wraps a pprof handler in stricter access checks than the metrics have, because a
 // profile shows the inside of the process and slows it.
-func (o Options) profile(serve http.HandlerFunc) http.HandlerFunc {
+func (o Options) guardProfiler(serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		status := http.StatusOK
 		switch {

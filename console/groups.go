@@ -32,9 +32,9 @@ func stateBadge(state string) page.Badge {
 	return badge(page.Warn, state)
 }
 
-// visiblePart returns a group without the topics that the user may not describe, and without the
-// lag in those topics.
-func (v *visit) visiblePart(g readmodel.Group) (_ readmodel.Group, whole bool) {
+// withVisibleTopics returns a group without the topics that the user may not describe, and without
+// the lag in those topics.
+func (v *visit) withVisibleTopics(g readmodel.Group) (_ readmodel.Group, whole bool) {
 	hidden := func(t readmodel.TopicLag) bool { return !v.seesTopic(t.Topic) }
 	if !slices.ContainsFunc(g.Topics, hidden) {
 		return g, true
@@ -64,7 +64,7 @@ func groupsPage(v *visit) error {
 		}
 		states[g.State] = true
 		if state == "" || state == g.State {
-			g, whole := v.visiblePart(g)
+			g, whole := v.withVisibleTopics(g)
 			partly[g.ID] = !whole
 			why := health.Explain(v.visibleProgress(g))[0]
 			rows = append(rows, []any{
@@ -115,7 +115,7 @@ func groupTab(tab string, show func(*visit, *readmodel.GroupDetail) error) func(
 }
 
 func groupPage(v *visit, detail *readmodel.GroupDetail) error {
-	g, whole := v.visiblePart(detail.Group)
+	g, whole := v.withVisibleTopics(detail.Group)
 	progress := v.visibleProgress(g)
 	why := health.Explain(progress)
 	leadWith(v, why)
@@ -133,7 +133,7 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 		v.Tile("Coordinator", brokerLink(g.Coordinator))
 	}
 	if whole {
-		v.charts([]readmodel.Series{{Of: readmodel.Lag, Name: g.ID}}, g.Lag)
+		v.addCharts([]readmodel.Series{{Of: readmodel.Lag, Name: g.ID}}, g.Lag)
 	}
 	offsetsTable(v, g, detail.MemberList)
 	var members, rebalances [][]any
@@ -167,7 +167,7 @@ const allTopics = "all topics"
 
 // resetPage previews a reset. The form carries the previewed offsets, so exactly those are committed.
 func resetPage(v *visit, detail *readmodel.GroupDetail) error {
-	g, _ := v.visiblePart(detail.Group)
+	g, _ := v.withVisibleTopics(detail.Group)
 	topics := []string{allTopics}
 	for _, t := range g.Topics {
 		topics = append(topics, t.Topic)

@@ -49,7 +49,7 @@ func (v *visit) admit(rt route) error {
 	if v.Backend == nil {
 		return refuse(http.StatusServiceUnavailable, "The broker is starting. /readyz says what it is waiting for.")
 	}
-	if !knownHost(v.r, v.ownNames()) {
+	if !knownHost(v.r, v.ownHostNames()) {
 		return refuse(http.StatusMisdirectedRequest,
 			"The console is not served under this name. To allow it, set karst.http.hosts=%s", hostName(v.r.Host))
 	}
@@ -78,7 +78,7 @@ func (v *visit) admit(rt route) error {
 	return nil
 }
 
-func (v *visit) ownNames() []string {
+func (v *visit) ownHostNames() []string {
 	names := slices.Clone(v.site.Hosts)
 	for _, b := range v.Image().Brokers() {
 		for _, e := range b.Endpoints {

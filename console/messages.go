@@ -39,7 +39,7 @@ func messagesPage(v *visit, t *metadata.Topic) error {
 	if err != nil {
 		return err
 	}
-	s, err := b.plan()
+	s, err := b.planSearch()
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ type search struct {
 	rest     records.Cursor
 }
 
-func (b browser) plan() (s *search, err error) {
+func (b browser) planSearch() (s *search, err error) {
 	v := b.v
 	from := cmp.Or(v.param("from"), "newest")
 	if v.param("at") != "" && (from == "newest" || from == "oldest") {
@@ -147,7 +147,7 @@ func (s *search) summary() string {
 
 func (s *search) show(failed bool) error {
 	v := s.v
-	v.Command = s.command(s.start)
+	v.Command = s.kctlCommand(s.start)
 	if len(s.rest) > 0 {
 		v.More = v.With("cursor", s.rest.String())
 		if s.filter.Key != nil && s.Only < 0 && !s.narrow {
@@ -253,7 +253,7 @@ func recordPage(v *visit, t *metadata.Topic) error {
 	if r.State != "" {
 		v.Tile("State", badge(page.Warn, string(r.State)))
 	}
-	v.Command = b.command(fmt.Sprintf("--start %d --num 1", offset))
+	v.Command = b.kctlCommand(fmt.Sprintf("--start %d --num 1", offset))
 	view := b.codec.View(v.ctx, &r.Record)
 	if v.Format() != "" {
 		b.exportRecord(view)

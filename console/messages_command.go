@@ -9,8 +9,8 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 )
 
-// command returns the kctl command line that reads the records which the page shows.
-func (b browser) command(start string) string {
+// kctlCommand returns the kctl command line that reads the records which the page shows.
+func (b browser) kctlCommand(start string) string {
 	words := []string{"kctl consume", start}
 	if self, ok := b.v.Image().Broker(metadata.BrokerID(b.v.ID)); ok && len(self.Endpoints) > 0 {
 		words = append(words, "-b", humanize.ShellWord(address(self.Endpoints[0])))

@@ -19,7 +19,7 @@ func (b browser) exportMessages(found []*records.Record) {
 	for _, r := range found {
 		view := b.codec.View(b.v.ctx, &r.Record)
 		rows = append(rows, slices.Concat(
-			[]any{page.ID(r.Partition), page.ID(r.Offset), r.Timestamp}, export(&r.Record, b.style.As == "hex"),
+			[]any{page.ID(r.Partition), page.ID(r.Offset), r.Timestamp}, exportFields(&r.Record, b.style.As == "hex"),
 			[]any{absentIfEmpty(string(r.State))}, exportDecoded(view.Key()), exportDecoded(view.Value())))
 	}
 	b.v.Table("Messages", "Partition, Offset, Time, Key, Value, Headers, Encoding, State, "+
@@ -59,9 +59,9 @@ func absentIfEmpty(text string) any {
 	return text
 }
 
-// export returns a record's whole key, value and headers, and their encoding: hex if any of them
-// is not UTF-8.
-func export(r *kgo.Record, binary bool) []any {
+// exportFields returns a record's whole key, value and headers, and their encoding: hex if any of
+// them is not UTF-8.
+func exportFields(r *kgo.Record, binary bool) []any {
 	binary = binary || !utf8.Valid(r.Key) || !utf8.Valid(r.Value)
 	for _, h := range r.Headers {
 		binary = binary || !utf8.Valid(h.Value)

@@ -76,7 +76,7 @@ func throttleNewMove(v *visit, move partitionops.ReplicaMove) error {
 	if !ok || int(move.Partition) >= len(t.Partitions) || v.throttleRate() < 0 || slices.ContainsFunc(move.To, unknown) {
 		return nil
 	}
-	move.From = copyOf(&t.Partitions[move.Partition]).From
+	move.From = copyBrokersOf(&t.Partitions[move.Partition]).From
 	copies := partitionops.Copies{}
 	copies.Add(move)
 	if len(copies[move.TopicPartition].To) == 0 {
@@ -85,9 +85,9 @@ func throttleNewMove(v *visit, move partitionops.ReplicaMove) error {
 	return addThrottledReplicas(v, move.Topic, copies)
 }
 
-// copyOf returns the brokers that already have a partition (From), and those to which a
+// copyBrokersOf returns the brokers that already have a partition (From), and those to which a
 // running move copies it (To).
-func copyOf(p *metadata.Partition) (c partitionops.Copy) {
+func copyBrokersOf(p *metadata.Partition) (c partitionops.Copy) {
 	for _, id := range p.Replicas {
 		if slices.Contains(p.Adding, id) {
 			c.To = append(c.To, int32(id))
@@ -149,7 +149,7 @@ func setThrottle(v *visit) error {
 	for t := range v.Image().Topics() {
 		copies := partitionops.Copies{}
 		for i := range t.Partitions {
-			if c := copyOf(&t.Partitions[i]); len(c.To) > 0 {
+			if c := copyBrokersOf(&t.Partitions[i]); len(c.To) > 0 {
 				copies[ops.TopicPartition{Topic: t.Name, Partition: int32(i)}] = c
 			}
 		}

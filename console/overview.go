@@ -34,7 +34,7 @@ func toneIf(trouble bool, tone page.Tone, value any) any {
 // not yet fenced: the metadata is out of date then.
 func troubleCell(v *visit, n int, tone page.Tone) any {
 	if v.view.Controller < 0 {
-		return lastKnown(v, n)
+		return lastKnownCell(v, n)
 	}
 	if !v.view.Size.Known() && n == 0 {
 		return toneIf(true, page.Warn, readmodel.Unknown)
@@ -42,10 +42,10 @@ func troubleCell(v *visit, n int, tone page.Tone) any {
 	return toneIf(n > 0, tone, n)
 }
 
-// lastKnown returns the cell for a count that comes from the metadata. Without a controller
+// lastKnownCell returns the cell for a count that comes from the metadata. Without a controller
 // the cell says "unknown" and gives the last value as a hint. Exports keep a count above 0, as
 // kctl does.
-func lastKnown(v *visit, n int) any {
+func lastKnownCell(v *visit, n int) any {
 	if v.view.Controller >= 0 {
 		return n
 	}
@@ -83,9 +83,9 @@ func overviewPage(v *visit) error {
 		v.Tile("Last good backup", link(health.LastBackupText(snapshot.Archive.Backups(), snapshot.Taken), "/backups"))
 	}
 	if v.hasNoTopics() {
-		firstSteps(v)
+		showGettingStarted(v)
 	} else if v.Format() == "" {
-		v.charts([]readmodel.Series{
+		v.addCharts([]readmodel.Series{
 			{Of: readmodel.BytesIn, Cluster: true}, {Of: readmodel.BytesOut, Cluster: true}, {Of: readmodel.Lag, Cluster: true},
 		}, view.BytesIn, view.BytesOut, view.Lag)
 		slowestGroups(v)
@@ -102,7 +102,7 @@ func leadWithHealth(v *visit, c health.Cluster, found []health.Finding) {
 		return
 	}
 	first := v.redactFinding(found[0])
-	text := health.Headline(c, v.firstOffline(), time.Now())
+	text := health.Headline(c, v.firstLeaderlessPartition(), time.Now())
 	v.Lead(tones[first.Severity], cmp.Or(text, fmt.Sprintf("Look at %s: %s.", first.Subject, first.Evidence)))
 	switch { // the notes that scripts know
 	case v.Format() == "":
@@ -113,9 +113,9 @@ func leadWithHealth(v *visit, c health.Cluster, found []health.Finding) {
 	}
 }
 
-// firstOffline names a partition without a leader. It prefers a partition of a topic that is not
-// internal.
-func (v *visit) firstOffline() (name string) {
+// firstLeaderlessPartition names a partition without a leader. It prefers a partition of a topic
+// that is not internal.
+func (v *visit) firstLeaderlessPartition() (name string) {
 	for _, t := range v.view.Topics {
 		if t.Leaderless == 0 || !v.seesTopic(t.Name) {
 			continue
@@ -129,7 +129,7 @@ func (v *visit) firstOffline() (name string) {
 	return name
 }
 
-func excerpt(t *page.Table, all, empty string) { t.Half, t.All, t.Empty = true, all, empty }
+func showAsExcerpt(t *page.Table, all, empty string) { t.Half, t.All, t.Empty = true, all, empty }
 
 func unlessGroupsMissing(v *visit, sentence string) string {
 	if v.view.GroupsComplete {
@@ -157,7 +157,7 @@ func slowestGroups(v *visit) {
 	var groups []*readmodel.Group
 	for i := range v.view.Groups {
 		if g := &v.view.Groups[i]; g.Lag != 0 && v.may(acl.Describe, acl.Group, g.ID) {
-			if part, whole := v.visiblePart(*g); !whole {
+			if part, whole := v.withVisibleTopics(*g); !whole {
 				g = new(part)
 			}
 			if g.Lag != 0 {
@@ -190,7 +190,7 @@ func slowestGroups(v *visit) {
 		rows = append(rows, []any{name, page.Bar{Value: g.Lag, Of: int64(most)}, behind})
 	}
 	empty := unlessGroupsMissing(v, "No group is behind.")
-	excerpt(v.Table("Slowest groups", "Group, Lag, Time lag", rows), "/groups?groups.sort=-time_lag", empty)
+	showAsExcerpt(v.Table("Slowest groups", "Group, Lag, Time lag", rows), "/groups?groups.sort=-time_lag", empty)
 }
 
 func busiestTopics(v *visit) {
@@ -209,12 +209,12 @@ func busiestTopics(v *visit) {
 		rows = append(rows, []any{topicLink(t.Name), in, page.Rate(t.BytesOut), page.Bytes(t.Size)})
 	}
 	t := v.Table("Busiest topics", "Topic, In, Out, Size", rows)
-	excerpt(t, "/topics?topics.sort=-in", "None that you may see.")
+	showAsExcerpt(t, "/topics?topics.sort=-in", "None that you may see.")
 }
 
-// listener returns this broker's first listener whose protocol begins with prefix, and the
+// findListener returns this broker's first listener whose protocol begins with prefix, and the
 // addresses that the brokers have on it.
-func listener(v *visit, prefix string) (protocol, addresses string) {
+func findListener(v *visit, prefix string) (protocol, addresses string) {
 	self, ok := v.Image().Broker(metadata.BrokerID(v.ID))
 	if !ok {
 		return "", ""
@@ -234,9 +234,9 @@ func listener(v *visit, prefix string) (protocol, addresses string) {
 	return self.Endpoints[i].Security, strings.Join(all, ",")
 }
 
-// firstSteps shows how to create a topic and connect a client. A cluster without topics shows
-// this in place of the charts.
-func firstSteps(v *visit) {
+// showGettingStarted shows how to create a topic and connect a client. A cluster without topics
+// shows this in place of the charts.
+func showGettingStarted(v *visit) {
 	if v.Leading.Tone == page.Good && v.Format() == "" {
 		v.Lead(page.Good, "The cluster is ready, and has no topics yet. Create one, or connect a client.")
 	}
@@ -249,7 +249,7 @@ func (v *visit) hasNoTopics() bool {
 }
 
 func howToConnect(v *visit) {
-	protocol, addresses := listener(v, "")
+	protocol, addresses := findListener(v, "")
 	first, _, _ := strings.Cut(addresses, ",")
 	shell := v.Code("Produce and consume", strings.ReplaceAll("kctl topic create hello -b ADDR\n"+
 		"echo 'first record' | kctl produce hello -b ADDR\n"+

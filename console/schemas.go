@@ -59,7 +59,7 @@ func subjectAddress(subject string, version int32) string {
 
 func subjectsPage(v schemaVisit) error {
 	if v.param("id") != "" && !v.posted() {
-		err := v.showID()
+		err := v.redirectToSchemaByID()
 		if err == nil {
 			return nil
 		}
@@ -75,9 +75,9 @@ func subjectsPage(v schemaVisit) error {
 	}
 	v.Command = "kctl schema list"
 	v.Tile("Subjects", len(names))
-	v.offerSchema(state.Version{})
-	v.warnIfIncomplete(v.settings(""))
-	v.noteForeignTopic()
+	v.addSchemaForm(state.Version{})
+	v.warnIfIncomplete(v.showSubjectSettings(""))
+	v.warnOfUnownedTopic()
 	v.subjectsTable("Subjects", names, false).Empty = "No schema is registered yet. Serializers register theirs at " +
 		"/registry on this port."
 	if len(deleted) > 0 {
@@ -86,8 +86,8 @@ func subjectsPage(v schemaVisit) error {
 	return nil
 }
 
-// showID redirects to the subject and version that a schema id belongs to.
-func (v schemaVisit) showID() error {
+// redirectToSchemaByID redirects to the subject and version that a schema id belongs to.
+func (v schemaVisit) redirectToSchemaByID() error {
 	id, err := requiredNumber[int32]("Schema id", v.param("id"))
 	if err != nil {
 		return err
@@ -103,7 +103,7 @@ func (v schemaVisit) showID() error {
 	return err
 }
 
-func (v schemaVisit) noteForeignTopic() {
+func (v schemaVisit) warnOfUnownedTopic() {
 	if t, err := v.registry.Topic(v.ctx); err == nil && t.Exists && !t.Owned { // not every user may ask
 		v.Note(page.Info, fmt.Sprintf("Another registry or a mirror writes the topic %s, so schemas cannot be "+
 			"changed here. Once it has stopped, run: kctl schema adopt", t.Name))
@@ -160,8 +160,8 @@ func subjectPage(v schemaVisit) error {
 	if schemaops.Code(err) == state.CodeNoSubject { // it can have settings before its first version
 		v.Title = subject
 		v.Note(page.Info, "This subject has no versions.")
-		v.offerSchema(state.Version{Subject: subject})
-		return v.settings(subject)
+		v.addSchemaForm(state.Version{Subject: subject})
+		return v.showSubjectSettings(subject)
 	} else if err != nil {
 		return err
 	}
@@ -172,9 +172,9 @@ func subjectPage(v schemaVisit) error {
 	shown.Deleted = !slices.Contains(live, shown.Version)
 	v.Title, v.Command = shown.Subject, getCommand(shown)
 	v.versionTiles(shown)
-	v.offerSchema(shown)
-	v.warnIfIncomplete(v.settings(shown.Subject))
-	v.offerDeletion(shown, len(live) == 0)
+	v.addSchemaForm(shown)
+	v.warnIfIncomplete(v.showSubjectSettings(shown.Subject))
+	v.addDeletionForms(shown, len(live) == 0)
 	if i := slices.Index(all, shown.Version); against == 0 && i > 0 {
 		against = all[i-1]
 	}

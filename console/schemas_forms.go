@@ -19,9 +19,9 @@ const (
 	inherit     = "Inherit"
 )
 
-// offerSchema adds the form that registers or compares a schema. The form is filled in from the
+// addSchemaForm adds the form that registers or compares a schema. The form is filled in from the
 // schema version that the page shows, if any.
-func (v schemaVisit) offerSchema(from state.Version) {
+func (v schemaVisit) addSchemaForm(from state.Version) {
 	var references []string
 	for _, r := range from.References {
 		references = append(references, schemaops.ReferenceText(r))
@@ -104,9 +104,9 @@ func (v schemaVisit) compareSchema(draft state.Version) error {
 	return nil
 }
 
-// settings shows the settings of a subject, or of the whole registry if subject is "", and adds the
-// forms that change them.
-func (v schemaVisit) settings(subject string) error {
+// showSubjectSettings shows the settings of a subject, or of the whole registry if subject is "",
+// and adds the forms that change them.
+func (v schemaVisit) showSubjectSettings(subject string) error {
 	config, err := v.registry.Settings(v.ctx, subject)
 	if err != nil {
 		return err
@@ -188,10 +188,10 @@ func (v schemaVisit) setMode(subject string, own bool) (err error) {
 	return err
 }
 
-// offerDeletion adds the forms that delete a schema version and its subject: a soft deletion first,
-// then a permanent one. Each title names the version and the kind of deletion, so a form from an
-// older page cannot delete something else.
-func (v schemaVisit) offerDeletion(s state.Version, subjectDeleted bool) {
+// addDeletionForms adds the forms that delete a schema version and its subject: a soft deletion
+// first, then a permanent one. Each title names the version and the kind of deletion, so a form
+// from an older page cannot delete something else.
+func (v schemaVisit) addDeletionForms(s state.Version, subjectDeleted bool) {
 	offer := func(what string, version int32, permanent bool) {
 		title, verb := "Delete "+what, "Deleted"
 		if permanent {

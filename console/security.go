@@ -120,7 +120,7 @@ func aclsPage(v *visit) error {
 		for i, name := range strings.Fields("principal permission operation type resource pattern host") {
 			f.Fields = append(f.Fields, hiddenField(name, page.Text(row[i])))
 		}
-		return v.inRow("Remove", f)
+		return v.rowFormCell("Remove", f)
 	})
 	fields := append(accessFields(), page.Field{Name: "pattern", Label: "Pattern", Options: []string{"LITERAL", "PREFIXED"}},
 		page.Field{Name: "permission", Label: "Permission", Options: []string{"ALLOW", "DENY"}})

@@ -66,7 +66,7 @@ func settingsTable(v *visit, target ops.Resource, described kadm.ResourceConfigs
 		if e.Secret {
 			value.Value, value.Type = "", "password"
 		}
-		return v.inRow("Edit", page.Form{
+		return v.rowFormCell("Edit", page.Form{
 			Title: changeSetting, Button: "Save", Fields: []page.Field{hiddenField("setting", name), value},
 		})
 	})

@@ -112,11 +112,12 @@ func createTopic(v *visit) error {
 		value := ops.TopicResource("").FromWords(s[0], s[1])
 		given[s[0]], t.Configs = true, append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: s[0], Value: &value})
 	}
-	return createAs(v, t)
+	return createTopicFromForm(v, t)
 }
 
-// createAs creates the topic t under the name that the form gives, and redirects to its page.
-func createAs(v *visit, t kmsg.CreateTopicsRequestTopic) error {
+// createTopicFromForm creates the topic t under the name that the form gives, and redirects to its
+// page.
+func createTopicFromForm(v *visit, t kmsg.CreateTopicsRequestTopic) error {
 	t.Topic = strings.TrimSpace(v.input("topic"))
 	if err := ops.AllTopics(v.ops().CreateTopics(v.ctx, false, t)); err != nil {
 		return httpErrorOf(err)
@@ -150,7 +151,7 @@ func cloneTopic(v *visit, t *metadata.Topic) error {
 			clone.Configs = append(clone.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: r.Key, Value: r.Value})
 		}
 	}
-	return createAs(v, clone)
+	return createTopicFromForm(v, clone)
 }
 
 // topicForms are the actions in a topic's menu.

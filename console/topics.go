@@ -112,7 +112,7 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 	if len(kept) > 0 {
 		v.Tile("Retention", retention(ops.TopicResource(t.Name), kept))
 	}
-	v.charts([]readmodel.Series{{Of: readmodel.BytesIn, Name: t.Name}, {Of: readmodel.BytesOut, Name: t.Name}},
+	v.addCharts([]readmodel.Series{{Of: readmodel.BytesIn, Name: t.Name}, {Of: readmodel.BytesOut, Name: t.Name}},
 		t.BytesIn, t.BytesOut)
 	partitionsTable(v, t.Name)
 	var groups [][]any

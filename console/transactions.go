@@ -19,7 +19,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func age(startMillis int64) any {
+func ageCell(startMillis int64) any {
 	if startMillis < 0 {
 		return nil
 	}
@@ -34,7 +34,7 @@ func transactionsPage(v *visit) error {
 			open = append(open, []any{
 				link(t.ID, addressByID("/transaction", t.ID)), stateBadge(t.State.String()), page.ID(t.ProducerID),
 				len(t.Partitions),
-				age(t.StartedMillis), page.Millis(t.TimeoutMillis),
+				ageCell(t.StartedMillis), page.Millis(t.TimeoutMillis),
 			})
 		}
 	}
@@ -123,7 +123,7 @@ func transactionPage(v *visit) error {
 	v.Tile("State", stateBadge(t.State))
 	v.Tile("Producer", page.ID(t.ProducerID))
 	v.Tile("Epoch", page.ID(t.ProducerEpoch))
-	v.Tile("Age", age(t.StartTimestamp))
+	v.Tile("Age", ageCell(t.StartTimestamp))
 	var rows [][]any
 	for _, topic := range t.Topics.Sorted() {
 		rows = append(rows, []any{topicLink(topic.Topic), topic.Partitions})

@@ -14,7 +14,7 @@ import (
 
 func TestVisiblePartOfAGroupKeepsUnknownLag(t *testing.T) {
 	v := &visit{Backend: &Backend{Decide: func(r acl.Request) acl.Decision { return acl.Decision{Allowed: r.Name != "hidden"} }}}
-	g, _ := v.visiblePart(readmodel.Group{Topics: []readmodel.TopicLag{
+	g, _ := v.withVisibleTopics(readmodel.Group{Topics: []readmodel.TopicLag{
 		{Topic: "hidden"}, {Topic: "read"}, {Topic: "away", Lag: readmodel.Unknown, TimeLagMs: readmodel.Unknown},
 	}})
 	if g.Lag.Known() || g.TimeLagMs.Known() {

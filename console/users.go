@@ -91,8 +91,10 @@ func usersTable(v *visit, users map[string]ops.Credentials, rights func(name str
 	t.Hide("Iterations")
 	user := func(row []any) page.Field { return hiddenField("user", page.Text(row[0])) }
 	t.Add("Own ACLs", func(row []any) any { return rights(page.Text(row[0])) })
-	t.Add("Password", func(row []any) any { return v.inRow("Change", passwordForm(user(row))) })
-	t.Add("Delete", func(row []any) any { return v.inRow("Delete", confirmed(deleteUserForm(user(row)), "delete")) })
+	t.Add("Password", func(row []any) any { return v.rowFormCell("Change", passwordForm(user(row))) })
+	t.Add("Delete", func(row []any) any {
+		return v.rowFormCell("Delete", withConfirmationField(deleteUserForm(user(row)), "delete"))
+	})
 }
 
 // permissionsOf sums up a principal's ACLs by resource.
@@ -189,7 +191,7 @@ func addUser(v *visit, users map[string]ops.Credentials, acls ops.ACLs) error {
 func showPassword(v *visit, name, password string) {
 	shown := v.Code("Password", password)
 	shown.Key, shown.Half = "password", true
-	if protocol, addresses := listener(v, "SASL"); protocol != "" {
+	if protocol, addresses := findListener(v, "SASL"); protocol != "" {
 		quoted := strings.ReplaceAll(strconv.Quote(name), `\`, `\\`) // for JAAS, inside a properties file
 		v.Code("Client settings", fmt.Sprintf("bootstrap.servers=%s\nsecurity.protocol=%s\nsasl.mechanism=SCRAM-SHA-512\n"+
 			`sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=%s password="%s";`,

@@ -155,9 +155,9 @@ func (v *visit) history(span time.Duration, series ...readmodel.Series) (time.Ti
 	return h.Start, trends
 }
 
-// charts adds a chart of each series over the time span that the user chose. The parameter now
+// addCharts adds a chart of each series over the time span that the user chose. The parameter now
 // holds the current value of each series.
-func (v *visit) charts(series []readmodel.Series, now ...readmodel.Count) {
+func (v *visit) addCharts(series []readmodel.Series, now ...readmodel.Count) {
 	span := 15 * time.Minute
 	v.Span = "15m"
 	for _, choice := range []string{"15m", "1h", "6h", "24h"} {

@@ -60,7 +60,7 @@ func describeACLs(ctx context.Context, from kmsg.Requestor) (ACLs, error) {
 
 // CreateACLs adds bindings and returns the outcome of each.
 func (c Client) CreateACLs(ctx context.Context, bindings []acl.Binding) []error {
-	return inChunks(bindings, func(chunk []acl.Binding) (outcomes []error, err error) {
+	return sendACLsInChunks(bindings, func(chunk []acl.Binding) (outcomes []error, err error) {
 		req := kmsg.NewPtrCreateACLsRequest()
 		for _, b := range chunk {
 			req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
@@ -95,7 +95,7 @@ func (c Client) DeleteACL(ctx context.Context, b acl.Binding) error {
 }
 
 func (c Client) deleteACLs(ctx context.Context, bindings []acl.Binding, ifAbsent error) []error {
-	return inChunks(bindings, func(chunk []acl.Binding) (outcomes []error, err error) {
+	return sendACLsInChunks(bindings, func(chunk []acl.Binding) (outcomes []error, err error) {
 		req := kmsg.NewPtrDeleteACLsRequest()
 		for _, b := range chunk {
 			req.Filters = append(req.Filters, kmsg.DeleteACLsRequestFilter{
@@ -122,8 +122,8 @@ func (c Client) deleteACLs(ctx context.Context, bindings []acl.Binding, ifAbsent
 	})
 }
 
-// inChunks returns one outcome per binding. A failed request fails all of its bindings.
-func inChunks(bindings []acl.Binding, send func([]acl.Binding) ([]error, error)) (all []error) {
+// sendACLsInChunks returns one outcome per binding. A failed request fails all of its bindings.
+func sendACLsInChunks(bindings []acl.Binding, send func([]acl.Binding) ([]error, error)) (all []error) {
 	for chunk := range slices.Chunk(bindings, aclsPerRequest) {
 		outcomes, err := send(chunk)
 		if len(outcomes) != len(chunk) {

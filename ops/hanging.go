@@ -21,18 +21,18 @@ import (
 // cannot, and no broker does so for a user who may not describe the cluster; in those cases Hanging
 // searches with Kafka's requests.
 func (c Client) Hanging(ctx context.Context, topics kadm.TopicDetails) ([]private.OpenTxn, error) {
-	first, err := c.hangingNow(ctx, topics)
+	first, err := c.searchHangingOnce(ctx, topics)
 	if len(first) == 0 {
 		return nil, err
 	}
 	if !tick.Sleep(ctx.Done(), health.Settle) { // after a start, a coordinator writes lost markers again
 		return first, err
 	}
-	second, err := c.hangingNow(ctx, topics)
+	second, err := c.searchHangingOnce(ctx, topics)
 	return health.StillHanging(first, second), err
 }
 
-func (c Client) hangingNow(ctx context.Context, topics kadm.TopicDetails) ([]private.OpenTxn, error) {
+func (c Client) searchHangingOnce(ctx context.Context, topics kadm.TopicDetails) ([]private.OpenTxn, error) {
 	led := map[int32]kadm.TopicsSet{}
 	var errs []error
 	for _, t := range topics.Sorted() {
@@ -47,7 +47,7 @@ func (c Client) hangingNow(ctx context.Context, topics kadm.TopicDetails) ([]pri
 	reports, _ := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Logs, error) {
 		return private.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
 	})
-	found, err := c.hanging(ctx, led, reports)
+	found, err := c.findRemainingHanging(ctx, led, reports)
 	found = slices.DeleteFunc(found, func(t private.OpenTxn) bool { return !topics.Has(t.Topic) })
 	return found, errors.Join(append(errs, err)...)
 }
@@ -75,14 +75,14 @@ func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
 	var err error
-	if s.Hanging, err = c.hanging(ctx, led, s.Logs); err != nil {
+	if s.Hanging, err = c.findRemainingHanging(ctx, led, s.Logs); err != nil {
 		s.Gaps = append(s.Gaps, GapOf(health.HangingGap, err))
 	}
 }
 
-// hanging returns the hanging transactions that the leaders have found themselves, and searches the
-// remaining partitions with Kafka's requests.
-func (c Client) hanging(ctx context.Context, led map[int32]kadm.TopicsSet,
+// findRemainingHanging returns the hanging transactions that the leaders have found themselves, and
+// searches the remaining partitions with Kafka's requests.
+func (c Client) findRemainingHanging(ctx context.Context, led map[int32]kadm.TopicsSet,
 	reports []private.Logs,
 ) (found []private.OpenTxn, err error) {
 	for _, r := range reports {

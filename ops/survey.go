@@ -37,7 +37,7 @@ func (c Client) Survey(ctx context.Context) (health.Cluster, error) {
 	if err := sv.askSeeds(ctx); err != nil {
 		return sv.sn, err
 	}
-	if err := sv.collect(ctx); err != nil {
+	if err := sv.collectAnswers(ctx); err != nil {
 		return sv.sn, err
 	}
 	if len(sv.sn.Nodes) == 0 {
@@ -120,7 +120,7 @@ func (sv *survey) ask(ctx context.Context, to target) {
 	}()
 }
 
-func (sv *survey) collect(ctx context.Context) error {
+func (sv *survey) collectAnswers(ctx context.Context) error {
 	var stragglers <-chan time.Time
 	for began := time.Now(); sv.pending > 0; {
 		select {
@@ -131,7 +131,7 @@ func (sv *survey) collect(ctx context.Context) error {
 				continue
 			}
 			stragglers = time.After(stragglerTimeout)
-			if err := sv.add(ctx, a); err != nil {
+			if err := sv.addAnswer(ctx, a); err != nil {
 				return err
 			}
 		case <-stragglers:
@@ -146,15 +146,16 @@ func (sv *survey) collect(ctx context.Context) error {
 	return nil
 }
 
-// add records a broker's answer, and asks those brokers in the answer that have not been asked yet.
-func (sv *survey) add(ctx context.Context, a surveyAnswer) error {
+// addAnswer records a broker's answer, and asks those brokers in the answer that have not been
+// asked yet.
+func (sv *survey) addAnswer(ctx context.Context, a surveyAnswer) error {
 	sv.got = append(slices.DeleteFunc(sv.got, func(old surveyAnswer) bool {
 		return old.from == a.from && a.cluster.ClusterID != ""
 	}), a)
 	slices.SortStableFunc(sv.got, func(a, b surveyAnswer) int {
 		return slices.Index(sv.asked, a.from.addr) - slices.Index(sv.asked, b.from.addr)
 	})
-	sv.merge()
+	sv.mergeAnswers()
 	for _, b := range sv.sn.Brokers {
 		if _, responded := sv.sn.Nodes[b.ID]; responded || b.Addr == "" {
 			continue
@@ -166,10 +167,10 @@ func (sv *survey) add(ctx context.Context, a surveyAnswer) error {
 	return nil
 }
 
-// merge builds the result from the answers of the first seed's cluster. Brokers of other clusters
-// use the same ids, and must not be mistaken for its members. The answer of a broker that was too
-// busy has no cluster id.
-func (sv *survey) merge() {
+// mergeAnswers builds the result from the answers of the first seed's cluster. Brokers of other
+// clusters use the same ids, and must not be mistaken for its members. The answer of a broker that
+// was too busy has no cluster id.
+func (sv *survey) mergeAnswers() {
 	sv.sn = health.Cluster{Nodes: map[int32]private.Node{}}
 	var contacts []health.Contact
 	for _, a := range sv.got {

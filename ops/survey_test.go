@@ -19,7 +19,7 @@ func TestSurveyDoesNotWaitForAFencedBroker(t *testing.T) {
 			ClusterID: "c", Controller: 1, Brokers: []private.Broker{{ID: 1, Addr: "a", State: "alive"}, {ID: 2, Addr: "b", State: "fenced"}},
 		}}
 		timeout := time.AfterFunc(ResponseTimeout, func() { sv.answers <- surveyAnswer{err: context.DeadlineExceeded} })
-		if err := sv.collect(t.Context()); err != nil || !timeout.Stop() || sv.sn.Count("dead") != 1 {
+		if err := sv.collectAnswers(t.Context()); err != nil || !timeout.Stop() || sv.sn.Count("dead") != 1 {
 			t.Errorf("waited for the timeout, or: %v, %+v", err, sv.sn.Members())
 		}
 	})
@@ -32,7 +32,7 @@ func TestSurveyDescribesTheClusterOfTheFirstSeed(t *testing.T) {
 		{from: target{addr: "b"}, node: private.Node{ID: 1, Version: "b"}, cluster: private.Cluster{ClusterID: "B", Term: 9}},
 		{from: target{addr: "a"}, node: private.Node{ID: 1, Version: "a"}, cluster: private.Cluster{ClusterID: "A"}},
 	} {
-		if err := sv.add(t.Context(), a); err != nil {
+		if err := sv.addAnswer(t.Context(), a); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -239,7 +239,7 @@ func (s *Sink) claim(ctx context.Context, given map[string]map[int32]kgo.Offset)
 			at := topicPartition{topic, partition}
 			var next int64
 			err := inTx(ctx, s.o.DB, func(tx *sql.Tx) (err error) {
-				next, err = s.store.claim(ctx, tx, at, generation)
+				next, err = s.store.claimPartition(ctx, tx, at, generation)
 				return err
 			})
 			if ctx.Err() != nil {

@@ -127,7 +127,7 @@ func TestZombieIsFenced(t *testing.T) {
 	s := store{table: "o", group: "g"}
 	do := func(f func(*sql.Tx) error) error { return inTx(ctx, db, f) }
 	claim := func(generation int32) error {
-		return do(func(tx *sql.Tx) error { _, err := s.claim(ctx, tx, at, generation); return err })
+		return do(func(tx *sql.Tx) error { _, err := s.claimPartition(ctx, tx, at, generation); return err })
 	}
 	advance := func(m offsetUpdate) error { return do(func(tx *sql.Tx) error { return s.advance(ctx, tx, at, m) }) }
 	if err := claim(3); err != nil {

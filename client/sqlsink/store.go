@@ -46,9 +46,9 @@ func (s store) create(ctx context.Context, db *sql.DB) error {
 	return err
 }
 
-// claim takes ownership of a partition: it writes this member's group generation, which fences
-// older owners. It returns the stored offset, or -1 if there is none.
-func (s store) claim(ctx context.Context, tx *sql.Tx, at topicPartition, generation int32) (int64, error) {
+// claimPartition takes ownership of a partition: it writes this member's group generation, which
+// fences older owners. It returns the stored offset, or -1 if there is none.
+func (s store) claimPartition(ctx context.Context, tx *sql.Tx, at topicPartition, generation int32) (int64, error) {
 	res, err := tx.ExecContext(ctx, s.statement(`UPDATE TABLE_ SET generation = ? WHERE sink = ? AND topic = ? AND part = ? AND generation <= ?`),
 		generation, s.group, at.topic, at.partition, generation)
 	if err != nil {

@@ -68,7 +68,7 @@ func AddChart[U ~int64](p *Page, title string, start time.Time, points []int64, 
 		layout = time.TimeOnly
 	}
 	for _, at := range []time.Time{start, start.Add(span / 2), end} {
-		c.Times = append(c.Times, tick{instant(at), at.UTC().Format(layout)})
+		c.Times = append(c.Times, tick{formatInstant(at), at.UTC().Format(layout)})
 	}
 	for _, m := range p.Marks {
 		if m.At.After(start) && len(c.Marks) < maxMarks {

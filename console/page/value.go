@@ -124,7 +124,7 @@ func exportValue(value any) any {
 		if v.UnixMilli() == noTimestamp {
 			return nil
 		}
-		return instant(v)
+		return formatInstant(v)
 	case fmt.Stringer:
 		return v.String()
 	}
@@ -146,7 +146,7 @@ func exportValue(value any) any {
 // Words formats a cell's value as the HTML pages show it.
 func Words(value any) string { return cellOf(value).Text }
 
-func instant(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
+func formatInstant(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
 
 func cellOf(value any) (c cell) {
 	switch v := value.(type) {
@@ -224,7 +224,7 @@ const nearlyFull = 85
 
 func simpleCell(value any) cell {
 	if t, ok := value.(time.Time); ok && t.UnixMilli() != noTimestamp {
-		return cell{Kind: "time", Text: t.UTC().Format(time.DateTime), At: instant(t)}
+		return cell{Kind: "time", Text: t.UTC().Format(time.DateTime), At: formatInstant(t)}
 	}
 	switch v := exportValue(value).(type) {
 	case nil:
@@ -266,7 +266,7 @@ func withUnit(value any, n int64) string {
 	case Bytes:
 		return humanize.Size(n)
 	case Millis:
-		return scaled(n, []string{"ms", "s", "min", "h", "d"}, 1000, 60, 60, 24)
+		return formatScaled(n, []string{"ms", "s", "min", "h", "d"}, 1000, 60, 60, 24)
 	}
 	for i := len(digits) - 3; i > 0; i -= 3 {
 		digits = digits[:i] + "," + digits[i:]
@@ -274,7 +274,7 @@ func withUnit(value any, n int64) string {
 	return digits
 }
 
-func scaled(n int64, units []string, steps ...float64) string {
+func formatScaled(n int64, units []string, steps ...float64) string {
 	f, i := float64(n), 0
 	for ; i < len(steps) && f >= steps[i]; i++ {
 		f /= steps[i]

@@ -63,7 +63,7 @@ func (t Topic) chunkOf(f *logread.Fetched, r Range) (Chunk, error) {
 	failure := batch.ErrShort // if the response has no whole batch that moves the offset
 	for b, err := range logread.Batches(f) {
 		if err == nil {
-			err = c.add(b)
+			err = c.addBatch(b)
 		}
 		if err != nil || c.Next >= c.to || c.Bytes >= chunkBytes || c.work >= chunkWork {
 			failure = err
@@ -76,8 +76,8 @@ func (t Topic) chunkOf(f *logread.Fetched, r Range) (Chunk, error) {
 	return Chunk{Next: r.From}, failure
 }
 
-// add copies the wanted records of a batch, until the range ends or the chunk is full.
-func (c *collector) add(b logread.Batch) error {
+// addBatch copies the wanted records of a batch, until the range ends or the chunk is full.
+func (c *collector) addBatch(b logread.Batch) error {
 	if !b.Control() && !(b.Aborted && c.Committed) && !c.excludesAll(b) {
 		for r := range c.decoder.Records(b, c.Next) {
 			if r.Offset >= c.to || c.Bytes >= chunkBytes {
@@ -86,7 +86,7 @@ func (c *collector) add(b logread.Batch) error {
 			}
 			c.Next, c.work = r.Offset+1, c.work+len(r.Key)+len(r.Value)+8
 			if c.Wants == nil || c.Wants(r) {
-				c.keep(b, r)
+				c.copyRecord(b, r)
 			}
 		}
 		if err := c.decoder.Err(); err != nil {
@@ -117,8 +117,8 @@ func (c *collector) excludesAll(b logread.Batch) bool {
 	return c.Excludes != nil
 }
 
-// keep adds a copy of a record of b to the chunk.
-func (c *collector) keep(b logread.Batch, r *kgo.Record) {
+// copyRecord adds a copy of a record of b to the chunk.
+func (c *collector) copyRecord(b logread.Batch, r *kgo.Record) {
 	k := &Record{Record: *r}
 	if b.Aborted {
 		k.State = Aborted

@@ -83,7 +83,7 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 		loaded := false
 		for _, p := range all {
 			if len(p.found) == 0 && p.unread.From < p.unread.To && !p.failed && !overBudget {
-				if err := s.load(ctx, p); err != nil {
+				if err := s.loadNextRecords(ctx, p); err != nil {
 					p.failed, failure = true, fmt.Errorf("partition %d: %w", p.index, err)
 				}
 				if len(p.found) > 0 && !s.Enough.IsZero() {
@@ -105,7 +105,7 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 	}
 	rest = Cursor{}
 	for _, p := range all {
-		s.keepFirst(p, 0)
+		s.keepFirstRecords(p, 0)
 		if p.unread.From < p.unread.To {
 			rest[p.index] = p.unread
 		}
@@ -115,8 +115,9 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 
 func (s *Scan) overBudget() bool { return s.Bytes <= 0 || time.Now().After(s.Until) }
 
-// keepFirst keeps the first n found records, and makes the others part of the unread range again.
-func (s *Scan) keepFirst(p *partition, n int) {
+// keepFirstRecords keeps the first n found records, and makes the others part of the unread range
+// again.
+func (s *Scan) keepFirstRecords(p *partition, n int) {
 	if len(p.found) <= n {
 		return
 	}
@@ -128,10 +129,11 @@ func (s *Scan) keepFirst(p *partition, n int) {
 	p.found = slices.Clone(p.found[:n])
 }
 
-// load reads the next records of a partition. Logs can only be read forward, so a backward scan
-// reads a window of offsets before the unread end. The window grows as long as one fetch covers it.
-func (s *Scan) load(ctx context.Context, p *partition) (err error) {
-	defer s.keepFirst(p, s.Limit)
+// loadNextRecords reads the next records of a partition. Logs can only be read forward, so a
+// backward scan reads a window of offsets before the unread end. The window grows as long as one
+// fetch covers it.
+func (s *Scan) loadNextRecords(ctx context.Context, p *partition) (err error) {
+	defer s.keepFirstRecords(p, s.Limit)
 	if !s.Backward {
 		p.found, p.unread.From, err = s.read(ctx, p, p.unread.From)
 		return err

@@ -35,7 +35,7 @@ func excerpt(text []byte, isJSON bool, mark *regexp.Regexp) (runs []textRun) {
 	to := runeStart(text, from+lineBytes)
 	classes := make([]string, to-from)
 	if isJSON {
-		colour(text, from, classes)
+		classifyJSONBytes(text, from, classes)
 	}
 	head := bytes.ReplaceAll(text[from:to], []byte("\r"), []byte(" "))
 	runs = append(runs, splitIntoRuns(head, classes, mark)...)
@@ -52,8 +52,8 @@ func runeStart(text []byte, at int) int {
 	return at
 }
 
-// colour sets the class of each byte of a JSON document from an index on.
-func colour(doc []byte, from int, classes []string) {
+// classifyJSONBytes sets the class of each byte of a JSON document from an index on.
+func classifyJSONBytes(doc []byte, from int, classes []string) {
 	for at := 0; at < from+len(classes); {
 		end, class := at+1, classOf(doc[at])
 		switch class {

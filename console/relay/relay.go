@@ -126,7 +126,7 @@ func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo
 		if addr == seed {
 			return r.open(ctx, r.o.ID, text)
 		}
-		b := r.byAddr(h.Listener)[addr]
+		b := r.brokerByAddr(h.Listener)[addr]
 		if b == nil {
 			return nil, fmt.Errorf("no broker advertises %s", addr)
 		}
@@ -163,7 +163,7 @@ func (r *Relay) widestListener() (name string) {
 	if self, ok := r.o.Image().Broker(r.o.ID); ok {
 		most := 0
 		for _, e := range self.Endpoints {
-			if n := len(r.byAddr(e.Name)); n > most {
+			if n := len(r.brokerByAddr(e.Name)); n > most {
 				name, most = e.Name, n
 			}
 		}
@@ -171,7 +171,7 @@ func (r *Relay) widestListener() (name string) {
 	return name
 }
 
-func (r *Relay) byAddr(listener string) map[string]*metadata.Broker {
+func (r *Relay) brokerByAddr(listener string) map[string]*metadata.Broker {
 	all := map[string]*metadata.Broker{}
 	for _, b := range r.o.Image().Brokers() {
 		for _, e := range b.Endpoints {

@@ -48,10 +48,10 @@ func (c cursor) String() string {
 			b = binary.AppendVarint(b, n)
 		}
 	}
-	return sealCursor(b)
+	return encodeWithChecksum(b)
 }
 
-func sealCursor(b []byte) string {
+func encodeWithChecksum(b []byte) string {
 	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b)))
 }
 

@@ -93,8 +93,8 @@ func (f *fetcher) hasPosition(partition int32) bool {
 	return ok
 }
 
-// behind reports whether some partition has unread records, or its end is not known.
-func (f *fetcher) behind() bool {
+// hasUnreadRecords reports whether some partition has unread records, or its end is not known.
+func (f *fetcher) hasUnreadRecords() bool {
 	for _, p := range partitionsOf(f.topic) {
 		at, hasPosition := f.at.positions[p]
 		if end, known := f.ends[p]; (hasPosition || !f.at.only) && (!known || at.offset < end) {
@@ -104,9 +104,9 @@ func (f *fetcher) behind() bool {
 	return false
 }
 
-// plan lists a fetch for each leader, beginning with the partition whose turn it is. It leaves out
-// the partitions that cannot be read now; complete is true if it has left none out.
-func (f *fetcher) plan() (all []*poll, complete bool, err error) {
+// planPolls lists a fetch for each leader, beginning with the partition whose turn it is. It leaves
+// out the partitions that cannot be read now; complete is true if it has left none out.
+func (f *fetcher) planPolls() (all []*poll, complete bool, err error) {
 	now, err := f.c.currentTopic(f.topic)
 	if err != nil {
 		return nil, false, err
@@ -168,7 +168,7 @@ func (p *poll) run(ctx context.Context, c *call, req *kmsg.FetchRequest) {
 func (f *fetcher) fetchAvailable() error {
 	for begun := time.Now(); ; {
 		moved, err := f.fetchFromEachLeader()
-		if err != nil || !moved || !f.behind() || f.out.full || time.Since(begun) > leaderWait {
+		if err != nil || !moved || !f.hasUnreadRecords() || f.out.full || time.Since(begun) > leaderWait {
 			return err
 		}
 	}
@@ -177,9 +177,9 @@ func (f *fetcher) fetchAvailable() error {
 // fetchFromEachLeader fetches once from each leader without waiting, until the response text is
 // full.
 func (f *fetcher) fetchFromEachLeader() (moved bool, _ error) {
-	all, _, err := f.plan()
+	all, _, err := f.planPolls()
 	for _, p := range all {
-		if err != nil || f.out.full || f.c.pause(kmsg.Fetch) > 0 {
+		if err != nil || f.out.full || f.c.throttleTimeLeft(kmsg.Fetch) > 0 {
 			break
 		}
 		p.run(f.c.ctx, f.c, f.request(p, 0))
@@ -194,7 +194,7 @@ func (f *fetcher) fetchFromEachLeader() (moved bool, _ error) {
 // returns after replanInterval at the latest, also without a response.
 func (f *fetcher) awaitRecords(wait time.Duration) error {
 	sleep := replanInterval
-	if pause := f.c.pause(kmsg.Fetch); pause > 0 {
+	if pause := f.c.throttleTimeLeft(kmsg.Fetch); pause > 0 {
 		sleep = min(sleep, pause)
 	} else if now, _ := f.c.currentTopic(f.topic); now != f.topic || !f.polls.complete {
 		if err := f.startPolls(wait); err != nil {
@@ -223,7 +223,7 @@ func (f *fetcher) awaitRecords(wait time.Duration) error {
 // startPolls starts a poll at each leader that has none, and replaces the polls of leaders that
 // have gained or lost partitions. No partition is ever in two polls.
 func (f *fetcher) startPolls(wait time.Duration) error {
-	all, complete, err := f.plan()
+	all, complete, err := f.planPolls()
 	if err != nil {
 		return err
 	}
@@ -288,7 +288,7 @@ func (f *fetcher) readResponse(p *poll) (moved bool, _ error) {
 	for i, asked := range p.partitions {
 		err, before := p.err, f.at.positions[asked.Partition]
 		if err == nil {
-			err = f.advance(&resp.Topics[0].Partitions[i])
+			err = f.consumePartition(&resp.Topics[0].Partitions[i])
 		}
 		if err != nil && !retriable(err) {
 			return false, err
@@ -304,8 +304,8 @@ func (f *fetcher) readResponse(p *poll) (moved bool, _ error) {
 	return moved, nil
 }
 
-// advance renders what a response has for one partition, and moves the cursor past it.
-func (f *fetcher) advance(got *logread.Fetched) error {
+// consumePartition renders what a response has for one partition, and moves the cursor past it.
+func (f *fetcher) consumePartition(got *logread.Fetched) error {
 	at := f.at.positions[got.Partition]
 	defer func() { f.at.positions[got.Partition] = at }()
 	gone := func(format string, args ...any) error {

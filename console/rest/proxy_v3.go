@@ -156,8 +156,8 @@ func (s *streamV3) awaitQuota() {
 	if s.body.ended && len(bytes.TrimSpace(s.ahead)) == 0 {
 		return
 	}
-	for pause := s.c.pause(kmsg.Produce); pause > 0 && tick.Sleep(s.c.ctx.Done(), min(pause, time.Second)); {
-		pause = s.c.pause(kmsg.Produce)
+	for pause := s.c.throttleTimeLeft(kmsg.Produce); pause > 0 && tick.Sleep(s.c.ctx.Done(), min(pause, time.Second)); {
+		pause = s.c.throttleTimeLeft(kmsg.Produce)
 	}
 }
 
@@ -198,16 +198,16 @@ func (s *streamV3) write(object []byte, limit int) (lines []byte) {
 		if err != nil {
 			lines = append(lines, failureV3(err)...)
 		} else {
-			lines = append(lines, s.outcome(result, w.records[i], len(results) > 1)...)
+			lines = append(lines, s.responseLine(result, w.records[i], len(results) > 1)...)
 		}
 	}
 	return append(lines, refused...)
 }
 
-// outcome returns the response line for a record. A broker refuses a whole batch for one bad
+// responseLine returns the response line for a record. A broker refuses a whole batch for one bad
 // record, so a record that was sent with others and is certainly not written gets a second attempt
 // alone.
-func (s *streamV3) outcome(result *resultV3, record recordRef, hadCompany bool) []byte {
+func (s *streamV3) responseLine(result *resultV3, record recordRef, hadCompany bool) []byte {
 	offset, refused := record.outcome()
 	switch {
 	case refused == nil:

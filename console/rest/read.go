@@ -101,7 +101,7 @@ func (f *fetcher) readOptions() (wait time.Duration, err error) {
 	default:
 		return 0, invalid("decode must be true or false, not %q", q.Get("decode"))
 	}
-	f.committed, err = f.c.isCommitted()
+	f.committed, err = f.c.wantsReadCommitted()
 	return wait, err
 }
 
@@ -139,7 +139,7 @@ func (f *fetcher) findStart() error {
 	if err != nil {
 		return err
 	}
-	return f.resolve(start, wanted)
+	return f.resolveStartOffsets(start, wanted)
 }
 
 // wantedPartitions reads the parameter partitions. It returns nil if all partitions are wanted.
@@ -162,9 +162,9 @@ func (f *fetcher) wantedPartitions() (wanted []int32, _ error) {
 	return slices.Compact(wanted), nil
 }
 
-// resolve finds the first offset to read, from the query parameter start, for each wanted partition
-// that is not in the cursor yet.
-func (f *fetcher) resolve(start string, wanted []int32) error {
+// resolveStartOffsets finds the first offset to read, from the query parameter start, for each
+// wanted partition that is not in the cursor yet.
+func (f *fetcher) resolveStartOffsets(start string, wanted []int32) error {
 	if after, ok := strings.CutPrefix(start, " "); ok { // a query reads a plus as a blank
 		start = "+" + after
 	} else if strings.HasPrefix(start, "@") && strings.Contains(start, "T") {
@@ -231,7 +231,7 @@ func (f *fetcher) page(wait time.Duration) error {
 			return err
 		}
 		left := wait - time.Since(begun)
-		if f.behind() {
+		if f.hasUnreadRecords() {
 			left = max(wait, leaderWait) - time.Since(begun)
 		}
 		if left <= 0 {
@@ -241,14 +241,14 @@ func (f *fetcher) page(wait time.Duration) error {
 			return err
 		}
 	}
-	if out.count == 0 && f.behind() && f.failure != nil {
+	if out.count == 0 && f.hasUnreadRecords() && f.failure != nil {
 		return f.failure
 	}
 	f.dropPolls()
 	if out.count > 0 {
 		f.at.turn = (f.at.turn + 1) % math.MaxInt32
 	}
-	return f.c.reply(http.StatusOK, out.page(f.at, f.behind()))
+	return f.c.reply(http.StatusOK, out.page(f.at, f.hasUnreadRecords()))
 }
 
 // stream sends server-sent events until the client leaves or an error is not retriable. It reads no

@@ -141,7 +141,7 @@ func IsV1(r *http.Request) bool { return strings.HasPrefix(r.URL.Path+"/", "/v1/
 
 // Serve answers a request that has logged in.
 func (s *Service) Serve(w http.ResponseWriter, r *http.Request, who User) {
-	if !s.enter() {
+	if !s.beginRequest() {
 		fail(w, r, errStopping)
 		return
 	}
@@ -155,7 +155,7 @@ func (s *Service) Serve(w http.ResponseWriter, r *http.Request, who User) {
 	}
 }
 
-func (s *Service) enter() bool {
+func (s *Service) beginRequest() bool {
 	s.entering.Lock()
 	defer s.entering.Unlock()
 	if s.stopping.Err() != nil {

@@ -253,7 +253,7 @@ func TestCursorKeepsItsTextAndNoticesDamage(t *testing.T) {
 func FuzzCursor(f *testing.F) {
 	f.Add([]byte{0, 2, 0, 2, 1, 2, 2, 0})
 	f.Fuzz(func(t *testing.T, numbers []byte) {
-		c, err := parseCursor(sealCursor(append([]byte{cursorVersion, 16: 1}, numbers...)))
+		c, err := parseCursor(encodeWithChecksum(append([]byte{cursorVersion, 16: 1}, numbers...)))
 		if err != nil {
 			return
 		}

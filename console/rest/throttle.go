@@ -45,8 +45,9 @@ func (s *Service) throttle(principal string, request kmsg.Key, pause time.Durati
 	}
 }
 
-// pause returns how long a quota makes the user wait before sending a request of the given API.
-func (c *call) pause(request kmsg.Key) time.Duration {
+// throttleTimeLeft returns how long a quota makes the user wait before sending a request of the
+// given API.
+func (c *call) throttleTimeLeft(request kmsg.Key) time.Duration {
 	t, quotas := &c.s.throttles, c.s.o.Security().Quotas
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -58,7 +59,7 @@ func (c *call) pause(request kmsg.Key) time.Duration {
 }
 
 func (c *call) checkQuota(request kmsg.Key) error {
-	pause := c.pause(request)
+	pause := c.throttleTimeLeft(request)
 	if pause == 0 {
 		return nil
 	}

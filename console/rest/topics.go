@@ -55,7 +55,7 @@ func (c *call) describeTopic() error {
 	if err != nil {
 		return err
 	}
-	committed, err := c.isCommitted()
+	committed, err := c.wantsReadCommitted()
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (c *call) describeTopic() error {
 	return c.replyJSON(answer)
 }
 
-func (c *call) isCommitted() (bool, error) {
+func (c *call) wantsReadCommitted() (bool, error) {
 	switch level := c.query.Get("isolation"); level {
 	case "", "read_committed":
 		return true, nil

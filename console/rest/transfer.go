@@ -75,7 +75,7 @@ func (b *body) Read(p []byte) (int, error) {
 		return 0, errBodyTooLarge
 	}
 	if !b.large && b.read >= smallBodyBytes {
-		if err := b.grow(); err != nil {
+		if err := b.reserveFullSize(); err != nil {
 			return 0, err
 		}
 	}
@@ -89,9 +89,9 @@ func (b *body) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// grow reserves all memory that the body can need in one step, because a request must not wait for
-// memory while it holds some.
-func (b *body) grow() (err error) {
+// reserveFullSize reserves all memory that the body can need in one step, because a request must
+// not wait for memory while it holds some.
+func (b *body) reserveFullSize() (err error) {
 	size, pool := int64(maxBodyBytes), b.c.s.o.Memory.HTTP.Bodies
 	if told := b.c.r.ContentLength; told > 0 {
 		size = min(size, told)

@@ -195,7 +195,7 @@ func (w *write) send() (err error) {
 	ctx, cancel := context.WithTimeout(w.c.ctx, writeTimeout)
 	defer cancel()
 	for begun := time.Now(); len(w.chunks) > 0; {
-		w.sendRound(ctx)
+		w.sendNextBatches(ctx)
 		retries := false
 		for partition, all := range w.chunks {
 			ch := all[0]
@@ -236,7 +236,7 @@ func (w *write) failPartition(partition int32) {
 	w.failed = true
 }
 
-func (w *write) sendRound(ctx context.Context) {
+func (w *write) sendNextBatches(ctx context.Context) {
 	byLeader := map[metadata.BrokerID][]kmsg.ProduceRequestTopicPartition{}
 	t, gone := w.c.currentTopic(w.topic)
 	for partition, all := range w.chunks {

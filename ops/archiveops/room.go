@@ -35,7 +35,7 @@ func (c *Client) CheckRoom(ctx context.Context, topics []private.RestoredTopic) 
 		c.Warn("the space on the disks is not checked: %s", err)
 		return nil
 	}
-	return fits(topics, rooms)
+	return checkFit(topics, rooms)
 }
 
 func (c *Client) usableSpaceOf(ctx context.Context, id int32) (usableSpace, error) {
@@ -55,16 +55,16 @@ func (c *Client) usableSpaceOf(ctx context.Context, id int32) (usableSpace, erro
 			return r, fmt.Errorf("broker %d does not report the free disk space of %s", id, d.Path)
 		}
 	}
-	reserve := c.reserveOf(ctx, id)
+	reserve := c.diskReserveOf(ctx, id)
 	for _, d := range private.Disks(dirs) {
 		r.bytes += max(0, d.Usable-reserve.Of(d.Total))
 	}
 	return r, nil
 }
 
-// reserveOf returns the disk space that a broker keeps free. It is zero for a user who may not read
-// the broker's settings.
-func (c *Client) reserveOf(ctx context.Context, id int32) (reserve config.Reserve) {
+// diskReserveOf returns the disk space that a broker keeps free. It is zero for a user who may not
+// read the broker's settings.
+func (c *Client) diskReserveOf(ctx context.Context, id int32) (reserve config.Reserve) {
 	described, _ := c.Admin.DescribeBrokerConfigs(ctx, id) // empty after an error
 	for _, broker := range described {
 		for _, setting := range broker.Configs {
@@ -76,7 +76,7 @@ func (c *Client) reserveOf(ctx context.Context, id int32) (reserve config.Reserv
 	return reserve
 }
 
-func fits(topics []private.RestoredTopic, rooms []usableSpace) error {
+func checkFit(topics []private.RestoredTopic, rooms []usableSpace) error {
 	var onEach, inAll, free int64
 	for _, t := range topics {
 		inAll += t.CopyBytes * int64(min(t.Replicas, len(rooms)))

@@ -22,7 +22,7 @@ func TestOnlyWhatCannotFitIsRefused(t *testing.T) {
 		{276, 2, "on all brokers together"},
 	} {
 		topic := private.RestoredTopic{Bytes: 1 << 40, CopyBytes: c.bytes, Replicas: c.replicas}
-		if got := fmt.Sprint(fits([]private.RestoredTopic{topic, topic}, rooms)); !strings.Contains(got, c.want) {
+		if got := fmt.Sprint(checkFit([]private.RestoredTopic{topic, topic}, rooms)); !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %s", c, got)
 		}
 	}

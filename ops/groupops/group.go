@@ -206,12 +206,13 @@ func FullGroups(ctx context.Context, c ops.Client, names []string) ([]ConsumerGr
 	if err := fillPartitions(ctx, c, groups); err != nil {
 		return nil, err
 	}
-	fillHistory(ctx, c, groups)
+	fillRebalanceHistory(ctx, c, groups)
 	return groups, nil
 }
 
-// fillHistory adds recent rebalances and their reasons. Only Karst supports the request; with other brokers the history stays empty.
-func fillHistory(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
+// fillRebalanceHistory adds recent rebalances and their reasons. Only Karst supports the request;
+// with other brokers the history stays empty.
+func fillRebalanceHistory(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	byCoordinator := map[int32][]string{}
 	for _, g := range groups {
 		if g.Kind != Share {

@@ -63,7 +63,7 @@ func fillPartitions(ctx context.Context, c ops.Client, groups []ConsumerGroup) e
 		groups[i].Partitions = addMissingPartitions(groups[i].Partitions, counts)
 		for j := range groups[i].Partitions {
 			p := &groups[i].Partitions[j]
-			p.measure(logs)
+			p.measureLag(logs)
 			if p.Lag != nil && *p.Lag > 0 {
 				oldest[p.next()] = time.Time{}
 			}
@@ -72,7 +72,7 @@ func fillPartitions(ctx context.Context, c ops.Client, groups []ConsumerGroup) e
 	fillTimestamps(ctx, c, logs, oldest)
 	for i := range groups {
 		for j := range groups[i].Partitions {
-			groups[i].Partitions[j].age(oldest, c.Now())
+			groups[i].Partitions[j].setTimeLag(oldest, c.Now())
 		}
 	}
 	return nil
@@ -148,7 +148,7 @@ func addMissingPartitions(out []GroupPartition, counts map[string]int32) []Group
 	return out
 }
 
-func (p *GroupPartition) measure(logs map[ops.TopicPartition]ops.PartitionLog) {
+func (p *GroupPartition) measureLag(logs map[ops.TopicPartition]ops.PartitionLog) {
 	g, ok := logs[p.topicPartition()]
 	if !ok {
 		return
@@ -162,7 +162,7 @@ func (p *GroupPartition) next() nextRecord {
 	return nextRecord{p.topicPartition(), *cmp.Or(p.Committed, p.Start)}
 }
 
-func (p *GroupPartition) age(oldest map[nextRecord]time.Time, now time.Time) {
+func (p *GroupPartition) setTimeLag(oldest map[nextRecord]time.Time, now time.Time) {
 	if p.Lag == nil {
 		return
 	}

@@ -45,7 +45,7 @@ func DescribeGroups(ctx context.Context, c ops.Client, names []string) ([]Consum
 			if _, ok := listed[name]; ok {
 				continue
 			}
-			if listed[name], err = findUnlisted(ctx, c, name); err != nil {
+			if listed[name], err = findUnlistedGroup(ctx, c, name); err != nil {
 				return nil, err
 			}
 		}
@@ -57,9 +57,10 @@ func DescribeGroups(ctx context.Context, c ops.Client, names []string) ([]Consum
 	}
 }
 
-// findUnlisted looks again for a group that no broker has listed, as happens while its coordinator moves.
-func findUnlisted(ctx context.Context, c ops.Client, name string) (kadm.ListedGroup, error) {
-	missing := unlistedGroup(ctx, c, name)
+// findUnlistedGroup looks again for a group that no broker has listed, as happens while its
+// coordinator moves.
+func findUnlistedGroup(ctx context.Context, c ops.Client, name string) (kadm.ListedGroup, error) {
+	missing := whyGroupIsUnlisted(ctx, c, name)
 	if !errors.Is(missing, kerr.GroupIDNotFound) {
 		return kadm.ListedGroup{}, missing
 	}
@@ -76,9 +77,9 @@ func findUnlisted(ctx context.Context, c ops.Client, name string) (kadm.ListedGr
 	return kadm.ListedGroup{}, missing
 }
 
-// unlistedGroup finds out why no broker lists a group: it does not exist, or the user may not
+// whyGroupIsUnlisted finds out why no broker lists a group: it does not exist, or the user may not
 // describe it.
-func unlistedGroup(ctx context.Context, c ops.Client, name string) error {
+func whyGroupIsUnlisted(ctx context.Context, c ops.Client, name string) error {
 	req := kmsg.NewPtrDescribeGroupsRequest()
 	req.Groups = []string{name}
 	// Any broker will do, because each checks the permission first. Looking for the coordinator

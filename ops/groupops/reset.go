@@ -101,7 +101,7 @@ func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetMove, error)
 	if err != nil {
 		return nil, err
 	}
-	logs, err := resetLogs(ctx, c, have, r.selection(c, have), r.AllowNew)
+	logs, err := partitionsToReset(ctx, c, have, r.selection(c, have), r.AllowNew)
 	if err != nil {
 		return nil, err
 	}
@@ -139,8 +139,8 @@ func newMove(group string, tp ops.TopicPartition, have map[ops.TopicPartition]in
 	return m
 }
 
-// resetLogs returns the partitions that a reset covers.
-func resetLogs(ctx context.Context, c ops.Client, have map[ops.TopicPartition]int64, only map[string][]int32,
+// partitionsToReset returns the partitions that a reset covers.
+func partitionsToReset(ctx context.Context, c ops.Client, have map[ops.TopicPartition]int64, only map[string][]int32,
 	allowNew bool,
 ) ([]ops.PartitionLog, error) {
 	topics := slices.Sorted(maps.Keys(only))

@@ -107,7 +107,7 @@ func backupDiffers(s *Snapshot) (out []Finding) {
 }
 
 func uploadsFailing(s *Snapshot) []Finding {
-	return s.perBroker(func(t private.ArchivedTopic) string {
+	return s.findingPerBroker(func(t private.ArchivedTopic) string {
 		if t.Error == "" {
 			return ""
 		}
@@ -117,7 +117,7 @@ func uploadsFailing(s *Snapshot) []Finding {
 
 // uploadsBehind reports uploads that are late. Uploads that fail have a check of their own.
 func uploadsBehind(s *Snapshot) []Finding {
-	return s.perBroker(func(t private.ArchivedTopic) string {
+	return s.findingPerBroker(func(t private.ArchivedTopic) string {
 		if t.Error != "" || t.LagMs <= uploadLagLimit.Milliseconds() {
 			return ""
 		}
@@ -125,10 +125,10 @@ func uploadsBehind(s *Snapshot) []Finding {
 	}, "raise remote.log.manager.copy.max.bytes.per.second, or look at the network to the store")
 }
 
-// perBroker makes one finding for each broker, about the first topic for which the function problem
-// returns a text. An outage of the object store affects all topics, and a finding for each would
-// bury the other findings.
-func (s *Snapshot) perBroker(problem func(private.ArchivedTopic) string, fix string) (out []Finding) {
+// findingPerBroker makes one finding for each broker, about the first topic for which the function
+// problem returns a text. An outage of the object store affects all topics, and a finding for each
+// would bury the other findings.
+func (s *Snapshot) findingPerBroker(problem func(private.ArchivedTopic) string, fix string) (out []Finding) {
 	for _, r := range s.Archive {
 		topics := slices.DeleteFunc(slices.Clone(r.Topics), func(t private.ArchivedTopic) bool { return problem(t) == "" })
 		if len(topics) > 0 && r.Halted == "" {

@@ -66,7 +66,7 @@ func (a Archive) Topics() (topics []private.ArchivedTopic) {
 	delete(sums, private.Hidden)
 	for _, name := range slices.Sorted(maps.Keys(sums)) {
 		t := sums[name]
-		t.Upload = ifComplete(t.Upload, t.Led, t.PartitionCount)
+		t.Upload = uploadIfAllReported(t.Upload, t.Led, t.PartitionCount)
 		slices.SortFunc(t.Partitions, func(p, q private.ArchivedPartition) int {
 			return cmp.Compare(p.Partition, q.Partition)
 		})
@@ -87,12 +87,12 @@ func (a Archive) Total() (archivedBytes int64, u private.Upload) {
 		}
 		archivedBytes, partitions = max(archivedBytes, bytes), max(partitions, listed)
 	}
-	return archivedBytes, ifComplete(u, led, partitions)
+	return archivedBytes, uploadIfAllReported(u, led, partitions)
 }
 
-// ifComplete marks the summed upload status as unknown, unless the number of reporting leaders
-// equals the number of partitions.
-func ifComplete(u private.Upload, led, partitions int) private.Upload {
+// uploadIfAllReported marks the summed upload status as unknown, unless the number of reporting
+// leaders equals the number of partitions.
+func uploadIfAllReported(u private.Upload, led, partitions int) private.Upload {
 	if led != partitions {
 		u.LocalBytes, u.LagBytes, u.LagMs = -1, -1, -1
 	}

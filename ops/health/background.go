@@ -90,9 +90,9 @@ func ruleOf(part failing.Part) partRule {
 	return warns("background work fails") // a kind of work that only a later release knows
 }
 
-// failures returns a finding for each broker and each chosen kind of background work that fails on
-// that broker.
-func (s *Snapshot) failures(chosen func(failing.Part) bool) (out []Finding) {
+// failureFindings returns a finding for each broker and each chosen kind of background work that
+// fails on that broker.
+func (s *Snapshot) failureFindings(chosen func(failing.Part) bool) (out []Finding) {
 	for _, m := range s.Members() {
 		for _, p := range s.failingOn(m) {
 			if chosen(failing.Part(p.Part)) {
@@ -151,7 +151,7 @@ func withoutRepeats(found []Finding) []Finding {
 // backgroundFailures reports failing background work, and names the brokers that are too old to
 // report theirs. Those cause no warning, so that a rolling upgrade fails no check.
 func backgroundFailures(s *Snapshot) []Finding {
-	out := s.failures(func(part failing.Part) bool { return part != failing.Memory })
+	out := s.failureFindings(func(part failing.Part) bool { return part != failing.Memory })
 	var old []int32
 	for _, m := range s.Members() {
 		if m.Responded && m.Node.Background == nil {
@@ -169,5 +169,5 @@ func backgroundFailures(s *Snapshot) []Finding {
 }
 
 func memoryOverLimit(s *Snapshot) []Finding {
-	return s.failures(func(part failing.Part) bool { return part == failing.Memory })
+	return s.failureFindings(func(part failing.Part) bool { return part == failing.Memory })
 }

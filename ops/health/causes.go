@@ -125,7 +125,7 @@ func (c Cluster) Stale() string {
 	return text
 }
 
-func (c Cluster) answers(id int32) bool {
+func (c Cluster) brokerAnswers(id int32) bool {
 	_, ok := c.Nodes[id]
 	return ok
 }

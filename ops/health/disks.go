@@ -164,7 +164,7 @@ func disksFilling(s *Snapshot) (out []Finding) {
 			Evidence:  fmt.Sprintf("%.0f%% of %s used", 100*d.Used(), humanize.Size(d.Total)),
 			unhealthy: d.Used() > diskUnhealthy,
 		}
-		left, soon := s.fullIn(d)
+		left, soon := s.timeUntilFull(d)
 		if soon {
 			f.Evidence += fmt.Sprintf(", full in %s at its present rate", humanize.Duration(left))
 		}
@@ -199,9 +199,9 @@ func (s *Snapshot) growth(d Disk) (bytes int64, span time.Duration) {
 	return 0, 0
 }
 
-// fullIn estimates from a disk's growth how long it will take to fill up. The result soon is false
-// if that is more than 12 hours.
-func (s *Snapshot) fullIn(d Disk) (left time.Duration, soon bool) {
+// timeUntilFull estimates from a disk's growth how long it will take to fill up. The result soon is
+// false if that is more than 12 hours.
+func (s *Snapshot) timeUntilFull(d Disk) (left time.Duration, soon bool) {
 	bytes, span := s.growth(d)
 	seconds := float64(d.Usable) / float64(max(bytes, 1)) * span.Seconds()
 	if bytes <= 0 || seconds >= (12*time.Hour).Seconds() {

@@ -179,7 +179,7 @@ func (t topicProgress) sentences() (all []Sentence) {
 		return all
 	}
 	if !t.Subscribed && t.Read == 0 {
-		return append(all, t.unread())
+		return append(all, t.unreadTopicSentence())
 	}
 	explained := slices.ContainsFunc(all, func(s Sentence) bool {
 		return s.Reason == Held || s.Reason == Stuck || s.Reason == Throttled
@@ -329,7 +329,7 @@ func otherPartitionsText(s private.Standing, one, many string) string {
 	return fmt.Sprintf("; %d more %s", s.Partitions-1, many)
 }
 
-func (t topicProgress) unread() Sentence {
+func (t topicProgress) unreadTopicSentence() Sentence {
 	s := Sentence{Reason: NoMembers, Severity: Info, weight: float64(t.Lag)}
 	left := humanize.Count(t.Lag, "record")
 	if t.members > 0 {

@@ -20,7 +20,7 @@ func BrokerList(ids []int32) string {
 // empty if there is nothing to say of either. The parameter offline names a leaderless partition,
 // if the user may know of one.
 func Headline(c Cluster, offline string, now time.Time) string {
-	parts := absences(c, now)
+	parts := absentBrokerClauses(c, now)
 	count := func(n int, one, many string) {
 		if n == 1 {
 			parts = append(parts, "1 partition "+one)
@@ -56,7 +56,7 @@ func sentence(parts []string, named ...string) string {
 	return strings.Join(append(parts, named...), "; ") + "."
 }
 
-func absences(c Cluster, now time.Time) (parts []string) {
+func absentBrokerClauses(c Cluster, now time.Time) (parts []string) {
 	for _, words := range [][3]string{
 		{"dead", " is down", " are down"}, {"no answer", " does not answer", " do not answer"},
 	} {

@@ -102,7 +102,7 @@ func Checks() []Check {
 		{"balance-paused", "karst.balance=auto has work and cannot do it", Balance, balancePaused, nil},
 		{"single-replica", "topics that one broken disk destroys", Topics, singleReplica, nil},
 		{"too-few-brokers", "topics with more replicas than there are brokers", Topics, tooFewBrokers, nil},
-		{"no-slack", "topics where losing one broker stops writers", Topics, noSlack, nil},
+		{"no-slack", "topics where losing one broker stops writers", Topics, minISRAtReplicaCount, nil},
 		{"unclean-elections", "topics that may lose acknowledged records", Topics, uncleanElections, nil},
 		{"group-trouble", "groups that are held or stuck, fall behind or lose records", Groups, groupsInTrouble, nil},
 	}, MirrorChecks(), ArchiveChecks(), securityChecks(), []Check{

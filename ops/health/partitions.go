@@ -86,7 +86,7 @@ func leaderless(s *Snapshot) []Finding {
 			f.Fix = "all their brokers run, but none is known to have every committed record; " +
 				commandOn("`kctl partition elect --unclean %s`", t.Name) + " goes on with the longest log"
 		}
-		if lost := s.lostMajority(); len(lost) > 0 && slices.ContainsFunc(f.brokers, s.answers) {
+		if lost := s.lostMajority(); len(lost) > 0 && slices.ContainsFunc(f.brokers, s.brokerAnswers) {
 			f.brokers, f.ownFix = lost, false // a live replica would lead if there were a controller
 		}
 		var absent []int32
@@ -311,7 +311,7 @@ func tooFewBrokers(s *Snapshot) []Finding {
 	return out
 }
 
-func noSlack(s *Snapshot) []Finding {
+func minISRAtReplicaCount(s *Snapshot) []Finding {
 	bad := func(t Topic, p Partition) bool { return len(p.Replicas) > 1 && t.MinISR >= len(p.Replicas) }
 	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		return Finding{

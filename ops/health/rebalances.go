@@ -26,7 +26,7 @@ func missedPoll(r private.Rebalance) bool {
 // A classic member's id is its client id and a UUID, which is new after each departure.
 var memberSuffix = pattern.Lazy(`-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
-func departed(r private.Rebalance) string {
+func departedMember(r private.Rebalance) string {
 	return memberSuffix().ReplaceAllString(cmp.Or(r.Late, r.Member), "")
 }
 
@@ -55,14 +55,14 @@ func rebalancing(p private.GroupProgress) (all []Sentence) {
 		},
 	} {
 		matching := slices.DeleteFunc(slices.Clone(p.Rebalances), func(r private.Rebalance) bool { return !d.is(r) })
-		all = append(all, d.recurring(matching, p.AtMs)...)
+		all = append(all, d.recurringSentences(matching, p.AtMs)...)
 	}
 	return all
 }
 
-// recurring reports departures that have repeated, unless the next one is overdue, which means that
-// they have stopped.
-func (d departure) recurring(rs []private.Rebalance, nowMs int64) []Sentence {
+// recurringSentences reports departures that have repeated, unless the next one is overdue, which
+// means that they have stopped.
+func (d departure) recurringSentences(rs []private.Rebalance, nowMs int64) []Sentence {
 	n := len(rs)
 	if n < 3 {
 		return nil
@@ -76,8 +76,8 @@ func (d departure) recurring(rs []private.Rebalance, nowMs int64) []Sentence {
 		return nil
 	}
 	why := "members " + d.many
-	if !slices.ContainsFunc(rs, func(r private.Rebalance) bool { return departed(r) != departed(last) }) {
-		why = "member " + displayName(departed(last)) + " " + d.one
+	if !slices.ContainsFunc(rs, func(r private.Rebalance) bool { return departedMember(r) != departedMember(last) }) {
+		why = "member " + displayName(departedMember(last)) + " " + d.one
 	}
 	s := Sentence{
 		Reason: Rebalancing, Severity: Info, Advice: d.advice, weight: float64(n),

@@ -212,7 +212,7 @@ func noAuditLog(s *private.Security) []weakness {
 func dataReadable(s *private.Security) (out []weakness) {
 	for _, dir := range s.ReadableData {
 		out = append(out, weakness{
-			"every user of the machine can read records in " + dir, "on that machine: " + closeToOthers(dir),
+			"every user of the machine can read records in " + dir, "on that machine: " + restrictAccessAdvice(dir),
 		})
 	}
 	return out
@@ -222,13 +222,15 @@ func secretsReadable(s *private.Security) (out []weakness) {
 	for _, file := range s.ReadableSecrets {
 		out = append(out, weakness{
 			"every user of the machine can read the secrets in " + file,
-			"give it to the broker's user or group, run " + closeToOthers(file) + ", and replace the secrets",
+			"give it to the broker's user or group, run " + restrictAccessAdvice(file) + ", and replace the secrets",
 		})
 	}
 	return out
 }
 
-func closeToOthers(path string) string { return "`chmod o-rwx " + humanize.ShellWord(path) + "`" }
+func restrictAccessAdvice(path string) string {
+	return "`chmod o-rwx " + humanize.ShellWord(path) + "`"
+}
 
 // crlOutdated reports an outdated list of revoked certificates. Unlike the other security findings
 // it is a warning: earlier releases had no such lists, so no script that relies on the exit status

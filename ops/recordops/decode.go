@@ -143,7 +143,7 @@ func (f *Field) find(steps []string) [][]byte {
 	if f.doc == nil && len(steps) == 0 && f.Raw != nil && IsText(f.Raw) {
 		return [][]byte{AppendString(nil, f.Raw)}
 	}
-	return descend(nil, f.doc, steps, maxPathDepth)
+	return collectAtPath(nil, f.doc, steps, maxPathDepth)
 }
 
 // View is a record whose key and value are decoded at their first use.
@@ -215,7 +215,7 @@ func (v *View) decode(f *Field, p part) {
 	}
 	failures := len(v.codec.failures)
 	if err == nil {
-		f.by, err = v.codec.named(v.ctx, frame, p, v.record.Topic)
+		f.by, err = v.codec.schemaOfFrame(v.ctx, frame, p, v.record.Topic)
 	}
 	if err == nil {
 		f.JSON, err = f.by.decode(frame, header != nil)
@@ -234,7 +234,7 @@ func isAbsent(err error) bool {
 	return code != 0 && code != state.CodeNoLeader || errors.Is(err, schemaops.ErrUnsupported)
 }
 
-func (c *Codec) named(ctx context.Context, f schema.Frame, p part, topic string) (schemaTarget, error) {
+func (c *Codec) schemaOfFrame(ctx context.Context, f schema.Frame, p part, topic string) (schemaTarget, error) {
 	name := schemaName{f.ID, f.GUID, topic, p.name}
 	for i := range c.recent {
 		if c.recent[i].name == name {

@@ -39,17 +39,17 @@ type Encoder struct {
 // Encoder looks up the chosen schemas, so that all records get the same version.
 func (c *Codec) Encoder(ctx context.Context, topic string, choice Choice) (e *Encoder, err error) {
 	e = &Encoder{codec: c, topic: topic}
-	if e.key, err = e.choose(ctx, keyPart, choice.Key, choice.KeyMessage); err != nil {
+	if e.key, err = e.lookUpChosenSchema(ctx, keyPart, choice.Key, choice.KeyMessage); err != nil {
 		return nil, fault.About("key schema", err)
 	}
-	if e.value, err = e.choose(ctx, valuePart, choice.Value, choice.Message); err != nil {
+	if e.value, err = e.lookUpChosenSchema(ctx, valuePart, choice.Value, choice.Message); err != nil {
 		return nil, fault.About("value schema", err)
 	}
 	e.key.standard, e.value.standard = choice.Standard, choice.Standard
 	return e, nil
 }
 
-func (e *Encoder) choose(ctx context.Context, p part, choice, message string) (t schemaTarget, err error) {
+func (e *Encoder) lookUpChosenSchema(ctx context.Context, p part, choice, message string) (t schemaTarget, err error) {
 	digits, byID := strings.CutPrefix(choice, "id:")
 	n, notNumber := strconv.ParseUint(digits, 10, 31)
 	switch {
@@ -60,7 +60,7 @@ func (e *Encoder) choose(ctx context.Context, p part, choice, message string) (t
 	case choice != "latest" && (notNumber != nil || n == 0 && !byID):
 		return t, fault.Invalidf("%.40q: want %s", choice, ChoiceGrammar)
 	case byID:
-		t, err = e.codec.named(ctx, schema.Frame{ID: int32(n)}, p, e.topic)
+		t, err = e.codec.schemaOfFrame(ctx, schema.Frame{ID: int32(n)}, p, e.topic)
 	default:
 		parsed, err := e.codec.registry.ParsedVersion(ctx, p.subject(e.topic), cmp.Or(int32(n), state.Latest))
 		if err != nil {
@@ -210,16 +210,16 @@ func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p part, g inputPar
 	}
 	if t.schema != nil {
 		p.dropHeader(r)
-	} else if t, err = e.namedByLine(ctx, r, p, *g.id); err != nil {
+	} else if t, err = e.schemaNamedByLine(ctx, r, p, *g.id); err != nil {
 		return nil, err
 	}
 	t.message = cmp.Or(t.message, g.message)
 	return e.encodeWithReservation(t.encode, g.json)
 }
 
-// namedByLine finds the schema that an input line names. As for a consumer, a schema named in a
-// header takes precedence over the id.
-func (e *Encoder) namedByLine(ctx context.Context, r *kgo.Record, p part, id int32) (t schemaTarget, err error) {
+// schemaNamedByLine finds the schema that an input line names. As for a consumer, a schema named in
+// a header takes precedence over the id.
+func (e *Encoder) schemaNamedByLine(ctx context.Context, r *kgo.Record, p part, id int32) (t schemaTarget, err error) {
 	if e.codec == nil {
 		return t, fault.Invalidf("it names schema id %d, and there is no registry", id)
 	}
@@ -229,7 +229,7 @@ func (e *Encoder) namedByLine(ctx context.Context, r *kgo.Record, p part, id int
 			return t, fault.Invalidf("%s", err)
 		}
 	}
-	t, err = e.codec.named(ctx, frame, p, e.topic)
+	t, err = e.codec.schemaOfFrame(ctx, frame, p, e.topic)
 	t.inHeader = len(header) > 0
 	return t, err
 }

@@ -185,7 +185,7 @@ func (p Path) In(r *View) (values [][]byte) {
 	return values
 }
 
-func descend(found [][]byte, doc []byte, steps []string, depth int) [][]byte {
+func collectAtPath(found [][]byte, doc []byte, steps []string, depth int) [][]byte {
 	if doc == nil || depth == 0 {
 		return found
 	}
@@ -201,9 +201,9 @@ func descend(found [][]byte, doc []byte, steps []string, depth int) [][]byte {
 	for name, value := range Members(doc) {
 		switch {
 		case name != nil && string(Unquoted(name)) == steps[0], i == index:
-			found = descend(found, value, steps[1:], depth-1)
+			found = collectAtPath(found, value, steps[1:], depth-1)
 		case name == nil && index < 0:
-			found = descend(found, value, steps, depth-1)
+			found = collectAtPath(found, value, steps, depth-1)
 		}
 		i++
 	}

@@ -64,16 +64,16 @@ func (f *Filter) Doubt() string {
 }
 
 func (f *Filter) match(r *View) bool {
-	if f.Key != nil && !f.Key.matches(r) || f.Text != nil && !r.anywhere(f.Text.occursIn) {
+	if f.Key != nil && !f.Key.matches(r) || f.Text != nil && !r.anyPartMatches(f.Text.occursIn) {
 		return false
 	}
-	if re := f.Regex; re != nil && !r.anywhere(re.Match) && !r.Key().inEncoded(re) && !r.Value().inEncoded(re) {
+	if re := f.Regex; re != nil && !r.anyPartMatches(re.Match) && !r.Key().inEncoded(re) && !r.Value().inEncoded(re) {
 		return false
 	}
 	return !slices.ContainsFunc(f.Where, func(c Condition) bool { return !c.holds(r) })
 }
 
-func (r *View) anywhere(in func([]byte) bool) bool {
+func (r *View) anyPartMatches(in func([]byte) bool) bool {
 	if in(r.Value().Shown()) || in(r.Key().Shown()) {
 		return true
 	}

@@ -84,7 +84,7 @@ func AppendBytes(b, v []byte) []byte {
 	switch {
 	case v == nil:
 		return append(b, "null"...)
-	case embeddable(v):
+	case isEmbeddableJSON(v):
 		return append(b, v...)
 	}
 	return appendText(b, v)
@@ -99,9 +99,9 @@ func appendText(b, v []byte) []byte {
 	return append(b, `"}`...)
 }
 
-// embeddable reports whether v round-trips as raw JSON: a one-line object or array that does not
-// look like {"b64":...}.
-func embeddable(v []byte) bool {
+// isEmbeddableJSON reports whether v round-trips as raw JSON: a one-line object or array that does
+// not look like {"b64":...}.
+func isEmbeddableJSON(v []byte) bool {
 	if len(v) < 2 || v[0] != '{' && v[0] != '[' || bytes.ContainsAny(v, "\n\r") || !utf8.Valid(v) || !json.Valid(v) {
 		return false
 	}
@@ -109,14 +109,14 @@ func embeddable(v []byte) bool {
 		return false // blanks behind it would be lost
 	}
 	_, ours := fromBase64(v)
-	return !ours && depth(v) < maxDepth
+	return !ours && nestingDepth(v) < maxDepth
 }
 
 // maxDepth keeps a value and its enclosing record below the JSON decoder's nesting limit.
 const maxDepth = 5000
 
-// depth estimates the nesting of v. Brackets in strings count too.
-func depth(v []byte) int {
+// nestingDepth estimates the nesting of v. Brackets in strings count too.
+func nestingDepth(v []byte) int {
 	deepest, now := 0, 0
 	for _, c := range v {
 		switch c {

@@ -55,14 +55,14 @@ type Row struct {
 // Run first makes all checks that it can. Only then does it make the local topics read-only, make
 // the source's topics writable again, and send the records and the groups' offsets.
 func (j Job) Run(ctx context.Context) ([]Row, error) {
-	topics, rows, err := j.check(ctx)
+	topics, rows, err := j.checkTopics(ctx)
 	if err != nil {
 		return nil, fault.About("nothing was changed", err)
 	}
 	if j.DryRun {
 		return rows, nil
 	}
-	if err := j.move(ctx, topics, rows); err != nil {
+	if err := j.sendRecordsAndOffsets(ctx, topics, rows); err != nil {
 		return rows, &fault.Error{
 			Text: "the way back has stopped, and the topics stay read-only", Err: err, Advice: adviceFor(j.Mirror, err),
 		}
@@ -84,12 +84,12 @@ func adviceFor(mirror string, err error) string {
 // Cancel makes the local topics writable again. The records that were sent stay at the source, and
 // a later run continues after them.
 func (j Job) Cancel(ctx context.Context) error {
-	_, err := j.step(ctx, private.BackCancel)
+	_, err := j.requestStep(ctx, private.BackCancel)
 	return err
 }
 
-func (j Job) check(ctx context.Context) ([]rawlog.Topic, []Row, error) {
-	state, err := j.step(ctx, private.BackRead)
+func (j Job) checkTopics(ctx context.Context) ([]rawlog.Topic, []Row, error) {
+	state, err := j.requestStep(ctx, private.BackRead)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -115,7 +115,7 @@ func (j Job) check(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 			rows, of = append(rows, Row{TopicPartition: local.TopicPartition, way: way, local: local}), append(of, &topics[i])
 		}
 	}
-	if err := forEachPartition(rows, func(i int) error { return rows[i].locate(ctx, of[i]) }); err != nil {
+	if err := forEachPartition(rows, func(i int) error { return rows[i].locateProgress(ctx, of[i]) }); err != nil {
 		return nil, nil, err
 	}
 	_, err = j.awaitGroups(ctx)
@@ -166,7 +166,7 @@ func batchBytes(t rawlog.Topic) int {
 	return min(maxBatchBytes, limit/2)
 }
 
-func (r *Row) locate(ctx context.Context, t *rawlog.Topic) (err error) {
+func (r *Row) locateProgress(ctx context.Context, t *rawlog.Topic) (err error) {
 	if r.Cut, err = t.CopiedTo(ctx, int(r.Partition)); err != nil {
 		return err
 	}
@@ -181,12 +181,12 @@ func (r *Row) locate(ctx context.Context, t *rawlog.Topic) (err error) {
 	return err
 }
 
-func (j Job) move(ctx context.Context, topics []rawlog.Topic, rows []Row) error {
+func (j Job) sendRecordsAndOffsets(ctx context.Context, topics []rawlog.Topic, rows []Row) error {
 	producerID, err := j.producerID(ctx)
 	if err != nil {
 		return fault.About("get a producer id from the source", err)
 	}
-	state, err := j.step(ctx, private.BackBegin)
+	state, err := j.requestStep(ctx, private.BackBegin)
 	if err != nil {
 		return err
 	}
@@ -222,7 +222,7 @@ func (j Job) move(ctx context.Context, topics []rawlog.Topic, rows []Row) error 
 	if err := forEachPartition(rows, func(i int) error { return rows[i].way.Locate(ctx) }); err != nil {
 		return err
 	}
-	_, err = j.step(ctx, private.BackDone)
+	_, err = j.requestStep(ctx, private.BackDone)
 	return err
 }
 
@@ -266,7 +266,7 @@ func forEachPartition(rows []Row, do func(i int) error) error {
 	return fault.Each(rows, func(r Row) error { return fault.About(r.String(), r.Err) })
 }
 
-func (j Job) step(ctx context.Context, step private.BackStep) (private.BackState, error) {
+func (j Job) requestStep(ctx context.Context, step private.BackStep) (private.BackState, error) {
 	q := private.BackRequest{Name: j.Mirror, Step: step}
 	for _, t := range j.Topics {
 		q.Topics = append(q.Topics, t.Name)

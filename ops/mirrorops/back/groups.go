@@ -38,7 +38,7 @@ func (j Job) awaitGroups(ctx context.Context) (groups []group, err error) {
 		}); err != nil {
 			return err
 		}
-		groups, err = j.readers(ctx, described)
+		groups, err = j.groupsReadingTopics(ctx, described)
 		return err
 	})
 	return groups, err
@@ -74,7 +74,7 @@ func (j Job) describeGroups(ctx context.Context) ([]groupops.ConsumerGroup, erro
 	return groups, err
 }
 
-func (j Job) readers(ctx context.Context, described []groupops.ConsumerGroup) (groups []group, err error) {
+func (j Job) groupsReadingTopics(ctx context.Context, described []groupops.ConsumerGroup) (groups []group, err error) {
 	ours := map[string]bool{}
 	for _, t := range j.Topics {
 		ours[t.Name] = true
@@ -127,7 +127,7 @@ func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 	}
 	translated := make([]map[int64]int64, len(rows))
 	if err := forEachPartition(rows, func(i int) (err error) {
-		translated[i], err = j.translate(ctx, &rows[i], groups)
+		translated[i], err = j.translateOffsets(ctx, &rows[i], groups)
 		return err
 	}); err != nil {
 		return err
@@ -147,7 +147,7 @@ func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 	})
 }
 
-func (j Job) translate(ctx context.Context, r *Row, groups []group) (map[int64]int64, error) {
+func (j Job) translateOffsets(ctx context.Context, r *Row, groups []group) (map[int64]int64, error) {
 	var offsets []int64
 	for _, g := range groups {
 		if o, ok := g.offsets.Lookup(r.Topic, r.Partition); ok {

@@ -70,7 +70,7 @@ var errOvertaken = errors.New("another `kctl mirror back` is sending the same re
 // Locate finds out how far earlier runs came. It fails if anybody else has written to the source.
 func (p *Partition) Locate(ctx context.Context) error {
 	for {
-		err := p.locate(ctx)
+		err := p.locateProgress(ctx)
 		if err == nil {
 			return nil
 		}
@@ -82,7 +82,7 @@ func (p *Partition) Locate(ctx context.Context) error {
 	}
 }
 
-func (p *Partition) locate(ctx context.Context) error {
+func (p *Partition) locateProgress(ctx context.Context) error {
 	b, err := p.Source.Bounds(ctx)
 	if err != nil {
 		return fault.About("the source", err)
@@ -236,11 +236,11 @@ func (p *Partition) sendBatch(ctx context.Context, records []batch.Record, codec
 	}
 	m.Source, m.ProducerEpoch, m.Sequence = p.at.source, p.at.epoch, p.at.sequence
 	m.From, m.To = p.at.local, max(p.at.until, records[len(records)-1].Offset+1)
-	base, err := p.markAndAppend(ctx, m, records, codec)
+	base, err := p.storeMarkAndAppend(ctx, m, records, codec)
 	if errors.Is(err, kerr.UnknownProducerID) {
 		// Before Kafka 2.5, a producer whose records were deleted must begin again at 0 (KIP-360).
 		m.Sequence = 0
-		base, err = p.markAndAppend(ctx, m, records, codec)
+		base, err = p.storeMarkAndAppend(ctx, m, records, codec)
 	}
 	n := int64(len(records))
 	switch {
@@ -258,7 +258,7 @@ func (p *Partition) sendBatch(ctx context.Context, records []batch.Record, codec
 	return nil
 }
 
-func (p *Partition) markAndAppend(ctx context.Context, m private.BackMark, records []batch.Record,
+func (p *Partition) storeMarkAndAppend(ctx context.Context, m private.BackMark, records []batch.Record,
 	codec batch.Codec,
 ) (base int64, err error) {
 	if m != p.Mark {

@@ -14,7 +14,7 @@ import (
 // unfreezeSource lets the source's topics take writes again. A local broker lifts their freeze,
 // with the mirror's login, and the job waits until each broker of the source shows the change.
 func (j Job) unfreezeSource(ctx context.Context, topics []rawlog.Topic) error {
-	if _, err := j.step(ctx, private.BackThaw); err != nil {
+	if _, err := j.requestStep(ctx, private.BackThaw); err != nil {
 		return fault.About("lift the freeze", err)
 	}
 	errs := make([]error, len(topics))

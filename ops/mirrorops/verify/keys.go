@@ -65,11 +65,11 @@ func (k *keys) digestOf(r *rawlog.Record) (digest, bool) {
 	return digest{maphash.Bytes(k.seeds[0], r.Key), maphash.Bytes(k.seeds[1], r.Key)}, true
 }
 
-func (k *keys) track(s step) {
+func (k *keys) trackKey(s step) {
 	if s.source != nil && s.copy != nil && len(k.suspects) == 0 {
 		return
 	}
-	d, counts := k.digestOf(s.either())
+	d, counts := k.digestOf(s.anyRecord())
 	switch {
 	case !counts || s.trimmed || !k.current.has(d):
 	case s.source != nil && s.copy != nil:
@@ -89,7 +89,7 @@ func (k *keys) track(s step) {
 func (c *Check) compareKeys(ctx context.Context, k *keys) error {
 	for {
 		for i := 0; i < confirmations && len(k.suspects) > 0; i++ {
-			if err := c.clearSuspects(ctx, k); err != nil {
+			if err := c.dropMatchingKeys(ctx, k); err != nil {
 				return err
 			}
 		}
@@ -106,20 +106,20 @@ func (c *Check) compareKeys(ctx context.Context, k *keys) error {
 		}
 		clear(k.suspects)
 		k.current, k.later = k.later[0], k.later[1:]
-		if _, err := c.walk(ctx, k.track); err != nil {
+		if _, err := c.walkBothLogs(ctx, k.trackKey); err != nil {
 			return err
 		}
 	}
 }
 
-// clearSuspects forgets the remembered keys whose last values are equal in the source and the copy,
-// or differ for a legitimate reason.
-func (c *Check) clearSuspects(ctx context.Context, k *keys) error {
+// dropMatchingKeys forgets the remembered keys whose last values are equal in the source and the
+// copy, or differ for a legitimate reason.
+func (c *Check) dropMatchingKeys(ctx context.Context, k *keys) error {
 	for d := range k.suspects {
 		k.suspects[d] = lastOffsets{none, none}
 	}
-	start, err := c.walk(ctx, func(s step) {
-		d, counts := k.digestOf(s.either())
+	start, err := c.walkBothLogs(ctx, func(s step) {
+		d, counts := k.digestOf(s.anyRecord())
 		if l, suspect := k.suspects[d]; counts && suspect {
 			k.suspects[d] = lastOffsets{valueOffsetAfter(l.source, s.source), valueOffsetAfter(l.copy, s.copy)}
 		}

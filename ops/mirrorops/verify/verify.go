@@ -103,7 +103,7 @@ func (p Pair) bounds(ctx context.Context) (copied, source rawlog.Bounds, err err
 // until the channel deadline is closed.
 func (c *Check) Run(ctx context.Context, deadline <-chan struct{}) Result {
 	r := &c.result
-	err := c.awaitRange(ctx, deadline)
+	err := c.awaitReadableRange(ctx, deadline)
 	if err == nil {
 		err = c.compare(ctx)
 	}
@@ -125,8 +125,9 @@ func (c *Check) Run(ctx context.Context, deadline <-chan struct{}) Result {
 	return *r
 }
 
-// awaitRange sets From and To to the offset range that can be read in both the source and the copy.
-func (c *Check) awaitRange(ctx context.Context, deadline <-chan struct{}) error {
+// awaitReadableRange sets From and To to the offset range that can be read in both the source and
+// the copy.
+func (c *Check) awaitReadableRange(ctx context.Context, deadline <-chan struct{}) error {
 	r := &c.result
 	r.From = min(c.from, c.target)
 	for {
@@ -152,8 +153,8 @@ func (c *Check) awaitRange(ctx context.Context, deadline <-chan struct{}) error 
 func (c *Check) compare(ctx context.Context) error {
 	r, keys := &c.result, newKeys(c.maxKeys)
 	var early, lastEarly int64 // records that the copy has deleted too early, and the last of them
-	start, err := c.walk(ctx, func(s step) {
-		one := s.either()
+	start, err := c.walkBothLogs(ctx, func(s step) {
+		one := s.anyRecord()
 		switch {
 		case s.source != nil && s.copy != nil:
 			c.compareRecords(s.source, s.copy)
@@ -170,7 +171,7 @@ func (c *Check) compare(ctx context.Context) error {
 			c.addDifference("offset %d is only in the copy", one.Offset)
 		}
 		if c.pair.Compacted {
-			keys.track(s)
+			keys.trackKey(s)
 		}
 	})
 	if err == nil {

@@ -14,7 +14,7 @@ type step struct {
 	trimmed      bool // the side without a record starts behind this offset
 }
 
-func (s step) either() *rawlog.Record { return cmp.Or(s.source, s.copy) }
+func (s step) anyRecord() *rawlog.Record { return cmp.Or(s.source, s.copy) }
 
 // side is a log that is being read, with its next record. Markers are left out: compaction removes
 // them, and their outcome is compared with the records.
@@ -35,9 +35,9 @@ func (s *side) advance(ctx context.Context) (err error) {
 	}
 }
 
-// walk reads the compared range from the source and the copy, in the order of offsets. It returns
-// the highest log start offset that it has seen.
-func (c *Check) walk(ctx context.Context, visit func(step)) (start int64, err error) {
+// walkBothLogs reads the compared range from the source and the copy, in the order of offsets. It
+// returns the highest log start offset that it has seen.
+func (c *Check) walkBothLogs(ctx context.Context, visit func(step)) (start int64, err error) {
 	source := side{name: "the source", cursor: rawlog.NewCursor(c.pair.Source, c.result.From, c.result.To)}
 	copied := side{name: "the copy", cursor: rawlog.NewCursor(c.pair.Copy, c.result.From, c.result.To)}
 	err = cmp.Or(source.advance(ctx), copied.advance(ctx))

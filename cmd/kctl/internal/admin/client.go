@@ -64,9 +64,9 @@ type Client struct {
 }
 
 // Option changes how Connect and Open set up a client.
-type Option func(*setup)
+type Option func(*connectOptions)
 
-type setup struct {
+type connectOptions struct {
 	extra      []kgo.Opt
 	noPing     bool
 	noBrokers  bool
@@ -74,17 +74,19 @@ type setup struct {
 }
 
 // With adds options of franz-go to this client, but not to those derived from it.
-func With(opts ...kgo.Opt) Option { return func(o *setup) { o.extra = append(o.extra, opts...) } }
+func With(opts ...kgo.Opt) Option {
+	return func(o *connectOptions) { o.extra = append(o.extra, opts...) }
+}
 
 // WithoutPing is the Option for commands that report unreachable brokers themselves.
-func WithoutPing(o *setup) { o.noPing = true }
+func WithoutPing(o *connectOptions) { o.noPing = true }
 
 // WithoutBrokers is the Option for commands that need only the settings, and send no request.
-func WithoutBrokers(o *setup) { o.noPing, o.noBrokers = true, true }
+func WithoutBrokers(o *connectOptions) { o.noPing, o.noBrokers = true, true }
 
 // WithOwnVerdict turns off the warnings that the seeds belong to several clusters or that the
 // cluster has no controller. It is for commands that report these problems in their own result.
-func WithOwnVerdict(o *setup) { o.ownVerdict = true }
+func WithOwnVerdict(o *connectOptions) { o.ownVerdict = true }
 
 // Connect opens a client from the command's connection flags and checks that a broker answers.
 //
@@ -93,11 +95,11 @@ func WithOwnVerdict(o *setup) { o.ownVerdict = true }
 // chance. A missing controller is named by Close, when the command has read what it shows: that
 // marks its figures as old, or gives the cause of its error.
 func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) {
-	var o setup
+	var o connectOptions
 	for _, apply := range options {
 		apply(&o)
 	}
-	l, err := configure(s, c)
+	l, err := clientFromFlags(s, c)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +116,7 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 		defer cancel()
 		if err := l.Kafka.Ping(ctx); err != nil {
 			l.Close()
-			return nil, l.unreachable(c.Context, err)
+			return nil, l.unreachableError(c.Context, err)
 		}
 	}
 	if !o.noBrokers && !o.ownVerdict {
@@ -129,7 +131,7 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 }
 
 // chooseSeeds returns the seeds to use, in the order in which they were given.
-func (l *Client) chooseSeeds(ctx context.Context, o setup) []string {
+func (l *Client) chooseSeeds(ctx context.Context, o connectOptions) []string {
 	ctx, cancel := context.WithTimeout(ctx, l.Timeout)
 	defer cancel()
 	seeds := l.Seeds
@@ -195,8 +197,8 @@ func (l *Client) responsiveSeeds(ctx context.Context) []string {
 	return slices.DeleteFunc(slices.Clone(l.Seeds), func(seed string) bool { return !slices.Contains(responsive, seed) })
 }
 
-// configure reads the connection flags without opening anything.
-func configure(s *ui.Session, c *cli.Context) (*Client, error) {
+// clientFromFlags reads the connection flags without opening anything.
+func clientFromFlags(s *ui.Session, c *cli.Context) (*Client, error) {
 	l := &Client{Session: s}
 	l.Client = ops.Client{Timeout: 30 * time.Second, Derive: l.derive, Now: s.Now, Warn: s.Warn}
 	var err error
@@ -209,7 +211,7 @@ func configure(s *ui.Session, c *cli.Context) (*Client, error) {
 		}
 		l.Timeout = min(l.Timeout, math.MaxInt32*time.Millisecond) // requests carry it in 32 bits
 	}
-	if l.Seeds, err = bootstrap(s, c, l.Props); err != nil {
+	if l.Seeds, err = bootstrapServers(s, c, l.Props); err != nil {
 		return nil, err
 	}
 	opts := []kgo.Opt{
@@ -241,7 +243,7 @@ func SoftwareVersion(s *ui.Session) string {
 	return strings.Trim(v, ".-")
 }
 
-func bootstrap(s *ui.Session, c *cli.Context, p *Properties) ([]string, error) {
+func bootstrapServers(s *ui.Session, c *cli.Context, p *Properties) ([]string, error) {
 	given := c.StringSlice("bootstrap-server")
 	named := strings.Join(p.profile.Bootstrap, ",")
 	texts := []string{
@@ -280,7 +282,7 @@ func (l *Client) WithTimeout(c *cli.Context) (context.Context, context.CancelFun
 	return context.WithTimeout(c.Context, l.Timeout)
 }
 
-func (l *Client) unreachable(parent context.Context, err error) error {
+func (l *Client) unreachableError(parent context.Context, err error) error {
 	if parent.Err() != nil {
 		return parent.Err()
 	}

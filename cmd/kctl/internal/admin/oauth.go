@@ -17,7 +17,7 @@ import (
 func (p *Properties) addOAuth(login dial.Settings, jaas map[string]string) (err error) {
 	addRenamed(login, dial.ExtensionName, jaas, "extension_")
 	if reference := p.tokenReference(); reference != "" {
-		if login[dial.Token], err = p.resolve(dial.Token, reference); login[dial.Token] == "" {
+		if login[dial.Token], err = p.resolveSecret(dial.Token, reference); login[dial.Token] == "" {
 			return cmp.Or(err, exit.Usagef("sasl.oauthbearer.token is empty"))
 		}
 		return nil
@@ -78,7 +78,7 @@ func (p *Properties) storedTokens(first string) dial.Tokens {
 	var last atomic.Pointer[string]
 	last.Store(&first)
 	return func(context.Context) (string, error) {
-		if token, _ := p.resolve(dial.Token, p.tokenReference()); token != "" {
+		if token, _ := p.resolveSecret(dial.Token, p.tokenReference()); token != "" {
 			last.Store(&token)
 		}
 		return *last.Load(), nil

@@ -257,10 +257,10 @@ func isReference(v string) bool { return strings.HasPrefix(v, "@") || strings.Ha
 
 // secret resolves @FILE and env:NAME, which keep passwords off the command line.
 func (p *Properties) secret(name string) (string, error) {
-	return p.resolve(name, p.Values[name])
+	return p.resolveSecret(name, p.Values[name])
 }
 
-func (p *Properties) resolve(name, v string) (string, error) {
+func (p *Properties) resolveSecret(name, v string) (string, error) {
 	if file, ok := strings.CutPrefix(v, "@"); ok {
 		b, err := os.ReadFile(file)
 		if errors.Is(err, fs.ErrNotExist) && p.file[name] == v && !strings.Contains(file, "/") {

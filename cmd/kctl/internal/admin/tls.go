@@ -42,10 +42,10 @@ func (p *Properties) plainTLS() (dial.Settings, error) {
 	if algorithm, set := p.Values[dial.HostCheck]; set {
 		s[dial.HostCheck] = cmp.Or(algorithm, dial.NoHostCheck) // Java's and librdkafka's way to say it
 	}
-	return s, cmp.Or(p.addTrust(s), p.addCertificate(s))
+	return s, cmp.Or(p.addTrustStore(s), p.addCertificate(s))
 }
 
-func (p *Properties) addTrust(s dial.Settings) error {
+func (p *Properties) addTrustStore(s dial.Settings) error {
 	data, from, err := p.readStore("ssl.truststore.certificates", "ssl.ca.location", "ssl.truststore.location")
 	if err != nil || from == "" {
 		return err

@@ -113,7 +113,7 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 		l: l, ctx: ctx, prune: c.Bool("prune"),
 		how: ops.AlterOptions{Dry: c.Bool("dry-run"), NoWait: c.Bool("no-wait") || c.Bool("dry-run")},
 	}
-	if err := p.compare(m); err != nil {
+	if err := p.compareWithCluster(m); err != nil {
 		return nil, err
 	}
 	if len(p.steps) == 0 {
@@ -206,7 +206,7 @@ type applyPlan struct {
 	changes  []ops.Alteration
 }
 
-func (p *applyPlan) compare(m *manifest) error {
+func (p *applyPlan) compareWithCluster(m *manifest) error {
 	resp, err := p.l.Metadata(p.ctx, nil)
 	if err != nil {
 		return err
@@ -371,7 +371,7 @@ func (p *applyPlan) execute() error {
 	return err
 }
 
-func (p *applyPlan) accept(resource string, actions ...string) {
+func (p *applyPlan) markAccepted(resource string, actions ...string) {
 	for _, action := range actions {
 		p.accepted[acceptedChange{resource, action}] = cmdline.Status(p.how.Dry)
 	}
@@ -412,7 +412,7 @@ func (p *applyPlan) createTopics() error {
 		if t.Err != nil {
 			return t.Failure()
 		}
-		p.accept("topic "+t.Topic, "create", "set")
+		p.markAccepted("topic "+t.Topic, "create", "set")
 		made = append(made, t.Topic)
 		return nil
 	})
@@ -434,7 +434,7 @@ func (p *applyPlan) addPartitions() error {
 		if t.Err != nil {
 			return t.Failure()
 		}
-		p.accept("topic "+t.Topic, "add-partitions")
+		p.markAccepted("topic "+t.Topic, "add-partitions")
 		if i := slices.IndexFunc(p.grow, func(g kmsg.CreatePartitionsRequestTopic) bool { return g.Topic == t.Topic }); i >= 0 && !p.how.NoWait {
 			return p.waitForTopics([]string{t.Topic}, int(p.grow[i].Count))
 		}
@@ -449,7 +449,7 @@ func (p *applyPlan) alterConfigs() error {
 	mirrorops.WarnOfOverwrites(p.ctx, p.l.Ops(), p.changes)
 	done, err := ops.AlterConfigs(p.ctx, p.l.Ops(), p.changes, p.how)
 	for _, a := range done {
-		p.accept(a.Resource.String(), "set", "unset")
+		p.markAccepted(a.Resource.String(), "set", "unset")
 		if a.Status == ops.Unconfirmed {
 			p.markUnconfirmed(a.Resource.String())
 		}

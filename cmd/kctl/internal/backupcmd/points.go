@@ -25,7 +25,7 @@ func timeOrNull(ms int64) *string {
 	return new(units.FormatMillis(ms))
 }
 
-func pointColumns(s *ui.Session) []output.Column[private.Point] {
+func backupColumns(s *ui.Session) []output.Column[private.Point] {
 	type point = private.Point
 	count := func(key, doc string, wide bool, of func(point) int64) output.Column[point] {
 		return output.Column[point]{Key: key, Doc: doc, Right: true, Wide: wide, Value: func(p point) any {
@@ -55,7 +55,7 @@ func pointColumns(s *ui.Session) []output.Column[private.Point] {
 		{
 			Key: "expires", Doc: "when the sweep may delete it; null: never",
 			Value: func(p point) any { return timeOrNull(p.ExpiresMs) },
-			Text:  func(p point) string { return expiry(p, s.Now()) },
+			Text:  func(p point) string { return expiryText(p, s.Now()) },
 		},
 		{Key: "cluster_id", Wide: true, Doc: "the cluster that made it", Value: func(p point) any { return p.ClusterID }},
 		count("generation", "rises with each claim and take-over", true, func(p point) int64 { return p.Generation }),
@@ -66,7 +66,7 @@ func pointColumns(s *ui.Session) []output.Column[private.Point] {
 	}
 }
 
-func expiry(p private.Point, now time.Time) string {
+func expiryText(p private.Point, now time.Time) string {
 	switch left := time.UnixMilli(p.ExpiresMs).Sub(now); {
 	case p.Error != "":
 		return ""
@@ -85,11 +85,11 @@ func listCommand(s *ui.Session) *cli.Command {
 			"needs no cluster. It exits with 10 if a point cannot be read.",
 			"kctl backup list", "kctl backup list --from file:///mnt/karst -o json"),
 		Flags:  flags(fromFlags()...),
-		Action: output.Listing(s, pointColumns(s), withPoints(list)),
+		Action: output.Listing(s, backupColumns(s), withBackups(listBackups)),
 	}
 }
 
-func list(s *ui.Session, c *cli.Context, from archiveops.Points) ([]private.Point, error) {
+func listBackups(s *ui.Session, c *cli.Context, from archiveops.Points) ([]private.Point, error) {
 	points, err := from.List(c.Context)
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func createCommand(s *ui.Session) *cli.Command {
 			"kctl backup create", "kctl backup create --keep"),
 		Flags: flags(&cli.BoolFlag{Name: "keep", Usage: "keep the point, and its records, until you delete it"},
 			cmdline.DryRunFlag()),
-		Action: output.Listing(s, pointColumns(s), withCluster(create)),
+		Action: output.Listing(s, backupColumns(s), withCluster(create)),
 	}
 }
 
@@ -152,11 +152,11 @@ func deleteCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("The next sweep deletes the records that no topic and no other point needs.",
 			`kctl backup delete "$POINT" --dry-run`, `kctl backup delete "$POINT"`),
 		Flags:  flags(ui.YesFlag(), cmdline.DryRunFlag()),
-		Action: output.Listing(s, pointColumns(s), withCluster(deletePoint)),
+		Action: output.Listing(s, backupColumns(s), withCluster(deleteBackup)),
 	}
 }
 
-func deletePoint(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Point, error) {
+func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Point, error) {
 	p, err := cluster.Delete(c.Context, c.Args().First(), true)
 	if err != nil {
 		return nil, err
@@ -165,7 +165,7 @@ func deletePoint(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]p
 		s.Say("dry run: this point would be deleted")
 		return []private.Point{p}, nil
 	}
-	if err := s.Confirm(c, []string{describePoint(p, s.Now()) + " can no longer be restored"}, "delete"); err != nil {
+	if err := s.Confirm(c, []string{describeBackup(p, s.Now()) + " can no longer be restored"}, "delete"); err != nil {
 		return nil, err
 	}
 	if _, err = cluster.Delete(c.Context, p.Name, false); err != nil {
@@ -175,7 +175,7 @@ func deletePoint(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]p
 	return []private.Point{p}, nil
 }
 
-func describePoint(p private.Point, now time.Time) string {
+func describeBackup(p private.Point, now time.Time) string {
 	if p.Error != "" {
 		return "point " + p.Name
 	}

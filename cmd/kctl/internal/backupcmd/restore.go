@@ -184,7 +184,7 @@ func printPlan(s *ui.Session, p private.RestorePlan) {
 		what += fmt.Sprintf(", %s, %s, %s and %s", units.Count(p.Users, "user"), units.Count(p.ACLs, "ACL"),
 			units.Count(p.Quotas, "quota"), units.Count(p.Tokens, "token"))
 	}
-	s.Say("%s in %s: %s", describePoint(p.Point, s.Now()), p.Store, what)
+	s.Say("%s in %s: %s", describeBackup(p.Point, s.Now()), p.Store, what)
 	printNotes(s, p.Notes)
 }
 

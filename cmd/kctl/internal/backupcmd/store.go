@@ -34,7 +34,7 @@ func StoreCommand(s *ui.Session) *cli.Command {
 					"with 10 if an operation fails or a broker does not answer, and names a missing permission.",
 					"kctl store check", "kctl store check -o json"),
 				Flags:  flags(),
-				Action: output.Listing(s, checkColumns(), withCluster(check)),
+				Action: output.Listing(s, checkColumns(), withCluster(checkStore)),
 			},
 			{
 				Name: "claim", Usage: "make the cluster the owner of its store again, after `kctl cluster recover`",
@@ -42,7 +42,7 @@ func StoreCommand(s *ui.Session) *cli.Command {
 					"cluster takes the store of a lost one with `kctl backup restore --take-over` instead.",
 					"kctl store claim --dry-run", "kctl store claim"),
 				Flags:  flags(ui.YesFlag(), cmdline.DryRunFlag()),
-				Action: output.Single(s, claimColumns(), withCluster(claim)),
+				Action: output.Single(s, claimColumns(), withCluster(claimStore)),
 			},
 		},
 	}
@@ -118,7 +118,7 @@ func checkColumns() []output.Column[checkResult] {
 	}
 }
 
-func check(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []checkResult, _ error) {
+func checkStore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows []checkResult, _ error) {
 	checks, err := cluster.CheckStore(c.Context)
 	if err != nil {
 		return nil, err
@@ -173,7 +173,7 @@ func claimColumns() []output.Column[claimResult] {
 	}
 }
 
-func claim(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (claimResult, error) {
+func claimStore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (claimResult, error) {
 	plan, err := cluster.Claim(c.Context, true)
 	printNotes(s, plan.Notes)
 	switch {

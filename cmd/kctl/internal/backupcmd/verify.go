@@ -24,7 +24,7 @@ func verifyCommand(s *ui.Session) *cli.Command {
 		Flags: flags(append(fromFlags(),
 			&cli.BoolFlag{Name: "deep", Usage: "also read every batch and check its checksum"},
 			&cli.BoolFlag{Name: "all", Usage: "check every point"})...),
-		Action: output.Listing(s, verifyColumns(), withPoints(verify)),
+		Action: output.Listing(s, verifyColumns(), withBackups(verify)),
 	}
 }
 
@@ -47,7 +47,7 @@ func verifyColumns() []output.Column[private.Verified] {
 }
 
 func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []private.Verified, _ error) {
-	points, err := pointsToVerify(c, from)
+	points, err := backupsToVerify(c, from)
 	if err != nil {
 		return nil, err
 	}
@@ -87,9 +87,9 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []priva
 	return rows, nil
 }
 
-// pointsToVerify returns the backups that the command line selects. An entry without a name stands
+// backupsToVerify returns the backups that the command line selects. An entry without a name stands
 // for the newest complete backup.
-func pointsToVerify(c *cli.Context, from archiveops.Points) ([]private.Point, error) {
+func backupsToVerify(c *cli.Context, from archiveops.Points) ([]private.Point, error) {
 	if !c.Bool("all") {
 		return []private.Point{{Name: c.Args().First()}}, nil
 	}

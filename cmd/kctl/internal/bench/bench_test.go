@@ -57,7 +57,7 @@ func TestCPUOfAProcessGrowsWithItsWork(t *testing.T) {
 		t.Skip("it needs /proc")
 	}
 	for deadline, first := time.Now().Add(time.Minute), time.Duration(-1); ; {
-		used, err := processTime(uint64(os.Getpid()))
+		used, err := processCPUTime(uint64(os.Getpid()))
 		if err != nil || time.Now().After(deadline) {
 			t.Fatalf("%v after %v: %v", used, first, err)
 		} else if first < 0 {

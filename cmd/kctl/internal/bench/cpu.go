@@ -23,9 +23,9 @@ type cpuSource func(context.Context) (time.Duration, error)
 func parseCPUSources(ctx context.Context, names []string) (sources []cpuSource, _ error) {
 	for _, name := range names {
 		if pid, err := strconv.ParseUint(name, 10, 31); err == nil {
-			sources = append(sources, func(context.Context) (time.Duration, error) { return processTime(pid) })
+			sources = append(sources, func(context.Context) (time.Duration, error) { return processCPUTime(pid) })
 		} else if u, err := url.Parse(name); err == nil && (u.Scheme == "http" || u.Scheme == "https") {
-			sources = append(sources, func(ctx context.Context) (time.Duration, error) { return scrapedTime(ctx, u) })
+			sources = append(sources, func(ctx context.Context) (time.Duration, error) { return scrapeCPUTime(ctx, u) })
 		} else {
 			return nil, exit.Usagef("--broker-cpu: want a process id, or a URL such as http://localhost:9644/metrics")
 		}
@@ -45,7 +45,7 @@ func cpuTime(ctx context.Context, sources []cpuSource) (sum time.Duration, _ err
 	return sum, nil
 }
 
-func processTime(pid uint64) (time.Duration, error) {
+func processCPUTime(pid uint64) (time.Duration, error) {
 	const tick = 10 * time.Millisecond // USER_HZ
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -61,7 +61,7 @@ func processTime(pid uint64) (time.Duration, error) {
 	return time.Duration(user+system) * tick, err
 }
 
-func scrapedTime(ctx context.Context, u *url.URL) (time.Duration, error) {
+func scrapeCPUTime(ctx context.Context, u *url.URL) (time.Duration, error) {
 	const metric = "process_cpu_seconds_total"
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

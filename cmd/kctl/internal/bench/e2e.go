@@ -67,7 +67,7 @@ func benchE2E(s *ui.Session, c *cli.Context) (benchResult, error) {
 	go func() { received <- r.receive(reading, spans) }()
 	elapsed, err := r.send(c.Context, l, slices.Concat(opts, []kgo.Opt{kgo.ProducerLinger(0)}))
 	if err == nil {
-		r.waitForRest(c.Context)
+		r.awaitLastRecords(c.Context)
 	}
 	cancel()
 	if e := <-received; !errors.Is(e, context.Canceled) {
@@ -137,8 +137,8 @@ func (r *e2e) send(parent context.Context, l *admin.Client, opts []kgo.Opt) (tim
 	return elapsed, err
 }
 
-// waitForRest gives the last records time to arrive.
-func (r *e2e) waitForRest(ctx context.Context) {
+// awaitLastRecords gives the last records time to arrive.
+func (r *e2e) awaitLastRecords(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, r.l.Timeout)
 	defer cancel()
 	for r.m.records.Load() < r.sent && ctx.Err() == nil {

@@ -138,7 +138,7 @@ func (q load) recordsPerClient(client int) int64 {
 	return (q.records + int64(q.clients-1-client)) / int64(q.clients)
 }
 
-func (q load) acknowledged(m *meter, records int64, sent time.Time) {
+func (q load) countAcknowledged(m *meter, records int64, sent time.Time) {
 	m.addLatency(time.Since(sent))
 	if !q.readersCount {
 		m.count(records, records*q.size)
@@ -217,7 +217,7 @@ func (p *producer) run(parent, ctx context.Context, l *admin.Client, opts []kgo.
 	}
 	defer cl.Close()
 	if p.transaction > 0 {
-		return p.transact(ctx, cl, l.Timeout)
+		return p.sendInTransactions(ctx, cl, l.Timeout)
 	}
 	sending, cancel := sendContext(parent, p.load, l.Timeout)
 	defer cancel()
@@ -228,15 +228,15 @@ func (p *producer) run(parent, ctx context.Context, l *admin.Client, opts []kgo.
 				p.m.fail(err)
 				return
 			}
-			p.acknowledged(p.m, 1, sent)
+			p.countAcknowledged(p.m, 1, sent)
 		})
 	}
 	return cl.Flush(sending)
 }
 
-// transact sends records in transactions. It ends its last transaction also after Ctrl-C, because
-// an open one would block read_committed consumers.
-func (p *producer) transact(ctx context.Context, cl *kgo.Client, timeout time.Duration) error {
+// sendInTransactions sends records in transactions. It ends its last transaction also after Ctrl-C,
+// because an open one would block read_committed consumers.
+func (p *producer) sendInTransactions(ctx context.Context, cl *kgo.Client, timeout time.Duration) error {
 	for first := p.next(ctx); first != nil; first = p.next(ctx) {
 		began, records := time.Now(), []*kgo.Record{first}
 		for int64(len(records)) < p.transaction {
@@ -250,7 +250,7 @@ func (p *producer) transact(ctx context.Context, cl *kgo.Client, timeout time.Du
 			return err
 		}
 		p.m.transactions.Add(1)
-		p.acknowledged(p.m, int64(len(records)), began)
+		p.countAcknowledged(p.m, int64(len(records)), began)
 	}
 	return nil
 }

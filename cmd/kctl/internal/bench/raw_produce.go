@@ -122,7 +122,7 @@ func (r *rawLoad) run(ctx context.Context, w *rawConn, to leader, pace *recordio
 	answered := make(chan error, 1)
 	go func() {
 		defer cancel()
-		answered <- r.await(w, version, flights, room)
+		answered <- r.readResponses(w, version, flights, room)
 	}()
 	var err error
 	for i := 0; err == nil; i = (i + 1) % len(requests) {
@@ -142,7 +142,7 @@ func (r *rawLoad) run(ctx context.Context, w *rawConn, to leader, pace *recordio
 	return cmp.Or(<-answered, err)
 }
 
-func (r *rawLoad) await(w *rawConn, version int16, flights <-chan inFlightRequest, room <-chan struct{}) error {
+func (r *rawLoad) readResponses(w *rawConn, version int16, flights <-chan inFlightRequest, room <-chan struct{}) error {
 	a := &kmsg.ProduceResponse{Version: version}
 	for f := range flights {
 		if err := w.receive(a); err != nil {
@@ -155,7 +155,7 @@ func (r *rawLoad) await(w *rawConn, version int16, flights <-chan inFlightReques
 				}
 			}
 		}
-		r.acknowledged(r.m, f.records, f.sent)
+		r.countAcknowledged(r.m, f.records, f.sent)
 		<-room
 	}
 	return nil

@@ -53,7 +53,7 @@ func BrokerCommand(s *ui.Session) *cli.Command {
 }
 
 func drain(s *ui.Session, c *cli.Context) error {
-	id, err := oneBroker(c)
+	id, err := brokerArgument(c)
 	if err != nil {
 		return err
 	}

@@ -165,7 +165,7 @@ func openIssuer(dir string, now time.Time) (is issuer, err error) {
 	for name, file := range map[string]*[]byte{clusterCAKey: &is.trusted, gossipKey: &is.gossipKeys} {
 		s, err := readSecret(dir, name)
 		if err == nil {
-			*file, _, err = s.forBrokers()
+			*file, _, err = s.fileForBrokers()
 		}
 		if err != nil {
 			return is, err

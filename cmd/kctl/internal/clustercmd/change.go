@@ -24,7 +24,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func oneBroker(c *cli.Context) (int32, error) {
+func brokerArgument(c *cli.Context) (int32, error) {
 	if err := cmdline.NeedArgs(c, 1, 1, "the broker's ID"); err != nil {
 		return 0, err
 	}
@@ -73,7 +73,7 @@ func clusterDecommissionCommand(s *ui.Session) *cli.Command {
 }
 
 func decommission(s *ui.Session, c *cli.Context) error {
-	id, err := oneBroker(c)
+	id, err := brokerArgument(c)
 	throttle, badRate := partitionops.ParseThrottle(c.String("throttle"))
 	if err := cmp.Or(err, badRate); err != nil {
 		return err
@@ -298,7 +298,7 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 			ui.YesFlag(), cmdline.DryRunFlag(), &cli.BoolFlag{Name: "force", Usage: "although partitions have replicas there"},
 		}, admin.Flags()),
 		Action: func(c *cli.Context) error {
-			id, err := oneBroker(c)
+			id, err := brokerArgument(c)
 			if err != nil {
 				return err
 			}

@@ -65,13 +65,13 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 			return printFindings(s.Stderr, ui.ReportWidth(s), shown) // scripts compare the standard output
 		}
 		if !c.Bool("wait") {
-			return unhealthy(s, shown, err)
+			return unhealthyError(s, shown, err)
 		}
 		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
 			if c.Context.Err() != nil {
 				return c.Context.Err()
 			}
-			return &exit.Error{Status: exit.Timeout, Text: "not healthy in time", Err: unhealthy(s, shown, err)}
+			return &exit.Error{Status: exit.Timeout, Text: "not healthy in time", Err: unhealthyError(s, shown, err)}
 		}
 	}
 }
@@ -113,7 +113,7 @@ func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
 	return found
 }
 
-func unhealthy(s *ui.Session, found []health.Finding, err error) error {
+func unhealthyError(s *ui.Session, found []health.Finding, err error) error {
 	if exit.IsDenied(err) {
 		return err
 	}

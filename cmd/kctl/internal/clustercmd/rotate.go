@@ -84,7 +84,7 @@ func rotate(s *ui.Session, c *cli.Context) error {
 	if state, err = readSecret(dir, name); err != nil {
 		return err
 	}
-	dirs, err := state.publish(s.Now())
+	dirs, err := state.writeToBrokerDirs(s.Now())
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func rotate(s *ui.Session, c *cli.Context) error {
 
 // awaitBrokers waits until every registered broker reports that it uses the secret's current files.
 func awaitBrokers(s *ui.Session, c *cli.Context, state secret) error {
-	_, want, err := state.forBrokers()
+	_, want, err := state.fileForBrokers()
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func awaitBrokers(s *ui.Session, c *cli.Context, state secret) error {
 		case err != nil && (behind == nil || exit.IsDenied(err)):
 			return err
 		case err == nil && (ctx.Err() == nil || behind == nil): // at the timeout all seem silent
-			if behind = brokersBehind(sn, state.isCA(), want); len(behind) == 0 {
+			if behind = brokersLackingKeys(sn, state.isCA(), want); len(behind) == 0 {
 				return nil
 			}
 		}
@@ -128,8 +128,8 @@ func awaitBrokers(s *ui.Session, c *cli.Context, state secret) error {
 	}
 }
 
-// brokersBehind returns a reason for each broker that does not yet report the wanted keys.
-func brokersBehind(sn health.Cluster, ca bool, want private.KeyRing) (reasons []string) {
+// brokersLackingKeys returns a reason for each broker that does not yet report the wanted keys.
+func brokersLackingKeys(sn health.Cluster, ca bool, want private.KeyRing) (reasons []string) {
 	if len(sn.Brokers) == 0 {
 		return []string{"no broker is registered"}
 	}

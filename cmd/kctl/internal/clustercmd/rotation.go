@@ -95,9 +95,9 @@ func newGossipKey() []byte {
 	return []byte(base64.StdEncoding.EncodeToString(key) + "\n")
 }
 
-// forBrokers returns the contents of the CA or gossip key file that brokers get, and the key ring
-// that a broker reports once it has read that file.
-func (s secret) forBrokers() (file []byte, ring private.KeyRing, err error) {
+// fileForBrokers returns the contents of the CA or gossip key file that brokers get, and the key
+// ring that a broker reports once it has read that file.
+func (s secret) fileForBrokers() (file []byte, ring private.KeyRing, err error) {
 	for _, content := range [][]byte{s.current, s.next, s.old} {
 		if content != nil && s.isCA() {
 			pair, err := tls.X509KeyPair(content, content)
@@ -120,11 +120,11 @@ func (s secret) forBrokers() (file []byte, ring private.KeyRing, err error) {
 	return file, ring, nil
 }
 
-// publish writes the secret's current state into each broker's directory, and returns those
-// directories.
-func (s secret) publish(now time.Time) (dirs []string, err error) {
+// writeToBrokerDirs writes the secret's current state into each broker's directory, and returns
+// those directories.
+func (s secret) writeToBrokerDirs(now time.Time) (dirs []string, err error) {
 	root := filepath.Dir(s.path)
-	file, _, err := s.forBrokers()
+	file, _, err := s.fileForBrokers()
 	if err != nil {
 		return nil, err
 	}

@@ -73,7 +73,7 @@ func TestBrokersOneStepApartAcceptEachOther(t *testing.T) {
 				s, err = readSecret(dir, name)
 			}
 			if err == nil {
-				_, err = s.publish(now)
+				_, err = s.writeToBrokerDirs(now)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -107,7 +107,7 @@ func TestAStepWaitsForEveryBroker(t *testing.T) {
 	for id := range int32(6) {
 		sn.Brokers = append(sn.Brokers, private.Broker{ID: id + 1})
 	}
-	got := brokersBehind(sn, false, ring("new", "old").Gossip)
+	got := brokersLackingKeys(sn, false, ring("new", "old").Gossip)
 	want := []string{"2 has other files", "3 has other files", "4 talks", "5 runs alone or an older", "6 does not answer"}
 	if !slices.EqualFunc(got, want, strings.Contains) {
 		t.Errorf("behind: %q", got)

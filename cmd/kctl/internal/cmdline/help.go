@@ -33,7 +33,7 @@ func Help(s *ui.Session, tree []*cli.Command, inv Invocation) (done bool, err er
 	leaf := inv.Leaf()
 	switch {
 	case leaf == nil:
-		writeTree(s.Out, tree, s.Width())
+		writeCommandTree(s.Out, tree, s.Width())
 		return true, s.Flush()
 	case inv.help:
 		writeCommand(s.Out, inv.Names(), leaf, s.Width())
@@ -53,7 +53,7 @@ func Under(heading string, commands ...*cli.Command) []*cli.Command {
 	return commands
 }
 
-func writeTree(w io.Writer, tree []*cli.Command, width int) {
+func writeCommandTree(w io.Writer, tree []*cli.Command, width int) {
 	fmt.Fprintln(w, ui.Wrap("", "kctl runs a Karst broker and works with any Kafka-compatible cluster.\n\n"+
 		"Usage: kctl COMMAND [FLAGS] [ARGUMENTS], in any order", width))
 	heading := ""

@@ -64,7 +64,7 @@ func localChecks() []localCheck {
 	return []localCheck{
 		{"listener-unreachable", "an advertised address cannot be reached from here", false, checkReachable},
 		{"listener-loopback", "an advertised address is this machine only", false, checkLoopback},
-		{"clock-skew", "the clocks of brokers and of this machine differ by more than 500 ms", false, checkSkew},
+		{"clock-skew", "the clocks of brokers and of this machine differ by more than 500 ms", false, checkClockSkew},
 		{"descriptor-limit", "few open files allowed", true, checkDescriptors},
 		{"map-count", "few mappings allowed", true, checkMapCount},
 		{"swap", "memory that may be swapped out", true, checkSwap},

@@ -94,10 +94,10 @@ func TestDoctorJudgesTheHost(t *testing.T) {
 		found []health.Finding
 		want  []string
 	}{
-		{"descriptors", judgeDescriptors(1024), []string{"warning this host"}},
-		{"many descriptors", judgeDescriptors(leastDescriptors), nil},
-		{"maps", judgeMaps(8192), []string{"info this host"}},
-		{"the default of Linux", judgeMaps(65_530), nil},
+		{"descriptors", judgeOpenFileLimit(1024), []string{"warning this host"}},
+		{"many descriptors", judgeOpenFileLimit(leastDescriptors), nil},
+		{"maps", judgeMapCountLimit(8192), []string{"info this host"}},
+		{"the default of Linux", judgeMapCountLimit(65_530), nil},
 		{"swap", judgeSwap(none+"/swapfile file 1 0 -2\n", 60), []string{"info this host"}},
 		{"swap that is not used", judgeSwap(none+"/swapfile file 1 0 -2\n", 1), nil},
 		{"no swap", judgeSwap(none, 60), nil},

@@ -22,10 +22,10 @@ const (
 )
 
 func checkDescriptors(*machine) []health.Finding {
-	return judgeDescriptors(vfs.DescriptorLimit())
+	return judgeOpenFileLimit(vfs.DescriptorLimit())
 }
 
-func judgeDescriptors(most uint64) []health.Finding {
+func judgeOpenFileLimit(most uint64) []health.Finding {
 	if most >= leastDescriptors {
 		return nil
 	}
@@ -50,10 +50,10 @@ func checkMapCount(*machine) []health.Finding {
 	if err != nil {
 		return notChecked("the limit on mappings", err)
 	}
-	return judgeMaps(n)
+	return judgeMapCountLimit(n)
 }
 
-func judgeMaps(n int64) []health.Finding {
+func judgeMapCountLimit(n int64) []health.Finding {
 	if n >= leastMaps {
 		return nil
 	}
@@ -152,7 +152,7 @@ func judgeMount(dir string, m mount) []health.Finding {
 const slowSync = 50 * time.Millisecond
 
 func checkSync(x *machine) []health.Finding {
-	took, err := syncTimes(x.dir, 50)
+	took, err := measureFsyncs(x.dir, 50)
 	if err != nil {
 		return []health.Finding{{Severity: health.Warning, Subject: x.dir, Evidence: err.Error(), Fix: "run kctl doctor as the user of the broker"}}
 	}
@@ -174,8 +174,8 @@ func judgeSyncs(dir string, took []time.Duration) []health.Finding {
 	}
 }
 
-// syncTimes writes and fsyncs small blocks, and returns the sorted latencies.
-func syncTimes(dir string, n int) ([]time.Duration, error) {
+// measureFsyncs writes and fsyncs small blocks, and returns the sorted latencies.
+func measureFsyncs(dir string, n int) ([]time.Duration, error) {
 	f, err := os.CreateTemp(dir, "kctl-doctor-*")
 	if err != nil {
 		return nil, err

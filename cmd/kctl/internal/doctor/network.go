@@ -84,9 +84,9 @@ func isLoopbackName(host string) bool {
 // maxSkew is how far clocks may be apart.
 const maxSkew = 500 * time.Millisecond
 
-// checkSkew compares the local clock with that of the metadata log's leader. In DescribeQuorum, the
-// leader reports its current time as its own last caught-up time.
-func checkSkew(x *machine) (out []health.Finding) {
+// checkClockSkew compares the local clock with that of the metadata log's leader. In
+// DescribeQuorum, the leader reports its current time as its own last caught-up time.
+func checkClockSkew(x *machine) (out []health.Finding) {
 	if f, ok := unsynchronised(); ok && x.dir != "" {
 		out = append(out, f)
 	}

@@ -296,7 +296,7 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 	for n := 1; ; n++ {
 		ctx, cancel := l.WithTimeout(c)
 		groups, err := groupops.FullGroups(ctx, l.Ops(), c.Args().Slice())
-		err = cmp.Or(err, checkTypes(ctx, l, c))
+		err = cmp.Or(err, requireShareGroups(ctx, l, c))
 		groupops.Explain(ctx, l.Ops(), groups)
 		cancel()
 		if err != nil {

@@ -137,5 +137,5 @@ func groupImport(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 	if err != nil {
 		return moves, err
 	}
-	return moves, finishMoves(ctx, l, moves, c.Bool("yes"))
+	return moves, commitOffsetMoves(ctx, l, moves, c.Bool("yes"))
 }

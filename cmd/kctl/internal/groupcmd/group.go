@@ -145,7 +145,7 @@ func groupList(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 	}
 	groups = slices.DeleteFunc(groups, func(g groupops.ConsumerGroup) bool {
 		return !groupops.IsOneOf(g.State, c.StringSlice("state")) ||
-			!groupops.IsOneOf(g.Kind, c.StringSlice("type")) || onlyShare(c) && g.Kind != groupops.Share
+			!groupops.IsOneOf(g.Kind, c.StringSlice("type")) || isShareGroupCommand(c) && g.Kind != groupops.Share
 	})
 	err = groupops.FillTotals(ctx, l.Ops(), groups)
 	groupops.Explain(ctx, l.Ops(), groups)

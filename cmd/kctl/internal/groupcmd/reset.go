@@ -131,10 +131,10 @@ func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 	if len(moves) == 0 {
 		return nil, &exit.Error{Status: exit.NotFound, Text: "no partition of the group is meant"}
 	}
-	if onlyShare(c) {
+	if isShareGroupCommand(c) {
 		groupops.AsShare(moves)
 	}
-	return moves, finishMoves(ctx, l, moves, c.Bool("yes"))
+	return moves, commitOffsetMoves(ctx, l, moves, c.Bool("yes"))
 }
 
 // offsetsToCopy reads the targets group:OTHER and file:FILE. It returns nil for all others.
@@ -161,9 +161,9 @@ func offsetsToCopy(ctx context.Context, l *admin.Client, r groupops.Reset) (map[
 	return nil, nil
 }
 
-// finishMoves commits the new offsets if yes is set, and otherwise says that nothing was
+// commitOffsetMoves commits the new offsets if yes is set, and otherwise says that nothing was
 // changed. It sets the status of each move.
-func finishMoves(ctx context.Context, l *admin.Client, moves []groupops.OffsetMove, yes bool) error {
+func commitOffsetMoves(ctx context.Context, l *admin.Client, moves []groupops.OffsetMove, yes bool) error {
 	err := groupops.RefuseMembers(ctx, l.Ops(), slices.Sorted(maps.Keys(groupops.MovesByGroup(moves))))
 	switch {
 	case yes && err != nil:

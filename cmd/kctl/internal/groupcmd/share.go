@@ -42,24 +42,25 @@ func ShareCommand(s *ui.Session) *cli.Command {
 	}
 }
 
-// onlyShare reports whether the command runs under `kctl share-group`.
-func onlyShare(c *cli.Context) bool {
+// isShareGroupCommand reports whether the command runs under `kctl share-group`.
+func isShareGroupCommand(c *cli.Context) bool {
 	return slices.ContainsFunc(c.Lineage(), func(c *cli.Context) bool { return c.Command != nil && c.Command.Name == shareNoun })
 }
 
-// checkTypes refuses arguments of `kctl share-group` that name groups which are not share groups.
-func checkTypes(ctx context.Context, l *admin.Client, c *cli.Context) error {
-	if !onlyShare(c) {
+// requireShareGroups refuses arguments of `kctl share-group` that name groups which are not share
+// groups.
+func requireShareGroups(ctx context.Context, l *admin.Client, c *cli.Context) error {
+	if !isShareGroupCommand(c) {
 		return nil
 	}
 	return groupops.RequireType(ctx, l.Ops(), groupops.Share, c.Args().Slice())
 }
 
-// open is admin.Open followed by checkTypes.
+// open is admin.Open followed by requireShareGroups.
 func open(s *ui.Session, c *cli.Context) (*admin.Client, context.Context, func(), error) {
 	l, ctx, closeClient, err := admin.Open(s, c)
 	if err == nil {
-		if err = checkTypes(ctx, l, c); err != nil {
+		if err = requireShareGroups(ctx, l, c); err != nil {
 			closeClient()
 		}
 	}

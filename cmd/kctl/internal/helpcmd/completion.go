@@ -145,7 +145,7 @@ func candidates(ctx context.Context, s *ui.Session, tree []*cli.Command, words [
 			}
 		}
 	default:
-		out = arguments(ctx, s, n.Inv)
+		out = argumentCandidates(ctx, s, n.Inv)
 	}
 	return out
 }
@@ -179,8 +179,8 @@ func flagValues(n *cmdline.Normaliser, name string) []candidate {
 	return out
 }
 
-// arguments returns completions for positional arguments.
-func arguments(ctx context.Context, s *ui.Session, inv cmdline.Invocation) []candidate {
+// argumentCandidates returns completions for positional arguments.
+func argumentCandidates(ctx context.Context, s *ui.Session, inv cmdline.Invocation) []candidate {
 	path := inv.Names()
 	switch {
 	case path[0] == "config" && slices.Contains([]string{"get", "set", "unset"}, path[1]):

@@ -101,7 +101,7 @@ func (r roff) entry(term, text string) {
 	r.text(text)
 }
 
-func (r roff) head(build ui.Build, name, usage string) {
+func (r roff) writeHeader(build ui.Build, name, usage string) {
 	r.macro("TH", strings.ToUpper(name), "1", build.Date, "Karst "+build.Version, "Karst")
 	r.macro("SH", "NAME")
 	r.text(name + " - " + usage)
@@ -110,7 +110,7 @@ func (r roff) head(build ui.Build, name, usage string) {
 
 func writeManOverview(w io.Writer, build ui.Build, tree []*cli.Command) {
 	r := roff{w}
-	r.head(build, "kctl", "run a Karst broker, and work with any Kafka-compatible cluster")
+	r.writeHeader(build, "kctl", "run a Karst broker, and work with any Kafka-compatible cluster")
 	r.macro("B", "kctl COMMAND [FLAGS] [ARGUMENTS]")
 	r.macro("SH", "DESCRIPTION")
 	r.text("Flags may stand anywhere; -- ends them. Results go to stdout, everything about them to stderr. kctl help COMMAND shows the " +
@@ -132,7 +132,7 @@ func writeManOverview(w io.Writer, build ui.Build, tree []*cli.Command) {
 
 func writeManPage(w io.Writer, build ui.Build, c *cli.Command) {
 	r := roff{w}
-	r.head(build, "kctl-"+c.Name, c.Usage)
+	r.writeHeader(build, "kctl-"+c.Name, c.Usage)
 	r.synopsis("kctl "+c.Name, c)
 	if len(c.Subcommands) == 0 {
 		r.macro("SH", "DESCRIPTION")

@@ -111,7 +111,7 @@ func (a *aliasCall) namedEntities() ([]entity, error) {
 	if len(out) == 0 {
 		return nil, exit.Usagef("At least one entity type must be specified: --entity-type")
 	}
-	if len(names) > 0 || len(out) > 1 && slices.ContainsFunc(out, func(e entity) bool { return !e.quota() }) {
+	if len(names) > 0 || len(out) > 1 && slices.ContainsFunc(out, func(e entity) bool { return !e.canHaveQuota() }) {
 		return nil, exit.Usagef("Name one entity; only 'users' and 'clients' entity types may be specified together")
 	}
 	for _, e := range out {
@@ -122,7 +122,9 @@ func (a *aliasCall) namedEntities() ([]entity, error) {
 	return out, nil
 }
 
-func (e entity) quota() bool { return e.kind == "clients" || e.kind == "users" || e.kind == "ips" }
+func (e entity) canHaveQuota() bool {
+	return e.kind == "clients" || e.kind == "users" || e.kind == "ips"
+}
 
 func runConfigs(a *aliasCall) error {
 	action, err := a.exactlyOneOf("alter", "describe")
@@ -142,9 +144,9 @@ func runConfigs(a *aliasCall) error {
 	}
 	defer closeClient()
 	switch {
-	case es[0].quota() && action == "alter":
+	case es[0].canHaveQuota() && action == "alter":
 		return alterClient(ctx, a, l, es)
-	case es[0].quota():
+	case es[0].canHaveQuota():
 		return describeClients(ctx, a, l, es)
 	case action == "alter":
 		return alterEntity(ctx, a, l, es[0])

@@ -82,8 +82,8 @@ func (a *aliasCall) optionPairs(names ...string) (map[string]string, error) {
 	return out, nil
 }
 
-// fileAndPairs merges KEY=VALUE options over an optional properties file.
-func (a *aliasCall) fileAndPairs(file string, names ...string) (map[string]string, error) {
+// mergedProperties merges KEY=VALUE options over an optional properties file.
+func (a *aliasCall) mergedProperties(file string, names ...string) (map[string]string, error) {
 	given, err := a.optionPairs(names...)
 	if err != nil || file == "" {
 		return given, err
@@ -121,7 +121,7 @@ func runConsoleProducer(a *aliasCall) error {
 	if topic == "" {
 		return exit.Usagef("Missing required option(s) [topic]")
 	}
-	props, err := a.fileAndPairs(a.value("reader-config"), "property", "reader-property")
+	props, err := a.mergedProperties(a.value("reader-config"), "property", "reader-property")
 	if err != nil {
 		return err
 	}
@@ -252,7 +252,7 @@ func (c *consoleReader) next(n int) (*kgo.Record, error) {
 		switch {
 		case ok:
 			line = rest
-			if r.Headers, err = c.headers(head, n); err != nil {
+			if r.Headers, err = c.splitHeaders(head, n); err != nil {
 				return nil, err
 			}
 		case !c.ignore:
@@ -280,7 +280,7 @@ func (c *consoleReader) bytes(s string) []byte {
 	return []byte(s)
 }
 
-func (c *consoleReader) headers(text string, n int) ([]kgo.RecordHeader, error) {
+func (c *consoleReader) splitHeaders(text string, n int) ([]kgo.RecordHeader, error) {
 	if c.hasNull && text == c.null {
 		return nil, nil
 	}
@@ -334,7 +334,7 @@ func consoleConsumerAlias(*ui.Session) Alias {
 }
 
 func runConsoleConsumer(a *aliasCall) error {
-	props, err := a.fileAndPairs(a.value("formatter-config"), "property", "formatter-property")
+	props, err := a.mergedProperties(a.value("formatter-config"), "property", "formatter-property")
 	if err != nil {
 		return err
 	}

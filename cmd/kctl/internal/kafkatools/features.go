@@ -97,8 +97,8 @@ func describeFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error 
 	return kerr.ErrorForCode(resp.ErrorCode)
 }
 
-// wantedLevels reads the features to change.
-func (a *aliasCall) wantedLevels(verb string) (map[string]int16, error) {
+// wantedFeatureLevels reads the features to change.
+func (a *aliasCall) wantedFeatureLevels(verb string) (map[string]int16, error) {
 	levels := map[string]int16{}
 	for _, f := range a.values["feature"] {
 		if verb == "disable" {
@@ -126,7 +126,7 @@ func (a *aliasCall) wantedLevels(verb string) (map[string]int16, error) {
 
 func updateFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	verb := a.operands[0]
-	levels, err := a.wantedLevels(verb)
+	levels, err := a.wantedFeatureLevels(verb)
 	if err != nil {
 		return err
 	}

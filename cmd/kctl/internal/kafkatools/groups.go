@@ -227,7 +227,7 @@ func (t groupTool) describe(ctx context.Context, a *aliasCall, l *admin.Client, 
 		return err
 	}
 	g := &groups[0]
-	t.noteState(a, g)
+	t.warnOfGroupState(a, g)
 	switch {
 	case a.has("state"):
 		return t.describeState(ctx, a, l, g)
@@ -239,7 +239,7 @@ func (t groupTool) describe(ctx context.Context, a *aliasCall, l *admin.Client, 
 	return nil
 }
 
-func (t groupTool) noteState(a *aliasCall, g *groupops.ConsumerGroup) {
+func (t groupTool) warnOfGroupState(a *aliasCall, g *groupops.ConsumerGroup) {
 	switch g.State {
 	case "Empty":
 		a.s.Say("\n%s group '%s' has no active members.", capitalized(t.kind), g.ID)

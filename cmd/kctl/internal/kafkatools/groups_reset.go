@@ -78,7 +78,7 @@ func planResets(
 			return nil, err
 		}
 	}
-	if err := exit.Each(names, func(group string) error { return refuseActive(ctx, a, l, group) }); err != nil {
+	if err := exit.Each(names, func(group string) error { return refuseActiveGroup(ctx, a, l, group) }); err != nil {
 		return nil, err
 	}
 	if file != nil {
@@ -116,9 +116,9 @@ func groupsInFile(a *aliasCall, file groupops.OffsetsFile, names []string) ([]st
 	})
 }
 
-// refuseActive returns an error for a group that has members. Kafka's tool also makes this check
-// first.
-func refuseActive(ctx context.Context, a *aliasCall, l *admin.Client, group string) error {
+// refuseActiveGroup returns an error for a group that has members. Kafka's tool also makes this
+// check first.
+func refuseActiveGroup(ctx context.Context, a *aliasCall, l *admin.Client, group string) error {
 	groups, err := groupops.DescribeGroups(ctx, l.Ops(), []string{group})
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		return nil // the first commit creates the group

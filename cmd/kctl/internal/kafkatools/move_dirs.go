@@ -44,8 +44,9 @@ func replicaDirs(ctx context.Context, l *admin.Client) map[partitionops.ReplicaP
 	return out
 }
 
-// moveDirs starts moves between log directories. It retries for replicas that a reassignment has not yet created on their broker.
-func moveDirs(ctx context.Context, a *aliasCall, l *admin.Client, to map[partitionops.ReplicaPlace]string) error {
+// startDirMoves starts moves between log directories. It retries for replicas that a reassignment
+// has not yet created on their broker.
+func startDirMoves(ctx context.Context, a *aliasCall, l *admin.Client, to map[partitionops.ReplicaPlace]string) error {
 	millis, err := a.int("timeout", 10_000)
 	if err != nil {
 		return err
@@ -54,7 +55,7 @@ func moveDirs(ctx context.Context, a *aliasCall, l *admin.Client, to map[partiti
 	defer cancel()
 	for {
 		for _, r := range sortedReplicas(to) {
-			switch err := moveDir(ctx, l, r, to[r]); {
+			switch err := startDirMove(ctx, l, r, to[r]); {
 			case err == nil:
 				a.print("Successfully started moving log directory to %s for replica %s-%d with broker %d ", to[r], r.Topic, r.Partition, r.Broker)
 				delete(to, r)
@@ -72,8 +73,8 @@ func moveDirs(ctx context.Context, a *aliasCall, l *admin.Client, to map[partiti
 	}
 }
 
-// moveDir asks one broker to take one replica to another of its directories.
-func moveDir(ctx context.Context, l *admin.Client, r partitionops.ReplicaPlace, dir string) error {
+// startDirMove asks one broker to take one replica to another of its directories.
+func startDirMove(ctx context.Context, l *admin.Client, r partitionops.ReplicaPlace, dir string) error {
 	req := kmsg.NewPtrAlterReplicaLogDirsRequest()
 	req.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{{
 		Dir:    dir,
@@ -93,8 +94,9 @@ func moveDir(ctx context.Context, l *admin.Client, r partitionops.ReplicaPlace, 
 	return nil
 }
 
-// verifyDirs prints the progress of moves between log directories and reports whether all have finished.
-func verifyDirs(ctx context.Context, a *aliasCall, l *admin.Client,
+// verifyDirMoves prints the progress of moves between log directories and reports whether all have
+// finished.
+func verifyDirMoves(ctx context.Context, a *aliasCall, l *admin.Client,
 	wanted map[partitionops.ReplicaPlace]string,
 ) (ended bool) {
 	if len(wanted) == 0 {
@@ -136,7 +138,7 @@ func cancelDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[p
 		a.print("None of the specified partition moves are active.")
 		return nil
 	}
-	return moveDirs(ctx, a, l, back)
+	return startDirMoves(ctx, a, l, back)
 }
 
 func sortedReplicas(m map[partitionops.ReplicaPlace]string) []partitionops.ReplicaPlace {

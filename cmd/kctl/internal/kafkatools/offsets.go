@@ -62,7 +62,7 @@ func runGetOffsets(a *aliasCall) error {
 		return toolError("Could not match any topic-partitions with the specified filters")
 	}
 	listed, err := ops.RetryLostBroker(ctx, l.Ops(), func() (kadm.ListedOffsets, error) {
-		return listAt(ctx, a, l, names)
+		return listOffsetsAt(ctx, a, l, names)
 	})
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func sortedOffsets(l kadm.ListedOffsets) []kadm.ListedOffset {
 	return out
 }
 
-func listAt(ctx context.Context, a *aliasCall, l *admin.Client, names []string) (kadm.ListedOffsets, error) {
+func listOffsetsAt(ctx context.Context, a *aliasCall, l *admin.Client, names []string) (kadm.ListedOffsets, error) {
 	switch at := cmp.Or(a.value("time"), "latest"); at {
 	case "latest", "-1":
 		return l.Admin.ListEndOffsets(ctx, names...)

@@ -232,7 +232,7 @@ func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wan
 		return err
 	}
 	a.print("Successfully started partition reassignment%s for %s", pluralSuffix(len(names)), strings.Join(names, ","))
-	return moveDirs(ctx, a, l, wanted.Dirs)
+	return startDirMoves(ctx, a, l, wanted.Dirs)
 }
 
 func verifyReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wanted partitionops.Reassignment) error {
@@ -263,7 +263,7 @@ func verifyReassignment(ctx context.Context, a *aliasCall, l *admin.Client, want
 				output.JoinInts(have[tp]), output.JoinInts(wanted.Replicas[tp]))
 		}
 	}
-	if verifyDirs(ctx, a, l, wanted.Dirs) && len(running) == 0 { // other plans' moves share the brokers' throttles
+	if verifyDirMoves(ctx, a, l, wanted.Dirs) && len(running) == 0 { // other plans' moves share the brokers' throttles
 		a.print("")
 		return clearThrottles(ctx, a, l, wanted.Replicas)
 	}
@@ -335,7 +335,7 @@ func runLeaderElection(a *aliasCall) error {
 	default:
 		return exit.Usagef("Missing required option(s): election-type, which is preferred or unclean")
 	}
-	set, err := a.electionSet()
+	set, err := a.partitionsToElect()
 	if err != nil {
 		return err
 	}
@@ -377,8 +377,9 @@ func runLeaderElection(a *aliasCall) error {
 	return nil
 }
 
-// electionSet returns the partitions whose leaders are to be elected. nil means all partitions.
-func (a *aliasCall) electionSet() (kadm.TopicsSet, error) {
+// partitionsToElect returns the partitions whose leaders are to be elected. nil means all
+// partitions.
+func (a *aliasCall) partitionsToElect() (kadm.TopicsSet, error) {
 	set := kadm.TopicsSet{}
 	_, err := a.exactlyOneOf("topic", "all-topic-partitions", "path-to-json-file")
 	switch {

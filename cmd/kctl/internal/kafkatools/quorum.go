@@ -113,12 +113,12 @@ func quorumStatus(a *aliasCall, clusterID string, q *describedQuorum) {
 	line("HighWatermark", q.HighWatermark)
 	line("MaxFollowerLag", q.leader.LogEndOffset-slowest.LogEndOffset)
 	line("MaxFollowerLagTimeMs", lagMillis)
-	line("CurrentVoters", q.list(q.CurrentVoters))
-	line("CurrentObservers", q.list(q.Observers))
+	line("CurrentVoters", q.replicasJSON(q.CurrentVoters))
+	line("CurrentObservers", q.replicasJSON(q.Observers))
 }
 
-// list writes replicas as JSON, with the spaces that Kafka's tool has.
-func (q *describedQuorum) list(replicas []quorumReplica) string {
+// replicasJSON writes replicas as JSON, with the spaces that Kafka's tool has.
+func (q *describedQuorum) replicasJSON(replicas []quorumReplica) string {
 	var all []string
 	for _, r := range replicas {
 		text := fmt.Sprintf(`"id": %d`, r.ReplicaID)

@@ -85,7 +85,7 @@ func (r *streamsReset) run(ctx context.Context, l *admin.Client) (err error) {
 	if dryRun {
 		r.print("----Dry run displays the actions which will be performed when running Streams Reset Tool----")
 	}
-	missing := r.show(moves)
+	missing := r.printPlan(moves)
 	if !dryRun {
 		if err := groupops.CommitMoves(ctx, l.Ops(), moves); err != nil {
 			return err
@@ -203,8 +203,8 @@ func (r *streamsReset) removeMembers(ctx context.Context, l *admin.Client) error
 	return kerr.ErrorForCode(resp.ErrorCode) // a member that stays makes the commit fail
 }
 
-// show prints the plan and returns the named topics that do not exist.
-func (r *streamsReset) show(moves []groupops.OffsetMove) (missing []string) {
+// printPlan prints the plan and returns the named topics that do not exist.
+func (r *streamsReset) printPlan(moves []groupops.OffsetMove) (missing []string) {
 	if len(r.input)+len(r.through) == 0 {
 		r.print("No input or intermediate topics specified. Skipping seek.")
 	}

@@ -151,9 +151,9 @@ func (b banner) writeJSON(w io.Writer) {
 	}
 }
 
-// typedName returns the program name to show in suggested commands. That is the name by which kctl
-// was started, unless that name is a link for one of Kafka's tools.
-func typedName(argv0 string, executable func() (string, error)) string {
+// programName returns the program name to show in suggested commands. That is the name by which
+// kctl was started, unless that name is a link for one of Kafka's tools.
+func programName(argv0 string, executable func() (string, error)) string {
 	if strings.HasPrefix(filepath.Base(argv0), "kafka-") {
 		path, err := executable()
 		argv0 = path

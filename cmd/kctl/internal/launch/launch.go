@@ -74,7 +74,7 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	releasing, stopReleasing := context.WithCancel(ctx)
 	defer stopReleasing()
 	go releaseAfterGrowth(releasing, releaseAfter, releaseMemory)
-	b := newBanner(n, loaded.Broker, s.Build.Version, typedName(os.Args[0], os.Executable))
+	b := newBanner(n, loaded.Broker, s.Build.Version, programName(os.Args[0], os.Executable))
 	if asKafka {
 		b.kafkaLines = kafkaReadyLines(n.ID())
 	}

@@ -53,7 +53,7 @@ func TestBannerNamesTheProgramAsItWasStarted(t *testing.T) {
 	for argv0, want := range map[string]string{
 		"kctl": "kctl", "./bin/kctl": "./bin/kctl", "/my tools/kctl": "'/my tools/kctl'", "bin/kafka-server-start.sh": "/usr/bin/kctl",
 	} {
-		if got := typedName(argv0, func() (string, error) { return "/usr/bin/kctl", nil }); got != want {
+		if got := programName(argv0, func() (string, error) { return "/usr/bin/kctl", nil }); got != want {
 			t.Errorf("%s: %s, want %s", argv0, got, want)
 		}
 	}

@@ -35,7 +35,7 @@ func backCommand(s *ui.Session) *cli.Command {
 			topicsFlag(), cmdline.DryRunFlag(),
 			&cli.BoolFlag{Name: "cancel", Usage: "open the topics for writes here again; what was sent stays at the source"},
 		}, sourceFlags(), output.Flags(), admin.Flags()),
-		Action: output.Listing(s, backColumns(), withTargetCluster(goBack)),
+		Action: output.Listing(s, backColumns(), withTargetCluster(runMirrorBack)),
 	}
 }
 
@@ -73,7 +73,7 @@ func backColumns() []output.Column[backRow] {
 	}
 }
 
-func goBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow, err error) {
+func runMirrorBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow, err error) {
 	job := back.Job{Mirror: b.status.Name, Groups: b.settings.Groups.Match, DryRun: c.Bool("dry-run")}
 	if job.Topics, err = topicsToReturn(s, b.status, c.Bool("cancel")); err != nil || len(job.Topics) == 0 {
 		return nil, err

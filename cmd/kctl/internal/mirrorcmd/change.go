@@ -67,7 +67,7 @@ func (ch change) rows(topics []string, status string) (rows []topicChange) {
 	return rows
 }
 
-func sendOnce(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
+func sendChange(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
 	changed, err := ch.send(c)
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func pauseCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("Records that the source deletes meanwhile are never copied.",
 			"kctl mirror pause old", "kctl mirror pause old --topics clicks"),
 		Flags:  cmdline.FlagSet([]cli.Flag{topicsFlag(), cmdline.DryRunFlag()}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, topicChangeColumns(), changeAction(private.MirrorPause, sendOnce)),
+		Action: output.Listing(s, topicChangeColumns(), changeAction(private.MirrorPause, sendChange)),
 	}
 }
 
@@ -95,7 +95,7 @@ func resumeCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("A topic that you have deleted here after its copy ended is copied anew.",
 			"kctl mirror resume old", "kctl mirror resume old --topics clicks"),
 		Flags:  cmdline.FlagSet([]cli.Flag{topicsFlag(), cmdline.DryRunFlag()}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, topicChangeColumns(), changeAction(private.MirrorResume, sendOnce)),
+		Action: output.Listing(s, topicChangeColumns(), changeAction(private.MirrorResume, sendChange)),
 	}
 }
 

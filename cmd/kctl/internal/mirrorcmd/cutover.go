@@ -56,7 +56,7 @@ func cutover(s *ui.Session, c *cli.Context) ([]topicChange, error) {
 		return nil, err
 	}
 	if c.Bool("cancel") {
-		return changeAction(private.MirrorCancel, sendOnce)(s, c)
+		return changeAction(private.MirrorCancel, sendChange)(s, c)
 	}
 	return changeAction(private.MirrorCutover, func(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
 		ch.q.Freeze, ch.q.TimeoutMs = c.Bool("freeze"), min(max(1, limit.Milliseconds()), math.MaxInt32)
@@ -97,7 +97,7 @@ func startCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, erro
 
 // planCutover shows the topics, how far their copy is, and what clients would miss afterwards.
 func planCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
-	rows, err := sendOnce(s, c, ch)
+	rows, err := sendChange(s, c, ch)
 	if err != nil {
 		return nil, err
 	}

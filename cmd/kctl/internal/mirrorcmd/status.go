@@ -207,11 +207,11 @@ func findStatus(s *ui.Session, c *cli.Context) (*status, error) {
 		return &status{found, s.Now(), c.Bool("partitions")}, nil
 	}
 	if c.Bool("watch") {
-		return nil, watch(s, c, poll)
+		return nil, watchStatus(s, c, poll)
 	}
 	var failure error
 	if c.Bool("wait") {
-		failure = awaitCopy(s, c, m, name)
+		failure = awaitCatchUp(s, c, m, name)
 	}
 	found, err := poll()
 	if failure != nil {
@@ -220,7 +220,7 @@ func findStatus(s *ui.Session, c *cli.Context) (*status, error) {
 	return found, err
 }
 
-func awaitCopy(s *ui.Session, c *cli.Context, m mirrorops.Client, name string) error {
+func awaitCatchUp(s *ui.Session, c *cli.Context, m mirrorops.Client, name string) error {
 	limit, err := timeout(s, c, math.MaxInt64)
 	if err != nil {
 		return err
@@ -245,10 +245,10 @@ func awaitCopy(s *ui.Session, c *cli.Context, m mirrorops.Client, name string) e
 	return err
 }
 
-// watch prints a mirror's status again and again. As a table, the whole status comes once,
+// watchStatus prints a mirror's status again and again. As a table, the whole status comes once,
 // followed by lines of progress and new notes. The other formats repeat the whole status.
 // After the first status, a cluster that stops answering causes only a warning.
-func watch(s *ui.Session, c *cli.Context, poll func() (*status, error)) error {
+func watchStatus(s *ui.Session, c *cli.Context, poll func() (*status, error)) error {
 	p, err := output.NewPrinter(s, c)
 	if err != nil {
 		return err

@@ -40,12 +40,12 @@ func (p *Printer) FitTo(width int) {
 	}
 }
 
-// fit shortens member ids and drops columns until a table fits the terminal. The returned note
-// names the dropped columns that had content. Names are never truncated, so a table with long names
-// may stay too wide. The first of lines holds the headings.
-func (p *Printer) fit(keys []string, lines [][]string) (kept []int, note string) {
+// fitToWidth shortens member ids and drops columns until a table fits the terminal. The returned
+// note names the dropped columns that had content. Names are never truncated, so a table with long
+// names may stay too wide. The first of lines holds the headings.
+func (p *Printer) fitToWidth(keys []string, lines [][]string) (kept []int, note string) {
 	total, widths := tableWidths(lines)
-	if i := slices.IndexFunc(keys, isMember); i >= 0 && p.width > 0 && total > p.width {
+	if i := slices.IndexFunc(keys, isMemberColumn); i >= 0 && p.width > 0 && total > p.width {
 		for _, l := range lines {
 			l[i] = uuidTail().ReplaceAllString(l[i], "…")
 		}
@@ -79,7 +79,7 @@ func (p *Printer) fit(keys []string, lines [][]string) (kept []int, note string)
 	return kept, note
 }
 
-func isMember(key string) bool { return key == "member" || key == "member_id" }
+func isMemberColumn(key string) bool { return key == "member" || key == "member_id" }
 
 // atIndexes returns the elements at some indexes.
 func atIndexes[T any](all []T, indexes []int) []T {

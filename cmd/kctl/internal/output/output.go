@@ -142,7 +142,7 @@ func PrintRows[T any](p *Printer, cols []Column[T], rows []T) error {
 	}
 	switch p.Format {
 	case "json", "yaml":
-		return p.document(objects(cols, rows))
+		return p.printDocument(objects(cols, rows))
 	case "jsonl":
 		for _, o := range objects(cols, rows) {
 			if err := p.line(o); err != nil {
@@ -213,7 +213,7 @@ func objects[T any](cols []Column[T], rows []T) []Object {
 	return out
 }
 
-func (p *Printer) document(rows []Object) error {
+func (p *Printer) printDocument(rows []Object) error {
 	var v any = rows
 	if p.Single {
 		v = rows[0]
@@ -387,7 +387,7 @@ func PrintTable[T any](p *Printer, cols []Column[T], rows []T) error {
 
 // table writes lines, of which the first has the headings.
 func (p *Printer) table(keys []string, right []bool, lines [][]string) error {
-	kept, note := p.fit(keys, lines)
+	kept, note := p.fitToWidth(keys, lines)
 	for i := range lines {
 		lines[i] = atIndexes(lines[i], kept)
 	}

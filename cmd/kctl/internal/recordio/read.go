@@ -124,7 +124,7 @@ func (r *reader) run(ctx context.Context) error {
 		if err := r.skipEmptyTails(ctx); err != nil {
 			return err
 		}
-		if err := r.giveHint(ctx); err != nil {
+		if err := r.explainNoRecords(ctx); err != nil {
 			return err
 		}
 	}
@@ -220,9 +220,9 @@ func SkipEmpty(ctx context.Context, l *admin.Client, sp Span, isolation kgo.Isol
 	return next, nil
 }
 
-// giveHint explains why no records arrive. The lack of records does not prove that the reader is at
-// the end of its partitions: a broker that throttles sends nothing either.
-func (r *reader) giveHint(ctx context.Context) error {
+// explainNoRecords explains why no records arrive. The lack of records does not prove that the
+// reader is at the end of its partitions: a broker that throttles sends nothing either.
+func (r *reader) explainNoRecords(ctx context.Context) error {
 	now := r.l.Session.Now()
 	if r.q.Hint == nil || r.hintedEnd || now.Sub(r.quiet) < Silence {
 		return nil

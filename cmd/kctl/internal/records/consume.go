@@ -139,12 +139,12 @@ func parseConsumption(s *ui.Session, c *cli.Context) (q consumeOptions, err erro
 	} else if c.IsSet("commit") {
 		return q, exit.Usagef("--commit needs --group")
 	}
-	return q, q.decideEnds(c, s.OutTTY && q.group == "")
+	return q, q.defaultStartAndEnd(c, s.OutTTY && q.group == "")
 }
 
-// decideEnds chooses the defaults for where reading starts and whether it stops at the end of the
-// log, if the flags do not say.
-func (q *consumeOptions) decideEnds(c *cli.Context, terminal bool) error {
+// defaultStartAndEnd chooses the defaults for where reading starts and whether it stops at the end
+// of the log, if the flags do not say.
+func (q *consumeOptions) defaultStartAndEnd(c *cli.Context, terminal bool) error {
 	follow, exitAtEnd := c.Bool("follow"), c.Bool("exit")
 	switch {
 	case follow && exitAtEnd:
@@ -206,7 +206,7 @@ func consume(s *ui.Session, c *cli.Context) error {
 	if others == nil || c.Bool("follow") || q.follow && q.tail > 0 {
 		return read(c.Context, l, spans, out)
 	}
-	return readKey(c.Context, l, spans, others, out)
+	return searchForKey(c.Context, l, spans, others, out)
 }
 
 func read(ctx context.Context, l *admin.Client, spans []recordio.Span, out *recordOutput) error {
@@ -219,7 +219,7 @@ func read(ctx context.Context, l *admin.Client, spans []recordio.Span, out *reco
 			spans[i].From, spans[i].End = spans[i].Log.End, recordio.NoEnd
 		}
 	}
-	if out.full() {
+	if out.limitReached() {
 		return nil
 	}
 	hint := func(unread int) { l.Session.Say("%s", out.idleHint(spans, unread)) }
@@ -354,7 +354,7 @@ func newRecordOutput(l *admin.Client, c *cli.Context, q consumeOptions) (*record
 	return &recordOutput{s: l.Session, q: q, ctx: c.Context, codec: recordops.NewCodec(registry)}, err
 }
 
-func (o *recordOutput) full() bool { return o.q.num > 0 && o.written >= o.q.num }
+func (o *recordOutput) limitReached() bool { return o.q.num > 0 && o.written >= o.q.num }
 
 // idleHint tells the user why nothing is printed, and which flag would change that.
 func (o *recordOutput) idleHint(spans []recordio.Span, unread int) string {
@@ -379,7 +379,7 @@ func (o *recordOutput) idleHint(spans []recordio.Span, unread int) string {
 
 // handleRecord writes a record and says whether more are wanted.
 func (o *recordOutput) handleRecord(p *kgo.FetchPartition, r *kgo.Record) (more bool, err error) {
-	view, wanted := o.choose(r)
+	view, wanted := o.filterRecord(r)
 	switch {
 	case !wanted:
 		return true, nil
@@ -395,7 +395,7 @@ func (o *recordOutput) handleRecord(p *kgo.FetchPartition, r *kgo.Record) (more 
 		return false, err
 	}
 	o.written++
-	return !o.full(), nil
+	return !o.limitReached(), nil
 }
 
 type fetchedRecord struct {
@@ -419,7 +419,7 @@ func tail(ctx context.Context, l *admin.Client, q consumeOptions, spans []record
 		found = found[:0]
 		reading := recordio.Reading{Spans: part, Isolation: q.isolation}
 		err := recordio.Read(ctx, l, reading, func(p *kgo.FetchPartition, r *kgo.Record) (bool, error) {
-			if _, wanted := out.choose(r); wanted {
+			if _, wanted := out.filterRecord(r); wanted {
 				found = append(found, fetchedRecord{p, r})
 			}
 			if len(found) > 4*q.tail+1024 {

@@ -60,9 +60,9 @@ func parseChoice(c *cli.Context, terminal bool) (ch choice, err error) {
 	return ch, nil
 }
 
-// choose reports whether a record passes the filters. The result view is nil unless the record is
-// to be printed decoded.
-func (o *recordOutput) choose(r *kgo.Record) (view *recordops.View, wanted bool) {
+// filterRecord reports whether a record passes the filters. The result view is nil unless the
+// record is to be printed decoded.
+func (o *recordOutput) filterRecord(r *kgo.Record) (view *recordops.View, wanted bool) {
 	q := &o.q.choice
 	if q.decode || q.filter.IsSet() {
 		if view = o.codec.View(o.ctx, r); !q.filter.Match(view) {
@@ -135,9 +135,9 @@ func keySpans(ctx context.Context, l *admin.Client, out *recordOutput, spans []r
 	return own, others
 }
 
-// readKey first reads the partitions to which the key belongs, and the other partitions only if it
-// finds no match there. Only after that does -n wait for new records.
-func readKey(ctx context.Context, l *admin.Client, own, others []recordio.Span, out *recordOutput) error {
+// searchForKey first reads the partitions to which the key belongs, and the other partitions only
+// if it finds no match there. Only after that does -n wait for new records.
+func searchForKey(ctx context.Context, l *admin.Client, own, others []recordio.Span, out *recordOutput) error {
 	var rest []recordio.Span
 	for i, sp := range own {
 		if sp.End == recordio.NoEnd {

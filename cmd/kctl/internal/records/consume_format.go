@@ -101,7 +101,7 @@ func formatWriter(format string) (recordWriter, error) {
 	var writers []recordWriter
 	rest := format
 	for rest != "" {
-		plain, special, after := cutSpecial(rest)
+		plain, special, after := cutAtExtraVerb(rest)
 		if plain != "" {
 			f, err := kgo.NewRecordFormatter(plain)
 			if err != nil {
@@ -135,8 +135,9 @@ func endsWithEscape(format string) bool {
 	return i >= 0 && i == len(format)-4
 }
 
-// cutSpecial splits a format at the first verb that franz-go lacks. plain is the part before it, with kcat's verbs translated.
-func cutSpecial(format string) (plain string, special recordWriter, after string) {
+// cutAtExtraVerb splits a format at the first verb that franz-go lacks. plain is the part before
+// it, with kcat's verbs translated.
+func cutAtExtraVerb(format string) (plain string, special recordWriter, after string) {
 	var b strings.Builder
 	for i := 0; i < len(format); i++ {
 		if format[i] == '\\' && i+1 < len(format) {

@@ -212,7 +212,7 @@ func (r *groupReading) run(ctx context.Context) error {
 				return err
 			}
 		}
-		r.hint(fetches.Empty())
+		r.explainNoRecords(fetches.Empty())
 	}
 }
 
@@ -300,8 +300,8 @@ func (r *groupReading) commitLast(ctx context.Context) error {
 
 // finished reports whether all assigned partitions are read up to their recorded end offsets.
 func (r *groupReading) finished() bool {
-	if r.logs == nil || r.out.full() {
-		return r.out.full()
+	if r.logs == nil || r.out.limitReached() {
+		return r.out.limitReached()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -313,7 +313,7 @@ func (r *groupReading) finished() bool {
 	return r.mu.joined
 }
 
-func (r *groupReading) hint(silent bool) {
+func (r *groupReading) explainNoRecords(silent bool) {
 	if !silent {
 		r.quiet = r.s.Now()
 	}

@@ -147,7 +147,7 @@ func produce(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	q.src = repeatingSource(q.src, c.Int("repeat"))
-	if err := checkTarget(l, c, q); err != nil {
+	if err := checkTargetTopic(l, c, q); err != nil {
 		return err
 	}
 	batchBytes = recordio.BatchLimit(c.Context, l, q.topic, batchBytes)
@@ -320,10 +320,10 @@ func recordFiller(c *cli.Context, defaults *kgo.Record, now time.Time, warn text
 	}, nil
 }
 
-// checkTarget checks that the topic and partition to produce to exist, and creates the topic with
-// --auto-create. A missing topic thus fails at once, and not only after the retries of the
+// checkTargetTopic checks that the topic and partition to produce to exist, and creates the topic
+// with --auto-create. A missing topic thus fails at once, and not only after the retries of the
 // producer.
-func checkTarget(l *admin.Client, c *cli.Context, q produceOptions) error {
+func checkTargetTopic(l *admin.Client, c *cli.Context, q produceOptions) error {
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()
 	topics, err := l.Topics(ctx, []string{q.topic}, true)

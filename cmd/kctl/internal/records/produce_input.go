@@ -203,7 +203,7 @@ func endOrUsage(err error) error {
 // parseSource parses the input by a format string of franz-go, which rpk also uses. It accepts
 // kcat's %s for the value too.
 func parseSource(format string, r io.Reader, warn textfile.Warn) (source, error) {
-	plain, special, _ := cutSpecial(format)
+	plain, special, _ := cutAtExtraVerb(format)
 	if special != nil {
 		return nil, exit.Usagef("--parse cannot use {json} at the end of a verb here; use --input jsonl")
 	}

@@ -135,11 +135,11 @@ func checkCommand(s *ui.Session) *cli.Command {
 				Key: "reasons", Doc: "each names the rule, the field and the version",
 				Value: func(r checkResult) any { return output.NotNil(r.Reasons) },
 			},
-		}, check, printVerdict),
+		}, checkCompatibility, printVerdict),
 	}
 }
 
-func check(s *ui.Session, c *cli.Context) (*checkResult, error) {
+func checkCompatibility(s *ui.Session, c *cli.Context) (*checkResult, error) {
 	version, err := versionOf(c)
 	if err != nil {
 		return nil, err
@@ -184,11 +184,11 @@ func deleteCommand(s *ui.Session) *cli.Command {
 		Flags: flags(versionFlag("only the version `N`, or latest"),
 			&cli.BoolFlag{Name: "permanent", Usage: "remove for good what is already deleted"},
 			ui.YesFlag(), cmdline.DryRunFlag()),
-		Action: output.Listing(s, columns(statusColumn("planned or done")), remove),
+		Action: output.Listing(s, columns(statusColumn("planned or done")), deleteSchema),
 	}
 }
 
-func remove(s *ui.Session, c *cli.Context) (rows []row, _ error) {
+func deleteSchema(s *ui.Session, c *cli.Context) (rows []row, _ error) {
 	subject, badSubject := subjectOf(c, 1, 1)
 	version, badVersion := versionOf(c)
 	if err := cmp.Or(badSubject, badVersion); err != nil {

@@ -227,7 +227,7 @@ func decisionColumns() []output.Column[private.ACLDecision] {
 	}
 }
 
-func parseQuestion(args []string) (q private.ACLQuestion, err error) {
+func parseAccessQuery(args []string) (q private.ACLQuestion, err error) {
 	if len(args) == 5 && args[3] == "from" {
 		if _, err := netip.ParseAddr(args[4]); err != nil {
 			return q, exit.Usagef("%q is not an IP address", args[4])
@@ -253,7 +253,7 @@ func parseQuestion(args []string) (q private.ACLQuestion, err error) {
 }
 
 func aclCheck(s *ui.Session, c *cli.Context) ([]private.ACLDecision, error) {
-	q, err := parseQuestion(c.Args().Slice())
+	q, err := parseAccessQuery(c.Args().Slice())
 	if err != nil {
 		return nil, err
 	}

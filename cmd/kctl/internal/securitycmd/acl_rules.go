@@ -75,7 +75,7 @@ func parseRules(c *cli.Context) (r rules, err error) {
 		}
 	}
 	if c.Bool("cluster") {
-		r.resources = append(r.resources, allOf(acl.Cluster))
+		r.resources = append(r.resources, allResourcesOf(acl.Cluster))
 	}
 	r.operations, err = aclrules.ParseOperations(list("op"))
 	return r, err
@@ -83,7 +83,7 @@ func parseRules(c *cli.Context) (r rules, err error) {
 
 func parseResource(t acl.ResourceType, name string, prefix bool) aclrules.Resource {
 	if name == acl.Wildcard {
-		return allOf(t)
+		return allResourcesOf(t)
 	}
 	if t == acl.User {
 		name = aclrules.Principal(name)
@@ -94,8 +94,8 @@ func parseResource(t acl.ResourceType, name string, prefix bool) aclrules.Resour
 	return aclrules.Resource{Type: t, Name: name, Pattern: acl.Literal}
 }
 
-// allOf returns the pattern that covers every resource of a type.
-func allOf(t acl.ResourceType) aclrules.Resource {
+// allResourcesOf returns the pattern that covers every resource of a type.
+func allResourcesOf(t acl.ResourceType) aclrules.Resource {
 	if t == acl.Cluster {
 		return aclrules.Resource{Type: t, Name: acl.ClusterName, Pattern: acl.Literal}
 	}
@@ -128,7 +128,7 @@ func (r rules) selects(b acl.Binding) bool {
 func (r rules) bindings() ([]acl.Binding, error) {
 	if len(r.resources) == 0 && slices.Equal(r.roles, []string{"admin"}) {
 		for t := range aclrules.Operations {
-			r.resources = append(r.resources, allOf(t))
+			r.resources = append(r.resources, allResourcesOf(t))
 		}
 	}
 	switch {

@@ -159,7 +159,7 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 			d.configs = nil // not allowed to see them
 		}
 		for _, p := range t.Partitions {
-			d.partitions = append(d.partitions, facts.of(*t.Topic, p))
+			d.partitions = append(d.partitions, facts.detailOf(*t.Topic, p))
 		}
 		d.archive = archiveOf(ctx, l, *t.Topic, d.configs)
 		d.configs = ops.ChangedOnly(d.configs)
@@ -199,7 +199,7 @@ func loadPartitionFacts(ctx context.Context, l *admin.Client, topics []kmsg.Meta
 	return f
 }
 
-func (f partitionFacts) of(topic string, p kmsg.MetadataResponseTopicPartition) partitionDetail {
+func (f partitionFacts) detailOf(topic string, p kmsg.MetadataResponseTopicPartition) partitionDetail {
 	d := partitionDetail{
 		Partition: p.Partition, Leader: p.Leader, LeaderEpoch: p.LeaderEpoch,
 		Replicas: output.NotNil(p.Replicas), ISR: output.NotNil(p.ISR), Offline: output.NotNil(p.OfflineReplicas),

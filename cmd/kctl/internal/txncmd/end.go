@@ -79,7 +79,7 @@ func endInPartition(ctx context.Context, s *ui.Session, c *cli.Context, l *admin
 		}
 	}
 	p := all[i]
-	knows, err := checkOutcome(ctx, l, p, m)
+	knows, err := checkMarkerAllowed(ctx, l, p, m)
 	if err != nil {
 		return nil, err
 	}
@@ -106,10 +106,10 @@ func endInPartition(ctx context.Context, s *ui.Session, c *cli.Context, l *admin
 	return []txnEnded{{what, exit.Outcome(err, string(m))}}, exit.About(what, err)
 }
 
-// checkOutcome refuses a marker that contradicts the coordinator's decision, and a commit of a
-// transaction that the coordinator has yet to decide. It returns what the coordinator knows about
+// checkMarkerAllowed refuses a marker that contradicts the coordinator's decision, and a commit of
+// a transaction that the coordinator has yet to decide. It returns what the coordinator knows about
 // the transaction.
-func checkOutcome(ctx context.Context, l *admin.Client, p txnops.Producer, m marker) (string, error) {
+func checkMarkerAllowed(ctx context.Context, l *admin.Client, p txnops.Producer, m marker) (string, error) {
 	hanging, err := txnops.FindHanging(ctx, l.Ops(), []string{p.Topic})
 	i := slices.IndexFunc(hanging, func(h txnops.Producer) bool {
 		return h.Partition == p.Partition && h.CurrentTxnStartOffset == p.CurrentTxnStartOffset
