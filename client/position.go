@@ -38,7 +38,8 @@ func Latest() Position { return Position{kind: latest} }
 // Offset is an offset, the same in each partition.
 func Offset(o int64) Position { return Position{offset, o} }
 
-// At is the first record at or after a time, by the records' timestamps; the end when there is none.
+// At is the position of the first record whose timestamp is at or after t, or the end of the
+// partition if there is no such record.
 func At(t time.Time) Position { return Position{instant, t.UnixMilli()} }
 
 func (p Position) offset() kgo.Offset {
@@ -76,7 +77,7 @@ func (c *Consumer) Rewind(ctx context.Context, to Position) error {
 			if to.kind == offset {
 				continue
 			}
-			if offsets[at], err = lowest(lists, at); err != nil {
+			if offsets[at], err = lowestOffset(lists, at); err != nil {
 				return fmt.Errorf("find the offset of %s-%d: %w", topic, p, err)
 			}
 		}
@@ -109,12 +110,12 @@ func (c *Consumer) listOffsets(ctx context.Context, to Position, topics []string
 	return []kadm.ListedOffsets{listed, stable}, err
 }
 
-func lowest(lists []kadm.ListedOffsets, at topicPartition) (int64, error) {
+func lowestOffset(lists []kadm.ListedOffsets, at topicPartition) (int64, error) {
 	least := int64(math.MaxInt64)
 	for _, listed := range lists {
 		l, ok := listed.Lookup(at.topic, at.partition)
 		if !ok || l.Err != nil || l.Offset < 0 {
-			return 0, cmp.Or(l.Err, errors.New("its leader gave no offset"))
+			return 0, cmp.Or(l.Err, errors.New("the partition's leader gave no offset"))
 		}
 		least = min(least, l.Offset)
 	}

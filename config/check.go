@@ -14,16 +14,16 @@ import (
 // checker returns why a canonical value is invalid, or "" if it is valid.
 type checker func(value string) string
 
-// parseValid makes the checker for a description in the form of Kafka's documentation: "[0,...]", "[1,...,9] or -1",
-// "[compact, delete]", "non-empty string".
-func parseValid(t Type, valid string) (checker, error) {
+// parseValidValues makes the checker for a description in the form of Kafka's documentation:
+// "[0,...]", "[1,...,9] or -1", "[compact, delete]", "non-empty string".
+func parseValidValues(t Type, valid string) (checker, error) {
 	switch valid {
 	case "":
 		return nil, nil
 	case "non-empty string", "non-empty list":
 		return nonEmpty, nil
 	case "[partitionId]:[brokerId],[partitionId]:[brokerId],...":
-		return checkThrottled, nil
+		return checkThrottledReplicas, nil
 	case "[latest, earliest, by_duration:PnDTnHnMn.nS]":
 		return checkOffsetReset, nil
 	case "semicolon-separated Type:name":
@@ -62,7 +62,7 @@ func parseValid(t Type, valid string) (checker, error) {
 		}
 		return checkOneOf(parts, anyCase), nil
 	}
-	return nil, fmt.Errorf("cannot read %q", valid)
+	return nil, fmt.Errorf("cannot parse %q as a description of valid values", valid)
 }
 
 func nonEmpty(v string) string {
@@ -127,8 +127,9 @@ func checkElements(allowed []string) checker {
 	}
 }
 
-// checkThrottled reads the replicas that a reassignment throttles: all of them, or partition:broker pairs.
-func checkThrottled(v string) string {
+// checkThrottledReplicas validates a list of throttled replicas: "*" for all, or partition:broker
+// pairs.
+func checkThrottledReplicas(v string) string {
 	const reason = "Value must be the literal '*' or replicas in the form [partition]:[broker],[partition]:[broker],..."
 	if v == "*" {
 		return ""
@@ -170,12 +171,13 @@ func checkPrincipals(v string) string {
 	return ""
 }
 
-// clientSelectors are what a client can be chosen by (KIP-714).
+// clientSelectors are the attributes by which a metrics subscription can match clients (KIP-714).
 var clientSelectors = []string{
 	"client_instance_id", "client_id", "client_software_name", "client_software_version", "client_source_address", "client_source_port",
 }
 
-// checkSelectors reads the clients that a subscription is for: selector=regular expression, several joined by commas.
+// checkSelectors validates the patterns by which a metrics subscription matches clients:
+// selector=REGEX, separated by commas.
 func checkSelectors(v string) string {
 	for _, e := range SplitList(v) {
 		selector, pattern, ok := strings.Cut(e, "=")

@@ -8,22 +8,25 @@ import (
 	"github.com/karstlog/karst/internal/timetext"
 )
 
-// GroupConfig is a group's settings in force, typed: its own over the broker's group.* options. It covers the kinds of
-// groups that the broker assigns; classic groups are configured by Groups.
+// GroupConfig holds a group's effective settings: the group's own settings override the broker's
+// group.* options. It covers consumer, share and streams groups, whose assignments the broker
+// computes; Groups configures classic groups.
 type GroupConfig struct {
 	Consumer ConsumerGroup
 	Share    ShareGroup
 	Streams  StreamsGroup
 }
 
-// Membership is the settings that the three kinds have in common. KIND stands for consumer, share or streams.
+// Membership holds the settings that consumer, share and streams groups have in common. In the
+// names of options, KIND stands for consumer, share or streams.
 type Membership struct {
 	Enabled            bool          // group.coordinator.rebalance.protocols; share groups are always enabled, as in Kafka
 	SessionTimeout     time.Duration // KIND.session.timeout.ms
 	HeartbeatInterval  time.Duration // KIND.heartbeat.interval.ms
 	AssignmentInterval time.Duration // KIND.assignment.interval.ms
 	MaxSize            int           // group.KIND.max.size, in members
-	// AssignmentIntervalSet is false for the built-in default, which small groups shorten.
+	// AssignmentIntervalSet is false if the interval is the built-in default. Small groups use a
+	// shorter interval in that case.
 	AssignmentIntervalSet bool
 }
 
@@ -84,7 +87,7 @@ func ParseGroup(l Layers) GroupConfig {
 
 type groupParser struct{ group, broker parser }
 
-func (p *groupParser) bounded(name string) int64 {
+func (p *groupParser) clampedToBounds(name string) int64 {
 	n := p.group.int64(name)
 	if p.group.source(name) != SourceGroup {
 		return n
@@ -96,9 +99,9 @@ func (p *groupParser) bounded(name string) int64 {
 func (p *groupParser) membership(kind string) Membership {
 	return Membership{
 		Enabled:            kind == "share" || slices.Contains(p.broker.list("group.coordinator.rebalance.protocols"), kind),
-		SessionTimeout:     millis(p.bounded(kind + ".session.timeout.ms")),
-		HeartbeatInterval:  millis(p.bounded(kind + ".heartbeat.interval.ms")),
-		AssignmentInterval: millis(p.bounded(kind + ".assignment.interval.ms")),
+		SessionTimeout:     millis(p.clampedToBounds(kind + ".session.timeout.ms")),
+		HeartbeatInterval:  millis(p.clampedToBounds(kind + ".heartbeat.interval.ms")),
+		AssignmentInterval: millis(p.clampedToBounds(kind + ".assignment.interval.ms")),
 		MaxSize:            int(p.broker.int32("group." + kind + ".max.size")),
 
 		AssignmentIntervalSet: p.group.isSet(kind + ".assignment.interval.ms"),
@@ -121,9 +124,9 @@ func (p *groupParser) share() ShareGroup {
 	age, _ := timetext.ISODuration(duration) // 0 without a duration, and the longest if it does not fit
 	return ShareGroup{
 		Membership:    p.membership("share"),
-		LockDuration:  millis(p.bounded("share.record.lock.duration.ms")),
-		DeliveryLimit: int(p.bounded("share.delivery.count.limit")),
-		MaxLocks:      int(p.bounded("share.partition.max.record.locks")),
+		LockDuration:  millis(p.clampedToBounds("share.record.lock.duration.ms")),
+		DeliveryLimit: int(p.clampedToBounds("share.delivery.count.limit")),
+		MaxLocks:      int(p.clampedToBounds("share.partition.max.record.locks")),
 		Renew:         p.group.bool("share.renew.acknowledge.enable"),
 		ReadCommitted: p.group.string("share.isolation.level") == "read_committed",
 		OffsetReset:   reset,
@@ -141,7 +144,7 @@ func (p *groupParser) streams() StreamsGroup {
 	return StreamsGroup{
 		Membership:   p.membership("streams"),
 		InitialDelay: p.group.duration("streams.initial.rebalance.delay.ms"),
-		Standbys:     int(p.bounded("streams.num.standby.replicas")),
+		Standbys:     int(p.clampedToBounds("streams.num.standby.replicas")),
 		RackTags:     p.group.list("streams.rack.aware.assignment.tags"),
 	}
 }
@@ -154,7 +157,8 @@ var assignorClasses = map[string]string{
 	"org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor": "sticky",
 }
 
-// assignors splits group.KIND.assignors into built-in ones and plug-ins. If it names no built-in one, all are offered.
+// assignors splits the list group.KIND.assignors into built-in assignors and plug-ins. If the list
+// names no built-in assignor, all built-in ones are offered.
 func (p *parser) assignors(kind string) (known, plugins []string) {
 	option := "group." + kind + ".assignors"
 	builtIn := SplitList(p.option(option).Default)

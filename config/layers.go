@@ -30,7 +30,8 @@ type Layers struct {
 	Broker         map[string]string // set at run time for this broker
 	ClusterDefault map[string]string // set at run time for all brokers
 	Static         map[string]string // file, environment, flags
-	// Brokers is how many brokers are registered, 0 when not known: replication by default is over min(3, Brokers).
+	// Brokers is the number of registered brokers, or 0 if unknown. The default replication factor
+	// is min(3, Brokers).
 	Brokers int
 }
 
@@ -51,8 +52,9 @@ type Synonym struct {
 	Source      Source
 }
 
-// TopicValue resolves a topic's option: the topic's own setting, else its broker synonyms, else the default. ok is false
-// when there is no such option. The values of sensitive options are left out, here and below.
+// TopicValue resolves a topic's option: the topic's own setting, else its broker synonyms, else the
+// default. ok is false when there is no such option. Like the other methods that return a Value, it
+// leaves out the values of sensitive options.
 func (l *Layers) TopicValue(name string) (v Value, ok bool) {
 	return l.resourceValue(ScopeTopic, name)
 }
@@ -76,7 +78,7 @@ func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 		return Value{}, false
 	}
 	v := Value{Option: *o}
-	v.Value, v.Null, v.Source = l.effective(o)
+	v.Value, v.Null, v.Source = l.effectiveValue(o)
 	v.Text = v.Value
 	if own, set := l.resourceLayer(s)[name]; set {
 		v.Text = o.shownText(own)
@@ -108,7 +110,7 @@ func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 	if base, isListeners := baseName(name); isListeners {
 		names = []string{name, base}
 	}
-	v.Value, v.Null, v.Source = l.effective(&o)
+	v.Value, v.Null, v.Source = l.effectiveValue(&o)
 	v.Synonyms = l.brokerSynonyms(names)
 	for len(v.Synonyms) > 0 && v.Synonyms[0].Name != name {
 		v.Synonyms = v.Synonyms[1:] // less specific names appear only below the requested one
@@ -128,7 +130,7 @@ func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 // Like BrokerDuration and BrokerBool, it panics for a name that is not in the table of options.
 func (l *Layers) BrokerInt(name string) int64 {
 	o := mustFind(ScopeBroker, name)
-	v, _, _ := l.effective(o)
+	v, _, _ := l.effectiveValue(o)
 	n, err := strconv.ParseInt(strings.TrimSpace(v), 10, 64)
 	if err != nil {
 		n, _ = strconv.ParseInt(l.defaultOf(o), 10, 64) // 0 for an option without a default
@@ -145,7 +147,7 @@ func (l *Layers) BrokerDuration(name string) time.Duration {
 // BrokerBool is BrokerInt for an option that is true or false.
 func (l *Layers) BrokerBool(name string) bool {
 	o := mustFind(ScopeBroker, name)
-	v, _, _ := l.effective(o)
+	v, _, _ := l.effectiveValue(o)
 	return v == "true" || v != "false" && o.Default == "true"
 }
 
@@ -175,8 +177,8 @@ func (l *Layers) synonym(name, raw string, src Source) Synonym {
 	return Synonym{Name: name, Value: o.shownText(raw), Source: src}
 }
 
-// effective returns the effective value without building the list of synonyms.
-func (l *Layers) effective(o *Option) (value string, null bool, src Source) {
+// effectiveValue returns the effective value without building the list of synonyms.
+func (l *Layers) effectiveValue(o *Option) (value string, null bool, src Source) {
 	if o.Scope != ScopeBroker {
 		if raw, set := l.resourceLayer(o.Scope)[o.Name]; set {
 			return o.canonicalOrRaw(raw), false, ownSource(o.Scope)

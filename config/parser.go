@@ -29,7 +29,7 @@ func mustFind(s Scope, name string) *Option {
 // file may hold anything.
 func (p *parser) string(name string) string {
 	o := p.option(name)
-	v, null, src := p.layers.effective(o)
+	v, null, src := p.layers.effectiveValue(o)
 	if null || src == SourceDefault {
 		return v
 	}
@@ -46,7 +46,7 @@ func (p *parser) fail(err error) {
 }
 
 func (p *parser) source(name string) Source {
-	_, _, src := p.layers.effective(p.option(name))
+	_, _, src := p.layers.effectiveValue(p.option(name))
 	return src
 }
 
@@ -66,7 +66,8 @@ func (p *parser) int64(name string) int64 {
 
 func (p *parser) int32(name string) int32 { return int32(p.int64(name)) } // INT was checked to fit
 
-// duration reads a time; -1 and below, where the option admits them, are -1 ("no limit").
+// duration reads an option with a unit of time. A negative value, if the option allows it, gives
+// -1, which means "no limit".
 func (p *parser) duration(name string) time.Duration { return p.option(name).duration(p.int64(name)) }
 
 // duration converts n from the option's unit. An overflow gives the longest duration.

@@ -31,7 +31,8 @@ var table = sync.OnceValue(func() *options {
 // Scopes lists all scopes, the most commonly used first.
 func Scopes() []Scope { return []Scope{ScopeTopic, ScopeBroker, ScopeGroup, ScopeClientMetrics} }
 
-// Options returns the options of a scope by name, without the hidden ones. The slice is the caller's.
+// Options returns the options of a scope, sorted by name and without the hidden ones. The caller
+// may modify the slice.
 func Options(s Scope) []Option {
 	var out []Option
 	for _, o := range table().all {
@@ -91,7 +92,8 @@ func baseName(name string) (string, bool) {
 
 const listenerPrefix = "listener.name."
 
-// tableName is the name under which the option stands in the table: the one it overrides for a listener's option.
+// tableName returns the name under which the option is listed in options.tsv. For a listener's
+// option, that is the name without the listener's prefix.
 func (o Option) tableName() string {
 	if base, ok := baseName(o.Name); ok {
 		return base
@@ -137,7 +139,7 @@ func parseTable(tsv string) (*options, error) {
 		}
 		f := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
 		if len(f) != columns {
-			return nil, fmt.Errorf("%d columns in %q", len(f), line)
+			return nil, fmt.Errorf("wrong number of columns (%d) in the row %q", len(f), line)
 		}
 		o, err := parseOption(f)
 		if err != nil {
@@ -185,7 +187,7 @@ func parseOption(f []string) (Option, error) {
 	}
 	o.Unit = unitOf(o.Name, o.Type)
 	var err error
-	o.check, err = parseValid(o.Type, o.Valid)
+	o.check, err = parseValidValues(o.Type, o.Valid)
 	return o, err
 }
 

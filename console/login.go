@@ -39,16 +39,17 @@ type Login struct {
 	Principal string
 	// Automatic says that the browser presents the credentials by itself, as it does a certificate.
 	Automatic bool
-	// Holds reports whether the login is still valid. Sessions and streams ask it again and again.
+	// Holds reports whether the login is still valid. Sessions and streams call it repeatedly.
 	Holds func(*http.Request) bool
 }
 
-// admit checks the host, the form's origin and token, and the login.
+// admit decides whether a request may reach its page. It checks the Host header, the origin and
+// CSRF token of a posted form, and the login.
 func (v *visit) admit(rt route) error {
 	if v.Backend == nil {
 		return refuse(http.StatusServiceUnavailable, "The broker is starting. /readyz says what it is waiting for.")
 	}
-	if !knownHost(v.r, v.ownNames()) {
+	if !knownHost(v.r, v.ownHostNames()) {
 		return refuse(http.StatusMisdirectedRequest,
 			"The console is not served under this name. To allow it, set karst.http.hosts=%s", hostName(v.r.Host))
 	}
@@ -77,7 +78,7 @@ func (v *visit) admit(rt route) error {
 	return nil
 }
 
-func (v *visit) ownNames() []string {
+func (v *visit) ownHostNames() []string {
 	names := slices.Clone(v.site.Hosts)
 	for _, b := range v.Image().Brokers() {
 		for _, e := range b.Endpoints {

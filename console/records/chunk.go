@@ -11,14 +11,14 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// State is why a consumer with read_committed does not get a record.
+// State says why a read_committed consumer does not receive a record.
 type State string
 
 // The states. Most records have none.
 const (
 	Aborted State = "aborted"
-	// Pending is a transactional record from the last stable offset on. Its transaction, or one
-	// that began earlier, is open.
+	// Pending marks a transactional record at or after the last stable offset. Its own transaction,
+	// or one that began earlier, is still open.
 	Pending State = "pending"
 )
 
@@ -63,7 +63,7 @@ func (t Topic) chunkOf(f *logread.Fetched, r Range) (Chunk, error) {
 	failure := batch.ErrShort // if the response has no whole batch that moves the offset
 	for b, err := range logread.Batches(f) {
 		if err == nil {
-			err = c.add(b)
+			err = c.addBatch(b)
 		}
 		if err != nil || c.Next >= c.to || c.Bytes >= chunkBytes || c.work >= chunkWork {
 			failure = err
@@ -76,8 +76,8 @@ func (t Topic) chunkOf(f *logread.Fetched, r Range) (Chunk, error) {
 	return Chunk{Next: r.From}, failure
 }
 
-// add copies the wanted records of a batch, until the range ends or the chunk is full.
-func (c *collector) add(b logread.Batch) error {
+// addBatch copies the wanted records of a batch, until the range ends or the chunk is full.
+func (c *collector) addBatch(b logread.Batch) error {
 	if !b.Control() && !(b.Aborted && c.Committed) && !c.excludesAll(b) {
 		for r := range c.decoder.Records(b, c.Next) {
 			if r.Offset >= c.to || c.Bytes >= chunkBytes {
@@ -86,7 +86,7 @@ func (c *collector) add(b logread.Batch) error {
 			}
 			c.Next, c.work = r.Offset+1, c.work+len(r.Key)+len(r.Value)+8
 			if c.Wants == nil || c.Wants(r) {
-				c.keep(b, r)
+				c.copyRecord(b, r)
 			}
 		}
 		if err := c.decoder.Err(); err != nil {
@@ -97,9 +97,9 @@ func (c *collector) add(b logread.Batch) error {
 	return nil
 }
 
-// excludesAll reports whether Excludes rules out every record of a batch, which is faster than
-// decoding them. After a batch that it cannot exclude, it does not try the rest of the response:
-// those keys may have a schema too.
+// excludesAll reports whether the filter Topic.Excludes rules out every record of a batch, which is
+// faster than decoding the records. Once a batch cannot be excluded, the rest of the response is
+// not tested, because its keys may have a schema too.
 func (c *collector) excludesAll(b logread.Batch) bool {
 	if c.Excludes == nil {
 		return false
@@ -117,8 +117,8 @@ func (c *collector) excludesAll(b logread.Batch) bool {
 	return c.Excludes != nil
 }
 
-// keep adds a copy of a record of b to the chunk.
-func (c *collector) keep(b logread.Batch, r *kgo.Record) {
+// copyRecord adds a copy of a record of b to the chunk.
+func (c *collector) copyRecord(b logread.Batch, r *kgo.Record) {
 	k := &Record{Record: *r}
 	if b.Aborted {
 		k.State = Aborted

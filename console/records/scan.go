@@ -24,14 +24,14 @@ func (c Cursor) String() string {
 	return strings.Join(parts, "-")
 }
 
-// ParseCursor reads a cursor for a topic with so many partitions.
+// ParseCursor parses a cursor for a topic with the given number of partitions.
 func ParseCursor(text string, partitions int) (Cursor, error) {
 	c := Cursor{}
 	for part := range strings.SplitSeq(text, "-") {
 		var p int32
 		var r Range
 		if _, err := fmt.Sscanf(part, "%d.%d.%d", &p, &r.From, &r.To); err != nil || int(p) >= partitions {
-			return nil, fmt.Errorf("%q is not a position in this topic", part)
+			return nil, fmt.Errorf("%q in the cursor is not an offset range of a partition of this topic", part)
 		}
 		c[p] = r
 	}
@@ -70,8 +70,9 @@ type partition struct {
 	failed bool
 }
 
-// Run returns the next records, merged by timestamp, and what remains. If the limit of bytes or time ends the page, order
-// across partitions is approximate, but no record is skipped or repeated. Partitions that fail stay in the cursor.
+// Run returns the next records, merged by timestamp, and the cursor of the offsets that remain
+// unread. If the limit of bytes or time ends the page, the order across partitions is approximate,
+// but no record is skipped or repeated. Partitions that fail stay in the cursor.
 func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, failure error) {
 	var all []*partition
 	for _, p := range slices.Sorted(maps.Keys(c)) {
@@ -82,7 +83,7 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 		loaded := false
 		for _, p := range all {
 			if len(p.found) == 0 && p.unread.From < p.unread.To && !p.failed && !overBudget {
-				if err := s.load(ctx, p); err != nil {
+				if err := s.loadNextRecords(ctx, p); err != nil {
 					p.failed, failure = true, fmt.Errorf("partition %d: %w", p.index, err)
 				}
 				if len(p.found) > 0 && !s.Enough.IsZero() {
@@ -104,7 +105,7 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 	}
 	rest = Cursor{}
 	for _, p := range all {
-		s.keepFirst(p, 0)
+		s.keepFirstRecords(p, 0)
 		if p.unread.From < p.unread.To {
 			rest[p.index] = p.unread
 		}
@@ -114,8 +115,9 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 
 func (s *Scan) overBudget() bool { return s.Bytes <= 0 || time.Now().After(s.Until) }
 
-// keepFirst keeps the first n found records, and makes the others part of the unread range again.
-func (s *Scan) keepFirst(p *partition, n int) {
+// keepFirstRecords keeps the first n found records, and makes the others part of the unread range
+// again.
+func (s *Scan) keepFirstRecords(p *partition, n int) {
 	if len(p.found) <= n {
 		return
 	}
@@ -127,10 +129,11 @@ func (s *Scan) keepFirst(p *partition, n int) {
 	p.found = slices.Clone(p.found[:n])
 }
 
-// load reads the next records of a partition. Logs can only be read forward, so a backward scan
-// reads a window of offsets before the unread end. The window grows as long as one fetch covers it.
-func (s *Scan) load(ctx context.Context, p *partition) (err error) {
-	defer s.keepFirst(p, s.Limit)
+// loadNextRecords reads the next records of a partition. Logs can only be read forward, so a
+// backward scan reads a window of offsets before the unread end. The window grows as long as one
+// fetch covers it.
+func (s *Scan) loadNextRecords(ctx context.Context, p *partition) (err error) {
+	defer s.keepFirstRecords(p, s.Limit)
 	if !s.Backward {
 		p.found, p.unread.From, err = s.read(ctx, p, p.unread.From)
 		return err

@@ -114,7 +114,8 @@ func (s stream) Write(p []byte) (int, error) {
 	return s.Conn.Write(p)
 }
 
-// Client returns a client that acts as a principal. The caller closes it.
+// Client returns a Kafka client whose requests have the permissions of a principal. The caller
+// closes it.
 func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo.Client, error) {
 	h := header{principal, host, r.widestListener()}
 	text, err := h.encode()
@@ -125,7 +126,7 @@ func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo
 		if addr == seed {
 			return r.open(ctx, r.o.ID, text)
 		}
-		b := r.byAddr(h.Listener)[addr]
+		b := r.brokerByAddr(h.Listener)[addr]
 		if b == nil {
 			return nil, fmt.Errorf("no broker advertises %s", addr)
 		}
@@ -162,7 +163,7 @@ func (r *Relay) widestListener() (name string) {
 	if self, ok := r.o.Image().Broker(r.o.ID); ok {
 		most := 0
 		for _, e := range self.Endpoints {
-			if n := len(r.byAddr(e.Name)); n > most {
+			if n := len(r.brokerByAddr(e.Name)); n > most {
 				name, most = e.Name, n
 			}
 		}
@@ -170,7 +171,7 @@ func (r *Relay) widestListener() (name string) {
 	return name
 }
 
-func (r *Relay) byAddr(listener string) map[string]*metadata.Broker {
+func (r *Relay) brokerByAddr(listener string) map[string]*metadata.Broker {
 	all := map[string]*metadata.Broker{}
 	for _, b := range r.o.Image().Brokers() {
 		for _, e := range b.Endpoints {
@@ -206,7 +207,8 @@ func (r *Relay) dial(ctx context.Context, to metadata.BrokerID) (net.Conn, error
 	case !known || r.o.Link == nil:
 		return nil, fmt.Errorf("there is no broker %d", to)
 	case r.o.Support()[b.ID] == metadata.FirstLevel:
-		// Reported as a failed dial, so that the client tries another broker where any will do.
+		// The error is reported as a failed dial, so that the client tries another broker if any
+		// broker can serve the request.
 		return nil, &net.OpError{Op: "dial", Err: fmt.Errorf("broker %d runs a release without the console: upgrade it", b.ID)}
 	default:
 		c, _, err := r.o.Link.DialAddr(ctx, b.ClusterAddr, link.Console)

@@ -56,7 +56,7 @@ func (d *dataV3) read(object []byte) error {
 	return readMembers(object, func(name string) any { return targets[name] })
 }
 
-// resultV3 is the line for a record that is written.
+// resultV3 is the response line for a record that was written.
 type resultV3 struct {
 	ErrorCode   int        `json:"error_code"`
 	ClusterID   string     `json:"cluster_id"`
@@ -156,8 +156,8 @@ func (s *streamV3) awaitQuota() {
 	if s.body.ended && len(bytes.TrimSpace(s.ahead)) == 0 {
 		return
 	}
-	for pause := s.c.pause(kmsg.Produce); pause > 0 && tick.Sleep(s.c.ctx.Done(), min(pause, time.Second)); {
-		pause = s.c.pause(kmsg.Produce)
+	for pause := s.c.throttleTimeLeft(kmsg.Produce); pause > 0 && tick.Sleep(s.c.ctx.Done(), min(pause, time.Second)); {
+		pause = s.c.throttleTimeLeft(kmsg.Produce)
 	}
 }
 
@@ -172,8 +172,9 @@ func (s *streamV3) admit() error {
 	return err
 }
 
-// write writes at most limit records: that of an object, and those that have arrived behind it. It
-// returns a line for each. A record that cannot be encoded is the last.
+// write produces the record of a JSON object, and further records that have already arrived, up to
+// limit in all. It returns a response line for each record. It stops after a record that cannot be
+// encoded.
 func (s *streamV3) write(object []byte, limit int) (lines []byte) {
 	w, err := newWrite(s.c, s.topic)
 	if err != nil {
@@ -197,16 +198,16 @@ func (s *streamV3) write(object []byte, limit int) (lines []byte) {
 		if err != nil {
 			lines = append(lines, failureV3(err)...)
 		} else {
-			lines = append(lines, s.outcome(result, w.records[i], len(results) > 1)...)
+			lines = append(lines, s.responseLine(result, w.records[i], len(results) > 1)...)
 		}
 	}
 	return append(lines, refused...)
 }
 
-// outcome returns the response line for a record. A broker refuses a whole batch for one bad
+// responseLine returns the response line for a record. A broker refuses a whole batch for one bad
 // record, so a record that was sent with others and is certainly not written gets a second attempt
 // alone.
-func (s *streamV3) outcome(result *resultV3, record recordRef, hadCompany bool) []byte {
+func (s *streamV3) responseLine(result *resultV3, record recordRef, hadCompany bool) []byte {
 	offset, refused := record.outcome()
 	switch {
 	case refused == nil:

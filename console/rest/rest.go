@@ -46,17 +46,18 @@ type Options struct {
 	Dial   func(ctx context.Context, principal string, host netip.Addr, to metadata.BrokerID) (net.Conn, error)
 	Image  func() *metadata.Image
 	Layers func(im *metadata.Image, topic string) config.Layers
-	// Security has every change that this broker has acknowledged; Image may be older.
+	// Security returns the security metadata, with every change that this broker has acknowledged.
+	// The metadata from Image may be older.
 	Security func() *metadata.Security
 	Decide   func(acl.Request) acl.Decision
 	Audit    *audit.Logger // nil: none
 	Memory   *memory.Budget
 	Readers  int // at most MaxReaders
-	// Schemas answers a call of the schema registry, with the rights of a user.
+	// Schemas answers a call of the schema registry, with the permissions of a user.
 	Schemas func(context.Context, User, private.SchemaCall) private.SchemaAnswer
 }
 
-// User is who sends a request.
+// User identifies the sender of a request.
 type User struct {
 	Principal string
 	Host      netip.Addr
@@ -140,7 +141,7 @@ func IsV1(r *http.Request) bool { return strings.HasPrefix(r.URL.Path+"/", "/v1/
 
 // Serve answers a request that has logged in.
 func (s *Service) Serve(w http.ResponseWriter, r *http.Request, who User) {
-	if !s.enter() {
+	if !s.beginRequest() {
 		fail(w, r, errStopping)
 		return
 	}
@@ -154,7 +155,7 @@ func (s *Service) Serve(w http.ResponseWriter, r *http.Request, who User) {
 	}
 }
 
-func (s *Service) enter() bool {
+func (s *Service) beginRequest() bool {
 	s.entering.Lock()
 	defer s.entering.Unlock()
 	if s.stopping.Err() != nil {

@@ -75,7 +75,7 @@ func (b *body) Read(p []byte) (int, error) {
 		return 0, errBodyTooLarge
 	}
 	if !b.large && b.read >= smallBodyBytes {
-		if err := b.grow(); err != nil {
+		if err := b.reserveFullSize(); err != nil {
 			return 0, err
 		}
 	}
@@ -89,9 +89,9 @@ func (b *body) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// grow reserves at once all memory that the body can need, because nobody may wait for memory while
-// holding some.
-func (b *body) grow() (err error) {
+// reserveFullSize reserves all memory that the body can need in one step, because a request must
+// not wait for memory while it holds some.
+func (b *body) reserveFullSize() (err error) {
 	size, pool := int64(maxBodyBytes), b.c.s.o.Memory.HTTP.Bodies
 	if told := b.c.r.ContentLength; told > 0 {
 		size = min(size, told)
@@ -104,8 +104,8 @@ func (b *body) grow() (err error) {
 	return nil
 }
 
-// finish ends the reading, and fits the memory claim to the bytes that were read. The caller
-// releases the claim.
+// finish ends the reading of the body, and shrinks the memory reservation to the bytes that were
+// read. The caller releases the reservation.
 func (b *body) finish() error {
 	b.watchdog.Stop()
 	if b.large {

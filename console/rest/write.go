@@ -181,7 +181,8 @@ func (w *write) chunkFor(partition int32, size int) *chunk {
 	return ch
 }
 
-// send gives every record an outcome. Each round sends the next batch of every partition.
+// send produces all batches, and records the outcome of each. It sends one batch of every partition
+// at a time.
 func (w *write) send() (err error) {
 	for _, all := range w.chunks {
 		for _, ch := range all {
@@ -194,7 +195,7 @@ func (w *write) send() (err error) {
 	ctx, cancel := context.WithTimeout(w.c.ctx, writeTimeout)
 	defer cancel()
 	for begun := time.Now(); len(w.chunks) > 0; {
-		w.sendRound(ctx)
+		w.sendNextBatches(ctx)
 		retries := false
 		for partition, all := range w.chunks {
 			ch := all[0]
@@ -235,7 +236,7 @@ func (w *write) failPartition(partition int32) {
 	w.failed = true
 }
 
-func (w *write) sendRound(ctx context.Context) {
+func (w *write) sendNextBatches(ctx context.Context) {
 	byLeader := map[metadata.BrokerID][]kmsg.ProduceRequestTopicPartition{}
 	t, gone := w.c.currentTopic(w.topic)
 	for partition, all := range w.chunks {

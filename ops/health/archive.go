@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// No finding about the store makes the cluster unhealthy. Producers and local readers work without
-// it, and a rolling restart may be what brings it back.
+// No finding about the object store makes the cluster unhealthy. Producers and readers of local
+// data work without the store, and a rolling restart may be needed to restore access to it.
 
 // uploadLagLimit is how long an upload may be due before it is reported.
 const uploadLagLimit = 5 * time.Minute
@@ -72,7 +72,7 @@ func storeMissing(s *Snapshot) (out []Finding) {
 
 func storeHalted(s *Snapshot) (out []Finding) {
 	for _, r := range s.Archive {
-		// Otherwise storeMissing reports it.
+		// The check storeMissing reports the other cases.
 		if r.Halted != "" && (r.Store != "" || s.Archive.Store() == "") {
 			fix := checkStore
 			if needsOwnership(r.Halted) {
@@ -107,7 +107,7 @@ func backupDiffers(s *Snapshot) (out []Finding) {
 }
 
 func uploadsFailing(s *Snapshot) []Finding {
-	return s.perBroker(func(t private.ArchivedTopic) string {
+	return s.findingPerBroker(func(t private.ArchivedTopic) string {
 		if t.Error == "" {
 			return ""
 		}
@@ -117,7 +117,7 @@ func uploadsFailing(s *Snapshot) []Finding {
 
 // uploadsBehind reports uploads that are late. Uploads that fail have a check of their own.
 func uploadsBehind(s *Snapshot) []Finding {
-	return s.perBroker(func(t private.ArchivedTopic) string {
+	return s.findingPerBroker(func(t private.ArchivedTopic) string {
 		if t.Error != "" || t.LagMs <= uploadLagLimit.Milliseconds() {
 			return ""
 		}
@@ -125,10 +125,10 @@ func uploadsBehind(s *Snapshot) []Finding {
 	}, "raise remote.log.manager.copy.max.bytes.per.second, or look at the network to the store")
 }
 
-// perBroker makes one finding for each broker, about the first topic for which the function problem
-// returns a text. An outage of the object store affects all topics, and a finding for each would
-// bury the other findings.
-func (s *Snapshot) perBroker(problem func(private.ArchivedTopic) string, fix string) (out []Finding) {
+// findingPerBroker makes one finding for each broker, about the first topic for which the function
+// problem returns a text. An outage of the object store affects all topics, and a finding for each
+// would bury the other findings.
+func (s *Snapshot) findingPerBroker(problem func(private.ArchivedTopic) string, fix string) (out []Finding) {
 	for _, r := range s.Archive {
 		topics := slices.DeleteFunc(slices.Clone(r.Topics), func(t private.ArchivedTopic) bool { return problem(t) == "" })
 		if len(topics) > 0 && r.Halted == "" {

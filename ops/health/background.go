@@ -13,8 +13,8 @@ import (
 type partRule struct {
 	effect   string
 	severity Severity
-	// stopsClients makes the cluster unhealthy. Other failures do not hold up a rolling restart,
-	// which may be what mends them.
+	// stopsClients says that the failure affects clients, and so makes the cluster unhealthy. Other
+	// failures do not hold up a rolling restart, which may be what repairs them.
 	stopsClients bool
 	fix          string // default: retriedFix
 	// toldBy lists the ids of findings that describe this failure better, and replace it.
@@ -90,8 +90,9 @@ func ruleOf(part failing.Part) partRule {
 	return warns("background work fails") // a kind of work that only a later release knows
 }
 
-// failures has a finding for each broker and each of the chosen parts that fails there.
-func (s *Snapshot) failures(chosen func(failing.Part) bool) (out []Finding) {
+// failureFindings returns a finding for each broker and each chosen kind of background work that
+// fails on that broker.
+func (s *Snapshot) failureFindings(chosen func(failing.Part) bool) (out []Finding) {
 	for _, m := range s.Members() {
 		for _, p := range s.failingOn(m) {
 			if chosen(failing.Part(p.Part)) {
@@ -150,7 +151,7 @@ func withoutRepeats(found []Finding) []Finding {
 // backgroundFailures reports failing background work, and names the brokers that are too old to
 // report theirs. Those cause no warning, so that a rolling upgrade fails no check.
 func backgroundFailures(s *Snapshot) []Finding {
-	out := s.failures(func(part failing.Part) bool { return part != failing.Memory })
+	out := s.failureFindings(func(part failing.Part) bool { return part != failing.Memory })
 	var old []int32
 	for _, m := range s.Members() {
 		if m.Responded && m.Node.Background == nil {
@@ -168,5 +169,5 @@ func backgroundFailures(s *Snapshot) []Finding {
 }
 
 func memoryOverLimit(s *Snapshot) []Finding {
-	return s.failures(func(part failing.Part) bool { return part == failing.Memory })
+	return s.failureFindings(func(part failing.Part) bool { return part == failing.Memory })
 }

@@ -37,7 +37,7 @@ type Finding struct {
 	Setting bool
 	Mirror  string // the mirror that it is about, if any
 	Group   string // the group that it is about, if any
-	// Cause names the brokers whose absence it follows from, if any. See Below.
+	// Cause names the absent brokers that have caused this finding, if any. See Below.
 	Cause string
 	// Weakness says that the cluster works, but is not protected as a security review would ask.
 	Weakness bool
@@ -48,7 +48,7 @@ type Finding struct {
 	toldBy    []string // see withoutRepeats
 }
 
-// Check is the rule for one id.
+// Check is the rule that produces the findings with one id.
 type Check struct {
 	ID, Doc string
 	Needs   Parts
@@ -102,7 +102,7 @@ func Checks() []Check {
 		{"balance-paused", "karst.balance=auto has work and cannot do it", Balance, balancePaused, nil},
 		{"single-replica", "topics that one broken disk destroys", Topics, singleReplica, nil},
 		{"too-few-brokers", "topics with more replicas than there are brokers", Topics, tooFewBrokers, nil},
-		{"no-slack", "topics where losing one broker stops writers", Topics, noSlack, nil},
+		{"no-slack", "topics where losing one broker stops writers", Topics, minISRAtReplicaCount, nil},
 		{"unclean-elections", "topics that may lose acknowledged records", Topics, uncleanElections, nil},
 		{"group-trouble", "groups that are held or stuck, fall behind or lose records", Groups, groupsInTrouble, nil},
 	}, MirrorChecks(), ArchiveChecks(), securityChecks(), []Check{

@@ -38,7 +38,7 @@ func (j Job) awaitGroups(ctx context.Context) (groups []group, err error) {
 		}); err != nil {
 			return err
 		}
-		groups, err = j.readers(ctx, described)
+		groups, err = j.groupsReadingTopics(ctx, described)
 		return err
 	})
 	return groups, err
@@ -74,7 +74,7 @@ func (j Job) describeGroups(ctx context.Context) ([]groupops.ConsumerGroup, erro
 	return groups, err
 }
 
-func (j Job) readers(ctx context.Context, described []groupops.ConsumerGroup) (groups []group, err error) {
+func (j Job) groupsReadingTopics(ctx context.Context, described []groupops.ConsumerGroup) (groups []group, err error) {
 	ours := map[string]bool{}
 	for _, t := range j.Topics {
 		ours[t.Name] = true
@@ -118,7 +118,8 @@ func offsetsOf(ctx context.Context, c ops.Client, name string) (offsets kadm.Off
 	return offsets, fault.About("group "+name, err)
 }
 
-// sendOffsets gives the groups at the source the positions that they have here.
+// sendOffsets commits the local groups' positions at the source cluster, translated into the
+// source's offsets.
 func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 	groups, err := j.awaitGroups(ctx)
 	if err != nil {
@@ -126,7 +127,7 @@ func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 	}
 	translated := make([]map[int64]int64, len(rows))
 	if err := forEachPartition(rows, func(i int) (err error) {
-		translated[i], err = j.translate(ctx, &rows[i], groups)
+		translated[i], err = j.translateOffsets(ctx, &rows[i], groups)
 		return err
 	}); err != nil {
 		return err
@@ -135,7 +136,8 @@ func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 		var offsets kadm.Offsets
 		for i, r := range rows {
 			if o, ok := g.offsets.Lookup(r.Topic, r.Partition); ok {
-				// With an epoch of this cluster, Java's consumer would wait for the source to reach it.
+				// The leader epoch is left out. If it were an epoch of this cluster, Java's
+				// consumer would wait for the source to reach that epoch.
 				o.At, o.LeaderEpoch = translated[i][o.At], -1
 				offsets.Add(o)
 			}
@@ -145,7 +147,7 @@ func (j Job) sendOffsets(ctx context.Context, rows []Row) error {
 	})
 }
 
-func (j Job) translate(ctx context.Context, r *Row, groups []group) (map[int64]int64, error) {
+func (j Job) translateOffsets(ctx context.Context, r *Row, groups []group) (map[int64]int64, error) {
 	var offsets []int64
 	for _, g := range groups {
 		if o, ok := g.offsets.Lookup(r.Topic, r.Partition); ok {

@@ -28,7 +28,7 @@ const (
 	Different  Verdict = "different"
 )
 
-// Pair is a partition on both sides.
+// Pair is a partition in the source cluster together with its copy.
 type Pair struct {
 	Source, Copy rawlog.Log
 	Compacted    bool // on either side
@@ -67,7 +67,8 @@ type Check struct {
 // Plan prepares the comparison of a partition. The range to compare is all that the source holds
 // now.
 func Plan(ctx context.Context, p Pair) (*Check, error) {
-	// The copy is asked first: only then is it never ahead of a healthy source.
+	// The copy's offsets are read before the source's. In the other order, the copy could seem to
+	// be ahead of a healthy source.
 	copied, source, err := p.bounds(ctx)
 	if err != nil {
 		return nil, err
@@ -102,7 +103,7 @@ func (p Pair) bounds(ctx context.Context) (copied, source rawlog.Bounds, err err
 // until the channel deadline is closed.
 func (c *Check) Run(ctx context.Context, deadline <-chan struct{}) Result {
 	r := &c.result
-	err := c.awaitRange(ctx, deadline)
+	err := c.awaitReadableRange(ctx, deadline)
 	if err == nil {
 		err = c.compare(ctx)
 	}
@@ -124,8 +125,9 @@ func (c *Check) Run(ctx context.Context, deadline <-chan struct{}) Result {
 	return *r
 }
 
-// awaitRange sets From and To to what can be read on both sides.
-func (c *Check) awaitRange(ctx context.Context, deadline <-chan struct{}) error {
+// awaitReadableRange sets From and To to the offset range that can be read in both the source and
+// the copy.
+func (c *Check) awaitReadableRange(ctx context.Context, deadline <-chan struct{}) error {
 	r := &c.result
 	r.From = min(c.from, c.target)
 	for {
@@ -151,8 +153,8 @@ func (c *Check) awaitRange(ctx context.Context, deadline <-chan struct{}) error 
 func (c *Check) compare(ctx context.Context) error {
 	r, keys := &c.result, newKeys(c.maxKeys)
 	var early, lastEarly int64 // records that the copy has deleted too early, and the last of them
-	start, err := c.walk(ctx, func(s step) {
-		one := s.either()
+	start, err := c.walkBothLogs(ctx, func(s step) {
+		one := s.anyRecord()
 		switch {
 		case s.source != nil && s.copy != nil:
 			c.compareRecords(s.source, s.copy)
@@ -169,7 +171,7 @@ func (c *Check) compare(ctx context.Context) error {
 			c.addDifference("offset %d is only in the copy", one.Offset)
 		}
 		if c.pair.Compacted {
-			keys.track(s)
+			keys.trackKey(s)
 		}
 	})
 	if err == nil {

@@ -17,7 +17,7 @@ import (
 func (p *Properties) addOAuth(login dial.Settings, jaas map[string]string) (err error) {
 	addRenamed(login, dial.ExtensionName, jaas, "extension_")
 	if reference := p.tokenReference(); reference != "" {
-		if login[dial.Token], err = p.resolve(dial.Token, reference); login[dial.Token] == "" {
+		if login[dial.Token], err = p.resolveSecret(dial.Token, reference); login[dial.Token] == "" {
 			return cmp.Or(err, exit.Usagef("sasl.oauthbearer.token is empty"))
 		}
 		return nil
@@ -49,7 +49,8 @@ func addRenamed(to dial.Settings, toPrefix string, options map[string]string, pr
 	}
 }
 
-// tokenReference is the token itself, @FILE or env:NAME. It is empty if tokens are issued or made.
+// tokenReference returns the configured OAuth token, given literally, as @FILE or as env:NAME. It
+// is empty if the properties configure no such fixed token.
 func (p *Properties) tokenReference() string {
 	if file, ok := strings.CutPrefix(p.Values[dial.TokenEndpoint], "file:"); ok {
 		return cmp.Or(p.Values[dial.Token], "@"+strings.TrimPrefix(file, "//"))
@@ -71,13 +72,13 @@ func (p *Properties) oauthBearer(login dial.Settings) (sasl.Mechanism, error) {
 	return login.Bearer(tokens), err
 }
 
-// storedTokens reads the token again for each login. It keeps the last one if that fails, since the
-// file may be a pipe.
+// storedTokens returns a source of OAuth tokens that reads the configured token again for each
+// login. If reading fails, the source keeps the last token, since the file may be a pipe.
 func (p *Properties) storedTokens(first string) dial.Tokens {
 	var last atomic.Pointer[string]
 	last.Store(&first)
 	return func(context.Context) (string, error) {
-		if token, _ := p.resolve(dial.Token, p.tokenReference()); token != "" {
+		if token, _ := p.resolveSecret(dial.Token, p.tokenReference()); token != "" {
 			last.Store(&token)
 		}
 		return *last.Load(), nil

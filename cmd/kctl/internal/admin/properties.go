@@ -141,8 +141,9 @@ func NewProperties(s *ui.Session, values map[string]string) *Properties {
 	return &Properties{Values: values, getenv: s.Getenv, file: values}
 }
 
-// Plain returns the protocol, TLS and SASL as values that a broker can use: it reads the stores,
-// JAAS text, files and variables that the properties name. The address is not among them.
+// Plain returns the security protocol and the TLS and SASL settings as literal values that a broker
+// can use. It reads the key stores, JAAS text, files and environment variables that the properties
+// refer to. The result has no bootstrap address.
 func (p *Properties) Plain() (dial.Settings, error) {
 	plain := dial.Settings{dial.Protocol: p.protocol()}
 	withTLS, withSASL, err := plain.Layers()
@@ -256,10 +257,10 @@ func isReference(v string) bool { return strings.HasPrefix(v, "@") || strings.Ha
 
 // secret resolves @FILE and env:NAME, which keep passwords off the command line.
 func (p *Properties) secret(name string) (string, error) {
-	return p.resolve(name, p.Values[name])
+	return p.resolveSecret(name, p.Values[name])
 }
 
-func (p *Properties) resolve(name, v string) (string, error) {
+func (p *Properties) resolveSecret(name, v string) (string, error) {
 	if file, ok := strings.CutPrefix(v, "@"); ok {
 		b, err := os.ReadFile(file)
 		if errors.Is(err, fs.ErrNotExist) && p.file[name] == v && !strings.Contains(file, "/") {

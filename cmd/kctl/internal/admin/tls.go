@@ -42,10 +42,10 @@ func (p *Properties) plainTLS() (dial.Settings, error) {
 	if algorithm, set := p.Values[dial.HostCheck]; set {
 		s[dial.HostCheck] = cmp.Or(algorithm, dial.NoHostCheck) // Java's and librdkafka's way to say it
 	}
-	return s, cmp.Or(p.addTrust(s), p.addCertificate(s))
+	return s, cmp.Or(p.addTrustStore(s), p.addCertificate(s))
 }
 
-func (p *Properties) addTrust(s dial.Settings) error {
+func (p *Properties) addTrustStore(s dial.Settings) error {
 	data, from, err := p.readStore("ssl.truststore.certificates", "ssl.ca.location", "ssl.truststore.location")
 	if err != nil || from == "" {
 		return err
@@ -83,8 +83,9 @@ func (p *Properties) addCertificate(s dial.Settings) error {
 	return asUsage(s.Present(pair))
 }
 
-// readStore reads the first property that is set and returns its name, or "". inline holds PEM
-// text, the others name files.
+// readStore reads a key store or trust store from the first of the given properties that is set,
+// and returns that property's name, or "". The property inline holds PEM text; the others name
+// files.
 func (p *Properties) readStore(inline string, files ...string) (data []byte, from string, err error) {
 	if v := p.Values[inline]; v != "" {
 		return []byte(strings.ReplaceAll(v, `\n`, "\n")), inline, nil

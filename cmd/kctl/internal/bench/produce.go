@@ -130,7 +130,7 @@ func parseSize(c *cli.Context, flag string, otherwise int64) (int64, error) {
 	return size, err
 }
 
-// recordsPerClient is how many of --records a client sends.
+// recordsPerClient returns one client's share of the total that --records gives.
 func (q load) recordsPerClient(client int) int64 {
 	if q.records == 0 {
 		return recordio.NoEnd
@@ -138,7 +138,7 @@ func (q load) recordsPerClient(client int) int64 {
 	return (q.records + int64(q.clients-1-client)) / int64(q.clients)
 }
 
-func (q load) acknowledged(m *meter, records int64, sent time.Time) {
+func (q load) countAcknowledged(m *meter, records int64, sent time.Time) {
 	m.addLatency(time.Since(sent))
 	if !q.readersCount {
 		m.count(records, records*q.size)
@@ -185,7 +185,8 @@ func producers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []wor
 	return workers, nil
 }
 
-// producer is one client that sends until the time is over or its share is sent.
+// producer is one benchmark client. It sends until the run's time is over or it has sent its share
+// of the records.
 type producer struct {
 	load
 	m      *meter
@@ -194,7 +195,7 @@ type producer struct {
 	values *recordio.Generator
 }
 
-// next waits until a record is due. It returns nil at the end.
+// next waits until the next record is due, and returns it. It returns nil when the run is over.
 func (p *producer) next(ctx context.Context) *kgo.Record {
 	if p.left <= 0 || p.pace.Wait(ctx, p.size) != nil {
 		return nil
@@ -216,7 +217,7 @@ func (p *producer) run(parent, ctx context.Context, l *admin.Client, opts []kgo.
 	}
 	defer cl.Close()
 	if p.transaction > 0 {
-		return p.transact(ctx, cl, l.Timeout)
+		return p.sendInTransactions(ctx, cl, l.Timeout)
 	}
 	sending, cancel := sendContext(parent, p.load, l.Timeout)
 	defer cancel()
@@ -227,15 +228,15 @@ func (p *producer) run(parent, ctx context.Context, l *admin.Client, opts []kgo.
 				p.m.fail(err)
 				return
 			}
-			p.acknowledged(p.m, 1, sent)
+			p.countAcknowledged(p.m, 1, sent)
 		})
 	}
 	return cl.Flush(sending)
 }
 
-// transact sends records in transactions. It ends its last transaction also after Ctrl-C, because
-// an open one would block read_committed consumers.
-func (p *producer) transact(ctx context.Context, cl *kgo.Client, timeout time.Duration) error {
+// sendInTransactions sends records in transactions. It ends its last transaction also after Ctrl-C,
+// because an open one would block read_committed consumers.
+func (p *producer) sendInTransactions(ctx context.Context, cl *kgo.Client, timeout time.Duration) error {
 	for first := p.next(ctx); first != nil; first = p.next(ctx) {
 		began, records := time.Now(), []*kgo.Record{first}
 		for int64(len(records)) < p.transaction {
@@ -249,7 +250,7 @@ func (p *producer) transact(ctx context.Context, cl *kgo.Client, timeout time.Du
 			return err
 		}
 		p.m.transactions.Add(1)
-		p.acknowledged(p.m, int64(len(records)), began)
+		p.countAcknowledged(p.m, int64(len(records)), began)
 	}
 	return nil
 }

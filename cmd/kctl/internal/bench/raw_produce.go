@@ -26,7 +26,7 @@ const (
 	rawInFlight    = 5
 )
 
-// rawLoad is what all connections of --raw send.
+// rawLoad holds the load that all connections of a produce benchmark with --raw share.
 type rawLoad struct {
 	load
 	m     *meter
@@ -87,7 +87,8 @@ type encodedRequest struct {
 	records int64
 }
 
-// prepare spreads the leader's partitions evenly over as few requests as fit.
+// prepare encodes the produce requests for one leader. It spreads the leader's partitions evenly
+// over as few requests as the size limit allows.
 func (r *rawLoad) prepare(w *rawConn, to leader) (requests []encodedRequest, version int16) {
 	divideUp := func(a, b int) int { return (a + b - 1) / b }
 	n := divideUp(len(to.spans), max(1, rawRequestSize/len(r.batch)))
@@ -112,7 +113,7 @@ type inFlightRequest struct {
 	sent    time.Time
 }
 
-// run sends until ctx ends, and then waits for the answers.
+// run sends produce requests until ctx ends, and then waits for the outstanding responses.
 func (r *rawLoad) run(ctx context.Context, w *rawConn, to leader, pace *recordio.Pacer) error {
 	requests, version := r.prepare(w, to)
 	ctx, cancel := context.WithCancel(ctx)
@@ -121,7 +122,7 @@ func (r *rawLoad) run(ctx context.Context, w *rawConn, to leader, pace *recordio
 	answered := make(chan error, 1)
 	go func() {
 		defer cancel()
-		answered <- r.await(w, version, flights, room)
+		answered <- r.readResponses(w, version, flights, room)
 	}()
 	var err error
 	for i := 0; err == nil; i = (i + 1) % len(requests) {
@@ -141,7 +142,7 @@ func (r *rawLoad) run(ctx context.Context, w *rawConn, to leader, pace *recordio
 	return cmp.Or(<-answered, err)
 }
 
-func (r *rawLoad) await(w *rawConn, version int16, flights <-chan inFlightRequest, room <-chan struct{}) error {
+func (r *rawLoad) readResponses(w *rawConn, version int16, flights <-chan inFlightRequest, room <-chan struct{}) error {
 	a := &kmsg.ProduceResponse{Version: version}
 	for f := range flights {
 		if err := w.receive(a); err != nil {
@@ -154,7 +155,7 @@ func (r *rawLoad) await(w *rawConn, version int16, flights <-chan inFlightReques
 				}
 			}
 		}
-		r.acknowledged(r.m, f.records, f.sent)
+		r.countAcknowledged(r.m, f.records, f.sent)
 		<-room
 	}
 	return nil

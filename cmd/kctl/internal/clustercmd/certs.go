@@ -135,7 +135,8 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 type issuer struct {
 	dir              string
 	clients, cluster *authority
-	// The brokers' files. During a rotation they have two entries.
+	// The contents of the CA file and of the gossip key file that each broker gets. During a
+	// rotation, each holds two entries.
 	trusted, gossipKeys []byte
 }
 
@@ -164,7 +165,7 @@ func openIssuer(dir string, now time.Time) (is issuer, err error) {
 	for name, file := range map[string]*[]byte{clusterCAKey: &is.trusted, gossipKey: &is.gossipKeys} {
 		s, err := readSecret(dir, name)
 		if err == nil {
-			*file, _, err = s.forBrokers()
+			*file, _, err = s.fileForBrokers()
 		}
 		if err != nil {
 			return is, err

@@ -65,13 +65,13 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 			return printFindings(s.Stderr, ui.ReportWidth(s), shown) // scripts compare the standard output
 		}
 		if !c.Bool("wait") {
-			return unhealthy(s, shown, err)
+			return unhealthyError(s, shown, err)
 		}
 		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
 			if c.Context.Err() != nil {
 				return c.Context.Err()
 			}
-			return &exit.Error{Status: exit.Timeout, Text: "not healthy in time", Err: unhealthy(s, shown, err)}
+			return &exit.Error{Status: exit.Timeout, Text: "not healthy in time", Err: unhealthyError(s, shown, err)}
 		}
 	}
 }
@@ -88,9 +88,9 @@ func healthReasons(sn health.Cluster, least int) []health.Finding {
 	return reasons
 }
 
-// withOtherFindings returns doctor's warnings and critical findings, and those of reasons that
-// they do not cover. It gathers the cluster's state only once, because probes wait for the
-// result. It also prints the status of the object store.
+// withOtherFindings returns the warnings and critical findings of `kctl doctor`, plus the findings
+// in reasons that those do not cover. It gathers the cluster's state only once, because probes wait
+// for the result. It also prints the status of the object store.
 func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
 	reasons []health.Finding,
 ) []health.Finding {
@@ -113,7 +113,7 @@ func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
 	return found
 }
 
-func unhealthy(s *ui.Session, found []health.Finding, err error) error {
+func unhealthyError(s *ui.Session, found []health.Finding, err error) error {
 	if exit.IsDenied(err) {
 		return err
 	}

@@ -33,7 +33,7 @@ func Help(s *ui.Session, tree []*cli.Command, inv Invocation) (done bool, err er
 	leaf := inv.Leaf()
 	switch {
 	case leaf == nil:
-		writeTree(s.Out, tree, s.Width())
+		writeCommandTree(s.Out, tree, s.Width())
 		return true, s.Flush()
 	case inv.help:
 		writeCommand(s.Out, inv.Names(), leaf, s.Width())
@@ -45,7 +45,7 @@ func Help(s *ui.Session, tree []*cli.Command, inv Invocation) (done bool, err er
 	return false, nil
 }
 
-// Under puts commands under a heading of the help. Those without a heading are not listed there.
+// Under lists commands under a heading in the help. The help omits commands without a heading.
 func Under(heading string, commands ...*cli.Command) []*cli.Command {
 	for _, c := range commands {
 		c.Category = heading
@@ -53,7 +53,7 @@ func Under(heading string, commands ...*cli.Command) []*cli.Command {
 	return commands
 }
 
-func writeTree(w io.Writer, tree []*cli.Command, width int) {
+func writeCommandTree(w io.Writer, tree []*cli.Command, width int) {
 	fmt.Fprintln(w, ui.Wrap("", "kctl runs a Karst broker and works with any Kafka-compatible cluster.\n\n"+
 		"Usage: kctl COMMAND [FLAGS] [ARGUMENTS], in any order", width))
 	heading := ""
@@ -124,7 +124,8 @@ func writeTerms(w io.Writer, pairs [][]string, width int) {
 	}
 }
 
-// shellUnit is a word of the shell, quotes included, together with the flag in front of it.
+// shellUnit matches a part of an example that must stay on one line: a shell word with its quotes,
+// and the flag in front of it.
 var shellUnit = pattern.Lazy(`(?:-[-\w.]+ [^-\s'"]|-[-\w.]+ '[^']*'|'[^']*'|"[^"]*"|\S)+`)
 
 // wrapExample breaks a command line with backslashes, so that it can be pasted into a shell as printed.

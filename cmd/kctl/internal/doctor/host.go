@@ -14,17 +14,18 @@ import (
 	"github.com/karstlog/karst/ops/health"
 )
 
-// leastDescriptors and leastMaps are what a broker with thousands of partitions needs.
+// leastDescriptors and leastMaps are the numbers of file descriptors and memory maps that a broker
+// with thousands of partitions needs.
 const (
 	leastDescriptors = 100_000
 	leastMaps        = 32_768 // logs hold at most 10,000 mappings; Linux allows 65,530 by default
 )
 
 func checkDescriptors(*machine) []health.Finding {
-	return judgeDescriptors(vfs.DescriptorLimit())
+	return judgeOpenFileLimit(vfs.DescriptorLimit())
 }
 
-func judgeDescriptors(most uint64) []health.Finding {
+func judgeOpenFileLimit(most uint64) []health.Finding {
 	if most >= leastDescriptors {
 		return nil
 	}
@@ -49,10 +50,10 @@ func checkMapCount(*machine) []health.Finding {
 	if err != nil {
 		return notChecked("the limit on mappings", err)
 	}
-	return judgeMaps(n)
+	return judgeMapCountLimit(n)
 }
 
-func judgeMaps(n int64) []health.Finding {
+func judgeMapCountLimit(n int64) []health.Finding {
 	if n >= leastMaps {
 		return nil
 	}
@@ -74,7 +75,8 @@ func checkSwap(*machine) []health.Finding {
 	return judgeSwap(string(b), swappiness)
 }
 
-// judgeSwap looks at the text of /proc/swaps, whose first line has the headings.
+// judgeSwap returns findings about swap, given the text of /proc/swaps and vm.swappiness. The
+// text's first line has the headings.
 func judgeSwap(swaps string, swappiness int64) []health.Finding {
 	if strings.Count(strings.TrimSpace(swaps), "\n") == 0 || swappiness <= 10 {
 		return nil
@@ -150,7 +152,7 @@ func judgeMount(dir string, m mount) []health.Finding {
 const slowSync = 50 * time.Millisecond
 
 func checkSync(x *machine) []health.Finding {
-	took, err := syncTimes(x.dir, 50)
+	took, err := measureFsyncs(x.dir, 50)
 	if err != nil {
 		return []health.Finding{{Severity: health.Warning, Subject: x.dir, Evidence: err.Error(), Fix: "run kctl doctor as the user of the broker"}}
 	}
@@ -172,8 +174,8 @@ func judgeSyncs(dir string, took []time.Duration) []health.Finding {
 	}
 }
 
-// syncTimes writes and syncs small blocks, and returns the times in order.
-func syncTimes(dir string, n int) ([]time.Duration, error) {
+// measureFsyncs writes and fsyncs small blocks, and returns the sorted latencies.
+func measureFsyncs(dir string, n int) ([]time.Duration, error) {
 	f, err := os.CreateTemp(dir, "kctl-doctor-*")
 	if err != nil {
 		return nil, err

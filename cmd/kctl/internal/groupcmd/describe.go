@@ -126,7 +126,7 @@ func eta(p groupops.GroupPartition) string {
 	return units.ShortDuration(time.Duration(float64(*p.Lag) / *p.Rate * float64(time.Second)))
 }
 
-// summary is the group in one line.
+// summary returns the facts that describe a group in one line.
 func summary(g *groupops.ConsumerGroup) []string {
 	parts := []string{ui.Printable(g.ID)}
 	if g.Kind != "" {
@@ -296,7 +296,7 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 	for n := 1; ; n++ {
 		ctx, cancel := l.WithTimeout(c)
 		groups, err := groupops.FullGroups(ctx, l.Ops(), c.Args().Slice())
-		err = cmp.Or(err, checkTypes(ctx, l, c))
+		err = cmp.Or(err, requireShareGroups(ctx, l, c))
 		groupops.Explain(ctx, l.Ops(), groups)
 		cancel()
 		if err != nil {

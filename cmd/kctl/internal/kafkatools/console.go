@@ -82,8 +82,8 @@ func (a *aliasCall) optionPairs(names ...string) (map[string]string, error) {
 	return out, nil
 }
 
-// fileAndPairs merges KEY=VALUE options over an optional properties file.
-func (a *aliasCall) fileAndPairs(file string, names ...string) (map[string]string, error) {
+// mergedProperties merges KEY=VALUE options over an optional properties file.
+func (a *aliasCall) mergedProperties(file string, names ...string) (map[string]string, error) {
 	given, err := a.optionPairs(names...)
 	if err != nil || file == "" {
 		return given, err
@@ -121,7 +121,7 @@ func runConsoleProducer(a *aliasCall) error {
 	if topic == "" {
 		return exit.Usagef("Missing required option(s) [topic]")
 	}
-	props, err := a.fileAndPairs(a.value("reader-config"), "property", "reader-property")
+	props, err := a.mergedProperties(a.value("reader-config"), "property", "reader-property")
 	if err != nil {
 		return err
 	}
@@ -219,7 +219,8 @@ func producerOptions(a *aliasCall, client map[string]string) ([]kgo.Opt, error) 
 	return append(opts, kgo.ProducerBatchCompression(codec), kgo.ProducerLinger(units.Millis(linger))), nil
 }
 
-// consoleReader makes records of lines: [headers TAB] [key TAB] value.
+// consoleReader parses the console producer's input lines into records. A line has the form
+// [headers TAB] [key TAB] value.
 type consoleReader struct {
 	in                                 *bufio.Reader
 	parseKey, parseHeaders, ignore     bool
@@ -251,7 +252,7 @@ func (c *consoleReader) next(n int) (*kgo.Record, error) {
 		switch {
 		case ok:
 			line = rest
-			if r.Headers, err = c.headers(head, n); err != nil {
+			if r.Headers, err = c.splitHeaders(head, n); err != nil {
 				return nil, err
 			}
 		case !c.ignore:
@@ -279,7 +280,7 @@ func (c *consoleReader) bytes(s string) []byte {
 	return []byte(s)
 }
 
-func (c *consoleReader) headers(text string, n int) ([]kgo.RecordHeader, error) {
+func (c *consoleReader) splitHeaders(text string, n int) ([]kgo.RecordHeader, error) {
 	if c.hasNull && text == c.null {
 		return nil, nil
 	}
@@ -333,7 +334,7 @@ func consoleConsumerAlias(*ui.Session) Alias {
 }
 
 func runConsoleConsumer(a *aliasCall) error {
-	props, err := a.fileAndPairs(a.value("formatter-config"), "property", "formatter-property")
+	props, err := a.mergedProperties(a.value("formatter-config"), "property", "formatter-property")
 	if err != nil {
 		return err
 	}
@@ -476,8 +477,8 @@ func consoleOffset(text string, otherwise kgo.Offset) (kgo.Offset, error) {
 	return kgo.NewOffset().At(n), nil
 }
 
-// printRecords writes records until there are enough, or none comes for the given time. Offsets of records that were fetched
-// and not written are not committed.
+// printRecords prints records until the maximum number is reached, or no record arrives for the
+// given time. It does not commit the offsets of records that were fetched but not printed.
 func printRecords(a *aliasCall, cl *kgo.Client, f *consoleFormat, most int, timeout time.Duration) (n int, err error) {
 	for most < 0 || n < most {
 		limit := 0

@@ -60,7 +60,8 @@ func featureLevelName(feature string, level int16) string {
 	return fmt.Sprint(level)
 }
 
-// metadataLevel reads the name of a level; a bare release ("4.0") is its last level.
+// metadataLevel parses the name of a metadata.version level. A bare release, such as "4.0", means
+// the last level of that release.
 func metadataLevel(version string) (int16, error) {
 	for i, name := range slices.Backward(metadataLevels) {
 		if release, _, _ := strings.Cut(name, "-"); version == name || strings.HasPrefix(version+".", release+".") {
@@ -96,8 +97,8 @@ func describeFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error 
 	return kerr.ErrorForCode(resp.ErrorCode)
 }
 
-// wantedLevels reads the features to change.
-func (a *aliasCall) wantedLevels(verb string) (map[string]int16, error) {
+// wantedFeatureLevels reads the features to change.
+func (a *aliasCall) wantedFeatureLevels(verb string) (map[string]int16, error) {
 	levels := map[string]int16{}
 	for _, f := range a.values["feature"] {
 		if verb == "disable" {
@@ -125,7 +126,7 @@ func (a *aliasCall) wantedLevels(verb string) (map[string]int16, error) {
 
 func updateFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	verb := a.operands[0]
-	levels, err := a.wantedLevels(verb)
+	levels, err := a.wantedFeatureLevels(verb)
 	if err != nil {
 		return err
 	}

@@ -32,19 +32,20 @@ func tableWidths(lines [][]string) (total int, widths []int) {
 	return total, widths
 }
 
-// FitTo gives a table within a report the report's width, which $COLUMNS sets also for a pipe.
+// FitTo sets the width that a table within a report must fit. Unlike the terminal's width, that
+// width also applies to a pipe if $COLUMNS is set.
 func (p *Printer) FitTo(width int) {
 	if p.Format == "table" {
 		p.width = width
 	}
 }
 
-// fit shortens the ids of members and takes columns out until a table fits the terminal. The note
-// names those that had content. No name is cut, so a table with long ones may stay too wide. lines
-// begin with the headings.
-func (p *Printer) fit(keys []string, lines [][]string) (kept []int, note string) {
+// fitToWidth shortens member ids and drops columns until a table fits the terminal. The returned
+// note names the dropped columns that had content. Names are never truncated, so a table with long
+// names may stay too wide. The first of lines holds the headings.
+func (p *Printer) fitToWidth(keys []string, lines [][]string) (kept []int, note string) {
 	total, widths := tableWidths(lines)
-	if i := slices.IndexFunc(keys, isMember); i >= 0 && p.width > 0 && total > p.width {
+	if i := slices.IndexFunc(keys, isMemberColumn); i >= 0 && p.width > 0 && total > p.width {
 		for _, l := range lines {
 			l[i] = uuidTail().ReplaceAllString(l[i], "…")
 		}
@@ -78,7 +79,7 @@ func (p *Printer) fit(keys []string, lines [][]string) (kept []int, note string)
 	return kept, note
 }
 
-func isMember(key string) bool { return key == "member" || key == "member_id" }
+func isMemberColumn(key string) bool { return key == "member" || key == "member_id" }
 
 // atIndexes returns the elements at some indexes.
 func atIndexes[T any](all []T, indexes []int) []T {

@@ -19,8 +19,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// Column is one property of the rows a command prints: the key in json, yaml, csv and templates, and a column of the
-// table. Keys are snake_case and stay; heads and texts may change.
+// Column is one property of the rows that a command prints: a key in json, yaml, csv and templates,
+// and a column of the table. Keys are snake_case and stable across releases; headings and cell
+// texts may change.
 type Column[T any] struct {
 	Key   string
 	Head  string // of the table; "" is the key in capitals, "-" is not in tables
@@ -141,7 +142,7 @@ func PrintRows[T any](p *Printer, cols []Column[T], rows []T) error {
 	}
 	switch p.Format {
 	case "json", "yaml":
-		return p.document(objects(cols, rows))
+		return p.printDocument(objects(cols, rows))
 	case "jsonl":
 		for _, o := range objects(cols, rows) {
 			if err := p.line(o); err != nil {
@@ -212,7 +213,7 @@ func objects[T any](cols []Column[T], rows []T) []Object {
 	return out
 }
 
-func (p *Printer) document(rows []Object) error {
+func (p *Printer) printDocument(rows []Object) error {
 	var v any = rows
 	if p.Single {
 		v = rows[0]
@@ -284,7 +285,8 @@ func parseTemplate(text string) (*template.Template, error) {
 	return template.New("-o").Option("missingkey=error").Parse(text)
 }
 
-// template runs -o go=TEMPLATE over each row; it sees what json shows.
+// template runs the template of -o go=TEMPLATE on each row. The template sees the same keys and
+// values as -o json.
 func (p *Printer) template(rows []Object) error {
 	for _, o := range rows {
 		b, err := JSONBytes(o)
@@ -385,7 +387,7 @@ func PrintTable[T any](p *Printer, cols []Column[T], rows []T) error {
 
 // table writes lines, of which the first has the headings.
 func (p *Printer) table(keys []string, right []bool, lines [][]string) error {
-	kept, note := p.fit(keys, lines)
+	kept, note := p.fitToWidth(keys, lines)
 	for i := range lines {
 		lines[i] = atIndexes(lines[i], kept)
 	}
@@ -442,7 +444,7 @@ func WriteLines(w io.Writer, lines [][]string, right []bool) error {
 	return nil
 }
 
-// PrintSchema says what the keys of a command's json mean.
+// PrintSchema prints a description of each key in a command's JSON output.
 func PrintSchema[T any](p *Printer, cols []Column[T]) error {
 	var lines [][]string
 	for _, c := range cols {

@@ -24,7 +24,8 @@ import (
 	"github.com/karstlog/karst/ops/recordops"
 )
 
-// groupReading consumes as a group member from the committed offsets. -s applies to partitions without one.
+// groupReading consumes as a group member, from the committed offsets. The flag -s gives the start
+// of partitions without a committed offset.
 type groupReading struct {
 	s      *ui.Session
 	l      *admin.Client
@@ -211,7 +212,7 @@ func (r *groupReading) run(ctx context.Context) error {
 				return err
 			}
 		}
-		r.hint(fetches.Empty())
+		r.explainNoRecords(fetches.Empty())
 	}
 }
 
@@ -278,8 +279,8 @@ func (r *groupReading) ownedPartitions() (partitions []ops.TopicPartition) {
 	return partitions
 }
 
-// commitLast commits what was read, and then what skipEmptyTails has skipped, which would count as
-// lag.
+// commitLast commits the records that were read. It then also commits the offsets that
+// skipEmptyTails has skipped, which would otherwise count as lag.
 func (r *groupReading) commitLast(ctx context.Context) error {
 	if err := r.cl.CommitUncommittedOffsets(ctx); err != nil {
 		return err
@@ -299,8 +300,8 @@ func (r *groupReading) commitLast(ctx context.Context) error {
 
 // finished reports whether all assigned partitions are read up to their recorded end offsets.
 func (r *groupReading) finished() bool {
-	if r.logs == nil || r.out.full() {
-		return r.out.full()
+	if r.logs == nil || r.out.limitReached() {
+		return r.out.limitReached()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -312,7 +313,7 @@ func (r *groupReading) finished() bool {
 	return r.mu.joined
 }
 
-func (r *groupReading) hint(silent bool) {
+func (r *groupReading) explainNoRecords(silent bool) {
 	if !silent {
 		r.quiet = r.s.Now()
 	}
