@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // cellLease is a lease whose broker always hears the others. Its controller answers only if told to.
@@ -119,6 +120,7 @@ func TestWaitForAPausedLeaderEndsWithTheTimeoutOrTheLeadership(t *testing.T) {
 }
 
 func TestControllerConfirmsALeaderWithoutFollowers(t *testing.T) {
+	testkit.Slow(t)
 	lease := &cellLease{}
 	c := newCell(t, 3, cellOptions{maxLag: time.Hour, lease: lease})
 	c.topic("t", map[string]string{"min.insync.replicas": "2"}, 1, 2, 3)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // madeUpLog is a partition with batches of one size, and a reader's place in it.
@@ -81,6 +82,7 @@ func readerOf(n int, like madeUpLog) *madeUpReader {
 }
 
 func TestReplaysShareTheRateAndAllProgress(t *testing.T) {
+	testkit.Slow(t)
 	const rate, span = 1 << 20, 200 * time.Second
 	for _, batch := range []int64{1 << 10, 300 << 10, 2 << 20} {
 		old := madeUpLog{batch: batch, size: 1 << 40}

@@ -538,6 +538,7 @@ func share(ctx context.Context, t *testing.T, b *karsttest.Broker, balancer kgo.
 
 // What a group has read stays read, over a restart of its coordinator.
 func TestGroupGoesOnAfterARestart(t *testing.T) {
+	testkit.Slow(t)
 	b := withGroups(t, karsttest.OnDisk(t.TempDir()))
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -162,6 +162,7 @@ func TestACLsAreStoredListedAndDeleted(t *testing.T) {
 }
 
 func TestACLsHoldOnEveryBrokerAndAfterARestart(t *testing.T) {
+	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 1),
 		karsttest.Setting("authorizer.class.name", "karst"), karsttest.Setting("allow.everyone.if.no.acl.found", "true"))
 	s := &secured{t: t, admin: dial(t, c.Broker(1))}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func TestFollowersHaveWhatTheLeaderAcknowledges(t *testing.T) {
@@ -354,6 +355,7 @@ func TestDamagedLeaderGivesUpAndIsMadeAnew(t *testing.T) {
 
 // A replica that is being added is slowed by the quotas of either side; those in sync are not.
 func TestThrottledReplicaWaitsAndTheOthersDoNot(t *testing.T) {
+	testkit.Slow(t)
 	for _, side := range []string{"leader", "follower"} {
 		// The first fetch is never delayed, so it must not be able to bring everything.
 		c := newCell(t, 3, cellOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxBytes: 1}})

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
 )
@@ -64,6 +65,7 @@ func (c *client) heartbeatCode() int16 {
 }
 
 func TestUnconfirmedCoordinatorRefusesGroupCalls(t *testing.T) {
+	testkit.Slow(t)
 	c := newCell(t, 2, cellOptions{maxLag: time.Hour})
 	c.topic(coordinator.Topic, nil, 1, 2)
 	cl := c.nodes[1].serveClients()

@@ -62,8 +62,10 @@ func newConn(ctx context.Context, s *Server, l *listener, nc net.Conn) *conn {
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	c.info.Store(&ConnInfo{ID: s.nextID.Add(1), Listener: l.Name, Remote: addrPort(nc.RemoteAddr()), Local: addrPort(nc.LocalAddr())})
 	c.identity.Store(&Identity{Principal: Anonymous, Host: c.info.Load().Remote.Addr(), Listener: l.Name})
-	c.frames = frameReader{ctx: c.ctx, buffers: s.buffers, maxBytes: s.opts.MaxFrameBytes, idle: c.flushBeforeBlocking,
-		busy: c.activity.recordReaderResumed}
+	c.frames = frameReader{
+		ctx: c.ctx, buffers: s.buffers, maxBytes: s.opts.MaxFrameBytes, idle: c.flushBeforeBlocking,
+		busy: c.activity.recordReaderResumed,
+	}
 	c.frames.open(nc)
 	c.names.account = memory.Account{Pool: s.memory.Buffers, Free: freeNameBytes}
 	c.replies.open(c)

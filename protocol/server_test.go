@@ -145,12 +145,18 @@ func TestPulse(t *testing.T) {
 		want     error
 		ask      bool
 	}{
-		{"quiet", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, readingRequest, 0) }, 100 * s,
-			false, allow, nil, false},
-		{"idle", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, readingRequest, 0) },
-			102 * s, false, allow, ErrIdle, false},
-		{"a request is parked", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, readingRequest, 0) },
-			102 * s, true, allow, nil, false},
+		{
+			"quiet", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, readingRequest, 0) }, 100 * s,
+			false, allow, nil, false,
+		},
+		{
+			"idle", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, readingRequest, 0) },
+			102 * s, false, allow, ErrIdle, false,
+		},
+		{
+			"a request is parked", func(p *activity) { p.recordFrameComplete(1 * s); p.recordWait(2*s, readingRequest, 0) },
+			102 * s, true, allow, nil, false,
+		},
 		{
 			"idle since the last answer", func(p *activity) {
 				p.recordWait(2*s, readingRequest, 0)
@@ -165,8 +171,10 @@ func TestPulse(t *testing.T) {
 			p.recordReaderResumed()
 		}, 500 * s, false, allow, nil, false},
 		{"half a frame", func(p *activity) { p.recordWait(2*s, readingRest, 100) }, 12 * s, false, allow, nil, false},
-		{"half a frame for too long", func(p *activity) { p.recordWait(2*s, readingRest, 100) }, 13 * s, false, allow,
-			ErrStalled, false},
+		{
+			"half a frame for too long", func(p *activity) { p.recordWait(2*s, readingRest, 100) }, 13 * s, false, allow,
+			ErrStalled, false,
+		},
 		{
 			"half a frame drop by drop", func(p *activity) {
 				p.recordWait(2*s, readingRest, 100)
@@ -179,8 +187,10 @@ func TestPulse(t *testing.T) {
 			p.recordWait(2*s, readingRest, 100)
 			p.recordWait(11*s, readingRest, 5*minRate)
 		}, 16 * s, false, allow, nil, false},
-		{"much of a frame for too long", func(p *activity) { p.recordWait(2*s, readingRest, 5*minRate) }, 18 * s, false,
-			allow, ErrStalled, false},
+		{
+			"much of a frame for too long", func(p *activity) { p.recordWait(2*s, readingRest, 5*minRate) }, 18 * s, false,
+			allow, ErrStalled, false,
+		},
 		{
 			"a new frame", func(p *activity) {
 				p.recordWait(2*s, readingRest, 1)
@@ -189,13 +199,19 @@ func TestPulse(t *testing.T) {
 			},
 			19 * s, false, allow, nil, false,
 		},
-		{"holds memory that others want", func(p *activity) { p.recordWait(2*s, readingRest, smallBytes+1) },
-			5 * s, false, lowMemory, ErrStalled, false},
-		{"holds next to nothing", func(p *activity) { p.recordWait(2*s, readingRest, 100) }, 5 * s, false, lowMemory, nil,
-			false},
+		{
+			"holds memory that others want", func(p *activity) { p.recordWait(2*s, readingRest, smallBytes+1) },
+			5 * s, false, lowMemory, ErrStalled, false,
+		},
+		{
+			"holds next to nothing", func(p *activity) { p.recordWait(2*s, readingRest, 100) }, 5 * s, false, lowMemory, nil,
+			false,
+		},
 		{"an answer is not taken", func(p *activity) { p.recordWrite(2*s, 100) }, 13 * s, true, allow, ErrStalled, false},
-		{"a large answer is taken slowly", func(p *activity) { p.recordWrite(2*s, 10*minRate) }, 21 * s, true, allow, nil,
-			false},
+		{
+			"a large answer is taken slowly", func(p *activity) { p.recordWrite(2*s, 10*minRate) }, 21 * s, true, allow, nil,
+			false,
+		},
 		{"full", func(p *activity) { p.recordWait(2*s, readingRoom, 0) }, 500 * s, true, allow, nil, true},
 	}
 	for _, tt := range tests {

@@ -343,8 +343,11 @@ func TestDecisions(t *testing.T) {
 }
 
 func TestIDsAreAllottedWhereNoneIsGiven(t *testing.T) {
-	got := assignBrokerIDs([]Candidate{{Directory: id(1), Node: 2}, {Directory: id(2), Node: -1},
-		{Directory: id(3), Node: -1}})
+	got := assignBrokerIDs([]Candidate{
+		{Directory: id(1), Node: 2},
+		{Directory: id(2), Node: -1},
+		{Directory: id(3), Node: -1},
+	})
 	want := []Candidate{{Directory: id(2), Node: 1}, {Directory: id(1), Node: 2}, {Directory: id(3), Node: 3}}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)

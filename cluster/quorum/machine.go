@@ -59,8 +59,10 @@ type entryResult struct {
 }
 
 func newMachine(im *metadata.Image, fail func(error)) *machine {
-	m := &machine{fail: fail, applied: func(uint64) {}, attempts: newAttemptTracker(), removed: func() {},
-		stuck: func() {}}
+	m := &machine{
+		fail: fail, applied: func(uint64) {}, attempts: newAttemptTracker(), removed: func() {},
+		stuck: func() {},
+	}
 	m.topics = func([]metadata.TopicChange) {}
 	m.image.Store(im)
 	m.members.Store(&quorumMembers{})

@@ -58,8 +58,10 @@ type recovery struct {
 // recoverLog reads from a partition's directory what is needed to append and read. After an error,
 // the result is good only for closing the segments that it may have opened.
 func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*recovery, error) {
-	r := &recovery{completenessCheck: completenessCheck{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable,
-		removedBelow: -1}
+	r := &recovery{
+		completenessCheck: completenessCheck{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable,
+		removedBelow: -1,
+	}
 	if err := r.listSegments(); err != nil {
 		return r, err
 	}

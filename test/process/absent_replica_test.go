@@ -290,7 +290,7 @@ func TestSlowCopyOfACompactedLogEnds(t *testing.T) {
 }
 
 func TestDoctorFindsReplicasThatAReleaseLeftDifferent(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := proc.ReleasedAt(t, 2)
 	a := newAbsence(t, old)
 	a.missEverything()

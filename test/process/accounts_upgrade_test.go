@@ -44,7 +44,7 @@ func storeOneOfEach(t *testing.T, addr string) (codes [4]int16, messages string)
 }
 
 func TestSecurityStateWaitsForTheLastUpgrade(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old, login := proc.Released(t), proc.New(t, proc.Options{}).Addr // a reserved address
 	c := proc.NewClusterOf(t, 3, func(id int) proc.Options {
 		if id == 3 {

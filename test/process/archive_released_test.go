@@ -3,10 +3,12 @@ package process
 import (
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func TestBackupCommandsNameTheLevelThatAReleaseLacks(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c, _ := releasedBroker(t)
 	c.Start()
 	for _, line := range []string{"backup list", "backup create", "backup restore --take-over", "store check"} {

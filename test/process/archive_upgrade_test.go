@@ -13,7 +13,7 @@ import (
 )
 
 func TestStoreWaitsForTheLastUpgrade(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	released, store := proc.ReleasedAt(t, 2), t.TempDir()
 	s := mirrorSite{t: t, Cluster: proc.NewClusterOf(t, 3, func(int) proc.Options {
 		return proc.Options{Binary: released, Settings: []string{"log.retention.check.interval.ms=100"}}

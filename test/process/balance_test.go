@@ -265,7 +265,7 @@ func TestMirroredAndTieredTopicsAreBalancedByTheirLocalBytes(t *testing.T) {
 }
 
 func TestBalancingWaitsForTheLastUpgrade(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3, "leader.imbalance.check.interval.seconds=1")
 	g := &growing{mirrorSite: mirrorSite{t: t, Cluster: c}}
 	g.Broker(3).SetBinary(proc.ReleasedAt(t, 2))

@@ -11,12 +11,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // The new brokers have only a listener that needs a login, and the old one cannot serve the console's requests.
 func TestConsoleBesideAReleasedBroker(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := proc.Released(t)
 	c := proc.NewClusterOf(t, 3, func(id int) proc.Options {
 		if id == 3 {

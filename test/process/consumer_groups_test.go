@@ -52,7 +52,7 @@ func TestImportKeepsConsumerGroupsThatAReleaseRefuses(t *testing.T) {
 }
 
 func TestConsumerProtocolWaitsForTheLastReleasedBroker(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	c := proc.NewClusterOf(t, 3, func(id int) proc.Options {
 		return proc.Options{Binary: map[int]string{3: proc.Released(t)}[id], Settings: []string{"offsets.topic.num.partitions=1"}}
 	})

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -33,7 +34,7 @@ func keepForever(t *testing.T, b *proc.Broker, topic string) {
 }
 
 func TestUpgradeMendsTheImportOfARelease(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	proc.EachRelease(t, func(t *testing.T, released string) {
 		b := proc.New(t, proc.Options{
 			Binary: released, Flags: []string{"--import"}, Settings: []string{"log.dirs=" + withoutMetadataLog(t), "log.retention.hours=-1"},
@@ -59,7 +60,7 @@ func TestUpgradeMendsTheImportOfARelease(t *testing.T) {
 }
 
 func TestReleaseOpensAnImportAndChangesMarkedTopics(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	b := proc.New(t, proc.Options{Flags: []string{"--import"}, Settings: []string{"log.dirs=" + withoutMetadataLog(t)}})
 	b.Start()
 	if !doctorNames(t, b, "plain") {

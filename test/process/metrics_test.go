@@ -60,7 +60,7 @@ func commitAt(t *testing.T, cl *kgo.Client, group, topic string, partitions int3
 }
 
 func TestMetricsOfAClusterAcrossAnUpgrade(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	const whole, shares, groups = "?scope=cluster", "?compat=exporter,kminion,jmx", 110
 	c := proc.NewCluster(t, 3, "offsets.topic.num.partitions=3")
 	c.Broker(3).SetBinary(proc.Released(t))

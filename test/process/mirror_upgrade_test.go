@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -18,7 +19,7 @@ func releasedSource(t *testing.T) mirrorSite {
 }
 
 func TestMirrorWaitsForTheLastUpgrade(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source := releasedSource(t)
 	local := mirrorSite{t: t, Cluster: proc.NewCluster(t, 3)}
 	last := local.Broker(3)
@@ -44,7 +45,7 @@ func TestMirrorWaitsForTheLastUpgrade(t *testing.T) {
 }
 
 func TestOnlyAMirrorThatWasMadeEndsTheWayToTheLastRelease(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	source, released := releasedSource(t), proc.ReleasedAt(t, 2)
 	local := mirrorSite{t: t, Cluster: proc.NewCluster(t, 1)}
 	b := local.Broker(1)

@@ -4,11 +4,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
 func TestValuesOfAReleaseKeepTheirMeaning(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := proc.Released(t)
 	c := proc.NewClusterOf(t, 1, func(int) proc.Options { return proc.Options{Settings: []string{"log.retention.ms=6M"}} })
 	b := c.Broker(1)

@@ -9,12 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // Scripts and dashboards written for the released binary depend on its names.
 func TestReleasedNamesStillExist(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	current := namesOf(t, proc.Binary(t))
 	proc.EachRelease(t, func(t *testing.T, released string) { demandNames(t, namesOf(t, released), current) })
 }

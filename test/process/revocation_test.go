@@ -153,7 +153,7 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 }
 
 func TestOnlyARevocationEndsTheWayBackToARelease(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old, current := proc.ReleasedAt(t, 2), proc.Binary(t)
 	c := startSecuredCluster(t, current, old)
 	first, second := c.Broker(1), c.Broker(2)

@@ -44,7 +44,7 @@ func foreignSchema(id int32) *kgo.Record {
 }
 
 func TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	proc.EachRelease(t, func(t *testing.T, released string) {
 		s := mirrorSite{t: t, Cluster: proc.NewClusterOf(t, 3, func(int) proc.Options {
 			return proc.Options{Binary: released}

@@ -52,7 +52,7 @@ func TestImportKeepsShareGroups(t *testing.T) {
 }
 
 func TestShareGroupsWaitForTheLastUpgrade(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := proc.Released(t)
 	c := proc.NewClusterOf(t, 3, func(id int) proc.Options {
 		o := proc.Options{Settings: []string{"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1"}}

@@ -127,7 +127,7 @@ func TestKafkasVotersFormOneCluster(t *testing.T) {
 
 // The released binary ignored the voters. Its data keeps its cluster of one.
 func TestReleasedDataIsNotMergedByVoters(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old := kafkaBrokers(t, 3, 3, proc.Released(t))[0]
 	old.Start()
 	produceTopic(t, old.Addr, "t", 10)

@@ -18,7 +18,7 @@ import (
 // A producer that keeps its epoch has a transaction open across each restart. The new brokers keep
 // decisions whose markers old leaders wrote, and none of those may end the open transaction.
 func TestTransactionsOfOneEpochDuringAnUpgrade(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old, current := proc.ReleasedAt(t, 2), proc.Binary(t)
 	c := proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Binary: old} })
 	c.Start()

@@ -94,7 +94,7 @@ func (u *upgrade) end() {
 // No feature of a later level is used, so the way back stays open, also after a kill. The first
 // release has the next test.
 func TestRollingUpgradeAndBack(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	proc.EachReleaseIn(t, 2, 3, upgradeAndGoBack)
 }
 
@@ -115,7 +115,7 @@ func upgradeAndGoBack(t *testing.T, old string) {
 }
 
 func TestRollingUpgradeAndDowngrade(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	old, current := proc.Released(t), proc.Binary(t)
 	u := beginUpgrade(t, old)
 	c, restart := u.c, u.restart
@@ -199,7 +199,7 @@ func setDefault(t *testing.T, addr, name, value string) string {
 
 // Each binary opens what the other has written, after a clean stop and after a kill, and adds to it.
 func TestDataMovesBetweenTheReleasedBinaryAndThisOne(t *testing.T) {
-	t.Parallel()
+	testkit.SlowParallel(t)
 	proc.EachRelease(t, moveDataBackAndForth)
 }
 

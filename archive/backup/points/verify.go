@@ -42,8 +42,10 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (
 	var parts []*verifiedPartition
 	for id, pointer := range point.Pointers() {
 		t, _ := point.Image.TopicByID(id.Topic)
-		parts = append(parts, &verifiedPartition{Partition: stored.Partition{Store: store, ID: id}, topic: t.Name,
-			pointer: pointer})
+		parts = append(parts, &verifiedPartition{
+			Partition: stored.Partition{Store: store, ID: id}, topic: t.Name,
+			pointer: pointer,
+		})
 	}
 	v := verifier{store: store, deep: q.Deep, parts: parts}
 	if q.Next != "" {

@@ -80,8 +80,10 @@ func (u *Uploader) currentView(id metadata.PartitionID, epoch metadata.LeaderEpo
 func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Partition, e metadata.LeaderEpoch,
 ) *partitionView {
 	c := &p.Settings().Topic
-	v := &partitionView{id: metadata.PartitionID{Topic: t.ID, Partition: p.Index()}, topic: t.Name, epoch: e, im: im,
-		part: p}
+	v := &partitionView{
+		id: metadata.PartitionID{Topic: t.ID, Partition: p.Index()}, topic: t.Name, epoch: e, im: im,
+		part: p,
+	}
 	v.Policy = archive.Policy{
 		TopicArchive: c.Archive, Retention: c.Retention,
 		PieceBytes: u.o.Config.PieceBytes, MaxWait: u.o.Config.UploadInterval,
