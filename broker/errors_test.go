@@ -80,16 +80,16 @@ func errorsInTable(t *testing.T) map[string]bool {
 	return known
 }
 
-// errorOfRow returns the error that a call of value or typed names, or "" for any other node.
+// errorOfRow returns the error that a row of the table names, or "" for any other node.
 func errorOfRow(n ast.Node) string {
 	call, ok := n.(*ast.CallExpr)
 	if !ok {
 		return ""
 	}
-	if types.ExprString(call.Fun) == "value" {
+	if types.ExprString(call.Fun) == "rowForErrorValue" {
 		return types.ExprString(call.Args[0])
 	}
-	if generic, ok := call.Fun.(*ast.IndexExpr); ok && types.ExprString(generic.X) == "typed" {
+	if generic, ok := call.Fun.(*ast.IndexExpr); ok && types.ExprString(generic.X) == "rowForErrorType" {
 		return strings.TrimPrefix(types.ExprString(generic.Index), "*")
 	}
 	return ""

@@ -20,7 +20,7 @@ var savedOffsets = map[string]string{
 	"t,0,5\nt,1,-7":                 "line 2: want",
 	"t,4294967296,5":                "too large",
 	"topic,offset\nt,5":             "no column partition",
-	"topic,partition,offset,Offset": "two columns",
+	"topic,partition,offset,Offset": "more than one column",
 	`{"topic":"t","offset":5}`:      "line 1: partition is missing",
 }
 
