@@ -43,7 +43,7 @@ func Duration(s string) (time.Duration, error) {
 	if m := capitalM().FindStringSubmatch(text); m != nil {
 		return 0, fmt.Errorf("%q: M is ambiguous in a duration; %s", s, MonthsOrMinutes(m[1]))
 	}
-	total, err := nanoseconds(text, units)
+	total, _, err := nanoseconds(text, units)
 	if err == nil && !total.IsInt64() {
 		err = errTooLong
 	}
@@ -57,18 +57,18 @@ func Duration(s string) (time.Duration, error) {
 // The duration may exceed the 292 years of a time.Duration. ok is false if the text is no duration,
 // or if the count is not a whole number ("1500ms" in seconds) or does not fit.
 func Count(s string, unit time.Duration) (n int64, ok bool) {
-	total, err := nanoseconds(s, units)
+	total, roundedOff, err := nanoseconds(s, units)
 	if s == "" || err != nil || capitalM().MatchString(s) {
 		return 0, false
 	}
-	size, tolerance := big.NewInt(int64(unit)), new(big.Int)
+	size, tolerance := big.NewInt(int64(unit)), 0.0
 	if strings.Contains(s, ".") { // a program may have printed a float64, such as 1000.3333333333334d
-		tolerance.Rsh(total, 51)
+		tolerance = math.Ldexp(toFloat(total), -51)
 	}
 	count := big.NewInt(int64(unit / 2))
 	count.Add(count, total).Quo(count, size)
-	excess := total.Sub(total, size.Mul(size, count))
-	return count.Int64(), count.IsInt64() && excess.CmpAbs(tolerance) <= 0
+	excess := toFloat(total.Sub(total, size.Mul(size, count))) + roundedOff
+	return count.Int64(), count.IsInt64() && math.Abs(excess) <= tolerance
 }
 
 // MonthsOrMinutes says what to write in place of a number that is followed by a capital M.
@@ -82,8 +82,8 @@ func MonthsOrMinutes(number string) string {
 func ISODuration(s string) (time.Duration, error) {
 	text, hasP := strings.CutPrefix(strings.ToUpper(s), "P")
 	date, clock, hasT := strings.Cut(text, "T")
-	total, dateErr := nanoseconds(date, isoDateUnits)
-	belowDay, clockErr := nanoseconds(clock, isoTimeUnits)
+	total, _, dateErr := nanoseconds(date, isoDateUnits)
+	belowDay, _, clockErr := nanoseconds(clock, isoTimeUnits)
 	switch {
 	case !hasP || text == "" || hasT && clock == "" || dateErr == errSyntax || clockErr == errSyntax:
 		return 0, fmt.Errorf("%q is no duration such as P1DT2H30M", s)
@@ -94,26 +94,34 @@ func ISODuration(s string) (time.Duration, error) {
 }
 
 // nanoseconds adds up the terms of a text such as "1h30m". The keys of known are in lower case.
-// Each fraction is rounded to a nanosecond. The error is errSyntax or errTooLong.
-func nanoseconds(text string, known map[string]time.Duration) (*big.Int, error) {
-	total := new(big.Int)
+// Each fraction is rounded to a nanosecond, and roundedOff is what total lacks because of that. The
+// error is errSyntax or errTooLong.
+func nanoseconds(text string, known map[string]time.Duration) (total *big.Int, roundedOff float64, _ error) {
+	total = new(big.Int)
 	for text != "" {
 		term := termForm().FindStringSubmatch(text)
 		if term == nil {
-			return nil, errSyntax
+			return nil, 0, errSyntax
 		}
 		text = text[len(term[0]):]
 		unit, ok := known[strings.ToLower(strings.TrimSpace(term[3]))]
 		if !ok || term[1] == "" && len(term[2]) < 2 {
-			return nil, errSyntax
+			return nil, 0, errSyntax
 		}
 		whole, err := strconv.ParseInt(cmp.Or(term[1], "0"), 10, 64)
 		if err != nil {
-			return nil, errTooLong
+			return nil, 0, errTooLong
 		}
 		fraction, _ := strconv.ParseFloat("0"+term[2], 64) // termForm admits only digits
 		total.Add(total, new(big.Int).Mul(big.NewInt(whole), big.NewInt(int64(unit))))
-		total.Add(total, big.NewInt(int64(math.Round(fraction*float64(unit)))))
+		exact := fraction * float64(unit)
+		total.Add(total, big.NewInt(int64(math.Round(exact))))
+		roundedOff += exact - math.Round(exact)
 	}
-	return total, nil
+	return total, roundedOff, nil
+}
+
+func toFloat(n *big.Int) float64 {
+	f, _ := n.Float64() // the nearest will do
+	return f
 }

@@ -57,6 +57,10 @@ func TestCountIsExactBeyond292Years(t *testing.T) {
 		{"1h30m", time.Hour, refused},
 		{"1500ms", time.Second, refused},
 		{"1.5ms", time.Millisecond, refused},
+		{"0.0000001ms", time.Millisecond, refused},
+		{"1.0000001ms", time.Millisecond, refused},
+		{"0.1s", time.Millisecond, 100},
+		{"0.007s", time.Millisecond, 7},
 		{"1ms1ns", time.Millisecond, refused},
 		{"1.0", time.Millisecond, refused},
 	} {

@@ -70,7 +70,7 @@ func (s *State) changePartition(r *kbin.Reader) error {
 	number := r.Int32()
 	p := s.Partitions[r.Uuid()][number]
 	if p == nil {
-		return errors.New("Kafka's metadata record changes a partition that does not exist")
+		return errors.New("the metadata record changes a partition that does not exist")
 	}
 	for tag, field := range ReadTags(r) {
 		switch tag {

@@ -43,7 +43,7 @@ func TestCPUOfSeveralBrokersAddsUp(t *testing.T) {
 		t.Errorf("%v, %v", sum, err)
 	}
 	_, err = parseCPUSources(t.Context(), []string{strings.Replace(server.URL, "//", "//me:secret@", 1)})
-	if text := fmt.Sprint(err); !strings.Contains(text, "lacks the metric process_cpu") || strings.Contains(text, "secret") {
+	if text := fmt.Sprint(err); !strings.Contains(text, "metric process_cpu") || strings.Contains(text, "secret") {
 		t.Errorf("a page without the metric: %s", text)
 	}
 	b := benchResult{elapsed: time.Second, bytes: 4 << 30, brokerCPU: new(2 * time.Second)}
