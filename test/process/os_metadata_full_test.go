@@ -43,7 +43,8 @@ func TestOSFullMetadataDiskStopsNoWriter(t *testing.T) {
 			c.MustKctl("topic", "create", "busy", "--assignments", "0:1,2,3")
 			c.MustKctl("topic", "create", "idle", "--assignments", "0:1,2,3")
 			sound := c.Broker(1).Addr
-			cl := client(t, sound, kgo.ProducerBatchCompression(kgo.NoCompression()))
+			// The client may ask broker 3 for metadata, which knows no new topic.
+			cl := client(t, sound, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.UnknownTopicRetries(-1))
 			filler := stickMetadata(t, c, disk)
 
 			out, _, status := c.Kctl("topic", "create", "new", "-p", "6", "-r", "3", "--timeout", "3s", "-b", sound)
