@@ -136,6 +136,8 @@ var permissions = map[int16]apiPermissions{
 	10061: {"KarstCreateMirror", permissionSet{acl.Cluster: acl.Alter}},
 	10062: {"KarstChangeMirror", permissionSet{acl.Cluster: acl.Alter}},
 	10063: {"KarstMirrorBack", permissionSet{acl.Cluster: acl.Alter}},
+	10064: {"KarstMirrorOrigins", permissionSet{acl.Cluster: acl.Describe}},
+	10065: {"KarstCompareMirror", permissionSet{acl.Cluster: acl.Describe}},
 	10070: {"KarstDescribeArchive", permissionSet{acl.Cluster: acl.Describe}},
 	10071: {"KarstCheckStore", permissionSet{acl.Cluster: acl.Alter}},
 	10072: {"KarstClaimStore", permissionSet{acl.Cluster: acl.Alter}},

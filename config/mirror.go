@@ -9,6 +9,7 @@ type Mirror struct {
 	DeleteDelay   time.Duration // karst.mirror.delete.delay.ms
 	Fetchers      int           // mirror.num.replica.fetchers
 	ThrottledRate int64         // mirror.replication.throttled.rate, in bytes per second
+	TokenURLs     []string      // karst.sasl.oauthbearer.allowed.urls
 }
 
 // MirrorOf returns the effective settings for mirrors. Each value was validated when it was set.
@@ -21,5 +22,6 @@ func (p *parser) mirror() Mirror {
 		DeleteDelay:   p.duration("karst.mirror.delete.delay.ms"),
 		Fetchers:      int(p.int32("mirror.num.replica.fetchers")),
 		ThrottledRate: p.int64("mirror.replication.throttled.rate"),
+		TokenURLs:     SplitList(p.string("karst.sasl.oauthbearer.allowed.urls")),
 	}
 }

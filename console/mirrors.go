@@ -22,9 +22,9 @@ var mirrorTones = map[string]page.Tone{
 }
 
 // mirrorState returns the badge for a mirror's state. A running mirror gets the colour of a
-// warning while its source cluster does not answer.
+// warning while its lag is unknown, as when its source cluster does not answer.
 func mirrorState(state string, l private.MirrorLag) page.Badge {
-	if l.Last != nil && state == private.Mirroring {
+	if (l.Last != nil || l.LagRecords < 0) && state == private.Mirroring {
 		return badge(page.Warn, state)
 	}
 	return badge(cmp.Or(mirrorTones[state], page.Info), state)

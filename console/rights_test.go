@@ -275,9 +275,12 @@ func TestEveryRouteAndRequestNeedsItsRight(t *testing.T) {
 	t.Parallel()
 	rows := readRights()
 	g := startGuarded(t, rows)
-	const body = `{"broker":99,"groups":["public"],"method":"GET","uri":"/subjects/public-value/versions"}`
 	for _, row := range rows {
 		for _, key := range row.keys {
+			body := `{"broker":99,"groups":["public"],"method":"GET","uri":"/subjects/public-value/versions"}`
+			if key == "10065" { // its groups are objects
+				body = `{}`
+			}
 			row.try(t, key, func(name string) (int, string) { return g.call(name, key, body) })
 		}
 		for _, method := range row.methods {

@@ -20,13 +20,18 @@ func (g *Group) Expire(now Now) Decision {
 			tps = append(tps, o.TopicPartition)
 		}
 	}
-	f := &pendingWrite{offsets: tps}
-	if g.State() == Empty && len(g.class.reserved) == 0 && len(tps) == g.commit.count && len(g.writes.open) == 0 {
-		g.writeTombstones(s, f)
-	} else if len(tps) > 0 {
-		g.write(s, f, g.tombstones(tps)...)
-	}
+	g.removeOffsets(s, &pendingWrite{offsets: tps})
 	return s.out
+}
+
+// removeOffsets writes the tombstones of the stored offsets in f, and of the group if nothing else
+// is left of it.
+func (g *Group) removeOffsets(s *step, f *pendingWrite) {
+	if g.State() == Empty && len(g.class.reserved) == 0 && len(f.offsets) == g.commit.count && len(g.writes.open) == 0 {
+		g.writeTombstones(s, f)
+	} else if len(f.offsets) > 0 {
+		g.write(s, f, g.tombstones(f.offsets)...)
+	}
 }
 
 // expired reports whether an offset's retention has passed.

@@ -185,6 +185,8 @@ func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 		err = g.txnCommit(s, r)
 	case *DeleteOffsets:
 		err = g.deleteOffsets(s, r)
+	case *DropOffsets:
+		err = g.dropOffsets(s, r)
 	case *Delete:
 		err = g.delete(s)
 	}

@@ -93,8 +93,8 @@ func (g *Group) commitRecords(s *step, offsets []CommitOffset, retention time.Du
 			continue
 		}
 		v := &Offset{
-			Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata, CommitTime: s.now.Wall, ExpireTime: -1,
-			TopicID: o.TopicID, UnseenEpoch: o.UnseenEpoch, Copied: o.Copied,
+			Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata, ExpireTime: -1, TopicID: o.TopicID,
+			CommitTime: cmp.Or(o.CommitTime, s.now.Wall), UnseenEpoch: o.UnseenEpoch, Copied: o.Copied,
 		}
 		if retention >= 0 {
 			// The record version with an expiry time has no leader epoch or topic id. Clients that set an expiry send

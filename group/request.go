@@ -92,6 +92,7 @@ type CommitOffset struct {
 	LeaderEpoch int32 // -1: not known
 	UnseenEpoch int32 // see Offset
 	Copied      bool  // see Offset
+	CommitTime  int64 // 0: now; a mirror sets it when it corrects an offset
 	Metadata    string
 }
 

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/security/acl"
@@ -13,156 +12,218 @@ import (
 
 // A mirror adds the source's ACLs and quotas to this cluster, and removes them when the source
 // does. Making the two clusters equal would delete the rules that this cluster has of its own. So
-// the mirror stores a list of the rules that it has created (Made), and changes or removes no
-// others: a rule that was here before, or a quota that somebody has changed here, belongs to the
-// operator. If the source does not list its ACLs or quotas, as when a permission is missing, the
-// copied ones stay as they are.
+// the mirror stores a list of the rules that it has created or taken over (Made), and changes or
+// removes no others: a rule that was here before, or a quota that somebody has changed here,
+// belongs to the operator. If the source does not list its ACLs or quotas, as when a permission is
+// missing, the copied ones stay as they are.
 
-// SourceAccess is what the source says about its ACLs, quotas and users.
+// SourceAccess is what the source says about its ACLs and quotas.
 type SourceAccess struct {
 	ACLs        []acl.Binding
 	ACLsKnown   bool // false if the source did not list its ACLs
 	Quotas      []quota.Rule
 	QuotasKnown bool
-	Users       []string // the users that have a SCRAM credential
+	Origins     Origins // what the source has copied from this cluster
 }
 
 // AccessPlan is the change that brings this cluster's ACLs and quotas up to date with the source.
 type AccessPlan struct {
-	Change  metadata.AlterSecurity
-	Made    []metadata.Record // the rules that the mirror has created, after the change
-	Differs bool              // Change is not empty or Made has changed, so the plan must be proposed
+	Change metadata.AlterSecurity
+	// Command applies Change, and stores what the mirror must remember. It is empty if nothing
+	// differs.
+	Command metadata.AlterMirror
+	Made    []metadata.Record // the mirror's own rules after the change
 
-	ACLs, Quotas int      // how many of the source's rules exist here after the change
-	Users        []string // the source's users that have no SCRAM credential here, sorted
-	Skipped      []string // a sentence for each rule that is not copied
+	ACLs, Quotas int      // how many rules exist here for the source's, after the change
+	Users        []string // the users in those ACLs that have no SCRAM credential here, sorted
+	Skipped      []string // a sentence for each rule that is not copied as it is, or exists only here
+	// Effects has a sentence for each rule that Change removes, and for each new one that touches
+	// the cluster, a wildcard or something local.
+	Effects []string
 }
 
 // PlanAccess compares the source's ACLs and quotas with this cluster's. For a mirror that does not
-// exist yet, m is the zero Mirror.
-func PlanAccess(source SourceAccess, filter Filter, m *metadata.Mirror, here *metadata.Security) AccessPlan {
-	p := accessPlanner{mirror: m, here: here, users: map[string]bool{}}
-	for _, user := range source.Users {
-		p.users[user] = true
+// exist yet, m has only its Settings.
+func PlanAccess(source SourceAccess, scope AccessScope, m *metadata.Mirror, here *metadata.Security) AccessPlan {
+	p := newAccessPlanner(source, scope, m, here)
+	p.planOrigins(ruleKind{
+		is: isACL, known: source.ACLsKnown, adopting: scope.AdoptACLs,
+		holds: func(r metadata.Record) bool { return p.reach.holds(acl.Binding(r.(metadata.ACL))) },
+	})
+	p.planACLs()
+	p.findQuotaUsers()
+	p.planOrigins(ruleKind{
+		is: isQuota, known: source.QuotasKnown, adopting: scope.AdoptQuotas,
+		holds: func(r metadata.Record) bool { return p.holdsQuota(r.(metadata.Quota)) },
+	})
+	p.planQuotas()
+	if scope.Adopted {
+		p.noteOnlyHere()
 	}
-	p.planACLs(source, filter)
-	p.planQuotas(source)
-	for c := range here.Users.All() {
-		delete(p.users, c.User)
+	for _, r := range p.Change.Delete {
+		p.noteEffect(r, "is removed here, because the source no longer has it")
 	}
-	p.Users = slices.Sorted(maps.Keys(p.users))
-	p.Differs = len(p.Change.Put)+len(p.Change.Delete) > 0 || len(p.Made) != len(m.Made)
+	maps.DeleteFunc(p.users, func(name string, _ bool) bool { return p.usersHere[name] })
+	p.Users, p.Made, p.Command = slices.Sorted(maps.Keys(p.users)), p.kept.list, p.command()
 	return p.AccessPlan
 }
 
 type accessPlanner struct {
 	AccessPlan
+	source SourceAccess
+	scope  AccessScope
 	mirror *metadata.Mirror
 	here   *metadata.Security
-	users  map[string]bool
+	reach  reach
+
+	atSource  ruleSet
+	quotaKeys map[metadata.Quota]bool  // the keys of the source's valid quotas
+	echoes    map[metadata.Record]bool // see echoesOf
+
+	made, kept ruleSet           // the mirror's own rules before and after the change
+	withheld   ruleSet           // as in metadata.MirrorHead, after the change
+	past       []metadata.Record // the rules of deleted mirrors that this one does not inherit
+
+	users, usersHere map[string]bool // the users in copied ACLs, and those with a SCRAM credential here
+	allowed          map[string]bool // the principals of the mirror's Allow rules
 }
 
-func (p *accessPlanner) planACLs(source SourceAccess, filter Filter) {
-	wanted, made := map[acl.Binding]bool{}, map[acl.Binding]bool{}
+func newAccessPlanner(source SourceAccess, scope AccessScope, m *metadata.Mirror, here *metadata.Security,
+) *accessPlanner {
+	if scope.AdoptACLs { // a group that was deleted at the source may have lost its ACLs there too
+		for _, name := range scope.Topics {
+			t, _ := source.Origins.Topic(name)
+			scope.Groups = append(slices.Clip(scope.Groups), t.Groups...)
+		}
+	}
+	p := &accessPlanner{
+		source: source, scope: scope, mirror: m, here: here, reach: newReach(m, scope),
+		quotaKeys: map[metadata.Quota]bool{}, echoes: echoesOf(source.Origins), past: slices.Clone(scope.Past.Made),
+		users: map[string]bool{}, usersHere: SCRAMUsers(here), allowed: map[string]bool{},
+	}
 	for _, b := range source.ACLs {
-		wanted[b] = filter.Match(b.Name)
+		p.atSource.add(metadata.ACL(b))
 	}
-	for _, r := range p.mirror.Made {
-		a, ok := r.(metadata.ACL)
-		switch b := acl.Binding(a); {
-		case !ok:
-		case wanted[b] || !source.ACLsKnown || p.isCutOver(b):
-			p.Made, made[b] = append(p.Made, a), true
-		case p.here.ACLs.Has(b):
-			p.Change.Delete = append(p.Change.Delete, a)
-		}
+	for _, q := range source.Quotas {
+		p.atSource.add(metadata.Quota(q))
+		p.quotaKeys[keyOf(metadata.Quota(q))] = quota.Check(q) == nil
 	}
-	for _, b := range source.ACLs {
-		if !wanted[b] || p.isCutOver(b) {
-			continue
-		}
-		wanted[b] = false // the source may list an ACL twice
-		if err := b.Check(); err != nil {
-			p.Skipped = append(p.Skipped, fmt.Sprintf("The ACL %.200q is not copied: %s.", b, err))
-			continue
-		}
-		p.ACLs++
-		p.addUser(b.Principal)
-		if !p.here.ACLs.Has(b) {
-			p.addRule(metadata.ACL(b), made[b])
-		}
+	for _, r := range m.Made {
+		p.made.add(r)
 	}
+	return p
 }
 
-// isCutOver reports whether an ACL names exactly one topic, and that topic's copy has ended. Such
-// an ACL no longer follows the source, so that cleaning up there does not lock out the clients that
-// have moved here.
-func (p *accessPlanner) isCutOver(b acl.Binding) bool {
-	t, ok := p.mirror.Topic(b.Name)
-	return ok && b.Type == acl.Topic && b.Pattern == acl.Literal && t.State.Ended()
-}
-
-// addUser notes the user of an ACL as one who may need a password here. It leaves out the
-// principals that have none: the wildcard, the anonymous user, and the subjects of certificates.
-func (p *accessPlanner) addUser(principal string) {
-	name, ok := strings.CutPrefix(principal, "User:")
-	if ok && name != acl.Wildcard && name != "ANONYMOUS" && !strings.Contains(name, "=") {
-		p.users[name] = true
+// SCRAMUsers returns the set of the users that have a SCRAM credential.
+func SCRAMUsers(s *metadata.Security) map[string]bool {
+	users := map[string]bool{}
+	for c := range s.Users.All() {
+		users[c.User] = true
 	}
+	return users
 }
 
-// addRule creates an ACL or quota in this cluster. listed says that the rule is already on the
-// mirror's list of the rules that it has created.
-func (p *accessPlanner) addRule(r metadata.Record, listed bool) {
+// command changes the rules and the mirror's record of them together, so a kill cannot part them.
+func (p *accessPlanner) command() metadata.AlterMirror {
+	c := p.mirror.Alter()
+	if len(p.Change.Put)+len(p.Change.Delete) > 0 {
+		c.With = []metadata.Command{p.Change}
+	}
+	if !p.kept.equals(p.mirror.Made) || !p.withheld.equals(p.mirror.Withheld) {
+		head := p.mirror.MirrorHead
+		head.Made, head.Withheld, c.Head = p.kept.list, p.withheld.list, &head
+	}
+	if len(p.past) < len(p.scope.Past.Made) {
+		past := p.scope.Past
+		past.Made, c.Past = p.past, &past
+	}
+	for mt := range p.mirror.Topics() {
+		acls, quotas := p.source.ACLsKnown && !mt.Adopted.ACLsCompared, p.source.QuotasKnown && !mt.Adopted.QuotasCompared
+		if followsAdopted(mt) && (acls || quotas) {
+			next := *mt
+			next.Adopted.ACLsCompared = acls || mt.Adopted.ACLsCompared
+			next.Adopted.QuotasCompared = quotas || mt.Adopted.QuotasCompared
+			c.Put = append(c.Put, next)
+		}
+	}
+	return c
+}
+
+// addRule creates an ACL or quota in this cluster.
+func (p *accessPlanner) addRule(r metadata.Record) {
 	p.Change.Put, p.Change.IfAbsent = append(p.Change.Put, r), append(p.Change.IfAbsent, r)
-	if !listed {
-		p.Made = append(p.Made, r)
+	p.kept.add(r)
+}
+
+const withheldText = "is not copied back, because it came from this cluster and was removed here; " +
+	"create it here if it should apply"
+
+func (p *accessPlanner) skip(r metadata.Record, text string) {
+	p.Skipped = append(p.Skipped, fmt.Sprintf("The %s %s.", describeRule(r), text))
+}
+
+func (p *accessPlanner) noteEffect(r metadata.Record, text string) {
+	p.Effects = append(p.Effects, fmt.Sprintf("The %s %s.", describeRule(r), text))
+}
+
+// describeRule names an ACL or a quota, without an article.
+func describeRule(r metadata.Record) string {
+	if q, ok := r.(metadata.Quota); ok {
+		return fmt.Sprintf("quota %.100s of %.200s", q.Key, quota.Describe(quota.Parts(q.Entity)))
+	}
+	return fmt.Sprintf("ACL %.200q", acl.Binding(r.(metadata.ACL)))
+}
+
+// ruleSet is a set of ACLs and quotas that keeps their order. The zero value is empty.
+type ruleSet struct {
+	list []metadata.Record
+	has  map[metadata.Record]bool
+}
+
+func (s *ruleSet) add(r metadata.Record) {
+	if s.has == nil {
+		s.has = map[metadata.Record]bool{}
+	}
+	if !s.has[r] {
+		s.list, s.has[r] = append(s.list, r), true
 	}
 }
 
-func (p *accessPlanner) planQuotas(source SourceAccess) {
-	keyOf := func(q quota.Rule) quota.Rule { return quota.Rule{Entity: q.Entity, Key: q.Key} }
-	wanted, made := map[quota.Rule]bool{}, map[quota.Rule]bool{}
-	for _, q := range source.Quotas {
-		wanted[keyOf(q)] = quota.Check(q) == nil
-	}
-	for _, r := range p.mirror.Made {
-		q, ok := r.(metadata.Quota)
-		switch now, _ := p.here.Quotas.Get(q); {
-		case !ok || now != q: // not a quota, or somebody has changed or removed it here
-		case !source.QuotasKnown:
-			p.Made = append(p.Made, q)
-		case wanted[keyOf(quota.Rule(q))]:
-			made[keyOf(quota.Rule(q))] = true
-		default:
-			p.Change.Delete = append(p.Change.Delete, q)
-		}
-	}
-	for _, q := range source.Quotas {
-		p.planQuota(metadata.Quota(q), made[keyOf(q)])
-	}
+// equals reports whether the set has exactly these rules, in any order.
+func (s *ruleSet) equals(rules []metadata.Record) bool {
+	return len(rules) == len(s.list) && !slices.ContainsFunc(rules, func(r metadata.Record) bool { return !s.has[r] })
 }
 
-func (p *accessPlanner) planQuota(q metadata.Quota, made bool) {
-	skip := func(why string) {
-		p.Skipped = append(p.Skipped, fmt.Sprintf("The quota %.100s of %.200s is not copied: %s.",
-			q.Key, quota.Describe(quota.Parts(q.Entity)), why))
-	}
-	now, exists := p.here.Quotas.Get(q)
-	switch err := quota.Check(quota.Rule(q)); {
-	case err != nil:
-		skip(err.Error())
-		return
-	case !exists:
-		p.addRule(q, false)
-	case made:
-		p.Made = append(p.Made, q)
-		if now != q {
-			p.Change.Put = append(p.Change.Put, q)
+func isACL(r metadata.Record) bool {
+	_, ok := r.(metadata.ACL)
+	return ok
+}
+
+func isQuota(r metadata.Record) bool { return !isACL(r) }
+
+func aclsAmong(rules []metadata.Record) (acls []acl.Binding) {
+	for _, r := range rules {
+		if a, ok := r.(metadata.ACL); ok {
+			acls = append(acls, acl.Binding(a))
 		}
-	case now != q:
-		skip(fmt.Sprintf("it was set to %.15g here, and is %.15g at the source", now.Value, q.Value))
-		return
 	}
-	p.Quotas++
+	return acls
+}
+
+// hasRule reports whether a cluster has an ACL, or a quota with the same value.
+func hasRule(s *metadata.Security, r metadata.Record) bool {
+	if q, ok := r.(metadata.Quota); ok {
+		now, _ := s.Quotas.Get(q)
+		return now == q
+	}
+	return hasKey(s, r)
+}
+
+// hasKey reports whether a cluster has an ACL, or a quota with any value.
+func hasKey(s *metadata.Security, r metadata.Record) bool {
+	if q, ok := r.(metadata.Quota); ok {
+		_, exists := s.Quotas.Get(q)
+		return exists
+	}
+	return s.ACLs.Has(acl.Binding(r.(metadata.ACL)))
 }

@@ -15,9 +15,9 @@ import (
 
 // accessRig is a cluster with one mirror.
 type accessRig struct {
-	t      *testing.T
-	im     *metadata.Image
-	filter Filter
+	t     *testing.T
+	im    *metadata.Image
+	scope AccessScope
 }
 
 func newAccessRig(t *testing.T, local ...metadata.Record) *accessRig {
@@ -40,15 +40,25 @@ func (r *accessRig) mirror() *metadata.Mirror {
 	return m
 }
 
+// set replaces the mirror's settings by pairs of names and values.
+func (r *accessRig) set(pairs ...string) {
+	c, head := r.mirror().Alter(), r.mirror().MirrorHead
+	head.Settings, c.Head = map[string]string{}, &head
+	for pair := range slices.Chunk(pairs, 2) {
+		head.Settings[pair[0]] = pair[1]
+	}
+	r.apply(c)
+}
+
+func (r *accessRig) plan(source SourceAccess) AccessPlan {
+	return PlanAccess(source, r.scope, r.mirror(), r.im.Security())
+}
+
 // round applies a plan. It checks the cluster's rules, and that a second plan changes nothing.
 func (r *accessRig) round(source SourceAccess, want ...metadata.Record) AccessPlan {
 	r.t.Helper()
-	p := PlanAccess(source, r.filter, r.mirror(), r.im.Security())
-	if p.Differs {
-		c := r.mirror().Alter()
-		c.Head, c.With = &metadata.MirrorHead{Made: p.Made}, []metadata.Command{p.Change}
-		r.apply(c)
-	}
+	p := r.plan(source)
+	r.apply(p.Command)
 	var got []metadata.Record
 	for b := range r.im.Security().ACLs.All() {
 		got = append(got, metadata.ACL(b))
@@ -59,7 +69,7 @@ func (r *accessRig) round(source SourceAccess, want ...metadata.Record) AccessPl
 	if diff := cmp.Diff(want, got); diff != "" {
 		r.t.Error(diff)
 	}
-	if again := PlanAccess(source, r.filter, r.mirror(), r.im.Security()); again.Differs {
+	if again := r.plan(source); !again.Command.IsEmpty() {
 		r.t.Errorf("a second round changes %+v", again)
 	}
 	return p
@@ -133,7 +143,7 @@ func TestFilteredAndInvalidRulesAreNotCopied(t *testing.T) {
 	foreign.Type = 99
 	r, source := newAccessRig(t), sourceWith(mayRead("a", "other"), mayRead("a", "shop"), foreign, rateOf("a", -1))
 	r.round(source, mayRead("a", "other"), mayRead("a", "shop"))
-	r.filter, _ = NewFilter("shop")
+	r.set(ACLsInclude, "shop")
 	if p := r.round(source, mayRead("a", "shop")); len(p.Skipped) != 2 {
 		t.Errorf("%q", p.Skipped)
 	}
@@ -143,9 +153,8 @@ func TestUsersToCreate(t *testing.T) {
 	r := newAccessRig(t, metadata.CredentialKey("here", scram.SHA256))
 	source := sourceWith(mayRead("plain", "t"), mayRead("*", "t"), mayRead("CN=app", "t"), mayRead("ANONYMOUS", "t"),
 		mayRead("here", "t"))
-	source.Users = []string{"scram", "here"}
-	got := PlanAccess(source, Filter{}, r.mirror(), r.im.Security()).Users
-	if !slices.Equal(got, []string{"plain", "scram"}) {
+	got := r.plan(source).Users
+	if !slices.Equal(got, []string{"plain"}) {
 		t.Error(got)
 	}
 }

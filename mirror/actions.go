@@ -30,6 +30,9 @@ type Target struct {
 type Action struct {
 	Change metadata.AlterMirror
 	Answer private.MirrorChanged
+	// Replace lists the local topics that a recovery must delete, because the source has another
+	// topic of that name now. Deleting a topic cannot be part of Change.
+	Replace []*metadata.Topic
 }
 
 // TargetOf finds a mirror and those of its topics that the patterns match. A pattern that matches
@@ -100,7 +103,7 @@ func (t Target) setState(topics []*metadata.MirrorTopic, state metadata.MirrorSt
 
 func resetTopicState(mt *metadata.MirrorTopic, state metadata.MirrorState) {
 	mt.State, mt.DeadlineMillis, mt.Freeze, mt.ApplyDeletions = state, 0, false, false
-	mt.EndedMillis, mt.Ends, mt.Marks = 0, nil, nil
+	mt.EndedMillis, mt.Ends, mt.Marks, mt.Deletions = 0, nil, nil, metadata.DeleteAll
 }
 
 func (a *Action) note(topic, format string, args ...any) {
@@ -176,9 +179,9 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 	return a, nil
 }
 
-// Cutover starts a cut-over: it stores the deadline and whether to freeze the source. The
-// controller then waits for the source to stop growing, and ends the copy.
-func (t Target) Cutover(deadline time.Time, freeze bool) (Action, error) {
+// Cutover starts a cut-over: it stores the deadline, whether to freeze the source, and which
+// deletions to apply. The controller then waits for the source to stop growing, and ends the copy.
+func (t Target) Cutover(deadline time.Time, freeze bool, deletions metadata.CutoverDeletions) (Action, error) {
 	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return mt.State.Fetches() || mt.State == metadata.MirrorPaused && !t.isDeletedLocally(mt)
 	})
@@ -204,7 +207,7 @@ func (t Target) Cutover(deadline time.Time, freeze bool) (Action, error) {
 	slices.Sort(a.Answer.Topics)
 	a.Change = Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
 		mt.State, mt.DeadlineMillis = metadata.MirrorStopping, deadline.UnixMilli()
-		mt.Freeze = mt.Freeze || freeze
+		mt.Freeze, mt.Deletions, mt.ApplyDeletions = mt.Freeze || freeze, deletions, false
 	})
 	if t.Whole && len(topics) > 0 {
 		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopping)
@@ -291,78 +294,8 @@ func (t Target) Delete() (Action, error) {
 			a.note(mt.Name, "topic %s stays frozen at the source until you set %s=%s", mt.Name, MaxMessageBytes, mt.ThawTo)
 		}
 	}
-	a.Change.Delete = true
+	a.Answer.Notes = append(a.Answer.Notes, t.remainingAccess()...)
+	a.Change.Delete, a.Change.Past = true, t.pastAfterDeletion()
 	a.Change = withCopyChanges(a.Change, reopen)
 	return a, nil
-}
-
-// Recover truncates the failed partitions to what they share with the source, so that copying can
-// go on. It refuses if it cannot say which records would be lost, or if the source no longer has
-// the topic.
-func (t Target) Recover(source []SourceTopic, progress Progresses) (Action, error) {
-	var a Action
-	var rewinds []metadata.CopyChange
-	var failed error
-	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
-		return !t.isDeletedLocally(mt) && slices.ContainsFunc(mt.Partitions, hasFailed)
-	})
-	a.Change = Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
-		local, _ := t.Image.TopicByID(mt.ID)
-		i := slices.IndexFunc(source, func(s SourceTopic) bool { return s.Name == mt.Name })
-		if i < 0 || len(source[i].Epochs) < len(local.Partitions) {
-			failed = refused("the source has no topic %s with %d partitions or more; keep the copy with "+
-				"`kctl mirror failover %s --topics %[1]s`, or delete it here", mt.Name, len(local.Partitions), t.Mirror.Name)
-			return
-		}
-		for n := range local.Partitions {
-			archived := metadata.ArchivesOf(t.Image).Pointer(mt.ID, int32(n)).End
-			loss, lost, err := offsetsLostByRecovery(mt, int32(n), source[i].Replaces(mt), archived, progress)
-			if err != nil {
-				failed = err
-			}
-			if !lost {
-				continue
-			}
-			a.Answer.Losses = append(a.Answer.Losses, loss)
-			rewind := metadata.CopyChange{
-				TopicID: mt.ID, Partition: int32(n), Step: metadata.RewindCopy, LeaderEpoch: local.Partitions[n].LeaderEpoch,
-			}
-			if !loss.Anew {
-				rewind.To = loss.From
-			}
-			rewinds = append(rewinds, rewind)
-			mt.SetPartition(metadata.MirrorPartition{Partition: int32(n), Missed: mt.Partition(int32(n)).Missed})
-		}
-		mt.SourceID = source[i].ID
-	})
-	a.Change, a.Answer.Topics = withCopyChanges(a.Change, rewinds), Names(topics)
-	return a, failed
-}
-
-func hasFailed(p metadata.MirrorPartition) bool { return p.Cause != 0 }
-
-// offsetsLostByRecovery returns the offsets that a recovery removes from a partition. The whole
-// partition is copied again if the topic was replaced at the source, or if some of those offsets
-// are in the archive. archived is the offset at which the partition's archive ends.
-func offsetsLostByRecovery(t *metadata.MirrorTopic, partition int32, replaced bool, archived int64, progress Progresses,
-) (loss private.MirrorLoss, lost bool, err error) {
-	record := t.Partition(partition)
-	if !hasFailed(record) && !replaced {
-		return loss, false, nil
-	}
-	p, reported := progress[PartitionName{t.Name, partition}]
-	if !reported {
-		return loss, false, refused("the leader of %s-%d does not answer, so the loss is unknown", t.Name, partition)
-	}
-	loss = private.MirrorLoss{
-		Topic: t.Name, Partition: partition, LagRecords: -1, From: min(record.At, p.End), To: p.End, Reason: record.Reason,
-		Anew: record.Anew || replaced || record.Cause == metadata.MirrorMissedDelete || record.At <= p.Start,
-	}
-	if loss.Anew = loss.Anew || loss.From < archived; loss.Anew {
-		loss.From = p.Start
-	}
-	if replaced {
-		loss.Reason = "the source's topic has another id"
-	}
-	return loss, true, nil
 }

@@ -3,6 +3,7 @@ package mirror
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/private"
@@ -17,7 +18,7 @@ import (
 
 // Back returns the command for one step of `kctl mirror back`. The command is empty if the step was
 // already taken, or if the request replaces another mark than the stored one.
-func (t Target) Back(q private.BackRequest) (metadata.AlterMirror, error) {
+func (t Target) Back(q private.BackRequest, now time.Time) (metadata.AlterMirror, error) {
 	cmd := t.Mirror.Alter()
 	var copies []metadata.CopyChange
 	for _, name := range q.Topics {
@@ -28,6 +29,9 @@ func (t Target) Back(q private.BackRequest) (metadata.AlterMirror, error) {
 		next, changed, err := applyBackStep(*stored, local, q)
 		if err != nil {
 			return cmd, err
+		}
+		if changed && next.State == metadata.MirrorStopped { // the source is watched for LateWatch again
+			next.EndedMillis = now.UnixMilli()
 		}
 		if changed {
 			cmd.Put = append(cmd.Put, next)
@@ -122,6 +126,14 @@ func (t Target) BackState(q private.BackRequest) (state private.BackState, err e
 		state.Topics = append(state.Topics, topic)
 	}
 	return state, nil
+}
+
+// sentBackTo returns the highest offset at which the records that `kctl mirror back` has sent can
+// end at the source, or 0 if it has sent none. It is exact once the partition's records are all
+// sent.
+func sentBackTo(t *metadata.MirrorTopic, partition int32) int64 {
+	m := backMarkOf(t, partition)
+	return m.Source + m.To - m.From
 }
 
 func backMarkOf(t *metadata.MirrorTopic, partition int32) private.BackMark {

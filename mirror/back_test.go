@@ -3,11 +3,14 @@ package mirror
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
+
+var backTime = time.UnixMilli(1e12)
 
 // backRig is a mirror whose topic t has two partitions, and was cut over with a freeze.
 type backRig struct{ *accessRig }
@@ -24,7 +27,7 @@ func newBackRig(t *testing.T, state metadata.MirrorState) backRig {
 
 func (r backRig) try(q private.BackRequest) (private.BackState, error) {
 	q.Name, q.Topics = "m", []string{"t"}
-	c, err := Target{Image: r.im, Mirror: r.mirror()}.Back(q)
+	c, err := Target{Image: r.im, Mirror: r.mirror()}.Back(q, backTime)
 	if err != nil {
 		return private.BackState{}, err
 	}

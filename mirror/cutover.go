@@ -39,9 +39,10 @@ type PartitionName struct {
 // if its leader did not answer.
 type Progresses map[PartitionName]Progress
 
-// SourceEnd has the end offsets and the leader epoch of a partition at the source.
+// SourceEnd has the log start, the end offsets and the leader epoch of a partition at the source.
 type SourceEnd struct {
 	Known bool // false if the source did not report the offsets
+	Start int64
 	// Stable is the last stable offset. It is below HighWatermark while a transaction is open.
 	Stable, HighWatermark int64
 	// End is the log end offset. It is above HighWatermark while the source has records that it may
@@ -111,7 +112,8 @@ func (s *Stillness) Judge(t Target, observed Look) (v Verdict) {
 			if why := s.waitsFor(at, mt, end, observed); why != "" && reason == "" {
 				reason = fmt.Sprintf("%s-%d: %s", mt.Name, i, why)
 			}
-			v.Untrimmed = v.Untrimmed || observed.Progress[at].PendingStart > observed.Progress[at].Start
+			p := observed.Progress[at]
+			v.Untrimmed = v.Untrimmed || p.PendingStart > p.Start && mt.Deletions != metadata.DeleteNothing
 		}
 		if reason != "" {
 			v.Waiting = append(v.Waiting, private.MirrorNote{Topic: mt.Name, Text: reason})
@@ -143,6 +145,16 @@ func (s *Stillness) waitsFor(at PartitionName, t *metadata.MirrorTopic, end Sour
 			p.problemSuffix()
 	case !p.Verified:
 		return "the copy has not been checked against the source's leader yet" + p.problemSuffix()
+	case p.Lacking > 0:
+		return p.Problem
+	case !p.hasSeenStart(end.Start):
+		return "its leader here has not seen the source's newest log start yet"
+	case t.Deletions == metadata.DeleteUnlessEmpty && p.empties() && !IsRepartitionTopic(t.Name):
+		return wouldEmpty
+	case p.KeysUnchecked || SuspicionOf(record).Unchecked:
+		return uncheckedKeys + p.problemSuffix()
+	case t.Deletions == metadata.DeleteNothing && SuspicionOf(record).At > p.Start:
+		return record.Reason + "; cut over without --keep-records"
 	case t.State == metadata.MirrorStopping && observed.Synced[at] < end.HighWatermark:
 		return "the copy is not on the disks yet" // after the cut-over, nothing lost to a power cut is copied again
 	}
@@ -191,14 +203,14 @@ func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 	return Edit(t.Image, t.Mirror, unrecorded, func(mt *metadata.MirrorTopic) {
 		mt.Frozen, mt.ThawTo = true, own[mt.Name]
 		if mt.ThawTo == FrozenBytes { // an earlier mirror left the topic frozen, so use the copy's value
-			mt.ThawTo = t.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: mt.Name})[MaxMessageBytes]
+			mt.ThawTo = t.Image.Configs(topicResource(mt.Name))[MaxMessageBytes]
 		}
 	})
 }
 
 // Stop returns the change that completes a cut-over whose Verdict has nothing to wait for. It also
 // applies the settings that were waiting for the delete delay, because the copy is to be like the
-// source as it is now.
+// source as it is now, unless the user keeps the records.
 func (t Target) Stop(now time.Time, ends map[string][]SourceEnd) metadata.AlterMirror {
 	c := t.endCopy(t.Topics, now, ends)
 	for _, mt := range t.Topics {
@@ -206,9 +218,8 @@ func (t Target) Stop(now time.Time, ends map[string][]SourceEnd) metadata.AlterM
 		for _, p := range mt.Pending {
 			set[p.Name] = p.Value
 		}
-		if len(set) > 0 && !t.isDeletedLocally(mt) {
-			resource := metadata.Resource{Type: metadata.ResourceTopic, Name: mt.Name}
-			c.With = append(c.With, metadata.SetConfigs{Resource: resource, Set: set})
+		if len(set) > 0 && !t.isDeletedLocally(mt) && mt.Deletions != metadata.DeleteNothing {
+			c.With = append(c.With, metadata.SetConfigs{Resource: topicResource(mt.Name), Set: set})
 		}
 	}
 	if t.Whole {
@@ -225,19 +236,18 @@ func ToThaw(m *metadata.Mirror) []*metadata.MirrorTopic {
 	})
 }
 
-// Watched lists the topics that were cut over so recently that the controller still checks the
-// source for late writes.
+// Watched lists the topics that were cut over, or opened again by `kctl mirror back --cancel`, so
+// recently that the controller still checks the source for late writes.
 func Watched(m *metadata.Mirror, now time.Time) []*metadata.MirrorTopic {
 	return slices.DeleteFunc(slices.Collect(m.Topics()), func(t *metadata.MirrorTopic) bool {
-		wentBack := len(t.Marks) > 0 // then `kctl mirror back` wrote the source's new records
-		return t.State != metadata.MirrorStopped || t.Ends == nil || wentBack ||
-			now.Sub(time.UnixMilli(t.EndedMillis)) > LateWatch
+		return t.State != metadata.MirrorStopped || t.Ends == nil || now.Sub(time.UnixMilli(t.EndedMillis)) > LateWatch
 	})
 }
 
 // LateRecords counts the offsets that a topic has gained at the source since the cut-over, in new
-// partitions too. It returns 0 if the source's leader epochs have caught up with the local ones,
-// which jumped at the cut-over: the source is then a copy of this cluster.
+// partitions too, without those that `kctl mirror back` has sent. It returns 0 if the source's
+// leader epochs have caught up with the local ones, which jumped at the cut-over: the source is
+// then a copy of this cluster.
 func LateRecords(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) (late int64) {
 	local, exists := im.TopicByID(t.ID)
 	for i, end := range ends {
@@ -248,7 +258,7 @@ func LateRecords(im *metadata.Image, t *metadata.MirrorTopic, ends []SourceEnd) 
 		if i < len(t.Ends) {
 			then = t.Ends[i]
 		}
-		late += max(0, end.HighWatermark-then)
+		late += max(0, end.HighWatermark-max(then, sentBackTo(t, int32(i))))
 	}
 	return late
 }

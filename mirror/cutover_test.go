@@ -27,7 +27,7 @@ func quietLook(at time.Time) Look {
 
 func (c *controlled) cutover(freeze bool) Target {
 	c.t.Helper()
-	c.do(c.target().Cutover(c.now.Add(time.Minute), freeze))
+	c.do(c.target().Cutover(c.now.Add(time.Minute), freeze, metadata.DeleteAll))
 	return Cutovers(c.im, c.target().Mirror)[0]
 }
 
@@ -78,7 +78,7 @@ func TestCutoverWaitsForEachCondition(t *testing.T) {
 	}
 	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorDiverged, Reason: "it diverged"})
 	wantNotes(t, new(Stillness).Judge(Cutovers(c.im, c.target().Mirror)[0], quietLook(c.now)).Waiting, "it diverged")
-	wantRefusal(t, "a-0 has failed")(c.target().Cutover(c.now, false))
+	wantRefusal(t, "a-0 has failed")(c.target().Cutover(c.now, false, metadata.DeleteAll))
 }
 
 func TestCutoverAppliesPendingSettingsAndFailoverDoesNot(t *testing.T) {
@@ -183,9 +183,15 @@ func TestRecoverSaysWhatIsLostOrRefuses(t *testing.T) {
 
 	c.source[0].ID = uuid.UUID{99}
 	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorTopicGone, Anew: true})
-	losses = c.do(c.target().Recover(c.source, progress)).Losses
-	if len(losses) != 2 || !losses[1].Anew || losses[0].From != 2 || c.record("a").SourceID != c.source[0].ID {
-		t.Errorf("a replaced topic: %+v", losses)
+	a, err := c.target().Recover(c.source, progress)
+	losses = c.do(a, err).Losses
+	if len(losses) != 2 || !losses[1].Anew || losses[0].From != 2 || len(a.Replace) != 1 {
+		t.Fatalf("a replaced topic: %+v", losses)
+	}
+	c.apply(metadata.DeleteTopic{ID: a.Replace[0].ID})
+	c.poll()
+	if now := c.record("a"); now.ID != c.source[0].ID || now.SourceID != now.ID || len(now.Partitions) > 0 {
+		t.Errorf("the new copy: %+v", now)
 	}
 }
 
@@ -213,11 +219,11 @@ func TestUnselectedTopicStaysPaused(t *testing.T) {
 	c.poll()
 	c.do(c.target().Alter(map[string]string{TopicsExclude: "b"}))
 	c.do(c.target().Pause())
-	wantRefusal(t, "is paused")(c.target("a").Cutover(c.now, false))
+	wantRefusal(t, "is paused")(c.target("a").Cutover(c.now, false, metadata.DeleteAll))
 	if resumed := c.do(c.target().Resume()).Topics; !slices.Equal(resumed, []string{"a"}) {
 		t.Errorf("resumed %v", resumed)
 	}
-	wantRefusal(t, "no longer selected")(c.target().Cutover(c.now, false))
+	wantRefusal(t, "no longer selected")(c.target().Cutover(c.now, false, metadata.DeleteAll))
 	wantRefusal(t, "still has the topic a")(c.target().Delete())
 }
 

@@ -1,13 +1,17 @@
 package mirror
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -15,7 +19,7 @@ import (
 // The controller polls the source for its topics, and proposes only what differs here: new topics,
 // new partitions and changed settings. Each poll compares the whole state and remembers nothing, so
 // the next poll makes up for a lost proposal, and a new controller needs no handover. A poll never
-// removes anything, because the copy may be the last one. If a topic is gone at the source, or has
+// removes a topic, because the copy may be the last one. If a topic is gone at the source, or has
 // another id there, the local leaders of its partitions notice that and mark them as failed.
 
 // SourceTopic is a topic as the source describes it.
@@ -29,6 +33,19 @@ type SourceTopic struct {
 	// Problem says why the topic's partitions or settings are unknown. Such a topic is not created,
 	// because it would get this cluster's default retention.
 	Problem string
+	// Starts has the log start of each partition. Only a topic that is to be adopted needs it.
+	Starts []int64
+}
+
+// FindTopic finds a topic in a list that is sorted by name.
+func FindTopic(topics []SourceTopic, name string) (*SourceTopic, bool) {
+	i, ok := slices.BinarySearchFunc(topics, name, func(t SourceTopic, name string) int {
+		return strings.Compare(t.Name, name)
+	})
+	if !ok {
+		return nil, false
+	}
+	return &topics[i], true
 }
 
 // Poll is the source's topics as they were read once, with the local state to compare them with.
@@ -40,10 +57,21 @@ type Poll struct {
 	Now      time.Time
 	Delay    time.Duration // karst.mirror.delete.delay.ms
 	Draw     func() controller.Draw
-	// Adopt lets an existing local topic become a copy if it has the id of the source's topic. Only a
-	// user's request sets it. Otherwise two mirrors in opposite directions would make each other's
-	// live topics read-only.
+	Origins  Origins // what the source has copied from this cluster
+	// Adopt lets an existing local topic become a copy. Only a user's request sets it. Otherwise
+	// two mirrors in opposite directions could make each other's live topics read-only.
 	Adopt bool
+	// LevelError, unless it is nil, says why the cluster's level does not allow an adoption yet.
+	LevelError error
+	// Replaced has, by name, the topics that `kctl mirror recover` has just deleted. Their new
+	// copies keep what was local to the old ones.
+	Replaced map[string]LocalChoices
+}
+
+// LocalChoices is what this cluster has decided about a copy, and not the source.
+type LocalChoices struct {
+	Replicas int16
+	Settings map[string]string
 }
 
 // Differences is the result of comparing the source's topics with the local ones.
@@ -78,7 +106,7 @@ func (s Settings) Selects(topic string) bool {
 // Differences returns the change that makes the mirror's topics like the source's.
 func (p Poll) Differences() Differences {
 	d := differ{Poll: p, partitionsLeft: controller.MaxPartitionsPerRequest}
-	d.Change = p.Mirror.Alter()
+	d.Change, d.own = p.Mirror.Alter(), OriginsOf(p.View.Image, p.Mirror.SourceID)
 	for i := range p.Source {
 		s := &p.Source[i]
 		old, known := p.Mirror.Topic(s.Name)
@@ -97,6 +125,11 @@ func (p Poll) Differences() Differences {
 			}
 		}
 	}
+	if p.Mirror.State.Fetches() {
+		d.adoptDeleted()
+	}
+	d.forgetDeleted()
+	slices.Sort(d.Adopted)
 	return d.Differences
 }
 
@@ -104,7 +137,8 @@ func (p Poll) Differences() Differences {
 type differ struct {
 	Poll
 	Differences
-	partitionsLeft int // how many more partitions the change may create
+	partitionsLeft int     // how many more partitions the change may create
+	own            Origins // what this cluster has copied from the source
 }
 
 // addTopicCopy creates the copy of a topic, or adopts the local topic of that name. If the mirror
@@ -133,12 +167,15 @@ func (d *differ) addTopicCopy(s *SourceTopic, deleted *metadata.MirrorTopic) err
 	if s.Settings == nil {
 		return nil
 	}
-	want, skipped := wantedSettings(s.Settings, d.Settings.Properties, d.View.Layers())
+	chosen, local := d.Replaced[s.Name], d.View.Layers()
+	local.Topic = firstSettings(chosen.Settings)
+	want, skipped := wantedSettings(s.Settings, d.Settings.Properties, local)
+	maps.Copy(local.Topic, want)
 	topic := controller.NewTopic{
-		Name: s.Name, ReplicationFactor: controller.Default,
+		Name: s.Name, ReplicationFactor: cmp.Or(chosen.Replicas, controller.Default),
 		Partitions: int32(min(len(s.Epochs), controller.MaxPartitionsPerRequest)),
 	}
-	for name, value := range want {
+	for name, value := range local.Topic {
 		topic.Configs = append(topic.Configs, controller.ConfigValue{Name: name, Value: &value})
 	}
 	create, err := d.View.CreateTopic(topic, d.Draw())
@@ -159,28 +196,16 @@ func (d *differ) addTopicCopy(s *SourceTopic, deleted *metadata.MirrorTopic) err
 	return nil
 }
 
-// adopt turns an existing local topic into a copy. The source's topic must have the same id, which
-// means that one of the two was once copied from the other.
-func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topic) error {
-	switch now := metadata.CopyOf(t); {
-	case now.Foreign():
-		return fmt.Errorf("%s already copies a topic of this name", now.Owner)
-	case t.ID != s.ID:
-		return fmt.Errorf("another topic of this name exists here; delete it, or add it to %s", TopicsExclude)
-	case len(t.Partitions) > len(s.Epochs):
-		return fmt.Errorf("it has %d partitions here and only %d at the source", len(t.Partitions), len(s.Epochs))
-	case !d.Adopt:
-		return fmt.Errorf("it exists here with the same id; `kctl mirror resume %s` makes it a read-only copy",
-			d.Mirror.Name)
+// forgetDeleted drops the entries of topics that both clusters have deleted. Their lag would be
+// unknown for ever.
+func (d *differ) forgetDeleted() {
+	for mt := range d.Mirror.Topics() {
+		_, here := d.View.Image.TopicByID(mt.ID)
+		_, atSource := FindTopic(d.Source, mt.Name)
+		if mt.State == metadata.MirrorMirroring && !here && !atSource {
+			d.Change.Drop = append(d.Change.Drop, mt.Name)
+		}
 	}
-	mt.ID = t.ID
-	d.Change.With = append(d.Change.With, metadata.AlterCopies{Changes: []metadata.CopyChange{{
-		TopicID: t.ID, Partition: metadata.AllPartitions, Step: metadata.BeginCopy,
-		Copy: copyState(d.Mirror.Name, &mt, 0), SourceEpoch: s.highestLeaderEpoch(),
-	}}})
-	d.Adopted, d.Change.Put = append(d.Adopted, t.Name), append(d.Change.Put, mt)
-	d.follow(s, mt, t)
-	return nil
 }
 
 // follow adds the partitions that a copy lacks, and brings its settings up to date.
@@ -198,18 +223,30 @@ func (d *differ) follow(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Top
 	if s.Settings == nil {
 		return
 	}
-	local, resource := d.View.Layers(), metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}
-	local.Topic = d.View.Image.Configs(resource)
+	local := d.topicLayers(t.Name)
 	want, skipped := wantedSettings(s.Settings, d.Settings.Properties, local)
 	d.noteSkippedSettings(s.Name, skipped)
+	declined := removeDeclined(want, local, mt.Adopted.Declined)
 	set, pending := dueSettings(want, local, mt.Pending, d.Now, d.Delay)
 	if len(set) > 0 {
-		d.Change.With = append(d.Change.With, metadata.SetConfigs{Resource: resource, Set: set})
+		d.Change.With = append(d.Change.With, metadata.SetConfigs{Resource: topicResource(t.Name), Set: set})
 	}
-	if !slices.Equal(pending, mt.Pending) {
-		mt.Pending = pending
+	if !slices.Equal(pending, mt.Pending) || !slices.Equal(declined, mt.Adopted.Declined) {
+		mt.Pending, mt.Adopted.Declined = pending, declined
 		d.Change.Put = append(d.Change.Put, mt)
 	}
+	d.Skipped = append(d.Skipped, declinedNotes(&mt)...)
+}
+
+func topicResource(name string) metadata.Resource {
+	return metadata.Resource{Type: metadata.ResourceTopic, Name: name}
+}
+
+// topicLayers returns the settings that apply to a local topic.
+func (d *differ) topicLayers(name string) config.Layers {
+	local := d.View.Layers()
+	local.Topic = d.View.Image.Configs(topicResource(name))
+	return local
 }
 
 func (d *differ) addPartitions(s *SourceTopic, mt *metadata.MirrorTopic, t *metadata.Topic) error {

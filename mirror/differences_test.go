@@ -16,11 +16,12 @@ const testDelay = 24 * time.Hour
 
 // controlled is an image with one broker and the mirror "old", and a source that tests edit.
 type controlled struct {
-	t      *testing.T
-	im     *metadata.Image
-	source []SourceTopic
-	now    time.Time
-	drawn  byte
+	t       *testing.T
+	im      *metadata.Image
+	source  []SourceTopic
+	origins Origins // the source's
+	now     time.Time
+	drawn   byte
 }
 
 func newControlled(t *testing.T, source ...SourceTopic) *controlled {
@@ -34,7 +35,7 @@ func newControlled(t *testing.T, source ...SourceTopic) *controlled {
 // with a leading * if the value is a default of the source's brokers.
 func sourceTopic(name string, partitions int, settings ...string) SourceTopic {
 	s := SourceTopic{Name: name, ID: uuid.UUID{name[0]}, Epochs: make([]int32, partitions)}
-	s.Settings = map[string]SourceSetting{}
+	s.Settings, s.Starts = map[string]SourceSetting{}, make([]int64, partitions)
 	for _, pair := range settings {
 		pair, inherited := strings.CutPrefix(pair, "*")
 		name, value, _ := strings.Cut(pair, "=")
@@ -73,7 +74,7 @@ func (c *controlled) differences(adopt bool) Differences {
 	t := c.target()
 	return Poll{
 		View: controller.View{Image: c.im, Self: 1}, Mirror: t.Mirror, Settings: t.settings, Source: c.source,
-		Now: c.now, Delay: testDelay, Adopt: adopt,
+		Now: c.now, Delay: testDelay, Adopt: adopt, Origins: c.origins,
 		Draw: func() controller.Draw { c.drawn++; return controller.Draw{ID: uuid.UUID{1: c.drawn}} },
 	}.Differences()
 }
@@ -154,26 +155,26 @@ func TestExcludedSettingsStayLocal(t *testing.T) {
 	c := newControlled(t, sourceTopic("a", 1, "retention.ms=5", "segment.ms=7"))
 	c.do(c.target().Alter(map[string]string{PropertiesExclude: "retention.*"}))
 	c.poll()
-	c.wantSettings("a", "retention.ms=", "retention.bytes=", "segment.ms=7")
+	c.wantSettings("a", "retention.ms=-1", "retention.bytes=-1", "segment.ms=7")
 }
 
 func TestSettingsThatDeleteWaitForTheDelay(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 1, "retention.ms=-1", "retention.bytes=100", "cleanup.policy=compact,delete"))
+	c := newControlled(t, sourceTopic("a", 1, "retention.ms=-1", "retention.bytes=100", "cleanup.policy=delete"))
 	c.poll()
 	change := func(after time.Duration, settings ...string) {
 		c.now, c.source[0] = c.now.Add(after), sourceTopic("a", 1, settings...)
 		c.poll()
 	}
-	change(0, "retention.ms=1", "retention.bytes=200", "cleanup.policy=delete")
-	change(testDelay-time.Second, "retention.ms=2", "retention.bytes=200", "cleanup.policy=delete")
-	c.wantSettings("a", "retention.ms=-1", "retention.bytes=200", "cleanup.policy=compact,delete")
+	change(0, "retention.ms=1", "retention.bytes=200", "cleanup.policy=compact,delete")
+	change(testDelay-time.Second, "retention.ms=2", "retention.bytes=200", "cleanup.policy=compact,delete")
+	c.wantSettings("a", "retention.ms=-1", "retention.bytes=200", "cleanup.policy=delete")
 	status := Status(c.im, c.target().Mirror, Gathered{}, StatusOptions{Delay: testDelay})
 	if p := status.Topics[0].Pending; len(p) != 2 || p[0].DueAtMs != c.now.Add(time.Second).UnixMilli() {
 		t.Errorf("pending: %+v", p)
 	}
-	change(time.Second, "retention.ms=2", "retention.bytes=200", "cleanup.policy=delete")
-	c.wantSettings("a", "retention.ms=-1", "cleanup.policy=delete") // a new value starts a new delay
-	change(testDelay, "retention.ms=-1", "retention.bytes=200", "cleanup.policy=delete")
+	change(time.Second, "retention.ms=2", "retention.bytes=200", "cleanup.policy=compact,delete")
+	c.wantSettings("a", "retention.ms=-1", "cleanup.policy=compact,delete") // a new value starts a new delay
+	change(testDelay, "retention.ms=-1", "retention.bytes=200", "cleanup.policy=compact,delete")
 	c.wantSettings("a", "retention.ms=-1")
 	if len(c.record("a").Pending) > 0 {
 		t.Errorf("a mistake that was taken back is pending: %+v", c.record("a").Pending)
@@ -222,7 +223,7 @@ func TestLocalTopicsAreNotTakenOver(t *testing.T) {
 		c.apply(metadata.CreateTopic{Name: name, ID: uuid.UUID{id}, Partitions: [][]metadata.BrokerID{{1}}})
 	}
 	c.apply(metadata.CreateTopic{Name: "d", ID: uuid.UUID{'d'}, Partitions: [][]metadata.BrokerID{{1}, {1}}})
-	wantNotes(t, c.poll().Refused, "with the same id", "another topic", "belongs to the topic renamed",
+	wantNotes(t, c.poll().Refused, "exists here, too", "another topic", "belongs to the topic renamed",
 		"2 partitions here", "no right")
 	if c.partitions("a")[0].Copying != nil || c.partitions("e") != nil {
 		t.Fatal("a poll has taken a topic over, or created one whose settings are unknown")
@@ -232,7 +233,7 @@ func TestLocalTopicsAreNotTakenOver(t *testing.T) {
 	if a := c.partitions("a"); !slices.Equal(d.Adopted, []string{"a"}) || len(a) != 2 || !a[0].Copying.TakesBatches() {
 		t.Errorf("adopted %v: %+v", d.Adopted, a)
 	}
-	c.wantSettings("a", "retention.ms=") // an adopted topic has records, so the shorter retention waits
+	c.wantSettings("a", "retention.ms=") // an adopted topic has records, so it keeps its longer retention
 }
 
 func TestDeletedCopyReturnsUnlessItHadStopped(t *testing.T) {
@@ -249,5 +250,17 @@ func TestDeletedCopyReturnsUnlessItHadStopped(t *testing.T) {
 	c.poll()
 	if c.partitions("b") == nil || c.record("b").State != metadata.MirrorMirroring {
 		t.Errorf("after resume: %+v", c.record("b"))
+	}
+}
+
+func TestTopicDeletedInBothClustersLeavesTheLagKnown(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 1))
+	c.poll()
+	c.source = nil
+	c.poll()
+	c.apply(metadata.DeleteTopic{ID: c.record("a").ID})
+	c.poll()
+	if s := Status(c.im, c.target().Mirror, Gathered{}, StatusOptions{}); s.LagRecords != 0 || len(s.Topics) > 0 {
+		t.Fatalf("the mirror has the lag %d and the topics %+v", s.LagRecords, s.Topics)
 	}
 }

@@ -32,6 +32,10 @@ type LogState struct {
 	LastEpoch                 int32 // the leader epoch of the last batch; -1 for none
 	Compacted                 bool
 	DeleteRetention           time.Duration // delete.retention.ms
+	Retention                 Retention
+	Bytes                     int64     // the log's size; the largest number if a part of it is only in the object store
+	Stable                    int64     // the last stable offset, read after HighWatermark
+	Suspicion                 Suspicion // as the metadata stores it
 }
 
 // LocalLog is the local partition's log as a Follower reads it. Only State is called for every
@@ -45,10 +49,14 @@ type LocalLog interface {
 	Last() (batch.Batch, error)
 	// LastAppend returns when a batch was last written, also before a restart.
 	LastAppend() time.Time
+	// OpenTxns returns the transactions that are open at the end of the log.
+	OpenTxns() ([]OpenTxn, error)
+	// Read reads at an offset, with the isolation level read_committed or read_uncommitted.
+	Read(from int64, committed bool) (Page, error)
 }
 
 // Follower decides which request one partition sends to the source next, and what is done with each
-// response. It lives for one leader epoch of the local partition. None of its state needs to be
+// response. It lives for one leader epoch of the local partition. Only its Suspicion needs to be
 // stored, because a new Follower resumes from the end of the local log.
 type Follower struct {
 	// grace is how long the source may report a leader epoch that is too old before that counts as a
@@ -70,11 +78,9 @@ type Follower struct {
 	// startWhileEmpty is the highest log start of the source that was seen while the local log was
 	// empty. The local log has no records below it, so its start may move there without a delay.
 	startWhileEmpty int64
-	// idleFor is how long nothing was appended, if that was longer than delete.retention.ms. In
-	// that time the source may have removed tombstones at offsets below tombstoneRiskBelow.
-	idleFor            time.Duration
-	tombstoneRiskBelow int64
-	source             sourceEnds
+	gaps            gapState
+	source          sourceEnds
+	oldest          oldestRecords
 }
 
 // commonEpochSearch is the state of the search for the last leader epoch that the local log and the
@@ -96,6 +102,7 @@ type commonEpochSearch struct {
 func NewFollower(grace time.Duration) *Follower {
 	return &Follower{
 		grace: grace, sourceEpoch: -1, outOfRangeAt: -1, search: commonEpochSearch{below: -1, suspectedAt: -1},
+		gaps: gapState{txnBatches: map[int64]fetchedTxnBatch{}},
 	}
 }
 
@@ -151,6 +158,8 @@ type Step struct {
 	// Batches are to be appended to the local log. They may share memory with the response. If the
 	// append fails, the next request asks for them again.
 	Batches []byte
+	// OpenTxns, if not nil, must be run first, and decides whether Batches are appended.
+	OpenTxns *OpenTxnCheck
 	// Epoch is the highest leader epoch in Batches. The local partition's leader epoch must be raised
 	// above it before the append.
 	Epoch int32
@@ -174,7 +183,7 @@ const (
 	Diverged FailureReason = "diverged"
 	// SourceDeleted: the source's topic was deleted, or has another id.
 	SourceDeleted FailureReason = "deleted"
-	// TombstonesMissed: the source may have removed tombstones before they were copied.
+	// TombstonesMissed: the local log has a key that the source has deleted, or may have.
 	TombstonesMissed FailureReason = "tombstones"
 )
 
@@ -197,6 +206,9 @@ type CheckResponse struct {
 	// EpochEnd is the offset at which Epoch ends at the source.
 	EpochEnd   int64
 	Start, End int64 // the source's log start and high watermark, read after EpochEnd
+	// FirstKept answers KeptSince: it is the source's first offset with at least that
+	// timestamp. It is nil if the question was not asked, or if the source has no such record.
+	FirstKept *int64
 }
 
 // errSourceBehind is the reason to wait while the source names an epoch older than the log's.
@@ -238,6 +250,7 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 		f.phase = copying
 	}
 	f.noteSourceOffsets(now, r.Start, r.End, log)
+	f.oldest = oldestRecordsOf(r, log)
 	if r.Start < r.End || r.Start <= log.End {
 		return Step{}
 	}

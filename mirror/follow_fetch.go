@@ -62,35 +62,28 @@ func (f *Follower) Fetched(now time.Time, r FetchResponse, local LocalLog) Step 
 	return s
 }
 
-// deliver returns the step that appends the collected batches, or a failure if the copy may have
-// missed tombstones.
-//
-// A missed tombstone would leave a deleted key in the copy for ever. The source keeps a tombstone
-// for delete.retention.ms, so none was missed if the copy was complete within that time. A copy
-// that is still catching up only has to have appended within that time, or else a large log could
-// never be copied. After a longer interruption, a gap among the offsets that the source had by then
-// fails the partition, because the gap may have held a tombstone.
+// deliver returns the step that appends the collected batches. A gap among them needs more; see
+// follow_gaps.go and follow_txns.go.
 func (f *Follower) deliver(now time.Time, a *fetchedBatches, log LogState, local LocalLog) Step {
 	if len(a.out) == 0 {
 		return Step{}
 	}
-	if log.Compacted && log.Start < log.End && now.Sub(f.source.completeAt) > log.DeleteRetention {
-		if idle := now.Sub(local.LastAppend()); idle > log.DeleteRetention {
-			f.idleFor, f.tombstoneRiskBelow = idle, f.source.end // remembered, since this append resets LastAppend
+	s := Step{Batches: a.out, Epoch: a.epoch, Missed: max(0, f.checkedStart-max(log.End, f.firstStart))}
+	if log.Start == log.End {
+		f.gaps.emptyAt = now
+	}
+	if a.gaps {
+		if !f.noteGap(now, a.trimmed, log, local) {
+			return Step{Wait: errSuspicionNotStored}
+		}
+		var err error
+		if s.OpenTxns, err = f.checkOpenTxns(now, a.out, a.trimmed, log, local); err != nil {
+			return Step{Wait: err}
 		}
 	}
-	if a.gaps && log.End < f.tombstoneRiskBelow {
-		return tombstonesMissed(f.idleFor, log)
-	}
+	f.noteTxnBatches(now, a.out)
 	f.source.newest = max(f.source.newest, a.newest)
-	return Step{Batches: a.out, Epoch: a.epoch, Missed: max(0, f.checkedStart-max(log.End, f.firstStart))}
-}
-
-func tombstonesMissed(idle time.Duration, log LogState) Step {
-	return Step{Failure: &Failure{Reason: TombstonesMissed, At: log.Start, Anew: true, Text: fmt.Sprintf(
-		"the source has compacted records after offset %d, and nothing was copied for %s: "+
-			"that is longer than delete.retention.ms, so deleted keys may still be here",
-		log.End, idle.Round(time.Millisecond))}}
+	return s
 }
 
 // fetchedBatches collects the batches of one fetch response that continue the local log.
@@ -107,10 +100,11 @@ type fetchedBatches struct {
 	sourceEnd   int64
 	sourceEpoch int32
 
-	out    []byte
-	owned  bool  // out is a copy, and not a slice of the response
-	gaps   bool  // some offset among the collected batches has no record
-	newest int64 // the largest timestamp among the collected batches
+	out     []byte
+	owned   bool  // out is a copy, and not a slice of the response
+	gaps    bool  // some offset among the collected batches has no record
+	trimmed bool  // the source's log start has passed the first of those offsets
+	newest  int64 // the largest timestamp among the collected batches
 }
 
 func (f *Follower) newFetchedBatches(log LogState, sourceEnd int64) fetchedBatches {
@@ -195,6 +189,7 @@ func (a *fetchedBatches) add(b batch.Batch, p []byte, converted bool) (err error
 // fill starts the collected batches with an empty batch that covers the missing offsets, up to the
 // offset to. The source no longer has records at those offsets.
 func (a *fetchedBatches) fill(to int64) {
+	a.trimmed = a.next < a.sourceStart
 	a.out, a.owned, a.next, a.gaps = batch.Empty(a.next, to, a.epoch), true, to, true
 }
 

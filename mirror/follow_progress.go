@@ -1,6 +1,10 @@
 package mirror
 
-import "time"
+import (
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
 
 // sourceEnds is what a follower has learned about the source's log, and when.
 //
@@ -63,6 +67,7 @@ func (f *Follower) Behind(log LogState) bool {
 type Progress struct {
 	Topic     string
 	Partition int32
+	Epoch     metadata.LeaderEpoch // the local leader epoch; 0 from a broker of an earlier release
 
 	Start, End, HighWatermark int64 // of the local log
 
@@ -77,11 +82,22 @@ type Progress struct {
 
 	// Verified says that the local log is known to be a prefix of the source's log, in the source's
 	// current leader epoch.
-	Verified                         bool
+	Verified bool
+	// KeysUnchecked says that the local log may have keys that the source has deleted; see
+	// Suspicion.
+	KeysUnchecked                    bool
 	BytesCopied                      int64 // since this broker became the leader
 	BytesPerSecond, RecordsPerSecond float64
 	Missed                           int64 // offsets that the source deleted before they were copied
 
+	// Lacking counts the source's offsets below the local log start that the local retention would
+	// keep. They are part of LagRecords, and only copying the partition again brings them.
+	Lacking int64
+
+	// Unexpired counts the offsets below PendingStart that the topic's retention would still keep.
+	// Unassessed says that it has yet to be counted for the source's newest log start.
+	Unexpired  int64
+	Unassessed bool
 	// PendingStart is the source's log start if the local log start is lower and will follow it, and
 	// else 0. PendingDue is when the first records below PendingStart are deleted here.
 	PendingStart int64
@@ -99,7 +115,7 @@ func (f *Follower) Progress(now time.Time, log LogState) Progress {
 	s.updateCompleteAt(log.End)
 	p := Progress{
 		Start: log.Start, End: log.End, HighWatermark: log.HighWatermark, Known: s.known, Lag: -1, BytesLeft: -1,
-		Verified: f.Verified(),
+		Verified: f.Verified() && !f.OldestUnchecked(log), KeysUnchecked: f.KeysUnchecked(),
 	}
 	if !s.known {
 		return p
@@ -116,6 +132,9 @@ func (f *Follower) Progress(now time.Time, log LogState) Progress {
 		}
 	case s.newest > 0 && age > 0 && (p.Lag < 0 || age < p.Lag):
 		p.Lag = age
+	}
+	if p.Lacking = f.lacking(); p.Lacking > 0 {
+		p.LagRecords, p.Lag = p.LagRecords+p.Lacking, -1
 	}
 	return p
 }

@@ -20,7 +20,13 @@ type PendingStart struct {
 type StartRules struct {
 	Follows bool          // false if retention.* is excluded from copying
 	Delay   time.Duration // karst.mirror.delete.delay.ms, or 0 during a cut-over
+	// AdoptedAt is the source's log start when the partition was adopted. The start does not follow
+	// while the log has records below that offset, because no other copy of them is left.
+	AdoptedAt int64
 }
+
+// Apply reports whether the start of the log follows the source's now.
+func (r StartRules) Apply(log LogState) bool { return r.Follows && log.Start >= r.AdoptedAt }
 
 // Trim returns the offset to which the local log start may rise now, and the pending start that the
 // caller should store in place of pending. The delay counts only for a start that was stored.
@@ -28,18 +34,18 @@ func (f *Follower) Trim(now time.Time, rules StartRules, pending PendingStart, l
 	if f.phase != copying {
 		return log.Start, pending
 	}
-	start := f.source.start
+	start, follows := f.source.start, rules.Apply(log)
 	pending.Offset = min(pending.Offset, start) // after an election, the source's start can be lower again
 	to := min(f.startWhileEmpty, start)
 	switch {
-	case !rules.Follows:
+	case !follows:
 	case rules.Delay <= 0:
 		to = start
 	case now.Sub(pending.Since) >= rules.Delay:
 		to = max(to, pending.Offset)
 	}
 	switch {
-	case !rules.Follows:
+	case !follows:
 		pending = PendingStart{}
 	case pending.Offset > log.Start:
 	case start > max(to, log.Start):
@@ -53,5 +59,8 @@ func (f *Follower) Trim(now time.Time, rules StartRules, pending PendingStart, l
 // TrimsLater reports whether a later call of Trim may move the log start even if nothing changes at
 // the source.
 func (f *Follower) TrimsLater(rules StartRules, log LogState) bool {
-	return f.source.start > log.Start && (rules.Follows || f.startWhileEmpty > log.Start)
+	return f.source.start > log.Start && (rules.Apply(log) || f.startWhileEmpty > log.Start)
 }
+
+// SourceStart returns the log start that the source has last reported.
+func (f *Follower) SourceStart() int64 { return f.source.start }

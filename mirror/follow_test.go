@@ -19,12 +19,13 @@ type memLog struct {
 	batches    []batch.Batch
 	compacted  bool
 	appendedAt time.Time
+	suspicion  Suspicion // as stored
 }
 
 func (l *memLog) State() LogState {
 	s := LogState{
 		Start: l.start, End: l.end, HighWatermark: l.end, LastEpoch: -1, Compacted: l.compacted,
-		DeleteRetention: time.Hour,
+		DeleteRetention: time.Hour, Stable: l.stable(), Suspicion: l.suspicion,
 	}
 	if len(l.batches) > 0 {
 		s.LastEpoch = l.batches[len(l.batches)-1].LeaderEpoch()
@@ -89,6 +90,7 @@ func newFollowing(t *testing.T) *following {
 func (c *following) restart(sourceEpoch int32) {
 	c.Follower = NewFollower(10 * time.Second)
 	c.SetSourceEpoch(sourceEpoch)
+	c.Inherit(c.local.suspicion)
 }
 
 func (c *following) step() Step {
@@ -111,6 +113,7 @@ func (c *following) step() Step {
 }
 
 func (c *following) apply(s Step) Step {
+	c.local.suspicion = c.gaps.suspicion
 	for p := s.Batches; len(p) > 0; {
 		b, rest, err := batch.Next(p)
 		if err != nil || b.Check() != nil || b.BaseOffset() < c.local.end || b.LeaderEpoch() > s.Epoch {
@@ -279,62 +282,6 @@ func TestFollowerCountsRecordsDeletedBeforeTheCopy(t *testing.T) {
 	c.catchUp()
 	if c.missed != 20 || len(c.local.batches) != 3 || c.local.batches[1].NextOffset() != 30 {
 		t.Errorf("missed %d, %d batches", c.missed, len(c.local.batches))
-	}
-}
-
-func TestFollowerFailsWhenTombstonesMayBeMissed(t *testing.T) {
-	for name, test := range map[string]struct {
-		idle               time.Duration
-		watched, compacted bool
-		fails              bool
-	}{
-		"a short absence": {idle: time.Hour, compacted: true},
-		"a long absence":  {idle: time.Hour + 1, compacted: true, fails: true},
-		"an idle source":  {idle: 2 * time.Hour, compacted: true, watched: true},
-		"no compaction":   {idle: 2 * time.Hour},
-	} {
-		t.Run(name, func(t *testing.T) {
-			c := newFollowing(t)
-			c.local.compacted = test.compacted
-			c.source.write(0, 1, "a")
-			c.catchUp()
-			c.now = c.now.Add(test.idle)
-			if test.watched {
-				c.Unchanged(c.now)
-			} else {
-				c.restart(0)
-			}
-			c.source.write(0, 1, "tombstone", "b")
-			c.source.remove(1, 2)
-			if test.fails {
-				c.wantFailure(TombstonesMissed, 0)
-			} else {
-				c.catchUp()
-			}
-		})
-	}
-}
-
-func TestFollowerRemembersAnAbsenceUntilItHasCaughtUp(t *testing.T) {
-	for _, caughtUp := range []bool{false, true} {
-		c := newFollowing(t)
-		c.local.compacted = true
-		c.source.write(0, 1, "a")
-		c.catchUp()
-		c.now = c.now.Add(2 * time.Hour)
-		c.source.write(0, 1, "b")
-		if caughtUp {
-			c.catchUp()
-		}
-		c.source.end++ // compacted away
-		c.crowded = true
-		c.step()
-		c.source.write(0, 1, "c")
-		if caughtUp {
-			c.catchUp()
-		} else {
-			c.wantFailure(TombstonesMissed, 0)
-		}
 	}
 }
 

@@ -5,8 +5,10 @@ package mirror
 //
 // An offset that a mirror has written follows the source's, also backwards. An offset that a client
 // has committed here belongs to a consumer that has already moved to this cluster. It is replaced
-// only if the source's offset is higher or has changed since the last copy. The caller writes
-// nothing at all while the group has members here, or once the topic's copy has ended.
+// only if the source's offset is higher or has changed since the last copy. But an offset from
+// before the mirror adopted the topic is stale, because the group has gone on at the source, whose
+// offset therefore replaces it even if that is lower. The caller writes nothing at all while the
+// group has members here, or once the topic's copy has ended.
 
 // Position is a group's committed offset in one partition, with what was committed along with it.
 type Position struct {
@@ -32,8 +34,40 @@ func (s SourceOffset) Next(read Position) SourceOffset {
 type LocalOffset struct {
 	Position
 	Exists bool
-	Copied bool // a mirror wrote the offset, not a client; always false for share groups
+	Copied bool // the mirror wrote the offset, not a client
 	Aging  bool // half of the offset's retention time has passed, so a copied one is renewed
+	// Inherited says that the offset is from before the mirror adopted the topic, or refers to
+	// records that a recovery has given up.
+	Inherited bool
+	Unread    bool // as in OffsetHistory
+	Rewound   bool // the log was truncated during this copy, so a copied offset may be past its end
+}
+
+// Own reports whether a client has committed the offset here, in the copy as it is now.
+func (l LocalOffset) Own() bool { return l.Exists && !l.Copied && !l.Inherited && !l.Unread }
+
+// OffsetHistory is what a coordinator knows about who wrote an offset.
+type OffsetHistory struct {
+	WrittenMillis int64
+	AdoptedMillis int64 // when the mirror adopted the topic; 0 if it did not
+	ByMirror      bool  // it has the mark of a mirror, perhaps an earlier one, or of a restore
+	// Unread stands in for the mark in a share group, which stores none: no consumer has read here
+	// since a mirror or a user set the start offset.
+	Unread          bool
+	CopiedBefore    bool // this mirror is known to have copied the group's offsets in the topic
+	PastLostRecords bool // the client had read records that a recovery has given up
+}
+
+// At returns the local offset with this history at a position. The times come from the clocks of
+// two brokers, so they do not decide about an offset that the mirror is known to have copied.
+func (h OffsetHistory) At(p Position) LocalOffset {
+	adopted := h.AdoptedMillis != 0
+	older := adopted && h.WrittenMillis < h.AdoptedMillis
+	copied := h.ByMirror && !older || (h.ByMirror || h.Unread) && h.CopiedBefore
+	return LocalOffset{
+		Position: p, Exists: true, Copied: copied, Unread: h.Unread,
+		Inherited: !copied && (older || adopted && h.Unread || h.PastLostRecords),
+	}
 }
 
 // OffsetRange describes the local partition to which a group's offset refers.
@@ -46,10 +80,10 @@ type OffsetRange struct {
 // caller need not ask the partition's leader for an OffsetRange.
 func MayWrite(source SourceOffset, local LocalOffset) bool {
 	switch {
-	case !local.Exists:
+	case !local.Exists, local.Inherited:
 		return true
 	case local.Copied:
-		return local.Position != source.Position || local.Aging
+		return local.Position != source.Position || local.Aging || local.Rewound
 	}
 	return source.Offset > local.Offset || source.Changed && source.Position != local.Position
 }
@@ -57,7 +91,7 @@ func MayWrite(source SourceOffset, local LocalOffset) bool {
 // LeftBehind reports whether a group would skip or repeat records if the source's offset were never
 // copied. It is false once the group has committed here, because the group then chose its position.
 func LeftBehind(source SourceOffset, local LocalOffset) bool {
-	return !local.Exists || local.Copied && local.Offset != source.Offset
+	return !local.Exists || (local.Copied || local.Inherited) && local.Offset != source.Offset
 }
 
 // DecideOffset returns the position to commit, if any.
@@ -66,7 +100,7 @@ func DecideOffset(source SourceOffset, local LocalOffset, log OffsetRange) (_ Po
 	switch {
 	case !MayWrite(source, local):
 		return p, false
-	case !local.Exists, local.Copied && local.Aging:
+	case !local.Exists, local.Inherited, local.Copied && local.Aging:
 		return p, true
 	case local.Copied, source.Changed:
 		return p, p != local.Position

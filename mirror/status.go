@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -26,7 +27,9 @@ type Findings struct {
 	PolledMs    int64 // milliseconds since the last poll that succeeded; -1 if none has
 	Extras      private.MirrorExtras
 	Waiting     []private.MirrorNote
-	Late        map[string]int64 // the offsets that the source has gained since the cut-over, by topic
+	// Late has the offsets that the source has gained since the cut-over, by topic. It also names
+	// the topics that were created there since.
+	Late map[string]int64
 }
 
 // StatusOptions say how Status shows a mirror.
@@ -50,6 +53,12 @@ func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions)
 	found := cmp.Or(g.Findings, &Findings{PolledMs: -1})
 	s.SourceError, s.PolledMs, s.Waiting = found.SourceError, found.PolledMs, found.Waiting
 	s.MirrorExtras = found.Extras
+	for _, name := range slices.Sorted(maps.Keys(found.Late)) {
+		if _, known := m.Topic(name); !known {
+			s.LateTopics = append(s.LateTopics, name)
+		}
+	}
+	s.WideACLs = WideACLs(im, m)
 	states := map[string]int{}
 	settings, _ := ParseSettings(m.Settings) // the settings were validated before they were stored
 	for mt := range m.Topics() {
@@ -68,22 +77,30 @@ func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions)
 	if n := states[private.Returned]; n > 0 && n == len(s.Topics) {
 		s.State = private.Returned
 	}
+	if m.State.Fetches() && len(s.SkippedOfKind(private.NoteUncopied)) > 0 {
+		s.State = private.Failed
+		addLag(&s.MirrorLag, unknownLag)
+	}
 	markStale(&s)
 	return s
 }
 
-// markStale keeps a mirror from looking caught up while its source does not answer. The local
-// leaders know only the end offsets that the source last reported, so a lag of 0 becomes "unknown".
-// It runs after the lags were added up, so that a sum above 0 stays a number, as a lower bound.
+// markStale keeps a mirror from looking caught up while its source does not answer the controller
+// or a leader. The local leaders know only the end offsets that the source last reported, so a lag
+// of 0 becomes "unknown". It runs after the lags were added up, so that a sum above 0 stays a
+// number, as a lower bound.
 func markStale(s *private.Mirror) {
-	mark := func(l *private.MirrorLag) {
+	mark := func(l *private.MirrorLag, fetchFails bool) {
 		age := s.PolledMs
 		switch {
 		case l.LagRecords < 0:
 			return
 		case l.LagRecords == 0 && l.LagMs > 0: // the source has not answered a leader for silentAfter
 			age = l.LagMs
-		case s.SourceError == "":
+		case s.SourceError != "":
+		case l.LagRecords == 0 && fetchFails:
+			age = -1
+		default:
 			return
 		}
 		l.Last = &private.LastLag{Records: l.LagRecords, AgeMs: age}
@@ -92,26 +109,31 @@ func markStale(s *private.Mirror) {
 			l.LagRecords, l.LagMs = -1, age
 		}
 	}
+	anyFails := false
 	for i := range s.Topics {
 		t := &s.Topics[i]
 		if t.Ended() || t.Deleted {
 			continue
 		}
-		mark(&t.MirrorLag)
+		fails := false
 		for j := range t.Partitions {
-			mark(&t.Partitions[j].MirrorLag)
+			p := &t.Partitions[j]
+			mark(&p.MirrorLag, p.Error != "")
+			fails = fails || p.Error != ""
 		}
+		mark(&t.MirrorLag, fails)
+		anyFails = anyFails || fails
 	}
 	if s.Copies() {
-		mark(&s.MirrorLag)
+		mark(&s.MirrorLag, anyFails)
 	}
 }
 
 func topicStatus(im *metadata.Image, m *metadata.Mirror, mt *metadata.MirrorTopic, g Gathered, o StatusOptions,
 ) private.MirrorTopic {
 	t := private.MirrorTopic{
-		Name: mt.Name, ID: mt.ID.String(), State: stateNames[mt.State], Pending: pendingDeletions(mt, o.Delay),
-		Frozen: mt.Frozen, ThawTo: mt.ThawTo, EndedAtMs: mt.EndedMillis, Ends: mt.Ends,
+		Name: mt.Name, ID: mt.ID.String(), State: stateNames[mt.State], Pending: pendingDeletions(mt, g, o.Delay),
+		Frozen: mt.Frozen, ThawTo: mt.ThawTo, EndedAtMs: mt.EndedMillis, Ends: mt.Ends, AdoptedAtMs: mt.Adopted.Millis,
 	}
 	if !mt.SourceID.IsZero() {
 		t.SourceID = mt.SourceID.String()
@@ -165,6 +187,8 @@ func partitionStatus(mt *metadata.MirrorTopic, at PartitionName, g Gathered) pri
 	}
 	if hasFailed(record) {
 		s.State, s.Error = private.Failed, record.Reason
+	} else if g.Progress[at].KeysUnchecked || SuspicionOf(record).Unchecked {
+		s.UncheckedPartitions = 1
 	}
 	return s
 }
@@ -194,6 +218,7 @@ func addLag(sum *private.MirrorLag, part private.MirrorLag) {
 		sum.LagMs = max(sum.LagMs, part.LagMs)
 	}
 	sum.Records += part.Records
+	sum.UncheckedPartitions += part.UncheckedPartitions
 	sum.RecordsPerSecond += part.RecordsPerSecond
 	sum.BytesPerSecond += part.BytesPerSecond
 	sum.LeftMs = timeLeft(*sum)
@@ -211,7 +236,7 @@ func timeLeft(lag private.MirrorLag) int64 {
 }
 
 // pendingDeletions lists a topic's settings and log starts that are waiting for the delete delay.
-func pendingDeletions(mt *metadata.MirrorTopic, delay time.Duration) (pending []private.MirrorPending) {
+func pendingDeletions(mt *metadata.MirrorTopic, g Gathered, delay time.Duration) (pending []private.MirrorPending) {
 	for _, p := range mt.Pending {
 		pending = append(pending, private.MirrorPending{
 			Setting: p.Name, Value: p.Value, Partition: -1, DueAtMs: p.SeenMillis + delay.Milliseconds(),
@@ -222,13 +247,25 @@ func pendingDeletions(mt *metadata.MirrorTopic, delay time.Duration) (pending []
 			pending = append(pending, private.MirrorPending{
 				Partition: p.Partition, Start: p.PendingStart, DueAtMs: p.PendingSinceMillis + delay.Milliseconds(),
 			})
+			if reported := g.Progress[PartitionName{mt.Name, p.Partition}]; reported.Epoch != 0 {
+				pending[len(pending)-1].Unexpired = reported.Unexpired
+			}
 		}
 	}
 	return pending
 }
 
+// PendingTrims returns a topic's pending log starts that may be a mistake. It leaves out those that
+// retention or Kafka Streams has made, which they do all the time.
+func PendingTrims(t private.MirrorTopic) []private.MirrorPending {
+	return slices.DeleteFunc(slices.Clone(t.Pending), func(p private.MirrorPending) bool {
+		return p.Unexpired == 0 || IsRepartitionTopic(t.Name)
+	})
+}
+
 // FailoverLosses lists what a failover would lose in each partition that is still being copied: the
-// last known lag, and the open transactions, which are aborted.
+// last known lag, the open transactions, which are aborted, and why the copy has failed or is
+// suspect.
 func (t Target) FailoverLosses(g Gathered) (losses []private.MirrorLoss) {
 	for _, mt := range t.topicsNotEnded() {
 		local, exists := t.Image.TopicByID(mt.ID)
@@ -238,6 +275,7 @@ func (t Target) FailoverLosses(g Gathered) (losses []private.MirrorLoss) {
 			if p := g.Progress[at]; p.Known {
 				loss.LagRecords = p.LagRecords
 			}
+			loss.Reason = mt.Partition(at.Partition).Reason
 			loss.Aborted = slices.Clone(g.OpenTxns[at])
 			losses = append(losses, loss)
 		}

@@ -50,6 +50,14 @@ var alwaysCopied = []string{
 // does not report one of these settings, or reports a value that is not valid here.
 var keepAll = map[string]string{cleanupPolicy: "delete", retentionMs: "-1", retentionBytes: "-1"}
 
+// firstSettings returns the settings with which a new copy begins, before the source's are added.
+// With them it has no retention limit if the source's retention is excluded from copying.
+func firstSettings(chosen map[string]string) map[string]string {
+	settings := map[string]string{retentionMs: keepAll[retentionMs], retentionBytes: keepAll[retentionBytes]}
+	maps.Copy(settings, chosen)
+	return settings
+}
+
 // SourceSetting is the value that is in effect for a topic's setting at the source.
 type SourceSetting struct {
 	Value string
@@ -122,12 +130,14 @@ func hasRetention(policy string) bool { return slices.Contains(policies(policy),
 
 // isRetentionLimit reports whether a setting makes retention delete records.
 func isRetentionLimit(name, value string) bool {
-	if name != retentionMs && name != retentionBytes {
-		return false
-	}
+	return (name == retentionMs || name == retentionBytes) && canonicalLimit(name, value) < math.MaxInt64
+}
+
+// canonicalLimit returns a value of retention.ms or retention.bytes as a number.
+func canonicalLimit(name, value string) int64 {
 	option, _ := config.Lookup(config.ScopeTopic, name)
 	value, _ = option.Canonical(value) // localValue has validated the value
-	return retentionLimit(value) < math.MaxInt64
+	return retentionLimit(value)
 }
 
 // withTimestampLimits replaces oldDifference by the two newer settings that limit timestamps. Like
@@ -190,16 +200,18 @@ func dropConflicts(want map[string]string, local config.Layers) (skipped []strin
 //
 // If the source changes to a cleanup policy without retention, the old policy stays here during the
 // delay, and must not delete what the source now keeps. So retention becomes unlimited at once, and
-// the source's limits are applied together with the new policy.
+// the source's limits are applied together with the new policy. The same holds for compaction, so a
+// policy without it applies at once. If that brings a retention, the limits wait for the delay.
 func dueSettings(want map[string]string, local config.Layers, before []metadata.PendingSetting,
 	now time.Time, delay time.Duration,
 ) (set map[string]string, pending []metadata.PendingSetting) {
 	set = map[string]string{}
 	suspendLimits := false
+	limitsAreNew := gainsRetention(want, local) && !deletesMore(cleanupPolicy, want[cleanupPolicy], local)
 	for _, name := range slices.Sorted(maps.Keys(want)) { // cleanup.policy sorts before retention.*
 		value := want[name]
 		own, ok := local.Topic[name]
-		lifted := suspendLimits && isRetentionLimit(name, value)
+		lifted := (suspendLimits || limitsAreNew && delay > 0) && isRetentionLimit(name, value)
 		if lifted && own != keepAll[name] {
 			set[name] = keepAll[name]
 		}
@@ -226,7 +238,7 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 }
 
 // deletesMore reports whether a new value may delete records that the local one keeps: it is a
-// shorter or smaller retention, or another cleanup policy.
+// shorter or smaller retention, or another cleanup policy that has compaction.
 func deletesMore(name, value string, local config.Layers) bool {
 	if _, policy := keepAll[name]; !policy {
 		return false
@@ -235,7 +247,7 @@ func deletesMore(name, value string, local config.Layers) bool {
 	option, _ := config.Lookup(config.ScopeTopic, name)
 	value, _ = option.Canonical(value) // localValue has validated the value
 	if name == cleanupPolicy {
-		return !slices.Equal(policies(value), policies(have.Value))
+		return slices.Contains(policies(value), "compact") && !slices.Equal(policies(value), policies(have.Value))
 	}
 	return retentionLimit(value) < retentionLimit(have.Value)
 }

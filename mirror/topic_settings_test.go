@@ -6,14 +6,15 @@ import (
 )
 
 func TestRetentionStopsWhileAPolicyWithoutItWaits(t *testing.T) {
-	for _, policy := range []string{"cleanup.policy=compact", "cleanup.policy="} {
-		c := newControlled(t, sourceTopic("a", 1, "retention.ms=5", "retention.bytes=100", "cleanup.policy=delete"))
+	for _, before := range []string{"cleanup.policy=delete", "cleanup.policy=compact,delete"} {
+		const policy = "cleanup.policy=compact"
+		c := newControlled(t, sourceTopic("a", 1, "retention.ms=5", "retention.bytes=100", before))
 		c.poll()
 		c.source[0] = sourceTopic("a", 1, "retention.ms=5", "retention.bytes=100", policy)
 		for _, after := range []time.Duration{0, testDelay - time.Second} {
 			c.now = c.now.Add(after)
 			c.poll()
-			c.wantSettings("a", "retention.ms=-1", "retention.bytes=-1", "cleanup.policy=delete")
+			c.wantSettings("a", "retention.ms=-1", "retention.bytes=-1", before)
 		}
 		c.now = c.now.Add(time.Second)
 		c.poll()
@@ -34,4 +35,17 @@ func TestIdleRetentionDoesNotActUnderAnotherPolicy(t *testing.T) {
 	c.poll()
 	c.wantSettings("b", "retention.ms=-1", "cleanup.policy=")
 	c.wantSettings("c", "retention.ms=5")
+}
+
+func TestCompactionEndsAtOnceAndANewRetentionWaits(t *testing.T) {
+	for policy, limit := range map[string]string{"compact": "-1", "compact,delete": "5"} {
+		c := newControlled(t, sourceTopic("a", 1, "*retention.ms=5", "cleanup.policy="+policy))
+		c.poll()
+		c.source[0] = sourceTopic("a", 1, "*retention.ms=5", "cleanup.policy=delete")
+		c.poll()
+		c.wantSettings("a", "cleanup.policy=delete", "retention.ms="+limit)
+		c.now = c.now.Add(testDelay)
+		c.poll()
+		c.wantSettings("a", "cleanup.policy=delete", "retention.ms=5")
+	}
 }

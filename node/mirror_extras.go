@@ -15,9 +15,11 @@ func (n *Node) newMirrorExtras() *extras.Service {
 	o := extras.Options{
 		ID: n.id, Image: n.quorum.Image, Replicas: n.set, Wall: n.o.Wall,
 		Propose: func(ctx context.Context, cmd metadata.Command) error { return n.quorum.Propose(ctx, cmd) },
+		View:    n.cluster.View,
 		Groups:  n.groups, Share: n.share.Admin, Retention: c.Groups.Retention,
 		EnsureTopic: func() { broker.EnsureGroupTopic(n.cluster, c.Groups) },
 		Audit:       n.audit, Authorizer: c.Authorization.Enabled, HasUser: n.logins.HasUser,
+		SuperUsers: c.Authorization.SuperUsers,
 	}
 	if n.member != nil {
 		o.Link = n.member.Link()

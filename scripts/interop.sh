@@ -52,6 +52,11 @@ if [ ! -e "$BUILD/old-venv/.complete" ]; then
   "$BUILD/old-venv/bin/pip" install -q --disable-pip-version-check kafka-python==1.4.7 six && touch "$BUILD/old-venv/.complete"
 fi
 export OLD_PYTHON=$BUILD/old-venv/bin/python
+if [ ! -e "$BUILD/venv-2.0/.complete" ]; then
+  python3 -m venv "$BUILD/venv-2.0"
+  "$BUILD/venv-2.0/bin/pip" install -q --disable-pip-version-check kafka-python==2.0.3 && touch "$BUILD/venv-2.0/.complete"
+fi
+export KAFKA_PYTHON_2=$BUILD/venv-2.0/bin/python
 
 mkdir -p "$BUILD/node"
 cp test/interop/clients/*.js test/interop/clients/package.json "$BUILD/node/"

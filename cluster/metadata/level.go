@@ -76,6 +76,8 @@ var features = []feature{
 	topicSettingFeature(SchemaLevel, "confluent.value.schema.validation"),
 	topicSettingFeature(SchemaLevel, "confluent.key.subject.name.strategy"),
 	topicSettingFeature(SchemaLevel, "confluent.value.subject.name.strategy"),
+	// Brokers of level 3 cannot decode a mirror that has the fields of mirror_origins.go.
+	recordedFeature(OriginsLevel, "a mirror that records its origins", MirrorOrigins),
 }
 
 // recordedFeature returns a feature whose first use is recorded in the image, and which counts as

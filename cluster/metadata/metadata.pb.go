@@ -1830,6 +1830,7 @@ type PbSnapshotRecord struct {
 	//	*PbSnapshotRecord_Claim
 	//	*PbSnapshotRecord_Pointers
 	//	*PbSnapshotRecord_Restore
+	//	*PbSnapshotRecord_MirrorPast
 	Kind          isPbSnapshotRecord_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1989,6 +1990,15 @@ func (x *PbSnapshotRecord) GetRestore() *PbRestore {
 	return nil
 }
 
+func (x *PbSnapshotRecord) GetMirrorPast() *PbMirrorPast {
+	if x != nil {
+		if x, ok := x.Kind.(*PbSnapshotRecord_MirrorPast); ok {
+			return x.MirrorPast
+		}
+	}
+	return nil
+}
+
 type isPbSnapshotRecord_Kind interface {
 	isPbSnapshotRecord_Kind()
 }
@@ -2045,6 +2055,10 @@ type PbSnapshotRecord_Restore struct {
 	Restore *PbRestore `protobuf:"bytes,23,opt,name=restore,oneof"`
 }
 
+type PbSnapshotRecord_MirrorPast struct {
+	MirrorPast *PbMirrorPast `protobuf:"bytes,24,opt,name=mirror_past,json=mirrorPast,oneof"`
+}
+
 func (*PbSnapshotRecord_Header) isPbSnapshotRecord_Kind() {}
 
 func (*PbSnapshotRecord_Broker) isPbSnapshotRecord_Kind() {}
@@ -2070,6 +2084,8 @@ func (*PbSnapshotRecord_Claim) isPbSnapshotRecord_Kind() {}
 func (*PbSnapshotRecord_Pointers) isPbSnapshotRecord_Kind() {}
 
 func (*PbSnapshotRecord_Restore) isPbSnapshotRecord_Kind() {}
+
+func (*PbSnapshotRecord_MirrorPast) isPbSnapshotRecord_Kind() {}
 
 type PbHeader struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -2707,7 +2723,7 @@ const file_metadata_proto_rawDesc = "" +
 	"\x15PbAllocateProducerIDs\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\x05R\x05count\"\xbd\x05\n" +
+	"\x05count\x18\x03 \x01(\x05R\x05count\"\xfe\x05\n" +
 	"\x10PbSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.karst.metadata.PbHeaderH\x00R\x06header\x122\n" +
 	"\x06broker\x18\x02 \x01(\v2\x18.karst.metadata.PbBrokerH\x00R\x06broker\x12/\n" +
@@ -2723,7 +2739,9 @@ const file_metadata_proto_rawDesc = "" +
 	"\x06mirror\x18\x14 \x01(\v2\x1d.karst.metadata.PbAlterMirrorH\x00R\x06mirror\x12/\n" +
 	"\x05claim\x18\x15 \x01(\v2\x17.karst.metadata.PbClaimH\x00R\x05claim\x128\n" +
 	"\bpointers\x18\x16 \x01(\v2\x1a.karst.metadata.PbPointersH\x00R\bpointers\x125\n" +
-	"\arestore\x18\x17 \x01(\v2\x19.karst.metadata.PbRestoreH\x00R\arestoreB\x06\n" +
+	"\arestore\x18\x17 \x01(\v2\x19.karst.metadata.PbRestoreH\x00R\arestore\x12?\n" +
+	"\vmirror_past\x18\x18 \x01(\v2\x1c.karst.metadata.PbMirrorPastH\x00R\n" +
+	"mirrorPastB\x06\n" +
 	"\x04kind\"\xf6\x01\n" +
 	"\bPbHeader\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x05R\aversion\x12\x14\n" +
@@ -2827,6 +2845,7 @@ var file_metadata_proto_goTypes = []any{
 	(*PbClaim)(nil),               // 37: karst.metadata.PbClaim
 	(*PbPointers)(nil),            // 38: karst.metadata.PbPointers
 	(*PbRestore)(nil),             // 39: karst.metadata.PbRestore
+	(*PbMirrorPast)(nil),          // 40: karst.metadata.PbMirrorPast
 }
 var file_metadata_proto_depIdxs = []int32{
 	1,  // 0: karst.metadata.PbEntry.commands:type_name -> karst.metadata.PbCommand
@@ -2871,14 +2890,15 @@ var file_metadata_proto_depIdxs = []int32{
 	37, // 39: karst.metadata.PbSnapshotRecord.claim:type_name -> karst.metadata.PbClaim
 	38, // 40: karst.metadata.PbSnapshotRecord.pointers:type_name -> karst.metadata.PbPointers
 	39, // 41: karst.metadata.PbSnapshotRecord.restore:type_name -> karst.metadata.PbRestore
-	26, // 42: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
-	17, // 43: karst.metadata.PbPartition.copy:type_name -> karst.metadata.PbCopy
-	13, // 44: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
-	45, // [45:45] is the sub-list for method output_type
-	45, // [45:45] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	40, // 42: karst.metadata.PbSnapshotRecord.mirror_past:type_name -> karst.metadata.PbMirrorPast
+	26, // 43: karst.metadata.PbTopic.partitions:type_name -> karst.metadata.PbPartition
+	17, // 44: karst.metadata.PbPartition.copy:type_name -> karst.metadata.PbCopy
+	13, // 45: karst.metadata.PbConfigSet.configs:type_name -> karst.metadata.PbConfig
+	46, // [46:46] is the sub-list for method output_type
+	46, // [46:46] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_metadata_proto_init() }
@@ -2927,6 +2947,7 @@ func file_metadata_proto_init() {
 		(*PbSnapshotRecord_Claim)(nil),
 		(*PbSnapshotRecord_Pointers)(nil),
 		(*PbSnapshotRecord_Restore)(nil),
+		(*PbSnapshotRecord_MirrorPast)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -22,6 +22,7 @@ const MirrorLevel Level = 3
 // tells whether any mirror has changed. The zero value has none.
 type Mirrors struct {
 	byName   radix.Tree[*Mirror]
+	past     radix.Tree[*MirrorPast] // by the source's cluster id
 	checksum uint64
 }
 
@@ -43,6 +44,9 @@ type MirrorHead struct {
 	State MirrorState
 	// Made are the ACLs and quotas that the mirror has created. It never changes or deletes others.
 	Made []Record
+	// Withheld are ACLs and quotas of the source that it has copied from this cluster, and that
+	// were removed here afterwards. The mirror does not copy them back. It needs MirrorOrigins.
+	Withheld []Record
 }
 
 // MirrorState is the state of a mirror or one of its topics. The values are stored.
@@ -93,13 +97,24 @@ type MirrorTopic struct {
 	Frozen bool
 	ThawTo string
 
-	// EndedMillis is when the copy ended. Ends has, by partition, the offsets up to which the
-	// source and the copy were equal then. Ends is empty after a failover.
+	// EndedMillis is when the copy ended, or when `kctl mirror back` was last cancelled. Ends has,
+	// by partition, the offsets up to which the source and the copy were equal at the end of the
+	// copy.
+	// Ends is empty after a failover.
 	EndedMillis int64
 	Ends        []int64
 	// Marks record how far `kctl mirror back` has sent each partition's records back to the source.
 	// They are sorted by partition.
 	Marks []BackMark
+
+	// The remaining fields need MirrorOrigins.
+
+	// Adopted is zero unless the topic existed here before the mirror made it a copy.
+	Adopted Adoption
+	// Groups are the groups whose offsets in this topic the mirror has copied, sorted.
+	Groups []string
+	// Deletions says which pending deletions the waiting cut-over may apply.
+	Deletions CutoverDeletions
 }
 
 // BackMark is the batch that `kctl mirror back` has in flight for a partition: the local offsets
@@ -117,7 +132,7 @@ type MirrorPartition struct {
 	Partition int32
 	// Cause, unless it is zero, stops the copy until `kctl mirror recover`. At is the first local
 	// offset whose record differs from the source's. Anew says that a recovery must copy the whole
-	// partition again.
+	// partition again. Without a Cause, these fields hold a mirror.Suspicion.
 	Cause  MirrorCause
 	At     int64
 	Anew   bool
@@ -213,6 +228,10 @@ type AlterMirror struct {
 	Put     []MirrorTopic
 	Drop    []string // names of topics to forget
 	Delete  bool     // forget the whole mirror
+	// KeepOrigins records the feature MirrorOrigins, even if the command uses none of its fields.
+	KeepOrigins bool
+	// Past, unless it is nil, replaces what is stored about the deleted mirrors of one source.
+	Past *MirrorPast
 	// With are commands that are applied first, in order. Commands for transactions or mirrors, and
 	// DeleteTopic, are refused here.
 	With []Command
@@ -222,7 +241,7 @@ func (AlterMirror) isCommand() {}
 
 // IsEmpty reports whether the command would change nothing.
 func (c AlterMirror) IsEmpty() bool {
-	return c.Head == nil && !c.Delete && len(c.Put)+len(c.Drop)+len(c.With) == 0
+	return c.Head == nil && c.Past == nil && !c.Delete && !c.KeepOrigins && len(c.Put)+len(c.Drop)+len(c.With) == 0
 }
 
 // ReportMirror stores the state that leaders report for their partitions. It skips a report whose
@@ -288,12 +307,13 @@ func (im *Image) alterMirror(c AlterMirror) (Delta, error) {
 		}
 		all.Add(d)
 	}
-	if !im.security.InUse(MirrorFeature) {
-		d, _ := im.alterSecurity(AlterSecurity{}, MirrorFeature) // this command cannot fail
+	if !im.security.InUse(c.features()) {
+		d, _ := im.alterSecurity(AlterSecurity{}, c.features()) // this command cannot fail
 		all.Add(d)
 	}
 	before := im.mirrors.checksum
 	im.mirrors.alter(next, c, im.index)
+	im.mirrors.putPast(c.Past)
 	im.checksum ^= before ^ im.mirrors.checksum
 	all.Add(Delta{Mirrors: true})
 	return all.Take(), nil
@@ -342,7 +362,7 @@ func (ms *Mirrors) dropTopic(m *Mirror, name string) {
 	}
 }
 
-const hashMirror, hashMirrorTopic = 60, 61
+const hashMirror, hashMirrorTopic, hashMirrorPast = 60, 61, 62
 
 // sum hashes the mirror without its topics.
 func (m *Mirror) sum() uint64 {

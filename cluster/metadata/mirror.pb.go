@@ -32,7 +32,9 @@ type PbAlterMirror struct {
 	Put           []*PbMirrorTopic       `protobuf:"bytes,4,rep,name=put" json:"put,omitempty"`
 	Drop          []string               `protobuf:"bytes,5,rep,name=drop" json:"drop,omitempty"`
 	Delete        bool                   `protobuf:"varint,6,opt,name=delete" json:"delete,omitempty"`
-	With          []byte                 `protobuf:"bytes,7,opt,name=with" json:"with,omitempty"` // an encoded PbEntry
+	With          []byte                 `protobuf:"bytes,7,opt,name=with" json:"with,omitempty"`                                   // an encoded PbEntry
+	KeepOrigins   bool                   `protobuf:"varint,8,opt,name=keep_origins,json=keepOrigins" json:"keep_origins,omitempty"` // level 4
+	Past          *PbMirrorPast          `protobuf:"bytes,9,opt,name=past" json:"past,omitempty"`                                   // level 4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -116,19 +118,95 @@ func (x *PbAlterMirror) GetWith() []byte {
 	return nil
 }
 
+func (x *PbAlterMirror) GetKeepOrigins() bool {
+	if x != nil {
+		return x.KeepOrigins
+	}
+	return false
+}
+
+func (x *PbAlterMirror) GetPast() *PbMirrorPast {
+	if x != nil {
+		return x.Past
+	}
+	return nil
+}
+
+// It needs cluster level 4, as do the fields that say so. mirror_origins.go says what they mean.
+type PbMirrorPast struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SourceId      string                 `protobuf:"bytes,1,opt,name=source_id,json=sourceId" json:"source_id,omitempty"`
+	Made          []*PbSecurityRecord    `protobuf:"bytes,2,rep,name=made" json:"made,omitempty"`
+	Topics        []*PbMirrorTopic       `protobuf:"bytes,3,rep,name=topics" json:"topics,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbMirrorPast) Reset() {
+	*x = PbMirrorPast{}
+	mi := &file_mirror_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbMirrorPast) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbMirrorPast) ProtoMessage() {}
+
+func (x *PbMirrorPast) ProtoReflect() protoreflect.Message {
+	mi := &file_mirror_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbMirrorPast.ProtoReflect.Descriptor instead.
+func (*PbMirrorPast) Descriptor() ([]byte, []int) {
+	return file_mirror_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *PbMirrorPast) GetSourceId() string {
+	if x != nil {
+		return x.SourceId
+	}
+	return ""
+}
+
+func (x *PbMirrorPast) GetMade() []*PbSecurityRecord {
+	if x != nil {
+		return x.Made
+	}
+	return nil
+}
+
+func (x *PbMirrorPast) GetTopics() []*PbMirrorTopic {
+	if x != nil {
+		return x.Topics
+	}
+	return nil
+}
+
 type PbMirrorHead struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	SourceId      string                 `protobuf:"bytes,1,opt,name=source_id,json=sourceId" json:"source_id,omitempty"`
 	Settings      []*PbMirrorSetting     `protobuf:"bytes,2,rep,name=settings" json:"settings,omitempty"`
 	State         int32                  `protobuf:"varint,3,opt,name=state" json:"state,omitempty"`
 	Made          []*PbSecurityRecord    `protobuf:"bytes,4,rep,name=made" json:"made,omitempty"`
+	Withheld      []*PbSecurityRecord    `protobuf:"bytes,5,rep,name=withheld" json:"withheld,omitempty"` // level 4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PbMirrorHead) Reset() {
 	*x = PbMirrorHead{}
-	mi := &file_mirror_proto_msgTypes[1]
+	mi := &file_mirror_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -140,7 +218,7 @@ func (x *PbMirrorHead) String() string {
 func (*PbMirrorHead) ProtoMessage() {}
 
 func (x *PbMirrorHead) ProtoReflect() protoreflect.Message {
-	mi := &file_mirror_proto_msgTypes[1]
+	mi := &file_mirror_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -153,7 +231,7 @@ func (x *PbMirrorHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbMirrorHead.ProtoReflect.Descriptor instead.
 func (*PbMirrorHead) Descriptor() ([]byte, []int) {
-	return file_mirror_proto_rawDescGZIP(), []int{1}
+	return file_mirror_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *PbMirrorHead) GetSourceId() string {
@@ -184,6 +262,13 @@ func (x *PbMirrorHead) GetMade() []*PbSecurityRecord {
 	return nil
 }
 
+func (x *PbMirrorHead) GetWithheld() []*PbSecurityRecord {
+	if x != nil {
+		return x.Withheld
+	}
+	return nil
+}
+
 type PbMirrorSetting struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
@@ -195,7 +280,7 @@ type PbMirrorSetting struct {
 
 func (x *PbMirrorSetting) Reset() {
 	*x = PbMirrorSetting{}
-	mi := &file_mirror_proto_msgTypes[2]
+	mi := &file_mirror_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -207,7 +292,7 @@ func (x *PbMirrorSetting) String() string {
 func (*PbMirrorSetting) ProtoMessage() {}
 
 func (x *PbMirrorSetting) ProtoReflect() protoreflect.Message {
-	mi := &file_mirror_proto_msgTypes[2]
+	mi := &file_mirror_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -220,7 +305,7 @@ func (x *PbMirrorSetting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbMirrorSetting.ProtoReflect.Descriptor instead.
 func (*PbMirrorSetting) Descriptor() ([]byte, []int) {
-	return file_mirror_proto_rawDescGZIP(), []int{2}
+	return file_mirror_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PbMirrorSetting) GetName() string {
@@ -260,13 +345,16 @@ type PbMirrorTopic struct {
 	EndedMillis    int64                  `protobuf:"varint,12,opt,name=ended_millis,json=endedMillis" json:"ended_millis,omitempty"`
 	Ends           []int64                `protobuf:"varint,13,rep,packed,name=ends" json:"ends,omitempty"`
 	BackMarks      []*PbBackMark          `protobuf:"bytes,14,rep,name=back_marks,json=backMarks" json:"back_marks,omitempty"`
+	Adopted        *PbAdoption            `protobuf:"bytes,15,opt,name=adopted" json:"adopted,omitempty"`      // level 4
+	Groups         []string               `protobuf:"bytes,16,rep,name=groups" json:"groups,omitempty"`        // level 4
+	Deletions      int32                  `protobuf:"varint,17,opt,name=deletions" json:"deletions,omitempty"` // level 4
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PbMirrorTopic) Reset() {
 	*x = PbMirrorTopic{}
-	mi := &file_mirror_proto_msgTypes[3]
+	mi := &file_mirror_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -278,7 +366,7 @@ func (x *PbMirrorTopic) String() string {
 func (*PbMirrorTopic) ProtoMessage() {}
 
 func (x *PbMirrorTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_mirror_proto_msgTypes[3]
+	mi := &file_mirror_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -291,7 +379,7 @@ func (x *PbMirrorTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbMirrorTopic.ProtoReflect.Descriptor instead.
 func (*PbMirrorTopic) Descriptor() ([]byte, []int) {
-	return file_mirror_proto_rawDescGZIP(), []int{3}
+	return file_mirror_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PbMirrorTopic) GetName() string {
@@ -392,6 +480,111 @@ func (x *PbMirrorTopic) GetBackMarks() []*PbBackMark {
 	return nil
 }
 
+func (x *PbMirrorTopic) GetAdopted() *PbAdoption {
+	if x != nil {
+		return x.Adopted
+	}
+	return nil
+}
+
+func (x *PbMirrorTopic) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *PbMirrorTopic) GetDeletions() int32 {
+	if x != nil {
+		return x.Deletions
+	}
+	return 0
+}
+
+type PbAdoption struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Millis         int64                  `protobuf:"varint,1,opt,name=millis" json:"millis,omitempty"`
+	Starts         []int64                `protobuf:"varint,2,rep,packed,name=starts" json:"starts,omitempty"`
+	Declined       []*PbMirrorSetting     `protobuf:"bytes,3,rep,name=declined" json:"declined,omitempty"`
+	Checked        bool                   `protobuf:"varint,4,opt,name=checked" json:"checked,omitempty"`
+	AclsCompared   bool                   `protobuf:"varint,8,opt,name=acls_compared,json=aclsCompared" json:"acls_compared,omitempty"`
+	QuotasCompared bool                   `protobuf:"varint,9,opt,name=quotas_compared,json=quotasCompared" json:"quotas_compared,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *PbAdoption) Reset() {
+	*x = PbAdoption{}
+	mi := &file_mirror_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbAdoption) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbAdoption) ProtoMessage() {}
+
+func (x *PbAdoption) ProtoReflect() protoreflect.Message {
+	mi := &file_mirror_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbAdoption.ProtoReflect.Descriptor instead.
+func (*PbAdoption) Descriptor() ([]byte, []int) {
+	return file_mirror_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *PbAdoption) GetMillis() int64 {
+	if x != nil {
+		return x.Millis
+	}
+	return 0
+}
+
+func (x *PbAdoption) GetStarts() []int64 {
+	if x != nil {
+		return x.Starts
+	}
+	return nil
+}
+
+func (x *PbAdoption) GetDeclined() []*PbMirrorSetting {
+	if x != nil {
+		return x.Declined
+	}
+	return nil
+}
+
+func (x *PbAdoption) GetChecked() bool {
+	if x != nil {
+		return x.Checked
+	}
+	return false
+}
+
+func (x *PbAdoption) GetAclsCompared() bool {
+	if x != nil {
+		return x.AclsCompared
+	}
+	return false
+}
+
+func (x *PbAdoption) GetQuotasCompared() bool {
+	if x != nil {
+		return x.QuotasCompared
+	}
+	return false
+}
+
 type PbBackMark struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        int64                  `protobuf:"varint,1,opt,name=source" json:"source,omitempty"`
@@ -407,7 +600,7 @@ type PbBackMark struct {
 
 func (x *PbBackMark) Reset() {
 	*x = PbBackMark{}
-	mi := &file_mirror_proto_msgTypes[4]
+	mi := &file_mirror_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -419,7 +612,7 @@ func (x *PbBackMark) String() string {
 func (*PbBackMark) ProtoMessage() {}
 
 func (x *PbBackMark) ProtoReflect() protoreflect.Message {
-	mi := &file_mirror_proto_msgTypes[4]
+	mi := &file_mirror_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -432,7 +625,7 @@ func (x *PbBackMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbBackMark.ProtoReflect.Descriptor instead.
 func (*PbBackMark) Descriptor() ([]byte, []int) {
-	return file_mirror_proto_rawDescGZIP(), []int{4}
+	return file_mirror_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PbBackMark) GetSource() int64 {
@@ -500,7 +693,7 @@ type PbMirrorPartition struct {
 
 func (x *PbMirrorPartition) Reset() {
 	*x = PbMirrorPartition{}
-	mi := &file_mirror_proto_msgTypes[5]
+	mi := &file_mirror_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -512,7 +705,7 @@ func (x *PbMirrorPartition) String() string {
 func (*PbMirrorPartition) ProtoMessage() {}
 
 func (x *PbMirrorPartition) ProtoReflect() protoreflect.Message {
-	mi := &file_mirror_proto_msgTypes[5]
+	mi := &file_mirror_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -525,7 +718,7 @@ func (x *PbMirrorPartition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbMirrorPartition.ProtoReflect.Descriptor instead.
 func (*PbMirrorPartition) Descriptor() ([]byte, []int) {
-	return file_mirror_proto_rawDescGZIP(), []int{5}
+	return file_mirror_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PbMirrorPartition) GetPartition() int32 {
@@ -594,7 +787,7 @@ type PbReportMirror struct {
 
 func (x *PbReportMirror) Reset() {
 	*x = PbReportMirror{}
-	mi := &file_mirror_proto_msgTypes[6]
+	mi := &file_mirror_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -606,7 +799,7 @@ func (x *PbReportMirror) String() string {
 func (*PbReportMirror) ProtoMessage() {}
 
 func (x *PbReportMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_mirror_proto_msgTypes[6]
+	mi := &file_mirror_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -619,7 +812,7 @@ func (x *PbReportMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbReportMirror.ProtoReflect.Descriptor instead.
 func (*PbReportMirror) Descriptor() ([]byte, []int) {
-	return file_mirror_proto_rawDescGZIP(), []int{6}
+	return file_mirror_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PbReportMirror) GetName() string {
@@ -647,7 +840,7 @@ type PbMirrorReport struct {
 
 func (x *PbMirrorReport) Reset() {
 	*x = PbMirrorReport{}
-	mi := &file_mirror_proto_msgTypes[7]
+	mi := &file_mirror_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -659,7 +852,7 @@ func (x *PbMirrorReport) String() string {
 func (*PbMirrorReport) ProtoMessage() {}
 
 func (x *PbMirrorReport) ProtoReflect() protoreflect.Message {
-	mi := &file_mirror_proto_msgTypes[7]
+	mi := &file_mirror_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -672,7 +865,7 @@ func (x *PbMirrorReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbMirrorReport.ProtoReflect.Descriptor instead.
 func (*PbMirrorReport) Descriptor() ([]byte, []int) {
-	return file_mirror_proto_rawDescGZIP(), []int{7}
+	return file_mirror_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PbMirrorReport) GetTopicId() []byte {
@@ -700,7 +893,7 @@ var File_mirror_proto protoreflect.FileDescriptor
 
 const file_mirror_proto_rawDesc = "" +
 	"\n" +
-	"\fmirror.proto\x12\x0ekarst.metadata\x1a\x0esecurity.proto\"\xe0\x01\n" +
+	"\fmirror.proto\x12\x0ekarst.metadata\x1a\x0esecurity.proto\"\xb5\x02\n" +
 	"\rPbAlterMirror\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x120\n" +
@@ -708,17 +901,24 @@ const file_mirror_proto_rawDesc = "" +
 	"\x03put\x18\x04 \x03(\v2\x1d.karst.metadata.PbMirrorTopicR\x03put\x12\x12\n" +
 	"\x04drop\x18\x05 \x03(\tR\x04drop\x12\x16\n" +
 	"\x06delete\x18\x06 \x01(\bR\x06delete\x12\x12\n" +
-	"\x04with\x18\a \x01(\fR\x04with\"\xb4\x01\n" +
+	"\x04with\x18\a \x01(\fR\x04with\x12!\n" +
+	"\fkeep_origins\x18\b \x01(\bR\vkeepOrigins\x120\n" +
+	"\x04past\x18\t \x01(\v2\x1c.karst.metadata.PbMirrorPastR\x04past\"\x98\x01\n" +
+	"\fPbMirrorPast\x12\x1b\n" +
+	"\tsource_id\x18\x01 \x01(\tR\bsourceId\x124\n" +
+	"\x04made\x18\x02 \x03(\v2 .karst.metadata.PbSecurityRecordR\x04made\x125\n" +
+	"\x06topics\x18\x03 \x03(\v2\x1d.karst.metadata.PbMirrorTopicR\x06topics\"\xf2\x01\n" +
 	"\fPbMirrorHead\x12\x1b\n" +
 	"\tsource_id\x18\x01 \x01(\tR\bsourceId\x12;\n" +
 	"\bsettings\x18\x02 \x03(\v2\x1f.karst.metadata.PbMirrorSettingR\bsettings\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\x05R\x05state\x124\n" +
-	"\x04made\x18\x04 \x03(\v2 .karst.metadata.PbSecurityRecordR\x04made\"\\\n" +
+	"\x04made\x18\x04 \x03(\v2 .karst.metadata.PbSecurityRecordR\x04made\x12<\n" +
+	"\bwithheld\x18\x05 \x03(\v2 .karst.metadata.PbSecurityRecordR\bwithheld\"\\\n" +
 	"\x0fPbMirrorSetting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1f\n" +
 	"\vseen_millis\x18\x03 \x01(\x03R\n" +
-	"seenMillis\"\xf1\x03\n" +
+	"seenMillis\"\xdd\x04\n" +
 	"\rPbMirrorTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x1b\n" +
@@ -737,7 +937,18 @@ const file_mirror_proto_rawDesc = "" +
 	"\fended_millis\x18\f \x01(\x03R\vendedMillis\x12\x12\n" +
 	"\x04ends\x18\r \x03(\x03R\x04ends\x129\n" +
 	"\n" +
-	"back_marks\x18\x0e \x03(\v2\x1a.karst.metadata.PbBackMarkR\tbackMarks\"\xca\x01\n" +
+	"back_marks\x18\x0e \x03(\v2\x1a.karst.metadata.PbBackMarkR\tbackMarks\x124\n" +
+	"\aadopted\x18\x0f \x01(\v2\x1a.karst.metadata.PbAdoptionR\aadopted\x12\x16\n" +
+	"\x06groups\x18\x10 \x03(\tR\x06groups\x12\x1c\n" +
+	"\tdeletions\x18\x11 \x01(\x05R\tdeletions\"\xe1\x01\n" +
+	"\n" +
+	"PbAdoption\x12\x16\n" +
+	"\x06millis\x18\x01 \x01(\x03R\x06millis\x12\x16\n" +
+	"\x06starts\x18\x02 \x03(\x03R\x06starts\x12;\n" +
+	"\bdeclined\x18\x03 \x03(\v2\x1f.karst.metadata.PbMirrorSettingR\bdeclined\x12\x18\n" +
+	"\achecked\x18\x04 \x01(\bR\achecked\x12#\n" +
+	"\racls_compared\x18\b \x01(\bR\faclsCompared\x12'\n" +
+	"\x0fquotas_compared\x18\t \x01(\bR\x0equotasCompared\"\xca\x01\n" +
 	"\n" +
 	"PbBackMark\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\x03R\x06source\x12\x12\n" +
@@ -777,33 +988,41 @@ func file_mirror_proto_rawDescGZIP() []byte {
 	return file_mirror_proto_rawDescData
 }
 
-var file_mirror_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_mirror_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_mirror_proto_goTypes = []any{
 	(*PbAlterMirror)(nil),     // 0: karst.metadata.PbAlterMirror
-	(*PbMirrorHead)(nil),      // 1: karst.metadata.PbMirrorHead
-	(*PbMirrorSetting)(nil),   // 2: karst.metadata.PbMirrorSetting
-	(*PbMirrorTopic)(nil),     // 3: karst.metadata.PbMirrorTopic
-	(*PbBackMark)(nil),        // 4: karst.metadata.PbBackMark
-	(*PbMirrorPartition)(nil), // 5: karst.metadata.PbMirrorPartition
-	(*PbReportMirror)(nil),    // 6: karst.metadata.PbReportMirror
-	(*PbMirrorReport)(nil),    // 7: karst.metadata.PbMirrorReport
-	(*PbSecurityRecord)(nil),  // 8: karst.metadata.PbSecurityRecord
+	(*PbMirrorPast)(nil),      // 1: karst.metadata.PbMirrorPast
+	(*PbMirrorHead)(nil),      // 2: karst.metadata.PbMirrorHead
+	(*PbMirrorSetting)(nil),   // 3: karst.metadata.PbMirrorSetting
+	(*PbMirrorTopic)(nil),     // 4: karst.metadata.PbMirrorTopic
+	(*PbAdoption)(nil),        // 5: karst.metadata.PbAdoption
+	(*PbBackMark)(nil),        // 6: karst.metadata.PbBackMark
+	(*PbMirrorPartition)(nil), // 7: karst.metadata.PbMirrorPartition
+	(*PbReportMirror)(nil),    // 8: karst.metadata.PbReportMirror
+	(*PbMirrorReport)(nil),    // 9: karst.metadata.PbMirrorReport
+	(*PbSecurityRecord)(nil),  // 10: karst.metadata.PbSecurityRecord
 }
 var file_mirror_proto_depIdxs = []int32{
-	1, // 0: karst.metadata.PbAlterMirror.head:type_name -> karst.metadata.PbMirrorHead
-	3, // 1: karst.metadata.PbAlterMirror.put:type_name -> karst.metadata.PbMirrorTopic
-	2, // 2: karst.metadata.PbMirrorHead.settings:type_name -> karst.metadata.PbMirrorSetting
-	8, // 3: karst.metadata.PbMirrorHead.made:type_name -> karst.metadata.PbSecurityRecord
-	5, // 4: karst.metadata.PbMirrorTopic.partitions:type_name -> karst.metadata.PbMirrorPartition
-	2, // 5: karst.metadata.PbMirrorTopic.pending:type_name -> karst.metadata.PbMirrorSetting
-	4, // 6: karst.metadata.PbMirrorTopic.back_marks:type_name -> karst.metadata.PbBackMark
-	7, // 7: karst.metadata.PbReportMirror.reports:type_name -> karst.metadata.PbMirrorReport
-	5, // 8: karst.metadata.PbMirrorReport.record:type_name -> karst.metadata.PbMirrorPartition
-	9, // [9:9] is the sub-list for method output_type
-	9, // [9:9] is the sub-list for method input_type
-	9, // [9:9] is the sub-list for extension type_name
-	9, // [9:9] is the sub-list for extension extendee
-	0, // [0:9] is the sub-list for field type_name
+	2,  // 0: karst.metadata.PbAlterMirror.head:type_name -> karst.metadata.PbMirrorHead
+	4,  // 1: karst.metadata.PbAlterMirror.put:type_name -> karst.metadata.PbMirrorTopic
+	1,  // 2: karst.metadata.PbAlterMirror.past:type_name -> karst.metadata.PbMirrorPast
+	10, // 3: karst.metadata.PbMirrorPast.made:type_name -> karst.metadata.PbSecurityRecord
+	4,  // 4: karst.metadata.PbMirrorPast.topics:type_name -> karst.metadata.PbMirrorTopic
+	3,  // 5: karst.metadata.PbMirrorHead.settings:type_name -> karst.metadata.PbMirrorSetting
+	10, // 6: karst.metadata.PbMirrorHead.made:type_name -> karst.metadata.PbSecurityRecord
+	10, // 7: karst.metadata.PbMirrorHead.withheld:type_name -> karst.metadata.PbSecurityRecord
+	7,  // 8: karst.metadata.PbMirrorTopic.partitions:type_name -> karst.metadata.PbMirrorPartition
+	3,  // 9: karst.metadata.PbMirrorTopic.pending:type_name -> karst.metadata.PbMirrorSetting
+	6,  // 10: karst.metadata.PbMirrorTopic.back_marks:type_name -> karst.metadata.PbBackMark
+	5,  // 11: karst.metadata.PbMirrorTopic.adopted:type_name -> karst.metadata.PbAdoption
+	3,  // 12: karst.metadata.PbAdoption.declined:type_name -> karst.metadata.PbMirrorSetting
+	9,  // 13: karst.metadata.PbReportMirror.reports:type_name -> karst.metadata.PbMirrorReport
+	7,  // 14: karst.metadata.PbMirrorReport.record:type_name -> karst.metadata.PbMirrorPartition
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_mirror_proto_init() }
@@ -818,7 +1037,7 @@ func file_mirror_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_mirror_proto_rawDesc), len(file_mirror_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -17,7 +17,10 @@ func (h *hasher) addProto(n uint64, m proto.Message) {
 }
 
 func (c AlterMirror) toProto() *PbAlterMirror {
-	p := &PbAlterMirror{Name: c.Name, Version: c.Version, Drop: c.Drop, Delete: c.Delete}
+	p := &PbAlterMirror{Name: c.Name, Version: c.Version, Drop: c.Drop, Delete: c.Delete, KeepOrigins: c.KeepOrigins}
+	if c.Past != nil {
+		p.Past = c.Past.toProto()
+	}
 	if c.Head != nil {
 		p.Head = c.Head.toProto()
 	}
@@ -32,8 +35,13 @@ func (c AlterMirror) toProto() *PbAlterMirror {
 
 func alterMirrorFromProto(p *PbAlterMirror) (c AlterMirror, err error) {
 	c = AlterMirror{Name: p.GetName(), Version: p.GetVersion(), Drop: p.GetDrop(), Delete: p.GetDelete()}
+	c.KeepOrigins = p.GetKeepOrigins()
 	if len(p.GetWith()) > 0 {
 		c.With, err = Decode(p.GetWith())
+	}
+	if p.GetPast() != nil {
+		past, pastErr := mirrorPastFromProto(p.GetPast())
+		c.Past, err = past, firstError(err, pastErr)
 	}
 	if p.GetHead() != nil {
 		head, headErr := mirrorHeadFromProto(p.GetHead())
@@ -51,10 +59,23 @@ func (m *MirrorHead) toProto() *PbMirrorHead {
 	for _, c := range configsToProto(m.Settings) {
 		p.Settings = append(p.Settings, &PbMirrorSetting{Name: c.GetName(), Value: c.GetValue()})
 	}
-	for _, r := range m.Made {
-		p.Made = append(p.Made, r.toProto())
+	p.Made, p.Withheld = recordsToProto(m.Made), recordsToProto(m.Withheld)
+	return p
+}
+
+func recordsToProto(records []Record) (p []*PbSecurityRecord) {
+	for _, r := range records {
+		p = append(p, r.toProto())
 	}
 	return p
+}
+
+func recordsFromProto(p []*PbSecurityRecord) (records []Record, err error) {
+	for _, pr := range p {
+		r, recordErr := recordFromProto(pr)
+		records, err = append(records, r), firstError(err, recordErr)
+	}
+	return records, err
 }
 
 func mirrorHeadFromProto(p *PbMirrorHead) (MirrorHead, error) {
@@ -63,11 +84,10 @@ func mirrorHeadFromProto(p *PbMirrorHead) (MirrorHead, error) {
 	for _, s := range p.GetSettings() {
 		m.Settings[s.GetName()], err = s.GetValue(), firstError(err, rejectUnknownFields(s))
 	}
-	for _, pr := range p.GetMade() {
-		r, recordErr := recordFromProto(pr)
-		m.Made, err = append(m.Made, r), firstError(err, recordErr)
-	}
-	return m, firstError(err, rejectUnknownFields(p))
+	var madeErr, withheldErr error
+	m.Made, madeErr = recordsFromProto(p.GetMade())
+	m.Withheld, withheldErr = recordsFromProto(p.GetWithheld())
+	return m, firstError(err, madeErr, withheldErr, rejectUnknownFields(p))
 }
 
 func mirrorStateFromProto(n int32) (MirrorState, error) {
@@ -82,6 +102,7 @@ func (t *MirrorTopic) toProto() *PbMirrorTopic {
 		Name: t.Name, Id: t.ID[:], SourceId: t.SourceID[:], State: int32(t.State),
 		DeadlineMillis: t.DeadlineMillis, Freeze: t.Freeze, Frozen: t.Frozen, ThawTo: t.ThawTo,
 		ApplyDeletions: t.ApplyDeletions, EndedMillis: t.EndedMillis, Ends: t.Ends,
+		Pending: pendingToProto(t.Pending), Adopted: t.Adopted.toProto(), Groups: t.Groups, Deletions: int32(t.Deletions),
 	}
 	for _, x := range t.Partitions {
 		p.Partitions = append(p.Partitions, x.toProto())
@@ -92,21 +113,37 @@ func (t *MirrorTopic) toProto() *PbMirrorTopic {
 			Source: m.Source, From: m.From, To: m.To, ProducerEpoch: m.ProducerEpoch,
 		})
 	}
-	for _, s := range t.Pending {
-		p.Pending = append(p.Pending, &PbMirrorSetting{Name: s.Name, Value: s.Value, SeenMillis: s.SeenMillis})
+	return p
+}
+
+func pendingToProto(settings []PendingSetting) (p []*PbMirrorSetting) {
+	for _, s := range settings {
+		p = append(p, &PbMirrorSetting{Name: s.Name, Value: s.Value, SeenMillis: s.SeenMillis})
 	}
 	return p
+}
+
+func pendingFromProto(p []*PbMirrorSetting) (settings []PendingSetting, err error) {
+	for _, s := range p {
+		settings = append(settings, PendingSetting{s.GetName(), s.GetValue(), s.GetSeenMillis()})
+		err = firstError(err, rejectUnknownFields(s))
+	}
+	return settings, err
 }
 
 func mirrorTopicFromProto(p *PbMirrorTopic) (MirrorTopic, error) {
 	id, idErr := idFromProto(p.GetId())
 	source, sourceErr := idFromProto(p.GetSourceId())
 	state, stateErr := mirrorStateFromProto(p.GetState())
-	err := firstError(idErr, sourceErr, stateErr, rejectUnknownFields(p))
+	pending, pendingErr := pendingFromProto(p.GetPending())
+	adopted, adoptedErr := adoptionFromProto(p.GetAdopted())
+	deletions, deletionsErr := cutoverDeletionsFromProto(p.GetDeletions())
+	err := firstError(idErr, sourceErr, stateErr, pendingErr, adoptedErr, deletionsErr, rejectUnknownFields(p))
 	t := MirrorTopic{
 		Name: p.GetName(), ID: id, SourceID: source, State: state,
 		DeadlineMillis: p.GetDeadlineMillis(), Freeze: p.GetFreeze(), Frozen: p.GetFrozen(), ThawTo: p.GetThawTo(),
 		ApplyDeletions: p.GetApplyDeletions(), EndedMillis: p.GetEndedMillis(), Ends: p.GetEnds(),
+		Pending: pending, Adopted: adopted, Groups: p.GetGroups(), Deletions: deletions,
 	}
 	for _, x := range p.GetPartitions() {
 		t.Partitions, err = append(t.Partitions, mirrorPartitionFromProto(x)), firstError(err, rejectUnknownFields(x))
@@ -116,10 +153,6 @@ func mirrorTopicFromProto(p *PbMirrorTopic) (MirrorTopic, error) {
 			m.GetPartition(), m.GetProducerId(), m.GetSequence(), m.GetSource(), m.GetFrom(), m.GetTo(), m.GetProducerEpoch(),
 		})
 		err = firstError(err, rejectUnknownFields(m))
-	}
-	for _, s := range p.GetPending() {
-		t.Pending = append(t.Pending, PendingSetting{s.GetName(), s.GetValue(), s.GetSeenMillis()})
-		err = firstError(err, rejectUnknownFields(s))
 	}
 	return t, err
 }
@@ -159,7 +192,7 @@ func reportMirrorFromProto(p *PbReportMirror) (Command, error) {
 	return c, failed
 }
 
-// writeMirrors writes each mirror as the command that creates it.
+// writeMirrors writes each mirror as the command that creates it, and then the deleted mirrors.
 func (s *snapshotWriter) writeMirrors(ms Mirrors) {
 	for m := range ms.All() {
 		c := AlterMirror{Name: m.Name, Version: m.Version, Head: &m.MirrorHead}
@@ -167,6 +200,9 @@ func (s *snapshotWriter) writeMirrors(ms Mirrors) {
 			c.Put = append(c.Put, *t)
 		}
 		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Mirror{c.toProto()}})
+	}
+	for past := range ms.past.Values() {
+		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_MirrorPast{past.toProto()}})
 	}
 }
 

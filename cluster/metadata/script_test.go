@@ -129,6 +129,9 @@ func sumOfAll(im *Image) uint64 {
 			sum ^= t.sum(m.Name)
 		}
 	}
+	for past := range im.mirrors.past.Values() {
+		sum ^= past.sum()
+	}
 	for _, a := range im.allotted {
 		sum ^= a.sum()
 	}

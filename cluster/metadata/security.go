@@ -26,8 +26,9 @@ const (
 	Copies
 	MirrorFeature
 	ArchiveFeature
+	MirrorOrigins
 
-	allFeatures = ArchiveFeature<<1 - 1
+	allFeatures = MirrorOrigins<<1 - 1
 )
 
 // Security is the part of an image that holds users, ACLs, quotas and delegation tokens. Images share it until it changes.
@@ -104,7 +105,9 @@ func featuresOf(c Command) (f Feature) {
 	switch c := c.(type) {
 	case UseFeature:
 		return c.Feature
-	case AlterMirror, ReportMirror:
+	case AlterMirror:
+		return c.features()
+	case ReportMirror:
 		return MirrorFeature
 	case SetClaim, ReleaseClaim, CommitArchives, AdoptArchives:
 		return ArchiveFeature

@@ -223,6 +223,8 @@ func (s *snapshotReader) applyRecord(rec *PbSnapshotRecord) error {
 		return s.readSecurityRecord(k.Security)
 	case *PbSnapshotRecord_Mirror:
 		return s.readMirror(k.Mirror)
+	case *PbSnapshotRecord_MirrorPast:
+		return s.readMirrorPast(k.MirrorPast)
 	case *PbSnapshotRecord_Restore:
 		return s.readRestore(k.Restore)
 	case *PbSnapshotRecord_Claim:

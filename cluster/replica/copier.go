@@ -3,6 +3,7 @@ package replica
 import (
 	"cmp"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -36,7 +37,11 @@ type CopyState struct {
 	// Synced is the offset up to which all in-sync replicas have synced the log, or -1 if that is
 	// unknown. In CopyDraining they sync after every append. Nothing is copied again after EndCopy,
 	// so a copy that must be complete ends only once Synced has reached the source's end.
+	// While it drains, Synced is also -1 until those replicas have saved the log start.
 	Synced int64
+	// Bytes is the log's size, or the largest number if a part of the log is only in the object
+	// store.
+	Bytes int64
 	// Blocked is the error that AppendCopied would return now, or nil if it would accept batches.
 	Blocked error
 }
@@ -54,7 +59,11 @@ func (c Copier) State() (CopyState, error) {
 		Epoch: r.meta.LeaderEpoch, Start: p.log.Start(), HighWatermark: p.log.HighWatermark(), End: p.log.End(),
 		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()), Synced: -1, Blocked: c.appendRefusal(r),
 	}
-	if at, err := ProgressOf(p); err == nil {
+	s.Bytes = p.log.Size()
+	if p.log.LocalStart() > s.Start {
+		s.Bytes = math.MaxInt64
+	}
+	if at, err := ProgressOf(p); err == nil && (!isCopyAboutToEnd(r.meta.Copying) || p.isStartSaved()) {
 		s.Synced = at.Synced
 	}
 	return s, nil
@@ -133,7 +142,7 @@ func (c Copier) RaiseAbove(source metadata.LeaderEpoch) bool {
 }
 
 // AdvanceStart raises the log start, at most to the high watermark. The followers learn of it with
-// their next fetch.
+// their next fetch. CopyState.Synced shows when it would survive a crash.
 //
 // Errors: *NotLeaderError, *NotCopyingError, those of the disk.
 func (c Copier) AdvanceStart(to int64) error {
@@ -214,7 +223,7 @@ func isCopyAboutToEnd(c *metadata.Copy) bool {
 
 // logConfigForCopy returns the configuration of a log whose partition has the copy state c, which
 // may be nil. During a copy, producer ids that may collide with local ones do not expire, so that
-// each replica still knows them when the copy ends.
+// each replica still knows them when the copy ends; see NeedsForgetMarker.
 func (s *Settings) logConfigForCopy(c *metadata.Copy) commitlog.Config {
 	config := s.Log
 	config.Hold = c != nil && c.Hold
@@ -234,22 +243,9 @@ func (s *Set) prepareCopy(p *Partition, im *metadata.Image, m metadata.Partition
 	if m.Copying != old.meta.Copying {
 		p.log.SetConfig(s.logConfigFromImage(im, p.Settings(), partitionID(p.TopicID(), p.index), m.Copying))
 	}
-	if m.Rewind == old.meta.Rewind {
-		return
-	}
-	leaderless := m
-	leaderless.Leader = metadata.NoBroker
-	p.Become(leaderless) // nothing is served or appended while the log shrinks
-	before, err := p.log.Rewind(int32(m.LeaderEpoch), commitlog.Rewind{
-		Epoch: int32(m.Rewind.Epoch), Previous: int32(m.Rewind.Previous), To: m.Rewind.To,
-	})
-	if err != nil {
-		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.Index(), "err", err)
-		p.rewindFailed.Store(true)
-		p.fail(p.offlineError(err))
-	} else if before >= 0 {
-		p.readable.Store(p.appended.Load())
-		s.logger.Warn("log is truncated, because its copy was rewound or its topic was created again",
-			"topic", p.Topic(), "partition", p.Index(), "from", before, "to", p.log.End())
+	if m.Rewind != old.meta.Rewind {
+		s.rewind(p, m)
+	} else if m.Rewind == (metadata.Rewind{}) && m.Copying.Foreign() && !old.meta.Copying.Foreign() {
+		s.markRewound(p, beforeAnyRewind)
 	}
 }

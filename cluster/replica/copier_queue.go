@@ -27,10 +27,19 @@ const (
 	maxCopyPause = 200 * time.Millisecond
 )
 
+// copyGapLevel is the cluster level from which every broker forgets the producers of a copy at the
+// jump of the leader epoch that ends it; see producer.CopyGap.
+const copyGapLevel metadata.Level = 4
+
+// NeedsForgetMarker reports whether a broker of the cluster may forget the producers of a copy only
+// at the marker of producer.ForgetID.
+func NeedsForgetMarker(im *metadata.Image) bool { return im.Level() < copyGapLevel }
+
 // copyQueue holds the mirrored or restored partitions whose leader needs a higher leader epoch or
 // the end of the copy (metadata.AlterCopies).
 type copyQueue struct {
 	alter func(context.Context, metadata.AlterCopies) error
+	image func() *metadata.Image
 	more  chan struct{}
 	mu    struct {
 		sync.Mutex
@@ -97,7 +106,7 @@ func (q *copyQueue) proposeReadyChanges(ctx context.Context, log *rateLimitedLog
 		c := metadata.CopyChange{TopicID: p.TopicID(), Partition: p.index, LeaderEpoch: r.meta.LeaderEpoch}
 		switch leads := r.checkLeader() == nil; {
 		case leads && r.meta.Copying.Ending():
-			ready, err := p.appendClosingMarkers(r)
+			ready, err := p.appendClosingMarkers(r, q.image())
 			if err != nil {
 				log.warn("copy cannot end yet", "log", "topic", p.Topic(), "partition", p.index, "err", err)
 			}
@@ -147,9 +156,14 @@ func (p *Partition) syncsEveryAppend() bool {
 // appendClosingMarkers appends the transaction markers that end a copy, and reports whether the
 // partition may be opened for producers. It derives everything from the log, so it is safe to
 // repeat, also for the next leader.
-func (p *Partition) appendClosingMarkers(r *role) (ready bool, err error) {
+func (p *Partition) appendClosingMarkers(r *role, im *metadata.Image) (ready bool, err error) {
 	if err := p.ensureLogLoaded(); err != nil {
 		return false, p.handleReadError(err)
+	}
+	if !NeedsForgetMarker(im) {
+		if err := p.log.ForgetCopiedProducers(int32(r.meta.LeaderEpoch)); err != nil {
+			return false, p.handleAppendError(err)
+		}
 	}
 	now := time.Now()
 	markers := producer.ClosingMarkers(p.log.Producers(), r.meta.Copying.LocalIDsBelow, now.UnixMilli())

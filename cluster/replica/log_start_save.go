@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/commitlog"
 )
@@ -54,6 +55,20 @@ func (p *Partition) durableLogStart() int64 {
 		p.env.starts.add(p)
 	}
 	return min(start, saved)
+}
+
+// isStartSaved reports whether this broker leads, and the log start would survive a crash on all
+// in-sync replicas. If the leader has yet to save it, that is set in motion.
+func (p *Partition) isStartSaved() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	start := p.log.Start()
+	if p.durableLogStart() < start || p.mu.lead == nil {
+		return false
+	}
+	return !slices.ContainsFunc(p.mu.lead.Replicas(), func(r partition.Replica) bool {
+		return r.Maximal && r.LogStart < start
+	})
 }
 
 // saveLogStarts saves log starts until ctx ends.

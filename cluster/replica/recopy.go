@@ -116,20 +116,27 @@ func (s *Set) recopy(ctx context.Context, d *followedPartition) (mustResign bool
 		"topic", p.Topic(), "partition", p.Index(), "broker", m.Leader, "end", p.log.End())
 	s.fetchers.drop(p)
 	s.fetchers.truncated.Add(1)
+	s.replaceLog(ctx, p)
+	return false
+}
+
+// replaceLog sets a log aside until deleteReplacedLogs, and begins an empty one. The caller holds
+// Set.applying.
+func (s *Set) replaceLog(ctx context.Context, p *Partition) {
 	r := p.openRequest()
 	r.New = true
 	if err := s.dirs.Replace(r.TopicPartition, s.Image().Index()); err != nil {
 		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.Index(), "err", err)
 		p.fail(p.offlineError(err))
-		return false
+		return
 	}
 	_ = s.openLogs(ctx, s.Image(), []storage.OpenRequest{r}, true) // it fails only when ctx ends
-	return false
 }
 
-// deleteReplacedLogs deletes the old logs that recopy has set aside, once the replica is in sync
-// again or no longer assigned to this broker. If the replica is alone in the ISR, its unfinished
-// copy may have been elected and may be worse than the old log, which then stays for some days.
+// deleteReplacedLogs deletes the old logs that replaceLog has set aside, once the replica is in
+// sync again or no longer assigned to this broker. If the replica is alone in the ISR, its
+// unfinished copy may have been elected and may be worse than the old log, which then stays for
+// some days.
 func (s *Set) deleteReplacedLogs(im *metadata.Image) {
 	for tp, index := range s.dirs.Replaced() {
 		if im.Index() < index { // a start replays images from before the log was replaced

@@ -61,6 +61,9 @@ func (s *Set) handleFailedReplicas(ctx context.Context) {
 				s.logger.Error("damaged replica cannot be rebuilt", "topic", p.Topic(), "partition", p.Index(), "err", err)
 			}
 		}
+		for _, p := range f.unrewound {
+			s.replaceUnrewoundLog(ctx, p)
+		}
 		if len(f.unopened) > 0 {
 			s.reopen(ctx, f.unopened)
 			again = time.After(resignInterval)
@@ -74,7 +77,8 @@ type failedReplicas struct {
 	unservable []controller.Partition // in the ISR or ELR, and another replica can take over
 	blocked    []controller.Partition // followers that hold up an ISR which is large enough without them
 	damaged    []*Partition           // outside the ISR and ELR, and there is a leader to copy from
-	unopened   []*Partition           // a transient error kept the log from being opened or rewound
+	unrewound  []*Partition           // outside the ISR and ELR, and the log may have missed a rewind
+	unopened   []*Partition           // what kept the log from being opened or rewound may be over
 }
 
 func (s *Set) findFailures() (f failedReplicas) {
@@ -89,10 +93,14 @@ func (s *Set) findFailures() (f failedReplicas) {
 		f.some = true
 		s.fetchers.drop(p) // otherwise its leader would let it rejoin the ISR
 		switch m := &r.meta; {
+		case r.isRewindUnknown() && dependsOn(m, s.self):
+			f.unopened = append(f.unopened, p)
 		case isInISROrELR(m, s.self):
 			if len(m.ISR)+len(m.ELR) > 1 {
 				f.unservable = append(f.unservable, name)
 			}
+		case r.isRewindUnknown():
+			f.unrewound = append(f.unrewound, p)
 		case m.Leader >= 0 && p.isDamaged():
 			f.damaged = append(f.damaged, p)
 		}

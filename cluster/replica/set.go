@@ -159,6 +159,7 @@ func (s *Set) initReplication(o Options) {
 	}
 	s.env.starts.unsaved, s.env.starts.wake = map[*Partition]bool{}, make(chan struct{}, 1)
 	s.env.copies.alter, s.env.copies.more = o.AlterCopies, make(chan struct{}, 1)
+	s.env.copies.image = s.incoming.Load
 	s.env.confirmer.lease, s.env.confirmer.log = o.Lease, newRateLimitedLog(o.Logger, o.Mono)
 	s.env.leaderThrottle.Burst, s.env.followerThrottle.Burst = throttleBurst, throttleBurst
 	s.env.moveThrottles.leading.Burst, s.env.moveThrottles.following.Burst = throttleBurst, throttleBurst

@@ -243,7 +243,7 @@ func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []stora
 		}
 		s.assignRole(p, im, m.Partitions[tp.Partition])
 		p.publish(s.fetchers)
-		if err != nil {
+		if p.isBroken() {
 			tick.Wake(s.broken)
 		}
 	})

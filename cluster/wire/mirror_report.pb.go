@@ -146,8 +146,15 @@ type PbMirrorProgress struct {
 	Problem          string                 `protobuf:"bytes,15,opt,name=problem" json:"problem,omitempty"`
 	OpenTxns         []*PbMirrorTxn         `protobuf:"bytes,16,rep,name=open_txns,json=openTxns" json:"open_txns,omitempty"`
 	Synced           int64                  `protobuf:"varint,17,opt,name=synced" json:"synced,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Brokers of level 3 send none of the following.
+	LeaderEpoch   int32 `protobuf:"varint,30,opt,name=leader_epoch,json=leaderEpoch" json:"leader_epoch,omitempty"`
+	SourceStart   int64 `protobuf:"varint,31,opt,name=source_start,json=sourceStart" json:"source_start,omitempty"`
+	Lacking       int64 `protobuf:"varint,32,opt,name=lacking" json:"lacking,omitempty"`
+	Expired       int64 `protobuf:"varint,33,opt,name=expired" json:"expired,omitempty"` // the offsets below pending_start that are not unexpired
+	Unassessed    bool  `protobuf:"varint,34,opt,name=unassessed" json:"unassessed,omitempty"`
+	KeysUnchecked bool  `protobuf:"varint,35,opt,name=keys_unchecked,json=keysUnchecked" json:"keys_unchecked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PbMirrorProgress) Reset() {
@@ -297,6 +304,48 @@ func (x *PbMirrorProgress) GetSynced() int64 {
 		return x.Synced
 	}
 	return 0
+}
+
+func (x *PbMirrorProgress) GetLeaderEpoch() int32 {
+	if x != nil {
+		return x.LeaderEpoch
+	}
+	return 0
+}
+
+func (x *PbMirrorProgress) GetSourceStart() int64 {
+	if x != nil {
+		return x.SourceStart
+	}
+	return 0
+}
+
+func (x *PbMirrorProgress) GetLacking() int64 {
+	if x != nil {
+		return x.Lacking
+	}
+	return 0
+}
+
+func (x *PbMirrorProgress) GetExpired() int64 {
+	if x != nil {
+		return x.Expired
+	}
+	return 0
+}
+
+func (x *PbMirrorProgress) GetUnassessed() bool {
+	if x != nil {
+		return x.Unassessed
+	}
+	return false
+}
+
+func (x *PbMirrorProgress) GetKeysUnchecked() bool {
+	if x != nil {
+		return x.KeysUnchecked
+	}
+	return false
 }
 
 type PbMirrorTxn struct {
@@ -480,6 +529,7 @@ type PbMirrorNote struct {
 	Topic         string                 `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
 	Group         string                 `protobuf:"bytes,2,opt,name=group" json:"group,omitempty"`
 	Text          string                 `protobuf:"bytes,3,opt,name=text" json:"text,omitempty"`
+	Kind          string                 `protobuf:"bytes,4,opt,name=kind" json:"kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -535,6 +585,13 @@ func (x *PbMirrorNote) GetText() string {
 	return ""
 }
 
+func (x *PbMirrorNote) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
 var File_mirror_report_proto protoreflect.FileDescriptor
 
 const file_mirror_report_proto_rawDesc = "" +
@@ -548,7 +605,7 @@ const file_mirror_report_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1c.karst.wire.PbMirrorProgressR\n" +
 	"partitions\x128\n" +
-	"\bfindings\x18\x02 \x01(\v2\x1c.karst.wire.PbMirrorFindingsR\bfindings\"\xa1\x04\n" +
+	"\bfindings\x18\x02 \x01(\v2\x1c.karst.wire.PbMirrorFindingsR\bfindings\"\xe2\x05\n" +
 	"\x10PbMirrorProgress\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x14\n" +
@@ -569,7 +626,15 @@ const file_mirror_report_proto_rawDesc = "" +
 	"\rpending_start\x18\x0e \x01(\x03R\fpendingStart\x12\x18\n" +
 	"\aproblem\x18\x0f \x01(\tR\aproblem\x124\n" +
 	"\topen_txns\x18\x10 \x03(\v2\x17.karst.wire.PbMirrorTxnR\bopenTxns\x12\x16\n" +
-	"\x06synced\x18\x11 \x01(\x03R\x06synced\"Z\n" +
+	"\x06synced\x18\x11 \x01(\x03R\x06synced\x12!\n" +
+	"\fleader_epoch\x18\x1e \x01(\x05R\vleaderEpoch\x12!\n" +
+	"\fsource_start\x18\x1f \x01(\x03R\vsourceStart\x12\x18\n" +
+	"\alacking\x18  \x01(\x03R\alacking\x12\x18\n" +
+	"\aexpired\x18! \x01(\x03R\aexpired\x12\x1e\n" +
+	"\n" +
+	"unassessed\x18\" \x01(\bR\n" +
+	"unassessed\x12%\n" +
+	"\x0ekeys_unchecked\x18# \x01(\bR\rkeysUnchecked\"Z\n" +
 	"\vPbMirrorTxn\x12\x1f\n" +
 	"\vproducer_id\x18\x01 \x01(\x03R\n" +
 	"producerId\x12\x14\n" +
@@ -589,11 +654,12 @@ const file_mirror_report_proto_rawDesc = "" +
 	" \x03(\v2&.karst.wire.PbMirrorFindings.LateEntryR\x04late\x1a7\n" +
 	"\tLateEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"N\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"b\n" +
 	"\fPbMirrorNote\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +
-	"\x04text\x18\x03 \x01(\tR\x04textB4Z+github.com/karstlog/karst/cluster/wire;wire\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"\x04text\x18\x03 \x01(\tR\x04text\x12\x12\n" +
+	"\x04kind\x18\x04 \x01(\tR\x04kindB4Z+github.com/karstlog/karst/cluster/wire;wire\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_mirror_report_proto_rawDescOnce sync.Once

@@ -154,8 +154,11 @@ func (c *Coordinator) shardOf(id string) (*shard, error) {
 	if n == 0 {
 		return nil, ErrNotAvailable
 	}
+	return c.shardAt(int(group.PartitionFor(id, n)))
+}
+
+func (c *Coordinator) shardAt(i int) (*shard, error) {
 	shards := *c.shards.Load()
-	i := int(group.PartitionFor(id, n))
 	if i >= len(shards) || shards[i] == nil {
 		return nil, c.noShardError(i)
 	}
@@ -212,4 +215,17 @@ func (c *Coordinator) Each(f func(*group.Group)) error {
 		}
 	}
 	return err
+}
+
+// EachOf is Each for one partition of __consumer_offsets. Without an error, which is one of Call's,
+// no group of the partition is missing.
+func (c *Coordinator) EachOf(partition int32, f func(*group.Group)) error {
+	s, err := c.shardAt(int(partition))
+	if err != nil {
+		return err
+	}
+	if err := s.eachGroup(f); err != nil {
+		return err
+	}
+	return s.viewGroup("", func(*group.Group) {}) // eachGroup takes a closed shard for an empty one
 }

@@ -27,11 +27,15 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 			a.Groups = append(a.Groups, private.Group{Group: id, Failure: broker.PrivateFailure(err)})
 			continue
 		}
-		g := private.Group{Group: id}
+		g, copied := private.Group{Group: id}, map[group.TopicPartition]bool{}
+		isShare := false
 		lags, err := h.o.Groups.Lag(ctx, id)
 		if err == nil {
 			err = h.o.Groups.View(id, func(v *group.Group) {
-				g.State = v.State().String()
+				g.State, isShare = v.State().String(), v.Type() == group.Share
+				for _, o := range v.Offsets() {
+					copied[o.TopicPartition] = o.Copied
+				}
 				for _, r := range v.History() {
 					g.Rebalances = append(g.Rebalances, readmodel.DescribeRebalance(r))
 				}
@@ -42,6 +46,8 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 			p := private.GroupLag{
 				Topic: l.Topic, Partition: l.Partition, Committed: l.Offset, CommittedMs: l.Committed.UnixMilli(), End: -1, Lag: -1, TimeLagMs: -1,
 			}
+			p.Copied = new(copied[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}])
+			p.Unread = isShare && l.LeaderEpoch <= 0 // setting a start offset stores no leader epoch
 			if l.Known {
 				p.End, p.Lag = l.End, l.Pending()
 			}

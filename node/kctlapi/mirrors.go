@@ -26,6 +26,8 @@ func (h *Handlers) mirrorAPIs() []protocol.API {
 	busy := broker.PrivateFailure(private.ErrBusy)
 	return []protocol.API{
 		private.DescribeMirrors.QueueCall(h.Workers, private.Mirrors{Failure: busy}, h.describeMirrors),
+		private.MirrorOrigins.QueueCall(h.Workers, private.Origins{Failure: busy}, h.mirrorOrigins),
+		private.CompareMirror.QueueCall(h.Workers, private.Comparison{Failure: busy}, h.compareMirror),
 		private.CreateMirror.Queue(h.MirrorWorkers, private.MirrorPlan{Failure: busy}, h.createMirror),
 		private.ChangeMirror.Queue(h.MirrorWorkers, private.MirrorChanged{Failure: busy}, h.changeMirror),
 		private.MirrorBack.Queue(h.MirrorWorkers, private.BackState{Failure: busy}, h.mirrorBack),
@@ -47,6 +49,32 @@ func (h *Handlers) describeMirrors(ctx context.Context, c *protocol.Call, q priv
 		hideMirror(&answer.Mirrors[i], h.o.Guard.Caller(c))
 	}
 	return answer
+}
+
+// mirrorOrigins answers from the newest metadata or not at all, because the caller removes and
+// withholds permissions by the answer.
+func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q private.OriginsRequest) private.Origins {
+	limited, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	if err := h.o.Quorum.Barrier(limited); err != nil {
+		return private.Origins{Failure: broker.PrivateFailure(err)}
+	}
+	origins, who := mirror.OriginsOf(h.o.Quorum.Image(), q.ClusterID), h.o.Guard.Caller(c)
+	origins.Topics = slices.DeleteFunc(origins.Topics, func(t private.OriginTopic) bool {
+		return !who.Sees(acl.Topic, t.Name)
+	})
+	for i, t := range origins.Topics {
+		origins.Topics[i].Groups = slices.DeleteFunc(slices.Clone(t.Groups), func(group string) bool {
+			return !who.Sees(acl.Group, group)
+		})
+	}
+	if !who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
+		origins.Rules = slices.DeleteFunc(origins.Rules, func(r mirror.OriginRule) bool {
+			_, isQuota := r.Record.(metadata.Quota)
+			return isQuota
+		})
+	}
+	return origins.Answer()
 }
 
 // bootstrapList names up to three brokers by their addresses on a listener.
@@ -92,10 +120,18 @@ func hideMirror(m *private.Mirror, who caller) {
 			m.Settings[mirror.TopicsInclude] = private.Hidden // it may name the topic
 		}
 	}
+	for i, name := range m.LateTopics {
+		if !who.Sees(acl.Topic, name) {
+			m.LateTopics[i] = private.Hidden
+		}
+	}
 	for _, notes := range [][]private.MirrorNote{m.Waiting, m.Skipped, m.MissingRights} {
 		for i, n := range notes {
 			if n.Topic != "" && !who.Sees(acl.Topic, n.Topic) || n.Group != "" && !who.Sees(acl.Group, n.Group) {
 				notes[i] = private.MirrorNote{Text: "something about a topic or group that you may not describe"}
+				if n.Kind != "" {
+					notes[i].Kind, notes[i].Topic = n.Kind, private.Hidden
+				}
 			}
 		}
 	}

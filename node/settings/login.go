@@ -28,9 +28,10 @@ func (l *loader) translateLogins() {
 		l.deriveFromSecretsDir()
 		l.deriveBitnamiCertificates(names)
 	}
+	// Mirrors use this list without a listener that has SASL.
+	l.deriveFromJVMProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", "karst.sasl.oauthbearer.allowed.urls")
 	if hasSASL {
 		l.deriveFromJVMProperty("java.security.auth.login.config", "karst.sasl.jaas.file")
-		l.deriveFromJVMProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", "karst.sasl.oauthbearer.allowed.urls")
 		if !l.has("sasl.kerberos.service.name") { // otherwise Kafka's default, GSSAPI, is meant, and is refused
 			l.derive("sasl.enabled.mechanisms", "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN", "default")
 		}

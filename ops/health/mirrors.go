@@ -1,12 +1,14 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -25,16 +27,21 @@ func MirrorChecks() []Check {
 	stalled.pause = func(s *Snapshot) time.Duration { return pauseIf(len(stalled.run(s)) > 0) }
 	return []Check{
 		check("mirror-failed", "mirrored partitions that no longer match the source", eachTopic(mirrorFailed)),
-		check("mirror-late-writes", "records written at the source after a cut-over", eachTopic(mirrorLateWrites)),
+		check("mirror-topic-uncopied", "topics that a mirror selects and cannot copy", mirrorUncopied),
+		check("mirror-late-writes", "records written at the source after a cut-over", mirrorLateWrites),
 		check("mirror-source-down", "mirrors that cannot read their source", mirrorSourceDown),
 		stalled,
 		check("mirror-behind", "mirrors that are more than five minutes behind", mirrorBehind),
 		check("mirror-paused", "mirrors that copy nothing until they are resumed", mirrorPaused),
 		check("mirror-missed-records", "records that the source deleted before they were copied", eachTopic(mirrorMissed)),
-		check("mirror-deletion-pending", "settings of the source that will delete mirrored records",
+		check("mirror-deletion-pending", "settings and trims at the source that will delete mirrored records",
 			eachTopic(mirrorDeletionPending)),
 		check("mirror-rights-missing", "rights that a mirror lacks at its source", mirrorPermissionsMissing),
+		check("mirror-schemas-differ", "mirrors whose records are decoded by other schemas here", mirrorOtherSchemas),
+		check("mirror-filter-unresolved", "filters of mirrors that are empty or unresolved", mirrorFilterFaults),
+		check("mirror-token-url", "mirrors that fetch tokens from a URL which is not allowed", mirrorTokenURL),
 		check("mirror-incomplete", "what a mirror cannot copy, and the users to create", mirrorIncomplete),
+		wideACLsCheck(),
 	}
 }
 
@@ -101,16 +108,24 @@ func failover(m private.Mirror, topic string) string {
 
 func mirrorStatus(m private.Mirror) string { return commandOn("`kctl mirror status %s`", m.Name) }
 
-func mirrorLateWrites(m private.Mirror, t private.MirrorTopic) Finding {
-	if t.LateRecords == 0 {
-		return Finding{}
+func mirrorLateWrites(_ *Snapshot, m private.Mirror) (out []Finding) {
+	add := func(topic, evidence string) {
+		out = append(out, Finding{
+			Severity: Critical, Topic: topic, Evidence: evidence,
+			Fix: "move the remaining producers to this cluster, and send those records again. When all topics have " +
+				"moved, " + commandOn("`kctl mirror delete %s --yes`", m.Name) + " stops counting them",
+		})
 	}
-	return Finding{
-		Severity: Critical,
-		Evidence: fmt.Sprintf("%d records were written at the source after the cut-over, and are not here", t.LateRecords),
-		Fix: "move the remaining producers to this cluster, and send those records again. When all topics have " +
-			"moved, " + commandOn("`kctl mirror delete %s --yes`", m.Name) + " stops counting them",
+	for _, t := range m.Topics {
+		if t.LateRecords > 0 {
+			add(t.Name, fmt.Sprintf("%d records were written at the source after the cut-over, and are not here",
+				t.LateRecords))
+		}
 	}
+	for _, name := range m.LateTopics {
+		add(name, "the topic was created at the source after the cut-over, and is not here")
+	}
+	return out
 }
 
 func mirrorSourceDown(_ *Snapshot, m private.Mirror) []Finding {
@@ -188,7 +203,7 @@ func mirrorBehind(_ *Snapshot, m private.Mirror) []Finding {
 // mirrorPaused has a finding of its own for each topic that a resume would leave paused, or in
 // which it would delete records.
 func mirrorPaused(_ *Snapshot, m private.Mirror) (out []Finding) {
-	plain := 0
+	plain, trimmed := 0, "" // whether retention has made a trim is unknown during a pause
 	for _, t := range m.Topics {
 		p, deletes := pendingSetting(t)
 		f := Finding{Severity: Warning, Topic: t.Name}
@@ -205,6 +220,9 @@ func mirrorPaused(_ *Snapshot, m private.Mirror) (out []Finding) {
 				commandOn("`kctl mirror resume %s --topics %s`", m.Name, onlyTopic(t.Name))
 		default:
 			plain++
+			if trimmed == "" && len(t.Pending) > 0 {
+				trimmed = t.Name
+			}
 			continue
 		}
 		out = append(out, f)
@@ -213,8 +231,16 @@ func mirrorPaused(_ *Snapshot, m private.Mirror) (out []Finding) {
 		return out
 	}
 	fix := commandOn("kctl mirror resume %s", m.Name)
+	var first []string
 	if len(out) > 0 {
-		fix = "first resolve the findings about its other paused topics; then `" + fix + "`"
+		first = append(first, "resolve the findings about its other paused topics")
+	}
+	if trimmed != "" {
+		first = append(first, "read in "+mirrorStatus(m)+" which records the source has deleted, because the copy "+
+			"will follow, and fail over each topic whose records you need, as in "+failover(m, trimmed))
+	}
+	if len(first) > 0 {
+		fix = "first " + strings.Join(first, ", and ") + "; then `" + fix + "`"
 	}
 	return append(out, Finding{
 		Severity: Warning, Fix: fix,
@@ -233,8 +259,7 @@ func mirrorMissed(_ private.Mirror, t private.MirrorTopic) Finding {
 	}
 }
 
-// pendingSetting returns a topic's pending change of a setting. It leaves out changes of the log
-// start, which ordinary retention moves all the time.
+// pendingSetting returns a topic's pending change of a setting.
 func pendingSetting(t private.MirrorTopic) (private.MirrorPending, bool) {
 	i := slices.IndexFunc(t.Pending, func(p private.MirrorPending) bool { return p.Setting != "" })
 	if i < 0 {
@@ -247,16 +272,37 @@ func pendingSetting(t private.MirrorTopic) (private.MirrorPending, bool) {
 // a paused topic, so mirrorPaused reports those.
 func mirrorDeletionPending(m private.Mirror, t private.MirrorTopic) Finding {
 	p, pending := pendingSetting(t)
-	if !pending || t.State == private.Paused {
+	pause := commandOn("`kctl mirror pause %s --topics %s`", m.Name, onlyTopic(t.Name))
+	switch trims := mirror.PendingTrims(t); {
+	case t.State == private.Paused || !pending && len(trims) == 0:
 		return Finding{}
+	case len(trims) > 0:
+		due := slices.MinFunc(trims, func(a, b private.MirrorPending) int { return cmp.Compare(a.DueAtMs, b.DueAtMs) })
+		if pending {
+			due.DueAtMs = min(due.DueAtMs, p.DueAtMs)
+		}
+		return Finding{
+			Severity: Warning,
+			Evidence: trimText(trims) + "; the copy follows at " + humanize.Timestamp(due.DueAtMs),
+			Fix:      "if that is a mistake, run " + pause + " before then, because this may be their last copy",
+		}
 	}
 	return Finding{
 		Severity: Warning, Setting: true,
 		Evidence: fmt.Sprintf("the source has %s=%s, which applies here from %s", p.Setting, p.Value,
 			humanize.Timestamp(p.DueAtMs)),
-		Fix: "if that is a mistake, undo it at the source or run " +
-			commandOn("`kctl mirror pause %s --topics %s`", m.Name, onlyTopic(t.Name)),
+		Fix: "if that is a mistake, undo it at the source or run " + pause,
 	}
+}
+
+func trimText(trims []private.MirrorPending) string {
+	var ids []int32
+	var records int64
+	for _, p := range trims {
+		ids, records = append(ids, p.Partition), records+p.Unexpired
+	}
+	return fmt.Sprintf("the source has deleted %s of partitions %s that the retention here would keep",
+		humanize.Count(records, "record"), firstTenIDs(ids))
 }
 
 func mirrorPermissionsMissing(_ *Snapshot, m private.Mirror) (out []Finding) {
@@ -270,8 +316,8 @@ func mirrorIncomplete(_ *Snapshot, m private.Mirror) (out []Finding) {
 	if !m.Copies() {
 		return nil
 	}
-	if len(m.Skipped) > 0 {
-		out = append(out, firstNote(m, m.Skipped, Info))
+	if notes := append(m.SkippedOfKind(private.NoteWarning), m.SkippedOfKind("")...); len(notes) > 0 {
+		out = append(out, firstNote(m, notes, Info))
 	}
 	if n := len(m.UsersToCreate); n > 0 {
 		out = append(out, Finding{

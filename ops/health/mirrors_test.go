@@ -60,10 +60,30 @@ var mirrorFaults = []example{
 		func(_ *private.Mirror, t *private.MirrorTopic) {
 			t.Pending = []private.MirrorPending{{Start: 9}, {Setting: "retention.ms", Value: "1", DueAtMs: 86_400_000}}
 		})},
+	{"mirror-deletion-pending", "deleted 4 records of partitions 2 that the retention here", false, mirrored(
+		func(_ *private.Mirror, t *private.MirrorTopic) {
+			t.Pending = []private.MirrorPending{{Start: 9}, {Partition: 2, Start: 9, Unexpired: 4}}
+		})},
 	{"mirror-rights-missing", "warning mirror old: Grant it (and 1 more)", false, mirrored(
 		func(m *private.Mirror, _ *private.MirrorTopic) {
 			m.MissingRights = []private.MirrorNote{{Text: "Grant it."}, {Text: "And that."}}
 		})},
+	{"mirror-topic-uncopied", "critical mirror old, u: why", false, mirrored(
+		func(m *private.Mirror, _ *private.MirrorTopic) {
+			m.Skipped = []private.MirrorNote{{Kind: private.NoteUncopied, Topic: "u", Text: "why"}}
+		})},
+	{"mirror-schemas-differ", "warning mirror old, _schemas: why", false, mirrored(
+		func(m *private.Mirror, _ *private.MirrorTopic) {
+			m.Skipped = []private.MirrorNote{{Kind: private.NoteOtherSchemas, Topic: "_schemas", Text: "why"}}
+		})},
+	{"mirror-filter-unresolved", "warning mirror old: topics.include is empty", false, mirrored(
+		func(m *private.Mirror, _ *private.MirrorTopic) { m.Settings = map[string]string{"topics.include": ","} })},
+	{"mirror-token-url", "warning mirror old: it fetches tokens", false, mirrored(
+		func(m *private.Mirror, _ *private.MirrorTopic) {
+			m.Skipped = []private.MirrorNote{{Kind: private.NoteTokenURL}}
+		})},
+	{"mirror-wide-acls", "critical mirror old: it has copied an ACL that reaches more", false, mirrored(
+		func(m *private.Mirror, _ *private.MirrorTopic) { m.WideACLs = []private.MirrorACL{{Type: "Cluster"}} })},
 	{"mirror-incomplete", "info mirror old, t: Skipped", false, mirrored(
 		func(m *private.Mirror, _ *private.MirrorTopic) {
 			m.Skipped = []private.MirrorNote{{Topic: "t", Text: "Skipped."}}
@@ -86,6 +106,9 @@ func TestASoundMirrorHasNoFinding(t *testing.T) {
 	for name, cause := range map[string]fault{
 		"ordinary retention": mirrored(func(_ *private.Mirror, t *private.MirrorTopic) {
 			t.LagMs, t.Pending = 900, []private.MirrorPending{{Start: 9}}
+		}),
+		"the trims of Kafka Streams": mirrored(func(_ *private.Mirror, t *private.MirrorTopic) {
+			t.Name, t.Pending = "app-x-repartition", []private.MirrorPending{{Start: 9, Unexpired: 9}}
 		}),
 		"a source that was switched off after the move": mirrored(func(m *private.Mirror, t *private.MirrorTopic) {
 			m.State, t.State, m.SourceError = private.Stopped, private.Stopped, "refused"

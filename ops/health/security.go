@@ -38,7 +38,8 @@ func securityChecks() []Check {
 // the findings about brokers that do not answer, because their settings are unknown.
 func AboutSecurity(id string) bool {
 	return slices.ContainsFunc(securityChecks(), func(c Check) bool { return c.ID == id }) ||
-		strings.HasPrefix(id, "certificate-") || slices.Contains([]string{"crl-outdated", "broker-down", "broker-silent"}, id)
+		strings.HasPrefix(id, "certificate-") ||
+		slices.Contains([]string{"crl-outdated", "broker-down", "broker-silent", "mirror-wide-acls"}, id)
 }
 
 // weakness is the evidence and the fix of a security finding, before the affected brokers are

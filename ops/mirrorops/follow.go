@@ -195,7 +195,25 @@ func CaughtUp(m private.Mirror, maxLag int64) (bool, error) {
 			}
 		}
 	}
-	return HasEnded(m.State) || m.SourceError == "" && m.LagRecords >= 0 && m.LagRecords <= maxLag, nil
+	if m.UncheckedPartitions > 0 {
+		return false, nil
+	}
+	polled := m.SourceError == "" && m.PolledMs >= 0 // only a poll shows whether the source has more topics
+	return HasEnded(m.State) || polled && m.LagRecords >= 0 && m.LagRecords <= maxLag, nil
+}
+
+// CheckAllCopied returns an error if a poll of the source within the given time has found selected
+// topics that are not copied. An older poll does not count, because the user may have removed the
+// cause since.
+func CheckAllCopied(m private.Mirror, within time.Duration) error {
+	uncopied := m.Uncopied()
+	if len(uncopied) == 0 || m.PolledMs > within.Milliseconds() {
+		return nil
+	}
+	return &fault.Error{
+		Kind: fault.Precondition, Text: "the mirror does not copy all topics that it selects" + noteLines(uncopied),
+		Advice: "remove the cause, or add those topics to the mirror's " + mirror.TopicsExclude,
+	}
 }
 
 // HasEnded reports whether a mirror or topic in the given state no longer copies from its source,

@@ -2,10 +2,12 @@ package mirrorops
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -29,6 +31,10 @@ func Notes(m private.Mirror, now time.Time) (notes []Note) {
 	for _, t := range m.Topics {
 		notes = append(notes, problemNotes(t)...)
 	}
+	for _, name := range m.LateTopics {
+		notes = append(notes, Note{Kind: "late-writes", Topic: name, Text: name +
+			" was created at the source after the cut-over, and is not copied"})
+	}
 	notes = append(notes, ofKind("waiting", m.Waiting)...)
 	frozen := 0
 	for _, t := range m.Topics {
@@ -40,6 +46,9 @@ func Notes(m private.Mirror, now time.Time) (notes []Note) {
 	if frozen > 0 {
 		notes = append(notes, Note{Kind: "frozen", Text: fmt.Sprintf(
 			"the source refuses records for %d of these topics; `kctl mirror back %s` lifts that", frozen, m.Name)})
+	}
+	for _, f := range mirror.FilterFaults(m.Settings) {
+		notes = append(notes, Note{Kind: "warning", Text: f.Text + ", so the mirror may copy more than was meant"})
 	}
 	return append(notes, Omissions(m.MirrorExtras)...)
 }
@@ -84,8 +93,12 @@ func pendingNotes(t private.MirrorTopic, now time.Time) (notes []Note) {
 		}
 	}
 	if len(trimmed) > 0 {
-		add(fmt.Sprintf("the source has deleted old records in %d of %d partitions; the copy follows",
-			len(trimmed), t.PartitionCount), first)
+		what := "old records"
+		if len(mirror.PendingTrims(t)) > 0 {
+			what = "records before their retention was over"
+		}
+		add(fmt.Sprintf("the source has deleted %s in %d of %d partitions; the copy follows",
+			what, len(trimmed), t.PartitionCount), first)
 	}
 	return notes
 }
@@ -93,7 +106,12 @@ func pendingNotes(t private.MirrorTopic, now time.Time) (notes []Note) {
 // Omissions returns notes about what a mirror, existing or planned, does not copy, so that the
 // operator must do it.
 func Omissions(x private.MirrorExtras) []Note {
-	notes := append(ofKind("missing-right", x.MissingRights), ofKind("skipped", x.Skipped)...)
+	warnings := slices.DeleteFunc(slices.Clone(x.Skipped), func(n private.MirrorNote) bool {
+		return n.Kind == "" || n.Kind == private.NoteUncopied
+	})
+	notes := slices.Concat(ofKind("uncopied", x.SkippedOfKind(private.NoteUncopied)), ofKind("warning", warnings),
+		ofKind("missing-right", x.MissingRights), ofKind("skipped", x.SkippedOfKind("")),
+		ofKind("access", x.AccessEffects))
 	if len(x.UsersToCreate) > 0 {
 		notes = append(notes, Note{
 			Kind: "users",

@@ -38,6 +38,11 @@ type GroupLag struct {
 	End         int64  `json:"end"`          // -1: not known
 	Lag         int64  `json:"lag"`          // records; -1: not known
 	TimeLagMs   int64  `json:"time_lag_ms"`  // -1: not known
+	// Copied says that a mirror wrote the offset, and no client. It is false for share groups, and
+	// releases up to level 3 leave it out.
+	Copied *bool `json:"copied,omitempty"`
+	// Unread says that no consumer of a share group has read here since its start offset was set.
+	Unread bool `json:"unread,omitempty"`
 }
 
 // Rebalance is a finished rebalance.

@@ -56,8 +56,24 @@ type Mirror struct {
 	MirrorExtras
 	// Waiting is what a cut-over waits for, or what was still active when the cut-over gave up.
 	Waiting []MirrorNote `json:"waiting,omitempty"`
+	// LateTopics are the selected topics that were created at the source after the cut-over.
+	LateTopics []string `json:"late_topics,omitempty"`
 	// Address is this cluster's bootstrap list, on the listener of the request.
 	Address string `json:"address"`
+	// WideACLs are copied ACLs that reach more than the mirror's topics and groups.
+	WideACLs []MirrorACL `json:"wide_acls,omitempty"`
+}
+
+// MirrorACL is an ACL that a mirror has copied. Its words are those of package acl.
+type MirrorACL struct {
+	Permission string `json:"permission"`
+	Principal  string `json:"principal"`
+	Host       string `json:"host"`
+	Operation  string `json:"operation"`
+	Type       string `json:"resource_type"`
+	Name       string `json:"resource_name"`
+	Prefixed   bool   `json:"prefixed"`
+	Text       string `json:"text"` // the whole ACL
 }
 
 // MirrorExtras reports what a mirror copies besides records (such as offsets, ACLs and quotas), and
@@ -69,6 +85,9 @@ type MirrorExtras struct {
 	UsersToCreate []string     `json:"users_to_create,omitempty"`
 	Skipped       []MirrorNote `json:"skipped,omitempty"`        // topics, settings, groups, ACLs, quotas
 	MissingRights []MirrorNote `json:"missing_rights,omitempty"` // at the source
+	// AccessEffects is set only in the plan of a new mirror. It names the ACLs and quotas that the
+	// mirror removes here, and those that touch the cluster, a wildcard or something local.
+	AccessEffects []MirrorNote `json:"access_effects,omitempty"`
 }
 
 // MirrorNote is a message for the user, as a whole sentence, with the topic or group that it names,
@@ -77,7 +96,18 @@ type MirrorNote struct {
 	Topic string `json:"topic,omitempty"`
 	Group string `json:"group,omitempty"`
 	Text  string `json:"text"`
+	// Kind sets apart the notes in MirrorExtras.Skipped that need attention. A release that does
+	// not know a kind shows the note like the others.
+	Kind string `json:"kind,omitempty"`
 }
+
+// The values of MirrorNote.Kind.
+const (
+	NoteUncopied     = "uncopied"      // a selected topic is not being copied
+	NoteOtherSchemas = "other-schemas" // the source's schemas are left out, and Topic has others here
+	NoteTokenURL     = "token-url"     // the mirror's token endpoint is not among the allowed URLs
+	NoteWarning      = "warning"       // anything else that can do harm
+)
 
 // MirrorLag is the progress of a partition, or the sum of several. -1 is "unknown".
 type MirrorLag struct {
@@ -91,6 +121,10 @@ type MirrorLag struct {
 	// Last is the last known lag, and is set while the source cluster does not answer. LagRecords
 	// is then only a lower bound, so a lag of 0 is reported as -1 (unknown).
 	Last *LastLag `json:"last,omitempty"`
+	// UncheckedPartitions counts the partitions that may have keys which the source has deleted.
+	// They have not caught up, whatever their lag, until their keys have been compared with the
+	// source's.
+	UncheckedPartitions int `json:"unchecked_partitions,omitempty"`
 }
 
 // LastLag is the lag when the source last answered, which was AgeMs ago; -1: at an unknown time.
@@ -121,6 +155,8 @@ type MirrorTopic struct {
 	// sides were equal then, by partition. A failover has none.
 	EndedAtMs int64   `json:"ended_at_ms,omitempty"`
 	Ends      []int64 `json:"ends,omitempty"`
+	// AdoptedAtMs is when the mirror made a copy of a topic that existed here; 0 if it did not.
+	AdoptedAtMs int64 `json:"adopted_at_ms,omitempty"`
 	// LateRecords counts the offsets that the source has gained since the cut-over.
 	LateRecords int64 `json:"late_records,omitempty"`
 }
@@ -149,6 +185,9 @@ type MirrorPending struct {
 	Partition int32  `json:"partition"`
 	Start     int64  `json:"start,omitempty"`
 	DueAtMs   int64  `json:"due_at_ms"` // Unix milliseconds
+	// Unexpired counts the offsets that the source has deleted and the topic's retention would
+	// keep.
+	Unexpired int64 `json:"unexpired,omitempty"`
 }
 
 // CreateMirrorRequest creates a mirror and its topics. Secrets are in plain text here.
@@ -205,7 +244,20 @@ type ChangeMirrorRequest struct {
 	Settings  map[string]string `json:"settings,omitempty"`   // of MirrorAlter; "" removes one
 	Freeze    bool              `json:"freeze,omitempty"`     // of MirrorCutover
 	TimeoutMs int64             `json:"timeout_ms,omitempty"` // of MirrorCutover; 0: five minutes
+	Deletions DeletionsChoice   `json:"deletions,omitempty"`  // of MirrorCutover
 }
+
+// DeletionsChoice says what a cut-over does with the source's deletions that are still pending
+// here.
+type DeletionsChoice string
+
+// The values of DeletionsChoice. Brokers up to level 3 ignore it, and apply all deletions.
+const (
+	DeleteUnlessEmpty DeletionsChoice = ""     // refuse if they would empty a partition
+	DeleteAfterAsking DeletionsChoice = "ask"  // refuse if there are any; the answer lists them
+	DeleteAll         DeletionsChoice = "all"  // apply them
+	DeleteNothing     DeletionsChoice = "keep" // drop them, and keep the records
+)
 
 // MirrorChanged says what a change did, or would do.
 type MirrorChanged struct {
@@ -214,6 +266,22 @@ type MirrorChanged struct {
 	// Losses has an entry for each partition that a failover or a recovery affects.
 	Losses []MirrorLoss `json:"losses,omitempty"`
 	Notes  []MirrorNote `json:"notes,omitempty"`
+	// Deletions are what a cut-over deletes here beyond the retention, or would delete if it were
+	// not refused. Keeps confirms DeleteNothing: the deletions are dropped.
+	Deletions []MirrorDeletion `json:"deletions,omitempty"`
+	Keeps     bool             `json:"keeps,omitempty"`
+}
+
+// MirrorDeletion is a deletion that a cut-over takes over from the source. It is a changed setting
+// or, if Setting is empty, the offsets from From up to To of a partition.
+type MirrorDeletion struct {
+	Topic     string `json:"topic"`
+	Setting   string `json:"setting,omitempty"`
+	Value     string `json:"value,omitempty"`
+	Partition int32  `json:"partition"`
+	From      int64  `json:"from"`
+	To        int64  `json:"to"`
+	Empties   bool   `json:"empties,omitempty"` // the partition has no records afterwards
 }
 
 // MirrorLoss describes the records that one partition loses in a failover or a recovery.

@@ -2,6 +2,7 @@ package private
 
 import (
 	"encoding/json"
+	"net/url"
 	"strings"
 )
 
@@ -13,9 +14,11 @@ func Audited(key int16, body []byte) []byte {
 	}
 	var q ChangeMirrorRequest    // it has all fields of CreateMirrorRequest
 	_ = json.Unmarshal(body, &q) // what does not decode is left out
-	for name := range q.Settings {
-		filter := strings.HasSuffix(name, ".include") || strings.HasSuffix(name, ".exclude")
-		if !filter && name != "bootstrap.servers" && name != "security.protocol" {
+	for name, value := range q.Settings {
+		switch filter := strings.HasSuffix(name, ".include") || strings.HasSuffix(name, ".exclude"); {
+		case name == "sasl.oauthbearer.token.endpoint.url":
+			q.Settings[name] = withoutSecrets(value)
+		case !filter && name != "bootstrap.servers" && name != "security.protocol":
 			q.Settings[name] = Hidden
 		}
 	}
@@ -24,4 +27,14 @@ func Audited(key int16, body []byte) []byte {
 	}
 	shown, _ := json.Marshal(q) // it has only plain fields
 	return shown
+}
+
+// withoutSecrets returns the scheme, host and path of a URL. Its other parts may hold a secret, and
+// so may a path with an @, which is what a password with a slash turns into.
+func withoutSecrets(address string) string {
+	u, err := url.Parse(address)
+	if err != nil || u.Host == "" || strings.Contains(u.Path, "@") {
+		return Hidden
+	}
+	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
 }

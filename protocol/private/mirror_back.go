@@ -30,7 +30,7 @@ type BackRequest struct {
 
 // BackMark records which batch `kctl mirror back` is sending for a partition: the local offsets
 // from From up to To are written at the source's offset Source. Before the first batch, only
-// Partition is set.
+// Partition is set. If From equals To, no batch is on its way, and the source ends at Source.
 type BackMark struct {
 	Partition  int32 `json:"partition"`
 	ProducerID int64 `json:"producer_id"`

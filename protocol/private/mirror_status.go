@@ -4,7 +4,7 @@ import "slices"
 
 // Copies reports whether the mirror is currently reading from its source cluster.
 func (m Mirror) Copies() bool {
-	return m.State == Mirroring || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool {
+	return m.State == Mirroring || m.State == Failed || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool {
 		return m.State != Paused && t.State != Paused && !t.Ended()
 	})
 }
@@ -20,4 +20,17 @@ func (t MirrorTopic) Missed() (n int64) {
 		n += p.Missed
 	}
 	return n
+}
+
+// SkippedOfKind returns the notes in Skipped that have a kind.
+func (x MirrorExtras) SkippedOfKind(kind string) []MirrorNote {
+	return slices.DeleteFunc(slices.Clone(x.Skipped), func(n MirrorNote) bool { return n.Kind != kind })
+}
+
+// Uncopied returns a note for each topic that a running mirror selects and does not copy.
+func (m Mirror) Uncopied() []MirrorNote {
+	if !m.Copies() {
+		return nil
+	}
+	return m.SkippedOfKind(NoteUncopied)
 }

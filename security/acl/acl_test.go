@@ -143,7 +143,7 @@ func TestSetAgreesWithAList(t *testing.T) {
 		p, q := Policy{AllowIfNoACL: pick(r, true, false)}, request(Read, pick(r, names...))
 		covered, found := false, map[Permission]bool{}
 		for _, b := range list {
-			if b.Type == Topic && b.covers(q.Name) {
+			if b.Type == Topic && b.Covers(q.Name) {
 				covered = true
 				found[b.Permission] = found[b.Permission] || b.Principal != "User:b" && b.Host != "10.0.0.8" && b.Operation != Write
 			}

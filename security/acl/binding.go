@@ -79,8 +79,8 @@ func network(host string) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// covers reports whether the binding's pattern includes a resource name.
-func (b Binding) covers(name string) bool {
+// Covers reports whether the binding's pattern includes a resource name.
+func (b Binding) Covers(name string) bool {
 	if b.Pattern == Prefixed {
 		return strings.HasPrefix(name, b.Name)
 	}
@@ -118,7 +118,7 @@ func (f Filter) Matches(b Binding) bool {
 	is := func(want *string, got string) bool { return want == nil || *want == got }
 	named := (f.Pattern == AnyPattern || f.Pattern == b.Pattern) && is(f.Name, b.Name)
 	if f.Pattern == Match {
-		named = f.Name == nil || b.covers(*f.Name)
+		named = f.Name == nil || b.Covers(*f.Name)
 	}
 	return named && (f.Type == AnyType || f.Type == b.Type) && is(f.Principal, b.Principal) && is(f.Host, b.Host) &&
 		(f.Operation == AnyOperation || f.Operation == b.Operation) && (f.Permission == AnyPermission || f.Permission == b.Permission)

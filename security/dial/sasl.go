@@ -25,12 +25,22 @@ const (
 )
 
 // SASL returns the mechanism of the login.
-func (s Settings) SASL() (sasl.Mechanism, error) {
+func (s Settings) SASL() (sasl.Mechanism, error) { return s.mechanism(nil) }
+
+// redirectPolicy is http.Client.CheckRedirect for a token endpoint. nil follows redirects.
+type redirectPolicy func(*http.Request, []*http.Request) error
+
+func refuseRedirect(*http.Request, []*http.Request) error { return errRedirect }
+
+var errRedirect = errors.New("the token endpoint answered with a redirect, which a broker does not follow; " +
+	"give the final URL as " + TokenEndpoint)
+
+func (s Settings) mechanism(redirects redirectPolicy) (sasl.Mechanism, error) {
 	name := strings.ToUpper(s[Mechanism])
 	login := scram.Auth{User: s[Username], Pass: s[Password], IsToken: strings.EqualFold(s[TokenAuth], "true")}
 	switch {
 	case name == "OAUTHBEARER":
-		tokens, err := s.Tokens()
+		tokens, err := s.tokens(redirects)
 		return s.Bearer(tokens), err
 	case name == "GSSAPI":
 		return nil, errors.New(
@@ -64,12 +74,14 @@ func (s Settings) Bearer(tokens Tokens) sasl.Mechanism {
 }
 
 // Tokens returns the source of tokens that the settings describe.
-func (s Settings) Tokens() (Tokens, error) {
+func (s Settings) Tokens() (Tokens, error) { return s.tokens(nil) }
+
+func (s Settings) tokens(redirects redirectPolicy) (Tokens, error) {
 	switch token, claims := s[Token], s.withPrefixStripped(ClaimName); {
 	case token != "":
 		return func(context.Context) (string, error) { return token, nil }, nil
 	case s[TokenEndpoint] != "":
-		return s.issuedTokens()
+		return s.issuedTokens(redirects)
 	case len(claims) > 0:
 		return func(context.Context) (string, error) { return claims.unsecuredToken() }, nil
 	}
@@ -84,7 +96,7 @@ func (e *RefusedError) Error() string {
 }
 
 // issuedTokens uses the client credentials grant, and keeps a token until it is about to expire.
-func (s Settings) issuedTokens() (Tokens, error) {
+func (s Settings) issuedTokens(redirects redirectPolicy) (Tokens, error) {
 	if s[ClientID] == "" {
 		return nil, errors.New(TokenEndpoint + " needs " + ClientID + " and " + ClientSecret)
 	}
@@ -96,7 +108,7 @@ func (s Settings) issuedTokens() (Tokens, error) {
 		TokenURL: s[TokenEndpoint], ClientID: s[ClientID], ClientSecret: s[ClientSecret], Scopes: strings.Fields(s[Scope]),
 	}
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: trust, DisableKeepAlives: true}
-	client := &http.Client{Timeout: issuerTimeout, Transport: transport}
+	client := &http.Client{Timeout: issuerTimeout, Transport: transport, CheckRedirect: redirects}
 	var last atomic.Pointer[oauth2.Token]
 	return func(ctx context.Context) (string, error) {
 		if token := last.Load(); token.Valid() {
@@ -105,6 +117,9 @@ func (s Settings) issuedTokens() (Tokens, error) {
 		token, err := grant.Token(context.WithValue(ctx, oauth2.HTTPClient, client))
 		if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
 			return "", &RefusedError{Status: refusal.Response.Status, Code: refusal.ErrorCode}
+		}
+		if errors.Is(err, errRedirect) { // err also has the redirect's address, which may hold a secret
+			return "", errRedirect
 		}
 		if err != nil {
 			return "", err

@@ -99,7 +99,14 @@ func Seeds(list string) []string {
 }
 
 // Options returns the seeds, TLS and SASL for franz-go. It does no I/O. Errors quote no secret.
-func (s Settings) Options() ([]kgo.Opt, error) {
+func (s Settings) Options() ([]kgo.Opt, error) { return s.options(nil) }
+
+// BrokerOptions is Options for a client inside a broker, which follows no redirect of a token
+// endpoint. A redirect could lead to a service that only the broker reaches, whose token the client
+// would then hand to the server in bootstrap.servers.
+func (s Settings) BrokerOptions() ([]kgo.Opt, error) { return s.options(refuseRedirect) }
+
+func (s Settings) options(redirects redirectPolicy) ([]kgo.Opt, error) {
 	if err := s.checkNames(); err != nil {
 		return nil, err
 	}
@@ -120,7 +127,7 @@ func (s Settings) Options() ([]kgo.Opt, error) {
 		opts = append(opts, kgo.DialTLSConfig(c))
 	}
 	if withSASL {
-		m, err := s.SASL()
+		m, err := s.mechanism(redirects)
 		if err != nil {
 			return nil, err
 		}

@@ -79,6 +79,7 @@ func (l *Log) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	}
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
+	l.writer.forgetCopiedLocked(l.writer.epochFence.Load() - 1)
 	return l.writer.mu.producers.Guard(producerID), nil
 }
 

@@ -105,6 +105,7 @@ func RestartAfter(l *Log, epoch int32, a Archived) error {
 		return fmt.Errorf("the archived epoch or producer state of offsets %d to %d is invalid", a.Start, a.End)
 	}
 	ps.Touch(l.o.Wall().UnixMilli())
+	ps.BackfillLeaderEpoch(func() int32 { return files.EpochAt(a.Epochs, a.End-1) })
 	return l.restartAt(epoch, a.End, func(int64) error {
 		if err := l.truncator.restartAfterLocked(a, ps); err != nil {
 			return err
@@ -168,6 +169,18 @@ func (r *recovery) archivedEpochs(stored []files.EpochStart) (*epochList, error)
 		starts, err = stored, nil
 	}
 	return (&epochList{starts: starts}).truncateEnd(r.segs[0].base), err
+}
+
+// restoreArchivedMark writes karst.archived-below-N again for a tiered log that has come without
+// Karst's own files, as from a copy that took only Kafka's kinds of files. The log would otherwise
+// start at its first segment, and the archive would follow that start and give up the older
+// records.
+func (r *recovery) restoreArchivedMark() error {
+	first := r.segs[0].base
+	if r.offsetsGuaranteed() || !r.o.Config.Archive.Tiered || first <= r.requiredStart() {
+		return nil
+	}
+	return r.gaps.archived.raise(r.dir.fs, r.dir.path, first)
 }
 
 // checkArchivedProducers reports damage if a log has archived offsets but no producer snapshot at

@@ -55,47 +55,22 @@ func (l *Log) AppendCopied(epoch int32, p []byte) (records, bytes int, err error
 	return records, bytes, err
 }
 
-// Rewind carries out a metadata.Rewind: it truncates the log at r.To, at most once for each
-// r.Epoch. It empties the log instead if the log has also missed the previous rewind, or if
-// compaction has dropped records in favour of records above r.To. The caller must have passed
-// current to SetEpoch.
-//
-// It returns where the log ended before, or -1 if it has dropped nothing.
-func (l *Log) Rewind(current int32, r Rewind) (before int64, err error) {
-	mark := &l.gaps.rewound
-	if mark.get() >= int64(r.Epoch) || l.LastEpoch() >= r.Epoch { // already rewound, or the log has newer records
-		return -1, nil
+// ForgetCopiedProducers forgets the producers of a copy that has ended before the given leader
+// epoch; see producer.CopyGap. Otherwise the first batch of that epoch does so.
+func (l *Log) ForgetCopiedProducers(epoch int32) error {
+	if err := l.readyToWrite(); err != nil {
+		return err
 	}
-	if _, err := l.fs().Stat(mark.path(l.path(), int64(r.Epoch))); err == nil {
-		return -1, nil // a file name shows that the rewind is done, so the log stays unloaded
-	}
-	if err := l.readyToWrite(); err != nil || mark.get() >= int64(r.Epoch) {
-		return -1, err
-	}
-	before = l.End()
-	switch missed := mark.get() < int64(r.Previous); {
-	case before == 0:
-	case r.To == 0 || missed || l.config.Load().Compact && r.To < l.removals.Compacted():
-		err = l.TruncateFully(current, 0)
-	default:
-		err = l.TruncateTo(current, r.To)
-	}
-	if err != nil {
-		return -1, err
-	}
-	if l.End() == before {
-		before = -1
-	}
-	defer l.health.reportOffline()
-	l.writer.mu.Lock() // so that a move cannot switch directories meanwhile
+	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
-	return before, l.health.writeFailed(mark.raise(l.fs(), l.path(), int64(r.Epoch)))
+	l.writer.forgetCopiedLocked(epoch)
+	return nil
 }
 
-// Rewind asks to truncate a log once. It has the fields of metadata.Rewind.
-type Rewind struct {
-	Epoch, Previous int32
-	To              int64
+func (w *writer) forgetCopiedLocked(epoch int32) {
+	if w.mu.producers.ForgetCopied(epoch) {
+		w.mu.snapshotAt = -1 // a snapshot at the log's end still has those producers
+	}
 }
 
 // LastAppend returns the modification time of the last segment that has a batch; zero if there is

@@ -65,6 +65,9 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 	if err := r.listSegments(); err != nil {
 		return r, err
 	}
+	if err := r.restoreArchivedMark(); err != nil {
+		return r, err
+	}
 	locateEnd := r.recoverFromCrash
 	if o.Clean {
 		locateEnd = r.loadTail

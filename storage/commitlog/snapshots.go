@@ -179,9 +179,22 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 				return segs[i].walkBatches(i, segs[i].base, at, func(w *visitedBatch) error { visit(w.header); return nil })
 			})
 		}
+		ps.BackfillLeaderEpoch(func() int32 { return epochBefore(segs, at) })
 		return ps, at, nil
 	}
 	return producer.NewState(d.log.config.Load().MaxProducers), segs[0].base, nil
+}
+
+// epochBefore returns the leader epoch of the batch that ends before the given offset, or -1 if
+// that batch is gone or cannot be read.
+func epochBefore(segs []*segment, offset int64) int32 {
+	if offset <= segs[0].base {
+		return -1
+	}
+	if b, ok, err := findAt(segs, offset-1); err == nil && ok && b.base < offset {
+		return b.epoch
+	}
+	return -1
 }
 
 // compactedBelow returns the offset up to which compaction has replaced segments.

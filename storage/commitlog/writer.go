@@ -82,7 +82,7 @@ func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, o AppendOp
 	if err := w.makeRoomLocked(b, w.end.Load(), now); err != nil {
 		return Appended{}, err
 	}
-	m.Offset = w.end.Load()
+	m.Offset, m.LeaderEpoch = w.end.Load(), epoch
 	b.SetBaseOffset(m.Offset)
 	b.SetLeaderEpoch(epoch)
 	if err := w.writeMarkerLocked(b, m, now); err != nil {
@@ -93,7 +93,7 @@ func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, o AppendOp
 }
 
 // checkAppendLocked makes the checks that do not depend on the producer: the log's health, the
-// leader epoch and the batch size.
+// leader epoch and the batch size. It also prepares the log for a local batch.
 func (w *writer) checkAppendLocked(b batch.Batch, epoch int32) error {
 	if err := w.health.check(); err != nil {
 		return err
@@ -110,6 +110,7 @@ func (w *writer) checkAppendLocked(b batch.Batch, epoch int32) error {
 	if err := w.removals.lowerTo(w.end.Load()); err != nil {
 		return w.health.writeFailed(err)
 	}
+	w.forgetCopiedLocked(epoch)
 	return nil
 }
 

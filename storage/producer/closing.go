@@ -8,14 +8,19 @@ import (
 )
 
 // A log that was copied from another cluster remembers that cluster's producers, which causes two
-// problems. No coordinator here will end their open transactions. And a local producer may get one
-// of their ids: its first batch would be taken for a retry, acknowledged and dropped. So when the
-// copying ends, the leader appends markers that abort those transactions and make the log forget
-// those producers. Because the markers are in the log, followers and recovery arrive at the same
-// state.
+// problems. No coordinator here will end their open transactions, so the leader aborts them when
+// the copy ends. And a local producer may have one of their ids: its batches would be refused, or
+// taken for retries and dropped. So the log forgets those producers where its leader epoch jumps by
+// CopyGap, as it does when a copy ends. The jump is in the batches, so followers and recovery
+// arrive at the same state. A marker would do that too, but it takes an offset, and some clients
+// hand it to the application as a message. The marker of ForgetID is therefore only for what the
+// jump does not reach: a producer whose transaction is aborted after the jump, and a replica of an
+// earlier release.
 
-// ForgetID is the producer id of the abort marker that makes a log forget its producers. Clients
-// skip it like the marker of any producer that they have not seen.
+// CopyGap is the least distance between the leader epochs of a copied batch and of a local one.
+const CopyGap = 10_000
+
+// ForgetID is the producer id of the abort marker that makes a log forget its producers.
 const ForgetID = math.MaxInt64
 
 // ClosingMarkers returns the markers that close a copied log with the given producers: an abort
@@ -37,9 +42,37 @@ func ClosingMarkers(producers []Info, localIDsBelow, nowMs int64) (markers []bat
 	return markers
 }
 
-// forgetProducers applies the marker of ForgetID: it drops all producers but those with an open
-// transaction, whose outcome readers still need. Only a log that was copied from another copy can
-// have an open transaction at this marker.
+// ForgetCopied forgets the producers if the given leader epoch is CopyGap or more above that of the
+// last batch, and reports whether there were any. Apply and ApplyMarker do so themselves. A leader
+// calls it before it asks the state about a local producer.
+func (ps *State) ForgetCopied(leaderEpoch int32) bool {
+	before := len(ps.byID)
+	if leaderEpoch >= CopyGap && leaderEpoch-CopyGap >= ps.leaderEpoch {
+		ps.forgetProducers()
+	}
+	return len(ps.byID) < before
+}
+
+// noteLeaderEpoch records the leader epoch of a batch that is about to be applied.
+func (ps *State) noteLeaderEpoch(epoch int32) {
+	ps.ForgetCopied(epoch)
+	if epoch >= 0 {
+		ps.leaderEpoch = epoch
+	}
+}
+
+// BackfillLeaderEpoch completes a state from a snapshot of Kafka or of an earlier release, which
+// lacks the leader epoch of the last batch. The function find returns that epoch, or -1. While the
+// epoch is unknown, the producers count as copied in every epoch from CopyGap on, because a retry
+// that is stored twice does less harm than a batch that is dropped.
+func (ps *State) BackfillLeaderEpoch(find func() int32) {
+	if ps.leaderEpoch < 0 && len(ps.byID) > 0 {
+		ps.leaderEpoch = find()
+	}
+}
+
+// forgetProducers drops all producers but those with an open transaction, whose outcome readers
+// still need.
 func (ps *State) forgetProducers() {
 	maps.DeleteFunc(ps.byID, func(_ int64, p *entry) bool { return p.txnFirst < 0 })
 }

@@ -13,6 +13,7 @@ type Marker struct {
 	Epoch            int16
 	Commit           bool
 	CoordinatorEpoch int32
+	LeaderEpoch      int32
 	Offset           int64
 	Timestamp        int64
 	Decision         uint64 // see batch.Marker
@@ -28,6 +29,7 @@ func ParseMarker(b batch.Batch) (Marker, bool) {
 	return Marker{
 		ProducerID: b.ProducerID(), Epoch: b.ProducerEpoch(), Commit: kind == batch.ControlCommit,
 		CoordinatorEpoch: epoch, Offset: b.BaseOffset(), Timestamp: b.MaxTimestamp(), Decision: batch.MarkerDecision(b),
+		LeaderEpoch: b.LeaderEpoch(),
 	}, true
 }
 
@@ -72,6 +74,7 @@ func (ps *State) Aborts(m Marker) (files.TxnEntry, bool) {
 // or -1 if no transaction was open.
 func (ps *State) ApplyMarker(m Marker, nowMs int64) (first int64) {
 	ps.noteOffsets(m.Offset, m.Offset)
+	ps.noteLeaderEpoch(m.LeaderEpoch)
 	if p := ps.byID[m.ProducerID]; m.ProducerID == ForgetID && (p == nil || p.txnFirst < 0) {
 		ps.forgetProducers()
 		return -1

@@ -22,6 +22,9 @@ import (
 //
 // If any producer's TxnGuard.Ended may be needed, a second block follows: "ENDED", then that value for each producer,
 // as a uint64. Older releases do not read it.
+//
+// The last block is "EPOCH", then the leader epoch of the last batch as an int32, if that is known.
+// Older releases do not read it either.
 const (
 	snapshotVersion   = 1
 	snapshotHeader    = 2 + 4 + 4
@@ -30,6 +33,7 @@ const (
 	earlierVersion    = 1
 	earlierEntrySize  = 24
 	endedMagic        = "ENDED"
+	leaderEpochMagic  = "EPOCH"
 )
 
 // EncodeSnapshot is the content of a .snapshot file.
@@ -61,6 +65,9 @@ func EncodeSnapshot(ps *State) []byte {
 		for _, e := range all {
 			p = be.AppendUint64(p, e.ended)
 		}
+	}
+	if ps.leaderEpoch >= 0 {
+		p = be.AppendUint32(append(p, leaderEpochMagic...), uint32(ps.leaderEpoch))
 	}
 	be.PutUint32(p[2:], files.Checksum(p[6:]))
 	return p
@@ -105,17 +112,27 @@ func DecodeSnapshot(p []byte, maxIDs int) (ps *State, earlier, ok bool) {
 	}
 	ps.restoreOpenTxns()
 	if p, earlier = decodeEarlierBatches(p[n*snapshotEntrySize:], order); earlier {
-		decodeTxnDecisions(p, order)
+		ps.leaderEpoch = decodeLeaderEpoch(decodeTxnDecisions(p, order))
 	}
 	return ps, earlier, true
 }
 
-func decodeTxnDecisions(p []byte, order []*entry) {
-	if p, ok := bytes.CutPrefix(p, []byte(endedMagic)); ok && len(p) >= 8*len(order) {
-		for i, e := range order {
-			e.ended = binary.BigEndian.Uint64(p[8*i:])
-		}
+func decodeTxnDecisions(p []byte, order []*entry) (rest []byte) {
+	block, ok := bytes.CutPrefix(p, []byte(endedMagic))
+	if !ok || len(block) < 8*len(order) {
+		return p
 	}
+	for i, e := range order {
+		e.ended = binary.BigEndian.Uint64(block[8*i:])
+	}
+	return block[8*len(order):]
+}
+
+func decodeLeaderEpoch(p []byte) int32 {
+	if block, ok := bytes.CutPrefix(p, []byte(leaderEpochMagic)); ok && len(block) >= 4 {
+		return int32(binary.BigEndian.Uint32(block))
+	}
+	return -1
 }
 
 func decodeProducer(p []byte) *entry {

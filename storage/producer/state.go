@@ -72,11 +72,13 @@ type State struct {
 	// compaction has removed batches before it.
 	next    int64
 	skipped bool
+	// leaderEpoch is that of the last batch that was applied, or -1 if it is unknown; see CopyGap.
+	leaderEpoch int32
 }
 
 // NewState returns an empty state that keeps at most maxIDs producers.
 func NewState(maxIDs int) *State {
-	return &State{Txns: NewTxns(-1), max: maxIDs}
+	return &State{Txns: NewTxns(-1), max: maxIDs, leaderEpoch: -1}
 }
 
 func (ps *State) put(p *entry) {
@@ -140,6 +142,7 @@ func nextSequence(s int32) int32 {
 // Apply records a data batch that is in the log, with its offsets stamped.
 func (ps *State) Apply(b batch.Batch, nowMs int64) {
 	ps.noteOffsets(b.BaseOffset(), b.LastOffset())
+	ps.noteLeaderEpoch(b.LeaderEpoch())
 	id := b.ProducerID()
 	if id < 0 {
 		return

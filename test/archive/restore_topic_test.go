@@ -238,6 +238,9 @@ func restoreForgetsProducers(s *site) {
 	write("ids", "old")
 	s.completePoint()
 	s.restore(private.RestoreRequest{Topic: "ids", As: "ids-1"})
+	if end := s.offset("ids-1", 0, -1); end != 2 {
+		s.T.Errorf("the restored topic ends at %d, so it has got a marker", end)
+	}
 	write("ids-1", "new")
 	s.wantValues("ids-1", "old", "old", "new", "new")
 	s.restore(private.RestoreRequest{Topic: "ids-0", As: "ids-2"})

@@ -115,10 +115,6 @@ func (m *move) checkCopy() {
 		}
 		for id, want := range kafka {
 			got := karst[id]
-			if offset, ok := got.forgetMarker(); ok && offset == want.end {
-				m.forgetMarkers[id], got.records = 1, got.records[:len(got.records)-1]
-			}
-			got.end -= m.forgetMarkers[id]
 			var err error
 			switch {
 			case got.start != want.start || got.end != want.end:
@@ -310,7 +306,7 @@ func (m *move) checkWayBack() {
 			continue // Streams has deleted what it had read; the counts judge the rest
 		case compacted(id.topic):
 			got, want = got.lastOfEachKey(), want.lastOfEachKey()
-		case !strings.Contains(id.topic, "txn") && id.topic != "counts" && got.end != want.end-m.forgetMarkers[id]:
+		case !strings.Contains(id.topic, "txn") && id.topic != "counts" && got.end != want.end:
 			m.t.Errorf("%s ends at %d in Kafka and at %d in Karst", id, got.end, want.end)
 		}
 		timed := !strings.Contains(id.topic, "append-time") // there Kafka sets the timestamps itself

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 
@@ -137,16 +136,6 @@ func (d lz4Mender) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byt
 		src = append([]byte(right), rest...)
 	}
 	return d.Decompressor.Decompress(src, codec)
-}
-
-// forgetMarker returns the offset of the marker with which Karst forgets the source's producers. A
-// cut-over adds one where their ids could collide with Karst's. It takes an offset.
-func (l partitionLog) forgetMarker() (offset int64, ok bool) {
-	i := slices.IndexFunc(l.records, func(r storedRecord) bool { return r.marker && r.producer == math.MaxInt64 })
-	if i < 0 {
-		return 0, false
-	}
-	return l.records[i].offset, true
 }
 
 // contents returns the records without their offsets.

@@ -47,8 +47,6 @@ type move struct {
 	source  *kadm.Client
 	karst   string   // the bootstrap servers
 	login   []string // flags of kctl for the source
-	// forgetMarkers is 1 for the partitions to which the cut-over has added a marker.
-	forgetMarkers map[partitionID]int64
 
 	writers *writers
 	java    *javaApplications
@@ -69,8 +67,7 @@ func newMove(t *testing.T, release string, java *javaApplications) *move {
 	m := &move{
 		realKafka: newRealKafka(t, release, "log.cleaner.backoff.ms=500", oneSharePartition,
 			"share.coordinator.state.topic.replication.factor=1", "share.coordinator.state.topic.min.isr=1"),
-		release: release, forgetMarkers: map[partitionID]int64{},
-		writers: newWriters(sourceTopics(release)), java: java, dir: t.TempDir(),
+		release: release, writers: newWriters(sourceTopics(release)), java: java, dir: t.TempDir(),
 	}
 	for _, group := range readingGroups {
 		m.write(filepath.Join(m.dir, group), "")

@@ -104,9 +104,9 @@ func TestLocalProducersWithTheSourcesIDsLoseNothing(t *testing.T) {
 	here.change("old", private.MirrorFailover)
 	here.awaitState("old", private.Stopped)
 
-	write := func(id int64, value string) { // offset 4 is the marker, which a consumer skips
+	write := func(id int64, value string) {
 		here.produceFirstAs(id, "orders", value)
-		want = append(want, fmt.Sprint(len(want)+1, ":", value))
+		want = append(want, fmt.Sprint(len(want), ":", value))
 	}
 	write(ids[0], "old producer")
 	write(ids[1], "old producer")
@@ -153,7 +153,7 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 	middle.change("first", private.MirrorFailover)
 	middle.awaitState("first", private.Stopped)
 	middle.Produce("orders", 0, "middle")
-	last.awaitEnd("middle", "orders", 0, 4) // with the marker that makes both copies forget the first ids
+	last.awaitEnd("middle", "orders", 0, 3)
 	source, own := middle.freshMetadata("orders").Partitions[0], last.freshMetadata("orders").Partitions[0]
 	if source.LeaderEpoch < 10_000 || own.LeaderEpoch <= source.LeaderEpoch {
 		t.Errorf("the copy is at epoch %d, and its source at %d", own.LeaderEpoch, source.LeaderEpoch)

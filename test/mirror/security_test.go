@@ -165,7 +165,8 @@ func TestMirrorOfAGuardedSource(t *testing.T) {
 	})
 
 	old.revoke(onCluster) // a source that reveals nothing revokes nothing
-	here.await("old", "the refusals", func(m private.Mirror) bool { return len(m.MissingRights) == 3 })
+	// It refuses ACLs, quotas and users, the list of configured groups, and app's settings.
+	here.await("old", "the refusals", func(m private.Mirror) bool { return len(m.MissingRights) == 5 })
 	here.awaitAccess("alice", "bob", "mirror", "1000")
 	old.revoke(allowing("bob", kadm.OpRead).Topics("t"))
 	old.revoke(allowing("alice", kadm.OpRead).Topics("t"))

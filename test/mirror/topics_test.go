@@ -158,7 +158,6 @@ func TestMirrorFollowsNewTopicsAndRestoresADeletedCopy(t *testing.T) {
 func TestMirrorInTheOtherDirectionCopiesOnlyTheRest(t *testing.T) {
 	t.Parallel()
 	first, second := startSite(t, 1, karsttest.Topic("equal", 1), karsttest.Topic("ahead", 1)), startSite(t, 1)
-	first.Client = first.NewClient(kgo.DisableIdempotentWrite()) // so no marker forgets producer ids
 	first.Produce("equal", 0, "a")
 	first.Produce("ahead", 0, "a")
 	second.create("there", first)

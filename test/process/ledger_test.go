@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strconv"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -49,7 +51,8 @@ func newLedger(t *testing.T, seeds []string) *ledger {
 	l := &ledger{t: t, seeds: seeds}
 	l.mu.table = map[string]string{}
 	l.cl = l.client(kgo.TransactionalID("ledger"), kgo.TransactionTimeout(2*time.Minute), kgo.ProducerLinger(0),
-		kgo.RequestRetries(1000), kgo.RetryTimeout(2*time.Minute), kgo.UnknownTopicRetries(-1))
+		kgo.RequestRetries(1000), kgo.RetryTimeout(2*time.Minute), kgo.UnknownTopicRetries(-1),
+		kgo.Dialer(dialRetriably))
 	admin, replicas := kadm.NewClient(l.cl), int16(len(seeds))
 	_, journal := admin.CreateTopic(within(t), journalPartitions, replicas, nil, journalTopic)
 	_, table := admin.CreateTopic(within(t), 1, replicas, map[string]*string{
@@ -59,6 +62,16 @@ func newLedger(t *testing.T, seeds []string) *ledger {
 		t.Fatal(err)
 	}
 	return l
+}
+
+// dialRetriably reports a refused connection as an error that franz-go retries. Otherwise the
+// client gives up a search for its coordinator when it draws the same stopped broker twice.
+func dialRetriably(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		err = &net.OpError{Op: "dial", Net: network, Err: fmt.Errorf("%s refuses: %w", addr, net.ErrClosed)}
+	}
+	return conn, err
 }
 
 func (l *ledger) client(opts ...kgo.Opt) *kgo.Client {

@@ -37,7 +37,7 @@ func TestMirrorBackRefusesOrFinishes(t *testing.T) {
 	source, local := mirrorSites(t, 1, 1, proc.Options{})
 	for _, topic := range []string{"plain", "idle", "late", "read", "open", "trimmed", "failed"} {
 		source.topic(topic, 1)
-		for _, v := range []string{"a", "b"} { // without a producer id, so that the cut-over needs no marker
+		for _, v := range []string{"a", "b"} {
 			if err := produceOnce(t, source.Broker(1).Addr, topic, []byte(v)); err != nil {
 				t.Fatal(err)
 			}
@@ -81,7 +81,7 @@ func TestMirrorBackRefusesOrFinishes(t *testing.T) {
 	demandText(t, back(0, "plain"), "back at the source already")
 
 	local.MustKctl("topic", "alter", "idle", "-c", "cleanup.policy=compact", "-c", "delete.retention.ms=0")
-	demandText(t, back(0, "idle"), "has got 0 records", "may have removed tombstones")
+	demandText(t, back(0, "idle"), "has got 0 records", "cleanup.policy is delete at the source and compact here")
 	source.awaitWritable("idle", strings.Repeat("large", 100))
 
 	source.write("late", "x")

@@ -31,8 +31,10 @@ type mirrorSite struct {
 // mirrorSites starts a source and a cluster for the copy. o is for all brokers and for kctl.
 func mirrorSites(t *testing.T, sources, copies int, o proc.Options) (source, local mirrorSite) {
 	t.Helper()
-	o.Settings = append(o.Settings, "mirror.metadata.refresh.interval.ms=2000", "offsets.topic.num.partitions=1",
-		"group.initial.rebalance.delay.ms=0", "log.cleaner.backoff.ms=500")
+	o.Settings = append([]string{
+		"mirror.metadata.refresh.interval.ms=2000", "offsets.topic.num.partitions=1",
+		"group.initial.rebalance.delay.ms=0", "log.cleaner.backoff.ms=500",
+	}, o.Settings...)
 	if o.Binary == "" {
 		o.Binary = proc.Binary(t)
 	}

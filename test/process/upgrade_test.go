@@ -137,14 +137,14 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	status("cluster level 1")
 
 	restart(1, current)
-	status("cluster level 1; level 3 is held back by broker 2 (older release), broker 3 (older release)")
+	status("cluster level 1; level 4 is held back by broker 2 (older release), broker 3 (older release)")
 	refused("needs cluster level 2, and the cluster is at level 1: start broker 2 and broker 3 with")
 	restart(2, current)
 	c.Broker(3).Stop()
-	status("cluster level 1; level 3 is held back by broker 3 (dead)")
+	status("cluster level 1; level 4 is held back by broker 3 (dead)")
 	refused("start broker 3 with")
 	restart(3, current)
-	status("cluster level 3")
+	status("cluster level 4")
 	u.ledger.check()
 	u.removeTombstones()
 	for _, name := range levelTwoSettings {
@@ -156,7 +156,7 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	joiner.Launch()
 	joiner.Await("learn why it is refused", func() bool {
 		_, why := joiner.Ready()
-		return strings.Contains(why, "the cluster is at level 3 and the joining broker supports only level 1")
+		return strings.Contains(why, "the cluster is at level 4 and the joining broker supports only level 1")
 	})
 	joiner.Kill()
 
@@ -174,7 +174,7 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	back.Kill()
 	c.MustKctl(append([]string{"config", "unset", "broker", "default"}, levelTwoSettings...)...)
 	restart(3, old)
-	status("cluster level 1; level 3 is held back by broker 3 (older release)")
+	status("cluster level 1; level 4 is held back by broker 3 (older release)")
 	restart(2, old)
 	restart(1, old)
 	status("cluster level 1")

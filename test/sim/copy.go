@@ -19,6 +19,7 @@ type copier struct {
 	of        *copyTruth
 	follower  *mirror.Follower
 	proposing bool
+	storing   bool // the suspicion is on its way to the metadata
 }
 
 // takeCopyState carries out a rewind, before the replica takes its role.
@@ -46,6 +47,8 @@ func (r *replica) startCopier() {
 		return
 	}
 	c := &copier{r: r, of: r.n.w.copies[r.part], follower: mirror.NewFollower(time.Second)}
+	c.follower.Inherit(c.of.suspicion)
+	c.follower.SetSourceCleanup(mirror.SourceCleanup{Compacts: r.log.Config().Compact, DeleteRetention: sourceRetention})
 	leader := r.leader
 	var loop func()
 	loop = func() {
@@ -77,7 +80,10 @@ func (c *copier) step() {
 		if to, _ := c.follower.Trim(s.now(), rules, mirror.PendingStart{}, c.State()); to > r.log.Start() {
 			r.advanceStart(to)
 		}
-		if c.follower.Verified() && r.log.End() == s.log.End() && s.stopped {
+		c.compareKeys(rules)
+		c.storeSuspicion(c.follower.Suspicion(rules, c.State()))
+		unchecked := c.follower.KeysUnchecked() || c.of.suspicion.Unchecked
+		if c.follower.Verified() && r.log.End() == s.log.End() && s.stopped && !unchecked {
 			c.of.drained = r.leader
 		}
 	}
@@ -85,8 +91,14 @@ func (c *copier) step() {
 
 func (c *copier) take(step mirror.Step) {
 	r, w := c.r, c.r.n.w
+	if step.OpenTxns != nil {
+		var err error
+		step.Failure, err = step.OpenTxns.Run(c, c.of.source)
+		c.of.source.must(err)
+	}
 	if step.Failure != nil {
-		c.of.fail(r, step.Failure)
+		c.fail(step.Failure)
+		return
 	}
 	if len(step.Batches) == 0 {
 		return
@@ -106,8 +118,52 @@ func (c *copier) take(step mirror.Step) {
 	r.wake()
 }
 
+// compareKeys takes one step of the comparison, so that both logs change between its steps.
+func (c *copier) compareKeys(rules mirror.StartRules) {
+	comparison := c.follower.KeyComparison(c.State())
+	if comparison == nil || c.of.failure != nil {
+		return
+	}
+	done, err := comparison.Step(c, c.of.source)
+	if err != nil && !errors.Is(err, mirror.ErrNothingYet) {
+		c.r.n.w.fail("%s: compare the keys: %v", c.r, err)
+	}
+	if !done {
+		return
+	}
+	c.r.n.w.comparisons++
+	if f := c.follower.Compared(comparison, rules, c.State()); f != nil {
+		c.fail(f)
+	}
+}
+
+// storeSuspicion is metadata.ReportMirror: it takes a while, and needs the newest leader epoch.
+func (c *copier) storeSuspicion(s mirror.Suspicion) {
+	r, w, epoch := c.r, c.r.n.w, c.r.view.LeaderEpoch
+	if c.storing || s == c.of.suspicion {
+		return
+	}
+	c.storing = true
+	w.after(w.between(0, 50*time.Millisecond), func() {
+		c.storing = false
+		if w.partitionOf(r.part).LeaderEpoch == epoch && c.of.failure == nil {
+			w.logf("%s stores %+v", r, s)
+			c.of.suspicion = s
+		}
+	})
+}
+
+func (c *copier) fail(f *mirror.Failure) {
+	stored := metadata.MirrorPartition{Cause: metadata.MirrorDiverged, Anew: f.Anew}
+	f.Anew = mirror.Suspicion{Unchecked: c.follower.KeysUnchecked()}.StoreIn(stored).Anew
+	c.of.fail(c.r, f)
+}
+
 func (c *copier) end() {
 	r := c.r
+	if err := r.log.ForgetCopiedProducers(int32(r.view.LeaderEpoch)); err != nil {
+		return
+	}
 	for _, b := range producer.ClosingMarkers(r.log.Producers(), r.copying.LocalIDsBelow, epoch0.UnixMilli()) {
 		var failed error
 		r.write(b, 1, func(epoch int32) (commitlog.Appended, error) {
@@ -134,12 +190,13 @@ func alterCopy(p part, c metadata.CopyChange) metadata.Command {
 	return metadata.AlterCopies{Changes: []metadata.CopyChange{c}}
 }
 
-// State and the three methods below make a copier a mirror.LocalLog.
+// State and the methods below make a copier a mirror.LocalLog.
 func (c *copier) State() mirror.LogState {
 	l := c.r.log
 	return mirror.LogState{
 		Start: l.Start(), End: l.End(), HighWatermark: l.HighWatermark(), LastEpoch: l.LastEpoch(),
-		Compacted: l.Config().Compact, DeleteRetention: sourceRetention,
+		Compacted: l.Config().Compact, DeleteRetention: sourceRetention, Stable: l.StableOffset(),
+		Suspicion: c.of.suspicion,
 	}
 }
 
@@ -158,4 +215,39 @@ func (c *copier) Last() (batch.Batch, error) {
 // clock.
 func (c *copier) LastAppend() time.Time {
 	return c.of.copiedAt[position{c.r.log.LastEpoch(), c.r.log.End()}]
+}
+
+func (c *copier) OpenTxns() ([]mirror.OpenTxn, error) { return openTxns(c.r.log), nil }
+
+func (c *copier) Read(from int64, committed bool) (mirror.Page, error) {
+	return c.r.page(from, committed, c.r.n.w.o.FetchBytes)
+}
+
+func openTxns(l *commitlog.Log) (open []mirror.OpenTxn) {
+	for _, p := range l.Producers() {
+		if p.TxnFirst >= 0 {
+			open = append(open, mirror.OpenTxn{ProducerID: p.ID, First: p.TxnFirst})
+		}
+	}
+	return open
+}
+
+// page reads as a consumer does.
+func (r *replica) page(from int64, committed bool, maxBytes int) (page mirror.Page, err error) {
+	page = mirror.Page{Start: r.log.Start(), HighWatermark: r.log.HighWatermark()}
+	before := page.HighWatermark
+	if committed {
+		before = r.log.StableOffset()
+	}
+	if from < page.Start || from >= before {
+		return page, nil
+	}
+	if page.Records, err = r.read(from, before, maxBytes); len(page.Records) == 0 {
+		page.EmptyTo = before
+	}
+	aborted, abortedErr := r.log.AbortedTxns(from, before)
+	for _, t := range aborted {
+		page.Aborted.Add(t.ProducerID, t.First)
+	}
+	return page, errors.Join(err, abortedErr)
 }

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -18,8 +19,10 @@ import (
 //
 //  1. A committed record stays until the operator rewinds, or a power cut takes it while it can
 //     still be copied again.
-//  2. A partition fails only if its source has lost records.
+//  2. A partition fails only if its source has lost records, or removed a tombstone or a marker
+//     that may not have been copied.
 //  3. A copy that ends after it has caught up gives the source's table, also after a power cut.
+//     The older records that only the copy has keep the outcomes of their transactions.
 //  4. No transaction stays open, and all replicas end equal.
 //  5. Local producers with the source's ids have each record stored, in an epoch of their own.
 
@@ -28,8 +31,9 @@ type copyTruth struct {
 	source    *source
 	committed map[int64]rec // nil once a power cut may have taken some
 	copiedAt  map[position]time.Time
-	rewind    metadata.Rewind   // the newest
-	failure   *mirror.Failure   // until the operator has rewound
+	rewind    metadata.Rewind // the newest
+	failure   *mirror.Failure // until the operator has rewound
+	suspicion mirror.Suspicion
 	drained   *partition.Leader // has all that the stopped source has
 }
 
@@ -52,7 +56,7 @@ func (t *copyTruth) fail(r *replica, f *mirror.Failure) {
 	if m := w.partitionOf(r.part); m.LeaderEpoch != r.view.LeaderEpoch {
 		return // a deposed leader cannot record it
 	}
-	if !t.source.lost {
+	if !t.source.lost && (!t.source.trimmedTxns() || len(openTxns(r.log)) == 0) {
 		w.fail("%s fails although its source has lost nothing: %s", r, f.Text)
 	}
 	w.logf("%s fails: %+v", r, *f)
@@ -95,7 +99,7 @@ func (w *World) noteCopies(d metadata.Delta) {
 				w.after(0, t.source.run)
 			case m.Rewind != t.rewind:
 				w.rewinds++
-				t.failure, t.drained = nil, nil
+				t.failure, t.suspicion, t.drained = nil, mirror.Suspicion{}, nil
 				maps.DeleteFunc(t.committed, func(offset int64, _ rec) bool { return offset >= m.Rewind.To })
 			case m.Copying == nil && c.Before.Partitions[i].Copying != nil && w.chance(0.5):
 				w.after(0, func() { w.chaos.inflict(PowerCutMany) })
@@ -153,6 +157,22 @@ func (t *copyTruth) checkLeader(r *replica) {
 			r.n.w.fail("%s leads epoch %d without committed offset %d", r, r.view.LeaderEpoch, offset)
 		}
 	}
+}
+
+// checkOutcomes checks that a consumer at read_committed gets exactly those records of a replica
+// that the source has committed, also below the source's log start.
+func (t *copyTruth) checkOutcomes(r *replica) {
+	if r.log.Config().Compact {
+		return
+	}
+	got, err := r.readCommitted(r.log.Start(), false)
+	t.source.must(err)
+	aborted := t.source.abortedOffsets()
+	r.eachStored(0, math.MaxInt64, func(offset int64, x rec) {
+		if _, read := got[strconv.FormatInt(x.value, 10)]; x.kind == data && read == aborted[offset] {
+			r.n.w.fail("%s gives offset %d another outcome than its source", r, offset)
+		}
+	})
 }
 
 // copyRun is the course of a world with a source.
@@ -271,6 +291,7 @@ func (w copyRun) checkCopies(withSource bool) {
 		want, _ := replicas[0].readCommitted(from, keyed) // the loop reports an error
 		if withSource {
 			from, want = t.source.log.Start(), t.source.finalTable()
+			t.checkOutcomes(replicas[0])
 		}
 		first, _ := replicas[0].read(from, math.MaxInt64, math.MaxInt32)
 		for _, r := range replicas {

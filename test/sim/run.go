@@ -13,19 +13,20 @@ import (
 
 // Result is the outcome of a run.
 type Result struct {
-	Options    Options
-	Err        error // the first broken invariant, nil when all held
-	Trace      uint64
-	Events     int64
-	Faults     int64
-	Acked      int64         // records acknowledged with acks=all
-	Simulated  time.Duration // simulated duration of the run
-	Recoveries int64         // unavoidable data losses
-	Commits    int64         // of transactions, acknowledged
-	Rewrites   int64         // of lost markers
-	Passes     int64         // of compaction
-	Recopies   int64         // of followers that had missed tombstones or markers
-	Rewinds    int64         // of copies whose source had lost records
+	Options     Options
+	Err         error // the first broken invariant, nil when all held
+	Trace       uint64
+	Events      int64
+	Faults      int64
+	Acked       int64         // records acknowledged with acks=all
+	Simulated   time.Duration // simulated duration of the run
+	Recoveries  int64         // unavoidable data losses
+	Commits     int64         // of transactions, acknowledged
+	Rewrites    int64         // of lost markers
+	Passes      int64         // of compaction
+	Recopies    int64         // of followers that had missed tombstones or markers
+	Rewinds     int64         // of copies whose source had lost records
+	Comparisons int64         // of the keys of a copy with its source's
 	ArchiveCounts
 }
 
@@ -41,6 +42,7 @@ func Run(o Options, say io.Writer) Result {
 	r := Result{
 		Options: o, Err: w.failure, Trace: w.trace, Events: w.steps, Faults: w.faults, Acked: w.ackCount, Simulated: w.now,
 		Commits: w.commitCount, Rewrites: w.rewrites, Passes: w.passes, Recopies: w.recopies, Rewinds: w.rewinds,
+		Comparisons: w.comparisons,
 	}
 	r.Recoveries = int64(lossesIn(w))
 	if w.store != nil {

@@ -106,6 +106,7 @@ func (r *Result) add(o Result) {
 	r.Rewrites += o.Rewrites
 	r.Recopies += o.Recopies
 	r.Rewinds += o.Rewinds
+	r.Comparisons += o.Comparisons
 	r.Uploads += o.Uploads
 	r.Fenced += o.Fenced
 	r.Merges += o.Merges

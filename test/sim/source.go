@@ -3,13 +3,14 @@ package sim
 import (
 	"context"
 	"errors"
-	"math"
+	"slices"
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/test/check"
 )
 
@@ -44,6 +45,8 @@ type source struct {
 	away    time.Duration // how far outages have put its clock, and that of its copy, ahead
 	stopped bool
 	lost    bool // it has truncated records, or had an outage
+	// txnBatches are the batches of all transactions, with their markers. No trim removes them.
+	txnBatches []batch.Batch
 }
 
 func newSource(w *World, p part) *source {
@@ -120,6 +123,9 @@ func (s *source) append(b batch.Batch, marker bool) {
 	a, err := s.log.Append(b, commitlog.AppendOptions{Epoch: s.epoch, Now: s.now(), Marker: marker})
 	s.must(err)
 	s.log.SetHighWatermark(a.End)
+	if b.Transactional() {
+		s.txnBatches = append(s.txnBatches, b)
+	}
 }
 
 // elect sometimes passes the lead that the copy's epoch has.
@@ -149,7 +155,27 @@ func (s *source) truncate() {
 	to := max(s.log.Start(), s.log.Removals().Compacted(), s.log.End()-s.w.rng.Int64N(30))
 	s.elect()
 	s.must(s.log.TruncateTo(s.epoch, to))
+	s.txnBatches = slices.DeleteFunc(s.txnBatches, func(b batch.Batch) bool { return b.BaseOffset() >= s.log.End() })
 	s.lost = true
+}
+
+// trimmedTxns reports whether the log start has passed a batch of a transaction.
+func (s *source) trimmedTxns() bool {
+	return len(s.txnBatches) > 0 && s.txnBatches[0].BaseOffset() < s.log.Start()
+}
+
+// abortedOffsets returns the offsets of the records of all aborted transactions.
+func (s *source) abortedOffsets() map[int64]bool {
+	aborted, commits := map[int64]bool{}, map[int64]bool{}
+	for _, b := range slices.Backward(s.txnBatches) {
+		if m, ok := producer.ParseMarker(b); ok {
+			commits[m.ProducerID] = m.Commit
+		}
+		for offset := b.BaseOffset(); offset < b.NextOffset(); offset++ {
+			aborted[offset] = !commits[b.ProducerID()]
+		}
+	}
+	return aborted
 }
 
 // outage lets more than delete.retention.ms pass at once, in which the source writes and compacts.
@@ -187,11 +213,7 @@ func (s *source) fetch(q mirror.Request) mirror.FetchResponse {
 	if r.OutOfRange = q.From < r.Start || q.From > r.End; r.OutOfRange {
 		return r
 	}
-	limit := s.w.o.FetchBytes
-	if s.log.Config().Compact { // only the leader that resumes knows of an outage, so it gets the gaps
-		limit = math.MaxInt32
-	}
-	p, err := s.reader.read(q.From, r.End, limit)
+	p, err := s.reader.read(q.From, r.End, s.w.o.FetchBytes)
 	s.must(err)
 	if s.w.o.Source.Recut {
 		p = s.recut(p)
@@ -199,6 +221,13 @@ func (s *source) fetch(q mirror.Request) mirror.FetchResponse {
 	r.Records = p
 	return r
 }
+
+// Read and OpenTxns make a source a mirror.SourceLog.
+func (s *source) Read(from int64, committed bool) (mirror.Page, error) {
+	return s.reader.page(from, committed, s.w.o.FetchBytes)
+}
+
+func (s *source) OpenTxns() []mirror.OpenTxn { return openTxns(s.log) }
 
 // recut joins neighbouring batches of one epoch at random.
 func (s *source) recut(p []byte) (out []byte) {

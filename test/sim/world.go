@@ -56,9 +56,9 @@ type World struct {
 	passes       int64 // of compaction
 	recopies     int64 // of followers that had missed removals
 
-	copies  map[part]*copyTruth // in a world with a source
-	rewinds int64
-	store   *store // nil without one
+	copies               map[part]*copyTruth // in a world with a source
+	rewinds, comparisons int64
+	store                *store // nil without one
 
 	clients     int
 	values      int64

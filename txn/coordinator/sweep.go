@@ -35,6 +35,7 @@ func (c *Coordinator) sweep(ctx context.Context) {
 				continue
 			}
 			c.enqueuePrepared()
+			c.proposeAll(ctx, txn.Overtaken(c.o.Quorum.Image(), c.wallMillis()))
 			clock.Observe(c.o.Quorum.Image(), c.monotonicNow())
 		case <-abort.C:
 			if c.checkIsCoordinator(ctx) == nil {
@@ -98,7 +99,7 @@ func (c *Coordinator) proposeAll(ctx context.Context, all []metadata.Command) {
 func (c *Coordinator) afterCommandApplied(cmd metadata.Command) {
 	switch cmd := cmd.(type) {
 	case metadata.PrepareTxn:
-		c.o.Logger.Info("transaction took too long and is aborted", "txn", cmd.ID)
+		c.o.Logger.Info("transaction took too long, or a mirror has adopted its topic, and is aborted", "txn", cmd.ID)
 		c.metrics.timedOut.Inc()
 		c.enqueueCompletion(cmd.ID)
 	case metadata.ForgetTxn:

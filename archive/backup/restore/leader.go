@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 const (
@@ -185,7 +186,7 @@ func (c *copier) run(ctx context.Context, a *attempt) error {
 	if err := c.advanceStart(ctx); err != nil {
 		return err
 	}
-	return c.endOpenTxns(ctx, a.o.Replicas.Image().NextProducerID(), a.o.Wall().UnixMilli())
+	return c.endOpenTxns(ctx, a.o.Replicas.Image(), a.o.Wall().UnixMilli())
 }
 
 // awaitWritable waits briefly until the log accepts copied batches, and returns the log's state.
@@ -258,7 +259,7 @@ func (c *copier) advanceStart(ctx context.Context) error {
 // restored log. The markers get the leader epoch just below the current one, in which no other
 // leader has written. That epoch is above those of all copied batches, which tells a later leader
 // that the copying is finished.
-func (c *copier) endOpenTxns(ctx context.Context, nextProducerID, nowMillis int64) error {
+func (c *copier) endOpenTxns(ctx context.Context, im *metadata.Image, nowMillis int64) error {
 	producers, err := c.local.Producers()
 	if err != nil {
 		return err
@@ -269,7 +270,10 @@ func (c *copier) endOpenTxns(ctx context.Context, nextProducerID, nowMillis int6
 	if producers, err = c.local.Producers(); err != nil {
 		return err
 	}
-	return c.appendMarkers(ctx, plan.Aborts(producers, c.copy, nextProducerID, nowMillis))
+	if replica.NeedsForgetMarker(im) {
+		return c.appendMarkers(ctx, plan.Aborts(producers, c.copy, im.NextProducerID(), nowMillis))
+	}
+	return c.appendMarkers(ctx, producer.ClosingMarkers(producers, 0, nowMillis))
 }
 
 func (c *copier) appendMarkers(ctx context.Context, markers []batch.Batch) error {

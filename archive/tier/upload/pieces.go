@@ -175,7 +175,10 @@ func (j *job) continueProducers(previous *archive.Catalog) *producer.State {
 	if j.plan.Anew || j.GaveUp || j.log.Compactor().Reach() > j.plan.From {
 		return nil
 	}
-	ps, _, _ := producer.DecodeSnapshot(previous.Producers, math.MaxInt)
+	ps, _, ok := producer.DecodeSnapshot(previous.Producers, math.MaxInt)
+	if ok {
+		ps.BackfillLeaderEpoch(func() int32 { return files.EpochAt(previous.Epochs, previous.End-1) })
+	}
 	return ps
 }
 

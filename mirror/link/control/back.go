@@ -19,7 +19,7 @@ func (s *Service) Back(ctx context.Context, q private.BackRequest) (private.Back
 		}
 	}
 	err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
-		return t.Back(q)
+		return t.Back(q, s.o.Wall())
 	})
 	if err != nil {
 		return private.BackState{}, err
@@ -40,7 +40,7 @@ func (s *Service) unfreezeForSendBack(ctx context.Context, q private.BackRequest
 	var m *metadata.Mirror
 	var frozen []*metadata.MirrorTopic
 	err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
-		c, err := t.Back(q) // the command has exactly the frozen topics
+		c, err := t.Back(q, s.o.Wall()) // the command has exactly the frozen topics
 		m, frozen = t.Mirror, nil
 		for _, changed := range c.Put {
 			stored, _ := m.Topic(changed.Name)

@@ -1,9 +1,7 @@
 package control
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -26,6 +24,9 @@ type decision func(mirror.Target) (mirror.Action, error)
 
 // Change serves a request that changes a mirror.
 func (s *Service) Change(ctx context.Context, q private.ChangeMirrorRequest) (private.MirrorChanged, error) {
+	if q.Topics != nil && len(q.Topics) == 0 {
+		return private.MirrorChanged{}, badRequest("the list of topics is empty; leave it out for all topics")
+	}
 	var whole mirror.Target
 	if err := s.proposeChange(ctx, q.Name, nil, func(_ controller.View, t mirror.Target) (metadata.AlterMirror, error) {
 		whole = t
@@ -85,8 +86,10 @@ func (s *Service) alter(ctx context.Context, q private.ChangeMirrorRequest, m *m
 	}
 	next := *m
 	next.Settings, q.Topics = settings, nil
+	var warnings []private.MirrorNote
 	source, found, err := s.describeSource(ctx, &next, false)
 	if err == nil {
+		warnings = s.filterWarnings(ctx, source, &next, found, q.Settings)
 		source.client.Close()
 	} else if slices.ContainsFunc(slices.Collect(maps.Keys(q.Settings)), dial.IsSetting) {
 		return private.MirrorChanged{}, err
@@ -97,6 +100,7 @@ func (s *Service) alter(ctx context.Context, q private.ChangeMirrorRequest, m *m
 		}
 		return t.Alter(settings)
 	})
+	answer.Notes = append(answer.Notes, warnings...)
 	if err != nil || q.DryRun {
 		return answer, err
 	}
@@ -107,12 +111,14 @@ func (s *Service) alter(ctx context.Context, q private.ChangeMirrorRequest, m *m
 // when the user's request returns.
 func (s *Service) addTopics(ctx context.Context, name string, found sourceListing, answer private.MirrorChanged,
 ) (private.MirrorChanged, error) {
-	d, err := s.syncTopics(ctx, name, found.topics, true)
+	before := s.o.Quorum.Image()
+	d, err := s.syncTopics(ctx, name, found, true)
+	answer.Notes = append(answer.Notes, originsNotes(before, found, len(d.Adopted) > 0)...)
 	for _, t := range d.Change.Put {
 		answer.Topics = append(answer.Topics, t.Name)
 	}
 	for _, name := range d.Adopted {
-		text := "topic " + name + " exists here with the same id, and is now a read-only copy"
+		text := "topic " + name + " existed here, and is now a read-only copy"
 		answer.Notes = append(answer.Notes, private.MirrorNote{Topic: name, Text: text})
 	}
 	slices.Sort(answer.Topics)
@@ -137,88 +143,6 @@ func (s *Service) resume(ctx context.Context, q private.ChangeMirrorRequest) (pr
 	return s.addTopics(ctx, q.Name, found, answer)
 }
 
-// cutover starts a cut-over, or refuses it at once if waiting could not help. It reads the source's
-// topics first, so that the cut-over includes topics that were created there a moment ago.
-func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror,
-) (private.MirrorChanged, error) {
-	if q.TimeoutMs < 0 || q.TimeoutMs > maxCutoverTimeout.Milliseconds() {
-		return private.MirrorChanged{}, badRequest("the timeout of a cut-over must be between 0 and 30 days")
-	}
-	if m.State == metadata.MirrorMirroring {
-		if err := s.prepareCutover(ctx, q, m); err != nil {
-			return private.MirrorChanged{}, err
-		}
-	}
-	deadline := time.Now().Add(cmp.Or(time.Duration(q.TimeoutMs)*time.Millisecond, defaultCutoverTimeout))
-	var target mirror.Target
-	answer, err := s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
-		target = t
-		return t.Cutover(deadline, q.Freeze)
-	})
-	if err == nil && q.DryRun {
-		answer.Notes = s.cutoverBlockers(ctx, target)
-	}
-	return answer, err
-}
-
-// cutoverBlockers returns what a cut-over would have to wait for now, for a dry run. It observes
-// the source twice, a little more than mirror.StillFor apart, to see whether the source still
-// grows.
-func (s *Service) cutoverBlockers(ctx context.Context, t mirror.Target) []private.MirrorNote {
-	t.Topics = slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return !mt.State.Fetches() })
-	source, err := connect(s.o.Config.Key, t.Mirror.MirrorHead)
-	if err != nil {
-		return waitingNote(err.Error())
-	}
-	defer source.client.Close()
-	var stillness mirror.Stillness
-	var verdict mirror.Verdict
-	for _, pause := range []time.Duration{0, mirror.StillFor + cutoverPause} {
-		tick.Sleep(ctx.Done(), pause)
-		observed, _, err := s.observeBothClusters(ctx, source, t)
-		if err != nil {
-			return waitingNote(err.Error())
-		}
-		verdict = stillness.Judge(t, observed)
-	}
-	active, err := s.o.Extras.Copier(t.Mirror.Name).Active(ctx, source.client, mirror.Names(t.Topics))
-	if err != nil {
-		active = waitingNote(err.Error())
-	}
-	return append(active, verdict.Waiting...)
-}
-
-// prepareCutover adds the source's newest topics to the mirror. It returns an error if a topic of a
-// whole-mirror cut-over cannot be copied, or if the source would refuse the requested freeze.
-func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror) error {
-	source, found, err := s.describeSource(ctx, m, false)
-	if err != nil {
-		return nil // the cut-over itself waits for the source, and reports that it is unreachable
-	}
-	defer source.client.Close()
-	d := s.differences(s.o.Cluster.View(), m, found.topics, false)
-	if !q.DryRun && !d.Change.IsEmpty() {
-		if d, err = s.syncTopics(ctx, q.Name, found.topics, false); err != nil {
-			return err
-		}
-	}
-	if err := errorFromNotes(refusalNotes(d.Refused)); err != nil && len(q.Topics) == 0 {
-		return err
-	}
-	t, err := mirror.TargetOf(s.o.Quorum.Image(), q.Name, q.Topics)
-	if err != nil || !q.Freeze {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
-	defer cancel()
-	copying := slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() })
-	err = source.setMaxMessageBytes(ctx, freezeLimits(found.sourcesOf(copying)), true)
-	if errors.As(err, new(*alterDeniedError)) {
-		return refused("%v; grant it, or cut over without a freeze", err)
-	}
-	return nil
-}
-
 // failover ends the copy at once. It first asks the local leaders for the lag and the open
 // transactions, because they forget what they know of the source when the copy ends.
 func (s *Service) failover(ctx context.Context, q private.ChangeMirrorRequest, whole mirror.Target,
@@ -227,6 +151,9 @@ func (s *Service) failover(ctx context.Context, q private.ChangeMirrorRequest, w
 	return s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
 		a := t.Failover(s.o.Wall())
 		a.Answer.Losses = t.FailoverLosses(gathered)
+		if t.Whole && gathered.Findings != nil {
+			a.Answer.Notes = append(a.Answer.Notes, gathered.Findings.Extras.SkippedOfKind(private.NoteUncopied)...)
+		}
 		return a, nil
 	})
 }
@@ -238,8 +165,40 @@ func (s *Service) recoverFailed(ctx context.Context, q private.ChangeMirrorReque
 		return private.MirrorChanged{}, err
 	}
 	source.client.Close()
-	gathered, _ := s.gatherBrokerReports(ctx, whole.Image, whole.Mirror, false)
-	return s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
-		return t.Recover(found.topics, gathered.Progress)
+	progress, unsettled := s.settledProgress(ctx, q, nil)
+	var target mirror.Target
+	var replace []*metadata.Topic
+	answer, err := s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
+		a, err := t.Recover(found.topics, progress)
+		target, replace = t, a.Replace
+		return a, err
 	})
+	answer.Notes = append(answer.Notes, unsettled...)
+	if err == nil && !q.DryRun && len(replace) > 0 {
+		err = s.replaceTopics(ctx, target, replace)
+	}
+	return answer, err
+}
+
+// settleTimeout bounds the wait of a request for leaders that are still checking their partitions.
+const settleTimeout = 3 * time.Second
+
+// settledProgress returns the leaders' progress once they have compared the request's partitions
+// with the source, and have seen the given log starts of the source. Without that, a command that
+// follows `kctl mirror create` or a trim at once would decide on nothing. If the wait runs out, a
+// note names a partition that is still unchecked.
+func (s *Service) settledProgress(ctx context.Context, q private.ChangeMirrorRequest,
+	starts map[mirror.PartitionName]int64,
+) (mirror.Progresses, []private.MirrorNote) {
+	for giveUp := time.Now().Add(settleTimeout); ; {
+		t, err := mirror.TargetOf(s.o.Quorum.Image(), q.Name, q.Topics)
+		if err != nil {
+			return nil, nil // the decision reports it
+		}
+		gathered, _ := s.gatherBrokerReports(ctx, t.Image, t.Mirror, false)
+		unsettled := t.Unsettled(gathered.Progress, starts)
+		if unsettled == nil || time.Now().After(giveUp) || !tick.Sleep(ctx.Done(), cutoverPause) {
+			return gathered.Progress, unsettled
+		}
+	}
 }

@@ -137,22 +137,23 @@ func (s *Service) proposeChange(ctx context.Context, name string, topics []strin
 }
 
 // differences compares a mirror's topics with the source's. adopt is mirror.Poll.Adopt.
-func (s *Service) differences(v controller.View, m *metadata.Mirror, topics []mirror.SourceTopic, adopt bool,
+func (s *Service) differences(v controller.View, m *metadata.Mirror, found sourceListing, adopt bool,
 ) mirror.Differences {
 	settings, _ := mirror.ParseSettings(m.Settings) // the settings were validated before they were stored
 	return mirror.Poll{
-		View: v, Mirror: m, Settings: settings, Source: topics, Now: s.o.Wall(), Delay: s.o.Config.DeleteDelay,
-		Draw: randomTopicInputs, Adopt: adopt,
+		View: v, Mirror: m, Settings: settings, Source: found.topics, Now: s.o.Wall(), Delay: s.o.Config.DeleteDelay,
+		Draw: randomTopicInputs, Adopt: adopt, Origins: found.origins, LevelError: s.originsLevelError(v.Image),
+		Replaced: found.replaced,
 	}.Differences()
 }
 
 // syncTopics creates and updates the mirror's topics to match the given topics of the source. That
 // can take several commands. It returns the differences from which the last command was built.
-func (s *Service) syncTopics(ctx context.Context, name string, topics []mirror.SourceTopic, adopt bool,
+func (s *Service) syncTopics(ctx context.Context, name string, found sourceListing, adopt bool,
 ) (d mirror.Differences, err error) {
 	for d.More = true; d.More && err == nil; {
 		err = s.proposeChange(ctx, name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
-			d = s.differences(v, t.Mirror, topics, adopt)
+			d = s.differences(v, t.Mirror, found, adopt)
 			return d.Change, nil
 		})
 	}

@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -59,7 +62,10 @@ func (s *Service) Create(ctx context.Context, q private.CreateMirrorRequest) (pr
 			}
 			return nil, &mirror.ExistsError{Name: m.Name}
 		}
-		d = s.differences(v, m, found.topics, true)
+		d = s.differences(v, m, found, true)
+		// Only from a Karst source can clients return, which is what origins are for.
+		d.Change.KeepOrigins = len(d.Adopted) > 0 || found.isKarst && s.originsLevelError(v.Image) == nil
+		d.Skipped = append(originsNotes(v.Image, found, d.Change.KeepOrigins), d.Skipped...)
 		if err := errorFromNotes(refusalNotes(d.Refused)); err != nil || q.DryRun {
 			return nil, err
 		}
@@ -98,6 +104,12 @@ func (s *Service) mergeAndEncryptSettings(stored, changes map[string]string) (ma
 	if err == nil {
 		_, err = mirror.ParseSettings(sealed)
 	}
+	if err == nil {
+		err = mirror.CheckFilterChanges(stored, changes)
+	}
+	if err == nil && sealed[dial.TokenEndpoint] != stored[dial.TokenEndpoint] { // a mirror keeps the URL that it has
+		err = s.checkTokenURL(sealed)
+	}
 	if err != nil {
 		return nil, badRequest("%v", err)
 	}
@@ -109,6 +121,16 @@ func (s *Service) mergeAndEncryptSettings(stored, changes map[string]string) (ma
 		return nil, badRequest("the settings of a mirror must not exceed 1 MiB")
 	}
 	return sealed, nil
+}
+
+// checkTokenURL returns an error if a mirror's settings make the brokers fetch tokens from a URL
+// that the operator has not allowed. The source gets those tokens, and a user chooses the source.
+func (s *Service) checkTokenURL(settings map[string]string) error {
+	if url := settings[dial.TokenEndpoint]; url == "" || slices.Contains(s.o.Config.TokenURLs, url) {
+		return nil
+	}
+	return fmt.Errorf("the mirror's %s is not among the allowed URLs; add it to "+
+		"karst.sasl.oauthbearer.allowed.urls on all brokers, and restart them", dial.TokenEndpoint)
 }
 
 // describeSource connects to a mirror's source for one request of a user, and lists its topics.
@@ -123,7 +145,7 @@ func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkP
 	}
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
-	found, err := source.listTopics(ctx, m, checkPermissions)
+	found, err := s.listWithOrigins(ctx, source, m, checkPermissions)
 	if err != nil {
 		source.client.Close()
 		return nil, found, refused("%v", err)
@@ -137,6 +159,7 @@ func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkP
 		return known
 	})
 	_ = source.loadTopicSettings(ctx, added) // the poller tries again, and reports a lasting error
+	source.loadStarts(ctx, im, added)
 	for _, t := range added {
 		listed, _ := found.topic(t.Name)
 		*listed = t
@@ -158,9 +181,15 @@ func (s *Service) addSizesAndPermissions(ctx context.Context, source *source, m 
 ) {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
+	var warnings []private.MirrorNote
+	var checks sync.WaitGroup
+	checks.Go(func() { warnings = s.previewWarnings(ctx, source, m, found) })
 	starts := source.offsets(ctx, found.topics, earliest, readUncommitted)
 	ends := source.offsets(ctx, found.topics, latest, readUncommitted)
-	sizes := source.partitionSizes(ctx)
+	var sizes map[mirror.PartitionName]int64
+	if offered, _ := source.offers(ctx, kmsg.DescribeLogDirs); offered { // after an error the sizes are unknown
+		sizes = source.partitionSizes(ctx)
+	}
 	var names []string
 	unread := 0
 	var missing []private.MirrorNote
@@ -170,10 +199,10 @@ func (s *Service) addSizesAndPermissions(ctx context.Context, source *source, m 
 		if end, hasEnd := sumOverPartitions(ends, t); hasStart && hasEnd {
 			planned.Records = end - start
 		}
-		if size, ok := sumOverPartitions(sizes, t); ok {
+		if size, ok := sumOverPartitions(sizes, t); ok && !isTiered(t) {
 			planned.Bytes = size
 		}
-		if slices.Contains([]string{lacksRead, lacksDescribeConfigs, lacksBoth}, t.Problem) {
+		if slices.Contains([]string{lacksDescribe, lacksRead, lacksDescribeConfigs, lacksBoth}, t.Problem) {
 			missing = append(missing, private.MirrorNote{Topic: t.Name, Text: "topic " + t.Name + ": " + t.Problem})
 		}
 		if t.Settings == nil && t.Problem == "" {
@@ -191,8 +220,10 @@ func (s *Service) addSizesAndPermissions(ctx context.Context, source *source, m 
 		plan.Skipped = append(plan.Skipped, private.MirrorNote{Text: fmt.Sprintf(
 			"the settings of %d topics were not read in time; the mirror adds those topics a little later", unread)})
 	}
-	plan.MissingRights = append(missing, plan.MissingRights...)
-	plan.Skipped = append(plan.Skipped, unmatchedPatternNotes(m.Settings[mirror.TopicsInclude], names)...)
+	plan.MissingRights = slices.Concat(missing, plan.MissingRights, freezeNote(found.unfreezable))
+	checks.Wait()
+	plan.Skipped = slices.Concat(warnings, tieredNotes(found.topics, sizes), plan.Skipped,
+		unmatchedPatternNotes(m.Settings[mirror.TopicsInclude], names))
 }
 
 // sumOverPartitions adds up the values of a topic's partitions. ok is false if a partition has no
@@ -205,18 +236,16 @@ func sumOverPartitions(figures map[mirror.PartitionName]int64, t mirror.SourceTo
 		}
 		sum += n
 	}
-	return sum, true
+	return sum, len(t.Epochs) > 0
 }
 
 // unmatchedPatternNotes returns a note for each pattern in include that matches none of the topics.
 // The source hides a topic from a user without Describe, so a missing permission looks like a
 // misspelt name.
 func unmatchedPatternNotes(include string, topics []string) (notes []private.MirrorNote) {
-	for _, p := range mirror.SplitPatterns(cmp.Or(include, ".*")) {
-		if f, _ := mirror.NewFilter(p); !slices.ContainsFunc(topics, f.Match) { // the pattern was validated before
-			notes = append(notes, private.MirrorNote{Text: fmt.Sprintf(
-				"%q selects no topic: the source has none, it is excluded, or the mirror's user lacks Describe on it", p)})
-		}
+	for _, p := range mirror.Unmatched(mirror.SplitPatterns(cmp.Or(include, ".*")), topics) {
+		notes = append(notes, private.MirrorNote{Text: fmt.Sprintf(
+			"%q selects no topic: the source has none, it is excluded, or the mirror's user lacks Describe on it", p)})
 	}
 	return notes
 }

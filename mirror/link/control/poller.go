@@ -58,6 +58,7 @@ type poller struct {
 		refused, skipped  []private.MirrorNote
 		waiting           []private.MirrorNote
 		late              map[string]int64
+		lateTopics        []string
 	}
 }
 
@@ -96,6 +97,7 @@ func (p *poller) run(ctx context.Context) {
 			return
 		}
 		p.suspendCleanupOfFailed(ctx, m)
+		adopting := p.checkAdoptions(ctx, m)
 		waits := cutovers.advance(ctx)
 		if !time.Now().Before(p.due) {
 			p.due = time.Now().Add(p.s.o.Config.Refresh)
@@ -104,6 +106,8 @@ func (p *poller) run(ctx context.Context) {
 		switch {
 		case waits:
 			tick.Sleep(ctx.Done(), cutoverPause)
+		case adopting:
+			tick.Sleep(ctx.Done(), adoptionPause)
 		case m.State.Fetches() || len(mirror.Watched(m, p.s.o.Wall()))+len(mirror.ToThaw(m)) > 0:
 			tick.SleepOr(ctx.Done(), p.changed, time.Until(p.due))
 		default:
@@ -174,18 +178,19 @@ func (p *poller) refresh(ctx context.Context, m *metadata.Mirror) {
 // poll reads the source's topics and their settings, and applies what differs here.
 func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 	began := time.Now()
-	l, err := p.source.listTopics(ctx, m, false)
+	l, err := p.s.listWithOrigins(ctx, p.source, m, false)
 	if err == nil {
 		err = p.source.loadTopicSettings(ctx, l.topics)
 	}
 	var d mirror.Differences
 	if err == nil {
-		d, err = p.s.syncTopics(ctx, p.name, l.topics, false)
+		d, err = p.s.syncTopics(ctx, p.name, l, false)
 	}
 	if err == nil {
 		p.due = time.Now().Add(max(p.s.o.Config.Refresh, pollPauseFactor*time.Since(began)))
+		leftOut := mirror.LeftOut(p.s.o.Cluster.View(), m, l.topics, l.others)
 		p.mu.Lock()
-		p.mu.refused, p.mu.skipped = refusalNotes(d.Refused), d.Skipped
+		p.mu.refused, p.mu.skipped = refusalNotes(d.Refused), append(leftOut, d.Skipped...)
 		p.mu.Unlock()
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
@@ -197,7 +202,7 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 // refusalNotes turns each reason why a topic cannot be copied into a sentence that names the topic.
 func refusalNotes(refused []private.MirrorNote) (notes []private.MirrorNote) {
 	for _, r := range refused {
-		r.Text = fmt.Sprintf("topic %s cannot be copied: %s", r.Topic, r.Text)
+		r.Kind, r.Text = private.NoteUncopied, fmt.Sprintf("topic %s cannot be copied: %s", r.Topic, r.Text)
 		notes = append(notes, r)
 	}
 	return notes
@@ -237,10 +242,11 @@ func errorText(err error) string {
 // countLateRecords counts the records that were written at the source after the cut-over of topics.
 // An unreachable source is no error here, because the source is expected to be shut down.
 func (p *poller) countLateRecords(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) {
-	l, err := p.source.listTopics(ctx, m, false)
+	l, err := p.s.listWithOrigins(ctx, p.source, m, false)
 	if err != nil {
 		return
 	}
+	p.noteLateTopics(m, l)
 	ends := p.source.endOffsets(ctx, l.sourcesOf(topics))
 	if now, exists := p.currentMirror(); !exists || now.Version != m.Version { // `kctl mirror back` may be writing
 		return
@@ -257,10 +263,28 @@ func (p *poller) countLateRecords(ctx context.Context, m *metadata.Mirror, topic
 	}
 }
 
+// noteLateTopics notes the selected topics that were created at the source after the cut-over of
+// the whole mirror.
+func (p *poller) noteLateTopics(m *metadata.Mirror, l sourceListing) {
+	var late []string
+	for _, t := range l.topics {
+		_, known := m.Topic(t.Name)
+		_, fromHere := p.s.o.Quorum.Image().TopicByID(t.ID)
+		if m.State.Ended() && !known && !fromHere {
+			late = append(late, t.Name)
+		}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.lateTopics = late
+}
+
 // copyGroupsAndAccess copies group offsets twice in each refresh interval, and ACLs and quotas
 // once, until ctx ends.
 func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 	var accessErr error
+	var users sync.WaitGroup
+	defer users.Wait()
 	for round := 0; ctx.Err() == nil; round++ {
 		if m, exists := p.currentMirror(); !exists || !m.State.Fetches() {
 			waitForNotice(ctx, p.groupsChanged)
@@ -272,6 +296,7 @@ func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 		if err == nil {
 			if round%2 == 0 {
 				accessErr = p.copier.CopyAccess(bounded, p.source.client)
+				users.Go(func() { p.copier.ListUsers(ctx, p.source.client) })
 			}
 			err = errors.Join(accessErr, p.copier.CopyGroups(bounded, p.source.client))
 		}
@@ -311,5 +336,10 @@ func (p *poller) findings(m *metadata.Mirror) *mirror.Findings {
 		return !ok || t.State != metadata.MirrorStopped
 	})
 	f.Late = maps.Clone(p.mu.late)
+	if m.State.Ended() {
+		for _, name := range p.mu.lateTopics {
+			f.Late[name] = 0
+		}
+	}
 	return f
 }

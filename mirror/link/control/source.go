@@ -34,6 +34,7 @@ type source struct {
 	address  string
 	id       string // the cluster id that the source must have; "" while a mirror is being created
 	settings mirror.Settings
+	origins  *mirror.Origins // the source's last answer; nil until it has given one
 }
 
 // connect creates a client for a mirror's source, without dialling. key decrypts the secrets in the
@@ -47,12 +48,13 @@ func connect(key string, head metadata.MirrorHead) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
-	opts, err := plain.Options()
+	opts, err := plain.BrokerOptions()
 	if err != nil {
 		return nil, err
 	}
 	client, err := kgo.NewClient(append(opts,
 		kgo.ClientID("karst-mirror"), kgo.MaxVersions(nil), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
+		kgo.SoftwareNameAndVersion("kctl", "mirror"), // a Karst source then offers private.MirrorOrigins
 		kgo.MetadataMinAge(retryPause), kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
 	)...)
 	return &source{client: client, address: plain["bootstrap.servers"], id: head.SourceID, settings: settings}, err
@@ -60,24 +62,27 @@ func connect(key string, head metadata.MirrorHead) (*source, error) {
 
 // sourceListing is the source's cluster id and topics, from one Metadata response.
 type sourceListing struct {
-	clusterID  string
-	topics     []mirror.SourceTopic // sorted by name, without their settings
-	unreadable []string             // topics on which the mirror's user lacks Read
+	clusterID string
+	broker    int32                // one of the source's brokers
+	topics    []mirror.SourceTopic // sorted by name, without their settings
+	others    []mirror.SourceTopic // the topics that the mirror neither has nor selects
+	// These are the topics on which the mirror's user lacks Read, and AlterConfigs.
+	unreadable, unfreezable []string
+	// origins is what the source has copied from this cluster. The topics that it is still copying
+	// are not listed; copiedFromHere counts them.
+	origins        mirror.Origins
+	copiedFromHere int
+	isKarst        bool
+	replaced       map[string]mirror.LocalChoices // see mirror.Poll.Replaced
 }
 
 func (l *sourceListing) topic(name string) (*mirror.SourceTopic, bool) {
-	i, ok := slices.BinarySearchFunc(l.topics, name, func(t mirror.SourceTopic, name string) int {
-		return strings.Compare(t.Name, name)
-	})
-	if !ok {
-		return nil, false
-	}
-	return &l.topics[i], true
+	return mirror.FindTopic(l.topics, name)
 }
 
 // listTopics returns the source's topics that m already copies or that its filters select. With
-// checkPermissions it also finds the topics that the mirror's user may not read, which Kafka
-// reports from 2.3 on.
+// checkPermissions it also finds the topics that the mirror's user may not read or freeze, which
+// Kafka reports from 2.3 on.
 func (s *source) listTopics(ctx context.Context, m *metadata.Mirror, checkPermissions bool,
 ) (l sourceListing, err error) {
 	req := kmsg.NewPtrMetadataRequest()
@@ -87,20 +92,34 @@ func (s *source) listTopics(ctx context.Context, m *metadata.Mirror, checkPermis
 		return l, err
 	}
 	l.clusterID = *resp.ClusterID
+	if len(resp.Brokers) > 0 {
+		l.broker = resp.Brokers[0].NodeID
+	}
 	for _, t := range resp.Topics {
 		if t.Topic == nil {
 			continue
 		}
 		if _, has := m.Topic(*t.Topic); !has && !s.settings.Selects(*t.Topic) {
+			l.others = append(l.others, mirror.SourceTopic{Name: *t.Topic, ID: t.TopicID})
 			continue
 		}
 		l.topics = append(l.topics, topicOf(&t))
-		const describe, read = 1 << kmsg.ACLOperationDescribe, 1 << kmsg.ACLOperationRead
-		if checkPermissions && t.AuthorizedOperations&(describe|read) == describe {
+		if checkPermissions && lacksPermission(&t, kmsg.ACLOperationRead) {
 			l.unreadable = append(l.unreadable, *t.Topic)
 		}
+		if checkPermissions && lacksPermission(&t, kmsg.ACLOperationAlterConfigs) {
+			l.unfreezable = append(l.unfreezable, *t.Topic)
+		}
 	}
+	hidden, err := s.hiddenTopics(ctx, m, l)
+	if err != nil {
+		return l, err
+	}
+	l.topics = append(l.topics, hidden...)
 	slices.SortFunc(l.topics, func(a, b mirror.SourceTopic) int { return strings.Compare(a.Name, b.Name) })
+	if s.origins != nil {
+		l.applyOrigins(*s.origins, m)
+	}
 	return l, nil
 }
 
@@ -126,6 +145,18 @@ func (s *source) checkClusterID(ctx context.Context) error {
 	req.Topics = []kmsg.MetadataRequestTopic{}
 	_, err := s.metadata(ctx, req)
 	return err
+}
+
+// offers reports whether the source has a request. Some sources close the connection on one that
+// they lack.
+func (s *source) offers(ctx context.Context, key kmsg.Key) (bool, error) {
+	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, s.client)
+	if err != nil {
+		return false, fmt.Errorf("cannot reach the source at %s: %w", s.address, err)
+	}
+	return slices.ContainsFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
+		return k.ApiKey == key.Int16()
+	}), nil
 }
 
 func topicOf(t *kmsg.MetadataResponseTopic) mirror.SourceTopic {
@@ -159,6 +190,7 @@ func (s *source) loadTopicSettings(ctx context.Context, topics []mirror.SourceTo
 // The values of mirror.SourceTopic.Problem that stand for missing permissions.
 const (
 	lacksDescribeConfigs = "the mirror's user needs DescribeConfigs on it at the source"
+	lacksDescribe        = "the mirror's user needs Describe, Read and DescribeConfigs on it at the source"
 	lacksRead            = "the mirror's user needs Read on it at the source"
 	lacksBoth            = "the mirror's user needs Read and DescribeConfigs on it at the source"
 )

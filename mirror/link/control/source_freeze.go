@@ -54,14 +54,12 @@ func (s *source) setMaxMessageBytes(ctx context.Context, limits []sizeLimit, val
 	if len(limits) == 0 {
 		return nil
 	}
-	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, s.client)
+	incremental, err := s.offers(ctx, kmsg.IncrementalAlterConfigs)
 	if err != nil {
-		return fmt.Errorf("cannot reach the source at %s: %w", s.address, err)
+		return err
 	}
 	set := s.replaceSettings
-	if slices.ContainsFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
-		return k.ApiKey == kmsg.IncrementalAlterConfigs.Int16()
-	}) {
+	if incremental {
 		set = s.alterSettings
 	}
 	for part := range slices.Chunk(limits, topicsPerRequest) {

@@ -90,10 +90,11 @@ func (s *source) logEnds(ctx context.Context, topics []mirror.SourceTopic) map[m
 	return found
 }
 
-// endOffsets returns each partition's last stable offset, high watermark and log end offset. It
-// reads them in this order, lowest first, so that a write between two requests makes them differ
+// endOffsets returns each partition's log start, last stable offset, high watermark and log end.
+// It reads them in this order, lowest first, so that a write between two requests makes them differ
 // and the cut-over waits.
 func (s *source) endOffsets(ctx context.Context, topics []mirror.SourceTopic) map[string][]mirror.SourceEnd {
+	starts := s.offsets(ctx, topics, earliest, readUncommitted)
 	stable := s.offsets(ctx, topics, latest, readCommitted)
 	high := s.offsets(ctx, topics, latest, readUncommitted)
 	written := s.logEnds(ctx, topics)
@@ -105,6 +106,7 @@ func (s *source) endOffsets(ctx context.Context, topics []mirror.SourceTopic) ma
 			_, hasHigh := high[at]
 			ends[t.Name] = append(ends[t.Name], mirror.SourceEnd{
 				Known: hasStable && hasHigh, Stable: stable[at], HighWatermark: high[at], End: written[at], Epoch: epoch,
+				Start: starts[at],
 			})
 		}
 	}

@@ -31,6 +31,9 @@ func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.
 		gathered, unreached := s.gatherBrokerReports(ctx, im, m, q.Partitions)
 		status := mirror.Status(im, m, gathered, options)
 		status.Settings = dial.Settings(m.Settings).Redacted()
+		if err := s.checkTokenURL(m.Settings); err != nil {
+			status.Skipped = append(status.Skipped, private.MirrorNote{Kind: private.NoteTokenURL, Text: err.Error()})
+		}
 		answer.Mirrors, answer.Unreached = append(answer.Mirrors, status), append(answer.Unreached, unreached...)
 	}
 	slices.Sort(answer.Unreached)
@@ -98,7 +101,9 @@ func (s *Service) localReport(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
 			Topic: p.Topic, Partition: p.Partition, Start: p.Start, End: p.End, HighWatermark: p.HighWatermark,
 			Known: p.Known, Verified: p.Verified, SourceEnd: p.SourceEnd, LagRecords: p.LagRecords, LagNanos: int64(p.Lag),
 			BytesPerSecond: p.BytesPerSecond, RecordsPerSecond: p.RecordsPerSecond, Missed: p.Missed,
-			PendingStart: p.PendingStart, Problem: p.Problem, Synced: -1,
+			PendingStart: p.PendingStart, Problem: p.Problem, Synced: -1, LeaderEpoch: int32(p.Epoch),
+			SourceStart: p.SourceStart, Lacking: p.Lacking, Expired: max(0, p.PendingStart-p.Start) - p.Unexpired,
+			Unassessed: p.Unassessed, KeysUnchecked: p.KeysUnchecked,
 		}
 		if t, ok := m.Topic(p.Topic); ok && (q.GetOpenTxns() || t.State == metadata.MirrorStopping) {
 			s.addDetails(part, t, q.GetOpenTxns())
@@ -148,6 +153,9 @@ func addProgress(g *mirror.Gathered, p *wire.PbMirrorProgress) {
 		Known: p.GetKnown(), Verified: p.GetVerified(), SourceEnd: p.GetSourceEnd(), LagRecords: p.GetLagRecords(),
 		Lag: time.Duration(p.GetLagNanos()), BytesPerSecond: p.GetBytesPerSecond(), Missed: p.GetMissed(),
 		RecordsPerSecond: p.GetRecordsPerSecond(), PendingStart: p.GetPendingStart(), Problem: p.GetProblem(),
+		Epoch: metadata.LeaderEpoch(p.GetLeaderEpoch()), SourceStart: p.GetSourceStart(), Lacking: p.GetLacking(),
+		Unexpired: max(0, p.GetPendingStart()-p.GetStart()-p.GetExpired()), Unassessed: p.GetUnassessed(),
+		KeysUnchecked: p.GetKeysUnchecked(),
 	}
 	for _, t := range p.GetOpenTxns() {
 		g.OpenTxns[at] = append(g.OpenTxns[at], private.OpenTxn{
@@ -160,7 +168,7 @@ func addProgress(g *mirror.Gathered, p *wire.PbMirrorProgress) {
 func findingsToProto(f *mirror.Findings) *wire.PbMirrorFindings {
 	notes := func(list []private.MirrorNote) (out []*wire.PbMirrorNote) {
 		for _, n := range list {
-			out = append(out, &wire.PbMirrorNote{Topic: n.Topic, Group: n.Group, Text: n.Text})
+			out = append(out, &wire.PbMirrorNote{Topic: n.Topic, Group: n.Group, Text: n.Text, Kind: n.Kind})
 		}
 		return out
 	}
@@ -175,7 +183,8 @@ func findingsToProto(f *mirror.Findings) *wire.PbMirrorFindings {
 func findingsFromProto(f *wire.PbMirrorFindings) *mirror.Findings {
 	notes := func(list []*wire.PbMirrorNote) (out []private.MirrorNote) {
 		for _, n := range list {
-			out = append(out, private.MirrorNote{Topic: n.GetTopic(), Group: n.GetGroup(), Text: n.GetText()})
+			out = append(out,
+				private.MirrorNote{Topic: n.GetTopic(), Group: n.GetGroup(), Text: n.GetText(), Kind: n.GetKind()})
 		}
 		return out
 	}

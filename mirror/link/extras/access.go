@@ -36,11 +36,17 @@ func (c *Copier) CopyAccess(ctx context.Context, source *kgo.Client) error {
 		return err
 	}
 	defer c.accessLock.Release()
-	m, _, err := c.mirror()
+	m, settings, err := c.mirror()
 	if m == nil || !m.State.Fetches() {
 		return err
 	}
-	r := readSourceSecurity(ctx, source, m.Settings)
+	r := c.readSourceSecurity(ctx, source, m.Settings)
+	hasGroupACLs := slices.ContainsFunc(r.ACLs, func(b acl.Binding) bool { return b.Type == acl.Group })
+	if hasGroupACLs && mirror.NarrowsAccess(m.Settings) {
+		topics := setOf(mirror.Names(slices.Collect(m.Topics())))
+		groups := readGroups(ctx, source, groupQuery{filter: settings.Groups, topics: topics})
+		r.groups, r.err = groupsWithOffsets(groups), cmp.Or(r.err, groups.err)
+	}
 	for range maxConflictTries {
 		if err = c.applyACLsAndQuotas(ctx, r); !controller.IsConflict(err) {
 			break
@@ -55,21 +61,17 @@ func (c *Copier) CopyAccess(ctx context.Context, source *kgo.Client) error {
 }
 
 func (c *Copier) applyACLsAndQuotas(ctx context.Context, r sourceSecurity) error {
-	m, settings, err := c.mirror()
-	if m == nil || !m.State.Fetches() {
-		return err
+	im := c.o.Image()
+	m, exists := metadata.MirrorsOf(im).Get(c.name)
+	if !exists || !m.State.Fetches() {
+		return nil
 	}
-	plan := mirror.PlanAccess(r.SourceAccess, settings.ACLs, m, c.o.Image().Security())
+	plan := c.planAccess(r, mirror.ScopeOf(im, m), m, im)
 	if len(plan.Made) > maxCopiedRules {
-		return fmt.Errorf("a mirror copies at most %d ACLs and quotas; narrow acls.include", maxCopiedRules)
+		return fmt.Errorf("a mirror copies at most %d ACLs and quotas; select fewer with acls.include", maxCopiedRules)
 	}
-	if plan.Differs {
-		cmd, head := m.Alter(), m.MirrorHead
-		cmd.Head, head.Made = &head, plan.Made
-		if len(plan.Change.Put)+len(plan.Change.Delete) > 0 {
-			cmd.With = []metadata.Command{plan.Change}
-		}
-		err := c.o.Propose(ctx, cmd)
+	if !plan.Command.IsEmpty() {
+		err := c.o.Propose(ctx, plan.Command)
 		if !controller.IsConflict(err) { // also log a failed proposal, which may still be committed
 			c.logToAudit(plan.Change, err)
 		}
@@ -81,6 +83,42 @@ func (c *Copier) applyACLsAndQuotas(ctx context.Context, r sourceSecurity) error
 		c.access.Store(new(c.aclAndQuotaReport(r, plan)))
 	}
 	return nil
+}
+
+func (s *Service) planAccess(r sourceSecurity, scope mirror.AccessScope, m *metadata.Mirror, im *metadata.Image,
+) mirror.AccessPlan {
+	scope.Groups, scope.SuperUsers = r.groups, s.o.SuperUsers
+	return mirror.PlanAccess(r.SourceAccess, scope, m, im.Security())
+}
+
+func groupsWithOffsets(r groupsRead) (ids []string) {
+	for _, g := range r.groups {
+		if len(g.offsets) > 0 {
+			ids = append(ids, g.id)
+		}
+	}
+	return ids
+}
+
+// surveyAccess reports what a new mirror would do with ACLs, quotas and users.
+func (s *Service) surveyAccess(ctx context.Context, source *kgo.Client, values map[string]string, topics []string,
+	groups groupsRead,
+) (private.MirrorExtras, error) {
+	r := s.readSourceSecurity(ctx, source, values)
+	r.groups = groupsWithOffsets(groups)
+	m := &metadata.Mirror{MirrorHead: metadata.MirrorHead{Settings: values}}
+	cluster, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, source)
+	if r.noteError("cluster id", "", err) && cluster.ClusterID != nil {
+		m.SourceID = *cluster.ClusterID
+	}
+	im := s.o.Image()
+	scope := mirror.PlannedScope(im, m.SourceID, topics)
+	plan := s.planAccess(r, scope, m, im)
+	report := withUsers(s.aclAndQuotaReport(r, plan), s.usersReport(ctx, source, scope.Adopted))
+	for _, text := range plan.Effects {
+		report.AccessEffects = append(report.AccessEffects, notef("%s", text))
+	}
+	return report, r.err
 }
 
 // logToAudit writes changes of ACLs and quotas to the audit log, with the mirror as the principal.
@@ -126,41 +164,59 @@ func (s *Service) aclAndQuotaReport(r sourceSecurity, plan mirror.AccessPlan) pr
 	return e
 }
 
-// sourceSecurity is the result of reading the source's ACLs, quotas and users.
+// sourceSecurity is the result of reading the source's ACLs and quotas.
 type sourceSecurity struct {
 	mirror.SourceAccess
+	groups []string // see mirror.AccessScope
 	// missing has a note for each permission that the mirror's user lacks at the source.
 	missing []private.MirrorNote
 	skipped []string
 	err     error // the first error other than a missing permission
 }
 
-func readSourceSecurity(ctx context.Context, source *kgo.Client, settings map[string]string) (r sourceSecurity) {
-	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, source)
-	if err == nil {
-		err = kerr.ErrorForCode(versions.ErrorCode)
+// readSourceSecurity reads nothing if the source's origins fail, because a copy of this cluster's
+// rule cannot be recognised without them.
+func (s *Service) readSourceSecurity(ctx context.Context, source *kgo.Client, settings map[string]string,
+) (r sourceSecurity) {
+	origins, err := mirror.OriginsAround(func() (mirror.Origins, error) {
+		origins, _, err := s.ReadOrigins(ctx, source)
+		return origins, err
+	}, func() { r = readRules(ctx, source, settings) })
+	if err != nil {
+		return sourceSecurity{err: err}
 	}
+	r.Origins = origins
+	return r
+}
+
+func readRules(ctx context.Context, source *kgo.Client, settings map[string]string) (r sourceSecurity) {
+	has, err := supportedRequests(ctx, source)
 	if !r.noteError("versions", "", err) {
 		return r
 	}
-	has := func(key kmsg.Key) bool {
-		return slices.ContainsFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
-			return k.ApiKey == key.Int16()
-		})
+	// If all ACLs are excluded, they are not requested.
+	if r.ACLsKnown = settings[mirror.ACLsExclude] == ".*"; !r.ACLsKnown && has[kmsg.DescribeACLs] {
+		r.ACLs, err = readACLs(ctx, source, nil)
+		r.ACLsKnown = r.noteError("ACLs", "Describe", err)
 	}
-	// If all ACLs are excluded, they are not requested, so that the source logs no denied request.
-	if r.ACLsKnown = settings[mirror.ACLsExclude] == ".*"; !r.ACLsKnown && has(kmsg.DescribeACLs) {
-		r.ACLsKnown = r.noteError("ACLs", "Describe", r.readACLs(ctx, source))
-	}
-	if has(kmsg.DescribeClientQuotas) {
+	if has[kmsg.DescribeClientQuotas] {
 		r.QuotasKnown = r.noteError("quotas", "DescribeConfigs", r.readQuotas(ctx, source))
 	} else {
 		r.skipped = append(r.skipped, "Quotas are not copied, because the source cannot list them.")
 	}
-	if has(kmsg.DescribeUserSCRAMCredentials) {
-		r.noteError("users", "Describe", r.readUsers(ctx, source))
-	}
 	return r
+}
+
+func supportedRequests(ctx context.Context, source *kgo.Client) (map[kmsg.Key]bool, error) {
+	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, source)
+	if err != nil {
+		return nil, err
+	}
+	has := map[kmsg.Key]bool{}
+	for _, k := range versions.ApiKeys {
+		has[kmsg.Key(k.ApiKey)] = true
+	}
+	return has, kerr.ErrorForCode(versions.ErrorCode)
 }
 
 // noteError stores the error of one request to the source, and reports whether the request
@@ -170,35 +226,36 @@ func (r *sourceSecurity) noteError(what, operation string, err error) bool {
 	switch {
 	case err == nil, errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
-		r.missing = append(r.missing,
-			notef("The source's %s cannot be read: grant %s on the cluster there.", what, operation))
+		r.missing = append(r.missing, notef("The source's %s cannot be read: grant %s on the cluster there. "+
+			"Without it, %[1]s are not copied.", what, operation))
 	case r.err == nil:
 		r.err = fmt.Errorf("read the source's %s: %w", what, err)
 	}
 	return err == nil
 }
 
-func (r *sourceSecurity) readACLs(ctx context.Context, source *kgo.Client) error {
+// readACLs returns the source's ACLs with one resource name, or all if name is nil.
+func readACLs(ctx context.Context, source *kgo.Client, name *string) (acls []acl.Binding, _ error) {
 	resp, err := (&kmsg.DescribeACLsRequest{
 		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
-		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny, ResourceName: name,
 	}).RequestWith(ctx, source)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if resp.ErrorCode != 0 {
-		return kerr.ErrorForCode(resp.ErrorCode)
+		return nil, kerr.ErrorForCode(resp.ErrorCode)
 	}
 	for _, res := range resp.Resources {
 		for _, a := range res.ACLs {
-			r.ACLs = append(r.ACLs, acl.Binding{
+			acls = append(acls, acl.Binding{
 				Type: acl.ResourceType(res.ResourceType), Name: res.ResourceName,
 				Pattern: acl.PatternType(res.ResourcePatternType), Principal: a.Principal, Host: a.Host,
 				Operation: acl.Operation(a.Operation), Permission: acl.Permission(a.PermissionType),
 			})
 		}
 	}
-	return nil
+	return acls, nil
 }
 
 func (r *sourceSecurity) readQuotas(ctx context.Context, source *kgo.Client) error {
@@ -222,20 +279,6 @@ func (r *sourceSecurity) readQuotas(ctx context.Context, source *kgo.Client) err
 		for _, v := range e.Values {
 			r.Quotas = append(r.Quotas, quota.Rule{Entity: entity, Key: v.Key, Value: v.Value})
 		}
-	}
-	return nil
-}
-
-func (r *sourceSecurity) readUsers(ctx context.Context, source *kgo.Client) error {
-	resp, err := kmsg.NewPtrDescribeUserSCRAMCredentialsRequest().RequestWith(ctx, source)
-	if err != nil {
-		return err
-	}
-	if resp.ErrorCode != 0 {
-		return kerr.ErrorForCode(resp.ErrorCode)
-	}
-	for _, u := range resp.Results {
-		r.Users = append(r.Users, u.User)
 	}
 	return nil
 }

@@ -12,17 +12,20 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/group/coordinator"
 	shareadmin "github.com/karstlog/karst/group/share/admin"
 	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/audit"
@@ -39,6 +42,7 @@ type Options struct {
 	Propose func(context.Context, metadata.Command) error
 	Link    wire.Caller // calls other brokers; nil if this broker is the only one
 	Wall    func() time.Time
+	View    func() controller.View // validates the settings of groups
 
 	Replicas    *replica.Set
 	Groups      *coordinator.Coordinator
@@ -49,6 +53,7 @@ type Options struct {
 	Audit      *audit.Logger          // nil if there is no audit log
 	Authorizer bool                   // whether this cluster enforces ACLs
 	HasUser    func(name string) bool // whether a listener's settings define a user
+	SuperUsers []string               // super.users
 }
 
 // Service is one broker's share of the work: on the controller it makes a Copier for each mirror,
@@ -58,33 +63,41 @@ type Service struct{ o Options }
 // New returns a Service. It starts no goroutine.
 func New(o Options) *Service { return &Service{o} }
 
+// SuperUsers returns the principals in super.users.
+func (s *Service) SuperUsers() []string { return s.o.SuperUsers }
+
 // Copier copies the group offsets, ACLs and quotas of one mirror. Its methods are safe for
 // concurrent use.
 type Copier struct {
 	*Service
-	name string
+	name   string
+	memory groupMemory
 
 	// Each copy of offsets or ACLs holds its lock from reading the source until it has written to
 	// this cluster, so that older values never overwrite newer ones.
 	groupsLock, accessLock tasks.Semaphore
 	seen                   map[string]*sourceGroup // the last read of each group, by id; guarded by groupsLock
+	usersLock              sync.Mutex              // held while ListUsers runs
 
-	groups, access atomic.Pointer[private.MirrorExtras] // the latest results for groups, and for ACLs and quotas
+	// These are the latest results for groups, for ACLs and quotas, and for SCRAM users.
+	groups, access, users atomic.Pointer[private.MirrorExtras]
 }
 
 // Copier returns a new Copier for the named mirror, without any state from earlier copies.
 func (s *Service) Copier(name string) *Copier {
 	c := &Copier{Service: s, name: name, groupsLock: make(tasks.Semaphore, 1), accessLock: make(tasks.Semaphore, 1)}
+	c.memory = groupMemory{copied: map[uuid.UUID][]string{}, hadSettings: map[string]bool{}}
 	c.seen = map[string]*sourceGroup{}
 	c.groups.Store(&private.MirrorExtras{})
 	c.access.Store(&private.MirrorExtras{})
+	c.users.Store(&private.MirrorExtras{})
 	return c
 }
 
 // Report returns which group offsets, ACLs and quotas were last copied, and which could not be
 // copied.
 func (c *Copier) Report() private.MirrorExtras {
-	return mergeReports(*c.groups.Load(), *c.access.Load())
+	return mergeReports(*c.groups.Load(), withUsers(*c.access.Load(), *c.users.Load()))
 }
 
 // Survey counts the groups, ACLs and quotas that a new mirror of the given topics would copy.
@@ -95,10 +108,9 @@ func (s *Service) Survey(ctx context.Context, source *kgo.Client, values map[str
 	if err != nil {
 		return private.MirrorExtras{}, err
 	}
-	groups := readGroups(ctx, source, groupQuery{filter: settings.Groups, topics: setOf(topics)})
-	access := readSourceSecurity(ctx, source, values)
-	plan := mirror.PlanAccess(access.SourceAccess, settings.ACLs, &metadata.Mirror{}, s.o.Image().Security())
-	return mergeReports(groups.report(), s.aclAndQuotaReport(access, plan)), errors.Join(groups.err, access.err)
+	groups := s.surveyGroups(ctx, source, newGroupQuery(values, settings, setOf(topics)))
+	access, err := s.surveyAccess(ctx, source, values, topics, groups)
+	return mergeReports(groups.report(), access), errors.Join(groups.err, err)
 }
 
 // mirror returns the mirror as it is now, or nil if it is gone.

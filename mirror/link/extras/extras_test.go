@@ -128,7 +128,7 @@ func TestGroupWithMembersHereIsLeftAlone(t *testing.T) {
 	r.wantOffset("g", 2)
 	r.wantNotes(r.copier.Report().Skipped, "has members here")
 
-	cutover, err := r.Target().Cutover(time.Now().Add(time.Hour), false)
+	cutover, err := r.Target().Cutover(time.Now().Add(time.Hour), false, metadata.DeleteAll)
 	r.must(err)
 	r.Propose(cutover.Change)
 	r.wantFinish("would not go on where it stopped at the source")
@@ -251,6 +251,7 @@ func TestACLsAndQuotasAreCopiedAndRevoked(t *testing.T) {
 	})
 	quotas := func() []metadata.Quota { return slices.Collect(r.Quorum.Image().Security().Quotas.All()) }
 	r.must(r.copyAccess())
+	r.copier.ListUsers(t.Context(), r.client)
 	r.wantAllowed("bob", true)
 	if got := quotas(); len(got) != 1 || got[0].Value != 1000 {
 		t.Errorf("got the quotas %+v", got)

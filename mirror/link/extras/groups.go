@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -29,7 +30,7 @@ const (
 	maxCallBytes = 1 << 20
 )
 
-// CopyGroups copies the offsets of all groups once.
+// CopyGroups copies the offsets and settings of all groups once.
 func (c *Copier) CopyGroups(ctx context.Context, source *kgo.Client) error {
 	_, err := c.copyGroups(ctx, source, nil)
 	return err
@@ -72,50 +73,151 @@ func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, cutoverTopi
 	if m == nil {
 		return nil, err
 	}
-	q := groupQuery{filter: settings.Groups, topics: setOf(cutoverTopics), known: c.seen, stable: cutoverTopics != nil}
-	for t := range m.Topics() {
-		if cutoverTopics == nil && t.State.Fetches() {
-			q.topics[t.Name] = true
-		}
+	topics := setOf(cutoverTopics)
+	if cutoverTopics == nil {
+		topics = fetchedTopics(m)
 	}
-	if len(q.topics) == 0 {
+	if len(topics) == 0 {
 		return nil, nil
 	}
-	r := readGroups(ctx, source, q)
-	report := r.report()
-	var due []*sourceGroup
-	for _, g := range r.groups {
+	r := &groupsRound{Copier: c, source: source, mirror: m, query: newGroupQuery(m.Settings, settings, topics)}
+	r.query.stable = cutoverTopics != nil
+	if err := r.skipTopicsCopiedFromHere(ctx); err != nil {
+		return nil, err
+	}
+	err = r.run(ctx)
+	if cutoverTopics == nil {
+		maps.DeleteFunc(c.seen, func(id string, _ *sourceGroup) bool { return !settings.Groups.Match(id) })
+	}
+	if cutoverTopics == nil || len(r.waiting) == 0 && err == nil {
+		c.groups.Store(&r.report)
+	}
+	return r.waiting, err
+}
+
+func fetchedTopics(m *metadata.Mirror) map[string]bool {
+	topics := map[string]bool{}
+	for t := range m.Topics() {
+		if t.State.Fetches() {
+			topics[t.Name] = true
+		}
+	}
+	return topics
+}
+
+// groupsRound is the state of one call of copyGroups.
+type groupsRound struct {
+	*Copier
+	source *kgo.Client
+	mirror *metadata.Mirror
+	query  groupQuery
+
+	local        localGroups
+	read         groupsRead
+	origins      mirror.Origins // the source's, once loadOrigins has been called
+	askedOrigins bool
+
+	report  private.MirrorExtras
+	waiting []private.MirrorNote
+}
+
+// wait adds a note that is shown in the status and holds up a cut-over.
+func (r *groupsRound) wait(n private.MirrorNote) {
+	r.report.Skipped, r.waiting = append(r.report.Skipped, n), append(r.waiting, n)
+}
+
+func (r *groupsRound) loadOrigins(ctx context.Context) (err error) {
+	if !r.askedOrigins {
+		r.origins, _, err = r.ReadOrigins(ctx, r.source)
+		r.askedOrigins = true
+	}
+	return err
+}
+
+// skipTopicsCopiedFromHere takes out of the round each adopted topic that the source is itself
+// copying from this cluster, because the source's offsets in it came from here.
+func (r *groupsRound) skipTopicsCopiedFromHere(ctx context.Context) error {
+	for mt := range r.mirror.Topics() {
+		if mt.Adopted.Millis == 0 || !r.query.topics[mt.Name] {
+			continue
+		}
+		if err := r.loadOrigins(ctx); err != nil {
+			return err
+		}
+		if origin, _ := r.origins.Topic(mt.Name); origin.Running && origin.SourceID == mt.ID.String() {
+			delete(r.query.topics, mt.Name)
+			r.wait(notef("The offsets in topic %s are not copied, because the source is copying that topic from "+
+				"this cluster; end one of the two copies with `kctl mirror failover`.", mt.Name))
+		}
+	}
+	return nil
+}
+
+// run reads both clusters, and then copies the groups' settings, the removals and the offsets.
+func (r *groupsRound) run(ctx context.Context) error {
+	var listErr, settingsErr error
+	r.local, listErr = r.listLocal(ctx, r.mirror.Version)
+	r.query.known = maps.Clone(r.seen)
+	for _, g := range r.findLacking() { // nothing has been read yet, so these are all that the mirror manages
+		r.query.known[g.id] = cmp.Or(r.seen[g.id], g)
+	}
+	r.read = readGroups(ctx, r.source, r.query)
+	earlier := r.report.Skipped
+	r.report = r.read.report()
+	r.report.Skipped = append(earlier, r.report.Skipped...)
+	if listErr == nil && r.read.err == nil {
+		settingsErr = r.copySettings(ctx)
+	}
+	removed := r.followRemovals(ctx)
+	done := r.send(ctx, r.offsetsToSend())
+	for _, g := range done {
+		r.clearChangedFlags(g)
+	}
+	if listErr == nil {
+		listErr = r.recordCopiedGroups(ctx, done, removed)
+	}
+	if listErr != nil {
+		r.wait(notef("The groups of this cluster could not be compared with the source's: %s.", listErr))
+	}
+	return cmp.Or(r.read.err, settingsErr)
+}
+
+// offsetsToSend returns the groups that have offsets at the source.
+func (r *groupsRound) offsetsToSend() (due []*sourceGroup) {
+	for _, g := range r.read.groups {
 		if g.err != nil {
-			waiting = append(waiting, g.failure())
+			r.waiting = append(r.waiting, g.failure())
 			continue
 		}
 		// A consumer that assigns partitions to itself is not a member of its group. Only a change of its
 		// offsets shows that it is still running.
-		if c.rememberOffsets(g, q.topics) {
-			waiting = append(waiting, groupNotef(g.id, "has just committed offsets at the source"))
+		if r.rememberOffsets(g, r.query.topics) {
+			r.waiting = append(r.waiting, groupNotef(g.id, "has just committed offsets at the source"))
 		}
 		if len(g.offsets) > 0 {
 			due = append(due, g)
 		}
 	}
-	for i, result := range c.sendOffsets(ctx, m.Version, due) {
-		note := groupNotef(due[i].id, "%s", result.Reason)
-		if result.Outcome == wire.PbGroupCopied_DONE {
-			c.clearChangedFlags(due[i])
-		} else {
-			waiting = append(waiting, note)
+	return due
+}
+
+// send gives groups to their coordinators, notes the results, and returns the groups that are done.
+func (r *groupsRound) send(ctx context.Context, groups []*sourceGroup) (done []*sourceGroup) {
+	for _, g := range groups {
+		g.copiedTopics = r.copiedTopics(g.id)
+	}
+	for i, result := range r.sendOffsets(ctx, r.mirror.Version, groups) {
+		note := groupNotef(groups[i].id, "%s", result.Reason)
+		if result.Outcome != wire.PbGroupCopied_DONE {
+			r.wait(note)
+			continue
 		}
+		done = append(done, groups[i])
 		if result.Reason != "" {
-			report.Skipped = append(report.Skipped, note)
+			r.report.Skipped = append(r.report.Skipped, note)
 		}
 	}
-	if cutoverTopics == nil {
-		maps.DeleteFunc(c.seen, func(id string, _ *sourceGroup) bool { return !q.filter.Match(id) })
-	}
-	if cutoverTopics == nil || len(waiting) == 0 && r.err == nil {
-		c.groups.Store(&report)
-	}
-	return waiting, r.err
+	return done
 }
 
 // rememberOffsets stores a group's offsets in c.seen, and sets Changed on those that have changed
@@ -216,7 +318,12 @@ func (c *Copier) sendOffsetsTo(ctx context.Context, to metadata.BrokerID, versio
 			failed := retryResult(cmp.Or(err, errors.New("the group's coordinator did not answer for it")))
 			a = &wire.PbOffsetsCopied{Groups: slices.Repeat([]*wire.PbGroupCopied{failed}, len(q.Groups))}
 		}
-		results = append(results, a.Groups...)
+		for i, result := range a.Groups {
+			if len(q.Groups[i].Lacking) > 0 && result.Outcome == wire.PbGroupCopied_DONE && !result.KnowsLacking {
+				result = retryResult(fmt.Errorf("broker %d: %w", to, errOldCoordinator))
+			}
+			results = append(results, result)
+		}
 	}
 	return results
 }
@@ -227,7 +334,7 @@ func (c *Copier) callCoordinator(ctx context.Context, to metadata.BrokerID, q *w
 	case to == c.o.ID:
 		return c.commitCopiedOffsets(ctx, q), nil
 	case to == metadata.NoBroker || c.o.Link == nil:
-		return nil, errors.New("it has no coordinator here, in the local cluster")
+		return nil, errors.New("a partition of " + metadata.OffsetsTopic + " has no leader here, in the local cluster")
 	}
 	a, err := wire.CopyOffsets.Call(ctx, c.o.Link, to, q)
 	if err != nil {
@@ -238,7 +345,10 @@ func (c *Copier) callCoordinator(ctx context.Context, to metadata.BrokerID, q *w
 
 // toProto returns the group as a message for its coordinator, and the message's approximate size.
 func (g *sourceGroup) toProto() (_ *wire.PbSourceGroup, bytes int) {
-	out := &wire.PbSourceGroup{Id: []byte(g.id), Share: g.kind == "share"}
+	out := &wire.PbSourceGroup{Id: []byte(g.id), Share: g.isShare(), Lacking: g.lacking, CopiedTopics: g.copiedTopics}
+	for _, l := range g.lacking {
+		bytes += len(l.Topic) + 16
+	}
 	for _, tp := range slices.SortedFunc(maps.Keys(g.offsets), func(a, b group.TopicPartition) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	}) {

@@ -22,7 +22,7 @@ func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string
 	if m == nil {
 		return nil, err
 	}
-	q := groupQuery{filter: settings.Groups, topics: setOf(topics)}
+	q := newGroupQuery(m.Settings, settings, setOf(topics))
 	r := readGroups(ctx, source, q)
 	if r.err != nil {
 		return nil, r.err
@@ -30,14 +30,14 @@ func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string
 	var waiting []private.MirrorNote
 	// If the mirror's user may describe some groups, those are taken to be the ones to copy. If it may
 	// describe none, the cut-over would silently lose all offsets, so it waits.
-	if r.hidden && len(r.groups) == 0 {
+	if r.hidden && !slices.ContainsFunc(r.groups, (*sourceGroup).exists) {
 		waiting = append(waiting, hiddenGroupsNote())
 	}
 	var open []*sourceGroup
 	for _, g := range r.groups {
 		if g.err != nil {
 			waiting = append(waiting, g.failure())
-		} else if g.state != "Empty" && g.state != "Dead" {
+		} else if g.exists() && g.state != "Empty" && g.state != "Dead" {
 			open = append(open, g)
 		}
 	}

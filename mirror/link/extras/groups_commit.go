@@ -47,8 +47,11 @@ func (s *Service) API() protocol.API {
 type groupCopy struct {
 	id     string
 	share  bool
-	due    []offsetCopy // the offsets that may have to be written
-	remark string       // for the status, about a local offset that is ahead of the source's and is kept
+	local  *localGroup
+	due    []offsetCopy            // the offsets that may have to be written
+	gone   []group.CommittedOffset // the offsets to remove
+	cut    []cutOffset             // the offsets that may have to move back
+	remark string                  // for the status, about a local offset that differs from the source's and is kept
 	err    error
 }
 
@@ -70,8 +73,13 @@ var errLeftBehind = errors.New("it has members here, and would not go on where i
 // it.
 func (s *Service) commitCopiedOffsets(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOffsetsCopied {
 	if mirrorOrRestoreVersion(s.o.Image(), q.Mirror) < max(q.Version, 1) {
-		behind := retryResult(errors.New("the group's local coordinator has not applied the latest metadata"))
-		return &wire.PbOffsetsCopied{Groups: slices.Repeat([]*wire.PbGroupCopied{behind}, len(q.Groups))}
+		behind := errors.New("the group's local coordinator has not applied the latest metadata")
+		return &wire.PbOffsetsCopied{
+			Groups: slices.Repeat([]*wire.PbGroupCopied{retryResult(behind)}, len(q.Groups)), ListError: behind.Error(),
+		}
+	}
+	if len(q.List) > 0 {
+		return s.listLocalGroups(ctx, q.Mirror, q.List)
 	}
 	copies := make([]*groupCopy, len(q.Groups))
 	for i, g := range q.Groups {
@@ -81,12 +89,16 @@ func (s *Service) commitCopiedOffsets(ctx context.Context, q *wire.PbCopyOffsets
 	tasks.Each(maxCommits, len(copies), func(i int) {
 		if g := copies[i]; g.err == nil && len(g.due) > 0 {
 			g.err = s.commitGroupOffsets(ctx, q.Mirror, g, logs)
+		} else if g.err == nil {
+			g.err = s.applyLacking(ctx, q.Mirror, g, logs)
 		}
 	})
 	s.awaitSynced(ctx, copies)
 	a := &wire.PbOffsetsCopied{}
 	for _, g := range copies {
-		a.Groups = append(a.Groups, g.result(q.Mirror))
+		result := g.result(q.Mirror)
+		result.KnowsLacking = true
+		a.Groups = append(a.Groups, result)
 	}
 	return a
 }
@@ -147,77 +159,43 @@ func targetTopic(im *metadata.Image, name string, tp group.TopicPartition) *meta
 	return t
 }
 
+// isStopping reports whether a cut-over of the topic is waiting.
+func isStopping(im *metadata.Image, t *metadata.Topic) bool {
+	_, mt, mirrored := metadata.MirrorsOf(im).Of(t)
+	return mirrored && mt.State == metadata.MirrorStopping
+}
+
 // findOffsetsToWrite finds the offsets of one group that may have to be written, or why none can
 // be.
 func (s *Service) findOffsetsToWrite(ctx context.Context, name string, source *wire.PbSourceGroup) *groupCopy {
 	g, im := &groupCopy{id: string(source.Id), share: source.Share}, s.o.Image()
-	var local map[group.TopicPartition]mirror.LocalOffset
-	var inUse bool
-	if local, inUse, g.err = s.localOffsets(ctx, im, g); g.err != nil {
+	if g.local, g.err = s.localGroupOf(ctx, im, name, source); g.err != nil {
 		return g
 	}
-	if inUse {
+	if g.local.inUse && len(source.Offsets) > 0 {
 		g.err = errInUse
 	}
+	g.planLacking(im, name, source.Lacking)
 	for _, o := range source.Offsets {
 		c := offsetCopy{TopicPartition: group.TopicPartition{Topic: o.Topic, Partition: o.Partition}}
 		c.source.Position = mirror.Position{Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: string(o.Metadata)}
-		c.source.Changed, c.local = o.Changed, local[c.TopicPartition]
-		switch t := targetTopic(im, name, c.TopicPartition); {
+		c.source.Changed, c.local = o.Changed, g.local.offsets[c.TopicPartition].LocalOffset
+		t := targetTopic(im, name, c.TopicPartition)
+		c.local.Rewound = t != nil && wasRewound(im, name, t, c.Partition)
+		switch {
 		case t == nil:
-		case inUse:
-			_, mt, mirrored := metadata.MirrorsOf(im).Of(t)
-			if mirrored && mt.State == metadata.MirrorStopping && mirror.LeftBehind(c.source, c.local) {
+		case g.local.inUse:
+			if isStopping(im, t) && mirror.LeftBehind(c.source, c.local) {
 				g.err = errLeftBehind
 			}
 		case mirror.MayWrite(c.source, c.local):
 			g.due = append(g.due, c)
 		case c.local.Offset > c.source.Offset && g.remark == "":
-			g.remark = fmt.Sprintf("has read further here and stays at offset %d of %s-%d; the source has %d",
+			g.remark = fmt.Sprintf("has committed here and stays at offset %d of %s-%d; the source has %d",
 				c.local.Offset, c.Topic, c.Partition, c.source.Offset)
 		}
 	}
 	return g
-}
-
-var errOtherType = errors.New("a share group and another kind of group have this name")
-
-// localOffsets returns the offsets that a group has here, and whether it has members here.
-func (s *Service) localOffsets(ctx context.Context, im *metadata.Image, g *groupCopy,
-) (_ map[group.TopicPartition]mirror.LocalOffset, inUse bool, _ error) {
-	var offsets []group.CommittedOffset
-	var shared []share.Position
-	var refusal error
-	err := s.o.Groups.View(g.id, func(local *group.Group) {
-		if local.State() != group.Dead && (local.Type() == group.Share) != g.share {
-			refusal = errOtherType
-		}
-		inUse = local.Members() > 0
-		offsets, shared = local.Offsets(), coordinator.SharePartitions(local)
-	})
-	if err = cmp.Or(err, refusal); err != nil {
-		return nil, false, err
-	}
-	found := map[group.TopicPartition]mirror.LocalOffset{}
-	for _, o := range offsets {
-		t, _ := im.Topic(o.Topic)
-		at := s.o.Groups.Resume(o.Partition, &o.Offset)
-		found[o.TopicPartition] = mirror.LocalOffset{
-			Position: mirror.Position{Offset: at, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata},
-			Exists:   coordinator.Current(t, &o.Offset), Copied: o.Copied,
-			Aging: s.o.Wall().UnixMilli()-o.CommitTime > s.o.Retention.Milliseconds()/2,
-		}
-	}
-	if len(shared) == 0 {
-		return found, inUse, nil
-	}
-	starts, err := s.o.Groups.ShareLags(ctx, g.id, shared)
-	for _, l := range starts {
-		found[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = mirror.LocalOffset{
-			Position: mirror.Position{Offset: l.Offset, LeaderEpoch: -1}, Exists: true,
-		}
-	}
-	return found, inUse, err
 }
 
 type ranges map[group.TopicPartition]mirror.OffsetRange
@@ -227,14 +205,20 @@ type ranges map[group.TopicPartition]mirror.OffsetRange
 func (s *Service) offsetRanges(ctx context.Context, copies []*groupCopy) ranges {
 	var asked []coordinator.Lag
 	seen := map[group.TopicPartition]bool{}
+	// Each partition is asked about once. The offset in the question is beyond any log's end, so
+	// that the leader need not read a record to answer.
+	ask := func(tp group.TopicPartition) {
+		if !seen[tp] {
+			at := coordinator.Place{Topic: tp.Topic, Partition: tp.Partition, Offset: math.MaxInt64}
+			asked, seen[tp] = append(asked, coordinator.Lag{Place: at}), true
+		}
+	}
 	for _, g := range copies {
 		for _, c := range g.due {
-			// Each partition is asked about once. The offset in the question is beyond any log's end, so
-			// that the leader need not read a record to answer.
-			if !seen[c.TopicPartition] {
-				at := coordinator.Place{Topic: c.Topic, Partition: c.Partition, Offset: math.MaxInt64}
-				asked, seen[c.TopicPartition] = append(asked, coordinator.Lag{Place: at}), true
-			}
+			ask(c.TopicPartition)
+		}
+		for _, c := range g.cut {
+			ask(c.TopicPartition)
 		}
 	}
 	s.o.Groups.MeasureAll(ctx, asked)
@@ -260,7 +244,7 @@ func (s *Service) commitGroupOffsets(ctx context.Context, name string, g *groupC
 		}
 		log, known := logs[c.TopicPartition]
 		if !known {
-			missing = fmt.Errorf("the leader of %s-%d did not answer", c.Topic, c.Partition)
+			missing = noLeaderError(c.TopicPartition)
 			continue
 		}
 		log.LeaderEpoch = int32(t.Partitions[c.Partition].LeaderEpoch)
@@ -271,20 +255,28 @@ func (s *Service) commitGroupOffsets(ctx context.Context, name string, g *groupC
 			})
 		}
 	}
-	switch {
-	case len(offsets) == 0:
-		return missing
-	case g.share:
-		return cmp.Or(s.resetShare(ctx, g.id, offsets), missing)
-	}
-	return cmp.Or(s.commitOffsets(ctx, g.id, offsets), missing)
+	return cmp.Or(s.writeOffsets(ctx, g, offsets), missing)
 }
 
-// commitOffsets commits offsets without being a member of the group, as an admin tool does. The
+func noLeaderError(tp group.TopicPartition) error {
+	return fmt.Errorf("the leader of %s-%d did not answer", tp.Topic, tp.Partition)
+}
+
+// writeOffsets commits offsets without being a member of the group, as an admin tool does. The
 // group refuses such a commit once it has a member.
-func (s *Service) commitOffsets(ctx context.Context, id string, offsets []group.CommitOffset) error {
+func (s *Service) writeOffsets(ctx context.Context, g *groupCopy, offsets []group.CommitOffset) error {
+	switch {
+	case len(offsets) == 0:
+		return nil
+	case g.share:
+		return s.resetShare(ctx, g.id, offsets)
+	}
+	return s.callGroup(ctx, g.id, &group.Commit{Generation: -1, Retention: -1, Offsets: offsets})
+}
+
+func (s *Service) callGroup(ctx context.Context, id string, request group.Request) error {
 	done := make(chan error, 1)
-	s.o.Groups.Call(id, &group.Commit{Generation: -1, Retention: -1, Offsets: offsets}, func(a group.Answer, err error) {
+	s.o.Groups.Call(id, request, func(a group.Answer, err error) {
 		if answer, ok := a.(*group.CommitAnswer); ok && err == nil {
 			err = cmp.Or(answer.Errs...)
 		}
@@ -328,8 +320,12 @@ func (g *groupCopy) result(name string) *wire.PbGroupCopied {
 	switch {
 	case g.err == nil:
 		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_DONE, Reason: g.remark}
-	case is(errInUse, group.ErrUnknownMember, group.ErrNonEmpty):
+	// If a member has joined meanwhile, a mirror tries again, to see whether the group is left
+	// behind.
+	case is(errInUse), name == noMirror && is(group.ErrUnknownMember, group.ErrNonEmpty):
 		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_DONE, Reason: errInUse.Error()}
+	case is(errPastCut):
+		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_REFUSED, Reason: errPastCut.Error()}
 	case is(errLeftBehind):
 		return refused("stop its members here", g.err)
 	case is(group.ErrMetadataTooLarge):

@@ -14,6 +14,7 @@ var errDeposed = errors.New("the local leader epoch has changed")
 
 // localLog implements mirror.LocalLog. Its state is a snapshot from when partition.log was called.
 type localLog struct {
+	local   *replica.Partition
 	copier  replica.Copier
 	state   mirror.LogState
 	blocked error // why the log refuses appends now; nil if it takes them
@@ -33,10 +34,19 @@ func (p *partition) log() (*localLog, error) {
 	if s.Epoch != p.epoch {
 		return nil, errDeposed
 	}
+	ends, err := p.local.Ends(p.epoch)
+	if err != nil {
+		return nil, err
+	}
 	c := &p.local.Settings().Log
-	return &localLog{copier: copier, blocked: s.Blocked, state: mirror.LogState{
+	retention := mirror.Retention{Age: -1, Bytes: -1}
+	if c.Delete {
+		retention = mirror.Retention{Age: c.RetentionAge, Bytes: c.RetentionBytes}
+	}
+	return &localLog{local: p.local, copier: copier, blocked: s.Blocked, state: mirror.LogState{
 		Start: s.Start, End: s.End, HighWatermark: s.HighWatermark, LastEpoch: int32(s.LastEpoch),
-		Compacted: c.Compact, DeleteRetention: c.DeleteRetention,
+		Compacted: c.Compact, DeleteRetention: c.DeleteRetention, Retention: retention, Bytes: s.Bytes,
+		Stable: ends.Stable, Suspicion: mirror.SuspicionOf(p.storedState()),
 	}}, nil
 }
 
@@ -47,4 +57,39 @@ func (l *localLog) LastAppend() time.Time      { return l.copier.LastAppend() }
 func (l *localLog) EndOf(epoch int32) (found int32, end int64, err error) {
 	e, err := l.copier.EndOf(metadata.LeaderEpoch(epoch))
 	return e.Epoch, e.End, err
+}
+
+func (l *localLog) OpenTxns() (open []mirror.OpenTxn, err error) {
+	producers, err := l.local.Producers()
+	for _, p := range producers {
+		if p.TxnFirst >= 0 {
+			open = append(open, mirror.OpenTxn{ProducerID: p.ID, First: p.TxnFirst})
+		}
+	}
+	return open, err
+}
+
+// pageBytes is how much one read of a mirror.Page asks for.
+const pageBytes = 1 << 20
+
+func (l *localLog) Read(from int64, committed bool) (mirror.Page, error) {
+	res, err := l.local.Read(replica.ReadRequest{
+		From: from, MaxBytes: pageBytes, WholeFirst: true, Committed: committed, CurrentEpoch: -1, FetchedEpoch: -1,
+	})
+	if err != nil {
+		return mirror.Page{}, err
+	}
+	defer res.Slice.Release()
+	page := mirror.Page{Start: res.LogStart, HighWatermark: res.HighWatermark}
+	for _, t := range res.Aborted {
+		page.Aborted.Add(t.ProducerID, t.First)
+	}
+	if res.Slice.Len() == 0 && res.Pending == nil {
+		page.EmptyTo = res.HighWatermark
+		if committed {
+			page.EmptyTo = res.StableOffset
+		}
+	}
+	page.Records, err = res.Slice.Append(nil)
+	return page, err
 }

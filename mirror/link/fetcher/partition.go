@@ -55,6 +55,7 @@ type partition struct {
 		sourceID uuid.UUID // the topic's id at the source, as the router last saw it
 		meter    mirror.Meter
 		missed   int64
+		assessed assessment
 		failure  *mirror.Failure // kept here until the recorder has stored it
 
 		// attempts counts the failures in a row, and problem is the last of them. The router tries the
@@ -62,6 +63,11 @@ type partition struct {
 		attempts int
 		problem  error
 		retryAt  time.Time
+
+		// failedSteps counts the steps of the key comparison that have failed in a row, and
+		// stepProblem is the last error.
+		failedSteps int
+		stepProblem error
 	}
 }
 
@@ -70,6 +76,7 @@ func newPartition(s *source, t *topic, local *replica.Partition, epoch metadata.
 		key: key{local.Topic(), local.Index()}, source: s, topic: t, local: local, epoch: epoch,
 	}
 	p.mu.follower, p.mu.missed = mirror.NewFollower(s.staleMetadataGrace()), p.storedState().Missed
+	p.mu.follower.Inherit(mirror.SuspicionOf(p.storedState()))
 	return p
 }
 
@@ -209,8 +216,8 @@ func (p *partition) resetBackoff() {
 	}
 }
 
-// fail stops copying the partition until an operator recovers it. The caller must not give the
-// partition to the router or a session again.
+// fail stops copying the partition until an operator recovers it. The router or session that calls
+// it must drop the partition; otherwise the copy goes on until the failure is stored.
 func (p *partition) fail(f *mirror.Failure) {
 	p.mu.Lock()
 	p.mu.follower.Recheck()
@@ -223,19 +230,13 @@ func (p *partition) fail(f *mirror.Failure) {
 }
 
 func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress {
-	record, rules := p.storedState(), p.source.startRules(p)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.syncResponseTimeLocked()
 	out := p.mu.follower.Progress(now, log)
 	p.mu.meter.Describe(now, &out)
-	out.Topic, out.Partition, out.Missed = p.key.topic, p.key.index, p.mu.missed
-	if start := max(out.SourceStart, record.PendingStart); rules.Follows && start > log.Start {
-		out.PendingStart, out.PendingDue = start, now.Add(rules.Delay)
-		if record.PendingStart > log.Start {
-			out.PendingDue = time.UnixMilli(record.PendingSinceMillis).Add(rules.Delay)
-		}
-	}
+	out.Topic, out.Partition, out.Epoch, out.Missed = p.key.topic, p.key.index, p.epoch, p.mu.missed
+	p.describePendingLocked(now, log, &out)
 	switch {
 	case p.mu.failure != nil:
 		out.Problem = p.mu.failure.Text
@@ -243,6 +244,10 @@ func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress
 		out.Problem = p.source.connectErr.Error()
 	case p.mu.attempts >= attemptsUntilShown:
 		out.Problem = p.mu.problem.Error()
+	case out.Lacking > 0:
+		out.Problem = mirror.LacksOldest(out, p.source.name)
+	case p.mu.failedSteps >= attemptsUntilShown:
+		out.Problem = p.mu.stepProblem.Error()
 	}
 	return out
 }

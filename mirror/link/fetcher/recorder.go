@@ -21,7 +21,8 @@ const (
 )
 
 // recorder moves the local log starts of one mirror's partitions, and stores in the metadata what
-// must outlive this leader: failures, the count of missed records, and pending log starts.
+// must outlive this leader: failures, suspicions, the count of missed records, and pending log
+// starts.
 //
 // It has its own goroutine, so that no fetch waits for the metadata log. It keeps no queue of
 // changes. Instead it compares what the metadata should say about a partition with what it says,
@@ -51,7 +52,7 @@ func (r *recorder) run(ctx context.Context) {
 			parts, recheckAt = r.unsettled, now.Add(tick.Until(now, recordEvery))
 		}
 		for p := range parts {
-			if report, differs := r.reconcile(now, p); differs {
+			if report, differs := r.reconcile(ctx, now, p); differs {
 				reports = append(reports, report)
 			}
 		}
@@ -70,7 +71,8 @@ func (r *recorder) run(ctx context.Context) {
 
 // reconcile moves a partition's log start if that is due. It returns the state that the metadata
 // should have for the partition, and whether the stored state differs from it.
-func (r *recorder) reconcile(now time.Time, p *partition) (report metadata.MirrorReport, differs bool) {
+func (r *recorder) reconcile(ctx context.Context, now time.Time, p *partition,
+) (report metadata.MirrorReport, differs bool) {
 	if p.ended.Load() || !p.fetches {
 		delete(r.unsettled, p)
 		return report, false
@@ -80,13 +82,24 @@ func (r *recorder) reconcile(now time.Time, p *partition) (report metadata.Mirro
 		r.unsettled[p] = struct{}{}
 		return report, false
 	}
-	has, log, rules := p.storedState(), local.state, r.source.startRules(p)
+	has, log := p.storedState(), local.state
+	p.assessDeletion(ctx, now, log)
 	p.mu.Lock()
+	rules := p.assessedRulesLocked()
+	if p.mu.follower.OldestUnchecked(log) {
+		p.moved.Store(true) // the router hands it back to a session, which begins with a check
+		p.notifySession()
+	}
 	pending := mirror.PendingStart{Offset: has.PendingStart, Since: time.UnixMilli(has.PendingSinceMillis)}
 	to, pending := p.mu.follower.Trim(now, rules, pending, log)
 	want := stateToStore(p.key.index, pending, p.mu.missed, p.mu.failure)
+	suspicion := p.mu.follower.Suspicion(rules, log)
+	want = suspicion.StoreIn(want)
 	waits := p.mu.follower.TrimsLater(rules, log)
 	p.mu.Unlock()
+	if suspicion.Unchecked {
+		r.source.comparer.inbox.put(p)
+	}
 	if to > log.Start {
 		if err := local.copier.AdvanceStart(to); err != nil {
 			r.source.logger.Debug("log start not moved", "topic", p.key.topic, "partition", p.key.index, "err", err)

@@ -210,10 +210,14 @@ func (s *session) planNextFetch(now time.Time) (changed []*entry) {
 
 // applyStep does what the follower has decided: it appends the batches, and fails the partition or
 // hands it back if need be. It returns false if the partition has left the session.
-func (s *session) applyStep(e *entry, step mirror.Step, log *localLog) bool {
+func (s *session) applyStep(ctx context.Context, e *entry, step mirror.Step, log *localLog) bool {
 	s.todo[e] = struct{}{}
 	var err error
-	if len(step.Batches) > 0 {
+	if step.OpenTxns != nil {
+		source := &sourceLog{ctx: ctx, session: s, entry: *e, maxBytes: s.source.set.fetchBytes(false)}
+		step.Failure, err = step.OpenTxns.Run(log, source)
+	}
+	if len(step.Batches) > 0 && step.Failure == nil && err == nil {
 		err = e.append(step, log)
 	}
 	switch {
@@ -223,6 +227,7 @@ func (s *session) applyStep(e *entry, step mirror.Step, log *localLog) bool {
 	case err != nil:
 		s.returnToRouter(e, err)
 	case step.Wait != nil:
+		s.source.recorder.notify(e.partition) // the follower may wait for its suspicion to be stored
 		s.returnToRouter(e, step.Wait)
 	default:
 		return true

@@ -39,7 +39,7 @@ func (as checkResults) noteResponse(k key, code int16) *checkResult {
 }
 
 // checkDivergence verifies the local logs of all partitions that need it against the source. One
-// OffsetForLeaderEpoch and two ListOffsets requests serve all of them.
+// OffsetForLeaderEpoch, one DescribeConfigs and up to three ListOffsets requests serve all of them.
 func (s *session) checkDivergence(ctx context.Context) error {
 	var due []*entry
 	for e := range s.todo {
@@ -53,25 +53,28 @@ func (s *session) checkDivergence(ctx context.Context) error {
 	}
 	as := make(checkResults, len(due))
 	for _, e := range due {
-		as[e.key] = &checkResult{CheckResponse: mirror.CheckResponse{To: e.request, Epoch: -1, EpochEnd: -1}, missing: 2}
+		as[e.key] = &checkResult{CheckResponse: mirror.CheckResponse{To: e.request, Epoch: -1, EpochEnd: -1}}
 	}
 	if err := s.askEpochs(ctx, due, as); err != nil {
 		return fmt.Errorf("ask broker %d of the source for leader epochs: %w", s.sessionKey.broker, err)
 	}
-	for _, which := range []int64{earliest, latest} {
-		if err := s.askOffsets(ctx, due, as, which); err != nil {
-			return fmt.Errorf("ask broker %d of the source for offsets: %w", s.sessionKey.broker, err)
-		}
+	if err := s.askOffsets(ctx, due, as); err != nil {
+		return fmt.Errorf("ask broker %d of the source for offsets: %w", s.sessionKey.broker, err)
+	}
+	cleanup, err := s.askCleanup(ctx, due)
+	if err != nil {
+		return fmt.Errorf("ask broker %d of the source for the settings of topics: %w", s.sessionKey.broker, err)
 	}
 	for _, e := range due {
-		s.applyCheckResult(e, as[e.key])
+		e.withFollower(func(f *mirror.Follower) { f.SetSourceCleanup(cleanup[e.key.topic]) })
+		s.applyCheckResult(ctx, e, as[e.key])
 	}
 	return nil
 }
 
 // applyCheckResult passes the source's complete answer to the partition's follower, and applies its
 // decision.
-func (s *session) applyCheckResult(e *entry, a *checkResult) {
+func (s *session) applyCheckResult(ctx context.Context, e *entry, a *checkResult) {
 	if a.err == nil && (a.missing != 0 || a.Start < 0 || a.End < 0) {
 		a.err = errors.New("the broker's response lacks the partition's offsets or leader epoch")
 	}
@@ -85,7 +88,7 @@ func (s *session) applyCheckResult(e *entry, a *checkResult) {
 	}
 	var step mirror.Step
 	e.withFollower(func(f *mirror.Follower) { step = f.Checked(time.Now(), a.CheckResponse, log) })
-	if s.applyStep(e, step, log) {
+	if s.applyStep(ctx, e, step, log) {
 		s.source.recorder.notify(e.partition)
 	}
 }
@@ -121,14 +124,44 @@ func (s *session) askEpochs(ctx context.Context, due []*entry, as checkResults) 
 	return nil
 }
 
-func (s *session) askOffsets(ctx context.Context, due []*entry, as checkResults, which int64) error {
+// askOffsets asks for the log starts and the high watermarks. For the logs that start above the
+// source's, it then asks for the first offset that the local retention would keep.
+func (s *session) askOffsets(ctx context.Context, due []*entry, as checkResults) error {
+	err := s.listOffsets(ctx, due, as, func(key) int64 { return earliest }, func(a *checkResult, n int64) { a.Start = n })
+	if err == nil {
+		err = s.listOffsets(ctx, due, as, func(key) int64 { return latest }, func(a *checkResult, n int64) { a.End = n })
+	}
+	since, now := map[key]int64{}, time.Now()
+	short := slices.DeleteFunc(slices.Clone(due), func(e *entry) bool {
+		log, err := e.log() // applyCheckResult handles an error
+		ask := err == nil && as[e.key].err == nil
+		if ask {
+			since[e.key], ask = mirror.KeptSince(now, as[e.key].Start, log.state)
+		}
+		return !ask
+	})
+	if err != nil || len(short) == 0 {
+		return err
+	}
+	return s.listOffsets(ctx, short, as, func(k key) int64 { return since[k] }, func(a *checkResult, n int64) {
+		if n >= 0 {
+			a.FirstKept = &n
+		}
+	})
+}
+
+// listOffsets sends one ListOffsets request, and passes each partition's offset to note.
+func (s *session) listOffsets(ctx context.Context, due []*entry, as checkResults, timestamp func(key) int64,
+	note func(*checkResult, int64),
+) error {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.ReplicaID = -1
 	for same := range byTopic(due) {
 		t := kmsg.ListOffsetsRequestTopic{Topic: same[0].key.topic}
 		for _, e := range same {
+			as[e.key].missing++
 			t.Partitions = append(t.Partitions, kmsg.ListOffsetsRequestTopicPartition{
-				Partition: e.key.index, CurrentLeaderEpoch: e.request.SourceEpoch, Timestamp: which,
+				Partition: e.key.index, CurrentLeaderEpoch: e.request.SourceEpoch, Timestamp: timestamp(e.key),
 			})
 		}
 		req.Topics = append(req.Topics, t)
@@ -139,12 +172,8 @@ func (s *session) askOffsets(ctx context.Context, due []*entry, as checkResults,
 	}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			switch a := as.noteResponse(key{t.Topic, p.Partition}, p.ErrorCode); {
-			case a == nil:
-			case which == earliest:
-				a.Start = p.Offset
-			default:
-				a.End = p.Offset
+			if a := as.noteResponse(key{t.Topic, p.Partition}, p.ErrorCode); a != nil {
+				note(a, p.Offset)
 			}
 		}
 	}

@@ -31,6 +31,11 @@ const (
 	// the source, before it is fetched in a request of its own.
 	probeAfter = time.Second
 	maxProbes  = 16 // the most probes in one round of a session
+	// emptyFor is how long a fetch of one partition is repeated before its empty response is
+	// believed.
+	emptyFor = time.Second
+
+	readCommitted = 1 // the isolation level
 )
 
 // remoteSession tracks the state that the source keeps for a fetch session (KIP-227).
@@ -85,7 +90,7 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 	}
 	s.remote.advance(resp.SessionID)
 	s.remote.behind = size >= smallFetchBytes/2
-	s.handleFetchResponse(resp, false)
+	s.handleFetchResponse(ctx, resp, false)
 	if resp.ThrottleMillis == 0 { // a throttled response is empty even if partitions have changed
 		s.answeredAt.Store(&sentAt)
 	}
@@ -183,7 +188,7 @@ func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.Fetch
 
 // handleFetchResponse passes each partition of a response to handleFetchedPartition. For the
 // argument alone, see mirror.FetchResponse.Alone.
-func (s *session) handleFetchResponse(resp *kmsg.FetchResponse, alone bool) {
+func (s *session) handleFetchResponse(ctx context.Context, resp *kmsg.FetchResponse, alone bool) {
 	for _, t := range resp.Topics {
 		if resp.Version > lastNamedFetch {
 			t.Topic = s.names[t.TopicID]
@@ -192,13 +197,15 @@ func (s *session) handleFetchResponse(resp *kmsg.FetchResponse, alone bool) {
 			p := &t.Partitions[i]
 			e := s.entries[key{t.Topic, p.Partition}]
 			if e != nil && e.listed && (resp.Version <= lastNamedFetch || e.id == t.TopicID) {
-				s.handleFetchedPartition(e, p, alone)
+				s.handleFetchedPartition(ctx, e, p, alone)
 			}
 		}
 	}
 }
 
-func (s *session) handleFetchedPartition(e *entry, p *kmsg.FetchResponseTopicPartition, alone bool) {
+func (s *session) handleFetchedPartition(ctx context.Context, e *entry, p *kmsg.FetchResponseTopicPartition,
+	alone bool,
+) {
 	if e.ended.Load() { // the partition may have been paused while the fetch waited
 		s.remove(e)
 		return
@@ -223,7 +230,7 @@ func (s *session) handleFetchedPartition(e *entry, p *kmsg.FetchResponseTopicPar
 	if r.OutOfRange { // back off, in case the source keeps refusing the offset
 		step.Wait = fmt.Errorf("fetch offset %d from the source: %w", r.To.From, err)
 	}
-	if !s.applyStep(e, step, log) {
+	if !s.applyStep(ctx, e, step, log) {
 		return
 	}
 	// After an error, the last copied batch is fetched again for comparison. Receiving only that batch
@@ -260,15 +267,56 @@ func (s *session) fetchStarvedPartitions(ctx context.Context) error {
 			break
 		}
 		s.starved[e] = now
-		resp, size, err := s.send(ctx, fetchRequest([]*entry{e}, s.source.set.fetchBytes(false)))
+		resp, size, alone, err := s.fetchAlone(ctx, e, fetchRequest([]*entry{e}, s.source.set.fetchBytes(false)))
 		if err != nil {
 			return err
 		}
 		reserved := s.source.set.o.Memory.Force(size)
-		s.handleFetchResponse(resp, resp.ThrottleMillis == 0 && (size > 0 || s.onSourceDisk(ctx, e)))
+		s.handleFetchResponse(ctx, resp, alone)
 		reserved.Release()
 	}
 	return nil
+}
+
+// fetchAlone sends a fetch for one partition, and returns the response and the size of its records.
+// For the result alone, see mirror.FetchResponse.Alone.
+//
+// A Karst source that limits reads from its disks answers without records too. It reports that as a
+// throttle time only if the fetch may wait, and if the connection has read nothing else for a
+// second. So a fetch whose response lacks expected records is repeated for longer than that.
+func (s *session) fetchAlone(ctx context.Context, e *entry, req *kmsg.FetchRequest,
+) (resp *kmsg.FetchResponse, size int, alone bool, err error) {
+	req.MaxWaitMillis = int32(fetchWait.Milliseconds())
+	for began := time.Now(); ; {
+		last := time.Since(began) > emptyFor
+		if resp, size, err = s.send(ctx, req); err != nil || resp.ThrottleMillis > 0 {
+			return resp, size, false, err
+		}
+		if size > 0 || !expectsRecords(req, resp) || !s.onSourceDisk(ctx, e) {
+			return resp, size, size > 0, nil
+		}
+		if last {
+			return resp, size, true, nil
+		}
+	}
+}
+
+// expectsRecords reports whether a response for one partition says that its log goes on after the
+// fetch offset.
+func expectsRecords(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) bool {
+	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+		return false
+	}
+	p := &resp.Topics[0].Partitions[0]
+	return p.ErrorCode == 0 && req.Topics[0].Partitions[0].FetchOffset < readableEnd(req, p)
+}
+
+// readableEnd returns the offset below which a fetch can get records at its isolation level.
+func readableEnd(req *kmsg.FetchRequest, p *kmsg.FetchResponseTopicPartition) int64 {
+	if req.IsolationLevel == readCommitted {
+		return p.LastStableOffset
+	}
+	return p.HighWatermark
 }
 
 // onSourceDisk reports whether the offset that was just fetched is known to be on the source's

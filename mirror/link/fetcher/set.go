@@ -13,6 +13,7 @@
 //	router.go     finds the leaders at the source
 //	session*.go   checks the local logs against the source, and fetches
 //	recorder.go   moves log starts, and stores failures in the metadata
+//	comparer.go   compares the keys with the source's after a gap
 //	partition.go  one partition's state
 package fetcher
 

@@ -42,6 +42,7 @@ type source struct {
 
 	router     *router
 	recorder   *recorder
+	comparer   *comparer
 	connectErr error // why the clients could not be created; nil if they were
 	// clients has mirror.num.replica.fetchers entries. More connections need more clients, because a
 	// client keeps only one fetch connection to each broker.
@@ -73,7 +74,7 @@ func newSource(set *Set, m *metadata.Mirror) *source {
 		set: set, name: m.Name, clusterID: m.SourceID, rawSettings: m.Settings, settings: set.settings,
 		logger: set.o.Logger.With("mirror", m.Name),
 	}
-	s.router, s.recorder = newRouter(s), newRecorder(s)
+	s.router, s.recorder, s.comparer = newRouter(s), newRecorder(s), newComparer(s)
 	if s.connectErr = s.connect(); s.connectErr != nil {
 		s.logger.Error("mirror cannot connect to its source", "err", s.connectErr)
 	}
@@ -91,7 +92,7 @@ func (s *source) connect() error {
 	if err != nil {
 		return err
 	}
-	opts, err := plain.Options()
+	opts, err := plain.BrokerOptions()
 	if err != nil {
 		return err
 	}
@@ -104,7 +105,8 @@ func (s *source) connect() error {
 		}
 		s.clients = append(s.clients, c)
 	}
-	return nil
+	s.comparer.client, err = kgo.NewClient(opts...)
+	return err
 }
 
 func (s *source) start(ctx context.Context) {
@@ -115,6 +117,7 @@ func (s *source) start(ctx context.Context) {
 	if s.connectErr == nil {
 		s.running.Go(func() { s.router.run(ctx) })
 		s.running.Go(func() { s.recorder.run(ctx) })
+		s.running.Go(func() { s.comparer.run(ctx) })
 	}
 }
 
@@ -124,19 +127,15 @@ func (s *source) stop() {
 	for _, c := range s.clients {
 		c.Close() // also ends a request that is still connecting
 	}
+	if s.comparer.client != nil {
+		s.comparer.client.Close()
+	}
 	s.running.Wait()
 }
 
 // staleMetadataGrace is how long the source's metadata may be stale. A missing topic or a leader
 // epoch that is too old fails a partition only after it has lasted that long.
 func (s *source) staleMetadataGrace() time.Duration { return max(s.settings.Refresh, minGrace) }
-
-func (s *source) startRules(p *partition) mirror.StartRules {
-	if p.topic.view.Load().mirrored.ApplyDeletions {
-		return mirror.StartRules{Follows: s.followsStart}
-	}
-	return mirror.StartRules{Follows: s.followsStart, Delay: s.settings.DeleteDelay}
-}
 
 // update brings the source's topics and partitions in line with a new metadata image.
 func (s *source) update(views []topicView) {

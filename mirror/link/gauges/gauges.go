@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -27,12 +28,14 @@ var (
 	left     = desc("left_seconds", "Time until a mirror has caught up at its present rate.")
 	unknown  = desc("lag_unknown_topics", "Topics that are being copied and whose lag is unknown.")
 	rights   = desc("missing_rights", "Rights that a mirror's user lacks at the source.")
+	uncopied = desc("uncopied_topics", "Topics that a mirror selects and cannot copy.")
 
 	lag     = desc("lag_records", "Offsets that the source has and the copy lacks.", "topic")
 	timeLag = desc("lag_seconds", "For how long the source may have had records that the copy lacks.", "topic")
 	failed  = desc("failed_partitions", "Partitions that wait for kctl mirror recover.", "topic")
 	missed  = desc("missed_records", "Offsets that the source deleted before they were copied.", "topic")
 	pending = desc("pending_settings", "Settings of the source that will delete records after the delay.", "topic")
+	trimmed = desc("pending_trim_records", "Unexpired offsets that the copy deletes after the delay.", "topic")
 	late    = desc("late_records", "Offsets written at the source after the cut-over.", "topic")
 )
 
@@ -43,7 +46,7 @@ type Collector func(context.Context) []private.Mirror
 // Describe implements prometheus.Collector.
 func (Collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		state, sourceUp, rate, left, unknown, rights, lag, timeLag, failed, missed, pending, late,
+		state, sourceUp, rate, left, unknown, rights, uncopied, lag, timeLag, failed, missed, pending, trimmed, late,
 	} {
 		out <- d
 	}
@@ -78,6 +81,9 @@ func (g gauge) mirror(m private.Mirror) {
 	g(rate, m.BytesPerSecond)
 	g(left, float64(m.LeftMs)/1000)
 	g(rights, float64(len(m.MissingRights)))
+	if m.PolledMs >= 0 {
+		g(uncopied, float64(len(m.Uncopied())))
+	}
 	switch {
 	case m.SourceError != "":
 		g(sourceUp, 0)
@@ -96,6 +102,11 @@ func (g gauge) topic(t private.MirrorTopic) {
 	g(missed, float64(t.Missed()), t.Name)
 	g(failed, count(t.Partitions, func(p private.MirrorPartition) bool { return p.State == private.Failed }), t.Name)
 	g(pending, count(t.Pending, func(p private.MirrorPending) bool { return p.Setting != "" }), t.Name)
+	var unexpired int64
+	for _, p := range mirror.PendingTrims(t) {
+		unexpired += p.Unexpired
+	}
+	g(trimmed, float64(unexpired), t.Name)
 }
 
 func count[T any](all []T, is func(T) bool) (n float64) {

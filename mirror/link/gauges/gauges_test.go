@@ -17,11 +17,15 @@ import (
 var unknownLag = private.MirrorLag{LagRecords: -1, LagMs: -1, LeftMs: -1}
 
 var mirrors = []private.Mirror{
-	{Name: "down", State: private.Failed, SourceError: "refused", MirrorLag: unknownLag, Topics: []private.MirrorTopic{{
-		Name: "a", State: private.Failed, MirrorLag: unknownLag,
-		Partitions: []private.MirrorPartition{{State: private.Failed}, {State: private.Mirroring, Missed: 4}},
-		Pending:    []private.MirrorPending{{Setting: "retention.ms"}, {Start: 7}},
-	}}},
+	{
+		Name: "down", State: private.Failed, SourceError: "refused", MirrorLag: unknownLag,
+		MirrorExtras: private.MirrorExtras{Skipped: []private.MirrorNote{{Kind: private.NoteUncopied}, {}}},
+		Topics: []private.MirrorTopic{{
+			Name: "a", State: private.Failed, MirrorLag: unknownLag,
+			Partitions: []private.MirrorPartition{{State: private.Failed}, {State: private.Mirroring, Missed: 4}},
+			Pending:    []private.MirrorPending{{Setting: "retention.ms"}, {Start: 7, Unexpired: 6}, {Start: 9}},
+		}},
+	},
 	{
 		Name: "live", State: private.Mirroring, MirrorLag: private.MirrorLag{BytesPerSecond: 100, LeftMs: 500},
 		MirrorExtras: private.MirrorExtras{MissingRights: make([]private.MirrorNote, 2)},
@@ -58,18 +62,20 @@ func scrape(t *testing.T) (series map[string]string) {
 
 func TestUnknownValuesHaveNoSeries(t *testing.T) {
 	if diff := cmp.Diff(map[string]string{
-		"karst_mirror_state":              "down/FAILED=1 live/MIRRORING=1 moved/STOPPED=1",
-		"karst_mirror_source_up":          "down=0 live=1",
-		"karst_mirror_bytes_per_second":   "down=0 live=100",
-		"karst_mirror_left_seconds":       "live=0.5",
-		"karst_mirror_lag_unknown_topics": "down=1 live=0 moved=0",
-		"karst_mirror_missing_rights":     "down=0 live=2",
-		"karst_mirror_lag_records":        "live/b=9",
-		"karst_mirror_lag_seconds":        "live/b=1.5",
-		"karst_mirror_failed_partitions":  "down/a=1 live/b=0",
-		"karst_mirror_missed_records":     "down/a=4 live/b=0",
-		"karst_mirror_pending_settings":   "down/a=1 live/b=0",
-		"karst_mirror_late_records":       "moved/c=3",
+		"karst_mirror_state":                "down/FAILED=1 live/MIRRORING=1 moved/STOPPED=1",
+		"karst_mirror_source_up":            "down=0 live=1",
+		"karst_mirror_bytes_per_second":     "down=0 live=100",
+		"karst_mirror_left_seconds":         "live=0.5",
+		"karst_mirror_lag_unknown_topics":   "down=1 live=0 moved=0",
+		"karst_mirror_missing_rights":       "down=0 live=2",
+		"karst_mirror_uncopied_topics":      "down=1 live=0",
+		"karst_mirror_lag_records":          "live/b=9",
+		"karst_mirror_lag_seconds":          "live/b=1.5",
+		"karst_mirror_failed_partitions":    "down/a=1 live/b=0",
+		"karst_mirror_missed_records":       "down/a=4 live/b=0",
+		"karst_mirror_pending_settings":     "down/a=1 live/b=0",
+		"karst_mirror_pending_trim_records": "down/a=6 live/b=0",
+		"karst_mirror_late_records":         "moved/c=3",
 	}, scrape(t)); diff != "" {
 		t.Error(diff)
 	}

@@ -45,8 +45,13 @@ type Row struct {
 	Sent    int64 // records, by all runs together
 	Shift   int64 // how much lower the last record's offset is at the source; 0: all offsets are equal
 	Deleted int64 // offsets after Cut that were deleted here, and so cannot be sent
-	Groups  int   // how many groups got an offset at the source
-	Err     error
+	// Kept is how many copied offsets, all below Start, were deleted here but not at the source.
+	Kept, Start int64
+	// Tombstones is how many keys were deleted here by tombstones that compaction has removed, and
+	// that this run makes again.
+	Tombstones int
+	Groups     int // how many groups got an offset at the source
+	Err        error
 
 	way   *Partition
 	local *rawlog.Partition
@@ -60,7 +65,7 @@ func (j Job) Run(ctx context.Context) ([]Row, error) {
 		return nil, fault.About("nothing was changed", err)
 	}
 	if j.DryRun {
-		return rows, nil
+		return rows, forEachPartition(rows, func(i int) error { return rows[i].countTombstones(ctx) })
 	}
 	if err := j.sendRecordsAndOffsets(ctx, topics, rows); err != nil {
 		return rows, &fault.Error{
@@ -111,6 +116,7 @@ func (j Job) checkTopics(ctx context.Context) ([]rawlog.Topic, []Row, error) {
 			way := &Partition{
 				Local: local, Source: t.Source[n], Mark: state.Topics[i].Partitions[n].Mark, Store: j.markStore(t.Name, &storing),
 				BatchBytes: batchBytes(t), Patience: j.Source.Timeout,
+				Compacted: t.Compacted(), NowMs: j.Local.Now().UnixMilli(), keyBytes: maxKeyBytes,
 			}
 			rows, of = append(rows, Row{TopicPartition: local.TopicPartition, way: way, local: local}), append(of, &topics[i])
 		}
@@ -144,12 +150,6 @@ func (j Job) checkTopic(t rawlog.Topic, partitions int) error {
 	if rawlog.Value(t.SourceSettings, "message.timestamp.type") == "LogAppendTime" {
 		warn("topic %s has LogAppendTime, so the source gives the records new timestamps", t.Name)
 	}
-	keptMs, err := strconv.ParseInt(rawlog.Value(t.LocalSettings, "delete.retention.ms"), 10, 64)
-	compacted := strings.Contains(rawlog.Value(t.LocalSettings, "cleanup.policy"), "compact")
-	if compacted && err == nil && j.Local.Now().UnixMilli()-t.EndedAtMs >= keptMs {
-		warn("topic %s has been open for longer than its delete.retention.ms, so compaction may have removed "+
-			"tombstones; a key that was deleted here then keeps its old value at the source", t.Name)
-	}
 	return nil
 }
 
@@ -176,8 +176,26 @@ func (r *Row) locateProgress(ctx context.Context, t *rawlog.Topic) (err error) {
 		return err
 	}
 	r.End, r.Deleted = b.End, max(0, b.Start-r.Cut)
+	source, err := r.way.Source.Bounds(ctx)
+	if err != nil {
+		return fault.About("the source", err)
+	}
+	r.Start = min(b.Start, r.Cut)
+	r.Kept = max(0, r.Start-source.Start)
 	err = r.way.Locate(ctx)
 	r.Sent = r.way.Sent()
+	return err
+}
+
+// countTombstones finds out how many tombstones a run would make again. The local log may still be
+// written, so only its part below any open transaction is read.
+func (r *Row) countTombstones(ctx context.Context) error {
+	b, err := r.local.Bounds(ctx)
+	if err != nil {
+		return err
+	}
+	keys, err := r.way.RemovedTombstones(ctx, b.Stable)
+	r.Tombstones = len(keys)
 	return err
 }
 
@@ -255,9 +273,17 @@ func (r *Row) awaitEnd(ctx context.Context, timeout time.Duration) error {
 
 func (r *Row) send(ctx context.Context, producerID int64) error {
 	r.way.ProducerID = producerID
-	err := r.way.Send(ctx, r.End)
-	r.Sent, r.Shift = r.way.Sent(), r.way.Shift()
-	return err
+	var err error
+	// A new leader may lack a tombstone that the old one had when the keys were compared.
+	for epoch := int32(-2); err == nil && epoch != r.local.Epoch; {
+		epoch = r.local.Epoch
+		err = r.way.Send(ctx, r.End)
+	}
+	r.Sent, r.Shift, r.Tombstones = r.way.Sent(), r.way.Shift(), len(r.way.filled)
+	if err != nil {
+		return err
+	}
+	return r.way.Finish(ctx)
 }
 
 // forEachPartition runs a step for all partitions. A partition that fails does not stop the others.

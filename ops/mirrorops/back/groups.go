@@ -32,45 +32,17 @@ func (j Job) awaitGroups(ctx context.Context) (groups []group, err error) {
 	isActive := func(err error) bool { return errors.Is(err, errActive) }
 	err = ops.Retry{Retriable: isActive, Pause: 200 * time.Millisecond, Timeout: j.Local.Timeout}.Do(ctx, func() error {
 		var described []groupops.ConsumerGroup
-		if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) (err error) {
-			described, err = j.describeGroups(ctx)
-			return err
+		if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
+			return rawlog.WithAllCoordinators(ctx, j.Local, func() (err error) {
+				described, err = groupops.DescribeGroups(ctx, j.Local, nil)
+				return err
+			})
 		}); err != nil {
 			return err
 		}
 		groups, err = j.groupsReadingTopics(ctx, described)
 		return err
 	})
-	return groups, err
-}
-
-// describeGroups lists the groups only while every coordinator can answer. A list lacks the groups
-// of a partition without a leader, and does not say so.
-func (j Job) describeGroups(ctx context.Context) ([]groupops.ConsumerGroup, error) {
-	leaders := func() (epochs []int32, err error) {
-		m, err := j.Local.Metadata(ctx, []string{"__consumer_offsets"})
-		if err != nil {
-			return nil, err
-		}
-		for _, t := range m.Topics {
-			for _, p := range t.Partitions {
-				epochs = append(epochs, p.LeaderEpoch)
-				if p.Leader < 0 {
-					return nil, kerr.CoordinatorNotAvailable
-				}
-			}
-		}
-		return epochs, nil
-	}
-	before, err := leaders()
-	if err != nil {
-		return nil, err
-	}
-	groups, err := groupops.DescribeGroups(ctx, j.Local, nil)
-	after, afterErr := leaders()
-	if err = cmp.Or(err, afterErr); err == nil && !slices.Equal(before, after) {
-		err = kerr.NotCoordinator
-	}
 	return groups, err
 }
 

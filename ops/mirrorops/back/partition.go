@@ -50,8 +50,14 @@ type Partition struct {
 	BatchBytes int   // before compression; a larger record is sent alone
 	// Patience is how long to wait for a batch that another run has sent to appear at the source.
 	Patience time.Duration
+	// Compacted makes Send compare the keys, and send the tombstones that compaction has removed
+	// here, with the timestamp NowMs.
+	Compacted bool
+	NowMs     int64
 
-	at position
+	at       position
+	keyBytes int     // the memory for comparing keys
+	filled   []int64 // the local offsets that this run has given to such tombstones, in order
 }
 
 // position says up to which offset a partition's records have arrived at the source.
@@ -101,8 +107,8 @@ func (p *Partition) locateProgress(ctx context.Context) error {
 		return err
 	}
 	p.at = position{local: m.To, source: b.End, epoch: m.ProducerEpoch, sequence: addToSequence(m.Sequence, n)}
-	if n == 0 {
-		p.at.local, p.at.until = m.From, p.Mark.To
+	if n == 0 && m.From < m.To {
+		p.at.local, p.at.until = m.From, m.To
 	}
 	return nil
 }
@@ -176,14 +182,20 @@ func (p *Partition) Send(ctx context.Context, end int64) error {
 }
 
 func (p *Partition) send(ctx context.Context, end int64) error {
-	in := rawlog.NewCursor(p.Local, p.at.local, end)
-	next, err := nextCommitted(ctx, in)
+	deleted, err := p.RemovedTombstones(ctx, end)
+	if err != nil {
+		return err
+	}
+	out := outgoing{
+		in: rawlog.NewCursor(p.Local, p.at.local, end), next: p.at.local, end: end, deleted: deleted, timestamp: p.NowMs,
+	}
+	next, err := out.nextRecord(ctx)
 	for err == nil && next != nil {
 		var records []batch.Record
 		codec, size := next.Codec, 0
 		for err == nil && next != nil && p.fitsInBatch(next, size) {
 			records, size = append(records, next.Record), size+sizeOf(next)
-			next, err = nextCommitted(ctx, in)
+			next, err = out.nextRecord(ctx)
 		}
 		switch {
 		case err != nil:
@@ -198,7 +210,27 @@ func (p *Partition) send(ctx context.Context, end int64) error {
 			}
 		}
 	}
-	return fault.About("read the local records", err)
+	if err != nil {
+		return err
+	}
+	if len(out.deleted) > 0 {
+		return leftOverError(out.deleted)
+	}
+	p.filled = append(p.filled, out.filled...)
+	return nil
+}
+
+// Finish makes the progress mark say exactly where the source ends, once Send is done. The mark of
+// a batch with gaps does not, and the brokers need the end to notice other producers at the source.
+func (p *Partition) Finish(ctx context.Context) (err error) {
+	m := p.Mark
+	if m.To == 0 || p.at.until != 0 || m.Source+m.To-m.From == p.at.source {
+		return nil
+	}
+	m.Source, m.From, m.To = p.at.source, p.at.local, p.at.local
+	m.ProducerEpoch, m.Sequence = p.at.epoch, p.at.sequence
+	p.Mark, err = p.Store(ctx, p.Mark, m)
+	return err
 }
 
 func nextCommitted(ctx context.Context, in *rawlog.Cursor) (*rawlog.Record, error) {
@@ -321,12 +353,15 @@ func (p *Partition) Translate(ctx context.Context, offsets []int64) (to map[int6
 	for _, o := range left {
 		to[o] = next
 	}
-	if n != p.Sent() {
-		for _, o := range within {
+	exact = n+int64(len(p.filled)) == p.Sent()
+	for _, o := range slices.Compact(within) {
+		tombstones, _ := slices.BinarySearch(p.filled, o)
+		to[o] += int64(tombstones)
+		if !exact {
 			to[o] = max(p.Cut, o-p.Shift())
 		}
 	}
-	return to, n == p.Sent(), err
+	return to, exact, err
 }
 
 // countCommitted counts the committed records of a range, and passes their offsets to visit, if

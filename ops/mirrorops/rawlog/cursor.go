@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -43,6 +44,7 @@ type Record struct {
 	ProducerID    int64
 	ProducerEpoch int16
 	Control       bool // a marker
+	Transactional bool
 	Aborted       bool
 }
 
@@ -53,6 +55,10 @@ func (r *Record) Committed() bool { return !r.Control && !r.Aborted }
 type Cursor struct {
 	// Start is the highest log start seen. Records below it may have been skipped.
 	Start int64
+	// LastGap is the first offset of the last batch passed that a mirror has put in place of
+	// offsets which it could not copy, or 0.
+	LastGap int64
+	Bytes   int64 // the size of the batches that were decoded
 
 	log       Log
 	next, end int64 // the offsets that are not decoded yet
@@ -132,6 +138,10 @@ func (c *Cursor) decodeBatch(raw []byte) error {
 		return decoded.Err
 	}
 	aborted := raw[magicAt] >= 2 && c.page.Filter.Aborted(raw) // older formats have no transactions
+	if raw[magicAt] >= 2 && mirror.FillsGap(raw) {
+		c.LastGap = batch.Batch(raw).BaseOffset()
+	}
+	c.Bytes += int64(len(raw))
 	c.next, c.records = next, make([]Record, 0, len(decoded.Records))
 	for _, k := range decoded.Records {
 		if k.Offset >= c.end {
@@ -140,7 +150,7 @@ func (c *Cursor) decodeBatch(raw []byte) error {
 		r := Record{
 			Record: batch.Record{Offset: k.Offset, Timestamp: timestamp(raw, k), Key: k.Key, Value: k.Value},
 			Codec:  batch.Codec(k.Attrs.CompressionType()), Control: k.Attrs.IsControl(),
-			ProducerID: k.ProducerID, ProducerEpoch: k.ProducerEpoch, Aborted: aborted,
+			ProducerID: k.ProducerID, ProducerEpoch: k.ProducerEpoch, Transactional: k.Attrs.IsTransactional(), Aborted: aborted,
 		}
 		for _, h := range k.Headers {
 			r.Headers = append(r.Headers, batch.Header{Key: []byte(h.Key), Value: h.Value})

@@ -42,7 +42,7 @@ func open(ctx context.Context, c ops.Client, topic string) (out []*Partition, _ 
 	for _, log := range logs {
 		out = append(out, &Partition{PartitionLog: log, client: c, minEpoch: -1})
 	}
-	settings, err := settingsOf(ctx, c, topic)
+	settings, err := Settings(ctx, c, ops.TopicResource(topic))
 	return out, settings, err
 }
 
@@ -68,6 +68,9 @@ func Retry(ctx context.Context, c ops.Client, ask func(context.Context) error) e
 // retriable reports whether another attempt may succeed. A killed broker fails requests in many
 // ways, so every error is retriable unless a broker or this program has classified it as final.
 func retriable(err error) bool {
+	if fault.IsUnsupported(err) {
+		return false
+	}
 	if k, ok := errors.AsType[*kerr.Error](err); ok {
 		return k.Retriable || k == kerr.BrokerNotAvailable
 	}

@@ -3,6 +3,7 @@ package rawlog
 import (
 	"context"
 	"math"
+	"strings"
 	"sync"
 
 	"github.com/karstlog/karst/ops"
@@ -82,11 +83,11 @@ func (s Sides) Open(ctx context.Context, status private.MirrorTopic) (t Topic, e
 	return t, fault.About("the source", err)
 }
 
-// settingsOf returns the settings in force of a topic.
-func settingsOf(ctx context.Context, c ops.Client, topic string) (map[string]ops.ConfigRow, error) {
+// Settings returns the settings in force of a topic or a group.
+func Settings(ctx context.Context, c ops.Client, of ops.Resource) (map[string]ops.ConfigRow, error) {
 	settings := map[string]ops.ConfigRow{}
 	return settings, Retry(ctx, c, func(ctx context.Context) error {
-		rows, err := c.ConfigRows(ctx, ops.TopicResource(topic), nil)
+		rows, err := c.ConfigRows(ctx, of, nil)
 		for _, r := range rows {
 			settings[r.Key] = r
 		}
@@ -100,6 +101,11 @@ func Value(settings map[string]ops.ConfigRow, name string) string {
 		return *v
 	}
 	return ""
+}
+
+// Compacted reports whether either side compacts the topic.
+func (t Topic) Compacted() bool {
+	return strings.Contains(Value(t.LocalSettings, "cleanup.policy")+Value(t.SourceSettings, "cleanup.policy"), "compact")
 }
 
 // StillCopying is the result of CopiedTo while the mirror runs.

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops/mirrorops/rawlog"
 )
 
@@ -28,15 +29,6 @@ const confirmations = 3
 // collide.
 type digest [2]uint64
 
-// digestShard is the part of all digests that one pass handles: those whose lowest bits equal those
-// of value.
-type digestShard struct {
-	bits  uint
-	value uint64
-}
-
-func (s digestShard) has(d digest) bool { return d[0]&(1<<s.bits-1) == s.value }
-
 // lastOffsets holds the offset of a key's last value, if there is one, in the source and in the
 // copy.
 type lastOffsets struct{ source, copy int64 }
@@ -46,8 +38,8 @@ const none = -1
 type keys struct {
 	seeds    [2]maphash.Seed
 	limit    int
-	current  digestShard
-	later    []digestShard
+	current  rawlog.Shard
+	later    []rawlog.Shard
 	suspects map[digest]lastOffsets
 }
 
@@ -71,16 +63,16 @@ func (k *keys) trackKey(s step) {
 	}
 	d, counts := k.digestOf(s.anyRecord())
 	switch {
-	case !counts || s.trimmed || !k.current.has(d):
+	case !counts || s.trimmed || !k.current.Has(d[0]):
 	case s.source != nil && s.copy != nil:
 		delete(k.suspects, d)
 	default:
 		k.suspects[d] = lastOffsets{}
 	}
 	for len(k.suspects) > k.limit {
-		k.later = append(k.later, digestShard{k.current.bits + 1, k.current.value | 1<<k.current.bits})
-		k.current.bits++
-		maps.DeleteFunc(k.suspects, func(d digest, _ lastOffsets) bool { return !k.current.has(d) })
+		kept, later := k.current.Halves()
+		k.current, k.later = kept, append(k.later, later)
+		maps.DeleteFunc(k.suspects, func(d digest, _ lastOffsets) bool { return !k.current.Has(d[0]) })
 	}
 }
 
@@ -132,6 +124,7 @@ func (c *Check) dropMatchingKeys(ctx context.Context, k *keys) error {
 	})
 	// A record after the compared range lets compaction remove its key's last value within the
 	// range.
+	var removedSince int64 // offsets that clients have written to the copy, and that have no record now
 	for _, log := range []rawlog.Log{c.pair.Source, c.pair.Copy} {
 		if len(k.suspects) == 0 {
 			break
@@ -140,7 +133,11 @@ func (c *Check) dropMatchingKeys(ctx context.Context, k *keys) error {
 		if err != nil {
 			return err
 		}
+		removedSince = b.Stable - max(c.pair.CopiedTo, b.Start) // the copy comes last, and counts
 		err = rawlog.NewCursor(log, c.result.To, b.Stable).Each(ctx, func(r *rawlog.Record) {
+			if r.Offset >= c.pair.CopiedTo {
+				removedSince--
+			}
 			if d, counts := k.digestOf(r); counts {
 				delete(k.suspects, d)
 			}
@@ -149,7 +146,20 @@ func (c *Check) dropMatchingKeys(ctx context.Context, k *keys) error {
 			return err
 		}
 	}
+	if removedSince > 0 {
+		c.dropKeysDeletedSince(k)
+	}
 	return nil
+}
+
+// dropKeysDeletedSince forgets the keys that have no value in the copy, because a client may have
+// deleted them after the copying ended, with a tombstone that compaction has removed.
+func (c *Check) dropKeysDeletedSince(k *keys) {
+	before := len(k.suspects)
+	maps.DeleteFunc(k.suspects, func(_ digest, l lastOffsets) bool { return l.copy == none })
+	if n := before - len(k.suspects); n > 0 {
+		c.note("not compared: %s that may have been deleted here after the copying ended", humanize.Count(n, "key"))
+	}
 }
 
 // valueOffsetAfter returns the offset of a key's last value once the record r of that key is

@@ -19,16 +19,19 @@ import (
 // workers is how many partitions are compared at once.
 const workers = 4
 
-// Row is the result of a partition. Partition is -1 for a topic that could not be opened.
+// Row is the result of a partition's records, or of another subject. Partition is -1 for a topic
+// that could not be opened, and for the other subjects. Topic is "" if the row is about no one
+// topic.
 type Row struct {
 	ops.TopicPartition
+	Subject Subject
 	Result
 	check *Check
 }
 
-// Topics compares all partitions of some topics. For up to wait, it lets the copy catch up with
-// what the source held at the start.
-func Topics(ctx context.Context, sides rawlog.Sides, topics []private.MirrorTopic, wait time.Duration) []Row {
+// compareTopics compares all partitions of some topics. For up to wait, it lets the copy catch up
+// with what the source held at the start.
+func compareTopics(ctx context.Context, sides rawlog.Sides, topics []private.MirrorTopic, wait time.Duration) []Row {
 	planned := make([][]Row, len(topics))
 	tasks.Each(2*workers, len(topics), func(i int) { planned[i] = planTopic(ctx, sides, topics[i]) })
 	rows := slices.Concat(planned...)
@@ -48,17 +51,23 @@ func Topics(ctx context.Context, sides rawlog.Sides, topics []private.MirrorTopi
 func notCompared(topic string, partition int32, why error) Row {
 	return Row{
 		TopicPartition: ops.TopicPartition{Topic: topic, Partition: partition},
+		Subject:        Records,
 		Result:         Result{Verdict: Incomplete, Notes: []string{"not compared: " + fault.Text(why)}},
 	}
 }
 
 func planTopic(ctx context.Context, sides rawlog.Sides, status private.MirrorTopic) (rows []Row) {
+	if status.Deleted && status.Ended() {
+		row := notCompared(status.Name, -1, errors.New("the topic was deleted here after the copying ended"))
+		row.Verdict = Empty
+		return []Row{row}
+	}
 	t, err := sides.Open(ctx, status)
 	if err != nil {
 		return []Row{notCompared(status.Name, -1, err)}
 	}
 	for i, source := range t.Source {
-		row := Row{TopicPartition: source.TopicPartition}
+		row := Row{TopicPartition: source.TopicPartition, Subject: Records}
 		if row.check, err = planPartition(ctx, t, i, sides.Local.Now); err != nil {
 			row = notCompared(t.Name, source.Partition, err)
 		}
@@ -82,26 +91,29 @@ func planPartition(ctx context.Context, t rawlog.Topic, i int, now func() time.T
 	if err != nil {
 		return nil, err
 	}
-	policy := rawlog.Value(t.LocalSettings, "cleanup.policy")
-	keepMs, _ := strconv.ParseInt(rawlog.Value(t.LocalSettings, "retention.ms"), 10, 64)       // a broker shows numbers
-	keepBytes, _ := strconv.ParseInt(rawlog.Value(t.LocalSettings, "retention.bytes"), 10, 64) // likewise
 	return Plan(ctx, Pair{
-		Source: t.Source[i], Copy: t.Local[i], CopiedTo: end,
-		Compacted: strings.Contains(policy+rawlog.Value(t.SourceSettings, "cleanup.policy"), "compact"),
+		Source: t.Source[i], Copy: t.Local[i], CopiedTo: end, Compacted: t.Compacted(),
 		Returned:  t.State == private.Returning || t.State == private.Returned,
-		MayDelete: func(timestampMs int64) bool {
-			expired := keepBytes >= 0 || keepMs >= 0 && now().UnixMilli()-timestampMs > keepMs
-			return mirrorops.HasEnded(t.State) || expired && strings.Contains(policy, "delete")
-		},
+		Retention: commonRetention(now(), t.LocalSettings, t.SourceSettings),
 	})
 }
 
-// Uncopied returns a row for each topic of the source that is selected, but not among those copied.
-func Uncopied(ctx context.Context, source ops.Client, copied []private.MirrorTopic, selected func(string) bool,
-) (rows []Row, err error) {
-	names, err := rawlog.OtherTopics(ctx, source, copied, selected)
-	for _, name := range names {
-		rows = append(rows, notCompared(name, -1, errors.New("the mirror has not copied this topic")))
+// commonRetention returns what the retention of each side would delete. Records that only the
+// copy's retention deletes are lost to the clients that move.
+func commonRetention(now time.Time, sides ...map[string]ops.ConfigRow) Retention {
+	longest := func(setting string) (limit int64) {
+		for _, settings := range sides {
+			n, err := strconv.ParseInt(rawlog.Value(settings, setting), 10, 64)
+			if err != nil || n < 0 || !strings.Contains(rawlog.Value(settings, "cleanup.policy"), "delete") {
+				return -1
+			}
+			limit = max(limit, n)
+		}
+		return limit
 	}
-	return rows, fault.About("list the source's topics", err)
+	r := Retention{Before: -1, Bytes: longest("retention.bytes")}
+	if ms := longest("retention.ms"); ms >= 0 {
+		r.Before = max(-1, now.UnixMilli()-ms)
+	}
+	return r
 }

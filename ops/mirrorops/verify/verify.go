@@ -1,4 +1,5 @@
-// Package verify compares a copied partition with its source, record by record.
+// Package verify compares a mirror's copies with their source: the records, the settings of topics,
+// the offsets and settings of groups, the ACLs and the quotas.
 //
 // Both logs may be written, trimmed and compacted meanwhile. So the range is fixed first, the logs
 // are read side by side, and a record that only one side has needs an explanation: the other log
@@ -7,6 +8,7 @@ package verify
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -17,7 +19,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
-// Verdict is the outcome for a partition.
+// Verdict is the outcome for a partition or another subject.
 type Verdict string
 
 // The verdicts.
@@ -26,6 +28,7 @@ const (
 	Empty      Verdict = "empty"      // no record is on both sides, and none is missing
 	Incomplete Verdict = "incomplete" // no difference so far, but a part could not be compared
 	Different  Verdict = "different"
+	Unknown    Verdict = "unknown" // the login or the brokers allow no comparison; never for records
 )
 
 // Pair is a partition in the source cluster together with its copy.
@@ -36,8 +39,8 @@ type Pair struct {
 	CopiedTo int64
 	// Returned says that the source's records from CopiedTo on came from the copy.
 	Returned bool
-	// MayDelete reports whether the copy may delete a record of this time while the source keeps it.
-	MayDelete func(timestampMs int64) bool
+	// Retention says which records the copy may have deleted a moment before the source does.
+	Retention Retention
 }
 
 // Result says what was compared, and what was not.
@@ -57,11 +60,12 @@ const maxNamed = 3
 
 // Check is the comparison of one partition.
 type Check struct {
-	pair    Pair
-	maxKeys int
-	from    int64 // the source's start
-	target  int64 // the end of what is to be compared
-	result  Result
+	pair     Pair
+	maxKeys  int
+	source   rawlog.Bounds // when the comparison was planned
+	target   int64         // the end of what is to be compared
+	doubtful bool          // the outcome of a transaction in the copy is unknown
+	result   Result
 }
 
 // Plan prepares the comparison of a partition. The range to compare is all that the source holds
@@ -73,7 +77,7 @@ func Plan(ctx context.Context, p Pair) (*Check, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Check{pair: p, maxKeys: maxKeys, from: source.Start, target: min(source.End, p.CopiedTo)}
+	c := &Check{pair: p, maxKeys: maxKeys, source: source, target: min(source.End, p.CopiedTo)}
 	if end := min(copied.End, p.CopiedTo); end > source.End {
 		c.addDifference("the copy has offsets %d to %d, which the source does not have", source.End, end-1)
 	}
@@ -107,6 +111,9 @@ func (c *Check) Run(ctx context.Context, deadline <-chan struct{}) Result {
 	if err == nil {
 		err = c.compare(ctx)
 	}
+	if err == nil {
+		err = cmp.Or(c.checkOlderTransactions(ctx), c.checkOpenTransactions(ctx))
+	}
 	if err != nil {
 		r.To = r.From
 		c.note("not compared: %s", err)
@@ -115,7 +122,7 @@ func (c *Check) Run(ctx context.Context, deadline <-chan struct{}) Result {
 	switch {
 	case r.Differences > 0:
 		r.Verdict = Different
-	case err != nil || r.Left > 0:
+	case err != nil || r.Left > 0 || c.doubtful:
 		r.Verdict = Incomplete
 	case r.Records == 0:
 		r.Verdict = Empty
@@ -129,7 +136,7 @@ func (c *Check) Run(ctx context.Context, deadline <-chan struct{}) Result {
 // the copy.
 func (c *Check) awaitReadableRange(ctx context.Context, deadline <-chan struct{}) error {
 	r := &c.result
-	r.From = min(c.from, c.target)
+	r.From = min(c.source.Start, c.target)
 	for {
 		copied, source, err := c.pair.bounds(ctx)
 		if err != nil {
@@ -160,7 +167,8 @@ func (c *Check) compare(ctx context.Context) error {
 			c.compareRecords(s.source, s.copy)
 		case s.trimmed:
 			r.Trimmed++
-			if s.copy == nil && !c.pair.MayDelete(one.Timestamp) {
+			// Once the copy has ended, its clients may trim it.
+			if s.copy == nil && c.pair.CopiedTo == rawlog.StillCopying && one.Timestamp >= c.pair.Retention.Before {
 				early, lastEarly = early+1, one.Offset
 			}
 		case c.pair.Compacted:
@@ -182,15 +190,6 @@ func (c *Check) compare(ctx context.Context) error {
 	}
 	if r.Trimmed > 0 {
 		c.note("not compared: %d records below offset %d, which one side has deleted", r.Trimmed, start)
-	}
-	return err
-}
-
-// checkDeleted accepts records below the copy's start only if the source has deleted them since.
-func (c *Check) checkDeleted(ctx context.Context, last int64) error {
-	_, source, err := c.pair.bounds(ctx)
-	if err == nil && source.Start <= last {
-		c.addDifference("the copy has deleted offset %d and those before it, which the source still has", last)
 	}
 	return err
 }

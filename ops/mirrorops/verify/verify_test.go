@@ -20,7 +20,7 @@ func run(t *testing.T, source, copied string, keys int, change func(logs)) Resul
 	t.Helper()
 	l := logs{rawlogtest.New(source), rawlogtest.New(copied), nil}
 	l.pair = &Pair{Source: l.source, Copy: l.copy, CopiedTo: rawlog.StillCopying}
-	l.pair.MayDelete = func(int64) bool { return false }
+	l.pair.Retention = Retention{Before: -1, Bytes: -1}
 	if change != nil {
 		change(l)
 	}
@@ -85,9 +85,9 @@ func TestVerdicts(t *testing.T) {
 		{"both trimmed meanwhile", six, six, func(l logs) {
 			once(l.copy, 2, func() { l.source.Start, l.copy.Start = 4, 4 })
 		}, Equal, 4, "2 records below offset 4"},
-		{"copy trimmed too early", six, six, func(l logs) { l.copy.Start = 2 }, Different, 4, "has deleted offset 1"},
+		{"copy trimmed too early", six, six, func(l logs) { l.copy.Start = 2 }, Different, 4, "lacks offset 1"},
 		{"copy's retention", six, six, func(l logs) {
-			l.copy.Start, l.pair.MayDelete = 2, func(int64) bool { return true }
+			l.copy.Start, l.pair.Retention.Before = 2, 1002
 		}, Equal, 4, "2 records below offset 2"},
 
 		{"after the cut-over", "a=1", "a=1 b=1", func(l logs) { l.pair.CopiedTo = 1 }, Equal, 1, "offsets from 1 on"},

@@ -49,6 +49,7 @@ var noCommand = map[string]string{
 	"mirror-behind":                "wait, or choose a higher limit",
 	"mirror-missed-records":        "change the source; the count stays",
 	"mirror-rights-missing":        "grant the rights at the source",
+	"mirror-token-url":             "decide whether the URL is trusted, and restart",
 	"mirror-incomplete":            "read the list, and choose passwords for the users in it",
 	"upload-failing":               "repair the store",
 	"upload-behind":                "choose a higher limit, or repair the network",
@@ -64,8 +65,10 @@ var noCommand = map[string]string{
 
 // notTried has the findings whose rule has a command that no test runs for them, with the reason.
 var notTried = map[string]string{
-	"dir-offline":      "the user repairs the disk; the commands in its rule are those of dir-full",
-	"dir-stalled":      "the user repairs the disk; the commands in its rule are those of dir-full",
+	"dir-offline": "the user repairs the disk; the commands in its rule are those of dir-full",
+	"dir-stalled": "the user repairs the disk; the commands in its rule are those of dir-full",
+	"mirror-filter-unresolved": "only an earlier release stores such a filter; the command is that of " +
+		"mirror-topic-uncopied",
 	"descriptor-limit": "raising a hard limit needs a privilege that tests lack",
 	"map-count":        "sysctl would change the machine that runs the tests",
 	"swap":             "sysctl would change the machine that runs the tests",

@@ -16,9 +16,9 @@ import (
 	"github.com/karstlog/karst/security/dial"
 )
 
-// noTopics is a pattern that no name matches. In KIP-1279 a mirror without topics.include copies
-// nothing until --start, where Karst's default is every topic.
-const noTopics = "^$"
+// noTopics selects nothing. In KIP-1279 a mirror without topics.include copies nothing until
+// --start, where Karst's default is every topic.
+const noTopics = mirror.NoName
 
 func mirrorsAlias() Alias {
 	return Alias{

@@ -126,6 +126,11 @@ groups:
         expr: max without (instance) (karst_mirror_failed_partitions) > 0
         labels: {severity: critical}
         annotations: {summary: "Mirror {{ $labels.mirror }} no longer copies {{ $labels.topic }}; run kctl doctor"}
+      - alert: KarstMirrorTopicUncopied
+        expr: max without (instance) (karst_mirror_uncopied_topics) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "Mirror {{ $labels.mirror }} selects topics that it cannot copy; run kctl doctor"}
       - alert: KarstMirrorSourceDown
         expr: max without (instance) (karst_mirror_source_up) == 0
         for: 5m
@@ -149,6 +154,11 @@ groups:
         expr: max without (instance) (karst_mirror_pending_settings) > 0
         labels: {severity: warning}
         annotations: {summary: "A new setting at the source of {{ $labels.mirror }} will delete records of {{ $labels.topic }}"}
+      - alert: KarstMirrorTrimPending
+        expr: max without (instance) (karst_mirror_pending_trim_records) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The source of {{ $labels.mirror }} has trimmed {{ $labels.topic }}; run kctl doctor"}
       - alert: KarstMirrorRightsMissing
         expr: max without (instance) (karst_mirror_missing_rights) > 0
         for: 10m

@@ -1,7 +1,9 @@
 package mirrorcmd
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -25,7 +27,8 @@ func backCommand(s *ui.Session) *cli.Command {
 		ArgsUsage: "NAME",
 		Description: cmdline.Describe("Stop the producers and consumers first. The topics become read-only here, the "+
 			"freeze is lifted, and the source gets the committed records since the cut-over, in order. Their offsets stay "+
-			"equal unless markers or compaction left gaps. After a kill or an error, run it again: it resumes. Another "+
+			"equal unless markers or compaction left gaps. Tombstones that compaction has removed are made again. Other "+
+			"changes since the cut-over are listed. After a kill or an error, run it again: it resumes. Another "+
 			"producer at the source stops it. At the source it needs Read, Write and DescribeConfigs on the topics, "+
 			"and Read on the groups. Brokers never show secrets, so give the login again.",
 			"kctl mirror back old --dry-run",
@@ -70,6 +73,14 @@ func backColumns() []output.Column[backRow] {
 			Value: func(r backRow) any { return r.Deleted },
 		},
 		{Key: "status", Doc: "planned, done, unfinished or failed", Value: func(r backRow) any { return r.status }},
+		{
+			Key: "tombstones", Wide: true, Right: true, Doc: "tombstones that compaction has removed, and this run makes again",
+			Value: func(r backRow) any { return r.Tombstones },
+		},
+		{
+			Key: "kept", Wide: true, Right: true, Doc: "copied offsets that were deleted here, and that the source still has",
+			Value: func(r backRow) any { return r.Kept },
+		},
 	}
 }
 
@@ -95,7 +106,9 @@ func runMirrorBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow,
 	}
 	defer closeSource()
 	job.Sides = b.Sides
+	warnOfChanges(c.Context, s, b, job.Topics)
 	result, err := job.Run(c.Context)
+	warnOfRemovedRecords(s, result, job.DryRun)
 	var sent, deleted int64
 	for _, r := range result {
 		row := backRow{r, cmdline.Status(job.DryRun)}
@@ -117,6 +130,42 @@ func runMirrorBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow,
 	return rows, err
 }
 
+// warnOfChanges lists the settings, offsets, ACLs and quotas in which the source differs from this
+// cluster, and will still differ after the way back.
+func warnOfChanges(ctx context.Context, s *ui.Session, b *bothSides, topics []private.MirrorTopic) {
+	comparison := b.comparison()
+	comparison.Mirror.Topics = topics
+	if changes := comparison.Changes(ctx); len(changes) > 0 {
+		s.Warn("the way back does not carry these over; change the source where it matters, before the clients start:")
+		for _, text := range changes {
+			s.Warn("%s", text)
+		}
+	}
+}
+
+// warnOfRemovedRecords says what becomes of the records that were removed here since the cut-over.
+// It never trims the source, which may have the last copy.
+func warnOfRemovedRecords(s *ui.Session, rows []back.Row, dryRun bool) {
+	var topics []string
+	starts, tombstones := map[string][]string{}, 0
+	for _, r := range rows {
+		tombstones += r.Tombstones
+		if r.Kept > 0 {
+			topics = append(topics, r.Topic)
+			starts[r.Topic] = append(starts[r.Topic], fmt.Sprintf("%d:%d", r.Partition, r.Start))
+		}
+	}
+	for _, topic := range slices.Compact(topics) {
+		s.Warn("the source keeps old records of %s that were deleted here; to delete them there too, run "+
+			"`kctl topic trim %s --before-offset %s` at the source", topic, topic, strings.Join(starts[topic], ","))
+	}
+	if tombstones > 0 && dryRun {
+		s.Say("would make %s again that compaction has removed here", units.Count(tombstones, "tombstone"))
+	} else if tombstones > 0 {
+		s.Say("made %s again that compaction had removed here", units.Count(tombstones, "tombstone"))
+	}
+}
+
 // topicsToReturn returns the topics on which `kctl mirror back` must work. It tells the user why it
 // skips the others.
 func topicsToReturn(s *ui.Session, m private.Mirror, cancel bool) (topics []private.MirrorTopic, err error) {
@@ -130,7 +179,7 @@ func topicsToReturn(s *ui.Session, m private.Mirror, cancel bool) (topics []priv
 		case t.Deleted && t.Frozen:
 			s.Warn("topic %s was deleted here, and stays frozen at the source until you reset its max.message.bytes", t.Name)
 		case t.Deleted:
-			s.Warn("topic %s was deleted here, so nothing of it is sent", t.Name)
+			s.Warn("topic %s was deleted here, so nothing of it is sent, and the source keeps it", t.Name)
 		case t.State == private.Returned && !cancel:
 			s.Say("topic %s is back at the source already", t.Name)
 		default:

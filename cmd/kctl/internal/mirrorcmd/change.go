@@ -72,11 +72,16 @@ func sendChange(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error)
 	if err != nil {
 		return nil, err
 	}
+	return ch.report(s, changed), nil
+}
+
+// report prints the notes of an answer, and returns its rows.
+func (ch change) report(s *ui.Session, changed private.MirrorChanged) []topicChange {
 	reportNotes(s, changed.Notes)
 	if len(changed.Topics) == 0 {
 		s.Say("no topic changes its state")
 	}
-	return ch.rows(changed.Topics, cmdline.Status(ch.q.DryRun)), nil
+	return ch.rows(changed.Topics, cmdline.Status(ch.q.DryRun))
 }
 
 func pauseCommand(s *ui.Session) *cli.Command {

@@ -45,9 +45,10 @@ func givenWithFilters(s *ui.Session, c *cli.Context) (mirrorconfig.Given, error)
 		if err != nil || !c.IsSet(f.flag) {
 			continue
 		}
-		g.Filters[f.setting] = strings.Join(c.StringSlice(f.flag), ",")
-		if strings.Trim(g.Filters[f.setting], ", ") == "" {
-			err = exit.Usagef("--%s is empty; -c %s= gives the default", f.flag, f.setting)
+		patterns := strings.Join(c.StringSlice(f.flag), ",")
+		g.SetFilter(f.setting, patterns)
+		if len(mirror.SplitPatterns(patterns)) == 0 {
+			err = exit.Usagef("--%s is empty; write the patterns, .* for all names or %s for none", f.flag, mirror.NoName)
 		}
 	}
 	return g, err
@@ -60,7 +61,8 @@ func createCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("The source is Apache Kafka 2.1 or later, or Karst. The brokers connect to "+
 			"it, so they must reach its advertised addresses. Topics keep their names and offsets, and are "+
 			"read-only here until the cut-over. Topics that appear at the source later are copied too. --dry-run "+
-			"says what would be copied, what cannot be, and which rights are missing at the source. Needs cluster "+
+			"says what would be copied, what cannot be, which permissions are missing at the source, and which "+
+			"settings of the brokers here can lose something. Needs cluster "+
 			"level 3; after the first mirror, a release of level 2 cannot open the data. See docs/migration.md.",
 			"kctl mirror create old --from kafka1:9092 --dry-run",
 			`kctl mirror create old --from kafka1:9092 --topics 'shop\..*,clicks'`,
@@ -122,7 +124,8 @@ func planColumns() []output.Column[plan] {
 			Value: func(p plan) any { return output.NotNil(p.UsersToCreate) },
 		},
 		{
-			Key: "notes", Doc: "what is not copied: kind (missing-right, skipped or users), topic, group and text",
+			Key: "notes", Doc: "what is not copied: kind (warning, missing-right, skipped, access or users), " +
+				"topic, group and text",
 			Value: func(p plan) any { return output.NotNil(mirrorops.Omissions(p.MirrorExtras)) },
 		},
 	}
@@ -248,7 +251,8 @@ func alterCommand(s *ui.Session) *cli.Command {
 	}
 	return &cli.Command{
 		Name: "alter", Usage: "change what a mirror copies, or how it reaches its source", ArgsUsage: "NAME",
-		Description: cmdline.Describe("A new list of patterns replaces the old one, and -c KEY= restores the default. "+
+		Description: cmdline.Describe("A new list of patterns replaces the old one. An empty list that would select "+
+			"more is refused: .* matches all names, and ^$ none. -c KEY= removes a setting of the connection. "+
 			"A change of the address, of TLS or of the login needs the secrets again. The source must stay the same "+
 			"cluster.",
 			`kctl mirror alter old --topics 'shop\..*,clicks,invoices'`,

@@ -30,7 +30,8 @@ func cutoverCommand(s *ui.Session) *cli.Command {
 			"the source has stood still for 2 s, no transaction is open, the groups of these topics have no members "+
 			"there, and everything is copied. After --timeout (here 5m by default) it names what is still active "+
 			"and exits with 7, and the mirror goes on. Ctrl-C does not stop the cut-over: run the command again, or "+
-			"give --cancel.",
+			"give --cancel. Deletions at the source that are still pending here are applied. Those beyond the "+
+			"topic's retention are listed, and a terminal asks about them; emptying a partition needs --yes.",
 			"kctl mirror cutover old --dry-run",
 			"kctl mirror cutover old --freeze",
 			"kctl mirror cutover old --topics clicks --timeout 1m"),
@@ -39,7 +40,10 @@ func cutoverCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "freeze", Usage: "make late producers at the source fail; needs AlterConfigs there"},
 			&cli.BoolFlag{Name: "cancel", Usage: "give up a cut-over that is waiting, and go on copying"},
 			&cli.BoolFlag{Name: "no-wait", Usage: "start it and return; kctl mirror status shows the outcome"},
-			cmdline.DryRunFlag(),
+			&cli.BoolFlag{
+				Name: "keep-records", Usage: "drop the source's pending deletions; it needs and uses cluster level 4",
+			},
+			ui.YesFlag(), cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, topicChangeColumns(), cutover),
 	}
@@ -60,11 +64,66 @@ func cutover(s *ui.Session, c *cli.Context) ([]topicChange, error) {
 	}
 	return changeAction(private.MirrorCutover, func(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
 		ch.q.Freeze, ch.q.TimeoutMs = c.Bool("freeze"), min(max(1, limit.Milliseconds()), math.MaxInt32)
-		return startCutover(s, c, ch)
+		return confirmAndCutOver(s, c, ch)
 	})(s, c)
 }
 
-func startCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
+// confirmAndCutOver starts a cut-over with the user's choice about pending deletions. In a terminal
+// the brokers first refuse any that the user has not seen.
+func confirmAndCutOver(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
+	switch {
+	case c.Bool("keep-records"):
+		ch.q.Deletions = private.DeleteNothing
+		if planned, err := ch.preview(c); err != nil {
+			return nil, err
+		} else if !planned.Keeps {
+			return nil, &exit.Error{
+				Status: exit.Precondition, Text: "--keep-records needs brokers of cluster level 4",
+				Advice: "upgrade them, or keep the records with `kctl mirror failover " + ch.q.Name + "`",
+			}
+		}
+	case c.Bool("yes"):
+		ch.q.Deletions = private.DeleteAll
+	case s.InTTY && !ch.q.DryRun:
+		ch.q.Deletions = private.DeleteAfterAsking
+	}
+	rows, changed, err := startCutover(s, c, ch)
+	refused := err != nil && changed.Err() != nil && len(changed.Deletions) > 0
+	if refused && ch.q.Deletions == private.DeleteAfterAsking {
+		lines := append(deletionLines(changed.Deletions), "with --keep-records, the cut-over deletes nothing")
+		if err := s.Confirm(c, lines, ch.q.Name); err != nil {
+			return nil, err
+		}
+		ch.q.Deletions = private.DeleteAll
+		rows, changed, err = startCutover(s, c, ch)
+	}
+	verb := "applied"
+	switch {
+	case changed.Keeps:
+		verb = "dropped"
+	case err != nil || ch.q.DryRun || c.Bool("no-wait"):
+		verb = "pending"
+	}
+	for _, line := range deletionLines(changed.Deletions) {
+		s.Warn("deletion %s: %s", verb, line)
+	}
+	return rows, err
+}
+
+func deletionLines(deletions []private.MirrorDeletion) (lines []string) {
+	for _, d := range deletions {
+		line := fmt.Sprintf("%s-%d loses %s from %d on", d.Topic, d.Partition, units.Count(d.To-d.From, "offset"), d.From)
+		if d.Setting != "" {
+			line = fmt.Sprintf("%s gets %s=%s, which can delete records", d.Topic, d.Setting, d.Value)
+		} else if d.Empties {
+			line += ", which are all that it has"
+		}
+		lines = append(lines, ui.Printable(line))
+	}
+	return lines
+}
+
+func startCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, private.MirrorChanged, error) {
 	if ch.q.DryRun {
 		return planCutover(s, c, ch)
 	}
@@ -72,13 +131,13 @@ func startCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, erro
 		changed, err := ch.send(c)
 		reportNotes(s, changed.Notes)
 		if err != nil {
-			return nil, err
+			return nil, changed, err
 		}
-		return ch.rows(changed.Topics, "started"), nil
+		return ch.rows(changed.Topics, "started"), changed, nil
 	}
 	ended, err := ch.endMirroring(s, c)
 	if err != nil {
-		return nil, err
+		return nil, ended.MirrorChanged, err
 	}
 	unfrozen := slices.IndexFunc(ended.Mirror.Topics, func(t private.MirrorTopic) bool {
 		return !t.Frozen && slices.Contains(ended.Open, t.Name)
@@ -92,15 +151,16 @@ func startCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, erro
 	} else if unfrozen >= 0 {
 		s.Say("the source still accepts writes; for a day, `kctl mirror status %s` reports them", ch.q.Name)
 	}
-	return ch.rows(ended.Open, "done"), err
+	return ch.rows(ended.Open, "done"), ended.MirrorChanged, err
 }
 
 // planCutover shows the topics, how far their copy is, and what clients would miss afterwards.
-func planCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
-	rows, err := sendChange(s, c, ch)
+func planCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, private.MirrorChanged, error) {
+	changed, err := ch.send(c)
 	if err != nil {
-		return nil, err
+		return nil, changed, err
 	}
+	rows := ch.report(s, changed)
 	ctx, cancel := context.WithTimeout(c.Context, ch.Timeout)
 	defer cancel()
 	m, err := ch.Status(ctx, ch.q.Name, false)
@@ -109,7 +169,7 @@ func planCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error
 		s.Say("mirror %s: %s; whether clients still use the source is checked only by the cut-over itself",
 			m.Name, progressOf(m.State, m.MirrorLag).line())
 	}
-	return rows, err
+	return rows, changed, err
 }
 
 func warnOfOmissions(s *ui.Session, m private.Mirror) {

@@ -51,6 +51,10 @@ func failoverCommand(s *ui.Session) *cli.Command {
 		Key: "aborted_transactions", Doc: "the open transactions, which are aborted: producer_id and start_offset",
 		Value: func(l loss) any { return l.aborted() }, Text: loss.abortedText,
 	})
+	columns = append(columns, output.Column[loss]{
+		Key: "reason", Doc: "why the copy may differ from the source in more than its lag",
+		Value: func(l loss) any { return l.Reason },
+	})
 	return &cli.Command{
 		Name: "failover", Usage: "open the topics for writes at once, without the source", ArgsUsage: "NAME",
 		Description: cmdline.Describe("For a source that is lost. Records that are not copied yet never arrive, and "+
@@ -84,8 +88,8 @@ func (l loss) abortedText() string {
 func failover(s *ui.Session, c *cli.Context, ch change) ([]loss, error) {
 	if ch.q.DryRun || !c.Bool("yes") {
 		planned, err := ch.preview(c)
+		reportNotes(s, planned.Notes)
 		if err != nil || ch.q.DryRun {
-			reportNotes(s, planned.Notes)
 			return losses(planned, "planned"), err
 		}
 		if err := s.Confirm(c, failoverSummary(planned), ch.q.Name); err != nil {
@@ -117,6 +121,11 @@ func failoverSummary(planned private.MirrorChanged) []string {
 	}
 	if aborted > 0 {
 		lines = append(lines, "aborted: "+units.Count(aborted, "open transaction"))
+	}
+	for _, l := range planned.Losses {
+		if l.Reason != "" {
+			lines = append(lines, ui.Printable(fmt.Sprintf("%s-%d stays as it is: %s", l.Topic, l.Partition, l.Reason)))
+		}
 	}
 	return lines
 }

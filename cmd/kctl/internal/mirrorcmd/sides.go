@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/ops/mirrorops/verify"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -73,6 +74,11 @@ func withTargetCluster[T any](do func(*ui.Session, *cli.Context, *bothSides) ([]
 // selects reports whether the mirror's filters and --topics both include a topic.
 func (b *bothSides) selects(topic string) bool {
 	return b.settings.Selects(topic) && b.named.Match(topic)
+}
+
+// comparison returns the job that compares the two clusters. The source must be connected.
+func (b *bothSides) comparison() verify.Job {
+	return verify.Job{Sides: b.Sides, Mirror: b.status, Settings: b.settings, Selects: b.selects}
 }
 
 // connectSource connects to the source cluster, and checks that it is the cluster for which the

@@ -131,7 +131,7 @@ func statusColumns() []output.Column[status] {
 		{
 			Key: "notes", Value: func(m status) any { return output.NotNil(m.notes()) },
 			Doc: "each with topic, group, text and a kind: source, failed, retrying, missed, late-writes, waiting, " +
-				"pending, frozen, missing-right, skipped or users",
+				"pending, frozen, uncopied, warning, missing-right, skipped or users",
 		},
 	}...)
 }
@@ -156,6 +156,11 @@ func list(s *ui.Session, c *cli.Context) (rows []status, _ error) {
 		rows = append(rows, status{Mirror: m, at: s.Now()})
 		if m.Last != nil {
 			s.Warn("the lag of mirror %s is unknown: %s", m.Name, mirrorops.LastLagText(*m.Last))
+		} else if m.SourceError != "" && m.Copies() {
+			s.Warn("the lag of mirror %s is unknown: %s", m.Name, ui.Printable(m.SourceError))
+		}
+		if n := len(m.Uncopied()); n > 0 {
+			s.Warn("mirror %s does not copy %s that it selects", m.Name, units.Count(n, "topic"))
 		}
 	}
 	for _, id := range all.Unreached {
@@ -170,7 +175,7 @@ func statusCommand(s *ui.Session) *cli.Command {
 		Usage: "show a mirror's progress, rate and time left, and what it does not copy",
 		Description: cmdline.Describe("Records are counted as offsets, so gaps count too. The lag is unknown while "+
 			"the source does not answer. --wait has no time limit unless you give --timeout (status 6), and ends with "+
-			"status 7 if a topic is paused or has failed. -o wide adds the settings.",
+			"status 7 if a topic is paused, has failed or cannot be copied. -o wide adds the settings.",
 			"kctl mirror status old",
 			"kctl mirror status old --watch",
 			"kctl mirror status old --wait --max-lag 1000",
@@ -227,12 +232,15 @@ func awaitCatchUp(s *ui.Session, c *cli.Context, m mirrorops.Client, name string
 	}
 	ctx, cancel := context.WithTimeout(c.Context, limit)
 	defer cancel()
-	tell := s.Progress()
+	tell, began := s.Progress(), s.Now()
 	_, err = m.Follow(ctx, name, func(found private.Mirror) (bool, error) {
 		if found.SourceError != "" {
 			tell("the source does not answer: " + found.SourceError)
 		} else {
 			tell(progressOf(found.State, found.MirrorLag).line())
+		}
+		if err := mirrorops.CheckAllCopied(found, s.Now().Sub(began)); err != nil {
+			return false, err
 		}
 		return mirrorops.CaughtUp(found, c.Int64("max-lag"))
 	})

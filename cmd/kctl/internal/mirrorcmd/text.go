@@ -60,6 +60,7 @@ type progress struct {
 	RecordsPerSecond float64          `json:"records_per_second"`
 	BytesPerSecond   float64          `json:"bytes_per_second"`
 	LeftMs           *int64           `json:"left_ms"`
+	Unchecked        int              `json:"unchecked_partitions,omitempty"`
 	ended            bool             // nothing is copied any more, so there is no lag
 	last             *private.LastLag // set while the source does not answer
 }
@@ -67,7 +68,7 @@ type progress struct {
 func progressOf(state string, l private.MirrorLag) progress {
 	return progress{
 		max(0, l.Records), output.Known(l.LagRecords), output.Known(l.LagMs), max(0, l.RecordsPerSecond),
-		max(0, l.BytesPerSecond), output.Known(l.LeftMs), mirrorops.HasEnded(state), l.Last,
+		max(0, l.BytesPerSecond), output.Known(l.LeftMs), l.UncheckedPartitions, mirrorops.HasEnded(state), l.Last,
 	}
 }
 
@@ -102,6 +103,8 @@ func (p progress) line() string {
 		return "lag unknown (" + mirrorops.LastLagText(*p.last) + ")"
 	case p.LagRecords == nil:
 		return "lag unknown, " + p.rate()
+	case *p.LagRecords == 0 && p.Unchecked > 0:
+		return "all records copied, but the keys of " + units.Count(p.Unchecked, "partition") + " are not compared yet"
 	case *p.LagRecords == 0:
 		return "caught up, " + p.rate()
 	}

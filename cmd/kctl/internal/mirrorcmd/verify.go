@@ -2,6 +2,8 @@ package mirrorcmd
 
 import (
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -17,17 +19,19 @@ import (
 
 func verifyCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
-		Name: "verify", Usage: "read both sides and compare every record", ArgsUsage: "NAME",
+		Name: "verify", Usage: "read both sides and compare every record, group, setting, ACL and quota", ArgsUsage: "NAME",
 		Description: cmdline.Describe("Compares offset, timestamp, key, value and headers of all that the source holds "+
-			"at the start, and the last value of each key in compacted topics. Both sides may be in use. It exits with 10 "+
-			"if something differs, and with 7 if a part could not be compared. It needs Read and DescribeConfigs on the "+
-			"topics of both sides. Brokers never show secrets, so give the source's login again.",
+			"at the start, the outcomes of transactions, and the last value of each key in compacted topics. It also "+
+			"compares the settings of topics, the offsets and settings of groups, ACLs and quotas; these get a row if "+
+			"there is something to say. Both sides may be in use. It exits with 10 if something differs, and with 7 if "+
+			"a part could not be compared. It needs Read and DescribeConfigs on the topics of both sides, and reports as "+
+			"unknown what else the login may not read. Brokers never show secrets, so give the source's login again.",
 			"kctl mirror verify old",
 			"kctl mirror verify old --topics clicks --wait 1m -o json"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			topicsFlag(),
 			&cli.StringFlag{
-				Name: "wait", Value: "10s", Usage: "`DURATION` to wait for the copy to catch up and for transactions to end",
+				Name: "wait", Value: "20s", Usage: "`DURATION` to wait for the copy to catch up and for transactions to end",
 			},
 		}, sourceFlags(), output.Flags(), admin.Flags()),
 		Action: output.Listing(s, verifyColumns(), withTargetCluster(verifyMirror)),
@@ -38,22 +42,33 @@ func verifyColumns() []output.Column[verify.Row] {
 	number := func(key, doc string, wide bool, value func(verify.Row) int64) output.Column[verify.Row] {
 		return output.Column[verify.Row]{
 			Key: key, Doc: doc, Right: true, Wide: wide, Value: func(r verify.Row) any { return value(r) },
+			Text: func(r verify.Row) string {
+				if r.Subject != verify.Records && value(r) == 0 {
+					return "-"
+				}
+				return strconv.FormatInt(value(r), 10)
+			},
 		}
 	}
 	return []output.Column[verify.Row]{
-		{Key: "topic", Doc: "its name", Value: func(r verify.Row) any { return r.Topic }},
+		{
+			Key: "topic", Doc: "its name; empty: the row is about groups, ACLs or quotas",
+			Value: func(r verify.Row) any { return r.Topic },
+		},
 		{
 			Key: "partition", Head: "P", Right: true, Doc: "its number; null: the whole topic",
 			Value: func(r verify.Row) any { return output.Known(int64(r.Partition)) },
 		},
 		{
-			Key: "result", Doc: "equal; empty: nothing to compare; incomplete: a part was not compared; different",
+			Key: "result", Doc: "equal; empty: nothing to compare; incomplete: a part was not compared; different; " +
+				"unknown: the login or the brokers allow no comparison",
 			Value: func(r verify.Row) any { return string(r.Verdict) },
 		},
 		number("from", "the first offset that was compared", false, func(r verify.Row) int64 { return r.From }),
 		number("to", "the offset after the last one that was compared", false, func(r verify.Row) int64 { return r.To }),
 		number("records", "records that are equal on both sides", false, func(r verify.Row) int64 { return r.Records }),
-		number("differences", "records, keys and ends that differ", true, func(r verify.Row) int64 { return r.Differences }),
+		number("differences", "records, keys, ends and other things that differ", true,
+			func(r verify.Row) int64 { return r.Differences }),
 		number("compacted", "records that compaction has removed from one side", true,
 			func(r verify.Row) int64 { return r.Compacted }),
 		number("trimmed", "records that only one side has deleted", true, func(r verify.Row) int64 { return r.Trimmed }),
@@ -63,6 +78,10 @@ func verifyColumns() []output.Column[verify.Row] {
 			Key: "notes", Doc: "the first differences, and what was not compared",
 			Value: func(r verify.Row) any { return append([]string{}, r.Notes...) },
 			Text:  func(r verify.Row) string { return strings.Join(r.Notes, "; ") },
+		},
+		{
+			Key: "subject", Wide: true, Doc: "records, topic-settings, group-offsets, group-settings, acls or quotas",
+			Value: func(r verify.Row) any { return string(r.Subject) },
 		},
 	}
 }
@@ -77,43 +96,87 @@ func verifyMirror(s *ui.Session, c *cli.Context, b *bothSides) ([]verify.Row, er
 		return nil, err
 	}
 	defer closeSource()
-	uncopied, err := verify.Uncopied(c.Context, b.Source, b.status.Topics, b.selects)
+	rows, err := b.comparison().Run(c.Context, wait)
 	if err != nil {
 		return nil, err
 	}
-	rows := append(verify.Topics(c.Context, b.Sides, b.status.Topics, wait), uncopied...)
-	if err := c.Context.Err(); err != nil {
-		return nil, err
+	err = summarizeVerification(s, b.status.Name, rows)
+	saysNothing := func(r verify.Row) bool { return r.Subject != verify.Records && len(r.Notes) == 0 }
+	return slices.DeleteFunc(rows, saysNothing), err
+}
+
+// tally sums up the rows of a verification.
+type tally struct {
+	records    int64
+	partitions map[verify.Verdict]int
+	all        int                                 // partitions
+	subjects   map[verify.Verdict][]verify.Subject // those other than records, each under its gravest verdict
+}
+
+func tallyOf(rows []verify.Row) tally {
+	t := tally{partitions: map[verify.Verdict]int{}, subjects: map[verify.Verdict][]verify.Subject{}}
+	for _, r := range rows {
+		if r.Subject == verify.Records {
+			t.records, t.all = t.records+r.Records, t.all+1
+			t.partitions[r.Verdict]++
+		}
 	}
-	return rows, summarizeVerification(s, b.status.Name, rows)
+	counted := map[verify.Subject]bool{verify.Records: true}
+	for _, verdict := range []verify.Verdict{verify.Different, verify.Incomplete, verify.Unknown, verify.Equal} {
+		for _, r := range rows {
+			if r.Verdict == verdict && !counted[r.Subject] {
+				counted[r.Subject], t.subjects[verdict] = true, append(t.subjects[verdict], r.Subject)
+			}
+		}
+	}
+	return t
+}
+
+// named lists the subjects with a verdict, after the text about its partitions if there are any.
+func (t tally) named(verdict verify.Verdict, partitions string) string {
+	var names []string
+	if t.partitions[verdict] > 0 && partitions != "" {
+		names = append(names, partitions)
+	}
+	for _, s := range t.subjects[verdict] {
+		names = append(names, s.Text())
+	}
+	return strings.Join(names, ", ")
 }
 
 // summarizeVerification says what was compared, or returns why the copy cannot be called equal.
 func summarizeVerification(s *ui.Session, name string, rows []verify.Row) error {
-	var records int64
-	verdicts := map[verify.Verdict]int{}
-	for _, r := range rows {
-		records += r.Records
-		verdicts[r.Verdict]++
+	t := tallyOf(rows)
+	if unknown := t.named(verify.Unknown, ""); unknown != "" {
+		s.Warn("not compared, or not completely: %s", unknown)
 	}
 	advice := "`kctl mirror status " + name + "` shows lag and failures"
+	different := t.named(verify.Different, units.Count(t.partitions[verify.Different], "partition"))
+	incomplete := t.named(verify.Incomplete,
+		fmt.Sprintf("%d of %s", t.partitions[verify.Incomplete], units.Count(t.all, "partition")))
 	switch {
-	case verdicts[verify.Different] > 0:
-		return &exit.Error{
-			Status: exit.Unhealthy, Advice: advice,
-			Text: "the copy differs from the source in " + units.Count(verdicts[verify.Different], "partition"),
-		}
-	case verdicts[verify.Incomplete] > 0:
+	case different != "":
+		return &exit.Error{Status: exit.Unhealthy, Advice: advice, Text: "the copy differs from the source in " + different}
+	case incomplete != "":
 		return &exit.Error{
 			Status: exit.Precondition, Advice: advice + "; --wait gives the copy more time",
-			Text: fmt.Sprintf("no difference in %s, but %d of %s could not be compared to the end",
-				units.Count(records, "record"), verdicts[verify.Incomplete], units.Count(len(rows), "partition")),
+			Text: fmt.Sprintf("no difference in %s, but %s could not be compared to the end",
+				units.Count(t.records, "record"), incomplete),
 		}
-	case records == 0:
-		s.Say("nothing was compared: no record is on both sides")
+	case t.records == 0:
+		s.Say("no record was compared: none is on both sides")
 	default:
 		s.Say("equal on both sides: %s in %s",
-			units.Count(records, "record"), units.Count(verdicts[verify.Equal], "partition"))
+			units.Count(t.records, "record"), units.Count(t.partitions[verify.Equal], "partition"))
+	}
+	hasNotes := func(r verify.Row) bool {
+		return r.Subject != verify.Records && r.Verdict == verify.Equal && len(r.Notes) > 0
+	}
+	switch same := t.named(verify.Equal, ""); {
+	case slices.ContainsFunc(rows, hasNotes):
+		s.Say("no difference in %s, apart from those in the notes, which a cut-over keeps", same)
+	case same != "":
+		s.Say("no difference in %s", same)
 	}
 	return nil
 }

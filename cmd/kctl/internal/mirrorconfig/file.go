@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
@@ -65,13 +66,12 @@ func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
 	if err != nil {
 		return g, err
 	}
-	var client []properties.Property
+	var client, filters []properties.Property
 	for _, l := range lines {
 		name := strings.ToLower(l.Name)
 		if slices.Contains(filterNames, name) {
-			if g.Filters[name], err = filterValue(l, remark); err != nil {
-				return g, err
-			}
+			l.Name = name
+			filters = append(filters, l)
 			continue
 		}
 		// A misspelt filter would copy everything.
@@ -83,6 +83,22 @@ func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
 	values, err := admin.ClientValues(s, file, append(defaultProviders(client), client...))
 	if err != nil {
 		return g, err
+	}
+	resolver := providers.Resolver{Settings: values, Getenv: s.Getenv, ReadFile: s.ReadText}
+	for _, l := range filters {
+		switch value, err := filterValue(l, resolver, remark); {
+		case err != nil:
+			return g, err
+		case value == "" && mirror.IsExclusion(l.Name):
+			remark("line %d: an empty %s has no effect; %s excludes nothing", l.Line, l.Name, mirror.NoName)
+		default:
+			g.Filters[l.Name] = value
+		}
+	}
+	if g.MirrorMaker && !mirror.NarrowsAccess(g.Filters) && g.Filters[mirror.ACLsInclude] == "" {
+		// MirrorMaker never copies the ACLs of the cluster or of a wildcard. This filter selects
+		// the same topics as none, and keeps the mirror from copying those ACLs.
+		g.Filters[mirror.TopicsExclude] = "__.*," + metadata.OffsetsTopic
 	}
 	var unused []string
 	for name, value := range values {
@@ -99,12 +115,20 @@ func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
 	return g, nil
 }
 
-// filterValue returns a filter's patterns from a line of a properties file. It refuses a value
-// into which a secret, a comment or quotes have slipped, since they would become part of a
-// pattern.
-func filterValue(l properties.Property, remark func(string, ...any)) (string, error) {
-	value := strings.TrimSpace(l.Value)
+// filterValue returns a filter's patterns from a line of a properties file, with its references
+// resolved. It refuses a value into which a secret, a comment or quotes have slipped, since they
+// would become part of a pattern.
+func filterValue(l properties.Property, r providers.Resolver, remark func(string, ...any)) (string, error) {
+	resolved, err := r.Resolve(l.Value)
+	value := strings.TrimSpace(resolved.Value)
 	switch {
+	case err != nil:
+		return "", fmt.Errorf("line %d: %s: %w", l.Line, l.Name, err)
+	case slices.ContainsFunc(resolved.Secrets, func(part string) bool { return strings.TrimSpace(part) == "" }):
+		return "", fmt.Errorf("line %d: a reference in %s stands for an empty text", l.Line, l.Name)
+	case len(resolved.Secrets) > 0 && strings.ContainsAny(value, "\r\n"):
+		return "", fmt.Errorf("line %d: a reference in %s stands for several lines; separate patterns by commas",
+			l.Line, l.Name)
 	case properties.HoldsSecret(value):
 		return "", fmt.Errorf(`line %d: the value of %s seems to hold a secret; is there a \ at the end of the line?`,
 			l.Line, l.Name)

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/mirror"
 )
 
 // read returns the settings of a new mirror "old", and the warnings or the error.
@@ -82,7 +83,7 @@ func TestFilesAreHonouredOrReported(t *testing.T) {
 		{"empty", "# nothing\n", "", "no setting of a mirror"},
 		{"JSON", `{"name": "source"}`, "", "JSON or YAML"},
 
-		{"default excludes", sameNames, "topics.exclude=" + mirrorMakerExcludes, ""},
+		{"default excludes", sameNames, "topics.exclude=" + mirror.MirrorMakerExcludes, ""},
 		{"flow wins", sameNames + "old->new.groups=a\ngroups=b\nnew->old.groups=c", "groups.include=a", ""},
 		{"old names", sameNames + "topics.blacklist=a", "topics.exclude=a", ""},
 		{"login for all", sameNames + login + "sasl.password=b\nold.sasl.password=a", "sasl.password=a", ""},

@@ -32,9 +32,6 @@ var mirrorMakerNames = [][2]string{
 	{"config.properties.exclude", mirror.PropertiesExclude},
 }
 
-// mirrorMakerExcludes is the default of MirrorMaker's topics.exclude.
-const mirrorMakerExcludes = `mm2.*\.internal,.*\.replica,__.*`
-
 const identityPolicy = "org.apache.kafka.connect.mirror.IdentityReplicationPolicy"
 
 // flow is one direction of replication between two clusters of a MirrorMaker file.
@@ -75,13 +72,21 @@ func fromMirrorMaker(lines []properties.Property, mirrorName string, remark func
 	if err := m.checkRecordsAndNames(); err != nil {
 		return nil, "", err
 	}
-	own = slices.Concat(m.connection(), m.filters())
+	filters, err := m.filters()
+	if err != nil {
+		return nil, "", err
+	}
+	own = slices.Concat(m.connection(), filters)
 	target = cmp.Or(m.value(m.flow.target+".bootstrap.servers"), m.value("target.cluster.bootstrap.servers"))
 	m.reportUnused()
 	return own, target, nil
 }
 
+// isFilter reports whether a name is that of a filter, with or without the prefix of a flow.
 func isFilter(name string) bool {
+	if _, target, ofFlow := strings.Cut(name, "->"); ofFlow {
+		_, name, _ = strings.Cut(target, ".")
+	}
 	return slices.ContainsFunc(mirrorMakerNames, func(pair [2]string) bool { return pair[0] == name })
 }
 
@@ -201,17 +206,20 @@ func isConnection(name string) bool {
 	return dial.IsSetting(name) || strings.HasPrefix(name, providers.Setting)
 }
 
-func (m *mirrorMaker) filters() []properties.Property {
+func (m *mirrorMaker) filters() ([]properties.Property, error) {
 	line := func(name, value string) properties.Property { return properties.Property{Name: name, Value: value} }
-	lines := []properties.Property{line(mirror.TopicsExclude, mirrorMakerExcludes)}
+	lines := []properties.Property{line(mirror.TopicsExclude, mirror.MirrorMakerExcludes)}
 	for _, pair := range mirrorMakerNames {
 		if l, ok := m.setting(m.flow, pair[0]); ok {
 			l.Name = pair[1]
 			lines = append(lines, l)
 		}
 	}
-	if m.settingEquals(m.flow, "sync.topic.acls.enabled", "false") {
+	switch l, given := m.setting(m.flow, "sync.topic.acls.enabled"); {
+	case strings.EqualFold(l.Value, "false"):
 		lines = append(lines, line(mirror.ACLsExclude, ".*"))
+	case given && !strings.EqualFold(l.Value, "true"):
+		return nil, fmt.Errorf("line %d: sync.topic.acls.enabled must be true or false", l.Line)
 	}
 	// Without offset sync, MirrorMaker's consumers find their offsets in its checkpoint topics. A
 	// Karst mirror writes no checkpoints.
@@ -227,7 +235,7 @@ func (m *mirrorMaker) filters() []properties.Property {
 		m.remark("line %d: replication.factor has no effect; topics get this cluster's default.replication.factor",
 			l.Line)
 	}
-	return lines
+	return lines, nil
 }
 
 // reportUnused names the settings of the flow and of its source that were not used.

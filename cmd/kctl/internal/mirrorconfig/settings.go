@@ -1,6 +1,7 @@
 package mirrorconfig
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -23,7 +24,7 @@ func (g *Given) Set(s *ui.Session, pair string) error {
 	case !ok:
 		return exit.Usagef("-c: want KEY=VALUE") // the text may be a password
 	case slices.Contains(filterNames, name):
-		g.Filters[name] = value
+		g.SetFilter(name, value)
 		return nil
 	case !dial.IsSetting(name) || !slices.Contains(admin.PropertyNames(), name):
 		return exit.Usagef("a mirror has no setting %s%s", key, exit.DidYouMean(key, settingNames()))
@@ -38,6 +39,15 @@ func (g *Given) Set(s *ui.Session, pair string) error {
 	}
 	g.Connection[name] = value
 	return nil
+}
+
+// SetFilter takes a filter of the command line. An exclusion adds to the one that is given already,
+// so that no option lets in what a file keeps out. Any other filter replaces the earlier one.
+func (g *Given) SetFilter(name, patterns string) {
+	if earlier := g.Filters[name]; mirror.IsExclusion(name) && earlier != "" {
+		patterns = strings.TrimSuffix(earlier+","+patterns, ",")
+	}
+	g.Filters[name] = patterns
 }
 
 func settingNames() []string {
@@ -66,13 +76,20 @@ func (g Given) Settings(s *ui.Session) (map[string]string, error) {
 		return nil, exit.Usagef("the source has no address; give --from HOST:PORT, or bootstrap.servers in a file")
 	}
 	settings, err := g.Changes(s, nil)
+	for _, name := range filterNames {
+		if value, given := settings[name]; given && value == "" {
+			s.Warn("an empty %s has no effect", name)
+		}
+	}
 	maps.DeleteFunc(settings, func(_, value string) bool { return value == "" })
 	return settings, err
 }
 
-// Changes returns what must be sent to change the stored settings. An empty value removes one.
+// Changes returns what must be sent to change the stored settings. An empty value removes a
+// setting of the connection.
 func (g Given) Changes(s *ui.Session, stored map[string]string) (map[string]string, error) {
-	if _, err := mirror.ParseSettings(g.Filters); err != nil {
+	_, err := mirror.ParseSettings(g.Filters)
+	if err := cmp.Or(mirror.CheckFilterChanges(stored, g.Filters), err); err != nil {
 		return nil, exit.Usagef("%s", err)
 	}
 	changes := maps.Clone(g.Filters)

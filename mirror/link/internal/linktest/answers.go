@@ -53,6 +53,7 @@ func (s *Source) answer(broker int32, req kmsg.Request, resp kmsg.Response) {
 		st.describeGroups(req.(*kmsg.DescribeGroupsRequest), r)
 	case *kmsg.OffsetFetchResponse:
 		st.groupOffsets(req.(*kmsg.OffsetFetchRequest), r)
+	case *kmsg.DescribeShareGroupOffsetsResponse: // the state has no share groups, so a Script answers
 	case *kmsg.DescribeACLsResponse:
 		r.Resources = slices.Clone(st.ACLs)
 	case *kmsg.DescribeClientQuotasResponse:
@@ -100,8 +101,10 @@ func (st *State) describeTopic(name string) kmsg.MetadataResponseTopic {
 		return kmsg.MetadataResponseTopic{Topic: &name, ErrorCode: kerr.TopicAuthorizationFailed.Code}
 	}
 	out := kmsg.MetadataResponseTopic{Topic: &name, TopicID: t.ID, AuthorizedOperations: 1 << kmsg.ACLOperationDescribe}
-	if !t.denies(kmsg.ACLOperationRead) {
-		out.AuthorizedOperations |= 1 << kmsg.ACLOperationRead
+	for _, op := range []kmsg.ACLOperation{kmsg.ACLOperationRead, kmsg.ACLOperationAlterConfigs} {
+		if !t.denies(op) {
+			out.AuthorizedOperations |= 1 << op
+		}
 	}
 	for i, p := range t.Partitions {
 		out.Partitions = append(out.Partitions,

@@ -79,7 +79,7 @@ func (st *State) read(broker int32, key fetchKey, q kmsg.FetchRequestTopicPartit
 	case q.FetchOffset < p.Start || q.FetchOffset > p.End:
 		out.ErrorCode = kerr.OffsetOutOfRange.Code
 	default:
-		out.LogStartOffset, out.HighWatermark = p.Start, p.End
+		out.LogStartOffset, out.LastStableOffset, out.HighWatermark = p.Start, p.End-p.Unstable, p.End
 		for _, b := range p.Batches {
 			if b.NextOffset() > q.FetchOffset {
 				out.RecordBatches = append(out.RecordBatches, b...)

@@ -27,12 +27,15 @@ const txnProducer = 7
 func New(script string) *Log { return new(Log).Write(script) }
 
 // Write appends an offset for each word: "k=v" is a record, "k" a tombstone, "+k=v" a record of a
-// transaction, "commit" and "abort" are markers, and "." is a record that compaction has removed.
+// transaction, "commit" and "abort" are markers, "." is a record that compaction has removed, and
+// "gap" is an offset that a mirror could not copy.
 func (l *Log) Write(script string) *Log {
 	for word := range strings.FieldsSeq(script) {
 		switch word {
 		case ".":
 			l.Add(batch.WithoutRecords(Batch(batch.BuilderOptions{}, batch.Record{})))
+		case "gap":
+			l.Add(batch.Empty(0, 1, 0))
 		case "commit", "abort":
 			if word == "abort" && l.open != nil {
 				l.aborted = append(l.aborted, [2]int64{l.open[0], l.End})

@@ -1,0 +1,146 @@
+package metadata
+
+import (
+	"fmt"
+	"slices"
+)
+
+// The return from a standby site needs to know where things came from, after the mirror that copied
+// them has ended or has been deleted. A rule that one site lacks may never have been copied there,
+// or may have been revoked there, and only the record of the copy tells the two apart. This file
+// has that record. Brokers of level 3 cannot decode it, so only a user's command begins it, by
+// recording the feature MirrorOrigins. From then on every mirror of the cluster keeps it.
+
+// OriginsLevel is the cluster level that the feature MirrorOrigins needs.
+const OriginsLevel Level = 4
+
+// Adoption records how a mirror took over a topic that existed here. Lists are shared: do not
+// modify.
+type Adoption struct {
+	Millis int64 // when the topic was adopted; 0 if it was not
+	// Starts are the source's log starts at that time, by partition. Only this cluster has the
+	// records below them.
+	Starts []int64
+	// Declined are the source's settings at that time that would have deleted records here, sorted
+	// by name. Each is ignored for as long as the source keeps that value.
+	Declined []PendingSetting
+	// Checked is set once every partition has been compared with the source, and those that lacked
+	// older records have been rewound.
+	Checked bool
+	// ACLsCompared and QuotasCompared are set once the mirror has compared this cluster's rules of
+	// that kind with the source's, and has taken over those that it follows from then on.
+	ACLsCompared, QuotasCompared bool
+}
+
+// CutoverDeletions says what a cut-over does with the deletions that are waiting for
+// karst.mirror.delete.delay.ms. The values are stored.
+type CutoverDeletions int8
+
+// The ways in which a cut-over treats pending deletions.
+const (
+	DeleteAll         CutoverDeletions = iota
+	DeleteUnlessEmpty                  // the cut-over waits rather than empty a partition
+	DeleteNothing
+)
+
+// MirrorPast is what the deleted mirrors of one source had copied. It never changes.
+type MirrorPast struct {
+	SourceID string
+	Made     []Record      // as in MirrorHead
+	Topics   []MirrorTopic // sorted by name, with only Name, ID, SourceID, State and Groups
+}
+
+// Past returns what the deleted mirrors of a source had copied, which may be nothing.
+func (ms Mirrors) Past(sourceID string) MirrorPast {
+	if past, ok := ms.past.Get([]byte(sourceID)); ok {
+		return *past
+	}
+	return MirrorPast{SourceID: sourceID}
+}
+
+// putPast stores past, which may be nil, in place of the entry for the same source.
+func (ms *Mirrors) putPast(past *MirrorPast) {
+	if past == nil {
+		return
+	}
+	key := []byte(past.SourceID)
+	if old, ok := ms.past.Get(key); ok {
+		ms.past, ms.checksum = ms.past.Without(key), ms.checksum^old.sum()
+	}
+	if len(past.Made)+len(past.Topics) > 0 {
+		ms.past, ms.checksum = ms.past.With(key, past), ms.checksum^past.sum()
+	}
+}
+
+// features returns the recorded features that the command uses.
+func (c AlterMirror) features() Feature {
+	if c.KeepOrigins || c.Past != nil || c.Head != nil && len(c.Head.Withheld) > 0 ||
+		slices.ContainsFunc(c.Put, func(t MirrorTopic) bool {
+			return t.Adopted.Millis != 0 || len(t.Groups) > 0 || t.Deletions != DeleteAll
+		}) {
+		return MirrorFeature | MirrorOrigins
+	}
+	return MirrorFeature
+}
+
+func (past *MirrorPast) sum() uint64 {
+	h := newHasher(hashMirrorPast)
+	h.addProto(1, past.toProto())
+	return h.sum()
+}
+
+func (past *MirrorPast) toProto() *PbMirrorPast {
+	p := &PbMirrorPast{SourceId: past.SourceID, Made: recordsToProto(past.Made)}
+	for i := range past.Topics {
+		p.Topics = append(p.Topics, past.Topics[i].toProto())
+	}
+	return p
+}
+
+func mirrorPastFromProto(p *PbMirrorPast) (*MirrorPast, error) {
+	made, err := recordsFromProto(p.GetMade())
+	past := &MirrorPast{SourceID: p.GetSourceId(), Made: made}
+	for _, pt := range p.GetTopics() {
+		t, topicErr := mirrorTopicFromProto(pt)
+		past.Topics, err = append(past.Topics, t), firstError(err, topicErr)
+	}
+	return past, firstError(err, rejectUnknownFields(p))
+}
+
+func (s *snapshotReader) readMirrorPast(p *PbMirrorPast) error {
+	past, err := mirrorPastFromProto(p)
+	if err != nil {
+		return err
+	}
+	before := s.im.mirrors.checksum
+	s.im.mirrors.putPast(past)
+	s.im.checksum ^= before ^ s.im.mirrors.checksum
+	return nil
+}
+
+// toProto returns nil for a topic that was not adopted, which is then stored as level 3 stores it.
+func (a *Adoption) toProto() *PbAdoption {
+	if a.Millis == 0 {
+		return nil
+	}
+	p := &PbAdoption{Millis: a.Millis, Starts: a.Starts, Declined: pendingToProto(a.Declined), Checked: a.Checked}
+	p.AclsCompared, p.QuotasCompared = a.ACLsCompared, a.QuotasCompared
+	return p
+}
+
+func adoptionFromProto(p *PbAdoption) (Adoption, error) {
+	if p.GetMillis() == 0 {
+		return Adoption{}, nil
+	}
+	declined, err := pendingFromProto(p.GetDeclined())
+	a := Adoption{Millis: p.GetMillis(), Starts: p.GetStarts(), Declined: declined, Checked: p.GetChecked()}
+	a.ACLsCompared, a.QuotasCompared = p.GetAclsCompared(), p.GetQuotasCompared()
+	return a, firstError(err, rejectUnknownFields(p))
+}
+
+func cutoverDeletionsFromProto(n int32) (CutoverDeletions, error) {
+	if n < 0 || n > int32(DeleteNothing) {
+		return 0, &CorruptError{fmt.Sprintf("kind %d of a cut-over's deletions, of a newer release", n)}
+	}
+	return CutoverDeletions(n), nil
+}

@@ -1,0 +1,60 @@
+package metadata
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// originCommands each use one field of MirrorOrigins, on the mirror of withMirror.
+func originCommands() map[string]AlterMirror {
+	rule := []Record{Quota{Entity: QuotaEntity{User: QuotaName{Scope: QuotaDefault}}, Key: "k", Value: 1}}
+	adopted := Adoption{
+		Millis: 1, Starts: []int64{0, 2}, Declined: []PendingSetting{{"retention.ms", "1", 0}}, Checked: true,
+	}
+	return map[string]AlterMirror{
+		"keep":      {KeepOrigins: true},
+		"withheld":  {Head: &MirrorHead{Settings: map[string]string{}, Withheld: rule}},
+		"adopted":   {Put: []MirrorTopic{{Name: "a", Adopted: adopted}}},
+		"groups":    {Put: []MirrorTopic{{Name: "a", Groups: []string{"\xff", "g"}}}},
+		"deletions": {Put: []MirrorTopic{{Name: "a", Deletions: DeleteNothing}}},
+		"past": {Delete: true, Past: &MirrorPast{
+			SourceID: "there", Made: rule, Topics: []MirrorTopic{{Name: "a", ID: mirroredID, Groups: []string{"g"}}},
+		}},
+	}
+}
+
+func TestOriginsNeedLevelFourAndSurviveTheLogAndASnapshot(t *testing.T) {
+	before, m := withMirror(t)
+	if names := before.FeaturesAbove(MirrorLevel); len(names) > 0 {
+		t.Fatalf("a mirror without origins uses %v", names)
+	}
+	before, _, _ = before.Apply(3, SetLevel(OriginsLevel))
+	for name, c := range originCommands() {
+		c.Name, c.Version = m.Name, m.Version
+		if before.CheckLevel(c, func() Support { return Support{1: OriginsLevel, 2: MirrorLevel} }) == nil {
+			t.Errorf("%s: allowed beside a broker of level 3", name)
+		}
+		decoded, err := Decode(Encode([]Command{c}))
+		if d := cmp.Diff([]Command{c}, decoded); d != "" || err != nil {
+			t.Error(name, d, err)
+		}
+		im, _, err := before.Apply(4, c)
+		if err != nil || im.Checksum() != sumOfAll(im) || len(im.FeaturesAbove(MirrorLevel)) != 1 {
+			t.Fatalf("%s: %v", name, err)
+		}
+		var file bytes.Buffer
+		if err := im.WriteSnapshot(&file); err != nil {
+			t.Fatal(err)
+		}
+		read, err := ReadSnapshot(&file)
+		if err != nil || read.Checksum() != im.Checksum() {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if past := MirrorsOf(read).Past("there"); c.Past != nil && !slices.Equal(past.Made, c.Past.Made) {
+			t.Errorf("the snapshot has %+v", past)
+		}
+	}
+}

@@ -1,0 +1,93 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// Each replica carries out a metadata.Rewind once, and notes that in an empty file. Every copied
+// log has such a file from the start of its copy, so a file of an earlier epoch proves that a
+// rewind is due. No file at all proves nothing: it may be lost, or the replica may have been away
+// since before the copy began. Such a log is never truncated when it is opened.
+//
+// A rewind leaves only the leader eligible, and the other replicas carry it out before they follow
+// again. So a log without the file keeps its records if the partition depends on it. Any other goes
+// offline, leaves the ISR, and is set aside and copied again as in recopy.go.
+
+// beforeAnyRewind is the leader epoch in the file of an existing log that becomes a copy. The start
+// of the copy and a rewind both raise the epoch, so every rewind has a higher one.
+const beforeAnyRewind metadata.LeaderEpoch = 1
+
+var errRewindUnknown = errors.New("the log has no file karst.rewound-in-epoch-*, so it is copied from its leader again")
+
+// rewind carries out m.Rewind, which is new to p. If that fails, the partition goes offline.
+func (s *Set) rewind(p *Partition, m metadata.Partition) {
+	r := commitlog.Rewind{Epoch: int32(m.Rewind.Epoch), Previous: int32(m.Rewind.Previous), To: m.Rewind.To}
+	justOpened := p.role.Load() == &noRole
+	leaderless := m
+	leaderless.Leader = metadata.NoBroker
+	p.Become(leaderless) // nothing is served or appended while the log shrinks
+	var err error
+	if justOpened {
+		err = s.checkRewindKnown(p, &m, r)
+	}
+	before := int64(-1)
+	if err == nil {
+		before, err = p.log.Rewind(int32(m.LeaderEpoch), r)
+	}
+	if err != nil {
+		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.Index(), "err", err)
+		p.rewindFailed.Store(true)
+		p.fail(p.offlineError(err))
+	} else if before >= 0 {
+		p.readable.Store(p.appended.Load())
+		p.savedStart.Store(min(p.savedStart.Load(), p.log.Start()))
+		s.logger.Warn("log is truncated, because its copy was rewound or its topic was created again",
+			"topic", p.Topic(), "partition", p.Index(), "from", before, "to", p.log.End())
+	}
+}
+
+// checkRewindKnown returns errRewindUnknown for a log that may or may not have carried out r. If
+// the partition depends on such a log, it counts as rewound instead.
+func (s *Set) checkRewindKnown(p *Partition, m *metadata.Partition, r commitlog.Rewind) error {
+	switch unknown, err := p.log.RewindUnknown(r); {
+	case !unknown:
+		return err
+	case !dependsOn(m, s.self):
+		return errRewindUnknown
+	}
+	s.logger.Warn("log has no file karst.rewound-in-epoch-*; it keeps its records, and gets the file again",
+		"topic", p.Topic(), "partition", p.Index())
+	s.markRewound(p, m.Rewind.Epoch)
+	return nil
+}
+
+func (s *Set) markRewound(p *Partition, epoch metadata.LeaderEpoch) {
+	if err := p.log.MarkRewound(int32(epoch)); err != nil {
+		s.logger.Warn("cannot write the file karst.rewound-in-epoch-*", "topic", p.Topic(), "partition", p.Index(),
+			"err", err)
+	}
+}
+
+// dependsOn reports whether a broker leads a partition, or may be needed as its next leader.
+func dependsOn(m *metadata.Partition, id metadata.BrokerID) bool {
+	return m.Leader == id || m.Leader < 0 && isInISROrELR(m, id) || slices.Contains(m.LastKnown, id)
+}
+
+func (r *role) isRewindUnknown() bool { return errors.Is(r.err, errRewindUnknown) }
+
+// replaceUnrewoundLog sets aside a log that has failed with errRewindUnknown, and begins an empty
+// one.
+func (s *Set) replaceUnrewoundLog(ctx context.Context, p *Partition) {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	if r := p.role.Load(); r.isRewindUnknown() && !isInISROrELR(&r.meta, s.self) {
+		s.logger.Warn("replica may have missed a rewind; its log is set aside and copied again",
+			"topic", p.Topic(), "partition", p.Index(), "end", p.log.End())
+		s.replaceLog(ctx, p)
+	}
+}

@@ -1,0 +1,15 @@
+package mirrorconfig
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/mirror"
+)
+
+func TestAFileOfMirrorMakerNeverAsksForWideACLs(t *testing.T) {
+	for _, filter := range []string{"", "topics=.*", "topics=.*\ntopics.exclude=__.*"} {
+		if settings, said := read(sameNames + filter); !mirror.NarrowsAccess(settings) {
+			t.Errorf("with %q the settings are %q: %s", filter, settings, said)
+		}
+	}
+}

@@ -1,0 +1,28 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+func TestMirrorCutoverListsWhatItDeletes(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	m := startMirrorPair(t, karsttest.Topic("kept", 1), karsttest.Topic("emptied", 1), karsttest.Topic("trimmed", 1))
+	m.create("")
+	for topic, offset := range map[string]string{"kept": "end", "emptied": "end", "trimmed": "2"} {
+		m.source.fill(topic, "value", 5)
+		m.awaitEnd(topic, 5)
+		m.source.says("topic trim "+topic+" --yes --before-offset "+offset, 0)
+	}
+	m.says("mirror cutover old --dry-run", 0, "kept-0 loses 5 offsets from 0 on, which are all", "trimmed-0 loses 2")
+	m.says("mirror cutover old", exit.Precondition, "--keep-records")
+	m.says("mirror cutover old --topics trimmed", 0, "applied: trimmed-0 loses 2 offsets")
+	m.says("mirror cutover old --topics kept --keep-records", 0, "dropped: kept-0")
+	m.says("mirror cutover old --yes", 0, "applied: emptied-0")
+	m.says("consume kept -s start --exit -o value", 0, `(value\n){5}`)
+	m.says("consume emptied -s start --exit -o value", 0, "!value")
+}

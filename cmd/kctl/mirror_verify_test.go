@@ -1,0 +1,190 @@
+package main
+
+import (
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// startSecuredPair starts a source and a cluster for the copy, both with an authorizer.
+func startSecuredPair(t *testing.T) (source, here secured) {
+	source = startSecured(t, filepath.Join(t.TempDir(), "certs"))
+	here = startSecured(t, filepath.Join(t.TempDir(), "certs"), "mirror.metadata.refresh.interval.ms=100")
+	source.says("topic create orders", 0)
+	source.fill("orders", "v", 20)
+	return source, here
+}
+
+func TestMirrorVerifyComparesMoreThanRecords(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source, here := startSecuredPair(t)
+	for _, group := range []string{"deleted", "rewound"} {
+		source.commit(group, "orders", 10)
+	}
+	source.says("acl create --allow bob --op read --topic orders", 0)
+	source.says("quota set --user bob produce=1000", 0)
+	source.says("config set group jobs share.auto.offset.reset=earliest", 0)
+	here.says("acl create --allow local --op read --topic other", 0)
+	here.awaitStatus("mirror create old --from "+source.addr, 0, "orders")
+	const patiently = "mirror verify old --wait 2m"
+	here.says(patiently, 0, "equal on both sides: 20 records", "User:local.* is only here",
+		"no difference in settings of topics, offsets of groups, settings of groups, ACLs, quotas")
+
+	here.says("mirror pause old", 0)
+	here.commit("own", "orders", 3)
+	source.says("group delete deleted --yes", 0)
+	source.commit("rewound", "orders", 4)
+	source.commit("new", "orders", 6)
+	source.says("acl delete --principal bob --yes", 0)
+	source.says("acl create --allow eve --op read --topic orders", 0)
+	source.says("quota set --user bob produce=2000", 0)
+	source.says("config set group jobs share.auto.offset.reset=latest", 0)
+	source.says("topic alter orders -c segment.ms=77777", 0)
+	here.says("mirror verify old --wait 0s", exit.Unhealthy,
+		"differs from the source in settings of topics, offsets of groups, settings of groups, ACLs, quotas",
+		`"deleted" in orders-0 has no offset at the source and offset 10 here, although`,
+		`"rewound" in orders-0 has offset 4 at the source and offset 10 here`,
+		`"new" in orders-0 has offset 6 at the source and no offset here`,
+		`"own" in orders-0 has no offset at the source and offset 3 here, where it stays`,
+		`User:bob[^;]* is still here`, `User:eve[^;]* is at the source, but not here`, "value 2000 is at the source",
+		`share.auto.offset.reset of group "jobs" is latest`, "segment.ms is 77777")
+
+	here.says("mirror resume old", 0)
+	source.says("topic create later", 0)
+	stop := make(chan struct{})
+	var consumer sync.WaitGroup
+	consumer.Go(func() {
+		for offset := int64(0); ; offset++ {
+			select {
+			case <-stop:
+				return
+			default:
+				source.fill("orders", "v", 1)
+				source.commit("busy", "orders", offset)
+			}
+		}
+	})
+	here.says(patiently+" -o jsonl", 0, `"topic":"later"`, `"subject":"records"`, "!different", "!unknown")
+	close(stop)
+	consumer.Wait()
+
+	here.says("mirror cutover old", 0)
+	here.says("group delete new --yes", 0)
+	here.commit("rewound", "orders", 1)
+	here.says("acl delete --principal eve --yes", 0)
+	here.says("topic alter orders -c segment.ms=88888", 0)
+	here.says("topic trim orders --before-offset 5 --yes", 0)
+	here.says("topic delete later --yes", 0)
+	changes := []string{`"new" in orders-0`, `"rewound" in orders-0`, "User:eve", "segment.ms is 77777"}
+	here.says("mirror verify old --wait 0s", 0, changes...)
+	const trim = "topic trim orders --before-offset 0:5"
+	here.says("mirror back old --dry-run", 0, append(changes, "later was deleted here", trim, "!User:local")...)
+	source.says(trim+" --yes", 0)
+	here.says("mirror back old", 0, "!topic trim")
+}
+
+func TestMirrorVerifySaysWhatALoginMayNotRead(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source, here := startSecuredPair(t)
+	source.commit("billing", "orders", 7)
+	source.says("user create copier --password-file "+source.file("secret"), 0)
+	source.says("acl create --allow copier --op read --op describe-configs --topic orders", 0)
+	here.awaitStatus("mirror create old -c groups.include=billing --from "+source.addr, 0, "orders")
+	verify := "mirror verify old --mirror-config " + here.file(strings.Join([]string{
+		"bootstrap.servers=" + source.broker.Addr("SASL_PLAINTEXT"), "security.protocol=SASL_PLAINTEXT",
+		"sasl.mechanism=SCRAM-SHA-256", "sasl.username=copier", "sasl.password=secret",
+	}, "\n"))
+	here.says(verify+" --wait 0s", exit.Precondition, `group "billing"; the login lacks Describe on it`)
+
+	source.says("acl create --allow copier --op describe --group billing", 0)
+	here.says(verify+" --wait 2m", 0, "equal on both sides: 20 records",
+		"no difference in settings of topics, offsets of groups\n", "not completely: settings of groups, ACLs, quotas",
+		"unknown .*the ACLs; the login lacks Describe on the cluster")
+}
+
+func TestMirrorVerifyFindsRecordsThatOnlyTheCopysRetentionDeleted(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source := startSecured(t, filepath.Join(t.TempDir(), "certs"))
+	here := startSecured(t, filepath.Join(t.TempDir(), "certs"), "log.retention.check.interval.ms=100")
+	source.says("topic create ledger -c retention.ms=-1", 0)
+	source.fill("ledger", "v", 5)
+	here.awaitStatus("mirror create old -c topic.properties.exclude=retention.* --from "+source.addr, 0, "ledger")
+	here.says("mirror verify old --wait 2m", 0, "equal on both sides: 5 records")
+	here.says("topic alter ledger -c retention.ms=1", 0)
+	here.awaitStatus("mirror verify old --wait 0s", exit.Unhealthy, "the copy lacks offset 4", "the mirror leaves it so")
+}
+
+// writeKeys writes records in the form key=value, or tombstones in the form key.
+func (w witness) writeKeys(topic string, words ...string) {
+	w.Helper()
+	for _, word := range words {
+		key, value, hasValue := strings.Cut(word, "=")
+		r := &kgo.Record{Topic: topic, Key: []byte(key)}
+		if hasValue {
+			r.Value = []byte(value)
+		}
+		w.until("a write to "+topic+" succeeds", func() bool { return w.cl.ProduceSync(w.Context(), r).FirstErr() == nil })
+	}
+}
+
+// TestMirrorBackAndTheSecondTry goes back after a tombstone has expired, cancels that, and at last
+// tries the move again with the steps of docs/migration.md.
+func TestMirrorBackAndTheSecondTry(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	source := newWitness(t, karsttest.Start(t, quickGroups()...).Bootstrap()[0])
+	here := newWitness(t, karsttest.Start(t, quickGroups(karsttest.Setting("log.cleaner.backoff.ms", "100"),
+		karsttest.Setting("mirror.metadata.refresh.interval.ms", "100"))...).Bootstrap()[0])
+	source.says("topic create table -c cleanup.policy=compact", 0)
+	source.says("topic create orders", 0)
+	source.says("topic create forgotten", 0)
+	source.writeKeys("table", "gone=secret", "stays=1")
+	source.writeKeys("orders", "k=a", "k=b")
+	create := "mirror create old --from " + source.addr
+	here.awaitStatus(create, 0, "table")
+	here.says("mirror cutover old", 0)
+
+	here.writeKeys("forgotten", "k=sent")
+	here.writeKeys("orders", "k=c", "k=d")
+	here.commit("app", "orders", 4)
+	here.says("topic alter table -c delete.retention.ms=1 -c segment.ms=1 -c min.cleanable.dirty.ratio=0.01", 0)
+	here.writeKeys("table", "gone")
+	here.until("compaction has removed the tombstone", func() bool {
+		here.writeKeys("table", "stays=2")
+		return !strings.Contains(here.says("consume table -s start --exit -o jsonl", 0), "gone")
+	})
+	here.says("topic alter table -c delete.retention.ms=7d -c min.compaction.lag.ms=7d", 0)
+	here.says("mirror back old --dry-run", 0, "would make 1 tombstone again")
+	here.says("mirror back old", 0, "made 1 tombstone again")
+	source.says("consume table -s 2 --exit -o jsonl", 0, `"key":"gone",.*"value":null`)
+
+	here.says("mirror back old --cancel", 0)
+	source.writeKeys("forgotten", "k=late")
+	here.awaitOutput("mirror status old", "forgotten has gained 1 offsets")
+	here.says("mirror status old", 0, "!table has gained", "!orders has gained")
+	here.says("mirror back old --topics table,orders", 0)
+
+	source.writeKeys("orders", "k=e")
+	source.commit("app", "orders", 3)
+	here.says("mirror delete old --yes", 0)
+	here.says(create, 0)
+	here.until("every partition with records from after the cut-over has failed", func() bool {
+		return strings.Count(here.says("mirror status old", 0), "\nfailed:") == 3
+	})
+	here.says("mirror recover old --yes", 0)
+	here.says("mirror status old --wait --timeout 2m", 0)
+	here.says("mirror verify old --wait 2m", 0, "equal on both sides")
+	here.says("mirror cutover old", 0)
+	here.says("consume orders -s start --exit -o value", 0, "^a\nb\nc\nd\ne\n")
+	here.hasOffsets("app", "3")
+}

@@ -1,0 +1,32 @@
+package group
+
+import "slices"
+
+// DropOffsets removes offsets that a mirror's source has removed, and the group together with its
+// last offset. No client sends it. The mirror decides on what it has seen a moment before, so an
+// offset stays if it has changed since or is about to, and a group with members refuses the
+// request. The answer is a *DeleteAnswer.
+type DropOffsets struct{ Offsets []CommittedOffset }
+
+func (*DropOffsets) isRequest() {}
+
+func (g *Group) dropOffsets(s *step, r *DropOffsets) error {
+	if g.Members() > 0 {
+		return ErrNonEmpty
+	}
+	inFlight := g.writes.partitionsInFlight()
+	unchanged := slices.DeleteFunc(slices.Clone(r.Offsets), func(o CommittedOffset) bool {
+		now, stored := g.Offset(o.Topic, o.Partition)
+		return !stored || now != o.Offset || inFlight[o.TopicPartition] || g.Unstable(o.Topic, o.Partition)
+	})
+	if len(unchanged) == 0 {
+		s.answer(s.ticket, &DeleteAnswer{})
+		return nil
+	}
+	f := &pendingWrite{held: []Reply{{Ticket: s.ticket, Answer: &DeleteAnswer{}}}}
+	for _, o := range unchanged {
+		f.offsets = append(f.offsets, o.TopicPartition)
+	}
+	g.removeOffsets(s, f)
+	return nil
+}

@@ -1,0 +1,51 @@
+package group
+
+import (
+	"errors"
+	"testing"
+	"time"
+)
+
+func TestDropOffsetsSparesWhatHasChangedAndDeletesAnEmptyGroup(t *testing.T) {
+	g := New("g", new(DefaultConfig()))
+	decide := func(r Request) (err error) {
+		d := g.Decide(Now{Wall: 9}, 1, r)
+		for _, record := range d.Records {
+			g.Apply(record)
+		}
+		if d.Write != 0 {
+			d = g.Committed(Now{Wall: 9}, d.Write)
+		}
+		for _, reply := range d.Replies {
+			err = errors.Join(err, reply.Err)
+		}
+		return err
+	}
+	must := func(r Request) {
+		t.Helper()
+		if err := decide(r); err != nil {
+			t.Fatal(err)
+		}
+	}
+	commit := func(topic string, offset int64) {
+		must(&Commit{Generation: -1, Retention: -1, Offsets: []CommitOffset{{Topic: topic, Offset: offset}}})
+	}
+	commit("a", 1)
+	commit("b", 1)
+	seen := g.Offsets()
+	commit("b", 2)
+	must(&DropOffsets{Offsets: seen})
+	if left := g.Offsets(); len(left) != 1 || left[0].Topic != "b" {
+		t.Fatalf("the offsets %+v are left, want only the one that has changed", left)
+	}
+	must(&DropOffsets{Offsets: g.Offsets()})
+	if !g.Vacant() {
+		t.Fatalf("the group without offsets is %s", g.State())
+	}
+
+	commit("a", 1)
+	must(&Join{ProtocolType: "consumer", Protocols: []Protocol{{Name: "range"}}, Session: time.Minute, Fresh: "m"})
+	if err := decide(&DropOffsets{Offsets: g.Offsets()}); !errors.Is(err, ErrNonEmpty) || len(g.Offsets()) != 1 {
+		t.Errorf("with a member, got %v and the offsets %+v", err, g.Offsets())
+	}
+}

@@ -1,0 +1,134 @@
+package mirror
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// A revocation at the live site must hold at both sites, whichever of them has made the rule. This
+// file decides which rules a mirror counts as its own although it has not created them, and which
+// of the source's rules it must not copy because they came from here.
+//
+// A mirror inherits the rules of deleted mirrors of its source. When it has adopted topics, it also
+// takes over the rules that both sites have, and those that the source had copied from here. The
+// ordinary plan then removes the ones that the source has revoked. A rule that the source had
+// copied from here, and that was revoked here, is withheld until the source drops it. All this is
+// done once for each adoption, because the source's record of an ended mirror never changes: at a
+// later poll it would make a new grant of the same rule look like the old copy. The record of a
+// running mirror is current, so the rules in it are left alone at every poll. They are stored as
+// withheld, because that mirror may end in a failover before it has seen a revocation here.
+
+// ruleKind is what planOrigins needs to know about either the ACLs or the quotas.
+type ruleKind struct {
+	is       func(metadata.Record) bool
+	holds    func(metadata.Record) bool // whether a rule of this kind is within the mirror's reach
+	known    bool                       // the source has listed its rules of this kind
+	adopting bool
+}
+
+// maxOriginsTries is how often OriginsAround reads the rules while the source's mirrors change.
+const maxOriginsTries = 5
+
+// OriginsAround calls readRules, and returns the source's origins as they were during that call. A
+// mirror there may copy a rule from here, or remove its copy, between any two requests, and the
+// copy would then pass for a rule of the source's own. So the rules are read again until the
+// origins before and after have the same version. If that does not happen, a rule in any of the
+// answers counts as a copy.
+func OriginsAround(readOrigins func() (Origins, error), readRules func()) (Origins, error) {
+	before, err := readOrigins()
+	var seen []OriginRule
+	for try := 0; err == nil && try < maxOriginsTries; try++ {
+		readRules()
+		var after Origins
+		if after, err = readOrigins(); err == nil && after.Version == before.Version {
+			return after, nil
+		}
+		seen, before = append(seen, before.Rules...), after
+	}
+	before.Rules = append(before.Rules, seen...)
+	return before, err
+}
+
+// echoesOf returns the source's rules that a running mirror there has copied from this cluster.
+func echoesOf(o Origins) map[metadata.Record]bool {
+	echoes := map[metadata.Record]bool{}
+	for _, r := range o.Rules {
+		if r.Running {
+			echoes[r.Record] = true
+		}
+	}
+	return echoes
+}
+
+// planOrigins adds to the mirror's own rules, and works out the withheld rules, for one kind.
+func (p *accessPlanner) planOrigins(k ruleKind) {
+	take := func(r metadata.Record) {
+		if k.is(r) && !p.echoes[r] && hasRule(p.here, r) && k.holds(r) {
+			p.made.add(r)
+		}
+	}
+	p.past = slices.DeleteFunc(p.past, func(r metadata.Record) bool {
+		inherits := k.is(r) && k.holds(r) && !p.namesLocalTopic(r)
+		if inherits {
+			take(r)
+		}
+		return inherits
+	})
+	var cameFromHere, recorded ruleSet
+	for _, r := range p.mirror.Withheld {
+		cameFromHere.add(r)
+	}
+	adopting := k.adopting && k.known
+	for _, r := range p.source.Origins.Rules {
+		recorded.add(r.Record)
+		if adopting || r.Running && p.scope.KeepsOrigins {
+			cameFromHere.add(r.Record)
+		}
+	}
+	if adopting {
+		for _, r := range p.atSource.list {
+			take(r)
+		}
+	}
+	recordIsCurrent := slices.ContainsFunc(p.source.Origins.Topics, func(t private.OriginTopic) bool { return t.Running })
+	for _, r := range cameFromHere.list {
+		if recorded.has[r] {
+			take(r)
+		} else if recordIsCurrent {
+			continue // the source has removed its copy, so such a rule there is a new grant
+		}
+		if k.is(r) && (p.echoes[r] || !hasKey(p.here, r) && (!k.known || p.atSource.has[r])) {
+			p.withheld.add(r)
+		}
+	}
+}
+
+// namesLocalTopic reports whether a rule is about one topic that is not the mirror's. An earlier
+// mirror may have moved that topic here, so its ACLs must outlive a clean-up at the source.
+func (p *accessPlanner) namesLocalTopic(r metadata.Record) bool {
+	a, ok := r.(metadata.ACL)
+	return ok && !isWide(acl.Binding(a)) && p.reach.coversLocalTopic(acl.Binding(a))
+}
+
+// noteOnlyHere lists the rules of this cluster that the source of adopted topics lacks, and that
+// stay because the source never had them.
+func (p *accessPlanner) noteOnlyHere() {
+	note := func(r metadata.Record) {
+		if !p.atSource.has[r] && !p.made.has[r] {
+			p.skip(r, "exists only here, and stays")
+		}
+	}
+	for b := range p.here.ACLs.All() {
+		if p.source.ACLsKnown && (p.reach.holds(b) || len(p.reach.narrowed(b)) > 0) {
+			note(metadata.ACL(b))
+		}
+	}
+	for q := range p.here.Quotas.All() {
+		if p.source.QuotasKnown && p.holdsQuota(q) && !p.quotaKeys[keyOf(q)] {
+			note(q)
+		}
+	}
+}

@@ -1,0 +1,318 @@
+package mirror
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// accessSite is a cluster that has at most one mirror, m, of the other site.
+type accessSite struct {
+	*accessRig
+	id    string
+	other *accessSite
+}
+
+func newAccessSites(t *testing.T) (a, b *accessSite) {
+	a = &accessSite{accessRig: &accessRig{t: t, im: metadata.Empty()}, id: "a"}
+	b = &accessSite{accessRig: &accessRig{t: t, im: metadata.Empty()}, id: "b", other: a}
+	a.other = b
+	return a, b
+}
+
+func (s *accessSite) createMirror(adopts bool) {
+	s.deleteMirror()
+	topic := metadata.MirrorTopic{Name: "of-" + s.other.id}
+	if adopts {
+		topic.Adopted.Millis = 1
+	}
+	s.apply(metadata.AlterMirror{
+		Name: "m", Head: &metadata.MirrorHead{SourceID: s.other.id}, Put: []metadata.MirrorTopic{topic}, KeepOrigins: true,
+	})
+}
+
+func (s *accessSite) endMirror() {
+	m := s.mirror()
+	c := Edit(s.im, m, slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) { mt.State = metadata.MirrorStopped })
+	s.apply(withState(c, m, metadata.MirrorStopped))
+}
+
+func (s *accessSite) deleteMirror() {
+	if s.mirror() == nil {
+		return
+	}
+	a, err := Target{Image: s.im, Mirror: s.mirror(), Whole: true}.Delete()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.apply(a.Change)
+}
+
+func (s *accessSite) rules() (all []metadata.Record) {
+	for b := range s.im.Security().ACLs.All() {
+		all = append(all, metadata.ACL(b))
+	}
+	for q := range s.im.Security().Quotas.All() {
+		all = append(all, q)
+	}
+	return all
+}
+
+// read returns what a mirror reads at the other site. Each call of between stands for the time
+// between two of its requests.
+func (s *accessSite) read(between func()) (source SourceAccess) {
+	origins, err := OriginsAround(func() (Origins, error) { return OriginsOf(s.other.im, s.id), nil }, func() {
+		between()
+		source = sourceWith(s.other.rules()...)
+		between()
+	})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	source.Origins = origins
+	return source
+}
+
+func (s *accessSite) follow(source SourceAccess) AccessPlan {
+	p := PlanAccess(source, ScopeOf(s.im, s.mirror()), s.mirror(), s.im.Security())
+	if !p.Command.IsEmpty() {
+		s.apply(p.Command)
+	}
+	return p
+}
+
+func (s *accessSite) poll() AccessPlan { return s.follow(s.read(func() {})) }
+
+func (s *accessSite) has(r metadata.Record) bool { return hasRule(s.im.Security(), r) }
+
+func (s *accessSite) grant(r ...metadata.Record) { s.apply(metadata.AlterSecurity{Put: r}) }
+
+func (s *accessSite) revoke(r ...metadata.Record) { s.apply(metadata.AlterSecurity{Delete: r}) }
+
+func (s *accessSite) toggle(r metadata.Record) {
+	if s.has(r) {
+		s.revoke(r)
+	} else {
+		s.grant(r)
+	}
+}
+
+func (s *accessSite) want(rules ...metadata.Record) {
+	s.t.Helper()
+	if got := s.rules(); !slices.Equal(got, rules) {
+		s.t.Fatalf("site %s has %v, want %v", s.id, got, rules)
+	}
+}
+
+var someRules = []metadata.Record{
+	mayRead("a", "t"), mayRead("b", "t"), mayRead("c", "*"), mayNotRead("d", "t"),
+	readRule(acl.Allow, "a", acl.Group, "g"), rateOf("a", 1), rateOf("b", 2),
+}
+
+// switches models a live site and its standby. The standby must have exactly the live site's rules,
+// except for those that it changed itself before it was lost, which its mirror must list.
+type switches struct {
+	*testing.T
+	random        *rand.Rand
+	live, standby *accessSite
+	// grantedLate and revokedLate are the standby's changes that never reached the live site.
+	grantedLate, revokedLate map[metadata.Record]bool
+}
+
+func (w *switches) changeRules() {
+	for range w.random.IntN(4) {
+		w.live.toggle(someRules[w.random.IntN(len(someRules))])
+	}
+}
+
+func (w *switches) pollAndCheck() {
+	notes, before := strings.Join(w.standby.poll().Skipped, "\n"), w.live.rules()
+	for _, r := range someRules {
+		if w.live.has(r) {
+			delete(w.grantedLate, r)
+		} else {
+			delete(w.revokedLate, r)
+		}
+		differs := w.grantedLate[r] || w.revokedLate[r]
+		if (w.standby.has(r) != w.live.has(r)) != differs || strings.Contains(notes, describeRule(r)) != differs {
+			w.Fatalf("%s: the live site has %v, the standby %v; the notes are %q", describeRule(r), before,
+				w.standby.rules(), notes)
+		}
+	}
+	w.standby.revoke(slices.Collect(maps.Keys(w.grantedLate))...) // the operator has read the list
+	clear(w.grantedLate)
+	if again := w.standby.poll(); !again.Command.IsEmpty() {
+		w.Fatalf("a second poll changes %+v", again.Command)
+	}
+}
+
+func (w *switches) switchSites() {
+	if w.random.IntN(2) == 0 { // the live site is lost with changes that were not copied
+		w.changeRules()
+	}
+	// A rule that the lost site had once copied from the other one follows that site again.
+	copied := OriginsOf(w.live.im, w.standby.id).Rules
+	w.revokedLate = map[metadata.Record]bool{}
+	for _, r := range someRules {
+		w.revokedLate[r] = w.standby.has(r) && !w.live.has(r)
+		w.grantedLate[r] = w.live.has(r) && !w.standby.has(r) && !slices.Contains(copied, OriginRule{Record: r})
+	}
+	maps.DeleteFunc(w.grantedLate, func(_ metadata.Record, late bool) bool { return !late })
+	w.standby.endMirror()
+	w.live, w.standby = w.standby, w.live
+	w.changeRules()
+	if w.random.IntN(2) == 0 {
+		w.live.deleteMirror()
+	}
+	w.standby.createMirror(true)
+	w.changeRules()
+	if w.random.IntN(2) == 0 { // the source does not list its rules at first
+		w.standby.follow(SourceAccess{Origins: OriginsOf(w.live.im, w.standby.id)})
+	}
+}
+
+func TestRevocationsHoldThroughEverySwitchOfSites(t *testing.T) {
+	for seed := range uint64(150) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			w := switches{T: t, random: rand.New(rand.NewPCG(seed, 0)), grantedLate: map[metadata.Record]bool{}}
+			w.live, w.standby = newAccessSites(t)
+			w.standby.createMirror(false)
+			for range 5 {
+				for range 1 + w.random.IntN(3) {
+					w.changeRules()
+					w.pollAndCheck()
+				}
+				w.switchSites()
+			}
+		})
+	}
+}
+
+// Each rule is granted and revoked at one site, while both mirrors poll at any moment.
+func TestTwoActiveSitesCopyNoRuleBack(t *testing.T) {
+	for seed := range uint64(200) {
+		random, granted := rand.New(rand.NewPCG(seed, 0)), map[metadata.Record]bool{}
+		east, west := newAccessSites(t)
+		sites := []*accessSite{east, west}
+		east.createMirror(false)
+		west.createMirror(false)
+		change := func() {
+			i := random.IntN(len(someRules))
+			sites[i%2].toggle(someRules[i])
+			granted[someRules[i]] = !granted[someRules[i]]
+		}
+		for range 40 {
+			change()
+			s, pollsLeft := sites[random.IntN(2)], random.IntN(maxOriginsTries)
+			s.follow(s.read(func() {
+				if pollsLeft > 0 && random.IntN(4) > 0 {
+					pollsLeft--
+					s.other.poll()
+				}
+				change()
+			}))
+		}
+		east.poll()
+		west.poll()
+		for _, r := range someRules {
+			if east.has(r) != granted[r] || west.has(r) != granted[r] {
+				t.Fatalf("seed %d: %s is granted: %v; east has %v, and west %v", seed, describeRule(r), granted[r],
+					east.rules(), west.rules())
+			}
+		}
+	}
+}
+
+func TestAFailoverOfAnActiveSiteBringsNoRevokedRuleBack(t *testing.T) {
+	east, west := newAccessSites(t)
+	revokedEast, revokedWest, movedWest := mayRead("a", "t"), mayRead("b", "t"), mayRead("c", "t")
+	east.createMirror(false)
+	west.createMirror(false)
+	east.grant(revokedEast, revokedWest, movedWest)
+	west.poll()
+	east.poll()
+	east.revoke(movedWest)
+	west.poll()
+	west.grant(movedWest)
+	east.poll()
+	east.want(revokedEast, revokedWest, movedWest)
+
+	east.revoke(revokedEast)
+	west.endMirror()
+	west.revoke(revokedWest)
+	for range 2 {
+		wantSentences(t, east.poll().Skipped, "is not copied back")
+		east.want(movedWest)
+	}
+}
+
+func TestARuleThatBothActiveSitesCountAsACopyCanBeRevoked(t *testing.T) {
+	east, west := newAccessSites(t)
+	for _, s := range []*accessSite{east, west} {
+		s.createMirror(false)
+		c, head := s.mirror().Alter(), s.mirror().MirrorHead
+		head.Made, c.Head = someRules[:1], &head
+		s.apply(c)
+		s.grant(someRules[0])
+	}
+	east.poll()
+	east.want(someRules[0])
+	east.revoke(someRules[0])
+	east.poll()
+	west.poll()
+	east.want()
+	west.want()
+}
+
+func TestValuesOfQuotasFollowTheLiveSite(t *testing.T) {
+	main, standby := newAccessSites(t)
+	main.grant(rateOf("a", 1))
+	standby.createMirror(false)
+	standby.poll()
+	for value := range 4 {
+		standby.endMirror()
+		standby.grant(rateOf("a", float64(10+value)))
+		main, standby = standby, main
+		standby.createMirror(true)
+		wantSentences(t, standby.poll().Skipped)
+		standby.want(rateOf("a", float64(10+value)))
+	}
+}
+
+func TestAWithheldRuleFollowsTheSourceOnceItIsCreatedHere(t *testing.T) {
+	main, standby := newAccessSites(t)
+	allow, deny, limited := mayRead("a", "t"), mayNotRead("b", "t"), mayRead("b", "*")
+	main.grant(allow, deny, limited)
+	standby.createMirror(false)
+	standby.poll()
+	standby.endMirror()
+	main.revoke(allow, deny)
+	main.createMirror(true)
+	wantSentences(t, main.poll().Skipped, "is not copied back", "is copied in any case")
+	main.grant(allow)
+	wantSentences(t, main.poll().Skipped)
+	standby.revoke(allow)
+	main.poll()
+	main.want(limited, deny)
+}
+
+func TestANewMirrorInheritsRulesExceptThoseOfAMovedTopic(t *testing.T) {
+	old, here := newAccessSites(t)
+	old.grant(mayRead("a", "moved"), mayRead("a", "t"))
+	here.createMirror(false)
+	here.poll()
+	here.endMirror()
+	here.createMirror(false)
+	scope := ScopeOf(here.im, here.mirror())
+	scope.LocalTopics = []string{"moved"}
+	p := PlanAccess(sourceWith(), scope, here.mirror(), here.im.Security())
+	wantSentences(t, p.Effects, `Topic:LITERAL:t" is removed here`)
+	here.apply(p.Command)
+	here.want(mayRead("a", "moved"))
+}

@@ -1,0 +1,98 @@
+package mirror
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/quota"
+)
+
+// This file plans a mirror's quotas. A quota limits a client whichever topics it uses. So a mirror
+// with a filter copies only the quotas of users whom its ACLs name, and who have no other
+// permission here.
+
+// keyOf returns a quota without its value.
+func keyOf(q metadata.Quota) metadata.Quota { return metadata.Quota{Entity: q.Entity, Key: q.Key} }
+
+// findQuotaUsers leaves in p.allowed the principals whose quotas are within the mirror's reach. The
+// ACLs must have been planned.
+func (p *accessPlanner) findQuotaUsers() {
+	for _, b := range aclsAmong(p.made.list) {
+		if b.Permission == acl.Allow {
+			p.allowed[b.Principal] = true
+		}
+	}
+	for b := range p.here.ACLs.All() {
+		if b.Permission == acl.Allow && !p.made.has[metadata.ACL(b)] && !p.reach.holds(b) {
+			delete(p.allowed, b.Principal)
+		}
+	}
+	for _, principal := range p.scope.SuperUsers {
+		delete(p.allowed, principal)
+	}
+}
+
+func (p *accessPlanner) holdsQuota(q metadata.Quota) bool {
+	user := q.Entity.User
+	return p.reach.allQuotas || user.Scope == quota.Exact && p.allowed["User:"+user.Name]
+}
+
+func (p *accessPlanner) planQuotas() {
+	made := map[metadata.Quota]bool{} // by key
+	for _, r := range p.made.list {
+		switch q, ok := r.(metadata.Quota); {
+		case !ok || !hasRule(p.here, q): // not a quota, or somebody has changed or removed it here
+		case !p.source.QuotasKnown:
+			p.kept.add(q)
+		case p.quotaKeys[keyOf(q)]:
+			made[keyOf(q)] = true
+		default:
+			p.Change.Delete = append(p.Change.Delete, q)
+		}
+	}
+	for _, q := range p.source.Quotas {
+		p.planQuota(metadata.Quota(q), made[keyOf(metadata.Quota(q))])
+	}
+}
+
+func (p *accessPlanner) planQuota(q metadata.Quota, made bool) {
+	now, exists := p.here.Quotas.Get(q)
+	why := ""
+	switch err := quota.Check(quota.Rule(q)); {
+	case err != nil:
+		why = "is not copied: " + err.Error()
+	case made:
+		p.kept.add(q)
+		if now != q {
+			p.Change.Put = append(p.Change.Put, q)
+		}
+	case now == q:
+	case p.echoes[q]:
+		return
+	case p.withheld.has[q]:
+		why = withheldText
+	case !p.holdsQuota(q):
+		why = "is not copied, because it may limit clients of other topics; " + ACLsInclude + "=.* asks for all rules"
+	case exists:
+		why = fmt.Sprintf("is not copied: it was set to %.15g here, and is %.15g at the source", now.Value, q.Value)
+	default:
+		p.addRule(q)
+		p.noteEffectOfQuota(q)
+	}
+	if why != "" {
+		p.skip(q, why)
+		return
+	}
+	p.Quotas++
+}
+
+func (p *accessPlanner) noteEffectOfQuota(q metadata.Quota) {
+	switch user := q.Entity.User; {
+	case user.Scope != quota.Exact:
+		p.noteEffect(q, "is copied, and can limit any user of this cluster")
+	case p.usersHere[user.Name] || slices.Contains(p.scope.SuperUsers, "User:"+user.Name):
+		p.noteEffect(q, "is copied, and limits a user who exists here")
+	}
+}

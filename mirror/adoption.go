@@ -1,0 +1,202 @@
+package mirror
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// On the return from a standby site, the mirror finds its topics here already, and adopts them. An
+// adopted topic is no fresh copy: each side may have records that the other lacks, and neither may
+// lose them. So the topic keeps its records below the source's log start, and a retention that is
+// longer than the source's. If the source has older records, the partition is copied again from
+// there. If the source has deleted its copy of the topic while it was live, the topic is adopted as
+// failed, so that it does not come back to life unless the user decides so.
+
+// adopt turns an existing local topic into a copy. One of the two topics must once have been copied
+// from the other.
+func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topic) error {
+	copyID, copied := d.copyAtSource(t)
+	switch now := metadata.CopyOf(t); {
+	case now.Foreign():
+		return fmt.Errorf("%s already copies a topic of this name", now.Owner)
+	case t.ID == s.ID || copied && copyID == s.ID || d.wasCopiedFrom(t, s):
+	case copied:
+		mt.SourceID = copyID
+		return d.adoptAsFailed(mt, t, "the topic was deleted and created again at the source")
+	default:
+		return nameTakenError(d.View, t.Name)
+	}
+	if len(t.Partitions) > len(s.Epochs) {
+		return fmt.Errorf("it has %d partitions here and only %d at the source; run `kctl topic add-partitions %s "+
+			"--to %[1]d` at the source first", len(t.Partitions), len(s.Epochs), t.Name)
+	}
+	if err := d.mayAdopt(); err != nil || s.Settings == nil {
+		return err
+	}
+	if len(s.Starts) < len(t.Partitions) {
+		return errors.New("the source does not report where its logs start; try again")
+	}
+	local := d.topicLayers(t.Name)
+	want, _ := wantedSettings(s.Settings, d.Settings.Properties, local)
+	mt.Adopted = metadata.Adoption{Starts: s.Starts[:len(t.Partitions)], Declined: declinedSettings(want, local)}
+	d.follow(s, d.beginCopy(mt, t, s.highestLeaderEpoch()), t)
+	return nil
+}
+
+func (d *differ) mayAdopt() error {
+	if !d.Adopt {
+		return fmt.Errorf("it exists here, too; `kctl mirror resume %s` makes it a read-only copy", d.Mirror.Name)
+	}
+	return d.LevelError
+}
+
+// beginCopy makes a local topic read-only, and returns the mirror's entry for it.
+func (d *differ) beginCopy(mt metadata.MirrorTopic, t *metadata.Topic, source metadata.LeaderEpoch,
+) metadata.MirrorTopic {
+	mt.ID, mt.Adopted.Millis = t.ID, d.Now.UnixMilli()
+	d.Change.With = append(d.Change.With, metadata.AlterCopies{Changes: []metadata.CopyChange{{
+		TopicID: t.ID, Partition: metadata.AllPartitions, Step: metadata.BeginCopy,
+		Copy: copyState(d.Mirror.Name, &mt, 0), SourceEpoch: source,
+	}}})
+	d.Adopted, d.Change.Put = append(d.Adopted, t.Name), append(d.Change.Put, mt)
+	return mt
+}
+
+// copyAtSource returns the id that the source's copy of a local topic has or had, if the source
+// says that it has made one and has opened it for clients.
+func (d *differ) copyAtSource(t *metadata.Topic) (uuid.UUID, bool) {
+	o, ok := d.Origins.Topic(t.Name)
+	id, err := uuid.Parse(o.ID)
+	return id, ok && err == nil && !o.Running && o.SourceID == t.ID.String()
+}
+
+// wasCopiedFrom reports whether an earlier mirror has copied the local topic from the source's. The
+// ids of the two differ if an earlier release has recovered the copy of a replaced topic.
+func (d *differ) wasCopiedFrom(t *metadata.Topic, s *SourceTopic) bool {
+	o, _ := d.own.Topic(t.Name)
+	return !s.ID.IsZero() && o.ID == t.ID.String() && o.SourceID == s.ID.String()
+}
+
+// adoptDeleted adopts the local topics whose copies the source has deleted.
+func (d *differ) adoptDeleted() {
+	for _, o := range d.Origins.Topics {
+		t, exists := d.View.Image.Topic(o.Name)
+		_, known := d.Mirror.Topic(o.Name)
+		_, listed := FindTopic(d.Source, o.Name)
+		if !o.Deleted || !exists || known || listed || !d.Settings.Selects(o.Name) || metadata.CopyOf(t).Foreign() {
+			continue
+		}
+		id, copied := d.copyAtSource(t)
+		if !copied {
+			continue
+		}
+		mt := metadata.MirrorTopic{Name: t.Name, SourceID: id, State: d.Mirror.State}
+		if err := d.adoptAsFailed(mt, t, "the topic was deleted at the source"); err != nil {
+			d.Refused = append(d.Refused, private.MirrorNote{Topic: t.Name, Text: err.Error()})
+		}
+	}
+}
+
+func (d *differ) adoptAsFailed(mt metadata.MirrorTopic, t *metadata.Topic, reason string) error {
+	if err := d.mayAdopt(); err != nil {
+		return fmt.Errorf("%s, and %w", reason, err)
+	}
+	for i := range t.Partitions {
+		mt.Partitions = append(mt.Partitions,
+			metadata.MirrorPartition{Partition: int32(i), Cause: metadata.MirrorTopicGone, Anew: true, Reason: reason})
+	}
+	mt.Adopted.Checked = true
+	d.beginCopy(mt, t, 0)
+	d.Skipped = append(d.Skipped, private.MirrorNote{Topic: t.Name, Text: fmt.Sprintf(
+		"topic %s is read-only and FAILED here, because %s", t.Name, reason)})
+	return nil
+}
+
+// declinedSettings returns the source's retention limits that could delete records which the topic
+// keeps now.
+func declinedSettings(want map[string]string, local config.Layers) (declined []metadata.PendingSetting) {
+	for _, name := range []string{retentionBytes, retentionMs} {
+		value, ok := want[name]
+		if ok && (deletesMore(name, value, local) || gainsRetention(want, local) && isRetentionLimit(name, value)) {
+			declined = append(declined, metadata.PendingSetting{Name: name, Value: value})
+		}
+	}
+	return declined
+}
+
+// gainsRetention reports whether the wanted cleanup policy has a retention and the local one has
+// none.
+func gainsRetention(want map[string]string, local config.Layers) bool {
+	have, _ := local.TopicValue(cleanupPolicy)
+	return hasRetention(want[cleanupPolicy]) && !hasRetention(have.Value)
+}
+
+// removeDeclined removes from want the limits that were declined at the adoption, and returns those
+// that stay declined. A limit follows the source again once the source lowers it, or raises it to
+// the local one.
+func removeDeclined(want map[string]string, local config.Layers, declined []metadata.PendingSetting,
+) (still []metadata.PendingSetting) {
+	for _, now := range declinedSettings(want, local) {
+		if !slices.ContainsFunc(declined, func(then metadata.PendingSetting) bool {
+			return then.Name == now.Name && canonicalLimit(now.Name, now.Value) >= canonicalLimit(then.Name, then.Value)
+		}) {
+			continue
+		}
+		still = append(still, now)
+		delete(want, now.Name)
+		if gainsRetention(want, local) {
+			want[now.Name] = keepAll[now.Name] // the local limit has had no effect, and must not get one
+		}
+	}
+	return still
+}
+
+func declinedNotes(t *metadata.MirrorTopic) (notes []private.MirrorNote) {
+	for _, s := range t.Adopted.Declined {
+		notes = append(notes, private.MirrorNote{Topic: t.Name, Text: fmt.Sprintf(
+			"topic %s: %s=%s is not copied: the topic keeps the longer retention that it had here",
+			t.Name, s.Name, s.Value)})
+	}
+	return notes
+}
+
+// Unchecked lists the adopted topics whose log starts have yet to be compared with the source's.
+func Unchecked(m *metadata.Mirror) []*metadata.MirrorTopic {
+	return slices.DeleteFunc(slices.Collect(m.Topics()), func(t *metadata.MirrorTopic) bool {
+		return t.Adopted.Millis == 0 || t.Adopted.Checked || !t.State.Fetches()
+	})
+}
+
+// CheckAdoptions returns the change that copies an adopted partition again if the source has older
+// records than it. That loses nothing, because the partition is known to be a part of the source's
+// log. It happens once for each adoption: a copy that falls short later is not emptied without the
+// user, since it would not protect the source until it had caught up.
+func (t Target) CheckAdoptions(progress Progresses) metadata.AlterMirror {
+	var rewinds []metadata.CopyChange
+	var checked []*metadata.MirrorTopic
+	for _, mt := range Unchecked(t.Mirror) {
+		local, exists := t.Image.TopicByID(mt.ID)
+		complete := true
+		for i := 0; exists && i < len(local.Partitions); i++ {
+			p := progress[PartitionName{mt.Name, int32(i)}]
+			known := p.Verified && !hasFailed(mt.Partition(int32(i))) && p.Epoch == local.Partitions[i].LeaderEpoch
+			complete = complete && known && p.Lacking == 0
+			if known && p.Lacking > 0 && p.SourceEnd >= p.End {
+				rewinds = append(rewinds, metadata.CopyChange{
+					TopicID: mt.ID, Partition: int32(i), Step: metadata.RewindCopy, LeaderEpoch: p.Epoch,
+				})
+			}
+		}
+		if complete {
+			checked = append(checked, mt)
+		}
+	}
+	c := Edit(t.Image, t.Mirror, checked, func(mt *metadata.MirrorTopic) { mt.Adopted.Checked = true })
+	return withCopyChanges(c, rewinds)
+}

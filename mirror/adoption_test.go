@@ -1,0 +1,137 @@
+package mirror
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// own creates a local topic with one partition and the id of sourceTopic.
+func (c *controlled) own(name string, settings map[string]string) {
+	c.t.Helper()
+	c.apply(metadata.CreateTopic{
+		Name: name, ID: uuid.UUID{name[0]}, Partitions: [][]metadata.BrokerID{{1}}, Configs: settings,
+	})
+}
+
+func TestAdoptedTopicKeepsItsLongerRetentionUntilTheSourceLowersIt(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 1, "retention.ms=500", "retention.bytes=900"),
+		sourceTopic("b", 1, "cleanup.policy=delete", "retention.ms=999999999999"))
+	c.own("a", map[string]string{"retention.ms": "-1", "retention.bytes": "100"})
+	c.own("b", map[string]string{"cleanup.policy": "compact"})
+	d := c.differences(true)
+	c.apply(d.Change)
+	wantNotes(t, d.Skipped, "retention.ms=500 is not copied", "retention.ms=999999999999 is not copied")
+	after := func(retention string) {
+		c.source[0] = sourceTopic("a", 1, "retention.ms="+retention, "retention.bytes=900")
+		c.poll()
+		c.now = c.now.Add(2 * testDelay)
+		c.poll()
+	}
+	after("500")
+	c.wantSettings("a", "retention.ms=-1", "retention.bytes=900")
+	c.wantSettings("b", "cleanup.policy=delete", "retention.ms=-1") // its records were kept for ever
+	after("600")
+	c.wantSettings("a", "retention.ms=-1")
+	after("550")
+	c.wantSettings("a", "retention.ms=550")
+}
+
+func TestAdoptionGoesByWhatTheSourceHasCopied(t *testing.T) {
+	c := newControlled(t, sourceTopic("foreign", 1), sourceTopic("replaced", 1), sourceTopic("translated", 1))
+	for i := range c.source {
+		c.source[i].ID[1] = 1
+	}
+	for _, name := range []string{"deleted", "foreign", "never", "replaced", "translated"} {
+		c.own(name, nil)
+	}
+	origin := func(name string, id uuid.UUID, deleted bool) private.OriginTopic {
+		return private.OriginTopic{Name: name, ID: id.String(), SourceID: uuid.UUID{name[0]}.String(), Deleted: deleted}
+	}
+	c.origins = Origins{Known: true, Topics: []private.OriginTopic{
+		origin("deleted", uuid.UUID{'d'}, true), origin("replaced", uuid.UUID{'r'}, true),
+		origin("translated", c.source[2].ID, false),
+	}}
+	if d := c.differences(false); !d.Change.IsEmpty() || len(d.Refused) != 4 {
+		t.Fatalf("a poll: %+v", d)
+	}
+	d := c.differences(true)
+	c.apply(d.Change)
+	wantNotes(t, d.Refused, "another topic of this name")
+	for name, fails := range map[string]bool{"deleted": true, "replaced": true, "translated": false} {
+		if p := c.partitions(name)[0]; hasFailed(c.record(name).Partition(0)) != fails || p.Copying.Hold != fails {
+			t.Errorf("%s: %+v", name, c.record(name))
+		}
+	}
+	if c.partitions("never")[0].Copying != nil {
+		t.Error("a topic that the source has never had is read-only")
+	}
+}
+
+func TestAdoptedPartitionIsCopiedAgainOnlyOnceAndOnlyIfTheSourceHasItAll(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 1))
+	c.own("a", nil)
+	c.apply(c.differences(true).Change)
+	rewinds := func(edit func(*Progress)) bool {
+		before := c.partitions("a")[0]
+		p := Progress{Epoch: before.LeaderEpoch, Verified: true, Start: 5, End: 9, SourceEnd: 9, Lacking: 5}
+		edit(&p)
+		c.apply(c.target().CheckAdoptions(Progresses{{"a", 0}: p}))
+		return c.partitions("a")[0].Rewind != before.Rewind
+	}
+	if rewinds(func(p *Progress) { p.Verified = false }) || rewinds(func(p *Progress) { p.SourceEnd = 8 }) ||
+		rewinds(func(p *Progress) { p.Epoch-- }) {
+		t.Fatal("records were dropped that the source may lack")
+	}
+	if !rewinds(func(*Progress) {}) || rewinds(func(p *Progress) { p.Lacking = 0 }) || rewinds(func(*Progress) {}) {
+		t.Fatalf("after the check: %+v", c.record("a"))
+	}
+	losses := c.do(c.target().Recover(c.source, Progresses{{"a", 0}: {Start: 5, End: 9, Lacking: 5}})).Losses
+	if len(losses) != 1 || !losses[0].Anew {
+		t.Errorf("recover: %+v", losses)
+	}
+}
+
+func TestUnexpiredTellsATrimFromRetention(t *testing.T) {
+	now, log := time.UnixMilli(1000), LogState{Start: 0, End: 1000, Bytes: 10_000}
+	firstSince := func(millis int64) int64 { return millis } // each record has its offset as its timestamp
+	for _, c := range []struct {
+		Retention
+		start, want int64
+	}{
+		{Retention{-1, -1}, 300, 300},
+		{Retention{600 * time.Millisecond, -1}, 300, 0},
+		{Retention{600 * time.Millisecond, -1}, 450, 50},
+		{Retention{-1, 6000}, 300, 0},
+		{Retention{-1, 6000}, 900, 900},
+		{Retention{-1, 20_000}, 300, 300},
+		{Retention{-1, 0}, 2000, 1000},
+	} {
+		if got := c.Unexpired(now, log, c.start, firstSince); got != c.want {
+			t.Errorf("%+v: %d", c, got)
+		}
+	}
+}
+
+func TestOnlyConsentEmptiesAPartition(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 1), sourceTopic("b-repartition", 1))
+	c.poll()
+	check := func(choice private.DeletionsChoice, topic string, start int64) error {
+		p := Progress{End: 9, SourceEnd: 9, PendingStart: start, Unexpired: start}
+		_, err := c.target().CheckDeletions(choice, c.target().Deletions(Progresses{{topic, 0}: p}, nil))
+		return err
+	}
+	if check(private.DeleteUnlessEmpty, "a", 9) == nil || check(private.DeleteAfterAsking, "a", 8) == nil ||
+		check("some", "a", 0) == nil {
+		t.Error("records go without consent")
+	}
+	err := errors.Join(check(private.DeleteUnlessEmpty, "a", 8), check(private.DeleteUnlessEmpty, "b-repartition", 9),
+		check(private.DeleteAll, "a", 9), check(private.DeleteNothing, "a", 9), check(private.DeleteAfterAsking, "a", 0))
+	if err != nil {
+		t.Error(err)
+	}
+}

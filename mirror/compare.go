@@ -1,0 +1,207 @@
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/quota"
+)
+
+// `kctl mirror verify` reads the source's settings, ACLs and quotas, and a broker compares them
+// with this cluster's. Demanding equality would report all that a mirror leaves out on purpose, and
+// kctl cannot see what the mirror remembers. So the comparison plans a poll and does not apply it:
+// what the poll would change is a difference, and what else is unequal is a note. Once a copy has
+// ended, clients may change anything here, so nothing is a difference any more.
+
+// Compare returns the findings about the parts of the source that q has. It ignores p.Source.
+// superUsers is AccessScope.SuperUsers.
+func (p Poll) Compare(q private.CompareRequest, superUsers []string) (found []private.MirrorFinding) {
+	for _, t := range q.Topics {
+		for _, f := range p.compareSettings(t) {
+			f.Topic = t.Name
+			found = append(found, f)
+		}
+	}
+	for _, g := range q.Groups {
+		found = append(found, p.compareGroupSettings(g)...)
+	}
+	if q.ACLsKnown || q.QuotasKnown {
+		found = append(found, p.compareAccess(q, superUsers)...)
+	}
+	return found
+}
+
+func (p Poll) compareSettings(t private.SourceSettings) (found []private.MirrorFinding) {
+	mt, known := p.Mirror.Topic(t.Name)
+	topic, exists := p.View.Image.Topic(t.Name)
+	if !known || !exists || topic.ID != mt.ID {
+		return []private.MirrorFinding{private.FindingIncomplete.Finding("not compared: the topic has no copy")}
+	}
+	source := SourceTopic{Name: t.Name, Settings: map[string]SourceSetting{}}
+	for name, s := range t.Settings {
+		source.Settings[name] = SourceSetting(s)
+	}
+	due, pending, skipped := p.plannedSettings(&source, *mt, topic)
+	for _, note := range skipped {
+		found = append(found, private.FindingIntended.Finding("%s", note.Text))
+	}
+	want := map[string]string{}
+	for name, s := range withTimestampLimits(source.Settings) {
+		value, err := localValue(name, s.Value)
+		frozen := name == MaxMessageBytes && value == FrozenBytes
+		if err == nil && !frozen && (s.Own || slices.Contains(alwaysCopied, name)) {
+			want[name] = value
+		}
+	}
+	maps.Copy(want, pending)
+	maps.Copy(want, due)
+	local := (&differ{Poll: p}).topicLayers(t.Name)
+	for _, name := range slices.Sorted(maps.Keys(want)) {
+		have, _ := local.TopicValue(name)
+		option, _ := config.Lookup(config.ScopeTopic, name)
+		if value, _ := option.Canonical(want[name]); value == have.Value { // localValue has validated it
+			continue
+		}
+		_, isDue := due[name]
+		_, isPending := pending[name]
+		unequal := fmt.Sprintf("%s is %s at the source and %s here", name, want[name], cmp.Or(have.Value, "not set"))
+		switch {
+		case mt.State.Ended() && (isDue || isPending):
+			found = append(found, private.FindingChanged.Finding("%s", unequal))
+		case isDue:
+			found = append(found, private.FindingDiffers.Finding("%s", unequal))
+		case isPending:
+			found = append(found, private.FindingIntended.Finding("%s, until the delay for deletions has passed", unequal))
+		default:
+			found = append(found, private.FindingIntended.Finding("%s, and the mirror leaves it so", unequal))
+		}
+	}
+	return found
+}
+
+// plannedSettings returns the settings that a poll would give a topic now and after the delete
+// delay, if the topic were being copied.
+func (p Poll) plannedSettings(source *SourceTopic, mt metadata.MirrorTopic, topic *metadata.Topic,
+) (due, pending map[string]string, skipped []private.MirrorNote) {
+	d := differ{Poll: p}
+	mt.State = metadata.MirrorMirroring
+	d.follow(source, mt, topic)
+	due, pending = map[string]string{}, map[string]string{}
+	for _, c := range d.Change.With {
+		if set, ok := c.(metadata.SetConfigs); ok {
+			maps.Copy(due, set.Set)
+		}
+	}
+	for _, changed := range d.Change.Put {
+		mt = changed
+	}
+	for _, s := range mt.Pending {
+		pending[s.Name] = s.Value
+	}
+	return due, pending, d.Skipped
+}
+
+func (p Poll) compareGroupSettings(g private.SourceGroupSettings) (found []private.MirrorFinding) {
+	change, skipped := GroupSettings{Group: g.Name, Values: g.Values, UsedHere: g.UsedHere}.Change(p.View)
+	kind := p.unfollowed()
+	if !g.Follows {
+		kind = private.FindingIntended
+	}
+	local := p.View.Image.Configs(metadata.Resource{Type: metadata.ResourceGroup, Name: g.Name})
+	for _, name := range slices.Sorted(slices.Values(slices.AppendSeq(change.Delete, maps.Keys(change.Set)))) {
+		if value, set := change.Set[name]; !set || value != local[name] {
+			found = append(found, kind.Finding("%s of group %.200q is %s at the source and %s here",
+				name, g.Name, cmp.Or(g.Values[name], "not set"), cmp.Or(local[name], "not set")))
+		}
+	}
+	for _, reason := range skipped {
+		found = append(found, private.FindingIntended.Finding("group %.200q %s", g.Name, reason))
+	}
+	return found
+}
+
+// unfollowed returns the kind of finding about a change that the whole mirror has not made.
+func (p Poll) unfollowed() private.FindingKind {
+	if p.Mirror.State.Ended() {
+		return private.FindingChanged
+	}
+	return private.FindingDiffers
+}
+
+func (p Poll) compareAccess(q private.CompareRequest, superUsers []string) (found []private.MirrorFinding) {
+	source := SourceAccess{ACLsKnown: q.ACLsKnown, QuotasKnown: q.QuotasKnown}
+	var atSource, managed ruleSet
+	for _, r := range OriginsFrom(private.Origins{Rules: q.Rules}).Rules {
+		if a, ok := r.Record.(metadata.ACL); ok && q.ACLsKnown {
+			source.ACLs = append(source.ACLs, acl.Binding(a))
+			atSource.add(a)
+		} else if limit, ok := r.Record.(metadata.Quota); ok && q.QuotasKnown {
+			source.Quotas = append(source.Quotas, quota.Rule(limit))
+			atSource.add(limit)
+		}
+	}
+	if q.Origins != nil {
+		source.Origins = OriginsFrom(*q.Origins)
+	}
+	scope, here := ScopeOf(p.View.Image, p.Mirror), p.View.Image.Security()
+	scope.Groups, scope.SuperUsers = q.Readers, superUsers
+	plan := PlanAccess(source, scope, p.Mirror, here)
+	for _, r := range plan.Change.Put {
+		managed.add(r)
+		found = append(found, p.unfollowed().Finding("%s is at the source, but not here", ruleWithValue(r)))
+	}
+	for _, r := range plan.Change.Delete {
+		managed.add(r)
+		found = append(found, p.unfollowed().Finding("%s is still here, but not at the source", ruleWithValue(r)))
+	}
+	for _, r := range plan.Made {
+		if atSource.has[r] && !managed.has[r] && !hasRule(here, r) { // it was revoked after its topic's cut-over
+			found = append(found, private.FindingChanged.Finding("%s is at the source, but not here", ruleWithValue(r)))
+		}
+		managed.add(r)
+	}
+	for _, text := range plan.Skipped {
+		found = append(found, private.FindingIntended.Finding("%s", text))
+	}
+	for _, r := range localRules(here, q) {
+		if !scope.Adopted && !atSource.has[r] && !managed.has[r] { // after an adoption, the plan names these
+			found = append(found, private.FindingIntended.Finding("%s is only here", ruleWithValue(r)))
+		}
+	}
+	return found
+}
+
+// RequestRule returns an ACL or a quota as private.CompareRequest carries it.
+func RequestRule(r metadata.Record) private.OriginRule { return OriginRule{Record: r}.Encode() }
+
+// localRules returns this cluster's rules of the kinds that q compares.
+func localRules(here *metadata.Security, q private.CompareRequest) (rules []metadata.Record) {
+	if q.ACLsKnown {
+		for b := range here.ACLs.All() {
+			rules = append(rules, metadata.ACL(b))
+		}
+	}
+	if q.QuotasKnown {
+		for r := range here.Quotas.All() {
+			rules = append(rules, r)
+		}
+	}
+	return rules
+}
+
+func ruleWithValue(r metadata.Record) string {
+	if q, ok := r.(metadata.Quota); ok {
+		return fmt.Sprintf("the %s with the value %.15g", describeRule(r), q.Value)
+	}
+	return "the " + describeRule(r)
+}
+
+// FillsGap reports whether a mirror has put the batch in place of offsets that it could not copy.
+func FillsGap(b batch.Batch) bool { return isFiller(b) }

@@ -1,0 +1,110 @@
+package mirror
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// A cut-over leaves the copy as the source is now, so it applies the deletions that were waiting
+// for the delete delay. Those may be the very mistake that the delay is there for, and this cluster
+// then has the last copy of the records. So the deletions that the topic's retention would not have
+// made are listed, the user can keep the records, and a partition is emptied only with the user's
+// consent.
+
+// IsRepartitionTopic reports whether Kafka Streams uses the topic to repartition records. It trims
+// such a topic all the time, as soon as it has processed them.
+func IsRepartitionTopic(name string) bool { return strings.HasSuffix(name, "-repartition") }
+
+// Deletions lists what a cut-over of the target would delete beyond the topics' retention. polled
+// has the entries that a poll of the source would change now; their pending settings are newer.
+func (t Target) Deletions(progress Progresses, polled []metadata.MirrorTopic) (all []private.MirrorDeletion) {
+	newer := map[string][]metadata.PendingSetting{}
+	for _, mt := range polled {
+		newer[mt.Name] = mt.Pending
+	}
+	for _, mt := range t.topicsNotEnded() {
+		local, exists := t.Image.TopicByID(mt.ID)
+		if !exists {
+			continue
+		}
+		pending, ok := newer[mt.Name]
+		if !ok {
+			pending = mt.Pending
+		}
+		for _, p := range pending {
+			all = append(all, private.MirrorDeletion{Topic: mt.Name, Setting: p.Name, Value: p.Value, Partition: -1})
+		}
+		for i := range local.Partitions {
+			if p := progress[PartitionName{mt.Name, int32(i)}]; p.Unexpired > 0 {
+				all = append(all, private.MirrorDeletion{
+					Topic: mt.Name, Partition: int32(i), From: p.Start, To: p.PendingStart, Empties: p.empties(),
+				})
+			}
+		}
+	}
+	return all
+}
+
+// hasSeenStart reports whether the progress takes account of that log start of the source. A broker
+// of an earlier release cannot tell.
+func (p Progress) hasSeenStart(start int64) bool {
+	return p.Epoch == 0 || p.SourceStart >= start && !p.Unassessed
+}
+
+// empties reports whether the pending log start leaves no record, although the retention would.
+func (p Progress) empties() bool { return p.Unexpired > 0 && p.PendingStart >= max(p.End, p.SourceEnd) }
+
+// CheckDeletions returns what a cut-over stores about the user's choice, or the reason why the
+// choice does not cover the deletions. A cluster that keeps no origins can store only the choice to
+// keep the records, so there the consent to empty a partition is checked only here.
+func (t Target) CheckDeletions(choice private.DeletionsChoice, deletions []private.MirrorDeletion,
+) (metadata.CutoverDeletions, error) {
+	emptied := slices.IndexFunc(deletions, func(d private.MirrorDeletion) bool {
+		return d.Empties && !IsRepartitionTopic(d.Topic)
+	})
+	switch {
+	case choice == private.DeleteNothing:
+		return metadata.DeleteNothing, nil
+	case choice == private.DeleteAll:
+		return metadata.DeleteAll, nil
+	case choice != private.DeleteAfterAsking && choice != private.DeleteUnlessEmpty:
+		return 0, badRequest("a cut-over has no choice %q for deletions", choice)
+	case emptied >= 0:
+		return 0, refused("%s-%d: %s", deletions[emptied].Topic, deletions[emptied].Partition, wouldEmpty)
+	case choice == private.DeleteAfterAsking && len(deletions) > 0:
+		return 0, refused("the cut-over would delete records, which needs a confirmation")
+	case KeepsOrigins(t.Image):
+		return metadata.DeleteUnlessEmpty, nil
+	}
+	return metadata.DeleteAll, nil
+}
+
+const wouldEmpty = "the source has deleted all of its records, and the cut-over would delete them here too; " +
+	"give --keep-records to keep them, or --yes"
+
+// StartNotes names the partitions whose log starts differ from the source's on purpose, and stay so
+// after a cut-over.
+func (t Target) StartNotes(progress Progresses) (notes []private.MirrorNote) {
+	for _, mt := range t.topicsNotEnded() {
+		local, exists := t.Image.TopicByID(mt.ID)
+		for i := 0; exists && i < len(local.Partitions); i++ {
+			p, text := progress[PartitionName{mt.Name, int32(i)}], ""
+			switch {
+			case !p.Known || p.Epoch == 0:
+			case p.Start < p.SourceStart && p.PendingStart == 0 && mt.Adopted.Millis != 0:
+				text = fmt.Sprintf("keeps its offsets from %d up to %d, which the source has deleted", p.Start, p.SourceStart)
+			case p.Start > p.SourceStart && p.Lacking == 0 && !t.settings.FollowsStart():
+				text = fmt.Sprintf("lacks the source's offsets from %d up to %d, which the retention here has deleted",
+					p.SourceStart, p.Start)
+			}
+			if text != "" {
+				notes = append(notes, private.MirrorNote{Topic: mt.Name, Text: fmt.Sprintf("%s-%d %s", mt.Name, i, text)})
+			}
+		}
+	}
+	return notes
+}

@@ -1,0 +1,84 @@
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/pattern"
+)
+
+// A filter keeps topics, groups and ACLs out of a copy, so a value that a template or a script has
+// left empty or unresolved must not make the copy wider. Such a value is refused when it is given.
+// ParseSettings does not refuse it, because a mirror that has stored one must go on as it is.
+
+// NoName is a pattern that matches no name.
+const NoName = "^$"
+
+// placeholder finds $NAME, ${NAME} and {{NAME}}. As patterns they are valid, and match no name.
+var placeholder = pattern.Lazy(`^\$.|[^\\]\$\{|\{\{`)
+
+// IsExclusion reports whether a setting is a filter that leaves names out.
+func IsExclusion(setting string) bool { return strings.HasSuffix(setting, ".exclude") }
+
+// CheckFilterChanges refuses changes of a mirror's settings that have an empty or unresolved
+// filter. stored is nil for a new mirror. An empty value restores the default, and is accepted
+// only in place of a filter that lets every name pass.
+func CheckFilterChanges(stored, changes map[string]string) error {
+	changes = maps.Clone(changes)
+	maps.DeleteFunc(changes, func(name, value string) bool {
+		if IsExclusion(name) {
+			return value == "" && stored[name] == ""
+		}
+		return value == "" && stored[name] == ".*"
+	})
+	if faults := FilterFaults(changes); len(faults) > 0 {
+		return fmt.Errorf("%s; write the patterns, .* for all names or %s for none", faults[0].Text, NoName)
+	}
+	return nil
+}
+
+// FilterFault is a filter that is empty or unresolved.
+type FilterFault struct{ Setting, Text string }
+
+// FilterFaults finds the empty and unresolved filters among a mirror's settings.
+func FilterFaults(settings map[string]string) (faults []FilterFault) {
+	for _, name := range slices.Sorted(maps.Keys(filterDefaults)) {
+		value, given := settings[name]
+		patterns := SplitPatterns(value)
+		switch i := slices.IndexFunc(patterns, placeholder().MatchString); {
+		case given && len(patterns) == 0:
+			faults = append(faults, FilterFault{name, name + " is empty"})
+		case i >= 0:
+			text := fmt.Sprintf("%s has the unresolved reference %.100q", name, patterns[i])
+			faults = append(faults, FilterFault{name, text})
+		}
+	}
+	return faults
+}
+
+// MirrorMakerExcludes is the default of MirrorMaker's topics.exclude.
+const MirrorMakerExcludes = `mm2.*\.internal,.*\.replica,__.*`
+
+// ChosenExclusions returns the patterns of an exclusion that are meant for particular names. The
+// others are defaults, or stand for all names or for none.
+func ChosenExclusions(list string) []string {
+	usual := append(SplitPatterns(MirrorMakerExcludes), ".*", NoName)
+	return slices.DeleteFunc(SplitPatterns(list), func(p string) bool { return slices.Contains(usual, p) })
+}
+
+// Unmatched returns those of some valid patterns that match none of the names.
+func Unmatched(patterns, names []string) []string {
+	return slices.DeleteFunc(slices.Clone(patterns), func(p string) bool {
+		f, _ := NewFilter(p) // the pattern is valid
+		return slices.ContainsFunc(names, f.Match)
+	})
+}
+
+// Excluding returns the topics.exclude of a mirror's settings, or its default, with one more
+// pattern.
+func Excluding(settings map[string]string, added string) string {
+	return cmp.Or(settings[TopicsExclude], filterDefaults[TopicsExclude]) + "," + added
+}

@@ -1,0 +1,189 @@
+package mirror
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// A gap is a range of offsets whose records the source removed before they were copied. It may have
+// held a tombstone for a key that the local log still has, and then that key would live here for
+// ever. So a gap makes the partition suspect, and the suspicion is stored before the gap is
+// appended. It ends only with a KeyComparison, which clears it or fails the partition.
+//
+// The obvious way is to trust a copy that is less than delete.retention.ms behind. But the source
+// may have had another value at any time, as when an operator lowers it for an hour to get rid of
+// tombstones. So time decides only what the source can no longer show: the keys below its log start
+// (see Suspicion), and the markers of transactions without records there (see OpenTxnCheck).
+
+// SourceCleanup has the settings of the source's topic that decide what its cleaner removes. The
+// local ones may differ, because they follow later or not at all. With the zero value, the source
+// may remove a tombstone or a marker at once.
+type SourceCleanup struct {
+	Compacts        bool
+	DeleteRetention time.Duration
+}
+
+const deleteRetentionMs = "delete.retention.ms"
+
+// CleanupSettings returns the names of the settings that CleanupOf reads.
+func CleanupSettings() []string { return []string{cleanupPolicy, deleteRetentionMs} }
+
+// CleanupOf reads a SourceCleanup from the settings of the source's topic, which may be missing.
+func CleanupOf(settings map[string]string) SourceCleanup {
+	const longest = 100 * 365 * 24 * time.Hour                     // well within a Duration
+	ms, _ := strconv.ParseInt(settings[deleteRetentionMs], 10, 64) // 0 if the value is missing
+	return SourceCleanup{
+		Compacts:        slices.Contains(policies(settings[cleanupPolicy]), "compact"),
+		DeleteRetention: time.Duration(min(ms, longest.Milliseconds())) * time.Millisecond,
+	}
+}
+
+// SetSourceCleanup tells the follower the source's settings. Call it before each call of Checked.
+func (f *Follower) SetSourceCleanup(c SourceCleanup) { f.gaps.cleanup = c }
+
+// Suspicion says that a partition may have keys that the source has deleted. The zero value says
+// that it has none.
+type Suspicion struct {
+	// Unchecked says that the keys have yet to be compared. At is then the local log's end before
+	// the first gap. It tells this suspicion from an earlier one, whose end may not be stored yet.
+	//
+	// Otherwise the keys have been compared, but the local log has some below At that the source
+	// has trimmed, so they could not be. They go when the local log start follows the source's.
+	Unchecked bool
+	At        int64
+}
+
+// SuspicionOf returns the suspicion that the metadata stores for a partition.
+func SuspicionOf(p metadata.MirrorPartition) Suspicion {
+	if hasFailed(p) || p.Reason == "" {
+		return Suspicion{}
+	}
+	return Suspicion{Unchecked: p.Anew, At: p.At}
+}
+
+// StoreIn returns the state of a partition with the suspicion added. A failure leaves no room for
+// it, so the recovery of a partition whose keys are unchecked must copy all of it again.
+func (s Suspicion) StoreIn(p metadata.MirrorPartition) metadata.MirrorPartition {
+	p.Anew = p.Anew || s.Unchecked
+	switch {
+	case hasFailed(p):
+	case s.Unchecked:
+		p.At, p.Reason = s.At, uncheckedKeys
+	case s.At > 0:
+		p.At, p.Reason = s.At, "keys below offset "+strconv.FormatInt(s.At, 10)+" may have been deleted at the "+
+			"source, which trimmed its log before all of it was copied"
+	}
+	return p
+}
+
+const uncheckedKeys = "the source removed records before they were copied, and the keys have not been " +
+	"compared with the source's yet, so deleted keys may still be here"
+
+// gapState is what a follower knows about the gaps in the local log.
+type gapState struct {
+	cleanup   SourceCleanup
+	suspicion Suspicion
+	// late says that a gap of this suspicion can have held a tombstone even if the source's
+	// settings have never changed.
+	late bool
+	// compareAt is the source's end at the last gap. A comparison before the copy has got there
+	// would be wasted, because further gaps are likely.
+	compareAt int64
+	// lastGap is the local log's end before the last gap. The transactions below it must have ended
+	// before a comparison, which reads only committed records.
+	lastGap    int64
+	comparison *KeyComparison            // nil until it has begun; a gap ends it
+	emptyAt    time.Time                 // when the local log was last given batches while it was empty
+	txnBatches map[int64]fetchedTxnBatch // by producer id
+}
+
+// Inherit gives a new follower the suspicion that an earlier leader has stored.
+func (f *Follower) Inherit(s Suspicion) {
+	f.gaps.suspicion, f.gaps.late, f.gaps.compareAt = s, s.Unchecked, unknownEnd
+}
+
+// unknownEnd stands for the end of a log or a range while it is not known.
+const unknownEnd = -1
+
+// suspect makes the keys unchecked, because of a gap after the local log's end.
+func (g *gapState) suspect(logEnd, sourceEnd int64, late bool) {
+	g.late = g.late || late || !g.suspicion.Unchecked && g.suspicion.At > 0
+	if !g.suspicion.Unchecked {
+		g.suspicion = Suspicion{Unchecked: true, At: logEnd}
+	}
+	g.lastGap, g.compareAt, g.comparison = logEnd, sourceEnd, nil
+}
+
+// Suspicion returns what the metadata should say about the partition's keys.
+func (f *Follower) Suspicion(rules StartRules, log LogState) Suspicion {
+	switch g := &f.gaps; {
+	case g.suspicion.Unchecked || g.suspicion.At == 0:
+	case log.Start >= g.suspicion.At:
+		g.suspicion = Suspicion{}
+	case f.Verified() && !f.TrimsLater(rules, log): // the records are to stay after all
+		g.suspect(log.End, f.source.end, true)
+	}
+	return f.gaps.suspicion
+}
+
+// KeysUnchecked reports whether the partition's keys have yet to be compared with the source's.
+func (f *Follower) KeysUnchecked() bool { return f.gaps.suspicion.Unchecked }
+
+// errSuspicionNotStored is the reason to wait before a gap is appended.
+var errSuspicionNotStored = errors.New(
+	"the source has removed records before they were copied, and the metadata does not say so yet")
+
+// noteGap notes that the batches which are about to be appended have a gap. trimmed says that the
+// source's log start has passed the local end. It reports whether the batches may be appended now.
+func (f *Follower) noteGap(now time.Time, trimmed bool, log LogState, local LocalLog) bool {
+	g := &f.gaps
+	keyed := log.Compacted || g.cleanup.Compacts
+	// One response shows the source's log at one moment, so it lacks no tombstone for its own
+	// records.
+	if log.Start == log.End || trimmed && !keyed {
+		return true
+	}
+	late := keyed && (trimmed ||
+		f.mayHaveExpired(now, g.emptyAt, log) && f.mayHaveExpired(now, f.writtenAfter(local), log))
+	g.suspect(log.End, f.source.end, late)
+	return log.Suspicion == g.suspicion
+}
+
+// writtenAfter returns a time after which the source has written all that the local log lacks. It
+// is zero if no such time is known.
+func (f *Follower) writtenAfter(local LocalLog) time.Time {
+	at := f.source.completeAt
+	last, err := local.Last()
+	if err != nil {
+		return at
+	}
+	// Producers choose the timestamps, so one from the future must not count.
+	written := time.UnixMilli(min(last.MaxTimestamp(), local.LastAppend().UnixMilli()))
+	if written.After(at) {
+		return written
+	}
+	return at
+}
+
+// mayHaveExpired reports whether the source may have removed a tombstone or a marker whose
+// delete.retention.ms began no earlier than since. The local setting counts too, because it follows
+// the changes that the source makes between two checks.
+func (f *Follower) mayHaveExpired(now, since time.Time, log LogState) bool {
+	return now.Sub(since) >= min(f.gaps.cleanup.DeleteRetention, log.DeleteRetention)
+}
+
+// eachBatch calls do for the complete batches of p, until it returns false.
+func eachBatch(p []byte, do func(batch.Batch) bool) {
+	for {
+		b, rest, err := batch.Next(p)
+		if err != nil || !do(b) {
+			return
+		}
+		p = rest
+	}
+}

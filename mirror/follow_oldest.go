@@ -1,0 +1,49 @@
+package mirror
+
+import (
+	"fmt"
+	"time"
+)
+
+// Fetches go on from the end of the local log, so a log that starts above the source's never gets
+// the records below its start. That is right if the local retention has deleted them. It is a loss
+// if this site had trimmed them by mistake before the topic was adopted, or if the retention has
+// been raised since. So each check also asks the source for its first record that the local
+// retention would keep. A copy that starts above that record is not complete.
+
+// oldestRecords is what the last check has found about the records below the local log start.
+type oldestRecords struct {
+	from, to  int64     // the source has the offsets from from up to to, and the copy should have them
+	retention Retention // of the local log, at the check
+}
+
+// KeptSince returns the timestamp for CheckResponse.FirstKept, if a check must ask for that offset.
+// sourceStart is the log start that the source has just reported.
+func KeptSince(now time.Time, sourceStart int64, log LogState) (millis int64, ask bool) {
+	millis, ask = log.Retention.KeepsSince(now, log)
+	return millis, ask && sourceStart < log.Start
+}
+
+func oldestRecordsOf(r CheckResponse, log LogState) oldestRecords {
+	o := oldestRecords{retention: log.Retention}
+	if r.FirstKept != nil {
+		o.from, o.to = *r.FirstKept, log.Start
+	}
+	return o
+}
+
+// lacking counts the offsets below the local log start that the copy should have, as far as the
+// source still has them.
+func (f *Follower) lacking() int64 { return max(0, f.oldest.to-max(f.oldest.from, f.source.start)) }
+
+// OldestUnchecked reports whether the log must be checked again, because it starts above the
+// source's and its retention has changed since the last check.
+func (f *Follower) OldestUnchecked(log LogState) bool {
+	return f.Verified() && f.source.start < log.Start && f.oldest.retention != log.Retention
+}
+
+// LacksOldest explains Progress.Lacking to the user of the named mirror.
+func LacksOldest(p Progress, mirror string) string {
+	return fmt.Sprintf("the copy starts at offset %d, and the source still has %d offsets below that which the "+
+		"retention here would keep; `kctl mirror recover %s` copies the partition again", p.Start, p.Lacking, mirror)
+}

@@ -1,0 +1,68 @@
+package mirror
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Some topics of the source have no copy although nothing has failed, and their absence does harm
+// later. One is the topic of the schema registry: a record names its schema only by an id, so in a
+// cluster with other schemas it is decoded by a wrong one, without any error. The others are topics
+// that were deleted here after a rehearsal, which the next failover would lack.
+
+// usualSchemasTopic is where a schema registry keeps its state, unless it is told otherwise.
+const usualSchemasTopic = "_schemas"
+
+func schemasTopic(v controller.View) string {
+	layers := v.Layers()
+	topic, _ := layers.BrokerValue("karst.registry.topic") // the setting exists
+	return topic.Value
+}
+
+// nameTakenError refuses a topic of the source whose name another topic has here.
+func nameTakenError(v controller.View, topic string) error {
+	if topic != schemasTopic(v) {
+		return fmt.Errorf("another topic of this name exists here; delete it, or add it to %s", TopicsExclude)
+	}
+	return fmt.Errorf("another topic of this name exists here, with this cluster's schemas; to give those up, run "+
+		"`kctl schema release` and delete the topic. If you add it to %s instead, copied records are decoded by "+
+		"the schemas that have their ids here, which are other schemas", TopicsExclude)
+}
+
+// LeftOut returns notes about the source's topics that the mirror does not copy and that clients
+// will miss. selected are the source's topics that the mirror has or selects, and others the rest.
+func LeftOut(v controller.View, m *metadata.Mirror, selected, others []SourceTopic) (notes []private.MirrorNote) {
+	settings, _ := ParseSettings(m.Settings) // the settings were validated before they were stored
+	for _, s := range selected {
+		mt, known := m.Topic(s.Name)
+		if !known || mt.State != metadata.MirrorStopped || mt.Ends != nil || !settings.Selects(s.Name) {
+			continue
+		}
+		if _, exists := v.Image.Topic(s.Name); !exists {
+			notes = append(notes, private.MirrorNote{Kind: private.NoteUncopied, Topic: s.Name, Text: fmt.Sprintf(
+				"topic %s has no copy: it was deleted here after a failover; `kctl mirror resume %s` copies it anew",
+				s.Name, m.Name)})
+		}
+	}
+	own := schemasTopic(v)
+	i := slices.IndexFunc(others, func(s SourceTopic) bool { return s.Name == own || s.Name == usualSchemasTopic })
+	if i < 0 {
+		return notes
+	}
+	n := private.MirrorNote{Kind: private.NoteWarning, Topic: others[i].Name}
+	n.Text = "the mirror leaves out the source's schemas in the topic " + n.Topic
+	switch local, exists := v.Image.Topic(own); {
+	case !exists:
+		n.Text += ", so only the source's registry can decode the copied records that have a schema"
+	case local.ID == others[i].ID || metadata.CopyOf(local) != nil && others[i].ID.IsZero():
+		return notes // another mirror copies the schemas, or has done so
+	default:
+		n.Kind, n.Topic = private.NoteOtherSchemas, own
+		n.Text += ", and this cluster has schemas of its own, so it decodes a copied record by the wrong schema"
+	}
+	return append(notes, n)
+}

@@ -1,0 +1,21 @@
+package control
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Compare serves `kctl mirror verify`. It changes nothing, and does not contact the source.
+func (s *Service) Compare(ctx context.Context, q private.CompareRequest) (found []private.MirrorFinding, err error) {
+	err = s.proposeChange(ctx, q.Name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+		settings, _ := mirror.ParseSettings(t.Mirror.Settings) // the settings were validated before they were stored
+		poll := mirror.Poll{View: v, Mirror: t.Mirror, Settings: settings, Now: s.o.Wall(), Delay: s.o.Config.DeleteDelay}
+		found = poll.Compare(q, s.o.Extras.SuperUsers())
+		return metadata.AlterMirror{}, nil
+	})
+	return found, err
+}

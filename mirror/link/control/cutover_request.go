@@ -1,0 +1,132 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// cutover starts a cut-over, or refuses it at once if waiting could not help. It reads the source's
+// topics first, so that the cut-over includes topics that were created there a moment ago.
+func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror,
+) (private.MirrorChanged, error) {
+	if q.TimeoutMs < 0 || q.TimeoutMs > maxCutoverTimeout.Milliseconds() {
+		return private.MirrorChanged{}, badRequest("the timeout of a cut-over must be between 0 and 30 days")
+	}
+	var seen sourceNow
+	if m.State.Fetches() {
+		var err error
+		if seen, err = s.prepareCutover(ctx, q, m); err != nil {
+			return private.MirrorChanged{}, err
+		}
+	}
+	var progress mirror.Progresses
+	if seen.starts != nil {
+		progress, _ = s.settledProgress(ctx, q, seen.starts) // the cut-over itself waits for the others
+	} else {
+		gathered, _ := s.gatherBrokerReports(ctx, s.o.Quorum.Image(), m, false)
+		progress = gathered.Progress
+	}
+	deadline := time.Now().Add(cmp.Or(time.Duration(q.TimeoutMs)*time.Millisecond, defaultCutoverTimeout))
+	var target mirror.Target
+	var deletions []private.MirrorDeletion
+	answer, err := s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
+		target, deletions = t, t.Deletions(progress, seen.polled)
+		stored, unconfirmed := t.CheckDeletions(q.Deletions, deletions)
+		a, err := t.Cutover(deadline, q.Freeze, stored)
+		a.Answer.Notes = append(t.StartNotes(progress),
+			originsNotes(t.Image, sourceListing{}, stored == metadata.DeleteNothing)...)
+		switch {
+		case err != nil:
+			deletions = nil
+		case unconfirmed != nil && q.DryRun:
+			a.Answer.Notes = append(a.Answer.Notes, private.MirrorNote{Text: unconfirmed.Error()})
+		default:
+			err = unconfirmed
+		}
+		return a, err
+	})
+	answer.Deletions, answer.Keeps = deletions, q.Deletions == private.DeleteNothing
+	if err == nil && q.DryRun {
+		answer.Notes = append(answer.Notes, s.cutoverBlockers(ctx, target)...)
+	}
+	return answer, err
+}
+
+// cutoverBlockers returns what a cut-over would have to wait for now, for a dry run. It observes
+// the source twice, a little more than mirror.StillFor apart, to see whether the source still
+// grows.
+func (s *Service) cutoverBlockers(ctx context.Context, t mirror.Target) []private.MirrorNote {
+	t.Topics = slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return !mt.State.Fetches() })
+	source, err := connect(s.o.Config.Key, t.Mirror.MirrorHead)
+	if err != nil {
+		return waitingNote(err.Error())
+	}
+	defer source.client.Close()
+	var stillness mirror.Stillness
+	var verdict mirror.Verdict
+	for _, pause := range []time.Duration{0, mirror.StillFor + cutoverPause} {
+		tick.Sleep(ctx.Done(), pause)
+		observed, _, err := s.observeBothClusters(ctx, source, t)
+		if err != nil {
+			return waitingNote(err.Error())
+		}
+		verdict = stillness.Judge(t, observed)
+	}
+	active, err := s.o.Extras.Copier(t.Mirror.Name).Active(ctx, source.client, mirror.Names(t.Topics))
+	if err != nil {
+		active = waitingNote(err.Error())
+	}
+	return append(active, verdict.Waiting...)
+}
+
+// sourceNow is what a request for a cut-over has read from the source. It is empty if the source
+// did not answer.
+type sourceNow struct {
+	starts map[mirror.PartitionName]int64
+	polled []metadata.MirrorTopic // the mirror's entries that the source's settings change
+}
+
+// prepareCutover adds the source's newest topics to the mirror. It returns an error if a topic of a
+// whole-mirror cut-over cannot be copied, or if the source would refuse the requested freeze.
+func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror,
+) (seen sourceNow, err error) {
+	source, found, err := s.describeSource(ctx, m, false)
+	if err != nil {
+		return seen, nil // the cut-over itself waits for the source, and reports that it is unreachable
+	}
+	defer source.client.Close()
+	reading, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	seen.starts = source.offsets(reading, found.topics, earliest, readUncommitted)
+	_ = source.loadTopicSettings(reading, found.topics) // for the others, the last poll's are used
+	d := s.differences(s.o.Cluster.View(), m, found, false)
+	seen.polled = d.Change.Put
+	if !q.DryRun && !d.Change.IsEmpty() {
+		if d, err = s.syncTopics(ctx, q.Name, found, false); err != nil {
+			return seen, err
+		}
+	}
+	if err := errorFromNotes(refusalNotes(d.Refused)); err != nil && len(q.Topics) == 0 {
+		return seen, err
+	}
+	t, err := mirror.TargetOf(s.o.Quorum.Image(), q.Name, q.Topics)
+	if err != nil || !q.Freeze {
+		return seen, err
+	}
+	ctx, cancel = context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	copying := slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() })
+	err = source.setMaxMessageBytes(ctx, freezeLimits(found.sourcesOf(copying)), true)
+	if errors.As(err, new(*alterDeniedError)) {
+		return seen, refused("%v; grant it, or cut over without a freeze", err)
+	}
+	return seen, nil
+}

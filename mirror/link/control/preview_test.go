@@ -1,0 +1,205 @@
+package control_test
+
+import (
+	"maps"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/mirror/link/internal/linktest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func (r *rig) createWith(dryRun bool, settings map[string]string) (private.MirrorPlan, error) {
+	all := map[string]string{"bootstrap.servers": r.source.Address()}
+	maps.Copy(all, settings)
+	q := private.CreateMirrorRequest{Name: linktest.Mirror, Settings: all, DryRun: dryRun}
+	return r.service.Create(r.t.Context(), q)
+}
+
+func (r *rig) preview(settings map[string]string) private.MirrorPlan {
+	r.t.Helper()
+	plan, err := r.createWith(true, settings)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return plan
+}
+
+func (r *rig) wantNotes(notes []private.MirrorNote, texts ...string) {
+	r.t.Helper()
+	for _, text := range texts {
+		if text, absent := strings.CutPrefix(text, "!"); mentions(notes, text) == absent {
+			r.t.Errorf("%q should be absent: %t; the notes are %+v", text, absent, notes)
+		}
+	}
+}
+
+func (r *rig) addLocalTopic(name string) {
+	replicas := [][]metadata.BrokerID{{linktest.BrokerID}}
+	r.Propose(metadata.CreateTopic{ID: uuid.UUID{0x77}, Name: name, Partitions: replicas})
+}
+
+func (r *rig) alterSetting(name, value string) (private.MirrorChanged, error) {
+	return r.try(private.ChangeMirrorRequest{Action: private.MirrorAlter, Settings: map[string]string{name: value}})
+}
+
+func TestRequestsWithAnEmptyFilterAreRefused(t *testing.T) {
+	r := newRig(t)
+	wantEmpty := func(_ any, err error) {
+		t.Helper()
+		if err == nil || !strings.Contains(err.Error(), "is empty") {
+			t.Errorf("got the error %v", err)
+		}
+	}
+	wantEmpty(r.createWith(false, map[string]string{"topics.include": ""}))
+	r.wantNothingCreated()
+	if _, err := r.createWith(false, map[string]string{"topics.include": "t", "groups.exclude": "g"}); err != nil {
+		t.Fatal(err)
+	}
+	wantEmpty(r.alterSetting("topics.include", ""))
+	wantEmpty(r.alterSetting("groups.exclude", ""))
+	wantEmpty(r.try(private.ChangeMirrorRequest{Action: private.MirrorFailover, Topics: []string{}}))
+}
+
+func TestExclusionsThatMatchNothingAreNamed(t *testing.T) {
+	r := newRig(t)
+	r.source.With(func(st *linktest.State) {
+		st.AddTopic("pii-customers", 1)
+		st.Topics["t"].Settings["retention.ms"] = "-1"
+		st.Groups["g"] = &linktest.Group{}
+	})
+	r.wantNotes(r.preview(map[string]string{
+		"topics.exclude": "pii-*,pii-.*,__.*", "groups.exclude": "g,h", "acls.exclude": "a",
+		"topic.properties.exclude": "retention,retention.*",
+	}).Skipped, `"pii-*" in topics.exclude`, `"h" in groups.exclude`, `"a" in acls.exclude`, `"retention" in`,
+		`!"pii-.*"`, `!"__.*"`, `!"g"`, `!"retention.*"`)
+	answer, err := r.mirror().alterSetting("topics.exclude", "pii-*")
+	r.wantNotes(answer.Notes, `"pii-*" in topics.exclude`)
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+func TestPreviewGivesNoFalseSize(t *testing.T) {
+	r := newRig(t)
+	r.source.With(func(st *linktest.State) { st.Topics["t"].Settings["remote.storage.enable"] = "true" })
+	plan := r.preview(nil)
+	r.wantNotes(plan.Skipped, "its local part alone has")
+	if plan.Topics[0].Bytes != -1 {
+		t.Errorf("a tiered topic has %d bytes", plan.Topics[0].Bytes)
+	}
+}
+
+func TestPreviewAsksForSizesOnlyIfTheSourceHasThem(t *testing.T) {
+	r := newRig(t)
+	r.source.With(func(st *linktest.State) { delete(st.Versions, kmsg.DescribeLogDirs) })
+	plan := r.preview(nil)
+	if sent := linktest.Requests[*kmsg.DescribeLogDirsRequest](r.source); len(sent) > 0 || plan.Topics[0].Bytes != -1 {
+		t.Errorf("%d requests, and the plan %+v", len(sent), plan)
+	}
+}
+
+func TestPreviewComparesTheSettingsOfBrokers(t *testing.T) {
+	r := newRig(t)
+	for code, want := range map[int16]string{
+		0:                                    "offsets.retention.minutes=10080 here and 43200",
+		kerr.ClusterAuthorizationFailed.Code: "were not compared with those here: the mirror's user needs DescribeConfigs",
+	} {
+		linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+			if res := &resp.Resources[0]; res.ResourceType == kmsg.ConfigResourceTypeBroker {
+				res.ErrorCode = code
+				res.Configs = []kmsg.DescribeConfigsResponseResourceConfig{
+					{Name: "offsets.retention.minutes", Value: new("43200")},
+				}
+			}
+		})
+		r.wantNotes(r.preview(nil).Skipped, want)
+	}
+}
+
+func TestPreviewNamesThePermissionToFreeze(t *testing.T) {
+	r := newRig(t)
+	r.wantNotes(r.preview(nil).MissingRights, "!AlterConfigs")
+	r.deny(kmsg.ACLOperationAlterConfigs)
+	r.wantNotes(r.preview(nil).MissingRights, "needs AlterConfigs at the source on the topic t")
+}
+
+func TestNamedTopicThatTheSourceHidesIsRefused(t *testing.T) {
+	r := newRig(t)
+	r.source.With(func(st *linktest.State) {
+		st.AddTopic("a.b", 1).Denied = []kmsg.ACLOperation{kmsg.ACLOperationDescribe}
+		st.AddTopic("shop.karst-mirror-probe", 1).Denied = []kmsg.ACLOperation{kmsg.ACLOperationDescribe}
+	})
+	plan, err := r.createWith(false, map[string]string{"topics.include": `t,a\.b,absent,shop\..*,t.*`})
+	r.wantRefusal(err, "topic a.b cannot be copied: the mirror's user needs Describe")
+	r.wantNotes(plan.MissingRights, "topic a.b", "!absent")
+	r.wantNotes(plan.Skipped, `"shop\\..*" may match more topics`, `!"t.*" may`)
+}
+
+func TestSelectedTopicWithoutACopyFailsTheMirror(t *testing.T) {
+	r := newRig(t).mirror()
+	r.addLocalTopic("u")
+	r.source.With(func(st *linktest.State) { st.AddTopic("u", 1) })
+	r.awaitState(private.Failed)
+	if s := r.status(); s.LagRecords != -1 || len(s.Uncopied()) != 1 || s.Uncopied()[0].Topic != "u" {
+		t.Errorf("got the status %+v", s)
+	}
+	_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorCutover})
+	r.wantRefusal(err, "topic u cannot be copied")
+	r.wantNotes(r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover, DryRun: true}).Notes, "topic u")
+	r.Propose(metadata.DeleteTopic{ID: uuid.UUID{0x77}})
+	r.awaitState(private.Mirroring)
+}
+
+func TestRehearsalThatIsNotResumedFailsTheMirror(t *testing.T) {
+	r := newRig(t).mirror()
+	r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover, Topics: []string{"t"}})
+	local, _ := r.Quorum.Image().Topic("t")
+	r.Propose(metadata.DeleteTopic{ID: local.ID})
+	r.awaitState(private.Failed)
+	r.wantNotes(r.status().Uncopied(), "`kctl mirror resume m`")
+	r.change(private.ChangeMirrorRequest{Action: private.MirrorResume})
+	r.awaitState(private.Mirroring)
+}
+
+func TestSchemasOfTheSourceAreNotLeftOutInSilence(t *testing.T) {
+	r := newRig(t)
+	without := map[string]string{"topics.exclude": "_schemas"}
+	r.wantNotes(r.preview(without).Skipped, "!source's schemas")
+	r.source.With(func(st *linktest.State) { st.AddTopic("_schemas", 1) })
+	r.wantNotes(r.preview(nil).Skipped, "!source's schemas")
+	r.wantNotes(r.preview(without).Skipped, "only the source's registry can decode")
+
+	r.addLocalTopic("_schemas")
+	_, err := r.create(false)
+	r.wantRefusal(err, "`kctl schema release`")
+	r.wantRefusal(err, "which are other schemas")
+	plan, err := r.createWith(false, without)
+	r.wantNotes(plan.Skipped, "by the wrong schema")
+	if err != nil {
+		t.Fatal(err)
+	}
+	testkit.Eventually(t, "the note in the status", func() bool {
+		return len(r.status().SkippedOfKind(private.NoteOtherSchemas)) == 1
+	})
+}
+
+func TestMirrorThatExistsKeepsItsTokenURL(t *testing.T) {
+	r := newRig(t)
+	const setting = "sasl.oauthbearer.token.endpoint.url" // without SASL, nothing is fetched from it
+	r.AddMirror(r.source, map[string]string{setting: "https://idp.invalid/old"})
+	if _, err := r.alterSetting("groups.include", "g"); err != nil {
+		t.Fatal(err)
+	}
+	r.wantNotes(r.status().SkippedOfKind(private.NoteTokenURL), "allowed.urls")
+	_, err := r.alterSetting(setting, "https://idp.invalid/new")
+	if err == nil || !strings.Contains(err.Error(), "allowed") {
+		t.Errorf("another URL: %v", err)
+	}
+}

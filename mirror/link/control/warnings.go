@@ -1,0 +1,156 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// The preview of a mirror warns of what would work without an error and yet not be what the user
+// expects. None of this refuses a request, because each can be meant. A check that cannot run gives
+// a warning too, so that a preview without warnings has made all checks.
+
+func warningf(format string, args ...any) private.MirrorNote {
+	return private.MirrorNote{Kind: private.NoteWarning, Text: fmt.Sprintf(format, args...)}
+}
+
+// previewWarnings returns the warnings about a new mirror.
+func (s *Service) previewWarnings(ctx context.Context, source *source, m *metadata.Mirror, found sourceListing,
+) []private.MirrorNote {
+	notes := slices.Concat(s.filterWarnings(ctx, source, m, found, m.Settings),
+		source.hiddenTopicWarnings(ctx, cmp.Or(m.Settings[mirror.TopicsInclude], ".*")))
+	settings, err := source.brokerSettings(ctx, found.broker)
+	if err != nil {
+		return append(notes, warningf("the settings of the source's brokers, such as offsets.retention.minutes, "+
+			"were not compared with those here: %v", err))
+	}
+	return append(notes, mirror.RiskyBrokerSettings(settings, s.o.Cluster.View().Layers())...)
+}
+
+// filterWarnings warns if the mirror leaves out the source's schemas, and of each pattern among the
+// given exclusions that matches nothing at the source. Such a pattern may be misspelt, and the
+// mirror would then copy what it was meant to keep out.
+func (s *Service) filterWarnings(ctx context.Context, source *source, m *metadata.Mirror, found sourceListing,
+	given map[string]string,
+) []private.MirrorNote {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	notes := mirror.LeftOut(s.o.Cluster.View(), m, nil, found.others)
+	for _, kind := range []struct {
+		setting, what string
+		names         func(context.Context) ([]string, error)
+	}{
+		{mirror.TopicsExclude, "topic", func(context.Context) ([]string, error) {
+			return topicNames(slices.Concat(found.topics, found.others)), nil
+		}},
+		{mirror.GroupsExclude, "group", source.groupNames},
+		{mirror.ACLsExclude, "resource of an ACL", source.aclResourceNames},
+		{mirror.PropertiesExclude, "setting of a topic", func(ctx context.Context) ([]string, error) {
+			return source.topicSettingNames(ctx, found.topics)
+		}},
+	} {
+		patterns := mirror.ChosenExclusions(given[kind.setting])
+		if len(patterns) == 0 {
+			continue
+		}
+		names, err := kind.names(ctx)
+		if err != nil {
+			notes = append(notes, warningf("it is unknown what %s matches at the source: %v", kind.setting, err))
+			continue
+		}
+		for _, p := range mirror.Unmatched(patterns, names) {
+			notes = append(notes, warningf("%q in %s matches no %s at the source; a pattern is a regular expression "+
+				"for the whole name, in which .* matches any text", p, kind.setting, kind.what))
+		}
+	}
+	return notes
+}
+
+func (s *source) groupNames(ctx context.Context) ([]string, error) {
+	groups, err := kadm.NewClient(s.client).ListGroups(ctx)
+	return groups.Groups(), err
+}
+
+func (s *source) aclResourceNames(ctx context.Context) (names []string, _ error) {
+	if offered, err := s.offers(ctx, kmsg.DescribeACLs); !offered {
+		return nil, err
+	}
+	resp, err := (&kmsg.DescribeACLsRequest{
+		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+	}).RequestWith(ctx, s.client)
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range resp.Resources {
+		names = append(names, r.ResourceName)
+	}
+	return names, kerr.ErrorForCode(resp.ErrorCode)
+}
+
+// topicSettingNames returns the names of the settings that the first few of the topics have. The
+// source shows its defaults too, so those are the names that any topic has.
+func (s *source) topicSettingNames(ctx context.Context, topics []mirror.SourceTopic) (names []string, _ error) {
+	some := slices.Clone(topics[:min(len(topics), topicsPerRequest)])
+	err := s.loadTopicSettings(ctx, some)
+	for _, t := range some {
+		names = slices.AppendSeq(names, maps.Keys(t.Settings))
+	}
+	return names, err
+}
+
+// brokerSettings returns the settings of one of the source's brokers.
+func (s *source) brokerSettings(ctx context.Context, broker int32) (map[string]mirror.SourceSetting, error) {
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	req.Resources = []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: strconv.Itoa(int(broker))},
+	}
+	resp, err := req.RequestWith(ctx, s.client)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(resp.Resources) == 0:
+		return nil, errors.New("the source does not report them")
+	case resp.Resources[0].ErrorCode == kerr.ClusterAuthorizationFailed.Code:
+		return nil, errors.New("the mirror's user needs DescribeConfigs on the cluster at the source")
+	}
+	return settingsOf(resp.Resources[0].Configs), kerr.ErrorForCode(resp.Resources[0].ErrorCode)
+}
+
+// isTiered reports whether the source may keep records of a topic outside its brokers' disks, where
+// it does not report their size.
+func isTiered(t mirror.SourceTopic) bool {
+	return slices.ContainsFunc([]string{"remote.storage.enable", "confluent.tier.enable", "redpanda.remote.write"},
+		func(name string) bool { return t.Settings[name].Value == "true" })
+}
+
+// tieredNotes says for each tiered topic why its size is unknown. sizes are those on the source's
+// disks.
+func tieredNotes(topics []mirror.SourceTopic, sizes map[mirror.PartitionName]int64) (notes []private.MirrorNote) {
+	for _, t := range topics {
+		if !isTiered(t) {
+			continue
+		}
+		n := warningf("topic %s is tiered at the source, so its size is unknown, and the copy keeps all of it on "+
+			"the disks here", t.Name)
+		if size, ok := sumOverPartitions(sizes, t); ok {
+			n.Text += "; its local part alone has " + humanize.Size(size)
+		}
+		n.Topic = t.Name
+		notes = append(notes, n)
+	}
+	return notes
+}

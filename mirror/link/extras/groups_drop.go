@@ -1,0 +1,143 @@
+package extras
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/mirror"
+)
+
+// This file is the coordinator's side of the offsets that the source lacks. The controller says
+// what the source has confirmed. The coordinator looks at each offset again, and then removes it,
+// moves it back to where the log was cut, or keeps it.
+
+// errPastCut holds up a cut-over. The group's offset must move back, which its members prevent.
+var errPastCut = errors.New("has members here, and would skip records, because its offset is past those " +
+	"that a recovery has kept; stop its members here")
+
+// cutOffset is an offset from before the adoption, in a log that was cut since.
+type cutOffset struct {
+	group.TopicPartition
+	localOffset
+	cut int64
+}
+
+// planLacking decides about the offsets of a group that the source does not supply.
+func (g *groupCopy) planLacking(im *metadata.Image, name string, lacking []*wire.PbLackingOffset) {
+	movedHere := map[string]bool{}
+	for tp, o := range g.local.offsets {
+		movedHere[tp.Topic] = movedHere[tp.Topic] || o.Own()
+	}
+	for _, l := range lacking {
+		tp := group.TopicPartition{Topic: l.Topic, Partition: l.Partition}
+		t, o := targetTopic(im, name, tp), g.local.offsets[tp]
+		if t == nil || !o.Exists {
+			continue
+		}
+		if (mirror.LackingOffset{Confirmed: l.Confirmed, CopiedFromHere: l.CopiedFromHere}).
+			Removes(o.LocalOffset, movedHere[tp.Topic]) {
+			// Members that read the topic from a copied offset have chosen to go on from there.
+			if !g.local.inUse {
+				g.gone = append(g.gone, group.CommittedOffset{TopicPartition: tp, Offset: o.stored})
+			} else if isStopping(im, t) && (!o.Copied || !g.local.subscribed[tp.Topic]) {
+				g.err = errLeftBehind
+			}
+			continue
+		}
+		at := o.stored.Offset
+		if cut, ok := mirror.CutOf(&t.Partitions[tp.Partition]); ok && o.Inherited && !g.local.inUse {
+			at = min(at, cut)
+			if at == cut || o.acknowledged {
+				g.cut = append(g.cut, cutOffset{tp, o, cut})
+			}
+		} else if ok && o.Inherited && at > cut && isStopping(im, t) {
+			g.err = errPastCut
+		}
+		if o.Inherited || o.Unread && !o.Copied && l.Confirmed {
+			g.remark = cmp.Or(g.remark, keptRemark(tp, o, at))
+		}
+	}
+}
+
+// keptRemark is the note about an offset that stays, at the offset at.
+func keptRemark(tp group.TopicPartition, o localOffset, at int64) string {
+	if o.Inherited {
+		return fmt.Sprintf("gets no offset of %s-%d from the source and goes on at %d: that is its earlier "+
+			"offset here, or the place where the log was cut if that is lower", tp.Topic, tp.Partition, at)
+	}
+	return fmt.Sprintf("has no start offset of %s-%d at the source and keeps %d here, because it is unknown "+
+		"whether that was copied; delete it here if the source has removed it", tp.Topic, tp.Partition, at)
+}
+
+// applyLacking carries out what planLacking has decided.
+func (s *Service) applyLacking(ctx context.Context, name string, g *groupCopy, logs ranges) (missing error) {
+	im := s.o.Image()
+	var moved []group.CommitOffset
+	for _, c := range g.cut {
+		t := targetTopic(im, name, c.TopicPartition)
+		log, known := logs[c.TopicPartition]
+		at := mirror.AfterCut(c.stored.Offset, c.cut, log.Start)
+		if !known {
+			missing = noLeaderError(c.TopicPartition)
+		} else if t != nil && (at != c.stored.Offset || c.acknowledged) {
+			// The commit keeps its time, so the offset still counts as one from before the
+			// adoption.
+			moved = append(moved, group.CommitOffset{
+				Topic: c.Topic, TopicID: t.ID, Partition: c.Partition, Offset: at, LeaderEpoch: -1,
+				Metadata: c.Metadata, CommitTime: c.stored.CommitTime,
+			})
+		}
+	}
+	if err := s.writeOffsets(ctx, g, moved); err != nil {
+		return err
+	}
+	gone := slices.DeleteFunc(g.gone, func(o group.CommittedOffset) bool {
+		return targetTopic(im, name, o.TopicPartition) == nil
+	})
+	switch {
+	case len(gone) == 0:
+		return missing
+	case g.share:
+		return cmp.Or(s.dropShareStates(ctx, g.local, gone), missing)
+	}
+	return cmp.Or(s.callGroup(ctx, g.id, &group.DropOffsets{Offsets: gone}), missing)
+}
+
+// dropShareStates removes start offsets of a share group, and the group together with its last one.
+func (s *Service) dropShareStates(ctx context.Context, l *localGroup, gone []group.CommittedOffset) error {
+	isGone, stays := map[group.TopicPartition]bool{}, map[string]bool{}
+	for _, o := range gone {
+		isGone[o.TopicPartition] = true
+	}
+	for tp := range l.offsets {
+		if !isGone[tp] {
+			stays[tp.Topic] = true
+		}
+	}
+	if len(stays) == 0 {
+		return s.o.Share.DeleteGroup(ctx, l.id)
+	}
+	var topics []string
+	var unset []share.Position // a share group's state is deleted only for a whole topic
+	for _, p := range l.states {
+		switch {
+		case !isGone[group.TopicPartition{Topic: p.Name, Partition: p.Partition}]:
+		case stays[p.Name]:
+			p.Offset = share.NoStart
+			unset = append(unset, p)
+		default:
+			topics = append(topics, p.Name)
+		}
+	}
+	if _, err := s.o.Share.DeleteOffsets(ctx, l.id, topics); err != nil || len(unset) == 0 {
+		return err
+	}
+	return s.o.Share.Reset(ctx, l.id, unset)
+}

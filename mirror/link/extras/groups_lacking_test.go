@@ -1,0 +1,255 @@
+package extras_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/extras"
+	"github.com/karstlog/karst/mirror/link/internal/linktest"
+)
+
+func (r rig) deleteGroup(id string) {
+	r.source.With(func(st *linktest.State) { delete(st.Groups, id) })
+}
+
+// commitHere commits an offset of t as a client did at a time.
+func (r rig) commitHere(id string, offset int64, leaderEpoch int32, when time.Time) {
+	r.t.Helper()
+	o := group.CommitOffset{
+		Topic: "t", TopicID: r.Target().Topics[0].ID, Offset: offset, LeaderEpoch: leaderEpoch,
+		CommitTime: when.UnixMilli(),
+	}
+	done := make(chan error, 1)
+	r.Groups.Call(id, &group.Commit{Generation: -1, Retention: -1, Offsets: []group.CommitOffset{o}},
+		func(_ group.Answer, err error) { done <- err })
+	r.must(<-done)
+}
+
+// adopt marks t as adopted now, and returns an earlier time.
+func (r rig) adopt() (before time.Time) {
+	t, now := r.Target(), time.Now()
+	r.Propose(mirror.Edit(t.Image, t.Mirror, t.Topics, func(mt *metadata.MirrorTopic) {
+		mt.Adopted.Millis = now.UnixMilli()
+	}))
+	return now.Add(-time.Minute)
+}
+
+// loseAndRecover replaces the source's records from offset 3 on by others, and recovers.
+func (r rig) loseAndRecover(values ...string) {
+	r.t.Helper()
+	r.source.WithPartition("t", 0, func(p *linktest.Partition) {
+		p.Truncate(3)
+		p.Elect(0)
+		p.Write(values...)
+	})
+	r.AwaitFailed("t", 0)
+	t := r.Target()
+	source := []mirror.SourceTopic{{Name: "t", ID: t.Topics[0].SourceID, Epochs: []int32{1}}}
+	a, err := t.Recover(source, mirror.Progresses{{Topic: "t"}: {End: 5}})
+	r.must(err)
+	r.Propose(a.Change)
+	r.AwaitCopied("t", 0, int64(3+len(values)))
+}
+
+func (r rig) beginCutover() {
+	r.t.Helper()
+	cutover, err := r.Target().Cutover(time.Now().Add(time.Hour), false, metadata.DeleteAll)
+	r.must(err)
+	r.Propose(cutover.Change)
+}
+
+func TestRemovedOffsetsGoAlsoUnderANewController(t *testing.T) {
+	r := newRig(t, nil)
+	for _, id := range []string{"deleted", "expired", "last", "stays"} {
+		r.setGroup(id, linktest.Group{Offsets: at(2)})
+	}
+	r.wantOffset("deleted", 2)
+	r.commitHere("local", 1, -1, time.Now())
+	r.deleteGroup("deleted")
+	r.setGroup("expired", linktest.Group{})
+	r.copier = r.Extras.Copier(linktest.Mirror)
+	r.wantOffset("deleted", -1)
+	r.wantOffset("expired", -1)
+	r.deleteGroup("last")
+	r.wantFinish()
+	r.must(r.Groups.Each(func(g *group.Group) {
+		if g.ID() != "stays" && g.ID() != "local" {
+			t.Errorf("group %s is still listed", g.ID())
+		}
+	}))
+	r.wantOffset("stays", 2)
+	r.wantOffset("local", 1)
+	if mirror.KeepsOrigins(r.Quorum.Image()) {
+		t.Error("the copy has begun to keep origins by itself")
+	}
+}
+
+func TestOffsetStaysUnlessTheSourceConfirmsItsRemoval(t *testing.T) {
+	topic := func(edit func(*kmsg.MetadataResponseTopic)) func(rig) {
+		return func(r rig) {
+			linktest.Script(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
+				for i := range resp.Topics {
+					if *resp.Topics[i].Topic == "t" {
+						edit(&resp.Topics[i])
+					}
+				}
+			})
+		}
+	}
+	for name, obstacle := range map[string]func(rig){
+		"a hidden topic":   topic(func(t *kmsg.MetadataResponseTopic) { t.ErrorCode = kerr.TopicAuthorizationFailed.Code }),
+		"a deleted topic":  topic(func(t *kmsg.MetadataResponseTopic) { t.ErrorCode = kerr.UnknownTopicOrPartition.Code }),
+		"a replaced topic": topic(func(t *kmsg.MetadataResponseTopic) { t.TopicID = uuid.UUID{9} }),
+		"a hidden group": func(r rig) {
+			r.setGroup("g", linktest.Group{Err: kerr.GroupAuthorizationFailed})
+			linktest.Script(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
+		},
+		"a partial list": func(r rig) {
+			linktest.Script(r.source, func(broker int32, resp *kmsg.ListGroupsResponse) {
+				resp.ErrorCode = int16(broker) * kerr.CoordinatorLoadInProgress.Code
+			})
+		},
+		"a member here": func(r rig) { r.join("g") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, nil)
+			r.setGroup("g", linktest.Group{Offsets: at(2)})
+			r.wantOffset("g", 2)
+			r.deleteGroup("g")
+			obstacle(r)
+			r.copier = r.Extras.Copier(linktest.Mirror)
+			_ = r.copier.CopyGroups(t.Context(), r.client) // only the partial list is an error
+			waiting, err := r.copier.Finish(t.Context(), r.client, []string{"t"})
+			if got := r.Offset("g", "t"); got != 2 {
+				t.Errorf("the group is at %d, want 2", got)
+			}
+			if len(waiting) == 0 && err == nil && name != "a member here" {
+				t.Error("a cut-over would not wait")
+			}
+		})
+	}
+}
+
+func TestSourceWinsInAnAdoptedTopicAndNoGroupSkipsRecords(t *testing.T) {
+	r := newRig(t, map[string]string{mirror.GroupsExclude: "excluded"})
+	before := r.adopt()
+	for id, offset := range map[string]int64{"app": 5, "only here": 5, "excluded": 4, "behind": 1} {
+		r.commitHere(id, offset, 0, before)
+	}
+	r.commitHere("left running", 5, 0, time.Now())
+	r.loseAndRecover("w", "x", "y", "z")
+	r.commitHere("moved", 6, 1, time.Now())
+	for _, id := range []string{"app", "left running", "moved"} {
+		r.setGroup(id, linktest.Group{Offsets: at(4)})
+	}
+	for id, want := range map[string]int64{
+		"app": 4, "left running": 4, "moved": 6, "only here": 3, "excluded": 3, "behind": 1,
+	} {
+		r.wantOffset(id, want)
+	}
+	r.wantNotes(r.copier.Report().Skipped, `"behind" gets no offset of t-0 from the source and goes on at 1`,
+		`"excluded" gets no offset`, `"only here" gets no offset`, `"moved" has committed here and stays at offset 6`)
+
+	r.setGroup("only here", linktest.Group{Offsets: at(2)})
+	r.wantOffset("only here", 2)
+}
+
+func TestCutoverWaitsForMembersWithAnOffsetFromBeforeTheAdoption(t *testing.T) {
+	r := newRig(t, nil)
+	before := r.adopt()
+	for _, id := range []string{"app", "only here"} {
+		r.commitHere(id, 5, 0, before)
+		r.join(id)
+	}
+	r.loseAndRecover("w", "x", "y", "z")
+	r.setGroup("app", linktest.Group{Offsets: at(4)})
+	r.wantOffset("app", 5)
+	r.beginCutover()
+	r.wantFinish(`"only here" has members here, and would skip records`, "would not go on where it stopped")
+}
+
+func TestCopiedGroupsAreRecordedOnlyWhenTheyChange(t *testing.T) {
+	r := newRig(t, nil)
+	r.commitHere("only here", 1, 0, r.adopt())
+	wantRecord := func(want ...string) {
+		t.Helper()
+		got := r.Target().Topics[0].Groups
+		if !slices.Equal(got, want) {
+			t.Fatalf("the groups %q are recorded, want %q", got, want)
+		}
+	}
+	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.wantOffset("g", 2)
+	wantRecord("g")
+	version := r.Target().Mirror.Version
+	r.setGroup("g", linktest.Group{Offsets: at(3)})
+	r.wantOffset("g", 3)
+	if r.Target().Mirror.Version != version {
+		t.Error("a round without a new group has changed the mirror")
+	}
+	r.deleteGroup("g")
+	r.wantOffset("g", -1)
+	wantRecord()
+}
+
+func TestNamedGroupIsAskedForAndUnmatchedPatternIsNamed(t *testing.T) {
+	filters := map[string]string{mirror.GroupsInclude: "billing,shop-.*,g,unused"}
+	r := newRig(t, filters)
+	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.setGroup("billing", linktest.Group{Err: kerr.GroupAuthorizationFailed})
+	linktest.Script(r.source, func(_ int32, resp *kmsg.ListGroupsResponse) { resp.Groups = nil })
+	preview, err := r.Extras.Survey(t.Context(), r.client, filters, []string{"t"})
+	r.must(err)
+	r.wantNotes(preview.MissingRights, `"billing" is not copied: grant Describe`)
+	r.wantNotes(preview.Skipped, `"shop-.*" selects no group`, `"unused" selects no group`)
+	r.wantOffset("g", 2)
+	r.wantFinish(`"billing" is not copied: grant Describe`)
+	r.setGroup("billing", linktest.Group{Offsets: at(1)})
+	r.wantOffset("billing", 1)
+	r.wantFinish()
+}
+
+// oldCoordinator answers as a broker of level 3 does, which ignores the fields that it does not
+// know.
+type oldCoordinator struct{}
+
+func (oldCoordinator) Call(_ context.Context, _ metadata.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+	var q wire.PbCopyOffsets
+	if err := proto.Unmarshal(req.AppendTo(nil), &q); err != nil {
+		return nil, err
+	}
+	done := []*wire.PbGroupCopied{{Outcome: wire.PbGroupCopied_DONE}}
+	body, err := proto.Marshal(&wire.PbOffsetsCopied{Groups: slices.Repeat(done, len(q.Groups))})
+	resp := req.ResponseKind()
+	return resp, errors.Join(err, resp.ReadFrom(body))
+}
+
+func TestCutoverWaitsForACoordinatorOfAnEarlierRelease(t *testing.T) {
+	r := newRig(t, nil)
+	r.copier = extras.New(extras.Options{
+		ID: linktest.BrokerID + 1, Image: r.Quorum.Image, View: r.Cluster.View, Link: oldCoordinator{},
+	}).Copier(linktest.Mirror)
+	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.must(r.copier.CopyGroups(t.Context(), r.client))
+	r.wantFinish("broker 1: it runs an earlier release")
+}
+
+func TestCopiedOffsetDoesNotPointPastARewoundLog(t *testing.T) {
+	r := newRig(t, nil)
+	r.setGroup("g", linktest.Group{Offsets: at(5)})
+	r.wantOffset("g", 5)
+	r.loseAndRecover("w")
+	r.wantOffset("g", 4)
+}

@@ -1,0 +1,83 @@
+package extras_test
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror/link/extras"
+	"github.com/karstlog/karst/mirror/link/internal/linktest"
+)
+
+// offer makes the source offer one more request, and connects anew so that the client sees that.
+func (r *rig) offer(key kmsg.Key, version int16) {
+	r.source.With(func(st *linktest.State) { st.Versions[key] = version })
+	var err error
+	r.client, err = kgo.NewClient(kgo.SeedBrokers(r.source.Address()), kgo.RequestRetries(0))
+	r.must(err)
+	r.t.Cleanup(r.client.Close)
+}
+
+func TestGroupSettingsSurviveALostPermissionWhichHoldsUpNothing(t *testing.T) {
+	r := newRig(t, nil)
+	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.wantOffset("g", 2)
+	for _, req := range linktest.Requests[*kmsg.DescribeConfigsRequest](r.source) {
+		if req.Resources[0].ResourceType == kmsg.ConfigResourceTypeGroupConfig {
+			t.Fatal("a source without settings of groups got a request for them")
+		}
+	}
+	r.offer(kmsg.ConsumerGroupHeartbeat, 1)
+	answer := func(code int16, settings map[string]string) {
+		linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+			resp.Resources[0].ErrorCode = code
+			for name, value := range settings {
+				resp.Resources[0].Configs = append(resp.Resources[0].Configs,
+					kmsg.DescribeConfigsResponseResourceConfig{Name: name, Value: &value, Source: kmsg.ConfigSourceGroupConfig})
+			}
+		})
+	}
+	wantLevel := func(want string) {
+		t.Helper()
+		r.wantFinish()
+		got := r.Quorum.Image().Configs(metadata.Resource{Type: metadata.ResourceGroup, Name: "g"})
+		if got["share.isolation.level"] != want || len(got) > 1 {
+			t.Fatalf("the group has the settings %v here, want the isolation level %q", got, want)
+		}
+	}
+	answer(0, map[string]string{"share.isolation.level": "read_committed", "share.delivery.count.limit": "9999"})
+	wantLevel("read_committed")
+	r.wantNotes(r.copier.Report().Skipped, "does not get the source's value of share.delivery.count.limit")
+
+	answer(kerr.GroupAuthorizationFailed.Code, nil)
+	wantLevel("read_committed")
+	preview, err := r.Extras.Survey(t.Context(), r.client, nil, []string{"t"})
+	r.must(err)
+	r.wantNotes(preview.MissingRights, "grant DescribeConfigs on those groups")
+
+	answer(0, nil)
+	r.copier = r.Extras.Copier(linktest.Mirror)
+	r.wantOffset("g", 2)
+	wantLevel("")
+}
+
+func TestShareGroupWithoutLagGoesOnAtTheEnd(t *testing.T) {
+	r := newRig(t, nil)
+	r.offer(kmsg.DescribeShareGroupOffsets, 1)
+	for lag, want := range map[int64]int64{0: 5, 1: 2, -1: 2} {
+		linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeShareGroupOffsetsResponse) {
+			resp.Groups = []kmsg.DescribeShareGroupOffsetsResponseGroup{{
+				GroupID: "queue", Topics: []kmsg.DescribeShareGroupOffsetsResponseGroupTopic{{
+					Topic:      "t",
+					Partitions: []kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition{{StartOffset: 2, Lag: lag}},
+				}},
+			}}
+		})
+		if got, err := extras.ReadShareStart(t.Context(), r.client, "queue", "t"); err != nil || got != want {
+			t.Errorf("with the lag %d, the group goes on at %d, want %d; %v", lag, got, want, err)
+		}
+	}
+}

@@ -1,0 +1,142 @@
+package fetcher
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/mirror"
+)
+
+const (
+	// compareEvery is how often the comparer tries the partitions that had to wait.
+	compareEvery = 200 * time.Millisecond
+	// maxComparisons is how many comparisons may have begun at once. Each one holds memory.
+	maxComparisons = 4
+)
+
+// comparer compares the keys of one mirror's suspect partitions with the source's; see
+// mirror.KeyComparison.
+//
+// A comparison reads a whole partition, so it has a goroutine and a connection of its own, and the
+// copy goes on meanwhile. It runs one comparison until that is done or has to wait. Nothing of a
+// comparison is stored, so a new leader begins it again.
+type comparer struct {
+	source   *source
+	client   *kgo.Client
+	inbox    *inbox
+	suspects map[*partition]struct{}
+	begun    map[*partition]struct{} // the suspects whose comparison is waiting
+}
+
+func newComparer(s *source) *comparer {
+	return &comparer{source: s, inbox: newInbox(), suspects: map[*partition]struct{}{}, begun: map[*partition]struct{}{}}
+}
+
+func (c *comparer) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		for p := range c.inbox.take() {
+			c.suspects[p] = struct{}{}
+		}
+		for p := range c.suspects {
+			if _, begun := c.begun[p]; begun || len(c.begun) < maxComparisons {
+				c.advance(ctx, p)
+			}
+		}
+		if len(c.suspects) > 0 {
+			tick.Sleep(ctx.Done(), compareEvery)
+			continue
+		}
+		select {
+		case <-ctx.Done():
+		case <-c.inbox.wake:
+		}
+	}
+}
+
+// advance runs a partition's comparison, if one is due, until it is done or has to wait.
+func (c *comparer) advance(ctx context.Context, p *partition) {
+	delete(c.begun, p)
+	for ctx.Err() == nil {
+		if p.ended.Load() || !p.awaitsComparison() {
+			delete(c.suspects, p)
+			return
+		}
+		log, err := p.log()
+		if err != nil {
+			return
+		}
+		comparison, source := c.due(ctx, p, log)
+		if comparison == nil {
+			return
+		}
+		done, err := c.step(ctx, comparison, log, source)
+		p.noteComparisonError(err)
+		if err != nil {
+			c.begun[p] = struct{}{}
+			return
+		}
+		if done {
+			c.finish(ctx, p, comparison, log)
+		}
+	}
+}
+
+// due returns the partition's comparison, and its log at the leader against which the local log was
+// checked. It returns nil if the comparison cannot run now.
+func (c *comparer) due(ctx context.Context, p *partition, log *localLog) (*mirror.KeyComparison, *sourceLog) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	copying := p.session.Load()
+	if copying == nil {
+		return nil, nil
+	}
+	return p.mu.follower.KeyComparison(log.state), &sourceLog{
+		ctx: ctx, session: &session{source: c.source, sessionKey: copying.sessionKey, client: c.client},
+		entry:    entry{partition: p, id: p.mu.sourceID, request: p.mu.follower.Next(log.state)},
+		maxBytes: min(pageBytes, c.source.set.fetchBytes(true)),
+	}
+}
+
+func (c *comparer) step(ctx context.Context, comparison *mirror.KeyComparison, log *localLog, source *sourceLog,
+) (done bool, err error) {
+	reserved, err := c.source.set.o.Memory.Wait(ctx, int(source.maxBytes))
+	if err != nil {
+		return false, err
+	}
+	defer reserved.Release()
+	return comparison.Step(log, source)
+}
+
+func (c *comparer) finish(ctx context.Context, p *partition, comparison *mirror.KeyComparison, log *localLog) {
+	var failure *mirror.Failure
+	p.assessDeletion(ctx, time.Now(), log.state)
+	p.withFollower(func(f *mirror.Follower) { failure = f.Compared(comparison, p.assessedRulesLocked(), log.state) })
+	if failure != nil {
+		p.fail(failure)
+	}
+	c.source.recorder.notify(p)
+}
+
+// awaitsComparison reports whether the partition's keys are unchecked, and it has not failed.
+func (p *partition) awaitsComparison() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.failure == nil && p.mu.follower.KeysUnchecked()
+}
+
+// noteComparisonError counts the failed steps in a row, so that the status shows a lasting error.
+func (p *partition) noteComparisonError(err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil || errors.Is(err, mirror.ErrNothingYet) {
+		p.mu.failedSteps = 0
+		return
+	}
+	p.mu.failedSteps++
+	p.mu.stepProblem = fmt.Errorf("compare the keys with the source's: %w", err)
+}

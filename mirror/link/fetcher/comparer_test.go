@@ -1,0 +1,97 @@
+package fetcher_test
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/internal/linktest"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// compact removes the records at some offsets.
+func compact(p *linktest.Partition, offsets ...int64) {
+	p.Batches = slices.DeleteFunc(p.Batches, func(b batch.Batch) bool { return slices.Contains(offsets, b.BaseOffset()) })
+}
+
+func TestSuspicionOutlivesAPauseAndEndsWithTheComparison(t *testing.T) {
+	r := newRig(t, nil, nil)
+	undo := linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+		if resp.SessionID == 0 { // only the comparison fetches without a session
+			resp.Topics[0].Partitions[0].ErrorCode = kerr.KafkaStorageError.Code
+		}
+	})
+	r.edit(func(p *linktest.Partition) { p.Write("a", "a"); compact(p, 0, 3) })
+	r.awaitProblem("compare the keys")
+	for _, change := range []func(mirror.Target) (mirror.Action, error){mirror.Target.Pause, mirror.Target.Resume} {
+		a, err := change(r.Target())
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.Propose(a.Change)
+		testkit.Eventually(t, "a new follower", func() bool { return r.Progress("t", 0).BytesCopied == 0 })
+	}
+	r.awaitProblem("compare the keys")
+	if p, stored := r.Progress("t", 0), r.Stored("t", 0); !p.KeysUnchecked || !mirror.SuspicionOf(stored).Unchecked {
+		t.Fatalf("the leader reports %+v, and the metadata has %+v", p, stored)
+	}
+	undo()
+	testkit.Eventually(t, "the suspicion to end", func() bool { return r.Stored("t", 0) == metadata.MirrorPartition{} })
+	r.AwaitCopied("t", 0, 5)
+}
+
+func TestTrimPastUncopiedRecordsOfATopicThatOnlyTheSourceCompacts(t *testing.T) {
+	r := newRig(t, nil, nil)
+	r.beginOutage()
+	r.source.With(func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact,delete" })
+	r.edit(func(p *linktest.Partition) { p.Write("d", "c"); p.Start = 4 })
+	r.source.SetDown(false)
+	testkit.Eventually(t, "a suspicion of the keys a and b", func() bool {
+		return mirror.SuspicionOf(r.Stored("t", 0)) == mirror.Suspicion{At: 2}
+	})
+}
+
+func TestRecordsThatTheSourceHoldsBackAreNotTakenForAGap(t *testing.T) {
+	r := newRig(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	probes := 0
+	linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+		if resp.SessionID == 0 {
+			probes++
+		}
+		if probes < 2 && len(resp.Topics) > 0 {
+			resp.Topics[0].Partitions[0].RecordBatches = nil
+		}
+	})
+	r.source.Write("t", 0, "d")
+	r.AwaitCopied("t", 0, 4)
+	local, err := r.Replicas.Get("t", 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if last, err := replica.CopierOf(local).Last(); err != nil || last.RecordCount() != 1 {
+		t.Errorf("the copy ends with the batch %x, %v", last, err)
+	}
+}
+
+func TestSlowTieredStorageOfTheSourceIsNotTakenForAGap(t *testing.T) {
+	r := newRig(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+		for _, topic := range resp.Topics {
+			topic.Partitions[0].RecordBatches = nil
+		}
+	})
+	linktest.Script(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) {
+		resp.Topics[0].Partitions[0].Offset = 4 // the first offset on the source's disk
+	})
+	asked := func() int { return len(linktest.Requests[*kmsg.ListOffsetsRequest](r.source)) }
+	before := asked()
+	r.source.Write("t", 0, "d")
+	testkit.Eventually(t, "two probes", func() bool { return asked() >= before+2 || r.Progress("t", 0).End > 3 })
+	r.wantEnd(3)
+}

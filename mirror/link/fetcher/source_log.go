@@ -1,0 +1,104 @@
+package fetcher
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/mirror"
+)
+
+// sourceLog implements mirror.SourceLog for one partition, with requests outside the fetch session.
+// They count against the rate limit, and name the leader epoch that was checked.
+type sourceLog struct {
+	ctx      context.Context // of the one call for which the value is made
+	session  *session
+	entry    entry
+	maxBytes int32
+}
+
+func (l *sourceLog) Read(from int64, committed bool) (mirror.Page, error) {
+	s, e := l.session, &l.entry
+	if err := s.source.set.throttle.Wait(l.ctx, 0); err != nil {
+		return mirror.Page{}, err
+	}
+	e.request.From = from
+	req := fetchRequest([]*entry{e}, l.maxBytes)
+	if committed {
+		req.IsolationLevel = readCommitted
+	}
+	resp, size, alone, err := s.fetchAlone(l.ctx, e, req)
+	if err != nil {
+		return mirror.Page{}, err
+	}
+	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 { // as in a throttled response
+		return mirror.Page{}, mirror.ErrNothingYet
+	}
+	p := &resp.Topics[0].Partitions[0]
+	if err = kerr.ErrorForCode(p.ErrorCode); errors.Is(err, kerr.OffsetOutOfRange) {
+		return l.trimmedPage()
+	} else if err != nil {
+		return mirror.Page{}, fmt.Errorf("read offset %d from broker %d of the source: %w", from, s.sessionKey.broker, err)
+	}
+	page := mirror.Page{Start: p.LogStartOffset, HighWatermark: p.HighWatermark, Records: p.RecordBatches}
+	for _, t := range p.AbortedTransactions {
+		page.Aborted.Add(t.ProducerID, t.FirstOffset)
+	}
+	if size == 0 && alone {
+		page.EmptyTo = readableEnd(req, p)
+	}
+	return page, nil
+}
+
+// trimmedPage returns a page that has only the source's log start, which a refused fetch lacks.
+func (l *sourceLog) trimmedPage() (mirror.Page, error) {
+	answer := &checkResult{}
+	err := l.session.listOffsets(l.ctx, []*entry{&l.entry}, checkResults{l.entry.key: answer},
+		func(key) int64 { return earliest }, func(a *checkResult, n int64) { a.Start = n })
+	return mirror.Page{Start: answer.Start}, errors.Join(err, answer.err)
+}
+
+func (l *sourceLog) OpenTxns() (open []mirror.OpenTxn) {
+	req := kmsg.NewPtrDescribeProducersRequest()
+	req.Topics = []kmsg.DescribeProducersRequestTopic{{Topic: l.entry.key.topic, Partitions: []int32{l.entry.key.index}}}
+	resp, err := req.RequestWith(l.ctx, l.session.broker())
+	if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+		return nil // Kafka has this request from 2.8 on
+	}
+	for _, p := range resp.Topics[0].Partitions[0].ActiveProducers {
+		if p.CurrentTxnStartOffset >= 0 {
+			open = append(open, mirror.OpenTxn{ProducerID: p.ProducerID, First: p.CurrentTxnStartOffset})
+		}
+	}
+	return open
+}
+
+// askCleanup reads the settings of the due partitions' topics that decide what the source's cleaner
+// removes. A topic for which the source refuses them keeps the zero value.
+func (s *session) askCleanup(ctx context.Context, due []*entry) (map[string]mirror.SourceCleanup, error) {
+	req := kmsg.NewPtrDescribeConfigsRequest()
+	for same := range byTopic(due) {
+		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: same[0].key.topic,
+			ConfigNames: mirror.CleanupSettings(),
+		})
+	}
+	resp, err := req.RequestWith(ctx, s.broker())
+	if err != nil {
+		return nil, err
+	}
+	cleanup := make(map[string]mirror.SourceCleanup, len(resp.Resources))
+	for _, r := range resp.Resources {
+		settings := map[string]string{}
+		for _, c := range r.Configs {
+			if c.Value != nil {
+				settings[c.Name] = *c.Value
+			}
+		}
+		cleanup[r.ResourceName] = mirror.CleanupOf(settings)
+	}
+	return cleanup, nil
+}

@@ -1,0 +1,69 @@
+package mirror
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// The settings of a group decide which records it is given, so they are copied with its offsets.
+// Nothing stores which of them a mirror has made. A group that belongs to the source therefore gets
+// exactly the source's settings, and that also removes what the source has removed, whenever it
+// did. A group that is in use here only gets those that it lacks.
+
+// GroupSettings are the settings that a group itself sets at the source.
+type GroupSettings struct {
+	Group    string
+	Values   map[string]string
+	UsedHere bool // the group has members here, or offsets that this mirror does not manage
+}
+
+// Change returns the command that copies the settings, which sets and deletes nothing if they are
+// up to date. Each reason in skipped is about a value that is not copied.
+func (s GroupSettings) Change(v controller.View) (change metadata.SetConfigs, skipped []string) {
+	resource := metadata.Resource{Type: metadata.ResourceGroup, Name: s.Group}
+	local := v.Image.Configs(resource)
+	var removals, sets []controller.ConfigOp
+	for _, name := range slices.Sorted(maps.Keys(local)) {
+		if _, kept := s.Values[name]; !kept && !s.UsedHere {
+			removals = append(removals, controller.ConfigOp{Name: name, Op: controller.OpDelete})
+		} else if !kept {
+			skipped = append(skipped, fmt.Sprintf("is in use here and keeps %s, which the source does not set", name))
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Values)) {
+		value := s.Values[name]
+		if have, set := local[name]; !set || have != value && !s.UsedHere {
+			sets = append(sets, controller.ConfigOp{Name: name, Op: controller.OpSet, Value: &value})
+		} else if have != value {
+			skipped = append(skipped,
+				fmt.Sprintf("is in use here and keeps %s=%s; the source has %s", name, have, value))
+		}
+	}
+	all := slices.Concat(removals, sets)
+	if len(all) == 0 {
+		return change, skipped
+	}
+	if whole, err := v.AlterConfigs(controller.ConfigChange{Resource: resource, Ops: all}); err == nil {
+		return whole, skipped
+	}
+	// One refused value must not keep the others out. Two values can depend on each other, so a
+	// refused one gets a second try after the others.
+	var accepted []controller.ConfigOp
+	accept := func(op controller.ConfigOp) error {
+		next, err := v.AlterConfigs(controller.ConfigChange{Resource: resource, Ops: append(slices.Clip(accepted), op)})
+		if err == nil {
+			change, accepted = next, append(accepted, op)
+		}
+		return err
+	}
+	for _, op := range slices.DeleteFunc(all, func(op controller.ConfigOp) bool { return accept(op) == nil }) {
+		if err := accept(op); err != nil {
+			skipped = append(skipped, fmt.Sprintf("does not get the source's value of %s: %v", op.Name, err))
+		}
+	}
+	return change, skipped
+}

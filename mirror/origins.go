@@ -1,0 +1,151 @@
+package mirror
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// A mirror cannot tell from its source's state alone why the source lacks a topic, a group or a
+// rule that this cluster has: it may never have been copied there, or it may have been removed
+// there while that site was live. Nor can it tell which of the source's things are only copies of
+// this cluster's. So each cluster remembers what it has copied from which other cluster, also after
+// the mirror is deleted, and a mirror asks its source what that has copied from here. What the
+// source does not report is unknown, and is never removed.
+
+// Origins is what one cluster has copied from another.
+type Origins struct {
+	// Known is false if the cluster did not answer: it is Kafka or an earlier release of Karst, or
+	// the mirror's user lacks Describe on it.
+	Known   bool
+	Topics  []private.OriginTopic // sorted by name
+	Rules   []OriginRule
+	Version uint64 // rises with each change of a running mirror
+}
+
+// OriginRule is an ACL or a quota that was copied. It may have been removed since.
+type OriginRule struct {
+	metadata.Record
+	Running bool // the copy of the rule still follows its source
+}
+
+// KeepsOrigins reports whether the cluster's mirrors may store the fields of cluster level 4.
+func KeepsOrigins(im *metadata.Image) bool { return im.Security().InUse(metadata.MirrorOrigins) }
+
+// OriginsOf returns what the cluster's mirrors, deleted ones included, have copied from a source.
+func OriginsOf(im *metadata.Image, sourceID string) Origins {
+	o, topics := Origins{Known: true}, map[string]private.OriginTopic{}
+	addTopic := func(t *metadata.MirrorTopic) {
+		_, exists := im.TopicByID(t.ID)
+		if !topics[t.Name].Running {
+			topics[t.Name] = private.OriginTopic{
+				Name: t.Name, ID: t.ID.String(), SourceID: t.SourceID.String(), Running: !t.State.Ended(),
+				Deleted: !exists, Groups: t.Groups,
+			}
+		}
+	}
+	past := metadata.MirrorsOf(im).Past(sourceID)
+	for i := range past.Topics {
+		addTopic(&past.Topics[i])
+	}
+	for _, r := range past.Made {
+		o.Rules = append(o.Rules, OriginRule{Record: r})
+	}
+	for m := range metadata.MirrorsOf(im).All() {
+		if m.SourceID != sourceID {
+			continue
+		}
+		for t := range m.Topics() {
+			addTopic(t)
+		}
+		for _, r := range m.Made {
+			a, _ := r.(metadata.ACL) // a quota is never cut over
+			o.Rules = append(o.Rules, OriginRule{r, !m.State.Ended() && !isCutOver(m, acl.Binding(a))})
+		}
+		if !m.State.Ended() {
+			o.Version = max(o.Version, m.Version)
+		}
+	}
+	o.Topics = slices.SortedFunc(maps.Values(topics), func(a, b private.OriginTopic) int {
+		return strings.Compare(a.Name, b.Name)
+	})
+	return o
+}
+
+// Topic finds the entry for a topic that was copied.
+func (o Origins) Topic(name string) (private.OriginTopic, bool) {
+	i, ok := slices.BinarySearchFunc(o.Topics, name, func(t private.OriginTopic, name string) int {
+		return strings.Compare(t.Name, name)
+	})
+	if !ok {
+		return private.OriginTopic{}, false
+	}
+	return o.Topics[i], true
+}
+
+// Answer returns the origins as private.MirrorOrigins reports them.
+func (o Origins) Answer() private.Origins {
+	answer := private.Origins{Topics: o.Topics, Version: o.Version}
+	for _, r := range o.Rules {
+		answer.Rules = append(answer.Rules, r.Encode())
+	}
+	return answer
+}
+
+// Encode returns the rule as a private request or answer carries it.
+func (r OriginRule) Encode() private.OriginRule {
+	put := metadata.AlterSecurity{Put: []metadata.Record{r.Record}}
+	return private.OriginRule{Rule: metadata.Encode([]metadata.Command{put}), Running: r.Running}
+}
+
+// OriginsFrom is the reverse of Origins.Answer. It leaves out what is no ACL or quota of this
+// release, because this cluster can have no such rule.
+func OriginsFrom(answer private.Origins) Origins {
+	o := Origins{Known: true, Topics: answer.Topics, Version: answer.Version}
+	for _, r := range answer.Rules {
+		commands, err := metadata.Decode(r.Rule)
+		if err != nil || len(commands) != 1 {
+			continue
+		}
+		alter, _ := commands[0].(metadata.AlterSecurity)
+		for _, record := range alter.Put {
+			switch record.(type) {
+			case metadata.ACL, metadata.Quota:
+				o.Rules = append(o.Rules, OriginRule{record, r.Running})
+			}
+		}
+	}
+	return o
+}
+
+// pastAfterDeletion returns what must be remembered of the source once the mirror is deleted, or
+// nil if the cluster keeps no origins.
+func (t Target) pastAfterDeletion() *metadata.MirrorPast {
+	if !KeepsOrigins(t.Image) {
+		return nil
+	}
+	past := metadata.MirrorsOf(t.Image).Past(t.Mirror.SourceID)
+	own := map[metadata.Record]bool{}
+	for _, r := range t.Mirror.Made {
+		own[r] = true
+	}
+	others := slices.DeleteFunc(slices.Clone(past.Made), func(r metadata.Record) bool { return own[r] })
+	past.Made = append(others, t.Mirror.Made...)
+	past.Topics = slices.DeleteFunc(slices.Clone(past.Topics), func(old metadata.MirrorTopic) bool {
+		_, newer := t.Mirror.Topic(old.Name)
+		return newer
+	})
+	for mt := range t.Mirror.Topics() {
+		if mt.State.Ended() { // otherwise the copy was given up, and no client has used it
+			past.Topics = append(past.Topics, metadata.MirrorTopic{
+				Name: mt.Name, ID: mt.ID, SourceID: mt.SourceID, State: metadata.MirrorStopped, Groups: mt.Groups,
+			})
+		}
+	}
+	slices.SortFunc(past.Topics, func(a, b metadata.MirrorTopic) int { return strings.Compare(a.Name, b.Name) })
+	return &past
+}

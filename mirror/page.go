@@ -1,0 +1,77 @@
+package mirror
+
+import (
+	"errors"
+
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// SourceLog is a partition at the source's leader, for the questions that a gap raises.
+type SourceLog interface {
+	// Read reads at an offset, with the isolation level read_committed or read_uncommitted.
+	Read(from int64, committed bool) (Page, error)
+	// OpenTxns returns the open transactions, or none if the source does not tell.
+	OpenTxns() []OpenTxn
+}
+
+// Page is the result of one read of the local log or the source's.
+type Page struct {
+	Start, HighWatermark int64
+	// Records is empty if the offset is below Start. Its last batch may be incomplete.
+	Records []byte
+	Aborted batch.AbortFilter // knows the aborted transactions among Records, at read_committed
+	// EmptyTo is set if the read has proved that the log has no batch from its offset up to
+	// EmptyTo.
+	EmptyTo int64
+}
+
+// ErrNothingYet says that a log does not give the records that are needed yet. It is no fault: they
+// are still being copied, replicated or loaded, or their transaction is open.
+var ErrNothingYet = errors.New("the records cannot be read yet")
+
+// walk calls do for each batch of a page that was read at the offset from, and returns the offset
+// of the next read.
+func (p *Page) walk(from int64, do func(batch.Batch) error) (next int64, err error) {
+	next = max(from, p.Start, p.EmptyTo)
+	for rest := p.Records; ; {
+		var b batch.Batch
+		b, rest, _, err = nextBatch(rest, from)
+		switch {
+		case errors.Is(err, batch.ErrShort) && next == from:
+			return from, ErrNothingYet
+		case errors.Is(err, batch.ErrShort):
+			return next, nil
+		case err != nil:
+			return from, err
+		case b == nil || b.NextOffset() <= from:
+			continue
+		}
+		if err := do(b); err != nil {
+			return from, err
+		}
+		next = max(next, b.NextOffset())
+	}
+}
+
+// walkKeys is walk for the committed records that have a key. The content of a large value is left
+// out.
+func (p *Page) walkKeys(from int64, do func(*batch.Record) error) (next int64, err error) {
+	records := batch.NewReader(0)
+	defer records.Close()
+	return p.walk(from, func(b batch.Batch) error {
+		if p.Aborted.Aborted(b) || b.Control() {
+			return nil
+		}
+		if err := records.Reset(b); err != nil {
+			return err
+		}
+		for records.NextWithin(batch.WholeRecordBytes) {
+			if r := records.Record(); r.Offset >= from && r.Key != nil {
+				if err := do(r); err != nil {
+					return err
+				}
+			}
+		}
+		return records.Err()
+	})
+}

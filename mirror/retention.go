@@ -1,0 +1,58 @@
+package mirror
+
+import (
+	"math"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// Two logs with the same retention rarely start at the same offset, because each deletes whole
+// segments of its own. So a difference between the log starts means nothing by itself. It matters
+// only where the records in between are still within the retention: then somebody has trimmed the
+// one log, or the other has lost records.
+
+// Retention is how much of a log a topic's settings keep. A negative value is no limit.
+type Retention struct {
+	Age   time.Duration
+	Bytes int64
+}
+
+// KeepsSince returns the timestamp from which on the retention keeps every record of the log. ok is
+// false if the log is so large that retention.bytes may delete newer records too.
+func (r Retention) KeepsSince(now time.Time, log LogState) (millis int64, ok bool) {
+	if r.Age >= 0 {
+		millis = max(0, now.Add(-r.Age).UnixMilli())
+	}
+	return millis, r.Bytes < 0 || log.Bytes < r.Bytes
+}
+
+// Unexpired counts the offsets of the log below start that the retention would still keep.
+// firstSince returns the log's first offset with at least the given timestamp, or its end.
+func (r Retention) Unexpired(now time.Time, log LogState, start int64, firstSince func(millis int64) int64) int64 {
+	if start = min(start, log.End); start <= log.Start {
+		return 0
+	}
+	since, ok := r.KeepsSince(now, log)
+	// Retention by size leaves at least retention.bytes. Half of that allows for uneven records.
+	left := float64(log.Bytes) * float64(log.End-start) / float64(log.End-log.Start)
+	if !ok && start < log.End && left >= float64(r.Bytes)/2 {
+		return 0
+	}
+	return max(0, start-firstSince(since))
+}
+
+// SourceRetention returns the retention that the source applies to an adopted topic, if the topic
+// has kept a longer one of its own. local is that one.
+func SourceRetention(t *metadata.MirrorTopic, local Retention) (_ Retention, differs bool) {
+	source := local
+	for _, s := range t.Adopted.Declined {
+		switch limit := canonicalLimit(s.Name, s.Value); {
+		case s.Name == retentionMs && limit < math.MaxInt64/int64(time.Millisecond):
+			source.Age = time.Duration(limit) * time.Millisecond
+		case s.Name == retentionBytes && limit < math.MaxInt64:
+			source.Bytes = limit
+		}
+	}
+	return source, source != local
+}

@@ -1,0 +1,64 @@
+package health
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// maxDeleteCommands is the most commands that one finding about a mirror's ACLs prints.
+const maxDeleteCommands = 10
+
+// wideACLsCheck finds the ACLs that let a mirror's source decide about other things here than the
+// mirror's topics and groups. The mirror does not remove them itself, because clients may depend
+// on them.
+func wideACLsCheck() Check {
+	return Check{
+		ID: "mirror-wide-acls", Doc: "copied ACLs that reach more than a mirror's topics and groups",
+		Needs: Mirrors, run: eachMirror(mirrorWideACLs),
+	}
+}
+
+func mirrorWideACLs(_ *Snapshot, m private.Mirror) []Finding {
+	if len(m.WideACLs) == 0 {
+		return nil
+	}
+	var commands []string
+	for _, b := range m.WideACLs[:min(len(m.WideACLs), maxDeleteCommands)] {
+		commands = append(commands, deleteACLCommand(b))
+	}
+	if len(m.WideACLs) > maxDeleteCommands {
+		commands = append(commands, "and then those that the next run of doctor names")
+	}
+	return []Finding{{
+		Severity: Critical,
+		Evidence: fmt.Sprintf("it has copied an ACL that reaches more than its topics and groups: %q%s",
+			m.WideACLs[0].Text, andMore(len(m.WideACLs))),
+		Fix: "if the source may decide about all permissions here, run " +
+			commandOn("`kctl mirror alter %s -c 'acls.include=.*'`", m.Name) + ". Otherwise create the ACLs that your " +
+			"clients need in their place, and delete these: " + strings.Join(commands, ", "),
+	}}
+}
+
+var resourceFlags = map[string]string{
+	acl.Topic.String(): "--topic", acl.Group.String(): "--group", acl.TransactionalID.String(): "--txn-id",
+	acl.DelegationToken.String(): "--token", acl.User.String(): "--token-owner",
+}
+
+// deleteACLCommand returns the command that deletes exactly one ACL, in backquotes.
+func deleteACLCommand(b private.MirrorACL) string {
+	resource := resourceFlags[b.Type] + " " + humanize.ShellWord(b.Name)
+	switch {
+	case b.Type == acl.Cluster.String():
+		resource = "--cluster"
+	case b.Prefixed:
+		resource = resourceFlags[b.Type] + " " + humanize.ShellWord(b.Name+"*")
+	case b.Name != acl.Wildcard && strings.HasSuffix(b.Name, "*"): // `kctl acl` would take it for a prefix
+		return fmt.Sprintf("%q with kafka-acls", b.Text)
+	}
+	return fmt.Sprintf("`kctl acl delete --%s %s --host %s --op %s %s --yes`", strings.ToLower(b.Permission),
+		humanize.ShellWord(b.Principal), humanize.ShellWord(b.Host), strings.ToLower(b.Operation), resource)
+}

@@ -1,0 +1,168 @@
+package back
+
+import (
+	"context"
+	"fmt"
+	"hash/maphash"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// Compaction removes a tombstone after delete.retention.ms, and a key that was deleted here would
+// then keep its old value at the source. No setting tells whether that has happened, because
+// settings change. So the keys of both logs are compared, and the missing tombstones are made
+// again. Each takes a local offset at which there is no record to send; its original has left one.
+// They are thus sent like any other record, and the progress marks and the translation of offsets
+// hold.
+
+// maxKeyBytes limits the memory for the keys of one partition. More keys take more passes.
+const maxKeyBytes = 32 << 20
+
+// keyOverhead is about what a map needs for an entry besides the key.
+const keyOverhead = 64
+
+// RemovedTombstones returns the sorted keys that have a value at the source, but were deleted here
+// by a tombstone that is not among the records still to be sent below end. Locate must come first.
+func (p *Partition) RemovedTombstones(ctx context.Context, end int64) (keys []string, _ error) {
+	if !p.Compacted {
+		return nil, nil
+	}
+	if whole, err := p.isUncompacted(ctx, end); whole || err != nil {
+		return nil, fault.About("read the local records", err)
+	}
+	search := keySearch{Partition: p, seed: maphash.MakeSeed(), shards: []rawlog.Shard{{}}}
+	for len(search.shards) > 0 {
+		values, err := search.sourceValues(ctx)
+		if err != nil {
+			return nil, fault.About("read the source's keys", err)
+		}
+		deleted, err := search.deletedHere(ctx, values, end)
+		if err != nil {
+			return nil, fault.About("read the local keys", err)
+		}
+		keys = append(keys, deleted...)
+	}
+	slices.Sort(keys)
+	return keys, nil
+}
+
+// isUncompacted reports whether nothing that was written since the cut-over has been removed,
+// neither from this replica nor from those that earlier runs have read. That spares reading both
+// logs whole.
+func (p *Partition) isUncompacted(ctx context.Context, end int64) (bool, error) {
+	var present, passed int64
+	err := rawlog.NewCursor(p.Local, p.Cut, end).Each(ctx, func(r *rawlog.Record) {
+		present++
+		if r.Committed() && r.Offset < p.at.local {
+			passed++
+		}
+	})
+	return present >= end-p.Cut && passed == p.Sent(), err
+}
+
+// keySearch compares the keys of a partition, one shard at a time.
+type keySearch struct {
+	*Partition
+	seed   maphash.Seed
+	shards []rawlog.Shard // those that are left
+}
+
+// sourceValues returns the offset of the last value of each key at the source, for the next shard.
+func (s *keySearch) sourceValues(ctx context.Context) (map[string]int64, error) {
+	shard, values, size := s.shards[0], map[string]int64{}, 0
+	s.shards = s.shards[1:]
+	remove := func(key string) {
+		if _, has := values[key]; has {
+			size -= len(key) + keyOverhead
+			delete(values, key)
+		}
+	}
+	err := rawlog.NewCursor(s.Source, 0, s.at.source).Each(ctx, func(r *rawlog.Record) {
+		if !r.Committed() || r.Key == nil || !shard.Has(maphash.Bytes(s.seed, r.Key)) {
+			return
+		}
+		remove(string(r.Key))
+		if r.Value != nil {
+			values[string(r.Key)], size = r.Offset, size+len(r.Key)+keyOverhead
+		}
+		for size > s.keyBytes && len(values) > 1 {
+			var later rawlog.Shard
+			shard, later = shard.Halves()
+			s.shards = append(s.shards, later)
+			for key := range values {
+				if !shard.Has(maphash.String(s.seed, key)) {
+					remove(key)
+				}
+			}
+		}
+	})
+	return values, err
+}
+
+// deletedHere returns those keys of values that have no value here, and no record left to send. A
+// key whose value lies below the local start was removed by retention or a trim, and not deleted.
+func (s *keySearch) deletedHere(ctx context.Context, values map[string]int64, end int64) ([]string, error) {
+	deleted := maps.Clone(values)
+	in := rawlog.NewCursor(s.Local, 0, end)
+	err := in.Each(ctx, func(r *rawlog.Record) {
+		switch offset, atSource := values[string(r.Key)]; {
+		case !atSource || !r.Committed() || r.Key == nil:
+		case r.Value != nil || r.Offset >= s.at.local:
+			delete(deleted, string(r.Key))
+		default:
+			deleted[string(r.Key)] = offset
+		}
+	})
+	maps.DeleteFunc(deleted, func(_ string, offset int64) bool { return offset < in.Start })
+	return slices.Collect(maps.Keys(deleted)), err
+}
+
+// outgoing yields the records to send: the committed ones of the local log, and between them a
+// tombstone for each of some keys.
+type outgoing struct {
+	in        *rawlog.Cursor
+	next, end int64          // the offsets that are not passed yet
+	ahead     *rawlog.Record // read from in, and not yielded yet
+	deleted   []string
+	timestamp int64   // of the tombstones
+	filled    []int64 // the offsets that the tombstones have taken
+}
+
+// nextRecord returns nil at the end.
+func (o *outgoing) nextRecord(ctx context.Context) (r *rawlog.Record, err error) {
+	if o.ahead == nil {
+		if o.ahead, err = nextCommitted(ctx, o.in); err != nil {
+			return nil, fault.About("read the local records", err)
+		}
+	}
+	taken := o.end
+	if o.ahead != nil {
+		taken = o.ahead.Offset
+	}
+	switch {
+	case len(o.deleted) > 0 && o.next < taken:
+		r = &rawlog.Record{Record: batch.Record{Offset: o.next, Timestamp: o.timestamp, Key: []byte(o.deleted[0])}}
+		o.deleted, o.filled = o.deleted[1:], append(o.filled, o.next)
+	case o.ahead != nil:
+		r, o.ahead = o.ahead, nil
+	default:
+		return nil, nil
+	}
+	o.next = r.Offset + 1
+	return r, nil
+}
+
+// leftOverError names the keys for whose tombstones no offset was left. That happens only if an
+// earlier run has passed those offsets, with another replica or an earlier release.
+func leftOverError(keys []string) error {
+	const named = 10
+	return &fault.Error{
+		Kind: fault.Precondition,
+		Text: fmt.Sprintf("the source still has values for keys that were deleted here, %d in all: %.100q; "+
+			"cancel the way back, and delete those keys here once more", len(keys), keys[:min(len(keys), named)]),
+	}
+}

@@ -1,0 +1,16 @@
+package mirrorops
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func TestMirrorWithUncheckedKeysHasNotCaughtUp(t *testing.T) {
+	for unchecked, want := range []bool{true, false} {
+		m := private.Mirror{State: private.Mirroring, MirrorLag: private.MirrorLag{UncheckedPartitions: unchecked}}
+		if got, err := CaughtUp(m, 1000); got != want || err != nil {
+			t.Errorf("with %d unchecked partitions: %v, %v", unchecked, got, err)
+		}
+	}
+}

@@ -1,0 +1,26 @@
+package mirrorops
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func TestWaitingEndsAtAFreshPollWithAnUncopiedTopic(t *testing.T) {
+	m := private.Mirror{State: private.Failed, PolledMs: 5000}
+	m.Skipped = []private.MirrorNote{{Text: "harmless"}, {Kind: private.NoteUncopied, Text: "topic u has no copy"}}
+	if err := CheckAllCopied(m, time.Second); err != nil {
+		t.Errorf("a poll from before the wait: %v", err)
+	}
+	if err := CheckAllCopied(m, time.Minute); err == nil || !strings.Contains(err.Error(), "topic u has no copy") {
+		t.Errorf("a poll during the wait: %v", err)
+	}
+	if notes := Omissions(m.MirrorExtras); len(notes) != 2 || notes[0].Kind != "uncopied" {
+		t.Errorf("got the notes %v", notes)
+	}
+	if done, _ := CaughtUp(private.Mirror{State: private.Mirroring, PolledMs: -1}, 0); done {
+		t.Error("a mirror has caught up before the source's topics are known")
+	}
+}

@@ -1,0 +1,287 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/mirrorops"
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// All that is no record reaches the copy by polls, some seconds late, and may change all the time.
+// Two clusters in use would thus never be equal at one moment. So each such subject is looked at
+// again and again, and only what has differed in every look until the wait is over is reported.
+
+// Subject is a kind of thing that is compared.
+type Subject string
+
+// The subjects.
+const (
+	Records       Subject = "records"
+	TopicSettings Subject = "topic-settings"
+	GroupOffsets  Subject = "group-offsets"
+	GroupSettings Subject = "group-settings"
+	ACLs          Subject = "acls"
+	Quotas        Subject = "quotas"
+)
+
+// Text names the subject in a sentence.
+func (s Subject) Text() string {
+	return map[Subject]string{
+		Records: "records", TopicSettings: "settings of topics", GroupOffsets: "offsets of groups",
+		GroupSettings: "settings of groups", ACLs: "ACLs", Quotas: "quotas",
+	}[s]
+}
+
+// maxFindings is how many findings a row describes.
+const maxFindings = 20
+
+// Job compares a mirror's copies with its source.
+type Job struct {
+	rawlog.Sides
+	Mirror   private.Mirror // with the topics that are to be compared
+	Settings mirror.Settings
+	Selects  func(topic string) bool // the topics of the source that must have a copy
+}
+
+// finding is a private.MirrorFinding with its identity from one look to the next.
+type finding struct {
+	private.MirrorFinding
+	key string
+}
+
+// look compares one subject once. It returns errNothingToCompare if the source has no such things.
+type look func(context.Context) ([]finding, error)
+
+var errNothingToCompare error = &fault.Error{Kind: fault.Precondition, Text: "there is nothing to compare"}
+
+// Run compares everything. It waits for the copies of new topics and partitions for up to wait, and
+// then for as long again for the copy to catch up with what the source holds at that moment. It
+// returns a row for each partition, and at least one for each other subject that the source has.
+func (j Job) Run(ctx context.Context, wait time.Duration) ([]Row, error) {
+	uncopied, err := j.awaitCopies(ctx, wait)
+	if err != nil {
+		return nil, err
+	}
+	deadline, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	var records []Row
+	var reading sync.WaitGroup
+	reading.Go(func() { records = compareTopics(ctx, j.Sides, j.Mirror.Topics, wait) })
+	subjects, found := j.compareSubjects(ctx, deadline.Done())
+	reading.Wait()
+	rows := append(records, uncopied...)
+	for _, s := range subjects {
+		rows = append(rows, rowsOf(s, found[s])...)
+	}
+	return rows, ctx.Err()
+}
+
+// Changes describes the settings, offsets, ACLs and quotas that one side has changed or removed
+// since the copy ended, and what cannot be compared. It reads no records and does not wait.
+func (j Job) Changes(ctx context.Context) (texts []string) {
+	over := make(chan struct{})
+	close(over)
+	subjects, found := j.compareSubjects(ctx, over)
+	for _, s := range subjects {
+		for _, f := range found[s] {
+			if f.Topic != "" {
+				f.Text = "topic " + f.Topic + ": " + f.Text
+			}
+			if f.Kind != private.FindingIntended {
+				texts = append(texts, f.Text)
+			}
+		}
+	}
+	return texts
+}
+
+// compareSubjects compares all but the records. It returns the subjects that the source has.
+func (j Job) compareSubjects(ctx context.Context, deadline <-chan struct{}) ([]Subject, map[Subject][]finding) {
+	subjects := []Subject{TopicSettings, GroupOffsets, GroupSettings, ACLs, Quotas}
+	looks := map[Subject]look{
+		TopicSettings: j.lookAtTopicSettings, GroupOffsets: j.newOffsetCheck().look,
+		GroupSettings: j.lookAtGroupSettings, ACLs: j.lookAtACLs, Quotas: j.lookAtQuotas,
+	}
+	results, errs := make([][]finding, len(subjects)), make([]error, len(subjects))
+	var looking sync.WaitGroup
+	for i, s := range subjects {
+		looking.Go(func() { results[i], errs[i] = settle(ctx, deadline, looks[s]) })
+	}
+	looking.Wait()
+	var compared []Subject
+	found := map[Subject][]finding{}
+	for i, s := range subjects {
+		switch err := errs[i]; {
+		case errors.Is(err, errNothingToCompare):
+			continue
+		case err != nil:
+			results[i] = []finding{failure("the "+s.Text(), err)}
+		}
+		compared, found[s] = append(compared, s), results[i]
+	}
+	return compared, found
+}
+
+// settle repeats a look until nothing is left that has differed in every look, or until the channel
+// deadline is closed.
+func settle(ctx context.Context, deadline <-chan struct{}, look look) ([]finding, error) {
+	waits := func(f finding) bool { return f.Kind == private.FindingDiffers || f.Kind == private.FindingIncomplete }
+	backoff := tick.Backoff{First: 100 * time.Millisecond, Max: time.Second}
+	var open map[string]bool
+	for n, last := 0, false; ; n++ {
+		found, err := look(ctx)
+		if err != nil {
+			return nil, err
+		}
+		found = slices.DeleteFunc(found, func(f finding) bool { return n > 0 && waits(f) && !open[f.key] })
+		open = map[string]bool{}
+		for _, f := range found {
+			if waits(f) {
+				open[f.key] = true
+			}
+		}
+		if len(open) == 0 || last || ctx.Err() != nil {
+			return found, nil
+		}
+		last = !tick.Sleep(deadline, backoff.Pause(n))
+	}
+}
+
+// failure is the finding about something that an error has kept from being compared.
+func failure(what string, err error) finding {
+	kind := private.FindingIncomplete
+	if fault.IsDenied(err) || fault.IsUnsupported(err) || errors.Is(err, errOldBrokers) {
+		kind = private.FindingUnknown
+	}
+	return finding{kind.Finding("not compared: %s: %s", what, fault.Text(err)), what}
+}
+
+// rowsOf returns one row for each topic that has findings, and one for the findings about no topic.
+// Without any finding it returns one row that says so.
+func rowsOf(s Subject, found []finding) (rows []Row) {
+	byTopic, topics := map[string][]finding{}, []string{}
+	for _, f := range found {
+		if byTopic[f.Topic] == nil {
+			topics = append(topics, f.Topic)
+		}
+		byTopic[f.Topic] = append(byTopic[f.Topic], f)
+	}
+	if len(topics) == 0 {
+		topics = []string{""}
+	}
+	for _, topic := range topics {
+		at := ops.TopicPartition{Topic: topic, Partition: -1}
+		rows = append(rows, Row{TopicPartition: at, Subject: s, Result: resultOf(byTopic[topic])})
+	}
+	return rows
+}
+
+// resultOf sums findings up. The gravest come first in its notes, and decide its verdict.
+func resultOf(found []finding) Result {
+	r := Result{Verdict: Equal}
+	for _, grade := range []struct {
+		kind    private.FindingKind
+		verdict Verdict
+	}{
+		{private.FindingDiffers, Different},
+		{private.FindingIncomplete, Incomplete},
+		{private.FindingUnknown, Unknown},
+		{private.FindingChanged, Equal},
+		{private.FindingIntended, Equal},
+	} {
+		for _, f := range found {
+			if f.Kind != grade.kind {
+				continue
+			}
+			if len(r.Notes) == 0 {
+				r.Verdict = grade.verdict
+			}
+			if f.Kind == private.FindingDiffers {
+				r.Differences++
+			}
+			r.Notes = append(r.Notes, f.Text)
+		}
+	}
+	if more := len(r.Notes) - maxFindings; more > 0 {
+		r.Notes = append(r.Notes[:maxFindings], fmt.Sprintf("and %d more", more))
+	}
+	return r
+}
+
+// awaitCopies waits until the mirror has the source's selected topics with all their partitions,
+// and adds them to j.Mirror. It returns a row for each topic that is still missing.
+func (j *Job) awaitCopies(ctx context.Context, wait time.Duration) (uncopied []Row, _ error) {
+	var topics []kmsg.MetadataResponseTopic
+	if err := rawlog.Retry(ctx, j.Source, func(ctx context.Context) (err error) {
+		topics, err = j.Source.Topics(ctx, nil, false)
+		return err
+	}); err != nil {
+		return nil, fault.About("list the source's topics", err)
+	}
+	deadline, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	for {
+		missing, awaited := j.missingCopies(topics)
+		if !awaited || !tick.Sleep(deadline.Done(), 200*time.Millisecond) {
+			for _, name := range missing {
+				uncopied = append(uncopied, notCompared(name, -1, errors.New("the mirror has not copied this topic")))
+			}
+			return uncopied, nil
+		}
+		if err := j.renewStatus(ctx); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// missingCopies returns the selected topics that the mirror does not have. awaited says that a poll
+// may still add a topic or a partition.
+func (j *Job) missingCopies(source []kmsg.MetadataResponseTopic) (missing []string, awaited bool) {
+	copies := j.topicsByName()
+	for _, t := range source {
+		switch c, copied := copies[*t.Topic]; {
+		case !j.Selects(*t.Topic):
+		case !copied:
+			missing, awaited = append(missing, *t.Topic), true
+		case c.PartitionCount < len(t.Partitions) && c.State == private.Mirroring:
+			awaited = true
+		}
+	}
+	return missing, awaited && j.Mirror.Copies()
+}
+
+func (j *Job) renewStatus(ctx context.Context) error {
+	wanted := j.topicsByName()
+	return rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
+		m, err := mirrorops.Client{Client: j.Local}.Status(ctx, j.Mirror.Name, false)
+		if err != nil {
+			return err
+		}
+		m.Topics = slices.DeleteFunc(m.Topics, func(t private.MirrorTopic) bool {
+			_, had := wanted[t.Name]
+			return !had && (t.Name == private.Hidden || !j.Selects(t.Name))
+		})
+		j.Mirror = m
+		return nil
+	})
+}
+
+func (j Job) topicsByName() map[string]private.MirrorTopic {
+	topics := map[string]private.MirrorTopic{}
+	for _, t := range j.Mirror.Topics {
+		topics[t.Name] = t
+	}
+	return topics
+}

@@ -1,0 +1,227 @@
+package verify
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// The copy of an offset is always a few seconds old, so it never equals that of a group which keeps
+// committing. It is right once it has reached the offset that the source had in the first look. An
+// offset that a client has committed here belongs to a consumer that has moved, and may differ.
+
+// offsetCheck compares the offsets of groups in the mirror's topics.
+type offsetCheck struct {
+	Job
+	topics map[string]private.MirrorTopic
+	first  map[groupPartition]int64 // the source's offsets when they were first seen
+}
+
+type groupPartition struct {
+	group string
+	ops.TopicPartition
+}
+
+func (p groupPartition) String() string {
+	return fmt.Sprintf("group %.200q in %s", p.group, p.TopicPartition)
+}
+
+func (j Job) newOffsetCheck() *offsetCheck {
+	topics := j.topicsByName()
+	maps.DeleteFunc(topics, func(_ string, t private.MirrorTopic) bool { return t.Deleted })
+	return &offsetCheck{Job: j, topics: topics, first: map[groupPartition]int64{}}
+}
+
+func (c *offsetCheck) look(ctx context.Context) (found []finding, _ error) {
+	if !c.copiesGroups() {
+		return nil, errNothingToCompare
+	}
+	// This cluster is read first. In the other order, a copied offset could seem to be ahead.
+	here, err := c.localGroups(ctx)
+	if err != nil {
+		return nil, err
+	}
+	named, selectsMore := c.namedGroups()
+	expected := slices.AppendSeq(slices.Clone(named), maps.Keys(here))
+	if selectsMore {
+		expected = append(expected, probeGroup)
+	}
+	source, err := c.sourceGroups(ctx, expected)
+	if err != nil {
+		return nil, err
+	}
+	origins, err := c.originsOfAdopted(ctx)
+	if err != nil {
+		return nil, err
+	}
+	names := slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(here)), maps.Keys(source))))
+	for _, name := range slices.Compact(names) {
+		what := fmt.Sprintf("the offsets of group %.200q", name)
+		switch ours, theirs := here[name], source[name]; {
+		case name == probeGroup:
+			found = append(found, lacksPermission("the groups that the source may hide", "Describe on all groups"))
+		case fault.IsDenied(theirs.err):
+			f := lacksPermission(what, "Describe on it")
+			if slices.Contains(named, name) { // the mirror was told to copy this very group
+				f.Kind = private.FindingIncomplete
+			}
+			found = append(found, f)
+		case theirs.err != nil:
+			found = append(found, failure(what, theirs.err))
+		case ours.err != nil:
+			found = append(found, failure(what, ours.err))
+		default:
+			found = append(found, c.compareGroup(name, theirs, ours, origins)...)
+		}
+	}
+	return found, nil
+}
+
+// originsOfAdopted returns what the source has copied from this cluster, if a topic was adopted.
+func (c *offsetCheck) originsOfAdopted(ctx context.Context) (mirror.Origins, error) {
+	if !slices.ContainsFunc(c.Mirror.Topics, func(t private.MirrorTopic) bool { return t.AdoptedAtMs != 0 }) {
+		return mirror.Origins{}, nil
+	}
+	answer, err := c.sourceOrigins(ctx)
+	if answer == nil || err != nil {
+		return mirror.Origins{}, err
+	}
+	return mirror.OriginsFrom(*answer), nil
+}
+
+func (c *offsetCheck) compareGroup(name string, source sourceGroup, here localGroup, origins mirror.Origins,
+) (found []finding) {
+	partitions := map[ops.TopicPartition]int64{}
+	maps.Copy(partitions, source.offsets)
+	movedIn := map[string]bool{} // the topics in which a client has committed here
+	for tp, lag := range here.offsets {
+		partitions[tp] = 0
+		movedIn[tp.Topic] = movedIn[tp.Topic] || localOffset(lag, c.topics[tp.Topic]).Own()
+	}
+	for _, tp := range ops.SortedPlaces(partitions) {
+		topic, mirrored := c.topics[tp.Topic]
+		if !mirrored {
+			continue
+		}
+		o := offsetPair{at: groupPartition{name, tp}, topic: topic, sourceBusy: source.hasMembers, inUse: here.hasMembers}
+		o.source, o.atSource = source.offsets[tp]
+		if lag, isHere := here.offsets[tp]; isHere {
+			o.local, o.end, o.writerKnown = localOffset(lag, topic), lag.End, lag.Copied != nil
+		}
+		if int(tp.Partition) < len(topic.Ends) {
+			o.end = topic.Ends[tp.Partition]
+		}
+		o.movedHere = here.hasMembers || movedIn[tp.Topic]
+		if _, seen := c.first[o.at]; o.atSource && !seen {
+			c.first[o.at] = o.source
+		}
+		o.first = c.first[o.at]
+		copiedThere, _ := origins.Topic(tp.Topic)
+		o.wasAtSource = slices.Contains(copiedThere.Groups, name)
+		if f := o.judge(); f.Kind != "" {
+			found = append(found, finding{f, o.at.String()})
+		}
+	}
+	return found
+}
+
+// offsetPair is a group's offset in one partition, in both clusters.
+type offsetPair struct {
+	at    groupPartition
+	topic private.MirrorTopic
+
+	atSource      bool
+	source, first int64 // the source's offset now, and in the first look
+	sourceBusy    bool  // the group has members at the source
+	wasAtSource   bool  // the source has once copied the group's offsets from here
+
+	local       mirror.LocalOffset
+	writerKnown bool  // the coordinator tells whether a mirror has written the offset
+	end         int64 // the offset past which the mirror copies no group's offset; -1: unknown
+	inUse       bool  // the group has members here
+	movedHere   bool  // it has members here, or a client has committed here in this topic
+}
+
+func localOffset(lag private.GroupLag, topic private.MirrorTopic) mirror.LocalOffset {
+	return mirror.OffsetHistory{
+		WrittenMillis: lag.CommittedMs, AdoptedMillis: topic.AdoptedAtMs, ByMirror: lag.Copied != nil && *lag.Copied,
+		Unread: lag.Unread,
+	}.At(mirror.Position{Offset: lag.Committed})
+}
+
+// judge returns the finding about the pair, or the zero value if there is none.
+func (o offsetPair) judge() private.MirrorFinding {
+	here := o.local.Offset
+	switch {
+	case !o.local.Exists && o.topic.Ended():
+		return o.finding(private.FindingChanged, "")
+	case !o.local.Exists:
+		return o.finding(private.FindingDiffers, "")
+	case !o.atSource:
+		return o.judgeLeftOver()
+	case min(o.first, o.source) <= here && here <= max(o.first, o.source):
+		return private.MirrorFinding{}
+	case o.isBeyondCopy() && here >= o.end:
+		return o.finding(private.FindingIntended, ", where the copied records end")
+	case o.topic.Ended():
+		return o.judgeEnded()
+	case !o.writerKnown && here > o.source:
+		return o.finding(private.FindingUnknown, unknownWriter)
+	}
+	source := mirror.SourceOffset{Position: mirror.Position{Offset: o.source}}
+	switch {
+	case !mirror.MayWrite(source, o.local) || o.inUse && !mirror.LeftBehind(source, o.local):
+		return o.finding(private.FindingIntended, ", where it is in use")
+	case here < o.source && (o.sourceBusy || o.first != o.source || o.isBeyondCopy()):
+		return o.finding(private.FindingIncomplete, "; the copy has not caught up")
+	}
+	return o.finding(private.FindingDiffers, "")
+}
+
+const unknownWriter = "; the brokers here run an earlier release, which does not tell whether it was copied"
+
+func (o offsetPair) isBeyondCopy() bool { return o.end >= 0 && o.source > o.end }
+
+// judgeLeftOver judges an offset that the source does not have.
+func (o offsetPair) judgeLeftOver() private.MirrorFinding {
+	lacking := mirror.LackingOffset{Confirmed: true, CopiedFromHere: o.wasAtSource}
+	switch {
+	case o.topic.Ended():
+		return private.MirrorFinding{}
+	case !o.writerKnown:
+		return o.finding(private.FindingUnknown, unknownWriter)
+	case lacking.Removes(o.local, o.movedHere):
+		return o.finding(private.FindingDiffers, ", although the source has removed it")
+	}
+	return o.finding(private.FindingIntended, ", where it stays")
+}
+
+// judgeEnded judges unequal offsets in a topic whose copy has ended. They are a difference only if
+// no client has changed the offset here, and the clients have not gone back to the source.
+func (o offsetPair) judgeEnded() private.MirrorFinding {
+	switch {
+	case o.local.Offset > o.source:
+		return private.MirrorFinding{}
+	case (o.local.Copied || o.local.Inherited) && o.topic.State == private.Stopped:
+		return o.finding(private.FindingDiffers, "")
+	}
+	return o.finding(private.FindingChanged, "")
+}
+
+// finding describes both offsets. why continues the sentence.
+func (o offsetPair) finding(kind private.FindingKind, why string) private.MirrorFinding {
+	offset := func(has bool, n int64) string {
+		if has {
+			return fmt.Sprint("offset ", n)
+		}
+		return "no offset"
+	}
+	return kind.Finding("%s has %s at the source and %s here%s",
+		o.at, offset(o.atSource, o.source), offset(o.local.Exists, o.local.Offset), why)
+}

@@ -1,0 +1,79 @@
+package private
+
+import "fmt"
+
+// CompareMirror asks a broker how the settings, ACLs and quotas of its cluster differ from those
+// that the caller has read at a mirror's source. It changes nothing. Releases up to level 3 lack
+// it.
+var CompareMirror = Method[CompareRequest, Comparison]{CompareMirrorKey}
+
+// CompareMirrorKey is the API key of CompareMirror.
+const CompareMirrorKey = 10065
+
+// CompareRequest has the parts of the source that are to be compared.
+type CompareRequest struct {
+	Name   string                `json:"name"`
+	Topics []SourceSettings      `json:"topics,omitempty"`
+	Groups []SourceGroupSettings `json:"groups,omitempty"`
+	// Rules has all of the source's ACLs if ACLsKnown is set, and all of its quotas if QuotasKnown
+	// is.
+	Rules       []OriginRule `json:"rules,omitempty"`
+	ACLsKnown   bool         `json:"acls_known,omitempty"`
+	QuotasKnown bool         `json:"quotas_known,omitempty"`
+	// Readers are the source's groups that have offsets in the mirror's topics. A mirror with a
+	// filter copies their ACLs.
+	Readers []string `json:"readers,omitempty"`
+	// Origins is what the source has copied from this cluster, or nil if the source does not tell.
+	Origins *Origins `json:"origins,omitempty"`
+}
+
+// SourceSettings are the settings that are in force for a topic at the source.
+type SourceSettings struct {
+	Name     string                   `json:"name"`
+	Settings map[string]SourceSetting `json:"settings"`
+}
+
+// SourceSetting is the value of one setting.
+type SourceSetting struct {
+	Value string `json:"value"`
+	Own   bool   `json:"own,omitempty"` // it is no default of the brokers
+}
+
+// SourceGroupSettings are the settings that a group itself sets at the source.
+type SourceGroupSettings struct {
+	Name   string            `json:"name"`
+	Values map[string]string `json:"values"`
+	// Follows says that the group belongs to the source, so that the mirror copies its settings.
+	Follows  bool `json:"follows,omitempty"`
+	UsedHere bool `json:"used_here,omitempty"` // it has members here, or has committed here
+}
+
+// Comparison is the answer to a CompareRequest.
+type Comparison struct {
+	Failure
+	Findings []MirrorFinding `json:"findings"`
+}
+
+// MirrorFinding is one thing in which a copy and its source are not known to be equal.
+type MirrorFinding struct {
+	Kind  FindingKind `json:"kind"`
+	Topic string      `json:"topic,omitempty"` // set for the settings of a topic
+	Text  string      `json:"text"`
+}
+
+// FindingKind says what a MirrorFinding means for the copy.
+type FindingKind string
+
+// The values of FindingKind.
+const (
+	FindingDiffers    FindingKind = "differs"    // the mirror should have made it equal
+	FindingIncomplete FindingKind = "incomplete" // it is on its way, or a failure kept it from being compared
+	FindingUnknown    FindingKind = "unknown"    // it cannot be compared with this login or these brokers
+	FindingChanged    FindingKind = "changed"    // one side has changed it since the copy ended
+	FindingIntended   FindingKind = "intended"   // the mirror leaves it as it is on purpose
+)
+
+// Finding returns a finding of this kind with a formatted text.
+func (k FindingKind) Finding(format string, args ...any) MirrorFinding {
+	return MirrorFinding{Kind: k, Text: fmt.Sprintf(format, args...)}
+}

@@ -1,0 +1,38 @@
+package private
+
+// MirrorOrigins asks a cluster what it has copied from another one. A mirror asks its source that
+// about its own cluster. Releases up to level 3 lack the request.
+var MirrorOrigins = Method[OriginsRequest, Origins]{MirrorOriginsKey}
+
+// MirrorOriginsKey is the API key of MirrorOrigins.
+const MirrorOriginsKey = 10064
+
+// OriginsRequest names the cluster that the copies came from.
+type OriginsRequest struct {
+	ClusterID string `json:"cluster_id"`
+}
+
+// Origins lists what a cluster's mirrors have copied from another cluster.
+type Origins struct {
+	Failure
+	Topics []OriginTopic `json:"topics"` // sorted by name
+	Rules  []OriginRule  `json:"rules"`
+	// Version rises with each change of a running mirror of that cluster.
+	Version uint64 `json:"version"`
+}
+
+// OriginTopic is a topic that was copied.
+type OriginTopic struct {
+	Name     string   `json:"name"`
+	ID       string   `json:"id"`        // of the copy
+	SourceID string   `json:"source_id"` // of the topic that it was copied from
+	Running  bool     `json:"running"`   // the copy has not ended, so it is read-only
+	Deleted  bool     `json:"deleted"`   // the copy has been deleted
+	Groups   []string `json:"groups"`    // the groups whose offsets are known to have been copied, sorted
+}
+
+// OriginRule is an ACL or a quota that was copied. It may have been removed since.
+type OriginRule struct {
+	Rule    []byte `json:"rule"`    // in the encoding of the metadata log, which keeps names that are not UTF-8
+	Running bool   `json:"running"` // the copy of the rule still follows its source
+}

@@ -1,0 +1,127 @@
+package mirror_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/inproc"
+)
+
+// pauseAndRestart pauses the mirror "old" so that no fetch is in flight afterwards.
+func (s *site) pauseAndRestart() {
+	s.T.Helper()
+	s.change("old", private.MirrorPause)
+	s.Brokers[0].Restart()
+	s.awaitState("old", private.Paused)
+}
+
+// keysBelow returns the keys of the records that partition 0 has below the key "end".
+func (s *site) keysBelow(topic string) string {
+	s.T.Helper()
+	client := s.NewClient(kgo.ConsumeTopics(topic))
+	defer client.Close()
+	var keys []string
+	for {
+		fetches := client.PollFetches(s.Ctx())
+		s.Must(fetches.Err())
+		for _, r := range fetches.Records() {
+			if string(r.Key) == "end" {
+				return strings.Join(keys, " ")
+			}
+			keys = append(keys, string(r.Key))
+		}
+	}
+}
+
+func TestKeyWhoseTombstoneWasMissedFailsTheCopyUntilRecover(t *testing.T) {
+	testkit.SlowParallel(t)
+	source := startSite(t, 1, inproc.Options("log.cleaner.backoff.ms=50")...)
+	local := startSite(t, 1, karsttest.OnDisk(t.TempDir()))
+	put := func(topic, key string, value []byte) {
+		t.Helper()
+		r := &kgo.Record{Topic: topic, Key: []byte(key), Value: value}
+		source.Must(source.Client.ProduceSync(source.Ctx(), r).FirstErr())
+	}
+	topics := map[string][]byte{"deleted": nil, "replaced": []byte("2")}
+	for topic := range topics {
+		source.CreateTopic(topic, 1, "cleanup.policy=compact", "segment.ms=50", "min.cleanable.dirty.ratio=0")
+		put(topic, "kept", []byte("1"))
+		put(topic, "k", []byte("1"))
+	}
+	local.create("old", source)
+	local.awaitEnd("old", "deleted", 0, 2)
+	local.awaitEnd("old", "replaced", 0, 2)
+	local.pauseAndRestart()
+	for topic, value := range topics { // the setting is as before when the mirror next reads it
+		source.Alter(topic, "delete.retention.ms=1")
+		put(topic, "k", nil)
+		put(topic, "k", value)
+		want := map[string]string{"deleted": "kept", "replaced": "kept k"}[topic]
+		source.Eventually(func() error {
+			put(topic, "end", []byte("1"))
+			if got := source.keysBelow(topic); got != want {
+				return fmt.Errorf("the source's %s has the keys %q", topic, got)
+			}
+			return nil
+		})
+		source.Alter(topic, "delete.retention.ms=86400000")
+	}
+	local.change("old", private.MirrorResume)
+	local.awaitFailure("deleted", "deleted the key of offset 1")
+	if loss := local.recoverOne(); loss.Topic != "deleted" || !loss.Anew {
+		t.Errorf("%+v", loss)
+	}
+	local.change("old", private.MirrorCutover)
+	local.awaitState("old", private.Stopped)
+	if got := local.keysBelow("deleted"); got != "kept" {
+		t.Errorf("the copy has the keys %q", got)
+	}
+}
+
+func TestTrimmedMarkerFailsTheCopyUntilRecover(t *testing.T) {
+	testkit.SlowParallel(t)
+	source := startSite(t, 1, karsttest.Topic("ended", 1), karsttest.Topic("open", 1))
+	local := startSite(t, 1, karsttest.OnDisk(t.TempDir()))
+	begin := func(topic string) *kgo.Client {
+		source.Produce(topic, 0, "before")
+		p := source.NewClient(kgo.TransactionalID(topic), kgo.DefaultProduceTopic(topic))
+		source.Must(p.BeginTransaction())
+		source.Must(p.ProduceSync(source.Ctx(), kgo.StringRecord("first")).FirstErr())
+		return p
+	}
+	ended, open := begin("ended"), begin("open")
+	local.create("old", source)
+	local.awaitEnd("old", "ended", 0, 2)
+	local.awaitEnd("old", "open", 0, 2)
+	local.pauseAndRestart()
+	source.Produce("open", 0, "missed")
+	source.trim("open", 3)
+	source.Must(ended.EndTransaction(source.Ctx(), kgo.TryAbort))
+	source.awaitOffsets("ended", 0, 3)
+	source.trim("ended", 3)
+	source.Must(ended.BeginTransaction())
+	source.Must(ended.ProduceSync(source.Ctx(), kgo.StringRecord("second")).FirstErr())
+	source.Must(ended.EndTransaction(source.Ctx(), kgo.TryCommit))
+	local.change("old", private.MirrorResume)
+
+	const reason = "unknown whether that transaction was committed or aborted"
+	local.awaitFailure("ended", reason)
+	local.awaitEnd("old", "open", 0, 3)
+	source.Must(open.EndTransaction(source.Ctx(), kgo.TryCommit))
+	local.awaitEnd("old", "open", 0, 4)
+	planned := local.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorFailover, DryRun: true})
+	if l := planned.Losses[0]; len(l.Aborted) != 1 || !strings.Contains(l.Reason, reason) {
+		t.Errorf("a failover lists %+v", l)
+	}
+	if loss := local.recoverOne(); loss.From != 1 || loss.To != 2 || loss.Anew {
+		t.Errorf("%+v", loss)
+	}
+	local.awaitEnd("old", "ended", 0, 5)
+	local.wantRecords("ended", 0, "0:before", "3:second")
+}

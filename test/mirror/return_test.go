@@ -1,0 +1,221 @@
+package mirror_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// end ends a mirror's copy, and waits until its topics take writes.
+func (s *site) end(name string, action private.MirrorAction, deletions private.DeletionsChoice) private.MirrorChanged {
+	s.T.Helper()
+	answer := s.try(private.ChangeMirrorRequest{Name: name, Action: action, Deletions: deletions})
+	s.Must(answer.Err())
+	s.awaitState(name, private.Stopped)
+	return answer
+}
+
+func (s *site) deleteTopic(topic string) {
+	s.T.Helper()
+	_, err := s.Admin.DeleteTopic(s.Ctx(), topic)
+	s.Must(err)
+	s.awaitKnown(topic, false)
+	s.Client = s.NewClient() // the old one remembers the topic's id
+}
+
+func TestReturnBringsBackWhatAFailoverHasRescued(t *testing.T) {
+	testkit.SlowParallel(t)
+	main, standby := startSite(t, 1, karsttest.Topic("all", 1), karsttest.Topic("part", 1)), startSite(t, 1)
+	standby.create("main", main)
+	for topic, to := range map[string]int64{"all": 3, "part": 1} {
+		main.Produce(topic, 0, "a", "b", "c")
+		standby.awaitEnd("main", topic, 0, 3)
+		main.trim(topic, to)
+	}
+	standby.end("main", private.MirrorFailover, "")
+
+	main.create("standby", standby)
+	main.await("standby", "no lag", func(m private.Mirror) bool { return m.LagRecords == 0 })
+	main.wantRecords("all", 0, "0:a", "1:b", "2:c")
+	main.end("standby", private.MirrorCutover, "")
+	main.wantRecords("part", 0, "0:a", "1:b", "2:c")
+}
+
+func TestReturnAbortsTheTransactionsThatTheFailoverHasAborted(t *testing.T) {
+	testkit.SlowParallel(t)
+	main, standby := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
+	open := main.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
+	main.Must(open.BeginTransaction())
+	main.Must(open.ProduceSync(main.Ctx(), &kgo.Record{Topic: "orders", Value: []byte("aborted")}).FirstErr())
+	standby.create("main", main)
+	standby.awaitEnd("main", "orders", 0, 1)
+	standby.end("main", private.MirrorFailover, "")
+
+	main.create("standby", standby)
+	main.end("standby", private.MirrorCutover, "")
+	if err := open.EndTransaction(main.Ctx(), kgo.TryCommit); err == nil {
+		t.Error("the producer has committed a transaction whose record is aborted")
+	}
+}
+
+func TestReturnOfATopicWithMorePartitionsFollowsTheAdvice(t *testing.T) {
+	testkit.SlowParallel(t)
+	main, standby := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
+	main.Produce("orders", 0, "a")
+	standby.create("main", main)
+	standby.awaitEnd("main", "orders", 0, 1)
+	standby.end("main", private.MirrorFailover, "")
+	_, err := main.Admin.UpdatePartitions(main.Ctx(), 2, "orders")
+	main.Must(err)
+
+	const advice = "run `kctl topic add-partitions orders --to 2` at the source"
+	if err := main.tryCreate("standby", standby, false).Err(); !strings.Contains(fmt.Sprint(err), advice) {
+		t.Fatalf("the mirror's creation ends with %v", err)
+	}
+	_, err = standby.Admin.UpdatePartitions(standby.Ctx(), 2, "orders")
+	standby.Must(err)
+	main.create("standby", standby)
+	main.end("standby", private.MirrorCutover, "")
+	main.wantRecords("orders", 0, "0:a")
+}
+
+func TestReturnKeepsTheHistoryOfTheMainSite(t *testing.T) {
+	testkit.SlowParallel(t)
+	quick := karsttest.Setting("log.retention.check.interval.ms", "50")
+	main, standby := startSite(t, 1, quick), startSite(t, 1, quick)
+	main.CreateTopic("ledger", 1, "retention.ms=-1")
+	main.produceYearOld("ledger")
+	standby.create("main", main, "topic.properties.exclude=retention.*")
+	standby.awaitEnd("main", "ledger", 0, 1)
+	standby.awaitRetention()
+	standby.awaitOffsets("ledger", 0, 1) // without a retention of its own, the copy keeps everything
+	standby.Alter("ledger", "retention.ms=604800000")
+	standby.awaitOffsets("ledger", 1, 1)
+	main.Produce("ledger", 0, "new")
+	standby.awaitEnd("main", "ledger", 0, 2)
+	if notes := standby.end("main", private.MirrorCutover, "").Notes; !mentions(notes, "lacks the source's offsets") {
+		t.Errorf("the cut-over to the standby says %+v", notes)
+	}
+
+	if plan := main.create("standby", standby); !mentions(plan.Skipped, "keeps the longer retention") {
+		t.Errorf("the plan says %+v", plan.Skipped)
+	}
+	answer := main.end("standby", private.MirrorCutover, private.DeleteAll)
+	if len(answer.Deletions) > 0 || !mentions(answer.Notes, "keeps its offsets from 0 up to 1") {
+		t.Errorf("the cut-over says %+v", answer)
+	}
+	main.awaitRetention()
+	main.awaitSetting("ledger", "retention.ms", "-1")
+	main.wantRecords("ledger", 0, "0:old", "1:new")
+}
+
+func TestCutoverListsDeletionsAndEmptiesNothingUnasked(t *testing.T) {
+	testkit.SlowParallel(t)
+	source := startSite(t, 1, karsttest.Topic("emptied", 1), karsttest.Topic("trimmed", 1))
+	keeps, follows := startSite(t, 1), startSite(t, 1)
+	for _, local := range []*site{keeps, follows} {
+		local.create("old", source)
+	}
+	for _, topic := range []string{"emptied", "trimmed"} {
+		source.Produce(topic, 0, "a", "b")
+		keeps.awaitEnd("old", topic, 0, 2)
+		follows.awaitEnd("old", topic, 0, 2)
+	}
+	source.trim("emptied", 2)
+	source.trim("trimmed", 1)
+	source.Alter("trimmed", "retention.ms=3600000")
+	want := []private.MirrorDeletion{
+		{Topic: "emptied", To: 2, Empties: true},
+		{Topic: "trimmed", Setting: "retention.ms", Value: "3600000", Partition: -1},
+		{Topic: "trimmed", To: 1},
+	}
+	refused := follows.try(private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover})
+	if !strings.Contains(refused.Reason, "--yes") || !slices.Equal(refused.Deletions, want) {
+		t.Fatalf("%+v", refused)
+	}
+	follows.end("old", private.MirrorCutover, private.DeleteAll)
+	follows.awaitOffsets("emptied", 2, 2)
+	follows.awaitSetting("trimmed", "retention.ms", "3600000")
+	keeps.end("old", private.MirrorCutover, private.DeleteNothing)
+	keeps.wantRecords("emptied", 0, "0:a", "1:b")
+	keeps.awaitSetting("trimmed", "retention.ms", "604800000")
+
+	source.CreateTopic("forgotten", 1)
+	keeps.await("old", "the late topic", func(m private.Mirror) bool {
+		return slices.Equal(m.LateTopics, []string{"forgotten"})
+	})
+}
+
+func TestCopyThatFallsShortOfARaisedRetentionIsNotCutOver(t *testing.T) {
+	testkit.SlowParallel(t)
+	source := startSite(t, 1, karsttest.Setting("log.retention.check.interval.ms", "3600000"), karsttest.Topic("t", 1))
+	local := startSite(t, 1, karsttest.Setting("log.retention.check.interval.ms", "50"))
+	source.produceYearOld("t")
+	local.create("old", source)
+	local.awaitOffsets("t", 1, 1)
+	source.Alter("t", "retention.ms=-1")
+	local.awaitSetting("t", "retention.ms", "-1")
+	local.change("old", private.MirrorCutover)
+	local.await("old", "the reason to wait", func(m private.Mirror) bool {
+		return m.LagRecords == 1 && mentions(m.Waiting, "kctl mirror recover old")
+	})
+	local.change("old", private.MirrorRecover)
+	local.awaitState("old", private.Stopped)
+	local.wantRecords("t", 0, "0:old")
+}
+
+func TestTopicsThatTheLiveSiteHasDeletedDoNotComeBack(t *testing.T) {
+	testkit.SlowParallel(t)
+	main, standby := startSite(t, 1, karsttest.Topic("deleted", 1), karsttest.Topic("replaced", 1)), startSite(t, 1)
+	main.Produce("replaced", 0, "a", "b")
+	main.commitAt("g", "replaced", 2)
+	main.Alter("replaced", "min.insync.replicas=1")
+	standby.create("main", main)
+	standby.end("main", private.MirrorCutover, "")
+	standby.change("main", private.MirrorDelete) // the origins outlive the mirror
+	standby.deleteTopic("deleted")
+	standby.deleteTopic("replaced")
+	standby.CreateTopic("replaced", 1)
+	standby.Produce("replaced", 0, "x", "y", "z")
+
+	main.create("standby", standby)
+	answer := main.try(private.ChangeMirrorRequest{Name: "standby", Action: private.MirrorCutover})
+	if answer.Err() == nil {
+		t.Fatalf("the cut-over keeps deleted topics: %+v", answer)
+	}
+	main.deleteTopic("deleted")
+	main.change("standby", private.MirrorRecover)
+	main.end("standby", private.MirrorCutover, "")
+	main.wantRecords("replaced", 0, "0:x", "1:y", "2:z")
+	if now := topicOf(main.status("standby"), "replaced"); now.ID != now.SourceID {
+		t.Errorf("the sites have different ids: %+v", now)
+	}
+	if o := main.positionOf("g", "replaced"); o.At != -1 {
+		t.Errorf("the group keeps the offset %d of the deleted topic", o.At)
+	}
+	standby.create("main", main)
+}
+
+func TestTopicsAreNotCopiedBackToWhereTheyCameFrom(t *testing.T) {
+	t.Parallel()
+	east, west := startSite(t, 1, karsttest.Topic("e", 1)), startSite(t, 1, karsttest.Topic("w", 1))
+	west.create("east", east)
+	if plan := east.create("west", west); len(plan.Topics) != 1 || !mentions(plan.Skipped, "still copying them") {
+		t.Fatalf("the plan: %+v", plan)
+	}
+	east.Produce("e", 0, "a")
+	west.CreateTopic("later", 1)
+	east.awaitEnd("west", "later", 0, 0)
+	west.awaitEnd("east", "e", 0, 1)
+	if m := west.status("east"); len(m.Topics) != 1 || strings.Contains(fmt.Sprint(m.Skipped), "cannot be copied") {
+		t.Errorf("%+v", m)
+	}
+}

@@ -1,0 +1,40 @@
+package powercut
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Nothing trims the copy again after the cut-over, so every replica must have saved the log start.
+func TestTrimOfACutOverSurvivesAPowerCut(t *testing.T) {
+	testkit.Slow(t)
+	onEachSize(t, func(s *site) {
+		source := newSite(s.T, 1)
+		source.create("t", unsynced)
+		source.produce("t", "secret", "secret", "kept")
+		create := private.CreateMirrorRequest{
+			Name: "old", Settings: map[string]string{"bootstrap.servers": source.machines[0].addr},
+		}
+		mirrors := s.mirrors()
+		testkit.Await(s, func() error {
+			_, err := mirrors.Create(s.patience(), create)
+			return err
+		})
+		s.awaitEnd("t", 3)
+		var below kadm.Offsets
+		below.AddOffset("t", 0, 2, -1)
+		deleted, err := source.admin().DeleteRecords(s.patience(), below)
+		s.must(err)
+		s.must(deleted.Error())
+
+		cutover := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, TimeoutMs: 60_000}
+		_, err = mirrors.End(s.patience(), cutover, func(private.Mirror) {})
+		s.must(err)
+		s.cycle()
+		s.want(s.read("t"), "[kept]")
+	}, byDefault, "mirror.metadata.refresh.interval.ms=200", "replica.high.watermark.checkpoint.interval.ms=3600000")
+}

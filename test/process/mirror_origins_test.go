@@ -1,0 +1,63 @@
+package process
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// restartAs restarts the brokers one by one with a binary, and calls between after each.
+func (s mirrorSite) restartAs(binary string, between func()) {
+	s.t.Helper()
+	for _, b := range s.Brokers {
+		b.Stop()
+		b.SetBinary(binary)
+		s.whole()
+		between()
+	}
+}
+
+func TestStandbyOfTheLastReleaseIsUpgradedAndReturnedFrom(t *testing.T) {
+	testkit.SlowParallel(t)
+	released, current := proc.ReleasedAt(t, 3), proc.Binary(t)
+	main, standby := mirrorSites(t, 1, 3, proc.Options{
+		Binary: released, Settings: []string{"authorizer.class.name=karst", "super.users=User:ANONYMOUS"},
+	})
+	main.topic("t", 1)
+	for _, user := range []string{"ann", "bob"} {
+		main.MustKctl("acl", "create", "--allow", user, "--op", "read", "--topic", "t")
+	}
+	standby.mirror(0, "create", "main", "--from", main.address())
+	var values []string
+	follows := func() {
+		values = append(values, "v")
+		main.write("t", "v")
+		main.commitAt("t", int64(len(values)))
+		testkit.Eventually(t, "the standby has the group's offset", func() bool {
+			return standby.groupOffset("t") == int64(len(values))
+		})
+	}
+	standby.restartAs(current, follows)
+	main.restartAs(current, follows)
+	demandText(t, standby.MustKctl("cluster", "status"), "cluster level 4")
+	standby.restartAs(released, follows) // nothing has ended the way back
+	standby.restartAs(current, func() {})
+
+	standby.mirror(0, "failover", "main", "--yes")
+	standby.write("t", "w")
+	standby.commitAt("t", 1)
+	standby.MustKctl("acl", "delete", "--allow", "bob", "--op", "read", "--topic", "t", "--yes")
+	demandText(t, main.mirror(0, "create", "standby", "--from", standby.address()), "release of level 3 cannot open")
+	main.mirror(0, "cutover", "standby")
+	main.demandValues("t", strings.Join(append(values, "w"), " "))
+	if acls := main.MustKctl("acl", "list"); main.groupOffset("t") != 1 || strings.Contains(acls, "bob") ||
+		!strings.Contains(acls, "ann") {
+		t.Errorf("after the return, the group is at %d, and the ACLs are\n%s", main.groupOffset("t"), acls)
+	}
+	b := main.Broker(1)
+	b.Stop()
+	b.SetBinary(released)
+	demandText(t, b.Refuse(), "newer release")
+}

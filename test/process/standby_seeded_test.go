@@ -1,0 +1,105 @@
+package process
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+// TestStandbyThereAndBackTwice moves the clients from the main site to the standby and back, twice.
+// Two of the switches are planned. Users work before and after each new mirror is created.
+func TestStandbyThereAndBackTwice(t *testing.T) {
+	testkit.SlowParallel(t)
+	forEachSeed(t, "main", "standby", func(r *seededRun) {
+		s := r.newService(r.sites[0], r.sites[1], "standby")
+		s.hasQuotas = true
+		s.setUp()
+		s.createMirror()
+		for _, planned := range shuffled(r.random, []bool{true, true, false, false}) {
+			workOn(s)
+			if planned {
+				s.switchPlanned()
+				workOn(s)
+			} else {
+				s.switchUnplanned()
+				workOn(s)
+				s.play(s.eraseKey)
+				r.startSite(s.otherSite)
+			}
+			s.reverseMirror()
+		}
+		workOn(s)
+		finishService(s)
+	})
+}
+
+// TestTwoActiveSites gives each site its own topics, groups and users, and mirrors them in opposite
+// directions. The east site is lost, and its topics fail over and return.
+func TestTwoActiveSites(t *testing.T) {
+	testkit.SlowParallel(t)
+	for _, filter := range []string{"include", "exclude"} {
+		t.Run(filter, func(t *testing.T) {
+			t.Parallel()
+			forEachSeed(t, "east", "west", func(r *seededRun) {
+				east := r.newActiveService(r.sites[0], r.sites[1], filter)
+				west := r.newActiveService(r.sites[1], r.sites[0], filter)
+				east.createMirror()
+				west.createMirror()
+				workOn(east, west)
+
+				west.catchUp()
+				west.mirrored = false
+				east.switchUnplanned()
+				workOn(east, west)
+				r.startSite(east.home)
+				west.mirrored = true
+				east.reverseMirror()
+				workOn(east, west)
+
+				east.switchPlanned()
+				east.reverseMirror()
+				workOn(east, west)
+				finishService(east)
+				finishService(west)
+				east.judge()
+			})
+		})
+	}
+}
+
+// newActiveService sets up a service whose names begin with the name of its site. Its mirrors
+// include those names, or exclude the other site's topics. Quotas have no filter, so it has none.
+func (r *seededRun) newActiveService(home, away namedSite, filter string) *service {
+	s := r.newService(home, away, home.name+"-return")
+	s.prefix = home.name + "-"
+	s.filters = []string{"--topics", s.prefix + ".*", "--groups", s.prefix + ".*"}
+	if filter == "exclude" {
+		s.filters = []string{"--exclude-topics", "__.*," + away.name + "-.*", "--groups", s.prefix + ".*"}
+		s.commonTopic = "common"
+	}
+	s.setUp()
+	return s
+}
+
+// workOn plays every kind of step for each service, in a random order. It judges all services after
+// each step.
+func workOn(services ...*service) {
+	var steps []func()
+	for _, s := range services {
+		steps = slices.Concat(steps, s.allSteps())
+	}
+	for _, step := range shuffled(services[0].random, steps) {
+		step()
+		for _, s := range services {
+			s.judge()
+		}
+	}
+}
+
+// finishService demands that the copy is ready for the next switch.
+func finishService(s *service) {
+	s.catchUp()
+	s.operate(s.otherSite, "verify", s.mirrorName(), "--wait", "60s")
+	s.judge()
+}

@@ -1,0 +1,30 @@
+package sim
+
+import (
+	"testing"
+	"time"
+)
+
+// TestSourceTrimsMarkers: no later marker, and not the end of the copy, decides a transaction whose
+// own marker was trimmed before it was copied.
+func TestSourceTrimsMarkers(t *testing.T) {
+	sum := scenario(t, 10, func(seed uint64) Options {
+		return copies(seed, SourceOptions{Transactions: true}, SourceTrim, SourceTrim, Isolate, KillLeader)
+	})
+	if sum.Rewinds == 0 {
+		t.Error("no copy has failed")
+	}
+}
+
+// TestSourceCompactsAheadOfItsCopy: while the source keeps its tombstones and markers, the gaps
+// fail nothing, whatever both cleaners remove during a comparison of the keys.
+func TestSourceCompactsAheadOfItsCopy(t *testing.T) {
+	sum := scenario(t, 10, func(seed uint64) Options {
+		o := copies(seed, SourceOptions{Transactions: seed%2 == 0}, Away, Isolate, KillLeader)
+		o.Topics[0].Compact, o.DeleteRetention, o.SegmentBytes, o.FetchBytes = true, time.Millisecond, 512, 300
+		return o
+	})
+	if sum.Comparisons == 0 {
+		t.Error("no keys were compared")
+	}
+}

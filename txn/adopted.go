@@ -1,0 +1,38 @@
+package txn
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// Overtaken returns the commands that abort the transactions which were open when a mirror adopted
+// one of their topics. From then on the mirror's source decides what that topic holds, and its
+// failover has aborted them. A commit here would succeed without making a record visible.
+//
+// A transaction that began later stays open: it has written nothing to the copy, and its producer
+// may be waiting for the cut-over.
+func Overtaken(im *metadata.Image, nowMillis int64) (aborts []metadata.Command) {
+	if metadata.MirrorsOf(im).Len() == 0 {
+		return nil
+	}
+	for t := range im.BusyTxns() {
+		adoptedSince := func(p metadata.TxnPartition) bool { return adoptedMillis(im, p) > t.StartedMillis }
+		if t.State == metadata.TxnOngoing && slices.ContainsFunc(t.Partitions, adoptedSince) {
+			aborts = append(aborts, abortAndFence(t, t.Epoch, nowMillis))
+		}
+	}
+	return aborts
+}
+
+// adoptedMillis returns when the mirror that copies a partition now has adopted it, or 0.
+func adoptedMillis(im *metadata.Image, p metadata.TxnPartition) int64 {
+	topic, exists := im.TopicByID(p.Topic)
+	if !exists {
+		return 0
+	}
+	if _, mt, ok := metadata.MirrorsOf(im).Of(topic); ok && !mt.State.Ended() {
+		return mt.Adopted.Millis
+	}
+	return 0
+}
