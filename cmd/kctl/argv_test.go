@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/urfave/cli/v2"
@@ -25,7 +26,9 @@ import (
 func execute(t *testing.T, stdin string, argv ...string) (stdout, stderr string, status int) {
 	t.Helper()
 	s, out, errOut := testkit.Session(stdin, nil)
-	status = s.Exit(run(t.Context(), s, argv))
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // a command that hangs fails only its test
+	defer cancel()
+	status = s.Exit(run(ctx, s, argv))
 	return out.String(), errOut.String(), status
 }
 

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
@@ -124,30 +125,40 @@ func TestDataOfARunningBrokerIsNotVerified(t *testing.T) {
 	}
 }
 
-// TestAProducerGivesUpWhenNobodyAnswers: a broker that goes away in the middle is an error in bounded time.
+// A broker that goes away in the middle is an error in bounded time.
 func TestAProducerGivesUpWhenNobodyAnswers(t *testing.T) {
-	b := karsttest.Start(t, karsttest.Topic("t", 1))
-	r, w := io.Pipe()
-	s, out, errOut := testkit.Session("", nil)
-	s.In = r
-	status := make(chan int, 1)
-	go func() {
-		status <- s.Exit(run(t.Context(), s, []string{"produce", "t", "-b", b.Bootstrap()[0], "--timeout", "500ms"}))
-		_ = r.Close()
-	}()
-	if _, err := io.WriteString(w, "one\n"); err != nil {
-		t.Fatal(err)
-	}
-	for must(t, "", "consume", "t", "-s", "start", "-b", b.Bootstrap()[0]) == "" { // until it has arrived
-	}
-	b.Stop()
-	_, _ = io.WriteString(w, "two\n")
-	for { // the reader stops reading once it has given up
-		if _, err := io.WriteString(w, "more\n"); err != nil {
-			break
+	// On a busy machine the first record may miss a short timeout too. That shows nothing, so the
+	// test begins again with a longer one.
+	for timeout := 500 * time.Millisecond; timeout < time.Minute; timeout *= 2 {
+		b := karsttest.Start(t, karsttest.Topic("t", 1))
+		w := newWitness(t, b.Bootstrap()[0])
+		in, lines := io.Pipe()
+		s, out, errOut := testkit.Session("", nil)
+		s.In = in
+		status := make(chan int, 1)
+		go func() {
+			status <- s.Exit(run(t.Context(), s, w.argv("produce t --timeout "+timeout.String())))
+			_ = in.Close()
+		}()
+		arrived := false
+		w.until("a record has arrived, or the producer has given up", func() bool {
+			_, err := io.WriteString(lines, "one\n")
+			arrived = err == nil && w.says("consume t -s start", 0) != ""
+			return arrived || err != nil
+		})
+		b.Stop()
+		w.until("the producer has stopped reading", func() bool {
+			_, err := io.WriteString(lines, strings.Repeat("more\n", 1000))
+			return err != nil
+		})
+		got := <-status
+		if !arrived {
+			continue
 		}
+		if got != exit.Timeout || !strings.Contains(errOut.String(), "no acknowledgement") {
+			t.Errorf("%d %s%s", got, out, errOut)
+		}
+		return
 	}
-	if got := <-status; got != exit.Timeout || !strings.Contains(errOut.String(), "no acknowledgement") {
-		t.Errorf("%d %s%s", got, out, errOut)
-	}
+	t.Fatal("no record has arrived")
 }

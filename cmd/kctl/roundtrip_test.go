@@ -43,7 +43,7 @@ func must(t *testing.T, stdin string, argv ...string) string {
 func TestConsumedRecordsCanBeProducedAgain(t *testing.T) {
 	bootstrap := testCluster(t)
 	from, to := fmt.Sprintf("from-%d", os.Getpid()), fmt.Sprintf("to-%d", os.Getpid())
-	must(t, "", "topic", "create", "-b", bootstrap, from, to, "-p", "3")
+	must(t, "", "topic", "create", "-b", bootstrap, from, to, "-p", "3", "-c", "retention.ms=-1") // they are years old
 	t.Cleanup(func() { execute(t, "", "topic", "delete", "-y", "-b", bootstrap, from, to) })
 
 	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -104,9 +104,11 @@ func readAll(t *testing.T, bootstrap, topic string, n int) map[int32][]*kgo.Reco
 		t.Fatal(err)
 	}
 	defer cl.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
 	got := map[int32][]*kgo.Record{}
 	for n > 0 {
-		f := cl.PollFetches(t.Context())
+		f := cl.PollFetches(ctx)
 		if err := f.Err(); err != nil {
 			t.Fatal(err)
 		}
