@@ -2,6 +2,7 @@
 package txnops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -11,7 +12,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -76,19 +76,19 @@ func newTransaction(d kadm.DescribedTransaction) Transaction {
 func Fence(ctx context.Context, c ops.Client, t Transaction) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = &t.ID, int32(t.Timeout.Milliseconds())
-	for {
+	// Fencing twice does no harm, so the request is also repeated while the coordinator changes.
+	retry := ops.Retry{Pause: 50 * time.Millisecond, Retriable: func(err error) bool {
+		return errors.Is(err, kerr.ConcurrentTransactions) || kerr.IsRetriable(err)
+	}}
+	err := retry.Do(ctx, func() error {
 		resp, err := req.RequestWith(ctx, c.Kafka)
-		if err == nil {
-			err = kerr.ErrorForCode(resp.ErrorCode)
+		if err != nil {
+			return err
 		}
-		if err == nil {
-			return nil
-		}
-		if !errors.Is(err, kerr.ConcurrentTransactions) {
-			return fault.About(t.ID, err)
-		}
-		if !tick.Sleep(ctx.Done(), 50*time.Millisecond) {
-			return ctx.Err()
-		}
+		return kerr.ErrorForCode(resp.ErrorCode)
+	})
+	if err != nil {
+		return fault.About(t.ID, cmp.Or(ctx.Err(), err))
 	}
+	return nil
 }
