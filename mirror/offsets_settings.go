@@ -10,9 +10,10 @@ import (
 )
 
 // The settings of a group decide which records it is given, so they are copied with its offsets.
-// Nothing stores which of them a mirror has made. A group that belongs to the source therefore gets
-// exactly the source's settings, and that also removes what the source has removed, whenever it
-// did. A group that is in use here only gets those that it lacks.
+// A mirror stores the groups whose settings it has copied, but not which settings those were. A
+// group that belongs to the source therefore gets exactly the source's settings, and that also
+// removes what the source has removed, whenever it did. A group that is in use here only gets those
+// that it lacks.
 
 // GroupSettings are the settings that a group itself sets at the source.
 type GroupSettings struct {

@@ -47,6 +47,9 @@ type MirrorHead struct {
 	// Withheld are ACLs and quotas of the source that it has copied from this cluster, and that
 	// were removed here afterwards. The mirror does not copy them back. It needs MirrorOrigins.
 	Withheld []Record
+	// ConfiguredGroups are the groups whose settings the mirror has copied, sorted. It needs
+	// MirrorOrigins.
+	ConfiguredGroups []string
 }
 
 // MirrorState is the state of a mirror or one of its topics. The values are stored.

@@ -194,14 +194,15 @@ func (x *PbMirrorPast) GetTopics() []*PbMirrorTopic {
 }
 
 type PbMirrorHead struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	SourceId      string                 `protobuf:"bytes,1,opt,name=source_id,json=sourceId" json:"source_id,omitempty"`
-	Settings      []*PbMirrorSetting     `protobuf:"bytes,2,rep,name=settings" json:"settings,omitempty"`
-	State         int32                  `protobuf:"varint,3,opt,name=state" json:"state,omitempty"`
-	Made          []*PbSecurityRecord    `protobuf:"bytes,4,rep,name=made" json:"made,omitempty"`
-	Withheld      []*PbSecurityRecord    `protobuf:"bytes,5,rep,name=withheld" json:"withheld,omitempty"` // level 4
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	SourceId         string                 `protobuf:"bytes,1,opt,name=source_id,json=sourceId" json:"source_id,omitempty"`
+	Settings         []*PbMirrorSetting     `protobuf:"bytes,2,rep,name=settings" json:"settings,omitempty"`
+	State            int32                  `protobuf:"varint,3,opt,name=state" json:"state,omitempty"`
+	Made             []*PbSecurityRecord    `protobuf:"bytes,4,rep,name=made" json:"made,omitempty"`
+	Withheld         []*PbSecurityRecord    `protobuf:"bytes,5,rep,name=withheld" json:"withheld,omitempty"`                                         // level 4
+	ConfiguredGroups []string               `protobuf:"bytes,6,rep,name=configured_groups,json=configuredGroups" json:"configured_groups,omitempty"` // level 4
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *PbMirrorHead) Reset() {
@@ -265,6 +266,13 @@ func (x *PbMirrorHead) GetMade() []*PbSecurityRecord {
 func (x *PbMirrorHead) GetWithheld() []*PbSecurityRecord {
 	if x != nil {
 		return x.Withheld
+	}
+	return nil
+}
+
+func (x *PbMirrorHead) GetConfiguredGroups() []string {
+	if x != nil {
+		return x.ConfiguredGroups
 	}
 	return nil
 }
@@ -907,13 +915,14 @@ const file_mirror_proto_rawDesc = "" +
 	"\fPbMirrorPast\x12\x1b\n" +
 	"\tsource_id\x18\x01 \x01(\tR\bsourceId\x124\n" +
 	"\x04made\x18\x02 \x03(\v2 .karst.metadata.PbSecurityRecordR\x04made\x125\n" +
-	"\x06topics\x18\x03 \x03(\v2\x1d.karst.metadata.PbMirrorTopicR\x06topics\"\xf2\x01\n" +
+	"\x06topics\x18\x03 \x03(\v2\x1d.karst.metadata.PbMirrorTopicR\x06topics\"\x9f\x02\n" +
 	"\fPbMirrorHead\x12\x1b\n" +
 	"\tsource_id\x18\x01 \x01(\tR\bsourceId\x12;\n" +
 	"\bsettings\x18\x02 \x03(\v2\x1f.karst.metadata.PbMirrorSettingR\bsettings\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\x05R\x05state\x124\n" +
 	"\x04made\x18\x04 \x03(\v2 .karst.metadata.PbSecurityRecordR\x04made\x12<\n" +
-	"\bwithheld\x18\x05 \x03(\v2 .karst.metadata.PbSecurityRecordR\bwithheld\"\\\n" +
+	"\bwithheld\x18\x05 \x03(\v2 .karst.metadata.PbSecurityRecordR\bwithheld\x12+\n" +
+	"\x11configured_groups\x18\x06 \x03(\tR\x10configuredGroups\"\\\n" +
 	"\x0fPbMirrorSetting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1f\n" +

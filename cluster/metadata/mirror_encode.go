@@ -55,7 +55,7 @@ func alterMirrorFromProto(p *PbAlterMirror) (c AlterMirror, err error) {
 }
 
 func (m *MirrorHead) toProto() *PbMirrorHead {
-	p := &PbMirrorHead{SourceId: m.SourceID, State: int32(m.State)}
+	p := &PbMirrorHead{SourceId: m.SourceID, State: int32(m.State), ConfiguredGroups: m.ConfiguredGroups}
 	for _, c := range configsToProto(m.Settings) {
 		p.Settings = append(p.Settings, &PbMirrorSetting{Name: c.GetName(), Value: c.GetValue()})
 	}
@@ -84,6 +84,7 @@ func mirrorHeadFromProto(p *PbMirrorHead) (MirrorHead, error) {
 	for _, s := range p.GetSettings() {
 		m.Settings[s.GetName()], err = s.GetValue(), firstError(err, rejectUnknownFields(s))
 	}
+	m.ConfiguredGroups = p.GetConfiguredGroups()
 	var madeErr, withheldErr error
 	m.Made, madeErr = recordsFromProto(p.GetMade())
 	m.Withheld, withheldErr = recordsFromProto(p.GetWithheld())

@@ -74,7 +74,7 @@ func (ms *Mirrors) putPast(past *MirrorPast) {
 
 // features returns the recorded features that the command uses.
 func (c AlterMirror) features() Feature {
-	if c.KeepOrigins || c.Past != nil || c.Head != nil && len(c.Head.Withheld) > 0 ||
+	if c.KeepOrigins || c.Past != nil || c.Head != nil && len(c.Head.Withheld)+len(c.Head.ConfiguredGroups) > 0 ||
 		slices.ContainsFunc(c.Put, func(t MirrorTopic) bool {
 			return t.Adopted.Millis != 0 || len(t.Groups) > 0 || t.Deletions != DeleteAll
 		}) {

@@ -16,6 +16,7 @@ func originCommands() map[string]AlterMirror {
 	}
 	return map[string]AlterMirror{
 		"keep":      {KeepOrigins: true},
+		"settings":  {Head: &MirrorHead{Settings: map[string]string{}, ConfiguredGroups: []string{"g"}}},
 		"withheld":  {Head: &MirrorHead{Settings: map[string]string{}, Withheld: rule}},
 		"adopted":   {Put: []MirrorTopic{{Name: "a", Adopted: adopted}}},
 		"groups":    {Put: []MirrorTopic{{Name: "a", Groups: []string{"\xff", "g"}}}},

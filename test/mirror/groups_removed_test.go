@@ -110,6 +110,7 @@ func TestGroupsOfEveryKindFollowTheSourcesRemovals(t *testing.T) {
 	here.pollValues(reader, 4)
 	reader.Close()
 	here.awaitNoMembers("read here")
+	here.awaitGroupRound(old, "t") // a round records the groups that it has copied at its end
 
 	for _, group := range []string{"read here", "a", "b", "c", "reused", "queue"} {
 		old.deleteGroup(group)

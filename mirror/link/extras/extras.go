@@ -77,6 +77,7 @@ type Copier struct {
 	// this cluster, so that older values never overwrite newer ones.
 	groupsLock, accessLock tasks.Semaphore
 	seen                   map[string]*sourceGroup // the last read of each group, by id; guarded by groupsLock
+	finished               bool                    // groups is from a cut-over's last round; guarded by groupsLock
 	usersLock              sync.Mutex              // held while ListUsers runs
 
 	// These are the latest results for groups, for ACLs and quotas, and for SCRAM users.
@@ -86,7 +87,7 @@ type Copier struct {
 // Copier returns a new Copier for the named mirror, without any state from earlier copies.
 func (s *Service) Copier(name string) *Copier {
 	c := &Copier{Service: s, name: name, groupsLock: make(tasks.Semaphore, 1), accessLock: make(tasks.Semaphore, 1)}
-	c.memory = groupMemory{copied: map[uuid.UUID][]string{}, hadSettings: map[string]bool{}}
+	c.memory = groupMemory{copied: map[uuid.UUID][]string{}}
 	c.seen = map[string]*sourceGroup{}
 	c.groups.Store(&private.MirrorExtras{})
 	c.access.Store(&private.MirrorExtras{})

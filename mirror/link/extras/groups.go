@@ -89,7 +89,16 @@ func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, cutoverTopi
 	if cutoverTopics == nil {
 		maps.DeleteFunc(c.seen, func(id string, _ *sourceGroup) bool { return !settings.Groups.Match(id) })
 	}
-	if cutoverTopics == nil || len(r.waiting) == 0 && err == nil {
+	switch {
+	case cutoverTopics != nil:
+		if c.finished = len(r.waiting) == 0 && err == nil; c.finished {
+			c.groups.Store(&r.report)
+		}
+	case c.finished && len(mirror.Cutovers(c.o.Image(), m)) > 0:
+		// The copy may have ended during this round, and the coordinators then had nothing to say.
+		// The report of the cut-over's own round is the one that the user must get to see.
+	default:
+		c.finished = false
 		c.groups.Store(&r.report)
 	}
 	return r.waiting, err
@@ -173,8 +182,9 @@ func (r *groupsRound) run(ctx context.Context) error {
 	for _, g := range done {
 		r.clearChangedFlags(g)
 	}
+	added := r.rememberCopiedGroups(done)
 	if listErr == nil {
-		listErr = r.recordCopiedGroups(ctx, done, removed)
+		listErr = r.recordCopiedGroups(ctx, added || removed)
 	}
 	if listErr != nil {
 		r.wait(notef("The groups of this cluster could not be compared with the source's: %s.", listErr))

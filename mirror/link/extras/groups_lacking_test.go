@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -178,6 +179,19 @@ func TestCutoverWaitsForMembersWithAnOffsetFromBeforeTheAdoption(t *testing.T) {
 	r.wantOffset("app", 5)
 	r.beginCutover()
 	r.wantFinish(`"only here" has members here, and would skip records`, "would not go on where it stopped")
+}
+
+func TestRoundThatTheEndOfTheCopyOvertakesKeepsTheCutoversNotes(t *testing.T) {
+	r := newRig(t, nil)
+	r.commitHere("only here", 1, 0, r.adopt())
+	r.beginCutover()
+	r.wantFinish()
+	var stop sync.Once
+	linktest.Script(r.source, func(int32, *kmsg.ListGroupsResponse) {
+		stop.Do(func() { r.Propose(r.Target().Stop(time.Now(), nil)) })
+	})
+	r.must(r.copier.CopyGroups(t.Context(), r.client))
+	r.wantNotes(r.copier.Report().Skipped, `"only here" gets no offset of t-0`)
 }
 
 func TestCopiedGroupsAreRecordedOnlyWhenTheyChange(t *testing.T) {

@@ -15,28 +15,26 @@ import (
 // site removes its own offsets of such a group if this one lacks them. So a group enters the record
 // only once its offsets are here, and leaves it when the mirror has removed them: a record that
 // says too little keeps an offset, but one that says too much would lose it. A cluster that keeps
-// no origins has the record only in the controller's memory.
+// no origins has the record only in the controller's memory. Other clusters keep it there too, for
+// the time between the copy of a group and the round that succeeds in storing that.
 
 // groupMemory is what a Copier remembers between rounds besides the source's offsets. groupsLock
 // guards it.
 type groupMemory struct {
-	copied      map[uuid.UUID][]string // in place of metadata.MirrorTopic.Groups, by the local topic's id
-	hadSettings map[string]bool        // the groups that had settings at the source
+	copied     map[uuid.UUID][]string // in addition to metadata.MirrorTopic.Groups, by the local topic's id
+	configured []string               // in addition to metadata.MirrorHead.ConfiguredGroups
 }
 
-// copiedGroups returns the sorted groups whose offsets in a topic the mirror has copied.
-func (c *Copier) copiedGroups(mt *metadata.MirrorTopic) []string {
-	if len(mt.Groups) > 0 {
-		return mt.Groups
-	}
-	return c.memory.copied[mt.ID]
+// hasCopied reports whether the mirror has copied a group's offsets in a topic.
+func (c *Copier) hasCopied(id string, mt *metadata.MirrorTopic) bool {
+	return containsSorted(mt.Groups, id) || containsSorted(c.memory.copied[mt.ID], id)
 }
 
 // copiedTopics returns the topics in which the mirror has copied a group, among those in which the
 // group has offsets here.
 func (r *groupsRound) copiedTopics(id string) (topics []string) {
 	for _, t := range r.local[id].GetTopics() {
-		if mt, ok := r.mirror.Topic(t.Name); ok && containsSorted(r.copiedGroups(mt), id) {
+		if mt, ok := r.mirror.Topic(t.Name); ok && r.hasCopied(id, mt) {
 			topics = append(topics, t.Name)
 		}
 	}
@@ -55,17 +53,30 @@ func containsSorted(sorted []string, s string) bool {
 	return found
 }
 
-// recordCopiedGroups brings the record of the round's topics up to date. done are the groups that
-// their coordinators have taken, and removed says that the round may have removed offsets.
-func (r *groupsRound) recordCopiedGroups(ctx context.Context, done []*sourceGroup, removed bool) error {
-	added, outdated := map[string][]string{}, removed
+func sortedUnion(a, b []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
+}
+
+// rememberCopiedGroups notes in memory the groups that their coordinators have taken. It reports
+// whether one of them had no offsets here when the round began.
+func (r *groupsRound) rememberCopiedGroups(done []*sourceGroup) (isNew bool) {
+	added := map[uuid.UUID][]string{}
 	for _, g := range done {
 		for topic := range g.topics {
-			if r.query.topics[topic] {
-				added[topic], outdated = append(added[topic], g.id), outdated || !r.local.hasOffsets(g.id, topic)
+			if mt, ok := r.mirror.Topic(topic); ok && r.query.topics[topic] {
+				added[mt.ID], isNew = append(added[mt.ID], g.id), isNew || !r.local.hasOffsets(g.id, topic)
 			}
 		}
 	}
+	for id, groups := range added {
+		r.memory.copied[id] = sortedUnion(r.memory.copied[id], groups)
+	}
+	return isNew
+}
+
+// recordCopiedGroups brings the record of the round's topics up to date. outdated says that the
+// round has added or removed offsets since it listed the local groups.
+func (r *groupsRound) recordCopiedGroups(ctx context.Context, outdated bool) error {
 	local := r.local
 	if outdated {
 		var err error
@@ -76,22 +87,27 @@ func (r *groupsRound) recordCopiedGroups(ctx context.Context, done []*sourceGrou
 	record := map[uuid.UUID][]string{}
 	for mt := range r.mirror.Topics() {
 		if r.query.topics[mt.Name] {
-			ids := slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.copiedGroups(mt), added[mt.Name]))))
+			ids := sortedUnion(mt.Groups, r.memory.copied[mt.ID])
 			record[mt.ID] = slices.DeleteFunc(ids, func(id string) bool { return !local.hasOffsets(id, mt.Name) })
 		}
 	}
+	maps.Insert(r.memory.copied, maps.All(record))
 	if !mirror.KeepsOrigins(r.o.Image()) {
-		maps.Insert(r.memory.copied, maps.All(record))
 		return nil
 	}
-	clear(r.memory.copied)
-	return r.alterMirror(ctx, func(v controller.View, m *metadata.Mirror) metadata.AlterMirror {
+	err := r.alterMirror(ctx, func(v controller.View, m *metadata.Mirror) metadata.AlterMirror {
 		changed := slices.DeleteFunc(slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) bool {
 			ids, covered := record[mt.ID]
 			return !covered || !mt.State.Fetches() || slices.Equal(ids, mt.Groups)
 		})
 		return mirror.Edit(v.Image, m, changed, func(mt *metadata.MirrorTopic) { mt.Groups = record[mt.ID] })
 	})
+	if err == nil {
+		for id := range record {
+			delete(r.memory.copied, id)
+		}
+	}
+	return err
 }
 
 // alterMirror proposes the change that decide makes of the mirror as it is now, unless that is

@@ -175,9 +175,14 @@ func (r *groupsRound) copySettings(ctx context.Context) error {
 	}
 	due := r.settingsToCopy(read, q.topics)
 	var skipped []private.MirrorNote
+	var configured []string
 	err = r.alterMirror(ctx, func(v controller.View, m *metadata.Mirror) metadata.AlterMirror {
 		change := m.Alter()
-		skipped = nil
+		skipped, configured = nil, withConfigured(sortedUnion(m.ConfiguredGroups, r.memory.configured), due)
+		if mirror.KeepsOrigins(v.Image) && m.State.Fetches() && !slices.Equal(configured, m.ConfiguredGroups) {
+			head := m.MirrorHead
+			head.ConfiguredGroups, change.Head = configured, &head
+		}
 		for _, s := range due {
 			set, reasons := s.Change(v)
 			if len(set.Set)+len(set.Delete) > 0 && m.State.Fetches() {
@@ -191,14 +196,21 @@ func (r *groupsRound) copySettings(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("copy the settings of groups: %w", err)
 	}
+	r.memory.configured = configured
+	return nil
+}
+
+// withConfigured returns the sorted groups whose settings are copies once those of due are copied.
+func withConfigured(before []string, due []mirror.GroupSettings) []string {
+	configured := setOf(before)
 	for _, s := range due {
 		if len(s.Values) > 0 {
-			r.memory.hadSettings[s.Group] = true
+			configured[s.Group] = true
 		} else {
-			delete(r.memory.hadSettings, s.Group)
+			delete(configured, s.Group)
 		}
 	}
-	return nil
+	return slices.Sorted(maps.Keys(configured))
 }
 
 // settingsToCopy returns the settings of the groups that belong to the source, and adds a note for
@@ -212,7 +224,8 @@ func (r *groupsRound) settingsToCopy(read settingsRead, topics map[string]bool) 
 	}
 	for _, id := range slices.Sorted(maps.Keys(read.values)) {
 		g, values := cmp.Or(r.read.group(id), &sourceGroup{}), read.values[id]
-		wasCopied := r.memory.hadSettings[id] || len(r.copiedTopics(id)) > 0 ||
+		wasCopied := containsSorted(r.mirror.ConfiguredGroups, id) || containsSorted(r.memory.configured, id) ||
+			len(r.copiedTopics(id)) > 0 ||
 			slices.ContainsFunc(r.local[id].GetTopics(), func(t *wire.PbLocalTopic) bool {
 				return r.copiedFromHere(id, t.Name)
 			})

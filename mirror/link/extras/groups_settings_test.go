@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/extras"
 	"github.com/karstlog/karst/mirror/link/internal/linktest"
 )
@@ -62,6 +63,33 @@ func TestGroupSettingsSurviveALostPermissionWhichHoldsUpNothing(t *testing.T) {
 	r.copier = r.Extras.Copier(linktest.Mirror)
 	r.wantOffset("g", 2)
 	wantLevel("")
+}
+
+func TestSettingsOfAnUnusedGroupGoAlsoUnderANewController(t *testing.T) {
+	r := newRig(t, map[string]string{mirror.GroupsInclude: "unused"})
+	keep := r.Target().Mirror.Alter()
+	keep.KeepOrigins = true
+	r.Propose(keep)
+	r.offer(kmsg.ConsumerGroupHeartbeat, 1)
+	for _, level := range []string{"read_committed", ""} {
+		linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {
+			resp.Resources[0].ErrorCode = 0
+			if level != "" {
+				resp.Resources[0].Configs = []kmsg.DescribeConfigsResponseResourceConfig{
+					{Name: "share.isolation.level", Value: &level, Source: kmsg.ConfigSourceGroupConfig},
+				}
+			}
+		})
+		r.copier = r.Extras.Copier(linktest.Mirror)
+		r.wantFinish()
+		got := r.Quorum.Image().Configs(metadata.Resource{Type: metadata.ResourceGroup, Name: "unused"})
+		if got["share.isolation.level"] != level {
+			t.Fatalf("the group has the settings %v here, want the isolation level %q", got, level)
+		}
+	}
+	if left := r.Target().Mirror.ConfiguredGroups; len(left) > 0 {
+		t.Errorf("the mirror still records %q", left)
+	}
 }
 
 func TestShareGroupWithoutLagGoesOnAtTheEnd(t *testing.T) {
