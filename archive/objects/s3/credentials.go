@@ -19,11 +19,17 @@ import (
 // variables and the shared AWS credentials file. Only with karst.store.credentials=role does it
 // also ask a service for a role's credentials. Unlike minio-go's own chain, it says why it found
 // none, and never falls back to anonymous access.
+//
+// Credentials that expire are renewed in the last fifth of their life. If that fails, they stay in
+// use until they expire, and the renewal is tried again after a pause: every request waits for it.
+// minio-go calls the methods of a credentials.Provider under its own lock.
 type credentialChain struct {
 	store     config.Store
 	region    string
 	transport func() http.RoundTripper
-	found     credentials.Provider
+	found     credentials.Provider // nil: the last search has failed
+	last      credentials.Value    // the result of the last search that succeeded
+	retryAt   time.Time            // until when last is used after a failed search
 }
 
 func newCredentialChain(s config.Store, region string, transport func() http.RoundTripper) *credentialChain {
@@ -34,14 +40,36 @@ func newCredentialChain(s config.Store, region string, transport func() http.Rou
 // context of the store request that caused it.
 const roleTimeout = 5 * time.Second
 
-func (l *credentialChain) IsExpired() bool { return l.found == nil || l.found.IsExpired() }
+// renewalPause is the time between two attempts to renew credentials that are still valid.
+const renewalPause = 30 * time.Second
+
+func (l *credentialChain) IsExpired() bool {
+	if l.found == nil {
+		return !time.Now().Before(l.retryAt)
+	}
+	return l.found.IsExpired()
+}
 
 func (l *credentialChain) Retrieve() (credentials.Value, error) {
 	return l.RetrieveWithCredContext(nil)
 }
 
 func (l *credentialChain) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
-	l.found = nil
+	v, err := l.search()
+	if err == nil {
+		l.last = v
+		return v, nil
+	}
+	left := time.Until(l.last.Expiration)
+	if left <= 0 {
+		return v, err
+	}
+	l.retryAt = time.Now().Add(min(left, renewalPause))
+	return l.last, nil
+}
+
+func (l *credentialChain) search() (credentials.Value, error) {
+	l.found, l.retryAt = nil, time.Time{}
 	cc := &credentials.CredContext{Client: &http.Client{Transport: l, Timeout: roleTimeout}}
 	for _, p := range []credentials.Provider{
 		&credentials.Static{Value: credentials.Value{
@@ -76,6 +104,9 @@ func (l *credentialChain) assumeRole(cc *credentials.CredContext) (credentials.V
 	}
 	role := &credentials.IAM{Region: l.region}
 	v, err := role.RetrieveWithCredContext(cc)
+	if err == nil && (v.AccessKeyID == "" || v.SecretAccessKey == "") {
+		err = errors.New("the answer has no keys")
+	}
 	if err != nil {
 		// Not wrapped, so that the error is not mistaken for an answer of the object store.
 		return v, fmt.Errorf("get the credentials of the role: %s", err)

@@ -117,7 +117,7 @@ func (b *Bucket) CloseIdleConnections() {
 func (b *Bucket) newClient(ctx context.Context) (*minio.Core, error) {
 	c, err := minio.NewCore(b.endpoint.Host, &minio.Options{
 		Creds: b.credentials, Secure: b.endpoint.Scheme == "https", Region: b.region, MaxRetries: 1,
-		Transport: contextTransport{ctx, b.transport()},
+		Transport: checkedTransport{ctx, b.transport()},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", objects.ErrRefused, err)
@@ -125,15 +125,6 @@ func (b *Bucket) newClient(ctx context.Context) (*minio.Core, error) {
 	// private endpoints and firewalls know only the host names without "dualstack"
 	c.SetS3EnableDualstack(false)
 	return c, nil
-}
-
-type contextTransport struct {
-	ctx  context.Context
-	next http.RoundTripper
-}
-
-func (w contextTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	return w.next.RoundTrip(r.WithContext(w.ctx))
 }
 
 // Put implements objects.Backend.
@@ -170,6 +161,8 @@ func (b *Bucket) Open(ctx context.Context, name string, offset, length int64) (i
 		return http.NoBody, 0, nil
 	case err != nil:
 		return nil, 0, b.translateError(err)
+	case info.ETag == "" || strings.HasPrefix(info.ContentType, "text/html"):
+		err = fmt.Errorf("reach %s: %w", b.endpoint.Host, errNotS3)
 	case offset > 0 && !strings.HasPrefix(header.Get("Content-Range"), fmt.Sprintf("bytes %d-", offset)):
 		err = fmt.Errorf("%w: the server does not serve ranges", objects.ErrRefused)
 	case info.Size < 0:
@@ -225,8 +218,8 @@ func (b *Bucket) Delete(ctx context.Context, names []string) error {
 		return b.translateError(err)
 	}
 	for r := range results { // Read all results, even after an error: minio-go may yield again after a break.
-		if err == nil && minio.ToErrorResponse(r.Err).Code != minio.NoSuchKey {
-			err = b.translateError(r.Err)
+		if failure := b.translateError(r.Err); err == nil && !errors.Is(failure, objects.ErrNotFound) {
+			err = failure
 		}
 	}
 	return cmp.Or(err, ctx.Err())

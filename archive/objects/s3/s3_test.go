@@ -100,6 +100,7 @@ func (rec *recorder) RoundTrip(r *http.Request) (*http.Response, error) {
 	rec.seen = append(rec.seen, r)
 	w := httptest.NewRecorder()
 	w.Header().Set("Last-Modified", "Thu, 24 Dec 2026 12:00:00 GMT")
+	w.Header().Set("ETag", `"1"`)
 	if rec.answer != nil {
 		rec.answer(w, r)
 	}
@@ -232,7 +233,7 @@ func TestCredentialsComeFromWhereTheSettingAllows(t *testing.T) {
 				`</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`)
 		} else if strings.HasSuffix(r.URL.Path, "/karst") {
 			_, _ = io.WriteString(w, `{"Code":"Success",`+ofRole+`}`)
-		} else {
+		} else if !strings.HasSuffix(r.URL.Path, ".piece") {
 			_, _ = io.WriteString(w, "karst")
 		}
 	}

@@ -1,0 +1,74 @@
+package s3
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/xml"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+)
+
+// A status of 200 does not prove that a request was carried out. S3 may have sent it before it
+// failed, and then puts the error into the body. A proxy or a login page answers 200 to anything.
+// After an upload the broker deletes its own copy, and after a wrong download it takes an object
+// for damaged. So a success counts only if it looks as an S3 server's answer to that request does.
+//
+// The check is in the transport because minio-go does not pass on the body of a success.
+
+var errNotS3 = errors.New("it answers with success, but not as an S3 server does")
+
+// maxAnswerBytes is far more than the answer to a deletion of objects.DeleteBatch names has.
+const maxAnswerBytes = 8 << 20
+
+// checkedTransport sends the requests of one call with that call's context, and checks the answers.
+type checkedTransport struct {
+	ctx  context.Context
+	next http.RoundTripper
+}
+
+func (t checkedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	answer, err := t.next.RoundTrip(r.WithContext(t.ctx))
+	if err != nil || answer.StatusCode/100 != 2 {
+		return answer, err
+	}
+	if r.Method == http.MethodGet { // the body may be large, and Bucket.Open and Bucket.List check it
+		return answer, nil
+	}
+	body, err := io.ReadAll(io.LimitReader(answer.Body, maxAnswerBytes))
+	if err := errors.Join(err, answer.Body.Close()); err != nil {
+		return nil, err
+	}
+	answer.Body = io.NopCloser(bytes.NewReader(body))
+	if rootElement(body) == "Error" {
+		answer.StatusCode = http.StatusInternalServerError // minio-go then reads the error
+	} else if !confirms(r, answer.Header, body) {
+		return nil, errNotS3
+	}
+	return answer, nil
+}
+
+// confirms reports whether the answer to an upload or a deletion is that of an S3 server.
+func confirms(r *http.Request, header http.Header, body []byte) bool {
+	empty := len(bytes.TrimSpace(body)) == 0
+	switch r.Method {
+	case http.MethodPut:
+		// The ETag need not be the checksum: with encryption by the server it is not.
+		etag := strings.Trim(header.Get("ETag"), `"`)
+		sum, _ := hex.DecodeString(etag) // another form is no checksum
+		return etag != "" && (empty || base64.StdEncoding.EncodeToString(sum) == r.Header.Get("Content-MD5"))
+	case http.MethodPost:
+		return rootElement(body) == "DeleteResult"
+	}
+	return empty
+}
+
+// rootElement returns the name of an XML document's first element, or "" if there is none.
+func rootElement(body []byte) string {
+	var root struct{ XMLName xml.Name }
+	_ = xml.Unmarshal(body, &root) // the name is set even if the rest is cut off
+	return root.XMLName.Local
+}

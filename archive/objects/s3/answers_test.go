@@ -1,0 +1,103 @@
+package s3_test
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/config"
+)
+
+func TestASuccessCountsOnlyIfItIsTheStoresAnswer(t *testing.T) {
+	const (
+		failure = `<?xml version="1.0"?>` + "\n<Error><Code>InternalError</Code></Error>"
+		page    = "<html><body>Log in</body></html>"
+		md5     = `"5d41402abc4b2a76b9719d911017c592"`
+		notS3   = "not as an S3 server does"
+	)
+	for _, c := range []struct {
+		op               objects.Op
+		etag, body, want string
+	}{
+		{objects.Put, md5, "", "<nil>"},
+		{objects.Put, `"of-a-kms-key"`, "\n", "<nil>"},
+		{objects.Put, md5, "<PutObjectResult/>", "<nil>"},
+		{objects.Put, "", failure, "InternalError"},
+		{objects.Put, md5, "  " + failure, "InternalError"},
+		{objects.Put, md5, "<Error><Code>Inter", "put a.piece"},
+		{objects.Put, "", "", notS3},
+		{objects.Put, `"1"`, page, notS3},
+		{objects.Put, `W/"1"`, `{"error":"no backend"}`, notS3},
+		{objects.Delete, "", "<DeleteResult/>", "<nil>"},
+		{objects.Delete, "", failure, "InternalError"},
+		{objects.Delete, "", page, notS3},
+		{objects.Delete, "", "", notS3},
+		{objects.Get, md5, "hello", "<nil>"},
+		{objects.Get, "", failure, notS3},
+		{objects.Get, `"1"`, page, notS3},
+	} {
+		s := (&recorder{answer: func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("ETag", c.etag)
+			w.Header().Set("Content-Length", fmt.Sprint(len(c.body)))
+			_, _ = io.WriteString(w, c.body)
+		}}).client(t, withKeys)
+		var err error
+		switch c.op {
+		case objects.Put:
+			err = s.Put(t.Context(), "a.piece", hello)
+		case objects.Delete:
+			err = s.Delete(t.Context(), "a.piece")
+		default:
+			_, err = s.Get(t.Context(), "a.piece")
+		}
+		if !strings.Contains(fmt.Sprint(err), c.want) || errors.Is(err, objects.ErrRefused) {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+// No request of this test leaves the process: the recorder stands in for both services.
+func TestValidCredentialsOutliveAFailedRenewal(t *testing.T) {
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:1/role")
+	for _, status := range []int{http.StatusInternalServerError, http.StatusOK} {
+		synctest.Test(t, func(t *testing.T) {
+			key, renewals := "FIRST", 0
+			rec := &recorder{answer: func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path != "/role" {
+					return
+				}
+				renewals++
+				if key == "" {
+					w.WriteHeader(status)
+				}
+				_, _ = fmt.Fprintf(w, `{"AccessKeyId":%q,"SecretAccessKey":"s","Expiration":%q}`,
+					key, time.Now().Add(time.Hour).Format(time.RFC3339))
+			}}
+			s := rec.client(t, config.Store{Role: true})
+			expect := func(after time.Duration, want string, wantRenewals int) {
+				t.Helper()
+				time.Sleep(after)
+				got := fmt.Sprint(s.Put(t.Context(), "a.piece", hello))
+				got += rec.seen[len(rec.seen)-1].Header.Get("Authorization")
+				if !strings.Contains(got, want) || renewals != wantRenewals {
+					t.Errorf("%s after %d renewals, want %s after %d", got, renewals, want, wantRenewals)
+				}
+			}
+			expect(0, "=FIRST/", 1)
+			key = ""
+			expect(50*time.Minute, "=FIRST/", 2)
+			expect(time.Second, "=FIRST/", 2)
+			key = "SECOND"
+			expect(time.Minute, "=SECOND/", 3)
+			key = ""
+			expect(time.Hour-2*time.Second, "=SECOND/", 4)
+			expect(3*time.Second, "get the credentials of the role", 5)
+		})
+	}
+}
