@@ -143,9 +143,10 @@ func (p *Point) summarize() {
 	}
 }
 
-// Encode returns the backup's bytes, to be stored under PointKey(p.Name). It also sorts p.Cuts and
-// fills the counts in the header.
+// Encode returns the backup's bytes, to be stored under PointKey(p.Name). It also sorts p.Cuts,
+// fills the counts in the header, and takes the secrets out of p.
 func (p *Point) Encode() ([]byte, error) {
+	p.leaveOutSecrets()
 	var image bytes.Buffer
 	if err := p.Image.WriteSnapshot(&image); err != nil {
 		return nil, err

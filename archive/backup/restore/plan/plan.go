@@ -187,6 +187,7 @@ func (p *planner) planWholeCluster() error {
 	if err := p.addSecurity(from.Security(), here.Security()); err != nil {
 		return err
 	}
+	p.warnOfSecrets()
 	for m := range metadata.MirrorsOf(from).All() {
 		p.warnf("", "The mirror %q is not restored. Its topics become ordinary ones.", m.Name)
 	}

@@ -1,0 +1,55 @@
+package archive
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+)
+
+// A backup holds no secret setting, and no setting of a mirror. Point.Encode leaves them out, so no
+// writer of backups can forget it. They are not sealed instead, and not kept in an encrypted store
+// either: a restore brings back neither mirrors nor the settings of single brokers, so they would
+// be stored for no use, and would outlast their change by the retention of the backups.
+//
+// The names of the settings stay, so that a restore can say what it lacks. They are keys of
+// Point.Defaults, where every release reads only the names that it knows.
+
+// leftOutMark begins such a key. It begins with a blank, so it is no setting's name.
+const leftOutMark = " left out "
+
+// leaveOutSecrets replaces the backup's image by one without secrets.
+func (p *Point) leaveOutSecrets() {
+	im, defaults := p.Image.WithoutMirrorSettings(), map[string]string{}
+	maps.Copy(defaults, p.Defaults)
+	for r := range p.Image.ConfigResources() {
+		if r.Type != metadata.ResourceBroker {
+			continue // other resources take only known options, of which none is secret
+		}
+		var secrets []string
+		for name, value := range p.Image.Configs(r) {
+			if name != metadata.LevelSetting && config.MayBeSecret(name, value) {
+				secrets = append(secrets, name)
+				defaults[leftOutMark+name+" of broker "+cmp.Or(r.Name, "default")] = ""
+			}
+		}
+		if len(secrets) > 0 {
+			im = im.WithoutSettings(r, secrets)
+		}
+	}
+	p.Image, p.Defaults = im, defaults
+}
+
+// SecretsLeftOut lists the settings that the backup lacks because they are secret, each as "NAME of
+// broker ID". The id of the settings for all brokers is "default".
+func (p *Point) SecretsLeftOut() (settings []string) {
+	for _, key := range slices.Sorted(maps.Keys(p.Defaults)) {
+		if setting, ok := strings.CutPrefix(key, leftOutMark); ok {
+			settings = append(settings, setting)
+		}
+	}
+	return settings
+}

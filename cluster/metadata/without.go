@@ -1,0 +1,30 @@
+package metadata
+
+import "maps"
+
+// The methods in this file make images that no command could make. Such an image is for a copy that
+// leaves the cluster, as in a backup. It has a valid checksum, and no command is applied to it.
+
+// WithoutSettings returns an image in which the resource lacks the named settings.
+func (im *Image) WithoutSettings(r Resource, names []string) *Image {
+	next, values := *im, maps.Clone(im.Configs(r))
+	for _, name := range names {
+		delete(values, name)
+	}
+	next.putConfigs(r, values)
+	return &next
+}
+
+// WithoutMirrorSettings returns an image whose mirrors have no settings.
+func (im *Image) WithoutMirrorSettings() *Image {
+	next := *im
+	for m := range im.mirrors.All() {
+		if len(m.Settings) > 0 {
+			head := m.MirrorHead
+			head.Settings = nil
+			next.mirrors.alter(*m, AlterMirror{Head: &head}, im.index)
+		}
+	}
+	next.checksum ^= im.mirrors.checksum ^ next.mirrors.checksum
+	return &next
+}
