@@ -252,7 +252,7 @@ func resetTarget(to, at string) (string, error) {
 		return fmt.Sprint(offset), err
 	case to == "time":
 		when, err := parseTime(at)
-		return fmt.Sprint("@", max(0, when.UnixMilli())), err
+		return ops.TimePosition(when), err
 	case to == "shift":
 		by, err := strconv.ParseInt(at, 10, 64)
 		if err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -85,6 +86,10 @@ func ParsePosition(s string) (Position, error) {
 	}
 	return Position{Kind: AtOffset, N: n}, nil
 }
+
+// TimePosition writes a time as ParsePosition reads it. Milliseconds would not do, because a few of
+// their numbers look like dates and are refused.
+func TimePosition(t time.Time) string { return "@" + humanize.Timestamp(max(0, t.UnixMilli())) }
 
 // PartitionLog holds a partition's current start and end offsets.
 type PartitionLog struct {
@@ -220,7 +225,7 @@ func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog)
 		return nil, fault.Invalidf("%s", err)
 	}
 	ms := max(0, at.UnixMilli()) // negative numbers ask for the end, the start and the like
-	if ms >= 1e9 && ms < 1e10 && text == strconv.FormatInt(ms, 10) {
+	if timetext.MayBeSeconds(text) {
 		c.Warn("@%s is in 1970; numbers are milliseconds, not seconds", text)
 	}
 	var topics []string

@@ -26,6 +26,9 @@ func Time(s string, now time.Time) (time.Time, error) {
 		return now.Add(-d), err
 	}
 	if digits := strings.TrimPrefix(s, "+"); digits != "" && strings.Trim(digits, "0123456789") == "" {
+		if err := RefuseDate(digits); err != nil {
+			return time.Time{}, err
+		}
 		ms, err := strconv.ParseInt(s, 10, 64)
 		if err != nil || ms > lastMillis {
 			return time.Time{}, fmt.Errorf("%.40s is too large for a time: numbers are milliseconds since 1970, "+
@@ -34,6 +37,44 @@ func Time(s string, now time.Time) (time.Time, error) {
 		return time.UnixMilli(ms), nil
 	}
 	return Date(s)
+}
+
+// RefuseDate returns an error for a number that also reads as a date, such as 20240101000000. It is
+// not taken as that date either: scripts write it in their local zone, which it does not name. No
+// time between 1977 and 2286 has such a number of milliseconds.
+func RefuseDate(digits string) error {
+	const layout = "20060102150405"
+	n := len(digits)
+	if n < len("20060102") || n > len(layout) || n%2 != 0 {
+		return nil
+	}
+	t, err := time.Parse(layout[:n], digits)
+	if err != nil || t.Year() < 1970 || t.Year() > 2199 {
+		return nil
+	}
+	return fmt.Errorf("%s looks like a date, but numbers are milliseconds since 1970; write %s, "+
+		"or an offset such as +01:00 in place of the Z", digits, t.Format(time.RFC3339))
+}
+
+// maxAhead allows for "tomorrow" in any zone, and for a clock that is wrong.
+const maxAhead = 48 * time.Hour
+
+// Past is Time for a command that deletes or restores up to a time. It refuses a time far in the
+// future, which is a slip that would select everything.
+func Past(s string, now time.Time) (time.Time, error) {
+	t, err := Time(s, now)
+	if err == nil && t.After(now.Add(maxAhead)) {
+		return time.Time{}, fmt.Errorf("%.60s is read as %s, which is more than two days in the future",
+			s, t.UTC().Format(time.RFC3339))
+	}
+	return t, err
+}
+
+// MayBeSeconds reports whether s is a number that would be a time of our days if it counted
+// seconds. Time reads it as milliseconds, which is in 1970.
+func MayBeSeconds(s string) bool {
+	n, err := strconv.ParseInt(s, 10, 64)
+	return err == nil && n >= 1e9 && n < 1e10
 }
 
 var (

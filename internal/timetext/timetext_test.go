@@ -53,3 +53,31 @@ func FuzzDuration(f *testing.F) {
 		_, _ = Time(s, time.Time{})
 	})
 }
+
+func TestADateInDigitsIsNeverMilliseconds(t *testing.T) {
+	for s, want := range map[string]string{
+		"20261001": "2026-10-01T00:00:00Z", "2026100114": "2026-10-01T14:00:00Z", "202610011405": "2026-10-01T14:05:00Z",
+		"20240101000000": "2024-01-01T00:00:00Z", "+19991231235959": "1999-12-31T23:59:59Z",
+		"20240101000000123": "too large",
+	} {
+		if got, err := Time(s, time.Time{}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %s, %v", s, got, err)
+		}
+	}
+	for _, s := range []string{"0", "2000", "10000000", "1709644029", "946684800000", "2024010100000"} {
+		if _, err := Time(s, time.Time{}); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+func TestPastRefusesTheFarFuture(t *testing.T) {
+	now := time.Date(2026, 10, 1, 23, 0, 0, 0, time.UTC)
+	for s, refused := range map[string]bool{
+		"-2h": false, "now": false, "2026-10-03": false, "2026-10-04": true, "2062-10-01": true, "20241301000000": true,
+	} {
+		if _, err := Past(s, now); (err != nil) != refused {
+			t.Errorf("%s: %v", s, err)
+		}
+	}
+}

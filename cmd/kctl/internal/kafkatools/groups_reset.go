@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/offsetsfile"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/timetext"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/groupops"
 )
 
@@ -161,13 +162,13 @@ func (a *aliasCall) resetTarget() (string, error) {
 		if err != nil {
 			return "", err
 		}
-		return fmt.Sprintf("@%d", max(0, a.s.Now().Add(-d).UnixMilli())), nil // @-N would count from now
+		return ops.TimePosition(a.s.Now().Add(-d)), nil // @-N would count from now
 	}
 	t, err := timetext.Date(v)
 	if err != nil {
 		return "", exit.Usagef("--to-datetime %s: want YYYY-MM-DDTHH:mm:SS.sss, in UTC or with an offset such as +01:00", v)
 	}
-	return fmt.Sprintf("@%d", max(0, t.UnixMilli())), nil
+	return ops.TimePosition(t), nil
 }
 
 func exportMoves(a *aliasCall, moves []groupops.OffsetMove, groups bool) error {

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/ops"
 )
 
@@ -102,6 +103,9 @@ func listOffsetsAt(ctx context.Context, a *aliasCall, l *admin.Client, names []s
 		ms, err := strconv.ParseInt(at, 10, 64)
 		if err != nil || ms < 0 {
 			return nil, exit.Usagef("Malformed time argument %s, please use -1 or latest / -2 or earliest / -3 or max-timestamp, or a timestamp", at)
+		}
+		if err := timetext.RefuseDate(at); err != nil {
+			return nil, exit.Usagef("--time %s", err)
 		}
 		return exactOffsets(ctx, l, ms, names)
 	}

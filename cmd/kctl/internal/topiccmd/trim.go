@@ -67,7 +67,7 @@ func topicTrim(s *ui.Session, c *cli.Context) ([]trimRow, error) {
 	if err := cmdline.NeedArgs(c, 1, 1, "topic"); err != nil {
 		return nil, err
 	}
-	where, err := trimPosition(c)
+	where, err := trimPosition(s, c)
 	if err != nil {
 		return nil, err
 	}
@@ -160,13 +160,17 @@ func confirmAndTrim(l *admin.Client, c *cli.Context, rows []trimRow) ([]trimRow,
 }
 
 // trimPosition reads --before and --before-offset as the position where the log shall begin.
-func trimPosition(c *cli.Context) (ops.Position, error) {
+func trimPosition(s *ui.Session, c *cli.Context) (ops.Position, error) {
 	before, offset := c.String("before"), c.String("before-offset")
 	if (before == "") == (offset == "") {
 		return ops.Position{}, exit.Usagef("give either --before TIME or --before-offset")
 	}
 	if before != "" {
-		return ops.ParsePosition("@" + before)
+		t, err := s.PastTime(c, "before")
+		if err != nil {
+			return ops.Position{}, err
+		}
+		return ops.ParsePosition(ops.TimePosition(t))
 	}
 	pos, err := ops.ParsePosition(offset)
 	if err == nil && pos.Kind != ops.AtOffset && pos.Kind != ops.AtEnd && pos.Kind != ops.PerPartition {
