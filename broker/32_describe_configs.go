@@ -196,9 +196,9 @@ func synonym(o config.Option, s config.Synonym) kmsg.DescribeConfigsResponseReso
 	return out
 }
 
-// visibleConfigValue returns the value to send: null if it is unset or sensitive.
+// visibleConfigValue returns the value to send: null if it is unset, or a secret that is not empty.
 func visibleConfigValue(o config.Option, v config.Value) *string {
-	if v.Null || o.Sensitive {
+	if v.Null || o.Sensitive && v.Text != "" {
 		return nil
 	}
 	return &v.Text

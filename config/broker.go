@@ -71,6 +71,8 @@ type Broker struct {
 	// created with those settings.
 	Outdated      []Outdated
 	FoundingError error
+	// AllowEmpty (karst.allow.empty) names the protections that an empty value may turn off.
+	AllowEmpty []string
 	// SecretFiles are the files from which package node/settings has read secrets.
 	SecretFiles []string
 }

@@ -30,6 +30,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 		ConsoleWrite:   p.bool("karst.console.write"),
 		HTTPHosts:      p.list("karst.http.hosts"),
 		RegistryTopic:  p.string("karst.registry.topic"),
+		AllowEmpty:     p.list("karst.allow.empty"),
 
 		Data:         p.string("karst.data"),
 		Import:       p.bool("karst.import"),

@@ -115,8 +115,8 @@ func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 	for len(v.Synonyms) > 0 && v.Synonyms[0].Name != name {
 		v.Synonyms = v.Synonyms[1:] // less specific names appear only below the requested one
 	}
-	if o.Sensitive {
-		v.Value, v.Null = "", true
+	if o.Sensitive { // an empty secret is shown, or it would pass for one that protects something
+		v.Value, v.Null = "", v.Null || strings.TrimSpace(v.Value) != ""
 	}
 	v.Text = v.Value
 	if len(v.Synonyms) > 0 && v.Synonyms[0].Source == v.Source {

@@ -17,7 +17,7 @@ import (
 )
 
 func settingValue(c kadm.Config) string {
-	if c.Sensitive {
+	if c.Sensitive && c.Value == nil && c.Source != kmsg.ConfigSourceDefaultConfig {
 		return "(hidden)"
 	}
 	return c.MaybeValue()

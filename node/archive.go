@@ -75,7 +75,7 @@ func (n *Node) buildArchive() *kctlapi.Archive {
 	a.backups = n.newBackups()
 	return &kctlapi.Archive{
 		Store: n.o.Config.Store.URL, Check: a.store.check, Backups: a.backups,
-		Uploads: n.uploadStatus,
+		Uploads: n.uploadStatus, Encrypts: n.o.Config.Store.Key != "",
 	}
 }
 

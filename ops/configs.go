@@ -187,7 +187,8 @@ func ConfigText(scope config.Scope, name, value string) string {
 
 // Shown returns a setting's value for printing, with secrets hidden.
 func (r Resource) Shown(key string, value *string) *string {
-	if o, known := config.Lookup(r.Scope(), key); value != nil && (known && o.Sensitive || !known && LooksSecret(key)) {
+	o, known := config.Lookup(r.Scope(), key)
+	if value != nil && *value != "" && (known && o.Sensitive || !known && LooksSecret(key)) {
 		return new("[hidden]")
 	}
 	return value

@@ -19,6 +19,8 @@ import (
 // Failure, Broker and Store. Every context ends after private.Timeout.
 type Archive struct {
 	Store string // its URL, without secrets
+	// Encrypts says that karst.store.key has a key.
+	Encrypts bool
 	// Uploads returns a status with the fields Halted and Topics set. It does not wait.
 	Uploads func(private.ArchiveRequest) private.Archive
 	Check   func(context.Context) []private.StoreStep
@@ -70,6 +72,7 @@ func (h *Handlers) archiveAPIs() []protocol.API {
 func (h *Handlers) DescribeArchive(q private.ArchiveRequest) (a private.Archive) {
 	if o := h.o.Archive; o != nil {
 		a = o.Uploads(q)
+		a.Encrypts = &o.Encrypts
 		defaults := h.o.Set.Layers(h.o.Quorum.Image(), "")
 		backup, _ := defaults.TopicValue("karst.backup")
 		a.Store, a.BackupDefault = o.Store, backup.Value == "true"

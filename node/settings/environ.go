@@ -27,16 +27,18 @@ type environment struct {
 	karst, kafka []setting // by name of the variable
 	ignored      int       // variables under KAFKA_ that are no settings, such as KAFKA_HEAP_OPTS
 	misspelled   []Warning // ignored variables that resemble an address or directory option
+	// empty has the variables without a value, by their options. They override no other source.
+	empty map[string]string
 }
 
 // readEnviron finds the settings among the variables: KARST_<NAME> for every option and, so that a compose file made for
 // Kafka only needs a different image, KAFKA_<NAME> (Apache, Confluent), KAFKA_CFG_<NAME> (Bitnami) and CLUSTER_ID. A
 // variable that ends in _FILE names a file with the value, for secrets. Empty variables count as not set.
 func readEnviron(environ []string, readFile func(string) ([]byte, error)) (environment, error) {
-	var env environment
+	env := environment{empty: map[string]string{}}
 	for _, kv := range slices.Sorted(slices.Values(environ)) {
 		name, value, _ := strings.Cut(kv, "=")
-		if value == "" || isReservedVariable(name) || strings.HasSuffix(name, "_PORT") && fromOrchestrator(name, value) {
+		if isReservedVariable(name) || strings.HasSuffix(name, "_PORT") && fromOrchestrator(name, value) {
 			continue
 		}
 		s, known, err := variable(name, value, readFile)
@@ -44,6 +46,8 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 			return env, err
 		}
 		switch {
+		case value == "":
+			env.empty[s.name] = name
 		case strings.HasPrefix(name, "KARST_") && (known || !fromOrchestrator(name, value)):
 			env.karst = append(env.karst, s)
 		case known:
@@ -101,7 +105,9 @@ func variable(name, value string, readFile func(string) ([]byte, error)) (s sett
 		return setting{name: option, value: value, source: name}, true, nil
 	}
 	if base, ok := strings.CutSuffix(rest, "_FILE"); ok {
-		if option, ok := optionOf(base); ok {
+		if option, ok := optionOf(base); ok && value == "" {
+			return setting{name: option, source: name}, true, nil
+		} else if ok {
 			b, err := readFile(value)
 			if failure, ok := errors.AsType[*fs.PathError](err); ok && !looksLikePath(value) {
 				err = failure.Err // the variable may hold the secret itself

@@ -57,7 +57,9 @@ func (c loadCase) options(t *testing.T) Options {
 	}
 	o := Options{
 		File: "f", Environ: strings.Fields(c.env), AsKafka: c.asKafka, Embedded: c.embedded, host: testHost(),
-		ReadFile: files(map[string]string{"f": c.file, "/proc/self/mountinfo": table.String(), "/run/id": "4L6g3nShT-eMCtK--X86sw\n"}),
+		ReadFile: files(map[string]string{
+			"f": c.file, "/proc/self/mountinfo": table.String(), "/run/id": "4L6g3nShT-eMCtK--X86sw\n", "/run/empty": "\n",
+		}),
 	}
 	for _, dir := range strings.Fields(c.dirs) {
 		if err := o.host.files.MkdirAll(dir, 0o755); err != nil {

@@ -138,6 +138,7 @@ func Load(o Options) (*Loaded, error) {
 	l.checkLocations()
 	l.refuseUnmetStorageSettings()
 	old.checkKafkaDifferences(b)
+	old.checkEmptyProtections(b)
 	l.checkZooKeeper()
 	l.finishEntries()
 	if len(l.errs) > 0 {
@@ -162,7 +163,7 @@ func (l *loader) read() error {
 		flags = append(flags, setting{name: name, value: l.o.Flags[name], source: flagSource})
 	}
 	l.raw = merge([][]setting{file, env.kafka, env.karst, sets, flags})
-	l.IgnoredVariables, l.Warnings = env.ignored, env.misspelled
+	l.IgnoredVariables, l.Warnings, l.emptyVariables = env.ignored, env.misspelled, env.empty
 	if l.o.File != "" && len(file) == 0 && l.image == "" {
 		l.warn("the file has no settings", l.o.File)
 	}
@@ -275,7 +276,8 @@ func (l *loader) classify(s setting) (Entry, error) {
 		e.Class, e.Suggest = UnknownName, config.Suggest(config.ScopeBroker, s.name)
 		return e, nil
 	}
-	if o.Sensitive = o.Hides(s.value) || s.secret; o.Sensitive {
+	empty := strings.TrimSpace(s.value) == ""
+	if o.Sensitive = o.Hides(s.value) || s.secret; o.Sensitive && !empty {
 		e.Value = hidden
 	}
 	e.Class, e.Reason = classOf(o.Treatment), o.Reason
@@ -288,7 +290,7 @@ func (l *loader) classify(s setting) (Entry, error) {
 		return e, fmt.Errorf("%w%s", err, s.syntaxHint())
 	}
 	l.Static[s.name], l.Sources[s.name] = v, s.source
-	if s.secret {
+	if s.secret && !empty {
 		config.MarkProvided(l.Static, s.name)
 	}
 	return e, nil

@@ -20,6 +20,8 @@ type loader struct {
 	host *Host
 	raw  map[string]setting // all sources merged, and the settings derived from them
 
+	emptyVariables map[string]string // see environment.empty
+
 	image       string   // imagePlain or imageCompat; empty outside of an image
 	mountedFile bool     // o.File is one of imageConfigFiles, and nobody named it
 	existing    bool     // the data directory holds a broker already

@@ -35,6 +35,8 @@ type Archive struct {
 	// BackupDefault is this broker's value of karst.backup, which may differ between the brokers'
 	// configuration files.
 	BackupDefault bool `json:"backup_default,omitempty"`
+	// Encrypts says whether this broker encrypts new objects; nil: it is too old to tell.
+	Encrypts *bool `json:"encrypts,omitempty"`
 	// Topics has all topics that are tiered or backed up, by name.
 	Topics []ArchivedTopic `json:"topics,omitempty"`
 	// Only the controller reports Backups and Restore.

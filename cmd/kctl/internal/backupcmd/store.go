@@ -80,6 +80,7 @@ func storeStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]p
 		return nil, err
 	}
 	s.Say("%s", status.Summary(s.Now()))
+	s.Say("%s", status.EncryptionText())
 	return status.Topics(), printFindings(s, status)
 }
 

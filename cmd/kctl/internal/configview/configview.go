@@ -2,6 +2,7 @@
 package configview
 
 import (
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
@@ -20,7 +21,7 @@ func ConfigColumns() []output.Column[ops.ConfigRow] {
 			Value: func(r ops.ConfigRow) any { return r.Value },
 			Text: func(r ops.ConfigRow) string {
 				switch {
-				case r.Sensitive:
+				case r.Sensitive && r.Value == nil && r.Source != kmsg.ConfigSourceDefaultConfig:
 					return "(hidden)"
 				case r.Value == nil:
 					return "(null)"
