@@ -24,7 +24,7 @@ func restoreCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("A restore overwrites nothing: a topic needs a free name, and the whole cluster "+
 			"needs one without topics. It uses the newest complete point unless you choose one. The brokers do the "+
 			"work, so Ctrl-C does not stop it. The same command, or --resume, follows it, or resumes it after a failure.",
-			"kctl backup restore --topic orders --as orders-noon --at 2026-01-31T12:00Z",
+			"kctl backup restore --topic orders --as orders-noon --at 2026-12-24T12:00Z",
 			"kctl backup restore --from file:///mnt/karst --dry-run",
 			"kctl backup restore --take-over"),
 		Flags: flags(
