@@ -113,7 +113,7 @@ func restoreRequest(s *ui.Session, c *cli.Context) (q private.RestoreRequest, _ 
 	if c.String("at") == "" {
 		return q, nil
 	}
-	at, err := units.ParseTime(c.String("at"), s.Now())
+	at, err := s.PastTime(c, "at")
 	if q.AtMs = at.UnixMilli(); err == nil && q.AtMs <= 0 { // 0 would ask for the newest point
 		err = exit.Usagef("--at %s is before 1970", c.String("at"))
 	}
