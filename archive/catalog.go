@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // Catalog lists the pieces that hold a partition's archived records, with the leader epochs and the
@@ -59,6 +60,15 @@ func (c *Catalog) Aborting(from, end int64) iter.Seq[Piece] {
 				return
 			}
 		}
+	}
+}
+
+// SetProducers stores ps, the producer state at End, in Producers and Stable.
+func (c *Catalog) SetProducers(ps *producer.State) {
+	ps.Txns.Replicated(c.End)
+	c.Producers, c.Stable = producer.EncodeSnapshot(ps), ps.Txns.FirstUndecided()
+	if c.Stable < 0 {
+		c.Stable = c.End
 	}
 }
 

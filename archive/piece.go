@@ -152,6 +152,17 @@ func (x *Index) fillPieceEntry(p Piece) Piece {
 // DecodeIndex decodes p, the index that follows a piece's batches. It returns a *DamageError unless
 // the index is intact and agrees with the catalog's entry for the piece.
 func DecodeIndex(id metadata.PartitionID, piece Piece, p []byte) (*Index, error) {
+	x, d := decodeIndex(id, piece, p)
+	if len(x.Blocks) == 0 || x.fillPieceEntry(piece) != piece {
+		d.fail("its index differs from its entry in the catalog")
+	}
+	if err := d.finish(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+func decodeIndex(id metadata.PartitionID, piece Piece, p []byte) (*Index, *decoder) {
 	d := openFrame(magicIndex, PieceKey(id, piece.Name), p)
 	x := &Index{Blocks: make([]Block, d.count(5))}
 	var position, end int64
@@ -167,11 +178,5 @@ func DecodeIndex(id metadata.PartitionID, piece Piece, p []byte) (*Index, error)
 		producer, first := d.int(), d.int()
 		x.Aborted = append(x.Aborted, files.AbortedTxn{ProducerID: producer, First: first, Last: first + d.int()})
 	}
-	if len(x.Blocks) == 0 || x.fillPieceEntry(piece) != piece {
-		d.fail("its index differs from its entry in the catalog")
-	}
-	if err := d.finish(); err != nil {
-		return nil, err
-	}
-	return x, nil
+	return x, d
 }

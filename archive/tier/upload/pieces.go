@@ -195,10 +195,6 @@ func (j *job) setProducers(c *archive.Catalog, ps *producer.State) (err error) {
 		return err
 	}
 	ps.KeepOnly(known)
-	ps.Txns.Replicated(c.End)
-	c.Producers, c.Stable = producer.EncodeSnapshot(ps), ps.Txns.FirstUndecided()
-	if c.Stable < 0 {
-		c.Stable = c.End
-	}
+	c.SetProducers(ps)
 	return nil
 }

@@ -1,0 +1,332 @@
+package stored
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tasks"
+)
+
+// A lost catalog is rebuilt from what else the partition has in the store: earlier catalogs, and
+// the index at the end of each piece. Taking every piece would be wrong. The store also has the
+// uploads of deposed leaders, the parts of merged pieces, pieces from before a compacted log was
+// uploaded anew, and pieces of an earlier generation whose offsets a take-over has used again.
+//
+// No piece of the catalog is newer than the catalog, and whatever replaces a piece is newer than
+// that piece. So pieces are taken from the newest to the oldest, unless they overlap one that is
+// taken. The pointer has the size of all pieces, the first one's size and age, and the largest
+// timestamp. A choice with these figures is the lost list. If no choice has them, pieces are lost
+// too. Then only those pieces count that cannot stand in for other records, and all offsets between
+// them are named as lost.
+//
+// Salvage writes nothing. A caller that stores an inexact result may list a piece that the lost
+// catalog did not. That is safe while the cluster's pointer names the result, because garbage
+// collection keeps the current catalog's pieces, and deletes nothing in a partition while a needed
+// catalog is lost.
+
+const (
+	// maxBases is how many of the earlier catalogs are read. The newest may not have been committed.
+	maxBases = 3
+	// tailBytes is how much of a piece's end is read to find its index. Most indexes fit.
+	tailBytes = 4 << 10
+	parallel  = 16
+)
+
+// Lister is a Store that can also list its objects.
+type Lister interface {
+	Store
+	List(ctx context.Context, dir string, each func(objects.Object) error) error
+}
+
+// Gone reports whether an error means that an object is missing or damaged. An object whose
+// encryption key is lacking is not gone.
+func Gone(err error) bool {
+	return errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrDamaged) ||
+		errors.As(err, new(*archive.DamageError))
+}
+
+// LostCatalog names a catalog that is missing or damaged.
+type LostCatalog struct {
+	ID      metadata.PartitionID
+	Pointer metadata.Pointer
+	// Compacted says that the topic is compacted, so older pieces may have erased records.
+	Compacted bool
+	// PiecesOnly leaves the catalog's Epochs, Producers and Stable unset, and reads no batches.
+	// Without an earlier catalog, those fields take a read of every piece.
+	PiecesOnly bool
+}
+
+// Salvaged is a rebuilt catalog.
+type Salvaged struct {
+	// Catalog has the pointer's Start, End and last leader epoch, and lists only pieces that exist.
+	// A transaction whose marker lies in a lost range counts as open.
+	Catalog *archive.Catalog
+	// Lost has the offsets whose records are in no such piece, in order.
+	Lost []archive.Range
+}
+
+// Salvage rebuilds a lost catalog. An error means that the store could not be read: missing and
+// damaged objects are no error. Damage is noticed only in the indexes and batches that it reads.
+func Salvage(ctx context.Context, store Lister, q LostCatalog) (Salvaged, error) {
+	s := &salvage{LostCatalog: q, store: store, at: Partition{store, q.ID}, sizes: map[metadata.ObjectName]int64{}}
+	if err := s.readInventory(ctx); err != nil {
+		return Salvaged{}, err
+	}
+	pieces, exact := s.choose()
+	c := &archive.Catalog{Start: q.Pointer.Start, End: q.Pointer.End}
+	if !q.PiecesOnly {
+		if err := s.rebuildState(ctx, c, pieces); err != nil {
+			return Salvaged{}, err
+		}
+	}
+	r, at := Salvaged{Catalog: c}, c.Start
+	for _, p := range pieces {
+		if !exact { // otherwise compaction has left the gap
+			r.Lost = archive.AppendRange(r.Lost, archive.Range{Start: at, End: p.Start})
+		}
+		if at = p.End; s.exists(p) {
+			c.Pieces = append(c.Pieces, p)
+		} else {
+			r.Lost = archive.AppendRange(r.Lost, archive.Range{Start: max(p.Start, c.Start), End: p.End})
+		}
+	}
+	if !exact {
+		r.Lost = archive.AppendRange(r.Lost, archive.Range{Start: at, End: c.End})
+	}
+	return r, nil
+}
+
+// salvage is the state of one call of Salvage.
+type salvage struct {
+	LostCatalog
+	store Lister
+	at    Partition
+	sizes map[metadata.ObjectName]int64 // of the pieces that exist and are not newer than the catalog
+	// bases are earlier catalogs that the catalog's own generation has written or adopted, newest
+	// first. listed has their pieces.
+	bases  []*archive.Catalog
+	listed map[metadata.ObjectName]bool
+	// candidates are the pieces that the lost catalog may have listed, newest first. Those that a
+	// base lists need not exist.
+	candidates []archive.Piece
+}
+
+func (s *salvage) exists(p archive.Piece) bool { return s.sizes[p.Name] == p.ObjectBytes() }
+
+func (s *salvage) isInherited(name metadata.ObjectName) bool {
+	return name.Generation < s.Pointer.Catalog.Generation
+}
+
+func (s *salvage) readInventory(ctx context.Context) error {
+	var catalogs []metadata.ObjectName
+	inherits := false
+	if err := s.store.List(ctx, archive.PartitionPrefix(s.ID), func(o objects.Object) error {
+		switch k, ok := archive.ParseKey(o.Name); {
+		case !ok || k.Name.Compare(s.Pointer.Catalog.Stamp) > 0:
+		case k.Kind == archive.KindPiece:
+			s.sizes[k.Name], inherits = o.Size, inherits || s.isInherited(k.Name)
+		case k.Name != s.Pointer.Catalog && !s.isInherited(k.Name):
+			catalogs = append(catalogs, k.Name)
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	slices.SortFunc(catalogs, newestFirst)
+	err := s.readBases(ctx, catalogs)
+	if err == nil && inherits && len(s.bases) == 0 {
+		err = s.readAdoptedBase(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return s.findCandidates(ctx)
+}
+
+func newestFirst(a, b metadata.ObjectName) int {
+	return cmp.Or(b.Compare(a.Stamp), cmp.Compare(a.Random, b.Random))
+}
+
+func (s *salvage) readBases(ctx context.Context, names []metadata.ObjectName) error {
+	for _, name := range names {
+		switch c, err := s.at.Catalog(ctx, name); {
+		case Gone(err):
+		case err != nil:
+			return err
+		default:
+			if s.bases = append(s.bases, c); len(s.bases) == maxBases {
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
+// readAdoptedBase reads the catalog that the generation has adopted, if its first backup still
+// names that.
+func (s *salvage) readAdoptedBase(ctx context.Context) error {
+	var names []metadata.ObjectName
+	if err := s.store.List(ctx, archive.PointsPrefix, func(o objects.Object) error {
+		if k, ok := archive.ParseKey(o.Name); ok && k.Name.Generation == s.Pointer.Catalog.Generation {
+			names = append(names, k.Name)
+		}
+		return nil
+	}); err != nil || len(names) == 0 {
+		return err
+	}
+	first := slices.MaxFunc(names, newestFirst)
+	var point *archive.Point
+	object, err := s.store.Get(ctx, archive.PointKey(first))
+	if err == nil {
+		point, err = archive.DecodePoint(first, object)
+	}
+	if Gone(err) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if p := point.Pointer(s.ID); p.Exists() && s.isInherited(p.Catalog) {
+		return s.readBases(ctx, []metadata.ObjectName{p.Catalog})
+	}
+	return nil
+}
+
+// findCandidates takes the pieces' entries from the bases, and reads the indexes of the others.
+func (s *salvage) findCandidates(ctx context.Context) error {
+	s.listed = map[metadata.ObjectName]bool{}
+	for _, base := range s.bases {
+		for _, p := range base.Pieces {
+			if !s.listed[p.Name] {
+				s.listed[p.Name], s.candidates = true, append(s.candidates, p)
+			}
+		}
+	}
+	var unlisted []metadata.ObjectName
+	for name := range s.sizes {
+		// A base lists all pieces that were adopted and are still needed.
+		if !s.listed[name] && (!s.isInherited(name) || len(s.bases) == 0) {
+			unlisted = append(unlisted, name)
+		}
+	}
+	found := make([]archive.Piece, len(unlisted))
+	if err := tasks.UntilError(parallel, len(unlisted), func(i int) (err error) {
+		if found[i], err = s.describe(ctx, unlisted[i]); Gone(err) {
+			return nil
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	s.candidates = slices.DeleteFunc(append(s.candidates, found...), func(p archive.Piece) bool {
+		return p.End <= s.Pointer.Start || p.End > s.Pointer.End
+	})
+	// Within one stamp, a retry reaches further than the attempt before it, and a merged piece begins
+	// before its last part.
+	slices.SortFunc(s.candidates, func(a, b archive.Piece) int {
+		return cmp.Or(b.Name.Compare(a.Name.Stamp), cmp.Compare(b.End, a.End), cmp.Compare(a.Start, b.Start),
+			newestFirst(a.Name, b.Name))
+	})
+	return nil
+}
+
+// describe reads a piece's catalog entry from its index.
+func (s *salvage) describe(ctx context.Context, name metadata.ObjectName) (archive.Piece, error) {
+	key, size := archive.PieceKey(s.ID, name), s.sizes[name]
+	tail := make([]byte, min(size, tailBytes))
+	if err := s.store.GetRange(ctx, key, size-int64(len(tail)), tail); err != nil {
+		return archive.Piece{}, err
+	}
+	n := min(archive.IndexBytesOf(tail), size)
+	if n > int64(len(tail)) {
+		tail = make([]byte, n)
+		if err := s.store.GetRange(ctx, key, size-n, tail); err != nil {
+			return archive.Piece{}, err
+		}
+	}
+	p, err := archive.DescribePiece(s.ID, name, size, tail[int64(len(tail))-n:])
+	// The time of the upload is unknown. The newest timestamp makes retention delete nothing early.
+	p.UploadedMillis = max(s.Pointer.NewestMillis, s.Pointer.OldestMillis)
+	return p, err
+}
+
+// choose returns the pieces of the rebuilt catalog, in order. exact says that they have the
+// pointer's figures.
+func (s *salvage) choose() (pieces []archive.Piece, exact bool) {
+	if pieces = s.pick(func(archive.Piece) bool { return true }); s.hasFigures(pieces) {
+		return pieces, true
+	}
+	// A failed upload may be newer than the pieces that it was to replace.
+	for _, base := range s.bases {
+		if pieces = s.pick(s.continuing(base)); s.hasFigures(pieces) {
+			return pieces, true
+		}
+	}
+	ours := func(p archive.Piece) bool { return s.listed[p.Name] || !s.isInherited(p.Name) }
+	if pieces = s.pick(ours); !s.Compacted && bytesOf(pieces) <= s.Pointer.Bytes {
+		return pieces, false
+	}
+	// The log may have been uploaded anew. That was not after the upload of the catalog's first piece.
+	since := s.Pointer.Catalog.Stamp
+	if i := slices.IndexFunc(s.candidates, s.mayBeFirst); i >= 0 {
+		since = s.candidates[i].Name.Stamp
+	}
+	return s.pick(func(p archive.Piece) bool { return ours(p) && p.Name.Compare(since) >= 0 }), false
+}
+
+// continuing returns a filter for the pieces of base, those beyond its end, and those that were
+// uploaded together with the lost catalog.
+func (s *salvage) continuing(base *archive.Catalog) func(archive.Piece) bool {
+	return func(p archive.Piece) bool {
+		return lists(base.Pieces, p) || p.Start >= base.End || p.Name.Stamp == s.Pointer.Catalog.Stamp
+	}
+}
+
+// pick takes the allowed candidates from the newest to the oldest, until they have the pointer's
+// size. It leaves out those that overlap one that is taken.
+func (s *salvage) pick(allowed func(archive.Piece) bool) []archive.Piece {
+	var taken []archive.Piece // in falling order, so that most insertions append
+	var bytes int64
+	for _, p := range s.candidates {
+		if bytes == s.Pointer.Bytes {
+			break
+		}
+		i, _ := slices.BinarySearchFunc(taken, p, func(t, p archive.Piece) int { return cmp.Compare(p.End-1, t.Start) })
+		if allowed(p) && (i == len(taken) || taken[i].End <= p.Start) {
+			taken, bytes = slices.Insert(taken, i, p), bytes+p.Bytes
+		}
+	}
+	slices.Reverse(taken)
+	return taken
+}
+
+func (s *salvage) hasFigures(pieces []archive.Piece) bool {
+	have := (&archive.Catalog{Pieces: pieces}).Pointer(s.Pointer.Catalog, 0)
+	return have.Bytes == s.Pointer.Bytes && have.NewestMillis == s.Pointer.NewestMillis &&
+		(len(pieces) == 0 || s.mayBeFirst(pieces[0]))
+}
+
+// mayBeFirst reports whether p has the size and age of the lost catalog's first piece. The age is
+// the time of the upload if the piece has no timestamp, or one that lay in the future.
+func (s *salvage) mayBeFirst(p archive.Piece) bool {
+	uploadedWithIt := p.Name.Stamp == s.Pointer.Catalog.Stamp
+	return p.Bytes == s.Pointer.OldestBytes &&
+		(p.MaxMillis < 0 || p.AgeMillis() == s.Pointer.OldestMillis || uploadedWithIt)
+}
+
+func bytesOf(pieces []archive.Piece) (bytes int64) {
+	for _, p := range pieces {
+		bytes += p.Bytes
+	}
+	return bytes
+}
+
+// lists reports whether p is one of the pieces, which are in order.
+func lists(pieces []archive.Piece, p archive.Piece) bool {
+	i := (&archive.Catalog{Pieces: pieces}).Find(p.Start)
+	return i < len(pieces) && pieces[i].Name == p.Name
+}
