@@ -26,6 +26,7 @@ const (
 	magicPointHead = "KRSTPNTH"
 	magicPoint     = "KRSTPNTB"
 	magicOwner     = "KRSTOWNR"
+	magicSign      = "KRSTLIVE"
 )
 
 // DamageError means that an object is not what was written, or that a newer release wrote it.

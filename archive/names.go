@@ -13,6 +13,7 @@ import (
 // prefix.
 const (
 	OwnerKey     = "owner"
+	SignKey      = "alive"
 	TopicsPrefix = "topics/"
 	PointsPrefix = "points/"
 )

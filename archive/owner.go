@@ -6,7 +6,7 @@ import (
 )
 
 // Owner is the content of the owner object, which names the one cluster that may write to a store.
-// It is the only object that is ever overwritten.
+// Only this object and the Sign are ever overwritten.
 type Owner struct {
 	Cluster    uuid.UUID
 	Generation uint32
@@ -31,6 +31,30 @@ func DecodeOwner(p []byte) (Owner, error) {
 	d := openFrame(magicOwner, OwnerKey, p)
 	o := Owner{d.id(), uint32(d.int())}
 	return o, d.finish()
+}
+
+// Sign is a sign of life of the store's owner.
+type Sign struct {
+	Owner
+	TimeMillis int64
+}
+
+// Encode returns the object for SignKey.
+func (s Sign) Encode() []byte {
+	e := newFrame(magicSign, SignKey)
+	e.id(s.Cluster)
+	e.ints(int64(s.Generation), s.TimeMillis)
+	return e.finish()
+}
+
+// DecodeSign returns the zero Sign unless p is an intact sign of life.
+func DecodeSign(p []byte) Sign {
+	d := openFrame(magicSign, SignKey, p)
+	s := Sign{Owner{d.id(), uint32(d.int())}, d.int()}
+	if d.finish() != nil {
+		return Sign{}
+	}
+	return s
 }
 
 // NewestCatalog returns the object key of the catalog that the cluster has written last, or "" if

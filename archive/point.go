@@ -41,6 +41,21 @@ type PointHead struct {
 // Kept reports whether the backup never expires, because it was made with --keep.
 func (h PointHead) Kept() bool { return h.ExpiresMillis == 0 }
 
+// randomBits is how much of a backup's name is random. The bits above are its time.
+const randomBits = 20
+
+// NewPointName is NewName for a backup. An idle cluster's backups all have the same stamp, so the
+// time is a part of the name. The newest backup can then be found without reading the others.
+func NewPointName(im *metadata.Image, timeMillis int64, random uint64) metadata.ObjectName {
+	return NewName(im, uint64(timeMillis)<<randomBits|random%(1<<randomBits))
+}
+
+// NamedByTime reports whether the backup's name comes from NewPointName. Earlier releases leave the
+// time out.
+func (h PointHead) NamedByTime() bool {
+	return h.TimeMillis > 0 && h.Name.Random>>randomBits == uint64(h.TimeMillis)
+}
+
 // ComparePoints orders backups by the ownership generation and Raft index of their metadata. Their
 // wall-clock times only break ties.
 func ComparePoints(a, b PointHead) int {

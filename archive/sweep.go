@@ -51,7 +51,12 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64) (SweepPl
 	complete, _ := ChoosePoint(points, 0, false)
 	for i, h := range points {
 		stale := !h.Kept() && h.ExpiresMillis <= nowMillis
+		// A generation's first point says which pieces of the earlier generations it has adopted. If
+		// a catalog is lost, nothing else tells those from the pieces that were abandoned.
+		adopts := i > 0 && points[i-1].Name.Generation != h.Name.Generation
 		switch {
+		case adopts && !stale && h.replacedBy(points[i+1:]):
+			plan.Roots = append(plan.Roots, h.Name)
 		case h != complete && (stale || h.replacedBy(points[i+1:])):
 			plan.Expired = append(plan.Expired, h.Name)
 		case h.Kept() || stale:

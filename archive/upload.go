@@ -57,7 +57,8 @@ type Leader struct {
 	// GaveUp says that a repair of the log has accepted the loss of the records between the
 	// archive's end and LocalStart. Uploads then continue at LocalStart.
 	GaveUp bool
-	// Hold is set while a restore suspends retention for the partition.
+	// Hold is set while a restore suspends retention for the partition. All records of a tiered
+	// partition are then due at once, because the restore waits until they have left the disk.
 	Hold     bool
 	DiskFull bool
 
@@ -176,7 +177,7 @@ func (l *Leader) due(now time.Time) (due, end int64) {
 		// expired segment is uploaded at once.
 		asked := l.Tiered && l.LocalAge >= 0 && older(s.Millis, l.LocalAge, now)
 		switch {
-		case s.Closed || asked || l.Waited >= l.MaxWait:
+		case s.Closed || asked || l.Hold && l.Tiered || l.Waited >= l.MaxWait:
 			due = s.End
 		case s.Bytes >= l.PieceBytes:
 			due = s.Start + 1 // makes the job upload one object, which will have the full size
@@ -188,7 +189,7 @@ func (l *Leader) due(now time.Time) (due, end int64) {
 // uploadableSpans returns the waiting spans whose upload remote.copy.lag.* does not delay
 // (KIP-1241). Those settings do not apply to a topic that is backed up.
 func (l *Leader) uploadableSpans(now time.Time) []Span {
-	if l.Backup || l.CopyLag == 0 && l.CopyLagBytes == 0 {
+	if l.Backup || l.Hold || l.CopyLag == 0 && l.CopyLagBytes == 0 {
 		return l.Waiting
 	}
 	behind := SpanBytes(l.Waiting)

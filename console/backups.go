@@ -91,7 +91,7 @@ func showRestore(v *visit, r *private.Restore, now time.Time) {
 func showBackups(v *visit) {
 	ctx, cancel := v.shortContext()
 	defer cancel()
-	list, err := private.ListBackups.Call(ctx, v.client.SeedBrokers()[0], private.Empty{})
+	list, err := private.ListBackups.Call(ctx, v.client.SeedBrokers()[0], private.ListBackupsRequest{Newest: true})
 	if err = cmp.Or(err, list.Err()); err != nil {
 		v.Incomplete("The backups could not be listed: " + err.Error())
 		return
@@ -109,6 +109,9 @@ func showBackups(v *visit) {
 		rows = append(rows, row)
 	}
 	v.Table("Points", "Point, State, Time, Topics, Size, Expires, Error", rows)
+	if list.Next != "" {
+		v.Note(page.Info, "Only the newest backups are shown. `kctl backup list` has all.")
+	}
 }
 
 // showArchivedTopic adds the status of tiering and backup to a topic's page, if the user may

@@ -23,6 +23,7 @@ func (n *Node) newRestores() *restore.Service {
 	}
 	if a := &n.archive; a.store != nil {
 		o.Store, o.StoreURL, o.WritePoint = a.store, n.o.Config.Store.URL, a.backups.WriteInterim
+		o.Halted, o.WakeUploader, o.PieceBytes = a.owner.Halted, a.uploader.Wake, n.o.Config.Archive.PieceBytes
 	}
 	return restore.New(o)
 }

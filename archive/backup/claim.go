@@ -22,6 +22,7 @@ func (t *term) claimEmptyStore(ctx context.Context) error {
 	if err := points.ClaimEmpty(ctx, t.o.Store, im.ClusterID()); err != nil {
 		return err
 	}
+	t.giveSign(ctx, archive.Owner{Cluster: im.ClusterID(), Generation: 1})
 	return t.o.Quorum.Propose(ctx, metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
 }
 
@@ -29,7 +30,7 @@ func (t *term) claimEmptyStore(ctx context.Context) error {
 // generation number, and points each partition to its newest catalog there. No broker uploads or
 // deletes anything until the last step is committed, so after a crash reclaimStore can simply be
 // run again.
-func (t *term) reclaimStore(ctx context.Context, dry bool, a *private.Claimed) error {
+func (t *term) reclaimStore(ctx context.Context, q private.ClaimRequest, a *private.Claimed) error {
 	im, err := t.image(ctx)
 	if err != nil {
 		return err
@@ -37,10 +38,10 @@ func (t *term) reclaimStore(ctx context.Context, dry bool, a *private.Claimed) e
 	if metadata.RestoreOf(im).UnderWay() {
 		return archive.Refusedf("a restore is under way: wait for it, or cancel it")
 	}
-	plan, err := points.PlanClaim(ctx, t.o.Store, im)
+	plan, err := points.PlanClaim(ctx, t.o.Store, im, q.OtherLosesStore)
 	a.Already, a.Generation = plan.Held, int64(plan.Next.Generation)
 	a.Partitions, a.Notes = len(plan.Adopt), plan.Notes
-	if err != nil || plan.Held || dry {
+	if err != nil || plan.Held || q.DryRun {
 		return err
 	}
 	pending := metadata.Claim{State: metadata.ClaimPending, Generation: plan.Next.Generation}
@@ -65,5 +66,8 @@ func (t *term) reclaimStore(ctx context.Context, dry bool, a *private.Claimed) e
 	t.mu.failed, t.mu.sweepError = nil, ""
 	t.mu.Unlock()
 	t.o.Logger.Info("claimed the store", "generation", held.Generation, "partitions", len(plan.Adopt))
+	if q.OtherLosesStore {
+		return t.writeInterim(ctx) // until then, the other cluster's backups count as the newest
+	}
 	return nil
 }

@@ -149,7 +149,8 @@ func (t *term) writeBackup(ctx context.Context, p *archive.Point, keep bool) err
 	} else if metadata.ArchivesOf(im).Claim() != metadata.ArchivesOf(p.Image).Claim() {
 		return archive.Refusedf("the ownership of the store changed during the backup")
 	}
-	p.Name, p.Cluster, p.Defaults = archive.NewName(p.Image, rand.Uint64()), im.ClusterID(), t.topicDefaults(p.Image)
+	p.Name = archive.NewPointName(p.Image, p.TimeMillis, rand.Uint64())
+	p.Cluster, p.Defaults = im.ClusterID(), t.topicDefaults(p.Image)
 	retention := t.settings(im).BackupRetention
 	if p.Interim {
 		retention = max(retention, minInterimTime)

@@ -10,6 +10,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -120,6 +121,7 @@ func (s *Service) runAsController(ctx context.Context) {
 	defer s.term.Store(nil)
 	running.Go(func() { t.runBackups(ctx) })
 	running.Go(func() { t.runGarbageCollection(ctx) })
+	running.Go(func() { t.giveSignsOfLife(ctx) })
 	for changed := s.o.Quorum.LeadershipChanged(); ctx.Err() == nil && t.isCurrent(); {
 		select {
 		case <-changed:
@@ -154,8 +156,8 @@ func (s *Service) sendStep(ctx context.Context, to metadata.BrokerID, q *wire.Pb
 }
 
 // List returns the backups in the object store.
-func (s *Service) List(ctx context.Context) ([]private.Point, error) {
-	return points.List(ctx, s.o.Store)
+func (s *Service) List(ctx context.Context, q private.ListBackupsRequest) (private.Backups, error) {
+	return points.ListPage(ctx, s.o.Store, q)
 }
 
 // Verify checks that a backup's objects are intact; see points.Verify.
@@ -210,12 +212,8 @@ func (s *Service) Claim(ctx context.Context, q private.ClaimRequest) (a private.
 	if err != nil {
 		return a, err
 	}
-	key := "claim"
-	if q.DryRun {
-		key = "dry claim"
-	}
-	j, err := t.submitJob(key, func(ctx context.Context, j *job) error {
-		return t.reclaimStore(ctx, q.DryRun, &j.claimed)
+	j, err := t.submitJob(fmt.Sprint("claim ", q), func(ctx context.Context, j *job) error {
+		return t.reclaimStore(ctx, q, &j.claimed)
 	})
 	if err != nil {
 		return a, err

@@ -156,13 +156,7 @@ func (c *Client) List(ctx context.Context, dir string, each func(Object) error) 
 		if err != nil {
 			return err
 		}
-		for _, o := range page {
-			if !isValidName(o.Name) {
-				continue
-			}
-			if name, sealed := plainName(o.Name); sealed {
-				o = Object{Name: name, Size: plainSize(o.Size)}
-			}
+		for _, o := range plainObjects(page) {
 			if err := each(o); err != nil {
 				return err
 			}

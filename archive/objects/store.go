@@ -9,6 +9,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 )
 
@@ -31,6 +32,9 @@ type Store interface {
 	// List calls the function each for the objects below dir, in any order. dir is empty or ends in
 	// a slash. The function may use the store, and an error from it ends the listing.
 	List(ctx context.Context, dir string, each func(Object) error) error
+	// ListAfter returns one page of the objects below dir whose names follow after, sorted by name.
+	// after may be any text. more says that further objects follow the page.
+	ListAfter(ctx context.Context, dir, after string) (page []Object, more bool, err error)
 	// Delete removes any number of objects, in batches. A missing one is no error.
 	Delete(ctx context.Context, names ...string) error
 }
@@ -66,6 +70,8 @@ var (
 	ErrDamaged  = errors.New("the object is damaged")
 	ErrNoKey    = errors.New("the object is encrypted, and karst.store.key is not set")
 	ErrWrongKey = errors.New("the object is encrypted with a key that is not in karst.store.key")
+	// ErrFrozen is an ErrDenied that is about one object, and not about the credentials.
+	ErrFrozen = fmt.Errorf("%w: the object is in a storage class from which it must be thawed first", ErrDenied)
 )
 
 // Op is a kind of request, as errors and metrics name it.

@@ -33,7 +33,7 @@ func CheckOwner(ctx context.Context, store Store, im *metadata.Image) error {
 		return archive.Refusedf("the store has no owner object: all brokers need the same bucket and prefix, " +
 			"or a directory that they share and have mounted")
 	case have.Cluster != im.ClusterID():
-		return Foreign(have)
+		return Foreign(have, metadata.ArchivesOf(im).Claim())
 	case have != archive.OwnerOf(im) || metadata.ArchivesOf(im).Claim().State != metadata.ClaimHeld:
 		return archive.Refusedf("the cluster has no current claim on its store, which is in generation %d: "+
 			"unless another cluster has replaced this one, run kctl store claim", have.Generation)
@@ -42,7 +42,12 @@ func CheckOwner(ctx context.Context, store Store, im *metadata.Image) error {
 }
 
 // Foreign returns the *archive.RefusedError which says that the store belongs to another cluster.
-func Foreign(owner archive.Owner) error {
+// claim is this cluster's own.
+func Foreign(owner archive.Owner, claim metadata.Claim) error {
+	if claim.State != metadata.ClaimNone {
+		return archive.Refusedf("the store belongs to cluster %s in generation %d, which has taken it over: stop one "+
+			"of the two; to keep this one, run `kctl store claim --other-loses-store`", owner.Cluster, owner.Generation)
+	}
 	return archive.Refusedf("the store belongs to cluster %s in generation %d: give this cluster another prefix, "+
 		"or replace that one with kctl backup restore --take-over", owner.Cluster, owner.Generation)
 }

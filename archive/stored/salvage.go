@@ -236,19 +236,7 @@ func (s *salvage) findCandidates(ctx context.Context) error {
 
 // describe reads a piece's catalog entry from its index.
 func (s *salvage) describe(ctx context.Context, name metadata.ObjectName) (archive.Piece, error) {
-	key, size := archive.PieceKey(s.ID, name), s.sizes[name]
-	tail := make([]byte, min(size, tailBytes))
-	if err := s.store.GetRange(ctx, key, size-int64(len(tail)), tail); err != nil {
-		return archive.Piece{}, err
-	}
-	n := min(archive.IndexBytesOf(tail), size)
-	if n > int64(len(tail)) {
-		tail = make([]byte, n)
-		if err := s.store.GetRange(ctx, key, size-n, tail); err != nil {
-			return archive.Piece{}, err
-		}
-	}
-	p, err := archive.DescribePiece(s.ID, name, size, tail[int64(len(tail))-n:])
+	p, err := s.at.Describe(ctx, name, s.sizes[name])
 	// The time of the upload is unknown. The newest timestamp makes retention delete nothing early.
 	p.UploadedMillis = max(s.Pointer.NewestMillis, s.Pointer.OldestMillis)
 	return p, err

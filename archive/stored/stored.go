@@ -42,6 +42,23 @@ func (p Partition) Index(ctx context.Context, piece archive.Piece) (*archive.Ind
 	return archive.DecodeIndex(p.ID, piece, index)
 }
 
+// Describe reads a piece's catalog entry from its index, given the size of its object; see
+// archive.DescribePiece.
+func (p Partition) Describe(ctx context.Context, name metadata.ObjectName, size int64) (archive.Piece, error) {
+	key, tail := archive.PieceKey(p.ID, name), make([]byte, min(size, tailBytes))
+	if err := p.Store.GetRange(ctx, key, size-int64(len(tail)), tail); err != nil {
+		return archive.Piece{}, err
+	}
+	n := min(archive.IndexBytesOf(tail), size)
+	if n > int64(len(tail)) {
+		tail = make([]byte, n)
+		if err := p.Store.GetRange(ctx, key, size-n, tail); err != nil {
+			return archive.Piece{}, err
+		}
+	}
+	return archive.DescribePiece(p.ID, name, size, tail[int64(len(tail))-n:])
+}
+
 // Leading returns the first blocks that fit into maxBytes, but at least one, and their size.
 func Leading(blocks []archive.Block, maxBytes int64) ([]archive.Block, int64) {
 	n, size := 1, blocks[0].Bytes

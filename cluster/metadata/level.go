@@ -78,6 +78,8 @@ var features = []feature{
 	topicSettingFeature(SchemaLevel, "confluent.value.subject.name.strategy"),
 	// Brokers of level 3 cannot decode a mirror that has the fields of mirror_origins.go.
 	recordedFeature(OriginsLevel, "a mirror that records its origins", MirrorOrigins),
+	// Brokers of level 3 cannot decode Restore.Lost.
+	recordedFeature(RestoreLossLevel, "a restore that goes past a lost object", RestoreLosses),
 }
 
 // recordedFeature returns a feature whose first use is recorded in the image, and which counts as

@@ -32,8 +32,7 @@ type Restore struct {
 	Topics []RestoredTopic
 	// Whole says that the restore covers a whole cluster, with its internal topics.
 	Whole bool
-	// Partial lets a topic be restored without its groups' committed offsets if those are damaged
-	// in the backup.
+	// Partial lets the restore go past objects that cannot be read.
 	Partial bool
 	// Generation is the generation in which the cluster owns the store, if the restore takes over
 	// the backup's prefix. Otherwise it is 0.
@@ -45,6 +44,9 @@ type Restore struct {
 	Failure RestoreNote
 	Attempt int32
 	Notes   []RestoreNote
+	// Lost has the offsets that the restore has gone past, ordered by topic, partition and offset.
+	// It needs the feature RestoreLosses.
+	Lost []RestoreLoss
 
 	StartedMillis, EndedMillis int64
 	// GroupsMillis is when the groups of a whole cluster were last restored, by this restore or an
@@ -73,6 +75,17 @@ type RestoredTopic struct {
 // RestoreNote is a message for the operator about a restore. Topic is set if the message is about
 // one topic.
 type RestoreNote struct{ Topic, Text string }
+
+// RestoreLossLevel is the cluster level that the feature RestoreLosses needs.
+const RestoreLossLevel Level = 4
+
+// RestoreLoss is the offsets [Start, End) of a partition, whose records a restore could not read.
+type RestoreLoss struct {
+	Topic      string // its name in this cluster
+	Partition  int32
+	Start, End int64
+	Cause      string // the error of the first object in the range
+}
 
 // RestoreOf returns the last restore, or nil if there never was one.
 func RestoreOf(im *Image) *Restore { return im.restore }
@@ -115,6 +128,10 @@ func (im *Image) alterRestore(c AlterRestore) (Delta, error) {
 		all.Add(d)
 	}
 	all.Add(im.enableCopyingPartitions())
+	if len(next.Lost) > 0 && !im.security.InUse(RestoreLosses) {
+		d, _ := im.alterSecurity(AlterSecurity{}, RestoreLosses) // this command cannot fail
+		all.Add(d)
+	}
 	next.Version = max(next.Version+1, im.index)
 	im.putRestore(&next)
 	all.Add(Delta{Restore: true})

@@ -94,6 +94,7 @@ type PbRestore struct {
 	EndedMillis   int64                  `protobuf:"varint,15,opt,name=ended_millis,json=endedMillis" json:"ended_millis,omitempty"`
 	GroupsMillis  int64                  `protobuf:"varint,16,opt,name=groups_millis,json=groupsMillis" json:"groups_millis,omitempty"`
 	Partial       bool                   `protobuf:"varint,17,opt,name=partial" json:"partial,omitempty"`
+	Lost          []*PbRestoreLoss       `protobuf:"bytes,18,rep,name=lost" json:"lost,omitempty"` // needs cluster level 4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -247,6 +248,13 @@ func (x *PbRestore) GetPartial() bool {
 	return false
 }
 
+func (x *PbRestore) GetLost() []*PbRestoreLoss {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
+}
+
 type PbRestoredTopic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
@@ -367,6 +375,82 @@ func (x *PbRestoreNote) GetText() string {
 	return ""
 }
 
+type PbRestoreLoss struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         string                 `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
+	Partition     int32                  `protobuf:"varint,2,opt,name=partition" json:"partition,omitempty"`
+	Start         int64                  `protobuf:"varint,3,opt,name=start" json:"start,omitempty"`
+	End           int64                  `protobuf:"varint,4,opt,name=end" json:"end,omitempty"`
+	Cause         string                 `protobuf:"bytes,5,opt,name=cause" json:"cause,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbRestoreLoss) Reset() {
+	*x = PbRestoreLoss{}
+	mi := &file_restore_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbRestoreLoss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbRestoreLoss) ProtoMessage() {}
+
+func (x *PbRestoreLoss) ProtoReflect() protoreflect.Message {
+	mi := &file_restore_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbRestoreLoss.ProtoReflect.Descriptor instead.
+func (*PbRestoreLoss) Descriptor() ([]byte, []int) {
+	return file_restore_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PbRestoreLoss) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *PbRestoreLoss) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *PbRestoreLoss) GetStart() int64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *PbRestoreLoss) GetEnd() int64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *PbRestoreLoss) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
 var File_restore_proto protoreflect.FileDescriptor
 
 const file_restore_proto_rawDesc = "" +
@@ -374,7 +458,7 @@ const file_restore_proto_rawDesc = "" +
 	"\rrestore.proto\x12\x0ekarst.metadata\"Y\n" +
 	"\x0ePbAlterRestore\x123\n" +
 	"\arestore\x18\x01 \x01(\v2\x19.karst.metadata.PbRestoreR\arestore\x12\x12\n" +
-	"\x04with\x18\x02 \x01(\fR\x04with\"\xac\x04\n" +
+	"\x04with\x18\x02 \x01(\fR\x04with\"\xdf\x04\n" +
 	"\tPbRestore\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +
@@ -395,7 +479,8 @@ const file_restore_proto_rawDesc = "" +
 	"\x0estarted_millis\x18\x0e \x01(\x03R\rstartedMillis\x12!\n" +
 	"\fended_millis\x18\x0f \x01(\x03R\vendedMillis\x12#\n" +
 	"\rgroups_millis\x18\x10 \x01(\x03R\fgroupsMillis\x12\x18\n" +
-	"\apartial\x18\x11 \x01(\bR\apartial\"c\n" +
+	"\apartial\x18\x11 \x01(\bR\apartial\x121\n" +
+	"\x04lost\x18\x12 \x03(\v2\x1d.karst.metadata.PbRestoreLossR\x04lost\"c\n" +
 	"\x0fPbRestoredTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
@@ -403,7 +488,13 @@ const file_restore_proto_rawDesc = "" +
 	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"9\n" +
 	"\rPbRestoreNote\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04textB<Z3github.com/karstlog/karst/cluster/metadata;metadata\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"\x04text\x18\x02 \x01(\tR\x04text\"\x81\x01\n" +
+	"\rPbRestoreLoss\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x14\n" +
+	"\x05start\x18\x03 \x01(\x03R\x05start\x12\x10\n" +
+	"\x03end\x18\x04 \x01(\x03R\x03end\x12\x14\n" +
+	"\x05cause\x18\x05 \x01(\tR\x05causeB<Z3github.com/karstlog/karst/cluster/metadata;metadata\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_restore_proto_rawDescOnce sync.Once
@@ -417,23 +508,25 @@ func file_restore_proto_rawDescGZIP() []byte {
 	return file_restore_proto_rawDescData
 }
 
-var file_restore_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_restore_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_restore_proto_goTypes = []any{
 	(*PbAlterRestore)(nil),  // 0: karst.metadata.PbAlterRestore
 	(*PbRestore)(nil),       // 1: karst.metadata.PbRestore
 	(*PbRestoredTopic)(nil), // 2: karst.metadata.PbRestoredTopic
 	(*PbRestoreNote)(nil),   // 3: karst.metadata.PbRestoreNote
+	(*PbRestoreLoss)(nil),   // 4: karst.metadata.PbRestoreLoss
 }
 var file_restore_proto_depIdxs = []int32{
 	1, // 0: karst.metadata.PbAlterRestore.restore:type_name -> karst.metadata.PbRestore
 	2, // 1: karst.metadata.PbRestore.topics:type_name -> karst.metadata.PbRestoredTopic
 	3, // 2: karst.metadata.PbRestore.failure:type_name -> karst.metadata.PbRestoreNote
 	3, // 3: karst.metadata.PbRestore.notes:type_name -> karst.metadata.PbRestoreNote
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	4, // 4: karst.metadata.PbRestore.lost:type_name -> karst.metadata.PbRestoreLoss
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_restore_proto_init() }
@@ -447,7 +540,7 @@ func file_restore_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_restore_proto_rawDesc), len(file_restore_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -31,6 +31,10 @@ func (r *Restore) toProto() *PbRestore {
 	for _, n := range r.Notes {
 		p.Notes = append(p.Notes, &PbRestoreNote{Topic: n.Topic, Text: n.Text})
 	}
+	for _, l := range r.Lost {
+		p.Lost = append(p.Lost,
+			&PbRestoreLoss{Topic: l.Topic, Partition: l.Partition, Start: l.Start, End: l.End, Cause: l.Cause})
+	}
 	return p
 }
 
@@ -54,6 +58,10 @@ func restoreFromProto(p *PbRestore) (Restore, error) {
 	}
 	for _, n := range p.GetNotes() {
 		r.Notes, err = append(r.Notes, RestoreNote{n.GetTopic(), n.GetText()}), firstError(err, rejectUnknownFields(n))
+	}
+	for _, l := range p.GetLost() {
+		r.Lost = append(r.Lost, RestoreLoss{l.GetTopic(), l.GetPartition(), l.GetStart(), l.GetEnd(), l.GetCause()})
+		err = firstError(err, rejectUnknownFields(l))
 	}
 	return r, err
 }

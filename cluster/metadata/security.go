@@ -27,8 +27,9 @@ const (
 	MirrorFeature
 	ArchiveFeature
 	MirrorOrigins
+	RestoreLosses
 
-	allFeatures = MirrorOrigins<<1 - 1
+	allFeatures = RestoreLosses<<1 - 1
 )
 
 // Security is the part of an image that holds users, ACLs, quotas and delegation tokens. Images share it until it changes.
@@ -109,6 +110,10 @@ func featuresOf(c Command) (f Feature) {
 		return c.features()
 	case ReportMirror:
 		return MirrorFeature
+	case AlterRestore:
+		if len(c.Restore.Lost) > 0 {
+			return Copies | RestoreLosses
+		}
 	case SetClaim, ReleaseClaim, CommitArchives, AdoptArchives:
 		return ArchiveFeature
 	case AlterSecurity:

@@ -51,6 +51,9 @@ func (s *Set) logConfigFromImage(im *metadata.Image, settings *Settings, id meta
 	if pointer.Exists() && settings.usesObjectStore() {
 		a.Exists, a.End, a.LastEpoch, a.Owned = true, pointer.End, int32(pointer.LastEpoch), s.owned
 	}
+	if config.Hold && a.Tiered {
+		a.Restoring, config.FileDeleteDelay = true, 0
+	}
 	// Dropped lets the log forget records that only the archive had. It is set only while the
 	// cluster owns the store: after a recovery from a lost quorum, the metadata may be older than
 	// the log.

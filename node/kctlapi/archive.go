@@ -29,7 +29,7 @@ type Archive struct {
 // controller.
 type Backups interface {
 	Status() private.BackupStatus // does not wait
-	List(context.Context) ([]private.Point, error)
+	List(context.Context, private.ListBackupsRequest) (private.Backups, error)
 	Verify(context.Context, private.VerifyRequest) (private.Verified, error)
 	Create(context.Context, private.CreateBackupRequest) (private.CreatedBackup, error)
 	Delete(context.Context, private.DeleteBackupRequest) (private.Point, error)
@@ -102,12 +102,14 @@ func (h *Handlers) checkStore(ctx context.Context, _ private.Empty) private.Stor
 	return a
 }
 
-func (h *Handlers) listBackups(ctx context.Context, c *protocol.Call, _ private.Empty) (a private.Backups) {
-	a.Failure = h.withStore(func(o *Archive) (err error) {
+func (h *Handlers) listBackups(ctx context.Context, c *protocol.Call, q private.ListBackupsRequest,
+) (a private.Backups) {
+	failure := h.withStore(func(o *Archive) (err error) {
+		a, err = o.Backups.List(ctx, q)
 		a.Store = o.Store
-		a.Points, err = o.Backups.List(ctx)
 		return err
 	})
+	a.Failure = failure
 	who := h.o.Guard.Caller(c)
 	for i, p := range a.Points {
 		a.Points[i].Lagging = hideNotes(p.Lagging, who)

@@ -97,6 +97,12 @@ func hideArchive(a *private.Archive, who caller) {
 	if a.Restore != nil {
 		r := *a.Restore
 		r.Errors, r.Notes = hideNotes(r.Errors, who), hideNotes(r.Notes, who)
+		r.Lost = slices.Clone(r.Lost)
+		for i, l := range r.Lost {
+			if !who.Sees(acl.Topic, l.Topic) {
+				r.Lost[i] = private.LostOffsets{Topic: private.Hidden, Cause: hiddenNote}
+			}
+		}
 		if r.Topic != "" && !who.Sees(acl.Topic, r.Topic) {
 			r.Topic = private.Hidden
 		}

@@ -5,8 +5,10 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"slices"
 	"time"
 
+	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops/fault"
@@ -23,9 +25,30 @@ type Points interface {
 }
 
 // List implements Points.
-func (c *Client) List(ctx context.Context) ([]private.Point, error) {
-	a, err := call(ctx, c, private.ListBackups, private.Empty{})
-	return a.Points, err
+func (c *Client) List(ctx context.Context) (all []private.Point, _ error) {
+	for q := (private.ListBackupsRequest{Paged: true}); ; {
+		a, err := call(ctx, c, private.ListBackups, q)
+		if err != nil {
+			return nil, err
+		}
+		all, q.Next = append(all, a.Points...), a.Next
+		if a.Next == "" {
+			slices.SortStableFunc(all, comparePoints)
+			return all, nil
+		}
+	}
+}
+
+// comparePoints gives the backups of several pages the order of one: oldest first, and those that
+// cannot be read last. Backups with the same metadata differ only in the last part of their names.
+func comparePoints(a, b private.Point) int {
+	if a.Error != "" || b.Error != "" {
+		return cmp.Compare(min(len(a.Error), 1), min(len(b.Error), 1))
+	}
+	first, _ := archive.ParseName(a.Name)
+	second, _ := archive.ParseName(b.Name)
+	return archive.ComparePoints(
+		archive.PointHead{Name: first, TimeMillis: a.TimeMs}, archive.PointHead{Name: second, TimeMillis: b.TimeMs})
 }
 
 // VerifyStep implements Points.

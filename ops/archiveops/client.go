@@ -52,6 +52,10 @@ func (c *Client) Close() { c.Kafka.Close() }
 // answer is the answer to a private request.
 type answer interface{ Refusal() private.Failure }
 
+// busyAnswer can say that a broker is still working on the request. That is no error: the caller
+// shows the progress and repeats the request, for as long as it takes.
+type busyAnswer interface{ Busy() bool }
+
 // call sends a request to the controller, or to any broker while there is no controller. All
 // requests are idempotent, so it retries after the loss of a broker or a change of controller.
 func call[Q any, A answer](ctx context.Context, c *Client, m private.Method[Q, A], q Q) (a A, err error) {
@@ -64,6 +68,9 @@ func call[Q any, A answer](ctx context.Context, c *Client, m private.Method[Q, A
 		}
 		if err == nil {
 			a, err = m.Call(ctx, c.last, q)
+		}
+		if b, ok := any(a).(busyAnswer); ok && err == nil && b.Busy() {
+			return nil
 		}
 		if err = cmp.Or(err, refusalError(a.Refusal())); err != nil {
 			c.last = nil

@@ -14,9 +14,16 @@ import (
 
 // StartRestore begins a restore, or in a dry run returns only its plan. A request with the ID of a
 // failed restore resumes that restore.
-func (c *Client) StartRestore(ctx context.Context, q private.RestoreRequest) (private.RestorePlan, error) {
+func (c *Client) StartRestore(ctx context.Context, q private.RestoreRequest, progress func(Progress),
+) (private.RestorePlan, error) {
 	q.ID = cmp.Or(q.ID, rand.Text())
-	return call(ctx, c, private.StartRestore, q)
+	for {
+		a, err := call(ctx, c, private.StartRestore, q)
+		if err != nil || !a.Busy() {
+			return a, err
+		}
+		progress(Progress{Step: a.Waiting, Left: -1})
+	}
 }
 
 // CancelRestore ends the restore with this id, or the one under way if id is empty.

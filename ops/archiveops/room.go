@@ -79,9 +79,10 @@ func (c *Client) diskReserveOf(ctx context.Context, id int32) (reserve config.Re
 func checkFit(topics []private.RestoredTopic, rooms []usableSpace) error {
 	var onEach, inAll, free int64
 	for _, t := range topics {
-		inAll += t.CopyBytes * int64(min(t.Replicas, len(rooms)))
+		need := t.CopyBytes - t.TieredBytes
+		inAll += need * int64(min(t.Replicas, len(rooms)))
 		if t.Replicas >= len(rooms) {
-			onEach += t.CopyBytes
+			onEach += need
 		}
 	}
 	for _, r := range rooms {
@@ -102,6 +103,7 @@ func tooLarge(need, free int64, where string) error {
 		Text: fmt.Sprintf("the restore needs %s %s, and only %s are free above karst.disk.reserve",
 			humanize.Size(need), where, humanize.Size(free)),
 		Advice: "a full disk stops producers, so make room; or add --force if it needs less, " +
-			"as with --exact or on a file system that compresses",
+			"as with --exact or on a file system that compresses. " +
+			"Tiered topics need little room if the brokers have a store of their own",
 	}
 }

@@ -127,8 +127,8 @@ func (c *Client) checkBroker(ctx context.Context, b private.Broker) (check priva
 }
 
 // Claim makes the cluster the owner of its object store.
-func (c *Client) Claim(ctx context.Context, dryRun bool) (private.Claimed, error) {
-	return call(ctx, c, private.ClaimStore, private.ClaimRequest{DryRun: dryRun})
+func (c *Client) Claim(ctx context.Context, q private.ClaimRequest) (private.Claimed, error) {
+	return call(ctx, c, private.ClaimStore, q)
 }
 
 // Use returns in words why a topic is in the object store: tiering, backup or both.

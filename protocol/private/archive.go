@@ -100,6 +100,8 @@ type StoreStep struct {
 // ClaimRequest makes this cluster the owner of its store again.
 type ClaimRequest struct {
 	DryRun bool `json:"dry_run,omitempty"`
+	// OtherLosesStore takes the store back from a cluster that has taken it over.
+	OtherLosesStore bool `json:"other_loses_store,omitempty"`
 }
 
 // Claimed reports the result of a ClaimRequest, or what the result would be in a dry run.

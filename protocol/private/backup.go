@@ -4,7 +4,7 @@ package private
 // brokers answer NOT_CONTROLLER. None takes longer than Timeout: long work is polled or done in
 // steps. Times are Unix milliseconds.
 var (
-	ListBackups   = Method[Empty, Backups]{10073}
+	ListBackups   = Method[ListBackupsRequest, Backups]{10073}
 	CreateBackup  = Method[CreateBackupRequest, CreatedBackup]{10074}
 	VerifyBackup  = Method[VerifyRequest, Verified]{10075}
 	DeleteBackup  = Method[DeleteBackupRequest, DeletedBackup]{10076}
@@ -30,11 +30,22 @@ type Point struct {
 	Error string `json:"error,omitempty"`
 }
 
+// ListBackupsRequest asks for the backups in the store. The zero request asks for all at once,
+// which a large store cannot answer in time.
+type ListBackupsRequest struct {
+	// Paged asks for one page. The client repeats it, with the answer's Next, until that is empty.
+	Paged bool   `json:"paged,omitempty"`
+	Next  string `json:"next,omitempty"`
+	// Newest asks only for a page of the newest backups. The answer's Next is empty if that is all.
+	Newest bool `json:"newest,omitempty"`
+}
+
 // Backups lists the backups in an object store, oldest first.
 type Backups struct {
 	Failure
 	Store  string  `json:"store"`
 	Points []Point `json:"points"`
+	Next   string  `json:"next,omitempty"`
 }
 
 // BackupStatus is what the controller knows about backups, without asking the store.
@@ -114,10 +125,12 @@ type RestoreRequest struct {
 	Point    string `json:"point,omitempty"`
 	AtMs     int64  `json:"at_ms,omitempty"`
 	Exact    bool   `json:"exact,omitempty"`   // stop each partition at its first batch after AtMs
-	Partial  bool   `json:"partial,omitempty"` // a partial backup may be used
+	Partial  bool   `json:"partial,omitempty"` // partial backups may be used, and lost objects passed
 	TakeOver bool   `json:"take_over,omitempty"`
 	From     string `json:"from,omitempty"` // the URL of another prefix, which is only read
 	DryRun   bool   `json:"dry_run,omitempty"`
+	// OwnerIsGone makes a take-over skip the search for signs of life of the store's owner.
+	OwnerIsGone bool `json:"owner_is_gone,omitempty"`
 }
 
 // RestorePlan says what a restore brings back. It is the response that is sent once the restore has
@@ -133,9 +146,15 @@ type RestorePlan struct {
 	Quotas  int             `json:"quotas"`
 	Tokens  int             `json:"tokens"`
 	Resumed bool            `json:"resumed,omitempty"` // an earlier request began it
+	// Waiting says what the controller is still busy with. The answer then has the failure
+	// REQUEST_TIMED_OUT, and the client repeats the request.
+	Waiting string `json:"waiting,omitempty"`
 	// Notes say what differs from the backup, such as a longer retention.ms, and what is left out.
 	Notes []Note `json:"notes,omitempty"`
 }
+
+// Busy reports whether the controller is still working on the request.
+func (p RestorePlan) Busy() bool { return p.Waiting != "" }
 
 // RestoredTopic is a topic of a RestorePlan.
 type RestoredTopic struct {
@@ -144,6 +163,9 @@ type RestoredTopic struct {
 	Replicas   int    `json:"replication_factor"`
 	Bytes      int64  `json:"bytes"`
 	CopyBytes  int64  `json:"copy_bytes"` // less than Bytes if it stays in the store
+	// TieredBytes is the part of CopyBytes that a replica never has on its disk at the same time,
+	// because the topic is tiered again as it arrives.
+	TieredBytes int64 `json:"tiered_bytes,omitempty"`
 }
 
 // The states of a restore. Only RestoreDone means that clients can use all of it.
@@ -171,6 +193,17 @@ type Restore struct {
 	// leave out.
 	Errors []Note `json:"errors,omitempty"`
 	Notes  []Note `json:"notes,omitempty"`
+	// Lost has the offsets whose objects the restore could not read, and has gone past.
+	Lost []LostOffsets `json:"lost,omitempty"`
+}
+
+// LostOffsets is a range of offsets whose records a restore lacks.
+type LostOffsets struct {
+	Topic       string `json:"topic"`
+	Partition   int32  `json:"partition"`
+	FirstOffset int64  `json:"first_offset"`
+	LastOffset  int64  `json:"last_offset"`
+	Cause       string `json:"cause"`
 }
 
 // Unfinished reports whether a restore runs or has failed. r may be nil.

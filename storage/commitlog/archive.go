@@ -37,6 +37,9 @@ type Archive struct {
 	Tiered     bool
 	LocalBytes int64         // local.retention.bytes: -1 for no bound
 	LocalAge   time.Duration // local.retention.ms: negative for no bound
+	// Restoring is set while a restore fills a tiered log. Retention then deletes each segment as
+	// soon as the archive has it, in spite of Config.Hold, so the log may be larger than the disk.
+	Restoring bool
 	// Owned reports whether the object store is known to belong to this cluster. Local retention
 	// deletes nothing unless it does. It must not block. Nil means no.
 	Owned func() bool

@@ -40,7 +40,9 @@ func (l *Log) SetConfig(c Config) {
 	old := l.config.Swap(l.o.Configs.get(c))
 	// Run retention at once if the disk is full and the archive has grown. After an outage of the
 	// object store, producers should not have to wait for the next periodic run of retention.
-	if d := l.dir(); c.Archive.Tiered && c.Archive.End > old.Archive.End && d.fullError() != nil && d.trimmed != nil {
+	// A restore waits for the space too.
+	grown := c.Archive.Tiered && c.Archive.End > old.Archive.End
+	if d := l.dir(); grown && (c.Archive.Restoring || d.fullError() != nil) && d.trimmed != nil {
 		d.trimmed(l)
 	}
 }

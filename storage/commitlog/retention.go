@@ -267,6 +267,8 @@ type limits struct {
 
 func (r *retention) limits() limits {
 	switch c := r.config.Load(); {
+	case c.Archive.Restoring:
+		return limits{below: r.archivedEnd(&c.Archive), local: true}
 	case c.Hold:
 		return limits{local: c.Archive.Tiered}
 	case c.Archive.Tiered:

@@ -118,7 +118,7 @@ func (b backup) recordsOf(of batch.Batch) (records []backedUpRecord) {
 
 func (s *site) listBackups() []private.Point {
 	s.T.Helper()
-	a, err := askController(s, private.ListBackups, private.Empty{})
+	a, err := askController(s, private.ListBackups, private.ListBackupsRequest{})
 	s.Must(err)
 	return a.Points
 }

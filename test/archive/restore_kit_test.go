@@ -81,7 +81,7 @@ func askController[Q any, A interface{ Refusal() private.Failure }](s *site, m p
 
 func (s *site) startRestore(q private.RestoreRequest) (private.RestorePlan, error) {
 	s.T.Helper()
-	q.ID = rand.Text()
+	q.ID, q.OwnerIsGone = rand.Text(), q.TakeOver // the watch of the owner takes 30 s
 	return askController(s, private.StartRestore, q)
 }
 

@@ -141,7 +141,7 @@ func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 	s.Produce("orders", 0, "a")
 	s.Alter("", "karst.backup.interval.ms=200", "karst.backup.retention.ms=3h")
 	s.Eventually(func() error {
-		a, err := private.ListBackups.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.Empty{})
+		a, err := private.ListBackups.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.ListBackupsRequest{})
 		s.Must(err)
 		if len(a.Points) < 2 {
 			return fmt.Errorf("the backups are %+v", a)

@@ -65,7 +65,7 @@ func TestRestoreOutlastsPowerCuts(t *testing.T) {
 			var plan private.RestorePlan
 			testkit.Eventually(t, "the cluster has the level for a restore", func() bool {
 				var err error
-				plan, err = s.archives().StartRestore(s.patience(), q)
+				plan, err = s.archives().StartRestore(s.patience(), q, func(archiveops.Progress) {})
 				return err == nil
 			})
 			s.poll(s.client(kgo.ConsumeTopics("early")), "b")

@@ -24,7 +24,7 @@ func ClaimEmpty(ctx context.Context, store objects.Store, cluster uuid.UUID) err
 	if err != nil {
 		return err
 	} else if owner != (archive.Owner{}) && owner.Cluster != cluster {
-		return stored.Foreign(owner)
+		return stored.Foreign(owner, metadata.Claim{})
 	}
 	used := owner.Generation > first.Generation
 	for _, dir := range []string{archive.PointsPrefix, archive.TopicsPrefix} {
@@ -61,18 +61,29 @@ type ClaimPlan struct {
 // pointers may then be out of date: the catalogs that they name may be deleted, and newer ones may
 // have the only copy of tiered records. So the pointers in im cannot just be kept. PlanClaim lists
 // the whole store, and finds each partition's newest catalog whose pieces all exist. It changes
-// nothing. It refuses a store that belongs to another cluster, or that lacks the records of a
-// tiered topic.
-func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image) (ClaimPlan, error) {
+// nothing. It refuses a store that lacks the records of a tiered topic.
+//
+// It also refuses a store that belongs to another cluster, unless this one has owned it before and
+// takeBack is set. What the other cluster has uploaded is never adopted, since it has other records
+// at the same offsets.
+func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image, takeBack bool) (ClaimPlan, error) {
 	claim := metadata.ArchivesOf(im).Claim()
 	owner, err := stored.ReadOwner(ctx, store)
+	foreign := owner != archive.Owner{} && owner.Cluster != im.ClusterID()
+	// A cluster that was given the old one's id takes the store over under that id.
+	overtaken := foreign || takeBack && claim.State == metadata.ClaimHeld && owner.Generation > claim.Generation
 	switch {
 	case err != nil:
 		return ClaimPlan{}, err
-	case owner != archive.Owner{} && owner.Cluster != im.ClusterID():
-		return ClaimPlan{}, stored.Foreign(owner)
+	case foreign && (!takeBack || claim.State == metadata.ClaimNone):
+		return ClaimPlan{}, stored.Foreign(owner, claim)
 	}
-	s := storeInventory{store: store, im: im, generation: max(claim.Generation, owner.Generation)}
+	s := storeInventory{
+		store: store, im: im, generation: max(claim.Generation, owner.Generation), others: map[uint32]bool{},
+	}
+	if takeBack && (overtaken || claim.State == metadata.ClaimPending) {
+		s.onlyUpTo = lastOwnGeneration(im)
+	}
 	if err := s.readPoints(ctx, owner); err != nil {
 		return ClaimPlan{}, err
 	}
@@ -90,7 +101,23 @@ func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image) (Cl
 			"displace theirs: run kctl backup restore --take-over, or give it another prefix")
 	}
 	plan := ClaimPlan{Previous: owner, Next: archive.Owner{Cluster: im.ClusterID(), Generation: s.generation + 1}}
+	if overtaken {
+		plan.Notes = append(plan.Notes, private.Note{Text: fmt.Sprintf("cluster %s loses the store: it makes no more "+
+			"uploads and backups, and its tiered records are deleted when its backups expire", owner.Cluster)})
+	}
 	return plan, s.planPointerChanges(ctx, &plan)
+}
+
+// lastOwnGeneration returns the last generation in which the cluster has written to its store.
+func lastOwnGeneration(im *metadata.Image) uint32 {
+	archives, generation := metadata.ArchivesOf(im), uint32(1)
+	if archives.Claim().State != metadata.ClaimPending {
+		return archives.Claim().Generation
+	}
+	for _, p := range archives.Pointers() {
+		generation = max(generation, p.Catalog.Generation)
+	}
+	return generation
 }
 
 // storeInventory is what PlanClaim has found in the object store.
@@ -100,26 +127,41 @@ type storeInventory struct {
 	generation uint32         // the highest ownership generation in the metadata or the store
 	newest     *archive.Point // this cluster's newest backup; nil: there is none
 	ahead      bool           // the newest backup is newer than the cluster's metadata
+	// The generations in others belong to other clusters, and so do those above onlyUpTo, unless that
+	// is 0.
+	others   map[uint32]bool
+	onlyUpTo uint32
 	sizes      map[archive.Key]int64
 	catalogs   map[metadata.PartitionID][]metadata.ObjectName
 }
 
+func (s *storeInventory) isOwn(name metadata.ObjectName) bool {
+	return !s.others[name.Generation] && (s.onlyUpTo == 0 || name.Generation <= s.onlyUpTo)
+}
+
+// readPoints reads the headers from the newest backup back to this cluster's newest.
 func (s *storeInventory) readPoints(ctx context.Context, owner archive.Owner) error {
-	l, err := Scan(ctx, s.store)
+	own := func(h archive.PointHead) bool { return h.Cluster == s.im.ClusterID() && s.isOwn(h.Name) }
+	l, err := NewHistory(s.store).Search(ctx, 0, func(w Window) (bool, error) {
+		return slices.ContainsFunc(w.Heads, own), nil
+	})
 	if err != nil {
 		return err
 	}
 	var newest archive.PointHead
 	for _, h := range l.Heads {
 		s.generation = max(s.generation, h.Name.Generation)
-		if h.Cluster == s.im.ClusterID() {
+		switch {
+		case own(h):
 			newest = h
-		} else if owner == (archive.Owner{}) && h.Name.Generation >= metadata.StampOf(s.im).Generation {
+		case owner == (archive.Owner{}) && h.Name.Generation >= metadata.StampOf(s.im).Generation:
 			return errOwnerless
+		default:
+			s.others[h.Name.Generation] = true
 		}
 	}
 	for _, u := range l.Unreadable {
-		if u.Name.Compare(newest.Name.Stamp) > 0 {
+		if u.Name.Compare(newest.Name.Stamp) > 0 && s.isOwn(u.Name) {
 			return fmt.Errorf("the newest backup cannot be read: %w", u.Err)
 		}
 	}
@@ -180,7 +222,9 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 	cleared := 0
 	for i, id := range ids {
 		have := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
-		if found[i].Catalog != have.Catalog {
+		// After another owner, each pointer is committed anew. That owner's catalogs are then older
+		// than the commit, and no later claim takes them for this cluster's.
+		if found[i].Catalog != have.Catalog || s.onlyUpTo != 0 && len(s.catalogs[id]) > 0 {
 			plan.Adopt = append(plan.Adopt, metadata.ArchiveAdoption{PartitionID: id, Pointer: found[i]})
 		}
 		if have.Exists() && !found[i].Exists() {
@@ -210,18 +254,14 @@ func (s *storeInventory) newestWhole(ctx context.Context, id metadata.PartitionI
 	}
 	var best metadata.Pointer
 	for _, name := range s.catalogs[id] {
-		if name != known.Catalog && name.Compare(known.Committed) < 0 {
+		if name != known.Catalog && (name.Compare(known.Committed) < 0 || !s.isOwn(name)) {
 			continue
 		}
-		object, err := s.store.Get(ctx, archive.CatalogKey(id, name))
+		c, err := stored.Partition{Store: s.store, ID: id}.Catalog(ctx, name)
 		if err != nil {
 			return best, err
 		}
-		c, err := archive.DecodeCatalog(id, name, object)
-		if err != nil {
-			return best, err
-		}
-		p := c.Pointer(name, int64(len(object)))
+		p := c.Pointer(name, s.sizes[archive.Key{Kind: archive.KindCatalog, Partition: id, Name: name}])
 		better := !best.Exists() || cmp.Or(cmp.Compare(p.End, best.End), name.Compare(best.Catalog.Stamp)) > 0
 		if better && s.hasPieces(id, c) {
 			best = p

@@ -3,6 +3,7 @@
 package points
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,8 +16,13 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// parallel is how many requests one operation has in flight.
-const parallel = 16
+const (
+	// parallel is how many requests one operation has in flight, and headReaders how many if they
+	// read only the headers of backups.
+	parallel, headReaders = 16, 32
+	// listPage is how many backups one answer to a paged request has.
+	listPage = 256
+)
 
 // Listing has the headers of the backups in a store.
 type Listing struct {
@@ -31,7 +37,8 @@ type Unreadable struct {
 }
 
 // Scan reads the header of every backup in the store. It also tries the names in known, because a
-// store's listing may lack objects that were written recently.
+// store's listing may lack objects that were written recently. It is too slow for work that a user
+// waits for; see History.
 func Scan(ctx context.Context, store objects.Store, known ...metadata.ObjectName) (Listing, error) {
 	names := slices.Clone(known)
 	if err := Walk(ctx, store, archive.PointsPrefix, func(k archive.Key, _ int64) error {
@@ -40,27 +47,49 @@ func Scan(ctx context.Context, store objects.Store, known ...metadata.ObjectName
 	}); err != nil {
 		return Listing{}, err
 	}
-	slices.SortFunc(names, func(a, b metadata.ObjectName) int {
-		return archive.ComparePoints(archive.PointHead{Name: a}, archive.PointHead{Name: b})
-	})
-	names = slices.Compact(names)
-	heads, errs := make([]archive.PointHead, len(names)), make([]error, len(names))
-	if err := Each(len(names), func(i int) error {
-		heads[i], errs[i] = ReadHead(ctx, store, names[i])
-		return ignoreLostObject(errs[i])
+	slices.SortFunc(names, compareNames)
+	return readListing(ctx, store, slices.Compact(names))
+}
+
+func compareNames(a, b metadata.ObjectName) int {
+	return cmp.Or(a.Compare(b.Stamp), cmp.Compare(a.Random, b.Random))
+}
+
+// headResult is a backup's header, or the error that says why the backup is lost.
+type headResult struct {
+	head archive.PointHead
+	err  error
+}
+
+func readHeads(ctx context.Context, store objects.Store, names []metadata.ObjectName) ([]headResult, error) {
+	results := make([]headResult, len(names))
+	if err := tasks.UntilError(headReaders, len(names), func(i int) error {
+		results[i].head, results[i].err = ReadHead(ctx, store, names[i])
+		return ignoreLostObject(results[i].err)
 	}); err != nil {
+		return nil, err
+	}
+	return results, nil
+}
+
+func readListing(ctx context.Context, store objects.Store, names []metadata.ObjectName) (Listing, error) {
+	results, err := readHeads(ctx, store, names)
+	if err != nil {
 		return Listing{}, err
 	}
-	var l Listing
-	for i, err := range errs {
-		if err == nil {
-			l.Heads = append(l.Heads, heads[i])
-		} else if !errors.Is(err, objects.ErrNotFound) {
-			l.Unreadable = append(l.Unreadable, Unreadable{names[i], err})
+	return listingOf(names, func(i int) headResult { return results[i] }), nil
+}
+
+func listingOf(names []metadata.ObjectName, result func(i int) headResult) (l Listing) {
+	for i, name := range names {
+		if r := result(i); r.err == nil {
+			l.Heads = append(l.Heads, r.head)
+		} else if !errors.Is(r.err, objects.ErrNotFound) {
+			l.Unreadable = append(l.Unreadable, Unreadable{name, r.err})
 		}
 	}
 	slices.SortFunc(l.Heads, archive.ComparePoints)
-	return l, nil
+	return l
 }
 
 // Walk calls the function each with the key and size of every piece, catalog and backup below dir,
@@ -92,11 +121,12 @@ func Read(ctx context.Context, store objects.Store, name metadata.ObjectName) (*
 	return archive.DecodePoint(name, object)
 }
 
-// Lost reports whether an error means that an object is missing, damaged or cannot be decrypted, so
-// that no retry helps.
+// Lost reports whether an error means that an object is missing, damaged, frozen or cannot be
+// decrypted, so that no retry helps.
 func Lost(err error) bool {
 	return errors.As(err, new(*archive.DamageError)) || errors.Is(err, objects.ErrNotFound) ||
-		errors.Is(err, objects.ErrDamaged) || errors.Is(err, objects.ErrNoKey) || errors.Is(err, objects.ErrWrongKey)
+		errors.Is(err, objects.ErrDamaged) || errors.Is(err, objects.ErrFrozen) ||
+		errors.Is(err, objects.ErrNoKey) || errors.Is(err, objects.ErrWrongKey)
 }
 
 func ignoreLostObject(err error) error {
@@ -112,6 +142,37 @@ func Each(n int, do func(i int) error) error { return tasks.UntilError(parallel,
 // List returns the backups in a store, oldest first, followed by those that cannot be read.
 func List(ctx context.Context, store objects.Store) ([]private.Point, error) {
 	l, err := Scan(ctx, store)
+	return l.describe(), err
+}
+
+// ListPage answers a request for the list of backups.
+func ListPage(ctx context.Context, store objects.Store, q private.ListBackupsRequest) (a private.Backups, err error) {
+	h, l := NewHistory(store), Listing{}
+	switch {
+	case q.Newest:
+		var w Window
+		w, err = h.Search(ctx, 0, func(w Window) (bool, error) { return len(w.Heads)+len(w.Unreadable) >= listPage/2, nil })
+		if l = w.Listing; !w.HasOldest {
+			a.Next = archive.PointsPrefix
+		}
+	case q.Paged:
+		var page namePage
+		if page, err = h.pageAfter(ctx, q.Next); err != nil {
+			return a, err
+		}
+		names := page.names[:min(len(page.names), listPage)]
+		if !page.last || len(names) < len(page.names) {
+			a.Next = keyAfter(numberOf(names[len(names)-1]))
+		}
+		l, err = readListing(ctx, store, names)
+	default:
+		l, err = Scan(ctx, store)
+	}
+	a.Points = l.describe()
+	return a, err
+}
+
+func (l Listing) describe() []private.Point {
 	list := make([]private.Point, 0, len(l.Heads))
 	for _, h := range l.Heads {
 		list = append(list, Describe(h))
@@ -119,7 +180,7 @@ func List(ctx context.Context, store objects.Store) ([]private.Point, error) {
 	for _, u := range l.Unreadable {
 		list = append(list, private.Point{Name: archive.FormatName(u.Name), Error: u.Err.Error()})
 	}
-	return list, err
+	return list
 }
 
 // Describe converts a backup's header into the form that kctl and the console show.

@@ -312,7 +312,7 @@ func TestClaimAdoptsTheWholeCatalogThatEndsHighest(t *testing.T) {
 	r := newRig(t, 2, nil)
 	r.upload(0)
 	r.upload(1)
-	if plan, err := PlanClaim(t.Context(), r.store, r.im); err != nil || !plan.Held {
+	if plan, err := PlanClaim(t.Context(), r.store, r.im, false); err != nil || !plan.Held {
 		t.Fatalf("the owner got %+v, %v", plan, err)
 	}
 	old := r.im
@@ -321,14 +321,14 @@ func TestClaimAdoptsTheWholeCatalogThatEndsHighest(t *testing.T) {
 	r.store.SetRaw(r.upload(0), nil) // the catalog was written, but its piece was not
 	r.im = old
 	r.apply(metadata.ReleaseClaim{})
-	plan, err := PlanClaim(t.Context(), r.store, r.im)
+	plan, err := PlanClaim(t.Context(), r.store, r.im, false)
 	want.Committed = (metadata.Stamp{})
 	if err != nil || plan.Next.Generation != 2 || len(plan.Adopt) != 1 ||
 		plan.Adopt[0].Pointer != want {
 		t.Errorf("planned %+v, %v, want only %+v", plan, err, want)
 	}
 	r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: theirs, Generation: 2}.Encode())
-	if _, err := PlanClaim(t.Context(), r.store, r.im); !strings.Contains(fmt.Sprint(err), "belongs to cluster") {
+	if _, err := PlanClaim(t.Context(), r.store, r.im, false); !strings.Contains(fmt.Sprint(err), "belongs to cluster") {
 		t.Errorf("after a take-over, got %v", err)
 	}
 }
@@ -337,7 +337,7 @@ func TestClaimOfAnEmptyStoreGivesUpNoTieredRecords(t *testing.T) {
 	for _, tiered := range []bool{false, true} {
 		r := newRig(t, 1, map[string]string{"remote.storage.enable": fmt.Sprint(tiered)})
 		r.upload(0)
-		plan, err := PlanClaim(t.Context(), objectstest.NewMemory(), r.im)
+		plan, err := PlanClaim(t.Context(), objectstest.NewMemory(), r.im, false)
 		cleared := len(plan.Adopt) == 1 && !plan.Adopt[0].Pointer.Exists() && len(plan.Notes) == 1
 		if tiered && !strings.Contains(fmt.Sprint(err), "tiered records of t-0") || !tiered && (err != nil || !cleared) {
 			t.Errorf("tiered %v: planned %+v, %v", tiered, plan, err)
@@ -351,7 +351,7 @@ func TestNewClusterWithTheOldIDDoesNotClaimTheBackups(t *testing.T) {
 	r.backUp(false)
 	r.im = metadata.Empty()
 	r.apply(metadata.SetClusterID{ID: ours})
-	_, err := PlanClaim(t.Context(), r.store, r.im)
+	_, err := PlanClaim(t.Context(), r.store, r.im, false)
 	for _, err := range []error{err, ClaimEmpty(t.Context(), r.store, ours)} {
 		if !strings.Contains(fmt.Sprint(err), "restore --take-over") {
 			t.Errorf("got %v", err)
@@ -359,7 +359,7 @@ func TestNewClusterWithTheOldIDDoesNotClaimTheBackups(t *testing.T) {
 	}
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{9}}})
 	r.apply(metadata.CreateTopic{ID: inT(0).Topic, Name: "t", Partitions: [][]metadata.BrokerID{{1}}})
-	if plan, err := PlanClaim(t.Context(), r.store, r.im); err != nil || len(plan.Adopt) != 1 {
+	if plan, err := PlanClaim(t.Context(), r.store, r.im, false); err != nil || len(plan.Adopt) != 1 {
 		t.Errorf("a copy from before the first claim got %+v, %v", plan, err)
 	}
 }

@@ -76,7 +76,7 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (
 // backup.
 func findBackup(ctx context.Context, store objects.Store, text string) (*archive.Point, error) {
 	if text == "" {
-		l, err := Scan(ctx, store)
+		l, err := NewestComplete(ctx, store)
 		if err != nil {
 			return nil, err
 		}

@@ -2,7 +2,9 @@ package restore
 
 import (
 	"fmt"
+	"math"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // oldEpoch is the leader epoch of all batches in a backup.
@@ -22,6 +25,7 @@ type oldCluster struct {
 	rig        *rig
 	im         *metadata.Image
 	nowMillis  int64
+	epoch int32 // of new batches
 	objects    uint64 // how many it has named
 	partitions []*oldPartition
 }
@@ -33,13 +37,15 @@ type oldPartition struct {
 	start, end int64
 	batches    []batch.Batch
 
-	// The keys of the objects that the last backUp has written. Each piece has two batches.
+	// The keys of the newest catalog and of all pieces, and the pieces of that catalog. Each piece
+	// has up to two batches.
 	catalog string
 	pieces  []string
+	uploaded []archive.Piece
 }
 
 func (r *rig) oldCluster() *oldCluster {
-	c := &oldCluster{rig: r, im: metadata.Empty(), nowMillis: time.Now().Add(-24 * time.Hour).UnixMilli()}
+	c := &oldCluster{rig: r, epoch: oldEpoch, im: metadata.Empty(), nowMillis: time.Now().Add(-24 * time.Hour).UnixMilli()}
 	c.apply(metadata.SetClusterID{ID: uuid.UUID{0xa}})
 	c.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
 	c.apply(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
@@ -63,9 +69,18 @@ func (c *oldCluster) apply(command metadata.Command) {
 	c.im = im
 }
 
-func (c *oldCluster) topic(name string, partitions int) []*oldPartition {
+// topic creates a topic. Each of its settings is NAME=VALUE.
+func (c *oldCluster) topic(name string, partitions int, settings ...string) []*oldPartition {
 	id, first := uuid.UUID{0xa, byte(len(c.partitions) + 1)}, len(c.partitions)
-	c.apply(metadata.CreateTopic{ID: id, Name: name, Partitions: slices.Repeat([][]metadata.BrokerID{{1}}, partitions)})
+	configs := map[string]string{}
+	for _, s := range settings {
+		name, value, _ := strings.Cut(s, "=")
+		configs[name] = value
+	}
+	c.apply(metadata.CreateTopic{
+		ID: id, Name: name, Partitions: slices.Repeat([][]metadata.BrokerID{{1}}, partitions), Configs: configs,
+		LeaderEpoch: oldEpoch,
+	})
 	for i := range int32(partitions) {
 		c.partitions = append(c.partitions, &oldPartition{cluster: c, id: metadata.PartitionID{Topic: id, Partition: i}})
 	}
@@ -91,40 +106,85 @@ func (c *oldCluster) newName() metadata.ObjectName {
 	return archive.NewName(c.im, c.objects)
 }
 
-// backUp writes all partitions and a point, and returns the point's name.
+// backUp uploads all partitions, writes a point, and returns the point's name.
 func (c *oldCluster) backUp() metadata.ObjectName {
-	c.nowMillis++
-	point := archive.Point{Image: c.im}
-	point.Name, point.Cluster, point.TimeMillis = c.newName(), c.im.ClusterID(), c.nowMillis
+	var cuts []archive.Cut
 	for _, p := range c.partitions {
-		point.Cuts = append(point.Cuts, archive.Cut{PartitionID: p.id, Start: p.start, End: p.end, Pointer: p.upload()})
+		cuts = append(cuts, archive.Cut{PartitionID: p.id, Start: p.start, End: p.end, Pointer: p.upload()})
 	}
+	return c.writePoint(archive.Point{Cuts: cuts})
+}
+
+// writeInterim writes a point as garbage collection does if there are no backups.
+func (c *oldCluster) writeInterim() metadata.ObjectName {
+	return c.writePoint(archive.Point{PointHead: archive.PointHead{Partial: true, Interim: true}})
+}
+
+func (c *oldCluster) writePoint(point archive.Point) metadata.ObjectName {
+	c.nowMillis++
+	point.Image, point.Name, point.Cluster, point.TimeMillis = c.im, c.newName(), c.im.ClusterID(), c.nowMillis
 	object, err := point.Encode()
 	c.rig.must(err)
 	c.rig.store.SetRaw(archive.PointKey(point.Name), object)
 	return point.Name
 }
 
+// upload adds the new batches to the partition's archive, and commits the pointer.
 func (p *oldPartition) upload() metadata.Pointer {
-	r := p.cluster.rig
-	catalog := archive.Catalog{End: p.end, Stable: p.end, Epochs: []files.EpochStart{{Epoch: oldEpoch}}}
-	p.pieces = nil
-	for batches := range slices.Chunk(p.batches, 2) {
-		var builder archive.PieceBuilder
-		for _, b := range batches {
-			r.must(builder.Add(b))
-		}
-		piece, index := builder.Finish(p.id, p.cluster.newName(), nil)
-		key := archive.PieceKey(p.id, piece.Name)
-		r.store.SetRaw(key, append(slices.Concat(batches...), index...))
-		catalog.Pieces, p.pieces = append(catalog.Pieces, piece), append(p.pieces, key)
+	c, r := p.cluster, p.cluster.rig
+	old := metadata.ArchivesOf(c.im).Pointer(p.id.Topic, p.id.Partition)
+	if old.Exists() && old.End == p.end && len(p.uploaded) > 0 {
+		return old
 	}
-	name := p.cluster.newName()
+	catalog := archive.Catalog{End: p.end, Pieces: p.uploaded}
+	producers, from := producer.NewState(math.MaxInt), int64(0)
+	if n := len(p.uploaded); n > 0 {
+		from = p.uploaded[n-1].End
+	}
+	var fresh []batch.Batch
+	var aborted []files.AbortedTxn
+	for i, b := range p.batches {
+		if catalog.Epochs == nil || files.EpochAt(catalog.Epochs, b.BaseOffset()) != b.LeaderEpoch() {
+			catalog.Epochs = append(catalog.Epochs, files.EpochStart{Epoch: b.LeaderEpoch(), Start: b.BaseOffset()})
+		}
+		if m, ok := producer.ParseMarker(b); ok && b.BaseOffset() >= from {
+			if t, ok := producers.Aborts(m); ok {
+				aborted = append(aborted, files.AbortedTxn{ProducerID: t.ProducerID, First: t.First, Last: t.Last})
+			}
+		}
+		producers.Replay(b, 0)
+		if b.BaseOffset() >= from {
+			fresh = append(fresh, b)
+		}
+		if len(fresh) == 2 || len(fresh) == 1 && i == len(p.batches)-1 {
+			catalog.Pieces = append(catalog.Pieces, p.putPiece(fresh, aborted))
+			fresh, aborted = nil, nil
+		}
+	}
+	catalog.SetProducers(producers)
+	name := c.newName()
 	object, pointer, err := catalog.Encode(p.id, name)
 	r.must(err)
-	p.catalog = archive.CatalogKey(p.id, name)
+	p.catalog, p.uploaded = archive.CatalogKey(p.id, name), catalog.Pieces
 	r.store.SetRaw(p.catalog, object)
-	return pointer
+	t, _ := c.im.TopicByID(p.id.Topic)
+	c.apply(metadata.CommitArchives{Generation: name.Generation, Entries: []metadata.ArchiveCommit{{
+		PartitionID: p.id, LeaderEpoch: t.Partitions[p.id.Partition].LeaderEpoch, Previous: old.Committed, Pointer: pointer,
+	}}})
+	return metadata.ArchivesOf(c.im).Pointer(p.id.Topic, p.id.Partition)
+}
+
+func (p *oldPartition) putPiece(batches []batch.Batch, aborted []files.AbortedTxn) archive.Piece {
+	var builder archive.PieceBuilder
+	for _, b := range batches {
+		p.cluster.rig.must(builder.Add(b))
+	}
+	piece, index := builder.Finish(p.id, p.cluster.newName(), aborted)
+	piece.UploadedMillis = p.cluster.nowMillis
+	key := archive.PieceKey(p.id, piece.Name)
+	p.cluster.rig.store.SetRaw(key, append(slices.Concat(batches...), index...))
+	p.pieces = append(p.pieces, key)
+	return piece
 }
 
 // write appends n batches of one record, each a millisecond later than the one before.
@@ -148,7 +208,7 @@ func (p *oldPartition) endTxn(producerID int64, commit bool) {
 
 func (p *oldPartition) add(b batch.Batch) {
 	b.SetBaseOffset(p.end)
-	b.SetLeaderEpoch(oldEpoch)
+	b.SetLeaderEpoch(p.cluster.epoch)
 	p.batches, p.end = append(p.batches, b), b.NextOffset()
 }
 

@@ -194,7 +194,10 @@ func (a *attempt) takeOverStore(ctx context.Context) error {
 		return err
 	}
 	mine := archive.Owner{Cluster: a.o.Quorum.Image().ClusterID(), Generation: a.first.Generation}
-	owner, err := src.readOwner(ctx)
+	owner, damaged, err := src.readOwner(ctx, a.first.Partial)
+	if err == nil && damaged {
+		err = src.store.Delete(ctx, archive.OwnerKey)
+	}
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"sync"
 
@@ -19,7 +18,6 @@ import (
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/extras"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage/producer"
 )
 
 // Groups' offsets are records in __consumer_offsets and __share_group_state. The restore of a whole
@@ -36,11 +34,14 @@ func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore,
 		if src == nil {
 			return errors.New("the controller has not read the backup yet")
 		}
-		groups, err := src.readGroupOffsets(ctx, r.Topics[0])
-		if points.Lost(err) && r.Partial { // with --partial, restore the records anyway
-			return a.openTopics(ctx, im, r.Topics, []string{fmt.Sprintf("No group gets its offsets: %v.", err)})
-		} else if err != nil {
-			return fmt.Errorf("read the offsets of groups (--partial goes on without them): %w", err)
+		groups, losses, err := src.readGroupOffsets(ctx, r.Topics[0])
+		if err != nil {
+			return fmt.Errorf("read the offsets of groups: %w", a.withWayOn(err))
+		}
+		if len(losses) > 0 {
+			if err := a.recordLostOffsets(ctx, losses); err != nil {
+				return err
+			}
 		}
 		a.groups = &groups
 	}
@@ -56,10 +57,27 @@ func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore,
 	return a.openTopics(ctx, im, r.Topics, notes)
 }
 
+// offsetsLoss is a gap in one of the topics that hold the offsets of groups.
+type offsetsLoss struct {
+	topic     string
+	partition int32
+	plan.Closed
+}
+
+func (a *attempt) recordLostOffsets(ctx context.Context, losses []offsetsLoss) error {
+	return a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
+		for _, l := range losses {
+			plan.AddLoss(&c.Restore, l.topic, l.partition, l.Closed)
+		}
+		plan.AddNote(&c.Restore, "", "Commits of offsets are lost, so groups may get earlier offsets, or none.")
+		return nil
+	})
+}
+
 // readGroupOffsets reads from the backup the offsets that groups had in a topic. The result uses
 // the name under which the topic is restored.
 func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.RestoredTopic,
-) ([]extras.RestoredGroup, error) {
+) ([]extras.RestoredGroup, []offsetsLoss, error) {
 	topic, ok := s.Main().Image.TopicByID(restored.Source)
 	if !ok {
 		topic, _ = s.Last().Image.TopicByID(restored.Source)
@@ -72,9 +90,13 @@ func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.R
 		}
 		if t, ok := s.Topic(name); ok {
 			if err := points.Each(len(t.Partitions), func(i int) error {
-				return read(topic, func(each func(batch.Batch) error) error { return s.replay(ctx, s.Part(t.ID, int32(i)), each) })
+				return read(topic, func(each func(batch.Batch) error) error {
+					gaps, err := s.replay(ctx, s.Part(t.ID, int32(i)), each)
+					found.addLosses(name, int32(i), gaps)
+					return err
+				})
 			}); err != nil {
-				return nil, err
+				return nil, nil, err
 			}
 		}
 	}
@@ -83,33 +105,26 @@ func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.R
 		groups = append(groups, extras.RestoredGroup{ID: k.id, Share: k.share, Offsets: positions})
 	}
 	slices.SortFunc(groups, func(a, b extras.RestoredGroup) int { return cmp.Compare(a.ID, b.ID) })
-	return groups, nil
+	return groups, found.losses, nil
 }
 
 // replay calls the function each with the batches of a partition in the backup, and then with a
 // commit marker for each open transaction that was decided to commit. The other open transactions
-// get no marker.
-func (s *backupReader) replay(ctx context.Context, part plan.Part, each func(batch.Batch) error) error {
-	producers := producer.NewState(math.MaxInt)
+// get no marker. It returns the gaps that it has passed.
+func (s *backupReader) replay(ctx context.Context, part plan.Part, each func(batch.Batch) error,
+) ([]plan.Closed, error) {
+	r := newReplayer(each)
 	for _, span := range []plan.Span{part.Cut, part.Later} {
-		if _, err := s.scanBatches(ctx, part.ID, span, 0, func(batches []byte) error {
-			for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
-				producers.Replay(b, 0)
-				if err := each(b); err != nil {
-					return err
-				}
-			}
-			return nil
-		}); err != nil {
-			return err
+		if err := s.scanBatches(ctx, part.ID, span, 0, r.visitor(ctx, s)); err != nil && !errors.Is(err, errStopped) {
+			return nil, err
 		}
 	}
-	for _, marker := range s.Commits(part, producers.Infos(), 0) {
+	for _, marker := range s.Commits(part, r.producers.Infos(), 0) {
 		if err := each(marker); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	return nil
+	return r.closed, nil
 }
 
 type groupKey struct {
@@ -122,6 +137,15 @@ type groupOffsets struct {
 	name    string // the name under which the topic is restored
 	mu      sync.Mutex
 	byGroup map[groupKey]map[group.TopicPartition]mirror.Position
+	losses []offsetsLoss
+}
+
+func (o *groupOffsets) addLosses(topic string, partition int32, gaps []plan.Closed) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, g := range gaps {
+		o.losses = append(o.losses, offsetsLoss{topic, partition, g})
+	}
 }
 
 func (o *groupOffsets) add(k groupKey, partition int32, p mirror.Position) {

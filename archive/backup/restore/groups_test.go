@@ -109,7 +109,11 @@ func TestLostOffsetsAreLeftOutOnlyWithPartial(t *testing.T) {
 		wantNote(t, r.settle(private.RestoreFailed).Errors, "--partial")
 
 		r.start(private.RestoreRequest{Topic: "t", Partial: true})
-		wantNote(t, r.settle(private.RestoreDone).Notes, "No group gets its offsets")
+		status := r.settle(private.RestoreDone)
+		wantNote(t, status.Notes, "groups may get earlier offsets")
+		if len(status.Lost) != 1 || status.Lost[0].Topic != metadata.OffsetsTopic {
+			t.Errorf("the restore has lost %+v", status.Lost)
+		}
 		r.wantLog("t", 0, records.batches)
 	})
 }

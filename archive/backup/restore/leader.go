@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/backup/restore/plan"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
@@ -25,6 +27,9 @@ const (
 	// A copier waits up to followerWait for its followers to catch up, and checks every followerPoll.
 	// After that, another partition gets its turn.
 	followerWait, followerPoll = time.Second, 2 * time.Millisecond
+	// A copier of a tiered partition waits up to uploadWait for an upload, and wakes the uploader
+	// every uploadWake. After that it reports the delay.
+	uploadWait, uploadWake = 30 * time.Second, 250 * time.Millisecond
 )
 
 // copyOutcomes remembers how the copy of each partition that this broker leads has fared. It is
@@ -130,14 +135,13 @@ func (a *attempt) readSource(ctx context.Context) error {
 var errWaits = errors.New("the partition does not accept restored batches yet")
 
 func (a *attempt) tryCopy(ctx context.Context, j job) outcome {
-	src := a.source.Load()
 	c := copier{
-		job: j, Copier: replica.CopierOf(j.local), source: src,
-		part: src.Part(a.first.Topics[j.topic].Source, j.local.Index()),
+		attempt: a, job: j, Copier: replica.CopierOf(j.local),
+		part: a.source.Load().Part(a.first.Topics[j.topic].Source, j.local.Index()),
 	}
 	err := ctx.Err()
 	if err == nil {
-		err = c.run(ctx, a)
+		err = c.restorePartition(ctx)
 	}
 	switch {
 	case err == nil:
@@ -145,7 +149,7 @@ func (a *attempt) tryCopy(ctx context.Context, j job) outcome {
 	case ctx.Err() != nil || errors.Is(err, errWaits) || errors.As(err, new(*replica.NotLeaderError)):
 		return outcome{}
 	}
-	a.failIfPermanent(ctx, j.local.Topic(), fmt.Errorf("%s-%d: %w", j.local.Topic(), j.local.Index(), err))
+	a.failIfPermanent(ctx, j.local.Topic(), fmt.Errorf("%s-%d: %w", j.local.Topic(), j.local.Index(), a.withWayOn(err)))
 	return outcome{problem: err.Error(), retry: time.Now().Add(errorPause)}
 }
 
@@ -157,24 +161,19 @@ func (a *attempt) tryCopy(ctx context.Context, j job) outcome {
 // of the log after a crash or an election. Each step looks at the log to see what is left to do, so
 // any leader can repeat all steps at any time.
 type copier struct {
+	*attempt
 	job
 	replica.Copier
-	source *backupReader
 	part   plan.Part
 }
 
-func (c *copier) run(ctx context.Context, a *attempt) error {
+func (c *copier) restorePartition(ctx context.Context) error {
 	s, err := c.awaitWritable(ctx)
+	if c.first.Generation != 0 && (err == nil || points.Lost(err)) {
+		err = cmp.Or(c.checkAdopted(ctx, err != nil), err)
+	}
 	if err != nil {
 		return err
-	}
-	adopted := a.first.Generation != 0 && c.local.Settings().Log.Archive.Tiered && c.part.Cut.Pointer.Exists()
-	if adopted {
-		// Archived objects that are adopted from the old cluster stay in the store and are not copied.
-		// Check them now, or a missing object would show only when a consumer reads it.
-		if err := c.source.checkPieces(ctx, c.part.ID, c.part.Cut); err != nil {
-			return err
-		}
 	}
 	if s.LastEpoch <= c.part.LastEpoch() { // a later leader epoch in the log means that all batches are copied
 		for _, span := range []plan.Span{c.part.Cut, c.part.Later} {
@@ -186,7 +185,7 @@ func (c *copier) run(ctx context.Context, a *attempt) error {
 	if err := c.advanceStart(ctx); err != nil {
 		return err
 	}
-	return c.endOpenTxns(ctx, a.o.Replicas.Image(), a.o.Wall().UnixMilli())
+	return c.endOpenTxns(ctx, c.o.Replicas.Image(), c.o.Wall().UnixMilli())
 }
 
 // awaitWritable waits briefly until the log accepts copied batches, and returns the log's state.
@@ -224,10 +223,18 @@ func (c *copier) copySpan(ctx context.Context, span plan.Span) error {
 	if err != nil {
 		return err
 	}
-	stopped, err := c.source.scanBatches(ctx, c.part.ID, span, s.End, func(batches []byte) error {
-		return c.append(ctx, func(replica.CopyState) []byte { return batches })
+	err = c.source.Load().scanBatches(ctx, c.part.ID, span, s.End, visitor{
+		batches: func(batches []byte) error {
+			if err := c.awaitTiering(ctx); err != nil {
+				return err
+			}
+			return c.append(ctx, func(replica.CopyState) []byte { return batches })
+		},
+		gap: func(l *layout, g plan.Gap) error { return c.passGap(ctx, l, g) },
 	})
-	if err != nil || stopped {
+	if errors.Is(err, errStopped) {
+		return nil
+	} else if err != nil {
 		return err
 	}
 	return c.append(ctx, func(s replica.CopyState) []byte {
@@ -238,6 +245,54 @@ func (c *copier) copySpan(ctx context.Context, span plan.Span) error {
 		// batch covers those offsets, so that new records do not get them again.
 		return batch.Empty(s.End, span.End, int32(max(0, s.LastEpoch, span.Pointer.LastEpoch)))
 	})
+}
+
+// passGap records a loss in the metadata, and then takes the log past it.
+func (c *copier) passGap(ctx context.Context, l *layout, g plan.Gap) error {
+	producers, err := c.local.Producers()
+	if err != nil {
+		return err
+	}
+	closed, err := c.source.Load().closeGap(ctx, l, g, producers)
+	if err != nil {
+		return err
+	}
+	recorded := false
+	if err := c.proposeChange(ctx, func(_ *metadata.Image, change *metadata.AlterRestore) error {
+		plan.AddLoss(&change.Restore, c.local.Topic(), c.local.Index(), closed)
+		recorded = true
+		return nil
+	}); err != nil || !recorded {
+		return cmp.Or(err, errWaits)
+	}
+	return c.append(ctx, func(s replica.CopyState) []byte { return closed.Filler(max(0, s.LastEpoch)) })
+}
+
+var errSlowUpload = errors.New("it waits until its records are uploaded again; `kctl store status` shows the uploads")
+
+// awaitTiering waits until most of a tiered partition's records have left the disk. The store is
+// read faster than it is written, so a topic that is larger than the disk would otherwise fill it.
+// The copier keeps its turn meanwhile, which bounds the disk space of all partitions together.
+func (c *copier) awaitTiering(ctx context.Context) error {
+	window := plan.TieringWindow(&c.local.Settings().Topic, c.o.PieceBytes)
+	var woken time.Time
+	for until := time.Now().Add(uploadWait); window > 0 && c.uploads(); {
+		switch log, err := replica.LeaderLog(c.local, c.epoch); {
+		case err != nil:
+			return errWaits
+		case log.Size() < window:
+			return nil
+		case time.Now().After(until):
+			return errSlowUpload
+		case time.Since(woken) >= uploadWake:
+			woken = time.Now()
+			c.o.WakeUploader()
+		}
+		if !tick.Sleep(ctx.Done(), minPause) {
+			return ctx.Err()
+		}
+	}
+	return nil
 }
 
 // advanceStart raises the log start offset to where it was at the time of the backup. The start
@@ -264,7 +319,7 @@ func (c *copier) endOpenTxns(ctx context.Context, im *metadata.Image, nowMillis 
 	if err != nil {
 		return err
 	}
-	if err := c.appendMarkers(ctx, c.source.Commits(c.part, producers, nowMillis)); err != nil {
+	if err := c.appendMarkers(ctx, c.source.Load().Commits(c.part, producers, nowMillis)); err != nil {
 		return err
 	}
 	if producers, err = c.local.Producers(); err != nil {

@@ -15,10 +15,12 @@ import (
 
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/archive/tier/remote"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror/link/extras"
@@ -82,17 +84,24 @@ func (r *rig) addBroker(id metadata.BrokerID) []func(context.Context) error {
 		NodeID: int32(id), OnSynced: func(l *commitlog.Log, _ int64) { b.set.Synced(l) },
 	})
 	r.t.Cleanup(func() { r.must(dirs.Close()) })
+	reader := remote.New(remote.Options{
+		Store: r.store, Memory: memory.New(memory.Options{Cache: 1 << 20}), Logger: quiet,
+		Pointer: func(id metadata.PartitionID) metadata.Pointer {
+			return metadata.ArchivesOf(r.image()).Pointer(id.Topic, id.Partition)
+		},
+	})
 	b.set = replica.NewSet(replica.Options{
-		BrokerID: id, Dirs: dirs, Logger: quiet,
+		BrokerID: id, Dirs: dirs, Logger: quiet, Remote: reader,
 		Subscribe:   func() replica.Subscription { return make(logkit.Updates) }, // propose applies the images
 		AlterCopies: func(_ context.Context, c metadata.AlterCopies) error { return r.propose(c) },
 	})
 	b.Service = New(Options{
 		Self: id, Quorum: b, Cluster: b, Replicas: b.set, Peers: b, Groups: b, Store: r.store,
 		WritePoint: func(context.Context) error { return r.writePoint() }, Wall: time.Now, Logger: quiet,
+		Halted: func() error { return errors.New("the rig has no uploader") },
 	})
 	r.brokers[id] = b
-	return []func(context.Context) error{dirs.Run, b.set.Run, b.Run}
+	return []func(context.Context) error{dirs.Run, reader.Run, b.set.Run, b.Run}
 }
 
 func (r *rig) must(err error) {
@@ -164,9 +173,18 @@ func (r *rig) electLeader(topic string, move bool) {
 
 func (r *rig) start(q private.RestoreRequest) private.RestorePlan {
 	r.t.Helper()
-	plan, err := r.controller().Start(r.t.Context(), q)
+	plan, err := r.tryStart(q)
 	r.must(err)
 	return plan
+}
+
+// tryStart repeats a request while the controller is busy, as kctl does.
+func (r *rig) tryStart(q private.RestoreRequest) (private.RestorePlan, error) {
+	for {
+		if plan, err := r.controller().Start(r.t.Context(), q); !plan.Busy() {
+			return plan, err
+		}
+	}
 }
 
 // settle lets so much of the bubble's time pass that the restore gets as far as it can, and checks

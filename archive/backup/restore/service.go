@@ -6,9 +6,11 @@
 // they are, and opens the topics once all logs are complete and synced. Every step follows from the
 // metadata and the logs, so any broker may be killed at any time.
 //
-//	start.go       the requests of users
-//	source.go      finds and reads the backups
+//	start.go       the requests of users; pending.go runs them
+//	choose.go      finds the backups; exact.go and takeover.go check them
+//	scan.go        reads their batches, and goes past lost objects
 //	leader.go      copies the partitions that this broker leads
+//	adopted.go     checks the objects that a take-over leaves in the store
 //	controller.go  the controller's steps
 //	groups.go      the offsets of groups, for the restore of a single topic
 package restore
@@ -29,7 +31,9 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/mirror/link/extras"
 	"github.com/karstlog/karst/storage/commitlog"
 )
@@ -70,6 +74,11 @@ type Options struct {
 	// WritePoint writes a partial backup that records the cluster's archive pointers. The
 	// controller calls it at the end of a take-over.
 	WritePoint func(context.Context) error
+	// Halted returns why this broker does not upload, and WakeUploader makes it upload what is due.
+	// PieceBytes is karst.store.piece.bytes. All three are needed only with a Store.
+	Halted       func() error
+	WakeUploader func()
+	PieceBytes   int64
 
 	Wall   func() time.Time
 	Logger *slog.Logger
@@ -80,10 +89,20 @@ type Service struct {
 	o       Options
 	changed chan struct{}
 	running atomic.Pointer[attempt]
+	starts *tasks.Group
+	pending pendingStarts
+	silence atomic.Pointer[points.Silence] // the result of the last watch of the store's owner
 }
 
 // New returns a Service, which does nothing until Run is called.
-func New(o Options) *Service { return &Service{o: o, changed: make(chan struct{}, 1)} }
+func New(o Options) *Service {
+	s := &Service{o: o, changed: make(chan struct{}, 1), starts: tasks.New()}
+	s.pending.byRequest = map[private.RestoreRequest]*pendingStart{}
+	return s
+}
+
+// uploads reports whether this broker can upload now.
+func (s *Service) uploads() bool { return s.o.Store != nil && s.o.Halted() == nil }
 
 // Changed must be called whenever the state of the restore changes in the metadata.
 func (s *Service) Changed() { tick.Wake(s.changed) }
@@ -100,7 +119,7 @@ func (s *Service) Run(ctx context.Context) error {
 		case <-s.changed:
 		}
 	}
-	return nil
+	return s.starts.Run(ctx)
 }
 
 // attempt is this broker's work on a restore, until the restore ends or fails. Resuming a failed
@@ -111,6 +130,7 @@ type attempt struct {
 	source      atomic.Pointer[backupReader]
 	sourceError atomic.Pointer[string] // why the backup could not be read yet
 	leaders     copyOutcomes
+	checked sync.Map // the keys are the partitions whose adopted archive this broker has checked
 	// lastProgress and groups are used only on the controller. groups belongs to the goroutine of
 	// coordinate, and is nil until the groups' offsets have been read from the backup.
 	lastProgress atomic.Pointer[progress]
@@ -180,6 +200,14 @@ func (a *attempt) proposeChange(ctx context.Context, change func(*metadata.Image
 		err := change(v.Image, &c)
 		return c, err
 	})
+}
+
+// withWayOn adds to the error of a lost object how the restore can go on.
+func (a *attempt) withWayOn(err error) error {
+	if a.first.Partial || !points.Lost(err) {
+		return err
+	}
+	return fmt.Errorf("%w; `kctl backup restore --resume --partial` goes on without it, and names what is lost", err)
 }
 
 // failIfPermanent marks the restore as failed if no retry can mend err. topic is the topic that the

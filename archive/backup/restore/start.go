@@ -9,7 +9,6 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/backup/restore/plan"
-	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
@@ -17,9 +16,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Start begins a restore and returns its plan. If the same restore is already running or has
-// failed, Start joins or resumes it.
-func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (a private.RestorePlan, err error) {
+// start does the work of Start. It calls report with each step that may take long.
+func (s *Service) start(ctx context.Context, q private.RestoreRequest, report func(step string),
+) (a private.RestorePlan, err error) {
 	if q.From, err = s.otherStoreURL(q.From); err != nil {
 		return a, err
 	}
@@ -32,7 +31,7 @@ func (s *Service) Start(ctx context.Context, q private.RestoreRequest) (a privat
 	if last := metadata.RestoreOf(s.o.Quorum.Image()); last.UnderWay() || last != nil && last.ID == q.ID {
 		a, err = s.joinRestore(ctx, last, q)
 	} else {
-		a, err = s.begin(ctx, q)
+		a, err = s.begin(ctx, q, report)
 	}
 	a.Store = cmp.Or(q.From, s.o.StoreURL)
 	return a, err
@@ -54,7 +53,8 @@ func (s *Service) otherStoreURL(url string) (string, error) {
 	return url, nil
 }
 
-func (s *Service) begin(ctx context.Context, q private.RestoreRequest) (private.RestorePlan, error) {
+func (s *Service) begin(ctx context.Context, q private.RestoreRequest, report func(step string),
+) (private.RestorePlan, error) {
 	src, err := s.openStore(q.From)
 	if err != nil {
 		return private.RestorePlan{}, err
@@ -62,20 +62,27 @@ func (s *Service) begin(ctx context.Context, q private.RestoreRequest) (private.
 	defer src.close()
 	q.ID = cmp.Or(q.ID, rand.Text())
 	in := plan.Input{Request: q, HasStore: s.o.Store != nil, NowMillis: s.o.Wall().UnixMilli(), Draw: randomChoices}
-	if err := src.readPlanInput(ctx, &in); err != nil {
+	if s.uploads() || q.TakeOver {
+		in.PieceBytes = s.o.PieceBytes
+	}
+	if err := newChooser(src, q).readPlanInput(ctx, &in); err != nil {
 		return private.RestorePlan{}, err
 	}
-	var p plan.Plan
-	err = s.o.Cluster.Decide(ctx, func(v controller.View) (_ metadata.Command, err error) {
-		if last := metadata.RestoreOf(v.Image); last.UnderWay() {
-			return nil, refuseAsBusy(last)
+	if q.TakeOver {
+		owner, err := src.readTakeOver(ctx, &in)
+		if err == nil {
+			_, err = s.decide(ctx, in, true) // other refusals need not wait for the owner
 		}
-		in.View = v
-		if p, err = plan.Make(in); err != nil || q.DryRun {
-			return nil, err
+		if err == nil {
+			report("watching whether the store's owner still runs, for up to 30 s; --owner-is-gone skips that")
+			err = s.checkOwnerIsGone(ctx, owner, &in)
 		}
-		return p.Begin, nil
-	})
+		if err != nil {
+			return private.RestorePlan{}, err
+		}
+	}
+	report("recording the restore in the metadata")
+	p, err := s.decide(ctx, in, q.DryRun)
 	if err == nil && !q.DryRun {
 		s.o.Logger.Info("restore begins", "point", archive.FormatName(src.Last().Name), "topics", len(p.Topics))
 	}
@@ -83,48 +90,19 @@ func (s *Service) begin(ctx context.Context, q private.RestoreRequest) (private.
 	return p.RestorePlan, err
 }
 
-// readPlanInput reads from the object store what planning a restore needs, and puts it into in.
-func (s *backupReader) readPlanInput(ctx context.Context, in *plan.Input) error {
-	l, err := points.Scan(ctx, s.store)
-	if err != nil {
-		return err
-	}
-	if err := s.chooseBackups(ctx, l, in.Request); err != nil {
-		return err
-	}
-	in.Source, in.Heads, in.Newest = s.Source, l.Heads, s.Last().Image
-	if in.Request.Topic != "" {
-		in.NamesakeMillis = s.earlierTopicMillis(ctx, l.Heads, in.Request.Topic)
-	}
-	newest := l.Heads[len(l.Heads)-1].Name
-	if newest != s.Last().Name && in.Request.Topic == "" {
-		// Only the restore of a whole cluster needs the newest backup's leader epochs. A topic that is
-		// restored alone gets a new topic id.
-		p, err := points.Read(ctx, s.store, newest)
-		if err == nil {
-			in.Newest = p.Image
-		} else if !points.Lost(err) {
-			// A damaged newest backup must not keep an older backup from being restored.
-			return err
+// decide plans a restore on the current metadata, and begins it unless dry is set.
+func (s *Service) decide(ctx context.Context, in plan.Input, dry bool) (p plan.Plan, _ error) {
+	err := s.o.Cluster.Decide(ctx, func(v controller.View) (_ metadata.Command, err error) {
+		if last := metadata.RestoreOf(v.Image); last.UnderWay() {
+			return nil, refuseAsBusy(last)
 		}
-	}
-	if !in.Request.TakeOver {
-		return nil
-	}
-	owner, err := s.readOwner(ctx)
-	in.Generation = max(owner.Generation, newest.Generation)
-	for _, u := range l.Unreadable {
-		in.Generation = max(in.Generation, u.Name.Generation)
-	}
-	return err
-}
-
-func (s *backupReader) readOwner(ctx context.Context) (archive.Owner, error) {
-	owner, err := stored.ReadOwner(ctx, s.store)
-	if points.Lost(err) {
-		err = archive.Refusedf("%v; delete that object, and the take-over writes a new one", err)
-	}
-	return owner, err
+		in.View = v
+		if p, err = plan.Make(in); err != nil || dry {
+			return nil, err
+		}
+		return p.Begin, nil
+	})
+	return p, err
 }
 
 func randomChoices() controller.Draw {
@@ -158,6 +136,9 @@ func (s *Service) joinRestore(ctx context.Context, r *metadata.Restore, q privat
 	}
 	a := private.RestorePlan{ID: r.ID, Point: points.Describe(src.Last().PointHead), Resumed: r.ID != q.ID}
 	a.Topics, a.Notes = src.Describe(r, s.o.Quorum.Image()), notesOf(r.Notes...)
+	if q.Partial && !r.Partial && plan.HasWayBack(s.o.Quorum.Image()) {
+		a.Notes = append(a.Notes, private.Note{Text: plan.EndsWayBack})
+	}
 	if q.DryRun || r.Runs() || !r.UnderWay() {
 		return a, nil
 	}
@@ -179,9 +160,8 @@ func (s *backupReader) matches(ctx context.Context, r *metadata.Restore, q priva
 	if q.Point == "" && q.AtMs == 0 {
 		return r.Next == ""
 	}
-	asked := backupReader{store: s.store}
-	l, err := points.Scan(ctx, s.store)
-	return err == nil && asked.chooseBackups(ctx, l, q) == nil && asked.Names(q.From) == r.RestoreSource
+	asked := newChooser(&backupReader{store: s.store}, q)
+	return asked.choose(ctx) == nil && asked.Names(q.From) == r.RestoreSource
 }
 
 // Cancel ends a restore that has opened no topic yet, and deletes its topics. Cancelling a
@@ -234,6 +214,11 @@ func (s *Service) Status() *private.Restore {
 	a := &private.Restore{
 		ID: r.ID, Point: cmp.Or(r.Next, r.Point), StartedMs: r.StartedMillis, EndedMs: r.EndedMillis,
 		Notes: notesOf(r.Notes...),
+	}
+	for _, l := range r.Lost {
+		a.Lost = append(a.Lost, private.LostOffsets{
+			Topic: l.Topic, Partition: l.Partition, FirstOffset: l.Start, LastOffset: l.End - 1, Cause: l.Cause,
+		})
 	}
 	for _, restored := range r.Topics {
 		if t, ok := im.TopicByID(restored.ID); ok {

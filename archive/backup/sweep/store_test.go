@@ -75,6 +75,17 @@ func (s store) List(_ context.Context, dir string, each func(objects.Object) err
 	return nil
 }
 
+func (s store) ListAfter(ctx context.Context, dir, after string) (page []objects.Object, more bool, err error) {
+	err = s.List(ctx, dir, func(o objects.Object) error {
+		if o.Name > after {
+			page = append(page, o)
+		}
+		return nil
+	})
+	slices.SortFunc(page, func(a, b objects.Object) int { return strings.Compare(a.Name, b.Name) })
+	return slices.Compact(page), false, err
+}
+
 // Delete may fail, even after deleting some of the objects, and may take effect much later.
 func (s store) Delete(_ context.Context, names ...string) error {
 	s.checkDeletion(names)

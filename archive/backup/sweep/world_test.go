@@ -536,7 +536,7 @@ func (w *world) recover() {
 	lost := w.im
 	w.im = w.history[w.rand.IntN(len(w.history))]
 	w.must(w.apply(metadata.ReleaseClaim{}))
-	plan, err := points.PlanClaim(context.Background(), store{w}, w.im)
+	plan, err := points.PlanClaim(context.Background(), store{w}, w.im, false)
 	w.must(err)
 	w.must(points.Seize(context.Background(), store{w}, plan.Previous, plan.Next))
 	held := metadata.Claim{State: metadata.ClaimHeld, Generation: plan.Next.Generation}

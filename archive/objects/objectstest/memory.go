@@ -111,6 +111,21 @@ func (b backend) List(ctx context.Context, dir, _ string) (page []objects.Object
 	return found, "", nil
 }
 
+// ListAfter returns sorted pages of 1,000 objects, as S3 does.
+func (b backend) ListAfter(ctx context.Context, dir, after string) (page []objects.Object, next string, err error) {
+	if page, _, err = b.List(ctx, dir, ""); err != nil {
+		return nil, "", err
+	}
+	slices.Reverse(page)
+	page = slices.DeleteFunc(page, func(o objects.Object) bool { return o.Name <= after })
+	if len(page) > pageObjects {
+		return page[:pageObjects], "more", nil
+	}
+	return page, "", nil
+}
+
+const pageObjects = 1000
+
 func (b backend) Delete(ctx context.Context, names []string) error {
 	return b.m.Do(ctx, Request{Op: objects.Delete, Name: names[0]}, func() int64 {
 		for _, name := range names {

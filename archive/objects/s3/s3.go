@@ -184,11 +184,20 @@ func (b *Bucket) Open(ctx context.Context, name string, offset, length int64) (i
 
 // List implements objects.Backend.
 func (b *Bucket) List(ctx context.Context, dir, token string) (page []objects.Object, next string, err error) {
+	return b.list(ctx, dir, "", token)
+}
+
+// ListAfter implements objects.Seeker.
+func (b *Bucket) ListAfter(ctx context.Context, dir, after string) (page []objects.Object, next string, err error) {
+	return b.list(ctx, dir, b.prefix+after, "")
+}
+
+func (b *Bucket) list(ctx context.Context, dir, after, token string) (page []objects.Object, next string, err error) {
 	c, err := b.newClient(ctx)
 	if err != nil {
 		return nil, "", err
 	}
-	result, err := c.ListObjectsV2(b.name, b.prefix+dir, "", token, "", 1000)
+	result, err := c.ListObjectsV2(b.name, b.prefix+dir, after, token, "", 1000)
 	if err != nil {
 		return nil, "", b.translateError(err)
 	}
@@ -259,6 +268,8 @@ func (b *Bucket) translateError(err error) error {
 		return fmt.Errorf("%s answers 404, but not as an S3 server does", b.endpoint.Host)
 	case e.Code == minio.NoSuchKey:
 		return objects.ErrNotFound
+	case e.Code == "InvalidObjectState":
+		return objects.ErrFrozen
 	case e.Code == minio.NoSuchBucket:
 		return refused("%s has no bucket %s; create it first", b.endpoint.Host, b.name)
 	case e.Code == "InvalidAccessKeyId" || e.Code == "SignatureDoesNotMatch":

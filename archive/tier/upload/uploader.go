@@ -95,6 +95,9 @@ func New(o Options) *Uploader {
 // SetRate applies remote.log.manager.copy.max.bytes.per.second.
 func (u *Uploader) SetRate(bytesPerSecond int64) { u.rate.SetRate(float64(bytesPerSecond)) }
 
+// Wake makes the uploader look for due uploads now.
+func (u *Uploader) Wake() { tick.Wake(u.wake) }
+
 // Run uploads until ctx ends.
 func (u *Uploader) Run(ctx context.Context) error {
 	var g sync.WaitGroup

@@ -36,8 +36,24 @@ func Check(q private.RestoreRequest) error {
 // backup.
 type Choice struct{ Point, Next metadata.ObjectName }
 
+// Decides reports whether the headers of some consecutive backups give the same first choice as
+// those of all would. hasOldest and hasNewest say that the store has no earlier and no later one.
+func Decides(heads []archive.PointHead, q private.RestoreRequest, hasOldest, hasNewest bool) bool {
+	earlier, later := false, hasNewest
+	for _, h := range heads {
+		usable := !h.Partial || q.Partial
+		if q.AtMs != 0 && h.TimeMillis > q.AtMs {
+			earlier, later = earlier || usable && hasOldest, later || usable || !q.Exact
+		} else if usable && (q.Topic != "" || q.AtMs != 0 || h.Topics > 0) { // see checkNotEmptied
+			earlier = true
+		}
+	}
+	return earlier && later || hasOldest && hasNewest
+}
+
 // Choices lists the backups that fit a request, the best first. The restore of a single topic takes
-// the first choice that has the topic. heads are the headers of all backups, oldest first.
+// the first choice that has the topic. heads are the headers of consecutive backups, oldest first,
+// for which Decides is true.
 func Choices(heads []archive.PointHead, q private.RestoreRequest) ([]Choice, error) {
 	if q.Point != "" && !q.Exact {
 		return choicesByName(heads, q)

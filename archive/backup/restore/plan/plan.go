@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -25,15 +26,21 @@ type Input struct {
 	View    controller.View
 	Request private.RestoreRequest
 	Source  Source
-	Heads   []archive.PointHead // the headers of all backups in the store, oldest first
+	Heads   []archive.PointHead // the headers of the backups near the chosen one, oldest first
 	// NamesakeMillis is the time of an older backup that has a different topic of the requested name,
 	// such as one that was deleted and recreated. It is 0 if none was found.
 	NamesakeMillis int64
 	// Newest is the metadata of the newest backup in the store. Clients may have seen its leader
 	// epochs, so the restored topics get higher ones.
 	Newest *metadata.Image
-	// Generation is the highest ownership generation in the store's owner object and backups.
-	Generation uint32
+	// Generation is the highest ownership generation in the store's backups, and OwnerGeneration is
+	// that of its owner object.
+	Generation, OwnerGeneration uint32
+	NewestMillis int64 // the time of the newest object that is known
+	Later archive.LaterUploads // only if TakesNewest
+	Warnings []metadata.RestoreNote // from the reading of the store
+	// PieceBytes is karst.store.piece.bytes, or 0 if this cluster will not upload during the restore.
+	PieceBytes int64
 	HasStore   bool // this cluster has a store of its own
 	NowMillis  int64
 	Draw       func() controller.Draw
@@ -58,6 +65,7 @@ type planner struct {
 	Plan
 	ageMillis int64
 	adoptions []metadata.ArchiveAdoption
+	laterTopics map[uuid.UUID]int // see countLaterPartitions
 	// fewerReplicas counts the topics that had more replicas than this cluster has brokers.
 	fewerReplicas int
 }
@@ -66,6 +74,7 @@ type planner struct {
 // have that topic.
 func Make(in Input) (Plan, error) {
 	p := planner{Input: in, ageMillis: max(0, in.NowMillis-in.Source.Main().TimeMillis)}
+	p.laterTopics = countLaterPartitions(in.Later)
 	q, r := in.Request, &p.Begin.Restore
 	*r = metadata.Restore{
 		ID: q.ID, RestoreSource: in.Source.Names(q.From), Whole: q.Topic == "", Partial: q.Partial,
@@ -76,6 +85,9 @@ func Make(in Input) (Plan, error) {
 	}
 	if in.Source.Point == nil {
 		p.ageMillis = max(0, in.NowMillis-q.AtMs)
+	}
+	for _, w := range in.Warnings {
+		p.warnf(w.Topic, "%s", w.Text)
 	}
 	var err error
 	if r.Whole {
@@ -101,8 +113,17 @@ func Make(in Input) (Plan, error) {
 		p.notef("", "Each partition ends at its first batch after %s, so a transaction may be cut in half.",
 			formatMillis(q.AtMs))
 	}
+	if q.Partial && HasWayBack(in.View.Image) {
+		p.notef("", "%s", EndsWayBack)
+	}
 	return p.Plan, nil
 }
+
+// EndsWayBack names the consequence of metadata.RestoreLosses.
+const EndsWayBack = "If the restore goes past a lost object, the cluster cannot go back to a release of cluster level 3."
+
+// HasWayBack reports whether the cluster still has the way back that EndsWayBack speaks of.
+func HasWayBack(im *metadata.Image) bool { return len(im.FeaturesAbove(metadata.RestoreLossLevel-1)) == 0 }
 
 // Names returns the names of the backups and the URL of their store, as the metadata records them
 // for a restore.
@@ -141,8 +162,12 @@ func (p *planner) warnf(topic, format string, args ...any) {
 // maxNotes bounds the notes of a restore that are saved in the metadata.
 const maxNotes = 100
 
-// AddNote adds a note to r. r must be a copy, because the restore in a metadata image is shared.
+// AddNote adds a note to r, unless r has it already. r must be a copy, because the restore in a
+// metadata image is shared.
 func AddNote(r *metadata.Restore, topic, text string) {
+	if slices.Contains(r.Notes, metadata.RestoreNote{Topic: topic, Text: text}) {
+		return
+	}
 	if len(r.Notes) == maxNotes {
 		topic, text = "", "Further notes are left out."
 	}
@@ -178,7 +203,7 @@ const noGroups = "The offsets of groups are not in the backup: that needs karst.
 
 func (p *planner) planWholeCluster() error {
 	from, here := p.Source.Main().Image, p.View.Image
-	if err := checkEmpty(here); err != nil {
+	if err := cmp.Or(checkEmpty(here), p.checkLastOwner()); err != nil {
 		return err
 	}
 	if err := p.addCommands(clusterSettings(from, here, p.HasStore)...); err != nil {
@@ -195,6 +220,9 @@ func (p *planner) planWholeCluster() error {
 			return fmt.Errorf("topic %s: %w", name, err)
 		}
 	}
+	if err := p.planLaterTopics(); err != nil {
+		return err
+	}
 	claim := metadata.ArchivesOf(here).Claim()
 	if !p.Request.TakeOver {
 		if p.Request.From == "" && claim.State != metadata.ClaimHeld {
@@ -207,9 +235,15 @@ func (p *planner) planWholeCluster() error {
 		p.Source.Main().Defaults["karst.backup"] == "true" {
 		p.warnf("", "This cluster's default is not karst.backup=true, so the backups do not go on.")
 	}
+	if !TakesNewest(p.Request) && len(p.adoptions) > 0 {
+		p.notef("", "Whatever was uploaded after this state is left behind, and its offsets are used again.")
+	}
 	// The cluster's ownership of the store starts as pending. The controller confirms the ownership
 	// after it has written the store's owner object.
-	generation := max(p.Generation, claim.Generation) + 1
+	generation := max(p.Generation, p.OwnerGeneration, claim.Generation) + 1
+	for _, used := range p.Later.Generations {
+		generation = max(generation, used+1)
+	}
 	p.Begin.Restore.Generation = generation
 	return p.addCommands(
 		metadata.SetClaim{Previous: claim, Claim: metadata.Claim{State: metadata.ClaimPending, Generation: generation}},
@@ -254,7 +288,7 @@ func (p *planner) planClusterTopic(name string) error {
 			return err
 		}
 	}
-	return p.topic(t, name)
+	return p.topic(p.withLaterPartitions(t), name)
 }
 
 // topic adds the command that creates a topic.
@@ -263,27 +297,41 @@ func (p *planner) topic(t Topic, name string) error {
 	if err != nil {
 		return err
 	}
-	layers := p.View.Layers()
-	layers.Topic = create.Configs
-	settings, err := config.ParseTopic(layers)
-	if err != nil {
-		return archive.Refusedf("the settings of %s do not fit this cluster's: %v", t.Name, err)
+	settings := p.fitSettings(name, create.Configs)
+	if p.tierIfLater(t, create.Configs, settings) {
+		settings = p.fitSettings(name, create.Configs)
 	}
 	shown := private.RestoredTopic{Name: name, Partitions: len(t.Partitions), Replicas: len(create.Partitions[0])}
-	adopts := p.Request.TakeOver && create.ID == t.ID && (settings.Archive.Tiered || settings.Archive.Backup)
-	for i := range t.Partitions {
-		part, stays := p.Source.Part(t.ID, int32(i)), int64(0)
-		if adopts && part.Cut.Pointer.Exists() {
-			p.adoptions = append(p.adoptions, metadata.ArchiveAdoption{PartitionID: part.ID, Pointer: part.Cut.Pointer})
+	adopted := make([]metadata.Pointer, len(t.Partitions))
+	if p.Request.TakeOver && create.ID == t.ID {
+		adopted = p.adoptedPointers(t, settings.Archive)
+	}
+	for i, pointer := range adopted {
+		part := p.Source.Part(t.ID, int32(i))
+		bytes, copied := part.LeftBytes(0), part.LeftBytes(0)
+		if pointer.Exists() {
+			p.adoptions = append(p.adoptions, metadata.ArchiveAdoption{PartitionID: part.ID, Pointer: pointer})
+			create.LeaderEpoch = max(create.LeaderEpoch, pointer.LastEpoch+metadata.EpochGap)
+			if pointer.End > part.Cut.End {
+				bytes, copied = pointer.Bytes, pointer.Bytes
+			}
 			if settings.Archive.Tiered {
-				stays = part.Cut.End
+				copied = part.LeftBytes(pointer.End)
 			}
 		}
-		shown.Bytes, shown.CopyBytes = shown.Bytes+part.LeftBytes(0), shown.CopyBytes+part.LeftBytes(stays)
-		p.warnAbout(t, name, part)
+		shown.Bytes, shown.CopyBytes = shown.Bytes+bytes, shown.CopyBytes+copied
+		if window := TieringWindow(&settings, p.PieceBytes); window > 0 {
+			shown.TieredBytes += max(0, copied-window)
+		}
+		p.warnAbout(t, name, part, max(part.Cut.End, pointer.End))
 	}
-	if !t.BackedUp() {
+	switch {
+	case t.BackedUp():
+	case TakesNewest(p.Request):
 		p.warnf(name, "The topic %s is not in the backup's cut. It gets only what had been uploaded, if anything.", name)
+	default:
+		p.warnf(name, "The topic %s is not in the backup's cut. It gets only what had been uploaded by %s, if anything.",
+			name, formatMillis(t.In.TimeMillis))
 	}
 	p.Topics = append(p.Topics, shown)
 	p.Begin.Restore.Topics = append(p.Begin.Restore.Topics,
@@ -291,9 +339,18 @@ func (p *planner) topic(t Topic, name string) error {
 	return p.addCommands(create)
 }
 
-func (p *planner) warnAbout(t Topic, name string, part Part) {
+// TieringWindow returns how many bytes of a partition a restore lets gather on a disk before it waits
+// for their upload. It is 0 for a topic that stays on the disks.
+func TieringWindow(c *config.TopicConfig, pieceBytes int64) int64 {
+	if policy := (archive.Policy{TopicArchive: c.Archive}); !policy.Tiered || !policy.Copies() {
+		return 0
+	}
+	return min(pieceBytes, 8*int64(c.Segment.Bytes)) // small segments suggest small disks
+}
+
+func (p *planner) warnAbout(t Topic, name string, part Part, end int64) {
 	if c, _ := t.In.Cut(part.ID); c.Lagging {
-		p.warnf(name, "%s-%d lacks its newest records, from offset %d on.", name, part.ID.Partition, part.Cut.End)
+		p.warnf(name, "%s-%d lacks its newest records, from offset %d on.", name, part.ID.Partition, end)
 	}
 	if !p.Request.Exact || p.Source.Point == nil {
 		return

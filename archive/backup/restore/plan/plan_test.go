@@ -104,7 +104,8 @@ func TestTakeOverLeavesTheOldClusterBehind(t *testing.T) {
 		ID: ordersID, Name: "orders", Partitions: [][]metadata.BrokerID{{1}}, LeaderEpoch: 50_000,
 	})
 	im, p := restored(t, Input{
-		Source: Source{Point: point}, Request: private.RestoreRequest{TakeOver: true}, Newest: newest, Generation: 4,
+		Source: Source{Point: point}, Request: private.RestoreRequest{TakeOver: true}, Newest: newest,
+		OwnerGeneration: 4,
 	})
 	topic, _ := im.TopicByID(ordersID)
 	if epoch := topic.Partitions[0].LeaderEpoch; epoch < 60_000 || len(topic.Partitions[0].Replicas) != 1 {

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"errors"
 	"maps"
 	"math"
 	"strconv"
@@ -48,6 +49,36 @@ func (t Topic) restoredSettings(here config.Layers, hasStore bool, ageMillis int
 		set[retentionMs] = strconv.FormatInt(ms+min(ageMillis, math.MaxInt64-ms), 10)
 	}
 	return set
+}
+
+// fitSettings changes the settings of a restored topic until this cluster can use them, and warns of
+// each change. The old cluster may have run with a conflict, since a broker's default can change
+// after a topic has set its own value. Keeping the conflict would not do: a broker then ignores all
+// settings of the topic, its retention too.
+func (p *planner) fitSettings(topic string, configs map[string]string) config.TopicConfig {
+	const minLag, maxLag = "min.compaction.lag.ms", "max.compaction.lag.ms"
+	layers := p.View.Layers()
+	for layers.Topic = configs; ; {
+		settings, err := config.ParseTopic(layers)
+		limit, _ := layers.TopicValue(maxLag)
+		invalid, isInvalid := errors.AsType[*config.ValueError](err)
+		if isInvalid {
+			_, isInvalid = configs[invalid.Name]
+		}
+		switch {
+		case err == nil:
+			return settings
+		case isInvalid:
+			delete(configs, invalid.Name)
+			p.warnf(topic, "%s is restored without its setting %s: %v.", topic, invalid.Name, err)
+		case settings.Compaction.MinLag > settings.Compaction.MaxLag && configs[minLag] != limit.Value:
+			configs[minLag] = limit.Value
+			p.warnf(topic, "%s gets %s=%s, because %v.", topic, minLag, limit.Value, err)
+		default:
+			p.warnf(topic, "The settings of %s do not fit this cluster's: %v.", topic, err)
+			return settings
+		}
+	}
 }
 
 // clusterSettings returns the commands that restore the cluster-wide broker settings, the settings

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -94,6 +95,32 @@ func (t Topic) Stored() bool {
 	return t.BackedUp()
 }
 
+// Compacted reports whether one of the backups has the topic as a compacted one.
+func (s Source) Compacted(id uuid.UUID) bool {
+	return slices.ContainsFunc(s.points(), func(p *archive.Point) bool {
+		t, ok := p.Image.TopicByID(id)
+		if !ok {
+			return false
+		}
+		own := p.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
+		return strings.Contains(cmp.Or(own["cleanup.policy"], p.Defaults["cleanup.policy"]), "compact")
+	})
+}
+
+// CompactedTopics returns the compacted topics that get records from Next. If only is not empty, it
+// looks only at that topic.
+func (s Source) CompactedTopics(only string) (topics []Topic) {
+	for _, name := range s.topicNames() {
+		if t, ok := s.Topic(name); ok && s.Next != nil && (only == "" || only == name) && s.Compacted(t.ID) {
+			topics = append(topics, t)
+		}
+	}
+	return topics
+}
+
+// NoLimit is the UntilMillis of a span that is copied whole.
+const NoLimit = math.MaxInt64
+
 // Span is a range of offsets to copy from the catalog that Pointer names.
 type Span struct {
 	Pointer    metadata.Pointer
@@ -113,6 +140,23 @@ func (s Span) Take(batches []byte) (taken []byte, stopped bool) {
 	return batches, false
 }
 
+// Uncompacted reports whether the batches that Take returns have a record at every offset, from the
+// offset next up to the batch at which it stops. end is the offset after those batches.
+func (s Span) Uncompacted(batches []byte, next int64) (end int64, whole, stopped bool) {
+	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+		switch {
+		case b.BaseOffset() > next:
+			return next, false, false
+		case b.MaxTimestamp() > s.UntilMillis:
+			return next, true, true
+		case int64(b.RecordCount()) != b.NextOffset()-b.BaseOffset():
+			return next, false, false
+		}
+		next = b.NextOffset()
+	}
+	return next, true, false
+}
+
 // Part is the two ranges of offsets that one partition copies: first Cut, from the older backup
 // (Source.Point), and then Later, from the newer backup (Source.Next). Either range may be empty.
 type Part struct {
@@ -126,7 +170,7 @@ type Part struct {
 // Part returns the ranges of offsets that the restore copies for one partition.
 func (s Source) Part(topic uuid.UUID, partition int32) Part {
 	p := Part{ID: metadata.PartitionID{Topic: topic, Partition: partition}}
-	p.Cut, p.Later = spanOf(s.Point, p.ID, math.MaxInt64), spanOf(s.Next, p.ID, s.UntilMillis)
+	p.Cut, p.Later = spanOf(s.Point, p.ID, NoLimit), spanOf(s.Next, p.ID, s.UntilMillis)
 	if s.Point == nil || savedNothing(s.Point, p.ID) {
 		p.Cut.Start, p.Cut.End = p.Later.Start, p.Later.Start
 	}

@@ -27,6 +27,16 @@ func Unopened(r *metadata.Restore, im *metadata.Image) iter.Seq2[Place, *metadat
 	}
 }
 
+// CountPartitions returns how many partitions the topics of a restore have, but at least 1.
+func CountPartitions(r *metadata.Restore, im *metadata.Image) (n int) {
+	for _, restored := range r.Topics {
+		if t, ok := im.TopicByID(restored.ID); ok {
+			n += len(t.Partitions)
+		}
+	}
+	return max(1, n)
+}
+
 // Step is what the controller does next in a restore.
 type Step int8
 

@@ -33,8 +33,9 @@ func restoreCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "at", Usage: "use the newest point up to `TIME`, such as 2026-01-31T14:00Z or -2h"},
 			&cli.StringFlag{Name: "point", Usage: "use the point `NAME`"},
 			&cli.BoolFlag{Name: "exact", Usage: "stop each partition at --at by its timestamps; this may split transactions"},
-			&cli.BoolFlag{Name: "partial", Usage: "accept a partial point"},
+			&cli.BoolFlag{Name: "partial", Usage: "restore all that can be read: accept a partial point, go past lost objects"},
 			&cli.BoolFlag{Name: "take-over", Usage: "become the store's owner in place of a lost cluster"},
+			&cli.BoolFlag{Name: "owner-is-gone", Usage: "with --take-over: do not look for signs of life of the store's owner"},
 			&cli.StringFlag{Name: "from", Usage: "only read another store, at `URL`, with the brokers' credentials"},
 			&cli.BoolFlag{Name: "resume", Usage: "go on with the restore that runs or has failed, whatever began it"},
 			&cli.BoolFlag{Name: "force", Usage: "although the records do not seem to fit on the disks"},
@@ -48,6 +49,7 @@ func restoreCommand(s *ui.Session) *cli.Command {
 type restoreResult struct {
 	private.RestorePlan
 	status string
+	lost []private.LostOffsets // nil until the restore has ended
 }
 
 func restoreColumns() []output.Column[restoreResult] {
@@ -65,6 +67,10 @@ func restoreColumns() []output.Column[restoreResult] {
 		{Key: "quotas", Doc: "likewise", Value: func(r restoreResult) any { return r.Quotas }},
 		{Key: "tokens", Doc: "likewise", Value: func(r restoreResult) any { return r.Tokens }},
 		notesColumn("notes", "what differs from the backup", func(r restoreResult) []private.Note { return r.Notes }),
+		{
+			Key: "lost", Head: "-", Value: func(r restoreResult) any { return r.lost },
+			Doc: "offsets that --partial went past: topic, partition, first_offset, last_offset, cause; null: not known yet",
+		},
 	}
 }
 
@@ -84,11 +90,12 @@ func restoreRequest(s *ui.Session, c *cli.Context) (q private.RestoreRequest, _ 
 	q = private.RestoreRequest{
 		Topic: c.String("topic"), As: c.String("as"), Point: c.String("point"), From: c.String("from"),
 		Exact: c.Bool("exact"), Partial: c.Bool("partial"), TakeOver: c.Bool("take-over"),
+		OwnerIsGone: c.Bool("owner-is-gone"),
 	}
 	if err := checkArguments(c); err != nil {
 		return q, err
 	}
-	for _, pair := range [][2]string{{"as", "topic"}, {"exact", "at"}} {
+	for _, pair := range [][2]string{{"as", "topic"}, {"exact", "at"}, {"owner-is-gone", "take-over"}} {
 		if c.IsSet(pair[0]) && !c.IsSet(pair[1]) {
 			return q, exit.Usagef("--%s needs --%s", pair[0], pair[1])
 		}
@@ -134,8 +141,7 @@ func restore(s *ui.Session, c *cli.Context) (*restoreResult, error) {
 	})(s, c)
 }
 
-// startRestore shows the plan first. It then requests the restore of exactly the backup that the
-// plan has shown.
+// startRestore shows the plan first, and then requests the restore.
 func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q private.RestoreRequest,
 ) (*restoreResult, error) {
 	var err error
@@ -147,7 +153,8 @@ func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q p
 		}
 	}
 	q.DryRun = true
-	plan, err := cluster.StartRestore(c.Context, q)
+	progress := progressPrinter(s)
+	plan, err := cluster.StartRestore(c.Context, q, progress)
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +166,7 @@ func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q p
 		}
 	}
 	if c.Bool("dry-run") {
-		return &restoreResult{plan, "planned"}, nil
+		return &restoreResult{RestorePlan: plan, status: "planned"}, nil
 	}
 	if q.TakeOver && !plan.Resumed {
 		effect := fmt.Sprintf("this cluster becomes the owner of %s; cluster %s, if it still runs, makes no more backups",
@@ -168,11 +175,15 @@ func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q p
 			return nil, err
 		}
 	}
-	q.DryRun, q.Point = false, plan.Point.Name
-	if plan, err = cluster.StartRestore(c.Context, q); err != nil {
+	q.DryRun = false
+	begun, err := cluster.StartRestore(c.Context, q, progress)
+	if err != nil {
 		return nil, err
 	}
-	return &restoreResult{plan, "started"}, nil
+	if begun.Point.Name != plan.Point.Name { // a backup was made meanwhile
+		printPlan(s, begun)
+	}
+	return &restoreResult{RestorePlan: begun, status: "started"}, nil
 }
 
 func printPlan(s *ui.Session, p private.RestorePlan) {
@@ -197,6 +208,7 @@ func finishRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, r 
 	if err != nil {
 		return err
 	}
+	r.lost = output.NotNil(ended.Lost)
 	ctx, cancel := context.WithTimeout(c.Context, cluster.Timeout)
 	defer cancel()
 	var names []string
@@ -214,6 +226,10 @@ func followRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, id
 	ended, err := cluster.FollowRestore(c.Context, id, progressPrinter(s))
 	if errors.Is(err, context.Canceled) {
 		s.Say("the brokers go on with it; `kctl backup status --wait` follows it, and `kctl backup cancel` ends it")
+	}
+	for _, l := range ended.Lost {
+		s.Warn("%s", ui.Printable(fmt.Sprintf("%s-%d has lost the offsets %d to %d: %s",
+			l.Topic, l.Partition, l.FirstOffset, l.LastOffset, l.Cause)))
 	}
 	return ended, err
 }

@@ -60,7 +60,7 @@ func statusColumns(s *ui.Session) []output.Column[health.Archive] {
 		{
 			Key: "restore",
 			Doc: "the last restore: state (RUNNING, DONE, FAILED, CANCELLED), step, topic (null: all), point, started, " +
-				"ended, bytes, left_bytes, left_ms, errors, notes",
+				"ended, bytes, left_bytes, left_ms, errors, notes, lost",
 			Value: func(a status) any { return restoreObject(a.Restore(), s.Now()) },
 			Text:  func(a status) string { return restoreText(a.Restore(), s.Now()) },
 		},
@@ -83,6 +83,7 @@ func restoreObject(r *private.Restore, now time.Time) any {
 		{Key: "left_ms", Value: output.Known(archiveops.RestoreProgress(*r, now).LeftMs())},
 		{Key: "errors", Value: noteTexts(r.Errors)},
 		{Key: "notes", Value: noteTexts(r.Notes)},
+		{Key: "lost", Value: output.NotNil(r.Lost)},
 	}
 }
 
@@ -95,6 +96,9 @@ func restoreText(r *private.Restore, now time.Time) string {
 		text += ", " + archiveops.RestoreProgress(*r, now).String()
 	} else if r.EndedMs > 0 {
 		text += " " + units.FormatAgo(time.UnixMilli(r.EndedMs), now)
+	}
+	if len(r.Lost) > 0 {
+		text += fmt.Sprintf(", with %s of offsets lost, which --wait lists", units.Count(len(r.Lost), "range"))
 	}
 	return text
 }

@@ -41,7 +41,10 @@ func StoreCommand(s *ui.Session) *cli.Command {
 				Description: cmdline.Describe("It adopts the newest catalogs in the store, and uploads go on. A new "+
 					"cluster takes the store of a lost one with `kctl backup restore --take-over` instead.",
 					"kctl store claim --dry-run", "kctl store claim"),
-				Flags:  flags(ui.YesFlag(), cmdline.DryRunFlag()),
+				Flags: flags(&cli.BoolFlag{
+					Name:  "other-loses-store",
+					Usage: "take the store back after a take-over: the other cluster loses its backups and tiered records",
+				}, ui.YesFlag(), cmdline.DryRunFlag()),
 				Action: output.Single(s, claimColumns(), withCluster(claimStore)),
 			},
 		},
@@ -174,7 +177,8 @@ func claimColumns() []output.Column[claimResult] {
 }
 
 func claimStore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (claimResult, error) {
-	plan, err := cluster.Claim(c.Context, true)
+	q := private.ClaimRequest{DryRun: true, OtherLosesStore: c.Bool("other-loses-store")}
+	plan, err := cluster.Claim(c.Context, q)
 	printNotes(s, plan.Notes)
 	switch {
 	case err != nil:
@@ -188,6 +192,7 @@ func claimStore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (clai
 	if err := askAtTerminal(s, c, []string{effect}, "claim"); err != nil {
 		return claimResult{}, err
 	}
-	done, err := cluster.Claim(c.Context, false)
+	q.DryRun = false
+	done, err := cluster.Claim(c.Context, q)
 	return claimResult{done, "done"}, err
 }

@@ -1,0 +1,126 @@
+package points
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// manyBackups is a store with many backups, which it encodes only when they are read. It lists them
+// in pages of 1,000, as S3 does.
+type manyBackups struct {
+	objects.Store
+	heads []archive.PointHead // sorted by name
+	lists int
+	gets  chan struct{} // has an entry for each request
+}
+
+// newManyBackups returns n backups, one each second from the second 1 on.
+func newManyBackups(n int, nameOf func(i int, timeMillis int64) metadata.ObjectName) *manyBackups {
+	s := &manyBackups{gets: make(chan struct{}, 10*n)}
+	for i := range n {
+		millis := int64(i+1) * 1000
+		s.heads = append(s.heads, archive.PointHead{Name: nameOf(i, millis), TimeMillis: millis})
+	}
+	slices.SortFunc(s.heads, func(a, b archive.PointHead) int { return compareNames(a.Name, b.Name) })
+	return s
+}
+
+func (s *manyBackups) ListAfter(_ context.Context, _, after string) (page []objects.Object, more bool, _ error) {
+	s.lists++
+	i, _ := slices.BinarySearchFunc(s.heads, after, func(h archive.PointHead, after string) int {
+		if archive.PointKey(h.Name) <= after {
+			return -1
+		}
+		return 1
+	})
+	for _, h := range s.heads[i:min(len(s.heads), i+1000)] {
+		page = append(page, objects.Object{Name: archive.PointKey(h.Name)})
+	}
+	return page, i+1000 < len(s.heads), nil
+}
+
+func (s *manyBackups) GetRange(_ context.Context, key string, _ int64, p []byte) error {
+	s.gets <- struct{}{}
+	k, _ := archive.ParseKey(key)
+	i, _ := slices.BinarySearchFunc(s.heads, k.Name, func(h archive.PointHead, name metadata.ObjectName) int {
+		return compareNames(h.Name, name)
+	})
+	object, err := (&archive.Point{PointHead: s.heads[i], Image: metadata.Empty()}).Encode()
+	copy(p, object)
+	return err
+}
+
+func stamped(generation, index int, random uint64) metadata.ObjectName {
+	return metadata.ObjectName{Stamp: metadata.Stamp{Generation: uint32(generation), Index: uint64(index)}, Random: random}
+}
+
+func TestHistoryFindsABackupAmongAHundredThousandWithFewRequests(t *testing.T) {
+	const n = 100_000
+	random := rand.New(rand.NewPCG(1, 2))
+	idle := func(millis int64) uint64 { return archive.NewPointName(metadata.Empty(), millis, random.Uint64()).Random }
+	for name, nameOf := range map[string]func(int, int64) metadata.ObjectName{
+		"busy":             func(i int, _ int64) metadata.ObjectName { return stamped(1, 7*i, random.Uint64()) },
+		"ever busier":      func(i int, _ int64) metadata.ObjectName { return stamped(1, i*i, random.Uint64()) },
+		"many generations": func(i int, _ int64) metadata.ObjectName { return stamped(1+i/30_500, i%30_500, 0) },
+		"idle":             func(i int, ms int64) metadata.ObjectName { return stamped(1, min(i, 20), idle(ms)) },
+		"idle at times, in an earlier release": func(i int, _ int64) metadata.ObjectName {
+			return stamped(1, i/10, random.Uint64())
+		},
+	} {
+		s := newManyBackups(n, nameOf)
+		for _, second := range []int64{0, 1, 999, 1001, 54_321, n - 1} {
+			s.lists, s.gets = 0, make(chan struct{}, n)
+			w, err := NewHistory(s).Search(t.Context(), second*1000, func(w Window) (bool, error) {
+				_, ok := archive.ChoosePoint(w.Heads, second*1000, false)
+				return ok && (w.HasNewest || w.Heads[len(w.Heads)-1].TimeMillis > second*1000), nil
+			})
+			want := second * 1000
+			if second == 0 {
+				want = n * 1000
+			}
+			if got, _ := archive.ChoosePoint(w.Heads, want, false); err != nil || got.TimeMillis != want {
+				t.Errorf("%s, second %d: found the backup of %d ms, %v", name, second, got.TimeMillis, err)
+			}
+			if t.Log(name, second, s.lists, len(s.gets)); s.lists > 40 || len(s.gets) > 200 {
+				t.Errorf("%s, second %d: %d listings and %d headers", name, second, s.lists, len(s.gets))
+			}
+		}
+	}
+}
+
+func TestNewestOfAnIdleEarlierReleaseIsFoundByItsTime(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	s := newManyBackups(300, func(i int, _ int64) metadata.ObjectName { return stamped(1, min(i, 100), random.Uint64()) })
+	l, err := NewestComplete(t.Context(), s)
+	if got, _ := archive.ChoosePoint(l.Heads, 0, false); err != nil || got.TimeMillis != 300_000 {
+		t.Errorf("found the backup of %d ms, %v", got.TimeMillis, err)
+	}
+}
+
+func TestListInPagesHasEachBackupOnce(t *testing.T) {
+	s := newManyBackups(1100, func(i int, _ int64) metadata.ObjectName { return stamped(1, i, 0) })
+	listed := int64(0)
+	for q := (private.ListBackupsRequest{Paged: true}); listed == 0 || q.Next != ""; {
+		a, err := ListPage(t.Context(), s, q)
+		if err != nil || len(a.Points) > listPage {
+			t.Fatalf("a page has %d backups, %v", len(a.Points), err)
+		}
+		for _, p := range a.Points {
+			if listed++; p.TimeMs != listed*1000 {
+				t.Fatalf("entry %d is %+v", listed, p)
+			}
+		}
+		q.Next = a.Next
+	}
+	a, err := ListPage(t.Context(), s, private.ListBackupsRequest{Newest: true})
+	if n := len(a.Points); err != nil || listed != 1100 || n > listPage || a.Points[n-1].TimeMs != 1100_000 || a.Next == "" {
+		t.Errorf("the pages have %d backups, and the newest page has %d, %v", listed, n, err)
+	}
+}

@@ -1,0 +1,215 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/backup/restore/plan"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// A take-over adopts the old cluster's catalogs. It copies nothing of a tiered partition, so a lost
+// object would show only when a consumer hangs on it. The leader therefore reads the objects first.
+// With --partial it then writes a catalog without the lost ones, and adopts that instead.
+//
+// It reads the index of every piece, which finds those that are missing, cut off, frozen or
+// encrypted with a key that is gone. A changed byte shows only if the batches are read too. For
+// years of records that would take days, in which the topics stay closed. So a take-over reads the
+// newest batches up to a limit, and says what it has not read.
+const (
+	// checkBytes is divided among the partitions, but each gets at least minCheckBytes.
+	checkBytes, minCheckBytes = 64 << 30, 64 << 20
+	checkers                  = 8 // for each partition; each has a buffer of one block
+)
+
+// checkAdopted checks the archive that the partition has adopted. failed says that the replica has
+// already met a lost object in it. It returns errWaits after it has replaced the archive.
+func (c *copier) checkAdopted(ctx context.Context, failed bool) error {
+	im := c.o.Replicas.Image()
+	id := metadata.PartitionID{Topic: c.local.TopicID(), Partition: c.local.Index()}
+	archives, tiered := metadata.ArchivesOf(im), c.local.Settings().Topic.Archive.Tiered
+	pointer := archives.Pointer(id.Topic, id.Partition)
+	if _, done := c.checked.Load(id); !pointer.Exists() || !failed && (done || !tiered) {
+		return nil
+	} else if archives.Claim().State != metadata.ClaimHeld {
+		return errWaits
+	}
+	src := c.source.Load()
+	l, err := src.readLayout(ctx, stored.LostCatalog{ID: id, Pointer: pointer}, c.first.Partial)
+	if err != nil {
+		return err
+	}
+	limit := int64(math.MaxInt64) // a partition that is not tiered is downloaded anyway
+	if tiered {
+		limit = max(minCheckBytes, checkBytes/int64(plan.CountPartitions(c.first, im)))
+	}
+	if err := c.checkPieces(ctx, l, limit); err != nil {
+		return err
+	}
+	if l.rebuilt || len(l.gaps) > 0 {
+		if !c.first.Partial {
+			return fmt.Errorf("offsets %v: %w", l.gaps[0].Range, l.gaps[0].Cause)
+		} else if err := c.adoptRest(ctx, l, pointer); err != nil {
+			return err
+		}
+		failed = true
+	}
+	c.checked.Store(id, nil)
+	if failed {
+		return errWaits
+	}
+	return nil
+}
+
+// checkPieces turns the pieces of l that cannot be read into gaps. It reads the batches of the
+// newest pieces, up to limit bytes, and of the others only the index.
+func (c *copier) checkPieces(ctx context.Context, l *layout, limit int64) error {
+	src, firstWhole := c.source.Load(), len(l.Pieces)
+	for ; firstWhole > 0 && limit > 0; firstWhole-- {
+		limit -= l.Pieces[firstWhole-1].Bytes
+	}
+	problems := make([]error, len(l.Pieces))
+	if err := tasks.UntilError(checkers, len(l.Pieces), func(i int) (err error) {
+		if i < firstWhole {
+			_, err = stored.Partition{Store: src.store, ID: l.id}.Index(ctx, l.Pieces[i])
+		} else {
+			err = readToEnd(ctx, src.openPiece(l.id, l.Pieces[i], l.Start))
+		}
+		if points.Lost(err) {
+			problems[i], err = err, nil
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	var gaps []plan.Gap
+	for i, problem := range problems {
+		if problem != nil {
+			gaps = append(gaps, plan.GapOf(l.Pieces[i], l.Start, problem))
+		}
+	}
+	l.addGaps(gaps)
+	if firstWhole == 0 {
+		return nil
+	}
+	return c.proposeChange(ctx, func(_ *metadata.Image, change *metadata.AlterRestore) error {
+		plan.AddNote(&change.Restore, c.local.Topic(), fmt.Sprintf("The older records of %s are in the store, but it "+
+			"is unknown whether they are intact: a take-over reads %s in all. `kctl backup verify --deep` reads them.",
+			c.local.Topic(), humanize.Size(checkBytes)))
+		return nil
+	})
+}
+
+func readToEnd(ctx context.Context, cursor *stored.Cursor) (err error) {
+	for cursor.RangeBytes = archive.BlockBytes; err == nil; {
+		_, err = cursor.Next(ctx)
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}
+
+// addGaps replaces pieces by gaps. It ignores a gap that l has already.
+func (l *layout) addGaps(gaps []plan.Gap) {
+	ends := map[int64]bool{}
+	for _, g := range gaps {
+		ends[g.End] = true
+	}
+	l.Pieces = slices.DeleteFunc(l.Pieces, func(p archive.Piece) bool { return ends[p.End] })
+	l.gaps = append(l.gaps, gaps...)
+	slices.SortStableFunc(l.gaps, func(a, b plan.Gap) int { return cmp.Compare(a.End, b.End) })
+	l.gaps = slices.CompactFunc(l.gaps, func(a, b plan.Gap) bool { return a.End == b.End })
+}
+
+// adoptRest stores l as a new catalog, and replaces the pointer old by one to it. The same command
+// records the gaps.
+func (c *copier) adoptRest(ctx context.Context, l *layout, old metadata.Pointer) error {
+	closed, err := c.closeGaps(ctx, l)
+	if err != nil {
+		return err
+	}
+	im := c.o.Replicas.Image()
+	for _, gap := range closed {
+		if err := c.putMarkers(ctx, l, gap, archive.NewName(im, rand.Uint64())); err != nil {
+			return err
+		}
+	}
+	name := archive.NewName(im, rand.Uint64())
+	object, pointer, err := l.Encode(l.id, name)
+	if err == nil {
+		err = c.o.Store.Put(ctx, archive.CatalogKey(l.id, name), objects.Bytes(object))
+	}
+	if err != nil {
+		return err
+	}
+	return c.proposeChange(ctx, func(im *metadata.Image, change *metadata.AlterRestore) error {
+		if metadata.ArchivesOf(im).Pointer(l.id.Topic, l.id.Partition) != old {
+			return errWaits
+		}
+		for _, g := range l.gaps {
+			plan.AddLoss(&change.Restore, c.local.Topic(), l.id.Partition, plan.Closed{Gap: g})
+		}
+		for _, gap := range closed {
+			plan.AddLoss(&change.Restore, c.local.Topic(), l.id.Partition, gap)
+		}
+		change.With = []metadata.Command{metadata.AdoptArchives{
+			Generation: c.first.Generation, Entries: []metadata.ArchiveAdoption{{PartitionID: l.id, Pointer: pointer}},
+		}}
+		return nil
+	})
+}
+
+// closeGaps finds the transactions that are open where the gaps begin, and decides how they end.
+// Readers of a tiered partition need only the aborts, so it is read only from where those may begin.
+func (c *copier) closeGaps(ctx context.Context, l *layout) ([]plan.Closed, error) {
+	span, tiered := plan.Span{Start: l.End, UntilMillis: plan.NoLimit}, c.local.Settings().Topic.Archive.Tiered
+	for _, g := range l.gaps {
+		if !tiered {
+			span.Start, span.End = l.Start, g.End
+		} else if 0 <= g.AbortedFrom && g.AbortedFrom < g.Start {
+			span.Start, span.End = max(l.Start, min(span.Start, g.AbortedFrom)), g.End
+		}
+	}
+	src, r := c.source.Load(), newReplayer(func(batch.Batch) error { return nil })
+	err := src.scan(ctx, l, span, r.visitor(ctx, src))
+	for i, gap := range r.closed {
+		if at := l.Find(gap.End - 1); at < len(l.Pieces) && l.Pieces[at].End == gap.End {
+			r.closed[i].Start = max(l.Start, l.Pieces[at].Start) // the piece was not read before, and goes whole
+		}
+		l.addGaps([]plan.Gap{r.closed[i].Gap})
+	}
+	return r.closed, err
+}
+
+// putMarkers uploads a gap's markers as a piece, and adds that to l.
+func (c *copier) putMarkers(ctx context.Context, l *layout, gap plan.Closed, name metadata.ObjectName) error {
+	if len(gap.Markers) == 0 {
+		return nil
+	}
+	var builder archive.PieceBuilder
+	batches := gap.Stamp(metadata.LeaderEpoch(max(0, files.EpochAt(l.Epochs, gap.End-1))))
+	for _, marker := range gap.Markers {
+		if err := builder.Add(marker); err != nil {
+			return err
+		}
+	}
+	piece, index := builder.Finish(l.id, name, gap.Aborted)
+	piece.UploadedMillis = c.o.Wall().UnixMilli()
+	l.Pieces = slices.Insert(l.Pieces, l.Find(piece.Start), piece)
+	return c.o.Store.Put(ctx, archive.PieceKey(l.id, name), objects.Bytes(append(batches, index...)))
+}

@@ -1,0 +1,62 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/backup/restore/plan"
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// --exact takes the records up to a time from the backup after that time. By then, compaction may
+// have removed some of them in favour of later ones, and the topic would get a state that it never
+// had. No catalog says what compaction has done, but the batches do: a log that it has left alone
+// has a record at every offset. So the plan reads those batches of each compacted partition.
+
+var errCompacted = errors.New("compaction has removed records")
+
+// checkExact refuses a restore with --exact that would give a compacted topic a wrong state. For
+// the offsets of groups it only warns: an older offset repeats records, and loses none.
+func (c *chooser) checkExact(ctx context.Context, in *plan.Input) error {
+	for _, t := range c.CompactedTopics(c.q.Topic) {
+		err := points.Each(len(t.Partitions), func(i int) error { return c.checkUncompacted(ctx, c.Part(t.ID, int32(i))) })
+		switch {
+		case !errors.Is(err, errCompacted):
+			if err != nil {
+				return err
+			}
+		case metadata.IsOwn(t.Name):
+			in.Warnings = append(in.Warnings, metadata.RestoreNote{
+				Text: fmt.Sprintf("%s was compacted after that time, so groups may get earlier offsets.", t.Name),
+			})
+		default:
+			return archive.Refusedf("--exact cannot restore the topic %s: compaction has since removed records that it "+
+				"had at that time. Leave --exact out to get the state of a backup; `kctl backup list` has their times", t.Name)
+		}
+	}
+	return nil
+}
+
+func (c *chooser) checkUncompacted(ctx context.Context, part plan.Part) error {
+	span, next := part.Later, part.Later.Start
+	span.UntilMillis = plan.NoLimit
+	err := c.scanBatches(ctx, part.ID, span, 0, visitor{batches: func(batches []byte) error {
+		var whole, stopped bool
+		if next, whole, stopped = part.Later.Uncompacted(batches, next); !whole {
+			return errCompacted
+		} else if stopped {
+			return errStopped
+		}
+		return nil
+	}})
+	switch {
+	case errors.Is(err, errStopped) || points.Lost(err): // the copy meets a lost object too, and names it
+		return nil
+	case err == nil && next < span.End:
+		return errCompacted
+	}
+	return err
+}

@@ -1,0 +1,163 @@
+package plan
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// The old cluster went on uploading after its last backup, and the store has the only copy of those
+// records. A take-over that names no backup adopts them for tiered topics. They are no part of the
+// backup's consistent cut, which matters only for transactions: a later one may be committed in
+// this topic, and lost in another. So a topic with later transactions stays at the backup unless the
+// user accepts that with --partial. That flag adopts all there is, also of topics that are only
+// backed up, and of topics and partitions that no backup knows. A note names whatever is left.
+
+// TakesNewest reports whether a request is for a take-over of the store's newest state.
+func TakesNewest(q private.RestoreRequest) bool { return q.TakeOver && q.Point == "" && q.AtMs == 0 }
+
+// checkLastOwner refuses to take over from a backup of an earlier owner than the last one, unless
+// the user has named that backup. The last owner may have abandoned its records.
+func (p *planner) checkLastOwner() error {
+	chosen, last := p.Source.Main().Name, metadata.RestoreOf(p.View.Image)
+	uploaded := slices.ContainsFunc(p.Later.Generations, func(g uint32) bool {
+		return last == nil || last.Phase != metadata.RestoreCancelled || last.Generation != g
+	})
+	if !TakesNewest(p.Request) || p.Generation <= chosen.Generation && !uploaded {
+		return nil
+	}
+	has := "no readable backup"
+	if slices.ContainsFunc(p.Heads, func(h archive.PointHead) bool { return h.Name.Generation > chosen.Generation }) {
+		has = "only partial backups: add --partial to restore those"
+	}
+	return archive.Refusedf("the store was taken over or claimed after its last complete backup, and its last owner "+
+		"has left %s. --point %s restores the state before, with any records that were abandoned then",
+		has, archive.FormatName(chosen))
+}
+
+// countLaterPartitions returns the number of partitions that each topic needs for its later uploads.
+func countLaterPartitions(later archive.LaterUploads) map[uuid.UUID]int {
+	counts := map[uuid.UUID]int{}
+	for id := range later.Partitions {
+		counts[id.Topic] = max(counts[id.Topic], int(id.Partition)+1)
+	}
+	return counts
+}
+
+// withLaterPartitions adds the partitions that a topic got after the backup, if they are adopted.
+func (p *planner) withLaterPartitions(t Topic) Topic {
+	n := p.laterTopics[t.ID]
+	if n <= len(t.Partitions) || metadata.IsOwn(t.Name) {
+		return t
+	} else if !p.Request.Partial {
+		p.warnf(t.Name, "The partitions that %s got after the backup are left behind. --partial adopts them.", t.Name)
+		return t
+	}
+	added := slices.Repeat(t.Partitions[:1], n-len(t.Partitions))
+	t.Topic = &metadata.Topic{ID: t.ID, Name: t.Name, Partitions: slices.Concat(t.Partitions, added)}
+	return t
+}
+
+// planLaterTopics plans the topics that were created after the backup. The store has their records
+// and their ids, but only a backup would have their names and settings.
+func (p *planner) planLaterTopics() error {
+	for _, id := range slices.SortedFunc(maps.Keys(p.laterTopics), uuid.UUID.Compare) {
+		if _, known := p.Source.Main().Image.TopicByID(id); known {
+			continue
+		}
+		name := "recovered-" + id.String()
+		if !p.Request.Partial {
+			p.warnf("", "The topic with the id %s was created after the backup. Its records are left behind. "+
+				"--partial adopts them as the topic %s.", id, name)
+			continue
+		}
+		p.warnf(name, "The topic with the id %s was created after the backup, so its name and settings are unknown. "+
+			"It is restored as %s.", id, name)
+		// It gets as many replicas as the old cluster would have chosen.
+		first := metadata.Partition{Replicas: make([]metadata.BrokerID, min(3, len(p.Source.Main().Image.Brokers())))}
+		t := &metadata.Topic{ID: id, Name: name, Partitions: slices.Repeat([]metadata.Partition{first}, p.laterTopics[id])}
+		if err := p.topic(Topic{t, p.Source.Main()}, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tierIfLater turns tiering on for a topic that began to upload only after the backup.
+func (p *planner) tierIfLater(t Topic, configs map[string]string, settings config.TopicConfig) (changed bool) {
+	_, known := t.In.Image.TopicByID(t.ID)
+	archived := settings.Archive.Tiered || settings.Archive.Backup || settings.Retention.Compact
+	if !p.Request.Partial || p.laterTopics[t.ID] == 0 || metadata.IsOwn(t.Name) || known && archived {
+		return false
+	}
+	maps.Copy(configs, map[string]string{
+		"remote.storage.enable": "true", "cleanup.policy": "delete", retentionMs: "-1", "retention.bytes": "-1",
+		"local.retention.ms": "86400000",
+	})
+	p.warnf(t.Name, "%s began to upload after the backup. It is tiered, and keeps all records until you set "+
+		"its retention.", t.Name)
+	return true
+}
+
+// adoptedPointers returns the pointer that each partition of a topic adopts, and warns of the later
+// uploads that are left behind. The topic adopts none unless it is tiered or backed up.
+func (p *planner) adoptedPointers(t Topic, a config.TopicArchive) []metadata.Pointer {
+	pointers, all := make([]metadata.Pointer, len(t.Partitions)), make([]archive.Later, len(t.Partitions))
+	transactions := false
+	for i := range t.Partitions {
+		all[i] = p.Later.Partitions[metadata.PartitionID{Topic: t.ID, Partition: int32(i)}]
+		transactions = transactions || all[i].Transactions
+	}
+	adopts := a.Tiered || a.Backup
+	takesLater := adopts && p.Request.Partial || a.Tiered && (!transactions || !t.BackedUp())
+	var left, beyond bool
+	for i, later := range all {
+		cut := p.Source.Part(t.ID, int32(i)).Cut
+		if adopts {
+			pointers[i] = cut.Pointer
+		}
+		if a.Tiered && p.Request.Partial {
+			later.Pointer = later.WithPieces
+		}
+		if takesLater && later.Pointer.End > cut.End {
+			pointers[i], beyond = later.Pointer, true
+			if later.Pointer.Start > cut.Start {
+				p.notef(t.Name, "%s-%d begins at offset %d: the records before were deleted after the backup.",
+					t.Name, i, later.Pointer.Start)
+			}
+		}
+		end := max(cut.End, pointers[i].End)
+		if later.WithPieces.End > end {
+			left = true
+			p.notef(t.Name, "%s-%d ends at offset %d. The offsets %v were uploaded later, and are left behind.",
+				t.Name, i, end, archive.Range{Start: end, End: later.WithPieces.End})
+		}
+		if later.Unreadable {
+			p.warnf(t.Name, "%s-%d may lack records from offset %d on: a later upload cannot be read.", t.Name, i, end)
+		}
+	}
+	p.warnOfLater(t.Name, left, beyond, transactions)
+	return pointers
+}
+
+func (p *planner) warnOfLater(topic string, left, beyond, transactions bool) {
+	switch {
+	case left && !p.Request.Partial:
+		p.warnf(topic, "Records that %s uploaded after the backup are left behind. --partial adopts them, which may "+
+			"split transactions.", topic)
+	case left:
+		p.warnf(topic, "Records that %s uploaded after the backup are left behind.", topic)
+	}
+	switch {
+	case beyond && transactions:
+		p.warnf(topic, "%s also gets what it uploaded after the backup. Transactions of that time may be split, and "+
+			"those without a marker are aborted.", topic)
+	case beyond:
+		p.notef(topic, "%s also gets what it uploaded after the backup.", topic)
+	}
+}

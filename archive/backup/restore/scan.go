@@ -1,0 +1,229 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/backup/restore/plan"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// With --partial, a restore goes past objects that are missing, damaged or frozen. A lost catalog is
+// rebuilt from the pieces. A lost piece becomes a gap in the offsets, as compaction leaves them, so
+// all other records keep their offsets. A gap is recorded in the metadata before the log passes it.
+// Afterwards nothing tells it from one of compaction, so a crash must not come in between.
+
+// layout is a partition's catalog, as far as it can be read.
+type layout struct {
+	*archive.Catalog
+	id      metadata.PartitionID
+	gaps    []plan.Gap // in order; Catalog has no pieces for them
+	rebuilt bool
+}
+
+// visitor receives what a scan reads. If gap is nil, a lost object ends the scan with its error.
+type visitor struct {
+	batches func([]byte) error
+	gap     func(*layout, plan.Gap) error
+}
+
+// errStopped ends a scan at a batch that is later than the restore's time.
+var errStopped = errors.New("the batch is later than the time to restore")
+
+// scanBatches reads a span's batches from the object store, starting at the offset from, and passes
+// them to v, many at a time. It returns errStopped at a batch that is later than span.UntilMillis.
+func (s *backupReader) scanBatches(ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, v visitor,
+) error {
+	if from = max(from, span.Start); from >= span.End {
+		return nil
+	}
+	if !s.partial {
+		v.gap = nil
+	}
+	l, err := s.readLayout(ctx, stored.LostCatalog{ID: id, Pointer: span.Pointer, PiecesOnly: true}, v.gap != nil)
+	if err != nil {
+		return err
+	}
+	if l.Start > span.Start || l.End != span.End {
+		return &archive.DamageError{
+			Key:    archive.CatalogKey(id, span.Pointer.Catalog),
+			Reason: fmt.Sprintf("it does not hold the offsets %d to %d", span.Start, span.End-1),
+		}
+	}
+	span.Start = from
+	return s.scan(ctx, l, span, v)
+}
+
+// readLayout reads the catalog that q.Pointer names. If that is lost and rebuild is set, it rebuilds
+// the catalog.
+func (s *backupReader) readLayout(ctx context.Context, q stored.LostCatalog, rebuild bool) (*layout, error) {
+	catalog, cause := stored.Partition{Store: s.store, ID: q.ID}.Catalog(ctx, q.Pointer.Catalog)
+	if !rebuild || !points.Lost(cause) {
+		return &layout{Catalog: catalog, id: q.ID}, cause
+	}
+	q.Compacted = s.Compacted(q.ID.Topic)
+	salvaged, err := stored.Salvage(ctx, lostAsDamaged{s.store}, q)
+	l := &layout{Catalog: salvaged.Catalog, id: q.ID, rebuilt: true}
+	for _, r := range salvaged.Lost {
+		l.gaps = append(l.gaps, plan.Gap{Range: r, Cause: fmt.Errorf("no readable piece has them, and: %w", cause)})
+	}
+	return l, err
+}
+
+// lostAsDamaged is a store in which an object that is frozen, or whose key is gone, counts as
+// damaged.
+type lostAsDamaged struct{ objects.Store }
+
+func (s lostAsDamaged) Get(ctx context.Context, name string) ([]byte, error) {
+	object, err := s.Store.Get(ctx, name)
+	return object, asDamage(err)
+}
+
+func (s lostAsDamaged) GetRange(ctx context.Context, name string, offset int64, p []byte) error {
+	return asDamage(s.Store.GetRange(ctx, name, offset, p))
+}
+
+func asDamage(err error) error {
+	if points.Lost(err) {
+		return errors.Join(err, objects.ErrDamaged)
+	}
+	return err
+}
+
+// scan passes the batches and gaps of the offsets [span.Start, span.End) to v, in order.
+func (s *backupReader) scan(ctx context.Context, l *layout, span plan.Span, v visitor) (err error) {
+	from, gaps := span.Start, l.gaps
+	passGapsBelow := func(offset int64) error {
+		for ; len(gaps) > 0 && gaps[0].Start < offset; gaps = gaps[1:] {
+			if g := gaps[0]; g.End > from {
+				g.Start, from = max(g.Start, from), g.End
+				if err := v.gap(l, g); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	}
+	for _, piece := range l.Pieces[l.Find(from):] {
+		if piece.Start >= span.End {
+			break
+		}
+		if err := passGapsBelow(piece.Start); err != nil {
+			return err
+		}
+		span.Start = max(from, piece.Start)
+		if err := s.scanPiece(ctx, l, piece, span, v); err != nil {
+			return err
+		}
+		from = piece.End
+	}
+	return passGapsBelow(span.End)
+}
+
+func (s *backupReader) scanPiece(ctx context.Context, l *layout, piece archive.Piece, span plan.Span, v visitor) error {
+	from := span.Start
+	for cursor := s.openPiece(l.id, piece, from); ; {
+		batches, err := cursor.Next(ctx)
+		switch {
+		case errors.Is(err, io.EOF):
+			return nil
+		case points.Lost(err) && v.gap != nil:
+			return v.gap(l, plan.GapOf(piece, from, err))
+		case err != nil:
+			return err
+		}
+		for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+			from = b.NextOffset()
+		}
+		batches, stopped := span.Take(batches)
+		if len(batches) > 0 {
+			err = v.batches(batches)
+		}
+		if err != nil {
+			return err
+		} else if stopped {
+			return errStopped
+		}
+	}
+}
+
+func (s *backupReader) openPiece(id metadata.PartitionID, piece archive.Piece, from int64) *stored.Cursor {
+	return stored.Partition{Store: s.store, ID: id}.Open(&archive.Catalog{Pieces: []archive.Piece{piece}}, from)
+}
+
+// closeGap decides how the transactions end that are open where a gap begins; see plan.CloseGap.
+func (s *backupReader) closeGap(ctx context.Context, l *layout, g plan.Gap, producers []producer.Info,
+) (plan.Closed, error) {
+	open := slices.DeleteFunc(producers, func(p producer.Info) bool { return p.TxnFirst < 0 })
+	after := plan.AfterGap{Producers: l.ProducerInfos(), UnknownFrom: math.MaxInt64}
+	if l.rebuilt {
+		after = plan.AfterGap{}
+	}
+	unknown := func(abortedFrom int64) {
+		if abortedFrom >= 0 {
+			after.UnknownFrom = min(after.UnknownFrom, abortedFrom)
+		}
+	}
+	for _, later := range l.gaps {
+		if later.Start >= g.End {
+			unknown(later.AbortedFrom)
+		}
+	}
+	for piece := range l.Aborting(g.End, g.Start) {
+		if len(open) == 0 {
+			break
+		}
+		switch index, err := (stored.Partition{Store: s.store, ID: l.id}).Index(ctx, piece); {
+		case points.Lost(err):
+			unknown(piece.AbortedFrom)
+		case err != nil:
+			return plan.Closed{}, err
+		default:
+			after.Aborted = append(after.Aborted, index.Aborted...)
+		}
+	}
+	return plan.CloseGap(g, open, after)
+}
+
+// replayer is a visitor that keeps the state of the producers, for a reader that has no log. It
+// passes each batch to the function each, also the markers that it puts into the gaps.
+type replayer struct {
+	producers *producer.State
+	each      func(batch.Batch) error
+	closed    []plan.Closed
+}
+
+func newReplayer(each func(batch.Batch) error) *replayer {
+	return &replayer{producers: producer.NewState(math.MaxInt), each: each}
+}
+
+func (r *replayer) visitor(ctx context.Context, s *backupReader) visitor {
+	return visitor{batches: r.replay, gap: func(l *layout, g plan.Gap) error {
+		closed, err := s.closeGap(ctx, l, g, r.producers.Infos())
+		if err != nil {
+			return err
+		}
+		r.closed = append(r.closed, closed)
+		return r.replay(closed.Stamp(0))
+	}}
+}
+
+func (r *replayer) replay(batches []byte) error {
+	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+		r.producers.Replay(b, 0)
+		if err := r.each(b); err != nil {
+			return err
+		}
+	}
+	return nil
+}

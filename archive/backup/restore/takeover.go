@@ -1,0 +1,63 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/backup/restore/plan"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
+)
+
+// readTakeOver reads into in what only a take-over needs, and returns the store's owner.
+func (s *backupReader) readTakeOver(ctx context.Context, in *plan.Input) (archive.Owner, error) {
+	owner, _, err := s.readOwner(ctx, in.Request.Partial)
+	in.OwnerGeneration = owner.Generation
+	if err == nil && plan.TakesNewest(in.Request) {
+		in.Later, err = points.FindLater(ctx, s.store, s.Point)
+		in.NewestMillis = max(in.NewestMillis, in.Later.UploadedMillis)
+	}
+	return owner, err
+}
+
+// readOwner reads the store's owner. With partial, a damaged owner object counts as none.
+func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.Owner, damaged bool, _ error) {
+	owner, err := stored.ReadOwner(ctx, s.store)
+	switch {
+	case !points.Lost(err):
+		return owner, false, err
+	case partial:
+		return archive.Owner{}, true, nil
+	}
+	return owner, true, archive.Refusedf("%v; add --partial, or delete that object, and the take-over writes a new one", err)
+}
+
+// checkOwnerIsGone refuses a take-over while the store's owner gives signs of life. If the owner has
+// never given any, it adds a warning to in.
+func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in *plan.Input) error {
+	im := s.o.Quorum.Image()
+	if in.Request.OwnerIsGone || owner == archive.OwnerOf(im) && metadata.ArchivesOf(im).Claim().State != metadata.ClaimNone {
+		return nil
+	}
+	silence, err := points.WatchOwner(ctx, s.o.Store, s.silence.Load())
+	if errors.Is(err, points.ErrAlive) {
+		return archive.Refusedf("cluster %s owns the store and is running. Stop it first, or add --owner-is-gone to "+
+			"take the store from it. For a drill, use --from on brokers that lack this store", owner.Cluster)
+	} else if err != nil {
+		return err
+	}
+	s.silence.Store(silence) // the request that follows a dry run need not watch again
+	// After a downgrade, the store still has the last sign of the later release.
+	if silence.Owner != owner || in.NewestMillis > silence.TimeMillis+points.WatchTime.Milliseconds() {
+		age := time.Duration(max(0, in.NowMillis-in.NewestMillis)) * time.Millisecond
+		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(
+			"It is unknown whether the store's owner still runs: it gives no signs of life, as earlier releases do not. "+
+				"Its newest object is %s old. Make sure that it is stopped.", humanize.Duration(age))})
+	}
+	return nil
+}

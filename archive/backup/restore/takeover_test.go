@@ -1,0 +1,265 @@
+package restore
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+var takeOver, takeAll = private.RestoreRequest{TakeOver: true}, private.RestoreRequest{TakeOver: true, Partial: true}
+
+func (c *oldCluster) giveSign() {
+	sign := archive.Sign{Owner: archive.OwnerOf(c.im), TimeMillis: time.Now().UnixMilli()}
+	c.rig.store.SetRaw(archive.SignKey, sign.Encode())
+}
+
+func TestTakeOverLeavesTheStoreToAnOwnerThatRuns(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		old := r.backUpTopic().cluster
+		old.giveSign()
+		stop := testkit.Run(t, func(ctx context.Context) error {
+			for tick.Sleep(ctx.Done(), points.SignInterval) {
+				old.giveSign()
+			}
+			return nil
+		})
+		for _, dry := range []bool{true, false} {
+			_, err := r.tryStart(private.RestoreRequest{TakeOver: true, DryRun: dry})
+			wantRefusal(t, err, "--owner-is-gone")
+		}
+		began := time.Now()
+		r.start(private.RestoreRequest{TakeOver: true, OwnerIsGone: true, DryRun: true})
+		if writes := r.store.Requests(objects.Put); writes > 0 || time.Since(began) > 0 {
+			t.Errorf("%d objects were written, and --owner-is-gone took %v", writes, time.Since(began))
+		}
+
+		stop()
+		r.start(private.RestoreRequest{TakeOver: true, DryRun: true})
+		notes := r.start(takeOver).Notes
+		if took := time.Since(began); took != 30*time.Second || strings.Contains(fmt.Sprint(notes), "signs of life") {
+			t.Errorf("the plan and the start took %v together, and have the notes %v", took, notes)
+		}
+		r.settle(private.RestoreDone)
+	})
+}
+
+func TestTakeOverWarnsOfAnOwnerThatGivesNoSigns(t *testing.T) {
+	for _, downgraded := range []bool{false, true} {
+		withRig(t, func(t *testing.T, r *rig) {
+			old := r.oldCluster()
+			p := old.topic("t", 1, tiered)[0]
+			if downgraded {
+				r.store.SetRaw(archive.SignKey, archive.Sign{Owner: archive.OwnerOf(old.im), TimeMillis: old.nowMillis}.Encode())
+			}
+			old.backUp()
+			old.nowMillis = time.Now().Add(-2 * time.Hour).UnixMilli()
+			p.write(1)
+			old.nowMillis--
+			p.upload()
+			wantNote(t, r.start(takeOver).Notes, "Its newest object is 2h old")
+		})
+	}
+}
+
+func TestTakeOverAdoptsAllThatWasUploaded(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		old := r.oldCluster()
+		first, plain := old.topic("first", 1, tiered)[0], old.topic("plain", 1)[0]
+		gone := old.topic("gone", 1, tiered)[0]
+		first.write(2)
+		first.upload()
+		gone.write(2)
+		gone.upload()
+		old.apply(metadata.DeleteTopic{ID: gone.id.Topic})
+		old.writeInterim()
+		second := old.topic("second", 1, tiered)[0]
+		old.apply(metadata.CreatePartitions{ID: first.id.Topic, Count: 1, New: [][]metadata.BrokerID{{1}}})
+		added := &oldPartition{cluster: old, id: metadata.PartitionID{Topic: first.id.Topic, Partition: 1}}
+		old.epoch = 0
+		added.write(3)
+		added.upload()
+		old.epoch = oldEpoch
+		for _, p := range []*oldPartition{first, first, second, plain} {
+			p.write(3)
+			p.upload()
+		}
+		r.store.SetRaw(first.catalog, nil) // as if the cluster had died before it wrote that
+
+		plan := r.start(takeAll)
+		r.settle(private.RestoreDone)
+		recovered := "recovered-" + second.id.Topic.String()
+		wantNote(t, plan.Notes, recovered)
+		for name, p := range map[string]*oldPartition{"first": first, "plain": plain, recovered: second} {
+			r.wantRecords(name, p)
+			if offset, err := r.produce(name); offset != p.end || err != nil {
+				t.Errorf("the first new record of %s gets offset %d and the error %v, want %d", name, offset, err, p.end)
+			}
+		}
+		if end := metadata.ArchivesOf(r.image()).Pointer(first.id.Topic, 1).End; end != 3 || len(plan.Topics) != 3 {
+			t.Errorf("the added partition ends at %d, and the topics are %+v", end, plan.Topics)
+		}
+	})
+}
+
+func TestLaterTransactionsAreAdoptedOnlyWithPartial(t *testing.T) {
+	const decided, open, later = 1, 2, 3 // producer ids
+	for _, q := range []private.RestoreRequest{takeOver, takeAll} {
+		withRig(t, func(t *testing.T, r *rig) {
+			old := r.oldCluster()
+			p, plain := old.topic("t", 1, tiered, backedUp)[0], old.topic("plain", 1, tiered, backedUp)[0]
+			prepareCommit := old.beginTxn(decided, p)
+			p.append(decided, nil, []byte("decided"))
+			prepareCommit()
+			old.backUp()
+			young := old.topic("young", 1, tiered)[0]
+			p.append(later, nil, []byte("later"))
+			p.append(open, nil, []byte("open"))
+			p.endTxn(later, true)
+			for _, p := range []*oldPartition{p, plain, young} {
+				p.write(1)
+				p.upload()
+			}
+
+			notes := r.start(q).Notes
+			r.settle(private.RestoreDone)
+			r.wantRecords("plain", plain)
+			want := map[int64]string{0: "decided"}
+			if q.Partial {
+				want[1], want[4] = "later", p.values()[4]
+				wantNote(t, notes, "Transactions of that time may be split")
+			} else {
+				wantNote(t, notes, "t-0 ends at offset 1. The offsets 1 to 4 were uploaded later")
+				wantNote(t, notes, young.id.Topic.String()+" was created after the backup. Its records are left behind")
+			}
+			if _, got := r.served("t"); !maps.Equal(got, want) {
+				t.Errorf("%+v: read_committed gets %v, want %v", q, got, want)
+			}
+		})
+	}
+}
+
+// takeOverAt scripts a take-over by another cluster, which adopts the archive that p had at the end
+// offset of pointer. It abandons the later records, and writes its first point.
+func (p *oldPartition) takeOverAt(pointer metadata.Pointer) {
+	c := p.cluster
+	t, _ := c.im.TopicByID(p.id.Topic)
+	configs := c.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
+	c.im, c.epoch = metadata.Empty(), c.epoch+int32(metadata.EpochGap)
+	c.apply(metadata.SetClusterID{ID: uuid.UUID{0xc}})
+	c.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
+	c.apply(metadata.CreateTopic{
+		ID: t.ID, Name: t.Name, Partitions: [][]metadata.BrokerID{{1}}, Configs: configs,
+		LeaderEpoch: metadata.LeaderEpoch(c.epoch),
+	})
+	c.apply(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 2}})
+	c.apply(metadata.AdoptArchives{Generation: 2, Entries: []metadata.ArchiveAdoption{{PartitionID: p.id, Pointer: pointer}}})
+	c.rig.store.SetRaw(archive.OwnerKey, archive.OwnerOf(c.im).Encode())
+	p.end, p.batches = pointer.End, p.batches[:pointer.End]
+	p.uploaded, p.pieces = p.uploaded[:pointer.End/2], p.pieces[:pointer.End/2]
+	c.writeInterim()
+}
+
+func TestSecondTakeOverNeverServesAbandonedRecords(t *testing.T) {
+	for _, backup := range []bool{false, true} {
+		for _, q := range []private.RestoreRequest{takeOver, takeAll} {
+			t.Run(fmt.Sprintf("backup=%t partial=%t", backup, q.Partial), func(t *testing.T) {
+				withRig(t, func(t *testing.T, r *rig) {
+					old := r.oldCluster()
+					p := old.topic("t", 1, tiered, backedUp)[0]
+					write := func(value string) { // both histories get pieces of the same size
+						for range 4 {
+							p.append(0, nil, []byte(value))
+						}
+					}
+					write("both")
+					kept := p.upload()
+					old.backUp()
+					write("gone")
+					old.backUp()
+					p.takeOverAt(kept)
+					write("anew")
+					if p.upload(); backup {
+						old.backUp()
+					}
+					r.store.SetRaw(p.catalog, nil)
+					r.store.SetRaw(p.pieces[2], nil)
+
+					_, err := r.tryStart(q)
+					switch {
+					case q.Partial:
+						r.must(err)
+					case backup:
+						r.must(err)
+						wantNote(t, r.settle(private.RestoreFailed).Errors, p.catalog)
+						r.start(takeAll)
+					default:
+						wantRefusal(t, err, "add --partial")
+						r.start(takeAll)
+					}
+					r.settle(private.RestoreDone)
+					r.wantRecords("t", p, archive.Range{Start: 4, End: 6})
+				})
+			})
+		}
+	}
+}
+
+func TestTakeOverFallsBackToNoEarlierOwnerByItself(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		old := r.oldCluster()
+		p := old.topic("t", 1, tiered, backedUp)[0]
+		p.write(2)
+		kept := p.upload()
+		p.write(2)
+		abandoned := old.backUp()
+		p.takeOverAt(kept)
+		p.write(2)
+		p.upload()
+		for _, key := range slices.Backward(r.store.Names()) {
+			if k, _ := archive.ParseKey(key); k.Kind == archive.KindPoint && k.Name.Generation == 2 {
+				r.store.SetRaw(key, nil)
+			}
+		}
+		_, err := r.tryStart(takeAll)
+		wantRefusal(t, err, "--point "+archive.FormatName(abandoned))
+	})
+}
+
+func TestStartTakesAFewRequestsHoweverManyBackupsThereAre(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		old := r.oldCluster()
+		old.topic("t", 1, tiered, backedUp)[0].write(2)
+		var names []string
+		var times []int64
+		for i := range 3000 {
+			old.apply(metadata.SetConfigs{
+				Resource: metadata.Resource{Type: metadata.ResourceBroker}, Set: map[string]string{"num.partitions": fmt.Sprint(i + 1)},
+			})
+			names, times = append(names, archive.FormatName(old.backUp())), append(times, old.nowMillis)
+		}
+		for q, want := range map[private.RestoreRequest]int{
+			takeOver: 2999, topicT: 2999, {Topic: "t", Point: names[7]}: 7, {TakeOver: true, Point: names[1500]}: 1500,
+			{AtMs: times[1234]}: 1234, {Topic: "t", AtMs: times[2000], Exact: true}: 2001,
+		} {
+			before := r.store.Requests(objects.Get) + r.store.Requests(objects.List)
+			q.DryRun = true
+			got := r.start(q).Point.Name
+			if n := r.store.Requests(objects.Get) + r.store.Requests(objects.List) - before; n > 100 || got != names[want] {
+				t.Errorf("%+v takes %d requests, and gives %s, want %s", q, n, got, names[want])
+			}
+		}
+	})
+}
