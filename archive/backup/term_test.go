@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -73,8 +74,8 @@ func TestBackupsGoOnAfterAnOutage(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		r.store.SetFault(objectstest.Fault{Err: objectstest.ErrAway}, objects.Put)
 		r.wantBackups(5*time.Minute, 1)
-		s := r.controller().Status()
-		if !strings.Contains(fmt.Sprint(s.Failed), "away") || r.store.Requests(objects.Put) > 20 {
+		s, signs := r.controller().Status(), int(5*time.Minute/points.SignInterval)
+		if !strings.Contains(fmt.Sprint(s.Failed), "away") || r.store.Requests(objects.Put) > 20+signs {
 			t.Errorf("after %d PUTs, the status is %+v", r.store.Requests(objects.Put), s)
 		}
 		r.store.SetFaults(nil)
@@ -194,4 +195,23 @@ func TestSweepsWorkWithTheShortestRetention(t *testing.T) {
 			t.Errorf("the status is %+v, and the store has %v", s, r.store.Names())
 		}
 	}, "karst.backup.retention.ms", "1", "karst.store.sweep.interval.ms", "1000")
+}
+
+func TestOwnerGivesSignsOfLifeUntilItIsReplaced(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		time.Sleep(time.Minute)
+		if _, err := points.WatchOwner(r.t.Context(), r.store, nil); !errors.Is(err, points.ErrAlive) {
+			t.Errorf("the watch of an idle owner gives %v", err)
+		}
+		puts, gets := r.store.Requests(objects.Put), r.store.Requests(objects.Get)
+		time.Sleep(10 * time.Minute)
+		puts, gets = r.store.Requests(objects.Put)-puts, r.store.Requests(objects.Get)-gets
+		if dollars := (float64(puts)*0.005 + float64(gets)*0.0004) / 1000 * 6 * 24 * 31; dollars > 2 {
+			t.Errorf("%d PUTs and %d GETs in ten minutes cost $%.2f a month", puts, gets, dollars)
+		}
+		r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: uuid.UUID{0xf}, Generation: 2}.Encode())
+		if _, err := points.WatchOwner(r.t.Context(), r.store, nil); err != nil {
+			t.Errorf("the watch of a replaced owner gives %v", err)
+		}
+	}, "karst.backup.interval.ms", "0")
 }

@@ -144,6 +144,14 @@ func TestDamagedBackupIsNeverCalledDone(t *testing.T) {
 	flip()
 	w.says(restore, 0, `has begun before`, `copy .* done`)
 	w.hasRecords("copy", 100)
+
+	flip()
+	w.says("backup restore --topic orders --as rest", exit.Failed, "`kctl backup restore --resume --partial`")
+	w.says("backup restore --resume --partial -o json", 0, `"status": "done"`,
+		`rest-0 has lost the offsets 0 to 99: .*`+named, `"first_offset": 0,\s+"last_offset": 99`)
+	w.says("backup status", 0, `DONE .*1 range of offsets lost`)
+	w.check(w.write("rest"))
+	w.says("consume rest -s start --exit -o json", 0, `"offset": ?100\b`)
 }
 
 func TestMissingPermissionIsNamed(t *testing.T) {
@@ -194,6 +202,7 @@ func TestBackupCommandsWithoutAStore(t *testing.T) {
 		"backup restore --topic t --at=":                  "--at is empty",
 		"backup restore orders":                           "too many arguments",
 		"backup restore --as t":                           "--as needs --topic",
+		"backup restore --owner-is-gone":                  "--owner-is-gone needs --take-over",
 		"backup restore --exact":                          "--exact needs --at",
 		"backup restore --at 0":                           "before 1970",
 		"backup restore --at noon":                        "is not a time",

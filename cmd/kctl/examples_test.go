@@ -231,6 +231,7 @@ func (e *examples) arrangeStore(has func(pattern string) bool) (undo func()) {
 	switch {
 	case has(`restore --(from|take-over)`):
 		stop()
+		e.check(os.Remove(filepath.Join(dir, "alive"))) // or a take-over would watch it for 30 s
 		return start()
 	case has(`status --wait`):
 		e.stored.says("backup restore --topic orders --as copy --no-wait", 0)

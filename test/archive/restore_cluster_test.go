@@ -119,9 +119,7 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 	s.commitOffset("early", "early", 0)
 	s.refusesRestore(private.RestoreRequest{TakeOver: true}, "such as early")
 	s.dropTopic("early")
-	release := s.holdReads(cold, 0, 4) // it opens a few pieces of a tiered topic, and copies none
 	plan := s.restore(private.RestoreRequest{TakeOver: true})
-	release()
 	if plan.Users != 1 || plan.ACLs != 1 || plan.Quotas != 1 || plan.Tokens != 1 || plan.Topics[2].CopyBytes != 0 {
 		t.Errorf("the plan is %+v", plan)
 	}

@@ -1,7 +1,6 @@
 package archive_test
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -179,11 +178,9 @@ func TestAStoreFromThePluginsSettingsOutlastsARestart(t *testing.T) {
 // takeOverAll takes the store over, and waits until it is done.
 func (s *site) takeOverAll() error {
 	s.T.Helper()
-	q := private.RestoreRequest{ID: "layouts", TakeOver: true}
-	a, err := private.StartRestore.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
-	s.Must(err)
-	if a.Code != 0 {
-		return errors.New(a.Reason)
+	q := private.RestoreRequest{ID: "layouts", TakeOver: true, OwnerIsGone: true}
+	if _, err := askController(s, private.StartRestore, q); err != nil {
+		return err
 	}
 	s.Eventually(func() error {
 		if r := s.describe("")[0].Restore; r == nil || r.State != private.RestoreDone {

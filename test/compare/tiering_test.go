@@ -208,7 +208,7 @@ func timeTakeOver(t *testing.T, f *figures, lost *proc.Cluster, settings []strin
 	c.Start()
 	syscall.Sync()
 	began, client := time.Now(), connect(t, c.Broker(1).Addr)
-	c.MustKctl("backup", "restore", "--take-over", "--yes")
+	c.MustKctl("backup", "restore", "--take-over", "--owner-is-gone", "--yes")
 	readRate(t, client, "bulk", tieredPartitions, 1)
 	must(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "bulk", Value: []byte("new")}).FirstErr())
 	f.add("a new cluster serves after `--take-over`", time.Since(began).Seconds(), "s").atMost(10)

@@ -57,7 +57,7 @@ func TestRestoreOutlastsPowerCuts(t *testing.T) {
 			unblock := old.blockLastPiece(strings.TrimPrefix(url, "file://"), "hot")
 			old.cut()
 
-			q := private.RestoreRequest{TakeOver: true}
+			q := private.RestoreRequest{TakeOver: true, OwnerIsGone: true}
 			if n == 1 { // without a store of its own, no upload syncs the logs
 				q, settings = private.RestoreRequest{From: url}, []string{"karst.durability=" + unsynced}
 			}

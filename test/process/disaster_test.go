@@ -226,7 +226,7 @@ func (b bank) takeOverUnderKills() {
 			}
 		}
 	}
-	args := []string{"backup", "restore", "--take-over", "--yes"}
+	args := []string{"backup", "restore", "--take-over", "--owner-is-gone", "--yes"}
 	first := b.command(args...)
 	noError(b.t, first.Start())
 	copySome()

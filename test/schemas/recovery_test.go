@@ -215,7 +215,7 @@ func TestIDsOutliveARestore(t *testing.T) {
 	old.Brokers[0].Stop()
 
 	here := startWithStore(t, store)
-	here.restore(private.RestoreRequest{TakeOver: true})
+	here.restore(private.RestoreRequest{TakeOver: true, OwnerIsGone: true})
 	here.wantProduce(here.Client, &kgo.Record{Topic: "busy", Key: []byte("end")}, nil)
 	c := here.NewClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"busy": {0: kgo.NewOffset().AtStart()}}))
 	var records []*kgo.Record

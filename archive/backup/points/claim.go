@@ -131,8 +131,8 @@ type storeInventory struct {
 	// is 0.
 	others   map[uint32]bool
 	onlyUpTo uint32
-	sizes      map[archive.Key]int64
-	catalogs   map[metadata.PartitionID][]metadata.ObjectName
+	sizes    map[archive.Key]int64
+	catalogs map[metadata.PartitionID][]metadata.ObjectName
 }
 
 func (s *storeInventory) isOwn(name metadata.ObjectName) bool {

@@ -64,7 +64,9 @@ func stamped(generation, index int, random uint64) metadata.ObjectName {
 func TestHistoryFindsABackupAmongAHundredThousandWithFewRequests(t *testing.T) {
 	const n = 100_000
 	random := rand.New(rand.NewPCG(1, 2))
-	idle := func(millis int64) uint64 { return archive.NewPointName(metadata.Empty(), millis, random.Uint64()).Random }
+	idle := func(millis int64) uint64 {
+		return archive.NewPointName(metadata.Empty(), millis, random.Uint64()).Random
+	}
 	for name, nameOf := range map[string]func(int, int64) metadata.ObjectName{
 		"busy":             func(i int, _ int64) metadata.ObjectName { return stamped(1, 7*i, random.Uint64()) },
 		"ever busier":      func(i int, _ int64) metadata.ObjectName { return stamped(1, i*i, random.Uint64()) },
@@ -88,7 +90,7 @@ func TestHistoryFindsABackupAmongAHundredThousandWithFewRequests(t *testing.T) {
 			if got, _ := archive.ChoosePoint(w.Heads, want, false); err != nil || got.TimeMillis != want {
 				t.Errorf("%s, second %d: found the backup of %d ms, %v", name, second, got.TimeMillis, err)
 			}
-			if t.Log(name, second, s.lists, len(s.gets)); s.lists > 40 || len(s.gets) > 200 {
+			if s.lists > 20 || len(s.gets) > 64 {
 				t.Errorf("%s, second %d: %d listings and %d headers", name, second, s.lists, len(s.gets))
 			}
 		}

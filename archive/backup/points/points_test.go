@@ -396,3 +396,33 @@ func TestPointThatIsSweptDuringItsCheckIsNotCalledDamaged(t *testing.T) {
 		t.Errorf("got %+v, %v", a, err)
 	}
 }
+
+func TestOwnerTakesItsStoreBackWithoutTheOtherClustersRecords(t *testing.T) {
+	r := newRig(t, 1, map[string]string{"remote.storage.enable": "true"})
+	piece := r.upload(0)
+	own, before := r.pointer(0).Catalog, r.im
+	r.upload(0)
+	other := metadata.ObjectName{Stamp: metadata.Stamp{Generation: 2, Index: 1}}
+	object, _, err := (&archive.Catalog{End: 6, Pieces: r.pieces[0]}).Encode(inT(0), other)
+	r.must(err)
+	r.store.SetRaw(archive.CatalogKey(inT(0), r.pointer(0).Catalog), nil)
+	r.store.SetRaw(archive.CatalogKey(inT(0), other), object)
+	r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: theirs, Generation: 2}.Encode())
+	r.im = before
+	if _, err := PlanClaim(t.Context(), r.store, r.im, false); !strings.Contains(fmt.Sprint(err), "--other-loses-store") {
+		t.Errorf("without the flag, got %v", err)
+	}
+	for generation := uint32(3); generation < 5; generation++ { // the first try ends after it has written the owner
+		plan, err := PlanClaim(t.Context(), r.store, r.im, true)
+		if err != nil || plan.Next.Generation != generation || len(plan.Adopt) != 1 || plan.Adopt[0].Pointer.Catalog != own {
+			t.Fatalf("planned %+v, %v", plan, err)
+		}
+		pending := metadata.Claim{State: metadata.ClaimPending, Generation: generation}
+		r.apply(metadata.SetClaim{Previous: metadata.ArchivesOf(r.im).Claim(), Claim: pending})
+		r.must(Seize(t.Context(), r.store, plan.Previous, plan.Next))
+	}
+	r.store.SetRaw(piece, nil)
+	if _, err := PlanClaim(t.Context(), r.store, r.im, true); !strings.Contains(fmt.Sprint(err), "tiered records of t-0") {
+		t.Errorf("after the other cluster has deleted a piece, got %v", err)
+	}
+}

@@ -25,7 +25,7 @@ type oldCluster struct {
 	rig        *rig
 	im         *metadata.Image
 	nowMillis  int64
-	epoch int32 // of new batches
+	epoch      int32  // of new batches
 	objects    uint64 // how many it has named
 	partitions []*oldPartition
 }
@@ -39,8 +39,8 @@ type oldPartition struct {
 
 	// The keys of the newest catalog and of all pieces, and the pieces of that catalog. Each piece
 	// has up to two batches.
-	catalog string
-	pieces  []string
+	catalog  string
+	pieces   []string
 	uploaded []archive.Piece
 }
 

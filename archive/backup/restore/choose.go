@@ -23,10 +23,10 @@ type chooser struct {
 	q       private.RestoreRequest
 	history *points.History
 
-	points.Listing                                // the backups near the chosen one
+	points.Listing                               // the backups near the chosen one
 	damaged        map[metadata.ObjectName]error // backups with an intact header whose rest is lost
-	tried          map[plan.Choice]bool           // choices that lack the topic
-	giveUp         time.Time                      // ends the search for the topic
+	tried          map[plan.Choice]bool          // choices that lack the topic
+	giveUp         time.Time                     // ends the search for the topic
 }
 
 func newChooser(src *backupReader, q private.RestoreRequest) *chooser {
@@ -152,6 +152,13 @@ func (c *chooser) readPlanInput(ctx context.Context, in *plan.Input) error {
 	for _, u := range c.skipped(c.Main().Name.Stamp) {
 		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(
 			"The backup %s cannot be read (%v), so an earlier one is restored.", archive.FormatName(u.Name), u.Err)})
+		in.Skipped = u.Err
+	}
+	if plan.TakesNewest(c.q) || in.Skipped != nil && c.q.AtMs == 0 {
+		var err error
+		if in.Later, err = points.FindLater(ctx, c.store, c.Point); err != nil {
+			return err
+		}
 	}
 	if err := c.checkExact(ctx, in); err != nil {
 		return err
@@ -171,7 +178,7 @@ func (c *chooser) readNewest(ctx context.Context, in *plan.Input) error {
 		return err
 	}
 	newest := w.Heads[len(w.Heads)-1]
-	in.Generation, in.NewestMillis = newest.Name.Generation, newest.TimeMillis
+	in.Generation, in.NewestMillis = newest.Name.Generation, max(newest.TimeMillis, in.Later.UploadedMillis)
 	for _, u := range w.Unreadable {
 		in.Generation = max(in.Generation, u.Name.Generation)
 	}

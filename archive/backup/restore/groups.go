@@ -137,7 +137,7 @@ type groupOffsets struct {
 	name    string // the name under which the topic is restored
 	mu      sync.Mutex
 	byGroup map[groupKey]map[group.TopicPartition]mirror.Position
-	losses []offsetsLoss
+	losses  []offsetsLoss
 }
 
 func (o *groupOffsets) addLosses(topic string, partition int32, gaps []plan.Closed) {

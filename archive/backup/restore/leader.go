@@ -164,7 +164,7 @@ type copier struct {
 	*attempt
 	job
 	replica.Copier
-	part   plan.Part
+	part plan.Part
 }
 
 func (c *copier) restorePartition(ctx context.Context) error {

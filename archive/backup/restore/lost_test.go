@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/archive/stored"
@@ -204,17 +205,21 @@ func (r *rig) restoreAndCheck(topics map[string]*oldPartition, key string, takeO
 	plan := r.start(private.RestoreRequest{TakeOver: takeOver, Partial: true})
 	status := r.settle(private.RestoreDone)
 	parsed, _ := archive.ParseKey(key)
-	if !takeOver && parsed.Kind == archive.KindPoint && archive.FormatName(parsed.Name) > plan.Point.Name {
-		// Only a take-over adopts what was uploaded after the backup that is left.
-		if r.store.Raw(key) != nil {
-			wantNote(r.t, status.Notes, archive.FormatName(parsed.Name)+" cannot be read")
-		}
-		return
+	// Only a take-over adopts what was uploaded after the backup that is left.
+	earlier := !takeOver && parsed.Kind == archive.KindPoint && archive.FormatName(parsed.Name) > plan.Point.Name
+	if earlier && r.store.Raw(key) == nil {
+		return // nothing shows that there was a newer backup
 	}
 	for name, p := range topics {
 		var lost []archive.Range
 		if i := slices.Index(p.pieces, key); i >= 0 {
 			lost = append(lost, archive.Range{Start: p.uploaded[i].Start, End: p.uploaded[i].End})
+		} else if earlier {
+			first, _ := archive.ParseName(plan.Point.Name)
+			point, err := points.Read(r.t.Context(), r.store, first)
+			r.must(err)
+			r.wantRecords(name, p, archive.Range{Start: point.Pointer(p.id).End, End: p.end})
+			continue
 		}
 		r.wantRecords(name, p, lost...)
 		all, committed := r.served(name)

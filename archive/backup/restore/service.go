@@ -33,8 +33,8 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/mirror/link/extras"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
@@ -89,7 +89,7 @@ type Service struct {
 	o       Options
 	changed chan struct{}
 	running atomic.Pointer[attempt]
-	starts *tasks.Group
+	starts  *tasks.Group
 	pending pendingStarts
 	silence atomic.Pointer[points.Silence] // the result of the last watch of the store's owner
 }
@@ -130,7 +130,7 @@ type attempt struct {
 	source      atomic.Pointer[backupReader]
 	sourceError atomic.Pointer[string] // why the backup could not be read yet
 	leaders     copyOutcomes
-	checked sync.Map // the keys are the partitions whose adopted archive this broker has checked
+	checked     sync.Map // the keys are the partitions whose adopted archive this broker has checked
 	// lastProgress and groups are used only on the controller. groups belongs to the goroutine of
 	// coordinate, and is nil until the groups' offsets have been read from the backup.
 	lastProgress atomic.Pointer[progress]

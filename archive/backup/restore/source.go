@@ -13,8 +13,8 @@ import (
 // backupReader is an open object store, with the one or two backups in it that a restore reads.
 type backupReader struct {
 	plan.Source
-	store objects.Store
-	close func()
+	store   objects.Store
+	close   func()
 	partial bool // the restore goes past lost objects
 }
 

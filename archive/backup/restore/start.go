@@ -69,7 +69,8 @@ func (s *Service) begin(ctx context.Context, q private.RestoreRequest, report fu
 		return private.RestorePlan{}, err
 	}
 	if q.TakeOver {
-		owner, err := src.readTakeOver(ctx, &in)
+		owner, _, err := src.readOwner(ctx, q.Partial)
+		in.OwnerGeneration = owner.Generation
 		if err == nil {
 			_, err = s.decide(ctx, in, true) // other refusals need not wait for the owner
 		}

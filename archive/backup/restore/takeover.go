@@ -14,17 +14,6 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 )
 
-// readTakeOver reads into in what only a take-over needs, and returns the store's owner.
-func (s *backupReader) readTakeOver(ctx context.Context, in *plan.Input) (archive.Owner, error) {
-	owner, _, err := s.readOwner(ctx, in.Request.Partial)
-	in.OwnerGeneration = owner.Generation
-	if err == nil && plan.TakesNewest(in.Request) {
-		in.Later, err = points.FindLater(ctx, s.store, s.Point)
-		in.NewestMillis = max(in.NewestMillis, in.Later.UploadedMillis)
-	}
-	return owner, err
-}
-
 // readOwner reads the store's owner. With partial, a damaged owner object counts as none.
 func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.Owner, damaged bool, _ error) {
 	owner, err := stored.ReadOwner(ctx, s.store)

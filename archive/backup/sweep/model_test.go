@@ -137,8 +137,14 @@ func (w *world) checkWhole(who string, id metadata.PartitionID, p metadata.Point
 
 func (w *world) checkNoGarbage() {
 	left, ordinary := maps.Clone(w.objects), 0
-	for _, p := range w.stored() {
-		if !p.Kept() {
+	all := w.stored()
+	for _, p := range all {
+		ofGeneration := func(o *archive.Point) bool { return o.Name.Generation == p.Name.Generation }
+		isEarlier := func(o *archive.Point) bool { return archive.ComparePoints(o.PointHead, p.PointHead) < 0 }
+		earlier := slices.DeleteFunc(slices.Clone(all), func(o *archive.Point) bool { return !isEarlier(o) })
+		// A generation's first point stays until it expires, while earlier generations have points.
+		adopts := p.Interim && len(earlier) > 0 && !slices.ContainsFunc(earlier, ofGeneration)
+		if !p.Kept() && !adopts {
 			ordinary++
 		}
 		for id, pointer := range p.Pointers() {

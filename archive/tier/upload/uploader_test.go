@@ -470,7 +470,7 @@ func TestRestoreHoldsRetentionButNotUploads(t *testing.T) {
 		}}})
 		pass(time.Minute)
 		p.checkArchived()
-		if p.log().Start() != 0 || p.log().LocalStart() != 0 {
+		if p.log().Start() != 0 || p.log().LocalStart() != 5 {
 			t.Errorf("the log starts at %d, and locally at %d", p.log().Start(), p.log().LocalStart())
 		}
 		r.change(metadata.AlterCopies{Changes: []metadata.CopyChange{{

@@ -36,8 +36,10 @@ type Input struct {
 	// Generation is the highest ownership generation in the store's backups, and OwnerGeneration is
 	// that of its owner object.
 	Generation, OwnerGeneration uint32
-	NewestMillis int64 // the time of the newest object that is known
-	Later archive.LaterUploads // only if TakesNewest
+	NewestMillis                int64                // the time of the newest object that is known
+	Later                       archive.LaterUploads // only if TakesNewest, or with Skipped
+	// Skipped is the error of a newer backup that was meant, and cannot be read.
+	Skipped  error
 	Warnings []metadata.RestoreNote // from the reading of the store
 	// PieceBytes is karst.store.piece.bytes, or 0 if this cluster will not upload during the restore.
 	PieceBytes int64
@@ -63,8 +65,8 @@ type Plan struct {
 type planner struct {
 	Input
 	Plan
-	ageMillis int64
-	adoptions []metadata.ArchiveAdoption
+	ageMillis   int64
+	adoptions   []metadata.ArchiveAdoption
 	laterTopics map[uuid.UUID]int // see countLaterPartitions
 	// fewerReplicas counts the topics that had more replicas than this cluster has brokers.
 	fewerReplicas int
@@ -74,7 +76,9 @@ type planner struct {
 // have that topic.
 func Make(in Input) (Plan, error) {
 	p := planner{Input: in, ageMillis: max(0, in.NowMillis-in.Source.Main().TimeMillis)}
-	p.laterTopics = countLaterPartitions(in.Later)
+	if TakesNewest(in.Request) {
+		p.laterTopics = countLaterPartitions(in.Later)
+	}
 	q, r := in.Request, &p.Begin.Restore
 	*r = metadata.Restore{
 		ID: q.ID, RestoreSource: in.Source.Names(q.From), Whole: q.Topic == "", Partial: q.Partial,
@@ -123,7 +127,9 @@ func Make(in Input) (Plan, error) {
 const EndsWayBack = "If the restore goes past a lost object, the cluster cannot go back to a release of cluster level 3."
 
 // HasWayBack reports whether the cluster still has the way back that EndsWayBack speaks of.
-func HasWayBack(im *metadata.Image) bool { return len(im.FeaturesAbove(metadata.RestoreLossLevel-1)) == 0 }
+func HasWayBack(im *metadata.Image) bool {
+	return len(im.FeaturesAbove(metadata.RestoreLossLevel-1)) == 0
+}
 
 // Names returns the names of the backups and the URL of their store, as the metadata records them
 // for a restore.
@@ -349,6 +355,10 @@ func TieringWindow(c *config.TopicConfig, pieceBytes int64) int64 {
 }
 
 func (p *planner) warnAbout(t Topic, name string, part Part, end int64) {
+	if later := p.Later.Partitions[part.ID].WithPieces; p.Skipped != nil && later.End > end {
+		gap := Gap{Range: archive.Range{Start: end, End: later.End}, Cause: p.Skipped}
+		AddLoss(&p.Begin.Restore, name, part.ID.Partition, Closed{Gap: gap})
+	}
 	if c, _ := t.In.Cut(part.ID); c.Lagging {
 		p.warnf(name, "%s-%d lacks its newest records, from offset %d on.", name, part.ID.Partition, end)
 	}

@@ -49,7 +49,7 @@ func restoreCommand(s *ui.Session) *cli.Command {
 type restoreResult struct {
 	private.RestorePlan
 	status string
-	lost []private.LostOffsets // nil until the restore has ended
+	lost   []private.LostOffsets // nil until the restore has ended
 }
 
 func restoreColumns() []output.Column[restoreResult] {

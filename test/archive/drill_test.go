@@ -1,0 +1,85 @@
+package archive_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// The drill's retention never runs by its interval, and its topic would keep all records locally.
+func TestTieredTopicIsTieredAgainAsItArrives(t *testing.T) {
+	testkit.SlowParallel(t)
+	const records = 200 // ten pieces
+	old := startSiteOn(t, directory(t), 1, restorable()...)
+	old.CreateTopic("t", 1, tiered)
+	old.fill("t", 0, 0, records)
+	old.completePoint()
+	old.lose()
+
+	s := startSite(t, 1, karsttest.Setting("log.retention.check.interval.ms", "3600000"),
+		karsttest.Setting("karst.store.upload.interval.ms", "3600000"))
+	hold := make(chan struct{})
+	s.s3.SetFault(objectstest.Fault{Hold: hold}, objects.Put)
+	plan, err := s.startRestore(private.RestoreRequest{From: old.where["karst.store"]})
+	s.Must(err)
+	if got := plan.Topics[0]; got.CopyBytes-got.TieredBytes != 4096 {
+		t.Errorf("the plan is %+v, and should need room for one piece", got)
+	}
+	small := func(p private.ArchivedPartition) bool {
+		if p.LocalBytes > 3*4096 {
+			t.Fatalf("the disk has %d of the topic's %d bytes", p.LocalBytes, plan.Topics[0].Bytes)
+		}
+		return true
+	}
+	s.await("t", 0, "a full window", func(p private.ArchivedPartition) bool { return small(p) && p.LocalBytes >= 4096 })
+	close(hold)
+	s.await("t", 0, "the upload", func(p private.ArchivedPartition) bool { return small(p) && p.LocalStart >= records-60 })
+	s.restoreEnds(plan.ID, private.RestoreDone)
+	s.checkFilled("t", 0, 0, records)
+}
+
+func TestClusterThatRunsKeepsItsStoreOrGetsItBack(t *testing.T) {
+	testkit.SlowParallel(t)
+	a := startSite(t, 1, restorable()...)
+	a.CreateTopic("t", 1, tiered, keepsNone)
+	a.fill("t", 0, 0, 30)
+	a.completePoint()
+
+	b := a.successor(1, restorable()...)
+	_, err := askController(b, private.StartRestore, private.RestoreRequest{ID: "drill", TakeOver: true, DryRun: true})
+	if !strings.Contains(fmt.Sprint(err), "owns the store and is running") {
+		t.Fatalf("the take-over of a running cluster gives %v", err)
+	}
+	b.restore(private.RestoreRequest{TakeOver: true})
+	for range 20 {
+		b.Produce("t", 0, "only in the drill")
+	}
+	b.completePoint()
+	a.wantNoBackup()
+	a.fill("t", 0, 30, 40)
+
+	_, err = askController(a, private.ClaimStore, private.ClaimRequest{})
+	if !strings.Contains(fmt.Sprint(err), "`kctl store claim --other-loses-store`") {
+		t.Errorf("a plain claim gives %v", err)
+	}
+	claimed, err := askController(a, private.ClaimStore, private.ClaimRequest{OtherLosesStore: true})
+	a.Must(err)
+	a.wantNote(claimed.Notes, "loses the store")
+	b.wantNoBackup()
+	b.lose()
+	a.awaitTiered("t", 0, 40)
+	a.checkFilled("t", 0, 0, 40)
+	a.lose()
+
+	// The newest complete backup is the drill's.
+	c := a.successor(1, restorable()...)
+	c.refusesRestore(private.RestoreRequest{TakeOver: true}, "add --partial")
+	c.restore(private.RestoreRequest{TakeOver: true, Partial: true})
+	c.checkFilled("t", 0, 0, 40)
+}
