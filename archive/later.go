@@ -30,8 +30,8 @@ type Later struct {
 	Unreadable bool
 }
 
-// LaterFrom returns the lowest stamp of the objects with which the backup's generation has continued
-// a partition.
+// LaterFrom returns the lowest stamp of the objects with which the backup's generation has
+// continued a partition.
 func (p *Point) LaterFrom(id metadata.PartitionID) metadata.Stamp {
 	if from := p.lowestNewStamp(id); from.Generation == p.Name.Generation {
 		return from

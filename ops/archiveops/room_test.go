@@ -21,7 +21,7 @@ func TestOnlyWhatCannotFitIsRefused(t *testing.T) {
 		{275, 2, "<nil>"},
 		{276, 2, "on all brokers together"},
 	} {
-		topic := private.RestoredTopic{Bytes: 1 << 40, CopyBytes: c.bytes, Replicas: c.replicas}
+		topic := private.RestoredTopic{Bytes: 1 << 40, CopyBytes: c.bytes + 1<<30, TieredBytes: 1 << 30, Replicas: c.replicas}
 		if got := fmt.Sprint(checkFit([]private.RestoredTopic{topic, topic}, rooms)); !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %s", c, got)
 		}

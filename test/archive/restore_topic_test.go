@@ -419,9 +419,9 @@ func restoreFailsByName(s *site) {
 	// Lost offsets of groups must not lock the records away.
 	groups := s.idOf(metadata.OffsetsTopic)
 	s.Must(s.store.Delete(s.Ctx(), slices.Concat(s.piecesOf(groups, 0), s.piecesOf(groups, 1))...))
-	q.As, piece = "frail-3", "--partial goes on"
+	q.As, piece = "frail-3", "--resume --partial"
 	fails()
 	q.Partial = true
-	s.wantNote(s.restore(q).Notes, "No group gets its offsets")
+	s.wantNote(s.restore(q).Notes, "groups may get earlier offsets")
 	s.checkFilled("frail-3", 0, 0, 10)
 }

@@ -122,7 +122,8 @@ func TestListInPagesHasEachBackupOnce(t *testing.T) {
 		q.Next = a.Next
 	}
 	a, err := ListPage(t.Context(), s, private.ListBackupsRequest{Newest: true})
-	if n := len(a.Points); err != nil || listed != 1100 || n > listPage || a.Points[n-1].TimeMs != 1100_000 || a.Next == "" {
+	n := len(a.Points)
+	if err != nil || listed != 1100 || n > listPage || a.Points[n-1].TimeMs != 1100_000 || a.Next == "" {
 		t.Errorf("the pages have %d backups, and the newest page has %d, %v", listed, n, err)
 	}
 }

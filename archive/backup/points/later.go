@@ -15,12 +15,12 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// A cluster goes on uploading after its last backup, and its brokers delete the tiered segments that
-// they have uploaded. So a take-over looks for those objects too. Only objects of the backup's own
-// generation count, since another generation may have other records at the same offsets. Within it,
-// whatever is stamped at or after the commit of the backup's pointer continues that pointer (see
-// archive.PlanSweep). An upload that was never committed does no harm: it has only records that were
-// committed in the log.
+// A cluster goes on uploading after its last backup, and its brokers delete the tiered segments
+// that they have uploaded. So a take-over looks for those objects too. Only objects of the backup's
+// own generation count, since another generation may have other records at the same offsets. Within
+// it, whatever is stamped at or after the commit of the backup's pointer continues that pointer
+// (see archive.PlanSweep). An upload that was never committed does no harm: it has only records
+// that were committed in the log.
 
 // FindLater returns what the cluster of a backup has uploaded after it. Its listing skips the older
 // objects of each partition, so the work does not grow with the size of the archive.
@@ -119,8 +119,8 @@ func (s *laterSearch) readNewestCatalog(ctx context.Context, keys []sizedKey) (n
 	return newest, nil
 }
 
-// hasNewTransactions reports whether a transactional producer has written between the catalog of the
-// backup and c. If that cannot be told, the answer is yes.
+// hasNewTransactions reports whether a transactional producer has written between the catalog of
+// the backup and c. If that cannot be told, the answer is yes.
 func (s *laterSearch) hasNewTransactions(ctx context.Context, backup metadata.Pointer, c *archive.Catalog,
 ) (bool, error) {
 	now := transactionalProducers(c)

@@ -13,9 +13,9 @@ import (
 
 // A take-over must not seize the store of a cluster that still runs, and the store is all that the
 // two share. Uploads and backups prove nothing, because an idle cluster makes none for a long time.
-// So the owner's controller overwrites one small object at a fixed interval, and a take-over watches
-// whether that object changes. It does not compare the object's time with its own clock, which may
-// be far off on a machine that was set up in a hurry.
+// So the owner's controller overwrites one small object at a fixed interval, and a take-over
+// watches whether that object changes. It does not compare the object's time with its own clock,
+// which may be far off on a machine that was set up in a hurry.
 const (
 	// SignInterval costs an idle cluster 260,000 PUTs and as many GETs a month.
 	SignInterval = 10 * time.Second

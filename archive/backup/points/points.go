@@ -152,7 +152,8 @@ func ListPage(ctx context.Context, store objects.Store, q private.ListBackupsReq
 	case q.Newest:
 		var w Window
 		w, err = h.Search(ctx, 0, func(w Window) (bool, error) { return len(w.Heads)+len(w.Unreadable) >= listPage/2, nil })
-		if l = w.Listing; !w.HasOldest {
+		l = w.Listing
+		if !w.HasOldest {
 			a.Next = archive.PointsPrefix
 		}
 	case q.Paged:

@@ -175,7 +175,8 @@ func (c *copier) adoptRest(ctx context.Context, l *layout, old metadata.Pointer)
 }
 
 // closeGaps finds the transactions that are open where the gaps begin, and decides how they end.
-// Readers of a tiered partition need only the aborts, so it is read only from where those may begin.
+// Readers of a tiered partition need only the aborts, so it is read only from where those may
+// begin.
 func (c *copier) closeGaps(ctx context.Context, l *layout) ([]plan.Closed, error) {
 	span, tiered := plan.Span{Start: l.End, UntilMillis: plan.NoLimit}, c.local.Settings().Topic.Archive.Tiered
 	for _, g := range l.gaps {

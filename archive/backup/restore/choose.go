@@ -200,8 +200,8 @@ const namesakeReach = 1024
 // earlierTopicMillis returns the time of an older backup in which a different topic had the
 // requested name, or 0 if it finds none. Clients often create a topic again as soon as it is
 // deleted, and then the newest backups have the new topic and not the one that the user wants. To
-// stay fast, it tries only the backups that are 1, 2, 4, 8 and so on before the chosen one. It skips
-// unreadable backups.
+// stay fast, it tries only the backups that are 1, 2, 4, 8 and so on before the chosen one. It
+// skips unreadable backups.
 func (c *chooser) earlierTopicMillis(ctx context.Context) (millis int64) {
 	ctx, cancel := context.WithTimeout(ctx, private.Timeout/4)
 	defer cancel()

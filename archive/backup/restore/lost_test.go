@@ -79,7 +79,8 @@ func (r *rig) served(topic string) (all, committed map[int64]string) {
 	}
 	all, committed = map[int64]string{}, map[int64]string{}
 	for _, b := range batches {
-		if aborted := aborts.Aborted(b); !b.Control() && b.RecordCount() > 0 {
+		aborted := aborts.Aborted(b)
+		if !b.Control() && b.RecordCount() > 0 {
 			all[b.BaseOffset()] = valueOf(r.t, b)
 			if !aborted {
 				committed[b.BaseOffset()] = all[b.BaseOffset()]
@@ -119,8 +120,8 @@ func lostIn(status *private.Restore, topic string) (ranges []archive.Range) {
 	return ranges
 }
 
-// wantRecords checks that a topic has exactly the records of p outside the lost ranges, and that the
-// restore names exactly those ranges.
+// wantRecords checks that a topic has exactly the records of p outside the lost ranges, and that
+// the restore names exactly those ranges.
 func (r *rig) wantRecords(topic string, p *oldPartition, lost ...archive.Range) {
 	r.t.Helper()
 	if got := lostIn(r.controller().Status(), topic); !slices.Equal(got, lost) {

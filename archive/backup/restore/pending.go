@@ -13,7 +13,8 @@ import (
 // The start of a restore may take longer than a request may: a take-over watches the store's owner,
 // and a slow store needs seconds for each listing. If each retry began anew, it would never start.
 // So the work runs beside the request, and a repeated request waits for the same work. Work that no
-// client waits for is cancelled, so that an interrupted command does not start a restore much later.
+// client waits for is cancelled, so that an interrupted command does not start a restore much
+// later.
 
 const (
 	answerWait   = private.Timeout / 4
@@ -72,8 +73,9 @@ func (s *Service) pendingStart(q private.RestoreRequest) *pendingStart {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(abandoned, cancel)()
-		if p.plan, p.err = s.start(ctx, q, func(step string) { p.step.Store(&step) }); ctx.Err() != nil {
-			p.err = &archive.LateError{Reason: "the controller is stopping"}
+		p.plan, p.err = s.start(ctx, q, func(step string) { p.step.Store(&step) })
+		if p.err != nil && ctx.Err() != nil {
+			p.err = &archive.LateError{Reason: "the start of the restore was interrupted"}
 		}
 	})
 	return p
@@ -82,7 +84,8 @@ func (s *Service) pendingStart(q private.RestoreRequest) *pendingStart {
 func (s *Service) forgetStart(q private.RestoreRequest, p *pendingStart) {
 	s.pending.Lock()
 	defer s.pending.Unlock()
-	if p.abandon.Stop(); s.pending.byRequest[q] == p {
+	p.abandon.Stop()
+	if s.pending.byRequest[q] == p {
 		delete(s.pending.byRequest, q)
 	}
 }

@@ -18,10 +18,10 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
-// With --partial, a restore goes past objects that are missing, damaged or frozen. A lost catalog is
-// rebuilt from the pieces. A lost piece becomes a gap in the offsets, as compaction leaves them, so
-// all other records keep their offsets. A gap is recorded in the metadata before the log passes it.
-// Afterwards nothing tells it from one of compaction, so a crash must not come in between.
+// With --partial, a restore goes past objects that are missing, damaged or frozen. A lost catalog
+// is rebuilt from the pieces. A lost piece becomes a gap in the offsets, as compaction leaves them,
+// so all other records keep their offsets. A gap is recorded in the metadata before the log passes
+// it. Afterwards nothing tells it from one of compaction, so a crash must not come in between.
 
 // layout is a partition's catalog, as far as it can be read.
 type layout struct {
@@ -64,8 +64,8 @@ func (s *backupReader) scanBatches(ctx context.Context, id metadata.PartitionID,
 	return s.scan(ctx, l, span, v)
 }
 
-// readLayout reads the catalog that q.Pointer names. If that is lost and rebuild is set, it rebuilds
-// the catalog.
+// readLayout reads the catalog that q.Pointer names. If that is lost and rebuild is set, it
+// rebuilds the catalog.
 func (s *backupReader) readLayout(ctx context.Context, q stored.LostCatalog, rebuild bool) (*layout, error) {
 	catalog, cause := stored.Partition{Store: s.store, ID: q.ID}.Catalog(ctx, q.Pointer.Catalog)
 	if !rebuild || !points.Lost(cause) {

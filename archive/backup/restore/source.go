@@ -52,7 +52,8 @@ func (s *Service) reopenBackups(ctx context.Context, r *metadata.Restore) (*back
 	return src, nil
 }
 
-// read reads the backups of a choice. After an error it returns the name of the one that has failed.
+// read reads the backups of a choice. After an error it returns the name of the one that has
+// failed.
 func (s *backupReader) read(ctx context.Context, c plan.Choice, untilMillis int64) (_ metadata.ObjectName, err error) {
 	s.Source = plan.Source{UntilMillis: untilMillis}
 	if c.Point != (metadata.ObjectName{}) {

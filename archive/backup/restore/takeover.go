@@ -23,14 +23,16 @@ func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.O
 	case partial:
 		return archive.Owner{}, true, nil
 	}
-	return owner, true, archive.Refusedf("%v; add --partial, or delete that object, and the take-over writes a new one", err)
+	return owner, true, archive.Refusedf(
+		"%v; add --partial, or delete that object, and the take-over writes a new one", err)
 }
 
-// checkOwnerIsGone refuses a take-over while the store's owner gives signs of life. If the owner has
-// never given any, it adds a warning to in.
+// checkOwnerIsGone refuses a take-over while the store's owner gives signs of life. If the owner
+// has never given any, it adds a warning to in.
 func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in *plan.Input) error {
 	im := s.o.Quorum.Image()
-	if in.Request.OwnerIsGone || owner == archive.OwnerOf(im) && metadata.ArchivesOf(im).Claim().State != metadata.ClaimNone {
+	isOwner := owner == archive.OwnerOf(im) && metadata.ArchivesOf(im).Claim().State != metadata.ClaimNone
+	if in.Request.OwnerIsGone || isOwner {
 		return nil
 	}
 	silence, err := points.WatchOwner(ctx, s.o.Store, s.silence.Load())

@@ -165,7 +165,8 @@ func (p *oldPartition) takeOverAt(pointer metadata.Pointer) {
 		LeaderEpoch: metadata.LeaderEpoch(c.epoch),
 	})
 	c.apply(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 2}})
-	c.apply(metadata.AdoptArchives{Generation: 2, Entries: []metadata.ArchiveAdoption{{PartitionID: p.id, Pointer: pointer}}})
+	adopted := []metadata.ArchiveAdoption{{PartitionID: p.id, Pointer: pointer}}
+	c.apply(metadata.AdoptArchives{Generation: 2, Entries: adopted})
 	c.rig.store.SetRaw(archive.OwnerKey, archive.OwnerOf(c.im).Encode())
 	p.end, p.batches = pointer.End, p.batches[:pointer.End]
 	p.uploaded, p.pieces = p.uploaded[:pointer.End/2], p.pieces[:pointer.End/2]
@@ -191,7 +192,8 @@ func TestSecondTakeOverNeverServesAbandonedRecords(t *testing.T) {
 					old.backUp()
 					p.takeOverAt(kept)
 					write("anew")
-					if p.upload(); backup {
+					p.upload()
+					if backup {
 						old.backUp()
 					}
 					r.store.SetRaw(p.catalog, nil)
@@ -246,7 +248,8 @@ func TestStartTakesAFewRequestsHoweverManyBackupsThereAre(t *testing.T) {
 		var times []int64
 		for i := range 3000 {
 			old.apply(metadata.SetConfigs{
-				Resource: metadata.Resource{Type: metadata.ResourceBroker}, Set: map[string]string{"num.partitions": fmt.Sprint(i + 1)},
+				Resource: metadata.Resource{Type: metadata.ResourceBroker},
+				Set:      map[string]string{"num.partitions": fmt.Sprint(i + 1)},
 			})
 			names, times = append(names, archive.FormatName(old.backUp())), append(times, old.nowMillis)
 		}

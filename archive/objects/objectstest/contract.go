@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"testing/iotest"
 
@@ -107,6 +108,20 @@ func listAndDelete(t *testing.T, s objects.Store, many int) {
 	}
 	if got := list("topics/"); !maps.Equal(got, want) {
 		t.Errorf("%d objects are listed, or with other sizes; want %d", len(got), len(want))
+	}
+	var paged []string
+	for after, more := "topics/t/", true; more; after = paged[len(paged)-1] + "~" {
+		var page []objects.Object
+		var err error
+		page, more, err = s.ListAfter(t.Context(), "topics/", after)
+		must(t, err)
+		for _, o := range page {
+			paged = append(paged, o.Name)
+		}
+	}
+	later := slices.DeleteFunc(slices.Sorted(maps.Keys(want)), func(name string) bool { return name < "topics/t/" })
+	if !slices.Equal(paged, later) {
+		t.Errorf("%d objects are listed after a name, or out of order; want %d", len(paged), len(later))
 	}
 	must(t, s.Delete(t.Context(), names...))
 	if left, all := list("topics/"), list(""); len(left) != 0 || all["topics2/other.piece"] != 1 {

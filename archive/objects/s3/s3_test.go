@@ -145,6 +145,7 @@ func TestAnswersOfAServerAreExplained(t *testing.T) {
 		{404, refusal("NoSuchBucket", ""), "has no bucket acme", objects.ErrRefused},
 		{404, "default backend - 404", "not as an S3 server does", nil},
 		{403, refusal("AccessDenied", ""), "access denied", objects.ErrDenied},
+		{403, refusal("InvalidObjectState", ""), "must be thawed", objects.ErrFrozen},
 		{403, refusal("InvalidAccessKeyId", ""), "the access key or its secret is wrong", objects.ErrRefused},
 		{403, refusal("RequestTimeTooSkewed", ""), "clock", objects.ErrRefused},
 		{400, refusal("AuthorizationHeaderMalformed", "<Region>eu-west-1</Region>"), "region=eu-west-1", objects.ErrRefused},

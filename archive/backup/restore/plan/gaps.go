@@ -17,8 +17,8 @@ import (
 // one of its producer, and an aborted transaction would then be committed. So each transaction that
 // is open where a gap begins gets a marker in the gap, unless it is known to go on after it. Its
 // outcome is mostly known: the catalog says from which offset on each piece has aborted
-// transactions, and which are open at the end. A transaction that is none of these was committed. If
-// the outcome is unknown, the transaction is aborted, and a note says so.
+// transactions, and which are open at the end. A transaction that is none of these was committed.
+// If the outcome is unknown, the transaction is aborted, and a note says so.
 
 // Gap is a range of offsets whose piece cannot be read.
 type Gap struct {

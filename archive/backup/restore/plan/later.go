@@ -14,8 +14,8 @@ import (
 // The old cluster went on uploading after its last backup, and the store has the only copy of those
 // records. A take-over that names no backup adopts them for tiered topics. They are no part of the
 // backup's consistent cut, which matters only for transactions: a later one may be committed in
-// this topic, and lost in another. So a topic with later transactions stays at the backup unless the
-// user accepts that with --partial. That flag adopts all there is, also of topics that are only
+// this topic, and lost in another. So a topic with later transactions stays at the backup unless
+// the user accepts that with --partial. That flag adopts all there is, also of topics that are only
 // backed up, and of topics and partitions that no backup knows. A note names whatever is left.
 
 // TakesNewest reports whether a request is for a take-over of the store's newest state.
@@ -40,7 +40,8 @@ func (p *planner) checkLastOwner() error {
 		has, archive.FormatName(chosen))
 }
 
-// countLaterPartitions returns the number of partitions that each topic needs for its later uploads.
+// countLaterPartitions returns the number of partitions that each topic needs for its later
+// uploads.
 func countLaterPartitions(later archive.LaterUploads) map[uuid.UUID]int {
 	counts := map[uuid.UUID]int{}
 	for id := range later.Partitions {

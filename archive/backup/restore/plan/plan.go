@@ -124,7 +124,7 @@ func Make(in Input) (Plan, error) {
 }
 
 // EndsWayBack names the consequence of metadata.RestoreLosses.
-const EndsWayBack = "If the restore goes past a lost object, the cluster cannot go back to a release of cluster level 3."
+const EndsWayBack = "If the restore goes past a lost object, the cluster cannot go back to a release of level 3."
 
 // HasWayBack reports whether the cluster still has the way back that EndsWayBack speaks of.
 func HasWayBack(im *metadata.Image) bool {
@@ -345,8 +345,8 @@ func (p *planner) topic(t Topic, name string) error {
 	return p.addCommands(create)
 }
 
-// TieringWindow returns how many bytes of a partition a restore lets gather on a disk before it waits
-// for their upload. It is 0 for a topic that stays on the disks.
+// TieringWindow returns how many bytes of a partition a restore lets gather on a disk before it
+// waits for their upload. It is 0 for a topic that stays on the disks.
 func TieringWindow(c *config.TopicConfig, pieceBytes int64) int64 {
 	if policy := (archive.Policy{TopicArchive: c.Archive}); !policy.Tiered || !policy.Copies() {
 		return 0

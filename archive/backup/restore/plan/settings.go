@@ -51,8 +51,8 @@ func (t Topic) restoredSettings(here config.Layers, hasStore bool, ageMillis int
 	return set
 }
 
-// fitSettings changes the settings of a restored topic until this cluster can use them, and warns of
-// each change. The old cluster may have run with a conflict, since a broker's default can change
+// fitSettings changes the settings of a restored topic until this cluster can use them, and warns
+// of each change. The old cluster may have run with a conflict, since a broker's default can change
 // after a topic has set its own value. Keeping the conflict would not do: a broker then ignores all
 // settings of the topic, its retention too.
 func (p *planner) fitSettings(topic string, configs map[string]string) config.TopicConfig {

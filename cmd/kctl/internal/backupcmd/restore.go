@@ -59,7 +59,8 @@ func restoreColumns() []output.Column[restoreResult] {
 		{Key: "store", Doc: "where it is", Value: func(r restoreResult) any { return r.Store }},
 		{Key: "status", Doc: "planned, started or done", Value: func(r restoreResult) any { return r.status }},
 		{
-			Key: "topics", Doc: "each topic: name, partitions, replication_factor, bytes, and copy_bytes of those",
+			Key: "topics", Doc: "each topic: name, partitions, replication_factor, bytes, copy_bytes of those, " +
+				"and tiered_bytes of those, which need no disk",
 			Value: func(r restoreResult) any { return output.NotNil(r.Topics) },
 		},
 		{Key: "users", Doc: "number of users that it adds", Value: func(r restoreResult) any { return r.Users }},
