@@ -211,7 +211,7 @@ func timeTakeOver(t *testing.T, f *figures, lost *proc.Cluster, settings []strin
 	c.MustKctl("backup", "restore", "--take-over", "--owner-is-gone", "--yes")
 	readRate(t, client, "bulk", tieredPartitions, 1)
 	must(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "bulk", Value: []byte("new")}).FirstErr())
-	f.add("a new cluster serves after `--take-over`", time.Since(began).Seconds(), "s").atMost(10)
+	f.add("a new cluster serves after `--take-over --owner-is-gone`", time.Since(began).Seconds(), "s").atMost(10)
 	if now, _ := ends(t, client, "bulk"); now != records+1 {
 		t.Errorf("want %d records, not %d", records+1, now)
 	}
