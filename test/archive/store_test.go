@@ -1,7 +1,6 @@
 package archive_test
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -141,7 +140,7 @@ func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 	s.Produce("orders", 0, "a")
 	s.Alter("", "karst.backup.interval.ms=200", "karst.backup.retention.ms=3h")
 	s.Eventually(func() error {
-		a, err := private.ListBackups.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.Empty{})
+		a, err := private.ListBackups.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.ListBackupsRequest{})
 		s.Must(err)
 		if len(a.Points) < 2 {
 			return fmt.Errorf("the backups are %+v", a)
@@ -179,11 +178,9 @@ func TestAStoreFromThePluginsSettingsOutlastsARestart(t *testing.T) {
 // takeOverAll takes the store over, and waits until it is done.
 func (s *site) takeOverAll() error {
 	s.T.Helper()
-	q := private.RestoreRequest{ID: "layouts", TakeOver: true}
-	a, err := private.StartRestore.Call(s.Ctx(), s.Client.SeedBrokers()[0], q)
-	s.Must(err)
-	if a.Code != 0 {
-		return errors.New(a.Reason)
+	q := private.RestoreRequest{ID: "layouts", TakeOver: true, OwnerIsGone: true}
+	if _, err := askController(s, private.StartRestore, q); err != nil {
+		return err
 	}
 	s.Eventually(func() error {
 		if r := s.describe("")[0].Restore; r == nil || r.State != private.RestoreDone {

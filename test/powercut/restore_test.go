@@ -57,7 +57,7 @@ func TestRestoreOutlastsPowerCuts(t *testing.T) {
 			unblock := old.blockLastPiece(strings.TrimPrefix(url, "file://"), "hot")
 			old.cut()
 
-			q := private.RestoreRequest{TakeOver: true}
+			q := private.RestoreRequest{TakeOver: true, OwnerIsGone: true}
 			if n == 1 { // without a store of its own, no upload syncs the logs
 				q, settings = private.RestoreRequest{From: url}, []string{"karst.durability=" + unsynced}
 			}
@@ -65,7 +65,7 @@ func TestRestoreOutlastsPowerCuts(t *testing.T) {
 			var plan private.RestorePlan
 			testkit.Eventually(t, "the cluster has the level for a restore", func() bool {
 				var err error
-				plan, err = s.archives().StartRestore(s.patience(), q)
+				plan, err = s.archives().StartRestore(s.patience(), q, func(archiveops.Progress) {})
 				return err == nil
 			})
 			s.poll(s.client(kgo.ConsumeTopics("early")), "b")

@@ -1,0 +1,54 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/backup/restore/plan"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
+)
+
+// readOwner reads the store's owner. With partial, a damaged owner object counts as none.
+func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.Owner, damaged bool, _ error) {
+	owner, err := stored.ReadOwner(ctx, s.store)
+	switch {
+	case !points.Lost(err):
+		return owner, false, err
+	case partial:
+		return archive.Owner{}, true, nil
+	}
+	return owner, true, archive.Refusedf(
+		"%v; add --partial, or delete that object, and the take-over writes a new one", err)
+}
+
+// checkOwnerIsGone refuses a take-over while the store's owner gives signs of life. If the owner
+// has never given any, it adds a warning to in.
+func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in *plan.Input) error {
+	im := s.o.Quorum.Image()
+	isOwner := owner == archive.OwnerOf(im) && metadata.ArchivesOf(im).Claim().State != metadata.ClaimNone
+	if in.Request.OwnerIsGone || isOwner {
+		return nil
+	}
+	silence, err := points.WatchOwner(ctx, s.o.Store, s.silence.Load())
+	if errors.Is(err, points.ErrAlive) {
+		return archive.Refusedf("cluster %s owns the store and is running. Stop it first, or add --owner-is-gone to "+
+			"take the store from it. For a drill, use --from on brokers that lack this store", owner.Cluster)
+	} else if err != nil {
+		return err
+	}
+	s.silence.Store(silence) // the request that follows a dry run need not watch again
+	// After a downgrade, the store still has the last sign of the later release.
+	if silence.Owner != owner || in.NewestMillis > silence.TimeMillis+points.WatchTime.Milliseconds() {
+		age := time.Duration(max(0, in.NowMillis-in.NewestMillis)) * time.Millisecond
+		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(
+			"It is unknown whether the store's owner still runs: it gives no signs of life, as earlier releases do not. "+
+				"Its newest object is %s old. Make sure that it is stopped.", humanize.Duration(age))})
+	}
+	return nil
+}
