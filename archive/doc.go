@@ -19,4 +19,5 @@
 //   - A stamp is a generation and a Raft index. It is part of the name of every piece, catalog and
 //     point, and orders them without a clock.
 //   - The sweep is the garbage collection of the store.
+//   - The audit is the search for objects that are needed and lost, and their mending.
 package archive

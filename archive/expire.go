@@ -9,9 +9,12 @@ import "time"
 // start offset, as DeleteRecords does. The next catalog then lacks the pieces below that offset,
 // and garbage collection deletes them once no backup needs them.
 
-// MayExpire reports whether Expire would raise the log start offset. Unlike Expire, it does not
-// need the partition's catalog from the object store.
+// MayExpire reports whether it is time to call Expire, which would raise the log start offset.
+// Unlike Expire, it does not need the partition's catalog from the object store.
 func (l *Leader) MayExpire(now time.Time) bool {
+	if l.resting() {
+		return false
+	}
 	if l.Pointer.Bytes == 0 {
 		return l.Expire(now, nil) > l.Start
 	}

@@ -3,6 +3,7 @@ package archive
 import (
 	"encoding/binary"
 	"fmt"
+	"strings"
 
 	"github.com/karstlog/karst/cluster/metadata"
 )
@@ -47,4 +48,39 @@ func DescribePiece(id metadata.PartitionID, name metadata.ObjectName, objectByte
 		return Piece{}, err
 	}
 	return x.fillPieceEntry(piece), nil
+}
+
+// StandIn returns a catalog entry for offsets whose pieces are lost and unknown. It names no
+// object. So readers get an error for these offsets, as for any lost piece, and do not skip them.
+func StandIn(name metadata.ObjectName, r Range, millis, abortedFrom int64) Piece {
+	return Piece{
+		Name: name, Start: r.Start, End: r.End, Bytes: 1, IndexBytes: 1, MaxMillis: millis, UploadedMillis: millis,
+		AbortedFrom: abortedFrom, Merges: -1,
+	}
+}
+
+// StandsIn reports whether p was made by StandIn.
+func (p Piece) StandsIn() bool { return p.Merges < 0 }
+
+// damageSuffix turns a piece's key into that of its damage mark.
+const damageSuffix = ".damaged"
+
+// DamageMarkKey returns the key of the small object which says that a piece was found damaged. A
+// listing does not show a changed byte, so the next controller would otherwise call the piece good.
+func DamageMarkKey(piece Key) string { return piece.String() + damageSuffix }
+
+// ParseDamageMark returns the piece that a damage mark is about.
+func ParseDamageMark(s string) (Key, bool) {
+	piece, marked := strings.CutSuffix(s, damageSuffix)
+	k, ok := ParseKey(piece)
+	return k, marked && ok && k.Kind == KindPiece
+}
+
+// Mending asks a replica to upload lost pieces again from its log.
+type Mending struct {
+	Catalog Key // lists the pieces
+	Pieces  []metadata.ObjectName
+	// Replace asks the leader for new pieces and a new catalog. Otherwise a piece is uploaded under
+	// its own name, if the log gives the same bytes. Only that mends the existing backups too.
+	Replace bool
 }

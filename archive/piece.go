@@ -33,7 +33,7 @@ type Piece struct {
 	// AbortedFrom is the lowest first offset of the transactions whose abort marker is in this
 	// piece, or -1 if there are none. That offset may lie in an earlier piece.
 	AbortedFrom int64
-	Merges      int32 // how often these batches were merged into a larger object and uploaded again
+	Merges      int32 // how often these batches were merged and uploaded again; -1: see StandIn
 }
 
 // ObjectBytes is the size of the object.

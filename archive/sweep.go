@@ -174,6 +174,9 @@ func (n *Needed) Garbage(
 	id metadata.PartitionID, objects []Key, read func(metadata.ObjectName) (*Catalog, error),
 ) ([]Key, error) {
 	listed := map[Key]bool{}
+	// A catalog that was rebuilt with stand-ins may have left out pieces that it could not trust.
+	// They may be the last copy of their records.
+	var doubted metadata.Stamp
 	for _, name := range n.catalogs[id] {
 		c, err := read(name)
 		if err != nil {
@@ -182,9 +185,12 @@ func (n *Needed) Garbage(
 		listed[Key{KindCatalog, id, name}] = true
 		for _, p := range c.Pieces {
 			listed[Key{KindPiece, id, p.Name}] = true
+			if p.StandsIn() && p.Name.Compare(doubted) > 0 {
+				doubted = p.Name.Stamp
+			}
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(objects), func(k Key) bool {
-		return k.Partition != id || listed[k] || n.Recent(k)
+		return k.Partition != id || listed[k] || n.Recent(k) || k.Kind == KindPiece && k.Name.Compare(doubted) <= 0
 	}), nil
 }

@@ -3,6 +3,7 @@ package archive
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -11,6 +12,9 @@ import (
 
 // GiveUpAfter is how long failing uploads may hold back the compaction of a log.
 const GiveUpAfter = 6 * time.Hour
+
+// smallPieces is the most pieces below the full size that one upload adds.
+const smallPieces = 4
 
 var errDiverged = errors.New("the log does not continue the archive: it has diverged from the uploaded records")
 
@@ -28,6 +32,10 @@ type Policy struct {
 	Retention  config.Retention
 	PieceBytes int64
 	MaxWait    time.Duration // how long records may wait for upload if they are too few to fill an object
+	// MinPause is the least time between two periodic uploads, unless a full piece waits.
+	MinPause time.Duration
+	// EraseWithin is how long new backups may still have what compaction has removed; 0: for ever.
+	EraseWithin time.Duration
 }
 
 // Leader is what a partition's leader knows when it decides what to upload to the object store.
@@ -36,9 +44,12 @@ type Policy struct {
 // predecessor but the committed Pointer. Only records that are committed and synced are uploaded: a
 // log that was truncated below the archive's end would go on with other records at the same
 // offsets. Uploads wait for a full piece where they can, because a store charges for each request.
+// Whatever else makes an upload due, such as old timestamps, small segments or a rising log start,
+// waits for MinPause. So a partition's requests are bounded by time and by bytes.
+//
 // Normally an upload appends to the archive. A compacted log is uploaded again from its start if
-// compaction has passed the archive's end, or if the archive has grown to more than twice the log's
-// size.
+// compaction has passed the archive's end, if the archive has grown to more than twice the log's
+// size, or if the archive must lose what compaction has removed (mustErase).
 type Leader struct {
 	Policy
 	Pointer metadata.Pointer
@@ -50,6 +61,13 @@ type Leader struct {
 	// Reach is how far compaction has got: below this offset it may have removed records in favour
 	// of later ones.
 	Reach int64
+	// Removed says that the log has all its records on this disk, and that compaction has changed
+	// some that the archive has.
+	Removed bool
+	// Predates says that the log is tiered and was once compacted, and that its catalog is older than
+	// the topic's settings. Replicas keep their segments until there is a new catalog, because the
+	// old one may list erased records, which consumers would then read again.
+	Predates bool
 	// Diverged says that the local log does not continue the archived records: it lacks their last
 	// offset or leader epoch. A newly elected leader mends that, but not while tiering and backup
 	// are turned off.
@@ -63,6 +81,9 @@ type Leader struct {
 
 	Waited  time.Duration // how long the leader has known of records that are not uploaded
 	Failing time.Duration // how long uploads have been failing; 0 after a success
+	// Rested is the time since the last upload, and SinceAnew the time since the archive's first
+	// piece was uploaded. Each is the largest Duration if it is unknown.
+	Rested, SinceAnew time.Duration
 }
 
 // Plan is the next change of a partition's archive. The zero Plan changes nothing.
@@ -106,11 +127,62 @@ func (l *Leader) Decide(now time.Time) (Plan, error) {
 		return Plan{}, errDiverged
 	case !l.Tiered && !l.Backup, l.End < l.Unarchived(): // a new leader's high watermark may be behind
 		return Plan{}, nil
+	case l.resting() && (!l.Copies() || SpanBytes(l.uploadableSpans(now)) < l.PieceBytes):
+		return Plan{}, nil
 	case !l.Copies():
 		return l.planUpload(l.Unarchived(), l.Unarchived(), false)
 	}
 	due, end := l.due(now)
 	return l.planUpload(due, end, l.Retention.Compact && l.Pointer.Bytes > 2*l.Bytes)
+}
+
+// resting reports whether the last upload is too recent for another one that is not full. A full
+// disk and a restore do not wait.
+func (l *Leader) resting() bool { return l.Rested < l.MinPause && !l.DiskFull && !l.Hold }
+
+// mustErase reports whether the log must be uploaded anew, so that the archive loses what
+// compaction has removed. Everything was removed after the archive's first piece was uploaded. So
+// counting from that upload keeps the deadline, and uploads the log at most once in each
+// EraseWithin.
+func (l *Leader) mustErase() bool { return l.Removed && l.MayErase() }
+
+// MayErase reports whether it matters now if compaction has removed something.
+func (l *Leader) MayErase() bool {
+	return l.Predates || !l.Tiered && l.EraseWithin > 0 && l.SinceAnew >= l.EraseWithin
+}
+
+// SegmentsPerPiece returns how many segments one piece may span. Pieces end with their segments
+// where that costs little, so that retention deletes them as it would delete the segments.
+func (l *Leader) SegmentsPerPiece() int { return max(1, (len(l.Waiting)+smallPieces-1)/smallPieces) }
+
+// DecideMend plans an upload that replaces lost pieces by new ones, and adds no records. A log that
+// compaction may change is uploaded whole: a new piece could lack a tombstone whose record is still
+// in an older piece.
+func (l *Leader) DecideMend(lost []Piece) (Plan, error) {
+	if l.Diverged {
+		return Plan{}, errDiverged
+	}
+	at := l.Unarchived()
+	replaces := slices.ContainsFunc(lost, func(p Piece) bool { return l.Replaceable(p) < p.End })
+	whole := replaces && l.Start >= l.LocalStart && (l.Retention.Compact || l.Reach > l.Start)
+	if l.Reach > at && (whole || l.Retention.Compact) {
+		return Plan{}, errors.New("compaction has passed the end of the archive, so the next upload replaces all of it")
+	}
+	p, err := l.planUpload(at, at, whole)
+	if replaces && err == nil && !p.Write {
+		p = Plan{Write: true, From: at, Due: at, End: at}
+	}
+	return p, err
+}
+
+// Replaceable returns the offset from which the local log can replace a lost piece, or p.End. A
+// piece is replaced as a whole or not at all, because somebody may still bring its object back.
+func (l *Leader) Replaceable(p Piece) int64 {
+	from := max(p.Start, l.Start)
+	if from < l.LocalStart && !p.StandsIn() {
+		return p.End
+	}
+	return min(max(from, l.LocalStart), p.End)
 }
 
 // DecideCut plans an upload that ends exactly at cut, the offset at which a backup ends. If the log
@@ -147,10 +219,10 @@ func (l *Leader) shouldDropArchive() bool {
 }
 
 // planUpload returns the plan that uploads all records below the offset due, and full pieces up to
-// the offset end. bloated says that the archive of a compacted log is much larger than the log.
-func (l *Leader) planUpload(due, end int64, bloated bool) (Plan, error) {
+// the offset end. whole asks for an upload from the log's start.
+func (l *Leader) planUpload(due, end int64, whole bool) (Plan, error) {
 	p := Plan{From: l.Unarchived(), Due: due, End: end, Anew: !l.Pointer.Exists() || l.Start > l.Pointer.End}
-	if l.Retention.Compact && (p.Anew || bloated || min(l.Reach, l.End) > l.Pointer.End) {
+	if whole || l.mustErase() || l.Retention.Compact && (p.Anew || min(l.Reach, l.End) > l.Pointer.End) {
 		p = Plan{From: l.Start, Due: end, End: end, Anew: true, Whole: true}
 		due = end
 	}
@@ -159,7 +231,7 @@ func (l *Leader) planUpload(due, end int64, bloated bool) (Plan, error) {
 	switch {
 	case p.From < l.LocalStart:
 		return Plan{}, fmt.Errorf("offsets %d to %d are neither in the archive nor on this broker", p.From, l.LocalStart-1)
-	case !uploads && !trims && !l.GaveUp:
+	case !uploads && !trims && !l.GaveUp && !l.Predates:
 		return Plan{}, nil
 	}
 	p.Write = true

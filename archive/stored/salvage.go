@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math/rand/v2"
 	"slices"
 
 	"github.com/karstlog/karst/archive"
@@ -68,6 +69,9 @@ type Salvaged struct {
 	Catalog *archive.Catalog
 	// Lost has the offsets whose records are in no such piece, in order.
 	Lost []archive.Range
+	// Holes covers the same offsets with catalog entries: those of the lost pieces where they are
+	// known, and stand-ins elsewhere.
+	Holes []archive.Piece
 }
 
 // Salvage rebuilds a lost catalog. An error means that the store could not be read: missing and
@@ -86,20 +90,39 @@ func Salvage(ctx context.Context, store Lister, q LostCatalog) (Salvaged, error)
 	}
 	r, at := Salvaged{Catalog: c}, c.Start
 	for _, p := range pieces {
-		if !exact { // otherwise compaction has left the gap
-			r.Lost = archive.AppendRange(r.Lost, archive.Range{Start: at, End: p.Start})
+		if !exact && at < p.Start { // otherwise compaction has left the gap
+			r.Holes = append(r.Holes, s.standIn(at, p.Start))
 		}
-		if at = p.End; s.exists(p) {
+		at = p.End
+		if s.exists(p) {
 			c.Pieces = append(c.Pieces, p)
 		} else {
-			r.Lost = archive.AppendRange(r.Lost, archive.Range{Start: max(p.Start, c.Start), End: p.End})
+			r.Holes = append(r.Holes, p)
 		}
 	}
-	if !exact {
-		r.Lost = archive.AppendRange(r.Lost, archive.Range{Start: at, End: c.End})
+	if !exact && at < c.End {
+		r.Holes = append(r.Holes, s.standIn(at, c.End))
+	}
+	for _, p := range r.Holes {
+		r.Lost = archive.AppendRange(r.Lost, archive.Range{Start: max(p.Start, c.Start), End: p.End})
 	}
 	return r, nil
 }
+
+// standIn returns the entry for offsets whose pieces are unknown. A transaction that is open before
+// them may have been aborted there, so its records must not be served as committed.
+func (s *salvage) standIn(start, end int64) archive.Piece {
+	open, ok := s.undecided[start]
+	if !ok {
+		open = -1
+	}
+	name := metadata.ObjectName{Stamp: s.Pointer.Catalog.Stamp, Random: rand.Uint64()}
+	return archive.StandIn(name, archive.Range{Start: start, End: end}, s.newestMillis(), open)
+}
+
+// newestMillis stands for times that are lost with the catalog. It makes retention delete nothing
+// early.
+func (s *salvage) newestMillis() int64 { return max(s.Pointer.NewestMillis, s.Pointer.OldestMillis) }
 
 // salvage is the state of one call of Salvage.
 type salvage struct {
@@ -114,6 +137,9 @@ type salvage struct {
 	// candidates are the pieces that the lost catalog may have listed, newest first. Those that a
 	// base lists need not exist.
 	candidates []archive.Piece
+	// undecided has, by the end of each piece that was replayed, the first offset of the oldest
+	// transaction that is open there, or -1.
+	undecided map[int64]int64
 }
 
 func (s *salvage) exists(p archive.Piece) bool { return s.sizes[p.Name] == p.ObjectBytes() }
@@ -249,8 +275,7 @@ func (s *salvage) describe(ctx context.Context, name metadata.ObjectName) (archi
 		}
 	}
 	p, err := archive.DescribePiece(s.ID, name, size, tail[int64(len(tail))-n:])
-	// The time of the upload is unknown. The newest timestamp makes retention delete nothing early.
-	p.UploadedMillis = max(s.Pointer.NewestMillis, s.Pointer.OldestMillis)
+	p.UploadedMillis = s.newestMillis()
 	return p, err
 }
 

@@ -26,6 +26,7 @@ func (s *salvage) rebuildState(ctx context.Context, c *archive.Catalog, pieces [
 			break
 		}
 	}
+	s.undecided = map[int64]int64{r.end: r.firstUndecided()}
 	for _, p := range pieces[all.Find(r.end):] {
 		if !s.exists(p) {
 			continue
@@ -35,6 +36,7 @@ func (s *salvage) rebuildState(ctx context.Context, c *archive.Catalog, pieces [
 		} else if err != nil {
 			return err
 		}
+		s.undecided[p.End] = r.firstUndecided()
 	}
 	last := int32(s.Pointer.LastEpoch)
 	r.epochs = slices.DeleteFunc(r.epochs, func(e files.EpochStart) bool { return e.Epoch > last })
@@ -77,6 +79,11 @@ func (r *replay) read(ctx context.Context, cursor *Cursor) error {
 			r.end = b.NextOffset()
 		}
 	}
+}
+
+func (r *replay) firstUndecided() int64 {
+	r.producers.Txns.Replicated(r.end)
+	return r.producers.Txns.FirstUndecided()
 }
 
 func (r *replay) noteEpoch(epoch int32, start int64) {

@@ -1,5 +1,6 @@
-// Package stored reads a store's owner, catalogs and pieces. It verifies every checksum,
-// caches nothing, and waits for each request. Damage is an *archive.DamageError.
+// Package stored reads a store's owner, catalogs and pieces, and rebuilds lost catalogs. It
+// verifies every checksum, caches nothing, and waits for each request. Damage is an
+// *archive.DamageError.
 package stored
 
 import (

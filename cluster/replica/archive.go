@@ -51,6 +51,10 @@ func (s *Set) logConfigFromImage(im *metadata.Image, settings *Settings, id meta
 	if pointer.Exists() && settings.usesObjectStore() {
 		a.Exists, a.End, a.LastEpoch, a.Owned = true, pointer.End, int32(pointer.LastEpoch), s.owned
 	}
+	if t, ok := im.TopicByID(id.Topic); ok && a.Tiered && a.Exists {
+		changed := im.ConfigVersion(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
+		a.Predates = pointer.Catalog.Compare(metadata.Stamp{Generation: archives.Claim().Generation, Index: changed}) < 0
+	}
 	// Dropped lets the log forget records that only the archive had. It is set only while the
 	// cluster owns the store: after a recovery from a lost quorum, the metadata may be older than
 	// the log.

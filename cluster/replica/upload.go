@@ -15,6 +15,11 @@ func LeaderLog(p *Partition, epoch metadata.LeaderEpoch) (commitlog.Source, erro
 	return commitlog.Source{Log: p.log}, cmp.Or(r.checkLeader(), r.checkEpoch(epoch))
 }
 
+// ReplicaLog returns the log of a leader or a follower, for uploading lost objects again.
+func ReplicaLog(p *Partition) (commitlog.Source, error) {
+	return commitlog.Source{Log: p.log}, p.role.Load().err
+}
+
 // RaiseStart raises the log start of a tiered partition to apply its retention. Unlike
 // DeleteRecords, it also works while the partition is being copied.
 func RaiseStart(p *Partition, epoch metadata.LeaderEpoch, offset int64) error {

@@ -51,6 +51,9 @@ type ArchivedTopic struct {
 	// ArchivedBytes covers all partitions of the topic, since every broker's metadata says what
 	// each partition has archived.
 	ArchivedBytes int64 `json:"archived_bytes"`
+	// EraseMs is how long new backups may still have what compaction has removed. It is 0 unless the
+	// topic is compacted.
+	EraseMs int64 `json:"erase_ms,omitempty"`
 	// Led counts the partitions that the answering broker leads. Upload covers only those.
 	Led int `json:"led"`
 	Upload

@@ -41,6 +41,10 @@ type Archive struct {
 	// deletes nothing unless it does. It must not block. Nil means no.
 	Owned func() bool
 
+	// Predates says that the archive's catalog is older than the topic's settings; see
+	// Source.MayRevive.
+	Predates bool
+
 	// Dropped says that the archive no longer serves this log. The next run of retention then
 	// raises the log start offset to LocalStart.
 	Dropped bool
@@ -70,10 +74,20 @@ func (s *state) archivedEnd(a *Archive) int64 {
 	if !a.Exists || s.end.Load() < a.End || s.epochs.Load().at(a.End-1) != a.LastEpoch {
 		return 0
 	}
-	if a.Owned == nil || !a.Owned() {
+	if a.Owned == nil || !a.Owned() || s.mayRevive(a) {
 		return 0
 	}
 	return a.End
+}
+
+// MayRevive reports whether a tiered log keeps its segments because the archive may have records
+// that compaction has removed from them: a backup may have uploaded those before the topic was
+// tiered. The leader ends that state with a new catalog. The log must be loaded.
+func (l Source) MayRevive() bool { return l.mayRevive(&l.config.Load().Archive) }
+
+func (s *state) mayRevive(a *Archive) bool {
+	start := s.start.Load()
+	return a.Predates && start >= s.localStart() && s.removals.Compacted() > start
 }
 
 // EpochAtRest is Log.EpochAt, but reads only the epoch file of a log that is not loaded. That file

@@ -34,10 +34,15 @@ func (u *Uploader) UploadTo(ctx context.Context, targets []archive.Target) []err
 	return errs
 }
 
-// uploadTo runs upload jobs for one partition until a job finds nothing left to do.
+// uploadTo runs upload jobs for one partition until one of them has reached the target.
 func (u *Uploader) uploadTo(ctx context.Context, t archive.Target) error {
+	return u.runJobs(ctx, job{u: u, id: t.PartitionID, epoch: t.Epoch, cut: t.End})
+}
+
+// runJobs runs copies of a job, one at a time, until one has completed it or finds nothing to do.
+func (u *Uploader) runJobs(ctx context.Context, first job) error {
 	for ctx.Err() == nil {
-		v, err := u.currentView(t.PartitionID, t.Epoch)
+		v, err := u.currentView(first.id, first.epoch)
 		if err != nil {
 			return err
 		}
@@ -48,10 +53,10 @@ func (u *Uploader) uploadTo(ctx context.Context, t archive.Target) error {
 			}
 			continue
 		}
-		j := job{u: u, id: t.PartitionID, epoch: t.Epoch, cut: t.End}
+		j := first
 		err = j.run(ctx)
 		u.finishJob(ctx, v, &j, err)
-		if err != nil && !errors.Is(err, errSuperseded) || err == nil && !j.committed {
+		if err != nil && !errors.Is(err, errSuperseded) || err == nil && (j.complete || !j.committed) {
 			return err
 		}
 	}

@@ -41,6 +41,8 @@ type job struct {
 	id    metadata.PartitionID
 	epoch metadata.LeaderEpoch
 	cut   int64 // the offset up to which a backup needs the partition uploaded, or noCut
+	// lost are the pieces that the job is to replace. A job with such pieces adds no records.
+	lost []archive.Piece
 
 	*partitionView
 	plan   archive.Plan
@@ -48,6 +50,7 @@ type job struct {
 	wrote  bool            // the store may have objects of this job
 	resume func()          // resumes the log's compaction; nil if this job has not paused it
 
+	usedStore bool // the job has made a request to the object store
 	committed bool // the job has committed a new archive pointer
 	complete  bool // all that was due has been uploaded
 }
@@ -106,11 +109,17 @@ func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 	if err := j.u.o.Owner.await(ctx); err != nil {
 		return nil, err
 	}
+	j.usedStore = true
+	if err := j.learnAge(ctx); err != nil {
+		return nil, err
+	}
 	previous, err := j.readCatalog(ctx)
-	if isMissingOrDamaged(err) && !j.Tiered && j.Start >= j.LocalStart {
+	if stored.Gone(err) && !j.Tiered && j.Start >= j.LocalStart {
 		// The catalog is lost, but the local log still has all records. Clear the pointer, so that
 		// the next job uploads them again.
 		return &metadata.Pointer{}, err
+	} else if stored.Gone(err) {
+		j.u.o.Suspect(archive.Key{Kind: archive.KindCatalog, Partition: j.id, Name: j.Pointer.Catalog})
 	}
 	if err == nil {
 		err = j.applyRetention(ctx, previous)
@@ -124,6 +133,9 @@ func (j *job) prepare(ctx context.Context) (*metadata.Pointer, error) {
 	if j.plan.Anew {
 		previous = &archive.Catalog{}
 	}
+	if err := j.replaceLost(ctx, previous); err != nil {
+		return nil, err
+	}
 	return j.writeObjects(ctx, previous)
 }
 
@@ -135,6 +147,16 @@ func (j *job) makePlan(ctx context.Context) error {
 		return errors.Join(errSuperseded, err)
 	}
 	j.partitionView, j.plan = v, archive.Plan{}
+	if j.lost != nil {
+		if v.End < v.Pointer.End { // a new leader's high watermark may be behind
+			return errBehind
+		}
+		if err = errors.Join(j.u.measureBacklog(v), v.log.Load()); err == nil {
+			v.Reach = v.log.Compactor().Reach()
+			j.plan, err = v.DecideMend(j.lost)
+		}
+		return err
+	}
 	if j.cut != noCut {
 		v.End = max(j.cut, v.Start)
 		if err = replica.WaitOnDisk(ctx, v.part, j.epoch, v.End); err == nil {
@@ -170,16 +192,11 @@ func (j *job) readCatalog(ctx context.Context) (*archive.Catalog, error) {
 	return stored.Partition{Store: j.u.o.Store, ID: j.id}.Catalog(ctx, j.Pointer.Catalog)
 }
 
-func isMissingOrDamaged(err error) bool {
-	return errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrDamaged) ||
-		errors.As(err, new(*archive.DamageError))
-}
-
 // applyRetention raises the log start offset as far as retention asks, and then plans the job
 // again.
 func (j *job) applyRetention(ctx context.Context, c *archive.Catalog) error {
 	start := j.Expire(j.u.o.Now(), c.Pieces)
-	if start == j.Start {
+	if start == j.Start || j.plan.Whole { // the catalog was not read for a whole upload
 		return nil
 	}
 	if err := replica.RaiseStart(j.part, j.epoch, start); err != nil {

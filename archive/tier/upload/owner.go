@@ -39,6 +39,9 @@ type Owner struct {
 	Image    func() *metadata.Image
 	Interval time.Duration // remote.log.manager.task.interval.ms
 	Logger   *slog.Logger
+	// Suspect, if set, is called when a check finds the owner object missing, damaged or another
+	// cluster's. It must not block.
+	Suspect func()
 
 	last atomic.Pointer[ownerCheck]
 	// hasKey says that this broker has read a catalog, so it has the right encryption key. Keys do
@@ -91,11 +94,11 @@ func (o *Owner) Run(ctx context.Context) error {
 	return nil
 }
 
-// await returns why this broker must not use the object store, like Halted. But it first reads the
-// store's owner object, if that has not been checked since the cluster became the owner.
+// await returns why this broker must not use the object store, like Halted. But a halted broker
+// first reads the store's owner object again, which the controller may just have written.
 func (o *Owner) await(ctx context.Context) error {
-	if err := o.Halted(); !errors.Is(err, errOwnerUnchecked) {
-		return err
+	if o.Halted() == nil {
+		return nil
 	}
 	return o.check(ctx)
 }
@@ -112,6 +115,9 @@ func (o *Owner) check(ctx context.Context) error {
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
+	}
+	if o.Suspect != nil && (stored.Gone(v.err) || errors.As(v.err, new(*archive.RefusedError))) {
+		o.Suspect()
 	}
 	before := o.last.Swap(v)
 	switch halted := before != nil && before.err != nil; {
@@ -132,7 +138,7 @@ func (o *Owner) checkKey(ctx context.Context, im *metadata.Image) error {
 	}
 	exists, err := stored.ReadNewest(ctx, o.Store, im)
 	o.hasKey.Store(exists && err == nil)
-	if err == nil || isMissingOrDamaged(err) { // a missing or damaged catalog must not halt the other partitions
+	if err == nil || stored.Gone(err) { // a missing or damaged catalog must not halt the other partitions
 		return nil
 	}
 	return fmt.Errorf("cannot read what the cluster has written last to the object store: %w", err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -23,10 +24,10 @@ import (
 // then streams the same bytes from the file. It compares their checksum with that of the first
 // pass, and fails before its last bytes are sent if they differ (checkedReader).
 
-// pendingPiece is a piece that is verified and not yet uploaded. It holds its segment's file open.
+// pendingPiece is a piece that is verified and not yet uploaded. It holds a segment's file open.
 type pendingPiece struct {
 	archive.Piece
-	batches commitlog.Slice
+	batches pieceReader
 	sum     uint32 // the CRC-32C of all the piece's batches
 	index   []byte
 }
@@ -34,7 +35,10 @@ type pendingPiece struct {
 // writePieces uploads the pieces that the job's plan asks for, and returns the offset that it has
 // reached. It also replays their batches into the producer state, unless producers is nil.
 func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64, error) {
-	at := j.plan.From
+	at, segments := j.plan.From, j.SegmentsPerPiece()
+	if j.plan.Whole { // its segments are not those that wait, and it is replaced as a whole
+		segments = math.MaxInt
+	}
 	for at < j.plan.End && (j.plan.Whole || len(j.pieces) < maxPieces) {
 		if at >= j.plan.Due { // beyond the offset Due, only objects of full size are uploaded
 			spans, err := spansOf(j.log, at, j.plan.End)
@@ -43,7 +47,7 @@ func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64
 				return at, err
 			}
 		}
-		d, err := j.preparePiece(ctx, at, j.plan.End, producers)
+		d, err := j.preparePiece(ctx, j.draft(at, j.plan.End, segments), producers)
 		if err != nil {
 			return at, err
 		}
@@ -58,9 +62,22 @@ func (j *job) writePieces(ctx context.Context, producers *producer.State) (int64
 	return at, nil
 }
 
-// preparePiece reads and verifies the batches of the next piece, within the offsets [from, before),
-// and builds its index. It returns nil if that range has no batch.
-func (j *job) preparePiece(ctx context.Context, from, before int64, producers *producer.State) (*pendingPiece, error) {
+// draft says which batches go into a piece: those of the offsets [from, before), until they have
+// maxBytes or come from so many segments.
+type draft struct {
+	name         metadata.ObjectName
+	from, before int64
+	maxBytes     int64
+	segments     int
+}
+
+func (j *job) draft(from, before int64, segments int) draft {
+	return draft{j.newName(), from, before, j.PieceBytes, segments}
+}
+
+// preparePiece reads and verifies the batches of a piece, and builds its index. It returns nil if
+// the piece would have no batch.
+func (j *job) preparePiece(ctx context.Context, q draft, producers *producer.State) (*pendingPiece, error) {
 	if err := j.u.verifying.Acquire(ctx); err != nil {
 		return nil, err
 	}
@@ -71,21 +88,28 @@ func (j *job) preparePiece(ctx context.Context, from, before int64, producers *p
 	}
 	defer reservation.Release()
 
-	d, w := &pendingPiece{}, archive.PieceBuilder{BlockBytes: j.u.o.Config.BlockBytes}
-	now, table, end := j.u.o.Now().UnixMilli(), crc32.MakeTable(crc32.Castagnoli), from
-	o := commitlog.ReadOptions{From: from, Before: before, MaxBytes: int(j.PieceBytes)}
-	d.batches, err = j.log.Verify(o, func(b batch.Batch) error {
+	d, w := &pendingPiece{batches: pieceReader{log: j.log}}, archive.PieceBuilder{BlockBytes: j.u.o.Config.BlockBytes}
+	now, table, end := j.u.o.Now().UnixMilli(), crc32.MakeTable(crc32.Castagnoli), q.from
+	visit := func(b batch.Batch) error {
 		d.sum, end = crc32.Update(d.sum, table, b), b.NextOffset()
 		if producers != nil {
 			producers.Replay(b, now)
 		}
 		return errors.Join(w.Add(b), ctx.Err())
-	})
-	if err != nil || d.batches.Len() == 0 {
-		return nil, err
 	}
-	aborted, err := j.log.AbortedTxns(from, end)
-	if err == nil && j.log.LocalStart() > from {
+	for more := true; more; more = more && len(d.batches.parts) < q.segments && w.Bytes() < q.maxBytes {
+		o := commitlog.ReadOptions{From: end, Before: q.before, MaxBytes: int(q.maxBytes - w.Bytes())}
+		if more, err = d.batches.add(o, visit); err != nil {
+			d.batches.Release()
+			return nil, err
+		}
+		more = more && end < q.before
+	}
+	if w.Bytes() == 0 {
+		return nil, nil
+	}
+	aborted, err := j.log.AbortedTxns(q.from, end)
+	if err == nil && j.log.LocalStart() > q.from {
 		// The segment may have been deleted before its aborted transactions were read.
 		err = errSuperseded
 	}
@@ -94,7 +118,7 @@ func (j *job) preparePiece(ctx context.Context, from, before int64, producers *p
 		return nil, err
 	}
 	aborted = slices.DeleteFunc(aborted, func(a files.AbortedTxn) bool { return a.Last >= end })
-	d.Piece, d.index = w.Finish(j.id, j.newName(), aborted)
+	d.Piece, d.index = w.Finish(j.id, q.name, aborted)
 	d.UploadedMillis = now
 	return d, nil
 }
@@ -150,7 +174,7 @@ func (j *job) mergeSmallPieces(ctx context.Context, c *archive.Catalog) error {
 		if !ok {
 			break
 		}
-		d, err := j.preparePiece(ctx, c.Pieces[first].Start, c.Pieces[first+archive.MergeCount-1].End, nil)
+		d, err := j.preparePiece(ctx, j.draft(c.Pieces[first].Start, c.Pieces[first+archive.MergeCount-1].End, 1), nil)
 		if err != nil || d == nil {
 			// The records may have been deleted or compacted meanwhile. Merging is optional, so
 			// that is no error.

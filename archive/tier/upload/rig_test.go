@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -57,6 +58,9 @@ type rig struct {
 	starts byte
 	stop   func()
 
+	minPause  time.Duration // takes effect at the next start
+	suspected atomic.Int32
+
 	mu        sync.Mutex
 	im        *metadata.Image
 	proposals []time.Time
@@ -93,6 +97,7 @@ func (r *rig) start() {
 			PieceBytes: pieceBytes, BlockBytes: 1024, UploadInterval: time.Minute, TaskInterval: interval,
 			CopyBytesPerSecond: math.MaxInt64,
 		},
+		RetentionCheck: r.minPause, Suspect: func(archive.Key) { r.suspected.Add(1) },
 		Memory: memory.New(memory.Options{Cache: 1}), Now: time.Now, Logger: quiet, Registry: prometheus.NewRegistry(),
 	})
 	stops := []func(){testkit.Run(r.t, r.dirs.Run), testkit.Run(r.t, owner.Run), testkit.Run(r.t, r.Run)}

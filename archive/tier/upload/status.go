@@ -25,27 +25,32 @@ func (u *Uploader) Status(q private.ArchiveRequest) (a private.Archive) {
 		topics = slices.Values([]*metadata.Topic{t})
 	}
 	for t := range topics {
-		if c := u.settingsOf(im, t); c.Tiered || c.Backup {
+		if c := u.settingsOf(im, t); c.Archive.Tiered || c.Archive.Backup {
 			a.Topics = append(a.Topics, u.topicStatus(im, t, c, q.Topic != ""))
 		}
 	}
 	return a
 }
 
-// settingsOf returns a topic's tiering and backup settings. It takes them from a local replica if
-// there is one, which saves parsing them.
-func (u *Uploader) settingsOf(im *metadata.Image, t *metadata.Topic) config.TopicArchive {
+// settingsOf returns a topic's settings. It takes them from a local replica if there is one, which
+// saves parsing them.
+func (u *Uploader) settingsOf(im *metadata.Image, t *metadata.Topic) *config.TopicConfig {
 	i := slices.IndexFunc(t.Partitions, func(p metadata.Partition) bool { return slices.Contains(p.Replicas, u.o.Self) })
 	if p, err := u.o.Replicas.ByID(t.ID, int32(i)); err == nil {
-		return p.Settings().Topic.Archive
+		return &p.Settings().Topic
 	}
 	c, _ := config.ParseTopic(u.o.Replicas.Layers(im, t.Name)) // the brokers with replicas log invalid settings
-	return c.Archive
+	return &c
 }
 
-func (u *Uploader) topicStatus(im *metadata.Image, t *metadata.Topic, c config.TopicArchive, detailed bool,
+func (u *Uploader) topicStatus(im *metadata.Image, t *metadata.Topic, c *config.TopicConfig, detailed bool,
 ) private.ArchivedTopic {
-	s := private.ArchivedTopic{Name: t.Name, Tiered: c.Tiered, Backup: c.Backup, PartitionCount: len(t.Partitions)}
+	s := private.ArchivedTopic{
+		Name: t.Name, Tiered: c.Archive.Tiered, Backup: c.Archive.Backup, PartitionCount: len(t.Partitions),
+	}
+	if c.Retention.Compact {
+		s.EraseMs = u.eraseWithin(c).Milliseconds()
+	}
 	for i := range int32(len(t.Partitions)) {
 		s.ArchivedBytes += metadata.ArchivesOf(im).Pointer(t.ID, i).Bytes
 	}

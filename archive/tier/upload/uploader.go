@@ -48,8 +48,13 @@ type Options struct {
 	Replicas *replica.Set
 	// Propose appends a command to the metadata log. It must return only once Image shows the
 	// command's effect, as quorum.Quorum does.
-	Propose  func(context.Context, metadata.Command) error
-	Image    func() *metadata.Image
+	Propose func(context.Context, metadata.Command) error
+	Image   func() *metadata.Image
+	// RetentionCheck is log.retention.check.interval.ms. Local segments go no more often than that,
+	// so small uploads need not be more frequent either.
+	RetentionCheck time.Duration
+	// Suspect is told of a catalog that is missing or damaged. It must not block.
+	Suspect  func(archive.Key)
 	Memory   *memory.Budget
 	Now      func() time.Time // the clock by which records expire
 	Logger   *slog.Logger
@@ -65,6 +70,8 @@ type Uploader struct {
 	rate    pace.Pacer
 	pauses  atomic.Int32
 	wake    chan struct{}
+	// backupRetention is karst.backup.retention.ms, as a time.Duration.
+	backupRetention atomic.Int64
 
 	jobs, writers tasks.Semaphore
 	// verifying lets only one job at a time verify batches on the disks, so that uploads take
@@ -76,6 +83,8 @@ type Uploader struct {
 		// states has the partitions that this broker leads and that have records to upload, a
 		// running job or a failure. Idle partitions have no entry.
 		states map[metadata.PartitionID]*partitionState
+		// pasts has the partitions that this broker leads and has uploaded or examined.
+		pasts map[metadata.PartitionID]past
 	}
 }
 
@@ -88,7 +97,9 @@ func New(o Options) *Uploader {
 	}
 	u.commits = committer{o: &u.o, queue: make(chan commit, maxJobs), proposals: u.metrics.commits}
 	u.mu.states = map[metadata.PartitionID]*partitionState{}
+	u.mu.pasts = map[metadata.PartitionID]past{}
 	u.SetRate(o.Config.CopyBytesPerSecond)
+	u.SetBackupRetention(o.Config.BackupRetention)
 	return u
 }
 
@@ -107,16 +118,17 @@ func (u *Uploader) Run(ctx context.Context) error {
 	return nil
 }
 
+// SetBackupRetention applies karst.backup.retention.ms, which bounds the time until new backups
+// lack what compaction has removed.
+func (u *Uploader) SetBackupRetention(d time.Duration) { u.backupRetention.Store(int64(d)) }
+
 // startDueJobs starts an upload job for each partition that needs one, and drops the state of
 // partitions that have nothing to upload.
 func (u *Uploader) startDueJobs(ctx context.Context, g *sync.WaitGroup) {
 	tracked := map[metadata.PartitionID]bool{}
 	for v := range u.ledPartitions(u.o.Replicas.Image()) {
-		if v.err != nil || v.idle(u.o.Now()) {
-			continue
-		}
-		tracked[v.id] = true
-		if u.needsJob(v) && u.jobs.Acquire(ctx) == nil {
+		tracked[v.id] = v.err == nil && (u.measureCompaction(v) != nil || !v.idle(u.o.Now()))
+		if tracked[v.id] && u.needsJob(v) && u.jobs.Acquire(ctx) == nil {
 			u.startJob(ctx, g, v)
 		}
 	}
@@ -124,6 +136,10 @@ func (u *Uploader) startDueJobs(ctx context.Context, g *sync.WaitGroup) {
 	defer u.mu.Unlock()
 	maps.DeleteFunc(u.mu.states, func(id metadata.PartitionID, t *partitionState) bool {
 		return !tracked[id] && t.job == nil
+	})
+	maps.DeleteFunc(u.mu.pasts, func(id metadata.PartitionID, _ past) bool {
+		_, led := tracked[id]
+		return !led
 	})
 }
 
@@ -203,6 +219,9 @@ func (u *Uploader) markJobRunning(v *partitionView) (running <-chan struct{}) {
 func (u *Uploader) finishJob(ctx context.Context, v *partitionView, j *job, err error) {
 	if ctx.Err() != nil || errors.Is(err, errSuperseded) {
 		j.complete, err = false, nil // the job was cancelled or superseded, which is no failure
+	}
+	if err == nil && j.partitionView != nil {
+		u.updatePast(j.partitionView, j.recordIn)
 	}
 	u.mu.Lock()
 	t := u.mu.states[v.id]

@@ -551,7 +551,7 @@ func TestTieredPartitionKeepsAPointerWhoseCatalogIsMissing(t *testing.T) {
 		r.store.SetRaw(archive.CatalogKey(p.id, before.Catalog), nil)
 		p.write(16)
 		pass(time.Minute)
-		if p.pointer() != before || !strings.Contains(p.state().Error, ".catalog") {
+		if p.pointer() != before || !strings.Contains(p.state().Error, ".catalog") || r.suspected.Load() == 0 {
 			t.Errorf("the status is %+v", p.state())
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
@@ -88,6 +89,11 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 		TopicArchive: c.Archive, Retention: c.Retention,
 		PieceBytes: u.o.Config.PieceBytes, MaxWait: u.o.Config.UploadInterval,
 	}
+	v.MinPause, v.EraseWithin = min(u.o.RetentionCheck, v.MaxWait), u.eraseWithin(c)
+	if c.Retention.Compact { // compaction waits for the upload
+		v.MinPause = min(v.MinPause, c.Compaction.MaxLag)
+	}
+	v.Rested, v.SinceAnew = u.pastOf(v).ages(u.o.Now())
 	v.Pointer = metadata.ArchivesOf(im).Pointer(t.ID, p.Index())
 	if v.log, v.err = replica.LeaderLog(p, e); v.err != nil {
 		return v
@@ -101,6 +107,10 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 		v.Hold = c.Hold
 	}
 	return v
+}
+
+func (u *Uploader) eraseWithin(c *config.TopicConfig) time.Duration {
+	return min(c.Compaction.MaxLag, time.Duration(u.backupRetention.Load()))
 }
 
 // idle reports whether the partition has no records to upload or expire, and no archive to drop.
@@ -153,7 +163,7 @@ func (u *Uploader) measureBacklog(v *partitionView) error {
 	if spans != nil && v.Retention.Compact {
 		v.Reach = v.log.Compactor().Reach()
 	}
-	return nil
+	return u.measureCompaction(v)
 }
 
 func spansOf(log commitlog.Source, from, before int64) (all []archive.Span, err error) {

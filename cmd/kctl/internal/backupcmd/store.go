@@ -71,6 +71,22 @@ func topicColumns() []output.Column[private.ArchivedTopic] {
 			},
 		},
 		{Key: "error", Doc: "why an upload failed", Value: func(t topic) any { return output.TextOrNull(t.Error) }},
+		{
+			Key: "erase_ms", Head: "ERASED WITHIN", Right: true,
+			Doc: "milliseconds for which new backups may have what compaction has removed; null: not compacted",
+			Value: func(t topic) any {
+				if t.EraseMs == 0 {
+					return nil
+				}
+				return t.EraseMs
+			},
+			Text: func(t topic) string {
+				if t.EraseMs == 0 {
+					return ""
+				}
+				return units.FormatSpan(t.EraseMs)
+			},
+		},
 	}
 }
 
