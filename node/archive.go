@@ -2,7 +2,9 @@ package node
 
 import (
 	"context"
+	"sync/atomic"
 
+	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/backup"
 	"github.com/karstlog/karst/archive/tier/remote"
 	"github.com/karstlog/karst/archive/tier/upload"
@@ -23,6 +25,15 @@ type archiveParts struct {
 	uploader *upload.Uploader
 	gate     backup.Gate
 	backups  *backup.Service
+	// audit is backups, for the reader, which runs before that is built.
+	audit atomic.Pointer[backup.Service]
+}
+
+// suspect reports an object that seems to be lost; see backup.Service.Suspect.
+func (a *archiveParts) suspect(k archive.Key) {
+	if s := a.audit.Load(); s != nil {
+		s.Suspect(k)
+	}
 }
 
 // openArchive builds the archive components that the logs depend on. The metadata log must be open.
@@ -35,9 +46,11 @@ func (n *Node) openArchive(parts *stages) (err error) {
 	parts.onStop("store", func() error { a.store.Close(); return nil })
 	a.owner = &upload.Owner{
 		Store: a.store, Image: n.quorum.Image, Interval: n.o.Config.Archive.TaskInterval, Logger: n.log,
+		Suspect: func() { a.suspect(archive.Key{}) },
 	}
 	a.reader = remote.New(remote.Options{
 		Store: a.store, Memory: n.budget, Logger: n.log, Registry: n.registry, Failures: n.failures,
+		Suspect: a.suspect,
 		Topic: func(id uuid.UUID) string {
 			if t, ok := n.quorum.Image().TopicByID(id); ok {
 				return t.Name
@@ -70,9 +83,10 @@ func (n *Node) buildArchive() *kctlapi.Archive {
 		Self: n.id, Config: n.o.Config.Archive, Store: a.store, Owner: a.owner, Replicas: n.set,
 		Propose: func(ctx context.Context, c metadata.Command) error { return n.quorum.Propose(ctx, c) },
 		Image:   n.quorum.Image, Memory: n.budget, Now: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
-		Failures: n.failures,
+		Failures: n.failures, RetentionCheck: n.o.Config.Storage.RetentionCheckInterval, Suspect: a.suspect,
 	})
 	a.backups = n.newBackups()
+	a.audit.Store(a.backups)
 	return &kctlapi.Archive{
 		Store: n.o.Config.Store.URL, Check: a.store.check, Backups: a.backups,
 		Uploads: n.uploadStatus,
@@ -105,6 +119,7 @@ func (a *archiveParts) start(parts *stages) {
 func (a *archiveParts) applySettings(c config.Archive) {
 	if a.store != nil {
 		a.uploader.SetRate(c.CopyBytesPerSecond)
+		a.uploader.SetBackupRetention(c.BackupRetention)
 		a.reader.SetRate(c.FetchBytesPerSecond)
 	}
 }

@@ -85,6 +85,7 @@ CGO_ENABLED=1 go vet -C test/interop .
 [ -z "${1:-}" ] || exit 0
 # These take SeaweedFS in place of the S3 server in their own process, because WEED is set.
 go test -count=1 -run 'TestBucketKeepsTheContract|TestRestoreAfterAllDisksAreLost' ./archive/objects/s3 ./test/process
+go test -count=1 -run TestLifecycleRuleIsNoticedAndMended ./test/archive
 
 if [ ! -d "$SUITES" ]; then
   echo "no test suites at $SUITES: skipped"

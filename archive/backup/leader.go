@@ -47,6 +47,9 @@ type Uploads interface {
 	// UploadTo uploads each partition exactly up to its target offset. It returns an error, or nil,
 	// for each target.
 	UploadTo(context.Context, []archive.Target) []error
+	// Mend uploads lost pieces again from this broker's replica, which need not lead. It returns those
+	// that it has stored under their own names.
+	Mend(context.Context, archive.Mending) ([]metadata.ObjectName, error)
 }
 
 // leader does a broker's part of a backup's cut, for the partitions that the broker leads.

@@ -2,11 +2,13 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"math"
 	"math/rand/v2"
 	"time"
 
 	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/audit"
 	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/stored"
@@ -31,12 +33,17 @@ const (
 )
 
 // createBackup makes a backup. It returns an error only if nothing was written: a partial backup is
-// no error.
-func (t *term) createBackup(ctx context.Context, keep bool, a *private.CreatedBackup) error {
+// no error. The store is audited to the given depth first.
+func (t *term) createBackup(ctx context.Context, keep bool, depth audit.Depth, a *private.CreatedBackup) error {
 	if err := t.prepareStore(ctx); err != nil {
 		return err
 	}
-	switch im, err := t.imageIfOwner(ctx); {
+	im, err := t.imageIfOwner(ctx)
+	if stored.Gone(err) || errors.As(err, new(*archive.RefusedError)) {
+		t.awaitAudit(ctx, audit.Known) // writes a lost owner object again
+		im, err = t.imageIfOwner(ctx)
+	}
+	switch {
 	case err != nil:
 		return err
 	case restoringCluster(im):
@@ -44,18 +51,28 @@ func (t *term) createBackup(ctx context.Context, keep bool, a *private.CreatedBa
 	case !t.enabled(im):
 		return archive.Refusedf("no topic is backed up: set karst.backup=true on the brokers, or on a topic")
 	}
+	if depth > audit.Known || !t.auditor.Settled(im) {
+		t.setProgress("the controller looks for lost objects", -1)
+		t.awaitAudit(ctx, depth)
+	}
 	if err := t.awaitBacklog(ctx); err != nil {
 		return err
 	}
 	backoff := tick.Backoff{First: firstPause, Factor: 4}
 	for n := 1; ; n++ {
-		if err := t.attemptBackup(ctx, keep, n == attempts, a); err != nil || a.Point != nil {
+		if err := t.attemptBackup(ctx, keep, n == attempts, a); err != nil {
 			return err
+		} else if a.Point != nil {
+			break
 		}
 		if !tick.Sleep(ctx.Done(), backoff.Pause(n-1)) {
 			return ctx.Err()
 		}
 	}
+	if !a.Point.Partial && t.status().SampledMs == 0 { // the first backup does not wait an hour for its sample
+		t.awaitAudit(ctx, audit.Listed)
+	}
+	return nil
 }
 
 // imageIfOwner returns the current metadata image, and an error unless the cluster owns the object
@@ -113,8 +130,13 @@ func (t *term) attemptBackup(ctx context.Context, keep, last bool, a *private.Cr
 		t.setProgress("the cut is taken again", -1)
 		return nil
 	}
+	notes = append(t.auditor.Lacks(point), notes...)
+	point.Partial = len(notes) > 0
 	if err := t.writeBackup(ctx, point, keep); err != nil {
 		return err
+	}
+	if !point.Partial {
+		t.auditor.Wrote(point.PointHead)
 	}
 	t.recordFailure(notes)
 	a.Point = new(points.Describe(point.PointHead))

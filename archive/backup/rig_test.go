@@ -257,6 +257,12 @@ func (b *broker) Propose(_ context.Context, cs ...metadata.Command) error {
 	return b.rig.propose(cs[0])
 }
 
+func (b *broker) Leader() (metadata.BrokerID, bool) { return b.rig.controller().id, true }
+
+func (b *broker) Mend(context.Context, archive.Mending) ([]metadata.ObjectName, error) {
+	return nil, nil
+}
+
 func (b *broker) Term() uint64 {
 	b.rig.mu.Lock()
 	defer b.rig.mu.Unlock()
@@ -281,7 +287,7 @@ func (b *broker) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Reques
 	if err := errors.Join(err, ctx.Err()); err != nil {
 		return nil, err
 	}
-	answer, err := proto.Marshal(b.rig.brokers[to].leader.serveStep(ctx, q))
+	answer, err := proto.Marshal(b.rig.brokers[to].serveStep(ctx, q))
 	resp := req.ResponseKind()
 	return resp, errors.Join(err, resp.ReadFrom(answer))
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/audit"
 	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -25,6 +26,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -35,6 +37,7 @@ type Quorum interface {
 	Propose(context.Context, ...metadata.Command) error
 	Barrier(context.Context) error
 	IsLeader() bool
+	Leader() (metadata.BrokerID, bool)
 	Term() uint64
 	LeadershipChanged() <-chan struct{}
 }
@@ -61,15 +64,19 @@ type Options struct {
 // Service is one broker's part in backups. List and Verify work on any broker. The other requests
 // fail with *quorum.NotLeaderError unless this broker is the controller.
 type Service struct {
-	o       Options
-	metrics *metrics
-	leader  leader
-	term    atomic.Pointer[term] // nil: this broker is not the controller
+	o        Options
+	metrics  *metrics
+	leader   leader
+	mender   mender
+	reporter reporter
+	term     atomic.Pointer[term] // nil: this broker is not the controller
+
+	taskInterval time.Duration // remote.log.manager.task.interval.ms
 }
 
 type metrics struct {
-	held    prometheus.Histogram
-	deleted prometheus.Counter
+	held            prometheus.Histogram
+	deleted, mended prometheus.Counter
 }
 
 // New makes a Service. It starts nothing.
@@ -82,9 +89,15 @@ func New(o Options) *Service {
 		deleted: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_backup_deleted_objects_total", Help: "Objects that this broker has deleted from the store.",
 		}),
+		mended: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "karst_backup_mended_objects_total", Help: "Lost objects that this controller has had stored again.",
+		}),
 	}}
+	s.taskInterval = s.settings(o.Quorum.Image()).TaskInterval
+	s.mender.o, s.mender.tasks, s.mender.jobs = &s.o, tasks.New(), map[uint64]*mendJob{}
+	s.reporter.wake = make(chan struct{}, 1)
 	s.leader.o, s.leader.begun = &s.o, make(chan *leaderCut)
-	o.Registry.MustRegister(s.metrics.held, s.metrics.deleted)
+	o.Registry.MustRegister(s.metrics.held, s.metrics.deleted, s.metrics.mended)
 	return s
 }
 
@@ -94,6 +107,8 @@ func (s *Service) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { s.leader.run(ctx) })
+	running.Go(func() { _ = s.mender.tasks.Run(ctx) }) // it ends only with ctx
+	running.Go(func() { s.runReports(ctx) })
 	for ctx.Err() == nil {
 		changed := s.o.Quorum.LeadershipChanged()
 		if s.o.Quorum.IsLeader() {
@@ -120,6 +135,7 @@ func (s *Service) runAsController(ctx context.Context) {
 	defer s.term.Store(nil)
 	running.Go(func() { t.runBackups(ctx) })
 	running.Go(func() { t.runGarbageCollection(ctx) })
+	running.Go(func() { t.auditor.Run(ctx) })
 	for changed := s.o.Quorum.LeadershipChanged(); ctx.Err() == nil && t.isCurrent(); {
 		select {
 		case <-changed:
@@ -133,7 +149,7 @@ func (s *Service) runAsController(ctx context.Context) {
 // on the cluster port.
 func (s *Service) API() protocol.API {
 	return wire.CutStep.Route(func(c *protocol.Call, q *wire.PbCutStep) {
-		wire.CutStep.Reply(c, s.leader.serveStep(c.Ctx(), q))
+		wire.CutStep.Reply(c, s.serveStep(c.Ctx(), q))
 	})
 }
 
@@ -141,7 +157,7 @@ func (s *Service) API() protocol.API {
 func (s *Service) sendStep(ctx context.Context, to metadata.BrokerID, q *wire.PbCutStep,
 ) (a *wire.PbCutAnswer, err error) {
 	if to == s.o.Self {
-		a = s.leader.serveStep(ctx, q)
+		a = s.serveStep(ctx, q)
 	} else {
 		ctx, cancel := context.WithTimeout(ctx, callTime)
 		defer cancel()
@@ -158,9 +174,21 @@ func (s *Service) List(ctx context.Context) ([]private.Point, error) {
 	return points.List(ctx, s.o.Store)
 }
 
-// Verify checks that a backup's objects are intact; see points.Verify.
+// Verify checks that a backup's objects are intact; see points.Verify. It reports those that are
+// not to the controller.
 func (s *Service) Verify(ctx context.Context, q private.VerifyRequest) (private.Verified, error) {
-	return points.Verify(ctx, s.o.Store, q)
+	a, err := points.Verify(ctx, s.o.Store, q)
+	report := &wire.PbCutStep{Step: stepSuspect, Objects: a.Damaged, Backup: a.Point.Name}
+	if damage, ok := errors.AsType[*archive.DamageError](err); ok { // in the backup's own object
+		k, _ := archive.ParseKey(damage.Key)
+		report.Objects, report.Backup = []string{damage.Key}, archive.FormatName(k.Name)
+	}
+	if len(report.GetObjects()) > 0 {
+		if err := s.report(ctx, report); err != nil {
+			s.o.Logger.Warn("cannot tell the controller of lost objects", "err", err)
+		}
+	}
+	return a, err
 }
 
 // Status reports the state of backups from memory. It makes no request to the object store.
@@ -183,7 +211,7 @@ func (s *Service) Create(ctx context.Context, q private.CreateBackupRequest) (a 
 		return a, err
 	}
 	j, err := t.submitJob("create "+q.Ticket, func(ctx context.Context, j *job) error {
-		err := t.createBackup(ctx, q.Keep, &j.created)
+		err := t.createBackup(ctx, q.Keep, audit.Thorough, &j.created)
 		if err != nil && ctx.Err() == nil && !errors.As(err, new(*archive.RefusedError)) {
 			// Show the failure in the status too, in case a script has ignored the error.
 			t.recordFailure([]private.Note{{Text: err.Error()}})
@@ -236,8 +264,14 @@ func (s *Service) Delete(ctx context.Context, q private.DeleteBackupRequest) (pr
 		return private.Point{}, err
 	}
 	p, err := t.sweeper.Delete(ctx, q)
-	if !q.DryRun && t.status().LastGood == q.Point {
+	if q.DryRun {
+		return p, err
+	}
+	if status := t.status(); status.LastGood == q.Point || status.LastGood == "" {
 		t.stale.Store(true)
+		t.auditor.Doubt()
+	} else if status.DamagedBackups > 0 {
+		t.auditor.Request(audit.Known)
 	}
 	return p, err
 }

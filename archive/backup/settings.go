@@ -22,6 +22,12 @@ func (s *Service) backedUpFilter(im *metadata.Image) func(topic string) bool {
 	}
 }
 
+// compacted reports whether a topic's cleanup.policy has compact.
+func (s *Service) compacted(im *metadata.Image, topic string) bool {
+	c, _ := config.ParseTopic(s.o.Set.Layers(im, topic)) // the brokers with replicas log invalid settings
+	return c.Retention.Compact
+}
+
 // enabled reports whether any topic is backed up, or new topics will be by default.
 func (s *Service) enabled(im *metadata.Image) bool {
 	backedUp := s.backedUpFilter(im)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/audit"
 	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/backup/sweep"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -28,6 +29,8 @@ const (
 	// firstSweep is the longest that a new controller waits before its first garbage collection.
 	// The wait lets a backup that the previous controller was still writing arrive in the store.
 	firstSweep = 10 * time.Minute
+	// auditTime is the longest that a backup or a garbage collection waits for an audit.
+	auditTime = 10 * time.Minute
 	// maxJobs is how many users' requests are remembered with their results. At most maxJobs/4
 	// requests may wait in the queue.
 	maxJobs = 64
@@ -36,15 +39,18 @@ const (
 // term is the backup work of the controller during one Raft term.
 //
 // One goroutine makes the scheduled backups and runs users' requests, one at a time; a second
-// collects garbage. Nothing is handed to the next controller. It lists the backups in the store,
-// and the time of the newest tells it when the next is due, so the schedule survives elections
-// without any entry in the metadata log. A broker can be deposed without knowing it yet, so before
-// it writes or deletes it passes a Raft barrier and checks that its term still lasts (see image).
+// collects garbage, and a third looks for lost objects. Nothing is handed to the next controller.
+// It lists the backups in the store, and the time of the newest tells it when the next is due, so
+// the schedule survives elections without any entry in the metadata log. A broker can be deposed
+// without knowing it yet, so before it writes or deletes it passes a Raft barrier and checks that
+// its term still lasts (see image).
 type term struct {
 	*Service
 	number  uint64
 	ended   <-chan struct{}
 	sweeper *sweep.Sweeper
+	auditor *audit.Auditor
+	audited metadata.Claim // the claim for which runBackups has last asked for an audit
 	jobs    chan *job
 	// writing is a lock that is held from reading a backup's metadata image until its PUT returns,
 	// so that backups reach the store in the order of their images.
@@ -55,10 +61,8 @@ type term struct {
 	mu struct {
 		sync.Mutex
 		jobs []*job // oldest first
-		// last is this cluster's newest backup, from which the next one is scheduled. good is the
-		// cluster's newest backup that is not partial.
-		last, good archive.PointHead
-		scanned    bool // the fields last and good have been read from the store
+		// last is this cluster's newest backup, from which the next one is scheduled.
+		last       archive.PointHead
 		failed     []private.Note
 		sweepError string
 		progress   private.CreatedBackup
@@ -85,6 +89,10 @@ func newTerm(s *Service, ended <-chan struct{}) *term {
 		Store: s.o.Store, Image: t.image, WriteInterim: t.writeInterim, Now: s.o.Steady,
 		Interval: s.settings(s.o.Quorum.Image()).SweepInterval,
 		Deleted:  func(n int) { s.metrics.deleted.Add(float64(n)) },
+	})
+	t.auditor = audit.New(audit.Options{
+		Store: s.o.Store, Image: t.image, Scan: t.sweeper.Scan, Mend: t.mend, Compacted: s.compacted, Now: s.o.Steady,
+		RetryPause: s.taskInterval, Logger: s.o.Logger, Mended: func(n int) { s.metrics.mended.Add(float64(n)) },
 	})
 	t.stale.Store(true)
 	t.setProgress("the controller is busy with the store", -1)
@@ -157,6 +165,7 @@ func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 	if err := t.prepareStore(ctx); err != nil {
 		return 0, err
 	}
+	t.auditNewClaim()
 	interval := t.settings(im).BackupInterval
 	enabled := t.enabled(im)
 	if !enabled {
@@ -173,7 +182,30 @@ func (t *term) backUpIfDue(ctx context.Context) (time.Duration, error) {
 		// which must not stop the backups.
 		return min(interval-age, tick.Until(time.Now(), pollInterval)), nil
 	}
-	return 0, t.createBackup(ctx, false, new(private.CreatedBackup))
+	return 0, t.createBackup(ctx, false, audit.Known, new(private.CreatedBackup))
+}
+
+// auditNewClaim asks for an audit when the term begins, after a claim, and after a restore of the
+// whole cluster.
+func (t *term) auditNewClaim() {
+	im := t.o.Quorum.Image()
+	claim := metadata.ArchivesOf(im).Claim()
+	if restoringCluster(im) {
+		claim = metadata.Claim{}
+	}
+	if claim != t.audited {
+		t.audited = claim
+		t.auditor.Request(audit.Listed)
+	}
+}
+
+// awaitAudit asks for an audit, and waits for at most auditTime until it has mended what it can.
+func (t *term) awaitAudit(ctx context.Context, depth audit.Depth) {
+	select {
+	case <-t.auditor.Request(depth):
+	case <-time.After(auditTime):
+	case <-ctx.Done():
+	}
 }
 
 // prepareStore takes ownership of the object store if that is still empty, and lists its backups
@@ -204,7 +236,7 @@ func restoringCluster(im *metadata.Image) bool {
 // scanBackups learns from the store when the last backups were made.
 func (t *term) scanBackups(ctx context.Context) error {
 	t.mu.Lock()
-	t.mu.last, t.mu.good, t.mu.scanned = archive.PointHead{}, archive.PointHead{}, false
+	t.mu.last = archive.PointHead{}
 	t.mu.Unlock()
 	l, err := t.sweeper.Scan(ctx)
 	if err != nil {
@@ -215,7 +247,6 @@ func (t *term) scanBackups(ctx context.Context) error {
 	for _, h := range l.Heads {
 		t.recordPointLocked(h)
 	}
-	t.mu.scanned = true
 	t.setFailedLocked(points.Describe(t.mu.last).Lagging)
 	return nil
 }
@@ -227,18 +258,17 @@ func (t *term) recordPointLocked(h archive.PointHead) {
 		return
 	}
 	t.mu.last = h
-	if !h.Partial {
-		t.mu.good = h
-	}
 }
 
-// runGarbageCollection collects the object store's garbage periodically, until ctx ends.
+// runGarbageCollection looks for lost objects and collects the object store's garbage periodically,
+// until ctx ends.
 func (t *term) runGarbageCollection(ctx context.Context) {
 	interval := t.settings(t.o.Quorum.Image()).SweepInterval
 	for wait := min(interval, firstSweep); tick.Sleep(ctx.Done(), wait); wait = interval {
 		if metadata.ArchivesOf(t.o.Quorum.Image()).Claim().State == metadata.ClaimNone {
 			continue
 		}
+		t.awaitAudit(ctx, audit.Listed)
 		err := t.sweeper.Sweep(ctx)
 		if errors.Is(err, sweep.ErrRestoring) || ctx.Err() != nil {
 			err = nil
@@ -282,15 +312,11 @@ func (t *term) setFailedLocked(notes []private.Note) {
 // Ended reports whether the controller's Raft term is over.
 func (t *term) Ended() bool { return !t.isCurrent() }
 
-func (t *term) status() private.BackupStatus {
+func (t *term) status() (s private.BackupStatus) {
+	t.auditor.Describe(t.o.Quorum.Image(), &s)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := private.BackupStatus{LastGoodMs: -1, Failed: slices.Clone(t.mu.failed), SweepError: t.mu.sweepError}
-	if t.mu.scanned && !t.stale.Load() {
-		if s.LastGoodMs = t.mu.good.TimeMillis; s.LastGoodMs != 0 {
-			s.LastGood = archive.FormatName(t.mu.good.Name)
-		}
-	}
+	s.Failed, s.SweepError = slices.Clone(t.mu.failed), t.mu.sweepError
 	return s
 }
 

@@ -26,10 +26,16 @@ func (report Collector) Collect(out chan<- prometheus.Metric) {
 	}
 	if b := a.Backups; b != nil {
 		g.set("backup_sweep_failing", "1 if the last sweep failed.", oneIf(b.SweepError != ""))
+		g.set("archive_check_failing", "1 if the last search for lost objects failed.", oneIf(b.CheckError != ""))
+	}
+	if b := a.Backups; b != nil && b.CheckedMs > 0 {
+		g.set("archive_lost_partitions", "Partitions whose archive lacks objects that no replica can upload again.",
+			float64(b.LostPartitions))
+		g.set("backup_damaged", "Backups that are known to lack objects.", float64(b.DamagedBackups))
 	}
 	if b := a.Backups; b != nil && b.Enabled {
-		g.set("backup_last_good_timestamp_seconds", "Time of the newest complete backup; 0 if there is none.",
-			seconds(b.LastGoodMs))
+		g.set("backup_last_good_timestamp_seconds",
+			"Time of the newest complete backup that lacks no object; 0 if there is none.", seconds(b.LastGoodMs))
 		g.set("backup_interval_seconds", "Time between two backups; 0 if they are made on request.", seconds(b.IntervalMs))
 		g.set("backup_failing", "1 if the last backup failed or is partial.", oneIf(len(b.Failed) > 0))
 	}

@@ -21,7 +21,7 @@ func controller() private.Archive {
 			{Name: "elsewhere", ArchivedBytes: 8},
 			{Name: "unknown", Led: 1, Upload: private.Upload{LocalBytes: -1, LagBytes: -1, LagMs: -1, Error: "403"}},
 		},
-		Backups: &private.BackupStatus{Enabled: true, IntervalMs: 2000, LastGoodMs: 7000},
+		Backups: &private.BackupStatus{CheckedMs: 1, LostPartitions: 4, Enabled: true, IntervalMs: 2000, LastGoodMs: 7000},
 		Restore: &private.Restore{State: private.RestoreRunning, LeftBytes: 3},
 	}
 }
@@ -56,6 +56,9 @@ func TestUnknownValuesHaveNoSeries(t *testing.T) {
 		"karst_archive_lag_bytes":                  "a 2",
 		"karst_archive_lag_seconds":                "a 1.5",
 		"karst_archive_failing":                    "a 0 unknown 1",
+		"karst_archive_check_failing":              "0",
+		"karst_archive_lost_partitions":            "4",
+		"karst_backup_damaged":                     "0",
 		"karst_backup_failing":                     "0",
 		"karst_backup_sweep_failing":               "0",
 		"karst_backup_interval_seconds":            "2",
@@ -68,6 +71,10 @@ func TestUnknownValuesHaveNoSeries(t *testing.T) {
 	a.Backups.LastGoodMs = -1
 	if value, ok := scrape(t, a)["karst_backup_last_good_timestamp_seconds"]; ok {
 		t.Errorf("an unknown time is %s", value)
+	}
+	a.Backups.CheckedMs = 0
+	if value, ok := scrape(t, a)["karst_archive_lost_partitions"]; ok {
+		t.Errorf("an unknown count is %s", value)
 	}
 	a.Backups = nil
 	if value, ok := scrape(t, a)["karst_archive_bytes"]; ok {

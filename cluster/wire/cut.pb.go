@@ -24,10 +24,13 @@ const (
 )
 
 type PbCutStep struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Step          int32                  `protobuf:"varint,1,opt,name=step" json:"step,omitempty"`
-	Cut           uint64                 `protobuf:"varint,2,opt,name=cut" json:"cut,omitempty"`     // random; the same in all steps of one cut
-	Index         uint64                 `protobuf:"varint,3,opt,name=index" json:"index,omitempty"` // the broker first applies the metadata log up to here
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Step  int32                  `protobuf:"varint,1,opt,name=step" json:"step,omitempty"`
+	Cut   uint64                 `protobuf:"varint,2,opt,name=cut" json:"cut,omitempty"`     // random; the same in all steps of one cut
+	Index uint64                 `protobuf:"varint,3,opt,name=index" json:"index,omitempty"` // the broker first applies the metadata log up to here
+	// The steps about lost objects have the rest. A broker that lacks those steps answers a failure.
+	Objects       []string `protobuf:"bytes,4,rep,name=objects" json:"objects,omitempty"` // keys; for a mending, a catalog and then its lost pieces
+	Backup        string   `protobuf:"bytes,5,opt,name=backup" json:"backup,omitempty"`   // the backup in which objects were found lost, if any
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -83,6 +86,20 @@ func (x *PbCutStep) GetIndex() uint64 {
 	return 0
 }
 
+func (x *PbCutStep) GetObjects() []string {
+	if x != nil {
+		return x.Objects
+	}
+	return nil
+}
+
+func (x *PbCutStep) GetBackup() string {
+	if x != nil {
+		return x.Backup
+	}
+	return ""
+}
+
 type PbCutAnswer struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
 	Failure             string                 `protobuf:"bytes,1,opt,name=failure" json:"failure,omitempty"`
@@ -90,6 +107,7 @@ type PbCutAnswer struct {
 	LargestBacklogBytes int64                  `protobuf:"varint,3,opt,name=largest_backlog_bytes,json=largestBacklogBytes" json:"largest_backlog_bytes,omitempty"` // of one of them
 	Uploaded            bool                   `protobuf:"varint,4,opt,name=uploaded" json:"uploaded,omitempty"`                                                    // the cut has ended there, with these reports
 	Reports             []*PbCutReport         `protobuf:"bytes,5,rep,name=reports" json:"reports,omitempty"`
+	Mended              []string               `protobuf:"bytes,6,rep,name=mended" json:"mended,omitempty"` // the keys of the pieces that are in the store again
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -155,6 +173,13 @@ func (x *PbCutAnswer) GetUploaded() bool {
 func (x *PbCutAnswer) GetReports() []*PbCutReport {
 	if x != nil {
 		return x.Reports
+	}
+	return nil
+}
+
+func (x *PbCutAnswer) GetMended() []string {
+	if x != nil {
+		return x.Mended
 	}
 	return nil
 }
@@ -398,17 +423,20 @@ var File_cut_proto protoreflect.FileDescriptor
 const file_cut_proto_rawDesc = "" +
 	"\n" +
 	"\tcut.proto\x12\n" +
-	"karst.wire\"G\n" +
+	"karst.wire\"y\n" +
 	"\tPbCutStep\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x05R\x04step\x12\x10\n" +
 	"\x03cut\x18\x02 \x01(\x04R\x03cut\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"\xcf\x01\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x18\n" +
+	"\aobjects\x18\x04 \x03(\tR\aobjects\x12\x16\n" +
+	"\x06backup\x18\x05 \x01(\tR\x06backup\"\xe7\x01\n" +
 	"\vPbCutAnswer\x12\x18\n" +
 	"\afailure\x18\x01 \x01(\tR\afailure\x12#\n" +
 	"\rbacklog_bytes\x18\x02 \x01(\x03R\fbacklogBytes\x122\n" +
 	"\x15largest_backlog_bytes\x18\x03 \x01(\x03R\x13largestBacklogBytes\x12\x1a\n" +
 	"\buploaded\x18\x04 \x01(\bR\buploaded\x121\n" +
-	"\areports\x18\x05 \x03(\v2\x17.karst.wire.PbCutReportR\areports\"\xcd\x01\n" +
+	"\areports\x18\x05 \x03(\v2\x17.karst.wire.PbCutReportR\areports\x12\x16\n" +
+	"\x06mended\x18\x06 \x03(\tR\x06mended\"\xcd\x01\n" +
 	"\vPbCutReport\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x14\n" +

@@ -17,7 +17,7 @@ func TestStatusOfTheStoreHidesNamesAndKeepsFailures(t *testing.T) {
 			Name: "salaries", Upload: private.Upload{Error: "salaries-0"},
 			Partitions: []private.ArchivedPartition{{Upload: private.Upload{Error: "salaries-0"}}},
 		}},
-		Backups: &private.BackupStatus{Failed: kept.Errors},
+		Backups: &private.BackupStatus{Failed: kept.Errors, Lost: []private.Loss{{Note: kept.Errors[0]}}},
 		Restore: kept,
 	}
 	hideArchive(&a, denying{"salaries": acl.Describe})

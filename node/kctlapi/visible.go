@@ -93,6 +93,11 @@ func hideArchive(a *private.Archive, who caller) {
 	}
 	if a.Backups != nil {
 		a.Backups.Failed = hideNotes(a.Backups.Failed, who)
+		for i, l := range a.Backups.Lost {
+			if l.Topic != "" && !who.Sees(acl.Topic, l.Topic) {
+				a.Backups.Lost[i] = private.Loss{Note: private.Note{Topic: private.Hidden, Text: hiddenNote}, Point: l.Point}
+			}
+		}
 	}
 	if a.Restore != nil {
 		r := *a.Restore

@@ -43,6 +43,7 @@ func Verify(ctx context.Context, from Points, q private.VerifyRequest, progress 
 		}
 		sum.Point, sum.Objects, sum.Bytes = step.Point, sum.Objects+step.Objects, sum.Bytes+step.Bytes
 		sum.Problems = append(sum.Problems, step.Problems...)
+		sum.Damaged = append(sum.Damaged, step.Damaged...)
 		if step.Next == "" {
 			return sum, nil
 		}

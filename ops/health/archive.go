@@ -42,13 +42,22 @@ func ArchiveChecks() []Check {
 		c.pause = func(s *Snapshot) time.Duration { return pauseIf(len(rule(s)) > 0) }
 		return c
 	}
+	// The last good backup is unknown for a moment after an election, and after a report of damage.
+	overdue := lasting("backup-overdue", "no complete backup in three intervals", backupRule(backupOverdue))
+	overdue.pause = func(s *Snapshot) time.Duration {
+		b := s.Archive.Backups()
+		return pauseIf(b != nil && b.Enabled && b.LastGoodMs < 0)
+	}
 	return []Check{
 		check("store-missing", "brokers that lack the store which others have", storeMissing),
 		lasting("store-halted", "brokers that may not write to their store", storeHalted),
 		lasting("upload-failing", "partitions whose uploads fail", uploadsFailing),
 		check("upload-behind", "uploads that have been due for more than five minutes", uploadsBehind),
+		check("archive-lost", "records that the store has lost, and that no broker has uploaded again", archiveLost),
+		lasting("archive-unchecked", "the search for lost objects fails", archiveUnchecked),
+		check("backup-damaged", "backups that lack objects", backupRule(backupDamaged)),
 		lasting("backup-differs", "brokers that lack the karst.backup=true of others", backupDiffers),
-		check("backup-overdue", "no complete backup in three intervals", backupRule(backupOverdue)),
+		overdue,
 		check("backup-failing", "the last backup failed or is partial", backupRule(backupFailing)),
 		check("backup-unencrypted", "backups that hold password hashes in the clear", backupRule(backupUnencrypted)),
 		check("sweep-failing", "objects that are no longer needed stay in the store", backupRule(sweepFailing)),
@@ -77,6 +86,9 @@ func storeHalted(s *Snapshot) (out []Finding) {
 			fix := checkStore
 			if needsOwnership(r.Halted) {
 				fix = claimStore
+			} else if b := s.Archive.Backups(); b != nil && b.Emptied {
+				fix = "if this is the right store and it was emptied, `kctl store claim --yes` uploads again what the " +
+					"disks have; otherwise mount the directory, or correct karst.store"
 			}
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(r.Broker), Fix: fix,
@@ -85,6 +97,63 @@ func storeHalted(s *Snapshot) (out []Finding) {
 		}
 	}
 	return out
+}
+
+func archiveLost(s *Snapshot) (out []Finding) {
+	b := s.Archive.Backups()
+	if b == nil {
+		return nil
+	}
+	for _, l := range b.Lost {
+		if l.Point != "" {
+			continue
+		}
+		fix := fmt.Sprintf("bring the objects back from the bucket's versions or a copy. Or give up all records of "+
+			"the partition up to the last lost one: `kctl topic trim %s --before-offset %d:%d --yes`",
+			l.Topic, l.Partition, l.End)
+		if l.Retried {
+			fix = "a disk may still have the records: remove the cause, and the cluster tries again; " + checkStore
+		}
+		out = append(out, Finding{
+			Severity: Critical, Subject: "topic " + l.Topic, Topic: l.Topic, Evidence: l.Text, Fix: fix,
+		})
+	}
+	if n := len(out); n > 0 && b.LostPartitions > n {
+		out[n-1].Evidence += fmt.Sprintf("; %d more partitions lack offsets too", b.LostPartitions-n)
+	}
+	return out
+}
+
+// archiveUnchecked leaves a store that a broker may not use to the check storeHalted.
+func archiveUnchecked(s *Snapshot) []Finding {
+	b := s.Archive.Backups()
+	if b == nil || b.CheckError == "" || len(storeHalted(s)) > 0 {
+		return nil
+	}
+	return []Finding{{
+		Severity: Warning, Subject: "store", Fix: checkStore,
+		Evidence: "it is unknown whether it has all objects: " + b.CheckError,
+	}}
+}
+
+// backupDamaged reports the newest backup that is known to lack objects. That is critical while
+// there is no good one.
+func backupDamaged(b *private.BackupStatus, _ time.Time) Finding {
+	i := slices.IndexFunc(b.Lost, func(l private.Loss) bool { return l.Point != "" })
+	if i < 0 {
+		return Finding{}
+	}
+	l := b.Lost[i]
+	f := Finding{
+		Severity: Warning, Topic: l.Topic,
+		Evidence: "backup " + l.Point + andMore(b.DamagedBackups) + " cannot be restored whole: " + l.Text,
+		Fix: "bring the objects back from the bucket's versions or a copy, let it expire, or delete it: " +
+			"`kctl backup delete " + l.Point + " --yes`",
+	}
+	if b.LastGoodMs == 0 && b.Enabled {
+		f.Severity, f.Fix = Critical, "no good backup is left: `kctl backup create` makes one, or says what is in the way"
+	}
+	return f
 }
 
 // backupDiffers reports the brokers that lack karst.backup=true while others have it. A backup
@@ -167,10 +236,10 @@ func backupRule(rule func(*private.BackupStatus, time.Time) Finding) func(*Snaps
 func backupOverdue(b *private.BackupStatus, now time.Time) Finding {
 	f := Finding{Severity: Warning, Fix: "`kctl backup create` makes one, or says what is in the way"}
 	switch age := now.UnixMilli() - b.LastGoodMs; {
-	case !b.Enabled:
+	case !b.Enabled, b.LastGoodMs == 0 && b.DamagedBackups > 0: // backupDamaged reports the latter
 		return Finding{}
 	case b.LastGoodMs < 0:
-		f.Evidence, f.Fix = "the age of the last one is unknown: the controller has not read the store", checkStore
+		f.Evidence, f.Fix = "the age of the last one is unknown: the controller has not checked the store", checkStore
 	case b.LastGoodMs == 0 && len(b.Failed) > 0:
 		f.Severity, f.Evidence = Critical, "there is no complete backup, and the last attempt gave none"
 	case b.LastGoodMs == 0:

@@ -146,6 +146,8 @@ func LastBackupText(b *private.BackupStatus, now time.Time) string {
 		return "unknown"
 	case b.LastGoodMs > 0:
 		return millisText(max(0, now.UnixMilli()-b.LastGoodMs)) + " ago"
+	case b.DamagedBackups > 0:
+		return "none, objects are lost"
 	case b.Enabled:
 		return "none yet"
 	}

@@ -51,6 +51,16 @@ var archiveFaults = []example{
 	{"backup-failing", "the last attempt: t-0 lags", false, backedUp(
 		func(b *private.BackupStatus) { b.Failed = []private.Note{{Topic: "t", Text: "t-0 lags."}} })},
 	{"backup-unencrypted", "karst.store.key", false, backedUp(func(b *private.BackupStatus) { b.Unsealed = true })},
+	{"archive-lost", "critical topic t: t-1 lacks offsets 5 to 9", false, backedUp(func(b *private.BackupStatus) {
+		b.Lost = []private.Loss{{Note: private.Note{Topic: "t", Text: "t-1 lacks offsets 5 to 9"}, Partition: 1, End: 10}}
+	})},
+	{"archive-unchecked", "all objects: 503", false, backedUp(func(b *private.BackupStatus) { b.CheckError = "503" })},
+	{"backup-damaged", "warning backups: backup p (and 1 more)", false, backedUp(func(b *private.BackupStatus) {
+		b.Lost, b.DamagedBackups = []private.Loss{{Point: "p"}}, 2
+	})},
+	{"backup-damaged", "critical backups: backup p cannot", false, backedUp(func(b *private.BackupStatus) {
+		b.Lost, b.DamagedBackups, b.LastGoodMs = []private.Loss{{Point: "p"}}, 1, 0
+	})},
 	{"sweep-failing", "failed: why", false, backedUp(func(b *private.BackupStatus) { b.SweepError = "why" })},
 	{"restore-unfinished", "warning restore: it runs", false, reported(
 		func(r *private.Archive) { r.Restore = &private.Restore{State: private.RestoreRunning} })},

@@ -41,17 +41,42 @@ type Backups struct {
 type BackupStatus struct {
 	Enabled    bool  `json:"enabled"` // some topic is backed up, or will be by default
 	IntervalMs int64 `json:"interval_ms"`
-	// LastGoodMs is the time of the newest complete backup. 0: there is none; -1: unknown, because
-	// this controller has not read the store yet.
+	// LastGoodMs is the time of the newest complete backup that lacks no object. 0: there is none; -1:
+	// unknown, because this controller has not checked the store yet.
 	LastGoodMs int64  `json:"last_good_ms"`
 	LastGood   string `json:"last_good,omitempty"` // its name
 	// Failed says why the last attempt produced no complete backup. A success clears it.
 	Failed []Note `json:"failed,omitempty"`
+	// CheckedMs is when the controller last looked for lost objects, and SampledMs when it last read
+	// a sample of the newest backup. 0: it has not.
+	CheckedMs int64 `json:"checked_ms,omitempty"`
+	SampledMs int64 `json:"sampled_ms,omitempty"`
+	// CheckError says why the last search for lost objects failed. A success clears it.
+	CheckError string `json:"check_error,omitempty"`
+	// Emptied says that the store has neither an owner object nor the cluster's current objects.
+	Emptied bool `json:"emptied,omitempty"`
+	// Lost has the first losses that could not be mended. LostPartitions counts the partitions whose
+	// current archive has one, and DamagedBackups the backups that are known to have one.
+	Lost           []Loss `json:"lost,omitempty"`
+	LostPartitions int    `json:"lost_partitions,omitempty"`
+	DamagedBackups int    `json:"damaged_backups,omitempty"`
 	// SweepError says why the last sweep, which deletes unneeded objects from the store, failed. A
 	// success clears it.
 	SweepError string `json:"sweep_error,omitempty"`
 	// Unsealed says that the backups hold password hashes and are not encrypted.
 	Unsealed bool `json:"unsealed,omitempty"`
+}
+
+// Loss names the offsets of one partition whose objects are missing or damaged. Without a Topic,
+// the object of the backup itself is damaged.
+type Loss struct {
+	Note
+	Partition int32 `json:"partition"`
+	End       int64 `json:"end"` // the offset after the last one that is lost
+	// Retried says that the mending has failed, so a disk may still have the records.
+	Retried bool `json:"retried,omitempty"`
+	// Point is the backup that needs the objects. It is empty if the cluster's own archive does.
+	Point string `json:"point,omitempty"`
 }
 
 // CreateBackupRequest asks for a backup now. The client repeats it with the same Ticket until the
@@ -76,7 +101,14 @@ type VerifyRequest struct {
 	Point string `json:"point,omitempty"` // "": the newest complete one
 	Deep  bool   `json:"deep,omitempty"`  // read every batch
 	Next  string `json:"next,omitempty"`
+	// After names a backup that was just checked with Deep, and Damaged has the Damaged of that check.
+	// The batches of its other objects are not read again.
+	After   string   `json:"after,omitempty"`
+	Damaged []string `json:"damaged,omitempty"`
 }
+
+// MaxDamaged bounds the length of the lists named Damaged. A list of that length may be incomplete.
+const MaxDamaged = 1000
 
 // Verified is the result of one step. The counts and Problems cover only that step.
 type Verified struct {
@@ -86,6 +118,8 @@ type Verified struct {
 	Bytes    int64  `json:"bytes"` // over all steps, they add up to Point.Bytes
 	Problems []Note `json:"problems,omitempty"`
 	Next     string `json:"next,omitempty"`
+	// Damaged has the keys of the objects that Problems is about.
+	Damaged []string `json:"damaged,omitempty"`
 }
 
 // DeleteBackupRequest removes a backup. The next sweep of the object store removes the objects that

@@ -138,3 +138,44 @@ func TestRecoveredClusterClaimsItsStore(t *testing.T) {
 	s.awaitRecords("t", "a b c d")
 	s.awaitSound()
 }
+
+func TestLostObjectsAreMendedOrGivenUp(t *testing.T) {
+	testkit.SlowParallel(t)
+	store := t.TempDir()
+	s := startSite(t, 1, append(storeSettings(store), "log.retention.check.interval.ms=100")...)
+	s.await("topic create old -c remote.storage.enable=true -c local.retention.ms=1", "")
+	s.kctl("topic create t -c karst.backup=true")
+	s.write("old", "a b")
+	s.await("store status -o go=<{{.topic}}{{.local_bytes}}>", "<old0>")
+	s.write("t", "c d")
+	s.await("backup create", "complete")
+
+	s.hide(store, ".piece")
+	_, said, status := s.Kctl("backup", "create")
+	if status != 7 || !strings.Contains(said, "old-0 lacks offsets 0 to 1") {
+		t.Fatalf("a backup without the tiered records: status %d, %s", status, said)
+	}
+	s.FollowAdvice("archive-lost")
+	s.FollowAdviceBy("backup-damaged", func(f proc.Finding) {
+		s.RunAdvice(f) // makes a good backup, after which the damaged one is only a warning
+		s.FollowAdvice("backup-damaged", "backup delete")
+	})
+	s.kctl("backup verify --deep")
+
+	s.kctl("topic alter old -c local.retention.ms=-2")
+	s.write("old", "e")
+	s.await("store status -o go=<{{.topic}}{{.lag_bytes}}>", "<old0>")
+	for _, name := range []string{"owner", "points", "topics"} {
+		s.must(os.RemoveAll(filepath.Join(store, name)))
+	}
+	if _, said, status := s.Kctl("backup", "create"); status == 0 {
+		t.Fatal("a backup went to a store without an owner:", said)
+	}
+	s.FollowAdvice("store-halted", "claim")
+	s.await("backup create", "complete")
+	s.kctl("backup verify --deep")
+	s.kctl("backup restore --topic t --as copy")
+	s.awaitRecords("copy", "c d")
+	s.awaitRecords("old", "e")
+	s.awaitSound()
+}

@@ -177,7 +177,7 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 	}); err != nil {
 		return err
 	}
-	cleared := 0
+	cleared, lacking := 0, 0
 	for i, id := range ids {
 		have := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
 		if found[i].Catalog != have.Catalog {
@@ -185,6 +185,8 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 		}
 		if have.Exists() && !found[i].Exists() {
 			cleared++
+		} else if found[i] == have && have.Exists() { // a pointer that was read from the store has no Committed
+			lacking++
 		}
 		delete(s.catalogs, id)
 	}
@@ -192,6 +194,10 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 		plan.Notes = append(plan.Notes, private.Note{
 			Text: fmt.Sprintf("the store lacks the backups of %d partitions; they are uploaded again", cleared),
 		})
+	}
+	if lacking > 0 {
+		plan.Notes = append(plan.Notes, private.Note{Text: fmt.Sprintf("the store lacks tiered records of %d partitions; "+
+			"those that the disks have are uploaded again, and kctl doctor names the rest", lacking)})
 	}
 	plan.Notes = append(plan.Notes, s.notesOnMissingTopics()...)
 	return nil
@@ -230,6 +236,9 @@ func (s *storeInventory) newestWhole(ctx context.Context, id metadata.PartitionI
 	t, _ := s.im.TopicByID(id.Topic)
 	settings := s.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
 	if known.Exists() && !best.Exists() && strings.EqualFold(settings["remote.storage.enable"], "true") {
+		if metadata.ArchivesOf(s.im).Claim().State == metadata.ClaimHeld && !s.ahead {
+			return known, nil // the pointer is current; the audit mends what it can, and names the rest
+		}
 		return best, archive.Refusedf("the store lacks %s or its pieces, which hold the tiered records of %s-%d: "+
 			"bring them back, or give them up by turning the topic's tiering off",
 			archive.CatalogKey(id, known.Catalog), t.Name, id.Partition)

@@ -135,7 +135,7 @@ func Describe(h archive.PointHead) private.Point {
 	case h.Lagging > 0:
 		p.Lagging = []private.Note{{Text: fmt.Sprintf("partitions that lack their newest records: %d", h.Lagging)}}
 	case h.Partial:
-		p.Lagging = []private.Note{{Text: "transactions ended while it was cut"}}
+		p.Lagging = []private.Note{{Text: "transactions ended while it was cut, or it needs objects that were lost"}}
 	}
 	return p
 }

@@ -338,9 +338,14 @@ func TestClaimOfAnEmptyStoreGivesUpNoTieredRecords(t *testing.T) {
 		r := newRig(t, 1, map[string]string{"remote.storage.enable": fmt.Sprint(tiered)})
 		r.upload(0)
 		plan, err := PlanClaim(t.Context(), objectstest.NewMemory(), r.im)
-		cleared := len(plan.Adopt) == 1 && !plan.Adopt[0].Pointer.Exists() && len(plan.Notes) == 1
-		if tiered && !strings.Contains(fmt.Sprint(err), "tiered records of t-0") || !tiered && (err != nil || !cleared) {
+		cleared := len(plan.Adopt) == 1 && !plan.Adopt[0].Pointer.Exists()
+		if err != nil || len(plan.Notes) != 1 || tiered && len(plan.Adopt) > 0 || !tiered && !cleared {
 			t.Errorf("tiered %v: planned %+v, %v", tiered, plan, err)
+		}
+		r.apply(metadata.ReleaseClaim{}) // the pointer may be out of date now, so it cannot name what is lost
+		_, err = PlanClaim(t.Context(), objectstest.NewMemory(), r.im)
+		if tiered != strings.Contains(fmt.Sprint(err), "tiered records of t-0") {
+			t.Errorf("tiered %v: after a recovery, got %v", tiered, err)
 		}
 	}
 }
@@ -394,5 +399,27 @@ func TestPointThatIsSweptDuringItsCheckIsNotCalledDamaged(t *testing.T) {
 	})
 	if a, err := Verify(t.Context(), r.store, private.VerifyRequest{}); !errors.As(err, new(*archive.UnknownError)) {
 		t.Errorf("got %+v, %v", a, err)
+	}
+}
+
+func TestDeepCheckReadsNoPieceOfTheBackupBeforeAgain(t *testing.T) {
+	r := newRig(t, 1, nil)
+	r.batches = 1000
+	r.upload(0)
+	damaged := r.upload(0)
+	r.flip(damaged, 100)
+	first := r.backUp(false)
+	r.upload(0)
+	second := r.backUp(false)
+	q := private.VerifyRequest{Point: archive.FormatName(first.Name), Deep: true}
+	a, err := Verify(t.Context(), r.store, q)
+	r.must(err)
+	before := r.store.Bytes(objects.Get)
+	q.Point, q.After, q.Damaged = archive.FormatName(second.Name), q.Point, a.Damaged
+	a, err = Verify(t.Context(), r.store, q)
+	r.must(err)
+	pieces := (r.store.Bytes(objects.Get) - before) / r.pieces[0][0].Bytes
+	if pieces != 2 || len(a.Damaged) != 1 || a.Damaged[0] != damaged || a.Bytes != second.Bytes {
+		t.Errorf("read %d pieces, want the damaged and the new one: %+v", pieces, a)
 	}
 }

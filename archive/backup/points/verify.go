@@ -47,7 +47,10 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (
 			pointer: pointer,
 		})
 	}
-	v := verifier{store: store, deep: q.Deep, parts: parts}
+	v := verifier{store: store, deep: q.Deep, parts: parts, damaged: q.Damaged}
+	if q.Deep && q.After != "" {
+		v.after, _ = findBackup(ctx, store, q.After) // without it, all batches are read
+	}
 	if q.Next != "" {
 		if _, err := fmt.Sscanf(q.Next, "%d/%d", &v.part, &v.span); err != nil || v.part < 0 || v.span < 0 {
 			return private.Verified{}, archive.Refusedf("%q is no position in a backup", q.Next)
@@ -120,7 +123,11 @@ type verifier struct {
 	deep       bool
 	parts      []*verifiedPartition
 	part, span int
-	answer     private.Verified
+	// after is a backup whose batches were just read, or nil. damaged are its objects that were not in
+	// order.
+	after   *archive.Point
+	damaged []string
+	answer  private.Verified
 }
 
 // verifiedPartition is one partition of the backup that is being verified.
@@ -139,7 +146,13 @@ type span struct {
 	piece          archive.Piece
 	from           int64
 	objects, bytes int64
-	problems       []error
+	problems       []problem
+	read           bool // the piece's batches were read for an earlier backup
+}
+
+type problem struct {
+	object archive.Key
+	err    error
 }
 
 // checkNextSpans checks the next spans in parallel.
@@ -164,9 +177,13 @@ func (v *verifier) checkNextSpans(ctx context.Context) error {
 	}
 	for _, s := range spans {
 		v.answer.Objects, v.answer.Bytes = v.answer.Objects+s.objects, v.answer.Bytes+s.bytes
-		for _, err := range s.problems[:min(len(s.problems), maxProblems)] {
-			n := private.Note{Topic: s.part.topic, Text: fmt.Sprintf("%s-%d: %v", s.part.topic, s.part.ID.Partition, err)}
-			if !slices.Contains(v.answer.Problems, n) { // several spans of one piece may report the same damaged index
+		for i, p := range s.problems {
+			if key := p.object.String(); !slices.Contains(v.answer.Damaged, key) && len(v.answer.Damaged) < private.MaxDamaged {
+				v.answer.Damaged = append(v.answer.Damaged, key)
+			}
+			n := private.Note{Topic: s.part.topic, Text: fmt.Sprintf("%s-%d: %v", s.part.topic, s.part.ID.Partition, p.err)}
+			// Several spans of one piece may report the same damaged index.
+			if i < maxProblems && !slices.Contains(v.answer.Problems, n) {
 				v.answer.Problems = append(v.answer.Problems, n)
 			}
 		}
@@ -183,7 +200,7 @@ func (v *verifier) loadCatalog(ctx context.Context, p *verifiedPartition) error 
 		err = p.checkCatalog(c)
 	}
 	if err != nil {
-		first.problems = []error{err}
+		first.problems = []problem{{p.key(archive.KindCatalog, p.pointer.Catalog), err}}
 		p.spans = []span{first}
 		return ignoreLostObject(err)
 	}
@@ -192,19 +209,43 @@ func (v *verifier) loadCatalog(ctx context.Context, p *verifiedPartition) error 
 		return err
 	}
 	var rest []span
+	read := v.alreadyRead(ctx, p)
 	for i, piece := range c.Pieces {
 		first.objects++
 		if problems[i] != nil {
-			first.problems = append(first.problems, problems[i])
+			first.problems = append(first.problems, problem{p.key(archive.KindPiece, piece.Name), problems[i]})
 		} else if v.deep {
 			first.bytes -= piece.Bytes
 			for from := int64(0); from < piece.Bytes; from += spanBytes {
-				rest = append(rest, span{part: p, piece: piece, from: from, bytes: min(spanBytes, piece.Bytes-from)})
+				bytes := min(spanBytes, piece.Bytes-from)
+				rest = append(rest, span{part: p, piece: piece, from: from, bytes: bytes, read: read[piece.Name]})
 			}
 		}
 	}
 	p.spans = append([]span{first}, rest...)
 	return nil
+}
+
+// alreadyRead returns the pieces of a partition whose batches the check of the earlier backup has
+// found intact.
+func (v *verifier) alreadyRead(ctx context.Context, p *verifiedPartition) map[metadata.ObjectName]bool {
+	if v.after == nil || !v.after.Pointer(p.ID).Exists() {
+		return nil
+	}
+	name := v.after.Pointer(p.ID).Catalog
+	c, err := p.Catalog(ctx, name)
+	if err != nil || slices.Contains(v.damaged, archive.CatalogKey(p.ID, name)) {
+		return nil // all batches are read
+	}
+	read := map[metadata.ObjectName]bool{}
+	for _, piece := range c.Pieces {
+		read[piece.Name] = !slices.Contains(v.damaged, archive.PieceKey(p.ID, piece.Name))
+	}
+	return read
+}
+
+func (p *verifiedPartition) key(kind archive.Kind, name metadata.ObjectName) archive.Key {
+	return archive.Key{Kind: kind, Partition: p.ID, Name: name}
 }
 
 // samples limits from how many of a partition's archived objects (pieces) CheckPieces reads a byte.
@@ -245,7 +286,9 @@ func CheckPieces(ctx context.Context, store objects.Store, id metadata.Partition
 
 func (p *verifiedPartition) checkCatalog(c *archive.Catalog) error {
 	have, want := c.Pointer(p.pointer.Catalog, 0), p.pointer
-	if have.End == want.End && have.Bytes == want.Bytes && have.LastEpoch == want.LastEpoch {
+	// A catalog that was rebuilt does not know the size of the pieces that its stand-ins are for.
+	sizeFits := have.Bytes == want.Bytes || slices.ContainsFunc(c.Pieces, archive.Piece.StandsIn)
+	if have.End == want.End && sizeFits && have.LastEpoch == want.LastEpoch {
 		return nil
 	}
 	return &archive.DamageError{
@@ -257,17 +300,17 @@ func (p *verifiedPartition) checkCatalog(c *archive.Catalog) error {
 // check reads and verifies a span's batches. It records damage in s.problems, and returns other
 // errors.
 func (s *span) check(ctx context.Context) error {
-	if s.piece.Bytes == 0 {
+	if s.piece.Bytes == 0 || s.read {
 		return nil
 	}
-	err := s.read(ctx)
+	err := s.readBatches(ctx)
 	if Lost(err) {
-		s.problems = []error{err}
+		s.problems = []problem{{s.part.key(archive.KindPiece, s.piece.Name), err}}
 	}
 	return ignoreLostObject(err)
 }
 
-func (s *span) read(ctx context.Context) error {
+func (s *span) readBatches(ctx context.Context) error {
 	index, err := s.part.Index(ctx, s.piece)
 	if err != nil {
 		return err

@@ -59,6 +59,8 @@ type Sweeper struct {
 		sync.Mutex
 		known       map[metadata.ObjectName]bool // backups that were written or seen, and not deleted
 		unconfirmed []unconfirmedBackup          // oldest first
+		// heads has the headers of the backups that scans have found. A header never changes.
+		heads map[metadata.ObjectName]archive.PointHead
 	}
 }
 
@@ -72,7 +74,7 @@ type unconfirmedBackup struct {
 // New makes a Sweeper.
 func New(o Options) *Sweeper {
 	s := &Sweeper{o: o, removing: make(tasks.Semaphore, 1)}
-	s.mu.known = map[metadata.ObjectName]bool{}
+	s.mu.known, s.mu.heads = map[metadata.ObjectName]bool{}, map[metadata.ObjectName]archive.PointHead{}
 	return s
 }
 
@@ -108,29 +110,6 @@ func (s *Sweeper) addUnconfirmed(needed *archive.Needed) {
 			needed.AddImage(d.image)
 		}
 	}
-}
-
-// Scan lists the backups in the store, and remembers their names.
-func (s *Sweeper) Scan(ctx context.Context) (points.Listing, error) {
-	s.mu.Lock()
-	known := slices.Collect(maps.Keys(s.mu.known))
-	s.mu.Unlock()
-	l, err := points.Scan(ctx, s.o.Store, known...)
-	if err != nil {
-		return l, err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, name := range known {
-		delete(s.mu.known, name)
-	}
-	for _, h := range l.Heads {
-		s.mu.known[h.Name] = true
-	}
-	for _, u := range l.Unreadable {
-		s.mu.known[u.Name] = true
-	}
-	return l, nil
 }
 
 // Sweep runs one garbage collection.
@@ -227,6 +206,7 @@ func (s *Sweeper) deleteExpiredBackups(ctx context.Context, generation uint32, n
 	for i, name := range slices.Concat(plan.Horizons, plan.Roots) {
 		switch p, err := points.Read(ctx, s.o.Store, name); {
 		case err != nil:
+			s.forgetHeads(name)
 			return errUnreadableBackup(name, err)
 		case i < len(plan.Horizons):
 			needed.AddHorizon(p)
@@ -234,6 +214,7 @@ func (s *Sweeper) deleteExpiredBackups(ctx context.Context, generation uint32, n
 			needed.AddRoot(p)
 		}
 	}
+	s.forgetHeads(plan.Expired...)
 	var keys []string
 	for _, name := range plan.Expired {
 		keys = append(keys, archive.PointKey(name))
@@ -336,5 +317,6 @@ func (s *Sweeper) Delete(ctx context.Context, q private.DeleteBackupRequest) (pr
 		_, err := s.checkMayDelete(ctx, 0)
 		return p, err
 	}
+	defer s.forgetHeads(name)
 	return p, s.remove(ctx, 0, []string{archive.PointKey(name)})
 }

@@ -105,6 +105,23 @@ func TestSweepReadsNoCatalogOfAnIdlePartition(t *testing.T) {
 	w.must(w.sweep())
 }
 
+func TestSweepReadsTheHeaderOfABackupOnce(t *testing.T) {
+	w, _, _ := calmWorld(t)
+	var between []string
+	for range 5 {
+		p := w.newPoint()
+		p.ExpiresMillis = w.now + retention
+		w.write(p)
+		w.uploadSome()
+		between = append(between, archive.PointKey(p.Name))
+	}
+	w.must(w.sweep())
+	for _, key := range between[:len(between)-1] {
+		w.unreadable[key] = errAway
+	}
+	w.must(w.sweep())
+}
+
 func TestSweepWritesNothingToAnUnusedStore(t *testing.T) {
 	w := newWorld(t, 1)
 	w.faults = false

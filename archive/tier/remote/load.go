@@ -143,7 +143,7 @@ func (r *Reader) loadFrom(ctx context.Context, c *archive.Catalog, s *span, from
 		got.batches, err = r.partition(s.id.PartitionID).Blocks(ctx, piece, blocks, nil)
 	}
 	r.metrics.loadedBytes.Add(float64(len(got.batches)))
-	return got, err
+	return got, r.suspect(archive.KindPiece, s.id.PartitionID, piece.Name, err)
 }
 
 // chooseBlocks chooses which blocks of a piece a span loads, and sets the span's range. A small

@@ -58,7 +58,9 @@ type Options struct {
 	Failures *failing.Tracker
 	// Topic returns a topic's name, for reports of failures. It must not block. It may be nil if
 	// Failures is nil.
-	Topic    func(uuid.UUID) string
+	Topic func(uuid.UUID) string
+	// Suspect, if set, is told of an object that is missing or damaged. It must not block.
+	Suspect  func(archive.Key)
 	Registry prometheus.Registerer // nil: metrics are not registered
 }
 
@@ -215,11 +217,24 @@ func (r *Reader) partition(id metadata.PartitionID) stored.Partition {
 	return stored.Partition{Store: r.o.Store, ID: id}
 }
 
+// suspect reports the object that a read has failed on, if err says that it is lost, and returns
+// err. A catalog stands for any of its pieces.
+func (r *Reader) suspect(kind archive.Kind, id metadata.PartitionID, name metadata.ObjectName, err error) error {
+	k := archive.Key{Kind: kind, Partition: id, Name: name}
+	if damage, ok := errors.AsType[*archive.DamageError](err); ok {
+		k, _ = archive.ParseKey(damage.Key)
+	}
+	if r.o.Suspect != nil && (stored.Gone(err) || errors.Is(err, objects.ErrWrongKey)) {
+		r.o.Suspect(k)
+	}
+	return err
+}
+
 // State implements replica.Remote.
 func (r *Reader) State(ctx context.Context, id metadata.PartitionID, at metadata.Pointer) (replica.RemoteState, error) {
 	c, err := r.partition(id).Catalog(ctx, at.Catalog)
 	if err != nil {
-		return replica.RemoteState{}, err
+		return replica.RemoteState{}, r.suspect(archive.KindCatalog, id, at.Catalog, err)
 	}
 	return replica.RemoteState{Epochs: c.Epochs, Producers: c.Producers}, nil
 }
@@ -241,7 +256,7 @@ func (r *Reader) Batches(ctx context.Context, id metadata.PartitionID, at metada
 ) error {
 	c, err := r.partition(id).Catalog(ctx, at.Catalog)
 	if err != nil {
-		return err
+		return r.suspect(archive.KindCatalog, id, at.Catalog, err)
 	}
 	cursor := r.partition(id).Open(c, from)
 	cursor.RangeBytes = rangeBytes
@@ -254,7 +269,7 @@ func (r *Reader) Batches(ctx context.Context, id metadata.PartitionID, at metada
 			err = f(batches)
 		}
 		if err != nil {
-			return err
+			return r.suspect(archive.KindCatalog, id, at.Catalog, err)
 		}
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/karstlog/karst/archive"
-	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 )
@@ -49,7 +49,7 @@ func (r *Reader) catalog(ctx context.Context, id replica.RemoteLog, localStart i
 			if l.catalog, err = r.partition(id.PartitionID).Catalog(ctx, pointer.Catalog); err == nil {
 				l.catalog.Producers = nil
 			}
-			return err
+			return r.suspect(archive.KindCatalog, id.PartitionID, pointer.Catalog, err)
 		},
 	})
 	if err != nil {
@@ -58,11 +58,11 @@ func (r *Reader) catalog(ctx context.Context, id replica.RemoteLog, localStart i
 	return l.catalog, l.pointer.Catalog != pointer.Catalog, nil
 }
 
-// dropStaleCatalog handles a read that has used an old cached catalog and found an object missing.
-// A merge may have replaced that object. It then drops the catalog from the cache and returns true,
-// and the caller tries again with the current catalog.
+// dropStaleCatalog handles a read that has used an old cached catalog and found an object missing
+// or damaged. The leader may have replaced that object. It then drops the catalog from the cache
+// and returns true, and the caller tries again with the current catalog.
 func (r *Reader) dropStaleCatalog(id replica.RemoteLog, old bool, err error) bool {
-	if !old || !errors.Is(err, objects.ErrNotFound) {
+	if !old || !stored.Gone(err) {
 		return false
 	}
 	r.mu.Lock()
@@ -78,7 +78,7 @@ func (r *Reader) index(ctx context.Context, id replica.RemoteLog, piece archive.
 		objectBytes: piece.IndexBytes,
 		read: func(ctx context.Context, l *table) (err error) {
 			l.index, err = r.partition(id.PartitionID).Index(ctx, piece)
-			return err
+			return r.suspect(archive.KindPiece, id.PartitionID, piece.Name, err)
 		},
 	})
 	if err != nil {

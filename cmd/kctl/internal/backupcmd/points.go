@@ -46,7 +46,7 @@ func backupColumns(s *ui.Session) []output.Column[private.Point] {
 		{Key: "name", Head: "POINT", Doc: "its name", Value: func(p point) any { return p.Name }},
 		{Key: "time", Doc: "the moment that it restores", Value: func(p point) any { return timeOrNull(p.TimeMs) }},
 		{
-			Key: "state", Doc: "complete; partial: no consistent cut, restored only with --partial; unreadable",
+			Key: "state", Doc: "complete; partial: no consistent cut or lost objects, needs --partial; unreadable",
 			Value: func(p point) any { return archiveops.PointState(p) },
 		},
 		count("topics", "number of topics of users", false, func(p point) int64 { return int64(p.Topics) }),
@@ -108,8 +108,8 @@ func listBackups(s *ui.Session, c *cli.Context, from archiveops.Points) ([]priva
 func createCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "create", Usage: "make a backup now, and wait until it is in the store",
-		Description: cmdline.Describe("It covers the topics with karst.backup=true. It exits with 7 if the point is "+
-			"only partial. Ctrl-C does not stop the backup.",
+		Description: cmdline.Describe("It covers the topics with karst.backup=true. It first has lost objects uploaded "+
+			"again. It exits with 7 if the point is only partial. Ctrl-C does not stop the backup.",
 			"kctl backup create", "kctl backup create --keep"),
 		Flags: flags(&cli.BoolFlag{Name: "keep", Usage: "keep the point, and its records, until you delete it"},
 			cmdline.DryRunFlag()),

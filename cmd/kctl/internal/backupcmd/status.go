@@ -37,6 +37,14 @@ func statusColumns(s *ui.Session) []output.Column[health.Archive] {
 			return value(a.Backups())
 		}
 	}
+	ago := func(millis func(*private.BackupStatus) int64) func(status) string {
+		return func(a status) string {
+			if a.Backups() == nil || millis(a.Backups()) == 0 {
+				return "not yet"
+			}
+			return units.FormatAgo(time.UnixMilli(millis(a.Backups())), s.Now())
+		}
+	}
 	return []output.Column[status]{
 		{Key: "store", Doc: "its URL", Value: func(a status) any { return output.TextOrNull(a.Store()) }},
 		{
@@ -49,7 +57,8 @@ func statusColumns(s *ui.Session) []output.Column[health.Archive] {
 			Text:  func(a status) string { return archiveops.Schedule(a.Backups()) },
 		},
 		{
-			Key: "last_good_time", Head: "LAST GOOD", Doc: "the time of the newest complete point; null: none, or unknown",
+			Key: "last_good_time", Head: "LAST GOOD",
+			Doc:   "the time of the newest complete point that lacks no object; null: none, or unknown",
 			Value: ofBackups(func(b *private.BackupStatus) any { return timeOrNull(b.LastGoodMs) }),
 			Text:  func(a status) string { return health.LastBackupText(a.Backups(), s.Now()) },
 		},
@@ -63,6 +72,16 @@ func statusColumns(s *ui.Session) []output.Column[health.Archive] {
 				"ended, bytes, left_bytes, left_ms, errors, notes",
 			Value: func(a status) any { return restoreObject(a.Restore(), s.Now()) },
 			Text:  func(a status) string { return restoreText(a.Restore(), s.Now()) },
+		},
+		{
+			Key: "checked_time", Head: "CHECKED", Doc: "when the controller last looked for lost objects; null: not yet",
+			Value: ofBackups(func(b *private.BackupStatus) any { return timeOrNull(b.CheckedMs) }),
+			Text:  ago(func(b *private.BackupStatus) int64 { return b.CheckedMs }),
+		},
+		{
+			Key: "sampled_time", Head: "SAMPLE READ", Doc: "when it last read a sample of the newest backup; null: not yet",
+			Value: ofBackups(func(b *private.BackupStatus) any { return timeOrNull(b.SampledMs) }),
+			Text:  ago(func(b *private.BackupStatus) int64 { return b.SampledMs }),
 		},
 	}
 }

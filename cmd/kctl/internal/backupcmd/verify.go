@@ -56,6 +56,9 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []priva
 		r := private.Verified{Point: p, Problems: []private.Note{{Text: p.Error}}}
 		if p.Error == "" {
 			q := private.VerifyRequest{Point: p.Name, Deep: c.Bool("deep")}
+			if n := len(rows) - 1; n >= 0 && namesAllDamage(rows[n]) { // neighbours share most of their objects
+				q.After, q.Damaged = rows[n].Point.Name, rows[n].Damaged
+			}
 			r, err = archiveops.Verify(c.Context, from, q, func(step archiveops.Progress) {
 				step.Step = fmt.Sprintf("verifying point %d of %d", i+1, len(points))
 				tell(step)
@@ -78,13 +81,20 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []priva
 	if damaged > 0 {
 		return rows, &exit.Error{
 			Status: exit.Unhealthy, Text: units.Count(damaged, "point") + " cannot be restored whole",
-			Advice: "bring the named objects back, from the bucket's versions or a copy, or give the right karst.store.key",
+			Advice: "a running cluster uploads again what its disks still have: run `kctl backup create`, which names " +
+				"what stays lost. Bring that back from the bucket's versions or a copy, or give the right karst.store.key",
 		}
 	}
 	if !c.Bool("deep") {
 		s.Say("every object is there; --deep also reads the records")
 	}
 	return rows, nil
+}
+
+// namesAllDamage reports whether a check has found every object intact that it does not list as
+// damaged. A broker of an earlier release lists none.
+func namesAllDamage(r private.Verified) bool {
+	return len(r.Problems) == 0 || len(r.Damaged) > 0 && len(r.Damaged) < private.MaxDamaged
 }
 
 // backupsToVerify returns the backups that the command line selects. An entry without a name stands

@@ -53,6 +53,7 @@ var noCommand = map[string]string{
 	"mirror-incomplete":            "read the list, and choose passwords for the users in it",
 	"upload-failing":               "repair the store",
 	"upload-behind":                "choose a higher limit, or repair the network",
+	"archive-unchecked":            "repair the store",
 	"sweep-failing":                "repair the store",
 	"token-unverified":             "configure the identity provider and restart",
 	"allow-everyone":               "decide who needs which right",

@@ -188,6 +188,21 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} cannot read archived records; its log names the object"}
+      - alert: KarstArchiveLost
+        expr: max without (instance) (karst_archive_lost_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "The store has lost records that no broker has; kctl doctor names their offsets"}
+      - alert: KarstArchiveUnchecked
+        expr: max without (instance) (karst_archive_check_failing) > 0
+        for: 3h
+        labels: {severity: warning}
+        annotations: {summary: "The controller cannot look for lost objects in the store; run kctl doctor"}
+      - alert: KarstBackupDamaged
+        expr: max without (instance) (karst_backup_damaged) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "A backup lacks objects, and cannot be restored whole; run kctl doctor"}
       # The controller reports backups. The last good one is 0 if there is none.
       - alert: KarstBackupOverdue
         expr: >-

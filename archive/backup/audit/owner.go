@@ -1,0 +1,74 @@
+package audit
+
+import (
+	"context"
+	"slices"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// The owner object is the oldest one, so a lifecycle rule deletes it first. It is written again
+// only if the store itself shows that it is this cluster's: it has a backup or a current catalog of
+// this generation, and nothing of a later one. An empty store may as well be a directory that is
+// not mounted, so only the operator can claim it.
+
+var errEmptied = archive.Refusedf("the store has neither an owner object nor this cluster's current objects")
+
+// checkOwner returns an error unless the store is this cluster's. It writes a lost owner object
+// again.
+func (p *pass) checkOwner(ctx context.Context, l points.Listing) error {
+	owner, cause := stored.ReadOwner(ctx, p.o.Store)
+	switch {
+	case cause != nil && !stored.Gone(cause):
+		return cause
+	case cause == nil && owner == archive.OwnerOf(p.im):
+		return nil
+	case cause == nil && owner != archive.Owner{}:
+		return stored.CheckOwner(ctx, p.o.Store, p.im)
+	}
+	if err := p.proveOwnership(ctx, l); err != nil {
+		return err
+	}
+	var err error
+	if cause == nil {
+		err = points.Seize(ctx, p.o.Store, archive.Owner{}, archive.OwnerOf(p.im))
+	} else { // no other cluster can take a store whose owner object is damaged
+		err = p.o.Store.Put(ctx, archive.OwnerKey, objects.Bytes(archive.OwnerOf(p.im).Encode()))
+	}
+	if err == nil {
+		p.o.Mended(1)
+		p.o.Logger.Warn("wrote the owner object again, which the store had lost")
+		p.q.depth = max(p.q.depth, Listed)
+	}
+	return err
+}
+
+func (p *pass) proveOwnership(ctx context.Context, l points.Listing) error {
+	im, err := p.o.Image(ctx) // is not older than the list of backups
+	if err != nil {
+		return err
+	}
+	now := metadata.StampOf(im)
+	foreign := archive.Refusedf("the store has no owner object, and holds objects of a later owner")
+	if slices.ContainsFunc(l.Heads, func(h archive.PointHead) bool {
+		return h.Name.Compare(now) > 0 || h.Name.Generation == now.Generation && h.Cluster != im.ClusterID()
+	}) {
+		return foreign
+	}
+	ours := slices.ContainsFunc(l.Heads, func(h archive.PointHead) bool { return h.Name.Generation == now.Generation })
+	if err := points.Walk(ctx, p.o.Store, archive.TopicsPrefix, func(k archive.Key, _ int64) error {
+		if k.Name.Generation > now.Generation {
+			return foreign
+		}
+		current := metadata.ArchivesOf(im).Pointer(k.Partition.Topic, k.Partition.Partition).Catalog
+		ours = ours || k.Name == current && current.Generation == now.Generation
+		return nil
+	}); err != nil || ours {
+		return err
+	}
+	return errEmptied
+}

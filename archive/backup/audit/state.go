@@ -1,0 +1,170 @@
+package audit
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// maxNamed bounds the partitions that a status or a backup names, and the ranges of each.
+const maxNamed = 20
+
+// Loss is an object that is needed, and missing or damaged.
+type Loss struct {
+	Object archive.Key
+	Topic  string
+	archive.Range
+	// Backup is the backup that needs the object, or the zero name if the cluster's archive does.
+	Backup metadata.ObjectName
+	// Failure says why a replica that may have the records has not uploaded them.
+	Failure error
+}
+
+func (l Loss) live() bool { return l.Backup == metadata.ObjectName{} }
+
+// within reports whether the loss is in the cluster's archive, and that still had its offsets when
+// p was the partition's pointer.
+func (l Loss) within(p metadata.Pointer) bool { return l.live() && p.Exists() && l.End > p.Start }
+
+// state is what the passes have found.
+type state struct {
+	claim metadata.Claim // under which the whole store was looked at; zero if it was not
+	// found has the losses that are known, and lost those that a pass has failed to mend.
+	found, lost []Loss
+	// good is the newest complete backup without a loss. written is one that was made since the
+	// running pass began.
+	good, written    archive.PointHead
+	checked, sampled time.Time
+	err              error // of the last pass
+}
+
+// Wrote records a new complete backup.
+func (a *Auditor) Wrote(h archive.PointHead) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.good, a.mu.written = h, h
+}
+
+// Settled reports whether the store was looked at under the claim in im, and nothing is in doubt
+// or lost in the cluster's archive.
+func (a *Auditor) Settled(im *metadata.Image) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.knowsLocked(im) && !slices.ContainsFunc(a.mu.found, Loss.live)
+}
+
+func (a *Auditor) knowsLocked(im *metadata.Image) bool {
+	doubts := func(q *request) bool { return q != nil && q.doubts }
+	claim := metadata.ArchivesOf(im).Claim()
+	return claim.State == metadata.ClaimHeld && a.mu.claim == claim && !doubts(a.mu.next) && !doubts(a.mu.running)
+}
+
+// Lacks returns why a new backup must not be called complete: it needs an object that is lost, or
+// the store could not be looked at.
+func (a *Auditor) Lacks(p *archive.Point) (notes []private.Note) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.mu.claim != metadata.ArchivesOf(p.Image).Claim() {
+		reason := cmp.Or(a.mu.err, errors.New("the check has not ended yet"))
+		return []private.Note{{Text: "it is unknown whether the store has all objects: " + reason.Error()}}
+	}
+	needed := slices.DeleteFunc(slices.Clone(a.mu.found), func(l Loss) bool {
+		return !l.within(p.Pointer(l.Object.Partition))
+	})
+	all := describe(needed)
+	for _, l := range all[:min(len(all), maxNamed)] {
+		notes = append(notes, l.Note)
+	}
+	return notes
+}
+
+// Describe fills in the fields of a status that say which backup is good and what is lost.
+func (a *Auditor) Describe(im *metadata.Image, s *private.BackupStatus) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	s.LastGoodMs = -1
+	if a.knowsLocked(im) {
+		s.LastGoodMs = a.mu.good.TimeMillis
+	}
+	if s.LastGoodMs > 0 {
+		s.LastGood = archive.FormatName(a.mu.good.Name)
+	}
+	s.CheckedMs, s.SampledMs = max(0, a.mu.checked.UnixMilli()), max(0, a.mu.sampled.UnixMilli())
+	if a.mu.err != nil {
+		s.CheckError, s.Emptied = a.mu.err.Error(), errors.Is(a.mu.err, errEmptied)
+	}
+	var live, old []Loss
+	backups := map[metadata.ObjectName]bool{}
+	for _, l := range a.mu.lost {
+		id := l.Object.Partition
+		if !l.live() {
+			old, backups[l.Backup] = append(old, l), true
+		} else if l.within(metadata.ArchivesOf(im).Pointer(id.Topic, id.Partition)) {
+			live = append(live, l)
+		}
+	}
+	inLive, inOld := describe(live), describe(old)
+	s.LostPartitions, s.DamagedBackups = len(inLive), len(backups)
+	s.Lost = slices.Concat(inLive[:min(len(inLive), maxNamed)], inOld[:min(len(inOld), maxNamed)])
+}
+
+// describe returns one entry for each partition and backup, with newer backups first. The losses of
+// each are in the order of their offsets.
+func describe(losses []Loss) (all []private.Loss) {
+	type where struct {
+		backup metadata.ObjectName
+		id     metadata.PartitionID
+	}
+	groups := map[where][]Loss{}
+	for _, l := range losses {
+		at := where{l.Backup, l.Object.Partition}
+		groups[at] = append(groups[at], l)
+	}
+	for _, at := range slices.SortedFunc(maps.Keys(groups), func(a, b where) int {
+		return cmp.Or(b.backup.Compare(a.backup.Stamp), cmp.Compare(a.backup.Random, b.backup.Random), a.id.Compare(b.id))
+	}) {
+		all = append(all, describeGroup(groups[at]))
+	}
+	return all
+}
+
+func describeGroup(losses []Loss) (d private.Loss) {
+	first := losses[0]
+	if !first.live() {
+		d.Point = archive.FormatName(first.Backup)
+	}
+	if first.Object.Kind == archive.KindPoint {
+		d.Text = first.Object.String() + " is damaged"
+		return d
+	}
+	var ranges []archive.Range
+	for _, l := range losses {
+		ranges = archive.AppendRange(ranges, l.Range)
+	}
+	var texts []string
+	for _, r := range ranges[:min(len(ranges), maxNamed)] {
+		texts = append(texts, r.String())
+	}
+	if len(ranges) > maxNamed {
+		texts = append(texts, fmt.Sprintf("and %d more ranges", len(ranges)-maxNamed))
+	}
+	objects := first.Object.String() + " is"
+	if len(losses) > 1 {
+		objects = fmt.Sprintf("%s and %d more objects are", first.Object, len(losses)-1)
+	}
+	d.Topic, d.Partition, d.End = first.Topic, first.Object.Partition.Partition, ranges[len(ranges)-1].End
+	d.Text = fmt.Sprintf("%s-%d lacks offsets %s: %s missing or damaged",
+		d.Topic, d.Partition, strings.Join(texts, ", "), objects)
+	if first.Failure != nil {
+		d.Retried, d.Text = true, d.Text+", and could not be stored again: "+first.Failure.Error()
+	}
+	return d
+}

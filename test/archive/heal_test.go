@@ -1,0 +1,218 @@
+package archive_test
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
+	"github.com/karstlog/karst/archive/stored"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// nextPoint makes one backup, which may be partial.
+func (s *site) nextPoint() private.Point {
+	s.T.Helper()
+	for q := (private.CreateBackupRequest{Ticket: rand.Text()}); ; {
+		a, err := askController(s, private.CreateBackup, q)
+		s.Must(err)
+		if a.Point != nil {
+			return *a.Point
+		}
+	}
+}
+
+// piecesOf returns the pieces that a backup has of partition 0 of a topic, by their keys.
+func (b backup) piecesOf(topic string) map[string]archive.Piece {
+	t, _ := b.Image.Topic(topic)
+	id, pieces := metadata.PartitionID{Topic: t.ID}, map[string]archive.Piece{}
+	c, err := stored.Partition{Store: b.store, ID: id}.Catalog(b.Ctx(), b.Pointer(id).Catalog)
+	b.Must(err)
+	for _, p := range c.Pieces {
+		pieces[archive.PieceKey(id, p.Name)] = p
+	}
+	return pieces
+}
+
+// damage deletes an object, or changes a byte of it. undo brings it back.
+func (s *site) damage(key string, deletes bool) (undo func()) {
+	s.T.Helper()
+	object, err := s.store.Get(s.Ctx(), key)
+	s.Must(err)
+	if deletes {
+		s.Must(s.store.Delete(s.Ctx(), key))
+	} else {
+		changed := slices.Clone(object)
+		changed[len(changed)/2] ^= 1
+		s.Must(s.store.Put(s.Ctx(), key, objects.Bytes(changed)))
+	}
+	return func() { s.Must(s.store.Put(s.Ctx(), key, objects.Bytes(object))) }
+}
+
+// awaitLoss waits until doctor has a critical finding that begins with a text, and no backup is
+// called good.
+func (s *site) awaitLoss(text string) {
+	s.T.Helper()
+	s.Eventually(func() error {
+		status := health.Archive(s.describe(""))
+		found := health.Examine(&health.Snapshot{Archive: status, Taken: time.Now()}, health.ArchiveChecks())
+		named := slices.ContainsFunc(found, func(f health.Finding) bool {
+			return f.ID == "archive-lost" && f.Severity == health.Critical && strings.HasPrefix(f.Evidence, text)
+		})
+		return testkit.Unless(named && status.Backups().LastGoodMs == 0, "want %q: %+v, %+v", text, found, status.Backups())
+	})
+}
+
+func lacks(topic string, start, end int64) string {
+	return fmt.Sprintf("%s-0 lacks offsets %d to %d:", topic, start, end-1)
+}
+
+func TestNextBackupIsSoundOrNamesTheLossWhateverObjectIsLost(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 1, karsttest.Setting("log.cleaner.backoff.ms", "10"))
+	s.CreateTopic("old", 1, tiered, keepsNone)
+	s.CreateTopic("txn", 1, "karst.backup=true")
+	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=10", "min.cleanable.dirty.ratio=0",
+		"karst.backup=true")
+	for _, from := range []int64{0, 5} {
+		s.fill("old", 0, from, from+5)
+		s.awaitTiered("old", 0, from+5)
+	}
+	producer := s.NewClient(kgo.TransactionalID("x"))
+	for _, end := range []kgo.TransactionEndTry{kgo.TryAbort, kgo.TryCommit} {
+		s.Must(producer.BeginTransaction())
+		s.Must(producer.ProduceSync(s.Ctx(), &kgo.Record{Topic: "txn", Value: fmt.Append(nil, end)}).FirstErr())
+		s.Must(producer.EndTransaction(s.Ctx(), end))
+	}
+	s.awaitArchived("txn", 0, 4)
+	for n := int64(0); n < 30; {
+		var records []*kgo.Record
+		for end := n + 15; n < end; n++ {
+			records = append(records, compactedRecord(n))
+		}
+		s.Must(s.Client.ProduceSync(s.Ctx(), records...).FirstErr())
+		s.awaitArchived("table", 0, n)
+	}
+
+	last := s.openBackup(s.completePoint().Name)
+	keys := func() []string { // mending a compacted topic changes its objects
+		return append(last.objects(), archive.OwnerKey, archive.PointKey(last.Name))
+	}
+	for _, deletes := range []bool{true, false} {
+		for i := 0; i < len(keys()); i++ {
+			key, onlyInStore := keys()[i], last.piecesOf("old")
+			undo := s.damage(key, deletes)
+			next := s.nextPoint()
+			if p, lost := onlyInStore[key]; lost {
+				if !next.Partial || !strings.HasPrefix(next.Lagging[0].Text, lacks("old", p.Start, p.End)) {
+					t.Fatalf("without %s (deleted: %v), the backup is %+v", key, deletes, next)
+				}
+				s.awaitLoss(lacks("old", p.Start, p.End))
+				undo()
+				next = s.nextPoint()
+			}
+			if next.Partial {
+				t.Fatalf("after the loss of %s (deleted: %v), the backup is %+v", key, deletes, next)
+			}
+			s.verifyBackup(next.Name)
+			last = s.openBackup(next.Name)
+			last.checkTable()
+			if records, _ := last.committed("txn", 0); len(records) != 1 || string(records[0].value) != "true" {
+				t.Fatalf("after the loss of %s, the committed records are %v", key, records)
+			}
+		}
+	}
+	s.checkFilled("old", 0, 0, 10)
+}
+
+func TestReaderFindsALossThatOutlastsTheController(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 3)
+	s.CreateTopic("old", 1, tiered, keepsNone, "karst.backup=true")
+	s.CreateTopic("t", 3, "karst.backup=true")
+	s.fill("old", 0, 0, 5)
+	s.awaitTiered("old", 0, 5)
+	for partition := range int32(3) {
+		s.fill("t", partition, 0, 5)
+	}
+	first := s.openBackup(s.completePoint().Name)
+	onlyInStore := first.piecesOf("old")
+
+	// Reading the tiered topic needs its catalog, and verify finds the other objects.
+	for _, key := range first.objects() {
+		if _, ok := onlyInStore[key]; !ok {
+			s.damage(key, strings.HasSuffix(key, ".catalog"))
+		}
+	}
+	s.checkFilled("old", 0, 0, 5)
+	s.Eventually(func() error {
+		q := private.VerifyRequest{Point: archive.FormatName(first.Name), Deep: true}
+		a, err := askController(s, private.VerifyBackup, q)
+		return testkit.Unless(err == nil && a.Next == "" && len(a.Problems) == 0, "%+v, %v", a, err)
+	})
+
+	// No broker has this topic in its cache, and no follower is late in deleting its segment.
+	settings := map[string]*string{"remote.storage.enable": new("true"), "local.retention.ms": new("1")}
+	_, err := s.Admin.CreateTopic(s.Ctx(), 1, 1, settings, "unread")
+	s.Must(err)
+	s.AwaitImage()
+	s.fill("unread", 0, 0, 1)
+	s.awaitTiered("unread", 0, 1)
+	_, err = askController(s, private.DeleteBackup, private.DeleteBackupRequest{Point: archive.FormatName(first.Name)})
+	s.Must(err)
+	for key := range s.openBackup(s.completePoint().Name).piecesOf("unread") {
+		s.damage(key, false)
+	}
+	reader := s.NewClient(kgo.ConsumeTopics("unread"))
+	stop := s.keepRunning(func(ctx context.Context) { reader.PollFetches(ctx) })
+	s.awaitLoss(lacks("unread", 0, 1))
+	stop()
+	reader.Close()
+	s.controller().Stop()
+	s.awaitLoss(lacks("unread", 0, 1))
+}
+
+// A rule that expires objects by their age deletes the oldest ones, whatever they are.
+func TestLifecycleRuleIsNoticedAndMended(t *testing.T) {
+	testkit.SlowParallel(t)
+	server := s3test.StartReal(t)
+	s := startSiteOn(t, server.Settings(), 1, karsttest.Setting("karst.store.sweep.interval.ms", "500"))
+	s.awaitOwner()
+	s.CreateTopic("old", 1, tiered, keepsNone)
+	s.CreateTopic("t", 2, "karst.backup=true")
+	s.fill("old", 0, 0, 5)
+	s.awaitTiered("old", 0, 5)
+	s.fill("t", 0, 0, 5)
+	s.fill("t", 1, 0, 5) // and never again, so its catalog expires too
+	first := s.openBackup(s.completePoint().Name)
+	expired := append(first.objects(), archive.OwnerKey, archive.PointKey(first.Name))
+	s.fill("old", 0, 5, 10)
+	s.awaitTiered("old", 0, 10)
+	s.fill("t", 0, 5, 10)
+	s.completePoint()
+
+	s.Must(s.store.Delete(s.Ctx(), expired...))
+	s.awaitLoss(lacks("old", 0, 5))
+	s.dropBelow("old", 0, 5)
+	s.awaitOwner()
+	next := s.openBackup(s.completePoint().Name)
+	s.verifyBackup(archive.FormatName(next.Name))
+	for partition, want := range []int{10, 5} {
+		if records, _ := next.committed("t", int32(partition)); len(records) != want {
+			t.Errorf("the backup has %d records of t-%d, want %d", len(records), partition, want)
+		}
+	}
+	s.checkFilled("old", 0, 5, 10)
+}
