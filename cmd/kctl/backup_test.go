@@ -114,7 +114,7 @@ func TestDamagedBackupIsNeverCalledDone(t *testing.T) {
 	dir := t.TempDir()
 	w := witnessOfOne(t, append(withStore(inDirectory(dir)), karsttest.Topic("orders", 1))...)
 	w.fill("orders", "v", 100)
-	w.backUp()
+	first := w.backUp()
 	pieces, err := filepath.Glob(filepath.Join(dir, "topics", "*", "0", "*.piece"))
 	if err != nil || len(pieces) != 1 {
 		t.Fatal(pieces, err)
@@ -128,7 +128,6 @@ func TestDamagedBackupIsNeverCalledDone(t *testing.T) {
 	flip()
 	named := filepath.Base(pieces[0])
 	w.says("backup verify", 0, `--deep`)
-	w.says("backup verify --deep", exit.Unhealthy, `damaged`, named)
 	w.says("backup verify --deep --from file://"+dir, exit.Unhealthy, `damaged`, named)
 
 	const restore = "backup restore --topic orders --as copy"
@@ -144,6 +143,13 @@ func TestDamagedBackupIsNeverCalledDone(t *testing.T) {
 	flip()
 	w.says(restore, 0, `has begun before`, `copy .* done`)
 	w.hasRecords("copy", 100)
+
+	// Damage that the cluster's own verify finds is mended, also in the backups that exist.
+	flip()
+	w.says("backup verify --deep", exit.Unhealthy, `damaged`, named)
+	w.backUp()
+	w.says("backup verify --all --deep", 0, first+` .* intact`)
+	w.says("backup status", 0, `sample read +(now|.* ago)`)
 }
 
 func TestMissingPermissionIsNamed(t *testing.T) {

@@ -127,7 +127,8 @@ func archiveLost(s *Snapshot) (out []Finding) {
 // archiveUnchecked leaves a store that a broker may not use to the check storeHalted.
 func archiveUnchecked(s *Snapshot) []Finding {
 	b := s.Archive.Backups()
-	if b == nil || b.CheckError == "" || len(storeHalted(s)) > 0 {
+	halted := slices.ContainsFunc(s.Archive, func(r private.Archive) bool { return r.Halted != "" })
+	if b == nil || b.CheckError == "" || halted {
 		return nil
 	}
 	return []Finding{{
