@@ -54,6 +54,10 @@ func (s *Set) logConfigFromImage(im *metadata.Image, settings *Settings, id meta
 	if config.Hold && a.Tiered {
 		a.Restoring, config.FileDeleteDelay = true, 0
 	}
+	if t, ok := im.TopicByID(id.Topic); ok && a.Tiered && a.Exists {
+		changed := im.ConfigVersion(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
+		a.Predates = pointer.Catalog.Compare(metadata.Stamp{Generation: archives.Claim().Generation, Index: changed}) < 0
+	}
 	// Dropped lets the log forget records that only the archive had. It is set only while the
 	// cluster owns the store: after a recovery from a lost quorum, the metadata may be older than
 	// the log.
