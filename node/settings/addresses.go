@@ -66,9 +66,8 @@ func (p *addressChooser) checkListenerCertificates() {
 		if err != nil { // the start reports it
 			continue
 		}
-		// Java also accepts the common name of a certificate that lists no names.
 		leaf := m.Certificate.Leaf
-		if leaf.VerifyHostname(a.Host) != nil && (len(leaf.DNSNames) > 0 || leaf.Subject.CommonName != a.Host) {
+		if certs.VerifyHost(leaf, a.Host) != nil {
 			p.l.warn(fmt.Sprintf("clients of %s are sent to %s, but its certificate is valid for %s, so those that "+
 				"verify it cannot connect", a.Name, a.Host, describeHosts(leaf)), "advertised.listeners")
 		}

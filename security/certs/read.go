@@ -24,6 +24,11 @@ var (
 	errKeyPassword   = errors.New("the key's password (ssl.key.password) is wrong or missing")
 )
 
+// IsWrongPassword reports whether a store could not be read for lack of the right password.
+func IsWrongPassword(err error) bool {
+	return errors.Is(err, errStorePassword) || errors.Is(err, errKeyPassword)
+}
+
 // storeContents collects the entries of a store.
 type storeContents struct {
 	password, keyPassword string
@@ -79,6 +84,7 @@ func (c *storeContents) chain(leaf *x509.Certificate) (der [][]byte) {
 }
 
 func (c *storeContents) read(data []byte) (err error) {
+	AcceptNegativeSerials()
 	switch {
 	case bytes.HasPrefix(data, []byte("\xfe\xed\xfe\xed")):
 		err = c.readJKS(data)
@@ -130,7 +136,7 @@ func (c *storeContents) readPEM(text string) error {
 		return errors.New("a PEM block has no END line")
 	}
 	var encrypted []byte
-	for _, block := range blocks {
+	for i, block := range blocks {
 		kind, body := block[1], block[2]
 		der, err := base64.StdEncoding.DecodeString(pemSpace.Replace(body))
 		switch isKey := strings.HasSuffix(kind, "PRIVATE KEY"); {
@@ -147,7 +153,7 @@ func (c *storeContents) readPEM(text string) error {
 			err = c.addKey(der)
 		}
 		if err != nil {
-			return fmt.Errorf("PEM block %s: %w", kind, err)
+			return fmt.Errorf("PEM block %s, number %d in the file: %w", kind, i+1, err)
 		}
 	}
 	if encrypted != nil && len(c.certs) > 0 {

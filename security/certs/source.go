@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/karstlog/karst/internal/textfile"
 )
 
 const maxFileBytes = 16 << 20
@@ -77,6 +79,9 @@ func readFile(path string) (string, error) {
 	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
 	if len(data) > maxFileBytes {
 		return "", fmt.Errorf("%s is larger than %d MiB", path, maxFileBytes>>20)
+	}
+	if text, err := textfile.Decode(data); err == nil && bytes.Contains(text, []byte(pemBegin)) {
+		data = text
 	}
 	return string(data), err
 }

@@ -7,9 +7,12 @@ package dial
 
 import (
 	"cmp"
+	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"net/url"
 	"slices"
 	"strings"
@@ -124,7 +127,10 @@ func (s Settings) options(redirects redirectPolicy) ([]kgo.Opt, error) {
 		if err != nil {
 			return nil, err
 		}
-		opts = append(opts, kgo.DialTLSConfig(c))
+		opts = append(opts, kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+			secure := tls.Dialer{NetDialer: &net.Dialer{Timeout: dialTimeout}, Config: ForBroker(c, addr)}
+			return secure.DialContext(ctx, network, addr)
+		}))
 	}
 	if withSASL {
 		m, err := s.mechanism(redirects)

@@ -1,16 +1,22 @@
 package dial
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"net"
+	"slices"
 	"strings"
+
+	"github.com/karstlog/karst/security/certs"
 )
 
-// TLS builds the client's TLS settings.
+// TLS builds the client's TLS settings. Pass them through ForBroker to connect to a broker.
 func (s Settings) TLS() (*tls.Config, error) {
+	certs.AcceptNegativeSerials()
 	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: s[ServerName]}
 	if s[Trusted] != "" {
 		c.RootCAs = x509.NewCertPool()
@@ -37,15 +43,53 @@ func (s Settings) disableTLSChecks(c *tls.Config) {
 		return
 	}
 	c.InsecureSkipVerify = true
-	roots := c.RootCAs
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
-		o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-		for _, i := range cs.PeerCertificates[1:] {
-			o.Intermediates.AddCert(i)
-		}
-		_, err := cs.PeerCertificates[0].Verify(o)
+		_, err := VerifyChains(c.RootCAs, cs.PeerCertificates)
 		return err
 	}
+}
+
+// VerifyChains returns the chains from a server's certificate to the roots. It checks no host name.
+func VerifyChains(roots *x509.CertPool, presented []*x509.Certificate) ([][]*x509.Certificate, error) {
+	o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+	for _, i := range presented[1:] {
+		o.Intermediates.AddCert(i)
+	}
+	return presented[0].Verify(o)
+}
+
+// ForBroker returns the settings for one connection to addr. They check the broker's name as
+// Kafka's clients do, which crypto/tls cannot: it never looks at the common name. The check needs
+// settings for each address, because a callback is not told the host if that is an IP address.
+func ForBroker(c *tls.Config, addr string) *tls.Config {
+	if c.InsecureSkipVerify { // the user has turned the check off
+		return c
+	}
+	host, _, _ := net.SplitHostPort(addr) // the dial reports a bad address
+	c = c.Clone()
+	c.ServerName, c.InsecureSkipVerify = cmp.Or(c.ServerName, host), true
+	c.VerifyConnection = func(cs tls.ConnectionState) error {
+		if err := verifyBroker(c.RootCAs, cs.PeerCertificates, c.ServerName); err != nil {
+			return &tls.CertificateVerificationError{UnverifiedCertificates: cs.PeerCertificates, Err: err}
+		}
+		return nil
+	}
+	return c
+}
+
+func verifyBroker(roots *x509.CertPool, presented []*x509.Certificate, host string) error {
+	chains, err := VerifyChains(roots, presented)
+	if err != nil {
+		return err
+	}
+	// Go applies an authority's limits on names only to alternative names, so a common name would
+	// get round them.
+	if slices.ContainsFunc(slices.Concat(chains...), func(c *x509.Certificate) bool {
+		return len(c.PermittedDNSDomains)+len(c.ExcludedDNSDomains) > 0
+	}) {
+		return presented[0].VerifyHostname(host)
+	}
+	return certs.VerifyHost(presented[0], host)
 }
 
 // Trust adds certificate authorities to the trusted ones.

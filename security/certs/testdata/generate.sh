@@ -19,3 +19,6 @@ keytool -importcert -noprompt -file cert.pem -keystore trust.jks -storetype JKS 
 keytool -importcert -noprompt -file cert.pem -keystore trust.p12 -storetype PKCS12 -storepass secret
 cp store.p12 two-keys.p12
 keytool -genkeypair -keyalg EC -alias b -dname CN=b -keystore two-keys.p12 -storepass secret
+openssl req -x509 -new -key key.pem -days 36500 -subj /CN=old-root -set_serial -99 -out negative.pem
+cp trust.p12 trust-negative.p12
+keytool -importcert -noprompt -alias old -file negative.pem -keystore trust-negative.p12 -storepass secret

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/protocol/rawconn"
+	"github.com/karstlog/karst/security/dial"
 )
 
 const (
@@ -73,7 +74,7 @@ func (d *dialer) connect(ctx context.Context, network, addr string) (net.Conn, e
 	if d.tls == nil {
 		return d.plain.DialContext(ctx, network, addr)
 	}
-	secure := tls.Dialer{NetDialer: &d.plain, Config: d.tls}
+	secure := tls.Dialer{NetDialer: &d.plain, Config: dial.ForBroker(d.tls, addr)}
 	return secure.DialContext(ctx, network, addr)
 }
 

@@ -56,7 +56,7 @@ func (p *Properties) addTrustStore(s dial.Settings) error {
 	}
 	authorities, err := certs.ReadCertificates(data, password)
 	if err != nil {
-		return exit.Usagef("%s: %s (the password of a Java store is ssl.truststore.password)", from, err)
+		return storeError(from, err, "the password of a Java store is ssl.truststore.password")
 	}
 	s.Trust(authorities)
 	return nil
@@ -78,9 +78,16 @@ func (p *Properties) addCertificate(s dial.Settings) error {
 	}
 	pair, err := certs.ReadKeyPair(data, password, keyPassword)
 	if err != nil {
-		return exit.Usagef("%s: %s (the passwords are ssl.keystore.password and ssl.key.password)", from, err)
+		return storeError(from, err, "the passwords are ssl.keystore.password and ssl.key.password")
 	}
 	return asUsage(s.Present(pair))
+}
+
+func storeError(property string, err error, passwordHint string) error {
+	if certs.IsWrongPassword(err) {
+		return exit.Usagef("%s: %s (%s)", property, err, passwordHint)
+	}
+	return exit.Usagef("%s: %s", property, err)
 }
 
 // readStore reads a key store or trust store from the first of the given properties that is set,

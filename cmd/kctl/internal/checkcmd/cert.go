@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/security/certs"
+	"github.com/karstlog/karst/security/dial"
 )
 
 func checkCertCommand(s *ui.Session) *cli.Command {
@@ -112,7 +113,7 @@ func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 		return nil, AsUnknown(err)
 	}
 	for _, addr := range l.Seeds {
-		conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", addr)
+		conn, err := (&tls.Dialer{Config: dial.ForBroker(config, addr)}).DialContext(ctx, "tcp", addr)
 		if errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(x509.CertificateInvalidError)) {
 			return nil, &exit.Error{Status: Critical, Text: "CRITICAL: " + addr, Err: err, Advice: l.SecurityAdvice(err)}
 		}
@@ -122,8 +123,8 @@ func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 		state := conn.(*tls.Conn).ConnectionState()
 		conn.Close()
 		chain := state.PeerCertificates
-		if len(state.VerifiedChains) > 0 {
-			chain = state.VerifiedChains[0] // includes the root
+		if verified, err := dial.VerifyChains(config.RootCAs, chain); err == nil {
+			chain = verified[0] // includes the root
 		}
 		for _, x := range chain {
 			all = append(all, sourcedCert{x, addr})

@@ -1,0 +1,33 @@
+package certs
+
+import (
+	"crypto/x509"
+	"net"
+	"os"
+	"strings"
+)
+
+// Go's x509 refuses two things that Java accepts and that old clusters have. A company cannot issue
+// new certificates for a cluster just to leave it, so both are accepted here.
+
+// AcceptNegativeSerials lets this process read certificates with a negative serial number, as Go
+// did before 1.23, unless GODEBUG says otherwise. Call it before a store is read or a peer is met.
+//
+// It sets the variable, which the runtime follows. A directive in go.mod would not reach a program
+// that embeds a broker, and a parser of our own would reach neither crypto/tls nor go-pkcs12.
+func AcceptNegativeSerials() {
+	const variable, setting = "GODEBUG", "x509negativeserial="
+	if now := os.Getenv(variable); !strings.Contains(now, setting) {
+		_ = os.Setenv(variable, strings.TrimPrefix(now+","+setting+"1", ",")) // it fails only for an invalid name
+	}
+}
+
+// VerifyHost checks that a certificate is for a host, as Java does: the common name counts if the
+// certificate lists no DNS name, but never for an IP address.
+func VerifyHost(leaf *x509.Certificate, host string) error {
+	err := leaf.VerifyHostname(host)
+	if err == nil || len(leaf.DNSNames) > 0 || net.ParseIP(host) != nil {
+		return err
+	}
+	return (&x509.Certificate{DNSNames: []string{leaf.Subject.CommonName}}).VerifyHostname(host)
+}
