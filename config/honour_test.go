@@ -379,6 +379,7 @@ func testsOfTheTree(t *testing.T) (all, outside string) {
 
 // unread are fields that nothing reads, and why that is right.
 var unread = map[string]string{
+	"Broker.AllowEmpty":           "Broker.CheckEmpty reads it",
 	"Replication.UncleanElection": "the controller reads the setting by its name",
 	"Broker.ClusterName":          "Together.Name says the same",
 }

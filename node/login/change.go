@@ -55,6 +55,13 @@ func (ls *Listeners) CheckChange(static, before, after map[string]string) error 
 	if err != nil {
 		return err
 	}
+	for name, value := range after {
+		if old, was := before[name]; strings.TrimSpace(value) == "" && (!was || old != value) {
+			if problem, found := b.CheckEmpty(name, "the request"); found {
+				return problem
+			}
+		}
+	}
 	quiet := slog.New(slog.DiscardHandler)
 	trial := &Listeners{o: Options{Logger: quiet, Certs: certs.NewWatcher(quiet, nil)}}
 	trial.ctx, trial.cancel = context.WithCancel(context.Background())

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/certs"
@@ -104,6 +105,9 @@ func gossipKeys(name string) ([][]byte, error) {
 		return nil, nil
 	}
 	b, err := os.ReadFile(name)
+	if err == nil {
+		b, err = textfile.Decode(b)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("karst.gossip.key.file: %w", err)
 	}

@@ -2,6 +2,7 @@ package settings
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -59,12 +60,27 @@ func (l *loader) checkLocations() {
 		case driveLetter().MatchString(value):
 			l.warn(value+" is a Windows path; here it names a directory below the working directory", name)
 		}
-		l.checkLiteral(name)
 	}
-	for _, name := range addressOptions {
-		l.checkLiteral(name)
+	for _, name := range l.names() {
+		if slices.Contains(directoryOptions, name) || slices.Contains(addressOptions, name) || l.takesAnyText(name) {
+			l.checkLiteral(name)
+		}
 	}
-	l.checkLiteral(storeOption)
+}
+
+// takesAnyText reports whether a setting is a text or a list that was given, and is no secret. Its
+// own check may well accept a comment, quotes or a placeholder.
+func (l *loader) takesAnyText(name string) bool {
+	o, known := config.Lookup(config.ScopeBroker, name)
+	if !known || o.Treatment != config.Honour || o.Type != config.TypeString && o.Type != config.TypeList ||
+		o.Hides(l.value(name)) || l.raw[name].secret || !l.given(name) {
+		return false
+	}
+	if name == "super.users" || strings.HasSuffix(name, "ssl.principal.mapping.rules") {
+		// Semicolons, quotes and $1 belong to their syntax.
+		return strings.Contains(l.value(name), " # ") || name == "super.users" && strings.Contains(l.value(name), "${")
+	}
+	return true
 }
 
 func (l *loader) checkLiteral(name string) {

@@ -10,7 +10,7 @@ import (
 func emptyFrom(name string) map[string]loadCase {
 	const provider = "config.providers=d\nconfig.providers.d.class=" +
 		"org.apache.kafka.common.config.provider.DirectoryConfigProvider\n"
-	variable := variableOf(name)
+	variable := "KARST_" + strings.TrimPrefix(strings.TrimPrefix(variableOf(name), "KAFKA_"), "KARST_")
 	return map[string]loadCase{
 		"a line":            {file: name + "="},
 		"blanks":            {file: name + `=\ \t`},
@@ -22,15 +22,43 @@ func emptyFrom(name string) map[string]loadCase {
 }
 
 func TestAnEmptyValueTurnsNoProtectionOffInSilence(t *testing.T) {
-	needs := map[string]string{"karst.store.key": "karst.store=s3://acme"}
-	for _, p := range protections {
-		others, ok := needs[p.name]
-		if !ok {
-			t.Errorf("%s has no case", p.name)
-		}
+	const (
+		store   = "karst.store=s3://acme"
+		cluster = "karst.bootstrap=true"
+		tls     = "listeners=SSL://127.0.0.1:9093\nssl.keystore.location=/k\n"
+		mutual  = tls + "ssl.client.auth=required\n"
+	)
+	for _, p := range []struct {
+		name, others, effect string
+		onlyVariables        bool // an empty line is no valid value, or selects nothing
+	}{
+		{"karst.store.key", store, "without encryption", false},
+		{"karst.store.sse", store, "not asked to encrypt", false},
+		{"karst.backup", store, "no backups", true},
+		{"authorizer.class.name", "listeners=SASL_PLAINTEXT://127.0.0.1:9092", "no ACL", false},
+		{"authorizer.class.name", "super.users=User:a", "no ACL", false},
+		{"listeners", "", "without a login", true},
+		{"listener.security.protocol.map", "", "without a login", true},
+		{"ssl.client.auth", tls, "no certificate", true},
+		{"ssl.truststore.location", mutual, "every authority", false},
+		{"listener.name.ssl.ssl.truststore.location", mutual, "every authority", false},
+		{"ssl.truststore.certificates", mutual, "every authority", true},
+		{"karst.ssl.crl.location", mutual, "revoked certificates of clients", false},
+		{"karst.gossip.key.file", cluster, "gossip is not encrypted", false},
+		{"karst.cluster.tls.cert", cluster, "without TLS", false},
+		{
+			"karst.cluster.tls.crl", "karst.cluster.tls.cert=/c\nkarst.cluster.tls.key=/k\nkarst.cluster.tls.ca=/a",
+			"revoked certificates of brokers", false,
+		},
+		{"config.providers.e.param.allowed.paths", "", "may read everything", true},
+		{"config.providers.e.param.allowlist.pattern", "", "may read everything", true},
+	} {
 		for source, c := range emptyFrom(p.name) {
+			if p.onlyVariables && source != "a variable" {
+				continue
+			}
 			t.Run(p.name+"/"+source, func(t *testing.T) {
-				c.file += "\n" + others
+				c.file += "\n" + p.others
 				c.env += " KARST_DATA=/d"
 				said := []string{p.name + ": its value from", p.effect, "karst.allow.empty=" + p.name}
 				founds, upgraded, allowed := c, c, c
@@ -48,10 +76,53 @@ func TestAnEmptyValueTurnsNoProtectionOffInSilence(t *testing.T) {
 	}
 }
 
+func TestSlipsInAnySettingAreNamed(t *testing.T) {
+	const commented = "karst.store=s3://acme\nkarst.store.region=eu # Frankfurt"
+	const admin = "karst.admin.user=a\nkarst.admin.password="
+	runCases(t, []loadCase{
+		{name: "comment", file: commented, refused: []string{"write karst.store.region=eu "}},
+		{name: "quotes", file: `karst.cluster.name="shop"`, refused: []string{"write karst.cluster.name=shop"}},
+		{name: "unresolved", file: "karst.http.hosts=${HOST}", refused: []string{"${HOST} is not expanded"}},
+		{name: "users", file: "super.users=User:a;User:b # ops", refused: []string{"a comment"}},
+		{name: "own syntax", file: "super.users=User:a;\nssl.principal.mapping.rules=RULE:^CN=(?<n>.{2,})$/${n}/"},
+		{
+			name: "ran before", file: commented, env: "KARST_DATA=/d", dirs: "/d/raft",
+			warned: []string{"a comment"},
+		},
+		{name: "password", file: admin + "${PASSWORD}", refused: []string{"was not filled in"}},
+		{name: "Kubernetes", env: "KAFKA_DELEGATION_TOKEN_SECRET_KEY=$(KEY)", refused: []string{"was not filled in"}},
+		{name: "quoted password", file: admin + `"hunter2"`, warned: []string{"part of the secret"}},
+		{name: "a dollar", file: admin + "$ecret"},
+	})
+	if _, err := Load(Options{EmptyFileName: true, host: testHost()}); !strings.Contains(fmt.Sprint(err), "--config") {
+		t.Errorf("an empty --config: %v", err)
+	}
+}
+
+func TestASecretsFileIsReadAsEditorsSaveIt(t *testing.T) {
+	from := func(variable, content string) (*Loaded, error) {
+		return Load(Options{
+			Environ: []string{variable + "=/f"}, ReadFile: files(map[string]string{"/f": content}), Embedded: true,
+			host: testHost(),
+		})
+	}
+	for _, content := range []string{"pw", "\ufeffpw\r\n", "\xff\xfep\x00w\x00\r\x00\n\x00"} {
+		l, err := from("KARST_SSL_KEYSTORE_PASSWORD_FILE", content)
+		if err != nil || l.Static["ssl.keystore.password"] != "pw" {
+			t.Errorf("%q: %+v, %v", content, l, err)
+		}
+	}
+	l, err := from("KARST_DELEGATION_TOKEN_SECRET_KEY_FILE", "\ufeffkey\n")
+	if err != nil || l.Broker.Tokens.SecretKey != "\ufeffkey" || len(l.Broker.Outdated) != 1 {
+		t.Errorf("the key of existing tokens must stay, with a finding: %+v, %v", l, err)
+	}
+}
+
 func TestAnEmptyValueThatTurnsNothingOff(t *testing.T) {
 	key := "karst.store.key=" + strings.Repeat("01", 32)
 	runCases(t, []loadCase{
 		{name: "no store", file: "karst.store.key="},
+		{name: "nobody logs in", file: "authorizer.class.name=\nssl.truststore.location=\nkarst.gossip.key.file="},
 		{name: "a variable overrides nothing", file: "karst.store=s3://acme\n" + key, env: "KARST_STORE_KEY="},
 	})
 }

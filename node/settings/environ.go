@@ -115,7 +115,7 @@ func variable(name, value string, readFile func(string) ([]byte, error)) (s sett
 			if err != nil {
 				return s, false, fmt.Errorf("read the file that %s names: %w", name, err)
 			}
-			return setting{name: option, value: strings.TrimRight(string(b), "\r\n"), source: name}, true, nil
+			return setting{name: option, value: valueOfFile(option, b), source: name}, true, nil
 		}
 	}
 	return setting{name: spellAsOption(rest, apacheSpelling), value: value, source: name}, false, nil

@@ -31,6 +31,8 @@ type Options struct {
 	Environ []string
 	// File is a properties file; empty: none.
 	File string
+	// EmptyFileName says that a file was asked for, but by an empty name.
+	EmptyFileName bool
 	// ReadFile reads File and the files named by *_FILE variables; nil: os.ReadFile.
 	ReadFile func(name string) ([]byte, error)
 	// Strict refuses names that are not known instead of warning of them (--strict-config).

@@ -129,7 +129,7 @@ func (l *loader) deriveFromFile(option, file, variable string) {
 	if err != nil {
 		l.refuse(err.Error(), variable)
 	}
-	l.derive(option, strings.TrimRight(string(text), "\r\n"), variable)
+	l.derive(option, valueOfFile(option, text), variable)
 }
 
 // deriveBitnamiCertificates finds the stores where Bitnami's image expects them, and applies its

@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/forming"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/providers"
 	"github.com/karstlog/karst/node/login"
 )
@@ -84,7 +85,14 @@ func (l *outdatedReview) checkKafkaDifferences(b *config.Broker) {
 	}
 }
 
-// checkSecret looks for the characters at which Java's reading of a secret differs from Karst's.
+var (
+	// A bare $NAME is missing, because passwords look like that.
+	unfilledTemplate  = pattern.Lazy(`\$\{[A-Za-z_][\w.]*\}|\$\([A-Za-z_]\w*\)|^\s*\{\{.+\}\}\s*$`)
+	quotedOrCommented = pattern.Lazy(`^("[^"]*"|'[^']*')\s*$|\s#\s`)
+)
+
+// checkSecret looks for slips in a secret, and for the characters at which Java's reading of it
+// differs from Karst's.
 func (l *outdatedReview) checkSecret(s setting) {
 	const escape = `write each character outside ASCII as \uXXXX`
 	fromImage := strings.HasPrefix(s.source, "KAFKA_") && !strings.HasSuffix(s.source, "_FILE") && !s.derived
@@ -93,6 +101,16 @@ func (l *outdatedReview) checkSecret(s setting) {
 		l.reportMisreadValue(config.Outdated{
 			Name: s.name, Reason: "the ${...} in it is read as text, because config.providers is not set",
 			Fix: "name its provider in config.providers",
+		})
+	case !s.secret && !strings.HasSuffix(s.source, "_FILE") && unfilledTemplate().MatchString(s.value):
+		l.reportMisreadValue(config.Outdated{
+			Name: s.name, Reason: "a placeholder in it was not filled in, so the placeholder's text is the secret",
+			Fix: "write the secret itself; if this is it, give it in a file by a variable that ends in _FILE",
+		})
+	case isKeyOfStoredData(s.name) && hasByteOrderMark(s.value):
+		l.reportMisreadValue(config.Outdated{
+			Name: s.name, Reason: "the byte order mark of its file is read as a part of the key",
+			Fix: "save the file as UTF-8 without one on all brokers, which changes the key",
 		})
 	case !utf8.ValidString(s.written):
 		l.reportMisreadValue(config.Outdated{
@@ -103,6 +121,8 @@ func (l *outdatedReview) checkSecret(s setting) {
 			", here and in the files of Java clients", s.name)
 	case fromImage && strings.Contains(s.value, `\`):
 		l.warn("backslashes in "+s.source+" are kept, but Kafka's images take one level of them away", s.name)
+	case s.written != "" && !s.secret && quotedOrCommented().MatchString(s.value):
+		l.warn("quotes around the secret, and a comment after it, are part of the secret", s.name)
 	}
 }
 

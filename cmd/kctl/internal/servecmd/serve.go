@@ -8,7 +8,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
-	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/launch"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/node/settings"
@@ -89,9 +88,6 @@ func Command(s *ui.Session) *cli.Command {
 }
 
 func serve(c *cli.Context, s *ui.Session) error {
-	if c.NArg() > 0 {
-		return exit.Usagef("serve takes no arguments, got %q", c.Args().First())
-	}
 	loaded, err := launch.LoadBroker(s, loadOptions(c))
 	if err != nil {
 		return err
@@ -110,6 +106,7 @@ func loadOptions(c *cli.Context) settings.Options {
 	o := settings.Options{
 		Flags: map[string]string{}, Sets: c.StringSlice("set"), Environ: os.Environ(), File: c.String("config"), Strict: c.Bool("strict-config"),
 	}
+	o.EmptyFileName = c.IsSet("config") && o.File == ""
 	for _, f := range serveOptions {
 		if c.IsSet(f.flag) {
 			o.Flags[f.option] = c.String(f.flag)

@@ -1,0 +1,103 @@
+package config
+
+import (
+	"slices"
+	"strings"
+)
+
+// A protection that is off unless a setting has a value is also off if that value got lost: in a
+// template whose variable was not set, or in a Secret that nobody has filled. So a setting of this
+// kind that is given, but empty, is never taken in silence. The start and changes at run time both
+// ask CheckEmpty, and karst.allow.empty accepts such a value.
+//
+// This is not part of each option's valid values, because it depends on other settings whether an
+// empty value turns anything off, and because an empty variable never becomes a setting. Settings
+// that are missing here either allow less when they are empty, or are refused for another reason.
+
+// protection is what an empty value can turn off.
+type protection struct {
+	effect string             // what follows from the empty value
+	isOff  func(*Broker) bool // whether it follows with these settings
+}
+
+var (
+	trustedAuthorities = protection{
+		"client certificates of every authority that the system trusts are accepted",
+		anyTLS(func(t *TLS) bool { return t.ClientAuth != "none" && t.TrustStore == "" && t.TrustPEM == "" }),
+	}
+	securedListeners = protection{
+		"clients connect without TLS and without a login",
+		func(b *Broker) bool { return len(b.Logins) == 0 },
+	}
+	providerAllowList = protection{"the provider may read everything", func(*Broker) bool { return true }}
+)
+
+// protections are by the setting's name, without the prefix of a listener or a config provider.
+var protections = map[string]protection{
+	"authorizer.class.name": {"no ACL is checked", func(b *Broker) bool {
+		return b.Authenticates() || len(b.Authorization.SuperUsers) > 0 || b.Authorization.AllowIfNoACL
+	}},
+	"listeners":                      securedListeners,
+	"listener.security.protocol.map": securedListeners,
+	"ssl.client.auth": {
+		"clients need no certificate", anyTLS(func(t *TLS) bool { return t.ClientAuth == "none" }),
+	},
+	"ssl.truststore.location":     trustedAuthorities,
+	"ssl.truststore.certificates": trustedAuthorities,
+	"karst.ssl.crl.location": {
+		"revoked certificates of clients are accepted",
+		anyTLS(func(t *TLS) bool { return t.ClientAuth != "none" && t.CRL == "" }),
+	},
+	"karst.cluster.tls.cert": {"brokers talk to each other without TLS", func(b *Broker) bool {
+		return b.Cluster.Enabled && b.Cluster.TLS != TLSOff
+	}},
+	"karst.cluster.tls.crl": {"revoked certificates of brokers are accepted", func(b *Broker) bool {
+		return b.Cluster.TLSCert != ""
+	}},
+	"karst.gossip.key.file": {"gossip is not encrypted", func(b *Broker) bool { return b.Cluster.Enabled }},
+	"karst.store.key":       {"objects are stored without encryption", hasStore},
+	"karst.store.sse": {"the object store is not asked to encrypt", func(b *Broker) bool {
+		return strings.HasPrefix(b.Store.URL, "s3:")
+	}},
+	"karst.backup":            {"no backups are made", hasStore},
+	"param.allowed.paths":     providerAllowList,
+	"param.allowlist.pattern": providerAllowList,
+}
+
+func hasStore(b *Broker) bool { return b.Store.URL != "" }
+
+func anyTLS(holds func(*TLS) bool) func(*Broker) bool {
+	return func(b *Broker) bool {
+		for _, l := range b.Logins {
+			if l.TLS != nil && holds(l.TLS) {
+				return true
+			}
+		}
+		return false
+	}
+}
+
+// CheckEmpty is for a setting that source has given without a value. It reports whether that turns
+// a protection off, and if so, says which and what to do.
+func (b *Broker) CheckEmpty(name, source string) (problem Outdated, found bool) {
+	option, concerned := name, *b
+	if prefix, base, ok := CutListenerPrefix(name); ok {
+		option, concerned.Logins = base, nil
+		for listener, login := range b.Logins {
+			if ListenerPrefix(listener) == prefix {
+				putInMap(&concerned.Logins, listener, login)
+			}
+		}
+	} else if ofProvider, ok := strings.CutPrefix(name, "config.providers."); ok {
+		_, option, _ = strings.Cut(ofProvider, ".")
+	}
+	p, protects := protections[option]
+	if !protects || !p.isOff(&concerned) || slices.Contains(b.AllowEmpty, name) {
+		return Outdated{}, false
+	}
+	return Outdated{
+		Name: name, Reason: "its value from " + source + " is empty, so " + p.effect,
+		Fix: "give it a value; if that is intended, remove it or set karst.allow.empty=" +
+			strings.Join(append(slices.Clip(b.AllowEmpty), name), ","),
+	}, true
+}
