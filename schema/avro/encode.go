@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/internal/jsontree"
 )
@@ -150,11 +151,11 @@ func (e *encoder) integer(n *node, v *jsontree.Value) fault {
 }
 
 func (e *encoder) time(n *node, v *jsontree.Value) fault {
-	unit, layout, example := n.timeUnit(), time.RFC3339, "2006-01-02T15:04:05Z"
+	unit, example := n.timeUnit(), "2006-01-02T15:04:05Z"
 	if unit == day {
-		layout, example = time.DateOnly, time.DateOnly
+		example = time.DateOnly
 	}
-	t, err := time.Parse(layout, v.Text)
+	t, err := timetext.Date(v.Text)
 	if err != nil {
 		return jsontree.Faultf("a %s must be a number, or text like %q, not %s", n.logical, example, v.Brief())
 	}

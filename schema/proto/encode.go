@@ -32,7 +32,11 @@ func (s *parsed) Encode(text []byte, name string) (_ schema.Payload, err error) 
 	}
 	m := dynamicpb.NewMessage(descriptor)
 	reader := protojson.UnmarshalOptions{Resolver: types, AllowPartial: true, RecursionLimit: schema.MaxDepth}
-	if err := reader.Unmarshal(text, m); err != nil {
+	if err = reader.Unmarshal(text, m); err != nil {
+		text = withStandardTimes(text, descriptor)
+		err = reader.Unmarshal(text, m)
+	}
+	if err != nil {
 		return schema.Payload{}, withFieldPath(text, withoutProtoPrefix(err))
 	}
 	// An empty message has no bytes, but it is not a null.
