@@ -89,7 +89,7 @@ func (a *adminAPI) configs(r *kmsg.DescribeConfigsRequestResource, req *kmsg.Des
 		if err := a.checkIsThisBroker(r.ResourceName); err != nil {
 			return nil, err
 		}
-		layers.Static = a.withAdvertisedListeners(layers.Static, view.Image)
+		layers.Static = a.withDerivedSettings(layers.Static, view.Image)
 		return configEntries(layers.BrokerOptions(), r.ConfigNames, req, layers.ShownBrokerValue), nil
 	case resourceBrokerLogger:
 		return a.describeLoggers(r.ConfigNames), a.checkIsThisBroker(r.ResourceName)
@@ -119,24 +119,25 @@ func (a *adminAPI) checkIsThisBroker(name string) error {
 	return nil
 }
 
-// withAdvertisedListeners fills in advertised.listeners if it is not set. The value derives from
-// listeners, and a port of 0 is known only after binding. Clients read it, and kafka-python expects
-// it to be static.
-func (a *adminAPI) withAdvertisedListeners(static map[string]string, im *metadata.Image) map[string]string {
-	const name = "advertised.listeners"
-	self, ok := im.Broker(a.id)
-	if _, set := static[name]; set || !ok {
-		return static
+// withDerivedSettings fills in what a Kafka broker must be told and this one can work out: its id,
+// its directories, and advertised.listeners, where a port of 0 is known only after binding. Tools
+// read them, and kafka-python expects the last to be static.
+func (a *adminAPI) withDerivedSettings(static map[string]string, im *metadata.Image) map[string]string {
+	id := strconv.Itoa(int(a.id))
+	out := map[string]string{}
+	if _, set := static["log.dir"]; !set {
+		_, dirs := config.Directories(static)
+		out["log.dirs"] = strings.Join(dirs, ",")
 	}
-	var list []string
-	for _, e := range self.Endpoints {
-		list = append(list, e.Name+"://"+net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port))))
+	if self, ok := im.Broker(a.id); ok {
+		var list []string
+		for _, e := range self.Endpoints {
+			list = append(list, e.Name+"://"+net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port))))
+		}
+		out["advertised.listeners"] = strings.Join(list, ",")
 	}
-	out := maps.Clone(static)
-	if out == nil {
-		out = map[string]string{}
-	}
-	out[name] = strings.Join(list, ",")
+	maps.Copy(out, static)
+	out["node.id"], out["broker.id"] = id, id
 	return out
 }
 
