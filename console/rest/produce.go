@@ -142,6 +142,7 @@ func (c *call) recordOfQuery() (*kgo.Record, error) {
 // addLines parses lines of JSON into records, as kctl does. The key and partition from the URL's
 // query apply to lines that lack their own, and the query's headers are added to every record.
 func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Record) error {
+	encoder.DefaultKey = given.Key != nil
 	add := func(r *kgo.Record) error {
 		if r.Key == nil {
 			r.Key = given.Key

@@ -34,6 +34,10 @@ type Encoder struct {
 	codec      *Codec
 	topic      string
 	key, value schemaTarget // without a schema where none is chosen
+
+	// ParseJSON refuses a line with a key and without a value, which would delete that key.
+	// KeysOnly allows it. DefaultKey says that the caller gives a key to the lines that have none.
+	KeysOnly, DefaultKey bool
 }
 
 // Encoder looks up the chosen schemas, so that all records get the same version.
@@ -188,6 +192,9 @@ func (e *Encoder) ParseJSON(ctx context.Context, line []byte) (*kgo.Record, erro
 	}
 	if r.Key, err = e.bytesOf(ctx, r, keyPart, key); err != nil {
 		return nil, fault.About("key", err)
+	}
+	if value.json == nil && (r.Key != nil || e.DefaultKey) && !e.KeysOnly {
+		return nil, fault.Invalidf(`it has no value; write "value": null for a tombstone, which deletes the key`)
 	}
 	if r.Value, err = e.bytesOf(ctx, r, valuePart, value); err != nil {
 		return nil, fault.About("value", err)

@@ -243,9 +243,28 @@ func openSource(s *ui.Session, c *cli.Context, q *produceOptions) (source, error
 	}
 	warn := s.WarnAbout(inputName(c))
 	if c.IsSet("parse") {
-		return parseSource(c.String("parse"), in, warn)
+		src, err := parseSource(c.String("parse"), in, warn)
+		if err == nil && !c.Bool("tombstone") {
+			src = warningOfTombstones(src, warn)
+		}
+		return src, err
 	}
-	return newSource(c.String("input"), in, warn)
+	src, err := newSource(c.String("input"), in, warn)
+	if table, ok := src.(*tableSource); ok {
+		table.keysOnly, table.defaultKey = c.Bool("tombstone"), c.IsSet("key")
+	}
+	return src, err
+}
+
+// warningOfTombstones is for --parse, where an empty value is the only way to write a tombstone.
+func warningOfTombstones(src source, warn textfile.Warn) source {
+	return sourceFunc(func() (*kgo.Record, error) {
+		r, err := src.Next()
+		if err == nil && r.Value == nil {
+			warn("a record with an empty value is sent as a tombstone, which deletes its key in a compacted topic")
+		}
+		return r, err
+	})
 }
 
 // singleRecordSource yields one empty record.

@@ -2,7 +2,10 @@ package records
 
 import (
 	"bytes"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
@@ -30,10 +33,6 @@ func schemaChoice(c *cli.Context) (recordops.Choice, error) {
 				return recordops.Choice{}, exit.Usagef("give --%s-schema or --%s, not both", part, other)
 			}
 		}
-		// An unset variable in a script must not send plain JSON to a topic with a schema.
-		if c.IsSet(part+"-schema") && c.String(part+"-schema") == "" {
-			return recordops.Choice{}, exit.Usagef("--%s-schema is empty: want %s", part, recordops.ChoiceGrammar)
-		}
 	}
 	return recordops.Choice{
 		Key: c.String("key-schema"), KeyMessage: c.String("key-message"),
@@ -53,6 +52,7 @@ func (q *produceOptions) useSchemas(l *admin.Client, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	e.KeysOnly, e.DefaultKey = c.Bool("tombstone"), c.IsSet("key")
 	if err := e.Encode(q.defaults); err != nil {
 		return exit.About("-k", err)
 	}
@@ -82,10 +82,19 @@ func encodingSource(src source, e *recordops.Encoder, tombstones bool, warn text
 		if tombstones {
 			r.Value = nil
 		}
-		err = e.Encode(r)
+		line := r.Value
+		if err = e.Encode(r); err != nil && isLines && isCutOffJSON(line) {
+			err = &exit.Error{Err: err, Advice: "each value needs one line; " +
+				"`jq -c .` writes indented JSON so, and `jq -c '.[]'` the items of a list"}
+		}
 		if at, ok := src.(lineNumberer); ok {
 			err = exit.About(fmt.Sprint("line ", at.Line()), err)
 		}
 		return r, err
 	})
+}
+
+// isCutOffJSON reports whether a line is only the beginning of a JSON value.
+func isCutOffJSON(line []byte) bool {
+	return errors.Is(json.NewDecoder(bytes.NewReader(line)).Decode(new(json.RawMessage)), io.ErrUnexpectedEOF)
 }

@@ -27,6 +27,8 @@ type tableSource struct {
 	warn  textfile.Warn
 	table *textfile.Table // nil before the first record
 	line  int
+
+	keysOnly, defaultKey bool // as in recordops.Encoder
 }
 
 func (s *tableSource) Line() int { return s.line }
@@ -57,6 +59,10 @@ func (s *tableSource) readHeadings() (err error) {
 		if !strings.HasPrefix(name, "header") && slices.Index(s.table.Columns, name) < i {
 			return fmt.Errorf("column %s is there twice", name)
 		}
+	}
+	hasKeys := s.defaultKey || slices.Contains(s.table.Columns, "key")
+	if hasKeys && !s.keysOnly && !slices.Contains(s.table.Columns, "value") {
+		return errors.New("there is no column value; add --tombstone to delete the keys")
 	}
 	return nil
 }
