@@ -212,7 +212,9 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 		return to, false, nil
 	}
 	p, err := ops.ParsePosition(target)
-	if err != nil {
+	if err != nil && target[0] == '@' {
+		return nil, false, err // it says what is wrong with the time
+	} else if err != nil {
 		return nil, false, ErrTarget
 	}
 	to, err = c.Resolve(ctx, p, logs)

@@ -129,6 +129,6 @@ func report(s *ui.Session, status int, text string) error {
 	if status != exit.OK {
 		return &exit.Error{Status: status, Text: text}
 	}
-	_, err := fmt.Fprintln(s.Out, text)
+	_, err := fmt.Fprintln(s.Out, ui.Printable(text))
 	return err
 }

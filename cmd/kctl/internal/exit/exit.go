@@ -113,6 +113,8 @@ func ClassifyCause(err error) (status int, advice string) {
 			c.status = Failed
 		}
 		return c.status, c.Advice
+	case errors.Is(err, fault.ErrDenied):
+		return Denied, ""
 	case fault.LacksController(err):
 		return Timeout, StartVoters
 	case errors.Is(err, context.Canceled):

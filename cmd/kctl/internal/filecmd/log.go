@@ -150,7 +150,7 @@ func (d *dumper) print(o output.Object) error {
 		if err != nil {
 			return err
 		}
-		_, err = d.s.Out.Write(append(b, '\n'))
+		_, err = fmt.Fprintln(d.s.Out, ui.Printable(string(b)))
 		return err
 	}
 	var words []string
@@ -160,7 +160,7 @@ func (d *dumper) print(o output.Object) error {
 		}
 		words = append(words, m.Key+"="+cmp.Or(output.PlainText(m.Value), "-"))
 	}
-	_, err := fmt.Fprintln(d.s.Out, strings.Join(words, " "))
+	_, err := fmt.Fprintln(d.s.Out, ui.Printable(strings.Join(words, " ")))
 	return err
 }
 
@@ -270,7 +270,7 @@ func (d *dumper) showRecords(b batch.Batch) error {
 			line = fmt.Appendf(line, `,"kind":"record","offset":%d,"timestamp":%q,"key":%s,"headers":%s,"value":%s}`+"\n", r.Offset, units.FormatMillis(r.Timestamp),
 				recordops.AppendBytes(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendBytes(nil, r.Value))
 		}
-		if _, err := d.s.Out.Write(line); err != nil {
+		if _, err := d.s.Out.WriteString(ui.Printable(string(line))); err != nil {
 			return err
 		}
 	}

@@ -128,7 +128,7 @@ func eta(p groupops.GroupPartition) string {
 
 // summary returns the facts that describe a group in one line.
 func summary(g *groupops.ConsumerGroup) []string {
-	parts := []string{ui.Printable(g.ID)}
+	parts := []string{g.ID}
 	if g.Kind != "" {
 		parts = append(parts, g.Kind)
 	}
@@ -223,7 +223,7 @@ func groupDescribe(s *ui.Session, c *cli.Context) error {
 
 func printGroup(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup, members, rates bool) error {
 	for _, sentence := range g.Why {
-		ui.Prose(s, ui.Printable(sentence.Text))
+		ui.Prose(s, ui.OneLine(sentence.Text))
 		if sentence.Advice != "" {
 			fmt.Fprintln(s.Out, ui.Wrap("  FIX  ", sentence.Advice, ui.ReportWidth(s)))
 		}

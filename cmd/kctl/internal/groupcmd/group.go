@@ -138,10 +138,19 @@ func groupList(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 		return nil, err
 	}
 	defer closeClient()
-	named := c.Args().Slice()
-	groups, err := groupops.DescribeGroups(ctx, l.Ops(), named)
+	var groups []groupops.ConsumerGroup
+	var denied []string
+	if c.NArg() > 0 {
+		groups, err = groupops.DescribeGroups(ctx, l.Ops(), c.Args().Slice())
+	} else {
+		groups, denied, err = groupops.DescribePermitted(ctx, l.Ops())
+	}
 	if err != nil {
 		return nil, err
+	}
+	if len(denied) > 0 {
+		s.Warn("the list lacks %s that you may not describe, such as %s", humanize.Count(len(denied), "group"),
+			ui.OneLine(denied[0]))
 	}
 	groups = slices.DeleteFunc(groups, func(g groupops.ConsumerGroup) bool {
 		return !groupops.IsOneOf(g.State, c.StringSlice("state")) ||

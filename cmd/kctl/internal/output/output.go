@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"text/template"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
@@ -58,10 +59,11 @@ type Printer struct {
 	sort      string // the column of --sort
 	reverse   bool
 	width     int // of the terminal that tables must fit; 0: show every column
+	terminal  bool
 }
 
 func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
-	p := &Printer{W: s.Out, Format: c.String("output"), noHeaders: c.Bool("no-headers")}
+	p := &Printer{W: s.Out, Format: c.String("output"), noHeaders: c.Bool("no-headers"), terminal: s.OutTTY}
 	p.sort, p.reverse = c.String("sort"), c.Bool("reverse")
 	if p.Format == "" {
 		p.Format = s.Getenv("KCTL_OUTPUT")
@@ -156,7 +158,9 @@ func PrintRows[T any](p *Printer, cols []Column[T], rows []T) error {
 		return printCSV(p, cols, rows)
 	case "name":
 		for _, r := range rows {
-			fmt.Fprintln(p.W, PlainText(cols[0].Value(r)))
+			name := p.forTerminal(PlainText(cols[0].Value(r)))
+			// In a pipe too: the next command would act on the name after the line break.
+			fmt.Fprintln(p.W, ui.Escape(name, func(r rune) bool { return r == '\n' || r == '\r' }))
 		}
 		return nil
 	}
@@ -164,6 +168,33 @@ func PrintRows[T any](p *Printer, cols []Column[T], rows []T) error {
 		return printPairs(p, cols, rows[0])
 	}
 	return PrintTable(p, cols, rows)
+}
+
+// forTerminal escapes the control characters of a value, unless the output goes to a program.
+func (p *Printer) forTerminal(text string) string {
+	if p.terminal {
+		return ui.OneLine(text)
+	}
+	return text
+}
+
+// textsForTerminal applies forTerminal to all texts in a decoded JSON value.
+func (p *Printer) textsForTerminal(v any) any {
+	switch v := v.(type) {
+	case string:
+		return p.forTerminal(v)
+	case []any:
+		for i := range v {
+			v[i] = p.textsForTerminal(v[i])
+		}
+	case map[string]any:
+		safe := make(map[string]any, len(v))
+		for key, member := range v {
+			safe[p.forTerminal(key)] = p.textsForTerminal(member)
+		}
+		return safe
+	}
+	return v
 }
 
 // Object is a row with its keys in order.
@@ -190,7 +221,8 @@ func (o Object) MarshalJSON() ([]byte, error) {
 	return append(b, '}'), nil
 }
 
-// JSONBytes is json.Marshal without the escapes meant for HTML.
+// JSONBytes is json.Marshal without the escapes meant for HTML. It escapes all characters that a
+// terminal acts on or that YAML forbids, where json.Marshal leaves some.
 func JSONBytes(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -198,7 +230,8 @@ func JSONBytes(v any) ([]byte, error) {
 	if err := e.Encode(v); err != nil {
 		return nil, err
 	}
-	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
+	unsafe := func(r rune) bool { return unicode.IsControl(r) || r == 0xfffe || r == 0xffff }
+	return []byte(ui.Escape(strings.TrimSuffix(b.String(), "\n"), unsafe)), nil
 }
 
 func objects[T any](cols []Column[T], rows []T) []Object {
@@ -299,7 +332,7 @@ func (p *Printer) template(rows []Object) error {
 		if err := d.Decode(&v); err != nil {
 			return err
 		}
-		if err := p.tmpl.Execute(p.W, v); err != nil {
+		if err := p.tmpl.Execute(p.W, p.textsForTerminal(v)); err != nil {
 			return exit.Usagef("%s", err)
 		}
 	}
@@ -318,7 +351,7 @@ func printCSV[T any](p *Printer, cols []Column[T], rows []T) error {
 	for _, r := range rows {
 		var cells []string
 		for _, c := range cols {
-			cells = append(cells, PlainText(c.Value(r)))
+			cells = append(cells, p.forTerminal(PlainText(c.Value(r))))
 		}
 		w.Write(cells)
 	}
@@ -359,7 +392,7 @@ func tableCell[T any](c Column[T], r T) string {
 	if s == "" {
 		return "-"
 	}
-	return ui.Printable(s)
+	return ui.OneLine(s)
 }
 
 func (c Column[T]) heading() string {

@@ -26,11 +26,11 @@ func (s *Session) Confirm(c *cli.Context, losses []string, name string) error {
 		}
 	}
 	for _, l := range losses {
-		s.Say("  %s", l)
+		s.Say("  %s", OneLine(l))
 	}
 	fmt.Fprintf(s.Stderr, "This cannot be undone. Type %s to go on: ", s.Paint("1", name))
 	line, _ := bufio.NewReader(s.In).ReadString('\n')
-	if strings.TrimSpace(line) != name {
+	if line = strings.TrimSpace(line); line != name && line != OneLine(name) {
 		return &exit.Error{Status: exit.Failed, Text: "not confirmed, nothing was changed"}
 	}
 	return nil

@@ -18,6 +18,7 @@ var (
 // effect than the whole, so a command is broken only if it is longer than a line, and then with a
 // backslash.
 func WrapFix(prefix, fix string, width int) string {
+	fix = Printable(fix)
 	words := fixWord().FindAllString(fix, -1)
 	if strings.HasPrefix(fix, "kctl ") {
 		words = []string{fix}

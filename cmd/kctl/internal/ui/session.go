@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -67,11 +68,17 @@ func (s *Session) Flush() error {
 	return nil
 }
 
-// Say writes a progress or status line to stderr. On a terminal it is wrapped.
+// Say writes a progress or status line to stderr. On a terminal it is wrapped. Control characters
+// are escaped, except in the arguments that come from Paint.
 func (s *Session) Say(format string, args ...any) {
-	text := fmt.Sprintf(format, args...)
+	text := Printable(fmt.Sprintf(format, args...))
+	for _, arg := range args {
+		if word, ok := arg.(Painted); ok {
+			text = strings.Replace(text, Printable(string(word)), string(word), 1)
+		}
+	}
 	if s.ErrTTY {
-		text = Wrap("", text, s.Width())
+		text = wrap("", text, s.Width())
 	}
 	s.stderrMu.Lock()
 	defer s.stderrMu.Unlock()
@@ -87,7 +94,7 @@ func (s *Session) Progress() func(line string) {
 	}
 	return func(line string) {
 		if s.Now().After(next) {
-			s.Say("%s", Printable(line))
+			s.Say("%s", line)
 			next = s.Now().Add(interval)
 		}
 	}
@@ -97,12 +104,15 @@ func (s *Session) Warn(format string, args ...any) {
 	s.Say("%s %s", s.Paint("33", "warning:"), exit.Plain(fmt.Sprintf(format, args...)))
 }
 
+// Painted is a word whose only control characters are those of its colour.
+type Painted string
+
 // Paint wraps a word in an SGR colour when colours are on.
-func (s *Session) Paint(sgr, word string) string {
+func (s *Session) Paint(sgr, word string) Painted {
 	if !s.Colours {
-		return word
+		return Painted(OneLine(word))
 	}
-	return "\x1b[" + sgr + "m" + word + "\x1b[0m"
+	return Painted("\x1b[" + sgr + "m" + OneLine(word) + "\x1b[0m")
 }
 
 // Exit prints an error and returns the status of the process.

@@ -42,7 +42,10 @@ func (s *Session) Width() int {
 
 // Wrap breaks text at spaces into lines of at most width columns. The first line starts with prefix; the others are
 // indented to match. Line breaks in text are kept, and a word that does not fit is never split. There is no final newline.
-func Wrap(prefix, text string, width int) string {
+// Control characters are escaped.
+func Wrap(prefix, text string, width int) string { return wrap(prefix, Printable(text), width) }
+
+func wrap(prefix, text string, width int) string {
 	margin := utf8.RuneCountInString(prefix)
 	var lines []string
 	for paragraph := range strings.SplitSeq(text, "\n") {
@@ -87,14 +90,24 @@ func fill(words []string, width int) (lines []string) {
 func isControl(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '\t' }
 
 // Printable escapes control characters, so that text chosen by a client cannot recolour or clear the terminal.
-func Printable(text string) string {
-	if !strings.ContainsFunc(text, isControl) {
+func Printable(text string) string { return Escape(text, isControl) }
+
+// OneLine is Printable for a name or a cell, where a line break or a tab would forge a row or a
+// column.
+func OneLine(text string) string {
+	return Escape(strings.ToValidUTF8(text, "\ufffd"), unicode.IsControl)
+}
+
+// Escape writes some characters, all below U+10000, as escapes that are also valid in a JSON
+// string.
+func Escape(text string, unsafe func(rune) bool) string {
+	if !strings.ContainsFunc(text, unsafe) {
 		return text
 	}
 	var b strings.Builder
 	for _, r := range text {
-		if isControl(r) {
-			fmt.Fprintf(&b, `\u%04x`, r) // also valid inside a JSON string
+		if unsafe(r) {
+			fmt.Fprintf(&b, `\u%04x`, r)
 		} else {
 			b.WriteRune(r)
 		}
@@ -134,13 +147,14 @@ func Prose(s *Session, text string) {
 	if s.OutTTY {
 		text = Wrap("", text, s.Width())
 	}
-	fmt.Fprintln(s.Out, text)
+	fmt.Fprintln(s.Out, Printable(text))
 }
 
 // Flow joins items with a gap, and breaks lines between items only.
 func Flow(width int, gap string, items ...string) string {
-	lines := []string{items[0]}
+	lines := []string{OneLine(items[0])}
 	for _, item := range items[1:] {
+		item = OneLine(item)
 		if joined := lines[len(lines)-1] + gap + item; utf8.RuneCountInString(joined) <= width {
 			lines[len(lines)-1] = joined
 		} else {
