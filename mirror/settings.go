@@ -118,13 +118,18 @@ func SplitPatterns(list string) (patterns []string) {
 	return slices.DeleteFunc(patterns, func(p string) bool { return p == "" })
 }
 
+var lookAround = pattern.Lazy(`\(\?<?[=!]`)
+
 // compile joins patterns into one regular expression for whole names. It returns nil for none.
 func compile(patterns []string) (*regexp.Regexp, error) {
 	if len(patterns) == 0 {
 		return nil, nil
 	}
 	for _, p := range patterns {
-		if _, err := pattern.Compile(p); err != nil {
+		if _, err := pattern.Compile(p); err != nil && lookAround().MatchString(p) {
+			return nil, fmt.Errorf("%q uses look-ahead or look-behind, which is not supported; "+
+				"put the names to leave out into an exclusion, such as %s", p, TopicsExclude)
+		} else if err != nil {
 			return nil, fmt.Errorf("%q is not a regular expression (.* matches any text): %w", p, err)
 		}
 	}

@@ -61,6 +61,9 @@ broker and acl check.
   JSON keys are stable; ` + "`-o schema`" + ` says what they mean. Times are RFC 3339 in UTC, sizes are bytes.
 - A command that changes something waits until every live broker shows it (` + "`--no-wait`" + ` does not), has ` + "`--dry-run`" + ` (except token), and asks for the name to be typed
   before data is destroyed. Without a terminal it needs ` + "`--yes`" + `.
+- An empty argument, and an empty flag or client property that selects or protects, is refused.
+  An empty KCTL_ variable counts as not set.
+- Control characters in names are escaped in tables and on a terminal. In a pipe, -o name escapes only line breaks.
 - Durations and sizes have units: 500ms, 90min, 1h30m, 7d; 64KiB, 1.5GiB (K is 1024 in every spelling). A capital M in a duration is refused.
 - A time is a date such as 2026-01-31 14:00:05.123, milliseconds since 1970, or an age such as -2h. A number that looks like a date, such as 20260131, is refused. A time is UTC unless it ends in an offset (+01, +0100,
   +01:00) or a region (Europe/Berlin). Abbreviations such as CST are refused, and so are microseconds. Records can be written with the years 1678 to 2261.

@@ -188,7 +188,7 @@ func TestACLCommands(t *testing.T) {
 		"--allow a --op reed --topic t":                   "unknown operation",
 		"--allow a --op write --group g":                  "none of the operations",
 		"--allow a --op read,write --group g":             "Write applies to none",
-		"--allow a --role admin --topic=":                 "name is empty",
+		"--allow a --role admin --topic=":                 "--topic is empty",
 		"--allow a --op read --topic t --host=":           "host is empty",
 		"--deny a --op read --topic t --host example.com": "not an IP address",
 		"--deny a --op read --topic *-eu":                 "only allowed at the end",
@@ -372,6 +372,11 @@ func TestCommandsNeedOnlyTheirOwnRights(t *testing.T) {
 	}
 	app.says("kafka-console-consumer --topic b --group g --from-beginning", 1, "TopicAuthorization|TOPIC_AUTHORIZATION")
 	app.says("acl check app write topic:a", exit.Failed, "Describe on the cluster")
+	app.says("schema register b-value -f "+s.file(`"int"`), exit.Denied)
+
+	s.commit("other", "b", 0)
+	s.says("acl create --allow app --op describe --cluster", 0) // it lists all groups
+	app.says("group list -o name", 0, "^g\nwarning: the list lacks 1 group .* other")
 }
 
 func TestCertificatesAreIssuedAndChecked(t *testing.T) {

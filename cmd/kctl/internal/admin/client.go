@@ -331,7 +331,7 @@ func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
 		p.Values[PropertyName(key)] = value
 	}
 	p.addJVMTrust()
-	return p, nil
+	return p, RefuseEmpty(p.Values)
 }
 
 func PropertyNames() []string { return slices.Sorted(maps.Keys(ClientProperties)) }

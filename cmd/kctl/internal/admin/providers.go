@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/providers"
+	"github.com/karstlog/karst/security/dial"
 )
 
 // resolveProviders replaces references to config providers (config.providers) by their values, as
@@ -21,6 +22,10 @@ func resolveProviders(s *ui.Session, values map[string]string) error {
 		result, err := r.Resolve(values[name])
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
+		}
+		if name == dial.HostCheck && len(result.Secrets) > 0 && strings.TrimSpace(result.Value) == "" {
+			return fmt.Errorf("%s: the reference stands for an empty text; write %s to turn the check off",
+				name, dial.NoHostCheck)
 		}
 		values[name] = result.Value
 	}

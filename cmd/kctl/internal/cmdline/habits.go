@@ -55,5 +55,5 @@ func (inv Invocation) RefuseUnused() error {
 	if slices.ContainsFunc(inv.Flags, func(f FlagValue) bool { return f.Name == "file" && f.Value != inv.Value("file") }) {
 		return exit.Usagef("--file is given more than once; run the command once for each file")
 	}
-	return nil
+	return inv.refuseEmpty()
 }

@@ -154,7 +154,7 @@ func (a *Alias) Execute(ctx context.Context, s *ui.Session, args []string) error
 	}
 	status, _ := exit.Classify(err)
 	if answered := errors.As(err, new(*kerr.Error)); a.failed != "" && (answered || status != exit.Usage) {
-		fmt.Fprintf(s.Out, "%s : %s\n", a.failed, kafkaText(err))
+		fmt.Fprintf(s.Out, "%s : %s\n", a.failed, ui.Printable(kafkaText(err)))
 	}
 	return &exit.Error{Status: exit.Failed, Err: err}
 }
@@ -279,6 +279,9 @@ func (a *aliasCall) parse(args []string) error {
 			a.values[o.name] = append(a.values[o.name], args[0])
 			args = args[1:]
 		}
+		if slices.Contains(selectingOptions, o.name) && slices.ContainsFunc(a.values[o.name], isEmptyList) {
+			return cmdline.EmptyFlag(o.name)
+		}
 	}
 	return nil
 }
@@ -356,7 +359,13 @@ func (a *aliasCall) context(properties ...string) (*cli.Context, error) {
 	return inv.Context(a.ctx)
 }
 
-func (a *aliasCall) print(format string, args ...any) { fmt.Fprintf(a.s.Out, format+"\n", args...) }
+func (a *aliasCall) print(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	if a.s.OutTTY {
+		text = ui.Printable(text)
+	}
+	fmt.Fprintln(a.s.Out, text)
+}
 
 // int returns an option's value as an integer, or the parameter otherwise if the option is absent.
 func (a *aliasCall) int(name string, otherwise int) (int, error) {

@@ -84,12 +84,12 @@ func (a *aliasCall) printPadded(rows [][]any, sep string, least ...int) {
 	copy(widths, least)
 	for _, row := range rows {
 		for i, cell := range row {
-			widths[i] = max(widths[i], len(fmt.Sprint(cell)))
+			widths[i] = max(widths[i], len(ui.OneLine(fmt.Sprint(cell))))
 		}
 	}
 	for _, row := range rows {
 		for i, cell := range row {
-			fmt.Fprintf(a.s.Out, "%-*v%s", widths[i], cell, sep)
+			fmt.Fprintf(a.s.Out, "%-*v%s", widths[i], ui.OneLine(fmt.Sprint(cell)), sep)
 		}
 		a.print("")
 	}
@@ -110,3 +110,14 @@ func (a *aliasCall) trimmedValues(name string) (values []string) {
 	}
 	return values
 }
+
+// selectingOptions are the options that would select more, or protect less, if an empty value were
+// read as none. Unlike kctl's own flags, all others may be empty: scripts for Kafka rely on that.
+var selectingOptions = []string{
+	"topic", "topic-id", "topic-list", "topic-partitions", "partition", "include", "whitelist", "broker-list",
+	"entity-name", "input-topics", "intermediate-topics", "internal-topics", "transactional-id-pattern",
+	"path-to-json-file", "throttle", "isolation-level",
+	"command-config", "admin.config", "consumer.config", "producer.config", "config-file",
+}
+
+func isEmptyList(value string) bool { return strings.Trim(value, ", \t") == "" }

@@ -45,11 +45,7 @@ func givenWithFilters(s *ui.Session, c *cli.Context) (mirrorconfig.Given, error)
 		if err != nil || !c.IsSet(f.flag) {
 			continue
 		}
-		patterns := strings.Join(c.StringSlice(f.flag), ",")
-		g.SetFilter(f.setting, patterns)
-		if len(mirror.SplitPatterns(patterns)) == 0 {
-			err = exit.Usagef("--%s is empty; write the patterns, .* for all names or %s for none", f.flag, mirror.NoName)
-		}
+		g.SetFilter(f.setting, strings.Join(c.StringSlice(f.flag), ","))
 	}
 	return g, err
 }

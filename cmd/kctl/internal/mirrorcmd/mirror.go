@@ -70,9 +70,6 @@ func topicPatterns(c *cli.Context) (patterns []string, _ error) {
 	for _, list := range c.StringSlice("topics") {
 		patterns = append(patterns, mirror.SplitPatterns(list)...)
 	}
-	if c.IsSet("topics") && len(patterns) == 0 {
-		return nil, exit.Usagef("--topics is empty; leave it out for all topics")
-	}
 	if _, err := mirror.NewFilter(patterns...); err != nil {
 		return nil, exit.Usagef("--topics: %s", err)
 	}

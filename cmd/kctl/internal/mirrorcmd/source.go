@@ -47,11 +47,6 @@ func sourceFlags() []cli.Flag {
 // precedence, they come from the file, the profile, -c and --from.
 func givenSettings(s *ui.Session, c *cli.Context) (g mirrorconfig.Given, err error) {
 	g = mirrorconfig.New()
-	for _, name := range []string{"mirror-config", "from-profile"} {
-		if c.IsSet(name) && c.String(name) == "" {
-			return g, exit.Usagef("--%s is empty", name)
-		}
-	}
 	if file := c.String("mirror-config"); file != "" {
 		if g, err = mirrorconfig.ReadFile(s, file, c.Args().First()); err != nil {
 			return g, err

@@ -4,6 +4,7 @@
 package mirrorconfig
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -56,10 +57,10 @@ func ReadFile(s *ui.Session, file, mirrorName string) (Given, error) {
 func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
 	g := New()
 	remark := func(format string, args ...any) { s.Warn("%s: %s", file, fmt.Sprintf(format, args...)) }
-	if first := strings.TrimSpace(text); strings.HasPrefix(first, "{") || strings.Contains(text, "apiVersion:") {
-		return g, errors.New("this is JSON or YAML; write one NAME=VALUE on each line")
+	lines, err := linesOf(text)
+	if err != nil {
+		return g, err
 	}
-	lines, err := admin.ClientLines(text)
 	if g.MirrorMaker = isMirrorMakerFile(lines); g.MirrorMaker {
 		lines, g.Target, err = fromMirrorMaker(lines, mirrorName, remark)
 	}
@@ -81,7 +82,7 @@ func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
 		client = append(client, l)
 	}
 	values, err := admin.ClientValues(s, file, append(defaultProviders(client), client...))
-	if err != nil {
+	if err := cmp.Or(err, admin.RefuseEmpty(values)); err != nil {
 		return g, err
 	}
 	resolver := providers.Resolver{Settings: values, Getenv: s.Getenv, ReadFile: s.ReadText}

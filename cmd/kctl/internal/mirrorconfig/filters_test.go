@@ -12,6 +12,7 @@ import (
 
 func TestFiltersOfAFileNeverWiden(t *testing.T) {
 	const client = "bootstrap.servers=kafka1:9092\n"
+	const connector = `"source.cluster.bootstrap.servers": "kafka1:9092", `
 	lists := filepath.Join(t.TempDir(), "lists")
 	if err := os.WriteFile(lists, []byte("private=pii-.*\nnone=\nlines=a\\nb\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -34,6 +35,11 @@ func TestFiltersOfAFileNeverWiden(t *testing.T) {
 		{sameNames + "topics.exclude = ${env:NONE}", "", "not set"},
 		{sameNames + "topics.exclude = ${vault:private}", "", "unresolved"},
 		{sameNames + "sync.topic.acls.enabled = ${env:PW}", "", "true or false"},
+		{sameNames + "topics = ^(?!pii-).*", "", "look-ahead or look-behind, which is not supported"},
+		{`{"name": "m", "config": {` + connector + `"topics": "a\\.b", "tasks.max": 2}}`, `topics.include=a\.b`, "tasks.max"},
+		{`{` + connector + `"topics.exclude": "${env:PW}"}`, "topics.exclude=canary", ""},
+		{`{` + connector + `"topics": null}`, "", "topics.include is empty"},
+		{`{` + connector + `"topics": ["a"]}`, "", "must be a text"},
 	} {
 		got, said := read(tt.text)
 		name, value, _ := strings.Cut(tt.has, "=")

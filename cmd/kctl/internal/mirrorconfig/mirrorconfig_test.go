@@ -81,7 +81,7 @@ func TestFilesAreHonouredOrReported(t *testing.T) {
 		{"single backslash", client + `topics.include=a\.b`, "topics.include=a.b", `write \\`},
 		{"glob", client + "topics.include=*", "", "regular expression"},
 		{"empty", "# nothing\n", "", "no setting of a mirror"},
-		{"JSON", `{"name": "source"}`, "", "JSON or YAML"},
+		{"YAML", "apiVersion: v1", "", "this is YAML"},
 
 		{"default excludes", sameNames, "topics.exclude=" + mirror.MirrorMakerExcludes, ""},
 		{"flow wins", sameNames + "old->new.groups=a\ngroups=b\nnew->old.groups=c", "groups.include=a", ""},

@@ -73,24 +73,16 @@ func withRegistry[T any](s *ui.Session, c *cli.Context, do func(context.Context,
 	return do(ctx, r)
 }
 
-// subjectOf returns the subject, which is the first argument. It refuses an empty argument, which
-// an unset shell variable produces and which would mean the whole registry.
+// subjectOf returns the subject, which is the first argument.
 func subjectOf(c *cli.Context, least, most int) (string, error) {
 	if err := cmdline.NeedArgs(c, least, most, "the subject"); err != nil {
 		return "", err
 	}
-	if c.NArg() > 0 && c.Args().First() == "" {
-		return "", exit.Usagef("the subject is empty")
-	}
 	return c.Args().First(), nil
 }
 
-// versionOf reads --version, and returns 0 if the flag is absent. An empty value must not mean all
-// versions.
+// versionOf reads --version, and returns 0 if the flag is absent.
 func versionOf(c *cli.Context) (int32, error) {
-	if c.IsSet("version") && c.String("version") == "" {
-		return 0, exit.Usagef("--version is empty")
-	}
 	return schemaops.ParseVersion(c.String("version"))
 }
 

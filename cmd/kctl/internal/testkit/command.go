@@ -19,6 +19,9 @@ type Tree func(*ui.Session) *cli.Command
 func (tree Tree) Run(t *testing.T, env map[string]string, line string) (stdout, stderr string, status int) {
 	s, out, errOut := Session("", env)
 	inv, err := cmdline.Normalise([]*cli.Command{tree(s)}, strings.Fields(line))
+	if err == nil {
+		err = inv.RefuseUnused()
+	}
 	var c *cli.Context
 	if err == nil {
 		c, err = inv.Context(t.Context())

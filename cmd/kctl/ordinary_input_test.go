@@ -1,0 +1,72 @@
+package main
+
+import (
+	"crypto/x509"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/security/certs/certstest"
+)
+
+func TestNoKeyIsDeletedInSilence(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1, "cleanup.policy", "compact"))
+	jsonl := "produce t --input jsonl --file " + w.file(`{"key":"k"}`)
+	csv := "produce t --input csv --file " + w.file("key\nk\n")
+	w.says(jsonl, exit.Usage, `line 1.*"value": null`)
+	w.says(csv, exit.Usage, "no column value")
+	w.says("produce t -k k --input jsonl --file "+w.file("{}"), exit.Usage, "no value")
+	w.hasRecords("t", 0)
+	w.says(jsonl+" --tombstone", 0, "1 record")
+	w.says(csv+" --tombstone", 0, "1 record")
+	w.says("produce t --input jsonl --file "+w.file(`{"key":"k","value":null}`), 0, "1 record", "!warning")
+	w.says(`produce t --parse %k:%v\n --file `+w.file("k:\n"), 0, "warning.*tombstone")
+
+	w.commit("g", "t", 0)
+	w.says("group reset g --to @-6M", exit.Usage, "180d for months")
+	w.says("config get broker 1 node.id broker.id log.dirs", 0, `node.id +1 `, `broker.id +1 `, `log.dirs +\S+/log `)
+}
+
+func TestTimesInASchemasFieldsAreReadAsInAColumn(t *testing.T) {
+	testkit.SlowParallel(t)
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w.says("schema register t-value --type avro -f "+w.file(`{"type":"record","name":"Visit","fields":[
+		{"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}},
+		{"name":"note","type":[{"type":"long","logicalType":"timestamp-millis"},"string"]}]}`), 0)
+	const produce = "produce t --value-schema latest --file "
+	w.says(produce+w.file(`{"at": "2024-03-05 14:07:09.123+01", "note": "2024-03-05"}`), 0)
+	w.says("consume t -s start --exit --decode -o value", 0, `"at":1709644029123,"note":"2024-03-05"`)
+	w.says(produce+w.file("[\n  {\n    \"at\": 1\n  }\n]\n"), exit.Usage, "each value needs one line")
+}
+
+func TestAMirrorReadsFromABrokerWithOnlyACommonName(t *testing.T) {
+	testkit.SlowParallel(t)
+	ca := certstest.NewCA("ca")
+	leaf := ca.Issue("localhost", func(c *x509.Certificate) { c.IPAddresses = nil })
+	trusted := certstest.File(t, ca.CertPEM)
+	source := startSecured(t, t.TempDir(), "listeners=PLAINTEXT://127.0.0.1:0,SSL://localhost:0",
+		"ssl.keystore.location="+certstest.File(t, leaf.KeyPEM+leaf.CertPEM), "ssl.client.auth=requested")
+	_, port, _ := net.SplitHostPort(source.broker.Addr("SSL"))
+	from := witness{T: t, addr: "localhost:" + port}
+	from.config = from.file("security.protocol=SSL\nssl.truststore.location=" + trusted)
+	from.says("topic create t", 0)
+	from.says("produce t --gen keys=1 --repeat 3", 0)
+	from.says("check cert --warn 1h --crit 1m", 0)
+	from.says("config set broker 1 listener.name.ssl.ssl.truststore.location=", exit.Usage, "every authority")
+
+	if t.Failed() {
+		return
+	}
+	w := witnessOfOne(t)
+	w.until("the mirror exists", func() bool { // the cluster's level may still rise
+		_, _, status := execute(t, "", w.argv("mirror create m --from "+from.addr+" --mirror-config "+from.config)...)
+		return status == 0
+	})
+	w.until("the records are copied", func() bool {
+		out, _, _ := execute(t, "", w.argv("consume t -s start --exit -o jsonl")...)
+		return strings.Count(out, "\n") == 3
+	})
+}
