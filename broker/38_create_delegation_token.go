@@ -20,6 +20,8 @@ import (
 var (
 	errNoTokens        = errors.New("delegation tokens are disabled: set delegation.token.secret.key")
 	errTokenNeedsLogin = errors.New("delegation token requests need a login that does not use a token")
+	// A delegation token has no groups, so it would escape their Deny rules.
+	errTokenWithGroups = errors.New("a login with groups cannot create or prolong a delegation token")
 )
 
 // CreateDelegationToken, key 38, versions 0-3. Answers when this broker accepts a login with the token.
@@ -47,6 +49,10 @@ func (h *accountsAPI) createToken(c *protocol.Call, req *kmsg.CreateDelegationTo
 func (h *accountsAPI) issueToken(c *protocol.Call, t *delegation.Token, lifetime int64) error {
 	if err := h.tokensAllowed(c); err != nil {
 		return err
+	}
+	if c.Identity().Groups != nil {
+		h.guard.auditChange(c, acl.DelegationToken, "", errTokenWithGroups.Error(), false)
+		return errTokenWithGroups
 	}
 	if t.Owner != t.Requester {
 		if err := h.guard.check(c, acl.CreateTokens, acl.User, t.Owner); err != nil {

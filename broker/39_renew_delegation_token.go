@@ -15,6 +15,9 @@ import (
 func (h *accountsAPI) renewToken(c *protocol.Call, req *kmsg.RenewDelegationTokenRequest) {
 	resp := kmsg.NewPtrRenewDelegationTokenResponse()
 	renew := func(t delegation.Token, cmd *metadata.AlterSecurity) error {
+		if c.Identity().Groups != nil {
+			return errTokenWithGroups
+		}
 		t, err := h.tokens.Renew(t, h.wall().UnixMilli(), req.RenewTimeMillis)
 		resp.ExpiryTimestamp, *cmd = t.ExpiresMillis, replaceToken(t)
 		return err

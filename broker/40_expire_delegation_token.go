@@ -19,7 +19,8 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 			resp.ExpiryTimestamp, cmd.Delete = now, []metadata.Record{metadata.DelegationToken(t)}
 			return nil
 		}
-		if !t.MayChange(c.Identity().Principal) { // an administrator can only shorten the token's life, permanently
+		// An administrator, or a login with groups, can only shorten the token's life, permanently.
+		if who := c.Identity(); !t.MayChange(who.Principal) || who.Groups != nil {
 			t.MaxMillis = now + min(req.ExpiryPeriodMillis, t.ExpiresMillis-now)
 		}
 		t, err := delegation.ExpireAfter(t, now, req.ExpiryPeriodMillis)

@@ -88,7 +88,8 @@ func (h *groupAPI) consumerHeartbeat(c *protocol.Call, req *kmsg.ConsumerGroupHe
 		Assignor: req.ServerAssignor, Rights: consumer.Rights{MayDescribe: h.guard.filter(c, acl.Describe, acl.Topic)},
 	}
 	if h.guard.hasAuthorizer() {
-		r.Rights.Holder = c.Identity().Principal + r.ClientHost
+		who := c.Identity() // a re-authentication can change the groups
+		r.Rights.Holder = who.Principal + r.ClientHost + strings.Join(who.Groups, "\x00")
 	}
 	if req.Topics != nil {
 		lists := map[uuid.UUID][]int32{}

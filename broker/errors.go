@@ -421,6 +421,7 @@ var errorTable = []errorRow{
 	rowForErrorValue(errNoAuthorizer, codeSecurityDisabled),
 	rowForErrorValue(errNoTokens, codeTokensDisabled),
 	rowForErrorValue(errTokenNeedsLogin, codeTokenNotAllowed),
+	rowForErrorValue(errTokenWithGroups, codeTokenNotAllowed),
 	rowForErrorValue(delegation.ErrNotFound, codeTokenNotFound),
 	rowForErrorValue(delegation.ErrNotRenewer, codeTokenOwnerMismatch),
 	rowForErrorValue(delegation.ErrExpired, codeTokenExpired),

@@ -21,6 +21,11 @@ type Guard struct {
 	ACLs   func() *acl.Set // the current ones; takes no lock
 	Store  ACLStore
 	Audit  *audit.Logger
+
+	ReadsGroups bool // tokens give groups on this broker
+	// GroupsWait reports whether some broker may not know groups yet. Until all do, a group gives
+	// no permission, which would work on some brokers only. Its Deny rules apply at once.
+	GroupsWait func() bool
 }
 
 // The authorization errors, one for each error code.
@@ -45,11 +50,16 @@ func (g *Guard) Decide(q acl.Request) acl.Decision {
 	if !g.hasAuthorizer() {
 		return acl.Decision{Allowed: true, Reason: acl.NoAuthorizer}
 	}
-	return g.Policy.Decide(g.ACLs(), q)
+	d := g.Policy.Decide(g.ACLs(), q)
+	if d.Allowed && d.Group() != "" && g.GroupsWait() {
+		q.Groups = nil
+		return g.Policy.Decide(g.ACLs(), q)
+	}
+	return d
 }
 
 func aclRequestOf(who *protocol.Identity, op acl.Operation, t acl.ResourceType, name string) acl.Request {
-	return acl.Request{Principal: who.Principal, Host: who.Host, Operation: op, Type: t, Name: name}
+	return acl.Request{Principal: who.Principal, Groups: who.Groups, Host: who.Host, Operation: op, Type: t, Name: name}
 }
 
 // allows reports whether the caller has a permission, without writing to the audit log. It is for

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
@@ -47,8 +48,15 @@ func (h aclAPI) checkACL(c *protocol.Call, question private.ACLQuestion) {
 	if h.guard.hasAuthorizer() {
 		h.syncMetadata(c)
 	}
+	readsGroups := h.guard != nil && h.guard.ReadsGroups
+	if !readsGroups { // no login has any
+		q.Groups = nil
+	}
 	d := h.guard.Decide(q)
-	answer := private.ACLDecision{Allowed: d.Allowed, Basis: string(d.Reason)}
+	answer := private.ACLDecision{
+		Allowed: d.Allowed, Basis: string(d.Reason), Group: d.Group(),
+		ReadsGroups: readsGroups, GroupsWait: readsGroups && h.guard.GroupsWait(),
+	}
 	if d.ACL != nil {
 		answer.ACL = d.ACL.String()
 	}
@@ -58,6 +66,13 @@ func (h aclAPI) checkACL(c *protocol.Call, question private.ACLQuestion) {
 func parseQuestion(in private.ACLQuestion) (q acl.Request, err error) {
 	q = acl.Request{
 		Principal: in.Principal, Operation: acl.Operation(in.Operation), Type: acl.ResourceType(in.ResourceType), Name: in.Resource,
+	}
+	q.Groups = in.Groups
+	if slices.ContainsFunc(q.Groups, func(g string) bool { return !strings.HasPrefix(g, acl.GroupPrefix) }) {
+		return q, fmt.Errorf("%w: a group must have the form Group:NAME", errInvalidRequest)
+	}
+	if strings.HasPrefix(q.Principal, acl.GroupPrefix) { // any member who has no ACLs of their own
+		q.Principal, q.Groups = acl.Everyone, append(q.Groups, q.Principal)
 	}
 	if q.Host, err = netip.ParseAddr(in.Host); err != nil && in.Host != "" && in.Host != acl.Wildcard {
 		return q, fmt.Errorf("%w: host %q is not an IP address", errInvalidRequest, in.Host)

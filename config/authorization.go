@@ -7,6 +7,7 @@ type Authorization struct {
 	Enabled      bool     // authorizer.class.name is set
 	SuperUsers   []string // super.users
 	AllowIfNoACL bool     // allow.everyone.if.no.acl.found
+	Groups       bool     // karst.sasl.oauthbearer.groups.claim.name is set
 	AuditLog     string   // karst.audit.log: a path, AuditStderr or AuditOff; empty for the default
 }
 
@@ -21,6 +22,8 @@ func (p *brokerParser) authorization() Authorization {
 		Enabled:      p.string("authorizer.class.name") != "",
 		AllowIfNoACL: p.bool("allow.everyone.if.no.acl.found"),
 		AuditLog:     p.string("karst.audit.log"),
+		SuperUsers:   splitPrincipals(p.string("super.users")),
+		Groups:       p.readsGroups(),
 	}
 	switch word := strings.ToLower(a.AuditLog); word {
 	case AuditStderr, AuditOff:
@@ -28,13 +31,39 @@ func (p *brokerParser) authorization() Authorization {
 	case "on", "true", "false", "none", "stdout":
 		p.conflict("karst.audit.log: expected a path, stderr or off, not "+a.AuditLog, "karst.audit.log")
 	}
-	for user := range strings.SplitSeq(p.string("super.users"), ";") {
-		if user = strings.TrimSpace(user); user != "" {
-			a.SuperUsers = append(a.SuperUsers, user)
+	for _, user := range a.SuperUsers {
+		if a.Groups && strings.HasPrefix(user, "Group:") {
+			p.warn("super.users: "+user+" has no effect; give the group ACLs with kctl acl create --role admin", "super.users")
 		}
 		if strings.Contains(strings.ReplaceAll(user, " ", ""), ",User:") {
 			p.warn("super.users: "+user+" is read as one principal; separate principals with semicolons", "super.users")
 		}
 	}
 	return a
+}
+
+func splitPrincipals(text string) (principals []string) {
+	for principal := range strings.SplitSeq(text, ";") {
+		if principal = strings.TrimSpace(principal); principal != "" {
+			principals = append(principals, principal)
+		}
+	}
+	return principals
+}
+
+const groupsClaimOption = "karst.sasl.oauthbearer.groups.claim.name"
+
+// readsGroups reports whether tokens give groups. The setting cannot be limited to a listener,
+// because a person could then escape a Deny of their group by using another one.
+func (p *brokerParser) readsGroups() bool {
+	for _, o := range p.layers.BrokerOptions() {
+		if _, option, ok := CutListenerPrefix(o.Name); ok && option == groupsClaimOption {
+			p.conflict(o.Name+": groups hold for all listeners; set "+groupsClaimOption+" instead", o.Name)
+		}
+	}
+	if p.isSet(groupsClaimOption) && p.string(groupsClaimOption) == "" {
+		p.conflict(groupsClaimOption+" is empty, so no Deny of a group would apply; name the claim or remove the setting",
+			groupsClaimOption)
+	}
+	return p.string(groupsClaimOption) != ""
 }

@@ -30,7 +30,8 @@ type Broker struct {
 	RegistryPort  HTTPPort // karst.registry.addr
 	RegistryTopic string   // karst.registry.topic
 
-	SingleSignOn *SingleSignOn // nil: off
+	SingleSignOn    *SingleSignOn // nil: off
+	NoHTTPPasswords bool          // karst.http.passwords is false
 
 	// OptionalAddrs lists the addresses among Listeners and HTTPAddr that are only defaults. If
 	// such an address is in use, the broker starts without listening on it.

@@ -42,6 +42,8 @@ var others = map[string]string{
 	"message.timestamp.before.max.ms": "1000", "log.message.timestamp.before.max.ms": "1000", "log.flush.interval.ms": "7",
 	"log.flush.scheduler.interval.ms": "7", "flush.ms": "7",
 
+	"karst.sasl.oauthbearer.shared.users": "User:ann",
+
 	"karst.rest.addr": "127.0.0.1:1", "karst.registry.addr": "127.0.0.1:1", "karst.http.origins": "http://a",
 	"confluent.key.subject.name.strategy": "RecordNameStrategy", "karst.schema.validation": "payload",
 	"confluent.value.subject.name.strategy": "RecordNameStrategy",

@@ -83,6 +83,11 @@ func (p *brokerParser) http(b *Broker) {
 	if login.TLS != nil || login.SASL != nil {
 		putInMap(&b.Logins, HTTPListener, login)
 	}
+	b.NoHTTPPasswords = !p.bool("karst.http.passwords")
+	if b.NoHTTPPasswords && !b.acceptsTokens() && (login.TLS == nil || login.TLS.ClientAuth == "none") {
+		p.warn("karst.http.passwords=false: without single sign-on, tokens or certificates, nobody can log in over HTTP",
+			"karst.http.passwords")
+	}
 }
 
 func (p *brokerParser) singleSignOn(b *Broker) *SingleSignOn {

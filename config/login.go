@@ -59,6 +59,10 @@ type OAuth struct {
 	SubjectClaim                 string
 	ClockSkew, MaxLifetime       time.Duration
 	Unsecured                    bool
+	TrustStore                   string   // empty: the system's authorities
+	GroupsClaim                  string   // the same for all listeners; empty: logins have no groups
+	SharedUsers                  []string // principals
+	UnverifiedAddress            bool
 }
 
 // Authenticates reports whether a client can log in on any listener, by SASL or with a certificate.
@@ -242,6 +246,11 @@ func (s prefixedOptions) sasl() *SASL {
 			ClockSkew:    o.duration("sasl.oauthbearer.clock.skew.seconds", time.Second),
 			MaxLifetime:  o.duration("karst.sasl.oauthbearer.max.lifetime.ms", time.Millisecond),
 			Unsecured:    o.bool("karst.sasl.oauthbearer.unsecured"),
+
+			TrustStore:        o.string("karst.sasl.oauthbearer.truststore.location"),
+			GroupsClaim:       s.p.string(groupsClaimOption),
+			SharedUsers:       splitPrincipals(o.string("karst.sasl.oauthbearer.shared.users")),
+			UnverifiedAddress: o.bool("karst.sasl.oauthbearer.allow.unverified.address"),
 		},
 	}
 	for _, name := range SplitList(strings.ToUpper(s.string("sasl.enabled.mechanisms"))) {

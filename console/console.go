@@ -27,6 +27,8 @@ type Options struct {
 	Authorize func(*http.Request, acl.Operation) (*http.Request, int)
 	// PublicMetrics serves /metrics and the reasons of /readyz without a login.
 	PublicMetrics bool
+	// NoPasswords says that Authorize refuses every password.
+	NoPasswords bool
 	// Hosts are accepted in the Host header of /debug/pprof, beside addresses and localhost.
 	Hosts []string
 }
@@ -94,7 +96,7 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 	if o.needsLogin(r) {
 		var status int
 		if r, status = o.Authorize(r, acl.Describe); status != http.StatusOK {
-			deny(w, status, "log in as a user who may describe the cluster, or set karst.metrics.public=true")
+			o.deny(w, status, "log in as a user who may describe the cluster, or set karst.metrics.public=true")
 			return
 		}
 		lobby.Admit(r.Context())
@@ -125,7 +127,7 @@ func (o Options) guardProfiler(serve http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		if status != http.StatusOK {
-			deny(w, status, "log in as a user who may alter the cluster")
+			o.deny(w, status, "log in as a user who may alter the cluster")
 			return
 		}
 		lobby.Admit(r.Context())
@@ -133,13 +135,19 @@ func (o Options) guardProfiler(serve http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-const basicChallenge = `Basic realm="Karst", charset="UTF-8"`
+// challenge returns the WWW-Authenticate header of a refusal.
+func challenge(passwords bool) string {
+	if passwords {
+		return `Basic realm="Karst", charset="UTF-8"`
+	}
+	return `Bearer realm="Karst"`
+}
 
-func deny(w http.ResponseWriter, status int, advice string) {
+func (o Options) deny(w http.ResponseWriter, status int, advice string) {
 	if status == http.StatusServiceUnavailable {
 		advice = "the broker is starting and cannot check a login yet"
 	} else {
-		w.Header().Set("WWW-Authenticate", basicChallenge)
+		w.Header().Set("WWW-Authenticate", challenge(!o.NoPasswords))
 	}
 	http.Error(w, advice, status)
 }

@@ -74,7 +74,10 @@ func (g Gate) Admit(w http.ResponseWriter, r *http.Request) (_ Login, ok bool) {
 	if g.Logins != nil {
 		var err error
 		if login, err = g.Logins.Request(r); err != nil {
-			h.Set("WWW-Authenticate", basicChallenge)
+			h.Set("WWW-Authenticate", challenge(g.Logins.TakesPasswords()))
+			if !g.Logins.TakesPasswords() {
+				return refuse(http.StatusUnauthorized, "log in with a bearer token or a certificate; karst.http.passwords is false")
+			}
 			return refuse(http.StatusUnauthorized, "log in with a password (Basic), a bearer token or a certificate")
 		}
 	}

@@ -29,6 +29,8 @@ type Logins interface {
 	Request(*http.Request) (Login, error)
 	// Password logs in from the form.
 	Password(r *http.Request, user, password string) (Login, error)
+	// TakesPasswords reports whether Basic and the form can succeed.
+	TakesPasswords() bool
 	// StartSignOn returns the provider's login page, and FinishSignOn takes the code that it gave out.
 	StartSignOn(*http.Request, sso.Attempt) (string, error)
 	FinishSignOn(r *http.Request, a sso.Attempt, code string) (Login, error)
@@ -37,6 +39,7 @@ type Logins interface {
 // Login is a user whose credentials were accepted.
 type Login struct {
 	Principal string
+	Groups    []string // as in protocol.Identity
 	// Automatic says that the browser presents the credentials by itself, as it does a certificate.
 	Automatic bool
 	// Holds reports whether the login is still valid. Sessions and streams call it repeatedly.
@@ -141,6 +144,7 @@ func (v *visit) authenticate() bool {
 		v.Token = v.site.sessions.sign("form", v.cookie, login.Principal)
 	}
 	v.User, v.principal, v.NoLogOut = strings.TrimPrefix(login.Principal, "User:"), login.Principal, login.Automatic
+	v.groups, v.UserGroups = login.Groups, strings.Join(login.Groups, ", ")
 	return true
 }
 
@@ -165,7 +169,10 @@ func (v *visit) startSession(login Login, next string) {
 	v.redirect = next
 }
 
-const loginTitle = "Log in"
+const (
+	loginTitle  = "Log in"
+	noPasswords = "This port takes no passwords (karst.http.passwords)."
+)
 
 // loginPage shows the login form in place of the requested page, and redirects to that page
 // after the login.
@@ -178,20 +185,28 @@ func loginPage(v *visit) {
 	if v.site.SignOn {
 		v.SignOn, v.Forms[0].Help = signOnLink(v.With()), "Or use a SCRAM or PLAIN user of this cluster."
 	}
+	passwords := v.site.Logins.TakesPasswords()
+	if !passwords {
+		v.Forms = nil
+	}
 	switch browser := strings.Contains(v.r.Header.Get("Accept"), "text/html"); {
 	case v.URL.Path == "/logout":
 		v.redirect = "/"
 	case v.input("do") == loginTitle:
 		if login, err := v.site.Logins.Password(v.r, v.input("user"), v.input("password")); err == nil {
 			v.startSession(login, v.With())
-		} else {
+		} else if passwords {
 			v.fail(refuse(http.StatusUnauthorized, "The user or the password is wrong."))
+		} else {
+			v.fail(refuse(http.StatusUnauthorized, noPasswords))
 		}
 	case v.posted() || v.Format() != "" || !browser:
 		if !browser && len(v.r.Cookies()) == 0 { // a browser would open a dialog of its own
-			v.w.Header().Set("WWW-Authenticate", basicChallenge)
+			v.w.Header().Set("WWW-Authenticate", challenge(passwords))
 		}
 		v.fail(refuse(http.StatusUnauthorized, "Log in first."))
+	case !passwords && !v.site.SignOn:
+		v.Note(page.Info, noPasswords+" Log in with a client certificate.")
 	}
 }
 

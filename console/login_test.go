@@ -49,6 +49,7 @@ func startCompany(t *testing.T, more ...string) *company {
 		"ssl.truststore.location=" + certstest.File(t, c.ca.CertPEM), "listener.name.http.ssl.client.auth=requested",
 		"ssl.principal.mapping.rules=RULE:^CN=([a-z]+)$/$1/", "super.users=User:ANONYMOUS;User:ann;User:ops",
 		"karst.admin.user=ann", "karst.admin.password=canary", "karst.ssl.crl.location=" + c.crl,
+		"karst.sasl.oauthbearer.shared.users=User:ann",
 	}, more)...), karsttest.Topic("t", 1))...)
 	return c
 }

@@ -126,7 +126,7 @@ func (s *search) run() (err error) {
 }
 
 func (s *search) dial(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
-	return s.v.Relay.Dial(ctx, s.v.principal, s.v.host, to)
+	return s.v.Relay.Dial(ctx, s.v.identity(), to)
 }
 
 func (s *search) summary() string {

@@ -18,7 +18,7 @@ import (
 func (v *visit) ops() ops.Client {
 	return ops.Client{
 		Kafka: v.client, Admin: v.admin, Timeout: pageTimeout, Now: time.Now,
-		Derive: func(more ...kgo.Opt) (*kgo.Client, error) { return v.Relay.Client(v.principal, v.host, more...) },
+		Derive: func(more ...kgo.Opt) (*kgo.Client, error) { return v.Relay.Client(v.identity(), more...) },
 		Warn:   func(format string, args ...any) { v.Note(page.Warn, fault.Plain(fmt.Sprintf(format, args...))) },
 	}
 }

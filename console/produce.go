@@ -129,7 +129,7 @@ func sendRecord(v *visit, r *kgo.Record) error {
 	if r.Partition >= 0 {
 		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
-	producer, err := v.Relay.Client(v.principal, v.host, opts...)
+	producer, err := v.Relay.Client(v.identity(), opts...)
 	if err != nil {
 		return err
 	}

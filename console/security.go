@@ -66,7 +66,7 @@ func codeError(code int16, message *string) error {
 
 func accessFields() []page.Field {
 	return []page.Field{
-		{Name: "principal", Label: "Principal", Hint: "User:alice"},
+		{Name: "principal", Label: "Principal", Hint: "User:alice or Group:sales"},
 		{Name: "operation", Label: "Operation", Options: strings.Fields(
 			"READ WRITE CREATE DELETE ALTER DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS CLUSTER_ACTION IDEMPOTENT_WRITE ALL")},
 		{Name: "type", Label: "Resource type", Options: strings.Fields("TOPIC GROUP CLUSTER TRANSACTIONAL_ID DELEGATION_TOKEN")},
@@ -126,7 +126,9 @@ func aclsPage(v *visit) error {
 		page.Field{Name: "permission", Label: "Permission", Options: []string{"ALLOW", "DENY"}})
 	v.action(page.Form{Title: "Add ACL", Fields: fields}, func() error { return addACL(v) })
 	v.action(page.Form{Title: "Remove ACL", Fields: fields, Danger: true}, func() error { return removeACL(v) })
-	v.addQueryForm("Check access", accessFields()...)
+	v.ops().WarnOfIdleGroupACLs(v.ctx, all.Sorted())
+	memberOf := page.Field{Name: "groups", Label: "Member of", Hint: "sales; contractors"}
+	v.addQueryForm("Check access", slices.Insert(accessFields(), 1, memberOf)...)
 	if v.param("operation") == "" {
 		return nil
 	}
@@ -139,7 +141,7 @@ func checkAccess(v *visit) error {
 		return err
 	}
 	d, err := private.CheckACL.Call(v.ctx, v.client.SeedBrokers()[0], private.ACLQuestion{
-		Principal: a.Principal, Host: v.param("host"),
+		Principal: a.Principal, Host: v.param("host"), Groups: ops.GroupPrincipals(strings.Split(v.param("groups"), ";")),
 		Operation: int8(a.Operation), ResourceType: int8(a.ResourceType), Resource: a.ResourceName,
 	})
 	if err := cmp.Or(err, d.Err()); err != nil {

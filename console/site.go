@@ -208,7 +208,7 @@ func servePage(v *visit, rt route) (err error) {
 	}
 	v.showSuccessMessage()
 	defer warnOfAbsentBrokers(v)
-	if v.client, err = v.Relay.Client(v.principal, v.host); err != nil {
+	if v.client, err = v.Relay.Client(v.identity()); err != nil {
 		return err
 	}
 	defer v.client.Close()

@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
@@ -35,6 +36,7 @@ type visit struct {
 	r    *http.Request
 
 	cookie, principal string
+	groups            []string
 	loggedIn          func() bool // checks the login again, for streams
 	host              netip.Addr
 	view              *readmodel.View // not filtered: pages must ask may
@@ -106,8 +108,17 @@ func (v *visit) param(name string) string { return v.URL.Query().Get(name) }
 
 func (v *visit) input(name string) string { return v.r.PostForm.Get(name) }
 
+func (v *visit) identity() protocol.Identity {
+	return protocol.Identity{Principal: v.principal, Groups: v.groups, Host: v.host}
+}
+
+func (v *visit) decide(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
+	q := acl.Request{Principal: v.principal, Groups: v.groups, Host: v.host, Operation: op, Type: t, Name: name}
+	return v.Decide(q)
+}
+
 func (v *visit) may(op acl.Operation, t acl.ResourceType, name string) bool {
-	return v.Decide(acl.Request{Principal: v.principal, Host: v.host, Operation: op, Type: t, Name: name}).Allowed
+	return v.decide(op, t, name).Allowed
 }
 
 func (v *visit) seesTopic(name string) bool { return v.may(acl.Describe, acl.Topic, name) }
@@ -115,10 +126,14 @@ func (v *visit) seesTopic(name string) bool { return v.may(acl.Describe, acl.Top
 // require returns an error unless the user may perform op on the resource. Unlike may, it
 // writes a refusal to the audit log, so it is for resources that the request itself names.
 func (v *visit) require(op acl.Operation, t acl.ResourceType, name string) error {
-	if v.may(op, t, name) {
+	d := v.decide(op, t, name)
+	if d.Allowed {
 		return nil
 	}
 	v.auditAccess(op, t, name, false)
+	if group := d.Group(); group != "" {
+		return refuse(http.StatusForbidden, "%s is in %s, which is denied %s on %s %q.", v.principal, group, op, t, name)
+	}
 	return refuse(http.StatusForbidden, "%s lacks the right %s on %s %q.", v.principal, op, t, name)
 }
 
@@ -127,6 +142,7 @@ func (v *visit) auditAccess(op acl.Operation, t acl.ResourceType, name string, a
 	v.Audit.Log(audit.Event{
 		Kind: audit.Access, Allowed: allowed, Principal: v.principal, Host: v.host.String(), Listener: "http",
 		Request: v.URL.Path, Operation: op.String(), ResourceType: t.String(), Resource: page.Clip(name, 1000),
+		Rule: v.decide(op, t, name).Rule(),
 	})
 }
 

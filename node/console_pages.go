@@ -59,7 +59,7 @@ func (n *Node) monitoringHandler(logins *httpLogins) http.Handler {
 	c := n.o.Config
 	o := console.Options{
 		Metrics: n.metricsHandler(), NotReady: n.notReadyReasons, Loopback: n.loopbackHTTP(), PublicMetrics: c.PublicMetrics,
-		Hosts: c.HTTPHosts, Critical: n.otherClusterWarnings,
+		Hosts: c.HTTPHosts, Critical: n.otherClusterWarnings, NoPasswords: c.NoHTTPPasswords,
 	}
 	if n.httpNeedsLogin() {
 		o.Authorize = logins.authorize
@@ -85,7 +85,7 @@ func (h *httpLogins) authorize(r *http.Request, op acl.Operation) (*http.Request
 	}
 	decide := func(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
 		return n.guard.Decide(acl.Request{
-			Principal: login.Principal, Host: remoteHost(r), Operation: op, Type: t, Name: name,
+			Principal: login.Principal, Groups: login.Groups, Host: remoteHost(r), Operation: op, Type: t, Name: name,
 		})
 	}
 	if d := decide(op, acl.Cluster, acl.ClusterName); !d.Allowed {

@@ -29,6 +29,7 @@ func (n *Node) securityFacts() *private.Security {
 		Authorizer: a.Enabled, AllowIfNoACL: a.AllowIfNoACL,
 		AnonymousSuper: slices.Contains(a.SuperUsers, protocol.Anonymous),
 		ACLs:           acls.Len(), OpenACLs: countOpenACLs(acls), Audit: n.audit != nil,
+		GroupACLs: countGroupACLs(acls), ReadsGroups: a.Groups,
 		ConsoleOpen: c.Console && !secured && (c.ConsoleRecords || c.ConsoleWrite), PublicMetrics: c.PublicMetrics,
 	}
 	for _, l := range c.Listeners {
@@ -107,6 +108,15 @@ func countOpenACLs(acls *acl.Set) (open int) {
 		}
 	}
 	return open
+}
+
+func countGroupACLs(acls *acl.Set) (n int) {
+	for b := range acls.All() {
+		if b.ForGroup() {
+			n++
+		}
+	}
+	return n
 }
 
 // secretFiles lists the files with keys and passwords. The list may hold the empty name.

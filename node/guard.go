@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/security/acl"
@@ -37,8 +38,14 @@ func (n *Node) openGuard(_ context.Context, parts *stages) (err error) {
 	} else if stored := acls().Len(); stored > 0 {
 		n.log.Warn("the cluster has ACLs, but this broker does not enforce them; set authorizer.class.name=karst", "acls", stored)
 	}
+	if stored := countGroupACLs(acls()); stored > 0 && c.Enabled && !c.Groups {
+		n.log.Warn("the ACLs of groups do not apply on this broker; set karst.sasl.oauthbearer.groups.claim.name",
+			"acls", stored)
+	}
 	if policy != nil || n.audit != nil {
 		n.guard = &broker.Guard{Policy: policy, ACLs: acls, Store: n.cluster.Security(), Audit: n.audit}
+		n.guard.ReadsGroups = c.Groups
+		n.guard.GroupsWait = func() bool { return n.quorum.Image().Level() < metadata.TokenGroupsLevel }
 	}
 	return nil
 }

@@ -26,7 +26,10 @@ const (
 	maxAuditedLogins   = 10_000
 )
 
-var errPassword = errors.New("wrong user or password")
+var (
+	errPassword    = errors.New("wrong user or password")
+	errNoPasswords = errors.New("passwords are switched off (karst.http.passwords)")
+)
 
 // httpLogins implements console.Logins for a node. It accepts the credentials that the listeners
 // accept. Every kind of login ends in finishLogin, so each one reaches the audit log.
@@ -68,6 +71,9 @@ func (h *httpLogins) Password(r *http.Request, user, password string) (console.L
 	return h.loginByPassword(r, strings.Clone(user), strings.Clone(password), true) // a session must not hold the form
 }
 
+// TakesPasswords is part of console.Logins.
+func (h *httpLogins) TakesPasswords() bool { return !h.n.o.Config.NoHTTPPasswords }
+
 // StartSignOn is part of console.Logins.
 func (h *httpLogins) StartSignOn(r *http.Request, a sso.Attempt) (string, error) {
 	return h.n.logins.StartSignOn(r.Context(), a)
@@ -83,6 +89,9 @@ func (h *httpLogins) FinishSignOn(r *http.Request, a sso.Attempt, code string) (
 // so that a changed password or a deleted user ends the session.
 func (h *httpLogins) loginByPassword(r *http.Request, user, password string, session bool) (console.Login, error) {
 	a := loginAttempt{Holder: sasl.Holder{Principal: "User:" + user}, mechanism: "PLAIN", session: session}
+	if !h.TakesPasswords() {
+		return h.finishLogin(r, a, errNoPasswords)
+	}
 	a.valid = func(r *http.Request) error {
 		if !h.n.logins.CheckPassword(r.Context(), user, password) {
 			return errPassword
@@ -93,7 +102,7 @@ func (h *httpLogins) loginByPassword(r *http.Request, user, password string, ses
 }
 
 func (h *httpLogins) loginByToken(r *http.Request, token string) (console.Login, error) {
-	who, err := h.n.logins.CheckToken(token)
+	who, err := h.n.logins.CheckToken(r.Context(), token)
 	return h.finishLogin(r, loginAttempt{Holder: who, mechanism: "OAUTHBEARER", valid: func(*http.Request) error {
 		if time.Now().After(who.Expires) {
 			return errors.New("the token has expired")
@@ -118,11 +127,13 @@ func (h *httpLogins) loginByCertificate(r *http.Request) (console.Login, error) 
 func (h *httpLogins) finishLogin(r *http.Request, a loginAttempt, failure error) (console.Login, error) {
 	var ended func() error
 	if failure == nil {
-		ended, failure = h.n.logins.Admit(login.Proof{Principal: a.Principal, Bearer: !a.Expires.IsZero(), Issued: a.Issued})
+		ended, failure = h.n.logins.Admit(login.Proof{
+			Principal: a.Principal, Bearer: !a.Expires.IsZero(), Issued: a.Issued, Ended: a.Ended,
+		})
 	}
 	event := audit.Event{
 		Kind: audit.Login, Allowed: failure == nil, Principal: a.Principal, Host: remoteHost(r).String(),
-		Listener: config.HTTPListener, Mechanism: a.mechanism,
+		Listener: config.HTTPListener, Mechanism: a.mechanism, Detail: strings.Join(a.Groups, ", "),
 	}
 	if failure != nil {
 		event.Request, event.Detail = r.URL.Path, failure.Error()
@@ -135,7 +146,7 @@ func (h *httpLogins) finishLogin(r *http.Request, a loginAttempt, failure error)
 		event.Request = r.URL.Path
 		h.n.audit.Log(event)
 	}
-	return console.Login{Principal: a.Principal, Holds: func(r *http.Request) bool {
+	return console.Login{Principal: a.Principal, Groups: a.Groups, Holds: func(r *http.Request) bool {
 		return ended() == nil && (a.valid == nil || a.valid(r) == nil)
 	}}, nil
 }

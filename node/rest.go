@@ -131,7 +131,9 @@ func (n *Node) recordsHandler(gate console.Gate) http.Handler {
 	gate.Refuse = rest.Refuse
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if login, ok := gate.Admit(w, r); ok {
-			n.api.records.Serve(w, r, rest.User{Principal: login.Principal, Host: remoteHost(r), Holds: login.Holds})
+			n.api.records.Serve(w, r, rest.User{
+				Principal: login.Principal, Groups: login.Groups, Host: remoteHost(r), Holds: login.Holds,
+			})
 		}
 	})
 }
@@ -146,13 +148,13 @@ func (n *Node) registryHandler(gate console.Gate) http.Handler {
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if login, ok := gate.Admit(w, r); ok {
-			n.schemas.ServeHTTP(w, r, httpIdentity(login.Principal, remoteHost(r)))
+			n.schemas.ServeHTTP(w, r, httpIdentity(login.Principal, login.Groups, remoteHost(r)))
 		}
 	})
 }
 
-func httpIdentity(principal string, host netip.Addr) protocol.Identity {
-	return protocol.Identity{Principal: principal, Host: host, Listener: config.HTTPListener}
+func httpIdentity(principal string, groups []string, host netip.Addr) protocol.Identity {
+	return protocol.Identity{Principal: principal, Groups: groups, Host: host, Listener: config.HTTPListener}
 }
 
 // startRecordsAPI starts the REST API for records. Call it after startRelay, so that it stops first
@@ -163,7 +165,7 @@ func (n *Node) startRecordsAPI(parts *stages) {
 		Security: n.cluster.Security().State,
 		Audit:    n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, openFileLimit()/16)),
 		Schemas: func(ctx context.Context, u rest.User, q private.SchemaCall) private.SchemaAnswer {
-			return n.schemas.Serve(ctx, httpIdentity(u.Principal, u.Host), q)
+			return n.schemas.Serve(ctx, httpIdentity(u.Principal, u.Groups, u.Host), q)
 		},
 	})
 	n.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{

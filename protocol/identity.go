@@ -12,6 +12,9 @@ type Identity struct {
 	Listener  string
 	Mechanism string // the SASL mechanism, "SSL" for a client certificate, "" without a login
 	ViaToken  bool   // the login used a delegation token
+	// Groups has "Group:" and the name for each group that the login's OAuth token names. It is
+	// nil if the login says nothing about groups, and empty if the token names none.
+	Groups []string
 }
 
 // Identity returns who sent the call.

@@ -191,7 +191,7 @@ func (s *saslSession) succeed(step Step) (lifetime time.Duration) {
 	c.releaseLoginSlot()
 	c.frames.minBytes, c.frames.maxBytes = minFrameBytes, c.srv.opts.MaxFrameBytes
 	who := s.identity(step.Principal)
-	who.ViaToken = step.ViaToken
+	who.ViaToken, who.Groups = step.ViaToken, step.Groups
 	c.ended.Store(new(step.Ended))
 	c.loggedIn(who, s.clientID)
 	return lifetime

@@ -50,6 +50,7 @@ type Step struct {
 	TokenID string    // with ViaToken
 	Bearer  bool      // the credential is an OAuth token
 	Issued  time.Time // of that token; zero: not known
+	Groups  []string  // of that token; see Identity
 	Ended   Ended     // nil: the login cannot be revoked
 
 	// Failure ends the login. With a Reply, the client receives that first and fails at its next message (RFC 7628).

@@ -111,6 +111,10 @@ func clusterDefaultFeature(level Level, option string) feature {
 	}
 }
 
+// TokenGroupsLevel is the cluster level from which all brokers know the groups of a login. They
+// have no row in features, because nothing about them is stored.
+const TokenGroupsLevel Level = 4
+
 // SchemaLevel is the cluster level that the schema registry needs.
 const SchemaLevel Level = 3
 

@@ -46,6 +46,7 @@ type Frame struct {
 	Cluster, Version string
 	Menu             []MenuGroup
 	User, Token      string
+	UserGroups       string
 	NoLogOut         bool // the browser would log in again by itself
 	Measured         time.Time
 	MeasuredBy       int32

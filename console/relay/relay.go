@@ -54,6 +54,7 @@ type header struct {
 	Principal string     `json:"principal"`
 	Host      netip.Addr `json:"host"`
 	Listener  string     `json:"listener"`
+	Groups    []string   `json:"groups,omitempty"`
 }
 
 // New returns a relay. It serves no streams before Run is called.
@@ -95,7 +96,8 @@ func (r *Relay) serve(ctx context.Context, c net.Conn) {
 		return
 	}
 	_ = c.SetDeadline(time.Time{})
-	r.o.Server.ServeAs(ctx, stream{c, h.Host}, h.Listener, protocol.Identity{Principal: h.Principal, Host: h.Host, Listener: "http"})
+	who := protocol.Identity{Principal: h.Principal, Groups: h.Groups, Host: h.Host, Listener: "http"}
+	r.o.Server.ServeAs(ctx, stream{c, h.Host}, h.Listener, who)
 }
 
 // stream is a relayed connection whose remote address is that of the user's browser.
@@ -114,23 +116,22 @@ func (s stream) Write(p []byte) (int, error) {
 	return s.Conn.Write(p)
 }
 
-// Client returns a Kafka client whose requests have the permissions of a principal. The caller
-// closes it.
-func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo.Client, error) {
-	h := header{principal, host, r.widestListener()}
-	text, err := h.encode()
-	if err != nil {
+// Client returns a Kafka client whose requests have the permissions of a user. The caller closes
+// it.
+func (r *Relay) Client(who protocol.Identity, more ...kgo.Opt) (*kgo.Client, error) {
+	h := r.headerOf(who)
+	if _, err := h.encode(); err != nil {
 		return nil, err
 	}
 	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
 		if addr == seed {
-			return r.open(ctx, r.o.ID, text)
+			return r.open(ctx, r.o.ID, h)
 		}
 		b := r.brokerByAddr(h.Listener)[addr]
 		if b == nil {
 			return nil, fmt.Errorf("no broker advertises %s", addr)
 		}
-		return r.open(ctx, b.ID, text)
+		return r.open(ctx, b.ID, h)
 	}
 	// The caller's options come second, so they can replace the seed broker and the client id.
 	opts := append([]kgo.Opt{kgo.SeedBrokers(seed), kgo.ClientID(ClientID)}, more...)
@@ -140,19 +141,19 @@ func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo
 	)...)
 }
 
-// Dial opens one connection that speaks Kafka's protocol to a broker, as a principal.
-func (r *Relay) Dial(ctx context.Context, principal string, host netip.Addr, to metadata.BrokerID) (net.Conn, error) {
-	text, err := header{principal, host, r.widestListener()}.encode()
-	if err != nil {
-		return nil, err
-	}
-	return r.open(ctx, to, text)
+// Dial opens one connection that speaks Kafka's protocol to a broker, as a user.
+func (r *Relay) Dial(ctx context.Context, who protocol.Identity, to metadata.BrokerID) (net.Conn, error) {
+	return r.open(ctx, to, r.headerOf(who))
+}
+
+func (r *Relay) headerOf(who protocol.Identity) header {
+	return header{Principal: who.Principal, Groups: who.Groups, Host: who.Host, Listener: r.widestListener()}
 }
 
 func (h header) encode() ([]byte, error) {
 	text, err := json.Marshal(h)
 	if err != nil || len(text) > math.MaxUint16 || !utf8.ValidString(h.Principal) { // JSON would change the name
-		return nil, errors.New("the user's name is too long or not UTF-8")
+		return nil, errors.New("the user's name or groups are too long or not UTF-8")
 	}
 	return append(binary.BigEndian.AppendUint16(nil, uint16(len(text))), text...), nil
 }
@@ -183,18 +184,22 @@ func (r *Relay) brokerByAddr(listener string) map[string]*metadata.Broker {
 	return all
 }
 
-func (r *Relay) open(ctx context.Context, to metadata.BrokerID, header []byte) (net.Conn, error) {
-	c, err := r.dial(ctx, to)
+func (r *Relay) open(ctx context.Context, to metadata.BrokerID, h header) (net.Conn, error) {
+	text, err := h.encode()
 	if err != nil {
 		return nil, err
 	}
-	if _, err := c.Write(header); err != nil {
+	c, err := r.dial(ctx, to, len(h.Groups) > 0)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.Write(text); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
 }
 
-func (r *Relay) dial(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
+func (r *Relay) dial(ctx context.Context, to metadata.BrokerID, hasGroups bool) (net.Conn, error) {
 	switch b, known := r.o.Image().Broker(to); {
 	case to == r.o.ID:
 		near, far := net.Pipe()
@@ -211,7 +216,11 @@ func (r *Relay) dial(ctx context.Context, to metadata.BrokerID) (net.Conn, error
 		// broker can serve the request.
 		return nil, &net.OpError{Op: "dial", Err: fmt.Errorf("broker %d runs a release without the console: upgrade it", b.ID)}
 	default:
-		c, _, err := r.o.Link.DialAddr(ctx, b.ClusterAddr, link.Console)
+		c, peer, err := r.o.Link.DialAddr(ctx, b.ClusterAddr, link.Console)
+		if err == nil && hasGroups && peer.Level < metadata.TokenGroupsLevel { // it would miss a group's Deny
+			_ = c.Close() // nothing was written
+			return nil, &net.OpError{Op: "dial", Err: fmt.Errorf("broker %d runs a release without groups: upgrade it", b.ID)}
+		}
 		return c, err
 	}
 }

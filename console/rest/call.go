@@ -56,7 +56,9 @@ func (c *call) topic(name string, op acl.Operation) (*metadata.Topic, error) {
 
 func (c *call) require(topic string, op acl.Operation) error {
 	u := c.user
-	d := c.s.o.Decide(acl.Request{Principal: u.Principal, Host: u.Host, Operation: op, Type: acl.Topic, Name: topic})
+	d := c.s.o.Decide(acl.Request{
+		Principal: u.Principal, Groups: u.Groups, Host: u.Host, Operation: op, Type: acl.Topic, Name: topic,
+	})
 	if d.Allowed {
 		return nil
 	}

@@ -7,11 +7,13 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/rawconn"
 )
 
@@ -26,6 +28,7 @@ type brokerConnKey struct {
 	principal string
 	host      netip.Addr
 	broker    metadata.BrokerID
+	groups    string // a user's next token may have others
 }
 
 // brokerConn is one user's connection to a broker. It has at most one request in flight. Versions
@@ -56,12 +59,13 @@ func askBroker[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Requ
 // request for the duration wait. After an error, the broker has not received the whole request.
 func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Request, wait time.Duration,
 ) (*brokerConn, error) {
-	key := brokerConnKey{c.user.Principal, c.user.Host, to}
+	key := brokerConnKey{c.user.Principal, c.user.Host, to, strings.Join(c.user.Groups, "\x00")}
 	l, ok := c.s.links.take(key)
 	if !ok {
 		dialing, cancel := context.WithTimeout(ctx, brokerTimeout)
 		defer cancel()
-		conn, err := c.s.o.Dial(dialing, key.principal, key.host, to)
+		who := protocol.Identity{Principal: key.principal, Groups: c.user.Groups, Host: key.host}
+		conn, err := c.s.o.Dial(dialing, who, to)
 		if err != nil {
 			return nil, unreachable{fmt.Errorf("broker %d cannot be reached: %w", to, err)}
 		}

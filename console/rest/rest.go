@@ -25,6 +25,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
@@ -43,7 +44,7 @@ const (
 type Options struct {
 	ID metadata.BrokerID
 	// Dial connects to a broker as a user.
-	Dial   func(ctx context.Context, principal string, host netip.Addr, to metadata.BrokerID) (net.Conn, error)
+	Dial   func(ctx context.Context, who protocol.Identity, to metadata.BrokerID) (net.Conn, error)
 	Image  func() *metadata.Image
 	Layers func(im *metadata.Image, topic string) config.Layers
 	// Security returns the security metadata, with every change that this broker has acknowledged.
@@ -60,6 +61,7 @@ type Options struct {
 // User identifies the sender of a request.
 type User struct {
 	Principal string
+	Groups    []string
 	Host      netip.Addr
 	Holds     func(*http.Request) bool // whether the login is still valid; nil: security is off
 }

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
 	"strings"
 	"sync"
 	"testing"
@@ -21,6 +20,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -54,7 +54,7 @@ func withRig(t *testing.T, test func(*rig)) {
 			Layers:   func(*metadata.Image, string) config.Layers { return config.Layers{} },
 			Security: im.Security,
 			Decide:   func(acl.Request) acl.Decision { return acl.Decision{Allowed: true} },
-			Dial: func(context.Context, string, netip.Addr, metadata.BrokerID) (net.Conn, error) {
+			Dial: func(context.Context, protocol.Identity, metadata.BrokerID) (net.Conn, error) {
 				near, far := net.Pipe()
 				go r.serveKafka(far)
 				return near, nil

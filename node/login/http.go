@@ -1,6 +1,8 @@
 package login
 
 import (
+	"cmp"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -48,15 +50,29 @@ func (p *Port) Listen(plain net.Listener) net.Listener {
 	})
 }
 
-// CheckToken verifies a bearer token as any listener with signed OAUTHBEARER tokens would.
-func (ls *Listeners) CheckToken(token string) (who sasl.Holder, err error) {
-	err = errors.New("no listener accepts signed OAUTHBEARER tokens")
+// CheckToken verifies a bearer token as any listener with signed OAUTHBEARER tokens would. It asks
+// all of them before it waits for a key, so that one issuer's tokens never wait for another issuer.
+func (ls *Listeners) CheckToken(ctx context.Context, token string) (who sasl.Holder, err error) {
+	noWait, cancel := context.WithCancel(ctx)
+	cancel()
+	var bearers []*sasl.Bearer
 	for _, name := range slices.Sorted(maps.Keys(ls.byName)) {
-		if bearer := ls.byName[name].current.Load().bearer; bearer != nil && err != nil {
-			who, err = bearer.AccessToken(token)
+		if bearer := ls.byName[name].current.Load().bearer; bearer != nil {
+			bearers = append(bearers, bearer)
 		}
 	}
-	return who, err
+	for _, ctx := range []context.Context{noWait, ctx} {
+		for _, bearer := range bearers {
+			claimed, refusal := bearer.AccessToken(ctx, token)
+			if refusal == nil {
+				return claimed, nil
+			}
+			if err == nil || errors.Is(err, sasl.ErrUnknownKey) || claimed.Principal != "" { // it says more
+				who, err = claimed, refusal
+			}
+		}
+	}
+	return who, cmp.Or(err, errors.New("no listener accepts signed OAUTHBEARER tokens"))
 }
 
 // CheckCertificate returns the principal of a connection that the Port accepted with a certificate.

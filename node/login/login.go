@@ -48,6 +48,11 @@ type Listeners struct {
 	byName   map[string]*listener
 	sso      *singleSignOn // nil: off
 
+	// These serve the check of the names in tokens.
+	signOn           bool
+	superUsers       []string
+	warnOfSharedName sync.Once
+
 	ctx       context.Context // for refreshing the OAuth key sets; Close cancels it
 	cancel    context.CancelFunc
 	refreshes sync.WaitGroup
@@ -131,6 +136,7 @@ func Open(static, effective *config.Broker, o Options) (*Listeners, error) {
 		logins: promauto.With(o.Registry).NewCounterVec(prometheus.CounterOpts{
 			Name: "karst_logins_total", Help: "Logins and re-authentications, by result: ok or failed.",
 		}, []string{"listener", "mechanism", "result"}),
+		signOn: static.SingleSignOn != nil, superUsers: static.Authorization.SuperUsers,
 	}
 	ls.ctx, ls.cancel = context.WithCancel(context.Background())
 	for name, settings := range static.Logins {
@@ -241,6 +247,8 @@ func (ls *Listeners) reportLogin(who protocol.Identity, clientID string, failure
 		result, event.Detail = "failed", failure.Error()
 	} else if who.ViaToken {
 		event.Detail = "delegation token"
+	} else {
+		event.Detail = strings.Join(who.Groups, ", ")
 	}
 	ls.logins.WithLabelValues(who.Listener, who.Mechanism, result).Inc()
 	ls.o.Audit.Log(event)

@@ -27,6 +27,8 @@ type Proof struct {
 	Bearer    bool      // the credential is a token of an OAuth issuer
 	Issued    time.Time // that token's iat claim; zero: it has none
 	TokenID   string    // the id of the delegation token, if one was used
+
+	Ended protocol.Ended // a further way in which the login can end; may be nil
 }
 
 var (
@@ -63,6 +65,8 @@ func admit(p Proof, before Revocations, current func() Revocations) (protocol.En
 			return errRevoked
 		case p.TokenID != "" && now.TokenExpiry(p.TokenID) <= time.Now().UnixMilli():
 			return errTokenEnded
+		case p.Ended != nil:
+			return p.Ended()
 		}
 		return nil
 	}
@@ -97,6 +101,7 @@ func (ls *Listeners) withRevocationCheck(exchange protocol.Exchange) protocol.Ex
 		}
 		var err error
 		proof := Proof{Principal: step.Principal, Bearer: step.Bearer, Issued: step.Issued, TokenID: step.TokenID}
+		proof.Ended = step.Ended
 		if step.Ended, err = admit(proof, before, ls.o.Revocations); err != nil {
 			return protocol.Step{
 				Principal: step.Principal, Failure: &protocol.LoginError{Message: "Authentication failed: " + err.Error()},

@@ -188,6 +188,7 @@ func (ls *Listeners) newBearer(l *listener, m config.Mechanism, o config.OAuth, 
 			SubjectClaim: cmp.Or(jaas["unsecuredValidatorPrincipalClaimName"], "sub"),
 			ScopeClaim:   cmp.Or(jaas["unsecuredValidatorScopeClaimName"], "scope"),
 			Scopes:       strings.Fields(jaas["unsecuredValidatorRequiredScope"]),
+			GroupsClaim:  o.GroupsClaim,
 		}, nil
 	}
 	if l.keys == nil { // the key set's settings cannot change at run time
@@ -201,11 +202,12 @@ func (ls *Listeners) newBearer(l *listener, m config.Mechanism, o config.OAuth, 
 	return &sasl.Bearer{
 		Verify: l.keys.Verify, Now: time.Now, ClockSkew: o.ClockSkew, SubjectClaim: o.SubjectClaim,
 		Issuer: o.Issuer, Audiences: o.Audiences, MaxLifetime: o.MaxLifetime,
+		GroupsClaim: o.GroupsClaim, UnverifiedAddress: o.UnverifiedAddress, CheckName: ls.nameCheck(o),
 	}, nil
 }
 
 // openKeySet opens the OAuth issuer's key set. It takes the trust store for the issuer's server
-// from the JAAS options, as Kafka does.
+// from the JAAS options, as Kafka does, or else from Karst's own setting.
 func (ls *Listeners) openKeySet(listener string, o config.OAuth, jaas map[string]string) (*sasl.KeySet, error) {
 	k, err := keySetOptions(o)
 	if err != nil {
@@ -215,8 +217,11 @@ func (ls *Listeners) openKeySet(listener string, o config.OAuth, jaas map[string
 		TrustStore: jaas["ssl.truststore.location"], TrustStorePassword: jaas["ssl.truststore.password"],
 		TrustPEM: jaas["ssl.truststore.certificates"],
 	}
+	if trust.TrustStore == "" && trust.TrustPEM == "" {
+		trust.TrustStore = o.TrustStore
+	}
 	if k.Roots, err = trust.LoadTrust(); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("the issuer's trust store: %w", err)
 	}
 	k.Failures, k.Listener = ls.o.Failures, listener
 	return sasl.OpenKeySet(ls.ctx, k, ls.o.Logger)

@@ -90,7 +90,8 @@ func (ls *Listeners) StartSignOn(ctx context.Context, a sso.Attempt) (string, er
 	if ls.sso == nil {
 		return "", errNoSingleSignOn
 	}
-	return ls.sso.LoginURL(ctx, a)
+	address, err := ls.sso.LoginURL(ctx, a)
+	return address, sasl.ExplainUntrusted(err)
 }
 
 // FinishSignOn returns who has logged in at the provider.
@@ -98,9 +99,12 @@ func (ls *Listeners) FinishSignOn(ctx context.Context, a sso.Attempt, code strin
 	if ls.sso == nil {
 		return sasl.Holder{}, errNoSingleSignOn
 	}
-	token, err := ls.sso.IDToken(ctx, a, code)
+	tokens, err := ls.sso.Exchange(ctx, a, code)
 	if err != nil {
 		return sasl.Holder{}, err
 	}
-	return ls.sso.bearer.IDToken(token, ls.sso.clientID, a.Nonce)
+	return ls.sso.bearer.IDToken(ctx, sasl.SignOn{
+		IDToken: tokens.ID, ClientID: ls.sso.clientID, Nonce: a.Nonce,
+		UserInfo: func() ([]byte, error) { return ls.sso.UserInfo(ctx, tokens) },
+	})
 }

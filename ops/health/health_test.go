@@ -106,6 +106,10 @@ var faults = []example{
 		"crl-outdated", "warning broker 2: SSL: old",
 		false, onBroker2(func(n *private.Node) { n.Certificates[0].CRLProblem = "old" }),
 	},
+	{
+		"group-acls-ignored", "warning broker 1: no ACL of a group", false,
+		secured(func(s *security) { s.GroupACLs, s.ReadsGroups = 1, true }),
+	},
 	{"listener-unusable", `""`, false, advertising("")},
 	{"listener-unusable", "0.0.0.0", false, advertising("0.0.0.0")},
 	{"listener-unusable", "::", false, advertising("::")},

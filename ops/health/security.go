@@ -22,6 +22,7 @@ func securityChecks() []Check {
 			tokensUnverified),
 		securityCheck("no-authorizer", "users log in, or ACLs are stored, but no ACL is enforced", noAuthorizer),
 		securityCheck("allow-everyone", "settings and ACLs that give rights to everybody", allowEveryone),
+		{"group-acls-ignored", "ACLs of groups that a broker does not apply", Logs, groupACLsIgnored, nil},
 		securityCheck("cluster-port-plain", "the cluster port takes connections without a certificate", clusterPortPlain),
 		securityCheck("no-gossip-key", "gossip is neither encrypted nor authenticated", noGossipKey),
 		securityCheck("http-plain", "the console takes logins over plain HTTP", httpPlain),
@@ -246,6 +247,29 @@ func crlOutdated(s *Snapshot) (out []Finding) {
 				})
 			}
 		}
+	}
+	return out
+}
+
+// groupACLsIgnored reports the brokers that give no login any groups, although ACLs name some. It
+// is a warning if other brokers do, since a person can then escape a Deny by choosing the broker.
+// Earlier releases had no groups, so no script that relies on the exit status is affected.
+func groupACLsIgnored(s *Snapshot) (out []Finding) {
+	severity, acls := Info, 0
+	for _, a := range s.Logs {
+		if a.Security != nil {
+			acls = max(acls, a.Security.GroupACLs) // an earlier release does not count them
+			if a.Security.ReadsGroups {
+				severity = Warning
+			}
+		}
+	}
+	out = securityCheck("", "", func(b *private.Security) []weakness {
+		return weaknessIf(b.Authorizer && !b.ReadsGroups && acls > 0, "no ACL of a group applies, not even a Deny",
+			"set karst.sasl.oauthbearer.groups.claim.name on every broker, or delete those ACLs")
+	}).run(s)
+	for i := range out {
+		out[i].Severity = severity
 	}
 	return out
 }

@@ -43,6 +43,7 @@ var weaknesses = []example{
 	{"password-in-clear", "PLAIN", false, listener(private.Port{Login: true, Cleartext: true})},
 	{"token-unverified", "unsigned", false, secured(func(s *security) { s.Listeners[0].AnyToken = true })},
 	{"no-authorizer", "no ACL", false, secured(func(s *security) { s.Authorizer = false })},
+	{"group-acls-ignored", "info brokers 1, 2, 3: no ACL", false, secured(func(s *security) { s.GroupACLs = 1 })},
 	{
 		"no-authorizer", "no ACL", false,
 		secured(func(s *security) { s.Authorizer, s.Listeners[0].Login, s.ACLs = false, false, 1 }),

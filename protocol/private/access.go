@@ -18,6 +18,8 @@ type ACLQuestion struct {
 	Operation    int8   `json:"operation"`
 	ResourceType int8   `json:"resource_type"`
 	Resource     string `json:"resource"`
+
+	Groups []string `json:"groups,omitempty"` // the principal's groups, each as Group:NAME
 }
 
 // ACLDecision is the authorizer's answer.
@@ -25,6 +27,12 @@ type ACLDecision struct {
 	Allowed bool   `json:"allowed"`
 	Basis   string `json:"basis"`         // SuperUser, MatchingAcl, DefaultAllow, DefaultDeny or NoAuthorizer
 	ACL     string `json:"acl,omitempty"` // the deciding ACL in words, for MatchingAcl
+
+	Group string `json:"group,omitempty"` // the principal of that ACL, if it is a group
+	// ReadsGroups says that tokens give groups on this broker. Otherwise the question's groups did
+	// not count. GroupsWait says that only their Deny rules count, until the cluster level rises.
+	ReadsGroups bool `json:"reads_groups,omitempty"`
+	GroupsWait  bool `json:"groups_wait,omitempty"`
 	Failure
 }
 

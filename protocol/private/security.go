@@ -17,6 +17,9 @@ type Security struct {
 	OpenACLs int  `json:"open_acls"`
 	Audit    bool `json:"audit"`
 
+	GroupACLs   int  `json:"group_acls,omitempty"`   // the ACLs whose principal is a group
+	ReadsGroups bool `json:"reads_groups,omitempty"` // tokens give groups
+
 	ConsoleOpen   bool `json:"console_open"` // it shows records or makes changes without a login
 	PublicMetrics bool `json:"public_metrics"`
 

@@ -150,6 +150,7 @@ func aclOperation(op state.Operation) acl.Operation {
 // aclRequest builds the ACL request for an operation on a topic, or on the cluster if topic is "".
 func (u *userCall) aclRequest(op acl.Operation, topic string) acl.Request {
 	q := acl.Request{Principal: u.who.Principal, Host: u.who.Host, Operation: op, Type: acl.Topic, Name: topic}
+	q.Groups = u.who.Groups
 	if topic == "" {
 		q.Type, q.Name = acl.Cluster, acl.ClusterName
 	}

@@ -164,3 +164,29 @@ func TestDecideDoesNotAllocate(t *testing.T) {
 		t.Errorf("%v allocations", n)
 	}
 }
+
+func TestGroups(t *testing.T) {
+	allow, deny := on(Allow, Read, "app-"), on(Deny, All, "app-x")
+	staff, contractors := allow.by("Group:staff", "*"), deny.by("Group:contractors", "*")
+	for name, c := range map[string]struct {
+		set     *Set
+		groups  string
+		allowed bool
+		decided string
+	}{
+		"a member":              {setOf(staff, contractors), "Group:other Group:staff", true, "Group:staff"},
+		"no member":             {setOf(staff), "Group:Staff Group:staff-2", false, ""},
+		"one group's Deny":      {setOf(staff, contractors), "Group:staff Group:contractors", false, "Group:contractors"},
+		"against an own Allow":  {setOf(on(Allow, All, "app-x"), contractors), "Group:contractors", false, "Group:contractors"},
+		"an own Deny":           {setOf(staff, deny), "Group:staff", false, ""},
+		"another host":          {setOf(staff, deny.by("Group:staff", "10.0.0.8")), "Group:staff", true, "Group:staff"},
+		"any group":             {setOf(allow, deny.by("Group:*", "*")), "Group:staff", false, "Group:*"},
+		"any group, and has no": {setOf(allow, deny.by("Group:*", "*")), "", true, ""},
+	} {
+		q := request(Read, "app-x")
+		q.Groups = strings.Fields(c.groups)
+		if d := new(Policy).Decide(c.set, q); d.Allowed != c.allowed || d.Group() != c.decided {
+			t.Errorf("%s: allowed %t by %s", name, d.Allowed, d.Rule())
+		}
+	}
+}

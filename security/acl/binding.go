@@ -17,6 +17,11 @@ const (
 	Wildcard = "*"
 	// Everyone is the principal that matches every user.
 	Everyone = "User:*"
+	// GroupPrefix begins the principal of a group of users. It is unrelated to the resource type
+	// Group, which is a group of consumers.
+	GroupPrefix = "Group:"
+	// anyGroup is the principal that matches every user who is in a group.
+	anyGroup = GroupPrefix + Wildcard
 
 	// maxText is the longest string that every version of the protocol can carry.
 	maxText = 1<<15 - 1
@@ -30,7 +35,7 @@ type Binding struct {
 	Type       ResourceType
 	Name       string
 	Pattern    PatternType
-	Principal  string // "User:alice" or Everyone
+	Principal  string // "User:alice", "Group:sales" or Everyone
 	Host       string // an address, a network in CIDR form or Wildcard; other text never matches
 	Operation  Operation
 	Permission Permission
@@ -78,6 +83,9 @@ func network(host string) netip.Prefix {
 	}
 	return netip.Prefix{}
 }
+
+// ForGroup reports whether the binding's principal is a group of users.
+func (b Binding) ForGroup() bool { return strings.HasPrefix(b.Principal, GroupPrefix) }
 
 // Covers reports whether the binding's pattern includes a resource name.
 func (b Binding) Covers(name string) bool {

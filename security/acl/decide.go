@@ -15,6 +15,7 @@ type Policy struct {
 // Request asks whether a principal may perform an operation on a resource.
 type Request struct {
 	Principal string
+	Groups    []string   // the principal's groups, each with GroupPrefix
 	Host      netip.Addr // the zero value matches only bindings for every host
 	Operation Operation
 	Type      ResourceType
@@ -48,7 +49,16 @@ func (d Decision) Rule() string {
 	return string(d.Reason)
 }
 
-// Decide answers a request. A super user is always allowed; otherwise a matching Deny wins over every Allow.
+// Group returns the principal of the deciding ACL if that is a group, and "" otherwise.
+func (d Decision) Group() string {
+	if d.ACL != nil && d.ACL.ForGroup() {
+		return d.ACL.Principal
+	}
+	return ""
+}
+
+// Decide answers a request. A super user is always allowed. Otherwise a Deny of the user or of any
+// of their groups wins over every Allow.
 func (p *Policy) Decide(s *Set, q Request) Decision {
 	if slices.Contains(p.SuperUsers, q.Principal) {
 		return Decision{Allowed: true, Reason: SuperUser}
@@ -89,14 +99,24 @@ func (p *Policy) AllowsAny(s *Set, q Request) bool {
 	return allowed
 }
 
-// match returns the strongest rule that applies to the request's principal, host and operation, or nil.
-func (rs rules) match(q *Request) (best *rule) {
-	for _, principal := range [...]string{q.Principal, Everyone} {
-		i, _ := slices.BinarySearchFunc(rs, principal, func(r *rule, p string) int { return strings.Compare(r.Principal, p) })
-		for ; i < len(rs) && rs[i].Principal == principal; i++ {
-			if rs[i].applies(q) {
-				best = winningRule(best, rs[i])
-			}
+// match returns the strongest rule that applies to the request's principal or groups, host and
+// operation, or nil.
+func (rs rules) match(q *Request) *rule {
+	best := winningRule(rs.matchPrincipal(q, q.Principal), rs.matchPrincipal(q, Everyone))
+	for _, group := range q.Groups {
+		best = winningRule(best, rs.matchPrincipal(q, group))
+	}
+	if len(q.Groups) > 0 {
+		best = winningRule(best, rs.matchPrincipal(q, anyGroup))
+	}
+	return best
+}
+
+func (rs rules) matchPrincipal(q *Request, principal string) (best *rule) {
+	i, _ := slices.BinarySearchFunc(rs, principal, func(r *rule, p string) int { return strings.Compare(r.Principal, p) })
+	for ; i < len(rs) && rs[i].Principal == principal; i++ {
+		if rs[i].applies(q) {
+			best = winningRule(best, rs[i])
 		}
 	}
 	return best

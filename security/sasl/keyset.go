@@ -4,20 +4,20 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
 	"os"
-	"strings"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -43,20 +43,33 @@ type KeySetOptions struct {
 	Listener                     string // names the set in a failure
 }
 
-// KeySet holds an issuer's public keys. Logins never wait for a fetch, and a failed fetch keeps the old keys.
+// KeySet holds an issuer's public keys. A failed fetch keeps the old keys.
+//
+// A token with an unknown key may be the first after a rotation, so its login waits for one fetch
+// (OpenID Connect Core 1.0, 10.1.1). Anybody can send such a token. Therefore only Run fetches, all
+// waiting logins share its fetch, and logins with a known key never wait.
 type KeySet struct {
 	o       KeySetOptions
 	log     *slog.Logger
-	keys    atomic.Pointer[[]jose.JSONWebKey]
-	unknown chan struct{} // a token named a key that is not in the set
+	current atomic.Pointer[fetchedKeys]
+	fetches atomic.Int64  // how many have begun
+	unknown chan struct{} // a token was not signed by a key of the set
 	failed  bool          // the last load failed
+	skipped []skippedKey  // as last logged
+}
+
+// fetchedKeys holds the keys that are in use after a fetch.
+type fetchedKeys struct {
+	keys     []jose.JSONWebKey
+	fetch    int64         // its number, from 1
+	replaced chan struct{} // closed when the next fetch has ended
 }
 
 // OpenKeySet loads the keys. A bad file is an error. An unreachable issuer is only logged, so that it cannot keep the
 // broker down; Run retries.
 func OpenKeySet(ctx context.Context, o KeySetOptions, log *slog.Logger) (*KeySet, error) {
 	k := &KeySet{o: o, log: log, unknown: make(chan struct{}, 1)}
-	k.keys.Store(new([]jose.JSONWebKey))
+	k.current.Store(&fetchedKeys{replaced: make(chan struct{})})
 	if o.File != "" {
 		k.o.Refresh, k.o.MaxBackoff = fileInterval, fileInterval
 		return k, k.load(ctx)
@@ -90,7 +103,8 @@ func (k *KeySet) refresh(ctx context.Context) {
 	err := k.load(ctx)
 	source := k.o.File + k.o.URL
 	if err != nil && !k.failed && ctx.Err() == nil {
-		k.log.Error("cannot load the OAUTHBEARER key set; retrying", "source", source, "keys_in_use", len(*k.keys.Load()), "err", err)
+		k.log.Error("cannot load the OAUTHBEARER key set; retrying",
+			"source", source, "keys_in_use", len(k.current.Load().keys), "err", err)
 	} else if err == nil && k.failed {
 		k.log.Info("OAUTHBEARER key set loaded", "source", source)
 	}
@@ -98,19 +112,48 @@ func (k *KeySet) refresh(ctx context.Context) {
 	k.o.Failures.Report(failing.Work{Part: failing.Keys, Name: "the OAUTHBEARER key set of " + k.o.Listener}, err)
 }
 
+// load fetches the keys, and wakes the logins that wait for that.
 func (k *KeySet) load(ctx context.Context) error {
+	old := k.current.Load()
+	next := &fetchedKeys{keys: old.keys, fetch: k.fetches.Add(1), replaced: make(chan struct{})}
+	keys, err := k.read(ctx)
+	if err == nil {
+		next.keys = keys
+	}
+	k.current.Store(next)
+	close(old.replaced)
+	return err
+}
+
+func (k *KeySet) read(ctx context.Context) ([]jose.JSONWebKey, error) {
 	body, err := k.open(ctx)
 	if err != nil {
-		return err
+		return nil, ExplainUntrusted(err)
 	}
 	defer body.Close()
 	text, err := io.ReadAll(io.LimitReader(body, maxKeySetBytes))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	keys, err := parseKeySet(string(text))
-	if err == nil {
-		k.keys.Store(&keys)
+	keys, skipped, err := parseKeySet(string(text))
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range skipped {
+		if !slices.Contains(k.skipped, key) {
+			k.log.Warn("a key of the OAUTHBEARER key set is skipped; tokens that it has signed are refused",
+				"source", k.o.File+k.o.URL, "kid", key.id, "err", key.reason)
+		}
+	}
+	k.skipped = skipped
+	return keys, nil
+}
+
+// ExplainUntrusted adds the setting that helps to an error of a KeySet.Client that does not trust
+// the issuer's certificate. It returns other errors unchanged.
+func ExplainUntrusted(err error) error {
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		return fmt.Errorf("%w; put the issuer's authority into karst.sasl.oauthbearer.truststore.location", err)
 	}
 	return err
 }
@@ -146,47 +189,48 @@ func (k *KeySet) Client() *http.Client {
 	}
 }
 
-// parseKeySet parses a JSON Web Key Set. It skips keys that cannot verify signatures, as RFC 7517
-// asks.
-func parseKeySet(text string) (keys []jose.JSONWebKey, err error) {
-	var set struct{ Keys []json.RawMessage }
-	if err := json.Unmarshal([]byte(strings.TrimPrefix(text, "\ufeff")), &set); err != nil {
-		return nil, fmt.Errorf("not a JSON Web Key Set: %w", err)
-	}
-	for _, raw := range set.Keys {
-		var key jose.JSONWebKey
-		if key.UnmarshalJSON(raw) != nil || key.Use == "enc" {
-			continue
-		}
-		if key = key.Public(); key.Valid() {
-			keys = append(keys, key)
-		}
-	}
-	if len(keys) == 0 {
-		return nil, errors.New(`the list "keys" has no RSA, EC or Ed25519 signing key`)
-	}
-	return keys, nil
-}
+// ErrUnknownKey means that the set lacks the key with which a token claims to be signed.
+var ErrUnknownKey = errors.New("the token's key is not in the key set")
 
-// Verify returns the payload of a token that one of the keys has signed.
-func (k *KeySet) Verify(token string) ([]byte, error) {
+// Verify returns the payload of a token that one of the keys has signed. If the key is unknown, it
+// waits for one fetch, but no longer than ctx or fetchTimeout allow.
+func (k *KeySet) Verify(ctx context.Context, token string) ([]byte, error) {
 	signed, err := jose.ParseSignedCompact(token, signatureAlgorithms)
 	if err != nil {
 		return nil, errors.New("not a JWT signed with an RSA, EC or Ed25519 key")
 	}
-	header, known := signed.Signatures[0].Header, false
-	for _, key := range *k.keys.Load() {
-		if header.KeyID != "" && header.KeyID != key.KeyID || key.Algorithm != "" && key.Algorithm != header.Algorithm {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	for begun := k.fetches.Load(); ; { // a fetch that is under way may be older than the key
+		current := k.current.Load()
+		payload, err := current.verify(signed)
+		if err == nil || current.fetch > begun {
+			return payload, err
+		}
+		tick.Wake(k.unknown) // also for a wrong signature: an issuer may give a new key the old id
+		if !errors.Is(err, ErrUnknownKey) || ctx.Err() != nil {
+			return nil, err
+		}
+		lobby.From(ctx).Wait() // this wait counts against the client: anybody can name an unknown key
+		select {
+		case <-current.replaced:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (f *fetchedKeys) verify(signed *jose.JSONWebSignature) ([]byte, error) {
+	id, err := signed.Signatures[0].Header.KeyID, ErrUnknownKey
+	for _, key := range f.keys {
+		if id != "" && id != key.KeyID {
 			continue
 		}
 		if payload, err := signed.Verify(key); err == nil {
 			return payload, nil
 		}
-		known = header.KeyID != ""
+		if id != "" {
+			err = errors.New("the token's signature is wrong")
+		}
 	}
-	if known {
-		return nil, errors.New("the token's signature is wrong")
-	}
-	tick.Wake(k.unknown)
-	return nil, errors.New("the token's key is not in the key set")
+	return nil, err
 }

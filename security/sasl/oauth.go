@@ -20,7 +20,7 @@ const maxBearerBytes = 128 << 10
 // Bearer validates the JSON Web Tokens of OAUTHBEARER (RFC 7628).
 type Bearer struct {
 	// Verify returns the payload of an authentic token: (*KeySet).Verify or Unsecured.
-	Verify       func(token string) ([]byte, error)
+	Verify       func(ctx context.Context, token string) ([]byte, error)
 	Issuer       string   // empty: any
 	Audiences    []string // empty: any
 	SubjectClaim string
@@ -29,18 +29,23 @@ type Bearer struct {
 	ClockSkew    time.Duration
 	MaxLifetime  time.Duration // from iat to exp; 0: any
 	Now          func() time.Time
+
+	GroupsClaim       string // empty: logins have no groups
+	UnverifiedAddress bool   // the name may be an address that the token calls unverified
+	// CheckName returns an error if a principal is not the issuer's to give out. nil: all are.
+	CheckName func(principal string) error
 }
 
 var bearerField = pattern.Lazy(`^[A-Za-z]+=`)
 
 // Step is the protocol.Exchange of OAUTHBEARER.
-func (b *Bearer) Step(_ context.Context, message []byte) protocol.Step {
+func (b *Bearer) Step(ctx context.Context, message []byte) protocol.Step {
 	authorizationID, token, ok := parseBearer(string(message))
 	if !ok {
 		return failed("", invalidCredentials("OAUTHBEARER"), "malformed message")
 	}
-	c, err := b.validate(token)
-	if err != nil {
+	c, err := b.validate(ctx, token)
+	if err = cmp.Or(err, b.checkHasName(c)); err != nil {
 		return challenge("", `{"status":"invalid_token"}`, err.Error())
 	}
 	user := c.text(b.SubjectClaim)
@@ -55,7 +60,14 @@ func (b *Bearer) Step(_ context.Context, message []byte) protocol.Step {
 		return failed(principal, fmt.Sprintf("Authentication failed: Client requested an authorization id (%.200s)"+
 			" that is different from the token's principal name (%.200s)", authorizationID, user), "")
 	}
-	return protocol.Step{Principal: principal, Done: true, Expires: c.time("exp"), Bearer: true, Issued: c.time("iat")}
+	who, err := b.holder(c)
+	if err != nil { // the token is authentic, so its holder may learn why
+		return failed(principal, "Authentication failed: "+err.Error(), "")
+	}
+	return protocol.Step{
+		Principal: principal, Groups: who.Groups, Done: true, Bearer: true, Issued: who.Issued, Expires: who.Expires,
+		Ended: who.Ended,
+	}
 }
 
 func challenge(principal, status, cause string) protocol.Step {
@@ -86,8 +98,8 @@ func parseBearer(message string) (authorizationID, token string, ok bool) {
 
 // validate checks a token and returns its claims. An error never quotes a claim, because claims are
 // personal data.
-func (b *Bearer) validate(token string) (claims, error) {
-	payload, err := b.Verify(token)
+func (b *Bearer) validate(ctx context.Context, token string) (claims, error) {
+	payload, err := b.Verify(ctx, token)
 	if err != nil {
 		return nil, err
 	}
@@ -106,14 +118,12 @@ func (b *Bearer) validate(token string) (claims, error) {
 		return nil, fmt.Errorf("the token's issuer is not %s", b.Issuer)
 	case len(b.Audiences) > 0 && !slices.ContainsFunc(c.list("aud"), expected):
 		return nil, fmt.Errorf("the token's audience is not one of %v", b.Audiences)
-	case strings.TrimSpace(c.text(b.SubjectClaim)) == "":
-		return nil, fmt.Errorf("the token has no %s claim", b.SubjectClaim)
 	}
 	return c, cmp.Or(checkTokenType(token, c), b.checkLifetime(c))
 }
 
 // Unsecured returns the payload of a token without a signature. Anybody can make such a token.
-func Unsecured(token string) ([]byte, error) {
+func Unsecured(_ context.Context, token string) ([]byte, error) {
 	var header claims
 	parts := strings.SplitN(token, ".", 3)
 	text, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[0], "="))

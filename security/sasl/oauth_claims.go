@@ -1,6 +1,8 @@
 package sasl
 
 import (
+	"cmp"
+	"context"
 	"crypto/subtle"
 	"encoding/base64"
 	"encoding/json"
@@ -8,29 +10,29 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 )
 
-// Holder describes the user for whom a valid token was issued.
-type Holder struct {
-	Principal       string
-	Issued, Expires time.Time // Issued is zero without the claim iat
-}
-
 // AccessToken validates a token outside of SASL, as in an HTTP header.
-func (b *Bearer) AccessToken(token string) (Holder, error) {
-	c, err := b.validate(token)
+func (b *Bearer) AccessToken(ctx context.Context, token string) (Holder, error) {
+	c, err := b.validate(ctx, token)
 	if err != nil {
 		return Holder{}, err
 	}
-	return b.holder(c), nil
+	return b.holder(c)
+}
+
+// SignOn is what a login by OpenID Connect has brought.
+type SignOn struct {
+	IDToken         string
+	ClientID, Nonce string                 // what the token must have been issued for
+	UserInfo        func() ([]byte, error) // asks the provider for the person's claims
 }
 
 // IDToken validates the result of a login by OpenID Connect (Core 1.0, 3.1.3.7).
-func (b *Bearer) IDToken(token, clientID, nonce string) (Holder, error) {
-	forClient := *b
+func (b *Bearer) IDToken(ctx context.Context, s SignOn) (Holder, error) {
+	forClient, clientID, nonce := *b, s.ClientID, s.Nonce
 	forClient.Audiences = []string{clientID}
-	c, err := forClient.validate(token)
+	c, err := forClient.validate(ctx, s.IDToken)
 	switch {
 	case err != nil:
 		return Holder{}, err
@@ -41,11 +43,33 @@ func (b *Bearer) IDToken(token, clientID, nonce string) (Holder, error) {
 	case c.time("iat").IsZero():
 		return Holder{}, errors.New("the token has no iat claim")
 	}
-	return b.holder(c), nil
+	_, noGroups := b.groups(c)
+	lack := cmp.Or(b.checkHasName(c), noGroups)
+	if lack == nil {
+		return b.holder(c)
+	}
+	profile, err := b.userInfo(ctx, s, c.text("sub"))
+	if err != nil {
+		return Holder{}, fmt.Errorf("%w, and UserInfo cannot be used: %w", lack, err)
+	}
+	return b.holder(c, profile)
 }
 
-func (b *Bearer) holder(c claims) Holder {
-	return Holder{Principal: userPrefix + c.text(b.SubjectClaim), Issued: c.time("iat"), Expires: c.time("exp")}
+// userInfo returns the claims that a provider keeps out of its ID tokens (Core 1.0, 5.3 and 5.4).
+func (b *Bearer) userInfo(ctx context.Context, s SignOn, subject string) (profile claims, err error) {
+	text, err := s.UserInfo()
+	if err != nil {
+		return nil, err
+	}
+	if !json.Valid(text) { // the client may be registered for signed answers
+		if text, err = b.Verify(ctx, strings.TrimSpace(string(text))); err != nil {
+			return nil, err
+		}
+	}
+	if json.Unmarshal(text, &profile) != nil || subject == "" || profile.text("sub") != subject {
+		return nil, errors.New("its sub claim is not that of the token")
+	}
+	return profile, nil
 }
 
 // An issuer signs other kinds of tokens with the same key as access tokens, and some of those name

@@ -181,7 +181,7 @@ func FuzzSettings(f *testing.F) {
 		if m, err := ParseJAAS(text); err == nil && !strings.Contains(text, m.Class) {
 			t.Errorf("class %q", m.Class)
 		}
-		keys, _ := parseKeySet(text)
+		keys, _, _ := parseKeySet(text)
 		for _, key := range keys {
 			if !key.IsPublic() {
 				t.Errorf("key of type %T", key.Key)

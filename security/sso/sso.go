@@ -1,7 +1,7 @@
 // Package sso is the client's side of OpenID Connect's authorization code flow, with PKCE.
 //
-// It finds the provider's endpoints, sends the browser there, and trades the code for an ID token.
-// Package sasl verifies that token with the keys of OAUTHBEARER, so a person has the same principal
+// It finds the provider's endpoints, sends the browser there, and trades the code for tokens.
+// Package sasl verifies the ID token with the keys of OAUTHBEARER, so a person has the same principal
 // in the console and on a listener. Nothing is fetched before the first login, so a provider that
 // is down cannot delay a broker's start.
 package sso
@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	maxDiscoveryBytes = 1 << 20
+	maxAnswerBytes = 1 << 20
 	discoveryLifetime = time.Hour
 	maxCalls          = 4 // concurrent calls to the provider; unauthenticated clients can cause them
 )
@@ -57,6 +57,7 @@ type endpoints struct {
 	Issuer        string   `json:"issuer"`
 	Authorization string   `json:"authorization_endpoint"`
 	Token         string   `json:"token_endpoint"`
+	UserInfo      string   `json:"userinfo_endpoint"`
 	Methods       []string `json:"token_endpoint_auth_methods_supported"`
 
 	fetched time.Time
@@ -85,12 +86,15 @@ func (p *Provider) LoginURL(ctx context.Context, a Attempt) (string, error) {
 	return c.AuthCodeURL(a.State, oauth2.S256ChallengeOption(a.Verifier), oauth2.SetAuthURLParam("nonce", a.Nonce)), nil
 }
 
-// IDToken exchanges the code that the browser brought back for an ID token. The caller verifies the
+// Tokens is what the provider gives for a code. The access token serves only for UserInfo.
+type Tokens struct{ ID, Access string }
+
+// Exchange trades the code that the browser brought back for tokens. The caller verifies the ID
 // token.
-func (p *Provider) IDToken(ctx context.Context, a Attempt, code string) (string, error) {
+func (p *Provider) Exchange(ctx context.Context, a Attempt, code string) (Tokens, error) {
 	c, err := p.config(ctx, a)
 	if err != nil {
-		return "", err
+		return Tokens{}, err
 	}
 	var answer *oauth2.Token
 	err = p.call(ctx, func() (err error) {
@@ -99,20 +103,33 @@ func (p *Provider) IDToken(ctx context.Context, a Attempt, code string) (string,
 		return err
 	})
 	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // its text would quote the whole body
-		return "", fmt.Errorf("the provider refuses the code: %s %.100s", refusal.Response.Status, refusal.ErrorCode)
+		return Tokens{}, fmt.Errorf("the provider refuses the code: %s %.100s", refusal.Response.Status, refusal.ErrorCode)
 	} else if err != nil {
-		return "", fmt.Errorf("ask the provider for a token: %w", err)
+		return Tokens{}, fmt.Errorf("ask the provider for a token: %w", err)
 	}
 	token, _ := answer.Extra("id_token").(string)
 	if token == "" {
-		return "", errors.New("the provider sent no ID token")
+		return Tokens{}, errors.New("the provider sent no ID token")
 	}
-	return token, nil
+	return Tokens{ID: token, Access: answer.AccessToken}, nil
+}
+
+// UserInfo returns what the provider says about the person to whom Exchange has given the tokens.
+// The caller checks that it is about the subject of the ID token.
+func (p *Provider) UserInfo(ctx context.Context, t Tokens) ([]byte, error) {
+	address := p.known.Load().UserInfo
+	if address == "" {
+		return nil, errors.New("the provider has no such endpoint")
+	}
+	if err := CheckURL(address); err != nil {
+		return nil, err
+	}
+	return p.get(ctx, address, http.Header{"Authorization": {"Bearer " + t.Access}})
 }
 
 func (p *Provider) config(ctx context.Context, a Attempt) (*oauth2.Config, error) {
 	if e := p.known.Load(); e == nil || time.Since(e.fetched) > discoveryLifetime {
-		if err := p.call(ctx, func() error { return p.discover(ctx) }); err != nil {
+		if err := p.discover(ctx); err != nil {
 			return nil, fmt.Errorf("read the OpenID configuration of %s: %w", p.o.Issuer, err)
 		}
 	}
@@ -138,22 +155,34 @@ func (p *Provider) call(ctx context.Context, do func() error) error {
 	return do()
 }
 
-func (p *Provider) discover(ctx context.Context) error {
-	address := strings.TrimSuffix(p.o.Issuer, "/") + "/.well-known/openid-configuration"
+func (p *Provider) get(ctx context.Context, address string, header http.Header) (body []byte, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	resp, err := p.o.Client.Do(req)
+	req.Header = header
+	err = p.call(ctx, func() error {
+		resp, err := p.o.Client.Do(req)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = resp.Body.Close() }() // only read
+		if resp.StatusCode != http.StatusOK {
+			return fmt.Errorf("the provider answered with HTTP status %s", resp.Status)
+		}
+		body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswerBytes))
+		return err
+	})
+	return body, err
+}
+
+func (p *Provider) discover(ctx context.Context) error {
+	body, err := p.get(ctx, strings.TrimSuffix(p.o.Issuer, "/")+"/.well-known/openid-configuration", http.Header{})
 	if err != nil {
 		return err
 	}
-	defer func() { _ = resp.Body.Close() }() // only read
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("the provider answered with HTTP status %s", resp.Status)
-	}
 	e := &endpoints{fetched: time.Now()}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxDiscoveryBytes)).Decode(e); err != nil {
+	if err := json.Unmarshal(body, e); err != nil {
 		return err
 	}
 	if e.Issuer != p.o.Issuer {

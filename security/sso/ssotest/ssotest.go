@@ -28,11 +28,12 @@ const clientID, clientSecret = "console", "canary"
 type Claims map[string]any
 
 // Provider serves HTTPS on loopback. Its login page asks for the field "name". The field "claims"
-// may hold JSON that changes the ID token.
+// may hold JSON that changes the ID token, and "userinfo" JSON that changes the answer of UserInfo.
 type Provider struct {
 	*httptest.Server
 	key   *certstest.Pair
 	codes sync.Map // the login's form, by code
+	infos sync.Map // the answer of UserInfo, by access token
 }
 
 // Start runs a provider until the test ends.
@@ -50,9 +51,7 @@ func (p *Provider) Settings(t testing.TB) []string {
 		"karst.console.oidc.client.id=" + clientID, "karst.console.oidc.client.secret=" + clientSecret,
 		"sasl.oauthbearer.expected.issuer=" + p.URL, "sasl.oauthbearer.expected.audience=kafka",
 		"sasl.oauthbearer.jwks.endpoint.url=" + p.URL + "/keys", "karst.sasl.oauthbearer.allowed.urls=" + p.URL + "/keys",
-		"sasl.oauthbearer.sub.claim.name=name",
-		"sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required " +
-			`ssl.truststore.location="` + trust + `";`,
+		"sasl.oauthbearer.sub.claim.name=name", "karst.sasl.oauthbearer.truststore.location=" + trust,
 	}
 }
 
@@ -71,7 +70,14 @@ func (p *Provider) serve(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	switch r.URL.Path {
 	case "/.well-known/openid-configuration":
-		fmt.Fprintf(w, `{"issuer":"%s","authorization_endpoint":"%[1]s/login","token_endpoint":"%[1]s/token"}`, p.URL)
+		fmt.Fprintf(w, `{"issuer":"%s","authorization_endpoint":"%[1]s/login","token_endpoint":"%[1]s/token",`+
+			`"userinfo_endpoint":"%[1]s/userinfo"}`, p.URL)
+	case "/userinfo":
+		if info, ok := p.infos.Load(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")); ok {
+			_ = json.NewEncoder(w).Encode(info) // the client reports a broken answer
+		} else {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
 	case "/keys":
 		fmt.Fprintf(w, `{"keys":[%s]}`, certstest.Must(jose.JSONWebKey{Key: p.key.Key.Public()}.MarshalJSON()))
 	case "/login":
@@ -110,6 +116,9 @@ func (p *Provider) token(w http.ResponseWriter, r *http.Request) {
 	}
 	claims := Claims{"aud": clientID, "nonce": login.Get("nonce")}
 	_ = json.Unmarshal([]byte(login.Get("claims")), &claims) // usually empty
-	fmt.Fprintf(w, `{"token_type":"Bearer","access_token":"opaque","id_token":%q}`,
-		p.Token("JWT", login.Get("name"), claims))
+	info, access := Claims{"sub": "42"}, rand.Text()
+	_ = json.Unmarshal([]byte(login.Get("userinfo")), &info) // usually empty
+	p.infos.Store(access, info)
+	fmt.Fprintf(w, `{"token_type":"Bearer","access_token":%q,"id_token":%q}`,
+		access, p.Token("JWT", login.Get("name"), claims))
 }

@@ -55,6 +55,7 @@ var noCommand = map[string]string{
 	"upload-behind":                "choose a higher limit, or repair the network",
 	"sweep-failing":                "repair the store",
 	"token-unverified":             "configure the identity provider and restart",
+	"group-acls-ignored":           "configure the identity provider and restart",
 	"allow-everyone":               "decide who needs which right",
 	"security-unknown":             "upgrade the broker, or log in as another user",
 	"listener-unreachable":         "choose an address, or change the firewall",

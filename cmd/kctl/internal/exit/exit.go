@@ -175,7 +175,7 @@ var Codes = map[int16]Code{
 	61:  {Precondition, "set the same delegation.token.secret.key on every broker"},
 	62:  {NotFound, "`kctl token list` shows the tokens"},
 	63:  {Denied, "only the owner and the renewers may change a token"},
-	64:  {Denied, "log in with a password, an OAuth token or a client certificate; a delegation token is not enough"},
+	64:  {Denied, "log in with a password, a client certificate or an OAuth token without groups, not a delegation token"},
 	65:  {Denied, "a token for another user needs `kctl acl create --allow USER --op create-tokens --token-owner OWNER`"},
 	66:  {Precondition, "create a new token"},
 	67:  {Usage, "write principals as User:NAME"},

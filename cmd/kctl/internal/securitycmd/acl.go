@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -45,8 +46,12 @@ func ACLCommand(s *ui.Session) *cli.Command {
 				ArgsUsage: "PRINCIPAL OPERATION TYPE:NAME [from ADDRESS]",
 				Description: cmdline.Describe("Asks the authorizer of a Karst broker and exits with 5 if it denies. The resource is topic:NAME, "+
 					"group:NAME, txn-id:ID, token:ID, token-owner:PRINCIPAL or cluster. Without an address only the rules for every host apply.",
-					"kctl acl check app write topic:audit", "kctl acl check User:app read group:billing from 10.1.2.3"),
-				Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()), Action: output.Listing(s, decisionColumns(), aclCheck),
+					"kctl acl check app write topic:audit", "kctl acl check User:app read group:billing from 10.1.2.3",
+					"kctl acl check app write topic:audit --member-of sales"),
+				Flags: cmdline.FlagSet([]cli.Flag{&cli.StringSliceFlag{
+					Name: "member-of", Usage: "a `GROUP` that the user's token names; repeatable",
+				}}, output.Flags(), admin.Flags()),
+				Action: output.Listing(s, decisionColumns(), aclCheck),
 			},
 			{
 				Name: "delete", Usage: "delete ACLs",
@@ -88,7 +93,7 @@ type aclRow struct {
 
 func aclColumns() []output.Column[aclRow] {
 	return []output.Column[aclRow]{
-		{Key: "principal", Doc: "User:NAME, or User:* for every user", Value: func(r aclRow) any { return r.Principal }},
+		{Key: "principal", Doc: "User:NAME, Group:NAME or User:* for all", Value: func(r aclRow) any { return r.Principal }},
 		{Key: "permission", Doc: "Allow or Deny", Value: func(r aclRow) any { return r.Permission.String() }},
 		{Key: "operation", Doc: "Read, Write, All, ...", Value: func(r aclRow) any { return r.Operation.String() }},
 		{Key: "resource_type", Head: "TYPE", Doc: "Topic, Group, Cluster, ...", Value: func(r aclRow) any { return r.Type.String() }},
@@ -121,7 +126,9 @@ func aclList(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	}
 	defer closeClient()
 	have, err := l.ACLs(ctx)
-	return aclRows(have.Select(r.selects), ""), err
+	selected := have.Select(r.selects)
+	l.WarnOfIdleGroupACLs(ctx, selected)
+	return aclRows(selected, ""), err
 }
 
 func aclCreate(s *ui.Session, c *cli.Context) ([]aclRow, error) {
@@ -142,6 +149,7 @@ func aclCreate(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	if err != nil {
 		return nil, err
 	}
+	l.WarnOfIdleGroupACLs(ctx, wanted)
 	rows, err := changeACLs(l, c, wanted, true) // also the known ones: the list may come from a broker that lags
 	for i, row := range rows {
 		if have[row.Binding] && err == nil {
@@ -224,6 +232,10 @@ func decisionColumns() []output.Column[private.ACLDecision] {
 			Key: "rule", Doc: "the deciding ACL, or the basis in words",
 			Value: func(d private.ACLDecision) any { return cmp.Or(d.ACL, reasons[acl.Reason(d.Basis)]) },
 		},
+		{
+			Key: "group", Wide: true, Doc: "the group whose ACL has decided, if any",
+			Value: func(d private.ACLDecision) any { return d.Group },
+		},
 	}
 }
 
@@ -257,6 +269,9 @@ func aclCheck(s *ui.Session, c *cli.Context) ([]private.ACLDecision, error) {
 	if err != nil {
 		return nil, err
 	}
+	if q.Groups = ops.GroupPrincipals(c.StringSlice("member-of")); len(q.Groups) < len(c.StringSlice("member-of")) {
+		return nil, exit.Usagef("--member-of needs the name of a group")
+	}
 	l, ctx, closeClient, err := admin.Open(s, c)
 	if err != nil {
 		return nil, err
@@ -268,6 +283,9 @@ func aclCheck(s *ui.Session, c *cli.Context) ([]private.ACLDecision, error) {
 			Status: exit.Failed, Text: "cannot ask the authorizer", Err: err,
 			Advice: "this needs a current Karst broker and Describe on the cluster; `kctl acl list` also works with Apache Kafka",
 		}
+	}
+	if len(q.Groups) > 0 || strings.HasPrefix(q.Principal, acl.GroupPrefix) {
+		l.WarnIfGroupsIdle(d)
 	}
 	if !d.Allowed {
 		err = &exit.Error{Status: exit.Denied, Text: fmt.Sprintf("%s may not %s %s", q.Principal, c.Args().Get(1), c.Args().Get(2))}

@@ -21,7 +21,9 @@ var resourceFlags = map[string]acl.ResourceType{
 
 func ruleFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "allow", Usage: "`PRINCIPAL` that is allowed: User:NAME, NAME, or * for every user; repeatable"},
+		&cli.StringSliceFlag{
+			Name: "allow", Usage: "`PRINCIPAL` that is allowed: User:NAME, NAME, Group:NAME, or * for every user; repeatable",
+		},
 		&cli.StringSliceFlag{Name: "deny", Usage: "`PRINCIPAL` that is denied; repeatable"},
 		&cli.StringSliceFlag{Name: "principal", Usage: "`PRINCIPAL`; create allows it, list and delete select its rules of both kinds"},
 		&cli.StringSliceFlag{Name: "op", Usage: "`OPERATIONS`, separated by commas: read, write, create, delete, alter, describe, " +
