@@ -54,7 +54,7 @@ var separators = strings.NewReplacer("_", ".", "-", ".")
 func (l *loader) respellListenerSettings(listeners, controllers []string) {
 	var prefixes []string
 	for _, mechanism := range []string{"", "plain.", "scram-sha-256.", "scram-sha-512.", "oauthbearer."} {
-		for _, listener := range slices.Concat(listeners, controllers) {
+		for _, listener := range slices.Concat(listeners, controllers, []string{config.HTTPListener}) {
 			prefixes = append(prefixes, config.ListenerPrefix(listener)+mechanism)
 		}
 	}
