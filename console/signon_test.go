@@ -63,7 +63,8 @@ func TestPasswordsCanBeSwitchedOff(t *testing.T) {
 		r.Header.Set("Via", "proxy")
 		resp := certstest.Must(c.browser().client.Do(r))
 		_ = resp.Body.Close()
-		if challenge := resp.Header.Get("WWW-Authenticate"); resp.StatusCode != 401 || !strings.HasPrefix(challenge, "Bearer") {
+		challenge := resp.Header.Get("WWW-Authenticate")
+		if resp.StatusCode != 401 || !strings.HasPrefix(challenge, "Bearer") {
 			t.Errorf("%s: %s, %q", path, resp.Status, challenge)
 		}
 		u.expect(200, path, "", "Authorization", token)

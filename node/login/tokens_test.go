@@ -33,7 +33,7 @@ func (b *broker) addUser(name string) {
 func TestTokenCannotTakeAnotherUsersName(t *testing.T) {
 	b := startWithIssuer(t, "sasl.oauthbearer.sub.claim.name=name", "karst.sasl.oauthbearer.shared.users=User:bob",
 		"listener.name.sasl_ssl.plain."+users, "super.users=User:root",
-		"listener.name.sasl_ssl." + "karst.sasl.oauthbearer.allow.unverified.address=true",
+		"listener.name.sasl_ssl."+"karst.sasl.oauthbearer.allow.unverified.address=true",
 		"listener.name.ssl.ssl.client.auth=required", "ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/,DEFAULT")
 	b.addUser("admin")
 	for name, want := range map[string]error{
@@ -110,10 +110,12 @@ func TestGroupsFollowTheToken(t *testing.T) {
 	created := certstest.Must((&kmsg.CreateDelegationTokenRequest{Version: 1}).RequestWith(t.Context(), noGroups))
 	b.expect("a new token", kerr.ErrorForCode(created.ErrorCode), kerr.DelegationTokenRequestNotAllowed)
 	older, _ := b.newToken(b.loggedIn(alice))
-	renewed := certstest.Must((&kmsg.RenewDelegationTokenRequest{Version: 1, HMAC: older.HMAC}).RequestWith(t.Context(), p))
+	renew := &kmsg.RenewDelegationTokenRequest{Version: 1, HMAC: older.HMAC}
+	renewed := certstest.Must(renew.RequestWith(t.Context(), p))
 	b.expect("a renewal", kerr.ErrorForCode(renewed.ErrorCode), kerr.DelegationTokenRequestNotAllowed)
 	prolong := &kmsg.ExpireDelegationTokenRequest{Version: 1, HMAC: older.HMAC, ExpiryPeriodMillis: 1 << 40}
-	if r := certstest.Must(prolong.RequestWith(t.Context(), p)); r.ErrorCode != 0 || r.ExpiryTimestamp > older.ExpiryTimestamp {
+	r := certstest.Must(prolong.RequestWith(t.Context(), p))
+	if r.ErrorCode != 0 || r.ExpiryTimestamp > older.ExpiryTimestamp {
 		t.Errorf("the token ended at %d, and now: %+v", older.ExpiryTimestamp, r)
 	}
 }

@@ -1,9 +1,9 @@
 // Package sso is the client's side of OpenID Connect's authorization code flow, with PKCE.
 //
 // It finds the provider's endpoints, sends the browser there, and trades the code for tokens.
-// Package sasl verifies the ID token with the keys of OAUTHBEARER, so a person has the same principal
-// in the console and on a listener. Nothing is fetched before the first login, so a provider that
-// is down cannot delay a broker's start.
+// Package sasl verifies the ID token with the keys of OAUTHBEARER, so a person has the same
+// principal in the console and on a listener. Nothing is fetched before the first login, so a
+// provider that is down cannot delay a broker's start.
 package sso
 
 import (
@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	maxAnswerBytes = 1 << 20
+	maxAnswerBytes    = 1 << 20
 	discoveryLifetime = time.Hour
 	maxCalls          = 4 // concurrent calls to the provider; unauthenticated clients can cause them
 )
