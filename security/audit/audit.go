@@ -21,7 +21,7 @@ type Kind string
 // The kinds of events.
 const (
 	Login  Kind = "login"  // an authentication, successful or not
-	Access Kind = "access" // a refused request that would have changed no metadata
+	Access Kind = "access" // a refused request that would have changed no metadata, or a read over HTTP
 	Change Kind = "change" // an administrative request, allowed or refused
 )
 
@@ -60,6 +60,11 @@ const (
 	maxChanges = 20_000 // allowed changes of one principal: one request can hold thousands
 	maxOthers  = 2_000  // other allowed events of one principal, and refusals of everybody
 	maxRepeats = 10     // identical events other than allowed changes, as from a client's retry loop
+)
+
+const (
+	recurringInterval = 10 * time.Minute
+	maxRecurring      = 10_000
 )
 
 // maxField is the length at which a text that a client chose is truncated.
@@ -101,6 +106,8 @@ type Logger struct {
 	dropped map[account]droppedCounts // by the account that ran out, or else by event class
 	own     budgetRefillTimes[account]
 	shared  budgetRefillTimes[Kind] // the shared budgets of refusals
+
+	recurring map[Event]time.Time // when LogRecurring last recorded each event
 }
 
 // New returns a logger that writes to out while Run runs. It reports failed writes to log.
@@ -117,26 +124,58 @@ func (l *Logger) Log(e Event) {
 	if l == nil {
 		return
 	}
+	e.clip()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.logLocked(e)
+}
+
+// LogRecurring records an event unless it has done so in the last ten minutes. It is for what a
+// client does with every request, such as a login or a read over HTTP. Events that differ only in
+// their Request count as one.
+func (l *Logger) LogRecurring(e Event) {
+	if l == nil {
+		return
+	}
+	e.clip()
+	key, now := e, l.now()
+	key.Request = ""
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if last, ok := l.recurring[key]; ok && now.Sub(last) < recurringInterval || !l.logLocked(e) {
+		return
+	}
+	if l.recurring == nil || len(l.recurring) >= maxRecurring {
+		l.recurring = map[Event]time.Time{}
+	}
+	l.recurring[key] = now
+}
+
+func (e *Event) clip() {
 	for _, s := range [...]*string{&e.Principal, &e.Mechanism, &e.ClientID, &e.Request, &e.Resource, &e.Rule, &e.Detail} {
 		if len(*s) > maxField {
 			*s = (*s)[:maxField] + "..."
 		}
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
+}
+
+// logLocked reports whether the event has a line.
+func (l *Logger) logLocked(e Event) bool {
 	key := e.callKey()
 	if l.inCall[key] {
-		return
+		return true
 	}
-	if who, ok := l.admit(e); ok {
+	who, ok := l.admit(e)
+	if ok {
 		if e.Call != (CallID{}) {
 			l.inCall[key] = true
 		}
 		l.enqueue(e, 0)
-	} else if !l.drop(who, e) {
-		return
 	}
-	tick.Wake(l.wake)
+	if ok || l.drop(who, e) {
+		tick.Wake(l.wake)
+	}
+	return ok
 }
 
 // callKey is equal for the events of a request that share a line.
