@@ -3,6 +3,8 @@ package schema
 import (
 	"errors"
 	"fmt"
+
+	"github.com/karstlog/karst/internal/textfile"
 )
 
 // The limits on schemas. They are above what people write by hand, and bound the work that one
@@ -41,17 +43,7 @@ func CheckSize(text string) error {
 // even "1," becomes a tree node.
 func CheckValues(json []byte) (memory int, err error) {
 	const perValue, perByte = 256, 4
-	values, quoted := 1, false
-	for i := 0; i < len(json); i++ {
-		switch c := json[i]; {
-		case c == '"':
-			quoted = !quoted
-		case quoted && c == '\\':
-			i++
-		case !quoted && (c == ',' || c == ']' || c == '}'):
-			values++
-		}
-	}
+	values := textfile.CountValues(json)
 	if values > MaxValues {
 		return 0, fmt.Errorf("the JSON has more than %d values, which is the limit for one record", MaxValues)
 	}

@@ -242,9 +242,10 @@ func fromBase64(raw []byte) (string, bool) {
 	if !bytes.Contains(raw, []byte("b64")) && !bytes.Contains(raw, []byte(`\u00`)) {
 		return "", false
 	}
+	const values = 2 // the object and its string
 	var o map[string]json.RawMessage
 	var text string
-	if raw[0] != '{' || json.Unmarshal(raw, &o) != nil || len(o) != 1 || json.Unmarshal(o["b64"], &text) != nil {
+	if raw[0] != '{' || textfile.DecodeJSON(raw, values, &o) != nil || json.Unmarshal(o["b64"], &text) != nil {
 		return "", false
 	}
 	return text, true

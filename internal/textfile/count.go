@@ -1,0 +1,51 @@
+package textfile
+
+import (
+	"encoding/json"
+	"fmt"
+)
+
+// The size of JSON does not bound the memory of its decoded form: the three bytes "{}," become a
+// whole struct, and a growing list leaves four times its size as garbage. So JSON from a client is
+// decoded only after its values are counted. The count allocates nothing, and covers every list and
+// map at any depth, also those that a type gains later.
+
+// TooManyError refuses JSON with more values than its reader allows.
+type TooManyError struct{ Limit int }
+
+func (e *TooManyError) Error() string {
+	return fmt.Sprintf("the JSON has more than %d values", e.Limit)
+}
+
+// CountValues returns the number of values in a JSON text, with the lists and objects themselves.
+// An empty list or object counts twice. The text need not be valid.
+func CountValues(text []byte) int {
+	values, quoted := 1, false
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case c == '"':
+			quoted = !quoted
+		case quoted && c == '\\':
+			i++
+		case !quoted && (c == ',' || c == ']' || c == '}'):
+			values++
+		}
+	}
+	return values
+}
+
+// CheckCount returns a *TooManyError if a JSON text has more than limit values.
+func CheckCount(text []byte, limit int) error {
+	if len(text) >= limit && CountValues(text) > limit {
+		return &TooManyError{limit}
+	}
+	return nil
+}
+
+// DecodeJSON is json.Unmarshal after CheckCount.
+func DecodeJSON[T any](text []byte, limit int, into *T) error {
+	if err := CheckCount(text, limit); err != nil {
+		return err
+	}
+	return json.Unmarshal(text, into)
+}
