@@ -36,6 +36,7 @@ func (a *adminAPI) createTopics(c *protocol.Call, req *kmsg.CreateTopicsRequest)
 		switch n := names[t.Topic]; {
 		case n == 1:
 			detail := fmt.Sprintf("%d partitions, replication factor %d", t.NumPartitions, t.ReplicationFactor)
+			detail += settingsOfNewTopic(t)
 			err := a.guard.checkCreateTopic(c, t.Topic, markIfDryRun(req.ValidateOnly, detail))
 			if err == nil {
 				err = quota.reserve(t.Topic, a.partitionsToCreate(t))
@@ -117,4 +118,16 @@ func (a *adminAPI) fillCreated(c *protocol.Call, out *kmsg.CreateTopicsResponseT
 		s.Name, s.Value, s.Source, s.IsSensitive = o.Name, visibleConfigValue(o, v), int8(v.Source), o.Sensitive
 		out.Configs = append(out.Configs, s)
 	}
+}
+
+// settingsOfNewTopic describes a new topic's settings, if it has any, for the audit log.
+func settingsOfNewTopic(t *kmsg.CreateTopicsRequestTopic) string {
+	if len(t.Configs) == 0 {
+		return ""
+	}
+	ops := make([]controller.ConfigOp, len(t.Configs))
+	for i, s := range t.Configs {
+		ops[i] = controller.ConfigOp{Name: s.Name, Op: controller.OpSet, Value: s.Value}
+	}
+	return ", " + auditedSettings(metadata.ResourceTopic, ops)
 }

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/properties"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -38,13 +41,57 @@ func resourceOf(kind kmsg.ConfigResourceType, name string) metadata.Resource {
 	return metadata.Resource{Type: metadata.ResourceType(kind), Name: name}
 }
 
-// changedSettings describes a change for the audit log. It omits the values, because any of them may be a secret.
+// changedSettings describes a change for the audit log.
 func changedSettings(c controller.ConfigChange) string {
-	names := make([]string, len(c.Ops))
-	for i, op := range c.Ops {
-		names[i] = op.Name
+	return fmt.Sprintf("%s %q: %s", kmsg.ConfigResourceType(c.Resource.Type), c.Resource.Name,
+		auditedSettings(c.Resource.Type, c.Ops))
+}
+
+// auditedSettings lists settings with their values. The values share a number of bytes, so that a
+// long one pushes no later name out of the audit log's line.
+func auditedSettings(t metadata.ResourceType, ops []controller.ConfigOp) string {
+	const valueBytes = 500
+	signs := map[controller.Op]string{controller.OpAppend: "+=", controller.OpSubtract: "-="}
+	all := make([]string, len(ops))
+	for i, op := range ops {
+		if op.Op == controller.OpDelete || op.Value == nil {
+			all[i] = op.Name + " (reset)"
+			continue
+		}
+		value := *op.Value
+		if most := max(16, valueBytes/len(ops)); !isPublicSetting(t, op.Name, value) {
+			value = "(hidden)"
+		} else if len(value) > most {
+			value = value[:most] + "..."
+		}
+		all[i] = op.Name + cmp.Or(signs[op.Op], "=") + value
 	}
-	return fmt.Sprintf("%s %q: %s", kmsg.ConfigResourceType(c.Resource.Type), c.Resource.Name, strings.Join(names, ", "))
+	return strings.Join(all, ", ")
+}
+
+// isPublicSetting reports whether a value is known to be no secret.
+func isPublicSetting(t metadata.ResourceType, name, value string) bool {
+	if t == metadata.ResourceType(resourceBrokerLogger) {
+		_, isLevel := logLevels[value]
+		return isLevel
+	}
+	scope, hasScope := map[metadata.ResourceType]config.Scope{
+		metadata.ResourceTopic: config.ScopeTopic, metadata.ResourceBroker: config.ScopeBroker,
+		metadata.ResourceGroup: config.ScopeGroup, metadata.ResourceClientMetrics: config.ScopeClientMetrics,
+	}[t]
+	o, known := config.Lookup(scope, name)
+	return hasScope && known && !o.Hides(value) && !properties.HoldsSecret(value)
+}
+
+// checkRelease requires Alter on the cluster for a change that takes the schema registry's topic
+// from it, as `kctl schema release` does. It sets c.MayRelease for the controller, which has the
+// last word because its metadata may be newer.
+func (a *adminAPI) checkRelease(call *protocol.Call, c *controller.ConfigChange, detail string) error {
+	c.MayRelease = a.guard.allows(call, acl.Alter, acl.Cluster, acl.ClusterName)
+	if !controller.ReleasesRegistryTopic(a.admin.View(), *c) {
+		return nil
+	}
+	return a.guard.checkChange(call, acl.Alter, acl.Cluster, acl.ClusterName, detail)
 }
 
 // checkOwnSettings refuses a change of settings that this broker could not apply (see
@@ -76,7 +123,11 @@ func (a *adminAPI) applyConfigChanges(
 	var rows []int
 	for i, c := range changes {
 		kind, name := aclResourceOfConfig(c.Resource)
-		if errs[i] = a.guard.checkChange(call, acl.AlterConfigs, kind, name, markIfDryRun(validateOnly, changedSettings(c))); errs[i] != nil {
+		detail := markIfDryRun(validateOnly, changedSettings(c))
+		if errs[i] = a.guard.checkChange(call, acl.AlterConfigs, kind, name, detail); errs[i] != nil {
+			continue
+		}
+		if errs[i] = a.checkRelease(call, &c, detail); errs[i] != nil {
 			continue
 		}
 		if times[c.Resource] > 1 {

@@ -48,6 +48,11 @@ func (g *Guard) Decide(q acl.Request) acl.Decision {
 	return g.Policy.Decide(g.ACLs(), q)
 }
 
+// AllowsAny reports whether Decide allows a request for some resource name.
+func (g *Guard) AllowsAny(q acl.Request) bool {
+	return !g.hasAuthorizer() || g.Policy.AllowsAny(g.ACLs(), q)
+}
+
 func aclRequestOf(who *protocol.Identity, op acl.Operation, t acl.ResourceType, name string) acl.Request {
 	return acl.Request{Principal: who.Principal, Host: who.Host, Operation: op, Type: t, Name: name}
 }

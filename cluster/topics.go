@@ -229,7 +229,7 @@ func (a *Admin) AlterConfigs(ctx context.Context, changes []controller.ConfigCha
 func (a *Admin) alterConfigs(v controller.View, ch controller.ConfigChange) (metadata.SetConfigs, error) {
 	cmd, err := v.AlterConfigs(ch)
 	if err == nil {
-		cmd, err = controller.GuardRegistryTopic(v, cmd, ch.Replace)
+		cmd, err = controller.GuardRegistryTopic(v, cmd, ch)
 	}
 	if err != nil {
 		return cmd, err

@@ -36,6 +36,8 @@ type ConfigChange struct {
 	// Replace is set for the AlterConfigs request, in which every setting that Ops does not name
 	// goes back to its default.
 	Replace bool
+	// MayRelease says that the client may take the schema registry's topic from it.
+	MayRelease bool
 }
 
 // AlterConfigs validates a change of settings and returns its command, with the current version of the settings as its

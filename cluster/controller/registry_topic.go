@@ -101,17 +101,30 @@ func CheckUnmarked(configs map[string]string) error {
 		"which checks that no other registry writes the topic."}
 }
 
+// ReleasesRegistryTopic reports whether a client's change removes the mark from a topic, or gives it
+// another value.
+func ReleasesRegistryTopic(v View, c ConfigChange) bool {
+	return c.Resource.Type == metadata.ResourceTopic && OwnedByRegistry(v.Image, c.Resource.Name) &&
+		slices.ContainsFunc(c.Ops, func(op ConfigOp) bool {
+			keeps := op.Op == OpSet && (op.Value == nil && c.Replace || op.Value != nil && isTrue(*op.Value))
+			return op.Name == config.RegistryOwner && !keeps
+		})
+}
+
 // GuardRegistryTopic checks that a client's change of settings does not damage the registry's
 // topic. A change that replaces all settings keeps config.RegistryOwner, because the client may not
 // know that setting.
-func GuardRegistryTopic(v View, c metadata.SetConfigs, replace bool) (metadata.SetConfigs, error) {
+func GuardRegistryTopic(v View, c metadata.SetConfigs, asked ConfigChange) (metadata.SetConfigs, error) {
 	if c.Resource.Type != metadata.ResourceTopic {
 		return c, nil
 	}
 	if !OwnedByRegistry(v.Image, c.Resource.Name) {
 		return c, CheckUnmarked(c.Set)
 	}
-	if replace {
+	if !asked.MayRelease && ReleasesRegistryTopic(v, asked) {
+		return c, &OwnedError{Topic: c.Resource.Name, Refused: "it must keep " + config.RegistryOwner + "=true"}
+	}
+	if asked.Replace {
 		c.Delete = slices.DeleteFunc(c.Delete, func(name string) bool { return name == config.RegistryOwner })
 	}
 	if policy, set := c.Set[cleanupPolicy]; set && strings.TrimSpace(policy) != "compact" ||
