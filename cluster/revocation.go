@@ -25,6 +25,9 @@ import (
 // confirmLimit is how long a broker has to confirm a revocation.
 const confirmLimit = 2 * time.Second
 
+// httpLevel is the level of the releases that also end HTTP requests before they confirm.
+const httpLevel metadata.Level = 4
+
 // Logins returns the revocations that this broker has applied.
 func (s Security) Logins() metadata.Logins { return metadata.LoginsOf(s.admin.member.Image()) }
 
@@ -75,7 +78,7 @@ const (
 	Confirmed    Confirmation = iota + 1 // the broker has closed the connections
 	Stopped                              // its port refuses connections; it catches up before it serves again
 	Unreached                            // the broker did not answer, and may still serve the principal
-	OlderRelease                         // the broker's release does not enforce revocations
+	OlderRelease                         // the broker's release does not enforce revocations, or not on HTTP
 )
 
 // RevocationAPI returns the cluster port's handler for wire.EndRevoked, which calls endRevoked to
@@ -106,7 +109,7 @@ func (s Security) ConfirmRevocations(ctx context.Context) map[metadata.BrokerID]
 		}
 		level := support[b.ID]
 		if level == metadata.UnknownLevel && support.InForce(im) >= metadata.RevocationLevel {
-			level = metadata.RevocationLevel
+			level = support.InForce(im)
 		}
 		peers.Go(func() {
 			c := s.confirmRevocationsOn(ctx, b.ID, level, im.Index())
@@ -127,8 +130,11 @@ func (s Security) confirmRevocationsOn(ctx context.Context, id metadata.BrokerID
 		var err error
 		if level >= metadata.RevocationLevel {
 			var applied *wrapperspb.BoolValue
-			if applied, err = wire.EndRevoked.Call(ctx, s.admin.peers, id, wrapperspb.UInt64(index)); applied.GetValue() {
+			applied, err = wire.EndRevoked.Call(ctx, s.admin.peers, id, wrapperspb.UInt64(index))
+			if applied.GetValue() && level >= httpLevel {
 				return Confirmed
+			} else if applied.GetValue() {
+				return OlderRelease
 			}
 		} else if _, err = wire.AppliedIndex.Call(ctx, s.admin.peers, id, &emptypb.Empty{}); err == nil {
 			return OlderRelease

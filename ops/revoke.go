@@ -42,7 +42,8 @@ func (r Revocation) Remarks() string {
 		text string
 	}{
 		{r.Unreached, "could not be reached and may still serve the user, until it has caught up or is stopped"},
-		{r.OlderRelease, "runs an older release and keeps the user's connections open; restart or upgrade it"},
+		{r.OlderRelease, "runs an older release and keeps the user's connections or HTTP requests open; " +
+			"restart or upgrade it"},
 		{r.Stopped, "is stopped, and applies the change before it serves again"},
 	} {
 		for _, id := range group.ids {
