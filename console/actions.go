@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/schema"
 )
 
 // action adds a form to the page, and runs do if this request submits that form. After a failure,
@@ -39,8 +40,10 @@ func (v *visit) action(f page.Form, do func() error) {
 func (v *visit) withSubmittedValues(f page.Form) page.Form {
 	f.Open, f.Fields = true, slices.Clone(f.Fields)
 	for i, field := range f.Fields {
-		if field.Type != "password" && field.Type != "hidden" {
-			f.Fields[i].Value = v.input(field.Name)
+		// HTML's escapes would make a larger value five times as long, in memory that nobody counts.
+		value := v.input(field.Name)
+		if field.Type != "password" && field.Type != "hidden" && len(value) <= schema.MaxBytes {
+			f.Fields[i].Value = value
 		}
 	}
 	return f

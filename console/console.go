@@ -22,9 +22,9 @@ type Options struct {
 	// Loopback says that only this machine can reach the port. It adds /debug/pprof.
 	Loopback bool
 	// Authorize authenticates a request and checks the user's permission for an operation on
-	// the cluster. It returns the request to serve and an HTTP status. It is nil if security
-	// is off.
-	Authorize func(*http.Request, acl.Operation) (*http.Request, int)
+	// the cluster. It returns the request to serve, its login and an HTTP status. It is nil if
+	// security is off.
+	Authorize func(*http.Request, acl.Operation) (*http.Request, Login, int)
 	// PublicMetrics serves /metrics and the reasons of /readyz without a login.
 	PublicMetrics bool
 	// Hosts are accepted in the Host header of /debug/pprof, beside addresses and localhost.
@@ -73,7 +73,7 @@ func (o Options) endpoints() endpoints {
 func (o Options) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	shown := func(reasons []string) []string {
 		if len(reasons) > 0 && o.needsLogin(r) && !isLocalRequest(r) {
-			if _, verdict := o.Authorize(r, acl.Describe); verdict != http.StatusOK {
+			if _, _, verdict := o.Authorize(r, acl.Describe); verdict != http.StatusOK {
 				return []string{"log in to see the reasons"}
 			}
 		}
@@ -91,15 +91,16 @@ func (o Options) serveReadiness(w http.ResponseWriter, r *http.Request) {
 }
 
 func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
+	var login Login
 	if o.needsLogin(r) {
 		var status int
-		if r, status = o.Authorize(r, acl.Describe); status != http.StatusOK {
+		if r, login, status = o.Authorize(r, acl.Describe); status != http.StatusOK {
 			deny(w, status, "log in as a user who may describe the cluster, or set karst.metrics.public=true")
 			return
 		}
 		lobby.Admit(r.Context())
 	}
-	o.Metrics.ServeHTTP(w, r)
+	login.serve(w, r, o.Metrics.ServeHTTP, ending{refuse: refuseInText})
 }
 
 // needsLogin reports whether a request for the metrics must be authenticated. On a loopback
@@ -113,13 +114,13 @@ func (o Options) needsLogin(r *http.Request) bool {
 // profile shows the inside of the process and slows it.
 func (o Options) guardProfiler(serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		status := http.StatusOK
+		login, status := Login{}, http.StatusOK
 		switch {
 		case !knownHost(r, o.Hosts):
 			http.Error(w, "profiles are not served under this name; see karst.http.hosts", http.StatusMisdirectedRequest)
 			return
 		case o.Authorize != nil:
-			r, status = o.Authorize(r, acl.Alter)
+			r, login, status = o.Authorize(r, acl.Alter)
 		case !isLocalRequest(r):
 			http.Error(w, "without security, profiles are not served through a proxy", http.StatusForbidden)
 			return
@@ -129,8 +130,20 @@ func (o Options) guardProfiler(serve http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		lobby.Admit(r.Context())
-		serve(w, r)
+		if r.ContentLength < 0 || r.ContentLength > maxSymbolBytes {
+			http.Error(w, "the body needs a Content-Length of at most 256 KiB", http.StatusRequestEntityTooLarge)
+			return
+		}
+		login.serve(w, r, serve, ending{refuse: refuseInText})
 	}
+}
+
+// maxSymbolBytes bounds the addresses that one request looks up. Their names are all held in
+// memory.
+const maxSymbolBytes = 256 << 10
+
+func refuseInText(w http.ResponseWriter, _ *http.Request, status int, message string) {
+	deny(w, status, message)
 }
 
 const basicChallenge = `Basic realm="Karst", charset="UTF-8"`

@@ -47,8 +47,11 @@ func TestMetricsComeFromTheGivenRegistry(t *testing.T) {
 	}
 }
 
+func stranger(r *http.Request, _ acl.Operation) (*http.Request, Login, int) {
+	return r, Login{}, http.StatusUnauthorized
+}
+
 func TestWhoGetsMetricsProfilesAndReasons(t *testing.T) {
-	stranger := func(r *http.Request, _ acl.Operation) (*http.Request, int) { return r, http.StatusUnauthorized }
 	for _, c := range []struct {
 		name              string
 		o                 Options
@@ -84,7 +87,7 @@ func TestWhoGetsMetricsProfilesAndReasons(t *testing.T) {
 func TestReasonsNeedALogin(t *testing.T) {
 	h := Handler(Options{
 		NotReady:  func() []string { return []string{"salaries-0 is offline"} },
-		Authorize: func(r *http.Request, _ acl.Operation) (*http.Request, int) { return r, http.StatusUnauthorized },
+		Authorize: stranger,
 	})
 	if code, body := get(t, h, "/readyz"); code != 503 || strings.Contains(body, "salaries") {
 		t.Errorf("%d %s", code, body)

@@ -33,6 +33,19 @@ type Gate struct {
 	Origins []string
 	// Refuse writes an error in the form of the API.
 	Refuse func(w http.ResponseWriter, r *http.Request, status int, message string)
+	// EndStream adds such an error to a response that has begun, if that is a stream, and reports
+	// whether it did. It may be nil.
+	EndStream func(w http.ResponseWriter, r *http.Request, status int, message string) bool
+}
+
+// Handler serves the requests that Admit lets pass, each for as long as its login lasts.
+func (g Gate) Handler(serve func(http.ResponseWriter, *http.Request, Login)) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if login, ok := g.Admit(w, r); ok {
+			handle := func(w http.ResponseWriter, r *http.Request) { serve(w, r, login) }
+			login.serve(w, r, handle, ending{g.Refuse, g.EndStream})
+		}
+	})
 }
 
 // Admit checks a request and returns its login. If ok is false, Admit has already written the

@@ -1,21 +1,20 @@
 package console
 
 import (
-	"crypto/hmac"
 	"crypto/rand"
 	"errors"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/stall"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/sso"
 )
 
-const maxLoginBytes = 16 << 10
+const maxLoginBytes = stall.SmallBodyBytes // so that a stranger reserves no memory
 
 // ErrNoCredentials means that a request does not try to log in.
 var ErrNoCredentials = errors.New("no credentials")
@@ -39,12 +38,15 @@ type Login struct {
 	Principal string
 	// Automatic says that the browser presents the credentials by itself, as it does a certificate.
 	Automatic bool
-	// Holds reports whether the login is still valid. Sessions and streams call it repeatedly.
+	// Holds reports whether the login is still valid. A session calls it for each request.
 	Holds func(*http.Request) bool
+	// Revoked and Watch end the requests in progress. They are nil if security is off.
+	Revoked protocol.Ended
+	Watch   Watch
 }
 
-// admit decides whether a request may reach its page. It checks the Host header, the origin and
-// CSRF token of a posted form, and the login.
+// admit decides whether a request may reach its page. It checks the Host header and the login.
+// It reads no form but that of the login page.
 func (v *visit) admit(rt route) error {
 	if v.Backend == nil {
 		return refuse(http.StatusServiceUnavailable, "The broker is starting. /readyz says what it is waiting for.")
@@ -62,20 +64,16 @@ func (v *visit) admit(rt route) error {
 	if rt.section == loginTitle {
 		return signOn(v, rt)
 	}
-	known, limit := v.authenticate(), int64(maxLoginBytes)
-	if known && v.featureAllowed(v.site.Write) {
-		limit = maxFormBytes
+	if v.authenticate() {
+		return nil
 	}
 	if v.posted() {
-		if err := v.checkForm(limit); err != nil {
+		if err := v.readForm(maxLoginBytes); err != nil {
 			return err
 		}
 	}
-	if !known {
-		loginPage(v)
-		return errLogin
-	}
-	return nil
+	loginPage(v)
+	return errLogin
 }
 
 func (v *visit) ownHostNames() []string {
@@ -86,22 +84,6 @@ func (v *visit) ownHostNames() []string {
 		}
 	}
 	return names
-}
-
-func (v *visit) checkForm(limit int64) error {
-	if err := new(http.CrossOriginProtection).Check(v.r); err != nil {
-		return refuse(http.StatusForbidden, "The form was sent from another site.")
-	}
-	control := http.NewResponseController(v.w)
-	_ = control.SetReadDeadline(time.Now().Add(pageTimeout))
-	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, limit)
-	if err := v.r.ParseForm(); err != nil {
-		return invalid("The form cannot be read: %v", err)
-	}
-	if !hmac.Equal([]byte(v.input("token")), []byte(v.Token)) {
-		return refuse(http.StatusForbidden, "The form has expired. Load the page again; cookies must be allowed.")
-	}
-	return nil
 }
 
 // cookieName includes the port, because brokers on one host share the browser's cookies.
@@ -123,18 +105,17 @@ func (v *visit) newCookie() {
 
 func (v *visit) authenticate() bool {
 	if !v.site.secured() {
-		v.principal, v.loggedIn = protocol.Anonymous, func() bool { return true }
+		v.principal = protocol.Anonymous
 		return true
 	}
-	v.loggedIn = func() bool { return v.inSession() }
 	login, ok := v.site.sessions.find(v.cookie)
-	if !ok || !v.loggedIn() {
+	if v.hasSession = ok && v.inSession(); !v.hasSession {
 		var err error
 		if login, err = v.site.Logins.Request(v.r); err != nil {
 			return false
 		}
-		v.loggedIn = func() bool { return login.Holds(v.r) }
 	}
+	v.login = login
 	if login.Automatic {
 		// This login does not depend on the cookie, so an attacker could plant a cookie whose
 		// form token they know. The token therefore covers the principal too.

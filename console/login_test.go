@@ -235,7 +235,7 @@ func TestLiveTailEndsWithItsToken(t *testing.T) {
 		r.Header.Set("Authorization", "Bearer "+c.provider.Token("JWT", "ann", ssotest.Claims{"exp": time.Now().Unix() + 2}))
 		resp := certstest.Must(u.client.Do(r))
 		defer func() { _ = resp.Body.Close() }()
-		return strings.Contains(string(certstest.Must(io.ReadAll(resp.Body))), `"status":"Live"`)
+		return strings.Contains(c.awaitEnd(resp.Body), `"status":"Live"`)
 	})
 }
 
@@ -250,6 +250,15 @@ func (u user) tail() io.Reader {
 		u.t.Fatal(resp.Status)
 	}
 	return resp.Body
+}
+
+// awaitEnd reads a tail until the broker ends it. It is cut off if an event is just being written.
+func (c *company) awaitEnd(tail io.Reader) string {
+	text, err := io.ReadAll(tail)
+	if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) {
+		c.t.Error(err)
+	}
+	return string(text)
 }
 
 func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
@@ -273,7 +282,7 @@ func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
 	byPassword.expect(401, "/topics", "")
 	c.browser().expect(401, "/topics", "", "Authorization", token)
 	for _, tail := range tails {
-		certstest.Must(io.ReadAll(tail))
+		c.awaitEnd(tail)
 	}
 	t.Log("all had ended after", time.Since(start))
 }
@@ -286,7 +295,7 @@ func TestRevokedCertificateLosesItsOpenConnections(t *testing.T) {
 	idle.expect(200, "/topics", "")
 	tail := reading.tail()
 	certstest.Swap(t, c.crl, c.revoking(own))
-	certstest.Must(io.ReadAll(tail))
+	c.awaitEnd(tail)
 	if resp, err := idle.client.Get(idle.base + "/topics"); err == nil { // a new connection is refused altogether
 		_ = resp.Body.Close()
 		if resp.StatusCode != 401 {

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -18,9 +19,29 @@ import (
 func (v *visit) ops() ops.Client {
 	return ops.Client{
 		Kafka: v.client, Admin: v.admin, Timeout: pageTimeout, Now: time.Now,
-		Derive: func(more ...kgo.Opt) (*kgo.Client, error) { return v.Relay.Client(v.principal, v.host, more...) },
+		Derive: v.connect,
 		Warn:   func(format string, args ...any) { v.Note(page.Warn, fault.Plain(fmt.Sprintf(format, args...))) },
 	}
+}
+
+// connect returns a Kafka client with the user's permissions. Package relay says why the check of
+// the login comes second.
+func (v *visit) connect(more ...kgo.Opt) (*kgo.Client, error) {
+	client, err := v.Relay.Client(v.principal, v.host, more...)
+	if err != nil || v.login.Revoked == nil {
+		return client, err
+	}
+	if err := v.login.Revoked(); err != nil {
+		client.Close()
+		return nil, err
+	}
+	return client, nil
+}
+
+// outlastLogin returns the context for a change that may end the user's own login, and must not be
+// left half done by that. A revocation by somebody else still closes the change's connections.
+func (v *visit) outlastLogin() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(v.ctx), pageTimeout)
 }
 
 var faultStatuses = map[fault.Kind]int{

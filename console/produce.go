@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"unicode"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/ops/recordops"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -61,7 +63,7 @@ func produce(v *visit, t *metadata.Topic) error {
 	r := &kgo.Record{Topic: t.Name, Partition: partition, Value: []byte(strings.ReplaceAll(v.input("value"), "\r\n", "\n"))}
 	switch v.input("kind") {
 	case "hex":
-		if r.Value, err = hex.DecodeString(strings.Join(strings.Fields(v.input("value")), "")); err != nil {
+		if r.Value, err = hex.DecodeString(strings.Map(dropSpace, v.input("value"))); err != nil {
 			return invalid("Value: %v", err)
 		}
 	case "null (tombstone)":
@@ -79,6 +81,13 @@ func produce(v *visit, t *metadata.Topic) error {
 	return sendRecord(v, r)
 }
 
+func dropSpace(r rune) rune {
+	if unicode.IsSpace(r) {
+		return -1
+	}
+	return r
+}
+
 func encodeBySchemas(v *visit, r *kgo.Record) error {
 	input := func(name string) string { return strings.TrimSpace(v.input(name)) }
 	choice := recordops.Choice{
@@ -87,7 +96,9 @@ func encodeBySchemas(v *visit, r *kgo.Record) error {
 	if input("kind") == "hex" && choice.Value != "" {
 		return invalid("A schema encodes JSON. Choose text, or clear the value schema to send these bytes.")
 	}
-	e, err := newCodec(v).Encoder(v.ctx, r.Topic, choice)
+	codec := newCodec(v)
+	codec.Claim = func(bytes int) (memory.Claim, error) { return v.HTTP.Reading.Wait(v.ctx, bytes) }
+	e, err := codec.Encoder(v.ctx, r.Topic, choice)
 	if err != nil {
 		return err
 	}
@@ -129,7 +140,7 @@ func sendRecord(v *visit, r *kgo.Record) error {
 	if r.Partition >= 0 {
 		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
-	producer, err := v.Relay.Client(v.principal, v.host, opts...)
+	producer, err := v.connect(opts...)
 	if err != nil {
 		return err
 	}

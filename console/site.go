@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/relay"
+	"github.com/karstlog/karst/internal/fair"
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/readmodel"
@@ -24,7 +25,6 @@ const (
 	partTimeout  = 5 * time.Second
 	staleView    = 20 * time.Second
 	writeTimeout = time.Minute
-	maxFormBytes = 8 << 20
 	maxScans     = 4
 	maxExports   = 8 // each is held in memory until the browser has read it
 	maxTails     = 16
@@ -43,6 +43,9 @@ type Backend struct {
 	Decide func(acl.Request) acl.Decision
 	Audit  *audit.Logger
 	Memory *memory.Pool // for reading records; nil: not counted
+	HTTP   memory.HTTP  // for forms
+	// AllowsAny reports whether Decide allows a request for some name.
+	AllowsAny func(acl.Request) bool
 	// FencedFor is how long this broker has known another to be fenced.
 	FencedFor func(metadata.BrokerID) time.Duration
 	// RequestName returns what people call the API that metrics know by this label.
@@ -67,8 +70,9 @@ type PageOptions struct {
 
 type site struct {
 	PageOptions
-	sessions              *sessions
-	scans, tails, exports chan struct{}
+	sessions       *sessions
+	scans, exports chan struct{}
+	tails          *fair.Slots
 }
 
 type route struct {
@@ -115,7 +119,7 @@ func routes() []route {
 
 // Pages serves the web console and leaves all other paths to next.
 func Pages(o PageOptions, next http.Handler) http.Handler {
-	s := &site{o, newSessions(), make(chan struct{}, maxScans), make(chan struct{}, maxTails), make(chan struct{}, maxExports)}
+	s := &site{o, newSessions(), make(chan struct{}, maxScans), make(chan struct{}, maxExports), &fair.Slots{Limit: maxTails}}
 	all := s.endpoints()
 	all["/"] = next.ServeHTTP
 	return all.mux()
@@ -148,40 +152,67 @@ func (s *site) handler(rt route) http.HandlerFunc {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Referrer-Policy", "same-origin")
 		w.Header().Set("Cache-Control", "no-store")
-		ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
-		defer cancel()
 		v := &visit{
 			Page:    &page.Page{URL: r.URL, Status: http.StatusOK, Section: rt.section, Title: rt.section},
-			Backend: s.Backend(), site: s, ctx: ctx, w: w, r: r, host: remoteHost(r),
+			Backend: s.Backend(), site: s, host: remoteHost(r),
 		}
-		err := v.admit(rt)
-		if err == nil {
-			lobby.Admit(r.Context())
+		defer v.form.Release() // also after a panic
+		defer v.use(w, r)()
+		if err := v.admit(rt); err != nil {
+			v.answer(err)
+			return
 		}
-		if err == nil && v.Format() != "" {
-			select {
-			case s.exports <- struct{}{}:
-				defer func() { <-s.exports }()
-			case <-ctx.Done():
-				err = refuse(http.StatusTooManyRequests, "This broker is already sending %d exports.", maxExports)
-			}
-		}
-		if err == nil {
-			err = servePage(v, rt)
-		}
-		switch {
-		case errors.Is(err, errStreamed):
-		case v.redirect != "":
-			http.Redirect(w, r, v.redirect, http.StatusSeeOther)
-		default:
-			if !errors.Is(err, errLogin) {
-				v.fail(err)
-			}
-			v.Live = v.Live && v.Status == http.StatusOK
-			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout))
-			v.Write(w)
+		lobby.Admit(r.Context())
+		v.login.serve(w, r, func(w http.ResponseWriter, r *http.Request) {
+			defer v.use(w, r)()
+			v.serve(rt)
+		}, ending{v.answerEndedLogin, isTail})
+	}
+}
+
+// use sets the request that the visit answers, and starts its timeout.
+func (v *visit) use(w http.ResponseWriter, r *http.Request) (cancel context.CancelFunc) {
+	v.w, v.r = w, r
+	v.ctx, cancel = context.WithTimeout(r.Context(), pageTimeout)
+	return cancel
+}
+
+// serve answers a user who is logged in.
+func (v *visit) serve(rt route) {
+	if v.Format() != "" {
+		select {
+		case v.site.exports <- struct{}{}:
+			defer func() { <-v.site.exports }()
+		case <-v.ctx.Done():
+			v.answer(refuse(http.StatusTooManyRequests, "This broker is already sending %d exports.", maxExports))
+			return
 		}
 	}
+	v.answer(servePage(v, rt))
+}
+
+// answer writes the response, with the error if there is one.
+func (v *visit) answer(err error) {
+	v.form.Release() // a browser that does not read must not keep the memory
+	switch {
+	case errors.Is(err, errStreamed):
+	case v.redirect != "":
+		http.Redirect(v.w, v.r, v.redirect, http.StatusSeeOther)
+	default:
+		if !errors.Is(err, errLogin) {
+			v.fail(err)
+		}
+		v.Live = v.Live && v.Status == http.StatusOK
+		_ = http.NewResponseController(v.w).SetWriteDeadline(time.Now().Add(writeTimeout))
+		v.Write(v.w)
+	}
+}
+
+// answerEndedLogin drops the page. The redirect of an action that has succeeded stays, because
+// users may revoke themselves.
+func (v *visit) answerEndedLogin(w http.ResponseWriter, r *http.Request, status int, _ string) {
+	v.w, v.r, v.Page = w, r, &page.Page{URL: r.URL, Title: loginTitle}
+	v.answer(refuse(status, "Your login has ended. A change that had begun may have taken effect."))
 }
 
 // mayDescribeCluster reports whether the user may describe the cluster.
@@ -199,6 +230,11 @@ func servePage(v *visit, rt route) (err error) {
 	if v.posted() && !v.featureAllowed(v.site.Write) {
 		return refuse(http.StatusForbidden, readOnly)
 	}
+	if v.posted() {
+		if err := v.readUsersForm(); err != nil {
+			return err
+		}
+	}
 	if v.view, err = v.Model.View(v.ctx); err != nil {
 		return err
 	}
@@ -208,7 +244,7 @@ func servePage(v *visit, rt route) (err error) {
 	}
 	v.showSuccessMessage()
 	defer warnOfAbsentBrokers(v)
-	if v.client, err = v.Relay.Client(v.principal, v.host); err != nil {
+	if v.client, err = v.connect(); err != nil {
 		return err
 	}
 	defer v.client.Close()

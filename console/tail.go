@@ -33,12 +33,10 @@ func tailStream(v *visit, t *metadata.Topic) error {
 	if err != nil {
 		return err
 	}
-	select {
-	case v.site.tails <- struct{}{}:
-		defer func() { <-v.site.tails }()
-	default:
+	if !v.site.tails.Take(v.principal) {
 		return refuse(http.StatusTooManyRequests, "This broker already serves %d live tails.", maxTails)
 	}
+	defer v.site.tails.Release(v.principal)
 	v.ctx, v.view = v.r.Context(), nil // a stream has no time limit and must not keep an old view alive
 	v.w.Header().Set("Content-Type", "text/event-stream")
 	v.w.Header().Set("X-Accel-Buffering", "no")
@@ -50,11 +48,22 @@ func tailStream(v *visit, t *metadata.Topic) error {
 		}
 		b.Topic.Topic = current
 		found, status := state.poll(b)
-		if !v.loggedIn() || sendEvent(v.w, b.lines(found), status) != nil || !tick.Sleep(v.ctx.Done(), tailInterval) {
+		if v.loggedOut() || sendEvent(v.w, b.lines(found), status) != nil || !tick.Sleep(v.ctx.Done(), tailInterval) {
 			break
 		}
 	}
 	return errStreamed
+}
+
+// isTail is the endStream of the console. A live tail needs no last event.
+func isTail(w http.ResponseWriter, _ *http.Request, _ int, _ string) bool {
+	return w.Header().Get("Content-Type") == "text/event-stream"
+}
+
+// loggedOut reports whether the session of the request has ended.
+func (v *visit) loggedOut() bool {
+	_, ok := v.site.sessions.find(v.cookie)
+	return v.hasSession && !ok
 }
 
 type tail struct {

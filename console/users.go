@@ -228,14 +228,18 @@ func roleBindings(user, roles, topic, group string) ([]acl.Binding, error) {
 }
 
 func setPassword(v *visit, user, password string) (err error) {
+	ctx, cancel := v.outlastLogin()
+	defer cancel()
 	for _, m := range scram.Mechanisms {
-		err = cmp.Or(err, v.ops().SetPassword(v.ctx, user, m, scramIterations, password))
+		err = cmp.Or(err, v.ops().SetPassword(ctx, user, m, scramIterations, password))
 	}
 	return httpErrorOf(err)
 }
 
 func revokeUser(v *visit, q private.RevokeRequest) error {
-	r, err := v.ops().Revoke(v.ctx, q)
+	ctx, cancel := v.outlastLogin()
+	defer cancel()
+	r, err := v.ops().Revoke(ctx, q)
 	if err == nil && !r.Complete() {
 		return refuse(http.StatusGatewayTimeout, "The change is stored, but %s.", r.Remarks())
 	}

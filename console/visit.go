@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/stall"
 	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/readmodel"
@@ -35,7 +36,9 @@ type visit struct {
 	r    *http.Request
 
 	cookie, principal string
-	loggedIn          func() bool // checks the login again, for streams
+	login             Login
+	hasSession        bool
+	form              stall.Body
 	host              netip.Addr
 	view              *readmodel.View // not filtered: pages must ask may
 	client            *kgo.Client     // acts as the principal
@@ -226,7 +229,7 @@ func parsePairs(text string) (all [][2]string, _ error) {
 		if name, value, ok := strings.Cut(line, "="); ok {
 			all = append(all, [2]string{strings.TrimSpace(name), strings.TrimSpace(value)})
 		} else if line = strings.TrimSpace(line); line != "" {
-			return nil, invalid("%q is not of the form name=value.", line)
+			return nil, invalid("%.100q is not of the form name=value.", line)
 		}
 	}
 	return all, nil

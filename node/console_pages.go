@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/console"
 	"github.com/karstlog/karst/console/relay"
@@ -16,12 +17,18 @@ import (
 // because the consoles of other brokers reach this broker through it.
 func (n *Node) startRelay(parts *stages) {
 	o := relay.Options{ID: n.id, Server: n.server, Image: n.set.Image, Support: n.cluster.Support}
+	o.RevokedAt = n.revokedAt
 	if n.member != nil {
 		o.Link = n.member.Link()
 	}
 	n.relay = relay.New(o)
 	parts.start("requests of the console", n.relay.Run, nil)
 	n.startRecordsAPI(parts)
+}
+
+// revokedAt returns the time of a principal's last revocation in the newest metadata.
+func (n *Node) revokedAt(principal string) int64 {
+	return metadata.LoginsOf(n.quorum.Image()).RevokedAt(principal)
 }
 
 // portHandler serves the HTTP port: what Handler serves, the APIs, and the web console if it is on.
@@ -39,7 +46,7 @@ func (n *Node) portHandler() http.Handler {
 			return &console.Backend{
 				ID: n.ID(), Model: n.model, Relay: n.relay, Image: n.set.Image, Decide: n.guard.Decide, Audit: n.audit,
 				Memory: n.server.Memory().Console, Name: c.Cluster.Name, FencedFor: n.cluster.FencedFor,
-				RequestName: broker.RequestName,
+				RequestName: broker.RequestName, HTTP: n.budget.HTTP, AllowsAny: n.guard.AllowsAny,
 			}
 		default:
 			return nil
@@ -72,16 +79,16 @@ func (n *Node) monitoringHandler(logins *httpLogins) http.Handler {
 // The metrics then leave out the topics and groups that a Deny hides from the user. Names that are
 // merely not allowed stay, as in Kafka's ListGroups and DescribeLogDirs, because scrapers have only
 // this one permission.
-func (h *httpLogins) authorize(r *http.Request, op acl.Operation) (*http.Request, int) {
+func (h *httpLogins) authorize(r *http.Request, op acl.Operation) (*http.Request, console.Login, int) {
 	n := h.n
 	select {
 	case <-n.Ready():
 	default:
-		return r, http.StatusServiceUnavailable
+		return r, console.Login{}, http.StatusServiceUnavailable
 	}
 	login, err := h.Request(r)
 	if err != nil {
-		return r, http.StatusUnauthorized
+		return r, login, http.StatusUnauthorized
 	}
 	decide := func(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
 		return n.guard.Decide(acl.Request{
@@ -94,7 +101,7 @@ func (h *httpLogins) authorize(r *http.Request, op acl.Operation) (*http.Request
 			Request: r.URL.Path, Operation: op.String(), ResourceType: acl.Cluster.String(), Resource: acl.ClusterName,
 			Rule: d.Rule(),
 		})
-		return r, http.StatusForbidden
+		return r, login, http.StatusForbidden
 	}
 	denied := func(t acl.ResourceType) func(string) bool {
 		return func(name string) bool {
@@ -102,5 +109,5 @@ func (h *httpLogins) authorize(r *http.Request, op acl.Operation) (*http.Request
 			return !d.Allowed && d.Reason == acl.MatchingACL
 		}
 	}
-	return compat.Without(r, compat.Hidden{Topic: denied(acl.Topic), Group: denied(acl.Group)}), http.StatusOK
+	return compat.Without(r, compat.Hidden{Topic: denied(acl.Topic), Group: denied(acl.Group)}), login, http.StatusOK
 }

@@ -1,30 +1,25 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"net/netip"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/console"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/node/login"
+	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/audit"
 	"github.com/karstlog/karst/security/sasl"
 	"github.com/karstlog/karst/security/sso"
 )
 
-const (
-	// failedLoginDelay slows down the guessing of passwords on the HTTP port.
-	failedLoginDelay = 100 * time.Millisecond
-	// A metrics scraper logs in with every request, so the audit log gets only one line per login
-	// and interval.
-	loginAuditInterval = 10 * time.Minute
-	maxAuditedLogins   = 10_000
-)
+// failedLoginDelay slows down the guessing of passwords on the HTTP port.
+const failedLoginDelay = 100 * time.Millisecond
 
 var errPassword = errors.New("wrong user or password")
 
@@ -35,9 +30,6 @@ type httpLogins struct {
 	// ownPort is false when another program mounts the handler in its own server. That server has
 	// then verified the client certificates, against authorities that the node does not know.
 	ownPort bool
-
-	mu      sync.Mutex
-	audited map[audit.Event]time.Time
 }
 
 // loginAttempt is an HTTP login whose credentials have been checked.
@@ -46,7 +38,9 @@ type loginAttempt struct {
 
 	mechanism string
 	session   bool                      // the login starts a session; otherwise every request logs in again
-	valid     func(*http.Request) error // checks the credentials again; nil: they stay valid
+	valid     func(*http.Request) error // checks a session's credentials again; nil: they stay valid
+	// outdated returns the check of the credentials while a request is in progress; nil: none.
+	outdated func(*http.Request) protocol.Ended
 }
 
 // Request is part of console.Logins. A header takes precedence over a certificate.
@@ -89,25 +83,35 @@ func (h *httpLogins) loginByPassword(r *http.Request, user, password string, ses
 		}
 		return nil
 	}
+	// The watch begins before the check, which may wait while the user is deleted. A session checks
+	// its password again for each request.
+	changed := h.n.logins.WatchPassword(user)
+	a.outdated = func(*http.Request) protocol.Ended {
+		if session {
+			return h.n.logins.WatchPassword(user)
+		}
+		return changed
+	}
 	return h.finishLogin(r, a, a.valid(r))
 }
 
 func (h *httpLogins) loginByToken(r *http.Request, token string) (console.Login, error) {
 	who, err := h.n.logins.CheckToken(token)
-	return h.finishLogin(r, loginAttempt{Holder: who, mechanism: "OAUTHBEARER", valid: func(*http.Request) error {
+	expired := func() error {
 		if time.Now().After(who.Expires) {
 			return errors.New("the token has expired")
 		}
 		return nil
-	}}, err)
+	}
+	return h.finishLogin(r, loginAttempt{
+		Holder: who, mechanism: "OAUTHBEARER", outdated: func(*http.Request) protocol.Ended { return expired },
+	}, err)
 }
 
 func (h *httpLogins) loginByCertificate(r *http.Request) (console.Login, error) {
 	principal, err := h.n.logins.CheckCertificate(r.TLS)
-	a := loginAttempt{Holder: sasl.Holder{Principal: principal}, mechanism: "SSL", valid: func(r *http.Request) error {
-		_, err := h.n.logins.CheckCertificate(r.TLS)
-		return err
-	}}
+	a := loginAttempt{Holder: sasl.Holder{Principal: principal}, mechanism: "SSL"}
+	a.outdated = func(r *http.Request) protocol.Ended { return h.n.logins.WatchCertificate(r.TLS) }
 	result, err := h.finishLogin(r, a, err)
 	result.Automatic = true
 	return result, err
@@ -122,36 +126,42 @@ func (h *httpLogins) finishLogin(r *http.Request, a loginAttempt, failure error)
 	}
 	event := audit.Event{
 		Kind: audit.Login, Allowed: failure == nil, Principal: a.Principal, Host: remoteHost(r).String(),
-		Listener: config.HTTPListener, Mechanism: a.mechanism,
+		Listener: config.HTTPListener, Mechanism: a.mechanism, Request: r.URL.Path,
 	}
 	if failure != nil {
-		event.Request, event.Detail = r.URL.Path, failure.Error()
+		event.Detail = failure.Error()
 		h.n.audit.Log(event)
 		h.n.logins.CountHTTPFailure(a.mechanism)
 		tick.Sleep(r.Context().Done(), failedLoginDelay)
 		return console.Login{}, failure
 	}
-	if a.session || h.needsAuditLine(event) {
-		event.Request = r.URL.Path
+	if a.session {
 		h.n.audit.Log(event)
+	} else { // a metrics scraper logs in with every request
+		h.n.audit.LogRecurring(event)
 	}
 	return console.Login{Principal: a.Principal, Holds: func(r *http.Request) bool {
 		return ended() == nil && (a.valid == nil || a.valid(r) == nil)
-	}}, nil
+	}, Revoked: ended, Watch: h.watch(a, ended, event)}, nil
 }
 
-// needsAuditLine reports whether a login has no recent line in the audit log.
-func (h *httpLogins) needsAuditLine(event audit.Event) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if last, ok := h.audited[event]; ok && time.Since(last) < loginAuditInterval {
-		return false
+// watch returns the Watch of a login. login is its line of the audit log.
+func (h *httpLogins) watch(a loginAttempt, revoked protocol.Ended, login audit.Event) console.Watch {
+	return func(r *http.Request, end func(error)) (stop func(error)) {
+		outdated := func() error { return nil }
+		if a.outdated != nil {
+			outdated = a.outdated(r)
+		}
+		forget := h.n.server.Watch(func() error { return cmp.Or(revoked(), outdated()) }, end)
+		return func(cause error) {
+			forget()
+			if cause != nil {
+				e := login
+				e.Allowed, e.Request, e.Detail = false, r.URL.Path, "connection ended: "+cause.Error()
+				h.n.audit.Log(e)
+			}
+		}
 	}
-	if h.audited == nil || len(h.audited) >= maxAuditedLogins {
-		h.audited = map[audit.Event]time.Time{}
-	}
-	h.audited[event] = time.Now()
-	return true
 }
 
 func remoteHost(r *http.Request) netip.Addr {

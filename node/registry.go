@@ -19,7 +19,7 @@ func (n *Node) newSchemaRegistry() *registry.Service {
 		Self: n.id, Topic: n.o.Config.RegistryTopic, ClusterID: n.ClusterID, Replicas: n.set, Peers: peers,
 		Topics: cluster.RegistryTopicOf(n.cluster.Admin), Support: n.cluster.Support, Groups: n.groups.Each,
 		Decide: n.guard.Decide, Audit: n.audit, Memory: n.budget, Wall: n.o.Wall, Logger: n.log, Registry: n.registry,
-		Failures: n.failures,
+		Failures: n.failures, RevokedAt: n.revokedAt,
 		Barrier: func(ctx context.Context) error {
 			if err := n.quorum.Barrier(ctx); err != nil {
 				return err

@@ -128,11 +128,9 @@ func newAPIGate(logins *httpLogins, addr, ownPort string) console.Gate {
 }
 
 func (n *Node) recordsHandler(gate console.Gate) http.Handler {
-	gate.Refuse = rest.Refuse
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if login, ok := gate.Admit(w, r); ok {
-			n.api.records.Serve(w, r, rest.User{Principal: login.Principal, Host: remoteHost(r), Holds: login.Holds})
-		}
+	gate.Refuse, gate.EndStream = rest.Refuse, rest.EndStream
+	return gate.Handler(func(w http.ResponseWriter, r *http.Request, login console.Login) {
+		n.api.records.Serve(w, r, rest.User{Principal: login.Principal, Host: remoteHost(r), Revoked: login.Revoked})
 	})
 }
 
@@ -144,10 +142,8 @@ func (n *Node) registryHandler(gate console.Gate) http.Handler {
 		}
 		routes.Refusal(state.Errorf(code, "%s", message)).Send(w, r)
 	}
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if login, ok := gate.Admit(w, r); ok {
-			n.schemas.ServeHTTP(w, r, httpIdentity(login.Principal, remoteHost(r)))
-		}
+	return gate.Handler(func(w http.ResponseWriter, r *http.Request, login console.Login) {
+		n.schemas.ServeHTTP(w, r, httpIdentity(login.Principal, remoteHost(r)))
 	})
 }
 

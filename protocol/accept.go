@@ -172,5 +172,6 @@ func (s *Server) enforceTimeouts(ctx context.Context) {
 		for _, c := range s.connections() {
 			c.closeIfTimedOutOrGone(now, allow)
 		}
+		s.endWatched()
 	}
 }

@@ -1,9 +1,14 @@
 package protocol
 
-import "errors"
+import (
+	"errors"
+	"maps"
+	"slices"
+)
 
 // A login can be revoked while its connection is open. Requests do not check for that. Instead, the
 // timer that checks for timeouts also checks each login, and EndRevoked checks all logins at once.
+// Both also check the logins of Watch, so a confirmed revocation holds on every port.
 
 var errRevoked = errors.New("the login was revoked")
 
@@ -15,6 +20,44 @@ type Ended func() error
 func (s *Server) EndRevoked() {
 	for _, c := range s.connections() {
 		c.endIfRevoked()
+	}
+	s.endWatched()
+}
+
+// watchedLogin is a login without a connection of the server.
+type watchedLogin struct {
+	ended Ended
+	end   func(cause error)
+}
+
+// Watch treats a login of another protocol, such as that of an HTTP request, like those of the
+// server's connections, until stop is called. Once the login has ended, each check calls end,
+// which must not wait. A check that is under way may call it after stop.
+func (s *Server) Watch(ended Ended, end func(cause error)) (stop func()) {
+	w := &watchedLogin{ended, end}
+	s.mu.Lock()
+	s.mu.watched[w] = struct{}{}
+	s.mu.Unlock()
+	w.check() // EndRevoked may have run since the login
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.mu.watched, w)
+	}
+}
+
+func (s *Server) endWatched() {
+	s.mu.Lock()
+	all := slices.Collect(maps.Keys(s.mu.watched))
+	s.mu.Unlock()
+	for _, w := range all {
+		w.check()
+	}
+}
+
+func (w *watchedLogin) check() {
+	if cause := w.ended(); cause != nil {
+		w.end(cause)
 	}
 }
 
@@ -47,8 +90,10 @@ func (c *conn) endIfRevoked() {
 	if cause == nil || c.lastCall.Load() || c.ctx.Err() != nil {
 		return
 	}
-	if report := c.l.Security().ReportEnd; report != nil {
-		report(*c.identity.Load(), cause)
+	if !c.relayed { // otherwise the broker that has the login reports its end
+		if report := c.l.Security().ReportEnd; report != nil {
+			report(*c.identity.Load(), cause)
+		}
 	}
 	c.end(errRevoked)
 }

@@ -6,13 +6,16 @@ import (
 )
 
 // ServeAs serves a connection whose client has logged in elsewhere, until it or ctx ends, and closes it. The client gets the
-// addresses of the named listener, whose TLS and SASL do not apply.
-func (s *Server) ServeAs(ctx context.Context, nc net.Conn, listenerName string, who Identity) {
+// addresses of the named listener, whose TLS and SASL do not apply. The connection is closed when
+// its login has ended.
+func (s *Server) ServeAs(ctx context.Context, nc net.Conn, listenerName string, who Identity, ended Ended) {
 	defer nc.Close()
 	l := &listener{ListenerOptions: ListenerOptions{Name: listenerName}, metrics: s.metrics.listener(who.Listener)}
 	if c := s.admit(ctx, l, nc); c != nil {
 		c.identity.Store(&who)
 		c.relayed = true
+		c.ended.Store(&ended)
+		c.endIfRevoked() // EndRevoked may have run while the connection was under way
 		defer context.AfterFunc(ctx, func() { c.stop(stopGrace) })()
 		c.run()
 	}

@@ -113,6 +113,7 @@ type Server struct {
 	mu struct {
 		sync.Mutex
 		conns       map[*conn]struct{}
+		watched     map[*watchedLogin]struct{}
 		perIP       map[netip.Addr]int
 		perListener map[string]int // see ConnectionLimits
 		limited     int            // connections that count for MaxConnections
@@ -132,6 +133,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 	o.setDefaults()
 	s := &Server{opts: o, log: o.Logger, started: time.Now()}
 	s.mu.conns = map[*conn]struct{}{}
+	s.mu.watched = map[*watchedLogin]struct{}{}
 	s.mu.perIP = map[netip.Addr]int{}
 	s.bigBodies = make(chan struct{}, 1)
 	s.memory = o.Memory.Clients

@@ -3,9 +3,16 @@
 //
 // The local broker is reached through a pipe and the others through the cluster port, where brokers trust each other. A
 // stream starts with a two-byte length and a JSON header that names the user. Kafka's protocol follows.
+//
+// The header also has the user's last revocation, as the opening broker knows it. The serving
+// broker closes the stream when it applies a later one, as it does with its other connections, so a
+// request that is still under way has no effect once the revocation is confirmed. A caller that
+// changes something checks its login after Client or Dial has returned: the header then has no
+// revocation that the login has missed.
 package relay
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -42,6 +49,8 @@ type Options struct {
 	Link    *link.Link // nil: the broker is alone
 	Image   func() *metadata.Image
 	Support func() metadata.Support
+	// RevokedAt returns the time of a principal's last revocation in the newest metadata.
+	RevokedAt func(principal string) int64
 }
 
 // Relay opens and serves streams.
@@ -54,6 +63,8 @@ type header struct {
 	Principal string     `json:"principal"`
 	Host      netip.Addr `json:"host"`
 	Listener  string     `json:"listener"`
+	// RevokedAt is nil if an earlier release has opened the stream.
+	RevokedAt *int64 `json:"revoked_at,omitempty"`
 }
 
 // New returns a relay. It serves no streams before Run is called.
@@ -95,7 +106,26 @@ func (r *Relay) serve(ctx context.Context, c net.Conn) {
 		return
 	}
 	_ = c.SetDeadline(time.Time{})
-	r.o.Server.ServeAs(ctx, stream{c, h.Host}, h.Listener, protocol.Identity{Principal: h.Principal, Host: h.Host, Listener: "http"})
+	who := protocol.Identity{Principal: h.Principal, Host: h.Host, Listener: "http"}
+	r.o.Server.ServeAs(ctx, stream{c, h.Host}, h.Listener, who, r.loginOf(h))
+}
+
+var errRevoked = errors.New("the principal was revoked")
+
+// loginOf returns the check of a stream's login. This broker's metadata may be behind that of the
+// opening broker, so only a later revocation counts.
+func (r *Relay) loginOf(h header) protocol.Ended {
+	known := *cmp.Or(h.RevokedAt, new(r.o.RevokedAt(h.Principal)))
+	return func() error {
+		if r.o.RevokedAt(h.Principal) > known {
+			return errRevoked
+		}
+		return nil
+	}
+}
+
+func (r *Relay) headerFor(principal string, host netip.Addr) header {
+	return header{Principal: principal, Host: host, Listener: r.widestListener(), RevokedAt: new(r.o.RevokedAt(principal))}
 }
 
 // stream is a relayed connection whose remote address is that of the user's browser.
@@ -117,7 +147,7 @@ func (s stream) Write(p []byte) (int, error) {
 // Client returns a Kafka client whose requests have the permissions of a principal. The caller
 // closes it.
 func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo.Client, error) {
-	h := header{principal, host, r.widestListener()}
+	h := r.headerFor(principal, host)
 	text, err := h.encode()
 	if err != nil {
 		return nil, err
@@ -142,7 +172,7 @@ func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo
 
 // Dial opens one connection that speaks Kafka's protocol to a broker, as a principal.
 func (r *Relay) Dial(ctx context.Context, principal string, host netip.Addr, to metadata.BrokerID) (net.Conn, error) {
-	text, err := header{principal, host, r.widestListener()}.encode()
+	text, err := r.headerFor(principal, host).encode()
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -18,9 +17,6 @@ import (
 	"github.com/karstlog/karst/security/audit"
 )
 
-// loginInterval is how often a stream checks its login and its permission again.
-const loginInterval = 3 * time.Second
-
 // call is one HTTP request.
 type call struct {
 	s     *Service
@@ -30,8 +26,7 @@ type call struct {
 	user  User
 	query url.Values
 
-	checked  time.Time // when the login was last checked
-	answered bool      // the status is sent
+	answered bool // the status is sent
 
 	// batchBytes bounds a batch with several records. It comes from the topic's settings in the
 	// metadata image batchImage.
@@ -54,32 +49,38 @@ func (c *call) topic(name string, op acl.Operation) (*metadata.Topic, error) {
 	return t, nil
 }
 
+// require returns an error unless the user has a permission on a topic.
 func (c *call) require(topic string, op acl.Operation) error {
-	u := c.user
-	d := c.s.o.Decide(acl.Request{Principal: u.Principal, Host: u.Host, Operation: op, Type: acl.Topic, Name: topic})
-	if d.Allowed {
+	if c.allows(op, acl.Topic, topic) {
 		return nil
 	}
-	c.s.o.Audit.Log(audit.Event{
-		Kind: audit.Access, Principal: u.Principal, Host: u.Host.String(), Listener: config.HTTPListener,
-		ClientID: clientID, Request: c.r.URL.Path, Operation: op.String(), ResourceType: acl.Topic.String(),
-		Resource: topic, Rule: d.Rule(),
-	})
 	return fault.WithMessage(kerr.TopicAuthorizationFailed,
-		u.Principal+" lacks the "+op.String()+" permission on topic "+topic)
+		c.user.Principal+" lacks the "+op.String()+" permission on topic "+topic)
 }
 
-// recheck returns an error if a long request has lost its login or its permission. It checks at
-// most once in each loginInterval.
-func (c *call) recheck(topic string, op acl.Operation) error {
-	if time.Since(c.checked) < loginInterval {
-		return nil
+// allows reports whether the user has a permission. It audits a refusal, and a read.
+func (c *call) allows(op acl.Operation, t acl.ResourceType, name string) bool {
+	u := c.user
+	d := c.s.o.Decide(acl.Request{Principal: u.Principal, Host: u.Host, Operation: op, Type: t, Name: name})
+	if d.Allowed && c.r.Method != http.MethodGet {
+		return true
 	}
-	c.checked = time.Now()
-	if c.user.Holds != nil && !c.user.Holds(c.r) {
-		return refuse(http.StatusUnauthorized, "the login is no longer valid")
+	e := c.accessEvent(op, t, name)
+	if e.Allowed, e.Rule = d.Allowed, d.Rule(); d.Allowed {
+		c.s.o.Audit.LogRecurring(e)
+	} else {
+		c.s.o.Audit.Log(e)
 	}
-	return c.require(topic, op)
+	return d.Allowed
+}
+
+// accessEvent returns the audit log's line for an access that is allowed.
+func (c *call) accessEvent(op acl.Operation, t acl.ResourceType, name string) audit.Event {
+	return audit.Event{
+		Kind: audit.Access, Allowed: true, Principal: c.user.Principal, Host: c.user.Host.String(),
+		Listener: config.HTTPListener, ClientID: clientID, Request: c.r.URL.Path, Operation: op.String(),
+		ResourceType: t.String(), Resource: name,
+	}
 }
 
 // currentTopic returns the newest state of a topic.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -154,6 +155,20 @@ func (r *refusal) proxy() proxyError { return proxyError{r.proxyCode(), r.text} 
 // Refuse answers a request that does not reach Serve, in the form of its API.
 func Refuse(w http.ResponseWriter, r *http.Request, status int, message string) {
 	fail(w, r, &refusal{status: status, text: message})
+}
+
+// EndStream adds an error to a response that Serve has begun, if that is a stream, and reports
+// whether it did.
+func EndStream(w http.ResponseWriter, r *http.Request, status int, message string) bool {
+	var last []byte
+	switch e := (&refusal{status: status, text: message}); {
+	case w.Header().Get("Content-Type") == eventStream:
+		last = errorEvent(e)
+	case r.Method == http.MethodPost && strings.HasPrefix(strings.TrimPrefix(r.URL.Path, "/kafka"), "/v3/"):
+		last = failureV3(e)
+	}
+	_, err := w.Write(last)
+	return last != nil && err == nil
 }
 
 func fail(w http.ResponseWriter, r *http.Request, err error) {

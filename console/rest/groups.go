@@ -2,7 +2,6 @@ package rest
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"maps"
 	"net/http"
@@ -12,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -60,12 +60,17 @@ func (c *call) committedPositions(group string, t *metadata.Topic, positions map
 // commit stores a cursor as the offsets of a group. A coordinator allows that only while the group
 // has no members.
 func (c *call) commit() error {
+	group := c.r.PathValue("group")
+	if !c.allows(acl.Read, acl.Group, group) {
+		return fault.WithMessage(kerr.GroupAuthorizationFailed,
+			c.user.Principal+" lacks the Read permission on group "+group)
+	}
 	if err := c.checkQuota(anyRequest); err != nil {
 		return err
 	}
 	var asked struct{ Topic, Cursor string }
 	err := c.withBody(func(text []byte) error {
-		if len(text) > maxCommitBytes || json.Unmarshal(text, &asked) != nil || asked.Topic == "" {
+		if len(text) > maxCommitBytes || textfile.DecodeJSON(text, maxMembers, &asked) != nil || asked.Topic == "" {
 			return invalid(`the body must be {"topic":"NAME","cursor":"CURSOR"}`)
 		}
 		return nil
@@ -91,7 +96,6 @@ func (c *call) commit() error {
 		topic.Partitions = append(topic.Partitions,
 			kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: at.positions[p].offset, LeaderEpoch: -1})
 	}
-	group := c.r.PathValue("group")
 	req := &kmsg.OffsetCommitRequest{
 		Version: 9, Group: group, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{topic},
 	}

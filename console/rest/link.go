@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,10 +68,21 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 		}
 		l = &brokerConn{conn: rawconn.Conn{Conn: conn, ClientID: clientID}, key: key}
 	}
+	if err := cmp.Or(ctx.Err(), c.loginRevoked()); err != nil { // after Dial, as package relay asks
+		l.drop()
+		return nil, unreachable{fmt.Errorf("the request was not sent to broker %d: %w", to, err)}
+	}
 	l.stopWatching = context.AfterFunc(ctx, l.drop)
 	_ = l.conn.SetDeadline(time.Now().Add(wait + brokerTimeout)) // the write reports a closed connection
 	_, err := l.conn.Write(l.conn.AppendRequest(frameFor(req), req))
 	return l, c.closeOnError(l, err)
+}
+
+func (c *call) loginRevoked() error {
+	if c.user.Revoked == nil {
+		return nil
+	}
+	return c.user.Revoked()
 }
 
 // frameFor returns a buffer that is large enough to encode a request with all its record batches.

@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync/atomic"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/fair"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/logread"
@@ -29,7 +29,7 @@ const (
 // output buffers the text of a response: one page of records, or a stream's next events.
 type output struct {
 	memory  *memory.Budget
-	readers *atomic.Int64 // the number of the broker's reads and streams, including this one
+	readers *fair.Slots // the broker's reads and streams, including this one
 	events  bool
 	codec   *recordops.Codec // nil: records are not decoded
 	left    int              // how many more records the text may take
@@ -52,7 +52,7 @@ func (o *output) reset() {
 // leave each of the others a small share.
 func (o *output) maxBytes() int {
 	pool := o.memory.HTTP.Pages
-	free, share := pool.Size()/4-pool.Used()+int64(cap(o.text)), pool.Size()/32/o.readers.Load()
+	free, share := pool.Size()/4-pool.Used()+int64(cap(o.text)), pool.Size()/32/int64(o.readers.Taken())
 	return int(min(max(free/2, share, smallPageBytes), maxPageBytes))
 }
 

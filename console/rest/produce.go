@@ -156,8 +156,10 @@ func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Rec
 	// decoder below takes over at the first line that is not.
 	done := 0
 	for line := range bytes.Lines(text) {
-		r, err := encoder.ParseJSON(w.c.ctx, line)
-		if err != nil {
+		r, err := w.parseLine(line, encoder)
+		if errors.Is(err, errTooManyHeaders) {
+			return fault.About(fmt.Sprint("line ", done+1), err)
+		} else if err != nil {
 			break
 		}
 		done, text = done+1, text[len(line):]
@@ -173,7 +175,7 @@ func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Rec
 		} else if err != nil {
 			return invalid("%v", err)
 		}
-		r, err := encoder.ParseJSON(w.c.ctx, object)
+		r, err := w.parseLine(object, encoder)
 		if err == nil {
 			err = add(r)
 		}
@@ -182,6 +184,19 @@ func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Rec
 		}
 	}
 	return nil
+}
+
+// parseLine counts the headers of a line before they are decoded.
+func (w *write) parseLine(line []byte, encoder *recordops.Encoder) (*kgo.Record, error) {
+	if len(line) > maxHeaderValues { // a shorter one cannot have so many
+		object, _ := textfile.CutObject(line) // the encoder refuses a line without one
+		for name, value := range textfile.Members(object) {
+			if name == "headers" && textfile.CheckCount(value, maxHeaderValues) != nil {
+				return nil, errTooManyHeaders
+			}
+		}
+	}
+	return encoder.ParseJSON(w.c.ctx, line)
 }
 
 func (w *write) answerOffsets() error {

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -55,18 +56,29 @@ func (f format) bytes(data json.RawMessage) ([]byte, error) {
 	return decoded, nil
 }
 
+const (
+	maxMembers = 100 // of an object that is no key and no value
+	maxHeaders = 10_000
+	// maxHeaderValues counts JSON's values: the list, and each header with its name and its value.
+	maxHeaderValues = 1 + 3*maxHeaders
+)
+
+var errTooManyHeaders = refuse(http.StatusRequestEntityTooLarge, "a record may have %d headers", maxHeaders)
+
 // proxyHeaders are record headers in the JSON of the REST Proxy's v3 API, which calls a header's
 // key "name", or of Strimzi's v2 API, which calls it "key".
 type proxyHeaders []kgo.RecordHeader
 
-// UnmarshalJSON limits the number of headers, because three bytes of JSON can become a header that
-// takes a hundred bytes of memory.
+// UnmarshalJSON adds to the headers. A record may give the field more than once.
 func (h *proxyHeaders) UnmarshalJSON(text []byte) error {
 	var all []struct {
 		Name, Key string
 		Value     json.RawMessage
 	}
-	if len(text) > maxChunkBytes || json.Unmarshal(text, &all) != nil {
+	err := textfile.DecodeJSON(text, maxHeaderValues, &all)
+	if _, tooMany := errors.AsType[*textfile.TooManyError](err); tooMany || len(*h)+len(all) > maxHeaders {
+		return errTooManyHeaders
+	} else if err != nil || len(text) > maxChunkBytes {
 		return errors.New("headers must be a list of objects, of 1 MiB at most")
 	}
 	for _, one := range all {
@@ -88,7 +100,11 @@ func readMembers(object []byte, target func(name string) any) error {
 	if object[0] != '{' {
 		return errors.New("the JSON value must be an object")
 	}
+	members := 0
 	for name, value := range textfile.Members(object) {
+		if members++; members > maxMembers {
+			return fmt.Errorf("an object may have %d fields", maxMembers)
+		}
 		switch into := target(name).(type) {
 		case nil:
 			return fmt.Errorf(`there is no field %.100q; put the content into "value", and in v3 into its "data"`, name)

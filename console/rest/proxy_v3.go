@@ -161,10 +161,10 @@ func (s *streamV3) awaitQuota() {
 	}
 }
 
-// admit returns an error if the stream must end: its login, its permission or its topic is gone, or
-// the broker is stopping.
+// admit returns an error if the stream must end: its permission or its topic is gone, or the
+// broker is stopping.
 func (s *streamV3) admit() error {
-	if err := cmp.Or(s.c.s.stopping.Err(), s.c.ctx.Err(), s.c.recheck(s.topic.Name, acl.Write)); err != nil {
+	if err := cmp.Or(s.c.s.stopping.Err(), s.c.ctx.Err(), s.c.require(s.topic.Name, acl.Write)); err != nil {
 		return err
 	}
 	now, err := s.c.currentTopic(s.topic)

@@ -46,12 +46,12 @@ func (c *call) read() error {
 	if err != nil {
 		return err
 	}
-	defer c.s.readers.Add(-1)
-	if limit := c.s.o.Readers; c.s.readers.Add(1) > int64(limit) {
-		e := refuse(http.StatusTooManyRequests, "this broker already serves %d reads and streams", limit)
+	if !c.s.readers.Take(c.user.Principal) {
+		e := refuse(http.StatusTooManyRequests, "this broker already serves %d reads and streams", c.s.o.Readers)
 		e.after = time.Second
 		return e
 	}
+	defer c.s.readers.Release(c.user.Principal)
 	lobby.Exempt(c.ctx)
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer context.AfterFunc(c.s.stopping, cancel)()
@@ -227,7 +227,7 @@ func (f *fetcher) page(wait time.Duration) error {
 		return err
 	}
 	for out.count == 0 {
-		if err := cmp.Or(f.c.checkQuota(kmsg.Fetch), f.c.recheck(f.topic.Name, acl.Read)); err != nil {
+		if err := cmp.Or(f.c.checkQuota(kmsg.Fetch), f.c.require(f.topic.Name, acl.Read)); err != nil {
 			return err
 		}
 		left := wait - time.Since(begun)
@@ -283,12 +283,16 @@ func (f *fetcher) stream() error {
 		}
 		f.out.reset()
 		f.at.turn = rand.Int32() // a counter could keep step with the leaders, and starve a partition
-		failure := cmp.Or(f.awaitRecords(streamWait), c.recheck(f.topic.Name, acl.Read))
+		failure := cmp.Or(f.awaitRecords(streamWait), c.require(f.topic.Name, acl.Read))
 		switch {
 		case c.ctx.Err() != nil: // the client comes back, here or elsewhere
 			return nil
 		case failure != nil:
-			return c.send(fmt.Appendf(nil, "event: error\ndata: %s\n", jsonLine(classify(failure).v1())))
+			return c.send(errorEvent(failure))
 		}
 	}
+}
+
+func errorEvent(err error) []byte {
+	return fmt.Appendf(nil, "event: error\ndata: %s\n", jsonLine(classify(err).v1()))
 }

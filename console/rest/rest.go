@@ -24,6 +24,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/fair"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
@@ -31,7 +32,8 @@ import (
 )
 
 const (
-	// MaxReaders is the most reads and streams that a broker serves at a time.
+	// MaxReaders is the most reads and streams that a broker serves at a time, apart from the
+	// reserve of package fair.
 	MaxReaders = 1000
 
 	clientID = "karst-http"
@@ -61,7 +63,7 @@ type Options struct {
 type User struct {
 	Principal string
 	Host      netip.Addr
-	Holds     func(*http.Request) bool // whether the login is still valid; nil: security is off
+	Revoked   func() error // why the login has been revoked, if it has; nil: security is off
 }
 
 // Service is the API of one broker. While it is unused, it has no timer and no connection.
@@ -73,7 +75,7 @@ type Service struct {
 	throttles throttles
 	buffers   sync.Pool // of *[]byte, for fetch responses
 
-	readers atomic.Int64
+	readers fair.Slots
 	keyless atomic.Uint32 // counts writes, to choose the partition of records without a key
 	// keyed partitions by Java's murmur2 hash. It is used only for records with a key, for which it
 	// keeps no state.
@@ -88,6 +90,7 @@ type Service struct {
 // New returns the service. It starts no goroutine and opens no connection.
 func New(o Options) *Service {
 	s := &Service{o: o, keyed: kgo.StickyKeyPartitioner(nil).ForTopic("")}
+	s.readers.Limit = o.Readers
 	s.links.close, s.producers.close = (*brokerConn).drop, func(*producer) {}
 	s.buffers.New = func() any { return new([]byte) }
 	s.stopping, s.stop = context.WithCancel(context.Background())
@@ -107,7 +110,7 @@ func (s *Service) Run(ctx context.Context) error {
 }
 
 // Readers is the number of reads and streams in progress.
-func (s *Service) Readers() int { return int(s.readers.Load()) }
+func (s *Service) Readers() int { return s.readers.Taken() }
 
 // route is one call of the API. In its path, a segment in braces matches any.
 type route struct {
@@ -133,6 +136,14 @@ func routes() []route {
 	}
 }
 
+// Patterns lists the routes as "METHOD PATH", for tests that must cover all of them.
+func Patterns() (all []string) {
+	for _, rt := range routes() {
+		all = append(all, rt.method+" "+rt.path)
+	}
+	return all
+}
+
 //go:embed openapi.json
 var openAPI string
 
@@ -149,7 +160,7 @@ func (s *Service) Serve(w http.ResponseWriter, r *http.Request, who User) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(s.stopping, func() { time.AfterFunc(stopGrace, cancel) })()
-	c := &call{s: s, w: w, r: r, ctx: ctx, user: who, checked: time.Now()}
+	c := &call{s: s, w: w, r: r, ctx: ctx, user: who}
 	if err := c.dispatch(); err != nil && !c.answered {
 		fail(w, r, err)
 	}

@@ -133,6 +133,7 @@ func TestStalledStreamsAreCountedAndCutAfterAMinute(t *testing.T) {
 		}
 		time.Sleep(stall.Limit - time.Second)
 		r.expect("GET "+recordsPath, "", 429, "already serves 4")
+		r.expect("GET "+recordsPath, "", 200, `"offset":0`, "User: User:bob") // from the reserve
 		r.expect("GET "+recordsPath, "", 200, "retry: 1000", acceptEvents, "Last-Event-ID: x")
 		time.Sleep(2 * time.Second)
 		r.expect("GET "+recordsPath, "", 200, `"offset":0`)

@@ -2,6 +2,7 @@ package rest
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -61,7 +62,7 @@ func withRig(t *testing.T, test func(*rig)) {
 			},
 		})
 		server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-			r.service.Serve(w, q, User{Principal: "User:ann"})
+			r.service.Serve(w, q, User{Principal: cmp.Or(q.Header.Get("User"), "User:ann")})
 		})}
 		go func() { _ = server.Serve(r) }() // until Close
 		test(r)

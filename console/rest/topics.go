@@ -29,6 +29,7 @@ func (c *call) topicNames() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.s.o.Audit.LogRecurring(c.accessEvent(acl.Describe, acl.Topic, ""))
 	names := []string{}
 	for _, t := range resp.Topics {
 		if t.Topic != nil && !t.IsInternal {

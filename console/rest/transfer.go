@@ -13,10 +13,8 @@ import (
 )
 
 const (
-	maxBodyBytes = 8 << 20
-	// A body up to smallBodyBytes never waits for memory. The limit on connections bounds the sum
-	// of such bodies.
-	smallBodyBytes = 16 << 10
+	maxBodyBytes   = 8 << 20
+	smallBodyBytes = stall.SmallBodyBytes
 	// bodyCost is how many copies of a body exist at once: the body, its batches, and a Produce
 	// request.
 	bodyCost    = 3

@@ -31,6 +31,8 @@ const (
 	Controller   Part = "controller"
 	Setup        Part = "setup"
 	Memory       Part = "memory"
+
+	RegistrySpace Part = "registry-space"
 )
 
 // Parts lists all parts.
@@ -38,8 +40,15 @@ func Parts() []Part {
 	return []Part{
 		Groups, ShareGroups, Transactions, Markers, Registry, DeadLetters, Reads, Replication, Moves, Syncs,
 		Checkpoints, Compaction, Retention, Scrubber, Uploads, ArchiveReads, Backups, Sweep, Mirrors, Audit,
-		Certificates, Keys, Controller, Setup, Memory,
+		Certificates, Keys, Controller, Setup, Memory, RegistrySpace,
 	}
+}
+
+// NamesTopics is an error with a longer text that names topics, or what belongs to them. Its Error
+// names none, because ACLs may hide them from the reader.
+type NamesTopics interface {
+	error
+	TextFor(sees func(topic string) bool) string
 }
 
 // Summary is the failures of one Part: the oldest, and how many there are.

@@ -1,6 +1,8 @@
 package kctlapi
 
 import (
+	"errors"
+
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/protocol/private"
@@ -8,12 +10,16 @@ import (
 )
 
 // failingParts lists every kind of background work that is failing, regardless of the caller's
-// permissions. It adds details only for the work for which visible returns true.
-func failingParts(failures *failing.Tracker, visible func(failing.Work) bool) (out []private.FailingPart) {
+// permissions. It adds details only for the work for which visible returns true. Without who,
+// they name no other topics than that of the work.
+func failingParts(failures *failing.Tracker, visible func(failing.Work) bool, who caller) (out []private.FailingPart) {
 	for _, s := range failures.Summaries() {
 		p := private.FailingPart{Part: string(s.Part), Count: s.Count, ForMs: s.For.Milliseconds()}
 		if visible(s.Work) {
 			p.Subject, p.Reason = s.Subject(), s.Err.Error()
+			if e, ok := errors.AsType[failing.NamesTopics](s.Err); ok && who != nil {
+				p.Reason = e.TextFor(func(topic string) bool { return who.Sees(acl.Topic, topic) })
+			}
 		}
 		out = append(out, p)
 	}

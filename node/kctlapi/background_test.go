@@ -31,7 +31,7 @@ func TestFailuresAreCountedForAllAndExplainedByRight(t *testing.T) {
 		{func(w failing.Work) bool { return maySeeFailure(who, w) }, 2},
 		{func(w failing.Work) bool { return maySeeFailure(denying{}, w) }, 5},
 	} {
-		parts, shown := failingParts(failures, c.sees), 0
+		parts, shown := failingParts(failures, c.sees, nil), 0
 		for _, p := range parts {
 			if p.Reason != "" {
 				shown++

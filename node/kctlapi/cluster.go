@@ -166,7 +166,7 @@ func (h *Handlers) DescribeNode() private.Node {
 	if err := h.o.Quorum.WriteProblem(); err != nil {
 		out.MetadataError = err.Error()
 	}
-	out.Background = &private.Background{Failing: failingParts(h.o.Failures, isVisibleToAll)}
+	out.Background = &private.Background{Failing: failingParts(h.o.Failures, isVisibleToAll, nil)}
 	out.OfflineReplicas, _ = h.o.Set.Offline()
 	out.LogBytes = new(replica.LogBytes(h.o.Set))
 	for _, p := range h.o.Dirs.Problems() {

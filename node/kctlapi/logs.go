@@ -45,7 +45,7 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 	h.fillDirectories(a.Logs)
 	who := h.o.Guard.Caller(c)
 	hideLogs(&a, who)
-	a.Failing = failingParts(h.o.Failures, func(w failing.Work) bool { return maySeeFailure(who, w) })
+	a.Failing = failingParts(h.o.Failures, func(w failing.Work) bool { return maySeeFailure(who, w) }, who)
 	return a
 }
 

@@ -86,6 +86,11 @@ func ruleOf(part failing.Part) partRule {
 		r.fix = "raise karst.memory.limit and the container's limit, add brokers, or reduce what the largest owner " +
 			"holds; docs/memory.md says what bounds each"
 		return r
+	case failing.RegistrySpace:
+		r := warns("the schema registry is nearly full, or full, and then refuses new schemas")
+		r.fix = "delete the subjects or versions that no record needs, first softly and then permanently, or raise " +
+			"karst.memory.limit on all brokers; docs/schemas.md says what takes space"
+		return r
 	}
 	return warns("background work fails") // a kind of work that only a later release knows
 }
@@ -151,7 +156,9 @@ func withoutRepeats(found []Finding) []Finding {
 // backgroundFailures reports failing background work, and names the brokers that are too old to
 // report theirs. Those cause no warning, so that a rolling upgrade fails no check.
 func backgroundFailures(s *Snapshot) []Finding {
-	out := s.failureFindings(func(part failing.Part) bool { return part != failing.Memory })
+	out := s.failureFindings(func(part failing.Part) bool {
+		return part != failing.Memory && part != failing.RegistrySpace
+	})
 	var old []int32
 	for _, m := range s.Members() {
 		if m.Responded && m.Node.Background == nil {
@@ -170,4 +177,10 @@ func backgroundFailures(s *Snapshot) []Finding {
 
 func memoryOverLimit(s *Snapshot) []Finding {
 	return s.failureFindings(func(part failing.Part) bool { return part == failing.Memory })
+}
+
+// registryFull returns one finding, because all brokers have the same registry.
+func registryFull(s *Snapshot) []Finding {
+	all := s.failureFindings(func(part failing.Part) bool { return part == failing.RegistrySpace })
+	return all[:min(1, len(all))]
 }

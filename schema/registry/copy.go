@@ -88,6 +88,7 @@ func (c *localCopy) catchUpWithLeader(ctx context.Context, strict bool) (*snapsh
 		return nil, err
 	}
 	c.leader.o.Failures.Report(c.failingWork(), nil)
+	c.reportSpace()
 	c.done = round
 	if strict {
 		c.doneStrict = round
@@ -168,7 +169,13 @@ func (c *localCopy) replay(batches []byte, pending *pendingRecords) error {
 			if b.Codec() != batch.None { // the next record overwrites the decompressed bytes
 				key, value = pending.clone(key), pending.clone(value)
 			}
-			pending.records = append(pending.records, state.Record{Key: key, Value: value})
+			record := state.Record{Key: key, Value: value}
+			for _, h := range r.Record().Headers {
+				if string(h.Key) == state.PrincipalHeader {
+					record.Principal = string(h.Value)
+				}
+			}
+			pending.records = append(pending.records, record)
 			if 64*len(pending.records)+len(pending.clones) > maxRecordBytes { // only a foreign batch is so large
 				pending.applyTo(c.building)
 			}

@@ -167,7 +167,10 @@ func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none sta
 	}
 	d, err := w.decide(change)
 	if err == nil && len(d.Records) > 0 {
-		return d.Result, w.append(ctx, d.Records...)
+		if err = w.append(ctx, d.Records...); err == nil {
+			_, _ = w.copy.catchUpWithLeader(ctx, false) // to report the space; the next request repeats it
+		}
+		return d.Result, err
 	}
 	// No record is committed in this case, so the leadership must be confirmed explicitly.
 	if unconfirmed := w.confirmLeadership(ctx, w.p, w.epoch); unconfirmed != nil {
@@ -177,13 +180,15 @@ func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none sta
 }
 
 // decide decides on a change. It also limits the size of the state, which every broker must hold in
-// memory.
+// memory. It looks at the user's login last, because the change may have waited, and a comparison
+// takes time.
 func (w *writeAttempt) decide(c state.Change) (state.Decision, error) {
 	d, err := w.base.state.Decide(c)
-	if limit := w.o.Memory.Schemas.StoredBytes; err == nil && len(d.Records) > 0 && c.Kind == state.Register &&
-		storedBytes(w.base.state) > limit {
-		err = state.Errorf(state.CodeTooLarge, "The registry is full: its schemas take more than %d MiB, which is "+
-			"their share of the broker's memory. Delete some permanently, or raise karst.memory.limit.", limit>>20)
+	if err == nil {
+		err = w.base.state.CheckSpace(c, d, w.o.Memory.Schemas.StoredBytes)
+	}
+	if c.Principal != "" && w.o.RevokedAt(c.Principal) > c.RevokedAt {
+		err = state.Errorf(codeLoginEnded, "The login was revoked during the request")
 	}
 	return d, err
 }
@@ -240,7 +245,11 @@ func (w *writeAttempt) buildBatch(records []state.Record, now time.Time) (batch.
 	builder := batch.NewBuilder(batch.BuilderOptions{})
 	defer builder.Drop()
 	for _, r := range records {
-		if err := builder.Append(batch.Record{Timestamp: now.UnixMilli(), Key: r.Key, Value: r.Value}); err != nil {
+		record := batch.Record{Timestamp: now.UnixMilli(), Key: r.Key, Value: r.Value}
+		if r.Principal != "" {
+			record.Headers = []batch.Header{{Key: []byte(state.PrincipalHeader), Value: []byte(r.Principal)}}
+		}
+		if err := builder.Append(record); err != nil {
 			return nil, err
 		}
 	}

@@ -16,7 +16,7 @@ func (s *Service) Collect(to chan<- prometheus.Metric) {
 	var versions, bytes, skipped int
 	if now := s.copy.shown.Load(); now != nil {
 		c := now.state.Counts()
-		versions, bytes, skipped = c.Versions, storedBytes(now.state), c.Skipped
+		versions, bytes, skipped = c.Versions, now.state.StoredBytes(), c.Skipped
 	}
 	add("calls_total", "Calls of the schema registry's API.", counter, int(s.calls.Load()))
 	add("loads_total", "Times that this broker has read the registry's topic from its start.",

@@ -42,6 +42,7 @@ const (
 	// codeOldBrokers is the error code while some broker's release lacks the registry. Its HTTP
 	// status is 503.
 	codeOldBrokers = 50301
+	codeLoginEnded = 40101
 )
 
 // Topics creates and marks the registry's topic. cluster.RegistryTopic implements it.
@@ -64,6 +65,9 @@ type Options struct {
 	Peers wire.Caller
 	// Groups visits the groups that this broker coordinates.
 	Groups func(func(*group.Group)) error
+
+	// RevokedAt returns the time of a principal's last revocation in the newest metadata.
+	RevokedAt func(principal string) int64
 
 	Decide   func(acl.Request) acl.Decision
 	Audit    *audit.Logger // may be nil

@@ -2,7 +2,6 @@ package registry
 
 import (
 	"context"
-	"io"
 	"net/http"
 	"path"
 	"strings"
@@ -17,12 +16,9 @@ import (
 )
 
 const (
-	// Calls up to smallBodyBytes and smallCallBytes need no memory reservation, so that large calls
-	// never hold up ordinary ones. A connection has one call at a time.
-	smallBodyBytes = 4 << 10
+	// Calls up to smallCallBytes need no memory reservation, so that large calls never hold up
+	// ordinary ones. A connection has one call at a time.
 	smallCallBytes = 128 << 10
-	// parseRatio is about what parsing and comparing allocate for each byte of a schema.
-	parseRatio = 32
 	// httpTimeout ends a response that the client does not read.
 	httpTimeout = 30 * time.Second
 )
@@ -31,7 +27,7 @@ const (
 // handlers that change topics.
 func (s *Service) API() protocol.API {
 	return private.Schemas.Route(func(c *protocol.Call, q private.SchemaCall) {
-		u := s.newUser(*c.Identity(), q.Method, q.URI, len(q.Body))
+		u := s.newUser(*c.Identity(), q.Method, q.URI)
 		defer u.reservation.Release()
 		u.clientID = c.ClientID()
 		c.ReleaseBody()
@@ -42,18 +38,14 @@ func (s *Service) API() protocol.API {
 
 // Serve answers a call for a user who has logged in elsewhere.
 func (s *Service) Serve(ctx context.Context, who protocol.Identity, q private.SchemaCall) private.SchemaAnswer {
-	u := s.newUser(who, q.Method, q.URI, len(q.Body))
+	u := s.newUser(who, q.Method, q.URI)
 	defer u.reservation.Release()
 	return u.serve(ctx, q)
 }
 
 // ServeHTTP is Serve for a request whose path begins at the API's root. See routes.ServeHTTP.
 func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol.Identity) {
-	size := int(min(r.ContentLength, routes.MaxBodyBytes))
-	if size < 0 {
-		size = routes.MaxBodyBytes
-	}
-	u := s.newUser(who, r.Method, r.URL.EscapedPath(), size)
+	u := s.newUser(who, r.Method, r.URL.EscapedPath())
 	defer u.reservation.Release()
 	// The error is dropped, because not every ResponseWriter supports deadlines.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2*leaderTimeout + httpTimeout))
@@ -61,26 +53,13 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol
 		routes.Answer(u.serve(r.Context(), private.SchemaCall{Method: r.Method, URI: "?" + r.URL.RawQuery})).Send(w, r)
 		return
 	}
-	if size > smallBodyBytes {
-		ctx, cancel := context.WithTimeout(r.Context(), leaderTimeout)
-		body, err := s.o.Memory.HTTP.Bodies.Wait(ctx, size)
-		cancel()
-		if err != nil {
-			routes.Refusal(errNoMemory()).Send(w, r)
-			return
-		}
-		defer body.Release()
-		dog := stall.Watch(r.Context(), http.NewResponseController(w).SetReadDeadline, s.o.Memory.HTTP.Bodies)
-		defer dog.Stop()
-		r.Body, u.bodyBytes = countedBody{r.Body, u, &body, dog}, 0
-	}
-	routes.ServeHTTP(watchedAnswer{w, r, s.o.Memory}, r, u)
+	routes.ServeHTTP(watchedAnswer{w, r, s.o.Memory}, r, u, s.o.Memory.HTTP.Bodies)
 }
 
-func (s *Service) newUser(who protocol.Identity, method, uri string, bodyBytes int) *userCall {
+func (s *Service) newUser(who protocol.Identity, method, uri string) *userCall {
 	s.calls.Add(1)
 	uri, _, _ = strings.Cut(uri, "?")
-	return &userCall{Service: s, who: who, method: method, path: uri, bodyBytes: bodyBytes}
+	return &userCall{Service: s, who: who, revokedAt: s.o.RevokedAt(who.Principal), method: method, path: uri}
 }
 
 func (u *userCall) serve(ctx context.Context, q private.SchemaCall) private.SchemaAnswer {
@@ -94,55 +73,30 @@ func (u *userCall) serve(ctx context.Context, q private.SchemaCall) private.Sche
 	return private.SchemaAnswer{Status: http.StatusOK, Body: state.JSON(t)}
 }
 
-// reserveMemory makes a large call wait for its share of the memory budget. It reserves only once
-// for each call.
-func (u *userCall) reserveMemory(ctx context.Context, s *state.State) (err error) {
-	need := parseRatio * u.bodyBytes
-	switch path.Base(u.path) {
-	case "schemas":
-		need += 2 * storedBytes(s)
-	case "subjects", "contexts":
-		need += 128 * s.Counts().Subjects
-	}
-	if u.reserved || need <= smallCallBytes {
+// Reserve implements routes.Backend. It makes a large call wait for its share of the memory budget,
+// and reserves only once for each call.
+func (u *userCall) Reserve(ctx context.Context, bytes int) (err error) {
+	if u.reserved || bytes <= smallCallBytes {
 		return nil
 	}
-	if u.reservation, err = u.o.Memory.Schemas.Calls.Wait(ctx, need); err != nil {
-		return errNoMemory()
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	if u.reservation, err = u.o.Memory.Schemas.Calls.Wait(ctx, bytes); err != nil {
+		return state.Busy()
 	}
 	u.reserved = true
 	return nil
 }
 
-// storedBytes is about the memory that a state takes.
-func storedBytes(s *state.State) int {
-	const perVersion = 1 << 10
-	c := s.Counts()
-	return c.Bytes + perVersion*c.Versions
-}
-
-func errNoMemory() error {
-	return state.Errorf(state.CodeNoLeader, "The registry is busy with other large requests: try again")
-}
-
-// countedBody is a request body that holds reserved memory. If the request had no Content-Length,
-// the size is known only at the body's end.
-type countedBody struct {
-	io.ReadCloser
-	user        *userCall
-	reservation *memory.Claim
-	dog         *stall.Watchdog
-}
-
-func (b countedBody) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p)
-	b.user.bodyBytes += n
-	b.dog.Moved(n)
-	if err != nil {
-		b.dog.Stop()
-		b.reservation.Shrink(b.user.bodyBytes)
+// answerBytes is about the memory that the answer of a call takes, if that is a list.
+func (u *userCall) answerBytes(s *state.State) int {
+	switch path.Base(u.path) {
+	case "schemas":
+		return 2 * s.StoredBytes()
+	case "subjects", "contexts":
+		return 128 * s.Counts().Subjects
 	}
-	return n, err
+	return 0
 }
 
 // watchedAnswer is a response writer that disconnects a client which does not read while other
@@ -156,3 +110,6 @@ type watchedAnswer struct {
 func (a watchedAnswer) Write(p []byte) (int, error) {
 	return len(p), stall.Send(a.request.Context(), a.ResponseWriter, p, a.memory.HTTP.Bodies, a.memory.Schemas.Calls)
 }
+
+// Unwrap lets http.ResponseController set deadlines.
+func (a watchedAnswer) Unwrap() http.ResponseWriter { return a.ResponseWriter }

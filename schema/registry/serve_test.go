@@ -10,9 +10,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/stall"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/schema/registry/state"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // stalled is a connection whose client neither sends nor reads.
@@ -21,15 +25,37 @@ type stalled struct{ net.Conn }
 func (stalled) Header() http.Header { return http.Header{} }
 func (stalled) WriteHeader(int)     {}
 
+// openService returns a registry that admits every body, and has no leader.
+func openService(budget *memory.Budget) *Service {
+	s := New(Options{
+		Memory: budget, RevokedAt: func(string) int64 { return 0 }, Registry: prometheus.NewRegistry(),
+		Decide: func(acl.Request) acl.Decision { return acl.Decision{Allowed: true} },
+	})
+	s.copy.shown.Store(&snapshot{state: state.New(0)})
+	return s
+}
+
+func TestALeaderRefusesTheChangeOfARevokedLogin(t *testing.T) {
+	s := openService(memory.New(memory.Options{}))
+	s.o.RevokedAt = func(string) int64 { return 20 }
+	w := writeAttempt{leader: s.leader.local, base: s.copy.shown.Load()}
+	for known, allowed := range map[int64]bool{0: false, 10: false, 20: true, 30: true} {
+		_, err := w.decide(state.Change{Kind: state.SetMode, Mode: state.ReadOnly, Principal: "User:a", RevokedAt: known})
+		if (err == nil) != allowed {
+			t.Errorf("a login that knows the revocation at %d: %v", known, err)
+		}
+	}
+}
+
 func TestStalledClientsGiveWay(t *testing.T) {
 	for _, sends := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &Service{o: &Options{Memory: memory.New(memory.Options{})}}
+			s := openService(memory.New(memory.Options{}))
 			conn, client := net.Pipe()
 			defer client.Close()
-			r := httptest.NewRequest(http.MethodPost, "/", conn)
+			r := httptest.NewRequest(http.MethodPut, "/mode", conn)
 			if sends { // it stalls at the answer
-				r = httptest.NewRequest(http.MethodPost, "/", strings.NewReader(strings.Repeat(" ", 2*smallBodyBytes)))
+				r = httptest.NewRequest(http.MethodPut, "/mode", strings.NewReader(strings.Repeat(" ", 2*stall.SmallBodyBytes)))
 			}
 			go s.ServeHTTP(stalled{conn}, r, protocol.Identity{})
 			time.Sleep(5 * stall.Grace)

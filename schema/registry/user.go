@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,11 +19,11 @@ import (
 // userCall implements routes.Backend for one call of one user.
 type userCall struct {
 	*Service
-	who      protocol.Identity
-	clientID string
+	who       protocol.Identity
+	clientID  string
+	revokedAt int64 // the user's last revocation when the call began
 	// The call's method and path, for the audit log and for sizing the memory reservation.
 	method, path string
-	bodyBytes    int
 	reservation  memory.Claim
 	reserved     bool
 	current      *snapshot // with all writes that were acknowledged before the call, once it is known
@@ -30,6 +31,23 @@ type userCall struct {
 
 // ClusterID implements routes.Backend.
 func (u *userCall) ClusterID() string { return u.o.ClusterID() }
+
+// Admit implements routes.Backend. It asks the leader only before it refuses.
+func (u *userCall) Admit(ctx context.Context, check func(state.View) error) error {
+	if now := u.copy.shown.Load(); now != nil && u.checkOwner(now) == nil && check(u.view(now)) == nil {
+		return nil
+	}
+	if err := u.checkLevel(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	now, err := u.catchUpWithLeader(ctx, true)
+	if err != nil {
+		return err
+	}
+	return u.auditIfDenied(cmp.Or(u.checkOwner(now), check(u.view(now))))
+}
 
 // Read implements routes.Backend.
 func (u *userCall) Read(ctx context.Context, immutable bool, query func(state.View) error) error {
@@ -54,20 +72,31 @@ func (u *userCall) Read(ctx context.Context, immutable bool, query func(state.Vi
 }
 
 func (u *userCall) query(ctx context.Context, now *snapshot, query func(state.View) error) error {
-	// While the topic belongs to another registry, only users who may read the topic may see its
-	// schemas, as before Karst served them.
+	if err := u.checkOwner(now); err != nil {
+		return err
+	}
+	if err := u.Reserve(ctx, u.answerBytes(now.state)); err != nil {
+		return err
+	}
+	return query(u.view(now))
+}
+
+// checkOwner lets only users who may read the topic see its schemas while it belongs to another
+// registry, as before Karst served them.
+func (u *userCall) checkOwner(now *snapshot) error {
 	if now.hasOtherOwner() && !u.authorize(acl.Read, u.o.Topic).Allowed {
 		return &state.Error{
 			Code: state.CodeDenied, Denied: &state.Need{Operation: "Read", Topic: u.o.Topic},
 			Message: "Access denied: until `kctl schema adopt`, this needs Read on the topic " + u.o.Topic,
 		}
 	}
-	if err := u.reserveMemory(ctx, now.state); err != nil {
-		return err
-	}
-	return query(state.View{State: now.state, May: func(n state.Need) bool {
+	return nil
+}
+
+func (u *userCall) view(now *snapshot) state.View {
+	return state.View{State: now.state, May: func(n state.Need) bool {
 		return u.authorize(aclOperation(n.Operation), n.Topic).Allowed
-	}})
+	}}
 }
 
 // Write implements routes.Backend.
@@ -91,6 +120,9 @@ func (u *userCall) Write(ctx context.Context, c state.Change) (result state.Resu
 		return result, u.auditIfDenied(err)
 	}
 	u.writeAuditEvent(audit.Change, aclOperation(need.Operation), need.Topic, describe(c))
+	if u.who.Principal != protocol.Anonymous {
+		c.Principal, c.RevokedAt = u.who.Principal, u.revokedAt
+	}
 	if now.topic.IsZero() { // only a change that is really written creates the topic
 		if d, err := now.state.Decide(c); err != nil || len(d.Records) == 0 {
 			return d.Result, err

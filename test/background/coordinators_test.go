@@ -111,3 +111,20 @@ func schemasDoNotLoad(s *site) {
 		s.Error(out)
 	}
 }
+
+func registryFillsUp(s *site) {
+	s.start(1, "karst.memory.limit=128MiB") // the registry gets 5.3 MiB
+	large := certstest.File(s.T, `{"type":"fixed","name":"f","size":1,"doc":"`+strings.Repeat("x", 900<<10)+`"}`)
+	for _, subject := range []string{"a", "b", "c", "d", "largest"} {
+		s.MustKctl("schema", "register", subject, "-f", large, "--type", "avro")
+	}
+	found, status, _ := s.Findings("registry-full")
+	if status != 10 || len(found) != 1 || !strings.Contains(found[0].Evidence, `subjects are "largest"`) ||
+		s.metric("karst_background_failures") != 1 {
+		s.Errorf("status %d: %+v", status, found)
+	}
+	s.MustKctl("schema", "delete", "largest", "--yes")
+	s.MustKctl("schema", "delete", "largest", "--permanent", "--yes")
+	s.AwaitNoFinding("registry-full")
+	s.recovers()
+}

@@ -36,6 +36,8 @@ var cases = map[failing.Part][]func(*site){
 	failing.Certificates: {renewalIsRejected},
 	failing.Keys:         {keySetIsBroken, gossipKeyIsBroken},
 	failing.Setup:        {initialTopicLacksBrokers},
+
+	failing.RegistrySpace: {registryFillsUp},
 }
 
 // testedElsewhere has the parts that cannot be made to fail here.
@@ -69,11 +71,11 @@ func TestFailureIsReportedUntilItsCauseIsGone(t *testing.T) {
 func TestEveryPartHasAnAlert(t *testing.T) {
 	rules := proc.NewCluster(t, 1).MustKctl("metrics", "rules")
 	var selected []failing.Part
-	selector := regexp.MustCompile(`karst_background_\w+\{part(=~|=|!=)"([^"]+)"\}`)
+	selector := regexp.MustCompile(`karst_background_\w+\{part(=~|=|!~)"([^"]+)"\}`)
 	for _, m := range selector.FindAllStringSubmatch(rules, -1) {
 		matches := regexp.MustCompile("^(" + m[2] + ")$")
 		parts := slices.DeleteFunc(failing.Parts(), func(p failing.Part) bool {
-			return matches.MatchString(string(p)) == (m[1] == "!=")
+			return matches.MatchString(string(p)) == (m[1] == "!~")
 		})
 		if len(parts) == 0 {
 			t.Errorf("%s selects no part", m[0])

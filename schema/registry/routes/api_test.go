@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/schema"
 )
 
@@ -336,7 +337,7 @@ func TestOverHTTP(t *testing.T) {
 	serve := func(method, uri, accept string, body io.Reader) *httptest.ResponseRecorder {
 		w, request := httptest.NewRecorder(), httptest.NewRequest(method, "/registry"+uri, body)
 		request.Header.Set("Accept", accept)
-		api := func(w http.ResponseWriter, request *http.Request) { ServeHTTP(w, request, r) }
+		api := func(w http.ResponseWriter, request *http.Request) { ServeHTTP(w, request, r, memory.NewPool("", 1)) }
 		http.StripPrefix("/registry", http.HandlerFunc(api)).ServeHTTP(w, request)
 		return w
 	}

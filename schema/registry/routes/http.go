@@ -2,11 +2,12 @@ package routes
 
 import (
 	"errors"
-	"io"
 	"net/http"
 	"strconv"
 	"strings"
 
+	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/stall"
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
@@ -14,21 +15,26 @@ import (
 const ContentType = "application/vnd.schemaregistry.v1+json"
 
 // ServeHTTP answers a request whose path begins at the API's root. It must not have passed a
-// ServeMux, which redirects paths with dots.
-func ServeHTTP(w http.ResponseWriter, r *http.Request, b Backend) {
+// ServeMux, which redirects paths with dots. The body's memory comes from the pool.
+func ServeHTTP(w http.ResponseWriter, r *http.Request, b Backend, bodies *memory.Pool) {
 	c := Call{Method: r.Method, URI: r.URL.EscapedPath() + "?" + r.URL.RawQuery}
 	if c.Method == http.MethodHead {
 		c.Method = http.MethodGet
 	}
-	var err error
-	c.Body, err = io.ReadAll(http.MaxBytesReader(w, r.Body, MaxBodyBytes))
-	if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
-		Refusal(tooLarge()).Send(w, r)
-	} else if err != nil {
-		Refusal(state.Errorf(state.CodeBadRequest, "The body could not be read: %v", err)).Send(w, r)
-	} else {
-		Serve(r.Context(), b, c).Send(w, r)
-	}
+	body := stall.Body{Pool: bodies, MaxBytes: MaxBodyBytes, Copies: 1} // Backend.Reserve has the others
+	defer body.Release()
+	serveBody(r.Context(), b, c, func() ([]byte, error) {
+		text, err := body.Read(w, r)
+		switch {
+		case errors.Is(err, stall.ErrTooLarge):
+			return nil, tooLarge()
+		case errors.Is(err, stall.ErrNoMemory):
+			return nil, state.Busy()
+		case err != nil:
+			return nil, state.Errorf(state.CodeBadRequest, "The body could not be read: %v", err)
+		}
+		return text, nil
+	}).Send(w, r)
 }
 
 // Send writes the answer to a request.

@@ -28,6 +28,12 @@ func newRegistry(t testing.TB) *registry {
 
 func (r *registry) ClusterID() string { return "cluster" }
 
+func (r *registry) Admit(ctx context.Context, check func(state.View) error) error {
+	return r.Read(ctx, false, check)
+}
+
+func (r *registry) Reserve(context.Context, int) error { return nil }
+
 func (r *registry) Read(_ context.Context, _ bool, query func(state.View) error) error {
 	return query(state.View{State: r.state, May: r.may})
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
@@ -22,7 +23,7 @@ type request struct {
 	context   string            // from the prefix /contexts/NAME, or "."
 	variables map[string]string // of the path, by their names in braces
 	query     url.Values
-	body      []byte
+	readBody  func() ([]byte, error)
 	err       error
 }
 
@@ -111,14 +112,40 @@ func (r *request) filter(prefix string) state.Filter {
 	}
 }
 
-// decode reads the body into a struct.
-func decode[T any](r *request) T {
-	var v T
-	body := bytes.TrimPrefix(r.body, []byte("\ufeff"))
+// admittedBody returns the body. It first checks that the user may send one, and then reserves the
+// memory that its content takes.
+func (r *request) admittedBody(may func(v state.View, subject string) error) ([]byte, error) {
+	// About this much is allocated for each byte of a schema, and for each value of the JSON.
+	const perByte, perValue = 32, 512
+	if err := r.backend.Admit(r.ctx, func(v state.View) error { return may(v, r.subject()) }); err != nil {
+		return nil, err
+	}
+	body, err := r.readBody()
+	if err != nil {
+		return nil, err
+	}
+	values := min(textfile.CountValues(body), maxBodyValues)
+	return body, r.backend.Reserve(r.ctx, max(perByte*len(body), perValue*values))
+}
+
+// decode reads the body into a struct. may checks the permission that any such body needs.
+func decode[T any](r *request, may func(v state.View, subject string) error) (v T) {
+	var body []byte
+	if r.err == nil {
+		body, r.err = r.admittedBody(may)
+	}
+	if r.err != nil {
+		return v
+	}
+	body = bytes.TrimPrefix(body, []byte("\ufeff"))
 	if !utf8.Valid(body) {
 		r.fail(state.CodeBadRequest, "The body is not UTF-8")
 	}
-	err := json.Unmarshal(body, &v)
+	err := textfile.DecodeJSON(body, maxBodyValues, &v)
+	if _, ok := errors.AsType[*textfile.TooManyError](err); ok {
+		r.fail(state.CodeTooLarge, "The request has more than %d references, tags, rules and other values",
+			maxBodyValues)
+	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		field := strings.TrimPrefix(strings.TrimPrefix(wrong.Field, "Schema."), "Config.")
 		switch field {

@@ -13,11 +13,21 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// MaxBodyBytes limits a call's body. The largest schema fits with its escapes.
-const MaxBodyBytes = 4 << 20
+const (
+	// MaxBodyBytes limits a call's body. The largest schema fits with its escapes.
+	MaxBodyBytes = 4 << 20
+	// maxBodyValues limits the values of the body's JSON: references, tags, properties and rules.
+	// The schema's text is one value.
+	maxBodyValues = 1 << 15
+)
 
 // Backend is the registry as one user reaches it.
 type Backend interface {
+	// Admit returns the error of a check of permissions that comes before a body is read. A state
+	// that lacks recent writes may pass the check, because Read and Write check again.
+	Admit(ctx context.Context, check func(state.View) error) error
+	// Reserve reserves the memory to decode a body, and to parse and compare its schema.
+	Reserve(ctx context.Context, bytes int) error
 	// Read calls query on a state that has every write acknowledged so far, and returns the query's
 	// error. immutable marks a lookup by id or GUID. Without a leader such a query may get an older
 	// state, and a status of 404 must then become CodeNoLeader.
@@ -93,9 +103,27 @@ func routeTable() []route {
 	}
 }
 
+// Patterns lists the routes as "METHOD PATH", for tests that must cover all of them.
+func Patterns() (all []string) {
+	for _, rt := range routeTable() {
+		all = append(all, rt.method+" /"+rt.path)
+	}
+	return all
+}
+
 // Serve answers a call.
 func Serve(ctx context.Context, b Backend, c Call) Answer {
-	body, err := serve(ctx, b, c)
+	return serveBody(ctx, b, c, func() ([]byte, error) {
+		if len(c.Body) > MaxBodyBytes {
+			return nil, tooLarge()
+		}
+		return c.Body, nil
+	})
+}
+
+// serveBody is Serve with a body that is read only if the route needs it.
+func serveBody(ctx context.Context, b Backend, c Call, readBody func() ([]byte, error)) Answer {
+	body, err := serve(&request{ctx: ctx, backend: b, readBody: readBody, context: "."}, c)
 	if err != nil {
 		return Refusal(err)
 	}
@@ -109,12 +137,8 @@ func Refusal(err error) Answer {
 }
 
 // serve splits the path before it unescapes it, because subjects have slashes and dots.
-func serve(ctx context.Context, b Backend, c Call) ([]byte, error) {
-	if len(c.Body) > MaxBodyBytes {
-		return nil, tooLarge()
-	}
+func serve(r *request, c Call) ([]byte, error) {
 	path, query, _ := strings.Cut(c.URI, "?")
-	r := &request{ctx: ctx, backend: b, body: c.Body, context: "."}
 	segments := strings.FieldsFunc(path, func(r rune) bool { return r == '/' })
 	var err error
 	for i := range segments {

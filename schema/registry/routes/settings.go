@@ -31,7 +31,7 @@ func getConfig(r *request) ([]byte, error) {
 func (r *request) wantsInherited() bool { return r.flag("defaultToGlobal") || len(r.variables) == 0 }
 
 func setConfig(r *request) ([]byte, error) {
-	body := decode[ConfigUpdate](r)
+	body := decode[ConfigUpdate](r, state.View.MaySetConfig)
 	body.Level = cmp.Or(body.Compatibility, body.Level)
 	result, err := r.write(state.Change{Kind: state.SetConfig, Config: body.Config})
 	set := ConfigUpdate{result.Config.Level, result.Config}
@@ -50,7 +50,8 @@ func getMode(r *request) ([]byte, error) {
 }
 
 func setMode(r *request) ([]byte, error) {
-	result, err := r.write(state.Change{Kind: state.SetMode, Mode: decode[ModeBody](r).Mode, Force: r.flag("force")})
+	body := decode[ModeBody](r, state.View.MaySetMode)
+	result, err := r.write(state.Change{Kind: state.SetMode, Mode: body.Mode, Force: r.flag("force")})
 	return jsonAnswer(ModeBody{result.Mode}, err)
 }
 

@@ -34,6 +34,12 @@ type Change struct {
 	Mode      Mode   `json:"mode,omitempty"`
 	Force     bool   `json:"force,omitempty"` // IMPORT mode despite live versions
 
+	// Principal is charged for the space that the change takes. It is "" without a login, and from
+	// an earlier release. The leader refuses the change if it knows of a revocation of that
+	// principal after RevokedAt.
+	Principal string `json:"principal,omitempty"`
+	RevokedAt int64  `json:"revokedAt,omitempty"`
+
 	// Lookalikes are the ids of stored schemas that may be equivalent although their text differs.
 	// A registration may reuse one of them. Authorize sets them.
 	Lookalikes []int32 `json:"lookalikes,omitempty"`
@@ -133,11 +139,11 @@ func (s *State) decide(c Change) (Decision, error) {
 	case DeleteSubject:
 		return s.deleteSubject(c.Subject, c.Permanent)
 	case SetConfig:
-		return s.setConfig(c.Subject, c.Config)
+		return s.setConfig(c.Subject, c.Config, c.Principal)
 	case DeleteConfig:
 		return s.deleteSetting(keyConfig, c.Subject)
 	case SetMode:
-		return s.setMode(c.Subject, c.Mode, c.Force)
+		return s.setMode(c.Subject, c.Mode, c.Force, c.Principal)
 	case DeleteMode:
 		return s.deleteSetting(keyMode, c.Subject)
 	}

@@ -54,7 +54,7 @@ func (s *State) deleteSubject(subject string, permanent bool) (Decision, error) 
 		d.Records = append([]Record{s.highestIDsRecord()}, s.clearedTombstones(subject)...)
 	}
 	mark := subjectValue{Subject: subject, Version: find(all, Latest).version}
-	d.Records = append(d.Records, subjectRecord(keyDeleteSubject, mark))
+	d.Records = append(d.Records, subjectRecord(keyDeleteSubject, mark, ""))
 	return d, cmp.Or(s.checkWritable(subject), s.checkUnreferenced(live, false))
 }
 
@@ -101,7 +101,7 @@ func (s *State) SkipIDs(n int32) []Record {
 	for context, id := range highest {
 		highest[context] = id + min(n, math.MaxInt32-id)
 	}
-	return []Record{{key{Type: keyNoop}.bytes(), JSON(noopValue{highest})}}
+	return []Record{{Key: key{Type: keyNoop}.bytes(), Value: JSON(noopValue{highest})}}
 }
 
 func (s *State) clearedTombstones(subject string) []Record {
@@ -126,7 +126,7 @@ func (s *State) tombstones(k key) []Record {
 func (s *State) softDeleteRecords(e *entry, deleted bool) []Record {
 	v := e.toVersion()
 	v.Deleted = deleted
-	return append([]Record{v.record()}, s.rewriteConflicts([]*entry{e})...)
+	return append([]Record{v.record(e.principal)}, s.rewriteConflicts([]*entry{e})...)
 }
 
 // rewriteConflicts returns the records to append after versions of one subject are rewritten or
@@ -139,7 +139,8 @@ func (s *State) rewriteConflicts(changed []*entry) []Record {
 		all := get(s, s.mu.ids, e.schemaID())
 		for _, conflicting := range all {
 			if conflicting.guid != all[0].guid && find(changed, conflicting.version) != conflicting {
-				records = append(append(records, s.tombstones(conflicting.key())...), conflicting.toVersion().record())
+				records = append(records, s.tombstones(conflicting.key())...)
+				records = append(records, conflicting.toVersion().record(conflicting.principal))
 			}
 		}
 	}

@@ -88,3 +88,8 @@ func NotOwned(topic string) error {
 	return Errorf(CodeNotPermitted, "The topic %s belongs to another registry or to a mirror, "+
 		"so Karst only reads it. Once they have stopped, `kctl schema adopt` lets Karst write.", topic)
 }
+
+// Busy refuses a call that has got no memory in time.
+func Busy() error {
+	return Errorf(CodeNoLeader, "The registry is busy with other large requests: try again")
+}

@@ -12,7 +12,15 @@ import (
 )
 
 // Record is a record of the registry's topic. A nil Value is a tombstone.
-type Record struct{ Key, Value []byte }
+type Record struct {
+	Key, Value []byte
+	// Principal is charged for the record's space. It is stored in the header PrincipalHeader,
+	// which other registries and earlier releases ignore.
+	Principal string
+}
+
+// PrincipalHeader is the name of the header for Record.Principal.
+const PrincipalHeader = "karst.principal"
 
 // The types of keys. docs/format.md has their values.
 const (
@@ -144,6 +152,8 @@ type subjectValue struct {
 	Config
 	Mode    Mode  `json:"mode,omitempty"`
 	Version int32 `json:"version,omitempty"`
+
+	charge charge // of a stored CONFIG or MODE
 }
 
 type contextValue struct {
@@ -156,13 +166,13 @@ type noopValue struct {
 	HighestIDs map[string]int32 `json:"highestIds"`
 }
 
-func (v Version) record() Record {
+func (v Version) record(principal string) Record {
 	k := key{Type: keySchema, Subject: v.Subject, Version: v.Version}
-	return Record{k.bytes(), JSON(schemaValue{v.Subject, v.Version, v.ID, v.Schema, v.Deleted})}
+	return Record{k.bytes(), JSON(schemaValue{v.Subject, v.Version, v.ID, v.Schema, v.Deleted}), principal}
 }
 
-func subjectRecord(keyType string, v subjectValue) Record {
-	return Record{key{Type: keyType, Subject: v.Subject}.bytes(), JSON(v)}
+func subjectRecord(keyType string, v subjectValue, principal string) Record {
+	return Record{key{Type: keyType, Subject: v.Subject}.bytes(), JSON(v), principal}
 }
 
 // JSON encodes a record's value or an answer of the API. It leaves <, > and & as they are.

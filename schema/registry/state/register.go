@@ -70,7 +70,7 @@ func (s *State) addVersion(c Change) (Decision, error) {
 		return Decision{}, Errorf(CodeNotPermitted, "Context '%s' has no id left: %d is taken",
 			contextOf(c.Subject), math.MaxInt32)
 	}
-	d := s.decideNewVersion(v)
+	d := s.decideNewVersion(v, c.Principal)
 	replaced := filter(all, func(e *entry) bool {
 		return e.id == v.ID && e.deleted.Load() && len(get(s, s.mu.referrers, e.key())) == 0
 	})
@@ -207,7 +207,7 @@ func (s *State) importVersion(c Change) (Decision, error) {
 	e := find(all, v.Version)
 	switch {
 	case e == nil:
-		return s.decideNewVersion(v), nil
+		return s.decideNewVersion(v, c.Principal), nil
 	case e.id != c.ID || !e.equal(c.Schema):
 		return Decision{}, Errorf(CodeNotPermitted, "Version %d of subject '%s' already has the schema with id %d",
 			e.version, c.Subject, e.id)
@@ -221,15 +221,16 @@ func (s *State) importVersion(c Change) (Decision, error) {
 }
 
 // decideNewVersion decides to store a new version.
-func (s *State) decideNewVersion(v Version) Decision {
+func (s *State) decideNewVersion(v Version, principal string) Decision {
 	var d Decision
 	if context := contextOf(v.Subject); context != defaultContext && !get(s, s.mu.contexts, context) {
-		d.Records = []Record{{key{Type: keyContext, Context: context}.bytes(), JSON(contextValue{"default", context})}}
+		k := key{Type: keyContext, Context: context}
+		d.Records = []Record{{k.bytes(), JSON(contextValue{"default", context}), principal}}
 	}
 	if slices.Contains(get(s, s.mu.cleared, v.Subject), v.Version) {
 		d.Records = append(d.Records, s.highestIDsRecord()) // the new record replaces one with another id
 	}
-	d.Records = append(d.Records, v.record())
+	d.Records = append(d.Records, v.record(principal))
 	v.GUID = schema.FormatGUID(v.guid())
 	d.Result.Version = v
 	return d

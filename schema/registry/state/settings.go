@@ -159,13 +159,13 @@ func (v View) setting(keyType, subject string, inherited bool) (subjectValue, er
 	return own, Errorf(CodeNoConfig, "%s has no settings of its own", describe(subject))
 }
 
-func (s *State) setConfig(subject string, c Config) (Decision, error) {
+func (s *State) setConfig(subject string, c Config, principal string) (Decision, error) {
 	c.Level, c.Policy = Level(strings.ToUpper(string(c.Level))), schema.Policy(strings.ToUpper(string(c.Policy)))
 	if err := cmp.Or(checkName(subject), checkConfig(subject, c), s.checkWritable(subject)); err != nil {
 		return Decision{}, err
 	}
 	own, _ := s.setting(keyConfig, subject)
-	record := subjectRecord(keyConfig, subjectValue{Subject: subject, Config: c.withDefaults(own.Config)})
+	record := subjectRecord(keyConfig, subjectValue{Subject: subject, Config: c.withDefaults(own.Config)}, principal)
 	return Decision{[]Record{record}, Result{Config: c}}, nil
 }
 
@@ -190,7 +190,7 @@ func checkConfig(subject string, c Config) error {
 	return checkName(canonical(*c.Alias))
 }
 
-func (s *State) setMode(subject string, m Mode, force bool) (Decision, error) {
+func (s *State) setMode(subject string, m Mode, force bool, principal string) (Decision, error) {
 	if err := checkName(subject); err != nil {
 		return Decision{}, err
 	}
@@ -200,7 +200,8 @@ func (s *State) setMode(subject string, m Mode, force bool) (Decision, error) {
 	if m == Import && !force && s.mode(subject) != Import && len(visibleVersions(s.versionsInScope(subject), false)) > 0 {
 		return Decision{}, Errorf(CodeNotPermitted, "%s has schemas, so IMPORT mode needs force=true", describe(subject))
 	}
-	return Decision{[]Record{subjectRecord(keyMode, subjectValue{Subject: subject, Mode: m})}, Result{Mode: m}}, nil
+	record := subjectRecord(keyMode, subjectValue{Subject: subject, Mode: m}, principal)
+	return Decision{[]Record{record}, Result{Mode: m}}, nil
 }
 
 // deleteSetting decides to delete a subject's CONFIG or MODE record. The result holds the setting

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/karstlog/karst/internal/fair"
 	"github.com/karstlog/karst/schema"
 )
 
@@ -29,16 +30,17 @@ type State struct {
 }
 
 type tables struct {
-	subjects  map[string][]*entry   // by ascending version; never empty
-	ids       map[schemaID][]*entry // in the order of the log; the first has the id's schema
-	guids     map[[16]byte][]*entry
-	referrers map[key][]*entry     // by the key of the version that they reference
-	settings  map[key]subjectValue // of CONFIG and MODE
-	contexts  map[string]bool      // those with a CONTEXT record
-	highest   map[string]int32     // the highest id that each context has ever had
-	spellings map[key][]string     // the other spellings of a key that still have a value
-	cleared   map[string][]int32   // versions that CLEAR_SUBJECT hides, and that have no tombstone
-	counts    Counts
+	subjects            map[string][]*entry   // by ascending version; never empty
+	ids                 map[schemaID][]*entry // in the order of the log; the first has the id's schema
+	guids               map[[16]byte][]*entry
+	referrers           map[key][]*entry     // by the key of the version that they reference
+	settings            map[key]subjectValue // of CONFIG and MODE
+	contexts            map[string]bool      // those with a CONTEXT record
+	highest             map[string]int32     // the highest id that each context has ever had
+	spellings           map[key][]string     // the other spellings of a key that still have a value
+	cleared             map[string][]int32   // versions that CLEAR_SUBJECT hides, and that have no tombstone
+	counts              Counts
+	space, contextSpace fair.Ledger // see space.go
 }
 
 // Counts are the sizes of a State.
@@ -58,6 +60,7 @@ type schemaID struct {
 type entry struct {
 	Schema
 	subject     string
+	principal   string // is charged for it
 	version, id int32
 	guid        [16]byte
 	deleted     atomic.Bool
@@ -126,8 +129,11 @@ func (t *tables) apply(r Record) bool {
 	case keySchema:
 		ok = t.applySchema(k, r)
 	case keyConfig, keyMode, keyDeleteSubject, keyClearSubject:
-		ok = t.applySubject(k, r.Value)
+		ok = t.applySubject(k, r)
 	case keyContext:
+		if _, known := t.contexts[k.Context]; !known {
+			t.contextSpace.Add(r.Principal, contextBytes(k.Context))
+		}
 		t.contexts[k.Context] = r.Value != nil
 		return true
 	case keyNoop:
@@ -164,6 +170,7 @@ func (t *tables) applySchema(k key, r Record) bool {
 	v.Type = cmp.Or(v.Type, schema.Avro)
 	remove(t.cleared, k.Subject, k.Version)
 	e := &entry{Schema: v.Schema, subject: k.Subject, version: k.Version, id: v.ID, guid: v.guid()}
+	e.principal = r.Principal
 	if old != nil && old.id == e.id && old.guid == e.guid && old.equal(e.Schema) {
 		old.deleted.Store(v.Deleted)
 		return true
@@ -179,13 +186,13 @@ func (t *tables) applySchema(k key, r Record) bool {
 	return true
 }
 
-func (t *tables) applySubject(k key, value []byte) bool {
-	if value == nil {
-		delete(t.settings, k)
+func (t *tables) applySubject(k key, r Record) bool {
+	if r.Value == nil {
+		t.dropSetting(k)
 		return true
 	}
 	var v subjectValue
-	if json.Unmarshal(value, &v) != nil {
+	if json.Unmarshal(r.Value, &v) != nil {
 		return false
 	}
 	switch k.Type {
@@ -203,9 +210,18 @@ func (t *tables) applySubject(k key, value []byte) bool {
 			}
 		}
 	default:
+		t.dropSetting(k)
+		v.charge = charge{r.Principal, settingBytes(r)}
+		t.space.Add(v.charge.principal, v.charge.bytes)
 		t.settings[k] = v
 	}
 	return true
+}
+
+func (t *tables) dropSetting(k key) {
+	old := t.settings[k].charge
+	t.space.Add(old.principal, -old.bytes)
+	delete(t.settings, k)
 }
 
 // versionsInScope returns the versions of a subject or, in no order, those of a context.
@@ -241,7 +257,9 @@ func (t *tables) add(e *entry) {
 		t.referrers[k] = append(t.referrers[k], e)
 	}
 	t.counts.Versions++
-	t.counts.Bytes += e.sizeInBytes()
+	size := e.sizeInBytes()
+	t.counts.Bytes += size
+	t.space.Add(e.principal, size+versionOverhead)
 }
 
 func (t *tables) drop(e *entry) {
@@ -255,7 +273,9 @@ func (t *tables) drop(e *entry) {
 		remove(t.referrers, referencedKey(e.subject, r), e)
 	}
 	t.counts.Versions--
-	t.counts.Bytes -= e.sizeInBytes()
+	size := e.sizeInBytes()
+	t.counts.Bytes -= size
+	t.space.Add(e.principal, -size-versionOverhead)
 }
 
 // remove replaces the list m[k] by a copy without the element v.

@@ -1,0 +1,6 @@
+//go:build !race
+
+package console_test
+
+// raceEnabled makes the large tests smaller.
+const raceEnabled = false

@@ -1,0 +1,66 @@
+package registry
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+const (
+	// warnPercent is how full the registry is when the finding and the alert begin.
+	warnPercent   = 75
+	namedSubjects = 5
+)
+
+// reportSpace tells the tracker whether this broker's copy is nearly full. While it is, the copy is
+// renewed once a second, so that a deletion through another broker ends the report.
+func (c *localCopy) reportSpace() {
+	failures, work := c.leader.o.Failures, failing.Work{Part: failing.RegistrySpace}
+	err := c.checkSpace()
+	if err == nil {
+		failures.Report(work, nil)
+		return
+	}
+	failures.Retry(work, err, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, shortLeaderTimeout)
+		defer cancel()
+		_, _ = c.catchUpWithLeader(ctx, false) // it reports its own failure
+		return c.checkSpace()
+	})
+}
+
+// checkSpace ignores a topic that Karst only reads, because the limit refuses nothing there.
+func (c *localCopy) checkSpace() error {
+	now, limit := c.shown.Load(), c.leader.o.Memory.Schemas.StoredBytes
+	if !now.owned || now.state.StoredBytes() < limit/100*warnPercent {
+		return nil
+	}
+	return nearlyFull{now.state, limit}
+}
+
+// nearlyFull is a failing.NamesTopics.
+type nearlyFull struct {
+	state *state.State
+	limit int
+}
+
+func (e nearlyFull) Error() string {
+	return fmt.Sprintf("schemas and settings take %s of %s",
+		humanize.Size(int64(e.state.StoredBytes())), humanize.Size(int64(e.limit)))
+}
+
+func (e nearlyFull) TextFor(sees func(topic string) bool) string {
+	view := state.View{State: e.state, May: func(n state.Need) bool { return sees(n.Topic) }}
+	var named []string
+	for _, s := range view.LargestSubjects(namedSubjects) {
+		named = append(named, fmt.Sprintf("%.200q (%s)", s.Subject, humanize.Size(int64(s.Bytes))))
+	}
+	if len(named) == 0 {
+		return e.Error()
+	}
+	return e.Error() + "; the largest subjects are " + strings.Join(named, ", ")
+}
