@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/stall"
 	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol"
@@ -36,8 +37,9 @@ type visit struct {
 	r    *http.Request
 
 	cookie, principal string
-	groups            []string
-	loggedIn          func() bool // checks the login again, for streams
+	login             Login
+	hasSession        bool
+	form              stall.Body
 	host              netip.Addr
 	view              *readmodel.View // not filtered: pages must ask may
 	client            *kgo.Client     // acts as the principal
@@ -109,11 +111,11 @@ func (v *visit) param(name string) string { return v.URL.Query().Get(name) }
 func (v *visit) input(name string) string { return v.r.PostForm.Get(name) }
 
 func (v *visit) identity() protocol.Identity {
-	return protocol.Identity{Principal: v.principal, Groups: v.groups, Host: v.host}
+	return protocol.Identity{Principal: v.principal, Groups: v.login.Groups, Host: v.host}
 }
 
 func (v *visit) decide(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
-	q := acl.Request{Principal: v.principal, Groups: v.groups, Host: v.host, Operation: op, Type: t, Name: name}
+	q := acl.Request{Principal: v.principal, Groups: v.login.Groups, Host: v.host, Operation: op, Type: t, Name: name}
 	return v.Decide(q)
 }
 
@@ -242,7 +244,7 @@ func parsePairs(text string) (all [][2]string, _ error) {
 		if name, value, ok := strings.Cut(line, "="); ok {
 			all = append(all, [2]string{strings.TrimSpace(name), strings.TrimSpace(value)})
 		} else if line = strings.TrimSpace(line); line != "" {
-			return nil, invalid("%q is not of the form name=value.", line)
+			return nil, invalid("%.100q is not of the form name=value.", line)
 		}
 	}
 	return all, nil

@@ -3,9 +3,16 @@
 //
 // The local broker is reached through a pipe and the others through the cluster port, where brokers trust each other. A
 // stream starts with a two-byte length and a JSON header that names the user. Kafka's protocol follows.
+//
+// The header also has the user's last revocation, as the opening broker knows it. The serving
+// broker closes the stream when it applies a later one, as it does with its other connections, so a
+// request that is still under way has no effect once the revocation is confirmed. A caller that
+// changes something checks its login after Client or Dial has returned: the header then has no
+// revocation that the login has missed.
 package relay
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -42,6 +49,8 @@ type Options struct {
 	Link    *link.Link // nil: the broker is alone
 	Image   func() *metadata.Image
 	Support func() metadata.Support
+	// RevokedAt returns the time of a principal's last revocation in the newest metadata.
+	RevokedAt func(principal string) int64
 }
 
 // Relay opens and serves streams.
@@ -55,6 +64,8 @@ type header struct {
 	Host      netip.Addr `json:"host"`
 	Listener  string     `json:"listener"`
 	Groups    []string   `json:"groups,omitempty"`
+	// RevokedAt is nil if an earlier release has opened the stream.
+	RevokedAt *int64 `json:"revoked_at,omitempty"`
 }
 
 // New returns a relay. It serves no streams before Run is called.
@@ -97,7 +108,21 @@ func (r *Relay) serve(ctx context.Context, c net.Conn) {
 	}
 	_ = c.SetDeadline(time.Time{})
 	who := protocol.Identity{Principal: h.Principal, Groups: h.Groups, Host: h.Host, Listener: "http"}
-	r.o.Server.ServeAs(ctx, stream{c, h.Host}, h.Listener, who)
+	r.o.Server.ServeAs(ctx, stream{c, h.Host}, h.Listener, who, r.loginOf(h))
+}
+
+var errRevoked = errors.New("the principal was revoked")
+
+// loginOf returns the check of a stream's login. This broker's metadata may be behind that of the
+// opening broker, so only a later revocation counts.
+func (r *Relay) loginOf(h header) protocol.Ended {
+	known := *cmp.Or(h.RevokedAt, new(r.o.RevokedAt(h.Principal)))
+	return func() error {
+		if r.o.RevokedAt(h.Principal) > known {
+			return errRevoked
+		}
+		return nil
+	}
 }
 
 // stream is a relayed connection whose remote address is that of the user's browser.
@@ -147,7 +172,10 @@ func (r *Relay) Dial(ctx context.Context, who protocol.Identity, to metadata.Bro
 }
 
 func (r *Relay) headerOf(who protocol.Identity) header {
-	return header{Principal: who.Principal, Groups: who.Groups, Host: who.Host, Listener: r.widestListener()}
+	return header{
+		Principal: who.Principal, Groups: who.Groups, Host: who.Host, Listener: r.widestListener(),
+		RevokedAt: new(r.o.RevokedAt(who.Principal)),
+	}
 }
 
 func (h header) encode() ([]byte, error) {
