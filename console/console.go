@@ -22,11 +22,13 @@ type Options struct {
 	// Loopback says that only this machine can reach the port. It adds /debug/pprof.
 	Loopback bool
 	// Authorize authenticates a request and checks the user's permission for an operation on
-	// the cluster. It returns the request to serve and an HTTP status. It is nil if security
-	// is off.
-	Authorize func(*http.Request, acl.Operation) (*http.Request, int)
+	// the cluster. It returns the request to serve, its login and an HTTP status. It is nil if
+	// security is off.
+	Authorize func(*http.Request, acl.Operation) (*http.Request, Login, int)
 	// PublicMetrics serves /metrics and the reasons of /readyz without a login.
 	PublicMetrics bool
+	// NoPasswords says that Authorize refuses every password.
+	NoPasswords bool
 	// Hosts are accepted in the Host header of /debug/pprof, beside addresses and localhost.
 	Hosts []string
 }
@@ -73,7 +75,7 @@ func (o Options) endpoints() endpoints {
 func (o Options) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	shown := func(reasons []string) []string {
 		if len(reasons) > 0 && o.needsLogin(r) && !isLocalRequest(r) {
-			if _, verdict := o.Authorize(r, acl.Describe); verdict != http.StatusOK {
+			if _, _, verdict := o.Authorize(r, acl.Describe); verdict != http.StatusOK {
 				return []string{"log in to see the reasons"}
 			}
 		}
@@ -91,15 +93,16 @@ func (o Options) serveReadiness(w http.ResponseWriter, r *http.Request) {
 }
 
 func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
+	var login Login
 	if o.needsLogin(r) {
 		var status int
-		if r, status = o.Authorize(r, acl.Describe); status != http.StatusOK {
-			deny(w, status, "log in as a user who may describe the cluster, or set karst.metrics.public=true")
+		if r, login, status = o.Authorize(r, acl.Describe); status != http.StatusOK {
+			o.deny(w, status, "log in as a user who may describe the cluster, or set karst.metrics.public=true")
 			return
 		}
 		lobby.Admit(r.Context())
 	}
-	o.Metrics.ServeHTTP(w, r)
+	login.serve(w, r, o.Metrics.ServeHTTP, ending{refuse: o.refuseInText})
 }
 
 // needsLogin reports whether a request for the metrics must be authenticated. On a loopback
@@ -113,33 +116,51 @@ func (o Options) needsLogin(r *http.Request) bool {
 // profile shows the inside of the process and slows it.
 func (o Options) guardProfiler(serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		status := http.StatusOK
+		login, status := Login{}, http.StatusOK
 		switch {
 		case !knownHost(r, o.Hosts):
 			http.Error(w, "profiles are not served under this name; see karst.http.hosts", http.StatusMisdirectedRequest)
 			return
 		case o.Authorize != nil:
-			r, status = o.Authorize(r, acl.Alter)
+			r, login, status = o.Authorize(r, acl.Alter)
 		case !isLocalRequest(r):
 			http.Error(w, "without security, profiles are not served through a proxy", http.StatusForbidden)
 			return
 		}
 		if status != http.StatusOK {
-			deny(w, status, "log in as a user who may alter the cluster")
+			o.deny(w, status, "log in as a user who may alter the cluster")
 			return
 		}
 		lobby.Admit(r.Context())
-		serve(w, r)
+		if r.ContentLength < 0 || r.ContentLength > maxSymbolBytes {
+			http.Error(w, "the body needs a Content-Length of at most 256 KiB", http.StatusRequestEntityTooLarge)
+			return
+		}
+		login.serve(w, r, serve, ending{refuse: o.refuseInText})
 	}
 }
 
-const basicChallenge = `Basic realm="Karst", charset="UTF-8"`
+// challenge returns the WWW-Authenticate header of a refusal.
+func challenge(passwords bool) string {
+	if passwords {
+		return `Basic realm="Karst", charset="UTF-8"`
+	}
+	return `Bearer realm="Karst"`
+}
 
-func deny(w http.ResponseWriter, status int, advice string) {
+// maxSymbolBytes bounds the addresses that one request looks up. Their names are all held in
+// memory.
+const maxSymbolBytes = 256 << 10
+
+func (o Options) refuseInText(w http.ResponseWriter, _ *http.Request, status int, message string) {
+	o.deny(w, status, message)
+}
+
+func (o Options) deny(w http.ResponseWriter, status int, advice string) {
 	if status == http.StatusServiceUnavailable {
 		advice = "the broker is starting and cannot check a login yet"
 	} else {
-		w.Header().Set("WWW-Authenticate", basicChallenge)
+		w.Header().Set("WWW-Authenticate", challenge(!o.NoPasswords))
 	}
 	http.Error(w, advice, status)
 }

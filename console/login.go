@@ -1,21 +1,20 @@
 package console
 
 import (
-	"crypto/hmac"
 	"crypto/rand"
 	"errors"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/stall"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/sso"
 )
 
-const maxLoginBytes = 16 << 10
+const maxLoginBytes = stall.SmallBodyBytes // so that a stranger reserves no memory
 
 // ErrNoCredentials means that a request does not try to log in.
 var ErrNoCredentials = errors.New("no credentials")
@@ -29,6 +28,8 @@ type Logins interface {
 	Request(*http.Request) (Login, error)
 	// Password logs in from the form.
 	Password(r *http.Request, user, password string) (Login, error)
+	// TakesPasswords reports whether Basic and the form can succeed.
+	TakesPasswords() bool
 	// StartSignOn returns the provider's login page, and FinishSignOn takes the code that it gave out.
 	StartSignOn(*http.Request, sso.Attempt) (string, error)
 	FinishSignOn(r *http.Request, a sso.Attempt, code string) (Login, error)
@@ -37,14 +38,18 @@ type Logins interface {
 // Login is a user whose credentials were accepted.
 type Login struct {
 	Principal string
+	Groups    []string // as in protocol.Identity
 	// Automatic says that the browser presents the credentials by itself, as it does a certificate.
 	Automatic bool
-	// Holds reports whether the login is still valid. Sessions and streams call it repeatedly.
+	// Holds reports whether the login is still valid. A session calls it for each request.
 	Holds func(*http.Request) bool
+	// Revoked and Watch end the requests in progress. They are nil if security is off.
+	Revoked protocol.Ended
+	Watch   Watch
 }
 
-// admit decides whether a request may reach its page. It checks the Host header, the origin and
-// CSRF token of a posted form, and the login.
+// admit decides whether a request may reach its page. It checks the Host header and the login.
+// It reads no form but that of the login page.
 func (v *visit) admit(rt route) error {
 	if v.Backend == nil {
 		return refuse(http.StatusServiceUnavailable, "The broker is starting. /readyz says what it is waiting for.")
@@ -62,20 +67,16 @@ func (v *visit) admit(rt route) error {
 	if rt.section == loginTitle {
 		return signOn(v, rt)
 	}
-	known, limit := v.authenticate(), int64(maxLoginBytes)
-	if known && v.featureAllowed(v.site.Write) {
-		limit = maxFormBytes
+	if v.authenticate() {
+		return nil
 	}
 	if v.posted() {
-		if err := v.checkForm(limit); err != nil {
+		if err := v.readForm(maxLoginBytes); err != nil {
 			return err
 		}
 	}
-	if !known {
-		loginPage(v)
-		return errLogin
-	}
-	return nil
+	loginPage(v)
+	return errLogin
 }
 
 func (v *visit) ownHostNames() []string {
@@ -86,22 +87,6 @@ func (v *visit) ownHostNames() []string {
 		}
 	}
 	return names
-}
-
-func (v *visit) checkForm(limit int64) error {
-	if err := new(http.CrossOriginProtection).Check(v.r); err != nil {
-		return refuse(http.StatusForbidden, "The form was sent from another site.")
-	}
-	control := http.NewResponseController(v.w)
-	_ = control.SetReadDeadline(time.Now().Add(pageTimeout))
-	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, limit)
-	if err := v.r.ParseForm(); err != nil {
-		return invalid("The form cannot be read: %v", err)
-	}
-	if !hmac.Equal([]byte(v.input("token")), []byte(v.Token)) {
-		return refuse(http.StatusForbidden, "The form has expired. Load the page again; cookies must be allowed.")
-	}
-	return nil
 }
 
 // cookieName includes the port, because brokers on one host share the browser's cookies.
@@ -123,24 +108,24 @@ func (v *visit) newCookie() {
 
 func (v *visit) authenticate() bool {
 	if !v.site.secured() {
-		v.principal, v.loggedIn = protocol.Anonymous, func() bool { return true }
+		v.principal = protocol.Anonymous
 		return true
 	}
-	v.loggedIn = func() bool { return v.inSession() }
 	login, ok := v.site.sessions.find(v.cookie)
-	if !ok || !v.loggedIn() {
+	if v.hasSession = ok && v.inSession(); !v.hasSession {
 		var err error
 		if login, err = v.site.Logins.Request(v.r); err != nil {
 			return false
 		}
-		v.loggedIn = func() bool { return login.Holds(v.r) }
 	}
+	v.login = login
 	if login.Automatic {
 		// This login does not depend on the cookie, so an attacker could plant a cookie whose
 		// form token they know. The token therefore covers the principal too.
 		v.Token = v.site.sessions.sign("form", v.cookie, login.Principal)
 	}
 	v.User, v.principal, v.NoLogOut = strings.TrimPrefix(login.Principal, "User:"), login.Principal, login.Automatic
+	v.UserGroups = strings.Join(login.Groups, ", ")
 	return true
 }
 
@@ -165,7 +150,10 @@ func (v *visit) startSession(login Login, next string) {
 	v.redirect = next
 }
 
-const loginTitle = "Log in"
+const (
+	loginTitle  = "Log in"
+	noPasswords = "This port takes no passwords (karst.http.passwords)."
+)
 
 // loginPage shows the login form in place of the requested page, and redirects to that page
 // after the login.
@@ -178,20 +166,28 @@ func loginPage(v *visit) {
 	if v.site.SignOn {
 		v.SignOn, v.Forms[0].Help = signOnLink(v.With()), "Or use a SCRAM or PLAIN user of this cluster."
 	}
+	passwords := v.site.Logins.TakesPasswords()
+	if !passwords {
+		v.Forms = nil
+	}
 	switch browser := strings.Contains(v.r.Header.Get("Accept"), "text/html"); {
 	case v.URL.Path == "/logout":
 		v.redirect = "/"
 	case v.input("do") == loginTitle:
 		if login, err := v.site.Logins.Password(v.r, v.input("user"), v.input("password")); err == nil {
 			v.startSession(login, v.With())
-		} else {
+		} else if passwords {
 			v.fail(refuse(http.StatusUnauthorized, "The user or the password is wrong."))
+		} else {
+			v.fail(refuse(http.StatusUnauthorized, noPasswords))
 		}
 	case v.posted() || v.Format() != "" || !browser:
 		if !browser && len(v.r.Cookies()) == 0 { // a browser would open a dialog of its own
-			v.w.Header().Set("WWW-Authenticate", basicChallenge)
+			v.w.Header().Set("WWW-Authenticate", challenge(passwords))
 		}
 		v.fail(refuse(http.StatusUnauthorized, "Log in first."))
+	case !passwords && !v.site.SignOn:
+		v.Note(page.Info, noPasswords+" Log in with a client certificate.")
 	}
 }
 

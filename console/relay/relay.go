@@ -3,9 +3,16 @@
 //
 // The local broker is reached through a pipe and the others through the cluster port, where brokers trust each other. A
 // stream starts with a two-byte length and a JSON header that names the user. Kafka's protocol follows.
+//
+// The header also has the user's last revocation, as the opening broker knows it. The serving
+// broker closes the stream when it applies a later one, as it does with its other connections, so a
+// request that is still under way has no effect once the revocation is confirmed. A caller that
+// changes something checks its login after Client or Dial has returned: the header then has no
+// revocation that the login has missed.
 package relay
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -42,6 +49,8 @@ type Options struct {
 	Link    *link.Link // nil: the broker is alone
 	Image   func() *metadata.Image
 	Support func() metadata.Support
+	// RevokedAt returns the time of a principal's last revocation in the newest metadata.
+	RevokedAt func(principal string) int64
 }
 
 // Relay opens and serves streams.
@@ -54,6 +63,9 @@ type header struct {
 	Principal string     `json:"principal"`
 	Host      netip.Addr `json:"host"`
 	Listener  string     `json:"listener"`
+	Groups    []string   `json:"groups,omitempty"`
+	// RevokedAt is nil if an earlier release has opened the stream.
+	RevokedAt *int64 `json:"revoked_at,omitempty"`
 }
 
 // New returns a relay. It serves no streams before Run is called.
@@ -95,7 +107,22 @@ func (r *Relay) serve(ctx context.Context, c net.Conn) {
 		return
 	}
 	_ = c.SetDeadline(time.Time{})
-	r.o.Server.ServeAs(ctx, stream{c, h.Host}, h.Listener, protocol.Identity{Principal: h.Principal, Host: h.Host, Listener: "http"})
+	who := protocol.Identity{Principal: h.Principal, Groups: h.Groups, Host: h.Host, Listener: "http"}
+	r.o.Server.ServeAs(ctx, stream{c, h.Host}, h.Listener, who, r.loginOf(h))
+}
+
+var errRevoked = errors.New("the principal was revoked")
+
+// loginOf returns the check of a stream's login. This broker's metadata may be behind that of the
+// opening broker, so only a later revocation counts.
+func (r *Relay) loginOf(h header) protocol.Ended {
+	known := *cmp.Or(h.RevokedAt, new(r.o.RevokedAt(h.Principal)))
+	return func() error {
+		if r.o.RevokedAt(h.Principal) > known {
+			return errRevoked
+		}
+		return nil
+	}
 }
 
 // stream is a relayed connection whose remote address is that of the user's browser.
@@ -114,23 +141,22 @@ func (s stream) Write(p []byte) (int, error) {
 	return s.Conn.Write(p)
 }
 
-// Client returns a Kafka client whose requests have the permissions of a principal. The caller
-// closes it.
-func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo.Client, error) {
-	h := header{principal, host, r.widestListener()}
-	text, err := h.encode()
-	if err != nil {
+// Client returns a Kafka client whose requests have the permissions of a user. The caller closes
+// it.
+func (r *Relay) Client(who protocol.Identity, more ...kgo.Opt) (*kgo.Client, error) {
+	h := r.headerOf(who)
+	if _, err := h.encode(); err != nil {
 		return nil, err
 	}
 	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
 		if addr == seed {
-			return r.open(ctx, r.o.ID, text)
+			return r.open(ctx, r.o.ID, h)
 		}
 		b := r.brokerByAddr(h.Listener)[addr]
 		if b == nil {
 			return nil, fmt.Errorf("no broker advertises %s", addr)
 		}
-		return r.open(ctx, b.ID, text)
+		return r.open(ctx, b.ID, h)
 	}
 	// The caller's options come second, so they can replace the seed broker and the client id.
 	opts := append([]kgo.Opt{kgo.SeedBrokers(seed), kgo.ClientID(ClientID)}, more...)
@@ -140,19 +166,22 @@ func (r *Relay) Client(principal string, host netip.Addr, more ...kgo.Opt) (*kgo
 	)...)
 }
 
-// Dial opens one connection that speaks Kafka's protocol to a broker, as a principal.
-func (r *Relay) Dial(ctx context.Context, principal string, host netip.Addr, to metadata.BrokerID) (net.Conn, error) {
-	text, err := header{principal, host, r.widestListener()}.encode()
-	if err != nil {
-		return nil, err
+// Dial opens one connection that speaks Kafka's protocol to a broker, as a user.
+func (r *Relay) Dial(ctx context.Context, who protocol.Identity, to metadata.BrokerID) (net.Conn, error) {
+	return r.open(ctx, to, r.headerOf(who))
+}
+
+func (r *Relay) headerOf(who protocol.Identity) header {
+	return header{
+		Principal: who.Principal, Groups: who.Groups, Host: who.Host, Listener: r.widestListener(),
+		RevokedAt: new(r.o.RevokedAt(who.Principal)),
 	}
-	return r.open(ctx, to, text)
 }
 
 func (h header) encode() ([]byte, error) {
 	text, err := json.Marshal(h)
 	if err != nil || len(text) > math.MaxUint16 || !utf8.ValidString(h.Principal) { // JSON would change the name
-		return nil, errors.New("the user's name is too long or not UTF-8")
+		return nil, errors.New("the user's name or groups are too long or not UTF-8")
 	}
 	return append(binary.BigEndian.AppendUint16(nil, uint16(len(text))), text...), nil
 }
@@ -183,18 +212,22 @@ func (r *Relay) brokerByAddr(listener string) map[string]*metadata.Broker {
 	return all
 }
 
-func (r *Relay) open(ctx context.Context, to metadata.BrokerID, header []byte) (net.Conn, error) {
-	c, err := r.dial(ctx, to)
+func (r *Relay) open(ctx context.Context, to metadata.BrokerID, h header) (net.Conn, error) {
+	text, err := h.encode()
 	if err != nil {
 		return nil, err
 	}
-	if _, err := c.Write(header); err != nil {
+	c, err := r.dial(ctx, to, len(h.Groups) > 0)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.Write(text); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
 }
 
-func (r *Relay) dial(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
+func (r *Relay) dial(ctx context.Context, to metadata.BrokerID, hasGroups bool) (net.Conn, error) {
 	switch b, known := r.o.Image().Broker(to); {
 	case to == r.o.ID:
 		near, far := net.Pipe()
@@ -211,7 +244,11 @@ func (r *Relay) dial(ctx context.Context, to metadata.BrokerID) (net.Conn, error
 		// broker can serve the request.
 		return nil, &net.OpError{Op: "dial", Err: fmt.Errorf("broker %d runs a release without the console: upgrade it", b.ID)}
 	default:
-		c, _, err := r.o.Link.DialAddr(ctx, b.ClusterAddr, link.Console)
+		c, peer, err := r.o.Link.DialAddr(ctx, b.ClusterAddr, link.Console)
+		if err == nil && hasGroups && peer.Level < metadata.TokenGroupsLevel { // it would miss a group's Deny
+			_ = c.Close() // nothing was written
+			return nil, &net.OpError{Op: "dial", Err: fmt.Errorf("broker %d runs a release without groups: upgrade it", b.ID)}
+		}
 		return c, err
 	}
 }
