@@ -58,8 +58,8 @@ func auditedSettings(t metadata.ResourceType, ops []controller.ConfigOp) string 
 			all[i] = op.Name + " (reset)"
 			continue
 		}
-		value := *op.Value
-		if most := max(16, valueBytes/len(ops)); !isPublicSetting(t, op.Name, value) {
+		value, most := *op.Value, max(16, valueBytes/len(ops))
+		if !isPublicSetting(t, op.Name, value) {
 			value = "(hidden)"
 		} else if len(value) > most {
 			value = value[:most] + "..."

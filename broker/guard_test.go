@@ -392,7 +392,8 @@ func TestAuditLogRecordsLoginsRefusalsAndChanges(t *testing.T) {
 			"access false User:alice Produce Write Topic t DefaultDeny",
 			"change true User:admin CreateAcls Alter Cluster kafka-cluster SuperUser 1 ACLs",
 			"change true User:admin CreateAcls Topic t Allow User:alice from * to Write Topic:LITERAL:t",
-			`change false User:alice AlterConfigs AlterConfigs Cluster kafka-cluster DefaultDeny BROKER "": ssl.key.password`,
+			`change false User:alice AlterConfigs AlterConfigs Cluster kafka-cluster DefaultDeny ` +
+				`BROKER "": ssl.key.password=(hidden)`,
 			`change true User:admin IncrementalAlterConfigs AlterConfigs Topic t SuperUser validate only: TOPIC "t":`,
 		}), "")
 	}

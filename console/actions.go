@@ -40,7 +40,7 @@ func (v *visit) action(f page.Form, do func() error) {
 func (v *visit) withSubmittedValues(f page.Form) page.Form {
 	f.Open, f.Fields = true, slices.Clone(f.Fields)
 	for i, field := range f.Fields {
-		// HTML's escapes would make a larger value five times as long, in memory that nobody counts.
+		// HTML's escapes can make a large value five times as long, in memory that nobody counts.
 		value := v.input(field.Name)
 		if field.Type != "password" && field.Type != "hidden" && len(value) <= schema.MaxBytes {
 			f.Fields[i].Value = value

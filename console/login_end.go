@@ -26,8 +26,8 @@ type Watch func(r *http.Request, end func(cause error)) (stop func(cause error))
 type ending struct {
 	// refuse writes the whole response.
 	refuse func(w http.ResponseWriter, r *http.Request, status int, message string)
-	// endStream writes the last entry of a response that has begun, if that is a stream, and reports
-	// whether it did. It may be nil. Other responses are cut off.
+	// endStream writes the last entry of a response that has begun, if that is a stream, and
+	// reports whether it did. It may be nil. Other responses are cut off.
 	endStream func(w http.ResponseWriter, r *http.Request, status int, message string) bool
 }
 
@@ -43,13 +43,10 @@ func (l Login) serve(w http.ResponseWriter, r *http.Request, handle http.Handler
 	x.mu.reading = r.ContentLength != 0
 	watched := r.WithContext(ctx)
 	watched.Body = exchangeBody{x}
-	state := func() (s exchangeState) {
-		stop := l.Watch(r, x.end)
-		defer func() { s = x.finish(); stop(s.cause) }()
-		handle(x, watched)
-		return s
-	}()
-	if state.cause != nil {
+	stop := l.Watch(r, x.end)
+	defer func() { stop(x.finish().cause) }()
+	handle(x, watched)
+	if state := x.finish(); state.cause != nil {
 		e.answer(w, r, state)
 	}
 }
@@ -143,7 +140,7 @@ func (x *exchange) Write(p []byte) (int, error) {
 	return x.ResponseWriter.Write(p)
 }
 
-// FlushError is for http.ResponseController.
+// FlushError is for http.NewResponseController.
 func (x *exchange) FlushError() error {
 	if err := x.step(func(s *exchangeState) { s.begun, s.unflushed = true, false }); err != nil {
 		return err
@@ -151,7 +148,7 @@ func (x *exchange) FlushError() error {
 	return http.NewResponseController(x.ResponseWriter).Flush()
 }
 
-// Unwrap lets http.ResponseController set deadlines.
+// Unwrap lets http.NewResponseController set deadlines.
 func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
 
 type exchangeBody struct{ x *exchange }

@@ -285,6 +285,7 @@ func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
 		c.awaitEnd(tail)
 	}
 	t.Log("all had ended after", time.Since(start))
+	byPassword.post(200, "/topics", "do=Log in&user=ann&password=canary") // the old session is gone
 }
 
 func TestRevokedCertificateLosesItsOpenConnections(t *testing.T) {

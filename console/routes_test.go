@@ -59,8 +59,8 @@ func routeCases() map[string][]routeCase {
 		return []routeCase{{body: body, maxBytes: routes.MaxBodyBytes, crowds: []string{`{"defaultRuleSet":[<0,>0]}`}}}
 	}
 	v2 := routeCase{
-		header: "Content-Type: application/vnd.kafka.json.v2+json", body: `{"records":[{"value":1}]}`, maxBytes: 8 << 20,
-		crowds: []string{
+		header: "Content-Type: application/vnd.kafka.json.v2+json", body: `{"records":[{"value":1}]}`,
+		maxBytes: 8 << 20, crowds: []string{
 			`{"records":[{"headers":[<{},>{}]}]}`, `{<"#":0,>"records":[]}`,
 			`{"records":[{<"headers":[{},{},{},{},{},{},{},{},{},{},{},{},{},{},{},{}],>"value":1}]}`,
 		},
@@ -74,9 +74,12 @@ func routeCases() map[string][]routeCase {
 			},
 		}},
 		"GET /v1/topics/{topic}/records": {
-			{query: "?start=end&wait=60s", waitsIn: "awaitRecords"}, {header: "Accept: text/event-stream", waitsIn: "awaitRecords"},
+			{query: "?start=end&wait=60s", waitsIn: "awaitRecords"},
+			{header: "Accept: text/event-stream", waitsIn: "awaitRecords"},
 		},
-		"PUT /v1/groups/{group}/offsets": {{body: `{"topic":"t"}`, maxBytes: 256 << 10, crowds: []string{`{<"#":0,>"":0}`}}},
+		"PUT /v1/groups/{group}/offsets": {
+			{body: `{"topic":"t"}`, maxBytes: 256 << 10, crowds: []string{`{<"#":0,>"":0}`}},
+		},
 
 		"POST /topics/{topic}":                        {v2},
 		"POST /topics/{topic}/partitions/{partition}": {v2},
@@ -107,7 +110,8 @@ func routeCases() map[string][]routeCase {
 			crowds: []string{`do=Register a schema&subject=t-value&schema="int"&references=<a` + "\n>"},
 		}},
 		"POST /moves": {{
-			header: formType, body: "do=Cancel move", maxBytes: 8 << 20, crowds: []string{"do=Move partition&brokers=<1,>1"},
+			header: formType, body: "do=Cancel move", maxBytes: 8 << 20,
+			crowds: []string{"do=Move partition&brokers=<1,>1"},
 		}},
 		"GET /topic/tail":      {{query: "?name=t", waitsIn: "tailStream"}},
 		"/debug/pprof/":        {{query: "mutex?seconds=600", waitsIn: "serveDeltaProfile"}},
@@ -115,7 +119,7 @@ func routeCases() map[string][]routeCase {
 		"/debug/pprof/trace":   {{query: "?seconds=600", waitsIn: "pprof.Trace("}},
 		"/debug/pprof/symbol":  {{body: "1+", maxBytes: 8 << 20, crowds: []string{"<0+>"}}},
 	}
-	for _, path := range []string{"/healthz", "/readyz", "/metrics", "/assets/{file}", "/login/sso", "/login/callback"} {
+	for path := range strings.FieldsSeq("/healthz /readyz /metrics /assets/{file} /login/sso /login/callback") {
 		all["GET "+path] = []routeCase{{public: true}}
 	}
 	return all
@@ -173,12 +177,13 @@ func (g *routeRig) prepare(c routeCase, user, body string) *routeCall {
 		method = http.MethodPost
 	}
 	head := []string{
-		method + " " + g.names.Replace(path) + c.query + " HTTP/1.1", "Host: " + c.addr, cmp.Or(c.header, "Accept: */*"),
-		"Authorization: Bearer " + g.provider.Token("JWT", user, nil),
+		method + " " + g.names.Replace(path) + c.query + " HTTP/1.1", "Host: " + c.addr,
+		cmp.Or(c.header, "Accept: */*"), "Authorization: Bearer " + g.provider.Token("JWT", user, nil),
 	}
 	if c.header == formType {
 		body = g.browser.signed("") + "&" + body
-		head = append(head, "Cookie: "+g.browser.client.Jar.Cookies(certstest.Must(url.Parse(g.browser.base)))[0].String())
+		cookies := g.browser.client.Jar.Cookies(certstest.Must(url.Parse(g.browser.base)))
+		head = append(head, "Cookie: "+cookies[0].String())
 	}
 	if body != "" {
 		head = append(head, "Expect: 100-continue", fmt.Sprint("Content-Length: ", len(body)))
@@ -302,7 +307,8 @@ func (g *routeRig) sendCrowd(c routeCase, shape string) {
 		status, text = call.answer()
 	}
 	runtime.ReadMemStats(&after)
-	if used := int(after.TotalAlloc - before.TotalAlloc); used > copies*len(body)+others || status == 0 || status >= 500 {
+	used := int(after.TotalAlloc - before.TotalAlloc)
+	if used > copies*len(body)+others || status == 0 || status >= 500 {
 		g.t.Errorf("%s with %q: %d MiB for a body of %d KiB, and the answer %d %.200s",
 			c.pattern, shape, used>>20, len(body)>>10, status, text)
 	}

@@ -119,7 +119,8 @@ func routes() []route {
 
 // Pages serves the web console and leaves all other paths to next.
 func Pages(o PageOptions, next http.Handler) http.Handler {
-	s := &site{o, newSessions(), make(chan struct{}, maxScans), make(chan struct{}, maxExports), &fair.Slots{Limit: maxTails}}
+	s := &site{PageOptions: o, sessions: newSessions(), tails: &fair.Slots{Limit: maxTails}}
+	s.scans, s.exports = make(chan struct{}, maxScans), make(chan struct{}, maxExports)
 	all := s.endpoints()
 	all["/"] = next.ServeHTTP
 	return all.mux()

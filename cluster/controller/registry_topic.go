@@ -101,8 +101,8 @@ func CheckUnmarked(configs map[string]string) error {
 		"which checks that no other registry writes the topic."}
 }
 
-// ReleasesRegistryTopic reports whether a client's change removes the mark from a topic, or gives it
-// another value.
+// ReleasesRegistryTopic reports whether a client's change removes the mark from a topic, or gives
+// it another value.
 func ReleasesRegistryTopic(v View, c ConfigChange) bool {
 	return c.Resource.Type == metadata.ResourceTopic && OwnedByRegistry(v.Image, c.Resource.Name) &&
 		slices.ContainsFunc(c.Ops, func(op ConfigOp) bool {

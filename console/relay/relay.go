@@ -125,7 +125,9 @@ func (r *Relay) loginOf(h header) protocol.Ended {
 }
 
 func (r *Relay) headerFor(principal string, host netip.Addr) header {
-	return header{Principal: principal, Host: host, Listener: r.widestListener(), RevokedAt: new(r.o.RevokedAt(principal))}
+	h := header{Principal: principal, Host: host, Listener: r.widestListener()}
+	h.RevokedAt = new(r.o.RevokedAt(principal))
+	return h
 }
 
 // stream is a relayed connection whose remote address is that of the user's browser.

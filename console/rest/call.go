@@ -66,7 +66,8 @@ func (c *call) allows(op acl.Operation, t acl.ResourceType, name string) bool {
 		return true
 	}
 	e := c.accessEvent(op, t, name)
-	if e.Allowed, e.Rule = d.Allowed, d.Rule(); d.Allowed {
+	e.Allowed, e.Rule = d.Allowed, d.Rule()
+	if d.Allowed {
 		c.s.o.Audit.LogRecurring(e)
 	} else {
 		c.s.o.Audit.Log(e)

@@ -161,7 +161,8 @@ func Refuse(w http.ResponseWriter, r *http.Request, status int, message string) 
 // whether it did.
 func EndStream(w http.ResponseWriter, r *http.Request, status int, message string) bool {
 	var last []byte
-	switch e := (&refusal{status: status, text: message}); {
+	e := &refusal{status: status, text: message}
+	switch {
 	case w.Header().Get("Content-Type") == eventStream:
 		last = errorEvent(e)
 	case r.Method == http.MethodPost && strings.HasPrefix(strings.TrimPrefix(r.URL.Path, "/kafka"), "/v3/"):

@@ -20,7 +20,7 @@ func TestOnePrincipalGetsTheLimitAndOthersAShare(t *testing.T) {
 	}
 	s.Release("1")
 	if greedy, next := takeAll("0"), takeAll("5"); greedy != 0 || next != 1 || s.Taken() != 200 {
-		t.Errorf("a free slot of the reserve: the first gets %d, a new one %d, and %d are taken", greedy, next, s.Taken())
+		t.Errorf("of a free slot the first gets %d and a new one %d; %d are taken", greedy, next, s.Taken())
 	}
 }
 

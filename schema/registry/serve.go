@@ -111,5 +111,5 @@ func (a watchedAnswer) Write(p []byte) (int, error) {
 	return len(p), stall.Send(a.request.Context(), a.ResponseWriter, p, a.memory.HTTP.Bodies, a.memory.Schemas.Calls)
 }
 
-// Unwrap lets http.ResponseController set deadlines.
+// Unwrap lets http.NewResponseController set deadlines.
 func (a watchedAnswer) Unwrap() http.ResponseWriter { return a.ResponseWriter }

@@ -40,7 +40,8 @@ func TestALeaderRefusesTheChangeOfARevokedLogin(t *testing.T) {
 	s.o.RevokedAt = func(string) int64 { return 20 }
 	w := writeAttempt{leader: s.leader.local, base: s.copy.shown.Load()}
 	for known, allowed := range map[int64]bool{0: false, 10: false, 20: true, 30: true} {
-		_, err := w.decide(state.Change{Kind: state.SetMode, Mode: state.ReadOnly, Principal: "User:a", RevokedAt: known})
+		c := state.Change{Kind: state.SetMode, Mode: state.ReadOnly, Principal: "User:a", RevokedAt: known}
+		_, err := w.decide(c)
 		if (err == nil) != allowed {
 			t.Errorf("a login that knows the revocation at %d: %v", known, err)
 		}
@@ -55,7 +56,8 @@ func TestStalledClientsGiveWay(t *testing.T) {
 			defer client.Close()
 			r := httptest.NewRequest(http.MethodPut, "/mode", conn)
 			if sends { // it stalls at the answer
-				r = httptest.NewRequest(http.MethodPut, "/mode", strings.NewReader(strings.Repeat(" ", 2*stall.SmallBodyBytes)))
+				blanks := strings.Repeat(" ", 2*stall.SmallBodyBytes)
+				r = httptest.NewRequest(http.MethodPut, "/mode", strings.NewReader(blanks))
 			}
 			go s.ServeHTTP(stalled{conn}, r, protocol.Identity{})
 			time.Sleep(5 * stall.Grace)

@@ -80,7 +80,8 @@ func TestReadsOverHTTPAndValuesOfSettingsAreAudited(t *testing.T) {
 		root.expect("GET /topics", "", 200)
 	}
 	_, err := s.Admin.AlterBrokerConfigs(s.Ctx(), []kadm.AlterConfig{
-		{Name: "listener.name.plaintext.ssl.key.password", Value: new("canary")}, {Name: "unknown", Value: new("canary")},
+		{Name: "listener.name.plaintext.ssl.key.password", Value: new("canary")},
+		{Name: "unknown", Value: new("canary")},
 		{Name: "ssl.truststore.location", Value: new("https://me:canary@host/")},
 	})
 	s.Must(err)

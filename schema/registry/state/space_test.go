@@ -53,7 +53,8 @@ func (r *spaceRig) fill(t *testing.T, principal string, change func(subject stri
 func (r *spaceRig) compacted() *spaceRig {
 	other := &spaceRig{State: New(0), names: r.names}
 	for i, record := range r.log {
-		if !slices.ContainsFunc(r.log[i+1:], func(later Record) bool { return string(later.Key) == string(record.Key) }) {
+		replaces := func(later Record) bool { return string(later.Key) == string(record.Key) }
+		if !slices.ContainsFunc(r.log[i+1:], replaces) {
 			other.log = append(other.log, record)
 		}
 	}
@@ -123,7 +124,8 @@ func TestContextsHaveALimit(t *testing.T) {
 			}
 			break
 		}
-		if r.Apply(r.tombstones(key{Type: keySchema, Subject: c.Subject, Version: 1})...); i > 1000 {
+		r.Apply(r.tombstones(key{Type: keySchema, Subject: c.Subject, Version: 1})...)
+		if i > 1000 {
 			t.Fatal("there is no limit")
 		}
 	}
