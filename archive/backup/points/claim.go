@@ -276,7 +276,7 @@ func (s *storeInventory) newestWhole(ctx context.Context, id metadata.PartitionI
 	t, _ := s.im.TopicByID(id.Topic)
 	settings := s.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
 	if known.Exists() && !best.Exists() && strings.EqualFold(settings["remote.storage.enable"], "true") {
-		if metadata.ArchivesOf(s.im).Claim().State == metadata.ClaimHeld && !s.ahead {
+		if metadata.ArchivesOf(s.im).Claim().State == metadata.ClaimHeld && !s.ahead && s.onlyUpTo == 0 {
 			return known, nil // the pointer is current; the audit mends what it can, and names the rest
 		}
 		return best, archive.Refusedf("the store lacks %s or its pieces, which hold the tiered records of %s-%d: "+
