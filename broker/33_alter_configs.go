@@ -87,6 +87,9 @@ func isPublicSetting(t metadata.ResourceType, name, value string) bool {
 // from it, as `kctl schema release` does. It sets c.MayRelease for the controller, which has the
 // last word because its metadata may be newer.
 func (a *adminAPI) checkRelease(call *protocol.Call, c *controller.ConfigChange, detail string) error {
+	if c.Resource.Type != metadata.ResourceTopic {
+		return nil
+	}
 	c.MayRelease = a.guard.allows(call, acl.Alter, acl.Cluster, acl.ClusterName)
 	if !controller.ReleasesRegistryTopic(a.admin.View(), *c) {
 		return nil
