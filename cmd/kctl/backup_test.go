@@ -119,9 +119,9 @@ func TestDamagedBackupIsNeverCalledDone(t *testing.T) {
 	if err != nil || len(pieces) != 1 {
 		t.Fatal(pieces, err)
 	}
-	whole, err := os.ReadFile(pieces[0])
-	w.check(err)
 	flip := func() {
+		whole, err := os.ReadFile(pieces[0])
+		w.check(err)
 		whole[100] ^= 1
 		w.check(os.WriteFile(pieces[0], whole, 0o600))
 	}
