@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/internal/testkit"
@@ -27,6 +28,15 @@ func TestAnAbortAHundredPiecesLaterIsHiddenByAReplicaThatRestartedBetween(t *tes
 	s.Must(producer.ProduceSync(s.Ctx(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
 	s.fill("t", 0, 1, 200)
 	s.awaitTiered("t", 0, 200)
+	var requests atomic.Int32
+	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
+		if r.Op == objects.Get && strings.HasSuffix(r.Name, ".piece") {
+			requests.Add(1)
+		} else if r.Op == objects.List && strings.HasPrefix(r.Name, archive.PointsPrefix) {
+			f.Err = objectstest.ErrAway // or a new controller would go on to read a sample of the pieces
+		}
+		return f
+	})
 	s.moveTo("t", 1)
 	s.fill("t", 0, 200, 2500)
 	s.Must(producer.EndTransaction(s.Ctx(), kgo.TryAbort))
@@ -35,13 +45,7 @@ func TestAnAbortAHundredPiecesLaterIsHiddenByAReplicaThatRestartedBetween(t *tes
 		t.Fatalf("there are only %d pieces", n)
 	}
 
-	var requests atomic.Int32
-	s.s3.SetFaults(func(r objectstest.Request) objectstest.Fault {
-		if r.Op == objects.Get && strings.HasSuffix(r.Name, ".piece") {
-			requests.Add(1)
-		}
-		return objectstest.Fault{}
-	})
+	requests.Store(0)
 	q := fetchOf(0, "t")
 	q.IsolationLevel, q.Topics[0].Partitions[0].PartitionMaxBytes = 1, 1
 	if p := s.fetch(q)[0]; len(p.AbortedTransactions) != 1 || p.AbortedTransactions[0].FirstOffset != 0 {

@@ -96,7 +96,8 @@ func keysGoWhereJavaPutsThem(c caller) {
 	for key, hash := range map[string]int32{"21": -973932308, "foobar": -790332482, "abc": 479470107} {
 		c.expect("POST "+path+"?key="+key, "v", 200, fmt.Sprintf(`"partition":%d,`, (hash&0x7fffffff)%7))
 	}
-	c.typed(ndjson).expect("POST "+path+"?partition=2&key=k&header=a:b", `{"value":1} {"partition":4,"key":"own"}`, 200,
+	c.typed(ndjson).expect("POST "+path+"?partition=2&key=k&header=a:b",
+		`{"value":1} {"partition":4,"key":"own","value":null}`, 200,
 		`[{"partition":2,"offset":`, `},{"partition":4,"offset":`)
 	c.expect("GET "+path+"?partitions=2,4", "", 200,
 		`"key":"k","headers":[["a","b"]]`, `"key":"own","headers":[["a","b"]]`)
@@ -113,6 +114,7 @@ func refusalsWriteNothing(c caller) {
 		{"POST " + path, "{\"value\":1}\n{\"vlaue\":2}\n", 400, `line 2: no such field \"vlaue\"`},
 		{"POST " + path, "{\"value\":1}\n{\"partition\":2}\n", 404, "line 2: topic refusals has the partitions 0 to 1"},
 		{"POST " + path, strings.Repeat("{}\n", 200_001), 413, "200000 records"},
+		{"POST " + path + "?value_schema=", "{}", 400, "value_schema is empty"},
 		{"POST " + path + "?valueschema=latest", "{}", 400, `no parameter \"valueschema\"`},
 		{"POST " + path + "?key=a&key=b", "{}", 400, "twice"},
 		{"POST " + path + "?key=%zz", "{}", 400, "query"},
