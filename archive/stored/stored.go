@@ -5,6 +5,7 @@ package stored
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -82,6 +83,18 @@ func (p Partition) Blocks(ctx context.Context, piece archive.Piece, blocks []arc
 		return nil, err
 	}
 	return verifyBlocks(key, blocks, buffer[:size])
+}
+
+// Check reads and verifies all batches of a piece, one block at a time.
+func (p Partition) Check(ctx context.Context, piece archive.Piece) (err error) {
+	cursor := p.Open(&archive.Catalog{Pieces: []archive.Piece{piece}}, piece.Start)
+	for cursor.RangeBytes = archive.BlockBytes; err == nil; {
+		_, err = cursor.Next(ctx)
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
 }
 
 // Whole returns all batches of a piece. It reads the batches and their index in one request.

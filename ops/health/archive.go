@@ -99,6 +99,8 @@ func storeHalted(s *Snapshot) (out []Finding) {
 	return out
 }
 
+const bringKeyBack = "add the earlier key to karst.store.key on all brokers, and restart them"
+
 func archiveLost(s *Snapshot) (out []Finding) {
 	b := s.Archive.Backups()
 	if b == nil {
@@ -111,6 +113,9 @@ func archiveLost(s *Snapshot) (out []Finding) {
 		fix := fmt.Sprintf("bring the objects back from the bucket's versions or a copy. Or give up all records of "+
 			"the partition up to the last lost one: `kctl topic trim %s --before-offset %d:%d --yes`",
 			l.Topic, l.Partition, l.End)
+		if l.Keyless {
+			fix = bringKeyBack + ". If that key is gone for good, " + fix
+		}
 		if l.Retried {
 			fix = "a disk may still have the records: remove the cause, and the cluster tries again; " + checkStore
 		}
@@ -153,6 +158,9 @@ func backupDamaged(b *private.BackupStatus, _ time.Time) Finding {
 	}
 	if b.LastGoodMs == 0 && b.Enabled {
 		f.Severity, f.Fix = Critical, "no good backup is left: `kctl backup create` makes one, or says what is in the way"
+	}
+	if l.Keyless {
+		f.Fix = bringKeyBack + ". If that key is gone for good, " + f.Fix
 	}
 	return f
 }

@@ -86,6 +86,8 @@ type Loss struct {
 	End       int64 `json:"end"` // the offset after the last one that is lost
 	// Retried says that the mending has failed, so a disk may still have the records.
 	Retried bool `json:"retried,omitempty"`
+	// Keyless says that some of the objects are encrypted with a key that the controller lacks.
+	Keyless bool `json:"keyless,omitempty"`
 	// Point is the backup that needs the objects. It is empty if the cluster's own archive does.
 	Point string `json:"point,omitempty"`
 }

@@ -299,3 +299,21 @@ func TestOwnerIsWrittenAgainOnlyIfTheStoreIsProvablyOurs(t *testing.T) {
 		})
 	}
 }
+
+func TestKeyThatIsGoneIsNamedAsTheCause(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.upload(2)
+		r.backUp()
+		r.store.SetFaults(func(q objectstest.Request) (f objectstest.Fault) {
+			if q.Op == objects.Get && q.Name == r.key(0).String() {
+				f.Err = objects.ErrWrongKey
+			}
+			return f
+		})
+		s := r.audit(Listed)
+		r.wantLost(s, "0 to 1")
+		if !s.Lost[0].Keyless || !strings.Contains(s.Lost[0].Text, "karst.store.key") {
+			t.Errorf("the loss is %+v", s.Lost[0])
+		}
+	})
+}

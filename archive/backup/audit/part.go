@@ -28,6 +28,8 @@ type part struct {
 	// suspects are the pieces whose batches are to be read, each with the offset to try first.
 	suspects map[metadata.ObjectName]int64
 	reported bool
+	// keyless has the pieces that are encrypted with a key which this broker lacks.
+	keyless map[metadata.ObjectName]bool
 
 	losses []Loss
 	// lostPieces has the lost pieces of each catalog that is itself in order.
@@ -162,7 +164,10 @@ func (p *part) check(ctx context.Context) error {
 }
 
 func (p *part) loss(u use, object archive.Key, start, end int64) Loss {
-	return Loss{object, p.topic, archive.Range{Start: max(start, u.Start), End: end}, u.backup, p.failure}
+	return Loss{
+		Object: object, Topic: p.topic, Range: archive.Range{Start: max(start, u.Start), End: end}, Backup: u.backup,
+		Failure: p.failure, Keyless: p.keyless[object.Name],
+	}
 }
 
 // findLost returns those of the pieces that are lost. verdicts remembers the pieces that were read.
@@ -223,7 +228,7 @@ func (p *part) isDamaged(ctx context.Context, piece archive.Piece) (bool, error)
 		}
 		return false, nil
 	}
-	p.suspects[piece.Name] = at
+	p.suspects[piece.Name], p.keyless[piece.Name] = at, errors.Is(cause, objects.ErrWrongKey)
 	if !p.marked[piece.Name] && !errors.Is(cause, objects.ErrNotFound) {
 		// This controller knows of the damage without the mark, and each pass tries again.
 		_ = p.o.Store.Put(ctx, archive.DamageMarkKey(p.key(piece.Name)), objects.Bytes([]byte(cause.Error()+"\n")))

@@ -26,6 +26,8 @@ type Loss struct {
 	Backup metadata.ObjectName
 	// Failure says why a replica that may have the records has not uploaded them.
 	Failure error
+	// Keyless says that the object is there, but encrypted with a key that is not in karst.store.key.
+	Keyless bool
 }
 
 func (l Loss) live() bool { return l.Backup == metadata.ObjectName{} }
@@ -163,6 +165,9 @@ func describeGroup(losses []Loss) (d private.Loss) {
 	d.Topic, d.Partition, d.End = first.Topic, first.Object.Partition.Partition, ranges[len(ranges)-1].End
 	d.Text = fmt.Sprintf("%s-%d lacks offsets %s: %s missing or damaged",
 		d.Topic, d.Partition, strings.Join(texts, ", "), objects)
+	if d.Keyless = slices.ContainsFunc(losses, func(l Loss) bool { return l.Keyless }); d.Keyless {
+		d.Text += ", or encrypted with a key that is not in karst.store.key"
+	}
 	if first.Failure != nil {
 		d.Retried, d.Text = true, d.Text+", and could not be stored again: "+first.Failure.Error()
 	}

@@ -453,3 +453,19 @@ func TestDeepCheckReadsNoPieceOfTheBackupBeforeAgain(t *testing.T) {
 		t.Errorf("read %d pieces, want the damaged and the new one: %+v", pieces, a)
 	}
 }
+
+func TestQuickCheckReadsAPieceThatWasFoundDamaged(t *testing.T) {
+	r := newRig(t, 1, nil)
+	r.batches = 1000
+	piece := r.upload(0)
+	r.backUp(false)
+	key, _ := archive.ParseKey(piece)
+	r.store.SetRaw(archive.DamageMarkKey(key), []byte("a checksum is wrong"))
+	for problems := range 2 {
+		a, err := Verify(t.Context(), r.store, private.VerifyRequest{})
+		if err != nil || len(a.Problems) != problems {
+			t.Errorf("got %+v and %v, want %d problems", a, err, problems)
+		}
+		r.flip(piece, 100)
+	}
+}

@@ -254,12 +254,16 @@ const samples = 4
 // CheckPieces returns for each piece nil, or why it cannot be read. It compares the names and sizes
 // of all pieces with a listing of the store. It also reads a byte of the oldest piece and of a few
 // more, to test their encryption keys: the catalog has the newest key, so reading the catalog does
-// not show that an older key is gone.
+// not show that an older key is gone. A piece that was found damaged before is read whole.
 func CheckPieces(ctx context.Context, store objects.Store, id metadata.PartitionID, pieces []archive.Piece,
 ) (problems []error, _ error) {
-	sizes := map[archive.Key]int64{}
-	if err := Walk(ctx, store, archive.PartitionPrefix(id), func(k archive.Key, size int64) error {
-		sizes[k] = size
+	sizes, marked := map[archive.Key]int64{}, map[archive.Key]bool{}
+	if err := store.List(ctx, archive.PartitionPrefix(id), func(o objects.Object) error {
+		if k, ok := archive.ParseKey(o.Name); ok {
+			sizes[k] = o.Size
+		} else if k, ok := archive.ParseDamageMark(o.Name); ok {
+			marked[k] = true
+		}
 		return nil
 	}); err != nil {
 		return nil, err
@@ -274,6 +278,8 @@ func CheckPieces(ctx context.Context, store objects.Store, id metadata.Partition
 			problems[i] = &archive.DamageError{
 				Key: key.String(), Reason: fmt.Sprintf("it has %d bytes, expected %d", size, piece.ObjectBytes()),
 			}
+		case marked[key]: // somebody may have brought the object back since
+			problems[i] = stored.Partition{Store: store, ID: id}.Check(ctx, piece)
 		case i%(len(pieces)/samples+1) == 0:
 			problems[i] = store.GetRange(ctx, key.String(), size-1, make([]byte, 1))
 		}

@@ -3,9 +3,7 @@ package restore
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -78,16 +76,16 @@ func (c *copier) checkAdopted(ctx context.Context, failed bool) error {
 // checkPieces turns the pieces of l that cannot be read into gaps. It reads the batches of the
 // newest pieces, up to limit bytes, and of the others only the index.
 func (c *copier) checkPieces(ctx context.Context, l *layout, limit int64) error {
-	src, firstWhole := c.source.Load(), len(l.Pieces)
+	at, firstWhole := stored.Partition{Store: c.source.Load().store, ID: l.id}, len(l.Pieces)
 	for ; firstWhole > 0 && limit > 0; firstWhole-- {
 		limit -= l.Pieces[firstWhole-1].Bytes
 	}
 	problems := make([]error, len(l.Pieces))
 	if err := tasks.UntilError(checkers, len(l.Pieces), func(i int) (err error) {
 		if i < firstWhole {
-			_, err = stored.Partition{Store: src.store, ID: l.id}.Index(ctx, l.Pieces[i])
+			_, err = at.Index(ctx, l.Pieces[i])
 		} else {
-			err = readToEnd(ctx, src.openPiece(l.id, l.Pieces[i], l.Start))
+			err = at.Check(ctx, l.Pieces[i])
 		}
 		if points.Lost(err) {
 			problems[i], err = err, nil
@@ -114,16 +112,6 @@ func (c *copier) checkPieces(ctx context.Context, l *layout, limit int64) error 
 	})
 }
 
-func readToEnd(ctx context.Context, cursor *stored.Cursor) (err error) {
-	for cursor.RangeBytes = archive.BlockBytes; err == nil; {
-		_, err = cursor.Next(ctx)
-	}
-	if errors.Is(err, io.EOF) {
-		return nil
-	}
-	return err
-}
-
 // addGaps replaces pieces by gaps. It ignores a gap that l has already.
 func (l *layout) addGaps(gaps []plan.Gap) {
 	ends := map[int64]bool{}
@@ -145,7 +133,16 @@ func (c *copier) adoptRest(ctx context.Context, l *layout, old metadata.Pointer)
 	}
 	im := c.o.Replicas.Image()
 	for _, gap := range closed {
-		if err := c.putMarkers(ctx, l, gap, archive.NewName(im, rand.Uint64())); err != nil {
+		if len(gap.Markers) == 0 {
+			continue
+		}
+		if err := c.putFiller(ctx, l, gap, archive.NewName(im, rand.Uint64())); err != nil {
+			return err
+		}
+	}
+	// Consumers skip a gap only when they get a batch after it.
+	if n := len(l.gaps); n > 0 && l.gaps[n-1].End == l.End && l.Find(l.End-1) == len(l.Pieces) {
+		if err := c.putFiller(ctx, l, plan.Closed{Gap: l.gaps[n-1]}, archive.NewName(im, rand.Uint64())); err != nil {
 			return err
 		}
 	}
@@ -197,15 +194,12 @@ func (c *copier) closeGaps(ctx context.Context, l *layout) ([]plan.Closed, error
 	return r.closed, err
 }
 
-// putMarkers uploads a gap's markers as a piece, and adds that to l.
-func (c *copier) putMarkers(ctx context.Context, l *layout, gap plan.Closed, name metadata.ObjectName) error {
-	if len(gap.Markers) == 0 {
-		return nil
-	}
+// putFiller uploads the batches that take a log past a gap as a piece, and adds that to l.
+func (c *copier) putFiller(ctx context.Context, l *layout, gap plan.Closed, name metadata.ObjectName) error {
 	var builder archive.PieceBuilder
-	batches := gap.Stamp(metadata.LeaderEpoch(max(0, files.EpochAt(l.Epochs, gap.End-1))))
-	for _, marker := range gap.Markers {
-		if err := builder.Add(marker); err != nil {
+	batches := gap.Filler(metadata.LeaderEpoch(max(0, files.EpochAt(l.Epochs, gap.End-1))))
+	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+		if err := builder.Add(b); err != nil {
 			return err
 		}
 	}

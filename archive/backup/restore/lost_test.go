@@ -67,6 +67,9 @@ func (r *rig) served(topic string) (all, committed map[int64]string) {
 		r.must(err)
 		read.Release()
 	}
+	if n := len(batches); log.End() > log.Start() && (n == 0 || batches[n-1].NextOffset() != log.End()) {
+		r.t.Errorf("no batch takes a consumer of %s to its end at offset %d", topic, log.End())
+	}
 	local, err := log.AbortedTxns(log.LocalStart(), log.End())
 	r.must(err)
 	for _, t := range local {

@@ -18,6 +18,9 @@ import (
 // the user accepts that with --partial. That flag adopts all there is, also of topics that are only
 // backed up, and of topics and partitions that no backup knows. A note names whatever is left.
 
+// partialAdopts says "begins", because a restore that is resumed with --partial keeps its plan.
+const partialAdopts = "A take-over that begins with --partial adopts them"
+
 // TakesNewest reports whether a request is for a take-over of the store's newest state.
 func TakesNewest(q private.RestoreRequest) bool { return q.TakeOver && q.Point == "" && q.AtMs == 0 }
 
@@ -56,7 +59,7 @@ func (p *planner) withLaterPartitions(t Topic) Topic {
 	if n <= len(t.Partitions) || metadata.IsOwn(t.Name) {
 		return t
 	} else if !p.Request.Partial {
-		p.warnf(t.Name, "The partitions that %s got after the backup are left behind. --partial adopts them.", t.Name)
+		p.warnf(t.Name, "The partitions that %s got after the backup are left behind. %s.", t.Name, partialAdopts)
 		return t
 	}
 	added := slices.Repeat(t.Partitions[:1], n-len(t.Partitions))
@@ -74,7 +77,7 @@ func (p *planner) planLaterTopics() error {
 		name := "recovered-" + id.String()
 		if !p.Request.Partial {
 			p.warnf("", "The topic with the id %s was created after the backup. Its records are left behind. "+
-				"--partial adopts them as the topic %s.", id, name)
+				"%s as the topic %s.", id, partialAdopts, name)
 			continue
 		}
 		p.warnf(name, "The topic with the id %s was created after the backup, so its name and settings are unknown. "+
@@ -149,8 +152,8 @@ func (p *planner) adoptedPointers(t Topic, a config.TopicArchive) []metadata.Poi
 func (p *planner) warnOfLater(topic string, left, beyond, transactions bool) {
 	switch {
 	case left && !p.Request.Partial:
-		p.warnf(topic, "Records that %s uploaded after the backup are left behind. --partial adopts them, which may "+
-			"split transactions.", topic)
+		p.warnf(topic, "Records that %s uploaded after the backup are left behind. %s, which may "+
+			"split transactions.", topic, partialAdopts)
 	case left:
 		p.warnf(topic, "Records that %s uploaded after the backup are left behind.", topic)
 	}

@@ -366,9 +366,15 @@ func (p *planner) warnAbout(t Topic, name string, part Part, end int64) {
 	if !p.Request.Exact || p.Source.Point == nil {
 		return
 	}
-	if _, later := p.Source.Last().Cut(part.ID); part.Broken || !later || p.Source.Next == nil {
+	then := formatMillis(p.Source.Point.TimeMillis)
+	switch next, later := p.Source.Last().Cut(part.ID); {
+	case part.Broken && later && next.Start < next.End:
+		p.warnf(name, "%s-%d ends as it did at %s, because the offsets %v were deleted before the next backup. "+
+			"That backup has the later records: restore it with --point %s.", name, part.ID.Partition, then,
+			archive.Range{Start: part.Cut.End, End: next.Start}, archive.FormatName(p.Source.Last().Name))
+	case part.Broken || !later || p.Source.Next == nil:
 		p.warnf(name, "%s-%d ends as it did at %s: what followed was deleted before the next backup.",
-			name, part.ID.Partition, formatMillis(p.Source.Point.TimeMillis))
+			name, part.ID.Partition, then)
 	}
 }
 
