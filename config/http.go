@@ -79,6 +79,8 @@ func (p *brokerParser) http(b *Broker) {
 	if s.mechanism(oauthBearer).overrides("sasl.oauthbearer.jwks.endpoint.url") && !b.hasListener(HTTPListener) ||
 		b.SingleSignOn != nil && !b.acceptsTokens() {
 		login.SASL = s.httpTokens()
+	} else if !b.hasListener(HTTPListener) {
+		p.warnOfIdleTokenSettings()
 	}
 	if login.TLS != nil || login.SASL != nil {
 		putInMap(&b.Logins, HTTPListener, login)
@@ -87,6 +89,17 @@ func (p *brokerParser) http(b *Broker) {
 	if b.NoHTTPPasswords && !b.acceptsTokens() && (login.TLS == nil || login.TLS.ClientAuth == "none") {
 		p.warn("karst.http.passwords=false: without single sign-on, tokens or certificates, nobody can log in over HTTP",
 			"karst.http.passwords")
+	}
+}
+
+// warnOfIdleTokenSettings is for an HTTP port that checks tokens as the listeners do.
+func (p *brokerParser) warnOfIdleTokenSettings() {
+	prefix := ListenerPrefix(HTTPListener)
+	for _, o := range p.layers.BrokerOptions() {
+		if strings.HasPrefix(o.Name, prefix) && strings.Contains(o.Name, "sasl.oauthbearer.") {
+			p.warn(o.Name+" has no effect without "+prefix+"sasl.oauthbearer.jwks.endpoint.url: "+
+				"the HTTP port checks tokens as the listeners do", o.Name)
+		}
 	}
 }
 

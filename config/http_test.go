@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -44,5 +45,17 @@ func TestOriginsAreReadAsBrowsersWriteThem(t *testing.T) {
 		if _, _, err := ParseBroker(map[string]string{"karst.http.origins": bad}); err == nil {
 			t.Errorf("%s is an origin", bad)
 		}
+	}
+}
+
+func TestTokenSettingsOfTheHTTPPortNeedItsOwnKeySet(t *testing.T) {
+	const audience = "listener.name.http.sasl.oauthbearer.expected.audience"
+	static := map[string]string{audience: "web"}
+	for _, wantWarning := range []bool{true, false} {
+		_, warnings, err := ParseBroker(static)
+		if err != nil || strings.Contains(fmt.Sprint(warnings), audience+" has no effect") != wantWarning {
+			t.Errorf("%v: got the warnings %v, and %v", static, warnings, err)
+		}
+		static["listener.name.http.sasl.oauthbearer.jwks.endpoint.url"] = "file:///keys"
 	}
 }

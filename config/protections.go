@@ -59,6 +59,12 @@ var protections = map[string]protection{
 	"karst.store.sse": {"the object store is not asked to encrypt", func(b *Broker) bool {
 		return strings.HasPrefix(b.Store.URL, "s3:")
 	}},
+	groupsClaimOption:                        {"no Deny of a group applies", (*Broker).acceptsTokens},
+	"karst.http.passwords":                   {"the HTTP ports take passwords", (*Broker).Authenticates},
+	"karst.sasl.oauthbearer.max.lifetime.ms": {"tokens of any lifetime are accepted", (*Broker).acceptsTokens},
+	"karst.sasl.oauthbearer.truststore.location": {
+		"every authority that the system trusts may vouch for the issuer", (*Broker).acceptsTokens,
+	},
 	"karst.backup":            {"no backups are made", hasStore},
 	"param.allowed.paths":     providerAllowList,
 	"param.allowlist.pattern": providerAllowList,

@@ -227,6 +227,10 @@ func match(r *http.Request, pattern string, segments []string) bool {
 	return true
 }
 
+// mustHaveValue are the parameters whose default would select more, or check less, than a client
+// wants whose variable was not set. An empty cursor is how a loop begins.
+var mustHaveValue = []string{"key_schema", "value_schema", "partitions", "isolation", "group"}
+
 // parseQuery parses the query and refuses unknown parameters. Otherwise a mistyped value_schema
 // would store plain JSON in place of encoded records.
 func (c *call) parseQuery(known string) (err error) {
@@ -242,6 +246,9 @@ func (c *call) parseQuery(known string) (err error) {
 		}
 		if len(values) > 1 && name != "header" {
 			return invalid("%s is given twice", name)
+		}
+		if values[0] == "" && slices.Contains(mustHaveValue, name) {
+			return invalid("%s is empty; give it a value, or leave it out", name)
 		}
 	}
 	return nil

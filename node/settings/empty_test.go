@@ -27,6 +27,8 @@ func TestAnEmptyValueTurnsNoProtectionOffInSilence(t *testing.T) {
 		cluster = "karst.bootstrap=true"
 		tls     = "listeners=SSL://127.0.0.1:9093\nssl.keystore.location=/k\n"
 		mutual  = tls + "ssl.client.auth=required\n"
+		oauth   = "listeners=SASL_PLAINTEXT://127.0.0.1:9092\nsasl.enabled.mechanisms=OAUTHBEARER\n" +
+			"karst.sasl.oauthbearer.unsecured=true\n"
 	)
 	for _, p := range []struct {
 		name, others, effect string
@@ -50,6 +52,10 @@ func TestAnEmptyValueTurnsNoProtectionOffInSilence(t *testing.T) {
 			"karst.cluster.tls.crl", "karst.cluster.tls.cert=/c\nkarst.cluster.tls.key=/k\nkarst.cluster.tls.ca=/a",
 			"revoked certificates of brokers", false,
 		},
+		{"karst.sasl.oauthbearer.groups.claim.name", oauth, "no Deny of a group", true},
+		{"karst.sasl.oauthbearer.max.lifetime.ms", oauth, "any lifetime", true},
+		{"karst.sasl.oauthbearer.truststore.location", oauth, "every authority", false},
+		{"karst.http.passwords", oauth, "take passwords", true},
 		{"config.providers.e.param.allowed.paths", "", "may read everything", true},
 		{"config.providers.e.param.allowlist.pattern", "", "may read everything", true},
 	} {

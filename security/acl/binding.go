@@ -20,8 +20,8 @@ const (
 	// GroupPrefix begins the principal of a group of users. It is unrelated to the resource type
 	// Group, which is a group of consumers.
 	GroupPrefix = "Group:"
-	// anyGroup is the principal that matches every user who is in a group.
-	anyGroup = GroupPrefix + Wildcard
+	// AnyGroup is the principal that matches every user who is in a group.
+	AnyGroup = GroupPrefix + Wildcard
 
 	// maxText is the longest string that every version of the protocol can carry.
 	maxText = 1<<15 - 1

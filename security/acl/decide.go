@@ -107,7 +107,7 @@ func (rs rules) match(q *Request) *rule {
 		best = winningRule(best, rs.matchPrincipal(q, group))
 	}
 	if len(q.Groups) > 0 {
-		best = winningRule(best, rs.matchPrincipal(q, anyGroup))
+		best = winningRule(best, rs.matchPrincipal(q, AnyGroup))
 	}
 	return best
 }

@@ -18,7 +18,7 @@ const maxGroupBytes = 32 << 10
 type Holder struct {
 	Principal       string
 	Groups          []string       // as in protocol.Identity
-	Issued, Expires time.Time      // Issued is zero without the claim iat
+	Issued, Expires time.Time      // Issued is zero without a credible claim iat
 	Ended           protocol.Ended // reports when the name has gone to another user; nil: it cannot
 }
 
@@ -40,6 +40,9 @@ func (b *Bearer) holder(sources ...claims) (who Holder, err error) {
 	name := c.text(b.SubjectClaim)
 	principal := userPrefix + name
 	who = Holder{Principal: principal, Issued: token.time("iat"), Expires: token.time("exp")}
+	if who.Issued.After(b.Now().Add(b.ClockSkew)) { // it would count as issued after every revocation
+		who.Issued = time.Time{}
+	}
 	for _, source := range sources {
 		if claim := source.unverifiedAddress(name); claim != "" && !b.UnverifiedAddress {
 			return who, fmt.Errorf("the name is the %s claim, which the provider has not verified; verify it there, "+

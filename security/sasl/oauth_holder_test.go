@@ -76,6 +76,15 @@ func TestWhoHoldsAToken(t *testing.T) {
 	}
 }
 
+func TestTimeOfIssueInTheFutureCountsAsUnknown(t *testing.T) {
+	for iat, known := range map[string]bool{"1500": true, "1501": false, "1000000": false} {
+		who, err := testBearer("").AccessToken(t.Context(), unsignedToken(`"name":"ann","iat":`+iat))
+		if err != nil || who.Issued.IsZero() == known {
+			t.Errorf("iat %s gives %v, %v", iat, who.Issued, err)
+		}
+	}
+}
+
 func TestUserInfoGivesOnlyWhatTheIDTokenLacks(t *testing.T) {
 	const profile = `"name":"bob","groups":["b"]`
 	for _, c := range []struct{ claims, userInfo, want string }{

@@ -83,6 +83,8 @@ func TestBadCallsAreRefusedAndWriteNothing(t *testing.T) {
 		"POST /subjects/b/versions " + body(`"int"`, `"version":2`):                "E42201 next version",
 		"POST /subjects/b/versions " + body(record("S", "r:R"), refs("R", "a", 2)): "E42201 Version 2",
 		"POST /subjects/b/versions " + body(strings.Repeat(" ", 1<<20)+`"int"`):    "E42209",
+
+		"POST /subjects/b/versions " + body("["+strings.Repeat("1,", 1<<17)+"1]"): "E42209 values",
 	} {
 		r.want(line, want)
 	}

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
@@ -126,6 +127,15 @@ func (r *request) admittedBody(may func(v state.View, subject string) error) ([]
 	}
 	values := min(textfile.CountValues(body), maxBodyValues)
 	return body, r.backend.Reserve(r.ctx, max(perByte*len(body), perValue*values))
+}
+
+// decodeVersion is decode for a body with a schema.
+func decodeVersion(r *request, may func(v state.View, subject string) error) state.Version {
+	v := decode[state.Version](r, may)
+	if v.Type != schema.Protobuf && textfile.CheckCount([]byte(v.Text), maxSchemaValues) != nil {
+		r.fail(state.CodeTooLarge, "The schema has more than %d values", maxSchemaValues)
+	}
+	return v
 }
 
 // decode reads the body into a struct. may checks the permission that any such body needs.

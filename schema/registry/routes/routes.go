@@ -19,6 +19,10 @@ const (
 	// maxBodyValues limits the values of the body's JSON: references, tags, properties and rules.
 	// The schema's text is one value.
 	maxBodyValues = 1 << 15
+	// maxSchemaValues limits the values in the JSON of a schema that a request brings. Each becomes
+	// a node of some hundred bytes. The parsers have no such limit, because they also read what is
+	// stored.
+	maxSchemaValues = 1 << 17
 )
 
 // Backend is the registry as one user reaches it.

@@ -131,14 +131,14 @@ func listContexts(r *request) ([]byte, error) {
 }
 
 func lookup(r *request) ([]byte, error) {
-	body := decode[state.Version](r, state.View.MayLookUp)
+	body := decodeVersion(r, state.View.MayLookUp)
 	return jsonAnswer(r.queryVersion(false, func(v state.View) (state.Version, error) {
 		return v.Lookup(r.subject(), body.Schema, r.flag("normalize"), r.flag("deleted"))
 	}))
 }
 
 func checkCompatibility(r *request) ([]byte, error) {
-	version, body := r.version(), decode[state.Version](r, state.View.MayCheck)
+	version, body := r.version(), decodeVersion(r, state.View.MayCheck)
 	reasons, err := read(r, false, func(v state.View) ([]string, error) {
 		return v.Check(r.subject(), version, body.Schema, r.flag("normalize"))
 	})
@@ -152,7 +152,7 @@ func checkCompatibility(r *request) ([]byte, error) {
 // register handles a registration. If the subject already has the schema, it answers from this
 // broker's copy. Otherwise it writes the schema.
 func register(r *request) ([]byte, error) {
-	body := decode[state.Version](r, state.View.MayRegister)
+	body := decodeVersion(r, state.View.MayRegister)
 	c := state.Change{
 		Kind: state.Register, Subject: r.subject(), Schema: body.Schema, ID: body.ID, Version: body.Version,
 		Deleted: body.Deleted, Normalize: r.flag("normalize"),

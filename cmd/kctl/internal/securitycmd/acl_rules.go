@@ -11,9 +11,13 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/aclrules"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/security/acl"
 )
+
+// listOfPrincipals matches a list, but no name with commas, such as a certificate's subject.
+var listOfPrincipals = pattern.Lazy(`[,;] *(User|Group):`)
 
 var resourceFlags = map[string]acl.ResourceType{
 	"topic": acl.Topic, "group": acl.Group, "txn-id": acl.TransactionalID, "token": acl.DelegationToken, "token-owner": acl.User,
@@ -174,8 +178,11 @@ func checkEffective(b acl.Binding) error {
 		return fmt.Errorf("host %q is not an IP address or a network; brokers do not resolve names", b.Host)
 	case b.Type == acl.Topic && b.Name != acl.Wildcard && strings.Contains(b.Name, acl.Wildcard):
 		return fmt.Errorf("topic %q: * is only allowed at the end", b.Name)
-	case b.Principal == "User:" || b.Principal != acl.Everyone && strings.HasSuffix(b.Principal, acl.Wildcard):
+	case b.Principal == "User:" || b.Principal == acl.GroupPrefix,
+		b.Principal != acl.Everyone && b.Principal != acl.AnyGroup && strings.HasSuffix(b.Principal, acl.Wildcard):
 		return fmt.Errorf("principal %q: give a whole user name, or * for every user", b.Principal)
+	case listOfPrincipals().MatchString(b.Principal):
+		return fmt.Errorf("principal %q would match nobody: repeat the flag for each principal", b.Principal)
 	}
 	return nil
 }

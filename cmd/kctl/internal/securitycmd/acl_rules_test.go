@@ -57,7 +57,14 @@ func TestRulesThatWouldNeverMatchAreRefused(t *testing.T) {
 		"acl create --allow app --role reader --topic t":         "unknown role",
 		"acl create --allow app --op write --group g":            "none of the operations applies",
 		"acl create --allow app --op read --topic a*b":           "only allowed at the end",
+		"acl create --deny Group:a,Group:b --op read --topic t":  "repeat the flag",
 		"acl create --allow app* --op read --topic t":            "give a whole user name",
 		"acl create --allow app --op read --topic t --host web1": "web1",
+	})
+}
+
+func TestOnlyOneUserIsRevoked(t *testing.T) {
+	testkit.Tree(UserCommand).Refuses(t, map[string]string{
+		"user revoke Group:staff": "not one user", "user revoke *": "not one user", "user revoke User:*": "not one user",
 	})
 }

@@ -2,6 +2,7 @@ package securitycmd
 
 import (
 	"errors"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
 )
 
 func revokeCommand(s *ui.Session) *cli.Command {
@@ -35,6 +37,11 @@ func userRevoke(s *ui.Session, c *cli.Context) ([]userRow, error) {
 	name, err := userName(c)
 	if err != nil {
 		return nil, err
+	}
+	// ACLs have these spellings. Here they would name one user, who does not exist.
+	if !c.Bool("undo") && (name == acl.Wildcard || strings.HasPrefix(c.Args().First(), acl.GroupPrefix)) {
+		return nil, exit.Usagef("%s is not one user; revoke each user, or stop them all at once with "+
+			"`kctl acl create --deny`", c.Args().First())
 	}
 	u := userRow{name: name, status: "planned"}
 	if c.Bool("dry-run") {

@@ -93,9 +93,11 @@ func isControl(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '
 func Printable(text string) string { return Escape(text, isControl) }
 
 // OneLine is Printable for a name or a cell, where a line break or a tab would forge a row or a
-// column.
+// column, and a change of the direction of writing would reorder the rest of the line.
 func OneLine(text string) string {
-	return Escape(strings.ToValidUTF8(text, "\ufffd"), unicode.IsControl)
+	return Escape(strings.ToValidUTF8(text, "\ufffd"), func(r rune) bool {
+		return unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r)
+	})
 }
 
 // Escape writes some characters, all below U+10000, as escapes that are also valid in a JSON
