@@ -199,6 +199,11 @@ func isACL(r metadata.Record) bool {
 	return ok
 }
 
+func isDeny(r metadata.Record) bool {
+	a, ok := r.(metadata.ACL)
+	return ok && a.Permission == acl.Deny
+}
+
 func isQuota(r metadata.Record) bool { return !isACL(r) }
 
 func aclsAmong(rules []metadata.Record) (acls []acl.Binding) {

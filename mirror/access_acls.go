@@ -28,8 +28,11 @@ func (p *accessPlanner) planACLs() {
 		}
 	}
 	for _, l := range left {
-		if wanted.has[metadata.ACL(l.Binding)] {
+		switch a := metadata.ACL(l.Binding); {
+		case wanted.has[a]:
 			l.why = "is copied in any case, because it limits an ACL that is copied"
+		case l.why != "" && p.made.has[a] && p.here.ACLs.Has(l.Binding):
+			l.why = "was copied earlier and stays in force, although it reaches more than the mirror's topics and groups"
 		}
 		if l.why != "" {
 			p.skip(metadata.ACL(l.Binding), l.why)

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -20,6 +21,12 @@ import (
 // later poll it would make a new grant of the same rule look like the old copy. The record of a
 // running mirror is current, so the rules in it are left alone at every poll. They are stored as
 // withheld, because that mirror may end in a failover before it has seen a revocation here.
+//
+// Between two active sites, a failover turns the lost site's rules into copies of the other site's,
+// and the return cannot tell that site's mirror to let go of them. So an adoption also takes over
+// such copies. Both sites then count the rule as a copy, and a revocation at either of them holds.
+// A Deny is taken over in this way only if it once came from the source, because otherwise dropping
+// its copy there would open this cluster.
 
 // ruleKind is what planOrigins needs to know about either the ACLs or the quotas.
 type ruleKind struct {
@@ -65,8 +72,10 @@ func echoesOf(o Origins) map[metadata.Record]bool {
 
 // planOrigins adds to the mirror's own rules, and works out the withheld rules, for one kind.
 func (p *accessPlanner) planOrigins(k ruleKind) {
+	adopting := k.adopting && k.known
 	take := func(r metadata.Record) {
-		if k.is(r) && !p.echoes[r] && hasRule(p.here, r) && k.holds(r) {
+		shared := adopting && p.echoes[r] && (!isDeny(r) || slices.Contains(p.scope.Past.Made, r))
+		if k.is(r) && (shared || !p.echoes[r]) && hasRule(p.here, r) && k.holds(r) {
 			p.made.add(r)
 		}
 	}
@@ -81,7 +90,6 @@ func (p *accessPlanner) planOrigins(k ruleKind) {
 	for _, r := range p.mirror.Withheld {
 		cameFromHere.add(r)
 	}
-	adopting := k.adopting && k.known
 	for _, r := range p.source.Origins.Rules {
 		recorded.add(r.Record)
 		if adopting || r.Running && p.scope.KeepsOrigins {
@@ -114,21 +122,33 @@ func (p *accessPlanner) namesLocalTopic(r metadata.Record) bool {
 }
 
 // noteOnlyHere lists the rules of this cluster that the source of adopted topics lacks, and that
-// stay because the source never had them.
+// stay because the source never had them. That includes a wide ACL whose narrowed copy was revoked
+// at the source, since it also applies to other topics or groups here.
 func (p *accessPlanner) noteOnlyHere() {
-	note := func(r metadata.Record) {
+	const onlyHere = "exists only here, and stays"
+	note := func(r metadata.Record, text string) {
 		if !p.atSource.has[r] && !p.made.has[r] {
-			p.skip(r, "exists only here, and stays")
+			p.skip(r, text)
 		}
 	}
+	revoked := map[metadata.Record]bool{}
+	for _, r := range p.source.Origins.Rules {
+		revoked[r.Record] = !p.atSource.has[r.Record]
+	}
 	for b := range p.here.ACLs.All() {
-		if p.source.ACLsKnown && (p.reach.holds(b) || len(p.reach.narrowed(b)) > 0) {
-			note(metadata.ACL(b))
+		literal := p.reach.narrowed(b)
+		switch i := slices.IndexFunc(literal, func(n acl.Binding) bool { return revoked[metadata.ACL(n)] }); {
+		case !p.source.ACLsKnown:
+		case i >= 0 && isWide(b):
+			note(metadata.ACL(b), fmt.Sprintf("stays and still applies to %q, although its copy for that name was "+
+				"revoked at the source; delete it or replace it with narrower ACLs here", literal[i].Name))
+		case p.reach.holds(b) || len(literal) > 0:
+			note(metadata.ACL(b), onlyHere)
 		}
 	}
 	for q := range p.here.Quotas.All() {
 		if p.source.QuotasKnown && p.holdsQuota(q) && !p.quotaKeys[keyOf(q)] {
-			note(q)
+			note(q, onlyHere)
 		}
 	}
 }

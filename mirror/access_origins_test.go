@@ -316,3 +316,52 @@ func TestANewMirrorInheritsRulesExceptThoseOfAMovedTopic(t *testing.T) {
 	here.apply(p.Command)
 	here.want(mayRead("a", "moved"))
 }
+
+func TestAfterTheReturnOfAnActiveSiteARevocationHoldsAtBoth(t *testing.T) {
+	east, west := newAccessSites(t)
+	ofEast, ofWest, ofFailover := mayRead("a", "t"), mayRead("b", "t"), mayRead("c", "t")
+	deniedByEast, deniedByWest := mayNotRead("d", "t"), mayNotRead("e", "t")
+	pollBoth := func() {
+		for range 2 {
+			east.poll()
+			west.poll()
+		}
+	}
+	east.createMirror(false)
+	west.createMirror(false)
+	west.grant(deniedByWest)
+	for range 2 {
+		east.grant(ofEast, deniedByEast, rateOf("a", 1))
+		west.grant(ofWest)
+		pollBoth()
+		west.endMirror()
+		west.grant(ofFailover)
+		pollBoth()
+		west.createMirror(true)
+		pollBoth()
+		west.want(east.rules()...)
+
+		east.revoke(ofEast, ofFailover, deniedByEast, deniedByWest, rateOf("a", 1))
+		west.revoke(ofWest)
+		pollBoth()
+		east.want(deniedByWest) // only the site that made a Deny can remove it
+		west.want(deniedByWest)
+	}
+}
+
+func TestAReturnNamesAWideACLWhoseCopyWasRevoked(t *testing.T) {
+	r := newAccessRig(t, mayRead("a", "*"), mayRead("b", "*"))
+	r.set(TopicsInclude, "t")
+	r.scope = AccessScope{Topics: []string{"t"}, Adopted: true, AdoptACLs: true}
+	source := sourceWith(mayRead("b", "t"))
+	source.Origins = Origins{Known: true, Rules: []OriginRule{{Record: mayRead("a", "t")}, {Record: mayRead("b", "t")}}}
+	wantSentences(t, r.plan(source).Skipped, `still applies to "t"`, "exists only here")
+}
+
+func TestAnACLThatIsInForceIsNotCalledLeftOut(t *testing.T) {
+	r, later := newAccessRig(t), mayRead("a", "shop.later")
+	r.set(TopicsInclude, `shop\..*`)
+	r.round(sourceWith(later), later)
+	r.scope.LocalTopics = []string{"shop.later"}
+	wantSentences(t, r.round(sourceWith(later), later).Skipped, "stays in force")
+}
