@@ -96,7 +96,9 @@ func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
 			login := func(m sasl.Mechanism) error { return b.dial("SASL_PLAINTEXT").login(m) }
 			b.expect("the old bearer token", login(bearer), refused)
 			b.expect("a bearer token without iat", login(unsigned(nil)), refused)
-			b.expect("a new bearer token", login(unsigned(claims{"iat": time.Now().Unix() + 2})), nil)
+			b.expect("a future bearer token", login(unsigned(claims{"iat": time.Now().Unix() + 600})), refused)
+			// A new token is accepted as soon as its whole second is later than the revocation.
+			testkit.Await(t, func() error { return login(unsigned(claims{"iat": time.Now().Unix()})) })
 			if err := login(alice); (err == nil) != (name == "revoke") {
 				t.Errorf("the password: %v", err)
 			}
