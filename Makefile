@@ -83,7 +83,7 @@ lint: ## vet, staticcheck, errcheck, formatting, dead code
 	@out=$$($(TOOL) deadcode -test -filter '^github.com/karstlog/karst' ./...); test -z "$$out" || { echo "$$out"; exit 1; }
 
 # Tests that walk through every crash point or flipped bit on one goroutine have nothing for the race detector to find.
-ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestCrashAtEveryStep|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestSimulation
+ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestCrashAtEveryStep|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestJournalSurvivesA|TestSimulation
 # The slow tests of these packages compute much, or start kctl hundreds of times. They would double
 # the time of `make race`, which therefore runs only their quick tests.
 COSTLY = ./cmd/kctl ./storage ./storage/commitlog ./protocol/batch

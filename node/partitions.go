@@ -35,7 +35,7 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 		OnDamaged:             func(l *commitlog.Log, d commitlog.Damage) { n.set.Damaged(l, d) },
 		OnVerified:            func(ctx context.Context, l *commitlog.Log, s commitlog.Sum) { n.set.Compare(ctx, l, s) },
 		HighWatermarkInterval: c.HighWatermarkInterval, RecoveryPointInterval: c.RecoveryPointInterval,
-		Cleaner: cleanerOptions(c.Cleaner), Ballast: 16 << 20,
+		Cleaner: cleanerOptions(c.Cleaner), JournalLogs: c.JournalLogs, Ballast: 16 << 20,
 		Scrub: storage.ScrubOptions{Interval: c.ScrubInterval, BytesPerSecond: c.ScrubBytesPerSecond},
 	})
 	if err != nil {

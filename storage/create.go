@@ -35,7 +35,7 @@ func (d *Dirs) create(j *openJob, many bool) error {
 			return err
 		}
 	}
-	if err := dir.checkpoints.purgeStale(r.TopicPartition); err != nil {
+	if err := dir.reuseName(r.TopicPartition); err != nil {
 		return err
 	}
 	if err := dir.makePartitionDir(r); err != nil {

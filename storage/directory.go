@@ -50,6 +50,7 @@ type directory struct {
 
 	checkpoints  checkpointer
 	syncs        syncScheduler
+	journal      journalScheduler
 	preallocator preallocator
 	reaper       deletionQueue
 	strays       strayList
@@ -64,6 +65,7 @@ type logHooks struct {
 	offline func(error)
 	trimmed func(*commitlog.Log)
 	damaged func(*commitlog.Log, commitlog.Damage)
+	leave   func(*commitlog.Log) error
 }
 
 func newDirectory(d *Dirs, path string) *directory {
@@ -79,7 +81,11 @@ func newDirectory(d *Dirs, path string) *directory {
 	dir.preallocator = preallocator{env: &d.env, dir: dir, wake: make(chan struct{}, 1)}
 	dir.preallocator.mu.watched = map[*slot]*writeRate{}
 	w.notify = func() { d.failures <- dir } // never blocks: the channel has room for every directory
-	dir.hooks = logHooks{func(err error) { d.takeOffline(dir, err) }, dir.trims.add, d.reportDamage}
+	dir.hooks = logHooks{
+		offline: func(err error) { d.takeOffline(dir, err) }, trimmed: dir.trims.add, damaged: d.reportDamage,
+		leave: func(l *commitlog.Log) error { return dir.journal.release(l.TopicPartition()) },
+	}
+	dir.journal = journalScheduler{env: &d.env, dir: dir, wake: make(chan struct{}, 1), used: make(chan struct{}, 1)}
 	w.budget.Store(unlimitedBudget)
 	dir.total.Store(-1)
 	dir.free.Store(-1)
@@ -94,7 +100,18 @@ func newDirectory(d *Dirs, path string) *directory {
 // offline returns the error that took the directory out of service, or nil if it is online.
 func (dir *directory) offline() error { return dir.watch.offlineError() }
 
+// reuseName makes the directory forget an earlier log of tp, before a new one gets that name.
+func (dir *directory) reuseName(tp files.TopicPartition) error {
+	if err := dir.checkpoints.purgeStale(tp); err != nil {
+		return err
+	}
+	return dir.journal.release(tp)
+}
+
 func (dir *directory) unlock() {
+	if dir.journal.Journal != nil {
+		dir.journal.Abandon()
+	}
 	if dir.disk != nil {
 		_ = dir.disk.Close()
 	}

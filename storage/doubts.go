@@ -44,6 +44,10 @@ func (dir *directory) markFailed() {
 	if err := dir.offline(); err == nil || !dir.scanned || errors.As(err, new(*files.StallError)) {
 		return
 	}
+	dir.writeFailureMarks()
+}
+
+func (dir *directory) writeFailureMarks() {
 	dir.markOnce.Do(func() {
 		done := make(chan struct{})
 		go func() { // this goroutine ends when the disk answers

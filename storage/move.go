@@ -256,7 +256,7 @@ func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *c
 	n := newSlot(j.tp)
 	n.dir, n.id, n.log, n.hint, n.duplicates, n.busy = j.to, s.id, l, s.hint, s.duplicates, s.busy
 	n.hint.Ends = nil
-	if err := j.to.checkpoints.purgeStale(j.tp); err != nil {
+	if err := j.to.reuseName(j.tp); err != nil {
 		mv.table.release(s)
 		return err
 	}

@@ -257,6 +257,7 @@ func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 		Wall: d.o.Wall, Logger: d.o.Logger,
 		OnSynced:       d.o.OnSynced,
 		BeforeTruncate: func(_ *commitlog.Log, to int64) error { return s.dir.checkpoints.beforeTruncate(s, to) },
+		LeaveJournal:   dir.hooks.leave,
 		Offline:        dir.hooks.offline,
 		OnDoubt:        dir.recordPossibleLoss, OnTrimmed: dir.hooks.trimmed, OnDamaged: dir.hooks.damaged,
 	})

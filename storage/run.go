@@ -19,7 +19,10 @@ func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	for range d.o.SyncWorkers {
 		wg.Go(func() { dir.syncs.runWorker(ctx) })
 	}
-	for _, work := range []func(context.Context){dir.syncs.runFlusher, dir.preallocator.run, dir.checkpoints.run, dir.runRetention, dir.runScrubber} {
+	for _, work := range []func(context.Context){
+		dir.syncs.runFlusher, dir.journal.runCommits, dir.journal.runRetirements, dir.preallocator.run,
+		dir.checkpoints.run, dir.runRetention, dir.runScrubber,
+	} {
 		wg.Go(func() { work(ctx) })
 	}
 	wg.Go(func() { d.runDeletions(ctx, dir) })
@@ -81,6 +84,7 @@ func (dir *directory) close() error {
 			errs[i] = logs[i].Close()
 		}
 	})
+	errs = append(errs, dir.journal.Close())
 	for kind := range dirstate.CheckpointKinds {
 		errs = append(errs, dir.checkpoints.write(kind))
 	}

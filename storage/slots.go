@@ -36,6 +36,7 @@ type slot struct {
 	unlisted atomic.Bool // the log is about to be set aside, so the manifest leaves it out
 
 	syncing syncState
+	counted uint32 // the window in which syncDemand has last counted the log; guarded by journalScheduler.mu
 	dirty   dirtyMark
 	wrote   atomic.Int64 // bytes written to the log since its last sync began
 	grown   atomic.Int64 // bytes written to the log in this run

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/journal"
 )
 
 // startup locks, identifies and scans the directories for OpenDirs. Nothing else runs yet, so it needs no mutex.
@@ -57,11 +58,19 @@ func (st *startup) run() error {
 
 // scan reads a directory's recorded state and creates the slots of its partitions.
 func (st *startup) scan(dir *directory) (*dirstate.State, error) {
-	last, err := dirstate.Load(dir.fs, dir.path, st.o.BootID(), st.o.Logger)
+	last, err := dir.loadState()
+	if err == nil && dirstate.HasJournal(last.Entries) {
+		if err = dir.replayJournal(last); err == nil {
+			last, err = dir.loadState()
+		}
+	}
 	if err != nil {
 		return nil, err
 	}
-	dir.clean, last.Failed = last.Shutdown.Clean, last.Failed || dir.hasFailureMarkInDataDir()
+	if err := journal.RemoveUnlisted(dir.fs, dir.path, last.Entries); err != nil {
+		return nil, err
+	}
+	dir.clean = last.Shutdown.Clean
 	var found []*slot
 	for _, e := range last.Entries {
 		if !vfs.IsDir(dir.fs, dir.path, e) {
@@ -94,6 +103,16 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 		}
 		st.addFoundPartition(s, last)
 	}
+	return last, nil
+}
+
+// loadState reads what the last run has recorded in the directory and about it.
+func (dir *directory) loadState() (*dirstate.State, error) {
+	last, err := dirstate.Load(dir.fs, dir.path, dir.o.BootID(), dir.o.Logger)
+	if err != nil {
+		return nil, err
+	}
+	last.Failed = last.Failed || dir.hasFailureMarkInDataDir()
 	return last, nil
 }
 
@@ -196,6 +215,7 @@ func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err erro
 		return err
 	}
 	dir.scanned = true
+	dir.journal.open()
 	if info, err := dir.fs.Stat(dir.path); err == nil {
 		dir.device = vfs.Device(info)
 	}

@@ -18,7 +18,8 @@ import (
 // A sync for each request would limit the requests to the disk's rate of flushes. So a log is in
 // the queue at most once, and all requests until its sync begins share that sync. A request during
 // a sync queues another one, because the running sync may miss its records. If ManyLogs logs are
-// waiting, one sync of the whole file system serves them all.
+// waiting, one sync of the whole file system serves them all. While many logs need syncs, the
+// journalScheduler gets the requests first.
 type syncScheduler struct {
 	*env
 	dir     *directory
@@ -108,7 +109,14 @@ func (d *Dirs) RequestSync(l *commitlog.Log) {
 
 func (s *slot) requestSync() {
 	if s.markSyncWanted() {
-		s.dir.syncs.queue.push(s)
+		s.dir.syncs.enqueue(s)
+	}
+}
+
+// enqueue schedules the syncs for which markSyncWanted has returned true.
+func (sc *syncScheduler) enqueue(slots ...*slot) {
+	if len(slots) > 0 && !sc.dir.journal.offer(slots) {
+		sc.queue.push(slots...)
 	}
 }
 
@@ -155,18 +163,24 @@ func (sc *syncScheduler) syncOne(s *slot) {
 	s.syncing.at.Store(syncRunning)
 	l := sc.table.logOf(s)
 	if l != nil {
-		began, wrote := sc.o.Mono(), s.wrote.Swap(0)
-		// A failed sync takes the directory offline through Options.Offline.
-		err := sc.dir.preallocator.trackSync(wrote, l.Sync)
-		sc.metrics.observeSync(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
-		sc.reportSync(l, err)
-		if err == nil {
-			s.dir.checkpoints.progress.add(wrote)
-		} else {
-			s.wrote.Add(wrote)
-		}
+		_ = sc.syncSegments(s, l) // afterSync schedules the retry
 	}
 	s.afterSync(l)
+}
+
+// syncSegments syncs the log l of a slot, and reports the outcome. A failed sync takes the
+// directory offline through Options.Offline.
+func (sc *syncScheduler) syncSegments(s *slot, l *commitlog.Log) error {
+	began, wrote := sc.o.Mono(), s.wrote.Swap(0)
+	err := sc.dir.preallocator.trackSync(wrote, l.Sync)
+	sc.metrics.observeSync(sc.o.Mono().Sub(began), err != nil && s.dir.offline() != nil)
+	sc.reportSync(l, err)
+	if err == nil {
+		s.dir.checkpoints.progress.add(wrote)
+	} else {
+		s.wrote.Add(wrote)
+	}
+	return err
 }
 
 // afterSync schedules another sync for writes and requests that arrived during this one.
@@ -176,7 +190,7 @@ func (s *slot) afterSync(l *commitlog.Log) {
 	}
 	if !s.syncing.at.CompareAndSwap(syncRunning, syncIdle) {
 		s.syncing.at.Store(syncQueued)
-		s.dir.syncs.queue.push(s)
+		s.dir.syncs.enqueue(s)
 	}
 }
 
@@ -242,7 +256,7 @@ const flushRecheck = 10 * time.Second
 // that are due soon, so that they share one sync.
 func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 	ahead := time.Duration(0)
-	if len(*due) >= sc.dir.sharedSyncThreshold() && !(*due)[0].checkAt.After(now) {
+	if len(*due) >= min(sc.dir.sharedSyncThreshold(), sc.dir.journal.threshold()) && !(*due)[0].checkAt.After(now) {
 		ahead = min(sc.limits.Load().FlushInterval, flushRecheck) / 2
 	}
 	wait := time.Hour
@@ -266,7 +280,7 @@ func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 	if len(*due) == 0 {
 		*due = nil // free the array, which may have grown to hold every log
 	}
-	sc.queue.push(ask...)
+	sc.enqueue(ask...)
 	return wait
 }
 

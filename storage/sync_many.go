@@ -71,7 +71,8 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 func (sc *syncScheduler) syncAllOf(slots []*slot) {
 	var dirty []*slot
 	for _, s := range slots {
-		if l := sc.table.logOf(s); l != nil && !l.OldestUnsynced().IsZero() {
+		l := sc.table.logOf(s)
+		if l != nil && (!l.OldestUnsynced().IsZero() || l.RecoveryPoint() < l.End()) {
 			dirty = append(dirty, s)
 		}
 	}

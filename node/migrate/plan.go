@@ -67,6 +67,9 @@ func (o Options) Plan() (*Plan, error) {
 	if mark, found := findInDirs(o.FS, o.Config.LogDirs, copyingFile); found {
 		return nil, fmt.Errorf("%s is an unfinished copy: remove it and run kctl storage import again", filepath.Dir(mark))
 	}
+	if err := inspect.RefuseJournal(o.FS, o.Config.LogDirs); err != nil {
+		return nil, err
+	}
 	found, err := inspect.ImportScan(o.FS, o.Config.LogDirs)
 	if err != nil {
 		return nil, err

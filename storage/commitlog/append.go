@@ -102,7 +102,7 @@ func (l *Log) readyToWrite() error {
 
 // afterAppend does the slow work outside the append lock: it syncs for flush.messages and reports a failed directory.
 func (l *Log) afterAppend(a Appended, err error) (Appended, error) {
-	if n := l.config.Load().FlushMessages; err == nil && n > 0 && l.end.Load()-l.synced.Load() >= n {
+	if n := l.config.Load().FlushMessages; err == nil && n > 0 && l.end.Load()-l.durable.Load() >= n {
 		err = l.Sync()
 	}
 	if err != nil {

@@ -33,7 +33,7 @@ func (l *Log) Close() error {
 	l.writer.mu.Unlock()
 	err := l.syncer.closeFiles()
 	if err == nil {
-		l.synced.Store(l.end.Load())
+		l.setSynced(l.end.Load())
 	}
 	err = errors.Join(err, l.trash.Unlink(time.Time{}))
 	l.releaseFiles()

@@ -131,7 +131,8 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 	}
 	// The markers that ended the transactions in these segments may lie in later, unsynced
 	// segments. If a power cut lost a marker after its records were removed, this log would no
-	// longer show that the transaction needs a marker.
+	// longer show that the transaction needs a marker. The sync also moves the recovery point past
+	// the records that only the journal has made durable.
 	if err := cp.log.Sync(); err != nil {
 		return CompactStats{}, err
 	}
@@ -187,7 +188,7 @@ func (c *cleanableRange) ratio() float64 {
 // LogCleanerManager.cleanableOffsets).
 func (cp *Compactor) cleanable(now time.Time) (cleanableRange, error) {
 	c := cleanableRange{segs: cp.segments.all()}
-	limit := min(cp.stableOffset(), cp.synced.Load())
+	limit := min(cp.stableOffset(), cp.durable.Load())
 	if config := cp.config.Load(); config.Hold || cp.pauses.Load() > 0 {
 		limit = -1
 	} else if config.Archive.Exists {

@@ -43,6 +43,9 @@ func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 	if err := cp.finishRolls(segs); err != nil {
 		return err
 	}
+	if err := cp.leaveJournal(); err != nil {
+		return err
+	}
 	if err := cp.gaps.compacted.raise(cp.fs(), cp.path(), segs[at+len(w.group)].base); err != nil {
 		return err
 	}

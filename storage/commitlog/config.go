@@ -149,6 +149,10 @@ type Options struct {
 	// BeforeTruncate is called before the log's end is moved down to a smaller offset. The recorded recovery point and high
 	// watermark must not lie above it when BeforeTruncate returns; an error keeps the log as it is.
 	BeforeTruncate func(l *Log, to int64) error
+	// LeaveJournal is called before bytes of the segments are removed or replaced, once all that
+	// the journal holds of the log is synced in them. When it returns nil, the journal must never
+	// write those bytes back. An error keeps the log as it is.
+	LeaveJournal func(l *Log) error
 	// BeforeLongRecovery is called before a log of more than 1 MiB is recovered from a crash. It
 	// may block, to limit how many such recoveries run at a time.
 	BeforeLongRecovery func()

@@ -19,7 +19,7 @@
 //
 //   - An offset numbers records, and a position numbers the bytes of a file.
 //   - "The segment at base" is the segment whose file name has the offset base.
-//   - The recovery point is the offset below which all records are synced.
+//   - The recovery point is the offset below which all records are synced in the segments.
 //   - A torn tail is what an interrupted write has left at the end of a log, and may be truncated.
 //   - Damage is a change or loss of completely written bytes. Recovery never truncates it.
 package commitlog

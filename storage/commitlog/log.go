@@ -16,12 +16,12 @@ import (
 // replaced as a whole, and an end offset moves only after the bytes below it were written.
 //
 // Invariants:
-//  1. Start <= LocalStart <= HighWatermark <= End, and SyncedEnd <= End.
+//  1. Start <= LocalStart <= HighWatermark <= End, and RecoveryPoint <= SyncedEnd <= End.
 //  2. Bytes below a segment's size never change; a truncation replaces the segment.
 //  3. The recovery point moves only after a sync that covered everything below it.
 //  4. After a failed sync nothing is written, and the directory goes offline (Options.Offline).
 //
-// Lock order: Compactor.mu, state.syncing, loader.mu, writer.mu.
+// Lock order: Compactor.mu, state.syncing, the journal, loader.mu, writer.mu.
 type Log struct {
 	state
 	loader    loader
@@ -65,8 +65,12 @@ func (l *Log) Start() int64 { return l.start.Load() }
 // End is one past the last offset.
 func (l *Log) End() int64 { return l.end.Load() }
 
-// SyncedEnd is the end of the synced records. It is also the recovery point, from which the log is read after a crash.
-func (l *Log) SyncedEnd() int64 { return l.synced.Load() }
+// SyncedEnd is the end of the records that survive a power cut, in the segments or in the journal.
+func (l *Log) SyncedEnd() int64 { return l.durable.Load() }
+
+// RecoveryPoint is the end of the records that are synced in the segments. After a crash the log is
+// read from there on.
+func (l *Log) RecoveryPoint() int64 { return l.synced.Load() }
 
 // HighWatermark is one past the last offset that every in-sync replica has, as far as this replica
 // knows.
@@ -126,7 +130,7 @@ func (l *Log) Checkpoint() Checkpoint {
 	// them.
 	limit := l.truncator.maxCheckpoint.Load()
 	return Checkpoint{
-		RecoveryPoint: min(limit, l.SyncedEnd()),
+		RecoveryPoint: min(limit, l.RecoveryPoint()),
 		HighWatermark: min(limit, l.HighWatermark(), l.End()),
 		Start:         min(limit, l.Start(), l.SyncedEnd()), // recovery ignores a start beyond the end
 		Cleaned:       min(limit, l.cleaned.Load()),

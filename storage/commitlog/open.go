@@ -86,7 +86,7 @@ func (ld *loader) restoreOffsets(e Ends) {
 	l.start.Store(e.Start)
 	l.setEnd(e.End)
 	l.hw.Store(min(max(e.HighWatermark, e.Start), e.End))
-	l.synced.Store(e.End)
+	l.setSynced(e.End)
 	l.segments.bytes.Store(e.Size)
 	l.epochs.Store(&epochList{current: files.EpochStart{Epoch: -1}, last: e.Epoch})
 	l.txns.Store(producer.NewTxns(e.Stable))
@@ -182,12 +182,13 @@ func (ld *loader) publishRecovered(r *recovery) error {
 		l.start.Store(start)
 		l.setEnd(r.tail.next)
 		l.hw.Store(min(max(o.HighWatermark, start, r.segs[0].base), r.tail.next))
-		l.synced.Store(r.tail.next)
+		l.setSynced(r.tail.next)
 		if epochsDirty {
-			l.synced.Store(min(r.scannedFrom, r.tail.next))
+			l.setSynced(min(r.scannedFrom, r.tail.next))
 			l.writer.unsyncedSince.Store(max(1, l.o.Wall().UnixNano()))
 		}
 	}
+	active.durableSize = active.size.Load() // recovery has synced what it found
 	if err := files.IgnoreDiskFull(l.removals.load(r.removedBelow, o.Tracked)); err != nil {
 		return err
 	}

@@ -22,6 +22,7 @@ type partitionDir struct {
 	full           *atomic.Bool
 	stalled        *atomic.Pointer[files.StallError]
 	beforeTruncate func(l *Log, to int64) error
+	leaveJournal   func(*Log) error
 	trimmed        func(*Log)
 	offline        func(error)
 }
@@ -30,7 +31,7 @@ func newPartitionDir(l *Log, o *Options) *partitionDir {
 	d := &partitionDir{
 		fs: o.FS, cache: o.Cache, log: l,
 		steps: o.Steps, full: o.Full, stalled: o.Stalled,
-		beforeTruncate: o.BeforeTruncate, trimmed: o.OnTrimmed, offline: o.Offline,
+		beforeTruncate: o.BeforeTruncate, leaveJournal: o.LeaveJournal, trimmed: o.OnTrimmed, offline: o.Offline,
 	}
 	if before := l.dir(); before != nil { // the log is moving to another directory, and keeps its file cache
 		d.cache = before.cache

@@ -44,6 +44,10 @@ type segment struct {
 	// The entries of the transaction index while compaction swaps its file in; otherwise nil.
 	swapAborted atomic.Pointer[[]files.TxnEntry]
 
+	// The bytes below durableSize are synced, here or in the journal. It needs state.syncing, and
+	// is 0 until the first sync after a truncation or a move.
+	durableSize int64
+
 	auxSyncs extraSyncErrors
 	prealloc preallocation
 	rolled   atomic.Bool // the segment is closed, but finishRolls has not processed it yet

@@ -35,13 +35,20 @@ type offsets struct {
 	// segment's size does, and the field end changes afterwards. Between appends the two are equal.
 	pendingEnd atomic.Int64
 	hw         atomic.Int64
-	synced     atomic.Int64 // the end of the synced records, which is also the recovery point
+	synced     atomic.Int64 // the recovery point: the segments are synced up to here
+	durable    atomic.Int64 // the end of the records that are synced in the segments or in the journal
 	cleaned    atomic.Int64 // compaction has processed all offsets below this one
 }
 
 func (o *offsets) setEnd(end int64) {
 	o.pendingEnd.Store(end)
 	o.end.Store(end)
+}
+
+// setSynced records that the segments are synced up to end, and that the journal has nothing above.
+func (o *offsets) setSynced(end int64) {
+	o.durable.Store(end)
+	o.synced.Store(end)
 }
 
 func (s *state) dir() *partitionDir { return s.currentDir.Load() }

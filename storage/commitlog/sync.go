@@ -12,7 +12,7 @@ import (
 // waits for the disk. It then finishes rolls, syncs the segments from the recovery point on, and
 // writes the epoch file. Only after all that does the recovery point move to the noted end, because
 // recovery trusts everything below it without reading it. When to sync is mostly the caller's
-// decision; see also SharedSync and SyncSteps.
+// decision; see also SharedSync, JournalSync and SyncSteps.
 type syncer struct {
 	*state
 	writer       *writer
@@ -33,10 +33,17 @@ func (l *Log) Sync() error {
 		l.health.reportOffline()
 		return err
 	}
-	if moved && l.o.OnSynced != nil {
-		l.o.OnSynced(l, l.synced.Load())
+	if moved {
+		l.notifySynced()
 	}
 	return nil
+}
+
+// notifySynced calls Options.OnSynced. The caller holds no lock.
+func (l *Log) notifySynced() {
+	if l.o.OnSynced != nil {
+		l.o.OnSynced(l, l.SyncedEnd())
+	}
 }
 
 // syncLocked runs one sync and reports whether the recovery point has moved. The caller holds
@@ -46,11 +53,11 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 		return false, err
 	}
 	sy.writer.mu.Lock()
-	end, segs := sy.end.Load(), sy.segments.all()
+	end, segs := sy.noteEndLocked(), sy.segments.all()
 	since := sy.writer.unsyncedSince.Swap(0)
 	snapshot := sy.writer.dueSnapshotLocked()
 	sy.writer.mu.Unlock()
-	if end == sy.synced.Load() && since == 0 && len(unfinishedRolls(segs)) == 0 {
+	if end.offset == sy.synced.Load() && since == 0 && len(unfinishedRolls(segs)) == 0 {
 		return false, nil
 	}
 	sy.syncingSince.Store(since)
@@ -67,9 +74,28 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 		}
 		return false, sy.syncFailed(since, err)
 	}
-	sy.synced.Store(end)
-	sy.writer.writeInterimSnapshot(end, snapshot)
+	sy.moveRecoveryPoint(end, snapshot)
 	return true, nil
+}
+
+// logEnd is where a log ended when a sync began.
+type logEnd struct {
+	offset int64
+	active *segment
+	size   int64 // of the active segment
+}
+
+// noteEndLocked returns the log's end. The caller holds the append lock.
+func (sy *syncer) noteEndLocked() logEnd {
+	active := sy.segments.active()
+	return logEnd{offset: sy.end.Load(), active: active, size: active.size.Load()}
+}
+
+// moveRecoveryPoint records that the segments are synced up to end.
+func (sy *syncer) moveRecoveryPoint(end logEnd, snapshot []byte) {
+	end.active.durableSize = end.size
+	sy.setSynced(end.offset)
+	sy.writer.writeInterimSnapshot(end.offset, snapshot)
 }
 
 // syncFailed takes the log offline. But if the error is a lack of file descriptors, it leaves the
@@ -88,15 +114,15 @@ func (sy *syncer) markUnsyncedAgain(since int64, err error) error {
 }
 
 // syncSegments makes the segments from the recovery point on durable, the oldest first.
-func (sy *syncer) syncSegments(segs []*segment) error {
-	steps := sy.dir().steps
-	if sy.config.Load().acksAwaitSync() {
+func (st *state) syncSegments(segs []*segment) error {
+	steps := st.dir().steps
+	if st.config.Load().acksAwaitSync() {
 		steps = nil
 	}
-	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
+	for _, s := range segs[segmentOf(segs, st.synced.Load()):] {
 		// Not fatal: the index stays in memory, and recovery can rebuild it.
 		if err := s.flushIndex(); err != nil {
-			sy.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
+			st.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
 		}
 		if err := s.syncInSteps(steps); err != nil {
 			return err

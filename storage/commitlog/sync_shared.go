@@ -15,11 +15,12 @@ import (
 // Each log's state.syncing is held until then. Notify comes last, when no log is locked, because it
 // runs callbacks.
 type SharedSync struct {
-	l          *Log
-	end, since int64
-	snapshot   []byte
-	epochs     bool  // a new epoch file waits under its temporary name
-	err        error // the error that keeps the recovery point from moving
+	l        *Log
+	end      logEnd
+	since    int64
+	snapshot []byte
+	epochs   bool  // a new epoch file waits under its temporary name
+	err      error // the error that keeps the recovery point from moving
 }
 
 // NewSharedSync prepares a log for a shared sync: it writes its indexes and epochs. dir is the
@@ -43,9 +44,9 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 		return nil
 	}
 	sy.writer.mu.Lock()
-	p := &SharedSync{end: sy.end.Load(), epochs: sy.writer.mu.epochsDirty}
+	p := &SharedSync{end: sy.noteEndLocked(), epochs: sy.writer.mu.epochsDirty}
 	segs, starts := sy.segments.all(), sy.epochs.Load().starts
-	if p.since = sy.writer.unsyncedSince.Load(); p.since == 0 && p.end == sy.synced.Load() {
+	if p.since = sy.writer.unsyncedSince.Load(); p.since == 0 && p.end.offset == sy.synced.Load() {
 		sy.writer.mu.Unlock()
 		return nil
 	}
@@ -101,8 +102,7 @@ func (p *SharedSync) Finish(err error) {
 	defer l.syncer.syncingSince.Store(0)
 	switch {
 	case err == nil && p.err == nil:
-		l.synced.Store(p.end)
-		l.writer.writeInterimSnapshot(p.end, p.snapshot)
+		l.syncer.moveRecoveryPoint(p.end, p.snapshot)
 	case err == nil && files.IsDiskFull(p.err): // the recovery point waits for disk space, as in syncLocked
 		l.syncer.postpone(p)
 	default:
@@ -113,8 +113,8 @@ func (p *SharedSync) Finish(err error) {
 // Notify calls the log's hooks and returns the result of the sync.
 func (p *SharedSync) Notify() error {
 	p.l.health.reportOffline()
-	if p.err == nil && p.l.o.OnSynced != nil {
-		p.l.o.OnSynced(p.l, p.l.synced.Load())
+	if p.err == nil {
+		p.l.notifySynced()
 	}
 	return p.err
 }

@@ -16,10 +16,10 @@ import (
 //
 // The order of its steps makes a crash harmless. The checkpoints are lowered first; otherwise
 // recovery would take the shorter log for damage, and would not verify new records below the old
-// recovery point. Segments are removed newest first, so a crash leaves a prefix of the log. The
-// last segment is replaced by a new one, and its file is copied if readers hold it, because the
-// bytes of a Slice must not change. If a step fails, memory and disk may differ, so the log goes
-// offline.
+// recovery point. The log then leaves the journal, which would bring the records back. Segments
+// are removed newest first, so a crash leaves a prefix of the log. The last segment is replaced by
+// a new one, and its file is copied if readers hold it, because the bytes of a Slice must not
+// change. If a step fails, memory and disk may differ, so the log goes offline.
 type truncator struct {
 	*state
 	writer    *writer
@@ -166,6 +166,11 @@ func (t *truncator) run(epoch int32, to int64, f func() error) error {
 			return err
 		}
 	}
+	if to < t.end.Load() {
+		if err := t.leaveJournal(); err != nil {
+			return err
+		}
+	}
 	t.writer.mu.Lock()
 	defer t.writer.mu.Unlock()
 	if err := t.health.check(); err != nil {
@@ -214,6 +219,7 @@ func (t *truncator) lowerOffsets(end int64) {
 	t.setEnd(end)
 	t.hw.Store(min(t.hw.Load(), end))
 	t.synced.Store(min(t.synced.Load(), end))
+	t.durable.Store(min(t.durable.Load(), end))
 	t.start.Store(min(t.start.Load(), end))
 	t.cleaned.Store(min(t.cleaned.Load(), end))
 	t.retention.compactor.keyMapEnd.Store(t.cleaned.Load())
@@ -390,5 +396,5 @@ func (t *truncator) publishEmptyLogLocked(s *segment, start int64, ps *producer.
 	t.segments.bytes.Store(0)
 	t.setEnd(s.base)
 	t.hw.Store(s.base)
-	t.synced.Store(s.base)
+	t.setSynced(s.base)
 }

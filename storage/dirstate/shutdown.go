@@ -24,6 +24,12 @@ const (
 	KafkaShutdownFile = ".kafka_cleanshutdown"
 )
 
+// HasJournal reports whether the entries of a log directory include the list of a journal's files,
+// which is a directory in the place of ShutdownFile.
+func HasJournal(entries []fs.DirEntry) bool {
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == ShutdownFile && e.IsDir() })
+}
+
 // kafkaStop is the content of Kafka's clean shutdown marker, with an unknown broker epoch.
 const kafkaStop = `{"version":0,"brokerEpoch":-1}`
 

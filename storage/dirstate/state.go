@@ -48,8 +48,10 @@ func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *State, err er
 	if s.Start, err = ReadStart(fsys, path); err != nil {
 		return nil, err
 	}
-	if s.Shutdown, err = readCleanStop(fsys, path, s.Start, logger); err != nil {
-		return nil, err
+	if !HasJournal(s.Entries) {
+		if s.Shutdown, err = readCleanStop(fsys, path, s.Start, logger); err != nil {
+			return nil, err
+		}
 	}
 	if s.Checkpoints, err = readCheckpoints(fsys, path, logger); err != nil || s.Start == nil {
 		return s, err
@@ -62,6 +64,9 @@ func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *State, err er
 	s.findMissing(fsys)
 	return s, nil
 }
+
+// CacheSurvived reports whether all that the last run wrote is still there, synced or not.
+func (s *State) CacheSurvived() bool { return s.sameBoot && !s.Failed }
 
 // readManifest reads the manifest, unless an earlier version or Kafka has used the directory since it was written.
 func (s *State) readManifest(fsys vfs.FS, logger *slog.Logger) error {
@@ -154,7 +159,7 @@ func (s *State) Hints(tp files.TopicPartition) Hints {
 	if !ok { // not in the manifest: after a power cut, the last run may have ended before it recovered this log
 		e.SameBoot = s.Start != nil && !s.Start.Broken
 	}
-	h.Trust = Trust{Tracked: e.Tracked, SameBoot: h.Clean || e.SameBoot && s.sameBoot && !s.Failed}
+	h.Trust = Trust{Tracked: e.Tracked, SameBoot: h.Clean || e.SameBoot && s.CacheSurvived()}
 	_, h.Missing = s.Absent[tp]
 	return h
 }

@@ -23,6 +23,11 @@ import (
 // damage. The log must not be in use.
 func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, error) {
 	root := filepath.Join(dir, "..")
+	if !check { // a later replay would write to positions that the repair has moved
+		if err := RefuseJournal(fsys, []string{root}); err != nil {
+			return nil, err
+		}
+	}
 	state, err := dirstate.Read(fsys, root)
 	if err != nil {
 		return nil, err

@@ -55,6 +55,8 @@ type machine struct {
 	dark         atomic.Bool // its cable carries nothing
 	disk         *vfs.Mem
 	power        *vfs.Faulty // the running broker's way to the disk
+	logDir       string
+	node         *node.Node
 	stop         context.CancelCauseFunc
 	ended        chan struct{}
 }
@@ -164,6 +166,7 @@ func (s *site) boot(machines ...*machine) {
 		wall := func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
 		n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, FS: m.power, Logger: logger, Wall: wall})
 		ctx, stop := context.WithCancelCause(context.Background())
+		m.node, m.logDir = n, loaded.Broker.LogDirs[0]
 		m.stop, m.ended = stop, make(chan struct{})
 		go func() {
 			defer close(m.ended)

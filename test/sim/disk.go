@@ -34,6 +34,7 @@ func (w injector) damage() {
 		if err := errors.Join(err, n.damageLog(p)); err != nil {
 			w.fail("%s: damage: %v", r, err)
 		}
+		n.replayJournal()
 		n.examine(p, start, sound)
 		n.inspectDisk(true)
 	})
@@ -227,7 +228,7 @@ func (n *node) resign() {
 func (n *node) removeLog(p part) {
 	delete(n.kept.points, p)
 	delete(n.kept.unservable, p)
-	if err := errors.Join(n.disk.RemoveAll(n.dirOf(p)), n.disk.SyncDir(logDir)); err != nil {
+	if err := errors.Join(n.leaveJournal(p), n.disk.RemoveAll(n.dirOf(p)), n.disk.SyncDir(logDir)); err != nil {
 		n.w.fail("broker %d: remove %s-%d: %v", n.id, p.name, p.index, err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/journal"
 	"github.com/karstlog/karst/txn"
 )
 
@@ -54,6 +55,8 @@ type node struct {
 	incarnation uuid.UUID
 	confirmed   bool // the image had this incarnation, not fenced
 	cache       *commitlog.FileCache
+	journal     *journal.Journal
+	retirement  *journal.Retirement
 	replicas    map[part]*replica
 	controller  *activeController
 	keeper      txn.Keeper
@@ -169,6 +172,7 @@ func (n *node) start() {
 	n.waiters = map[uint64]func([]error, error){}
 	n.incarnation, n.confirmed = n.w.newID(), false
 	n.cache = commitlog.NewFileCache(64)
+	n.openJournal()
 	n.replicas = map[part]*replica{}
 	n.controller, n.keeper = nil, txn.Keeper{}
 	n.w.logf("broker %d starts", n.id)
@@ -195,6 +199,9 @@ func (n *node) stop() {
 			n.w.fail("%s: close: %v", r, err)
 		}
 		n.kept.points[r.part] = r.checkpoint()
+	}
+	if err := n.journal.Close(); err != nil {
+		n.w.fail("broker %d: close the journal: %v", n.id, err)
 	}
 	n.kept.clean = true
 	n.end()
@@ -227,6 +234,7 @@ func (n *node) wipe() {
 
 // inspectDisk recovers what the end of the process left on the disk. Without sameBoot, unsynced pages may be missing.
 func (n *node) inspectDisk(sameBoot bool) {
+	n.replayJournal()
 	n.left = map[part]remnant{}
 	n.cache = commitlog.NewFileCache(64)
 	for _, p := range n.w.parts {
@@ -287,6 +295,7 @@ func (n *node) flush() {
 			r.sync()
 		}
 	}
+	n.retireJournal()
 	n.later(n.w.between(flushEvery/2, flushEvery), n.flush)
 }
 

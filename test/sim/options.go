@@ -27,6 +27,7 @@ type Options struct {
 	Trap                 bool          // see injector.trap
 	FetchBytes           int           // of a follower
 	SegmentBytes         int32
+	Journal              bool // small syncs go to the brokers' journals
 
 	TxnProducers    int     // transactional ids; every second one bumps its epoch with each transaction
 	CutAfterEnd     float64 // share of the transactions after whose end all brokers lose power
@@ -50,6 +51,7 @@ const (
 	CompactionSeeds  = 2_000_000
 	SourceSeeds      = 4_000_000
 	StoreSeeds       = 8_000_000 // not with a source
+	JournalSeeds     = 16_000_000
 )
 
 // Draw makes the options of a seed.
@@ -67,6 +69,7 @@ func Draw(seed uint64) Options {
 	if rng.IntN(4) == 0 {
 		o.RaftLag = time.Duration(rng.IntN(400)) * time.Millisecond
 	}
+	o.Journal = seed/JournalSeeds%2 == 1
 	all := allFaults()
 	for range 2 + rng.IntN(len(all)) {
 		o.Faults = append(o.Faults, all[rng.IntN(len(all))])

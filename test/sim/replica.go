@@ -90,8 +90,9 @@ func (n *node) openLog(p part, sameBoot bool) (*replica, error) {
 		RecoveryPoint: at.recovery, HighWatermark: at.hw, LogStart: at.start, Cleaned: at.cleaned,
 		SameBoot: sameBoot, Tracked: true,
 		Cache: n.cache, Full: &n.full, Stalled: &n.diskStall, Wall: n.wall, BeforeTruncate: lower,
-		OnDoubt: func(string) error { n.kept.doubts = true; return nil },
-		Offline: func(err error) { n.w.fail("broker %d: %s: %v", n.id, p.name, err) },
+		LeaveJournal: func(*commitlog.Log) error { return n.leaveJournal(p) },
+		OnDoubt:      func(string) error { n.kept.doubts = true; return nil },
+		Offline:      func(err error) { n.w.fail("broker %d: %s: %v", n.id, p.name, err) },
 	})
 	if err != nil {
 		return nil, err
@@ -306,8 +307,10 @@ func (r *replica) synced() {
 
 // sync is the background flusher, and now and then the checkpoints.
 func (r *replica) sync() {
-	if err := r.log.Sync(); err != nil {
-		r.n.w.fail("%s: sync: %v", r, err)
+	if !r.syncByJournal() {
+		if err := r.log.Sync(); err != nil {
+			r.n.w.fail("%s: sync: %v", r, err)
+		}
 	}
 	at := r.checkpoint()
 	if r.n.w.chance(0.5) { // written less often than logs are synced

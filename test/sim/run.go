@@ -23,6 +23,7 @@ type Result struct {
 	Recoveries  int64         // unavoidable data losses
 	Commits     int64         // of transactions, acknowledged
 	Rewrites    int64         // of lost markers
+	Replays     int64         // of journals
 	Passes      int64         // of compaction
 	Recopies    int64         // of followers that had missed tombstones or markers
 	Rewinds     int64         // of copies whose source had lost records
@@ -42,6 +43,7 @@ func Run(o Options, say io.Writer) Result {
 	r := Result{
 		Options: o, Err: w.failure, Trace: w.trace, Events: w.steps, Faults: w.faults, Acked: w.ackCount, Simulated: w.now,
 		Commits: w.commitCount, Rewrites: w.rewrites, Passes: w.passes, Recopies: w.recopies, Rewinds: w.rewinds,
+		Replays:     w.replays,
 		Comparisons: w.comparisons,
 	}
 	r.Recoveries = int64(lossesIn(w))

@@ -24,7 +24,7 @@ var (
 var regressions = []uint64{8, 14, 31, 42, 60, 73, 91, 272, 314, 1959, 6000327, 7000296, 7000448, 8000149, 10000062}
 
 // TestSimulation runs many seeds, and a part as many with transactions, compaction, both,
-// a source and a store. A failure names its seed:
+// a source, a store and a journal. A failure names its seed:
 // go test ./test/sim -run TestSimulation -seed=N tells all.
 func TestSimulation(t *testing.T) {
 	if *one != 0 {
@@ -52,6 +52,11 @@ func TestSimulation(t *testing.T) {
 	for i := range uint64(n / 5) {
 		if *first < TransactionSeeds {
 			all = append(all, SourceSeeds+i%4*TransactionSeeds+*first+i, StoreSeeds+i%4*TransactionSeeds+*first+i)
+		}
+	}
+	for i := range uint64(n / 3) {
+		if *first < TransactionSeeds {
+			all = append(all, JournalSeeds+i%12*TransactionSeeds+*first+i)
 		}
 	}
 	began := time.Now()
@@ -104,6 +109,7 @@ func (r *Result) add(o Result) {
 	r.Commits += o.Commits
 	r.Passes += o.Passes
 	r.Rewrites += o.Rewrites
+	r.Replays += o.Replays
 	r.Recopies += o.Recopies
 	r.Rewinds += o.Rewinds
 	r.Comparisons += o.Comparisons

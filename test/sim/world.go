@@ -53,6 +53,7 @@ type World struct {
 	txnCount     int
 	commitCount  int64 // acknowledged
 	rewrites     int64 // of lost markers
+	replays      int64 // of journals
 	passes       int64 // of compaction
 	recopies     int64 // of followers that had missed removals
 

@@ -104,9 +104,23 @@ func storageVerify(s *ui.Session, c *cli.Context) ([]verifyResult, error) {
 	if err != nil {
 		return nil, err
 	}
+	pending, ofJournals, err := pendingJournals(dirs)
+	if err != nil {
+		return nil, err
+	}
+	sayJournalsPending(s, pending)
+	say := func(kind ui.Painted, place string, pos int64, reason string) {
+		if pos >= 0 {
+			place += fmt.Sprintf(" at %d", pos)
+		}
+		s.Say("%s %s: %s", kind, place, reason)
+	}
+	for _, d := range ofJournals {
+		say(s.Paint("31", "damaged:"), filepath.Join(d.dir, d.File), d.Pos, d.Reason)
+	}
 	states := dirStates{}
 	var out []verifyResult
-	var damaged, repairable int
+	damaged, repairable := len(ofJournals), 0
 	for _, dir := range dirs {
 		if c.Context.Err() != nil {
 			return out, c.Context.Err()
@@ -124,16 +138,12 @@ func storageVerify(s *ui.Session, c *cli.Context) ([]verifyResult, error) {
 			} else {
 				damaged++
 			}
-			place := filepath.Join(dir, p.File)
-			if p.Pos >= 0 {
-				place += fmt.Sprintf(" at %d", p.Pos)
-			}
-			s.Say("%s %s: %s", kind, place, p.Reason)
+			say(kind, filepath.Join(dir, p.File), p.Pos, p.Reason)
 		}
 	}
 	s.Say("%s, %s, %s to rebuild", humanize.Count(len(out), "partition"), humanize.Count(damaged, "damaged place"),
 		humanize.Count(repairable, "file"))
-	if damaged > 0 || repairable > 0 && c.Bool("strict") {
+	if damaged > 0 || repairable+len(pending) > 0 && c.Bool("strict") {
 		return out, &exit.Error{
 			Status: exit.Unhealthy, Text: "the data is not clean",
 			Advice: "`kctl log dump FILE` shows what is around a position; keep a copy before anything else; `kctl storage repair --dry-run` " +

@@ -45,6 +45,7 @@ func storageRepairCommand(s *ui.Session) *cli.Command {
 		Usage:     "discard the damaged records of logs that have no other copy",
 		ArgsUsage: "[DIRECTORY...]",
 		Description: cmdline.Describe("Replaces damaged and missing batches by empty ones that take their offsets, and cuts off a torn end. "+
+			"A journal that a crash has left is replayed first. "+
 			"All else stays. The damaged files are kept beside the new ones, "+
 			"ending in .damaged. Where the cluster has another replica, do not repair: delete the partition's directory and let the broker copy "+
 			"it. The broker must not be running.",
@@ -65,25 +66,36 @@ func storageRepair(s *ui.Session, c *cli.Context) ([]repairedRange, error) {
 	if err != nil {
 		return nil, err
 	}
-	found, err := repairAll(c, dirs, true)
-	if err != nil || len(found) == 0 || c.Bool("dry-run") {
-		s.Say("%s in %s", humanize.Count(len(found), "damaged place"), humanize.Count(len(dirs), "partition"))
-		return found, err
+	ofJournals, err := repairJournals(s, c, dirs)
+	if err != nil {
+		return ofJournals, err
 	}
-	var losses []string
-	for _, r := range found {
+	found, err := repairAll(c, dirs, true)
+	if err == nil && len(found) > 0 && !c.Bool("dry-run") {
+		if err := s.Confirm(c, lossesOf(found), "repair"); err != nil {
+			return ofJournals, err
+		}
+		found, err = repairAll(c, dirs, false)
+	}
+	found = append(ofJournals, found...)
+	places := humanize.Count(len(found), "damaged place")
+	if len(found) > 0 && !c.Bool("dry-run") && err == nil {
+		places += " given up"
+	}
+	s.Say("%s in %s", places, humanize.Count(len(dirs), "partition"))
+	return found, err
+}
+
+// lossesOf describes what a repair of the ranges gives up.
+func lossesOf(ranges []repairedRange) (losses []string) {
+	for _, r := range ranges {
 		loss := fmt.Sprintf("%s at most, offsets %d to %d", humanize.Count(r.To-r.From, "record"), r.From, r.To-1)
 		if r.To == r.From {
 			loss = "an unknown number of records: " + r.Reason
 		}
 		losses = append(losses, filepath.Join(r.dir, r.File)+": "+loss)
 	}
-	if err := s.Confirm(c, losses, "repair"); err != nil {
-		return nil, err
-	}
-	found, err = repairAll(c, dirs, false)
-	s.Say("%s given up in %s", humanize.Count(len(found), "damaged place"), humanize.Count(len(dirs), "partition"))
-	return found, err
+	return losses
 }
 
 func repairAll(c *cli.Context, dirs []string, check bool) ([]repairedRange, error) {

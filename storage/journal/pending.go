@@ -1,0 +1,128 @@
+package journal
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// Pending is the journal that a crash has left in a log directory. Until it is replayed, the
+// segments may lack records that counted as synced.
+type Pending struct {
+	// Damage has the first damage of each file. The commits there are lost, and nothing says which
+	// logs they belonged to.
+	Damage []*files.CorruptError
+
+	fs         vfs.FS
+	dir        string
+	ids        []fileID         // of the needed files, the oldest first
+	partitions map[string]bool  // the exact names of the directories in dir
+	voidBelow  map[string]int64 // for each released log, the number of entries before its last release
+}
+
+// Read reads and checks the journal of a log directory that is not in use, and changes nothing. The
+// result is nil if there is none.
+func Read(fsys vfs.FS, dir string) (*Pending, error) {
+	entries, err := fsys.ReadDir(dir)
+	if err != nil || !dirstate.HasJournal(entries) {
+		return nil, err
+	}
+	p := &Pending{fs: fsys, dir: dir, partitions: map[string]bool{}, voidBelow: map[string]int64{}}
+	for _, e := range entries {
+		p.partitions[e.Name()] = vfs.IsDir(fsys, dir, e)
+	}
+	listed, err := fsys.ReadDir(listPath(dir))
+	if err != nil {
+		return nil, err
+	}
+	p.ids = journalFiles(listed)
+	p.Damage, err = p.eachEntry(func(n int64, e entry) error {
+		if e.base == released {
+			p.voidBelow[e.log] = n
+		}
+		return nil
+	})
+	return p, err
+}
+
+// journalFiles returns the files of a journal among a directory's entries, the oldest first.
+func journalFiles(entries []fs.DirEntry) (ids []fileID) {
+	for _, e := range entries { // sorted by name, and the names have leading zeros
+		if id, ok := parseName(e.Name()); ok {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// eachEntry passes all intact entries to visit, with their number.
+func (p *Pending) eachEntry(visit func(n int64, e entry) error) (damage []*files.CorruptError, err error) {
+	var n int64
+	visitCommit := func(commit []byte) error {
+		for ; len(commit) > 0; n++ {
+			e, rest, err := nextEntry(commit)
+			if err == nil {
+				commit, err = rest, visit(n, e)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for _, id := range p.ids {
+		path := filepath.Join(p.dir, id.name())
+		f, err := p.fs.OpenFile(path, os.O_RDONLY, 0)
+		if errors.Is(err, fs.ErrNotExist) {
+			damage = append(damage, &files.CorruptError{Path: path, Pos: -1, Reason: "file of the journal is missing"})
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		bad, err := readCommits(f, id, visitCommit)
+		if err = errors.Join(err, f.Close()); err != nil {
+			return nil, err
+		}
+		if bad != nil {
+			damage = append(damage, bad)
+		}
+	}
+	return damage, nil
+}
+
+// Remove deletes the journal, whose records the caller has made durable in the segments. A damaged
+// file is kept, with the suffix .damaged. An interrupted Remove leaves the newer files, which can
+// be replayed again.
+func (p *Pending) Remove() error {
+	for _, id := range p.ids {
+		if err := unlist(p.fs, p.dir, id); err != nil {
+			return err
+		}
+		path := filepath.Join(p.dir, id.name())
+		if slices.ContainsFunc(p.Damage, func(d *files.CorruptError) bool { return d.Path == path }) {
+			if err := ignoreMissing(p.fs.Rename(path, path+files.SuffixDamaged)); err != nil {
+				return err
+			}
+		}
+	}
+	if err := removeList(p.fs, p.dir); err != nil {
+		return err
+	}
+	entries, err := p.fs.ReadDir(p.dir)
+	return errors.Join(err, RemoveUnlisted(p.fs, p.dir, entries))
+}
+
+// RemoveUnlisted deletes the files that an interrupted creation or retirement has left. entries are
+// those of the log directory, which must have no pending journal.
+func RemoveUnlisted(fsys vfs.FS, dir string, entries []fs.DirEntry) (err error) {
+	for _, id := range journalFiles(entries) {
+		err = errors.Join(err, fsys.Remove(filepath.Join(dir, id.name())))
+	}
+	return err
+}

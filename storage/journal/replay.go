@@ -1,0 +1,210 @@
+package journal
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// replayBufferBytes is how many bytes a replay collects before it writes. Each segment then gets
+// its many small entries in one write.
+const replayBufferBytes = 16 << 20
+
+// Replay writes the journal's records to their places in the segments, and syncs those. disk,
+// unless nil, syncs them all at once. Replay can be repeated, also after a crash. It writes even
+// what a segment seems to have, because the page cache may show bytes that a failed sync has
+// dropped.
+//
+// If a segment lacks bytes that the journal does not have, Replay raises the log's recovery point
+// above them. Recovery then takes them for damage, as they are, and not for a torn tail.
+//
+// Of a damaged journal, Replay salvages what it can. A lost commit may have held a release, so it
+// then writes only to a log's last segment, and never over other bytes.
+func (p *Pending) Replay(disk vfs.Disk) error {
+	r := replay{Pending: p, segments: map[segmentID]*segmentReplay{}}
+	_, err := p.eachEntry(func(n int64, e entry) error {
+		if e.base == released || n < p.voidBelow[e.log] || !p.partitions[e.log] {
+			return nil
+		}
+		return r.add(e)
+	})
+	if err != nil {
+		return err
+	}
+	if err := r.writeAll(); err != nil {
+		return err
+	}
+	if err := r.sync(disk); err != nil {
+		return err
+	}
+	return r.recordLosses()
+}
+
+type replay struct {
+	*Pending
+	segments map[segmentID]*segmentReplay
+	order    []*segmentReplay
+	buffered int
+}
+
+type segmentID struct {
+	log  string
+	base int64
+}
+
+// segmentReplay is the state of a replay for one segment.
+type segmentReplay struct {
+	segmentID
+	path     string
+	pos      int64 // where buffered belongs
+	buffered []byte
+	size     int64 // position after the last entry
+	end      int64 // offset after it
+	skipped  bool  // the segment is gone, or no longer the one that the entries mean
+	lost     bool  // bytes below size are in neither the segment nor the journal
+}
+
+func (r *replay) salvaging() bool { return len(r.Damage) > 0 }
+
+func (r *replay) add(e entry) (err error) {
+	id := segmentID{e.log, e.base}
+	s := r.segments[id]
+	if s == nil {
+		if s, err = r.begin(id); err != nil {
+			return err
+		}
+		r.segments[id], r.order = s, append(r.order, s)
+	}
+	if e.pos != s.pos+int64(len(s.buffered)) {
+		if err := r.write(s); err != nil {
+			return err
+		}
+		s.pos = e.pos
+	}
+	s.buffered = append(s.buffered, e.bytes...)
+	s.size, s.end = e.pos+int64(len(e.bytes)), e.end
+	if r.buffered += len(e.bytes); r.buffered < replayBufferBytes {
+		return nil
+	}
+	return r.writeAll()
+}
+
+// begin looks for a segment. Retention may have deleted it, but never a log's last one.
+func (r *replay) begin(id segmentID) (*segmentReplay, error) {
+	dir := filepath.Join(r.dir, id.log)
+	entries, err := r.fs.ReadDir(dir)
+	found, last := false, true
+	for _, e := range entries {
+		if base, suffix, ok := files.ParseSegmentName(e.Name()); ok && suffix == files.SuffixLog {
+			found, last = found || base == id.base, last && base <= id.base
+		}
+	}
+	return &segmentReplay{
+		segmentID: id, path: files.SegmentPath(dir, id.base, files.SuffixLog),
+		skipped: !found || r.salvaging() && !last, lost: !found && last,
+	}, err
+}
+
+func (r *replay) writeAll() error {
+	for _, s := range r.order {
+		if err := r.write(s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// write writes the bytes that were collected for a segment.
+func (r *replay) write(s *segmentReplay) (err error) {
+	p, pos := s.buffered, s.pos
+	s.buffered, s.pos, r.buffered = nil, pos+int64(len(p)), r.buffered-len(p)
+	if len(p) == 0 || s.skipped {
+		return nil
+	}
+	f, err := r.fs.OpenFile(s.path, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	if r.salvaging() {
+		if s.skipped, err = contradicts(f, p, pos); s.skipped || err != nil {
+			return err
+		}
+	}
+	size, err := f.Size()
+	if err != nil {
+		return err
+	}
+	s.lost = s.lost || size < pos
+	_, err = f.WriteAt(p, pos)
+	return err
+}
+
+// contradicts reports whether the file has other bytes than p at pos, apart from zeros.
+func contradicts(f vfs.File, p []byte, pos int64) (bool, error) {
+	have := make([]byte, len(p))
+	n, err := f.ReadAt(have, pos)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return false, err
+	}
+	for i, b := range have[:n] {
+		if b != 0 && b != p[i] {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+func (r *replay) sync(disk vfs.Disk) error {
+	if disk != nil {
+		return disk.Sync()
+	}
+	for _, s := range r.order {
+		if err := ignoreMissing(files.Sync(r.fs, s.path)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// recordLosses raises the recovery points of the logs that have lost synced bytes.
+func (r *replay) recordLosses() error {
+	ends := map[files.TopicPartition]int64{}
+	for _, s := range r.order {
+		if r.salvaging() && !s.skipped && !s.lost {
+			if err := r.findHole(s); err != nil {
+				return err
+			}
+		}
+		if tp, kind := files.ParseDirName(s.log); s.lost && kind == "" {
+			ends[tp] = max(ends[tp], s.end)
+		}
+	}
+	if len(ends) == 0 {
+		return nil
+	}
+	path := filepath.Join(r.dir, files.RecoveryPointFile)
+	points, err := files.ReadCheckpoint(r.fs, path)
+	if err != nil && !files.IsCorrupt(err) && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	for tp, point := range points {
+		ends[tp] = max(ends[tp], point)
+	}
+	return files.WriteCheckpoint(r.fs, path, ends)
+}
+
+// findHole notes whether the bytes of a lost commit are missing inside a salvaged segment.
+func (r *replay) findHole(s *segmentReplay) error {
+	return commitlog.WalkFile(r.fs, s.path, s.base, func(pos int64, _ batch.Batch, bad error) error {
+		s.lost = s.lost || bad != nil && pos < s.size
+		return nil
+	})
+}

@@ -1,0 +1,272 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/journal"
+)
+
+const (
+	// A log with more unsynced bytes than this is synced in its segment. With the default flush
+	// interval, those are the logs that are busy enough for preallocation.
+	journalMaxAppend = 64 << 10
+	// A file of the journal takes entries for journalPeriod, or until it has journalFileBytes. Its
+	// logs are then synced within as long again. That bounds what a start after a crash must
+	// replay.
+	journalPeriod    = 30 * time.Second
+	journalFileBytes = 64 << 20
+)
+
+// journalScheduler decides when the logs of one directory use its journal, and retires the
+// journal's files.
+//
+// A few logs are synced as cheaply without a journal, and the directory then stays readable for
+// other programs after a crash. So the journal is used only while many logs need syncs. One
+// goroutine then takes all waiting logs into one commit, and passes those that the journal refuses
+// on to the syncScheduler's workers.
+type journalScheduler struct {
+	*env
+	*journal.Journal // nil if the directory was offline at the start
+	dir              *directory
+	wake             chan struct{} // logs are waiting
+	used             chan struct{} // the journal may have a file
+
+	mu struct {
+		sync.Mutex
+		demand  syncDemand
+		waiting []*slot
+	}
+}
+
+func (js *journalScheduler) open() {
+	js.Journal = journal.New(journal.Options{
+		FS: js.dir.fs, Dir: js.dir.path, Run: js.incarnation, MaxAppend: journalMaxAppend,
+		MaxBytes: 2 * journalFileBytes, // a file grows on while the one before it is retired
+		// The file cache must sync a journaled segment to close it, so those must fit into the
+		// cache.
+		MaxLogs: js.o.MaxOpenFiles / 2 / len(js.dirs),
+	})
+}
+
+func (js *journalScheduler) size() int64 {
+	if js.Journal == nil {
+		return 0
+	}
+	return js.Bytes()
+}
+
+// threshold is the number of logs from which the journal is used.
+func (js *journalScheduler) threshold() int { return cmp.Or(js.o.JournalLogs, math.MaxInt) }
+
+// syncDemand counts the different logs that need a sync within a second.
+type syncDemand struct {
+	window    uint32 // counts the seconds that had a sync
+	began     time.Time
+	logs      int
+	highUntil time.Time
+}
+
+// add counts the logs, and reports whether there were at least threshold in a recent second.
+func (d *syncDemand) add(slots []*slot, now time.Time, threshold int) (high bool) {
+	if now.Sub(d.began) >= time.Second {
+		d.window, d.began, d.logs = d.window+1, now, 0
+	}
+	for _, s := range slots {
+		if s.counted != d.window {
+			s.counted, d.logs = d.window, d.logs+1
+		}
+	}
+	if d.logs >= threshold {
+		d.highUntil = now.Add(journalPeriod)
+	}
+	return now.Before(d.highUntil)
+}
+
+// offer queues the logs for a commit, and returns true, if the journal is to be used now.
+func (js *journalScheduler) offer(slots []*slot) bool {
+	if js.o.JournalLogs == 0 || js.shortOfSpace() {
+		return false
+	}
+	js.mu.Lock()
+	defer js.mu.Unlock()
+	if !js.mu.demand.add(slots, js.o.Mono(), js.o.JournalLogs) {
+		return false
+	}
+	js.mu.waiting = append(js.mu.waiting, slots...)
+	tick.Wake(js.wake)
+	return true
+}
+
+// shortOfSpace reports whether the journal should make room for records.
+func (js *journalScheduler) shortOfSpace() bool {
+	return js.dir.watch.full.Load() || js.dir.watch.budget.Load() < js.size()
+}
+
+// runCommits commits the waiting logs until ctx ends.
+func (js *journalScheduler) runCommits(ctx context.Context) {
+	var slots []*slot
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-js.wake:
+		}
+		js.mu.Lock()
+		slots, js.mu.waiting = js.mu.waiting, slots[:0]
+		js.mu.Unlock()
+		js.commit(slots)
+		clear(slots)
+	}
+}
+
+// commit makes the logs durable by the journal, or queues them for a sync of their own.
+func (js *journalScheduler) commit(slots []*slot) {
+	began := js.o.Mono()
+	requests, owners := make([]journal.Request, 0, len(slots)), make([]*slot, 0, len(slots))
+	for _, s := range slots {
+		s.syncing.at.Store(syncRunning)
+		if l := js.table.logOf(s); l != nil {
+			requests, owners = append(requests, journal.Request{Log: l, Name: s.tp.String()}), append(owners, s)
+		} else {
+			s.afterSync(nil)
+		}
+	}
+	// After an error the logs' own syncs take over, and report what is wrong with the disk.
+	err := js.Sync(requests)
+	js.metrics.observeSync(js.o.Mono().Sub(began), err != nil && js.dir.offline() != nil)
+	var refused []*slot
+	for i, s := range owners {
+		if requests[i].Stored {
+			js.reportSync(requests[i].Log, nil)
+			s.afterSync(requests[i].Log)
+		} else {
+			s.syncing.at.Store(syncQueued)
+			refused = append(refused, s)
+		}
+	}
+	js.dir.syncs.queue.push(refused...)
+	tick.Wake(js.used)
+}
+
+// release voids the journal's entries of a partition. If the disk is full, it deletes the ballast
+// file and tries again.
+func (js *journalScheduler) release(tp files.TopicPartition) error {
+	name := tp.String()
+	err := js.Release(name)
+	if files.IsDiskFull(err) && js.dir.dropBallast() {
+		err = js.Release(name)
+	}
+	return err
+}
+
+// runRetirements retires the journal's files until ctx ends. Without a journal it sleeps.
+func (js *journalScheduler) runRetirements(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-js.used:
+		}
+		for since := js.o.Mono(); js.Files() > 0; {
+			for !js.retirementDue(since) {
+				if !tick.Sleep(ctx.Done(), tick.Until(js.o.Mono(), time.Second)) {
+					return
+				}
+			}
+			now := js.o.Mono()
+			if !js.retireOldest(ctx, min(now.Sub(since), journalPeriod)) {
+				return
+			}
+			since = now
+		}
+	}
+}
+
+// retirementDue reports whether the file that has taken entries since the given time should go.
+func (js *journalScheduler) retirementDue(since time.Time) bool {
+	failed := js.Files() > 1 // a failed write has sealed it
+	return failed || js.o.Mono().Sub(since) >= journalPeriod || js.Bytes() >= journalFileBytes || js.shortOfSpace()
+}
+
+// retireOldest syncs the logs of the oldest file and deletes it. It spreads the syncs over most of
+// the time that the file took to fill, so that it is gone when the next one is full. It returns
+// false if ctx has ended or the directory is offline.
+func (js *journalScheduler) retireOldest(ctx context.Context, filledIn time.Duration) bool {
+	r, began := js.Retire(), js.o.Mono()
+	logs := r.Left()
+	for {
+		var err error
+		due := began.Add(filledIn * 9 / 10 / time.Duration(logs+1) * time.Duration(logs-r.Left()))
+		// Sleeps are at least as long as the period of other background work, and wake with it.
+		if now := js.o.Mono(); now.Before(due) && !js.shortOfSpace() {
+			tick.Sleep(ctx.Done(), tick.Until(now, 100*time.Millisecond))
+		} else if r.Left() > 0 {
+			err = r.Step(js.syncSegments)
+		} else if err = r.Finish(js.syncSegments); err == nil {
+			js.dir.reportCheckpoint(journalWork, nil)
+			return true
+		}
+		if err != nil {
+			js.dir.reportCheckpoint(journalWork, err)
+			tick.Sleep(ctx.Done(), time.Second)
+		}
+		if ctx.Err() != nil || js.dir.offline() != nil {
+			return false
+		}
+	}
+}
+
+// journalWork names the retirement of the journal's files in reports of failing background work.
+const journalWork = "journal"
+
+func (js *journalScheduler) syncSegments(l *commitlog.Log) error {
+	if s := js.table.slotOf(l); s != nil {
+		return s.dir.syncs.syncSegments(s, l)
+	}
+	return l.Sync()
+}
+
+// replayJournal brings the records of the journal that a crash has left into the segments, and
+// removes it. A damaged journal takes the directory offline, because any of its logs may lack
+// records. But after a mere kill the segments have them all, and only need a sync.
+func (dir *directory) replayJournal(last *dirstate.State) error {
+	pending, err := journal.Read(dir.fs, dir.path)
+	if err != nil {
+		return err
+	}
+	disk, err := dir.fs.OpenDisk(dir.path)
+	if err == nil {
+		defer func() { _ = disk.Close() }()
+	} else {
+		disk = nil
+	}
+	switch {
+	case len(pending.Damage) == 0:
+		dir.o.Logger.Info("replaying the journal", "dir", dir.path)
+		err = pending.Replay(disk)
+	case disk != nil && last.CacheSurvived():
+		dir.o.Logger.Error("the journal is damaged; nothing is lost, because the machine has not restarted",
+			"dir", dir.path, "err", pending.Damage[0])
+		err = disk.Sync()
+	default:
+		return fmt.Errorf("%w; its logs may lack records, and `kctl storage repair %s` salvages the rest",
+			pending.Damage[0], humanize.ShellWord(dir.path))
+	}
+	if dir.offline() != nil { // the kernel reports a lost write only once
+		dir.writeFailureMarks()
+	}
+	if err != nil {
+		return fmt.Errorf("replay the journal: %w", err)
+	}
+	return pending.Remove()
+}

@@ -1,0 +1,376 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/inspect"
+	"github.com/karstlog/karst/storage/internal/fixture"
+)
+
+// journalFiles lists the paths of the journal's files in /d.
+func (r *rig) journalFiles() (paths []string) {
+	entries, err := r.disk.ReadDir("/d")
+	r.must(err)
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), "karst.journal-") {
+			paths = append(paths, join("/d", e.Name()))
+		}
+	}
+	return paths
+}
+
+// hasJournal reports whether /d has the directory that keeps other programs out.
+func (r *rig) hasJournal() bool {
+	entries, err := r.disk.ReadDir("/d")
+	r.must(err)
+	return dirstate.HasJournal(entries)
+}
+
+// journaled starts with n logs whose records, the given number in each, only the journal has
+// synced.
+func (r *rig) journaled(n int32, records int) (*Dirs, []*commitlog.Log) {
+	r.t.Helper()
+	r.o.JournalLogs = 1
+	d := r.start()
+	logs := r.many(d, n)
+	for range records {
+		for _, l := range logs {
+			r.fill(l, 1)
+		}
+		syncNow(d, logs...)
+	}
+	for _, l := range logs {
+		if l.SyncedEnd() != int64(records) || l.RecoveryPoint() != 0 {
+			r.t.Fatalf("synced up to %d, recovery point %d", l.SyncedEnd(), l.RecoveryPoint())
+		}
+	}
+	return d, logs
+}
+
+// A thousand slow logs cost two syncs a second, and one for each log in half a minute. No record is
+// unsynced for a second, and the journal is gone a minute after the last one.
+func TestSlowLogsShareTheJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n, seconds = 1000, 20
+		r := newRig(t, 1)
+		r.o.JournalLogs, r.o.MaxOpenFiles = 50, 10_000
+		d := r.start()
+		logs := r.many(d, n)
+		stop := r.run(d)
+		defer stop()
+		r.f.Record(vfs.Sync, vfs.SyncDisk)
+		syncs := func(of string) (count int) {
+			for _, op := range r.f.Ops() {
+				if strings.Contains(op.String(), of) {
+					count++
+				}
+			}
+			return count
+		}
+		for i := range seconds * 10 {
+			for _, l := range logs[i%10*n/10:][:n/10] {
+				r.fill(l, 1)
+			}
+			after(100 * time.Millisecond)
+			if d.dirs[0].unsyncedAge() > time.Second {
+				t.Fatalf("a record is unsynced for %s", d.dirs[0].unsyncedAge())
+			}
+		}
+		if commits := syncs("karst.journal"); commits > 2*seconds || syncs(".log")+syncs("syncdisk") > 0 {
+			t.Errorf("%d commits, %d syncs of segments, %d of the disk", commits, syncs(".log"), syncs("syncdisk"))
+		}
+		after(journalPeriod - seconds*time.Second + 10*time.Second)
+		if got := syncs(".log"); got < n/5 || got > n/2 {
+			t.Errorf("%d segments are synced in the first third of a retirement", got)
+		}
+		after(journalPeriod)
+		if r.hasJournal() || len(r.journalFiles()) > 0 || syncs(".log") != n {
+			t.Errorf("journal %v, %d syncs of segments", r.journalFiles(), syncs(".log"))
+		}
+		r.loseUnsynced()
+		for _, l := range r.many(r.start(), n) {
+			r.ends(l, 0, seconds)
+		}
+	})
+}
+
+// The directory stays readable for other programs after a crash, unless the journal is worth it.
+func TestFewOrBusyLogsUseNoJournal(t *testing.T) {
+	for name, c := range map[string]struct {
+		threshold, logs, bytes int
+		want                   bool
+	}{
+		"few": {10, 9, 100, false}, "many": {10, 10, 100, true}, "off": {0, 300, 100, false},
+		"busy": {10, 10, journalMaxAppend, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1)
+			r.o.JournalLogs = c.threshold
+			d := r.start()
+			logs := r.many(d, int32(c.logs))
+			defer r.run(d)()
+			for range 3 {
+				for _, l := range logs {
+					l.SetConfig(commitlog.DefaultConfig())
+					mustAppend(t, l, fixture.Spec{Size: c.bytes})
+				}
+				after(time.Second)
+			}
+			unsynced := slices.ContainsFunc(logs, func(l *commitlog.Log) bool { return l.SyncedEnd() != 3 })
+			if unsynced || r.hasJournal() != c.want {
+				t.Errorf("%s: unsynced %v, journal %v", name, unsynced, r.hasJournal())
+			}
+		})
+	}
+}
+
+func TestRequestsForManyLogsWaitForOneSync(t *testing.T) {
+	r := newRig(t, 1)
+	d, logs := r.journaled(100, 1)
+	for _, l := range logs {
+		r.fill(l, 1)
+	}
+	before := r.f.Count(vfs.Sync, vfs.SyncDir, vfs.SyncDisk)
+	syncNow(d, logs...)
+	if got := r.f.Count(vfs.Sync, vfs.SyncDir, vfs.SyncDisk) - before; got != 1 {
+		t.Errorf("%d syncs", got)
+	}
+	for _, l := range logs {
+		if told := r.synced[l.TopicPartition()]; told != 2 {
+			t.Fatalf("OnSynced told %d", told)
+		}
+	}
+}
+
+// After a crash the journal keeps earlier releases out, which fail to read their marker of a clean
+// shutdown. A start and a clean stop leave nothing of it.
+func TestJournalKeepsOtherProgramsOutUntilItIsReplayed(t *testing.T) {
+	r := newRig(t, 1)
+	r.journaled(3, 2)
+	r.loseUnsynced()
+	if _, err := files.Read(r.disk, join("/d", dirstate.ShutdownFile), 1<<20); !errors.Is(err, syscall.EISDIR) {
+		t.Errorf("the marker reads with %v", err)
+	}
+	if _, err := inspect.Repair(r.disk, "/d/many-0", false); err == nil {
+		t.Error("a log is repaired before the replay")
+	}
+	d := r.start()
+	if r.hasJournal() || len(r.journalFiles()) > 0 {
+		t.Errorf("%v is left after the start", r.journalFiles())
+	}
+	logs := r.many(d, 3)
+	r.fill(logs[0], 1)
+	syncNow(d, logs...)
+	r.close(d)
+	r.loseUnsynced()
+	if state, err := dirstate.Read(r.disk, "/d"); err != nil || !state.Shutdown.Clean || len(r.journalFiles()) > 0 {
+		t.Fatalf("after a clean stop: %v, journal %v", err, r.journalFiles())
+	}
+	r.ends(r.many(r.start(), 3)[0], 0, 3)
+}
+
+// After a power cut, a changed byte or a missing file of the journal takes the directory offline.
+// The repair keeps what the other commits hold, and gives no lost offset out again.
+func TestDamagedJournalIsReportedAndRepaired(t *testing.T) {
+	r := newRig(t, 1)
+	r.journaled(2, 5)
+	r.loseUnsynced()
+	path := r.journalFiles()[0]
+	const second = 512 // each commit has one sector
+	r.xor(path, second+100, 1)
+	_, err := r.tryStart()
+	if damage, ok := errors.AsType[*files.CorruptError](err); !ok || damage.Path != path || damage.Pos != second {
+		t.Fatalf("start: %v", err)
+	}
+	r.kill()
+	r.must(inspect.ReplayJournal(r.disk, "/d"))
+	for i := range 2 {
+		lost, err := inspect.Repair(r.disk, fmt.Sprint("/d/many-", i), false)
+		if err != nil || len(lost) != 1 || lost[0].From != 1 || lost[0].To != 2 {
+			t.Fatalf("the repair gives up %+v: %v", lost, err)
+		}
+	}
+	d := r.start()
+	for _, l := range r.many(d, 2) {
+		r.ends(l, 0, 5)
+	}
+	if !r.exists(path+files.SuffixDamaged) || len(d.Start().Doubts) == 0 {
+		t.Errorf("kept %v, doubts %v", r.journalFiles(), d.Start().Doubts)
+	}
+
+	r = newRig(t, 1)
+	r.journaled(2, 5)
+	r.loseUnsynced()
+	r.must(r.disk.Remove(r.journalFiles()[0]))
+	if _, err := r.tryStart(); !files.IsCorrupt(err) {
+		t.Errorf("start without the journal's file: %v", err)
+	}
+}
+
+// After a kill the segments have all records, so a damaged journal costs nothing.
+func TestDamagedJournalAfterAKillLosesNothing(t *testing.T) {
+	r := newRig(t, 1)
+	logged := r.logged()
+	r.journaled(2, 5)
+	r.kill()
+	r.xor(r.journalFiles()[0], 600, 1)
+	r.start()
+	r.loseUnsynced()
+	for _, l := range r.many(r.start(), 2) {
+		r.ends(l, 0, 5)
+	}
+	if !strings.Contains(logged.String(), "the journal is damaged") {
+		t.Errorf("logged %s", logged)
+	}
+}
+
+// A salvage does not undo a truncation whose release was in the damaged commit.
+func TestSalvageWritesOverNoRecords(t *testing.T) {
+	r := newRig(t, 1)
+	_, logs := r.journaled(1, 3)
+	r.must(logs[0].TruncateTo(0, 1))
+	mustAppend(t, logs[0], fixture.Spec{Size: 300})
+	r.must(logs[0].Sync())
+	r.loseUnsynced()
+	segment := files.SegmentPath("/d/many-0", 0, files.SuffixLog)
+	before := fixture.ReadFile(t, r.disk, segment)
+	r.xor(r.journalFiles()[0], 3*512+25, 1)
+	r.must(inspect.ReplayJournal(r.disk, "/d"))
+	if fixture.ReadFile(t, r.disk, segment) != before {
+		t.Error("the segment has changed")
+	}
+}
+
+// The journal proves that a segment had the bytes before its entries, even if no checkpoint says
+// so.
+func TestSegmentThatLostSyncedBytesIsDamaged(t *testing.T) {
+	segment := files.SegmentPath("/d/many-0", 0, files.SuffixLog)
+	for name, harm := range map[string]func(*rig){
+		"shortened": func(r *rig) { r.edit(segment, func([]byte) []byte { return nil }) },
+		"removed":   func(r *rig) { r.must(r.disk.Remove(segment)) },
+	} {
+		r := newRig(t, 1)
+		d, logs := r.journaled(2, 5)
+		r.must(d.dirs[0].journal.Close())
+		r.fill(logs[0], 1)
+		syncNow(d, logs...)
+		r.loseUnsynced()
+		harm(r)
+		d = r.start()
+		if _, err := d.Open(logs[0].TopicPartition(), r.id(1), small()); !files.IsCorrupt(err) {
+			t.Errorf("%s: %v", name, err)
+		}
+		r.ends(r.log(d, logs[1].TopicPartition(), 1), 0, 5)
+	}
+}
+
+// A page that the kernel could not write and has dropped is not copied into the journal.
+func TestJournalTakesNoDroppedPage(t *testing.T) {
+	r := newRig(t, 1)
+	d, logs := r.journaled(1, 1)
+	r.fill(logs[0], 1)
+	segment := files.SegmentPath("/d/many-0", 0, files.SuffixLog)
+	r.edit(segment, func(p []byte) []byte { clear(p[len(p)/2:]); return p })
+	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+		if op.Kind == vfs.Sync && op.Path == segment {
+			return &vfs.Fault{Err: syscall.EIO}
+		}
+		return nil
+	})
+	syncNow(d, logs...)
+	if logs[0].SyncedEnd() != 1 || d.dirs[0].offline() == nil {
+		t.Errorf("synced up to %d, offline: %v", logs[0].SyncedEnd(), d.dirs[0].offline())
+	}
+}
+
+// Without room for the journal the logs are synced by themselves, and its files are given back.
+func TestFullDiskRetiresTheJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		d, logs := r.journaled(3, 2)
+		defer r.run(d)()
+		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+			if op.Kind == vfs.Write && strings.Contains(op.Path, "karst.journal") {
+				return &vfs.Fault{Err: syscall.EDQUOT}
+			}
+			return nil
+		})
+		for range 10 {
+			r.fill(logs[0], 1)
+			d.RequestSync(logs[0])
+			synctest.Wait()
+		}
+		if logs[0].SyncedEnd() != 12 || len(r.journalFiles()) > 2 {
+			t.Errorf("synced up to %d, journal %v", logs[0].SyncedEnd(), r.journalFiles())
+		}
+		if err := logs[1].TruncateTo(0, 1); !errors.As(err, new(*files.FullError)) || logs[1].End() != 2 {
+			t.Errorf("a truncation without its release ends at %d: %v", logs[1].End(), err)
+		}
+		r.disk.SetCapacity(1)
+		after(5 * time.Second)
+		r.disk.SetCapacity(1 << 30)
+		if r.hasJournal() {
+			t.Errorf("%v is left on a full disk", r.journalFiles())
+		}
+		after(3 * time.Second)
+		r.must(logs[1].TruncateTo(0, 1))
+	})
+}
+
+// On a file system that ignores case, a topic does not get the records of a deleted one.
+func TestJournalTellsNamesApartByCase(t *testing.T) {
+	r := newRig(t, 1)
+	r.disk.IgnoreCase()
+	d, logs := r.journaled(1, 2)
+	r.must(d.Delete(logs[0].TopicPartition()))
+	other := files.TopicPartition{Topic: "MANY"}
+	r.log(d, other, 2)
+	r.loseUnsynced()
+	r.ends(r.log(r.start(), other, 2), 0, 0)
+}
+
+// More journaled logs than the file cache holds would each need a sync before an append.
+func TestJournalHoldsNoMoreLogsThanTheFileCache(t *testing.T) {
+	r := newRig(t, 1)
+	r.o.JournalLogs, r.o.MaxOpenFiles = 1, 20
+	d := r.start()
+	logs := r.many(d, 15)
+	for _, l := range logs {
+		r.fill(l, 1)
+	}
+	syncNow(d, logs...)
+	journaled := slices.DeleteFunc(slices.Clone(logs), func(l *commitlog.Log) bool { return l.RecoveryPoint() == 1 })
+	if len(journaled) != 10 || logs[14].SyncedEnd() != 1 {
+		t.Errorf("%d logs are journaled", len(journaled))
+	}
+}
+
+// The power may fail again after the replay, before any log is recovered.
+func TestReplayIsDurableBeforeTheJournalGoes(t *testing.T) {
+	for name, replay := range map[string]func(*rig){
+		"start":  func(r *rig) { r.start() },
+		"repair": func(r *rig) { r.must(inspect.ReplayJournal(r.disk, "/d")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, 1)
+			r.journaled(2, 3)
+			r.loseUnsynced()
+			replay(r)
+			r.loseUnsynced()
+			for _, l := range r.many(r.start(), 2) {
+				r.ends(l, 0, 3)
+			}
+		})
+	}
+}

@@ -1,0 +1,86 @@
+package powercut
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/storage/dirstate"
+)
+
+const slowPartitions = 1000
+
+// trickle writes one record to each partition of the topic slow.
+func (s *site) trickle(value string) {
+	s.Helper()
+	records := make([]*kgo.Record, slowPartitions)
+	for i := range records {
+		records[i] = &kgo.Record{Topic: "slow", Partition: int32(i), Value: fmt.Append(nil, value, i)}
+	}
+	s.must(s.client(kgo.RecordPartitioner(kgo.ManualPartitioner())).ProduceSync(s.patience(), records...).FirstErr())
+}
+
+// allSynced reports whether no broker has an unsynced record.
+func (s *site) allSynced() bool {
+	idle := 0
+	for _, m := range s.machines {
+		families, err := m.node.Gatherer().Gather()
+		s.must(err)
+		for _, f := range families {
+			if f.GetName() == "karst_storage_unsynced_age_seconds" && f.GetMetric()[0].GetGauge().GetValue() == 0 {
+				idle++
+			}
+		}
+	}
+	return idle == len(s.machines)
+}
+
+// A thousand slow partitions lose nothing that only the journal has synced, in two power cuts. With
+// fsync that is all that was acknowledged, and with cache all that is older than the flush
+// interval.
+func TestSlowPartitionsSurvive(t *testing.T) {
+	testkit.Slow(t)
+	for _, durability := range []string{synced, unsynced} {
+		t.Run(durability, func(t *testing.T) {
+			onEachSize(t, func(s *site) { slowPartitionsSurvive(s, durability) }, "karst.flush.interval.ms=1000")
+		})
+	}
+}
+
+func slowPartitionsSurvive(s *site, durability string) {
+	configs := map[string]*string{"karst.durability": &durability}
+	_, err := s.admin().CreateTopic(s.patience(), slowPartitions, int16(len(s.machines)), configs, "slow")
+	s.must(err)
+	values := []string{"a", "b", "c", "d"}
+	for round := range slices.Chunk(values, 2) {
+		for _, value := range round {
+			s.trickle(value)
+		}
+		if durability == unsynced {
+			testkit.Eventually(s, "all replicas have synced their records", s.allSynced)
+		}
+		s.cut()
+		for i, m := range s.machines {
+			if entries, err := m.disk.ReadDir(m.logDir); err != nil || !dirstate.HasJournal(entries) {
+				s.Fatalf("broker %d has no journal: %v", i+1, err)
+			}
+		}
+		s.start()
+	}
+	cl, next := s.client(kgo.ConsumeTopics("slow")), make([]int, slowPartitions)
+	for ctx, left := s.patience(), slowPartitions*len(values); left > 0; {
+		for _, r := range cl.PollFetches(ctx).Records() {
+			if want := fmt.Sprint(values[next[r.Partition]], r.Partition); string(r.Value) != want {
+				s.Fatalf("offset %d has %q, want %q", r.Offset, r.Value, want)
+			}
+			next[r.Partition]++
+			left--
+		}
+		if ctx.Err() != nil {
+			s.Fatalf("%d records are missing", left)
+		}
+	}
+}
