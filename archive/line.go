@@ -26,8 +26,9 @@ type Origin struct {
 	// Adopted has the archive that each partition continues. No other piece of an earlier generation
 	// is known to be on the line. The pieces outlive the backups that show this.
 	Adopted map[metadata.PartitionID]metadata.Pointer
-	// Guessed says that the store does not tell the origin. It is not stored.
-	Guessed bool
+	// Guessed says that the store does not tell the origin, and Unfinished that it has neither the
+	// origin nor a backup of the generation. They are not stored.
+	Guessed, Unfinished bool
 }
 
 // Continuing returns the origin of a generation that continues all of an earlier one.
@@ -108,6 +109,11 @@ func (l Line) AbandonsFrom(name metadata.ObjectName) bool {
 // Doubts reports whether it is unknown if a backup is on the line.
 func (l Line) Doubts(h PointHead) bool {
 	return slices.ContainsFunc(l, func(o Origin) bool { return o.Guessed && h.Name.Generation < o.Generation })
+}
+
+// Finished reports whether the take-over or claim that began a generation is known to have ended.
+func (l Line) Finished(generation uint32) bool {
+	return slices.ContainsFunc(l, func(o Origin) bool { return o.Generation == generation && !o.Unfinished })
 }
 
 // ExactTo returns the line for a restore with --exact. That may read an abandoned backup as far as

@@ -300,6 +300,12 @@ func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 		}
 	}
 	mend()
+	s.restore(private.RestoreRequest{Topic: "hot", As: "copy"})
+	_, err = askController(s, private.ClaimStore, private.ClaimRequest{})
+	if !strings.Contains(fmt.Sprint(err), "none of the topics") {
+		t.Fatalf("after a cancelled take-over and another restore, a claim gave %v", err)
+	}
+	s.dropTopic("copy")
 
 	// The way on without a topic that cannot be mended.
 	fails("hot")

@@ -196,8 +196,12 @@ func (s *storeInventory) listObjects(ctx context.Context) error {
 // clusterLacksStoredTopics reports whether this is a new cluster that has none of the topics in the
 // store, although the store names this cluster as its owner. That happens if the cluster was
 // started with a lost cluster's karst.cluster.id, or if a restore with --take-over was cancelled.
+// The next restore replaces the record of that. But a take-over ends with a backup, so the store
+// shows it: the generation that the cluster has given up has none.
 func (s *storeInventory) clusterLacksStoredTopics(claim metadata.Claim) (lacks bool) {
-	if claim.State != metadata.ClaimNone && !stored.TakeOverCancelled(s.im) {
+	backedUp := s.newest != nil && s.newest.Name.Generation == claim.Generation
+	isNew := claim.State == metadata.ClaimNone || claim.State == metadata.ClaimReleased && !backedUp
+	if !isNew {
 		return false
 	}
 	for id := range s.catalogs {

@@ -66,15 +66,12 @@ func originOfRestore(ctx context.Context, store objects.Store, r *metadata.Resto
 		o.Last.Generation = next.Generation
 		return o, nil
 	}
-	head, err := ReadHead(ctx, store, name)
-	o.Last, o.LastMillis = name, head.TimeMillis
-	if err != nil {
-		return o, ignoreLostObject(err)
-	}
+	o.Last = name
 	last, err := Read(ctx, store, name)
 	if err != nil {
 		return o, ignoreLostObject(err)
 	}
+	o.LastMillis = last.TimeMillis
 	for id, p := range last.Pointers() {
 		if c, ok := last.Cut(id); !ok || c.Start < c.End {
 			o.Adopt(id, p)
@@ -132,6 +129,7 @@ func (h *History) deriveOrigin(ctx context.Context, generation uint32) (archive.
 	o := archive.Continuing(generation, generation-1)
 	page, err := h.pageAfter(ctx, keyAfter(numberOf(o.Last)))
 	if err != nil || len(page.names) == 0 || page.names[0].Generation != generation {
+		o.Unfinished = true
 		return o, err // a take-over that has not ended abandons nothing
 	}
 	o.Guessed = true

@@ -369,6 +369,39 @@ func TestNewClusterWithTheOldIDDoesNotClaimTheBackups(t *testing.T) {
 	}
 }
 
+// The metadata keeps only the last restore, so it need not show that a take-over was cancelled.
+func TestClusterThatEndedNoTakeOverDoesNotClaimTheBackups(t *testing.T) {
+	for _, c := range []struct {
+		cluster uuid.UUID
+		seized  bool
+	}{{ours, false}, {ours, true}, {theirs, false}, {theirs, true}} {
+		r := newRig(t, 1, nil)
+		r.upload(0)
+		r.backUp(false)
+		r.im = metadata.Empty()
+		r.apply(metadata.SetClusterID{ID: c.cluster})
+		r.apply(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimPending, Generation: 2}})
+		if c.seized {
+			r.store.SetRaw(archive.OwnerKey, archive.OwnerOf(r.im).Encode())
+		}
+		r.apply(metadata.ReleaseClaim{})
+		if _, err := PlanClaim(t.Context(), r.store, r.im, true); !strings.Contains(fmt.Sprint(err), "none of the topics") {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}
+
+func TestRecoveredClusterClaimsItsStoreWithoutAnyOfItsTopics(t *testing.T) {
+	r := newRig(t, 1, nil)
+	r.upload(0)
+	r.backUp(false)
+	r.apply(metadata.DeleteTopic{ID: inT(0).Topic})
+	r.apply(metadata.ReleaseClaim{})
+	if plan, err := PlanClaim(t.Context(), r.store, r.im, false); err != nil || plan.Next.Generation != 2 {
+		t.Errorf("planned %+v, %v", plan, err)
+	}
+}
+
 func TestVerifyNoticesThatAnOldKeyIsGone(t *testing.T) {
 	r := newRig(t, 1, nil)
 	piece := r.upload(0)

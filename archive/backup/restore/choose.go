@@ -156,7 +156,7 @@ func (c *chooser) readPlanInput(ctx context.Context, in *plan.Input) error {
 	if err := c.choose(ctx); err != nil {
 		return err
 	}
-	in.Source, in.Heads, in.Newest = c.Source, c.Heads, c.Last().Image
+	in.Source, in.Heads, in.Newest, in.Line = c.Source, c.Heads, c.Last().Image, c.line
 	for _, u := range c.skipped(c.Main().Name.Stamp) {
 		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(
 			"The backup %s cannot be read (%v), so an earlier one is restored.", archive.FormatName(u.Name), u.Err)})

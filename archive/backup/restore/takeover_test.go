@@ -246,6 +246,31 @@ func TestTakeOverFallsBackToNoEarlierOwnerByItself(t *testing.T) {
 	})
 }
 
+// The metadata has no record of the take-overs, as after the restore of a topic.
+func TestUploadsOfCancelledTakeOversStopNoFurtherOne(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		old := r.oldCluster()
+		p := old.topic("t", 1, tiered, backedUp)[0]
+		p.write(2)
+		pointer, point := p.upload(), archive.FormatName(old.backUp())
+		for _, generation := range []uint32{2, 3} {
+			p.adoptInNewCluster(generation, pointer)
+			p.write(2)
+			pointer = p.upload()
+		}
+		r.must(r.propose(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimPending, Generation: 3}}))
+		r.must(r.propose(metadata.ReleaseClaim{}))
+
+		r.must(points.WriteOrigin(t.Context(), r.store, archive.Continuing(2, 1))) // so that one had ended
+		_, err := r.tryStart(takeOver)
+		wantRefusal(t, err, "--point "+point)
+		r.store.SetRaw(archive.OriginKey(2), nil)
+		if got := r.start(takeOver).Point.Name; got != point {
+			t.Errorf("the take-over restores %s, want %s", got, point)
+		}
+	})
+}
+
 func TestTakeOverAdoptsNoUploadsThatARollBackHasAbandoned(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		old := r.oldCluster()

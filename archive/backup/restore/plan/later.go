@@ -25,11 +25,13 @@ const partialAdopts = "A take-over that begins with --partial adopts them"
 func TakesNewest(q private.RestoreRequest) bool { return q.TakeOver && q.Point == "" && q.AtMs == 0 }
 
 // checkLastOwner refuses to take over from a backup of an earlier owner than the last one, unless
-// the user has named that backup. The last owner may have abandoned its records.
+// the user has named that backup. The last owner may have abandoned its records. The take-overs
+// that this cluster has cancelled do not count: they have uploaded only copies.
 func (p *planner) checkLastOwner() error {
-	chosen, last := p.Source.Main().Name, metadata.RestoreOf(p.View.Image)
+	chosen, claim := p.Source.Main().Name, metadata.ArchivesOf(p.View.Image).Claim()
 	uploaded := slices.ContainsFunc(p.Later.Generations, func(g uint32) bool {
-		return last == nil || last.Phase != metadata.RestoreCancelled || last.Generation != g
+		cancelledHere := claim.State == metadata.ClaimReleased && g <= claim.Generation && !p.Line.Finished(g)
+		return !cancelledHere
 	})
 	if !TakesNewest(p.Request) || p.Generation <= chosen.Generation && !uploaded && !p.PassesAbandoned {
 		return nil

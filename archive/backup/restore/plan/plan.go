@@ -38,6 +38,7 @@ type Input struct {
 	Generation, OwnerGeneration uint32
 	NewestMillis                int64                // the time of the newest object that is known
 	Later                       archive.LaterUploads // only if TakesNewest, or with Skipped
+	Line                        archive.Line         // the descent of the store's owner
 	// PassesAbandoned says that later backups of the same generation are abandoned.
 	PassesAbandoned bool
 	// Skipped is the error of a newer backup that was meant, and cannot be read.
