@@ -184,6 +184,91 @@ func TestReaderFindsALossThatOutlastsTheController(t *testing.T) {
 	s.awaitLoss(lacks("unread", 0, 1))
 }
 
+// The store has an abandoned piece with the offsets and the size of each that the owner has written.
+func TestHealingAfterATakeOverTakesNoAbandonedRecords(t *testing.T) {
+	testkit.SlowParallel(t)
+	topics, written := []string{"old", "t"}, time.Now()
+	a := startSiteOn(t, directory(t), 1, restorable()...)
+	a.CreateTopic("old", 1, tiered, keepsNone)
+	a.CreateTopic("t", 1)
+	write := func(s *site, from int64, value func(int64) string) backup {
+		for _, topic := range topics {
+			r := &kgo.Record{Topic: topic, Value: []byte(value(from)), Timestamp: written}
+			s.Must(s.Client.ProduceSync(s.Ctx(), r).FirstErr())
+		}
+		s.awaitTiered("old", 0, from+1)
+		return s.openBackup(s.completePoint().Name)
+	}
+	shared := write(a, 0, valueAt)
+	write(a, 1, func(offset int64) string { return valueAt(-offset) })
+	a.lose()
+	s := a.successor(1, restorable()...)
+	s.restore(private.RestoreRequest{TakeOver: true, Point: archive.FormatName(shared.Name)})
+	last := write(s, 1, valueAt)
+
+	wantSound := func(after string) {
+		next := s.nextPoint()
+		if next.Partial {
+			t.Fatalf("after the loss of %s, the backup is %+v", after, next)
+		}
+		s.verifyBackup(next.Name)
+		last = s.openBackup(next.Name)
+		for _, topic := range topics {
+			var got []string
+			records, _ := last.committed(topic, 0)
+			for _, r := range records {
+				got = append(got, string(r.value))
+			}
+			if !slices.Equal(got, []string{valueAt(0), valueAt(1)}) {
+				t.Fatalf("after the loss of %s, the backup of %s has %q", after, topic, got)
+			}
+		}
+	}
+	loseCatalogs := func() {
+		for _, key := range s.list(archive.TopicsPrefix) {
+			if strings.HasSuffix(key, ".catalog") && strings.Contains(key, "/00000002-") {
+				s.damage(key, true)
+			}
+		}
+	}
+
+	for key := range last.piecesOf("t") {
+		s.damage(key, true)
+	}
+	wantSound("the adopted and the own pieces")
+	loseCatalogs()
+	wantSound("the catalogs")
+
+	// Only the disk of t still has the second record.
+	var undo func()
+	for _, topic := range topics {
+		for key, p := range last.piecesOf(topic) {
+			if p.Start == 1 && topic == "old" {
+				undo = s.damage(key, true)
+			} else if p.Start == 1 {
+				s.damage(key, true)
+			}
+		}
+	}
+	loseCatalogs()
+	if next := s.nextPoint(); !next.Partial || len(next.Lagging) != 1 ||
+		!strings.HasPrefix(next.Lagging[0].Text, lacks("old", 1, 2)) {
+		t.Fatalf("without a tiered piece and its catalog, the backup is %+v", next)
+	}
+	s.awaitLoss(lacks("old", 1, 2))
+	reader, read := s.NewClient(kgo.ConsumeTopics("old")), 0
+	poll := func(records int) {
+		for ctx := s.Ctx(); read < records; s.Must(ctx.Err()) {
+			read += reader.PollFetches(ctx).NumRecords()
+		}
+	}
+	poll(1) // the broker now caches the catalog that lacks the piece
+	undo()
+	wantSound("a tiered piece that is back")
+	poll(2)
+	s.checkFilled("old", 0, 0, 2)
+}
+
 // A rule that expires objects by their age deletes the oldest ones, whatever they are.
 func TestLifecycleRuleIsNoticedAndMended(t *testing.T) {
 	testkit.SlowParallel(t)

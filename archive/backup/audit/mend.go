@@ -18,9 +18,12 @@ import (
 func (p *part) mend(ctx context.Context) error {
 	rebuilt := map[metadata.ObjectName]bool{}
 	for _, u := range p.uses {
-		if _, inOrder := p.lostPieces[u.Catalog]; !inOrder && !rebuilt[u.Catalog] {
+		lost, exists := p.lostPieces[u.Catalog]
+		// Looking for pieces that are back reads many indexes, so it waits for the next listing.
+		again := p.q.depth > Known && u.lacksEntries(lost)
+		if (!exists || again) && !rebuilt[u.Catalog] {
 			rebuilt[u.Catalog] = true
-			p.noteFailure(p.rebuild(ctx, u))
+			p.noteFailure(p.rebuild(ctx, u, u.live() && !exists))
 		}
 	}
 	if len(rebuilt) > 0 {
@@ -48,13 +51,21 @@ func (p *part) noteFailure(err error) {
 	}
 }
 
-// rebuild stores a lost catalog again under its own name. If pieces are lost too, the cluster's
-// catalog gets stand-ins for them, so that uploads go on and the other records are served. A
-// backup's catalog is then left to its restore.
-func (p *part) rebuild(ctx context.Context, u use) error {
+// lacksEntries reports whether the pieces have a stand-in that was made for the use's catalog. Only
+// that catalog's pointer has the figures by which the lost pieces are recognized.
+func (u use) lacksEntries(pieces []archive.Piece) bool {
+	return slices.ContainsFunc(pieces, func(p archive.Piece) bool {
+		return p.StandsIn() && p.Name.Stamp == u.Catalog.Stamp
+	})
+}
+
+// rebuild stores a lost catalog again under its own name. If pieces are lost too, it does so only
+// with standIns. The cluster's catalog gets those, so that uploads go on and the other records are
+// served, and is rebuilt again when the pieces are back. A backup's catalog is left to its restore.
+func (p *part) rebuild(ctx context.Context, u use, standIns bool) error {
 	q := stored.LostCatalog{ID: p.ID, Pointer: u.Pointer, Compacted: p.o.Compacted(p.topicIn, p.topic)}
 	origins := points.NewHistory(p.o.Store).OriginOf
-	if !u.live() {
+	if !standIns {
 		preview := q
 		preview.PiecesOnly = true
 		s, err := stored.Salvage(ctx, p.o.Store, origins, preview)
@@ -74,7 +85,9 @@ func (p *part) rebuild(ctx context.Context, u use) error {
 		return err
 	}
 	// That may have taken long. Somebody may have brought the catalog back, or taken the store over.
-	if _, err := p.Catalog(ctx, u.Catalog); !stored.Gone(err) {
+	switch there, err := p.Catalog(ctx, u.Catalog); {
+	case stored.Gone(err):
+	case err != nil || !u.lacksEntries(there.Pieces):
 		return err
 	}
 	if err := stored.CheckOwner(ctx, p.o.Store, p.im); err != nil {

@@ -58,11 +58,12 @@ func (r *Reader) catalog(ctx context.Context, id replica.RemoteLog, localStart i
 	return l.catalog, l.pointer.Catalog != pointer.Catalog, nil
 }
 
-// dropStaleCatalog handles a read that has used an old cached catalog and found an object missing
-// or damaged. The leader may have replaced that object. It then drops the catalog from the cache
-// and returns true, and the caller tries again with the current catalog.
+// dropStaleCatalog drops a partition's catalog from the cache if a read has found an object missing
+// or damaged. The leader may have replaced that object, or the controller may have rebuilt the
+// catalog under its name. It reports whether the caller should try again at once, which is if the
+// catalog was an old one.
 func (r *Reader) dropStaleCatalog(id replica.RemoteLog, old bool, err error) bool {
-	if !old || !stored.Gone(err) {
+	if !stored.Gone(err) {
 		return false
 	}
 	r.mu.Lock()
@@ -70,7 +71,7 @@ func (r *Reader) dropStaleCatalog(id replica.RemoteLog, old bool, err error) boo
 	if l := r.tables[tableKey{id: id}]; l != nil && l.lruElement != nil {
 		l.drop()
 	}
-	return true
+	return old
 }
 
 func (r *Reader) index(ctx context.Context, id replica.RemoteLog, piece archive.Piece) (*archive.Index, error) {
