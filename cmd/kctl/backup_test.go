@@ -131,7 +131,9 @@ func TestDamagedBackupIsNeverCalledDone(t *testing.T) {
 	w.says("backup verify --deep --from file://"+dir, exit.Unhealthy, `damaged`, named)
 
 	const restore = "backup restore --topic orders --as copy"
-	w.says(restore, exit.Failed, `has failed`, named, `!done`)
+	w.says(restore+" --dry-run", 0, `not looked for lost.*kctl backup verify `+first+` --deep`)
+	w.says(restore+" --dry-run -o json --from file://"+dir, 0, `"This plan .*`+first+` --deep --from file://`)
+	w.says(restore, exit.Failed, `has failed`, `!not looked for`, named, `!done`)
 	w.says("backup status", exit.Unhealthy, `FAILED`)
 	w.says("backup status --wait", exit.Failed)
 	w.says("backup cancel --dry-run", 0, `copy +delete +planned`)

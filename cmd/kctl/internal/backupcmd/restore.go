@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -167,6 +168,9 @@ func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q p
 		}
 	}
 	if c.Bool("dry-run") {
+		note := uncheckedNote(plan.Point.Name, q.From)
+		printNotes(s, []private.Note{note})
+		plan.Notes = append(plan.Notes, note)
 		return &restoreResult{RestorePlan: plan, status: "planned"}, nil
 	}
 	if q.TakeOver && !plan.Resumed {
@@ -185,6 +189,16 @@ func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q p
 		printPlan(s, begun)
 	}
 	return &restoreResult{RestorePlan: begun, status: "started"}, nil
+}
+
+// uncheckedNote says what a plan does not show. A restore starts at once, so it reads no records
+// before it does.
+func uncheckedNote(point, from string) private.Note {
+	verify := "kctl backup verify " + point + " --deep"
+	if from != "" {
+		verify += " --from " + humanize.ShellWord(from)
+	}
+	return private.Note{Text: "This plan has not looked for lost or damaged objects. `" + verify + "` does."}
 }
 
 func printPlan(s *ui.Session, p private.RestorePlan) {
