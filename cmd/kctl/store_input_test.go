@@ -52,3 +52,13 @@ func TestAStoreShowsItsEncryptionAndKeepsNoSecret(t *testing.T) {
 	w.says("backup restore --dry-run --at now --from file://"+dir, 0, `--at is \d{4}-`,
 		"no secret settings.*listener.name.plaintext.ssl.key.password of broker 1")
 }
+
+func TestStoreStatusShowsTheDeadlineOfErasure(t *testing.T) {
+	testkit.SlowParallel(t)
+	w := witnessOfOne(t, withStore(inDirectory(t.TempDir()))...)
+	w.says("topic create lagged -c cleanup.policy=compact -c max.compaction.lag.ms=2h", 0)
+	w.says("topic create table -c cleanup.policy=compact", 0)
+	w.says("topic create log", 0)
+	w.backUp()
+	w.says("store status", 0, `ERASED WITHIN\n`, `lagged .* 2h\n`, `table .* 7d\n`, `log .* -\n`)
+}
