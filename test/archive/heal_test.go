@@ -184,7 +184,7 @@ func TestReaderFindsALossThatOutlastsTheController(t *testing.T) {
 	s.awaitLoss(lacks("unread", 0, 1))
 }
 
-// The store has an abandoned piece with the offsets and the size of each that the owner has written.
+// For each piece that the owner writes, the store has an abandoned one of equal offsets and size.
 func TestHealingAfterATakeOverTakesNoAbandonedRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	topics, written := []string{"old", "t"}, time.Now()
