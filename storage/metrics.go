@@ -136,7 +136,7 @@ func dirGauges() []dirGauge {
 			func(dir *directory) float64 { return float64(len(dir.strays.list())) }),
 		gauge("unsynced_age_seconds", "Age of the oldest unsynced append in the log directory; 0 if there is none.",
 			func(dir *directory) float64 { return dir.unsyncedAge().Seconds() }),
-		gauge("journal_bytes", "Size of the log directory's journal; 0 while it has none.",
+		gauge("journal_bytes", "Bytes in use in the log directory's journal; 0 while it has none.",
 			func(dir *directory) float64 { return float64(dir.journal.size()) }),
 		gauge("slowest_write_seconds", "Age of the oldest write or sync in flight in the log directory.",
 			func(dir *directory) float64 { return dir.watch.oldestOpAge().Seconds() }),

@@ -198,32 +198,35 @@ func (js *journalScheduler) retirementDue(since time.Time) bool {
 	return failed || js.o.Mono().Sub(since) >= journalPeriod || js.Bytes() >= journalFileBytes || js.shortOfSpace()
 }
 
-// retireOldest syncs the logs of the oldest file and deletes it. It spreads the syncs over most of
-// the time that the file took to fill, so that it is gone when the next one is full. It returns
-// false if ctx has ended or the directory is offline.
+// retirementRounds is in how many rounds the logs of a file are synced. All at once would delay the
+// commits that producers wait for. But each round makes the file system write the inodes of all
+// segments that have changed, so there are few.
+const retirementRounds = 6
+
+// retireOldest syncs the logs of the oldest file and retires it, in less time than the file took to
+// fill. It returns false if ctx has ended or the directory is offline.
 func (js *journalScheduler) retireOldest(ctx context.Context, filledIn time.Duration) bool {
-	r, began := js.Retire(), js.o.Mono()
-	logs := r.Left()
-	for {
+	r := js.Retire()
+	perRound, next := r.Left()/retirementRounds+1, js.o.Mono()
+	for synced := 0; ctx.Err() == nil && js.dir.offline() == nil; {
 		var err error
-		due := began.Add(filledIn * 9 / 10 / time.Duration(logs+1) * time.Duration(logs-r.Left()))
-		// Sleeps are at least as long as the period of other background work, and wake with it.
-		if now := js.o.Mono(); now.Before(due) && !js.shortOfSpace() {
-			tick.Sleep(ctx.Done(), tick.Until(now, 100*time.Millisecond))
-		} else if r.Left() > 0 {
-			err = r.Step(js.syncSegments)
-		} else if err = r.Finish(js.syncSegments); err == nil {
-			js.dir.reportCheckpoint(journalWork, nil)
-			return true
+		if r.Left() == 0 {
+			if err = r.Finish(js.syncSegments); err == nil {
+				js.dir.reportCheckpoint(journalWork, nil)
+				return true
+			}
+		} else if err = r.Step(js.syncSegments); err == nil {
+			synced++
 		}
 		if err != nil {
 			js.dir.reportCheckpoint(journalWork, err)
 			tick.Sleep(ctx.Done(), time.Second)
-		}
-		if ctx.Err() != nil || js.dir.offline() != nil {
-			return false
+		} else if synced%perRound == 0 && r.Left() > 0 && !js.shortOfSpace() {
+			next = next.Add(filledIn / retirementRounds)
+			tick.Sleep(ctx.Done(), next.Sub(js.o.Mono()))
 		}
 	}
+	return false
 }
 
 // journalWork names the retirement of the journal's files in reports of failing background work.

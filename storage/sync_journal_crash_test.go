@@ -195,6 +195,7 @@ func (v *journalLife) live() error {
 			return retirement.Finish(js.syncSegments)
 		},
 		func() error { return v.commit(1, v.all()...) },
+		func() error { js.Retire(); return v.commit(1, v.slow...) }, // a third file overwrites the first
 		func() error { return v.write(1, cut, table) },
 		v.d.Close,
 	} {

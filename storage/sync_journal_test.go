@@ -91,7 +91,7 @@ func TestSlowLogsShareTheJournal(t *testing.T) {
 			t.Errorf("%d commits, %d syncs of segments, %d of the disk", commits, syncs(".log"), syncs("syncdisk"))
 		}
 		after(journalPeriod - seconds*time.Second + 10*time.Second)
-		if got := syncs(".log"); got < n/5 || got > n/2 {
+		if got := syncs(".log"); got < n/5 || got > 2*n/3 {
 			t.Errorf("%d segments are synced in the first third of a retirement", got)
 		}
 		after(journalPeriod)
@@ -373,4 +373,39 @@ func TestReplayIsDurableBeforeTheJournalGoes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A file that is overwritten needs no new blocks, and nothing of its earlier life is replayed.
+func TestJournalOverwritesARetiredFile(t *testing.T) {
+	r := newRig(t, 1)
+	d, logs := r.journaled(2, 5)
+	js := &d.dirs[0].journal
+	commit := func() { r.fill(logs[0], 1); syncNow(d, logs[0]) }
+	first := js.Retire()
+	commit()
+	r.must(first.Finish(js.syncSegments), logs[1].TruncateTo(0, 1))
+	js.Retire()
+	r.f.Record(vfs.Rename)
+	commit()
+	if paths := r.journalFiles(); len(paths) != 2 || len(r.f.Ops()) != 1 || r.f.Ops()[0].To != paths[1] {
+		t.Fatalf("files %v after %v", paths, r.f.Ops())
+	}
+	r.loseUnsynced()
+	logs = r.many(r.start(), 2)
+	r.ends(logs[0], 0, 7)
+	r.ends(logs[1], 0, 1)
+}
+
+// A write that fails in its padding leaves a whole commit, which a truncation must void too.
+func TestFailedCommitOfTheJournalUndoesNoTruncation(t *testing.T) {
+	r := newRig(t, 1)
+	r.o.JournalLogs = 1
+	d := r.start()
+	l := r.log(d, orders, 1)
+	r.fill(l, 3)
+	r.f.FailNth(1, syscall.ENOSPC, vfs.Write)
+	syncNow(d, l)
+	r.must(l.TruncateTo(0, 1))
+	r.kill()
+	r.ends(r.log(r.start(), orders, 1), 0, 1)
 }

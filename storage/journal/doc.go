@@ -4,13 +4,13 @@
 // are new. With a thousand slow partitions that uses up a disk, and one sync of the whole file
 // system writes just as much. So the new bytes of such logs are copied into one file of their log
 // directory, and only that file is synced. The segments are synced seldom, and the journal's file
-// is then deleted. After a crash, Pending.Replay writes the bytes back to their positions before
+// is then reused. After a crash, Pending.Replay writes the bytes back to their positions before
 // any log is recovered. Readers never use the journal, and a clean shutdown leaves none.
 //
 // These rules always hold:
 //
 //  1. A record counts as synced only after the commit with its bytes is synced.
-//  2. A file is deleted only after the segments that it names are synced, and the oldest first.
+//  2. A file is retired only after the segments that it names are synced, and the oldest first.
 //  3. Before a truncation, compaction or a new log of the same name changes what lies at a
 //     position, a synced release voids the log's earlier entries.
 //  4. While a file is needed, a directory lists it. That directory has the name of the clean

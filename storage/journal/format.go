@@ -26,8 +26,8 @@ const (
 	payloadSize = sectorSize - headerSize
 )
 
-// fileID names a file. Its upper half is random for each run of the broker, so that the blocks of a
-// deleted file never pass for those of a new one. Its lower half counts.
+// fileID names a file. Its upper half is random for each run of the broker, so that the sectors of
+// an earlier file never pass for those of a new one. Its lower half counts.
 type fileID uint64
 
 const filePrefix = "karst.journal-"
@@ -120,11 +120,14 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // checksum covers the file and the index at which the sector belongs, but not the stored id. One
 // changed byte therefore leaves either the id or the checksum right.
 func (s sector) checksum(id fileID, index uint32) uint32 {
-	return crc32.Update(uint32(id>>32)^uint32(id)<<24^index, castagnoli, s[12:])
+	var place [12]byte
+	binary.BigEndian.PutUint64(place[:], uint64(id))
+	binary.BigEndian.PutUint32(place[8:], index)
+	return crc32.Update(crc32.Checksum(place[:], castagnoli), castagnoli, s[12:])
 }
 
 // check reports whether the sector was written to this place of the file, and if so, whether it is
-// unchanged. One that was never written has zeros, or on some file systems an old block.
+// unchanged. One that was never written has zeros, or what an earlier file left there.
 func (s sector) check(id fileID, index uint32) (written, intact bool) {
 	named, summed := s.id() == id, binary.BigEndian.Uint32(s) == s.checksum(id, index)
 	return named || summed, named && summed

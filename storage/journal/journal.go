@@ -42,22 +42,24 @@ const maxFiles = 2
 // goroutine: the caller decides when to call Sync, and when to retire the oldest file.
 type Journal struct {
 	o     Options
-	bytes atomic.Int64 // of all files
+	bytes atomic.Int64 // of the commits in all files
 
 	mu struct { // held during writes and syncs
 		sync.Mutex
 		files        []*file // the oldest first; only the last one can be open
 		next         fileID
+		spare        *file  // the last retired file, which the next one overwrites
 		commit, wire []byte // buffers for a commit, and for its sectors
 	}
 }
 
 // file is a file of the journal.
 type file struct {
-	id   fileID
-	f    vfs.File // nil once the file takes no more commits
-	size int64
-	logs map[string]Held // by the name of the partition's directory
+	id     fileID
+	f      vfs.File        // nil once the file takes no more commits
+	size   int64           // of its commits
+	length int64           // of the file, with padding and the sectors of an earlier one
+	logs   map[string]Held // by the name of the partition's directory
 }
 
 // Held says how far a file of the journal holds the records of a log.
@@ -75,7 +77,7 @@ func New(o Options) *Journal {
 	return j
 }
 
-// Bytes is the size of the journal's files.
+// Bytes is the size of the commits that are not retired yet.
 func (j *Journal) Bytes() int64 { return j.bytes.Load() }
 
 // Request asks for the sync of a log.
@@ -143,7 +145,7 @@ func (j *Journal) syncSome(requests []Request) (parts []part, rest []Request, er
 	}
 	for i := range parts {
 		p := &parts[i]
-		if err == nil && p.Size() > 0 {
+		if open != nil && p.Size() > 0 { // a commit that has failed may be replayed all the same
 			open.logs[p.request.Name] = Held{Log: p.request.Log, name: p.request.Name, base: p.Base, end: p.End()}
 		}
 		p.request.Stored = err == nil
@@ -207,11 +209,12 @@ func (j *Journal) commitLocked(commit []byte) (to *file, err error) {
 			return nil, err
 		}
 	}
-	j.mu.wire = appendCommit(j.mu.wire[:0], to.id, uint32(to.size/sectorSize), commit)
-	n, err := to.f.WriteAt(j.mu.wire, to.size)
-	to.size += int64(n)
-	j.bytes.Add(int64(n))
-	if err == nil {
+	sectors := appendCommit(j.mu.wire[:0], to.id, uint32(to.size/sectorSize), commit)
+	pos, size := to.size, int64(len(sectors))
+	j.mu.wire = append(sectors, make([]byte, to.paddingAfter(pos+size))...)
+	to.size, to.length = pos+size, max(to.length, pos+int64(len(j.mu.wire)))
+	j.bytes.Add(size)
+	if _, err = to.f.WriteAt(j.mu.wire, pos); err == nil {
 		err = to.f.Sync()
 	}
 	if err != nil {
@@ -220,15 +223,33 @@ func (j *Journal) commitLocked(commit []byte) (to *file, err error) {
 	return to, err
 }
 
-// createLocked makes a new file, and then lists it. A file whose listing has failed stays, sealed
-// and empty, until it is retired like any other.
+// paddingAfter returns how many zeros follow a commit that ends at the given position.
+//
+// The sync of a file that has grown must commit the file system's own journal. That costs several
+// writes, and includes the inode of each segment that has changed meanwhile. So a file grows in
+// steps, and the next one overwrites it. Otherwise a commit is filled up to its page, which the
+// kernel then need not read first.
+func (f *file) paddingAfter(end int64) int64 {
+	unit := int64(4 << 10)
+	if end > f.length {
+		unit = 128 << 10
+	}
+	return (unit - end%unit) % unit
+}
+
+// createLocked makes a new file, from the spare one if it can, and then lists it. A file whose
+// listing has failed stays, sealed and empty, until it is retired like any other.
 func (j *Journal) createLocked() (*file, error) {
 	fsys, id := j.o.FS, j.mu.next
-	f, err := fsys.OpenFile(filepath.Join(j.o.Dir, id.name()), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	created := &file{id: id, logs: map[string]Held{}}
+	if spare := j.mu.spare; spare != nil && fsys.Rename(j.path(spare.id), j.path(id)) == nil {
+		created.length, j.mu.spare = spare.length, nil
+	}
+	f, err := fsys.OpenFile(j.path(id), os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return nil, err
 	}
-	created := &file{id: id, f: f, logs: map[string]Held{}}
+	created.f = f
 	j.mu.next++
 	j.mu.files = append(j.mu.files, created)
 	list := listPath(j.o.Dir)
@@ -245,6 +266,8 @@ func (j *Journal) createLocked() (*file, error) {
 	}
 	return created, nil
 }
+
+func (j *Journal) path(id fileID) string { return filepath.Join(j.o.Dir, id.name()) }
 
 func (f *file) seal() {
 	if f.f != nil {

@@ -2,7 +2,9 @@ package journal
 
 import (
 	"cmp"
+	"errors"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -10,7 +12,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Retirement deletes the oldest file of a journal, once its logs are synced. It goes one log at a
+// Retirement ends the oldest file of a journal, once its logs are synced. It goes one log at a
 // time, so that the caller can spread the syncs: all at once would delay the commits that producers
 // wait for. A journal has at most one Retirement at a time, but one may be given up at any point.
 type Retirement struct {
@@ -59,42 +61,63 @@ func (r *Retirement) Step(sync func(*commitlog.Log) error) error {
 	return nil
 }
 
-// Finish runs the remaining steps and deletes the file. It can be called again after an error.
+// Finish runs the remaining steps. It then deletes the file, or keeps it for the next one to
+// overwrite. It can be called again after an error.
 func (r *Retirement) Finish(sync func(*commitlog.Log) error) error {
 	for r.Left() > 0 {
 		if err := r.Step(sync); err != nil {
 			return err
 		}
 	}
-	if err := r.unlist(); err != nil {
-		return err
-	}
+	unused, err := r.unlist()
 	// Without the lock, because freeing the blocks may take long. The next start removes what is
 	// left.
-	return ignoreMissing(r.j.o.FS.Remove(filepath.Join(r.j.o.Dir, r.file.id.name())))
+	for _, f := range unused {
+		err = errors.Join(err, ignoreMissing(r.j.o.FS.Remove(r.j.path(f.id))))
+	}
+	return err
 }
 
-// unlist makes the file unneeded. The journal forgets it only after that is durable, because
-// Release must know of every entry that a crash could bring back.
-func (r *Retirement) unlist() error {
-	j := r.j
+// unlist makes the file unneeded, and returns the files to delete. The journal forgets the file
+// only after that is durable, because Release must know of every entry that a crash could bring
+// back.
+func (r *Retirement) unlist() (unused []*file, err error) {
+	j, f := r.j, r.file
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if !slices.Contains(j.mu.files, r.file) {
-		return nil
+	if !slices.Contains(j.mu.files, f) {
+		return nil, nil
 	}
-	if err := unlist(j.o.FS, j.o.Dir, r.file.id); err != nil {
-		return err
+	if err := unlist(j.o.FS, j.o.Dir, f.id); err != nil {
+		return nil, err
 	}
-	if len(j.mu.files) == 1 {
+	last := len(j.mu.files) == 1
+	if last {
 		if err := removeList(j.o.FS, j.o.Dir); err != nil {
-			return err
+			return nil, err
 		}
 		j.mu.commit, j.mu.wire = nil, nil
 	}
 	j.mu.files = slices.Delete(j.mu.files, 0, 1)
-	j.bytes.Add(-r.file.size)
-	return nil
+	j.bytes.Add(-f.size)
+	if j.mu.spare != nil {
+		unused, j.mu.spare = append(unused, j.mu.spare), nil
+	}
+	if last || !j.trim(f) {
+		return append(unused, f), nil
+	}
+	f.logs, j.mu.spare = nil, f
+	return unused, nil
+}
+
+// trim cuts a retired file to its own commits, so that no older records stay in it.
+func (j *Journal) trim(f *file) (done bool) {
+	h, err := j.o.FS.OpenFile(j.path(f.id), os.O_RDWR, 0)
+	if err != nil {
+		return false
+	}
+	f.length = f.size
+	return errors.Join(h.Truncate(f.size), h.Close()) == nil
 }
 
 // Close retires all files. No other call may run or follow.
