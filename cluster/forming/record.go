@@ -4,9 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -17,8 +14,6 @@ import (
 
 // recordName is the file in the data directory that stores the broker's cluster membership.
 const recordName = "cluster.json"
-
-const maxRecordBytes = 1 << 20
 
 // Record is a data directory's cluster membership. It is synced before any other broker learns of it.
 type Record struct {
@@ -158,17 +153,12 @@ func decodeRecord(b []byte) (Record, error) {
 // stored.
 func Load(files vfs.FS, dir string) (Record, bool, error) {
 	path := filepath.Join(dir, recordName)
-	f, err := files.OpenFile(path, os.O_RDONLY, 0)
-	if errors.Is(err, fs.ErrNotExist) {
+	b, found, err := vfs.ReadFile(files, path)
+	if err != nil {
+		return Record{}, false, err
+	}
+	if !found {
 		return Record{Node: metadata.NoBroker}, false, nil
-	}
-	if err != nil {
-		return Record{}, false, err
-	}
-	defer func() { _ = f.Close() }()
-	b, err := io.ReadAll(io.NewSectionReader(f, 0, maxRecordBytes))
-	if err != nil {
-		return Record{}, false, err
 	}
 	r, err := decodeRecord(b)
 	if err != nil {

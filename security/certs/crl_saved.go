@@ -2,12 +2,8 @@ package certs
 
 import (
 	"encoding/pem"
-	"errors"
 	"fmt"
-	"io"
-	"math"
 	"net/url"
-	"os"
 	"path/filepath"
 
 	"github.com/karstlog/karst/internal/vfs"
@@ -36,16 +32,8 @@ func (w *Watcher) restoreLists(s *Source) error {
 }
 
 func (w *Watcher) readSavedLists(path string) ([]revocationList, error) {
-	f, err := w.FS.OpenFile(path, os.O_RDONLY, 0)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = f.Close() }()
-	text, err := io.ReadAll(io.NewSectionReader(f, 0, math.MaxInt64))
-	if err != nil {
+	text, found, err := vfs.ReadFile(w.FS, path)
+	if err != nil || !found {
 		return nil, err
 	}
 	return parseLists(string(text), nil)

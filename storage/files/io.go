@@ -38,25 +38,8 @@ func Read(fs vfs.FS, path string, maxBytes int64) ([]byte, error) {
 
 // ReadIfExists reads a file that may be large; nil when there is none.
 func ReadIfExists(fsys vfs.FS, name string) ([]byte, error) {
-	if p, ok := vfs.ReadSmall(fsys, name); ok {
-		return p, nil
-	}
-	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	n, err := f.Size()
-	p := make([]byte, n)
-	if err == nil && n > 0 {
-		_, err = f.ReadAt(p, 0)
-	}
-	if err == io.EOF { // the file shrank meanwhile
-		err = nil
-	}
-	return p, errors.Join(err, f.Close())
+	p, _, err := vfs.ReadFile(fsys, name)
+	return p, err
 }
 
 // WriteUnsynced makes a file with content p, not synced.
