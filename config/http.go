@@ -127,12 +127,8 @@ func (b *Broker) hasListener(name string) bool {
 }
 
 func (b *Broker) acceptsTokens() bool {
-	for _, l := range b.Logins {
-		if l.SASL != nil && slices.ContainsFunc(l.SASL.Mechanisms, func(m Mechanism) bool { return m.Name == oauthBearer }) {
-			return true
-		}
-	}
-	return false
+	isBearer := func(m Mechanism) bool { return m.Name == oauthBearer }
+	return b.anyLogin(func(l Login) bool { return l.SASL != nil && slices.ContainsFunc(l.SASL.Mechanisms, isBearer) })
 }
 
 // httpTokens reads the OAUTHBEARER settings of an HTTP port that has a token issuer of its

@@ -67,8 +67,12 @@ type OAuth struct {
 
 // Authenticates reports whether a client can log in on any listener, by SASL or with a certificate.
 func (b *Broker) Authenticates() bool {
+	return b.anyLogin(func(l Login) bool { return l.SASL != nil || l.TLS.ClientAuth != "none" })
+}
+
+func (b *Broker) anyLogin(holds func(Login) bool) bool {
 	for _, l := range b.Logins {
-		if l.SASL != nil || l.TLS.ClientAuth != "none" {
+		if holds(l) {
 			return true
 		}
 	}

@@ -78,23 +78,11 @@ var protections = map[string]protection{
 
 func hasStore(b *Broker) bool { return b.Store.URL != "" }
 
-func anySASL(b *Broker) bool {
-	for _, l := range b.Logins {
-		if l.SASL != nil {
-			return true
-		}
-	}
-	return false
-}
+func anySASL(b *Broker) bool { return b.anyLogin(func(l Login) bool { return l.SASL != nil }) }
 
 func anyTLS(holds func(*TLS) bool) func(*Broker) bool {
 	return func(b *Broker) bool {
-		for _, l := range b.Logins {
-			if l.TLS != nil && holds(l.TLS) {
-				return true
-			}
-		}
-		return false
+		return b.anyLogin(func(l Login) bool { return l.TLS != nil && holds(l.TLS) })
 	}
 }
 
