@@ -261,6 +261,9 @@ func FuzzParse(f *testing.F) {
 		f.Add(quoted(c[0]))
 	}
 	f.Add(quoted(everything))
+	for _, alias := range []string{"a", "b", "c"} {
+		f.Add(quoted(record("R", member("a", "'int'", "'aliases':['"+alias+"']"), member("b", "'int'"))))
+	}
 	f.Fuzz(func(t *testing.T, text string) {
 		s, err := Parse(schema.Source{Text: text, New: true})
 		if err != nil {
@@ -271,11 +274,26 @@ func FuzzParse(f *testing.F) {
 			if err != nil || again.Text(form) != s.Text(form) || again.Key(false) != s.Key(false) {
 				t.Fatalf("%s does not parse as itself: %v", s.Text(form), err)
 			}
-			// A field's alias may name its neighbour, and then Java cannot read the schema's own data.
 			refusals, _ := again.Reads(s, schema.Strict)
-			if len(refusals) > 0 && !strings.Contains(fmt.Sprint(refusals), "AMBIGUOUS_FIELD") {
+			ambiguous := aliasNamesANeighbour(s) && strings.Contains(fmt.Sprint(refusals), "AMBIGUOUS_FIELD")
+			if len(refusals) > 0 && !ambiguous {
 				t.Fatalf("it does not read itself: %v", refusals)
 			}
 		}
 	})
+}
+
+// aliasNamesANeighbour reports whether a field has an alias that is the name of another field of
+// its record. Java then cannot read the schema's own data.
+func aliasNamesANeighbour(s schema.Schema) bool {
+	for _, n := range s.(*parsed).names {
+		for _, f := range n.fields {
+			for _, alias := range f.aliases {
+				if _, taken := n.index[alias]; taken && alias != f.name {
+					return true
+				}
+			}
+		}
+	}
+	return false
 }

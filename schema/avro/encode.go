@@ -24,7 +24,7 @@ func (s *parsed) encode(json []byte, standard bool) (schema.Payload, error) {
 	if _, err := schema.CheckValues(json); err != nil {
 		return schema.Payload{}, err
 	}
-	v, err := jsontree.Parse(json, jsontree.MaxRecordDepth)
+	v, err := jsontree.ParseWhole(json)
 	if err != nil {
 		return schema.Payload{}, err
 	}
@@ -279,8 +279,8 @@ func (e *encoder) arrayOrMap(n *node, v *jsontree.Value) fault {
 }
 
 // union encodes v as a union. It uses the branch that v names, or else the best-ranked branch that
-// can hold v. Two such branches are a fault, unless both are plain numbers. A default takes the
-// first.
+// can hold v. Two such branches are a fault, unless both are plain numbers: the choice then changes
+// no value. A default takes the first.
 func (e *encoder) union(n *node, v *jsontree.Value) fault {
 	var faults []fault
 	try := func(i int, v *jsontree.Value) bool {
@@ -303,7 +303,7 @@ func (e *encoder) union(n *node, v *jsontree.Value) fault {
 		for i, branch := range n.branches {
 			switch {
 			case chosen != nil && (e.mode != userValue || chosen.isPlainNumber() && branch.isPlainNumber()):
-			case e.steps < 0 || e.ambiguous || !e.fits(branch, v) || e.rankBranch(branch, v) != wanted || !try(i, v):
+			case e.steps < 0 || e.ambiguous || !e.fits(branch, v) || e.rankBranch(n, i, v) != wanted || !try(i, v):
 			case chosen == nil:
 				chosen = branch
 			default:
@@ -330,7 +330,9 @@ func (n *node) isPlainNumber() bool { return n.jsonKind() == jsontree.Number && 
 
 // The ranks of a union's branch for a value, the best first.
 const (
-	rankUsual = iota // Decode prints the branch as this kind of JSON value
+	rankUsual      = iota // Decode prints the branch as this kind of JSON value
+	rankNearDouble        // the number is printed the same, but its binary value differs
+	rankNearFloat
 	rankOther
 	rankRoundedDouble
 	rankRoundedFloat
@@ -339,19 +341,28 @@ const (
 
 // rankBranch says how well a union's branch suits a value. A branch that would round a number ranks
 // below one that would not.
-func (e *encoder) rankBranch(branch *node, v *jsontree.Value) int {
-	rounds := func(bits int) bool {
-		f, err := strconv.ParseFloat(v.Text, bits)
-		kept := jsontree.Value{Text: strconv.FormatFloat(f, 'e', -1, bits)}
-		return e.mode == userValue && (err != nil || kept.Decimal() != v.Decimal())
-	}
+func (e *encoder) rankBranch(union *node, i int, v *jsontree.Value) int {
+	branch := union.branches[i]
+	bits, near, rounded := 64, rankNearDouble, rankRoundedDouble
 	switch {
 	case branch.jsonKind() != v.Kind:
 		return rankOther
-	case branch.kind == kindFloat && rounds(32):
-		return rankRoundedFloat
-	case branch.kind == kindDouble && rounds(64):
-		return rankRoundedDouble
+	case e.mode != userValue || branch.kind != kindFloat && branch.kind != kindDouble:
+		return rankUsual
+	case branch.kind == kindFloat:
+		bits, near, rounded = 32, rankNearFloat, rankRoundedFloat
+	}
+	f, err := strconv.ParseFloat(v.Text, bits)
+	printsAsGiven := func(digits int) bool {
+		kept := jsontree.Value{Text: strconv.FormatFloat(f, 'e', digits, bits)}
+		return kept.Decimal() == v.Decimal()
+	}
+	const allDigits = 767 // of any double
+	switch {
+	case err != nil || !printsAsGiven(-1):
+		return rounded
+	case union.shapes[jsontree.Number] > 1 && !printsAsGiven(allDigits):
+		return near
 	}
 	return rankUsual
 }

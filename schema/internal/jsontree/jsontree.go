@@ -78,6 +78,11 @@ func (v *Value) Strings() ([]string, bool) {
 // Parse reads one value. Of two members with one name, the later counts.
 func Parse(text []byte, maxDepth int) (*Value, error) { return new(parser).parse(text, maxDepth) }
 
+// ParseWhole reads a record, and refuses it if Parse would drop a value.
+func ParseWhole(text []byte) (*Value, error) {
+	return (&parser{whole: true}).parse(text, MaxRecordDepth)
+}
+
 func (p *parser) parse(text []byte, maxDepth int) (*Value, error) {
 	if err := Check(text, maxDepth); err != nil {
 		return nil, err
@@ -138,6 +143,7 @@ type parser struct {
 	err   error
 
 	jackson bool // see ParseAsJackson
+	whole   bool // see ParseWhole
 }
 
 // skipSeparators skips what separates values and returns the byte after it.
@@ -156,7 +162,7 @@ func (p *parser) value() Value {
 	kind := Number
 	switch p.skipSeparators() {
 	case '{':
-		return Value{Kind: Object, Items: withoutDuplicateKeys(p.items(true))}
+		return Value{Kind: Object, Items: p.withoutDuplicateKeys(p.items(true))}
 	case '[':
 		return Value{Kind: Array, Items: p.items(false)}
 	case '"':
@@ -217,13 +223,16 @@ func (p *parser) quoted() string {
 	return s
 }
 
-func withoutDuplicateKeys(members []Value) []Value {
+func (p *parser) withoutDuplicateKeys(members []Value) []Value {
 	if len(members) < 2 {
 		return members
 	}
 	at, kept := map[string]int{}, members[:0]
 	for _, m := range members {
 		if i, ok := at[m.Name]; ok {
+			if p.whole && p.err == nil && !slices.Equal(kept[i].Append(nil, Canonical), m.Append(nil, Canonical)) {
+				p.err = fmt.Errorf("an object has two values for the member %s", Quote(m.Name))
+			}
 			kept[i] = m
 			continue
 		}
