@@ -93,6 +93,12 @@ type Warner interface {
 	Warnings(earlier Schema) []string
 }
 
+// Counted is a Schema whose records name their message by its position.
+type Counted interface {
+	// Miscounts has a sentence for each client library that gives a message another position.
+	Miscounts() []string
+}
+
 // Form is a way to print a schema. The values of Resolved and Serialized are those of the API's
 // parameter "format".
 type Form string

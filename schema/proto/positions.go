@@ -105,6 +105,41 @@ func nameAt(file *fileProto, path []int, countEntries bool) string {
 	return name
 }
 
+// Miscounts implements schema.Counted.
+func (s *parsed) Miscounts() (notes []string) {
+	for _, client := range []struct {
+		name, does   string
+		countEntries bool
+	}{{"Python", "write", true}, {"JavaScript", "write and read", false}} {
+		name := firstMiscounted(s.root.MessageType, s.protocRoot.MessageType, client.countEntries)
+		if name != "" {
+			notes = append(notes, fmt.Sprintf("with this id, Confluent's %s client can %s a record of the nested "+
+				"message %.200s as another message; declare nested messages that are records before all maps and groups",
+				client.name, client.does, name))
+		}
+	}
+	return notes
+}
+
+// firstMiscounted returns the name of the first message that has another position for a client.
+func firstMiscounted(positioned, counted []*messageProto, countEntries bool) string {
+	if !countEntries {
+		counted = slices.DeleteFunc(slices.Clone(counted), isMapEntry)
+	}
+	for i, m := range positioned {
+		if isMapEntry(m) {
+			continue
+		}
+		if i >= len(counted) || counted[i].GetName() != m.GetName() {
+			return m.GetName()
+		}
+		if inner := firstMiscounted(m.NestedType, counted[i].NestedType, countEntries); inner != "" {
+			return join(m.GetName(), inner)
+		}
+	}
+	return ""
+}
+
 // pathOf finds a message by its name, with or without the package. "" is the first message.
 func (s *parsed) pathOf(name string) ([]int, error) {
 	if len(s.root.MessageType) == 0 {

@@ -33,6 +33,12 @@ type userCall struct {
 // ClusterID implements routes.Backend.
 func (u *userCall) ClusterID() string { return u.o.ClusterID() }
 
+// Warn implements routes.Backend.
+func (u *userCall) Warn(v state.Version) {
+	u.o.Logger.Warn("a new version of a schema has warnings",
+		"subject", v.Subject, "version", v.Version, "id", v.ID, "warnings", v.Warnings)
+}
+
 // Admit implements routes.Backend. It asks the leader only before it refuses.
 func (u *userCall) Admit(ctx context.Context, check func(state.View) error) error {
 	if now := u.copy.shown.Load(); now != nil && u.checkOwner(now) == nil && check(u.view(now)) == nil {

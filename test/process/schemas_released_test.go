@@ -82,7 +82,13 @@ func TestSchemasOfTheReleaseKeepTheirIDs(t *testing.T) {
 		b.Stop()
 		b.SetBinary(binary)
 		b.Start()
-		if after := registerAll(); after != before {
+		after := registerAll()
+		if binary != released { // the one difference: the answer for the event has a warning
+			warning := regexp.MustCompile(`,"warnings":\["[^"]*Python[^"]*Event\.Paid[^"]*"\]`).FindString(after)
+			demandText(t, warning, "Event.Paid")
+			after = strings.Replace(after, warning, "", 1)
+		}
+		if after != before {
 			t.Errorf("%s answers\n%s\nin place of\n%s", binary, after, before)
 		}
 		if binary == released {

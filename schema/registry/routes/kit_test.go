@@ -20,6 +20,8 @@ type registry struct {
 	log   []state.Record
 	may   func(state.Need) bool
 	twice bool // each change is sent again, as after a lost answer
+
+	warned []string
 }
 
 func newRegistry(t testing.TB) *registry {
@@ -33,6 +35,8 @@ func (r *registry) Admit(ctx context.Context, check func(state.View) error) erro
 }
 
 func (r *registry) AllPatterns() bool { return true }
+
+func (r *registry) Warn(v state.Version) { r.warned = append(r.warned, v.Warnings...) }
 
 func (r *registry) Reserve(context.Context, int) error { return nil }
 

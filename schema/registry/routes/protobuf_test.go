@@ -72,3 +72,25 @@ func TestOtherPositionsGetAnotherID(t *testing.T) {
 	r.want(`PUT /config/java {"compatibility":"FULL"}`, "…")
 	r.register("java?normalize=true", before, 2, 1)
 }
+
+func TestARegistrationNamesTheMessageThatAClientMiscounts(t *testing.T) {
+	const entry = `repeated AEntry a = 1; message AEntry { option map_entry = true; bool key = 1; bool value = 2; }`
+	for i, c := range [][3]string{ // the subject, the content of the message, the warning
+		{"s", `map<bool, bool> a = 1; message N {}`, "Python…M.N "},
+		{"s", entry + `message N {}`, "JavaScript…M.N "},
+		{"s?normalize=true", entry + `message N {}`, "Python…M.N "},
+		{"s", `message N { message A {} map<bool, bool> a = 1; message B {} }`, "Python…M.N.B "},
+		{"s", `message N {} map<bool, bool> a = 1;`, ""},
+		{"s", `message N {}` + entry, ""},
+	} {
+		r, text := newRegistry(t), proto("message M {"+c[1]+"} message Other {}")
+		r.register(c[0], text, 1, 1)
+		r.register(c[0], text, 1, 1)
+		if c[2] == "" && len(r.warned) > 0 || c[2] != "" && len(r.warned) != 1 {
+			t.Errorf("case %d: the log has %q", i, r.warned)
+		}
+		if c[2] != "" {
+			r.want("POST /subjects/s/versions"+strings.TrimPrefix(c[0], "s")+" "+text, `…"warnings":["…`+c[2]+"…")
+		}
+	}
+}

@@ -42,6 +42,8 @@ type Backend interface {
 	ClusterID() string
 	// AllPatterns reports whether patterns that need backtracking are enforced.
 	AllPatterns() bool
+	// Warn logs the warnings of a new version, because serializers do not show them.
+	Warn(state.Version)
 }
 
 // Call is a request of the API. It arrives over HTTP, or from kctl inside a Kafka request.

@@ -186,7 +186,9 @@ func register(r *request) ([]byte, error) {
 		result, err = r.write(c)
 		found = result.Version
 	}
-	found.Warnings = r.unenforced(found)
+	if found.Warnings = r.warnings(found); !known && len(found.Warnings) > 0 {
+		r.backend.Warn(found)
+	}
 	if err != nil || r.requestedForm(found.Type) == schema.Stored {
 		return jsonAnswer(found, err)
 	}

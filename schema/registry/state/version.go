@@ -23,7 +23,7 @@ type Version struct {
 	GUID    string `json:"guid,omitempty"`
 	Schema
 	Deleted bool `json:"deleted,omitempty"`
-	// Warnings, in the answer to a registration, name the rules that are not enforced.
+	// Warnings, in the answer to a registration, name skipped rules and miscounted messages.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
