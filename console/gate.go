@@ -59,7 +59,7 @@ func (g Gate) Admit(w http.ResponseWriter, r *http.Request) (_ Login, ok bool) {
 	if listed {
 		h.Set("Access-Control-Allow-Origin", origin)
 		h.Set("Access-Control-Allow-Credentials", "true")
-		h.Set("Access-Control-Expose-Headers", "Retry-After")
+		h.Set("Access-Control-Expose-Headers", "Retry-After, Karst-Warning")
 	}
 	refuse := func(status int, format string, args ...any) (Login, bool) {
 		g.Refuse(w, r, status, fmt.Sprintf(format, args...))

@@ -226,7 +226,7 @@ func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog)
 	}
 	ms := max(0, at.UnixMilli()) // negative numbers ask for the end, the start and the like
 	if timetext.MayBeOtherUnit(text) {
-		c.Warn("@%s is in 1970; numbers are milliseconds, not seconds or years", text)
+		c.Warn(timetext.OtherUnitWarning, "@"+text)
 	}
 	var topics []string
 	for _, g := range logs {

@@ -3,6 +3,7 @@ package rest
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -13,6 +14,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/recordops"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
 )
@@ -26,7 +28,8 @@ type call struct {
 	user  User
 	query url.Values
 
-	answered bool // the status is sent
+	answered bool   // the status is sent
+	warning  string // the first of the request
 
 	// batchBytes bounds a batch with several records. It comes from the topic's settings in the
 	// metadata image batchImage.
@@ -100,6 +103,23 @@ func (c *call) currentTopic(t *metadata.Topic) (*metadata.Topic, error) {
 // retry repeats a step that fails with a retriable error, as during a change of leaders.
 func (c *call) retry(step func() error) error {
 	return ops.Retry{Retriable: retriable, Pause: retryPause, Timeout: ops.FailoverTimeout}.Do(c.ctx, step)
+}
+
+// warn gives the answer a warning. It is a header, because streams and the REST Proxy's answers
+// have no place for one in their bodies.
+func (c *call) warn(format string, args ...any) {
+	if c.warning == "" {
+		c.warning = fmt.Sprintf(format, args...)
+		c.w.Header().Set("Karst-Warning", c.warning)
+	}
+}
+
+// warningMember returns the warning as a further member of a JSON object, or "".
+func (c *call) warningMember() string {
+	if c.warning == "" {
+		return ""
+	}
+	return string(recordops.AppendString([]byte(`,"warning":`), []byte(c.warning)))
 }
 
 // sendStatus sends the status. The content type is JSON unless the handler has set another.

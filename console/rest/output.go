@@ -147,11 +147,11 @@ func (o *output) add(ctx context.Context, r *kgo.Record) bool {
 	return true
 }
 
-func (o *output) page(at cursor, more bool) []byte {
+func (o *output) page(at cursor, more bool, warningMember string) []byte {
 	if o.count == 0 {
 		o.text = []byte(pageHead)
 	}
-	o.text = fmt.Appendf(o.text, "],\"cursor\":%q,\"more\":%t}\n", at, more)
+	o.text = fmt.Appendf(o.text, "],\"cursor\":%q,\"more\":%t%s}\n", at, more, warningMember)
 	o.updateReservation()
 	return o.text
 }

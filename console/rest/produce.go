@@ -219,7 +219,7 @@ func (w *write) answerOffsets() error {
 	if e, _ := w.failure(); e != nil {
 		status, head = e.status, beforeOffsets(jsonLine(e.v1()))
 	}
-	return w.answer(status, string(head), "]}", func(b []byte, s recordRef) []byte {
+	return w.answer(status, string(head), "]"+w.c.warningMember()+"}", func(b []byte, s recordRef) []byte {
 		b = strconv.AppendInt(append(b, `{"partition":`...), int64(s.partition), 10)
 		offset, e := s.outcome()
 		if e != nil {

@@ -3,7 +3,9 @@ package rest
 import (
 	"bytes"
 	"compress/gzip"
+	"encoding/json"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -107,5 +109,56 @@ func TestGzipHasTheLimitsOfOtherBodies(t *testing.T) {
 			return 0, true
 		}
 		r.expect(post, r.zip(strings.Repeat("x", 500_000)), 200, "", gzipped)
+	})
+}
+
+func TestATimeInSecondsGetsAWarning(t *testing.T) {
+	withRig(t, func(r *rig) {
+		const post, ndjson = "POST " + recordsPath, "Content-Type: application/x-ndjson"
+		const v2 = "Content-Type: application/vnd.kafka.json.v2+json"
+		wantLog := r.keepLog()
+		r.endless(1)
+		for digits, warns := range map[string]bool{"1700000000": true, "1700000000000": false} {
+			line := `{"value":1,"timestamp":` + digits + "}"
+			read := "GET " + recordsPath + "?start=@" + digits
+			for _, q := range []struct {
+				call, body, header string
+				inBody             bool
+			}{
+				{post, line, ndjson, true},
+				{"POST /topics/t", `{"records":[` + line + "]}", v2, false},
+				{read + "&max=1", "", "Accept: */*", true},
+				{read, "", "Accept: " + eventStream, false},
+			} {
+				c := r.begin(q.call, len(q.body), q.header)
+				go func() { _, _ = io.WriteString(c, q.body) }() // the status shows a failure
+				resp := r.response(c)
+				warning := resp.Header.Get("Karst-Warning")
+				if resp.StatusCode != 200 || strings.Contains(warning, digits+" is in 1970") != warns {
+					t.Errorf("%s %s: %s with the warning %q", q.call, q.body, resp.Status, warning)
+				}
+				if q.inBody {
+					var answer struct{ Warning string }
+					r.must(json.NewDecoder(resp.Body).Decode(&answer))
+					if answer.Warning != warning {
+						t.Errorf("%s: the body warns of %q, and the header of %q", q.call, answer.Warning, warning)
+					}
+				}
+				r.must(c.Close())
+			}
+			wantLog("=1", "=1")
+		}
+	})
+}
+
+func TestALineWithoutAValueDeletesNoKey(t *testing.T) {
+	withRig(t, func(r *rig) {
+		const post, ndjson = "POST " + recordsPath, "Content-Type: application/x-ndjson"
+		wantLog := r.keepLog()
+		r.expect(post, `{"key":"k"}`, 400, "no value", ndjson)
+		r.expect(post+"?key=k", "{}", 400, "no value", ndjson)
+		wantLog()
+		r.expect(post, `{"key":"k","value":null}`, 200, "", ndjson)
+		wantLog("k=")
 	})
 }

@@ -203,6 +203,9 @@ func (f *fetcher) offsetsAt(text string, logs []ops.PartitionLog, into map[ops.T
 	if err != nil {
 		return invalid("start: %v", err)
 	}
+	if timetext.MayBeOtherUnit(text) {
+		f.c.warn(timetext.OtherUnitWarning, "start=@"+text)
+	}
 	var partitions []int32
 	for _, g := range logs {
 		partitions = append(partitions, g.Partition)
@@ -248,7 +251,7 @@ func (f *fetcher) page(wait time.Duration) error {
 	if out.count > 0 {
 		f.at.turn = (f.at.turn + 1) % math.MaxInt32
 	}
-	return f.c.reply(http.StatusOK, out.page(f.at, f.hasUnreadRecords()))
+	return f.c.reply(http.StatusOK, out.page(f.at, f.hasUnreadRecords(), f.c.warningMember()))
 }
 
 // stream sends server-sent events until the client leaves or an error is not retriable. It reads no

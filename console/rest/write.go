@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/recordops"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -149,6 +150,8 @@ func (w *write) add(r *kgo.Record) error {
 	}
 	if r.Timestamp.IsZero() {
 		r.Timestamp = time.Now()
+	} else {
+		recordops.WarnOf1970(r.Timestamp, w.c.warn)
 	}
 	record := batch.Record{Timestamp: r.Timestamp.UnixMilli(), Key: r.Key, Value: r.Value}
 	size := recordOverhead + len(r.Key) + len(r.Value)

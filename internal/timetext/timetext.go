@@ -70,6 +70,9 @@ func Past(s string, now time.Time) (time.Time, error) {
 	return t, err
 }
 
+// OtherUnitWarning is the format of the warning for a text of which MayBeOtherUnit holds.
+const OtherUnitWarning = "%s is in 1970; numbers are milliseconds, not seconds or years"
+
 // MayBeOtherUnit reports whether s is a number that would be a time of our days if it counted
 // seconds or years. Time reads it as milliseconds, which is in 1970.
 func MayBeOtherUnit(s string) bool {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -33,6 +34,15 @@ func CheckTimestamp(text string, t time.Time) error {
 			"numbers are milliseconds since 1970", text)
 	}
 	return nil
+}
+
+// WarnOf1970 warns if a record's timestamp looks like seconds or like a spreadsheet's day number,
+// and not like milliseconds.
+func WarnOf1970(t time.Time, warn textfile.Warn) {
+	if t.UTC().Year() == 1970 {
+		warn("timestamp %d is in 1970, so retention may delete the record at once; "+
+			"numbers are milliseconds, not seconds or days", t.UnixMilli())
+	}
 }
 
 // RestoreTimestamps calls RestoreTimestamp for each record.

@@ -297,7 +297,7 @@ func recordFiller(c *cli.Context, defaults *kgo.Record, now time.Time, warn text
 		if err := recordops.CheckTimestamp(t, at); err != nil {
 			return nil, exit.Usagef("--timestamp %s", err)
 		}
-		checkTimestamp(&kgo.Record{Timestamp: at}, warn)
+		recordops.WarnOf1970(at, warn)
 	}
 	var headers []kgo.RecordHeader
 	for _, h := range c.StringSlice("header") {

@@ -180,17 +180,8 @@ func (s *jsonSource) Next() (*kgo.Record, error) {
 	if err != nil {
 		return nil, exit.About(fmt.Sprintf("line %d of the input", s.objects.Line()), err)
 	}
-	checkTimestamp(r, s.warn)
+	recordops.WarnOf1970(r.Timestamp, s.warn)
 	return r, nil
-}
-
-// checkTimestamp warns if a record's timestamp looks like seconds or like a spreadsheet's day
-// number, and not like milliseconds.
-func checkTimestamp(r *kgo.Record, warn textfile.Warn) {
-	if r.Timestamp.UTC().Year() == 1970 {
-		warn("timestamp %d is in 1970, so retention may delete the record at once; numbers are milliseconds, not seconds or days",
-			r.Timestamp.UnixMilli())
-	}
 }
 
 func endOrUsage(err error) error {

@@ -92,7 +92,7 @@ func (s *tableSource) Next() (*kgo.Record, error) {
 			return nil, exit.Usagef("line %d, column %s: %s", row.Line, s.table.Headings[i], err)
 		}
 	}
-	checkTimestamp(r, s.warn)
+	recordops.WarnOf1970(r.Timestamp, s.warn)
 	return r, nil
 }
 

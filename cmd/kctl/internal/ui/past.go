@@ -20,7 +20,7 @@ func (s *Session) PastTime(c *cli.Context, flag string) (time.Time, error) {
 	}
 	s.Say("--%s is %s (%s)", flag, units.FormatMillis(t.UnixMilli()), units.FormatAgo(t, now))
 	if timetext.MayBeOtherUnit(text) {
-		s.Warn("%s is in 1970; numbers are milliseconds, not seconds or years", text)
+		s.Warn(timetext.OtherUnitWarning, text)
 	}
 	return t, nil
 }
