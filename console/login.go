@@ -46,6 +46,9 @@ type Login struct {
 	// Revoked and Watch end the requests in progress. They are nil if security is off.
 	Revoked protocol.Ended
 	Watch   Watch
+	// OnRevoked calls end when the login is revoked, until stop is called. It ends an idle session,
+	// which would otherwise miss a revocation that is undone before its next request.
+	OnRevoked func(end func(cause error)) (stop func())
 }
 
 // admit decides whether a request may reach its page. It checks the Host header and the login.

@@ -11,12 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/relay"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
@@ -73,4 +75,20 @@ func TestOneUsersLiveTailsLeaveAShareForOthers(t *testing.T) {
 		t.Errorf("one more tail: %d", status)
 	}
 	c.browser(c.ca.Issue("ops")).tail()
+}
+
+func TestForgettingARevocationBringsNoSessionBack(t *testing.T) {
+	c := startCompany(t)
+	admin := connect(t, c.broker.Bootstrap(), kgo.SoftwareNameAndVersion("kctl", "test"), kgo.MaxVersions(nil))
+	byPassword, bySignOn := c.browser(), c.browser()
+	byPassword.post(200, "/topics", "do=Log in&user=ann&password=canary")
+	bySignOn.expect(200, bySignOn.signOn("/topics", "name=ann"), "")
+	for _, undo := range []bool{false, true} {
+		retry(t, func() error { // until the cluster's level has risen
+			done, err := private.Revoke.Call(t.Context(), admin, private.RevokeRequest{Principal: "User:ann", Undo: undo})
+			return cmp.Or(err, done.Err())
+		})
+	}
+	byPassword.expect(401, "/topics", "")
+	bySignOn.expect(401, "/topics", "")
 }

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"maps"
 	"sync"
 	"time"
 )
@@ -19,6 +18,7 @@ const (
 type session struct {
 	Login
 	expires time.Time
+	unwatch func() // stops OnRevoked
 }
 
 // sessions holds the login sessions, in the memory of one broker. A browser that is not logged in
@@ -41,17 +41,20 @@ func (s *sessions) sign(parts ...string) string {
 }
 
 func (s *sessions) start(cookie string, login Login) {
+	unwatch := login.OnRevoked(func(error) { s.end(cookie) })
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now, own := time.Now(), 0
-	maps.DeleteFunc(s.byCookie, func(_ string, old session) bool {
+	for oldCookie, old := range s.byCookie {
 		same := old.Principal == login.Principal
 		if same {
 			own++
 		}
-		return now.After(old.expires) || same && own >= sessionsPerUser
-	})
-	s.byCookie[cookie] = session{login, now.Add(sessionLifetime)}
+		if now.After(old.expires) || same && own >= sessionsPerUser {
+			s.endLocked(oldCookie)
+		}
+	}
+	s.byCookie[cookie] = session{login, now.Add(sessionLifetime), unwatch}
 }
 
 func (s *sessions) find(cookie string) (Login, bool) {
@@ -64,5 +67,12 @@ func (s *sessions) find(cookie string) (Login, bool) {
 func (s *sessions) end(cookie string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.byCookie, cookie)
+	s.endLocked(cookie)
+}
+
+func (s *sessions) endLocked(cookie string) {
+	if found, ok := s.byCookie[cookie]; ok {
+		found.unwatch()
+		delete(s.byCookie, cookie)
+	}
 }

@@ -151,9 +151,11 @@ func (h *httpLogins) finishLogin(r *http.Request, a loginAttempt, failure error)
 	} else { // a metrics scraper logs in with every request
 		h.n.audit.LogRecurring(event)
 	}
-	return console.Login{Principal: a.Principal, Groups: a.Groups, Holds: func(r *http.Request) bool {
-		return ended() == nil && (a.valid == nil || a.valid(r) == nil)
-	}, Revoked: ended, Watch: h.watch(a, ended, event)}, nil
+	return console.Login{
+		Principal: a.Principal, Groups: a.Groups, Revoked: ended, Watch: h.watch(a, ended, event),
+		Holds:     func(r *http.Request) bool { return ended() == nil && (a.valid == nil || a.valid(r) == nil) },
+		OnRevoked: func(end func(error)) func() { return h.n.server.Watch(ended, end) },
+	}, nil
 }
 
 // watch returns the Watch of a login. login is its line of the audit log.
