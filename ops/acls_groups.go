@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -36,32 +38,66 @@ func (c Client) WarnOfIdleACLs(ctx context.Context, bindings []acl.Binding) {
 		principals = append(principals, b.Principal)
 	}
 	c.WarnOfSlips(principals...)
-	misspelled := func(b acl.Binding) bool {
-		return !b.ForGroup() && strings.HasPrefix(strings.ToLower(b.Principal), "group:")
-	}
-	if !slices.ContainsFunc(bindings, acl.Binding.ForGroup) && !slices.ContainsFunc(bindings, misspelled) {
+	unknown := slices.IndexFunc(bindings, func(b acl.Binding) bool {
+		return !b.ForGroup() && !strings.HasPrefix(b.Principal, "User:")
+	})
+	forGroups := slices.ContainsFunc(bindings, acl.Binding.ForGroup)
+	if unknown < 0 && !forGroups {
 		return
 	}
+	support := c.groupSupport(ctx)
+	if unknown >= 0 && support.answered {
+		c.Warn("the principal %q never matches: write User:NAME or Group:NAME", bindings[unknown].Principal)
+	}
+	if forGroups {
+		support.warn(c.Warn)
+	}
+}
+
+// WarnIfGroupsIdle warns unless every broker applies all ACLs of groups.
+func (c Client) WarnIfGroupsIdle(ctx context.Context) { c.groupSupport(ctx).warn(c.Warn) }
+
+// groupSupport says which brokers apply the ACLs of groups. Each has its own setting for that.
+type groupSupport struct {
+	answered         bool // by any broker; Apache Kafka does not answer
+	waiting          bool // for the cluster's level
+	ignoring, silent []int32
+}
+
+func (c Client) groupSupport(ctx context.Context) (s groupSupport) {
+	ids, _ := c.Brokers(ctx) // the caller's own requests report a cluster that does not answer
+	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
+	defer cancel()
 	q := private.ACLQuestion{
 		Principal: acl.Everyone, Operation: int8(acl.Describe), ResourceType: int8(acl.Cluster), Resource: acl.ClusterName,
 	}
-	d, err := private.CheckACL.Call(ctx, c.Kafka, q)
-	if err != nil || d.Err() != nil {
-		return
+	decisions, errs := make([]private.ACLDecision, len(ids)), make([]error, len(ids))
+	tasks.Each(len(ids), len(ids), func(i int) {
+		decisions[i], errs[i] = private.CheckACL.Call(ctx, c.Kafka.Broker(int(ids[i])), q)
+	})
+	for i, d := range decisions {
+		if errs[i] != nil || d.Err() != nil {
+			s.silent = append(s.silent, ids[i])
+			continue
+		}
+		s.answered, s.waiting = true, s.waiting || d.GroupsWait
+		if !d.ReadsGroups {
+			s.ignoring = append(s.ignoring, ids[i])
+		}
 	}
-	if i := slices.IndexFunc(bindings, misspelled); i >= 0 {
-		c.Warn("the principal %q never matches: a group is written Group:NAME", bindings[i].Principal)
-	}
-	c.WarnIfGroupsIdle(d)
+	return s
 }
 
-// WarnIfGroupsIdle warns if the broker that has decided does not apply all ACLs of groups.
-func (c Client) WarnIfGroupsIdle(d private.ACLDecision) {
-	switch {
-	case !d.ReadsGroups:
-		c.Warn("the ACLs of groups do not apply, not even a Deny: " +
-			"set karst.sasl.oauthbearer.groups.claim.name on every broker")
-	case d.GroupsWait:
-		c.Warn("until the cluster is at level 4, a group allows nothing, and only upgraded brokers apply its Deny")
+func (s groupSupport) warn(warn func(format string, args ...any)) {
+	if len(s.ignoring) > 0 {
+		warn("on %s the ACLs of groups do not apply, not even a Deny: "+
+			"set karst.sasl.oauthbearer.groups.claim.name on every broker", health.BrokerList(s.ignoring))
+	}
+	if s.waiting {
+		warn("until the cluster is at level 4, a group allows nothing, and only upgraded brokers apply its Deny")
+	}
+	if s.answered && len(s.silent) > 0 {
+		warn("there is no answer from %s, so it is unknown whether the ACLs of groups apply there",
+			health.BrokerList(s.silent))
 	}
 }

@@ -231,6 +231,7 @@ func TestACLsOfGroups(t *testing.T) {
 	s.says("acl create --allow Group:staff --op read --topic *", 0, "!"+idle)
 	s.says("acl create --deny Group:contractors --op all --topic payroll", 0, "!"+idle)
 	s.says("acl create --deny group:interns --op all --topic payroll", 0, "never matches")
+	s.says("acl create --deny Groups:interns --op all --topic payroll", 0, "never matches")
 	s.says(check+" --member-of Group:contractors -o json", exit.Denied, `"group": ?"Group:contractors"`)
 	s.says(check, 0, "true +Allow Group:staff", "!warning")
 	s.says("acl check Group:staff read topic:payroll", 0, "true +Allow Group:staff")

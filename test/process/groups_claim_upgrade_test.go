@@ -34,6 +34,10 @@ func TestGroupsWaitForTheLastUpgrade(t *testing.T) {
 	})
 	c.MustKctl("acl", "create", "--allow", "Group:staff", "--op", "read", "--topic", "shared")
 	c.MustKctl("acl", "create", "--deny", "Group:contractors", "--op", "read", "--topic", "here")
+	for _, command := range [][]string{{"acl", "list"}, {"acl", "check", "Group:contractors", "read", "topic:here"}} {
+		_, said, _ := c.Kctl(command...)
+		demandText(t, said, "on broker 2 the ACLs of groups do not apply")
+	}
 
 	read := func(topic string, groups ...string) (int, string) {
 		r := certstest.Must(http.NewRequestWithContext(within(t), http.MethodGet,

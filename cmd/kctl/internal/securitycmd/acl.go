@@ -294,7 +294,7 @@ func aclCheck(s *ui.Session, c *cli.Context) ([]private.ACLDecision, error) {
 	}
 	l.WarnOfSlips(q.Principal)
 	if len(q.Groups) > 0 || strings.HasPrefix(q.Principal, acl.GroupPrefix) {
-		l.WarnIfGroupsIdle(d)
+		l.WarnIfGroupsIdle(ctx)
 	}
 	if !d.Allowed {
 		err = &exit.Error{Status: exit.Denied, Text: fmt.Sprintf("%s may not %s %s", q.Principal, c.Args().Get(1), c.Args().Get(2))}
