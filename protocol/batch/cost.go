@@ -79,6 +79,7 @@ func (r *Rules) recompressionMemory(source Codec, size int) int {
 	return encoderMemory(r.storedCodec(source), r.Level) + 2*min(size, sizeLimitOrDefault(r.MaxBytes), formatLimit/8)
 }
 
+// encoderMemory bounds what an encoder allocates, once its window is full.
 func encoderMemory(c Codec, level int) int {
 	switch {
 	case c == None:
@@ -87,8 +88,10 @@ func encoderMemory(c Codec, level int) int {
 		return 2 << 20
 	case zstdEncoderLevel(level) == zstd.SpeedBestCompression:
 		return 40 << 20
+	case zstdEncoderLevel(level) == zstd.SpeedBetterCompression:
+		return 8 << 20
 	}
-	return 4 << 20
+	return 5 << 20
 }
 
 // decoderMemory bounds what a stream allocates for a payload that may decompress to limit bytes.

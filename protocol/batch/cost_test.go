@@ -97,3 +97,20 @@ func TestHugeRecordIsNotGathered(t *testing.T) {
 		t.Errorf("conversion for a producer: %d KiB allocated", n>>10)
 	}
 }
+
+func TestEncoderMemoryCoversEachLevelOfZstd(t *testing.T) {
+	for _, level := range []int{1, 0, 7, 22} {
+		got := cold(func() {
+			p := newCompressor(Zstd, level, nil, 1<<20, false)
+			if err := p.write(make([]byte, 2*zstdPackWindow)); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := p.finish(); err != nil {
+				t.Fatal(err)
+			}
+		})
+		if claimed := encoderMemory(Zstd, level); got > claimed {
+			t.Errorf("level %d: %d KiB allocated, %d KiB claimed", level, got>>10, claimed>>10)
+		}
+	}
+}
