@@ -148,10 +148,11 @@ memoryload: build ## 1,000 slow and greedy clients, mixed and kind by kind, with
 consoleload: build ## pages and idle CPU with 40,000 partitions and 10,000 groups on three brokers; needs a quiet machine
 	KCTL=$(CURDIR)/bin/kctl go test -tags consoleload -count=1 -timeout 30m -v -run TestConsoleOfALargeCluster ./test/process
 
-# EARLIER=path/to/kctl adds that binary to the rounds. FLAGS go to the tests: FLAGS='-run Workloads'.
-compare: build ## Karst beside Apache Kafka, into docs/performance.md; needs a quiet machine and 35 GB of disk
-	KCTL=$(CURDIR)/bin/kctl scripts/compare.sh -page $(CURDIR)/docs/performance.md -earlier '$(abspath $(EARLIER))' $(FLAGS)
-	$(if $(FLAGS),,go test -count=1 -v -run TestCutoverOfAThousandPartitions ./test/mirror -args -timed)
+# It fails on a regression against the last release, or against EARLIER=path/to/kctl; EARLIER=none leaves that out.
+# FLAGS go to the tests: FLAGS='-run Release/one/everyday'.
+compare: build ## Karst beside Apache Kafka, into docs/performance.md; needs root, a quiet machine and 35 GB of disk
+	KCTL=$(CURDIR)/bin/kctl scripts/compare.sh -page $(CURDIR)/docs/performance.md \
+		-earlier '$(if $(filter none,$(EARLIER)),none,$(abspath $(EARLIER)))' $(FLAGS)
 
 ostest: ## full disks, failing syncs, few descriptors, system calls; as root, with strace
 	go test -count=1 -timeout 20m -tags ostest -run TestOS ./test/process

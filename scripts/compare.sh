@@ -1,9 +1,10 @@
 #!/bin/bash
-# Runs the measurements of docs/performance.md. Installs Java, and Kafka's jars from Maven Central.
+# Runs the measurements of docs/performance.md. Installs Java, kcat, and Kafka's jars from Maven Central.
 #   scripts/compare.sh [flags of go test and of test/compare]
 #   scripts/compare.sh -run 'Tiering|Backup'     only the store's goals; it needs 35 GB of disk
 #   -page FILE     writes the figures into that page, and the README above it; else they are logged
 #   BUILD=dir      where the jars are kept (default build/compare)
+#   TMPDIR=dir     where the brokers' data is; the writes of its block device are counted
 set -eu
 cd "$(dirname "$0")/.."
 BUILD=$(mkdir -p "${BUILD:-build/compare}" && cd "${BUILD:-build/compare}" && pwd)
@@ -11,6 +12,8 @@ BUILD=$(mkdir -p "${BUILD:-build/compare}" && cd "${BUILD:-build/compare}" && pw
 . scripts/tools.sh
 need java openjdk-17-jdk-headless
 need mvn maven
+need kcat kcat
+need ip iproute2
 # jars DIR POM downloads the libraries that a file in test/compare names.
 jars() {
   [ "$1/.complete" -nt "test/compare/$2" ] && return
@@ -22,4 +25,4 @@ export KAFKA_JARS=$BUILD/kafka MIRROR_MAKER_JARS=$BUILD/mirrormaker
 jars "$KAFKA_JARS" kafka/pom.xml
 jars "$MIRROR_MAKER_JARS" mirrormaker/pom.xml
 unset GOGC GOMEMLIMIT # the brokers run with their defaults
-go test -tags compare -count=1 -timeout 60m -v ./test/compare "$@"
+go test -tags compare -count=1 -timeout 120m -v ./test/compare "$@"

@@ -31,16 +31,15 @@ const (
 	chartTop, chartBar, chartGap      = 70, 16, 12
 )
 
-// chart draws a bar for each result, from Kafka's line on an axis that doubles. Results of one
+// chart draws a bar for each row, from Kafka's line on an axis that doubles. Rows of one
 // workload stand together.
-func chart(results []result) string {
+func chart(rows []row) string {
 	first, last, bottom := -1.0, 2.0, chartTop // powers of two
-	tops := make([]int, len(results))
-	for i, r := range results {
-		if low, _, high := spreadOf(r.lead(r.kafka)); low > 0 {
-			first, last = min(first, math.Floor(math.Log2(low))), max(last, math.Ceil(math.Log2(high)))
-		}
-		if i > 0 && results[i-1].workload != r.workload {
+	tops := make([]int, len(rows))
+	for i, r := range rows {
+		low, _, high := r.lead()
+		first, last = min(first, math.Floor(math.Log2(low))), max(last, math.Ceil(math.Log2(high)))
+		if i > 0 && rows[i-1].workload != r.workload {
 			bottom += chartGap
 		}
 		tops[i], bottom = bottom, bottom+chartBar
@@ -59,15 +58,12 @@ func chart(results []result) string {
 		draw(`<path class="%s" d="M%.1f %dV%d"/>`, class, x(math.Exp2(power)), chartTop-6, bottom+6)
 		draw(`<text x="%.1f" y="%d" text-anchor="middle">%s</text>`, x(math.Exp2(power)), bottom+22, label)
 	}
-	for i, r := range results {
-		if i == 0 || results[i-1].workload != r.workload {
+	for i, r := range rows {
+		if i == 0 || rows[i-1].workload != r.workload {
 			draw(`<text x="16" y="%d">%s</text>`, tops[i]+12, html.EscapeString(r.workload))
 		}
-		low, mid, high := spreadOf(r.lead(r.kafka))
-		if !(low > 0) {
-			continue // nothing was measured
-		}
-		class := map[bool]string{false: "rate", true: "cost"}[r.cost]
+		low, mid, high := r.lead()
+		class := map[bool]string{false: "rate", true: "cost"}[isCost(r.figure)]
 		draw(`<rect class="%s" x="%.1f" y="%d" width="%.1f" height="%d"/>`,
 			class, x(min(mid, 1)), tops[i]+1, math.Abs(x(mid)-x(1)), chartBar-2)
 		draw(`<path class="line" d="M%.1f %dv6m0 -3H%.1fm0 -3v6"/>`, x(low), tops[i]+chartBar/2-3, x(high))

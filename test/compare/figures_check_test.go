@@ -40,7 +40,7 @@ func scratchPage(t *testing.T, text string) func() string {
 	}
 }
 
-func TestPageGetsAMissedGoalBeforeTheTestFails(t *testing.T) {
+func TestPageMarksAMissedGoalAndNoTestFails(t *testing.T) {
 	other := blockStart("ab") + "kept\n" + blockEnd
 	page := scratchPage(t, other+"text\n"+blockStart("a")+"old\n"+blockEnd+"more\n")
 	s := &stage{TB: t}
@@ -49,9 +49,6 @@ func TestPageGetsAMissedGoalBeforeTheTestFails(t *testing.T) {
 	f.add("rate", 84_321, "").atLeast(50_000)
 	f.beside("time", 1, 4, "s").atMost(0.5).oursAtMost(5)
 	f.beside("nothing measured", 0, 0, "s").atLeast(1)
-	if s.Failed() {
-		t.Fatal("the test has failed before its end")
-	}
 	s.end()
 	want := other + "text\n" + blockStart("a") + `
 | figure | Karst | Kafka | ratio | goal |
@@ -62,7 +59,7 @@ func TestPageGetsAMissedGoalBeforeTheTestFails(t *testing.T) {
 | nothing measured | 0 s | 0 s | NaN | ≥ 1: **missed** |
 
 ` + blockEnd + "more\n"
-	if page() != want || len(s.errors) != 2 {
+	if page() != want || s.Failed() {
 		t.Errorf("errors %q, and the page:\n%s", s.errors, page())
 	}
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/sys/unix"
 
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -82,6 +83,18 @@ func launch(t testing.TB, cmd *exec.Cmd) process {
 	return process(cmd.Process.Pid)
 }
 
+// output runs a program that must succeed, and returns its standard output.
+func output(t testing.TB, cmd *exec.Cmd) []byte {
+	t.Helper()
+	var said bytes.Buffer
+	cmd.Stderr = &said
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s%s", cmd, err, out[max(0, len(out)-2000):], &said)
+	}
+	return out
+}
+
 func writeFile(t testing.TB, format string, args ...any) string {
 	path := filepath.Join(t.TempDir(), "properties")
 	must(t, os.WriteFile(path, fmt.Appendf(nil, format, args...), 0o600))
@@ -110,22 +123,19 @@ func startKafka(t testing.TB) string {
 
 func launchKafka(t testing.TB, config string) {
 	formatKafka(t, config)
-	runKafka(t, config)
+	launch(t, kafkaCommand(t, config))
 }
 
 func formatKafka(t testing.TB, config string) {
-	format := java(t, "KAFKA_JARS", "kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", config)
-	if out, err := format.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	output(t, java(t, "KAFKA_JARS", "kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", config))
 }
 
-func runKafka(t testing.TB, config string) process {
-	return launch(t, java(t, "KAFKA_JARS", "-Xms1g", "-Xmx1g", "kafka.Kafka", config))
+func kafkaCommand(t testing.TB, config string) *exec.Cmd {
+	return java(t, "KAFKA_JARS", "-Xms1g", "-Xmx1g", "kafka.Kafka", config)
 }
 
-func awaitKafka(t testing.TB, addr string, n int) {
-	admin := kadm.NewClient(connect(t, addr))
+func awaitKafka(t testing.TB, addr string, n int, opts ...kgo.Opt) {
+	admin := kadm.NewClient(connect(t, addr, opts...))
 	await(t, "Kafka serves", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -191,15 +201,9 @@ type process int
 
 // cpu returns the user and system time so far.
 func (p process) cpu(t testing.TB) time.Duration {
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p))
-	must(t, err)
-	var ticks int
-	for _, field := range strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))[11:13] {
-		n, err := strconv.Atoi(field)
-		must(t, err)
-		ticks += n
-	}
-	return time.Duration(ticks) * 10 * time.Millisecond
+	var used unix.Timespec
+	must(t, unix.ClockGettime(^int32(p)<<3|2, &used)) // the clock of clock_getcpuclockid(3)
+	return time.Duration(used.Nano())
 }
 
 // residentMiB returns the resident size without pages of files, which is what a memory limit

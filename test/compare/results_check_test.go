@@ -12,37 +12,76 @@ import (
 )
 
 func someResults() []result {
-	failed := math.NaN()
+	none := math.NaN()
 	return []result{
-		{"write", gauge{name: "rate", goal: 2}, []float64{10, 90, 40}, []float64{10, 30, 10}, []float64{5, 30, 20}},
-		{"write", gauge{name: "CPU", unit: "s", cost: true, goal: 0.4}, []float64{1, failed}, []float64{2, 2}, nil},
-		{"read <hot>", gauge{name: "rate", noWorse: true}, []float64{1, 1}, []float64{2, 2}, []float64{2, 3}},
-		{"broken", gauge{name: "rate", goal: 1}, []float64{failed}, []float64{1}, nil},
+		{"write", gauge{name: "records/s", goal: 2}, []float64{10, 90, 40}, []float64{10, 30, 10}, []float64{5, 30, 20}},
+		{"write", gauge{name: "CPU", unit: "s", goal: 0.4}, []float64{1, none}, []float64{2, 2}, nil},
+		{"read <hot>", gauge{name: "records/s"}, []float64{1, 1, 1}, []float64{2, 2, 2}, []float64{none, 2, 2}},
+		{"broken", gauge{name: "records/s", goal: 1}, []float64{none}, []float64{1}, nil},
 	}
 }
 
+// rowsIn returns the results as they are read from a page.
+func rowsIn(results []result) []row {
+	return rowsOf(blockStart("a")+resultsTable(results, "Karst", "Kafka", "old")+blockEnd, "a", "absent")
+}
+
 func TestTableTakesRatiosWithinRounds(t *testing.T) {
-	table := resultsTable(someResults(), "old")
+	slow := result{"sync", gauge{name: "p99", unit: "ms", within: 5}, []float64{8}, []float64{2}, nil}
+	table := resultsTable(append(someResults(), slow), "Karst", "Kafka", "old")
 	for _, want := range []string{
-		"| write | rate | 40.0 | 10.0 | **3.00** | 1.00–4.00 | 20.0 (1.00) | ≥ 2 |\n",
-		"| | CPU | 1.00 s | 2.00 s | **0.50** | 0.50–0.50 | NaN s (NaN) | ≤ 0.4: **missed** |\n",
-		"| no worse: **missed** |\n",
-		"| ≥ 1: **missed** |\n",
+		"| write | records/s | 40.0 | 10.0 | **3.00** | 1.00–4.00 | ≥ 2 | 20.0 |\n",
+		"| | CPU | 1.00 s | 2.00 s | **0.50** | 0.50–0.50 | ≤ 0.4: **missed** | NaN s |\n",
+		"| 2.00: **regression** |\n",
+		"| ≥ 1: **missed** |",
+		"| ≤ 5 ms more: **missed** |",
 	} {
 		if !strings.Contains(table, want) {
 			t.Errorf("%q is not in\n%s", want, table)
 		}
 	}
-	if table := resultsTable(someResults(), ""); strings.Contains(table, "(") {
+	if table := resultsTable(someResults(), "Karst", "Kafka", ""); strings.Contains(table, "20.0") {
 		t.Errorf("a column for no earlier binary:\n%s", table)
 	}
 }
 
-func TestHeadlineNamesTheBestAndTheWorst(t *testing.T) {
-	r := someResults()
-	table := headline(r[1], []result{r[2], r[0]})
-	if !strings.Contains(table, "**best:** write | rate | 40.0") || !strings.Contains(table, "**worst:** read") {
-		t.Error(table)
+func TestOnlyALossBeyondTheNoiseIsARegression(t *testing.T) {
+	for _, c := range []struct {
+		why, figure   string
+		ours, earlier []float64
+		want          bool
+	}{
+		{"dearer", "CPU", []float64{12, 13, 12}, []float64{10, 11, 10}, true},
+		{"slower", "records/s", []float64{10, 11, 10}, []float64{math.NaN(), math.NaN(), 12}, true},
+		{"cheaper", "CPU", []float64{10, 11, 10}, []float64{12, 13, 12}, false},
+		{"faster", "records/s", []float64{12, 13, 12}, []float64{10, 11, 10}, false},
+		{"our noise", "CPU", []float64{12, 15, 12}, []float64{10, 11, 10}, false},
+		{"its noise", "CPU", []float64{12, 13, 12}, []float64{10, 11, 8}, false},
+		{"under 5 %", "CPU", []float64{104, 104, 104}, []float64{100, 100, 100}, false},
+		{"unknown noise", "CPU", []float64{20}, []float64{10}, false},
+		{"no earlier binary", "CPU", []float64{12, 13, 12}, nil, false},
+	} {
+		if got := (result{gauge: gauge{name: c.figure}, ours: c.ours, earlier: c.earlier}).regressed(); got != c.want {
+			t.Errorf("%s: regressed is %v", c.why, got)
+		}
+	}
+}
+
+func TestHeadlineNamesTheWorstOfAllFigures(t *testing.T) {
+	disk := result{"read <hot>", gauge{name: "disk writes"}, []float64{3000}, []float64{2}, nil}
+	results := slices.Insert(someResults(), 3, disk)
+	got := headline(rowsIn(results), pick{"**typical:** ", "write", "CPU"}, pick{"", "unmeasured", "CPU"})
+	want := "| **typical:** write | CPU | 1.00 s | 2.00 s | 0.50 |\n" +
+		"| **worst:** read <hot> | disk writes | 3,000 | 2.00 | 1,500 |\n"
+	if !strings.HasSuffix(got, "|---|\n"+want) {
+		t.Error(got)
+	}
+}
+
+func TestBulletFitsThePage(t *testing.T) {
+	word := strings.Repeat("ä", 48)
+	if got := bullet("%[1]s %[1]s. %[1]s", word); got != "- "+word+" "+word+".\n  "+word+"\n" {
+		t.Error(got)
 	}
 }
 
@@ -55,7 +94,7 @@ func TestChartShowsALossLeftOfKafka(t *testing.T) {
 		} `xml:"rect"`
 		Texts []string `xml:"text"`
 	}
-	text := chart(someResults())
+	text := chart(rowsIn(someResults()))
 	if err := xml.Unmarshal([]byte(text), &svg); err != nil || strings.Contains(text, "NaN") || len(svg.Rects) != 6 {
 		t.Fatalf("%v in\n%s", err, text)
 	}
@@ -83,7 +122,7 @@ func TestPageHasNoBlockWithoutATest(t *testing.T) {
 		return found
 	}
 	tests, _ := filepath.Glob("*_test.go") // the pattern is valid
-	written := names(`\b(?:report|publish)\(t, "([\w-]+)"`, tests...)
+	written := names(`\b(?:(?:report|publish)\(t, |block: +)"([\w-]+)"`, tests...)
 	placed := names(`<!-- compare:([\w-]+) -->`, "../../docs/performance.md")
 	for _, name := range placed {
 		if !slices.Contains(written, name) {

@@ -3,6 +3,7 @@
 package compare
 
 import (
+	"crypto/x509"
 	"fmt"
 	"net"
 	"os"
@@ -14,38 +15,59 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/sys/unix"
 
+	"github.com/karstlog/karst/security/certs/certstest"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // target is a running cluster that workloads are aimed at.
 type target struct {
-	addr      string
-	processes []process
-	dirs      []string
+	addr, tlsAddr string
+	network       *network // nil: loopback
+	processes     []process
+	dirs          []string
 }
 
 // targetKind starts clusters of one program.
 type targetKind interface {
-	cluster(t *testing.T, brokers int) target
-	// empty prepares one broker without data, which launch starts.
+	cluster(t *testing.T, n *network, brokers int) target
+	// empty prepares one broker without data on loopback, which launch starts.
 	empty(t *testing.T) (addr string, launch func() process)
 }
 
-// targetSetting is all that both programs do not run with as shipped: deleted topics leave the disk
-// before the next run.
-const targetSetting = "log.segment.delete.delay.ms=50"
+// targetSettings are all that both programs do not run with as shipped: deleted topics leave the
+// disk before the next run, and a compaction begins at once.
+var targetSettings = []string{"log.segment.delete.delay.ms=50", "log.cleaner.backoff.ms=200"}
+
+// authority has issued the certificates of all brokers.
+var authority = certstest.NewCA("compare")
+
+// listeners returns the listeners for clients of a broker on that host, and the settings of its TLS.
+func (c *target) listeners(t *testing.T, host string) (string, []string) {
+	own := authority.Issue(host, func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.ParseIP(host)} })
+	c.addr, c.tlsAddr = host+":9092", host+":9094"
+	return "PLAINTEXT://" + c.addr + ",SSL://" + c.tlsAddr,
+		[]string{"ssl.keystore.type=PEM", "ssl.keystore.location=" + certstest.File(t, own.KeyPEM+own.CertPEM)}
+}
 
 // targetKarst is the path of a kctl.
 type targetKarst string
 
-func (binary targetKarst) cluster(t *testing.T, brokers int) (c target) {
-	started := proc.NewClusterOf(t, brokers, func(int) proc.Options {
-		return proc.Options{Binary: string(binary), Settings: []string{targetSetting}}
+func (binary targetKarst) cluster(t *testing.T, n *network, brokers int) target {
+	c, listeners := target{network: n}, make([]string, brokers)
+	started := proc.NewClusterOf(t, brokers, func(id int) proc.Options {
+		o := proc.Options{Binary: string(binary), Namespace: n.brokers, Host: n.host(t)}
+		listeners[id-1], o.Settings = c.listeners(t, o.Host)
+		o.Settings = append(o.Settings, targetSettings...)
+		return o
 	})
+	for i, b := range started.Brokers {
+		b.Listeners = listeners[i]
+	}
 	started.Start()
 	for _, b := range started.Brokers {
-		c.addr, c.processes, c.dirs = b.Addr, append(c.processes, process(b.PID())), append(c.dirs, b.Data)
+		c.processes, c.dirs = append(c.processes, process(b.PID())), append(c.dirs, filepath.Join(b.Data, "log"))
 	}
 	return c
 }
@@ -60,54 +82,53 @@ func (binary targetKarst) empty(t *testing.T) (string, func() process) {
 
 // targetKafka runs combined brokers and controllers. What its config/server.properties sets beyond
 // these lines has the default value, or serves features that no workload uses.
-type targetKafka struct{ formatted string } // a data directory of one broker
+type targetKafka struct{}
 
 const targetKafkaProperties = `process.roles=broker,controller
 node.id=%[1]d
 log.dirs=%[2]s
-listeners=PLAINTEXT://%[3]s,CONTROLLER://%[4]s
-advertised.listeners=PLAINTEXT://%[3]s
+listeners=%[3]s,CONTROLLER://%[4]s
+advertised.listeners=%[3]s
+listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT
 controller.listener.names=CONTROLLER
 controller.quorum.voters=%[5]s
 offsets.topic.replication.factor=1
 transaction.state.log.replication.factor=1
 transaction.state.log.min.isr=1
 log.initial.task.delay.ms=1000
-` + targetSetting + "\n"
+%[6]s
+`
 
-func newTargetKafka(t *testing.T) targetKafka {
-	k, addrs := targetKafka{t.TempDir()}, freeAddrs(t)
-	formatKafka(t, writeFile(t, targetKafkaProperties, 1, k.formatted, addrs[0], addrs[1], "1@"+addrs[1]))
-	return k
-}
-
-func (k targetKafka) cluster(t *testing.T, brokers int) (c target) {
-	var voters []string
-	addrs := freeAddrs(t)
-	clients, controllers := addrs[:3], addrs[3:]
+func (targetKafka) cluster(t *testing.T, n *network, brokers int) target {
+	c := target{network: n}
+	var hosts, voters, configs []string
 	for i := range brokers {
-		voters = append(voters, fmt.Sprint(i+1, "@", controllers[i]))
+		hosts = append(hosts, n.host(t))
+		voters = append(voters, fmt.Sprint(i+1, "@", hosts[i], ":9093"))
 	}
-	for i := range brokers {
-		dir := t.TempDir()
-		config := writeFile(t, targetKafkaProperties, i+1, dir, clients[i], controllers[i], strings.Join(voters, ","))
-		formatKafka(t, config)
-		c.addr, c.processes, c.dirs = clients[i], append(c.processes, runKafka(t, config)), append(c.dirs, dir)
+	for i, host := range hosts {
+		listeners, tls := c.listeners(t, host)
+		c.dirs = append(c.dirs, t.TempDir())
+		configs = append(configs, writeFile(t, targetKafkaProperties, i+1, c.dirs[i], listeners, host+":9093",
+			strings.Join(voters, ","), strings.Join(append(tls, targetSettings...), "\n")))
+		formatKafka(t, configs[i])
 	}
-	awaitKafka(t, c.addr, brokers)
+	for _, config := range configs {
+		c.processes = append(c.processes, launch(t, inside(n.brokers, kafkaCommand(t, config))))
+	}
+	awaitKafka(t, c.addr, brokers, n.dialer())
 	return c
 }
 
-func (k targetKafka) empty(t *testing.T) (string, func() process) {
-	dir, addrs := t.TempDir(), freeAddrs(t)
-	must(t, os.CopyFS(dir, os.DirFS(k.formatted)))
-	config := writeFile(t, targetKafkaProperties, 1, dir, addrs[0], addrs[1], "1@"+addrs[1])
-	return addrs[0], func() process { return runKafka(t, config) }
+func (targetKafka) empty(t *testing.T) (string, func() process) {
+	addrs := freeAddrs(t)
+	config := writeFile(t, targetKafkaProperties, 1, t.TempDir(), "PLAINTEXT://"+addrs[0], addrs[1], "1@"+addrs[1], "")
+	formatKafka(t, config)
+	return addrs[0], func() process { return launch(t, kafkaCommand(t, config)) }
 }
 
-// timeStart returns the milliseconds from starting a broker to its first acknowledged record, and
-// its MiB then.
-func timeStart(t *testing.T, kind targetKind) (ms, mib float64) {
+// timeStart measures from starting a broker to its first acknowledged record.
+func timeStart(t *testing.T, kind targetKind) sample {
 	addr, launch := kind.empty(t)
 	began, p := time.Now(), launch()
 	for ; time.Since(began) < time.Minute; time.Sleep(time.Millisecond + time.Since(began)/100) {
@@ -117,17 +138,29 @@ func timeStart(t *testing.T, kind targetKind) (ms, mib float64) {
 		}
 	}
 	target{addr: addr, dirs: []string{""}}.create(t, "first", 1)
-	return millis(time.Since(began)), p.statusMiB(t, "VmRSS")
+	return sample{startGauge.name: millis(time.Since(began)), memoryGauge.name: p.statusMiB(t, "VmRSS")}
 }
 
-// create returns when each partition has a record on all brokers.
-func (c target) create(t *testing.T, topic string, partitions int) {
-	client := connect(t, c.addr, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite(),
-		kgo.ProducerLinger(0), kgo.UnknownTopicRetries(-1), kgo.RecordDeliveryTimeout(time.Minute),
+func (c target) connect(t *testing.T, opts ...kgo.Opt) *kgo.Client {
+	if c.network != nil {
+		opts = append(opts, c.network.dialer())
+	}
+	return connect(t, c.addr, opts...)
+}
+
+// create returns when each partition has a record on all brokers. Settings are name=value.
+func (c target) create(t *testing.T, topic string, partitions int, settings ...string) {
+	client := c.connect(t, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite(),
+		kgo.ProducerLinger(0), kgo.UnknownTopicRetries(-1), kgo.RecordDeliveryTimeout(2*time.Minute),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))
 	defer client.Close()
+	configs := map[string]*string{}
+	for _, s := range settings {
+		name, value, _ := strings.Cut(s, "=")
+		configs[name] = &value
+	}
 	await(t, "a topic is created", func() bool { // Kafka listens before it has registered
-		_, err := kadm.NewClient(client).CreateTopic(t.Context(), int32(partitions), int16(len(c.dirs)), nil, topic)
+		_, err := kadm.NewClient(client).CreateTopic(t.Context(), int32(partitions), int16(len(c.dirs)), configs, topic)
 		if err != nil {
 			t.Log(err)
 		}
@@ -135,14 +168,14 @@ func (c target) create(t *testing.T, topic string, partitions int) {
 	})
 	var records []*kgo.Record
 	for p := range int32(partitions) {
-		records = append(records, &kgo.Record{Topic: topic, Partition: p, Value: []byte("first")})
+		records = append(records, &kgo.Record{Topic: topic, Partition: p, Key: []byte("first"), Value: []byte("first")})
 	}
 	must(t, client.ProduceSync(t.Context(), records...).FirstErr())
 }
 
 // remove returns when the topic's files are gone.
 func (c target) remove(t *testing.T, topic string) {
-	client := connect(t, c.addr)
+	client := c.connect(t)
 	defer client.Close()
 	_, err := kadm.NewClient(client).DeleteTopic(t.Context(), topic)
 	must(t, err)
@@ -152,4 +185,26 @@ func (c target) remove(t *testing.T, topic string) {
 			return len(left) > 0
 		})
 	})
+}
+
+// cpuSeconds returns the CPU time of all brokers so far.
+func (c target) cpuSeconds(t *testing.T) (sum float64) {
+	for _, p := range c.processes {
+		sum += p.cpu(t).Seconds()
+	}
+	return sum
+}
+
+// diskWrites returns the writes and bytes so far of the block device that holds TMPDIR.
+func diskWrites(t *testing.T) (writes, bytes float64) {
+	var dir unix.Stat_t
+	must(t, unix.Stat(os.TempDir(), &dir))
+	stat, err := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(dir.Dev), unix.Minor(dir.Dev)))
+	if err != nil {
+		t.Fatal("TMPDIR must be on a block device: ", err)
+	}
+	var other, sectors float64
+	_, err = fmt.Sscan(string(stat), &other, &other, &other, &other, &writes, &other, &sectors)
+	must(t, err)
+	return writes, sectors * 512
 }

@@ -77,6 +77,12 @@ func ReleasedAt(t testing.TB, level int) string {
 	return path
 }
 
+// LastRelease returns the commit of the newest release, and the path of its kctl.
+func LastRelease(t testing.TB) (commit, path string) {
+	t.Helper()
+	return releases[len(releases)-1].commit, ReleasedAt(t, len(releases))
+}
+
 // EachRelease runs a subtest with the kctl of each release.
 func EachRelease(t *testing.T, test func(t *testing.T, released string)) {
 	EachReleaseIn(t, 1, len(releases), test)

@@ -1,0 +1,166 @@
+//go:build compare && linux
+
+package compare
+
+import (
+	"bytes"
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+var (
+	slowPartitions = flag.Int("slow-partitions", 1000, "partitions that share 2,000 records a second")
+	slowTime       = flag.Duration("slow-time", 35*time.Second, "of a run on them; Linux writes back after 30 to 35 s")
+	fsyncTime      = flag.Duration("fsync-time", 5*time.Second, "measured time of a run with one durability")
+)
+
+const slowTopic, slowRate = "slow", 2000
+
+func slowName() string {
+	return fmt.Sprintf("%s records/s over %s partitions, 3 readers", thousands(slowRate), thousands(int64(*slowPartitions)))
+}
+
+func slowWorkloads(prefix string) func(*testing.T) []workload {
+	return func(*testing.T) []workload {
+		lines := clickEvents(100_000)
+		return []workload{{prefix + slowName(), []gauge{
+			{name: "CPU", unit: "cores", goal: 0.2},
+			{name: "writes to the disk", unit: "a second", goal: 1.5},
+			{name: "bytes to the disk", unit: "MB/s", goal: 2.5},
+		}, func(t *testing.T, c target) sample { return trickle(t, c, lines) }}}
+	}
+}
+
+// tally counts the bytes that are written to it.
+type tally struct{ atomic.Int64 }
+
+func (n *tally) Write(b []byte) (int, error) {
+	n.Add(int64(len(b)))
+	return len(b), nil
+}
+
+// trickle has librdkafka write the lines at slowRate, and three of its consumers read at the tail.
+func trickle(t *testing.T, c target, lines [][]byte) sample {
+	const perTick, perRecord = slowRate / 100, 64 // a reader prints that many bytes, which fill its buffer soon
+	read := make([]tally, 3)
+	for i := range read {
+		reader := c.kcat("", "-C -t %s -o end -q -f %s", slowTopic, strings.Repeat(".", perRecord))
+		reader.Stdout, reader.Stderr = &read[i], os.Stderr
+		must(t, reader.Start())
+		defer func() {
+			_ = reader.Process.Kill() // it may have ended
+			_ = reader.Wait()         // by the kill
+		}()
+	}
+	allHaveRead := func(records int) bool {
+		return min(read[0].Load(), read[1].Load(), read[2].Load()) >= int64(records*perRecord)
+	}
+	writer := c.kcat("", kcatProducer+"-t %s -z lz4", slowTopic)
+	input, err := writer.StdinPipe()
+	must(t, err)
+	launch(t, writer)
+	sent := 0
+	sendUntil := func(done func(time.Duration) bool) {
+		for began, due := time.Now(), time.Duration(0); !done(due); due += 10 * time.Millisecond {
+			_, err := input.Write(bytes.Join(lines[sent%len(lines):][:perTick], nil))
+			must(t, err)
+			sent += perTick
+			time.Sleep(time.Until(began.Add(due)))
+		}
+	}
+	syscall.Sync() // what earlier runs have left
+	sendUntil(func(after time.Duration) bool { return allHaveRead(slowRate) || after > time.Minute })
+
+	sentBefore, began, cpuBefore := sent, time.Now(), c.cpuSeconds(t)
+	writesBefore, bytesBefore := diskWrites(t)
+	sendUntil(func(after time.Duration) bool { return after >= *slowTime })
+	seconds, cpu := time.Since(began).Seconds(), c.cpuSeconds(t)
+	writes, written := diskWrites(t)
+
+	must(t, input.Close())
+	must(t, writer.Wait())
+	await(t, "the readers have all records", func() bool { return allHaveRead(sent - sentBefore + slowRate/2) })
+	return sample{
+		"CPU": (cpu - cpuBefore) / seconds, "writes to the disk": (writes - writesBefore) / seconds,
+		"bytes to the disk": (written - bytesBefore) / seconds / 1e6,
+	}
+}
+
+// measureFsync compares the two values of karst.durability, each on a broker of its own. The
+// earlier binary has fsync.
+func (c comparison) measureFsync(t *testing.T, n *network) {
+	c.names[sideOurs], c.names[sideRival] = "`fsync`", "`cache`"
+	var targets []target
+	for side, kind := range c.kinds {
+		durability := "fsync"
+		if side == sideRival {
+			kind, durability = c.kinds[sideOurs], "cache"
+		}
+		targets = append(targets, kind.cluster(t, n, 1))
+		targets[side].create(t, slowTopic, *slowPartitions, "karst.durability="+durability)
+	}
+	w := workload{
+		name:   fmt.Sprintf("%s single records/s over %s partitions", thousands(slowRate), thousands(int64(*slowPartitions))),
+		gauges: []gauge{{name: "acknowledgement p99", unit: "ms", within: 5}, {name: "CPU", unit: "cores", goal: 2}},
+	}
+	c.inRounds(t, part{block: "fsync"}, []workload{w}, func(_ workload, side int) sample {
+		return timeAcknowledgements(t, targets[side])
+	})
+}
+
+// timeAcknowledgements has franz-go write records of 400 bytes to each partition in turn, without
+// linger, and read them. A latency counts from when the record was due, so that a stall counts for
+// every record that it holds up.
+func timeAcknowledgements(t *testing.T, c target) sample {
+	const leadIn = slowRate // records
+	consumer := c.connect(t, kgo.ConsumeTopics(slowTopic), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()),
+		kgo.FetchMaxWait(500*time.Millisecond))
+	defer consumer.Close()
+	producer := c.connect(t, kgo.DefaultProduceTopic(slowTopic), kgo.ProducerLinger(0),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
+	defer producer.Close()
+	ctx, stop := context.WithCancel(t.Context())
+	var reading sync.WaitGroup
+	defer reading.Wait()
+	defer stop()
+	read := 0
+	reading.Go(func() {
+		for ctx.Err() == nil {
+			read += consumer.PollFetches(ctx).NumRecords()
+		}
+	})
+	latencies, value := make([]float64, leadIn+int(fsyncTime.Seconds()*slowRate)), make([]byte, 400)
+	began, cpu := time.Now(), 0.0
+	for i := range latencies {
+		due := began.Add(time.Duration(i) * time.Second / slowRate)
+		time.Sleep(time.Until(due))
+		if i == leadIn {
+			cpu = c.cpuSeconds(t)
+		}
+		producer.Produce(t.Context(), &kgo.Record{Value: value}, func(_ *kgo.Record, err error) {
+			if latencies[i] = millis(time.Since(due)); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	must(t, producer.Flush(ctx))
+	cpu = c.cpuSeconds(t) - cpu
+	stop()
+	reading.Wait()
+	if read == 0 {
+		t.Fatal("the consumer has read nothing")
+	}
+	counted := slices.Sorted(slices.Values(latencies[leadIn:]))
+	return sample{"acknowledgement p99": counted[len(counted)*99/100], "CPU": cpu / fsyncTime.Seconds()}
+}
