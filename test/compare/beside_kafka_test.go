@@ -42,7 +42,7 @@ type part struct {
 	workloads func(t *testing.T) []workload
 	warmUps   int  // uncounted runs of each workload on Kafka
 	once      bool // it has one round
-	kept      bool // all runs share slowTopic, whose partitions take long to create
+	kept      bool // all runs share slowTopic, which stays; so it is the last part
 }
 
 var (
@@ -104,7 +104,7 @@ func (c comparison) measureParts(t *testing.T, n *network, brokers int, parts []
 	for _, kind := range c.kinds {
 		targets = append(targets, kind.cluster(t, n, brokers))
 	}
-	for _, p := range parts { // one that keeps its topic comes last
+	for _, p := range parts {
 		t.Run(p.block, func(t *testing.T) {
 			all := p.workloads(t)
 			for i := 0; p.kept && i < len(targets); i++ {

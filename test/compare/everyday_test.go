@@ -20,7 +20,7 @@ import (
 
 var everydayEvents = flag.Int("events", 500_000, "records of a run of an everyday workload, from 20,000 on")
 
-// clickEvents returns n lines for kcat. Each has one of n/5 keys, a tab and about 400 bytes of JSON.
+// clickEvents returns n lines for kcat. Each has one of n/5 keys, a tab and some 400 B of JSON.
 func clickEvents(n int) (lines [][]byte) {
 	r, words := rand.New(rand.NewPCG(1, 2)), make([]string, 2000)
 	for i := range words {

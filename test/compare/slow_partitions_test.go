@@ -28,7 +28,8 @@ var (
 const slowTopic, slowRate = "slow", 2000
 
 func slowName() string {
-	return fmt.Sprintf("%s records/s over %s partitions, 3 readers", thousands(slowRate), thousands(int64(*slowPartitions)))
+	return fmt.Sprintf("%s records/s over %s partitions, 3 readers",
+		thousands(slowRate), thousands(int64(*slowPartitions)))
 }
 
 func slowWorkloads(prefix string) func(*testing.T) []workload {
@@ -149,7 +150,8 @@ func timeAcknowledgements(t *testing.T, c target) sample {
 			cpu = c.cpuSeconds(t)
 		}
 		producer.Produce(t.Context(), &kgo.Record{Value: value}, func(_ *kgo.Record, err error) {
-			if latencies[i] = millis(time.Since(due)); err != nil {
+			latencies[i] = millis(time.Since(due))
+			if err != nil {
 				t.Error(err)
 			}
 		})

@@ -43,7 +43,8 @@ var targetSettings = []string{"log.segment.delete.delay.ms=50", "log.cleaner.bac
 // authority has issued the certificates of all brokers.
 var authority = certstest.NewCA("compare")
 
-// listeners returns the listeners for clients of a broker on that host, and the settings of its TLS.
+// listeners makes the broker on that host the one that clients ask first. It returns its listeners
+// and the settings of its TLS.
 func (c *target) listeners(t *testing.T, host string) (string, []string) {
 	own := authority.Issue(host, func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.ParseIP(host)} })
 	c.addr, c.tlsAddr = host+":9092", host+":9094"
