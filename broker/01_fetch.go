@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -76,14 +77,16 @@ type fetch struct {
 	session   *session
 	full      bool // all partitions are in the answer, not only those that changed
 
-	mu    sync.Mutex // serializes the attempts to read and answer
-	over  bool       // the fetch is answered, or its connection is gone
-	items []fetchItem
-	wait  replica.Waiter
-	timer *time.Timer
-	timed bool // the timer was started for this request
-	holds int  // how many partitions this fetch has added to fetchAPI.parked
-	out   fetchAnswer
+	mu     sync.Mutex // serializes the attempts to read and answer
+	over   bool       // the fetch is answered, or its connection is gone
+	topics []fetchTopic
+	items  []fetchItem
+	reads  []fetchRead // backing array of the items' reads in this attempt
+	wait   replica.Waiter
+	timer  *time.Timer
+	timed  bool // the timer was started for this request
+	holds  int  // how many partitions this fetch has added to fetchAPI.parked
+	out    fetchAnswer
 	// paused is set once the fetch has had to wait for no other reason than the limit on reads from
 	// the disk, karst.replay.bytes.per.second.
 	paused bool
@@ -91,16 +94,42 @@ type fetch struct {
 	converting conversionReservation
 }
 
-// fetchItem is one partition of a fetch.
+// fetchTopic names a topic as a fetchKey does.
+type fetchTopic struct {
+	name string
+	id   uuid.UUID
+}
+
+// fetchItem is one partition of a fetch. A client without a session names thousands in every
+// request, and their cost is mostly the memory that they touch. So an item has only what an idle
+// partition needs, and the others get a fetchRead.
 type fetchItem struct {
-	fetchTarget
-	part   *replica.Partition
-	member *sessionPartition    // the partition's entry in the fetch session; nil without a session
-	seen   int64                // part's counter of readable bytes, from before the read
-	epoch  metadata.LeaderEpoch // part's leader epoch, from before the read
-	idle   bool                 // readIdlePartitions has set res in this attempt
-	err    error
-	res    replica.ReadResult
+	fetchPosition
+	topic     int32 // in fetch.topics; neighbours of the same topic have the same
+	partition int32
+	epoch     metadata.LeaderEpoch // part's leader epoch, from before the read
+	seen      int64                // part's counter of readable bytes, from before the read
+	part      *replica.Partition
+	member    *sessionPartition // the partition's entry in the fetch session; nil without a session
+	offsets   replica.Offsets   // of an idle partition
+
+	*fetchRead // nil if the partition is idle, and between attempts
+}
+
+// fetchRead is the outcome of one attempt for a partition that is not idle.
+type fetchRead struct {
+	err error
+	res replica.ReadResult
+}
+
+func (it *fetchItem) idle() bool { return it.fetchRead == nil }
+
+// beginRead gives the item an outcome, unless it has one.
+func (f *fetch) beginRead(it *fetchItem) {
+	if it.idle() {
+		f.reads = append(f.reads, fetchRead{})
+		it.fetchRead = &f.reads[len(f.reads)-1]
+	}
 }
 
 // noteState comes before each read, so that waitForMoreBytes misses nothing that happens after it.
@@ -136,7 +165,6 @@ func (f *fetch) initFromRequest(h *fetchAPI, c *protocol.Call, r *protocol.Fetch
 	f.anywhere, f.rack = f.version >= 11, r.Rack
 	f.wait.Anywhere = f.anywhere
 	f.session, f.full, f.over, f.timed, f.paused = nil, true, false, false, false
-	f.items = f.items[:0]
 }
 
 // resume reads the partitions, and then answers the fetch or makes it wait again. It runs on the
@@ -189,7 +217,8 @@ func (f *fetch) readUnderReplayQuota() (bytes int, due bool, replay replayOutcom
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range f.items {
-		f.items[i].findPartition(f)
+		f.beginRead(&f.items[i])
+		_ = f.findPartition(&f.items[i]) // readPartitions finds the error again
 	}
 	r.beginFetchAttempt(f.items, time.Now())
 	bytes, due = f.readPartitions(r)
@@ -207,31 +236,38 @@ func (f *fetch) answerWithin(d time.Duration) {
 	}
 }
 
+// idleGroup is how many partitions readIdlePartitions takes at a time. What it loads for them must
+// stay in the processor's first cache until it is used.
+const idleGroup = 32
+
 // readIdlePartitions finds the partitions that have nothing new, so that readPartitions need only
-// authorize them. Most of their cost is waiting for memory. The loops are short and take no lock,
-// so that the processor loads several partitions at once.
+// authorize them. Most of their cost is waiting for memory. The first two loops over a group are
+// short and take no lock, so that the processor loads many partitions at once.
 func (f *fetch) readIdlePartitions() {
-	if f.follower {
-		return
-	}
+	idle := f.api.set.IdleReader(replica.ReadRequest{Committed: f.committed, Anywhere: f.anywhere, Rack: f.rack})
 	var found *fetchItem // the last item whose topic was looked up
-	for i := range f.items {
-		switch it := &f.items[i]; {
-		case it.part != nil:
-		case found != nil && it.sameTopic(found):
-			it.part = found.part.Sibling(it.partition)
-		default:
-			it.findPartition(f)
-			if it.err == nil {
+	for group := range slices.Chunk(f.items, idleGroup) {
+		for i := range group {
+			switch it := &group[i]; {
+			case it.part != nil:
+			case found != nil && it.topic == found.topic:
+				it.part = found.part.Sibling(it.partition)
+			case f.findPartition(it) == nil:
 				found = it
 			}
 		}
-	}
-	idle := f.api.set.IdleReader(replica.ReadRequest{Committed: f.committed, Anywhere: f.anywhere, Rack: f.rack})
-	for i := range f.items {
-		if it := &f.items[i]; it.part != nil && it.fetchedEpoch < 0 {
-			it.noteState()
-			it.idle = idle.Read(it.part, it.from, metadata.LeaderEpoch(it.currentEpoch), &it.res)
+		for i := range group {
+			if it := &group[i]; it.part != nil {
+				it.noteState()
+				it.part.Prefetch()
+			}
+		}
+		for i := range group {
+			it := &group[i]
+			if it.part == nil || it.fetchedEpoch >= 0 || f.follower ||
+				!idle.Read(it.part, it.from, metadata.LeaderEpoch(it.currentEpoch), &it.offsets) {
+				f.beginRead(it)
+			}
 		}
 	}
 }
@@ -244,19 +280,24 @@ func (f *fetch) readPartitions(replays *replayer) (bytes int, due bool) {
 	// Every attempt authorizes again, so that a revoked permission also stops a session and a
 	// parked fetch.
 	access := topicAccess{guard: f.api.guard, set: f.api.set, op: acl.Read}
+	allowed := int32(-1) // the last topic that was authorized
 	for i := range f.items {
 		it := &f.items[i]
-		if !it.idle {
-			it.findPartition(f)
+		if !it.idle() {
+			it.err = f.findPartition(it)
+		} else if it.topic == allowed {
+			continue
 		}
 		if denied := f.authorize(&access, it); denied != nil {
+			f.beginRead(it)
 			it.err = denied
+		}
+		if it.idle() {
+			allowed = it.topic
+			continue
 		}
 		if it.err != nil {
 			due = true
-			continue
-		}
-		if it.idle {
 			continue
 		}
 		it.noteState()
@@ -281,7 +322,7 @@ func (f *fetch) readPartitions(replays *replayer) (bytes int, due bool) {
 func (f *fetch) authorize(access *topicAccess, it *fetchItem) error {
 	switch {
 	case !f.follower:
-		return access.check(f.call, it.part, it.name, it.id)
+		return access.check(f.call, it.part, f.topics[it.topic].name, f.topics[it.topic].id)
 	case f.api.guard.checkCluster(f.call, acl.ClusterAction) != nil:
 		return errTopicDenied
 	}
@@ -289,33 +330,35 @@ func (f *fetch) authorize(access *topicAccess, it *fetchItem) error {
 }
 
 // findPartition looks up the partition, unless the session has cached it and it still exists.
-func (it *fetchItem) findPartition(f *fetch) {
-	it.err, it.res = nil, replica.ReadResult{}
+func (f *fetch) findPartition(it *fetchItem) (err error) {
+	t := &f.topics[it.topic]
 	switch {
 	case it.part != nil && !it.part.Gone():
 	case f.version >= 13:
-		it.findPartitionByTopicID(f.api.set)
+		err = it.findPartitionByTopicID(f.api.set, t.id)
 	default:
-		it.part, it.err = f.api.set.Get(it.name, it.partition)
+		it.part, err = f.api.set.Get(t.name, it.partition)
 	}
-	if f.follower && it.err == nil { // brokers replicate on the cluster's port only
+	if f.follower && err == nil { // brokers replicate on the cluster's port only
 		leader, epoch := it.part.Leader()
-		it.err = &replica.NotLeaderError{Leader: leader, Epoch: epoch}
+		return &replica.NotLeaderError{Leader: leader, Epoch: epoch}
 	}
+	return err
 }
 
 // findPartitionByTopicID looks up the partition by its topic id. If the topic was deleted, a
 // session keeps its old partition, whose name shows whether the topic was created again (KIP-516).
-func (it *fetchItem) findPartitionByTopicID(set *replica.Set) {
+func (it *fetchItem) findPartitionByTopicID(set *replica.Set, id uuid.UUID) (err error) {
 	old := it.part
-	it.part, it.err = set.ByID(it.id, it.partition)
-	if it.member == nil || old == nil || codeOf(it.err) != codeUnknownTopicID {
-		return
+	it.part, err = set.ByID(id, it.partition)
+	if it.member == nil || old == nil || codeOf(err) != codeUnknownTopicID {
+		return err
 	}
-	it.part, it.err = old, &metadata.UnknownTopicError{Name: old.Topic()}
-	if t, ok := set.Image().Topic(old.Topic()); ok && t.ID != it.id {
-		it.err = errTopicRecreated
+	it.part = old
+	if t, ok := set.Image().Topic(old.Topic()); ok && t.ID != id {
+		return errTopicRecreated
 	}
+	return &metadata.UnknownTopicError{Name: old.Topic()}
 }
 
 const (
@@ -348,7 +391,7 @@ func (f *fetch) mayPark() bool {
 	}
 	f.holds = n
 	if cap(f.items) > 2*n+smallFetchPartitions { // the capacity is left from a larger fetch, and is not counted
-		f.items, f.out = slices.Clone(f.items), fetchAnswer{}
+		f.topics, f.items, f.reads, f.out = slices.Clone(f.topics), slices.Clone(f.items), nil, fetchAnswer{}
 	}
 	return true
 }
@@ -366,18 +409,19 @@ func (f *fetch) waitForMoreBytes(have int) {
 	f.wait.Arm(int64(f.minBytes-have), len(f.items))
 	for i := range f.items {
 		it := &f.items[i]
-		if it.res.Slice.Len() > 0 {
+		if !it.idle() {
 			it.res.Slice.Release()
+			if it.res.Pending != nil {
+				f.wait.FireAfter(it.res.Pending)
+			}
+			it.fetchRead = nil
 		}
-		if it.res.Pending != nil {
-			f.wait.FireAfter(it.res.Pending)
-		}
-		it.res, it.idle = replica.ReadResult{}, false
 		it.part.Park(&f.wait, it.seen)
 		if _, epoch := it.part.Leader(); epoch != it.epoch {
 			f.wait.Fire()
 		}
 	}
+	f.reads = emptied(f.reads)
 	if f.timed {
 		return
 	}
@@ -416,8 +460,7 @@ func (f *fetch) recycle() {
 	if cap(f.items) > maxKeptResults {
 		return
 	}
-	clear(f.items)
-	f.items = f.items[:0]
+	f.topics, f.items, f.reads = emptied(f.topics), emptied(f.items), emptied(f.reads)
 	f.out.reset()
 	pool := f.api.pool
 	f.api, f.call, f.session = nil, nil, nil

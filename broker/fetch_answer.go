@@ -3,6 +3,7 @@ package broker
 import (
 	"slices"
 
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -12,6 +13,7 @@ import (
 type fetchAnswer struct {
 	resp  protocol.FetchResponse
 	parts []protocol.FetchPartitionResult // backing array of the partitions in resp
+	idle  []protocol.IdlePartition        // and of the idle ones
 	spent int                             // bytes produced by down-conversion
 }
 
@@ -25,29 +27,37 @@ func (a *fetchAnswer) reset() {
 // returned records to the end of the read order.
 func (f *fetch) answer() *protocol.FetchResponse {
 	a := &f.out
-	a.parts = resize(a.parts, len(f.items))
-	a.resp = protocol.FetchResponse{Topics: a.resp.Topics[:0], Endpoints: a.resp.Endpoints[:0]}
+	a.parts, a.idle = slices.Grow(a.parts[:0], len(f.reads)), slices.Grow(a.idle[:0], len(f.items))
+	a.resp = protocol.FetchResponse{Committed: f.committed, Topics: a.resp.Topics[:0], Endpoints: a.resp.Endpoints[:0]}
 	a.spent = 0
 	if s := f.session; s != nil {
 		a.resp.SessionID = s.id
 		s.mu.Lock()
 		defer s.mu.Unlock()
 	}
-	n, start := 0, 0
-	var last *fetchItem
+	var t *protocol.FetchTopicResult
+	topic, firstPart, firstIdle := int32(-1), 0, 0
 	for i := range f.items {
 		it := &f.items[i]
 		if it.member != nil && !it.recordSent(f) {
 			continue
 		}
-		if last == nil || !it.sameTopic(last) {
-			start = n
-			a.resp.Topics = append(a.resp.Topics, protocol.FetchTopicResult{Name: it.name, ID: it.id})
+		if it.topic != topic && (t == nil || f.topics[it.topic] != f.topics[topic]) {
+			topic, firstPart, firstIdle = it.topic, len(a.parts), len(a.idle)
+			a.resp.Topics = append(a.resp.Topics, protocol.FetchTopicResult{Name: f.topics[topic].name, ID: f.topics[topic].id})
+			t = &a.resp.Topics[len(a.resp.Topics)-1]
 		}
-		f.fillPartitionResult(it, &a.parts[n])
-		n, last = n+1, it
-		t := &a.resp.Topics[len(a.resp.Topics)-1]
-		t.Partitions = a.parts[start:n:n]
+		if it.idle() {
+			a.idle = a.idle[:len(a.idle)+1]
+			out, o := &a.idle[len(a.idle)-1], &it.offsets
+			out.Index, out.After = it.partition, int32(len(t.Partitions))
+			out.HighWatermark, out.StableOffset, out.LogStart = o.HighWatermark, o.StableOffset, o.LogStart
+			t.Idle = a.idle[firstIdle:]
+		} else {
+			a.parts = append(a.parts, protocol.FetchPartitionResult{Index: it.partition})
+			f.fillPartitionResult(it, &a.parts[len(a.parts)-1])
+			t.Partitions = a.parts[firstPart:]
+		}
 	}
 	return &a.resp
 }
@@ -56,26 +66,27 @@ func (f *fetch) answer() *protocol.FetchResponse {
 func (it *fetchItem) recordSent(f *fetch) bool {
 	m := it.member
 	m.replica = it.part
-	if it.err != nil {
-		m.sentState = nothingSent // so that the next response includes all fields again
-		return true
+	o, news := it.offsets, f.full
+	if !it.idle() {
+		if it.err != nil {
+			m.sentState = nothingSent // so that the next response includes all fields again
+			return true
+		}
+		o = replica.Offsets{HighWatermark: it.res.HighWatermark, StableOffset: it.res.StableOffset, LogStart: it.res.LogStart}
+		records := it.res.Slice.Len() > 0
+		if records {
+			f.session.moveToEndLocked(m)
+		}
+		news = news || records || it.res.Diverging != nil || it.res.HasPreferred
 	}
-	now := sentState{highWatermark: it.res.HighWatermark, stable: it.res.StableOffset, logStart: it.res.LogStart}
+	now := sentState{highWatermark: o.HighWatermark, stable: o.StableOffset, logStart: o.LogStart}
 	changed := m.sentState != now
 	m.sentState = now
-	records := it.res.Slice.Len() > 0
-	if records {
-		f.session.moveToEndLocked(m)
-	}
-	return f.full || changed || records || it.res.Diverging != nil || it.res.HasPreferred
+	return news || changed
 }
-
-func (it *fetchItem) sameTopic(o *fetchItem) bool { return it.name == o.name && it.id == o.id }
 
 // fillPartitionResult writes one partition's part of the answer.
 func (f *fetch) fillPartitionResult(it *fetchItem, out *protocol.FetchPartitionResult) {
-	*out = protocol.FetchPartitionResult{}
-	out.Index = it.partition
 	if it.err == nil && it.res.Slice.Len() > 0 {
 		f.fillRecords(it, out)
 	}
@@ -155,15 +166,28 @@ func (f *fetch) openSession(r *protocol.FetchRequest) error {
 func (f *fetch) takeRequestPartitions(r *protocol.FetchRequest) {
 	for i := range r.Topics {
 		t := &r.Topics[i]
+		if len(t.Partitions) == 0 { // f.topics is bounded by the items
+			continue
+		}
+		topic, first := f.addTopic(fetchTopic{t.Name, t.ID}), len(f.items)
+		f.items = append(f.items, make([]fetchItem, len(t.Partitions))...)
 		for j := range t.Partitions {
-			f.items = append(f.items, fetchItem{})
-			f.items[len(f.items)-1].set(t, &t.Partitions[j])
+			it := &f.items[first+j]
+			it.topic, it.partition = topic, t.Partitions[j].Index
+			it.set(&t.Partitions[j])
 		}
 	}
 }
 
-func (to *fetchTarget) set(t *protocol.FetchTopic, p *protocol.FetchPartition) {
-	to.name, to.id, to.partition = t.Name, t.ID, p.Index
+// addTopic returns the index in f.topics for the next item, which is of topic t.
+func (f *fetch) addTopic(t fetchTopic) int32 {
+	if n := len(f.topics); n == 0 || f.topics[n-1] != t {
+		f.topics = append(f.topics, t)
+	}
+	return int32(len(f.topics) - 1)
+}
+
+func (to *fetchPosition) set(p *protocol.FetchPartition) {
 	to.from, to.maxBytes, to.currentEpoch, to.fetchedEpoch = p.Offset, p.MaxBytes, p.CurrentEpoch, p.LastFetchedEpoch
 }
 
@@ -172,7 +196,9 @@ func (to *fetchTarget) set(t *protocol.FetchTopic, p *protocol.FetchPartition) {
 func (f *fetch) createSession() {
 	targets := make([]fetchTarget, len(f.items))
 	for i := range f.items {
-		targets[i] = f.items[i].fetchTarget
+		it := &f.items[i]
+		t := f.topics[it.topic]
+		targets[i] = fetchTarget{fetchKey{t.name, t.id, it.partition}, it.fetchPosition}
 	}
 	if slices.ContainsFunc(targets, fetchTarget.topicNameTooLong) {
 		return
@@ -194,8 +220,8 @@ func (f *fetch) continueSession(r *protocol.FetchRequest) error {
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		for j := range t.Partitions {
-			u.set = append(u.set, fetchTarget{})
-			u.set[len(u.set)-1].set(t, &t.Partitions[j])
+			u.set = append(u.set, fetchTarget{fetchKey: fetchKey{t.Name, t.ID, t.Partitions[j].Index}})
+			u.set[len(u.set)-1].set(&t.Partitions[j])
 		}
 	}
 	for i := range r.Forgotten {
@@ -222,8 +248,11 @@ func (f *fetch) takeSessionPartitions() {
 	s := f.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f.items = f.items[:0]
+	f.topics, f.items = f.topics[:0], f.items[:0]
 	s.eachLocked(func(m *sessionPartition) {
-		f.items = append(f.items, fetchItem{fetchTarget: m.fetchTarget, part: m.replica, member: m})
+		f.items = append(f.items, fetchItem{
+			fetchPosition: m.fetchPosition, topic: f.addTopic(fetchTopic{m.name, m.id}), partition: m.partition,
+			part: m.replica, member: m,
+		})
 	})
 }

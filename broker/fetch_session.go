@@ -19,6 +19,11 @@ type fetchKey struct {
 // fetchTarget holds the fetch parameters of one partition.
 type fetchTarget struct {
 	fetchKey
+	fetchPosition
+}
+
+// fetchPosition says from where and how much to read of a partition.
+type fetchPosition struct {
 	from         int64
 	maxBytes     int32
 	currentEpoch int32 // -1 not given

@@ -291,6 +291,35 @@ func TestIdlePartitionsReportTheirOwnLatestOffsets(t *testing.T) {
 	}
 }
 
+func TestIdlePartitionsKeepTheirPlacesAmongOthers(t *testing.T) {
+	const n = 3*idleGroup + 1
+	r := newRig(t, rigOptions{})
+	r.topic("t", n, nil)
+	c := r.dial()
+	var parts []from
+	for i := range int32(n) {
+		c.put("t", i, int(1+i))
+		parts = append(parts, from{topic: "t", index: i, offset: int64(1 + i)})
+		switch i % 7 {
+		case 1:
+			parts[i].offset = 0
+		case 4:
+			parts[i].offset++
+		}
+	}
+	got := flatten(c.ask(fetchReq(11, long, 1, parts...)).(*kmsg.FetchResponse))
+	if len(got) != n {
+		t.Fatalf("%d partitions, want %d", len(got), n)
+	}
+	for i, p := range got {
+		refused := p.ErrorCode != 0
+		if int(p.Partition) != i || refused != (i%7 == 4) || len(p.RecordBatches) > 0 != (i%7 == 1) ||
+			!refused && p.HighWatermark != int64(1+i) {
+			t.Errorf("in place %d: %+v", i, p)
+		}
+	}
+}
+
 func TestClaimedFollowerIsRefused(t *testing.T) {
 	r := newRig(t, rigOptions{})
 	r.topic("t", 1, nil)

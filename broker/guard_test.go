@@ -220,6 +220,24 @@ func TestRevokedRightStopsFetchSession(t *testing.T) {
 	}
 }
 
+func TestEachTopicOfIdlePartitionsIsAuthorized(t *testing.T) {
+	s := startSecured(t)
+	for _, v := range []int16{12, 13} {
+		req := kmsg.NewPtrFetchRequest()
+		for _, topic := range []string{"allowed", "allowed", "refused", "refused", "allowed"} {
+			req.Topics = append(req.Topics, sampleRequest(t, 1, v, topic, s.ensureTopic(topic)).(*kmsg.FetchRequest).Topics...)
+		}
+		s.grantOnly(allow(acl.Read, acl.Topic, "allowed"))
+		var codes []int16
+		for _, topic := range ask[*kmsg.FetchResponse](s.alice, v, req).Topics {
+			for _, p := range topic.Partitions {
+				codes = append(codes, p.ErrorCode)
+			}
+		}
+		s.expect("errors", codes, "[0 0 29 29 0]")
+	}
+}
+
 func TestAutoCreationNeedsCreate(t *testing.T) {
 	s := startSecured(t)
 	describe := allow(acl.Describe, acl.Topic, "*")

@@ -41,8 +41,8 @@ type FetchPartition struct {
 	CurrentEpoch     int32 // v9+; -1: not checked
 	Offset           int64
 	LastFetchedEpoch int32 // v12+; -1: none
-	LogStart         int64 // v5+; a follower's log start, -1 for clients
 	MaxBytes         int32
+	LogStart         int64     // v5+; a follower's log start, -1 for clients
 	DirectoryID      uuid.UUID // v17+, tag
 	HighWatermark    int64     // v18+, tag; the follower's (KIP-1166); MaxInt64: absent
 	SyncedEnd        int64     // Karst's own tag; the follower's synced offset; -1: absent
@@ -74,6 +74,7 @@ type FetchResponse struct {
 	ThrottleTime time.Duration
 	ErrorCode    int16 // v7+
 	SessionID    int32 // v7+; 0: no session
+	Committed    bool  // idle partitions have an empty list of aborted transactions, not a null one
 	Topics       []FetchTopicResult
 	Endpoints    []Endpoint // v16+: addresses of the leaders that the results name
 }
@@ -84,6 +85,16 @@ type FetchTopicResult struct {
 	Name       string
 	ID         uuid.UUID
 	Partitions []FetchPartitionResult
+	Idle       []IdlePartition // ordered by After
+}
+
+// IdlePartition is the short form of a FetchPartitionResult that has nothing but offsets. A client
+// without a session gets one for nearly every partition in every response.
+type IdlePartition struct {
+	Index int32
+	After int32 // how many of the topic's Partitions are sent before it
+
+	HighWatermark, StableOffset, LogStart int64
 }
 
 // FetchPartitionResult is the result for one partition. At most one of Records and Bytes is set. With neither, the record

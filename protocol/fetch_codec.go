@@ -1,9 +1,13 @@
 package protocol
 
 import (
+	"encoding/binary"
 	"math"
+	"slices"
 	"sync"
 	"time"
+
+	"github.com/karstlog/karst/internal/uuid"
 )
 
 var fetchRequests = sync.Pool{New: func() any { return new(FetchRequest) }}
@@ -65,10 +69,9 @@ func (r *FetchRequest) decodeTopics(d *decoder, version int16, names *interner) 
 			t.Name = d.name(flexible, names)
 		}
 		first := len(r.partitions)
-		for m := d.checkEntryLimit(first, d.arrayLen(flexible, 16)); m > 0 && !d.bad; m-- {
-			r.partitions = append(r.partitions, FetchPartition{})
-			d.fetchPartition(version, &r.partitions[len(r.partitions)-1])
-		}
+		m := d.checkEntryLimit(first, d.arrayLen(flexible, 16))
+		r.partitions = slices.Grow(r.partitions, m)[:first+m]
+		d.fetchPartitions(version, r.partitions[first:])
 		t.Partitions = r.partitions[first:len(r.partitions):len(r.partitions)]
 		if flexible {
 			d.skipTags()
@@ -77,37 +80,54 @@ func (r *FetchRequest) decodeTopics(d *decoder, version int16, names *interner) 
 	}
 }
 
-func (d *decoder) fetchPartition(version int16, p *FetchPartition) {
-	p.CurrentEpoch, p.LastFetchedEpoch, p.LogStart, p.HighWatermark, p.SyncedEnd = -1, -1, -1, math.MaxInt64, -1
-	p.Index = d.int32()
-	if version >= 9 {
-		p.CurrentEpoch = d.int32()
+// fetchPartitions checks the length of each entry once, because a client without a session names
+// all its partitions in every request.
+func (d *decoder) fetchPartitions(version int16, into []FetchPartition) {
+	size := 4 + 8 + 4
+	for _, field := range [...]struct{ since, size int }{{5, 8}, {9, 4}, {12, 4}} {
+		if int(version) >= field.since {
+			size += field.size
+		}
 	}
-	p.Offset = d.int64()
-	if version >= 12 {
-		p.LastFetchedEpoch = d.int32()
+	be := binary.BigEndian
+	for i := range into {
+		p, b := &into[i], d.take(size)
+		if b == nil {
+			return
+		}
+		p.CurrentEpoch, p.LastFetchedEpoch, p.LogStart, p.HighWatermark, p.SyncedEnd = -1, -1, -1, math.MaxInt64, -1
+		p.Index, p.MaxBytes, p.DirectoryID = int32(be.Uint32(b)), int32(be.Uint32(b[size-4:])), uuid.UUID{}
+		at := 4
+		if version >= 9 {
+			p.CurrentEpoch, at = int32(be.Uint32(b[at:])), at+4
+		}
+		p.Offset = int64(be.Uint64(b[at:]))
+		if version >= 5 {
+			p.LogStart = int64(be.Uint64(b[size-12:]))
+		}
+		if version >= 12 {
+			p.LastFetchedEpoch = int32(be.Uint32(b[at+8:]))
+			d.fetchPartitionTags(version, p)
+		}
 	}
-	if version >= 5 {
-		p.LogStart = d.int64()
-	}
-	p.MaxBytes = d.int32()
-	if version >= 12 {
-		d.tags(func(tag uint32, f decoder) {
-			switch {
-			case tag == 0 && version >= 17:
-				p.DirectoryID = f.uuid()
-			case tag == 1 && version >= 18, tag == highWatermarkTag:
-				p.HighWatermark = f.int64()
-			case tag == syncedEndTag:
-				p.SyncedEnd = f.int64()
-			case tag == 0: // a tag of a later version is ignored, if it is well formed
-				f.uuid()
-			case tag == 1:
-				f.int64()
-			}
-			d.bad = d.bad || f.bad
-		})
-	}
+}
+
+func (d *decoder) fetchPartitionTags(version int16, p *FetchPartition) {
+	d.tags(func(tag uint32, f decoder) {
+		switch {
+		case tag == 0 && version >= 17:
+			p.DirectoryID = f.uuid()
+		case tag == 1 && version >= 18, tag == highWatermarkTag:
+			p.HighWatermark = f.int64()
+		case tag == syncedEndTag:
+			p.SyncedEnd = f.int64()
+		case tag == 0: // a tag of a later version is ignored, if it is well formed
+			f.uuid()
+		case tag == 1:
+			f.int64()
+		}
+		d.bad = d.bad || f.bad
+	})
 }
 
 func (r *FetchRequest) decodeForgotten(d *decoder, version int16, names *interner) {
@@ -184,10 +204,13 @@ func EncodeFetch(version int16, r *FetchResponse, p *Parts) {
 	for i := range r.Topics {
 		t := &r.Topics[i]
 		p.buf = appendName(p.buf, t.Name, t.ID, version >= 13, flexible)
-		p.buf = appendArrayLen(p.buf, len(t.Partitions), flexible)
+		p.buf = appendArrayLen(p.buf, len(t.Partitions)+len(t.Idle), flexible)
+		idle := t.Idle
 		for j := range t.Partitions {
+			idle = encodeIdle(version, r.Committed, idle, j, p)
 			encodeFetchResult(version, &t.Partitions[j], p)
 		}
+		encodeIdle(version, r.Committed, idle, len(t.Partitions), p)
 		p.buf = appendNoTags(p.buf, flexible)
 	}
 	switch {
@@ -196,6 +219,42 @@ func EncodeFetch(version int16, r *FetchResponse, p *Parts) {
 	case flexible:
 		p.buf = append(p.buf, 0)
 	}
+}
+
+// encodeIdle writes the idle partitions that follow so many others, and returns the rest. They
+// differ only in their leading numbers, so it encodes one result and fills in copies of it.
+func encodeIdle(version int16, committed bool, idle []IdlePartition, after int, p *Parts) []IdlePartition {
+	n := 0
+	for n < len(idle) && int(idle[n].After) == after {
+		n++
+	}
+	if n == 0 {
+		return idle
+	}
+	var blank FetchPartitionResult
+	if committed {
+		blank.Aborted = []AbortedTransaction{}
+	}
+	start := len(p.buf)
+	encodeFetchResult(version, &blank, p)
+	size := len(p.buf) - start
+	p.buf = slices.Grow(p.buf, (n-1)*size)[:start+n*size]
+	all, be := p.buf[start:], binary.BigEndian
+	for done := size; done < len(all); {
+		done += copy(all[done:], all[:done])
+	}
+	for i := range idle[:n] {
+		r, b := &idle[i], all[i*size:]
+		be.PutUint32(b, uint32(r.Index))
+		be.PutUint64(b[6:], uint64(r.HighWatermark))
+		if version >= 4 {
+			be.PutUint64(b[14:], uint64(r.StableOffset))
+		}
+		if version >= 5 {
+			be.PutUint64(b[22:], uint64(r.LogStart))
+		}
+	}
+	return idle[n:]
 }
 
 func encodeFetchResult(version int16, r *FetchPartitionResult, p *Parts) {

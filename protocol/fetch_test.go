@@ -179,16 +179,28 @@ func TestFetchResponseIsWhatKmsgWrites(t *testing.T) {
 		r := &FetchResponse{
 			ErrorCode: rapid.Int16().Draw(t, "code"), SessionID: rapid.Int32().Draw(t, "session"),
 			ThrottleTime: time.Duration(rapid.Int32Range(0, math.MaxInt32).Draw(t, "throttle")) * time.Millisecond,
+			Committed:    rapid.Bool().Draw(t, "committed"),
 		}
 		msg.Version, msg.ErrorCode, msg.SessionID, msg.ThrottleMillis = version, r.ErrorCode, r.SessionID, int32(r.ThrottleTime/time.Millisecond)
 		for range rapid.IntRange(0, 3).Draw(t, "topics") {
 			rt := FetchTopicResult{Name: genName().Draw(t, "topic"), ID: genID().Draw(t, "id")}
 			mt := kmsg.NewFetchResponseTopic()
 			mt.Topic, mt.TopicID = rt.Name, rt.ID
-			for range rapid.IntRange(0, 3).Draw(t, "partitions") {
+			for range rapid.IntRange(0, 8).Draw(t, "partitions") {
 				p, records := genFetchResult(t)
+				if rapid.Bool().Draw(t, "idle") {
+					idle := IdlePartition{p.Index, int32(len(rt.Partitions)), p.HighWatermark, p.StableOffset, p.LogStart}
+					rt.Idle, records = append(rt.Idle, idle), []byte{}
+					p = FetchPartitionResult{
+						Index: p.Index, HighWatermark: p.HighWatermark, StableOffset: p.StableOffset, LogStart: p.LogStart,
+					}
+					if r.Committed {
+						p.Aborted = []AbortedTransaction{}
+					}
+				} else {
+					rt.Partitions = append(rt.Partitions, p)
+				}
 				mt.Partitions = append(mt.Partitions, fetchResultMsg(version, p, records))
-				rt.Partitions = append(rt.Partitions, p)
 			}
 			r.Topics, msg.Topics = append(r.Topics, rt), append(msg.Topics, mt)
 		}

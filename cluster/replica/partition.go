@@ -115,13 +115,13 @@ func (e *env) stuckBrokers() []metadata.BrokerID {
 
 // role is this broker's role for a partition. It is immutable.
 type role struct {
-	meta metadata.Partition
-	err  error // why nothing can be served: offline or deleted
-	// epochStart is where the log ended when this broker began to lead.
-	epochStart int64
-	leads      bool
+	err   error // why nothing can be served: offline or deleted
+	leads bool
 	// awaitsArchive is set instead of leads while the leader catches up with the archive.
 	awaitsArchive bool
+	meta          metadata.Partition
+	// epochStart is where the log ended when this broker began to lead.
+	epochStart int64
 }
 
 // noRole is the role of every partition until Become.

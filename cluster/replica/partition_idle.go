@@ -20,9 +20,21 @@ func (s *Set) IdleReader(q ReadRequest) IdleReader {
 	}
 }
 
+// Offsets are all that a consumer learns of an idle partition.
+type Offsets struct{ HighWatermark, StableOffset, LogStart int64 }
+
+// Prefetch loads the log's offsets into the processor's cache. A loop that does little else waits
+// for those of many partitions at once, while one over IdleReader.Read would wait for each in turn.
+func (p *Partition) Prefetch() {
+	if p.log != nil {
+		p.log.Start()
+		p.log.StableOffset()
+	}
+}
+
 // Read reports whether Partition.Read, without a FetchedEpoch, is certain to return nothing but the
 // partition's offsets, and then sets them in res. After false, only Partition.Read has the answer.
-func (x *IdleReader) Read(p *Partition, from int64, current metadata.LeaderEpoch, res *ReadResult) bool {
+func (x *IdleReader) Read(p *Partition, from int64, current metadata.LeaderEpoch, res *Offsets) bool {
 	r := p.role.Load()
 	if r.checkCanServe(x.anywhere) != nil || r.checkEpoch(current) != nil {
 		return false

@@ -15,8 +15,10 @@ import (
 
 func (b *bench) readIdle(q ReadRequest) (res ReadResult, idle bool) {
 	x := (&Set{env: b.env}).IdleReader(q)
-	idle = x.Read(b.Partition, q.From, q.CurrentEpoch, &res)
-	return res, idle
+	var o Offsets
+	b.Prefetch()
+	idle = x.Read(b.Partition, q.From, q.CurrentEpoch, &o)
+	return ReadResult{HighWatermark: o.HighWatermark, StableOffset: o.StableOffset, LogStart: o.LogStart}, idle
 }
 
 func TestIdleReaderAgreesWithRead(t *testing.T) {
