@@ -42,7 +42,6 @@ type part struct {
 	workloads func(t *testing.T) []workload
 	warmUps   int  // uncounted runs of each workload on Kafka
 	once      bool // it has one round
-	kept      bool // all runs share slowTopic, which stays; so it is the last part
 }
 
 var (
@@ -50,11 +49,11 @@ var (
 		{block: "workloads", workloads: fullSpeedWorkloads, warmUps: 1},
 		{block: "minute", workloads: minuteWorkloads, once: true},
 		{block: "everyday", workloads: everydayWorkloads, warmUps: 1},
-		{block: "slow", workloads: slowWorkloads(""), warmUps: 1, kept: true},
+		{block: "slow", workloads: slowWorkloads("")},
 	}
 	partsOfThree = []part{
 		{block: "replicated", workloads: replicatedWorkloads, warmUps: 7},
-		{block: "slow-three", workloads: slowWorkloads("three brokers: "), warmUps: 1, kept: true},
+		{block: "slow-three", workloads: slowWorkloads("three brokers: ")},
 	}
 )
 
@@ -107,9 +106,6 @@ func (c comparison) measureParts(t *testing.T, n *network, brokers int, parts []
 	for _, p := range parts {
 		t.Run(p.block, func(t *testing.T) {
 			all := p.workloads(t)
-			for i := 0; p.kept && i < len(targets); i++ {
-				targets[i].create(t, slowTopic, *slowPartitions)
-			}
 			for i := 0; *benchWarm && i < p.warmUps; i++ {
 				for _, w := range all {
 					t.Logf("warm-up, %s: %v", w.name, w.run(t, targets[sideRival]))

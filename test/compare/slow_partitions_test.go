@@ -21,7 +21,7 @@ import (
 
 var (
 	slowPartitions = flag.Int("slow-partitions", 1000, "partitions that share 2,000 records a second")
-	slowTime       = flag.Duration("slow-time", 35*time.Second, "of a run on them; Linux writes back after 30 to 35 s")
+	slowTime       = flag.Duration("slow-time", 35*time.Second, "of a round on them; Linux writes back after 30 to 35 s")
 	fsyncTime      = flag.Duration("fsync-time", 5*time.Second, "measured time of a run with one durability")
 )
 
@@ -32,14 +32,37 @@ func slowName() string {
 		thousands(slowRate), thousands(int64(*slowPartitions)))
 }
 
+// slowWorkloads measures all rounds of a program in one run. Both programs put off most of their
+// writes for half a minute, so a short run would leave those to the next program's round.
 func slowWorkloads(prefix string) func(*testing.T) []workload {
-	return func(*testing.T) []workload {
-		lines := clickEvents(100_000)
+	return func(t *testing.T) []workload {
+		requireWriteBack(t)
+		lines, rounds := clickEvents(100_000), map[string][]sample{}
+		measure := onNewTopic(*slowPartitions, func(t *testing.T, c target, topic string) sample {
+			rounds[c.addr] = trickle(t, c, topic, lines)
+			return nil
+		})
+		nextRound := func(t *testing.T, c target) (s sample) {
+			if rounds[c.addr] == nil {
+				measure(t, c)
+			}
+			s, rounds[c.addr] = rounds[c.addr][0], rounds[c.addr][1:]
+			return s
+		}
 		return []workload{{prefix + slowName(), []gauge{
 			{name: "CPU", unit: "cores", goal: 0.2},
 			{name: "writes to the disk", unit: "a second", goal: 1.5},
 			{name: "bytes to the disk", unit: "MB/s", goal: 2.5},
-		}, func(t *testing.T, c target) sample { return trickle(t, c, lines) }}}
+		}, nextRound}}
+	}
+}
+
+// requireWriteBack fails if the kernel would not write Kafka's pages within a round.
+func requireWriteBack(t *testing.T) {
+	text, err := os.ReadFile("/proc/sys/vm/dirty_expire_centisecs")
+	must(t, err)
+	if got := strings.TrimSpace(string(text)); got != "3000" {
+		t.Fatalf("vm.dirty_expire_centisecs is %s: set it to Linux's default of 3000", got)
 	}
 }
 
@@ -52,11 +75,12 @@ func (n *tally) Write(b []byte) (int, error) {
 }
 
 // trickle has librdkafka write the lines at slowRate, and three of its consumers read at the tail.
-func trickle(t *testing.T, c target, lines [][]byte) sample {
+// It returns a sample for each round, after one that is not counted.
+func trickle(t *testing.T, c target, topic string, lines [][]byte) (rounds []sample) {
 	const perTick, perRecord = slowRate / 100, 64 // a reader prints that many bytes, which fill its buffer soon
 	read := make([]tally, 3)
 	for i := range read {
-		reader := c.kcat("", "-C -t %s -o end -q -f %s", slowTopic, strings.Repeat(".", perRecord))
+		reader := c.kcat("", "-C -t %s -o end -q -f %s", topic, strings.Repeat(".", perRecord))
 		reader.Stdout, reader.Stderr = &read[i], os.Stderr
 		must(t, reader.Start())
 		defer func() {
@@ -67,7 +91,7 @@ func trickle(t *testing.T, c target, lines [][]byte) sample {
 	allHaveRead := func(records int) bool {
 		return min(read[0].Load(), read[1].Load(), read[2].Load()) >= int64(records*perRecord)
 	}
-	writer := c.kcat("", kcatProducer+"-t %s -z lz4", slowTopic)
+	writer := c.kcat("", kcatProducer+"-t %s -z lz4", topic)
 	input, err := writer.StdinPipe()
 	must(t, err)
 	launch(t, writer)
@@ -83,19 +107,23 @@ func trickle(t *testing.T, c target, lines [][]byte) sample {
 	syscall.Sync() // what earlier runs have left
 	sendUntil(func(after time.Duration) bool { return allHaveRead(slowRate) || after > time.Minute })
 
-	sentBefore, began, cpuBefore := sent, time.Now(), c.cpuSeconds(t)
-	writesBefore, bytesBefore := diskWrites(t)
-	sendUntil(func(after time.Duration) bool { return after >= *slowTime })
-	seconds, cpu := time.Since(began).Seconds(), c.cpuSeconds(t)
-	writes, written := diskWrites(t)
+	sentBefore := sent
+	for range 1 + *benchRounds {
+		began, cpuBefore := time.Now(), c.cpuSeconds(t)
+		writesBefore, bytesBefore := diskWrites(t)
+		sendUntil(func(after time.Duration) bool { return after >= *slowTime })
+		seconds, cpu := time.Since(began).Seconds(), c.cpuSeconds(t)
+		writes, written := diskWrites(t)
+		rounds = append(rounds, sample{
+			"CPU": (cpu - cpuBefore) / seconds, "writes to the disk": (writes - writesBefore) / seconds,
+			"bytes to the disk": (written - bytesBefore) / seconds / 1e6,
+		})
+	}
 
 	must(t, input.Close())
 	must(t, writer.Wait())
 	await(t, "the readers have all records", func() bool { return allHaveRead(sent - sentBefore + slowRate/2) })
-	return sample{
-		"CPU": (cpu - cpuBefore) / seconds, "writes to the disk": (writes - writesBefore) / seconds,
-		"bytes to the disk": (written - bytesBefore) / seconds / 1e6,
-	}
+	return rounds[1:]
 }
 
 // measureFsync compares the two values of karst.durability, each on a broker of its own. The
