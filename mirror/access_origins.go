@@ -25,8 +25,11 @@ import (
 // Between two active sites, a failover turns the lost site's rules into copies of the other site's,
 // and the return cannot tell that site's mirror to let go of them. So an adoption also takes over
 // such copies. Both sites then count the rule as a copy, and a revocation at either of them holds.
-// A Deny is taken over in this way only if it once came from the source, because otherwise dropping
-// its copy there would open this cluster.
+// A Deny is not taken over in this way, because dropping its copy there would open this cluster.
+//
+// A returning site has two mirrors of the other one, and the one that stays inherits the rules of
+// the return. The other site may adopt such a rule first. So a rule is inherited even if the source
+// counts it as a copy, and one that is revoked here while it waits for its heir there is withheld.
 
 // ruleKind is what planOrigins needs to know about either the ACLs or the quotas.
 type ruleKind struct {
@@ -73,26 +76,32 @@ func echoesOf(o Origins) map[metadata.Record]bool {
 // planOrigins adds to the mirror's own rules, and works out the withheld rules, for one kind.
 func (p *accessPlanner) planOrigins(k ruleKind) {
 	adopting := k.adopting && k.known
-	take := func(r metadata.Record) {
-		shared := adopting && p.echoes[r] && (!isDeny(r) || slices.Contains(p.scope.Past.Made, r))
-		if k.is(r) && (shared || !p.echoes[r]) && hasRule(p.here, r) && k.holds(r) {
+	own := func(r metadata.Record) {
+		if k.is(r) && hasRule(p.here, r) && k.holds(r) {
 			p.made.add(r)
+		}
+	}
+	take := func(r metadata.Record) {
+		if !p.echoes[r] || adopting && !isDeny(r) {
+			own(r)
 		}
 	}
 	p.past = slices.DeleteFunc(p.past, func(r metadata.Record) bool {
 		inherits := k.is(r) && k.holds(r) && !p.namesLocalTopic(r)
 		if inherits {
-			take(r)
+			own(r)
 		}
 		return inherits
 	})
+	recordIsCurrent := slices.ContainsFunc(p.source.Origins.Topics, func(t private.OriginTopic) bool { return t.Running })
 	var cameFromHere, recorded ruleSet
 	for _, r := range p.mirror.Withheld {
 		cameFromHere.add(r)
 	}
 	for _, r := range p.source.Origins.Rules {
 		recorded.add(r.Record)
-		if adopting || r.Running && p.scope.KeepsOrigins {
+		followsHere := r.Running || recordIsCurrent && p.made.has[r.Record]
+		if adopting || followsHere && p.scope.KeepsOrigins {
 			cameFromHere.add(r.Record)
 		}
 	}
@@ -101,7 +110,6 @@ func (p *accessPlanner) planOrigins(k ruleKind) {
 			take(r)
 		}
 	}
-	recordIsCurrent := slices.ContainsFunc(p.source.Origins.Topics, func(t private.OriginTopic) bool { return t.Running })
 	for _, r := range cameFromHere.list {
 		if recorded.has[r] {
 			take(r)

@@ -12,7 +12,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// accessSite is a cluster that has at most one mirror, m, of the other site.
+// accessSite is a cluster that mirrors the other site. Its methods are about the mirror m.
 type accessSite struct {
 	*accessRig
 	id    string
@@ -20,20 +20,21 @@ type accessSite struct {
 }
 
 func newAccessSites(t *testing.T) (a, b *accessSite) {
-	a = &accessSite{accessRig: &accessRig{t: t, im: metadata.Empty()}, id: "a"}
-	b = &accessSite{accessRig: &accessRig{t: t, im: metadata.Empty()}, id: "b", other: a}
+	a = &accessSite{accessRig: &accessRig{t: t, im: metadata.Empty(), name: "m"}, id: "a"}
+	b = &accessSite{accessRig: &accessRig{t: t, im: metadata.Empty(), name: "m"}, id: "b", other: a}
 	a.other = b
 	return a, b
 }
 
 func (s *accessSite) createMirror(adopts bool) {
 	s.deleteMirror()
-	topic := metadata.MirrorTopic{Name: "of-" + s.other.id}
+	topic := metadata.MirrorTopic{Name: s.name + "-of-" + s.other.id}
 	if adopts {
 		topic.Adopted.Millis = 1
 	}
 	s.apply(metadata.AlterMirror{
-		Name: "m", Head: &metadata.MirrorHead{SourceID: s.other.id}, Put: []metadata.MirrorTopic{topic}, KeepOrigins: true,
+		Name: s.name, Head: &metadata.MirrorHead{SourceID: s.other.id}, Put: []metadata.MirrorTopic{topic},
+		KeepOrigins: true,
 	})
 }
 
@@ -364,4 +365,56 @@ func TestAnACLThatIsInForceIsNotCalledLeftOut(t *testing.T) {
 	r.round(sourceWith(later), later)
 	r.scope.LocalTopics = []string{"shop.later"}
 	wantSentences(t, r.round(sourceWith(later), later).Skipped, "stays in force")
+}
+
+// named runs a function on another mirror of the site than m.
+func (s *accessSite) named(name string, do func()) {
+	s.name = name
+	do()
+	s.name = "m"
+}
+
+// While the east site's topics return, it has two mirrors of the west site, and either may copy a
+// rule. Its revocation must hold at both sites, whenever it comes and whenever the mirrors poll.
+func TestARuleThatAReturnHasCopiedStillFollowsItsSite(t *testing.T) {
+	for seed := range uint64(500) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		east, west := newAccessSites(t)
+		pollSome := func() {
+			for range random.IntN(3) {
+				s := []*accessSite{east, west}[random.IntN(2)]
+				s.named([]string{"m", "return"}[random.IntN(2)], func() {
+					if m := s.mirror(); m != nil && !m.State.Ended() {
+						s.poll()
+					}
+				})
+			}
+		}
+		east.createMirror(false)
+		west.createMirror(false)
+		west.endMirror()
+		steps := []func(){
+			func() { west.grant(someRules...) },
+			func() { east.named("return", func() { east.createMirror(true) }) },
+			func() { east.named("return", func() { east.poll(); east.endMirror() }) },
+			func() { east.named("return", east.deleteMirror) },
+			func() { west.createMirror(true) },
+			func() { west.poll() },
+		}
+		if random.IntN(2) == 0 { // the mirror of the return is deleted last
+			steps = append(slices.Concat(steps[:3], steps[4:]), steps[3])
+		}
+		revoke := func() { west.revoke(someRules...) }
+		for _, step := range slices.Insert(steps, 1+random.IntN(len(steps)), revoke) {
+			step()
+			pollSome()
+		}
+		for range 2 {
+			east.poll()
+			west.poll()
+		}
+		if left := slices.Concat(east.rules(), west.rules()); len(left) > 0 {
+			t.Fatalf("seed %d: after the revocation, east has %v, and west %v", seed, east.rules(), west.rules())
+		}
+	}
 }

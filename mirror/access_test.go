@@ -15,13 +15,14 @@ import (
 
 // accessRig is a cluster with one mirror.
 type accessRig struct {
+	name  string // of the mirror
 	t     *testing.T
 	im    *metadata.Image
 	scope AccessScope
 }
 
 func newAccessRig(t *testing.T, local ...metadata.Record) *accessRig {
-	r := &accessRig{t: t, im: metadata.Empty()}
+	r := &accessRig{t: t, im: metadata.Empty(), name: "m"}
 	r.apply(metadata.AlterMirror{Name: "m", Head: &metadata.MirrorHead{}})
 	r.apply(metadata.AlterSecurity{Put: local})
 	return r
@@ -36,7 +37,7 @@ func (r *accessRig) apply(c metadata.Command) {
 }
 
 func (r *accessRig) mirror() *metadata.Mirror {
-	m, _ := metadata.MirrorsOf(r.im).Get("m")
+	m, _ := metadata.MirrorsOf(r.im).Get(r.name)
 	return m
 }
 
