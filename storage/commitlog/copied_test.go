@@ -2,10 +2,12 @@ package commitlog
 
 import (
 	"errors"
+	"os"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/producer"
@@ -144,5 +146,54 @@ func TestRewindSparesLocalRecordsIfItsMarkIsLost(t *testing.T) {
 	mustAppend(t, l, fixture.Spec{Leader: 10_100})
 	if _, err := l.Rewind(10_100, Rewind{Epoch: copyingEpoch}); err != nil || l.End() != 1 {
 		t.Errorf("the log ends at %d: %v", l.End(), err)
+	}
+}
+
+// A batch far above the log's end gets a segment of its own. If that segment stayed without the
+// batch, the log would end at an offset to which no batch can bring a follower.
+func TestLogDoesNotEndInAGapWhenTheBatchAfterItIsLost(t *testing.T) {
+	const far = 5 << 30
+	reopen := func(t *testing.T, l *Log, disk *vfs.Mem, sameBoot bool) *Log {
+		path := l.segments.active().path
+		l.Abandon()
+		f, err := disk.OpenFile(path, os.O_RDWR, 0)
+		if err == nil {
+			err = errors.Join(f.Truncate(0), f.Close())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return openTest(t, disk, func(o *Options) { o.Tracked, o.SameBoot = true, sameBoot })
+	}
+	for name, lose := range map[string]func(*testing.T, *Log, *vfs.Mem) *Log{
+		"power cut": func(t *testing.T, l *Log, disk *vfs.Mem) *Log { return reopen(t, l, disk, false) },
+		"kill":      func(t *testing.T, l *Log, disk *vfs.Mem) *Log { return reopen(t, l, disk, true) },
+		"truncation": func(t *testing.T, l *Log, _ *vfs.Mem) *Log {
+			if err := l.TruncateTo(copyingEpoch, far); err != nil {
+				t.Fatal(err)
+			}
+			return l
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			disk := fixture.NewDisk(1)
+			l := openTest(t, disk)
+			mustCopy(t, l, fixture.Spec{})
+			if _, _, err := l.AppendCopied(copyingEpoch, fixture.Spec{At: far}.Build()); err != nil {
+				t.Fatal(err)
+			}
+			if l = lose(t, l, disk); l.End() != 1 {
+				t.Fatalf("the log ends at %d, and its last batch at 1", l.End())
+			}
+			mustCopy(t, l, fixture.Spec{At: 1}, fixture.Spec{At: far})
+			if err := l.Sync(); err != nil {
+				t.Fatal(err)
+			}
+			l.Abandon()
+			disk.PowerCut()
+			if l = openTest(t, disk, func(o *Options) { o.Tracked = true }); l.End() != far+1 {
+				t.Errorf("after copying again, the log ends at %d", l.End())
+			}
+		})
 	}
 }

@@ -34,10 +34,22 @@ func (r *recovery) recoverFromCrash() error {
 	if err := r.resumeRolls(recoveryPoint); err != nil {
 		return err
 	}
-	for i := segmentOf(r.segs, recoveryPoint); i < len(r.segs); i++ {
+	first := segmentOf(r.segs, recoveryPoint)
+	for i := first; i < len(r.segs); i++ {
 		t, err := r.recoverSegment(i, recoveryPoint)
 		if err != nil {
 			return err
+		}
+		if i > first {
+			if r.endsInGap(i) {
+				if err := r.dropEmptySegment(i); err != nil {
+					return err
+				}
+				break
+			}
+			if err := r.segs[i-1].close(); err != nil { // after an error the segment's index stays in memory
+				r.o.Logger.Warn("index of a closed segment not written", "segment", r.segs[i-1].stem, "err", err)
+			}
 		}
 		r.tail = t
 		if i+1 == len(r.segs) {
@@ -45,11 +57,6 @@ func (r *recovery) recoverFromCrash() error {
 		}
 		if err := r.recoverGapAfter(i); err != nil {
 			return err
-		}
-		if i+1 < len(r.segs) {
-			if err := r.segs[i].close(); err != nil { // after an error the segment's index stays in memory
-				r.o.Logger.Warn("index of a closed segment not written", "segment", r.segs[i].stem, "err", err)
-			}
 		}
 	}
 	r.scannedFrom = min(recoveryPoint, r.tail.next)

@@ -93,7 +93,10 @@ func (t *truncator) findTruncationPoint(to int64) (truncationPoint, error) {
 	if err == nil {
 		c.end, err = s.endBefore(c.size, to)
 	}
-	return c, err
+	if err != nil {
+		return c, err
+	}
+	return t.beforeGap(c)
 }
 
 // endBefore returns the offset after the batch that ends at file position pos, or the segment's
