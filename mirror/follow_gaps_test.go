@@ -267,6 +267,22 @@ func TestComparisonWaitsForTheRecordsThatReplacedAValue(t *testing.T) {
 	c.wantVerdict("")
 }
 
+// The source's cleaner stops at an open transaction, but a truncation there can reopen one.
+func TestComparisonWaitsForATransactionThatBeganBeforeTheGap(t *testing.T) {
+	c := newKeyed(t)
+	c.put("a=1", "7:b=1")
+	c.copyAll()
+	c.put("c=1", "c=2")
+	c.clean(2)
+	c.copyAll()
+	if c.KeyComparison(c.local.State()) != nil || !c.KeysUnchecked() {
+		t.Fatal("the keys are compared, or count as checked, while the transaction is open")
+	}
+	c.put("7:abort")
+	c.copyAll()
+	c.wantVerdict("")
+}
+
 func TestGapDuringAComparisonBeginsItAnew(t *testing.T) {
 	c := newKeyed(t)
 	c.put("a=1")

@@ -185,7 +185,7 @@ func (w copyRun) runCopies() {
 	w.after(3*time.Second, w.operate)
 	if !w.o.Source.Failover {
 		for _, p := range w.parts {
-			w.copies[p].source.stopped = true
+			w.copies[p].source.stop()
 		}
 		w.awaitAll("copies that have caught up", func(p part) bool {
 			t, r := w.copies[p], w.leaderOf(p)

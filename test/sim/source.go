@@ -33,6 +33,8 @@ const (
 	sourceProducers = 4
 	// sourceRetention is the source's delete.retention.ms. Only an outage lasts that long.
 	sourceRetention = time.Hour
+	// sourceTxnTimeout is long enough for most copies to end with transactions still open.
+	sourceTxnTimeout = 30 * time.Second
 )
 
 // source is one partition of the other cluster.
@@ -87,6 +89,19 @@ func (s *source) run() {
 		s.compact()
 	}
 	s.w.after(s.w.between(0, 40*time.Millisecond), s.run)
+}
+
+// stop ends the writes. The open transactions time out later, as under a coordinator. Until then a
+// copy may be unable to compare its keys, if a truncation has reopened a transaction before a gap.
+func (s *source) stop() {
+	s.stopped = true
+	s.w.after(sourceTxnTimeout, s.abortOpenTxns)
+}
+
+func (s *source) abortOpenTxns() {
+	for _, t := range s.OpenTxns() {
+		s.endTxn(t.ProducerID, false)
+	}
 }
 
 // write appends a batch or a marker of one of the producers. Odd ids are transactional.
@@ -254,11 +269,7 @@ func (s *source) recut(p []byte) (out []byte) {
 
 // finalTable aborts what is open, as the end of a copy does, and returns what a consumer reads.
 func (s *source) finalTable() table {
-	for _, p := range s.log.Producers() {
-		if p.TxnFirst >= 0 {
-			s.endTxn(p.ID, false)
-		}
-	}
+	s.abortOpenTxns()
 	t, err := s.reader.readCommitted(s.log.Start(), s.log.Config().Compact)
 	s.must(err)
 	return t
