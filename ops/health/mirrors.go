@@ -256,9 +256,17 @@ func mirrorPaused(_ *Snapshot, m private.Mirror) (out []Finding) {
 	})
 }
 
-func mirrorMissed(_ private.Mirror, t private.MirrorTopic) Finding {
-	if t.Missed() == 0 || t.Ended() {
+func mirrorMissed(m private.Mirror, t private.MirrorTopic) Finding {
+	switch {
+	case t.Ended() || t.Missed() == 0 && t.UncheckedPartitions == 0:
 		return Finding{}
+	case t.Missed() == 0:
+		return Finding{
+			Severity: Warning,
+			Evidence: fmt.Sprintf("the source compacted records before they were copied, and the keys of %s are not "+
+				"compared yet, so a failover may bring deleted keys back", humanize.Count(t.UncheckedPartitions, "partition")),
+			Fix: "the comparison follows the copy by itself; " + mirrorStatus(m) + " shows how far that is",
+		}
 	}
 	return Finding{
 		Severity: Warning, Evidence: fmt.Sprintf("the source deleted %d records before they were copied", t.Missed()),

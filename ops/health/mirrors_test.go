@@ -56,6 +56,8 @@ var mirrorFaults = []example{
 		"mirror-missed-records", "deleted 5 records", false,
 		mirroredPartition(private.MirrorPartition{State: private.Mirroring, Missed: 5}),
 	},
+	{"mirror-missed-records", "the keys of 2 partitions are not compared", false, mirrored(
+		func(_ *private.Mirror, t *private.MirrorTopic) { t.UncheckedPartitions = 2 })},
 	{"mirror-deletion-pending", "retention.ms=1, which applies here from 1970-01-02", false, mirrored(
 		func(_ *private.Mirror, t *private.MirrorTopic) {
 			t.Pending = []private.MirrorPending{{Start: 9}, {Setting: "retention.ms", Value: "1", DueAtMs: 86_400_000}}
