@@ -160,6 +160,7 @@ func TestReturnTakesTheGroupsOfTheLiveSite(t *testing.T) {
 	main.create("standby", standby)
 	main.await("standby", "the failure", func(m private.Mirror) bool { return m.State == private.Failed })
 	main.change("standby", private.MirrorRecover)
+	main.wantPosition("never copied", "t", 10) // a failover may follow at once
 	main.change("standby", private.MirrorCutover)
 	m := main.awaitState("standby", private.Stopped)
 	main.wantPosition("app", "t", 12)

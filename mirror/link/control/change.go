@@ -165,7 +165,7 @@ func (s *Service) recoverFailed(ctx context.Context, q private.ChangeMirrorReque
 	if err != nil { // recovery deletes records, which is pointless if nothing can be copied
 		return private.MirrorChanged{}, err
 	}
-	source.client.Close()
+	defer source.client.Close()
 	progress, unsettled := s.settledProgress(ctx, q, nil)
 	var target mirror.Target
 	var replace []*metadata.Topic
@@ -175,10 +175,36 @@ func (s *Service) recoverFailed(ctx context.Context, q private.ChangeMirrorReque
 		return a, err
 	})
 	answer.Notes = append(answer.Notes, unsettled...)
-	if err == nil && !q.DryRun && len(replace) > 0 {
-		err = s.replaceTopics(ctx, target, replace)
+	if err != nil || q.DryRun || len(answer.Losses) == 0 {
+		return answer, err
 	}
-	return answer, err
+	if len(replace) > 0 {
+		if err := s.replaceTopics(ctx, target, replace); err != nil {
+			return answer, err
+		}
+	}
+	isPaused := func(l private.MirrorLoss) bool {
+		mt, ok := target.Mirror.Topic(l.Topic)
+		return ok && !mt.State.Fetches()
+	}
+	if !s.correctOffsets(ctx, q.Name, source) || slices.ContainsFunc(answer.Losses, isPaused) {
+		answer.Notes = append(answer.Notes, private.MirrorNote{Text: "the offsets of groups may still point past " +
+			"the removed records; wait until the mirror has caught up before you fail over"})
+	}
+	return answer, nil
+}
+
+// correctTimeout bounds the wait of a recovery for the offsets of groups.
+const correctTimeout = 5 * time.Second
+
+// correctOffsets copies the offsets of groups at once, and reports whether that has succeeded.
+// After a recovery they may point past the log's end, and a failover before the poller's next round
+// would make those groups skip records.
+func (s *Service) correctOffsets(ctx context.Context, name string, source *source) bool {
+	ctx, cancel := context.WithTimeout(ctx, correctTimeout)
+	defer cancel()
+	p, polls := s.pollerOf(name)
+	return polls && p.copier.CopyGroups(ctx, source.client) == nil && !p.copier.Retries()
 }
 
 // settleTimeout bounds the wait of a request for leaders that are still checking their partitions.

@@ -89,6 +89,14 @@ func (s *Service) Run(ctx context.Context) error {
 	}
 }
 
+// pollerOf returns a mirror's poller, if this broker runs it.
+func (s *Service) pollerOf(name string) (*poller, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p, polls := s.mu.pollers[name]
+	return p, polls
+}
+
 // reconcilePollers stops the pollers that are out of date, starts the missing ones, and wakes the
 // others.
 func (s *Service) reconcilePollers(ctx context.Context, all *sync.WaitGroup) {

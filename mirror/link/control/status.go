@@ -110,10 +110,7 @@ func (s *Service) localReport(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
 		}
 		a.Partitions = append(a.Partitions, part)
 	}
-	s.mu.Lock()
-	p, polls := s.mu.pollers[m.Name]
-	s.mu.Unlock()
-	if polls {
+	if p, polls := s.pollerOf(m.Name); polls {
 		a.Findings = findingsToProto(p.findings(m))
 	}
 	return a

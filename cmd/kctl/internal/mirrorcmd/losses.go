@@ -191,6 +191,9 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 	if err != nil {
 		return nil, err
 	}
+	reportNotes(s, slices.DeleteFunc(changed.Notes, func(n private.MirrorNote) bool {
+		return slices.Contains(planned.Notes, n)
+	}))
 	return losses(changed, "done"), nil
 }
 
