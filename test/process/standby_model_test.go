@@ -167,10 +167,14 @@ type pairModel struct {
 	copiedFacts  map[fact]bool
 	// revokedUnseen has the permissions that a site revoked just before it was lost.
 	revokedUnseen map[fact]bool
+	// keptAtCut has the offsets that only the other site has, if they are where its log was cut.
+	keptAtCut map[fact]int64
 }
 
 func newPairModel() pairModel {
-	return pairModel{newSiteModel(), newSiteModel(), map[int]bool{}, map[fact]bool{}, map[fact]bool{}}
+	return pairModel{
+		newSiteModel(), newSiteModel(), map[int]bool{}, map[fact]bool{}, map[fact]bool{}, map[fact]int64{},
+	}
 }
 
 // deletedTopics returns the copies whose topics the live site has deleted and not created again.
@@ -182,6 +186,7 @@ func (m *pairModel) deletedTopics() []string {
 
 // adopt notes what the other site keeps when a new mirror takes its topics over.
 func (m *pairModel) adopt() {
+	clear(m.keptAtCut)
 	for name, t := range m.other.topics {
 		source := m.live.topics[name]
 		if source == nil || source.birth != t.birth {
@@ -244,18 +249,42 @@ func (m *pairModel) giveUp(loss listedLoss) error {
 	l.keepsOlder = l.keepsOlder && !loss.Anew
 	if loss.Anew {
 		m.restartKeptOffsets(loss.Topic, loss.Partition)
+		return nil
+	}
+	for _, f := range m.keptOffsets(loss.Topic, loss.Partition) {
+		if strings.HasPrefix(m.other.facts[f], fmt.Sprint(loss.From, " ")) {
+			m.keptAtCut[f] = loss.From
+		}
 	}
 	return nil
+}
+
+// keptOffsets returns the offsets in a partition that only the other site has.
+func (m *pairModel) keptOffsets(topic string, partition int32) []fact {
+	return slices.DeleteFunc(sortedFacts(m.other.facts), func(f fact) bool {
+		return f.kind != factOffset || f.resource != topic || f.partition != partition || m.copiedFacts[f]
+	})
+}
+
+func (m *pairModel) moveKeptOffset(f fact, to int64) {
+	_, step, _ := strings.Cut(m.other.facts[f], " from ")
+	m.other.facts[f], m.keptAtCut[f] = offsetText(kadm.Offset{At: to, Metadata: step}), to
 }
 
 // restartKeptOffsets moves the groups that only the other site has to the start of a partition that
 // is copied anew, since nothing shows that they have read the new records.
 func (m *pairModel) restartKeptOffsets(topic string, partition int32) {
-	for f, text := range m.other.facts {
-		if f.kind == factOffset && f.resource == topic && f.partition == partition && !m.copiedFacts[f] {
-			_, step, _ := strings.Cut(text, " from ")
-			start := m.live.topics[topic].logs[partition].start
-			m.other.facts[f] = offsetText(kadm.Offset{At: start, Metadata: step})
+	for _, f := range m.keptOffsets(topic, partition) {
+		m.moveKeptOffset(f, m.live.topics[topic].logs[partition].start)
+	}
+}
+
+// followTrim moves the kept offsets that are at the cut up to a new log start, below which their
+// groups would be reset.
+func (m *pairModel) followTrim(topic string, partition int32, start int64) {
+	for _, f := range m.keptOffsets(topic, partition) {
+		if at, ok := m.keptAtCut[f]; ok {
+			m.moveKeptOffset(f, max(at, start))
 		}
 	}
 }
@@ -373,6 +402,7 @@ func (m *pairModel) cutOver(keepRecords bool) error {
 		for p := range t.logs {
 			if !keepRecords && !t.logs[p].keepsOlder {
 				t.logs[p].drop(0, source.logs[p].start)
+				m.followTrim(name, int32(p), source.logs[p].start)
 			}
 		}
 	}
