@@ -108,7 +108,12 @@ func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequ
 	defer cancel()
 	seen.starts = source.offsets(reading, found.topics, earliest, readUncommitted)
 	_ = source.loadTopicSettings(reading, found.topics) // for the others, the last poll's are used
-	d := s.differences(s.o.Cluster.View(), m, found, false)
+	v := s.o.Cluster.View()
+	now, err := mirror.TargetOf(v.Image, q.Name, nil) // a poll may have added a topic since m was read
+	if err != nil {
+		return seen, err
+	}
+	d := s.differences(v, now.Mirror, found, false)
 	seen.polled = d.Change.Put
 	if !q.DryRun && !d.Change.IsEmpty() {
 		if d, err = s.syncTopics(ctx, q.Name, found, false); err != nil {

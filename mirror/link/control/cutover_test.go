@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/control"
 	"github.com/karstlog/karst/mirror/link/internal/linktest"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -101,5 +102,16 @@ func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
 			r.awaitSourceSettings(c.settings)
 			testkit.Eventually(t, "the thaw to be recorded", func() bool { return !r.status().Topics[0].Frozen })
 		})
+	}
+}
+
+func TestCutoverTakesATopicThatAPollAddsDuringTheRequest(t *testing.T) {
+	r := newRig(t).mirror()
+	before, _ := metadata.MirrorsOf(r.Quorum.Image()).Get(linktest.Mirror)
+	r.source.With(func(st *linktest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })
+	r.AwaitCopied("new", 0, 1)
+	q := private.ChangeMirrorRequest{Name: linktest.Mirror, Action: private.MirrorCutover}
+	if answer, err := control.Cutover(r.service, t.Context(), q, before); err != nil || len(answer.Topics) != 2 {
+		t.Errorf("the cut-over covers %v: %v", answer.Topics, err)
 	}
 }
