@@ -99,9 +99,6 @@ type fetchedBatches struct {
 	sourceStart int64
 	sourceEnd   int64
 	sourceEpoch int32
-	// cutBelow is sourceStart, unless the local log is empty: its start then follows at once, and
-	// hides the deleted records of the first batch.
-	cutBelow int64
 
 	out     []byte
 	owned   bool  // out is a copy, and not a slice of the response
@@ -111,14 +108,10 @@ type fetchedBatches struct {
 }
 
 func (f *Follower) newFetchedBatches(log LogState, sourceEnd int64) fetchedBatches {
-	a := fetchedBatches{
+	return fetchedBatches{
 		next: log.End, epoch: max(log.LastEpoch, 0), sourceStart: f.checkedStart, sourceEnd: sourceEnd,
 		sourceEpoch: f.sourceEpoch,
 	}
-	if log.Start < log.End {
-		a.cutBelow = a.sourceStart
-	}
-	return a
 }
 
 // addBatches adds the complete batches of p. It stops with an error at the first invalid batch.
@@ -168,7 +161,7 @@ func (a *fetchedBatches) add(b batch.Batch, p []byte, converted bool) (err error
 			epoch, a.epoch, a.sourceEpoch)
 	}
 	// The source's new leader may have other batch boundaries, and its log may start inside b.
-	if from := max(a.next, min(a.cutBelow, b.LastOffset())); b.BaseOffset() < from {
+	if from := max(a.next, min(a.sourceStart, b.LastOffset())); b.BaseOffset() < from {
 		if b, err = batch.Tail(b, from); err != nil {
 			return err
 		}

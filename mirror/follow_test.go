@@ -301,6 +301,17 @@ func TestFollowerCopiesNoRecordThatItCountsAsMissed(t *testing.T) {
 	}
 }
 
+// The log start does not hide such records for good, because a crash or an election can lose it.
+func TestFirstBatchOfACopyHasNoRecordThatTheSourceHasDeleted(t *testing.T) {
+	c := newFollowing(t)
+	c.source.write(0, 10, "a")
+	c.source.trim(7)
+	c.catchUp()
+	if last, _ := c.local.Last(); c.missed != 0 || last.BaseOffset() != 7 || last.RecordCount() != 3 {
+		t.Errorf("missed %d, and the last batch begins at %d", c.missed, last.BaseOffset())
+	}
+}
+
 func TestFollowerFailsAtTheStartOfTheBatchThatDiverges(t *testing.T) {
 	c := newFollowing(t)
 	c.source.write(0, 10, "a", "b", "c")
