@@ -153,6 +153,7 @@ consoleload: build ## pages and idle CPU with 40,000 partitions and 10,000 group
 compare: build ## Karst beside Apache Kafka, into docs/performance.md; needs root, a quiet machine and 35 GB of disk
 	KCTL=$(CURDIR)/bin/kctl scripts/compare.sh -page $(CURDIR)/docs/performance.md \
 		-earlier '$(if $(filter none,$(EARLIER)),none,$(abspath $(EARLIER)))' $(FLAGS)
+	$(if $(FLAGS),,go test -count=1 -v -run TestCutoverOfAThousandPartitions ./test/mirror -args -timed)
 
 ostest: ## full disks, failing syncs, few descriptors, system calls; as root, with strace
 	go test -count=1 -timeout 20m -tags ostest -run TestOS ./test/process

@@ -21,7 +21,7 @@ import (
 
 var (
 	slowPartitions = flag.Int("slow-partitions", 1000, "partitions that share 2,000 records a second")
-	slowTime       = flag.Duration("slow-time", 35*time.Second, "of a round on them; Linux writes back after 30 to 35 s")
+	slowTime       = flag.Duration("slow-time", 35*time.Second, "of a round; Linux writes back after 30 to 35 s")
 	fsyncTime      = flag.Duration("fsync-time", 5*time.Second, "measured time of a run with one durability")
 )
 

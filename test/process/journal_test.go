@@ -11,7 +11,7 @@ import (
 )
 
 // A release would miss the records that only the journal has synced, so it refuses the directory.
-// It opens it after the repair that the manual names, and after a clean stop.
+// It opens it after the repair that the manual names, after a clean stop, and with the journal off.
 func TestReleasesRefuseAJournal(t *testing.T) {
 	proc.EachRelease(t, func(t *testing.T, old string) {
 		const partitions = 100
@@ -19,41 +19,52 @@ func TestReleasesRefuseAJournal(t *testing.T) {
 		b.Start()
 		create(t, client(t, b.Addr), "slow", partitions, "karst.durability", "fsync")
 		b.Stop()
-		for n, end := range []func(){
-			func() {
-				b.Kill()
-				b.SetBinary(old)
-				if said := b.Refuse(); !strings.Contains(said, "karst.cleanshutdown: is a directory") {
-					t.Fatalf("the release says: %s", said)
-				}
-				out, err := exec.Command(current, "storage", "repair", b.Data).CombinedOutput()
-				if err != nil || !strings.Contains(string(out), "replayed the journal") {
-					t.Fatalf("repair: %v: %s", err, out)
-				}
-			},
-			func() { b.Stop() },
-		} {
+		written := uint64(0)
+		write := func(wantJournal bool, flags ...string) {
 			b.SetBinary(current)
+			b.SetFlags(flags...)
 			b.Start()
 			cl := client(t, b.Addr)
-			for i := range uint64(2) { // the first round may come before the journal is used
+			defer cl.Close()
+			for range 2 { // the first round may come before the journal is used
 				records := make([]*kgo.Record, partitions)
 				for p := range records {
-					records[p] = &kgo.Record{Topic: "slow", Partition: int32(p), Value: value(uint64(2*n)+i, 100)}
+					records[p] = &kgo.Record{Topic: "slow", Partition: int32(p), Value: value(written, 100)}
 				}
 				if err := cl.ProduceSync(within(t), records...).FirstErr(); err != nil {
 					t.Fatal(err)
 				}
+				written++
 			}
-			cl.Close()
-			if b.Metric("karst_storage_journal_bytes") == 0 {
-				t.Fatal("the broker has no journal")
+			if size := b.Metric("karst_storage_journal_bytes"); (size > 0) != wantJournal {
+				t.Fatalf("the journal has %v bytes", size)
 			}
-			end()
 			b.SetBinary(old)
+			b.SetFlags()
+		}
+		releaseReadsAll := func() {
 			b.Start()
-			demandNumbers(t, read(t, b.Addr, "slow"), uint64(2*n+2))
+			demandNumbers(t, read(t, b.Addr, "slow"), written)
 			b.Stop()
 		}
+
+		write(true)
+		b.Kill()
+		if said := b.Refuse(); !strings.Contains(said, "karst.cleanshutdown: is a directory") {
+			t.Fatalf("the release says: %s", said)
+		}
+		out, err := exec.Command(current, "storage", "repair", b.Data).CombinedOutput()
+		if err != nil || !strings.Contains(string(out), "replayed the journal") {
+			t.Fatalf("repair: %v: %s", err, out)
+		}
+		releaseReadsAll()
+
+		write(true)
+		b.Stop()
+		releaseReadsAll()
+
+		write(false, "--set", "karst.journal.min.partitions=0")
+		b.Kill()
+		releaseReadsAll()
 	})
 }
