@@ -80,7 +80,7 @@ lint: ## vet, staticcheck, errcheck, formatting, dead code
 	$(TOOL) staticcheck ./...
 	$(TOOL) errcheck -ignoregenerated -exclude internal/tools/errcheck.txt -tags ostest,consoleload ./...
 	staticcheck=$$($(TOOL) -n staticcheck) && cd packaging && go vet . && $$staticcheck .
-	@out=$$($(TOOL) deadcode -test -filter '^github.com/karstlog/karst' ./...); test -z "$$out" || { echo "$$out"; exit 1; }
+	@out=$$($(TOOL) deadcode -test -tags compare -filter '^github.com/karstlog/karst' ./...); test -z "$$out" || { echo "$$out"; exit 1; }
 
 # Tests that walk through every crash point or flipped bit on one goroutine have nothing for the race detector to find.
 ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestCrashAtEveryStep|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestJournalSurvivesA|TestSimulation
