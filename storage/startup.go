@@ -59,7 +59,7 @@ func (st *startup) run() error {
 // scan reads a directory's recorded state and creates the slots of its partitions.
 func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 	last, err := dir.loadState()
-	if err == nil && dirstate.HasJournal(last.Entries) {
+	if err == nil && journal.Exists(last.Entries) {
 		if err = dir.replayJournal(last); err == nil {
 			last, err = dir.loadState()
 		}
@@ -67,7 +67,7 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := journal.RemoveUnlisted(dir.fs, dir.path, last.Entries); err != nil {
+	if err := journal.RemoveRetired(dir.fs, dir.path, last.Entries); err != nil {
 		return nil, err
 	}
 	dir.clean = last.Shutdown.Clean

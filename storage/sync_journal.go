@@ -258,11 +258,11 @@ func (dir *directory) replayJournal(last *dirstate.State) error {
 		dir.o.Logger.Info("replaying the journal", "dir", dir.path)
 		err = pending.Replay(disk)
 	case disk != nil && last.CacheSurvived():
-		dir.o.Logger.Error("the journal is damaged; nothing is lost, because the machine has not restarted",
+		dir.o.Logger.Error("the journal is damaged and is set aside; without a reboot the segments have its records",
 			"dir", dir.path, "err", pending.Damage[0])
 		err = disk.Sync()
 	default:
-		return fmt.Errorf("%w; its logs may lack records, and `kctl storage repair %s` salvages the rest",
+		return fmt.Errorf("%w; the logs may lack records: run `kctl storage repair %s` once, and start again",
 			pending.Damage[0], humanize.ShellWord(dir.path))
 	}
 	if dir.offline() != nil { // the kernel reports a lost write only once

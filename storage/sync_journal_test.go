@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -16,6 +17,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/inspect"
 	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/journal"
 )
 
 // journalFiles lists the paths of the journal's files in /d.
@@ -34,7 +36,7 @@ func (r *rig) journalFiles() (paths []string) {
 func (r *rig) hasJournal() bool {
 	entries, err := r.disk.ReadDir("/d")
 	r.must(err)
-	return dirstate.HasJournal(entries)
+	return journal.Exists(entries)
 }
 
 // journaled starts with n logs whose records, the given number in each, only the journal has
@@ -272,6 +274,10 @@ func TestSegmentThatLostSyncedBytesIsDamaged(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		r.ends(r.log(d, logs[1].TopicPartition(), 1), 0, 5)
+		r.kill()
+		if lost, err := inspect.Repair(r.disk, "/d/many-0", false); err != nil || len(lost) != 1 || lost[0].To != 5 {
+			t.Errorf("%s: the repair gives up %+v, and not only what the journal lacks: %v", name, lost, err)
+		}
 	}
 }
 
@@ -408,4 +414,33 @@ func TestFailedCommitOfTheJournalUndoesNoTruncation(t *testing.T) {
 	r.must(l.TruncateTo(0, 1))
 	r.kill()
 	r.ends(r.log(r.start(), orders, 1), 0, 1)
+}
+
+// Somebody may remove the directory that an earlier release complains about, and run that release.
+func TestJournalWithoutItsListIsNotThrownAway(t *testing.T) {
+	list := join("/d", dirstate.ShutdownFile)
+	for name, harm := range map[string]func(r *rig, file string){
+		"list":  func(r *rig, _ string) { r.must(r.disk.RemoveAll(list)) },
+		"entry": func(r *rig, file string) { r.must(r.disk.Remove(join(list, filepath.Base(file)))) },
+		"another run": func(r *rig, file string) {
+			r.must(r.disk.RemoveAll(list), r.disk.Rename(file, "/unseen"))
+			d := r.start()
+			r.ends(r.many(d, 2)[0], 0, 0)
+			r.must(d.Close(), r.disk.Rename("/unseen", file), r.disk.SyncDir("/d"))
+			r.loseUnsynced()
+		},
+	} {
+		r := newRig(t, 1)
+		r.journaled(2, 3)
+		r.loseUnsynced()
+		harm(r, r.journalFiles()[0])
+		if _, err := r.tryStart(); !files.IsCorrupt(err) {
+			t.Fatalf("%s: start: %v", name, err)
+		}
+		r.kill()
+		r.must(inspect.ReplayJournal(r.disk, "/d"))
+		for _, l := range r.many(r.start(), 2) {
+			r.ends(l, 0, 3)
+		}
+	}
 }

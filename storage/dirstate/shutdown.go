@@ -24,9 +24,9 @@ const (
 	KafkaShutdownFile = ".kafka_cleanshutdown"
 )
 
-// HasJournal reports whether the entries of a log directory include the list of a journal's files,
-// which is a directory in the place of ShutdownFile.
-func HasJournal(entries []fs.DirEntry) bool {
+// HasJournalList reports whether the entries of a log directory include the list of a journal's
+// files, which is a directory in the place of ShutdownFile.
+func HasJournalList(entries []fs.DirEntry) bool {
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == ShutdownFile && e.IsDir() })
 }
 

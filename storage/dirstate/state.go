@@ -48,7 +48,7 @@ func Load(fsys vfs.FS, path, boot string, logger *slog.Logger) (s *State, err er
 	if s.Start, err = ReadStart(fsys, path); err != nil {
 		return nil, err
 	}
-	if !HasJournal(s.Entries) {
+	if !HasJournalList(s.Entries) {
 		if s.Shutdown, err = readCleanStop(fsys, path, s.Start, logger); err != nil {
 			return nil, err
 		}

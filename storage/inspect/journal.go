@@ -36,7 +36,7 @@ func ReplayJournal(fsys vfs.FS, root string) error {
 // because its journal has not been replayed.
 func RefuseJournal(fsys vfs.FS, roots []string) error {
 	for _, root := range roots {
-		if entries, err := fsys.ReadDir(root); err == nil && dirstate.HasJournal(entries) {
+		if entries, err := fsys.ReadDir(root); err == nil && journal.Exists(entries) {
 			return fmt.Errorf("a crash has left records of %s in its journal: run `kctl storage repair %s` first",
 				root, humanize.ShellWord(root))
 		}

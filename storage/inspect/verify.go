@@ -35,12 +35,13 @@ type Problem struct {
 
 // Report is what Verify found in one partition's directory.
 type Report struct {
-	Start, End int64 // offsets of the first batch and after the last one
-	Segments   int
-	Batches    int64
-	Records    int64 // the number of records according to the batch headers
-	Bytes      int64
-	Problems   []Problem // damage first, each kind in the order of the files' names
+	Start, End    int64 // offsets of the first batch and after the last one
+	Segments      int
+	Batches       int64
+	Records       int64 // the number of records according to the batch headers
+	Bytes         int64
+	Transactional bool      // a batch belongs to a transaction
+	Problems      []Problem // damage first, each kind in the order of the files' names
 }
 
 // Damaged reports whether there is a problem in the log itself.
@@ -175,6 +176,7 @@ func (v *verifier) checkBatch(b batch.Batch, base, pos int64) {
 	if len(v.times) > 0 && base+int64(v.times[0].Rel) <= b.LastOffset() && v.times[0].Timestamp == b.MaxTimestamp() {
 		v.times = v.times[1:]
 	}
+	v.r.Transactional = v.r.Transactional || b.Transactional()
 	v.checkTransaction(b)
 	if !v.o.Deep {
 		return

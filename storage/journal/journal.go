@@ -242,7 +242,7 @@ func (f *file) paddingAfter(end int64) int64 {
 func (j *Journal) createLocked() (*file, error) {
 	fsys, id := j.o.FS, j.mu.next
 	created := &file{id: id, logs: map[string]Held{}}
-	if spare := j.mu.spare; spare != nil && fsys.Rename(j.path(spare.id), j.path(id)) == nil {
+	if spare := j.mu.spare; spare != nil && fsys.Rename(j.path(spare.id)+suffixRetired, j.path(id)) == nil {
 		created.length, j.mu.spare = spare.length, nil
 	}
 	f, err := fsys.OpenFile(j.path(id), os.O_RDWR|os.O_CREATE, 0o644)
@@ -280,10 +280,22 @@ func (f *file) seal() {
 // each.
 func listPath(dir string) string { return filepath.Join(dir, dirstate.ShutdownFile) }
 
+// suffixRetired marks a file that is no longer needed.
+const suffixRetired = ".retired"
+
+// setAside gives a file's name a suffix, durably. That comes before unlist, so a file without a
+// suffix is needed even if somebody has removed the list.
+func setAside(fsys vfs.FS, dir string, id fileID, suffix string) error {
+	path := filepath.Join(dir, id.name())
+	if err := ignoreMissing(fsys.Rename(path, path+suffix)); err != nil {
+		return err
+	}
+	return fsys.SyncDir(dir)
+}
+
 // unlist takes a file off the list, durably.
 func unlist(fsys vfs.FS, dir string, id fileID) error {
-	err := fsys.Remove(filepath.Join(listPath(dir), id.name()))
-	if err = ignoreMissing(err); err != nil {
+	if err := ignoreMissing(fsys.Remove(filepath.Join(listPath(dir), id.name()))); err != nil {
 		return err
 	}
 	return ignoreMissing(fsys.SyncDir(listPath(dir)))

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -21,27 +22,40 @@ type Pending struct {
 
 	fs         vfs.FS
 	dir        string
-	ids        []fileID         // of the needed files, the oldest first
+	ids        []fileID // of the files that exist or are listed, the oldest first
+	listed     []fileID
+	retired    []fileID // if one is still listed, its retirement was interrupted
+	hasList    bool
 	partitions map[string]bool  // the exact names of the directories in dir
 	voidBelow  map[string]int64 // for each released log, the number of entries before its last release
+}
+
+// Exists reports whether the entries of a log directory include a journal or a part of one.
+func Exists(entries []fs.DirEntry) bool {
+	return dirstate.HasJournalList(entries) || len(journalFiles(entries, "")) > 0
 }
 
 // Read reads and checks the journal of a log directory that is not in use, and changes nothing. The
 // result is nil if there is none.
 func Read(fsys vfs.FS, dir string) (*Pending, error) {
 	entries, err := fsys.ReadDir(dir)
-	if err != nil || !dirstate.HasJournal(entries) {
+	if err != nil || !Exists(entries) {
 		return nil, err
 	}
 	p := &Pending{fs: fsys, dir: dir, partitions: map[string]bool{}, voidBelow: map[string]int64{}}
 	for _, e := range entries {
 		p.partitions[e.Name()] = vfs.IsDir(fsys, dir, e)
 	}
-	listed, err := fsys.ReadDir(listPath(dir))
-	if err != nil {
-		return nil, err
+	p.hasList = dirstate.HasJournalList(entries)
+	if p.hasList {
+		list, err := fsys.ReadDir(listPath(dir))
+		if err != nil {
+			return nil, err
+		}
+		p.listed = journalFiles(list, "")
 	}
-	p.ids = journalFiles(listed)
+	p.ids = slices.Compact(slices.Sorted(slices.Values(append(journalFiles(entries, ""), p.listed...))))
+	p.retired = append(journalFiles(entries, suffixRetired), journalFiles(entries, files.SuffixDamaged)...)
 	p.Damage, err = p.eachEntry(func(n int64, e entry) error {
 		if e.base == released {
 			p.voidBelow[e.log] = n
@@ -51,10 +65,11 @@ func Read(fsys vfs.FS, dir string) (*Pending, error) {
 	return p, err
 }
 
-// journalFiles returns the files of a journal among a directory's entries, the oldest first.
-func journalFiles(entries []fs.DirEntry) (ids []fileID) {
-	for _, e := range entries { // sorted by name, and the names have leading zeros
-		if id, ok := parseName(e.Name()); ok {
+// journalFiles returns the files of a journal with a suffix among a directory's entries.
+func journalFiles(entries []fs.DirEntry, suffix string) (ids []fileID) {
+	for _, e := range entries {
+		name, has := strings.CutSuffix(e.Name(), suffix)
+		if id, ok := parseName(name); has && ok {
 			ids = append(ids, id)
 		}
 	}
@@ -77,7 +92,10 @@ func (p *Pending) eachEntry(visit func(n int64, e entry) error) (damage []*files
 		return nil
 	}
 	for _, id := range p.ids {
-		path := filepath.Join(p.dir, id.name())
+		if slices.Contains(p.retired, id) {
+			continue
+		}
+		path, before := filepath.Join(p.dir, id.name()), n
 		f, err := p.fs.OpenFile(path, os.O_RDONLY, 0)
 		if errors.Is(err, fs.ErrNotExist) {
 			damage = append(damage, &files.CorruptError{Path: path, Pos: -1, Reason: "file of the journal is missing"})
@@ -88,6 +106,10 @@ func (p *Pending) eachEntry(visit func(n int64, e entry) error) (damage []*files
 		bad, err := readCommits(f, id, visitCommit)
 		if err = errors.Join(err, f.Close()); err != nil {
 			return nil, err
+		}
+		if bad == nil && n > before && !slices.Contains(p.listed, id) {
+			bad = &files.CorruptError{Path: path, Pos: -1, Reason: "the directory " + dirstate.ShutdownFile +
+				" no longer lists it, so another program may have changed the logs"}
 		}
 		if bad != nil {
 			damage = append(damage, bad)
@@ -101,28 +123,33 @@ func (p *Pending) eachEntry(visit func(n int64, e entry) error) (damage []*files
 // be replayed again.
 func (p *Pending) Remove() error {
 	for _, id := range p.ids {
+		suffix, path := suffixRetired, filepath.Join(p.dir, id.name())
+		if slices.ContainsFunc(p.Damage, func(d *files.CorruptError) bool { return d.Path == path }) {
+			suffix = files.SuffixDamaged
+		}
+		if err := setAside(p.fs, p.dir, id, suffix); err != nil {
+			return err
+		}
+	}
+	for _, id := range p.listed {
 		if err := unlist(p.fs, p.dir, id); err != nil {
 			return err
 		}
-		path := filepath.Join(p.dir, id.name())
-		if slices.ContainsFunc(p.Damage, func(d *files.CorruptError) bool { return d.Path == path }) {
-			if err := ignoreMissing(p.fs.Rename(path, path+files.SuffixDamaged)); err != nil {
-				return err
-			}
+	}
+	if p.hasList {
+		if err := removeList(p.fs, p.dir); err != nil {
+			return err
 		}
 	}
-	if err := removeList(p.fs, p.dir); err != nil {
-		return err
-	}
 	entries, err := p.fs.ReadDir(p.dir)
-	return errors.Join(err, RemoveUnlisted(p.fs, p.dir, entries))
+	return errors.Join(err, RemoveRetired(p.fs, p.dir, entries))
 }
 
-// RemoveUnlisted deletes the files that an interrupted creation or retirement has left. entries are
-// those of the log directory, which must have no pending journal.
-func RemoveUnlisted(fsys vfs.FS, dir string, entries []fs.DirEntry) (err error) {
-	for _, id := range journalFiles(entries) {
-		err = errors.Join(err, fsys.Remove(filepath.Join(dir, id.name())))
+// RemoveRetired deletes the retired files among the entries of a log directory that has no pending
+// journal.
+func RemoveRetired(fsys vfs.FS, dir string, entries []fs.DirEntry) (err error) {
+	for _, id := range journalFiles(entries, suffixRetired) {
+		err = errors.Join(err, fsys.Remove(filepath.Join(dir, id.name()+suffixRetired)))
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -29,6 +30,11 @@ const replayBufferBytes = 16 << 20
 // then writes only to a log's last segment, and never over other bytes.
 func (p *Pending) Replay(disk vfs.Disk) error {
 	r := replay{Pending: p, segments: map[segmentID]*segmentReplay{}}
+	if r.salvaging() && !p.hasList { // another program may have stopped cleanly since, and recorded the logs' ends
+		if err := dirstate.RemoveShutdownMarkers(p.fs, p.dir); err != nil {
+			return err
+		}
+	}
 	_, err := p.eachEntry(func(n int64, e entry) error {
 		if e.base == released || n < p.voidBelow[e.log] || !p.partitions[e.log] {
 			return nil
@@ -96,20 +102,26 @@ func (r *replay) add(e entry) (err error) {
 	return r.writeAll()
 }
 
-// begin looks for a segment. Retention may have deleted it, but never a log's last one.
+// begin looks for a segment. Retention may have deleted it, but never a log's last one. That is
+// made again, because the journal may have the last copy of its records.
 func (r *replay) begin(id segmentID) (*segmentReplay, error) {
 	dir := filepath.Join(r.dir, id.log)
 	entries, err := r.fs.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
 	found, last := false, true
 	for _, e := range entries {
 		if base, suffix, ok := files.ParseSegmentName(e.Name()); ok && suffix == files.SuffixLog {
 			found, last = found || base == id.base, last && base <= id.base
 		}
 	}
-	return &segmentReplay{
-		segmentID: id, path: files.SegmentPath(dir, id.base, files.SuffixLog),
-		skipped: !found || r.salvaging() && !last, lost: !found && last,
-	}, err
+	s := &segmentReplay{segmentID: id, path: files.SegmentPath(dir, id.base, files.SuffixLog)}
+	s.skipped = !last && (!found || r.salvaging())
+	if found || !last {
+		return s, nil
+	}
+	return s, errors.Join(files.WriteUnsynced(r.fs, s.path, nil), r.fs.SyncDir(dir))
 }
 
 func (r *replay) writeAll() error {

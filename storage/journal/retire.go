@@ -73,7 +73,7 @@ func (r *Retirement) Finish(sync func(*commitlog.Log) error) error {
 	// Without the lock, because freeing the blocks may take long. The next start removes what is
 	// left.
 	for _, f := range unused {
-		err = errors.Join(err, ignoreMissing(r.j.o.FS.Remove(r.j.path(f.id))))
+		err = errors.Join(err, ignoreMissing(r.j.o.FS.Remove(r.j.path(f.id)+suffixRetired)))
 	}
 	return err
 }
@@ -87,6 +87,9 @@ func (r *Retirement) unlist() (unused []*file, err error) {
 	defer j.mu.Unlock()
 	if !slices.Contains(j.mu.files, f) {
 		return nil, nil
+	}
+	if err := setAside(j.o.FS, j.o.Dir, f.id, suffixRetired); err != nil {
+		return nil, err
 	}
 	if err := unlist(j.o.FS, j.o.Dir, f.id); err != nil {
 		return nil, err
@@ -112,7 +115,7 @@ func (r *Retirement) unlist() (unused []*file, err error) {
 
 // trim cuts a retired file to its own commits, so that no older records stay in it.
 func (j *Journal) trim(f *file) (done bool) {
-	h, err := j.o.FS.OpenFile(j.path(f.id), os.O_RDWR, 0)
+	h, err := j.o.FS.OpenFile(j.path(f.id)+suffixRetired, os.O_RDWR, 0)
 	if err != nil {
 		return false
 	}

@@ -64,7 +64,7 @@ func slowPartitionsSurvive(s *site, durability string) {
 		}
 		s.cut()
 		for i, m := range s.machines {
-			if entries, err := m.disk.ReadDir(m.logDir); err != nil || !dirstate.HasJournal(entries) {
+			if entries, err := m.disk.ReadDir(m.logDir); err != nil || !dirstate.HasJournalList(entries) {
 				s.Fatalf("broker %d has no journal: %v", i+1, err)
 			}
 		}

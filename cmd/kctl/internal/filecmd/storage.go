@@ -104,7 +104,7 @@ func storageVerify(s *ui.Session, c *cli.Context) ([]verifyResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	pending, ofJournals, err := pendingJournals(dirs)
+	pending, ofJournals, err := pendingJournals(c, dirs)
 	if err != nil {
 		return nil, err
 	}
@@ -169,12 +169,8 @@ func (m dirStates) verify(dir string, deep bool) (_ inspect.Report, err error) {
 // dataDirs returns the partition directories found under the paths that --data and the arguments
 // give.
 func dataDirs(c *cli.Context) ([]string, error) {
-	roots := append(c.StringSlice("data"), c.Args().Slice()...)
-	if len(roots) == 0 {
-		roots = []string{"karst-data"}
-	}
 	var dirs []string
-	for _, root := range roots {
+	for _, root := range givenDirs(c) {
 		found, err := partitionDirs(vfs.OS(), root)
 		if err != nil {
 			return nil, err
@@ -182,6 +178,13 @@ func dataDirs(c *cli.Context) ([]string, error) {
 		dirs = append(dirs, found...)
 	}
 	return dirs, nil
+}
+
+func givenDirs(c *cli.Context) []string {
+	if roots := append(c.StringSlice("data"), c.Args().Slice()...); len(roots) > 0 {
+		return roots
+	}
+	return []string{"karst-data"}
 }
 
 var partitionDirName = pattern.Lazy(`^.+-[0-9]+$`)

@@ -1,6 +1,7 @@
 package filecmd
 
 import (
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -8,18 +9,27 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/inspect"
 	"github.com/karstlog/karst/storage/journal"
 )
 
-// pendingJournals returns the log directories of the partitions that have a journal to replay, and
-// the damage in those journals.
-func pendingJournals(partitions []string) (roots []string, damage []repairedRange, err error) {
+// pendingJournals returns the log directories that have a journal to replay, and the damage in
+// those journals. It looks where the partitions are, and also where the last one may have been
+// deleted.
+func pendingJournals(c *cli.Context, partitions []string) (roots []string, damage []repairedRange, err error) {
 	var all []string
 	for _, dir := range partitions {
 		all = append(all, filepath.Join(dir, ".."))
+	}
+	for _, dir := range givenDirs(c) {
+		for _, root := range []string{filepath.Clean(dir), filepath.Join(dir, "log")} {
+			if info, err := os.Stat(root); err == nil && info.IsDir() {
+				all = append(all, root)
+			}
+		}
 	}
 	slices.Sort(all)
 	for _, root := range slices.Compact(all) {
@@ -35,7 +45,7 @@ func pendingJournals(partitions []string) (roots []string, damage []repairedRang
 		}
 		roots = append(roots, root)
 		for _, d := range pending.Damage {
-			damage = append(damage, repairedRange{root, commitlog.DamagedRange{
+			damage = append(damage, repairedRange{dir: root, DamagedRange: commitlog.DamagedRange{
 				File: filepath.Base(d.Path), Pos: d.Pos, Reason: d.Reason,
 			}})
 		}
@@ -46,15 +56,15 @@ func pendingJournals(partitions []string) (roots []string, damage []repairedRang
 // sayJournalsPending tells that the segments, which the command reads, may not have all records.
 func sayJournalsPending(s *ui.Session, roots []string) {
 	for _, root := range roots {
-		s.Say("%s has a journal with records that its segments may lack; "+
-			"a start or `kctl storage repair` replays it", root)
+		s.Say("%s has a journal; what its logs have or lack is known only once a start or "+
+			"`kctl storage repair` has replayed it", root)
 	}
 }
 
 // repairJournals replays the journals that a crash has left, and returns their damage. That loses
 // nothing, so it asks only if there is damage. A dry run replays nothing.
 func repairJournals(s *ui.Session, c *cli.Context, partitions []string) ([]repairedRange, error) {
-	roots, damage, err := pendingJournals(partitions)
+	roots, damage, err := pendingJournals(c, partitions)
 	if err != nil || c.Bool("dry-run") {
 		sayJournalsPending(s, roots)
 		return damage, err
@@ -68,7 +78,28 @@ func repairJournals(s *ui.Session, c *cli.Context, partitions []string) ([]repai
 		if err := inspect.ReplayJournal(vfs.OS(), root); err != nil {
 			return damage, exit.About(root, err)
 		}
-		s.Say("replayed the journal of %s", root)
+		if slices.ContainsFunc(damage, func(d repairedRange) bool { return d.dir == root }) {
+			s.Warn("the journal of %s is damaged: "+
+				"any partition without another replica may have lost its newest records", root)
+		} else {
+			s.Say("replayed the journal of %s", root)
+		}
 	}
 	return damage, nil
+}
+
+// leftAfterSalvage is the outcome of a repair that has met a damaged journal. It leaves the damaged
+// logs as they are: a broker copies those from another replica, but would take a repaired one, with
+// its gaps, for complete.
+func leftAfterSalvage(damaged []repairedRange) error {
+	logs := slices.CompactFunc(slices.Clone(damaged), func(a, b repairedRange) bool { return a.dir == b.dir })
+	if len(logs) == 0 {
+		return nil
+	}
+	return &exit.Error{
+		Status: exit.Unhealthy,
+		Text:   "the journal's lost records are missing in " + humanize.Count(len(logs), "partition"),
+		Advice: "start the broker, which copies them from other replicas; " +
+			"repair only the directories of the partitions that then stay offline",
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -22,6 +23,7 @@ import (
 type repairedRange struct {
 	dir string
 	commitlog.DamagedRange
+	transactional bool // the log has transactions
 }
 
 func repairColumns() []output.Column[repairedRange] {
@@ -45,7 +47,7 @@ func storageRepairCommand(s *ui.Session) *cli.Command {
 		Usage:     "discard the damaged records of logs that have no other copy",
 		ArgsUsage: "[DIRECTORY...]",
 		Description: cmdline.Describe("Replaces damaged and missing batches by empty ones that take their offsets, and cuts off a torn end. "+
-			"A journal that a crash has left is replayed first. "+
+			"A journal that a crash has left is replayed first; if it is damaged, no log is repaired in that run. "+
 			"All else stays. The damaged files are kept beside the new ones, "+
 			"ending in .damaged. Where the cluster has another replica, do not repair: delete the partition's directory and let the broker copy "+
 			"it. The broker must not be running.",
@@ -71,6 +73,13 @@ func storageRepair(s *ui.Session, c *cli.Context) ([]repairedRange, error) {
 		return ofJournals, err
 	}
 	found, err := repairAll(c, dirs, true)
+	if err == nil && len(ofJournals) > 0 && !c.Bool("dry-run") {
+		return ofJournals, leftAfterSalvage(found)
+	}
+	if slices.ContainsFunc(found, func(r repairedRange) bool { return r.transactional }) {
+		s.Warn("a damaged log has transactions: if a marker is among the lost records, " +
+			"the producer's next marker decides whether that transaction is committed")
+	}
 	if err == nil && len(found) > 0 && !c.Bool("dry-run") {
 		if err := s.Confirm(c, lossesOf(found), "repair"); err != nil {
 			return ofJournals, err
@@ -105,7 +114,8 @@ func repairAll(c *cli.Context, dirs []string, check bool) ([]repairedRange, erro
 		if c.Context.Err() != nil {
 			return out, c.Context.Err()
 		}
-		if report, err := states.verify(dir, false); err != nil {
+		report, err := states.verify(dir, false)
+		if err != nil {
 			return out, exit.About(dir, err)
 		} else if !report.Damaged() {
 			continue
@@ -117,7 +127,7 @@ func repairAll(c *cli.Context, dirs []string, check bool) ([]repairedRange, erro
 		}
 		rs, err := inspect.Repair(vfs.OS(), dir, check)
 		for _, r := range rs {
-			out = append(out, repairedRange{dir, r})
+			out = append(out, repairedRange{dir, r, report.Transactional})
 		}
 		if err != nil {
 			return out, exit.About(dir, err)
