@@ -119,6 +119,8 @@ crash: powercuts kills ## nothing acknowledged may be missing after any of these
 
 powercuts: ## power cuts of a disk in memory, again and again
 	go test -count=1 -timeout 50m -run 'TestPowerCutLeavesASyncedPrefix|TestLogEqualsItsModel|TestCompactionShowsTheFinalState' ./storage/commitlog -rapid.checks=2000
+	go test -count=1 -timeout 50m -run TestJournalSurvivesACrashAtEveryOperation/power ./storage -args -slow-logs=1000
+	go test -count=1 -timeout 50m -run TestSlowPartitionsSurvivePowerCuts ./test/sim -args -slow-partitions=1000
 
 kills: build ## kill -9 under load, again and again
 	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 20m -v -run TestKill ./test/crash -args -rounds=50
