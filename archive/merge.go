@@ -33,12 +33,16 @@ func (c *Catalog) Mergeable(segments []Span, pieceBytes int64) (first int, ok bo
 }
 
 // Merge replaces the MergeCount pieces from index first on by merged. It changes nothing and
-// returns false unless merged has exactly their offsets and their total size.
+// returns false unless merged has exactly their offsets and their total size, and its aborted
+// transactions reach back as far as theirs; see PieceBuilder.Replay.
 func (c *Catalog) Merge(first int, merged Piece) bool {
 	parts := c.Pieces[first : first+MergeCount]
 	bytes, last := int64(0), parts[MergeCount-1]
 	for _, p := range parts {
 		bytes += p.Bytes
+		if p.AbortedFrom >= 0 && (merged.AbortedFrom < 0 || merged.AbortedFrom > p.AbortedFrom) {
+			return false
+		}
 	}
 	if merged.Start != parts[0].Start || merged.End != last.End || merged.Bytes != bytes {
 		return false

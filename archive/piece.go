@@ -3,11 +3,13 @@ package archive
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"sort"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // A piece is an object with batches of one partition, byte for byte as in a segment file, followed
@@ -83,6 +85,7 @@ func (x *Index) Find(offset int64) int {
 type PieceBuilder struct {
 	BlockBytes int64 // the size limit of a block; 0 means the constant BlockBytes
 	blocks     []Block
+	aborted    []files.AbortedTxn // see Replay
 }
 
 // Add takes the next batch. It verifies the batch's checksum, so that damage on a disk does not
@@ -104,6 +107,18 @@ func (w *PieceBuilder) Add(b batch.Batch) error {
 	return nil
 }
 
+// Replay applies a batch to the archive's producer state, and notes a transaction that it aborts.
+// The log's own index may lack that transaction: compaction may have removed its records there
+// after they were archived, and an index that is rebuilt or copied then has nothing to name.
+func (w *PieceBuilder) Replay(ps *producer.State, b batch.Batch, nowMillis int64) {
+	if m, ok := producer.ParseMarker(b); ok {
+		if e, aborts := ps.Aborts(m); aborts {
+			w.aborted = append(w.aborted, files.AbortedTxn{ProducerID: e.ProducerID, First: e.First, Last: e.Last})
+		}
+	}
+	ps.Replay(b, nowMillis)
+}
+
 // Bytes is the size of the batches so far.
 func (w *PieceBuilder) Bytes() int64 {
 	if len(w.blocks) == 0 {
@@ -114,10 +129,18 @@ func (w *PieceBuilder) Bytes() int64 {
 }
 
 // Finish returns the piece's catalog entry and the bytes of its index. At least one batch must have
-// been added. aborted becomes Index.Aborted. The caller fills UploadedMillis and Merges.
+// been added. aborted and what Replay has noted become Index.Aborted. The caller fills
+// UploadedMillis and Merges.
 func (w *PieceBuilder) Finish(
 	id metadata.PartitionID, name metadata.ObjectName, aborted []files.AbortedTxn,
 ) (Piece, []byte) {
+	if len(w.aborted) > 0 { // of two entries for one marker, the one that reaches back further stays
+		aborted = slices.Concat(aborted, w.aborted)
+		slices.SortFunc(aborted, func(a, b files.AbortedTxn) int {
+			return cmp.Or(cmp.Compare(a.Last, b.Last), cmp.Compare(a.First, b.First))
+		})
+		aborted = slices.CompactFunc(aborted, func(a, b files.AbortedTxn) bool { return a.Last == b.Last })
+	}
 	x := Index{Blocks: w.blocks, Aborted: aborted}
 	e := newFrame(magicIndex, PieceKey(id, name))
 	e.count(len(x.Blocks))
@@ -175,8 +198,8 @@ func decodeIndex(id metadata.PartitionID, piece Piece, p []byte) (*Index, *decod
 		x.Blocks[i], position, end = b, position+b.Bytes, b.End
 	}
 	for range d.count(3) {
-		producer, first := d.int(), d.int()
-		x.Aborted = append(x.Aborted, files.AbortedTxn{ProducerID: producer, First: first, Last: first + d.int()})
+		producerID, first := d.int(), d.int()
+		x.Aborted = append(x.Aborted, files.AbortedTxn{ProducerID: producerID, First: first, Last: first + d.int()})
 	}
 	return x, d
 }

@@ -65,7 +65,7 @@ func (w injector) victim(p part) *replica {
 	if w.chance(0.5) {
 		id = m.ISR[w.rng.IntN(len(m.ISR))]
 	}
-	if r := w.nodeByID(id).replicas[p]; r != nil && len(r.recs) > 0 {
+	if r := w.nodeByID(id).replicas[p]; r != nil && len(r.recs) > 0 && r.log.Size() > 0 {
 		return r
 	}
 	return nil

@@ -88,7 +88,10 @@ func (u *upload) end(err error) {
 	default:
 		r.n.w.logf("%s: upload %+v: %v", r, u.plan, err)
 		r.failingSince = cmp.Or(r.failingSince, r.n.w.now)
-		if err != errStore && u.cut == noCut && u.leads() && r.log.Start() <= u.Start {
+		// A leader that has not heard of its successor may find its catalog collected.
+		newest := metadata.ArchivesOf(r.n.w.newest()).Pointer(r.part.topic, r.part.index)
+		if err != errStore && u.cut == noCut && u.leads() && newest.Catalog == u.Pointer.Catalog &&
+			r.log.Start() <= u.Start {
 			r.n.w.fail("%s: upload %+v: %v", r, u.plan, err)
 		}
 	}
@@ -195,10 +198,8 @@ func (u *upload) draft(from, before int64, producers *producer.State) (p archive
 	o := commitlog.ReadOptions{From: from, Before: before, MaxBytes: int(u.PieceBytes)}
 	read, err := u.log.Verify(o, func(b batch.Batch) error {
 		object, end = append(object, b...), b.NextOffset()
-		if m, ok := producer.ParseMarker(b); ok && producers != nil {
-			producers.ApplyMarker(m, now)
-		} else if producers != nil && !b.Control() {
-			producers.Apply(b, now)
+		if producers != nil {
+			builder.Replay(producers, b, now)
 		}
 		return builder.Add(b)
 	})

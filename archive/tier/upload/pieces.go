@@ -93,7 +93,7 @@ func (j *job) preparePiece(ctx context.Context, q draft, producers *producer.Sta
 	visit := func(b batch.Batch) error {
 		d.sum, end = crc32.Update(d.sum, table, b), b.NextOffset()
 		if producers != nil {
-			producers.Replay(b, now)
+			w.Replay(producers, b, now)
 		}
 		return errors.Join(w.Add(b), ctx.Err())
 	}

@@ -1,0 +1,48 @@
+package archive
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// An earlier piece has a transaction's record, which compaction has since removed from the log. The
+// piece with the marker aborts it, whatever the log's index says, and no merge forgets that.
+func TestPieceAbortsATransactionThatOnlyTheArchiveStillHas(t *testing.T) {
+	o := batch.BuilderOptions{HasProducer: true, ProducerID: 5, Transactional: true, BaseOffset: 15}
+	records := batch.NewBuilder(o)
+	if err := records.Append(batch.Record{Value: []byte("v")}); err != nil {
+		t.Fatal(err)
+	}
+	archived, err := records.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	marker := batch.EndTxnMarker(batch.Marker{ProducerID: 5})
+	marker.SetBaseOffset(37)
+	want := []files.AbortedTxn{{ProducerID: 5, First: 15, Last: 37}}
+	for _, ofLog := range [][]files.AbortedTxn{nil, want, {{ProducerID: 5, First: 20, Last: 37}}} {
+		var w PieceBuilder
+		ps := producer.NewState(10)
+		ps.Replay(archived, 0)
+		w.Replay(ps, marker, 0)
+		if err := w.Add(marker); err != nil {
+			t.Fatal(err)
+		}
+		piece, encoded := w.Finish(metadata.PartitionID{}, metadata.ObjectName{}, ofLog)
+		index, err := DecodeIndex(metadata.PartitionID{}, piece, encoded)
+		if err != nil || !slices.Equal(index.Aborted, want) {
+			t.Fatalf("with %v in the log, the piece has %+v: %v", ofLog, index, err)
+		}
+	}
+	for abortedFrom, merges := range map[int64]bool{-1: false, 20: false, 15: true} {
+		c := Catalog{Pieces: slices.Repeat([]Piece{{AbortedFrom: 15}}, MergeCount)}
+		if c.Merge(0, Piece{AbortedFrom: abortedFrom}) != merges {
+			t.Errorf("a piece that aborts from %d on is merged: %v", abortedFrom, !merges)
+		}
+	}
+}
