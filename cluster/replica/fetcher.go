@@ -113,6 +113,7 @@ type followedPartition struct {
 	listed      bool                   // the partition is in f.mu.dirty
 	lastRequest partition.FetchRequest // the last request sent for this partition
 	synced      int64                  // synced end last reported to the leader
+	start       int64                  // log start last reported to the leader
 	backoffs    int
 	until       time.Time // the partition is not fetched before this time
 	gone        bool
@@ -267,6 +268,16 @@ func (f *fetcher) refetch(d *followedPartition) {
 	d.backoffs = 0
 	f.markDirtyLocked(d)
 	f.mu.Unlock()
+}
+
+// reportStart fetches a partition again unless the leader has been told of this log start, for which
+// a DeleteRecords or a cut-over may wait. The follower's own retention may have raised it earlier.
+func (f *fetcher) reportStart(d *followedPartition, start int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if start > d.start {
+		f.markDirtyLocked(d)
+	}
 }
 
 // backOff fetches a partition again after an exponential backoff.

@@ -106,7 +106,6 @@ func (s *session) applyAction(d *followedPartition, a partition.Action, records 
 // appendRecords appends the leader's records, and adopts the leader's high watermark and log start.
 func (s *session) appendRecords(d *followedPartition, a partition.Action, records []byte) error {
 	log := d.p.log
-	start := log.Start()
 	err := log.Removals().Inherit(a.Inherit.Below, a.Inherit.Version)
 	if err == nil && len(records) > 0 {
 		_, err = log.AppendAsFollower(int32(d.machine.Epoch), records)
@@ -123,9 +122,7 @@ func (s *session) appendRecords(d *followedPartition, a partition.Action, record
 	if err := d.p.adoptLeaderOffsets(d.machine, a, len(records)); err != nil {
 		return err
 	}
-	if log.Start() > start { // report the new start, which a DeleteRecords waits for
-		s.f.refetch(d)
-	}
+	s.f.reportStart(d, min(a.LogStart, log.Start()))
 	return nil
 }
 

@@ -212,13 +212,14 @@ func (s *session) addPartitions() {
 		}
 		d.lastRequest = d.machine.NextFetch(d.p.logState())
 		synced := d.p.log.SyncedEnd()
-		d.synced = synced
+		d.synced, d.start = synced, d.p.durableLogStart()
 		if n := len(o.req.Topics); n == 0 || o.req.Topics[n-1].ID != d.key.topic {
 			o.req.Topics = append(o.req.Topics, protocol.FetchTopic{ID: d.key.topic})
 		}
 		o.parts = append(o.parts, protocol.FetchPartition{
 			Index: d.key.index, CurrentEpoch: int32(d.lastRequest.Epoch), Offset: d.lastRequest.From, LastFetchedEpoch: int32(d.lastRequest.LastEpoch),
-			LogStart: d.p.durableLogStart(), MaxBytes: s.f.all.settings.MaxBytes, SyncedEnd: synced, HighWatermark: d.p.log.HighWatermark(),
+			LogStart: d.start, MaxBytes: s.f.all.settings.MaxBytes, SyncedEnd: synced,
+			HighWatermark: d.p.log.HighWatermark(),
 		})
 		t := &o.req.Topics[len(o.req.Topics)-1]
 		t.Partitions = o.parts[len(o.parts)-len(t.Partitions)-1:]

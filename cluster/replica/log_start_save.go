@@ -58,8 +58,10 @@ func (p *Partition) durableLogStart() int64 {
 }
 
 // isStartSaved reports whether this broker leads, and the log start would survive a crash on all
-// in-sync replicas. If the leader has yet to save it, that is set in motion.
+// in-sync replicas. If the leader has yet to save it or to tell the followers, as after retention
+// has raised it, that is set in motion.
 func (p *Partition) isStartSaved() bool {
+	p.advanceWatermark(-1, 0, nil)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	start := p.log.Start()

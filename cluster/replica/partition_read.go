@@ -444,8 +444,8 @@ func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) 
 		if err := p.log.AdvanceStart(offset); err != nil {
 			return -1, p.handleAppendError(err)
 		}
-		p.advanceWatermark(-1, 0, nil) // notify the followers
 	}
+	p.advanceWatermark(-1, 0, nil) // notify the followers, also of a start that retention has raised
 	return p.log.Start(), nil
 }
 
