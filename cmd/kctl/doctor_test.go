@@ -22,3 +22,19 @@ func TestDoctorComparesClocks(t *testing.T) {
 		}
 	}
 }
+
+// The checklist names what it cannot check, and a user who may not look does not pass it.
+func TestDoctorTellsWhatItCannotCheckForProduction(t *testing.T) {
+	s := startSecured(t, t.TempDir(), "allow.everyone.if.no.acl.found=false")
+	s.says("doctor --production", exit.Unhealthy, "small-cluster", "no-backups", "check-yourself +alerts",
+		"check-yourself +hosts")
+	s.says("doctor --production --only check-yourself --data "+t.TempDir(), exit.OK, "!hosts", "!nothing to do")
+
+	s.says("topic create hidden", exit.OK)
+	s.says("user create ann --password-file "+s.file("ann-secret"), exit.OK)
+	s.says("acl create --allow ann --op describe --cluster", exit.OK)
+	ann := s.as("ann", "ann-secret")
+	ann.says("doctor --only two-replicas", exit.OK, "not-checked +1 partition")
+	ann.says("doctor --production --only two-replicas", exit.Unhealthy, "not-checked +1 partition")
+	ann.says("doctor --production --only security-unknown", exit.Unhealthy, "security-unknown")
+}

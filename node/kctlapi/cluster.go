@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -168,6 +169,7 @@ func (h *Handlers) DescribeNode() private.Node {
 	}
 	out.Background = &private.Background{Failing: failingParts(h.o.Failures, isVisibleToAll, nil)}
 	out.OfflineReplicas, _ = h.o.Set.Offline()
+	out.HasMemoryLimit = new(h.o.Config.Process.MemoryLimit > 0 || memory.RuntimeLimit() > 0)
 	out.LogBytes = new(replica.LogBytes(h.o.Set))
 	for _, p := range h.o.Dirs.Problems() {
 		out.DirProblems = append(out.DirProblems, private.Dir{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})

@@ -172,7 +172,7 @@ func backupDamaged(b *private.BackupStatus, _ time.Time) Finding {
 // cannot detect that itself: the controller goes by its own default and those of the partitions'
 // leaders.
 func backupDiffers(s *Snapshot) (out []Finding) {
-	if !slices.ContainsFunc(s.Archive, func(r private.Archive) bool { return r.BackupDefault }) {
+	if !s.Archive.backsUpByDefault() {
 		return nil
 	}
 	for _, r := range s.Archive {

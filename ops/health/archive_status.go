@@ -29,6 +29,11 @@ func (a Archive) Store() string {
 	return ""
 }
 
+// backsUpByDefault reports whether some broker has karst.backup=true.
+func (a Archive) backsUpByDefault() bool {
+	return slices.ContainsFunc(a, func(r private.Archive) bool { return r.BackupDefault })
+}
+
 // Backups is the controller's report; nil if it has not answered.
 func (a Archive) Backups() *private.BackupStatus {
 	for _, r := range a {

@@ -127,6 +127,9 @@ type Node struct {
 	AloneOf int32 `json:"alone_of,omitempty"`
 	// Bound is the IP:PORT on which the caller's listener listens. Earlier releases send none.
 	Bound string `json:"bound_address,omitempty"`
+	// HasMemoryLimit says whether a setting, GOMEMLIMIT or a container limits the broker's memory.
+	// Earlier releases send none.
+	HasMemoryLimit *bool `json:"has_memory_limit,omitempty"`
 }
 
 // Certificate describes the TLS certificate that a listener uses.

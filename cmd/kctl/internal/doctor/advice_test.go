@@ -12,8 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-
-	"github.com/karstlog/karst/ops/health"
 )
 
 // A fix that nobody has tried does not work. So each finding either has a test that follows its fix
@@ -64,6 +62,7 @@ var noCommand = map[string]string{
 	"clock-skew":                   "run a time service",
 	"file-system":                  "move the data, or mount it otherwise",
 	"slow-sync":                    "use another disk",
+	"check-yourself":               "go through the checklist; the finding stays",
 }
 
 // notTried has the findings whose rule has a command that no test runs for them, with the reason.
@@ -81,10 +80,11 @@ const repository = "../../../.."
 
 func TestEveryAdviceIsFollowedInATest(t *testing.T) {
 	var ids []string
-	for _, c := range health.Checks() {
+	all := usualChecks().and(productionChecks())
+	for _, c := range all.cluster {
 		ids = append(ids, c.ID)
 	}
-	for _, c := range localChecks() {
+	for _, c := range all.local {
 		ids = append(ids, c.id)
 	}
 	followed := followedFindings(t)
@@ -212,7 +212,7 @@ func (r rules) add(file *ast.File) {
 
 var (
 	mentioned = regexp.MustCompile(`kctl [a-z-]+( [a-z-]+)?`)
-	onlyReads = regexp.MustCompile(`^kctl (doctor|\S+ (list|status|describe|check|health|raft)$)`)
+	onlyReads = regexp.MustCompile(`^kctl (doctor|metrics rules|\S+ (list|status|describe|check|health|raft)$)`)
 )
 
 // changingCommands lists the commands in the texts of a check's row and of all that it refers to.

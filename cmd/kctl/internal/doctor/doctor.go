@@ -73,6 +73,16 @@ func localChecks() []localCheck {
 	}
 }
 
+// usualChecks are those that doctor runs without a flag, or with --data.
+func usualChecks() checks { return checks{health.Checks(), localChecks()} }
+
+// productionChecks are those that only --production or --only selects.
+func productionChecks() checks {
+	return checks{health.ProductionChecks(), []localCheck{
+		{"check-yourself", "the items of the checklist that doctor cannot check", false, uncheckableItems},
+	}}
+}
+
 // machine is the input of the checks that depend on the machine where kctl runs.
 type machine struct {
 	ctx     context.Context
@@ -93,28 +103,25 @@ func notChecked(what string, err error) []health.Finding {
 }
 
 func Command(s *ui.Session) *cli.Command {
-	var list []string
-	for _, c := range health.Checks() {
-		list = append(list, "  "+c.ID+": "+c.Doc)
-	}
-	for _, c := range localChecks() {
-		list = append(list, "  "+c.id+": "+c.doc)
-	}
 	return &cli.Command{
 		Name: "doctor", ArgsUsage: "[FILE]",
 		Usage: "find out what is wrong with a cluster or a host, and what to do",
 		Description: cmdline.Describe("Exits with 10 when something is critical or a warning. With --data it also looks at this machine, as "+
 			"the host of a broker. Most findings about security are only info, unless you give --security.\n\n"+
+			"--production goes through the checklist for production, and names the items that it cannot check. "+
+			"Findings about security then count too, and so does a check that could not run.\n\n"+
 			"--bundle writes an archive for a bug report instead, without secrets or records, and says what it holds. "+
-			"FILE names it; - is the standard output.\n\nIt looks for:\n"+strings.Join(list, "\n"),
+			"FILE names it; - is the standard output.\n\nIt looks for:\n"+usualChecks().list()+
+			"\n\nWith --production it also looks for:\n"+productionChecks().list(),
 			"kctl doctor",
-			"kctl doctor --data /var/lib/karst -o json",
+			"kctl doctor --production --data /var/lib/karst -o json",
 			"kctl doctor --bundle",
 			"kctl doctor --only leaderless,under-min-isr"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "data", Usage: "also check this machine, with the data directory `DIR`"},
 			&cli.StringSliceFlag{Name: "only", Usage: "just these `FINDINGS`, separated by commas"},
 			&cli.BoolFlag{Name: "security", Usage: "just the findings about security, and exit with 10 for any of them"},
+			&cli.BoolFlag{Name: "production", Usage: "also check whether the cluster is ready for production"},
 			&cli.BoolFlag{Name: "bundle", Usage: "write an archive for a bug report (default FILE: karst-bundle-TIME.tar.gz)"},
 		}, output.Flags(), admin.Flags()),
 		Action: func(c *cli.Context) error {
@@ -160,6 +167,22 @@ type checks struct {
 
 func (k checks) count() int { return len(k.cluster) + len(k.local) }
 
+// list has a line for each check, for the command's help.
+func (k checks) list() string {
+	var lines []string
+	for _, c := range k.cluster {
+		lines = append(lines, "  "+c.ID+": "+c.Doc)
+	}
+	for _, c := range k.local {
+		lines = append(lines, "  "+c.id+": "+c.doc)
+	}
+	return strings.Join(lines, "\n")
+}
+
+func (k checks) and(more checks) checks {
+	return checks{slices.Concat(k.cluster, more.cluster), slices.Concat(k.local, more.local)}
+}
+
 func chooseChecks(c *cli.Context) (checks, error) {
 	only := strings.FieldsFunc(strings.Join(c.StringSlice("only"), ","), func(r rune) bool { return r == ',' })
 	slices.Sort(only)
@@ -168,11 +191,15 @@ func chooseChecks(c *cli.Context) (checks, error) {
 		if len(only) > 0 {
 			return slices.Contains(only, id)
 		}
-		return !c.Bool("security") || health.AboutSecurity(id)
+		return c.Bool("production") || !c.Bool("security") || health.AboutSecurity(id)
+	}
+	offered := usualChecks()
+	if c.Bool("production") || len(only) > 0 {
+		offered = offered.and(productionChecks())
 	}
 	chosen := checks{
-		slices.DeleteFunc(health.Checks(), func(k health.Check) bool { return !wanted(k.ID) }),
-		slices.DeleteFunc(localChecks(), func(k localCheck) bool {
+		slices.DeleteFunc(offered.cluster, func(k health.Check) bool { return !wanted(k.ID) }),
+		slices.DeleteFunc(offered.local, func(k localCheck) bool {
 			return !wanted(k.id) || k.host && c.String("data") == ""
 		}),
 	}
@@ -229,7 +256,7 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 	l.SayStore(snapshot)
 	bad := 0
 	for _, f := range found {
-		if f.Cause == "" && f.Severity != health.Info || c.Bool("security") && health.AboutSecurity(f.ID) {
+		if fails(c, f) {
 			bad++
 		}
 	}
@@ -241,7 +268,7 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 		return found, &exit.Error{
 			Status: exit.Timeout, Text: "not all checks could be completed", Err: ctx.Err(), Advice: "give a longer --timeout",
 		}
-	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.ID == health.NotChecked }):
+	case slices.ContainsFunc(found, isUnchecked):
 		s.Say("%s, no fault found, but not everything could be checked", humanize.Count(chosen.count(), "check"))
 	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.Weakness }):
 		s.Say("%s: the cluster works, but `kctl doctor --security` fails", humanize.Count(chosen.count(), "check"))
@@ -250,6 +277,17 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 	}
 	return found, nil
 }
+
+// fails reports whether a finding makes doctor exit with 10. A user who may see nothing must not
+// pass the checklist for production, so there every check that could not run counts.
+func fails(c *cli.Context, f health.Finding) bool {
+	production := c.Bool("production")
+	return f.Cause == "" && f.Severity != health.Info ||
+		(production || c.Bool("security")) && health.AboutSecurity(f.ID) ||
+		production && f.ID == health.NotChecked
+}
+
+func isUnchecked(f health.Finding) bool { return f.ID == health.NotChecked || f.ID == "check-yourself" }
 
 // gatherSnapshot gathers what the chosen checks of the cluster and of this machine need.
 func gatherSnapshot(ctx context.Context, l *admin.Client, checks []health.Check) (*health.Snapshot, error) {

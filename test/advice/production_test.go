@@ -1,0 +1,119 @@
+package advice
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func TestBrokerGrowsIntoAClusterWithThreeReplicas(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 1)
+	s.kctl("topic create -p 3 -- -a.b")
+	s.write("-a.b", "a")
+	s.awaitSound() // without the flag, doctor asks for none of this
+	s.FollowAdviceBy("small-cluster", func(f proc.Finding) {
+		s.demandText(f.Fix, "add 2 brokers with --join")
+		s.Add(2).Start()
+		s.Add(3).Start()
+		s.AwaitHealth()
+	})
+	s.kctl("partition reassign -r 2 --wait --yes -- -a.b")
+	s.FollowAdvice("two-replicas")
+	s.FollowAdvice("low-min-isr")
+	s.awaitSound()
+	s.Broker(1).Kill()
+	s.write("-a.b", "b")
+	s.awaitRecords("-a.b", "a b")
+}
+
+func TestClusterIsMadeReadyForProduction(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := site{proc.NewClusterOf(t, 3, func(int) proc.Options {
+		return proc.Options{Env: []string{"GOMEMLIMIT=off"}} // the tests may run in a container with a limit
+	}), t}
+	s.Start()
+	s.AwaitHealth()
+	s.kctl("topic create -- -a.b")
+	s.write("-a.b", "a")
+	s.awaitSound()
+	out, _, status := s.Kctl("doctor", "--production")
+	if status != 10 || !strings.Contains(out, "rack-missing") {
+		t.Fatalf("status %d:\n%s", status, out)
+	}
+
+	// One rolling restart serves the three fixes that need one.
+	s.demandText(s.AwaitFinding("no-backups").Fix, "set karst.store and karst.store.key")
+	store := append(storeSettings(t.TempDir()), "karst.store.key="+strings.Repeat("5a", 32))
+	s.FollowAdviceBy("no-memory-limit", func(memory proc.Finding) {
+		s.demandText(memory.Fix, "set karst.memory.limit")
+		s.FollowAdviceBy("rack-missing", func(rack proc.Finding) {
+			s.demandText(rack.Fix, "set broker.rack")
+			for id := 1; id <= 3; id++ {
+				s.restart(id, append(store, "karst.memory.limit=512MiB", fmt.Sprint("broker.rack=r", id))...)
+				s.AwaitHealth()
+			}
+		})
+	})
+	s.AwaitNoFinding("store-halted")
+	s.RunAdvice(s.AwaitFinding("no-backups"), "karst.backup=true")
+	s.FollowAdvice("no-backups", "karst.backup.interval.ms")
+	s.kctl("topic alter -c karst.backup=false -- -a.b")
+	s.FollowAdvice("topic-without-backup")
+	s.kctl("backup create")
+
+	s.awaitSound()
+	var found []proc.Finding
+	out, said, status := s.Kctl("doctor", "--production", "-o", "json")
+	s.must(json.Unmarshal([]byte(out), &found))
+	found = slices.DeleteFunc(found, func(f proc.Finding) bool {
+		return f.Severity == "info" && slices.Contains(ofThisMachine, f.ID)
+	})
+	unfit := slices.ContainsFunc(found, func(f proc.Finding) bool { return slices.Contains(ofThisMachine, f.ID) })
+	if (status != 0) != unfit || strings.Contains(said, "nothing to do") {
+		t.Errorf("status %d:\n%s%s", status, out, said)
+	}
+	for _, f := range found {
+		if f.ID != "check-yourself" && !slices.Contains(ofThisMachine, f.ID) {
+			t.Errorf("%+v is left", f)
+		}
+	}
+	s.awaitRecords("-a.b", "a")
+}
+
+func TestClusterIsMadeToSurviveARack(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := newSite(t, 3)
+	for i, rack := range []string{"a", "a", "b"} {
+		s.Broker(i + 1).AddSettings("broker.rack=" + rack)
+	}
+	s.Start()
+	s.AwaitHealth()
+	s.kctl("topic create -p 3 -- -a.b")
+	s.write("-a.b", "a")
+	s.demandText(s.AwaitFinding("rack-holds-quorum").Fix, "at least three racks")
+	s.Add(4, "broker.rack=c").Start()
+	s.AwaitHealth()
+	s.FollowAdvice("rack-shared")
+	s.AwaitHealth()
+	s.FollowAdviceBy("rack-holds-quorum", func(f proc.Finding) {
+		s.demandText(f.Fix, "keep broker 2 stopped")
+		s.Broker(2).Stop()
+		testkit.Poll(t, 2*time.Second, 3*time.Minute, func() error {
+			out, _, _ := s.Kctl("cluster", "raft", "list", "-o", "go={{.broker}} {{.role}}")
+			return testkit.Unless(strings.Contains(out, "4 voter"), "broker 4 does not vote:\n%s", out)
+		})
+		s.Broker(2).Start()
+		s.AwaitHealth()
+	})
+	s.Broker(1).Kill()
+	s.Broker(2).Kill()
+	s.write("-a.b", "b")
+	s.awaitRecords("-a.b", "a b")
+}
