@@ -58,7 +58,7 @@ func TestImagesWithoutSettings(t *testing.T) {
 			p.serves("localhost:9092", c.Hostname+":19092")
 			c.runsAs(uid)
 			p.host.sh("curl -fs localhost:9644/readyz")
-			contains(t, run(t, c.exec(append(c.config.Entrypoint, "version")...)...), "v1.2.3")
+			contains(t, run(t, c.exec(append(c.config.Entrypoint, "version")...)...), " 1.2.3\n")
 			p.keepsData("localhost:9092")
 		})
 	}

@@ -1,50 +1,66 @@
 package main
 
 import (
+	"cmp"
 	"runtime"
 	"runtime/debug"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/pattern"
 )
+
+// nextVersion is the release that this source leads to. The workflow that makes a release checks
+// its tag against this line.
+const nextVersion = "0.4.0"
 
 // The linker sets these variables (see Makefile). If it has not, the version control information
 // that the Go tool embeds is used.
 var version, commit, date string
 
 func buildInfo() ui.Build {
-	b := ui.Build{Version: version, Commit: commit, Date: date}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		info = &debug.BuildInfo{}
 	}
+	return describeBuild(ui.Build{Version: version, Commit: commit, Date: date}, info)
+}
+
+// pseudoVersion matches the version that Go makes up for a commit without a tag.
+var pseudoVersion = pattern.Lazy(`[-.]\d{14}-([0-9a-f]{12})(\+dirty)?$`)
+
+// describeBuild completes what the linker has set.
+func describeBuild(b ui.Build, info *debug.BuildInfo) ui.Build {
 	for _, s := range info.Settings {
-		switch {
-		case s.Key == "vcs.revision" && b.Commit == "":
-			b.Commit = s.Value[:min(12, len(s.Value))]
-		case s.Key == "vcs.time" && b.Date == "":
-			b.Date = s.Value
-		case s.Key == "vcs.modified" && version == "":
+		switch s.Key {
+		case "vcs.revision":
+			b.Commit = cmp.Or(b.Commit, s.Value[:min(12, len(s.Value))])
+		case "vcs.time":
+			b.Date = cmp.Or(b.Date, s.Value)
+		case "vcs.modified":
 			b.Modified = s.Value == "true"
 		}
 	}
-	if b.Version == "" && info.Main.Version != "(devel)" {
-		b.Version = info.Main.Version
+	if m := pseudoVersion().FindStringSubmatch(info.Main.Version); m != nil {
+		b.Commit = cmp.Or(b.Commit, m[1])
+	} else if info.Main.Version != "(devel)" {
+		b.Version = cmp.Or(b.Version, info.Main.Version)
 	}
-	for _, p := range []*string{&b.Version, &b.Commit, &b.Date} {
-		if *p == "" {
-			*p = "unknown"
-		}
-	}
+	b.Version = cmp.Or(strings.TrimPrefix(b.Version, "v"), nextVersion+"-dev")
+	b.Commit, b.Date = cmp.Or(b.Commit, "unknown"), cmp.Or(b.Date, "unknown")
 	return b
 }
 
 func versionCommand(s *ui.Session) *cli.Command {
 	cols := []output.Column[ui.Build]{
-		{Key: "version", Doc: "the release, or the nearest tag and the distance from it", Value: func(b ui.Build) any { return b.Version }},
+		{
+			Key: "version", Doc: "the release; between releases, the next one with -dev",
+			Value: func(b ui.Build) any { return b.Version },
+		},
 		{Key: "commit", Doc: "the commit this was built from", Value: func(b ui.Build) any { return b.Commit }},
 		{Key: "date", Doc: "when that commit was made", Value: func(b ui.Build) any { return b.Date }},
 		{
