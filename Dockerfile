@@ -6,11 +6,13 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-ARG VERSION=dev
+ARG VERSION=
 ARG COMMIT=unknown
 ARG DATE=unknown
 RUN CGO_ENABLED=0 go build -trimpath -gcflags=all=-dwarf=false \
       -ldflags "-s -w -X main.version=$VERSION -X main.commit=$COMMIT -X main.date=$DATE" -o /out/kctl ./cmd/kctl
+RUN mkdir /out/licenses && cp LICENSE schema/proto/NOTICE /out/licenses && \
+      scripts/licenses.sh /out/kctl >/out/licenses/THIRD_PARTY_LICENSES
 # A new named volume takes its owner from the image's directory, so the data paths of other Kafka images exist too.
 WORKDIR /out/dirs
 RUN mkdir -p data bitnami/kafka/data var/lib/kafka/data kafka tmp/kraft-combined-logs tmp/kafka-logs
@@ -20,6 +22,7 @@ RUN cat /usr/share/ca-certificates/mozilla/*.crt >ca-certificates.crt
 
 FROM scratch AS plain
 COPY --from=build /out/kctl /kctl
+COPY --from=build /out/licenses /licenses
 COPY --from=build /out/trust /
 COPY --from=build --chown=65532:65532 /out/dirs /
 ENV KARST_IMAGE=plain
@@ -39,6 +42,7 @@ RUN /compat/make-rootfs /rootfs
 
 FROM scratch AS compat
 COPY --from=rootfs /rootfs /
+COPY --from=build /out/licenses /licenses
 ENV KARST_IMAGE=compat PATH=/usr/local/bin:/usr/bin:/usr/sbin KAFKA_HOME=/opt/kafka
 USER 1001:0
 WORKDIR /home/appuser

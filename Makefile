@@ -1,5 +1,6 @@
 # `make run` starts a broker, `make test` tests it. Both need Go and make, nothing else.
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
+# Without a release's tag the version is empty, and kctl reports the next release with "-dev".
+VERSION ?= $(shell git describe --tags --exact-match --match 'v[0-9]*' --dirty 2>/dev/null)
 COMMIT  ?= $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 DATE    ?= $(shell git log -1 --format=%cI 2>/dev/null || echo unknown)
 LDFLAGS  = -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT) -X main.date=$(DATE)
@@ -21,6 +22,7 @@ export RAPID_SEED ?= 1
 .PHONY: test test-all test-slow test-brokers test-releases test-unraced
 .PHONY: sim groupsim mutants crash powercuts kills chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench interop clients packagingtest generate clean
+.PHONY: govulncheck systemdtest kubernetestest
 
 all: build
 
@@ -43,8 +45,9 @@ man: build ## man pages into build/man
 PLATFORMS ?= linux/amd64 linux/arm64 linux/386 darwin/amd64 darwin/arm64 windows/amd64
 DIST ?= dist
 
+# IMAGE is the repository of the image that the packaged chart runs.
 dist: build ## a release for PLATFORMS into DIST: archives, .deb, .rpm, SBOMs, the Helm chart, checksums
-	@VERSION='$(VERSION)' LDFLAGS='$(LDFLAGS)' PLATFORMS='$(PLATFORMS)' DIST='$(DIST)' scripts/dist.sh
+	@LDFLAGS='$(LDFLAGS)' PLATFORMS='$(PLATFORMS)' DIST='$(DIST)' IMAGE='$(IMAGE)' scripts/dist.sh
 
 # `make lint` vets.
 TALLY = KCTL=$(CURDIR)/bin/kctl go run ./test/tally -vet=off -timeout 30m
@@ -73,7 +76,7 @@ test-releases: build ## only the tests against earlier releases
 
 check: lint test ## what a commit should pass
 
-lint: ## vet, staticcheck, errcheck, formatting, dead code
+lint: ## vet, staticcheck, errcheck, formatting, dead code, the hosted workflows
 	go vet ./...
 	go vet -tags ostest,consoleload,compare ./test/process ./test/chaos ./test/compare
 	@out=$$($(TOOL) gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt: $$out"; exit 1; }
@@ -81,6 +84,10 @@ lint: ## vet, staticcheck, errcheck, formatting, dead code
 	$(TOOL) errcheck -ignoregenerated -exclude internal/tools/errcheck.txt -tags ostest,consoleload ./...
 	staticcheck=$$($(TOOL) -n staticcheck) && cd packaging && go vet . && $$staticcheck .
 	@out=$$($(TOOL) deadcode -test -tags compare -filter '^github.com/karstlog/karst' ./...); test -z "$$out" || { echo "$$out"; exit 1; }
+	$(TOOL) actionlint -shellcheck= -pyflakes= .github/workflows/*.yml
+
+govulncheck: ## known vulnerabilities in the code that Karst calls; needs to reach vuln.go.dev
+	go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
 
 # Tests that walk through every crash point or flipped bit on one goroutine have nothing for the race detector to find.
 ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryOperation|TestCrashAtEveryStep|TestDirectoriesSurviveACrashAtEveryOperation|TestEveryDirectoryOperationFailsOnce|TestJournalSurvivesA|TestSimulation
@@ -170,6 +177,12 @@ clients: build ## clients in Go, C, Python, Node and Java, and other people's te
 
 packagingtest: ## the images, the chart, the packages and the README's commands; as root on Debian
 	@scripts/packaging.sh
+
+systemdtest: build ## the package on machines with systemd; as root on Debian
+	@scripts/systemd.sh
+
+kubernetestest: build ## the chart on a Kubernetes of one node; as root on Debian
+	@scripts/kubernetes.sh
 
 generate: ## protobuf code; needs protoc on PATH
 	go generate ./...

@@ -23,7 +23,7 @@ func TestDist(t *testing.T) {
 	t.Parallel()
 	platforms := cmp.Or(os.Getenv("TEST_PLATFORMS"), "linux/"+runtime.GOARCH)
 	tree := copyTree(t)
-	run(t, "make", "-C", tree, "dist", "VERSION=v1.2.3", "PLATFORMS="+platforms)
+	run(t, "make", "-C", tree, "dist", "VERSION=v1.2.3", "PLATFORMS="+platforms, "IMAGE=registry.example/acme/karst")
 	dist := filepath.Join(tree, "dist")
 
 	files, err := os.ReadDir(dist)
@@ -31,7 +31,8 @@ func TestDist(t *testing.T) {
 	if sums := run(t, "env", "-C", dist, "sha256sum", "--check", "SHA256SUMS"); strings.Count(sums, ": OK") != len(files)-1 {
 		t.Errorf("files %v, checksums:\n%s", files, sums)
 	}
-	if image := render(t, dist+"/karst-1.2.3.tgz").container().Image; image != "karst/karst:1.2.3" {
+	image := render(t, dist+"/karst-1.2.3.tgz").container().Image
+	if image != "registry.example/acme/karst:1.2.3" {
 		t.Errorf("the chart runs %s", image)
 	}
 	for _, platform := range strings.Fields(platforms) {
@@ -41,8 +42,33 @@ func TestDist(t *testing.T) {
 	t.Run("rpm", func(t *testing.T) {
 		rpm := dist + "/karst-1.2.3-1." + run(t, "uname", "-m") + ".rpm"
 		contains(t, run(t, "rpm", "-qp", "--list", "--scripts", rpm), "/usr/bin/kctl", "/usr/lib/systemd/system/karst.service", "useradd")
+		contains(t, run(t, "rpm", "-qp", "--list", rpm), "/usr/share/doc/karst/THIRD_PARTY_LICENSES")
 		contains(t, run(t, "rpm", "-qp", "--configfiles", rpm), "/etc/karst/server.properties")
 	})
+}
+
+// hasLicenses checks that a directory has the license of every module in a binary.
+func hasLicenses(t *testing.T, dir, binary string) {
+	t.Helper()
+	info, err := buildinfo.ReadFile(binary)
+	check(t, err)
+	contains(t, read(t, dir+"/NOTICE"), "Protocol Buffers")
+	licenses := read(t, dir+"/THIRD_PARTY_LICENSES")
+	for _, dep := range info.Deps {
+		if !strings.Contains(licenses, "======== "+dep.Path+"@"+dep.Version+": ") {
+			t.Errorf("%s lacks the license of %s", dir, dep.Path)
+		}
+	}
+}
+
+func TestImagesHaveLicenses(t *testing.T) {
+	t.Parallel()
+	buildImages(t)
+	for _, image := range []string{plainImage, compatImage} {
+		root := run(t, buildah("mount", run(t, buildah("from", "--pull-never", image)...))...)
+		contains(t, read(t, root+"/licenses/LICENSE"), "Apache License")
+		hasLicenses(t, root+"/licenses", root+"/kctl")
+	}
 }
 
 func testArchive(t *testing.T, dist, platform string) {
@@ -58,6 +84,7 @@ func testArchive(t *testing.T, dist, platform string) {
 	info, err := buildinfo.ReadFile(binary)
 	check(t, err)
 	contains(t, info.String(), "CGO_ENABLED=0", "GOOS="+goos, "GOARCH="+arch)
+	hasLicenses(t, dir, binary)
 	sbom := read(t, name+".spdx.json")
 	for _, dep := range info.Deps {
 		if !strings.Contains(sbom, `"`+dep.Path+`"`) {
@@ -68,7 +95,7 @@ func testArchive(t *testing.T, dist, platform string) {
 		// The plain image has no C library, so only a static binary runs in it.
 		p, c := single(t, service{Image: plainImage, Ports: []string{"9092:9092"}, Volumes: []string{"data:/data", binary + ":/kctl:ro"}})
 		p.serves("localhost:9092", c.Hostname+":19092")
-		contains(t, run(t, c.exec("/kctl", "version")...), "v1.2.3", platform)
+		contains(t, run(t, c.exec("/kctl", "version")...), " 1.2.3\n", platform)
 		p.keepsData("localhost:9092")
 	}
 }
@@ -77,6 +104,7 @@ func testArchive(t *testing.T, dist, platform string) {
 func testDeb(t *testing.T, deb string) {
 	root := filepath.Join(t.TempDir(), "root")
 	run(t, "dpkg-deb", "--raw-extract", deb, root)
+	hasLicenses(t, root+"/usr/share/doc/karst", root+"/usr/bin/kctl")
 	contains(t, read(t, root+"/DEBIAN/conffiles"), "/etc/karst/server.properties")
 	contains(t, run(t, "dpkg-deb", "--contents", deb), "/man1/kctl.1.gz", "/bash-completion/completions/kctl")
 	if said := run(t, "sh", "-c", `systemd-analyze verify --recursive-errors=no --root "$0" karst.service 2>&1`, root); said != "" {
@@ -127,7 +155,7 @@ func TestGoInstall(t *testing.T) {
 		"GOSUMDB=off", "GOMODCACHE="+dir+"/modules", "GOBIN="+dir, "go", "install", "-modcacherw",
 		"-gcflags="+version.Path+"/...=-N -l -dwarf=false", // as below, so that the build cache is shared
 		version.Path+"/cmd/kctl@v1.2.3")
-	contains(t, run(t, dir+"/kctl", "version"), "v1.2.3")
+	contains(t, run(t, dir+"/kctl", "version"), " 1.2.3\n")
 }
 
 // TestOtherModulesBuildWithIt builds a module that imports karsttest and replaces nothing but this

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Builds a release: archives, SBOMs, Linux packages, the Helm chart and checksums. Run it as `make dist`, which sets
-# VERSION, LDFLAGS, PLATFORMS and DIST.
+# Builds a release: archives, SBOMs, Linux packages, the Helm chart and checksums. Run it as
+# `make dist`, which builds bin/kctl and sets LDFLAGS, PLATFORMS, DIST and IMAGE.
 set -eu -o pipefail
 cd "$(dirname "$0")/.."
 tree=$PWD
@@ -8,9 +8,9 @@ tree=$PWD
 need_release_tools
 [[ $PLATFORMS != *windows* ]] || need zip zip
 
-# Packages and charts need a semantic version; an untagged commit has none.
-SEMVER=${VERSION#v}
-[[ $SEMVER =~ ^[0-9]+\.[0-9]+\.[0-9]+ ]] || SEMVER=0.0.0-g$VERSION
+# Packages and charts need a semantic version.
+SEMVER=$(bin/kctl version -o 'go={{.version}}')
+[[ $SEMVER =~ ^[0-9]+\.[0-9]+\.[0-9]+ ]] || SEMVER=0.0.0-g$SEMVER
 export SEMVER
 
 mkdir -p "$DIST"
@@ -32,10 +32,12 @@ for platform in $PLATFORMS; do
   [ "$os" != windows ] || binary=kctl.exe
   echo "$name"
   build_for "$platform" "$tree" -ldflags "$LDFLAGS" -o "$stage/$binary" ./cmd/kctl
+  "$tree/scripts/licenses.sh" $binary >THIRD_PARTY_LICENSES # platforms link different modules
+  files=("$binary" LICENSE NOTICE THIRD_PARTY_LICENSES README.md)
   if [ "$os" = windows ]; then
-    zip -q "out/$name.zip" $binary LICENSE NOTICE README.md
+    zip -q "out/$name.zip" "${files[@]}"
   else
-    tar -czf "out/$name.tar.gz" $binary LICENSE NOTICE README.md
+    tar -czf "out/$name.tar.gz" "${files[@]}"
   fi
   SYFT_CHECK_FOR_APP_UPDATE=false syft scan -q "file:$binary" --source-name karst --source-version "$SEMVER" -o "spdx-json=out/$name.spdx.json"
   [ "$os" = linux ] || continue
@@ -43,7 +45,9 @@ for platform in $PLATFORMS; do
     ARCH=$arch nfpm package --packager $packager --target out/ >/dev/null
   done
 done
-helm package "$tree/packaging/chart" --version "$SEMVER" --app-version "$SEMVER" --destination out >/dev/null
+cp -r "$tree/packaging/chart" chart
+[ -z "$IMAGE" ] || sed -i "/^image:/,/^[a-z]/s|^  repository: .*|  repository: $IMAGE|" chart/values.yaml
+helm package chart --version "$SEMVER" --app-version "$SEMVER" --destination out >/dev/null
 
 (cd out && sha256sum -- *) >SHA256SUMS
 mv out/* SHA256SUMS "$dist"

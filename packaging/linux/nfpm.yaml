@@ -19,6 +19,7 @@ contents:
   - {src: kctl.zsh, dst: /usr/share/zsh/site-functions/_kctl, packager: rpm}
   - {src: LICENSE, dst: /usr/share/doc/karst/copyright}
   - {src: NOTICE, dst: /usr/share/doc/karst/NOTICE}
+  - {src: THIRD_PARTY_LICENSES, dst: /usr/share/doc/karst/THIRD_PARTY_LICENSES}
 scripts:
   postinstall: postinstall
   preremove: preremove
