@@ -40,7 +40,7 @@ func smallCluster(s *Snapshot) []Finding {
 	}
 	return []Finding{{
 		Severity: Warning, Subject: theCluster,
-		Evidence: "it has " + humanize.Count(len(s.Brokers), "broker") + ", and only three survive the loss of any one",
+		Evidence: "it has " + humanize.Count(len(s.Brokers), "broker") + "; it takes three to survive the loss of one",
 		Fix: "add " + humanize.Count(safeCopies-len(s.Brokers), "broker") +
 			" with --join; docs/operations.md has the steps",
 	}}
