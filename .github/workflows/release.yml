@@ -2,7 +2,7 @@
 name: release
 on:
   push:
-    tags: ["v[0-9]+.[0-9]+.[0-9]+", "v[0-9]+.[0-9]+.[0-9]+-*"]
+    tags: ["v[0-9]+.[0-9]+.[0-9]+"]
 permissions:
   contents: read
 defaults:
@@ -32,7 +32,7 @@ jobs:
         id: names
         run: |
           version=${GITHUB_REF_NAME#v}
-          grep -Fx "const nextVersion = \"${version%%-*}\"" cmd/kctl/version.go
+          grep -Fx "const nextVersion = \"$version\"" cmd/kctl/version.go
           echo "version=$version" >>"$GITHUB_OUTPUT"
           echo "image=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_OUTPUT"
       # The container has none of the runner's tools, so the build installs those that it pins.
@@ -52,15 +52,14 @@ jobs:
           GH_REPO: ${{ github.repository }}
         run: |
           # Release 0.3.0 has no tag.
-          previous=$(git describe --tags --abbrev=0 --match 'v[0-9]*' --exclude '*-*' HEAD^ || echo eb398c0c)
+          previous=$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ || echo eb398c0c)
           {
             echo "Before an upgrade, read docs/operations.md of this version. The commits since $previous:"
             echo
             git log --no-merges --max-count=1000 --format='- %s' "$previous..HEAD" | sort
           } >"$RUNNER_TEMP/notes.md"
-          flags=(--draft --verify-tag --title "$GITHUB_REF_NAME" --notes-file "$RUNNER_TEMP/notes.md")
-          [[ $GITHUB_REF_NAME != *-* ]] || flags+=(--prerelease)
-          gh release create "$GITHUB_REF_NAME" "${flags[@]}" dist/*
+          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "$GITHUB_REF_NAME" \
+            --notes-file "$RUNNER_TEMP/notes.md" dist/*
 
   # The Dockerfile does not cross-compile, so each processor builds its own images.
   images:
