@@ -88,7 +88,7 @@ func (r *Reader) failLocked(s *span, err error, delay time.Duration) {
 	if time.Since(r.warned) >= warnInterval {
 		r.warned = time.Now()
 		r.o.Logger.Error("cannot read archived records; consumers retry",
-			"topic_id", s.id.Topic, "partition", s.id.Partition, "offset", s.from, "err", err)
+			"topic_id", s.id.Topic.String(), "partition", s.id.Partition, "offset", s.from, "err", err)
 	}
 	r.spanCache.resize(&s.entry, 0)
 	tick.Wake(r.spanCache.freed)

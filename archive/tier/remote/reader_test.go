@@ -3,6 +3,7 @@ package remote
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -341,6 +342,20 @@ func TestAFailedReadIsAnErrorOnceASecondAndNeverASkip(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLogOfAFailedReadHasTheTopicsIDAsText(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newRig(t, 1<<20).part(0, 0).fill(3, 2, 10)
+		var log strings.Builder
+		p.o.Logger = slog.New(slog.NewJSONHandler(&log, nil))
+		p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrAway})
+		_, err := p.await(p.request(2, 1<<20))
+		synctest.Wait()
+		if want := `"topic_id":"` + p.id.Topic.String(); err == nil || !strings.Contains(log.String(), want) {
+			t.Errorf("after %v, the log has %s, want %s", err, log.String(), want)
+		}
+	})
 }
 
 func TestSearchesByTimeAgreeWithTheRecords(t *testing.T) {
