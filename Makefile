@@ -22,7 +22,7 @@ export RAPID_SEED ?= 1
 .PHONY: test test-all test-slow test-brokers test-releases test-unraced
 .PHONY: sim groupsim mutants crash powercuts kills chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench interop clients packagingtest generate clean
-.PHONY: govulncheck systemdtest kubernetestest
+.PHONY: life govulncheck systemdtest kubernetestest
 
 all: build
 
@@ -56,7 +56,7 @@ PACKAGES = $(subst $(shell go list -m),.,$(shell go list ./...))
 with-tests-that = $(sort $(patsubst %/,%,$(dir $(shell grep -lE '$(1)' $(wildcard $(PACKAGES:=/*_test.go))))))
 # Some slow tests of these packages measure time, so they run one package at a time.
 BROKERS = ./test/advice ./test/background ./test/chaos ./test/crash ./test/powercut ./test/process
-SLOW = $(filter-out $(BROKERS),$(call with-tests-that,testkit.Slow|testing.Short))
+SLOW = $(filter-out $(BROKERS) ./test/life,$(call with-tests-that,testkit.Slow|testing.Short))
 
 # Most of the time goes to compiling and linking, which a higher GOGC makes a fifth cheaper.
 test: build ## the quick tests of every package; they need Go and make alone
@@ -131,6 +131,14 @@ powercuts: ## power cuts of a disk in memory, again and again
 
 kills: build ## kill -9 under load, again and again
 	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 20m -v -run TestKill ./test/crash -args -rounds=50
+
+TIME ?= 10m
+
+# The story and the brokers' logs of the last run stay in build/life.
+life: $(if $(KCTL),,build) ## the whole product under faults, for TIME; SEED=n repeats a story, KCTL=path tests that binary
+	@rm -rf build/life && mkdir -p build/life
+	@KCTL=$(abspath $(or $(KCTL),bin/kctl)) go test -count=1 -timeout 0 -v -run TestLife -artifacts -outputdir $(CURDIR)/build/life \
+		./test/life -args -seed=$(or $(SEED),0) -time=$(TIME)
 
 ROUNDS ?= 3
 CHAOS ?= 40s

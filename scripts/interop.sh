@@ -34,11 +34,7 @@ export POSTGRES_BIN=$(postgres_bin)
 need mariadbd mariadb-server-core mariadb-client-core
 export MARIADB_SERVER=$(command -v mariadbd) MARIADB_INSTALL=$(command -v mariadb-install-db)
 [ -n "$POSTGRES_BIN" ] && [ -n "$MARIADB_INSTALL" ] || { echo "PostgreSQL or MariaDB could not be installed"; exit 1; }
-# Prometheus is only unpacked, because installing it would start a server.
-export PROMETHEUS=$BUILD/prometheus/usr/bin/prometheus
-[ -x "$PROMETHEUS" ] ||
-  (cd "$BUILD" && apt-get -qq update && apt-get -qq download prometheus && mkdir -p prometheus &&
-    dpkg --fsys-tarfile prometheus_*.deb | tar -x -C prometheus ./usr/bin && rm prometheus_*.deb)
+need_prometheus
 
 if [ scripts/interop.sh -nt "$BUILD/venv/.complete" ]; then
   python3 -m venv "$BUILD/venv"

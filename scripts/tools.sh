@@ -29,6 +29,14 @@ need_go() {
   fi
 }
 
+# need_prometheus sets PROMETHEUS. The package is only unpacked, because installing it would start a server.
+need_prometheus() {
+  export PROMETHEUS=$TOOLS/prometheus/usr/bin/prometheus
+  [ -x "$PROMETHEUS" ] ||
+    (mkdir -p "$TOOLS/prometheus" && cd "$TOOLS/prometheus" && apt-get -qq update && apt-get -qq download prometheus &&
+      dpkg --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin && rm prometheus_*.deb)
+}
+
 # need_seaweed sets WEED to SeaweedFS, an S3 server, from conda-forge.
 need_seaweed() {
   if ! command -v weed >/dev/null; then

@@ -21,6 +21,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/test/internal/network"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -144,7 +145,7 @@ func TestOSDeafLeaderOfASmallISRSendsClientsAway(t *testing.T) {
 	if !strings.Contains(old.Log(), "followers_silent") {
 		t.Errorf("no reason is logged:\n%s", old.Log())
 	}
-	healNetwork(t)
+	network.Heal(t)
 	old.Await("be ready again", func() bool { status, _ := old.Ready(); return status == http.StatusOK })
 }
 

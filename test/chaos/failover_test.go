@@ -1,7 +1,6 @@
 package chaos
 
 import (
-	"os"
 	"syscall"
 	"testing"
 	"time"
@@ -121,50 +120,4 @@ func report(t *testing.T, l *load, what string, faults []check.Fault, victims []
 		}
 	}
 	tell(t, what, gaps)
-}
-
-// TestLostDiskIsFilledAgain takes the data of one broker after another away: it comes back empty, and is filled from the
-// others before it counts.
-func TestLostDiskIsFilledAgain(t *testing.T) {
-	testkit.Slow(t)
-	c, l := underLoad(t, longStep)
-	var faults []check.Fault
-	var victims []int32
-	for range *rounds {
-		for _, b := range c.Brokers {
-			calm()
-			from := l.now()
-			b.Kill()
-			if err := os.RemoveAll(b.Data); err != nil {
-				t.Fatal(err)
-			}
-			b.Start()
-			c.AwaitHealth()
-			faults, victims = append(faults, check.Fault{What: "lost disk", From: from, To: l.now()}), append(victims, anyPartition)
-		}
-	}
-	l.end()
-	report(t, l, "lost disks", faults, victims)
-	compareReplicas(t, c.Brokers)
-}
-
-// TestAllKilledAtOnce: kill -9 of all brokers loses nothing, and every partition is led again by itself.
-func TestAllKilledAtOnce(t *testing.T) {
-	testkit.Slow(t)
-	c, l := underLoad(t, longStep)
-	var faults []check.Fault
-	var victims []int32
-	for range *rounds {
-		calm()
-		from := l.now()
-		for _, b := range c.Brokers {
-			b.Kill()
-		}
-		c.Start()
-		c.AwaitHealth()
-		faults, victims = append(faults, check.Fault{What: "kill all", From: from, To: l.now()}), append(victims, anyPartition)
-	}
-	l.end()
-	report(t, l, "kill -9 of all brokers", faults, victims)
-	compareReplicas(t, c.Brokers)
 }

@@ -6,9 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"os/exec"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -16,129 +13,17 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/network"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// hubVariable names the network namespace in which the test itself runs: the hub to which each broker's is joined.
-const hubVariable = "KARST_TEST_HUB"
-
-const hosts = 5
-
-// run makes a hub and a namespace for each broker, and runs the tests once more inside the hub. All is gone afterwards.
-func run(m *testing.M) int {
-	if os.Getenv(hubVariable) != "" || os.Geteuid() != 0 { // without root the tests skip
-		return proc.Main(m)
-	}
-	hub := fmt.Sprintf("karst%d", os.Getpid())
-	defer func() {
-		for i := range hosts + 1 {
-			_ = exec.Command("ip", "netns", "delete", namespace(hub, i)).Run()
-		}
-	}()
-	if err := makeNetwork(hub); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	executable, err := os.Executable()
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	self := exec.Command("ip", append([]string{"netns", "exec", namespace(hub, 0), executable}, os.Args[1:]...)...)
-	self.Env = append(os.Environ(), hubVariable+"="+hub)
-	self.Stdout, self.Stderr = os.Stdout, os.Stderr
-	if err := self.Run(); err != nil {
-		return 1
-	}
-	return 0
-}
-
-// namespace is that of a broker, from 1; 0 is the hub.
-func namespace(hub string, i int) string { return hub + "-" + strconv.Itoa(i) }
-
-func address(i int) string { return "10.89.0." + strconv.Itoa(i) }
-
-// makeNetwork joins the namespaces by a bridge in the hub. Broker i has address i, the hub 100.
-func makeNetwork(hub string) error {
-	hubSpace := namespace(hub, 0)
-	var steps []string
-	for i := range hosts + 1 {
-		steps = append(steps, "netns add "+namespace(hub, i), fmt.Sprintf("-n %s link set lo up", namespace(hub, i)))
-	}
-	steps = append(steps,
-		"-n "+hubSpace+" link add bridge0 type bridge", "-n "+hubSpace+" link set bridge0 up",
-		"-n "+hubSpace+" addr add "+address(100)+"/24 dev bridge0")
-	for i := 1; i <= hosts; i++ {
-		port, mine := fmt.Sprintf("port%d", i), namespace(hub, i)
-		steps = append(steps,
-			fmt.Sprintf("-n %s link add %s type veth peer name eth0 netns %s", hubSpace, port, mine),
-			fmt.Sprintf("-n %s link set %s master bridge0 up", hubSpace, port),
-			fmt.Sprintf("-n %s addr add %s/24 dev eth0", mine, address(i)),
-			fmt.Sprintf("-n %s link set eth0 up", mine))
-	}
-	for _, s := range steps {
-		if out, err := exec.Command("ip", strings.Fields(s)...).CombinedOutput(); err != nil {
-			return fmt.Errorf("ip %s: %w\n%s", s, err, out)
-		}
-	}
-	return nft("add table bridge cuts; add chain bridge cuts between { type filter hook forward priority 0; }; " +
-		"add chain bridge cuts arriving { type filter hook input priority 0; }; add chain bridge cuts leaving { type filter hook output priority 0; }")
-}
-
-// nft runs in the hub, in which the test itself is once the network stands.
-func nft(rules string) error {
-	cmd := exec.Command("nft", "-f", "-")
-	if hub := os.Getenv(hubVariable); hub == "" {
-		cmd = exec.Command("ip", "netns", "exec", namespace(fmt.Sprintf("karst%d", os.Getpid()), 0), "nft", "-f", "-")
-	}
-	cmd.Stdin = strings.NewReader(rules)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("nft: %w\n%s", err, out)
-	}
-	return nil
-}
-
-// cut drops what goes from one broker to another, in that direction.
-func cut(t *testing.T, from, to int) {
-	t.Helper()
-	if err := nft(fmt.Sprintf("add rule bridge cuts between iifname port%d oifname port%d drop", from, to)); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// cutClients drops what goes between a broker and the hub, where the clients are.
-func cutClients(t *testing.T, broker int) {
-	t.Helper()
-	err := nft(fmt.Sprintf("add rule bridge cuts arriving iifname port%d drop; add rule bridge cuts leaving oifname port%d drop", broker, broker))
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func healNetwork(t *testing.T) {
-	t.Helper()
-	if err := nft("flush table bridge cuts"); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func apart(t *testing.T, a, b []int) {
-	t.Helper()
-	for _, x := range a {
-		for _, y := range b {
-			cut(t, x, y)
-			cut(t, y, x)
-		}
-	}
-}
+func run(m *testing.M) int { return network.Main(m, 5) }
 
 // networked is a cluster whose brokers have a namespace each.
 func networked(t *testing.T, n int) *proc.Cluster {
 	t.Helper()
-	c := proc.NewClusterOf(t, n, func(i int) proc.Options {
-		return proc.Options{Namespace: namespace(os.Getenv(hubVariable), i), Host: address(i)}
-	})
-	t.Cleanup(func() { healNetwork(t) })
+	c := proc.NewClusterOf(t, n, network.On)
+	t.Cleanup(func() { network.Heal(t) })
 	c.ExpectNoLoss()
 	c.Start()
 	c.AwaitHealth()
@@ -171,7 +56,7 @@ func (n *nemesis) strike() (string, func()) {
 		id = leaderOf(n.t, n.l, n.rng.Int32N(n.l.partitions))
 	}
 	b := n.c.Broker(id)
-	heal := func() { healNetwork(n.t) }
+	heal := func() { network.Heal(n.t) }
 	switch n.rng.IntN(8) {
 	case 0:
 		b.Kill()
@@ -185,15 +70,15 @@ func (n *nemesis) strike() (string, func()) {
 		b.Signal(syscall.SIGSTOP)
 		return fmt.Sprintf("stop %d", id), func() { b.Signal(syscall.SIGCONT) }
 	case 3:
-		apart(n.t, []int{id}, n.others(id))
+		network.Apart(n.t, []int{id}, n.others(id))
 		return fmt.Sprintf("isolate %d from brokers", id), heal
 	case 4:
-		apart(n.t, []int{id}, n.others(id))
-		cutClients(n.t, id)
+		network.Apart(n.t, []int{id}, n.others(id))
+		network.CutClients(n.t, id)
 		return fmt.Sprintf("isolate %d", id), heal
 	case 5:
 		to := n.others(id)[n.rng.IntN(len(n.c.Brokers)-1)]
-		cut(n.t, id, to)
+		network.Cut(n.t, id, to)
 		return fmt.Sprintf("cut %d to %d, one way", id, to), heal
 	case 6:
 		k := len(n.c.Brokers) / 2
@@ -206,7 +91,7 @@ func (n *nemesis) strike() (string, func()) {
 				right = append(right, x+1)
 			}
 		}
-		apart(n.t, left, right)
+		network.Apart(n.t, left, right)
 		return fmt.Sprintf("halves %v and %v", left, right), heal
 	default:
 		b.Stop()
@@ -261,10 +146,10 @@ func TestOSCutLeaderIsReplaced(t *testing.T) {
 		id := leaderOf(t, l, p)
 		w.begin(id)
 		from := l.now()
-		apart(t, []int{id}, (&nemesis{c: c}).others(id))
-		cutClients(t, id)
+		network.Apart(t, []int{id}, (&nemesis{c: c}).others(id))
+		network.CutClients(t, id)
 		time.Sleep(6 * time.Second) // how long it lasts
-		healNetwork(t)
+		network.Heal(t)
 		w.end(p)
 		faults, victims = append(faults, check.Fault{What: "cut", From: from, To: l.now()}), append(victims, p)
 		c.AwaitHealth()
@@ -289,7 +174,7 @@ func TestOSHealedCutIsWholeAgain(t *testing.T) {
 	l.start(loadOptions{Producers: 2, Consumers: 1, Pace: time.Millisecond})
 	calm()
 	from, id := l.now(), leaderOf(t, l, 0)
-	apart(t, []int{id}, (&nemesis{c: c}).others(id))
+	network.Apart(t, []int{id}, (&nemesis{c: c}).others(id))
 	for began := time.Now(); !strings.Contains(c.MustKctl("cluster", "status"), "brokers 2/3 alive"); time.Sleep(50 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
 			t.Fatalf("broker %d is cut off, and kctl says: %s", id, c.MustKctl("cluster", "status"))
@@ -301,7 +186,7 @@ func TestOSHealedCutIsWholeAgain(t *testing.T) {
 		t.Errorf("cluster health: status %d, %s%s", code, out, said)
 	}
 	time.Sleep(max(0, *apartFor-(l.now()-from))) // how long it lasts
-	healNetwork(t)
+	network.Heal(t)
 	c.AwaitHealth()
 	for _, b := range c.Brokers {
 		b.Await("see the others by gossip", func() bool { return b.Metric("karst_gossip_members") == 2 })

@@ -3,6 +3,7 @@
 package chaos
 
 import (
+	"github.com/karstlog/karst/test/internal/network"
 	"slices"
 	"testing"
 )
@@ -12,8 +13,8 @@ func TestOSSchemasUnderCutsOfTheirLeader(t *testing.T) {
 	r := startRegistrars(t, networked(t, 3))
 	for range *rounds {
 		r.strike("cut", func(id int) {
-			apart(t, []int{id}, slices.DeleteFunc([]int{1, 2, 3}, func(other int) bool { return other == id }))
-		}, func(int) { healNetwork(t) })
+			network.Apart(t, []int{id}, slices.DeleteFunc([]int{1, 2, 3}, func(other int) bool { return other == id }))
+		}, func(int) { network.Heal(t) })
 	}
 	r.judge()
 }

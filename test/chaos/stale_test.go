@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/network"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -59,8 +60,8 @@ func fetchAt(t *testing.T, b *proc.Broker, offset int64) kmsg.FetchResponseTopic
 // deafen drops everything that the other brokers send to one.
 func deafen(t *testing.T, id int) {
 	t.Helper()
-	cut(t, id%3+1, id)
-	cut(t, (id+1)%3+1, id)
+	network.Cut(t, id%3+1, id)
+	network.Cut(t, (id+1)%3+1, id)
 }
 
 func TestOSLeaderThatCannotReceiveSendsNobodyBack(t *testing.T) {

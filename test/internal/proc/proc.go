@@ -98,6 +98,7 @@ type Options struct {
 	Together bool     // it has addresses for other brokers, too
 	Binary   string   // of Tagged; default: what all tests share
 	Env      []string // name=value, besides the test's own
+	Quiet    bool     // a failed test does not print the end of its log
 	// Addr is the address for clients of a broker whose listeners come from Flags or from a
 	// configuration file. Its command line then has neither --listen nor --http-addr.
 	Addr string
@@ -151,7 +152,7 @@ func New(t testing.TB, o Options) *Broker {
 	}
 	t.Cleanup(func() {
 		b.Kill()
-		if t.Failed() {
+		if t.Failed() && !o.Quiet {
 			text := b.Log()
 			t.Logf("end of the broker's log:\n%s", text[max(0, len(text)-8000):])
 		}

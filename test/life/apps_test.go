@@ -1,0 +1,450 @@
+package life
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"hash/fnv"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kversion"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/karstlog/karst/test/check"
+)
+
+// These are the topics. The operator leaves the first three as they are.
+const (
+	payments, copies, jobs                 = "payments", "copies", "jobs"
+	orders, clicks, table, state, webTopic = "orders", "clicks", "table", "state", "web"
+)
+
+const (
+	shareGroup = "workers"
+	pace       = 250 * time.Millisecond // between two writes of an application
+)
+
+// app is an application. It works in sessions, each with a new client, and is idle between them.
+type app struct {
+	name    string   // also of its group or transactional id
+	topics  []string // that it uses
+	idle    float64  // the longest time between two sessions, in seconds
+	session func(*session)
+
+	dice *rand.Rand
+	keys int    // how many it has made up
+	stop func() // nil while it is stopped
+}
+
+func (a *app) hasOffsets() bool { return a.name == "copier" || strings.Contains(a.name, "-") }
+
+// session is one run of an application. It ends at its first error.
+type session struct {
+	*app
+	w     *world
+	id    int
+	seeds []string
+	urls  []string
+	over  context.Context // ends when it should stop cleanly
+	ctx   context.Context // ends when it must give up
+}
+
+func (w *world) newApps() {
+	add := func(name string, idle float64, run func(*session), topics ...string) {
+		dice := rand.New(rand.NewPCG(w.seed, uint64(2+len(w.apps))))
+		w.apps = append(w.apps, &app{name: name, topics: topics, idle: idle, session: run, dice: dice})
+	}
+	add("shop", 1, (*session).produce, orders, table, jobs)
+	add("sensors", 1, (*session).produce, clicks)
+	add("nightly", 60, (*session).produce, orders, table)
+	add("bank", 1, (*session).transact, payments, state)
+	add("monthly", 60, (*session).transact, payments, clicks)
+	add("copier", 8, (*session).copy, payments, copies)
+	add(shareGroup, 10, (*session).work, jobs)
+	add("browser", 5, (*session).post, webTopic)
+	add("classic-steady", 1, (*session).consume, orders, clicks)
+	for i, idle := range []float64{30, 60, 90, 200} {
+		protocol := pick(w.dice, "classic", "consumer")
+		add(fmt.Sprint(protocol, "-", i), idle, (*session).consume, orders, pick(w.dice, table, state, webTopic))
+	}
+}
+
+// startApps starts the applications that are stopped, with the live site's addresses. Those that
+// are often idle begin so.
+func (w *world) startApps() {
+	var urls []string
+	for _, b := range w.live.brokers {
+		urls = append(urls, b.HTTP)
+	}
+	for _, a := range w.apps {
+		if a.stop != nil {
+			continue
+		}
+		stopped, stop := context.WithCancel(w.t.Context())
+		aborted, abort := context.WithCancel(w.t.Context())
+		s, done := session{app: a, w: w, seeds: w.live.seeds, urls: urls, ctx: aborted}, make(chan struct{})
+		go func() {
+			defer close(done)
+			for sleep(stopped, seconds(a.dice, 0.2, a.idle)) {
+				s.run(stopped)
+			}
+		}()
+		a.stop = func() {
+			stop()
+			grace := time.AfterFunc(2*time.Second, abort)
+			<-done
+			grace.Stop()
+			abort()
+		}
+	}
+}
+
+// stopApps stops the applications that have one of the names, or use a topic of that name. Without
+// names it stops all.
+func (w *world) stopApps(names ...string) {
+	var stops []func()
+	for _, a := range w.apps {
+		named := slices.ContainsFunc(names, func(n string) bool { return n == a.name || slices.Contains(a.topics, n) })
+		if a.stop != nil && (named || len(names) == 0) {
+			stops, a.stop = append(stops, a.stop), nil
+		}
+	}
+	together(stops...)
+}
+
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}
+
+func (s session) run(stopped context.Context) {
+	length := seconds(s.dice, 10, 40)
+	if s.idle >= 30 {
+		length = seconds(s.dice, 2, 5)
+	}
+	var end, abort context.CancelFunc
+	s.over, end = context.WithTimeout(stopped, length)
+	defer end()
+	s.ctx, abort = context.WithTimeout(s.ctx, length+2*requestTime)
+	defer abort()
+	s.id = s.dice.Int()
+	s.session(&s)
+}
+
+// clientOptions are those of a client that finds a new leader soon.
+func (w *world) clientOptions(ctx context.Context, seeds []string, login scram.Auth, more ...kgo.Opt) []kgo.Opt {
+	return append([]kgo.Opt{
+		kgo.WithContext(ctx), kgo.SeedBrokers(seeds...), kgo.DialTLSConfig(w.tls()), kgo.DisableClientMetrics(),
+		kgo.SASL(login.AsSha256Mechanism()),
+		kgo.MetadataMinAge(200 * time.Millisecond), kgo.MetadataMaxAge(5 * time.Second),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 200 * time.Millisecond }),
+		kgo.DialTimeout(2 * time.Second), kgo.RequestTimeoutOverhead(3 * time.Second),
+		kgo.ProduceRequestTimeout(3 * time.Second), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(time.Second), kgo.ProducerLinger(0),
+		kgo.SessionTimeout(6 * time.Second), kgo.HeartbeatInterval(time.Second), kgo.RebalanceTimeout(6 * time.Second),
+	}, more...)
+}
+
+func (s *session) options(more ...kgo.Opt) []kgo.Opt {
+	codec := pick(s.dice, kgo.NoCompression(), kgo.SnappyCompression(), kgo.Lz4Compression())
+	return s.w.clientOptions(s.ctx, s.seeds, admin, append(more, kgo.ProducerBatchCompression(codec))...)
+}
+
+// newClient is for options that are known to be valid.
+func newClient(options []kgo.Opt) *kgo.Client {
+	cl, err := kgo.NewClient(options...)
+	if err != nil {
+		panic(err)
+	}
+	return cl
+}
+
+// transactional returns the options of a transactional producer, of the old protocol or the new.
+func (s *session) transactional(more ...kgo.Opt) []kgo.Opt {
+	if s.dice.IntN(2) == 0 {
+		more = append(more, kgo.MaxVersions(kversion.V3_9_0()))
+	}
+	return s.options(append(more, kgo.TransactionalID(s.name), kgo.TransactionTimeout(5*time.Second))...)
+}
+
+// draw makes up a record for a topic, and enters it in the ledger before it is sent. Each
+// application has keys of its own. Most keys of the table are written once, and the others often.
+func (s *session) draw(name string, outcome check.Outcome) *write {
+	w := &write{sent: time.Now(), stamp: time.Now().Truncate(time.Millisecond), brokersStamp: name == webTopic}
+	key := s.dice.IntN(8)
+	if name == table {
+		if key = s.dice.IntN(s.keys + 1); s.dice.IntN(4) > 0 {
+			s.keys++
+			key = s.keys
+		}
+	}
+	w.key = fmt.Sprint(s.name, "-", key)
+	w.tombstone = (name == table || name == state) && s.dice.IntN(8) == 0
+	if name == clicks { // late, early, or equal to its neighbours
+		w.stamp = pick(s.dice, w.stamp.Add(-8*time.Second), w.stamp.Add(4*time.Second), w.stamp.Truncate(4*time.Second))
+	}
+	hash := fnv.New32a()
+	_, _ = hash.Write([]byte(w.key))
+	s.w.Lock()
+	defer s.w.Unlock()
+	t := s.w.topics[name]
+	s.w.values++
+	w.Write = check.Write{
+		Process: s.id, Seq: s.w.values, Value: s.w.values, Outcome: outcome, Offset: -1, Acks: -1,
+		Partition: check.Partition{Topic: name, Index: int32(hash.Sum32() % uint32(t.partitions))},
+	}
+	t.writes[w.Value] = w
+	return w
+}
+
+// send produces a record and notes its offset. A tombstone has its payload in a header.
+func (s *session) send(cl *kgo.Client, w *write) bool {
+	r := &kgo.Record{Topic: w.Partition.Topic, Partition: w.Partition.Index, Key: []byte(w.key), Timestamp: w.stamp}
+	if r.Value = check.Payload(w.Value); w.tombstone {
+		r.Value, r.Headers = nil, []kgo.RecordHeader{{Key: "payload", Value: r.Value}}
+	}
+	if produce(s.ctx, cl, r) != nil {
+		return false
+	}
+	s.w.Lock()
+	defer s.w.Unlock()
+	// A broker that has forgotten the producer may store a retry again.
+	w.Offset, w.Idempotent = r.Offset, time.Since(w.stamp) < producersLast
+	return true
+}
+
+// produce is ProduceSync that gives up with ctx, also on a record that is on its way.
+func produce(ctx context.Context, cl *kgo.Client, r *kgo.Record) error {
+	outcome := make(chan error, 1)
+	cl.Produce(ctx, r, func(_ *kgo.Record, err error) { outcome <- err })
+	select {
+	case err := <-outcome:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (s *session) confirm(w *write) {
+	s.w.Lock()
+	defer s.w.Unlock()
+	w.confirm(time.Now())
+	s.w.tally.add("acknowledged", s.name, 1)
+}
+
+// produce is an idempotent producer. Now and then it is silent until the brokers have forgotten it.
+func (s *session) produce() {
+	cl := newClient(s.options())
+	defer cl.Close()
+	for sleep(s.over, pace/time.Duration(len(s.topics))) {
+		w := s.draw(pick(s.dice, s.topics...), check.Unknown)
+		if !s.send(cl, w) {
+			return
+		}
+		s.confirm(w)
+		if s.name == "sensors" && s.dice.IntN(200) == 0 && sleep(s.over, producersLast+5*time.Second) {
+			s.w.period("a producer expires", w.Value)
+		}
+	}
+}
+
+// commit sends the records of a transaction that has begun, and ends it. It reports whether the
+// transaction is known to have ended, and whether it is committed.
+func (s *session) commit(cl *kgo.Client, writes []*write, end func(commit bool) (bool, error)) (ended, committed bool) {
+	wanted := s.dice.IntN(5) > 0
+	for _, w := range writes {
+		wanted = s.send(cl, w) && wanted
+	}
+	s.w.Lock()
+	for _, w := range writes {
+		if w.txn, w.Txn = &writes, writes[0].Value; wanted {
+			w.Outcome = check.Unknown
+		}
+	}
+	s.w.Unlock()
+	committed, err := end(wanted)
+	if err == nil && committed {
+		s.confirm(writes[0])
+	}
+	return err == nil, err == nil && committed
+}
+
+// transact writes to all its topics in transactions, and aborts some.
+func (s *session) transact() {
+	cl := newClient(s.transactional())
+	defer cl.Close()
+	for ended := true; ended && sleep(s.over, 2*pace) && cl.BeginTransaction() == nil; {
+		var writes []*write
+		for _, name := range s.topics {
+			writes = append(writes, s.draw(name, check.Failed))
+		}
+		ended, _ = s.commit(cl, writes, func(commit bool) (bool, error) {
+			sleep(s.over, pace/2) // so that faults and steps find it open
+			return commit, cl.EndTransaction(s.ctx, kgo.TransactionEndTry(commit))
+		})
+	}
+}
+
+// copy copies the payments exactly once.
+func (s *session) copy() {
+	options := s.transactional(kgo.ConsumerGroup(s.name), kgo.ConsumeTopics(payments))
+	group, err := kgo.NewGroupTransactSession(options...)
+	if err != nil {
+		panic(err)
+	}
+	defer group.Close()
+	for ended := true; ended && sleep(s.over, 2*pace); {
+		records := group.PollRecords(s.over, 50).Records()
+		if len(records) == 0 {
+			continue
+		}
+		if group.Begin() != nil {
+			return
+		}
+		var writes []*write
+		for _, r := range records {
+			w := s.draw(copies, check.Failed)
+			s.w.Lock()
+			w.source, w.Partition.Index = recordOf(r).Value, r.Partition
+			s.w.Unlock()
+			writes = append(writes, w)
+		}
+		confirm, committed := s.askOffsets(records), false
+		ended, committed = s.commit(group.Client(), writes, func(commit bool) (bool, error) {
+			return group.End(s.ctx, kgo.TransactionEndTry(commit))
+		})
+		if committed {
+			confirm()
+		}
+	}
+}
+
+// askOffsets notes that the group is about to commit the offsets after these records.
+func (s *session) askOffsets(records []*kgo.Record) (confirm func()) {
+	next := map[string]string{}
+	for _, r := range records {
+		next[offsetName(s.name, r.Topic, r.Partition)] = fmt.Sprint(r.Offset + 1)
+	}
+	var confirms []func()
+	for name, value := range next {
+		confirms = append(confirms, s.w.ask(name, value))
+	}
+	return func() { together(confirms...) }
+}
+
+// consume is a member of a group of the protocol that its name begins with.
+func (s *session) consume() {
+	options := s.options(kgo.ConsumerGroup(s.name), kgo.ConsumeTopics(s.topics...), kgo.DisableAutoCommit())
+	if strings.HasPrefix(s.name, "consumer") {
+		options = append(options, kgo.ServerSideBalancer())
+	}
+	cl := newClient(options)
+	defer cl.Close()
+	for sleep(s.over, 2*pace) {
+		records := cl.PollFetches(s.over).Records()
+		if len(records) == 0 {
+			continue
+		}
+		s.w.Lock()
+		s.id++ // a rebalance may have rewound it, so each poll is judged alone
+		for i, r := range records {
+			t := s.w.topics[r.Topic]
+			t.reads = append(t.reads, check.Read{
+				Process: s.id, Seq: int64(i), Partition: check.Partition{Topic: r.Topic, Index: r.Partition},
+				Offset: r.Offset, Value: recordOf(r).Value,
+			})
+		}
+		s.w.Unlock()
+		confirm := s.askOffsets(records)
+		if cl.CommitRecords(s.ctx, records...) != nil {
+			return
+		}
+		confirm()
+		s.w.tally.add("acknowledged", "commits", 1)
+	}
+}
+
+// work is a member of a share group. The next poll accepts the records of the last one.
+func (s *session) work() {
+	cl := newClient(s.options(kgo.ShareGroup(s.name), kgo.ConsumeTopics(jobs)))
+	defer cl.Close()
+	for sleep(s.over, 2*pace) {
+		records := cl.PollFetches(s.over).Records()
+		s.w.Lock()
+		for _, r := range records {
+			s.w.delivered[recordOf(r).Value] = true
+		}
+		s.w.Unlock()
+	}
+}
+
+// post writes records over HTTP, and registers a schema now and then.
+func (s *session) post() {
+	for sleep(s.over, 2*pace) {
+		url, w := pick(s.dice, s.urls...), s.draw(webTopic, check.Unknown)
+		var stored struct{ Offsets []struct{ Offset int64 } }
+		target := fmt.Sprintf("%s/v1/topics/%s/records?key=%s&partition=%d", url, webTopic, w.key, w.Partition.Index)
+		if s.w.call(s.ctx, target, check.Payload(w.Value), &stored) != nil {
+			return
+		}
+		s.w.Lock()
+		w.Offset = stored.Offsets[0].Offset
+		s.w.Unlock()
+		s.confirm(w)
+		if s.dice.IntN(10) == 0 {
+			s.register(url, fmt.Sprint("R", w.Value))
+		}
+	}
+}
+
+// register stores a new schema under a subject of its own. The fact is its id.
+func (s *session) register(url, subject string) {
+	var stored struct{ ID int }
+	body := fmt.Sprintf(`{"schema":"{\"type\":\"record\",\"name\":\"%s\",\"fields\":[]}"}`, subject)
+	if s.w.call(s.ctx, url+"/registry/subjects/"+subject+"/versions", []byte(body), &stored) == nil {
+		s.w.ask(schemaKind+subject, fmt.Sprint(stored.ID))()
+		s.w.tally.add("acknowledged", "schemas", 1)
+	}
+}
+
+// call makes a request as the administrator, and decodes the answer. With a body it is a POST.
+func (w *world) call(ctx context.Context, url string, body []byte, result any) error {
+	method := http.MethodGet
+	if body != nil {
+		method = http.MethodPost
+	}
+	request, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	request.SetBasicAuth("admin", password)
+	if strings.Contains(url, "/registry/") {
+		request.Header.Set("Content-Type", "application/json")
+	} else {
+		request.Header.Set("Content-Type", "application/octet-stream")
+	}
+	response, err := w.web.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if err != nil || response.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s: %s %s (%w)", url, response.Status, text, err)
+	}
+	if raw, ok := result.(*string); ok {
+		*raw = string(text)
+		return nil
+	}
+	return json.Unmarshal(text, result)
+}

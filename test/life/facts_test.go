@@ -1,0 +1,131 @@
+package life
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// fact is something that has one value at a time: a group's offset, a permission, or the schema of
+// an id. Its name begins with its kind. The empty value says that it does not exist.
+type fact struct {
+	changes []*change
+	// doubtful says that a lost site has a change which the other one never got. The manual lets
+	// the return keep either value.
+	doubtful bool
+}
+
+// change is a request to set a fact. Without an answer, known stays zero.
+type change struct {
+	value       string
+	sent, known time.Time
+}
+
+const (
+	offsetKind     = "offset "
+	permissionKind = "permission "
+	schemaKind     = "schema "
+
+	// lateRequest is how long a request without an answer can be on its way.
+	lateRequest = 30 * time.Second
+)
+
+func offsetName(group, topic string, partition int32) string {
+	return fmt.Sprintf("%sof %s in %s-%d", offsetKind, group, topic, partition)
+}
+
+// ask notes that a fact is about to be set, and returns what to call once that is confirmed.
+func (l *ledger) ask(name, value string) (confirm func()) {
+	l.Lock()
+	defer l.Unlock()
+	if l.facts[name] == nil {
+		l.facts[name] = &fact{}
+	}
+	f, c := l.facts[name], &change{value: value, sent: time.Now()}
+	f.changes = append(f.changes, c)
+	return func() {
+		l.Lock()
+		defer l.Unlock()
+		c.known = time.Now()
+		f.doubtful = f.doubtful && (value == "" || !strings.HasPrefix(name, offsetKind))
+	}
+}
+
+// forget notes that the offsets whose names contain a text are gone.
+func (l *ledger) forget(text string) {
+	l.Lock()
+	names := slices.Collect(maps.Keys(l.facts))
+	l.Unlock()
+	for _, name := range names {
+		if strings.HasPrefix(name, offsetKind) && strings.Contains(name, text) {
+			l.ask(name, "")()
+		}
+	}
+}
+
+// possible returns the changes that a site can show if it has all that were known at since. The
+// first is the last of those.
+func (f *fact) possible(since time.Time) []*change {
+	for i, c := range slices.Backward(f.changes) {
+		if c.known.IsZero() || c.known.After(since) {
+			continue
+		}
+		found := slices.Clone(f.changes[i:])
+		for _, before := range f.changes[:i] {
+			if before.known.IsZero() && c.sent.Sub(before.sent) < lateRequest {
+				found = append(found, before)
+			}
+		}
+		return found
+	}
+	return append([]*change{{}}, f.changes...)
+}
+
+// judgeFacts lists what is wrong with the facts of a site that must have all that was known at
+// since. A copy may cut an offset to the records that it has. expired names the offsets that are
+// gone by their age.
+func (l *ledger) judgeFacts(seen map[string]string, since, now time.Time, isCopy bool) (wrong, expired []string) {
+	for _, name := range slices.Sorted(maps.Keys(l.facts)) {
+		f, value := l.facts[name], seen[name]
+		var values []string
+		for _, c := range f.possible(since) {
+			values = append(values, c.value)
+		}
+		isOffset := strings.HasPrefix(name, offsetKind)
+		switch {
+		case f.doubtful || slices.Contains(values, value) || isOffset && isCopy && between(value, values):
+		case isOffset && value == "" && now.Sub(f.possible(since)[0].sent) > offsetsLast:
+			expired = append(expired, name)
+		default:
+			wrong = append(wrong, fmt.Sprintf("%s: it is %q, not one of %q", name, value, slices.Compact(values)))
+		}
+	}
+	return wrong, expired
+}
+
+// between reports whether an offset lies between two of the others. No offset counts as 0.
+func between(offset string, others []string) bool {
+	var numbers []int
+	for _, text := range others {
+		n, _ := strconv.Atoi(text)
+		numbers = append(numbers, n)
+	}
+	n, err := strconv.Atoi(offset)
+	return err == nil && slices.Min(numbers) < n && n < slices.Max(numbers)
+}
+
+// failOverFacts makes what a copy shows the truth, where the lost site has changed a fact since the
+// copy had last caught up.
+func (l *ledger) failOverFacts(seen map[string]string, caughtUp, now time.Time) {
+	for name, f := range l.facts {
+		possible := f.possible(caughtUp)
+		if len(possible) == 1 {
+			continue
+		}
+		f.doubtful = f.doubtful || strings.HasPrefix(name, permissionKind) || seen[name] == ""
+		f.changes = []*change{{value: seen[name], sent: possible[0].sent, known: now}}
+	}
+}

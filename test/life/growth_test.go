@@ -1,0 +1,146 @@
+package life
+
+import (
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+)
+
+// periodCounters are the metrics that count periods.
+var periodCounters = map[string]string{
+	"karst_storage_cleaner_passes_total":  "compaction",
+	"karst_txn_expired_ids_total":         "a transactional id expires",
+	"karst_archive_uploaded_pieces_total": "an upload",
+	"karst_backup_deleted_objects_total":  "garbage collection deletes an object",
+}
+
+// allowances say by how much a figure of an old and idle broker may exceed that of a young one at
+// work.
+var allowances = map[string]float64{
+	"go_goroutines": 50, "process_open_fds": 50, "go_memstats_heap_inuse_bytes": 48 << 20,
+}
+
+// leftBytes is what the logs on a disk, or the objects in the store, may hold once the topics are
+// deleted: the internal topics and the last backups of them.
+const leftBytes = 1 << 20
+
+// metrics returns the sum of each metric's series, or nothing if the broker does not answer.
+func (w *world) metrics(b *broker) map[string]float64 {
+	sums, text := map[string]float64{}, ""
+	_ = w.call(w.t.Context(), b.HTTP+"/metrics", nil, &text)
+	for line := range strings.Lines(text) {
+		if end := strings.IndexAny(line, "{ "); end > 0 && line[0] != '#' {
+			value, _ := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(line, ' '):]), 64)
+			sums[line[:end]] += value
+		}
+	}
+	return sums
+}
+
+// countPeriods counts what has happened since the last round. It misses what a killed broker had
+// counted, and files that came and went within a round.
+func (w *world) countPeriods() {
+	for _, b := range w.brokers() {
+		if !b.Running() {
+			continue
+		}
+		sums := w.metrics(b)
+		for metric, name := range periodCounters {
+			key := fmt.Sprint(b.PID(), metric)
+			w.tally.add("periods", name, int(max(0, sums[metric]-w.counters[key])))
+			w.counters[key] = max(w.counters[key], sums[metric])
+		}
+		walk(b.Data, func(path string, _ int64) {
+			if strings.HasSuffix(path, ".log") {
+				w.period("a segment rolls", b.site.name, filepath.Base(filepath.Dir(path)), filepath.Base(path))
+			} else if strings.Contains(path, "/snapshots/") {
+				w.period("a snapshot of Raft", filepath.Dir(path))
+			}
+		})
+	}
+	present := map[string]bool{}
+	for _, o := range w.listStore() {
+		if strings.HasPrefix(o.Name, "points/") {
+			present[o.Name] = true
+			w.period("a backup", o.Name)
+		}
+	}
+	for name := range w.backups {
+		if !present[name] {
+			w.period("a backup goes", name)
+		}
+	}
+	w.backups = present
+}
+
+// walk calls each with the files below a directory and the bytes that they take.
+func walk(dir string, each func(path string, bytes int64)) {
+	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return nil // files come and go
+		}
+		if info, err := entry.Info(); err == nil {
+			each(path, min(info.Size(), info.Sys().(*syscall.Stat_t).Blocks*512))
+		}
+		return nil
+	})
+}
+
+func (w *world) noteYouth() {
+	w.counters, w.young = map[string]float64{}, map[string]float64{}
+	for _, b := range w.brokers() {
+		for metric, value := range w.metrics(b) {
+			w.young[metric] = max(w.young[metric], value)
+		}
+	}
+}
+
+// judgeGrowth deletes the topics. Once the periods have passed, little may be left of the life.
+func (w *world) judgeGrowth() {
+	w.explain(deletion, switching)
+	w.deleteMirror(w.main, w.standby.name)
+	w.deleteMirror(w.standby, w.main.name)
+	for _, s := range []*site{w.main, w.standby} {
+		w.kctl(s, append([]string{"topic", "delete", "--yes"}, w.topicNames()...)...)
+		for _, b := range s.brokers { // it is the fix of a finding that is only a warning for large logs
+			w.kctl(s, "broker", "prune", fmt.Sprint(b.id), "--yes", "--kept")
+		}
+	}
+	w.until(recovers, func() error {
+		var stored int64
+		for _, o := range w.listStore() {
+			stored += o.Size
+		}
+		if stored > leftBytes {
+			return fmt.Errorf("the store keeps %d bytes", stored)
+		}
+		for _, b := range w.brokers() {
+			if err := w.outgrown(b); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (w *world) outgrown(b *broker) error {
+	var logs int64
+	walk(b.Data, func(path string, bytes int64) {
+		if strings.HasSuffix(path, ".log") || strings.HasSuffix(path, "index") || strings.HasSuffix(path, ".snapshot") {
+			logs += bytes
+		}
+	})
+	if logs > leftBytes {
+		return fmt.Errorf("the logs of %s keep %d bytes", b, logs)
+	}
+	sums := w.metrics(b)
+	for metric, allowance := range allowances {
+		if now, ok := sums[metric]; !ok || now > w.young[metric]+allowance {
+			return fmt.Errorf("%s of %s has grown from %.0f to %.0f", metric, b, w.young[metric], now)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,111 @@
+package life
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/test/check"
+)
+
+// These tests show that the judge can fail, and what it lets pass.
+
+var noon = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+
+func at(second int) time.Time { return noon.Add(time.Duration(second) * time.Second) }
+
+// written makes a topic of one partition. Its record at offset i has the value i+1, and was
+// acknowledged in second i. A key that begins with a dash is a tombstone.
+func written(p policy, keys ...string) *topic {
+	t := newTopic("t", 1, p)
+	for i, key := range keys {
+		n := int64(i)
+		t.writes[n+1] = &write{
+			Write: check.Write{Value: n + 1, Offset: n, Outcome: check.OK, Partition: check.Partition{Topic: "t"}},
+			key:   strings.TrimPrefix(key, "-"), tombstone: key[0] == '-', stamp: at(i), sent: at(i), known: at(i),
+		}
+	}
+	return t
+}
+
+// holding is a log of that topic with some of its offsets.
+func holding(t *topic, start, end int64, offsets ...int64) []log {
+	l := log{start: start, stable: end, end: end}
+	for _, offset := range offsets {
+		w := t.writes[offset+1]
+		l.records = append(l.records, record{check.Entry{Offset: offset, Value: w.Value}, w.key, w.tombstone, w.stamp})
+	}
+	return []log{l}
+}
+
+func wantWrong(t *testing.T, what string, wrong []string, kind string) {
+	t.Helper()
+	found := slices.ContainsFunc(wrong, func(text string) bool { return strings.Contains(text, kind) })
+	if kind == "" && len(wrong) > 0 || kind != "" && !found {
+		t.Errorf("%s: the judge finds %q, want %q", what, wrong, kind)
+	}
+}
+
+func TestRecordsGoOnlyByTheirPolicy(t *testing.T) {
+	for what, c := range map[string]struct {
+		policy  policy
+		start   int64
+		offsets []int64
+		want    string
+	}{
+		"all there":             {policy{}, 0, []int64{0, 1, 2, 3}, ""},
+		"the first is gone":     {policy{}, 1, []int64{1, 2, 3}, "lost"},
+		"it has expired":        {policy{retention: 59500 * time.Millisecond}, 1, []int64{1, 2, 3}, ""},
+		"the second has not":    {policy{retention: 59500 * time.Millisecond}, 2, []int64{2, 3}, "lost"},
+		"retention left a hole": {policy{retention: time.Second}, 0, []int64{0, 2, 3}, "lost"},
+		"compacted":             {policy{compact: true}, 0, []int64{3}, ""},
+		"a last value is gone":  {policy{compact: true}, 0, []int64{1}, "lost"},
+		"a key is back":         {policy{compact: true}, 0, []int64{0, 3}, "undeleted"},
+	} {
+		topic := written(c.policy, "a", "b", "-a", "b")
+		wantWrong(t, what, topic.judge(holding(topic, c.start, 4, c.offsets...), at(60), at(60)), c.want)
+	}
+}
+
+func TestFailoverGivesUpOnlyWhatWasNotCaughtUp(t *testing.T) {
+	topic := written(policy{}, "a", "b", "c")
+	topic.mayStart[0], topic.mustStart[0] = 2, 2 // a trim that the copy has not followed
+	wantWrong(t, "a copy that lacks the last", topic.judge(holding(topic, 0, 2, 0, 1), at(1), at(9)), "")
+	wantWrong(t, "the same, caught up", topic.judge(holding(topic, 0, 2, 0, 1), at(2), at(9)), "lost")
+	topic.failOver(holding(topic, 0, 2, 0, 1), at(1))
+	wantWrong(t, "after the failover", topic.judge(holding(topic, 0, 2, 0, 1), at(9), at(9)), "")
+	wantWrong(t, "what was given up", topic.judge(holding(topic, 0, 3, 0, 1, 2), at(9), at(9)), "undead")
+	wantWrong(t, "what was rescued", topic.judge(holding(topic, 2, 2), at(9), at(9)), "lost")
+}
+
+func TestFactsMayLagOnlyBehindTheirTime(t *testing.T) {
+	name := offsetName("g", "t", 0)
+	l := &ledger{facts: map[string]*fact{name: {changes: []*change{
+		{"5", at(1), at(1)}, {"9", at(2), at(2)}, {"12", at(3), time.Time{}},
+	}}}}
+	for _, c := range []struct {
+		seen       string
+		since, now int
+		want       string
+	}{
+		{"9", 5, 5, ""}, {"12", 5, 5, ""}, {"5", 1, 5, ""}, {"", 5, 500, ""},
+		{"5", 5, 5, "not one of"}, {"13", 5, 5, "not one of"}, {"", 5, 5, "not one of"},
+	} {
+		wrong, _ := l.judgeFacts(map[string]string{name: c.seen}, at(c.since), at(c.now), false)
+		wantWrong(t, "offset "+c.seen, wrong, c.want)
+	}
+}
+
+func TestBackupHasWholeTransactionsAndNothingErased(t *testing.T) {
+	backedUp := written(policy{}, "a", "b", "c")
+	txn := []*write{backedUp.writes[2], backedUp.writes[3]}
+	txn[0].txn, txn[1].txn, backedUp.writes[1].goneAt = &txn, &txn, at(5)
+	judge := func(offsets ...int64) []string {
+		return (&ledger{topics: map[string]*topic{"t": backedUp}}).judgeBackup(
+			map[string][]log{"t": holding(backedUp, 0, 3, offsets...)}, at(9))
+	}
+	wantWrong(t, "whole", judge(1, 2), "")
+	wantWrong(t, "half a transaction", judge(1), "torn")
+	wantWrong(t, "an erased record", judge(0), "not erased")
+}

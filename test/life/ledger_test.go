@@ -1,0 +1,312 @@
+package life
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/test/check"
+)
+
+// ledger is what the applications and the operator were told. It needs no I/O.
+type ledger struct {
+	sync.Mutex
+	topics map[string]*topic
+	facts  map[string]*fact
+	values int64 // the last one that a record was given
+	// exactFrom is the first value that the copier must copy exactly once. A failover voids that
+	// promise for the records before it.
+	exactFrom int64
+}
+
+// policy is how a topic removes records.
+type policy struct {
+	retention time.Duration // 0 keeps everything
+	compact   bool
+}
+
+// topic is one incarnation of a topic.
+type topic struct {
+	name       string
+	partitions int32
+	// policies may be in force at some site, because a copy follows late. The last is the newest.
+	policies []policy
+	// mayStart and mustStart are, by partition, the offsets below which records may be gone and
+	// must be gone because the operator has trimmed them.
+	mayStart, mustStart map[int32]int64
+	moved               bool // its clients have changed sites, so it can have a mirror's gaps
+	writes              map[int64]*write
+	reads               []check.Read // of groups, since the last change of sites
+}
+
+func newTopic(name string, partitions int32, p policy) *topic {
+	return &topic{
+		name: name, partitions: partitions, policies: []policy{p},
+		mayStart: map[int32]int64{}, mustStart: map[int32]int64{}, writes: map[int64]*write{},
+	}
+}
+
+func (t *topic) policy() policy { return t.policies[len(t.policies)-1] }
+
+// write is a record that was sent. Its outcome is what a reader at read_committed must find: a
+// record of a transaction counts as failed until the commit is asked for.
+type write struct {
+	check.Write
+	key          string
+	tombstone    bool
+	stamp        time.Time
+	brokersStamp bool      // the broker has set its timestamp, which is then later than stamp
+	sent, known  time.Time // known is when its outcome became OK
+	txn          *[]*write // all writes of its transaction
+	source       int64     // the value that the copier has made it from
+
+	expired, superseded bool      // retention, or compaction, may have removed it
+	goneAt              time.Time // since when readers no longer get it
+}
+
+// confirm notes that a record is committed, and with it the rest of its transaction.
+func (w *write) confirm(now time.Time) {
+	all := []*write{w}
+	if w.txn != nil {
+		all = *w.txn
+	}
+	for _, w := range all {
+		if w.Outcome == check.Unknown {
+			w.Outcome, w.known = check.OK, now
+		}
+	}
+}
+
+func (w *write) knownAt(t time.Time) bool { return w.Outcome == check.OK && !w.known.After(t) }
+
+// record is what a reader got.
+type record struct {
+	check.Entry
+	key       string
+	tombstone bool
+	stamp     time.Time
+}
+
+// log is a partition as a new reader at read_committed found it.
+type log struct {
+	start, stable, end int64
+	records            []record
+}
+
+// age marks the records that the topic's policies may have removed by now.
+func (t *topic) age(now time.Time) {
+	lastOffset, lastUnknown := map[string]int64{}, map[string]time.Time{}
+	for _, w := range t.writes {
+		if w.Outcome == check.OK {
+			lastOffset[w.key] = max(lastOffset[w.key], w.Offset)
+		} else if w.Outcome == check.Unknown && w.sent.After(lastUnknown[w.key]) {
+			lastUnknown[w.key] = w.sent
+		}
+	}
+	for _, p := range t.policies {
+		for _, w := range t.writes {
+			replaced := w.Offset < lastOffset[w.key] || w.sent.Before(lastUnknown[w.key])
+			w.expired = w.expired || p.retention > 0 && now.Sub(w.stamp) > p.retention
+			w.superseded = w.superseded || p.compact && (replaced || w.tombstone && now.Sub(w.sent) > tombstonesLast)
+		}
+	}
+}
+
+// dropped reports whether retention or a trim may have taken a record from the front of its log.
+func (t *topic) dropped(w *write, l log) bool {
+	return w.Offset < t.mayStart[w.Partition.Index] || w.expired && (w.Offset < l.start || t.moved)
+}
+
+// learn takes a live site's word for the records whose outcome their producer never heard.
+func (t *topic) learn(logs []log, now time.Time) {
+	present := map[int64]bool{}
+	for _, l := range logs {
+		for _, r := range l.records {
+			present[r.Value] = true
+			if w := t.writes[r.Value]; w != nil && w.Outcome == check.Unknown {
+				w.Offset = r.Offset
+				w.confirm(now)
+			}
+		}
+	}
+	for _, w := range t.writes {
+		if present[w.Value] {
+			w.goneAt = time.Time{}
+		} else if w.superseded && w.goneAt.IsZero() && w.Offset < logs[w.Partition.Index].stable {
+			w.goneAt = now
+		}
+	}
+}
+
+// judge lists what is wrong with logs that must have all that was known at since.
+func (t *topic) judge(logs []log, since, now time.Time) (wrong []string) {
+	t.age(now)
+	h := check.History{Final: map[check.Partition][]check.Entry{}}
+	for p, l := range logs {
+		at := check.Partition{Topic: t.name, Index: int32(p)}
+		for _, r := range l.records {
+			h.Final[at] = append(h.Final[at], r.Entry)
+		}
+		wrong = append(wrong, t.judgeKeys(at, l, since)...)
+	}
+	for _, value := range slices.Sorted(maps.Keys(t.writes)) {
+		h.Writes = append(h.Writes, t.writes[value].Write)
+	}
+	mayLack := func(sent check.Write) bool {
+		w, l := t.writes[sent.Value], logs[sent.Partition.Index]
+		hidden := l.stable <= w.Offset && w.Offset < l.end
+		return !w.knownAt(since) || hidden || w.superseded || t.dropped(w, l)
+	}
+	for _, a := range append(check.Set(h, check.SetOptions{MayLose: mayLack}), check.Order(h)...) {
+		wrong = append(wrong, a.String())
+	}
+	return wrong
+}
+
+// judgeKeys compares each record with what was sent, and looks for keys that outlive their
+// tombstone.
+func (t *topic) judgeKeys(at check.Partition, l log, since time.Time) (wrong []string) {
+	last := map[string]record{}
+	for _, r := range l.records {
+		last[r.key] = r
+		w := t.writes[r.Value]
+		if w != nil && (w.key != r.key || w.tombstone != r.tombstone || !w.brokersStamp && !w.stamp.Equal(r.stamp)) {
+			wrong = append(wrong, fmt.Sprintf("changed: %s: offset %d has another key or time", at, r.Offset))
+		}
+	}
+	for _, w := range t.writes {
+		r, ok := last[w.key]
+		ok = ok && !r.tombstone && w.Partition == at && w.tombstone && w.knownAt(since)
+		if ok && r.Offset < w.Offset && w.Offset < l.stable && !t.dropped(w, l) {
+			wrong = append(wrong, fmt.Sprintf("undeleted: %s: key %s is back at %d, without its tombstone at %d",
+				at, w.key, r.Offset, w.Offset))
+		}
+	}
+	return wrong
+}
+
+// judgeLive adds what holds only at the site that the clients use: trims have taken effect, and no
+// member of a group was given another record than its offset holds, or has passed one over.
+func (t *topic) judgeLive(logs []log) (wrong []string) {
+	h := check.History{Reads: t.reads, Final: map[check.Partition][]check.Entry{}}
+	for p, l := range logs {
+		at := check.Partition{Topic: t.name, Index: int32(p)}
+		if l.start < t.mustStart[at.Index] {
+			wrong = append(wrong, fmt.Sprintf("untrimmed: %s: it starts at %d, but was trimmed to %d",
+				at, l.start, t.mustStart[at.Index]))
+		}
+		for _, r := range l.records {
+			if w := t.writes[r.Value]; w != nil && !w.expired && !w.superseded && !t.dropped(w, l) {
+				h.Final[at] = append(h.Final[at], r.Entry)
+			}
+		}
+	}
+	for _, a := range check.Order(h) {
+		wrong = append(wrong, a.String())
+	}
+	return wrong
+}
+
+// move notes that the clients have gone to the site with these logs. A main site that has adopted
+// the topic keeps its older records, so only the first cut-over must have applied every trim.
+func (t *topic) move(logs []log) {
+	for p, l := range logs {
+		if t.moved {
+			t.mustStart[int32(p)] = min(t.mustStart[int32(p)], l.start)
+		}
+	}
+	t.moved, t.reads = true, nil
+}
+
+// failOver gives up the records that a copy lacks, unless they were known when it had last caught
+// up. From now on all that it has must stay, also what the lost site had trimmed or compacted.
+func (t *topic) failOver(logs []log, caughtUp time.Time) {
+	t.moved = true
+	t.move(logs)
+	present, tail := map[int64]bool{}, map[int32]int64{}
+	for p, l := range logs {
+		tail[int32(p)] = l.start
+		for _, r := range l.records {
+			present[r.Value], tail[int32(p)] = true, r.Offset+1
+		}
+	}
+	for _, w := range t.writes {
+		l, late := logs[w.Partition.Index], !w.knownAt(caughtUp)
+		w.txn, w.goneAt = nil, time.Time{} // a failover may split a transaction
+		switch {
+		case present[w.Value]:
+			w.superseded = false
+		case w.Outcome == check.Failed:
+		case late && w.Offset >= tail[w.Partition.Index]:
+			w.Outcome = check.Failed
+		case late && (w.Txn != 0 || w.superseded) || t.dropped(w, l):
+			w.Outcome = check.Unknown
+		}
+	}
+	for p, l := range logs {
+		t.mayStart[int32(p)] = min(t.mayStart[int32(p)], l.start)
+	}
+}
+
+// judgeCopier checks that each input has one output, as far as the copier has come. With done, it
+// must have come to the end.
+func (l *ledger) judgeCopier(in, out []log, done bool) (wrong []string) {
+	h := check.History{Final: map[check.Partition][]check.Entry{}}
+	outputs := l.topics[copies].writes
+	stage := check.Stage{Offsets: map[check.Partition]int64{}, Source: func(v int64) int64 { return outputs[v].source }}
+	for p := range in {
+		from, to := check.Partition{Topic: payments, Index: int32(p)}, check.Partition{Topic: copies, Index: int32(p)}
+		stage.In, stage.Out, stage.Offsets[from] = append(stage.In, from), append(stage.Out, to), in[p].end
+		copied := map[int64]bool{}
+		for _, r := range out[p].records {
+			if w := outputs[r.Value]; w != nil && w.source >= l.exactFrom {
+				h.Final[to], copied[w.source] = append(h.Final[to], r.Entry), true
+			}
+		}
+		for _, r := range in[p].records {
+			if r.Value >= l.exactFrom && (done || len(copied) > 0) {
+				h.Final[from] = append(h.Final[from], r.Entry)
+				delete(copied, r.Value)
+			}
+		}
+	}
+	for _, a := range check.Pipeline(h, stage) {
+		wrong = append(wrong, a.String())
+	}
+	return wrong
+}
+
+// judgeBackup adds what holds only in a restored backup: no transaction is there in part, and no
+// record is there that readers had ceased to get before erasedBy.
+func (l *ledger) judgeBackup(restored map[string][]log, erasedBy time.Time) (wrong []string) {
+	var present []*write
+	for name, logs := range restored {
+		for _, in := range logs {
+			for _, r := range in.records {
+				if w := l.topics[name].writes[r.Value]; w != nil {
+					present = append(present, w)
+				}
+			}
+		}
+	}
+	for _, w := range present {
+		if !w.goneAt.IsZero() && w.goneAt.Before(erasedBy) {
+			wrong = append(wrong, fmt.Sprintf("not erased: %s: offset %d, which compaction had removed",
+				w.Partition, w.Offset))
+		}
+		if w.txn == nil {
+			continue
+		}
+		for _, o := range *w.txn {
+			t, logs := l.topics[o.Partition.Topic], restored[o.Partition.Topic]
+			lacking := logs != nil && t.writes[o.Value] == o && !slices.Contains(present, o)
+			if lacking && !o.superseded && !t.dropped(o, logs[o.Partition.Index]) {
+				wrong = append(wrong, fmt.Sprintf("torn: %s: offset %d is missing, but its transaction is at %d of %s",
+					o.Partition, o.Offset, w.Offset, w.Partition))
+			}
+		}
+	}
+	return wrong
+}

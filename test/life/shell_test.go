@@ -1,0 +1,156 @@
+package life
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+const (
+	// requestTime is how long a client waits for an answer before it tries again.
+	requestTime = 10 * time.Second
+	// patience is how long anything may take after the last fault. It is far more than is needed,
+	// because the machine may be busy.
+	patience = time.Minute
+)
+
+// These are kctl's exit statuses.
+const (
+	usageStatus, notFoundStatus, existsStatus, unhealthyStatus = 2, 3, 4, 10
+)
+
+// answer is what a command has told.
+type answer struct {
+	command   string
+	out, said string
+	status    int
+}
+
+func (a answer) Error() string {
+	text := strings.Join(strings.Fields(a.said+" "+a.out), " ")
+	return fmt.Sprintf("`%s` ends with status %d: %.900s", a.command, a.status, text)
+}
+
+func (a answer) err() error {
+	if a.status != 0 {
+		return a
+	}
+	return nil
+}
+
+func unless(ok bool, format string, args ...any) error {
+	if ok {
+		return nil
+	}
+	return fmt.Errorf(format, args...)
+}
+
+// wait waits until done is closed. Faults begin and end meanwhile.
+func (w *world) wait(done <-chan struct{}) {
+	for {
+		w.tick()
+		select {
+		case <-done:
+			return
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+}
+
+// pass lets time go by: how long a fault lasts, or how long the operator takes.
+func (w *world) pass(d time.Duration) {
+	done := make(chan struct{})
+	time.AfterFunc(d, func() { close(done) })
+	w.wait(done)
+}
+
+// until repeats try until it succeeds. If it still fails long after the last fault, the claim is
+// false and this life cannot go on.
+func (w *world) until(c claim, try func() error) {
+	for began := time.Now(); ; w.pass(300 * time.Millisecond) {
+		err := try()
+		if err == nil {
+			return
+		}
+		if w.fault == nil && time.Since(began) > patience && time.Since(w.healed) > patience {
+			w.deadEnd(c, "%v", err)
+		}
+	}
+}
+
+// run runs kctl once, as the administrator of a site if there is one.
+func (w *world) run(s *site, args ...string) answer {
+	return w.execute(s, "kctl "+strings.Join(args, " "), exec.Command(proc.Binary(w.t), args...))
+}
+
+// paste gives a printed command line to the shell.
+func (w *world) paste(s *site, line string) answer {
+	return w.execute(s, line, exec.Command("/bin/sh", "-c", `kctl() { "$0" "$@"; }; `+line, proc.Binary(w.t)))
+}
+
+func (w *world) execute(s *site, line string, cmd *exec.Cmd) answer {
+	cmd.Env = append(os.Environ(), w.environment()...)
+	if s != nil {
+		cmd.Env = append(cmd.Env, "KCTL_BOOTSTRAP_SERVER="+strings.Join(s.seeds, ","),
+			"KCTL_COMMAND_CONFIG="+w.login(s))
+	}
+	var out, said bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &said
+	w.check(cmd.Start())
+	hung := time.AfterFunc(2*patience, func() { _ = cmd.Process.Kill() })
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		_ = cmd.Wait() // the status tells
+	}()
+	defer func() { // also when a dead end ends the wait
+		hung.Stop()
+		_ = cmd.Process.Kill()
+		<-done
+	}()
+	w.wait(done)
+	a := answer{command: line, out: out.String(), said: said.String(), status: cmd.ProcessState.ExitCode()}
+	w.record(s, a)
+	return a
+}
+
+// lacks is the value of the panic that leaves a step, because the binary lacks one of its commands.
+type lacks string
+
+// kctl runs a command until it succeeds, as an operator would during a fault. An attempt that has
+// failed may have taken effect, so a later one may find that there is nothing left to do.
+func (w *world) kctl(s *site, args ...string) (a answer) {
+	w.tell("%s: kctl %s", s.name, strings.Join(args, " "))
+	again := false
+	w.until(recovers, func() error {
+		a = w.run(s, args...)
+		if a.status == usageStatus && strings.Contains(a.said, "error: unknown ") {
+			panic(lacks(a.command))
+		} else if a.status == usageStatus {
+			w.deadEnd(recovers, "%v", a)
+		}
+		creates := slices.Contains(args, "create")
+		removes := slices.Contains(args, "delete") || slices.Contains(args, "decommission")
+		if again && (creates && a.status == existsStatus || removes && a.status == notFoundStatus) {
+			return nil
+		}
+		again = true
+		return a.err()
+	})
+	return a
+}
+
+// decode reads the output of a command with `-o json`.
+func decode[T any](w *world, a answer) (result T) {
+	if err := json.Unmarshal([]byte(a.out), &result); err != nil {
+		w.deadEnd(truthful, "%v: %v", err, a)
+	}
+	return result
+}

@@ -1,0 +1,456 @@
+package life
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// step is one of the manual's procedures. It returns false if it does not apply just now.
+type step struct {
+	name string
+	take func(*world) bool
+}
+
+// chores take a moment. A round has some of them, and then one procedure.
+func chores() []step {
+	return []step{
+		{"trim", (*world).trim}, {"trim", (*world).trim},
+		{"change a policy", (*world).changePolicy},
+		{"delete a group", (*world).deleteGroup},
+		{"rewind a group", (*world).rewindGroup},
+		{"grant or revoke", (*world).togglePermission}, {"grant or revoke", (*world).togglePermission},
+		{"search by time", (*world).searchByTime},
+		{"use tokens", (*world).useTokens},
+	}
+}
+
+func procedures() []step {
+	return []step{
+		{"restart", (*world).restart},
+		{"add or remove a broker", (*world).resize},
+		{"drain a broker", (*world).drainBroker},
+		{"rotate", (*world).rotate},
+		{"fill the metadata log", (*world).fillMetadataLog},
+		{"create a topic again", (*world).recreate},
+		{"restore a topic", (*world).restoreTopic},
+		{"drill", (*world).drill}, {"drill", (*world).drill},
+		{"lose a disk", (*world).loseDisk},
+		{"lose an object", (*world).loseObject},
+		{"check the standby", (*world).checkStandby},
+		{"fail over", (*world).failOver}, {"fail over", (*world).failOver},
+		{"cut over", (*world).cutOver},
+	}
+}
+
+// returns lead back to a main site with a standby. They come before all else now and then.
+func returns() []step {
+	return []step{{"mirror again", (*world).mirrorAgain}, {"return", (*world).returnToMain}}
+}
+
+// take takes a step, and counts it.
+func (w *world) take(s step) (taken bool) {
+	defer func() {
+		switch p := recover().(type) {
+		case nil:
+		case lacks:
+			w.tally.add("left out, because the binary lacks them", s.name, 1)
+			taken = true
+		default:
+			panic(p)
+		}
+		w.spared = nil
+	}()
+	if taken = s.take(w); taken {
+		w.tally.add("steps", s.name, 1)
+	}
+	w.startApps()
+	return taken
+}
+
+// changeable are the topics that the operator trims, changes and deletes.
+var changeable = []string{orders, clicks, table, state, webTopic}
+
+func (w *world) drawPolicy(name string) policy {
+	brief := seconds(w.dice, 3, 15)
+	switch name {
+	case clicks:
+		return policy{retention: brief}
+	case table:
+		return policy{compact: true}
+	case state:
+		return pick(w.dice, policy{compact: true}, policy{compact: true, retention: 4 * brief}, policy{})
+	case webTopic:
+		return pick(w.dice, policy{}, policy{retention: 3 * brief})
+	}
+	return policy{}
+}
+
+func (p policy) flags() []string {
+	cleanup, retention := "delete", "-1"
+	if p.retention > 0 {
+		retention = ms(p.retention)
+	}
+	if p.compact {
+		if cleanup = "compact"; p.retention > 0 {
+			cleanup = "compact,delete"
+		}
+	}
+	return []string{"-c", "cleanup.policy=" + cleanup, "-c", "retention.ms=" + retention}
+}
+
+// createTopic draws a topic's settings. Only the main site has a store to tier it to.
+func (w *world) createTopic(name string) {
+	t := newTopic(name, 2, w.drawPolicy(name))
+	args := slices.Concat([]string{"topic", "create", name, "-p", "2"}, t.policy().flags())
+	if name == table || name == state {
+		args = append(args, "-c", "max.compaction.lag.ms="+ms(erasedWithin))
+	} else if t.policy().retention == 0 {
+		args = append(args, "-c", "segment.ms=10000")
+	}
+	if (name == orders || name == webTopic || name == payments) && w.dice.IntN(2) == 0 && w.live == w.main {
+		args = append(args, "-c", "remote.storage.enable=true", "-c", "local.retention.ms=3000")
+	}
+	w.kctl(w.live, args...)
+	w.Lock()
+	defer w.Unlock()
+	w.topics[name] = t
+}
+
+// setUp starts the sites and the applications. A world that begins with the last release is
+// upgraded under load, before the standby is set up.
+func (w *world) setUp() {
+	w.explain(brokerAway, diskFills)
+	w.start(w.brokers()...)
+	for _, s := range []*site{w.main, w.standby} {
+		w.until(recovers, func() error { return w.awaitBrokers(s) })
+		w.check(os.WriteFile(filepath.Join(w.dir, "password"), []byte(password), 0o600))
+		w.kctl(s, "user", "create", guest, "--password-file", filepath.Join(w.dir, "password"))
+	}
+	for _, name := range append([]string{payments, copies, jobs}, changeable...) {
+		w.createTopic(name)
+	}
+	w.kctl(w.main, "topic", "create", probeTopic, "-p", fmt.Sprint(probePartitions), "-c", "retention.ms=30000",
+		"-c", "segment.ms=10000", "-c", "karst.backup=false")
+	w.kctl(w.main, "config", "set", "group", shareGroup, "share.auto.offset.reset=earliest")
+	for range secrets / 2 {
+		w.togglePermission()
+	}
+	w.newApps()
+	w.t.Cleanup(func() { w.stopApps() })
+	w.startApps()
+	if w.binary != proc.Binary(w.t) {
+		w.pass(10 * time.Second) // the release writes some of everything
+		w.take(step{"upgrade", (*world).upgrade})
+	}
+	w.mirrorAgain()
+	w.noteYouth()
+}
+
+func (w *world) trim() bool {
+	name := pick(w.dice, orders, orders, table, webTopic, clicks)
+	var ends kadm.ListedOffsets
+	w.until(usable, func() error {
+		return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) (err error) {
+			ends, err = kadm.NewClient(cl).ListCommittedOffsets(ctx, name)
+			return errors.Join(err, ends.Error())
+		})
+	})
+	if w.topics[name].policy() == (policy{compact: true}) {
+		return false // Kafka refuses that too
+	}
+	p := w.dice.Int32N(2)
+	before := max(0, ends[name][p].Offset-pick[int64](w.dice, 0, 5, 30))
+	args := []string{"topic", "trim", name, "--before-offset", fmt.Sprintf("%d:%d", p, before), "--yes"}
+	w.noteTrim(strings.Join(args, " "))
+	w.kctl(w.live, args...)
+	w.Lock()
+	w.topics[name].mustStart[p] = max(w.topics[name].mustStart[p], before)
+	w.Unlock()
+	w.killAtOnce(w.live)
+	return true
+}
+
+var trimCommand = regexp.MustCompile(`topic trim (\S+) --before-offset[ =](\d+):(\d+)`)
+
+// noteTrim gives up the records that a command line is about to trim, if it does.
+func (w *world) noteTrim(line string) {
+	m := trimCommand.FindStringSubmatch(line)
+	if m == nil || w.topics[m[1]] == nil {
+		return
+	}
+	w.explain(deletion)
+	p, _ := strconv.ParseInt(m[2], 10, 32)
+	before, _ := strconv.ParseInt(m[3], 10, 64)
+	w.Lock()
+	defer w.Unlock()
+	t := w.topics[m[1]]
+	t.mayStart[int32(p)] = max(t.mayStart[int32(p)], before)
+}
+
+func (w *world) changePolicy() bool {
+	t := w.topics[pick(w.dice, clicks, state, webTopic)]
+	w.Lock()
+	t.policies = append(t.policies, w.drawPolicy(t.name))
+	w.Unlock()
+	w.explain(deletion)
+	w.kctl(w.live, append([]string{"topic", "alter", t.name}, t.policy().flags()...)...)
+	return true
+}
+
+// stopGroup stops a group that has offsets, and returns its name.
+func (w *world) stopGroup() (name string, ok bool) {
+	a := w.apps[len(w.apps)-1-w.dice.IntN(5)]
+	w.stopApps(a.name)
+	facts := map[string]string{}
+	w.until(usable, func() error {
+		return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) error {
+			return w.readOffsets(ctx, cl, facts)
+		})
+	})
+	w.Lock()
+	defer w.Unlock()
+	name = offsetName(a.name, orders, 0)
+	return a.name, facts[name] != "" && w.facts[name] != nil &&
+		time.Since(w.facts[name].possible(time.Now())[0].sent) < offsetsLast/2 // so that it does not expire meanwhile
+}
+
+func (w *world) deleteGroup() bool {
+	name, ok := w.stopGroup()
+	if ok {
+		w.kctl(w.live, "group", "delete", name, "--yes")
+		w.forget(" " + name + " ")
+		w.killAtOnce(w.live)
+	}
+	return ok
+}
+
+func (w *world) rewindGroup() bool {
+	name, ok := w.stopGroup()
+	if !ok {
+		return false
+	}
+	type row struct {
+		Topic     string
+		Partition int32
+		To        int64
+	}
+	for _, r := range decode[[]row](w, w.kctl(w.live, "group", "reset", name, "--to", "start", "--yes", "-o", "json")) {
+		w.ask(offsetName(name, r.Topic, r.Partition), fmt.Sprint(r.To))()
+	}
+	w.killAtOnce(w.live)
+	return true
+}
+
+// togglePermission changes what the guest may do, which must show at once.
+func (w *world) togglePermission() bool {
+	resource := secretTopic(w.dice.IntN(secrets))
+	name, rule := permissionKind+resource, []string{"--allow", guest, "--op", "describe", "--topic", resource}
+	args, value := append([]string{"acl", "create"}, rule...), "granted"
+	w.Lock()
+	if f := w.facts[name]; f != nil && f.changes[len(f.changes)-1].value != "" {
+		args, value = append([]string{"acl", "delete", "--yes", "--if-exists"}, rule...), ""
+	}
+	w.Unlock()
+	confirm := w.ask(name, value)
+	w.kctl(w.live, args...)
+	confirm()
+	seen := map[string]string{}
+	if w.fault == nil && w.readPermissions(w.live, seen) == nil && w.fault == nil && seen[name] != value {
+		w.refute(truthful, w.live.name, fmt.Sprintf("the %s is %q just after the command", name, seen[name]))
+	}
+	return true
+}
+
+// searchByTime looks for a timestamp among late, early and equal ones.
+func (w *world) searchByTime() bool {
+	back := seconds(w.dice, 0, 10)
+	var wrong []string
+	w.until(usable, func() error {
+		return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) error {
+			wanted := time.Now().Add(-back).Truncate(time.Millisecond)
+			before, err := readTopic(ctx, cl, clicks, 2)
+			found, listed := kadm.NewClient(cl).ListOffsetsAfterMilli(ctx, wanted.UnixMilli(), clicks)
+			after, again := readTopic(ctx, cl, clicks, 2)
+			if err = errors.Join(err, listed, found.Error(), again); err != nil {
+				return err
+			}
+			for p, l := range before {
+				at := found[clicks][int32(p)].Offset
+				for _, r := range l.records {
+					if after[p].start <= r.Offset && r.Offset < at && !r.stamp.Before(wanted) {
+						wrong = append(wrong, fmt.Sprintf("a search by time passes over %d of clicks-%d", r.Offset, p))
+					}
+				}
+			}
+			return nil
+		})
+	})
+	w.refute(keeps, w.live.name, wrong...)
+	return true
+}
+
+type token struct {
+	ID, Password string
+	site         *site
+	made         time.Time
+}
+
+// useTokens makes a delegation token, which must work. The last one must not, if it has expired.
+func (w *world) useTokens() bool {
+	logIn := func(t token) error {
+		return w.as(t.site, scram.Auth{User: t.ID, Pass: t.Password, IsToken: true},
+			func(ctx context.Context, cl *kgo.Client) error { return cl.Ping(ctx) })
+	}
+	if old := w.token; old.site != nil && !old.site.lost && time.Since(old.made) > tokensLast+5*time.Second {
+		if err := logIn(old); err == nil {
+			w.refute(keeps, old.site.name, "a delegation token works after it has expired")
+		} else if errors.Is(err, kerr.SaslAuthenticationFailed) {
+			w.period("a token expires", old.ID)
+		}
+	}
+	asked := time.Now()
+	w.token = decode[token](w, w.kctl(w.live, "token", "create", "-o", "json"))
+	w.token.site, w.token.made = w.live, time.Now()
+	err := logIn(w.token)
+	if errors.Is(err, kerr.SaslAuthenticationFailed) && w.healed.Before(asked) && w.fault == nil &&
+		time.Since(asked) < tokensLast {
+		w.refute(truthful, w.live.name, "a new delegation token is refused")
+	}
+	return true
+}
+
+// recreate deletes a topic and creates it again. The copy must be recovered before a failover.
+func (w *world) recreate() bool {
+	name := pick(w.dice, changeable...)
+	w.deleteTopic(name)
+	w.createTopic(name)
+	w.startApps()
+	w.catchUp()
+	return true
+}
+
+func (w *world) deleteTopic(name string) {
+	w.stopApps(name)
+	w.explain(deletion)
+	w.kctl(w.live, "topic", "delete", name, "--yes")
+	w.forget(" in " + name + "-")
+}
+
+// roll restarts the brokers of a site one by one.
+func (w *world) roll(s *site) {
+	for _, b := range s.brokers {
+		w.tell("restart %s", b)
+		w.stop(b)
+		b.SetBinary(w.binary)
+		w.start(b)
+		w.spared = nil
+		w.until(recovers, func() error { return w.awaitBrokers(s) })
+	}
+}
+
+func (w *world) restart() bool {
+	s := pick(w.dice, w.live, w.live, w.other)
+	if !s.lost {
+		w.roll(s)
+	}
+	return !s.lost
+}
+
+func (w *world) upgrade() bool {
+	w.tell("upgrade from the last release")
+	w.binary = proc.Binary(w.t)
+	w.planFault(10)
+	w.roll(w.main)
+	w.roll(w.standby)
+	return true
+}
+
+// resize adds a broker to the main site, or removes one.
+func (w *world) resize() bool {
+	s := w.main
+	if s.lost {
+		return false
+	}
+	w.explain(brokerAway, diskFills)
+	if len(s.brokers) == 3 || len(s.brokers) == 4 && w.dice.IntN(3) == 0 {
+		b := w.newBroker(s)
+		w.tell("add %s", b)
+		w.spare(b)
+		w.start(b)
+		w.until(recovers, func() error { return w.awaitBrokers(s) })
+		w.kctl(s, "partition", "rebalance", "--yes", "--wait")
+		return true
+	}
+	b := s.brokers[2+w.dice.IntN(len(s.brokers)-2)] // clients know the first two
+	w.spare(b)
+	w.kctl(s, "cluster", "decommission", fmt.Sprint(b.id), "--yes")
+	w.until(truthful, func() error { return unless(!b.Running(), "%s is removed, but does not end", b) })
+	w.judgeErrors()
+	s.brokers = slices.DeleteFunc(s.brokers, func(o *broker) bool { return o == b })
+	w.check(os.RemoveAll(filepath.Join(w.certs(s), b.address)))
+	return true
+}
+
+func (w *world) drainBroker() bool {
+	if len(w.live.brokers) < 3 {
+		return false
+	}
+	id := fmt.Sprint(pick(w.dice, w.live.brokers...).id)
+	w.kctl(w.live, "broker", "drain", id)
+	w.pass(seconds(w.dice, 0, 3))
+	w.kctl(w.live, "broker", "drain", id, "--undo")
+	return true
+}
+
+// rotate replaces a secret between brokers. They read the files where the command writes them.
+func (w *world) rotate() bool {
+	secret := pick(w.dice, "ca", "gossip-key")
+	w.explain(brokerAway) // connections with the old certificates are closed
+	for _, phase := range []string{"add", "use", "drop", "check"} {
+		w.kctl(w.live, "cluster", "rotate", secret, phase, "--dir", w.certs(w.live))
+	}
+	return true
+}
+
+// fillMetadataLog makes Raft take a snapshot and trim its log. No setting shortens that period,
+// which ends after 16 MiB of changes.
+func (w *world) fillMetadataLog() bool {
+	w.tell("%s: change a large setting again and again", w.live.name)
+	w.explain(diskFills)
+	left := 600
+	w.until(recovers, func() error {
+		return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) error {
+			for ; left >= 0; left-- {
+				value := strings.Repeat(fmt.Sprintf("%d:1,", 1e8+left), 2600) + "0:1"
+				change := kadm.AlterConfig{Name: "leader.replication.throttled.replicas", Value: &value}
+				if left == 0 {
+					change.Op = kadm.DeleteConfig
+				}
+				answers, err := kadm.NewClient(cl).AlterTopicConfigs(ctx, []kadm.AlterConfig{change}, probeTopic)
+				if err != nil || answers[0].Err != nil {
+					return errors.Join(err, errors.New("a setting cannot be changed"))
+				}
+			}
+			return nil
+		})
+	})
+	return true
+}
+
+func (w *world) topicNames() []string { return slices.Sorted(maps.Keys(w.topics)) }

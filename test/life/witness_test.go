@@ -1,0 +1,247 @@
+package life
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/karstlog/karst/test/check"
+)
+
+const (
+	probeTopic = "probe"
+	guest      = "guest" // the user whose permissions change
+	secrets    = 6       // how many topics the guest may be allowed to describe
+)
+
+var admin = scram.Auth{User: "admin", Pass: password}
+
+func secretTopic(i int) string { return fmt.Sprint("secret-", i) }
+
+// view is what a new client finds at a site.
+type view struct {
+	logs  map[string][]log
+	facts map[string]string
+}
+
+func together(work ...func()) {
+	var all sync.WaitGroup
+	for _, do := range work {
+		all.Go(do)
+	}
+	all.Wait()
+}
+
+type clientWork func(context.Context, *kgo.Client) error
+
+// as runs work with a new client of a user. Faults begin and end meanwhile.
+func (w *world) as(s *site, login scram.Auth, work clientWork, more ...kgo.Opt) (err error) {
+	ctx, cancel := context.WithTimeout(w.t.Context(), 2*requestTime)
+	done := make(chan struct{})
+	defer func() {
+		cancel()
+		<-done
+	}()
+	go func() {
+		defer close(done)
+		cl := newClient(w.clientOptions(ctx, s.seeds, login, more...))
+		defer cl.Close()
+		err = work(ctx, cl)
+	}()
+	w.wait(done)
+	return err
+}
+
+// look reads all topics and facts of a site.
+func (w *world) look(s *site) (v view, err error) {
+	v = view{logs: map[string][]log{}, facts: map[string]string{}}
+	err = w.as(s, admin, func(ctx context.Context, cl *kgo.Client) error {
+		// The copies come before the payments, so that each output's input is read too.
+		for _, name := range slices.Sorted(maps.Keys(w.topics)) {
+			logs, err := readTopic(ctx, cl, name, w.topics[name].partitions)
+			if err != nil {
+				return err
+			}
+			v.logs[name] = logs
+		}
+		return errors.Join(w.readOffsets(ctx, cl, v.facts), w.readSchemas(ctx, s, v.facts))
+	})
+	if err == nil {
+		err = w.readPermissions(s, v.facts)
+	}
+	if err != nil {
+		return v, fmt.Errorf("a client cannot read %s: %w", s.name, err)
+	}
+	return v, nil
+}
+
+func readTopic(ctx context.Context, cl *kgo.Client, name string, partitions int32) (logs []log, err error) {
+	topics, err := kadm.NewClient(cl).ListTopics(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	t := topics[name]
+	if t.Err != nil || len(t.Partitions) != int(partitions) {
+		return nil, fmt.Errorf("%s has %d of %d partitions: %w", name, len(t.Partitions), partitions, t.Err)
+	}
+	starts, err := kadm.NewClient(cl).ListStartOffsets(ctx, name)
+	if err = errors.Join(err, starts.Error()); err != nil {
+		return nil, fmt.Errorf("the start of %s: %w", name, err)
+	}
+	for p := range partitions {
+		l, err := readLog(ctx, cl.Broker(int(t.Partitions[p].Leader)), t, p, starts[name][p].Offset)
+		if err != nil {
+			return nil, fmt.Errorf("%s-%d: %w", name, p, err)
+		}
+		logs = append(logs, l)
+	}
+	return logs, nil
+}
+
+// readLog fetches by hand, because a consumer cannot tell when it has passed the last gap.
+func readLog(ctx context.Context, leader *kgo.Broker, t kadm.TopicDetail, p int32, start int64) (log, error) {
+	l := log{start: start, stable: -1}
+	for next := start; l.stable < 0 || next < l.stable; {
+		from := kmsg.NewFetchRequestTopicPartition()
+		from.Partition, from.FetchOffset, from.PartitionMaxBytes = p, next, 8<<20
+		request := kmsg.NewPtrFetchRequest()
+		request.IsolationLevel, request.MaxWaitMillis = 1, 100
+		request.Topics = []kmsg.FetchRequestTopic{
+			{Topic: t.Topic, TopicID: t.ID, Partitions: []kmsg.FetchRequestTopicPartition{from}},
+		}
+		if l.stable >= 0 {
+			request.MinBytes = 1
+		}
+		response, err := request.RequestWith(ctx, leader)
+		if err != nil || len(response.Topics) == 0 {
+			return l, fmt.Errorf("no answer at offset %d: %w", next, err)
+		}
+		o := kgo.ProcessFetchPartitionOpts{Offset: next, IsolationLevel: kgo.ReadCommitted(), Partition: p}
+		got, after := kgo.ProcessFetchPartition(o, &response.Topics[0].Partitions[0], decompressor, nil)
+		if errors.Is(got.Err, kerr.OffsetOutOfRange) && got.LogStartOffset > next {
+			return readLog(ctx, leader, t, p, got.LogStartOffset)
+		}
+		if got.Err != nil {
+			return l, fmt.Errorf("at offset %d: %w", next, got.Err)
+		}
+		if l.stable < 0 {
+			l.stable, l.end = got.LastStableOffset, got.HighWatermark
+		}
+		for _, r := range got.Records {
+			l.records = append(l.records, recordOf(r))
+		}
+		next = after
+	}
+	return l, nil
+}
+
+var decompressor = kgo.DefaultDecompressor()
+
+// recordOf gives a record with a damaged payload the value 0, which nobody has sent.
+func recordOf(r *kgo.Record) record {
+	payload := r.Value
+	if payload == nil && len(r.Headers) > 0 {
+		payload = r.Headers[0].Value
+	}
+	value, _ := check.Value(payload)
+	return record{check.Entry{Offset: r.Offset, Value: value}, string(r.Key), r.Value == nil, r.Timestamp}
+}
+
+func (w *world) readOffsets(ctx context.Context, cl *kgo.Client, facts map[string]string) error {
+	for _, a := range w.apps {
+		if !a.hasOffsets() {
+			continue
+		}
+		offsets, err := kadm.NewClient(cl).FetchOffsets(ctx, a.name)
+		if err = errors.Join(err, offsets.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+			return fmt.Errorf("the offsets of %s: %w", a.name, err)
+		}
+		offsets.Each(func(o kadm.OffsetResponse) {
+			if o.At >= 0 {
+				facts[offsetName(a.name, o.Topic, o.Partition)] = fmt.Sprint(o.At)
+			}
+		})
+	}
+	return nil
+}
+
+func (w *world) readSchemas(ctx context.Context, s *site, facts map[string]string) error {
+	var schemas []struct {
+		Subject string
+		ID      int
+	}
+	err := w.call(ctx, s.brokers[0].HTTP+"/registry/schemas", nil, &schemas)
+	for _, schema := range schemas {
+		facts[schemaKind+schema.Subject] = fmt.Sprint(schema.ID)
+	}
+	return err
+}
+
+// readPermissions asks as the guest. The topics do not exist, but only who may describe them is
+// told so.
+func (w *world) readPermissions(s *site, facts map[string]string) error {
+	return w.as(s, scram.Auth{User: guest, Pass: password}, func(ctx context.Context, cl *kgo.Client) error {
+		request := kmsg.NewPtrMetadataRequest()
+		for i := range secrets {
+			request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: kmsg.StringPtr(secretTopic(i))})
+		}
+		response, err := request.RequestWith(ctx, cl)
+		if err != nil {
+			return fmt.Errorf("the guest: %w", err)
+		}
+		for _, t := range response.Topics {
+			if t.ErrorCode != kerr.TopicAuthorizationFailed.Code {
+				facts[permissionKind+*t.Topic] = "granted"
+			}
+		}
+		return nil
+	})
+}
+
+// probe is a new client that writes to each partition of a topic in a transaction, reads them, and
+// commits an offset in each partition of __consumer_offsets.
+func (w *world) probe(s *site) error {
+	return w.as(s, admin, func(ctx context.Context, cl *kgo.Client) error {
+		var records []*kgo.Record
+		for p := range int32(probePartitions) {
+			records = append(records, &kgo.Record{Topic: probeTopic, Partition: p, Value: []byte("probe")})
+		}
+		err := cl.BeginTransaction()
+		for _, r := range records {
+			if err == nil {
+				err = produce(ctx, cl, r)
+			}
+		}
+		if err == nil {
+			err = cl.EndTransaction(ctx, kgo.TryCommit)
+		}
+		if err != nil {
+			return fmt.Errorf("a transaction: %w", err)
+		}
+		offsets, from := kadm.Offsets{}, map[int32]kgo.Offset{}
+		for _, r := range records {
+			offsets.AddOffset(probeTopic, r.Partition, r.Offset, -1)
+			from[r.Partition] = kgo.NewOffset().At(r.Offset)
+		}
+		for _, group := range []string{"probe-0", "probe-1"} { // their hashes differ by one
+			if err := kadm.NewClient(cl).CommitAllOffsets(ctx, group, offsets); err != nil {
+				return fmt.Errorf("a commit of %s: %w", group, err)
+			}
+		}
+		cl.AddConsumePartitions(map[string]map[int32]kgo.Offset{probeTopic: from})
+		for len(from) > 0 && ctx.Err() == nil {
+			cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) { delete(from, r.Partition) })
+		}
+		return unless(len(from) == 0, "a consumer gets nothing from %d partitions", len(from))
+	}, kgo.TransactionalID("probe"), kgo.TransactionTimeout(5*time.Second))
+}
