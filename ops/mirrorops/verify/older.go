@@ -15,8 +15,14 @@ import (
 
 // Retention is what the settings of both sides let retention delete. -1 is no limit.
 type Retention struct {
-	Before int64 // records with an earlier timestamp than this
-	Bytes  int64 // the oldest records, as long as this many bytes stay
+	Ms    int64 // records that are older than this
+	Bytes int64 // the oldest records, as long as this many bytes stay
+}
+
+// hasExpired reports whether retention may have deleted a record. It asks for the time anew, because
+// records expire while the logs are read.
+func (p Pair) hasExpired(r *rawlog.Record) bool {
+	return p.Retention.Ms >= 0 && r.Timestamp < p.Now().UnixMilli()-p.Retention.Ms
 }
 
 // checkDeleted accepts that the copy lacks the source's records up to the offset last only if the

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/ops/mirrorops/rawlog/rawlogtest"
 )
 
 func TestWhatLiesBelowTheStartOfALog(t *testing.T) {
@@ -45,7 +47,7 @@ func TestWhatLiesBelowTheStartOfALog(t *testing.T) {
 		{"the copy is as large as retention.bytes", six, six, keepsBytes(4), Equal, "2 records below offset 2"},
 		{"the copy is smaller than retention.bytes", six, six, keepsBytes(5), Different, "lacks offset 1"},
 		{
-			"one record has not expired", six, six, func(l logs) { l.copy.Start, l.pair.Retention.Before = 2, 1001 },
+			"one record has not expired", six, six, func(l logs) { l.copy.Start, l.pair.Retention.Ms = 2, 999 },
 			Different, "lacks offset 1",
 		},
 		{"trimmed by a client", six, six, func(l logs) { l.copy.Start, l.pair.CopiedTo = 2, 6 }, Equal, "below offset 2"},
@@ -60,6 +62,21 @@ func TestWhatLiesBelowTheStartOfALog(t *testing.T) {
 	}
 }
 
+func TestRecordsMayExpireWhileTheLogsAreCompared(t *testing.T) {
+	now, copied := time.UnixMilli(1000), rawlogtest.New("a=1 b=1 c=1")
+	c, err := Plan(t.Context(), Pair{
+		Source: rawlogtest.New("a=1 b=1 c=1"), Copy: copied, CopiedTo: rawlog.StillCopying,
+		Retention: Retention{Ms: 100, Bytes: -1}, Now: func() time.Time { return now },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	now, copied.Start = time.UnixMilli(1102), 2
+	if r := c.Run(t.Context(), nil); r.Verdict != Equal {
+		t.Errorf("%+v", r)
+	}
+}
+
 func TestOnlyTheRetentionOfBothSidesExplainsALaterStart(t *testing.T) {
 	side := func(policy, ms, bytes string) map[string]ops.ConfigRow {
 		return map[string]ops.ConfigRow{
@@ -71,13 +88,13 @@ func TestOnlyTheRetentionOfBothSidesExplainsALaterStart(t *testing.T) {
 		source map[string]ops.ConfigRow
 		want   Retention
 	}{
-		{here, Retention{Before: 900, Bytes: 50}},
-		{side("compact,delete", "300", "70"), Retention{Before: 700, Bytes: 70}},
-		{side("delete", "-1", "-1"), Retention{Before: -1, Bytes: -1}},
-		{side("compact", "100", "50"), Retention{Before: -1, Bytes: -1}},
-		{nil, Retention{Before: -1, Bytes: -1}},
+		{here, Retention{Ms: 100, Bytes: 50}},
+		{side("compact,delete", "300", "70"), Retention{Ms: 300, Bytes: 70}},
+		{side("delete", "-1", "-1"), Retention{Ms: -1, Bytes: -1}},
+		{side("compact", "100", "50"), Retention{Ms: -1, Bytes: -1}},
+		{nil, Retention{Ms: -1, Bytes: -1}},
 	} {
-		if got := commonRetention(time.UnixMilli(1000), here, c.source); got != c.want {
+		if got := commonRetention(here, c.source); got != c.want {
 			t.Errorf("%+v, want %+v", got, c.want)
 		}
 	}

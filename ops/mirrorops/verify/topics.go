@@ -100,13 +100,13 @@ func planPartition(ctx context.Context, t rawlog.Topic, i int, now func() time.T
 	return Plan(ctx, Pair{
 		Source: t.Source[i], Copy: t.Local[i], CopiedTo: end, Compacted: t.Compacted(), Failure: failure,
 		Returned:  t.State == private.Returning || t.State == private.Returned,
-		Retention: commonRetention(now(), t.LocalSettings, t.SourceSettings),
+		Retention: commonRetention(t.LocalSettings, t.SourceSettings), Now: now,
 	})
 }
 
 // commonRetention returns what the retention of each side would delete. Records that only the
 // copy's retention deletes are lost to the clients that move.
-func commonRetention(now time.Time, sides ...map[string]ops.ConfigRow) Retention {
+func commonRetention(sides ...map[string]ops.ConfigRow) Retention {
 	longest := func(setting string) (limit int64) {
 		for _, settings := range sides {
 			n, err := strconv.ParseInt(rawlog.Value(settings, setting), 10, 64)
@@ -117,9 +117,5 @@ func commonRetention(now time.Time, sides ...map[string]ops.ConfigRow) Retention
 		}
 		return limit
 	}
-	r := Retention{Before: -1, Bytes: longest("retention.bytes")}
-	if ms := longest("retention.ms"); ms >= 0 {
-		r.Before = max(-1, now.UnixMilli()-ms)
-	}
-	return r
+	return Retention{Ms: longest("retention.ms"), Bytes: longest("retention.bytes")}
 }

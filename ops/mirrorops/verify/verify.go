@@ -41,6 +41,7 @@ type Pair struct {
 	Returned bool
 	// Retention says which records the copy may have deleted a moment before the source does.
 	Retention Retention
+	Now       func() time.Time
 	// Failure is why the mirror has stopped copying the partition; "" if it has not.
 	Failure string
 }
@@ -173,7 +174,7 @@ func (c *Check) compare(ctx context.Context) error {
 		case s.trimmed:
 			r.Trimmed++
 			// Once the copy has ended, its clients may trim it.
-			if s.copy == nil && c.pair.CopiedTo == rawlog.StillCopying && one.Timestamp >= c.pair.Retention.Before {
+			if s.copy == nil && c.pair.CopiedTo == rawlog.StillCopying && !c.pair.hasExpired(one) {
 				early, lastEarly = early+1, one.Offset
 			}
 		case c.pair.Compacted:

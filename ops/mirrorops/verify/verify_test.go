@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/karstlog/karst/ops/mirrorops/rawlog"
 	"github.com/karstlog/karst/ops/mirrorops/rawlog/rawlogtest"
@@ -20,7 +21,7 @@ func run(t *testing.T, source, copied string, keys int, change func(logs)) Resul
 	t.Helper()
 	l := logs{rawlogtest.New(source), rawlogtest.New(copied), nil}
 	l.pair = &Pair{Source: l.source, Copy: l.copy, CopiedTo: rawlog.StillCopying}
-	l.pair.Retention = Retention{Before: -1, Bytes: -1}
+	l.pair.Retention, l.pair.Now = Retention{Ms: -1, Bytes: -1}, func() time.Time { return time.UnixMilli(2000) }
 	if change != nil {
 		change(l)
 	}
@@ -87,7 +88,7 @@ func TestVerdicts(t *testing.T) {
 		}, Equal, 4, "2 records below offset 4"},
 		{"copy trimmed too early", six, six, func(l logs) { l.copy.Start = 2 }, Different, 4, "lacks offset 1"},
 		{"copy's retention", six, six, func(l logs) {
-			l.copy.Start, l.pair.Retention.Before = 2, 1002
+			l.copy.Start, l.pair.Retention.Ms = 2, 998
 		}, Equal, 4, "2 records below offset 2"},
 
 		{"after the cut-over", "a=1", "a=1 b=1", func(l logs) { l.pair.CopiedTo = 1 }, Equal, 1, "offsets from 1 on"},
