@@ -66,7 +66,9 @@ func (w *world) newApps() {
 	add("nightly", 60, (*session).produce, orders, table)
 	add("bank", 1, (*session).transact, payments, state)
 	add("monthly", 60, (*session).transact, payments, clicks)
-	add("copier", 8, (*session).copy, payments, copies)
+	if w.hasCopier {
+		add("copier", 8, (*session).copy, payments, copies)
+	}
 	add(shareGroup, 10, (*session).work, jobs)
 	add("browser", 5, (*session).post, webTopic)
 	add("classic-steady", 1, (*session).consume, orders, clicks)
@@ -183,7 +185,8 @@ func (s *session) draw(name string, outcome check.Outcome) *write {
 	w := &write{sent: time.Now(), stamp: time.Now().Truncate(time.Millisecond), brokersStamp: name == webTopic}
 	key := s.dice.IntN(8)
 	if name == table {
-		if key = s.dice.IntN(s.keys + 1); s.dice.IntN(4) > 0 {
+		key = s.dice.IntN(s.keys + 1)
+		if s.dice.IntN(4) > 0 {
 			s.keys++
 			key = s.keys
 		}
@@ -210,7 +213,8 @@ func (s *session) draw(name string, outcome check.Outcome) *write {
 // send produces a record and notes its offset. A tombstone has its payload in a header.
 func (s *session) send(cl *kgo.Client, w *write) bool {
 	r := &kgo.Record{Topic: w.Partition.Topic, Partition: w.Partition.Index, Key: []byte(w.key), Timestamp: w.stamp}
-	if r.Value = check.Payload(w.Value); w.tombstone {
+	r.Value = check.Payload(w.Value)
+	if w.tombstone {
 		r.Value, r.Headers = nil, []kgo.RecordHeader{{Key: "payload", Value: r.Value}}
 	}
 	if produce(s.ctx, cl, r) != nil {
@@ -267,7 +271,8 @@ func (s *session) commit(cl *kgo.Client, writes []*write, end func(commit bool) 
 	}
 	s.w.Lock()
 	for _, w := range writes {
-		if w.txn, w.Txn = &writes, writes[0].Value; wanted {
+		w.txn, w.Txn = &writes, writes[0].Value
+		if wanted {
 			w.Outcome = check.Unknown
 		}
 	}
@@ -402,19 +407,21 @@ func (s *session) post() {
 		s.w.Unlock()
 		s.confirm(w)
 		if s.dice.IntN(10) == 0 {
-			s.register(url, fmt.Sprint("R", w.Value))
+			_ = s.w.register(s.ctx, url, fmt.Sprint("R", w.Value)) // an unknown id is no fact
 		}
 	}
 }
 
 // register stores a new schema under a subject of its own. The fact is its id.
-func (s *session) register(url, subject string) {
+func (w *world) register(ctx context.Context, url, subject string) error {
 	var stored struct{ ID int }
 	body := fmt.Sprintf(`{"schema":"{\"type\":\"record\",\"name\":\"%s\",\"fields\":[]}"}`, subject)
-	if s.w.call(s.ctx, url+"/registry/subjects/"+subject+"/versions", []byte(body), &stored) == nil {
-		s.w.ask(schemaKind+subject, fmt.Sprint(stored.ID))()
-		s.w.tally.add("acknowledged", "schemas", 1)
+	if err := w.call(ctx, url+"/registry/subjects/"+subject+"/versions", []byte(body), &stored); err != nil {
+		return err
 	}
+	w.ask(schemaKind+subject, fmt.Sprint(stored.ID))()
+	w.tally.add("acknowledged", "schemas", 1)
+	return nil
 }
 
 // call makes a request as the administrator, and decodes the answer. With a body it is a POST.

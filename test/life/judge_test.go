@@ -215,7 +215,7 @@ func (w *world) drain() {
 				}
 			}
 		}
-		wrong := w.judgeCopier(v.logs[payments], v.logs[copies], true)
+		wrong := w.judgeCopier(v.logs[payments], v.logs[copies], w.hasCopier)
 		return unless(len(wrong) == 0, "the copier does not finish: %.500s", strings.Join(wrong, "; "))
 	})
 	w.stopApps()

@@ -18,7 +18,8 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	if flag.Parse(); testing.Short() {
+	flag.Parse()
+	if testing.Short() {
 		os.Exit(proc.Main(m))
 	}
 	os.Exit(network.Main(m, hosts))
@@ -64,6 +65,7 @@ func (w *world) liveUntil(end time.Time) {
 	w.take(returns()[0])
 	w.drain()
 	w.catchUp()
+	w.cutOver()
 	w.settle()
 	w.judgeGrowth()
 	w.judgeErrors()

@@ -82,7 +82,7 @@ func (w *world) catchUp() {
 			err = w.run(w.other, "mirror", "status", w.live.name, "--wait", "--timeout", "10s").err()
 		}
 		if err == nil {
-			err = w.run(w.other, "mirror", "verify", w.live.name, "--mirror-config", w.login(w.live)).err()
+			err = w.verify()
 		}
 		if err == nil {
 			v, err = w.look(w.other)
@@ -100,6 +100,27 @@ func (w *world) catchUp() {
 			}
 		}
 	}
+}
+
+// verify compares the sites. As the manual says, they may differ in a topic that no longer compacts.
+func (w *world) verify() error {
+	a := w.run(w.other, "mirror", "verify", w.live.name, "--mirror-config", w.login(w.live), "-o", "json")
+	if a.status != unhealthyStatus {
+		return a.err()
+	}
+	type row struct {
+		Topic, Result string
+		Notes         []string
+	}
+	compacts := func(p policy) bool { return p.compact }
+	for _, r := range decode[[]row](w, a) {
+		t := w.topics[r.Topic]
+		excused := t != nil && !t.policy().compact && slices.ContainsFunc(t.policies, compacts)
+		if r.Result != "equal" && r.Result != "empty" && !excused {
+			return fmt.Errorf("`kctl mirror verify` keeps finding %+v", r)
+		}
+	}
+	return nil
 }
 
 func (w *world) checkStandby() bool {

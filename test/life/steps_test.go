@@ -106,10 +106,10 @@ func (p policy) flags() []string {
 	if p.retention > 0 {
 		retention = ms(p.retention)
 	}
-	if p.compact {
-		if cleanup = "compact"; p.retention > 0 {
-			cleanup = "compact,delete"
-		}
+	if p.compact && p.retention > 0 {
+		cleanup = "compact,delete"
+	} else if p.compact {
+		cleanup = "compact"
 	}
 	return []string{"-c", "cleanup.policy=" + cleanup, "-c", "retention.ms=" + retention}
 }
@@ -148,6 +148,7 @@ func (w *world) setUp() {
 	w.kctl(w.main, "topic", "create", probeTopic, "-p", fmt.Sprint(probePartitions), "-c", "retention.ms=30000",
 		"-c", "segment.ms=10000", "-c", "karst.backup=false")
 	w.kctl(w.main, "config", "set", "group", shareGroup, "share.auto.offset.reset=earliest")
+	w.until(usable, func() error { return w.register(w.t.Context(), w.main.brokers[0].HTTP, "First") })
 	for range secrets / 2 {
 		w.togglePermission()
 	}
@@ -437,7 +438,7 @@ func (w *world) fillMetadataLog() bool {
 	w.until(recovers, func() error {
 		return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) error {
 			for ; left >= 0; left-- {
-				value := strings.Repeat(fmt.Sprintf("%d:1,", 1e8+left), 2600) + "0:1"
+				value := fmt.Sprintf("%030000d:1", left)
 				change := kadm.AlterConfig{Name: "leader.replication.throttled.replicas", Value: &value}
 				if left == 0 {
 					change.Op = kadm.DeleteConfig

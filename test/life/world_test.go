@@ -61,6 +61,7 @@ type world struct {
 	web     *http.Client
 
 	apps      []*app
+	hasCopier bool
 	delivered map[int64]bool // to the share group; the ledger's lock guards it
 	token     token          // the last one
 
@@ -151,7 +152,7 @@ func newWorld(t *testing.T, seed uint64, counts *tally) *world {
 	}
 	w.main = w.newSite("main", pick(w.dice, 3, 3, 4, 5), slices.Concat(w.store, backupSettings)...)
 	w.standby = w.newSite("standby", pick(w.dice, 1, 1, 3))
-	w.live, w.other = w.main, w.standby
+	w.live, w.other, w.hasCopier = w.main, w.standby, w.dice.IntN(3) > 0
 	w.tell("%d and %d brokers, with %s", len(w.main.brokers), len(w.standby.brokers), strings.Join(drawn, " "))
 	return w
 }
