@@ -59,8 +59,6 @@ broker and acl check.
 - ` + "`KCTL_OUTPUT`" + ` and ` + "`KCTL_TIMEOUT`" + ` are the defaults of ` + "`-o`" + ` and ` + "`--timeout`" + `.
 - Results go to stdout, everything about them to stderr. A table is a table whether or not stdout is a terminal; scripts ask for json.
   JSON keys are stable; ` + "`-o schema`" + ` says what they mean. Times are RFC 3339 in UTC, sizes are bytes.
-- A command that changes something waits until every live broker shows it (` + "`--no-wait`" + ` does not), has ` + "`--dry-run`" + ` (except token), and asks for the name to be typed
-  before data is destroyed. Without a terminal it needs ` + "`--yes`" + `.
 - An empty argument, and an empty flag or client property that selects or protects, is refused.
   An empty KCTL_ variable counts as not set.
 - Control characters in names are escaped in tables and on a terminal. In a pipe, -o name escapes only line breaks.
@@ -70,11 +68,53 @@ broker and acl check.
 
 `
 
-const docsErrors = `
+// docsRules has ´ in place of backquotes, and %s for the commands of a kind.
+const docsRules = `
 An error names Kafka's error and its number, and one line of what to do.
+
+## Rules for all commands
+
+- Every command prints JSON with ´-o json´. Some print sentences by default, such as
+  ´cluster health´, ´cluster decommission´ and ´check´. They ignore ´KCTL_OUTPUT´, and with ´-o json´
+  their sentences go to stderr.
+- A name that does not exist gives the exit status 3, also in a flag, unless you give ´--if-exists´.
+  Some names need not exist: the filters of a list, the principals and resources of ACLs and quotas,
+  a user to revoke, the topics of ´broker prune´, a subject that a schema is checked against, and a
+  group or subject whose settings you read or change. ´group wait´ waits for its group.
+- Every command that changes something takes ´--dry-run´ and ´--yes´. A dry run makes the checks
+  that need no change, and shows what would be done. The brokers may still refuse the change itself,
+  for example for a missing permission.
+- Where waiting is a choice, a command takes both ´--wait´ and ´--no-wait´, and its help names the
+  default. Only ´mirror verify´ takes a duration with ´--wait´.
+- ´describe´ also stands for ´status´ and ´get´.
+
+Without ´--yes´, most changes are made at once. The other commands are these:
+
+| without ´--yes´ | commands |
+|---|---|
+| It asks before it destroys something. | %s |
+| It is a dry run. | %s |
+
+Without a terminal, a command that would ask exits with 2. ´backup restore´ and ´store claim´ go on
+instead, and so does ´mirror cutover´ unless it would empty a partition.
+
+| commands with rules of their own |
+|---|
+| Kafka's tools, %s |
 
 ## Common flags
 `
+
+// commandsOfKind lists the commands of a kind, without Kafka's tools.
+func commandsOfKind(kind cmdline.Kind) string {
+	var names []string
+	for _, p := range leafPaths(testTree(), nil) {
+		if cmdline.KindOf(p.leaf) == kind && !strings.HasPrefix(p.names[0], "kafka-") {
+			names = append(names, "`"+strings.Join(p.names, " ")+"`")
+		}
+	}
+	return strings.Join(names, ", ")
+}
 
 func docs(t *testing.T) []byte {
 	var b bytes.Buffer
@@ -82,7 +122,8 @@ func docs(t *testing.T) []byte {
 	for _, e := range exit.Statuses() {
 		fmt.Fprintf(&b, "| %d | %s |\n", e.Status, e.Meaning)
 	}
-	b.WriteString(docsErrors)
+	fmt.Fprintf(&b, strings.ReplaceAll(docsRules, "´", "`"),
+		commandsOfKind(cmdline.Asks), commandsOfKind(cmdline.Plans), commandsOfKind(cmdline.Special))
 	b.WriteString("\nCommands that connect to a cluster, other than the copies of Kafka's tools, take these flags:\n")
 	writeFlags(&b, cmdline.FlagGroups(&cli.Command{Flags: admin.Flags()})[0])
 	b.WriteString("\nCommands that list their JSON keys below take these:\n")

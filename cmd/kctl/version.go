@@ -54,7 +54,7 @@ func versionCommand(s *ui.Session) *cli.Command {
 		{Key: "go", Doc: "the Go release it was built with", Value: func(ui.Build) any { return runtime.Version() }},
 		{Key: "platform", Doc: "operating system and processor", Value: func(ui.Build) any { return runtime.GOOS + "/" + runtime.GOARCH }},
 	}
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:  "version",
 		Usage: "print the version and build",
 		Description: cmdline.Describe("",
@@ -62,5 +62,5 @@ func versionCommand(s *ui.Session) *cli.Command {
 			"kctl version -o json"),
 		Flags:  output.Flags(),
 		Action: output.Single(s, cols, func(*ui.Session, *cli.Context) (ui.Build, error) { return buildInfo(), nil }),
-	}
+	})
 }

@@ -86,7 +86,8 @@ func CheckPlan(ctx context.Context, c ops.Client, plan Reassignment) ([]Partitio
 			mistakes = append(mistakes, ops.MissingPartition(tp))
 		}
 		for _, b := range slices.Compact(Without(plan.Replicas[tp], brokers)) {
-			mistakes = append(mistakes, fault.Invalidf("%s: Unknown broker id %d", tp, b))
+			text := fmt.Sprintf("%s: Unknown broker id %d", tp, b)
+			mistakes = append(mistakes, &fault.Error{Kind: fault.NotFound, Text: text})
 		}
 		rows = append(rows, r)
 	}

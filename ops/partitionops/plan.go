@@ -92,6 +92,11 @@ func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, erro
 			}
 		}
 	}
+	for _, id := range want.AwayFrom {
+		if !slices.ContainsFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == id }) {
+			return Plan{}, &fault.Error{Kind: fault.NotFound, Text: fmt.Sprintf("the cluster has no broker %d", id)}
+		}
+	}
 	live, err := LiveBrokers(ctx, c)
 	if err != nil {
 		return Plan{}, err

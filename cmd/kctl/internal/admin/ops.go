@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"regexp"
 	"slices"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/ops/partitionops"
 )
 
 // Ops returns the client for package ops, whose operations kctl shares with the console.
@@ -51,5 +53,27 @@ func TakeSnapshot(ctx context.Context, l *Client) (health.Cluster, error) {
 func (l *Client) SayStore(s *health.Snapshot) {
 	if line := s.Archive.Summary(s.Taken); line != "" {
 		l.Session.Say("%s", line)
+	}
+}
+
+// RequireBrokers fails with the status NotFound if one of the ids names no broker. A dead broker
+// exists as long as it is registered.
+func (l *Client) RequireBrokers(ctx context.Context, ids ...int32) error {
+	live, err := l.Brokers(ctx)
+	if ids = partitionops.Without(ids, live); err != nil || len(ids) == 0 {
+		return err
+	}
+	sn, _ := l.Ops().Survey(ctx) // Apache Kafka shows only its live brokers
+	if i := slices.IndexFunc(ids, func(id int32) bool { return !sn.Registered(id) }); i >= 0 {
+		return UnknownBroker(ids[i])
+	}
+	return nil
+}
+
+// UnknownBroker is the error for an id that names no broker.
+func UnknownBroker(id int32) error {
+	return &exit.Error{
+		Status: exit.NotFound, Text: fmt.Sprintf("the cluster has no broker %d", id),
+		Advice: "kctl cluster members lists them",
 	}
 }

@@ -77,7 +77,7 @@ func stepColumns() []output.Column[step] {
 }
 
 func Command(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name:  "apply",
 		Usage: "create and change topics and settings to match a file",
 		Description: cmdline.Describe("The file is yaml (one or several documents) or json: topics with name, partitions, replication_factor "+
@@ -92,11 +92,10 @@ func Command(s *ui.Session) *cli.Command {
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE` to read; - is stdin"},
 			&cli.BoolFlag{Name: "prune", Usage: "settings of these topics and resources that the file does not name go back to their defaults"},
-			&cli.BoolFlag{Name: "detailed-exitcode", Usage: "exit with 11 when a dry run finds something to do"},
-			cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
+			&cli.BoolFlag{Name: "detailed-exitcode", Usage: "exit with 11 when a dry run finds something to do"}, cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, stepColumns(), apply),
-	}
+	})
 }
 
 func apply(s *ui.Session, c *cli.Context) ([]step, error) {

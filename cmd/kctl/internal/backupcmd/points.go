@@ -84,14 +84,14 @@ func expiryText(p private.Point, now time.Time) string {
 }
 
 func listCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name: "list", Usage: "list the backups, oldest first",
 		Description: cmdline.Describe("A backup is called a point. With --from, kctl reads the store itself and "+
 			"needs no cluster. It exits with 10 if a point cannot be read.",
 			"kctl backup list", "kctl backup list --from file:///mnt/karst -o json"),
 		Flags:  flags(fromFlags()...),
 		Action: output.Listing(s, backupColumns(s), withBackups(listBackups)),
-	}
+	})
 }
 
 func listBackups(s *ui.Session, c *cli.Context, from archiveops.Points) ([]private.Point, error) {
@@ -111,15 +111,14 @@ func listBackups(s *ui.Session, c *cli.Context, from archiveops.Points) ([]priva
 }
 
 func createCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "create", Usage: "make a backup now, and wait until it is in the store",
 		Description: cmdline.Describe("It covers the topics with karst.backup=true. It first has lost objects uploaded "+
 			"again. It exits with 7 if the point is only partial. Ctrl-C does not stop the backup.",
 			"kctl backup create", "kctl backup create --keep"),
-		Flags: flags(&cli.BoolFlag{Name: "keep", Usage: "keep the point, and its records, until you delete it"},
-			cmdline.DryRunFlag()),
+		Flags:  flags(&cli.BoolFlag{Name: "keep", Usage: "keep the point, and its records, until you delete it"}),
 		Action: output.Listing(s, backupColumns(s), withCluster(create)),
-	}
+	})
 }
 
 func create(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Point, error) {
@@ -152,13 +151,13 @@ func previewBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) er
 }
 
 func deleteCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name: "delete", Usage: "delete a backup before it expires", ArgsUsage: "POINT",
 		Description: cmdline.Describe("The next sweep deletes the records that no topic and no other point needs.",
 			`kctl backup delete "$POINT" --dry-run`, `kctl backup delete "$POINT"`),
-		Flags:  flags(ui.YesFlag(), cmdline.DryRunFlag()),
+		Flags:  flags(),
 		Action: output.Listing(s, backupColumns(s), withCluster(deleteBackup)),
-	}
+	})
 }
 
 func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Point, error) {

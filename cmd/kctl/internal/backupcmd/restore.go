@@ -20,7 +20,7 @@ import (
 )
 
 func restoreCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name: "restore", Usage: "bring back a topic, or the whole cluster",
 		Description: cmdline.Describe("A restore overwrites nothing: a topic needs a free name, and the whole cluster "+
 			"needs one without topics. It uses the newest complete point unless you choose one. The brokers do the "+
@@ -40,10 +40,9 @@ func restoreCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "from", Usage: "only read another store, at `URL`, with the brokers' credentials"},
 			&cli.BoolFlag{Name: "resume", Usage: "go on with the restore that runs or has failed, whatever began it"},
 			&cli.BoolFlag{Name: "force", Usage: "although the records do not seem to fit on the disks"},
-			&cli.BoolFlag{Name: "no-wait", Usage: "start it and return; kctl backup status shows the outcome"},
-			ui.YesFlag(), cmdline.DryRunFlag()),
+			&cli.BoolFlag{Name: "no-wait", Usage: "start it and return; kctl backup status shows the outcome"}),
 		Action: output.Report(s, restoreColumns(), restore, printRestored),
-	}
+	})
 }
 
 // restoreResult is the result of a restore: its plan and its status.
@@ -250,12 +249,12 @@ func followRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, id
 }
 
 func cancelCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name: "cancel", Usage: "end a restore that runs or has failed, and delete the topics that it made",
 		Description: cmdline.Describe("The backup stays as it is.", "kctl backup cancel --dry-run", "kctl backup cancel"),
-		Flags:       flags(ui.YesFlag(), cmdline.DryRunFlag()),
+		Flags:       flags(),
 		Action:      output.Listing(s, cancelColumns(), withCluster(cancelRestore)),
-	}
+	})
 }
 
 type cancelResult struct{ topic, status string }

@@ -17,14 +17,15 @@ import (
 )
 
 func statusCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
-		Name: "status", Usage: "show the age of the last good backup, and the last restore",
+	return cmdline.Reports.Command(&cli.Command{
+		Name: "status", Aliases: []string{"describe"},
+		Usage: "show the age of the last good backup, and the last restore",
 		Description: cmdline.Describe("It also prints the findings of `kctl doctor` about the store, and exits with 10 "+
 			"if one is critical. With --wait, the exit status is that of the restore.",
 			"kctl backup status", "kctl backup status --wait -o json"),
 		Flags:  flags(&cli.BoolFlag{Name: "wait", Usage: "follow the last restore until it has ended"}),
 		Action: output.Report(s, statusColumns(s), withCluster(backupStatus), nil),
-	}
+	})
 }
 
 func statusColumns(s *ui.Session) []output.Column[health.Archive] {

@@ -21,22 +21,23 @@ func StoreCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "store", Usage: "look after the bucket or directory of tiering and backups",
 		Subcommands: []*cli.Command{
-			{
-				Name: "status", Usage: "show local and archived bytes and the upload lag of each topic",
+			cmdline.Reports.Command(&cli.Command{
+				Name: "status", Aliases: []string{"describe"},
+				Usage: "show local and archived bytes and the upload lag of each topic",
 				Description: cmdline.Describe("It also prints the findings of `kctl doctor` about the store, and exits "+
 					"with 10 if one is critical.", "kctl store status", "kctl store status -o json"),
 				Flags:  flags(),
 				Action: output.Listing(s, topicColumns(), withCluster(storeStatus)),
-			},
-			{
+			}),
+			cmdline.Reports.Command(&cli.Command{
 				Name: "check", Usage: "try each operation on the store from every broker",
 				Description: cmdline.Describe("Each broker writes, reads, lists and deletes one small object. It exits "+
 					"with 10 if an operation fails or a broker does not answer, and names a missing permission.",
 					"kctl store check", "kctl store check -o json"),
 				Flags:  flags(),
 				Action: output.Listing(s, checkColumns(), withCluster(checkStore)),
-			},
-			{
+			}),
+			cmdline.Asks.Command(&cli.Command{
 				Name: "claim", Usage: "make the cluster the owner of its store again, after `kctl cluster recover`",
 				Description: cmdline.Describe("It adopts the newest catalogs in the store, and uploads go on. A new "+
 					"cluster takes the store of a lost one with `kctl backup restore --take-over` instead.",
@@ -44,9 +45,9 @@ func StoreCommand(s *ui.Session) *cli.Command {
 				Flags: flags(&cli.BoolFlag{
 					Name:  "other-loses-store",
 					Usage: "take the store back after a take-over: the other cluster loses its backups and tiered records",
-				}, ui.YesFlag(), cmdline.DryRunFlag()),
+				}),
 				Action: output.Single(s, claimColumns(), withCluster(claimStore)),
-			},
+			}),
 		},
 	}
 }

@@ -15,7 +15,7 @@ import (
 )
 
 func verifyCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name: "verify", Usage: "prove that a backup can be restored, without restoring it", ArgsUsage: "[POINT]",
 		Description: cmdline.Describe("Checks the newest complete point, unless you name one: its catalogs, and that "+
 			"every object exists with the right size. It exits with 10 if something is missing or damaged. With "+
@@ -25,7 +25,7 @@ func verifyCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "deep", Usage: "also read every batch and check its checksum"},
 			&cli.BoolFlag{Name: "all", Usage: "check every point"})...),
 		Action: output.Listing(s, verifyColumns(), withBackups(verify)),
-	}
+	})
 }
 
 func verifyColumns() []output.Column[private.Verified] {

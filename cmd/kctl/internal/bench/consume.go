@@ -16,7 +16,7 @@ import (
 )
 
 func benchConsumeCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Special.Command(&cli.Command{
 		Name:      "consume",
 		Usage:     "read a topic as fast as it comes",
 		ArgsUsage: "TOPIC",
@@ -33,7 +33,7 @@ func benchConsumeCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "repeat", Usage: "start again at the end, until --duration is over"},
 		}, windowFlags(), output.Flags(), admin.Flags()),
 		Action: benchAction(s, benchConsume),
-	}
+	})
 }
 
 // consumers holds the options of a benchmark that reads, parsed from its flags.
@@ -123,7 +123,7 @@ func (q consumers) repeatRead(ctx context.Context, m *meter, read func() error) 
 }
 
 func benchTailCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Special.Command(&cli.Command{
 		Name:      "tail",
 		Usage:     "write as fast as possible while a consumer reads along",
 		ArgsUsage: "TOPIC",
@@ -133,7 +133,7 @@ func benchTailCommand(s *ui.Session) *cli.Command {
 			"kctl bench tail ping --create --raw --rate 10MiB/s -o json"),
 		Flags:  cmdline.FlagSet(producerFlags(), output.Flags(), admin.Flags()),
 		Action: benchAction(s, benchTail),
-	}
+	})
 }
 
 func benchTail(s *ui.Session, c *cli.Context) (benchResult, error) {

@@ -20,7 +20,7 @@ import (
 )
 
 func benchE2ECommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Special.Command(&cli.Command{
 		Name:      "e2e",
 		Usage:     "measure the way of records from a producer to a consumer",
 		ArgsUsage: "TOPIC",
@@ -30,7 +30,7 @@ func benchE2ECommand(s *ui.Session) *cli.Command {
 			"kctl bench e2e ping --create --rate 100/s --size 100 --acks all -o json"),
 		Flags:  cmdline.FlagSet(append(loadFlags(), recordsFlag()), output.Flags(), admin.Flags()),
 		Action: benchAction(s, benchE2E),
-	}
+	})
 }
 
 // e2eHeader is the record header that marks the records of one run. Its value is the time at which

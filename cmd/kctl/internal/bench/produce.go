@@ -53,7 +53,7 @@ func producerFlags() []cli.Flag {
 }
 
 func benchProduceCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Special.Command(&cli.Command{
 		Name:      "produce",
 		Usage:     "write generated records as fast as possible, or at a rate",
 		ArgsUsage: "TOPIC",
@@ -70,7 +70,7 @@ func benchProduceCommand(s *ui.Session) *cli.Command {
 			&cli.IntFlag{Name: "transaction", Usage: "commit a transaction after each `N` records"},
 		), output.Flags(), admin.Flags()),
 		Action: benchAction(s, benchProduce),
-	}
+	})
 }
 
 // load holds the options of a benchmark that produces, parsed from its flags.

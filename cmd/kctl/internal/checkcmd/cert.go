@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/security/certs"
@@ -22,7 +23,7 @@ import (
 )
 
 func checkCertCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name: "cert", Usage: "check how long certificates remain valid", ArgsUsage: "[FILE...]",
 		Description: cmdline.Describe("Checks every certificate in the files (PEM, JKS or PKCS12). Without files it connects to each bootstrap "+
 			"address and verifies the chain as a client would, without logging in. Status 0 is good, 1 a warning, 2 critical, 3 unknown.",
@@ -32,9 +33,9 @@ func checkCertCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "warn", Value: "30d", Usage: "less than `DURATION` left is a warning"},
 			&cli.StringFlag{Name: "crit", Value: "7d", Usage: "less than `DURATION` left is critical"},
 			&cli.StringFlag{Name: "password-file", Usage: "`FILE` with the password of the JKS or PKCS12 files"},
-		}, admin.Flags()),
-		Action: s.Action(checkCert),
-	}
+		}, output.Flags(), admin.Flags()),
+		Action: action(s, checkCert),
+	})
 }
 
 // sourcedCert is a certificate and the file or address that it came from.
@@ -43,7 +44,7 @@ type sourcedCert struct {
 	source string
 }
 
-func checkCert(s *ui.Session, c *cli.Context) error {
+func checkCert(s *ui.Session, c *cli.Context, r *result) error {
 	warn, warnErr := units.ParseDuration(c.String("warn"))
 	crit, critErr := units.ParseDuration(c.String("crit"))
 	if err := cmp.Or(warnErr, critErr); err != nil {
@@ -60,7 +61,7 @@ func checkCert(s *ui.Session, c *cli.Context) error {
 	now := s.Now()
 	for _, x := range all {
 		if now.Before(x.NotBefore) {
-			return report(s, Critical, fmt.Sprintf("%s is not valid before %s", x, x.NotBefore.Format(time.RFC3339)))
+			return r.report(s, Critical, fmt.Sprintf("%s is not valid before %s", x, x.NotBefore.Format(time.RFC3339)))
 		}
 	}
 	first := slices.MinFunc(all, func(a, b sourcedCert) int { return a.NotAfter.Compare(b.NotAfter) })
@@ -73,7 +74,8 @@ func checkCert(s *ui.Session, c *cli.Context) error {
 	case left < warn:
 		status = Warning
 	}
-	return report(s, status, fmt.Sprintf("%s %s at %s | days_left=%.1f;%g:;%g:",
+	r.figures = output.Object{{Key: "days_left", Value: left.Hours() / 24}}
+	return r.report(s, status, fmt.Sprintf("%s %s at %s | days_left=%.1f;%g:;%g:",
 		first, verb, first.NotAfter.Format(time.RFC3339), left.Hours()/24, warn.Hours()/24, crit.Hours()/24))
 }
 

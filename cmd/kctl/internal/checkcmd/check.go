@@ -17,6 +17,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/config"
@@ -35,7 +36,7 @@ func Command(s *ui.Session) *cli.Command {
 }
 
 func checkHealthCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:  "health",
 		Usage: "check whether a broker is ready for clients",
 		Description: cmdline.Describe("Asks /readyz. Meant for the broker on the same machine or in the same container. "+
@@ -44,15 +45,15 @@ func checkHealthCommand(s *ui.Session) *cli.Command {
 			"kctl check health",
 			"kctl check health --http-addr 127.0.0.1:9744 --timeout 10s",
 			"kctl check health --http-addr https://k1:9644 --ca certs/ca.pem"),
-		Flags: []cli.Flag{
+		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{
 				Name:  "http-addr",
 				Usage: "the broker's `[https://]HOST:PORT` (default: KARST_HTTP_ADDR, else 127.0.0.1:9644)",
 			},
 			&cli.StringFlag{Name: "ca", Usage: "use TLS, and trust only the certificates in this PEM `FILE`"},
 			&cli.StringFlag{Name: "timeout", Usage: "how long to wait for its answer"},
-		},
-		Action: func(c *cli.Context) error {
+		}, output.Flags()),
+		Action: action(s, func(_ *ui.Session, c *cli.Context, r *result) error {
 			timeout, err := units.ParseDuration(cmp.Or(c.String("timeout"), "5s"))
 			if err != nil {
 				return AsUnknown(err)
@@ -71,10 +72,9 @@ func checkHealthCommand(s *ui.Session) *cli.Command {
 			if len(reasons) > 0 {
 				return &exit.Error{Status: Critical, Text: "CRITICAL: " + strings.Join(reasons, "; ")}
 			}
-			_, err = fmt.Fprintln(s.Out, "OK: takes clients")
-			return err
-		},
-	}
+			return r.report(s, exit.OK, "takes clients")
+		}),
+	})
 }
 
 // dialableAddr replaces the wildcard host of a listen address with loopback.
@@ -123,12 +123,49 @@ func probeReadiness(ctx context.Context, addr string, secure bool, roots *x509.C
 	return append(answer.Reasons, answer.Critical...), nil
 }
 
-// report prints the result of a check, or returns it as an error with the check's status.
-func report(s *ui.Session, status int, text string) error {
-	text = []string{exit.OK: "OK", Warning: "WARNING", Critical: "CRITICAL"}[status] + ": " + text
-	if status != exit.OK {
-		return &exit.Error{Status: status, Text: text}
+// result is the outcome of a check, for other formats than the line of a monitoring plugin.
+type result struct {
+	status  int
+	message string
+	figures output.Object
+}
+
+var statusNames = []string{exit.OK: "OK", Warning: "WARNING", Critical: "CRITICAL", Unknown: "UNKNOWN"}
+
+// action returns the action of a check. An error that is not the check's own, such as a wrong
+// format, has the status Unknown.
+func action(s *ui.Session, check func(*ui.Session, *cli.Context, *result) error) cli.ActionFunc {
+	columns := []output.Column[result]{
+		{Key: "status", Doc: "OK, WARNING, CRITICAL or UNKNOWN", Value: func(r result) any { return statusNames[r.status] }},
+		{Key: "message", Doc: "the line that is printed without -o", Value: func(r result) any { return r.message }},
+		{
+			Key: "figures", Doc: "what was measured: lag and time_lag_seconds, or days_left",
+			Value: func(r result) any { return r.figures },
+		},
 	}
-	_, err := fmt.Fprintln(s.Out, ui.Printable(text))
+	return func(c *cli.Context) error {
+		var failure error
+		err := output.Narrated(s, columns, func(s *ui.Session, c *cli.Context) (*result, error) {
+			var r result
+			if failure = check(s, c, &r); failure != nil {
+				status, _ := exit.Classify(failure)
+				r.status, r.message = min(status, Unknown), exit.Text(failure)
+			}
+			return &r, nil
+		})(c)
+		if err != nil {
+			return AsUnknown(err)
+		}
+		return failure
+	}
+}
+
+// report prints the result of a check, or returns it as an error with the check's status.
+func (r *result) report(s *ui.Session, status int, text string) error {
+	r.message = statusNames[status] + ": " + text
+	if status != exit.OK {
+		return &exit.Error{Status: status, Text: r.message}
+	}
+	_, err := fmt.Fprintln(s.Out, ui.Printable(r.message))
 	return err
 }

@@ -27,7 +27,7 @@ const (
 func AsUnknown(err error) error { return &exit.Error{Status: Unknown, Text: "UNKNOWN", Err: err} }
 
 func checkLagCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "lag",
 		Usage:     "check how far a group is behind",
 		ArgsUsage: "GROUP",
@@ -38,13 +38,12 @@ func checkLagCommand(s *ui.Session) *cli.Command {
 			&cli.Int64Flag{Name: "warn", Usage: "`N` records behind are a warning"},
 			&cli.Int64Flag{Name: "crit", Usage: "`N` records behind are critical"},
 			&cli.StringFlag{Name: "time-lag", Usage: "`DURATION` behind is critical, half of it a warning"},
-			output.ColorFlag(),
-		}, admin.Flags()),
-		Action: s.Action(checkLag),
-	}
+		}, output.Flags(), admin.Flags()),
+		Action: action(s, checkLag),
+	})
 }
 
-func checkLag(s *ui.Session, c *cli.Context) error {
+func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 	if err := cmdline.NeedArgs(c, 1, 1, "group"); err != nil {
 		return AsUnknown(err)
 	}
@@ -89,6 +88,7 @@ func checkLag(s *ui.Session, c *cli.Context) error {
 		}
 		return ""
 	}
-	return report(s, status, fmt.Sprintf("%s is %d records and %.1fs behind, %s | lag=%d;%s;%s time_lag=%.3fs",
+	r.figures = output.Object{{Key: "lag", Value: lag}, {Key: "time_lag_seconds", Value: g.TimeLag()}}
+	return r.report(s, status, fmt.Sprintf("%s is %d records and %.1fs behind, %s | lag=%d;%s;%s time_lag=%.3fs",
 		g.ID, lag, behind, strings.ToLower(g.State), lag, bound("warn"), bound("crit"), behind))
 }

@@ -26,13 +26,28 @@ const (
 
 // authority is a certificate authority. If its key pair is zero, it makes self-signed certificates.
 type authority struct {
-	pair tls.Certificate
-	now  time.Time
+	pair    tls.Certificate
+	now     time.Time
+	unsaved []byte // the key pair as PEM, if it is new
 }
 
-// openAuthority reads a certificate authority from the file base+".key", or creates it. The file
-// base+".pem" gets the certificate without the key.
+// openAuthority is readAuthority, but saves a new authority. The file base+".pem" gets the
+// certificate without the key.
 func openAuthority(base, name string, now time.Time) (*authority, error) {
+	a, err := readAuthority(base, name, now)
+	if err != nil {
+		return nil, err
+	}
+	if a.unsaved != nil {
+		if err := vfs.WriteUserFile(base+".key", a.unsaved, 0o600, 0o755); err != nil {
+			return nil, exit.About(base+".key", err)
+		}
+	}
+	return a, vfs.WriteUserFile(base+".pem", a.certificate(), 0o644, 0o755)
+}
+
+// readAuthority reads a certificate authority from the file base+".key", or makes one in memory.
+func readAuthority(base, name string, now time.Time) (*authority, error) {
 	a := &authority{now: now}
 	data, err := os.ReadFile(base + ".key")
 	if errors.Is(err, fs.ErrNotExist) {
@@ -42,9 +57,8 @@ func openAuthority(base, name string, now time.Time) (*authority, error) {
 				Advice: "restore the key, or start over in another --dir",
 			}
 		}
-		if data, err = newAuthority(name, now); err == nil {
-			err = vfs.WriteUserFile(base+".key", data, 0o600, 0o755)
-		}
+		data, err = newAuthority(name, now)
+		a.unsaved = data
 	}
 	if err == nil {
 		a.pair, err = tls.X509KeyPair(data, data)
@@ -52,7 +66,7 @@ func openAuthority(base, name string, now time.Time) (*authority, error) {
 	if err != nil {
 		return nil, exit.About(base+".key", err)
 	}
-	return a, vfs.WriteUserFile(base+".pem", a.certificate(), 0o644, 0o755)
+	return a, nil
 }
 
 // newAuthority returns the key and certificate of a new authority as PEM.

@@ -20,9 +20,9 @@ import (
 func BrokerCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "broker",
-		Usage: "list brokers, move leaderships away from one, delete the logs that one has set aside",
+		Usage: "list and describe brokers, move leaderships away from one, delete the logs that one has set aside",
 		Subcommands: []*cli.Command{
-			{
+			cmdline.Reports.Command(&cli.Command{
 				Name:        "list",
 				Usage:       "list the brokers with their load",
 				ArgsUsage:   "[ID...]",
@@ -33,8 +33,14 @@ func BrokerCommand(s *ui.Session) *cli.Command {
 					func(s *ui.Session, c *cli.Context) ([]health.Member, error) {
 						return listMembers(s, c)
 					}),
-			},
-			{
+			}),
+			cmdline.Reports.Command(&cli.Command{
+				Name: "describe", Usage: "show one broker", ArgsUsage: "ID",
+				Description: cmdline.Describe("", "kctl broker describe 2", "kctl broker describe 2 -o json"),
+				Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
+				Action:      output.Single(s, nodeColumns(), describeBroker),
+			}),
+			cmdline.Changes.Command(&cli.Command{
 				Name:      "drain",
 				Usage:     "move leaderships off a broker, and keep them off until it starts again",
 				ArgsUsage: "ID",
@@ -43,46 +49,61 @@ func BrokerCommand(s *ui.Session) *cli.Command {
 					"kctl broker drain 2",
 					"kctl broker drain 2 --undo"),
 				Flags: cmdline.FlagSet([]cli.Flag{
-					&cli.BoolFlag{Name: "undo", Usage: "let it lead again"}, cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
-				}, admin.Flags()),
-				Action: s.Action(drain),
-			},
+					&cli.BoolFlag{Name: "undo", Usage: "let it lead again"}, cmdline.NoWaitFlag(),
+				}, output.Flags(), admin.Flags()),
+				Action: output.Narrated(s, brokerChangeColumns("leaders", "partitions that it still leads",
+					"done; planned with --dry-run; started with --no-wait"), drain),
+			}),
 			brokerPruneCommand(s),
 		},
 	}
 }
 
-func drain(s *ui.Session, c *cli.Context) error {
+func describeBroker(s *ui.Session, c *cli.Context) (health.Member, error) {
+	if _, err := brokerArgument(c); err != nil {
+		return health.Member{}, err
+	}
+	members, err := listMembers(s, c)
+	if err != nil {
+		return health.Member{}, err
+	}
+	return members[0], nil
+}
+
+func drain(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 	id, err := brokerArgument(c)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer closeClient()
 	b, closeIt, err := anyBroker(ctx, l)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer closeIt()
 	q := private.DrainRequest{Broker: id, Undo: c.Bool("undo"), DryRun: c.Bool("dry-run")}
 	a, err := private.Drain.Call(ctx, b, q)
 	if err = refusalError(err, a.Failure); err != nil {
-		return err
+		return nil, err
 	}
 	switch {
+	case q.DryRun && q.Undo:
+		_, err = fmt.Fprintf(s.Out, "would let broker %d lead again\n", id)
+		return &brokerChange{id, a.Leaders, "planned"}, err
 	case q.DryRun:
 		_, err = fmt.Fprintf(s.Out, "would move %d leaderships off broker %d\n", a.Leaders, id)
-		return err
+		return &brokerChange{id, a.Leaders, "planned"}, err
 	case q.Undo:
 		_, err = fmt.Fprintf(s.Out, "broker %d may lead again\n", id)
-		return err
+		return &brokerChange{id, a.Leaders, "done"}, err
 	}
 	for a.Leaders > 0 && !c.Bool("no-wait") {
 		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
-			return &exit.Error{
+			return nil, &exit.Error{
 				Status: exit.Timeout,
 				Text: fmt.Sprintf("broker %d still leads %s that no other broker can lead", id,
 					humanize.Count(a.Leaders, "partition")),
@@ -90,9 +111,12 @@ func drain(s *ui.Session, c *cli.Context) error {
 			}
 		}
 		if a, err = private.Drain.Call(ctx, b, q); refusalError(err, a.Failure) != nil {
-			return refusalError(err, a.Failure)
+			return nil, refusalError(err, a.Failure)
 		}
 	}
 	_, err = fmt.Fprintf(s.Out, "broker %d leads %d partitions\n", id, a.Leaders)
-	return err
+	if a.Leaders > 0 {
+		return &brokerChange{id, a.Leaders, "started"}, err
+	}
+	return &brokerChange{id, 0, "done"}, err
 }

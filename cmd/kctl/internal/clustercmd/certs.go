@@ -47,6 +47,7 @@ var (
 type issuedRow struct {
 	name, kind, path string
 	expires          time.Time
+	status           string
 }
 
 func clusterCertsCommand(s *ui.Session) *cli.Command {
@@ -55,8 +56,9 @@ func clusterCertsCommand(s *ui.Session) *cli.Command {
 		{Key: "kind", Doc: "broker or client", Value: func(r issuedRow) any { return r.kind }},
 		{Key: "path", Doc: "the broker's directory, or the client's key store", Value: func(r issuedRow) any { return r.path }},
 		{Key: "expires", Doc: "end of validity", Value: func(r issuedRow) any { return r.expires.UTC().Format(time.RFC3339) }},
+		{Key: "status", Doc: "done; planned with --dry-run", Value: func(r issuedRow) any { return r.status }},
 	}
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "certs", Usage: "create certificate authorities, and certificates for brokers and clients", ArgsUsage: "[HOST[,HOST...]...]",
 		Description: cmdline.Describe("Each argument is one broker, with all names and addresses that it advertises. It gets a directory "+
 			"with certificates, the gossip key and a server.properties; copy that to --install-dir on its machine. "+
@@ -73,7 +75,7 @@ func clusterCertsCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "valid", Value: "730d", Usage: "`DURATION` for which the certificates are valid"},
 		}, output.Flags()),
 		Action: output.Listing(s, cols, issueCerts),
-	}
+	})
 }
 
 func checkCertNames(brokers, clients []string) error {
@@ -107,33 +109,68 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 	if install != "" && !path.IsAbs(install) {
 		return nil, exit.Usagef("--install-dir %q must be an absolute path on the brokers' machines", install)
 	}
+	root, err := filepath.Abs(c.String("dir"))
 	now := s.Now()
+	if err = cmp.Or(err, checkAuthorities(c.String("dir"), now, lifetime)); err != nil {
+		return nil, err
+	}
+	brokers, clients, status := c.Args().Slice(), c.StringSlice("client"), cmdline.Status(c.Bool("dry-run"))
+	for _, broker := range brokers {
+		host, _, _ := strings.Cut(broker, ",")
+		rows = append(rows, issuedRow{host, "broker", filepath.Join(root, host), now.Add(lifetime), status})
+	}
+	for _, name := range clients {
+		store := filepath.Join(root, "clients", name+".pem")
+		rows = append(rows, issuedRow{"User:CN=" + name, "client", store, now.Add(lifetime), status})
+	}
+	if c.Bool("dry-run") {
+		return rows, nil
+	}
 	is, err := openIssuer(c.String("dir"), now)
 	if err != nil {
 		return nil, err
 	}
-	for _, broker := range c.Args().Slice() {
-		hosts := strings.Split(broker, ",")
-		dir := filepath.Join(is.dir, hosts[0])
-		if err := is.writeBroker(dir, cmp.Or(install, dir), hosts, lifetime); err != nil {
-			return rows, err
+	for i, r := range rows {
+		if i < len(brokers) {
+			err = is.writeBroker(r.path, cmp.Or(install, r.path), strings.Split(brokers[i], ","), lifetime)
+		} else {
+			err = is.clients.issue(r.path, clients[i-len(brokers)], nil, lifetime, x509.ExtKeyUsageClientAuth)
 		}
-		rows = append(rows, issuedRow{hosts[0], "broker", dir, now.Add(lifetime)})
-	}
-	for _, name := range c.StringSlice("client") {
-		store := filepath.Join(is.dir, "clients", name+".pem")
-		if err := is.clients.issue(store, name, nil, lifetime, x509.ExtKeyUsageClientAuth); err != nil {
-			return rows, err
+		if err != nil {
+			return rows[:i], err
 		}
-		rows = append(rows, issuedRow{"User:CN=" + name, "client", store, now.Add(lifetime)})
 	}
-	s.Say("clients trust %s; keep ca.key and cluster-ca.key secret, and back them up for renewals", filepath.Join(is.dir, "ca.pem"))
+	s.Say("clients trust %s; keep ca.key and cluster-ca.key secret, and back them up for renewals",
+		filepath.Join(root, "ca.pem"))
 	return rows, nil
+}
+
+// checkAuthorities fails unless the authorities in dir, or new ones, can issue certificates of
+// this lifetime. It writes nothing.
+func checkAuthorities(dir string, now time.Time, lifetime time.Duration) error {
+	// A broker's machine has only that broker's directory, without the certificate authorities.
+	// Creating new authorities there would cut the broker off from the cluster.
+	issued, _ := fs.Glob(os.DirFS(dir), "*/cluster.pem")
+	if _, err := os.Stat(filepath.Join(dir, clusterCAKey)); err != nil && len(issued) > 0 {
+		return &exit.Error{
+			Status: exit.Precondition, Text: dir + " holds certificates but not the keys of their authorities",
+			Advice: "run this where ca.key and cluster-ca.key are, or start over in another --dir",
+		}
+	}
+	for _, base := range []string{"ca", "cluster-ca"} {
+		a, err := readAuthority(filepath.Join(dir, base), base, now)
+		if err == nil {
+			_, err = a.sign(x509.Certificate{}, base, lifetime)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // issuer is the directory with the secrets that all brokers of a cluster share.
 type issuer struct {
-	dir              string
 	clients, cluster *authority
 	// The contents of the CA file and of the gossip key file that each broker gets. During a
 	// rotation, each holds two entries.
@@ -141,18 +178,6 @@ type issuer struct {
 }
 
 func openIssuer(dir string, now time.Time) (is issuer, err error) {
-	if is.dir, err = filepath.Abs(dir); err != nil {
-		return is, err
-	}
-	// A broker's machine has only that broker's directory, without the certificate authorities.
-	// Creating new authorities there would cut the broker off from the cluster.
-	issued, _ := fs.Glob(os.DirFS(dir), "*/cluster.pem")
-	if _, err := os.Stat(filepath.Join(dir, clusterCAKey)); err != nil && len(issued) > 0 {
-		return is, &exit.Error{
-			Status: exit.Precondition, Text: dir + " holds certificates but not the keys of their authorities",
-			Advice: "run this where ca.key and cluster-ca.key are, or start over in another --dir",
-		}
-	}
 	if is.clients, err = openAuthority(filepath.Join(dir, "ca"), "Karst client CA", now); err != nil {
 		return is, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/tick"
@@ -48,7 +49,7 @@ func anyBrokerOf(l *admin.Client, sn health.Cluster) (*kgo.Broker, func(), error
 }
 
 func clusterDecommissionCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name:      "decommission",
 		Usage:     "move all replicas off a broker, then remove it from the cluster",
 		ArgsUsage: "ID",
@@ -61,35 +62,40 @@ func clusterDecommissionCommand(s *ui.Session) *cli.Command {
 			"kctl cluster decommission 3 --dry-run --give-up",
 			"kctl cluster decommission 3 --cancel"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			ui.YesFlag(), cmdline.DryRunFlag(), admin.ThrottleFlag(),
+			admin.ThrottleFlag(),
 			&cli.BoolFlag{Name: "status", Usage: "how far it is"},
 			&cli.BoolFlag{Name: "cancel", Usage: "keep the broker and the replicas that have not moved yet"},
 			&cli.BoolFlag{Name: "give-up", Usage: "give up the replicas of a dead broker that cannot move: " +
 				"records that are on no live broker and not in the object store are lost"},
-			&cli.BoolFlag{Name: "detach", Usage: "start the moves without waiting; run the command again to finish and remove the broker"},
-		}, admin.Flags()),
-		Action: func(c *cli.Context) error { return decommission(s, c) },
-	}
+			&cli.BoolFlag{
+				Name: "no-wait", Aliases: []string{"detach"},
+				Usage: "start the moves and return; run the command again to finish and remove the broker",
+			},
+		}, output.Flags(), admin.Flags()),
+		Action: output.Narrated(s, brokerChangeColumns("replicas", "replicas that it still has",
+			"done; planned with --dry-run; started with --no-wait; cancelled; unchanged with --status; "+
+				"unfinished if replicas cannot move"), decommission),
+	})
 }
 
-func decommission(s *ui.Session, c *cli.Context) error {
+func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 	id, err := brokerArgument(c)
 	throttle, badRate := partitionops.ParseThrottle(c.String("throttle"))
 	if err := cmp.Or(err, badRate); err != nil {
-		return err
+		return nil, err
 	}
 	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer closeClient()
 	sn, err := admin.TakeSnapshot(ctx, l)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	b, closeIt, err := anyBrokerOf(l, sn)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer closeIt()
 	ask := func(q private.DecommissionRequest) (private.Progress, error) {
@@ -100,26 +106,33 @@ func decommission(s *ui.Session, c *cli.Context) error {
 		return p, refusalError(err, p.Failure)
 	}
 	switch {
+	case c.Bool("cancel") && c.Bool("dry-run"):
+		p, err := ask(private.DecommissionRequest{Status: true})
+		if err != nil {
+			return nil, err
+		}
+		_, err = fmt.Fprintf(s.Out, "would cancel: broker %d would keep %d replicas\n", id, p.Left)
+		return &brokerChange{id, p.Left, "planned"}, err
 	case c.Bool("cancel"):
 		p, err := ask(private.DecommissionRequest{Cancel: true})
 		if err != nil {
-			return err
+			return nil, err
 		}
 		_, err = fmt.Fprintf(s.Out, "cancelled: broker %d keeps %d replicas\n", id, p.Left)
-		return err
+		return &brokerChange{id, p.Left, "cancelled"}, err
 	case c.Bool("status") && !c.Bool("dry-run"):
 		p, err := ask(private.DecommissionRequest{Status: true})
 		if err != nil {
-			return err
+			return nil, err
 		}
-		return printRemainingReplicas(s, id, p)
+		return &brokerChange{id, p.Left, "unchanged"}, printRemainingReplicas(s, id, p)
 	}
 	p, err := ask(private.DecommissionRequest{DryRun: true})
 	switch {
 	case err != nil:
-		return err
+		return nil, err
 	case p.Plan == nil && throttle > 0:
-		return partitionops.ErrNoThrottle
+		return nil, partitionops.ErrNoThrottle
 	case p.Plan != nil && p.Plan.Partitions > 0:
 		admin.SayPlan(s, *p.Plan, throttle)
 	}
@@ -130,18 +143,18 @@ func decommission(s *ui.Session, c *cli.Context) error {
 	}
 	if c.Bool("dry-run") {
 		if len(givenUp) < len(p.Stranded) {
-			return strandedError(id, "dry run: nothing changed; ", p)
+			return &brokerChange{id, p.Left, "planned"}, strandedError(id, "dry run: nothing changed; ", p)
 		}
 		s.Say("dry run: nothing changed; broker %d can be decommissioned", id)
-		return printRemainingReplicas(s, id, p)
+		return &brokerChange{id, p.Left, "planned"}, printRemainingReplicas(s, id, p)
 	}
 	if err := s.Confirm(c, decommissionEffects(id, p, givenUp), strconv.Itoa(int(id))); err != nil {
-		return err
+		return nil, err
 	}
 	planned := *cmp.Or(p.Plan, &private.Plan{})
 	node, answers := sn.Nodes[id]
 	hasStrays := func(d private.Directory) bool { return d.StrayBytes > 0 }
-	err = evacuate(s, c, id, evacuation{
+	result, err := evacuate(s, c, id, evacuation{
 		ask: ask, bytes: planned.Bytes, giveUp: givenUp, replicas: p.Left,
 		onlyReplicas: answers && !slices.ContainsFunc(node.Dirs, hasStrays), unregistered: !sn.Registered(id),
 		remove: func(ctx context.Context) error { return removeBroker(ctx, l, private.RemoveRequest{Broker: id}) },
@@ -157,10 +170,10 @@ func decommission(s *ui.Session, c *cli.Context) error {
 			return waiting + left, known
 		},
 	})
-	if err != nil || c.Bool("detach") {
-		return err
+	if err != nil || c.Bool("no-wait") {
+		return result, err
 	}
-	return awaitServing(s, c, l, givenUp)
+	return result, awaitServing(s, c, l, givenUp)
 }
 
 func printRemainingReplicas(s *ui.Session, id int32, p private.Progress) error {
@@ -193,7 +206,7 @@ func (e evacuation) step(ctx context.Context, q private.DecommissionRequest) (p 
 		p, err = e.ask(q)
 		return err
 	})
-	if status, _ := exit.Classify(err); status == exit.NotFound { // it was removed, and no partition names it any more
+	if exit.IsNotFound(err) { // it was removed, and no partition names it any more
 		return private.Progress{}, nil
 	}
 	return p, err
@@ -219,10 +232,10 @@ func removeBroker(ctx context.Context, l *admin.Client, q private.RemoveRequest)
 }
 
 // evacuate moves all replicas off a broker and removes it. Both steps are idempotent, so they are retried after a timeout or restart.
-func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) error {
+func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) (*brokerChange, error) {
 	if len(e.giveUp) > 0 {
 		if _, err := e.step(c.Context, private.DecommissionRequest{GiveUp: e.giveUp}); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	total, bar := e.replicas-len(e.giveUp), admin.NewMoveBar(s, e.bytes)
@@ -230,7 +243,7 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) error {
 	for {
 		p, err := e.step(c.Context, private.DecommissionRequest{})
 		if err != nil {
-			return err
+			return nil, err
 		}
 		total = max(total, p.Left)
 		if p.Left == 0 {
@@ -238,17 +251,18 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) error {
 		}
 		if p.Left == p.Stuck {
 			bar.End()
-			return strandedError(id, humanize.Count(total-p.Left, "replica")+" moved; ", p)
+			moved := humanize.Count(total-p.Left, "replica") + " moved; "
+			return &brokerChange{id, p.Left, "unfinished"}, strandedError(id, moved, p)
 		}
-		if c.Bool("detach") {
+		if c.Bool("no-wait") {
 			_, err := fmt.Fprintf(s.Out, "moving %d replicas off broker %d\n", p.Left-p.Stuck, id)
-			return err
+			return &brokerChange{id, p.Left, "started"}, err
 		}
 		bar.Show(total-p.Left, total, func() (int64, bool) { return e.bytesLeft(p) })
 		if !tick.Sleep(c.Context.Done(), 200*time.Millisecond) {
 			bar.End()
 			s.Say("the running moves go on; the same command finishes the decommission, and --cancel takes it back")
-			return c.Context.Err()
+			return nil, c.Context.Err()
 		}
 	}
 	gone := e.unregistered
@@ -256,14 +270,14 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) error {
 		ctx, cancel := context.WithTimeout(c.Context, 30*time.Second)
 		defer cancel()
 		err := e.remove(ctx)
-		if status, _ := exit.Classify(err); gone && status == exit.NotFound {
+		if gone && exit.IsNotFound(err) {
 			return nil
 		}
 		gone = true // only the answer may be lost
 		return err
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	data := ". Its disks may hold logs that no replica has; look before you delete them"
 	if e.onlyReplicas {
@@ -273,7 +287,7 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) error {
 		data = fmt.Sprintf(", and %d given up", len(e.giveUp)) + data
 	}
 	_, err = fmt.Fprintf(s.Out, "broker %d is out of the cluster; %d replicas were moved%s\n", id, total, data)
-	return err
+	return &brokerChange{id, 0, "done"}, err
 }
 
 // retryUntilAnswered retries an unanswered request for up to a minute.
@@ -286,7 +300,7 @@ func retryUntilAnswered(ctx context.Context, ask func() error) error {
 }
 
 func clusterRemoveCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name:      "remove",
 		Usage:     "forget a broker that is gone for good",
 		ArgsUsage: "ID",
@@ -295,54 +309,57 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 			"kctl cluster remove 3",
 			"kctl cluster remove 3 --dry-run"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			ui.YesFlag(), cmdline.DryRunFlag(), &cli.BoolFlag{Name: "force", Usage: "although partitions have replicas there"},
-		}, admin.Flags()),
-		Action: func(c *cli.Context) error {
-			id, err := brokerArgument(c)
-			if err != nil {
-				return err
-			}
-			l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
-			if err != nil {
-				return err
-			}
-			defer closeClient()
-			b, closeIt, err := anyBroker(ctx, l)
-			if err != nil {
-				return err
-			}
-			defer closeIt()
-			q := private.RemoveRequest{Broker: id, Force: c.Bool("force"), DryRun: true}
-			a, err := private.Remove.Call(ctx, b, q)
-			if err = refusalError(err, a.Failure); err != nil {
-				return err
-			}
-			if c.Bool("dry-run") {
-				_, err := fmt.Fprintf(s.Out, "would remove broker %d with %d replicas\n", id, a.Replicas)
-				return err
-			}
-			loss := fmt.Sprintf("broker %d with %s", id, humanize.Count(a.Replicas, "replica"))
-			if err := s.Confirm(c, []string{loss}, strconv.Itoa(int(id))); err != nil {
-				return err
-			}
-			q.DryRun = false
-			ctx, cancel := l.WithTimeout(c) // the time to confirm does not count
-			defer cancel()
-			if err := removeBroker(ctx, l, q); err != nil {
-				return err
-			}
-			if a.Replicas > 0 {
-				s.Say("it is still a replica of %s; `kctl cluster decommission %d` replaces it, and lists what is lost",
-					humanize.Count(a.Replicas, "partition"), id)
-			}
-			_, err = fmt.Fprintf(s.Out, "broker %d is removed\n", id)
-			return err
-		},
+			&cli.BoolFlag{Name: "force", Usage: "although partitions have replicas there"},
+		}, output.Flags(), admin.Flags()),
+		Action: output.Narrated(s, brokerChangeColumns("replicas", "partitions that still name it as a replica",
+			"done; planned with --dry-run"), forgetBroker),
+	})
+}
+
+func forgetBroker(s *ui.Session, c *cli.Context) (*brokerChange, error) {
+	id, err := brokerArgument(c)
+	if err != nil {
+		return nil, err
 	}
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	b, closeIt, err := anyBroker(ctx, l)
+	if err != nil {
+		return nil, err
+	}
+	defer closeIt()
+	q := private.RemoveRequest{Broker: id, Force: c.Bool("force"), DryRun: true}
+	a, err := private.Remove.Call(ctx, b, q)
+	if err = refusalError(err, a.Failure); err != nil {
+		return nil, err
+	}
+	if c.Bool("dry-run") {
+		_, err := fmt.Fprintf(s.Out, "would remove broker %d with %d replicas\n", id, a.Replicas)
+		return &brokerChange{id, a.Replicas, "planned"}, err
+	}
+	loss := fmt.Sprintf("broker %d with %s", id, humanize.Count(a.Replicas, "replica"))
+	if err := s.Confirm(c, []string{loss}, strconv.Itoa(int(id))); err != nil {
+		return nil, err
+	}
+	q.DryRun = false
+	ctx, cancel := l.WithTimeout(c) // the time to confirm does not count
+	defer cancel()
+	if err := removeBroker(ctx, l, q); err != nil {
+		return nil, err
+	}
+	if a.Replicas > 0 {
+		s.Say("it is still a replica of %s; `kctl cluster decommission %d` replaces it, and lists what is lost",
+			humanize.Count(a.Replicas, "partition"), id)
+	}
+	_, err = fmt.Fprintf(s.Out, "broker %d is removed\n", id)
+	return &brokerChange{id, a.Replicas, "done"}, err
 }
 
 func clusterRecoverCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name:  "recover",
 		Usage: "rebuild the quorum from one broker's data when a majority of voters is permanently lost",
 		Description: cmdline.Describe("Works on the data of a broker that does not run. What only the lost voters knew is given up; it "+
@@ -351,12 +368,11 @@ func clusterRecoverCommand(s *ui.Session) *cli.Command {
 			"kctl cluster recover --data /var/lib/karst --dry-run",
 			"kctl cluster recover --data /var/lib/karst",
 			"kctl cluster recover --data /var/lib/karst --forget-promise"),
-		Flags: []cli.Flag{
+		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "data", Value: "./karst-data", Usage: "`DIRECTORY` of the broker, as --data of kctl serve"},
 			&cli.BoolFlag{Name: "forget-promise", Usage: "only cancel the agreement to form a cluster with brokers that are lost"},
-			ui.YesFlag(), cmdline.DryRunFlag(),
-		},
-		Action: func(c *cli.Context) error {
+		}, output.Flags()),
+		Action: recoverAction(s, func(c *cli.Context, result *recovered) error {
 			if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
 				return err
 			}
@@ -368,9 +384,9 @@ func clusterRecoverCommand(s *ui.Session) *cli.Command {
 				_, err = fmt.Fprintf(s.Out, "%s cluster %s\n", byDryRun(c, "would forget the promise to form", "forgot the promise to form"), cluster)
 				return err
 			}
-			return recoverQuorum(s, c)
-		},
-	}
+			return recoverQuorum(s, c, result)
+		}),
+	})
 }
 
 func byDryRun(c *cli.Context, would, did string) string {
@@ -380,15 +396,17 @@ func byDryRun(c *cli.Context, would, did string) string {
 	return did
 }
 
-func recoverQuorum(s *ui.Session, c *cli.Context) error {
+func recoverQuorum(s *ui.Session, c *cli.Context, result *recovered) error {
 	r, err := node.Recover(c.String("data"), true)
 	if err != nil {
 		return err
 	}
 	ui.Prose(s, fmt.Sprintf("broker %d becomes the only voter, with the metadata up to entry %d: %s, %s",
 		r.Server.Broker, r.Index, humanize.Count(r.Brokers, "broker"), humanize.Count(r.Topics, "topic")))
+	result.voter = new(int32(r.Server.Broker))
 	var losses []string
 	for _, g := range r.GivenUp {
+		result.givenUp = append(result.givenUp, int32(g.Broker))
 		losses = append(losses, fmt.Sprintf("the metadata of broker %d (%s), and what only it knew", g.Broker, g.ID))
 	}
 	for _, l := range losses {

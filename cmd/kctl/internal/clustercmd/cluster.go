@@ -157,7 +157,7 @@ func snapshotOnce(s *ui.Session, c *cli.Context) (health.Cluster, error) {
 }
 
 func clusterMembersCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:        "members",
 		Usage:       "list the brokers with their state and load",
 		ArgsUsage:   "[ID...]",
@@ -166,7 +166,7 @@ func clusterMembersCommand(s *ui.Session) *cli.Command {
 		Action: output.Listing(s, nodeColumns(), func(s *ui.Session, c *cli.Context) ([]health.Member, error) {
 			return listMembers(s, c)
 		}),
-	}
+	})
 }
 
 // listMembers returns all brokers, or those with the given ids.
@@ -191,7 +191,7 @@ func listMembers(s *ui.Session, c *cli.Context) ([]health.Member, error) {
 	rows := sn.Members()
 	for _, id := range ids {
 		if !slices.ContainsFunc(rows, func(r health.Member) bool { return r.ID == id }) {
-			return nil, unknownBroker(id)
+			return nil, admin.UnknownBroker(id)
 		}
 	}
 	if len(ids) > 0 {
@@ -208,10 +208,6 @@ func brokerID(text string) (int32, error) {
 	return int32(id), nil
 }
 
-func unknownBroker(id int32) error {
-	return &exit.Error{Status: exit.NotFound, Text: fmt.Sprintf("the cluster has no broker %d", id), Advice: "kctl cluster members lists them"}
-}
-
 // dialBroker connects to a broker at its registered address.
 func dialBroker(l *admin.Client, sn health.Cluster, id int32) (*kgo.Broker, func(), error) {
 	for _, b := range sn.Brokers {
@@ -224,7 +220,7 @@ func dialBroker(l *admin.Client, sn health.Cluster, id int32) (*kgo.Broker, func
 		}
 		return cl.SeedBrokers()[0], cl.Close, nil
 	}
-	return nil, nil, unknownBroker(id)
+	return nil, nil, admin.UnknownBroker(id)
 }
 
 func noController() error {

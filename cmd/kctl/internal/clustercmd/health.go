@@ -22,7 +22,7 @@ import (
 )
 
 func clusterHealthCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:  "health",
 		Usage: "exit with 0 if the cluster is healthy, else with 10 and one line per reason",
 		Description: cmdline.Describe("Healthy means that every broker, disk and replica does its work. With --wait it asks "+
@@ -34,44 +34,75 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.BoolFlag{Name: "wait", Usage: "wait until the cluster is healthy"},
 			&cli.IntFlag{Name: "brokers", Usage: "`N` brokers at least must be alive", Value: 1},
-		}, admin.Flags()),
-		Action: func(c *cli.Context) error {
-			if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
-				return err
-			}
-			l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing, admin.WithOwnVerdict)
-			if err != nil {
-				return err
-			}
-			defer closeClient()
-			return awaitHealth(ctx, s, c, l)
+		}, output.Flags(), admin.Flags()),
+		Action: output.Narrated(s, verdictColumns(), awaitHealth),
+	})
+}
+
+// verdict is the result of `kctl cluster health`.
+type verdict struct {
+	healthy  bool
+	findings []health.Finding
+	err      error // why the cluster could not be examined
+}
+
+func verdictColumns() []output.Column[verdict] {
+	return []output.Column[verdict]{
+		{Key: "healthy", Doc: "true if the exit status is 0", Value: func(v verdict) any { return v.healthy }},
+		{
+			Key: "findings", Doc: "the reasons and other warnings: severity, id, subject, evidence and fix",
+			Value: func(v verdict) any {
+				all := []output.Object{}
+				for _, f := range v.findings {
+					all = append(all, output.Object{
+						{Key: "severity", Value: string(f.Severity)},
+						{Key: "id", Value: f.ID},
+						{Key: "subject", Value: f.Subject},
+						{Key: "evidence", Value: f.Evidence},
+						{Key: "fix", Value: f.Fix},
+					})
+				}
+				return all
+			},
 		},
+		{Key: "error", Doc: "why the cluster could not be examined, else null", Value: func(v verdict) any {
+			if v.err == nil {
+				return nil
+			}
+			return exit.Text(v.err)
+		}},
 	}
 }
 
-func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client) error {
+func awaitHealth(s *ui.Session, c *cli.Context) (*verdict, error) {
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing, admin.WithOwnVerdict)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
 	for {
 		sn, err := admin.TakeSnapshot(ctx, l)
-		var reasons, shown []health.Finding
+		v := &verdict{err: err}
 		if err == nil {
-			reasons = healthReasons(sn, c.Int("brokers"))
-			shown = reasons
+			v.findings = healthReasons(sn, c.Int("brokers"))
+			v.healthy = len(v.findings) == 0
 			if !c.Bool("wait") {
-				shown = withOtherFindings(ctx, l, sn, reasons)
+				v.findings = withOtherFindings(ctx, l, sn, v.findings)
 			}
 		}
-		if err == nil && len(reasons) == 0 {
+		if v.healthy {
 			fmt.Fprintln(s.Out, "HEALTHY")
-			return printFindings(s.Stderr, ui.ReportWidth(s), shown) // scripts compare the standard output
+			return v, printFindings(s.Stderr, ui.ReportWidth(s), v.findings) // scripts compare the standard output
 		}
 		if !c.Bool("wait") {
-			return unhealthyError(s, shown, err)
+			return v, unhealthyError(s, v.findings, err)
 		}
 		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
 			if c.Context.Err() != nil {
-				return c.Context.Err()
+				return nil, c.Context.Err()
 			}
-			return &exit.Error{Status: exit.Timeout, Text: "not healthy in time", Err: unhealthyError(s, shown, err)}
+			err = unhealthyError(s, v.findings, err)
+			return v, &exit.Error{Status: exit.Timeout, Text: "not healthy in time", Err: err}
 		}
 	}
 }

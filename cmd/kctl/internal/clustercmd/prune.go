@@ -39,7 +39,7 @@ func brokerPruneCommand(s *ui.Session) *cli.Command {
 		{Key: "reason", Doc: "why the broker had not deleted it", Value: func(r prunedLog) any { return r.Reason }},
 		{Key: "path", Wide: true, Doc: "its directory on the broker", Value: func(r prunedLog) any { return r.Path }},
 	}
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name:      "prune",
 		Usage:     "delete the logs that a broker has set aside, or those of some topics",
 		ArgsUsage: "ID [TOPIC...]",
@@ -50,10 +50,9 @@ func brokerPruneCommand(s *ui.Session) *cli.Command {
 			"kctl broker prune 2 orders"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.BoolFlag{Name: "kept", Usage: "also those that hold a karst.keep file, as an import leaves them"},
-			ui.YesFlag(), cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, columns, prune),
-	}
+	})
 }
 
 func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
@@ -96,7 +95,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 		return rows, nil
 	}
 	if c.Bool("dry-run") {
-		s.Say("dry run: nothing changed")
+		s.SayDryRun()
 		return rows, nil
 	}
 	if err := s.Confirm(c, losses, strconv.Itoa(int(id))); err != nil {

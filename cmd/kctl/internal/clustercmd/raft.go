@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
@@ -50,7 +51,7 @@ func clusterRaftCommand(s *ui.Session) *cli.Command {
 		Name:  "raft",
 		Usage: "the metadata log's quorum",
 		Subcommands: []*cli.Command{
-			{
+			cmdline.Reports.Command(&cli.Command{
 				Name:        "list",
 				Usage:       "list its servers",
 				Description: cmdline.Describe("", "kctl cluster raft list", "kctl cluster raft list -o json"),
@@ -59,36 +60,57 @@ func clusterRaftCommand(s *ui.Session) *cli.Command {
 					sn, err := snapshotOnce(s, c)
 					return sn.Servers, err
 				}),
-			},
-			{
+			}),
+			cmdline.Changes.Command(&cli.Command{
 				Name:        "transfer",
 				Usage:       "let another voter be the controller",
 				Description: cmdline.Describe("", "kctl cluster raft transfer", "kctl cluster raft transfer --timeout 5s"),
-				Flags:       admin.Flags(),
-				Action:      s.Action(raftTransfer),
-			},
+				Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
+				Action:      output.Narrated(s, transferColumns(), raftTransfer),
+			}),
 		},
 	}
 }
 
-func raftTransfer(s *ui.Session, c *cli.Context) error {
+// transfer is the result of `kctl cluster raft transfer`.
+type transfer struct {
+	health.Cluster
+	status string
+}
+
+func transferColumns() []output.Column[transfer] {
+	return []output.Column[transfer]{
+		{Key: "controller", Doc: "the broker that is the controller now", Value: func(t transfer) any { return t.Controller }},
+		{Key: "term", Doc: "the term of its election", Value: func(t transfer) any { return t.Term }},
+		{Key: "status", Doc: "done; planned with --dry-run", Value: func(t transfer) any { return t.status }},
+	}
+}
+
+func raftTransfer(s *ui.Session, c *cli.Context) (*transfer, error) {
 	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer closeClient()
 	sn, err := admin.TakeSnapshot(ctx, l)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if sn.Controller < 0 {
-		return noController()
+		return nil, noController()
+	}
+	if len(sn.Voters()) < 2 {
+		return nil, &exit.Error{Status: exit.Precondition, Text: "no other voter can become the controller"}
+	}
+	if c.Bool("dry-run") {
+		_, err = fmt.Fprintf(s.Out, "controller %d would hand over to another voter\n", sn.Controller)
+		return &transfer{sn, "planned"}, err
 	}
 	if sn, err = transferController(ctx, l, sn); err != nil {
-		return err
+		return nil, err
 	}
 	_, err = fmt.Fprintf(s.Out, "controller %d (term %d)\n", sn.Controller, sn.Term)
-	return err
+	return &transfer{sn, "done"}, err
 }
 
 // transferController makes the controller hand its leadership to another broker, and returns the

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops/health"
@@ -20,7 +21,7 @@ import (
 )
 
 func clusterRotateCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "rotate", Usage: "replace the cluster port's authority or the gossip key, without a restart",
 		ArgsUsage: "ca|gossip-key add|use|drop|check",
 		Description: cmdline.Describe("The steps are add (brokers also accept a new one), use, and drop (brokers "+
@@ -31,66 +32,95 @@ func clusterRotateCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "dir", Value: "certs", Usage: "`DIRECTORY` of the authorities and of everything they issue"},
 			&cli.BoolFlag{Name: "force", Usage: "do not ask the brokers; one that is two steps behind is cut off"},
-		}, admin.Flags()),
-		Action: func(c *cli.Context) error { return rotate(s, c) },
+		}, output.Flags(), admin.Flags()),
+		Action: output.Narrated(s, rotationColumns(), rotate),
+	})
+}
+
+// rotationStep is the result of `kctl cluster rotate`.
+type rotationStep struct {
+	dirs         []string
+	next, status string
+}
+
+func rotationColumns() []output.Column[rotationStep] {
+	return []output.Column[rotationStep]{
+		{
+			Key: "directories", Doc: "the directories to copy to their brokers",
+			Value: func(r rotationStep) any { return output.NotNil(r.dirs) },
+		},
+		{
+			Key: "next_step", Doc: "the step that follows this one; null: the rotation is finished",
+			Value: func(r rotationStep) any { return output.TextOrNull(r.next) },
+		},
+		{
+			Key: "status", Doc: "done; planned with --dry-run; unchanged after check",
+			Value: func(r rotationStep) any { return r.status },
+		},
 	}
 }
 
-func rotate(s *ui.Session, c *cli.Context) error {
+func rotate(s *ui.Session, c *cli.Context) (*rotationStep, error) {
 	steps := []string{"add", "use", "drop", "check"}
 	what, step, dir := c.Args().Get(0), c.Args().Get(1), c.String("dir")
 	name := map[string]string{"ca": clusterCAKey, "gossip-key": gossipKey}[what]
 	switch {
 	case c.NArg() != 2 || name == "" || !slices.Contains(steps, step):
-		return exit.Usagef("give ca or gossip-key, and then add, use, drop or check")
+		return nil, exit.Usagef("give ca or gossip-key, and then add, use, drop or check")
 	case step == "check" && c.Bool("force"):
-		return exit.Usagef("check asks the brokers, and --force forbids that")
+		return nil, exit.Usagef("check asks the brokers, and --force forbids that")
 	}
 	// A broker's own directory has a gossip key too.
 	_, err := readSecret(dir, clusterCAKey)
 	if errors.Is(err, fs.ErrNotExist) {
-		return &exit.Error{
+		return nil, &exit.Error{
 			Status: exit.Precondition, Text: dir + " has no " + clusterCAKey,
 			Advice: "give --dir the directory that `kctl cluster certs` has made",
 		}
 	}
 	state, err := readSecret(dir, name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	command := func(step string) string { return "`kctl cluster rotate " + what + " " + step + "`" }
 	due := state.nextStep()
 	repeated := steps[(slices.Index(steps, step)+1)%3] == due
 	if step != "check" && step != due && !repeated {
-		return &exit.Error{Status: exit.Precondition, Text: "the next step is " + due, Advice: "run " + command(due)}
+		return nil, &exit.Error{Status: exit.Precondition, Text: "the next step is " + due, Advice: "run " + command(due)}
 	}
 	if (step == "check" || step == due) && !c.Bool("force") {
 		if err := awaitBrokers(s, c, state); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	switch {
 	case step == "check" && due == "add":
 		fmt.Fprintf(s.Out, "every broker uses %s and accepts no other\n", state.path)
-		return nil
+		return &rotationStep{status: "unchanged"}, nil
 	case step == "check":
 		fmt.Fprintf(s.Out, "the rotation is not finished; every broker is ready for %s\n", command(due))
-		return nil
+		return &rotationStep{next: due, status: "unchanged"}, nil
+	case c.Bool("dry-run"):
+		dirs := state.brokerDirs()
+		fmt.Fprintln(s.Out, strings.Join(dirs, "\n"))
+		s.Say("dry run: nothing changed; the step %s would change these directories", step)
+		return &rotationStep{dirs, steps[slices.Index(steps, step)+1], "planned"}, nil
 	case step == due:
 		if err := state.performNextStep(s.Now()); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	if state, err = readSecret(dir, name); err != nil {
-		return err
+		return nil, err
 	}
 	dirs, err := state.writeToBrokerDirs(s.Now())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	fmt.Fprintln(s.Out, strings.Join(dirs, "\n"))
-	s.Say("copy these directories to their brokers, then run %s", command(steps[slices.Index(steps, step)+1]))
-	return nil
+	next := steps[slices.Index(steps, step)+1]
+	s.Say("copy these directories to their brokers, then run %s", command(next))
+	return &rotationStep{dirs, next, "done"}, nil
 }
 
 // awaitBrokers waits until every registered broker reports that it uses the secret's current files.

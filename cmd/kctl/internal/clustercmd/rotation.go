@@ -120,6 +120,16 @@ func (s secret) fileForBrokers() (file []byte, ring private.KeyRing, err error) 
 	return file, ring, nil
 }
 
+// brokerDirs returns the brokers' directories beside the secret.
+func (s secret) brokerDirs() (dirs []string) {
+	root := filepath.Dir(s.path)
+	found, _ := fs.Glob(os.DirFS(root), "*/"+gossipKey) // the pattern is valid
+	for _, name := range found {
+		dirs = append(dirs, filepath.Join(root, filepath.Dir(name)))
+	}
+	return dirs
+}
+
 // writeToBrokerDirs writes the secret's current state into each broker's directory, and returns
 // those directories.
 func (s secret) writeToBrokerDirs(now time.Time) (dirs []string, err error) {
@@ -128,9 +138,7 @@ func (s secret) writeToBrokerDirs(now time.Time) (dirs []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	found, _ := fs.Glob(os.DirFS(root), "*/"+gossipKey) // the pattern is valid
-	for _, name := range found {
-		dir := filepath.Join(root, filepath.Dir(name))
+	for _, dir := range s.brokerDirs() {
 		if s.isCA() {
 			err = errors.Join(vfs.WriteUserFile(filepath.Join(dir, "cluster-ca.pem"), file, 0o644, 0o755), s.reissue(dir, now))
 		} else {

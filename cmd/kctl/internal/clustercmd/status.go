@@ -16,8 +16,8 @@ import (
 func clusterStatusCommand(s *ui.Session) *cli.Command {
 	cols := nodeColumns("id", "address", "rack", "state", "voter", "leaders", "replicas", "disk", "uptime_ms", "version",
 		"supported_level", "cluster_level", "bytes")
-	return &cli.Command{
-		Name:  "status",
+	return cmdline.Reports.Command(&cli.Command{
+		Name: "status", Aliases: []string{"describe"},
 		Usage: "show the cluster: its controller, its brokers, its partitions",
 		Description: cmdline.Describe("Says what the brokers that answer know. Without a controller that may be old, and it says so. "+
 			"During an upgrade it names the brokers that hold the cluster level back. A narrow terminal gets fewer columns; -o wide shows all.",
@@ -30,7 +30,7 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 				return err
 			}
 			if p.Format == "schema" {
-				return output.PrintSchema(p, cols)
+				return output.PrintSchema(p, append(cols, clusterColumns(health.Cluster{})...))
 			}
 			if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
 				return err
@@ -49,7 +49,7 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 				return err
 			}
 			if !p.IsTable() {
-				return output.PrintRows(p, cols, sn.Members())
+				return output.PrintRows(p, append(cols, clusterColumns(sn)...), sn.Members())
 			}
 			if err := printStatus(s, sn, p, cols); err != nil {
 				return err
@@ -59,6 +59,37 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 				fmt.Fprintln(s.Out, ui.Wrap("", note, ui.ReportWidth(s)))
 			}
 			return nil
+		},
+	})
+}
+
+// clusterColumns are the facts about the whole cluster. Scripts read the status as a list of
+// brokers, so each row repeats them.
+func clusterColumns(sn health.Cluster) []output.Column[health.Member] {
+	count := func(n int) any {
+		if n == 0 && sn.Controller < 0 {
+			return nil
+		}
+		return n
+	}
+	x := sn.Partitions
+	partitions := output.Object{
+		{Key: "total", Value: x.Total},
+		{Key: "leaderless", Value: count(x.Leaderless)},
+		{Key: "under_replicated", Value: count(x.UnderReplicated)},
+		{Key: "under_min_isr", Value: count(x.UnderMinISR)},
+		{Key: "moving", Value: x.Moving},
+	}
+	return []output.Column[health.Member]{
+		{Key: "cluster_id", Doc: "the cluster's id", Value: func(health.Member) any { return sn.ClusterID }},
+		{
+			Key: "controller", Doc: "the broker that is the cluster's controller; null: none",
+			Value: func(health.Member) any { return output.Known(int64(sn.Controller)) },
+		},
+		{
+			Key: "cluster_partitions", Value: func(health.Member) any { return partitions },
+			Doc: "counts for the whole cluster: total, leaderless, under_replicated, under_min_isr and moving; " +
+				"without a controller, a 0 that proves nothing is null",
 		},
 	}
 }

@@ -49,14 +49,6 @@ func FlagSet(own []cli.Flag, groups ...[]cli.Flag) []cli.Flag {
 	return slices.Concat(append([][]cli.Flag{own}, groups...)...)
 }
 
-func DryRunFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "dry-run", Usage: "show the plan and change nothing"}
-}
-
-func NoWaitFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "no-wait", Usage: "do not wait until every live broker shows the change"}
-}
-
 func ConfigFlag() cli.Flag {
 	return &cli.StringSliceFlag{
 		Name: "config", Aliases: []string{"c"}, Usage: "`KEY=VALUE`: a setting of the topic; values may carry units (7d, 512MiB); repeatable",
@@ -68,13 +60,4 @@ func Status(dryRun bool) string {
 		return "planned"
 	}
 	return "done"
-}
-
-// CheckDryRun refuses --yes together with --dry-run. It is for commands that are dry runs unless
-// --yes is given.
-func CheckDryRun(c *cli.Context) error {
-	if c.Bool("yes") && c.Bool("dry-run") {
-		return exit.Usagef("--yes and --dry-run contradict each other")
-	}
-	return nil
 }

@@ -70,6 +70,9 @@ func (inv Invocation) fixFlagValues(set *flag.FlagSet, names []string) error {
 
 // Run runs the action of the command that c holds.
 func Run(c *cli.Context) error {
+	if err := settleFlags(c); err != nil {
+		return err
+	}
 	if before := c.Command.Before; before != nil {
 		if err := before(c); err != nil {
 			return err

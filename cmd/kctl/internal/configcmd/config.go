@@ -34,8 +34,9 @@ func Command(s *ui.Session) *cli.Command {
 }
 
 func configGetCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "get",
+		Aliases:   []string{"describe"},
 		Usage:     "show settings and where each comes from",
 		ArgsUsage: admin.ResourceUsage + "  [KEY...]",
 		Description: cmdline.Describe("",
@@ -48,7 +49,7 @@ func configGetCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "changed", Usage: "only explicit settings, no defaults"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, configview.ConfigColumns(), configGet),
-	}
+	})
 }
 
 func configGet(s *ui.Session, c *cli.Context) ([]ops.ConfigRow, error) {
@@ -82,7 +83,7 @@ func configGet(s *ui.Session, c *cli.Context) ([]ops.ConfigRow, error) {
 }
 
 func configSetCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name:      "set",
 		Usage:     "change settings",
 		ArgsUsage: admin.ResourceUsage + "  KEY=VALUE...",
@@ -90,9 +91,9 @@ func configSetCommand(s *ui.Session) *cli.Command {
 			"kctl config set topic orders retention.ms=7d max.message.bytes=2MiB",
 			"kctl config set broker default log.retention.ms=3d --dry-run",
 			"kctl config set broker 1 log.cleaner.threads=2"),
-		Flags:  cmdline.FlagSet([]cli.Flag{cmdline.DryRunFlag(), cmdline.NoWaitFlag()}, output.Flags(), admin.Flags()),
+		Flags:  cmdline.FlagSet([]cli.Flag{cmdline.NoWaitFlag()}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, configview.AlterationColumns(), configSet),
-	}
+	})
 }
 
 func configSet(s *ui.Session, c *cli.Context) ([]ops.Alteration, error) {
@@ -116,16 +117,16 @@ func configSet(s *ui.Session, c *cli.Context) ([]ops.Alteration, error) {
 }
 
 func configUnsetCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name:      "unset",
 		Usage:     "reset settings to their defaults",
 		ArgsUsage: admin.ResourceUsage + "  KEY...",
 		Description: cmdline.Describe("",
 			"kctl config unset topic orders retention.ms",
 			"kctl config unset broker default log.retention.ms --dry-run"),
-		Flags:  cmdline.FlagSet([]cli.Flag{cmdline.DryRunFlag(), cmdline.NoWaitFlag()}, output.Flags(), admin.Flags()),
+		Flags:  cmdline.FlagSet([]cli.Flag{cmdline.NoWaitFlag()}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, configview.AlterationColumns(), configUnset),
-	}
+	})
 }
 
 func configUnset(s *ui.Session, c *cli.Context) ([]ops.Alteration, error) {
@@ -147,7 +148,7 @@ func configListCommand(s *ui.Session) *cli.Command {
 	cols := slices.Concat([]output.Column[ops.ConfigRow]{
 		{Key: "resource", Doc: "whose setting it is", Value: func(r ops.ConfigRow) any { return r.Resource.String() }},
 	}, configview.ConfigColumns())
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:  "list",
 		Usage: "list every setting in the cluster that is not a default",
 		Description: cmdline.Describe("",
@@ -155,7 +156,7 @@ func configListCommand(s *ui.Session) *cli.Command {
 			"kctl config list -o jsonl"),
 		Flags:  cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, cols, configList),
-	}
+	})
 }
 
 func configList(s *ui.Session, c *cli.Context) ([]ops.ConfigRow, error) {

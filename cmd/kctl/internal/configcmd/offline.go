@@ -44,7 +44,7 @@ func optionColumns() []output.Column[config.Option] {
 }
 
 func ExplainCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "explain",
 		Usage:     "explain settings, offline",
 		ArgsUsage: "[KEY...]",
@@ -54,7 +54,7 @@ func ExplainCommand(s *ui.Session) *cli.Command {
 			"kctl config explain -o jsonl"),
 		Flags:  output.Flags(),
 		Action: s.Action(configExplain),
-	}
+	})
 }
 
 func configExplain(s *ui.Session, c *cli.Context) error {
@@ -146,7 +146,7 @@ func configValidateCommand(s *ui.Session) *cli.Command {
 			return e.Reason
 		}},
 	}
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "validate",
 		Usage:     "check a server.properties file, offline",
 		ArgsUsage: "FILE | -",
@@ -158,7 +158,7 @@ func configValidateCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "strict", Usage: "an unknown key is an error too"},
 		}, output.Flags()),
 		Action: output.Listing(s, cols, configValidate),
-	}
+	})
 }
 
 func configValidate(s *ui.Session, c *cli.Context) ([]settings.Entry, error) {

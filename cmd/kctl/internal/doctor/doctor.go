@@ -100,7 +100,7 @@ func Command(s *ui.Session) *cli.Command {
 	for _, c := range localChecks() {
 		list = append(list, "  "+c.id+": "+c.doc)
 	}
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name: "doctor", ArgsUsage: "[FILE]",
 		Usage: "find out what is wrong with a cluster or a host, and what to do",
 		Description: cmdline.Describe("Exits with 10 when something is critical or a warning. With --data it also looks at this machine, as "+
@@ -136,7 +136,7 @@ func Command(s *ui.Session) *cli.Command {
 			}
 			return err
 		},
-	}
+	})
 }
 
 // formatFinding formats a finding for a terminal.

@@ -193,6 +193,7 @@ var Codes = map[int16]Code{
 	91:  {NotFound, ""},
 	93:  {Usage, ""},
 	100: {NotFound, "the topic was deleted, and perhaps recreated under the same name"},
+	105: {NotFound, "`kctl txn list` shows the transactional ids"},
 	117: {Usage, ""},
 }
 
@@ -249,7 +250,8 @@ func Statuses() []struct {
 		{Denied, "not authorised"},
 		{Timeout, "timeout, or nobody to reach"},
 		{Precondition, "something else has to be done first"},
-		{Unhealthy, "unhealthy: data is damaged"},
+		{Unhealthy, "a check has found a fault"},
+		{Changes, "a dry run with --detailed-exitcode has found something to do"},
 		{Interrupted, "interrupted"},
 	}
 }
@@ -258,4 +260,10 @@ func Statuses() []struct {
 func IsDenied(err error) bool {
 	status, _ := Classify(err)
 	return status == Denied
+}
+
+// IsNotFound reports whether err says that a name does not exist.
+func IsNotFound(err error) bool {
+	status, _ := Classify(err)
+	return status == NotFound
 }

@@ -32,7 +32,7 @@ func LogCommand(s *ui.Session) *cli.Command {
 }
 
 func logDumpCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Special.Command(&cli.Command{
 		Name:      "dump",
 		Usage:     "print the contents of a partition's file",
 		ArgsUsage: "FILE | DIRECTORY...",
@@ -50,7 +50,7 @@ func logDumpCommand(s *ui.Session) *cli.Command {
 			output.ColorFlag(),
 		},
 		Action: s.Action(logDump),
-	}
+	})
 }
 
 // dumper prints the entries of log files for `kctl log dump`, one file after the other.

@@ -78,7 +78,7 @@ func verdictColumns() []output.Column[verifyResult] {
 }
 
 func storageVerifyCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "verify",
 		Usage:     "read every file and report damage, without changing anything",
 		ArgsUsage: "[DIRECTORY...]",
@@ -96,7 +96,7 @@ func storageVerifyCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "strict", Usage: "exit status 10 also for files that a start rebuilds"},
 		}, output.Flags()),
 		Action: output.Listing(s, verdictColumns(), storageVerify),
-	}
+	})
 }
 
 func storageVerify(s *ui.Session, c *cli.Context) ([]verifyResult, error) {

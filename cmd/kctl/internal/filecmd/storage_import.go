@@ -48,7 +48,7 @@ func importColumns() []output.Column[inspect.ImportedTopic] {
 }
 
 func storageImportCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name:      "import",
 		Usage:     "copy the log directories of a stopped Apache Kafka broker into a new data directory",
 		ArgsUsage: "KAFKA_LOG_DIR...",
@@ -66,7 +66,7 @@ func storageImportCommand(s *ui.Session) *cli.Command {
 		}, output.Flags()),
 		Before: refuseOnWindows,
 		Action: output.Listing(s, importColumns(), storageImport),
-	}
+	})
 }
 
 func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, error) {
@@ -97,8 +97,10 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 	switch {
 	case plan == nil:
 		return nil, err
-	case err != nil || c.Bool("dry-run"):
+	case err != nil:
 		return plan.Found.Topics, err
+	case c.Bool("dry-run"):
+		return plan.Found.Topics, refuseFilled(to)
 	}
 	if err := copyLogs(c, plan, from, to); err != nil {
 		return nil, err
@@ -122,13 +124,21 @@ func serveCommandLine(c *cli.Context, logDir string) string {
 	return line
 }
 
-func copyLogs(c *cli.Context, plan *migrate.Plan, from []string, to string) error {
+// refuseFilled fails unless the directory for the copy is empty or absent.
+func refuseFilled(to string) error {
 	old, err := os.ReadDir(to)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if len(old) > 0 {
 		return &exit.Error{Status: exit.Precondition, Text: to + " is not empty", Advice: "name a --data that does not exist yet"}
+	}
+	return nil
+}
+
+func copyLogs(c *cli.Context, plan *migrate.Plan, from []string, to string) error {
+	if err := refuseFilled(to); err != nil {
+		return err
 	}
 	if err := os.MkdirAll(to, 0o750); err != nil {
 		return err

@@ -42,7 +42,7 @@ func repairColumns() []output.Column[repairedRange] {
 }
 
 func storageRepairCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name:      "repair",
 		Usage:     "discard the damaged records of logs that have no other copy",
 		ArgsUsage: "[DIRECTORY...]",
@@ -56,11 +56,10 @@ func storageRepairCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringSliceFlag{Name: "data", Usage: "`DIRECTORY` to repair; repeatable (default: karst-data)"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "show what would be discarded, and change nothing"},
-			ui.YesFlag(),
 		}, output.Flags()),
 		Before: refuseOnWindows,
 		Action: output.Listing(s, repairColumns(), storageRepair),
-	}
+	})
 }
 
 func storageRepair(s *ui.Session, c *cli.Context) ([]repairedRange, error) {

@@ -47,7 +47,7 @@ func groupChangeColumns(partitions bool) []output.Column[groupChange] {
 }
 
 func groupDeleteCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name:      "delete",
 		Usage:     "delete groups and their offsets",
 		ArgsUsage: "GROUP...",
@@ -56,11 +56,10 @@ func groupDeleteCommand(s *ui.Session) *cli.Command {
 			"kctl group delete billing --dry-run",
 			"kctl group delete billing --if-exists --yes"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			ui.YesFlag(), cmdline.DryRunFlag(),
 			&cli.BoolFlag{Name: "if-exists", Usage: "no error when there is no such group"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, groupChangeColumns(false), groupDelete),
-	}
+	})
 }
 
 func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
@@ -83,6 +82,11 @@ func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	}
 	if c.Bool("dry-run") {
 		return planDelete(ctx, l, names, c.Bool("if-exists"))
+	}
+	if !c.Bool("yes") { // there is nothing to ask about groups that do not exist
+		if planned, err := planDelete(ctx, l, names, c.Bool("if-exists")); len(planned) == 0 && exit.IsNotFound(err) {
+			return nil, err
+		}
 	}
 	if err := s.Confirm(c, losses, names[0]); err != nil {
 		return nil, err
@@ -128,7 +132,7 @@ func planDelete(ctx context.Context, l *admin.Client, names []string, ifExists b
 }
 
 func groupDeleteOffsetsCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name:      "delete-offsets",
 		Usage:     "delete a group's offsets of topics",
 		ArgsUsage: "GROUP",
@@ -137,10 +141,9 @@ func groupDeleteOffsetsCommand(s *ui.Session) *cli.Command {
 			"kctl group delete-offsets billing --topic orders:0,1 --yes"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringSliceFlag{Name: "topic", Usage: "`TOPIC[:P,P]`; repeatable"},
-			ui.YesFlag(), cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, groupChangeColumns(true), groupDeleteOffsets),
-	}
+	})
 }
 
 func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {

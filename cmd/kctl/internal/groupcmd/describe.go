@@ -159,7 +159,7 @@ func summary(g *groupops.ConsumerGroup) []string {
 }
 
 func groupDescribeCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "describe",
 		Usage:     "show groups with their offsets, lag and time lag",
 		ArgsUsage: "GROUP...",
@@ -176,7 +176,7 @@ func groupDescribeCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "history", Usage: "also the last rebalances and why they came; Karst's coordinators remember them"},
 		}, output.Flags(), admin.Flags()),
 		Action: s.Action(groupDescribe),
-	}
+	})
 }
 
 func groupDescribe(s *ui.Session, c *cli.Context) error {
@@ -252,7 +252,7 @@ func printGroup(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup, mem
 }
 
 func groupWatchCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "watch",
 		Usage:     "show a group again and again, with the rate at which it reads",
 		ArgsUsage: "GROUP",
@@ -264,7 +264,7 @@ func groupWatchCommand(s *ui.Session) *cli.Command {
 			&cli.IntFlag{Name: "num", Aliases: []string{"n"}, Usage: "stop after `N` looks (default: go on until Ctrl-C)"},
 		}, output.Flags(), admin.Flags()),
 		Action: s.Action(groupWatch),
-	}
+	})
 }
 
 func groupWatch(s *ui.Session, c *cli.Context) error {
@@ -336,7 +336,7 @@ func printWatchSample(s *ui.Session, p *output.Printer, g *groupops.ConsumerGrou
 }
 
 func groupWaitCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "wait",
 		Usage:     "wait until a group has caught up, or is in a state",
 		ArgsUsage: "GROUP",
@@ -352,7 +352,7 @@ func groupWaitCommand(s *ui.Session) *cli.Command {
 			&cli.IntFlag{Name: "members", Usage: "with at least `N` members"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, groupColumns(), groupWait),
-	}
+	})
 }
 
 func groupWait(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) {

@@ -17,7 +17,7 @@ import (
 )
 
 func groupExportCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "export",
 		Usage:     "write the offsets of groups, to be read by import",
 		ArgsUsage: "GROUP...",
@@ -34,7 +34,7 @@ func groupExportCommand(s *ui.Session) *cli.Command {
 			}
 			return output.Listing(s, offsetColumns(), groupExport)(c)
 		},
-	}
+	})
 }
 
 func offsetColumns() []output.Column[groupops.SavedOffset] {
@@ -92,7 +92,7 @@ func groupExport(s *ui.Session, c *cli.Context) ([]groupops.SavedOffset, error) 
 }
 
 func groupImportCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Plans.Command(&cli.Command{
 		Name:      "import",
 		Usage:     "give groups the offsets of an export; a dry run unless --yes is given",
 		ArgsUsage: "[GROUP]",
@@ -105,17 +105,15 @@ func groupImportCommand(s *ui.Session) *cli.Command {
 			"kctl group import billing-copy --file offsets.jsonl --yes"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "file", Usage: "read `FILE` instead of stdin (- is stdin)"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "say what would happen, change nothing (the default)"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, slices.Concat([]output.Column[groupops.OffsetMove]{
 			{Key: "group", Doc: "the group", Value: func(m groupops.OffsetMove) any { return m.Group }},
 		}, moveColumns()), groupImport),
-	}
+	})
 }
 
 func groupImport(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
-	if err := cmp.Or(cmdline.NeedArgs(c, 0, 1, "group"), cmdline.CheckDryRun(c)); err != nil {
+	if err := cmdline.NeedArgs(c, 0, 1, "group"); err != nil {
 		return nil, err
 	}
 	file, err := offsetsfile.Read(s, cmp.Or(c.String("file"), "-"))

@@ -116,7 +116,7 @@ func countOrNothing(n *int64) string {
 }
 
 func groupListCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "list",
 		Usage:     "list groups with their lag",
 		ArgsUsage: "[GROUP...]",
@@ -129,7 +129,7 @@ func groupListCommand(s *ui.Session) *cli.Command {
 			&cli.StringSliceFlag{Name: "type", Usage: "only groups of `TYPE`: classic, consumer, share, streams; repeatable"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, groupColumns(), groupList),
-	}
+	})
 }
 
 func groupList(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) {
@@ -193,7 +193,7 @@ func memberColumns() []output.Column[groupops.GroupMember] {
 }
 
 func groupMembersCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "members",
 		Usage:     "list the members of groups and what they have",
 		ArgsUsage: "GROUP...",
@@ -217,5 +217,5 @@ func groupMembersCommand(s *ui.Session) *cli.Command {
 			}
 			return out, err
 		}),
-	}
+	})
 }

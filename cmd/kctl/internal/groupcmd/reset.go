@@ -75,7 +75,7 @@ func valueOrZero(n *int64) int64 {
 }
 
 func groupResetCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Plans.Command(&cli.Command{
 		Name:      "reset",
 		Usage:     "move the offsets of a group; a dry run unless --yes is given",
 		ArgsUsage: "GROUP",
@@ -92,11 +92,9 @@ func groupResetCommand(s *ui.Session) *cli.Command {
 			&cli.StringSliceFlag{Name: "topic", Usage: "only `TOPIC[:P,P]`; repeatable"},
 			&cli.BoolFlag{Name: "all-topics", Usage: "every partition that the group has an offset of (the default)"},
 			&cli.BoolFlag{Name: "allow-new-topics", Usage: "also partitions that the group has no offset of"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "say what would happen, change nothing (the default)"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, moveColumns(), groupReset),
-	}
+	})
 }
 
 func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
@@ -105,9 +103,6 @@ func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 	}
 	if c.String("to") == "" {
 		return nil, exit.Usagef("missing --to: %s", groupops.TargetGrammar)
-	}
-	if err := cmdline.CheckDryRun(c); err != nil {
-		return nil, err
 	}
 	only, err := admin.ParseTopicPartitions(c.StringSlice("topic"))
 	if err != nil {

@@ -77,7 +77,7 @@ Register-ArgumentCompleter -Native -CommandName kctl -ScriptBlock {
 
 func CompletionCommand(s *ui.Session) *cli.Command {
 	shells := slices.Sorted(maps.Keys(completionScripts))
-	return &cli.Command{
+	return cmdline.Special.Command(&cli.Command{
 		Name:      "completion",
 		Usage:     "print the script that completes commands, flags, topics and settings in a shell",
 		ArgsUsage: strings.Join(shells, " | "),
@@ -95,7 +95,7 @@ func CompletionCommand(s *ui.Session) *cli.Command {
 			_, err := s.Out.WriteString(script)
 			return err
 		},
-	}
+	})
 }
 
 // candidate is one possible completion.

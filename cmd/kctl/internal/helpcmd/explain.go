@@ -41,7 +41,7 @@ func explainErrorCommand(s *ui.Session) *cli.Command {
 		{Key: "meaning", Doc: "what it says", Value: func(e *kerr.Error) any { return e.Description }},
 		{Key: "advice", Doc: "what to do", Head: "-", Value: func(e *kerr.Error) any { return exit.Codes[e.Code].Advice }},
 	}
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "error",
 		Usage:     "explain Kafka's error codes",
 		ArgsUsage: "[CODE | NAME]...",
@@ -65,7 +65,7 @@ func explainErrorCommand(s *ui.Session) *cli.Command {
 			}
 			return output.Listing(s, cols, func(*ui.Session, *cli.Context) ([]*kerr.Error, error) { return found, nil })(c)
 		},
-	}
+	})
 }
 
 func explainCode(s *ui.Session, e *kerr.Error) {
@@ -91,7 +91,7 @@ func explainAPICommand(s *ui.Session) *cli.Command {
 		{Key: "name", Doc: "its name", Value: func(a apiRow) any { return a.name }},
 		{Key: "newest", Right: true, Doc: "the newest version this kctl can speak", Value: func(a apiRow) any { return a.newest }},
 	}
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "api",
 		Usage:     "name the request types of the protocol",
 		ArgsUsage: "[KEY | NAME]...",
@@ -117,7 +117,7 @@ func explainAPICommand(s *ui.Session) *cli.Command {
 			}
 			return out, nil
 		}),
-	}
+	})
 }
 
 func wantsAPI(words []string, a apiRow) bool {

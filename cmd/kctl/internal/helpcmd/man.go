@@ -17,7 +17,7 @@ import (
 )
 
 func ManCommand(s *ui.Session, commands func(*ui.Session) []*cli.Command) *cli.Command {
-	return &cli.Command{
+	return cmdline.Special.Command(&cli.Command{
 		Name:      "man",
 		Usage:     "print a man page, or write all of them into a directory",
 		ArgsUsage: "[COMMAND] | --dir DIR",
@@ -49,7 +49,7 @@ func ManCommand(s *ui.Session, commands func(*ui.Session) []*cli.Command) *cli.C
 			writeManPage(s.Out, s.Build, tree[i])
 			return nil
 		},
-	}
+	})
 }
 
 func writeManPages(dir string, build ui.Build, tree []*cli.Command) error {

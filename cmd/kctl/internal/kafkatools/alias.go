@@ -110,7 +110,7 @@ func Commands(s *ui.Session) []*cli.Command {
 				c.Flags = append(c.Flags, &cli.StringSliceFlag{Name: o.name, Usage: o.doc})
 			}
 		}
-		out = append(out, c)
+		out = append(out, cmdline.Special.Command(c))
 	}
 	return out
 }

@@ -17,7 +17,7 @@ var rules string
 // Command is `kctl metrics`.
 func Command(s *ui.Session) *cli.Command {
 	printer := func(name, usage, text, file string, write func(io.Writer) error) *cli.Command {
-		return &cli.Command{
+		return cmdline.Special.Command(&cli.Command{
 			Name: name, Usage: usage,
 			Description: cmdline.Describe(text, "kctl metrics "+name, "kctl metrics "+name+" > "+file),
 			Action: func(c *cli.Context) error {
@@ -26,7 +26,7 @@ func Command(s *ui.Session) *cli.Command {
 				}
 				return write(s.Out)
 			},
-		}
+		})
 	}
 	return &cli.Command{
 		Name:  "metrics",

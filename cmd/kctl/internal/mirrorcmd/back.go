@@ -22,7 +22,7 @@ import (
 )
 
 func backCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "back", Usage: "undo a cut-over: send the new records and the offsets of groups to the source",
 		ArgsUsage: "NAME",
 		Description: cmdline.Describe("Stop the producers and consumers first. The topics become read-only here, the "+
@@ -35,11 +35,11 @@ func backCommand(s *ui.Session) *cli.Command {
 			"kctl mirror back old",
 			"kctl mirror back old --topics clicks --cancel"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			topicsFlag(), cmdline.DryRunFlag(),
+			topicsFlag(),
 			&cli.BoolFlag{Name: "cancel", Usage: "open the topics for writes here again; what was sent stays at the source"},
 		}, sourceFlags(), output.Flags(), admin.Flags()),
 		Action: output.Listing(s, backColumns(), withTargetCluster(runMirrorBack)),
-	}
+	})
 }
 
 type backRow struct {

@@ -85,34 +85,34 @@ func (ch change) report(s *ui.Session, changed private.MirrorChanged) []topicCha
 }
 
 func pauseCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "pause", Usage: "stop copying for a while; the topics stay read-only", ArgsUsage: "NAME",
 		Description: cmdline.Describe("Records that the source deletes meanwhile are never copied.",
 			"kctl mirror pause old", "kctl mirror pause old --topics clicks"),
-		Flags:  cmdline.FlagSet([]cli.Flag{topicsFlag(), cmdline.DryRunFlag()}, output.Flags(), admin.Flags()),
+		Flags:  cmdline.FlagSet([]cli.Flag{topicsFlag()}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, topicChangeColumns(), changeAction(private.MirrorPause, sendChange)),
-	}
+	})
 }
 
 func resumeCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "resume", Usage: "go on copying after a pause", ArgsUsage: "NAME",
 		Description: cmdline.Describe("A topic that you have deleted here after its copy ended is copied anew.",
 			"kctl mirror resume old", "kctl mirror resume old --topics clicks"),
-		Flags:  cmdline.FlagSet([]cli.Flag{topicsFlag(), cmdline.DryRunFlag()}, output.Flags(), admin.Flags()),
+		Flags:  cmdline.FlagSet([]cli.Flag{topicsFlag()}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, topicChangeColumns(), changeAction(private.MirrorResume, sendChange)),
-	}
+	})
 }
 
 func deleteCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name: "delete", Usage: "forget a mirror and its secrets; the topics stay", ArgsUsage: "NAME",
 		Description: cmdline.Describe("The copy of each topic must have ended, by a cut-over or a failover. "+
 			"Afterwards there is no way back with this mirror, and a frozen source stays frozen.",
 			"kctl mirror delete old --dry-run", "kctl mirror delete old"),
-		Flags:  cmdline.FlagSet([]cli.Flag{ui.YesFlag(), cmdline.DryRunFlag()}, output.Flags(), admin.Flags()),
+		Flags:  cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, topicChangeColumns(), changeAction(private.MirrorDelete, deleteMirror)),
-	}
+	})
 }
 
 func deleteMirror(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {

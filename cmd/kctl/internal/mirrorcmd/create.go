@@ -51,7 +51,7 @@ func givenWithFilters(s *ui.Session, c *cli.Context) (mirrorconfig.Given, error)
 }
 
 func createCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "create", Usage: "start to copy topics, group offsets, ACLs and quotas from another cluster",
 		ArgsUsage: "NAME",
 		Description: cmdline.Describe("The source is Apache Kafka 2.1 or later, or Karst. The brokers connect to "+
@@ -63,10 +63,10 @@ func createCommand(s *ui.Session) *cli.Command {
 			"kctl mirror create old --from kafka1:9092 --dry-run",
 			`kctl mirror create old --from kafka1:9092 --topics 'shop\..*,clicks'`,
 			"kctl mirror create old --mirror-config mm2.properties"),
-		Flags: cmdline.FlagSet(settingFlags(), []cli.Flag{cmdline.DryRunFlag(), cmdline.NoWaitFlag()},
+		Flags: cmdline.FlagSet(settingFlags(), []cli.Flag{cmdline.NoWaitFlag()},
 			output.Flags(), admin.Flags()),
 		Action: output.Report(s, planColumns(), create, printPlan),
-	}
+	})
 }
 
 // plan describes the topics that a new mirror will copy.
@@ -245,7 +245,7 @@ func alterCommand(s *ui.Session) *cli.Command {
 		},
 		{Key: "status", Doc: "planned or done", Value: func(r row) any { return r.status }},
 	}
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "alter", Usage: "change what a mirror copies, or how it reaches its source", ArgsUsage: "NAME",
 		Description: cmdline.Describe("A new list of patterns replaces the old one. An empty list that would select "+
 			"more is refused: .* matches all names, and ^$ none. -c KEY= removes a setting of the connection. "+
@@ -254,9 +254,9 @@ func alterCommand(s *ui.Session) *cli.Command {
 			`kctl mirror alter old --topics 'shop\..*,clicks,invoices'`,
 			"kctl mirror alter old --exclude-groups 'console-consumer-.*' --dry-run",
 			"kctl mirror alter old --mirror-config source.properties"),
-		Flags:  cmdline.FlagSet(settingFlags(), []cli.Flag{cmdline.DryRunFlag()}, output.Flags(), admin.Flags()),
+		Flags:  cmdline.FlagSet(settingFlags(), nil, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, columns, alter),
-	}
+	})
 }
 
 func alter(s *ui.Session, c *cli.Context) ([]settingChange, error) {

@@ -23,7 +23,7 @@ import (
 const cutoverTimeout = 5 * time.Minute
 
 func cutoverCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name: "cutover", Usage: "finish the copy and open the topics for writes; it loses nothing, or refuses",
 		ArgsUsage: "NAME",
 		Description: cmdline.Describe("Stop the producers and consumers at the source first. The brokers wait until "+
@@ -43,10 +43,9 @@ func cutoverCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{
 				Name: "keep-records", Usage: "drop the source's pending deletions; it needs and uses cluster level 4",
 			},
-			ui.YesFlag(), cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, topicChangeColumns(), cutover),
-	}
+	})
 }
 
 // cutover runs `kctl mirror cutover`. Here --timeout limits how long the brokers wait for the

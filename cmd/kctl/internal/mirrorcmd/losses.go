@@ -55,17 +55,17 @@ func failoverCommand(s *ui.Session) *cli.Command {
 		Key: "reason", Doc: "why the copy may differ from the source in more than its lag",
 		Value: func(l loss) any { return l.Reason },
 	})
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name: "failover", Usage: "open the topics for writes at once, without the source", ArgsUsage: "NAME",
 		Description: cmdline.Describe("For a source that is lost. Records that are not copied yet never arrive, and "+
 			"groups go on from the last offsets that were copied. Open transactions are aborted, so one that the "+
 			"source has committed can be committed in one partition and aborted in another. If the source still "+
 			"runs, use `kctl mirror cutover`.",
 			"kctl mirror failover old --dry-run", "kctl mirror failover old --topics clicks"),
-		Flags: cmdline.FlagSet([]cli.Flag{topicsFlag(), ui.YesFlag(), cmdline.DryRunFlag()},
+		Flags: cmdline.FlagSet([]cli.Flag{topicsFlag()},
 			output.Flags(), admin.Flags()),
 		Action: output.Listing(s, columns, changeAction(private.MirrorFailover, failover)),
-	}
+	})
 }
 
 func (l loss) aborted() []output.Object {
@@ -143,17 +143,17 @@ func recoverCommand(s *ui.Session) *cli.Command {
 		},
 		{Key: "reason", Doc: "why it has failed", Value: func(l loss) any { return l.Reason }},
 	}...)
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name: "recover", Usage: "make FAILED partitions follow the source again, by removing records here",
 		ArgsUsage: "NAME",
 		Description: cmdline.Describe("A partition fails when the source has lost records that the copy has, so "+
 			"these may be the last copy. Save them with `kctl consume` first, or keep them with `kctl mirror "+
 			"failover`.",
 			"kctl mirror recover old --dry-run", "kctl mirror recover old --topics clicks"),
-		Flags: cmdline.FlagSet([]cli.Flag{topicsFlag(), ui.YesFlag(), cmdline.DryRunFlag()},
+		Flags: cmdline.FlagSet([]cli.Flag{topicsFlag()},
 			output.Flags(), admin.Flags()),
 		Action: output.Listing(s, columns, changeAction(private.MirrorRecover, recoverPartitions)),
-	}
+	})
 }
 
 func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error) {

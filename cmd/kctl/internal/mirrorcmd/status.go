@@ -133,16 +133,28 @@ func statusColumns() []output.Column[status] {
 			Doc: "each with topic, group, text and a kind: source, failed, retrying, missed, late-writes, waiting, " +
 				"pending, frozen, uncopied, warning, missing-right, skipped or users",
 		},
+		timeLagColumn(),
 	}...)
 }
 
+func timeLagColumn() output.Column[status] {
+	return output.Column[status]{
+		Key: "time_lag_seconds", Head: "-", Doc: "lag_ms in seconds, as for groups", Value: func(m status) any {
+			if ms := m.progress().LagMs; ms != nil {
+				return float64(*ms) / 1000
+			}
+			return nil
+		},
+	}
+}
+
 func listCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name: "list", Usage: "list the mirrors with their lag",
 		Description: cmdline.Describe("", "kctl mirror list", "kctl mirror list -o json"),
 		Flags:       cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
-		Action:      output.Listing(s, listColumns(), list),
-	}
+		Action:      output.Listing(s, append(listColumns(), timeLagColumn()), list),
+	})
 }
 
 func list(s *ui.Session, c *cli.Context) (rows []status, _ error) {
@@ -170,7 +182,7 @@ func list(s *ui.Session, c *cli.Context) (rows []status, _ error) {
 }
 
 func statusCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name: "status", Aliases: []string{"describe"}, ArgsUsage: "NAME",
 		Usage: "show a mirror's progress, rate and time left, and what it does not copy",
 		Description: cmdline.Describe("Records are counted as offsets, so gaps count too. The lag is unknown while "+
@@ -188,7 +200,7 @@ func statusCommand(s *ui.Session) *cli.Command {
 			&cli.Int64Flag{Name: "max-lag", Usage: "with --wait, a lag of `N` records is enough"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Report(s, statusColumns(), findStatus, printStatus),
-	}
+	})
 }
 
 func findStatus(s *ui.Session, c *cli.Context) (*status, error) {

@@ -18,7 +18,7 @@ import (
 )
 
 func verifyCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name: "verify", Usage: "read both sides and compare every record, group, setting, ACL and quota", ArgsUsage: "NAME",
 		Description: cmdline.Describe("Compares offset, timestamp, key, value and headers of all that the source holds "+
 			"at the start, the outcomes of transactions, and the last value of each key in compacted topics. It also "+
@@ -35,7 +35,7 @@ func verifyCommand(s *ui.Session) *cli.Command {
 			},
 		}, sourceFlags(), output.Flags(), admin.Flags()),
 		Action: output.Listing(s, verifyColumns(), withTargetCluster(verifyMirror)),
-	}
+	})
 }
 
 func verifyColumns() []output.Column[verify.Row] {

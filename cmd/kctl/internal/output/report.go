@@ -1,6 +1,9 @@
 package output
 
 import (
+	"bufio"
+	"cmp"
+
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
@@ -37,3 +40,24 @@ func Report[T any](s *ui.Session, columns []Column[T], find func(*ui.Session, *c
 
 // IsTable reports whether the output is for people.
 func (p *Printer) IsTable() bool { return p.Format == "table" || p.Format == "wide" }
+
+// Narrated is the action of a command that tells people in sentences what it does, and has one
+// object as its result. With another format than a table the sentences go to stderr. KCTL_OUTPUT
+// does not apply, because scripts that set it read the sentences of these commands.
+func Narrated[T any](s *ui.Session, columns []Column[T], do func(*ui.Session, *cli.Context) (*T, error),
+) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		switch c.String("output") {
+		case "", "table", "wide":
+			_, err := do(s, c)
+			return err
+		}
+		return Report(s, columns, func(s *ui.Session, c *cli.Context) (*T, error) {
+			stdout := s.Out
+			defer func() { s.Out = stdout }()
+			s.Out = bufio.NewWriter(s.Stderr)
+			result, err := do(s, c)
+			return result, cmp.Or(err, s.Flush())
+		}, nil)(c)
+	}
+}

@@ -83,7 +83,7 @@ func partitionListColumns() []output.Column[partitionops.PartitionRow] {
 }
 
 func partitionListCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "list",
 		Usage:     "list partitions with their leaders, replicas and issues",
 		ArgsUsage: "[TOPIC...]",
@@ -112,7 +112,7 @@ func partitionListCommand(s *ui.Session) *cli.Command {
 					c.Bool("not-preferred") && p.Preferred() || c.Bool("moving") && !p.Moving()
 			}), err
 		}),
-	}
+	})
 }
 
 // listedPartitions returns the rows of `kctl partition list`. It requires the running reassignments
@@ -145,7 +145,7 @@ func partitionElectCommand(s *ui.Session) *cli.Command {
 		},
 		{Key: "message", Doc: "why it failed, else empty", Value: func(e electionRow) any { return e.message }},
 	}
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name:      "elect",
 		Usage:     "have the preferred leaders lead again, or a replica that is out of sync",
 		ArgsUsage: "TOPIC[:P,P]... | --all",
@@ -158,10 +158,9 @@ func partitionElectCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "preferred", Usage: "the first replica of each partition, if it is in sync (the default)"},
 			&cli.BoolFlag{Name: "unclean", Usage: "elect any live replica for partitions without a leader"},
 			&cli.BoolFlag{Name: "all", Usage: "all partitions of all topics"},
-			ui.YesFlag(), cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, cols, partitionElect),
-	}
+	})
 }
 
 func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {

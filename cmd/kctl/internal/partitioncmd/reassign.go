@@ -47,8 +47,6 @@ func replicaMoveColumns() []output.Column[partitionops.ReplicaMove] {
 
 func moveFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it"},
-		&cli.BoolFlag{Name: "dry-run", Usage: "show the plan and change nothing (the default)"},
 		&cli.BoolFlag{Name: "wait", Usage: "wait until the replicas have moved, as long as --timeout"},
 		admin.ThrottleFlag(),
 		&cli.BoolFlag{Name: "detailed-exitcode", Usage: "exit with 11 when a dry run finds something to do"},
@@ -56,7 +54,7 @@ func moveFlags() []cli.Flag {
 }
 
 func partitionReassignCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Plans.Command(&cli.Command{
 		Name:      "reassign",
 		Usage:     "move partitions to other brokers, or change how many replicas they have; a dry run unless --yes is given",
 		ArgsUsage: "TOPIC[:P,P]... | --all | --file FILE | --status [TOPIC[:P,P]...] | --cancel [TOPIC[:P,P]...]",
@@ -76,7 +74,7 @@ func partitionReassignCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "cancel", Usage: "cancel the running moves: replicas stay where they were"},
 		}, moveFlags()...), output.Flags(), admin.Flags()),
 		Action: moveAction(s, partitionReassign, checkReassign),
-	}
+	})
 }
 
 // checkReassign refuses conflicting flags before any request is sent.
@@ -128,7 +126,7 @@ func moveAction(s *ui.Session, run func(context.Context, *mover) ([]partitionops
 		m := &mover{c: c}
 		find := func(*ui.Session, *cli.Context) (_ []partitionops.ReplicaMove, err error) {
 			m.throttle, err = partitionops.ParseThrottle(c.String("throttle"))
-			if err := cmp.Or(check(c), cmdline.CheckDryRun(c), err); err != nil {
+			if err := cmp.Or(check(c), err); err != nil {
 				return nil, err
 			}
 			l, ctx, closeClient, err := admin.Open(s, c)
@@ -266,19 +264,19 @@ func (m *mover) execute(ctx context.Context, plan partitionops.Plan, wait bool) 
 }
 
 func partitionRebalanceCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Plans.Command(&cli.Command{
 		Name:  "rebalance",
 		Usage: "spread replicas, leaders and bytes evenly over the brokers; a dry run unless --yes is given",
 		Description: cmdline.Describe("Keeps replicas in different racks, spreads each topic's replicas and leaders, "+
 			"and then evens out bytes and traffic. It moves as little as it can, and shows each broker before and after. "+
-			"On a terminal it follows the moves to their end, unless --wait=false is given; Ctrl-C leaves them running.",
+			"On a terminal it follows the moves to their end, unless --no-wait is given; Ctrl-C leaves them running.",
 			"kctl partition rebalance",
 			"kctl partition rebalance --throttle 50MiB/s",
 			"kctl partition rebalance --detailed-exitcode -o json",
 			"kctl partition rebalance --yes --wait --timeout 1h"),
 		Flags:  cmdline.FlagSet(moveFlags(), output.Flags(), admin.Flags()),
 		Action: moveAction(s, partitionRebalance, func(c *cli.Context) error { return cmdline.NeedArgs(c, 0, 0, "") }),
-	}
+	})
 }
 
 func partitionRebalance(ctx context.Context, m *mover) ([]partitionops.ReplicaMove, error) {

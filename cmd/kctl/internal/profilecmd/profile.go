@@ -47,42 +47,45 @@ func Command(s *ui.Session) *cli.Command {
 		Name:  "profile",
 		Usage: "name clusters and switch between them",
 		Subcommands: []*cli.Command{
-			{
+			cmdline.Reports.Command(&cli.Command{
 				Name: "list", Usage: "list profiles",
 				Description: cmdline.Describe("Profiles stand in .kctl.yaml of a project (searched from here up to the root of the git tree) and "+
 					"in ~/.config/kctl/config.yaml (or KCTL_CONFIG).",
 					"kctl profile list", "kctl profile list -o wide"),
-				Flags:  cmdline.FlagSet(nil, output.Flags()),
-				Action: output.Listing(s, profileColumns(), func(*ui.Session, *cli.Context) ([]profileRow, error) { return profileRows(s) }),
-			},
-			{
+				Flags: cmdline.FlagSet(nil, output.Flags()),
+				Action: output.Listing(s, profileColumns(), func(*ui.Session, *cli.Context) ([]profileRow, error) {
+					return profileRows(s, nil)
+				}),
+			}),
+			cmdline.Reports.Command(&cli.Command{
 				Name: "current", Usage: "print the name of the profile in use, for a prompt",
 				Description: cmdline.Describe("", "kctl profile current -o name", "kctl profile current -o 'go={{.name}}'"),
 				Flags:       cmdline.FlagSet(nil, output.Flags()), Action: output.Listing(s, profileColumns(), profileCurrent),
-			},
-			{
+			}),
+			cmdline.Changes.Command(&cli.Command{
 				Name: "add", Usage: "add or replace a profile", ArgsUsage: "NAME",
 				Description: cmdline.Describe("Takes brokers from -b and client properties from -X. Secrets are better named than written: -X "+
 					"sasl.password=@FILE or env:NAME. The first profile becomes the current one.",
 					"kctl profile add local -b localhost:9092",
 					"kctl profile add prod -b k1:9092,k2:9092 -X security.protocol=SASL_SSL -X sasl.password=env:PROD_PASSWORD"),
 				Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()), Action: output.Listing(s, profileColumns(), profileAdd),
-			},
-			{
+			}),
+			cmdline.Changes.Command(&cli.Command{
 				Name: "use", Usage: "make a profile the current one", ArgsUsage: "NAME",
 				Description: cmdline.Describe("", "kctl profile use prod", "kctl profile use local"),
 				Flags:       cmdline.FlagSet(nil, output.Flags()), Action: output.Listing(s, profileColumns(), profileUse),
-			},
-			{
+			}),
+			cmdline.Changes.Command(&cli.Command{
 				Name: "delete", Usage: "forget a profile", ArgsUsage: "NAME",
 				Description: cmdline.Describe("", "kctl profile delete local", "kctl profile delete prod"),
 				Flags:       cmdline.FlagSet(nil, output.Flags()), Action: output.Listing(s, profileColumns(), profileDelete),
-			},
+			}),
 		},
 	}
 }
 
-func profileRows(s *ui.Session) ([]profileRow, error) {
+// profileRows lists all profiles. If edited is not nil, it stands for the user's file.
+func profileRows(s *ui.Session, edited *admin.Profiles) ([]profileRow, error) {
 	var files []string
 	if f := admin.ProjectProfiles(); f != "" {
 		files = append(files, f)
@@ -98,6 +101,9 @@ func profileRows(s *ui.Session) ([]profileRow, error) {
 		if err != nil {
 			return nil, err
 		}
+		if edited != nil && f == edited.Path {
+			p = edited
+		}
 		current = cmp.Or(current, p.Current)
 		for _, name := range slices.Sorted(maps.Keys(p.Profiles)) {
 			if !slices.ContainsFunc(rows, func(r profileRow) bool { return r.name == name }) {
@@ -112,7 +118,7 @@ func profileRows(s *ui.Session) ([]profileRow, error) {
 }
 
 func profileCurrent(s *ui.Session, _ *cli.Context) ([]profileRow, error) {
-	rows, err := profileRows(s)
+	rows, err := profileRows(s, nil)
 	return slices.DeleteFunc(rows, func(r profileRow) bool { return !r.current }), err
 }
 
@@ -132,10 +138,12 @@ func editProfiles(s *ui.Session, c *cli.Context, edit func(p *admin.Profiles, na
 	if err := edit(p, c.Args().First()); err != nil {
 		return nil, err
 	}
-	if err := p.Write(); err != nil {
+	if c.Bool("dry-run") {
+		s.Say("dry run: nothing changed; the profiles would be these")
+	} else if err := p.Write(); err != nil {
 		return nil, fmt.Errorf("write %s: %w", file, err)
 	}
-	return profileRows(s)
+	return profileRows(s, p)
 }
 
 func profileAdd(s *ui.Session, c *cli.Context) ([]profileRow, error) {
@@ -161,7 +169,7 @@ func profileAdd(s *ui.Session, c *cli.Context) ([]profileRow, error) {
 }
 
 func profileUse(s *ui.Session, c *cli.Context) ([]profileRow, error) {
-	rows, err := profileRows(s)
+	rows, err := profileRows(s, nil)
 	if err != nil {
 		return nil, err
 	}

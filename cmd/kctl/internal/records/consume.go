@@ -26,7 +26,7 @@ import (
 )
 
 func ConsumeCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Special.Command(&cli.Command{
 		Name:      "consume",
 		Usage:     "read records and write them to stdout",
 		ArgsUsage: "TOPIC... | --regex REGEX",
@@ -68,7 +68,7 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			output.ColorFlag(),
 		}, choiceFlags(), admin.Flags()),
 		Action: s.Action(consume),
-	}
+	})
 }
 
 func indentJSON(compact []byte) []byte {

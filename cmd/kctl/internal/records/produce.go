@@ -51,7 +51,7 @@ func producedColumns() []output.Column[produceResult] {
 }
 
 func ProduceCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Special.Command(&cli.Command{
 		Name:      "produce",
 		Usage:     "write records from stdin, a file or a generator",
 		ArgsUsage: "TOPIC",
@@ -93,7 +93,7 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "print", Usage: "a line of json on stdout for each record written: topic, partition, offset, timestamp"},
 		}, schemaFlags(), output.Flags(), admin.Flags()),
 		Action: s.Action(produce),
-	}
+	})
 }
 
 // produceOptions holds the options of one produce command.

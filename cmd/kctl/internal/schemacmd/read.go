@@ -45,7 +45,7 @@ func statusColumn(doc string) output.Column[row] {
 }
 
 func listCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name: "list", Usage: "list the subjects, or the versions of one", ArgsUsage: "[SUBJECT]",
 		Description: cmdline.Describe("Without a subject, each one is shown with its latest version. The "+
 			"subjects of the topic orders are called orders-key and orders-value.",
@@ -54,7 +54,7 @@ func listCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "prefix", Usage: "only the subjects that begin with `TEXT`"},
 			&cli.BoolFlag{Name: "deleted", Usage: "also what was deleted, but not permanently"}),
 		Action: output.Listing(s, columns(statusColumn("live or deleted")), list),
-	}
+	})
 }
 
 func list(s *ui.Session, c *cli.Context) ([]row, error) {
@@ -133,8 +133,8 @@ func (r registry) latest(ctx context.Context, subject string) (row, error) {
 }
 
 func getCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
-		Name: "get", Usage: "print a schema", ArgsUsage: "[SUBJECT]",
+	return cmdline.Reports.Command(&cli.Command{
+		Name: "get", Aliases: []string{"describe"}, Usage: "print a schema", ArgsUsage: "[SUBJECT]",
 		Description: cmdline.Describe("The schema alone goes to stdout, so that it can be saved, changed and "+
 			"registered. With -o json the file also keeps its references, metadata and rules.",
 			"kctl schema get orders-value", "kctl schema get orders-value --version 1 -o json", "kctl schema get --id 1"),
@@ -151,7 +151,7 @@ func getCommand(s *ui.Session) *cli.Command {
 			output.Column[row]{Key: "rule_set", Doc: "as in the REST API", Value: func(r row) any { return r.RuleSet }},
 			output.Column[row]{Key: "schema", Doc: "the text as it is stored", Value: func(r row) any { return r.Text }},
 		), get, printSchema),
-	}
+	})
 }
 
 func get(s *ui.Session, c *cli.Context) (*row, error) {

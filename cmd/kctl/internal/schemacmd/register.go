@@ -44,7 +44,7 @@ func draftOf(s *ui.Session, c *cli.Context) (d schemaops.Draft, err error) {
 }
 
 func registerCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "register", Usage: "add a version to a subject", ArgsUsage: "SUBJECT [FILE]",
 		Description: cmdline.Describe("A schema that the subject already has changes nothing. One that is not "+
 			"compatible is refused with the exit status 7. The file may also be a saved answer of the REST API.",
@@ -54,9 +54,9 @@ func registerCommand(s *ui.Session) *cli.Command {
 		Flags: draftFlags(
 			&cli.BoolFlag{Name: "normalize", Usage: "store it in a form in which order and spelling do not count"},
 			&cli.Int64Flag{Name: "id", Usage: "give it the id `N`; only in the mode IMPORT"},
-			versionFlag("give it the version `N`; only in the mode IMPORT"), cmdline.DryRunFlag()),
+			versionFlag("give it the version `N`; only in the mode IMPORT")),
 		Action: output.Single(s, columns(statusColumn("planned, done or unchanged")), register),
-	}
+	})
 }
 
 func register(s *ui.Session, c *cli.Context) (row, error) {
@@ -78,9 +78,11 @@ func register(s *ui.Session, c *cli.Context) (row, error) {
 			return row{}, err
 		}
 		if c.Bool("dry-run") {
-			return r.planRegistration(ctx, v, c.Bool("normalize"))
+			planned, err := r.planRegistration(ctx, v, c.Bool("normalize"))
+			return planned, r.blameReference(ctx, v.Schema, err)
 		}
 		made, isNew, err := r.Add(ctx, v, c.Bool("normalize"))
+		err = r.blameReference(ctx, v.Schema, err)
 		for _, warning := range made.Warnings {
 			s.Warn("%s", ui.Printable(warning))
 		}
@@ -89,6 +91,21 @@ func register(s *ui.Session, c *cli.Context) (row, error) {
 		}
 		return row{made, cmdline.Status(false)}, err
 	})
+}
+
+// blameReference gives err the status NotFound if it calls a schema invalid whose reference does
+// not exist. The registry has one error code for all faults of a schema.
+func (r registry) blameReference(ctx context.Context, refused state.Schema, err error) error {
+	if status, _ := exit.Classify(err); status != exit.Usage {
+		return err
+	}
+	for _, ref := range refused.References {
+		_, lookup := r.Version(ctx, ref.Subject, ref.Version, true)
+		if exit.IsNotFound(lookup) && strings.Contains(err.Error(), ref.Subject) {
+			return &exit.Error{Status: exit.NotFound, Err: err}
+		}
+	}
+	return err
 }
 
 func (r registry) planRegistration(ctx context.Context, v state.Version, normalize bool) (row, error) {
@@ -124,7 +141,7 @@ type checkResult struct {
 }
 
 func checkCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name: "check", Usage: "say whether a schema is compatible with a subject", ArgsUsage: "SUBJECT [FILE]",
 		Description: cmdline.Describe("It changes nothing. The exit status is 7 if the schema is not compatible, "+
 			"and 2 if it is not valid.",
@@ -143,7 +160,7 @@ func checkCommand(s *ui.Session) *cli.Command {
 				Value: func(r checkResult) any { return output.NotNil(r.Warnings) },
 			},
 		}, checkCompatibility, printVerdict),
-	}
+	})
 }
 
 func checkCompatibility(s *ui.Session, c *cli.Context) (*checkResult, error) {
@@ -162,7 +179,7 @@ func checkCompatibility(s *ui.Session, c *cli.Context) (*checkResult, error) {
 		}
 		verdict, err := r.Compare(ctx, d.Subject, version, candidate)
 		if err != nil {
-			return nil, err
+			return nil, r.blameReference(ctx, candidate, err)
 		}
 		return &checkResult{d.Subject, verdict}, verdict.Err()
 	})
@@ -185,17 +202,16 @@ func printVerdict(s *ui.Session, p *output.Printer, r checkResult) error {
 }
 
 func deleteCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name: "delete", Usage: "delete a subject, or one of its versions", ArgsUsage: "SUBJECT",
 		Description: cmdline.Describe("A deleted schema is still served by its id, so old records stay readable. "+
 			"A second run with --permanent ends that. Its id is never given to another schema.",
 			"kctl schema delete orders-value --version 1 --dry-run", "kctl schema delete orders-value",
 			"kctl schema delete orders-value --permanent"),
 		Flags: flags(versionFlag("only the version `N`, or latest"),
-			&cli.BoolFlag{Name: "permanent", Usage: "remove for good what is already deleted"},
-			ui.YesFlag(), cmdline.DryRunFlag()),
+			&cli.BoolFlag{Name: "permanent", Usage: "remove for good what is already deleted"}),
 		Action: output.Listing(s, columns(statusColumn("planned or done")), deleteSchema),
-	}
+	})
 }
 
 func deleteSchema(s *ui.Session, c *cli.Context) (rows []row, _ error) {

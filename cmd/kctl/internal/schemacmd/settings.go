@@ -40,7 +40,7 @@ func settingsColumns(own ...output.Column[settings]) []output.Column[settings] {
 const scopes = "Without a subject it is about the whole registry, and :.NAME: names a context."
 
 func configCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "config", Usage: "show or change the compatibility settings", ArgsUsage: "[SUBJECT]",
 		Description: cmdline.Describe(scopes+" BACKWARD means that the new schema reads the data of the latest "+
 			"version, FORWARD the reverse, and FULL both. _TRANSITIVE compares with all versions.",
@@ -61,7 +61,7 @@ func configCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{
 				Name: "validate-new-schemas", Usage: "refuse invalid Avro defaults and names; =false allows them",
 			},
-			&cli.BoolFlag{Name: "reset", Usage: "remove the settings, so that they are inherited"}, cmdline.DryRunFlag()),
+			&cli.BoolFlag{Name: "reset", Usage: "remove the settings, so that they are inherited"}),
 		Action: output.Single(s, settingsColumns([]output.Column[settings]{
 			{Key: "compatibility", Doc: "the level in force", Value: func(r settings) any { return string(r.Level) }},
 			{Key: "policy", Doc: "STRICT or LENIENT", Value: func(r settings) any { return string(r.Policy) }},
@@ -76,7 +76,7 @@ func configCommand(s *ui.Session) *cli.Command {
 				Value: func(r settings) any { return r.Validate == nil || *r.Validate },
 			},
 		}...), configure),
-	}
+	})
 }
 
 func configOf(c *cli.Context) (set state.Config, _ error) {
@@ -142,18 +142,18 @@ func configure(s *ui.Session, c *cli.Context) (settings, error) {
 }
 
 func modeCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "mode", Usage: "show or change which writes the registry takes", ArgsUsage: "[SUBJECT]",
 		Description: cmdline.Describe(scopes+" READONLY refuses changes. IMPORT takes schemas with the ids that "+
 			"they have elsewhere, and compares nothing.",
 			"kctl schema mode", "kctl schema mode orders-value --set READONLY", "kctl schema mode orders-value --reset"),
 		Flags: flags(&cli.StringFlag{Name: "set", Usage: "the new `MODE`: READWRITE, READONLY or IMPORT"},
 			&cli.BoolFlag{Name: "force", Usage: "allow IMPORT although there are schemas"},
-			&cli.BoolFlag{Name: "reset", Usage: "remove the mode, so that it is inherited"}, cmdline.DryRunFlag()),
+			&cli.BoolFlag{Name: "reset", Usage: "remove the mode, so that it is inherited"}),
 		Action: output.Single(s, settingsColumns(output.Column[settings]{
 			Key: "mode", Doc: "the mode in force", Value: func(r settings) any { return string(r.mode) },
 		}), changeMode),
-	}
+	})
 }
 
 func changeMode(s *ui.Session, c *cli.Context) (settings, error) {

@@ -20,25 +20,25 @@ type ownership struct {
 }
 
 func adoptCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "adopt", Usage: "let the brokers write a _schemas topic that another registry wrote",
 		Description: cmdline.Describe("Until then the brokers serve an imported, mirrored or shared topic "+
 			"read-only. Stop the other registry first: afterwards no client can produce to the topic.",
 			"kctl schema adopt --dry-run", "kctl schema adopt"),
-		Flags:  flags(cmdline.DryRunFlag()),
+		Flags:  flags(),
 		Action: ownershipAction(s, true),
-	}
+	})
 }
 
 func releaseCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "release", Usage: "hand the _schemas topic over to another registry",
 		Description: cmdline.Describe("The brokers go on serving the schemas, read-only, and clients may produce "+
 			"to the topic again. `kctl schema adopt` undoes it.",
 			"kctl schema release --dry-run", "kctl schema release"),
-		Flags:  flags(cmdline.DryRunFlag()),
+		Flags:  flags(),
 		Action: ownershipAction(s, false),
-	}
+	})
 }
 
 func ownershipAction(s *ui.Session, owned bool) cli.ActionFunc {

@@ -26,7 +26,7 @@ func ACLCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "acl", Usage: "create, list, check and delete access rules",
 		Subcommands: []*cli.Command{
-			{
+			cmdline.Changes.Command(&cli.Command{
 				Name: "create", Usage: "allow or deny operations on resources",
 				Description: cmdline.Describe("Creates an ACL for each combination of principal, host, operation and resource. "+
 					"A deny rule wins over every allow rule. The role admin without a resource covers everything.",
@@ -34,14 +34,14 @@ func ACLCommand(s *ui.Session) *cli.Command {
 					"kctl acl create --allow app --role consumer --topic orders --group billing",
 					"kctl acl create --deny app --op all --topic '*' --host 192.0.2.0/24"),
 				Flags: changeFlags(ruleFlags()...), Action: output.Listing(s, changed, aclCreate),
-			},
-			{
+			}),
+			cmdline.Reports.Command(&cli.Command{
 				Name: "list", Usage: "list ACLs",
 				Description: cmdline.Describe("The flags filter the list. A plain resource name also finds the prefixes and wildcards that cover it.",
 					"kctl acl list", "kctl acl list --principal app --topic orders"),
 				Flags: cmdline.FlagSet(ruleFlags(), output.Flags(), admin.Flags()), Action: output.Listing(s, aclColumns(), aclList),
-			},
-			{
+			}),
+			cmdline.Reports.Command(&cli.Command{
 				Name: "check", Usage: "ask whether an operation is allowed, and by which rule",
 				ArgsUsage: "PRINCIPAL OPERATION TYPE:NAME [from ADDRESS]",
 				Description: cmdline.Describe("Asks the authorizer of a Karst broker and exits with 5 if it denies. The resource is topic:NAME, "+
@@ -52,19 +52,19 @@ func ACLCommand(s *ui.Session) *cli.Command {
 					Name: "member-of", Usage: "a `GROUP` that the user's token names; repeatable",
 				}}, output.Flags(), admin.Flags()),
 				Action: output.Listing(s, decisionColumns(), aclCheck),
-			},
-			{
+			}),
+			cmdline.Asks.Command(&cli.Command{
 				Name: "delete", Usage: "delete ACLs",
 				Description: cmdline.Describe("Deletes the ACLs that fit all given flags. A resource name selects only that exact pattern.",
 					"kctl acl delete --allow app --op write --topic 'a*' --dry-run", "kctl acl delete --principal app --yes"),
-				Flags: changeFlags(append(ruleFlags(), ifExistsFlag(), ui.YesFlag())...), Action: output.Listing(s, changed, aclDelete),
-			},
+				Flags: changeFlags(append(ruleFlags(), ifExistsFlag())...), Action: output.Listing(s, changed, aclDelete),
+			}),
 		},
 	}
 }
 
 func changeFlags(own ...cli.Flag) []cli.Flag {
-	return cmdline.FlagSet(append(own, cmdline.DryRunFlag(), cmdline.NoWaitFlag()), output.Flags(), admin.Flags())
+	return cmdline.FlagSet(append(own, cmdline.NoWaitFlag()), output.Flags(), admin.Flags())
 }
 
 func ifExistsFlag() cli.Flag {

@@ -72,11 +72,33 @@ func writePassword(file, password string) error {
 	}
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
-		return &exit.Error{Status: exit.Conflict, Text: file + " exists", Advice: "name a new file, or omit --generate to use this one"}
+		return passwordFileExists(file)
 	}
 	if err != nil {
 		return err
 	}
 	_, err = fmt.Fprintln(f, password)
 	return errors.Join(err, f.Sync(), f.Close())
+}
+
+func passwordFileExists(file string) error {
+	return &exit.Error{
+		Status: exit.Conflict, Text: file + " exists", Advice: "name a new file, or omit --generate to use this one",
+	}
+}
+
+// checkPasswordFile fails where newPassword would, but writes nothing and does not read stdin.
+func checkPasswordFile(s *ui.Session, c *cli.Context) error {
+	file := c.String("password-file")
+	if file == "" || file == "-" {
+		return nil
+	}
+	if !c.Bool("generate") {
+		_, err := newPassword(s, c)
+		return err
+	}
+	if _, err := os.Lstat(file); err == nil {
+		return passwordFileExists(file)
+	}
+	return nil
 }

@@ -26,7 +26,7 @@ func QuotaCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "quota", Usage: "set, list and delete rate limits for users, client ids and addresses",
 		Subcommands: []*cli.Command{
-			{
+			cmdline.Changes.Command(&cli.Command{
 				Name: "set", Usage: "set rate limits", ArgsUsage: "QUOTA=LIMIT...",
 				Description: cmdline.Describe("The quotas are produce and consume (bytes), request (percent of one core), mutation (partitions "+
 					"created or deleted) and, for addresses, connections. Kafka's names work too. Each broker applies the limit separately.",
@@ -34,18 +34,18 @@ func QuotaCommand(s *ui.Session) *cli.Command {
 					"kctl quota set --default-user --client-id batch request=50% mutation=5/s",
 					"kctl quota set --ip 192.0.2.7 connections=20/s"),
 				Flags: changeFlags(entityFlags()...), Action: output.Listing(s, changed, quotaSet),
-			},
-			{
+			}),
+			cmdline.Reports.Command(&cli.Command{
 				Name: "list", Usage: "list rate limits",
 				Description: cmdline.Describe("The flags filter the list.", "kctl quota list", "kctl quota list --user app"),
 				Flags:       cmdline.FlagSet(entityFlags(), output.Flags(), admin.Flags()), Action: output.Listing(s, quotaColumns(), quotaList),
-			},
-			{
+			}),
+			cmdline.Changes.Command(&cli.Command{
 				Name: "delete", Usage: "delete rate limits", ArgsUsage: "[QUOTA...]",
 				Description: cmdline.Describe("Without arguments, deletes all limits of the entity.",
 					"kctl quota delete --user app produce", "kctl quota delete --ip 192.0.2.7"),
 				Flags: changeFlags(append(entityFlags(), ifExistsFlag())...), Action: output.Listing(s, changed, quotaDelete),
-			},
+			}),
 		},
 	}
 }

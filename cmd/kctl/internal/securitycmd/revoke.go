@@ -19,7 +19,7 @@ import (
 
 func revokeCommand(s *ui.Session) *cli.Command {
 	columns := []output.Column[userRow]{userColumns()[0], statusColumn(func(r userRow) string { return r.status })}
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name: "revoke", Usage: "end a user's connections, console sessions and tokens on all brokers", ArgsUsage: "NAME",
 		Description: cmdline.Describe("For any user, also one of a JAAS line, a certificate or OAuth. OAuth tokens issued "+
 			"before now are refused from now on. A password or certificate that is still valid can log in again, so change "+
@@ -28,10 +28,9 @@ func revokeCommand(s *ui.Session) *cli.Command {
 			"kctl user revoke app", "kctl user revoke CN=billing", "kctl user revoke app --undo"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.BoolFlag{Name: "undo", Usage: "forget the user's revocations, so that older OAuth tokens work again"},
-			cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, columns, userRevoke),
-	}
+	})
 }
 
 func userRevoke(s *ui.Session, c *cli.Context) ([]userRow, error) {
@@ -51,14 +50,14 @@ func userRevoke(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		return nil, exit.Usagef("names are compared exactly: write %q, or %q if that is the name", meant, "User:"+name)
 	}
 	u := userRow{name: name, status: "planned"}
-	if c.Bool("dry-run") {
-		return []userRow{u}, nil
-	}
 	l, _, closeClient, err := admin.Open(s, c)
 	if err != nil {
 		return nil, err
 	}
 	defer closeClient()
+	if c.Bool("dry-run") {
+		return []userRow{u}, nil
+	}
 	u.status, err = revoke(l, c, private.RevokeRequest{Principal: "User:" + name, Undo: c.Bool("undo")})
 	if errors.Is(err, ops.ErrCannotRevoke) {
 		err = &exit.Error{Status: exit.Precondition, Err: err, Advice: "this needs Karst brokers of cluster level 3"}

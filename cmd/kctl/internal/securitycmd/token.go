@@ -20,7 +20,11 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 )
 
-type token = kadm.DelegationToken
+// token is a delegation token, and what the command has done to it.
+type token struct {
+	kadm.DelegationToken
+	status string
+}
 
 // TokenCommand is `kctl token`.
 func TokenCommand(s *ui.Session) *cli.Command {
@@ -28,10 +32,12 @@ func TokenCommand(s *ui.Session) *cli.Command {
 	password := output.Column[token]{
 		Key: "password", Doc: "the token's HMAC in base64", Value: func(t token) any { return base64.StdEncoding.EncodeToString(t.HMAC) },
 	}
+	status := statusColumn(func(t token) string { return t.status })
+	changed := append(tokenColumns(), status)
 	return &cli.Command{
 		Name: "token", Usage: "create, list, renew and expire delegation tokens",
 		Subcommands: []*cli.Command{
-			{
+			cmdline.Changes.Command(&cli.Command{
 				Name: "create", Usage: "create a temporary login with its owner's rights",
 				Description: cmdline.Describe("A client logs in by SCRAM with the id as the user name, the password, and tokenauth=true in its "+
 					"JAAS line (for kctl also -X sasl.tokenauth=true). The brokers need delegation.token.secret.key.",
@@ -40,29 +46,29 @@ func TokenCommand(s *ui.Session) *cli.Command {
 					&cli.StringFlag{Name: "owner", Usage: "`PRINCIPAL` that the token logs in as (default: the caller)"},
 					&cli.StringSliceFlag{Name: "renewer", Usage: "`PRINCIPAL` that may also renew and expire the token; repeatable"},
 					&cli.StringFlag{Name: "max-lifetime", Usage: "`DURATION` beyond which no renewal extends it (default: the broker's limit)"}),
-				Action: output.Single(s, append(tokenColumns(), password), tokenCreate),
-			},
-			{
+				Action: output.Single(s, append(tokenColumns(), password, status), tokenCreate),
+			}),
+			cmdline.Reports.Command(&cli.Command{
 				Name: "list", Usage: "list the tokens that the caller may see",
 				Description: cmdline.Describe("Passwords are not shown.", "kctl token list", "kctl token list --owner app"),
 				Flags:       flags(&cli.StringSliceFlag{Name: "owner", Usage: "only tokens that `PRINCIPAL` owns or renews; repeatable"}),
 				Action:      output.Listing(s, tokenColumns(), tokenList),
-			},
-			{
+			}),
+			cmdline.Changes.Command(&cli.Command{
 				Name: "renew", Usage: "extend a token", ArgsUsage: "ID",
 				Description: cmdline.Describe("Only the token's owner and renewers may do this.",
 					`kctl token renew "$TOKEN_ID"`, `kctl token renew "$TOKEN_ID" --for 2h`),
 				Flags:  flags(&cli.StringFlag{Name: "for", Usage: "`DURATION` from now (default and limit: delegation.token.expiry.time.ms)"}),
-				Action: output.Single(s, tokenColumns(), changeExpiry("for", (*kadm.Client).RenewDelegationToken)),
-			},
-			{
+				Action: output.Single(s, changed, changeExpiry("for", (*kadm.Client).RenewDelegationToken)),
+			}),
+			cmdline.Changes.Command(&cli.Command{
 				Name: "expire", Usage: "end a token", ArgsUsage: "ID",
 				Description: cmdline.Describe("The token's owner and renewers may do this, and users with Alter on the cluster. "+
 					"Connections that logged in with it are closed.",
 					`kctl token expire "$TOKEN_ID" --in 10m`, `kctl token expire "$TOKEN_ID"`),
 				Flags:  flags(&cli.StringFlag{Name: "in", Usage: "`DURATION` from now (default: delete it at once)"}),
-				Action: output.Single(s, tokenColumns(), changeExpiry("in", (*kadm.Client).ExpireDelegationToken)),
-			},
+				Action: output.Single(s, changed, changeExpiry("in", (*kadm.Client).ExpireDelegationToken)),
+			}),
 		},
 	}
 }
@@ -72,21 +78,37 @@ func tokenColumns() []output.Column[token] {
 		{Key: "id", Doc: "the token's id, which is the user name at login", Value: func(t token) any { return t.TokenID }},
 		{
 			Key: "owner", Doc: "the principal that the token logs in as",
-			Value: func(t token) any { return aclrules.PrincipalNames(t.Owner)[0] },
+			Value: func(t token) any { return principalOrNull(t.Owner) },
 		},
 		{
 			Key: "requester", Wide: true, Doc: "the principal that created it",
-			Value: func(t token) any { return aclrules.PrincipalNames(t.TokenRequesterPrincipal)[0] },
+			Value: func(t token) any { return principalOrNull(t.TokenRequesterPrincipal) },
 		},
 		{
 			Key: "renewers", Doc: "other principals that may renew it",
 			Value: func(t token) any { return aclrules.PrincipalNames(t.Renewers...) },
 			Text:  func(t token) string { return strings.Join(aclrules.PrincipalNames(t.Renewers...), ",") },
 		},
-		{Key: "issued", Wide: true, Doc: "when it was created", Value: func(t token) any { return t.IssueTimestamp.Format(time.RFC3339) }},
-		{Key: "expires", Doc: "when it ends unless renewed", Value: func(t token) any { return t.ExpiryTimestamp.Format(time.RFC3339) }},
-		{Key: "max_expiry", Doc: "the limit for renewals", Value: func(t token) any { return t.MaxTimestamp.Format(time.RFC3339) }},
+		{Key: "issued", Wide: true, Doc: "when it was created", Value: func(t token) any { return timeOrNull(t.IssueTimestamp) }},
+		{Key: "expires", Doc: "when it ends unless renewed", Value: func(t token) any { return timeOrNull(t.ExpiryTimestamp) }},
+		{Key: "max_expiry", Doc: "the limit for renewals", Value: func(t token) any { return timeOrNull(t.MaxTimestamp) }},
 	}
+}
+
+// principalOrNull returns nil in place of the caller, whose name a dry run does not learn.
+func principalOrNull(p kadm.Principal) any {
+	if p == (kadm.Principal{}) {
+		return nil
+	}
+	return aclrules.PrincipalNames(p)[0]
+}
+
+// timeOrNull returns nil for a time that the brokers have yet to choose, as in a dry run.
+func timeOrNull(t time.Time) any {
+	if t.IsZero() {
+		return nil
+	}
+	return t.Format(time.RFC3339)
 }
 
 // period reads a duration flag. Without the flag it returns -1 ms, which selects the broker's default.
@@ -114,7 +136,16 @@ func tokenCreate(s *ui.Session, c *cli.Context) (t token, err error) {
 		return t, err
 	}
 	defer closeClient()
-	return l.Admin.CreateDelegationToken(ctx, req)
+	t.status = cmdline.Status(c.Bool("dry-run"))
+	if !c.Bool("dry-run") {
+		t.DelegationToken, err = l.Admin.CreateDelegationToken(ctx, req)
+		return t, err
+	}
+	if t.Renewers = req.Renewers; req.Owner != nil {
+		t.Owner = *req.Owner
+	}
+	_, err = l.Admin.DescribeDelegationTokens(ctx) // refused too if tokens are off, or not for this login
+	return t, err
 }
 
 func tokenList(s *ui.Session, c *cli.Context) ([]token, error) {
@@ -123,7 +154,11 @@ func tokenList(s *ui.Session, c *cli.Context) ([]token, error) {
 		return nil, err
 	}
 	defer closeClient()
-	tokens, err := l.Admin.DescribeDelegationTokens(ctx, aclrules.TokenPrincipals(c.StringSlice("owner")...)...)
+	found, err := l.Admin.DescribeDelegationTokens(ctx, aclrules.TokenPrincipals(c.StringSlice("owner")...)...)
+	var tokens []token
+	for _, t := range found {
+		tokens = append(tokens, token{DelegationToken: t})
+	}
 	slices.SortFunc(tokens, func(a, b token) int { return a.IssueTimestamp.Compare(b.IssueTimestamp) })
 	return tokens, err
 }
@@ -145,10 +180,15 @@ func changeExpiry(flag string, change expiryChange) func(*ui.Session, *cli.Conte
 		defer closeClient()
 		tokens, err := l.Admin.DescribeDelegationTokens(ctx)
 		for _, t := range tokens {
-			if t.TokenID == c.Args().First() {
-				t.ExpiryTimestamp, err = change(l.Admin, ctx, t.HMAC, d)
-				return t, err
+			if t.TokenID != c.Args().First() {
+				continue
 			}
+			if c.Bool("dry-run") {
+				s.Say("dry run: nothing changed; kctl would %s this token, whose present expiry is shown", c.Command.Name)
+			} else {
+				t.ExpiryTimestamp, err = change(l.Admin, ctx, t.HMAC, d)
+			}
+			return token{t, cmdline.Status(c.Bool("dry-run"))}, err
 		}
 		return token{}, cmp.Or(err, notFound(c, "token", "no token with this id is visible to this user"))
 	}

@@ -33,7 +33,7 @@ func UserCommand(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name: "user", Usage: "create, list, delete and revoke users, and set their passwords",
 		Subcommands: []*cli.Command{
-			{
+			cmdline.Changes.Command(&cli.Command{
 				Name: "create", Usage: "create a user who logs in with a password", ArgsUsage: "NAME",
 				Description: cmdline.Describe("The password serves SCRAM-SHA-256 and SCRAM-SHA-512, and on Karst also PLAIN. Without "+
 					"--password-file or --generate, kctl asks for it. --data needs no running broker: the next start creates the user, "+
@@ -45,27 +45,27 @@ func UserCommand(s *ui.Session) *cli.Command {
 					&cli.BoolFlag{Name: "admin", Usage: "with --data: also create ACLs that allow the user everything"},
 					&cli.BoolFlag{Name: "if-not-exists", Usage: "succeed and keep the password if the user exists"})...),
 				Action: output.Listing(s, withPassword, userCreate),
-			},
-			{
+			}),
+			cmdline.Changes.Command(&cli.Command{
 				Name: "set-password", Usage: "change a user's password", ArgsUsage: "NAME",
 				Description: cmdline.Describe("Replaces all credentials of the user; --mechanism adds one. Open connections stay "+
 					"logged in; kctl user revoke ends them.",
 					"kctl user set-password app --generate", "kctl user set-password app --password-file new.pw"),
 				Flags: changeFlags(passwordFlags()...), Action: output.Listing(s, withPassword, userSetPassword),
-			},
-			{
+			}),
+			cmdline.Reports.Command(&cli.Command{
 				Name: "list", Usage: "list users",
 				Description: cmdline.Describe("Users from JAAS lines, certificates and OAuth tokens are not stored in the cluster and not listed.",
 					"kctl user list", "kctl user list -o name"),
 				Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()), Action: output.Listing(s, userColumns(), userList),
-			},
-			{
+			}),
+			cmdline.Asks.Command(&cli.Command{
 				Name: "delete", Usage: "delete a user, and end its connections, console sessions and tokens", ArgsUsage: "NAME",
 				Description: cmdline.Describe("The user's ACLs and quotas stay, and a JAAS line, a certificate or a new "+
 					"OAuth token of that name can still log in. Exit status 6 if a broker could not be reached.",
 					"kctl user delete app", "kctl user delete app --if-exists --yes"),
-				Flags: changeFlags(ifExistsFlag(), ui.YesFlag()), Action: output.Listing(s, changed, userDelete),
-			},
+				Flags: changeFlags(ifExistsFlag()), Action: output.Listing(s, changed, userDelete),
+			}),
 			revokeCommand(s),
 		},
 	}
@@ -206,6 +206,9 @@ func storePassword(s *ui.Session, c *cli.Context, u userRow, store func(userRow,
 	}
 	u.status = "planned"
 	if c.Bool("dry-run") {
+		if err := checkPasswordFile(s, c); err != nil {
+			return nil, err
+		}
 		return []userRow{u}, nil
 	}
 	password, err := newPassword(s, c)

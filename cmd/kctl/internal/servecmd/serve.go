@@ -70,7 +70,7 @@ func Command(s *ui.Session) *cli.Command {
 	for _, o := range serveOptions {
 		flags = append(flags, &cli.StringFlag{Name: o.flag, Usage: o.usage})
 	}
-	return &cli.Command{
+	return cmdline.Special.Command(&cli.Command{
 		Name:  "serve",
 		Usage: "run a broker",
 		Description: cmdline.Describe("Without flags: data in ./karst-data, clients on 127.0.0.1:9092, health and metrics on 127.0.0.1:9644. "+
@@ -84,7 +84,7 @@ func Command(s *ui.Session) *cli.Command {
 			"kctl serve --config kafka/server.properties --import"),
 		Flags:  flags,
 		Action: func(c *cli.Context) error { return serve(c, s) },
-	}
+	})
 }
 
 func serve(c *cli.Context, s *ui.Session) error {

@@ -15,7 +15,7 @@ import (
 )
 
 func topicAlterCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name:      "alter",
 		Usage:     "change settings of topics",
 		ArgsUsage: "TOPIC...",
@@ -25,11 +25,10 @@ func topicAlterCommand(s *ui.Session) *cli.Command {
 			"kctl topic alter orders -c cleanup.policy=compact --dry-run"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			cmdline.ConfigFlag(),
-			&cli.StringSliceFlag{Name: "unset", Usage: "reset setting `KEY` to its default; repeatable"},
-			cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
+			&cli.StringSliceFlag{Name: "unset", Usage: "reset setting `KEY` to its default; repeatable"}, cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, configview.AlterationColumns(), topicAlter),
-	}
+	})
 }
 
 func topicAlter(s *ui.Session, c *cli.Context) ([]ops.Alteration, error) {

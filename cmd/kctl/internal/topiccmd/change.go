@@ -2,6 +2,7 @@ package topiccmd
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 
@@ -25,7 +26,7 @@ func topicCreateCommand(s *ui.Session) *cli.Command {
 		detailColumn("id", "-", "the id of the topic", nil),
 		detailColumn("configs", "-", "the settings given", nil),
 	)
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name:      "create",
 		Usage:     "create topics",
 		ArgsUsage: "TOPIC...",
@@ -44,11 +45,10 @@ func topicCreateCommand(s *ui.Session) *cli.Command {
 				Name:  "assignments",
 				Usage: "`PARTITION:BROKER,BROKER`: place replicas by hand, the preferred leader first; repeat or separate by semicolons",
 			},
-			&cli.BoolFlag{Name: "if-not-exists", Usage: "no error when the topic is there already"},
-			cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
+			&cli.BoolFlag{Name: "if-not-exists", Usage: "no error when the topic is there already"}, cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, cols, topicCreate),
-	}
+	})
 }
 
 func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
@@ -81,6 +81,8 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 		switch {
 		case errors.Is(t.Err, kerr.TopicAlreadyExists) && c.Bool("if-not-exists"):
 			row.status = "unchanged"
+		case errors.Is(t.Err, kerr.InvalidReplicaAssignment):
+			return exit.About("topic "+t.Topic, assignmentError(ctx, l, t.Err, template))
 		case t.Err != nil:
 			return exit.About("topic "+t.Topic, configHint(t.Err, template.Configs))
 		default:
@@ -107,6 +109,19 @@ func markUnconfirmed(rows []change, waitErr error) error {
 		}
 	}
 	return waitErr
+}
+
+// assignmentError gives a refused assignment the status NotFound if it names an unknown broker.
+// Kafka has one error code for all faults of an assignment.
+func assignmentError(ctx context.Context, l *admin.Client, refusal error, t kmsg.CreateTopicsRequestTopic) error {
+	var brokers []int32
+	for _, a := range t.ReplicaAssignment {
+		brokers = append(brokers, a.Replicas...)
+	}
+	if exit.IsNotFound(l.RequireBrokers(ctx, brokers...)) {
+		return &exit.Error{Status: exit.NotFound, Err: refusal}
+	}
+	return refusal
 }
 
 // configHint adds a spelling suggestion to the error about a refused setting.
@@ -140,7 +155,7 @@ func createDetails(t kmsg.CreateTopicsResponseTopic, asked kmsg.CreateTopicsRequ
 }
 
 func topicAddPartitionsCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name:      "add-partitions",
 		Usage:     "add partitions to topics",
 		ArgsUsage: "TOPIC...",
@@ -149,14 +164,13 @@ func topicAddPartitionsCommand(s *ui.Session) *cli.Command {
 			"kctl topic add-partitions orders --to 12",
 			"kctl topic add-partitions orders --to 12 --dry-run"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			&cli.IntFlag{Name: "to", Usage: "`N` partitions in all"},
-			cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
+			&cli.IntFlag{Name: "to", Usage: "`N` partitions in all"}, cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, changeColumns(
 			detailColumn("from", "", "partitions before", output.PlainText),
 			detailColumn("to", "", "partitions after", output.PlainText),
 		), topicAddPartitions),
-	}
+	})
 }
 
 func topicAddPartitions(s *ui.Session, c *cli.Context) ([]change, error) {

@@ -23,7 +23,7 @@ import (
 )
 
 func topicDeleteCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name:      "delete",
 		Usage:     "delete topics with their records",
 		ArgsUsage: "TOPIC... | --regex REGEX",
@@ -33,15 +33,14 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 			"kctl topic delete orders --yes --if-exists"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "regex", Usage: "all topics with a match of `REGEX` in their name (never the internal ones)"},
-			&cli.BoolFlag{Name: "if-exists", Usage: "no error for a topic that is not there"},
-			ui.YesFlag(), cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
+			&cli.BoolFlag{Name: "if-exists", Usage: "no error for a topic that is not there"}, cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, changeColumns(
 			detailColumn("partitions", "", "number of partitions", output.PlainText),
 			detailColumn("size_bytes", "SIZE", "bytes on the leaders' disks", sizeText),
 			archivedDetail(),
 		), topicDelete),
-	}
+	})
 }
 
 // archivedDetail returns the column about a topic's data in the object store. The default table

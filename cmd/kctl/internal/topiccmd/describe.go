@@ -77,7 +77,7 @@ func topicDetailColumns() []output.Column[topicDetail] {
 }
 
 func topicDescribeCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "describe",
 		Usage:     "show topics in detail",
 		ArgsUsage: "TOPIC...",
@@ -90,7 +90,7 @@ func topicDescribeCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "configs", Usage: "also the settings of the topic, with the default ones under -o wide"},
 		}, output.Flags(), admin.Flags()),
 		Action: s.Action(topicDescribe),
-	}
+	})
 }
 
 func topicDescribe(s *ui.Session, c *cli.Context) error {

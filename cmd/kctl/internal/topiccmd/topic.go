@@ -91,7 +91,7 @@ func sizeOrNothing(n *int64) string {
 }
 
 func topicListCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:      "list",
 		Usage:     "list topics",
 		ArgsUsage: "[TOPIC...]",
@@ -115,7 +115,7 @@ func topicListCommand(s *ui.Session) *cli.Command {
 			}
 			return topicRows(ctx, l, topics, cmp.Or(c.String("output"), s.Getenv("KCTL_OUTPUT")))
 		}),
-	}
+	})
 }
 
 // runningMoves asks for the running moves, which may be why a replica is out of sync. If the

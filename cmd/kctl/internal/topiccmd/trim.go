@@ -41,7 +41,7 @@ func topicTrimCommand(s *ui.Session) *cli.Command {
 		},
 		{Key: "status", Doc: "done; planned with --dry-run; unchanged; failed", Value: func(t trimRow) any { return t.status }},
 	}
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name:      "trim",
 		Usage:     "delete the oldest records of a topic",
 		ArgsUsage: "TOPIC",
@@ -57,10 +57,9 @@ func topicTrimCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{
 				Name: "before-offset", Usage: "delete the records before `OFFSET`: P:OFFSET,P:OFFSET, or one offset (or end) for all partitions",
 			},
-			ui.YesFlag(), cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, cols, topicTrim),
-	}
+	})
 }
 
 func topicTrim(s *ui.Session, c *cli.Context) ([]trimRow, error) {

@@ -32,7 +32,7 @@ func txnEndedColumns() []output.Column[txnEnded] {
 }
 
 func txnAbortCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name:  "abort",
 		Usage: "abort the open transaction of a transactional id, or one that hangs in a partition",
 		Description: cmdline.Describe("With --txn-id and --fence the id gets a new epoch: its producer is refused from then on. A "+
@@ -46,10 +46,9 @@ func txnAbortCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "topic", Usage: "the `TOPIC` of a hanging transaction"},
 			&cli.IntFlag{Name: "partition", Value: -1, Usage: "its `PARTITION`"},
 			&cli.Int64Flag{Name: "start-offset", Value: -1, Usage: "the `OFFSET` at which it begins"},
-			ui.YesFlag(), cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, txnEndedColumns(), txnAbort),
-	}
+	})
 }
 
 func txnAbort(s *ui.Session, c *cli.Context) ([]txnEnded, error) {

@@ -22,7 +22,7 @@ func txnCommitCommand(s *ui.Session) *cli.Command {
 	cols := txnEndedColumns()
 	cols[0].Doc = "the partition and where the transaction begins"
 	cols[1].Doc = "committed; planned with --dry-run; failed"
-	return &cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name:  "commit",
 		Usage: "commit a transaction that hangs in a partition",
 		Description: cmdline.Describe("For a transaction whose commit was acknowledged and whose marker was lost. "+
@@ -34,10 +34,9 @@ func txnCommitCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "topic", Usage: "the `TOPIC` of a hanging transaction"},
 			&cli.IntFlag{Name: "partition", Value: -1, Usage: "its `PARTITION`"},
 			&cli.Int64Flag{Name: "start-offset", Value: -1, Usage: "the `OFFSET` at which it begins"},
-			ui.YesFlag(), cmdline.DryRunFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, cols, txnCommit),
-	}
+	})
 }
 
 func txnCommit(s *ui.Session, c *cli.Context) ([]txnEnded, error) {

@@ -16,7 +16,7 @@ import (
 )
 
 func txnHangingCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:  "find-hanging",
 		Usage: "find partitions whose readers are held back by a transaction that no coordinator will end",
 		Description: cmdline.Describe("Such a transaction never ends by itself. Exit status 10 when there is one. "+
@@ -29,7 +29,7 @@ func txnHangingCommand(s *ui.Session) *cli.Command {
 			&cli.IntFlag{Name: "broker", Value: -1, Usage: "only partitions that `BROKER` leads"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, hangingColumns(), txnHanging),
-	}
+	})
 }
 
 func hangingColumns() []output.Column[txnops.Producer] {
@@ -53,6 +53,11 @@ func txnHanging(s *ui.Session, c *cli.Context) ([]txnops.Producer, error) {
 		return nil, err
 	}
 	defer closeClient()
+	if broker := c.Int("broker"); broker >= 0 {
+		if err := l.RequireBrokers(ctx, int32(broker)); err != nil {
+			return nil, err
+		}
+	}
 	topics := c.StringSlice("topic")
 	if len(topics) == 0 {
 		all, err := l.Admin.ListTopicsWithInternal(ctx)

@@ -81,7 +81,7 @@ func secondsOf(d *time.Duration) *float64 {
 }
 
 func txnListCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:  "list",
 		Usage: "list transactional ids",
 		Description: cmdline.Describe("",
@@ -92,7 +92,7 @@ func txnListCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "older-than", Usage: "only those whose transaction is open for longer than `DURATION`"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, txnColumns(), txnList),
-	}
+	})
 }
 
 func txnList(s *ui.Session, c *cli.Context) ([]txnops.Transaction, error) {
@@ -127,14 +127,14 @@ func txnList(s *ui.Session, c *cli.Context) ([]txnops.Transaction, error) {
 }
 
 func txnDescribeCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:        "describe",
 		Usage:       "describe transactional ids and the partitions of their transactions",
 		ArgsUsage:   "TXN-ID...",
 		Description: cmdline.Describe("", "kctl txn describe pay-3", "kctl txn describe pay-3 -o json"),
 		Flags:       cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
 		Action:      output.Listing(s, txnDetailColumns(), txnDescribe),
-	}
+	})
 }
 
 // txnDetailColumns is txnColumns, except that tables also show the partitions of each transaction.
@@ -217,7 +217,7 @@ func txnProducerColumns() []output.Column[txnops.Producer] {
 }
 
 func txnProducersCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Reports.Command(&cli.Command{
 		Name:        "producers",
 		Usage:       "list the producers that write to a topic, and their open transactions",
 		ArgsUsage:   "TOPIC",
@@ -226,7 +226,7 @@ func txnProducersCommand(s *ui.Session) *cli.Command {
 			&cli.IntSliceFlag{Name: "partition", Aliases: []string{"p"}, Usage: "only `PARTITION`; repeat it for several"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, txnProducerColumns(), txnProducers),
-	}
+	})
 }
 
 func txnProducers(s *ui.Session, c *cli.Context) ([]txnops.Producer, error) {

@@ -10,10 +10,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 )
 
-func YesFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"}
-}
-
 // Confirm lists what will be destroyed and asks the user to type the name. Without a terminal it requires --yes.
 func (s *Session) Confirm(c *cli.Context, losses []string, name string) error {
 	if c.Bool("yes") {
@@ -35,3 +31,6 @@ func (s *Session) Confirm(c *cli.Context, losses []string, name string) error {
 	}
 	return nil
 }
+
+// SayDryRun says that nothing has changed, where a command's result does not show it.
+func (s *Session) SayDryRun() { s.Say("dry run: nothing changed") }

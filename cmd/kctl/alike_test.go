@@ -1,0 +1,490 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/rogpeppe/go-internal/txtar"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// These tests hold all commands to the rules of docs/kctl.md. Each command has at least one row in
+// a scene, whose rows run in their order. A change runs twice: its dry run must leave the scene's
+// state as it is, and the real run must alter it, which proves that the state would have shown it.
+
+// use is one command line that works at its place in a scene. $NAME is a variable of the scene.
+type use struct {
+	line    string
+	missing []string // arguments of the same command, each with a name that does not exist
+	anyName string   // or else why its names need not exist
+	status  int      // of a report that has a finding
+	idle    string   // why the real run changes nothing in this scene
+	before  func(*stage)
+}
+
+func missing(arguments ...string) []string { return arguments }
+
+// special says why a command has rules of its own, and gives its arguments with a missing name.
+var special = map[string]struct{ why, missing string }{
+	"serve":             {why: "it runs until it is stopped"},
+	"produce":           {"it writes a stream, and the brokers may create its topic", "orders --partition 9"},
+	"consume":           {"it prints a stream of records", "nope --exit"},
+	"log dump":          {"it prints a stream of batches", "$DIR/nope"},
+	"bench produce":     {"its load is the measurement", "nope --records 1"},
+	"bench consume":     {"its load is the measurement", "nope --records 1"},
+	"bench tail":        {"its load is the measurement", "nope --duration 10ms"},
+	"bench e2e":         {"its load is the measurement", "nope --records 1"},
+	"metrics rules":     {why: "it prints a file in another program's format"},
+	"metrics dashboard": {why: "it prints a file in another program's format"},
+	"completion":        {why: "it prints a file in another program's format"},
+	"man":               {why: "it prints a file in another program's format"},
+}
+
+var scenes = []struct {
+	name  string
+	start func(*stage)
+	uses  []use
+}{
+	{"records", startRecords, recordUses},
+	{"access", startAccess, accessUses},
+	{"backups", startBackups, backupUses},
+	{"mirror", startMirror, mirrorUses},
+	{"brokers", startBrokers, brokerUses},
+	{"files", startFiles, fileUses},
+}
+
+const (
+	creates = "it creates the name"
+	filters = "its names are filters"
+	rules   = "a rule may come before what it names"
+)
+
+var recordUses = []use{
+	{line: "topic create fresh", missing: missing("other --assignments 0:9")},
+	{line: "topic list", missing: missing("nope")},
+	{line: "topic describe orders", missing: missing("nope")},
+	{line: "topic alter fresh -c retention.ms=1d", missing: missing("nope -c retention.ms=1d")},
+	{line: "topic add-partitions fresh --to 2", missing: missing("nope --to 2")},
+	{line: "topic trim orders --before-offset 1", missing: missing("nope --before-offset 1")},
+	{line: "config set topic fresh retention.ms=2d", missing: missing("topic nope retention.ms=1d")},
+	{line: "config get topic fresh", missing: missing("topic nope", "broker 9", "topic fresh nope")},
+	{line: "config unset topic fresh retention.ms", missing: missing("broker 9 log.cleaner.threads")},
+	{line: "config list"},
+	{line: "topic delete fresh", missing: missing("nope", "--regex nope")},
+	{line: "apply -f $DIR/cluster.yaml"},
+	{line: "group list", missing: missing("nope")},
+	{line: "group describe billing", missing: missing("nope")},
+	{line: "group members billing", missing: missing("nope")},
+	{line: "group watch billing -n 1", missing: missing("nope")},
+	{line: "group wait billing --state Empty", anyName: "it waits for the group"},
+	{line: "group export billing", missing: missing("nope")},
+	{line: "check lag billing", missing: missing("nope")},
+	{line: "group reset billing --to end", missing: missing("nope --to end", "billing --to end --topic nope")},
+	{line: "group import copy --file $DIR/offsets.csv", missing: missing("copy --file $DIR/nowhere.csv")},
+	{line: "group delete-offsets copy --topic orders", missing: missing("nope --topic orders", "copy --topic nope")},
+	{line: "group delete billing", missing: missing("nope")},
+	{line: "share-group reset jobs --to end --topic orders --allow-new-topics", missing: missing("nope --to end")},
+	{line: "share-group list", missing: missing("nope")},
+	{line: "share-group describe jobs", missing: missing("nope")},
+	{line: "share-group watch jobs -n 1", missing: missing("nope")},
+	{line: "share-group delete-offsets jobs --topic orders", missing: missing("nope --topic orders")},
+	{line: "share-group delete jobs", missing: missing("nope")},
+	{line: "txn list", before: openTransactions},
+	{line: "txn describe pay", missing: missing("nope")},
+	{line: "txn producers orders", missing: missing("nope", "orders -p 9")},
+	{line: "txn find-hanging", status: exit.Unhealthy, missing: missing("--topic nope", "--broker 9")},
+	{
+		line:    "txn commit --topic orders --partition 1 --start-offset 3",
+		missing: missing("--topic nope --partition 0 --start-offset 0"),
+	},
+	{line: "txn abort --txn-id pay --fence", missing: missing("--txn-id nope --fence")},
+	{line: "schema register a $DIR/order.avsc", missing: missing("b $DIR/refund.avsc --reference shop.Order=nope:1")},
+	{line: "schema list", missing: missing("nope")},
+	{line: "schema get a", missing: missing("nope", "a --version 9", "--id 9")},
+	{line: "schema check a $DIR/order.avsc", missing: missing("a $DIR/order.avsc --version 9")},
+	{line: "schema config a --compatibility FULL", anyName: rules},
+	{line: "schema mode b --set READONLY", anyName: rules},
+	{line: "schema release"},
+	{line: "schema adopt"},
+	{line: "schema delete a", missing: missing("nope", "a --version 9")},
+	{line: "check health --http-addr $HTTP"},
+	{line: "doctor --only leaderless", anyName: creates},
+}
+
+var accessUses = []use{
+	{line: "user create app --generate", anyName: creates},
+	{line: "user list"},
+	{line: "user set-password app --generate --iterations 4097", missing: missing("nope --generate")},
+	{line: "acl create --allow app --op read --topic orders", anyName: rules},
+	{line: "acl list", anyName: filters},
+	{line: "acl check app read topic:orders", anyName: rules},
+	{line: "acl delete --principal app", missing: missing("--principal nope")},
+	{line: "quota set --user app produce=1MiB/s", anyName: rules},
+	{line: "quota list", anyName: filters},
+	{line: "quota delete --user app", missing: missing("--user nope")},
+	{line: "token create --owner app", anyName: rules},
+	{line: "token list", anyName: filters},
+	{line: "token renew $TOKEN --for 2h", missing: missing("nope")},
+	{line: "token expire $TOKEN", missing: missing("nope")},
+	{line: "user revoke app", anyName: "users of certificates and OAuth are not stored"},
+	{line: "user delete app", missing: missing("nope")},
+	{line: "check cert", missing: missing("$DIR/nope")},
+}
+
+var backupUses = []use{
+	{line: "backup create"},
+	{line: "backup list"},
+	{line: "backup status"},
+	{line: "backup verify", missing: missing("nope")},
+	{line: "store status"},
+	{line: "store check"},
+	{line: "store claim", idle: "the cluster owns its object store"},
+	{line: "backup restore --topic orders --as copy", missing: missing("--topic nope", "--topic orders --as b --point nope")},
+	{line: "backup cancel", before: failRestore},
+	{line: "backup delete $BACKUP", missing: missing("nope")},
+}
+
+var mirrorUses = []use{
+	{line: "mirror create old --from $SOURCE", missing: missing("new --from-profile nope")},
+	{line: "mirror status old --wait", missing: missing("nope")},
+	{line: "mirror list"},
+	{line: "mirror verify old", missing: missing("nope", "old --topics nope")},
+	{line: "mirror alter old --exclude-groups test", missing: missing("nope --topics a")},
+	{line: "mirror pause old", missing: missing("nope", "old --topics nope")},
+	{line: "mirror resume old", missing: missing("nope", "old --topics nope")},
+	{line: "mirror recover old", missing: missing("nope", "old --topics nope"), idle: "no partition has failed"},
+	{line: "mirror cutover old --topics clicks", missing: missing("nope", "old --topics nope")},
+	{line: "mirror failover old --topics orders", missing: missing("nope", "old --topics nope")},
+	{line: "mirror back old --topics clicks", missing: missing("nope", "old --topics nope")},
+	{line: "mirror back old --topics clicks --cancel"},
+	{line: "mirror delete old", missing: missing("nope")},
+}
+
+var brokerUses = []use{
+	{line: "cluster health --wait --brokers 3"},
+	{line: "cluster status"},
+	{line: "cluster members", missing: missing("9")},
+	{line: "cluster raft list"},
+	{line: "cluster raft transfer"},
+	{line: "broker list", missing: missing("9")},
+	{line: "broker describe 2", missing: missing("9")},
+	{line: "broker prune 2", missing: missing("9"), idle: "the broker has set no log aside"},
+	{line: "partition list", missing: missing("nope")},
+	{line: "broker drain 2", missing: missing("9")},
+	{line: "broker drain 2 --undo", missing: missing("9 --undo")},
+	{line: "partition elect orders", missing: missing("nope", "orders:9"), before: awaitHealthy},
+	{line: "partition rebalance --wait"},
+	{
+		line:    "partition reassign orders --to 1,3 --wait",
+		missing: missing("nope -r 1", "orders --to 9", "--all --away-from 9", "--file $DIR/nowhere.json", "--status nope"),
+	},
+	{line: "cluster decommission 3 --cancel", missing: missing("9 --cancel"), before: beginDecommission},
+	{line: "cluster decommission 3", missing: missing("9", "9 --status"), before: awaitHealthy},
+	{line: "cluster remove 4", missing: missing("9"), before: func(s *stage) { s.cluster.Broker(4).Stop() }},
+}
+
+var fileUses = []use{
+	{line: "version"},
+	{line: "explain error 3", missing: missing("999")},
+	{line: "explain api 0", missing: missing("nope")},
+	{line: "explain config retention.ms", missing: missing("nope")},
+	{line: "config explain retention.ms", missing: missing("nope")},
+	{line: "config validate $DIR/server.properties", anyName: "a file that cannot be read would not start a broker"},
+	{line: "profile add a -b $NOBODY", anyName: creates},
+	{line: "profile add b -b $NOBODY"},
+	{line: "profile use b", missing: missing("nope")},
+	{line: "profile list"},
+	{line: "profile current"},
+	{line: "profile delete b", missing: missing("nope")},
+	{line: "cluster certs k1 --client app --dir $DIR/certs", anyName: creates},
+	{line: "cluster rotate ca add --force --dir $DIR/certs", anyName: "its arguments are keywords"},
+	{line: "user create admin --data $DIR/new --generate --password-file $DIR/admin.pw"},
+	{line: "storage verify $DIR/data", missing: missing("$DIR/nope")},
+	{line: "storage repair $DIR/data", missing: missing("$DIR/nope"), before: damageLog},
+	{line: "storage import $KAFKA --data $DIR/imported", missing: missing("$DIR/nope")},
+	{line: "cluster recover --data $DIR/data", missing: missing("--data $DIR/nope")},
+}
+
+// stage is a running scene.
+type stage struct {
+	witness
+	dir     string
+	cluster *karsttest.Cluster
+	vars    map[string]func() string
+	shows   []string // the commands whose output is the state, with the files in dir
+}
+
+func (s *stage) set(name, value string) { s.vars[name] = func() string { return value } }
+
+func (s *stage) run(line string) (stdout, stderr string, status int) {
+	session, out, errOut := testkit.Session("", map[string]string{
+		"KCTL_BOOTSTRAP_SERVER": s.addr, "KCTL_COMMAND_CONFIG": s.config, "KCTL_CONFIG": s.dir + "/profiles.yaml",
+	})
+	argv := strings.Fields(line)
+	for i, word := range argv {
+		argv[i] = os.Expand(word, func(name string) string { return s.vars[name]() })
+	}
+	ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
+	defer cancel()
+	status = session.Exit(run(ctx, session, argv))
+	return out.String(), errOut.String(), status
+}
+
+// wantJSON runs a line with -o json, and ends the scene unless it has this status and prints JSON.
+func (s *stage) wantJSON(line string, want int) (stdout, stderr string) {
+	s.Helper()
+	stdout, stderr, status := s.run(line + " -o json")
+	if status != want || !json.Valid([]byte(stdout)) {
+		s.Fatalf("kctl %s -o json: status %d, want %d and JSON:\n%s%s", line, status, want, stdout, stderr)
+	}
+	return stdout, stderr
+}
+
+func (s *stage) state() (lines []string) {
+	for _, line := range s.shows {
+		stdout, stderr, status := s.run(line)
+		if status != exit.OK && status != exit.NotFound {
+			s.Fatalf("kctl %s: status %d, %s", line, status, stderr)
+		}
+		lines = append(lines, line+":\n"+stdout)
+	}
+	s.check(filepath.WalkDir(s.dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			lines = append(lines, path)
+			return err
+		}
+		data, err := os.ReadFile(path)
+		lines = append(lines, fmt.Sprintf("%s %x", path, sha256.Sum256(data)))
+		return err
+	}))
+	return lines
+}
+
+func (s *stage) play(u use) {
+	if u.before != nil {
+		u.before(s)
+	}
+	name, command := commandOf(s.T, u.line)
+	for _, arguments := range u.missing {
+		s.wantNotFound(name + " " + arguments)
+	}
+	if cmdline.KindOf(command) == cmdline.Reports {
+		s.wantJSON(u.line, u.status)
+		return
+	}
+	before := s.state()
+	for _, arguments := range u.missing {
+		s.wantNotFound(name + " " + arguments + " --dry-run")
+		s.wantNotFound(name + " " + arguments + " --yes")
+	}
+	stdout, stderr := s.wantJSON(u.line+" --dry-run", exit.OK)
+	if strings.Contains(stdout, `"done"`) || strings.TrimSpace(stdout+stderr) == "[]" {
+		s.Errorf("kctl %s --dry-run does not say what it would do:\n%s%s", u.line, stdout, stderr)
+	}
+	if cmdline.KindOf(command) == cmdline.Plans {
+		s.wantJSON(u.line, exit.OK)
+	}
+	if d := cmp.Diff(before, s.state()); d != "" {
+		s.Fatalf("kctl %s --dry-run has changed something:\n%s", u.line, d)
+	}
+	s.wantJSON(u.line+" --yes", exit.OK)
+	if u.idle == "" {
+		s.until("kctl "+u.line+" changes the state", func() bool { return !slices.Equal(before, s.state()) })
+	}
+}
+
+func (s *stage) wantNotFound(line string) {
+	s.Helper()
+	if stdout, stderr, status := s.run(line); status != exit.NotFound {
+		s.Errorf("kctl %s: status %d, want 3\n%s%s", line, status, stdout, stderr)
+	}
+}
+
+func commandOf(t *testing.T, line string) (name string, command *cli.Command) {
+	inv, err := cmdline.Normalise(testTree(), strings.Fields(line))
+	if err != nil {
+		t.Fatalf("kctl %s: %v", line, err)
+	}
+	return strings.Join(inv.Names(), " "), inv.Leaf()
+}
+
+// takesNames reports whether a command has arguments, or a flag that names something in a cluster.
+func takesNames(c *cli.Command) bool {
+	return c.ArgsUsage != "" || slices.ContainsFunc(c.Flags, func(f cli.Flag) bool {
+		return slices.Contains(strings.Fields("topic topics group broker txn-id user owner point"), f.Names()[0])
+	})
+}
+
+func TestEveryCommandHasAKindAndARow(t *testing.T) {
+	hasRow, hasMissing := map[string]bool{}, map[string]bool{}
+	for _, scene := range scenes {
+		for _, u := range scene.uses {
+			name, _ := commandOf(t, u.line)
+			hasRow[name], hasMissing[name] = true, hasMissing[name] || u.missing != nil || u.anyName != ""
+		}
+	}
+	for _, p := range leafPaths(testTree(), nil) {
+		name, kind := strings.Join(p.names, " "), cmdline.KindOf(p.leaf)
+		has := func(flag string) bool { return cmdline.FindFlag(p.leaf.Flags, flag) != nil }
+		changes := slices.Contains([]cmdline.Kind{cmdline.Changes, cmdline.Asks, cmdline.Plans}, kind)
+		switch {
+		case kind == cmdline.Special:
+			if special[name].why == "" && !strings.HasPrefix(name, "kafka-") { // these keep Kafka's flags
+				t.Errorf("kctl %s has rules of its own, but no reason for that", name)
+			}
+		case !changes && kind != cmdline.Reports:
+			t.Errorf("kctl %s declares no cmdline.Kind", name)
+		case !hasRow[name]:
+			t.Errorf("kctl %s has no row in a scene", name)
+		case takesNames(p.leaf) && !hasMissing[name]:
+			t.Errorf("kctl %s takes names, but no row tries one that does not exist", name)
+		case has("dry-run") != changes || has("yes") != changes || has("wait") != has("no-wait"):
+			t.Errorf("kctl %s has other flags than its kind", name)
+		case strings.Contains(must(t, "", append(p.names, "--help")...), "--detach"):
+			t.Errorf("kctl %s shows an old spelling", name)
+		}
+	}
+}
+
+func TestCommandsAreAlike(t *testing.T) {
+	t.Parallel()
+	for _, scene := range scenes {
+		t.Run(scene.name, func(t *testing.T) {
+			t.Parallel()
+			s := &stage{witness: witness{T: t}, dir: t.TempDir(), vars: map[string]func() string{}}
+			s.set("DIR", s.dir)
+			archive, err := txtar.ParseFile("testdata/examples.txtar")
+			s.check(err)
+			s.check(txtar.Write(archive, s.dir))
+			scene.start(s)
+			for _, u := range scene.uses {
+				s.play(u)
+			}
+		})
+	}
+}
+
+func (s *stage) write(name, text string) {
+	s.check(os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
+}
+
+func startRecords(s *stage) {
+	b := karsttest.Start(s.T, quickGroups(karsttest.Topic("orders", 2), karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
+		karsttest.Setting("auto.create.topics.enable", "false"),
+		karsttest.Setting("transaction.partition.verification.enable", "false"), // for a transaction that hangs
+		karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"))...)
+	s.witness = newWitness(s.T, b.Bootstrap()[0])
+	s.set("HTTP", b.Broker().HTTPAddr())
+	s.fill("orders", "v", 3, 3)
+	s.commit("billing", "orders", 1, 1)
+	s.write("offsets.csv", "orders,0,2\n")
+	s.write("nowhere.csv", "nope,0,2\n")
+	s.shows = []string{
+		"topic list -o name", "topic describe orders fresh -o name", "config list",
+		"topic describe fresh -o go={{.partitions}}",
+		"topic describe orders -o go={{range(.partition_details)}}{{.start}},{{.stable_end}},{{.end}};{{end}}",
+		"group list -o go={{.group}},{{.lag}}", "txn list -o go={{.state}},{{.producer_epoch}}",
+		"schema list --deleted", "schema config a", "schema mode b",
+	}
+	for name, c := range special {
+		if c.missing != "" {
+			s.wantNotFound(name + " " + c.missing)
+		}
+	}
+}
+
+// openTransactions leaves one open in orders-0, and one that hangs in orders-1.
+func openTransactions(s *stage) {
+	cl := s.client(kgo.TransactionalID("pay"))
+	s.check(cl.BeginTransaction())
+	s.check(cl.ProduceSync(s.Context(), &kgo.Record{Topic: "orders"}).FirstErr())
+	hang(s.T, s.addr, "orders", 1)
+}
+
+func startAccess(s *stage) {
+	secured := startSecured(s.T, s.TempDir())
+	s.witness = secured.on("SSL", "ssl.keystore.location="+secured.certs+"/clients/app.pem")
+	s.vars["TOKEN"] = func() string { return strings.TrimSpace(s.says("token list -o name", 0)) }
+	s.shows = []string{"user list -o json", "acl list", "quota list", "token list"}
+}
+
+func startBackups(s *stage) {
+	store := s.TempDir()
+	b := karsttest.Start(s.T, append(withStore(inDirectory(store)), karsttest.Topic("orders", 1))...)
+	s.witness = newWitness(s.T, b.Bootstrap()[0])
+	s.fill("orders", "v", 3)
+	s.set("STORE", store)
+	s.vars["BACKUP"] = func() string { return strings.Fields(s.says("backup list -o name", 0))[0] }
+	s.backUp()
+	s.shows = []string{"backup list -o name", "topic list -o name"}
+}
+
+func failRestore(s *stage) {
+	pieces, err := filepath.Glob(filepath.Join(s.vars["STORE"](), "topics", "*", "0", "*.piece"))
+	s.check(err)
+	for _, piece := range pieces {
+		s.check(os.Truncate(piece, 0))
+	}
+	s.says("backup restore --topic orders --as broken", exit.Failed)
+}
+
+func startMirror(s *stage) {
+	pair := startMirrorPair(s.T, karsttest.Topic("clicks", 1), karsttest.Topic("orders", 1))
+	pair.source.fill("clicks", "v", 3)
+	s.witness = pair.witness
+	s.set("SOURCE", pair.source.addr)
+	s.shows = []string{"topic list -o name", "mirror status old -o go={{.settings}}{{range(.topics)}}{{.state}},{{end}}"}
+}
+
+func startBrokers(s *stage) {
+	s.cluster = karsttest.StartCluster(s.T, 4, karsttest.Setting("auto.leader.rebalance.enable", "false"))
+	s.witness = newWitness(s.T, s.cluster.Bootstrap()[0])
+	s.says("topic create orders --assignments 0:2,1;1:2,1;2:2,1;3:2,1", 0)
+	s.write("nowhere.json", `{"partitions":[{"topic":"orders","partition":0,"replicas":[9]}]}`)
+	s.shows = []string{
+		"cluster status -o go={{.id}},{{.controller}}", "cluster members 2 -o go={{.state}}",
+		"partition list -o go={{.leader}}{{.replicas}}{{.adding}}",
+	}
+}
+
+func awaitHealthy(s *stage) { s.says("cluster health --wait", 0) }
+
+// beginDecommission starts moves that the throttle keeps from ending.
+func beginDecommission(s *stage) {
+	s.fill("orders", strings.Repeat("v", 500<<10), 4, 4, 4, 4)
+	s.says("cluster decommission 3 --throttle 1KiB/s --detach --yes", 0, "moving")
+}
+
+func startFiles(s *stage) {
+	b := karsttest.Start(s.T, karsttest.OnDisk(s.dir+"/data"), karsttest.Topic("orders", 1))
+	s.witness = newWitness(s.T, b.Bootstrap()[0])
+	s.fill("orders", "v", 3)
+	s.cl.Close()
+	b.Stop()
+	s.set("NOBODY", s.addr)
+	s.set("KAFKA", kafkaLogDir(s.T))
+}
+
+func damageLog(s *stage) {
+	path := s.dir + "/data/log/orders-0/00000000000000000000.log"
+	data, err := os.ReadFile(path)
+	s.check(err)
+	data[len(data)-1]++
+	s.check(os.WriteFile(path, data, 0o600))
+}

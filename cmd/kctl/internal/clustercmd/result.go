@@ -1,0 +1,60 @@
+package clustercmd
+
+import (
+	"errors"
+	"io/fs"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+)
+
+// brokerChange is what a command has done to a broker, or would do.
+type brokerChange struct {
+	broker int32
+	count  int // of its replicas or leaderships
+	status string
+}
+
+// brokerChangeColumns returns the columns of a brokerChange, whose count has the given key.
+func brokerChangeColumns(countKey, countDoc, statusDoc string) []output.Column[brokerChange] {
+	return []output.Column[brokerChange]{
+		{Key: "broker", Doc: "its node id", Value: func(r brokerChange) any { return r.broker }},
+		{Key: countKey, Doc: countDoc, Value: func(r brokerChange) any { return r.count }},
+		{Key: "status", Doc: statusDoc, Value: func(r brokerChange) any { return r.status }},
+	}
+}
+
+// recovered is the result of `kctl cluster recover`.
+type recovered struct {
+	voter   *int32
+	givenUp []int32
+	status  string
+}
+
+// recoverAction returns the action that runs do and prints the result that it has filled in.
+func recoverAction(s *ui.Session, do func(*cli.Context, *recovered) error) cli.ActionFunc {
+	return output.Narrated(s, []output.Column[recovered]{
+		{
+			Key: "voter", Doc: "the broker that becomes the only voter; null if no quorum is rebuilt",
+			Value: func(r recovered) any { return r.voter },
+		},
+		{
+			Key: "given_up", Doc: "the brokers whose metadata no longer counts",
+			Value: func(r recovered) any { return output.NotNil(r.givenUp) },
+		},
+		{Key: "status", Doc: "done; planned with --dry-run", Value: func(r recovered) any { return r.status }},
+	}, func(_ *ui.Session, c *cli.Context) (*recovered, error) {
+		result := &recovered{status: cmdline.Status(c.Bool("dry-run"))}
+		switch err := do(c, result); {
+		case errors.Is(err, fs.ErrNotExist):
+			return nil, &exit.Error{Status: exit.NotFound, Err: err}
+		case err != nil:
+			return nil, err
+		}
+		return result, nil
+	})
+}

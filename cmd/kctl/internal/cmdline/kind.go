@@ -1,0 +1,104 @@
+package cmdline
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+)
+
+// Kind says what a command does to the cluster or to files.
+//
+// Every command declares its kind, and gets from it the flags that must be the same everywhere:
+// --dry-run and --yes if it changes something, and the other one of --wait and --no-wait if it
+// lists one of them. Its action only reads those flags. There are three kinds of change, not one,
+// because scripts rely on what each command does without --yes.
+type Kind string
+
+const (
+	// Reports is the kind of a command that changes nothing.
+	Reports Kind = "reports"
+	// Changes is the kind of a command that makes its change without a question.
+	Changes Kind = "changes"
+	// Asks is the kind of a command that asks before it destroys something, unless --yes is given.
+	Asks Kind = "asks"
+	// Plans is the kind of a command that is a dry run unless --yes is given.
+	Plans Kind = "plans"
+	// Special is the kind of a command with rules of its own, such as a server or a stream.
+	Special Kind = "special"
+)
+
+// KindOf returns the kind that a command has declared, or "". Package cli has no field for a
+// program's own data, so the kind is kept in one that only cli's own help would read.
+func KindOf(c *cli.Command) Kind { return Kind(c.UsageText) }
+
+// Command declares c to be of this kind, and returns it. A flag that c already has keeps its text.
+func (k Kind) Command(c *cli.Command) *cli.Command {
+	c.UsageText = string(k)
+	for _, f := range slices.Concat(k.changeFlags(), oppositeWaitFlag(c)) {
+		if FindFlag(c.Flags, f.Names()[0]) == nil {
+			c.Flags = append(slices.Clip(c.Flags), f)
+		}
+	}
+	return c
+}
+
+func (k Kind) changeFlags() []cli.Flag {
+	dryRun := &cli.BoolFlag{Name: "dry-run", Usage: "show the plan and change nothing"}
+	yes := &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"}
+	switch k {
+	case Reports, Special:
+		return nil
+	case Plans:
+		dryRun.Usage, yes.Usage = dryRun.Usage+" (the default)", "make the change"
+	}
+	return []cli.Flag{dryRun, yes}
+}
+
+// NoWaitFlag is for a command that waits until every live broker shows its change.
+func NoWaitFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "no-wait", Usage: "do not wait until every live broker shows the change"}
+}
+
+// oppositeWaitFlag returns the flag for what a command does by default. The command itself lists
+// the other one, with a text that says what it waits for.
+func oppositeWaitFlag(c *cli.Command) []cli.Flag {
+	switch {
+	case FindFlag(c.Flags, "no-wait") != nil:
+		return []cli.Flag{&cli.BoolFlag{Name: "wait", Value: true, Usage: "the opposite of --no-wait (the default)"}}
+	case FindFlag(c.Flags, "wait") != nil:
+		return []cli.Flag{&cli.BoolFlag{Name: "no-wait", Usage: "the opposite of --wait"}}
+	}
+	return nil
+}
+
+// settleFlags refuses shared flags that contradict each other. If only one of --wait and --no-wait
+// is given it sets the other, so an action reads just the one that its command lists.
+func settleFlags(c *cli.Context) error {
+	if KindOf(c.Command) == Plans && c.Bool("yes") && c.Bool("dry-run") {
+		return exit.Usagef("--yes and --dry-run contradict each other")
+	}
+	takesDuration := TakesValue(FindFlag(c.Command.Flags, "wait"))
+	switch wait, noWait := c.IsSet("wait"), c.IsSet("no-wait"); {
+	case wait && noWait && (takesDuration || c.Bool("wait") == c.Bool("no-wait")):
+		return exit.Usagef("--wait and --no-wait contradict each other")
+	case takesDuration && c.Bool("no-wait"):
+		return c.Set("wait", "0s")
+	case takesDuration:
+	case wait:
+		return c.Set("no-wait", strconv.FormatBool(!c.Bool("wait")))
+	case noWait:
+		return c.Set("wait", strconv.FormatBool(!c.Bool("no-wait")))
+	}
+	return nil
+}
+
+// oldSpellings are aliases of flags that scripts use, and that help and completion leave out.
+var oldSpellings = []string{"detach"}
+
+// ShownNames returns the names of a flag without its old spellings.
+func ShownNames(f cli.Flag) []string {
+	return slices.DeleteFunc(f.Names(), func(name string) bool { return slices.Contains(oldSpellings, name) })
+}
