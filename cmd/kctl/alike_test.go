@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -138,11 +139,14 @@ var accessUses = []use{
 	{line: "quota set --user app produce=1MiB/s", anyName: rules},
 	{line: "quota list", anyName: filters},
 	{line: "quota delete --user app", missing: missing("--user nope")},
-	{line: "token create --owner app", anyName: rules},
+	{line: "token create --renewer app", anyName: rules},
 	{line: "token list", anyName: filters},
 	{line: "token renew $TOKEN --for 2h", missing: missing("nope")},
 	{line: "token expire $TOKEN", missing: missing("nope")},
-	{line: "user revoke app", anyName: "users of certificates and OAuth are not stored"},
+	{
+		line: "user revoke app", anyName: "users of certificates and OAuth are not stored",
+		before: func(s *stage) { s.says("token create --owner app", 0) },
+	},
 	{line: "user delete app", missing: missing("nope")},
 	{line: "check cert", missing: missing("$DIR/nope")},
 }
@@ -196,7 +200,7 @@ var brokerUses = []use{
 	},
 	{line: "cluster decommission 3 --cancel", missing: missing("9 --cancel"), before: beginDecommission},
 	{line: "cluster decommission 3", missing: missing("9", "9 --status"), before: awaitHealthy},
-	{line: "cluster remove 4", missing: missing("9"), before: func(s *stage) { s.cluster.Broker(4).Stop() }},
+	{line: "cluster remove 4 --force", missing: missing("9"), before: func(s *stage) { s.cluster.Broker(4).Stop() }},
 }
 
 var fileUses = []use{
@@ -265,7 +269,7 @@ func (s *stage) state() (lines []string) {
 		lines = append(lines, line+":\n"+stdout)
 	}
 	s.check(filepath.WalkDir(s.dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
+		if err != nil || d.IsDir() || d.Name() == "raft.db" { // to open that database commits an empty transaction
 			lines = append(lines, path)
 			return err
 		}
@@ -316,8 +320,10 @@ func (s *stage) wantNotFound(line string) {
 	}
 }
 
+var sharedTree = sync.OnceValue(testTree)
+
 func commandOf(t *testing.T, line string) (name string, command *cli.Command) {
-	inv, err := cmdline.Normalise(testTree(), strings.Fields(line))
+	inv, err := cmdline.Normalise(sharedTree(), strings.Fields(line))
 	if err != nil {
 		t.Fatalf("kctl %s: %v", line, err)
 	}
@@ -356,8 +362,6 @@ func TestEveryCommandHasAKindAndARow(t *testing.T) {
 			t.Errorf("kctl %s takes names, but no row tries one that does not exist", name)
 		case has("dry-run") != changes || has("yes") != changes || has("wait") != has("no-wait"):
 			t.Errorf("kctl %s has other flags than its kind", name)
-		case strings.Contains(must(t, "", append(p.names, "--help")...), "--detach"):
-			t.Errorf("kctl %s shows an old spelling", name)
 		}
 	}
 }
@@ -380,6 +384,51 @@ func TestCommandsAreAlike(t *testing.T) {
 	}
 }
 
+func TestWaitingHasOnePairOfFlags(t *testing.T) {
+	for line, want := range map[string]string{
+		"topic create t":                  "true false",
+		"topic create t --wait":           "true false",
+		"topic create t --no-wait":        "false true",
+		"topic create t --wait=false":     "false true",
+		"cluster health --wait":           "true false",
+		"cluster health --no-wait":        "false true",
+		"cluster decommission 1 --detach": "false true",
+		"mirror verify m --wait 1m":       "1m false",
+		"mirror verify m --no-wait":       "0s true",
+
+		"topic create t --wait --no-wait":        "contradict",
+		"cluster decommission 1 --wait --detach": "contradict",
+		"mirror verify m --wait 1m --no-wait":    "contradict",
+	} {
+		inv, err := cmdline.Normalise(testTree(), strings.Fields(line))
+		if err != nil {
+			t.Fatal(err)
+		}
+		c, err := inv.Context(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.Command.Action = func(c *cli.Context) error { return fmt.Errorf("%s %s", c.String("wait"), c.String("no-wait")) }
+		if got := cmdline.Run(c).Error(); !strings.Contains(got, want) {
+			t.Errorf("kctl %s: %s, want %s", line, got, want)
+		}
+	}
+	if help := must(t, "", "cluster", "decommission", "--help"); strings.Contains(help, "--detach") {
+		t.Errorf("the help shows an old spelling:\n%s", help)
+	}
+}
+
+// A script that sets KCTL_OUTPUT for its lists still compares the sentences of other commands.
+func TestSentencesIgnoreTheDefaultFormat(t *testing.T) {
+	dir := t.TempDir()
+	must(t, "", "cluster", "certs", "k1", "--dir", dir)
+	s, out, _ := testkit.Session("", map[string]string{"KCTL_OUTPUT": "json"})
+	status := s.Exit(run(t.Context(), s, []string{"check", "cert", dir + "/ca.pem"}))
+	if status != exit.OK || !strings.HasPrefix(out.String(), "OK: ") {
+		t.Errorf("status %d, %s", status, out)
+	}
+}
+
 func (s *stage) write(name, text string) {
 	s.check(os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
 }
@@ -396,8 +445,7 @@ func startRecords(s *stage) {
 	s.write("offsets.csv", "orders,0,2\n")
 	s.write("nowhere.csv", "nope,0,2\n")
 	s.shows = []string{
-		"topic list -o name", "topic describe orders fresh -o name", "config list",
-		"topic describe fresh -o go={{.partitions}}",
+		"topic list --regex orders|fresh -o go={{.name}},{{.partitions}}", "config list",
 		"topic describe orders -o go={{range(.partition_details)}}{{.start}},{{.stable_end}},{{.end}};{{end}}",
 		"group list -o go={{.group}},{{.lag}}", "txn list -o go={{.state}},{{.producer_epoch}}",
 		"schema list --deleted", "schema config a", "schema mode b",

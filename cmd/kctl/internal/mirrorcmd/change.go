@@ -1,6 +1,7 @@
 package mirrorcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/ops/mirrorops"
@@ -31,9 +33,18 @@ func changeAction[T any](action private.MirrorAction, do func(*ui.Session, *cli.
 		}
 		defer closeClient()
 		topics, _ := topicPatterns(c) // open has checked them
-		return do(s, c, change{m, private.ChangeMirrorRequest{
+		rows, err := do(s, c, change{m, private.ChangeMirrorRequest{
 			Name: name, Action: action, Topics: topics, DryRun: c.Bool("dry-run"),
 		}})
+		if status, _ := exit.Classify(err); status == exit.Usage && len(topics) > 0 {
+			// The brokers have one error code for all faults of a request.
+			ctx, cancel := context.WithTimeout(c.Context, m.Timeout)
+			defer cancel()
+			if found, unknown := m.Status(ctx, name, false); unknown == nil {
+				err = cmp.Or(requireTopics(found, topics), err)
+			}
+		}
+		return rows, err
 	}
 }
 

@@ -49,14 +49,8 @@ func withTargetCluster[T any](do func(*ui.Session, *cli.Context, *bothSides) ([]
 			return nil, err
 		}
 		patterns, _ := topicPatterns(c) // open has checked them
-		for _, p := range patterns {
-			one, _ := mirror.NewFilter(p) // likewise
-			if !slices.ContainsFunc(b.status.Topics, func(t private.MirrorTopic) bool { return one.Match(t.Name) }) {
-				return nil, &exit.Error{
-					Status: exit.NotFound, Text: "the mirror " + name + " has no topic that matches " + p,
-					Advice: "`kctl mirror status " + name + "` lists its topics",
-				}
-			}
+		if err := requireTopics(b.status, patterns); err != nil {
+			return nil, err
 		}
 		b.named, _ = mirror.NewFilter(patterns...) // likewise
 		b.status.Topics = slices.DeleteFunc(b.status.Topics, func(t private.MirrorTopic) bool {
@@ -69,6 +63,20 @@ func withTargetCluster[T any](do func(*ui.Session, *cli.Context, *bothSides) ([]
 		}
 		return do(s, c, b)
 	}
+}
+
+// requireTopics fails with the status NotFound if a valid pattern matches no topic of a mirror.
+func requireTopics(m private.Mirror, patterns []string) error {
+	for _, p := range patterns {
+		one, _ := mirror.NewFilter(p) // it is valid
+		if !slices.ContainsFunc(m.Topics, func(t private.MirrorTopic) bool { return one.Match(t.Name) }) {
+			return &exit.Error{
+				Status: exit.NotFound, Text: "the mirror " + m.Name + " has no topic that matches " + p,
+				Advice: "`kctl mirror status " + m.Name + "` lists its topics",
+			}
+		}
+	}
+	return nil
 }
 
 // selects reports whether the mirror's filters and --topics both include a topic.
