@@ -21,7 +21,8 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	kctltest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -159,7 +160,10 @@ var backupUses = []use{
 	{line: "store status"},
 	{line: "store check"},
 	{line: "store claim", idle: "the cluster owns its object store"},
-	{line: "backup restore --topic orders --as copy", missing: missing("--topic nope", "--topic orders --as b --point nope")},
+	{
+		line:    "backup restore --topic orders --as copy",
+		missing: missing("--topic nope", "--topic orders --as b --point nope"),
+	},
 	{line: "backup cancel", before: failRestore},
 	{line: "backup delete $BACKUP", missing: missing("nope")},
 }
@@ -195,8 +199,9 @@ var brokerUses = []use{
 	{line: "partition elect orders", missing: missing("nope", "orders:9"), before: awaitHealthy},
 	{line: "partition rebalance --wait"},
 	{
-		line:    "partition reassign orders --to 1,3 --wait",
-		missing: missing("nope -r 1", "orders --to 9", "--all --away-from 9", "--file $DIR/nowhere.json", "--status nope"),
+		line: "partition reassign orders --to 1,3 --wait",
+		missing: missing("nope -r 1", "orders --to 9", "--all --away-from 9",
+			"--file $DIR/nowhere.json", "--status nope"),
 	},
 	{line: "cluster decommission 3 --cancel", missing: missing("9 --cancel"), before: beginDecommission},
 	{line: "cluster decommission 3", missing: missing("9", "9 --status"), before: awaitHealthy},
@@ -237,7 +242,7 @@ type stage struct {
 func (s *stage) set(name, value string) { s.vars[name] = func() string { return value } }
 
 func (s *stage) run(line string) (stdout, stderr string, status int) {
-	session, out, errOut := testkit.Session("", map[string]string{
+	session, out, errOut := kctltest.Session("", map[string]string{
 		"KCTL_BOOTSTRAP_SERVER": s.addr, "KCTL_COMMAND_CONFIG": s.config, "KCTL_CONFIG": s.dir + "/profiles.yaml",
 	})
 	argv := strings.Fields(line)
@@ -367,6 +372,7 @@ func TestEveryCommandHasAKindAndARow(t *testing.T) {
 }
 
 func TestCommandsAreAlike(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	for _, scene := range scenes {
 		t.Run(scene.name, func(t *testing.T) {
@@ -408,7 +414,9 @@ func TestWaitingHasOnePairOfFlags(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.Command.Action = func(c *cli.Context) error { return fmt.Errorf("%s %s", c.String("wait"), c.String("no-wait")) }
+		c.Command.Action = func(c *cli.Context) error {
+			return fmt.Errorf("%s %s", c.String("wait"), c.String("no-wait"))
+		}
 		if got := cmdline.Run(c).Error(); !strings.Contains(got, want) {
 			t.Errorf("kctl %s: %s, want %s", line, got, want)
 		}
@@ -422,7 +430,7 @@ func TestWaitingHasOnePairOfFlags(t *testing.T) {
 func TestSentencesIgnoreTheDefaultFormat(t *testing.T) {
 	dir := t.TempDir()
 	must(t, "", "cluster", "certs", "k1", "--dir", dir)
-	s, out, _ := testkit.Session("", map[string]string{"KCTL_OUTPUT": "json"})
+	s, out, _ := kctltest.Session("", map[string]string{"KCTL_OUTPUT": "json"})
 	status := s.Exit(run(t.Context(), s, []string{"check", "cert", dir + "/ca.pem"}))
 	if status != exit.OK || !strings.HasPrefix(out.String(), "OK: ") {
 		t.Errorf("status %d, %s", status, out)
@@ -434,7 +442,8 @@ func (s *stage) write(name, text string) {
 }
 
 func startRecords(s *stage) {
-	b := karsttest.Start(s.T, quickGroups(karsttest.Topic("orders", 2), karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
+	b := karsttest.Start(s.T, quickGroups(karsttest.Topic("orders", 2),
+		karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
 		karsttest.Setting("auto.create.topics.enable", "false"),
 		karsttest.Setting("transaction.partition.verification.enable", "false"), // for a transaction that hangs
 		karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"))...)
@@ -497,7 +506,9 @@ func startMirror(s *stage) {
 	pair.source.fill("clicks", "v", 3)
 	s.witness = pair.witness
 	s.set("SOURCE", pair.source.addr)
-	s.shows = []string{"topic list -o name", "mirror status old -o go={{.settings}}{{range(.topics)}}{{.state}},{{end}}"}
+	s.shows = []string{
+		"topic list -o name", "mirror status old -o go={{.settings}}{{range(.topics)}}{{.state}},{{end}}",
+	}
 }
 
 func startBrokers(s *stage) {

@@ -75,8 +75,8 @@ An error names Kafka's error and its number, and one line of what to do.
 ## Rules for all commands
 
 - Every command prints JSON with ´-o json´. Some print sentences by default, such as
-  ´cluster health´, ´cluster decommission´ and ´check´. They ignore ´KCTL_OUTPUT´, and with ´-o json´
-  their sentences go to stderr.
+  ´cluster health´, ´cluster decommission´ and ´check´. They ignore ´KCTL_OUTPUT´, and with
+  ´-o json´ their sentences go to stderr.
 - A name that does not exist gives the exit status 3, also in a flag, unless you give ´--if-exists´.
   Some names need not exist: the filters of a list, the principals and resources of ACLs and quotas,
   a user to revoke, the topics of ´broker prune´, a subject that a schema is checked against, and a
@@ -98,9 +98,8 @@ Without ´--yes´, most changes are made at once. The other commands are these:
 Without a terminal, a command that would ask exits with 2. ´backup restore´ and ´store claim´ go on
 instead, and so does ´mirror cutover´ unless it would empty a partition.
 
-| commands with rules of their own |
-|---|
-| Kafka's tools, %s |
+Kafka's tools keep Kafka's flags. These commands also have rules of their own:
+%s.
 
 ## Common flags
 `

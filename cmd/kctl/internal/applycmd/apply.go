@@ -92,7 +92,8 @@ func Command(s *ui.Session) *cli.Command {
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE` to read; - is stdin"},
 			&cli.BoolFlag{Name: "prune", Usage: "settings of these topics and resources that the file does not name go back to their defaults"},
-			&cli.BoolFlag{Name: "detailed-exitcode", Usage: "exit with 11 when a dry run finds something to do"}, cmdline.NoWaitFlag(),
+			&cli.BoolFlag{Name: "detailed-exitcode", Usage: "exit with 11 when a dry run finds something to do"},
+			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, stepColumns(), apply),
 	})

@@ -136,7 +136,10 @@ var statusNames = []string{exit.OK: "OK", Warning: "WARNING", Critical: "CRITICA
 // format, has the status Unknown.
 func action(s *ui.Session, check func(*ui.Session, *cli.Context, *result) error) cli.ActionFunc {
 	columns := []output.Column[result]{
-		{Key: "status", Doc: "OK, WARNING, CRITICAL or UNKNOWN", Value: func(r result) any { return statusNames[r.status] }},
+		{
+			Key: "status", Doc: "OK, WARNING, CRITICAL or UNKNOWN",
+			Value: func(r result) any { return statusNames[r.status] },
+		},
 		{Key: "message", Doc: "the line that is printed without -o", Value: func(r result) any { return r.message }},
 		{
 			Key: "figures", Doc: "what was measured: lag and time_lag_seconds, or days_left",

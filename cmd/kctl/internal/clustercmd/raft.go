@@ -80,7 +80,10 @@ type transfer struct {
 
 func transferColumns() []output.Column[transfer] {
 	return []output.Column[transfer]{
-		{Key: "controller", Doc: "the broker that is the controller now", Value: func(t transfer) any { return t.Controller }},
+		{
+			Key: "controller", Doc: "the broker that is the controller now",
+			Value: func(t transfer) any { return t.Controller },
+		},
 		{Key: "term", Doc: "the term of its election", Value: func(t transfer) any { return t.Term }},
 		{Key: "status", Doc: "done; planned with --dry-run", Value: func(t transfer) any { return t.status }},
 	}

@@ -86,7 +86,9 @@ func rotate(s *ui.Session, c *cli.Context) (*rotationStep, error) {
 	due := state.nextStep()
 	repeated := steps[(slices.Index(steps, step)+1)%3] == due
 	if step != "check" && step != due && !repeated {
-		return nil, &exit.Error{Status: exit.Precondition, Text: "the next step is " + due, Advice: "run " + command(due)}
+		return nil, &exit.Error{
+			Status: exit.Precondition, Text: "the next step is " + due, Advice: "run " + command(due),
+		}
 	}
 	if (step == "check" || step == due) && !c.Bool("force") {
 		if err := awaitBrokers(s, c, state); err != nil {

@@ -57,7 +57,8 @@ func ACLCommand(s *ui.Session) *cli.Command {
 				Name: "delete", Usage: "delete ACLs",
 				Description: cmdline.Describe("Deletes the ACLs that fit all given flags. A resource name selects only that exact pattern.",
 					"kctl acl delete --allow app --op write --topic 'a*' --dry-run", "kctl acl delete --principal app --yes"),
-				Flags: changeFlags(append(ruleFlags(), ifExistsFlag())...), Action: output.Listing(s, changed, aclDelete),
+				Flags:  changeFlags(append(ruleFlags(), ifExistsFlag())...),
+				Action: output.Listing(s, changed, aclDelete),
 			}),
 		},
 	}

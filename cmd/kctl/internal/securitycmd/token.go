@@ -89,9 +89,18 @@ func tokenColumns() []output.Column[token] {
 			Value: func(t token) any { return aclrules.PrincipalNames(t.Renewers...) },
 			Text:  func(t token) string { return strings.Join(aclrules.PrincipalNames(t.Renewers...), ",") },
 		},
-		{Key: "issued", Wide: true, Doc: "when it was created", Value: func(t token) any { return timeOrNull(t.IssueTimestamp) }},
-		{Key: "expires", Doc: "when it ends unless renewed", Value: func(t token) any { return timeOrNull(t.ExpiryTimestamp) }},
-		{Key: "max_expiry", Doc: "the limit for renewals", Value: func(t token) any { return timeOrNull(t.MaxTimestamp) }},
+		{
+			Key: "issued", Wide: true, Doc: "when it was created",
+			Value: func(t token) any { return timeOrNull(t.IssueTimestamp) },
+		},
+		{
+			Key: "expires", Doc: "when it ends unless renewed",
+			Value: func(t token) any { return timeOrNull(t.ExpiryTimestamp) },
+		},
+		{
+			Key: "max_expiry", Doc: "the limit for renewals",
+			Value: func(t token) any { return timeOrNull(t.MaxTimestamp) },
+		},
 	}
 }
 
@@ -184,7 +193,7 @@ func changeExpiry(flag string, change expiryChange) func(*ui.Session, *cli.Conte
 				continue
 			}
 			if c.Bool("dry-run") {
-				s.Say("dry run: nothing changed; kctl would %s this token, whose present expiry is shown", c.Command.Name)
+				s.Say("dry run: nothing changed; kctl would %s this token, shown as it is now", c.Command.Name)
 			} else {
 				t.ExpiryTimestamp, err = change(l.Admin, ctx, t.HMAC, d)
 			}

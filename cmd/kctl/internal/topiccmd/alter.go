@@ -25,7 +25,8 @@ func topicAlterCommand(s *ui.Session) *cli.Command {
 			"kctl topic alter orders -c cleanup.policy=compact --dry-run"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			cmdline.ConfigFlag(),
-			&cli.StringSliceFlag{Name: "unset", Usage: "reset setting `KEY` to its default; repeatable"}, cmdline.NoWaitFlag(),
+			&cli.StringSliceFlag{Name: "unset", Usage: "reset setting `KEY` to its default; repeatable"},
+			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, configview.AlterationColumns(), topicAlter),
 	})

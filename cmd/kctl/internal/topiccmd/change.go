@@ -45,7 +45,8 @@ func topicCreateCommand(s *ui.Session) *cli.Command {
 				Name:  "assignments",
 				Usage: "`PARTITION:BROKER,BROKER`: place replicas by hand, the preferred leader first; repeat or separate by semicolons",
 			},
-			&cli.BoolFlag{Name: "if-not-exists", Usage: "no error when the topic is there already"}, cmdline.NoWaitFlag(),
+			&cli.BoolFlag{Name: "if-not-exists", Usage: "no error when the topic is there already"},
+			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, cols, topicCreate),
 	})
@@ -164,7 +165,8 @@ func topicAddPartitionsCommand(s *ui.Session) *cli.Command {
 			"kctl topic add-partitions orders --to 12",
 			"kctl topic add-partitions orders --to 12 --dry-run"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			&cli.IntFlag{Name: "to", Usage: "`N` partitions in all"}, cmdline.NoWaitFlag(),
+			&cli.IntFlag{Name: "to", Usage: "`N` partitions in all"},
+			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, changeColumns(
 			detailColumn("from", "", "partitions before", output.PlainText),

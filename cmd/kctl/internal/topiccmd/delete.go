@@ -33,7 +33,8 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 			"kctl topic delete orders --yes --if-exists"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "regex", Usage: "all topics with a match of `REGEX` in their name (never the internal ones)"},
-			&cli.BoolFlag{Name: "if-exists", Usage: "no error for a topic that is not there"}, cmdline.NoWaitFlag(),
+			&cli.BoolFlag{Name: "if-exists", Usage: "no error for a topic that is not there"},
+			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, changeColumns(
 			detailColumn("partitions", "", "number of partitions", output.PlainText),
