@@ -437,6 +437,25 @@ func TestSentencesIgnoreTheDefaultFormat(t *testing.T) {
 	}
 }
 
+func TestDryRunsFailWhereTheChangeWould(t *testing.T) {
+	dir := t.TempDir()
+	must(t, "", "cluster", "certs", "k1", "--dir", dir)
+	if err := os.MkdirAll(dir+"/log/orders-0", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for line, want := range map[string]string{
+		"cluster certs k2 --valid 9000d --dir DIR":                       "the authority expires",
+		"user create a --data DIR --generate --password-file DIR/ca.pem": "exists",
+		"user create a --data DIR --password-file DIR/nope":              "no such file",
+		"storage import --data DIR " + kafkaLogDir(t):                    "is not empty",
+	} {
+		_, stderr, status := execute(t, "", strings.Fields(strings.ReplaceAll(line, "DIR", dir)+" --dry-run")...)
+		if status == exit.OK || !strings.Contains(stderr, want) {
+			t.Errorf("kctl %s --dry-run: status %d, %s", line, status, stderr)
+		}
+	}
+}
+
 func (s *stage) write(name, text string) {
 	s.check(os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
 }

@@ -40,7 +40,7 @@ func TestDecommissionOutlastsLostAnswers(t *testing.T) {
 			return refusalError(nil, private.Failure{Code: 102, Reason: "broker 4 is not registered"})
 		}
 		e := evacuation{ask: ask, remove: remove, bytesLeft: func(private.Progress) (int64, bool) { return 0, true }}
-		if err := evacuate(s, c, 4, e); err != nil {
+		if _, err := evacuate(s, c, 4, e); err != nil {
 			t.Fatal(err)
 		}
 		_ = s.Out.Flush()
@@ -51,7 +51,7 @@ func TestDecommissionOutlastsLostAnswers(t *testing.T) {
 			return refusalError(nil, private.Failure{Code: 102, Reason: "broker 4 is not registered"})
 		}
 		var f *exit.Error
-		if err := evacuate(s, c, 4, e); !errors.As(err, &f) || f.Status != exit.NotFound {
+		if _, err := evacuate(s, c, 4, e); !errors.As(err, &f) || f.Status != exit.NotFound {
 			t.Errorf("a broker that is not there: %v", err)
 		}
 	})

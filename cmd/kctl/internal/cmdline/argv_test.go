@@ -15,7 +15,7 @@ func smallTree() []*cli.Command {
 	return []*cli.Command{{Name: "topic", Subcommands: []*cli.Command{
 		{Name: "list", Flags: []cli.Flag{file}},
 		{Name: "create", ArgsUsage: "TOPIC", Flags: []cli.Flag{
-			&cli.IntFlag{Name: "partitions", Aliases: []string{"p"}}, DryRunFlag(),
+			&cli.IntFlag{Name: "partitions", Aliases: []string{"p"}}, &cli.BoolFlag{Name: "dry-run"},
 		}},
 		{Name: "describe", ArgsUsage: "TOPIC", Flags: []cli.Flag{&cli.BoolFlag{Name: "partitions"}}},
 	}}}

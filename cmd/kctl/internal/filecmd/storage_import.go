@@ -97,10 +97,10 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 	switch {
 	case plan == nil:
 		return nil, err
-	case err != nil:
-		return plan.Found.Topics, err
-	case c.Bool("dry-run"):
+	case err == nil && c.Bool("dry-run") && c.IsSet("data"): // without it, people preview `serve --import`
 		return plan.Found.Topics, refuseFilled(to)
+	case err != nil || c.Bool("dry-run"):
+		return plan.Found.Topics, err
 	}
 	if err := copyLogs(c, plan, from, to); err != nil {
 		return nil, err

@@ -150,7 +150,8 @@ func tokenCreate(s *ui.Session, c *cli.Context) (t token, err error) {
 		t.DelegationToken, err = l.Admin.CreateDelegationToken(ctx, req)
 		return t, err
 	}
-	if t.Renewers = req.Renewers; req.Owner != nil {
+	t.Renewers = req.Renewers
+	if req.Owner != nil {
 		t.Owner = *req.Owner
 	}
 	_, err = l.Admin.DescribeDelegationTokens(ctx) // refused too if tokens are off, or not for this login
