@@ -15,7 +15,7 @@ import (
 )
 
 func topicAlterCommand(s *ui.Session) *cli.Command {
-	return &cli.Command{
+	return cmdline.Changes.Command(&cli.Command{
 		Name:      "alter",
 		Usage:     "change settings of topics",
 		ArgsUsage: "TOPIC...",
@@ -26,10 +26,10 @@ func topicAlterCommand(s *ui.Session) *cli.Command {
 		Flags: cmdline.FlagSet([]cli.Flag{
 			cmdline.ConfigFlag(),
 			&cli.StringSliceFlag{Name: "unset", Usage: "reset setting `KEY` to its default; repeatable"},
-			cmdline.DryRunFlag(), cmdline.NoWaitFlag(),
+			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, configview.AlterationColumns(), topicAlter),
-	}
+	})
 }
 
 func topicAlter(s *ui.Session, c *cli.Context) ([]ops.Alteration, error) {
