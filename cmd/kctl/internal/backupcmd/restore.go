@@ -14,7 +14,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -168,7 +167,7 @@ func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q p
 		}
 	}
 	if c.Bool("dry-run") {
-		note := uncheckedNote(plan.Point.Name, q.From)
+		note := archiveops.UncheckedNote(plan.Point.Name, q.From)
 		printNotes(s, []private.Note{note})
 		plan.Notes = append(plan.Notes, note)
 		return &restoreResult{RestorePlan: plan, status: "planned"}, nil
@@ -189,16 +188,6 @@ func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q p
 		printPlan(s, begun)
 	}
 	return &restoreResult{RestorePlan: begun, status: "started"}, nil
-}
-
-// uncheckedNote says what a plan does not show. A restore starts at once, so it reads no records
-// before it does.
-func uncheckedNote(point, from string) private.Note {
-	verify := "kctl backup verify " + point + " --deep"
-	if from != "" {
-		verify += " --from " + humanize.ShellWord(from)
-	}
-	return private.Note{Text: "This plan has not looked for lost or damaged objects. `" + verify + "` does."}
 }
 
 func printPlan(s *ui.Session, p private.RestorePlan) {
@@ -224,13 +213,7 @@ func finishRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, r 
 		return err
 	}
 	r.lost = output.NotNil(ended.Lost)
-	ctx, cancel := context.WithTimeout(c.Context, cluster.Timeout)
-	defer cancel()
-	var names []string
-	for _, t := range r.Topics {
-		names = append(names, t.Name)
-	}
-	if err := cluster.WaitForLeaders(ctx, names); err != nil {
+	if err := cluster.WaitForRestored(c.Context, r.RestorePlan); err != nil {
 		return err
 	}
 	r.status = "done"

@@ -1,0 +1,118 @@
+package groupops
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// A skip moves a group past exactly one record: the first that its consumers get from the committed
+// offset on. Adding 1 to the offset would not do that, because an offset may hold a transaction
+// marker or an aborted record, or compaction may have emptied it. The consumers would then get the
+// same record again.
+
+// Isolation is the isolation.level of a group's consumers, which no broker knows. It is empty if
+// the user has not named it.
+type Isolation string
+
+// The isolation levels.
+const (
+	ReadCommitted   Isolation = "read_committed"
+	ReadUncommitted Isolation = "read_uncommitted"
+)
+
+// NextRecord returns the offset of the first record, from an offset on, that a consumer with this
+// isolation level gets now, or -1 if it gets none. The caller of PlanSkip reads the partition,
+// since it decides how much memory that may take.
+type NextRecord func(from int64, level Isolation) (int64, error)
+
+// Skip is the plan to skip one record.
+type Skip struct {
+	Group string
+	ops.TopicPartition
+	Committed int64
+	Record    int64 // its offset, which is Committed or a later one
+}
+
+// To is the offset that the skip commits.
+func (s Skip) To() int64 { return s.Record + 1 }
+
+// PlanSkip finds the record that a group reads next in a partition. It needs the isolation level
+// only if the two levels get different records.
+func PlanSkip(ctx context.Context, c ops.Client, group string, tp ops.TopicPartition, level Isolation,
+	next NextRecord,
+) (s Skip, err error) {
+	if isShare(ctx, c, group) { // moving its start offset would deliver acknowledged records again
+		return s, cannotSkip("a share group gives a record up by itself, after its limit of deliveries")
+	}
+	s = Skip{Group: group, TopicPartition: tp}
+	if s.Committed, err = s.committedNow(ctx, c); err != nil {
+		return s, err
+	}
+	s.Record, err = s.findRecord(level, next)
+	return s, err
+}
+
+func (s Skip) findRecord(level Isolation, next NextRecord) (int64, error) {
+	switch level {
+	case ReadCommitted, ReadUncommitted:
+		record, err := next(s.Committed, level)
+		if err == nil && record < 0 {
+			err = cannotSkip("there is no record to skip: the group's consumers get none from offset %d of %s on",
+				s.Committed, s.TopicPartition)
+		}
+		return record, err
+	case "":
+		record, err := s.findRecord(ReadUncommitted, next)
+		if err != nil {
+			return record, err
+		}
+		stable, err := next(s.Committed, ReadCommitted)
+		if err == nil && stable != record {
+			err = cannotSkip("choose the isolation level of the group's consumers: with %s they do not get offset %d, "+
+				"because of a transaction that is aborted or still open", ReadCommitted, record)
+		}
+		return record, err
+	}
+	return -1, fault.Invalidf("%.100q is no isolation level", level)
+}
+
+// Apply commits the offset after the record, and returns nil once the coordinator shows it. It
+// changes nothing if the group has members, or if its offset has moved since the plan.
+func (s Skip) Apply(ctx context.Context, c ops.Client) error {
+	// Members may commit until they have left, so the offset is compared after this check.
+	if err := RefuseMembers(ctx, c, []string{s.Group}); err != nil {
+		return err
+	}
+	if err := s.expect(ctx, c, s.Committed); err != nil {
+		return fault.About("nothing was skipped", err)
+	}
+	if err := CommitMoves(ctx, c, []OffsetMove{MoveTo(s.Group, s.TopicPartition, s.To())}); err != nil {
+		return err
+	}
+	return fault.About("the new offset was committed, but is not confirmed", s.expect(ctx, c, s.To()))
+}
+
+func (s Skip) expect(ctx context.Context, c ops.Client, want int64) error {
+	now, err := s.committedNow(ctx, c)
+	if err == nil && now != want {
+		text := fmt.Sprintf("the group's offset of %s has moved from %d to %d", s.TopicPartition, want, now)
+		return &fault.Error{Kind: fault.Conflict, Text: text}
+	}
+	return err
+}
+
+func (s Skip) committedNow(ctx context.Context, c ops.Client) (int64, error) {
+	all, err := CommittedOffsets(ctx, c, s.Group)
+	offset, ok := all[s.TopicPartition]
+	if err == nil && !ok {
+		err = cannotSkip("the group has committed no offset of %s, so its next record is unknown", s.TopicPartition)
+	}
+	return offset, err
+}
+
+func cannotSkip(format string, args ...any) error {
+	return &fault.Error{Kind: fault.Precondition, Text: fmt.Sprintf(format, args...)}
+}
