@@ -2,14 +2,21 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"crypto/hmac"
+	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/schema"
 )
 
@@ -49,6 +56,39 @@ func (v *visit) withSubmittedValues(f page.Form) page.Form {
 	return f
 }
 
+// plannedAction is an action whose plan the page shows. The page makes its plan anew for the
+// request that submits the form, and do runs only if that is the plan which the user has seen. The
+// text plan holds what must not have changed.
+func (v *visit) plannedAction(f page.Form, plan string, do func() error) {
+	digest := fmt.Sprintf("%x", sha256.Sum256([]byte(plan))) // a plan may be long, or have hidden names
+	f.Open, f.Help = true, strings.TrimSpace("This form carries out the plan above. "+f.Help)
+	f.Fields = append(f.Fields, hiddenField("seen", digest))
+	v.action(f, func() error {
+		if v.input("seen") != digest {
+			return refuse(http.StatusConflict, "Nothing was changed, because the plan is no longer the one that you saw. "+
+				"This page shows the new plan.")
+		}
+		err := do()
+		if errors.Is(err, context.DeadlineExceeded) || ops.LostBroker(err) {
+			return fmt.Errorf("the change is not confirmed, and may have taken effect: %w", err)
+		}
+		return err
+	})
+}
+
+// awaitImage waits briefly until this broker's metadata shows a change. It may learn of one a
+// moment after the controller.
+func (v *visit) awaitImage(shows func(*metadata.Image) bool) bool {
+	ctx, cancel := v.shortContext()
+	defer cancel()
+	for !shows(v.Image()) {
+		if !tick.Sleep(ctx.Done(), 10*time.Millisecond) {
+			return false
+		}
+	}
+	return true
+}
+
 func hiddenField(name, value string) page.Field {
 	return page.Field{Name: name, Value: value, Type: "hidden"}
 }
@@ -79,7 +119,14 @@ func (v *visit) rowFormCell(label string, f page.Form) any {
 
 // setSuccessMessage sets the message that the next page shows if the current action succeeds.
 func (v *visit) setSuccessMessage(format string, args ...any) {
-	v.said = page.Clip(fmt.Sprintf(format, args...), 1000)
+	v.said = page.Clip(strings.TrimSpace(fmt.Sprintf(format, args...)), 1000)
+}
+
+// setNeutralMessage is setSuccessMessage for an action that has only begun, or has notes. The
+// message does not get the colour of a success.
+func (v *visit) setNeutralMessage(format string, args ...any) {
+	v.setSuccessMessage(format, args...)
+	v.saidNeutrally = true
 }
 
 // withSuccessMessage adds the action's success message to a redirect address. The message is
@@ -87,7 +134,9 @@ func (v *visit) setSuccessMessage(format string, args ...any) {
 func (v *visit) withSuccessMessage(address string) string {
 	path, query, _ := strings.Cut(address, "?")
 	q, _ := url.ParseQuery(query) // the console wrote it
-	q.Set("done", "1")
+	if !v.saidNeutrally {
+		q.Set("done", "1")
+	}
 	if v.said != "" {
 		q.Set("said", v.said)
 		q.Set("seal", v.signMessage(v.said))
@@ -100,10 +149,13 @@ func (v *visit) signMessage(text string) string {
 }
 
 func (v *visit) showSuccessMessage() {
-	switch said := v.param("said"); {
-	case said != "" && hmac.Equal([]byte(v.param("seal")), []byte(v.signMessage(said))):
+	said, done := v.param("said"), v.param("done") != ""
+	switch signed := said != "" && hmac.Equal([]byte(v.param("seal")), []byte(v.signMessage(said))); {
+	case signed && done:
 		v.Note(page.Good, said)
-	case v.param("done") != "":
+	case signed:
+		v.Note(page.Info, said)
+	case done:
 		v.Note(page.Good, "Done.")
 	}
 }

@@ -37,6 +37,7 @@ func backupsPage(v *visit) error {
 		return nil
 	}
 	v.Command = "kctl store status"
+	backupTabs(v, "Status")
 	archived, upload := status.Total()
 	v.Tile("Last good backup", health.LastBackupText(status.Backups(), now))
 	v.Tile("Backups", archiveops.Schedule(status.Backups()))

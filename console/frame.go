@@ -40,6 +40,7 @@ func autoRefreshes(path string) bool {
 	return !slices.Contains([]string{
 		"/topic/messages", "/topic/record", "/topic/settings", "/group/reset", "/config", "/doctor", "/jump",
 		"/moves/rebalance", "/backups", "/users", "/acls", "/quotas",
+		"/group/skip", "/backups/create", "/backups/restore", "/mirrors/pause", "/mirrors/resume",
 	}, path)
 }
 

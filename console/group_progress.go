@@ -3,6 +3,8 @@ package console
 import (
 	"cmp"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/karstlog/karst/console/page"
@@ -98,7 +100,17 @@ func offsetsTable(v *visit, g readmodel.Group, members []readmodel.Member) {
 			})
 		}
 	}
-	v.Table("Offsets", "Topic, Partition, Committed, End, Lag, Time lag, Member", rows).Top = true
+	table := v.Table("Offsets", "Topic, Partition, Committed, End, Lag, Time lag, Member", rows)
+	table.Top = true
+	if v.maySkip(g) && slices.Contains(slices.Collect(maps.Values(marks)), string(health.Stuck)) {
+		table.Add("Skip", func(row []any) any {
+			at := ops.TopicPartition{Topic: page.Text(row[0]), Partition: int32(row[1].(page.ID))}
+			if marks[at] != string(health.Stuck) {
+				return ""
+			}
+			return link("Skip this record…", skipAddress(g.ID, at))
+		})
+	}
 }
 
 // memberCell shortens a member's id to its client id and eight characters that tell members apart.

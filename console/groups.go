@@ -110,6 +110,9 @@ func groupTab(tab string, show func(*visit, *readmodel.GroupDetail) error) func(
 			return err
 		}
 		v.Title, v.Tab, v.Tabs = id, tab, []page.Link{link("Overview", addressByID("/group", id)), link("Reset offsets", addressByID("/group/reset", id))}
+		if v.maySkip(g.Group) {
+			v.Tabs = append(v.Tabs, link(skipTab, addressByID("/group/skip", id)))
+		}
 		return show(v, g)
 	}
 }

@@ -127,7 +127,8 @@ func tableIfAny(v *visit, title, columns string, rows [][]any) {
 }
 
 func showMirror(v *visit, m private.Mirror) {
-	v.Title, v.Command = m.Name, "kctl mirror status "+m.Name
+	mirrorTabs(v, m.Name, "Status")
+	v.Command = "kctl mirror status " + m.Name
 	progress := progressCells(m.MirrorLag, hasEnded(m))
 	v.Tile("State", mirrorState(m.State, m.MirrorLag))
 	for i, label := range []string{"Copied", "Lag", "Time lag", "Rate", "Time left"} {
@@ -185,10 +186,18 @@ func showMirrorTopics(v *visit, m private.Mirror) {
 }
 
 func noteRows(v *visit, notes []private.MirrorNote) (rows [][]any) {
-	for _, n := range notes {
-		if (n.Topic == "" || v.seesTopic(n.Topic)) && (n.Group == "" || v.may(acl.Describe, acl.Group, n.Group)) {
-			rows = append(rows, []any{n.Text})
-		}
+	for _, text := range noteTexts(v, notes) {
+		rows = append(rows, []any{text})
 	}
 	return rows
+}
+
+// noteTexts leaves out the notes about topics and groups that the user may not describe.
+func noteTexts(v *visit, notes []private.MirrorNote) (texts []string) {
+	for _, n := range notes {
+		if (n.Topic == "" || v.seesTopic(n.Topic)) && (n.Group == "" || v.may(acl.Describe, acl.Group, n.Group)) {
+			texts = append(texts, n.Text)
+		}
+	}
+	return texts
 }

@@ -19,6 +19,9 @@ import (
 )
 
 func produceForm(v *visit, t *metadata.Topic) {
+	if metadata.CopyOf(t) != nil { // topicTab says why
+		return
+	}
 	v.action(page.Form{Title: "Produce", Fields: []page.Field{
 		{Name: "key", Label: "Key", Hint: "null"},
 		{Name: "partition", Label: "Partition", Hint: "by key"},
@@ -107,11 +110,15 @@ func encodeBySchemas(v *visit, r *kgo.Record) error {
 
 // resendForm offers to write a record's key, value and headers again, byte for byte.
 func resendForm(v *visit, t *metadata.Topic, old *kgo.Record) {
+	to := t.Name
+	if metadata.CopyOf(t) != nil {
+		to = ""
+	}
 	v.action(page.Form{
 		Title: "Resend", Open: v.param("resend") != "",
 		Help: "Writes a new record with exactly this key, value and headers. Consumers process it as a new one.",
 		Fields: []page.Field{
-			{Name: "topic", Label: "To topic", Value: t.Name},
+			{Name: "topic", Label: "To topic", Value: to},
 			{Name: "partition", Label: "Partition", Hint: "the same; by key in another topic"},
 		},
 	}, func() (err error) {

@@ -98,15 +98,20 @@ func routes() []route {
 		{"/groups", "Groups", false, groupsPage},
 		{"/group", "Groups", false, groupTab("Overview", groupPage)},
 		{"/group/reset", "Groups", false, groupTab("Reset offsets", resetPage)},
+		{"/group/skip", "Groups", false, groupTab(skipTab, skipPage)},
 		{"/transactions", "Transactions", false, transactionsPage},
 		{"/transaction", "Transactions", false, transactionPage},
 		{"/clients", "Clients", true, clientsPage},
 		{"/quorum", "Quorum", true, quorumPage},
 		{"/storage", "Storage", true, storagePage},
 		{"/backups", "Backups", true, backupsPage},
+		{"/backups/create", "Backups", true, backupTab("Back up now", createBackupPage)},
+		{"/backups/restore", "Backups", true, backupTab("Restore a topic", restorePage)},
 		{"/moves", "Moves", true, movesPage},
 		{"/moves/rebalance", "Moves", true, rebalancePage},
 		{"/mirrors", "Mirrors", true, mirrorsPage},
+		{"/mirrors/pause", "Mirrors", true, pausePage},
+		{"/mirrors/resume", "Mirrors", true, resumePage},
 		{"/config", "Config", true, configPage},
 		{"/doctor", "Doctor", true, doctorPage},
 		{"/users", "Security", true, securityTab("Users", usersPage)},
@@ -218,6 +223,12 @@ func (v *visit) answerEndedLogin(w http.ResponseWriter, r *http.Request, status 
 
 // mayDescribeCluster reports whether the user may describe the cluster.
 func (v *visit) mayDescribeCluster() bool { return v.may(acl.Describe, acl.Cluster, acl.ClusterName) }
+
+func (v *visit) mayAlterCluster() bool { return v.may(acl.Alter, acl.Cluster, acl.ClusterName) }
+
+func (v *visit) requireAlterCluster() error {
+	return v.require(acl.Alter, acl.Cluster, acl.ClusterName)
+}
 
 func servePage(v *visit, rt route) (err error) {
 	v.Menu, v.Cluster = menu(v), v.Name

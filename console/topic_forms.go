@@ -4,14 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/partitionops"
 )
@@ -40,9 +39,9 @@ func retention(r ops.Resource, settings map[string]string) page.Hinted {
 	return kept
 }
 
-func retentionField(value string) page.Field {
+func retentionField(value, hint string) page.Field {
 	return page.Field{
-		Name: "retention", Label: "Keep records for", Value: value, Hint: "default", Help: "12 hours, 30 days or forever",
+		Name: "retention", Label: "Keep records for", Value: value, Hint: hint, Help: "12 hours, 30 days or forever",
 		Suggestions: []string{"1 hour", "1 day", "7 days", "30 days", "365 days", "forever"},
 	}
 }
@@ -63,7 +62,7 @@ func retentionForm(v *visit, topic string, settings map[string]string) {
 	if now != "" && now == settings[retentionTime] {
 		now += " ms"
 	}
-	f := page.Form{Title: "Change retention", Fields: []page.Field{retentionField(now)}}
+	f := page.Form{Title: "Change retention", Fields: []page.Field{retentionField(now, "default")}}
 	f.Help = "Records that are older are deleted for good, a segment at a time. " + emptyValue
 	if len(settings) > 0 && !strings.Contains(settings[cleanupPolicy], "delete") {
 		f.Help = "This has no effect until the topic's cleanup.policy includes delete."
@@ -77,12 +76,28 @@ func retentionForm(v *visit, topic string, settings map[string]string) {
 	})
 }
 
+// topicDefaults returns the hints for the empty fields of a new topic. They have the values only
+// for a user who may read the broker's settings.
+func topicDefaults(v *visit) (kept, partitions, replicas string) {
+	const numPartitions, factor = "num.partitions", "default.replication.factor"
+	broker := v.ownSettings(ops.BrokerResource(v.ID), numPartitions, factor,
+		"log.retention.ms", "log.retention.minutes", "log.retention.hours")
+	if len(broker) == 0 {
+		return "default", "default", "default"
+	}
+	ms, _ := (&config.Layers{Static: broker}).TopicValue(retentionTime) // the setting exists
+	const suffix = " (default)"
+	kept = ops.TopicResource("").Explain(retentionTime, ms.Value).Words
+	return kept + suffix, broker[numPartitions] + suffix, broker[factor] + suffix
+}
+
 func createTopicForm(v *visit) {
+	kept, partitions, replicas := topicDefaults(v)
 	v.action(page.Form{Title: "Create topic", Fields: []page.Field{
 		{Name: "topic", Label: "Name"},
-		retentionField(""),
-		{Name: "partitions", Label: "Partitions", Hint: "default"},
-		{Name: "replicas", Label: "Replicas", Hint: "default"},
+		retentionField("", kept),
+		{Name: "partitions", Label: "Partitions", Hint: partitions},
+		{Name: "replicas", Label: "Replicas", Hint: replicas},
 		{Name: "compact", Label: "Compact: keep the last record of each key", Type: "checkbox"},
 		{Name: "settings", Label: "More settings, one per line", Type: "textarea", Hint: "max.message.bytes=8 MiB"},
 	}}, func() error { return createTopic(v) })
@@ -124,15 +139,12 @@ func createTopicFromForm(v *visit, t kmsg.CreateTopicsRequestTopic) error {
 	}
 	v.setSuccessMessage("Topic %s was created.", t.Topic)
 	v.redirect = "/topics"
-	ctx, cancel := v.shortContext()
-	defer cancel()
-	for v.seesTopic(t.Topic) { // this broker may learn of it a moment after the controller
-		if _, known := v.Image().Topic(t.Topic); known {
-			v.redirect = addressByName("/topic", t.Topic)
-			break
-		} else if !tick.Sleep(ctx.Done(), 10*time.Millisecond) {
-			break
-		}
+	known := func(im *metadata.Image) bool {
+		_, ok := im.Topic(t.Topic)
+		return ok
+	}
+	if v.seesTopic(t.Topic) && v.awaitImage(known) {
+		v.redirect = addressByName("/topic", t.Topic)
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ func topicsPage(v *visit) error {
 			}
 		}
 		rows = append(rows, []any{
-			topicLink(t.Name), healthBadge(v, &t), t.Partitions, t.ReplicationFactor, t.Records, page.Bytes(t.Size),
+			topicCell(v, t.Name), healthBadge(v, &t), t.Partitions, t.ReplicationFactor, t.Records, page.Bytes(t.Size),
 			page.Rate(t.BytesIn), page.Rate(t.BytesOut), slowest, lag,
 		})
 	}
@@ -69,6 +69,16 @@ func topicsPage(v *visit) error {
 		howToConnect(v)
 	}
 	return nil
+}
+
+// topicCell links a topic, and marks it if a mirror or a restore keeps it read-only.
+func topicCell(v *visit, name string) any {
+	if t, ok := v.Image().Topic(name); ok {
+		if c := metadata.CopyOf(t); c != nil {
+			return page.Hinted{Value: topicLink(name), Hint: "read-only: " + c.Owner}
+		}
+	}
+	return topicLink(name)
 }
 
 func topicTab(tab string, show func(*visit, *metadata.Topic) error) func(*visit) error {
@@ -84,6 +94,9 @@ func topicTab(tab string, show func(*visit, *metadata.Topic) error) func(*visit)
 		v.Title, v.Tab, v.Tabs = name, tab, []page.Link{link("Overview", addressByName("/topic", name))}
 		for _, other := range []string{"Messages", "Producers", "Settings"} {
 			v.Tabs = append(v.Tabs, link(other, addressByName("/topic/"+strings.ToLower(other), name)))
+		}
+		if c := metadata.CopyOf(t); c != nil {
+			v.Note(page.Info, fmt.Sprintf("The %v.", &metadata.CopyingError{Topic: name, Copy: *c}))
 		}
 		return show(v, t)
 	}
@@ -104,6 +117,10 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 	noteMissingGroups(v)
 	leadWithTrouble(v, t)
 	v.Tile("Health", healthBadge(v, t))
+	m, mt, mirrored := metadata.MirrorsOf(v.Image()).Of(topic)
+	if mirrored && mt.State != metadata.MirrorStopped && v.mayDescribeCluster() {
+		v.Tile("Mirror", mirrorLink(m.Name, m.Name))
+	}
 	v.Tile("Partitions", t.Partitions)
 	v.Tile("Replicas", t.ReplicationFactor)
 	v.Tile("Records", t.Records)

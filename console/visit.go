@@ -46,6 +46,7 @@ type visit struct {
 	admin             *kadm.Client
 	redirect          string
 	said              string // what an action has changed
+	saidNeutrally     bool
 }
 
 type refusal struct {

@@ -29,7 +29,7 @@ func TestConsoleInChromium(t *testing.T) {
 		"--set", "sasl.enabled.mechanisms=PLAIN", "--set", "super.users=User:ANONYMOUS;User:ops",
 		"--set", "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"--set", `listener.name.sasl_plaintext.plain.sasl.jaas.config=`+
-			`org.apache.kafka.common.security.plain.PlainLoginModule required user_ops="secret";`)
+			`org.apache.kafka.common.security.plain.PlainLoginModule required user_ops="secret" user_viewer="secret";`)
 	mirrorForConsole(t, s.Addr)
 	backupsForConsole(t, s.Addr)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)

@@ -57,7 +57,7 @@ async function submit(page, title, fields = {}) {
   await Promise.all([page.waitForEvent("load"), form.locator("button").press("Enter")]);
 }
 
-async function logIn(browser, options) {
+async function logIn(browser, options, user = "ops") {
   const page = await browser.newPage({ baseURL, viewport: { width: 1440, height: 900 }, timezoneId: "Asia/Kolkata", ...options });
   page.setDefaultTimeout(60000);
   page.on("console", (m) => m.type() === "error" && problems.push(`${page.url()}: ${m.text()}`));
@@ -65,7 +65,7 @@ async function logIn(browser, options) {
   page.on("request", (r) => r.url().startsWith(baseURL + "/") || problems.push(`external request: ${r.url()}`));
   await page.goto("/");
   if (options.javaScriptEnabled) await inspect(page, "login");
-  await submit(page, "Log in", { user: "ops", password: "secret" });
+  await submit(page, "Log in", { user, password: "secret" });
   if (options.javaScriptEnabled) await page.getByRole("button", { name: "Live" }).click(); // pages stand still to be inspected
   return page;
 }
@@ -192,6 +192,8 @@ async function main() {
   await submit(plain, "Set log level", { level: ["WARN"] });
   assert.equal(await plain.innerText('dt:text("Log level") + dd'), "WARN");
   await require("./console_schemas.js")(page, kit);
+  const viewer = await logIn(browser, { javaScriptEnabled: false }, "viewer");
+  await require("./console_actions.js")(page, { ...kit, kafka, viewer });
   await browser.close();
   assert.equal(problems.length, 0);
 }

@@ -23,6 +23,8 @@ const pages = {
   transactions: "/transactions", transaction: "/transaction?name=checkout", clients: "/clients", quorum: "/quorum",
   storage: "/storage", backups: "/backups", moves: "/moves", rebalance: "/moves/rebalance",
   mirrors: "/mirrors", mirror: "/mirrors?mirror=old", config: "/config", doctor: "/doctor",
+  skip: "/group/skip?name=billing&topic=orders&partition=0", "backup-now": "/backups/create",
+  restore: "/backups/restore?topic=orders&as=orders-restored", pause: "/mirrors/pause?mirror=old",
   users: "/users", acls: "/acls", quotas: "/quotas", tokens: "/tokens", jump: "/jump?q=or",
 };
 const click = (text) => (page) => page.getByText(text, { exact: true }).first().click();

@@ -1,0 +1,195 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops/archiveops"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// outcomeWait is how long a form waits for a backup or a restore to end. The brokers go on with one
+// that takes longer.
+const outcomeWait = pageTimeout / 2
+
+func backupTabs(v *visit, current string) {
+	if v.mayAlterCluster() {
+		v.Tab, v.Tabs = current, []page.Link{
+			link("Status", "/backups"), link("Back up now", "/backups/create"), link("Restore a topic", "/backups/restore"),
+		}
+	}
+}
+
+// backupTab serves a page that makes or restores a backup.
+func backupTab(tab string, show func(*visit, *archiveops.Client, health.Archive) error) func(*visit) error {
+	return func(v *visit) error {
+		if err := v.requireAlterCluster(); err != nil {
+			return err
+		}
+		backupTabs(v, tab)
+		status := v.archiveStatus()
+		if status.Store() == "" {
+			return httpErrorOf(archiveops.ErrNoStore)
+		}
+		cluster, err := archiveops.Open(v.ops())
+		if err != nil {
+			return err
+		}
+		defer cluster.Close()
+		return show(v, cluster, status)
+	}
+}
+
+func createBackupPage(v *visit, cluster *archiveops.Client, status health.Archive) error {
+	if b := status.Backups(); b != nil && !b.Enabled {
+		return refuse(http.StatusConflict, "No topic is backed up. Set karst.backup=true on a topic, or on the brokers.")
+	}
+	v.Command = "kctl backup create"
+	v.Lead(page.Info, "The brokers will write a backup to "+status.Store()+".",
+		"It covers the topics with `karst.backup=true`. Producers and consumers go on meanwhile.")
+	v.Tile("Last good backup", health.LastBackupText(status.Backups(), time.Now()))
+	var rows [][]any
+	for _, t := range status.Topics() {
+		if t.Backup && v.seesTopic(t.Name) {
+			rows = append(rows, []any{topicLink(t.Name), t.PartitionCount, page.Bytes(t.LocalBytes), t.Error})
+		}
+	}
+	v.Table("Topics", "Topic, Partitions, Local, Error", rows)
+	v.plannedAction(page.Form{Title: "Start backup", Fields: []page.Field{
+		{Name: "keep", Label: "Keep this backup until somebody deletes it", Type: "checkbox"},
+	}}, status.Store(), func() error { return createBackup(v, cluster) })
+	return nil
+}
+
+func createBackup(v *visit, cluster *archiveops.Client) error {
+	ctx, cancel := context.WithTimeout(v.ctx, outcomeWait)
+	defer cancel()
+	var last *archiveops.Progress
+	made, err := cluster.Create(ctx, v.input("keep") != "", func(p archiveops.Progress) { last = &p })
+	v.redirect = "/backups"
+	switch {
+	case err != nil && ctx.Err() != nil && last != nil:
+		v.setNeutralMessage("The backup has begun (%s), and the brokers go on with it. "+
+			"Reload this page to see whether it is listed.", last)
+	case err != nil:
+		return httpErrorOf(err)
+	case made.Point.Partial:
+		return refuse(http.StatusConflict, "The backup %s is only partial. %s", made.Point.Name,
+			strings.Join(backupNoteTexts(v, made.Point.Lagging), "; "))
+	default:
+		v.setSuccessMessage("The backup %s is complete, and in the object store. %s", made.Point.Name,
+			strings.Join(backupNoteTexts(v, made.Notes), " "))
+	}
+	return nil
+}
+
+func backupNoteTexts(v *visit, notes []private.Note) (texts []string) {
+	for _, n := range notes {
+		if n.Topic == "" || v.seesTopic(n.Topic) {
+			texts = append(texts, n.Text)
+		}
+	}
+	return texts
+}
+
+// restorePage shows the plan of `kctl backup restore --topic --as`, and starts it.
+func restorePage(v *visit, cluster *archiveops.Client, status health.Archive) error {
+	var topics []string
+	for _, t := range status.Topics() {
+		if t.Backup && v.seesTopic(t.Name) {
+			topics = append(topics, t.Name)
+		}
+	}
+	v.addQueryForm("Preview", page.Field{Name: "topic", Label: "Topic in the backup", Suggestions: topics},
+		page.Field{Name: "as", Label: "New name"},
+		page.Field{Name: "at", Label: "Newest backup up to", Hint: "now, -2h, 2026-01-31 14:30"})
+	if v.param("topic")+v.param("as") == "" {
+		v.Lead(page.Info, "A restore makes a new topic from a backup, and overwrites nothing.",
+			"The topic in the backup may have been deleted since.")
+		return nil
+	}
+	q, err := restoreRequest(v)
+	if err != nil {
+		return err
+	}
+	plan, err := cluster.StartRestore(v.ctx, q, func(archiveops.Progress) {})
+	if err == nil && !plan.Resumed {
+		err = cluster.CheckRoom(v.ctx, plan.Topics)
+	}
+	if err != nil {
+		return httpErrorOf(err)
+	}
+	showRestorePlan(v, q, plan)
+	q.DryRun, q.AtMs, q.Point = false, 0, plan.Point.Name // a backup that is made from now on is not taken
+	v.Command = fmt.Sprintf("kctl backup restore --topic %s --as %s --point %s",
+		humanize.ShellWord(q.Topic), humanize.ShellWord(q.As), q.Point)
+	v.plannedAction(page.Form{Title: "Start restore"}, fmt.Sprintln(q.Point, q.Topic, q.As), func() error {
+		return restoreTopic(v, cluster, q)
+	})
+	return nil
+}
+
+// restoreRequest reads the request for a dry run. Without a topic, that would be a request to
+// restore the whole cluster.
+func restoreRequest(v *visit) (q private.RestoreRequest, _ error) {
+	q.Topic, q.As, q.DryRun = strings.TrimSpace(v.param("topic")), strings.TrimSpace(v.param("as")), true
+	if q.Topic == "" || q.As == "" {
+		return q, invalid("Name the topic in the backup, and give it a new name.")
+	}
+	if strings.TrimSpace(v.param("at")) == "" {
+		return q, nil
+	}
+	at, err := parseTime(v.param("at"))
+	q.AtMs = max(1, at.UnixMilli()) // 0 would ask for the newest backup
+	return q, err
+}
+
+func showRestorePlan(v *visit, q private.RestoreRequest, plan private.RestorePlan) {
+	notes := backupNoteTexts(v, append(plan.Notes, archiveops.UncheckedNote(plan.Point.Name, "")))
+	if plan.Resumed {
+		notes = append(notes, "This restore has begun before. Starting it again follows it, or resumes it after a failure.")
+	}
+	v.Lead(page.Info, fmt.Sprintf("The topic %s will be restored as %s, from the backup %s.", q.Topic, q.As,
+		plan.Point.Name), notes...)
+	if q.AtMs != 0 {
+		v.Tile("Asked for", time.UnixMilli(q.AtMs))
+	}
+	v.Tile("Time of the backup", time.UnixMilli(plan.Point.TimeMs))
+	for _, t := range plan.Topics { // there is one
+		v.Tile("Partitions", t.Partitions)
+		v.Tile("Replicas", t.Replicas)
+		v.Tile("Size", page.Bytes(t.Bytes))
+		v.Tile("To copy", page.Bytes(t.CopyBytes))
+	}
+}
+
+func restoreTopic(v *visit, cluster *archiveops.Client, q private.RestoreRequest) error {
+	begun, err := cluster.StartRestore(v.ctx, q, func(archiveops.Progress) {})
+	if err != nil {
+		return httpErrorOf(err)
+	}
+	ctx, cancel := context.WithTimeout(v.ctx, outcomeWait)
+	defer cancel()
+	ended, err := cluster.FollowRestore(ctx, begun.ID, func(archiveops.Progress) {})
+	if err == nil {
+		err = cluster.WaitForRestored(ctx, begun)
+	}
+	v.redirect = "/backups"
+	switch {
+	case err == nil:
+		v.setSuccessMessage("The topic %s was restored as %s. %s", q.Topic, q.As,
+			strings.Join(backupNoteTexts(v, ended.Notes), " "))
+	case ctx.Err() != nil:
+		v.setNeutralMessage("The restore of %s as %s has begun, and the brokers go on with it. "+
+			"Reload this page to see its state under Last restore.", q.Topic, q.As)
+	default:
+		return httpErrorOf(err)
+	}
+	return nil
+}

@@ -1,0 +1,164 @@
+package console
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/console/records"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/ops/recordops"
+	"github.com/karstlog/karst/readmodel"
+	"github.com/karstlog/karst/security/acl"
+)
+
+const (
+	skipTab          = "Skip a record"
+	unknownIsolation = "not known"
+)
+
+func (v *visit) maySkip(g readmodel.Group) bool {
+	return g.Type != groupops.Share && v.may(acl.Read, acl.Group, g.ID)
+}
+
+func skipAddress(group string, at ops.TopicPartition) string {
+	return fmt.Sprint(addressByID("/group/skip", group), "&topic=", url.QueryEscape(at.Topic), "&partition=", at.Partition)
+}
+
+// skipPage shows the record that a group reads next in a partition, and skips it.
+func skipPage(v *visit, detail *readmodel.GroupDetail) error {
+	g, _ := v.withVisibleTopics(detail.Group)
+	if err := v.require(acl.Read, acl.Group, g.ID); err != nil {
+		return err
+	}
+	var topics []string
+	for _, t := range g.Topics {
+		topics = append(topics, t.Topic)
+	}
+	levels := []string{unknownIsolation, string(groupops.ReadCommitted), string(groupops.ReadUncommitted)}
+	v.addQueryForm("Preview", nameField, page.Field{Name: "topic", Label: "Topic", Options: topics},
+		page.Field{Name: "partition", Label: "Partition"},
+		page.Field{Name: "level", Label: "The consumers' isolation.level", Options: levels})
+	if v.param("topic") == "" {
+		v.Lead(page.Info, "Choose the partition in which the group is stuck. The preview shows its next record there.")
+		return nil
+	}
+	r, err := newSkipReader(v)
+	if err != nil {
+		return err
+	}
+	level := groupops.Isolation(v.param("level"))
+	if level == unknownIsolation {
+		level = ""
+	}
+	at := ops.TopicPartition{Topic: r.Name, Partition: r.Only}
+	skip, err := groupops.PlanSkip(v.ctx, v.ops(), g.ID, at, level, r.next)
+	if err != nil {
+		return httpErrorOf(err)
+	}
+	leadWithSkip(v, skip)
+	if g.Members > 0 {
+		v.Note(page.Warn, fmt.Sprintf("The group has %s, and its offsets can be changed only while it has none. "+
+			"Stop its consumers, reload this page, skip the record, and start them again.",
+			humanize.Count(int64(g.Members), "member")))
+	} else {
+		skipForm(v, r.Topic.Topic, skip)
+	}
+	if v.redirect != "" || v.Format() != "" {
+		return nil
+	}
+	return r.show(skip.Record)
+}
+
+func leadWithSkip(v *visit, s groupops.Skip) {
+	details := []string{
+		"The record stays in the topic, and other groups still get it.",
+		"Consumers that commit in batches may fail on a later record. Compare this offset with their log.",
+	}
+	if s.Record > s.Committed {
+		details = append(details, fmt.Sprintf("From offset %d up to this record, the consumers get nothing: "+
+			"there are only transaction markers, aborted records or gaps.", s.Committed))
+	}
+	v.Lead(page.Info, fmt.Sprintf("The group will skip the record at offset %d in partition %d of %s.",
+		s.Record, s.Partition, s.Topic), details...)
+	v.Tile("Committed", page.ID(s.Committed))
+	v.Tile("Skipped record", page.ID(s.Record))
+	v.Tile("New offset", page.ID(s.To()))
+}
+
+func skipForm(v *visit, t *metadata.Topic, s groupops.Skip) {
+	f := page.Form{
+		Title: "Skip this record", Danger: true,
+		Help: "Consumers that choose their partitions themselves are no members of the group. Stop those too.",
+	}
+	v.plannedAction(f, fmt.Sprintln(t.ID, s.Partition, s.Committed, s.Record), func() error {
+		v.redirect = addressByID("/group", s.Group)
+		v.setSuccessMessage("The record at offset %d in partition %d of %s was skipped. The group continues at offset %d.",
+			s.Record, s.Partition, s.Topic, s.To())
+		return httpErrorOf(s.Apply(v.ctx, v.ops()))
+	})
+}
+
+// skipReader reads the partition that the page's parameters name.
+type skipReader struct {
+	browser
+	found map[int64]*records.Record
+}
+
+func newSkipReader(v *visit) (r skipReader, err error) {
+	name := v.param("topic")
+	if err := v.require(acl.Read, acl.Topic, name); err != nil {
+		return r, err
+	}
+	t, ok := v.Image().Topic(name)
+	if !ok {
+		return r, refuse(http.StatusNotFound, "There is no topic %q.", name)
+	}
+	// Not newBrowser: a filter in the address must not choose a later record.
+	r = skipReader{found: map[int64]*records.Record{}, browser: browser{
+		v: v, codec: newCodec(v), filter: &recordops.Filter{}, Topic: records.Topic{Topic: t, Client: v.client},
+	}}
+	if r.Only, err = partitionOf(t, v.param("partition")); err == nil && r.Only < 0 {
+		err = invalid("Partition: a number is needed.")
+	}
+	return r, err
+}
+
+// next implements groupops.NextRecord.
+func (r skipReader) next(from int64, level groupops.Isolation) (int64, error) {
+	r.Committed = level == groupops.ReadCommitted
+	bounds, err := r.Bounds(r.v.ctx)
+	if err != nil {
+		return -1, err
+	}
+	log := bounds[r.Only]
+	if from < log.From {
+		return -1, refuse(http.StatusConflict, "The group's offset %d has been deleted: the partition begins at offset %d. "+
+			"Use Reset offsets.", from, log.From)
+	}
+	found, rest, err := r.scan(records.Cursor{r.Only: {From: from, To: log.To}}, false, scanBytes)
+	switch {
+	case len(found) > 0:
+		r.found[found[0].Offset] = found[0]
+		return found[0].Offset, nil
+	case err == nil && len(rest) > 0:
+		return -1, errors.New("the group's next record was not found in time")
+	}
+	return -1, err
+}
+
+// show adds a record that next has found, unless the console hides records.
+func (r skipReader) show(offset int64) error {
+	if err := r.v.mayBrowse(r.Topic.Topic); err != nil {
+		r.v.Note(page.Info, err.Error())
+		return nil
+	}
+	record := r.found[offset]
+	r.style.Whole = true
+	return r.style.Record(record, r.codec.View(r.v.ctx, &record.Record)).Add(r.v.Page)
+}

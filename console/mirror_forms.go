@@ -1,0 +1,124 @@
+package console
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops/mirrorops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func mirrorTabs(v *visit, name, current string) {
+	v.Title = name
+	if query := "?mirror=" + url.QueryEscape(name); v.mayAlterCluster() {
+		v.Tab, v.Tabs = current, []page.Link{
+			mirrorLink("Status", name), link("Pause", "/mirrors/pause"+query), link("Resume", "/mirrors/resume"+query),
+		}
+	}
+}
+
+// mirrorChange is the page that pauses a mirror, or the one that resumes it.
+type mirrorChange struct {
+	action private.MirrorAction
+	state  metadata.MirrorState // of its topics afterwards
+	tab    string
+	// These sentences describe the change. Its subject is the mirror.
+	will, already, done string
+	details             []string
+}
+
+func pausePage(v *visit) error {
+	return mirrorChange{
+		action: private.MirrorPause, state: metadata.MirrorPaused, tab: "Pause",
+		will: "will stop copying", already: "is paused already", done: "is paused",
+		details: []string{
+			"The topics stay read-only here, and fall behind until you resume the mirror.",
+			"Records that the source deletes meanwhile are never copied.",
+		},
+	}.show(v)
+}
+
+func resumePage(v *visit) error {
+	return mirrorChange{
+		action: private.MirrorResume, state: metadata.MirrorMirroring, tab: "Resume",
+		will: "will go on copying", already: "has nothing to resume", done: "is resumed",
+		details: []string{
+			"It also copies the selected topics that the source has gained meanwhile.",
+			"A topic that you have deleted here is copied anew.",
+		},
+	}.show(v)
+}
+
+func (c mirrorChange) show(v *visit) error {
+	name := v.param("mirror")
+	if err := v.requireAlterCluster(); err != nil {
+		return err
+	}
+	if name == "" {
+		v.redirect = "/mirrors"
+		return nil
+	}
+	if _, ok := metadata.MirrorsOf(v.Image()).Get(name); !ok {
+		return refuse(http.StatusNotFound, "There is no mirror %.200q.", name)
+	}
+	mirrorTabs(v, name, c.tab)
+	q := private.ChangeMirrorRequest{Name: name, Action: c.action, DryRun: true}
+	plan, err := mirrorops.Client{Client: v.ops()}.Change(v.ctx, q)
+	if err != nil {
+		return httpErrorOf(err)
+	}
+	if len(plan.Topics) == 0 && c.holds(v.Image(), name, nil) {
+		v.Lead(page.Info, fmt.Sprintf("Mirror %s %s.", name, c.already), noteTexts(v, plan.Notes)...)
+		return nil
+	}
+	v.Command = fmt.Sprintf("kctl mirror %s %s", c.action, humanize.ShellWord(name))
+	v.Lead(page.Info, fmt.Sprintf("Mirror %s %s %s.", name, c.will, humanize.Count(len(plan.Topics), "topic")),
+		slices.Concat(c.details, noteTexts(v, plan.Notes))...)
+	var rows [][]any
+	for _, topic := range plan.Topics {
+		if v.seesTopic(topic) {
+			rows = append(rows, []any{topicLink(topic)})
+		}
+	}
+	tableIfAny(v, "Topics", "Topic", rows)
+	v.plannedAction(page.Form{Title: c.tab + " mirror"}, fmt.Sprint(plan.Topics), func() error { return c.apply(v, name) })
+	return nil
+}
+
+func (c mirrorChange) apply(v *visit, name string) error {
+	q := private.ChangeMirrorRequest{Name: name, Action: c.action}
+	changed, err := mirrorops.Client{Client: v.ops()}.Change(v.ctx, q)
+	if err != nil {
+		return httpErrorOf(err)
+	}
+	if !v.awaitImage(func(im *metadata.Image) bool { return c.holds(im, name, changed.Topics) }) {
+		return errors.New("the controller has accepted the change, but this broker does not show it")
+	}
+	v.redirect = mirrorLink(name, name).Href
+	v.setSuccessMessage("Mirror %s %s.", name, c.done)
+	if notes := noteTexts(v, changed.Notes); len(notes) > 0 { // such as a source that does not answer
+		v.setNeutralMessage("Mirror %s %s, with these notes: %s", name, c.done, strings.Join(notes, "; "))
+	}
+	return nil
+}
+
+// holds reports whether a mirror and some of its topics are as the change leaves them. It reads the
+// metadata, because the status of a mirror with a failed partition does not say whether it is
+// paused.
+func (c mirrorChange) holds(im *metadata.Image, name string, topics []string) bool {
+	m, ok := metadata.MirrorsOf(im).Get(name)
+	if !ok || (m.State == metadata.MirrorPaused) != (c.state == metadata.MirrorPaused) {
+		return false
+	}
+	return !slices.ContainsFunc(topics, func(topic string) bool {
+		t, ok := m.Topic(topic)
+		return !ok || t.State != c.state
+	})
+}
