@@ -61,7 +61,7 @@ func (v *visit) withSubmittedValues(f page.Form) page.Form {
 // text plan holds what must not have changed.
 func (v *visit) plannedAction(f page.Form, plan string, do func() error) {
 	digest := fmt.Sprintf("%x", sha256.Sum256([]byte(plan))) // a plan may be long, or have hidden names
-	f.Open, f.Help = true, strings.TrimSpace("This form carries out the plan above. "+f.Help)
+	f.Last, f.Help = true, strings.TrimSpace("This form carries out the plan above. "+f.Help)
 	f.Fields = append(f.Fields, hiddenField("seen", digest))
 	v.action(f, func() error {
 		if v.input("seen") != digest {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops/archiveops"
@@ -51,8 +52,8 @@ func createBackupPage(v *visit, cluster *archiveops.Client, status health.Archiv
 		return refuse(http.StatusConflict, "No topic is backed up. Set karst.backup=true on a topic, or on the brokers.")
 	}
 	v.Command = "kctl backup create"
-	v.Lead(page.Info, "The brokers will write a backup to "+status.Store()+".",
-		"It covers the topics with `karst.backup=true`. Producers and consumers go on meanwhile.")
+	v.Lead(page.Info, "The brokers will write a backup of the topics with karst.backup=true.",
+		"It goes to the object store `"+status.Store()+"`.", "Producers and consumers go on meanwhile.")
 	v.Tile("Last good backup", health.LastBackupText(status.Backups(), time.Now()))
 	var rows [][]any
 	for _, t := range status.Topics() {
@@ -102,7 +103,7 @@ func backupNoteTexts(v *visit, notes []private.Note) (texts []string) {
 func restorePage(v *visit, cluster *archiveops.Client, status health.Archive) error {
 	var topics []string
 	for _, t := range status.Topics() {
-		if t.Backup && v.seesTopic(t.Name) {
+		if t.Backup && !metadata.IsInternal(t.Name) && v.seesTopic(t.Name) {
 			topics = append(topics, t.Name)
 		}
 	}
@@ -155,8 +156,8 @@ func showRestorePlan(v *visit, q private.RestoreRequest, plan private.RestorePla
 	if plan.Resumed {
 		notes = append(notes, "This restore has begun before. Starting it again follows it, or resumes it after a failure.")
 	}
-	v.Lead(page.Info, fmt.Sprintf("The topic %s will be restored as %s, from the backup %s.", q.Topic, q.As,
-		plan.Point.Name), notes...)
+	v.Lead(page.Info, fmt.Sprintf("The topic %s will be restored as %s.", q.Topic, q.As),
+		append([]string{"It comes from the backup `" + plan.Point.Name + "`."}, notes...)...)
 	if q.AtMs != 0 {
 		v.Tile("Asked for", time.UnixMilli(q.AtMs))
 	}

@@ -87,7 +87,7 @@ func leadWithSkip(v *visit, s groupops.Skip) {
 	v.Lead(page.Info, fmt.Sprintf("The group will skip the record at offset %d in partition %d of %s.",
 		s.Record, s.Partition, s.Topic), details...)
 	v.Tile("Committed", page.ID(s.Committed))
-	v.Tile("Skipped record", page.ID(s.Record))
+	v.Tile("Record to skip", page.ID(s.Record))
 	v.Tile("New offset", page.ID(s.To()))
 }
 

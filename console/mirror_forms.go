@@ -29,7 +29,7 @@ type mirrorChange struct {
 	action private.MirrorAction
 	state  metadata.MirrorState // of its topics afterwards
 	tab    string
-	// These sentences describe the change. Its subject is the mirror.
+	// These phrases describe the change. Their subject is the mirror.
 	will, already, done string
 	details             []string
 }
@@ -81,6 +81,9 @@ func (c mirrorChange) show(v *visit) error {
 	v.Command = fmt.Sprintf("kctl mirror %s %s", c.action, humanize.ShellWord(name))
 	v.Lead(page.Info, fmt.Sprintf("Mirror %s %s %s.", name, c.will, humanize.Count(len(plan.Topics), "topic")),
 		slices.Concat(c.details, noteTexts(v, plan.Notes))...)
+	if c.action == private.MirrorResume {
+		warnOfPendingDeletions(v, name)
+	}
 	var rows [][]any
 	for _, topic := range plan.Topics {
 		if v.seesTopic(topic) {
@@ -90,6 +93,19 @@ func (c mirrorChange) show(v *visit) error {
 	tableIfAny(v, "Topics", "Topic", rows)
 	v.plannedAction(page.Form{Title: c.tab + " mirror"}, fmt.Sprint(plan.Topics), func() error { return c.apply(v, name) })
 	return nil
+}
+
+// warnOfPendingDeletions shows what a pause holds back. A mirror may have been paused for just that.
+func warnOfPendingDeletions(v *visit, name string) {
+	status, err := v.mirrorStatus(private.MirrorsRequest{Name: name})
+	v.warnIfIncomplete(err)
+	for _, m := range status {
+		if slices.ContainsFunc(m.Topics, func(t private.MirrorTopic) bool { return len(t.Pending) > 0 }) {
+			v.Note(page.Warn, "The source has made changes that delete records. Once the mirror is resumed, it applies "+
+				"them here when they are due. If a changed setting is a mistake, first undo it at the source.")
+			showPendingDeletions(v, m)
+		}
+	}
 }
 
 func (c mirrorChange) apply(v *visit, name string) error {

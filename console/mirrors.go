@@ -154,7 +154,7 @@ func showMirror(v *visit, m private.Mirror) {
 }
 
 func showMirrorTopics(v *visit, m private.Mirror) {
-	var topics, partitions, pending [][]any
+	var topics, partitions [][]any
 	for _, t := range m.Topics {
 		if t.Name == private.Hidden || !v.seesTopic(t.Name) {
 			continue
@@ -171,6 +171,18 @@ func showMirrorTopics(v *visit, m private.Mirror) {
 				page.ID(p.HighWatermark), page.ID(p.SourceEnd), lagCell(p.MirrorLag), page.Millis(p.LagMs), p.Error,
 			})
 		}
+	}
+	v.Table("Topics", "Topic, State, Partitions, "+progressColumns, topics)
+	tableIfAny(v, "Partitions", "Topic, Partition, State, Leader, End, Source end, Lag, Time lag, Error", partitions)
+	showPendingDeletions(v, m)
+}
+
+func showPendingDeletions(v *visit, m private.Mirror) {
+	var pending [][]any
+	for _, t := range m.Topics {
+		if t.Name == private.Hidden || !v.seesTopic(t.Name) {
+			continue
+		}
 		for _, p := range t.Pending {
 			due := time.UnixMilli(p.DueAtMs)
 			if p.Setting == "" {
@@ -180,8 +192,6 @@ func showMirrorTopics(v *visit, m private.Mirror) {
 			}
 		}
 	}
-	v.Table("Topics", "Topic, State, Partitions, "+progressColumns, topics)
-	tableIfAny(v, "Partitions", "Topic, Partition, State, Leader, End, Source end, Lag, Time lag, Error", partitions)
 	tableIfAny(v, "Pending deletions", "Topic, Partition, Change, Value, Due", pending)
 }
 

@@ -119,7 +119,11 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 	v.Tile("Health", healthBadge(v, t))
 	m, mt, mirrored := metadata.MirrorsOf(v.Image()).Of(topic)
 	if mirrored && mt.State != metadata.MirrorStopped && v.mayDescribeCluster() {
-		v.Tile("Mirror", mirrorLink(m.Name, m.Name))
+		tile := page.Hinted{Value: mirrorLink(m.Name, m.Name)}
+		if mt.State == metadata.MirrorPaused {
+			tile.Hint = "paused"
+		}
+		v.Tile("Mirror", tile)
 	}
 	v.Tile("Partitions", t.Partitions)
 	v.Tile("Replicas", t.ReplicationFactor)

@@ -16,7 +16,9 @@ type Form struct {
 	// without Danger gets that button.
 	Main bool
 	// Open shows the form expanded on the page, and not behind a button.
-	Open   bool
+	Open bool
+	// Last shows it expanded below everything else that the user should read first.
+	Last   bool
 	Danger bool
 }
 
@@ -59,8 +61,8 @@ func (p *Page) sendable(f Form, id string) sendable {
 // actions sorts a page's forms by where they appear: behind the main button, in the menu, or
 // open on the page.
 type actions struct {
-	Main       *sendable
-	Menu, Open []sendable
+	Main             *sendable
+	Menu, Open, Last []sendable
 }
 
 func (p *Page) actions() (a actions) {
@@ -72,6 +74,8 @@ func (p *Page) actions() (a actions) {
 	for i, f := range p.Forms {
 		s := p.sendable(f, "do-"+keyOf(f.Title))
 		switch {
+		case f.Last:
+			a.Last = append(a.Last, s)
 		case f.Open:
 			a.Open = append(a.Open, s)
 		case i == main:

@@ -77,7 +77,8 @@ async function refresh() {
 
 function setLive(live) {
   $("#live").ariaPressed = live;
-  $("#live").textContent = remember("live", live ? "Live" : "Paused");
+  remember("live", live ? "Live" : "Paused");
+  $("#live").textContent = live ? "Live" : "Refresh off"; // "Paused" would seem to be said of a mirror
 }
 
 if (main.dataset.live) {

@@ -49,6 +49,8 @@ async function mirror(page, kit) {
   await inspect(page, "pause-done");
 
   await follow(page, "Resume");
+  await said(page, "warn", /changes that delete records/);
+  assert.match(await page.innerText("#pending_deletions"), /retention\.ms/);
   await refused(page, kit, "Alter");
   await inspect(page, "resume-plan");
   await plain.goto(page.url());
@@ -98,10 +100,10 @@ async function skip(page, kit) {
   const groupId = hostile[1];
   const committed = async () =>
     (await admin.fetchOffsets({ groupId, topics: ["hostile"] }))[0].partitions.find((p) => p.partition === 0).offset;
-  await admin.setOffsets({ groupId, topic: "hostile", partitions: [{ partition: 0, offset: "0" }] });
   const consumer = kafka.consumer({ groupId, maxWaitTimeInMs: 100 });
   await consumer.subscribe({ topic: "hostile" });
   await consumer.run({ autoCommit: false, eachMessage: async () => {} });
+  await consumer.commitOffsets([{ topic: "hostile", partition: 0, offset: "0" }]);
   await page.goto("/groups");
   await follow(page, groupId);
   await follow(page, "Skip a record");
@@ -114,6 +116,7 @@ async function skip(page, kit) {
   await shows(page, page.url(), "Skip this record");
   await refused(page, kit, "Read");
   assert.equal(await committed(), "0");
+  assert.equal(await page.locator("#record ~ .opened").count(), 1); // the record comes before the button
   await inspect(page, "skip-plan");
   await submit(page, "Skip this record");
   await said(page, "good", /offset 0 in partition 0 of hostile was skipped/);

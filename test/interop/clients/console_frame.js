@@ -15,7 +15,7 @@ async function until(page, locator) {
 async function refreshing(page, { producer, admin, shows }) {
   await admin.createTopics({ topics: [{ topic: "live", numPartitions: 20 }] });
   await shows(page, "/topic?name=live", "Last stable");
-  await page.getByRole("button", { name: "Paused" }).click();
+  await page.getByRole("button", { name: "Refresh off" }).click();
   await page.getByRole("button", { name: "Change retention" }).click();
   await page.fill("dialog[open] [name=retention]", "3 d");
   await producer.send({ topic: "live", messages: [{ partition: 0, value: "x" }] });
