@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -120,7 +121,7 @@ func (c mirrorChange) apply(v *visit, name string) error {
 	v.redirect = mirrorLink(name, name).Href
 	v.setSuccessMessage("Mirror %s %s.", name, c.done)
 	if notes := noteTexts(v, changed.Notes); len(notes) > 0 { // such as a source that does not answer
-		v.setNeutralMessage("Mirror %s %s, with these notes: %s", name, c.done, strings.Join(notes, "; "))
+		v.setNeutralMessage("Mirror %s %s. Note: %s.", name, c.done, fault.Plain(strings.Join(notes, "; ")))
 	}
 	return nil
 }

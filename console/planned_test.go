@@ -196,9 +196,10 @@ func TestBackUpAndRestoreATopic(t *testing.T) {
 func TestPauseAndResumeAMirror(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, b := karsttest.Start(t, karsttest.Topic("t", 1)), karsttest.Start(t, settings(on, loopback)...)
-	client, u := connect(t, b.Bootstrap(), kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test")), newUser(t, b)
+	client := connect(t, b.Bootstrap(), kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test"))
+	u, from := newUser(t, b), map[string]string{"bootstrap.servers": source.Bootstrap()[0]}
 	retry(t, func() error { // until the cluster's level has risen
-		q := private.CreateMirrorRequest{Name: "old", Settings: map[string]string{"bootstrap.servers": source.Bootstrap()[0]}}
+		q := private.CreateMirrorRequest{Name: "old", Settings: from}
 		plan, err := private.CreateMirror.Call(t.Context(), client, q)
 		return cmp.Or(err, plan.Err())
 	})
@@ -213,6 +214,13 @@ func TestPauseAndResumeAMirror(t *testing.T) {
 	u.answers(200, resume, u.planned(resume, "will go on copying 1 topic"), "Mirror old is resumed.")
 	u.await(200, messages, ">meanwhile<")
 	u.expect(404, "/mirrors/pause?mirror=other", "")
+
+	u.post(200, pause, form)
+	source.Stop()
+	body := u.answers(200, resume, u.planned(resume, "will go on"), "is resumed. Note: cannot reach the source")
+	if strings.Contains(body, "note good") {
+		t.Error("a resume without its source looks like a success")
+	}
 
 	failover := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorFailover}
 	if err := certstest.Must(private.ChangeMirror.Call(t.Context(), client, failover)).Err(); err != nil {
