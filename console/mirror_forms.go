@@ -18,7 +18,8 @@ import (
 
 func mirrorTabs(v *visit, name, current string) {
 	v.Title = name
-	if query := "?mirror=" + url.QueryEscape(name); v.mayAlterCluster() {
+	if v.mayAlterCluster() {
+		query := "?mirror=" + url.QueryEscape(name)
 		v.Tab, v.Tabs = current, []page.Link{
 			mirrorLink("Status", name), link("Pause", "/mirrors/pause"+query), link("Resume", "/mirrors/resume"+query),
 		}
@@ -96,7 +97,7 @@ func (c mirrorChange) show(v *visit) error {
 	return nil
 }
 
-// warnOfPendingDeletions shows what a pause holds back. A mirror may have been paused for just that.
+// warnOfPendingDeletions shows what a pause holds back. That may be why the mirror is paused.
 func warnOfPendingDeletions(v *visit, name string) {
 	status, err := v.mirrorStatus(private.MirrorsRequest{Name: name})
 	v.warnIfIncomplete(err)
