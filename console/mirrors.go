@@ -127,7 +127,8 @@ func tableIfAny(v *visit, title, columns string, rows [][]any) {
 }
 
 func showMirror(v *visit, m private.Mirror) {
-	v.Title, v.Command = m.Name, "kctl mirror status "+m.Name
+	mirrorTabs(v, m.Name, "Status")
+	v.Command = "kctl mirror status " + m.Name
 	progress := progressCells(m.MirrorLag, hasEnded(m))
 	v.Tile("State", mirrorState(m.State, m.MirrorLag))
 	for i, label := range []string{"Copied", "Lag", "Time lag", "Rate", "Time left"} {
@@ -153,7 +154,7 @@ func showMirror(v *visit, m private.Mirror) {
 }
 
 func showMirrorTopics(v *visit, m private.Mirror) {
-	var topics, partitions, pending [][]any
+	var topics, partitions [][]any
 	for _, t := range m.Topics {
 		if t.Name == private.Hidden || !v.seesTopic(t.Name) {
 			continue
@@ -170,6 +171,18 @@ func showMirrorTopics(v *visit, m private.Mirror) {
 				page.ID(p.HighWatermark), page.ID(p.SourceEnd), lagCell(p.MirrorLag), page.Millis(p.LagMs), p.Error,
 			})
 		}
+	}
+	v.Table("Topics", "Topic, State, Partitions, "+progressColumns, topics)
+	tableIfAny(v, "Partitions", "Topic, Partition, State, Leader, End, Source end, Lag, Time lag, Error", partitions)
+	showPendingDeletions(v, m)
+}
+
+func showPendingDeletions(v *visit, m private.Mirror) {
+	var pending [][]any
+	for _, t := range m.Topics {
+		if t.Name == private.Hidden || !v.seesTopic(t.Name) {
+			continue
+		}
 		for _, p := range t.Pending {
 			due := time.UnixMilli(p.DueAtMs)
 			if p.Setting == "" {
@@ -179,16 +192,22 @@ func showMirrorTopics(v *visit, m private.Mirror) {
 			}
 		}
 	}
-	v.Table("Topics", "Topic, State, Partitions, "+progressColumns, topics)
-	tableIfAny(v, "Partitions", "Topic, Partition, State, Leader, End, Source end, Lag, Time lag, Error", partitions)
 	tableIfAny(v, "Pending deletions", "Topic, Partition, Change, Value, Due", pending)
 }
 
 func noteRows(v *visit, notes []private.MirrorNote) (rows [][]any) {
-	for _, n := range notes {
-		if (n.Topic == "" || v.seesTopic(n.Topic)) && (n.Group == "" || v.may(acl.Describe, acl.Group, n.Group)) {
-			rows = append(rows, []any{n.Text})
-		}
+	for _, text := range noteTexts(v, notes) {
+		rows = append(rows, []any{text})
 	}
 	return rows
+}
+
+// noteTexts leaves out the notes about topics and groups that the user may not describe.
+func noteTexts(v *visit, notes []private.MirrorNote) (texts []string) {
+	for _, n := range notes {
+		if (n.Topic == "" || v.seesTopic(n.Topic)) && (n.Group == "" || v.may(acl.Describe, acl.Group, n.Group)) {
+			texts = append(texts, n.Text)
+		}
+	}
+	return texts
 }
