@@ -102,7 +102,7 @@ func (w *world) catchUp() {
 	}
 }
 
-// verify compares the sites. As the manual says, they may differ in a topic that no longer compacts.
+// verify compares the sites. The manual lets them differ in a topic that no longer compacts.
 func (w *world) verify() error {
 	a := w.run(w.other, "mirror", "verify", w.live.name, "--mirror-config", w.login(w.live), "-o", "json")
 	if a.status != unhealthyStatus {

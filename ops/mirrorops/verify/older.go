@@ -19,7 +19,7 @@ type Retention struct {
 	Bytes int64 // the oldest records, as long as this many bytes stay
 }
 
-// hasExpired reports whether retention may have deleted a record. It asks for the time anew, because
+// hasExpired reports whether retention may have deleted a record. It asks for the time anew, since
 // records expire while the logs are read.
 func (p Pair) hasExpired(r *rawlog.Record) bool {
 	return p.Retention.Ms >= 0 && r.Timestamp < p.Now().UnixMilli()-p.Retention.Ms
