@@ -117,6 +117,9 @@ type followedPartition struct {
 	backoffs    int
 	until       time.Time // the partition is not fetched before this time
 	gone        bool
+	// firstRequest is the number of the first request on the present connection that has named the
+	// partition, or 0 before that. See handlePartition.
+	firstRequest uint64
 }
 
 // follow assigns p to the leader's fetcher for this epoch, and removes it from any other.

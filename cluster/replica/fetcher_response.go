@@ -16,16 +16,27 @@ import (
 )
 
 // handlePartition processes one partition of a fetch response.
+//
+// A response does not say which fetch offset it answers, and two requests may be in flight. So the
+// response to a request from before the partition was followed anew may answer a log that has since
+// been replaced or rewound. Its records would leave a gap that passes for compaction's. Such a
+// response is dropped, and the partition is fetched again, because the leader may already have
+// meant the new offset.
 func (s *session) handlePartition(res *protocol.FollowedPartition) {
 	f := s.f
 	f.mu.Lock()
 	d := f.mu.parts[partitionKey{res.TopicID, res.Index}]
 	var asked partition.FetchRequest
+	var stale bool
 	if d != nil {
-		asked = d.lastRequest
+		asked, stale = d.lastRequest, d.firstRequest == 0 || s.received < d.firstRequest
 	}
 	f.mu.Unlock()
 	if d == nil || d.restarting.Load() {
+		return
+	}
+	if stale {
+		f.refetch(d)
 		return
 	}
 	a := partition.FetchResponse{To: asked, HighWatermark: res.HighWatermark, LogStart: res.LogStart, LeaderEnd: res.StableOffset}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -25,15 +26,16 @@ type session struct {
 	answer   protocol.FollowerAnswer
 	lost     bool                 // the leader lost the session, and no fetch has succeeded since
 	building []*followedPartition // partitions of the request being built; guarded by send
+	received uint64               // responses so far; they come in the order of the requests
 
 	send struct {
-		sync.Mutex  // held while the request is written: requests must not overtake each other
-		waiting     int
-		correlation int32
-		id, epoch   int32 // of the fetch session; id is 0 until the leader assigns one
-		req         protocol.FetchRequest
-		parts       []protocol.FetchPartition
-		buf         []byte
+		sync.Mutex // held while the request is written: requests must not overtake each other
+		waiting    int
+		sent       uint64 // requests so far; its low bits are the correlation id
+		id, epoch  int32  // of the fetch session; id is 0 until the leader assigns one
+		req        protocol.FetchRequest
+		parts      []protocol.FetchPartition
+		buf        []byte
 	}
 }
 
@@ -91,7 +93,7 @@ func (f *fetcher) markAllDirty() {
 	defer f.mu.Unlock()
 	f.mu.forgotten = nil
 	for _, d := range f.mu.parts {
-		d.synced = -1
+		d.synced, d.firstRequest = -1, 0
 		if d.until.IsZero() {
 			f.markDirtyLocked(d)
 		}
@@ -138,8 +140,8 @@ func (s *session) sendFetch() error {
 	if !named && s.send.waiting > 0 {
 		return nil
 	}
-	s.send.correlation++
-	s.send.buf = protocol.AppendFollowerFetch(s.send.buf[:0], s.send.correlation, &s.send.req)
+	s.send.sent++
+	s.send.buf = protocol.AppendFollowerFetch(s.send.buf[:0], int32(s.send.sent), &s.send.req)
 	s.send.waiting++
 	s.send.epoch++
 	if err := s.conn.SetWriteDeadline(time.Now().Add(s.f.all.settings.Timeout)); err != nil {
@@ -211,6 +213,7 @@ func (s *session) addPartitions() {
 			continue
 		}
 		d.lastRequest = d.machine.NextFetch(d.p.logState())
+		d.firstRequest = cmp.Or(d.firstRequest, o.sent+1)
 		synced := d.p.log.SyncedEnd()
 		d.synced, d.start = synced, d.p.durableLogStart()
 		if n := len(o.req.Topics); n == 0 || o.req.Topics[n-1].ID != d.key.topic {
@@ -241,6 +244,7 @@ func (s *session) receive() error {
 	if err != nil {
 		return err
 	}
+	s.received++
 	if _, err := s.answer.Decode(frame); err != nil {
 		return fmt.Errorf("error in the leader's answer to a fetch: %w", err)
 	}

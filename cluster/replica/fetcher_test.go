@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
@@ -51,9 +52,22 @@ func (l fakeLeader) next() (*kmsg.FetchRequest, uint32) {
 // begin answers without records, and gives the session an id.
 func (l fakeLeader) begin(correlation uint32, session int32) {
 	l.t.Helper()
-	resp := kmsg.NewPtrFetchResponse()
+	l.answer(correlation, &kmsg.FetchResponse{SessionID: session})
+}
+
+// send answers with one batch of a topic's partition 0.
+func (l fakeLeader) send(correlation uint32, session int32, topic uuid.UUID, b batch.Batch) {
+	l.t.Helper()
+	p := kmsg.NewFetchResponseTopicPartition()
+	p.RecordBatches = b
+	l.answer(correlation, &kmsg.FetchResponse{SessionID: session, Topics: []kmsg.FetchResponseTopic{
+		{TopicID: topic, Partitions: []kmsg.FetchResponseTopicPartition{p}},
+	}})
+}
+
+func (l fakeLeader) answer(correlation uint32, resp *kmsg.FetchResponse) {
+	l.t.Helper()
 	resp.SetVersion(protocol.FollowerFetchVersion)
-	resp.SessionID = session
 	frame := append(binary.BigEndian.AppendUint32(make([]byte, 4), correlation), 0)
 	frame = resp.AppendTo(frame)
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
@@ -178,5 +192,49 @@ func TestSyncBeforeAFollowerIsListedIsReported(t *testing.T) {
 		if report, _ := leader.next(); len(report.Topics) != 1 || report.Topics[0].Partitions[0].FetchOffset != 3 {
 			t.Errorf("%+v", report)
 		}
+	})
+}
+
+// A response does not say which offset it answers. If the new log took the records that were asked
+// for the old one, it would lack all before them, and the gap would pass for compaction's.
+func TestResponseForAReplacedLogIsNotAppendedToTheNewOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dials := make(chan fakeLeader)
+		settings := FetchSettings{MaxWait: time.Second, Timeout: time.Minute}
+		s := follows(t, settings, func(ctx context.Context) (net.Conn, error) {
+			here, there := net.Pipe()
+			return here, hand(ctx, dials, fakeLeader{t, there})
+		})
+		leader := <-dials
+		_, correlation := leader.next()
+		old := s.get("t", 0)
+		leader.send(correlation, 9, old.TopicID(), keyed(t, 0, "first", "v", 0))
+		_, waiting := leader.next()
+		s.fetchers.queueReport(old, func(*followedPartition) (fresh, urgent bool) { return true, true })
+		_, forOld := leader.next()
+		synctest.Wait()
+
+		s.applying.Lock()
+		s.fetchers.mu.of[old].f.mu.parts[partitionKey{}] = &followedPartition{} // it keeps the connection open
+		s.fetchers.drop(old)
+		s.replaceLog(t.Context(), old)
+		s.applying.Unlock()
+		leader.begin(waiting, 9)
+		fetch, forNew := leader.next()
+		if from := fetch.Topics[0].Partitions[0].FetchOffset; from != 0 {
+			t.Fatalf("the new log is fetched from %d", from)
+		}
+		wantEnd := func(want int64) {
+			t.Helper()
+			synctest.Wait()
+			if end := s.get("t", 0).log.End(); end != want {
+				t.Fatalf("the new log ends at %d, want %d", end, want)
+			}
+		}
+		leader.send(forOld, 9, old.TopicID(), keyed(t, 1, "second", "v", 0))
+		leader.next()
+		wantEnd(0)
+		leader.send(forNew, 9, old.TopicID(), keyed(t, 0, "first", "v", 0))
+		wantEnd(1)
 	})
 }
