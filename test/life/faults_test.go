@@ -15,16 +15,21 @@ import (
 	"github.com/karstlog/karst/test/internal/network"
 )
 
-const diskBytes = 512 << 20
+const (
+	diskBytes = 512 << 20
+	// listingTime is how long the cluster may take to notice a lost object.
+	listingTime = 8 * time.Second
+)
 
 // nemesis brings the faults, one at a time. None of them may lose an acknowledged record.
 type nemesis struct {
-	faultDice *rand.Rand
-	kinds     []faultKind // that are left of the present round through all kinds
-	fault     *fault      // that lasts
-	due       time.Time   // when the next one begins; zero if none is planned
-	healed    time.Time
-	spared    []*broker // that the present step stops and starts
+	faultDice   *rand.Rand
+	kinds       []faultKind // that are left of the present round through all kinds
+	fault       *fault      // that lasts
+	due         time.Time   // when the next one begins; zero if none is planned
+	healed      time.Time
+	objectsLost time.Time
+	spared      []*broker // that the present step stops and starts
 }
 
 type fault struct {
@@ -255,7 +260,8 @@ func (w *world) loseObject() bool {
 		w.check(w.objects.Delete(context.Background(), name))
 	}
 	w.explain(objectLost)
-	w.pass(8 * time.Second) // the cluster notices it with its next listing
+	w.objectsLost = time.Now()
+	w.pass(listingTime)
 	return true
 }
 

@@ -32,6 +32,7 @@ func (w *world) settle() {
 	}
 	w.demandUsable()
 	w.judgeLiveSite(keeps)
+	w.judgeLastBackup()
 	w.judgeErrors()
 	w.judgeAlerts()
 	w.countPeriods()

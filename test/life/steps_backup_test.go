@@ -2,6 +2,7 @@ package life
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"slices"
 	"time"
@@ -39,6 +40,29 @@ func (w *world) backUp() (b backup) {
 	b.asked = asked
 	w.killAtOnce(w.main)
 	return b
+}
+
+// judgeLastBackup verifies the backup that the main site calls its last good one, unless that is
+// older than the listing which must have found the last lost object.
+func (w *world) judgeLastBackup() {
+	if w.main.lost {
+		return
+	}
+	status := w.run(w.main, "backup", "status", "-o", "json")
+	if status.status != 0 {
+		return
+	}
+	good := decode[struct {
+		Name string    `json:"last_good_point"`
+		Time time.Time `json:"last_good_time"`
+	}](w, status)
+	if !good.Time.After(w.objectsLost.Add(listingTime)) {
+		return
+	}
+	w.tally.add("judged", "good backups", 1)
+	if a := w.run(w.main, "backup", "verify", good.Name, "--deep"); a.status == unhealthyStatus {
+		w.refute(truthful, w.main.name, fmt.Sprint("a backup is called good, but ", a))
+	}
 }
 
 // dropBackups deletes the backups that never expire. An attempt that failed may have made one.

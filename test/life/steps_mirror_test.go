@@ -1,6 +1,7 @@
 package life
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -42,13 +43,14 @@ func (w *world) deleteMirror(s *site, name string) {
 }
 
 // mendMirror treats failed partitions as the manual says: it deletes the copies of deleted topics,
-// and recovers the others.
-func (w *world) mendMirror() error {
+// and recovers the others. It also recovers if the last attempt to use the mirror has advised that.
+func (w *world) mendMirror(last error) error {
 	status := w.run(w.other, "mirror", "status", w.live.name, "-o", "json")
 	if status.status != 0 {
 		return status
 	}
-	failed := false
+	var refusal answer
+	failed := errors.As(last, &refusal) && strings.Contains(refusal.said+refusal.out, "`kctl mirror recover")
 	for _, t := range decode[mirrorStatus](w, status).Topics {
 		if t.Name == restoredTopic {
 			w.tell("%s: kctl topic delete %s", w.other.name, t.Name)
@@ -73,11 +75,12 @@ func (w *world) catchUp() {
 	}
 	var since time.Time
 	var v view
+	var err error
 	w.until(recovers, func() error {
 		// The status knows the source as of its last poll. That is old if a fault hides the source.
 		since = time.Now()
 		w.pass(3 * mirrorPolls)
-		err := w.mendMirror()
+		err = w.mendMirror(err)
 		if err == nil {
 			err = w.run(w.other, "mirror", "status", w.live.name, "--wait", "--timeout", "10s").err()
 		}
@@ -164,7 +167,7 @@ func (w *world) cutOver() bool {
 	w.until(recovers, func() error {
 		err := w.run(w.other, args...).err()
 		if err != nil {
-			_ = w.mendMirror() // the next attempt tells
+			_ = w.mendMirror(err) // the next attempt tells
 		}
 		return err
 	})
