@@ -108,6 +108,7 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 		return nil, exit.Usagef("--install-dir %q must be an absolute path on the brokers' machines", install)
 	}
 	now := s.Now()
+	s.Owners.Add(c.String("dir"))
 	is, err := openIssuer(c.String("dir"), now)
 	if err != nil {
 		return nil, err

@@ -46,6 +46,7 @@ func rotate(s *ui.Session, c *cli.Context) error {
 	case step == "check" && c.Bool("force"):
 		return exit.Usagef("check asks the brokers, and --force forbids that")
 	}
+	s.Owners.Add(dir)
 	// A broker's own directory has a gossip key too.
 	_, err := readSecret(dir, clusterCAKey)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -4,6 +4,7 @@ package filecmd
 import (
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"runtime"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/inspect"
 )
 
@@ -100,7 +102,7 @@ func storageVerifyCommand(s *ui.Session) *cli.Command {
 }
 
 func storageVerify(s *ui.Session, c *cli.Context) ([]verifyResult, error) {
-	dirs, err := dataDirs(c)
+	dirs, err := dataDirs(s, c)
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +170,7 @@ func (m dirStates) verify(dir string, deep bool) (_ inspect.Report, err error) {
 
 // dataDirs returns the partition directories found under the paths that --data and the arguments
 // give.
-func dataDirs(c *cli.Context) ([]string, error) {
+func dataDirs(s *ui.Session, c *cli.Context) ([]string, error) {
 	var dirs []string
 	for _, root := range givenDirs(c) {
 		found, err := partitionDirs(vfs.OS(), root)
@@ -176,6 +178,14 @@ func dataDirs(c *cli.Context) ([]string, error) {
 			return nil, err
 		}
 		dirs = append(dirs, found...)
+		s.Owners.Add(root, filepath.Join(root, "log"))
+	}
+	for _, dir := range dirs {
+		s.Owners.Add(dir) // it may be a link
+		logDir := filepath.Join(dir, "..")
+		if _, err := os.Stat(filepath.Join(logDir, files.MetaPropertiesFile)); err == nil {
+			s.Owners.Add(logDir) // its journal is replayed into all its partitions
+		}
 	}
 	return dirs, nil
 }

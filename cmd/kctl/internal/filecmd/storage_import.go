@@ -74,6 +74,8 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 		return nil, err
 	}
 	from, to := c.Args().Slice(), filepath.Join(c.String("data"), "log")
+	s.Owners.Add(to)
+	s.Owners.Add(from...) // they get a lock file
 	for _, dir := range from {
 		if _, err := os.Stat(dir); err != nil {
 			return nil, &exit.Error{Status: exit.NotFound, Err: err}

@@ -64,7 +64,7 @@ func storageRepairCommand(s *ui.Session) *cli.Command {
 }
 
 func storageRepair(s *ui.Session, c *cli.Context) ([]repairedRange, error) {
-	dirs, err := dataDirs(c)
+	dirs, err := dataDirs(s, c)
 	if err != nil {
 		return nil, err
 	}

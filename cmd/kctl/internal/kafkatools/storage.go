@@ -107,6 +107,8 @@ func formatLogDirs(a *aliasCall, b *config.Broker) error {
 			return err
 		}
 	}
+	a.s.Owners.Add(b.Data)
+	a.s.Owners.Add(b.LogDirs...)
 	dirs, err := unformattedDirs(a, b, m.ClusterID)
 	if len(dirs) > 0 && len(users) > 0 { // a script that formats at every start must not bring deleted users back
 		err = firstusers.Add(b.Data, users...)

@@ -174,6 +174,7 @@ func createOffline(s *ui.Session, c *cli.Context) ([]userRow, error) {
 			}
 			first.Credentials = append(first.Credentials, credential)
 		}
+		s.Owners.Add(c.String("data"))
 		if err := firstusers.Add(c.String("data"), first); err != nil {
 			return err
 		}

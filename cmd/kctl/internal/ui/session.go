@@ -18,6 +18,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/owner"
 )
 
 // Session holds a command's streams, environment and clock. Tests supply their own.
@@ -39,6 +40,8 @@ type Session struct {
 	// NoController says that the cluster was found to have no controller. That is then the likely
 	// cause of a timeout, and a longer --timeout or another address would not help.
 	NoController atomic.Bool
+	// Owners is told of each directory of a broker before the command writes there.
+	Owners owner.Watch
 }
 
 // NewSession returns the session of this process.
@@ -117,6 +120,9 @@ func (s *Session) Paint(sgr, word string) Painted {
 
 // Exit prints an error and returns the status of the process.
 func (s *Session) Exit(err error) int {
+	if err := s.Owners.HandOver(); err != nil {
+		s.Warn("%v; change their owner with chown before the broker starts", err)
+	}
 	_ = s.Out.Flush()                                                                      // a command that succeeds has called Flush; this is for one that failed
 	if err == nil || errors.Is(err, syscall.EPIPE) && !errors.As(err, new(*net.OpError)) { // the reader of stdout left, not a broker
 		return exit.OK

@@ -1,0 +1,148 @@
+// Package owner keeps a broker's directories usable after root has run a command in them.
+//
+// A broker runs as a user of its own, and its repairs are typed with sudo. When such a command
+// ends, also with an error, each file that it has created gets the user and group of the directory
+// that holds it. Files that root had before stay root's.
+//
+// The obvious way is to become the directory's owner first. But a command also reads what that user
+// may not: a password file, Kafka's logs, or the files of a broker that has always run as root.
+package owner
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// identity is what the system records about a file.
+type identity struct {
+	uid, gid int
+	inode    uint64
+	links    uint64
+}
+
+// file tells a file from another one that has replaced it under the same path.
+type file struct {
+	path  string
+	inode uint64
+}
+
+// Watch knows the files that root had in some directories before a command wrote there. The zero
+// value watches nothing.
+type Watch struct {
+	dirs   map[string]bool
+	before map[file]bool
+}
+
+// Add must be called before the command writes into dirs, which need not exist yet. It does nothing
+// unless the process is root's.
+func (w *Watch) Add(dirs ...string) {
+	if os.Geteuid() != 0 {
+		return
+	}
+	if w.dirs == nil {
+		w.dirs, w.before = map[string]bool{}, map[file]bool{}
+	}
+	for _, dir := range dirs {
+		dir = top(dir)
+		if w.dirs[dir] {
+			continue
+		}
+		w.dirs[dir] = true
+		// HandOver meets the same errors, and reports them.
+		_ = walk(dir, func(_ *os.Root, _ string, f file, _ identity) error {
+			w.before[f] = true
+			return nil
+		})
+	}
+}
+
+// HandOver gives root's new files to the owners of their directories.
+func (w *Watch) HandOver() error {
+	var errs []error
+	for dir := range w.dirs {
+		err := walk(dir, func(parent *os.Root, name string, f file, to identity) error {
+			if w.before[f] || to.uid == 0 {
+				return nil
+			}
+			return parent.Lchown(name, to.uid, to.gid)
+		})
+		if err != nil {
+			errs = append(errs, fmt.Errorf("give the new files in %s to the directory's owner: %w", dir, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// top returns the real path of a directory. For one that does not exist, it returns the first
+// directory that has to be created on the way to it.
+func top(dir string) string {
+	if abs, err := filepath.Abs(dir); err == nil {
+		dir = abs
+	}
+	missing := ""
+	for ; dir != filepath.Dir(dir); dir, missing = filepath.Dir(dir), filepath.Base(dir) {
+		if resolved, err := filepath.EvalSymlinks(dir); err == nil {
+			return filepath.Join(resolved, missing)
+		}
+	}
+	return filepath.Join(dir, missing)
+}
+
+// visitor gets one of root's files, and the identity of the directory that holds it.
+type visitor func(parent *os.Root, name string, f file, ofParent identity) error
+
+// walk visits root's files in and including path, each directory before its contents. Below path it
+// enters no directory that stays root's. The owner of a directory decides where its links lead, so
+// walk follows no symbolic link, and leaves out files that have a second name.
+func walk(path string, visit visitor) error {
+	parent, err := os.OpenRoot(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = parent.Close() }() // it holds no data
+	return unlessGone(walkEntry(parent, path, true, visit))
+}
+
+func walkEntry(parent *os.Root, path string, isTop bool, visit visitor) error {
+	name := filepath.Base(path)
+	info, err := parent.Lstat(name)
+	if err != nil {
+		return err
+	}
+	if id := identityOf(info); id.uid == 0 && (info.IsDir() || id.links == 1) {
+		ofParent, err := parent.Stat(".")
+		if err == nil {
+			err = visit(parent, name, file{path, id.inode}, identityOf(ofParent))
+		}
+		if err == nil {
+			info, err = parent.Lstat(name)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if !info.IsDir() || !isTop && identityOf(info).uid == 0 {
+		return nil
+	}
+	dir, err := parent.OpenRoot(name)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = dir.Close() }() // it holds no data
+	entries, err := fs.ReadDir(dir.FS(), ".")
+	for _, e := range entries {
+		err = cmp.Or(err, unlessGone(walkEntry(dir, filepath.Join(path, e.Name()), false, visit)))
+	}
+	return err
+}
+
+func unlessGone(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
