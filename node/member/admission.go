@@ -145,6 +145,11 @@ func (m *Member) admitBroker(ctx context.Context, q *wire.PbJoin) (metadata.Brok
 	if directory.IsZero() || want < metadata.NoBroker {
 		return metadata.NoBroker, &forming.RefusedError{Reason: "the join request has no directory id or an invalid broker id"}
 	}
+	if want == metadata.NoBroker {
+		if err := refuseTakenAddress(m.quorum.Load().Image(), q.Addr); err != nil {
+			return metadata.NoBroker, err
+		}
+	}
 	if b, taken := m.quorum.Load().Image().Broker(want); taken && b.RaftServer != quorum.ServerID(want, directory) && !b.Fenced {
 		return metadata.NoBroker, m.mayReplace(ctx, b)
 	}
@@ -154,6 +159,21 @@ func (m *Member) admitBroker(ctx context.Context, q *wire.PbJoin) (metadata.Brok
 	}
 	m.admitted.put(id, q.Addr)
 	return id, m.addServer(ctx, id, quorum.ServerID(id, directory))
+}
+
+// refuseTakenAddress stops an empty broker without an id at the address of a registered one. That
+// is most likely the same machine with a new disk. Under a new id it would look like a replacement,
+// while the old id's replicas and vote stay missing. Only the operator knows whether the old disk
+// will return, so the old id is not handed out either.
+func refuseTakenAddress(im *metadata.Image, addr string) error {
+	for _, b := range im.Brokers() {
+		if b.ClusterAddr == addr {
+			return &forming.RefusedError{Reason: fmt.Sprintf("this broker has no data and no id, but the address of "+
+				"broker %d, %s: set node.id=%[1]d to replace that broker and copy its replicas, or an unused "+
+				"node.id to join as a new broker", b.ID, addr)}
+		}
+	}
+	return nil
 }
 
 // mayReplace handles a new data directory that asks for the id of an unfenced broker. It refuses if
