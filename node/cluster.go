@@ -60,7 +60,13 @@ func (n *Node) wasStandalone(r forming.Record) (bool, error) {
 	if n.o.Memory || !r.ClusterID.IsZero() || r.Promise != nil {
 		return false, nil
 	}
-	_, existing, err := quorum.Existing(filepath.Join(n.o.Config.Data, "raft"))
+	c := n.o.Config
+	was, existing, err := quorum.Existing(filepath.Join(c.Data, "raft"))
+	if existing && c.NodeID >= 0 && c.NodeID != int32(was.Broker) {
+		return false, fmt.Errorf("%s belongs to broker %d, which has started alone, and not to node.id %d: keep the "+
+			"id that it has, or set its data aside with `kctl cluster recover --forget-cluster` to join another "+
+			"cluster", c.Data, was.Broker, c.NodeID)
+	}
 	return existing, err
 }
 

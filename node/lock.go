@@ -15,6 +15,9 @@ import (
 // exited, which a large sync in flight can delay.
 const lockTimeout = 10 * time.Second
 
+// lockName is the file in the data directory that is locked.
+const lockName = "cluster.lock"
+
 // lockData locks the data directory. The metadata log has its own lock, but before it is open two processes could each form
 // or join a cluster with the same data.
 func (n *Node) lockData(ctx context.Context) (io.Closer, error) {
@@ -42,7 +45,7 @@ func (n *Node) lockData(ctx context.Context) (io.Closer, error) {
 }
 
 func lockDirectory(files vfs.FS, data string) (io.Closer, error) {
-	lock, err := files.Lock(filepath.Join(data, "cluster.lock"))
+	lock, err := files.Lock(filepath.Join(data, lockName))
 	if errors.Is(err, vfs.ErrLocked) {
 		return nil, fmt.Errorf("%s is used by another process: stop it, or give another --data (%w)", data, err)
 	}

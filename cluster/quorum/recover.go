@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
 )
 
 // Generation returns a number that rises with each recovery of the cluster from a lost quorum.
@@ -61,6 +62,7 @@ type Recovery struct {
 	Index      uint64   // index of the last log entry that is kept
 	Brokers    int      // number of brokers in the recovered metadata
 	Topics     int
+	ClusterID  uuid.UUID
 	// ReleasesStore says that the cluster gives up its ownership of its object store, because the
 	// archive pointers in the metadata may be out of date. The cluster then neither uploads nor
 	// deletes objects until it has taken ownership again.
@@ -95,7 +97,7 @@ func (q *Quorum) recover(server Server, dry bool) (Recovery, error) {
 	im := q.Image()
 	r := Recovery{
 		Server: server, Generation: q.Generation() + 1, Index: q.machine.index,
-		Brokers: len(im.Brokers()), Topics: im.TopicCount(),
+		Brokers: len(im.Brokers()), Topics: im.TopicCount(), ClusterID: im.ClusterID(),
 	}
 	servers, _ := q.Servers()
 	for _, s := range servers {

@@ -350,16 +350,23 @@ func clusterRecoverCommand(s *ui.Session) *cli.Command {
 			"The other brokers' metadata does not count any more: move raft/ and cluster.json in their data away and start them with --join.",
 			"kctl cluster recover --data /var/lib/karst --dry-run",
 			"kctl cluster recover --data /var/lib/karst",
-			"kctl cluster recover --data /var/lib/karst --forget-promise"),
+			"kctl cluster recover --data /var/lib/karst --forget-promise",
+			"kctl cluster recover --data /var/lib/karst --forget-cluster --dry-run"),
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data", Value: "./karst-data", Usage: "`DIRECTORY` of the broker, as --data of kctl serve"},
 			&cli.BoolFlag{Name: "forget-promise", Usage: "only cancel the agreement to form a cluster with brokers that are lost"},
+			&cli.BoolFlag{Name: "forget-cluster", Usage: "only set aside the data of a broker that has started alone"},
+			&cli.StringFlag{Name: "config", Usage: "with --forget-cluster: the broker's server.properties `FILE`"},
 			ui.YesFlag(), cmdline.DryRunFlag(),
 		},
 		Action: func(c *cli.Context) error {
 			if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
 				return err
 			}
+			if c.Bool("forget-cluster") || c.IsSet("config") {
+				return forgetCluster(s, c)
+			}
+			s.Owners.Add(c.String("data"))
 			if c.Bool("forget-promise") {
 				cluster, err := node.ForgetPromise(c.String("data"), c.Bool("dry-run"))
 				if err != nil {

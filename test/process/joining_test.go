@@ -1,0 +1,95 @@
+package process
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func TestAnEmptyBrokerAtADeadOnesAddressNeedsAnID(t *testing.T) {
+	testkit.SlowParallel(t)
+	c := proc.NewCluster(t, 3)
+	c.Start()
+	c.AwaitHealth()
+	b := c.Broker(3)
+	empty := func(flags ...string) {
+		b.Kill()
+		noError(t, os.RemoveAll(b.Data))
+		b.SetFlags(append(flags, "--join", c.Seeds())...)
+	}
+	empty()
+	b.Launch()
+	testkit.Eventually(t, "the empty broker has ended or joined", func() bool { return !b.Running() || b.Served() })
+	if b.Running() {
+		t.Fatalf("it has joined:\n%s", c.MustKctl("cluster", "members"))
+	}
+	demandText(t, b.Log(), "set node.id=3 to replace that broker")
+
+	b.AddSettings("node.id=3") // on the directory that the refused start has left
+	b.Start()
+	c.AwaitHealth()
+
+	b.AddSettings("node.id=7")
+	empty()
+	b.Start()
+	awaitKctl(t, c, "broker 7 now has its address", "doctor", "--only", "broker-down", "-o", "json")
+	c.Add(0).Start() // at an address of its own, a broker still needs no id
+}
+
+func TestAStandaloneBrokerWithAnotherIDIsToldHowToJoin(t *testing.T) {
+	t.Parallel()
+	alone := proc.New(t, proc.Options{})
+	alone.Start()
+	alone.Stop()
+	b := proc.New(t, proc.Options{Data: alone.Data, Together: true})
+	demandText(t, b.Refuse("--id", "2", "--bootstrap-expect", "3", "--join", b.Gossip), "--forget-cluster")
+}
+
+func TestABrokerThatHasStartedAloneJoins(t *testing.T) {
+	testkit.SlowParallel(t)
+	c := proc.NewCluster(t, 1)
+	c.Start()
+	dir := t.TempDir()
+	logDirs := "log.dirs=" + dir + "/a," + dir + "/b"
+	b := c.Add(2, logDirs)
+	config := filepath.Join(dir, "server.properties")
+	noError(t, os.WriteFile(config, []byte("karst.data="+b.Data+"\n"+logDirs), 0o600))
+	forget := []string{"cluster", "recover", "--forget-cluster", "--config", config}
+	refused := func(text string, args ...string) {
+		t.Helper()
+		if _, said, status := c.Kctl(args...); status == 0 || !strings.Contains(said, text) {
+			t.Fatalf("kctl %v: status %d, %s", args, status, said)
+		}
+	}
+
+	b.SetFlags()
+	b.Start()
+	c.MustShell("kctl topic create t -p 4 -b " + b.Addr + " && seq 100 | kctl produce t -b " + b.Addr)
+	refused("used by another process", append(forget, "--yes")...)
+	b.Kill()
+	refused("--config", "cluster", "recover", "--forget-cluster", "--data", b.Data, "--yes")
+	refused("--yes", forget...)
+	demandText(t, c.MustKctl(append(forget, "--dry-run")...), "would set aside", "1 topic")
+	said := c.MustKctl(append(forget, "--yes")...)
+
+	b.SetFlags("--id", "2", "--join", c.Seeds())
+	b.Start()
+	c.AwaitHealth()
+	if topics := c.MustKctl("topic", "list", "-o", "name", "-b", b.Addr); topics != "" {
+		t.Errorf("the joined broker has the topics %q", topics)
+	}
+	b.Stop()
+	refused("is not alone", append(forget, "--yes")...)
+
+	where := regexp.MustCompile(`--data (\S+) --set (\S+)`).FindStringSubmatch(strings.ReplaceAll(said, "'", ""))
+	old := proc.New(t, proc.Options{Data: where[1], Settings: []string{where[2]}, Together: true})
+	old.Start()
+	if read := c.MustKctl("consume", "t", "-s", "start", "--exit", "-b", old.Addr); len(strings.Fields(read)) != 100 {
+		t.Errorf("the data that was set aside has:\n%s", read)
+	}
+}
