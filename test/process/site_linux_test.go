@@ -38,6 +38,9 @@ type site struct {
 type siteOptions struct {
 	ipv6    bool
 	release string // kctl on k1 to k4, with this build as kctl-new; empty: this build
+	// debian is the root file system of machines that boot systemd, with the real sudo and without
+	// the package. The administrator's command `boot N` then replaces kN by a new machine.
+	debian string
 }
 
 func newSite(t *testing.T, o siteOptions) *site {
@@ -50,7 +53,7 @@ func newSite(t *testing.T, o siteOptions) *site {
 	}
 	s := &site{t: t, dir: t.TempDir()}
 	network := map[bool]string{false: "10.0.0.", true: "2001:db8::"}[o.ipv6]
-	cmd := exec.Command("bash", "testdata/site/build", s.dir, network, proc.Binary(t), o.release)
+	cmd := exec.Command("bash", "testdata/site/build", s.dir, network, proc.Binary(t), o.release, o.debian)
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS,
 	}
@@ -154,7 +157,14 @@ func (s *site) follow(page string, before func(block string)) (text string) {
 	s.t.Helper()
 	b, err := os.ReadFile("../../docs/" + page)
 	s.check(err)
-	for _, m := range shellBlock.FindAllStringSubmatch(string(b), -1) {
+	s.followText(string(b), before)
+	return string(b)
+}
+
+// followText is follow for a part of a page.
+func (s *site) followText(text string, before func(block string)) {
+	s.t.Helper()
+	for _, m := range shellBlock.FindAllStringSubmatch(text, -1) {
 		host, script := m[1], refusedCmd.ReplaceAllString(m[2], "s=0; $1 || s=$$?; test $$s = 5")
 		if before != nil {
 			before(script)
@@ -168,7 +178,6 @@ func (s *site) follow(page string, before func(block string)) (text string) {
 			s.sh(script)
 		}
 	}
-	return string(b)
 }
 
 // dial connects from the administrator's machine, and resolves names as it does.
