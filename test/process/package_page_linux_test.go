@@ -64,6 +64,8 @@ func (p *packageSite) followPage() {
 	p.check(err)
 	_, section, _ := strings.Cut(string(page), "\n## A cluster from packages\n")
 	section, _, _ = strings.Cut(section, "\n## ")
+	section = strings.NewReplacer("decommission 4", "decommission 4 --yes",
+		"recover --forget-cluster", "recover --forget-cluster --yes").Replace(section) // nobody types an answer
 	steps := []struct {
 		block  string
 		before func()
