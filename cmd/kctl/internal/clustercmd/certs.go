@@ -126,6 +126,7 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 	if c.Bool("dry-run") {
 		return rows, nil
 	}
+	s.Owners.Add(c.String("dir"))
 	is, err := openIssuer(c.String("dir"), now)
 	if err != nil {
 		return nil, err

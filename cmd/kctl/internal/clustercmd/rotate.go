@@ -70,6 +70,7 @@ func rotate(s *ui.Session, c *cli.Context) (*rotationStep, error) {
 	case step == "check" && c.Bool("force"):
 		return nil, exit.Usagef("check asks the brokers, and --force forbids that")
 	}
+	s.Owners.Add(dir)
 	// A broker's own directory has a gossip key too.
 	_, err := readSecret(dir, clusterCAKey)
 	if errors.Is(err, fs.ErrNotExist) {
