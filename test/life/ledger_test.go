@@ -16,8 +16,8 @@ type ledger struct {
 	topics map[string]*topic
 	facts  map[string]*fact
 	values int64 // the last one that a record was given
-	// exactFrom is the first value that the copier must copy exactly once. A failover voids that
-	// promise for the records before it.
+	// exactFrom is the first value that the copier must copy exactly once. A failover, or a trim
+	// of its input, voids that promise for the records before it.
 	exactFrom int64
 }
 

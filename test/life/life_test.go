@@ -25,8 +25,8 @@ func TestMain(m *testing.M) {
 	os.Exit(network.Main(m, hosts))
 }
 
-// TestLife lives for the given time. After a dead end, a life with the next seed takes the rest.
-func TestLife(t *testing.T) {
+// TestLifeWithUpgrades lives for the given time. After a dead end, a life with the next seed takes the rest.
+func TestLifeWithUpgrades(t *testing.T) {
 	testkit.Slow(t)
 	if *seed == 0 {
 		*seed = uint64(time.Now().Unix())

@@ -74,14 +74,15 @@ func (w *world) pass(d time.Duration) {
 // until repeats try until it succeeds. If it still fails long after the last fault, the claim is
 // false and this life cannot go on.
 func (w *world) until(c claim, try func() error) {
-	for began := time.Now(); ; w.pass(300 * time.Millisecond) {
+	for began, tries := time.Now(), 1; ; tries++ {
 		err := try()
 		if err == nil {
 			return
 		}
-		if w.fault == nil && time.Since(began) > patience && time.Since(w.healed) > patience {
+		if w.fault == nil && tries >= 5 && time.Since(began) > patience && time.Since(w.healed) > patience {
 			w.deadEnd(c, "%v", err)
 		}
+		w.pass(300 * time.Millisecond)
 	}
 }
 

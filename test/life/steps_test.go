@@ -202,6 +202,9 @@ func (w *world) noteTrim(line string) {
 	defer w.Unlock()
 	t := w.topics[m[1]]
 	t.mayStart[int32(p)] = max(t.mayStart[int32(p)], before)
+	if t.name == payments { // a fix has given up records whose objects are lost
+		w.exactFrom = w.values + 1
+	}
 }
 
 func (w *world) changePolicy() bool {

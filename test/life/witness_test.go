@@ -94,12 +94,11 @@ func readTopic(ctx context.Context, cl *kgo.Client, name string, partitions int3
 	if t.Err != nil || len(t.Partitions) != int(partitions) {
 		return nil, fmt.Errorf("%s has %d of %d partitions: %w", name, len(t.Partitions), partitions, t.Err)
 	}
-	starts, err := kadm.NewClient(cl).ListStartOffsets(ctx, name)
-	if err = errors.Join(err, starts.Error()); err != nil {
-		return nil, fmt.Errorf("the start of %s: %w", name, err)
-	}
 	for p := range partitions {
-		l, err := readLog(ctx, cl.Broker(int(t.Partitions[p].Leader)), t, p, starts[name][p].Offset)
+		l, err := readLog(ctx, cl, t, p)
+		for tries := 0; errors.Is(err, kerr.OffsetOutOfRange) && tries < 3; tries++ { // retention was faster
+			l, err = readLog(ctx, cl, t, p)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("%s-%d: %w", name, p, err)
 		}
@@ -109,9 +108,13 @@ func readTopic(ctx context.Context, cl *kgo.Client, name string, partitions int3
 }
 
 // readLog fetches by hand, because a consumer cannot tell when it has passed the last gap.
-func readLog(ctx context.Context, leader *kgo.Broker, t kadm.TopicDetail, p int32, start int64) (log, error) {
-	l := log{start: start, stable: -1}
-	for next := start; l.stable < 0 || next < l.stable; {
+func readLog(ctx context.Context, cl *kgo.Client, t kadm.TopicDetail, p int32) (log, error) {
+	starts, err := kadm.NewClient(cl).ListStartOffsets(ctx, t.Topic)
+	if err = errors.Join(err, starts.Error()); err != nil {
+		return log{}, fmt.Errorf("its start: %w", err)
+	}
+	l, leader := log{start: starts[t.Topic][p].Offset, stable: -1}, cl.Broker(int(t.Partitions[p].Leader))
+	for next := l.start; l.stable < 0 || next < l.stable; {
 		from := kmsg.NewFetchRequestTopicPartition()
 		from.Partition, from.FetchOffset, from.PartitionMaxBytes = p, next, 8<<20
 		request := kmsg.NewPtrFetchRequest()
@@ -128,9 +131,6 @@ func readLog(ctx context.Context, leader *kgo.Broker, t kadm.TopicDetail, p int3
 		}
 		o := kgo.ProcessFetchPartitionOpts{Offset: next, IsolationLevel: kgo.ReadCommitted(), Partition: p}
 		got, after := kgo.ProcessFetchPartition(o, &response.Topics[0].Partitions[0], decompressor, nil)
-		if errors.Is(got.Err, kerr.OffsetOutOfRange) && got.LogStartOffset > next {
-			return readLog(ctx, leader, t, p, got.LogStartOffset)
-		}
 		if got.Err != nil {
 			return l, fmt.Errorf("at offset %d: %w", next, got.Err)
 		}
