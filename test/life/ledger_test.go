@@ -108,7 +108,8 @@ func (t *topic) age(now time.Time) {
 	for _, p := range t.policies {
 		for _, w := range t.writes {
 			replaced := w.Offset < lastOffset[w.key] || w.sent.Before(lastUnknown[w.key])
-			w.expired = w.expired || p.retention > 0 && now.Sub(w.stamp) > p.retention
+			// A timestamp that is ahead may count from the time of the write.
+			w.expired = w.expired || p.retention > 0 && max(now.Sub(w.stamp), now.Sub(w.sent)) > p.retention
 			w.superseded = w.superseded || p.compact && (replaced || w.tombstone && now.Sub(w.sent) > tombstonesLast)
 		}
 	}
@@ -160,7 +161,8 @@ func (t *topic) judge(logs []log, since, now time.Time) (wrong []string) {
 		return !w.knownAt(since) || hidden || w.superseded || t.dropped(w, l)
 	}
 	for _, a := range append(check.Set(h, check.SetOptions{MayLose: mayLack}), check.Order(h)...) {
-		wrong = append(wrong, a.String())
+		l := logs[a.Partition.Index]
+		wrong = append(wrong, fmt.Sprintf("%s; the log is from %d to %d, stable to %d", a, l.start, l.end, l.stable))
 	}
 	return wrong
 }
