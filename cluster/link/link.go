@@ -54,8 +54,8 @@ type Options struct {
 	Check func(peer Hello, kind byte) error
 	// Addr returns the address of a broker's cluster port.
 	Addr func(metadata.BrokerID) (string, bool)
-	// Locate, if set, returns the IP address to dial while the name in HOST:PORT does not resolve, or
-	// "".
+	// Locate, if set, returns the IP address to dial while the name in HOST:PORT does not resolve
+	// or its addresses do not answer, or "".
 	Locate func(addr string) string
 	// TLS returns the configuration for a new connection in either direction; nil: plain text.
 	TLS func() *tls.Config

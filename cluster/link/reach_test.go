@@ -15,26 +15,30 @@ import (
 	"time"
 )
 
+// dialByName behaves as the address says.
+func dialByName(ctx context.Context, addr string) (net.Conn, error) {
+	switch addr {
+	case "silent":
+		<-ctx.Done()
+		return nil, ctx.Err()
+	case "refuses":
+		return nil, syscall.ECONNREFUSED
+	case "unreachable":
+		return nil, syscall.EHOSTUNREACH
+	}
+	c, _ := net.Pipe()
+	return c, nil
+}
+
 func TestEveryAddressOfANameIsDialled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dial := func(ctx context.Context, addr string) (net.Conn, error) {
-			switch addr {
-			case "silent":
-				<-ctx.Done()
-				return nil, ctx.Err()
-			case "refuses":
-				return nil, syscall.ECONNREFUSED
-			}
-			c, _ := net.Pipe()
-			return c, nil
-		}
 		for addrs, want := range map[string]error{
 			"silent refuses silent open": nil,
 			"refuses refuses":            syscall.ECONNREFUSED,
 			"refuses silent":             context.DeadlineExceeded,
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), helloTimeout)
-			_, err := dialFirst(ctx, strings.Fields(addrs), dial)
+			_, err := dialFirst(ctx, strings.Fields(addrs), dialByName)
 			cancel()
 			if !errors.Is(err, want) || errors.Is(err, syscall.ECONNREFUSED) != errors.Is(want, syscall.ECONNREFUSED) {
 				t.Errorf("%s: %v, want %v", addrs, err, want)
@@ -104,4 +108,44 @@ func TestRecheckEndsConnectionsOfADroppedAuthority(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A pod that restarts keeps its name and gets a new address, while name servers cache the old one.
+func TestTheAddressFromGossipIsDialledWhenANameIsStale(t *testing.T) {
+	old, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, port, _ := net.SplitHostPort(old.Addr().String())
+	moved, err := net.Listen("tcp", "127.0.0.2:"+port)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = moved.Close() }()
+	l := &Link{o: Options{Locate: func(string) string { return "127.0.0.2" }}}
+	for _, want := range []net.Listener{old, moved} { // the name comes first, as long as it works
+		c, err := l.dialTCP(within(t), "localhost:"+port)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := c.RemoteAddr().String(); got != want.Addr().String() {
+			t.Errorf("reached %s, want %s", got, want.Addr())
+		}
+		_, _ = c.Close(), want.Close()
+	}
+}
+
+// A refusal proves that a process has exited, and gossip may run on a network without the cluster
+// port.
+func TestTheAddressFromGossipNeitherGivesNorHidesARefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for name, gossip := range map[string]string{"unreachable": "refuses", "refuses": "silent"} {
+			ctx, cancel := context.WithTimeout(t.Context(), helloTimeout)
+			_, err := dialFirst(ctx, []string{name, gossip}, asHint(gossip, dialByName))
+			if errors.Is(err, syscall.ECONNREFUSED) != (name == "refuses") || ctx.Err() != nil {
+				t.Errorf("the name %s and gossip's address %s: %v, %v", name, gossip, err, ctx.Err())
+			}
+			cancel()
+		}
+	})
 }

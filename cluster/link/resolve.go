@@ -3,6 +3,7 @@ package link
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -14,12 +15,19 @@ import (
 // several. net.Dialer tries each address of a family for two seconds, which is the whole handshake
 // timeout. If the first address did not answer, the broker could therefore never be reached. So
 // this file dials the addresses in overlapping attempts.
+//
+// The last attempt goes to the address from Options.Locate. A pod that restarts gets a new address,
+// and name servers answer with the old one for up to half a minute.
 
 const (
 	nextAddressDelay = 100 * time.Millisecond
 	// lookupTimeout leaves time to dial the address from Options.Locate while no name server answers.
 	lookupTimeout = time.Second
+	// hintTimeout is how long the address from Options.Locate can delay the failure of a dial.
+	hintTimeout = 300 * time.Millisecond
 )
+
+type dialFunc func(ctx context.Context, addr string) (net.Conn, error)
 
 // dialTCP connects to the first address of HOST:PORT that accepts. It resolves the name each time.
 func (l *Link) dialTCP(ctx context.Context, addr string) (net.Conn, error) {
@@ -27,7 +35,11 @@ func (l *Link) dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	if _, notIP := netip.ParseAddr(host); err != nil || notIP == nil {
 		return dialOne(ctx, addr)
 	}
-	hosts, err := l.resolve(ctx, addr, host)
+	var located string
+	if l.o.Locate != nil {
+		located = l.o.Locate(addr)
+	}
+	hosts, err := resolve(ctx, host, located)
 	if err != nil {
 		return nil, err
 	}
@@ -35,19 +47,37 @@ func (l *Link) dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	for _, h := range hosts {
 		addrs = append(addrs, net.JoinHostPort(h, port))
 	}
-	return dialFirst(ctx, addrs, dialOne)
+	if located == "" || slices.Contains(hosts, located) {
+		return dialFirst(ctx, addrs, dialOne)
+	}
+	hint := net.JoinHostPort(located, port)
+	return dialFirst(ctx, append(addrs, hint), asHint(hint, dialOne))
+}
+
+// asHint hides how an attempt at the address hint fails. The broker need not listen there, so
+// neither a refusal nor silence says anything about its process.
+func asHint(hint string, dial dialFunc) dialFunc {
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		if addr != hint {
+			return dial(ctx, addr)
+		}
+		ctx, cancel := context.WithTimeout(ctx, hintTimeout)
+		defer cancel()
+		c, err := dial(ctx, addr)
+		if err != nil {
+			return nil, fmt.Errorf("%s, the address from gossip, cannot be reached either", addr)
+		}
+		return c, nil
+	}
 }
 
 func dialOne(ctx context.Context, addr string) (net.Conn, error) {
 	return (&net.Dialer{KeepAliveConfig: keepAlive}).DialContext(ctx, "tcp", addr)
 }
 
-// resolve returns a name's addresses, IPv4 first, as a listener chooses them.
-func (l *Link) resolve(ctx context.Context, addr, host string) ([]string, error) {
-	var located string
-	if l.o.Locate != nil {
-		located = l.o.Locate(addr)
-	}
+// resolve returns a name's addresses, IPv4 first, as a listener chooses them. If the lookup fails,
+// it returns located, unless that is empty.
+func resolve(ctx context.Context, host, located string) ([]string, error) {
 	if located != "" {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, lookupTimeout)
@@ -70,9 +100,7 @@ func (l *Link) resolve(ctx context.Context, addr, host string) ([]string, error)
 
 // dialFirst starts one attempt after the other, without waiting for a slow one, and returns the
 // first connection.
-func dialFirst(ctx context.Context, addrs []string,
-	dial func(context.Context, string) (net.Conn, error),
-) (net.Conn, error) {
+func dialFirst(ctx context.Context, addrs []string, dial dialFunc) (net.Conn, error) {
 	attempts, cancel := context.WithCancel(ctx)
 	defer cancel()
 	conns, errs := make([]net.Conn, len(addrs)), make([]error, len(addrs))

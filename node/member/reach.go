@@ -39,7 +39,7 @@ func (m *Member) Await(ctx context.Context, reason string, wait func(context.Con
 }
 
 // gossipIPOf returns the IP address from which the broker with the given cluster address gossips.
-// Brokers that have met can thus still reach each other while DNS is down.
+// Brokers that have met can thus still reach each other while DNS is down or out of date.
 func (m *Member) gossipIPOf(clusterAddr string) string {
 	for _, g := range m.gossip.Members() {
 		if g.ClusterAddr != clusterAddr {
