@@ -44,6 +44,8 @@ func TestToolsSelectByTimeAndByState(t *testing.T) {
 	w.says("kafka-configs --describe --entity-type groups", 0, "group g are:\n  consumer.session.timeout.ms=50000")
 	w.says("kafka-configs --describe --entity-type topics", 0, "topic t are:\n  retention.ms=-1")
 	w.says("cluster members 1", 0, regexp.QuoteMeta(w.addr))
+	w.says("cluster members --ids-below 2", 0, regexp.QuoteMeta(w.addr))
+	w.says("cluster members --ids-below 1", exit.Precondition, "broker 1 is still a member")
 	w.says("cluster members 7", exit.NotFound, "no broker 7")
 }
 

@@ -162,7 +162,7 @@ func clusterMembersCommand(s *ui.Session) *cli.Command {
 		Usage:       "list the brokers with their state and load",
 		ArgsUsage:   "[ID...]",
 		Description: cmdline.Describe("", "kctl cluster members", "kctl cluster members 3 -o json"),
-		Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
+		Flags:       cmdline.FlagSet([]cli.Flag{idsBelowFlag()}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, nodeColumns(), func(s *ui.Session, c *cli.Context) ([]health.Member, error) {
 			return listMembers(s, c)
 		}),
@@ -186,6 +186,9 @@ func listMembers(s *ui.Session, c *cli.Context) ([]health.Member, error) {
 	defer closeClient()
 	sn, err := admin.TakeSnapshot(ctx, l)
 	if err != nil {
+		return nil, err
+	}
+	if err := checkIDsBelow(c, sn); err != nil {
 		return nil, err
 	}
 	rows := sn.Members()

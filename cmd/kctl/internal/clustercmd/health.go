@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -27,7 +28,7 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 		Usage: "exit with 0 if the cluster is healthy, else with 10 and one line per reason",
 		Description: cmdline.Describe("Healthy means that every broker, disk and replica does its work. With --wait it asks "+
 			"again until that is so, or --timeout is over (status 6). Without it, it also prints the other warnings of "+
-			"`kctl doctor`, but for those about groups. They do not change the exit status.",
+			"`kctl doctor`, but for those about groups. They do not change the exit status. "+waitWhileHelp,
 			"kctl cluster health",
 			"kctl cluster health --wait --timeout 2m",
 			"kctl cluster health --brokers 3 --wait"),
@@ -44,7 +45,8 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 				return err
 			}
 			defer closeClient()
-			return awaitHealth(ctx, s, c, l)
+			return whileResolves(ctx, s.Getenv(waitWhileVariable), net.DefaultResolver.LookupHost,
+				func(ctx context.Context) error { return awaitHealth(ctx, s, c, l) })
 		},
 	}
 }
