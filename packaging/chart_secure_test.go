@@ -122,14 +122,16 @@ func TestChartGivesEachListenerItsProtocol(t *testing.T) {
 	for _, host := range []string{r.host(1), "events-karst", "events-karst-api", "k1.example.org", "192.0.2.11"} {
 		check(t, r.certificates["events-karst-1-tls"].template().VerifyHostname(host))
 	}
-	admitted := map[string]int{} // by port: 1 is the brokers, 2 also the namespace, 0 anybody
+	admitted := map[string]int{} // by port: 1 is the brokers, 2 also the namespace, 3 also a Job, 0 anybody
 	for _, rule := range r.network.Spec.Ingress {
 		for _, port := range rule.Ports {
-			admitted[port.Port.String()] = len(rule.From)
+			admitted[port.Port.String()] += len(rule.From)
 		}
 	}
 	want := map[string]int{
-		"9093": 1, "7946": 1, "9644": 1, "9092": 2, "9094": 0, "9095": 1, "9096": 2, "8081": 2, "8082": 2,
+		"9093": 1, "9644": 1,
+		"7946": 2, // TCP and UDP
+		"9092": 3, "9094": 0, "9095": 1, "9096": 2, "8081": 2, "8082": 2,
 	}
 	if !maps.Equal(admitted, want) {
 		t.Errorf("peers by port: %v, want %v", admitted, want)
@@ -184,7 +186,7 @@ func TestChartKeepsSecretsOutOfConfigMaps(t *testing.T) {
 func TestChartRendersWithTheReleasedDefaults(t *testing.T) {
 	t.Parallel()
 	chart := filepath.Join(t.TempDir(), "chart")
-	run(t, "cp", "-r", "chart", chart)
+	run(t, "cp", "-rL", "chart", chart)
 	run(t, "cp", "testdata/values-released.yaml", chart+"/values.yaml")
 	if old, now := render(t, chart), render(t, "chart"); !reflect.DeepEqual(old.set, now.set) {
 		t.Errorf("%s\ndiffers from\n%s", &old.set, &now.set)

@@ -15,6 +15,7 @@ import (
 	core "k8s.io/api/core/v1"
 	networking "k8s.io/api/networking/v1"
 	policy "k8s.io/api/policy/v1"
+	rbac "k8s.io/api/rbac/v1"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"sigs.k8s.io/json"
@@ -33,18 +34,26 @@ type release struct {
 	job          batch.Job
 	certificates map[string]*certificate
 	issuers      map[string]*issuer
+	monitor      podMonitor
+	rules        prometheusRule
+	role         rbac.ClusterRole
+	binding      rbac.ClusterRoleBinding
+	account      core.ServiceAccount
 	// secrets are those that exist beside the chart's, by name and key. The test fills them in.
 	secrets map[string]map[string]string
 }
 
-// render decodes as the API server does: unknown, repeated and wrongly capitalised fields are errors.
 func render(t *testing.T, chart string, flags ...string) *release {
+	return decode(t, run(t, append([]string{"helm", "template", "events", chart, "--namespace", "shop"}, flags...)...))
+}
+
+// decode does as the API server does: unknown, repeated and wrongly capitalised fields are errors.
+func decode(t *testing.T, manifests string) *release {
 	r := &release{
 		services: map[string]*core.Service{}, certificates: map[string]*certificate{}, issuers: map[string]*issuer{},
 		secrets: map[string]map[string]string{},
 	}
-	out := run(t, append([]string{"helm", "template", "events", chart, "--namespace", "shop"}, flags...)...)
-	for doc := range strings.SplitSeq(out, "\n---\n") {
+	for doc := range strings.SplitSeq(manifests, "\n---\n") {
 		var head meta.PartialObjectMetadata
 		check(t, yaml.Unmarshal([]byte(doc), &head))
 		switch head.Kind {
@@ -60,6 +69,12 @@ func render(t *testing.T, chart string, flags ...string) *release {
 			"policy/v1 PodDisruptionBudget": &r.budget, "v1 Service": r.services[head.Name],
 			"networking.k8s.io/v1 NetworkPolicy": &r.network,
 			"cert-manager.io/v1 Certificate":     r.certificates[head.Name], "cert-manager.io/v1 Issuer": r.issuers[head.Name],
+
+			"monitoring.coreos.com/v1 PodMonitor":             &r.monitor,
+			"monitoring.coreos.com/v1 PrometheusRule":         &r.rules,
+			"rbac.authorization.k8s.io/v1 ClusterRole":        &r.role,
+			"rbac.authorization.k8s.io/v1 ClusterRoleBinding": &r.binding,
+			"v1 ServiceAccount":                               &r.account,
 		}[head.APIVersion+" "+head.Kind]
 		text, err := yaml.YAMLToJSONStrict([]byte(doc))
 		check(t, err)
@@ -200,9 +215,11 @@ func TestChartRefusesWrongValues(t *testing.T) {
 
 		`listener={"clientAuth":"required"}`:                                     "its protocol PLAINTEXT has no TLS",
 		`listener={"protocol":"SASL_PLAINTEXT"}`:                                 "the cluster port would be open",
-		`listener={"protocol":"SASL_PLAINTEXT"},clusterTLS={"certManager":true}`: "the drain must log in",
+		`listener={"protocol":"SASL_PLAINTEXT"},clusterTLS={"certManager":true}`: "preStop hook must log in",
 		`tls={"certManager":true,"existingSecret":"s"}`:                          "not both",
 		`maintenance={"args":["version"]},storage={"persistent":false}`:          "would delete their data",
+
+		`zones={"lookupImage":"curl"},config={"broker.rack":"a"}`: "remove one of them",
 
 		`backup={"enabled":true}`:                           "need store.url",
 		`store={"url":"file:///store"}`:                     "all pods must share the directory",

@@ -1,4 +1,5 @@
-# Number of brokers. A broker's id is its pod's index. Run `kctl cluster decommission ID` before lowering it.
+# Number of brokers. A broker's id is its pod's index. Lowering it is refused until
+# `kctl cluster decommission ID` has removed the brokers that would stop.
 replicas: 3
 
 image:
@@ -6,6 +7,21 @@ image:
   tag: "" # default: the chart's appVersion
   pullPolicy: IfNotPresent
 imagePullSecrets: []
+
+# Zones are the values of the nodes' label topology.kubernetes.io/zone.
+zones:
+  rack: true # a broker's rack is its zone, unless you set broker.rack yourself
+  # Before Kubernetes 1.35: an image with sh, sed and curl, such as the -compat image, which reads
+  # the zone from the node. The chart then creates a ClusterRole that may get nodes.
+  lookupImage: ""
+  spread: ScheduleAnyway # DoNotSchedule: a pod waits rather than make the zones uneven; "": off
+
+# Objects for the Prometheus Operator.
+monitoring:
+  podMonitor: false
+  rules: false # a PrometheusRule with the rules of `kctl metrics rules`, for the PodMonitor's job
+  labels: {} # by which your Prometheus selects both
+  endpoint: {} # more fields of the PodMonitor's endpoint, such as interval, basicAuth or tlsConfig
 
 # Broker settings by their names in server.properties, for example `num.partitions: 6`. If one of them
 # is a secret, the chart keeps the file in a Secret and not in a ConfigMap.
@@ -83,7 +99,7 @@ backup:
 # The first user, with ACLs that allow everything. kctl in the pods logs in as this user.
 admin: {user: admin, existingSecret: "", key: password}
 
-# Another login for kctl in the pods, which the drain uses: a Secret with client.properties. All its
+# Another login for kctl in the pods, which the hooks use: a Secret with client.properties. All its
 # files are in /run/kctl. The user needs Describe on the cluster.
 kctl: {existingSecret: ""}
 
@@ -101,7 +117,7 @@ maintenance:
 
 storage:
   persistent: true # false: an emptyDir, which is lost with the pod
-  size: 20Gi
+  size: 20Gi # docs/kubernetes.md has the steps to raise it
   className: "" # default: the cluster's default class
 
 # A stopping pod waits this long for all replicas to be in sync. It then has 60 s to hand over and to close its logs.

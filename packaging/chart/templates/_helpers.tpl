@@ -11,6 +11,10 @@
 {app.kubernetes.io/name: karst, app.kubernetes.io/instance: {{ quote .Release.Name }}}
 {{- end }}
 
+{{- define "karst.shrinkLabels" -}}
+{app.kubernetes.io/name: karst-shrink, app.kubernetes.io/instance: {{ quote .Release.Name }}}
+{{- end }}
+
 {{/*
 `helm upgrade --reuse-values` replaces this chart's defaults by those of the installed one, which may
 lack these values. Every template that reads them begins with this.
@@ -19,7 +23,7 @@ lack these values. Every template that reads them begins with this.
 {{- $none := dict "existingSecret" "" "certManager" false "issuerRef" dict "extraNames" list }}
 {{- range $name, $off := dict "listener" (dict "protocol" "PLAINTEXT") "tls" $none "clusterTLS" $none "secretConfig" dict
   "gossipKey" dict "mirrorKey" dict "admin" dict "kctl" dict "networkPolicy" dict "maintenance" dict
-  "store" dict "backup" dict "api" dict }}
+  "store" dict "backup" dict "api" dict "zones" dict "monitoring" dict }}
   {{- if not (hasKey $.Values $name) }}{{ $_ := set $.Values $name $off }}{{ end }}
 {{- end }}
 {{- $v := .Values }}
@@ -36,7 +40,7 @@ lack these values. Every template that reads them begins with this.
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
-{{/* What the pods of the brokers and of the maintenance Job have in common. */}}
+{{/* What the pods of the brokers and of the Jobs have in common. */}}
 {{- define "karst.pod" -}}
 # A Service named kafka or karst would add variables that look like settings.
 enableServiceLinks: false
@@ -48,6 +52,46 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
 nodeSelector: {{ toJson .Values.nodeSelector }}
 tolerations: {{ toJson .Values.tolerations }}
+{{- end }}
+
+{{/* The mode of mounted Secrets, which belong to root and to fsGroup: 0440, or 0444 without an fsGroup. */}}
+{{- define "karst.fileMode" -}}
+{{ ternary 288 292 (hasKey .Values.podSecurityContext "fsGroup") }}
+{{- end }}
+
+{{/* The variables, mounts and volumes that kctl may need for its login, in a broker's pod or in a Job. */}}
+{{- define "karst.sharedEnv" -}}
+{{- range $variable, $value := (include "karst.secrets" . | fromJson).variables }}
+- {name: {{ $variable }}, value: {{ quote $value }}}
+{{- end }}
+{{- range .Values.extraEnv }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{- define "karst.sharedMounts" -}}
+{{- if (include "karst.secrets" . | fromJson).sources }}
+- {name: karst-secrets, mountPath: /run/karst, readOnly: true}
+{{- end }}
+{{- if .Values.kctl.existingSecret }}
+- {name: karst-kctl, mountPath: /run/kctl, readOnly: true}
+{{- end }}
+{{- range .Values.extraVolumeMounts }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{- define "karst.sharedVolumes" -}}
+{{- $mode := include "karst.fileMode" . }}
+{{- with (include "karst.secrets" . | fromJson).sources }}
+- {name: karst-secrets, projected: {defaultMode: {{ $mode }}, sources: {{ toJson . }}}}
+{{- end }}
+{{- with .Values.kctl.existingSecret }}
+- {name: karst-kctl, secret: {secretName: {{ quote . }}, defaultMode: {{ $mode }}}}
+{{- end }}
+{{- range .Values.extraVolumes }}
+- {{ toJson . }}
+{{- end }}
 {{- end }}
 
 {{- define "karst.containerSecurity" -}}

@@ -71,7 +71,7 @@ variable with its index selects its own. A subPath would hide the others, but al
 {{- dict "sources" $sources "settings" $settings "variables" $variables | toJson }}
 {{- end }}
 
-{{/* The variables with which kctl reaches port 9092, in the drain and under kubectl exec. */}}
+{{/* The variables with which kctl reaches port 9092, in the preStop hook and under kubectl exec. */}}
 {{- define "karst.kctlLogin" -}}
 {{- $v := .Values }}
 {{- $protocol := $v.listener.protocol }}
@@ -102,7 +102,7 @@ KCTL_SASL_PASSWORD: "@/run/karst/karst.admin.password"
 {{- coalesce $own (get .Values.config "sasl.enabled.mechanisms") "SCRAM-SHA-512" | upper | regexFind "SCRAM-SHA-(256|512)|PLAIN" }}
 {{- end }}
 
-{{/* Refuses values with which the brokers would not start, or the drain would not wait. */}}
+{{/* Refuses values with which the brokers would not start, or the preStop hook would not wait. */}}
 {{- define "karst.checkSecurity" -}}
 {{- $v := .Values }}
 {{- range $name, $tls := pick $v "tls" "clusterTLS" }}
@@ -134,11 +134,11 @@ KCTL_SASL_PASSWORD: "@/run/karst/karst.admin.password"
   {{- end }}
   {{- if and (eq $index 0) (not $v.kctl.existingSecret) }}
     {{- if and $sasl (not (and $v.admin.existingSecret (include "karst.passwordMechanism" $))) }}
-      {{- fail "the drain must log in on port 9092: set admin.existingSecret and offer SCRAM or PLAIN, or set kctl.existingSecret" }}
+      {{- fail "the preStop hook must log in on port 9092: set admin.existingSecret and offer SCRAM or PLAIN, or set kctl.existingSecret" }}
     {{- else if and $tls (eq $clientAuth "required") }}
-      {{- fail "the drain needs a client certificate for port 9092: set kctl.existingSecret" }}
+      {{- fail "the preStop hook needs a client certificate for port 9092: set kctl.existingSecret" }}
     {{- else if and $tls (not (and (or $v.tls.existingSecret $v.tls.certManager) $v.tls.keys.ca)) }}
-      {{- fail "the drain must trust the certificate of port 9092: set tls with keys.ca, or kctl.existingSecret" }}
+      {{- fail "the preStop hook must trust the certificate of port 9092: set tls with keys.ca, or kctl.existingSecret" }}
     {{- end }}
   {{- end }}
 {{- end }}

@@ -14,6 +14,8 @@ spec:
   ingress:
     - ports: [{port: 9093}, {port: 7946}, {port: 7946, protocol: UDP}]
       from: {{ toJson $brokers }}
+    - ports: [{port: 9092}]
+      from: [{podSelector: {matchLabels: {{ include "karst.shrinkLabels" . }}}}]
     - ports: [{port: 9644}]
       from: {{ concat $brokers .Values.networkPolicy.http | toJson }}
     {{- range include "karst.apiPorts" . | fromJson }}

@@ -5,12 +5,16 @@ kind: Service
 metadata:
   name: {{ $name }}
   labels: {{ include "karst.labels" . }}
+  annotations: {karst/replicas: "{{ int .Values.replicas }}"}
 spec:
   # A broker with a full disk is not ready, but clients must still reach it to read and to delete.
   publishNotReadyAddresses: true
   selector: {{ include "karst.labels" . }}
   ports:
     - {name: kafka, port: 9092}
+    - {name: http, port: 9644}
+{{- /* Its absence tells the preStop hooks that all pods stop. */}}
+{{- if not .Values.maintenance.args }}
 ---
 apiVersion: v1
 kind: Service
@@ -27,6 +31,7 @@ spec:
     - {name: cluster, port: 9093}
     - {name: gossip, port: 7946}
     - {name: http, port: 9644}
+{{- end }}
 {{- with include "karst.apiPorts" . | fromJson }}
 ---
 # Any broker answers any call, so this one leaves out those that are not ready.

@@ -1,7 +1,12 @@
 {{- include "karst.completeValues" . }}
 {{- include "karst.checkSecurity" . }}
 {{- $name := include "karst.name" . }}
-{{- $secrets := include "karst.secrets" . | fromJson }}
+{{- $rack := include "karst.rackSource" . }}
+{{- /* Kubernetes would refuse this too, but only after Helm has changed other objects. */}}
+{{- $size := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "metadata" "annotations" "karst/storage-size" "" }}
+{{- if and $size (ne $size .Values.storage.size) }}
+  {{- fail (printf "storage.size: the StatefulSet has %s, which cannot change in place; see docs/kubernetes.md#grow-the-volumes" $size) }}
+{{- end }}
 {{- $scheme := ternary "HTTPS" "HTTP" (hasPrefix "https:" (include "karst.httpAddr" .)) }}
 {{- $advertised := list }}
 {{- range include "karst.listeners" . | fromJsonArray }}
@@ -12,6 +17,9 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{ include "karst.labels" . }}
+  {{- if .Values.storage.persistent }}
+  annotations: {karst/storage-size: {{ quote .Values.storage.size }}}
+  {{- end }}
 spec:
   serviceName: {{ $name }}-headless
   replicas: {{ if .Values.maintenance.args }}0{{ else }}{{ .Values.replicas }}{{ end }}
@@ -38,6 +46,21 @@ spec:
                 labelSelector:
                   matchLabels: {{ include "karst.labels" . }}
       {{- end }}
+      {{- with dig "spread" "ScheduleAnyway" .Values.zones }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: {{ . }}
+          labelSelector:
+            matchLabels: {{ include "karst.labels" $ }}
+      {{- end }}
+      {{- if eq $rack "lookup" }}
+      {{- if not .Values.serviceAccountName }}
+      serviceAccountName: {{ $name }}
+      {{- end }}
+      initContainers:
+        - {{ include "karst.zoneLookup" . | indent 10 | trim }}
+      {{- end }}
       containers:
         - name: karst
           image: {{ include "karst.image" . | quote }}
@@ -54,12 +77,16 @@ spec:
               value: {{ join "," $advertised | quote }}
             - name: KARST_CLUSTER_ADVERTISE
               value: "$(POD_NAME).{{ include "karst.domain" . }}:9093"
-            {{- range $variable, $value := $secrets.variables }}
-            - {name: {{ $variable }}, value: {{ quote $value }}}
+            {{- if eq $rack "label" }}
+            # Kubernetes copies this label from the node. Without it, the variable is empty and counts as not set.
+            - name: KARST_BROKER_RACK
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            {{- else if $rack }}
+            - {name: KARST_BROKER_RACK_FILE, value: /run/zone/name}
             {{- end }}
-            {{- range .Values.extraEnv }}
-            - {{ toJson . }}
-            {{- end }}
+            # The preStop hook gives up when the headless Service is gone, because then all pods stop.
+            - {name: KCTL_WAIT_WHILE_RESOLVES, value: {{ include "karst.domain" . }}.}
+            {{- include "karst.sharedEnv" . | trim | nindent 12 }}
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: cluster, containerPort: 9093}
@@ -91,31 +118,23 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /etc/karst, readOnly: true}
-            {{- if $secrets.sources }}
-            - {name: karst-secrets, mountPath: /run/karst, readOnly: true}
-            {{- end }}
-            {{- if .Values.kctl.existingSecret }}
-            - {name: karst-kctl, mountPath: /run/kctl, readOnly: true}
+            {{- if eq $rack "lookup" }}
+            - {name: karst-zone, mountPath: /run/zone, readOnly: true}
             {{- end }}
             {{- if .Values.store.existingClaim }}
             - {name: karst-store, mountPath: {{ trimPrefix "file://" .Values.store.url | quote }}}
             {{- end }}
-            {{- range .Values.extraVolumeMounts }}
-            - {{ toJson . }}
-            {{- end }}
+            {{- include "karst.sharedMounts" . | trim | nindent 12 }}
       volumes:
-        {{- /* The files belong to root and to fsGroup: 0440, or 0444 without an fsGroup. */}}
-        {{- $mode := ternary 288 292 (hasKey .Values.podSecurityContext "fsGroup") }}
         {{- if include "karst.configIsSecret" . }}
-        - {name: config, secret: {secretName: {{ $name }}-config, defaultMode: {{ $mode }}}}
+        - {name: config, secret: {secretName: {{ $name }}-config, defaultMode: {{ include "karst.fileMode" . }}}}
         {{- else }}
         - {name: config, configMap: {name: {{ $name }}}}
         {{- end }}
-        {{- with $secrets.sources }}
-        - {name: karst-secrets, projected: {defaultMode: {{ $mode }}, sources: {{ toJson . }}}}
-        {{- end }}
-        {{- with .Values.kctl.existingSecret }}
-        - {name: karst-kctl, secret: {secretName: {{ quote . }}, defaultMode: {{ $mode }}}}
+        {{- if eq $rack "lookup" }}
+        - {name: karst-zone, emptyDir: {}}
+        - name: karst-api
+          projected: {sources: [{serviceAccountToken: {path: token}}, {configMap: {name: kube-root-ca.crt}}]}
         {{- end }}
         {{- with .Values.store.existingClaim }}
         - {name: karst-store, persistentVolumeClaim: {claimName: {{ quote . }}}}
@@ -123,9 +142,7 @@ spec:
         {{- if not .Values.storage.persistent }}
         - {name: data, emptyDir: {}}
         {{- end }}
-        {{- range .Values.extraVolumes }}
-        - {{ toJson . }}
-        {{- end }}
+        {{- include "karst.sharedVolumes" . | trim | nindent 8 }}
   {{- if .Values.storage.persistent }}
   volumeClaimTemplates:
     - metadata: {name: data}

@@ -1,0 +1,1 @@
+../../cmd/kctl/internal/metricscmd/rules.yaml
