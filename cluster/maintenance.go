@@ -12,13 +12,11 @@ import (
 )
 
 const (
-	// rebalanceInterval and maxMoves bound how fast leaderships go back to their preferred brokers;
-	// settleTime is how long a preferred broker must have been up. A large cluster moves 1/moveShare
-	// of its partitions at a time.
+	// rebalanceInterval and maxMoves bound how fast leaderships go back to their preferred brokers.
+	// A large cluster moves 1/moveShare of its partitions at a time.
 	rebalanceInterval = 5 * time.Second
 	maxMoves          = 500
 	moveShare         = 10
-	settleTime        = 5 * time.Second
 	// maxRaises is how many partitions of an internal topic get more replicas at a time.
 	maxRaises = 50
 	// shrinkGrace is how long internal topics get no more replicas after a replica was removed.
@@ -50,9 +48,11 @@ func (t *controllerTerm) runMaintenance(ctx context.Context) {
 	}
 	t.rebalanced = now
 	v := t.log.view()
+	layers := v.Layers()
+	delay := layers.BrokerDuration("karst.leader.return.delay.ms")
 	changes := v.PreferredLeaders(max(maxMoves, v.Image.PartitionCount()/moveShare), func(id metadata.BrokerID) bool {
 		since, ok := t.activeSince[id]
-		return ok && now.Sub(since) >= settleTime
+		return ok && now.Sub(since) >= delay
 	})
 	if len(changes) > 0 {
 		t.logger.Info("leaderships go back to their preferred brokers", "partitions", len(changes))
@@ -86,7 +86,7 @@ func (t *controllerTerm) trackBrokerStates(now time.Time) {
 		}
 		delete(out, b.ID)
 	}
-	for _, id := range t.log.unwritable.list() { // its disk must work for settleTime before it leads again
+	for _, id := range t.log.unwritable.list() { // its disk must work for a while before it leads again
 		delete(t.activeSince, id)
 	}
 	for _, times := range []map[metadata.BrokerID]time.Time{t.activeSince, t.fencedSince} {

@@ -178,6 +178,8 @@ protocol decides the protocol, as in Kafka, so that a listener named SSL is neve
   {{- end }}
   {{- $_ := set $own $name $value }}
 {{- end }}
+{{- /* Name servers give clients the old address of a restarted pod for up to 30 s. */}}
+{{- if not (hasKey $own "karst.leader.return.delay.ms") }}{{ $_ := set $own "karst.leader.return.delay.ms" 40000 }}{{ end }}
 {{- range $name, $value := $own }}
 {{ $name }}={{ if kindIs "string" $value }}{{ $value | replace "\\" "\\\\" | replace "\n" "\\n" }}{{ else }}{{ toJson $value }}{{ end }}
 {{- end }}
