@@ -52,7 +52,9 @@ func whileResolves(ctx context.Context, name string, lookup func(context.Context
 	cancel()
 	watcher.Wait()
 	if err != nil && gone {
-		return &exit.Error{Status: exit.Unhealthy, Text: "the cluster is not healthy, and " + name + " no longer exists"}
+		return &exit.Error{
+			Status: exit.Unhealthy, Text: "the cluster is not healthy, and " + name + " no longer exists",
+		}
 	}
 	return err
 }
