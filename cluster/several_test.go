@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 )
@@ -360,6 +361,28 @@ func TestLeaveHandsNothingOverUnlessItMay(t *testing.T) {
 		p := partition(im, mine)
 		return p.Leader != leaver.id && p.Leader != metadata.NoBroker
 	})
+}
+
+func TestLeadershipsReturnAfterTheDelay(t *testing.T) {
+	testkit.SlowParallel(t)
+	began := time.Now()
+	s := startWith(t, 3, map[string]string{
+		"karst.leader.return.delay.ms": "8000", "leader.imbalance.check.interval.seconds": "1",
+	})
+	s.topic(s.members[0], all...)
+	leader := s.leader()
+	away := s.other(leader)
+	for _, on := range []bool{true, false} {
+		if _, err := leader.Drain(s.within(), away.id, on); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.until(leader, "the return", func(im *metadata.Image) bool {
+		return partition(im, int(away.id)-1).Leader == away.id
+	})
+	if took := time.Since(began); took < 8*time.Second {
+		t.Errorf("the leadership returned after %v", took)
+	}
 }
 
 func TestRebalancingFollowsTheSettings(t *testing.T) {
