@@ -369,17 +369,13 @@ func TestLeadershipsReturnAfterTheDelay(t *testing.T) {
 	s := startWith(t, 3, map[string]string{
 		"karst.leader.return.delay.ms": "8000", "leader.imbalance.check.interval.seconds": "1",
 	})
-	s.topic(s.members[0], all...)
 	leader := s.leader()
-	away := s.other(leader)
-	for _, on := range []bool{true, false} {
-		if _, err := leader.Drain(s.within(), away.id, on); err != nil {
-			t.Fatal(err)
-		}
+	s.topic(leader, all...)
+	prefer := controller.Reassignment{Partition: controller.Partition{Topic: "t"}, Replicas: all[1]}
+	if err := leader.Reassign(s.within(), []controller.Reassignment{prefer})[0]; err != nil {
+		t.Fatal(err)
 	}
-	s.until(leader, "the return", func(im *metadata.Image) bool {
-		return partition(im, int(away.id)-1).Leader == away.id
-	})
+	s.until(leader, "the preferred leader", func(im *metadata.Image) bool { return partition(im, 0).Leader == 2 })
 	if took := time.Since(began); took < 8*time.Second {
 		t.Errorf("the leadership returned after %v", took)
 	}

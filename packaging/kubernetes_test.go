@@ -80,14 +80,14 @@ func (k kubernetes) followPage() {
 		"Replace a lost volume": k.replaceVolume,
 		"Run a command on a stopped broker": func(blocks ...string) {
 			k.loseBroker()
-			k.stopsSoon(func() { contains(k.t, k.typed(blocks[0]), "broker 2 becomes the only voter") })
+			k.stopsWithoutHealth(func() { contains(k.t, k.typed(blocks[0]), "broker 2 becomes the only voter") })
 			k.typed(blocks[1:]...)
 			k.healthy(3)
 		},
 		"Uninstall": func(blocks ...string) {
 			l.verify()
 			k.loseBroker()
-			k.stopsSoon(func() { k.typed(blocks...) })
+			k.stopsWithoutHealth(func() { k.typed(blocks...) })
 			k.wipe()
 		},
 		"A secure cluster": k.secure,
@@ -286,16 +286,21 @@ func (k kubernetes) loseBroker() {
 	k.await("kubectl exec karst-0 -- /kctl cluster members 2 | grep -w dead")
 }
 
-// stopsSoon checks that the running pods are gone long before their preStop hooks would time out.
-func (k kubernetes) stopsSoon(stop func()) {
+// stopsWithoutHealth checks that the hooks of both running pods give up, and that neither runs into
+// its timeout. The kubelet logs what they have printed.
+func (k kubernetes) stopsWithoutHealth(stop func()) {
 	k.t.Helper()
-	began := time.Now()
+	before := len(read(k.t, k.dir+"/kubelet.log"))
 	stop()
 	k.await(`[ -z "$(kubectl get pods -o name -l ` + brokerLabel + `)" ]`)
-	took := time.Since(began)
-	k.t.Logf("all pods were gone after %v", took)
-	if took > time.Minute {
-		k.t.Error("the hooks have waited")
+	said := read(k.t, k.dir+"/kubelet.log")[before:]
+	if strings.Contains(said, "not healthy in time") {
+		k.t.Error("a hook has waited for all of drainTimeoutSeconds")
+	}
+	for _, pod := range []string{"karst-0", "karst-1"} {
+		if !regexp.MustCompile(`no longer exists\s+> pod="default/` + pod).MatchString(said) {
+			k.t.Errorf("the hook of %s has not given up:\n%s", pod, said)
+		}
 	}
 }
 
