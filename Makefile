@@ -82,7 +82,7 @@ lint: ## vet, staticcheck, errcheck, formatting, dead code, the hosted workflows
 	@out=$$($(TOOL) gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt: $$out"; exit 1; }
 	$(TOOL) staticcheck ./...
 	$(TOOL) errcheck -ignoregenerated -exclude internal/tools/errcheck.txt -tags ostest,consoleload ./...
-	staticcheck=$$($(TOOL) -n staticcheck) && cd packaging && go vet . && $$staticcheck .
+	staticcheck=$$($(TOOL) -n staticcheck) && cd packaging && go vet -tags kubernetes . && $$staticcheck -tags kubernetes .
 	@out=$$($(TOOL) deadcode -test -tags compare -filter '^github.com/karstlog/karst' ./...); test -z "$$out" || { echo "$$out"; exit 1; }
 	$(TOOL) actionlint -shellcheck= -pyflakes= .github/workflows/*.yml
 

@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 )
@@ -360,6 +361,24 @@ func TestLeaveHandsNothingOverUnlessItMay(t *testing.T) {
 		p := partition(im, mine)
 		return p.Leader != leaver.id && p.Leader != metadata.NoBroker
 	})
+}
+
+func TestLeadershipsReturnAfterTheDelay(t *testing.T) {
+	testkit.SlowParallel(t)
+	began := time.Now()
+	s := startWith(t, 3, map[string]string{
+		"karst.leader.return.delay.ms": "8000", "leader.imbalance.check.interval.seconds": "1",
+	})
+	leader := s.leader()
+	s.topic(leader, all...)
+	prefer := controller.Reassignment{Partition: controller.Partition{Topic: "t"}, Replicas: all[1]}
+	if err := leader.Reassign(s.within(), []controller.Reassignment{prefer})[0]; err != nil {
+		t.Fatal(err)
+	}
+	s.until(leader, "the preferred leader", func(im *metadata.Image) bool { return partition(im, 0).Leader == 2 })
+	if took := time.Since(began); took < 8*time.Second {
+		t.Errorf("the leadership returned after %v", took)
+	}
 }
 
 func TestRebalancingFollowsTheSettings(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -27,7 +28,7 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 		Usage: "exit with 0 if the cluster is healthy, else with 10 and one line per reason",
 		Description: cmdline.Describe("Healthy means that every broker, disk and replica does its work. With --wait it asks "+
 			"again until that is so, or --timeout is over (status 6). Without it, it also prints the other warnings of "+
-			"`kctl doctor`, but for those about groups. They do not change the exit status.",
+			"`kctl doctor`, but for those about groups. They do not change the exit status. "+waitWhileHelp,
 			"kctl cluster health",
 			"kctl cluster health --wait --timeout 2m",
 			"kctl cluster health --brokers 3 --wait"),
@@ -35,7 +36,7 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "wait", Usage: "wait until the cluster is healthy"},
 			&cli.IntFlag{Name: "brokers", Usage: "`N` brokers at least must be alive", Value: 1},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Narrated(s, verdictColumns(), awaitHealth),
+		Action: output.Narrated(s, verdictColumns(), checkHealth),
 	})
 }
 
@@ -74,12 +75,21 @@ func verdictColumns() []output.Column[verdict] {
 	}
 }
 
-func awaitHealth(s *ui.Session, c *cli.Context) (*verdict, error) {
+func checkHealth(s *ui.Session, c *cli.Context) (v *verdict, err error) {
 	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing, admin.WithOwnVerdict)
 	if err != nil {
 		return nil, err
 	}
 	defer closeClient()
+	err = whileResolves(ctx, s.Getenv(waitWhileVariable), net.DefaultResolver.LookupHost,
+		func(ctx context.Context) (err error) {
+			v, err = awaitHealth(ctx, s, c, l)
+			return err
+		})
+	return v, err
+}
+
+func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client) (*verdict, error) {
 	for {
 		sn, err := admin.TakeSnapshot(ctx, l)
 		v := &verdict{err: err}
