@@ -46,6 +46,9 @@ func (s *Set) rewind(p *Partition, m metadata.Partition) {
 	} else if before >= 0 {
 		p.readable.Store(p.appended.Load())
 		p.savedStart.Store(min(p.savedStart.Load(), p.log.Start()))
+		if d := p.differs.Load(); d != nil && d.From >= p.log.End() { // what differed is gone
+			p.differs.CompareAndSwap(d, nil)
+		}
 		s.logger.Warn("log is truncated, because its copy was rewound or its topic was created again",
 			"topic", p.Topic(), "partition", p.Index(), "from", before, "to", p.log.End())
 	}

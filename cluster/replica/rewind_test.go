@@ -125,3 +125,18 @@ func TestFollowerWithoutTheRewoundFileKeepsItsRecordsIfItIsElected(t *testing.T)
 		t.Errorf("the new leader has %+v", got)
 	}
 }
+
+func TestRewindEndsTheDifferenceOfTheRecordsThatItRemoves(t *testing.T) {
+	for to, differs := range []bool{false, false, true} {
+		s := newCopySite(t, 1, 1)
+		for offset := range int64(3) {
+			s.mustCopy(0, keyed(t, offset, "k", "v", 0))
+		}
+		p := s.get("c", 0)
+		p.differs.Store(&Difference{From: 1, To: 3})
+		s.apply(s.rewindTo(int64(to)))
+		if got := p.Difference(); (got != nil) != differs {
+			t.Errorf("after a rewind to %d the difference is %+v", to, got)
+		}
+	}
+}
