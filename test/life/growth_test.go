@@ -105,10 +105,8 @@ func (w *world) judgeGrowth() {
 	w.deleteMirror(w.standby, w.main.name)
 	for _, s := range []*site{w.main, w.standby} {
 		w.kctl(s, append([]string{"topic", "delete", "--yes"}, w.topicNames()...)...)
-		for _, b := range s.brokers { // it is the fix of a finding that is only a warning for large logs
-			w.kctl(s, "broker", "prune", fmt.Sprint(b.id), "--yes", "--kept")
-		}
 	}
+	w.attempt(step{"prune", (*world).prune})
 	w.until(recovers, func() error {
 		var stored int64
 		for _, o := range w.listStore() {
@@ -124,6 +122,14 @@ func (w *world) judgeGrowth() {
 		}
 		return nil
 	})
+}
+
+// prune deletes the logs that are set aside. Doctor advises that, but warns only of large ones.
+func (w *world) prune() bool {
+	for _, b := range w.brokers() {
+		w.kctl(b.site, "broker", "prune", fmt.Sprint(b.id), "--yes", "--kept")
+	}
+	return true
 }
 
 func (w *world) outgrown(b *broker) error {

@@ -63,8 +63,15 @@ func returns() []step {
 	return []step{{"mirror again", (*world).mirrorAgain}, {"return", (*world).returnToMain}}
 }
 
-// take takes a step, and counts it.
-func (w *world) take(s step) (taken bool) {
+// take takes a step, and starts the applications that it has stopped.
+func (w *world) take(s step) bool {
+	taken := w.attempt(s)
+	w.startApps()
+	return taken
+}
+
+// attempt takes a step and counts it, or leaves it out if the binary lacks one of its commands.
+func (w *world) attempt(s step) (taken bool) {
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
@@ -79,7 +86,6 @@ func (w *world) take(s step) (taken bool) {
 	if taken = s.take(w); taken {
 		w.tally.add("steps", s.name, 1)
 	}
-	w.startApps()
 	return taken
 }
 
@@ -376,10 +382,10 @@ func (w *world) restart() bool {
 	return !s.lost
 }
 
+// upgrade has no faults, because brokers of the last release would show their own defects.
 func (w *world) upgrade() bool {
 	w.tell("upgrade from the last release")
 	w.binary = proc.Binary(w.t)
-	w.planFault(10)
 	w.roll(w.main)
 	w.roll(w.standby)
 	return true
