@@ -70,7 +70,13 @@ type decoder struct {
 	maxVersion uint32
 }
 
-// decoders are keyed by Kafka's record type. docs/migration.md says why the other types are skipped.
+// decoders are keyed by Kafka's record type. The other types are skipped:
+//
+//   - The registrations of brokers and controllers: Karst's brokers register themselves and form
+//     their own quorum.
+//   - Clearing the eligible leaders: it takes no record from a replica, and no election is due.
+//   - Feature levels: Karst serves the old and the new protocols.
+//   - The state of a migration from ZooKeeper, and empty records: they hold nothing for clients.
 var decoders = map[uint32]decoder{
 	2:  {(*State).applyTopic, 0},
 	3:  {(*State).applyPartition, 2},
