@@ -3,23 +3,22 @@ package tidy
 import (
 	"go/ast"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// importsPage returns the words of the code blocks in docs/imports.md: the root's folders, the
+// importsPage returns the words of the code blocks in imports.md: the root's folders, the
 // lowest first, and the pure packages.
 func importsPage(t *testing.T) (folders, pure []string) {
 	t.Helper()
-	page, err := os.ReadFile(filepath.Join(root, "docs", "imports.md"))
+	page, err := os.ReadFile("imports.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	parts := strings.Split(string(page), "```")
 	if len(parts) != 5 {
-		t.Fatal("docs/imports.md must have two code blocks: the order of the folders, and the pure packages")
+		t.Fatal("imports.md must have two code blocks: the order of the folders, and the pure packages")
 	}
 	return strings.Fields(strings.ReplaceAll(parts[1], "<", "")), strings.Fields(parts[3])
 }
@@ -50,13 +49,13 @@ func TestNoFolderImportsUpward(t *testing.T) {
 	}
 	for _, s := range slices.DeleteFunc(allSources(t), source.isTest) {
 		if rank(s.pkg) < 0 {
-			t.Errorf("%s: its folder has no place in the order in docs/imports.md", s.path)
+			t.Errorf("%s: its folder has no place in the order in imports.md", s.path)
 			continue
 		}
 		own, _ := s.imports()
 		for _, pkg := range own {
 			if rank(pkg) > rank(s.pkg) {
-				t.Errorf("%s imports %s, which stands above it in docs/imports.md", s.path, pkg)
+				t.Errorf("%s imports %s, which stands above it in imports.md", s.path, pkg)
 			}
 		}
 	}
@@ -92,7 +91,7 @@ func TestPurePackagesStayPure(t *testing.T) {
 	}
 	for _, pkg := range pure {
 		if !exists[pkg] {
-			t.Errorf("docs/imports.md names the package %s, which does not exist", pkg)
+			t.Errorf("imports.md names the package %s, which does not exist", pkg)
 		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"go/ast"
 	"os"
 	"path"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -64,7 +63,7 @@ func TestCommentsNameWhatExists(t *testing.T) {
 	}
 }
 
-// In docs/rules.md a test belongs to the last package in backquotes before it.
+// In rules.md a test belongs to the last package in backquotes before it.
 func TestRulesNameTestsThatExist(t *testing.T) {
 	tests := map[string]bool{}
 	for _, s := range allSources(t) {
@@ -75,7 +74,7 @@ func TestRulesNameTestsThatExist(t *testing.T) {
 			}
 		}
 	}
-	page, err := os.ReadFile(filepath.Join(root, "docs", "rules.md"))
+	page, err := os.ReadFile("rules.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +83,7 @@ func TestRulesNameTestsThatExist(t *testing.T) {
 		if m[1] != "" {
 			pkg = m[1]
 		} else if !tests[pkg+" "+m[2]] {
-			t.Errorf("docs/rules.md: %s has no %s", pkg, m[2])
+			t.Errorf("rules.md: %s has no %s", pkg, m[2])
 		}
 	}
 }
