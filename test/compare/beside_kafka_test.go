@@ -71,8 +71,8 @@ func TestBesideKafkaAndARelease(t *testing.T) {
 	switch *benchEarlier {
 	case "none":
 	case "":
-		commit, path := proc.LastRelease(t)
-		c.kinds, c.names[sideEarlier] = append(c.kinds, targetKarst(path)), commit
+		version, path := proc.LastRelease(t)
+		c.kinds, c.names[sideEarlier] = append(c.kinds, targetKarst(path)), version
 	default:
 		c.kinds = append(c.kinds, targetKarst(*benchEarlier))
 		c.names[sideEarlier] = strings.TrimPrefix(filepath.Base(*benchEarlier), "kctl-")

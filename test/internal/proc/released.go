@@ -16,12 +16,12 @@ import (
 // releases are all released versions, oldest first. A variable can name a binary, for a checkout
 // without git history.
 var releases = []struct {
-	commit string
-	path   func() (string, error)
+	version, commit string
+	path            func() (string, error)
 }{
-	{"3b7efb8", releasedBinary("3b7efb8", "KCTL_RELEASED")},
-	{"603f0a9", releasedBinary("603f0a9", "KCTL_RELEASED_LEVEL_2")},
-	{"eb398c0c", releasedBinary("eb398c0c", "KCTL_RELEASED_LEVEL_3")},
+	{"0.1.0", "3b7efb8", releasedBinary("3b7efb8", "KCTL_RELEASED")},
+	{"0.2.0", "603f0a9", releasedBinary("603f0a9", "KCTL_RELEASED_LEVEL_2")},
+	{"0.3.0", "eb398c0c", releasedBinary("eb398c0c", "KCTL_RELEASED_LEVEL_3")},
 }
 
 var errNoHistory = errors.New("this test builds a release from git history, which is missing")
@@ -77,10 +77,10 @@ func ReleasedAt(t testing.TB, level int) string {
 	return path
 }
 
-// LastRelease returns the commit of the newest release, and the path of its kctl.
-func LastRelease(t testing.TB) (commit, path string) {
+// LastRelease returns the version of the newest release, and the path of its kctl.
+func LastRelease(t testing.TB) (version, path string) {
 	t.Helper()
-	return releases[len(releases)-1].commit, ReleasedAt(t, len(releases))
+	return releases[len(releases)-1].version, ReleasedAt(t, len(releases))
 }
 
 // EachRelease runs a subtest with the kctl of each release.
