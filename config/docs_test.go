@@ -36,8 +36,8 @@ func TestDocsListEveryOption(t *testing.T) {
 func docs() string {
 	var b strings.Builder
 	b.WriteString(docsIntro + "\n")
-	section(&b, "Topic options", "Set with a topic (`kctl topic create --config`, `kctl topic alter`). The default comes from the broker option named"+
-		" last in a row, where there is one.", Options(ScopeTopic))
+	section(&b, "Topic options", "Set these with `kctl topic create --config` or `kctl topic alter`."+
+		" If a row ends with a broker option in parentheses, that option sets the default.", Options(ScopeTopic))
 	var own, kafka, later, none []Option
 	for _, o := range Options(ScopeBroker) {
 		switch {
@@ -52,20 +52,21 @@ func docs() string {
 		}
 	}
 	section(&b, "Broker options of Karst", "", own)
-	section(&b, "Broker options of Kafka", "They mean what they mean in Kafka.", kafka)
-	section(&b, "Broker options that take effect later", "They are checked, kept and shown, and the broker warns of them"+
-		" at start. What they wait for is not served yet.", later)
+	section(&b, "Broker options of Kafka", "These options have the same meaning as in Kafka.", kafka)
+	section(&b, "Broker options that take effect later", "These options belong to features that Karst lacks."+
+		" The broker checks, keeps and shows them, and warns about them at its start.", later)
 	section(&b, "Group options", "", Options(ScopeGroup))
-	section(&b, "Client metrics subscriptions", "Made, listed and taken back with `kctl config set client-metrics NAME`, `kafka-client-metrics.sh` or"+
-		" `kafka-configs.sh --entity-type client-metrics`. See [client telemetry](metrics.md#client-telemetry).", Options(ScopeClientMetrics))
-	b.WriteString("## Accepted without effect\n\nThese are Kafka's too. They are checked and shown by `kctl config`, and the" +
-		" broker names those that are set once at start.\n")
+	section(&b, "Client metrics subscriptions", "Manage subscriptions with `kctl config set client-metrics NAME`,"+
+		" `kafka-client-metrics.sh` or `kafka-configs.sh --entity-type client-metrics`."+
+		" See [client telemetry](metrics.md#client-telemetry).", Options(ScopeClientMetrics))
+	b.WriteString("## Accepted without effect\n\nThese options of Kafka have no effect in Karst. Their values are" +
+		" checked, and `kctl config` shows them. At its start, the broker names the ones that you have set.\n")
 	byReason(&b, none)
-	b.WriteString("\nThe following are accepted in a file and not shown.\n")
+	b.WriteString("\nThe following options are accepted in a file, and are not shown.\n")
 	byReason(&b, slices.DeleteFunc(slices.Clone(table().all), func(o Option) bool {
 		return o.Scope != ScopeBroker || o.Treatment != Hidden
 	}))
-	b.WriteString("\nSo are `zookeeper.*`, `confluent.*`, `log4j.*` and options that Kafka has removed.\n")
+	b.WriteString("\nThe same holds for `zookeeper.*`, `confluent.*`, `log4j.*` and options that Kafka has removed.\n")
 	return b.String()
 }
 
