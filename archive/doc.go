@@ -20,4 +20,16 @@
 //     point, and orders them without a clock.
 //   - The sweep is the garbage collection of the store.
 //   - The audit is the search for objects that are needed and lost, and their mending.
+//
+// The design has these reasons:
+//
+//   - Tiering and backups use the same objects, so a record is uploaded once.
+//   - The image holds only one pointer for each partition. So the image does not grow with the
+//     archive, no metadata topic must load, and every replica knows what is archived.
+//   - No name ever has two contents, and only the commit of a pointer makes an upload count. The
+//     upload of a deposed leader is therefore only garbage.
+//   - A piece is a range of offsets and not a segment, because replicas roll at different offsets
+//     and a backup cannot wait for a roll.
+//   - Only the controller deletes objects, by one rule, and it keeps what it cannot read. A wrong
+//     deletion is the one loss that no replica repairs.
 package archive

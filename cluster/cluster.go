@@ -4,6 +4,12 @@
 //
 // Package controller makes each decision on the current image, and this package proposes it to the
 // metadata log. After a conflict with a concurrent change it decides again.
+//
+// All three parts propose through one retrying layer, so a change behaves the same on every broker.
+//
+// A broker that cannot write the metadata log cannot leave an ISR by itself. Its heartbeats report
+// the problem, and the controller takes it out of the ISRs. Fencing it would also stop the reads of
+// partitions that have no other replica, and would hide its full disk.
 package cluster
 
 import (

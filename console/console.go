@@ -1,4 +1,10 @@
 // Package console is the HTTP side of a broker: health checks, metrics and the pages of the web console.
+//
+// Every page works as plain HTML. A live page fetches its own address again and patches what
+// differs, so there is no build step and no second API.
+//
+// Gate checks the login of an HTTP request together with those of the connections, and closes the
+// request's body and response when the login ends. So no handler can forget the check.
 package console
 
 import (

@@ -17,6 +17,37 @@
 // rest.
 //
 // Offsets committed inside of transactions: see TxnCommit, ApplyTxn and EndTxn.
+//
+// # The classic protocol
+//
+// The states are Kafka's:
+//
+//   - Empty: a join starts a rebalance, and anybody may commit offsets. They expire after their
+//     retention, counted from the last member's leaving or from the commit, whichever is later.
+//   - PreparingRebalance: joins wait for the other members. Syncs and heartbeats get
+//     REBALANCE_IN_PROGRESS. Members of the running generation may still commit.
+//   - CompletingRebalance: syncs wait until the leader's assignments are committed, and offset
+//     commits get REBALANCE_IN_PROGRESS. An unchanged join gets the same response again. Any other
+//     join, a member that leaves, and a sync that does not come or cannot be written start a
+//     rebalance.
+//   - Stable: a join from the leader, a changed join, and a member that comes, leaves or expires
+//     start a rebalance. Only the offsets of topics that nobody subscribes to expire.
+//   - Dead: the group does not exist, or its tombstone is being written.
+//
+// A rebalance of an Empty group waits for group.initial.rebalance.delay.ms, and again while new
+// members arrive, up to the rebalance timeout. Any other rebalance waits until all members have
+// rejoined and no reserved member id (KIP-394) is outstanding. Members that have not rejoined after
+// the longest rebalance timeout are removed, but a static member (KIP-345) stays until its session
+// is over. A static member that returns without its id gets a new one, and the old id is fenced.
+// That causes no rebalance if the group is Stable and the protocol and the topics stay.
+//
+// A session expires session.timeout.ms after the last heartbeat, commit, sync or JoinGroup
+// response, on the monotonic clock. It is suspended while the member waits for a response, and
+// restarts after a failover.
+//
+// The group's record is written with the leader's assignments, when a static member is replaced in
+// a Stable group, and when the group becomes Empty. A new coordinator continues with the last
+// generation that was written; members of a newer one get ILLEGAL_GENERATION and join again.
 package group
 
 import (

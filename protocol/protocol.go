@@ -8,4 +8,8 @@
 //
 // Responses are sent in request order. When a handler returns, the next request of that connection may start, but the call
 // stays open until Reply or one of its variants completes it.
+//
+// A login remembers its principal's last revocation in the metadata. Each broker closes a
+// connection when that value changes, without comparing clocks. Connections with heavy requests
+// wait in a queue in front of Go's scheduler, so that small requests are still answered quickly.
 package protocol

@@ -3,6 +3,10 @@
 // Each broker writes a report of its replicas, groups and clients. A View joins the reports with the metadata. Both are
 // computed on demand and shared between callers; without callers, they are computed once a minute for the history.
 // Anything that depends on a broker that did not report is Unknown.
+//
+// To say why a group lags, its coordinator compares the measurements that are taken anyway, so the
+// explanation stores nothing and costs an idle broker nothing. A report also says how much the
+// disks grew in the last minute, so that the doctor need not wait for a second look.
 package readmodel
 
 import (

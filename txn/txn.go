@@ -8,6 +8,28 @@
 // Two protocols are served. With the old one (transaction version 0) a producer keeps its epoch from one transaction to the next,
 // and a partition's leader asks before it takes a transaction's first write. With version 2 (KIP-890) the epoch goes up with every
 // transaction, so that nothing late can get into the next one.
+//
+// The states of a transactional id are Kafka's, and answer requests as follows:
+//
+//   - Empty: InitProducerId gives the next epoch, and the first partition makes the id Ongoing.
+//     EndTxn gets INVALID_TXN_STATE, but an abort in version 5 raises the epoch.
+//   - Ongoing: EndTxn leads to PrepareCommit or PrepareAbort. InitProducerId and the timeout abort
+//     with a higher epoch.
+//   - PrepareCommit and PrepareAbort: InitProducerId and new partitions wait, or else get
+//     CONCURRENT_TRANSACTIONS. A repeated EndTxn succeeds, and the opposite outcome gets
+//     INVALID_TXN_STATE.
+//   - CompleteCommit and CompleteAbort: as Empty, except that EndTxn counts as a repetition unless
+//     it has version 5 and the raised epoch.
+//
+// Every change except adding a partition raises the id's revision. A leader writes a marker only
+// while its own image has the revision of the decision, and only if the producer's transaction in
+// the log has not changed since that check. The same holds for a transaction's first record in a
+// partition. A leader refuses a batch of a higher epoch while a transaction of an older epoch is
+// open, and no later marker ends that transaction.
+//
+// A leader releases a kept decision once the ISR has synced the log and the ELR is empty. The
+// release is an AddToTxn command at the revision of the decision. Every version of Karst refuses
+// that command, so the image and its checksum stay the same on old and new brokers.
 package txn
 
 import (

@@ -5,6 +5,24 @@
 //
 // A controller keeps nothing that its successor needs: the backups are in the store, and the
 // ownership is in the metadata.
+//
+// During a cut the controller holds back the ends of transactions, and cuts the internal topics
+// first. So each transaction is undecided or wholly below the cut, and no committed offset is ahead
+// of its records. The schema registry's topic is cut last, so that the backup has the schema of
+// each record.
+//
+// Brokers upload and delete only while the claim is held and the owner object names this cluster
+// and generation. Each broker compares that object with its image, which finds a second cluster and
+// a directory that is not shared. The claim changes as follows:
+//
+//   - A cluster without a claim holds it at once if the prefix is empty.
+//   - A take-over or `kctl store claim` makes it pending, and raises the generation. A cluster
+//     whose object store was taken over needs --other-loses-store for that.
+//   - A pending claim is held once the owner object is written and the pointers are adopted.
+//   - `kctl cluster recover` and a cancelled take-over release it.
+//
+// The owner overwrites one object every 10 s, and a take-over watches that object. An idle cluster
+// uploads nothing else, and the clocks of the two clusters need not agree.
 package backup
 
 import (

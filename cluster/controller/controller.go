@@ -1,6 +1,15 @@
 // Package controller turns the metadata image and a request into a command for the Raft log. It validates requests, places
 // replicas, elects leaders and merges settings. It is pure: callers pass in time, ids and random numbers. Each command carries a
 // precondition, so it is refused if a conflicting one is applied first.
+//
+// One command fences a broker and moves all its partitions, so every replica takes its new role
+// once.
+//
+// A reassignment (KIP-455) adds the new replicas to the old ones at once. It completes in one step
+// when all added replicas are in the ISR and the remaining ISR is large enough. Until then it can
+// be cancelled or replaced. The throttle of a move is a record in the image that names its target,
+// and the controller deletes it. So the throttle ends with the move, whichever process dies, and is
+// never taken for a throttle that a user has set.
 package controller
 
 import (

@@ -3,6 +3,32 @@
 //
 // Package replica passes events to a Leader or a Follower and executes the results. Neither is safe for concurrent use; the
 // partition's lock guards them.
+//
+// A leader has one ISR change in flight at a time. Its proposed members already hold the high
+// watermark back, because the controller may elect them as soon as the change commits.
+//
+// Below, a follower is eligible if it is in the ISR or ELR, and the removal offset lies just above
+// the highest tombstone or transaction marker that the leader's compaction has removed. The first
+// case that fits a fetch response decides what a follower does with its log:
+//
+//  1. The log is empty and the topic is tiered: it continues at the end of the archive, if the
+//     object store answers within 5 s.
+//  2. The log ends between the leader's log start and its local start: it is dropped, and continues
+//     at the end of the archive.
+//  3. The log ends below the leader's log start: it is emptied and begins there. An eligible
+//     follower keeps a log that has records, which is an error only if the leader counts it as
+//     eligible too.
+//  4. The log diverges: it is truncated, on an eligible follower never below its high watermark.
+//     Any other follower sets its log aside and copies it again if it diverges below the removal
+//     offset or inside its own compacted part.
+//  5. The log ends below the removal offset, and is empty or was copied since the leader's last
+//     removal: the follower records that offset, and appends.
+//  6. Any other log that ends below the removal offset is set aside and copied again. An eligible
+//     follower first waits until it has left the ISR and ELR.
+//  7. Otherwise the follower appends.
+//
+// A log that was set aside is deleted when the replica is back in the ISR. If the unfinished copy
+// is elected instead, the old log stays for a week.
 package partition
 
 import (

@@ -5,6 +5,10 @@
 // Every node may propose; followers forward to the leader (Network.Forward, HandlePropose). A proposal completes when the proposer
 // itself applies it. So the errors of Apply need no encoding, and a proposer reads its own writes. A node without a Network is the
 // only member and opens no port.
+//
+// A snapshot is taken after 16 MiB of entries, or after the size of the last snapshot if that is
+// more. So the log stays bounded, and snapshots cost no more than the log. Raft's empty requests
+// wait up to 500 ms, so that an idle process seldom wakes.
 package quorum
 
 import (

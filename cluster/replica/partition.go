@@ -5,6 +5,69 @@
 // them through one fetcher per leading broker. One connection carries all those partitions, and idle ones cost nothing.
 //
 // Lock order: Set, Partition, then FollowerSession, fetcher or commitlog.Log, which take no other lock.
+//
+// # Replication
+//
+// Fetches between brokers have four tagged fields of Karst's own:
+//
+//   - 10000 is the follower's synced offset, which karst.durability=fsync needs.
+//   - 10001 is the follower's high watermark, which shows a leader that it lacks committed records.
+//   - 10002 says how far the leader has removed tombstones and markers. A follower that has missed
+//     one must copy the log again.
+//   - 10003 asks followers for a sync. A dead letter must outlive its leader and a power cut, and
+//     so must the offsets of a transaction with an fsync partition.
+//
+// A broker applies its new leaderships first, and holds a follower's fetch until it knows that
+// leader epoch. Thousands of refused fetches would slow down the broker that they wait for.
+//
+// # Leaders and their archive
+//
+// The leader of a tiered or backed-up partition serves nobody until its log has the end and the
+// last epoch of the archive, or starts above that end. One empty replica could otherwise erase
+// years of records. After a clean election the log has them, and the check reads neither the object
+// store nor a segment. Turning tiering and backup off ends the wait. A leader that lacks archived
+// records does this:
+//
+//   - If the topic is tiered, it drops its log, and continues at the end of the archive with the
+//     catalog's epochs and producers.
+//   - If the topic is backed up, it truncates to the divergence, at most to its high watermark, and
+//     copies the rest from the object store. It first reads what is to replace committed records.
+//   - If the topic is backed up and compacted, it drops its log and copies the whole archive,
+//     because either side may have lost what the other needs.
+//
+// A backed-up log with committed records of a later epoch than the archive's last keeps them all,
+// and its archive begins anew. That happens after a time without the object store, and after a
+// recovery of the cluster, which raises all leader epochs by 10,000. After a recovery, a tiered
+// leader also waits for the claim if the object store has a catalog that is newer than its pointer.
+//
+// # Copying partitions
+//
+// The leader of a copying partition takes its batches from a mirror's source or from a backup, with
+// their offsets and leader epochs. It knows nothing else of the source, so replication, failover
+// and consumers work as always. The partition's leader epoch stays above the source's, because
+// followers and clients refuse a lower one. Copying pauses while the ISR is too small or 32 MiB are
+// uncommitted. DeleteRecords and CreatePartitions are refused in each of these phases:
+//
+//   - Running: the leader appends copied batches. Producers get POLICY_VIOLATION.
+//   - Draining: all replicas also sync at once, and count as synced only when they have saved the
+//     log start too. Producers get NOT_ENOUGH_REPLICAS, which they retry. The copy can go back to
+//     running.
+//   - Ending: the leader closes the copied history. Producers get NOT_ENOUGH_REPLICAS.
+//   - Read-only: an open partition copies nothing, and still writes the markers of local
+//     transactions. Producers get POLICY_VIOLATION.
+//
+// The end of a copy has four steps. A new leader repeats the last three.
+//
+//  1. The leader epoch rises by at least 10,000, so that local records share no epoch with the
+//     source.
+//  2. The leader aborts the transactions that are open in its log.
+//  3. Every replica forgets the copied producers at the jump of the epoch, or a local producer's
+//     first batch could be dropped as a duplicate. docs/format.md says when that needs a marker.
+//  4. When all in-sync replicas have synced the log, the leader opens the partition.
+//
+// A rewind drops the end of a copy whose source has lost records. It leaves the leader alone in the
+// ISR and stays in the metadata, so each replica truncates however late it returns. A replica that
+// has missed two rewinds, or has compacted past the offset, begins anew. rewind.go has the rest.
 package replica
 
 import (

@@ -5,6 +5,11 @@
 // and the audit log apply as on any listener. The requests use plain connections and not a
 // client library: its producer would put the records of different callers into one batch, so that
 // they fail together, and its consumer reads ahead into memory that no budget counts.
+//
+// A cursor holds the topic's id, and each partition's offset and leader epoch. So any broker can
+// continue it, and notices records that were deleted, lost or replaced. A waiting read takes only
+// the length of a response and then claims memory for the rest, so a thousand idle or stalled
+// streams hold almost no records.
 package rest
 
 import (

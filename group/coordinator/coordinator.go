@@ -6,6 +6,11 @@
 // responds once the high watermark has passed them. Records queued during an append form the next batch.
 //
 // A shard's lock is a leaf lock. No code blocks or writes while holding it.
+//
+// Offsets and classic groups show only committed state, so a failover takes back nothing that a
+// client has seen. The newer group types change their members ahead of the log and hold the
+// responses back, so that heartbeats need not queue behind writes; a refused write reloads the
+// group. Assignors run outside the lock, so that a large group does not stall the others.
 package coordinator
 
 import (

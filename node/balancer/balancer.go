@@ -1,5 +1,7 @@
 // Package balancer connects the planner to a running broker. It measures the cluster, serves kctl's
 // requests about moves, and carries out the decisions of karst.balance=auto on the controller.
+//
+// The controller's tick calls the balancer, so it has no goroutine while it is switched off.
 package balancer
 
 import (

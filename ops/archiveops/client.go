@@ -3,6 +3,9 @@
 // The brokers do the work and hold all state. No request takes longer than private.Timeout, so
 // long work is polled or done in steps, and an operation that was interrupted can be run again.
 // The client's Timeout bounds how long the brokers may fail to answer, not the whole operation.
+//
+// The status is the sum of every broker's answer. That needs no call between brokers, and a silent
+// broker shows as unknown.
 package archiveops
 
 import (

@@ -1,5 +1,7 @@
 // Package mirrorops creates, describes and changes mirrors. The brokers do the copying and hold all
 // state, so an operation that was interrupted can be run again.
+//
+// Packages verify and back run in kctl, so that they see both clusters as any client does.
 package mirrorops
 
 import (

@@ -1,5 +1,7 @@
 // Package schemaops is a client of the schema registry's API, for kctl, the console and the HTTP
 // API. It reaches the brokers' registry or any other, always with the rights of one user.
+//
+// kctl's private request carries a call of the REST API, so one client serves both.
 package schemaops
 
 import (

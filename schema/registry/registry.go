@@ -6,6 +6,15 @@
 // own copy up to the leader's high watermark, checks the user's permissions, and then answers or
 // passes the change on. All of that runs on the request's goroutine: the registry has none of its
 // own.
+//
+// The topic has Confluent's format, so an imported or mirrored topic is served with the same ids,
+// and another registry can take it back. The replay parses no schema, and the state's lock covers
+// only look-ups, so loading is quick and a slow comparison delays nobody.
+//
+// Unless a request finds the id that it asks for, it makes the leader prove that it has no
+// successor. A leader that was just cut off would otherwise answer 404 for an acknowledged schema.
+// The first write after a restore or after the end of a mirror skips 10,000 ids, because clients
+// have cached ids that the lost history gave out.
 package registry
 
 import (

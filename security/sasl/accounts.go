@@ -1,5 +1,8 @@
 // Package sasl is the server's side of the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER, and reads JAAS configurations.
 // Package protocol carries the messages and keeps the session.
+//
+// A login carries the groups of its token, and one setting names that claim for all listeners.
+// Groups are not stored, so they cannot go stale, and no listener is a way around a group's Deny.
 package sasl
 
 import (

@@ -22,4 +22,24 @@
 //   - The recovery point is the offset below which all records are synced in the segments.
 //   - A torn tail is what an interrupted write has left at the end of a log, and may be truncated.
 //   - Damage is a change or loss of completely written bytes. Recovery never truncates it.
+//
+// Segments are written and read in these ways:
+//
+//   - Appends use pwrite. A write into a mapping is slower, and on a full disk it raises a signal.
+//   - A consumer's range of 512 B to 128 KiB goes from a mapping to sendmsg. All partitions of a
+//     response then leave in one system call, with one copy, and a bad page gives EFAULT and no
+//     signal.
+//   - TLS encrypts ranges of 64 KiB or more from a mapping, under vfs.Guard, which saves a copy.
+//   - Larger ranges without TLS use sendfile, which copies nothing. Followers get it from 64 KiB
+//     on.
+//   - Recovery, compaction, scrubbing, searches and all other fetches use pread. Its errors are
+//     values, and a scan through a mapping is slower.
+//
+// Nothing is mapped on 32 bits, outside Linux, or under ulimit -v. A truncation copies a file that
+// has readers, so only padding and the remains of a failed write are ever cut from under a mapping.
+//
+// An append waits for a sync only with flush.messages, after a failed write, during a truncation,
+// at the end of a move to another directory, when a follower copies a gap that compaction has left,
+// and when a roll must remove zeros (a roll by age, or with preallocate). Appends and reads also
+// wait when more logs are dirty than files may be open.
 package commitlog

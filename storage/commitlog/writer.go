@@ -18,7 +18,7 @@ import (
 //
 // An append has four steps: checkAppendLocked and the producer state may refuse it, makeRoomLocked
 // may roll the segment (roll.go), writeLocked writes it, and publishLocked shows it to readers. No
-// step waits for a sync; docs/performance.md lists the exceptions.
+// step waits for a sync; the package comment lists the exceptions.
 //
 // The log has no write buffer. A batch goes to the page cache with one system call before its
 // offset is visible, so a killed process loses no appended record, and readers find every record in

@@ -17,5 +17,6 @@
 //     shutdown marker, so earlier releases fail to read it and refuse the log directory. Kafka
 //     refuses it too, because the name is not that of a partition.
 //
-// docs/format.md describes the files.
+// Files are overwritten and not appended to, because the sync of a growing file also writes the
+// inodes of all segments that have changed. docs/format.md describes the files.
 package journal

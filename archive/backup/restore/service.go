@@ -13,6 +13,23 @@
 //	adopted.go     checks the objects that a take-over leaves in the store
 //	controller.go  the controller's steps
 //	groups.go      the offsets of groups, for the restore of a single topic
+//
+// Nothing expires or is compacted in the topics until they open. The controller's steps are:
+//
+//  1. A take-over writes the owner object.
+//  2. Leaders copy up to the cut. They commit the transactions that the backup has decided to
+//     commit, and abort the others.
+//  3. The replicas sync. Up to here the restore can be cancelled.
+//  4. The topics of users open, and then the internal ones, so coordinators load their groups last.
+//  5. A take-over makes a backup.
+//
+// A missing or damaged object, a wrong key or a denied request fails the restore until the command
+// is repeated. With --partial, a leader records the lost offsets in the image before its log passes
+// them. So other records keep their offsets, and no crash leaves a loss unnamed.
+//
+// A binary search over the objects' names finds the backup in a few dozen requests, however many
+// backups exist. Each take-over and claim records which state it continues, and backups are chosen
+// along that line: the newest backup may belong to a history that was abandoned.
 package restore
 
 import (
