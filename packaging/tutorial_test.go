@@ -20,7 +20,9 @@ func TestTutorial(t *testing.T) {
 		`set +e; trap 'echo "FAILED with $?: $BASH_COMMAND"' ERR` + "\n"
 	var expected []string
 	steps := regexp.MustCompile(codeBlock.String() + `|<(http://[^/]+/)(.*?)>`)
-	for _, step := range steps.FindAllStringSubmatch(read(t, "../docs/tutorial.md"), -1) {
+	// TestClientsPage in test/interop runs the programs.
+	tutorial, _, _ := strings.Cut(read(t, "../docs/tutorial.md"), "\n## Connect your own program\n")
+	for _, step := range steps.FindAllStringSubmatch(tutorial, -1) {
 		switch language, text, host, page := step[1], step[2], step[3], step[4]; {
 		case language == "sh":
 			script, expected = script+text+"\necho "+endOfBlock, append(expected, "")

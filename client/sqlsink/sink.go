@@ -7,9 +7,15 @@
 //	})
 //	err = s.Run(ctx)
 //
-// Several processes may share a group. The database fences a process that has lost a partition without noticing: each update
-// checks the group's generation and the previous offset. Handle must write only through tx; any other side effect happens at
-// least once.
+// Several processes may share a group, and no two of them can store the same record. A process
+// updates an offset only if the offset is unchanged and no newer generation of the group has
+// written it. Handle must write only through tx; any other side effect happens at least once.
+//
+// The sink creates the table karst_offsets (sink, topic, part, next_offset, generation). The
+// offsets that it commits to the group only serve to show the lag. If you delete the group, its
+// generations start again and the sink reports that. Then set generation to 0 in the sink's rows.
+//
+// Run continues after the same temporary errors as [client.Consumer.Run].
 package sqlsink
 
 import (

@@ -5,6 +5,9 @@
 //   - Partition, at the leader of a partition, hands out records and tracks their locks and delivery counts.
 //   - State, at the leader of a partition of __share_group_state, is the durable copy of a Partition.
 //
+// The leader keeps the locks in memory only. It commits the start offset, the delivery counts and
+// the acknowledgements before it answers a request, and concurrent requests share one write.
+//
 // The package is pure. Packages store, delivery and admin below it do the I/O.
 package share
 

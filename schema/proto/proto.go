@@ -3,6 +3,12 @@
 //
 // A descriptor is printed first and then parsed like any text. So both ways to send a schema pass
 // the same checks. They have the same key if their messages have the same positions.
+//
+// A record names its message by position, counted as in Java: first the message blocks of the
+// stored text, then the messages that maps and groups imply. A descriptor is stored with a block
+// for each map entry, and with an empty block that holds the place of a group. Normalizing turns
+// the entries back into map<>. Python's serializer counts map entries and JavaScript's skips them,
+// although both send the same descriptor and so get the same id.
 package proto
 
 import (

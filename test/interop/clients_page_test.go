@@ -8,14 +8,14 @@ import (
 	"testing"
 )
 
-// TestClientsPage saves and runs each program of docs/clients.md as the page says, against a broker
-// of its own. Only the broker's address is replaced.
+// TestClientsPage saves and runs each program of docs/tutorial.md as the page says, against a
+// broker of its own. Only the broker's address is replaced.
 func TestClientsPage(t *testing.T) {
-	page, err := os.ReadFile("../../docs/clients.md")
+	page, err := os.ReadFile("../../docs/tutorial.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	const section = "(?s)\n## (\\w+)\n\nSave this as `(.*?)`.*?```\\w+\n(.*?)```\n\n[^\n]*?[Rr]un `(.*?)`"
+	const section = "(?s)\n### (\\w+)\n\nSave this as `(.*?)`.*?```\\w+\n(.*?)```\n\n[^\n]*?[Rr]un `(.*?)`"
 	programs := regexp.MustCompile(section).FindAllStringSubmatch(string(page), -1)
 	if len(programs) != 4 {
 		t.Fatalf("found %d programs, want those in Java, Python, Node and Go", len(programs))

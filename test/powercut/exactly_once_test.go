@@ -115,7 +115,7 @@ func TestCommitIsDurableAfterAFailover(t *testing.T) {
 	}
 }
 
-// The copier and the settings are those of docs/exactly-once.md.
+// The copier and the settings are those of docs/transactions.md.
 func TestCopierNeitherDoublesNorLosesARecord(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *site) {
