@@ -15,7 +15,8 @@
 // offsets that it commits to the group only serve to show the lag. If you delete the group, its
 // generations start again and the sink reports that. Then set generation to 0 in the sink's rows.
 //
-// Run continues after the same temporary errors as [client.Consumer.Run].
+// Run continues after temporary errors, such as an unavailable coordinator, and ends on a permanent
+// error, such as a missing permission.
 package sqlsink
 
 import (

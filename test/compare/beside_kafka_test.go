@@ -194,8 +194,8 @@ func summarize(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(docs, "performance.svg"), []byte(chart(charted)), 0o644))
 	all := rowsOf(page, "slow", "slow-three", "everyday", "workloads", "minute", "replicated", "start")
 	must(t, rewrite(filepath.Join(docs, "..", "README.md"), "headline", headline(all,
-		pick{"**typical:** ", slowName(), "CPU"}, pick{"**full speed:** ", realClientName, "records/s"},
-		pick{"", realClientName, memoryGauge.name}, pick{"", startWorkload.name, startGauge.name})))
+		pick{"**typical:** ", slowName(), "CPU"}, pick{"", produceLZ4Name, "CPU"},
+		pick{"", startWorkload.name, startGauge.name}, pick{"", startWorkload.name, memoryGauge.name})))
 }
 
 func machineText(t *testing.T) string {
