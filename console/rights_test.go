@@ -30,7 +30,13 @@ import (
 	"github.com/karstlog/karst/security/sso/ssotest"
 )
 
-// rightsRow is a row of docs/rights.md.
+// The tables of permissions, from the root of the repository.
+const (
+	routesPage   = "docs/logins.md"
+	requestsPage = "protocol/private/permissions.md"
+)
+
+// rightsRow is a row of a table of permissions.
 type rightsRow struct {
 	methods, paths []string
 	keys           []string
@@ -45,9 +51,16 @@ func submatches(pattern, text string) (found []string) {
 	return found
 }
 
+// permissionsIn returns the section of a page whose heading begins with "Permissions".
+func permissionsIn(page string) string {
+	_, section, _ := strings.Cut(string(certstest.Must(os.ReadFile("../"+page))), "# Permissions ")
+	section, _, _ = strings.Cut(section, "\n#")
+	return section
+}
+
 func readRights() (rows []rightsRow) {
 	methods := map[string][]string{"GET": {"GET"}, "POST": {"POST"}, "page": {"GET", "POST"}, "any": {""}}
-	for line := range strings.Lines(string(certstest.Must(os.ReadFile("../docs/rights.md")))) {
+	for line := range strings.Lines(permissionsIn(routesPage) + permissionsIn(requestsPage)) {
 		cells := strings.Split(line, " | ")
 		if len(cells) < 3 || cells[1] == "needs" {
 			continue
@@ -107,12 +120,12 @@ func TestRightsTableIsComplete(t *testing.T) {
 	}
 	for _, name := range served {
 		if !slices.Contains(listed, name) {
-			t.Errorf("docs/rights.md has no row for %s", name)
+			t.Errorf("neither %s nor %s has a row for %s", routesPage, requestsPage, name)
 		}
 	}
 	for _, name := range listed {
 		if !slices.Contains(served, name) {
-			t.Errorf("docs/rights.md lists %s, which does not exist", name)
+			t.Errorf("%s or %s lists %s, which does not exist", routesPage, requestsPage, name)
 		}
 	}
 }

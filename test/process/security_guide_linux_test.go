@@ -55,12 +55,14 @@ func (s *site) awaitReasons(host string, reasons ...string) {
 	}
 }
 
-// TestSecurityGuide follows docs/security.md from nothing, and then docs/rotation.md under load.
+// TestSecurityGuide secures a new cluster as the manual says, and then replaces its keys under load.
 func TestSecurityGuide(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})
-	guide := s.follow("security.md", nil)
-	clients := regexp.MustCompile("(?s)```properties\n(.*?)```").FindAllStringSubmatch(guide, -1)
+	s.follow(s.section("security.md", "Secure a new cluster"), nil)
+	s.follow(s.section("security.md", "Quotas"), nil)
+	settings := s.section("security.md", "Client settings")
+	clients := regexp.MustCompile("(?s)```properties\n(.*?)```").FindAllStringSubmatch(settings, -1)
 	for _, client := range clients {
 		properties := strings.NewReplacer("spring.kafka.properties.", "", "spring.kafka.", "",
 			"SECRET", strings.TrimSpace(s.read("app.pw"))).Replace(client[1])
@@ -73,7 +75,7 @@ func TestSecurityGuide(t *testing.T) {
 
 	s.sh("kctl topic create load -p 3 -r 3; cp -r certs before")
 	d, finish := s.load("load", "9092", s.login("admin")...)
-	s.follow("rotation.md", func(block string) {
+	s.follow(s.section("credentials.md", "Replace the cluster's CA or the gossip key"), func(block string) {
 		d.progress(t, 20)
 		if strings.Contains(block, "rotate ca add") { // a step waits for the copy of the one before
 			demandText(t, s.sh("cp -r certs early; kctl cluster rotate ca add --dir early\n"+
@@ -117,7 +119,7 @@ func (s *site) greetClusterPort(host string, pair tls.Certificate) error {
 	return err
 }
 
-// TestSecuringARunningCluster follows docs/securing.md under load.
+// TestSecuringARunningCluster follows the manual's steps under load.
 func TestSecuringARunningCluster(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})
@@ -130,7 +132,7 @@ func TestSecuringARunningCluster(t *testing.T) {
 	testkit.Eventually(t, "k3 is ready", func() bool { return strings.HasPrefix(s.get("http://k3:9644/readyz"), "200") })
 	d, finish := s.load("plain", "9092", s.dialer(nil))
 	read := followInGroup(t, "plain", s.dialer(nil), kgo.SeedBrokers("k1:9092", "k2:9092"))
-	s.follow("securing.md", func(block string) {
+	s.follow(s.section("security.md", "Secure a running cluster"), func(block string) {
 		d.progress(t, 20)
 		if strings.Contains(block, "roll listeners=SASL_SSL") { // the clients have moved
 			finish()

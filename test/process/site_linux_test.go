@@ -148,13 +148,11 @@ var (
 	refusedCmd = regexp.MustCompile(`(?m)^! (.*)$`)
 )
 
-// follow runs the shell blocks of a page. The line "On k1:" before a block names its machine. A
+// follow runs the shell blocks of a text. The line "On k1:" before a block names its machine. A
 // line with ! must be denied. before is called with each block, and may be nil.
-func (s *site) follow(page string, before func(block string)) (text string) {
+func (s *site) follow(text string, before func(block string)) {
 	s.t.Helper()
-	b, err := os.ReadFile("../../docs/" + page)
-	s.check(err)
-	for _, m := range shellBlock.FindAllStringSubmatch(string(b), -1) {
+	for _, m := range shellBlock.FindAllStringSubmatch(text, -1) {
 		host, script := m[1], refusedCmd.ReplaceAllString(m[2], "s=0; $1 || s=$$?; test $$s = 5")
 		if before != nil {
 			before(script)
@@ -168,7 +166,19 @@ func (s *site) follow(page string, before func(block string)) (text string) {
 			s.sh(script)
 		}
 	}
-	return string(b)
+}
+
+// section returns the text below a second-level heading of a page, with its subsections.
+func (s *site) section(page, heading string) string {
+	s.t.Helper()
+	b, err := os.ReadFile("../../docs/" + page)
+	s.check(err)
+	_, text, found := strings.Cut(string(b), "\n## "+heading+"\n")
+	if !found {
+		s.t.Fatalf("%s has no section %q", page, heading)
+	}
+	text, _, _ = strings.Cut(text, "\n## ")
+	return text
 }
 
 // dial connects from the administrator's machine, and resolves names as it does.
