@@ -55,7 +55,7 @@ func (s *site) awaitReasons(host string, reasons ...string) {
 	}
 }
 
-// TestSecurityGuide secures a new cluster as the manual says, and then replaces its keys under load.
+// TestSecurityGuide follows the manual: it secures a new cluster, and replaces keys under load.
 func TestSecurityGuide(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})
@@ -75,7 +75,8 @@ func TestSecurityGuide(t *testing.T) {
 
 	s.sh("kctl topic create load -p 3 -r 3; cp -r certs before")
 	d, finish := s.load("load", "9092", s.login("admin")...)
-	s.follow(s.section("credentials.md", "Replace the cluster's CA or the gossip key"), func(block string) {
+	rotation := s.section("credentials.md", "Replace the cluster's CA or the gossip key")
+	s.follow(rotation, func(block string) {
 		d.progress(t, 20)
 		if strings.Contains(block, "rotate ca add") { // a step waits for the copy of the one before
 			demandText(t, s.sh("cp -r certs early; kctl cluster rotate ca add --dir early\n"+
