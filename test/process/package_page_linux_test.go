@@ -77,7 +77,7 @@ func (p *packageSite) followPage() {
 		{"add_broker k3 3", p.loseMachine},
 		{"--forget-cluster", p.startAlone},
 	}
-	p.followText(section, func(block string) {
+	p.follow(section, func(block string) {
 		if p.load != nil {
 			p.load.progress(p.t, 20)
 		}

@@ -151,18 +151,9 @@ var (
 	refusedCmd = regexp.MustCompile(`(?m)^! (.*)$`)
 )
 
-// follow runs the shell blocks of a page. The line "On k1:" before a block names its machine. A
+// follow runs the shell blocks of a text. The line "On k1:" before a block names its machine. A
 // line with ! must be denied. before is called with each block, and may be nil.
-func (s *site) follow(page string, before func(block string)) (text string) {
-	s.t.Helper()
-	b, err := os.ReadFile("../../docs/" + page)
-	s.check(err)
-	s.followText(string(b), before)
-	return string(b)
-}
-
-// followText is follow for a part of a page.
-func (s *site) followText(text string, before func(block string)) {
+func (s *site) follow(text string, before func(block string)) {
 	s.t.Helper()
 	for _, m := range shellBlock.FindAllStringSubmatch(text, -1) {
 		host, script := m[1], refusedCmd.ReplaceAllString(m[2], "s=0; $1 || s=$$?; test $$s = 5")
@@ -178,6 +169,19 @@ func (s *site) followText(text string, before func(block string)) {
 			s.sh(script)
 		}
 	}
+}
+
+// section returns the text below a second-level heading of a page, with its subsections.
+func (s *site) section(page, heading string) string {
+	s.t.Helper()
+	b, err := os.ReadFile("../../docs/" + page)
+	s.check(err)
+	_, text, found := strings.Cut(string(b), "\n## "+heading+"\n")
+	if !found {
+		s.t.Fatalf("%s has no section %q", page, heading)
+	}
+	text, _, _ = strings.Cut(text, "\n## ")
+	return text
 }
 
 // dial connects from the administrator's machine, and resolves names as it does.
