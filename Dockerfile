@@ -1,5 +1,5 @@
 # Two images: the default target holds the static binary and certificates; `--target compat` stands
-# in for other Kafka images. See docs/deployment.md. Use nothing that only BuildKit has: the classic
+# in for other Kafka images. See docs/install.md. Use nothing that only BuildKit has: the classic
 # builder must work too.
 FROM golang:1.26 AS build
 WORKDIR /src

@@ -1,6 +1,7 @@
 #!/bin/bash
 # Builds a release: archives, SBOMs, Linux packages, the Helm chart and checksums. Run it as
-# `make dist`, which builds bin/kctl and sets LDFLAGS, PLATFORMS, DIST and IMAGE.
+# `make dist`, which builds bin/kctl and sets LDFLAGS, PLATFORMS, DIST and IMAGE. The version is the
+# git tag, or `make dist VERSION=v1.2.3`. Nothing is signed or uploaded.
 set -eu -o pipefail
 cd "$(dirname "$0")/.."
 tree=$PWD

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Follows "A cluster from packages" of docs/deployment.md on Debian machines that boot systemd in
+# Follows "A cluster from packages" of docs/install.md on Debian machines that boot systemd in
 # namespaces. Needs root on Debian, and installs what is missing.
 #   scripts/systemd.sh [regexp of subtests]
 set -eu -o pipefail

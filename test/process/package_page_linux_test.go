@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestPackagePageWithUpgrade follows "A cluster from packages" in docs/deployment.md under load, on
+// TestPackagePageWithUpgrade follows "A cluster from packages" in docs/install.md under load, on
 // machines with systemd. The first package holds this build, or the last release.
 func TestPackagePageWithUpgrade(t *testing.T) {
 	testkit.Slow(t)
@@ -60,7 +60,7 @@ func (p *packageSite) makePackages(deb, kctl string) {
 }
 
 func (p *packageSite) followPage() {
-	page, err := os.ReadFile("../../docs/deployment.md")
+	page, err := os.ReadFile("../../docs/install.md")
 	p.check(err)
 	_, section, _ := strings.Cut(string(page), "\n## A cluster from packages\n")
 	section, _, _ = strings.Cut(section, "\n## ")
