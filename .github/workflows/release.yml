@@ -54,7 +54,7 @@ jobs:
           # Release 0.3.0 has no tag.
           previous=$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ || echo eb398c0c)
           {
-            echo "Before an upgrade, read docs/operations.md of this version. The commits since $previous:"
+            echo "Before an upgrade, read docs/upgrade.md of this version. The commits since $previous:"
             echo
             git log --no-merges --max-count=1000 --format='- %s' "$previous..HEAD" | sort
           } >"$RUNNER_TEMP/notes.md"

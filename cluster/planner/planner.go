@@ -56,7 +56,7 @@ type Partition struct {
 	Replicas []int32 // the preferred leader first
 	Factor   int     // how many replicas it should have; 0: as many as it has
 	Bytes    int64   // of one replica on a broker's disk, without what is only in the store; or Unknown
-	Traffic  int64   // bytes per second that producers write
+	Traffic  int64   // bytes per second that producers write: an equal part of the topic's
 	Fixed    bool    // it adds to its brokers' load, but must not be moved
 	Avoid    []int32 // brokers that get no new replica of it
 }

@@ -394,7 +394,8 @@ func TestDurationIsThatOfTheBusiestBroker(t *testing.T) {
 	}
 }
 
-// BenchmarkPlan plans 100,000 partitions with three replicas.
+// BenchmarkPlan plans 100,000 partitions with three replicas. On one core of an AMD EPYC, a plan
+// takes 0.2 to 1 s, for 5 or 50 brokers and 1 to 100,000 topics.
 func BenchmarkPlan(b *testing.B) {
 	const thirty = "abcabcabcabcabcabcabcabcabcabc"
 	for _, c := range []struct {

@@ -19,7 +19,8 @@ import (
 //
 // ISR members are never delayed, because producers wait for them. A throttle never sleeps on the
 // connection, which other partitions share. The leader leaves the partition out of its responses
-// for a while, and the follower leaves it out of its requests.
+// for a while, and the follower leaves it out of its requests. So a rate holds only on average: a
+// new replica gets its first fetch whole, and the follower waits until the rate has covered it.
 const (
 	throttleBurst = time.Second
 	shortestPause = 10 * time.Millisecond

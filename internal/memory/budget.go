@@ -1,5 +1,5 @@
 // Package memory divides the broker's memory limit among the buffers whose size or number a client
-// controls. docs/memory.md describes the result for operators. A Claim is a reservation of bytes in
+// controls. docs/limits.md describes the result for operators. A Claim is a reservation of bytes in
 // a pool.
 //
 // The budget is split into pools, one for each stage of a request and each kind of reservation,
@@ -54,7 +54,8 @@ type Budget struct {
 	// Reading is for stored batches that are read into memory: by share fetches, conversions for old
 	// consumers and searches by timestamp. It is apart from Validation because it waits for disks.
 	Reading *Pool
-	// Console is for the records that pages of the console read.
+	// Console is for the records that pages of the console read. A batch above half of the pool is
+	// not shown.
 	Console *Pool
 	HTTP    HTTP
 	Schemas Schemas
@@ -65,6 +66,7 @@ type Budget struct {
 	StoreCache, StoreUpload *Pool
 
 	// ParkedBytes bounds the partitions of waiting fetches, and SessionBytes those of fetch sessions.
+	// Beyond them, a fetch is answered at once, or gets no session.
 	ParkedBytes, SessionBytes int64
 	// RecordBytes bounds one decompressed record, where it is needed in one piece.
 	RecordBytes int
@@ -76,7 +78,8 @@ type HTTP struct {
 	Bodies *Pool
 	// Reading is for a fetch response while it is turned into JSON.
 	Reading *Pool
-	// Pages is charged with the JSON of fetched records until the client has read it.
+	// Pages is charged with the JSON of fetched records until the client has read it. Pages get
+	// small once it is a quarter full. When it is full, reads wait and slow readers are cut off.
 	Pages *Pool
 }
 
@@ -113,7 +116,15 @@ type Requests struct {
 	Arrived *Pool
 }
 
-// New returns a Budget that divides the memory limit among the pools.
+// New returns a Budget that divides the memory limit among the pools. Of 512 MiB, they get:
+//
+//	small_requests    64    calls      14    http_bodies   12    mirror         7
+//	large_requests    42    responses  22    http_reading   4    store_cache   32
+//	arrived_requests  14    buffers    19    http_pages    16    store_upload   8
+//	validation        28    reading    28    schemas        8    cluster_*     42
+//	small_validation   7    console    20
+//
+// Waiting fetches and fetch sessions get 14 MiB each.
 func New(o Options) *Budget {
 	cores := int64(runtime.GOMAXPROCS(0))
 	limit := max(o.Limit, minLimit)
