@@ -22,7 +22,7 @@ func uncheckableItems(x *machine) (out []health.Finding) {
 	add("durability", "the settings of producers, or what a power cut may cost you",
 		"use acks=all, and set karst.durability=fsync on topics that must survive a power cut of all brokers")
 	add("backups", "whether you could restore without this cluster",
-		"keep a copy of karst.store.key elsewhere, and rehearse the drill in docs/backup.md")
+		"keep a copy of karst.store.key elsewhere, and rehearse a restore as in docs/backup.md")
 	add("security", "firewalls, the encryption of disks, or who needs which permission",
 		"review them, and the output of `kctl acl list`")
 	add("alerts", "whether an alert reaches a person",
