@@ -153,8 +153,8 @@ func (c *Catalog) brokenInvariant() string {
 	var end int64
 	for _, p := range c.Pieces {
 		if p.Start < end || p.End <= max(p.Start, c.Start) || p.End > c.End || p.Bytes <= 0 || p.IndexBytes <= 0 {
-			return fmt.Sprintf("the piece with offsets %d to %d is empty, overlaps another or lies outside of %d to %d",
-				p.Start, p.End-1, c.Start, c.End-1)
+			return fmt.Sprintf("the data object with offsets %d to %d is empty, overlaps another "+
+				"or lies outside of %d to %d", p.Start, p.End-1, c.Start, c.End-1)
 		}
 		end = p.End
 	}

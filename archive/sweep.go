@@ -74,7 +74,7 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64, spared m
 	// Without a backup by the store's current owner, the objects of a backup in progress would be
 	// unprotected.
 	if horizon.Name.Generation != metadata.StampOf(im).Generation {
-		return SweepPlan{}, errors.New("the store has no recent backup that shows which objects are needed")
+		return SweepPlan{}, errors.New("the object store has no recent backup that shows which objects are needed")
 	}
 	return plan, nil
 }
@@ -84,7 +84,8 @@ func checkPoints(im *metadata.Image, points []PointHead) error {
 	for _, h := range points {
 		switch {
 		case h.Name.Generation == now.Generation && h.Cluster != im.ClusterID():
-			return fmt.Errorf("%s was written by cluster %s, which also uses this store", PointKey(h.Name), h.Cluster)
+			return fmt.Errorf("%s was written by cluster %s, which also uses this object store",
+				PointKey(h.Name), h.Cluster)
 		case h.Name.Compare(now) > 0:
 			return fmt.Errorf("%s is newer than the metadata of this cluster", PointKey(h.Name))
 		}

@@ -196,13 +196,13 @@ func (l *Leader) DecideCut(cut int64) (Plan, error) {
 	case l.Diverged:
 		return Plan{}, errDiverged
 	case l.Pointer.End > end:
-		return Plan{}, fmt.Errorf("the archive ends at offset %d, beyond the cut at %d, where the backup ends",
+		return Plan{}, fmt.Errorf("the archive ends at offset %d, beyond offset %d, where the backup ends",
 			l.Pointer.End, cut)
 	case l.Retention.Compact && l.Reach > end:
-		return Plan{}, fmt.Errorf("compaction has reached offset %d, beyond the cut at %d, where the backup ends",
+		return Plan{}, fmt.Errorf("compaction has reached offset %d, beyond offset %d, where the backup ends",
 			l.Reach, cut)
 	case l.End < cut:
-		return Plan{}, fmt.Errorf("the log is committed and synced to offset %d, below the cut at %d, where the backup ends",
+		return Plan{}, fmt.Errorf("the log is committed and synced only to offset %d, but the backup ends at %d",
 			l.End, cut)
 	}
 	return l.planUpload(end, end, false)

@@ -36,7 +36,9 @@ func (l *Layers) checkArchive() error {
 }
 
 func errBackupWithoutStore() error {
-	return &ConflictError{Names: []string{backupOption}, Reason: "karst.backup=true needs a store: " + needsStore}
+	return &ConflictError{
+		Names: []string{backupOption}, Reason: "karst.backup=true needs an object store: " + needsStore,
+	}
 }
 
 // checkLocalRetention checks retention.UNIT, local.retention.UNIT and remote.copy.lag.UNIT against

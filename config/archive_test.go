@@ -21,7 +21,7 @@ const tiered, withStore = "remote.storage.enable=TRUE ", "karst.store=file:///st
 func TestTopicSettingsForTheStoreAreCheckedAsInKafka(t *testing.T) {
 	for _, c := range []struct{ static, topic, want string }{
 		{"", tiered, "Tiered Storage functionality is disabled in the broker"},
-		{"", "karst.backup=true", "karst.backup=true needs a store"},
+		{"", "karst.backup=true", "karst.backup=true needs an object store"},
 		{"", "karst.backup=false local.retention.ms=9d remote.log.copy.disable=true", "<nil>"},
 		{withStore, tiered + "local.retention.ms=1h cleanup.policy=", "<nil>"},
 		{withStore, tiered + "retention.ms=-1 local.retention.ms=-1 remote.copy.lag.ms=9d", "<nil>"},

@@ -31,7 +31,7 @@ func (v *visit) archiveStatus() health.Archive {
 func backupsPage(v *visit) error {
 	status, now := v.archiveStatus(), time.Now()
 	if status.Store() == "" && status.Restore() == nil {
-		v.Note(page.Info, "This cluster has no store. Tiering and backups need a bucket or a shared directory: "+
+		v.Note(page.Info, "This cluster has no object store. Tiering and backups need a bucket or a shared directory: "+
 			"start every broker with --store.")
 		v.Command = "kctl serve --help"
 		return nil
@@ -56,7 +56,7 @@ func backupsPage(v *visit) error {
 	}
 	v.Table("Topics", "Topic, Use, Local, Archived, To upload, Due for, Error", topics)
 	if status.Store() != "" {
-		v.Note(page.Info, "The store is "+status.Store()+".")
+		v.Note(page.Info, "The object store is "+status.Store()+".")
 		showBackups(v)
 	}
 	return nil
@@ -109,7 +109,8 @@ func showBackups(v *visit) {
 		}
 		rows = append(rows, row)
 	}
-	v.Table("Points", "Point, State, Time, Topics, Size, Expires, Error", rows)
+	// Exports know the table as "points".
+	v.Table("Points", "Point, State, Time, Topics, Size, Expires, Error", rows).Title = "Backups"
 	if list.Next != "" {
 		v.Note(page.Info, "Only the newest backups are shown. `kctl backup list` has all.")
 	}

@@ -82,7 +82,9 @@ func (v *visit) redactFinding(f health.Finding) health.Finding {
 	if f.Topic != "" {
 		kind, name = acl.Topic, f.Topic
 	}
-	hidden := health.Finding{ID: f.ID, Severity: f.Severity, Subject: "the cluster", Fix: "ask a user who has that right"}
+	hidden := health.Finding{
+		ID: f.ID, Severity: f.Severity, Subject: "the cluster", Fix: "ask a user who has that permission",
+	}
 	hidden.Cause = f.Cause
 	switch {
 	case f.Topic != "" && !v.seesTopic(f.Topic):

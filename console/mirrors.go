@@ -120,10 +120,11 @@ func showMirrorFindings(v *visit, mirrors []private.Mirror) {
 }
 
 // tableIfAny leaves an empty table out of the page, but not out of an export.
-func tableIfAny(v *visit, title, columns string, rows [][]any) {
-	if len(rows) > 0 || v.Format() != "" {
-		v.Table(title, columns, rows)
+func tableIfAny(v *visit, title, columns string, rows [][]any) *page.Table {
+	if len(rows) == 0 && v.Format() == "" {
+		return &page.Table{}
 	}
+	return v.Table(title, columns, rows)
 }
 
 func showMirror(v *visit, m private.Mirror) {
@@ -140,7 +141,8 @@ func showMirror(v *visit, m private.Mirror) {
 	showMirrorFindings(v, []private.Mirror{m})
 	tableIfAny(v, "Cut-over waits for", "Reason", noteRows(v, m.Waiting))
 	showMirrorTopics(v, m)
-	tableIfAny(v, "Missing rights", "Reason", noteRows(v, m.MissingRights))
+	// Exports know the table as "missing_rights".
+	tableIfAny(v, "Missing rights", "Reason", noteRows(v, m.MissingRights)).Title = "Missing permissions"
 	tableIfAny(v, "Not copied", "Reason", noteRows(v, m.Skipped))
 	var users, settings [][]any
 	for _, name := range m.UsersToCreate {

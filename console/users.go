@@ -144,7 +144,7 @@ func addUserForm(open bool) page.Form {
 	if !open {
 		roles := []string{"producer", "consumer", "producer and consumer", noRole}
 		f.Fields = append(f.Fields,
-			page.Field{Name: "role", Label: "Rights", Options: roles},
+			page.Field{Name: "role", Label: "Permissions", Options: roles},
 			page.Field{Name: "topic", Label: "Topic", Hint: "orders", Help: "orders* covers all that begin so."},
 			page.Field{Name: "group", Label: "Group of a consumer", Hint: "the user's name", Help: "billing* works too."})
 	}
@@ -177,7 +177,7 @@ func addUser(v *visit, users map[string]ops.Credentials, acls ops.ACLs) error {
 	v.Lead(page.Good, fmt.Sprintf("User %s was added. Copy its password now: it is not shown again.", name))
 	for i, err := range v.ops().CreateACLs(v.ctx, bindings) {
 		if err != nil {
-			v.Note(page.Bad, "It lacks some of its rights. Add them under ACLs. "+httpErrorOf(err).Error())
+			v.Note(page.Bad, "It lacks some of its permissions. Add them under ACLs. "+httpErrorOf(err).Error())
 			break
 		}
 		if acls != nil {

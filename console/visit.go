@@ -137,7 +137,7 @@ func (v *visit) require(op acl.Operation, t acl.ResourceType, name string) error
 	if group := d.Group(); group != "" {
 		return refuse(http.StatusForbidden, "%s is in %s, which is denied %s on %s %q.", v.principal, group, op, t, name)
 	}
-	return refuse(http.StatusForbidden, "%s lacks the right %s on %s %q.", v.principal, op, t, name)
+	return refuse(http.StatusForbidden, "%s lacks the permission %s on %s %q.", v.principal, op, t, name)
 }
 
 // auditAccess writes an access to the audit log.

@@ -61,7 +61,7 @@ func (n *Node) openArchive(parts *stages) (err error) {
 			return metadata.ArchivesOf(n.quorum.Image()).Pointer(id.Topic, id.Partition)
 		},
 	})
-	parts.start("reads from the store", a.reader.Run, nil) // the reader outlives the partitions
+	parts.start("reads from the object store", a.reader.Run, nil) // the reader outlives the partitions
 	return nil
 }
 
@@ -99,7 +99,7 @@ func (n *Node) uploadStatus(q private.ArchiveRequest) private.Archive {
 	const need = metadata.ArchiveLevel
 	status, support := n.archive.uploader.Status(q), n.cluster.Support()
 	if have := support.InForce(n.quorum.Image()); have < need && status.Halted != "" {
-		err := metadata.LevelError{Feature: "the store", Need: need, Have: have, HeldBy: support.Below(need)}
+		err := metadata.LevelError{Feature: "the object store", Need: need, Have: have, HeldBy: support.Below(need)}
 		status.Halted = err.Error()
 	}
 	return status
@@ -110,7 +110,7 @@ func (a *archiveParts) start(parts *stages) {
 	if a.store == nil {
 		return
 	}
-	parts.start("owner of the store", a.owner.Run, nil)
+	parts.start("owner of the object store", a.owner.Run, nil)
 	parts.start("uploads", a.uploader.Run, nil)
 	parts.start("backups", a.backups.Run, nil)
 }

@@ -40,7 +40,7 @@ func (n *Node) openStore() (*nodeStore, error) {
 			err = errors.Join(f.Close(), n.o.FS.SyncDir(n.o.Config.Data))
 		}
 		if err != nil {
-			return nil, fmt.Errorf("write the file to remember that the store comes from rsm.config.*: %w", err)
+			return nil, fmt.Errorf("write the file to remember that the object store comes from rsm.config.*: %w", err)
 		}
 	}
 	return &nodeStore{Client: client, n: n}, nil

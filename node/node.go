@@ -316,7 +316,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	parts.start("requests of kctl", kctl.Run, nil)
 	parts.start("changes of mirrors", kctl.MirrorWorkers.Run, nil)
 	if kctl.StoreWorkers != nil {
-		parts.start("requests for the store", kctl.StoreWorkers.Run, nil)
+		parts.start("requests for the object store", kctl.StoreWorkers.Run, nil)
 	}
 	if n.member != nil {
 		return n.serveBrokers(parts)

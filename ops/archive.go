@@ -18,7 +18,7 @@ func (c Client) AskArchive(ctx context.Context, ids []int32, q private.ArchiveRe
 	})
 	for i, id := range ids {
 		if errs[i] != nil {
-			gaps = append(gaps, GapOf("the store of "+health.BrokerSubject(id), errs[i]))
+			gaps = append(gaps, GapOf("the object store of "+health.BrokerSubject(id), errs[i]))
 		} else {
 			reports = append(reports, answers[i])
 		}

@@ -200,7 +200,7 @@ func TestChartRefusesWrongValues(t *testing.T) {
 
 		`listener={"clientAuth":"required"}`:                                     "its protocol PLAINTEXT has no TLS",
 		`listener={"protocol":"SASL_PLAINTEXT"}`:                                 "the cluster port would be open",
-		`listener={"protocol":"SASL_PLAINTEXT"},clusterTLS={"certManager":true}`: "the drain must log in",
+		`listener={"protocol":"SASL_PLAINTEXT"},clusterTLS={"certManager":true}`: "the preStop hook must log in",
 		`tls={"certManager":true,"existingSecret":"s"}`:                          "not both",
 		`maintenance={"args":["version"]},storage={"persistent":false}`:          "would delete their data",
 

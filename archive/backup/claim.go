@@ -68,7 +68,7 @@ func (t *term) reclaimStore(ctx context.Context, q private.ClaimRequest, a *priv
 	t.mu.Lock()
 	t.mu.failed, t.mu.sweepError = nil, ""
 	t.mu.Unlock()
-	t.o.Logger.Info("claimed the store", "generation", held.Generation, "partitions", len(plan.Adopt))
+	t.o.Logger.Info("claimed the object store", "generation", held.Generation, "partitions", len(plan.Adopt))
 	if q.OtherLosesStore {
 		return t.writeInterim(ctx) // a take-over needs a point of the last owner
 	}

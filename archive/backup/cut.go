@@ -76,9 +76,9 @@ func (c *cut) takeBackup(ctx context.Context, from *metadata.Image) (*archive.Po
 	point := &archive.Point{Image: im, PointHead: archive.PointHead{TimeMillis: c.t.o.Wall().UnixMilli()}}
 	var notes []private.Note
 	if disturbed != nil {
-		notes = append(notes, private.Note{Text: "no consistent cut was possible: " + disturbed.Error()})
+		notes = append(notes, private.Note{Text: "the backup's end offsets may be inconsistent: " + disturbed.Error()})
 	}
-	c.t.setProgress("leaders upload to the cut", -1)
+	c.t.setProgress("leaders upload the backup's remaining records", -1)
 	c.runStep(ctx, stepUpload, im.Index())
 	if ctx.Err() != nil {
 		return nil, nil, ctx.Err()
@@ -136,7 +136,7 @@ func (c *cut) runStep(ctx context.Context, step int32, index uint64) {
 				b.largest.Store(a.GetLargestBacklogBytes())
 				if again = err == nil && step == stepUpload && !a.GetUploaded(); again {
 					left, _ := c.uploadBacklog()
-					c.t.setProgress("leaders upload to the cut", left)
+					c.t.setProgress("leaders upload the backup's remaining records", left)
 				}
 			}
 		})

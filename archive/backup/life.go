@@ -29,6 +29,6 @@ func (t *term) giveSignsOfLife(ctx context.Context) {
 func (t *term) giveSign(ctx context.Context, owner archive.Owner) {
 	sign := archive.Sign{Owner: owner, TimeMillis: t.o.Wall().UnixMilli()}
 	if err := points.GiveSign(ctx, t.o.Store, sign); err != nil {
-		t.o.Logger.Debug("cannot write a sign of life to the store", "err", err)
+		t.o.Logger.Debug("cannot write a sign of life to the object store", "err", err)
 	}
 }

@@ -126,8 +126,8 @@ func (t *term) attemptBackup(ctx context.Context, keep, last bool, a *private.Cr
 		return err
 	}
 	if point.Partial && !last {
-		t.o.Logger.Debug("the cut is taken again", "reason", notes[0].Text)
-		t.setProgress("the cut is taken again", -1)
+		t.o.Logger.Debug("the backup would be partial, so it is tried again", "reason", notes[0].Text)
+		t.setProgress("the backup would be partial, so it is tried again", -1)
 		return nil
 	}
 	notes = append(t.auditor.Lacks(point), notes...)
@@ -169,7 +169,7 @@ func (t *term) writeBackup(ctx context.Context, p *archive.Point, keep bool) err
 	if err != nil {
 		return err
 	} else if metadata.ArchivesOf(im).Claim() != metadata.ArchivesOf(p.Image).Claim() {
-		return archive.Refusedf("the ownership of the store changed during the backup")
+		return archive.Refusedf("the ownership of the object store changed during the backup")
 	}
 	p.Name = archive.NewPointName(p.Image, p.TimeMillis, rand.Uint64())
 	p.Cluster, p.Defaults = im.ClusterID(), t.topicDefaults(p.Image)

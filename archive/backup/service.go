@@ -84,11 +84,13 @@ type metrics struct {
 func New(o Options) *Service {
 	s := &Service{o: o, metrics: &metrics{
 		held: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "karst_backup_hold_seconds", Help: "How long a backup's cut held back the ends of transactions.",
+			Name:    "karst_backup_hold_seconds",
+			Help:    "How long transactions could not end while a backup's end offsets were chosen.",
 			Buckets: []float64{.005, .01, .025, .05, .1, .25, .5, 1},
 		}),
 		deleted: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_backup_deleted_objects_total", Help: "Objects that this broker has deleted from the store.",
+			Name: "karst_backup_deleted_objects_total",
+			Help: "Objects that this broker has deleted from the object store.",
 		}),
 		mended: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_backup_mended_objects_total", Help: "Lost objects that this controller has had stored again.",

@@ -98,7 +98,7 @@ func newTerm(s *Service, ended <-chan struct{}) *term {
 		RetryPause: s.taskInterval, Logger: s.o.Logger, Mended: func(n int) { s.metrics.mended.Add(float64(n)) },
 	})
 	t.stale.Store(true)
-	t.setProgress("the controller is busy with the store", -1)
+	t.setProgress("the controller is busy with the object store", -1)
 	return t
 }
 
@@ -279,7 +279,7 @@ func (t *term) runGarbageCollection(ctx context.Context) {
 		t.o.Failures.Report(failing.Work{Part: failing.Sweep, Owner: t}, err)
 		text := ""
 		if err != nil {
-			t.o.Logger.Warn("the sweep of the store failed", "err", err)
+			t.o.Logger.Warn("garbage collection in the object store failed", "err", err)
 			text = err.Error()
 		}
 		t.mu.Lock()

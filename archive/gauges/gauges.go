@@ -21,11 +21,11 @@ func (Collector) Describe(chan<- *prometheus.Desc) {}
 func (report Collector) Collect(out chan<- prometheus.Metric) {
 	a, g := report(), gauges(out)
 	if a.Store != "" {
-		g.set("archive_halted", "1 if the broker may not write to its store.", oneIf(a.Halted != ""))
+		g.set("archive_halted", "1 if the broker may not write to its object store.", oneIf(a.Halted != ""))
 		g.exportTopics(a)
 	}
 	if b := a.Backups; b != nil {
-		g.set("backup_sweep_failing", "1 if the last sweep failed.", oneIf(b.SweepError != ""))
+		g.set("backup_sweep_failing", "1 if the last garbage collection failed.", oneIf(b.SweepError != ""))
 		g.set("archive_check_failing", "1 if the last search for lost objects failed.", oneIf(b.CheckError != ""))
 	}
 	if b := a.Backups; b != nil && b.CheckedMs > 0 {
@@ -69,7 +69,7 @@ func (g gauges) exportTopics(a private.Archive) {
 		}
 	}
 	var (
-		archived = byTopic("bytes", "Bytes of a topic in the store.")
+		archived = byTopic("bytes", "Bytes of a topic in the object store.")
 		local    = byTopic("local_bytes", "Bytes on disk of the archived partitions that this broker leads.")
 		lag      = byTopic("lag_bytes", "Bytes of those partitions that are not archived yet.")
 		due      = byTopic("lag_seconds", "Longest time for which an upload of those partitions has been due.")

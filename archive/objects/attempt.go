@@ -35,7 +35,9 @@ var errEnded = errors.New("cannot read more upload data: the request has ended")
 func beginAttempt(ctx context.Context, timeout time.Duration) *attempt {
 	a := &attempt{timeout: timeout}
 	a.ctx, a.cancel = context.WithCancelCause(ctx)
-	a.timer = time.AfterFunc(timeout, func() { a.cancel(fmt.Errorf("the store did not answer within %v", timeout)) })
+	a.timer = time.AfterFunc(timeout, func() {
+		a.cancel(fmt.Errorf("the object store did not answer within %v", timeout))
+	})
 	return a
 }
 

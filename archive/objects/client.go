@@ -200,7 +200,7 @@ func isValidName(name string) bool {
 func (c *Client) do(ctx context.Context, op Op, name string, request func(*attempt) error) (err error) {
 	switch {
 	case c.o.ReadOnly && (op == Put || op == Delete):
-		return fmt.Errorf("%s %s: %w: the store was opened for reading only", op, name, ErrRefused)
+		return fmt.Errorf("%s %s: %w: the object store was opened for reading only", op, name, ErrRefused)
 	case op == List && name != "" && !(strings.HasSuffix(name, "/") && isValidName(name[:len(name)-1])),
 		op != List && !isValidName(name):
 		return fmt.Errorf("%s %q: %w", op, name, errName)

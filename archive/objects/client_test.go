@@ -41,7 +41,10 @@ func TestOnlyErrorsThatMayPassAreRetried(t *testing.T) {
 		{"a lost answer", objectstest.Fault{Lose: true}, 1, 2, 1, "<nil>"},
 		{"away", objectstest.Fault{Err: objectstest.ErrAway}, 9, 3, 3, "put a.piece: the store is away"},
 		{"denied", objectstest.Fault{Err: objects.ErrDenied}, 9, 1, 1, "put a.piece: access denied"},
-		{"hangs", objectstest.Fault{Delay: time.Hour}, 9, 3, 3, "put a.piece: the store did not answer within 20s"},
+		{
+			"hangs", objectstest.Fault{Delay: time.Hour}, 9, 3, 3,
+			"put a.piece: the object store did not answer within 20s",
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m, registry, seen := objectstest.NewMemory(), prometheus.NewRegistry(), atomic.Int32{}

@@ -158,7 +158,7 @@ func (s *step) planMovesIfNeeded() {
 		}
 		s.Paused = cmp.Or(s.describeFirstBrokerIn(starting),
 			"its replicas have no other broker with room in a fitting rack, "+
-				"too few in-sync replicas to copy from, or a store that does not answer")
+				"too few in-sync replicas to copy from, or an object store that does not answer")
 	}
 	if len(s.running) > 0 {
 		return

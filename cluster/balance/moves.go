@@ -141,7 +141,7 @@ func (s *step) whyNotMovable(m move, measures controller.Measures) string {
 		s.store = new(s.StoreAnswers())
 	}
 	if !*s.store {
-		return "the store does not answer"
+		return "the object store does not answer"
 	}
 	return ""
 }

@@ -10,7 +10,8 @@ func (im *Image) setStoreOwnership(c SetClaim) (Delta, error) {
 	now := im.archives.claim
 	switch {
 	case now != c.Previous:
-		return Delta{}, refuse("stale ownership: the claim on the store has changed: it is in generation %d", now.Generation)
+		return Delta{}, refuse("stale ownership: the claim on the object store has changed: it is in generation %d",
+			now.Generation)
 	case c.Claim.State == ClaimNone || c.Claim.Generation < max(1, now.Generation):
 		return Delta{}, refuse("a claim of generation %d cannot follow one of %d", c.Claim.Generation, now.Generation)
 	case now.State == ClaimReleased && c.Claim.Generation == now.Generation:
@@ -56,7 +57,8 @@ func (im *Image) updateArchiveChecksum(change uint64) {
 
 func (im *Image) commitArchives(c CommitArchives) (Delta, error) {
 	if im.archives.claim != (Claim{ClaimHeld, c.Generation}) {
-		return Delta{}, refuse("cannot commit uploads: the cluster does not hold the store in generation %d", c.Generation)
+		return Delta{}, refuse("cannot commit uploads: the cluster does not hold the object store in generation %d",
+			c.Generation)
 	}
 	var refused error
 	edit := pointerEdit{im: im}
@@ -128,7 +130,7 @@ func (im *Image) topicOfPartition(id PartitionID) (*Topic, error) {
 
 func (im *Image) adoptArchives(c AdoptArchives) (Delta, error) {
 	if now := im.archives.claim; now.Generation != c.Generation || now.State != ClaimPending && now.State != ClaimHeld {
-		return Delta{}, refuse("the cluster has no claim on the store in generation %d", c.Generation)
+		return Delta{}, refuse("the cluster has no claim on the object store in generation %d", c.Generation)
 	}
 	var d Delta
 	at := map[uuid.UUID]int{}

@@ -61,7 +61,7 @@ func TestCommitIsTheFence(t *testing.T) {
 			clearing.Pointer = Pointer{}
 			r.must(r.commit(clearing))
 		},
-		"does not hold the store": func(r archiveRig, _ *ArchiveCommit) { r.must(ReleaseClaim{}) },
+		"does not hold the object store": func(r archiveRig, _ *ArchiveCommit) { r.must(ReleaseClaim{}) },
 		"store in generation 1": func(r archiveRig, _ *ArchiveCommit) {
 			r.must(SetClaim{Claim{ClaimHeld, 1}, Claim{ClaimHeld, 2}})
 		},

@@ -135,7 +135,7 @@ func (e *AwaitsArchiveError) Error() string {
 	text := fmt.Sprintf("the leader's log ends at offset %d and must first catch up with the archive, which ends at %d",
 		e.End, e.ArchiveEnd)
 	if e.Unclaimed {
-		text = "the cluster was recovered, and the store may have records that this leader lacks"
+		text = "the cluster was recovered, and the object store may have records that this leader lacks"
 	}
 	if e.Err != nil {
 		text += ": " + e.Err.Error()

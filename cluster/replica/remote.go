@@ -88,6 +88,6 @@ func (e *RemoteError) Error() string { return fmt.Sprintf("read the archive: %v"
 func (e *RemoteError) Unwrap() error { return e.Err }
 
 var (
-	errNoStore         = errors.New("the records are only in the store, and karst.store is not set")
-	errTooManySearches = errors.New("ListOffsets is overloaded: too many searches by time wait for the store")
+	errNoStore         = errors.New("the records are only in the object store, and karst.store is not set")
+	errTooManySearches = errors.New("ListOffsets is overloaded: too many searches by time wait for the object store")
 )

@@ -88,7 +88,7 @@ func TestBackupCommandsSayWhatClientsSee(t *testing.T) {
 	w.says(restore+" --as noon", 0, `noon .* done`)
 	w.check(w.write("noon")) // at once
 	w.hasRecords("noon", 30+20+1)
-	w.says("backup status --wait", 0, `topic noon from point `+first+`: DONE`)
+	w.says("backup status --wait", 0, `topic noon from backup `+first+`: DONE`)
 	w.says("backup cancel --yes", exit.NotFound)
 	w.says("backup restore --topic nosuch", exit.NotFound)
 	w.says("backup restore --topic orders --as old --at 2001-01-01", exit.NotFound)
@@ -202,7 +202,7 @@ func TestBackupCommandsWithoutAStore(t *testing.T) {
 		"backup status", "backup list", "backup create", "backup create --dry-run", "backup verify", "backup delete p --yes",
 		"backup restore", "backup restore --take-over", "store status", "store check", "store claim",
 	} {
-		w.says(line, exit.Precondition, `no store`, `--store`)
+		w.says(line, exit.Precondition, `no object store`, `--store`)
 	}
 	w.says("topic describe t -o json", 0, `"archive": null`)
 	for line, want := range map[string]string{
@@ -220,7 +220,7 @@ func TestBackupCommandsWithoutAStore(t *testing.T) {
 		"backup list --from /mnt/karst":                   "file:///mnt/karst",
 		"backup list --from=":                             "--from is empty",
 		"backup list --set karst.store.region=x":          "need --from",
-		"backup delete":                                   "missing the point",
+		"backup delete":                                   "missing the backup's name",
 	} {
 		w.says(line, exit.Usage, want)
 	}

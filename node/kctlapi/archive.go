@@ -183,7 +183,7 @@ func (h *Handlers) cancelRestore(ctx context.Context, q private.CancelRestoreReq
 func (h *Handlers) withStore(work func(*Archive) error) private.Failure {
 	if h.o.Archive == nil {
 		return storeFailure(archive.Refusedf(
-			"broker %d has no store: start every broker with the same --store (karst.store)", h.o.ID))
+			"broker %d has no object store: start every broker with the same --store (karst.store)", h.o.ID))
 	}
 	return storeFailure(work(h.o.Archive))
 }
@@ -207,7 +207,7 @@ func (h *Handlers) checkController() error {
 	}
 	support := h.o.Cluster.Support()
 	if have := support.InForce(h.o.Quorum.Image()); have < need {
-		return &metadata.LevelError{Feature: "the store", Need: need, Have: have, HeldBy: support.Below(need)}
+		return &metadata.LevelError{Feature: "the object store", Need: need, Have: have, HeldBy: support.Below(need)}
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func hideLogs(a *private.Logs, who caller) {
 		if !who.May(acl.DescribeConfigs, kind, name) || !who.Sees(kind, name) {
 			a.Settings[i] = private.Setting{
 				Resource: "a setting", Name: private.Hidden, Reason: "in settings that you may not describe",
-				Fix: "ask a user who has that right",
+				Fix: "ask a user who has that permission",
 			}
 		}
 	}

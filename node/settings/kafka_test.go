@@ -263,7 +263,7 @@ func TestSettingsThatMisplaceClientsOrDataAreRefused(t *testing.T) {
 		"advertised.listeners=PLAINTEXT://_{HOSTNAME_COMMAND}:1": "_{HOSTNAME_COMMAND} is not expanded",
 		"advertised.listeners=PLAINTEXT://<your-ip>:1":           "<your-ip> is not expanded",
 		"karst.delete.grace=60000":                               "cannot be restored",
-		"remote.log.storage.system.enable=true":                  "there is no store",
+		"remote.log.storage.system.enable=true":                  "there is no object store",
 		"log.retention.hours.per.topic=audit:9000":               "set retention.ms",
 		"zookeeper.connect=z\ndefault.replication.factor=3":      "karst.bootstrap.expect=3",
 		"zookeeper.connect=z\nbroker.id=2":                       "karst.join=",

@@ -81,7 +81,7 @@ func (l *outdatedReview) ignoreTiering() {
 			continue
 		case (name == tieringOption || name == "karst.backup") && l.isTrue(name):
 			l.reportMisreadValue(config.Outdated{
-				Name: name, Reason: "there is no store, so all records stay on the local disks",
+				Name: name, Reason: "there is no object store, so all records stay on the local disks",
 				Fix: "set karst.store (--store), or write " + name + "=false",
 			})
 			l.rewrite(name, "false")

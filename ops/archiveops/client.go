@@ -23,7 +23,7 @@ import (
 // ErrUnsupported means that the brokers are Apache Kafka, or Karst brokers at cluster level 2 or
 // less.
 var ErrUnsupported error = &fault.Error{
-	Kind: fault.Precondition, Text: "this cluster has no store and no backups",
+	Kind: fault.Precondition, Text: "this cluster has no object store and no backups",
 	Advice: "they need Karst at cluster level 3; `kctl cluster status` shows the level",
 }
 
@@ -131,7 +131,7 @@ func refusalError(f private.Failure) error {
 	case kerr.PolicyViolation, kerr.InvalidRequest:
 		err.Kind = fault.Precondition
 	default:
-		err.Advice = "`kctl store check` tries the store from every broker"
+		err.Advice = "`kctl store check` tries the object store from every broker"
 	}
 	return err
 }

@@ -41,7 +41,7 @@ func (d *Direct) List(ctx context.Context) ([]private.Point, error) {
 	}
 	owner, err := stored.ReadOwner(ctx, d.store)
 	if err == nil && owner == (archive.Owner{}) {
-		return nil, &fault.Error{Kind: fault.NotFound, Text: "no cluster has used this store", Advice: checkFrom}
+		return nil, &fault.Error{Kind: fault.NotFound, Text: "no cluster has used this object store", Advice: checkFrom}
 	}
 	return nil, storeFault(err)
 }

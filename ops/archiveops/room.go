@@ -104,6 +104,6 @@ func tooLarge(need, free int64, where string) error {
 			humanize.Size(need), where, humanize.Size(free)),
 		Advice: "a full disk stops producers, so make room; or add --force if it needs less, " +
 			"as with --exact or on a file system that compresses. " +
-			"Tiered topics need little room if the brokers have a store of their own",
+			"Tiered topics need little room if the brokers have an object store of their own",
 	}
 }

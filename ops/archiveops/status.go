@@ -15,7 +15,7 @@ import (
 
 // ErrNoStore means that no broker has a store.
 var ErrNoStore error = &fault.Error{
-	Kind: fault.Precondition, Text: "this cluster has no store",
+	Kind: fault.Precondition, Text: "this cluster has no object store",
 	Advice: "start every broker with the same --store, such as s3://BUCKET/PREFIX or file:///DIR",
 }
 

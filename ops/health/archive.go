@@ -49,18 +49,19 @@ func ArchiveChecks() []Check {
 		return pauseIf(b != nil && b.Enabled && b.LastGoodMs < 0)
 	}
 	return []Check{
-		check("store-missing", "brokers that lack the store which others have", storeMissing),
-		lasting("store-halted", "brokers that may not write to their store", storeHalted),
+		check("store-missing", "brokers that lack the object store which others have", storeMissing),
+		lasting("store-halted", "brokers that may not write to their object store", storeHalted),
 		lasting("upload-failing", "partitions whose uploads fail", uploadsFailing),
 		check("upload-behind", "uploads that have been due for more than five minutes", uploadsBehind),
-		check("archive-lost", "records that the store has lost, and that no broker has uploaded again", archiveLost),
+		check("archive-lost", "records that the object store has lost, and that no broker has uploaded again",
+			archiveLost),
 		lasting("archive-unchecked", "the search for lost objects fails", archiveUnchecked),
 		check("backup-damaged", "backups that lack objects", backupRule(backupDamaged)),
 		lasting("backup-differs", "brokers that lack the karst.backup=true of others", backupDiffers),
 		overdue,
 		check("backup-failing", "the last backup failed or is partial", backupRule(backupFailing)),
 		check("backup-unencrypted", "backups that hold password hashes in the clear", backupRule(backupUnencrypted)),
-		check("sweep-failing", "objects that are no longer needed stay in the store", backupRule(sweepFailing)),
+		check("sweep-failing", "objects that are no longer needed stay in the object store", backupRule(sweepFailing)),
 		check("restore-unfinished", "a restore that runs or has failed", restoreUnfinished),
 	}
 }
@@ -71,7 +72,7 @@ func storeMissing(s *Snapshot) (out []Finding) {
 		if r.Store == "" && store != "" {
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(r.Broker),
-				Evidence: "has no store, so it neither uploads nor reads archived records",
+				Evidence: "has no object store, so it neither uploads nor reads archived records",
 				Fix:      "start it with --store " + humanize.ShellWord(store),
 			})
 		}
@@ -90,8 +91,8 @@ func storeHalted(s *Snapshot) (out []Finding) {
 				fix = "`kctl backup restore --take-over` begins it again; to go on without those backups, " +
 					"give the brokers an empty prefix as karst.store, and claim that"
 			} else if b := s.Archive.Backups(); b != nil && b.Emptied {
-				fix = "if this is the right store and it was emptied, `kctl store claim --yes` uploads again what the " +
-					"disks have; otherwise mount the directory, or correct karst.store"
+				fix = "if this is the right object store and it was emptied, `kctl store claim --yes` uploads again " +
+					"what the disks have; otherwise mount the directory, or correct karst.store"
 			}
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(r.Broker), Fix: fix,
@@ -141,7 +142,7 @@ func archiveUnchecked(s *Snapshot) []Finding {
 	}
 	return []Finding{{
 		Severity: Warning, Subject: "store", Fix: checkStore,
-		Evidence: "it is unknown whether it has all objects: " + b.CheckError,
+		Evidence: "it is unknown whether the object store has all objects: " + b.CheckError,
 	}}
 }
 
@@ -203,7 +204,7 @@ func uploadsBehind(s *Snapshot) []Finding {
 			return ""
 		}
 		return fmt.Sprintf("an upload of topic %s has been due for %s", t.Name, millisText(t.LagMs))
-	}, "raise remote.log.manager.copy.max.bytes.per.second, or look at the network to the store")
+	}, "raise remote.log.manager.copy.max.bytes.per.second, or look at the network to the object store")
 }
 
 // findingPerBroker makes one finding for each broker, about the first topic for which the function
@@ -251,7 +252,8 @@ func backupOverdue(b *private.BackupStatus, now time.Time) Finding {
 	case !b.Enabled, b.LastGoodMs == 0 && b.DamagedBackups > 0: // backupDamaged reports the latter
 		return Finding{}
 	case b.LastGoodMs < 0:
-		f.Evidence, f.Fix = "the age of the last one is unknown: the controller has not checked the store", checkStore
+		f.Evidence = "the age of the last one is unknown: the controller has not checked the object store"
+		f.Fix = checkStore
 	case b.LastGoodMs == 0 && len(b.Failed) > 0:
 		f.Severity, f.Evidence = Critical, "there is no complete backup, and the last attempt gave none"
 	case b.LastGoodMs == 0:
@@ -294,7 +296,7 @@ func sweepFailing(b *private.BackupStatus, _ time.Time) Finding {
 	if b.SweepError == "" {
 		return Finding{}
 	}
-	return Finding{Severity: Warning, Evidence: "the last sweep failed: " + b.SweepError, Fix: checkStore}
+	return Finding{Severity: Warning, Evidence: "the last garbage collection failed: " + b.SweepError, Fix: checkStore}
 }
 
 func restoreUnfinished(s *Snapshot) []Finding {

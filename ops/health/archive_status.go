@@ -125,7 +125,7 @@ func (a Archive) Summary(now time.Time) string {
 		return ""
 	}
 	archived, u := a.Total()
-	return fmt.Sprintf("store %s: %s; last good backup: %s",
+	return fmt.Sprintf("object store %s: %s; last good backup: %s",
 		a.Store(), UploadText(archived, u), LastBackupText(a.Backups(), now))
 }
 

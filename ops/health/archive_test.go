@@ -30,7 +30,9 @@ func backedUp(change func(*private.BackupStatus)) fault {
 }
 
 var archiveFaults = []example{
-	{"store-missing", "critical broker 2: has no store", false, reported(func(r *private.Archive) { r.Store = "" })},
+	{"store-missing", "critical broker 2: has no object store", false, reported(func(r *private.Archive) {
+		r.Store = ""
+	})},
 	{"store-halted", "local segments: why", false, reported(func(r *private.Archive) { r.Halted = "why" })},
 	{"upload-failing", "warning broker 2: topic t: 403 (and 1 more)", false, reported(func(r *private.Archive) {
 		r.Topics[0].Error = "403"
@@ -121,7 +123,7 @@ func TestSumThatLacksALeaderIsUnknown(t *testing.T) {
 	} {
 		s := sound()
 		c.cause(s)
-		if s.Archive.Summary(s.Taken) != "store s3://b/p: "+c.want {
+		if s.Archive.Summary(s.Taken) != "object store s3://b/p: "+c.want {
 			t.Errorf("%s: %s", c.name, s.Archive.Summary(s.Taken))
 		}
 		for _, topic := range s.Archive.Topics() { // it is the only one

@@ -65,11 +65,11 @@ func ruleOf(part failing.Part) partRule {
 	case failing.Scrubber:
 		return warns("checksums are not verified, so damage stays unnoticed")
 	case failing.Uploads:
-		return warns("records are not uploaded to the store", "upload-failing", "store-halted")
+		return warns("records are not uploaded to the object store", "upload-failing", "store-halted")
 	case failing.Backups:
 		return warns("no complete backup is made", "backup-failing")
 	case failing.Sweep:
-		return warns("objects that nothing needs stay in the store", "sweep-failing")
+		return warns("objects that nothing needs stay in the object store", "sweep-failing")
 	case failing.Mirrors:
 		return warns("a mirror does not follow its source", "mirror-source-down", "mirror-stalled")
 	case failing.Certificates:

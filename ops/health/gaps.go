@@ -27,7 +27,7 @@ func (g Gap) Finding() Finding {
 		ID: NotChecked, Severity: Warning, Subject: g.What, Evidence: g.Why, Fix: "remove the cause and check again",
 	}
 	if g.Excused {
-		f.Severity, f.Fix = Info, "nothing has failed; check again with more rights, or after an upgrade"
+		f.Severity, f.Fix = Info, "nothing has failed; check again with more permissions, or after an upgrade"
 	}
 	return f
 }

@@ -99,7 +99,7 @@ func replicasAhead(s *Snapshot) []Finding {
 
 func leadersBehindArchive(s *Snapshot) []Finding {
 	return s.logsOfKind(private.LogAwaits, func(_ int32, l private.Log) Finding {
-		fix := "nothing while the store answers; `kctl store check` shows why it does not"
+		fix := "nothing while the object store answers; `kctl store check` shows why it does not"
 		if needsOwnership(l.Reason) {
 			fix = claimStore
 		}

@@ -36,7 +36,7 @@ func MirrorChecks() []Check {
 		check("mirror-missed-records", "records that the source deleted before they were copied", eachTopic(mirrorMissed)),
 		check("mirror-deletion-pending", "settings and trims at the source that will delete mirrored records",
 			eachTopic(mirrorDeletionPending)),
-		check("mirror-rights-missing", "rights that a mirror lacks at its source", mirrorPermissionsMissing),
+		check("mirror-rights-missing", "permissions that a mirror lacks at its source", mirrorPermissionsMissing),
 		check("mirror-schemas-differ", "mirrors whose records are decoded by other schemas here", mirrorOtherSchemas),
 		check("mirror-filter-unresolved", "filters of mirrors that are empty or unresolved", mirrorFilterFaults),
 		check("mirror-token-url", "mirrors that fetch tokens from a URL which is not allowed", mirrorTokenURL),

@@ -21,7 +21,7 @@ func securityChecks() []Check {
 		securityCheck("token-unverified", "OAuth tokens whose signature, issuer or audience is not checked",
 			tokensUnverified),
 		securityCheck("no-authorizer", "users log in, or ACLs are stored, but no ACL is enforced", noAuthorizer),
-		securityCheck("allow-everyone", "settings and ACLs that give rights to everybody", allowEveryone),
+		securityCheck("allow-everyone", "settings and ACLs that give permissions to everybody", allowEveryone),
 		{"group-acls-ignored", "ACLs of groups that a broker does not apply", Logs, groupACLsIgnored, nil},
 		securityCheck("cluster-port-plain", "the cluster port takes connections without a certificate", clusterPortPlain),
 		securityCheck("no-gossip-key", "gossip is neither encrypted nor authenticated", noGossipKey),
@@ -149,7 +149,7 @@ func allowEveryone(s *private.Security) []weakness {
 		weaknessIf(s.AnonymousSuper, "User:ANONYMOUS is a super user: clients without a login may do everything",
 			"move those clients to logins, then remove it from super.users"),
 		weaknessIf(s.OpenACLs > 0, "an ACL lets User:* or User:ANONYMOUS change the cluster",
-			"find it with `kctl acl list`, and give the right to named users instead"))
+			"find it with `kctl acl list`, and give the permission to named users instead"))
 }
 
 // allHosts is a placeholder in a fix's text. It is replaced later by the host names of all brokers,

@@ -200,7 +200,7 @@ func TestRestoreOfAnOldPoint(t *testing.T) {
 
 	s := startSiteOn(t, nil, 1, karsttest.Clock(func() time.Time { return time.Now().Add(age) }),
 		karsttest.Setting("offsets.retention.check.interval.ms", "20"))
-	s.refusesRestore(private.RestoreRequest{}, "has no store")
+	s.refusesRestore(private.RestoreRequest{}, "has no object store")
 	s.wantNote(s.restore(private.RestoreRequest{From: old.where["karst.store"]}).Notes, "added to retention.ms")
 	if ms, _ := strconv.ParseInt(s.settingOf("t", "retention.ms"), 10, 64); ms < (age + time.Hour).Milliseconds() {
 		t.Errorf("retention.ms is %d", ms)

@@ -75,7 +75,7 @@ func TestStoreCheckSaysWhatIsMissing(t *testing.T) {
 		t.Errorf("the checks have left %v", left)
 	}
 	s.Must(s.store.Delete(s.Ctx(), append(s.list("topics/"), "owner")...)) // as in a directory that is not shared
-	says("owner: the store has no owner object")
+	says("owner: the object store has no owner object")
 }
 
 func TestSettingsForTheStoreAreRefusedOverTheWire(t *testing.T) {
@@ -88,8 +88,8 @@ func TestSettingsForTheStoreAreRefusedOverTheWire(t *testing.T) {
 		topic, setting, want string
 	}{
 		{without, "clicks", tiered, "Tiered Storage functionality is disabled"},
-		{without, "clicks", "karst.backup=true", "needs a store"},
-		{without, "", "karst.backup=true", "needs a store"},
+		{without, "clicks", "karst.backup=true", "needs an object store"},
+		{without, "", "karst.backup=true", "needs an object store"},
 		{with, "clicks", "remote.storage.enable=false", "It is invalid to disable remote storage"},
 		{with, "clicks", "cleanup.policy=compact", "only supports topics with cleanup.policy=delete"},
 		{with, "", "log.local.retention.ms=8d", "must not be more than retention.ms"},

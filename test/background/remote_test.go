@@ -102,7 +102,7 @@ func requestedBackupFails(s *site) {
 func sweepFails(s *site) {
 	store := s.startWithStore("karst.store.sweep.interval.ms=500")
 	store.SetFault(denied, objects.List)
-	s.fails("stay in the store", working)
+	s.fails("stay in the object store", working)
 	s.toldOnceBy("sweep-failing")
 	store.SetFaults(nil)
 	s.recovers()

@@ -36,7 +36,7 @@ const (
 )
 
 // errNotNow ends a pass while the archive pointers may not be those of the store.
-var errNotNow = errors.New("the cluster does not own the store yet, or is being restored")
+var errNotNow = errors.New("the cluster does not own the object store yet, or is being restored")
 
 // Options configures an Auditor.
 type Options struct {

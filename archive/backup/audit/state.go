@@ -95,7 +95,7 @@ func (a *Auditor) Lacks(p *archive.Point) (notes []private.Note) {
 	defer a.mu.Unlock()
 	if a.mu.claim != metadata.ArchivesOf(p.Image).Claim() {
 		reason := cmp.Or(a.mu.err, errors.New("the check has not ended yet"))
-		return []private.Note{{Text: "it is unknown whether the store has all objects: " + reason.Error()}}
+		return []private.Note{{Text: "it is unknown whether the object store has all objects: " + reason.Error()}}
 	}
 	needed := slices.DeleteFunc(slices.Clone(a.mu.found), func(l Loss) bool {
 		return !l.within(p.Pointer(l.Object.Partition))

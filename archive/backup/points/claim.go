@@ -36,8 +36,8 @@ func ClaimEmpty(ctx context.Context, store objects.Store, cluster uuid.UUID) err
 	}
 	switch {
 	case used && owner.Cluster == cluster:
-		return archive.Refusedf("the store is newer than the metadata of this cluster: if this one replaces a lost " +
-			"one, run kctl backup restore --take-over; if it was recovered from a copy, kctl store claim")
+		return archive.Refusedf("the object store is newer than the metadata of this cluster: if this one replaces a " +
+			"lost one, run kctl backup restore --take-over; if it was recovered from a copy, kctl store claim")
 	case used:
 		return errOwnerless
 	}
@@ -45,7 +45,8 @@ func ClaimEmpty(ctx context.Context, store objects.Store, cluster uuid.UUID) err
 }
 
 var errOwnerless = archive.Refusedf(
-	"the store has no owner object, but holds data that may be another cluster's: give this cluster an empty prefix")
+	"the object store has no owner object, but holds data that may be another cluster's: " +
+		"give this cluster an empty prefix")
 
 // ClaimPlan says what a cluster must do to become the owner of its object store again.
 type ClaimPlan struct {
@@ -98,8 +99,8 @@ func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image, tak
 		return ClaimPlan{}, errOwnerless
 	}
 	if s.clusterLacksStoredTopics(claim) {
-		return ClaimPlan{}, archive.Refusedf("this cluster has none of the topics in the store, and its backups would " +
-			"displace theirs: run kctl backup restore --take-over, or give it another prefix")
+		return ClaimPlan{}, archive.Refusedf("this cluster has none of the topics in the object store, and its " +
+			"backups would displace theirs: run kctl backup restore --take-over, or give it another prefix")
 	}
 	plan := ClaimPlan{Previous: owner, Next: archive.Owner{Cluster: im.ClusterID(), Generation: s.generation + 1}}
 	parent := lastOwnGeneration(im)
@@ -108,8 +109,8 @@ func PlanClaim(ctx context.Context, store objects.Store, im *metadata.Image, tak
 	}
 	plan.Origin = archive.Continuing(plan.Next.Generation, parent)
 	if overtaken {
-		plan.Notes = append(plan.Notes, private.Note{Text: fmt.Sprintf("cluster %s loses the store: it makes no more "+
-			"uploads and backups, and its tiered records are deleted when its backups expire", owner.Cluster)})
+		plan.Notes = append(plan.Notes, private.Note{Text: fmt.Sprintf("cluster %s loses the object store: it makes "+
+			"no more uploads and backups, and its tiered records are deleted when its backups expire", owner.Cluster)})
 	}
 	return plan, s.planPointerChanges(ctx, &plan)
 }
@@ -248,12 +249,12 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 	}
 	if cleared > 0 {
 		plan.Notes = append(plan.Notes, private.Note{
-			Text: fmt.Sprintf("the store lacks the backups of %d partitions; they are uploaded again", cleared),
+			Text: fmt.Sprintf("the object store lacks the backups of %d partitions; they are uploaded again", cleared),
 		})
 	}
 	if lacking > 0 {
-		plan.Notes = append(plan.Notes, private.Note{Text: fmt.Sprintf("the store lacks tiered records of %d partitions; "+
-			"those that the disks have are uploaded again, and kctl doctor names the rest", lacking)})
+		plan.Notes = append(plan.Notes, private.Note{Text: fmt.Sprintf("the object store lacks tiered records of %d "+
+			"partitions; those that the disks have are uploaded again, and kctl doctor names the rest", lacking)})
 	}
 	plan.Notes = append(plan.Notes, s.notesOnMissingTopics()...)
 	return nil
@@ -291,8 +292,8 @@ func (s *storeInventory) newestWhole(ctx context.Context, id metadata.PartitionI
 		if metadata.ArchivesOf(s.im).Claim().State == metadata.ClaimHeld && !s.ahead && s.onlyUpTo == 0 {
 			return known, nil // the pointer is current; the audit mends what it can, and names the rest
 		}
-		return best, archive.Refusedf("the store lacks %s or its pieces, which hold the tiered records of %s-%d: "+
-			"bring them back, or give them up by turning the topic's tiering off",
+		return best, archive.Refusedf("the object store lacks %s or its data objects, which hold the tiered records "+
+			"of %s-%d: bring them back, or give them up by turning the topic's tiering off",
 			archive.CatalogKey(id, known.Catalog), t.Name, id.Partition)
 	}
 	return best, nil

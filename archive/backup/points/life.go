@@ -37,7 +37,7 @@ type Silence struct {
 }
 
 // ErrAlive means that a cluster has given a sign of life.
-var ErrAlive = errors.New("the owner of the store is alive")
+var ErrAlive = errors.New("the owner of the object store is alive")
 
 // WatchOwner returns ErrAlive as soon as the store's sign of life changes. It returns at once if
 // the store has no sign, or still has that of earlier, which may be nil.

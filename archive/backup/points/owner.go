@@ -51,12 +51,12 @@ func Seize(ctx context.Context, store objects.Store, previous, next archive.Owne
 		return err
 	case owner == next:
 	case owner != previous:
-		err = archive.Refusedf("cluster %s has just claimed the store", owner.Cluster)
+		err = archive.Refusedf("cluster %s has just claimed the object store", owner.Cluster)
 	case rival != "":
 		// Keep the flag objects of this cluster's earlier tries, because those tries' PUTs of the owner
 		// object may still take effect.
 		flags, err = flags[:1], archive.Refusedf(
-			"another cluster is claiming the store; if there is none, delete the object %s", rival)
+			"another cluster is claiming the object store; if there is none, delete the object %s", rival)
 	default:
 		if err := store.Put(ctx, archive.OwnerKey, objects.Bytes(next.Encode())); err != nil {
 			return err
@@ -68,7 +68,7 @@ func Seize(ctx context.Context, store objects.Store, previous, next archive.Owne
 
 // Occupied reports whether the store has a piece, a catalog or a backup below dir.
 func Occupied(ctx context.Context, store objects.Store, dir string) (bool, error) {
-	found := errors.New("the store is not empty")
+	found := errors.New("the object store is not empty")
 	err := Walk(ctx, store, dir, func(archive.Key, int64) error { return found })
 	if errors.Is(err, found) {
 		return true, nil

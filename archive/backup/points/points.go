@@ -203,7 +203,9 @@ func Describe(h archive.PointHead) private.Point {
 	case h.Lagging > 0:
 		p.Lagging = []private.Note{{Text: fmt.Sprintf("partitions that lack their newest records: %d", h.Lagging)}}
 	case h.Partial:
-		p.Lagging = []private.Note{{Text: "transactions ended while it was cut, or it needs objects that were lost"}}
+		p.Lagging = []private.Note{{
+			Text: "transactions ended while its end offsets were chosen, or it needs objects that were lost",
+		}}
 	}
 	return p
 }
@@ -220,5 +222,5 @@ func ParseName(text string) (metadata.ObjectName, error) {
 
 // NoSuch returns the *archive.UnknownError for a backup that does not exist.
 func NoSuch(name string) error {
-	return archive.Unknownf("the store has no backup %q; kctl backup list shows the names", name)
+	return archive.Unknownf("the object store has no backup %q; kctl backup list shows the names", name)
 }

@@ -29,13 +29,13 @@ const stepCopy = "copying records"
 func describe(step plan.Step, whole bool) string {
 	switch step {
 	case plan.Seize:
-		return "taking the store over"
+		return "taking the object store over"
 	case plan.AwaitCopies:
 		return stepCopy
 	case plan.Drain, plan.AwaitSyncs:
 		return "syncing the replicas"
 	case plan.WritePoint:
-		return "writing the first point"
+		return "writing the first backup"
 	}
 	if step == plan.Open && !whole {
 		return "committing group offsets"
@@ -202,7 +202,7 @@ func (a *attempt) takeOverStore(ctx context.Context) error {
 		return err
 	}
 	if owner != mine && owner.Generation >= mine.Generation {
-		return archive.Refusedf("cluster %s has taken the store over meanwhile", owner.Cluster)
+		return archive.Refusedf("cluster %s has taken the object store over meanwhile", owner.Cluster)
 	}
 	if err := points.Seize(ctx, src.store, owner, mine); err != nil {
 		return err

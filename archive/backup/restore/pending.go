@@ -61,7 +61,7 @@ func (s *Service) pendingStart(q private.RestoreRequest) *pendingStart {
 		return p
 	}
 	p := &pendingStart{done: make(chan struct{})}
-	p.step.Store(new("reading the store"))
+	p.step.Store(new("reading the object store"))
 	abandoned, abandon := context.WithCancel(context.Background())
 	p.abandon = time.AfterFunc(abandonAfter, func() {
 		abandon()

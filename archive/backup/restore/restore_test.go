@@ -339,7 +339,7 @@ func TestTakeOverYieldsToAClusterThatWasFaster(t *testing.T) {
 		rival := archive.Owner{Cluster: uuid.UUID{0xc}, Generation: 2}.Encode()
 		r.store.SetRaw(archive.OwnerKey, rival)
 		r.store.SetFaults(nil)
-		wantNote(t, r.settle(private.RestoreFailed).Errors, "has taken the store over")
+		wantNote(t, r.settle(private.RestoreFailed).Errors, "has taken the object store over")
 		if !slices.Equal(r.store.Raw(archive.OwnerKey), rival) {
 			t.Error("the other cluster's owner object was overwritten")
 		}

@@ -211,8 +211,8 @@ func (a *attempt) withWayOn(err error) error {
 	if a.first.Generation == 0 {
 		return fmt.Errorf("%w; %s", err, resume)
 	}
-	return fmt.Errorf("%w; to get all that the store still has, run `kctl backup cancel --yes` and repeat the take-over "+
-		"with --partial. If the plan leaves nothing behind, %s", err, resume)
+	return fmt.Errorf("%w; to get all that the object store still has, run `kctl backup cancel --yes` and repeat the "+
+		"take-over with --partial. If the plan leaves nothing behind, %s", err, resume)
 }
 
 // failIfPermanent marks the restore as failed if no retry can mend err. topic is the topic that the

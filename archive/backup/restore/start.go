@@ -75,7 +75,7 @@ func (s *Service) begin(ctx context.Context, q private.RestoreRequest, report fu
 			_, err = s.decide(ctx, in, true) // other refusals need not wait for the owner
 		}
 		if err == nil {
-			report("watching whether the store's owner still runs, for up to 30 s; --owner-is-gone skips that")
+			report("watching whether the object store's owner still runs, for up to 30 s; --owner-is-gone skips that")
 			err = s.checkOwnerIsGone(ctx, owner, &in)
 		}
 		if err != nil {

@@ -37,8 +37,9 @@ func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in 
 	}
 	silence, err := points.WatchOwner(ctx, s.o.Store, s.silence.Load())
 	if errors.Is(err, points.ErrAlive) {
-		return archive.Refusedf("cluster %s owns the store and is running. Stop it first, or add --owner-is-gone to "+
-			"take the store from it. For a drill, use --from on brokers that lack this store", owner.Cluster)
+		return archive.Refusedf("cluster %s owns the object store and is running. Stop it first, or add "+
+			"--owner-is-gone to take over from it. For a drill, use --from on brokers "+
+			"that lack this object store", owner.Cluster)
 	} else if err != nil {
 		return err
 	}

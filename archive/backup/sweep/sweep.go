@@ -22,7 +22,9 @@ import (
 )
 
 // ErrRestoring stops garbage collection during a restore, because the restore may read any backup.
-var ErrRestoring error = &archive.RefusedError{Reason: "nothing in the store is deleted while a restore is under way"}
+var ErrRestoring error = &archive.RefusedError{
+	Reason: "nothing in the object store is deleted while a restore is under way",
+}
 
 // Options configures a Sweeper.
 type Options struct {
@@ -160,7 +162,7 @@ func (s *Sweeper) checkMayDelete(ctx context.Context, generation uint32) (*metad
 		return nil, ErrRestoring
 	}
 	if generation != 0 && metadata.StampOf(im).Generation != generation {
-		return nil, archive.Refusedf("the ownership of the store changed during the sweep")
+		return nil, archive.Refusedf("the ownership of the object store changed during garbage collection")
 	}
 	return im, stored.CheckOwner(ctx, s.o.Store, im)
 }

@@ -69,7 +69,7 @@ func TestSweepKeepsEverythingWhenInDoubt(t *testing.T) {
 			p := w.newPoint()
 			p.Cluster = w.newID()
 			w.land(p)
-		}, "also uses this store"},
+		}, "also uses this object store"},
 		"disks restored from a snapshot": {func(w *world, _ *archive.Point) {
 			w.im = w.history[2]
 		}, "newer than the metadata"},

@@ -268,7 +268,7 @@ func (b *Bucket) translateError(err error) error {
 	case e.Code == "InvalidAccessKeyId" || e.Code == "SignatureDoesNotMatch":
 		return refused("the access key or its secret is wrong (%s)", e.Code)
 	case e.Code == "RequestTimeTooSkewed":
-		return refused("this machine's clock is too far from the store's (%s)", e.Code)
+		return refused("this machine's clock is too far from the object store's (%s)", e.Code)
 	case e.Region != "" && e.Region != b.region && e.StatusCode < http.StatusInternalServerError:
 		return refused("the bucket is not in %s; set karst.store.region=%s", b.region, e.Region)
 	case e.Code == minio.AccessDenied || e.StatusCode == http.StatusForbidden:

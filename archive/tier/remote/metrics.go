@@ -19,8 +19,9 @@ func newMetrics(registry prometheus.Registerer, r *Reader) *metrics {
 	}, func() float64 { return float64(r.loads.jobs()) })
 	return &metrics{
 		servedBytes: counter("served_bytes_total", "Bytes of archived records given to readers."),
-		loadedBytes: counter("loaded_bytes_total", "Bytes of archived records loaded from the store for readers."),
-		misses:      counter("misses_total", "Reads that had to wait for archived records to be loaded."),
-		failures:    counter("failures_total", "Loads of archived records that failed while a reader waited."),
+		loadedBytes: counter("loaded_bytes_total",
+			"Bytes of archived records loaded from the object store for readers."),
+		misses:   counter("misses_total", "Reads that had to wait for archived records to be loaded."),
+		failures: counter("failures_total", "Loads of archived records that failed while a reader waited."),
 	}
 }

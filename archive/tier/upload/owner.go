@@ -20,10 +20,11 @@ import (
 const recheckAfter = 12
 
 var (
-	errUnclaimed = errors.New("the cluster has not claimed the store yet, so no broker may upload to it")
+	errUnclaimed = errors.New("the cluster has not claimed the object store yet, so no broker may upload to it")
 	errReleased  = errors.New(
-		"the cluster gave up its claim on the store when it was recovered or cancelled a take-over: run kctl store claim")
-	errOwnerUnchecked = errors.New("this broker has not yet read who owns the store")
+		"the cluster gave up its claim on the object store when it was recovered or cancelled a take-over: " +
+			"run kctl store claim")
+	errOwnerUnchecked = errors.New("this broker has not yet read who owns the object store")
 )
 
 // Owner checks periodically that the object store belongs to this cluster.

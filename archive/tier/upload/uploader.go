@@ -239,7 +239,7 @@ func (u *Uploader) finishJob(ctx context.Context, v *partitionView, j *job, err 
 	}
 	u.metrics.failures.Inc()
 	if failures&(failures-1) == 0 {
-		u.o.Logger.Warn("upload to the store failed", "topic", v.topic, "partition", v.id.Partition,
+		u.o.Logger.Warn("upload to the object store failed", "topic", v.topic, "partition", v.id.Partition,
 			"failures", failures, "err", err)
 	}
 }
@@ -253,8 +253,8 @@ func newMetrics(r prometheus.Registerer) metrics {
 		return c
 	}
 	return metrics{
-		pieces:   counter("uploaded_pieces", "Pieces that this broker has uploaded, merged ones included."),
-		merges:   counter("merges", "Times that this broker has uploaded small pieces again as one."),
+		pieces:   counter("uploaded_pieces", "Data objects that this broker has uploaded, merged ones included."),
+		merges:   counter("merges", "Times that this broker has uploaded small data objects again as one."),
 		commits:  counter("commits", "Commands in which this broker has proposed the results of its uploads."),
 		failures: counter("upload_failures", "Uploads of a partition that failed."),
 	}

@@ -70,7 +70,7 @@ func (g *groupCopy) planLacking(im *metadata.Image, name string, lacking []*wire
 func keptRemark(tp group.TopicPartition, o localOffset, at int64) string {
 	if o.Inherited {
 		return fmt.Sprintf("gets no offset of %s-%d from the source and goes on at %d: that is its earlier "+
-			"offset here, or the place where the log was cut if that is lower", tp.Topic, tp.Partition, at)
+			"offset here, or the offset to which the log was truncated if that is lower", tp.Topic, tp.Partition, at)
 	}
 	return fmt.Sprintf("has no start offset of %s-%d at the source and keeps %d here, because it is unknown "+
 		"whether that was copied; delete it here if the source has removed it", tp.Topic, tp.Partition, at)

@@ -27,7 +27,7 @@ var (
 	rate     = desc("bytes_per_second", "Rate at which a mirror copies.")
 	left     = desc("left_seconds", "Time until a mirror has caught up at its present rate.")
 	unknown  = desc("lag_unknown_topics", "Topics that are being copied and whose lag is unknown.")
-	rights   = desc("missing_rights", "Rights that a mirror's user lacks at the source.")
+	rights   = desc("missing_rights", "Permissions that a mirror's user lacks at the source.")
 	uncopied = desc("uncopied_topics", "Topics that a mirror selects and cannot copy.")
 
 	lag     = desc("lag_records", "Offsets that the source has and the copy lacks.", "topic")

@@ -113,7 +113,7 @@ KCTL_SASL_PASSWORD: "@/run/karst/karst.admin.password"
   {{- end }}
 {{- end }}
 {{- if and $v.clusterTLS.issuerRef (eq (toString $v.clusterTLS.issuerRef.name) (toString $v.tls.issuerRef.name)) }}
-  {{- fail "clusterTLS.issuerRef: every server certificate of this issuer has the rights of a broker, so tls needs another one" }}
+  {{- fail "clusterTLS.issuerRef: every server certificate of this issuer has the permissions of a broker, so tls needs another one" }}
 {{- end }}
 
 {{- /* Stores may also come by extraVolumes, named in config or extraEnv. */}}
@@ -134,11 +134,11 @@ KCTL_SASL_PASSWORD: "@/run/karst/karst.admin.password"
   {{- end }}
   {{- if and (eq $index 0) (not $v.kctl.existingSecret) }}
     {{- if and $sasl (not (and $v.admin.existingSecret (include "karst.passwordMechanism" $))) }}
-      {{- fail "the drain must log in on port 9092: set admin.existingSecret and offer SCRAM or PLAIN, or set kctl.existingSecret" }}
+      {{- fail "the preStop hook must log in on port 9092: set admin.existingSecret and offer SCRAM or PLAIN, or set kctl.existingSecret" }}
     {{- else if and $tls (eq $clientAuth "required") }}
-      {{- fail "the drain needs a client certificate for port 9092: set kctl.existingSecret" }}
+      {{- fail "the preStop hook needs a client certificate for port 9092: set kctl.existingSecret" }}
     {{- else if and $tls (not (and (or $v.tls.existingSecret $v.tls.certManager) $v.tls.keys.ca)) }}
-      {{- fail "the drain must trust the certificate of port 9092: set tls with keys.ca, or kctl.existingSecret" }}
+      {{- fail "the preStop hook must trust the certificate of port 9092: set tls with keys.ca, or kctl.existingSecret" }}
     {{- end }}
   {{- end }}
 {{- end }}

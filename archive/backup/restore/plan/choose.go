@@ -23,7 +23,8 @@ func Check(q private.RestoreRequest) error {
 	case q.TakeOver && q.Topic != "":
 		reason = "--take-over restores the whole cluster, so it takes no --topic"
 	case q.TakeOver && q.From != "":
-		reason = "--from never writes to its store, so it cannot take it over: start the brokers with it as --store"
+		reason = "--from never writes to its object store, so it cannot take it over: " +
+			"start the brokers with it as --store"
 	case q.AtMs < 0 || q.Exact && q.AtMs == 0:
 		reason = "--exact needs --at, and that a time after 1970"
 	default:
@@ -66,7 +67,7 @@ func Choices(heads []archive.PointHead, q private.RestoreRequest, line archive.L
 			if q.Exact && len(choices) == 0 && next.Generation != h.Name.Generation {
 				advice := "run `kctl backup create` on its cluster, or leave --exact out"
 				if len(line) > 0 && line[0].Generation > h.Name.Generation {
-					advice = "the store has changed hands since, so none will; leave --exact out"
+					advice = "the object store has changed hands since, so none will; leave --exact out"
 				}
 				return nil, archive.Refusedf("--exact needs a backup that continues the one of %s: %s",
 					formatMillis(h.TimeMillis), advice)
@@ -89,13 +90,13 @@ func Choices(heads []archive.PointHead, q private.RestoreRequest, line archive.L
 	case q.Exact && len(usable) > 0:
 		return []Choice{{Next: next}}, nil
 	case len(usable) > 0:
-		return nil, archive.Unknownf("there is no backup up to %s: the oldest is of %s; --exact cuts it at that time",
-			formatMillis(q.AtMs), formatMillis(usable[0].TimeMillis))
+		return nil, archive.Unknownf("there is no backup up to %s: the oldest is of %s; "+
+			"--exact restores its records up to that time", formatMillis(q.AtMs), formatMillis(usable[0].TimeMillis))
 	case len(heads) > 0:
-		return nil, archive.Refusedf("the store has only partial backups, which may lack records or hold half " +
+		return nil, archive.Refusedf("the object store has only partial backups, which may lack records or hold half " +
 			"a transaction: add --partial to accept that")
 	}
-	return nil, archive.Unknownf("the store has no backup")
+	return nil, archive.Unknownf("the object store has no backup")
 }
 
 // checkNotEmptied refuses to restore a whole cluster from the newest backup if that has no topics

@@ -40,8 +40,8 @@ func (p *planner) checkLastOwner() error {
 	if slices.ContainsFunc(p.Heads, func(h archive.PointHead) bool { return h.Name.Generation > chosen.Generation }) {
 		has = "only partial backups: add --partial to restore those"
 	}
-	return archive.Refusedf("the store was taken over or claimed after its last complete backup, and its last owner "+
-		"has left %s. --point %s restores the state before",
+	return archive.Refusedf("the object store was taken over or claimed after its last complete backup, and its last "+
+		"owner has left %s. --point %s restores the state before",
 		has, archive.FormatName(chosen))
 }
 

@@ -16,7 +16,7 @@ import (
 // Command is `kctl backup`.
 func Command(s *ui.Session) *cli.Command {
 	return &cli.Command{
-		Name: "backup", Usage: "make, check and restore backups in the store",
+		Name: "backup", Usage: "make, check and restore backups in the object store",
 		Subcommands: []*cli.Command{
 			statusCommand(s),
 			listCommand(s),
@@ -63,11 +63,11 @@ func checkArguments(c *cli.Context) error {
 			least = 1
 		}
 	}
-	if err := cmdline.NeedArgs(c, least, most, "the point; `kctl backup list` shows the names"); err != nil {
+	if err := cmdline.NeedArgs(c, least, most, "the backup's name; `kctl backup list` shows the names"); err != nil {
 		return err
 	}
 	if c.NArg() > 0 && c.Args().First() == "" {
-		return exit.Usagef("the point's name is empty")
+		return exit.Usagef("the backup's name is empty")
 	}
 	for _, name := range []string{"topic", "as", "at", "point", "from"} {
 		if c.IsSet(name) && c.String(name) == "" {

@@ -14,7 +14,9 @@ import (
 
 func fromFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "from", Usage: "read the store at `URL` directly: s3://BUCKET/PREFIX or file:///DIR"},
+		&cli.StringFlag{
+			Name: "from", Usage: "read the object store at `URL` directly: s3://BUCKET/PREFIX or file:///DIR",
+		},
 		&cli.StringFlag{Name: "config", Usage: "with --from: a broker's properties `FILE`, for its karst.store.* settings"},
 		&cli.StringSliceFlag{Name: "set", Usage: "with --from: `KEY=VALUE`, such as karst.store.endpoint=URL; repeatable"},
 	}

@@ -46,7 +46,8 @@ func backupColumns(s *ui.Session) []output.Column[private.Point] {
 		{Key: "name", Head: "POINT", Doc: "its name", Value: func(p point) any { return p.Name }},
 		{Key: "time", Doc: "the moment that it restores", Value: func(p point) any { return timeOrNull(p.TimeMs) }},
 		{
-			Key: "state", Doc: "complete; partial: no consistent cut or lost objects, needs --partial; unreadable",
+			Key:   "state",
+			Doc:   "complete; partial (it is inconsistent or lacks objects, and needs --partial); unreadable",
 			Value: func(p point) any { return archiveops.PointState(p) },
 			Text:  archiveops.PointLabel,
 		},
@@ -54,13 +55,13 @@ func backupColumns(s *ui.Session) []output.Column[private.Point] {
 		count("partitions", "number of partitions", true, func(p point) int64 { return int64(p.Partitions) }),
 		size,
 		{
-			Key: "expires", Doc: "when the sweep may delete it; null: never",
+			Key: "expires", Doc: "when garbage collection may delete it; null: never",
 			Value: func(p point) any { return timeOrNull(p.ExpiresMs) },
 			Text:  func(p point) string { return expiryText(p, s.Now()) },
 		},
 		{Key: "cluster_id", Wide: true, Doc: "the cluster that made it", Value: func(p point) any { return p.ClusterID }},
 		count("generation", "rises with each claim and take-over", true, func(p point) int64 { return p.Generation }),
-		notesColumn("lagging", "what a partial point lacks", func(p point) []private.Note { return p.Lagging }),
+		notesColumn("lagging", "what a partial backup lacks", func(p point) []private.Note { return p.Lagging }),
 		{Key: "error", Head: "-", Doc: "why it is unreadable", Value: func(p point) any {
 			return output.TextOrNull(p.Error)
 		}},
@@ -86,8 +87,8 @@ func expiryText(p private.Point, now time.Time) string {
 func listCommand(s *ui.Session) *cli.Command {
 	return cmdline.Reports.Command(&cli.Command{
 		Name: "list", Usage: "list the backups, oldest first",
-		Description: cmdline.Describe("A backup is called a point. With --from, kctl reads the store itself and "+
-			"needs no cluster. It exits with 10 if a point cannot be read.",
+		Description: cmdline.Describe("The column POINT has the name of each backup. With --from, kctl reads the "+
+			"object store itself and needs no cluster. It exits with 10 if a backup cannot be read.",
 			"kctl backup list", "kctl backup list --from file:///mnt/karst -o json"),
 		Flags:  flags(fromFlags()...),
 		Action: output.Listing(s, backupColumns(s), withBackups(listBackups)),
@@ -100,23 +101,23 @@ func listBackups(s *ui.Session, c *cli.Context, from archiveops.Points) ([]priva
 		return nil, err
 	}
 	if len(points) == 0 {
-		s.Say("the store has no backups")
+		s.Say("the object store has no backups")
 	}
 	unreadable := slices.DeleteFunc(slices.Clone(points), func(p private.Point) bool { return p.Error == "" })
 	if len(unreadable) > 0 {
 		return points, &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("%d of %s cannot be read: %s",
-			len(unreadable), units.Count(len(points), "point"), unreadable[0].Error)}
+			len(unreadable), units.Count(len(points), "backup"), unreadable[0].Error)}
 	}
 	return points, nil
 }
 
 func createCommand(s *ui.Session) *cli.Command {
 	return cmdline.Changes.Command(&cli.Command{
-		Name: "create", Usage: "make a backup now, and wait until it is in the store",
+		Name: "create", Usage: "make a backup now, and wait until it is in the object store",
 		Description: cmdline.Describe("It covers the topics with karst.backup=true. It first has lost objects uploaded "+
-			"again. It exits with 7 if the point is only partial. Ctrl-C does not stop the backup.",
+			"again. It exits with 7 if the backup is only partial. Ctrl-C does not stop the backup.",
 			"kctl backup create", "kctl backup create --keep"),
-		Flags:  flags(&cli.BoolFlag{Name: "keep", Usage: "keep the point, and its records, until you delete it"}),
+		Flags:  flags(&cli.BoolFlag{Name: "keep", Usage: "keep the backup, and its records, until you delete it"}),
 		Action: output.Listing(s, backupColumns(s), withCluster(create)),
 	})
 }
@@ -153,7 +154,8 @@ func previewBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) er
 func deleteCommand(s *ui.Session) *cli.Command {
 	return cmdline.Asks.Command(&cli.Command{
 		Name: "delete", Usage: "delete a backup before it expires", ArgsUsage: "POINT",
-		Description: cmdline.Describe("The next sweep deletes the records that no topic and no other point needs.",
+		Description: cmdline.Describe("The next garbage collection deletes the records that no topic "+
+			"and no other backup needs.",
 			`kctl backup delete "$POINT" --dry-run`, `kctl backup delete "$POINT"`),
 		Flags:  flags(),
 		Action: output.Listing(s, backupColumns(s), withCluster(deleteBackup)),
@@ -166,7 +168,7 @@ func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]
 		return nil, err
 	}
 	if c.Bool("dry-run") {
-		s.Say("dry run: this point would be deleted")
+		s.Say("dry run: this backup would be deleted")
 		return []private.Point{p}, nil
 	}
 	if err := s.Confirm(c, []string{describeBackup(p, s.Now()) + " can no longer be restored"}, "delete"); err != nil {
@@ -175,14 +177,14 @@ func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]
 	if _, err = cluster.Delete(c.Context, p.Name, false); err != nil {
 		return nil, err
 	}
-	s.Say("the point is deleted")
+	s.Say("the backup is deleted")
 	return []private.Point{p}, nil
 }
 
 func describeBackup(p private.Point, now time.Time) string {
 	if p.Error != "" {
-		return "point " + p.Name
+		return "backup " + p.Name
 	}
-	return fmt.Sprintf("point %s of %s (%s)",
+	return fmt.Sprintf("backup %s of %s (%s)",
 		p.Name, units.FormatMillis(p.TimeMs), units.FormatAgo(time.UnixMilli(p.TimeMs), now))
 }

@@ -22,7 +22,7 @@ func restoreCommand(s *ui.Session) *cli.Command {
 	return cmdline.Asks.Command(&cli.Command{
 		Name: "restore", Usage: "bring back a topic, or the whole cluster",
 		Description: cmdline.Describe("A restore overwrites nothing: a topic needs a free name, and the whole cluster "+
-			"needs one without topics. It uses the newest complete point unless you choose one. The brokers do the "+
+			"needs one without topics. It uses the newest complete backup unless you choose one. The brokers do the "+
 			"work, so Ctrl-C does not stop it. The same command, or --resume, follows it, or resumes it after a failure.",
 			"kctl backup restore --topic orders --as orders-noon --at 2026-12-24T12:00Z",
 			"kctl backup restore --from file:///mnt/karst --dry-run",
@@ -30,13 +30,20 @@ func restoreCommand(s *ui.Session) *cli.Command {
 		Flags: flags(
 			&cli.StringFlag{Name: "topic", Usage: "restore only the topic `NAME` (default: the whole cluster)"},
 			&cli.StringFlag{Name: "as", Usage: "give the topic this `NAME`"},
-			&cli.StringFlag{Name: "at", Usage: "use the newest point up to `TIME`, such as 2026-01-31T14:00Z or -2h"},
-			&cli.StringFlag{Name: "point", Usage: "use the point `NAME`"},
+			&cli.StringFlag{Name: "at", Usage: "use the newest backup up to `TIME`, such as 2026-01-31T14:00Z or -2h"},
+			&cli.StringFlag{Name: "point", Usage: "use the backup `NAME`"},
 			&cli.BoolFlag{Name: "exact", Usage: "stop each partition at --at by its timestamps; this may split transactions"},
-			&cli.BoolFlag{Name: "partial", Usage: "restore all that can be read: accept a partial point, go past lost objects"},
-			&cli.BoolFlag{Name: "take-over", Usage: "become the store's owner in place of a lost cluster"},
-			&cli.BoolFlag{Name: "owner-is-gone", Usage: "with --take-over: do not look for signs of life of the store's owner"},
-			&cli.StringFlag{Name: "from", Usage: "only read another store, at `URL`, with the brokers' credentials"},
+			&cli.BoolFlag{
+				Name: "partial", Usage: "restore all that can be read: accept a partial backup, go past lost objects",
+			},
+			&cli.BoolFlag{Name: "take-over", Usage: "become the object store's owner in place of a lost cluster"},
+			&cli.BoolFlag{
+				Name:  "owner-is-gone",
+				Usage: "with --take-over: do not look for signs of life of the object store's owner",
+			},
+			&cli.StringFlag{
+				Name: "from", Usage: "only read another object store, at `URL`, with the brokers' credentials",
+			},
 			&cli.BoolFlag{Name: "resume", Usage: "go on with the restore that runs or has failed, whatever began it"},
 			&cli.BoolFlag{Name: "force", Usage: "although the records do not seem to fit on the disks"},
 			&cli.BoolFlag{Name: "no-wait", Usage: "start it and return; kctl backup status shows the outcome"}),
@@ -53,7 +60,7 @@ type restoreResult struct {
 
 func restoreColumns() []output.Column[restoreResult] {
 	return []output.Column[restoreResult]{
-		{Key: "point", Doc: "the point that is restored", Value: func(r restoreResult) any { return r.Point.Name }},
+		{Key: "point", Doc: "the backup that is restored", Value: func(r restoreResult) any { return r.Point.Name }},
 		{Key: "time", Doc: "its time", Value: func(r restoreResult) any { return timeOrNull(r.Point.TimeMs) }},
 		{Key: "store", Doc: "where it is", Value: func(r restoreResult) any { return r.Store }},
 		{Key: "status", Doc: "planned, started or done", Value: func(r restoreResult) any { return r.status }},

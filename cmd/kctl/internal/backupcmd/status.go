@@ -20,8 +20,8 @@ func statusCommand(s *ui.Session) *cli.Command {
 	return cmdline.Reports.Command(&cli.Command{
 		Name: "status", Aliases: []string{"describe"},
 		Usage: "show the age of the last good backup, and the last restore",
-		Description: cmdline.Describe("It also prints the findings of `kctl doctor` about the store, and exits with 10 "+
-			"if one is critical. With --wait, the exit status is that of the restore.",
+		Description: cmdline.Describe("It also prints the findings of `kctl doctor` about the object store, and exits "+
+			"with 10 if one is critical. With --wait, the exit status is that of the restore.",
 			"kctl backup status", "kctl backup status --wait -o json"),
 		Flags:  flags(&cli.BoolFlag{Name: "wait", Usage: "follow the last restore until it has ended"}),
 		Action: output.Report(s, statusColumns(s), withCluster(backupStatus), nil),
@@ -59,7 +59,7 @@ func statusColumns(s *ui.Session) []output.Column[health.Archive] {
 		},
 		{
 			Key: "last_good_time", Head: "LAST GOOD",
-			Doc:   "the time of the newest complete point that lacks no object; null: none, or unknown",
+			Doc:   "the time of the newest complete backup that lacks no object; null: none, or unknown",
 			Value: ofBackups(func(b *private.BackupStatus) any { return timeOrNull(b.LastGoodMs) }),
 			Text:  func(a status) string { return health.LastBackupText(a.Backups(), s.Now()) },
 		},
@@ -111,7 +111,7 @@ func restoreText(r *private.Restore, now time.Time) string {
 	if r == nil {
 		return ""
 	}
-	text := fmt.Sprintf("%s from point %s: %s", archiveops.Subject(*r), r.Point, r.State)
+	text := fmt.Sprintf("%s from backup %s: %s", archiveops.Subject(*r), r.Point, r.State)
 	if r.State == private.RestoreRunning {
 		text += ", " + archiveops.RestoreProgress(*r, now).String()
 	} else if r.EndedMs > 0 {

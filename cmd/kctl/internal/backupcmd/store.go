@@ -24,13 +24,13 @@ func StoreCommand(s *ui.Session) *cli.Command {
 			cmdline.Reports.Command(&cli.Command{
 				Name: "status", Aliases: []string{"describe"},
 				Usage: "show local and archived bytes and the upload lag of each topic",
-				Description: cmdline.Describe("It also prints the findings of `kctl doctor` about the store, and exits "+
-					"with 10 if one is critical.", "kctl store status", "kctl store status -o json"),
+				Description: cmdline.Describe("It also prints the findings of `kctl doctor` about the object store, "+
+					"and exits with 10 if one is critical.", "kctl store status", "kctl store status -o json"),
 				Flags:  flags(),
 				Action: output.Listing(s, topicColumns(), withCluster(storeStatus)),
 			}),
 			cmdline.Reports.Command(&cli.Command{
-				Name: "check", Usage: "try each operation on the store from every broker",
+				Name: "check", Usage: "try each operation on the object store from every broker",
 				Description: cmdline.Describe("Each broker writes, reads, lists and deletes one small object. It exits "+
 					"with 10 if an operation fails or a broker does not answer, and names a missing permission.",
 					"kctl store check", "kctl store check -o json"),
@@ -38,13 +38,16 @@ func StoreCommand(s *ui.Session) *cli.Command {
 				Action: output.Listing(s, checkColumns(), withCluster(checkStore)),
 			}),
 			cmdline.Asks.Command(&cli.Command{
-				Name: "claim", Usage: "make the cluster the owner of its store again, after `kctl cluster recover`",
-				Description: cmdline.Describe("It adopts the newest catalogs in the store, and uploads go on. A new "+
-					"cluster takes the store of a lost one with `kctl backup restore --take-over` instead.",
+				Name:  "claim",
+				Usage: "make the cluster the owner of its object store again, after `kctl cluster recover`",
+				Description: cmdline.Describe("It adopts the newest catalogs in the object store, and uploads go on. "+
+					"A new cluster takes the object store of a lost one with "+
+					"`kctl backup restore --take-over` instead.",
 					"kctl store claim --dry-run", "kctl store claim"),
 				Flags: flags(&cli.BoolFlag{
-					Name:  "other-loses-store",
-					Usage: "take the store back after a take-over: the other cluster loses its backups and tiered records",
+					Name: "other-loses-store",
+					Usage: "take the object store back after a take-over: " +
+						"the other cluster loses its backups and tiered records",
 				}),
 				Action: output.Single(s, claimColumns(), withCluster(claimStore)),
 			}),
@@ -60,7 +63,8 @@ func topicColumns() []output.Column[private.ArchivedTopic] {
 		{Key: "backup", Doc: "karst.backup", Value: func(t topic) any { return t.Backup }},
 		output.SizeColumn("local_bytes", "LOCAL", "bytes on the leaders' disks; null: unknown",
 			func(t topic) int64 { return t.LocalBytes }),
-		output.SizeColumn("archived_bytes", "ARCHIVED", "bytes in the store, without those that only backups keep",
+		output.SizeColumn("archived_bytes", "ARCHIVED",
+			"bytes in the object store, without those that only backups keep",
 			func(t topic) int64 { return t.ArchivedBytes }),
 		output.SizeColumn("lag_bytes", "TO UPLOAD", "bytes that are not archived yet; null: unknown",
 			func(t topic) int64 { return t.LagBytes }),
@@ -126,7 +130,9 @@ func (r checkResult) result() string {
 func checkColumns() []output.Column[checkResult] {
 	return []output.Column[checkResult]{
 		{Key: "broker", Right: true, Doc: "its id", Value: func(r checkResult) any { return r.broker }},
-		{Key: "store", Wide: true, Doc: "its store", Value: func(r checkResult) any { return output.TextOrNull(r.store) }},
+		{Key: "store", Wide: true, Doc: "its object store", Value: func(r checkResult) any {
+			return output.TextOrNull(r.store)
+		}},
 		{Key: "operation", Doc: "what it tried; null: nothing", Value: func(r checkResult) any {
 			return output.TextOrNull(r.Operation)
 		}},

@@ -17,13 +17,13 @@ import (
 func verifyCommand(s *ui.Session) *cli.Command {
 	return cmdline.Reports.Command(&cli.Command{
 		Name: "verify", Usage: "prove that a backup can be restored, without restoring it", ArgsUsage: "[POINT]",
-		Description: cmdline.Describe("Checks the newest complete point, unless you name one: its catalogs, and that "+
-			"every object exists with the right size. It exits with 10 if something is missing or damaged. With "+
-			"--from, kctl reads the store itself and needs no cluster.",
+		Description: cmdline.Describe("Checks the newest complete backup, unless you name one: its catalogs, and that "+
+			"every object exists with the expected size. It exits with 10 if something is missing or damaged. With "+
+			"--from, kctl reads the object store itself and needs no cluster.",
 			"kctl backup verify", "kctl backup verify --deep", "kctl backup verify --all --from file:///mnt/karst"),
 		Flags: flags(append(fromFlags(),
 			&cli.BoolFlag{Name: "deep", Usage: "also read every batch and check its checksum"},
-			&cli.BoolFlag{Name: "all", Usage: "check every point"})...),
+			&cli.BoolFlag{Name: "all", Usage: "check every backup"})...),
 		Action: output.Listing(s, verifyColumns(), withBackups(verify)),
 	})
 }
@@ -60,12 +60,12 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []priva
 				q.After, q.Damaged = rows[n].Point.Name, rows[n].Damaged
 			}
 			r, err = archiveops.Verify(c.Context, from, q, func(step archiveops.Progress) {
-				step.Step = fmt.Sprintf("verifying point %d of %d", i+1, len(points))
+				step.Step = fmt.Sprintf("verifying backup %d of %d", i+1, len(points))
 				tell(step)
 			})
 		}
 		if others := len(rows) + len(points) - i - 1; others > 0 && archiveops.Gone(err) {
-			s.Say("the point %s has expired or was deleted meanwhile", p.Name)
+			s.Say("the backup %s has expired or was deleted meanwhile", p.Name)
 			err = nil
 			continue
 		}
@@ -80,7 +80,7 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []priva
 	}
 	if damaged > 0 {
 		return rows, &exit.Error{
-			Status: exit.Unhealthy, Text: units.Count(damaged, "point") + " cannot be restored whole",
+			Status: exit.Unhealthy, Text: units.Count(damaged, "backup") + " cannot be restored whole",
 			Advice: "a running cluster uploads again what its disks still have: run `kctl backup create`, which names " +
 				"what stays lost. Bring that back from the bucket's versions or a copy, or give the right karst.store.key",
 		}
@@ -104,11 +104,11 @@ func backupsToVerify(c *cli.Context, from archiveops.Points) ([]private.Point, e
 		return []private.Point{{Name: c.Args().First()}}, nil
 	}
 	if c.NArg() > 0 {
-		return nil, exit.Usagef("give a point or --all, not both")
+		return nil, exit.Usagef("name a backup or give --all, not both")
 	}
 	points, err := from.List(c.Context)
 	if err == nil && len(points) == 0 {
-		err = &exit.Error{Status: exit.NotFound, Text: "the store has no backups"}
+		err = &exit.Error{Status: exit.NotFound, Text: "the object store has no backups"}
 	}
 	return points, err
 }

@@ -130,7 +130,7 @@ func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
 	checks := health.WithoutGroups(health.Checks())
 	whole, err := l.Ops().Gather(ctx, sn, checks)
 	if err != nil {
-		return append(reasons, ops.GapOf("topics, logs and the store", err).Finding())
+		return append(reasons, ops.GapOf("topics, logs and the object store", err).Finding())
 	}
 	l.SayStore(whole)
 	found := slices.DeleteFunc(health.Examine(whole, checks), func(f health.Finding) bool {

@@ -167,7 +167,7 @@ groups:
         expr: max without (instance) (karst_mirror_missing_rights) > 0
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "Mirror {{ $labels.mirror }} lacks rights at its source; run kctl doctor"}
+        annotations: {summary: "Mirror {{ $labels.mirror }} lacks permissions at its source; run kctl doctor"}
       - alert: KarstMirrorLateWrites
         expr: max without (instance) (karst_mirror_late_records) > 0
         labels: {severity: critical}
@@ -176,7 +176,7 @@ groups:
         expr: karst_archive_halted > 0
         for: 5m
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} may not write to its store, so its disks fill; run kctl doctor"}
+        annotations: {summary: "{{ $labels.instance }} may not write to its object store, so its disks fill; run kctl doctor"}
       - alert: KarstUploadsFailing
         expr: max without (topic) (karst_archive_failing) > 0
         for: 5m
@@ -196,12 +196,12 @@ groups:
         expr: max without (instance) (karst_archive_lost_partitions) > 0
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "The store has lost records that no broker has; kctl doctor names their offsets"}
+        annotations: {summary: "The object store has lost records that no broker has; kctl doctor names their offsets"}
       - alert: KarstArchiveUnchecked
         expr: max without (instance) (karst_archive_check_failing) > 0
         for: 3h
         labels: {severity: warning}
-        annotations: {summary: "The controller cannot look for lost objects in the store; run kctl doctor"}
+        annotations: {summary: "The controller cannot look for lost objects in the object store; run kctl doctor"}
       - alert: KarstBackupDamaged
         expr: max without (instance) (karst_backup_damaged) > 0
         for: 5m
@@ -221,7 +221,7 @@ groups:
           unless max without (instance) (karst_backup_last_good_timestamp_seconds)
         for: 10m
         labels: {severity: critical}
-        annotations: {summary: "The controller cannot read the backups in the store; run kctl store check"}
+        annotations: {summary: "The controller cannot read the backups in the object store; run kctl store check"}
       - alert: KarstBackupFailing
         expr: max without (instance) (karst_backup_failing) > 0
         for: 5m
@@ -231,7 +231,7 @@ groups:
         expr: max without (instance) (karst_backup_sweep_failing) > 0
         for: 3h
         labels: {severity: warning}
-        annotations: {summary: "Objects that nothing needs stay in the store; run kctl doctor"}
+        annotations: {summary: "Objects that nothing needs stay in the object store; run kctl doctor"}
       - alert: KarstRestoreFailed
         expr: max without (instance) (karst_restore_failed) > 0
         labels: {severity: critical}

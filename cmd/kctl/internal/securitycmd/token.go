@@ -38,7 +38,7 @@ func TokenCommand(s *ui.Session) *cli.Command {
 		Name: "token", Usage: "create, list, renew and expire delegation tokens",
 		Subcommands: []*cli.Command{
 			cmdline.Changes.Command(&cli.Command{
-				Name: "create", Usage: "create a temporary login with its owner's rights",
+				Name: "create", Usage: "create a temporary login with its owner's permissions",
 				Description: cmdline.Describe("A client logs in by SCRAM with the id as the user name, the password, and tokenauth=true in its "+
 					"JAAS line (for kctl also -X sasl.tokenauth=true). The brokers need delegation.token.secret.key.",
 					"kctl token create", "kctl token create --owner app --renewer scheduler --max-lifetime 12h"),

@@ -47,7 +47,7 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 // archivedDetail returns the column about a topic's data in the object store. The default table
 // leaves it out, since most clusters have no object store.
 func archivedDetail() output.Column[change] {
-	c := detailColumn("archived_bytes", "ARCHIVED", "bytes of a tiered topic in the store", sizeText)
+	c := detailColumn("archived_bytes", "ARCHIVED", "bytes of a tiered topic in the object store", sizeText)
 	c.Wide = true
 	return c
 }
@@ -118,7 +118,7 @@ func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 		}
 		if n, ok := archived[r.name]; ok {
 			details = append(details, output.Member{Key: "archived_bytes", Value: n})
-			loss += ", and " + units.FormatSize(n) + " in the store"
+			loss += ", and " + units.FormatSize(n) + " in the object store"
 		}
 		plan = append(plan, change{r.name, "delete", cmdline.Status(dryRun), details})
 		losses = append(losses, loss)
