@@ -113,7 +113,7 @@ KCTL_SASL_PASSWORD: "@/run/karst/karst.admin.password"
   {{- end }}
 {{- end }}
 {{- if and $v.clusterTLS.issuerRef (eq (toString $v.clusterTLS.issuerRef.name) (toString $v.tls.issuerRef.name)) }}
-  {{- fail "clusterTLS.issuerRef: every server certificate of this issuer has the rights of a broker, so tls needs another one" }}
+  {{- fail "clusterTLS.issuerRef: every server certificate of this issuer has the permissions of a broker, so tls needs another one" }}
 {{- end }}
 
 {{- /* Stores may also come by extraVolumes, named in config or extraEnv. */}}
