@@ -38,9 +38,10 @@ type app struct {
 	idle    float64  // the longest time between two sessions, in seconds
 	session func(*session)
 
-	dice *rand.Rand
-	keys int    // how many it has made up
-	stop func() // nil while it is stopped
+	dice  *rand.Rand
+	begun bool
+	keys  int    // how many it has made up
+	stop  func() // nil while it is stopped
 }
 
 func (a *app) hasOffsets() bool { return a.name == "copier" || strings.Contains(a.name, "-") }
@@ -72,14 +73,14 @@ func (w *world) newApps() {
 	add(shareGroup, 10, (*session).work, jobs)
 	add("browser", 5, (*session).post, webTopic)
 	add("classic-steady", 1, (*session).consume, orders, clicks)
-	for i, idle := range []float64{30, 60, 90, 200} {
+	for i, idle := range []float64{30, 60, 90, 1000} {
 		protocol := pick(w.dice, "classic", "consumer")
 		add(fmt.Sprint(protocol, "-", i), idle, (*session).consume, orders, pick(w.dice, table, state, webTopic))
 	}
 }
 
 // startApps starts the applications that are stopped, with the live site's addresses. Those that
-// are often idle begin so.
+// have run before are idle first.
 func (w *world) startApps() {
 	var urls []string
 	for _, b := range w.live.brokers {
@@ -94,7 +95,8 @@ func (w *world) startApps() {
 		s, done := session{app: a, w: w, seeds: w.live.seeds, urls: urls, ctx: aborted}, make(chan struct{})
 		go func() {
 			defer close(done)
-			for sleep(stopped, seconds(a.dice, 0.2, a.idle)) {
+			for !a.begun || sleep(stopped, seconds(a.dice, 0.2, a.idle)) {
+				a.begun = true
 				s.run(stopped)
 			}
 		}()
