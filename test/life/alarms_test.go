@@ -29,7 +29,7 @@ var (
 		"finding (broker-down|no-controller|leaderless|under-min-isr|background-failing|mirror-source-down):",
 		"alert Karst(BrokerDown|BrokerNotReady|NoController|Partitions|ISRFlapping|TransactionStuck)",
 		"alert KarstMirror(SourceDown|MissedRecords)", failedMirror)
-	diskFull   = causing("no space left", "finding dir-full", "alert Karst(DiskFull|DiskFillingUp|WritesFailing)")
+	diskFull   = causing("no space left", "finding (dir-full|disk-filling)", "alert Karst(DiskFull|DiskFillingUp|WritesFailing)")
 	diskFills  = causing("alert KarstDiskFillingUp")
 	storeFails = causing("archived segments are halted", "cannot read archived records", "finding store-halted",
 		"alert Karst(Uploads|Backup|Archive|Sweep|StoreHalted)")
@@ -64,7 +64,8 @@ func (w *world) explain(causes ...cause) {
 	}
 }
 
-// closeExplanations follows the end of the faults. A site that is lost goes on explaining.
+// closeExplanations follows the end of the faults. A site that is lost goes on explaining, and so
+// does a fault until the mirror has caught up: it may yet find that it has missed a tombstone.
 func (w *world) closeExplanations() {
 	for i, e := range w.explanations {
 		if e.to.IsZero() {
@@ -73,6 +74,8 @@ func (w *world) closeExplanations() {
 	}
 	if w.other.lost {
 		w.explain(brokerAway)
+	} else if w.healed.After(w.caughtUp) {
+		w.explain(causing(failedMirror))
 	}
 }
 

@@ -25,7 +25,8 @@ func TestMain(m *testing.M) {
 	os.Exit(network.Main(m, hosts))
 }
 
-// TestLifeWithUpgrades lives for the given time. After a dead end, a life with the next seed takes the rest.
+// TestLifeWithUpgrades lives for the given time. After a dead end, a life with the next seed takes
+// the rest.
 func TestLifeWithUpgrades(t *testing.T) {
 	testkit.Slow(t)
 	if *seed == 0 {
