@@ -170,7 +170,11 @@ var faults = []example{
 	}},
 	{"single-replica", "one replica on 3 brokers", false, placed(1, all[:1], all[:1])},
 	{"too-few-brokers", "cluster's 3 brokers", false, placed(1, []int32{1, 2, 3, 4}, all)},
-	{"no-slack", "min.insync.replicas=1", false, placed(1, all[:2], all[:2])},
+	{"no-slack", "reassign t -r 3", false, placed(1, all[:2], all[:2])},
+	{"no-slack", "min.insync.replicas=2", false, func(s *Snapshot) { s.Topics[0].MinISR = 5 }},
+	{"unclean-elections", "warning t", false, func(s *Snapshot) {
+		s.Topics[0].Unclean, s.Topics[0].Internal = true, true
+	}},
 	{"unclean-elections", "warning t", false, func(s *Snapshot) { s.Topics[0].Unclean = true }},
 	{"group-trouble", "warning group g: Reads", false, func(s *Snapshot) {
 		s.Groups = append(s.Groups, reading(late(1, 9)))

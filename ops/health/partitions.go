@@ -158,18 +158,16 @@ func (s *Snapshot) decommissionCommand(id int32) string {
 // partitions is made.
 
 func underMinISR(s *Snapshot) []Finding {
-	bad := func(t Topic, p Partition) bool { return p.Leader >= 0 && len(p.ISR) < t.MinISR }
+	bad := func(t Topic, p Partition) bool { // a leader never asks for more replicas than there are
+		return p.Leader >= 0 && len(p.ISR) < min(t.MinISR, len(p.Replicas))
+	}
 	out, n := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
-		f := Finding{
+		return Finding{
 			Severity: Critical, Evidence: fmt.Sprintf("fewer than min.insync.replicas=%d in sync: %s", t.MinISR,
 				firstTenIDs(ids)),
 			Fix:     "bring brokers back; " + commandOn("`kctl partition list %s`", t.Name) + " shows who is missing",
 			brokers: outOfSyncReplicas(t, ids),
 		}
-		if len(f.brokers) == 0 {
-			f.Fix = "it has fewer replicas than that; add some, or run `" + lowerMinISR(t, ids) + "`"
-		}
-		return f
 	})
 	// The brokers' count may include leaderless partitions. Whether it includes one is known only
 	// if the snapshot lists that partition.
@@ -314,17 +312,21 @@ func tooFewBrokers(s *Snapshot) []Finding {
 func minISRAtReplicaCount(s *Snapshot) []Finding {
 	bad := func(t Topic, p Partition) bool { return len(p.Replicas) > 1 && t.MinISR >= len(p.Replicas) }
 	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
-		return Finding{
+		f := Finding{
 			Severity: Warning, Fix: lowerMinISR(t, ids),
-			Evidence: fmt.Sprintf("min.insync.replicas=%d is the number of replicas: losing one broker stops acks=all",
+			Evidence: fmt.Sprintf("min.insync.replicas=%d needs every replica: losing one broker stops acks=all",
 				t.MinISR),
 		}
+		if t.MinISR < safeCopies && len(s.Live)-s.Count("draining") >= safeCopies { // that is the safer way
+			f.Fix = commandOn("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), safeCopies)
+		}
+		return f
 	})
 	return out
 }
 
 func uncleanElections(s *Snapshot) []Finding {
-	bad := func(t Topic, _ Partition) bool { return !t.Internal && t.Unclean }
+	bad := func(t Topic, _ Partition) bool { return t.Unclean }
 	out, _ := s.topicsWhere(bad, func(t Topic, _ []int32) Finding {
 		return Finding{
 			Severity: Warning, Fix: commandOn("kctl config set topic %s unclean.leader.election.enable=false", t.Name),

@@ -22,7 +22,8 @@ func TestSettingsAndReplicasOfTopics(t *testing.T) {
 
 	s.kctl("topic create -r 1 -p 2 -c min.insync.replicas=2 -- -single")
 	s.write("-single", "a")
-	s.FollowAdvice("under-min-isr")
+	s.AwaitNoFinding("under-min-isr")
+	s.kctl("topic alter -c min.insync.replicas=1 -- -single")
 
 	// A draining broker gets no replicas, and a partition that has enough must keep them.
 	s.kctl("partition reassign --to 1 --wait --yes -- -single:0")

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 
@@ -243,6 +244,9 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 	chosen, err := chooseChecks(c)
 	if err != nil {
 		return nil, err
+	}
+	if _, err := os.Stat(c.String("data")); c.IsSet("data") && errors.Is(err, fs.ErrNotExist) {
+		return nil, &exit.Error{Status: exit.NotFound, Err: err}
 	}
 	l, ctx, closeClient, err := admin.Open(s, c, admin.WithOwnVerdict)
 	if err != nil {
