@@ -21,8 +21,22 @@ func TestMirrorCutoverListsWhatItDeletes(t *testing.T) {
 	m.says("mirror cutover old --dry-run", 0, "kept-0 loses 5 offsets from 0 on, which are all", "trimmed-0 loses 2")
 	m.says("mirror cutover old", exit.Precondition, "--keep-records")
 	m.says("mirror cutover old --topics trimmed", 0, "applied: trimmed-0 loses 2 offsets")
-	m.says("mirror cutover old --topics kept --keep-records", 0, "dropped: kept-0")
+	m.says("mirror cutover old --topics kept --keep-records", 0, "dropped: kept-0 keeps 5 offsets")
 	m.says("mirror cutover old --yes", 0, "applied: emptied-0")
 	m.says("consume kept -s start --exit -o value", 0, `(value\n){5}`)
 	m.says("consume emptied -s start --exit -o value", 0, "!value")
+}
+
+func TestMirrorCutoverNamesWhatWasNeverCopied(t *testing.T) {
+	testkit.SlowParallel(t)
+	m := startMirrorPair(t, karsttest.Topic("t", 1))
+	m.create("")
+	m.source.fill("t", "value", 1)
+	m.awaitEnd("t", 1)
+	m.says("mirror pause old", 0)
+	m.source.fill("t", "value", 4)
+	m.source.says("topic trim t --yes --before-offset 3", 0)
+	m.says("mirror resume old", 0)
+	m.awaitEnd("t", 5)
+	m.says("mirror cutover old --yes", 0, "t lacks 2 offsets, which the source deleted")
 }

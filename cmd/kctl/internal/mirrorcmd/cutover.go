@@ -86,10 +86,11 @@ func confirmAndCutOver(s *ui.Session, c *cli.Context, ch change) ([]topicChange,
 	case s.InTTY && !ch.q.DryRun:
 		ch.q.Deletions = private.DeleteAfterAsking
 	}
+	warnOfMissedRecords(s, c, ch)
 	rows, changed, err := startCutover(s, c, ch)
 	refused := err != nil && changed.Err() != nil && len(changed.Deletions) > 0
 	if refused && ch.q.Deletions == private.DeleteAfterAsking {
-		lines := append(deletionLines(changed.Deletions), "with --keep-records, the cut-over deletes nothing")
+		lines := append(deletionLines(changed.Deletions, false), "with --keep-records, the cut-over deletes nothing")
 		if err := s.Confirm(c, lines, ch.q.Name); err != nil {
 			return nil, err
 		}
@@ -103,17 +104,22 @@ func confirmAndCutOver(s *ui.Session, c *cli.Context, ch change) ([]topicChange,
 	case err != nil || ch.q.DryRun || c.Bool("no-wait"):
 		verb = "pending"
 	}
-	for _, line := range deletionLines(changed.Deletions) {
+	for _, line := range deletionLines(changed.Deletions, changed.Keeps) {
 		s.Warn("deletion %s: %s", verb, line)
 	}
 	return rows, err
 }
 
-func deletionLines(deletions []private.MirrorDeletion) (lines []string) {
+func deletionLines(deletions []private.MirrorDeletion, dropped bool) (lines []string) {
+	loses, gets := "loses", "gets"
+	if dropped {
+		loses, gets = "keeps", "does not get"
+	}
 	for _, d := range deletions {
-		line := fmt.Sprintf("%s-%d loses %s from %d on", d.Topic, d.Partition, units.Count(d.To-d.From, "offset"), d.From)
+		offsets := units.Count(d.To-d.From, "offset")
+		line := fmt.Sprintf("%s-%d %s %s from %d on", d.Topic, d.Partition, loses, offsets, d.From)
 		if d.Setting != "" {
-			line = fmt.Sprintf("%s gets %s=%s, which can delete records", d.Topic, d.Setting, d.Value)
+			line = fmt.Sprintf("%s %s %s=%s, which can delete records", d.Topic, gets, d.Setting, d.Value)
 		} else if d.Empties {
 			line += ", which are all that it has"
 		}
@@ -169,6 +175,19 @@ func planCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, priva
 			m.Name, progressOf(m.State, m.MirrorLag).line())
 	}
 	return rows, changed, err
+}
+
+// warnOfMissedRecords comes before the cut-over, because the status forgets them when a copy ends.
+// If the status cannot be read, the cut-over itself says why.
+func warnOfMissedRecords(s *ui.Session, c *cli.Context, ch change) {
+	ctx, cancel := context.WithTimeout(c.Context, ch.Timeout)
+	defer cancel()
+	m, _ := ch.Status(ctx, ch.q.Name, true)
+	for _, t := range m.Topics {
+		if n := t.Missed(); n > 0 {
+			s.Warn("%s lacks %s, which the source deleted before they were copied", t.Name, units.Count(n, "offset"))
+		}
+	}
 }
 
 func warnOfOmissions(s *ui.Session, m private.Mirror) {
