@@ -29,7 +29,8 @@ var (
 		"finding (broker-down|no-controller|leaderless|under-min-isr|background-failing|mirror-source-down):",
 		"alert Karst(BrokerDown|BrokerNotReady|NoController|Partitions|ISRFlapping|TransactionStuck)",
 		"alert KarstMirror(SourceDown|MissedRecords)", failedMirror)
-	diskFull   = causing("no space left", "finding (dir-full|disk-filling)", "alert Karst(DiskFull|DiskFillingUp|WritesFailing)")
+	diskFull = causing("no space left", "finding (dir-full|disk-filling)",
+		"alert Karst(DiskFull|DiskFillingUp|WritesFailing)")
 	diskFills  = causing("alert KarstDiskFillingUp")
 	storeFails = causing("archived segments are halted", "cannot read archived records", "finding store-halted",
 		"alert Karst(Uploads|Backup|Archive|Sweep|StoreHalted)")
