@@ -42,3 +42,12 @@
 // to an offset, a time, the start or the end. Both work before the first Poll, and commits continue
 // from the new position.
 package client
+
+import "github.com/twmb/franz-go/pkg/kgo"
+
+// Record is one record. A producer reads Topic, Key, Value, Headers, Timestamp (zero: now) and, with the partitioner
+// Explicit, Partition; it fills in Partition, Offset and Timestamp once the record is acknowledged.
+type Record = kgo.Record
+
+// Header is a header of a record. Keys may repeat, and order is kept.
+type Header = kgo.RecordHeader
