@@ -36,7 +36,7 @@ var (
 		"alert Karst(Uploads|Backup|Archive|Sweep|StoreHalted)")
 	objectLost = causing("cannot read archived records", "finding (archive-lost|backup-damaged)",
 		"alert Karst(ArchiveLost|ArchiveUnreadable|Backup)")
-	deletion  = causing("alert KarstMirror(TopicUncopied|DeletionPending|TrimPending|MissedRecords)", failedMirror)
+	deletion  = causing("alert KarstMirror(TopicUncopied|MissedRecords)", failedMirror)
 	switching = causing("alert KarstMirror", failedMirror)
 )
 
@@ -63,6 +63,13 @@ func (w *world) explain(causes ...cause) {
 	for _, c := range causes {
 		w.explanations = append(w.explanations, explanation{cause: c, from: time.Now()})
 	}
+}
+
+// explainDeletion also explains the alerts that a mirror raises while it holds a deletion back.
+func (w *world) explainDeletion() {
+	w.explain(deletion)
+	until := time.Now().Add(patience + 2*w.mirrorDelay)
+	w.explanations = append(w.explanations, explanation{causing("alert KarstMirror.*Pending"), time.Now(), until})
 }
 
 // closeExplanations follows the end of the faults. A site that is lost goes on explaining, and so

@@ -100,7 +100,7 @@ func (w *world) noteYouth() {
 
 // judgeGrowth deletes the topics. Once the periods have passed, little may be left of the life.
 func (w *world) judgeGrowth() {
-	w.explain(deletion, switching)
+	w.explain(switching)
 	w.deleteMirror(w.main, w.standby.name)
 	w.deleteMirror(w.standby, w.main.name)
 	for _, s := range []*site{w.main, w.standby} {

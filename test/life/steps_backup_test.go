@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -78,19 +79,21 @@ func (w *world) dropBackups() {
 	}
 }
 
-// restore runs a restore until it is done. After an interruption the brokers go on with it.
-func (w *world) restore(s *site, args ...string) {
+// restore runs a restore until it is done, and returns its notes. After an interruption the brokers
+// go on with it.
+func (w *world) restore(s *site, args ...string) (notes string) {
 	args = slices.Concat([]string{"backup", "restore", "--yes"}, args)
-	w.tell("%s: kctl %v", s.name, args)
+	w.tell("%s: kctl %s", s.name, strings.Join(args, " "))
 	again := false
 	w.until(truthful, func() error {
 		a := w.run(s, args...)
 		if again && a.status == existsStatus {
 			a = w.run(s, "backup", "status", "--wait")
 		}
-		again = true
+		again, notes = true, notes+a.said+a.out
 		return a.err()
 	})
+	return notes
 }
 
 // restoreTopic restores a topic beside the live one, or deletes it and brings it back.
@@ -113,9 +116,14 @@ func (w *world) restoreTopic() bool {
 func (w *world) restoreDeleted(name string) {
 	w.stopApps(name)
 	b := w.backUp()
-	w.explain(deletion)
+	w.explainDeletion()
 	w.kctl(w.main, "topic", "delete", name, "--yes")
-	w.restore(w.main, "--topic", name, "--point", b.Name)
+	notes := w.restore(w.main, "--topic", name, "--point", b.Name)
+	for _, a := range w.apps { // a member that could not leave stays until its session ends
+		if strings.Contains(notes, fmt.Sprintf("%q has members", a.name)) {
+			w.forget(" " + a.name + " in " + name + "-")
+		}
+	}
 	w.killAtOnce(w.main)
 	w.judgeLiveSite(truthful)
 }
@@ -131,7 +139,7 @@ func (w *world) restoreBeside(name string) {
 		})
 	})
 	w.judgeView(truthful, "the restored "+name, view{logs: map[string][]log{name: logs}}, b.asked, false)
-	w.explain(deletion)
+	w.explainDeletion()
 	w.kctl(w.main, "topic", "delete", restoredTopic, "--yes")
 }
 

@@ -32,6 +32,7 @@ func (w *world) mirrorAgain() bool {
 	w.kctl(w.other, "mirror", "create", w.live.name, "--from", strings.Join(w.live.seeds, ","),
 		"--mirror-config", w.login(w.live))
 	w.mirrored = true
+	w.explainDeletion() // an adopted topic may lack those that were made meanwhile
 	w.catchUp()
 	return true
 }

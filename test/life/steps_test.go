@@ -201,7 +201,7 @@ func (w *world) noteTrim(line string) {
 	if m == nil || w.topics[m[1]] == nil {
 		return
 	}
-	w.explain(deletion)
+	w.explainDeletion()
 	p, _ := strconv.ParseInt(m[2], 10, 32)
 	before, _ := strconv.ParseInt(m[3], 10, 64)
 	w.Lock()
@@ -218,7 +218,7 @@ func (w *world) changePolicy() bool {
 	w.Lock()
 	t.policies = append(t.policies, w.drawPolicy(t.name))
 	w.Unlock()
-	w.explain(deletion)
+	w.explainDeletion()
 	w.kctl(w.live, append([]string{"topic", "alter", t.name}, t.policy().flags()...)...)
 	return true
 }
@@ -357,7 +357,7 @@ func (w *world) recreate() bool {
 
 func (w *world) deleteTopic(name string) {
 	w.stopApps(name)
-	w.explain(deletion)
+	w.explainDeletion()
 	w.kctl(w.live, "topic", "delete", name, "--yes")
 	w.forget(" in " + name + "-")
 }

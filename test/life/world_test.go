@@ -50,9 +50,10 @@ type world struct {
 	settings      []string // of all brokers
 	binary        string   // with which brokers start
 	main, standby *site
-	live, other   *site     // the clients use live
-	mirrored      bool      // a mirror copies live to other
-	caughtUp      time.Time // the copy has all that was known then
+	live, other   *site         // the clients use live
+	mirrored      bool          // a mirror copies live to other
+	mirrorDelay   time.Duration // for which it holds deletions back
+	caughtUp      time.Time     // the copy has all that was known then
 
 	bucket  *s3test.Server
 	objects objects.Store // the same, without faults
@@ -141,8 +142,9 @@ func newWorld(t *testing.T, seed uint64, counts *tally) *world {
 	w.web = &http.Client{Timeout: requestTime, Transport: &http.Transport{TLSClientConfig: w.tls()}}
 	t.Cleanup(w.web.CloseIdleConnections)
 	w.startStore()
+	w.mirrorDelay = seconds(w.dice, 20, 120)
 	drawn := []string{
-		"log.roll.ms=" + ms(seconds(w.dice, 1.5, 4)), "karst.mirror.delete.delay.ms=" + ms(seconds(w.dice, 20, 120)),
+		"log.roll.ms=" + ms(seconds(w.dice, 1.5, 4)), "karst.mirror.delete.delay.ms=" + ms(w.mirrorDelay),
 		"karst.durability=" + pick(w.dice, "cache", "cache", "fsync"), "karst.balance=" + pick(w.dice, "off", "auto"),
 		"karst.journal.min.partitions=" + pick(w.dice, "4", "50"),
 	}
