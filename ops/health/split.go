@@ -16,8 +16,7 @@ import (
 // whichever cluster it meets first.
 const uniteClusters = "clusters never merge, so first copy out the records that you need. To start afresh, stop all " +
 	"these brokers, move their data directories away, and start them again. To keep one cluster, do that with all " +
-	"brokers of the others, which then join it. For a stopped broker that is alone, " +
-	"`kctl cluster recover --forget-cluster` moves the data (docs/deployment.md, separate clusters). "
+	"brokers of the others, which then join it (docs/deployment.md, separate clusters). "
 
 // Contact is an address, and the cluster of the broker that has answered there.
 type Contact struct{ Addr, ClusterID string }
