@@ -45,8 +45,9 @@ package client
 
 import "github.com/twmb/franz-go/pkg/kgo"
 
-// Record is one record. A producer reads Topic, Key, Value, Headers, Timestamp (zero: now) and, with the partitioner
-// Explicit, Partition; it fills in Partition, Offset and Timestamp once the record is acknowledged.
+// Record is one record. A producer reads Topic, Key, Value, Headers, Timestamp (zero: now) and,
+// with the partitioner Explicit, Partition; it fills in Partition, Offset and Timestamp once the
+// record is acknowledged.
 type Record = kgo.Record
 
 // Header is a header of a record. Keys may repeat, and order is kept.
