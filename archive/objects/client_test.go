@@ -42,7 +42,9 @@ func TestOnlyErrorsThatMayPassAreRetried(t *testing.T) {
 		{"away", objectstest.Fault{Err: objectstest.ErrAway}, 9, 3, 3, "put a.piece: the store is away"},
 		{"denied", objectstest.Fault{Err: objects.ErrDenied}, 9, 1, 1, "put a.piece: access denied"},
 		{
-			"hangs", objectstest.Fault{Delay: time.Hour}, 9, 3, 3,
+			"hangs",
+			objectstest.Fault{Delay: time.Hour},
+			9, 3, 3,
 			"put a.piece: the object store did not answer within 20s",
 		},
 	} {

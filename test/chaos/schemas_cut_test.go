@@ -3,9 +3,10 @@
 package chaos
 
 import (
-	"github.com/karstlog/karst/test/internal/network"
 	"slices"
 	"testing"
+
+	"github.com/karstlog/karst/test/internal/network"
 )
 
 // Clients still reach the leader that is cut off, and ask it for what its successor has written.

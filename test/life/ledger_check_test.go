@@ -89,8 +89,13 @@ func TestFactsMayLagOnlyBehindTheirTime(t *testing.T) {
 		since, now int
 		want       string
 	}{
-		{"9", 5, 5, ""}, {"12", 5, 5, ""}, {"5", 1, 5, ""}, {"", 5, 500, ""},
-		{"5", 5, 5, "not one of"}, {"13", 5, 5, "not one of"}, {"", 5, 5, "not one of"},
+		{"9", 5, 5, ""},
+		{"12", 5, 5, ""},
+		{"5", 1, 5, ""},
+		{"", 5, 500, ""},
+		{"5", 5, 5, "not one of"},
+		{"13", 5, 5, "not one of"},
+		{"", 5, 5, "not one of"},
 	} {
 		wrong, _ := l.judgeFacts(map[string]string{name: c.seen}, at(c.since), at(c.now), false)
 		wantWrong(t, "offset "+c.seen, wrong, c.want)

@@ -30,11 +30,13 @@ type step struct {
 // chores take a moment. A round has some of them, and then one procedure.
 func chores() []step {
 	return []step{
-		{"trim", (*world).trim}, {"trim", (*world).trim},
+		{"trim", (*world).trim},
+		{"trim", (*world).trim},
 		{"change a policy", (*world).changePolicy},
 		{"delete a group", (*world).deleteGroup},
 		{"rewind a group", (*world).rewindGroup},
-		{"grant or revoke", (*world).togglePermission}, {"grant or revoke", (*world).togglePermission},
+		{"grant or revoke", (*world).togglePermission},
+		{"grant or revoke", (*world).togglePermission},
 		{"search by time", (*world).searchByTime},
 		{"use tokens", (*world).useTokens},
 	}
@@ -49,11 +51,13 @@ func procedures() []step {
 		{"fill the metadata log", (*world).fillMetadataLog},
 		{"create a topic again", (*world).recreate},
 		{"restore a topic", (*world).restoreTopic},
-		{"drill", (*world).drill}, {"drill", (*world).drill},
+		{"drill", (*world).drill},
+		{"drill", (*world).drill},
 		{"lose a disk", (*world).loseDisk},
 		{"lose an object", (*world).loseObject},
 		{"check the standby", (*world).checkStandby},
-		{"fail over", (*world).failOver}, {"fail over", (*world).failOver},
+		{"fail over", (*world).failOver},
+		{"fail over", (*world).failOver},
 		{"cut over", (*world).cutOver},
 	}
 }
