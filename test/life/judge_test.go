@@ -44,7 +44,7 @@ func (w *world) settle() {
 func (w *world) examine(s *site) (open []proc.Finding, err error) {
 	health, doctor := w.run(s, "cluster", "health"), w.run(s, "doctor", "-o", "json")
 	if doctor.status != 0 && doctor.status != unhealthyStatus || doctor.out == "" {
-		return nil, doctor
+		return nil, refusal{doctor}
 	}
 	for _, f := range decode[[]proc.Finding](w, doctor) {
 		if f.Severity == "critical" {

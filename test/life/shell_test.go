@@ -33,14 +33,19 @@ type answer struct {
 	status    int
 }
 
-func (a answer) Error() string {
+func (a answer) String() string {
 	text := strings.Join(strings.Fields(a.said+" "+a.out), " ")
 	return fmt.Sprintf("`%s` ends with status %d: %.900s", a.command, a.status, text)
 }
 
+// refusal is an answer that the operator cannot go on with.
+type refusal struct{ answer }
+
+func (r refusal) Error() string { return r.String() }
+
 func (a answer) err() error {
 	if a.status != 0 {
-		return a
+		return refusal{a}
 	}
 	return nil
 }

@@ -35,7 +35,7 @@ func (w *world) backUp() (b backup) {
 		if w.fault == nil {
 			w.makeHealthy(w.main)
 		}
-		return a
+		return refusal{a}
 	})
 	w.tally.add("steps", "back up", 1)
 	b.asked = asked

@@ -48,10 +48,10 @@ func (w *world) deleteMirror(s *site, name string) {
 func (w *world) mendMirror(last error) error {
 	status := w.run(w.other, "mirror", "status", w.live.name, "-o", "json")
 	if status.status != 0 {
-		return status
+		return status.err()
 	}
-	var refusal answer
-	failed := errors.As(last, &refusal) && strings.Contains(refusal.said+refusal.out, "`kctl mirror recover")
+	refused, _ := errors.AsType[refusal](last)
+	failed := strings.Contains(refused.said+refused.out, "`kctl mirror recover")
 	for _, t := range decode[mirrorStatus](w, status).Topics {
 		if t.Name == restoredTopic {
 			w.tell("%s: kctl topic delete %s", w.other.name, t.Name)
