@@ -46,7 +46,7 @@ for platform in $PLATFORMS; do
     ARCH=$arch nfpm package --packager $packager --target out/ >/dev/null
   done
 done
-cp -r "$tree/packaging/chart" chart
+cp -rL "$tree/packaging/chart" chart # rules.yaml is a link
 [ -z "$IMAGE" ] || sed -i "/^image:/,/^[a-z]/s|^  repository: .*|  repository: $IMAGE|" chart/values.yaml
 helm package chart --version "$SEMVER" --app-version "$SEMVER" --destination out >/dev/null
 
