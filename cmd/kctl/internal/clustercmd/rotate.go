@@ -98,7 +98,11 @@ func rotate(s *ui.Session, c *cli.Context) (*rotationStep, error) {
 	}
 	switch {
 	case step == "check" && due == "add":
-		fmt.Fprintf(s.Out, "every broker uses %s and accepts no other\n", state.path)
+		used := state.path
+		if state.isCA() { // no broker has the authority's key
+			used = strings.TrimSuffix(used, ".key") + ".pem"
+		}
+		fmt.Fprintf(s.Out, "every broker uses %s and accepts no other\n", used)
 		return &rotationStep{status: "unchanged"}, nil
 	case step == "check":
 		fmt.Fprintf(s.Out, "the rotation is not finished; every broker is ready for %s\n", command(due))
