@@ -421,9 +421,6 @@ func TestWaitingHasOnePairOfFlags(t *testing.T) {
 			t.Errorf("kctl %s: %s, want %s", line, got, want)
 		}
 	}
-	if help := must(t, "", "cluster", "decommission", "--help"); strings.Contains(help, "--detach") {
-		t.Errorf("the help shows an old spelling:\n%s", help)
-	}
 }
 
 // A script that sets KCTL_OUTPUT for its lists still compares the sentences of other commands.

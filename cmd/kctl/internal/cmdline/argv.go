@@ -248,7 +248,7 @@ func unknownFlag(leaf *cli.Command, word string) error {
 	}
 	var names []string
 	for _, f := range leaf.Flags {
-		for _, name := range ShownNames(f) {
+		for _, name := range f.Names() {
 			if len(name) > 1 {
 				names = append(names, "--"+name)
 			}

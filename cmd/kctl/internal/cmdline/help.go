@@ -189,7 +189,7 @@ func FlagGroups(c *cli.Command) []FlagGroup {
 // FlagSpelling returns a flag as the help shows it, such as "-p, --partitions N".
 func FlagSpelling(f cli.DocGenerationFlag) string {
 	var names []string
-	for _, n := range ShownNames(f) {
+	for _, n := range f.Names() {
 		if len(n) == 1 {
 			names = slices.Insert(names, 0, "-"+n)
 		} else {

@@ -94,11 +94,3 @@ func settleFlags(c *cli.Context) error {
 	}
 	return nil
 }
-
-// oldSpellings are aliases of flags that scripts use, and that help and completion leave out.
-var oldSpellings = []string{"detach"}
-
-// ShownNames returns the names of a flag without its old spellings.
-func ShownNames(f cli.Flag) []string {
-	return slices.DeleteFunc(f.Names(), func(name string) bool { return slices.Contains(oldSpellings, name) })
-}
