@@ -203,8 +203,14 @@ func (l *metadataLog) reassignThrottled(ctx context.Context, n int, bytesPerSeco
 				changes = append(changes, ch)
 			}
 		}
+		var paces []metadata.Command
 		if bytesPerSecond > 0 {
-			if err := cmp.Or(l.propose(ctx, controller.SetPaces(changes, bytesPerSecond, false))...); err != nil {
+			paces = controller.SetPaces(changes, bytesPerSecond, false)
+		} else {
+			paces = controller.ClearPaces(v, changes)
+		}
+		if len(paces) > 0 {
+			if err := cmp.Or(l.propose(ctx, paces)...); err != nil {
 				for _, i := range at {
 					errs[i] = err
 				}

@@ -435,6 +435,39 @@ func TestReassignmentCompletesWhenTheNewReplicaIsIn(t *testing.T) {
 	})
 }
 
+func TestMoveDoesNotInheritAnEarlierThrottle(t *testing.T) {
+	s := startSeveral(t, 3)
+	topic := s.topic(s.members[0], []metadata.BrokerID{1, 2})
+	by, target := s.leader(), []metadata.BrokerID{2, 3}
+	move := func(replicas []metadata.BrokerID, rate int64) (throttled bool) {
+		t.Helper()
+		r := controller.Reassignment{Partition: controller.Partition{Topic: "t"}, Replicas: replicas}
+		if err := by.Move(s.within(), []controller.Reassignment{r}, rate)[0]; err != nil {
+			t.Fatal(err)
+		}
+		im := by.Image()
+		return metadata.PacesOf(im)[metadata.PartitionID{Topic: topic.ID}].Governs(new(partition(im, 0)))
+	}
+	if !move(target, 1) || !move(target, 0) {
+		t.Error("a running move has lost its throttle")
+	}
+	move(nil, 0)
+	if move(target, 0) {
+		t.Error("the throttle of a cancelled move applies to the next one")
+	}
+	move(nil, 0)
+
+	failed := metadata.PartitionChange{
+		TopicID: topic.ID, PartitionEpoch: partition(by.Image(), 0).PartitionEpoch, Replicas: target, Adding: target[1:],
+	}
+	if err := by.Admin.log.propose(s.within(), controller.SetPaces([]metadata.PartitionChange{failed}, 1, true))[0]; err != nil {
+		t.Fatal(err)
+	}
+	if move(target, 0) {
+		t.Error("the throttle of a move that never began applies to the next one")
+	}
+}
+
 // TestElectionsEndAtThePreferredLeader: asked for, or after a while by itself.
 func TestElectionsEndAtThePreferredLeader(t *testing.T) {
 	s := startSeveral(t, 3)

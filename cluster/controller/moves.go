@@ -161,6 +161,28 @@ func SetPaces(changes []metadata.PartitionChange, bytesPerSecond int64, auto boo
 	return cmds
 }
 
+// ClearPaces returns the commands that keep the moves which the given changes begin at full speed.
+// They delete the throttles of earlier moves to the same replicas, which were cancelled or never
+// began. Apply them before the changes. A move that is running already keeps its throttle.
+func ClearPaces(v View, changes []metadata.PartitionChange) (cmds []metadata.Command) {
+	paces := metadata.PacesOf(v.Image)
+	var keys []string
+	for _, c := range changes {
+		of := metadata.PartitionID{Topic: c.TopicID, Partition: c.Partition}
+		pace, ok := paces[of]
+		if !ok || !pace.Governs(&metadata.Partition{Replicas: c.Replicas, Adding: c.Adding, Removing: c.Removing}) {
+			continue
+		}
+		if t, _ := v.Image.TopicByID(c.TopicID); !pace.Governs(&t.Partitions[c.Partition]) {
+			keys = append(keys, metadata.PaceKey(of))
+		}
+	}
+	for part := range slices.Chunk(keys, maxThrottlesPerCommand) {
+		cmds = append(cmds, metadata.SetConfigs{Resource: metadata.Paces, Delete: part})
+	}
+	return cmds
+}
+
 // maxThrottlesPerCommand is how many throttles of moves one command sets or deletes.
 const maxThrottlesPerCommand = 10_000
 
