@@ -460,7 +460,8 @@ func TestMoveDoesNotInheritAnEarlierThrottle(t *testing.T) {
 	failed := metadata.PartitionChange{
 		TopicID: topic.ID, PartitionEpoch: partition(by.Image(), 0).PartitionEpoch, Replicas: target, Adding: target[1:],
 	}
-	if err := by.Admin.log.propose(s.within(), controller.SetPaces([]metadata.PartitionChange{failed}, 1, true))[0]; err != nil {
+	pace := controller.SetPaces([]metadata.PartitionChange{failed}, 1, true)
+	if err := by.Admin.log.propose(s.within(), pace)[0]; err != nil {
 		t.Fatal(err)
 	}
 	if move(target, 0) {
