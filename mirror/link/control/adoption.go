@@ -85,8 +85,8 @@ func originsNotes(im *metadata.Image, found sourceListing, usesOrigins bool) (no
 			"because the source is still copying them from this cluster", found.copiedFromHere)})
 	}
 	if usesOrigins && !mirror.KeepsOrigins(im) {
-		notes = append(notes, private.MirrorNote{Text: "this begins to use cluster level 4, " +
-			"so a release of level 3 cannot open this cluster's data afterwards"})
+		notes = append(notes, private.MirrorNote{Kind: private.NoteWarning, Text: "this begins to use " +
+			"cluster level 4, so a release of level 3 cannot open this cluster's data afterwards"})
 	}
 	return notes
 }
