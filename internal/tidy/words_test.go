@@ -36,11 +36,6 @@ var allowedPhrases = map[string][]string{
 	"another kind of point":                     {`recovery points?`, `of them after the point`},
 	"verbs":                                     {`(cannot|who|sqlsink:) store`, `^store it`, `still point past`},
 	"the adjective":                             {`the right (one|topic|object store|karst\.store\.key)`, `(is|was|--input) right`},
-	"notes of a restore, which are saved in the metadata log": {
-		`the store's owner may have`, `whether the store's owner (continues|still runs:)`, `are in the store, but it`,
-		`the store has a later state`, `own its store, so it backs up`, `is not in the backup's cut`,
-		`^no readable piece has them`,
-	},
 }
 
 // Files other than Go's whose every line users read.

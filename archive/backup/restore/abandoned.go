@@ -21,10 +21,10 @@ func (c *chooser) warnOfAbandoned(ctx context.Context, in *plan.Input) error {
 	}
 	chosen := c.Main().PointHead
 	if c.line.Abandons(chosen) {
-		warn("A take-over or a claim has abandoned the backup %s. The store's owner may have other records at "+
-			"its offsets.", chosen)
+		warn("A take-over or a claim has abandoned the backup %s. The object store's owner may have other "+
+			"records at its offsets.", chosen)
 	} else if c.line.Doubts(chosen) {
-		warn("It is unknown whether the store's owner continues the backup %s, or has abandoned it.", chosen)
+		warn("It is unknown whether the object store's owner continues the backup %s, or has abandoned it.", chosen)
 	}
 	if c.q.Point != "" || !c.history.LeftOut() {
 		return nil

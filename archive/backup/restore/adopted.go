@@ -105,8 +105,9 @@ func (c *copier) checkPieces(ctx context.Context, l *layout, limit int64) error 
 		return nil
 	}
 	return c.proposeChange(ctx, func(_ *metadata.Image, change *metadata.AlterRestore) error {
-		plan.AddNote(&change.Restore, c.local.Topic(), fmt.Sprintf("The older records of %s are in the store, but it "+
-			"is unknown whether they are intact: a take-over reads %s in all. `kctl backup verify --deep` reads them.",
+		plan.AddNote(&change.Restore, c.local.Topic(), fmt.Sprintf("The older records of %s are in the object store, "+
+			"but it is unknown whether they are intact: a take-over reads %s in all. "+
+			"`kctl backup verify --deep` reads them.",
 			c.local.Topic(), humanize.Size(checkBytes)))
 		return nil
 	})

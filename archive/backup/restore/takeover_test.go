@@ -291,7 +291,7 @@ func TestRestoreWarnsIfTheOwnersDescentIsUnknown(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		p := r.backUpTopic()
 		p.takeOverAt(p.upload())
-		wantNote(t, r.start(topicT).Notes, "unknown whether the store's owner continues")
+		wantNote(t, r.start(topicT).Notes, "unknown whether the object store's owner continues")
 	})
 }
 

@@ -106,7 +106,7 @@ func Make(in Input) (Plan, error) {
 		return Plan{}, err
 	}
 	if h, ok := skippedPartial(in.Heads, in.Source.Last().Name, q); ok {
-		p.warnf("", "The store has a later state, of %s, but only in partial backups. --partial restores that.",
+		p.warnf("", "The object store has a later state, of %s, but only in partial backups. --partial restores that.",
 			formatMillis(h.TimeMillis))
 	}
 	if p.fewerReplicas > 0 {
@@ -236,8 +236,8 @@ func (p *planner) planWholeCluster() error {
 	claim := metadata.ArchivesOf(here).Claim()
 	if !p.Request.TakeOver {
 		if p.Request.From == "" && claim.State != metadata.ClaimHeld {
-			p.warnf("", "Without --take-over this cluster does not own its store, so it backs up and tiers nothing. "+
-				"That cannot be added once the restore is done.")
+			p.warnf("", "Without --take-over this cluster does not own its object store, so it backs up and tiers "+
+				"nothing. That cannot be added once the restore is done.")
 		}
 		return nil
 	}
@@ -339,9 +339,9 @@ func (p *planner) topic(t Topic, name string) error {
 	switch {
 	case t.BackedUp():
 	case TakesNewest(p.Request):
-		p.warnf(name, "The topic %s is not in the backup's cut. It gets only what had been uploaded, if anything.", name)
+		p.warnf(name, "The topic %s is not in the backup. It gets only what had been uploaded, if anything.", name)
 	default:
-		p.warnf(name, "The topic %s is not in the backup's cut. It gets only what had been uploaded by %s, if anything.",
+		p.warnf(name, "The topic %s is not in the backup. It gets only what had been uploaded by %s, if anything.",
 			name, formatMillis(t.In.TimeMillis))
 	}
 	p.Topics = append(p.Topics, shown)
