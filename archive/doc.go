@@ -1,6 +1,6 @@
 // Package archive has the formats of the objects that tiering and backups keep in an object store,
 // and the decisions about them: what to upload, merge, expire and delete. It does no I/O, so the
-// simulator runs the same code as the broker. docs/format.md has the bytes.
+// simulator runs the same code as the broker. frame.go has the bytes.
 //
 // All packages in this folder use these terms:
 //

@@ -11,11 +11,47 @@ import (
 
 // All data in the object store, except the record batches themselves, is wrapped in frames:
 //
-//	magic (8 bytes), version uint16, the object's key, body, length of the frame uint32, CRC-32C
+//	0       8         10
+//	+-------+---------+-----+------+-----------------+-----------------------+
+//	| magic | version | key | body | length of frame | CRC-32C of all before |
+//	|       | int16 1 |     |      | uint32          | uint32                |
+//	+-------+---------+-----+------+-----------------+-----------------------+
 //
 // Because a frame repeats its object's key, a reader detects an object that was copied to another
-// key. The length at the end lets a tool find a piece's index without the catalog. A body is a
-// sequence of varints and byte strings.
+// key. The length at the end lets a tool find a piece's index without the catalog.
+//
+// Integers of a fixed size are big-endian. Numbers in a body are zigzag varints, and times are
+// milliseconds since 1970. A text or a list begins with its length. An id has 16 bytes. A stamp is
+// a generation and a Raft index, and an object's name is a stamp and 8 random bytes. The bodies:
+//
+//   - KRSTOWNR, the object "owner": the cluster's id and the generation.
+//   - KRSTLIVE, the object "alive": the same two fields, and the time of writing.
+//   - KRSTORGN, an origin: the name and the time of the last backup that the generation continues;
+//     the time up to which a take-over with --exact restored records, or 0; and a list of the
+//     partitions that continue an earlier generation's catalog, as cuts with only the partition and
+//     the pointer. The Raft index 2^63-1 in the name stands for all that its generation wrote.
+//   - KRSTPIEC, the index of a piece: a list of its blocks, and a list of the transactions whose
+//     abort marker is in the piece. The blocks lie one after another from the piece's first byte.
+//   - KRSTCATL, a catalog: the start, end and last stable offset, a list of pieces, a list of
+//     leader epochs with their first offsets, and a producer snapshot.
+//   - KRSTPNTH, the first 256 bytes of a point: the cluster's id; the backup's time; its expiry, or
+//     0 for never; the numbers of topics, partitions, lagging partitions and bytes; 1 if it is
+//     partial; 1 if it is interim; the stamp of its newest pointer; and zeros.
+//   - KRSTPNTB, the rest of a point: a list of cuts, a list of the defaults of topic settings as
+//     names and values, and a snapshot of the metadata.
+//
+// The entries of those lists:
+//
+//   - A block: first offset, number of offsets, size, largest timestamp, CRC-32C.
+//   - An aborted transaction: producer id, first offset, distance from there to the abort marker.
+//   - A piece: name, first offset*, number of offsets, size of the batches, size of the index,
+//     largest timestamp*, time of upload*, lowest first offset of its aborted transactions or -1,
+//     number of merges. A field with a star is the difference from the previous piece's end offset,
+//     timestamp or time of upload. An entry with -1 merges names no object; see StandIn.
+//   - A cut: topic id, partition, start offset, end offset, 1 if it lags, and a pointer.
+//   - A pointer: the catalog's name and size; the start offset, end offset, last leader epoch,
+//     size, and oldest and newest time of the uploaded records; the size of the first piece; the
+//     stamp at which the pointer was committed.
 const (
 	formatVersion = 1
 	frameHead     = 8 + 2

@@ -14,7 +14,9 @@ const (
 	typeGroup     = 2
 )
 
-// Tagged fields of an offset. Kafka and older releases skip all but the first.
+// Tagged fields of an offset. Kafka and older releases skip all but the first. They need
+// version 4 of the value. tagUnseenEpoch is an int32: one more than the leader epoch of the record
+// before the offset. tagCopied is empty, and marks an offset that a mirror has written.
 const (
 	tagTopicID     = 0
 	tagUnseenEpoch = 100

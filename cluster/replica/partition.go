@@ -62,7 +62,7 @@
 //     source.
 //  2. The leader aborts the transactions that are open in its log.
 //  3. Every replica forgets the copied producers at the jump of the epoch, or a local producer's
-//     first batch could be dropped as a duplicate. docs/format.md says when that needs a marker.
+//     first batch could be dropped as a duplicate. See producer.ClosingMarkers.
 //  4. When all in-sync replicas have synced the log, the leader opens the partition.
 //
 // A rewind drops the end of a copy whose source has lost records. It leaves the leader alone in the

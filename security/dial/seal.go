@@ -19,7 +19,8 @@ import (
 // The seal also covers the setting's name and every other setting of the connection. Otherwise a
 // user who may alter a mirror could have its password sent to another address, to a server with
 // another authority, or in the clear. This is a stored format: a sealed value is sealPrefix, then
-// nonce, ciphertext and tag in base64.
+// nonce, ciphertext and tag in base64. The cipher's key is derived from karst.mirror.key with
+// HKDF-SHA256.
 
 const (
 	sealPrefix = "sealed:1:"

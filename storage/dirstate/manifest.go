@@ -35,7 +35,12 @@ type Trust struct {
 	SameBoot bool // see commitlog.Options.SameBoot
 }
 
-// Encode returns the content of the manifest file.
+// Encode returns the content of the manifest file, a text with these lines:
+//
+//	karst.partitions 1                            the version
+//	run ID                                        twice; see Manifest.Runs
+//	log TOPIC PARTITION TOPICID TRACKED SAMEBOOT  for each partition; see Trust
+//	crc CHECKSUM
 func (m Manifest) Encode() []byte {
 	b := make([]byte, 0, 64*(2+len(m.Logs)))
 	b = fmt.Appendf(b, "%s 1\nrun %s\nrun %s\n", ManifestFile, m.Runs[0], m.Runs[1])

@@ -18,5 +18,5 @@
 //     refuses it too, because the name is not that of a partition.
 //
 // Files are overwritten and not appended to, because the sync of a growing file also writes the
-// inodes of all segments that have changed. docs/format.md describes the files.
+// inodes of all segments that have changed. format.go has the bytes.
 package journal

@@ -17,7 +17,21 @@ import (
 // A file is a sequence of commits, and a commit is a run of sectors. A disk writes a sector whole
 // or not at all, and a commit is written only after the one before it is synced. So each sector has
 // a checksum of its own, which tells a power cut from damage exactly: a power cut leaves unwritten
-// sectors in the last commit, and nothing else.
+// sectors in the last commit, and nothing else. A sector, with big-endian integers:
+//
+//	0         4      12                  16                     20
+//	+---------+------+-------------------+----------------------+---------------------------+
+//	| CRC-32C | ID   | index of the      | length of the commit | 492 bytes of the commit,  |
+//	|         |      | commit's sector 0 |                      | the last ones then zeros  |
+//	+---------+------+-------------------+----------------------+---------------------------+
+//
+// The checksum covers the id in the file's name, the sector's number in the file as a uint32, and
+// the sector's bytes from 12 on. A sector whose id and checksum are both wrong was never written.
+// That is an interrupted write in the last commit, and damage in an earlier one. If only the id or
+// only the checksum is wrong, the sector is damaged.
+//
+// A commit is a list of entries, each with the fields of the type entry in their order. Numbers are
+// zigzag varints, and the name and the batches begin with their length.
 const (
 	sectorSize = 512
 	// A sector begins with its checksum, the file's id, the index of its commit's first sector and
