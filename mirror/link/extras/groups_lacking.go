@@ -25,6 +25,9 @@ import (
 // offsets in a topic that the mirror's user may not describe, and those in a topic that was deleted
 // by mistake, for which this cluster's copy is the rescue. So the group is read once more, between
 // two answers of its coordinator that show the topic with its known id.
+//
+// If the source deletes a share group while the controller here changes, the group's start offsets
+// can stay behind. The mirror's status then names the group.
 
 // localGroups are this cluster's groups by id, as their coordinators list them for a mirror.
 type localGroups map[string]*wire.PbLocalGroup
