@@ -23,6 +23,7 @@ type Leaderships interface {
 // completed transaction, which stays in the metadata so that a lost marker can be written again.
 // The Keeper notes where a log ends at a moment when the log has all those markers. Once everything
 // below that end is synced, no power failure can reopen one of those transactions.
+// A decision is thus usually kept for about two seconds.
 //
 // The zero Keeper is ready. It is not safe for concurrent use.
 type Keeper struct{ waits map[keptKey]pendingSync }

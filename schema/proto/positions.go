@@ -81,6 +81,7 @@ func (o origins) positioned(file *fileProto, normalize bool) *fileProto {
 
 // RecordName tries other counts only for a path that names no message otherwise. Whatever text
 // their id has, Python's serializer counts as protoc does, and JavaScript's skips all map entries.
+// Java clients cannot read a record that needs one of those counts.
 func (s *parsed) RecordName(path []int) string {
 	if name := nameAt(s.root, path, true); name != "" {
 		return name

@@ -139,7 +139,8 @@ func (c *candidate) among(versions []*entry) (*entry, error) {
 }
 
 // closest returns the version that a Finder finds, or nil. Another registry may have given several
-// spellings of one schema an id each, and their producers are to keep them.
+// spellings of one schema an id each, and their producers are to keep them. So the closest text
+// wins, and then the newest version.
 func (c *candidate) closest(finder schema.Finder, versions []*entry, form keyForm) *entry {
 	wanted := c.digests()
 	versions = filter(versions, func(e *entry) bool {
