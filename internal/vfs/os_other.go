@@ -10,6 +10,9 @@ import (
 
 // Outside Linux, files use only what package os offers. Sync is os.File's, which on macOS is F_FULLFSYNC: a plain fsync
 // there leaves the bytes in the disk's cache.
+//
+// There is no sendfile, no mapping of segments, no preallocation and no sync of a whole file
+// system. The page cache cannot be dropped, so a failed sync calls for a reboot.
 
 func (osFS) OpenDisk(name string) (Disk, error) {
 	return nil, &fs.PathError{Op: "syncfs", Path: name, Err: errors.ErrUnsupported}
