@@ -173,7 +173,7 @@ func (c comparison) conclude(t *testing.T, block string, rounds int, results []r
 	if *earlierRounds == 0 {
 		earlier = ""
 	} else if earlier != "" && *earlierRounds < rounds {
-		note += ", of " + earlier + ": " + thousands(int64(*earlierRounds))
+		note += " (" + thousands(int64(*earlierRounds)) + " for Karst " + earlier + ")"
 	}
 	publish(t, block, resultsTable(results, c.names[sideOurs], c.names[sideRival], earlier)+"\n"+note+".\n")
 	for _, r := range results {

@@ -33,7 +33,7 @@ func TestManyPartitionsOnOneBroker(t *testing.T) {
 		c.topics = append(c.topics, fmt.Sprint("many-", i))
 	}
 	n, pid := len(c.topics)*crowdTopicSize, process(c.PID())
-	of := " of " + thousands(int64(n))
+	what := thousands(int64(n)) + " partitions: "
 
 	admin := kadm.NewClient(connect(t, c.Addr))
 	admin.SetTimeoutMillis(120_000)
@@ -45,13 +45,13 @@ func TestManyPartitionsOnOneBroker(t *testing.T) {
 	c.write()
 	time.Sleep(2 * time.Second) // each look at the metrics would count as CPU
 	await(t, "all is synced", func() bool { return c.Metric("karst_storage_unsynced_age_seconds") == 0 })
-	f.add("CPU to create a partition"+of+", write a record and sync it",
+	f.add(what+"CPU to create one, write a record and sync it",
 		millis(pid.cpu(t)-cpu)/float64(n), "ms").atMost(0.5)
 
 	time.Sleep(10 * time.Second) // for two rounds of checkpoints, and the release of memory
-	f.add("resident memory of an idle replica"+of, (pid.residentMiB(t)-empty)*1024/float64(n), "KiB").atMost(4)
-	f.add("from the start after kill -9 at rest to a write to each"+of, c.restart(), "ms").atMost(1000)
-	f.add("the same, if each had an unsynced record", c.restart(), "ms").atMost(1000)
+	f.add(what+"resident memory per idle replica", (pid.residentMiB(t)-empty)*1024/float64(n), "KiB").atMost(4)
+	f.add(what+"restart after kill -9, with all records synced", c.restart(), "ms").atMost(1000)
+	f.add(what+"restart after kill -9, with an unsynced record in each", c.restart(), "ms").atMost(1000)
 }
 
 // restart kills the broker, and returns the milliseconds from its start until all is written.

@@ -43,9 +43,9 @@ func TestMemoryOfManyGroups(t *testing.T) {
 			m.start(warmUp, groups)
 			resident = (k.residentMiB(t) - resident) * 1024 / groups // before the forced collection
 			heap = (liveHeap(t, k) - heap) / 1024 / groups
-			what := fmt.Sprintf("one of %s groups, %s protocol: ", thousands(groups), protocol)
-			f.add(what+"resident", resident, "KiB").atMost(goal)
-			f.add(what+"live heap", heap, "KiB")
+			what := fmt.Sprintf("%s groups, %s protocol: ", thousands(groups), protocol)
+			f.add(what+"resident memory per group", resident, "KiB").atMost(goal)
+			f.add(what+"live heap per group", heap, "KiB")
 		})
 	}
 }

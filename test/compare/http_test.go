@@ -227,7 +227,7 @@ func TestHTTPProduce(t *testing.T) {
 		if b.p50 != nil {
 			beside.beside(one, middle(a.p50), middle(b.p50), "ms").atMost(1)
 			beside.beside(batches, middle(a.rate), middle(b.rate), "records/s").atLeast(1)
-			beside.beside(batches+": CPU for a record", middle(a.cpu), middle(b.cpu), "µs").atMost(1)
+			beside.beside(batches+": CPU per record", middle(a.cpu), middle(b.cpu), "µs").atMost(1)
 		}
 	}
 }

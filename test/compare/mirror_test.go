@@ -68,10 +68,10 @@ func TestMirrorBesideMirrorMaker(t *testing.T) {
 	})
 	if ours.seconds > 0 && theirs.seconds > 0 {
 		f.beside("catching up with "+thousands(*backlogMiB)+" MiB", ours.seconds, theirs.seconds, "s").atMost(0.33)
-		f.beside("CPU for that", ours.cpuSeconds, theirs.cpuSeconds, "s").atMost(0.2)
-		f.beside("peak memory without pages of files", ours.peakMiB, theirs.peakMiB, "MiB").atMost(0.1)
+		f.beside("CPU for catching up", ours.cpuSeconds, theirs.cpuSeconds, "s").atMost(0.2)
+		f.beside("peak memory without mapped files", ours.peakMiB, theirs.peakMiB, "MiB").atMost(0.1)
 		f.beside("lag p50 at 10,000 records/s", millis(ours.p50), millis(theirs.p50), "ms")
-		f.beside("lag p99", millis(ours.p99), millis(theirs.p99), "ms").oursAtMost(50)
+		f.beside("lag p99 at 10,000 records/s", millis(ours.p99), millis(theirs.p99), "ms").oursAtMost(50)
 	}
 	t.Run("cutover", func(t *testing.T) { timeCutOver(t, f, kafka, source) })
 }

@@ -84,7 +84,9 @@ func (r result) regressed() bool {
 
 // resultsTable has a column for the earlier binary if that has a name.
 func resultsTable(results []result, ours, rival, earlier string) string {
-	lines := [][]string{{"workload", "figure", ours, rival, "ratio", "range", "goal", earlier}}
+	lines := [][]string{{
+		"workload", "figure", ours, rival, "median of per-round ratios", "range", "goal", "Karst " + earlier,
+	}}
 	for i, r := range results {
 		low, mid, high := spreadOf(perRound(r.ours, r.rival))
 		if i > 0 && results[i-1].workload == r.workload {

@@ -100,23 +100,25 @@ func TestRegistryWithTenThousandSchemas(t *testing.T) {
 			})
 			t.Logf("CPU to load: %v", process(b.PID()).cpu(t)-busy)
 			f.add(name+": load "+thousands(schemas)+" schemas", millis(load), "ms").atMost(200)
-			f.add(name+": memory for them", process(b.PID()).residentMiB(t)-before, "MiB").atMost(30)
+			f.add(name+": memory for "+thousands(schemas)+" schemas",
+				process(b.PID()).residentMiB(t)-before, "MiB").atMost(30)
 			medianCall(t, b, 1, func(int) (_, _, _ string) { return "POST", private.RegistryTopicPath, "" })
-			f.add(name+": a schema by its id, p50", millis(medianCall(t, b, 3000, func(int) (_, _, _ string) {
+			f.add(name+": get a schema by id, p50", millis(medianCall(t, b, 3000, func(int) (_, _, _ string) {
 				return "GET", fmt.Sprint("/schemas/ids/", 1+rand.N(schemas)), ""
 			})), "ms").atMost(0.3)
-			f.add(name+": a subject's latest version, p50", millis(medianCall(t, b, 300, func(i int) (_, _, _ string) {
+			f.add(name+": get a subject's latest version, p50", millis(medianCall(t, b, 300, func(i int) (_, _, _ string) {
 				return "GET", fmt.Sprintf("/subjects/s%d/versions/latest", i+1), ""
 			})), "ms")
 			register := func(i int) (_, _, _ string) {
 				return "POST", fmt.Sprintf("/subjects/new%d/versions", i), fmt.Sprintf(`{"schema":%q}`, order(schemas+1+i))
 			}
-			f.add(name+": register, p50", millis(medianCall(t, b, 300, register)), "ms").atMost(5)
+			f.add(name+": register a schema, p50", millis(medianCall(t, b, 300, register)), "ms").atMost(5)
 			if len(c.Brokers) > 1 {
 				killed := time.Now()
 				c.Broker(leader).Kill()
 				medianCall(t, b, 1, func(int) (_, _, _ string) { return register(300) })
-				f.add(name+": register after a kill of the leader", millis(time.Since(killed)), "ms").atMost(1000)
+				f.add(name+": register a schema after the leader of `_schemas` is killed",
+					millis(time.Since(killed)), "ms").atMost(1000)
 			}
 		})
 	}

@@ -48,7 +48,7 @@ func TestTieringFromADistantStore(t *testing.T) {
 	before := store.Requests(objects.Get)
 	rate := readRate(t, c, "bulk", 1, *distantMiB<<20*2/3)
 	t.Logf("%d requests", store.Requests(objects.Get)-before)
-	f.add("one reader of one partition, from a store that answers after 30 ms", rate, "MB/s").atLeast(100)
+	f.add("one reader of one partition, from an object store with 30 ms of latency", rate, "MB/s").atLeast(100)
 }
 
 // The producer writes 32 MB/s, so a piece is uploaded every two seconds. Spans with and without
@@ -142,9 +142,9 @@ func TestBackupHoldsCommitsBriefly(t *testing.T) {
 		}
 		longestHold = max(longestHold, held()-before)
 	}
-	f.add("longest hold of commits in five backups of "+thousands(int64(*cutPartitions))+" partitions",
+	f.add("longest time that commits were held back, in five backups of "+thousands(int64(*cutPartitions))+" partitions",
 		1000*longestHold, "ms").atMost(100)
-	f.add("longest commit meanwhile", 1000*longestCommit, "ms")
+	f.add("slowest commit during the five backups", 1000*longestCommit, "ms")
 	if longestHold == 0 {
 		t.Error("no hold was counted")
 	}

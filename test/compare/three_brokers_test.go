@@ -54,8 +54,9 @@ func TestFailoverOfManyPartitions(t *testing.T) {
 		}
 		writes, all, led := f.failOver(victim)
 		what := fmt.Sprintf("%s partitions, kill -9 of a %s: ", thousands(int64(*fleetSize)), role)
-		figures.add(what+"a client's writes go on", millis(writes), "ms").atMost(1000)
-		figures.add(what+"all its "+thousands(int64(led))+" have a leader", millis(all), "ms").atMost(1000)
+		figures.add(what+"time until writes resume", millis(writes), "ms").atMost(1000)
+		figures.add(what+"time until the "+thousands(int64(led))+" partitions that it led have new leaders",
+			millis(all), "ms").atMost(1000)
 		f.step("return", func() {
 			f.Broker(int(victim)).Launch()
 			f.awaitWhole()
@@ -67,8 +68,10 @@ func TestFailoverOfManyPartitions(t *testing.T) {
 	if after := f.Broker(1).Metric("karst_quorum_image_index"); after != before {
 		t.Errorf("the idle cluster has changed its metadata %v times", after-before)
 	}
-	figures.add("CPU of one of those brokers at rest", 100*cpu.Seconds()/took.Seconds()/3, "% of a core")
-	figures.add("its resident memory", process(f.Broker(1).PID()).residentMiB(t), "MiB")
+	figures.add("CPU of an idle broker with a replica of every partition",
+		100*cpu.Seconds()/took.Seconds()/3, "% of a core")
+	figures.add("resident memory of an idle broker with a replica of every partition",
+		process(f.Broker(1).PID()).residentMiB(t), "MiB")
 }
 
 // step logs the time that do takes, and what the brokers have used.

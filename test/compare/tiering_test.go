@@ -55,9 +55,9 @@ func TestTieringBesideKafka(t *testing.T) {
 	if ours.inSync == 0 || theirs.inSync == 0 {
 		return
 	}
-	f.beside(fmt.Sprintf("a new replica is in sync: Karst's of %s MiB, Kafka's of %s MiB",
+	f.beside(fmt.Sprintf("time until a new replica is in sync (Karst: %s MiB, Kafka: %s MiB)",
 		thousands(*archivedMiB), thousands(*archivedMiB/10)), ours.inSync, theirs.inSync, "s").atMost(0.2).oursAtMost(5)
-	f.beside("one reader of archived records, best of six", ours.readMBps, theirs.readMBps, "MB/s").atLeast(1)
+	f.beside("one reader of archived records, best of six reads", ours.readMBps, theirs.readMBps, "MB/s").atLeast(1)
 }
 
 func measureTiering(t *testing.T, addr, store string, archived int64) (m tiering) {
@@ -211,7 +211,8 @@ func timeTakeOver(t *testing.T, f *figures, lost *proc.Cluster, settings []strin
 	c.MustKctl("backup", "restore", "--take-over", "--owner-is-gone", "--yes")
 	readRate(t, client, "bulk", tieredPartitions, 1)
 	must(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "bulk", Value: []byte("new")}).FirstErr())
-	f.add("a new cluster serves after `--take-over --owner-is-gone`", time.Since(began).Seconds(), "s").atMost(10)
+	f.add("time until a new cluster serves a lost cluster's backup (`--take-over --owner-is-gone`)",
+		time.Since(began).Seconds(), "s").atMost(10)
 	if now, _ := ends(t, client, "bulk"); now != records+1 {
 		t.Errorf("want %d records, not %d", records+1, now)
 	}
