@@ -19,7 +19,8 @@ func newMetrics() *metrics {
 	}
 	m := &metrics{
 		accepted: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "karst_link_accepted_total", Help: "Streams accepted on the cluster port, by kind: R Raft, K internal requests, J joining.",
+			Name: "karst_link_accepted_total",
+			Help: "Streams accepted on the cluster port, by kind: R Raft, K internal requests, J joining, C web console.",
 		}, []string{"kind"}),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "karst_link_turned_away_total", Help: "Connections to the cluster port that were rejected, by reason.",
