@@ -4,6 +4,7 @@
 //
 // One partition's log is a commitlog.Log. Packages files and dirstate have the file formats, package producer has the
 // rules for sequences and transactions, and package inspect has the offline tools.
+// formats.md describes a partition's files.
 //
 // With 200 logs or more, one sync of the file system (syncfs) replaces the syncs of single logs,
 // and one such sync covers the creation of that many logs. Two syncs for each would be most of the

@@ -22,7 +22,7 @@ type Record struct {
 // PrincipalHeader is the name of the header for Record.Principal.
 const PrincipalHeader = "karst.principal"
 
-// The types of keys. docs/format.md has their values.
+// The types of keys. records.md has their values.
 const (
 	keySchema        = "SCHEMA"
 	keyConfig        = "CONFIG"
