@@ -126,7 +126,11 @@ func (l *Client) SecurityAdvice(err error) string {
 		return "the broker refused the TLS handshake; it may need a client certificate that it trusts: -X ssl.keystore.location=FILE"
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE),
 		errors.As(err, new(*kgo.ErrFirstReadEOF)):
-		return "the broker closed the connection, and kctl used security.protocol=" + l.Props.protocol() +
+		used := l.Props.protocol()
+		if strings.EqualFold(used, l.Props.profile.Properties["security.protocol"]) {
+			used += " from the profile"
+		}
+		return "the broker closed the connection, and kctl used security.protocol=" + used +
 			"; set the listener's protocol, and any client certificate, with -X or --command-config"
 	}
 	return ""
