@@ -27,6 +27,7 @@ const failedMirror = "finding mirror-failed|mirrored partition has failed|alert 
 var (
 	brokerAway = causing(
 		"finding (broker-down|no-controller|leaderless|under-min-isr|background-failing|mirror-source-down):",
+		"finding metadata-lag:", // doctor still reaches a broker that is cut off from the others
 		"alert Karst(BrokerDown|BrokerNotReady|NoController|Partitions|ISRFlapping|TransactionStuck)",
 		"alert KarstMirror(SourceDown|MissedRecords)", failedMirror)
 	diskFull = causing("no space left", "finding (dir-full|disk-filling)",
