@@ -43,6 +43,7 @@ func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in 
 	} else if err != nil {
 		return err
 	}
+	in.NowMillis = s.o.Wall().UnixMilli()
 	s.silence.Store(silence) // the request that follows a dry run need not watch again
 	// After a downgrade, the store still has the last sign of the later release.
 	if silence.Owner != owner || in.NewestMillis > silence.TimeMillis+points.WatchTime.Milliseconds() {

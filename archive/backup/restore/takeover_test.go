@@ -57,6 +57,37 @@ func TestTakeOverLeavesTheStoreToAnOwnerThatRuns(t *testing.T) {
 	})
 }
 
+// kctl prints the notes of a dry run, and may wait for an answer before it starts the restore.
+func TestNotesOfAPlanAreStillTrueAtTheStart(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		old := r.oldCluster()
+		p := old.topic("t", 1, tiered, "retention.ms=1000")[0]
+		old.backUp()
+		old.nowMillis -= 60_000 // records that the backup's retention would delete
+		p.write(2)
+		old.nowMillis += 60_000
+		p.upload()
+		old.giveSign()
+		planned := r.start(private.RestoreRequest{TakeOver: true, DryRun: true}).Notes
+		wantNote(t, planned, "is added to retention.ms")
+		wantNote(t, planned, "until you set it back")
+		time.Sleep(5 * time.Second)
+		if begun := r.start(takeOver).Notes; !slices.Equal(planned, begun) {
+			t.Errorf("the plan says %v, and the restore %v", planned, begun)
+		}
+	})
+}
+
+func TestTakeOverCountsTheWatchIntoTheBackupsAge(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.backUpTopic().cluster.giveSign()
+		r.start(takeOver)
+		if began := metadata.RestoreOf(r.image()).StartedMillis; began != time.Now().UnixMilli() {
+			t.Errorf("the restore was planned for a time %v ago", time.Since(time.UnixMilli(began)))
+		}
+	})
+}
+
 func TestTakeOverWarnsOfAnOwnerThatGivesNoSigns(t *testing.T) {
 	for _, downgraded := range []bool{false, true} {
 		withRig(t, func(t *testing.T, r *rig) {

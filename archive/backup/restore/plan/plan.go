@@ -113,8 +113,8 @@ func Make(in Input) (Plan, error) {
 		p.warnf("", "Topics that get fewer replicas than they had, for lack of brokers: %d.", p.fewerReplicas)
 	}
 	if p.ageMillis >= time.Second.Milliseconds() {
-		p.notef("", "The backup's age of %s is added to retention.ms, so that no record expires on arrival by its age.",
-			(time.Duration(p.ageMillis) * time.Millisecond).Round(time.Second))
+		// The note has no figure: users read it in a dry run, and the age grows until the start.
+		p.notef("", "The backup's age is added to retention.ms, so that no record expires on arrival by its age.")
 	}
 	if q.Exact {
 		p.notef("", "Each partition ends at its first batch after %s, so a transaction may be cut in half.",

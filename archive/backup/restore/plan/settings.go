@@ -73,8 +73,8 @@ func (p *planner) widenRetention(t Topic, c metadata.CreateTopic, s config.Topic
 	}
 	raise := func(name string, to int64) {
 		c.Configs[name] = strconv.FormatInt(to, 10)
-		p.warnf(c.Name, "%s gets %s=%d until you set it back: with the records from after the backup, the "+
-			"backup's value would delete some on arrival.", c.Name, name, to)
+		p.warnf(c.Name, "%s gets a higher %s until you set it back: with the records from after the backup, the "+
+			"backup's value would delete some on arrival.", c.Name, name)
 	}
 	if limit := s.Retention.Bytes; limit >= 0 && bytes > limit {
 		raise("retention.bytes", limit+bytes)
