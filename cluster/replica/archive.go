@@ -187,6 +187,17 @@ func (p *Partition) archiveWaitError() *AwaitsArchiveError {
 	return e
 }
 
+// AwaitingArchive lists the partitions that this broker leads, but serves to nobody until it has
+// caught up with their archives.
+func AwaitingArchive(s *Set) (waiting []metadata.PartitionID) {
+	for p := range s.partitions {
+		if p.archiveWaitError() != nil {
+			waiting = append(waiting, partitionID(p.TopicID(), p.index))
+		}
+	}
+	return waiting
+}
+
 // LacksStore reports whether this broker has replicas of a tiered or backed-up topic although it
 // has no object store configured. Their retention or compaction then waits for uploads that never
 // happen.

@@ -108,6 +108,36 @@ func TestBackupCommandsSayWhatClientsSee(t *testing.T) {
 	w.says("backup verify --deep --from file://"+dir, 0, second+` .* intact`)
 }
 
+// The leader of the backed-up topic waits for its archive. That of the tiered topic does not, and
+// refuses only writes.
+func TestClusterWhoseRestoreHasFailedIsUnhealthy(t *testing.T) {
+	testkit.SlowParallel(t)
+	for _, settings := range []string{"", " -c remote.storage.enable=true"} {
+		dir := t.TempDir()
+		old := karsttest.StartCluster(t, 1, withStore(inDirectory(dir))...)
+		w := newWitness(t, old.Bootstrap()[0])
+		w.says("topic create orders"+settings, 0)
+		for range 3 {
+			w.fill("orders", "v", 2)
+			w.backUp()
+		}
+		old.Broker(1).Stop()
+		pieces, err := filepath.Glob(filepath.Join(dir, "topics", "*", "0", "*.piece"))
+		if err != nil || len(pieces) != 3 {
+			t.Fatal(pieces, err)
+		}
+		w.check(os.Remove(pieces[1]))
+
+		w = witnessOfOne(t, withStore(inDirectory(dir))...)
+		w.says("backup restore --take-over --owner-is-gone --yes", exit.Failed, `may refuse reads`)
+		w.says("cluster health", exit.Unhealthy, `restore-unfinished`)
+		w.says("cluster health --wait --timeout 300ms", exit.Timeout)
+		w.says("backup restore --resume --partial", 0)
+		w.says("cluster health", 0)
+		w.hasRecords("orders", 4)
+	}
+}
+
 func TestDamagedBackupIsNeverCalledDone(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
@@ -136,6 +166,7 @@ func TestDamagedBackupIsNeverCalledDone(t *testing.T) {
 	w.says(restore, exit.Failed, `has failed`, `!not looked for`, named, `!done`)
 	w.says("backup status", exit.Unhealthy, `FAILED`)
 	w.says("backup status --wait", exit.Failed)
+	w.says("cluster health", 0, `restore-unfinished`) // the clients of the other topics work
 	w.says("backup cancel --dry-run", 0, `copy +delete +planned`)
 	w.says("backup cancel --yes", 0, `copy +delete +done`)
 	w.hasNoTopic("copy")

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/karstlog/karst/archive/backup/restore/plan"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
@@ -169,6 +170,7 @@ func (h *Handlers) DescribeNode() private.Node {
 	}
 	out.Background = &private.Background{Failing: failingParts(h.o.Failures, isVisibleToAll, nil)}
 	out.OfflineReplicas, _ = h.o.Set.Offline()
+	out.WaitingLeaders, out.Unrestored = countUnserved(h.o.ID, replica.AwaitingArchive(h.o.Set), h.o.Quorum.Image())
 	out.HasMemoryLimit = new(h.o.Config.Process.MemoryLimit > 0 || memory.RuntimeLimit() > 0)
 	out.LogBytes = new(replica.LogBytes(h.o.Set))
 	for _, p := range h.o.Dirs.Problems() {
@@ -189,4 +191,25 @@ func (h *Handlers) DescribeNode() private.Node {
 	}
 	h.growth.observe(time.Now(), out.Dirs)
 	return out
+}
+
+// countUnserved computes private.Node's WaitingLeaders and Unrestored. The parameter waiting lists
+// the partitions in which this broker waits for the archive.
+func countUnserved(self metadata.BrokerID, waiting []metadata.PartitionID, im *metadata.Image,
+) (waitingLeaders, unrestored int) {
+	unopened := map[metadata.PartitionID]bool{}
+	if r := metadata.RestoreOf(im); r.UnderWay() {
+		for at, p := range plan.Unopened(r, im) {
+			unopened[metadata.PartitionID{Topic: r.Topics[at.Topic].ID, Partition: at.Partition}] = true
+			if r.Whole && !r.Runs() && p.Leader == self {
+				unrestored++
+			}
+		}
+	}
+	for _, id := range waiting {
+		if !unopened[id] {
+			waitingLeaders++
+		}
+	}
+	return waitingLeaders, unrestored
 }

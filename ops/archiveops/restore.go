@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -68,7 +69,7 @@ func restoreOutcome(r private.Restore) error {
 	case private.RestoreCancelled:
 		return &fault.Error{Text: "the restore was cancelled"}
 	}
-	lines := []string{"the restore has failed, and its topics stay read-only"}
+	lines := []string{"the restore has failed, and " + health.RestoreEffect}
 	for _, n := range r.Errors {
 		lines = append(lines, n.Text)
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// No finding about the object store makes the cluster unhealthy. Producers and readers of local
-// data work without the store, and a rolling restart may be needed to restore access to it.
+// A failure of the object store alone does not make the cluster unhealthy. Producers and readers of
+// local data work without the store, and a rolling restart may be needed to restore access to it.
 
 // uploadLagLimit is how long an upload may be due before it is reported.
 const uploadLagLimit = 5 * time.Minute
@@ -299,22 +299,35 @@ func sweepFailing(b *private.BackupStatus, _ time.Time) Finding {
 	return Finding{Severity: Warning, Evidence: "the last garbage collection failed: " + b.SweepError, Fix: checkStore}
 }
 
+// RestoreEffect says what clients notice of a restore that runs or has failed. A leader that still
+// lacks records of an adopted archive serves no consumers.
+const RestoreEffect = "its unfinished topics refuse writes and may refuse reads"
+
+// restoreUnfinished makes the cluster unhealthy only if a restore of the whole cluster has failed
+// before it has opened its topics. A running restore opens them by itself, and that of a single
+// topic leaves the clients of all other topics working.
 func restoreUnfinished(s *Snapshot) []Finding {
 	r := s.Archive.Restore()
+	unrestored := r == nil && slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Node.Unrestored > 0 })
+	if unrestored { // the snapshot lacks the controller's report
+		r = &private.Restore{State: private.RestoreFailed}
+	}
 	if !r.Unfinished() {
 		return nil
 	}
 	f := Finding{
-		Severity: Warning, Subject: "restore", Evidence: "it runs, and its topics are read-only until it ends",
-		Fix: "`kctl backup status --wait` follows it",
+		Severity: Warning, Subject: "restore", Evidence: "it runs, and " + RestoreEffect,
+		Fix: "`kctl backup status --wait` follows it", unhealthy: unrestored,
 	}
 	if r.State == private.RestoreFailed {
-		f.Severity, f.Evidence = Critical, "it has failed, and its topics stay read-only"
+		f.Severity, f.Evidence = Critical, "it has failed, and "+RestoreEffect
 		f.Fix = "remove the cause and run `kctl backup restore --resume`, or end it and delete its topics: " +
 			"`kctl backup cancel --yes`"
 	}
 	if len(r.Errors) > 0 {
 		f.Topic, f.Evidence = r.Errors[0].Topic, f.Evidence+": "+firstOf(r.Errors)
+	} else if unrestored {
+		f.Evidence += "; `kctl backup status` names the cause"
 	}
 	return []Finding{f}
 }

@@ -66,7 +66,9 @@ var archiveFaults = []example{
 	{"sweep-failing", "failed: why", false, backedUp(func(b *private.BackupStatus) { b.SweepError = "why" })},
 	{"restore-unfinished", "warning restore: it runs", false, reported(
 		func(r *private.Archive) { r.Restore = &private.Restore{State: private.RestoreRunning} })},
-	{"restore-unfinished", "critical restore: it has failed, and its topics stay read-only: gone", false, reported(
+	{"restore-unfinished", "critical restore: it has failed", true, onBroker2(
+		func(n *private.Node) { n.Unrestored = 1 })},
+	{"restore-unfinished", "critical restore: it has failed, and " + RestoreEffect + ": gone", false, reported(
 		func(r *private.Archive) {
 			r.Restore = &private.Restore{State: private.RestoreFailed, Errors: []private.Note{{Text: "gone"}}}
 		})},

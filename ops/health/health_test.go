@@ -144,6 +144,7 @@ var faults = []example{
 	{"log-unopened", "t-0 on broker 2: why", false, logFault(private.Log{Topic: "t", Kind: private.LogUnopened, Reason: "why"})},
 	{"replicas-differ", "t:0 --away-from 2 -r 2", false, logFault(private.Log{Topic: "t", Kind: private.LogDiffers, To: 6})},
 	{"replica-ahead", "offsets 3 to 7", false, logFault(private.Log{Topic: "t", Kind: private.LogAhead, From: 3, To: 7})},
+	{"leader-behind-archive", "leads 2 partitions", true, onBroker2(func(n *private.Node) { n.WaitingLeaders = 2 })},
 	{"leader-behind-archive", "critical t-0 on broker 2: why", false, logFault(private.Log{
 		Topic: "t", Kind: private.LogAwaits, Reason: "why",
 	})},

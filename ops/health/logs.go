@@ -97,8 +97,10 @@ func replicasAhead(s *Snapshot) []Finding {
 	})
 }
 
+// leadersBehindArchive names the partitions if the snapshot has the brokers' logs, and otherwise
+// counts them.
 func leadersBehindArchive(s *Snapshot) []Finding {
-	return s.logsOfKind(private.LogAwaits, func(_ int32, l private.Log) Finding {
+	out := s.logsOfKind(private.LogAwaits, func(_ int32, l private.Log) Finding {
 		fix := "nothing while the object store answers; `kctl store check` shows why it does not"
 		if needsOwnership(l.Reason) {
 			fix = claimStore
@@ -108,6 +110,20 @@ func leadersBehindArchive(s *Snapshot) []Finding {
 			Fix: fix + ". To give up the archived records instead, turn tiering and backup off for the topic",
 		}
 	})
+	if len(out) > 0 {
+		return out
+	}
+	for _, m := range s.Members() {
+		if n := m.Node.WaitingLeaders; n > 0 {
+			out = append(out, Finding{
+				Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true,
+				Evidence: fmt.Sprintf("broker %d leads %s that clients cannot use until it has caught up with the "+
+					"object store", m.ID, humanize.Count(n, "partition")),
+				Fix: "`kctl doctor` names each partition, and its fix",
+			})
+		}
+	}
+	return out
 }
 
 // trimAdvice says how to get rid of the records that retention would have deleted. DeleteRecords is

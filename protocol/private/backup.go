@@ -211,7 +211,7 @@ const (
 	RestoreRunning   = "RUNNING" // also while it retries after an error
 	RestoreDone      = "DONE"
 	RestoreCancelled = "CANCELLED"
-	RestoreFailed    = "FAILED" // its topics stay read-only until it is resumed or cancelled
+	RestoreFailed    = "FAILED" // its topics refuse writes until it is resumed or cancelled
 )
 
 // Restore is the status of the last restore. A cluster runs one at a time.

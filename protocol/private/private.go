@@ -108,6 +108,12 @@ type Node struct {
 	// OfflineReplicas counts the replicas that the broker cannot serve. If such a replica is the
 	// last of its partition, the metadata still shows it as the leader.
 	OfflineReplicas int `json:"offline_replicas,omitempty"`
+	// WaitingLeaders counts the partitions that the broker leads, but serves to nobody until it has
+	// caught up with their archives. Partitions that a restore has yet to open are left out.
+	WaitingLeaders int `json:"waiting_leaders,omitempty"`
+	// Unrestored counts the partitions that the broker leads, and that a failed restore of the
+	// whole cluster has not opened.
+	Unrestored int `json:"unrestored_partitions,omitempty"`
 	// LogBytes is the size of the broker's replicas. Releases up to level 2 send none.
 	LogBytes *int64 `json:"log_bytes,omitempty"`
 	// Certificates are the certificates of the broker's TLS listeners. Releases up to level 2 send

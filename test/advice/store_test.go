@@ -133,7 +133,13 @@ func TestRecoveredClusterClaimsItsStore(t *testing.T) {
 	recoverOldCopy("b")
 	s.FollowAdvice("store-halted", "claim")
 	recoverOldCopy("c")
+	testkit.AwaitCostly(t, func() error {
+		out, said, status := s.Kctl("cluster", "health", "--wait", "--timeout", "1s")
+		ok := status != 0 && strings.Contains(out, "leader-behind-archive")
+		return testkit.Unless(ok, "the health of a cluster whose leader serves nobody: %s%s", out, said)
+	})
 	s.FollowAdvice("leader-behind-archive", "claim")
+	s.AwaitHealth()
 	tier("d")
 	s.awaitRecords("t", "a b c d")
 	s.awaitSound()

@@ -144,7 +144,7 @@ var Codes = map[int16]Code{
 	2:   {Failed, "the batch was damaged on the way or on disk; `kctl storage verify --data DIR` checks the files of a stopped broker"},
 	3:   {NotFound, "`kctl topic list` shows what exists; `kctl topic create NAME` makes a topic"},
 	5:   {Timeout, "the partition has no leader now; `kctl topic describe TOPIC --partitions` shows which"},
-	6:   {Timeout, "leadership moved; run the command again"},
+	6:   {Timeout, "the leader has changed or cannot serve yet; run the command again, or `kctl cluster health`"},
 	7:   {Timeout, "raise --timeout; the change may still happen, so check before repeating it"},
 	10:  {Failed, "raise max.message.bytes of the topic, or send smaller records"},
 	15:  {Timeout, "the coordinator is not up yet or not served by this broker"},
