@@ -17,6 +17,9 @@ type sourceEnds struct {
 	known      bool
 	start, end int64
 	answeredAt time.Time
+	// listedEnd is the source's end at listedAt, learned outside a fetch. It counts only for the lag.
+	listedEnd int64
+	listedAt  time.Time
 
 	// completeAt is the latest time at which the source had nothing that is still missing here. It
 	// moves to goalAt when the local log reaches the offset goal.
@@ -30,7 +33,7 @@ type sourceEnds struct {
 func (s *sourceEnds) updateCompleteAt(logEnd int64) {
 	switch {
 	case !s.known:
-	case logEnd >= s.end:
+	case logEnd >= s.end && s.answeredAt.After(s.completeAt):
 		s.completeAt = s.answeredAt
 	case logEnd >= s.goal && s.goalAt.After(s.completeAt):
 		s.completeAt = s.goalAt
@@ -55,6 +58,20 @@ func (f *Follower) noteSourceOffsets(now time.Time, start, end int64, log LogSta
 func (f *Follower) Unchanged(at time.Time) {
 	if f.source.known && at.After(f.source.answeredAt) {
 		f.source.answeredAt = at
+	}
+}
+
+// Listed tells the follower the source's high watermark at the given time, which the caller has
+// asked for because it cannot fetch. An offset below the known one is ignored: only a check can say
+// what that means.
+func (f *Follower) Listed(at time.Time, end int64, log LogState) {
+	s := &f.source
+	if !s.known || end < s.end {
+		return
+	}
+	s.listedEnd, s.listedAt = end, at
+	if log.End >= end && at.After(s.completeAt) {
+		s.completeAt = at
 	}
 }
 
@@ -121,13 +138,16 @@ func (f *Follower) Progress(now time.Time, log LogState) Progress {
 		return p
 	}
 	p.SourceStart, p.SourceEnd, p.AnsweredAt = s.start, s.end, s.answeredAt
-	p.LagRecords = max(0, s.end-max(log.HighWatermark, s.start))
+	if s.listedAt.After(s.answeredAt) {
+		p.SourceEnd, p.AnsweredAt = s.listedEnd, s.listedAt
+	}
+	p.LagRecords = max(0, p.SourceEnd-max(log.HighWatermark, s.start))
 	if !s.completeAt.IsZero() {
 		p.Lag = now.Sub(s.completeAt)
 	}
 	switch age := now.Sub(time.UnixMilli(s.newest)); {
-	case log.End >= s.end || p.LagRecords == 0:
-		if now.Sub(s.answeredAt) < silentAfter {
+	case log.End >= p.SourceEnd || p.LagRecords == 0:
+		if now.Sub(p.AnsweredAt) < silentAfter {
 			p.Lag = 0
 		}
 	case s.newest > 0 && age > 0 && (p.Lag < 0 || age < p.Lag):

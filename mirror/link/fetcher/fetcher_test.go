@@ -236,6 +236,7 @@ func TestCompactedEndOfTheSourceIsFilled(t *testing.T) {
 
 func TestThrottledResponsesDoNotCountAsAnswers(t *testing.T) {
 	r := newRig(t, nil, nil)
+	linktest.Script(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) { resp.Topics = nil }) // nor do these
 	undo := linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		resp.ThrottleMillis, resp.Topics = 1, nil
 	})
@@ -328,4 +329,43 @@ func TestPausedTopicLeavesTheFetchSession(t *testing.T) {
 	}
 	r.Propose(resume.Change)
 	r.AwaitCopied("t", 0, 4)
+}
+
+// wantLag checks the very next report, because `kctl mirror status --wait` believes the first one.
+func (r rig) wantLag(topic string, want int64) {
+	r.t.Helper()
+	if p := r.Progress(topic, 0); p.LagRecords != want {
+		r.t.Errorf("%s has a lag of %d records, want %d", topic, p.LagRecords, want)
+	}
+}
+
+func TestLagStaysTrueUnderTheRateLimit(t *testing.T) {
+	r := newRig(t, map[string]string{"mirror.replication.throttled.rate": "1000"}, secondTopic)
+	r.AwaitCopied("u", 0, 0)
+	r.source.Write("t", 0, strings.Repeat("x", 900_000)) // uses up the rate of 15 minutes
+	r.AwaitCopied("t", 0, 4)
+	if before := r.Progress("u", 0); !r.Progress("u", 0).AnsweredAt.After(before.AnsweredAt) || before.Lag != 0 {
+		t.Errorf("the source seems silent: %+v", before)
+	}
+	r.source.Write("t", 0, "d", "e")
+	r.source.Write("u", 0, "x")
+	r.wantLag("t", 2)
+	r.wantLag("u", 1)
+
+	// A failover needs the lag of a source that was lost while nobody asked for the status.
+	r.source.Write("u", 0, "y")
+	linktest.AwaitRequests[*kmsg.ListOffsetsRequest](r.source, 2)
+	r.source.SetDown(true)
+	r.wantLag("u", 2)
+}
+
+func TestLagStaysTrueUnderTheSourcesQuota(t *testing.T) {
+	r := newRig(t, nil, nil)
+	linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+		resp.ThrottleMillis, resp.Topics = 600_000, nil
+	})
+	r.source.Write("t", 0, "d")
+	testkit.Eventually(t, "the lag to show", func() bool { return r.Progress("t", 0).LagRecords == 1 })
+	r.source.Write("t", 0, "e")
+	r.wantLag("t", 2)
 }

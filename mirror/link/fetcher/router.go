@@ -167,6 +167,7 @@ func (r *router) assign(ctx context.Context, p *partition, to route) {
 		s = newSession(r.source, k)
 		r.sessions[k] = s
 		r.source.running.Go(func() { s.run(ctx) })
+		r.source.running.Go(func() { s.watchEnds(ctx) })
 	}
 	r.warn(time.Now(), p)
 	delete(r.waiting, p)

@@ -47,6 +47,9 @@ type session struct {
 	inbox      *inbox // partitions that join the session, or may have to leave it
 	// answeredAt is the time at which the session sent the latest fetch that the source has answered.
 	answeredAt atomic.Pointer[time.Time]
+	// listening says that a fetch is under way, and that the source has not throttled the one before.
+	listening  atomic.Bool
+	endsWanted chan chan struct{} // asks watchEnds for a round, after which it closes the value
 
 	entries map[key]*entry
 	names   map[uuid.UUID]string
@@ -69,7 +72,7 @@ type entry struct {
 
 func newSession(s *source, k sessionKey) *session {
 	return &session{
-		source: s, sessionKey: k, client: s.clients[k.client], inbox: newInbox(),
+		source: s, sessionKey: k, client: s.clients[k.client], inbox: newInbox(), endsWanted: make(chan chan struct{}),
 		entries: map[key]*entry{}, names: map[uuid.UUID]string{}, todo: map[*entry]struct{}{},
 		starved: map[*entry]time.Time{}, remote: remoteSession{forget: map[key]uuid.UUID{}},
 	}

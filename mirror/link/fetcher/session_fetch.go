@@ -46,6 +46,8 @@ type remoteSession struct {
 	// forget has the partitions that the next fetch removes from the session, with their topic ids.
 	forget map[key]uuid.UUID
 	behind bool // the last response was large, so the source probably has more
+	// throttled says that the last response had a throttle time, which delays the next fetch.
+	throttled bool
 }
 
 func (r *remoteSession) restart() {
@@ -80,7 +82,9 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 		req.MaxWaitMillis = int32(wait.Milliseconds())
 	}
 	sentAt := time.Now()
+	s.listening.Store(!s.remote.throttled)
 	resp, size, err := s.send(ctx, req)
+	s.listening.Store(false)
 	if err != nil {
 		return err
 	}
@@ -89,9 +93,9 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 		reserved = set.o.Memory.Force(size)
 	}
 	s.remote.advance(resp.SessionID)
-	s.remote.behind = size >= smallFetchBytes/2
+	s.remote.behind, s.remote.throttled = size >= smallFetchBytes/2, resp.ThrottleMillis > 0
 	s.handleFetchResponse(ctx, resp, false)
-	if resp.ThrottleMillis == 0 { // a throttled response is empty even if partitions have changed
+	if !s.remote.throttled { // a throttled response is empty even if partitions have changed
 		s.answeredAt.Store(&sentAt)
 	}
 	return nil

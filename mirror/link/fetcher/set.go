@@ -11,7 +11,7 @@
 //	set.go        follows the local metadata: which mirrored partitions this broker leads
 //	source.go     one mirror's clients and goroutines
 //	router.go     finds the leaders at the source
-//	session*.go   checks the local logs against the source, and fetches
+//	session*.go   checks the local logs against the source, fetches, and watches its end offsets
 //	recorder.go   moves log starts, and stores failures in the metadata
 //	comparer.go   compares the keys with the source's after a gap
 //	partition.go  one partition's state
@@ -147,7 +147,8 @@ func (s *Set) leadsCopy(p metadata.Partition) bool {
 }
 
 // Progress reports on the partitions of a mirror that this broker leads, sorted by topic and
-// number. It leaves out a partition that is offline or whose leadership has only just begun.
+// number. It leaves out a partition that is offline or whose leadership has only just begun. It may
+// wait for the source, for at most endsWait.
 func (s *Set) Progress(name string) []mirror.Progress {
 	s.mu.Lock()
 	src := s.mu.sources[name]
@@ -155,6 +156,7 @@ func (s *Set) Progress(name string) []mirror.Progress {
 	if src == nil {
 		return nil
 	}
+	refreshEnds(src.partitions())
 	now, parts := time.Now(), src.partitions()
 	slices.SortFunc(parts, func(a, b *partition) int { return a.key.compare(b.key) })
 	all := make([]mirror.Progress, 0, len(parts))

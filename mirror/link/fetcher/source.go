@@ -47,9 +47,12 @@ type source struct {
 	// clients has mirror.num.replica.fetchers entries. More connections need more clients, because a
 	// client keeps only one fetch connection to each broker.
 	clients []*kgo.Client
-	cancel  context.CancelFunc
-	running sync.WaitGroup
-	stopped atomic.Bool
+	// endsClient asks for end offsets. It sends no fetches, because a client whose fetch the source
+	// has throttled delays all its requests to that broker.
+	endsClient *kgo.Client
+	cancel     context.CancelFunc
+	running    sync.WaitGroup
+	stopped    atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -105,6 +108,9 @@ func (s *source) connect() error {
 		}
 		s.clients = append(s.clients, c)
 	}
+	if s.endsClient, err = kgo.NewClient(opts...); err != nil {
+		return err
+	}
 	s.comparer.client, err = kgo.NewClient(opts...)
 	return err
 }
@@ -124,11 +130,10 @@ func (s *source) start(ctx context.Context) {
 func (s *source) stop() {
 	s.stopped.Store(true)
 	s.cancel()
-	for _, c := range s.clients {
-		c.Close() // also ends a request that is still connecting
-	}
-	if s.comparer.client != nil {
-		s.comparer.client.Close()
+	for _, c := range append([]*kgo.Client{s.endsClient, s.comparer.client}, s.clients...) {
+		if c != nil {
+			c.Close() // also ends a request that is still connecting
+		}
 	}
 	s.running.Wait()
 }

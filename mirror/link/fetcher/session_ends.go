@@ -1,0 +1,97 @@
+package fetcher
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/mirror"
+)
+
+// A fetch that waits at the source brings news of its records at once. But a session can go without
+// such a fetch for long: it may wait for the rate limit, for memory, for its local logs or for the
+// source's quota. The lag must stay true meanwhile, so a second goroutine of the session then asks
+// for the source's end offsets: before each report on the progress, and at intervals, because a
+// failover needs the lag when the source is gone.
+const (
+	endsInterval = time.Second
+	// endsWait is how long a report on the progress waits for the source's end offsets.
+	endsWait = time.Second
+)
+
+// watchEnds asks for the source's end offsets while the session has no fetch there, until ctx ends.
+func (s *session) watchEnds(ctx context.Context) {
+	ticker := time.NewTicker(endsInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+			if !s.listening.Load() {
+				s.askEnds(ctx)
+			}
+		case done := <-s.endsWanted:
+			s.askEnds(ctx)
+			close(done)
+		}
+	}
+}
+
+// askEnds tells the followers of the session's partitions where the source's logs end. A follower
+// that gets no answer goes on counting the time for which the source has been silent.
+func (s *session) askEnds(ctx context.Context) {
+	var due []*entry
+	as := checkResults{}
+	for _, p := range s.source.partitions() {
+		if p.session.Load() != s {
+			continue
+		}
+		if log, err := p.log(); err == nil {
+			due, as[p.key] = append(due, &entry{partition: p, request: p.nextRequest(log)}), &checkResult{}
+		}
+	}
+	if len(due) == 0 {
+		return
+	}
+	asker, sentAt := &session{sessionKey: s.sessionKey, client: s.source.endsClient}, time.Now()
+	err := asker.listOffsets(ctx, due, as, func(key) int64 { return latest }, func(a *checkResult, n int64) { a.End = n })
+	if err != nil {
+		asker.client.ForceMetadataRefresh() // the broker may have another address now
+		return
+	}
+	for _, e := range due {
+		a := as[e.key]
+		if log, err := e.log(); err == nil && a.err == nil && a.missing == 0 {
+			e.withFollower(func(f *mirror.Follower) { f.Listed(sentAt, a.End, log.state) })
+		}
+	}
+}
+
+// refreshEnds makes those sessions of the partitions that have no fetch at the source ask for its
+// end offsets, and waits at most endsWait for the answers.
+func refreshEnds(parts []*partition) {
+	ctx, cancel := context.WithTimeout(context.Background(), endsWait)
+	defer cancel()
+	var asks sync.WaitGroup
+	defer asks.Wait()
+	asked := map[*session]bool{}
+	for _, p := range parts {
+		if s := p.session.Load(); s != nil && !asked[s] && !s.listening.Load() {
+			asked[s] = true
+			asks.Go(func() { s.awaitEnds(ctx) })
+		}
+	}
+}
+
+func (s *session) awaitEnds(ctx context.Context) {
+	done := make(chan struct{})
+	select {
+	case s.endsWanted <- done:
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+}
