@@ -44,19 +44,28 @@ func noCopyNote(m *metadata.Mirror, topic string) private.MirrorNote {
 		topic, m.Name)}
 }
 
-// LeftOut returns notes about the source's topics that the mirror does not copy and that clients
-// will miss. selected are the source's topics that the mirror has or selects, and others the rest.
-func LeftOut(v controller.View, m *metadata.Mirror, selected, others []SourceTopic) (notes []private.MirrorNote) {
+// NotResumed returns notes about the selected topics that were deleted here after a failover.
+// atSource has the names of the source's topics, and is nil if they are not known yet.
+func NotResumed(im *metadata.Image, m *metadata.Mirror, atSource map[string]bool) (notes []private.MirrorNote) {
+	if m.State.Ended() {
+		return nil
+	}
 	settings, _ := ParseSettings(m.Settings) // the settings were validated before they were stored
-	for _, s := range selected {
-		if mt, known := m.Topic(s.Name); known && settings.Selects(s.Name) && deletedAfterFailover(v.Image, mt) {
-			notes = append(notes, noCopyNote(m, s.Name))
+	for mt := range m.Topics() {
+		if deletedAfterFailover(im, mt) && settings.Selects(mt.Name) && (atSource == nil || atSource[mt.Name]) {
+			notes = append(notes, noCopyNote(m, mt.Name))
 		}
 	}
+	return notes
+}
+
+// LeftOut returns a note if the mirror leaves out the source's schemas. others are the source's
+// topics that the mirror neither has nor selects.
+func LeftOut(v controller.View, others []SourceTopic) []private.MirrorNote {
 	own := schemasTopic(v)
 	i := slices.IndexFunc(others, func(s SourceTopic) bool { return s.Name == own || s.Name == usualSchemasTopic })
 	if i < 0 {
-		return notes
+		return nil
 	}
 	n := private.MirrorNote{Kind: private.NoteWarning, Topic: others[i].Name}
 	n.Text = "the mirror leaves out the source's schemas in the topic " + n.Topic
@@ -64,10 +73,10 @@ func LeftOut(v controller.View, m *metadata.Mirror, selected, others []SourceTop
 	case !exists:
 		n.Text += ", so only the source's registry can decode the copied records that have a schema"
 	case local.ID == others[i].ID || metadata.CopyOf(local) != nil && others[i].ID.IsZero():
-		return notes // another mirror copies the schemas, or has done so
+		return nil // another mirror copies the schemas, or has done so
 	default:
 		n.Kind, n.Topic = private.NoteOtherSchemas, own
 		n.Text += ", and this cluster has schemas of its own, so it decodes a copied record by the wrong schema"
 	}
-	return append(notes, n)
+	return []private.MirrorNote{n}
 }

@@ -34,11 +34,14 @@ type rig struct {
 }
 
 // newRig has no mirror yet. Its source has the topic t, with three records in one partition.
-func newRig(t *testing.T) *rig {
+func newRig(t *testing.T) *rig { return newRigWith(t, nil) }
+
+// newRigWith is newRig with some broker settings.
+func newRigWith(t *testing.T, settings map[string]string) *rig {
 	t.Parallel()
 	r := &rig{t: t, source: linktest.NewSource(t)}
 	r.source.With(func(st *linktest.State) { st.AddTopic("t", 1).Partitions[0].Write("a", "b", "c") })
-	r.Destination = linktest.NewDestination(t, nil)
+	r.Destination = linktest.NewDestination(t, settings)
 	r.start()
 	return r
 }

@@ -62,6 +62,7 @@ type poller struct {
 		waiting           []private.MirrorNote
 		late              map[string]int64
 		lateTopics        []string
+		atSource          map[string]bool // the topics that the last poll found; nil before the first
 	}
 }
 
@@ -196,8 +197,13 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 	if err == nil {
 		p.due = time.Now().Add(max(p.s.o.Config.Refresh, pollPauseFactor*time.Since(began)))
 		hidden, _ := p.source.aclWarnings(ctx, m, l) // the copy of the ACLs reports why they cannot be read
-		leftOut := mirror.LeftOut(p.s.o.Cluster.View(), m, l.topics, l.others)
+		leftOut := mirror.LeftOut(p.s.o.Cluster.View(), l.others)
+		atSource := make(map[string]bool, len(l.topics))
+		for _, t := range l.topics {
+			atSource[t.Name] = true
+		}
 		p.mu.Lock()
+		p.mu.atSource = atSource
 		p.mu.refused, p.mu.skipped = refusalNotes(d.Refused), slices.Concat(hidden, leftOut, d.Skipped)
 		p.mu.Unlock()
 	}
@@ -311,7 +317,8 @@ func (p *poller) findings(m *metadata.Mirror) *mirror.Findings {
 	if !p.mu.polledAt.IsZero() {
 		f.PolledMs = time.Since(p.mu.polledAt).Milliseconds()
 	}
-	f.Extras.Skipped = slices.Concat(p.mu.refused, p.mu.skipped, f.Extras.Skipped)
+	notResumed := mirror.NotResumed(p.s.o.Quorum.Image(), m, p.mu.atSource)
+	f.Extras.Skipped = slices.Concat(p.mu.refused, notResumed, p.mu.skipped, f.Extras.Skipped)
 	if m.State.Fetches() {
 		f.SourceError, f.Waiting = p.mu.sourceError, p.mu.waiting
 		if p.mu.groupsAccessError != "" && p.mu.sourceError == "" {

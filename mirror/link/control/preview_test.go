@@ -198,13 +198,26 @@ func TestSelectedTopicWithoutACopyFailsTheMirror(t *testing.T) {
 }
 
 func TestRehearsalThatIsNotResumedFailsTheMirror(t *testing.T) {
+	r := newRigWith(t, map[string]string{"mirror.metadata.refresh.interval.ms": "3600000"}).mirror()
+	testkit.Eventually(t, "the only poll", func() bool { return r.status().PolledMs >= 0 })
+	r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover, Topics: []string{"t"}})
+	local, _ := r.Quorum.Image().Topic("t")
+	r.Propose(metadata.DeleteTopic{ID: local.ID})
+	if s := r.status(); s.State != private.Failed || s.LagRecords != -1 {
+		t.Fatalf("the mirror is %s with a lag of %d", s.State, s.LagRecords)
+	}
+	r.wantNotes(r.status().Uncopied(), "`kctl mirror resume m`")
+	r.change(private.ChangeMirrorRequest{Action: private.MirrorResume})
+	r.awaitState(private.Mirroring)
+}
+
+func TestTopicThatBothClustersHaveDeletedIsNotMissed(t *testing.T) {
 	r := newRig(t).mirror()
 	r.change(private.ChangeMirrorRequest{Action: private.MirrorFailover, Topics: []string{"t"}})
 	local, _ := r.Quorum.Image().Topic("t")
 	r.Propose(metadata.DeleteTopic{ID: local.ID})
 	r.awaitState(private.Failed)
-	r.wantNotes(r.status().Uncopied(), "`kctl mirror resume m`")
-	r.change(private.ChangeMirrorRequest{Action: private.MirrorResume})
+	r.source.With(func(st *linktest.State) { delete(st.Topics, "t") })
 	r.awaitState(private.Mirroring)
 }
 
