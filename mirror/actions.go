@@ -285,7 +285,8 @@ func (t Target) Delete() (Action, error) {
 	if !t.Whole {
 		return Action{}, badRequest("a mirror is deleted as a whole")
 	}
-	a := Action{Change: t.Mirror.Alter(), Answer: private.MirrorChanged{Topics: Names(t.Topics)}}
+	kept := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return !t.isDeletedLocally(mt) })
+	a := Action{Change: t.Mirror.Alter(), Answer: private.MirrorChanged{Topics: Names(kept)}}
 	var reopen []metadata.CopyChange
 	for _, mt := range t.Topics {
 		switch {

@@ -254,3 +254,13 @@ func TestLagOfAMirrorIsUnknownIfOnePartIs(t *testing.T) {
 		t.Errorf("%+v", s.MirrorLag)
 	}
 }
+
+func TestDeleteListsOnlyTheTopicsThatStay(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 1), sourceTopic("b", 1))
+	c.poll()
+	c.apply(c.cutover(false).Stop(c.now, map[string][]SourceEnd{"a": {{}}, "b": {{}}}))
+	c.apply(metadata.DeleteTopic{ID: c.record("b").ID})
+	if kept := c.do(c.target().Delete()).Topics; len(kept) != 1 || kept[0] != "a" {
+		t.Errorf("the topics %v are said to stay", kept)
+	}
+}
