@@ -60,3 +60,20 @@ func (a *Admin) AllotID(ctx context.Context, request uuid.UUID, want metadata.Br
 func (a *Admin) Drain(ctx context.Context, id metadata.BrokerID, on bool) (stuck []controller.Partition, err error) {
 	return a.log.drain(ctx, id, on)
 }
+
+// DrainAgain moves further leaderships off a broker, and reports whether it is still draining. It
+// never marks the broker as draining, so it cannot overwrite an undo that is made at the same time.
+func (a *Admin) DrainAgain(ctx context.Context, id metadata.BrokerID) (draining bool, err error) {
+	if err := a.log.awaitLatestImage(ctx); err != nil {
+		return false, err
+	}
+	err = a.log.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
+		b, ok := v.Image.Broker(id)
+		if draining = ok && b.Draining; !draining {
+			return nil
+		}
+		cmd, _, _ := v.Drain(id, true) // it refuses only an unknown broker
+		return alterCommands(cmd.Changes)
+	})
+	return draining, err
+}

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/planner"
 	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // Reassign begins or cancels reassignments of partitions. Each one succeeds or fails by itself. It
@@ -90,6 +91,7 @@ type Evacuation struct {
 	Broker   metadata.BrokerID
 	Throttle int64                      // bytes per second; 0: none
 	Measure  func() controller.Measures // called only to plan; nil: sizes are unknown
+	Since    *private.Progress          // see private.DecommissionRequest; nil: begin or resume
 }
 
 func (e Evacuation) plan(l *metadataLog) (controller.View, planner.Plan, error) {
@@ -105,14 +107,19 @@ func (e Evacuation) plan(l *metadataLog) (controller.View, planner.Plan, error) 
 // Decommission drains a broker and reassigns its replicas to other brokers, a few hundred at a
 // time. The result left is how many partitions still have a replica on it. Call Decommission again
 // until only replicas that cannot be moved remain (controller.Stranded), then call GiveUp and
-// RemoveBroker. If CheckDecommission refuses, nothing is changed.
+// RemoveBroker. If CheckDecommission refuses, or the decommission was cancelled after e.Since,
+// nothing is changed.
 func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err error) {
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return 0, err
 	}
 	var plan planner.Plan
 	v := a.log.view()
-	left, _ = v.Leaving(e.Broker)
+	expected := v.Progress(e.Broker)
+	left = expected.Left
+	if e.Since != nil && expected.Reverses(*e.Since) {
+		return left, nil
+	}
 	moving := len(reassignmentsOffBroker(v, e.Broker, func(_ metadata.PartitionID, p *metadata.Partition) bool {
 		return p.Leader != metadata.NoBroker
 	}))
@@ -124,14 +131,21 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 	if err != nil {
 		return left, err
 	}
-	if _, registered := v.Image.Broker(e.Broker); registered {
+	if _, registered := v.Image.Broker(e.Broker); registered && (e.Since == nil || !expected.Draining) {
 		if _, err := a.Drain(ctx, e.Broker, true); err != nil {
 			return left, err
 		}
+		expected.Draining = true
 	}
 	var rs []controller.Reassignment
 	for _, m := range plan.Moves[:min(len(plan.Moves), max(0, maxEvacuating-moving))] {
 		rs = append(rs, controller.MoveTo(m.Topic, m.Index, m.To))
+		if slices.Contains(m.From, int32(e.Broker)) {
+			expected.Moving++
+		}
+	}
+	if e.Since != nil {
+		return left, a.continueEvacuation(ctx, e, expected, rs)
 	}
 	if e.Throttle > 0 { // the command may be run again with another rate
 		v := a.log.view()
@@ -141,6 +155,42 @@ func (a *Admin) Decommission(ctx context.Context, e Evacuation) (left int, err e
 		})...)
 	}
 	return left, cmp.Or(a.Move(ctx, rs, e.Throttle)...)
+}
+
+// continueEvacuation starts further moves, and takes them back if the decommission was cancelled
+// while they were planned. It looks after it has written, and so does CancelDecommission, so at
+// least one of them sees the other's change.
+func (a *Admin) continueEvacuation(ctx context.Context, e Evacuation, expected private.Progress,
+	rs []controller.Reassignment,
+) error {
+	if len(rs) == 0 {
+		return nil
+	}
+	if err := cmp.Or(a.Move(ctx, rs, e.Throttle)...); err != nil {
+		return err
+	}
+	if cancelled, err := a.DecommissionCancelled(ctx, e.Broker, expected); err != nil || !cancelled {
+		return err
+	}
+	return a.cancelMoves(ctx, rs)
+}
+
+// DecommissionCancelled reports whether a decommission was cancelled after it had come as far as
+// since.
+func (a *Admin) DecommissionCancelled(ctx context.Context, id metadata.BrokerID, since private.Progress) (bool, error) {
+	if err := a.log.awaitLatestImage(ctx); err != nil {
+		return false, err
+	}
+	return a.log.view().Progress(id).Reverses(since), nil
+}
+
+// cancelMoves cancels those of the given moves that are still running.
+func (a *Admin) cancelMoves(ctx context.Context, rs []controller.Reassignment) error {
+	for i := range rs {
+		rs[i].Replicas = nil
+	}
+	ended := func(err error) bool { return errors.As(err, new(*controller.NoReassignmentError)) }
+	return errors.Join(slices.DeleteFunc(a.Reassign(ctx, rs), ended)...)
 }
 
 // LiveLogEnds asks the live replicas of leaderless partitions where their logs end.
@@ -189,15 +239,14 @@ func reassignmentsOffBroker(v controller.View, id metadata.BrokerID,
 	return rs
 }
 
-// CancelDecommission cancels the moves off a broker, and lets it lead partitions again.
+// CancelDecommission lets a broker lead partitions again, and then cancels the moves off it; see
+// continueEvacuation for the order. A broker that was removed by force has only the moves.
 func (a *Admin) CancelDecommission(ctx context.Context, id metadata.BrokerID) error {
-	rs := reassignmentsOffBroker(a.log.view(), id, func(metadata.PartitionID, *metadata.Partition) bool { return true })
-	for i := range rs {
-		rs[i].Replicas = nil
+	if _, err := a.Drain(ctx, id, false); err != nil && !errors.As(err, new(*metadata.UnknownBrokerError)) {
+		return err
 	}
-	errs := a.Reassign(ctx, rs)
-	_, err := a.Drain(ctx, id, false)
-	return errors.Join(append(errs, err)...)
+	all := func(metadata.PartitionID, *metadata.Partition) bool { return true }
+	return a.cancelMoves(ctx, reassignmentsOffBroker(a.log.view(), id, all))
 }
 
 // CheckDecommission returns the plan for the replicas that are not moving yet, or the reason why a

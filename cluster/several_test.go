@@ -560,6 +560,51 @@ func TestDecommissionMovesReplicasAway(t *testing.T) {
 	}
 }
 
+// TestContinuedDecommissionYieldsToACancel cancels before a step, and while a step makes its plan.
+func TestContinuedDecommissionYieldsToACancel(t *testing.T) {
+	s := startSeveral(t, 3)
+	s.topic(s.members[0], []metadata.BrokerID{1, 2})
+	by := s.leader()
+	cancel := func() controller.Measures {
+		if err := by.CancelDecommission(s.within(), 2); err != nil {
+			t.Error(err)
+		}
+		return controller.Measures{}
+	}
+	for _, whilePlanning := range []bool{false, true} {
+		if _, err := by.Drain(s.within(), 2, true); err != nil {
+			t.Fatal(err)
+		}
+		e := Evacuation{Broker: 2, Since: new(by.View().Progress(2)), Measure: cancel}
+		if !whilePlanning {
+			cancel()
+		}
+		_, err := by.Decommission(s.within(), e)
+		if p := by.View().Progress(2); err != nil || p.Draining || p.Moving > 0 || p.Left != 1 {
+			t.Fatalf("cancelled while planning %t: %+v, %v", whilePlanning, p, err)
+		}
+	}
+}
+
+func TestDrainAgainMovesLeadershipsUntilItIsUndone(t *testing.T) {
+	s := startSeveral(t, 3)
+	s.topic(s.members[0], []metadata.BrokerID{2, 1})
+	by := s.leader()
+	for _, c := range []struct {
+		draining bool
+		leader   metadata.BrokerID
+	}{{false, 2}, {true, 1}} {
+		mark := metadata.DrainBroker{ID: 2, Incarnation: life(2, 1), Draining: c.draining}
+		if err := by.Admin.log.propose(s.within(), []metadata.Command{mark})[0]; err != nil {
+			t.Fatal(err)
+		}
+		draining, err := by.DrainAgain(s.within(), 2)
+		if leader := partition(by.Image(), 0).Leader; err != nil || draining != c.draining || leader != c.leader {
+			t.Errorf("%+v: draining %t, leader %d, %v", c, draining, leader, err)
+		}
+	}
+}
+
 // TestIdsAreAllottedOnce: the same request gets the same id from any broker.
 func TestIdsAreAllottedOnce(t *testing.T) {
 	s := startSeveral(t, 3)

@@ -74,7 +74,7 @@ func rebalancePage(v *visit) error {
 	for _, m := range plan.Moves {
 		moves = append(moves, []any{topicLink(m.Topic), page.ID(m.Partition), m.From, m.To})
 	}
-	leadWithPlan(v, len(moves), partitionops.Describe(plan.Plan, throttle))
+	leadWithPlan(v, len(moves), partitionops.Describe(plan.Plan, plan.Rate(v.ctx, v.ops(), throttle)))
 	v.Table("Brokers", "Broker, Replicas, Replicas after, Leaders, Leaders after, Bytes, Bytes after, Fetches", brokers)
 	v.Table("Planned moves", "Topic, Partition, From, To", moves).Empty = "No partition would change."
 	if len(moves) == 0 && v.input("do") == "" {
@@ -109,7 +109,7 @@ func startRebalance(v *visit, plan partitionops.Plan) error {
 	if err := partitionops.StartThrottled(v.ctx, v.ops(), plan.Moves, throttle); err != nil {
 		return httpErrorOf(err)
 	}
-	v.setSuccessMessage("Started: %s.", partitionops.Describe(plan.Plan, throttle))
+	v.setSuccessMessage("Started: %s.", partitionops.Describe(plan.Plan, plan.Rate(v.ctx, v.ops(), throttle)))
 	v.redirect = "/moves"
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // Drain prepares a controlled shutdown. The broker gives up each leadership that another ISR member can take. It also leaves the
@@ -100,6 +101,15 @@ func (v View) Leaving(id metadata.BrokerID) (replicas, moving int) {
 		}
 	}
 	return replicas, moving
+}
+
+// Progress returns the counts of Leaving, and whether the broker is draining.
+func (v View) Progress(id metadata.BrokerID) (p private.Progress) {
+	p.Left, p.Moving = v.Leaving(id)
+	if b, ok := v.Image.Broker(id); ok {
+		p.Draining, p.Incarnation = b.Draining, b.Incarnation.String()
+	}
+	return p
 }
 
 // replicasPerBroker counts replicas by broker.

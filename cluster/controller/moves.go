@@ -61,11 +61,19 @@ func Layout(v View, m Measures, goal planner.Goal) planner.Request {
 		for i := range t.Partitions {
 			r.Partitions = append(r.Partitions, planner.Partition{
 				Topic: t.Name, Index: int32(i), Replicas: Target(&t.Partitions[i]),
-				Bytes: measured.Size(i), Traffic: measured.Traffic,
+				Bytes: measured.Size(i), Traffic: measured.Traffic, Holders: holders(&t.Partitions[i]),
 			})
 		}
 	}
 	return r
+}
+
+// holders returns the replicas that a running move removes.
+func holders(p *metadata.Partition) (ids []int32) {
+	for _, id := range p.Removing {
+		ids = append(ids, int32(id))
+	}
+	return ids
 }
 
 // MinISR returns the topic's min.insync.replicas, capped at the given number of replicas.

@@ -59,6 +59,7 @@ type Partition struct {
 	Traffic  int64   // bytes per second that producers write: an equal part of the topic's
 	Fixed    bool    // it adds to its brokers' load, but must not be moved
 	Avoid    []int32 // brokers that get no new replica of it
+	Holders  []int32 // brokers that the running move takes it off; they need not copy it again
 }
 
 // Goal says how much a plan may move.
@@ -211,7 +212,7 @@ func (s *state) plan() (plan Plan) {
 		m := Move{Topic: p.Topic, Index: p.Index, From: p.Replicas, To: make([]int32, len(p.on))}
 		for at, b := range p.on {
 			m.To[at] = s.brokers[b].ID
-			if p.isOrigin(b) || len(p.origin) == 0 {
+			if p.isOrigin(b) || len(p.origin) == 0 || slices.Contains(p.Holders, m.To[at]) {
 				continue
 			}
 			m.Bytes, plan.Replicas = m.Bytes+p.size, plan.Replicas+1

@@ -27,7 +27,7 @@ func (b *Balancer) decommission(ctx context.Context, q private.DecommissionReque
 			return a
 		}
 	}
-	e := cluster.Evacuation{Broker: id, Throttle: q.Throttle, Measure: func() controller.Measures {
+	e := cluster.Evacuation{Broker: id, Throttle: q.Throttle, Since: q.Since, Measure: func() controller.Measures {
 		m, _ := b.measure(ctx, true)
 		return m
 	}}
@@ -51,9 +51,10 @@ func (b *Balancer) decommission(ctx context.Context, q private.DecommissionReque
 		_, err = b.o.Cluster.Decommission(ctx, e)
 	}
 	v = b.o.Cluster.View()
-	a.Failure, a.Stuck = broker.PrivateFailure(err), len(v.Stranded(id))
-	a.Left, a.Moving = v.Leaving(id)
-	return a
+	now := v.Progress(id)
+	now.Plan, now.Stranded = a.Plan, a.Stranded
+	now.Failure, now.Stuck = broker.PrivateFailure(err), len(v.Stranded(id))
+	return now
 }
 
 func acceptedStranded(q private.DecommissionRequest) []controller.Stranded {

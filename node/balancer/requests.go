@@ -100,10 +100,27 @@ func (b *Balancer) measuredInputs(ctx context.Context, sees func(topic string) b
 			a.Traffic[t.Name] = traffic
 		}
 	}
+	a.Throttles = runningThrottles(im, sees)
 	for _, broker := range im.Brokers() {
 		if broker.Fenced || broker.Draining {
 			a.Away = append(a.Away, private.RackedBroker{ID: int32(broker.ID), Rack: broker.Rack})
 		}
 	}
 	return a
+}
+
+func runningThrottles(im *metadata.Image, sees func(topic string) bool) []private.Throttle {
+	all := []private.Throttle{}
+	for of, pace := range metadata.PacesOf(im) {
+		t, ok := im.TopicByID(of.Topic)
+		if !ok || int(of.Partition) >= len(t.Partitions) || !pace.Governs(&t.Partitions[of.Partition]) {
+			continue
+		}
+		throttle := private.Throttle{BytesPerSecond: pace.BytesPerSecond}
+		if sees(t.Name) {
+			throttle.Topic, throttle.Partition = t.Name, of.Partition
+		}
+		all = append(all, throttle)
+	}
+	return all
 }

@@ -28,6 +28,9 @@ func (h *Handlers) drainBroker(ctx context.Context, q private.DrainRequest) (a p
 	switch {
 	case !known:
 		a.Failure = broker.PrivateFailure(&metadata.UnknownBrokerError{Broker: id})
+	case q.Again && !q.DryRun:
+		draining, err := h.o.Cluster.DrainAgain(ctx, id)
+		a.Undone, a.Failure = !draining && err == nil, broker.PrivateFailure(err)
 	case !q.DryRun:
 		_, err := h.o.Cluster.Drain(ctx, id, !q.Undo)
 		a.Failure = broker.PrivateFailure(err)
@@ -38,6 +41,11 @@ func (h *Handlers) drainBroker(ctx context.Context, q private.DrainRequest) (a p
 
 func (h *Handlers) removeBroker(ctx context.Context, q private.RemoveRequest) (a private.Done) {
 	id := metadata.BrokerID(q.Broker)
+	if q.Since != nil {
+		if cancelled, err := h.o.Cluster.DecommissionCancelled(ctx, id, *q.Since); err != nil || cancelled {
+			return private.Done{Undone: cancelled, Failure: broker.PrivateFailure(err)}
+		}
+	}
 	_, known := h.o.Quorum.Image().Broker(id)
 	a.Leaders, a.Replicas = h.countReplicas(id)
 	switch {

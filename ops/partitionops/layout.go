@@ -56,7 +56,7 @@ func readLayout(ctx context.Context, c ops.Client) (rows []PartitionRow, r plann
 	for i, row := range rows {
 		r.Partitions[i] = planner.Partition{
 			Topic: row.Topic, Index: row.Partition, Replicas: row.Target(), Bytes: planner.Unknown,
-			Traffic: inputs.Traffic[row.Topic],
+			Traffic: inputs.Traffic[row.Topic], Holders: row.Removing,
 		}
 	}
 	if err := readSizes(ctx, c, rows, r); err != nil {

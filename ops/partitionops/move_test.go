@@ -2,10 +2,13 @@ package partitionops
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/cluster/planner"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 func TestMoveThatWasCancelledElsewhereIsNotDone(t *testing.T) {
@@ -23,5 +26,49 @@ func TestMoveThatWasCancelledElsewhereIsNotDone(t *testing.T) {
 	}
 	if got != "started 1, running 1, running 1, failed 0, " || len(w.errs) != 1 {
 		t.Error(got, w.errs)
+	}
+}
+
+func TestEstimateUsesTheThrottleThatWillApply(t *testing.T) {
+	running := []ReplicaMove{{TopicPartition: ops.TopicPartition{Topic: "a"}}}
+	plan := private.Plan{Partitions: 1, Replicas: 1, Bytes: 10 << 20, Brokers: []private.Share{{In: 10 << 20}}}
+	for _, c := range []struct {
+		throttles []private.Throttle
+		own       bool
+		want      string
+	}{
+		{[]private.Throttle{{Topic: "a", BytesPerSecond: 1 << 20}}, false, "about 10s at 1.0 MiB/s. A running move"},
+		{[]private.Throttle{{Topic: "a", BytesPerSecond: 1 << 20}}, true, "about 2s at 5.0 MiB/s"},
+		{[]private.Throttle{{Topic: "a", BytesPerSecond: 9 << 20}}, false, "about 2s at 5.0 MiB/s"},
+		{[]private.Throttle{}, false, "about 2s at 5.0 MiB/s"},
+		{nil, false, "replica, at 5.0 MiB/s or less"},
+		{nil, true, "about 2s at 5.0 MiB/s"},
+	} {
+		got := Describe(plan, rateBeside(running, c.throttles, 5<<20, func(ReplicaMove) bool { return c.own }))
+		if !strings.Contains(got, c.want) {
+			t.Errorf("%+v: %s", c, got)
+		}
+	}
+}
+
+// TestPlanForAMovingPartition gives a partition that moves from broker 1 to 2 each broker as its
+// target.
+func TestPlanForAMovingPartition(t *testing.T) {
+	row := PartitionRow{Replicas: []int32{2, 1}, Adding: []int32{2}, Removing: []int32{1}}
+	for to, want := range map[int32]string{
+		1: "0 running, 1 replaced, 0 bytes", 2: "1 running, 0 replaced, 0 bytes", 3: "0 running, 1 replaced, 100 bytes",
+	} {
+		r := planner.Request{
+			Brokers:    []planner.Broker{{ID: 2, Role: planner.Leaving}, {ID: to, Role: planner.Open}},
+			Partitions: []planner.Partition{{Replicas: row.Target(), Holders: row.Removing, Bytes: 100}},
+		}
+		if to == 2 {
+			r.Brokers = r.Brokers[1:]
+		}
+		p, err := makePlan([]PartitionRow{row}, r, func(int) bool { return true })
+		got := fmt.Sprintf("%d running, %d replaced, %d bytes", p.Running, p.Replaced, p.Bytes)
+		if err != nil || got != want {
+			t.Errorf("to broker %d: %s, %v", to, got, err)
+		}
 	}
 }

@@ -35,6 +35,54 @@ func ParseThrottle(text string) (int64, error) {
 	return rate, nil
 }
 
+// Rate is the throttle of planned moves, in bytes per second. Brokers apply the lowest throttle of
+// all running moves to every move that has a throttle.
+type Rate struct {
+	Asked   int64 // 0: no throttle
+	Lower   int64 // the lowest throttle of the other moves, if it is below Asked
+	Unknown bool  // other moves may have a lower throttle
+}
+
+// Rate is RateOf for the plan's moves.
+func (p Plan) Rate(ctx context.Context, c ops.Client, throttle int64) Rate {
+	planned := map[ops.TopicPartition]bool{}
+	for _, m := range p.Moves {
+		planned[m.TopicPartition] = true
+	}
+	return RateOf(ctx, c, throttle, func(m ReplicaMove) bool { return planned[m.TopicPartition] })
+}
+
+// RateOf finds out what a throttle comes to beside the running moves. The function own accepts the
+// running moves that will get this throttle in place of theirs.
+func RateOf(ctx context.Context, c ops.Client, throttle int64, own func(ReplicaMove) bool) Rate {
+	if throttle == 0 {
+		return Rate{}
+	}
+	running, err := RunningMoves(ctx, c, nil)
+	if err != nil || len(running) == 0 {
+		return Rate{Asked: throttle, Unknown: err != nil}
+	}
+	inputs, _ := ops.DescribeBalance(ctx, c, private.BalanceRequest{Inputs: true}) // a failure leaves them unknown
+	return rateBeside(running, inputs.Throttles, throttle, own)
+}
+
+func rateBeside(running []ReplicaMove, throttles []private.Throttle, asked int64, own func(ReplicaMove) bool) Rate {
+	rate, replaced := Rate{Asked: asked}, map[ops.TopicPartition]bool{}
+	for _, m := range running {
+		if own(m) {
+			replaced[m.TopicPartition] = true
+		}
+	}
+	rate.Unknown = throttles == nil && len(replaced) < len(running)
+	for _, t := range throttles {
+		tp := ops.TopicPartition{Topic: t.Topic, Partition: t.Partition}
+		if !replaced[tp] && t.BytesPerSecond < cmp.Or(rate.Lower, asked) {
+			rate.Lower = t.BytesPerSecond
+		}
+	}
+	return rate
+}
+
 // StartThrottled is StartMoves with a limit on the bytes per second that each broker sends and
 // fetches; 0 is none. The controller takes the throttle off when the moves end.
 func StartThrottled(ctx context.Context, c ops.Client, moves []ReplicaMove, throttle int64) error {

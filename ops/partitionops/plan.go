@@ -1,6 +1,7 @@
 package partitionops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,8 +28,9 @@ func (m ReplicaMove) Moved() []int32 { return Without(m.To, m.From) }
 // Plan has the moves of a plan. They include the moves that are running already, so that a repeated
 // command waits for those too. The plan's totals assume that the running moves have ended.
 type Plan struct {
-	Moves   []ReplicaMove
-	Running int // how many of the moves are running already
+	Moves    []ReplicaMove
+	Running  int // how many of the moves are running already
+	Replaced int // how many replace a running move that has another target
 	private.Plan
 }
 
@@ -130,8 +132,10 @@ func makePlan(rows []PartitionRow, r planner.Request, chosen func(row int) bool)
 		}
 		if chosen(i) {
 			plan.Moves = AppendMove(plan.Moves, row, to)
-			if row.Moving() {
+			if row.Moving() && slices.Equal(to, row.Target()) {
 				plan.Running++
+			} else if row.Moving() {
+				plan.Replaced++
 			}
 		}
 	}
@@ -147,18 +151,25 @@ func AppendMove(moves []ReplicaMove, r PartitionRow, to []int32) []ReplicaMove {
 	return append(moves, ReplicaMove{r.TopicPartition, r.Origin(), to, "planned"})
 }
 
-// Describe says how much a plan copies, and how long that takes at the given throttle rate. A rate
-// of 0 means no throttle.
-func Describe(p private.Plan, throttle int64) string {
+// Describe says how much a plan copies, and how long that takes at the given rate.
+func Describe(p private.Plan, rate Rate) string {
 	text := fmt.Sprintf("%s to change, %s to copy in %s", humanize.Count(p.Partitions, "partition"),
 		humanize.Size(p.Bytes), humanize.Count(p.Replicas, "replica"))
-	if p.Replicas > 0 && throttle == 0 {
+	switch throttle := cmp.Or(rate.Lower, rate.Asked); {
+	case p.Replicas == 0:
+	case throttle == 0:
 		text += ", at full speed"
-	} else if p.Replicas > 0 {
+	case rate.Unknown:
+		text += fmt.Sprintf(", at %s/s or less: other moves are running, and the lowest throttle applies to all",
+			humanize.Size(throttle))
+	default:
 		d, ends := planner.Duration(p, throttle)
 		text += fmt.Sprintf(": about %s at %s/s", humanize.Duration(max(d, time.Second)), humanize.Size(throttle))
 		if !ends {
 			text += ", but only once producers write less than that; lately they wrote more"
+		}
+		if rate.Lower > 0 {
+			text += ". A running move has that throttle, and the lowest one applies to all"
 		}
 	}
 	if p.Estimated > 0 {

@@ -57,7 +57,17 @@ type Balance struct {
 	// one partition of each topic.
 	Traffic map[string]int64 `json:"traffic,omitempty"`
 	Away    []RackedBroker   `json:"away,omitempty"` // the brokers that are fenced or draining
+	// Throttles lists the running moves that have a throttle. It is nil if the broker is too old to
+	// report them.
+	Throttles []Throttle `json:"throttles,omitzero"`
 	Failure
+}
+
+// Throttle is the throttle of a running move.
+type Throttle struct {
+	Topic          string `json:"topic"` // empty if the caller may not see the topic
+	Partition      int32  `json:"partition"`
+	BytesPerSecond int64  `json:"bytes_per_second"`
 }
 
 // RackedBroker is a broker with its rack.

@@ -182,6 +182,8 @@ type DrainRequest struct {
 	Broker int32 `json:"broker"`
 	Undo   bool  `json:"undo"`
 	DryRun bool  `json:"dry_run"`
+	// Again only continues a drain: it changes nothing if the broker is no longer draining.
+	Again bool `json:"again,omitempty"`
 }
 
 // DecommissionRequest moves all replicas of a broker to other brokers. Cancel stops the
@@ -200,6 +202,9 @@ type DecommissionRequest struct {
 	Partly bool `json:"partly,omitempty"`
 	// GiveUp lists the stranded replicas to abandon, exactly as a dry run reported them.
 	GiveUp []Stranded `json:"give_up,omitempty"`
+	// Since is the last answer to a command that is waiting. The request then only continues the
+	// decommission: it changes nothing if the progress has been reversed since that answer.
+	Since *Progress `json:"since,omitempty"`
 }
 
 // Progress describes how far a decommission has come.
@@ -212,7 +217,18 @@ type Progress struct {
 	// Stuck counts the replicas among Left that are stranded (see Stranded). A dry run lists them.
 	Stuck    int        `json:"replicas_stranded,omitempty"`
 	Stranded []Stranded `json:"stranded,omitempty"`
+	// Draining holds for one Incarnation of the broker, so a restart ends it. Older brokers send
+	// neither field.
+	Draining    bool   `json:"draining,omitempty"`
+	Incarnation string `json:"incarnation,omitempty"`
 	Failure
+}
+
+// Reverses reports whether somebody has cancelled the decommission since an earlier answer: the
+// broker has stopped draining without a restart, or a move has ended and left its replica there.
+func (p Progress) Reverses(before Progress) bool {
+	undrained := before.Draining && !p.Draining && p.Incarnation == before.Incarnation
+	return undrained || p.Moving < before.Moving && p.Left-p.Moving > before.Left-before.Moving
 }
 
 // RemoveRequest unregisters a broker that is permanently lost.
@@ -221,6 +237,8 @@ type RemoveRequest struct {
 	// Force unregisters it even if it still has replicas.
 	Force  bool `json:"force"`
 	DryRun bool `json:"dry_run"`
+	// Since makes the removal the last step of a decommission; see DecommissionRequest.
+	Since *Progress `json:"since,omitempty"`
 }
 
 // Done is the answer to a request that changes something and returns no data.
@@ -228,6 +246,8 @@ type Done struct {
 	Failure
 	Leaders  int `json:"leaders"`  // leaderships that the broker still has, or would lose
 	Replicas int `json:"replicas"` // replicas that the broker still has, or would lose
+	// Undone says that nothing was changed, because what the request continues has been cancelled.
+	Undone bool `json:"undone,omitempty"`
 }
 
 // Failure is the reason for a refusal. The zero value means success.

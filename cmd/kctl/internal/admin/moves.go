@@ -22,7 +22,7 @@ func ThrottleFlag() cli.Flag {
 }
 
 // SayPlan writes each broker's load before and after a plan, and what is copied, to stderr.
-func SayPlan(s *ui.Session, p private.Plan, throttle int64) {
+func SayPlan(s *ui.Session, p private.Plan, rate partitionops.Rate) {
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "BROKER\tREPLICAS\tLEADERS\tBYTES\tFETCHES")
@@ -32,7 +32,7 @@ func SayPlan(s *ui.Session, p private.Plan, throttle int64) {
 	}
 	_ = w.Flush() // a Builder does not fail
 	fmt.Fprint(s.Stderr, table.String())
-	s.Say("%s", partitionops.Describe(p, throttle))
+	s.Say("%s", partitionops.Describe(p, rate))
 }
 
 // MoveBar shows the progress of moves: in place on a terminal, elsewhere as a line every ten

@@ -1,9 +1,12 @@
 package clustercmd
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
@@ -110,8 +113,8 @@ func drain(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 				Advice: fmt.Sprintf("kctl partition list shows which; the broker stays draining until kctl broker drain %d --undo", id),
 			}
 		}
-		if a, err = private.Drain.Call(ctx, b, q); refusalError(err, a.Failure) != nil {
-			return nil, refusalError(err, a.Failure)
+		if a, err = drainAgain(ctx, b, id); err != nil {
+			return nil, err
 		}
 	}
 	_, err = fmt.Fprintf(s.Out, "broker %d leads %d partitions\n", id, a.Leaders)
@@ -119,4 +122,25 @@ func drain(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 		return &brokerChange{id, a.Leaders, "started"}, err
 	}
 	return &brokerChange{id, 0, "done"}, err
+}
+
+// drainAgain continues a drain unless it has been undone. It looks at the broker's state first,
+// because older brokers ignore Again.
+func drainAgain(ctx context.Context, b *kgo.Broker, id int32) (a private.Done, err error) {
+	cluster, err := private.DescribeCluster.Call(ctx, b, private.Empty{})
+	if err != nil {
+		return a, err
+	}
+	undrained := func(m private.Broker) bool { return m.ID == id && m.State == "alive" }
+	a.Undone = slices.ContainsFunc(cluster.Brokers, undrained)
+	if !a.Undone {
+		a, err = private.Drain.Call(ctx, b, private.DrainRequest{Broker: id, Again: true})
+	}
+	if a.Undone {
+		return a, &exit.Error{
+			Status: exit.Conflict,
+			Text:   fmt.Sprintf("broker %d is no longer draining: the drain was undone, or it has restarted", id),
+		}
+	}
+	return a, refusalError(err, a.Failure)
 }

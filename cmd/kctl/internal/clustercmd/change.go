@@ -118,6 +118,10 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 		if err != nil {
 			return nil, err
 		}
+		if p.Left == 0 {
+			s.Say("the broker is empty, and a removal that has already begun goes on; " +
+				"`kctl cluster members` shows whether it stays")
+		}
 		_, err = fmt.Fprintf(s.Out, "cancelled: broker %d keeps %d replicas\n", id, p.Left)
 		return &brokerChange{id, p.Left, "cancelled"}, err
 	case c.Bool("status") && !c.Bool("dry-run"):
@@ -134,7 +138,10 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 	case p.Plan == nil && throttle > 0:
 		return nil, partitionops.ErrNoThrottle
 	case p.Plan != nil && p.Plan.Partitions > 0:
-		admin.SayPlan(s, *p.Plan, throttle)
+		involved := func(m partitionops.ReplicaMove) bool {
+			return slices.Contains(m.From, id) != slices.Contains(m.To, id)
+		}
+		admin.SayPlan(s, *p.Plan, partitionops.RateOf(ctx, l.Ops(), throttle, involved))
 	}
 	printStranded(s, id, p.Stranded)
 	var givenUp []private.Stranded
@@ -157,7 +164,9 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 	result, err := evacuate(s, c, id, evacuation{
 		ask: ask, bytes: planned.Bytes, giveUp: givenUp, replicas: p.Left,
 		onlyReplicas: answers && !slices.ContainsFunc(node.Dirs, hasStrays), unregistered: !sn.Registered(id),
-		remove: func(ctx context.Context) error { return removeBroker(ctx, l, private.RemoveRequest{Broker: id}) },
+		remove: func(ctx context.Context, since private.Progress) error {
+			return removeBroker(ctx, l, private.RemoveRequest{Broker: id, Since: &since})
+		},
 		bytesLeft: func(now private.Progress) (int64, bool) {
 			ctx, cancel := l.WithTimeout(c)
 			defer cancel()
@@ -187,7 +196,7 @@ func printRemainingReplicas(s *ui.Session, id int32, p private.Progress) error {
 // evacuation holds what is needed to move all replicas off a broker that is being decommissioned.
 type evacuation struct {
 	ask       func(private.DecommissionRequest) (private.Progress, error)
-	remove    func(context.Context) error
+	remove    func(ctx context.Context, since private.Progress) error
 	bytes     int64 // that the plan copies
 	bytesLeft func(private.Progress) (left int64, known bool)
 	replicas  int // that the broker had at first
@@ -212,6 +221,34 @@ func (e evacuation) step(ctx context.Context, q private.DecommissionRequest) (p 
 	return p, err
 }
 
+// advance continues a decommission that had come as far as before, unless it has been cancelled.
+// It asks for a change only if one is needed, because older brokers ignore Since.
+func (e evacuation) advance(ctx context.Context, id int32, before private.Progress) (private.Progress, error) {
+	p, err := e.step(ctx, private.DecommissionRequest{Status: true})
+	needed := p.Left > p.Moving || p.Incarnation != before.Incarnation
+	if err == nil && needed && !p.Reverses(before) {
+		before = p
+		p, err = e.step(ctx, private.DecommissionRequest{Since: &before})
+	}
+	if err == nil && p.Reverses(before) {
+		err = cancelledError(id, p.Draining || p.Incarnation == "")
+	}
+	return p, err
+}
+
+// cancelledError says that a decommission has stopped. With onlyMoves, the broker may still be
+// draining.
+func cancelledError(id int32, onlyMoves bool) error {
+	err := &exit.Error{
+		Status: exit.Conflict, Text: fmt.Sprintf("the decommission was cancelled; broker %d stays in the cluster", id),
+	}
+	if onlyMoves {
+		err.Text = fmt.Sprintf("a move off broker %d was cancelled or replaced; the broker stays in the cluster", id)
+		err.Advice = "the same command goes on, and --cancel lets the broker lead again"
+	}
+	return err
+}
+
 // removeBroker asks the controller to remove a broker. If that broker is the controller, it first
 // hands the leadership to another broker.
 func removeBroker(ctx context.Context, l *admin.Client, q private.RemoveRequest) error {
@@ -228,6 +265,9 @@ func removeBroker(ctx context.Context, l *admin.Client, q private.RemoveRequest)
 	}
 	defer closeIt()
 	a, err := private.Remove.Call(ctx, b, q)
+	if a.Undone {
+		return cancelledError(q.Broker, false)
+	}
 	return refusalError(err, a.Failure)
 }
 
@@ -240,15 +280,9 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) (*brokerCha
 	}
 	total, bar := e.replicas-len(e.giveUp), admin.NewMoveBar(s, e.bytes)
 	defer bar.End()
-	for {
-		p, err := e.step(c.Context, private.DecommissionRequest{})
-		if err != nil {
-			return nil, err
-		}
+	p, err := e.step(c.Context, private.DecommissionRequest{})
+	for ; err == nil && p.Left > 0; p, err = e.advance(c.Context, id, p) {
 		total = max(total, p.Left)
-		if p.Left == 0 {
-			break
-		}
 		if p.Left == p.Stuck {
 			bar.End()
 			moved := humanize.Count(total-p.Left, "replica") + " moved; "
@@ -265,11 +299,14 @@ func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) (*brokerCha
 			return nil, c.Context.Err()
 		}
 	}
+	if err != nil {
+		return nil, err
+	}
 	gone := e.unregistered
-	err := retryUntilAnswered(c.Context, func() error {
+	err = retryUntilAnswered(c.Context, func() error {
 		ctx, cancel := context.WithTimeout(c.Context, 30*time.Second)
 		defer cancel()
-		err := e.remove(ctx)
+		err := e.remove(ctx, p)
 		if gone && exit.IsNotFound(err) {
 			return nil
 		}

@@ -30,9 +30,9 @@ func TestDecommissionOutlastsLostAnswers(t *testing.T) {
 			if asked%2 == 1 {
 				return private.Progress{}, context.DeadlineExceeded
 			}
-			return private.Progress{Left: max(0, 4-asked)}, nil
+			return private.Progress{Left: max(0, 4-asked), Moving: max(0, 4-asked)}, nil
 		}
-		remove := func(context.Context) error {
+		remove := func(context.Context, private.Progress) error {
 			removed++
 			if removed == 1 {
 				return context.DeadlineExceeded
@@ -47,7 +47,7 @@ func TestDecommissionOutlastsLostAnswers(t *testing.T) {
 		if asked != 4 || removed != 2 || !strings.Contains(out.String(), "broker 4 is out of the cluster; 2 replicas were moved") {
 			t.Errorf("asked %d times, removed %d times: %s", asked, removed, out.String())
 		}
-		e.remove = func(context.Context) error {
+		e.remove = func(context.Context, private.Progress) error {
 			return refusalError(nil, private.Failure{Code: 102, Reason: "broker 4 is not registered"})
 		}
 		var f *exit.Error
@@ -55,4 +55,52 @@ func TestDecommissionOutlastsLostAnswers(t *testing.T) {
 			t.Errorf("a broker that is not there: %v", err)
 		}
 	})
+}
+
+// TestWaitingDecommissionStopsWhenCancelled answers with a series of states, and then as if the
+// broker were empty.
+func TestWaitingDecommissionStopsWhenCancelled(t *testing.T) {
+	type states = []private.Progress
+	at := func(left, moving int, draining bool, life string) private.Progress {
+		return private.Progress{Left: left, Moving: moving, Draining: draining, Incarnation: life}
+	}
+	for name, c := range map[string]struct {
+		answers states
+		changes int
+		stops   bool
+	}{
+		"an older broker":      {states{{Left: 2, Moving: 2}, {Left: 1, Moving: 1}, {Left: 1}}, 1, true},
+		"one move":             {states{at(2, 2, true, "a"), at(2, 1, true, "a")}, 1, true},
+		"after the last move":  {states{at(1, 1, true, "a"), at(0, 0, false, "a")}, 1, true},
+		"just after a poll":    {states{at(9, 5, true, "a"), at(4, 0, true, "a"), at(4, 0, false, "a")}, 2, true},
+		"a restart is none":    {states{at(1, 1, true, "a"), at(1, 1, false, "b"), at(1, 1, true, "b")}, 2, false},
+		"nor is a new replica": {states{at(1, 1, true, "a"), at(2, 1, true, "a"), at(2, 2, true, "a")}, 2, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &ui.Session{Out: bufio.NewWriter(io.Discard), Stderr: io.Discard, Now: time.Now}
+			changes, removed := 0, false
+			e := evacuation{
+				ask: func(q private.DecommissionRequest) (p private.Progress, _ error) {
+					if len(c.answers) == 0 {
+						return p, nil
+					}
+					if !q.Status {
+						if changes++; changes > 1 && q.Since == nil {
+							t.Errorf("%s: the decommission was begun again", name)
+						}
+					}
+					p, c.answers = c.answers[0], c.answers[1:]
+					return p, nil
+				},
+				remove:    func(context.Context, private.Progress) error { removed = true; return nil },
+				bytesLeft: func(private.Progress) (int64, bool) { return 0, true },
+			}
+			_, err := evacuate(s, cli.NewContext(cli.NewApp(), nil, &cli.Context{Context: t.Context()}), 4, e)
+			f, failed := errors.AsType[*exit.Error](err)
+			stopped := failed && f.Status == exit.Conflict
+			if stopped != c.stops || removed == c.stops || changes != c.changes {
+				t.Errorf("%s: %d changes, removed %t: %v", name, changes, removed, err)
+			}
+		})
+	}
 }

@@ -114,6 +114,7 @@ type mover struct {
 	*admin.Client
 	c        *cli.Context
 	throttle int64
+	rate     partitionops.Rate  // what the throttle comes to beside the running moves
 	dryRun   *partitionops.Plan // the plan that was not carried out, if it has moves
 }
 
@@ -149,16 +150,18 @@ func moveAction(s *ui.Session, run func(context.Context, *mover) ([]partitionops
 
 func (m *mover) printPlan(plan partitionops.Plan) {
 	if plan.Partitions > 0 {
-		admin.SayPlan(m.Session, plan.Plan, m.throttle)
+		admin.SayPlan(m.Session, plan.Plan, m.rate)
 	}
-	if plan.Running == 0 {
-		return
-	}
-	rate := "any throttle stays"
+	kept, replaced := "any throttle stays", "any throttle ends with the old move"
 	if m.throttle > 0 {
-		rate = "--throttle applies there too"
+		kept, replaced = "--throttle applies there too", "--throttle applies to the new move"
 	}
-	m.Session.Say("%s moving already; %s", humanize.Count(plan.Running, "partition"), rate)
+	if plan.Running > 0 {
+		m.Session.Say("%s moving already; %s", humanize.Count(plan.Running, "partition"), kept)
+	}
+	if plan.Replaced > 0 {
+		m.Session.Say("this replaces the running move of %s; %s", humanize.Count(plan.Replaced, "partition"), replaced)
+	}
 }
 
 func partitionReassign(ctx context.Context, m *mover) ([]partitionops.ReplicaMove, error) {
@@ -242,6 +245,7 @@ func movesOfFile(ctx context.Context, l *admin.Client, file string) ([]partition
 // execute starts the plan's moves if --yes was given. Otherwise it keeps the plan for the
 // summary of the dry run.
 func (m *mover) execute(ctx context.Context, plan partitionops.Plan, wait bool) error {
+	m.rate = plan.Rate(ctx, m.Ops(), m.throttle)
 	switch {
 	case len(plan.Moves) == 0:
 		m.Session.Say("nothing to move")
