@@ -64,12 +64,12 @@ var figures = regexp.MustCompile(`\d+`)
 // figures, it prints the first.
 func (w *world) refute(c claim, where string, wrong ...string) {
 	for _, text := range wrong {
+		w.write("FALSE " + text)
 		kind := fmt.Sprintf("%.70s", figures.ReplaceAllString(text, ""))
 		if w.reported[kind] {
 			continue
 		}
 		w.reported[kind] = true
-		w.write("FALSE " + text)
 		w.t.Errorf("seed %d, after %s:\n%s\nFALSE is claim %s\n  %s: %s", w.seed, w.age(),
 			strings.Join(w.story[max(0, len(w.story)-storyLines):], "\n"), c, where, text)
 	}

@@ -151,7 +151,7 @@ func (w *world) drill() bool {
 	}
 	b := w.backUp()
 	keys := slices.DeleteFunc(slices.Clone(w.store), func(s string) bool { return s == "karst.store="+s3test.URL })
-	scratch := w.newSite("drill", 1, append(keys, "log.cleaner.enable=false")...)
+	scratch := w.newSite(drillSite, 1, append(keys, "log.cleaner.enable=false")...)
 	defer scratch.brokers[0].Kill()
 	w.start(scratch.brokers...)
 	w.until(recovers, func() error { return w.awaitBrokers(scratch) })

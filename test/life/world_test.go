@@ -71,6 +71,9 @@ type world struct {
 	report
 }
 
+// drillSite names the cluster into which a drill restores a backup.
+const drillSite = "drill"
+
 // site is a cluster.
 type site struct {
 	name     string
@@ -213,6 +216,9 @@ func (w *world) newSite(name string, brokers int, settings ...string) *site {
 func (w *world) newBroker(s *site) *broker {
 	s.lastID++
 	b := &broker{site: s, id: s.lastID, host: 1, disk: w.t.TempDir()}
+	if s.name == drillSite { // clients still write to the address of a broker that was removed
+		b.host = hosts
+	}
 	for slices.ContainsFunc(slices.Concat(w.brokers(), s.brokers), func(o *broker) bool { return o.host == b.host }) {
 		b.host++
 	}
