@@ -89,7 +89,14 @@ func TestSlowTieredStorageOfTheSourceIsNotTakenForAGap(t *testing.T) {
 	linktest.Script(r.source, func(_ int32, resp *kmsg.ListOffsetsResponse) {
 		resp.Topics[0].Partitions[0].Offset = 4 // the first offset on the source's disk
 	})
-	asked := func() int { return len(linktest.Requests[*kmsg.ListOffsetsRequest](r.source)) }
+	asked := func() (n int) { // a report on the progress may ask for other offsets
+		for _, req := range linktest.Requests[*kmsg.ListOffsetsRequest](r.source) {
+			if req.Topics[0].Partitions[0].Timestamp == -4 {
+				n++
+			}
+		}
+		return n
+	}
 	before := asked()
 	r.source.Write("t", 0, "d")
 	testkit.Eventually(t, "two probes", func() bool { return asked() >= before+2 || r.Progress("t", 0).End > 3 })
