@@ -91,6 +91,21 @@ func TestMirrorVerifyComparesMoreThanRecords(t *testing.T) {
 	here.says("mirror back old", 0, "!topic trim")
 }
 
+// A copied offset stops at the end of the copied records, and must follow when they have arrived.
+func TestMirrorVerifyWaitsForAnOffsetThatWaitsForRecords(t *testing.T) {
+	testkit.SlowParallel(t)
+	m := startMirrorPair(t, karsttest.Topic("orders", 1))
+	m.create("")
+	m.says("config set broker default mirror.replication.throttled.rate=200000", 0)
+	m.source.fill("orders", strings.Repeat("v", 900_000), 1) // takes the rate of some seconds
+	m.awaitEnd("orders", 1)
+	m.source.fill("orders", "v", 3)
+	m.source.commit("billing", "orders", 4)
+	m.awaitStatus("group export billing", 0, "orders")
+	m.says("mirror verify old --wait 2m", 0, "!where the copied records end")
+	m.says("group export billing -o csv", 0, ",orders,0,4,")
+}
+
 func TestMirrorVerifySaysWhatALoginMayNotRead(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()

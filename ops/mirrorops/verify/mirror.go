@@ -79,8 +79,16 @@ func (j Job) Run(ctx context.Context, wait time.Duration) ([]Row, error) {
 	var records []Row
 	var reading sync.WaitGroup
 	reading.Go(func() { records = compareTopics(ctx, j.Sides, j.Mirror.Topics, wait) })
-	subjects, found := j.compareSubjects(ctx, deadline.Done())
+	offsets := j.newOffsetCheck()
+	subjects, found := j.compareSubjects(ctx, deadline.Done(), offsets)
 	reading.Wait()
+	if offsets.heldByRecords { // those records have arrived by now, so the offsets must follow
+		deadline, cancel := context.WithTimeout(ctx, wait)
+		defer cancel()
+		if found[GroupOffsets], err = settle(ctx, deadline.Done(), offsets.look); err != nil {
+			found[GroupOffsets] = []finding{failure("the "+GroupOffsets.Text(), err)}
+		}
+	}
 	rows := append(records, uncopied...)
 	for _, s := range subjects {
 		rows = append(rows, rowsOf(s, found[s])...)
@@ -93,7 +101,7 @@ func (j Job) Run(ctx context.Context, wait time.Duration) ([]Row, error) {
 func (j Job) Changes(ctx context.Context) (texts []string) {
 	over := make(chan struct{})
 	close(over)
-	subjects, found := j.compareSubjects(ctx, over)
+	subjects, found := j.compareSubjects(ctx, over, j.newOffsetCheck())
 	for _, s := range subjects {
 		for _, f := range found[s] {
 			if f.Topic != "" {
@@ -108,10 +116,11 @@ func (j Job) Changes(ctx context.Context) (texts []string) {
 }
 
 // compareSubjects compares all but the records. It returns the subjects that the source has.
-func (j Job) compareSubjects(ctx context.Context, deadline <-chan struct{}) ([]Subject, map[Subject][]finding) {
+func (j Job) compareSubjects(ctx context.Context, deadline <-chan struct{}, offsets *offsetCheck,
+) ([]Subject, map[Subject][]finding) {
 	subjects := []Subject{TopicSettings, GroupOffsets, GroupSettings, ACLs, Quotas}
 	looks := map[Subject]look{
-		TopicSettings: j.lookAtTopicSettings, GroupOffsets: j.newOffsetCheck().look,
+		TopicSettings: j.lookAtTopicSettings, GroupOffsets: offsets.look,
 		GroupSettings: j.lookAtGroupSettings, ACLs: j.lookAtACLs, Quotas: j.lookAtQuotas,
 	}
 	results, errs := make([][]finding, len(subjects)), make([]error, len(subjects))

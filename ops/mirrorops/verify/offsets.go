@@ -21,6 +21,8 @@ type offsetCheck struct {
 	Job
 	topics map[string]private.MirrorTopic
 	first  map[groupPartition]int64 // the source's offsets when they were first seen
+	// heldByRecords says that a look has found a source's offset beyond a running copy's records.
+	heldByRecords bool
 }
 
 type groupPartition struct {
@@ -122,6 +124,7 @@ func (c *offsetCheck) compareGroup(name string, source sourceGroup, here localGr
 			c.first[o.at] = o.source
 		}
 		o.first = c.first[o.at]
+		c.heldByRecords = c.heldByRecords || o.isBeyondCopy() && !topic.Ended()
 		copiedThere, _ := origins.Topic(tp.Topic)
 		o.wasAtSource = slices.Contains(copiedThere.Groups, name)
 		if f := o.judge(); f.Kind != "" {
