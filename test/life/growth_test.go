@@ -134,13 +134,15 @@ func (w *world) prune() bool {
 
 func (w *world) outgrown(b *broker) error {
 	var logs int64
+	byPartition := map[string]int64{}
 	walk(b.Data, func(path string, bytes int64) {
 		if strings.HasSuffix(path, ".log") || strings.HasSuffix(path, "index") || strings.HasSuffix(path, ".snapshot") {
 			logs += bytes
+			byPartition[filepath.Base(filepath.Dir(path))] += bytes
 		}
 	})
 	if logs > leftBytes {
-		return fmt.Errorf("the logs of %s keep %d bytes", b, logs)
+		return fmt.Errorf("the logs of %s keep %d bytes: %v", b, logs, byPartition)
 	}
 	sums := w.metrics(b)
 	for metric, allowance := range allowances {
