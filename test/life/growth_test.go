@@ -135,7 +135,7 @@ func (w *world) prune() bool {
 func (w *world) outgrown(b *broker) error {
 	var logs int64
 	byPartition := map[string]int64{}
-	walk(b.Data, func(path string, bytes int64) {
+	walk(filepath.Join(b.Data, "log"), func(path string, bytes int64) { // audit.log is no segment
 		if strings.HasSuffix(path, ".log") || strings.HasSuffix(path, "index") || strings.HasSuffix(path, ".snapshot") {
 			logs += bytes
 			byPartition[filepath.Base(filepath.Dir(path))] += bytes
