@@ -109,6 +109,8 @@ func (w *world) cut(b *broker) (heal func()) {
 // fillDisk takes all the free space, as a runaway log file does.
 func (w *world) fillDisk(b *broker) (heal func()) {
 	w.explain(diskFull)
+	// The forecast of a full disk waits a minute before it fires, and then still sees this one.
+	w.explanations = append(w.explanations, explanation{diskFills, time.Now(), time.Now().Add(90 * time.Second)})
 	filler, err := os.Create(filepath.Join(b.disk, "filler"))
 	w.check(err)
 	for size, more := int64(0), int64(diskBytes); more >= 4096; more /= 2 {
