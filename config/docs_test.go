@@ -58,7 +58,7 @@ func docs() string {
 	section(&b, "Group options", "", Options(ScopeGroup))
 	section(&b, "Client metrics subscriptions", "Manage subscriptions with `kctl config set client-metrics NAME`,"+
 		" `kafka-client-metrics.sh` or `kafka-configs.sh --entity-type client-metrics`."+
-		" See [client telemetry](metrics.md#client-telemetry).", Options(ScopeClientMetrics))
+		" See [client telemetry](monitoring.md#client-telemetry).", Options(ScopeClientMetrics))
 	b.WriteString("## Accepted without effect\n\nThese options of Kafka have no effect in Karst. Their values are" +
 		" checked, and `kctl config` shows them. At its start, the broker names the ones that you have set.\n")
 	byReason(&b, none)

@@ -46,7 +46,7 @@ type readiness struct {
 	Critical []string `json:"critical,omitempty"` // only if it is ready
 }
 
-// endpoints holds handlers by the pattern of http.ServeMux. docs/logins.md has a row for each.
+// endpoints holds handlers by the pattern of http.ServeMux. permissions.md has a row for each.
 type endpoints map[string]http.HandlerFunc
 
 func (all endpoints) mux() *http.ServeMux {

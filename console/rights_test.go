@@ -32,7 +32,7 @@ import (
 
 // The tables of permissions, from the root of the repository.
 const (
-	routesPage   = "docs/logins.md"
+	routesPage   = "console/permissions.md"
 	requestsPage = "protocol/private/permissions.md"
 )
 

@@ -1,5 +1,5 @@
 // Package memory divides the broker's memory limit among the buffers whose size or number a client
-// controls. docs/limits.md describes the result for operators. A Claim is a reservation of bytes in
+// controls. docs/production.md describes the result for operators. A Claim is a reservation of bytes in
 // a pool.
 //
 // The budget is split into pools, one for each stage of a request and each kind of reservation,

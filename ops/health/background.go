@@ -84,7 +84,7 @@ func ruleOf(part failing.Part) partRule {
 	case failing.Memory:
 		r := warns("it needs more memory than its limit allows, so it is slow and a container may kill it")
 		r.fix = "raise karst.memory.limit and the container's limit, add brokers, or reduce what the largest owner " +
-			"holds; docs/limits.md#set-a-memory-limit says what bounds each"
+			"holds; docs/production.md#set-a-memory-limit says what bounds each"
 		return r
 	case failing.RegistrySpace:
 		r := warns("the schema registry is nearly full, or full, and then refuses new schemas")
