@@ -31,7 +31,7 @@ var (
 		"alert Karst(BrokerDown|BrokerNotReady|NoController|Partitions|ISRFlapping|TransactionStuck)",
 		"alert KarstMirror(SourceDown|MissedRecords)", failedMirror)
 	diskFull = causing("no space left", "finding (dir-full|disk-filling)",
-		"alert Karst(DiskFull|DiskFillingUp|WritesFailing)")
+		"alert Karst(DiskFull|DiskFillingUp|WritesFailing|AuditLogFailing)")
 	diskFills  = causing("alert KarstDiskFillingUp")
 	storeFails = causing("archived segments are halted", "cannot read archived records", "finding store-halted",
 		"alert Karst(Uploads|Backup|Archive|Sweep|StoreHalted)")
