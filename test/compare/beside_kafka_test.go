@@ -167,15 +167,14 @@ func valuesOf(samples []sample, g gauge) (values []float64) {
 	return values
 }
 
-// conclude writes a table, and fails the test for each regression in it.
+// conclude writes a table, and fails the test for each regression. The page describes this build
+// alone, so the figures of the earlier binary are only logged.
 func (c comparison) conclude(t *testing.T, block string, rounds int, results []result) {
-	earlier, note := c.names[sideEarlier], "Rounds: "+thousands(int64(rounds))
-	if *earlierRounds == 0 {
-		earlier = ""
-	} else if earlier != "" && *earlierRounds < rounds {
-		note += " (" + thousands(int64(*earlierRounds)) + " for Karst " + earlier + ")"
+	ours, rival, earlier := c.names[sideOurs], c.names[sideRival], c.names[sideEarlier]
+	publish(t, block, resultsTable(results, ours, rival, "")+"\nRounds: "+thousands(int64(rounds))+".\n")
+	if earlier != "" && *earlierRounds > 0 {
+		t.Logf("%s, beside Karst %s:\n%s", block, earlier, resultsTable(results, ours, rival, earlier))
 	}
-	publish(t, block, resultsTable(results, c.names[sideOurs], c.names[sideRival], earlier)+"\n"+note+".\n")
 	for _, r := range results {
 		if r.regressed() {
 			t.Errorf("%s: %s is %.4g, and was %.4g with %s", r.workload, r.name, r.ours, r.earlier, earlier)
