@@ -1,6 +1,6 @@
 // Package memory divides the broker's memory limit among the buffers whose size or number a client
-// controls. docs/production.md describes the result for operators. A Claim is a reservation of bytes in
-// a pool.
+// controls. docs/production.md describes the result for operators. A Claim is a reservation of
+// bytes in a pool.
 //
 // The budget is split into pools, one for each stage of a request and each kind of reservation,
 // because a single queue would put a heartbeat behind the slowest upload. A request reserves memory
