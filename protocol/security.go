@@ -66,6 +66,7 @@ type LoginError struct {
 func (e *LoginError) Error() string { return e.Message }
 
 // setUpTLSAndSASL runs the TLS handshake and prepares the SASL login, if the listener uses them.
+// The client has StallTimeout to complete both.
 func (c *conn) setUpTLSAndSASL() error {
 	if c.l.Security == nil {
 		return nil

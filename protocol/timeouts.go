@@ -7,7 +7,8 @@ import (
 
 // A transfer may take StallTimeout, plus the time that its bytes need at minRate bytes per second.
 // Stricter limits apply to a partial frame or an unread response that holds memory while other
-// connections need memory.
+// connections need memory: it may take lowMemoryStall, plus the time that its bytes need at
+// lowMemoryRate.
 const (
 	minRate        = 8 << 10
 	lowMemoryStall = 2 * time.Second

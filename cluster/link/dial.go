@@ -72,7 +72,9 @@ func (l *Link) dialError(to metadata.BrokerID, addr string, err error) error {
 	return &UnreachableError{Broker: to, Addr: addr, Err: err}
 }
 
-// connect dials and performs the handshake.
+// connect dials and performs the handshake. A peer that aborts the TLS handshake, as it may in a
+// flood of connections, looks like a peer without TLS. With AllowPlain, it is then dialed again in
+// plain text.
 func (l *Link) connect(ctx context.Context, addr string, kind byte) (net.Conn, Hello, error) {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()

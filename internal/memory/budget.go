@@ -62,13 +62,14 @@ type Budget struct {
 	// Mirror is for the records that mirrors have fetched and not yet written.
 	Mirror *Pool
 	// StoreCache is for what is read from the object store, and StoreUpload for what is written to
-	// it. Both are nil without a store.
+	// it. Both are nil without a store. StoreCache gets at most a sixteenth of the memory limit.
 	StoreCache, StoreUpload *Pool
 
 	// ParkedBytes bounds the partitions of waiting fetches, and SessionBytes those of fetch sessions.
 	// Beyond them, a fetch is answered at once, or gets no session.
 	ParkedBytes, SessionBytes int64
-	// RecordBytes bounds one decompressed record, where it is needed in one piece.
+	// RecordBytes bounds one decompressed record, where it is needed in one piece. It is 1/32 of
+	// the memory limit, but at least 16 MiB and at most 128 MiB.
 	RecordBytes int
 }
 

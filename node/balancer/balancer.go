@@ -41,7 +41,7 @@ type Options struct {
 }
 
 // Balancer plans and starts moves of replicas. It has no goroutine: the controller calls Step while
-// karst.balance is auto.
+// karst.balance is auto. Moves that are running when it is switched off still finish.
 type Balancer struct {
 	o      Options
 	auto   balance.Auto

@@ -9,7 +9,8 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// Timeout bounds the work on one queued request.
+// Timeout bounds the work on one queued request. If work on a backup or the object store takes
+// longer, kctl repeats its request.
 const Timeout = 10 * time.Second
 
 const (

@@ -25,6 +25,8 @@ import (
 // Each user has one position in that queue, and loses it by disconnecting.
 
 const (
+	// A queue lets freeFailures failures pass without delay, and then one in each failurePause. The
+	// shared queue applies to an address after as many early disconnects.
 	freeFailures = 50
 	failurePause = 200 * time.Millisecond
 	// sharedPause is the cost of a failure in the queue that all users of an address share. It is

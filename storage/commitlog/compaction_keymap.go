@@ -30,7 +30,9 @@ const (
 )
 
 // newKeyMap returns a map that is sized for the given number of keys, but uses at most maxBytes.
-// factor is the share of its slots that may be filled.
+// factor is the share of its slots that may be filled. At the default of 0.9, a key takes 27 bytes.
+// So one pass over a log needs a log.cleaner.dedupe.buffer.size of 27 bytes, times the log's new
+// keys, times log.cleaner.threads. With less, compaction takes several passes.
 func newKeyMap(keys int64, maxBytes int64, factor float64) *keyMap {
 	if factor <= 0 || factor > 1 {
 		factor = 0.9
