@@ -13,7 +13,9 @@ import (
 // GiveUpAfter is how long failing uploads may hold back the compaction of a log.
 const GiveUpAfter = 6 * time.Hour
 
-// smallPieces is the most pieces below the full size that one upload adds.
+// smallPieces is the most pieces below the full size that one upload adds. With the catalog
+// and a pause of 5 minutes, a slow partition thus takes at most 1,440 PUT requests a day, from
+// which docs/tiering.md derives its highest cost.
 const smallPieces = 4
 
 var errDiverged = errors.New("the log does not continue the archive: it has diverged from the uploaded records")

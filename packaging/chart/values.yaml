@@ -48,15 +48,18 @@ extraListeners: []
 #      nodePort: "3009{index}"
 #      annotations: {}
 
-# Ports of the Service NAME-api. They have the logins and the rights of the listeners.
+# Ports of the Service NAME-api. They have the logins and the permissions of the listeners.
 api:
-  registry: true # the schema registry, on 8081
+  registry: true # the schema registry, on 8081; it is off if an extra listener has that port
   rest: false # records over HTTP, on 8082
 
 # Certificates of the listeners and of the HTTP ports. Set existingSecret or certManager.
+# To give one listener its own certificate, mount it with extraVolumes and extraVolumeMounts, and
+# set listener.name.NAME.ssl.keystore.location in config.
 tls:
   existingSecret: "" # with {index} in the name, one Secret for each pod
   # The Secret's keys. For a PKCS12 or JKS store, name it as cert and set key to "".
+  # If one Secret holds a certificate for each pod, put {index} into these names.
   keys: {cert: tls.crt, key: tls.key, ca: ca.crt}
   certManager: false # true: a Certificate for each pod
   issuerRef: {} # default: an authority that the chart creates
@@ -64,7 +67,7 @@ tls:
   https: true # false: the ports 9644, 8081 and 8082 stay plain HTTP
 
 # Certificates of the cluster port, in PEM. Whoever has a server certificate of their authority has the
-# rights of a broker, so use that authority for nothing else.
+# permissions of a broker, so use that authority for nothing else.
 clusterTLS:
   existingSecret: ""
   keys: {cert: tls.crt, key: tls.key, ca: ca.crt}
@@ -90,7 +93,7 @@ store:
   key: {existingSecret: "", key: store.key}
   existingClaim: "" # a ReadWriteMany volume, which is mounted at the directory
 
-# Continuous backups of all topics to the store.
+# Continuous backups of all topics to the object store.
 backup:
   enabled: false
   interval: "" # default: 15m
@@ -121,6 +124,8 @@ storage:
   className: "" # default: the cluster's default class
 
 # A stopping pod waits this long for all replicas to be in sync. It then has 60 s to hand over and to close its logs.
+# At an uninstall or with maintenance.args, the pods do not wait. They learn that through DNS, so
+# cached answers can delay their stop by 30 s.
 drainTimeoutSeconds: 120
 
 serviceAccountName: "" # an existing one; default: that of the namespace
