@@ -24,7 +24,8 @@ type PatternTime struct {
 	spent time.Duration
 }
 
-// Earn begins a record. What earlier records have left of their time is not saved up.
+// Earn begins a record, which earns 5 µs of matching for each of its bytes. What earlier records
+// have left of their time is not saved up.
 func (t *PatternTime) Earn(bytes int) {
 	t.spent = max(t.spent, 0) - time.Duration(bytes)*5*time.Microsecond
 }

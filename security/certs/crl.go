@@ -52,7 +52,8 @@ func (l revocationList) isIssuedBy(issuer, keyID []byte) bool {
 }
 
 // Check returns an error that wraps ErrRevoked if the peer's certificate or one of its authorities
-// is revoked. It serves as tls.Config.VerifyConnection, and for connections that are open.
+// is revoked. It serves as tls.Config.VerifyConnection, and for connections that are open. An
+// authority of which there has never been a list has revoked nothing.
 func (m *Material) Check(state tls.ConnectionState) error {
 	if m.revoked == nil {
 		return nil

@@ -57,6 +57,7 @@ on("click", "#theme", (button) => {
   $("span", button).textContent = remember("theme", root.theme);
 });
 
+// The key "/" goes to the search field, and "g" followed by one of these keys opens its page.
 const places = { o: "/", b: "/brokers", t: "/topics", g: "/groups", c: "/clients" };
 let previous;
 addEventListener("keydown", (event) => {

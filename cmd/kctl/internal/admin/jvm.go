@@ -45,6 +45,7 @@ func (p *Properties) systemProperties() map[string]string {
 }
 
 // jaasFileOptions returns the login options of the JVM's JAAS file, or nil if there is no such file.
+// Unless a system property names the file, it is ~/.java.login.config, as in Java.
 func (p *Properties) jaasFileOptions(mechanism string) (map[string]string, error) {
 	system := p.systemProperties()
 	location, named := system["java.security.auth.login.config"]
