@@ -61,7 +61,7 @@ func newReplayQuota() *replayQuota {
 		rateLimiter: pace.Pacer{Burst: 2 * replayPause}, // covers the fetch's wait and the client's pause
 		throttled: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_replay_throttle_seconds_total",
-			Help: "Time for which karst.replay.bytes.per.second has held back records, summed over connections.",
+			Help: "Time for which the limit on reading old records has delayed consumers, summed over connections.",
 		}),
 	}
 }

@@ -21,19 +21,21 @@ func newMetrics(r prometheus.Registerer) *metrics {
 	m := &metrics{
 		produceErrors: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "karst_produce_errors_total",
-			Help: "Partitions of Produce requests that were refused, by topic and Kafka error code; topic is empty when it does not exist.",
+			Help: "Partitions for which a Produce request was refused, by topic and Kafka error code. The topic " +
+				"is empty if the broker does not have the partition.",
 		}, []string{"topic", "error"}),
 		fetchErrors: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "karst_fetch_errors_total",
-			Help: "Partitions of Fetch requests that were refused, by topic and Kafka error code; topic is empty when it does not exist.",
+			Help: "Partitions for which a Fetch request got an error, by topic and Kafka error code. The topic " +
+				"is empty if the broker does not have the partition.",
 		}, []string{"topic", "error"}),
 		produceConv: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "karst_produce_conversion_total",
-			Help: "Message sets of old clients that were rewritten as batches, by their magic.",
+			Help: "Message sets of old clients that were converted to batches, by format.",
 		}, []string{"from"}),
 		fetchConv: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "karst_fetch_conversion_total",
-			Help: "Partitions whose batches were rewritten as message sets for old clients, by magic.",
+			Help: "Partitions for which a Fetch request was answered in an old message format, by format.",
 		}, []string{"to"}),
 		registry: r,
 	}
@@ -53,13 +55,12 @@ func (m *metrics) watchFetches(f *fetchAPI) {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, get)
 	}
 	m.registry.MustRegister(
-		gauge("karst_fetch_parked_partitions", "Partitions of all fetches waiting for records.", func() float64 {
-			return float64(f.parked.Load())
-		}),
+		gauge("karst_fetch_parked_partitions", "Partitions named in the fetches that are waiting for records.",
+			func() float64 { return float64(f.parked.Load()) }),
 		gauge("karst_fetch_conversion_bytes", "Memory used to down-convert batches for old clients.", func() float64 {
 			return float64(f.converting.held.Load())
 		}),
-		gauge("karst_fetch_sessions", "Incremental fetch sessions that are cached.", func() float64 {
+		gauge("karst_fetch_sessions", "Cached incremental fetch sessions.", func() float64 {
 			n, _, _ := c.size()
 			return float64(n)
 		}),
@@ -68,7 +69,7 @@ func (m *metrics) watchFetches(f *fetchAPI) {
 			return float64(n)
 		}),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "karst_fetch_session_evictions_total", Help: "Fetch sessions dropped to make room for others.",
+			Name: "karst_fetch_session_evictions_total", Help: "Fetch sessions evicted to make room for new ones.",
 		}, func() float64 {
 			_, _, n := c.size()
 			return float64(n)

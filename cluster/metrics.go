@@ -16,29 +16,35 @@ type metrics struct {
 func newMetrics(l *Lease) *metrics {
 	return &metrics{
 		pauses: prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "karst_cluster_pauses_total", Help: "Times that this process did not run for more than 500 ms.",
+			Name: "karst_cluster_pauses_total", Help: "Times that the broker process was paused for more than 500 ms.",
 		}, func() float64 { return float64(l.pauseTotals().pauses) }),
 		pausedFor: prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "karst_cluster_paused_seconds_total", Help: "Total length of this process's pauses of more than 500 ms.",
+			Name: "karst_cluster_paused_seconds_total",
+			Help: "Total length of the broker process's pauses of more than 500 ms.",
 		}, func() float64 { return l.pauseTotals().total.Seconds() }),
 		autoCreateDropped: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_cluster_auto_create_dropped_total", Help: "Automatic topic creations dropped because the queue was full.",
 		}),
 		producerIDBlocks: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_cluster_producer_id_blocks_total", Help: "Blocks of producer ids loaded after the first.",
+			Name: "karst_cluster_producer_id_blocks_total",
+			Help: "Blocks of producer ids that this broker has obtained, not counting the first.",
 		}),
 		fenced: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_cluster_brokers_fenced_total", Help: "Brokers that this broker fenced as the controller.",
 		}),
 		unclean: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_cluster_unclean_elections_total", Help: "Leaders elected that may lack acknowledged records.",
+			Name: "karst_cluster_unclean_elections_total",
+			Help: "Elections whose new leader may lack acknowledged records.",
 		}),
 		recovered: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_cluster_recovered_elections_total", Help: "Leaders elected by the longest log because no replica could prove its log complete.",
+			Name: "karst_cluster_recovered_elections_total",
+			Help: "Leader elections that chose the replica with the longest log, because no replica was known " +
+				"to have all committed records.",
 		}),
 		behind: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "karst_cluster_metadata_lag_entries",
-			Help: "Metadata log entries by which the slowest unfenced broker lags. Only the controller reports it.",
+			Help: "Metadata log entries by which the slowest unfenced broker lags. It is 0 on every " +
+				"broker but the controller.",
 		}),
 	}
 }

@@ -14,13 +14,17 @@ import (
 func (n *Node) registerMetrics() {
 	version := cmp.Or(n.o.Version, "unknown")
 	build := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "karst_build_info", Help: "Always 1; the label version says which build this is.", ConstLabels: prometheus.Labels{"version": version},
+		Name:        "karst_build_info",
+		Help:        "Always 1; the label `version` names the build.",
+		ConstLabels: prometheus.Labels{"version": version},
 	})
 	build.Set(1)
 	n.registry.MustRegister(
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), build,
 		failureMetrics(n.failures),
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "karst_ready", Help: "1 while /readyz reports that this broker is ready."}, func() float64 {
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "karst_ready", Help: "1 while `/readyz` reports ready.",
+		}, func() float64 {
 			if len(n.notReadyReasons()) > 0 {
 				return 0
 			}
@@ -36,9 +40,9 @@ func (n *Node) registerMetrics() {
 // fail.
 func failureMetrics(failures *failing.Tracker) prometheus.Collector {
 	count := prometheus.NewDesc("karst_background_failures",
-		"Jobs of a background part whose last attempt has failed.", []string{"part"}, nil)
+		"Background jobs whose last attempt failed, by `part`, such as `compaction`.", []string{"part"}, nil)
 	seconds := prometheus.NewDesc("karst_background_failing_seconds",
-		"How long the oldest failure of a background part has lasted.", []string{"part"}, nil)
+		"How long background work has been failing, by `part`, such as `compaction`.", []string{"part"}, nil)
 	return prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
 		byPart := map[failing.Part]failing.Summary{}
 		for _, s := range failures.Summaries() {

@@ -165,7 +165,7 @@ func (n *Node) startRecordsAPI(parts *stages) {
 		},
 	})
 	n.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "karst_http_readers", Help: "Reads and streams of the HTTP API that are in progress.",
+		Name: "karst_http_readers", Help: "Running reads and streams of the HTTP API.",
 	}, func() float64 { return float64(n.api.records.Readers()) }))
 	parts.start("HTTP API", n.api.records.Run, nil)
 }

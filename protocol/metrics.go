@@ -44,47 +44,69 @@ type listenerMetrics struct {
 }
 
 func newMetrics(s *Server) *metrics {
-	prefix := "karst_"
+	prefix, help := "karst_", func(ofClients, _ string) string { return ofClients }
 	if s.opts.Internal {
-		prefix = "karst_internal_"
+		prefix, help = "karst_internal_", func(_, ofBrokers string) string { return ofBrokers }
 	}
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: prefix + "requests_total", Help: "Completed requests, by API and version.",
+			Name: prefix + "requests_total",
+			Help: help("Completed requests, by API and version.",
+				"Completed requests from other brokers, by API and version."),
 		}, []string{"api", "version"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: prefix + "request_seconds", Help: "Time from receiving a request to sending its response, including waits.",
+			Name: prefix + "request_seconds",
+			Help: help("Time from receiving a request to sending its response, including waits.",
+				"Time from receiving another broker's request to sending the response, including waits."),
 			Buckets: prometheus.ExponentialBuckets(50e-6, 4, 11),
 		}, []string{"api"}),
 		bytes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: prefix + "traffic_bytes_total", Help: "Bytes of requests (in) and responses (out), by API and direction.",
+			Name: prefix + "traffic_bytes_total",
+			Help: help("Bytes of requests (in) and responses (out), by API and direction.",
+				"Bytes of requests from other brokers (in) and of the responses (out), by API and direction."),
 		}, []string{"api", "direction"}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: prefix + "requests_inflight", Help: "Requests whose response is not sent yet.",
+			Name: prefix + "requests_inflight",
+			Help: help("Unanswered requests.",
+				"Unanswered requests from other brokers."),
 		}),
 		open: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: prefix + "connections", Help: "Open connections.",
+			Name: prefix + "connections",
+			Help: help("Open connections.",
+				"Open connections of other brokers on the cluster port."),
 		}, []string{"listener"}),
 		accepted: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: prefix + "connections_total", Help: "Connections, by outcome: accepted, rejected, failed.",
+			Name: prefix + "connections_total",
+			Help: help("Connections, by result: accepted, rejected, failed.",
+				"Connections from other brokers, by result: accepted, rejected, failed."),
 		}, []string{"listener", "result"}),
 		rejected: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: prefix + "connection_rejected_total", Help: "Connections reset because a limit was reached.",
+			Name: prefix + "connection_rejected_total",
+			Help: help("Connections refused because a limit was reached, by reason.",
+				"Connections from other brokers refused because a limit was reached, by reason."),
 		}, []string{"reason"}),
 		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: prefix + "protocol_connections_ended_total", Help: "Connections that have ended, by reason.",
+			Name: prefix + "protocol_connections_ended_total",
+			Help: help("Connections that have ended, by reason.",
+				"Connections from other brokers that have ended, by reason."),
 		}, []string{"reason"}),
 	}
 	m.collectors = []prometheus.Collector{
 		legacyBytesCollector{table: s.table, desc: prometheus.NewDesc(prefix+"request_bytes",
-			"The same as "+prefix+"traffic_bytes_total, under its former name and label.", []string{"api", "dir"}, nil)},
+			help("The same as `karst_traffic_bytes_total`, with the label `dir` for the direction.",
+				"The same as `karst_internal_traffic_bytes_total`, with the label `dir` for the direction."),
+			[]string{"api", "dir"}, nil)},
 		m.requests, m.seconds, m.bytes, m.inFlight, m.open, m.accepted, m.rejected, m.ended,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: prefix + "protocol_frame_bytes", Help: "Memory used by request buffers.",
+			Name: prefix + "protocol_frame_bytes",
+			Help: help("Memory used by request buffers.",
+				"Memory used to buffer requests from other brokers."),
 		},
 			func() float64 { return float64(s.buffers.Used()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: prefix + "protocol_frame_waiting", Help: "Connections that wait for memory to read a request.",
+			Name: prefix + "protocol_frame_waiting",
+			Help: help("Connections that wait for memory to read a request.",
+				"Connections from other brokers whose next request this broker cannot read until memory is free."),
 		},
 			func() float64 { return float64(s.buffers.Waiting()) }),
 	}

@@ -23,14 +23,16 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	lagDesc     = desc("karst_group_lag", "Records between a group's offsets and the ends of a topic's partitions.", "group", "topic")
+	lagDesc = desc("karst_group_lag",
+		"A group's lag in records, summed over a topic's partitions.", "group", "topic")
 	timeLagDesc = desc("karst_group_time_lag_seconds",
-		"Age of the oldest record of a topic that a group has yet to read; 0 when it has read all.", "group", "topic")
+		"Age of a group's oldest unread record in a topic; 0 if there is none.", "group", "topic")
 	isrDesc = desc("karst_replica_isr_changes_total",
 		"ISR changes of partitions led by this broker, by direction: shrink, expand.", "direction")
-	leaderlessDesc = desc("karst_cluster_partitions_leaderless", "Partitions of the whole cluster without a leader.")
-	brokersDesc    = desc("karst_cluster_brokers", "Registered brokers, by state: alive, draining, fenced.", "state")
-	historyDesc    = desc("karst_console_history_bytes", "Memory that the history of rates and lag uses.")
+	leaderlessDesc = desc("karst_cluster_partitions_leaderless",
+		"Partitions of the whole cluster without a leader. Every broker reports it, so aggregate with `max`.")
+	brokersDesc = desc("karst_cluster_brokers", "Registered brokers, by state: alive, draining, fenced.", "state")
+	historyDesc = desc("karst_console_history_bytes", "Memory used by the history in the console's charts.")
 )
 
 // Label makes a client's text a valid label value. Invalid UTF-8 is escaped, which keeps different names apart.

@@ -28,12 +28,12 @@ func newDirsMetrics(d *Dirs) *dirsMetrics {
 			Buckets: prometheus.ExponentialBuckets(0.0002, 4, 9),
 		}),
 		syncErrors: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_storage_sync_errors_total", Help: "Syncs of logs that failed; each takes its directory offline.",
+			Name: "karst_storage_sync_errors_total", Help: "Failed log syncs. Each takes its log directory offline.",
 		}),
 	}
 	m.compaction = newCleanerMetrics()
 	m.scrubbed = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "karst_storage_scrubbed_bytes_total", Help: "Bytes of closed segments that were read again to check them.",
+		Name: "karst_storage_scrubbed_bytes_total", Help: "Bytes of closed segments that the scrubber has verified.",
 	})
 	if m.registry == nil {
 		return m
@@ -118,7 +118,7 @@ func dirGauges() []dirGauge {
 	return []dirGauge{
 		gauge("dir_offline", "1 when the log directory is offline.",
 			func(dir *directory) float64 { return flag(dir.offline() != nil) }),
-		gauge("disk_full", "1 when appends are refused because the disk's reserve is reached.",
+		gauge("disk_full", "1 while appends are refused because free space is below `karst.disk.reserve`.",
 			func(dir *directory) float64 { return flag(dir.watch.full.Load()) }),
 		gauge("disk_total_bytes", "Size of the disk that holds the log directory.",
 			func(dir *directory) float64 { return float64(dir.total.Load()) }),
@@ -130,13 +130,15 @@ func dirGauges() []dirGauge {
 			func(dir *directory) float64 { return float64(dir.damagedLogs()) }),
 		gauge("held_logs", "Partitions in the log directory whose retention or compaction is blocked.",
 			func(dir *directory) float64 { n, _ := dir.blockedLogs(); return float64(n) }),
-		gauge("held_bytes", "Bytes in the log directory whose deletion or compaction is blocked.",
+		gauge("held_bytes",
+			"Bytes in the log directory whose deletion or compaction is blocked. The "+
+				"finding `retention-held` says why.",
 			func(dir *directory) float64 { _, n := dir.blockedLogs(); return float64(n) }),
-		gauge("strays", "Directories of unknown partitions that are set aside.",
+		gauge("strays", "Stray logs: logs that this broker has set aside in `-stray` directories.",
 			func(dir *directory) float64 { return float64(len(dir.strays.list())) }),
 		gauge("unsynced_age_seconds", "Age of the oldest unsynced append in the log directory; 0 if there is none.",
 			func(dir *directory) float64 { return dir.unsyncedAge().Seconds() }),
-		gauge("journal_bytes", "Bytes in use in the log directory's journal; 0 while it has none.",
+		gauge("journal_bytes", "Bytes in use in the log directory's journal; 0 if there is no journal.",
 			func(dir *directory) float64 { return float64(dir.journal.size()) }),
 		gauge("slowest_write_seconds", "Age of the oldest write or sync in flight in the log directory.",
 			func(dir *directory) float64 { return dir.watch.oldestOpAge().Seconds() }),
@@ -205,12 +207,13 @@ func (m *dirsMetrics) Collect(out chan<- prometheus.Metric) {
 
 func evictedDesc() *prometheus.Desc {
 	return prometheus.NewDesc("karst_storage_evicted_bytes_total",
-		"Bytes that the broker took out of the page cache, behind appends or behind readers of old records.",
+		"Bytes of records that the broker itself evicted from the page cache, behind appends or behind readers "+
+			"of old records.",
 		[]string{"behind"}, nil)
 }
 
 func openFilesDesc() *prometheus.Desc {
-	return prometheus.NewDesc("karst_storage_open_files", "Files and mappings of logs that are open.", nil, nil)
+	return prometheus.NewDesc("karst_storage_open_files", "Open files and memory mappings of logs.", nil, nil)
 }
 
 func dirtyRatioDesc() *prometheus.Desc {

@@ -103,7 +103,7 @@ func New(o Options) *Service {
 	s := &Service{o: o, metrics: &metrics{
 		held: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "karst_backup_hold_seconds",
-			Help:    "How long transactions could not end while a backup's end offsets were chosen.",
+			Help:    "How long a backup held back the commits and aborts of transactions.",
 			Buckets: []float64{.005, .01, .025, .05, .1, .25, .5, 1},
 		}),
 		deleted: prometheus.NewCounter(prometheus.CounterOpts{
@@ -111,7 +111,9 @@ func New(o Options) *Service {
 			Help: "Objects that this broker has deleted from the object store.",
 		}),
 		mended: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_backup_mended_objects_total", Help: "Lost objects that this controller has had stored again.",
+			Name: "karst_backup_mended_objects_total",
+			Help: "Objects that were missing from the object store and were uploaded again at " +
+				"this controller's request.",
 		}),
 	}}
 	s.taskInterval = s.settings(o.Quorum.Image()).TaskInterval

@@ -21,23 +21,35 @@ func (Collector) Describe(chan<- *prometheus.Desc) {}
 func (report Collector) Collect(out chan<- prometheus.Metric) {
 	a, g := report(), gauges(out)
 	if a.Store != "" {
-		g.set("archive_halted", "1 if the broker may not write to its object store.", oneIf(a.Halted != ""))
+		g.set("archive_halted",
+			"1 if the broker may not write to its object store. `kctl doctor` says why.", oneIf(a.Halted != ""))
 		g.exportTopics(a)
 	}
 	if b := a.Backups; b != nil {
-		g.set("backup_sweep_failing", "1 if the last garbage collection failed.", oneIf(b.SweepError != ""))
-		g.set("archive_check_failing", "1 if the last search for lost objects failed.", oneIf(b.CheckError != ""))
+		g.set("backup_sweep_failing",
+			"1 if the last garbage collection of the object store failed.", oneIf(b.SweepError != ""))
+		g.set("archive_check_failing",
+			"1 if the controller's last check for objects missing from the object store failed.",
+			oneIf(b.CheckError != ""))
 	}
 	if b := a.Backups; b != nil && b.CheckedMs > 0 {
-		g.set("archive_lost_partitions", "Partitions whose archive lacks objects that no replica can upload again.",
+		g.set("archive_lost_partitions",
+			"Partitions whose objects are missing from the object store and cannot be uploaded again. There is "+
+				"no series until the controller's first check.",
 			float64(b.LostPartitions))
-		g.set("backup_damaged", "Backups that are known to lack objects.", float64(b.DamagedBackups))
+		g.set("backup_damaged",
+			"Backups whose objects are partly missing from the object store. There is no series until the "+
+				"controller's first check.", float64(b.DamagedBackups))
 	}
 	if b := a.Backups; b != nil && b.Enabled {
 		g.set("backup_last_good_timestamp_seconds",
-			"Time of the newest complete backup that lacks no object; 0 if there is none.", seconds(b.LastGoodMs))
-		g.set("backup_interval_seconds", "Time between two backups; 0 if they are made on request.", seconds(b.IntervalMs))
-		g.set("backup_failing", "1 if the last backup failed or is partial.", oneIf(len(b.Failed) > 0))
+			"Time of the newest backup that lacks no partition and no object; 0 if there is none.",
+			seconds(b.LastGoodMs))
+		g.set("backup_interval_seconds",
+			"Time between backups, or 0 if they are made only on request. There is no series while no "+
+				"topic is backed up.", seconds(b.IntervalMs))
+		g.set("backup_failing",
+			"1 if the last backup failed or had to leave out a partition.", oneIf(len(b.Failed) > 0))
 	}
 	if r := a.Restore; r != nil {
 		g.set("restore_failed", "1 if the last restore has failed.", oneIf(r.State == private.RestoreFailed))
@@ -69,11 +81,16 @@ func (g gauges) exportTopics(a private.Archive) {
 		}
 	}
 	var (
-		archived = byTopic("bytes", "Bytes of a topic in the object store.")
-		local    = byTopic("local_bytes", "Bytes on disk of the archived partitions that this broker leads.")
-		lag      = byTopic("lag_bytes", "Bytes of those partitions that are not archived yet.")
-		due      = byTopic("lag_seconds", "Longest time for which an upload of those partitions has been due.")
-		failing  = byTopic("failing", "1 if the last upload of one of those partitions failed.")
+		archived = byTopic("bytes",
+			"Bytes of a topic in the object store, not counting data that only backups still need. Only the "+
+				"controller reports it.")
+		local = byTopic("local_bytes",
+			"Bytes on disk of the tiered or backed-up partitions that this broker leads, by topic.")
+		lag = byTopic("lag_bytes", "Bytes that this broker has yet to upload to the object store, by topic.")
+		due = byTopic("lag_seconds",
+			"How long this broker's oldest upload has been due, by topic. Records are not due while they wait "+
+				"to fill an object, or for the next backup.")
+		failing = byTopic("failing", "1 if the last upload of a partition that this broker leads failed, by topic.")
 	)
 	for _, t := range a.Topics {
 		if a.Backups != nil {

@@ -23,10 +23,12 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		return c
 	}
 	return &Metrics{
-		requests: counter("karst_store_requests_total", "Requests to the object store, retries included."),
-		errors:   counter("karst_store_errors_total", "Requests to the object store that failed or timed out."),
-		bytes:    counter("karst_store_bytes_total", "Bytes written to and read from the object store."),
-		seconds:  counter("karst_store_request_seconds_total", "Time spent in requests to the object store."),
+		requests: counter("karst_store_requests_total", "Requests to the object store, retries included, by op."),
+		errors: counter("karst_store_errors_total",
+			"Requests to the object store that failed or timed out, by op. \"Not found\" does not count."),
+		bytes: counter("karst_store_bytes_total",
+			"Bytes written to and read from the object store, by op: put, get. The ops list and delete stay at 0."),
+		seconds: counter("karst_store_request_seconds_total", "Time spent in requests to the object store, by op."),
 	}
 }
 

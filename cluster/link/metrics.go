@@ -20,15 +20,20 @@ func newMetrics() *metrics {
 	m := &metrics{
 		accepted: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "karst_link_accepted_total",
-			Help: "Streams accepted on the cluster port, by kind: R Raft, K internal requests, J joining, C web console.",
+			Help: "Connections accepted on the cluster port, by kind: R (Raft), K (requests between brokers), J " +
+				"(joining brokers), C (web console).",
 		}, []string{"kind"}),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "karst_link_turned_away_total", Help: "Connections to the cluster port that were rejected, by reason.",
 		}, []string{"reason"}),
-		connected:    counter("control_connections_total", "Control connections made to other brokers."),
-		dialFailures: counter("dial_failures_total", "Streams to other brokers that could not be opened."),
-		calls:        counter("calls_total", "Requests to other brokers over control connections."),
-		gone:         counter("gone_total", "Exits of other brokers' processes that this broker detected."),
+		connected: counter("control_connections_total",
+			"Control connections that this broker opened. These are the shared connections for calls "+
+				"to other brokers."),
+		dialFailures: counter("dial_failures_total", "Failed attempts to connect to other brokers."),
+		calls: counter("calls_total",
+			"Requests that this broker sent over its control connections, which are the shared connections for "+
+				"calls to other brokers."),
+		gone: counter("gone_total", "Times that this broker detected the exit of another broker's process."),
 	}
 	m.collectors = []prometheus.Collector{m.accepted, m.refused, m.connected, m.dialFailures, m.calls, m.gone}
 	return m

@@ -31,21 +31,25 @@ func newMetrics() *metrics {
 	}
 	counts := prometheus.ExponentialBuckets(1, 2, 10)
 	m := &metrics{
-		storeSeconds:  histogram("store_seconds", "Time to write entries to the metadata log and sync them.", seconds),
-		storeEntries:  histogram("store_entries", "Entries written to the metadata log at once.", counts),
-		entrySeconds:  histogram("entry_seconds", "Time from proposing a metadata log entry to applying it.", seconds),
-		entryCommands: histogram("entry_commands", "Commands in one entry of the metadata log.", counts),
+		storeSeconds: histogram("store_seconds", "Time to write entries to the metadata log and sync them.", seconds),
+		storeEntries: histogram("store_entries", "Entries written to the metadata log at once.", counts),
+		entrySeconds: histogram("entry_seconds", "Time from proposing a metadata log entry to applying it.", seconds),
+		entryCommands: histogram("entry_commands",
+			"Metadata changes that were batched into one entry of the metadata log.", counts),
 		storeFailures: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_quorum_store_failures_total", Help: "Writes to the metadata log that failed or took too long.",
 		}),
 		entryBytes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_quorum_entry_bytes_total", Help: "Bytes of commands proposed to the metadata log.",
+			Name: "karst_quorum_entry_bytes_total", Help: "Bytes of metadata changes proposed to the metadata log.",
 		}),
 		forwarded: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_quorum_forwarded_total", Help: "Proposals forwarded to the leader of the metadata log.",
+			Name: "karst_quorum_forwarded_total",
+			Help: "Metadata changes that this broker forwarded to the controller.",
 		}),
 		restarts: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_quorum_restarts_total", Help: "Restarts of Raft after it received the same snapshot twice.",
+			Name: "karst_quorum_restarts_total",
+			Help: "Times that this broker restarted its Raft module, which was stuck: it received the same " +
+				"metadata snapshot twice.",
 		}),
 	}
 	m.collectors = []prometheus.Collector{
@@ -73,20 +77,26 @@ func (m *metrics) register(r prometheus.Registerer, q *Quorum) error {
 	gauge := func(name, help string, f func() float64) {
 		m.collectors = append(m.collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "karst_quorum_" + name, Help: help}, f))
 	}
-	gauge("image_index", "Index of the last command in this node's image.", func() float64 { return float64(q.Image().Index()) })
+	gauge("image_index",
+		"Position in the metadata log of the last change that this broker has applied.",
+		func() float64 { return float64(q.Image().Index()) })
 	gauge("apply_lag_entries", "Metadata log entries that are not applied yet.", q.applyLag)
 	gauge("snapshot_lag_entries", "Metadata log entries applied since the last snapshot.", q.snapshotLag)
-	gauge("leader", "1 while this node leads the metadata log.", func() float64 {
+	gauge("leader", "1 while this broker leads the metadata log.", func() float64 {
 		if q.IsLeader() {
 			return 1
 		}
 		return 0
 	})
-	gauge("queued_commands", "Commands waiting to be proposed to the metadata log.", func() float64 { return float64(q.queue.queuedCommands()) })
+	gauge("queued_commands",
+		"Metadata changes waiting to be proposed to the metadata log.",
+		func() float64 { return float64(q.queue.queuedCommands()) })
 	gauge("file_bytes", "Size of the metadata log's file.", q.fileBytes)
 	if m.bolt != nil {
 		page := float64(os.Getpagesize())
-		gauge("file_free_bytes", "Free pages in the metadata log's file.", func() float64 { return float64(m.bolt().FreePageN) * page })
+		gauge("file_free_bytes",
+			"Bytes of free pages in the metadata log's file.",
+			func() float64 { return float64(m.bolt().FreePageN) * page })
 		gauge("file_free_list_bytes", "Memory used by the free-page list of the metadata log's file.",
 			func() float64 { return float64(m.bolt().FreelistInuse) })
 	}

@@ -18,14 +18,15 @@ type metrics struct {
 func newMetrics(c *Coordinator, r prometheus.Registerer) *metrics {
 	m := &metrics{
 		loadFailures: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_group_load_failures_total", Help: "Failed loads of partitions of the offsets topic. They are retried.",
+			Name: "karst_group_load_failures_total",
+			Help: "Failed loads of `__consumer_offsets` partitions. They are retried.",
 		}),
 		loadSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "karst_group_load_seconds", Help: "How long it took to read a partition of the offsets topic.",
+			Name: "karst_group_load_seconds", Help: "Time to load a `__consumer_offsets` partition.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 4, 9),
 		}),
 		loadRecords: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_group_load_records_total", Help: "Records that were read to load groups.",
+			Name: "karst_group_load_records_total", Help: "Records read from `__consumer_offsets` to load groups.",
 		}),
 	}
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
@@ -37,7 +38,8 @@ func newMetrics(c *Coordinator, r prometheus.Registerer) *metrics {
 			groups:  desc("karst_group_groups", "Groups that this broker coordinates, by state.", "state"),
 			types:   desc("karst_group_groups_by_type", "Groups that this broker coordinates, by protocol.", "type"),
 			members: desc("karst_group_members", "Members of the groups that this broker coordinates."),
-			partitions: desc("karst_group_partitions", "Partitions of the offsets topic that this broker coordinates, by phase.",
+			partitions: desc("karst_group_partitions",
+				"`__consumer_offsets` partitions that this broker coordinates, by phase: loading, active.",
 				"phase"),
 			waiting: desc("karst_group_waiting_calls", "Group requests waiting for a rebalance or a write."),
 		})

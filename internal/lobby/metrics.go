@@ -4,7 +4,8 @@ import "github.com/prometheus/client_golang/prometheus"
 
 func (l *Lobby) register(r prometheus.Registerer) {
 	l.closed = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "karst_lobby_closed_total", Help: "Connections that were closed before their login, to make room for others.",
+		Name: "karst_lobby_closed_total",
+		Help: "Unauthenticated connections that were closed to make room for new ones, by port.",
 	}, []string{"port"})
 	if r == nil {
 		return
@@ -12,10 +13,10 @@ func (l *Lobby) register(r prometheus.Registerer) {
 	l.closed.WithLabelValues(httpPort) // so that the metric shows before the first shortage
 	r.MustRegister(l.closed,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "karst_lobby_connections", Help: "Connections that have not logged in.",
+			Name: "karst_lobby_connections", Help: "Open connections that are still unauthenticated.",
 		}, func() float64 { seats, _ := l.Used(); return float64(seats) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "karst_lobby_used_bytes", Help: "Memory that connections are charged with before their login.",
+			Name: "karst_lobby_used_bytes", Help: "Memory reserved for unauthenticated connections.",
 		}, func() float64 { _, bytes := l.Used(); return float64(bytes) }),
 	)
 }

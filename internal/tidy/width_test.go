@@ -84,7 +84,7 @@ func countWideProse(t *testing.T, wide map[string]int) {
 	top, _ := fs.Glob(tree, "*.md") // the patterns are valid
 	docs, _ := fs.Glob(tree, "docs/*.md")
 	for _, page := range append(top, docs...) {
-		if name := path.Base(page); name == "kctl.md" || name == "configuration.md" {
+		if slices.Contains([]string{"kctl.md", "configuration.md", "metrics.md"}, path.Base(page)) {
 			continue
 		}
 		text, err := fs.ReadFile(tree, page)

@@ -134,7 +134,8 @@ func Open(static, effective *config.Broker, o Options) (*Listeners, error) {
 	ls := &Listeners{
 		o: o, accounts: sasl.NewAccounts(o.Store, o.ClusterID, time.Now), byName: map[string]*listener{},
 		logins: promauto.With(o.Registry).NewCounterVec(prometheus.CounterOpts{
-			Name: "karst_logins_total", Help: "Logins and re-authentications, by result: ok or failed.",
+			Name: "karst_logins_total",
+			Help: "Logins and re-authentications, by listener, mechanism and result: ok or failed.",
 		}, []string{"listener", "mechanism", "result"}),
 		signOn: static.SingleSignOn != nil, superUsers: static.Authorization.SuperUsers,
 	}

@@ -19,9 +19,13 @@ func (s *Service) Collect(to chan<- prometheus.Metric) {
 		versions, bytes, skipped = c.Versions, now.state.StoredBytes(), c.Skipped
 	}
 	add("calls_total", "Calls of the schema registry's API.", counter, int(s.calls.Load()))
-	add("loads_total", "Times that this broker has read the registry's topic from its start.",
+	add("loads_total", "Times that this broker has read the schema registry's topic from its start.",
 		counter, int(s.copy.loads.Load()))
-	add("versions", "Versions of subjects in this broker's copy of the registry.", gauge, versions)
-	add("stored_bytes", "Estimated memory of this broker's copy of the registry.", gauge, bytes)
-	add("skipped_records", "Records of the registry's topic that cannot be read.", gauge, skipped)
+	add("versions",
+		"Subject versions in this broker's copy of the schema registry, as of the last registry call that it served.",
+		gauge, versions)
+	add("stored_bytes",
+		"Estimated memory of this broker's copy of the schema registry, as of the last registry call that it served.",
+		gauge, bytes)
+	add("skipped_records", "Unreadable records in the schema registry's topic.", gauge, skipped)
 }

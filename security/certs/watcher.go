@@ -44,11 +44,12 @@ func NewWatcher(log *slog.Logger, registry prometheus.Registerer) *Watcher {
 	return &Watcher{
 		log:    log,
 		opened: make(chan struct{}),
-		expiry: gauge("karst_tls_certificate_expiry_days", "Days until the certificate in use expires."),
-		failed: gauge("karst_tls_reload_failed", "1 while a renewed key store or trust store is rejected."),
+		expiry: gauge("karst_tls_certificate_expiry_days", "Days until the certificate in use expires, by listener."),
+		failed: gauge("karst_tls_reload_failed",
+			"1 while the broker keeps its old key store or trust store because it rejected the new one, by listener."),
 
 		listProblem: gauge("karst_tls_crl_problem",
-			"1 while the file of revocation lists is rejected or past its next update."),
+			"1 while the certificate revocation list file is invalid or overdue for its update, by listener."),
 	}
 }
 

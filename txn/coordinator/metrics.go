@@ -19,13 +19,17 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		return promauto.With(r).NewGauge(prometheus.GaugeOpts{Name: "karst_txn_" + name, Help: help})
 	}
 	return &metrics{
-		parked:    gauge("parked", "Decided transactions that wait for a partition that cannot take their marker."),
-		kept:      gauge("kept_ids", "Transactional ids with a decision whose markers are not yet synced on all in-sync replicas."),
-		rewritten: counter("markers_rewritten_total", "Markers that this broker wrote again because a log had lost them."),
+		parked: gauge("parked",
+			"Committed or aborted transactions whose marker cannot be written to one of their partitions yet."),
+		kept: gauge("kept_ids",
+			"Transactional ids with an ended transaction whose markers are not yet synced to disk "+
+				"on all in-sync replicas."),
+		rewritten: counter("markers_rewritten_total",
+			"Transaction markers that this broker wrote again because a log had lost them."),
 		committed: counter("commits_total", "Transactions that clients committed."),
 		aborted:   counter("aborts_total", "Transactions that clients aborted."),
 		completed: counter("completed_total", "Transactions whose markers were written to all their partitions."),
-		timedOut:  counter("timeouts_total", "Transactions that were aborted because they took too long."),
+		timedOut:  counter("timeouts_total", "Transactions that were aborted by their timeout."),
 		expired:   counter("expired_ids_total", "Unused transactional ids that expired."),
 		conflicts: counter("conflicts_total", "Transaction state changes retried after a conflict with a concurrent change."),
 	}

@@ -253,9 +253,11 @@ func newMetrics(r prometheus.Registerer) metrics {
 		return c
 	}
 	return metrics{
-		pieces:   counter("uploaded_pieces", "Data objects that this broker has uploaded, merged ones included."),
-		merges:   counter("merges", "Times that this broker has uploaded small data objects again as one."),
-		commits:  counter("commits", "Commands in which this broker has proposed the results of its uploads."),
-		failures: counter("upload_failures", "Uploads of a partition that failed."),
+		pieces: counter("uploaded_pieces",
+			"Objects with records that this broker has uploaded, including merged objects."),
+		merges: counter("merges", "Times that this broker has merged small objects in the object store into one."),
+		commits: counter("commits",
+			"Times that this broker has proposed to record finished uploads in the metadata log, retries included."),
+		failures: counter("upload_failures", "Failed uploads to the object store."),
 	}
 }

@@ -38,17 +38,22 @@ func newMetrics(s *Service) *metrics {
 		return n
 	})
 	event := with.NewCounterVec(prometheus.CounterOpts{
-		Name: "karst_share_records_total", Help: "Records of share groups, by event.",
+		Name: "karst_share_records_total",
+		Help: "Records of share groups, by event: delivered (first time), redelivered, accepted, released, " +
+			"rejected, renewed, expired (the lock ran out), exhausted (the delivery limit was reached).",
 	}, []string{"event"}).WithLabelValues
 	letters := with.NewCounterVec(prometheus.CounterOpts{
-		Name: "karst_share_dead_letters_total", Help: "Dead letters written, or dropped because their topic cannot be used.",
+		Name: "karst_share_dead_letters_total",
+		Help: "Records that share groups sent to a dead-letter topic, by result: written, or dropped because " +
+			"that topic was unusable.",
 	}, []string{"result"}).WithLabelValues
 	return &metrics{
 		delivered: event("delivered"), redelivered: event("redelivered"), accepted: event("accepted"), released: event("released"),
 		rejected: event("rejected"), renewed: event("renewed"), expired: event("expired"), exhausted: event("exhausted"),
 		lettersWritten: letters("written"), lettersDropped: letters("dropped"),
 		stateFailures: with.NewCounter(prometheus.CounterOpts{
-			Name: "karst_share_state_failures_total", Help: "Loads and saves of share state that timed out. They are retried.",
+			Name: "karst_share_state_failures_total",
+			Help: "Loads and saves of share groups' state that timed out. They are retried.",
 		}),
 		saveSeconds: with.NewHistogram(prometheus.HistogramOpts{
 			Name: "karst_share_state_save_seconds", Help: "Time to commit the state of a share partition.",

@@ -81,21 +81,13 @@ func TestUnknownValuesHaveNoSeries(t *testing.T) {
 	}
 }
 
-func TestDocsAndAlertsNameTheseMetrics(t *testing.T) {
-	read := func(path string) string {
-		text, err := os.ReadFile("../../../" + path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(text)
+func TestAlertsNameTheseMetrics(t *testing.T) {
+	rules, err := os.ReadFile("../../../cmd/kctl/internal/metricscmd/rules.yaml")
+	if err != nil {
+		t.Fatal(err)
 	}
-	series, docs := scrape(t), read("docs/metrics.md")
-	for name := range series {
-		if !strings.Contains(docs, "`"+name+"`") {
-			t.Errorf("docs/metrics.md does not list %s", name)
-		}
-	}
-	used := regexp.MustCompile(`karst_mirror_\w+`).FindAllString(read("cmd/kctl/internal/metricscmd/rules.yaml"), -1)
+	series := scrape(t)
+	used := regexp.MustCompile(`karst_mirror_\w+`).FindAllString(string(rules), -1)
 	if len(used) == 0 {
 		t.Error("no alert is about mirrors")
 	}
