@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// prometheusConfig is that of docs/metrics.md with a shorter interval.
+// prometheusConfig is that of docs/monitoring.md with a shorter interval.
 const prometheusConfig = `
 global: {scrape_interval: 2s, evaluation_interval: 1s}
 rule_files: [rules.yaml]
