@@ -310,5 +310,5 @@ func (s *Service) controllerTerm() (*term, error) {
 	if t := s.term.Load(); t != nil {
 		return t, nil
 	}
-	return nil, &quorum.NotLeaderError{}
+	return nil, &quorum.NotLeaderError{Leader: metadata.NoBroker}
 }

@@ -112,7 +112,7 @@ func (t *term) image(ctx context.Context) (*metadata.Image, error) {
 	}
 	im := t.o.Quorum.Image()
 	if !t.isCurrent() {
-		return nil, &quorum.NotLeaderError{}
+		return nil, &quorum.NotLeaderError{Leader: metadata.NoBroker}
 	}
 	return im, nil
 }
@@ -371,5 +371,5 @@ func (t *term) awaitJob(ctx context.Context, j *job) (done bool, err error) {
 	case <-ctx.Done():
 		return false, nil
 	}
-	return false, &quorum.NotLeaderError{}
+	return false, &quorum.NotLeaderError{Leader: metadata.NoBroker}
 }

@@ -89,6 +89,9 @@ func (e *StuckError) Error() string {
 type NotLeaderError struct{ Leader metadata.BrokerID }
 
 func (e *NotLeaderError) Error() string {
+	if e.Leader == metadata.NoBroker {
+		return "not the leader of the metadata log"
+	}
 	return fmt.Sprintf("not the leader of the metadata log; broker %d is", e.Leader)
 }
 

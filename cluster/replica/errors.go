@@ -25,7 +25,14 @@ type NotLeaderError struct {
 }
 
 func (e *NotLeaderError) Error() string {
-	return fmt.Sprintf("not the leader: broker %d leads in epoch %d", e.Leader, e.Epoch)
+	return "not the leader: " + whoLeads(e.Leader, e.Epoch)
+}
+
+func whoLeads(leader metadata.BrokerID, epoch metadata.LeaderEpoch) string {
+	if leader == metadata.NoBroker {
+		return "no leader is available"
+	}
+	return fmt.Sprintf("broker %d leads in epoch %d", leader, epoch)
 }
 
 // FencedEpochError refuses a client whose leader epoch is older than the current one (KIP-320). It carries the current
@@ -89,7 +96,7 @@ type RemovedError struct {
 }
 
 func (e *RemovedError) Error() string {
-	return fmt.Sprintf("the replica was moved elsewhere; broker %d leads in epoch %d", e.Leader, e.Epoch)
+	return "the replica was moved elsewhere; " + whoLeads(e.Leader, e.Epoch)
 }
 
 // DeleteRecordsTimeoutError means that not every live replica had deleted the records in time. The

@@ -203,7 +203,7 @@ func (h *Handlers) asController(work func(*Archive) error) private.Failure {
 func (h *Handlers) checkController() error {
 	const need = metadata.ArchiveLevel
 	if !h.o.Quorum.IsLeader() {
-		return &quorum.NotLeaderError{}
+		return &quorum.NotLeaderError{Leader: metadata.NoBroker}
 	}
 	support := h.o.Cluster.Support()
 	if have := support.InForce(h.o.Quorum.Image()); have < need {
