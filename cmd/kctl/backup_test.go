@@ -130,7 +130,10 @@ func TestClusterWhoseRestoreHasFailedIsUnhealthy(t *testing.T) {
 
 		w = witnessOfOne(t, withStore(inDirectory(dir))...)
 		w.says("backup restore --take-over --owner-is-gone --yes", exit.Failed, `may refuse reads`)
-		w.says("cluster health", exit.Unhealthy, `restore-unfinished`)
+		for _, line := range []string{"cluster health", "doctor"} {
+			w.says(line, exit.Unhealthy, `restore-unfinished`,
+				`!broker -1`, `!(backup|upload|background)-(failing|overdue)`, `!kctl store check`)
+		}
 		w.says("cluster health --wait --timeout 300ms", exit.Timeout)
 		w.says("backup restore --resume --partial", 0)
 		w.says("cluster health", 0)

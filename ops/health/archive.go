@@ -43,7 +43,7 @@ func ArchiveChecks() []Check {
 		return c
 	}
 	// The last good backup is unknown for a moment after an election, and after a report of damage.
-	overdue := lasting("backup-overdue", "no complete backup in three intervals", backupRule(backupOverdue))
+	overdue := lasting("backup-overdue", "no complete backup in three intervals", scheduleRule(backupOverdue))
 	overdue.pause = func(s *Snapshot) time.Duration {
 		b := s.Archive.Backups()
 		return pauseIf(b != nil && b.Enabled && b.LastGoodMs < 0)
@@ -59,7 +59,7 @@ func ArchiveChecks() []Check {
 		check("backup-damaged", "backups that lack objects", backupRule(backupDamaged)),
 		lasting("backup-differs", "brokers that lack the karst.backup=true of others", backupDiffers),
 		overdue,
-		check("backup-failing", "the last backup failed or is partial", backupRule(backupFailing)),
+		check("backup-failing", "the last backup failed or is partial", scheduleRule(backupFailing)),
 		check("backup-unencrypted", "backups that hold password hashes in the clear", backupRule(backupUnencrypted)),
 		check("sweep-failing", "objects that are no longer needed stay in the object store", backupRule(sweepFailing)),
 		check("restore-unfinished", "a restore that runs or has failed", restoreUnfinished),
@@ -241,6 +241,18 @@ func backupRule(rule func(*private.BackupStatus, time.Time) Finding) func(*Snaps
 			}
 		}
 		return nil
+	}
+}
+
+// scheduleRule is backupRule for a rule about making backups. During a restore of the whole cluster
+// the controller neither makes nor checks any, and the only fix is to end the restore.
+func scheduleRule(rule func(*private.BackupStatus, time.Time) Finding) func(*Snapshot) []Finding {
+	return func(s *Snapshot) []Finding {
+		found := backupRule(rule)(s)
+		if len(found) > 0 && s.Archive.restoresCluster() {
+			found[0].toldBy = []string{"restore-unfinished"}
+		}
+		return found
 	}
 }
 

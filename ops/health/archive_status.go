@@ -54,6 +54,9 @@ func (a Archive) Restore() *private.Restore {
 	return nil
 }
 
+// restoresCluster reports whether a restore of the whole cluster runs or has failed.
+func (a Archive) restoresCluster() bool { return a.Restore().Unfinished() && a.Restore().Topic == "" }
+
 // Topics merges the leaders' reports into one for each topic, sorted by name. The Upload of a topic
 // is unknown unless each of its partitions has exactly one leader that reported. Topics that the
 // user may not describe are left out.

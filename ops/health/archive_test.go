@@ -1,6 +1,7 @@
 package health
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/karstlog/karst/protocol/private"
@@ -132,6 +133,26 @@ func TestSumThatLacksALeaderIsUnknown(t *testing.T) {
 			if _, total := s.Archive.Total(); topic.Upload != total {
 				t.Errorf("%s: the topic has %+v", c.name, topic.Upload)
 			}
+		}
+	}
+}
+
+func TestOnlyARestoreOfTheClusterExplainsMissingBackups(t *testing.T) {
+	for topic, want := range map[string][]string{
+		"":     {"restore-unfinished"},
+		"copy": {"restore-unfinished", "backup-overdue", "backup-failing"},
+	} {
+		s := sound()
+		archived(func(a Archive, b *private.BackupStatus) {
+			a[0].Restore = &private.Restore{State: private.RestoreFailed, Topic: topic}
+			b.LastGoodMs, b.Failed = -1, []private.Note{{Text: "the object store belongs to another cluster"}}
+		})(s)
+		var got []string
+		for _, f := range Examine(s, ArchiveChecks()) {
+			got = append(got, f.ID)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("restore of %q: %q, want %q", topic, got, want)
 		}
 	}
 }

@@ -105,10 +105,11 @@ func leadersBehindArchive(s *Snapshot) []Finding {
 		if needsOwnership(l.Reason) {
 			fix = claimStore
 		}
-		return Finding{
-			Severity: Critical, Evidence: l.Reason,
-			Fix: fix + ". To give up the archived records instead, turn tiering and backup off for the topic",
+		fix += ". To give up the archived records instead, turn tiering and backup off for the topic"
+		if s.Archive.restoresCluster() {
+			fix = "the restore of the cluster brings these records: follow the fix of restore-unfinished"
 		}
+		return Finding{Severity: Critical, Evidence: l.Reason, Fix: fix}
 	})
 	if len(out) > 0 {
 		return out

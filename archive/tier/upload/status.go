@@ -2,9 +2,11 @@ package upload
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -55,6 +57,11 @@ func (u *Uploader) topicStatus(im *metadata.Image, t *metadata.Topic, c *config.
 		s.ArchivedBytes += metadata.ArchivesOf(im).Pointer(t.ID, i).Bytes
 	}
 	for v := range u.ledPartitionsOf(im, t) {
+		if errors.As(v.err, new(*replica.NotLeaderError)) {
+			// It does not serve yet, as while it catches up with the archive. No upload has failed,
+			// and the topic's figures are unknown, as they are without a leader.
+			continue
+		}
 		p := private.ArchivedPartition{
 			Partition: v.id.Partition, LocalStart: v.LocalStart, ArchivedEnd: -1, ArchivedBytes: v.Pointer.Bytes,
 			Upload: u.status(v),
