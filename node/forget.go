@@ -29,7 +29,7 @@ type Forgotten struct {
 // The directories themselves stay, because each may be a mount point. The metadata log moves last,
 // so a run that was interrupted can be repeated.
 func ForgetCluster(data string, logDirs []string, dry bool) (Forgotten, error) {
-	unlock, err := lockOffline(data)
+	unlock, err := lockOffline(data, dry)
 	if err != nil {
 		return Forgotten{}, err
 	}

@@ -12,7 +12,7 @@ import (
 // Recover makes the broker with the given data directory the only voter of its cluster; see
 // quorum.Recover. The broker must be stopped.
 func Recover(data string, dry bool) (quorum.Recovery, error) {
-	lock, err := lockOffline(data)
+	lock, err := lockOffline(data, dry)
 	if err != nil {
 		return quorum.Recovery{}, err
 	}
@@ -23,7 +23,7 @@ func Recover(data string, dry bool) (quorum.Recovery, error) {
 // ForgetPromise withdraws this broker's agreement to form a cluster whose proposer has lost its data. It returns that
 // cluster's id. The broker must not run.
 func ForgetPromise(data string, dry bool) (string, error) {
-	lock, err := lockOffline(data)
+	lock, err := lockOffline(data, dry)
 	if err != nil {
 		return "", err
 	}
@@ -45,9 +45,14 @@ func ForgetPromise(data string, dry bool) (string, error) {
 	return cluster, forming.Save(vfs.OS(), data, r)
 }
 
-func lockOffline(data string) (unlock func(), err error) {
+// lockOffline keeps brokers out of a data directory. A dry run makes no lock file: where there is
+// none, no broker runs.
+func lockOffline(data string, dry bool) (unlock func(), err error) {
 	if _, err := vfs.OS().Stat(data); err != nil {
 		return nil, err
+	}
+	if dry && !exists(filepath.Join(data, lockName)) {
+		return func() {}, nil
 	}
 	lock, err := lockDirectory(vfs.OS(), data)
 	if err != nil {

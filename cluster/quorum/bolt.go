@@ -20,7 +20,7 @@ import (
 // openBolt opens the log's bbolt file. It first compacts the file if it has at least the given size
 // in bytes and most of its pages are free.
 func openBolt(path string, large int64, logger *slog.Logger) (*raftboltdb.BoltStore, error) {
-	store, err := openBoltStore(path)
+	store, err := openBoltStore(path, false)
 	if err != nil {
 		return nil, err
 	}
@@ -41,17 +41,19 @@ func openBolt(path string, large int64, logger *slog.Logger) (*raftboltdb.BoltSt
 	} else if err := vfs.SyncDirIfPossible(vfs.OS(), filepath.Dir(path)); err != nil {
 		return nil, err
 	}
-	return openBoltStore(path)
+	return openBoltStore(path, false)
 }
 
-func openBoltStore(path string) (store *raftboltdb.BoltStore, err error) {
+func openBoltStore(path string, readOnly bool) (store *raftboltdb.BoltStore, err error) {
 	if err := checkBolt(path); errors.As(err, new(*LockedError)) {
 		return nil, err
 	} else if err != nil {
 		return nil, readFailure(path, err)
 	}
+	options := boltOptions()
+	options.ReadOnly = readOnly
 	panicked := catchPanic(func() error {
-		store, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: boltOptions()})
+		store, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: options})
 		return nil
 	})
 	switch {

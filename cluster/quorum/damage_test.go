@@ -99,6 +99,9 @@ func TestDamagedSnapshotStopsTheNode(t *testing.T) {
 			if err := breakIt(newestSnapshotDir(t, broken)); err != nil {
 				t.Fatal(err)
 			}
+			if _, err := Recover(broken, true); !errors.As(err, new(*DamageError)) {
+				t.Errorf("the dry run of a recovery: %v", err)
+			}
 			wantDamage(t, broken, snapshotsDir)
 		})
 	}
@@ -140,7 +143,7 @@ func TestMissingEntriesStopTheNode(t *testing.T) {
 // deleteEntries removes entries behind Raft's back.
 func deleteEntries(t testing.TB, dir string, which func(i, last uint64) bool) {
 	t.Helper()
-	s, err := openBoltStore(filepath.Join(dir, boltName))
+	s, err := openBoltStore(filepath.Join(dir, boltName), false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -322,7 +325,7 @@ func TestFirstStartCutOff(t *testing.T) {
 		SetUint64(key []byte, v uint64) error
 		Close() error
 	} {
-		s, err := openBoltStore(filepath.Join(dir, boltName))
+		s, err := openBoltStore(filepath.Join(dir, boltName), false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -362,7 +365,7 @@ func TestFirstStartCutOff(t *testing.T) {
 // TestVotedWithoutEntriesIsDamage: a term above the first means that this server took part; its log was lost.
 func TestVotedWithoutEntriesIsDamage(t *testing.T) {
 	dir := t.TempDir()
-	s, err := openBoltStore(filepath.Join(dir, boltName))
+	s, err := openBoltStore(filepath.Join(dir, boltName), false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -377,7 +380,7 @@ func TestMostlyFreeFileIsCompacted(t *testing.T) {
 	testkit.Slow(t)
 	dir := t.TempDir()
 	path := filepath.Join(dir, boltName)
-	s, err := openBoltStore(path)
+	s, err := openBoltStore(path, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -442,7 +445,7 @@ func TestStoreNeverSkipsTheSync(t *testing.T) {
 // TestTermBehindTheEntriesIsDamage: such a server would vote twice.
 func TestTermBehindTheEntriesIsDamage(t *testing.T) {
 	dir, _ := filled(t, 0)
-	store, err := openBoltStore(filepath.Join(dir, boltName))
+	store, err := openBoltStore(filepath.Join(dir, boltName), false)
 	if err != nil {
 		t.Fatal(err)
 	}

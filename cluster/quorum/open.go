@@ -46,9 +46,12 @@ func (q *Quorum) open() error {
 	}
 	q.SetStallLimit(q.o.StallLimit)
 	var err error
-	if q.o.Dir == "" {
+	switch {
+	case q.o.Dir == "":
 		err = q.openMemory()
-	} else {
+	case q.o.readOnly:
+		err = q.readDisk()
+	default:
 		err = q.openDisk()
 	}
 	if err != nil {
@@ -182,9 +185,6 @@ func (q *Quorum) openDisk() error {
 	if err != nil {
 		return err
 	}
-	if info, err := os.Stat(q.log.path); known && (errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0) {
-		return &DamageError{Path: q.log.path, Err: errors.New("the file is gone, but " + serverIDName + " is there")}
-	}
 	store, err := openBolt(q.log.path, compactBytes, q.o.Logger)
 	if err != nil {
 		return err
@@ -199,6 +199,21 @@ func (q *Quorum) openDisk() error {
 		return nil
 	}
 	return q.newServerID()
+}
+
+// readDisk opens the stores of an existing server without a change to any file or directory.
+func (q *Quorum) readDisk() error {
+	if _, err := q.knownServerID(); err != nil {
+		return err
+	}
+	store, err := openBoltStore(q.log.path, true)
+	if err != nil {
+		return err
+	}
+	q.log.LogStore, q.stable, q.log.closer = store, store, store.Close
+	newest, err := q.newestSnapshot()
+	q.snaps = snapshotReader{filepath.Join(q.o.Dir, snapshotsDir), newest}
+	return err
 }
 
 // removeUnfinished deletes what an interrupted snapshot or compaction left behind. The caller holds the log's lock.
@@ -218,6 +233,7 @@ func (q *Quorum) removeUnfinished() {
 }
 
 // knownServerID reads the server-id file. It returns false if no start has written it yet.
+// A directory with that file must have a log too.
 func (q *Quorum) knownServerID() (bool, error) {
 	path := filepath.Join(q.o.Dir, serverIDName)
 	b, err := os.ReadFile(path)
@@ -235,6 +251,10 @@ func (q *Quorum) knownServerID() (bool, error) {
 	}
 	if node != q.o.LocalID {
 		return false, &IdentityError{Dir: q.o.Dir, Want: fmt.Sprint(q.o.LocalID), Have: string(id)}
+	}
+	if info, err := os.Stat(q.log.path); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 {
+		err := errors.New("the file is gone, but " + serverIDName + " is there")
+		return false, &DamageError{Path: q.log.path, Err: err}
 	}
 	q.serverID = id
 	return true, nil
@@ -315,7 +335,7 @@ func (q *Quorum) newestSnapshot() (string, error) {
 		return "", nil
 	}
 	entries, err := os.ReadDir(filepath.Join(q.o.Dir, snapshotsDir))
-	if err != nil {
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return "", err
 	}
 	var newest string
@@ -347,6 +367,9 @@ func (q *Quorum) bootstrap(snapshot uint64) error {
 	}
 	if term > 1 {
 		return &DamageError{Path: q.log.path, Err: fmt.Errorf("the log has no entries, but term %d is stored", term)}
+	}
+	if q.o.readOnly {
+		return nil
 	}
 	if term == 1 {
 		if err := q.stable.SetUint64(termKey, 0); err != nil {

@@ -80,6 +80,8 @@ type Options struct {
 	// OnTopics sees every change of topics after the snapshot that Open has restored, including
 	// changes that a Subscription would merge with later ones. It must not block. It may be nil.
 	OnTopics func([]metadata.TopicChange)
+
+	readOnly bool // Open changes nothing in Dir, and Run must not be called
 }
 
 // Quorum is this node's part in the metadata log. Open restores the last snapshot; Run applies what came after it.

@@ -82,7 +82,7 @@ func Recover(dir string, dry bool) (Recovery, error) {
 	if !ok {
 		return Recovery{}, &IdentityError{Dir: dir, Want: "a member of a cluster"}
 	}
-	q, err := Open(Options{Dir: dir, LocalID: server.Broker})
+	q, err := Open(Options{Dir: dir, LocalID: server.Broker, readOnly: dry})
 	if err != nil {
 		return Recovery{}, err
 	}

@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"errors"
+	"reflect"
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -64,6 +65,15 @@ func TestRecoverFromALostQuorum(t *testing.T) {
 		t.Errorf("a new node has generation %d", fresh.Generation())
 	}
 	first.create(t, 20, 21)
+}
+
+func TestDryRunFindsInASnapshotWhatTheRecoveryFinds(t *testing.T) {
+	dir, _ := filled(t, 2)
+	dry, err := Recover(dir, true)
+	done, err2 := Recover(dir, false)
+	if err != nil || err2 != nil || dry.Topics != 60 || !reflect.DeepEqual(dry, done) {
+		t.Errorf("announced %+v, %v; done %+v, %v", dry, err, done, err2)
+	}
 }
 
 func TestRecoverNeedsAMember(t *testing.T) {

@@ -274,7 +274,7 @@ func (s *stage) state() (lines []string) {
 		lines = append(lines, line+":\n"+stdout)
 	}
 	s.check(filepath.WalkDir(s.dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || d.Name() == "raft.db" { // to open that database commits an empty transaction
+		if err != nil || d.IsDir() {
 			lines = append(lines, path)
 			return err
 		}
