@@ -160,6 +160,8 @@ func TestFlagsOfTwoKindsInFrontOfTheCommand(t *testing.T) {
 		"--records log dump t":                   "kctl log dump --records=true -- t",
 		"bench --records 5 -b h:1 produce t":     "kctl bench produce --records=5 --bootstrap-server=h:1 -- t",
 		"topic -y --partitions describe t -o id": "",
+
+		"--version --partitions 3 kafka-get-offsets": "kctl kafka-get-offsets --version=true --partitions=3",
 	} {
 		inv, err := cmdline.Normalise(tree, strings.Fields(line))
 		if got := strings.Join(inv.Argv(), " "); (err == nil) != (want != "") || err == nil && got != want {
@@ -174,6 +176,8 @@ func TestMistakesInTheLineAreUsageErrors(t *testing.T) {
 		{"topic list --outptu json", "did you mean --output?"},
 		{"topc list", "did you mean topic?"},
 		{"topic crate t", "did you mean create?"},
+		{"--partitions 3 topic crate t", "did you mean create?"},
+		{"--partitions 3 topic list", "unknown flag --partitions of list"},
 		{"topic create t -p", "flag -p needs a value"},
 		{"topic create t -p x", "invalid value"},
 		{"topic list --yes", "unknown flag --yes"},

@@ -2,6 +2,7 @@
 package cmdline
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"sync"
@@ -56,23 +57,26 @@ func (inv Invocation) Leaf() *cli.Command {
 	return inv.Path[len(inv.Path)-1]
 }
 
-// Normalise parses argv, without the program's name, against the command tree. A flag may precede its command, and some flags
-// (--partitions) take a value in only some commands. Normalise then tries both readings and keeps the one that fits the command.
+// Normalise parses argv, without the program's name, against the command tree. A flag may precede
+// its command, and some flags (--partitions) take a value in only some commands. If the line makes
+// no sense with those as switches, Normalise reads them as each command in turn would, until a
+// reading fits. If none does, it returns the error of the one that came furthest.
 func Normalise(tree []*cli.Command, argv []string) (Invocation, error) {
-	plain, err := tryNormalise(tree, argv, false)
-	if err == nil {
-		return plain, nil
+	n := NewNormaliser(tree, argv)
+	best, err := tryNormalise(*n, nil)
+	for _, leaf := range leafCommands(tree) {
+		if err == nil {
+			break
+		}
+		if inv, failure := tryNormalise(*n, leaf.Flags); failure == nil || len(inv.Path) > len(best.Path) {
+			best, err = inv, failure
+		}
 	}
-	valued, err2 := tryNormalise(tree, argv, true)
-	if err2 == nil || len(valued.Path) > len(plain.Path) {
-		return valued, err2
-	}
-	return plain, err
+	return best, err
 }
 
-func tryNormalise(tree []*cli.Command, argv []string, valued bool) (Invocation, error) {
-	n := NewNormaliser(tree, argv)
-	n.valued = valued
+func tryNormalise(n Normaliser, assumed []cli.Flag) (Invocation, error) {
+	n.assumed = assumed
 	for len(n.Rest) > 0 {
 		word := n.Rest[0]
 		n.Rest = n.Rest[1:]
@@ -98,14 +102,14 @@ func tryNormalise(tree []*cli.Command, argv []string, valued bool) (Invocation, 
 }
 
 type Normaliser struct {
-	tree   []*cli.Command
-	Rest   []string
-	Level  []*cli.Command   // what the next word may name; nil once the verb is known
-	known  func() flagNames // of all commands; needed only for a flag before the verb
-	valued bool             // whether ambiguous flags take a value
-	early  []bool           // for each flag before the verb: whether it took a value
-	Inv    Invocation
-	plain  bool // after "--"
+	tree    []*cli.Command
+	Rest    []string
+	Level   []*cli.Command   // what the next word may name; nil once the verb is known
+	known   func() flagNames // of all commands; needed only for a flag before the verb
+	assumed []cli.Flag       // what a flag before the verb means if commands differ in that
+	early   []bool           // for each flag before the verb: whether it took a value
+	Inv     Invocation
+	plain   bool // after "--"
 }
 
 func NewNormaliser(tree []*cli.Command, argv []string) *Normaliser {
@@ -195,10 +199,7 @@ func (n *Normaliser) Find(name string) cli.Flag {
 	if n.Level == nil {
 		return FindFlag(n.Inv.Leaf().Flags, name)
 	}
-	if f := n.known()[n.valued][name]; f != nil {
-		return f
-	}
-	return n.known()[!n.valued][name]
+	return cmp.Or(FindFlag(n.assumed, name), n.known()[false][name], n.known()[true][name])
 }
 
 func FindFlag(flags []cli.Flag, name string) cli.Flag {
