@@ -35,6 +35,8 @@ func TestCommandsSeeARunningMove(t *testing.T) {
 	has("big", "2,1", 1)
 
 	w.says("partition reassign --status", 0, `big +0 +1 +2 +2 +running`)
+	w.says("partition reassign --status --dry-run", 0, `big +0 +1 +2 +2 +running`)
+	w.says("cluster decommission 1 --status --dry-run -o json", 0, `"status": "unchanged"`, "!dry run")
 	w.says("partition reassign --status bgi", exit.NotFound)
 	w.says("partition list --moving -o jsonl", 0, `"adding":\[2\],"removing":\[1\]`, "!small")
 	w.says("kafka-reassign-partitions --list", 0, `big-0: replicas: 2,1. adding: 2. removing: 1.`)

@@ -124,7 +124,7 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 		}
 		_, err = fmt.Fprintf(s.Out, "cancelled: broker %d keeps %d replicas\n", id, p.Left)
 		return &brokerChange{id, p.Left, "cancelled"}, err
-	case c.Bool("status") && !c.Bool("dry-run"):
+	case c.Bool("status"):
 		p, err := ask(private.DecommissionRequest{Status: true})
 		if err != nil {
 			return nil, err
