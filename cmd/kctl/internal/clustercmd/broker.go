@@ -55,7 +55,7 @@ func BrokerCommand(s *ui.Session) *cli.Command {
 					&cli.BoolFlag{Name: "undo", Usage: "let it lead again"}, cmdline.NoWaitFlag(),
 				}, output.Flags(), admin.Flags()),
 				Action: output.Narrated(s, brokerChangeColumns("leaders", "partitions that it still leads",
-					"done; planned with --dry-run; started with --no-wait"), drain),
+					"done; planned with --dry-run; started with --no-wait"), withAnyBroker(drain)),
 			}),
 			brokerPruneCommand(s),
 		},
@@ -73,21 +73,8 @@ func describeBroker(s *ui.Session, c *cli.Context) (health.Member, error) {
 	return members[0], nil
 }
 
-func drain(s *ui.Session, c *cli.Context) (*brokerChange, error) {
-	id, err := brokerArgument(c)
-	if err != nil {
-		return nil, err
-	}
-	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
-	if err != nil {
-		return nil, err
-	}
-	defer closeClient()
-	b, closeIt, err := anyBroker(ctx, l)
-	if err != nil {
-		return nil, err
-	}
-	defer closeIt()
+func drain(ctx context.Context, l *admin.Client, c *cli.Context, b *kgo.Broker, id int32) (*brokerChange, error) {
+	s := l.Session
 	q := private.DrainRequest{Broker: id, Undo: c.Bool("undo"), DryRun: c.Bool("dry-run")}
 	a, err := private.Drain.Call(ctx, b, q)
 	if err = refusalError(err, a.Failure); err != nil {

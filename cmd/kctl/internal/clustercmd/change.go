@@ -32,13 +32,31 @@ func brokerArgument(c *cli.Context) (int32, error) {
 	return brokerID(c.Args().First())
 }
 
-// anyBroker connects to a responsive broker. Every broker accepts cluster changes.
-func anyBroker(ctx context.Context, l *admin.Client) (*kgo.Broker, func(), error) {
-	sn, err := admin.TakeSnapshot(ctx, l)
-	if err != nil {
-		return nil, nil, err
+// withAnyBroker calls change with the id that the command's argument names, and with a connection
+// to a responsive broker. Every broker accepts cluster changes.
+func withAnyBroker(change func(context.Context, *admin.Client, *cli.Context, *kgo.Broker, int32) (*brokerChange, error),
+) func(*ui.Session, *cli.Context) (*brokerChange, error) {
+	return func(s *ui.Session, c *cli.Context) (*brokerChange, error) {
+		id, err := brokerArgument(c)
+		if err != nil {
+			return nil, err
+		}
+		l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
+		if err != nil {
+			return nil, err
+		}
+		defer closeClient()
+		sn, err := admin.TakeSnapshot(ctx, l)
+		if err != nil {
+			return nil, err
+		}
+		b, closeIt, err := anyBrokerOf(l, sn)
+		if err != nil {
+			return nil, err
+		}
+		defer closeIt()
+		return change(ctx, l, c, b, id)
 	}
-	return anyBrokerOf(l, sn)
 }
 
 func anyBrokerOf(l *admin.Client, sn health.Cluster) (*kgo.Broker, func(), error) {
@@ -349,25 +367,13 @@ func clusterRemoveCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "force", Usage: "although partitions have replicas there"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Narrated(s, brokerChangeColumns("replicas", "partitions that still name it as a replica",
-			"done; planned with --dry-run"), forgetBroker),
+			"done; planned with --dry-run"), withAnyBroker(forgetBroker)),
 	})
 }
 
-func forgetBroker(s *ui.Session, c *cli.Context) (*brokerChange, error) {
-	id, err := brokerArgument(c)
-	if err != nil {
-		return nil, err
-	}
-	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
-	if err != nil {
-		return nil, err
-	}
-	defer closeClient()
-	b, closeIt, err := anyBroker(ctx, l)
-	if err != nil {
-		return nil, err
-	}
-	defer closeIt()
+func forgetBroker(ctx context.Context, l *admin.Client, c *cli.Context, b *kgo.Broker, id int32,
+) (*brokerChange, error) {
+	s := l.Session
 	q := private.RemoveRequest{Broker: id, Force: c.Bool("force"), DryRun: true}
 	a, err := private.Remove.Call(ctx, b, q)
 	if err = refusalError(err, a.Failure); err != nil {
