@@ -85,9 +85,7 @@ func (j Job) Run(ctx context.Context, wait time.Duration) ([]Row, error) {
 	if offsets.heldByRecords { // those records have arrived by now, so the offsets must follow
 		deadline, cancel := context.WithTimeout(ctx, wait)
 		defer cancel()
-		if found[GroupOffsets], err = settle(ctx, deadline.Done(), offsets.look); err != nil {
-			found[GroupOffsets] = []finding{failure("the "+GroupOffsets.Text(), err)}
-		}
+		found[GroupOffsets], _ = settle(ctx, deadline.Done(), GroupOffsets, offsets.look)
 	}
 	rows := append(records, uncopied...)
 	for _, s := range subjects {
@@ -123,36 +121,32 @@ func (j Job) compareSubjects(ctx context.Context, deadline <-chan struct{}, offs
 		TopicSettings: j.lookAtTopicSettings, GroupOffsets: offsets.look,
 		GroupSettings: j.lookAtGroupSettings, ACLs: j.lookAtACLs, Quotas: j.lookAtQuotas,
 	}
-	results, errs := make([][]finding, len(subjects)), make([]error, len(subjects))
+	results, exists := make([][]finding, len(subjects)), make([]bool, len(subjects))
 	var looking sync.WaitGroup
 	for i, s := range subjects {
-		looking.Go(func() { results[i], errs[i] = settle(ctx, deadline, looks[s]) })
+		looking.Go(func() { results[i], exists[i] = settle(ctx, deadline, s, looks[s]) })
 	}
 	looking.Wait()
 	var compared []Subject
 	found := map[Subject][]finding{}
 	for i, s := range subjects {
-		switch err := errs[i]; {
-		case errors.Is(err, errNothingToCompare):
-			continue
-		case err != nil:
-			results[i] = []finding{failure("the "+s.Text(), err)}
+		if exists[i] {
+			compared, found[s] = append(compared, s), results[i]
 		}
-		compared, found[s] = append(compared, s), results[i]
 	}
 	return compared, found
 }
 
 // settle repeats a look until nothing is left that has differed in every look, or until the channel
-// deadline is closed.
-func settle(ctx context.Context, deadline <-chan struct{}, look look) ([]finding, error) {
+// deadline is closed. An error becomes a finding. exists is false if there is nothing to compare.
+func settle(ctx context.Context, deadline <-chan struct{}, s Subject, look look) (_ []finding, exists bool) {
 	waits := func(f finding) bool { return f.Kind == private.FindingDiffers || f.Kind == private.FindingIncomplete }
 	backoff := tick.Backoff{First: 100 * time.Millisecond, Max: time.Second}
 	var open map[string]bool
 	for n, last := 0, false; ; n++ {
 		found, err := look(ctx)
 		if err != nil {
-			return nil, err
+			return []finding{failure("the "+s.Text(), err)}, !errors.Is(err, errNothingToCompare)
 		}
 		found = slices.DeleteFunc(found, func(f finding) bool { return n > 0 && waits(f) && !open[f.key] })
 		open = map[string]bool{}
@@ -162,7 +156,7 @@ func settle(ctx context.Context, deadline <-chan struct{}, look look) ([]finding
 			}
 		}
 		if len(open) == 0 || last || ctx.Err() != nil {
-			return found, nil
+			return found, true
 		}
 		last = !tick.Sleep(deadline, backoff.Pause(n))
 	}

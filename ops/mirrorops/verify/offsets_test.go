@@ -76,7 +76,7 @@ func TestOnlyWhatDiffersInEveryLookIsReported(t *testing.T) {
 		deadline, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		began := time.Now()
-		found, err := settle(t.Context(), deadline.Done(), func(context.Context) (found []finding, _ error) {
+		look := func(context.Context) (found []finding, _ error) {
 			keys := []string{"stuck", "polled"}
 			if time.Since(began) > 10*time.Second {
 				keys[1] = "changed later"
@@ -85,9 +85,10 @@ func TestOnlyWhatDiffersInEveryLookIsReported(t *testing.T) {
 				found = append(found, finding{private.FindingDiffers.Finding("%s", key), key})
 			}
 			return append(found, finding{MirrorFinding: private.FindingIntended.Finding("a note")}), nil
-		})
-		if r := resultOf(found); err != nil || r.Verdict != Different || !slices.Equal(r.Notes, []string{"stuck", "a note"}) {
-			t.Errorf("%+v, %v", r, err)
+		}
+		found, _ := settle(t.Context(), deadline.Done(), GroupOffsets, look)
+		if r := resultOf(found); r.Verdict != Different || !slices.Equal(r.Notes, []string{"stuck", "a note"}) {
+			t.Errorf("%+v", r)
 		}
 	})
 }
