@@ -127,9 +127,12 @@ func (s *session) askEpochs(ctx context.Context, due []*entry, as checkResults) 
 // askOffsets asks for the log starts and the high watermarks. For the logs that start above the
 // source's, it then asks for the first offset that the local retention would keep.
 func (s *session) askOffsets(ctx context.Context, due []*entry, as checkResults) error {
-	err := s.listOffsets(ctx, due, as, func(key) int64 { return earliest }, func(a *checkResult, n int64) { a.Start = n })
+	b := s.broker()
+	err := listOffsets(ctx, b, due, as, func(key) int64 { return earliest },
+		func(a *checkResult, n int64) { a.Start = n })
 	if err == nil {
-		err = s.listOffsets(ctx, due, as, func(key) int64 { return latest }, func(a *checkResult, n int64) { a.End = n })
+		err = listOffsets(ctx, b, due, as, func(key) int64 { return latest },
+			func(a *checkResult, n int64) { a.End = n })
 	}
 	since, now := map[key]int64{}, time.Now()
 	short := slices.DeleteFunc(slices.Clone(due), func(e *entry) bool {
@@ -143,7 +146,7 @@ func (s *session) askOffsets(ctx context.Context, due []*entry, as checkResults)
 	if err != nil || len(short) == 0 {
 		return err
 	}
-	return s.listOffsets(ctx, short, as, func(k key) int64 { return since[k] }, func(a *checkResult, n int64) {
+	return listOffsets(ctx, b, short, as, func(k key) int64 { return since[k] }, func(a *checkResult, n int64) {
 		if n >= 0 {
 			a.FirstKept = &n
 		}
@@ -151,7 +154,7 @@ func (s *session) askOffsets(ctx context.Context, due []*entry, as checkResults)
 }
 
 // listOffsets sends one ListOffsets request, and passes each partition's offset to note.
-func (s *session) listOffsets(ctx context.Context, due []*entry, as checkResults, timestamp func(key) int64,
+func listOffsets(ctx context.Context, broker kmsg.Requestor, due []*entry, as checkResults, timestamp func(key) int64,
 	note func(*checkResult, int64),
 ) error {
 	req := kmsg.NewPtrListOffsetsRequest()
@@ -166,7 +169,7 @@ func (s *session) listOffsets(ctx context.Context, due []*entry, as checkResults
 		}
 		req.Topics = append(req.Topics, t)
 	}
-	resp, err := req.RequestWith(ctx, s.broker())
+	resp, err := req.RequestWith(ctx, broker)
 	if err != nil {
 		return err
 	}

@@ -54,10 +54,10 @@ func (s *session) askEnds(ctx context.Context) {
 	if len(due) == 0 {
 		return
 	}
-	asker, sentAt := &session{sessionKey: s.sessionKey, client: s.source.endsClient}, time.Now()
-	err := asker.listOffsets(ctx, due, as, func(key) int64 { return latest }, func(a *checkResult, n int64) { a.End = n })
+	b, sentAt := s.source.endsClient.Broker(int(s.sessionKey.broker)), time.Now()
+	err := listOffsets(ctx, b, due, as, func(key) int64 { return latest }, func(a *checkResult, n int64) { a.End = n })
 	if err != nil {
-		asker.client.ForceMetadataRefresh() // the broker may have another address now
+		s.source.endsClient.ForceMetadataRefresh() // the broker may have another address now
 		return
 	}
 	for _, e := range due {

@@ -56,7 +56,7 @@ func (l *sourceLog) Read(from int64, committed bool) (mirror.Page, error) {
 // trimmedPage returns a page that has only the source's log start, which a refused fetch lacks.
 func (l *sourceLog) trimmedPage() (mirror.Page, error) {
 	answer := &checkResult{}
-	err := l.session.listOffsets(l.ctx, []*entry{&l.entry}, checkResults{l.entry.key: answer},
+	err := listOffsets(l.ctx, l.session.broker(), []*entry{&l.entry}, checkResults{l.entry.key: answer},
 		func(key) int64 { return earliest }, func(a *checkResult, n int64) { a.Start = n })
 	return mirror.Page{Start: answer.Start}, errors.Join(err, answer.err)
 }
