@@ -50,10 +50,14 @@ func withErrno(err error) error {
 	return err
 }
 
-// IdentityError means that the directory belongs to another node, or its node is none of the cluster's servers.
+// IdentityError means that the directory belongs to another node or to none, or that its node is
+// none of the cluster's servers.
 type IdentityError struct{ Dir, Want, Have string }
 
 func (e *IdentityError) Error() string {
+	if e.Want == "" {
+		return fmt.Sprintf("metadata log %s: no broker has joined a cluster with this directory", e.Dir)
+	}
 	if e.Have == "" {
 		return fmt.Sprintf("metadata log %s: server %s is not a member of its cluster", e.Dir, e.Want)
 	}

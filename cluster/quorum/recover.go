@@ -80,7 +80,7 @@ func Recover(dir string, dry bool) (Recovery, error) {
 		return Recovery{}, err
 	}
 	if !ok {
-		return Recovery{}, &IdentityError{Dir: dir, Want: "a member of a cluster"}
+		return Recovery{}, &IdentityError{Dir: dir}
 	}
 	q, err := Open(Options{Dir: dir, LocalID: server.Broker, readOnly: dry})
 	if err != nil {

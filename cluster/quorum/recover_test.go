@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -77,7 +78,8 @@ func TestDryRunFindsInASnapshotWhatTheRecoveryFinds(t *testing.T) {
 }
 
 func TestRecoverNeedsAMember(t *testing.T) {
-	if _, err := Recover(t.TempDir(), true); !errors.As(err, new(*IdentityError)) {
+	_, err := Recover(t.TempDir(), true)
+	if !errors.As(err, new(*IdentityError)) || !strings.Contains(err.Error(), "no broker has joined a cluster") {
 		t.Errorf("an empty directory: %v", err)
 	}
 	if s, ok, err := Existing(t.TempDir()); ok || err != nil {
