@@ -49,8 +49,8 @@ func storageRepairCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("Replaces damaged and missing batches by empty ones that take their offsets, and cuts off a torn end. "+
 			"A journal that a crash has left is replayed first; if it is damaged, no log is repaired in that run. "+
 			"All else stays. The damaged files are kept beside the new ones, "+
-			"ending in .damaged. Where the cluster has another replica, do not repair: delete the partition's directory and let the broker copy "+
-			"it. The broker must not be running.",
+			"ending in .damaged. If another replica is in sync, do not repair: the running broker copies "+
+			"the partition again by itself. For a repair, the broker must not be running.",
 			"kctl storage repair --dry-run --data karst-data",
 			"kctl storage repair --yes karst-data/log/orders-0"),
 		Flags: cmdline.FlagSet([]cli.Flag{
