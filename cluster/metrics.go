@@ -34,7 +34,8 @@ func newMetrics(l *Lease) *metrics {
 		}),
 		unclean: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_cluster_unclean_elections_total",
-			Help: "Elections whose new leader may lack acknowledged records.",
+			Help: "Elections whose new leader may lack acknowledged records. A broker that has lost its disk also " +
+				"counts the partitions whose only in-sync replica was there.",
 		}),
 		recovered: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_cluster_recovered_elections_total",

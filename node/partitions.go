@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/node/migrate"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // openLogs opens the log directories.
@@ -103,6 +104,7 @@ const levelTimeout = 10 * time.Second
 // recoverAndRegister recovers the logs, registers this broker, and waits until its replicas have
 // become leaders or followers.
 func (n *Node) recoverAndRegister(ctx context.Context, parts *stages) error {
+	found := n.dirs.Found() // Recover creates the missing logs
 	if err := n.set.Recover(ctx, n.quorum.Image()); err != nil {
 		return errors.Join(err, n.server.Close())
 	}
@@ -120,6 +122,13 @@ func (n *Node) recoverAndRegister(ctx context.Context, parts *stages) error {
 	}
 	if err := n.cluster.Register(ctx, b); err != nil {
 		return errors.Join(fmt.Errorf("register the broker: %w", err), n.server.Close())
+	}
+	if !last.SameDisks {
+		n.cluster.ReportLostReplicas(func(topic string, partition int32) bool {
+			_, ok := slices.BinarySearchFunc(found, files.TopicPartition{Topic: topic, Partition: partition},
+				storage.FoundLog.Compare)
+			return ok
+		})
 	}
 	n.enterPhase("recovering partitions")
 	if err := n.finishImport(ctx, parts, last); err != nil {

@@ -83,7 +83,7 @@ groups:
       - alert: KarstRecordsMayBeLost
         expr: increase(karst_cluster_unclean_elections_total[1h]) > 0 or increase(karst_replica_committed_truncations_total[1h]) > 0
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} saw an unclean election or truncated committed records"}
+        annotations: {summary: "{{ $labels.instance }} saw an unclean election, or lost or truncated committed records; read its log"}
       - alert: KarstClientsBlocked
         expr: >-
           karst_background_failing_seconds{part=~"(group|share|transaction)-coordinator|transaction-markers|schema-registry|reads|syncs"}
