@@ -162,11 +162,18 @@ func underMinISR(s *Snapshot) []Finding {
 		return p.Leader >= 0 && len(p.ISR) < min(t.MinISR, len(p.Replicas))
 	}
 	out, n := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
+		missing := outOfSyncReplicas(t, ids)
+		fix := "bring brokers back; " + commandOn("`kctl partition list %s`", t.Name) + " shows who is missing"
+		for _, b := range s.Brokers {
+			if b.State == "draining" && slices.Contains(missing, b.ID) {
+				fix += fmt.Sprintf(". Broker %d joins no ISR while it is draining: "+
+					"`kctl broker drain %[1]d --undo`", b.ID)
+			}
+		}
 		return Finding{
 			Severity: Critical, Evidence: fmt.Sprintf("fewer than min.insync.replicas=%d in sync: %s", t.MinISR,
 				firstTenIDs(ids)),
-			Fix:     "bring brokers back; " + commandOn("`kctl partition list %s`", t.Name) + " shows who is missing",
-			brokers: outOfSyncReplicas(t, ids),
+			Fix: fix, brokers: missing,
 		}
 	})
 	// The brokers' count may include leaderless partitions. Whether it includes one is known only

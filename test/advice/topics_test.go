@@ -1,6 +1,9 @@
 package advice
 
 import (
+	"os"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -84,4 +87,49 @@ func TestRetentionWaitsForAReplica(t *testing.T) {
 	})
 	s.FollowAdvice("no-slack")
 	s.awaitSound()
+}
+
+func TestDrainedBrokerIsNeededAgain(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 3)
+	s.kctl("topic create t -p 1")
+	s.kctl("broker drain 2")
+	s.Broker(3).Stop()
+	s.FollowAdvice("under-min-isr", "--undo")
+	s.write("t", "a")
+	s.awaitRecords("t", "a")
+}
+
+// No advice brings these records back, but the operator must learn that they are gone.
+func TestEmptyBrokerNamesTheRecordsThatWentWithItsDisk(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 3)
+	s.kctl("topic create single --assignments 0:3")
+	s.kctl("topic create short --assignments 0:3,2")
+	s.kctl("topic create safe --assignments 0:3,1")
+	s.Broker(2).Stop()
+	for _, topic := range []string{"single", "short", "safe"} {
+		s.write(topic, "a")
+	}
+	b := s.Broker(3)
+	b.Kill()
+	s.Broker(2).Start()
+	s.must(os.RemoveAll(b.Data))
+	b.Start()
+	s.AwaitHealth()
+	s.awaitRecords("safe", "a")
+
+	var named []string
+	for _, m := range regexp.MustCompile(`no longer has.*"topic":"(\w+)"`).FindAllStringSubmatch(b.Log(), -1) {
+		named = append(named, m[1])
+	}
+	slices.Sort(named)
+	const counter = "karst_cluster_unclean_elections_total"
+	if n := b.Metric(counter); n != 2 || !slices.Equal(named, []string{"short", "single"}) {
+		t.Errorf("%v partitions are counted, and the log names %q", n, named)
+	}
+	s.restart(3)
+	if n := b.Metric(counter); n != 0 {
+		t.Errorf("a restart on the same disk counts %v partitions", n)
+	}
 }
