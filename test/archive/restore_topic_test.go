@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
@@ -191,22 +192,26 @@ func restoreAtATime(s *site) {
 // A client has created the deleted topic anew, and the backups went on.
 func restoreNamesTheOlderTopic(s *site) {
 	s.CreateTopic("twice", 1)
+	s.Produce("twice", 0, "older")
+	s.completePoint()
 	s.Produce("twice", 0, "old")
-	at := s.completePoint().TimeMs
+	last := s.completePoint()
 	s.dropTopic("twice")
 	s.CreateTopic("twice", 1)
-	s.completePoint()
-	s.completePoint()
+	for range 3 { // so that the last backup of the old topic is not 1, 2 or 4 before the newest
+		s.completePoint()
+	}
 
 	q := private.RestoreRequest{Topic: "twice", As: "twice-2", DryRun: true}
 	plan, err := s.startRestore(q)
 	s.Must(err)
-	s.wantNote(plan.Notes, "deleted and created again")
-	q.AtMs, q.DryRun = at, false
+	s.wantNote(plan.Notes, "--point "+last.Name)
+	s.wantNote(plan.Notes, humanize.Timestamp(last.TimeMs)) // a time in whole seconds chooses an older backup
+	q.Point, q.DryRun = last.Name, false
 	if notes := fmt.Sprint(s.restore(q).Notes); strings.Contains(notes, "created again") {
 		s.T.Errorf("the notes of the old topic are %s", notes)
 	}
-	s.wantValues("twice-2", "old")
+	s.wantValues("twice-2", "older", "old")
 }
 
 func restoreEndsTransactions(s *site) {

@@ -176,7 +176,7 @@ func (c *chooser) readPlanInput(ctx context.Context, in *plan.Input) error {
 	}
 	if c.q.Topic != "" {
 		// A topic that is restored alone gets a new id, so the newest leader epochs do not matter.
-		in.NamesakeMillis = c.earlierTopicMillis(ctx)
+		in.Namesake = c.findNamesake(ctx)
 		return nil
 	}
 	return c.readNewest(ctx, in)
@@ -205,25 +205,40 @@ func (c *chooser) readNewest(ctx context.Context, in *plan.Input) error {
 	return err
 }
 
-// namesakeReach is how many backups earlierTopicMillis looks back.
+// namesakeReach is how many backups findNamesake looks back.
 const namesakeReach = 1024
 
-// earlierTopicMillis returns the time of an older backup in which a different topic had the
-// requested name, or 0 if it finds none. Clients often create a topic again as soon as it is
-// deleted, and then the newest backups have the new topic and not the one that the user wants. To
-// stay fast, it tries only the backups that are 1, 2, 4, 8 and so on before the chosen one. It
+// findNamesake returns the last backup in which an earlier topic had the requested name, or nil if
+// it finds none. Clients often create a topic again as soon as it is deleted, and then the newest
+// backups have the new topic and not the one that the user wants. To stay fast, it tries only the
+// backups that are 1, 2, 4, 8 and so on before the chosen one, and then bisects the last step. It
 // skips unreadable backups.
-func (c *chooser) earlierTopicMillis(ctx context.Context) (millis int64) {
+func (c *chooser) findNamesake(ctx context.Context) (found *archive.PointHead) {
 	ctx, cancel := context.WithTimeout(ctx, private.Timeout/4)
 	defer cancel()
 	chosen, _ := c.Topic(c.q.Topic)
 	names, _ := c.history.Before(ctx, chosen.In.Name, namesakeReach) // empty after an error
+	try := func(back int) bool {
+		p, err := points.Read(ctx, c.store, names[max(0, len(names)-back)])
+		if err != nil {
+			return false
+		}
+		t, ok := (plan.Source{Point: p}).Topic(c.q.Topic)
+		if !ok || t.ID == chosen.ID || !t.Stored() {
+			return false
+		}
+		found = &p.PointHead
+		return true
+	}
 	for back := 1; back < 2*len(names); back *= 2 {
-		if p, err := points.Read(ctx, c.store, names[max(0, len(names)-back)]); err == nil {
-			if t, ok := (plan.Source{Point: p}).Topic(c.q.Topic); ok && t.ID != chosen.ID && t.Stored() {
-				return p.TimeMillis
+		if try(back) {
+			for step := back / 4; step > 0; step /= 2 {
+				if try(back - step) {
+					back -= step
+				}
 			}
+			break
 		}
 	}
-	return 0
+	return found
 }

@@ -4,11 +4,11 @@ package plan
 
 import (
 	"slices"
-	"time"
 
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -70,7 +70,7 @@ func Choices(heads []archive.PointHead, q private.RestoreRequest, line archive.L
 					advice = "the object store has changed hands since, so none will; leave --exact out"
 				}
 				return nil, archive.Refusedf("--exact needs a backup that continues the one of %s: %s",
-					formatMillis(h.TimeMillis), advice)
+					humanize.Timestamp(h.TimeMillis), advice)
 			}
 			choices = append(choices, Choice{Point: h.Name})
 			if q.Exact && next.Generation == h.Name.Generation {
@@ -91,7 +91,8 @@ func Choices(heads []archive.PointHead, q private.RestoreRequest, line archive.L
 		return []Choice{{Next: next}}, nil
 	case len(usable) > 0:
 		return nil, archive.Unknownf("there is no backup up to %s: the oldest is of %s; "+
-			"--exact restores its records up to that time", formatMillis(q.AtMs), formatMillis(usable[0].TimeMillis))
+			"--exact restores its records up to that time",
+			humanize.Timestamp(q.AtMs), humanize.Timestamp(usable[0].TimeMillis))
 	case len(heads) > 0:
 		return nil, archive.Refusedf("the object store has only partial backups, which may lack records or hold half " +
 			"a transaction: add --partial to accept that")
@@ -110,7 +111,7 @@ func checkNotEmptied(usable []archive.PointHead, q private.RestoreRequest) error
 	for i, h := range slices.Backward(usable) {
 		if h.Topics > 0 && i < len(usable)-1 {
 			return archive.Refusedf("the newest backup has no topics: the last one with some is --point %s, of %s",
-				archive.FormatName(h.Name), formatMillis(h.TimeMillis))
+				archive.FormatName(h.Name), humanize.Timestamp(h.TimeMillis))
 		} else if h.Topics > 0 {
 			break
 		}
@@ -145,7 +146,7 @@ func NoTopic(heads []archive.PointHead, q private.RestoreRequest) error {
 	}
 	when, partial := "", ""
 	if q.AtMs != 0 {
-		when = " up to " + formatMillis(q.AtMs)
+		when = " up to " + humanize.Timestamp(q.AtMs)
 	}
 	if !q.Partial && slices.ContainsFunc(heads, func(h archive.PointHead) bool { return h.Partial }) {
 		partial = " (only --partial looks into the partial ones)"
@@ -165,5 +166,3 @@ func choicesByName(heads []archive.PointHead, q private.RestoreRequest) ([]Choic
 	}
 	return []Choice{{Point: heads[i].Name}}, nil
 }
-
-func formatMillis(millis int64) string { return time.UnixMilli(millis).UTC().Format(time.RFC3339) }

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -27,9 +28,9 @@ type Input struct {
 	Request private.RestoreRequest
 	Source  Source
 	Heads   []archive.PointHead // the headers of the backups near the chosen one, oldest first
-	// NamesakeMillis is the time of an older backup that has a different topic of the requested name,
-	// such as one that was deleted and recreated. It is 0 if none was found.
-	NamesakeMillis int64
+	// Namesake is an older backup that has a different topic of the requested name, such as one
+	// that was deleted and recreated. It is nil if none was found.
+	Namesake *archive.PointHead
 	// Newest is the metadata of the newest backup in the store. Clients may have seen its leader
 	// epochs, so the restored topics get higher ones.
 	Newest *metadata.Image
@@ -107,7 +108,7 @@ func Make(in Input) (Plan, error) {
 	}
 	if h, ok := skippedPartial(in.Heads, in.Source.Last().Name, q); ok {
 		p.warnf("", "The object store has a later state, of %s, but only in partial backups. --partial restores that.",
-			formatMillis(h.TimeMillis))
+			humanize.Timestamp(h.TimeMillis))
 	}
 	if p.fewerReplicas > 0 {
 		p.warnf("", "Topics that get fewer replicas than they had, for lack of brokers: %d.", p.fewerReplicas)
@@ -118,7 +119,7 @@ func Make(in Input) (Plan, error) {
 	}
 	if q.Exact {
 		p.notef("", "Each partition ends at its first batch after %s, so a transaction may be cut in half.",
-			formatMillis(q.AtMs))
+			humanize.Timestamp(q.AtMs))
 	}
 	if q.Partial && HasWayBack(in.View.Image) {
 		p.notef("", "%s", EndsWayBack)
@@ -197,9 +198,14 @@ func (p *planner) planSingleTopic() error {
 		return archive.Refusedf("the topic %s was only tiered, so its newest records are missing: "+
 			"add --partial to accept that", q.Topic)
 	}
-	if p.NamesakeMillis != 0 {
-		p.warnf(name, "The topic %s was deleted and created again after %s, and this is the new one. "+
-			"For the old one, give --at a time just before its deletion.", q.Topic, formatMillis(p.NamesakeMillis))
+	if h := p.Namesake; h != nil {
+		flags := "--point " + archive.FormatName(h.Name)
+		if h.Partial {
+			flags += " --partial"
+		}
+		p.warnf(name, "The topic %s was deleted after the backup of %s, and then created again or restored. "+
+			"This restore uses a later backup. For the topic as it was before that deletion, give %s and no --at.",
+			q.Topic, humanize.Timestamp(h.TimeMillis), flags)
 	}
 	if groups, ok := p.Source.Topic(metadata.OffsetsTopic); ok && !groups.Stored() {
 		p.warnf("", noGroups)
@@ -278,7 +284,7 @@ func alreadyRestoredHint(im *metadata.Image, t *metadata.Topic) string {
 	if r == nil || !slices.ContainsFunc(r.Topics, func(made metadata.RestoredTopic) bool { return made.ID == t.ID }) {
 		return ""
 	}
-	return fmt.Sprintf("It comes from the last restore, which was done at %s.", formatMillis(r.EndedMillis))
+	return fmt.Sprintf("It comes from the last restore, which was done at %s.", humanize.Timestamp(r.EndedMillis))
 }
 
 func (p *planner) planClusterTopic(name string) error {
@@ -342,7 +348,7 @@ func (p *planner) topic(t Topic, name string) error {
 		p.warnf(name, "The topic %s is not in the backup. It gets only what had been uploaded, if anything.", name)
 	default:
 		p.warnf(name, "The topic %s is not in the backup. It gets only what had been uploaded by %s, if anything.",
-			name, formatMillis(t.In.TimeMillis))
+			name, humanize.Timestamp(t.In.TimeMillis))
 	}
 	p.Topics = append(p.Topics, shown)
 	p.Begin.Restore.Topics = append(p.Begin.Restore.Topics,
@@ -370,7 +376,7 @@ func (p *planner) warnAbout(t Topic, name string, part Part, end int64) {
 	if !p.Request.Exact || p.Source.Point == nil {
 		return
 	}
-	then := formatMillis(p.Source.Point.TimeMillis)
+	then := humanize.Timestamp(p.Source.Point.TimeMillis)
 	switch next, later := p.Source.Last().Cut(part.ID); {
 	case part.Broken && later && next.Start < next.End:
 		p.warnf(name, "%s-%d ends as it did at %s, because the offsets %v were deleted before the next backup. "+
