@@ -236,8 +236,10 @@ func (s *Service) Create(ctx context.Context, q private.CreateBackupRequest) (a 
 	}
 	j, err := t.submitJob("create "+q.Ticket, func(ctx context.Context, j *job) error {
 		err := t.createBackup(ctx, q.Keep, audit.Thorough, &j.created)
-		if err != nil && ctx.Err() == nil && !errors.As(err, new(*archive.RefusedError)) {
-			// Show the failure in the status too, in case a script has ignored the error.
+		im := t.o.Quorum.Image()
+		if err != nil && ctx.Err() == nil && t.enabled(im) && !restoringCluster(im) {
+			// Show the failure in the status too, in case a script has ignored the error. While no
+			// backups are to be made, a refusal is no failure.
 			t.recordFailure([]private.Note{{Text: err.Error()}})
 		}
 		return err

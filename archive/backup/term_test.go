@@ -92,6 +92,27 @@ func TestBackupsGoOnAfterAnOutage(t *testing.T) {
 	}, "karst.backup.interval.ms", "60000")
 }
 
+func TestRefusedBackupIsAFailureIfBackupsAreOn(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.backUp()
+		r.set("karst.backup", "false")
+		if _, err := r.create(false); err == nil || r.controller().Status().Failed != nil {
+			t.Errorf("without backups: %v, and the status is %+v", err, r.controller().Status())
+		}
+		r.set("karst.backup", "true")
+		var names []string
+		r.must(r.store.List(r.t.Context(), "", func(o objects.Object) error {
+			names = append(names, o.Name)
+			return nil
+		}))
+		r.must(r.store.Delete(r.t.Context(), names...))
+		_, err := r.create(false)
+		if s := r.controller().Status(); !errors.As(err, new(*archive.RefusedError)) || len(s.Failed) == 0 {
+			t.Errorf("with an emptied object store: %v, and the status is %+v", err, s)
+		}
+	})
+}
+
 func TestCreateShowsTheBacklogAndWaitsWhileItShrinks(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		q := private.CreateBackupRequest{Ticket: "a"}
