@@ -16,6 +16,8 @@ const (
 	scrapeWait = time.Second
 	// maxLagSeries bounds the pairs of group and topic, because clients can create any number.
 	maxLagSeries = 10_000
+	// electionTime outlasts an ordinary election, which must leave no gap in a series.
+	electionTime = 3 * time.Second
 )
 
 func desc(name, help string, labels ...string) *prometheus.Desc {
@@ -30,8 +32,11 @@ var (
 	isrDesc = desc("karst_replica_isr_changes_total",
 		"ISR changes of partitions led by this broker, by direction: shrink, expand.", "direction")
 	leaderlessDesc = desc("karst_cluster_partitions_leaderless",
-		"Partitions of the whole cluster without a leader. Every broker reports it, so aggregate with `max`.")
-	brokersDesc = desc("karst_cluster_brokers", "Registered brokers, by state: alive, draining, fenced.", "state")
+		"Partitions of the whole cluster without a leader. Every broker reports it, so aggregate with `max`. "+
+			"A broker without a controller reports only a last known count above 0.")
+	brokersDesc = desc("karst_cluster_brokers",
+		"Registered brokers, by state: alive, draining, fenced. A broker without a controller does not report it.",
+		"state")
 	historyDesc = desc("karst_console_history_bytes", "Memory used by the history in the console's charts.")
 )
 
@@ -50,6 +55,14 @@ func (collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{lagDesc, timeLagDesc, isrDesc, leaderlessDesc, brokersDesc, historyDesc} {
 		out <- d
 	}
+}
+
+// lacksController reports whether this broker has been without a controller for longer than an
+// election. Nobody then records which brokers fail, so the metadata is only what was last known.
+func (c collector) lacksController() bool {
+	_, known := c.o.Quorum.Leader()
+	silent := c.o.Quorum.Stats().LastContact
+	return !known && (silent < 0 || silent > electionTime)
 }
 
 // Collect implements prometheus.Collector.
@@ -75,12 +88,17 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 			leaderless += oneIf(t.Partitions[i].Leader == metadata.NoBroker)
 		}
 	}
-	gauge(leaderlessDesc, float64(leaderless))
+	stale := c.lacksController()
+	if !stale || leaderless > 0 {
+		gauge(leaderlessDesc, float64(leaderless))
+	}
 	for _, b := range im.Brokers() {
 		states[joinBroker(b, nil).State]++
 	}
 	for state, n := range states {
-		gauge(brokersDesc, n, state)
+		if !stale {
+			gauge(brokersDesc, n, state)
+		}
 	}
 
 	r := c.report.recent(context.Background(), scrapeWait)

@@ -35,15 +35,28 @@ func TestWithoutAQuorumEveryCommandAndPageSaysSo(t *testing.T) {
 	}
 	awaitSays(t, c, 10, []string{"doctor", "--only", "group-trouble"}, "not-checked")
 
+	get := func(path string) string {
+		resp, err := http.Get("http://" + c.Broker(1).HTTP + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		body, _ := io.ReadAll(resp.Body) // it is asked again
+		return string(body)
+	}
 	for _, path := range []string{"/brokers", "/topics", "/groups", "/storage"} {
 		testkit.Eventually(t, path+" says that there is no controller", func() bool {
-			resp, err := http.Get("http://" + c.Broker(1).HTTP + path)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer resp.Body.Close()
-			body, _ := io.ReadAll(resp.Body) // it is asked again
-			return strings.Contains(string(body), "what this broker last knew")
+			return strings.Contains(get(path), "what this broker last knew")
 		})
 	}
+	testkit.Eventually(t, "the cluster's gauges have no series", func() bool {
+		text := get("/metrics")
+		return strings.Contains(text, "karst_console_history_bytes") &&
+			!strings.Contains(text, "karst_cluster_brokers{") && !strings.Contains(text, "partitions_leaderless 0")
+	})
+	c.Broker(2).Start()
+	testkit.Eventually(t, "the cluster's gauges are back", func() bool {
+		text := get("/metrics")
+		return strings.Contains(text, `brokers{state="alive"} 2`) && strings.Contains(text, "partitions_leaderless 0")
+	})
 }

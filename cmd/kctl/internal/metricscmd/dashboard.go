@@ -55,11 +55,14 @@ func writeDashboard(w io.Writer) error {
 		if p.legend == "" {
 			kind, size = "stat", 4
 		}
+		// With a range query, a single figure that has become unknown would show its last value.
+		target := object{"refId": "A", "expr": variables.Replace(p.query), "legendFormat": p.legend}
+		target["instant"] = kind == "stat"
 		list = append(list, object{
 			"id": i + 1, "type": kind, "title": p.title, "datasource": source, "gridPos": object{"x": x, "y": y, "w": size, "h": size},
 			"fieldConfig": object{"defaults": object{"unit": p.unit, "min": 0}, "overrides": []object{}},
 			"options":     object{"colorMode": "none"},
-			"targets":     []object{{"refId": "A", "expr": variables.Replace(p.query), "legendFormat": p.legend}},
+			"targets":     []object{target},
 		})
 		if x += size; x == gridWidth {
 			x, y = 0, y+size

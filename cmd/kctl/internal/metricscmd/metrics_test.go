@@ -12,8 +12,11 @@ func TestDashboardHasEveryQueryFilledIn(t *testing.T) {
 	out, stderr, status := testkit.Tree(Command).Run(t, nil, "metrics dashboard")
 	var dashboard struct {
 		Panels []struct {
-			Title   string
-			Targets []struct{ Expr string }
+			Title, Type string
+			Targets     []struct {
+				Expr    string
+				Instant bool
+			}
 		}
 	}
 	if err := json.Unmarshal([]byte(out), &dashboard); err != nil || status != 0 || len(dashboard.Panels) == 0 {
@@ -21,7 +24,7 @@ func TestDashboardHasEveryQueryFilledIn(t *testing.T) {
 	}
 	for _, p := range dashboard.Panels {
 		if len(p.Targets) != 1 || !strings.Contains(p.Targets[0].Expr, "$job") ||
-			strings.Contains(p.Targets[0].Expr, "RANGE") {
+			strings.Contains(p.Targets[0].Expr, "RANGE") || p.Targets[0].Instant != (p.Type == "stat") {
 			t.Errorf("%s: %+v", p.Title, p.Targets)
 		}
 	}
