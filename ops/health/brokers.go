@@ -60,8 +60,7 @@ func brokersDown(s *Snapshot) (out []Finding) {
 			Fix:      "check that its process runs and that the other brokers and this machine can reach it; its log says more",
 		}
 		if m.State == "dead" {
-			f.Fix = fmt.Sprintf("start it; if its disk is lost, start an empty broker with --id %d; if it stays away, %s",
-				m.ID, s.decommissionCommand(m.ID))
+			f.Fix = s.adviceForDeadBroker(m.ID)
 			if heir, ok := s.successorAtAddress(m); ok {
 				f.Evidence += fmt.Sprintf("; broker %d now has its address, but not its replicas", heir)
 				f.Fix = fmt.Sprintf("if broker %d replaces it, %s moves its replicas and removes it; "+
@@ -71,6 +70,20 @@ func brokersDown(s *Snapshot) (out []Finding) {
 		out = append(out, f)
 	}
 	return out
+}
+
+// adviceForDeadBroker lists the ways to deal with a dead broker, those that lose the least first.
+func (s *Snapshot) adviceForDeadBroker(id int32) string {
+	text := fmt.Sprintf("start it; if its disk or machine is lost, start an empty broker with --id %d, "+
+		"which keeps the replication factor; if it stays away, ", id)
+	switch {
+	case s.lacksLeader(id):
+		return text + s.addBrokerFirst(id) + s.decommissionCommand(id) + " goes on without the records that only it has"
+	case s.lacksSpare(id):
+		return text + fmt.Sprintf("add a broker and run `kctl cluster decommission %d`. "+
+			"Without a new broker, %s leaves partitions with one replica less", id, s.decommissionCommand(id))
+	}
+	return text + s.decommissionCommand(id)
 }
 
 // successorAtAddress finds the live broker that now has the address of a dead broker.
@@ -140,7 +153,8 @@ func electionWaits(s *Snapshot) (out []Finding) {
 				Severity: Critical, Subject: BrokerSubject(b.ID), unhealthy: true, brokers: []int32{b.ID}, ownFix: true,
 				Evidence: fmt.Sprintf("the election in %s waits for broker %d, which may have records that no other has",
 					humanize.Count(b.Awaited, "partition"), b.ID),
-				Fix: "start it; if it is lost, " + s.decommissionCommand(b.ID) + " goes on without those records",
+				Fix: "start it; if it is lost, " + s.addBrokerFirst(b.ID) + s.decommissionCommand(b.ID) +
+					" goes on without those records",
 			})
 		}
 	}

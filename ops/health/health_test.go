@@ -42,6 +42,11 @@ func onBroker2(change func(*private.Node)) fault {
 	}
 }
 
+func deadBroker3(s *Snapshot) {
+	delete(s.Nodes, 3)
+	s.Brokers[2].State, s.Live = "fenced", s.Live[:2]
+}
+
 func dirFault(kind string) fault {
 	return onBroker2(func(n *private.Node) { n.DirProblems = []private.Dir{{Path: "/d", Kind: kind, Reason: "the cause"}} })
 }
@@ -78,6 +83,12 @@ var faults = []example{
 	{"broker-down", "broker 3 now has its address", true, func(s *Snapshot) {
 		delete(s.Nodes, 2)
 		s.Brokers[1].State, s.Brokers[1].Addr, s.Brokers[2].Addr = "fenced", "h:1", "h:1"
+	}},
+	{"broker-down", "--id 3, which keeps the replication factor", true, deadBroker3},
+	{"broker-down", "add a broker and run `kctl cluster decommission 3`. Without", true, deadBroker3},
+	{"election-waits", "add a broker to keep the replication factor; then `kctl", true, func(s *Snapshot) {
+		deadBroker3(s)
+		s.Brokers[2].Awaited = 1
 	}},
 	{"broker-silent", "warning broker 2", false, func(s *Snapshot) { s.Silent = map[int32]string{2: "timeout"} }},
 	{"broker-draining", "keeps it from leading", false, func(s *Snapshot) { s.Brokers[1].State = "draining" }},
@@ -172,6 +183,14 @@ var faults = []example{
 	{"single-replica", "one replica on 3 brokers", false, placed(1, all[:1], all[:1])},
 	{"too-few-brokers", "cluster's 3 brokers", false, placed(1, []int32{1, 2, 3, 4}, all)},
 	{"no-slack", "reassign t -r 3", false, placed(1, all[:2], all[:2])},
+	{"no-slack", "add a broker, then add a replica: `kctl partition reassign t -r 3", false, func(s *Snapshot) {
+		placed(1, all[:2], all[:2])(s)
+		s.Live = s.Live[:2]
+	}},
+	{"no-slack", "min.insync.replicas=1` puts acknowledged records at risk", false, func(s *Snapshot) {
+		placed(1, all[:2], all[:2])(s)
+		s.Topics[0].MinISR = 3
+	}},
 	{"no-slack", "min.insync.replicas=2", false, func(s *Snapshot) { s.Topics[0].MinISR = 5 }},
 	{"unclean-elections", "warning t", false, func(s *Snapshot) {
 		s.Topics[0].Unclean, s.Topics[0].Internal = true, true

@@ -131,7 +131,7 @@ func (s *Snapshot) adviceIfBrokersLost(t Topic) string {
 	for _, id := range slices.Compact(down) {
 		commands = append(commands, s.decommissionCommand(id))
 	}
-	return "; if they are lost, " + strings.Join(commands, " and ")
+	return "; if they are lost, " + s.addBrokerFirst(down...) + strings.Join(commands, " and ")
 }
 
 // isRemoved reports whether a replica's broker is not registered, as after `remove --force`.
@@ -142,15 +142,39 @@ func (s *Snapshot) isRemoved(id int32) bool {
 // decommissionCommand returns the command that decommissions a broker which is down. The command
 // abandons replicas only if some are known to have no leader to copy from, or no broker to move to.
 func (s *Snapshot) decommissionCommand(id int32) string {
-	stranded := func(p Partition) bool {
-		spare := func(l Listener) bool { return !slices.Contains(p.Replicas, l.Broker) }
-		return slices.Contains(p.Replicas, id) && (p.Leader < 0 || len(p.Adding) == 0 && !slices.ContainsFunc(s.Live, spare))
-	}
-	if slices.ContainsFunc(s.Brokers, func(b private.Broker) bool { return b.ID == id && b.Awaited > 0 }) ||
-		slices.ContainsFunc(s.Topics, func(t Topic) bool { return slices.ContainsFunc(t.Partitions, stranded) }) {
+	if s.lacksLeader(id) || s.lacksSpare(id) {
 		return fmt.Sprintf("`kctl cluster decommission %d --give-up`", id)
 	}
 	return fmt.Sprintf("`kctl cluster decommission %d`", id)
+}
+
+// addBrokerFirst returns the step that must come before a decommissionCommand so that no partition
+// ends with fewer replicas. It is empty if the live brokers can take them all.
+func (s *Snapshot) addBrokerFirst(ids ...int32) string {
+	if slices.ContainsFunc(ids, s.lacksSpare) {
+		return "add a broker to keep the replication factor; then "
+	}
+	return ""
+}
+
+// lacksLeader reports whether one of a broker's replicas has no leader to be copied from.
+func (s *Snapshot) lacksLeader(id int32) bool {
+	return slices.ContainsFunc(s.Brokers, func(b private.Broker) bool { return b.ID == id && b.Awaited > 0 }) ||
+		s.hasReplica(id, func(p Partition) bool { return p.Leader < 0 })
+}
+
+// lacksSpare reports whether one of a broker's replicas has no other broker to move to.
+func (s *Snapshot) lacksSpare(id int32) bool {
+	return s.hasReplica(id, func(p Partition) bool {
+		spare := func(l Listener) bool { return !slices.Contains(p.Replicas, l.Broker) }
+		return len(p.Adding) == 0 && !slices.ContainsFunc(s.Live, spare)
+	})
+}
+
+// hasReplica reports whether a broker has a replica of a partition that matches.
+func (s *Snapshot) hasReplica(id int32, matches func(Partition) bool) bool {
+	its := func(p Partition) bool { return slices.Contains(p.Replicas, id) && matches(p) }
+	return slices.ContainsFunc(s.Topics, func(t Topic) bool { return slices.ContainsFunc(t.Partitions, its) })
 }
 
 // The brokers may also count leaderless partitions as under-replicated and as below
@@ -257,7 +281,8 @@ func underReplicated(s *Snapshot) (out []Finding) {
 			f.Fix = "resolve the other findings about this broker; if there are none, it is still catching up or its " +
 				"log names the cause"
 		case s.isRemoved(id):
-			f.Fix = "the broker was removed; " + s.decommissionCommand(id) + " replaces its replicas"
+			f.Fix = "the broker was removed; " + s.addBrokerFirst(id) + s.decommissionCommand(id) +
+				" replaces its replicas"
 		default:
 			f.brokers = []int32{id}
 		}
@@ -274,16 +299,27 @@ func partitionSelector(t Topic, ids []int32) string {
 	return t.Name + ":" + humanize.IDs(ids)
 }
 
-// lowerMinISR returns the command that lowers min.insync.replicas so far that each of the given
-// partitions can lose a replica, if it has at least two.
-func lowerMinISR(t Topic, ids []int32) string {
+// adviceForSlack says how each of the given partitions, which have at least two replicas, can come
+// to survive the loss of one. It offers min.insync.replicas=1 only as the last way.
+func (s *Snapshot) adviceForSlack(t Topic, ids []int32) string {
 	least := t.MinISR
 	for _, p := range t.Partitions {
 		if _, listed := slices.BinarySearch(ids, p.Index); listed {
 			least = min(least, len(p.Replicas))
 		}
 	}
-	return commandOn("kctl config set topic %s min.insync.replicas=%d", t.Name, max(1, least-1))
+	lower := commandOn("kctl config set topic %s min.insync.replicas=%d", t.Name, least-1)
+	grow := commandOn("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), safeCopies)
+	risk := ". The alternative `" + lower + "` puts acknowledged records at risk, because they may be on one disk only"
+	switch {
+	case least >= safeCopies:
+		return lower
+	case t.MinISR >= safeCopies:
+		return "give each partition three replicas, on new brokers if necessary, and set min.insync.replicas=2" + risk
+	case len(s.Live)-s.Count("draining") < safeCopies:
+		return "start or add a broker, then add a replica: `" + grow + "`" + risk
+	}
+	return grow
 }
 
 // singleReplica reports topics with a single replica. A draining broker gets no new replicas, so it
@@ -319,15 +355,11 @@ func tooFewBrokers(s *Snapshot) []Finding {
 func minISRAtReplicaCount(s *Snapshot) []Finding {
 	bad := func(t Topic, p Partition) bool { return len(p.Replicas) > 1 && t.MinISR >= len(p.Replicas) }
 	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
-		f := Finding{
-			Severity: Warning, Fix: lowerMinISR(t, ids),
+		return Finding{
+			Severity: Warning, Fix: s.adviceForSlack(t, ids),
 			Evidence: fmt.Sprintf("min.insync.replicas=%d needs every replica: losing one broker stops acks=all",
 				t.MinISR),
 		}
-		if t.MinISR < safeCopies && len(s.Live)-s.Count("draining") >= safeCopies { // that is the safer way
-			f.Fix = commandOn("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), safeCopies)
-		}
-		return f
 	})
 	return out
 }

@@ -41,7 +41,7 @@ func TestSettingsAndReplicasOfTopics(t *testing.T) {
 	s.Broker(3).Stop()
 	s.await("kafka-cluster unregister --id 3 --bootstrap-server "+s.Broker(1).Addr, "")
 	s.FollowAdvice("too-few-brokers")
-	s.FollowAdvice("no-slack")
+	s.FollowAdvice("no-slack", "config set")
 	s.awaitSound()
 	for _, topic := range []string{"-a.b", "-single"} {
 		s.write(topic, "b")

@@ -70,7 +70,7 @@ func (s mirrorSite) followToTheEnd() {
 			clean = false
 			s.t.Logf("%+v", f)
 			if f.ID == "single-replica" || f.ID == "no-slack" {
-				s.MustShell(f.Commands()[0])
+				s.MustShell(f.Commands()[len(f.Commands())-1]) // the last one needs no new broker
 			}
 		}
 		return clean

@@ -87,7 +87,8 @@ func strandedError(id int32, prefix string, p private.Progress) error {
 		Status: exit.Precondition,
 		Text: fmt.Sprintf("%sbroker %d stays in the cluster with %s that cannot move",
 			prefix, id, humanize.Count(p.Stuck, "replica")),
-		Advice: fmt.Sprintf("start it if it can return; otherwise `kctl cluster decommission %d --give-up`", id),
+		Advice: fmt.Sprintf("start it if it can return, or add a broker if no other can take its replicas; "+
+			"otherwise `kctl cluster decommission %d --give-up`", id),
 	}
 }
 
