@@ -117,7 +117,9 @@ func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 	for _, addr := range l.Seeds {
 		conn, err := (&tls.Dialer{Config: dial.ForBroker(config, addr)}).DialContext(ctx, "tcp", addr)
 		if errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(x509.CertificateInvalidError)) {
-			return nil, &exit.Error{Status: Critical, Text: "CRITICAL: " + addr, Err: err, Advice: l.SecurityAdvice(err)}
+			return nil, &exit.Error{
+				Status: Critical, Text: "CRITICAL: " + addr, Err: err, Advice: l.SecurityAdvice(err), Verdict: true,
+			}
 		}
 		if err != nil {
 			return nil, AsUnknown(exit.About("no TLS handshake with "+addr, err))

@@ -67,10 +67,10 @@ func checkHealthCommand(s *ui.Session) *cli.Command {
 			addr, secure := config.CutHTTPScheme(cmp.Or(c.String("http-addr"), s.Getenv("KARST_HTTP_ADDR"), "127.0.0.1:9644"))
 			reasons, err := probeReadiness(ctx, dialableAddr(addr), secure || roots != nil, roots)
 			if err != nil {
-				return &exit.Error{Status: Critical, Text: "CRITICAL: no answer", Err: err}
+				return &exit.Error{Status: Critical, Text: "CRITICAL: no answer", Err: err, Verdict: true}
 			}
 			if len(reasons) > 0 {
-				return &exit.Error{Status: Critical, Text: "CRITICAL: " + strings.Join(reasons, "; ")}
+				return r.report(s, Critical, strings.Join(reasons, "; "))
 			}
 			return r.report(s, exit.OK, "takes clients")
 		}),
@@ -167,7 +167,7 @@ func action(s *ui.Session, check func(*ui.Session, *cli.Context, *result) error)
 func (r *result) report(s *ui.Session, status int, text string) error {
 	r.message = statusNames[status] + ": " + text
 	if status != exit.OK {
-		return &exit.Error{Status: status, Text: r.message}
+		return &exit.Error{Status: status, Text: r.message, Verdict: true}
 	}
 	_, err := fmt.Fprintln(s.Out, ui.Printable(r.message))
 	return err

@@ -6,6 +6,9 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestCheckHealthSaysWhatTheBrokerSays(t *testing.T) {
@@ -46,5 +49,21 @@ func TestCheckHealthFindsTLS(t *testing.T) {
 	}
 	if _, err := probeReadiness(t.Context(), addr, true, x509.NewCertPool()); err == nil {
 		t.Error("a certificate of another CA is accepted")
+	}
+}
+
+func TestFailedCheckIsNoUsageError(t *testing.T) {
+	for _, body := range []string{`{"ready":false}`, "no JSON"} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = w.Write([]byte(body))
+		}))
+		_, stderr, status := testkit.Tree(Command).Run(t, nil, "check health --http-addr "+server.URL)
+		server.Close()
+		if status != Critical || !strings.Contains(stderr, "CRITICAL") || strings.Contains(stderr, "--help") {
+			t.Errorf("%s: status %d, %s", body, status, stderr)
+		}
+	}
+	if _, advice := exit.Classify(new(result).report(nil, Critical, "it lags")); advice != "" {
+		t.Errorf("the advice for a critical figure is %q", advice)
 	}
 }

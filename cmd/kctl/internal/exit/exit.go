@@ -36,6 +36,8 @@ type Error struct {
 	Text   string
 	Advice string
 	Err    error
+	// Verdict marks the result of `kctl check`, whose status 2 means critical, and not Usage.
+	Verdict bool
 }
 
 func (f *Error) Error() string {
@@ -67,7 +69,8 @@ func Classify(err error) (status int, advice string) {
 	if advice == "" {
 		advice = a
 	}
-	if status == Usage && advice == "" {
+	f, ok := errors.AsType[*Error](err)
+	if status == Usage && advice == "" && (!ok || !f.Verdict) {
 		advice = "add --help for the flags and examples"
 	}
 	return status, advice
