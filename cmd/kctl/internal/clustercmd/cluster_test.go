@@ -1,9 +1,11 @@
 package clustercmd
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -11,6 +13,19 @@ func TestRefusalIsKnownByCodeOrByText(t *testing.T) {
 	for _, f := range []private.Failure{{Code: 42, Reason: "other words"}, {Code: -1, Reason: "broker 3 still has 2 replicas"}} {
 		if status, _ := exit.Classify(refusalError(nil, f)); status != exit.Precondition {
 			t.Errorf("%+v: status %d", f, status)
+		}
+	}
+}
+
+func TestDrainingBrokersAreNotCalledMissing(t *testing.T) {
+	sn := health.Cluster{Nodes: map[int32]private.Node{1: {}, 2: {}}}
+	sn.Brokers = []private.Broker{{ID: 1, State: "draining"}, {ID: 2, State: "draining"}}
+	for least, missing := range map[int]bool{1: false, 2: false, 3: true} {
+		reasons := healthReasons(sn, least)
+		f := reasons[len(reasons)-1]
+		if !strings.Contains(f.Evidence, "2 draining") || !strings.Contains(f.Fix, "drain 1 --undo") ||
+			strings.Contains(f.Fix, "missing") != missing {
+			t.Errorf("--brokers %d: %s; %s", least, f.Evidence, f.Fix)
 		}
 	}
 }

@@ -34,7 +34,7 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 			"kctl cluster health --brokers 3 --wait"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.BoolFlag{Name: "wait", Usage: "wait until the cluster is healthy"},
-			&cli.IntFlag{Name: "brokers", Usage: "`N` brokers at least must be alive", Value: 1},
+			&cli.IntFlag{Name: "brokers", Usage: "`N` brokers at least must be alive and not draining", Value: 1},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Narrated(s, verdictColumns(), checkHealth),
 	})
@@ -118,15 +118,25 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 }
 
 func healthReasons(sn health.Cluster, least int) []health.Finding {
-	reasons := health.Reasons(sn)
-	if alive := sn.Count("alive"); alive < least {
-		reasons = append(reasons, health.Finding{
-			ID: "brokers", Severity: health.Critical, Subject: "the cluster",
-			Evidence: fmt.Sprintf("%d of %d are alive", alive, least),
-			Fix:      "start the missing brokers; `kctl cluster members` lists those that have joined",
-		})
+	reasons, alive, draining := health.Reasons(sn), sn.Count("alive"), sn.Count("draining")
+	if alive >= least {
+		return reasons
 	}
-	return reasons
+	evidence := fmt.Sprintf("%d of %d are alive", alive, least)
+	var fixes []string
+	members := sn.Members()
+	if i := slices.IndexFunc(members, func(m health.Member) bool { return m.State == "draining" }); i >= 0 {
+		evidence = fmt.Sprintf("it has %d alive and %d draining, and needs %s alive and not draining",
+			alive, draining, humanize.Count(least, "broker"))
+		fixes = append(fixes, fmt.Sprintf("end a drain, for example with `kctl broker drain %d --undo`", members[i].ID))
+	}
+	if alive+draining < least {
+		fixes = append(fixes, "start the missing brokers; `kctl cluster members` lists those that have joined")
+	}
+	return append(reasons, health.Finding{
+		ID: "brokers", Severity: health.Critical, Subject: "the cluster",
+		Evidence: evidence, Fix: strings.Join(fixes, "; "),
+	})
 }
 
 // withOtherFindings returns the warnings and critical findings of `kctl doctor`, plus the findings
