@@ -78,7 +78,8 @@ func (s *Snapshot) adviceForDeadBroker(id int32) string {
 		"which keeps the replication factor; if it stays away, ", id)
 	switch {
 	case s.lacksLeader(id):
-		return text + s.addBrokerFirst(id) + s.decommissionCommand(id) + " goes on without the records that only it has"
+		return text + s.addBrokerFirst(id) + s.decommissionCommand(id) + " removes it. " +
+			"Unless it returns with its disk, the records that only it has are lost"
 	case s.lacksSpare(id):
 		return text + fmt.Sprintf("add a broker and run `kctl cluster decommission %d`. "+
 			"Without a new broker, %s leaves partitions with one replica less", id, s.decommissionCommand(id))
