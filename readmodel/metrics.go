@@ -92,11 +92,11 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	if !stale || leaderless > 0 {
 		gauge(leaderlessDesc, float64(leaderless))
 	}
-	for _, b := range im.Brokers() {
-		states[joinBroker(b, nil).State]++
-	}
-	for state, n := range states {
-		if !stale {
+	if !stale {
+		for _, b := range im.Brokers() {
+			states[joinBroker(b, nil).State]++
+		}
+		for state, n := range states {
 			gauge(brokersDesc, n, state)
 		}
 	}
