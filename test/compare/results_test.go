@@ -85,7 +85,8 @@ func (r result) regressed() bool {
 // resultsTable has a column for the earlier binary if that has a name.
 func resultsTable(results []result, ours, rival, earlier string) string {
 	lines := [][]string{{
-		"workload", "figure", ours, rival, "median of per-round ratios", "range", "goal", "Karst " + earlier,
+		"workload", "figure", ours, rival, "median of per-round ratios", "range",
+		"goal (a ratio, unless it has a unit)", "Karst " + earlier,
 	}}
 	for i, r := range results {
 		low, mid, high := spreadOf(perRound(r.ours, r.rival))
