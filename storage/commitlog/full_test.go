@@ -166,3 +166,30 @@ func (f *fullDisk) live(crash bool) {
 		f.l.Abandon()
 	}
 }
+
+// The scheduler repeats the syncs of logs that count as unsynced. An idle log has no append that
+// would make it so, and its failure would be reported for ever.
+func TestFailedSyncOfAnIdleLogIsDueAgain(t *testing.T) {
+	disk := fixture.NewDisk(1)
+	l := openTest(t, disk)
+	mustAppend(t, l, fixture.Spec{})
+	if err := l.Sync(); err != nil {
+		t.Fatal(err)
+	}
+	l.writer.mu.Lock()
+	err := l.writer.rollLocked(l.End(), fixture.T0)
+	l.writer.mu.epochsDirty = true // as after retention has deleted an epoch's records
+	l.writer.mu.Unlock()
+	if err != nil {
+		t.Fatal(err)
+	}
+	total, free, _ := disk.Space("/")
+	disk.SetCapacity(total - free)
+	if err := l.Sync(); err == nil || l.OldestUnsynced().IsZero() {
+		t.Fatalf("after the sync with the error %v, the log is unsynced since %v", err, l.OldestUnsynced())
+	}
+	disk.SetCapacity(total)
+	if err := l.Sync(); err != nil || !l.OldestUnsynced().IsZero() {
+		t.Errorf("after the next sync with the error %v, the log is unsynced since %v", err, l.OldestUnsynced())
+	}
+}

@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"sync/atomic"
 
 	"github.com/karstlog/karst/storage/files"
@@ -107,10 +108,16 @@ func (sy *syncer) syncFailed(since int64, err error) error {
 	return sy.health.fail(err)
 }
 
-// markUnsyncedAgain marks the appends as unsynced again and returns err.
+// markUnsyncedAgain calls keepUnsynced and returns err.
 func (sy *syncer) markUnsyncedAgain(since int64, err error) error {
-	sy.writer.unsyncedSince.CompareAndSwap(0, since)
+	sy.keepUnsynced(since)
 	return err
+}
+
+// keepUnsynced marks the log as unsynced after a sync that did not finish. It does so even if that
+// sync covered no append, as after a roll of an idle log: only an unsynced log gets another sync.
+func (sy *syncer) keepUnsynced(since int64) {
+	sy.writer.unsyncedSince.CompareAndSwap(0, cmp.Or(since, max(1, sy.o.Wall().UnixNano())))
 }
 
 // syncSegments makes the segments from the recovery point on durable, the oldest first.

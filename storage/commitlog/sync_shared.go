@@ -82,7 +82,7 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 
 // postpone leaves the log's unsynced appends, which p was to cover, to the next sync.
 func (sy *syncer) postpone(p *SharedSync) {
-	sy.writer.unsyncedSince.CompareAndSwap(0, p.since)
+	sy.keepUnsynced(p.since)
 	if p.epochs {
 		sy.writer.mu.Lock()
 		sy.writer.mu.epochsDirty = true
