@@ -165,68 +165,6 @@ func (m *Member) recordProcessExit(id metadata.BrokerID, incarnation uuid.UUID) 
 	m.o.Quorum.ReportDead(id)
 }
 
-// runMembership keeps this broker registered: if it finds itself fenced, it registers again. It
-// also updates the set of peers to stay connected to. It ends with *ReplacedError when another
-// process has registered with this broker's id.
-func (m *Member) runMembership(ctx context.Context) error {
-	sub := m.o.Quorum.Subscribe()
-	defer sub.Close()
-	for {
-		im, d, err := sub.Next(ctx)
-		if err != nil {
-			return nil //nolint:nilerr // ctx has ended, which is no failure
-		}
-		if len(d.Brokers) == 0 {
-			continue
-		}
-		m.liveness.noteFenced(im.Brokers(), m.o.Mono())
-		m.o.Peers.Keep(m.otherBrokers(im))
-		if err := m.stayRegistered(ctx); err != nil {
-			return err
-		}
-	}
-}
-
-func (m *Member) otherBrokers(im *metadata.Image) []metadata.BrokerID {
-	var ids []metadata.BrokerID
-	for _, b := range im.Brokers() {
-		if b.ID != m.o.BrokerID && b.ClusterAddr != "" {
-			ids = append(ids, b.ID)
-		}
-	}
-	return ids
-}
-
-// stayRegistered registers this broker again for as long as it is fenced and is not shutting down.
-func (m *Member) stayRegistered(ctx context.Context) error {
-	backoff := tick.Backoff{First: retryPause, Max: time.Second}
-	for n := 0; ; n++ {
-		m.mu.Lock()
-		last, leaving := m.mu.registered, m.mu.leaving
-		m.mu.Unlock()
-		me, ok := m.Image().Broker(m.o.BrokerID)
-		switch {
-		case last == nil || leaving:
-			return nil
-		case ok && me.Incarnation != last.Broker.Incarnation:
-			return &ReplacedError{m.o.BrokerID}
-		case !ok || !me.Fenced:
-			return nil
-		}
-		m.o.Logger.Warn("this broker was fenced and registers again", "broker", m.o.BrokerID)
-		again := *last
-		again.Starts = nil // the process has not restarted, so its logs cannot have lost records
-		err := m.log.propose(ctx, []metadata.Command{again})[0]
-		if err == nil || ctx.Err() != nil {
-			return nil
-		}
-		m.o.Logger.Debug("not registered", "err", err)
-		if !tick.Sleep(ctx.Done(), backoff.Pause(n)) {
-			return nil
-		}
-	}
-}
-
 func (m *Member) awaitMetadataDivergence(ctx context.Context) error {
 	select {
 	case err := <-m.diverged:

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"time"
 
-	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/config"
@@ -21,14 +20,8 @@ const (
 	maxRaises = 50
 	// shrinkGrace is how long internal topics get no more replicas after a replica was removed.
 	shrinkGrace = 10 * time.Second
-	// voterGrace is how long a voter may be dead before another broker replaces it as a voter.
-	voterGrace = time.Minute
-	// caughtUp is how many entries a server may be behind and still become a voter.
-	caughtUp = 1000
 	// warnInterval is the minimum time between repeated warnings.
 	warnInterval = time.Minute
-	// maxVoterSteps bounds the voter changes in one round of maintenance.
-	maxVoterSteps = 8
 )
 
 // runMaintenance does the background work: preferred leaders, replicas of internal topics, voters,
@@ -145,76 +138,6 @@ func (t *controllerTerm) addTopicReplicas(ctx context.Context, topic string, fac
 		t.raisedAt = 0
 		t.proposeInTerm(ctx, []metadata.Command{cmd})
 	}
-}
-
-// removeQueuedServers removes the Raft servers of the brokers that are queued for removal from the
-// quorum.
-func (t *controllerTerm) removeQueuedServers(ctx context.Context) {
-	ids := t.expelled.take()
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	for _, id := range ids {
-		servers, index := t.quorum.Servers()
-		for _, s := range servers {
-			if s.Broker != id || s.ID == t.quorum.ServerID() {
-				continue
-			}
-			if err := t.quorum.Remove(ctx, s.ID, index); err != nil {
-				t.logger.Warn("server not taken out of the quorum", "server", s.ID, "err", err)
-			} else {
-				t.logger.Info("server taken out of the quorum", "server", s.ID)
-			}
-			break // further servers are removed when their removal is requested again
-		}
-	}
-}
-
-// adjustVoters adjusts the set of voters. It makes the single changes without a pause, because an
-// intermediate state, such as an even number of voters, is worse than the initial and the final
-// state.
-func (t *controllerTerm) adjustVoters(ctx context.Context, now time.Time) {
-	for range maxVoterSteps {
-		if !t.changeOneVoter(ctx, now) {
-			return
-		}
-	}
-}
-
-func (t *controllerTerm) changeOneVoter(ctx context.Context, now time.Time) (done bool) {
-	servers, index := t.quorum.Servers()
-	list := make([]controller.Server, len(servers))
-	for i, s := range servers {
-		p := t.liveness.progress(s.Broker)
-		list[i] = controller.Server{
-			ID: s.ID, Broker: s.Broker, Voter: s.Suffrage == quorum.Voter,
-			CaughtUp: now.Sub(p.at) < time.Second && p.index+caughtUp >= t.quorum.Image().Index(),
-		}
-	}
-	step, ok := t.log.view().NextVoterStep(list, t.quorum.ServerID(), func(id metadata.BrokerID) bool {
-		since, away := t.fencedSince[id]
-		return away && now.Sub(since) >= voterGrace
-	})
-	if !ok {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	var err error
-	switch step.Action {
-	case controller.Promote:
-		err = t.quorum.AddVoter(ctx, step.Server, index)
-	case controller.Demote:
-		err = t.quorum.Demote(ctx, step.Server, index)
-	case controller.Expel:
-		err = t.quorum.Remove(ctx, step.Server, index)
-	}
-	t.reportOutcome("the voters of the metadata log", err)
-	if err != nil {
-		t.logger.Warn("quorum not changed", "server", step.Server, "action", step.Action.String(), "err", err)
-		return false
-	}
-	t.logger.Info("quorum changed", "server", step.Server, "action", step.Action.String())
-	return true
 }
 
 // reportMetadataLag exports the largest lag in the metadata log and warns if it is high. A broker that falls behind the retained

@@ -88,6 +88,8 @@ var features = []feature{
 	recordedFeature(OriginsLevel, "a mirror that records its origins", MirrorOrigins),
 	// Brokers of level 3 cannot decode Restore.Lost.
 	recordedFeature(RestoreLossLevel, "a restore that goes past a lost object", RestoreLosses),
+	// Brokers of level 4 do not know this setting.
+	clusterDefaultFeature(ZonesLevel, AvoidImpaired),
 }
 
 // recordedFeature returns a feature whose first use is recorded in the image, and which counts as
@@ -120,6 +122,13 @@ func clusterDefaultFeature(level Level, option string) feature {
 		},
 	}
 }
+
+// ZonesLevel is the cluster level from which voters follow racks, and brokers can be impaired for
+// other causes than a full or stalled disk. A controller of a lower level would undo both.
+const ZonesLevel Level = 5
+
+// AvoidImpaired is the setting that lets the cluster work round impaired brokers and bad links.
+const AvoidImpaired = "karst.impaired.avoid.enable"
 
 // TokenGroupsLevel is the cluster level from which all brokers know the groups of a login. They
 // have no row in features, because nothing about them is stored.
