@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -98,6 +99,10 @@ func AlterConfigs(ctx context.Context, c Client, changes []Alteration, o AlterOp
 			nameHint(fault.Kafka(r.ErrorCode, r.ErrorMessage), res.Scope(), slices.Sorted(maps.Keys(wanted[res]))))
 	})
 	done := slices.DeleteFunc(slices.Clone(changes), func(a Alteration) bool { return failed[a.Resource] })
+	if slices.ContainsFunc(done, func(a Alteration) bool { return a.Key == metadata.AvoidImpaired && a.To != nil }) {
+		c.Warn("no broker can go back to a release below cluster level %d while %s is set, to either value",
+			metadata.ZonesLevel, metadata.AvoidImpaired)
+	}
 	if o.Dry || o.NoWait {
 		return done, err
 	}

@@ -130,9 +130,10 @@ func Make(in Input) (Plan, error) {
 // EndsWayBack names the consequence of metadata.RestoreLosses.
 const EndsWayBack = "If the restore goes past a lost object, the cluster cannot go back to a release of level 3."
 
-// HasWayBack reports whether the cluster still has the way back that EndsWayBack speaks of.
+// HasWayBack reports whether the cluster still has the way back that EndsWayBack speaks of. A
+// setting of a higher level does not end it, because it can be deleted.
 func HasWayBack(im *metadata.Image) bool {
-	return len(im.FeaturesAbove(metadata.RestoreLossLevel-1)) == 0
+	return !im.Security().InUse(metadata.MirrorOrigins) && !im.Security().InUse(metadata.RestoreLosses)
 }
 
 // Names returns the names of the backups and the URL of their store, as the metadata records them
