@@ -111,16 +111,16 @@ func (k kubernetes) followPage() {
 // the old image and the old defaults; then the page's commands follow.
 func (k kubernetes) upgradeFromRelease() {
 	run(k.t, "bash", "-c",
-		`set -o pipefail; git -C .. archive --prefix=released/ eb398c0c:packaging/chart | tar -xC "$0"`, k.dir)
+		`set -o pipefail; git -C .. archive --prefix=released/ c31f508b:packaging/chart | tar -xC "$0"`, k.dir)
 	k.sh("helm install karst ./released --set image.tag=released,image.repository=" + repository + " --wait")
 	k.healthy(3)
-	contains(k.t, k.sh("kubectl exec karst-0 -- /kctl cluster status"), "cluster level 3")
-	k.hasRacks("", "", "")
+	contains(k.t, k.sh("kubectl exec karst-0 -- /kctl cluster status"), "cluster level 4")
+	k.hasRacks("east", "east", "east")
 	l := k.startLoad()
 	k.sh("helm upgrade karst packaging/chart --reuse-values; kubectl rollout status statefulset/karst")
 	all := sections(k.t)
 	k.typed(all[slices.IndexFunc(all, func(s section) bool { return s.heading == "Upgrade" })].blocks...)
-	k.await("kubectl exec karst-0 -- /kctl cluster status | grep 'cluster level 4'")
+	k.await("kubectl exec karst-0 -- /kctl cluster status | grep 'cluster level 5'")
 	k.hasRacks("east", "east", "east")
 	k.prints("kubectl get events --field-selector reason=FailedPreStopHook -o name", "")
 	l.verify()

@@ -161,7 +161,7 @@ func (w *world) cutOver() bool {
 	w.explain(switching)
 	w.stopApps()
 	args := []string{"mirror", "cutover", w.live.name, "--timeout", "20s"}
-	if strings.Contains(w.run(nil, "mirror", "cutover", "--help").out, "--yes") { // the last release never asks
+	if strings.Contains(w.run(nil, "mirror", "cutover", "--help").out, "--yes") { // 0.3.0 never asks
 		args = append(args, "--yes")
 	}
 	w.tell("%s: kctl %s", w.other.name, strings.Join(args, " "))

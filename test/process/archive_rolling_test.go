@@ -10,7 +10,10 @@ import (
 
 func TestStoreOfTheReleaseIsContinuedAndRestoredInARollingUpgrade(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.ReleasedAt(t, 3)
+	proc.EachReleaseFrom(t, 3, continueAndRestoreStore)
+}
+
+func continueAndRestoreStore(t *testing.T, released string, level int) {
 	settings := []string{
 		"karst.store=file://" + t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0",
 		"remote.log.manager.task.interval.ms=50", "log.retention.check.interval.ms=100",
@@ -36,8 +39,8 @@ func TestStoreOfTheReleaseIsContinuedAndRestoredInARollingUpgrade(t *testing.T) 
 	succeeds(s, "backup create")
 
 	next := site(1, proc.Binary(t))
-	if said := succeeds(next, "backup restore --take-over --dry-run"); !strings.Contains(said, "no signs of life") {
-		t.Errorf("the plan does not warn that the release may still run: %s", said)
+	if level == 3 { // it writes no heartbeat into the store, so the plan warns that it may still run
+		demandText(t, succeeds(next, "backup restore --take-over --dry-run"), "no signs of life")
 	}
 
 	values := "a"

@@ -10,10 +10,11 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// A release would miss the records that only the journal has synced, so it refuses the directory.
-// It opens it after the repair that the manual names, after a clean stop, and with the journal off.
+// A release below level 4 would miss the records that only the journal has synced, so it refuses
+// the directory. It opens it after the repair that the manual names, after a clean stop, and with
+// the journal off. Later releases replay the journal.
 func TestReleasesRefuseAJournal(t *testing.T) {
-	proc.EachRelease(t, func(t *testing.T, old string) {
+	proc.EachReleaseFrom(t, 1, func(t *testing.T, old string, level int) {
 		const partitions = 100
 		current, b := proc.Binary(t), proc.New(t, proc.Options{Binary: old})
 		b.Start()
@@ -50,7 +51,11 @@ func TestReleasesRefuseAJournal(t *testing.T) {
 
 		write(true)
 		b.Kill()
-		if said := b.Refuse(); !strings.Contains(said, "karst.cleanshutdown: is a directory") {
+		if level >= 4 {
+			releaseReadsAll()
+			write(true)
+			b.Kill()
+		} else if said := b.Refuse(); !strings.Contains(said, "karst.cleanshutdown: is a directory") {
 			t.Fatalf("the release says: %s", said)
 		}
 		out, err := exec.Command(current, "storage", "repair", b.Data).CombinedOutput()

@@ -45,7 +45,7 @@ func foreignSchema(id int32) *kgo.Record {
 
 func TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	proc.EachRelease(t, func(t *testing.T, released string) {
+	proc.EachReleaseFrom(t, 1, func(t *testing.T, released string, level int) {
 		s := mirrorSite{t: t, Cluster: proc.NewClusterOf(t, 3, func(int) proc.Options {
 			return proc.Options{Binary: released}
 		})}
@@ -54,14 +54,18 @@ func TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack(t *testing.T) {
 			b.SetBinary(binary)
 			s.whole()
 		}
-		hasProxy, proxy := released == proc.ReleasedAt(t, 3), proc.FreeAddrs(t)[0]
+		hasProxy, proxy := level >= 3, proc.FreeAddrs(t)[0]
 		if hasProxy {
 			s.Broker(1).AddSettings("karst.rest.addr=" + proxy)
 		}
 		s.whole()
+		key := normalKey
+		if level == 3 {
+			key = spelledKey
+		}
 		if hasProxy {
 			s.topic("own", 1)
-			demandKeyOfProxy(s, proxy, spelledKey)
+			demandKeyOfProxy(s, proxy, key)
 		}
 		s.topic("_schemas", 1, "cleanup.policy=compact")
 		var last atomic.Int32
@@ -84,7 +88,7 @@ func TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack(t *testing.T) {
 		first := s.Broker(1)
 		restart(first, proc.Binary(t))
 		restart(s.Broker(2), proc.Binary(t))
-		if released == proc.ReleasedAt(t, 3) { // the registry's level
+		if level >= 3 { // the registry's level
 			awaitRegistry(t, first, http.StatusOK, "GET", "/subjects", "")
 		} else {
 			demandText(t, awaitRegistry(t, first, http.StatusServiceUnavailable, "GET", "/subjects", ""), "broker 3")
@@ -106,6 +110,9 @@ func TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack(t *testing.T) {
 			demandText(t, all, fmt.Sprintf(`{\"const\":%d}`, id))
 		}
 		if hasProxy {
+			demandKeyOfProxy(s, proxy, key)
+		}
+		if level == 3 {
 			demandText(t, awaitRegistry(t, first, http.StatusOK, "POST", "/subjects/own/versions", body),
 				"is not enforced while karst.json.confluent is false")
 			demandJSONWaitsForTheSetting(s, proxy, own)
@@ -124,7 +131,7 @@ func TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack(t *testing.T) {
 	})
 }
 
-const spelledKey = `"a\/b"`
+const spelledKey, normalKey = `"a\/b"`, `"a/b"`
 
 func demandKeyOfProxy(s mirrorSite, proxy, want string) {
 	s.t.Helper()
@@ -147,7 +154,7 @@ func demandJSONWaitsForTheSetting(s mirrorSite, proxy string, id int32) {
 	s.FollowAdvice("setting-outdated")
 	s.MustKctl("config", "set", "broker", "default", "karst.json.confluent=true")
 	s.MustShell("{ " + produce + " 2>&1 || true; } | grep 'does not match the pattern'")
-	demandKeyOfProxy(s, proxy, `"a/b"`)
+	demandKeyOfProxy(s, proxy, normalKey)
 	s.MustKctl("config", "unset", "broker", "default", "karst.json.confluent")
 }
 

@@ -95,10 +95,10 @@ func (u *upgrade) end() {
 // release has the next test.
 func TestRollingUpgradeAndBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	proc.EachReleaseIn(t, 2, 3, upgradeAndGoBack)
+	proc.EachReleaseFrom(t, 2, upgradeAndGoBack)
 }
 
-func upgradeAndGoBack(t *testing.T, old string) {
+func upgradeAndGoBack(t *testing.T, old string, _ int) {
 	t.Parallel()
 	u, current := beginUpgrade(t, old), proc.Binary(t)
 	for id := 1; id <= 3; id++ {
@@ -137,14 +137,14 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	status("cluster level 1")
 
 	restart(1, current)
-	status("cluster level 1; level 4 is held back by broker 2 (older release), broker 3 (older release)")
+	status("cluster level 1; level 5 is held back by broker 2 (older release), broker 3 (older release)")
 	refused("needs cluster level 2, and the cluster is at level 1: start broker 2 and broker 3 with")
 	restart(2, current)
 	c.Broker(3).Stop()
-	status("cluster level 1; level 4 is held back by broker 3 (dead)")
+	status("cluster level 1; level 5 is held back by broker 3 (dead)")
 	refused("start broker 3 with")
 	restart(3, current)
-	status("cluster level 4")
+	status("cluster level 5")
 	u.ledger.check()
 	u.removeTombstones()
 	for _, name := range levelTwoSettings {
@@ -156,7 +156,7 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	joiner.Launch()
 	joiner.Await("learn why it is refused", func() bool {
 		_, why := joiner.Ready()
-		return strings.Contains(why, "the cluster is at level 4 and the joining broker supports only level 1")
+		return strings.Contains(why, "the cluster is at level 5 and the joining broker supports only level 1")
 	})
 	joiner.Kill()
 
@@ -174,11 +174,34 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	back.Kill()
 	c.MustKctl(append([]string{"config", "unset", "broker", "default"}, levelTwoSettings...)...)
 	restart(3, old)
-	status("cluster level 1; level 4 is held back by broker 3 (older release)")
+	status("cluster level 1; level 5 is held back by broker 3 (older release)")
 	restart(2, old)
 	restart(1, old)
 	status("cluster level 1")
 	u.end()
+}
+
+func TestTheSettingForImpairedBrokersBarsAReleaseWhileItIsSet(t *testing.T) {
+	testkit.SlowParallel(t)
+	const setting = "karst.impaired.avoid.enable"
+	old, c := proc.ReleasedAt(t, 4), proc.NewCluster(t, 3)
+	c.Start()
+	c.AwaitHealth()
+	awaitKctl(t, c, "\ncluster level 5\n", "cluster", "status")
+	demandText(t, c.MustShell("kctl config set broker default "+setting+"=false 2>&1"), "no broker can go back")
+
+	back := c.Broker(3)
+	back.Stop()
+	back.SetBinary(old)
+	back.Launch()
+	testkit.Eventually(t, "the release is refused", func() bool {
+		return strings.Contains(c.Broker(1).Log()+c.Broker(2).Log(), "uses the cluster-wide setting "+setting)
+	})
+	back.Kill()
+	c.MustKctl("config", "unset", "broker", "default", setting)
+	back.Start()
+	c.AwaitHealth()
+	awaitKctl(t, c, "cluster level 4; level 5 is held back by broker 3", "cluster", "status")
 }
 
 // setDefault asks one broker to set a cluster default that it must refuse, and returns the reason.

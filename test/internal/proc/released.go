@@ -86,13 +86,13 @@ func LastRelease(t testing.TB) (version, path string) {
 
 // EachRelease runs a subtest with the kctl of each release.
 func EachRelease(t *testing.T, test func(t *testing.T, released string)) {
-	EachReleaseIn(t, 1, len(releases), test)
+	EachReleaseFrom(t, 1, func(t *testing.T, released string, _ int) { test(t, released) })
 }
 
-// EachReleaseIn is EachRelease for the releases with the cluster levels from first to last.
-func EachReleaseIn(t *testing.T, first, last int, test func(t *testing.T, released string)) {
-	for level := first; level <= last; level++ {
-		t.Run(releases[level-1].commit, func(t *testing.T) { test(t, ReleasedAt(t, level)) })
+// EachReleaseFrom is EachRelease from the cluster level first on. The test gets the level too.
+func EachReleaseFrom(t *testing.T, first int, test func(t *testing.T, released string, level int)) {
+	for level := first; level <= len(releases); level++ {
+		t.Run(releases[level-1].commit, func(t *testing.T) { test(t, ReleasedAt(t, level), level) })
 	}
 }
 
