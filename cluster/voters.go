@@ -5,13 +5,10 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 )
 
 const (
-	// voterGrace is how long a voter may be dead before another broker replaces it as a voter.
-	voterGrace = time.Minute
 	// caughtUp is how many entries a server may be behind and still become a voter.
 	caughtUp = 1000
 	// maxVoterSteps bounds the voter changes in one round of maintenance.
@@ -60,11 +57,15 @@ func (t *controllerTerm) changeOneVoter(ctx context.Context, now time.Time) (don
 			ID: s.ID, Broker: s.Broker, Voter: s.Suffrage == quorum.Voter,
 			CaughtUp: now.Sub(p.at) < time.Second && p.index+caughtUp >= t.quorum.Image().Index(),
 		}
+		if since, fenced := t.fencedSince[s.Broker]; fenced {
+			list[i].FencedFor = now.Sub(since)
+		} else if since, active := t.activeSince[s.Broker]; active {
+			list[i].ActiveFor = now.Sub(since)
+		} else {
+			list[i].Impaired = true
+		}
 	}
-	step, ok := t.log.view().NextVoterStep(list, t.quorum.ServerID(), func(id metadata.BrokerID) bool {
-		since, away := t.fencedSince[id]
-		return away && now.Sub(since) >= voterGrace
-	})
+	step, ok := t.log.view().NextVoterStep(list, t.quorum.ServerID(), t.member.Level())
 	if !ok {
 		return false
 	}

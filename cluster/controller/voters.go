@@ -1,7 +1,18 @@
 package controller
 
 import (
+	"slices"
+	"time"
+
 	"github.com/karstlog/karst/cluster/metadata"
+)
+
+const (
+	// VoterGrace is how long a voter may be fenced before another broker replaces it.
+	VoterGrace = time.Minute
+	// VoterProbation is how long a broker must be active before it takes the place of a live voter,
+	// unless the quorum needs it to outlive a rack.
+	VoterProbation = 30 * time.Second
 )
 
 // Server is a member of the Raft quorum, as its leader sees it.
@@ -10,6 +21,10 @@ type Server struct {
 	Broker   metadata.BrokerID
 	Voter    bool
 	CaughtUp bool // small lag and a recent heartbeat
+	// Impaired is set if the broker is not fenced, but cannot do its work.
+	Impaired bool
+	// FencedFor and ActiveFor say how long the broker has been in that state, if it is.
+	FencedFor, ActiveFor time.Duration
 }
 
 // VoterAction is one change of the quorum.
@@ -40,42 +55,64 @@ type VoterStep struct {
 	Server string
 }
 
-// NextVoterStep returns the next single change towards the number of voters that metadata.Voters asks for.
+// NextVoterStep returns the next single change towards WantedVoters. self is the leader, and is
+// never changed. Racks count from metadata.ZonesLevel on, since an older controller would undo the
+// result. Promotions come before demotions, and no demotion leaves the voters that answer without a
+// majority.
 //
-// A nonvoter is promoted once it has caught up. If that makes the number of voters even, another candidate must be ready or a dead
-// voter must be about to go. A dead voter is demoted once it is replaced. self is the leader and is never changed.
-//
-// A server whose broker is registered with another server id has lost its directory and is expelled. A nonvoter is spared unless
-// the registered server is in the quorum too: it may be the broker's new server, added just before it registers.
-func (v View) NextVoterStep(servers []Server, self string, dead func(metadata.BrokerID) bool) (VoterStep, bool) {
-	q := v.classifyServers(servers, dead)
-	want := metadata.Voters(q.members)
-	switch {
-	case len(q.replaced) > 0 && q.live > 0:
+// A server whose broker is registered with another server id has lost its directory and is
+// expelled. A nonvoter is spared unless the registered server is in the quorum too: it may be the
+// broker's new server, added just before it registers.
+func (v View) NextVoterStep(servers []Server, self string, level metadata.Level) (VoterStep, bool) {
+	q := v.classifyServers(servers, self, level)
+	if len(q.replaced) > 0 {
 		return VoterStep{Expel, q.replaced[0].ID}, true
-	case q.live < want && len(q.candidates) > 0 && q.mayPromote():
-		return VoterStep{Promote, q.candidates[0].ID}, true
-	case len(q.deadVoters) > 0 && q.live >= want:
-		return VoterStep{Demote, q.deadVoters[0].ID}, true
-	case q.live > want:
-		for i := len(q.liveVoters) - 1; i >= 0; i-- {
-			if s := q.liveVoters[i]; s.ID != self {
-				return VoterStep{Demote, s.ID}, true
-			}
+	}
+	wanted := q.wanted()
+	for _, s := range wanted {
+		if !s.Voter {
+			return VoterStep{Promote, s.ID}, true
+		}
+	}
+	for _, s := range slices.Backward(q.ranked) {
+		if s.Voter && !slices.Contains(wanted, s) {
+			return VoterStep{Demote, s.ID}, q.mayDemote(s, wanted)
 		}
 	}
 	return VoterStep{}, false
 }
 
-// serverCensus groups the servers by state.
-type serverCensus struct {
-	members                int // brokers that take part
-	live                   int
-	liveVoters, deadVoters []Server
-	candidates, replaced   []Server
+// standing orders the servers by their claim to a vote. Present voters come before others, so a
+// layout that is as good as any stays.
+type standing int
+
+const (
+	leadingVoter standing = iota
+	answeringVoter
+	silentVoter // for less than VoterGrace, as during a restart
+	steadyCandidate
+	newCandidate // active for less than VoterProbation
+	impairedCandidate
+	deadVoter
+)
+
+// rankedServer is a voter, or a nonvoter that could be promoted now.
+type rankedServer struct {
+	Server
+	rack     string
+	standing standing
 }
 
-func (v View) classifyServers(servers []Server, dead func(metadata.BrokerID) bool) serverCensus {
+func (s rankedServer) answers() bool { return s.standing <= answeringVoter }
+
+// serverCensus groups the servers by state.
+type serverCensus struct {
+	members  int            // brokers that take part
+	ranked   []rankedServer // by standing
+	replaced []Server
+}
+
+func (v View) classifyServers(servers []Server, self string, level metadata.Level) serverCensus {
 	var q serverCensus
 	members := map[metadata.BrokerID]bool{} // includes brokers that have joined but not registered yet
 	for _, b := range v.Image.Brokers() {
@@ -83,35 +120,79 @@ func (v View) classifyServers(servers []Server, dead func(metadata.BrokerID) boo
 			members[b.ID] = true
 		}
 	}
-	registered := map[metadata.BrokerID]bool{} // brokers whose own server is in the quorum
 	for _, s := range servers {
-		if b, known := v.Image.Broker(s.Broker); known && b.RaftServer == s.ID {
-			registered[s.Broker] = true
-		}
-	}
-	for _, s := range servers {
-		b, known := v.Image.Broker(s.Broker)
 		members[s.Broker] = true
-		gone := dead(s.Broker)
+		b, known := v.Image.Broker(s.Broker)
 		switch {
-		case known && b.RaftServer != "" && b.RaftServer != s.ID && (s.Voter || registered[s.Broker]):
-			q.replaced = append(q.replaced, s)
-		case known && b.RaftServer != "" && b.RaftServer != s.ID: // may be about to register
-		case s.Voter && gone:
-			q.deadVoters = append(q.deadVoters, s)
-		case s.Voter:
-			q.liveVoters = append(q.liveVoters, s)
-		case known && !gone && !b.Fenced && !b.Draining && s.CaughtUp:
-			q.candidates = append(q.candidates, s)
+		case known && b.RaftServer != "" && b.RaftServer != s.ID && s.ID != self:
+			if s.Voter || slices.ContainsFunc(servers, func(own Server) bool { return own.ID == b.RaftServer }) {
+				q.replaced = append(q.replaced, s)
+			}
+		case s.Voter || v.eligible(s.Broker) && s.CaughtUp:
+			r := rankedServer{Server: s, standing: standingOf(s, self, known && b.Fenced)}
+			if known && level >= metadata.ZonesLevel {
+				r.rack = b.Rack
+			}
+			q.ranked = append(q.ranked, r)
 		}
 	}
-	q.live, q.members = len(q.liveVoters), len(members)
+	slices.SortStableFunc(q.ranked, func(a, b rankedServer) int { return int(a.standing - b.standing) })
+	q.members = len(members)
 	return q
 }
 
-// mayPromote reports whether a nonvoter may become a voter. A promotion is not allowed if it would
-// leave the quorum with an even number of voters.
-func (q *serverCensus) mayPromote() bool {
-	after := q.live + len(q.deadVoters) + 1
-	return after%2 == 1 || len(q.candidates) > 1 || len(q.deadVoters) > 0
+func standingOf(s Server, self string, fenced bool) standing {
+	switch {
+	case s.ID == self:
+		return leadingVoter
+	case fenced && s.FencedFor >= VoterGrace:
+		return deadVoter
+	case fenced || !s.CaughtUp:
+		return silentVoter
+	case s.Voter:
+		return answeringVoter
+	case s.Impaired:
+		return impairedCandidate
+	case s.ActiveFor < VoterProbation:
+		return newCandidate
+	}
+	return steadyCandidate
+}
+
+// wanted returns the servers that should vote, by standing.
+//
+// A new candidate is taken only if it fills a place or lets the quorum outlive a rack. That does
+// not wait, because the next zone may fail right after the last has returned. A broker that comes
+// and goes still causes few changes, since it then keeps its vote until it is away for VoterGrace.
+func (q *serverCensus) wanted() []rankedServer {
+	var all, proven []Seat
+	for _, s := range q.ranked {
+		seat := Seat{Broker: s.Broker, Rack: s.rack, Reserve: s.standing >= impairedCandidate}
+		all = append(all, seat)
+		if s.standing != newCandidate {
+			proven = append(proven, seat)
+		}
+	}
+	seats, best := WantedVoters(proven, q.members), WantedVoters(all, q.members)
+	if reliable(best) > reliable(seats) || OutlivesRack(best) && !OutlivesRack(seats) {
+		seats = best
+	}
+	wanted := slices.DeleteFunc(slices.Clone(q.ranked), func(s rankedServer) bool {
+		return !slices.ContainsFunc(seats, func(seat Seat) bool { return seat.Broker == s.Broker })
+	})
+	// An even number tolerates no more failures than one less, but no live voter goes for that.
+	if n := len(wanted); n > 0 && n%2 == 0 && wanted[n-1].standing > silentVoter {
+		return wanted[:n-1]
+	}
+	return wanted
+}
+
+// mayDemote reports whether the quorum can spare a voter now. While a wanted voter is silent, one
+// that answers goes only to make the number odd, which costs no tolerance.
+func (q *serverCensus) mayDemote(s rankedServer, wanted []rankedServer) bool {
+	left := slices.DeleteFunc(slices.Clone(q.ranked), func(o rankedServer) bool { return !o.Voter || o == s })
+	if s.answers() && len(left)%2 == 0 && countFunc(wanted, rankedServer.answers) < len(wanted) {
+		return false
+	}
+	return countFunc(left, rankedServer.answers) > len(left)/2
 }

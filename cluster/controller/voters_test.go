@@ -3,6 +3,7 @@ package controller
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -63,7 +64,7 @@ func TestVotersFollowTheBrokers(t *testing.T) {
 		{"five of six", 6, nil, servers(5, 6), ""},
 		{"a dead voter without a substitute stays", 3, []metadata.BrokerID{3}, servers(3), ""},
 		{"a dead voter: first its substitute", 4, []metadata.BrokerID{2}, servers(3, 4), "promote 4-x"},
-		{"then it goes", 4, []metadata.BrokerID{2}, append(servers(3), Server{serverOf(4), 4, true, true}), "demote 2-x"},
+		{"then it goes", 4, []metadata.BrokerID{2}, servers(4), "demote 2-x"},
 		{"back to two brokers: one voter", 2, nil, servers(2), "demote 2-x"},
 		{"forming: not all have registered", 1, nil, servers(3), ""},
 		{"a broker that lost its directory", 4, nil, replaced, "expel 2-old"},
@@ -72,7 +73,10 @@ func TestVotersFollowTheBrokers(t *testing.T) {
 	}
 	for _, c := range tests {
 		v := membersUpTo(t, c.brokers, c.dead...)
-		step, ok := v.NextVoterStep(c.servers, serverOf(1), func(id metadata.BrokerID) bool { return slices.Contains(c.dead, id) })
+		for _, id := range c.dead {
+			c.servers[id-1].FencedFor = VoterGrace
+		}
+		step, ok := v.NextVoterStep(c.servers, serverOf(1), metadata.ZonesLevel-1)
 		got := ""
 		if ok {
 			got = step.Action.String() + " " + step.Server
@@ -83,60 +87,164 @@ func TestVotersFollowTheBrokers(t *testing.T) {
 	}
 }
 
-// TestVotersComeToRest: whatever the beginning, the steps end, with an odd number of voters if nobody is dead, and never
-// pass through a quorum that the living voters cannot make, if they could before.
+// zoned is a cluster with one letter for each broker in each string.
+type zoned struct {
+	racks string // a dash is none
+	// states has a dot for steady, n for new, i for impaired, f for just fenced, and d for dead.
+	states string
+	votes  string // V for a voter
+}
+
+func (z zoned) view(t rapid.TB) (View, []Server) {
+	im := metadata.Empty()
+	var list []Server
+	for i, state := range z.states {
+		id := metadata.BrokerID(i + 1)
+		b := metadata.Broker{
+			ID: id, Incarnation: uuid.UUID{byte(id)}, RaftServer: serverOf(id), Fenced: !z.up(i),
+			Rack: strings.Trim(z.racks[i:i+1], "-"),
+		}
+		var err error
+		if im, _, err = im.Apply(uint64(id), metadata.RegisterBroker{Broker: b}); err != nil {
+			t.Fatal(err)
+		}
+		s := Server{ID: b.RaftServer, Broker: id, Voter: z.votes[i] == 'V', CaughtUp: z.up(i), Impaired: state == 'i'}
+		switch state {
+		case '.':
+			s.ActiveFor = VoterProbation
+		case 'd':
+			s.FencedFor = VoterGrace
+		}
+		list = append(list, s)
+	}
+	return View{Image: im, Self: 1}, list
+}
+
+func (z zoned) up(i int) bool { return z.states[i] != 'f' && z.states[i] != 'd' }
+
+// majorityWithout reports whether the running voters outside a rack are a majority.
+func (z zoned) majorityWithout(rack byte) bool {
+	live := 0
+	for i := range z.votes {
+		if z.votes[i] == 'V' && z.up(i) && z.racks[i] != rack {
+			live++
+		}
+	}
+	return live > strings.Count(z.votes, "V")/2
+}
+
+// settle takes steps until there is none, checks each, and returns the votes.
+func (z zoned) settle(t rapid.TB, leader metadata.BrokerID, level metadata.Level) string {
+	// An impaired broker that fills an empty place may bring a rack, and with it a second layout.
+	changed, most := map[string]int{}, 1+min(1, strings.Count(z.states, "i"))
+	for {
+		v, list := z.view(t)
+		step, ok := v.NextVoterStep(list, serverOf(leader), level)
+		if !ok {
+			return z.votes
+		}
+		if changed[step.Server] == most || step.Server == serverOf(leader) {
+			t.Fatalf("%v: %v changes the leader, or a server again", z, step)
+		}
+		changed[step.Server]++
+		i := slices.IndexFunc(list, func(s Server) bool { return s.ID == step.Server })
+		z.votes = z.votes[:i] + map[VoterAction]string{Promote: "V", Demote: "."}[step.Action] + z.votes[i+1:]
+		if !z.majorityWithout(0) {
+			t.Fatalf("%v: after %v the live voters are no majority", z, step)
+		}
+	}
+}
+
+func TestVotersFollowRacks(t *testing.T) {
+	for name, c := range map[string]struct{ racks, states, votes, want string }{
+		"three zones":                  {"aaabbbccc", ".........", "VVVVV....", "VV.VV.V.."},
+		"six join three at once":       {"aaabbbccc", "nnnnnnnnn", "VVV......", "VV.VV.V.."},
+		"a good layout stays":          {"aaabbbccc", ".........", "V...VV.VV", "V...VV.VV"},
+		"3+1+1":                        {"aaabc", ".....", "VVVVV", "V..VV"},
+		"7+1+1":                        {"aaaaaaabc", ".........", "VVVVV....", "V......VV"},
+		"2+1+1":                        {"aabc", "...n", "VVV.", "V.VV"},
+		"three become five again":      {"aaabcb", ".....n", "V..VV.", "VV.VVV"},
+		"not three while one restarts": {"aaabc", "....f", "VVVVV", "VVVVV"},
+		"two racks keep five":          {"aaaab", ".....", "VVV..", "VVVVV"},
+		"no rack is no third rack":     {"aaab-", ".....", "VVVVV", "VVVVV"},
+		"a known rack is better":       {"ab-c", "....", "VVV.", "VV.V"},
+		"a fourth rack waits":          {"aabbcd", ".....n", "VVVVV.", "VVVVV."},
+		"until it is steady":           {"aabbcd", "......", "VVVVV.", "VVV.VV"},
+		"a zone is briefly away":       {"abcabcabc", "..f..f..f", "VVVVV....", "VVVVV...."},
+		"it stays away":                {"abcabcabc", "..d..d..d", "VVVVV....", "VV.VV.V.."},
+		"it returns":                   {"abcabcabc", "..n..n..n", "VV.VV.V..", "VVVVV...."},
+		"it returns impaired":          {"abcabcabc", "..i..i..i", "VV.VV.V..", "VV.VV.V.."},
+		"impaired is better than dead": {"abca", "..di", "VVV.", "VV.V"},
+		"a substitute from its rack":   {"abcabcabc", "..d......", "VVVVV....", "VV.VVV..."},
+		"no substitute in its rack":    {"aaabbc", "....d.", "VV.VVV", "V..V.V"},
+		"five racks keep a dead voter": {"abcde", "....d", "VVVVV", "VVVVV"},
+	} {
+		if got := (zoned{c.racks, c.states, c.votes}).settle(t, 1, metadata.ZonesLevel); got != c.want {
+			t.Errorf("%s: %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+// TestVotersComeToRest takes a cluster through changes of its racks, states and controller. See
+// settle for what holds at each step.
 func TestVotersComeToRest(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		n := rapid.IntRange(1, 7).Draw(t, "brokers")
-		var dead []metadata.BrokerID
-		list := servers(1)
-		for id := metadata.BrokerID(2); int(id) <= n; id++ {
-			s := Server{ID: serverOf(id), Broker: id, Voter: rapid.Bool().Draw(t, "voter"), CaughtUp: true}
-			if rapid.IntRange(0, 4).Draw(t, "dead") == 0 {
-				dead = append(dead, id)
-			}
-			list = append(list, s)
+		n := rapid.IntRange(1, 10).Draw(t, "brokers")
+		letters := func(name string, sets ...string) string {
+			set := rapid.SampledFrom(sets).Draw(t, "kinds of "+name)
+			return string(rapid.SliceOfN(rapid.SampledFrom([]byte(set)), n, n).Draw(t, name))
 		}
-		isDead := func(id metadata.BrokerID) bool { return slices.Contains(dead, id) }
-		v := View{Image: membersUpTo(nil, n, dead...).Image}
-		alive := func() bool {
-			live, all := 0, 0
-			for _, s := range list {
-				if s.Voter {
-					all++
-					if !isDead(s.Broker) {
-						live++
-					}
+		z := zoned{votes: "V" + letters("votes", "V.", ".")[1:]}
+		for range 20 {
+			z.racks = letters("racks", "abc", "aaabc", "ab", "abcdef", "abc-")
+			z.states = letters("states", ".n", "..nd", "...nifd")
+			var leaders []metadata.BrokerID
+			for i := range n {
+				if z.votes[i] == 'V' && z.up(i) {
+					leaders = append(leaders, metadata.BrokerID(i+1))
 				}
 			}
-			return live > all/2
-		}
-		for steps := 0; ; steps++ {
-			could := alive()
-			step, ok := v.NextVoterStep(list, serverOf(1), isDead)
-			if !ok {
-				break
+			if !z.majorityWithout(0) {
+				continue
 			}
-			if steps > 20 {
-				t.Fatalf("no end: %v %v", step, list)
+			leader := rapid.SampledFrom(leaders).Draw(t, "leader")
+			blind := zoned{strings.Repeat("-", n), z.states, z.votes}
+			if z.settle(t, leader, metadata.ZonesLevel-1) != blind.settle(t, leader, metadata.ZonesLevel) {
+				t.Fatalf("%v: racks count below their level", z)
 			}
-			i := slices.IndexFunc(list, func(s Server) bool { return s.ID == step.Server })
-			if step.Server == serverOf(1) {
-				t.Fatalf("the leader itself: %v", step)
+			z.votes = z.settle(t, leader, metadata.ZonesLevel)
+			if !strings.ContainsAny(z.racks+strings.ToUpper(z.states), "-IF") {
+				z.checkLayout(t)
 			}
-			list[i].Voter = step.Action == Promote
-			if could && !alive() {
-				t.Fatalf("after %v the living voters are no majority: %v, dead %v", step, list, dead)
-			}
-		}
-		voters := 0
-		for _, s := range list {
-			if s.Voter {
-				voters++
-			}
-		}
-		if len(dead) == 0 && voters != metadata.Voters(n) {
-			t.Fatalf("%d voters of %d brokers: %v", voters, n, list)
 		}
 	})
+}
+
+// checkLayout judges settled voters by counting, without WantedVoters.
+func (z zoned) checkLayout(t rapid.TB) {
+	running, room := map[byte]int{}, 0 // room is for five voters, at most two in a rack
+	for i := range z.racks {
+		if !z.up(i) {
+			continue
+		}
+		running[z.racks[i]]++
+		if running[z.racks[i]] <= 2 {
+			room++
+		}
+		if z.votes[i] == 'V' && z.settle(t, metadata.BrokerID(i+1), metadata.ZonesLevel) != z.votes {
+			t.Fatalf("%v: broker %d as the controller wants other voters", z, i+1)
+		}
+	}
+	for rack := range running {
+		if len(running) >= 3 && !z.majorityWithout(rack) {
+			t.Fatalf("%v: no majority without rack %c", z, rack)
+		}
+	}
+	want := metadata.Voters(len(z.racks))
+	if len(running) >= 3 && room < 5 {
+		want = 3
+	}
+	if !strings.Contains(z.states, "d") && strings.Count(z.votes, "V") != want {
+		t.Fatalf("%v: want %d voters", z, want)
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/gossip"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
@@ -16,6 +17,7 @@ type JoinOptions struct {
 	Bootstrap bool              // --bootstrap: begin a cluster with this broker alone
 	Expect    int32             // --bootstrap-expect
 	Addr      string            // HOST:PORT of this broker's cluster port
+	Rack      string            // broker.rack
 }
 
 // stepKind is the type of a step.
@@ -165,4 +167,27 @@ func assignBrokerIDs(sorted []Candidate) []Candidate {
 	}
 	slices.SortFunc(out, func(a, b Candidate) int { return cmp.Compare(a.Node, b.Node) })
 	return out
+}
+
+// firstVoters chooses the voters among the founders. Only the initiator does so, and the others get
+// the result with the log, so founders of different releases cannot disagree. The initiator must
+// vote, since nobody else has a log to be elected with. Racks count only if every founder has named
+// one, which a release below metadata.ZonesLevel never does.
+func (p *Promise) firstVoters() (voters []metadata.BrokerID) {
+	located := !slices.ContainsFunc(p.Members, func(c Candidate) bool { return c.Rack == "" })
+	var seats []controller.Seat
+	for _, c := range p.Members {
+		seat, at := controller.Seat{Broker: c.Node}, len(seats)
+		if located {
+			seat.Rack = c.Rack
+		}
+		if c.Directory == p.From {
+			at = 0
+		}
+		seats = slices.Insert(seats, at, seat)
+	}
+	for _, s := range controller.WantedVoters(seats, len(seats)) {
+		voters = append(voters, s.Broker)
+	}
+	return voters
 }

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -43,7 +44,7 @@ type Gossip interface {
 type Peers interface {
 	// Form asks a broker to promise that it will form the cluster p and no other. *RefusedError and
 	// *PromisedError are refusals; any other error means that the broker did not respond.
-	Form(ctx context.Context, addr string, p Promise) error
+	Form(ctx context.Context, addr string, p Promise) (rack string, err error)
 	// Join asks any member of a cluster to take this broker in.
 	Join(ctx context.Context, addr string, q JoinRequest) (JoinAnswer, error)
 }
@@ -108,9 +109,9 @@ type Outcome struct {
 	Node      metadata.BrokerID
 	Directory uuid.UUID
 	// Bootstrap is the first Raft configuration, which this broker must write unless its metadata
-	// log has entries. It is nil if another broker writes it. The first
-	// metadata.Voters(len(Bootstrap)) candidates are the voters.
+	// log has entries. It is nil if another broker writes it.
 	Bootstrap []Candidate
+	Voters    []metadata.BrokerID // those of Bootstrap that vote
 	// Admit is set if the caller must call Forming.Admit to receive the metadata log.
 	Admit bool
 	// Addrs are the members' cluster ports, used until the metadata log has them.
@@ -329,7 +330,7 @@ func (f *Forming) memberOutcome(r Record) Outcome {
 			out.Addrs[c.Node] = c.Addr
 		}
 		if r.isInitiator() && !r.Settled {
-			out.Bootstrap = p.Members
+			out.Bootstrap, out.Voters = p.Members, p.firstVoters()
 		}
 		return out
 	}
@@ -386,11 +387,12 @@ func (f *Forming) initiateCluster(ctx context.Context, members []Candidate) (*Ou
 	if err != nil || p.From != f.Record().Directory {
 		return nil, "", err // this broker has meanwhile agreed to form another broker's cluster
 	}
-	if err := f.collectPromises(ctx, p); err != nil {
+	p.Members, err = f.collectPromises(ctx, p)
+	if err != nil {
 		return nil, err.Error(), f.yieldToOtherInitiator(p, err)
 	}
 	err = f.updateRecord(func(r *Record) error {
-		r.ClusterID = p.ClusterID
+		r.ClusterID, r.Promise = p.ClusterID, &p
 		return nil
 	})
 	if err != nil {
@@ -401,9 +403,10 @@ func (f *Forming) initiateCluster(ctx context.Context, members []Candidate) (*Ou
 	return &out, "", nil
 }
 
-// collectPromises asks all founding members in parallel to agree to form the cluster. The error
-// lists the members that have not agreed.
-func (f *Forming) collectPromises(ctx context.Context, p Promise) error {
+// collectPromises asks all founding members in parallel to agree to form the cluster, and returns
+// them with their racks. The error lists the members that have not agreed.
+func (f *Forming) collectPromises(ctx context.Context, p Promise) ([]Candidate, error) {
+	members := slices.Clone(p.Members)
 	self := f.Record().Directory
 	now := map[uuid.UUID]string{} // addresses change; directories do not
 	for _, m := range f.o.Gossip.Members() {
@@ -413,6 +416,7 @@ func (f *Forming) collectPromises(ctx context.Context, p Promise) error {
 	var wg sync.WaitGroup
 	for i, c := range p.Members {
 		if c.Directory == self {
+			members[i].Rack = f.o.Join.Rack
 			continue
 		}
 		if addr, ok := now[c.Directory]; ok {
@@ -421,13 +425,15 @@ func (f *Forming) collectPromises(ctx context.Context, p Promise) error {
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
-			if err := f.o.Peers.Form(ctx, c.Addr, p); err != nil {
+			rack, err := f.o.Peers.Form(ctx, c.Addr, p)
+			members[i].Rack = rack
+			if err != nil {
 				errs[i] = fmt.Errorf("broker %d at %s has not agreed yet to form the cluster: %w", c.Node, c.Addr, err)
 			}
 		})
 	}
 	wg.Wait()
-	return errors.Join(errs...)
+	return members, errors.Join(errs...)
 }
 
 // yieldToOtherInitiator breaks a deadlock between two brokers that each initiate a cluster. If a

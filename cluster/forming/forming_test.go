@@ -163,19 +163,19 @@ func (w *town) intN(n int) int {
 var errLost = errors.New("lost")
 
 // Form is part of Peers. Question and answer may get lost.
-func (l *life) Form(_ context.Context, addr string, p Promise) error {
+func (l *life) Form(_ context.Context, addr string, p Promise) (string, error) {
 	w := l.host.town
 	time.Sleep(time.Millisecond)
 	other := w.at(addr)
 	if other == nil || w.lose() {
-		return errLost
+		return "", errLost
 	}
 	p.Members = slices.Clone(p.Members)
 	err := other.forming.Promise(p)
 	if w.lose() {
-		return errLost
+		return "", errLost
 	}
-	return err
+	return other.host.wish.Rack, err
 }
 
 // join: a member that has an image takes everybody in.
@@ -440,4 +440,45 @@ func FuzzRecord(f *testing.F) {
 			t.Errorf("%v %s", err, cmp.Diff(r, back))
 		}
 	})
+}
+
+func TestFoundersVoteByRack(t *testing.T) {
+	for name, c := range map[string]struct {
+		racks  string // of the brokers from 1 on; a dash is none, or an earlier release
+		onlyID int    // if set, no other broker is given its id
+		want   string
+	}{
+		"three zones":              {"aaabbbccc", 0, "[1 2 4 5 7]"},
+		"only three outlive one":   {"aaabc", 0, "[1 4 5]"},
+		"an earlier release":       {"aaabbbcc-", 0, "[1 2 3 4 5]"},
+		"the highest id initiates": {"----", 4, "[1 2 4]"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newTown(t, 1, len(c.racks), func(i int) JoinOptions {
+				o := JoinOptions{Node: metadata.NoBroker, Expect: int32(len(c.racks))}
+				o.Rack = strings.Trim(c.racks[i:i+1], "-")
+				if c.onlyID == 0 || c.onlyID == i+1 {
+					o.Node = metadata.BrokerID(i + 1)
+				}
+				return o
+			})
+			for range 2 { // the second time, the initiator has only its file
+				for _, h := range w.hosts {
+					h.start()
+				}
+				var voters []metadata.BrokerID
+				for _, h := range w.hosts {
+					<-h.run.done
+					voters = append(voters, h.member.Voters...)
+				}
+				slices.Sort(voters)
+				if fmt.Sprint(voters) != c.want {
+					t.Errorf("%s: the voters are %v, want %s", name, voters, c.want)
+				}
+				for _, h := range w.hosts {
+					h.crash()
+				}
+			}
+		})
+	}
 }

@@ -49,6 +49,7 @@ type Candidate struct {
 	Directory uuid.UUID
 	Node      metadata.BrokerID // NoBroker: none was given
 	Addr      string            // HOST:PORT of the broker's cluster port
+	Rack      string            // known only to the initiator, once all have promised
 }
 
 // isInitiator reports whether this broker is the initiator of the cluster that it has promised to
@@ -95,6 +96,7 @@ type fileMember struct {
 	Directory string `json:"directory_id"`
 	Node      int32  `json:"node_id"`
 	Addr      string `json:"addr"`
+	Rack      string `json:"rack,omitempty"`
 }
 
 func idText(id uuid.UUID) string {
@@ -110,7 +112,7 @@ func (r Record) encode() ([]byte, error) {
 	if r.Promise != nil {
 		f.Promise = &filePromise{Cluster: r.Promise.ClusterID.String(), From: r.Promise.From.String()}
 		for _, c := range r.Promise.Members {
-			f.Promise.Members = append(f.Promise.Members, fileMember{c.Directory.String(), int32(c.Node), c.Addr})
+			f.Promise.Members = append(f.Promise.Members, fileMember{c.Directory.String(), int32(c.Node), c.Addr, c.Rack})
 		}
 	}
 	b, err := json.MarshalIndent(f, "", "  ")
@@ -140,7 +142,8 @@ func decodeRecord(b []byte) (Record, error) {
 	if f.Promise != nil {
 		r.Promise = &Promise{ClusterID: p.id(f.Promise.Cluster, true), From: p.id(f.Promise.From, true)}
 		for _, m := range f.Promise.Members {
-			r.Promise.Members = append(r.Promise.Members, Candidate{p.id(m.Directory, true), metadata.BrokerID(m.Node), m.Addr})
+			c := Candidate{p.id(m.Directory, true), metadata.BrokerID(m.Node), m.Addr, m.Rack}
+			r.Promise.Members = append(r.Promise.Members, c)
 		}
 		if _, ok := r.Promise.findMember(r.Directory); !ok {
 			p.err = errors.Join(p.err, errors.New("the founding brokers listed in the file do not include this one"))

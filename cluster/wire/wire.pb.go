@@ -294,6 +294,7 @@ type PbFormed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Refused       string                 `protobuf:"bytes,1,opt,name=refused" json:"refused,omitempty"`   // a sentence; "": promised
 	Promised      []byte                 `protobuf:"bytes,2,opt,name=promised" json:"promised,omitempty"` // not empty: refused since it has promised this cluster
+	Rack          string                 `protobuf:"bytes,3,opt,name=rack" json:"rack,omitempty"`         // of the broker that answers; "": it has none, or supports no level 5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -340,6 +341,13 @@ func (x *PbFormed) GetPromised() []byte {
 		return x.Promised
 	}
 	return nil
+}
+
+func (x *PbFormed) GetRack() string {
+	if x != nil {
+		return x.Rack
+	}
+	return ""
 }
 
 // PbJoin asks a member to take a broker in: first for its id, then, with admit, for the log.
@@ -546,10 +554,11 @@ const file_wire_proto_rawDesc = "" +
 	"\vPbCandidate\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\fR\tdirectory\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\x05R\x04node\x12\x12\n" +
-	"\x04addr\x18\x03 \x01(\tR\x04addr\"@\n" +
+	"\x04addr\x18\x03 \x01(\tR\x04addr\"T\n" +
 	"\bPbFormed\x12\x18\n" +
 	"\arefused\x18\x01 \x01(\tR\arefused\x12\x1a\n" +
-	"\bpromised\x18\x02 \x01(\fR\bpromised\"z\n" +
+	"\bpromised\x18\x02 \x01(\fR\bpromised\x12\x12\n" +
+	"\x04rack\x18\x03 \x01(\tR\x04rack\"z\n" +
 	"\x06PbJoin\x12\x1c\n" +
 	"\tdirectory\x18\x01 \x01(\fR\tdirectory\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\x05R\x04node\x12\x12\n" +

@@ -57,7 +57,7 @@ func (m *Member) serveForm(c *protocol.Call, q *wire.PbForm) {
 	for _, m := range q.Members {
 		p.Members = append(p.Members, forming.Candidate{Directory: toID(m.Directory), Node: metadata.BrokerID(m.Node), Addr: m.Addr})
 	}
-	a := &wire.PbFormed{}
+	a := &wire.PbFormed{Rack: m.o.Config.Rack}
 	err := m.forming.Promise(p)
 	if promised, ok := errors.AsType[*forming.PromisedError](err); ok {
 		a.Promised = fromID(promised.ClusterID)
@@ -212,7 +212,7 @@ func (m *Member) addServer(ctx context.Context, id metadata.BrokerID, server str
 type peers struct{ m *Member }
 
 // Form implements forming.Peers.
-func (p peers) Form(ctx context.Context, addr string, promise forming.Promise) error {
+func (p peers) Form(ctx context.Context, addr string, promise forming.Promise) (string, error) {
 	q := &wire.PbForm{ClusterId: fromID(promise.ClusterID), From: fromID(promise.From)}
 	for _, c := range promise.Members {
 		q.Members = append(q.Members, &wire.PbCandidate{Directory: fromID(c.Directory), Node: int32(c.Node), Addr: c.Addr})
@@ -220,13 +220,13 @@ func (p peers) Form(ctx context.Context, addr string, promise forming.Promise) e
 	a, err := wire.Form.CallAddr(ctx, p.m.link, addr, q)
 	switch {
 	case err != nil:
-		return err
+		return "", err
 	case len(a.Promised) > 0:
-		return &forming.PromisedError{Addr: addr, ClusterID: toID(a.Promised)}
+		return "", &forming.PromisedError{Addr: addr, ClusterID: toID(a.Promised)}
 	case a.Refused != "":
-		return &forming.RefusedError{Reason: a.Refused}
+		return "", &forming.RefusedError{Reason: a.Refused}
 	}
-	return nil
+	return a.Rack, nil
 }
 
 // Join implements forming.Peers.

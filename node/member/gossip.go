@@ -40,6 +40,7 @@ func (m *Member) loadRecordAndGossip(ctx context.Context) error {
 	}
 	join := forming.JoinOptions{
 		Node: metadata.NoBroker, Expect: t.BootstrapExpect, Addr: m.addr, Bootstrap: t.Bootstrap || t.BootstrapExpect == 0 && len(t.Join) == 0,
+		Rack: c.Rack,
 	}
 	if c.NodeID >= 0 {
 		join.Node = metadata.BrokerID(c.NodeID)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -166,9 +167,9 @@ func (m *Member) publishIdentity(clusterID uuid.UUID, id metadata.BrokerID) erro
 // that writes it.
 func firstServers(out forming.Outcome) []quorum.Server {
 	var servers []quorum.Server
-	for i, c := range out.Bootstrap {
+	for _, c := range out.Bootstrap {
 		s := quorum.Server{ID: quorum.ServerID(c.Node, c.Directory), Broker: c.Node, Suffrage: quorum.Voter}
-		if i >= metadata.Voters(len(out.Bootstrap)) {
+		if !slices.Contains(out.Voters, c.Node) {
 			s.Suffrage = quorum.Nonvoter
 		}
 		servers = append(servers, s)

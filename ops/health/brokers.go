@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/protocol/private"
@@ -26,17 +25,6 @@ func noController(s *Snapshot) []Finding {
 		f.Evidence += fmt.Sprintf(": %d of %d voters of the metadata log answer", s.LiveVoters(), voters)
 	}
 	return []Finding{f}
-}
-
-func votersMissing(s *Snapshot) []Finding {
-	have, want := len(s.Voters()), metadata.Voters(s.Count("alive"))
-	if s.Controller < 0 || have == 0 || have >= want {
-		return nil
-	}
-	return []Finding{{
-		Severity: Info, Subject: theCluster, unhealthy: true, Fix: "wait; `kctl cluster raft list` shows the progress",
-		Evidence: fmt.Sprintf("%d of %d voters of the metadata log: brokers are still promoted", have, want),
-	}}
 }
 
 func brokersDown(s *Snapshot) (out []Finding) {

@@ -1,7 +1,6 @@
 package health
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 
@@ -144,46 +143,6 @@ func rackShared(s *Snapshot) []Finding {
 			Fix: rebalanceFix + ", and `kctl partition rebalance --yes` carries it out",
 		}
 	})
-	return out
-}
-
-// rackHoldsQuorum is needed also with three racks, because the controller chooses the voters
-// without regard to racks.
-func rackHoldsQuorum(s *Snapshot) (out []Finding) {
-	racks, voters := s.racks(), s.Voters()
-	if len(racks) < safeCopies || len(voters) < safeCopies {
-		return nil // the checks smallCluster, rackMissing and votersMissing report these
-	}
-	voting, others := map[string][]int32{}, maps.Clone(racks)
-	for _, v := range voters {
-		voting[racks[v.Broker]] = append(voting[racks[v.Broker]], v.Broker)
-		delete(others, v.Broker)
-	}
-	tooMany := func(n int) bool { return 2*n >= len(voters) }
-	hasRoom := func(rack string) bool { return !tooMany(len(voting[rack]) + 1) }
-	for _, rack := range slices.Sorted(maps.Keys(voting)) {
-		if !tooMany(len(voting[rack])) {
-			continue
-		}
-		f := Finding{
-			Severity: Warning, Subject: "rack " + rack,
-			Evidence: fmt.Sprintf("it has %d of the %d voters of the metadata log, so no leader is elected without it",
-				len(voting[rack]), len(voters)),
-			Fix: "spread the brokers evenly over at least three racks, and set broker.rack to match",
-		}
-		if slices.ContainsFunc(slices.Collect(maps.Values(others)), hasRoom) {
-			stop := []int32{slices.Max(voting[rack])}
-			for id, its := range others {
-				if its == rack { // it would get the vote
-					stop = append(stop, id)
-				}
-			}
-			slices.Sort(stop)
-			f.Fix = "resolve any finding rack-shared first. Then keep " + BrokerList(stop) + " stopped until " +
-				"`kctl cluster raft list` shows a new voter, which takes a minute"
-		}
-		out = append(out, f)
-	}
 	return out
 }
 

@@ -53,10 +53,10 @@ func TestChecklistForProduction(t *testing.T) {
 		"one rack":  {inRacks("a", "a", "a"), []string{"rack-holds-quorum at least three racks"}},
 		"two racks": {inRacks("a", "a", "b", "b"), []string{"rack-holds-quorum at least three racks"}},
 		"a rack to spare": {
-			inRacks("a", "a", "b", "c"), []string{"rack-shared rebalance", "rack-holds-quorum keep broker 2 stopped"},
+			inRacks("a", "a", "b", "c"), []string{"rack-shared rebalance", "rack-holds-quorum upgrade"},
 		},
 		"a spare in the same rack": {
-			both(inRacks("a", "a", "b", "c", "a"), apart), []string{"rack-holds-quorum keep brokers 2 and 5 stopped"},
+			both(inRacks("a", "a", "b", "c", "a"), apart), []string{"rack-holds-quorum upgrade"},
 		},
 		"no memory limit": {
 			onBroker2(func(n *private.Node) { n.HasMemoryLimit = new(false) }), []string{"no-memory-limit broker 2"},

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
@@ -97,21 +96,13 @@ func TestClusterIsMadeToSurviveARack(t *testing.T) {
 	s.AwaitHealth()
 	s.kctl("topic create -p 3 -- -a.b")
 	s.write("-a.b", "a")
-	s.demandText(s.AwaitFinding("rack-holds-quorum").Fix, "at least three racks")
-	s.Add(4, "broker.rack=c").Start()
+	s.FollowAdviceBy("rack-holds-quorum", func(f proc.Finding) {
+		s.demandText(f.Fix, "at least three racks")
+		s.Add(4, "broker.rack=c").Start()
+	})
 	s.AwaitHealth()
 	s.FollowAdvice("rack-shared")
 	s.AwaitHealth()
-	s.FollowAdviceBy("rack-holds-quorum", func(f proc.Finding) {
-		s.demandText(f.Fix, "keep broker 2 stopped")
-		s.Broker(2).Stop()
-		testkit.Poll(t, 2*time.Second, 3*time.Minute, func() error {
-			out, _, _ := s.Kctl("cluster", "raft", "list", "-o", "go={{.broker}} {{.role}}")
-			return testkit.Unless(strings.Contains(out, "4 voter"), "broker 4 does not vote:\n%s", out)
-		})
-		s.Broker(2).Start()
-		s.AwaitHealth()
-	})
 	s.Broker(1).Kill()
 	s.Broker(2).Kill()
 	s.write("-a.b", "b")

@@ -1,0 +1,113 @@
+package health
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// seats lists the voters, and then the other brokers that the function accepts.
+func (c Cluster) seats(accept func(Member) bool) []controller.Seat {
+	var voting, others []controller.Seat
+	voters := c.Voters()
+	for _, m := range c.Members() {
+		seat := controller.Seat{Broker: metadata.BrokerID(m.ID), Rack: m.Rack}
+		switch {
+		case m.ID == c.Controller:
+			voting = slices.Insert(voting, 0, seat)
+		case slices.ContainsFunc(voters, func(v private.Server) bool { return v.Broker == m.ID }):
+			voting = append(voting, seat)
+		case accept(m):
+			others = append(others, seat)
+		}
+	}
+	return append(voting, others...)
+}
+
+// wantedVoters is the controller's choice among the voters and the brokers that the function accepts.
+func (c Cluster) wantedVoters(accept func(Member) bool) []controller.Seat {
+	return controller.WantedVoters(c.seats(accept), len(c.Brokers))
+}
+
+func anyBroker(Member) bool { return true }
+func noBroker(Member) bool  { return false }
+
+// takesWork reports whether a broker can be given a vote or a replica now.
+func (m Member) takesWork() bool { return m.State == "alive" }
+
+func (c Cluster) votersFollowRacks() bool { return c.Level() >= int32(metadata.ZonesLevel) }
+
+// votersAreSpreading reports whether the controller is about to choose voters that outlive a rack.
+func (c Cluster) votersAreSpreading() bool {
+	return c.votersFollowRacks() && !controller.OutlivesRack(c.seats(noBroker)) &&
+		controller.OutlivesRack(c.wantedVoters(Member.takesWork))
+}
+
+const awaitVoters = "wait; `kctl cluster raft list` shows the progress"
+
+// votersMissing makes a cluster unhealthy only for what the controller mends within seconds.
+func votersMissing(s *Snapshot) []Finding {
+	have, want := len(s.Voters()), metadata.Voters(s.Count("alive"))
+	if wanted := s.wantedVoters(Member.takesWork); s.votersFollowRacks() && controller.OutlivesRack(wanted) {
+		want = min(want, len(wanted))
+	}
+	f := Finding{Severity: Info, Subject: theCluster, unhealthy: true, Fix: awaitVoters}
+	switch {
+	case s.Controller < 0 || have == 0:
+		return nil
+	case have < want:
+		f.Evidence = fmt.Sprintf("%d of %d voters of the metadata log: brokers are still promoted", have, want)
+	case s.votersAreSpreading():
+		f.Evidence = "the voters of the metadata log are still being spread over the racks"
+	default:
+		return nil
+	}
+	return []Finding{f}
+}
+
+// rackHoldsQuorum leaves brokers without a rack to the check rackMissing, and fewer than three
+// voters to smallCluster and votersMissing.
+func rackHoldsQuorum(s *Snapshot) (out []Finding) {
+	voters, inRack := len(s.Voters()), map[string]int{}
+	for _, seat := range s.seats(noBroker) {
+		inRack[seat.Rack]++
+	}
+	for _, rack := range slices.Sorted(maps.Keys(inRack)) {
+		if rack != "" && voters >= safeCopies && 2*inRack[rack] >= voters {
+			out = append(out, Finding{
+				Severity: Warning, Subject: "rack " + rack, Fix: s.adviceForVoters(),
+				Evidence: fmt.Sprintf("it has %d of the %d voters of the metadata log, so no leader is elected "+
+					"without it", inRack[rack], voters),
+			})
+		}
+	}
+	return out
+}
+
+func (c Cluster) adviceForVoters() string {
+	const byItself = "; the controller then spreads the voters by itself"
+	switch {
+	case !controller.OutlivesRack(c.wantedVoters(anyBroker)):
+		return "no choice of voters outlives a rack until the brokers are in at least three racks: add a broker " +
+			"with --join and its broker.rack for each rack that is missing" + byItself
+	case !c.votersFollowRacks():
+		return fmt.Sprintf("upgrade all brokers, so that the cluster reaches level %d", metadata.ZonesLevel) + byItself
+	case c.votersAreSpreading():
+		return awaitVoters
+	}
+	return c.adviceForIdleBrokers() + byItself
+}
+
+func (c Cluster) adviceForIdleBrokers() string {
+	var ids []int32
+	for _, m := range c.Members() {
+		if !m.takesWork() {
+			ids = append(ids, m.ID)
+		}
+	}
+	return "resolve the findings about " + BrokerList(ids)
+}
