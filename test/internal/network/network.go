@@ -1,14 +1,16 @@
 // Package network gives each broker of a test a network namespace of its own, so that the test can
 // cut what goes between them. The test itself runs in one more namespace, the hub, whose bridge
-// joins the others. That needs root, ip and nft.
+// joins the others. No route leads out of them. That needs root, ip and nft.
 package network
 
 import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/karstlog/karst/test/internal/proc"
@@ -28,8 +30,9 @@ func Main(m *testing.M, hosts int) int {
 	}
 	hub := fmt.Sprintf("karst%d", os.Getpid())
 	defer func() {
-		for i := range hosts + 1 {
-			_ = exec.Command("ip", "netns", "delete", namespace(hub, i)).Run()
+		made, _ := filepath.Glob("/run/netns/" + hub + "-*") // the pattern is valid
+		for _, path := range made {
+			_ = ip("netns delete " + filepath.Base(path))
 		}
 	}()
 	executable, err := os.Executable()
@@ -60,78 +63,77 @@ func On(host int) proc.Options {
 // namespace names the namespace of a host; 0 is the hub.
 func namespace(hub string, i int) string { return hub + "-" + strconv.Itoa(i) }
 
-func address(host int) string { return "10.89.0." + strconv.Itoa(host) }
+func address(host int) string { return fmt.Sprintf("10.89.%d.%d", host/256, host%256) }
 
-func build(hub string, hosts int) error {
-	hubSpace := namespace(hub, 0)
-	var steps []string
-	for i := range hosts + 1 {
-		steps = append(steps, "netns add "+namespace(hub, i), fmt.Sprintf("-n %s link set lo up", namespace(hub, i)))
-	}
-	steps = append(steps,
-		"-n "+hubSpace+" link add bridge0 type bridge", "-n "+hubSpace+" link set bridge0 up",
-		"-n "+hubSpace+" addr add "+Hub+"/24 dev bridge0")
-	for i := 1; i <= hosts; i++ {
-		port, mine := fmt.Sprintf("port%d", i), namespace(hub, i)
-		steps = append(steps,
-			fmt.Sprintf("-n %s link add %s type veth peer name eth0 netns %s", hubSpace, port, mine),
-			fmt.Sprintf("-n %s link set %s master bridge0 up", hubSpace, port),
-			fmt.Sprintf("-n %s addr add %s/24 dev eth0", mine, address(i)),
-			fmt.Sprintf("-n %s link set eth0 up", mine))
-	}
-	for _, s := range steps {
-		if out, err := exec.Command("ip", strings.Fields(s)...).CombinedOutput(); err != nil {
-			return fmt.Errorf("ip %s: %w\n%s", s, err, out)
-		}
-	}
-	return nft(hub, "add table bridge cuts; add chain bridge cuts between { type filter hook forward priority 0; }; "+
-		"add chain bridge cuts arriving { type filter hook input priority 0; }; "+
-		"add chain bridge cuts leaving { type filter hook output priority 0; }")
+// port names the hub's interface that leads to a host.
+func port(host int) string { return "port" + strconv.Itoa(host) }
+
+// added counts the hosts of Add, whose numbers lie above those of Main and of the hub's address.
+var added atomic.Int32
+
+// Add makes one more host, which lasts until the test ends. Tests on such hosts can run side by
+// side.
+func Add(t testing.TB) (host int) {
+	t.Helper()
+	hub, host := os.Getenv(hubVariable), 256+int(added.Add(1))
+	must(t, buildHost(hub, host))
+	t.Cleanup(func() {
+		Heal(t, host)
+		must(t, ip("link delete "+port(host), "netns delete "+namespace(hub, host)))
+	})
+	return host
 }
 
-func nft(hub, rules string) error {
-	cmd := exec.Command("ip", "netns", "exec", namespace(hub, 0), "nft", "-f", "-")
-	cmd.Stdin = strings.NewReader(rules)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("nft: %w\n%s", err, out)
+func build(hub string, hosts int) error {
+	in := "-n " + namespace(hub, 0)
+	// Without a hardware address of its own, a bridge changes it as ports come and go.
+	err := ip("netns add "+namespace(hub, 0), in+" link set lo up",
+		in+" link add bridge0 address 02:00:00:00:00:01 up type bridge", in+" addr add "+Hub+"/16 dev bridge0")
+	for i := 1; i <= hosts && err == nil; i++ {
+		err = buildHost(hub, i)
+	}
+	return err
+}
+
+func buildHost(hub string, host int) error {
+	own := namespace(hub, host)
+	return ip("netns add "+own,
+		fmt.Sprintf("-n %s link add %s master bridge0 up type veth peer name eth0 netns %s",
+			namespace(hub, 0), port(host), own),
+		"-n "+own+" link set lo up", "-n "+own+" addr add "+address(host)+"/16 dev eth0", "-n "+own+" link set eth0 up")
+}
+
+func ip(steps ...string) error {
+	for _, s := range steps {
+		if err := run(exec.Command("ip", strings.Fields(s)...)); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// filter gives rules to the nft of the hub. Host i is at the interface "port" + i.
-func filter(t testing.TB, format string, args ...any) {
+// inHub runs a program in the hub. It names the namespace, so that a test outside a hub fails
+// instead of changing the machine's network.
+func inHub(t testing.TB, args ...string) {
 	t.Helper()
-	if err := nft(os.Getenv(hubVariable), fmt.Sprintf(format, args...)); err != nil {
+	must(t, run(Command(0, args...)))
+}
+
+// Command returns a command that runs on a host.
+func Command(host int, args ...string) *exec.Cmd {
+	return exec.Command("ip", append([]string{"netns", "exec", On(host).Namespace}, args...)...)
+}
+
+func run(cmd *exec.Cmd) error {
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", cmd, err, out)
+	}
+	return nil
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
 		t.Fatal(err)
 	}
-}
-
-// Cut drops what goes from one host to another, in that direction.
-func Cut(t testing.TB, from, to int) {
-	t.Helper()
-	filter(t, "add rule bridge cuts between iifname port%d oifname port%d drop", from, to)
-}
-
-// CutClients drops what goes between a host and the hub, where the clients are.
-func CutClients(t testing.TB, host int) {
-	t.Helper()
-	filter(t, "add rule bridge cuts arriving iifname port%d drop; add rule bridge cuts leaving oifname port%[1]d drop",
-		host)
-}
-
-// Apart drops what goes between two sets of hosts.
-func Apart(t testing.TB, a, b []int) {
-	t.Helper()
-	for _, x := range a {
-		for _, y := range b {
-			Cut(t, x, y)
-			Cut(t, y, x)
-		}
-	}
-}
-
-// Heal ends all cuts.
-func Heal(t testing.TB) {
-	t.Helper()
-	filter(t, "flush table bridge cuts")
 }

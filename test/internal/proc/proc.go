@@ -175,6 +175,12 @@ func (b *Broker) Move() {
 	}
 }
 
+// MoveTo is Move to another Options.Namespace and Options.Host.
+func (b *Broker) MoveTo(namespace, host string) {
+	b.o.Namespace, b.o.Host = namespace, host
+	b.Move()
+}
+
 // FreeAddrs returns free addresses on a loopback host of their own. It holds each port until it has
 // all, because the system may give out a port again that was released just now.
 func FreeAddrs(t testing.TB) (addrs [4]string) {

@@ -1,0 +1,113 @@
+package network
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// Fault is what happens to packets on their way, as the end of a rule of nft. The rules stand in
+// the hub, in a table for each sender, because a sender's own firewall would tell it of each drop.
+type Fault string
+
+// The faults without a parameter.
+const (
+	Drop     Fault = "drop"
+	WrongMTU Fault = "ip length > 1400 drop"
+	// DropDialled drops the TCP connections that the sender has opened, by their ephemeral ports.
+	DropDialled Fault = "tcp sport >= 32768 drop"
+)
+
+// DropPort drops what goes to a TCP port.
+func DropPort(port int) Fault { return Fault(fmt.Sprintf("tcp dport %d drop", port)) }
+
+// RejectPort answers what goes to a TCP port with a reset.
+func RejectPort(port int) Fault {
+	return Fault(fmt.Sprintf("tcp dport %d reject with tcp reset", port))
+}
+
+// Lose drops packets at random.
+func Lose(percent int) Fault { return Fault(fmt.Sprintf("numgen random mod 100 < %d drop", percent)) }
+
+// OneWay applies the fault to what some hosts send to others.
+func (f Fault) OneWay(t testing.TB, from, to []int) {
+	t.Helper()
+	inHub(t, "nft", f.rules(from, to))
+}
+
+// Between applies the fault in both directions.
+func (f Fault) Between(t testing.TB, a, b []int) {
+	t.Helper()
+	inHub(t, "nft", f.rules(a, b)+f.rules(b, a))
+}
+
+func (f Fault) rules(from, to []int) (rules string) {
+	for _, host := range from {
+		rules += ingress(port(host), port(host), 0, destined(to...)+string(f))
+	}
+	return rules
+}
+
+// ingress returns the commands that add a rule for what the hub receives on a device.
+func ingress(table, device string, priority int, rule string) string {
+	return fmt.Sprintf("add table netdev %[1]s; "+
+		"add chain netdev %[1]s %[2]s { type filter hook ingress device %[2]s priority %[3]d; }; "+
+		"add rule netdev %[1]s %[2]s %[4]s; ", table, device, priority, rule)
+}
+
+func destined(hosts ...int) string {
+	var addresses []string
+	for _, host := range hosts {
+		addresses = append(addresses, address(host))
+	}
+	return "ip daddr { " + strings.Join(addresses, ", ") + " } "
+}
+
+// Cut drops what goes from one host to another, in that direction.
+func Cut(t testing.TB, from, to int) {
+	t.Helper()
+	Drop.OneWay(t, []int{from}, []int{to})
+}
+
+// Apart drops what goes between two sets of hosts.
+func Apart(t testing.TB, a, b []int) {
+	t.Helper()
+	if len(a) > 0 && len(b) > 0 {
+		Drop.Between(t, a, b)
+	}
+}
+
+// CutClients drops what goes between hosts and the hub, where the clients are.
+func CutClients(t testing.TB, hosts ...int) {
+	t.Helper()
+	rules := ""
+	for _, host := range hosts {
+		rules += ingress(port(host), port(host), 0, "ip daddr "+Hub+" drop") + fmt.Sprintf("add table bridge %[1]s; "+
+			"add chain bridge %[1]s leaving { type filter hook output priority 0; }; "+
+			"add rule bridge %[1]s leaving %[2]s drop; ", port(host), destined(host))
+	}
+	inHub(t, "nft", rules)
+}
+
+// Heal ends the faults of what these hosts send, and their CutClients. Without hosts it ends all.
+func Heal(t testing.TB, hosts ...int) {
+	t.Helper()
+	rules := ""
+	if len(hosts) == 0 {
+		rules = "flush ruleset"
+	}
+	for _, host := range hosts {
+		rules += remove("netdev "+port(host)) + remove("bridge "+port(host))
+	}
+	inHub(t, "nft", rules)
+}
+
+// remove returns the commands that delete a table, if there is one.
+func remove(table string) string { return "add table " + table + "; delete table " + table + "; " }
+
+// Narrow limits what a host of Add receives, behind a queue of 50 ms.
+func Narrow(t testing.TB, host, megabits int) {
+	t.Helper()
+	inHub(t, "tc", "qdisc", "replace", "dev", port(host), "root", "tbf", "rate", fmt.Sprint(megabits, "mbit"),
+		"burst", "128kb", "latency", "50ms")
+}

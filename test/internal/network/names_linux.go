@@ -1,0 +1,56 @@
+package network
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+var names struct {
+	sync.Mutex
+	file  *os.File
+	lines []string // the name in each line
+}
+
+// Name makes a name resolve to a host, instead of the host that had it. Programs in Go notice that
+// within 5 s. The first call must precede the start of the programs that use names.
+func Name(t testing.TB, name string, host int) {
+	t.Helper()
+	names.Lock()
+	defer names.Unlock()
+	if names.file == nil {
+		must(t, cover(t, "/etc/resolv.conf").Close()) // an empty one means loopback
+		names.file = cover(t, "/etc/hosts")
+		machine, err := os.Hostname()
+		must(t, err)
+		setLine(t, "localhost "+machine, "127.0.0.1")
+	}
+	setLine(t, name, address(host))
+}
+
+// setLine writes in place, in lines of one width, so that no reader finds the file half written.
+func setLine(t testing.TB, name, address string) {
+	if !slices.Contains(names.lines, name) {
+		names.lines = append(names.lines, name)
+	}
+	line := fmt.Appendf(nil, "%-15s %-111s\n", address, name)
+	_, err := names.file.WriteAt(line, int64(slices.Index(names.lines, name)*len(line)))
+	must(t, err)
+}
+
+// cover mounts an empty file over another. Only the hub and its children see that, because ip has
+// given the hub a mount namespace.
+func cover(t testing.TB, path string) *os.File {
+	if !Joined() {
+		t.Fatal("names need a hub")
+	}
+	f, err := os.Create(filepath.Join(t.TempDir(), "cover"))
+	must(t, err)
+	must(t, unix.Mount(f.Name(), path, "", unix.MS_BIND, ""))
+	return f
+}
