@@ -10,19 +10,10 @@ cd "$(dirname "$0")/.."
 BUILD=$(mkdir -p "${BUILD:-build/compare}" && cd "${BUILD:-build/compare}" && pwd)
 
 . scripts/tools.sh
-need java openjdk-17-jdk-headless
-need mvn maven
 need kcat kcat
 need ip iproute2
-# jars DIR POM downloads the libraries that a file in test/compare names.
-jars() {
-  [ "$1/.complete" -nt "test/compare/$2" ] && return
-  rm -rf "$1"
-  mvn -q -B -f "test/compare/$2" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$1"
-  touch "$1/.complete"
-}
 export KAFKA_JARS=$BUILD/kafka MIRROR_MAKER_JARS=$BUILD/mirrormaker
-jars "$KAFKA_JARS" kafka/pom.xml
-jars "$MIRROR_MAKER_JARS" mirrormaker/pom.xml
+need_jars "$KAFKA_JARS" kafka/pom.xml
+need_jars "$MIRROR_MAKER_JARS" mirrormaker/pom.xml
 unset GOGC GOMEMLIMIT # the brokers run with their defaults
 go test -tags compare -count=1 -timeout 120m -v ./test/compare "$@"

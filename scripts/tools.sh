@@ -49,6 +49,16 @@ need_seaweed() {
   export WEED
 }
 
+# need_jars DIR POM downloads the libraries that a file in test/compare names.
+need_jars() {
+  need java openjdk-17-jdk-headless
+  need mvn maven
+  [ "$1/.complete" -nt "test/compare/$2" ] && return
+  rm -rf "$1"
+  mvn -q -B -f "test/compare/$2" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$1"
+  touch "$1/.complete"
+}
+
 need_release_tools() {
   need_go helm helm.sh/helm/v4/cmd/helm 4.2.0 kubernetes-helm
   need_go syft github.com/anchore/syft/cmd/syft 1.44.0 syft

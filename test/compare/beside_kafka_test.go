@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/test/internal/perfpage"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -192,7 +193,7 @@ func summarize(t *testing.T) {
 	})
 	must(t, os.WriteFile(filepath.Join(docs, "performance.svg"), []byte(chart(charted)), 0o644))
 	all := rowsOf(page, "slow", "slow-three", "everyday", "workloads", "minute", "replicated", "start")
-	must(t, rewrite(filepath.Join(docs, "..", "README.md"), "headline", headline(all,
+	must(t, perfpage.Rewrite(filepath.Join(docs, "..", "README.md"), "headline", headline(all,
 		pick{"**typical:** ", slowName(), "CPU"}, pick{"", produceLZ4Name, "CPU"},
 		pick{"", startWorkload.name, startGauge.name}, pick{"", startWorkload.name, memoryGauge.name})))
 }

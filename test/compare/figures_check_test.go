@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/test/internal/perfpage"
 )
 
 // stage is a test whose end and failures can be looked at.
@@ -41,8 +43,8 @@ func scratchPage(t *testing.T, text string) func() string {
 }
 
 func TestPageMarksAMissedGoalAndNoTestFails(t *testing.T) {
-	other := blockStart("ab") + "kept\n" + blockEnd
-	page := scratchPage(t, other+"text\n"+blockStart("a")+"old\n"+blockEnd+"more\n")
+	other := perfpage.Start("ab") + "kept\n" + perfpage.End
+	page := scratchPage(t, other+"text\n"+perfpage.Start("a")+"old\n"+perfpage.End+"more\n")
 	s := &stage{TB: t}
 	f := report(s, "a")
 	f.add("idle", 2.45, "%").atMost(2)
@@ -50,7 +52,7 @@ func TestPageMarksAMissedGoalAndNoTestFails(t *testing.T) {
 	f.beside("time", 1, 4, "s").atMost(0.5).oursAtMost(5)
 	f.beside("nothing measured", 0, 0, "s").atLeast(1)
 	s.end()
-	want := other + "text\n" + blockStart("a") + `
+	want := other + "text\n" + perfpage.Start("a") + `
 | figure | Karst | Kafka | ratio | goal |
 |---|---|---|---|---|
 | idle | 2.45 % | | | ≤ 2 %: **missed** |
@@ -58,7 +60,7 @@ func TestPageMarksAMissedGoalAndNoTestFails(t *testing.T) {
 | time | 1.00 s | 4.00 s | 0.25 | ≤ 0.5; ≤ 5 s |
 | nothing measured | 0 s | 0 s | NaN | ≥ 1: **missed** |
 
-` + blockEnd + "more\n"
+` + perfpage.End + "more\n"
 	if page() != want || s.Failed() {
 		t.Errorf("errors %q, and the page:\n%s", s.errors, page())
 	}
@@ -69,17 +71,9 @@ func TestPageTellsOfABrokenRunAndTakesNewBlocks(t *testing.T) {
 	report(s, "new").add("start", 44, "ms")
 	s.Errorf("the broker has ended")
 	s.end()
-	want := "| start | 44.0 ms | |\n\nThis measurement ended with an error.\n\n" + blockEnd
-	if !strings.HasPrefix(page(), "text\n\n"+blockStart("new")) || !strings.HasSuffix(page(), want) {
+	want := "| start | 44.0 ms | |\n\nThis measurement ended with an error.\n\n" + perfpage.End
+	if !strings.HasPrefix(page(), "text\n\n"+perfpage.Start("new")) || !strings.HasSuffix(page(), want) {
 		t.Error(page())
-	}
-}
-
-func TestPageWithoutAnEndMarkerIsLeftAlone(t *testing.T) {
-	for _, rest := range []string{"", blockStart("b") + blockEnd} {
-		if page, err := replaceBlock(blockStart("a")+"prose\n"+rest, "a", "new\n"); err == nil {
-			t.Errorf("the prose is overwritten: %q", page)
-		}
 	}
 }
 

@@ -1,15 +1,15 @@
 package compare
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/test/internal/perfpage"
 )
 
 var pagePath = flag.String("page", "", "the performance page to write into; without it, figures are only logged")
@@ -122,19 +122,7 @@ func (f *figures) table() string {
 			lines[i] = slices.Delete(lines[i], 2, 4)
 		}
 	}
-	return markdown(lines)
-}
-
-// markdown writes a table, whose first line is the head.
-func markdown(lines [][]string) string {
-	var text strings.Builder
-	for i, line := range lines {
-		text.WriteString(strings.ReplaceAll("| "+strings.Join(line, " | ")+" |\n", "  ", " "))
-		if i == 0 {
-			text.WriteString(strings.Repeat("|---", len(line)) + "|\n")
-		}
-	}
-	return text.String()
+	return perfpage.Markdown(lines)
 }
 
 func quantity(v float64, unit string) string { return strings.TrimSpace(digits(v) + " " + unit) }
@@ -171,37 +159,8 @@ func thousands(n int64) string {
 func publish(t testing.TB, name, text string) {
 	t.Logf("%s:\n%s", name, text)
 	if *pagePath != "" {
-		if err := rewrite(*pagePath, name, text); err != nil {
+		if err := perfpage.Rewrite(*pagePath, name, text); err != nil {
 			t.Error(err)
 		}
 	}
-}
-
-func rewrite(path, name, text string) error {
-	page, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	changed, err := replaceBlock(string(page), name, text)
-	if err != nil {
-		return fmt.Errorf("%s, block %s: %w", path, name, err)
-	}
-	return os.WriteFile(path, []byte(changed), 0o644)
-}
-
-const blockEnd = "<!-- /compare -->\n"
-
-func blockStart(name string) string { return "<!-- compare:" + name + " -->\n" }
-
-// replaceBlock puts a block that has no place yet at the end, so that no measurement is lost.
-func replaceBlock(page, name, text string) (string, error) {
-	before, rest, found := strings.Cut(page, blockStart(name))
-	if !found {
-		before, rest = page+"\n", blockEnd
-	}
-	old, after, closed := strings.Cut(rest, blockEnd)
-	if !closed || strings.Contains(old, "<!-- compare:") {
-		return "", errors.New("its end marker is missing")
-	}
-	return before + blockStart(name) + "\n" + text + "\n" + blockEnd + after, nil
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sys/unix"
 
+	"github.com/karstlog/karst/test/internal/jvm"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -53,18 +54,6 @@ func freeAddrs(t testing.TB) (addrs [6]string) {
 		addrs[i] = l.Addr().String()
 	}
 	return addrs
-}
-
-// java returns a command with the options of Kafka's scripts, and the jars that a variable names.
-func java(t testing.TB, variable string, args ...string) *exec.Cmd {
-	jars := os.Getenv(variable)
-	if jars == "" {
-		t.Fatal(variable, " is not set: run make compare")
-	}
-	return exec.Command("java", append([]string{
-		"-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
-		"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", jars + "/*",
-	}, args...)...)
 }
 
 // launch starts a program that the test's end kills.
@@ -122,16 +111,8 @@ func startKafka(t testing.TB) string {
 }
 
 func launchKafka(t testing.TB, config string) {
-	formatKafka(t, config)
-	launch(t, kafkaCommand(t, config))
-}
-
-func formatKafka(t testing.TB, config string) {
-	output(t, java(t, "KAFKA_JARS", "kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", config))
-}
-
-func kafkaCommand(t testing.TB, config string) *exec.Cmd {
-	return java(t, "KAFKA_JARS", "-Xms1g", "-Xmx1g", "kafka.Kafka", config)
+	jvm.FormatKafka(t, config)
+	launch(t, jvm.Kafka(t, config))
 }
 
 func awaitKafka(t testing.TB, addr string, n int, opts ...kgo.Opt) {
@@ -172,7 +153,7 @@ config.storage.replication.factor=1
 // startMirrorMaker starts MirrorMaker 2 with the heap of connect-mirror-maker.sh.
 func startMirrorMaker(t testing.TB, from, to, topics string) process {
 	config := writeFile(t, mirrorMakerProperties, from, to, topics)
-	return launch(t, java(t, "MIRROR_MAKER_JARS", "-Xms256M", "-Xmx2G",
+	return launch(t, jvm.Command(t, "MIRROR_MAKER_JARS", "-Xms256M", "-Xmx2G",
 		"org.apache.kafka.connect.mirror.MirrorMaker", config))
 }
 

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/test/internal/perfpage"
 )
 
 func someResults() []result {
@@ -23,7 +25,7 @@ func someResults() []result {
 
 // rowsIn returns the results as they are read from a page.
 func rowsIn(results []result) []row {
-	return rowsOf(blockStart("a")+resultsTable(results, "Karst", "Kafka", "old")+blockEnd, "a", "absent")
+	return rowsOf(perfpage.Start("a")+resultsTable(results, "Karst", "Kafka", "old")+perfpage.End, "a", "absent")
 }
 
 func TestTableTakesRatiosWithinRounds(t *testing.T) {

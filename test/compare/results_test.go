@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/karstlog/karst/test/internal/perfpage"
 )
 
 // gauge is a figure of a workload, and its goal.
@@ -107,7 +109,7 @@ func resultsTable(results []result, ours, rival, earlier string) string {
 			lines[i] = lines[i][:7]
 		}
 	}
-	return markdown(lines)
+	return perfpage.Markdown(lines)
 }
 
 // row is a line of a resultsTable. The README and the chart are made from the page's rows, so that
@@ -124,15 +126,9 @@ func rowsOf(page string, blocks ...string) (rows []row) {
 		return v
 	}
 	for _, name := range blocks {
-		_, block, _ := strings.Cut(page, blockStart(name))
-		block, _, _ = strings.Cut(block, blockEnd)
 		workload := ""
-		for line := range strings.Lines(block) {
-			cells := strings.Split(line, "|")[1:]
-			for i := range cells {
-				cells[i] = strings.TrimSpace(cells[i])
-			}
-			if len(cells) < 7 {
+		for _, cells := range perfpage.Table(page, name) {
+			if len(cells) < 6 {
 				continue
 			}
 			workload = cmp.Or(cells[0], workload)
@@ -172,7 +168,7 @@ func headline(rows []row, typical pick, others ...pick) string {
 			}
 		}
 	}
-	return markdown(lines)
+	return perfpage.Markdown(lines)
 }
 
 // bullet writes an item of a list in lines of at most 100 columns.

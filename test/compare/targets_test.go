@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/test/internal/jvm"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -112,10 +113,10 @@ func (targetKafka) cluster(t *testing.T, n *network, brokers int) target {
 		c.dirs = append(c.dirs, t.TempDir())
 		configs = append(configs, writeFile(t, targetKafkaProperties, i+1, c.dirs[i], listeners, host+":9093",
 			strings.Join(voters, ","), strings.Join(append(tls, targetSettings...), "\n")))
-		formatKafka(t, configs[i])
+		jvm.FormatKafka(t, configs[i])
 	}
 	for _, config := range configs {
-		c.processes = append(c.processes, launch(t, inside(n.brokers, kafkaCommand(t, config))))
+		c.processes = append(c.processes, launch(t, inside(n.brokers, jvm.Kafka(t, config))))
 	}
 	awaitKafka(t, c.addr, brokers, n.dialer())
 	return c
@@ -124,8 +125,8 @@ func (targetKafka) cluster(t *testing.T, n *network, brokers int) target {
 func (targetKafka) empty(t *testing.T) (string, func() process) {
 	addrs := freeAddrs(t)
 	config := writeFile(t, targetKafkaProperties, 1, t.TempDir(), "PLAINTEXT://"+addrs[0], addrs[1], "1@"+addrs[1], "")
-	formatKafka(t, config)
-	return addrs[0], func() process { return launch(t, kafkaCommand(t, config)) }
+	jvm.FormatKafka(t, config)
+	return addrs[0], func() process { return launch(t, jvm.Kafka(t, config)) }
 }
 
 // timeStart measures from starting a broker to its first acknowledged record.

@@ -1,0 +1,71 @@
+// Package perfpage reads and writes the tables that measurements keep between markers in the
+// manual.
+package perfpage
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+)
+
+// Markdown writes a table, whose first line is the head.
+func Markdown(lines [][]string) string {
+	var text strings.Builder
+	for i, line := range lines {
+		text.WriteString(strings.ReplaceAll("| "+strings.Join(line, " | ")+" |\n", "  ", " "))
+		if i == 0 {
+			text.WriteString(strings.Repeat("|---", len(line)) + "|\n")
+		}
+	}
+	return text.String()
+}
+
+// Rewrite replaces the text of a block in a file.
+func Rewrite(path, name, text string) error {
+	page, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	changed, err := replaceBlock(string(page), name, text)
+	if err != nil {
+		return fmt.Errorf("%s, block %s: %w", path, name, err)
+	}
+	return os.WriteFile(path, []byte(changed), 0o644)
+}
+
+// End closes a block.
+const End = "<!-- /compare -->\n"
+
+// Start opens the block with a name.
+func Start(name string) string { return "<!-- compare:" + name + " -->\n" }
+
+// replaceBlock puts a block that has no place yet at the end, so that no measurement is lost.
+func replaceBlock(page, name, text string) (string, error) {
+	before, rest, found := strings.Cut(page, Start(name))
+	if !found {
+		before, rest = page+"\n", End
+	}
+	old, after, closed := strings.Cut(rest, End)
+	if !closed || strings.Contains(old, "<!-- compare:") {
+		return "", errors.New("its end marker is missing")
+	}
+	return before + Start(name) + "\n" + text + "\n" + End + after, nil
+}
+
+// Table returns the cells of a block's table, as Markdown takes them.
+func Table(page, name string) (lines [][]string) {
+	_, block, _ := strings.Cut(page, Start(name))
+	block, _, _ = strings.Cut(block, End)
+	for line := range strings.Lines(block) {
+		if !strings.HasPrefix(line, "| ") {
+			continue
+		}
+		cells := strings.Split(line, "|")
+		for i := range cells {
+			cells[i] = strings.TrimSpace(cells[i])
+		}
+		lines = append(lines, cells[1:len(cells)-1])
+	}
+	return lines
+}
