@@ -22,7 +22,7 @@ export RAPID_SEED ?= 1
 .PHONY: test test-all test-slow test-brokers test-releases test-unraced
 .PHONY: sim groupsim mutants crash powercuts kills chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench interop clients packagingtest generate clean
-.PHONY: life govulncheck systemdtest kubernetestest
+.PHONY: life zones zonespage govulncheck systemdtest kubernetestest
 
 all: build
 
@@ -78,12 +78,12 @@ check: lint test ## what a commit should pass
 
 lint: ## vet, staticcheck, errcheck, formatting, dead code, the hosted workflows
 	go vet ./...
-	go vet -tags ostest,consoleload,compare ./test/process ./test/chaos ./test/compare
+	go vet -tags ostest,consoleload,compare,zones ./test/process ./test/chaos ./test/compare ./test/zones
 	@out=$$($(TOOL) gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt: $$out"; exit 1; }
-	$(TOOL) staticcheck ./...
-	$(TOOL) errcheck -ignoregenerated -exclude internal/tools/errcheck.txt -tags ostest,consoleload ./...
+	$(TOOL) staticcheck -tags zones ./...
+	$(TOOL) errcheck -ignoregenerated -exclude internal/tools/errcheck.txt -tags ostest,consoleload,zones ./...
 	staticcheck=$$($(TOOL) -n staticcheck) && cd packaging && go vet -tags kubernetes . && $$staticcheck -tags kubernetes .
-	@out=$$($(TOOL) deadcode -test -tags compare -filter '^github.com/karstlog/karst' ./...); test -z "$$out" || { echo "$$out"; exit 1; }
+	@out=$$($(TOOL) deadcode -test -tags compare,zones -filter '^github.com/karstlog/karst' ./...); test -z "$$out" || { echo "$$out"; exit 1; }
 	$(TOOL) actionlint -shellcheck= -pyflakes= .github/workflows/*.yml
 
 govulncheck: ## known vulnerabilities in the code that Karst calls; needs to reach vuln.go.dev
@@ -139,6 +139,15 @@ life: $(if $(KCTL),,build) ## the whole product under faults, for TIME; SEED=n r
 	@rm -rf build/life && mkdir -p build/life
 	@KCTL=$(abspath $(or $(KCTL),bin/kctl)) go test -count=1 -timeout 0 -v -run TestLife -artifacts -outputdir $(CURDIR)/build/life \
 		./test/life -args -seed=$(or $(SEED),0) -time=$(TIME)
+
+# The brokers' logs of the last run stay in build/zones. FLAGS=-brokers=9 runs fewer clusters at once.
+zones: $(if $(KCTL),,build) ## faults in three zones; RUN=Karst/nine/mtu picks cases, KCTL=path tests that binary
+	@rm -rf build/zones && mkdir -p build/zones
+	@KCTL=$(abspath $(or $(KCTL),bin/kctl)) go test -tags zones -count=1 -timeout 85m -v -run '$(RUN)' -parallel 64 \
+		-artifacts -outputdir $(CURDIR)/build/zones ./test/zones $(FLAGS)
+
+zonespage: ## `make zones`, also with Kafka and client libraries, into docs/performance.md
+	@scripts/zones.sh $(MAKE) zones FLAGS='-page $(CURDIR)/docs/performance.md $(FLAGS)'
 
 ROUNDS ?= 3
 CHAOS ?= 40s

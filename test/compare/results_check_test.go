@@ -125,6 +125,7 @@ func TestPageHasNoBlockWithoutATest(t *testing.T) {
 	}
 	tests, _ := filepath.Glob("*_test.go") // the pattern is valid
 	written := names(`\b(?:(?:report|publish)\(t, |block: +)"([\w-]+)"`, tests...)
+	written = append(written, names(`Table += "([\w-]+)"`, "../zones/page_test.go")...)
 	placed := names(`<!-- compare:([\w-]+) -->`, "../../docs/performance.md")
 	for _, name := range placed {
 		if !slices.Contains(written, name) {

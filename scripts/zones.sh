@@ -1,0 +1,14 @@
+#!/bin/bash
+# scripts/zones.sh COMMAND... installs Kafka and librdkafka for test/zones, and runs the command.
+#   BUILD=dir      where they are kept (default build/compare)
+set -eu
+cd "$(dirname "$0")/.."
+BUILD=$(mkdir -p "${BUILD:-build/compare}" && cd "${BUILD:-build/compare}" && pwd)
+
+. scripts/tools.sh
+export KAFKA_JARS=$BUILD/kafka PYTHON=$BUILD/venv/bin/python
+need_jars "$KAFKA_JARS" kafka/pom.xml
+[ -x "$BUILD/venv/bin/pip" ] || python3 -m venv "$BUILD/venv"
+"$BUILD/venv/bin/pip" install -q --disable-pip-version-check confluent-kafka==2.16.1
+unset GOGC GOMEMLIMIT # the brokers run with their defaults
+exec "$@"

@@ -1,0 +1,86 @@
+//go:build zones && linux
+
+package zones
+
+import (
+	"context"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// disk delays the syncs of a process. A seccomp filter stops only these calls, where strace would
+// slow down all of them.
+type disk struct{ delay atomic.Int64 }
+
+// The kernel's seccomp_notif and seccomp_notif_resp.
+type (
+	stoppedCall struct {
+		id uint64
+		_  [72]byte
+	}
+	callVerdict struct {
+		id    uint64
+		_     [12]byte
+		flags uint32
+	}
+)
+
+// under calls launch on a thread with the filter, which the process inherits. The thread stays
+// locked, so it ends with its goroutine.
+func (d *disk) under(t *testing.T, launch func()) {
+	filter := []unix.SockFilter{
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: unix.SYS_FSYNC, Jt: 2},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: unix.SYS_FDATASYNC, Jt: 1},
+		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW},
+		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_USER_NOTIF},
+	}
+	var launching, serving sync.WaitGroup
+	launching.Go(func() {
+		runtime.LockOSThread()
+		fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER,
+			unix.SECCOMP_FILTER_FLAG_NEW_LISTENER|unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV,
+			uintptr(unsafe.Pointer(&unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})))
+		if errno != 0 {
+			t.Error("seccomp: ", errno)
+			return
+		}
+		serving.Go(func() { d.serve(t.Context(), fd) })
+		launch()
+	})
+	launching.Wait()
+	t.Cleanup(serving.Wait)
+}
+
+func (d *disk) serve(ctx context.Context, fd uintptr) {
+	var held sync.WaitGroup
+	for ctx.Err() == nil {
+		polled := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
+		if n, _ := unix.Poll(polled, 200); n < 1 {
+			continue
+		}
+		if polled[0].Revents&unix.POLLHUP != 0 {
+			break
+		}
+		var call stoppedCall
+		_, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&call)))
+		if errno != 0 {
+			continue // a signal has interrupted the call
+		}
+		held.Go(func() {
+			time.Sleep(time.Duration(d.delay.Load()))
+			verdict := callVerdict{id: call.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
+			for errno := unix.EINTR; errno == unix.EINTR; { // after other errors the process is gone
+				_, _, errno = unix.Syscall(unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&verdict)))
+			}
+		})
+	}
+	held.Wait()
+	_ = unix.Close(int(fd))
+}

@@ -1,0 +1,65 @@
+//go:build zones && linux
+
+package zones
+
+import (
+	"cmp"
+	"flag"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/karstlog/karst/test/internal/perfpage"
+)
+
+var pagePath = flag.String("page", "", "the performance page to write into; without it, figures are only logged")
+
+// The blocks of the page.
+const (
+	stallTable  = "zones-stalls"
+	returnTable = "zones-return"
+	namingTable = "zones-naming"
+	medianTable = "zones-median"
+	strainTable = "zones-strain"
+	clientTable = "zones-clients"
+)
+
+const kafkaColumn = "Kafka, 3 brokers"
+
+// cell is the place of a figure. The page has the rows and columns, and each cell has both sides.
+type cell struct{ table, row, column, side string }
+
+func marked(figure string, missed bool) string {
+	if missed {
+		return figure + " **missed**"
+	}
+	return figure
+}
+
+// publish logs a figure, and with -page writes it. Several runs may share the page.
+func publish(t *testing.T, at cell, figure string) {
+	t.Logf("figure %q: %s", at, figure)
+	if *pagePath == "" {
+		return
+	}
+	file, err := os.Open(*pagePath)
+	must(t, err)
+	defer file.Close()
+	must(t, unix.Flock(int(file.Fd()), unix.LOCK_EX))
+	page, err := io.ReadAll(file)
+	must(t, err)
+	lines := perfpage.Table(string(page), at.table)
+	row := slices.IndexFunc(lines, func(line []string) bool { return line[0] == at.row })
+	if row < 0 || !slices.Contains(lines[0], at.column) {
+		t.Fatalf("the page has no cell %q", at)
+	}
+	text := &lines[row][slices.Index(lines[0], at.column)]
+	sides := strings.Split(cmp.Or(*text, "– / –"), " / ")
+	sides[slices.Index(bothSides, at.side)] = figure
+	*text = strings.Join(sides, " / ")
+	must(t, perfpage.Rewrite(*pagePath, at.table, perfpage.Markdown(lines)))
+}

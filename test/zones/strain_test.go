@@ -1,0 +1,97 @@
+//go:build zones && linux
+
+package zones
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/test/internal/network"
+)
+
+// strained is how long a strain lasts at least: longer than it may take to name a slow broker.
+const strained = namingAim + 5*time.Second
+
+// harmless is a strain that is no fault: nobody may be impaired, and the controller must stay.
+func harmless(strain func(s *site, id int)) trial {
+	return func(s *site, id int, note func(table, figure string)) {
+		began := time.Now()
+		strain(s, id)
+		lines := s.logged(began, logImpaired, logFenced, logController)
+		note(strainTable, marked(strconv.Itoa(strings.Count(lines, "\n")), lines != ""))
+		s.expect(lines == "", "the cluster has taken a strain for a fault:\n%s", lines)
+		s.expect(s.load.lastMove(began.Add(hiccup)).Equal(began.Add(hiccup)), "leaders have moved")
+	}
+}
+
+func farZone(s *site, id int) {
+	const roundTrip = 80 * time.Millisecond
+	network.Delay(s.t, s.at(s.zone(id)...), s.around(s.zone(id)...), roundTrip)
+	took := s.load.of(writes).median(strained)
+	s.expect(took >= roundTrip, "the zone is not far: a write takes %s", took)
+}
+
+// anonymous is a producer whose batch can be sent many times.
+var anonymous = producer{id: -1, epoch: -1, sequence: -1}
+
+// overload uses up the CPUs with batches that cost the brokers much, and clients and disks little.
+func overload(s *site, _ int) {
+	const topic = "flood"
+	usual := s.load.of(writes).median(sample)
+	s.create(topic, s.size, 3)
+	ctx, cancel := context.WithCancel(s.t.Context())
+	var flooding sync.WaitGroup
+	defer flooding.Wait()
+	defer cancel()
+	for i := range s.size {
+		to := partition{topic, int32(i)}
+		req := anonymous.request(to, true, slices.Repeat([]kmsg.Record{{Value: make([]byte, 8000)}}, 500)...)
+		for range 4 * runtime.NumCPU() {
+			flooding.Go(func() {
+				c := s.newClient()
+				defer c.close()
+				var err error
+				for err == nil {
+					_, err = c.call(ctx, to, req)
+				}
+				s.expect(ctx.Err() != nil, "the flood has ended: %v", err)
+			})
+		}
+	}
+	took := s.load.of(writes).median(strained)
+	s.say("a write takes %s instead of %s", took, usual)
+	s.expect(took > 5*usual, "the brokers are not overloaded")
+}
+
+// move gives a broker a new replica, which takes as long as a strain at 5 MB/s. Without a throttle,
+// that is all that the broker's network carries, so the copy fills its queue.
+func move(throttled bool) func(s *site, id int) {
+	return func(s *site, id int) {
+		to := partition{"moved", 0}
+		from := fmt.Sprintf("%d,%d", s.across(id), s.across(s.across(id)))
+		s.karst.MustKctl("topic", "create", to.Topic, "--assignments", "0:"+from)
+		c, req := s.newClient(), anonymous.request(to, false, kmsg.Record{Value: make([]byte, 500_000)})
+		defer c.close()
+		for range 10 * int(strained.Seconds()) {
+			_, err := c.call(s.t.Context(), to, req)
+			must(s.t, err)
+		}
+		command := fmt.Sprintf("partition reassign %s -r 3 --to %s,%d --yes --wait --timeout 2m", to.Topic, from, id)
+		if throttled {
+			command += " --throttle 4900KiB/s"
+		} else {
+			network.Narrow(s.t, s.hosts[id-1], 44)
+		}
+		began := time.Now()
+		s.karst.MustKctl(strings.Fields(command)...)
+		s.expect(time.Since(began) > namingAim, "the move was too short to judge: %s", time.Since(began))
+	}
+}

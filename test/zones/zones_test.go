@@ -1,0 +1,133 @@
+//go:build zones && linux
+
+package zones
+
+import (
+	"os"
+	"testing"
+
+	"github.com/karstlog/karst/test/internal/network"
+)
+
+func TestMain(m *testing.M) { os.Exit(network.Main(m, 0)) }
+
+// A fault hits a broker in another zone than the controller's, or the controller.
+const away, atController = "away", "controller"
+
+var (
+	bothSides      = []string{away, atController}
+	onlyAway       = []string{away}
+	onlyController = []string{atController}
+)
+
+type testCase struct {
+	name, row string // for -run, and for the page
+	sides     []string
+	trial     trial
+	needs
+}
+
+type needs struct{ named, slowDisks, nineOnly, karstOnly bool }
+
+var cases = []testCase{
+	{"zone-killed", "A zone is killed.", bothSides, outage(zoneAim, killZone), needs{}},
+	{"zone-cut", "A zone is cut off from the other zones.", bothSides, outage(zoneAim, cutZone), needs{}},
+	{"zone-silent", "A zone drops all packets.", bothSides, outage(zoneAim, silenceZone), needs{}},
+	{"link-cut", "The link between two zones is cut.", bothSides, outage(linkAim, cutLink), needs{}},
+	{"link-out", "A zone cannot send to one other.", bothSides, outage(linkAim, cutLinkOut), needs{}},
+	{"link-in", "A zone cannot receive from one other.", onlyController, outage(linkAim, cutLinkIn), needs{}},
+	{"port-dropped", "A cluster port drops packets.", bothSides, outage(linkAim, dropPort), needs{}},
+	{"port-rejected", "A cluster port rejects packets.", bothSides, outage(linkAim, rejectPort), needs{}},
+	{"outgoing", "A broker's outgoing connections are blocked.", bothSides, outage(linkAim, blockOutgoing), needs{}},
+	{"broker-cut", "A broker reaches only its own zone.", bothSides, outage(linkAim, cutBroker), needs{nineOnly: true}},
+	{
+		"neighbour-cut", "The controller's neighbour reaches only its own zone.", onlyController,
+		outage(linkAim, cutNeighbour),
+		needs{nineOnly: true},
+	},
+	{"mtu", "A broker loses packets above 1,400 bytes.", bothSides, outage(linkAim, wrongMTU), needs{}},
+	{"relapse", "", onlyAway, relapse, needs{karstOnly: true}},
+
+	{"loss", "A broker loses 10 % of its packets.", bothSides, slowness(writes, losePackets), needs{}},
+	{
+		"slow-disk", "Syncs take 500 ms, and writes wait for them.", bothSides,
+		synced(slowness(writes, slowSyncs)),
+		needs{slowDisks: true},
+	},
+	{
+		"slow-controller", "Syncs take 500 ms, and transactions are measured.", onlyController,
+		slowness(transactions, slowSyncs),
+		needs{slowDisks: true},
+	},
+
+	{"return", "A broker returns after 12 s.", bothSides, comeback(killBroker), needs{}},
+	{"same-name", "It returns under its name at a new address.", bothSides, comeback(replaceMachine), needs{named: true}},
+	{
+		"new-address", "It has no name, and returns at a new address.", bothSides,
+		comeback(replaceMachine),
+		needs{karstOnly: true},
+	},
+
+	{"far", "A zone is 80 ms away.", bothSides, harmless(farZone), needs{karstOnly: true}},
+	{"move-throttled", "A replica is moved with a throttle.", onlyAway, harmless(move(true)), needs{karstOnly: true}},
+	{"move-free", "A move fills a broker's network.", bothSides, harmless(move(false)), needs{karstOnly: true}},
+}
+
+var overloaded = testCase{"overload", "All brokers are overloaded.", onlyAway, harmless(overload), needs{}}
+
+var sets = []struct {
+	name, column string
+	layout
+}{
+	{"three", "3 brokers", layout{size: 3}},
+	{"nine", "9 brokers", layout{size: 9}},
+	{"tls", "3 with TLS", layout{size: 3, tls: true}},
+}
+
+// victim returns the broker to hit. On the side away from the controller, the next zone has no
+// controller either.
+func (s *site) victim(side string) int {
+	controller, voters := s.quorum()
+	id := controller
+	if side == away {
+		id = s.across(controller)
+	}
+	s.say("broker %d is hit; the controller is %d, and the voters are %v", id, controller, voters)
+	return id
+}
+
+func (c testCase) run(s *site, column, side string) {
+	c.trial(s, s.victim(side), func(table, figure string) {
+		publish(s.t, cell{table, c.row, column, side}, figure)
+	})
+}
+
+func TestKarst(t *testing.T) {
+	for _, c := range cases {
+		for _, set := range sets {
+			if c.nineOnly && set.size < 9 {
+				continue
+			}
+			set.named, set.slowDisks = c.named, c.slowDisks
+			for _, side := range c.sides {
+				t.Run(set.name+"/"+c.name+"/"+side, func(t *testing.T) {
+					t.Parallel()
+					s := startKarst(t, set.layout)
+					c.run(s, set.column, side)
+					s.readBack()
+				})
+			}
+		}
+	}
+}
+
+// TestOverload takes the whole machine, so it runs alone.
+func TestOverload(t *testing.T) {
+	for _, set := range sets {
+		t.Run(set.name, func(t *testing.T) {
+			s := startKarst(t, set.layout)
+			overloaded.run(s, set.column, away)
+			s.readBack()
+		})
+	}
+}
