@@ -72,7 +72,10 @@ func (c *Client) ensureConnected(ctx context.Context) (net.Conn, error) {
 		return nil, &UnreachableError{Broker: c.to, Addr: "its port", Err: net.ErrClosed}
 	}
 	if conn != nil {
-		return conn, nil
+		if conn.(*monitoredConn).socket.isOpen() {
+			return conn, nil
+		}
+		c.closeConn(conn) // it has ended while it was idle, which need not fail this call
 	}
 	conn, err := c.link.Dial(ctx, c.to, Kafka)
 	if err != nil {

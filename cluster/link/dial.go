@@ -13,36 +13,62 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// keepAlive detects vanished hosts on streams that have no deadline.
-var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
-
 // Dial opens a stream to a broker. Errors: *RefusedError, *UnreachableError, *IdentityError.
 func (l *Link) Dial(ctx context.Context, to metadata.BrokerID, kind byte) (net.Conn, error) {
-	addr, ok := l.o.Addr(to)
-	if !ok {
-		return nil, &UnreachableError{Broker: to}
+	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
+	defer cancel()
+	for {
+		r, ok := l.routeTo(to)
+		if !ok {
+			return nil, &UnreachableError{Broker: to}
+		}
+		s, err := l.connectBroker(ctx, to, r, kind)
+		if errors.Is(err, errMoved) {
+			continue
+		}
+		l.noteDial(r.addr, err)
+		if err != nil {
+			return nil, l.dialError(to, r.addr, err)
+		}
+		l.recordHandshake(to, s.peer.Incarnation, s.peer.Level)
+		return &monitoredConn{Conn: s.conn, socket: s.socket, link: l, to: to, incarnation: s.peer.Incarnation}, nil
 	}
-	c, peer, err := l.connect(ctx, addr, kind)
-	if err == nil && !peer.Incarnation.IsZero() && peer.Broker != to {
-		err = errors.Join(&IdentityError{Want: Hello{Broker: to}, Have: peer, Reason: fmt.Sprintf(
-			"broker %d answers at %s, where broker %d was", peer.Broker, addr, to)}, c.Close())
+}
+
+// connectBroker is connect, and checks who answers. An outdated name may lead to another broker,
+// which has been given the old IP address. Then it tries the address from Options.Locate.
+func (l *Link) connectBroker(ctx context.Context, to metadata.BrokerID, r route, kind byte) (dialled, error) {
+	try := func(dial dialFunc) (dialled, error) {
+		s, err := l.connect(ctx, r.addr, kind, dial)
+		if err == nil && !s.peer.Incarnation.IsZero() && s.peer.Broker != to {
+			err = errors.Join(&IdentityError{Want: Hello{Broker: to}, Have: s.peer, Reason: fmt.Sprintf(
+				"broker %d answers at %s, where broker %d was", s.peer.Broker, r.addr, to)}, s.conn.Close())
+		}
+		return s, err
 	}
-	l.noteDial(addr, err)
-	if err != nil {
-		return nil, l.dialError(to, addr, err)
+	s, err := try(func(ctx context.Context, _ string) (net.Conn, error) { return l.dialUnlessMoved(ctx, to, r) })
+	if err == nil || s.ip == "" || r.located == "" || s.ip == r.located {
+		return s, err
 	}
-	l.recordHandshake(to, peer.Incarnation, peer.Level)
-	return &monitoredConn{Conn: c, link: l, to: to, incarnation: peer.Incarnation}, nil
+	_, port, _ := net.SplitHostPort(r.addr) // it has just been dialled
+	hint := net.JoinHostPort(r.located, port)
+	s, again := try(func(ctx context.Context, _ string) (net.Conn, error) { return asHint(hint, dialOne)(ctx, hint) })
+	if again != nil {
+		return s, err
+	}
+	return s, nil
 }
 
 // DialAddr opens a stream to addr and returns the peer's identity.
 func (l *Link) DialAddr(ctx context.Context, addr string, kind byte) (net.Conn, Hello, error) {
-	c, peer, err := l.connect(ctx, addr, kind)
+	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
+	defer cancel()
+	s, err := l.connect(ctx, addr, kind, l.dialTCP)
 	l.noteDial(addr, err)
 	if err != nil {
-		return nil, peer, l.dialError(metadata.NoBroker, addr, err)
+		return nil, s.peer, l.dialError(metadata.NoBroker, addr, err)
 	}
-	return c, peer, nil
+	return s.conn, s.peer, nil
 }
 
 // Listens reports whether a broker's port accepts a TCP connection. The kernel does that for a
@@ -72,26 +98,32 @@ func (l *Link) dialError(to metadata.BrokerID, addr string, err error) error {
 	return &UnreachableError{Broker: to, Addr: addr, Err: err}
 }
 
+// dialled is a new stream. After a failure, ip and peer say how far the dial has come.
+type dialled struct {
+	conn   net.Conn
+	socket *socket
+	ip     string
+	peer   Hello
+}
+
 // connect dials and performs the handshake. A peer that aborts the TLS handshake, as it may in a
 // flood of connections, looks like a peer without TLS. With AllowPlain, it is then dialed again in
 // plain text.
-func (l *Link) connect(ctx context.Context, addr string, kind byte) (net.Conn, Hello, error) {
-	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
-	defer cancel()
-	c, peer, err := l.connectOnce(ctx, addr, kind, l.o.TLS != nil)
+func (l *Link) connect(ctx context.Context, addr string, kind byte, dial dialFunc) (dialled, error) {
+	s, err := l.connectOnce(ctx, addr, kind, dial, l.o.TLS != nil)
 	if l.o.AllowPlain && errors.Is(err, errNoTLS) {
-		return l.connectOnce(ctx, addr, kind, false)
+		return l.connectOnce(ctx, addr, kind, dial, false)
 	}
-	return c, peer, err
+	return s, err
 }
 
-func (l *Link) connectOnce(ctx context.Context, addr string, kind byte, secure bool) (net.Conn, Hello, error) {
-	nc, err := l.dialTCP(ctx, addr)
+func (l *Link) connectOnce(ctx context.Context, addr string, kind byte, dial dialFunc, secure bool) (dialled, error) {
+	nc, err := dial(ctx, addr)
 	if err != nil {
-		return nil, Hello{}, err
+		return dialled{}, err
 	}
 	if !l.registerConn(nc) {
-		return nil, Hello{}, errors.Join(net.ErrClosed, nc.Close())
+		return dialled{}, errors.Join(net.ErrClosed, nc.Close())
 	}
 	defer l.unregisterConn(nc)
 	stop := context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) }) // ends the read below
@@ -112,15 +144,17 @@ func (l *Link) connectOnce(ctx context.Context, addr string, kind byte, secure b
 	if err == nil {
 		err = l.trackTLSConn(c)
 	}
+	ip, _, _ := net.SplitHostPort(nc.RemoteAddr().String())
 	if err != nil {
-		return nil, peer, errors.Join(err, nc.Close())
+		return dialled{ip: ip, peer: peer}, errors.Join(err, nc.Close())
 	}
-	return c, peer, nil
+	return dialled{c, l.watch(nc.(*net.TCPConn), peer), ip, peer}, nil
 }
 
 // monitoredConn is a stream that notifies the link when it breaks, unless this side closed it.
 type monitoredConn struct {
 	net.Conn
+	socket      *socket
 	link        *Link
 	to          metadata.BrokerID
 	incarnation uuid.UUID
@@ -135,20 +169,25 @@ func (w *monitoredConn) Close() error {
 
 func (w *monitoredConn) Read(b []byte) (int, error) {
 	n, err := w.Conn.Read(b)
-	w.reportIfBroken(err)
-	return n, err
+	return n, w.reportIfBroken(err)
 }
 
 func (w *monitoredConn) Write(b []byte) (int, error) {
 	n, err := w.Conn.Write(b)
-	w.reportIfBroken(err)
-	return n, err
+	return n, w.reportIfBroken(err)
 }
 
-func (w *monitoredConn) reportIfBroken(err error) {
-	var slow net.Error
-	if err == nil || w.closed.Load() || errors.As(err, &slow) && slow.Timeout() {
-		return
+// reportIfBroken returns err, or the reason for which the link has reset the socket. A reset is no
+// sign that the peer's process has exited.
+func (w *monitoredConn) reportIfBroken(err error) error {
+	if err == nil || w.closed.Load() {
+		return err
 	}
-	w.link.recordBrokenConn(w.to, w.incarnation)
+	if cause := w.socket.cause.Load(); cause != nil {
+		return *cause
+	}
+	if slow, ok := errors.AsType[net.Error](err); !ok || !slow.Timeout() {
+		w.link.recordBrokenConn(w.to, w.incarnation)
+	}
+	return err
 }

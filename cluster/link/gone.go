@@ -42,10 +42,14 @@ func (l *Link) recordHandshake(id metadata.BrokerID, incarnation uuid.UUID, leve
 		s = &peerState{}
 		l.mu.peers[id] = s
 	}
-	old, other := s.incarnation, s.incarnation != incarnation && !s.incarnation.IsZero() && !s.reported
+	old, reported := s.incarnation, s.reported
 	*s = peerState{incarnation: incarnation, level: level}
 	l.mu.Unlock()
-	if other {
+	if old == incarnation || old.IsZero() {
+		return
+	}
+	l.Disconnect(metadata.Member{Broker: id, Incarnation: old})
+	if !reported {
 		l.notifyGone(id, old)
 	}
 }

@@ -104,20 +104,20 @@ func readGreeting(r io.Reader) (greeting, error) {
 }
 
 // acceptHandshake performs the acceptor's side of the handshake.
-func (l *Link) acceptHandshake(c net.Conn) (net.Conn, byte, error) {
+func (l *Link) acceptHandshake(c net.Conn) (net.Conn, Hello, byte, error) {
 	if err := c.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
-		return nil, 0, err
+		return nil, Hello{}, 0, err
 	}
 	c, kind, err := l.readStreamKind(c)
 	if err != nil {
-		return nil, 0, err
+		return nil, Hello{}, 0, err
 	}
 	if l.kinds[kind] == nil {
-		return nil, 0, fmt.Errorf("the peer opened a stream of kind %q, which the cluster port does not serve", kind)
+		return nil, Hello{}, 0, fmt.Errorf("the peer opened a stream of kind %q, which the cluster port does not serve", kind)
 	}
 	g, err := readGreeting(c)
 	if err != nil {
-		return nil, 0, err
+		return nil, Hello{}, 0, err
 	}
 	own := l.hello()
 	refused := l.checkCompatible(own, g.hello, kind)
@@ -126,15 +126,15 @@ func (l *Link) acceptHandshake(c net.Conn) (net.Conn, byte, error) {
 		answer.reason = refused.Error()
 	}
 	if _, err := c.Write(answer.append(nil)); err != nil {
-		return nil, 0, errors.Join(refused, err)
+		return nil, Hello{}, 0, errors.Join(refused, err)
 	}
 	if refused != nil {
-		return nil, 0, refused
+		return nil, Hello{}, 0, refused
 	}
 	if err := c.SetDeadline(time.Time{}); err != nil {
-		return nil, 0, err
+		return nil, Hello{}, 0, err
 	}
-	return c, kind, l.trackTLSConn(c)
+	return c, g.hello, kind, l.trackTLSConn(c)
 }
 
 // dialHandshake performs the dialer's side of the handshake. The caller enforces the timeout.

@@ -82,6 +82,7 @@ type Link struct {
 		sync.Mutex
 		stopped  bool
 		conns    map[net.Conn]struct{} // connections that were not handed out; Run closes them
+		sockets  map[*socket]struct{}  // see watch
 		controls map[controlKey]*controlConn
 		kept     map[metadata.BrokerID]chan struct{} // the brokers of Keep; closing the channel ends the redialling
 		peers    map[metadata.BrokerID]*peerState
@@ -106,6 +107,7 @@ func New(o Options) *Link {
 		l.kinds[kind] = &kindListener{addr: o.Listener.Addr(), conns: make(chan net.Conn), closed: make(chan struct{})}
 	}
 	l.mu.conns = map[net.Conn]struct{}{}
+	l.mu.sockets = map[*socket]struct{}{}
 	l.mu.controls = map[controlKey]*controlConn{}
 	l.mu.kept = map[metadata.BrokerID]chan struct{}{}
 	l.mu.peers = map[metadata.BrokerID]*peerState{}
@@ -120,6 +122,7 @@ func (l *Link) Run(ctx context.Context) error {
 	defer collect.Unregister(l.o.Registry, l.metrics.collectors...)
 	accepting := make(chan error, 1)
 	l.spawn(func() { accepting <- l.accept(ctx) })
+	l.spawn(l.watchSockets)
 	var err error
 	select {
 	case <-ctx.Done():
@@ -237,7 +240,7 @@ func (l *Link) startHandshake(ctx context.Context, c net.Conn) {
 func (l *Link) handshakeAndDispatch(nc net.Conn, seat *lobby.Seat) {
 	defer seat.Leave()
 	seated := &lobby.Conn{Conn: nc, Seat: seat}
-	c, kind, err := l.acceptHandshake(seated)
+	c, peer, kind, err := l.acceptHandshake(seated)
 	l.unregisterConn(nc)
 	if err != nil {
 		l.metrics.countRefusal("greeting")
@@ -246,6 +249,9 @@ func (l *Link) handshakeAndDispatch(nc net.Conn, seat *lobby.Seat) {
 		return
 	}
 	seat.LoggedIn()
+	if tcp, ok := nc.(*net.TCPConn); ok {
+		l.watch(tcp, peer)
+	}
 	if c == net.Conn(seated) {
 		c = nc // sendfile needs the socket itself
 	}

@@ -9,6 +9,9 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // A broker advertises a host name but listens on one IP address, and the name may resolve to
@@ -35,10 +38,7 @@ func (l *Link) dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	if _, notIP := netip.ParseAddr(host); err != nil || notIP == nil {
 		return dialOne(ctx, addr)
 	}
-	var located string
-	if l.o.Locate != nil {
-		located = l.o.Locate(addr)
-	}
+	located := l.locate(addr)
 	hosts, err := resolve(ctx, host, located)
 	if err != nil {
 		return nil, err
@@ -52,6 +52,47 @@ func (l *Link) dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	hint := net.JoinHostPort(located, port)
 	return dialFirst(ctx, append(addrs, hint), asHint(hint, dialOne))
+}
+
+func (l *Link) locate(addr string) string {
+	if l.o.Locate == nil {
+		return ""
+	}
+	return l.o.Locate(addr)
+}
+
+// route is where a broker is believed to be.
+type route struct {
+	addr    string // from Options.Addr
+	located string // from Options.Locate
+}
+
+func (l *Link) routeTo(id metadata.BrokerID) (route, bool) {
+	addr, ok := l.o.Addr(id)
+	return route{addr, l.locate(addr)}, ok
+}
+
+var errMoved = errors.New("the broker has a new address")
+
+// dialUnlessMoved is dialTCP, but gives up with errMoved as soon as the broker turns up elsewhere.
+// A vanished machine would hold the dial until its timeout.
+func (l *Link) dialUnlessMoved(ctx context.Context, id metadata.BrokerID, r route) (net.Conn, error) {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watching.Go(func() {
+		for tick.Sleep(ctx.Done(), nextAddressDelay) {
+			if now, _ := l.routeTo(id); now != r {
+				cancel(errMoved)
+			}
+		}
+	})
+	c, err := l.dialTCP(ctx, r.addr)
+	if err != nil && errors.Is(context.Cause(ctx), errMoved) {
+		return nil, errMoved
+	}
+	return c, err
 }
 
 // asHint hides how an attempt at the address hint fails. The broker need not listen there, so
@@ -72,7 +113,7 @@ func asHint(hint string, dial dialFunc) dialFunc {
 }
 
 func dialOne(ctx context.Context, addr string) (net.Conn, error) {
-	return (&net.Dialer{KeepAliveConfig: keepAlive}).DialContext(ctx, "tcp", addr)
+	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
 // resolve returns a name's addresses, IPv4 first, as a listener chooses them. If the lookup fails,

@@ -1,0 +1,98 @@
+package link
+
+import (
+	"errors"
+	"io"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+// deafen makes one socket drop every packet, as if its machine had vanished.
+func deafen(t *testing.T, c syscall.Conn) {
+	t.Helper()
+	raw, err := c.SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+	_ = raw.Control(func(fd uintptr) {
+		err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll)
+	})
+	if err != nil {
+		testkit.Unable(t, "no packet filter on a socket: %v", err)
+	}
+}
+
+func TestStreamsEndWithAVanishedPeerButNotWithAPausedOne(t *testing.T) {
+	testkit.SlowParallel(t)
+	for name, o := range map[string]Options{"plain": {}, "TLS": {TLS: newAuthority(t).config(t)}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := &world{}
+			a, b := w.start(t, setup{id: 1, options: o}), w.start(t, setup{id: 2, options: o})
+			const size = 64 << 20 // more than the buffers hold
+			full, paused := streamBetween(t, a, w.start(t, setup{id: 3, options: o}))
+			go func() { _, _ = full.Write(make([]byte, size)) }()
+			out, _ := streamBetween(t, a, b)
+			_, in := streamBetween(t, b, a)
+			for _, s := range b.watched() {
+				deafen(t, s.tcp)
+				_ = s.tcp.SetKeepAlive(false) // a vanished machine sends nothing either
+				s.cause.Store(&errReplaced)   // nor does it reset anything
+			}
+			_, _ = out.Write([]byte{1})
+			_, _ = in.Write([]byte{1})
+			if _, err := readByte(out); !errors.Is(err, errUnacknowledged) {
+				t.Errorf("the dialled stream: %v", err)
+			}
+			if _, err := readByte(in); !errors.Is(err, net.ErrClosed) {
+				t.Errorf("the accepted stream: %v", err)
+			}
+			idle, _ := streamBetween(t, b, a)
+			deafen(t, idle.(*monitoredConn).socket.tcp)
+			if _, err := readByte(idle); !errors.Is(err, errUnacknowledged) && !errors.Is(err, syscall.ETIMEDOUT) {
+				t.Errorf("an idle stream: %v", err)
+			}
+			if _, err := io.CopyN(io.Discard, paused, size); err != nil {
+				t.Errorf("the stream to a peer that did not read meanwhile: %v", err)
+			}
+		})
+	}
+}
+
+func TestADialFollowsItsBrokerToANewAddress(t *testing.T) {
+	w := &world{}
+	old, moved := w.start(t, setup{id: 2}), w.start(t, setup{id: 2, incarnation: 2})
+	deafen(t, old.o.Listener.(*net.TCPListener))
+	a := w.start(t, setup{id: 1})
+	var asked atomic.Bool
+	a.o.Addr = func(metadata.BrokerID) (string, bool) {
+		if asked.Swap(true) {
+			return moved.Addr().String(), true
+		}
+		return old.Addr().String(), true
+	}
+	streamBetween(t, a, moved)
+}
+
+func TestAnOutdatedNameThatLeadsToAnotherBrokerIsPassedOver(t *testing.T) {
+	w := &world{}
+	a := w.start(t, setup{id: 1, options: Options{Locate: func(string) string { return "127.0.0.2" }}})
+	_, port, _ := net.SplitHostPort(w.start(t, setup{id: 3}).Addr().String())
+	listener, err := net.Listen("tcp", "127.0.0.2:"+port)
+	if err != nil {
+		t.Fatal(err)
+	}
+	moved := &node{hello: Hello{ClusterID: cluster, Broker: 2, Incarnation: cluster}}
+	moved.Link = New(Options{Listener: listener, Hello: func() Hello { return moved.hello }})
+	moved.serve(t)
+	w.set(2, "localhost:"+port)
+	streamBetween(t, a, moved)
+}
