@@ -126,6 +126,13 @@ func (q *coalescer) lastAckedIndex(by raft.ServerID) uint64 {
 	return q.mu.sent[by].last
 }
 
+// answersHeartbeats reports whether a follower has answered a heartbeat since the last failure.
+func (q *coalescer) answersHeartbeats(id raft.ServerID) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return !q.mu.lastHeartbeat[id].IsZero()
+}
+
 // flush releases the delayed requests.
 func (q *coalescer) flush() {
 	q.mu.Lock()

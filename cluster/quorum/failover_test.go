@@ -329,7 +329,7 @@ func TestEveryCutOfThreeNodes(t *testing.T) {
 func TestSettings(t *testing.T) {
 	q := &Quorum{o: Options{Logger: discard()}, serverID: "1-a"}
 	c := q.config(nil)
-	if c.HeartbeatTimeout != 500*time.Millisecond || c.ElectionTimeout != 500*time.Millisecond || c.LeaderLeaseTimeout != 250*time.Millisecond {
+	if c.HeartbeatTimeout != 500*time.Millisecond || c.ElectionTimeout != 500*time.Millisecond || c.LeaderLeaseTimeout != 500*time.Millisecond {
 		t.Errorf("timeouts %s %s %s", c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout)
 	}
 	if c.CommitTimeout != 5*time.Millisecond || c.PreVoteDisabled || c.ProtocolVersion != raft.ProtocolVersionMax {

@@ -224,7 +224,7 @@ func (q *Quorum) transport() raft.Transport {
 	idle := newCoalescer(s.closed)
 	idle.last, idle.committed = q.log.tail.last, q.commitIndex
 	q.idle.Store(idle)
-	return &transport{trans, q.log, idle, q.filterVotes(trans.Consumer(), s.closed)}
+	return &transport{trans, q.log, idle, q.filterVotes(trans.Consumer(), s.closed), q.leadsServer}
 }
 
 // commitIndex is the index of the last entry that this node knows to be committed.
@@ -249,6 +249,7 @@ type transport struct {
 	log   *logStore
 	idle  *coalescer
 	asked <-chan raft.RPC
+	leads func(follower raft.ServerID, term uint64) bool
 }
 
 // AppendEntries implements raft.Transport. Raft limits a request by its number of entries, so it can
@@ -260,9 +261,7 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *ra
 	t.idle.delayEmpty(id, q)
 	for {
 		part, rest := splitAppend(q)
-		*a = raft.AppendEntriesResponse{}
-		err := t.NetworkTransport.AppendEntries(id, to, part, a)
-		t.idle.recordResponse(id, part, a, err)
+		err := t.deliver(id, to, part, a)
 		q = rest
 		if err != nil || !a.Success || rest == nil {
 			return err

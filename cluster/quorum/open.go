@@ -69,6 +69,9 @@ func (q *Quorum) open() error {
 	if err != nil {
 		return &DamageError{Path: q.log.path, Err: err}
 	}
+	if r := q.log.replay.Load(); r != nil && q.o.Network != nil {
+		q.readAhead = addressChangesIn(r.logs)
+	}
 	last, err := q.log.LastIndex()
 	if err != nil {
 		return err

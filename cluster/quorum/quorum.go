@@ -35,7 +35,9 @@ import (
 const (
 	heartbeatTimeout = 500 * time.Millisecond
 	electionTimeout  = 500 * time.Millisecond
-	leaderLease      = 250 * time.Millisecond
+	// leaderLease is how long a leader stays without answers from a majority. It is the longest that
+	// Raft allows, since it must cover the round trip to a far zone. No read relies on it.
+	leaderLease = heartbeatTimeout
 	// commitTimeout is the delay after which a follower learns of a commit if no further entry is
 	// sent.
 	commitTimeout = 5 * time.Millisecond
@@ -104,6 +106,7 @@ type Quorum struct {
 	packed      chan struct{}                 // closed when batchProposals has returned
 	restart     chan struct{}                 // capacity 1: Raft must restart
 	fresh       bool                          // this start has written the first configuration
+	readAhead   []addressChange               // set by Open; see Addresses
 	tune        func(*raft.Config)            // set only by tests, before Run
 
 	support atomic.Pointer[func() metadata.Support] // see SetSupport

@@ -207,6 +207,9 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 
 // DeleteRange implements raft.LogStore.
 func (s *logStore) DeleteRange(first, last uint64) error {
+	if first == 0 { // the log is empty, and a store in memory would set its last index to -1
+		return nil
+	}
 	s.replay.Store(nil)
 	s.tail.remove(last)
 	if !s.working.Load() {

@@ -1,0 +1,64 @@
+package quorum
+
+import (
+	"io"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/karstlog/karst/internal/tick"
+)
+
+// Raft doubles its pause after each failure to replicate to a follower, up to 10 s, and nothing
+// wakes it from that pause. A follower that returns would wait as long for its metadata. So the
+// transport keeps failures from Raft: it holds the request until the follower answers heartbeats,
+// which Raft sends several times a second regardless, and then sends it again. To the follower that
+// is a delayed or repeated message, which Raft allows for.
+
+var resendBackoff = tick.Backoff{First: 10 * time.Millisecond, Max: 500 * time.Millisecond}
+
+// deliver sends a request until the follower has judged it by its log, or is no longer this
+// server's follower. A heartbeat is sent once.
+func (t *transport) deliver(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest,
+	a *raft.AppendEntriesResponse,
+) error {
+	for n := 0; ; n++ {
+		*a = raft.AppendEntriesResponse{}
+		err := t.NetworkTransport.AppendEntries(id, to, q, a)
+		t.idle.recordResponse(id, q, a, err)
+		judged := err == nil && (a.Success || a.NoRetryBackoff || a.Term > q.Term) // otherwise it could not write
+		if judged || isHeartbeat(q) || !t.awaitFollower(id, q.Term, resendBackoff.Pause(n)) {
+			return err
+		}
+	}
+}
+
+// InstallSnapshot implements raft.Transport. The data can be read only once, so Raft does see a
+// failure, but only one for each absence of the follower.
+func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *raft.InstallSnapshotRequest,
+	a *raft.InstallSnapshotResponse, data io.Reader,
+) error {
+	err := t.NetworkTransport.InstallSnapshot(id, to, q, a, data)
+	if err != nil {
+		t.awaitFollower(id, q.Term, followerPause)
+	}
+	return err
+}
+
+// awaitFollower pauses, and then waits until a follower answers heartbeats. It returns false once
+// this server does not replicate to it in that term.
+func (t *transport) awaitFollower(id raft.ServerID, term uint64, pause time.Duration) bool {
+	for ; tick.Sleep(t.idle.closed, pause) && t.leads(id, term); pause = followerPause {
+		if t.idle.answersHeartbeats(id) {
+			return true
+		}
+	}
+	return false
+}
+
+// leadsServer reports whether this server is the leader in a term, and id is a member.
+func (q *Quorum) leadsServer(id raft.ServerID, term uint64) bool {
+	return q.IsLeader() && q.Term() == term &&
+		slices.ContainsFunc(configuration(q.node.Load()).Servers, func(s raft.Server) bool { return s.ID == id })
+}
