@@ -12,10 +12,9 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strconv"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -23,6 +22,7 @@ import (
 
 	"github.com/karstlog/karst/internal/collect"
 	"github.com/karstlog/karst/internal/lobby"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
@@ -38,7 +38,7 @@ const (
 	pushPullInterval  = 10 * time.Second
 	// memberlist forgets a dead member after half a minute and never dials it again. Missing brokers are therefore redialled, with a
 	// backoff from rejoinFirst to rejoinInterval, so that gossip recovers after a network partition.
-	rejoinInterval = 10 * time.Second
+	rejoinInterval = 2 * time.Second
 	rejoinFirst    = 100 * time.Millisecond
 	streamTimeout  = 2 * time.Second
 	leaveTimeout   = 300 * time.Millisecond
@@ -48,6 +48,8 @@ const (
 	maxPinged = 16
 	firstPing = time.Millisecond
 	pings     = 7
+	// maxDials is how many addresses are dialled at once. One that drops packets takes streamTimeout.
+	maxDials = 16
 	// maxMembers bounds the memory that unknown hosts can make this process use.
 	maxMembers = 4096
 )
@@ -86,9 +88,12 @@ type Gossip struct {
 	tune   func(*memberlist.Config) // set only by tests, before Run
 	lookup func(ctx context.Context, network, host string) ([]net.IP, error)
 
-	keyring         *memberlist.Keyring // nil: plain text
-	failures        joinFailures
-	foreignClusters atomic.Pointer[map[string]uuid.UUID]
+	keyring   *memberlist.Keyring // nil: plain text
+	failures  joinFailures
+	strangers struct {
+		sync.Mutex
+		at map[string]uuid.UUID // see Strangers
+	}
 	// shutdown keeps Leave from running during or after memberlist's Shutdown, where it would
 	// panic.
 	shutdown struct {
@@ -129,6 +134,7 @@ func New(o Options) (*Gossip, error) {
 			return nil, err
 		}
 	}
+	g.strangers.at = map[string]uuid.UUID{}
 	g.lookup = net.DefaultResolver.LookupIP
 	g.view = newMemberTable(g.name, o.Meta, o.Logger)
 	g.alive = prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -234,7 +240,7 @@ func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 	joined := 0
 	var errs []error
 	for _, addr := range addrs {
-		n, failed := g.join(ctx, addr)
+		n, failed := g.join(ctx, addr, nil)
 		joined, errs = joined+n, append(errs, failed...)
 		if ctx.Err() != nil {
 			return joined, ctx.Err()
@@ -246,18 +252,24 @@ func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 	return 0, errors.Join(errs...)
 }
 
-// join dials the members behind one address. It returns how many answered, and why others did not.
-func (g *Gossip) join(ctx context.Context, addr string) (joined int, errs []error) {
+// join dials the members behind one address at once, except for those in known. It returns how many
+// answered, and why others did not.
+func (g *Gossip) join(ctx context.Context, addr string, known []Member) (joined int, errs []error) {
 	targets, err := g.resolveTargets(ctx, addr)
+	targets = slices.DeleteFunc(targets, func(target string) bool {
+		return slices.ContainsFunc(known, func(m Member) bool { return m.Addr == target })
+	})
 	var reasons []string
 	if err != nil {
 		errs, reasons = append(errs, err), append(reasons, joinFailureReason(addr, addr, err))
 	}
-	for _, target := range targets {
-		if ctx.Err() != nil {
-			return joined, errs
-		}
-		if err := g.exchangeState(target); err != nil {
+	if ctx.Err() != nil {
+		return 0, errs
+	}
+	outcomes := make([]error, len(targets))
+	tasks.Each(maxDials, len(targets), func(i int) { outcomes[i] = g.exchangeState(targets[i]) })
+	for i, target := range targets {
+		if err := outcomes[i]; err != nil {
 			errs = append(errs, fmt.Errorf("join %s: %w", addr, err))
 			reasons = append(reasons, joinFailureReason(addr, target, err))
 		} else {
@@ -289,13 +301,7 @@ func (g *Gossip) resolveTargets(ctx context.Context, addr string) (targets []str
 // exchangeState dials one member and exchanges member lists with it.
 func (g *Gossip) exchangeState(target string) error {
 	_, err := g.list.Join([]string{target})
-	// memberlist returns a refused merge only as text. Use the stored error only if its text matches,
-	// because it may instead concern a member of another cluster that has dialled this broker.
-	if refusal := g.view.takeMergeRefusal(); err != nil && refusal != nil &&
-		strings.Contains(err.Error(), refusal.Error()) {
-		return refusal
-	}
-	return err
+	return g.view.withRefusal(err)
 }
 
 // Addr returns the advertised gossip address.

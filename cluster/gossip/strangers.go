@@ -1,12 +1,14 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -19,37 +21,46 @@ const (
 	// maxForeignClusters bounds how many other clusters, and addresses of theirs, are remembered.
 	maxForeignClusters = 64
 	// refusalMemory is how long a refused member of another cluster is reported. If it is still
-	// there, it dials again after rejoinInterval.
-	refusalMemory = 3 * rejoinInterval
+	// there, it dials again within ten seconds, in every release.
+	refusalMemory = 30 * time.Second
 )
 
 // dialMissing dials each address, and records those at which another cluster answers. It also dials
 // the addresses that it recorded last time, so that they stay reported after this broker has met
 // its own cluster. It returns a *ForeignClusterError if another cluster answered.
-func (g *Gossip) dialMissing(ctx context.Context, addrs []string) (foreignErr error) {
+func (g *Gossip) dialMissing(ctx context.Context, addrs []string) error {
 	addrs = slices.AppendSeq(slices.Clone(addrs), maps.Keys(g.Strangers()))
 	slices.Sort(addrs)
-	foreignClusters := map[string]uuid.UUID{}
-	for _, addr := range slices.Compact(addrs) {
-		_, errs := g.join(ctx, addr)
-		err := errors.Join(errs...)
-		if foreign, ok := errors.AsType[*ForeignClusterError](err); ok {
-			foreignClusters[addr], foreignErr = foreign.Other, err
-		} else if err != nil {
-			g.o.Logger.Debug("gossip: a missing broker cannot be reached", "err", err)
-		}
+	addrs = slices.Compact(addrs)
+	errs := make([]error, len(addrs))
+	tasks.Each(maxDials, len(addrs), func(i int) { errs[i] = g.Redial(ctx, addrs[i]) })
+	return cmp.Or(errs...)
+}
+
+// Redial dials the members behind an address that are not alive already. It fails only if another
+// cluster answers, which Strangers then reports until that is no longer so.
+func (g *Gossip) Redial(ctx context.Context, addr string) error {
+	_, errs := g.join(ctx, addr, g.Members())
+	err := errors.Join(errs...)
+	if err != nil {
+		g.o.Logger.Debug("gossip: a missing broker cannot be reached", "err", err)
 	}
-	g.foreignClusters.Store(&foreignClusters)
-	return foreignErr
+	g.strangers.Lock()
+	defer g.strangers.Unlock()
+	if foreign, ok := errors.AsType[*ForeignClusterError](err); ok {
+		g.strangers.at[addr] = foreign.Other
+		return err
+	}
+	delete(g.strangers.at, addr)
+	return nil
 }
 
 // Strangers returns the ids of the other clusters that answered when this broker last dialled its
 // missing peers, by address.
 func (g *Gossip) Strangers() map[string]uuid.UUID {
-	if m := g.foreignClusters.Load(); m != nil {
-		return *m
-	}
-	return nil
+	g.strangers.Lock()
+	defer g.strangers.Unlock()
+	return maps.Clone(g.strangers.at)
 }
 
 // Visitors returns the ids of other clusters that have recently dialled this broker and were

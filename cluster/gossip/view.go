@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -41,9 +42,9 @@ type memberTable struct {
 	mu struct {
 		sync.Mutex
 		own      Meta
-		present  map[string]Member // the live members, by name
-		events   []memberEvent     // not delivered yet; at most one for each member and state
-		refused  *ForeignClusterError
+		present  map[string]Member         // the live members, by name
+		events   []memberEvent             // not delivered yet; at most one for each member and state
+		refused  []*ForeignClusterError    // the latest refusals
 		foreign  map[uuid.UUID]bool        // clusters that were refused: one line in the log for each
 		refusals map[string]foreignRefusal // by gossip address, until a member is admitted there
 		heard    map[string]uint64         // by member: the update counter's value at its last update
@@ -99,16 +100,16 @@ func (v *memberTable) find(broker int32) (Member, bool) {
 	return best, last > 0
 }
 
-// takeMergeRefusal returns and clears the reason why another member's list of members was last
-// refused.
-func (v *memberTable) takeMergeRefusal() error {
+// withRefusal returns the *ForeignClusterError behind an error of memberlist, which keeps only its
+// text, or else err.
+func (v *memberTable) withRefusal(err error) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.mu.refused == nil {
-		return nil
+	for _, refusal := range v.mu.refused {
+		if err != nil && strings.Contains(err.Error(), refusal.Error()) {
+			return refusal
+		}
 	}
-	err := v.mu.refused
-	v.mu.refused = nil
 	return err
 }
 
@@ -134,7 +135,7 @@ func (v *memberTable) checkMemberCluster(n *memberlist.Node) error {
 	}
 	v.noteRefusalLocked(n.Address(), m.ClusterID, time.Now())
 	refusal := &ForeignClusterError{Own: cluster, Other: m.ClusterID, Member: m}
-	v.mu.refused = refusal
+	v.mu.refused = append(v.mu.refused[max(0, len(v.mu.refused)-maxForeignClusters):], refusal)
 	if !v.mu.foreign[m.ClusterID] && len(v.mu.foreign) < maxForeignClusters {
 		v.mu.foreign[m.ClusterID] = true
 		v.queueEvent(memberEvent{member: Member{Meta: m}}) // deliver logs the refusal later, because a logger may block

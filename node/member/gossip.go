@@ -4,12 +4,10 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/karstlog/karst/cluster/forming"
 	"github.com/karstlog/karst/cluster/gossip"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/node/settings"
 	"github.com/karstlog/karst/storage/files"
@@ -50,7 +48,7 @@ func (m *Member) loadRecordAndGossip(ctx context.Context) error {
 	})
 	m.gossip, err = gossip.New(gossip.Options{
 		BindAddr: t.GossipAddr, Advertise: host.AdvertisedGossip(t, m.addr),
-		Label: t.Name, Keys: keys, Logger: m.o.Logger, Registry: m.o.Registry, Missing: m.missingGossipAddrs,
+		Label: t.Name, Keys: keys, Logger: m.o.Logger, Registry: m.o.Registry, Missing: m.seedsIfMissing,
 		Lobby: m.o.Lobby,
 		Registered: func() bool {
 			q := m.quorum.Load()
@@ -114,33 +112,4 @@ func (m *Member) observeGossip(g gossip.Member, s gossip.State) {
 		c.ObserveGossip(metadata.BrokerID(g.Broker), g.Incarnation, s == gossip.Alive)
 	}
 	m.o.Logger.Debug("gossip", "broker", g.Broker, "addr", g.ClusterAddr, "state", s.String())
-}
-
-// missingGossipAddrs returns the gossip addresses of the registered brokers that gossip does not
-// list. While gossip lists no member, it also returns the addresses of --join.
-func (m *Member) missingGossipAddrs(known []gossip.Member) []string {
-	var addrs []string
-	if len(known) == 0 {
-		addrs = append(addrs, m.seeds...)
-	}
-	q := m.quorum.Load()
-	if q == nil {
-		return addrs
-	}
-	there := map[int32]bool{int32(m.self.Load().Broker): true}
-	for _, g := range known {
-		there[g.Broker] = true
-	}
-	for _, b := range q.Image().Brokers() {
-		if there[int32(b.ID)] || b.ClusterAddr == "" {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		a, err := wire.Join.CallAddr(ctx, m.link, b.ClusterAddr, &wire.PbJoin{Probe: true})
-		cancel()
-		if err == nil && a.Gossip != "" {
-			addrs = append(addrs, a.Gossip)
-		}
-	}
-	return addrs
 }

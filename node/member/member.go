@@ -128,6 +128,7 @@ func (m *Member) ConfigureQuorum(o *quorum.Options) {
 func (m *Member) JoinQuorum(ctx context.Context, q *quorum.Quorum) error {
 	m.quorum.Store(q)
 	m.link.OnGone(func(id metadata.BrokerID, _ uuid.UUID) { q.ReportDead(id) })
+	m.o.Start("search for brokers", m.searchMissing)
 	if !m.found.Admit {
 		return nil
 	}

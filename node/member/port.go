@@ -112,15 +112,15 @@ func (m *Member) checkPeer(peer link.Hello) error {
 // used instead, since the broker may have no other way to register again. The handshake verifies the identity.
 func (m *Member) addrOf(id metadata.BrokerID) (string, bool) {
 	heard, alive := m.gossip.Find(int32(id))
+	alive = alive && heard.ClusterAddr != ""
 	if q := m.quorum.Load(); q != nil {
-		if b, ok := q.Image().Broker(id); ok && b.ClusterAddr != "" {
-			if alive && !heard.Incarnation.IsZero() && heard.Incarnation != b.Incarnation && heard.ClusterAddr != "" {
-				return heard.ClusterAddr, true
-			}
-			return b.ClusterAddr, true
+		b, registered := q.Image().Broker(id)
+		restarted := alive && !heard.Incarnation.IsZero() && (!registered || heard.Incarnation != b.Incarnation)
+		if addrs := q.Addresses()[id]; len(addrs) > 0 && !restarted {
+			return addrs[0], true
 		}
 	}
-	if alive && heard.ClusterAddr != "" {
+	if alive {
 		return heard.ClusterAddr, true
 	}
 	addr, ok := m.admitted.get(id)
