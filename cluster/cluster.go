@@ -129,7 +129,9 @@ func (c *Cluster) Run(ctx context.Context) error {
 		wg.Go(func() { c.lease.run(ctx) })
 		wg.Go(func() { c.runLease(ctx) })
 		wg.Go(func() { c.loop.run(ctx) })
-		for _, run := range []func(context.Context) error{c.runHeartbeats, c.runMembership, c.awaitMetadataDivergence} {
+		for _, run := range []func(context.Context) error{
+			c.runHeartbeats, c.runMembership, c.runPeers, c.awaitMetadataDivergence,
+		} {
 			wg.Go(func() {
 				if err := run(ctx); err != nil {
 					fail(err)

@@ -26,7 +26,8 @@ type Member struct {
 	ids      *producerIDs
 	lease    *Lease
 	liveness *liveness
-	diverged chan error // capacity 1: this broker's image differs from the majority's
+	diverged chan error    // capacity 1: this broker's image differs from the majority's
+	joined   chan struct{} // capacity 1: Register has succeeded
 	metrics  *metrics
 
 	mu struct {
@@ -41,7 +42,7 @@ type Member struct {
 func newMember(o Options, lease *Lease, counts *metrics) *Member {
 	m := &Member{
 		o: o, log: newMetadataLog(o), ids: newProducerIDs(), lease: lease, liveness: newLiveness(o.Mono()),
-		diverged: make(chan error, 1), metrics: counts,
+		diverged: make(chan error, 1), joined: make(chan struct{}, 1), metrics: counts,
 	}
 	if o.Peers != nil {
 		o.Peers.OnGone(m.recordProcessExit)
@@ -61,6 +62,8 @@ type Peers interface {
 	// Keep sets the brokers to stay connected to. OnGone adds a callback for processes that have exited.
 	Keep(ids []metadata.BrokerID)
 	OnGone(f func(id metadata.BrokerID, incarnation uuid.UUID))
+	// Disconnect ends all connections with a process that another one has replaced.
+	Disconnect(old metadata.Member)
 	// LevelOf returns the cluster level that a process reported in its handshake. CheckLevels sets
 	// the function that refuses peers by their level.
 	LevelOf(m metadata.Member) metadata.Level
@@ -127,12 +130,7 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 			return err
 		}
 	}
-	m.mu.Lock()
-	m.mu.incarnation, m.mu.registered = cmd.Broker.Incarnation, &cmd
-	if cmd.Proof != metadata.ProofFull {
-		m.mu.intactSince = m.Image().Index()
-	}
-	m.mu.Unlock()
+	m.recordRegistration(cmd)
 	if me, ok := m.Image().Broker(cmd.Broker.ID); ok && me.Incarnation == cmd.Broker.Incarnation {
 		m.ids.addBlock(me.ProducerIDs)
 	}
@@ -140,6 +138,17 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 		return m.o.Confirm()
 	}
 	return nil
+}
+
+// recordRegistration lets the heartbeats and runMembership begin.
+func (m *Member) recordRegistration(cmd metadata.RegisterBroker) {
+	m.mu.Lock()
+	m.mu.incarnation, m.mu.registered = cmd.Broker.Incarnation, &cmd
+	if cmd.Proof != metadata.ProofFull {
+		m.mu.intactSince = m.Image().Index()
+	}
+	m.mu.Unlock()
+	tick.Wake(m.joined)
 }
 
 func (m *Member) registration(b metadata.Broker) (metadata.RegisterBroker, error) {

@@ -9,9 +9,36 @@ import (
 )
 
 // runMembership keeps this broker registered: if it finds itself fenced, it registers again. It
-// also updates the set of peers to stay connected to. It ends with *ReplacedError when another
-// process has registered with this broker's id.
+// ends with *ReplacedError when another process has registered with this broker's id. Its first
+// look at the image comes after Register, so it also sees a fence that has overtaken Register.
 func (m *Member) runMembership(ctx context.Context) error {
+	select {
+	case <-m.joined:
+	case <-ctx.Done():
+		return nil
+	}
+	return m.watchBrokers(ctx, func(*metadata.Image) error { return m.stayRegistered(ctx) })
+}
+
+// runPeers stays connected to the registered processes, and disconnects those that they replace.
+func (m *Member) runPeers(ctx context.Context) error {
+	var before []*metadata.Broker
+	return m.watchBrokers(ctx, func(im *metadata.Image) error {
+		for _, old := range before {
+			if b, ok := im.Broker(old.ID); ok && b.Incarnation != old.Incarnation {
+				m.o.Peers.Disconnect(metadata.Member{Broker: old.ID, Incarnation: old.Incarnation})
+			}
+		}
+		before = im.Brokers()
+		m.liveness.noteFenced(im.Brokers(), m.o.Mono())
+		m.o.Peers.Keep(m.otherBrokers(im))
+		return nil
+	})
+}
+
+// watchBrokers calls changed with the present image and after each change of a broker, until it
+// fails or ctx ends.
+func (m *Member) watchBrokers(ctx context.Context, changed func(*metadata.Image) error) error {
 	sub := m.o.Quorum.Subscribe()
 	defer sub.Close()
 	for {
@@ -22,9 +49,7 @@ func (m *Member) runMembership(ctx context.Context) error {
 		if len(d.Brokers) == 0 {
 			continue
 		}
-		m.liveness.noteFenced(im.Brokers(), m.o.Mono())
-		m.o.Peers.Keep(m.otherBrokers(im))
-		if err := m.stayRegistered(ctx); err != nil {
+		if err := changed(im); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"slices"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -15,8 +16,9 @@ const (
 	ProbeTimeout = 250 * time.Millisecond
 	// maxPollGap is the longest time between two heartbeats to a broker that does not respond.
 	maxPollGap = time.Second
-	// multiFailureDelay is how much longer the controller waits when several brokers fall silent at once: then its own network or CPU
-	// may be the cause.
+	// multiFailureDelay is how much longer the controller waits when several brokers fall silent at
+	// once: then its own network or CPU may be the cause. It does not wait if they share a rack,
+	// their ports accept nothing, and it hears another rack: that is the loss of a zone.
 	multiFailureDelay = time.Second
 	// A gap above maxPause between two ticks means that this process was paused. Heartbeats missed meanwhile do not count.
 	maxPause = 500 * time.Millisecond
@@ -57,6 +59,7 @@ type processLiveness struct {
 	lastContact, noted time.Time
 	gone, gossipDead   bool // exited; dead according to gossip
 	polled             bool // this process has been sending it heartbeats; see Answered
+	registered         bool // Tick has seen it registered and unfenced
 	listens            bool // its port has accepted a connection since lastContact
 }
 
@@ -134,6 +137,7 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 	l.last = now
 	probed := now.Sub(l.since) > ProbeTimeout // a new controller has had time to try the ports
 	var silent, out []Verdict
+	racks := map[string]bool{} // of the silent brokers
 	registered := make(map[metadata.Member]bool, len(brokers))
 	for _, b := range brokers {
 		m := metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}
@@ -148,16 +152,17 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 			}
 			continue
 		}
-		if s == nil { // it has registered just now: its silence begins here
-			s = l.stateOf(m, now)
+		if s = l.stateOf(m, now); !s.registered && !s.polled {
+			s.lastContact = now // a process sends no heartbeats before it has registered
 		}
+		s.registered = true
 		switch {
 		case s.gone:
 			out = append(out, Verdict{m, ReasonGone})
 		case s.gossipDead && !s.listens && probed && l.silence(s, now) > suspectedTimeout:
-			silent = append(silent, Verdict{m, ReasonGossip})
+			silent, racks[b.Rack] = append(silent, Verdict{m, ReasonGossip}), true
 		case l.silence(s, now) > silenceTimeout:
-			silent = append(silent, Verdict{m, ReasonSilent})
+			silent, racks[b.Rack] = append(silent, Verdict{m, ReasonSilent}), true
 		}
 	}
 	for m, s := range l.of {
@@ -168,12 +173,21 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 	if len(silent) < 2 {
 		return append(out, silent...)
 	}
+	rackLost := len(racks) == 1 && !racks[""] && l.hearsOutside(racks, brokers, now)
 	for _, v := range silent {
-		if l.silence(l.of[v.Member], now) > silenceTimeout+multiFailureDelay {
+		if s := l.of[v.Member]; rackLost && !s.listens || l.silence(s, now) > silenceTimeout+multiFailureDelay {
 			out = append(out, v)
 		}
 	}
 	return out
+}
+
+// hearsOutside reports whether a broker outside the given racks has just been heard.
+func (l *Liveness) hearsOutside(racks map[string]bool, brokers []*metadata.Broker, now time.Time) bool {
+	return slices.ContainsFunc(brokers, func(b *metadata.Broker) bool {
+		s := l.of[metadata.Member{Broker: b.ID, Incarnation: b.Incarnation}]
+		return s != nil && !b.Fenced && !racks[b.Rack] && now.Sub(s.lastContact) < maxPause
+	})
 }
 
 // Silence returns the time since the last contact with a process.

@@ -12,6 +12,9 @@ func TestNewBrokerIsNotTakenForSilentFromBeforeItWasThere(t *testing.T) {
 	for name, before := range map[string]func(*Liveness, metadata.Member, time.Time){
 		"nothing was heard":  func(*Liveness, metadata.Member, time.Time) {},
 		"gossip was earlier": func(l *Liveness, m metadata.Member, now time.Time) { l.Gossip(m, true, now) },
+		"its recovery took long": func(l *Liveness, m metadata.Member, now time.Time) {
+			l.Gossip(m, true, now.Add(-8*time.Second))
+		},
 	} {
 		now := time.Unix(1000, 0)
 		l := NewLiveness(now)

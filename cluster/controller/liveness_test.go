@@ -237,3 +237,29 @@ func TestGossipDoesNotHastenTheEndOfAStalledProcess(t *testing.T) {
 		t.Errorf("%v after %s", v, after)
 	}
 }
+
+func TestALostRackIsNotDoubted(t *testing.T) {
+	for name, c := range map[string]struct {
+		racks            string
+		stalled, doubted bool
+	}{
+		"one rack":              {racks: "abbc"},
+		"two racks":             {racks: "abca", doubted: true},
+		"no other rack answers": {racks: "aaaa", doubted: true},
+		"their ports accept":    {racks: "abbc", stalled: true, doubted: true},
+	} {
+		b := newBench()
+		for i, rack := range c.racks {
+			b.brokers[i].Rack = string(rack)
+		}
+		b.run(time.Second, 2, 3, 4)
+		if c.stalled {
+			b.Listening(b.member(2), b.now)
+			b.Listening(b.member(3), b.now)
+		}
+		v, after := b.run(10*time.Second, 4)
+		if len(v) != 2 || after < silenceTimeout || (after > silenceTimeout+multiFailureDelay) != c.doubted {
+			t.Errorf("%s: %v after %s", name, v, after)
+		}
+	}
+}
