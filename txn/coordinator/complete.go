@@ -26,6 +26,9 @@ const (
 	attempts    = 8
 	parkTime    = 500 * time.Millisecond
 	peerTimeout = 5 * time.Second
+	// leaderCheckInterval is how often a call that waits looks for a change of leader. Most calls
+	// end sooner, and waking them all at each change of the image would cost more.
+	leaderCheckInterval = 50 * time.Millisecond
 )
 
 // completion tracks which markers of one prepared transaction have been written. It is valid for
@@ -188,7 +191,7 @@ func (c *Coordinator) sendMarkers(ctx context.Context, im *metadata.Image, t *me
 		}
 	}
 	answers := make(chan markAnswer, len(byBroker))
-	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+	ctx, cancel := c.whileTheyLead(ctx, peerTimeout, byBroker)
 	defer cancel()
 	var sending sync.WaitGroup
 	defer sending.Wait()
@@ -207,6 +210,38 @@ func (c *Coordinator) sendMarkers(ctx context.Context, im *metadata.Image, t *me
 		}
 	}
 	return missing, deposed
+}
+
+// whileTheyLead returns the context for calls to the leaders of some partitions. It ends after the
+// timeout, or once one of them has lost a partition: a leader that is gone never answers, and the
+// next attempt goes to its successor.
+func (c *Coordinator) whileTheyLead(ctx context.Context, timeout time.Duration,
+	byBroker map[metadata.BrokerID][]metadata.TxnPartition,
+) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		for tick.Sleep(ctx.Done(), leaderCheckInterval) {
+			if !stillLead(c.o.Quorum.Image(), byBroker) {
+				cancel()
+			}
+		}
+	})
+	return ctx, func() {
+		cancel()
+		watching.Wait()
+	}
+}
+
+func stillLead(im *metadata.Image, byBroker map[metadata.BrokerID][]metadata.TxnPartition) bool {
+	for broker, partitions := range byBroker {
+		for _, at := range partitions {
+			if _, p := partitionOf(im, at); p == nil || p.Leader != broker {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 type markAnswer struct {

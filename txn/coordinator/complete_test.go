@@ -374,3 +374,33 @@ func TestStuckTransactionsHoldUpNoOther(t *testing.T) {
 		})
 	}
 }
+
+func TestMarkersTurnToANewLeaderAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newMetalog(t)
+		topic := metadata.CreateTopic{ID: newID(t), Name: "moves", Partitions: [][]metadata.BrokerID{{3, 2}}}
+		l.topic("t", 2, 3)
+		l.must(topic)
+		_, s := l.join(1, nil)
+		s.change(func() {
+			s.mu.mark = func(ctx context.Context, b metadata.BrokerID, m Marks) ([]error, error) {
+				if b == 3 {
+					<-ctx.Done()
+				}
+				return make([]error, len(m.Partitions)), ctx.Err()
+			}
+		})
+		s.lead(1)
+		l.open(1, []metadata.TxnPartition{{Topic: topic.ID}})
+		l.decide("x-0")
+		time.Sleep(2 * time.Second)
+		l.must(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{{
+			TopicID: topic.ID, Leader: 2, NewEpoch: true, ISR: []metadata.Member{{Broker: 2}},
+			Replicas: topic.Partitions[0], MinInsync: 1,
+		}}})
+		time.Sleep(200 * time.Millisecond)
+		if x := l.txn("x-0"); x.State != metadata.TxnCompleteCommit {
+			t.Errorf("%s: the coordinator still waits for the old leader", x.State)
+		}
+	})
+}

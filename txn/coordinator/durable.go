@@ -54,7 +54,7 @@ func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
 			byBroker[p.Leader] = append(byBroker[p.Leader], at)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, syncWait)
+	ctx, cancel := c.whileTheyLead(ctx, syncWait, byBroker)
 	defer cancel()
 	errs := make([]error, len(byBroker))
 	var asking sync.WaitGroup
