@@ -60,7 +60,11 @@ func (s *site) expectStalls(since time.Time, aim time.Duration) (figure string, 
 		s.load.of(transactions).longestStall(since))
 	longest := s.load.longestStall(since)
 	s.expect(longest.length <= aim, "a stall of %s, where the aim is %s", longest, aim)
-	return longest.figure(), s.karst != nil && longest.length > aim
+	figure = longest.figure()
+	if alone := s.load.of(writes).longestStall(since); alone.length+hiccup < longest.length {
+		figure += " (" + alone.figure() + ")"
+	}
+	return figure, s.karst != nil && longest.length > aim
 }
 
 // expectRecovery ends the faults, and waits until the cluster has taken all brokers back by itself.
