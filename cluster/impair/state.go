@@ -1,6 +1,10 @@
 package impair
 
 import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -43,9 +47,65 @@ type Link struct {
 // State is the controller's verdict. It never changes once it is made. The zero value says that
 // all is well.
 type State struct {
-	Brokers []Broker // sorted by id
-	Links   []Link   // sorted; includes the links of impaired brokers
+	Controller metadata.BrokerID
+	Brokers    []Broker // sorted by id
+	Links      []Link   // sorted; includes the links of impaired brokers
 	// NamedOnly is set while karst.impaired.avoid.enable is false. The cluster then works round
 	// full and stalled disks alone.
 	NamedOnly bool
 }
+
+// AllWell reports whether no broker or link is impaired.
+func (s *State) AllWell() bool { return len(s.Brokers)+len(s.Links) == 0 }
+
+// SameSteps reports whether two verdicts differ at most in their evidence.
+func (s *State) SameSteps(o *State) bool {
+	same := func(a, b Broker) bool { return a.ID == b.ID && a.Cause == b.Cause && a.Recovering == b.Recovering }
+	return s.NamedOnly == o.NamedOnly && slices.Equal(s.Links, o.Links) && slices.EqualFunc(s.Brokers, o.Brokers, same)
+}
+
+// Broker returns the impairment of a broker.
+func (s *State) Broker(id metadata.BrokerID) (Broker, bool) {
+	if i := slices.IndexFunc(s.Brokers, func(b Broker) bool { return b.ID == id }); i >= 0 {
+		return s.Brokers[i], true
+	}
+	return Broker{}, false
+}
+
+// Link returns the impairment of the link between two brokers.
+func (s *State) Link(a, b metadata.BrokerID) (Link, bool) {
+	i, ok := slices.BinarySearchFunc(s.Links, between(a, b), func(l Link, x subject) int {
+		return between(l.A, l.B).compare(x)
+	})
+	if !ok {
+		return Link{}, false
+	}
+	return s.Links[i], true
+}
+
+// Cut reports whether two brokers cannot reach each other now.
+func (s *State) Cut(a, b metadata.BrokerID) bool {
+	l, _ := s.Link(a, b)
+	return l.Cause == Unreachable && !l.Recovering
+}
+
+// Summary returns the evidence in one line.
+func (s *State) Summary() string {
+	var parts []string
+	for _, b := range s.Brokers {
+		parts = append(parts, fmt.Sprintf("broker %d: %s", b.ID, b.Evidence))
+	}
+	for _, l := range s.Links {
+		parts = append(parts, fmt.Sprintf("link %d-%d: %s", l.A, l.B, l.Cause))
+	}
+	return strings.Join(parts, "; ")
+}
+
+// subject is the link between the brokers a < b, or a broker if a == b.
+type subject struct{ a, b metadata.BrokerID }
+
+func between(a, b metadata.BrokerID) subject { return subject{min(a, b), max(a, b)} }
+
+func (x subject) isLink() bool { return x.a != x.b }
+
+func (x subject) compare(o subject) int { return cmp.Or(cmp.Compare(x.a, o.a), cmp.Compare(x.b, o.b)) }

@@ -1,0 +1,88 @@
+package impair
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// TakesNoWrites reports whether the cause is a full or stalled disk. The broker knows that for
+// certain, so it counts at once, at every cluster level, and for any number of brokers.
+func (c Cause) TakesNoWrites() bool { return c == Stuck || c == Unwritable }
+
+// avoided returns the impairment of a broker if the cluster acts on it, and otherwise zero.
+func (s *State) avoided(id metadata.BrokerID) Broker {
+	if b, _ := s.Broker(id); !s.NamedOnly || b.Cause.TakesNoWrites() {
+		return b
+	}
+	return Broker{}
+}
+
+// Avoids reports whether a broker is to get no work that another broker can do.
+func (s *State) Avoids(id metadata.BrokerID) bool { return s.avoided(id).Cause != "" }
+
+// AvoidsLink reports whether records are to take another way than between two brokers.
+func (s *State) AvoidsLink(a, b metadata.BrokerID) bool {
+	_, bad := s.Link(a, b)
+	return bad && !s.NamedOnly
+}
+
+// followsMetadata reports whether a broker learns of new topics, leaders and epochs. A controller
+// that is unreachable itself is about to be replaced, so its links say nothing about the others.
+func (s *State) followsMetadata(id metadata.BrokerID) bool {
+	if b := s.avoided(id); b.Cause == Stuck || b.Cause == Behind && !b.Recovering {
+		return false
+	}
+	c := s.avoided(s.Controller)
+	return s.NamedOnly || !s.Cut(id, s.Controller) || c.Cause == Unreachable && !c.Recovering
+}
+
+// Works reports whether a broker can take a role and append, however slowly.
+func (s *State) Works(id metadata.BrokerID) bool {
+	return s.followsMetadata(id) && !s.avoided(id).Cause.TakesNoWrites()
+}
+
+// Replicates reports whether a follower can copy a leader's records, however slowly.
+func (s *State) Replicates(leader, follower metadata.BrokerID) bool {
+	return s.Works(follower) && !s.blocks(leader, follower)
+}
+
+// blocks reports whether a follower holds up all writes, and cannot leave the ISR by itself. One
+// with a full log directory does leave by itself, but only where it has refused a write.
+func (s *State) blocks(leader, follower metadata.BrokerID) bool {
+	return !s.followsMetadata(follower) || !s.NamedOnly && s.Cut(leader, follower)
+}
+
+// Replica is a broker that has a replica of a partition.
+type Replica struct {
+	ID      metadata.BrokerID
+	Rack    string
+	Leaving bool // it is fenced or draining
+}
+
+// Excludes reports whether an ISR is better off without the follower f, which may be a member or
+// not. The controller removes followers by this rule and the leader admits them by it, so neither
+// undoes what the other has done. No ISR falls below minISR by it.
+//
+// A follower that is only slow, or is recovering, is worth more than its delay if without it fewer
+// than two working replicas would remain, or a single rack.
+func (s *State) Excludes(leader metadata.BrokerID, f Replica, isr []Replica, minISR int) bool {
+	if f.ID == leader {
+		return false
+	}
+	blocks, cause := s.blocks(leader, f.ID), s.avoided(f.ID).Cause
+	if !blocks && (cause == "" || cause == Unwritable) && !s.AvoidsLink(leader, f.ID) {
+		return false
+	}
+	rest := slices.DeleteFunc(slices.Clone(isr), func(r Replica) bool { return r.ID == f.ID })
+	if blocks { // a leader that may be the cause must not become the only broker that can lead
+		suspect := s.avoided(leader)
+		return len(rest) >= minISR && (len(rest) > 1 || suspect.Cause != Unreachable || suspect.Recovering)
+	}
+	rest = slices.DeleteFunc(rest, func(r Replica) bool { return r.Leaving || !s.Replicates(leader, r.ID) })
+	if len(rest) < max(2, minISR) {
+		return false
+	}
+	otherRack := func(r Replica) bool { return r.Rack != rest[0].Rack }
+	return slices.ContainsFunc(rest, otherRack) || !otherRack(f)
+}

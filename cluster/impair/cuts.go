@@ -1,0 +1,119 @@
+package impair
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// fails reports whether one broker's probes of another go unanswered, as either of them says.
+func (p *picture) fails(from, to metadata.BrokerID) bool {
+	return p.link(from, to).Silent || p.link(to, from).Deaf
+}
+
+// cut reports whether a link fails in either direction. Replication needs only the direction from
+// follower to leader, but which is which changes with every election.
+func (p *picture) cut(x subject) bool { return p.fails(x.a, x.b) || p.fails(x.b, x.a) }
+
+func (p *picture) cutFrom(id metadata.BrokerID, among []metadata.BrokerID) []metadata.BrokerID {
+	return those(among, func(o metadata.BrokerID) bool { return p.cut(between(id, o)) })
+}
+
+// cuts lists the links that are cut, and the brokers that are to blame. A link has two ends, so a
+// broker is blamed only if most of its links are cut while others work, or if it has lost a
+// controller that no voter can better.
+func (p *picture) cuts() (found []suspicion) {
+	count := map[metadata.BrokerID]int{}
+	for _, x := range those(linksAmong(p.judged), p.cut) {
+		found = append(found, suspicion{subject: x, cause: Unreachable})
+		count[x.a]++
+		count[x.b]++
+	}
+	suspects := those(p.judged, func(id metadata.BrokerID) bool { return count[id] > 0 })
+	slices.SortStableFunc(suspects, func(a, b metadata.BrokerID) int { return cmp.Compare(count[b], count[a]) })
+	stays := p.betterController(p.before, false) == metadata.NoBroker
+	rest := p.judged
+	for _, id := range suspects {
+		others := those(rest, func(o metadata.BrokerID) bool { return o != id })
+		lost := p.cutFrom(id, others)
+		blamed := 2*len(lost) > len(others) || stays && slices.Contains(lost, p.Self)
+		if blamed && slices.ContainsFunc(linksAmong(others), func(x subject) bool { return !p.cut(x) }) {
+			found = append(found, suspicion{subject: between(id, id), cause: Unreachable, evidence: p.cutEvidence(id)})
+			rest = others
+		}
+	}
+	return found
+}
+
+func (p *picture) cutEvidence(id metadata.BrokerID) string {
+	in := those(p.judged, func(o metadata.BrokerID) bool { return p.fails(o, id) })
+	out := those(p.judged, func(o metadata.BrokerID) bool { return p.fails(id, o) })
+	switch {
+	case len(out) == 0:
+		return "its cluster port does not answer " + names(in)
+	case len(in) == 0:
+		return "it gets no answer from the cluster port of " + names(out)
+	}
+	text := "no probe passes between it and " + names(p.cutFrom(id, p.judged))
+	if p.brokers[id].reports && p.fails(id, p.Self) && p.fails(p.Self, id) {
+		text += ", although its small heartbeats do, as with a wrong MTU"
+	}
+	return text
+}
+
+func names(ids []metadata.BrokerID) string {
+	var list []string
+	for _, id := range slices.Sorted(slices.Values(ids)) {
+		list = append(list, strconv.Itoa(int(id)))
+	}
+	if n := len(list) - 1; n > 0 {
+		return "brokers " + strings.Join(list[:n], ", ") + " and " + list[n]
+	}
+	return "broker " + list[0]
+}
+
+// reaches reports whether a broker says that its link to another one works in both directions.
+func (p *picture) reaches(from, to metadata.BrokerID) bool {
+	l := p.link(from, to)
+	return from == to || l.Answers && !l.Deaf
+}
+
+// betterController returns a voter that reaches more brokers than the controller, or as many while
+// only the controller is impaired. A broker out of the controller's reach can do no work at all, so
+// reach comes first. Each broker counts its own reach, so the role cannot go round in a circle.
+func (p *picture) betterController(s *State, impaired bool) metadata.BrokerID {
+	best := metadata.NoBroker
+	if p.DisksOnly || p.NamedOnly || !impaired && len(p.cutFrom(p.Self, p.judged)) == 0 {
+		return best
+	}
+	score := func(id metadata.BrokerID, impaired bool) int {
+		n := 2 * len(those(p.Brokers, func(b *metadata.Broker) bool { return p.reaches(id, b.ID) }))
+		if impaired {
+			n--
+		}
+		return n
+	}
+	top := score(p.Self, impaired)
+	heirs := p.answering(p.Self)
+	if len(heirs) == 0 { // it still leads, so the small packets of Raft pass
+		heirs = p.Voters
+	}
+	for _, id := range heirs {
+		b := p.brokers[id]
+		if b == nil || id == p.Self || b.Fenced || b.Draining || b.Disks == Stuck || b.Behind > CutAfter {
+			continue
+		}
+		if n := score(id, s.Avoids(id)); n > top && 2*(1+len(p.answering(id))) > len(p.Voters) {
+			best, top = id, n
+		}
+	}
+	return best
+}
+
+// answering returns the voters that answer a broker. Raft needs only the leader's own connections.
+func (p *picture) answering(id metadata.BrokerID) []metadata.BrokerID {
+	return those(p.Voters, func(o metadata.BrokerID) bool { return p.link(id, o).Answers })
+}

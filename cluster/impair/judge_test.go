@@ -1,0 +1,284 @@
+package impair
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+type id = metadata.BrokerID
+
+// rig runs the Observers of some brokers and the Judge of broker 1, over a network without delay.
+type rig struct {
+	Cluster
+	t         *testing.T
+	now       time.Time
+	judge     *Judge
+	observers map[id]*Observer
+	probes    map[subject]int
+	faults
+	state State
+	heir  id
+}
+
+// faults may each be nil.
+type faults struct {
+	blocked func(from, to id, large bool) bool
+	lossy   func(a, b id) bool // every fifth probe
+	edit    func(id, *Report)
+}
+
+// newRig has one broker for each letter of racks; a dot is a broker without a rack.
+func newRig(t *testing.T, racks string) *rig {
+	r := &rig{t: t, now: time.Unix(1e9, 0), judge: NewJudge(), observers: map[id]*Observer{}, probes: map[subject]int{}}
+	r.Self = 1
+	for i, rack := range racks {
+		b := &metadata.Broker{ID: id(i + 1), Rack: strings.Trim(string(rack), ".")}
+		r.Brokers, r.Voters, r.observers[b.ID] = append(r.Brokers, b), append(r.Voters, b.ID), &Observer{}
+	}
+	r.expect(10*time.Second, "")
+	return r
+}
+
+func (r *rig) step() {
+	r.now = r.now.Add(Interval)
+	for _, b := range r.Brokers {
+		o := r.observers[b.ID]
+		for _, p := range o.Tick(r.now, 0, those(r.Brokers, func(x *metadata.Broker) bool { return x != b })) {
+			to, took := p.To.Broker, time.Millisecond
+			if r.blocked != nil && r.blocked(b.ID, to, p.Large) {
+				o.Done(p, Outcome{}, r.now)
+				continue
+			}
+			r.probes[subject{b.ID, to}]++
+			lost := r.lossy != nil && (r.lossy(b.ID, to) || r.lossy(to, b.ID)) && r.probes[subject{b.ID, to}]%5 == 0
+			if lost {
+				took = 200 * time.Millisecond
+			}
+			deaf := r.observers[to].Probed(b.ID, p.Lossy, r.now)
+			o.Done(p, Outcome{Answered: true, Resent: lost, Deaf: deaf}, r.now.Add(took))
+		}
+		o.Synced(2 * time.Millisecond)
+		report := o.Report()
+		if r.edit != nil {
+			r.edit(b.ID, &report)
+		}
+		if b.ID == r.Self || r.blocked == nil || !r.blocked(b.ID, r.Self, false) || !r.blocked(r.Self, b.ID, false) {
+			r.judge.Report(memberOf(b), report, r.now)
+		}
+	}
+	r.state, r.heir = r.judge.Tick(r.Cluster, r.now)
+}
+
+// expect runs for a span and compares the verdict, leaving out the links of impaired brokers.
+func (r *rig) expect(span time.Duration, want string) {
+	r.t.Helper()
+	for range span / Interval {
+		r.step()
+	}
+	var got []string
+	for _, b := range r.state.Brokers {
+		got = append(got, fmt.Sprintf("%d %s%s", b.ID, b.Cause, map[bool]string{true: " recovering"}[b.Recovering]))
+	}
+	for _, l := range r.state.Links {
+		if !r.state.Avoids(l.A) && !r.state.Avoids(l.B) && !l.Recovering {
+			got = append(got, fmt.Sprintf("%d-%d %s", l.A, l.B, l.Cause))
+		}
+	}
+	if r.heir != metadata.NoBroker {
+		got = append(got, fmt.Sprintf("heir %d", r.heir))
+	}
+	if text := strings.Join(got, ", "); text != want {
+		r.t.Fatalf("the verdict is %q, want %q: %s", text, want, r.state.Summary())
+	}
+}
+
+func closedPort(of id) faults {
+	return faults{blocked: func(_, to id, _ bool) bool { return to == of }}
+}
+
+func cutLink(a, b id) faults {
+	return faults{blocked: func(from, to id, _ bool) bool { return between(from, to) == between(a, b) }}
+}
+
+func on(edit func(*Report), brokers ...id) faults {
+	return faults{edit: func(b id, r *Report) {
+		if slices.Contains(brokers, b) {
+			edit(r)
+		}
+	}}
+}
+
+func slowSyncs(r *Report) { r.Sync = 500 * time.Millisecond }
+
+func far(brokers ...id) faults {
+	return faults{edit: func(from id, r *Report) {
+		for i, p := range r.Peers {
+			if slices.Contains(brokers, from) != slices.Contains(brokers, p.ID) {
+				r.Peers[i].RoundTrip = 200 * time.Millisecond
+			}
+		}
+	}}
+}
+
+func TestCutsAreFoundAndBlamed(t *testing.T) {
+	for _, c := range []struct {
+		name, racks string
+		faults
+		want, evidence string
+	}{
+		{"a closed port", "abc", closedPort(2), "2 unreachable", "does not answer brokers 1 and 3"},
+		{"the controller's port", "abc", closedPort(1), "1 unreachable, heir 2", ""},
+		{"no way out", "...", faults{blocked: func(from, _ id, _ bool) bool { return from == 3 }}, "3 unreachable", "gets no"},
+		{"one link", "abc", cutLink(2, 3), "2-3 unreachable", ""},
+		{"a link of the controller", "abc", cutLink(1, 2), "1-2 unreachable, heir 3", ""},
+		{"two brokers", "ab", closedPort(2), "1-2 unreachable", ""},
+		{"a dead broker", "abc", faults{blocked: func(from, to id, _ bool) bool { return from == 3 || to == 3 }}, "", ""},
+		{
+			"a wrong MTU", "aaabbbccc",
+			faults{blocked: func(from, to id, large bool) bool { return large && (from == 5 || to == 5) }},
+			"5 unreachable", "MTU",
+		},
+		{
+			"the ports of a rack", "aabbcc",
+			faults{blocked: func(_, to id, _ bool) bool { return to > 4 }},
+			"5 unreachable, 6 unreachable", "",
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := newRig(t, c.racks)
+			r.faults = c.faults
+			r.expect(2*time.Second, "")
+			r.expect(5*time.Second, c.want)
+			r.expect(time.Minute, c.want)
+			if !strings.Contains(r.state.Summary(), c.evidence) {
+				t.Errorf("the evidence is %q", r.state.Summary())
+			}
+			r.faults = faults{}
+			r.expect(15*time.Second, "")
+		})
+	}
+}
+
+func TestOnlyAnOutlierIsSlow(t *testing.T) {
+	second := func(a, _ id) bool { return a == 2 }
+	for _, c := range []struct {
+		name, racks string
+		faults
+		want string
+	}{
+		{"a disk", "abc", on(slowSyncs, 2), "2 slow-disk"},
+		{"the controller's disk", "abc", on(slowSyncs, 1), "1 slow-disk, heir 2"},
+		{"the disks of a rack", "aabbcc", on(slowSyncs, 3, 4), "3 slow-disk, 4 slow-disk"},
+		{"disks in two racks", "aaabbbccc", on(slowSyncs, 4, 7), "4 slow-disk"},
+		{"two disks in the only rack", "aaaaaa", on(slowSyncs, 2, 3), "2 slow-disk"},
+		{"most disks", "abc", on(slowSyncs, 2, 3), ""},
+		{"below the floor", "abc", on(func(r *Report) { r.Sync = 40 * time.Millisecond }, 2), ""},
+		{"the busiest disk", "abc", on(func(r *Report) { slowSyncs(r); r.Load.Written = 100 << 20 }, 2), ""},
+		{"a starved process", "abc", on(func(r *Report) { r.Late = time.Second }, 2), "2 starved"},
+		{"all are starved", "abc", on(func(r *Report) { r.Late = time.Second }, 1, 2, 3), ""},
+		{"lost packets", "abc", faults{lossy: second}, "2 packet-loss"},
+		{"on one link", "abc", faults{lossy: func(a, b id) bool { return a == 2 && b == 3 }}, "2-3 packet-loss"},
+		{"everywhere", "aabbcc", faults{lossy: func(id, id) bool { return true }}, ""},
+		{"under a backlog", "abc", faults{lossy: second, edit: on(func(r *Report) { r.Load.Backlog = 1 << 20 }, 2).edit}, ""},
+		{"a far zone", "aabbcc", far(3, 4), ""},
+		{"a far zone of one", "abc", far(2), ""},
+		{"later than its rack", "aabbcc", far(3), "3 slow-network"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := newRig(t, c.racks)
+			r.faults = c.faults
+			r.expect(9*time.Second, "")
+			r.expect(21*time.Second, c.want)
+			r.expect(time.Minute, c.want)
+			r.faults = faults{}
+			r.expect(30*time.Second, "")
+		})
+	}
+}
+
+func TestEachRelapseDoublesTheWait(t *testing.T) {
+	r := newRig(t, "abc")
+	for _, hold := range []time.Duration{firstHold, 2 * firstHold, 4 * firstHold} {
+		r.faults = closedPort(2)
+		r.expect(6*time.Second, "2 unreachable")
+		r.faults = faults{}
+		r.expect(hold-time.Second, "2 unreachable recovering")
+		r.expect(4*time.Second, "")
+	}
+	r.faults = closedPort(2)
+	r.expect(6*time.Second, "2 unreachable")
+	r.faults, r.Brokers[1].Incarnation[0] = faults{}, 1
+	r.expect(Interval, "") // a restart ends the wait
+}
+
+func TestNewControllerKeepsTheVerdict(t *testing.T) {
+	r := newRig(t, "abc")
+	r.faults = on(slowSyncs, 1)
+	r.expect(20*time.Second, "1 slow-disk, heir 2")
+	r.Self, r.judge = 2, NewJudge()
+	for ago := 10 * time.Second; ago >= 0; ago -= time.Second {
+		r.judge.Adopt(r.state, r.Brokers, r.now.Add(-ago))
+	}
+	for range 100 {
+		r.expect(Interval, "1 slow-disk")
+	}
+}
+
+func TestFullDisksCountAtOnceAtEveryLevel(t *testing.T) {
+	r := newRig(t, "abc")
+	r.DisksOnly, r.NamedOnly, r.faults = true, true, closedPort(2)
+	r.expect(time.Minute, "")
+	r.faults = on(func(r *Report) { r.Disks = Unwritable }, 1, 3)
+	r.expect(Interval, "1 unwritable, 3 unwritable")
+	if r.state.Works(3) {
+		t.Error("the setting has turned the steps for full disks off")
+	}
+	r.faults = faults{}
+	r.expect(Interval, "")
+}
+
+func TestBrokerThatAppliesNothingIsBehind(t *testing.T) {
+	r := newRig(t, "abc")
+	r.edit = func(b id, _ *Report) {
+		index := uint64(r.now.Unix())
+		r.observers[b].Follows(map[id]uint64{1: index, 2: index - 100, 3: 7}[b], index, r.now)
+	}
+	r.expect(9*time.Second, "")
+	r.expect(3*time.Second, "3 behind")
+}
+
+func TestISRKeepsASlowFollowerThatItNeeds(t *testing.T) {
+	slow := State{Controller: 1, Brokers: []Broker{{ID: 2, Cause: SlowDisk}}}
+	cut := State{Controller: 3, Links: []Link{{A: 1, B: 2, Cause: Unreachable}}}
+	for _, c := range []struct {
+		name string
+		State
+		racks    string // of the ISR, which broker 1 leads
+		minISR   int
+		excluded bool // broker 2
+	}{
+		{"three racks", slow, "abc", 2, true},
+		{"one rack", slow, "aaa", 2, true},
+		{"the only one in another rack", slow, "aba", 2, false},
+		{"the only follower", slow, "aa", 1, false},
+		{"at the minimum", slow, "abc", 3, false},
+		{"the other is cut off", State{Brokers: slow.Brokers, Links: []Link{{1, 3, Unreachable, false}}}, "abc", 2, false},
+		{"steps are off", State{Brokers: slow.Brokers, Links: cut.Links, NamedOnly: true}, "abc", 2, false},
+		{"a cut", cut, "ab", 1, true},
+		{"a cut at the minimum", cut, "ab", 2, false},
+		{"the leader is to blame", State{Brokers: []Broker{{ID: 1, Cause: Unreachable}}, Links: cut.Links}, "ab", 1, false},
+	} {
+		var isr []Replica
+		for i, rack := range c.racks {
+			isr = append(isr, Replica{ID: id(i + 1), Rack: string(rack)})
+		}
+		if got := c.Excludes(1, isr[1], isr, c.minISR); got != c.excluded {
+			t.Errorf("%s: excluded is %v", c.name, got)
+		}
+	}
+}

@@ -1,0 +1,123 @@
+package impair
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// picture is what the reports show at one moment.
+type picture struct {
+	Cluster
+	before  *State // the last verdict
+	brokers map[metadata.BrokerID]*seen
+	// judged are the brokers that have been present for returnGrace. Those that are impaired come
+	// first, so that they win a tie and the verdict does not swing.
+	judged []metadata.BrokerID
+	racks  bool // there are several
+}
+
+// seen is a broker in a picture.
+type seen struct {
+	*metadata.Broker
+	Report       // only Disks is kept when it gets stale
+	reports bool // the report is fresh
+	present bool // it reports, or answers a broker that reports
+}
+
+func (j *Judge) picture(c Cluster, now time.Time) *picture {
+	p := &picture{Cluster: c, before: new(j.state), brokers: make(map[metadata.BrokerID]*seen, len(c.Brokers))}
+	for _, b := range c.Brokers {
+		k := j.brokers[b.ID]
+		s := &seen{Broker: b, Report: Report{Disks: k.report.Disks}}
+		if now.Sub(k.reported) <= reportTTL {
+			s.Report, s.reports = k.report, true
+		}
+		p.brokers[b.ID] = s
+		p.racks = p.racks || b.Rack != c.Brokers[0].Rack
+	}
+	var well []metadata.BrokerID
+	for _, b := range c.Brokers {
+		s, k := p.brokers[b.ID], j.brokers[b.ID]
+		s.present = s.reports || slices.ContainsFunc(c.Brokers, func(by *metadata.Broker) bool {
+			return p.link(by.ID, b.ID).Answers
+		})
+		switch {
+		case !s.present:
+			k.away = now
+		case now.Sub(k.away) < returnGrace:
+		case p.wasImpaired(b.ID):
+			p.judged = append(p.judged, b.ID)
+		default:
+			well = append(well, b.ID)
+		}
+	}
+	p.judged = append(p.judged, well...)
+	return p
+}
+
+// link returns what one broker reports of another, or zero.
+func (p *picture) link(from, to metadata.BrokerID) PeerReport {
+	if s := p.brokers[from]; s != nil {
+		byID := func(r PeerReport, id metadata.BrokerID) int { return cmp.Compare(r.ID, id) }
+		if i, ok := slices.BinarySearchFunc(s.Peers, to, byID); ok {
+			return s.Peers[i]
+		}
+	}
+	return PeerReport{}
+}
+
+func (p *picture) wasImpaired(id metadata.BrokerID) bool {
+	_, ok := p.before.Broker(id)
+	return ok
+}
+
+func (p *picture) down(id metadata.BrokerID) bool {
+	return p.brokers[id].Fenced && !p.brokers[id].present
+}
+
+// sameRack reports whether two brokers may fail together. Without racks, each broker is its own.
+func (p *picture) sameRack(a, b metadata.BrokerID) bool {
+	return a == b || p.racks && p.brokers[a].Rack != "" && p.brokers[a].Rack == p.brokers[b].Rack
+}
+
+// fullDisks lists the brokers whose disks take no writes.
+func (p *picture) fullDisks() (found []suspicion) {
+	for _, b := range p.Brokers {
+		if cause := p.brokers[b.ID].Disks; cause != "" && !b.Fenced {
+			found = append(found, suspicion{subject: between(b.ID, b.ID), cause: cause, evidence: DiskEvidence(cause)})
+		}
+	}
+	return found
+}
+
+// DiskEvidence returns the Broker.Evidence of a cause for which TakesNoWrites is true.
+func DiskEvidence(c Cause) string {
+	if c == Stuck {
+		return "it cannot write its copy of the metadata log"
+	}
+	return "one of its log directories is full or stalled"
+}
+
+// those returns the items for which keep is true.
+func those[T any](items []T, keep func(T) bool) (kept []T) {
+	for _, x := range items {
+		if keep(x) {
+			kept = append(kept, x)
+		}
+	}
+	return kept
+}
+
+// linksAmong returns all links between the given brokers.
+func linksAmong(ids []metadata.BrokerID) []subject {
+	links := make([]subject, 0, len(ids)*len(ids)/2)
+	for i, a := range ids {
+		for _, b := range ids[:i] {
+			links = append(links, between(a, b))
+		}
+	}
+	return links
+}

@@ -1,0 +1,202 @@
+package impair
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
+)
+
+// Slowness is relative. A figure is an outlier if it is above a floor, and slowFactor times what is
+// usual in the other racks. So if all brokers are slow, none is impaired.
+const (
+	slowFactor = 8
+	slowFloor  = 50 * time.Millisecond
+	lossFloor  = 0.05 // of the probes; each has a packet there and one back
+	// slowPatience is how long a broker must be an outlier. A link has twice as long, so that the
+	// losses of a broker are not first held against its peers.
+	slowPatience = 10 * time.Second
+	// A broker is busy if it handles busyFloor bytes a second, and half as much again as is usual.
+	busyFloor = 8 << 20
+	// From backlogFloor bytes a second, a replica that catches up may be filling a narrow link.
+	backlogFloor = 64 << 10
+)
+
+// slowness lists the brokers and links that are far slower than the others.
+func (p *picture) slowness() (found []suspicion) {
+	reporting := those(p.judged, func(id metadata.BrokerID) bool { return p.brokers[id].reports })
+	for _, id := range reporting {
+		c := p.compare(id, reporting)
+		if s, ok := c.suspicion(); ok {
+			found = append(found, s)
+		}
+	}
+	well := those(reporting, func(id metadata.BrokerID) bool { return !p.wasImpaired(id) })
+	links := linksAmong(well)
+	for _, x := range links {
+		_, was := p.before.Link(x.a, x.b)
+		if !isOutlier(p.loss(x), 0, lossFloor, was) ||
+			!was && (p.compare(x.a, well).fillsNetwork() || p.compare(x.b, well).fillsNetwork()) {
+			continue
+		}
+		elsewhere := those(links, func(o subject) bool {
+			return !(p.sameRack(x.a, o.a) && p.sameRack(x.b, o.b) || p.sameRack(x.a, o.b) && p.sameRack(x.b, o.a))
+		})
+		if len(elsewhere) > 0 && isOutlier(p.loss(x), p.loss(elsewhere...), lossFloor, was) {
+			found = append(found, suspicion{subject: x, cause: Lossy, patience: 2 * slowPatience})
+		}
+	}
+	return found
+}
+
+// isOutlier compares a figure with the usual one. What is impaired must fall to half of the limit,
+// so that a figure near the limit does not move leaders back and forth.
+func isOutlier[T time.Duration | float64](figure, usual, floor T, impaired bool) bool {
+	if impaired {
+		figure *= 2
+	}
+	return figure >= max(floor, slowFactor*usual)
+}
+
+// loss is the share of the probes on some links that were lost.
+func (p *picture) loss(links ...subject) float64 {
+	lost := 0
+	for _, x := range links {
+		lost += p.link(x.a, x.b).Lost + p.link(x.b, x.a).Lost
+	}
+	return float64(lost) / float64(2*lossWindow*len(links))
+}
+
+// comparison holds one broker against the others.
+type comparison struct {
+	*picture
+	it            *seen
+	impaired      bool
+	mates, others []metadata.BrokerID // in its rack, and outside it
+}
+
+func (p *picture) compare(id metadata.BrokerID, with []metadata.BrokerID) comparison {
+	return comparison{
+		picture: p, it: p.brokers[id], impaired: p.wasImpaired(id),
+		mates:  those(with, func(o metadata.BrokerID) bool { return o != id && p.sameRack(id, o) }),
+		others: those(with, func(o metadata.BrokerID) bool { return !p.sameRack(id, o) }),
+	}
+}
+
+// medians returns the lower and the upper median of a figure of the brokers in other racks.
+// Callers take the one that is kinder to the broker.
+func medians[T ~int64 | float64](c comparison, figure func(*seen) T) (lower, upper T) {
+	if len(c.others) == 0 {
+		return 0, 0
+	}
+	all := make([]T, len(c.others))
+	for i, id := range c.others {
+		all[i] = figure(c.brokers[id])
+	}
+	slices.Sort(all)
+	return all[(len(all)-1)/2], all[len(all)/2]
+}
+
+func (c comparison) suspicion() (suspicion, bool) {
+	if len(c.others) == 0 {
+		return suspicion{}, false
+	}
+	for _, check := range []struct {
+		cause    Cause
+		evidence func() string
+		patience time.Duration
+	}{
+		{SlowDisk, c.slowDisk, slowPatience},
+		{Behind, c.behind, 0},
+		{Lossy, c.lossy, slowPatience},
+		{Starved, c.starved, slowPatience},
+		{SlowNetwork, c.slowNetwork, slowPatience},
+	} {
+		if evidence := check.evidence(); evidence != "" {
+			return suspicion{between(c.it.ID, c.it.ID), check.cause, evidence, check.patience}, true
+		}
+	}
+	return suspicion{}, false
+}
+
+// busy reports whether the broker's load explains its slowness. That excuses no broker which is
+// already impaired, because catching up is a load too.
+func (c comparison) busy(load func(*seen) int64) bool {
+	if c.impaired || load(c.it) < busyFloor {
+		return false
+	}
+	usual, _ := medians(c, load)
+	return 2*load(c.it) >= 3*usual
+}
+
+func written(s *seen) int64 { return s.Load.Written }
+func moved(s *seen) int64   { return s.Load.Moved }
+
+func (c comparison) fillsNetwork() bool {
+	return c.busy(moved) || !c.impaired && c.it.Load.Backlog >= backlogFloor
+}
+
+// outlier returns the evidence if one of the broker's own times is an outlier.
+func (c comparison) outlier(what string, figure func(*seen) time.Duration, load func(*seen) int64) string {
+	_, usual := medians(c, figure)
+	if !isOutlier(figure(c.it), usual, slowFloor, c.impaired) || c.busy(load) {
+		return ""
+	}
+	return fmt.Sprintf("%s %s, against %s on the other brokers", what, humanize.Duration(figure(c.it)),
+		humanize.Duration(max(usual, time.Millisecond)))
+}
+
+func (c comparison) slowDisk() string {
+	c.others = those(c.others, func(id metadata.BrokerID) bool { return c.brokers[id].Sync > 0 })
+	if len(c.others) == 0 {
+		return ""
+	}
+	return c.outlier("its syncs take", func(s *seen) time.Duration { return s.Sync }, written)
+}
+
+func (c comparison) starved() string {
+	return c.outlier("its process waits for the CPU for", func(s *seen) time.Duration { return s.Late }, moved)
+}
+
+func (c comparison) behind() string {
+	_, usual := medians(c, func(s *seen) time.Duration { return s.Behind })
+	if !isOutlier(c.it.Behind, usual, slowPatience, c.impaired) {
+		return ""
+	}
+	return "it has applied no change of the metadata for " + humanize.Duration(c.it.Behind)
+}
+
+// lossy needs most of the broker's links to lose packets, and a link without it that does not.
+func (c comparison) lossy() string {
+	own, _ := medians(c, func(o *seen) float64 { return c.loss(between(c.it.ID, o.ID)) })
+	if own == 0 || len(c.others) < 2 || c.fillsNetwork() {
+		return ""
+	}
+	usual := c.loss(linksAmong(c.others)...)
+	if !isOutlier(own, usual, lossFloor, c.impaired) {
+		return ""
+	}
+	return fmt.Sprintf("%.0f %% of its probes had to be sent again, against %.0f %% between the other brokers",
+		100*own, 100*usual)
+}
+
+// slowNetwork compares the broker with those of its own rack, which are as far away as it is.
+func (c comparison) slowNetwork() string {
+	roundTrip := func(to metadata.BrokerID) time.Duration {
+		d, _ := medians(c, func(from *seen) time.Duration { return c.link(from.ID, to).RoundTrip })
+		return d
+	}
+	own := roundTrip(c.it.ID)
+	if !isOutlier(own, 0, slowFloor, c.impaired) || c.fillsNetwork() {
+		return ""
+	}
+	for _, id := range c.mates {
+		if near := roundTrip(id); near > 0 && isOutlier(own-near, 0, max(slowFloor, near), c.impaired) {
+			return fmt.Sprintf("a round trip to it takes %s, against %s to broker %d in the same rack",
+				humanize.Duration(own), humanize.Duration(max(near, time.Millisecond)), id)
+		}
+	}
+	return ""
+}
