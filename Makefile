@@ -113,7 +113,7 @@ fuzz: ## every fuzz target for FUZZTIME
 	@scripts/fuzz.sh $(FUZZTIME)
 
 sim: ## a cluster under a seed, SEEDS times: crashes, cuts, lost power and disks; SEED=n replays one and tells all
-	@go test -count=1 -timeout 50m -v -run TestSimulation ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -first=$(or $(FIRST),1))
+	@go test -count=1 -timeout 50m -v -run 'TestSimulation$(if $(SEED),,|TestZones)' ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -first=$(or $(FIRST),1))
 
 groupsim: ## consumer and streams groups under SEEDS seeds; `make test` runs 3,000 for share groups
 	go test -count=1 -timeout 50m -run TestSimulation ./group/consumer -args -seeds=$(SEEDS)

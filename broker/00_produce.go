@@ -291,7 +291,7 @@ func (p *produce) awaitReplication(timeout time.Duration) {
 	}
 	for i := range p.waits {
 		w := &p.waits[i]
-		w.Done = w
+		w.Done, w.EndsAtLapse = w, true
 		w.partition.Await(&w.CommitWait)
 	}
 	if p.expired.Load() { // the timeout passed while the waits were being registered

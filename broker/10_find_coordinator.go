@@ -49,10 +49,10 @@ func (h *groupAPI) findCoordinator(c *protocol.Call, req *kmsg.FindCoordinatorRe
 	h.dismissals.replyOrDisconnect(c, resp, slices.ContainsFunc(resp.Coordinators, h.withholdsCoordinator))
 }
 
-// withholdsCoordinator reports whether the result k names no coordinator, although another broker
-// may well know the coordinator.
+// withholdsCoordinator reports whether the result k names no coordinator or an outdated one,
+// although another broker may well know the coordinator.
 func (h *groupAPI) withholdsCoordinator(k kmsg.FindCoordinatorResponseCoordinator) bool {
-	return k.ErrorCode == codeOf(coordinator.ErrNotAvailable) && h.set.Isolated()
+	return k.ErrorCode == codeOf(coordinator.ErrNotAvailable) && h.set.Isolated() || h.set.Deserted()
 }
 
 func (h *groupAPI) locateCoordinator(c *protocol.Call, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {

@@ -12,11 +12,11 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// cellLease is a lease whose broker always hears the others. Its controller answers only if told to.
+// cellLease is a lease whose broker hears a controller unless it is deaf. That confirms only if told to.
 type cellLease struct {
 	mu                 sync.Mutex
 	resumed, confirmed time.Time
-	answers            bool
+	answers, deaf      bool
 }
 
 func (l *cellLease) with(f func()) {
@@ -25,7 +25,14 @@ func (l *cellLease) with(f func()) {
 	f()
 }
 
-func (l *cellLease) Heard() time.Time { return time.Now() }
+func (l *cellLease) Heard() (t time.Time) {
+	l.with(func() {
+		if !l.deaf {
+			t = time.Now()
+		}
+	})
+	return t
+}
 
 func (l *cellLease) Resumed() (t time.Time) {
 	l.with(func() { t = l.resumed })

@@ -16,7 +16,8 @@ import (
 // client that it refuses asks who leads now, and most clients ask the broker that they are
 // connected to. They would be sent back to that broker for as long as the network partition lasts.
 // So the broker names no leader or coordinator where its own leadership has lapsed, and closes the
-// connection of a client that keeps asking. That client then tries another broker.
+// connection of a client that keeps asking. That client then tries another broker. A deserted
+// broker closes such connections whatever they ask about, since all its metadata may be outdated.
 
 // dismissAfter is how long a connection may get responses that withhold a leader before it is
 // closed. A tool that asks once is not affected.

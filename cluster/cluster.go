@@ -7,9 +7,8 @@
 //
 // All three parts propose through one retrying layer, so a change behaves the same on every broker.
 //
-// A broker that cannot write the metadata log cannot leave an ISR by itself. Its heartbeats report
-// the problem, and the controller takes it out of the ISRs. Fencing it would also stop the reads of
-// partitions that have no other replica, and would hide its full disk.
+// An impaired broker is not fenced. That would also stop the partitions that have no other replica,
+// and would hide the cause. See package impair.
 package cluster
 
 import (
@@ -23,6 +22,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
@@ -62,6 +62,10 @@ type Options struct {
 	// MetadataProblem returns why this broker cannot write the metadata log. If it is nil,
 	// Quorum.WriteProblem is used.
 	MetadataProblem func() error
+	// TimeSync returns how long a small write takes to reach the slowest disk, and Load the bytes
+	// of records that this broker has handled. Either may be nil.
+	TimeSync func() time.Duration
+	Load     func() impair.Load
 	// Unservable reports whether a replica's log is damaged or offline. It is called before LogEnd,
 	// and may be nil.
 	Unservable func(topic uuid.UUID, partition int32) bool
@@ -128,6 +132,8 @@ func (c *Cluster) Run(ctx context.Context) error {
 	if !c.isSingleBroker() {
 		wg.Go(func() { c.lease.run(ctx) })
 		wg.Go(func() { c.runLease(ctx) })
+		wg.Go(func() { c.runProbes(ctx) })
+		wg.Go(func() { c.runDiskProbes(ctx) })
 		wg.Go(func() { c.loop.run(ctx) })
 		for _, run := range []func(context.Context) error{
 			c.runHeartbeats, c.runMembership, c.runPeers, c.awaitMetadataDivergence,
@@ -150,7 +156,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 // APIs returns this package's handlers for the cluster port.
 func (c *Cluster) APIs() []protocol.API {
 	return []protocol.API{
-		wire.Heartbeat.Route(c.serveHeartbeat), wire.LogEnds.Route(c.serveLogEnds),
+		wire.Heartbeat.Route(c.serveHeartbeat), wire.LogEnds.Route(c.serveLogEnds), wire.Probe.Route(c.serveProbe),
 		wire.DescribeQuorum.Route(c.loop.serveQuorum), wire.Expel.Route(c.loop.serveQuorumRemoval),
 	}
 }

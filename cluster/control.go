@@ -89,6 +89,7 @@ func (c *controllerLoop) runTerm(ctx context.Context, term uint64) {
 	changes := make(chan metadata.Delta)
 	wg.Go(func() { c.forwardMetadataChanges(ctx, changes) })
 	t := newControllerTerm(c, term, &wg)
+	wg.Go(func() { t.runJudge(ctx) })
 	look, tidy := time.NewTimer(suspectCheckInterval), time.NewTicker(maintenanceInterval)
 	defer look.Stop()
 	defer tidy.Stop()
@@ -106,6 +107,8 @@ func (c *controllerLoop) runTerm(ctx context.Context, term uint64) {
 			}
 		case <-c.liveness.wake:
 			t.checkLiveness(ctx)
+		case <-c.log.impairments.changed:
+			t.avoidImpaired(ctx)
 		case <-look.C:
 			pause := tick.Until(time.Now(), idleCheckInterval)
 			if t.checkLiveness(ctx) {
@@ -329,5 +332,8 @@ func (t *controllerTerm) ping(ctx context.Context, m metadata.Member) {
 	}
 	if who, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok && who == m {
 		t.liveness.recordHeartbeat(m, t.mono())
+		if a.GetMeasured() != nil {
+			t.member.recordReport(m, a.GetMeasured().Decode())
+		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/wire"
@@ -39,7 +40,8 @@ func (e *ReplacedError) Error() string {
 
 // runHeartbeats sends periodic heartbeats to the controller. During an election it keeps sending
 // them to the previous controller. If this broker wins, it then knows whether that controller hangs
-// or has only lost its term.
+// or has only lost its term. Raft cannot tell a broker behind a closed port of a new controller, so
+// that one learns of it from its probes.
 func (m *Member) runHeartbeats(ctx context.Context) error {
 	leader := m.o.BrokerID
 	timer := time.NewTimer(tick.Until(time.Now(), heartbeatInterval))
@@ -51,9 +53,14 @@ func (m *Member) runHeartbeats(ctx context.Context) error {
 			return nil
 		}
 		timer.Reset(tick.Until(time.Now(), heartbeatInterval))
-		m.log.recordDiskTrouble(m.o.BrokerID, m.diskTrouble())
+		probed := m.probedController.Swap(nil)
 		if id, ok := m.Leader(); ok {
 			leader = id
+		} else if probed != nil {
+			leader = *probed
+		}
+		if m.o.Quorum.IsLeader() {
+			m.recordControllerContact(0)
 		}
 		if leader == m.o.BrokerID || m.Incarnation().IsZero() {
 			continue
@@ -63,12 +70,12 @@ func (m *Member) runHeartbeats(ctx context.Context) error {
 		if err != nil {
 			continue
 		}
-		m.lease.recordPeerContact()
 		if peer, ok := memberOf(a.GetBroker(), a.GetIncarnation()); ok {
 			m.liveness.recordHeartbeatResponse(peer, m.o.Mono())
 		}
 		if a.GetLeads() {
-			m.storeUnwritableBrokers(a)
+			m.recordControllerContact(a.GetIndex())
+			m.adoptVerdict(a.State(m.o.Mono()))
 		}
 		if a.GetDiverged() {
 			return &MetadataDivergedError{m.Image().Index()}
@@ -76,15 +83,32 @@ func (m *Member) runHeartbeats(ctx context.Context) error {
 	}
 }
 
+// recordControllerContact records a message from a controller that has applied the metadata log up
+// to index. That shows this broker to be in touch only if it gets the log too, which comes over
+// connections that the controller opens.
+func (m *Member) recordControllerContact(index uint64) {
+	_, known := m.Leader()
+	m.observe(func(o *impair.Observer, now time.Time) {
+		if o.Follows(m.Image().Index(), index, now) && known {
+			m.lease.recordPeerContact()
+		}
+	})
+}
+
 // sendHeartbeat sends one heartbeat to a broker.
 func (m *Member) sendHeartbeat(ctx context.Context, to metadata.BrokerID) (*wire.PbHeartbeatAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	self, im, disks := m.Incarnation(), m.Image(), m.diskTrouble()
-	return wire.Heartbeat.Call(ctx, heartbeatCaller{m.o.Peers}, to, &wire.PbHeartbeat{
+	self, im := m.Incarnation(), m.Image()
+	q := &wire.PbHeartbeat{
 		Broker: int32(m.o.BrokerID), Incarnation: self[:], Index: im.Index(), Checksum: im.Checksum(),
-		Level: int32(metadata.SupportedLevel()), CannotWrite: disks.unwritable, Stuck: disks.stuck,
-	})
+		Level: int32(metadata.SupportedLevel()),
+	}
+	q.SetReport(m.ownReport())
+	if m.o.Quorum.IsLeader() {
+		q.Verdict = wire.EncodeVerdict(m.Impaired(), m.o.Mono())
+	}
+	return wire.Heartbeat.Call(ctx, heartbeatCaller{m.o.Peers}, to, q)
 }
 
 // heartbeatCaller is a wire.Caller that sends heartbeats on a connection of their own. Other calls
@@ -103,22 +127,24 @@ func (m *Member) serveHeartbeat(call *protocol.Call, q *wire.PbHeartbeat) {
 	self := m.Incarnation()
 	a := &wire.PbHeartbeatAnswer{Broker: int32(m.o.BrokerID), Incarnation: self[:], Leads: m.o.Quorum.IsLeader()}
 	if peer, ok := memberOf(q.GetBroker(), q.GetIncarnation()); ok {
-		m.lease.recordPeerContact()
 		m.liveness.recordHeartbeat(peer, m.o.Mono())
 		if b, registered := m.Image().Broker(peer.Broker); registered && b.Incarnation == peer.Incarnation {
 			level := max(metadata.FirstLevel, metadata.Level(q.GetLevel()))
 			m.liveness.recordProgress(brokerProgress{from: peer, level: level, index: q.GetIndex(), at: m.o.Mono()})
-			m.log.recordDiskTrouble(peer.Broker, diskTrouble{unwritable: q.GetCannotWrite(), stuck: q.GetStuck()})
+			m.recordReport(peer, q.Report())
 		}
 		if sum, known := m.o.Quorum.ChecksumAt(q.GetIndex()); known && a.GetLeads() {
 			a.Diverged = m.compareChecksum(peer.Broker, q, sum)
 		}
 	}
-	for _, id := range m.log.unwritable.list() {
-		a.Unwritable = append(a.Unwritable, int32(id))
-	}
-	for _, id := range m.Stuck() {
-		a.Stuck = append(a.Stuck, int32(id))
+	switch {
+	case a.GetLeads():
+		a.Index = m.Image().Index()
+		a.SetState(m.Impaired(), m.o.Mono())
+	case q.GetVerdict() != nil: // the controller's ping stands in for heartbeats that do not reach it
+		m.recordControllerContact(q.GetIndex())
+		m.adoptVerdict(q.GetVerdict().Decode(metadata.BrokerID(q.GetBroker()), m.o.Mono()))
+		a.Measured = wire.EncodeReport(m.ownReport())
 	}
 	wire.Heartbeat.Reply(call, a)
 }

@@ -33,7 +33,7 @@ type Lease struct {
 	resumed   atomic.Int64 // when the last pause was detected
 	confirmed atomic.Int64 // when the last successful barrier began
 	wanted    atomic.Int64 // a renewal must begin at or after this time
-	heard     atomic.Int64 // when a heartbeat or its response last arrived
+	heard     atomic.Int64 // see Heard
 
 	pauses    atomic.Int64  // number of pauses detected
 	pausedFor atomic.Int64  // total length of the pauses in nanoseconds
@@ -62,7 +62,7 @@ func (l *Lease) Resumed() time.Time {
 // everything that the controller decided before that time. It is zero before the first renewal.
 func (l *Lease) Confirmed() time.Time { return l.timeOf(l.confirmed.Load()) }
 
-// Heard returns when another broker's heartbeat, or its response to one, last arrived.
+// Heard returns when this broker was last in touch with a controller, and followed its log.
 func (l *Lease) Heard() time.Time { return l.timeOf(l.heard.Load()) }
 
 // Renew asks the controller to confirm this broker's leaderships, unless the last confirmation
@@ -86,7 +86,7 @@ func (l *Lease) timeOf(at int64) time.Time {
 	return l.begin.Add(time.Duration(at))
 }
 
-// recordPeerContact records that a message from another broker has just arrived.
+// recordPeerContact sets Heard to the present.
 func (l *Lease) recordPeerContact() { l.heard.Store(l.now()) }
 
 // detectPause revokes the lease if the process was paused, and returns the time that it read. Only

@@ -30,7 +30,7 @@ func (t *controllerTerm) runMaintenance(ctx context.Context) {
 	now := t.mono()
 	t.trackBrokerStates(now)
 	t.recoverLeaderless(ctx)
-	t.moveOffUnwritable(ctx)
+	t.avoidImpaired(ctx)
 	t.raiseReplication(ctx, now)
 	t.runBalancer(ctx)
 	t.removeQueuedServers(ctx)
@@ -79,9 +79,8 @@ func (t *controllerTerm) trackBrokerStates(now time.Time) {
 		}
 		delete(out, b.ID)
 	}
-	for _, id := range t.log.unwritable.list() { // its disk must work for a while before it leads again
-		delete(t.activeSince, id)
-	}
+	// An impaired broker must work for a while before it leads again or replaces a voter.
+	maps.DeleteFunc(t.activeSince, func(id metadata.BrokerID, _ time.Time) bool { return t.member.Impaired().Avoids(id) })
 	for _, times := range []map[metadata.BrokerID]time.Time{t.activeSince, t.fencedSince} {
 		maps.DeleteFunc(times, func(id metadata.BrokerID, _ time.Time) bool { return !seen[id] })
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -29,6 +30,8 @@ type Member struct {
 	diverged chan error    // capacity 1: this broker's image differs from the majority's
 	joined   chan struct{} // capacity 1: Register has succeeded
 	metrics  *metrics
+	// probedController has answered a probe as the controller since the last heartbeat; or nil.
+	probedController atomic.Pointer[metadata.BrokerID]
 
 	mu struct {
 		sync.Mutex
@@ -59,6 +62,8 @@ type Peers interface {
 	// connections, whether or not its process runs.
 	CallUrgent(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (kmsg.Response, error)
 	Listens(ctx context.Context, id metadata.BrokerID) bool
+	// Probe is Call on yet another connection. resent reports that a packet had to be sent again.
+	Probe(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (a kmsg.Response, resent bool, err error)
 	// Keep sets the brokers to stay connected to. OnGone adds a callback for processes that have exited.
 	Keep(ids []metadata.BrokerID)
 	OnGone(f func(id metadata.BrokerID, incarnation uuid.UUID))

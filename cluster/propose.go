@@ -23,26 +23,26 @@ const (
 // metadataLog wraps the quorum for Member, the controller loop and Admin. It provides the input for
 // a decision, proposes the resulting commands, and retries.
 type metadataLog struct {
-	quorum   *quorum.Quorum
-	self     metadata.BrokerID
-	alone    bool // there is no other broker that could be ahead
-	static   map[string]string
-	defaults config.Topics
-	// unwritable holds the brokers with a full or stalled disk. stuck holds the brokers that cannot
-	// write the metadata log. Both come from their heartbeats; see diskTrouble.
-	unwritable, stuck brokerSet
+	quorum      *quorum.Quorum
+	self        metadata.BrokerID
+	alone       bool // there is no other broker that could be ahead
+	static      map[string]string
+	defaults    config.Topics
+	impairments *impairments
 }
 
 func newMetadataLog(o Options) *metadataLog {
 	return &metadataLog{
 		quorum: o.Quorum, self: o.BrokerID, alone: o.Peers == nil, static: o.Static, defaults: o.Config.Topics,
+		impairments: newImpairments(),
 	}
 }
 
 // view returns the current input for the decisions of package controller.
 func (l *metadataLog) view() controller.View {
 	return controller.View{
-		Image: l.quorum.Image(), Self: l.self, Static: l.static, Defaults: l.defaults, Unwritable: l.unwritable.list(),
+		Image: l.quorum.Image(), Self: l.self, Static: l.static, Defaults: l.defaults,
+		Impaired: *l.impairments.state.Load(),
 	}
 }
 

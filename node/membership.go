@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/link"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
@@ -39,6 +40,8 @@ func (n *Node) openMembership() error {
 		Failures: n.failures,
 		Confirm:  n.dirs.ConfirmStart,
 		LogEnd:   n.logEnd,
+		TimeSync: n.timeSync,
+		Load:     func() impair.Load { return replica.Load(n.set) },
 		Applied:  func(ctx context.Context, index uint64) error { return n.set.WaitApplied(ctx, index) },
 	}
 	if n.member != nil {
@@ -122,7 +125,7 @@ func (n *Node) replicaOptions() replica.Options {
 		return n.cluster.ChangeISR(ctx, changes)
 	}
 	o.Resign = func(ctx context.Context, of []controller.Partition) error { return n.cluster.Resign(ctx, of) }
-	o.LeaveISR, o.Stuck = n.cluster.LeaveISR, n.cluster.Stuck
+	o.LeaveISR, o.Impaired = n.cluster.LeaveISR, n.cluster.Impaired
 	o.SumOf = n.peers.Checksum
 	o.HeldBy = peerapi.Client{
 		Link: &peerapi.Pool{Link: n.member.Link(), Level: wire.TableLevel, InForce: n.cluster.Level},

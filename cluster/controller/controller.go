@@ -15,6 +15,7 @@ package controller
 import (
 	"strconv"
 
+	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/uuid"
@@ -32,9 +33,9 @@ type View struct {
 	Static map[string]string
 	// Defaults apply where a request to create a topic gives no value.
 	Defaults config.Topics
-	// Unwritable are the brokers with a full or stalled disk. They lead only where no member of the
-	// ISR can write, and get new partitions only if the other brokers are too few.
-	Unwritable []metadata.BrokerID
+	// Impaired brokers lead only where no other replica is fitter, and get new partitions only if
+	// the other brokers are too few.
+	Impaired impair.State
 
 	minimum *minISRCache  // for the most recent topic; nil: no caching
 	shared  *isrListCache // if nil, changes do not share their ISR lists

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
@@ -16,17 +17,17 @@ func TestBrokerThatCannotWriteLeadsOnlyIfNoOtherCan(t *testing.T) {
 		decide     func(View) []metadata.PartitionChange
 		leader     metadata.BrokerID
 	}{
-		{"the leader", []metadata.BrokerID{1}, View.WritableLeaders, 2},
-		{"the leader and the next", []metadata.BrokerID{1, 2}, View.WritableLeaders, 3},
-		{"all", []metadata.BrokerID{1, 2, 3}, View.WritableLeaders, 1},
-		{"a follower", []metadata.BrokerID{2}, View.WritableLeaders, 1},
+		{"the leader", []metadata.BrokerID{1}, View.AvoidImpaired, 2},
+		{"the leader and the next", []metadata.BrokerID{1, 2}, View.AvoidImpaired, 3},
+		{"all", []metadata.BrokerID{1, 2, 3}, View.AvoidImpaired, 1},
+		{"a follower", []metadata.BrokerID{2}, View.AvoidImpaired, 1},
 		{"the next at a failover", []metadata.BrokerID{2}, fence, 3},
 		{"all others at a failover", []metadata.BrokerID{2, 3}, fence, 2},
 		{"the next at a drain", []metadata.BrokerID{2}, drain, 3},
 	} {
 		s := threeBrokers(t)
 		v := s.view()
-		v.Unwritable = c.unwritable
+		v.Impaired = impaired(impair.Unwritable, c.unwritable...)
 		s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: c.decide(v)})
 		if topic, _ := s.im.Topic("t"); topic.Partitions[0].Leader != c.leader {
 			t.Errorf("%s: %+v, want leader %d", c.name, topic.Partitions[0], c.leader)
@@ -38,7 +39,7 @@ func TestBrokerThatCannotWriteLeadsOnlyIfNoOtherCan(t *testing.T) {
 	if len(v.PreferredLeaders(1, settled)) != 1 {
 		t.Fatal("the preferred replica does not get its leadership")
 	}
-	v.Unwritable = []metadata.BrokerID{2}
+	v.Impaired = impaired(impair.Unwritable, 2)
 	if len(v.PreferredLeaders(1, settled)) != 0 {
 		t.Error("the preferred replica gets a leadership although it cannot write")
 	}
@@ -47,7 +48,9 @@ func TestBrokerThatCannotWriteLeadsOnlyIfNoOtherCan(t *testing.T) {
 func TestStuckBrokersLeaveOnlyISRsThatAreLargeEnough(t *testing.T) {
 	s := threeBrokers(t)
 	for range 2 {
-		changes := s.view().DropStuck([]metadata.BrokerID{1, 2, 3})
+		v := s.view()
+		v.Impaired = impaired(impair.Stuck, 1, 2, 3)
+		changes := v.AvoidImpaired()
 		s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes})
 		topic, _ := s.im.Topic("t")
 		if p := topic.Partitions[0]; p.Leader != 1 || !slices.Equal(p.ISR, []metadata.BrokerID{1, 3}) || len(p.ELR) > 0 {
@@ -58,7 +61,7 @@ func TestStuckBrokersLeaveOnlyISRsThatAreLargeEnough(t *testing.T) {
 
 func TestNewPartitionsAvoidBrokersThatCannotWrite(t *testing.T) {
 	v := threeBrokers(t).view()
-	v.Unwritable = []metadata.BrokerID{2}
+	v.Impaired = impaired(impair.Unwritable, 2)
 	for factor := 1; factor <= 3; factor++ {
 		for _, replicas := range v.placeReplicas(0, 12, factor, 0) {
 			if at := slices.Index(replicas, 2); len(replicas) != factor || at == 0 || at == 1 {
@@ -66,8 +69,8 @@ func TestNewPartitionsAvoidBrokersThatCannotWrite(t *testing.T) {
 			}
 		}
 	}
-	v.Unwritable = []metadata.BrokerID{1, 2, 3}
-	if got := slices.Concat(v.placeReplicas(0, 3, 1, 0)...); !slices.Equal(got, v.Unwritable) {
+	v.Impaired = impaired(impair.Unwritable, 1, 2, 3)
+	if got := slices.Concat(v.placeReplicas(0, 3, 1, 0)...); !slices.Equal(got, []metadata.BrokerID{1, 2, 3}) {
 		t.Errorf("no broker can write: %v, want one partition on each", got)
 	}
 }

@@ -46,14 +46,18 @@ func (v View) drainPartition(t *metadata.Topic, partition int32, id metadata.Bro
 	}
 	rest := *p
 	rest.ISR = minus(v.isrWithoutFenced(p), []metadata.BrokerID{id})
-	rest.ELR = nil
+	rest.ELR = v.lockedOut(p)
 	c = v.withoutFenced(t, partition)
 	if p.Leader == id {
-		next, ok := v.successor(&rest)
+		next, ok := v.successor(&rest, c.MinInsync)
 		if !ok || !v.eligible(next) {
 			return c, false, true
 		}
 		c.Leader = next
+		if !slices.Contains(rest.ISR, next) {
+			c.ISR = []metadata.Member{v.member(next)}
+			v.updateELR(&c, p)
+		}
 	}
 	if len(rest.ISR) > 0 && len(rest.ISR) >= int(c.MinInsync) && p.Leader != metadata.NoBroker {
 		c.ISR = members(rest.ISR)

@@ -20,7 +20,7 @@ func (v View) ElectLeader(of Partition, unclean bool) (metadata.PartitionChange,
 		switch {
 		case p.Leader == c.Leader:
 			return c, &ElectionNotNeededError{}
-		case !v.mayLead(p, c.Leader):
+		case !v.mayLead(t, p, c.Leader):
 			return c, &PreferredLeaderError{c.Leader}
 		}
 		return c, nil
@@ -59,8 +59,8 @@ func (v View) ElectLongest(of Partition, ends []LogEnd) (metadata.PartitionChang
 	return c, nil
 }
 
-func (v View) mayLead(p *metadata.Partition, id metadata.BrokerID) bool {
-	return slices.Contains(p.ISR, id) && v.eligible(id) && v.writable(id) && !p.Unproven
+func (v View) mayLead(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
+	return slices.Contains(p.ISR, id) && v.eligible(id) && !p.Unproven && v.keepsLead(t, p, id)
 }
 
 // PreferredLeaders moves leaderships back to the first replica where that is in sync (auto.leader.rebalance.enable); at most limit
@@ -72,7 +72,7 @@ func (v View) PreferredLeaders(limit int, settled func(metadata.BrokerID) bool) 
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			first := p.Replicas[0]
-			if p.Leader == first || p.Leader == metadata.NoBroker || !v.mayLead(p, first) || !settled(first) {
+			if p.Leader == first || p.Leader == metadata.NoBroker || !v.mayLead(t, p, first) || !settled(first) {
 				continue
 			}
 			if len(out) == limit {

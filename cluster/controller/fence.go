@@ -113,7 +113,7 @@ func (v View) isrWithoutFenced(p *metadata.Partition) []metadata.BrokerID {
 func (v View) elect(c *metadata.PartitionChange, t *metadata.Topic, p *metadata.Partition, isr []metadata.BrokerID) {
 	after := *p
 	after.ISR = isr
-	id, ok := v.successor(&after)
+	id, ok := v.successor(&after, c.MinInsync)
 	switch {
 	case ok && slices.Contains(isr, id):
 		c.Leader = id

@@ -71,11 +71,11 @@ type controlConn struct {
 	}
 }
 
-// controlKey identifies one of the two control connections to a broker: the normal one or the
-// urgent one.
+// controlKey identifies one of the control connections to a broker: the normal one, the urgent one,
+// or that of the probes.
 type controlKey struct {
-	to     metadata.BrokerID
-	urgent bool
+	to             metadata.BrokerID
+	urgent, probes bool
 }
 
 func (l *Link) controlConnTo(to metadata.BrokerID) *controlConn {

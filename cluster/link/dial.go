@@ -88,6 +88,7 @@ func (l *Link) Listens(ctx context.Context, id metadata.BrokerID) bool {
 // dialError classifies a failed dial. It records a refused connection as evidence of a process exit.
 func (l *Link) dialError(to metadata.BrokerID, addr string, err error) error {
 	l.metrics.dialFailures.Inc()
+	l.redialProbes(to, err)
 	switch {
 	case errors.As(err, new(*IdentityError)):
 		return err

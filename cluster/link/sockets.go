@@ -47,6 +47,7 @@ type sendState struct {
 	ended      bool          // the peer has closed the connection, or the kernel has given it up
 	waiting    bool          // data or repeated probes await their acknowledgement
 	acked      uint64        // bytes that the peer has acknowledged so far
+	resent     uint32        // packets that were sent again so far
 	windowOpen bool          // the peer is known to have room for more
 	sinceAck   time.Duration // since the last acknowledgement, even one of no new bytes
 }

@@ -16,6 +16,7 @@ func readSendState(fd uintptr) sendState {
 		ended:      info.State != unix.BPF_TCP_ESTABLISHED,
 		waiting:    info.Unacked > 0 || info.Probes > 1,
 		acked:      info.Bytes_acked,
+		resent:     info.Total_retrans,
 		windowOpen: info.Unacked > 0 && info.Snd_wnd > 0,
 		sinceAck:   time.Duration(info.Last_ack_recv) * time.Millisecond,
 	}

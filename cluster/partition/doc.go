@@ -68,6 +68,7 @@ func (v *View) Eligible(id metadata.BrokerID) bool {
 // Peer is a registered broker that has a replica of the partition.
 type Peer struct {
 	Member
+	Rack    string
 	MayJoin bool // neither fenced nor draining: it may enter the ISR (KIP-841)
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 )
@@ -35,7 +36,7 @@ type Leader struct {
 	hw         int64
 	followers  []follower // all replicas but this one, in the order of View.Replicas
 
-	keptOut []metadata.BrokerID // see KeepOut
+	impaired func() *impair.State // may be nil
 
 	open     []openProposal // ISR changes proposed in this partition epoch that may still apply
 	inFlight bool           // a proposal awaits its response
@@ -91,6 +92,8 @@ type LeaderOptions struct {
 	// Leader updates it. Nil counts as verified.
 	Tail      *Tail
 	LastEpoch metadata.LeaderEpoch // the leader epoch of the log's last batch
+	// Impaired returns the controller's latest verdict. With nil, all is well.
+	Impaired func() *impair.State
 }
 
 // NewLeader begins the leadership of o.View.LeaderEpoch.
@@ -102,7 +105,7 @@ func NewLeader(o LeaderOptions) (*Leader, Effects) {
 	l := &Leader{
 		began: o.Now, confirmWindow: confirmWindow(o.FetchWait),
 		verification: logEndVerification{tail: o.Tail, initial: *o.Tail},
-		self:         o.Self, view: o.View, maxLag: o.MaxLag,
+		self:         o.Self, view: o.View, maxLag: o.MaxLag, impaired: o.Impaired,
 		end: o.End, counted: o.Counted, epochStart: o.End, hw: o.HighWatermark,
 	}
 	l.updateFollowers(o.Now)

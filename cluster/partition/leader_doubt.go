@@ -11,12 +11,12 @@ import (
 // leadership has expired (Standing.Lapsed), which means that no confirmation is to be expected.
 
 const (
-	// IsolationLimit is how long a broker may receive nothing from the others before it counts as cut
-	// off. By then the controller has replaced it, so its clients are better off elsewhere.
+	// IsolationLimit is how long a broker may be out of touch with any controller before it counts as
+	// cut off. By then the controller has replaced it, so its clients are better off elsewhere.
 	IsolationLimit = 3 * time.Second
 	// DoubtLimit is the longest time that requests wait for a confirmation of the leadership while
-	// other brokers can be heard. It equals the default time after which a stalled disk counts as
-	// failed.
+	// the controller or a follower can be heard. It equals the default time after which a stalled
+	// disk counts as failed.
 	DoubtLimit = 10 * time.Second
 )
 
@@ -42,7 +42,7 @@ func (d Doubt) String() string {
 type Evidence struct {
 	Resumed   time.Time // when a pause of the process ended; zero once the controller has confirmed this broker
 	Confirmed time.Time // see Leader.ControllerConfirmed; zero: never
-	Heard     time.Time // when a heartbeat or its response last arrived from any broker
+	Heard     time.Time // when this broker was last in touch with a controller, and followed its log
 }
 
 // Standing is the status of a leadership at one moment: confirmed, unconfirmed or expired. It

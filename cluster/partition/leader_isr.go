@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
@@ -68,16 +69,28 @@ func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 	if f.session == nil || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoin {
 		return false
 	}
-	if l.view.hasMinISR() && slices.Contains(l.keptOut, f.broker) {
+	if l.keepsOut(f.broker) {
 		return false
 	}
 	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart && f.syncedToJoin()
 }
 
-// KeepOut sets the brokers that may join the ISR only while it is below min.insync.replicas. These
-// brokers cannot write the metadata log. They may keep up with an idle partition, but the
-// controller would remove them from the ISR again. The call takes effect with the next event.
-func (l *Leader) KeepOut(brokers []metadata.BrokerID) { l.keptOut = brokers }
+// keepsOut reports whether the controller would take a follower out of the ISR again, because it
+// or its link is impaired. Such a follower may well keep up for a moment.
+func (l *Leader) keepsOut(id metadata.BrokerID) bool {
+	if l.impaired == nil || l.impaired().AllWell() {
+		return false
+	}
+	replica := func(id metadata.BrokerID) impair.Replica {
+		p, _ := l.view.peer(id)
+		return impair.Replica{ID: id, Rack: p.Rack, Leaving: !p.MayJoin}
+	}
+	isr := make([]impair.Replica, len(l.view.ISR))
+	for i, member := range l.view.ISR {
+		isr[i] = replica(member)
+	}
+	return l.impaired().Excludes(l.self.Broker, replica(id), isr, l.view.minISR())
+}
 
 // isrChangeReason explains why a follower's membership of the ISR is to change.
 func (l *Leader) isrChangeReason(f *follower, now time.Time) Reason {

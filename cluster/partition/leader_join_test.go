@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
@@ -34,16 +35,17 @@ func TestBrokerThatIsKeptOutJoinsOnlyAnISRThatNeedsIt(t *testing.T) {
 	self, follower := Member{Broker: 1, Incarnation: [16]byte{1}}, Member{Broker: 2, Incarnation: [16]byte{2}}
 	now := time.Unix(1, 0)
 	for minInsync, needed := range map[int]bool{1: false, 2: true} {
-		l, _ := NewLeader(LeaderOptions{Self: self, Now: now, View: View{
+		verdict := impair.State{Brokers: []impair.Broker{{ID: 2, Cause: impair.Stuck}}}
+		impaired := func() *impair.State { return &verdict }
+		l, _ := NewLeader(LeaderOptions{Self: self, Now: now, Impaired: impaired, View: View{
 			Leader: 1, Replicas: []metadata.BrokerID{1, 2}, ISR: []metadata.BrokerID{1}, MinInsync: minInsync,
 			Peers: []Peer{{Member: self, MayJoin: true}, {Member: follower, MayJoin: true}},
 		}})
-		l.KeepOut([]metadata.BrokerID{2})
 		x := Fetch{Member: follower, Session: Contact{Received: now}}
 		if joins := l.Fetched(x, now).Propose != nil; joins != needed {
 			t.Errorf("min.insync.replicas=%d: joins is %v, want %v", minInsync, joins, needed)
 		}
-		l.KeepOut(nil)
+		verdict = impair.State{}
 		if !needed && l.Tick(now).Propose == nil {
 			t.Error("it does not join once it may")
 		}

@@ -201,7 +201,7 @@ func TestNothingCommittedIsLost(t *testing.T) {
 		w := &world{t: t, now: time.Unix(0, 0), replicas: map[metadata.BrokerID]*modelReplica{}}
 		w.image = View{Leader: 1, LeaderEpoch: 1, Replicas: ids, ISR: ids, MinInsync: rapid.IntRange(1, 2).Draw(t, "min")}
 		for _, id := range ids {
-			w.image.Peers = append(w.image.Peers, Peer{w.member(id), true})
+			w.image.Peers = append(w.image.Peers, Peer{w.member(id), "", true})
 			w.replicas[id] = &modelReplica{id: id, up: true, view: View{LeaderEpoch: -1}}
 		}
 		for _, id := range ids {

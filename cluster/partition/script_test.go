@@ -141,7 +141,7 @@ func (s *leaderScript) lead(a args) {
 		tail = UnverifiedTail()
 	}
 	for _, id := range s.view.Replicas {
-		s.view.Peers = append(s.view.Peers, Peer{Member{Broker: id, Incarnation: incarnation(int(id), 1)}, true})
+		s.view.Peers = append(s.view.Peers, Peer{Member{Broker: id, Incarnation: incarnation(int(id), 1)}, "", true})
 	}
 	end := int64(a.int("end", 0))
 	var e Effects

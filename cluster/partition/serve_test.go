@@ -14,7 +14,7 @@ func TestServeComparesEpochsBeforeOffsets(t *testing.T) {
 	self, other := Member{Broker: 1, Incarnation: [16]byte{1}}, Member{Broker: 2, Incarnation: [16]byte{2}}
 	l, _ := NewLeader(LeaderOptions{Self: self, End: 30, Counted: 30, View: View{
 		Leader: 1, LeaderEpoch: 5, Replicas: []metadata.BrokerID{1, 2}, ISR: []metadata.BrokerID{1, 2}, MinInsync: 1,
-		Peers: []Peer{{self, true}, {other, true}},
+		Peers: []Peer{{self, "", true}, {other, "", true}},
 	}})
 	log := LeaderLog{Start: 10, End: 30, EndOf: func(e metadata.LeaderEpoch) EpochEnd {
 		switch {

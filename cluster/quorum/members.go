@@ -186,6 +186,24 @@ func (q *Quorum) TransferLeadership(ctx context.Context) error {
 	if !ok {
 		return &MembershipError{string(q.serverID), errors.New("no other voter answers, so none can become the leader")}
 	}
+	return q.transfer(ctx, node, to)
+}
+
+// TransferLeadershipTo is TransferLeadership to the voter of a certain broker.
+func (q *Quorum) TransferLeadershipTo(ctx context.Context, to metadata.BrokerID) error {
+	node := q.node.Load()
+	if node == nil || node.State() != raft.Leader {
+		return nil
+	}
+	for _, s := range configuration(node).Servers {
+		if broker, _ := nodeOf(s.ID); broker == to && s.Suffrage == raft.Voter {
+			return q.transfer(ctx, node, s)
+		}
+	}
+	return &MembershipError{string(q.serverID), fmt.Errorf("broker %d is no voter", to)}
+}
+
+func (q *Quorum) transfer(ctx context.Context, node *raft.Raft, to raft.Server) error {
 	q.flushAppends() // delayed requests would slow the transfer
 	err := runUntilCancelled(ctx, func() error { return node.LeadershipTransferToServer(to.ID, to.Address).Error() })
 	if err != nil && node.State() == raft.Leader {

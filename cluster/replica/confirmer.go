@@ -194,33 +194,27 @@ func (s *Set) LapsedLeaders() (n int) {
 	return n
 }
 
-// Isolated reports whether this broker has received nothing from the others for so long that its
-// image may be out of date.
-func (s *Set) Isolated() bool {
-	e, since := s.env.confirmer.evidence(), s.env.mono().Add(-partition.IsolationLimit)
-	return s.env.confirmer.lease != nil && e.Heard.Before(since) && e.Resumed.Before(since)
-}
+// Isolated reports whether this broker has been out of touch with any controller for so long that
+// its image may be out of date.
+func (s *Set) Isolated() bool { return s.env.isolated() }
 
-// isIdleSoleReplica reports whether the leader is the partition's only replica and has committed
-// its whole log. The periodic check skips such leaders: it could change nothing for them, and
-// visiting them would be most of the work of an idle broker.
-func (r *role) isIdleSoleReplica(p *Partition) bool {
-	return r.err == nil && len(r.meta.Replicas) == 1 && len(r.meta.ELR) == 0 && !p.maybeUnconfirmed.Load() &&
-		p.log.HighWatermark() == p.log.End()
-}
-
-// tickLeaders checks whether each leadership is confirmed, and reports whether any of them depends
-// on the controller's confirmation. Each leader also checks for lagging followers, but only in
-// every nth call, where n is the parameter turns.
-func (s *Set) tickLeaders(round, turns int) (needsController bool) {
-	for p := range s.partitions {
-		if r := p.role.Load(); r.leads && !r.isIdleSoleReplica(p) {
-			if (int(p.topic.id[0])+round)%turns == 0 {
-				p.checkLaggingFollowers()
-			}
-			status, _ := s.env.confirmer.check(p, r) // if the leadership has ended, status is zero
-			needsController = needsController || status.NeedsController
-		}
+func (e *env) isolated() bool {
+	if e.confirmer.lease == nil {
+		return false
 	}
-	return needsController
+	x, since := e.confirmer.evidence(), e.mono().Add(-partition.IsolationLimit)
+	return x.Heard.Before(since) && x.Resumed.Before(since)
 }
+
+// Deserted reports whether this broker is isolated and has no confirmed leadership. One that is
+// only isolated may be in a cluster that has lost its quorum, where its clients are well served.
+func (s *Set) Deserted() bool { return !s.serves.Load() && s.Isolated() }
+
+// mayStrandFollowers is a cheap test that is true whenever Partition.isStranded can be.
+func (e *env) mayStrandFollowers() bool {
+	return e.confirmer.lease != nil && (!e.impaired().AllWell() || e.isolated())
+}
+
+// isStranded reports whether a follower has lost its leader to a cut or an impairment. It must not
+// tell a consumer that there is nothing new: the client would stay with it for minutes.
+func (p *Partition) isStranded() bool { return p.env.mayStrandFollowers() && !p.env.following(p) }

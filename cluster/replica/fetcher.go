@@ -88,8 +88,9 @@ type fetcher struct {
 		forgotten []partitionKey
 		delayed   []*followedPartition
 	}
-	writing atomic.Bool   // its session is applying a response to the logs
-	wake    chan struct{} // signalled when a partition is dirty, delayed or removed
+	answered atomic.Int64  // when the last response came, in nanoseconds since env.began
+	writing  atomic.Bool   // its session is applying a response to the logs
+	wake     chan struct{} // signalled when a partition is dirty, delayed or removed
 }
 
 // followedPartition is a fetcher's state for one partition, in one leader epoch.
@@ -174,6 +175,20 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 	d := a.mu.of[p]
 	a.mu.Unlock()
 	return d != nil && (d.refused.Load() || d.f.writing.Load() && errors.As(p.log.Unwritable(), new(*files.StallError)))
+}
+
+// isFollowing reports whether p's leader has answered lately, and not with an error for p.
+func (a *fetchers) isFollowing(p *Partition) bool {
+	a.mu.Lock()
+	d := a.mu.of[p]
+	a.mu.Unlock()
+	if d == nil {
+		return false
+	}
+	quiet := p.env.mono().Sub(p.env.began) - time.Duration(d.f.answered.Load())
+	d.f.mu.Lock()
+	defer d.f.mu.Unlock()
+	return quiet < partition.IsolationLimit+a.settings.MaxWait && (d.backoffs == 0 || d.until.IsZero())
 }
 
 // reportSync reports the log's synced end offset to the leader with the next request. That request

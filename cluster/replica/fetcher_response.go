@@ -88,6 +88,8 @@ func (s *session) handlePartition(res *protocol.FollowedPartition) {
 		f.all.reportSync(d.p) // an earlier sync may not be reported yet
 	}
 	if len(res.Records) > 0 {
+		d.p.env.load.fetched.Add(int64(len(res.Records)))
+		d.p.countBacklog(d.p.env.self, len(res.Records))
 		if pause := d.p.fetchDelay(len(res.Records)); pause > 0 {
 			f.pause(d, pause)
 			return

@@ -256,6 +256,8 @@ func (s *session) receive() error {
 	s.send.waiting--
 	s.send.id = s.answer.SessionID
 	s.send.Unlock()
+	env := s.f.all.set.env
+	s.f.answered.Store(int64(env.mono().Sub(env.began)))
 	s.f.writing.Store(true)
 	defer s.f.writing.Store(false)
 	for i := range s.answer.Partitions {

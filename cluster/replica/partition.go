@@ -78,6 +78,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/failing"
@@ -154,8 +155,10 @@ type env struct {
 	// synced is called after each sync of a follower's log, to report the sync to the leader.
 	synced   func(*Partition)
 	failures *failing.Tracker
-	// stuck returns the brokers that cannot write the metadata log; see Options.Stuck.
-	stuck func() []metadata.BrokerID
+	impaired func() *impair.State
+	// following reports whether a follower gets records from its leader.
+	following func(*Partition) bool
+	load      replicationLoad
 	// rackOf returns a broker's rack. If it is nil, clients are not sent to followers.
 	rackOf                           func(metadata.BrokerID) string
 	leaderThrottle, followerThrottle pace.Pacer // outgoing and incoming throttled replication
@@ -167,13 +170,6 @@ type env struct {
 
 	remote   Remote // nil without an object store
 	catchUps catchUpQueue
-}
-
-func (e *env) stuckBrokers() []metadata.BrokerID {
-	if e.stuck == nil {
-		return nil
-	}
-	return e.stuck()
 }
 
 // role is this broker's role for a partition. It is immutable.

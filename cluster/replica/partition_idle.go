@@ -15,7 +15,7 @@ type IdleReader struct {
 // and Rack.
 func (s *Set) IdleReader(q ReadRequest) IdleReader {
 	return IdleReader{
-		committed: q.Committed, anywhere: q.Anywhere,
+		committed: q.Committed, anywhere: q.Anywhere && !s.env.mayStrandFollowers(),
 		mayRedirect: q.Rack != "" && s.env.servesFromAnotherRack(q.Rack), now: s.env.confirmationClock(),
 	}
 }

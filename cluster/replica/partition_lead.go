@@ -29,7 +29,6 @@ func (p *Partition) updateLeaderLocked(r *role, moved bool) *partition.Proposal 
 	}
 	now := p.env.mono()
 	if p.mu.lead != nil && !moved {
-		p.mu.lead.KeepOut(p.env.stuckBrokers())
 		return p.mu.lead.Update(p.viewLocked(), now).Propose
 	}
 	end := p.log.End()
@@ -37,6 +36,7 @@ func (p *Partition) updateLeaderLocked(r *role, moved bool) *partition.Proposal 
 		Self: partition.Member{Broker: p.env.self, Incarnation: p.env.incarnation()}, View: p.viewLocked(),
 		End: end, Counted: p.endForHighWatermark(end), HighWatermark: p.log.HighWatermark(), MaxLag: p.env.maxLag, Now: now,
 		FetchWait: p.env.fetchWait, Tail: &p.mu.tail, LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
+		Impaired: p.env.impaired,
 	})
 	p.mu.lead = lead
 	return effects.Propose
@@ -51,10 +51,7 @@ func (p *Partition) settingsChanged() {
 
 // checkLaggingFollowers lets the leader check for followers that have fallen behind.
 func (p *Partition) checkLaggingFollowers() {
-	p.runLeaderEvent(func(l *partition.Leader, now time.Time) partition.Effects {
-		l.KeepOut(p.env.stuckBrokers())
-		return l.Tick(now)
-	})
+	p.runLeaderEvent((*partition.Leader).Tick)
 }
 
 // proposalDone gives the outcome of a proposed ISR change to the leader's state machine.
@@ -325,6 +322,7 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 		p.mu.Unlock()
 	default:
 		p.topic.replicated.Add(int64(res.Slice.Len()))
+		p.countBacklog(c.session.follower.Broker, res.Slice.Len())
 		p.countSent(c.session.follower.Broker, res.Slice.Len())
 	}
 	return res, true

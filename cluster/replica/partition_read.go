@@ -101,6 +101,8 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 			if err := p.env.confirmer.awaitRead(p, r); err != nil {
 				return ReadResult{}, err
 			}
+		} else if p.isStranded() {
+			return ReadResult{}, r.unconfirmedError()
 		}
 		return res, nil
 	}

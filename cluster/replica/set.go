@@ -12,10 +12,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/failing"
-	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -52,9 +51,8 @@ type Options struct {
 	Resign func(context.Context, []controller.Partition) error
 	// LeaveISR leaves ISRs that are large enough without this broker: cluster.Cluster.LeaveISR.
 	LeaveISR func(context.Context, []controller.Partition) error
-	// Stuck returns the brokers that cannot write the metadata log, which leaders keep out of their
-	// ISRs. It may be nil. See cluster.Cluster.Stuck.
-	Stuck func() []metadata.BrokerID
+	// Impaired returns the controller's verdict on brokers and links. With nil, all is well.
+	Impaired func() *impair.State
 	// AlterCopies proposes the metadata changes that the leaders of copying partitions need. A
 	// single broker needs it too: if it is nil, no copy can end.
 	AlterCopies func(context.Context, metadata.AlterCopies) error
@@ -115,6 +113,7 @@ type Set struct {
 	sumOf    func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
 	strays   strayCleaner
 	broken   chan struct{}        // wakes the resign loop when a log fails
+	serves   atomic.Bool          // at the last check, some leadership was confirmed
 	applying struct{ sync.Mutex } // held while partitions are opened, removed or given a role
 
 	incoming atomic.Pointer[metadata.Image] // the image being applied; its logs may not be open yet
@@ -151,11 +150,15 @@ func (s *Set) initReplication(o Options) {
 	if o.Incarnation == nil {
 		o.Incarnation = func() uuid.UUID { return uuid.UUID{} }
 	}
+	if o.Impaired == nil {
+		well := &impair.State{}
+		o.Impaired = func() *impair.State { return well }
+	}
 	setDefault(&o.MaxLag, 30*time.Second)
 	o.Fetch.setDefaults()
 	s.env = &env{
 		self: o.BrokerID, incarnation: o.Incarnation, mono: o.Mono, began: o.Mono(), maxLag: o.MaxLag,
-		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait, stuck: o.Stuck, failures: o.Failures,
+		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait, impaired: o.Impaired, failures: o.Failures,
 	}
 	s.env.starts.unsaved, s.env.starts.wake = map[*Partition]bool{}, make(chan struct{}, 1)
 	s.env.copies.alter, s.env.copies.more = o.AlterCopies, make(chan struct{}, 1)
@@ -173,7 +176,7 @@ func (s *Set) initReplication(o Options) {
 	s.fetchers = &fetchers{set: s, settings: o.Fetch, dial: o.Dial, more: make(chan struct{}, 1)}
 	s.fetchers.mu.bySource = map[metadata.BrokerID]*fetcher{}
 	s.fetchers.mu.of = map[*Partition]*followedPartition{}
-	s.env.synced = s.fetchers.reportSync
+	s.env.synced, s.env.following = s.fetchers.reportSync, s.fetchers.isFollowing
 	s.env.failed = s.onPartitionFailed
 	s.strays.configure(s, o)
 	s.giveUp, s.leaveISR, s.sumOf, s.broken = o.Resign, o.LeaveISR, o.SumOf, make(chan struct{}, 1)
@@ -215,30 +218,6 @@ func (s *Set) Run(ctx context.Context) error {
 		}
 	}
 	return s.applyImages(ctx)
-}
-
-// runLeaderChecks makes the leaders check their followers a few times per replica.lag.time.max.ms.
-// It runs more often while a leader depends on the controller's confirmation, to renew that in
-// time.
-func (s *Set) runLeaderChecks(ctx context.Context) {
-	usual := min(max(s.env.maxLag/4, 10*time.Millisecond), 2*time.Second)
-	for round, pause := 0, usual; tick.Sleep(ctx.Done(), pause); {
-		// Skip this check to leave the CPU to a failover, unless the broker could count as isolated
-		// before the next check.
-		quiet := s.env.mono().Sub(s.env.confirmer.evidence().Heard)
-		if s.sessions.detachClosed() && pause == usual && quiet < partition.IsolationLimit-usual {
-			continue
-		}
-		round++
-		turns := 1 // with many leaders, each call checks only some of them for lagging followers
-		if s.Image().PartitionCount() > largeSession {
-			turns = min(max(1, int(s.env.maxLag/4/usual)), 3)
-		}
-		pause = usual
-		if s.tickLeaders(round, turns) {
-			pause = min(usual, renewInterval)
-		}
-	}
 }
 
 // partitions iterates over the replicas on this broker.

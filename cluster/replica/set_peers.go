@@ -45,6 +45,7 @@ func peers(im *metadata.Image, replicas []metadata.BrokerID) []partition.Peer {
 		if b, ok := im.Broker(id); ok {
 			list = append(list, partition.Peer{
 				Member:  partition.Member{Broker: id, Incarnation: b.Incarnation},
+				Rack:    b.Rack,
 				MayJoin: !b.Fenced && !b.Draining,
 			})
 		}

@@ -22,6 +22,9 @@ type CommitWait struct {
 	End   int64
 	Epoch metadata.LeaderEpoch
 	Done  Committer
+	// EndsAtLapse ends the wait with *NotLeaderError when the leadership lapses, too. It is for waits
+	// of clients. A lapsed leadership can be confirmed again, in the same epoch.
+	EndsAtLapse bool
 
 	prev, next *CommitWait
 	err        error // holds the result until it is passed to Done

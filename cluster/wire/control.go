@@ -9,4 +9,5 @@ var (
 	LogEnds        = Method[PbLogEnds, PbLogEndsAnswer, *PbLogEnds, *PbLogEndsAnswer]{Key: 10111}
 	DescribeQuorum = Method[PbDescribeQuorum, PbQuorum, *PbDescribeQuorum, *PbQuorum]{Key: 10112}
 	Expel          = Method[PbExpel, PbExpelled, *PbExpel, *PbExpelled]{Key: 10113}
+	Probe          = Method[PbProbe, PbProbeAnswer, *PbProbe, *PbProbeAnswer]{Key: 10116}
 )

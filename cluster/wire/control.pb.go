@@ -29,11 +29,13 @@ type PbHeartbeat struct {
 	Broker      int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
 	Incarnation []byte                 `protobuf:"bytes,2,opt,name=incarnation" json:"incarnation,omitempty"`
 	// An image the sender had, and its checksum: the receiver had the same.
-	Index         uint64 `protobuf:"varint,3,opt,name=index" json:"index,omitempty"`
-	Checksum      uint64 `protobuf:"fixed64,4,opt,name=checksum" json:"checksum,omitempty"`
-	Level         int32  `protobuf:"varint,5,opt,name=level" json:"level,omitempty"`                                // the highest cluster level that the sender supports; level 1 sends none
-	CannotWrite   bool   `protobuf:"varint,6,opt,name=cannot_write,json=cannotWrite" json:"cannot_write,omitempty"` // a log directory of the sender is full or stalled, or it is stuck
-	Stuck         bool   `protobuf:"varint,7,opt,name=stuck" json:"stuck,omitempty"`                                // the sender cannot write its copy of the metadata log
+	Index         uint64      `protobuf:"varint,3,opt,name=index" json:"index,omitempty"`
+	Checksum      uint64      `protobuf:"fixed64,4,opt,name=checksum" json:"checksum,omitempty"`
+	Level         int32       `protobuf:"varint,5,opt,name=level" json:"level,omitempty"`                                // the highest cluster level that the sender supports; level 1 sends none
+	CannotWrite   bool        `protobuf:"varint,6,opt,name=cannot_write,json=cannotWrite" json:"cannot_write,omitempty"` // a log directory of the sender is full or stalled, or it is stuck
+	Stuck         bool        `protobuf:"varint,7,opt,name=stuck" json:"stuck,omitempty"`                                // the sender cannot write its copy of the metadata log
+	Measured      *PbMeasured `protobuf:"bytes,8,opt,name=measured" json:"measured,omitempty"`                           // from level 5 on
+	Verdict       *PbVerdict  `protobuf:"bytes,9,opt,name=verdict" json:"verdict,omitempty"`                             // only from the controller
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -117,14 +119,32 @@ func (x *PbHeartbeat) GetStuck() bool {
 	return false
 }
 
+func (x *PbHeartbeat) GetMeasured() *PbMeasured {
+	if x != nil {
+		return x.Measured
+	}
+	return nil
+}
+
+func (x *PbHeartbeat) GetVerdict() *PbVerdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return nil
+}
+
 type PbHeartbeatAnswer struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Broker        int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
-	Incarnation   []byte                 `protobuf:"bytes,2,opt,name=incarnation" json:"incarnation,omitempty"`
-	Leads         bool                   `protobuf:"varint,3,opt,name=leads" json:"leads,omitempty"`                  // the metadata log, as it knows
-	Diverged      bool                   `protobuf:"varint,4,opt,name=diverged" json:"diverged,omitempty"`            // the asking broker's image at index is not this one's, and it is the odd one
-	Unwritable    []int32                `protobuf:"varint,5,rep,packed,name=unwritable" json:"unwritable,omitempty"` // brokers whose last heartbeat had cannot_write
-	Stuck         []int32                `protobuf:"varint,6,rep,packed,name=stuck" json:"stuck,omitempty"`           // brokers whose last heartbeat had stuck
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Broker      int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
+	Incarnation []byte                 `protobuf:"bytes,2,opt,name=incarnation" json:"incarnation,omitempty"`
+	Leads       bool                   `protobuf:"varint,3,opt,name=leads" json:"leads,omitempty"`                  // the metadata log, as it knows
+	Diverged    bool                   `protobuf:"varint,4,opt,name=diverged" json:"diverged,omitempty"`            // the asking broker's image at index is not this one's, and it is the odd one
+	Unwritable  []int32                `protobuf:"varint,5,rep,packed,name=unwritable" json:"unwritable,omitempty"` // brokers whose last heartbeat had cannot_write
+	Stuck       []int32                `protobuf:"varint,6,rep,packed,name=stuck" json:"stuck,omitempty"`           // brokers whose last heartbeat had stuck
+	// From level 5 on.
+	Index         uint64      `protobuf:"varint,7,opt,name=index" json:"index,omitempty"`      // of the answering broker's image
+	Measured      *PbMeasured `protobuf:"bytes,8,opt,name=measured" json:"measured,omitempty"` // only to the controller
+	Verdict       *PbVerdict  `protobuf:"bytes,9,opt,name=verdict" json:"verdict,omitempty"`   // only from the controller
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -201,6 +221,538 @@ func (x *PbHeartbeatAnswer) GetStuck() []int32 {
 	return nil
 }
 
+func (x *PbHeartbeatAnswer) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *PbHeartbeatAnswer) GetMeasured() *PbMeasured {
+	if x != nil {
+		return x.Measured
+	}
+	return nil
+}
+
+func (x *PbHeartbeatAnswer) GetVerdict() *PbVerdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return nil
+}
+
+// PbMeasured is impair.Report.
+type PbMeasured struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disks         string                 `protobuf:"bytes,1,opt,name=disks" json:"disks,omitempty"`
+	BehindNanos   int64                  `protobuf:"varint,2,opt,name=behind_nanos,json=behindNanos" json:"behind_nanos,omitempty"`
+	SyncNanos     int64                  `protobuf:"varint,3,opt,name=sync_nanos,json=syncNanos" json:"sync_nanos,omitempty"`
+	LateNanos     int64                  `protobuf:"varint,4,opt,name=late_nanos,json=lateNanos" json:"late_nanos,omitempty"`
+	Written       int64                  `protobuf:"varint,5,opt,name=written" json:"written,omitempty"`
+	Moved         int64                  `protobuf:"varint,6,opt,name=moved" json:"moved,omitempty"`
+	Backlog       int64                  `protobuf:"varint,7,opt,name=backlog" json:"backlog,omitempty"`
+	Peers         []*PbProbed            `protobuf:"bytes,8,rep,name=peers" json:"peers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbMeasured) Reset() {
+	*x = PbMeasured{}
+	mi := &file_control_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbMeasured) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbMeasured) ProtoMessage() {}
+
+func (x *PbMeasured) ProtoReflect() protoreflect.Message {
+	mi := &file_control_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbMeasured.ProtoReflect.Descriptor instead.
+func (*PbMeasured) Descriptor() ([]byte, []int) {
+	return file_control_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PbMeasured) GetDisks() string {
+	if x != nil {
+		return x.Disks
+	}
+	return ""
+}
+
+func (x *PbMeasured) GetBehindNanos() int64 {
+	if x != nil {
+		return x.BehindNanos
+	}
+	return 0
+}
+
+func (x *PbMeasured) GetSyncNanos() int64 {
+	if x != nil {
+		return x.SyncNanos
+	}
+	return 0
+}
+
+func (x *PbMeasured) GetLateNanos() int64 {
+	if x != nil {
+		return x.LateNanos
+	}
+	return 0
+}
+
+func (x *PbMeasured) GetWritten() int64 {
+	if x != nil {
+		return x.Written
+	}
+	return 0
+}
+
+func (x *PbMeasured) GetMoved() int64 {
+	if x != nil {
+		return x.Moved
+	}
+	return 0
+}
+
+func (x *PbMeasured) GetBacklog() int64 {
+	if x != nil {
+		return x.Backlog
+	}
+	return 0
+}
+
+func (x *PbMeasured) GetPeers() []*PbProbed {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
+type PbProbed struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Broker         int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
+	Answers        bool                   `protobuf:"varint,2,opt,name=answers" json:"answers,omitempty"`
+	Silent         bool                   `protobuf:"varint,3,opt,name=silent" json:"silent,omitempty"`
+	Deaf           bool                   `protobuf:"varint,4,opt,name=deaf" json:"deaf,omitempty"`
+	Lost           int32                  `protobuf:"varint,5,opt,name=lost" json:"lost,omitempty"`
+	RoundTripNanos int64                  `protobuf:"varint,6,opt,name=round_trip_nanos,json=roundTripNanos" json:"round_trip_nanos,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *PbProbed) Reset() {
+	*x = PbProbed{}
+	mi := &file_control_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbProbed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbProbed) ProtoMessage() {}
+
+func (x *PbProbed) ProtoReflect() protoreflect.Message {
+	mi := &file_control_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbProbed.ProtoReflect.Descriptor instead.
+func (*PbProbed) Descriptor() ([]byte, []int) {
+	return file_control_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PbProbed) GetBroker() int32 {
+	if x != nil {
+		return x.Broker
+	}
+	return 0
+}
+
+func (x *PbProbed) GetAnswers() bool {
+	if x != nil {
+		return x.Answers
+	}
+	return false
+}
+
+func (x *PbProbed) GetSilent() bool {
+	if x != nil {
+		return x.Silent
+	}
+	return false
+}
+
+func (x *PbProbed) GetDeaf() bool {
+	if x != nil {
+		return x.Deaf
+	}
+	return false
+}
+
+func (x *PbProbed) GetLost() int32 {
+	if x != nil {
+		return x.Lost
+	}
+	return 0
+}
+
+func (x *PbProbed) GetRoundTripNanos() int64 {
+	if x != nil {
+		return x.RoundTripNanos
+	}
+	return 0
+}
+
+// PbVerdict is impair.State.
+type PbVerdict struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Brokers       []*PbImpaired          `protobuf:"bytes,1,rep,name=brokers" json:"brokers,omitempty"`
+	Links         []*PbImpairedLink      `protobuf:"bytes,2,rep,name=links" json:"links,omitempty"`
+	NamedOnly     bool                   `protobuf:"varint,3,opt,name=named_only,json=namedOnly" json:"named_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbVerdict) Reset() {
+	*x = PbVerdict{}
+	mi := &file_control_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbVerdict) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbVerdict) ProtoMessage() {}
+
+func (x *PbVerdict) ProtoReflect() protoreflect.Message {
+	mi := &file_control_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbVerdict.ProtoReflect.Descriptor instead.
+func (*PbVerdict) Descriptor() ([]byte, []int) {
+	return file_control_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PbVerdict) GetBrokers() []*PbImpaired {
+	if x != nil {
+		return x.Brokers
+	}
+	return nil
+}
+
+func (x *PbVerdict) GetLinks() []*PbImpairedLink {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+func (x *PbVerdict) GetNamedOnly() bool {
+	if x != nil {
+		return x.NamedOnly
+	}
+	return false
+}
+
+type PbImpaired struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Broker        int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
+	Cause         string                 `protobuf:"bytes,2,opt,name=cause" json:"cause,omitempty"`
+	Evidence      string                 `protobuf:"bytes,3,opt,name=evidence" json:"evidence,omitempty"`
+	AgeMillis     int64                  `protobuf:"varint,4,opt,name=age_millis,json=ageMillis" json:"age_millis,omitempty"`
+	Recovering    bool                   `protobuf:"varint,5,opt,name=recovering" json:"recovering,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbImpaired) Reset() {
+	*x = PbImpaired{}
+	mi := &file_control_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbImpaired) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbImpaired) ProtoMessage() {}
+
+func (x *PbImpaired) ProtoReflect() protoreflect.Message {
+	mi := &file_control_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbImpaired.ProtoReflect.Descriptor instead.
+func (*PbImpaired) Descriptor() ([]byte, []int) {
+	return file_control_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *PbImpaired) GetBroker() int32 {
+	if x != nil {
+		return x.Broker
+	}
+	return 0
+}
+
+func (x *PbImpaired) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *PbImpaired) GetEvidence() string {
+	if x != nil {
+		return x.Evidence
+	}
+	return ""
+}
+
+func (x *PbImpaired) GetAgeMillis() int64 {
+	if x != nil {
+		return x.AgeMillis
+	}
+	return 0
+}
+
+func (x *PbImpaired) GetRecovering() bool {
+	if x != nil {
+		return x.Recovering
+	}
+	return false
+}
+
+type PbImpairedLink struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	A             int32                  `protobuf:"varint,1,opt,name=a" json:"a,omitempty"`
+	B             int32                  `protobuf:"varint,2,opt,name=b" json:"b,omitempty"`
+	Lossy         bool                   `protobuf:"varint,3,opt,name=lossy" json:"lossy,omitempty"` // false: it is cut
+	Recovering    bool                   `protobuf:"varint,4,opt,name=recovering" json:"recovering,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbImpairedLink) Reset() {
+	*x = PbImpairedLink{}
+	mi := &file_control_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbImpairedLink) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbImpairedLink) ProtoMessage() {}
+
+func (x *PbImpairedLink) ProtoReflect() protoreflect.Message {
+	mi := &file_control_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbImpairedLink.ProtoReflect.Descriptor instead.
+func (*PbImpairedLink) Descriptor() ([]byte, []int) {
+	return file_control_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *PbImpairedLink) GetA() int32 {
+	if x != nil {
+		return x.A
+	}
+	return 0
+}
+
+func (x *PbImpairedLink) GetB() int32 {
+	if x != nil {
+		return x.B
+	}
+	return 0
+}
+
+func (x *PbImpairedLink) GetLossy() bool {
+	if x != nil {
+		return x.Lossy
+	}
+	return false
+}
+
+func (x *PbImpairedLink) GetRecovering() bool {
+	if x != nil {
+		return x.Recovering
+	}
+	return false
+}
+
+// PbProbe is impair.Probe. It goes only to brokers of level 5 or higher.
+type PbProbe struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Broker        int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
+	Lossy         bool                   `protobuf:"varint,2,opt,name=lossy" json:"lossy,omitempty"`
+	Padding       []byte                 `protobuf:"bytes,3,opt,name=padding" json:"padding,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbProbe) Reset() {
+	*x = PbProbe{}
+	mi := &file_control_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbProbe) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbProbe) ProtoMessage() {}
+
+func (x *PbProbe) ProtoReflect() protoreflect.Message {
+	mi := &file_control_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbProbe.ProtoReflect.Descriptor instead.
+func (*PbProbe) Descriptor() ([]byte, []int) {
+	return file_control_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *PbProbe) GetBroker() int32 {
+	if x != nil {
+		return x.Broker
+	}
+	return 0
+}
+
+func (x *PbProbe) GetLossy() bool {
+	if x != nil {
+		return x.Lossy
+	}
+	return false
+}
+
+func (x *PbProbe) GetPadding() []byte {
+	if x != nil {
+		return x.Padding
+	}
+	return nil
+}
+
+type PbProbeAnswer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Silent        bool                   `protobuf:"varint,1,opt,name=silent" json:"silent,omitempty"`  // the answering broker's own probes of the sender go unanswered
+	Leads         bool                   `protobuf:"varint,2,opt,name=leads" json:"leads,omitempty"`    // the metadata log
+	Padding       []byte                 `protobuf:"bytes,3,opt,name=padding" json:"padding,omitempty"` // that of the probe
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbProbeAnswer) Reset() {
+	*x = PbProbeAnswer{}
+	mi := &file_control_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbProbeAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbProbeAnswer) ProtoMessage() {}
+
+func (x *PbProbeAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_control_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbProbeAnswer.ProtoReflect.Descriptor instead.
+func (*PbProbeAnswer) Descriptor() ([]byte, []int) {
+	return file_control_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *PbProbeAnswer) GetSilent() bool {
+	if x != nil {
+		return x.Silent
+	}
+	return false
+}
+
+func (x *PbProbeAnswer) GetLeads() bool {
+	if x != nil {
+		return x.Leads
+	}
+	return false
+}
+
+func (x *PbProbeAnswer) GetPadding() []byte {
+	if x != nil {
+		return x.Padding
+	}
+	return nil
+}
+
 // PbLogEnds asks where replicas end whose ISR came back without proof.
 type PbLogEnds struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -211,7 +763,7 @@ type PbLogEnds struct {
 
 func (x *PbLogEnds) Reset() {
 	*x = PbLogEnds{}
-	mi := &file_control_proto_msgTypes[2]
+	mi := &file_control_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -223,7 +775,7 @@ func (x *PbLogEnds) String() string {
 func (*PbLogEnds) ProtoMessage() {}
 
 func (x *PbLogEnds) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[2]
+	mi := &file_control_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -236,7 +788,7 @@ func (x *PbLogEnds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbLogEnds.ProtoReflect.Descriptor instead.
 func (*PbLogEnds) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{2}
+	return file_control_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PbLogEnds) GetReplicas() []*PbReplica {
@@ -256,7 +808,7 @@ type PbReplica struct {
 
 func (x *PbReplica) Reset() {
 	*x = PbReplica{}
-	mi := &file_control_proto_msgTypes[3]
+	mi := &file_control_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -268,7 +820,7 @@ func (x *PbReplica) String() string {
 func (*PbReplica) ProtoMessage() {}
 
 func (x *PbReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[3]
+	mi := &file_control_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -281,7 +833,7 @@ func (x *PbReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbReplica.ProtoReflect.Descriptor instead.
 func (*PbReplica) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{3}
+	return file_control_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PbReplica) GetTopicId() []byte {
@@ -309,7 +861,7 @@ type PbLogEndsAnswer struct {
 
 func (x *PbLogEndsAnswer) Reset() {
 	*x = PbLogEndsAnswer{}
-	mi := &file_control_proto_msgTypes[4]
+	mi := &file_control_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -321,7 +873,7 @@ func (x *PbLogEndsAnswer) String() string {
 func (*PbLogEndsAnswer) ProtoMessage() {}
 
 func (x *PbLogEndsAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[4]
+	mi := &file_control_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -334,7 +886,7 @@ func (x *PbLogEndsAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbLogEndsAnswer.ProtoReflect.Descriptor instead.
 func (*PbLogEndsAnswer) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{4}
+	return file_control_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PbLogEndsAnswer) GetBroker() int32 {
@@ -370,7 +922,7 @@ type PbLogEnd struct {
 
 func (x *PbLogEnd) Reset() {
 	*x = PbLogEnd{}
-	mi := &file_control_proto_msgTypes[5]
+	mi := &file_control_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -382,7 +934,7 @@ func (x *PbLogEnd) String() string {
 func (*PbLogEnd) ProtoMessage() {}
 
 func (x *PbLogEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[5]
+	mi := &file_control_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -395,7 +947,7 @@ func (x *PbLogEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbLogEnd.ProtoReflect.Descriptor instead.
 func (*PbLogEnd) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{5}
+	return file_control_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PbLogEnd) GetKnown() bool {
@@ -435,7 +987,7 @@ type PbDescribeQuorum struct {
 
 func (x *PbDescribeQuorum) Reset() {
 	*x = PbDescribeQuorum{}
-	mi := &file_control_proto_msgTypes[6]
+	mi := &file_control_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -447,7 +999,7 @@ func (x *PbDescribeQuorum) String() string {
 func (*PbDescribeQuorum) ProtoMessage() {}
 
 func (x *PbDescribeQuorum) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[6]
+	mi := &file_control_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -460,7 +1012,7 @@ func (x *PbDescribeQuorum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbDescribeQuorum.ProtoReflect.Descriptor instead.
 func (*PbDescribeQuorum) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{6}
+	return file_control_proto_rawDescGZIP(), []int{13}
 }
 
 type PbQuorum struct {
@@ -475,7 +1027,7 @@ type PbQuorum struct {
 
 func (x *PbQuorum) Reset() {
 	*x = PbQuorum{}
-	mi := &file_control_proto_msgTypes[7]
+	mi := &file_control_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -487,7 +1039,7 @@ func (x *PbQuorum) String() string {
 func (*PbQuorum) ProtoMessage() {}
 
 func (x *PbQuorum) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[7]
+	mi := &file_control_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -500,7 +1052,7 @@ func (x *PbQuorum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbQuorum.ProtoReflect.Descriptor instead.
 func (*PbQuorum) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{7}
+	return file_control_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PbQuorum) GetLeads() bool {
@@ -544,7 +1096,7 @@ type PbServer struct {
 
 func (x *PbServer) Reset() {
 	*x = PbServer{}
-	mi := &file_control_proto_msgTypes[8]
+	mi := &file_control_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -556,7 +1108,7 @@ func (x *PbServer) String() string {
 func (*PbServer) ProtoMessage() {}
 
 func (x *PbServer) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[8]
+	mi := &file_control_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -569,7 +1121,7 @@ func (x *PbServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbServer.ProtoReflect.Descriptor instead.
 func (*PbServer) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{8}
+	return file_control_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PbServer) GetId() string {
@@ -617,7 +1169,7 @@ type PbExpel struct {
 
 func (x *PbExpel) Reset() {
 	*x = PbExpel{}
-	mi := &file_control_proto_msgTypes[9]
+	mi := &file_control_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -629,7 +1181,7 @@ func (x *PbExpel) String() string {
 func (*PbExpel) ProtoMessage() {}
 
 func (x *PbExpel) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[9]
+	mi := &file_control_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -642,7 +1194,7 @@ func (x *PbExpel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbExpel.ProtoReflect.Descriptor instead.
 func (*PbExpel) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{9}
+	return file_control_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PbExpel) GetBroker() int32 {
@@ -662,7 +1214,7 @@ type PbExpelled struct {
 
 func (x *PbExpelled) Reset() {
 	*x = PbExpelled{}
-	mi := &file_control_proto_msgTypes[10]
+	mi := &file_control_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -674,7 +1226,7 @@ func (x *PbExpelled) String() string {
 func (*PbExpelled) ProtoMessage() {}
 
 func (x *PbExpelled) ProtoReflect() protoreflect.Message {
-	mi := &file_control_proto_msgTypes[10]
+	mi := &file_control_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -687,7 +1239,7 @@ func (x *PbExpelled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbExpelled.ProtoReflect.Descriptor instead.
 func (*PbExpelled) Descriptor() ([]byte, []int) {
-	return file_control_proto_rawDescGZIP(), []int{10}
+	return file_control_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PbExpelled) GetLeads() bool {
@@ -709,7 +1261,7 @@ var File_control_proto protoreflect.FileDescriptor
 const file_control_proto_rawDesc = "" +
 	"\n" +
 	"\rcontrol.proto\x12\n" +
-	"karst.wire\"\xc8\x01\n" +
+	"karst.wire\"\xad\x02\n" +
 	"\vPbHeartbeat\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x14\n" +
@@ -717,7 +1269,9 @@ const file_control_proto_rawDesc = "" +
 	"\bchecksum\x18\x04 \x01(\x06R\bchecksum\x12\x14\n" +
 	"\x05level\x18\x05 \x01(\x05R\x05level\x12!\n" +
 	"\fcannot_write\x18\x06 \x01(\bR\vcannotWrite\x12\x14\n" +
-	"\x05stuck\x18\a \x01(\bR\x05stuck\"\xb5\x01\n" +
+	"\x05stuck\x18\a \x01(\bR\x05stuck\x122\n" +
+	"\bmeasured\x18\b \x01(\v2\x16.karst.wire.PbMeasuredR\bmeasured\x12/\n" +
+	"\averdict\x18\t \x01(\v2\x15.karst.wire.PbVerdictR\averdict\"\xb0\x02\n" +
 	"\x11PbHeartbeatAnswer\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x14\n" +
@@ -726,7 +1280,59 @@ const file_control_proto_rawDesc = "" +
 	"\n" +
 	"unwritable\x18\x05 \x03(\x05R\n" +
 	"unwritable\x12\x14\n" +
-	"\x05stuck\x18\x06 \x03(\x05R\x05stuck\">\n" +
+	"\x05stuck\x18\x06 \x03(\x05R\x05stuck\x12\x14\n" +
+	"\x05index\x18\a \x01(\x04R\x05index\x122\n" +
+	"\bmeasured\x18\b \x01(\v2\x16.karst.wire.PbMeasuredR\bmeasured\x12/\n" +
+	"\averdict\x18\t \x01(\v2\x15.karst.wire.PbVerdictR\averdict\"\xf9\x01\n" +
+	"\n" +
+	"PbMeasured\x12\x14\n" +
+	"\x05disks\x18\x01 \x01(\tR\x05disks\x12!\n" +
+	"\fbehind_nanos\x18\x02 \x01(\x03R\vbehindNanos\x12\x1d\n" +
+	"\n" +
+	"sync_nanos\x18\x03 \x01(\x03R\tsyncNanos\x12\x1d\n" +
+	"\n" +
+	"late_nanos\x18\x04 \x01(\x03R\tlateNanos\x12\x18\n" +
+	"\awritten\x18\x05 \x01(\x03R\awritten\x12\x14\n" +
+	"\x05moved\x18\x06 \x01(\x03R\x05moved\x12\x18\n" +
+	"\abacklog\x18\a \x01(\x03R\abacklog\x12*\n" +
+	"\x05peers\x18\b \x03(\v2\x14.karst.wire.PbProbedR\x05peers\"\xa6\x01\n" +
+	"\bPbProbed\x12\x16\n" +
+	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x18\n" +
+	"\aanswers\x18\x02 \x01(\bR\aanswers\x12\x16\n" +
+	"\x06silent\x18\x03 \x01(\bR\x06silent\x12\x12\n" +
+	"\x04deaf\x18\x04 \x01(\bR\x04deaf\x12\x12\n" +
+	"\x04lost\x18\x05 \x01(\x05R\x04lost\x12(\n" +
+	"\x10round_trip_nanos\x18\x06 \x01(\x03R\x0eroundTripNanos\"\x8e\x01\n" +
+	"\tPbVerdict\x120\n" +
+	"\abrokers\x18\x01 \x03(\v2\x16.karst.wire.PbImpairedR\abrokers\x120\n" +
+	"\x05links\x18\x02 \x03(\v2\x1a.karst.wire.PbImpairedLinkR\x05links\x12\x1d\n" +
+	"\n" +
+	"named_only\x18\x03 \x01(\bR\tnamedOnly\"\x95\x01\n" +
+	"\n" +
+	"PbImpaired\x12\x16\n" +
+	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x14\n" +
+	"\x05cause\x18\x02 \x01(\tR\x05cause\x12\x1a\n" +
+	"\bevidence\x18\x03 \x01(\tR\bevidence\x12\x1d\n" +
+	"\n" +
+	"age_millis\x18\x04 \x01(\x03R\tageMillis\x12\x1e\n" +
+	"\n" +
+	"recovering\x18\x05 \x01(\bR\n" +
+	"recovering\"b\n" +
+	"\x0ePbImpairedLink\x12\f\n" +
+	"\x01a\x18\x01 \x01(\x05R\x01a\x12\f\n" +
+	"\x01b\x18\x02 \x01(\x05R\x01b\x12\x14\n" +
+	"\x05lossy\x18\x03 \x01(\bR\x05lossy\x12\x1e\n" +
+	"\n" +
+	"recovering\x18\x04 \x01(\bR\n" +
+	"recovering\"Q\n" +
+	"\aPbProbe\x12\x16\n" +
+	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x14\n" +
+	"\x05lossy\x18\x02 \x01(\bR\x05lossy\x12\x18\n" +
+	"\apadding\x18\x03 \x01(\fR\apadding\"W\n" +
+	"\rPbProbeAnswer\x12\x16\n" +
+	"\x06silent\x18\x01 \x01(\bR\x06silent\x12\x14\n" +
+	"\x05leads\x18\x02 \x01(\bR\x05leads\x12\x18\n" +
+	"\apadding\x18\x03 \x01(\fR\apadding\">\n" +
 	"\tPbLogEnds\x121\n" +
 	"\breplicas\x18\x01 \x03(\v2\x15.karst.wire.PbReplicaR\breplicas\"D\n" +
 	"\tPbReplica\x12\x19\n" +
@@ -774,29 +1380,43 @@ func file_control_proto_rawDescGZIP() []byte {
 	return file_control_proto_rawDescData
 }
 
-var file_control_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_control_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_control_proto_goTypes = []any{
 	(*PbHeartbeat)(nil),       // 0: karst.wire.PbHeartbeat
 	(*PbHeartbeatAnswer)(nil), // 1: karst.wire.PbHeartbeatAnswer
-	(*PbLogEnds)(nil),         // 2: karst.wire.PbLogEnds
-	(*PbReplica)(nil),         // 3: karst.wire.PbReplica
-	(*PbLogEndsAnswer)(nil),   // 4: karst.wire.PbLogEndsAnswer
-	(*PbLogEnd)(nil),          // 5: karst.wire.PbLogEnd
-	(*PbDescribeQuorum)(nil),  // 6: karst.wire.PbDescribeQuorum
-	(*PbQuorum)(nil),          // 7: karst.wire.PbQuorum
-	(*PbServer)(nil),          // 8: karst.wire.PbServer
-	(*PbExpel)(nil),           // 9: karst.wire.PbExpel
-	(*PbExpelled)(nil),        // 10: karst.wire.PbExpelled
+	(*PbMeasured)(nil),        // 2: karst.wire.PbMeasured
+	(*PbProbed)(nil),          // 3: karst.wire.PbProbed
+	(*PbVerdict)(nil),         // 4: karst.wire.PbVerdict
+	(*PbImpaired)(nil),        // 5: karst.wire.PbImpaired
+	(*PbImpairedLink)(nil),    // 6: karst.wire.PbImpairedLink
+	(*PbProbe)(nil),           // 7: karst.wire.PbProbe
+	(*PbProbeAnswer)(nil),     // 8: karst.wire.PbProbeAnswer
+	(*PbLogEnds)(nil),         // 9: karst.wire.PbLogEnds
+	(*PbReplica)(nil),         // 10: karst.wire.PbReplica
+	(*PbLogEndsAnswer)(nil),   // 11: karst.wire.PbLogEndsAnswer
+	(*PbLogEnd)(nil),          // 12: karst.wire.PbLogEnd
+	(*PbDescribeQuorum)(nil),  // 13: karst.wire.PbDescribeQuorum
+	(*PbQuorum)(nil),          // 14: karst.wire.PbQuorum
+	(*PbServer)(nil),          // 15: karst.wire.PbServer
+	(*PbExpel)(nil),           // 16: karst.wire.PbExpel
+	(*PbExpelled)(nil),        // 17: karst.wire.PbExpelled
 }
 var file_control_proto_depIdxs = []int32{
-	3, // 0: karst.wire.PbLogEnds.replicas:type_name -> karst.wire.PbReplica
-	5, // 1: karst.wire.PbLogEndsAnswer.ends:type_name -> karst.wire.PbLogEnd
-	8, // 2: karst.wire.PbQuorum.servers:type_name -> karst.wire.PbServer
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	2,  // 0: karst.wire.PbHeartbeat.measured:type_name -> karst.wire.PbMeasured
+	4,  // 1: karst.wire.PbHeartbeat.verdict:type_name -> karst.wire.PbVerdict
+	2,  // 2: karst.wire.PbHeartbeatAnswer.measured:type_name -> karst.wire.PbMeasured
+	4,  // 3: karst.wire.PbHeartbeatAnswer.verdict:type_name -> karst.wire.PbVerdict
+	3,  // 4: karst.wire.PbMeasured.peers:type_name -> karst.wire.PbProbed
+	5,  // 5: karst.wire.PbVerdict.brokers:type_name -> karst.wire.PbImpaired
+	6,  // 6: karst.wire.PbVerdict.links:type_name -> karst.wire.PbImpairedLink
+	10, // 7: karst.wire.PbLogEnds.replicas:type_name -> karst.wire.PbReplica
+	12, // 8: karst.wire.PbLogEndsAnswer.ends:type_name -> karst.wire.PbLogEnd
+	15, // 9: karst.wire.PbQuorum.servers:type_name -> karst.wire.PbServer
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_control_proto_init() }
@@ -810,7 +1430,7 @@ func file_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_control_proto_rawDesc), len(file_control_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -96,12 +96,17 @@ func (s *shard) tick() {
 // timeOutWritesLocked fails the callers of writes that are not committed within offsets.commit.timeout.ms.
 func (s *shard) timeOutWritesLocked(now group.Now, out outbox) outbox {
 	err := fmt.Errorf("%w: not replicated within %v", ErrNotAvailable, s.c.conf.CommitTimeout)
+	return s.failWritesLocked(out, now, now.Mono-s.c.conf.CommitTimeout, err)
+}
+
+// failWritesLocked fails the callers of the writes that were appended at the time until or before.
+func (s *shard) failWritesLocked(out outbox, now group.Now, until time.Duration, err error) outbox {
 	for i := range s.mu.flight {
 		w := &s.mu.flight[i]
 		if w.overdue {
 			continue
 		}
-		if now.Mono < w.since+s.c.conf.CommitTimeout {
+		if w.since > until {
 			break
 		}
 		w.overdue = true

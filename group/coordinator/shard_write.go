@@ -76,7 +76,7 @@ func (s *shard) trackAppended(ws []write, a replica.Appended) {
 		return
 	}
 	w := &commitWait{shard: s}
-	w.CommitWait = replica.CommitWait{End: end, Epoch: a.Epoch, Done: w}
+	w.CommitWait = replica.CommitWait{End: end, Epoch: a.Epoch, Done: w, EndsAtLapse: true}
 	s.part.Await(&w.CommitWait)
 }
 
@@ -202,7 +202,26 @@ func (w *commitWait) Committed(_ *replica.CommitWait, err error) {
 		w.shard.flush()
 		return
 	}
-	w.shard.close(toCoordinatorError(err))
+	if !w.EndsAtLapse {
+		w.shard.close(toCoordinatorError(err))
+		return
+	}
+	// After a lapse the records may still be committed in this epoch, and must then be applied. So
+	// only the callers are sent away. If the epoch has ended, the second wait fails at once.
+	w.shard.failCallers(toCoordinatorError(err))
+	w.EndsAtLapse = false
+	w.shard.part.Await(&w.CommitWait)
+}
+
+// failCallers answers the callers of all writes in flight.
+func (s *shard) failCallers(err error) {
+	now := s.c.now()
+	s.mu.Lock()
+	out := s.failWritesLocked(nil, now, now.Mono, err)
+	s.updateDeadlineLocked()
+	s.mu.Unlock()
+	out.send()
+	s.flush()
 }
 
 // applyCommitted applies the writes below the high watermark and notifies their groups.

@@ -305,6 +305,9 @@ func (w *World) acked(p part, ws []check.Write, offset int64, acks int8) {
 		return
 	}
 	w.ackCount += int64(len(ws))
+	if w.onAck != nil {
+		w.onAck(p, w.now-ws[0].Invoke)
+	}
 	t := w.truthOf(p)
 	for i, x := range ws {
 		if w.excused[x.Value] {

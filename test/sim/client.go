@@ -55,7 +55,13 @@ func (c *client) leaderOf(p part) (*node, metadata.LeaderEpoch) {
 
 // refresh asks any broker who leads. An answer older than what is known is dropped (KIP-320).
 func (c *client) refresh(p part, then func()) {
-	n := c.w.nodes[c.w.rng.IntN(len(c.w.nodes))]
+	c.askWhoLeads(c.w.nodes[c.w.rng.IntN(len(c.w.nodes))], p, then)
+	for _, n := range c.w.nodes[:len(c.w.o.Racks)] { // where stalls are judged, luck must not add to them
+		c.askWhoLeads(n, p, func() {})
+	}
+}
+
+func (c *client) askWhoLeads(n *node, p part, then func()) {
 	life, over := n.life, false
 	end := func() {
 		if !over {

@@ -19,6 +19,7 @@ type activeController struct {
 	alive   *controller.Liveness
 	fencing map[metadata.BrokerID]bool
 	fixing  bool
+	spells  map[metadata.BrokerID]brokerSpell
 
 	// It coordinates the transactions too.
 	clock      txn.Clock
@@ -29,13 +30,7 @@ const beatEvery = 100 * time.Millisecond
 
 // view is what decisions are made on.
 func (n *node) view() controller.View {
-	v := controller.View{Image: n.image, Self: n.id}
-	for _, m := range n.w.nodes {
-		if m.cannotWrite() {
-			v.Unwritable = append(v.Unwritable, m.id)
-		}
-	}
-	return v
+	return controller.View{Image: n.image, Self: n.id, Impaired: *n.impaired()}
 }
 
 func (n *node) self() metadata.Member {
@@ -46,6 +41,7 @@ func (n *node) self() metadata.Member {
 func (n *node) beginControl() {
 	b := &activeController{n: n, alive: controller.NewLiveness(n.mono()), fencing: map[metadata.BrokerID]bool{}}
 	b.completing = map[*metadata.Txn]time.Duration{}
+	b.spells = map[metadata.BrokerID]brokerSpell{}
 	n.controller = b
 	b.tick()
 	if o := n.w.o.Store; o != nil {
@@ -72,14 +68,20 @@ func (b *activeController) tick() {
 	b.recover()
 	b.sweep()
 	if !b.fixing && b.n.w.chance(0.05) {
-		b.alter(b.n.view().PreferredLeaders(10, func(metadata.BrokerID) bool { return true }))
+		b.alter(b.n.view().PreferredLeaders(10, b.settled))
 	}
 	b.n.later(beatEvery, b.tick)
 }
 
+// settled is karst.leader.return.delay.ms. Only worlds with racks run long enough for it.
+func (b *activeController) settled(id metadata.BrokerID) bool {
+	spell, ok := b.spells[id]
+	return b.n.watcher == nil || ok && !spell.fenced && b.n.w.now-spell.since >= 5*time.Second
+}
+
 func (b *activeController) ask(who metadata.Member) {
 	m := b.n.w.nodeByID(who.Broker)
-	if m == b.n {
+	if net := b.n.w.net; m == b.n || net.closed[link{m.host, b.n.host}] && net.closed[link{b.n.host, m.host}] {
 		return
 	}
 	if (!m.up || m.incarnation != who.Incarnation) && b.n.w.net.both(b.n.host, m.host) { // its connection was reset, and another one is refused
@@ -119,7 +121,7 @@ func (b *activeController) repair() {
 		return
 	}
 	v := b.n.view()
-	changes := v.WritableLeaders()
+	changes := v.AvoidImpaired()
 	for t := range b.n.image.Topics() {
 		changes = append(changes, v.Repair(t)...)
 	}
@@ -152,7 +154,7 @@ func (b *activeController) collect(t *metadata.Topic, index int32, from []metada
 	p := part{t.ID, t.Name, index}
 	for _, id := range from {
 		m := b.n.w.nodeByID(id)
-		b.n.w.net.send(b.n.conn(m, toControl), func() {
+		b.n.w.net.request(b.n.conn(m, toControl), func() {
 			m.deliver(func() {
 				end := controller.LogEnd{Replica: m.self(), Unservable: m.kept.unservable[p]}
 				if r := m.replicas[p]; r != nil {
@@ -262,7 +264,8 @@ func (n *node) beginMembership() {
 
 func (n *node) register(proof metadata.Proof) {
 	c := metadata.RegisterBroker{
-		Broker: metadata.Broker{ID: n.id, Incarnation: n.incarnation}, Starts: slices.Clone(n.kept.starts), Proof: proof,
+		Broker: metadata.Broker{ID: n.id, Incarnation: n.incarnation, Rack: n.rack},
+		Starts: slices.Clone(n.kept.starts), Proof: proof,
 	}
 	n.propose([]metadata.Command{c}, func(errs []error, err error) {
 		if err == nil && errs[0] == nil {
@@ -336,6 +339,7 @@ func (n *node) viewOf(p part, m *metadata.Partition) partition.View {
 		if b, ok := n.image.Broker(id); ok {
 			v.Peers = append(v.Peers, partition.Peer{
 				Member: metadata.Member{Broker: id, Incarnation: b.Incarnation}, MayJoin: !b.Fenced && !b.Draining,
+				Rack: b.Rack,
 			})
 		}
 	}

@@ -49,6 +49,11 @@ const (
 	Rewind       Fault = "rewind"        // see injector.rewind
 	Relay        Fault = "relay"         // see injector.relay
 
+	ClosedPort  Fault = "closed-port"  // no other broker can connect to one
+	CutLinks    Fault = "cut-links"    // some links of one broker
+	LostPackets Fault = "lost-packets" // on all links of one broker
+	SlowDisk    Fault = "slow-disk"
+
 	SourceTrim     Fault = "source-trim"     // the source deletes records
 	SourceTruncate Fault = "source-truncate" // an unclean election there
 	SourceOutage   Fault = "source-outage"   // it is not copied for longer than delete.retention.ms
@@ -115,6 +120,8 @@ func (w injector) inflict(f Fault) {
 		w.store.disturb(f)
 	case SourceTrim, SourceTruncate, SourceOutage:
 		w.disturbSource(f)
+	case ClosedPort, CutLinks, LostPackets, SlowDisk:
+		w.halfBreak(f, n)
 	case Usurp:
 		w.usurp(n)
 	case Away:

@@ -71,7 +71,7 @@ func (r *replica) fetch() {
 		}
 	}
 	c, back := r.n.conn(leader, toReplica), leader.conn
-	r.n.w.net.send(c, func() {
+	r.n.w.net.request(c, func() {
 		leader.deliver(func() {
 			leader.serveFollower(r.part, fetch, q, func(a partition.FetchResponse, p []byte) {
 				r.n.w.net.send(back(r.n, toReplica), func() { r.n.deliver(func() { answered(a, p) }) })

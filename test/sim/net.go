@@ -4,11 +4,13 @@ import "time"
 
 // network is what lies between hosts: brokers by their id, clients by numbers from clientHost up.
 type network struct {
-	w     *World
-	cut   map[link]bool          // one direction
-	delay map[link]time.Duration // added to every message of that direction
-	loss  float64                // probability that a connection breaks under a message
-	slow  time.Duration          // upper bound of an ordinary delay
+	w      *World
+	cut    map[link]bool          // one direction
+	delay  map[link]time.Duration // added to every message of that direction
+	closed map[link]bool          // no connection can be opened in that direction
+	drops  map[link]float64       // share of the packets that TCP must send again
+	loss   float64                // probability that a connection breaks under a message
+	slow   time.Duration          // upper bound of an ordinary delay
 }
 
 // link is a direction between two hosts.
@@ -20,10 +22,14 @@ type conn struct {
 	link   link
 	last   time.Duration // when the last message arrives
 	broken bool
+	resent bool // a packet was lost
 }
 
 func newNetwork(w *World) *network {
-	return &network{w: w, cut: map[link]bool{}, delay: map[link]time.Duration{}, slow: 2 * time.Millisecond}
+	return &network{
+		w: w, cut: map[link]bool{}, closed: map[link]bool{}, drops: map[link]float64{},
+		delay: map[link]time.Duration{}, slow: 2 * time.Millisecond,
+	}
 }
 
 func (n *network) dial(from, to int) *conn { return &conn{link: link{from, to}} }
@@ -33,6 +39,16 @@ func (n *network) open(from, to int) bool { return from == to || !n.cut[link{fro
 
 // both reports whether two hosts can reach each other.
 func (n *network) both(a, b int) bool { return n.open(a, b) && n.open(b, a) }
+
+// calls reports whether a host can open a connection to another one and use it.
+func (n *network) calls(from, to int) bool { return n.both(from, to) && !n.closed[link{from, to}] }
+
+// request is send for the side that has opened the connection.
+func (n *network) request(c *conn, deliver func()) {
+	if !n.closed[c.link] {
+		n.send(c, deliver)
+	}
+}
 
 // send puts a message on a connection. deliver runs at the receiver, or never: the sender learns of that by silence only.
 func (n *network) send(c *conn, deliver func()) {
@@ -48,6 +64,9 @@ func (n *network) send(c *conn, deliver func()) {
 	d := 20*time.Microsecond + n.w.between(0, n.slow)
 	if n.w.chance(0.02) {
 		d *= 10
+	}
+	if n.w.chance(n.drops[c.link]) {
+		d, c.resent = d+200*time.Millisecond, true
 	}
 	at := max(n.w.now+d+n.delay[c.link], c.last+1)
 	c.last = at
@@ -69,6 +88,8 @@ func (n *network) arrive(c *conn, deliver func(), tries int) {
 // heal restores all links.
 func (n *network) heal() {
 	clear(n.cut)
+	clear(n.closed)
+	clear(n.drops)
 	clear(n.delay)
 	n.loss = 0
 	n.slow = 2 * time.Millisecond

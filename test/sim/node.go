@@ -20,6 +20,7 @@ type node struct {
 	w    *World
 	host int
 	id   metadata.BrokerID
+	rack string
 	disk *vfs.Mem
 	boot uuid.UUID        // changes with every start of the machine
 	kept kept             // small synced files of the log directory
@@ -31,6 +32,7 @@ type node struct {
 	fetchesFrom time.Duration // until then its followers ask for nothing
 	deafUntil   time.Duration // until then they ignore the high watermark and the log start of responses
 	uploadsFrom time.Duration // until then only a backup's cut starts an upload
+	slowSync    time.Duration // is added to each sync that somebody waits for
 	full        atomic.Bool
 	diskStall   atomic.Pointer[files.StallError]
 
@@ -59,6 +61,7 @@ type node struct {
 	retirement  *journal.Retirement
 	replicas    map[part]*replica
 	controller  *activeController
+	watcher     *watcher // nil in a world without racks
 	keeper      txn.Keeper
 }
 
@@ -179,6 +182,9 @@ func (n *node) start() {
 	n.beginMembership()
 	n.later(n.w.between(0, flushEvery), n.flush)
 	n.later(n.w.between(0, tickEvery), n.tick)
+	if n.rack != "" {
+		n.startWatcher()
+	}
 	if n.w.o.DeleteRetention > 0 {
 		n.later(n.w.between(0, compactEvery), n.clean)
 	}

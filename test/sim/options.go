@@ -14,6 +14,7 @@ import (
 type Options struct {
 	Seed    uint64
 	Brokers int
+	Racks   string // one letter for each broker, or empty
 	Topics  []TopicOptions
 	// Producers and Consumers write and read while faults happen, for Chaos; then everything is healed.
 	Producers, Consumers int
@@ -52,6 +53,7 @@ const (
 	SourceSeeds      = 4_000_000
 	StoreSeeds       = 8_000_000 // not with a source
 	JournalSeeds     = 16_000_000
+	ZoneSeeds        = 32_000_000
 )
 
 // Draw makes the options of a seed.
@@ -84,6 +86,20 @@ func Draw(seed uint64) Options {
 		o = o.WithSource()
 	} else if seed/StoreSeeds%2 == 1 {
 		o = o.WithStore()
+	}
+	if seed/ZoneSeeds%2 == 1 {
+		o = o.WithZones()
+	}
+	return o
+}
+
+// WithZones puts the brokers into three racks, and adds the faults that impair a broker. Finding
+// those takes seconds, so these worlds are longer and calmer.
+func (o Options) WithZones() Options {
+	o.Racks = "abcab"[:o.Brokers]
+	o.Chaos, o.FaultEvery, o.Pace = 30*time.Second, 2*time.Second, 100*time.Millisecond
+	for range 1 + len(o.Faults)/4 {
+		o.Faults = append(slices.Clip(o.Faults), ClosedPort, CutLinks, LostPackets, SlowDisk)
 	}
 	return o
 }

@@ -99,7 +99,7 @@ func (r *raft) majority(n *node) bool {
 			continue
 		}
 		voters++
-		if m.up && !m.paused && r.w.net.both(n.host, m.host) {
+		if m.up && !m.paused && r.w.net.calls(n.host, m.host) {
 			heard++
 		}
 	}
@@ -108,13 +108,15 @@ func (r *raft) majority(n *node) bool {
 
 // elect elects a voter that has all committed entries and reaches a majority. It commits some of the old leader's entries in
 // flight.
-func (r *raft) elect() {
+func (r *raft) elect() { r.electAmong(r.w.nodes) }
+
+func (r *raft) electAmong(candidates []*node) {
 	if old := r.leader; old != nil {
 		old.noticeDeposed()
 	}
 	r.leader = nil
 	var able []*node
-	for _, n := range r.w.nodes {
+	for _, n := range candidates {
 		if n.voter && n.up && !n.paused && n.stored >= len(r.log) && r.majority(n) {
 			able = append(able, n)
 		}
@@ -155,7 +157,7 @@ func (r *raft) push() {
 	}
 	r.busy = true
 	term := r.term
-	r.w.after(r.w.between(100*time.Microsecond, 4*time.Millisecond), func() { r.commit(term) })
+	r.w.after(r.leader.slowSync+r.w.between(100*time.Microsecond, 4*time.Millisecond), func() { r.commit(term) })
 }
 
 func (r *raft) commit(term int) {
@@ -171,7 +173,7 @@ func (r *raft) commit(term int) {
 	r.log = append(r.log, r.tail[0])
 	r.tail = r.tail[1:]
 	for _, m := range r.w.nodes {
-		if m.up && !m.paused && r.w.net.both(l.host, m.host) {
+		if m.up && !m.paused && r.w.net.calls(l.host, m.host) {
 			m.stored = len(r.log)
 		}
 	}
@@ -186,7 +188,7 @@ func (r *raft) spread() {
 	term := r.term
 	for _, m := range r.w.nodes {
 		if m != l && m.up && (m.applied < index || m.raftLeader != l) {
-			r.w.net.send(l.conn(m, toRaft), func() {
+			r.w.net.request(l.conn(m, toRaft), func() {
 				m.later(r.w.between(0, r.w.o.RaftLag), func() { m.learn(l, index, term) })
 			})
 		}
@@ -270,7 +272,7 @@ func (n *node) forward(p proposal, sent *bool) {
 		n.w.raft.propose(n, p)
 	default:
 		*sent = true
-		n.w.net.send(n.conn(to, toRaft), func() {
+		n.w.net.request(n.conn(to, toRaft), func() {
 			to.deliver(func() {
 				if to.leadTerm > 0 {
 					n.w.raft.propose(to, p)

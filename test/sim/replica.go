@@ -177,7 +177,7 @@ func (r *replica) lead() {
 		Self: r.n.self(), View: r.view,
 		End: r.log.End(), Counted: r.counted(), HighWatermark: r.log.HighWatermark(),
 		MaxLag: r.n.w.o.MaxLag, FetchWait: fetchWait, Now: r.n.mono(),
-		Tail: &r.tail, LastEpoch: metadata.LeaderEpoch(r.log.LastEpoch()),
+		Tail: &r.tail, LastEpoch: metadata.LeaderEpoch(r.log.LastEpoch()), Impaired: r.n.impaired,
 	})
 	r.leader = l
 	r.onTrial = true
@@ -279,7 +279,7 @@ func (r *replica) requestSync() {
 		return
 	}
 	r.syncing = true
-	late := max(0, r.n.syncsFrom-r.n.w.now)
+	late := r.n.slowSync + max(0, r.n.syncsFrom-r.n.w.now)
 	r.n.later(late+r.n.w.between(100*time.Microsecond, 10*time.Millisecond), func() {
 		r.syncing = false
 		if r.n.replicas[r.part] != r {

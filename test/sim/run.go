@@ -81,7 +81,10 @@ func newWorld(o Options, say io.Writer) *World {
 	}
 	for i := range o.Brokers {
 		n := newNode(w, i+1)
-		n.voter = i < 3 || o.Brokers == 5
+		n.voter = i < 3 || o.Brokers >= 5 && i < 5
+		if o.Racks != "" {
+			n.rack = o.Racks[i : i+1]
+		}
 		w.nodes = append(w.nodes, n)
 	}
 	return w
@@ -126,7 +129,9 @@ func (w *World) begin() {
 		w.startTxnProducer("x"+strconv.Itoa(i), i%2 == 1)
 	}
 	w.o.Chaos += w.now
-	w.after(w.between(0, w.o.FaultEvery), w.chaos.nextFault)
+	if len(w.o.Faults) > 0 {
+		w.after(w.between(0, w.o.FaultEvery), w.chaos.nextFault)
+	}
 }
 
 // await runs until ok holds, and fails the run on a timeout.
@@ -142,12 +147,8 @@ func (w *World) await(patience time.Duration, what string, ok func() bool) {
 
 func (w *World) createTopic(name string, o TopicOptions) {
 	var partitions [][]metadata.BrokerID
-	for range o.Partitions {
-		ids := make([]metadata.BrokerID, 0, o.Replicas)
-		for _, i := range w.rng.Perm(len(w.nodes))[:min(o.Replicas, len(w.nodes))] {
-			ids = append(ids, w.nodes[i].id)
-		}
-		partitions = append(partitions, ids)
+	for i := range o.Partitions {
+		partitions = append(partitions, w.place(i, o.Replicas))
 	}
 	configs := map[string]string{"min.insync.replicas": strconv.Itoa(o.MinInsync), "karst.durability": "cache"}
 	if o.Fsync {
@@ -158,6 +159,24 @@ func (w *World) createTopic(name string, o TopicOptions) {
 		c.Copy = &metadata.Copy{Phase: metadata.CopyRunning}
 	}
 	w.command(c)
+}
+
+// place draws the replicas of a partition. With racks, the brokers lead in turn, and followers in
+// unused racks come first.
+func (w *World) place(partition, replicas int) (ids []metadata.BrokerID) {
+	order := w.rng.Perm(len(w.nodes))
+	if w.o.Racks != "" {
+		order = slices.Insert(order, 0, partition%len(w.nodes))
+	}
+	used := map[string]bool{}
+	for _, again := range []bool{false, true} {
+		for _, i := range order {
+			if n := w.nodes[i]; len(ids) < replicas && !slices.Contains(ids, n.id) && (again || !used[n.rack]) {
+				ids, used[n.rack] = append(ids, n.id), true
+			}
+		}
+	}
+	return ids
 }
 
 // command has some broker propose a command, and retries until the outcome is known.
@@ -244,6 +263,7 @@ func (w *World) heal() {
 	w.healed = true
 	w.net.heal()
 	for _, n := range w.nodes {
+		n.slowSync = 0
 		switch {
 		case !n.up:
 			n.start()

@@ -27,7 +27,7 @@ var regressions = []uint64{
 }
 
 // TestSimulation runs many seeds, and a part as many with transactions, compaction, both,
-// a source, a store and a journal. A failure names its seed:
+// a source, a store, a journal and racks. A failure names its seed:
 // go test ./test/sim -run TestSimulation -seed=N tells all.
 func TestSimulation(t *testing.T) {
 	if *one != 0 {
@@ -55,6 +55,7 @@ func TestSimulation(t *testing.T) {
 	for i := range uint64(n / 5) {
 		if *first < TransactionSeeds {
 			all = append(all, SourceSeeds+i%4*TransactionSeeds+*first+i, StoreSeeds+i%4*TransactionSeeds+*first+i)
+			all = append(all, ZoneSeeds+i%4*TransactionSeeds+*first+i)
 		}
 	}
 	for i := range uint64(n / 3) {

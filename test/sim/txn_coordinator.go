@@ -135,7 +135,7 @@ func (b *activeController) complete(t *metadata.Txn) {
 // call runs do on another broker, with a way to answer. Either message may be lost.
 func (n txnShell) call(to *node, do func(reply func(func()))) {
 	life := n.life
-	n.w.net.send(n.conn(to, toControl), func() {
+	n.w.net.request(n.conn(to, toControl), func() {
 		to.deliver(func() {
 			do(func(answer func()) {
 				n.w.net.send(to.conn(n.node, toControl), func() {

@@ -306,7 +306,7 @@ type markerCommitWaiter struct {
 
 func waitForMarkerCommit(p *replica.Partition, a replica.Appended, done func(error)) {
 	w := &markerCommitWaiter{part: p, done: done}
-	w.CommitWait = replica.CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: w}
+	w.CommitWait = replica.CommitWait{End: a.Last + 1, Epoch: a.Epoch, Done: w, EndsAtLapse: true}
 	w.timer = time.AfterFunc(commitWait, func() {
 		if p.Forget(&w.CommitWait) {
 			done(ErrNotCommitted)

@@ -18,10 +18,10 @@ func TestLeadershipsLeaveBrokersThatCannotWrite(t *testing.T) {
 	s.until(writer, "all leaderships on the broker with room", func(im *metadata.Image) bool {
 		return partition(im, 0).Leader == writer.id && partition(im, 1).Leader == writer.id && partition(im, 2).Leader == writer.id
 	})
-	s.until(writer, "both reported", func(*metadata.Image) bool { return len(writer.View().Unwritable) == 2 })
+	s.until(writer, "both reported", func(*metadata.Image) bool { return len(writer.Impaired().Brokers) == 2 })
 	lead.full.Store(false)
 	follower.full.Store(false)
-	s.until(writer, "both able to write again", func(*metadata.Image) bool { return len(writer.View().Unwritable) == 0 })
+	s.until(writer, "both able to write again", func(*metadata.Image) bool { return writer.Impaired().AllWell() })
 }
 
 func TestControllerTakesAStuckBrokerOutOfTheISRs(t *testing.T) {
@@ -37,7 +37,7 @@ func TestControllerTakesAStuckBrokerOutOfTheISRs(t *testing.T) {
 			return len(p.ISR) != 2 || slices.Contains(p.ISR, stuck.id) || len(p.ELR) > 0
 		})
 	})
-	s.until(other, "that it is stuck", func(*metadata.Image) bool { return slices.Contains(other.Stuck(), stuck.id) })
+	s.until(other, "that it is stuck", func(*metadata.Image) bool { return !other.Impaired().Works(stuck.id) })
 	stuck.stuck.Store(false)
-	s.until(other, "that it is free", func(*metadata.Image) bool { return len(other.Stuck()) == 0 })
+	s.until(other, "that it is free", func(*metadata.Image) bool { return other.Impaired().AllWell() })
 }

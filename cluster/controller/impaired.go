@@ -1,0 +1,135 @@
+package controller
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+func (v View) writable(id metadata.BrokerID) bool { return !v.Impaired.Avoids(id) }
+
+// fitness says how well a replica would lead. Earlier elements weigh more:
+//
+//  1. It can take the role and append.
+//  2. How many of the ISR and ELR can copy from it, up to min.insync.replicas. These commit at once.
+//  3. How many of all replicas can, up to that minimum, but at least two.
+//  4. It is not impaired.
+//
+// The counts are capped, because a leader that reaches enough followers should stay.
+type fitness [4]int
+
+func (f fitness) exceeds(o fitness) bool { return slices.Compare(f[:], o[:]) > 0 }
+
+func (v View) fitnessOf(p *metadata.Partition, id metadata.BrokerID, minISR int32) fitness {
+	if v.Impaired.AllWell() || !v.Impaired.Works(id) {
+		return fitness{}
+	}
+	var inSync, all, well int
+	for _, r := range p.Replicas {
+		if v.usable(r) && v.Impaired.Replicates(id, r) {
+			all++
+			if slices.Contains(p.ISR, r) || slices.Contains(p.ELR, r) {
+				inSync++
+			}
+		}
+	}
+	if !v.Impaired.Avoids(id) {
+		well = 1
+	}
+	return fitness{1, min(inSync, int(minISR)), min(all, max(2, int(minISR))), well}
+}
+
+// fittest returns the first of the candidates that would lead best, or id if none is fitter. Since
+// a leadership only ever moves to a fitter replica, it comes to rest.
+func (v View) fittest(p *metadata.Partition, id metadata.BrokerID, candidates []metadata.BrokerID, minISR int32,
+) metadata.BrokerID {
+	best := v.fitnessOf(p, id, minISR)
+	for _, c := range candidates {
+		if f := v.fitnessOf(p, c, minISR); f.exceeds(best) && v.eligible(c) {
+			id, best = c, f
+		}
+	}
+	return id
+}
+
+// successor is Image.Successor, but takes a fitter replica of the same list if there is one.
+func (v View) successor(p *metadata.Partition, minISR int32) (metadata.BrokerID, bool) {
+	id, ok := v.Image.Successor(p)
+	switch {
+	case !ok:
+		return id, false
+	case slices.Contains(p.ISR, id):
+		return v.fittest(p, id, p.ISR, minISR), true
+	}
+	return v.fittest(p, id, p.ELR, minISR), true
+}
+
+// lockedOut returns the members of the ELR that cannot rejoin the ISR under this leader. Only these
+// may replace a live leader: they lack its records with acks=1, which the others will still copy.
+func (v View) lockedOut(p *metadata.Partition) []metadata.BrokerID {
+	s := &v.Impaired
+	return slices.DeleteFunc(slices.Clone(p.ELR), func(id metadata.BrokerID) bool {
+		return !s.Cut(p.Leader, id) && !s.Cut(p.Leader, s.Controller)
+	})
+}
+
+// AvoidImpaired gives each partition its fittest leader, and takes the followers that
+// impair.State.Excludes out of its ISR. If no replica can write, the leader stays and serves reads.
+func (v View) AvoidImpaired() (out []metadata.PartitionChange) {
+	if v.Impaired.AllWell() {
+		return nil
+	}
+	v.minimum, v.shared = &minISRCache{}, &isrListCache{}
+	for t := range v.Image.Topics() {
+		for i := range t.Partitions {
+			if c, ok := v.avoidImpaired(t, int32(i)); ok {
+				out = append(out, c)
+			}
+		}
+	}
+	return out
+}
+
+func (v View) avoidImpaired(t *metadata.Topic, partition int32) (metadata.PartitionChange, bool) {
+	p := &t.Partitions[partition]
+	if !v.usable(p.Leader) || len(p.Replicas) == 1 {
+		return metadata.PartitionChange{}, false
+	}
+	c, isr := v.stateAsChange(t, partition), v.isrWithoutFenced(p)
+	c.Leader = v.fittest(p, p.Leader, slices.Concat(isr, v.lockedOut(p)), c.MinInsync)
+	switch {
+	case !slices.Contains(isr, c.Leader):
+		c.ISR = []metadata.Member{v.member(c.Leader)}
+	case c.Leader != p.Leader && !v.Impaired.Works(p.Leader) && len(isr) > int(c.MinInsync):
+		c.ISR = v.withoutExcluded(&c, minus(isr, []metadata.BrokerID{p.Leader}))
+	default:
+		c.ISR = v.withoutExcluded(&c, isr)
+	}
+	v.updateELR(&c, p)
+	return c, c.Leader != p.Leader || !sameMembers(c.ISR, p.ISR)
+}
+
+// withoutExcluded removes followers one by one, so that each decision counts those that are left.
+func (v View) withoutExcluded(c *metadata.PartitionChange, isr []metadata.BrokerID) []metadata.Member {
+	left := make([]impair.Replica, len(isr))
+	for i, id := range isr {
+		b, _ := v.Image.Broker(id)
+		left[i] = impair.Replica{ID: id, Rack: b.Rack, Leaving: b.Draining}
+	}
+	for i := 0; i < len(left); {
+		if v.Impaired.Excludes(c.Leader, left[i], left, int(c.MinInsync)) {
+			left, isr = slices.Delete(left, i, i+1), slices.Delete(isr, i, i+1)
+		} else {
+			i++
+		}
+	}
+	return v.shared.members(isr)
+}
+
+// keepsLead reports whether AvoidImpaired would leave a partition as it is under another leader.
+func (v View) keepsLead(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
+	badLink := func(o metadata.BrokerID) bool { return v.Impaired.AvoidsLink(id, o) }
+	return !v.Impaired.Avoids(id) && !slices.ContainsFunc(p.ISR, badLink) &&
+		v.fittest(p, id, p.ISR, v.minISR(t.Name, len(p.Replicas))) == id
+}

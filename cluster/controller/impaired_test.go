@@ -1,0 +1,50 @@
+package controller
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+func impaired(cause impair.Cause, ids ...metadata.BrokerID) (s impair.State) {
+	for _, id := range ids {
+		s.Brokers = append(s.Brokers, impair.Broker{ID: id, Cause: cause})
+	}
+	return s
+}
+
+// The leader has shrunk the ISR to itself.
+func TestELRReplacesALiveLeaderOnlyIfItCannotRejoin(t *testing.T) {
+	drain := func(v View) []metadata.PartitionChange { c, _, _ := v.Drain(1, true); return c.Changes }
+	cut := []impair.Link{{A: 1, B: 2, Cause: impair.Unreachable}, {A: 1, B: 3, Cause: impair.Unreachable}}
+	for _, c := range []struct {
+		name   string
+		state  impair.State
+		decide func(View) []metadata.PartitionChange
+		leader metadata.BrokerID
+	}{
+		{"cut off", impair.State{Links: cut}, View.AvoidImpaired, 2},
+		{"cut off, without steps", impair.State{Links: cut, NamedOnly: true}, View.AvoidImpaired, 1},
+		{"cut off and drained", impair.State{Links: cut, NamedOnly: true}, drain, 2},
+		{"drained", impair.State{}, drain, 1},
+		{"slow", impaired(impair.SlowDisk, 1), View.AvoidImpaired, 1},
+	} {
+		s := threeBrokers(t)
+		v := s.view()
+		topic, _ := s.im.Topic("t")
+		shrink, err := v.ChangeISR(v.member(1), ISRChange{TopicID: topic.ID, ISR: []metadata.Member{v.member(1)}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.apply(shrink)
+		v = s.view()
+		v.Impaired = c.state
+		s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: c.decide(v)})
+		topic, _ = s.im.Topic("t")
+		if p := topic.Partitions[0]; !slices.Equal(p.ISR, []metadata.BrokerID{c.leader}) || len(p.ELR) != 2 {
+			t.Errorf("%s: %+v, want leader %d and the others in the ELR", c.name, p, c.leader)
+		}
+	}
+}

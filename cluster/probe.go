@@ -1,0 +1,105 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol"
+)
+
+// probedBrokers returns the other brokers, or none while this one has nothing to measure. It
+// includes fenced brokers, which may only be out of the controller's reach.
+func (m *Member) probedBrokers() []*metadata.Broker {
+	im := m.Image()
+	if im.Level() < metadata.ZonesLevel || m.Incarnation().IsZero() {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(im.Brokers()), func(b *metadata.Broker) bool { return b.ID == m.o.BrokerID })
+}
+
+// runProbes sends the probes that the Observer asks for, until ctx ends.
+func (m *Member) runProbes(ctx context.Context) {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	for n := 0; ; n++ {
+		began := time.Now()
+		pause := tick.Until(began, impair.Interval)
+		if !tick.Sleep(ctx.Done(), pause) {
+			return
+		}
+		late, others := time.Since(began)-pause, m.probedBrokers()
+		if m.o.Load != nil && len(others) > 0 && n%int(time.Second/impair.Interval) == 0 {
+			total := m.o.Load()
+			m.observe(func(o *impair.Observer, now time.Time) { o.Count(total, now) })
+		}
+		m.observe(func(o *impair.Observer, now time.Time) {
+			for _, p := range o.Tick(now, late, others) {
+				calls.Go(func() { m.probe(ctx, p) })
+			}
+		})
+	}
+}
+
+func (m *Member) probe(ctx context.Context, p impair.Probe) {
+	ctx, cancel := context.WithTimeout(ctx, impair.CutAfter)
+	defer cancel()
+	q := &wire.PbProbe{Broker: int32(m.o.BrokerID), Lossy: p.Lossy}
+	if p.Large {
+		q.Padding = make([]byte, impair.LargeBytes)
+	}
+	caller := probeCaller{peers: m.o.Peers}
+	a, err := wire.Probe.Call(ctx, &caller, p.To.Broker, q)
+	m.observe(func(o *impair.Observer, now time.Time) {
+		o.Done(p, impair.Outcome{Answered: err == nil, Resent: caller.resent, Deaf: a.GetSilent()}, now)
+	})
+	if a.GetLeads() {
+		m.probedController.Store(&p.To.Broker)
+	}
+}
+
+// probeCaller is the wire.Caller of one probe.
+type probeCaller struct {
+	peers  Peers
+	resent bool
+}
+
+// Call implements wire.Caller.
+func (c *probeCaller) Call(ctx context.Context, to metadata.BrokerID, req kmsg.Request) (a kmsg.Response, err error) {
+	a, c.resent, err = c.peers.Probe(ctx, to, req)
+	return a, err
+}
+
+func (m *Member) serveProbe(call *protocol.Call, q *wire.PbProbe) {
+	a := &wire.PbProbeAnswer{Padding: q.GetPadding(), Leads: m.o.Quorum.IsLeader()}
+	m.observe(func(o *impair.Observer, now time.Time) {
+		a.Silent = o.Probed(metadata.BrokerID(q.GetBroker()), q.GetLossy(), now)
+	})
+	wire.Probe.Reply(call, a)
+}
+
+// runDiskProbes times a small sync now and then, until ctx ends. The syncs of the logs would not
+// do: their time grows with the load, and an idle broker has none to compare with.
+func (m *Member) runDiskProbes(ctx context.Context) {
+	for pause := time.Second; m.o.TimeSync != nil && tick.Sleep(ctx.Done(), pause); {
+		if len(m.probedBrokers()) == 0 {
+			continue
+		}
+		m.observe((*impair.Observer).Syncing)
+		// A disk that hangs must not keep the broker from stopping, so nobody waits for this goroutine.
+		result := make(chan time.Duration, 1)
+		go func() { result <- m.o.TimeSync() }()
+		select {
+		case took := <-result:
+			m.observe(func(o *impair.Observer, _ time.Time) { pause = o.Synced(took) })
+		case <-ctx.Done():
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package replica
+
+import (
+	"context"
+	"time"
+
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/tick"
+)
+
+// runLeaderChecks makes the leaders check their followers a few times per replica.lag.time.max.ms.
+// It runs more often while a leader depends on the controller's confirmation, to renew that in
+// time.
+func (s *Set) runLeaderChecks(ctx context.Context) {
+	usual := min(max(s.env.maxLag/4, 10*time.Millisecond), 2*time.Second)
+	for round, pause := 0, usual; s.awaitLeaderCheck(ctx, pause); {
+		if s.sessions.detachClosed() && pause == usual && !s.Isolated() {
+			continue // leave the CPU to a failover
+		}
+		round++
+		turns := 1 // with many leaders, each call checks only some of them for lagging followers
+		if s.Image().PartitionCount() > largeSession {
+			turns = min(max(1, int(s.env.maxLag/4/usual)), 3)
+		}
+		pause = usual
+		if s.tickLeaders(round, turns) {
+			pause = min(usual, renewInterval)
+		}
+	}
+}
+
+// awaitLeaderCheck waits for pause. It returns sooner when the broker is isolated, since waiting
+// writes are answered only by a check, or when the controller's verdict lets other followers join.
+func (s *Set) awaitLeaderCheck(ctx context.Context, pause time.Duration) bool {
+	const step = 2 * tick.Base
+	verdict := s.env.impaired()
+	for end := time.Now().Add(pause); tick.Sleep(ctx.Done(), min(time.Until(end), tick.Until(time.Now(), step))); {
+		if time.Until(end) < tick.Base || s.Isolated() || !s.env.impaired().SameSteps(verdict) {
+			return true
+		}
+	}
+	return false
+}
+
+// isIdleSoleReplica reports whether the leader is the partition's only replica and has committed
+// its whole log. The periodic check skips such leaders: it could change nothing for them, and
+// visiting them would be most of the work of an idle broker.
+func (r *role) isIdleSoleReplica(p *Partition) bool {
+	return r.err == nil && len(r.meta.Replicas) == 1 && len(r.meta.ELR) == 0 && !p.maybeUnconfirmed.Load() &&
+		p.log.HighWatermark() == p.log.End()
+}
+
+// tickLeaders checks whether each leadership is confirmed, and reports whether any of them depends
+// on the controller's confirmation. Each leader also checks for lagging followers, but only in
+// every nth call, where n is the parameter turns.
+func (s *Set) tickLeaders(round, turns int) (needsController bool) {
+	serves := false
+	for p := range s.partitions {
+		r := p.role.Load()
+		if !r.leads || r.isIdleSoleReplica(p) {
+			serves = serves || r.leads
+			continue
+		}
+		if (int(p.topic.id[0])+round)%turns == 0 {
+			p.checkLaggingFollowers()
+		}
+		status, err := s.env.confirmer.check(p, r) // if the leadership has ended, status is zero
+		if status.Lapsed {
+			p.endWaitsAtLapse(r)
+		}
+		needsController = needsController || status.NeedsController
+		serves = serves || err == nil && status.Doubt == partition.NoDoubt
+	}
+	s.serves.Store(serves)
+	return needsController
+}
+
+// endWaitsAtLapse answers the clients that wait for a leadership which has lapsed, so that they
+// look for the new leader. As after any change of leader, their records may still be committed.
+func (p *Partition) endWaitsAtLapse(r *role) {
+	var ended commitList
+	p.mu.Lock()
+	if p.role.Load() != r {
+		p.mu.Unlock()
+		return
+	}
+	for w := p.mu.commits.head; w != nil; {
+		next := w.next
+		if w.EndsAtLapse {
+			p.mu.commits.remove(w)
+			ended.insert(w)
+		}
+		w = next
+	}
+	writes, deletions := ended.take(maxOffset, r.unconfirmedError()), p.endWaitsLocked(r.unconfirmedError())
+	fetches := p.mu.parked.all(nil)
+	p.mu.Unlock()
+	finishCommitWaits(writes)
+	deletions.finish()
+	wakeAll(fetches)
+}

@@ -1,0 +1,126 @@
+package wire
+
+import (
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// EncodeReport returns the message for what a broker has measured.
+func EncodeReport(r impair.Report) *PbMeasured {
+	m := &PbMeasured{
+		Disks: string(r.Disks), BehindNanos: int64(r.Behind), SyncNanos: int64(r.Sync), LateNanos: int64(r.Late),
+		Written: r.Load.Written, Moved: r.Load.Moved, Backlog: r.Load.Backlog,
+	}
+	for _, p := range r.Peers {
+		m.Peers = append(m.Peers, &PbProbed{
+			Broker: int32(p.ID), Answers: p.Answers, Silent: p.Silent, Deaf: p.Deaf, Lost: int32(p.Lost),
+			RoundTripNanos: int64(p.RoundTrip),
+		})
+	}
+	return m
+}
+
+// Decode is the inverse of EncodeReport.
+func (m *PbMeasured) Decode() impair.Report {
+	r := impair.Report{
+		Disks: impair.Cause(m.GetDisks()), Behind: time.Duration(m.GetBehindNanos()),
+		Sync: time.Duration(m.GetSyncNanos()), Late: time.Duration(m.GetLateNanos()),
+		Load: impair.Load{Written: m.GetWritten(), Moved: m.GetMoved(), Backlog: m.GetBacklog()},
+	}
+	for _, p := range m.GetPeers() {
+		r.Peers = append(r.Peers, impair.PeerReport{
+			ID: metadata.BrokerID(p.GetBroker()), Answers: p.GetAnswers(), Silent: p.GetSilent(), Deaf: p.GetDeaf(),
+			Lost: int(p.GetLost()), RoundTrip: time.Duration(p.GetRoundTripNanos()),
+		})
+	}
+	return r
+}
+
+// SetReport adds a report to a heartbeat, also in the fields that a controller below level 5 reads.
+func (q *PbHeartbeat) SetReport(r impair.Report) {
+	q.Measured, q.CannotWrite, q.Stuck = EncodeReport(r), r.Disks != "", r.Disks == impair.Stuck
+}
+
+// Report returns the report in a heartbeat. A broker below level 5 reports only on its disks.
+func (q *PbHeartbeat) Report() impair.Report {
+	r := q.GetMeasured().Decode()
+	switch {
+	case q.GetStuck():
+		r.Disks = impair.Stuck
+	case q.GetCannotWrite():
+		r.Disks = impair.Unwritable
+	}
+	return r
+}
+
+// EncodeVerdict returns the message for the controller's verdict. It has ages instead of times,
+// because the brokers' clocks differ.
+func EncodeVerdict(s *impair.State, now time.Time) *PbVerdict {
+	m := &PbVerdict{NamedOnly: s.NamedOnly}
+	for _, b := range s.Brokers {
+		m.Brokers = append(m.Brokers, &PbImpaired{
+			Broker: int32(b.ID), Cause: string(b.Cause), Recovering: b.Recovering,
+			Evidence: b.Evidence, AgeMillis: now.Sub(b.Since).Milliseconds(),
+		})
+	}
+	for _, l := range s.Links {
+		m.Links = append(m.Links, &PbImpairedLink{
+			A: int32(l.A), B: int32(l.B), Lossy: l.Cause == impair.Lossy, Recovering: l.Recovering,
+		})
+	}
+	return m
+}
+
+// Decode is the inverse of EncodeVerdict, for a verdict that the given broker has sent.
+func (m *PbVerdict) Decode(controller metadata.BrokerID, now time.Time) impair.State {
+	s := impair.State{Controller: controller, NamedOnly: m.GetNamedOnly()}
+	for _, b := range m.GetBrokers() {
+		s.Brokers = append(s.Brokers, impair.Broker{
+			ID: metadata.BrokerID(b.GetBroker()), Cause: impair.Cause(b.GetCause()), Recovering: b.GetRecovering(),
+			Evidence: b.GetEvidence(), Since: now.Add(-time.Duration(b.GetAgeMillis()) * time.Millisecond),
+		})
+	}
+	for _, l := range m.GetLinks() {
+		cause := impair.Unreachable
+		if l.GetLossy() {
+			cause = impair.Lossy
+		}
+		s.Links = append(s.Links, impair.Link{
+			A: metadata.BrokerID(l.GetA()), B: metadata.BrokerID(l.GetB()), Cause: cause, Recovering: l.GetRecovering(),
+		})
+	}
+	return s
+}
+
+// SetState adds the verdict to an answer, also in the fields that a broker below level 5 reads.
+func (a *PbHeartbeatAnswer) SetState(s *impair.State, now time.Time) {
+	a.Verdict = EncodeVerdict(s, now)
+	for _, b := range s.Brokers {
+		if b.Cause.TakesNoWrites() {
+			a.Unwritable = append(a.Unwritable, int32(b.ID))
+		}
+		if b.Cause == impair.Stuck {
+			a.Stuck = append(a.Stuck, int32(b.ID))
+		}
+	}
+}
+
+// State returns the verdict in the controller's answer. One below level 5 knows only of disks.
+func (a *PbHeartbeatAnswer) State(now time.Time) impair.State {
+	s := a.GetVerdict().Decode(metadata.BrokerID(a.GetBroker()), now)
+	if a.GetVerdict() != nil {
+		return s
+	}
+	for _, id := range slices.Sorted(slices.Values(a.GetUnwritable())) {
+		cause := impair.Unwritable
+		if slices.Contains(a.GetStuck(), id) {
+			cause = impair.Stuck
+		}
+		s.Brokers = append(s.Brokers,
+			impair.Broker{ID: metadata.BrokerID(id), Cause: cause, Evidence: impair.DiskEvidence(cause), Since: now})
+	}
+	return s
+}

@@ -1,0 +1,41 @@
+package wire
+
+import (
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/impair"
+)
+
+func TestReportsAndVerdictsReachBrokersOfEveryLevel(t *testing.T) {
+	report := impair.Report{
+		Disks: impair.Stuck, Behind: 1, Sync: 2, Late: 3, Load: impair.Load{Written: 4, Moved: 5, Backlog: 6},
+		Peers: []impair.PeerReport{{ID: 1, Answers: true, Lost: 7, RoundTrip: 8}, {ID: 2, Silent: true}, {ID: 3, Deaf: true}},
+	}
+	var q PbHeartbeat
+	q.SetReport(report)
+	if got := q.Report(); !reflect.DeepEqual(got, report) {
+		t.Errorf("got %+v", got)
+	}
+	q.Measured = nil
+	if !q.GetCannotWrite() || q.Report().Disks != impair.Stuck {
+		t.Errorf("below level 5: %v", &q)
+	}
+
+	now := time.Unix(100, 0)
+	state := impair.State{Controller: 9, NamedOnly: true, Brokers: []impair.Broker{
+		{ID: 1, Cause: impair.Stuck, Evidence: impair.DiskEvidence(impair.Stuck), Since: now},
+		{ID: 2, Cause: impair.Unwritable, Evidence: impair.DiskEvidence(impair.Unwritable), Since: now},
+		{ID: 3, Cause: impair.SlowDisk, Evidence: "slow", Since: now.Add(-time.Minute), Recovering: true},
+	}, Links: []impair.Link{{A: 1, B: 2, Cause: impair.Lossy}, {A: 1, B: 3, Cause: impair.Unreachable, Recovering: true}}}
+	a := PbHeartbeatAnswer{Broker: 9}
+	a.SetState(&state, now)
+	if got := a.State(now); !reflect.DeepEqual(got, state) {
+		t.Errorf("got %+v", got)
+	}
+	a.Verdict = nil
+	if got := a.State(now); !reflect.DeepEqual(got.Brokers, state.Brokers[:2]) {
+		t.Errorf("below level 5: %+v", got)
+	}
+}

@@ -1,0 +1,195 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+const (
+	zoneBound = 5 * time.Second
+	cutBound  = 10 * time.Second
+	// settleTime lets leaderships return to preferred brokers that were fenced for a moment.
+	settleTime = 15 * time.Second
+	// restTime outlasts replica.lag.time.max.ms and the first waits before a broker is taken back.
+	restTime = 25 * time.Second
+)
+
+// Each of the three links works, loses the packets of one direction or both, or admits no
+// connections in one direction. That makes 216 patterns, and the controller has each place in each.
+func TestZonesEveryPatternOfCutsAmongThree(t *testing.T) {
+	for pattern := range 6 * 6 * 6 {
+		if testing.Short() && pattern%13 != 4 {
+			continue
+		}
+		t.Run(fmt.Sprint(pattern), func(t *testing.T) {
+			t.Parallel()
+			z := newZones(t, *first+uint64(pattern), "abc",
+				TopicOptions{Partitions: 3, Replicas: 3, MinInsync: 2}, TopicOptions{Partitions: 3, Replicas: 3, MinInsync: 1})
+			for i, kinds := 0, pattern; i < 3; i, kinds = i+1, kinds/6 {
+				a := (z.raft.leader.host-1+i)%3 + 1
+				z.breakLink(a, a%3+1, kinds%6)
+			}
+			z.resumesWithin(cutBound, nil)
+			z.wait(settleTime)
+			z.staysPut(restTime)
+		})
+	}
+}
+
+func (z *zones) breakLink(a, b, kind int) {
+	z.logf("link %d-%d: kind %d", a, b, kind)
+	z.net.cut[link{a, b}], z.net.cut[link{b, a}] = kind == 1 || kind == 3, kind == 2 || kind == 3
+	z.net.closed[link{a, b}], z.net.closed[link{b, a}] = kind == 4, kind == 5
+}
+
+func TestZonesSeededCutsAmongUpToNine(t *testing.T) {
+	testkit.Slow(t)
+	for seed := *first; seed < *first+uint64(min(*seeds, 1000)); seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			z := newZones(t, seed, []string{"aaabbbccc", "abcabc", "abcab", "abca", "abcabca", "aaaaa", "abcabcab"}[seed%7])
+			for range 2 {
+				z.breakSomeLinks()
+				z.resumesWithin(cutBound, z.beyondTheController)
+				z.wait(settleTime)
+				z.staysPut(restTime)
+				z.recover()
+			}
+		})
+	}
+}
+
+// breakSomeLinks breaks single links, those between two racks, or those of one broker.
+func (z *zones) breakSomeLinks() {
+	x, y := z.nodes[z.rng.IntN(len(z.nodes))], z.nodes[z.rng.IntN(len(z.nodes))]
+	shape, kind, share := z.rng.IntN(4), 1+z.rng.IntN(5), z.rng.Float64()
+	for _, a := range z.nodes {
+		for _, b := range z.nodes {
+			switch {
+			case shape < 2 && a.host < b.host && z.chance(share/3):
+				z.breakLink(a.host, b.host, 1+z.rng.IntN(5))
+			case shape == 2 && a.rack == x.rack && b.rack == y.rack && a.rack != b.rack,
+				shape == 3 && a == x && b != x && z.chance(2*share):
+				z.breakLink(a.host, b.host, kind)
+			}
+		}
+	}
+}
+
+// beyondTheController is the pattern that does not heal. There is one controller, and a partition
+// needs it to reach its replicas. It excuses only a controller that no neighbouring voter betters.
+func (z *zones) beyondTheController(p part) bool {
+	c := z.raft.leader
+	reach := func(a *node) int {
+		return len(slices.DeleteFunc(slices.Clone(z.nodes), func(b *node) bool { return !z.linked(a, b) }))
+	}
+	better := func(n *node) bool { return n.voter && z.linked(c, n) && z.raft.majority(n) && reach(n) > reach(c) }
+	excused := c != nil && !z.writable(p, c) && !slices.ContainsFunc(z.nodes, better)
+	if excused {
+		z.t.Logf("%s-%d is beyond the reach of controller %d", p.name, p.index, c.id)
+	}
+	return excused
+}
+
+// The first five brokers found the quorum. Each absence is long enough for voters to be replaced.
+func TestZonesAreLostOneAfterTheOther(t *testing.T) {
+	for i, racks := range []string{"abc", "aaabbbccc", "aaaabc"} {
+		for _, killed := range []bool{true, false} {
+			t.Run(fmt.Sprint(racks, "/killed=", killed), func(t *testing.T) {
+				t.Parallel()
+				z := newZones(t, *first+uint64(i), racks)
+				for _, rack := range []string{"a", "c", "b", "a"} {
+					z.links(func(n *node) bool { return n.rack == rack }, func(l link) { z.net.cut[l] = !killed })
+					for _, n := range z.nodes {
+						if n.rack == rack && killed {
+							n.crash()
+						}
+					}
+					if z.wait(zoneBound + time.Second); len(z.stalled(2*time.Second)) > 0 { // clients wait 1 s
+						t.Fatalf("without rack %s, these take no writes: %v", rack, z.stalled(2*time.Second))
+					}
+					z.staysPut(65 * time.Second)
+					z.recover()
+				}
+				if z.verdicts > 0 {
+					t.Error("a broker that was only away has counted as impaired")
+				}
+			})
+		}
+	}
+}
+
+func TestZonesSlowBrokerIsNamedAvoidedAndTakenBack(t *testing.T) {
+	for _, racks := range []string{"abc", "aaabbbccc"} {
+		for _, cause := range []impair.Cause{impair.SlowDisk, impair.Lossy} {
+			t.Run(fmt.Sprint(racks, "/", cause), func(t *testing.T) {
+				t.Parallel()
+				z := newZones(t, *first, racks, TopicOptions{Partitions: len(racks), Replicas: 3, MinInsync: 2, Fsync: true})
+				usual, slow := z.medianWrite(5*time.Second), z.raft.leader
+				for range 2 { // the second time it is not the controller
+					z.slowDown(cause, func(n *node) bool { return n == slow })
+					z.wait(30 * time.Second)
+					if b := z.verdict().Brokers; len(b) != 1 || b[0].ID != slow.id || b[0].Cause != cause {
+						t.Fatalf("broker %d is slow, and the verdict is %+v", slow.id, z.verdict())
+					}
+					z.staysPut(restTime)
+					if now := z.medianWrite(5 * time.Second); now > 2*usual || z.raft.leader == slow {
+						t.Fatalf("a write takes %s instead of %s, under controller %d", now, usual, z.raft.leader.id)
+					}
+					z.recover()
+				}
+			})
+		}
+	}
+}
+
+func (z *zones) slowDown(cause impair.Cause, which func(*node) bool) {
+	for _, n := range z.nodes {
+		if cause == impair.SlowDisk && which(n) {
+			n.slowSync = 500 * time.Millisecond
+		} else if which(n) {
+			z.links(func(m *node) bool { return m == n }, func(l link) { z.net.drops[l] = 0.1 })
+		}
+	}
+}
+
+// The slow broker has left the ISRs, and must come back at once when another one fails.
+func TestZonesSlowBrokerStandsInForACutOne(t *testing.T) {
+	z := newZones(t, *first, "abc")
+	z.nodes[0].slowSync = 200 * time.Millisecond
+	if z.wait(30 * time.Second); z.inSync() {
+		t.Fatal("the slow broker is still in the ISRs")
+	}
+	z.breakLink(1, 2, 4)
+	z.breakLink(3, 2, 4)
+	z.resumesWithin(cutBound, nil)
+	z.wait(settleTime)
+	z.staysPut(restTime)
+}
+
+func TestZonesDistanceAndCommonSlownessAreNoFaults(t *testing.T) {
+	all := func(*node) bool { return true }
+	for name, burden := range map[string]func(*zones){
+		"all disks": func(z *zones) { z.slowDown(impair.SlowDisk, all) },
+		"all links": func(z *zones) { z.slowDown(impair.Lossy, all) },
+		"a far zone": func(z *zones) {
+			z.links(func(n *node) bool { return n.rack == "b" }, func(l link) { z.net.delay[l] = 100 * time.Millisecond })
+		},
+	} {
+		for _, racks := range []string{"abc", "aaabbbccc"} {
+			t.Run(name+"/"+racks, func(t *testing.T) {
+				t.Parallel()
+				z := newZones(t, *first, racks)
+				burden(z)
+				if z.staysPut(2 * time.Minute); z.verdicts > 0 {
+					t.Errorf("%d verdicts, the last: %+v", z.verdicts, z.verdict())
+				}
+			})
+		}
+	}
+}
