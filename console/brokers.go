@@ -43,7 +43,15 @@ func brokerState(v *visit, id int32, state string) page.Shown {
 	case "draining":
 		shown.Tone = page.Warn
 	}
+	if b, ok := v.impairment(id); ok {
+		shown = badge(page.Bad, "impaired: "+b.Cause)
+	}
 	return page.Shown{As: shown, Export: state}
+}
+
+func (v *visit) impairment(id int32) (private.ImpairedBroker, bool) {
+	verdict, _ := v.healthCluster().Impairments()
+	return verdict.Broker(id)
 }
 
 // warnOfAbsentBrokers warns on every page if there is no controller or if brokers do not answer. It
@@ -52,8 +60,11 @@ func warnOfAbsentBrokers(v *visit) {
 	if v.view == nil { // a stream drops its view
 		return
 	}
-	if v.view.Controller < 0 {
+	if controller := v.knownController(); controller < 0 {
 		v.Incomplete(noControllerNote(v.view.LastContact))
+	} else if v.view.Controller < 0 {
+		v.Incomplete(fmt.Sprintf("The controller, broker %d, does not reach this broker. Leaders and in-sync replicas "+
+			"are what this broker last knew, so use the console of another.", controller))
 	}
 	if len(v.view.Silent) == 0 {
 		return
@@ -90,13 +101,16 @@ func brokersPage(v *visit) error {
 		if b.ID == v.view.Controller {
 			name.Hint = "controller"
 		}
+		impaired, _ := v.impairment(b.ID)
 		rows = append(rows, []any{
 			name, brokerState(v, b.ID, b.State), v.addressesOf(b.ID), b.Rack, lastKnownCell(v, b.Leaders), b.Replicas,
 			page.Bar{Value: page.Bytes(b.Size), Of: largest},
-			page.Rate(b.BytesIn), page.Rate(b.BytesOut), b.Connections,
+			page.Rate(b.BytesIn), page.Rate(b.BytesOut), b.Connections, impaired.Cause,
 		})
 	}
-	t := v.Table("Brokers", "Broker, State, Address, Rack, Leaders, Replicas, Size, In, Out, Connections", rows)
+	t := v.Table("Brokers", "Broker, State, Address, Rack, Leaders, Replicas, Size, In, Out, Connections, Impaired",
+		rows)
+	t.Hide("Impaired") // the page shows it as the state
 	if !slices.ContainsFunc(v.view.Brokers, func(b readmodel.Broker) bool { return b.Rack != "" }) {
 		t.Hide("Rack")
 	}
@@ -121,6 +135,9 @@ func brokerPage(v *visit) error {
 	if b.Node == nil {
 		showAbsentBroker(v, b)
 		return nil
+	}
+	if _, ok := v.impairment(b.ID); ok {
+		showFindingsOfBroker(v, b.ID)
 	}
 	v.Tile("Connections", b.Connections)
 	v.Tile("Uptime", page.Millis(b.Node.UptimeMs))
@@ -159,16 +176,20 @@ func drainForm(v *visit, b readmodel.Broker) {
 	})
 }
 
+func showFindingsOfBroker(v *visit, id int32) {
+	found := health.Examine(&health.Snapshot{Cluster: v.healthCluster(), Taken: time.Now()}, health.Checks())
+	showSomeFindings(v, slices.DeleteFunc(found, func(f health.Finding) bool {
+		return !strings.HasPrefix(f.Subject+" ", health.BrokerSubject(id)+" ")
+	}))
+}
+
 // showAbsentBroker fills the page of a broker that does not report, from what the other brokers
 // know: the findings about it, and the partitions that have a replica on it.
 func showAbsentBroker(v *visit, b readmodel.Broker) {
 	if b.State != "fenced" {
 		v.Note(page.Warn, "No report: "+fault.Plain(b.Silent))
 	}
-	found := health.Examine(&health.Snapshot{Cluster: v.healthCluster(), Taken: time.Now()}, health.Checks())
-	showSomeFindings(v, slices.DeleteFunc(found, func(f health.Finding) bool {
-		return f.Subject != health.BrokerSubject(b.ID)
-	}))
+	showFindingsOfBroker(v, b.ID)
 	var offline, others, internal [][]any
 	for topic, p := range v.visiblePartitions() {
 		if !slices.Contains(p.Replicas, metadata.BrokerID(b.ID)) {

@@ -122,13 +122,18 @@ func subjectLink(f health.Finding) any {
 // the overview needs no request to any broker.
 func (v *visit) healthCluster() health.Cluster {
 	view, c := v.view, health.Cluster{Nodes: map[int32]private.Node{}}
-	c.Controller = view.Controller
+	c.Controller = v.knownController()
 	c.Partitions = private.Partitions{
 		Total: view.Health.Partitions, Leaderless: view.Leaderless, UnderReplicated: view.UnderReplicated,
 		UnderMinISR: view.UnderMinISR, Moving: view.Moving,
 	}
 	for _, b := range view.Brokers {
-		member := private.Broker{ID: b.ID, State: b.State, Replicas: b.Replicas}
+		member := private.Broker{
+			ID: b.ID, Rack: b.Rack, State: b.State, Leaders: b.Leaders, Replicas: b.Replicas, OutOfSync: b.OutOfSync,
+		}
+		if registered, ok := view.Image.Broker(metadata.BrokerID(b.ID)); ok {
+			member.ClusterAddr = registered.ClusterAddr
+		}
 		if addrs := v.addressesOf(b.ID); len(addrs) > 0 {
 			member.Addr = addrs[0]
 		}
@@ -142,6 +147,16 @@ func (v *visit) healthCluster() health.Cluster {
 	}
 	addCertificates(c, view)
 	return c
+}
+
+// knownController also finds a controller that answers this broker but cannot connect to it.
+func (v *visit) knownController() int32 {
+	for _, b := range v.view.Brokers {
+		if v.view.Controller < 0 && b.Node != nil && strings.EqualFold(b.Node.Raft, "leader") {
+			return b.ID
+		}
+	}
+	return v.view.Controller
 }
 
 // addCertificates copies certificates from the read model into c. Brokers of cluster level 2

@@ -101,7 +101,8 @@ func leadWithHealth(v *visit, c health.Cluster, found []health.Finding) {
 		v.Lead(page.Good, "Healthy: all brokers report, and every partition has a leader and all replicas in sync.")
 		return
 	}
-	first := v.redactFinding(found[0])
+	isCritical := func(f health.Finding) bool { return f.Severity == health.Critical }
+	first := v.redactFinding(found[max(0, slices.IndexFunc(found, isCritical))]) // a cause comes before worse effects
 	text := health.Headline(c, v.firstLeaderlessPartition(), time.Now())
 	v.Lead(tones[first.Severity], cmp.Or(text, fmt.Sprintf("Look at %s: %s.", first.Subject, first.Evidence)))
 	switch { // the notes that scripts know

@@ -22,6 +22,7 @@ const Level metadata.Level = 2
 var (
 	ErrOldRelease = errors.New("the broker cannot report: it runs an older release")
 	errFenced     = errors.New("it is fenced")
+	errCutOff     = errors.New("the link to it is down")
 	errStarting   = errors.New("the broker is starting")
 )
 
@@ -100,6 +101,9 @@ func (c call[Q, A]) ask(ctx context.Context, m *Model, id metadata.BrokerID, q Q
 	}
 	if b, ok := m.o.Set.Image().Broker(id); !ok || b.Fenced {
 		return a, errFenced
+	}
+	if m.isCutOffFrom(id) {
+		return a, errCutOff
 	}
 	peer, err := m.o.Peer(ctx, id)
 	if err != nil {

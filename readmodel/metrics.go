@@ -52,7 +52,9 @@ type collector struct{ *Model }
 
 // Describe implements prometheus.Collector.
 func (collector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{lagDesc, timeLagDesc, isrDesc, leaderlessDesc, brokersDesc, historyDesc} {
+	for _, d := range []*prometheus.Desc{
+		lagDesc, timeLagDesc, isrDesc, leaderlessDesc, brokersDesc, historyDesc, impairedDesc, linksDesc,
+	} {
 		out <- d
 	}
 }
@@ -99,6 +101,10 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		for state, n := range states {
 			gauge(brokersDesc, n, state)
 		}
+	}
+	controller, _ := c.o.Quorum.Leader()
+	if verdict, fresh := c.o.Impairments(); fresh && controller == c.o.ID {
+		impairmentGauges(verdict, im, gauge)
 	}
 
 	r := c.report.recent(context.Background(), scrapeWait)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/replica"
@@ -47,6 +48,8 @@ type Options struct {
 	Node      func() private.Node
 	Security  func() Security
 	Server    func() *protocol.Server // of the client listeners
+	// Impairments is cluster.Member.Impairments.
+	Impairments func() (impair.State, bool)
 	// Peer returns another broker, or ErrOldRelease if it is below Level.
 	Peer         func(context.Context, metadata.BrokerID) (private.Requester, error)
 	HistoryBytes int64

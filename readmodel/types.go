@@ -85,12 +85,13 @@ type Rates struct {
 
 // Broker is a registered broker. View.Image has its endpoints.
 type Broker struct {
-	ID       int32  `json:"id"`
-	Rack     string `json:"rack"`
-	State    string `json:"state"`            // alive, fenced, draining
-	Silent   string `json:"silent,omitempty"` // why the broker did not report
-	Leaders  int    `json:"leaders"`
-	Replicas int    `json:"replicas"`
+	ID        int32  `json:"id"`
+	Rack      string `json:"rack"`
+	State     string `json:"state"`            // alive, fenced, draining
+	Silent    string `json:"silent,omitempty"` // why the broker did not report
+	Leaders   int    `json:"leaders"`
+	Replicas  int    `json:"replicas"`
+	OutOfSync int    `json:"replicas_out_of_sync"`
 	Rates
 	Size        Count         `json:"size_bytes"`
 	Connections Count         `json:"connections"`

@@ -99,6 +99,7 @@ func (v *View) joinTopic(t *metadata.Topic, partitions []Partition, brokers map[
 				continue
 			}
 			b.Replicas, b.Leaders = b.Replicas+1, b.Leaders+oneIf(id == p.Leader)
+			b.OutOfSync += oneIf(!slices.Contains(p.ISR, id))
 			if b.Node == nil && b.State != "fenced" {
 				out.DiskSize = Unknown
 			}

@@ -90,6 +90,7 @@ type Gossip struct {
 
 	keyring   *memberlist.Keyring // nil: plain text
 	failures  joinFailures
+	lastAddrs sync.Map // by broker id
 	strangers struct {
 		sync.Mutex
 		at map[string]uuid.UUID // see Strangers
@@ -137,6 +138,7 @@ func New(o Options) (*Gossip, error) {
 	g.strangers.at = map[string]uuid.UUID{}
 	g.lookup = net.DefaultResolver.LookupIP
 	g.view = newMemberTable(g.name, o.Meta, o.Logger)
+	g.OnChange(g.rememberAddr)
 	g.alive = prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "karst_gossip_members", Help: "Other brokers that gossip reports as alive.",
 	}, func() float64 { return float64(len(g.view.members())) })

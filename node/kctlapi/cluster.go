@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/readmodel"
 )
 
 const (
@@ -169,6 +170,10 @@ func (h *Handlers) DescribeNode() private.Node {
 		out.MetadataError = err.Error()
 	}
 	out.Background = &private.Background{Failing: failingParts(h.o.Failures, isVisibleToAll, nil)}
+	if verdict, fresh := h.o.Cluster.Impairments(); fresh {
+		out.Impairments = readmodel.DescribeImpairments(verdict, h.o.Quorum.Image(), time.Now())
+	}
+	out.LapsedLeaders = h.o.Set.LapsedLeaders()
 	out.OfflineReplicas, _ = h.o.Set.Offline()
 	out.WaitingLeaders, out.Unrestored = countUnserved(h.o.ID, replica.AwaitingArchive(h.o.Set), h.o.Quorum.Image())
 	out.HasMemoryLimit = new(h.o.Config.Process.MemoryLimit > 0 || memory.RuntimeLimit() > 0)
@@ -178,6 +183,7 @@ func (h *Handlers) DescribeNode() private.Node {
 	}
 	if h.o.Member != nil {
 		out.Keys, out.Strangers, out.AloneOf = h.o.Member.Keys(), h.o.Member.Strangers(), h.o.Member.AloneOf()
+		out.GossipAddr = h.o.Member.Gossip().Addr()
 	}
 	for _, c := range h.o.Certs.Status() {
 		out.Certificates = append(out.Certificates, private.Certificate(c))

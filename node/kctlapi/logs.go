@@ -32,6 +32,7 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 		a.Security = h.o.Security()
 	}
 	a.Hanging, a.TxnsSearched = h.hangingTransactions(ctx)
+	a.GossipUnreached = h.closedGossipPorts(ctx)
 	kinds := []string{
 		private.LogDamaged, private.LogAhead, private.LogAwaits, private.LogUnopened, private.LogDiffers, private.LogHeld,
 	}

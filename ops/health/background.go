@@ -128,6 +128,9 @@ func (s *Snapshot) failureFinding(broker int32, p private.FailingPart) Finding {
 		Evidence:  fmt.Sprintf("for %s, %s", millisText(p.ForMs), rule.effect),
 		unhealthy: rule.stopsClients, toldBy: rule.toldBy,
 	}
+	if slices.Contains([]failing.Part{failing.Transactions, failing.Markers, failing.Registry}, failing.Part(p.Part)) {
+		f.brokers = s.cutOffBy(broker) // this work waits for other brokers
+	}
 	switch {
 	case p.Reason == "" && len(s.Logs) == 0:
 		f.Fix = "`kctl doctor` names the cause"

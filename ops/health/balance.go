@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
@@ -70,6 +71,7 @@ func balancePaused(s *Snapshot) []Finding {
 	}
 	return []Finding{{
 		Severity: Info, Subject: theCluster, Evidence: pausedText(s.Balance),
-		Fix: "it goes on by itself when that has changed",
+		Fix: "it goes on by itself when that has changed", ownFix: true,
+		brokers: slices.DeleteFunc(s.blamedForCount(0), func(id int32) bool { return !s.isImpaired(id) }),
 	}}
 }

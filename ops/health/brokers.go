@@ -36,6 +36,9 @@ func brokersDown(s *Snapshot) (out []Finding) {
 			continue
 		}
 		name, state := BrokerSubject(m.ID), m.State
+		if s.isImpaired(m.ID) && state == "dead" {
+			state = "fenced"
+		}
 		if m.Addr != "" {
 			name += " (" + m.Addr + ")"
 		}
@@ -47,7 +50,14 @@ func brokersDown(s *Snapshot) (out []Finding) {
 			Evidence: fmt.Sprintf("%s: %s; it has %s", name, state, humanize.Count(m.Replicas, "replica")),
 			Fix:      "check that its process runs and that the other brokers and this machine can reach it; its log says more",
 		}
-		if m.State == "dead" {
+		f.root, f.ownFix = !s.isImpaired(m.ID), true
+		switch causes := s.cutOffBy(m.ID); {
+		case len(causes) > 0: // the console asks through the cluster port
+			f.root, f.ownFix, f.brokers = false, false, causes
+		case m.State == "no answer" && s.Controller >= 0:
+			f.Fix = fmt.Sprintf("the cluster has not fenced it, so it may still run: check that clients and this machine "+
+				"can connect to %s, and the other brokers to %s; its log says more", m.Addr, m.ClusterAddr)
+		case m.State == "dead":
 			f.Fix = s.adviceForDeadBroker(m.ID)
 			if heir, ok := s.successorAtAddress(m); ok {
 				f.Evidence += fmt.Sprintf("; broker %d now has its address, but not its replicas", heir)
@@ -100,7 +110,7 @@ func kafkaBrokersDown(s *Snapshot) (out []Finding) {
 		if !s.alive(id) {
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(id), Evidence: "it has replicas and is not alive", Fix: "start it",
-				brokers: []int32{id},
+				brokers: []int32{id}, root: true,
 			})
 		}
 	}
@@ -111,7 +121,7 @@ func brokersSilent(s *Snapshot) (out []Finding) {
 	for _, id := range slices.Sorted(maps.Keys(s.Silent)) {
 		out = append(out, Finding{
 			Severity: Warning, Subject: BrokerSubject(id), Evidence: "it does not describe its logs: " + s.Silent[id],
-			Fix: "check its log and its disks",
+			Fix: "check its log and its disks", brokers: s.cutOffBy(id),
 		})
 	}
 	return out
@@ -139,7 +149,8 @@ func electionWaits(s *Snapshot) (out []Finding) {
 	for _, b := range s.Brokers {
 		if b.Awaited > 0 {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(b.ID), unhealthy: true, brokers: []int32{b.ID}, ownFix: true,
+				Severity: Critical, Subject: BrokerSubject(b.ID), unhealthy: true, brokers: []int32{b.ID},
+				ownFix: !s.isImpaired(b.ID),
 				Evidence: fmt.Sprintf("the election in %s waits for broker %d, which may have records that no other has",
 					humanize.Count(b.Awaited, "partition"), b.ID),
 				Fix: "start it; if it is lost, " + s.addBrokerFirst(b.ID) + s.decommissionCommand(b.ID) +
@@ -166,7 +177,7 @@ func metadataLag(s *Snapshot) (out []Finding) {
 	for _, m := range s.Later.Members() {
 		if _, before := s.Nodes[m.ID]; before && m.Responded && lagsInMetadata(m.Node, s) {
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(m.ID),
+				Severity: Critical, Subject: BrokerSubject(m.ID), brokers: []int32{m.ID},
 				Evidence: fmt.Sprintf("it has applied the metadata log up to entry %d of %d, so it gives clients stale "+
 					"topics and leaders", m.Node.Applied, s.Applied),
 				Fix: "check the disk of its --data and its connection to the controller (`kctl cluster raft list`); " +

@@ -10,9 +10,12 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// A broker that is down makes partitions leaderless and replicas late. Those findings keep their
-// ids, since scripts select by them. But they are listed below the finding about the broker, and
-// Causes does not count them.
+// A broker that is down or impaired, or a bad link, makes partitions leaderless and replicas late.
+// Those findings keep their ids, since scripts select by them. But they are listed below the root
+// finding, which is about the broker or the link, and Causes does not count them.
+
+// badLinks stands among the ids of brokers for the links that no impaired broker explains.
+const badLinks = private.NeitherEnd
 
 const brokerDown, noControllerID = "broker-down", "no-controller"
 
@@ -32,51 +35,126 @@ func (c Cluster) lostMajority() (ids []int32) {
 	return ids
 }
 
-// outOfSyncReplicas lists the replicas of some partitions of a topic that are not in sync.
-func outOfSyncReplicas(t Topic, indexes []int32) (ids []int32) {
+// isImpaired reports whether an entry of Finding.brokers needs a repair, and not a start.
+func (c Cluster) isImpaired(id int32) bool {
+	_, ok := c.impairment(id)
+	return ok || id == badLinks
+}
+
+// cutOffBy lists what keeps a broker from talking to others: its own impairment, theirs, or badLinks.
+func (c Cluster) cutOffBy(id int32) (causes []int32) {
+	if b, ok := c.impairment(id); ok && isOutOfTouch(b) {
+		return []int32{id}
+	}
+	verdict, _ := c.Impairments()
+	for _, l := range verdict.Links {
+		if l.Touches(id) {
+			causes = append(causes, l.Blamed)
+		}
+	}
+	return causes
+}
+
+// blameFor returns who keeps a replica out of a partition's ISR. A healthy follower is not to blame
+// for its link to the leader, or for a leader that is out of touch.
+func (s *Snapshot) blameFor(p Partition, replica int32) int32 {
+	if p.Leader < 0 || s.isImpaired(replica) || !s.alive(replica) {
+		return replica
+	}
+	if b, ok := s.impairment(p.Leader); ok && isOutOfTouch(b) {
+		return p.Leader
+	}
+	verdict, _ := s.Impairments()
+	for _, l := range verdict.Links {
+		if l.Touches(replica) && l.Touches(p.Leader) {
+			return l.Blamed
+		}
+	}
+	return replica
+}
+
+// blamedForOutOfSync is blameFor for all replicas of some partitions that are not in sync.
+func (s *Snapshot) blamedForOutOfSync(t Topic, indexes []int32) (ids []int32) {
 	for _, p := range t.Partitions {
 		if _, listed := slices.BinarySearch(indexes, p.Index); !listed {
 			continue
 		}
 		for _, id := range p.Replicas {
-			if (p.Leader < 0 || !slices.Contains(p.ISR, id)) && !slices.Contains(ids, id) {
-				ids = append(ids, id)
+			if p.Leader < 0 || !slices.Contains(p.ISR, id) {
+				ids = append(ids, s.blameFor(p, id))
 			}
 		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// blamedForCount lists the faulty brokers and links, if they have enough replicas to explain that n
+// partitions are in trouble.
+func (c Cluster) blamedForCount(n int) (ids []int32) {
+	links := c.unexplainedLinks()
+	for _, m := range c.Members() {
+		if m.Replicas > 0 && (m.Broker.State == "fenced" || c.isImpaired(m.ID)) {
+			ids, n = append(ids, m.ID), n-m.Replicas
+		} else if slices.ContainsFunc(links, func(l private.ImpairedLink) bool { return l.Touches(m.ID) }) {
+			ids, n = append(ids, badLinks), n-m.Replicas
+		}
+	}
+	if n > 0 {
+		return nil
 	}
 	return ids
 }
 
-// groupUnderCauses moves each finding that follows from dead brokers below the finding about the
-// last of those brokers.
-func groupUnderCauses(found []Finding) []Finding {
-	var down []int32
+// causeText names the sorted entries of Finding.brokers.
+func causeText(ids []int32) string {
+	switch {
+	case ids[0] != badLinks:
+		return BrokerList(ids)
+	case len(ids) == 1:
+		return "the network"
+	}
+	return BrokerList(ids[1:]) + " and the network"
+}
+
+// remedy is the fix of a consequence. It never says to start a broker that runs.
+func (c Cluster) remedy(ids []int32) string {
+	if slices.ContainsFunc(ids, c.isImpaired) || slices.ContainsFunc(ids, c.brokerAnswers) {
+		return "repair what `kctl doctor` reports of " + causeText(ids)
+	}
+	return "start " + causeText(ids)
+}
+
+// groupUnderCauses moves each finding that follows from root findings below the last of those.
+func (c Cluster) groupUnderCauses(found []Finding) []Finding {
+	roots := map[int32]bool{}
 	for _, f := range found {
-		if f.ID == brokerDown {
-			down = append(down, f.brokers...)
+		if f.root {
+			roots[f.brokers[0]] = true
 		}
 	}
-	var out []Finding
+	var out, rest []Finding
 	below := map[int32][]Finding{}
-	found = slices.DeleteFunc(found, func(f Finding) bool {
-		isUp := func(id int32) bool { return !slices.Contains(down, id) }
-		if f.ID == brokerDown || len(f.brokers) == 0 || slices.ContainsFunc(f.brokers, isUp) {
-			return false
-		}
-		f.Cause = BrokerList(slices.Sorted(slices.Values(f.brokers)))
-		if !f.ownFix {
-			f.Fix = "start " + f.Cause
-		}
-		if f.Below() {
-			below[slices.Max(f.brokers)] = append(below[slices.Max(f.brokers)], f)
-		} else {
-			out = append(out, f)
-		}
-		return true
-	})
 	for _, f := range found {
+		ids := slices.Compact(slices.Sorted(slices.Values(f.brokers)))
+		if !f.root && len(ids) > 0 && !slices.ContainsFunc(ids, func(id int32) bool { return !roots[id] }) {
+			f.Cause = causeText(ids)
+		}
+		if !f.root && !f.ownFix && (f.Cause != "" || slices.ContainsFunc(ids, c.isImpaired)) {
+			f.Fix = c.remedy(ids)
+		}
+		switch {
+		case f.Below():
+			below[slices.Max(ids)] = append(below[slices.Max(ids)], f)
+		case f.Cause != "":
+			out = append(out, f)
+		default:
+			rest = append(rest, f)
+		}
+	}
+	for _, f := range rest {
 		out = append(out, f)
-		if f.ID == brokerDown {
+		if f.root {
 			out = append(out, below[f.brokers[0]]...)
 		}
 	}
@@ -104,9 +182,12 @@ func Causes(found []Finding) (n int) {
 	return n
 }
 
-// Outages are the findings about brokers that are down, with their consequences.
+// Outages are the findings about brokers that are down or impaired and about bad links, with their
+// consequences.
 func Outages(c Cluster) []Finding {
-	return slices.DeleteFunc(Reasons(c), func(f Finding) bool { return f.ID != brokerDown && f.Cause == "" })
+	return slices.DeleteFunc(Examine(&Snapshot{Cluster: c}, Checks()), func(f Finding) bool {
+		return !f.root && (f.Cause == "" || !f.unhealthy)
+	})
 }
 
 // Stale says why the cluster's description may be old. It is empty if there is a controller.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -27,17 +28,23 @@ type Member struct {
 	// Stale says that the cluster has no controller, so the counts are those that were last
 	// recorded.
 	Stale bool
+	// Impaired has no cause if the broker is well. It is nil if that is not known.
+	Impaired *private.ImpairedBroker
 }
 
 // Members lists the registered brokers.
 func (c Cluster) Members() (out []Member) {
 	level := c.Level()
+	verdict, known := c.Impairments()
 	for _, b := range c.Brokers {
 		m := Member{Broker: b, State: b.State, ClusterLevel: level, Stale: c.Controller < 0}
 		if m.Node, m.Responded = c.Nodes[b.ID]; !m.Responded && b.State == "fenced" {
 			m.State = "dead"
 		} else if !m.Responded {
 			m.State = "no answer"
+		}
+		if found, ok := verdict.Broker(b.ID); ok || known && b.State != "fenced" && level >= int32(metadata.ZonesLevel) {
+			m.Impaired = &found
 		}
 		out = append(out, m)
 	}

@@ -16,11 +16,11 @@ func BrokerList(ids []int32) string {
 	return "brokers " + strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
 }
 
-// Headline says in one sentence which brokers are away and what that does to the partitions. It is
-// empty if there is nothing to say of either. The parameter offline names a leaderless partition,
-// if the user may know of one.
+// Headline says in one sentence which brokers are away or impaired and what that does to the
+// partitions. It is empty if there is nothing to say of either. The parameter offline names a
+// leaderless partition, if the user may know of one.
 func Headline(c Cluster, offline string, now time.Time) string {
-	parts := absentBrokerClauses(c, now)
+	parts := append(absentBrokerClauses(c, now), impairedClauses(c)...)
 	count := func(n int, one, many string) {
 		if n == 1 {
 			parts = append(parts, "1 partition "+one)
@@ -60,7 +60,9 @@ func absentBrokerClauses(c Cluster, now time.Time) (parts []string) {
 	for _, words := range [][3]string{
 		{"dead", " is down", " are down"}, {"no answer", " does not answer", " do not answer"},
 	} {
-		away := slices.DeleteFunc(c.Members(), func(m Member) bool { return m.State != words[0] })
+		away := slices.DeleteFunc(c.Members(), func(m Member) bool {
+			return m.State != words[0] || len(c.cutOffBy(m.ID)) > 0
+		})
 		var ids []int32
 		for _, m := range away {
 			ids = append(ids, m.ID)
@@ -70,6 +72,18 @@ func absentBrokerClauses(c Cluster, now time.Time) (parts []string) {
 		} else if len(away) > 1 {
 			parts = append(parts, BrokerList(ids)+words[2])
 		}
+	}
+	return parts
+}
+
+func impairedClauses(c Cluster) (parts []string) {
+	for _, m := range c.Brokers {
+		if b, ok := c.impairment(m.ID); ok {
+			parts = append(parts, fmt.Sprintf("broker %d is impaired (%s)", b.ID, b.Cause))
+		}
+	}
+	if links := c.unexplainedLinks(); len(links) > 0 {
+		parts = append(parts, "the network is impaired "+c.linksText(links))
 	}
 	return parts
 }

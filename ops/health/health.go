@@ -37,14 +37,16 @@ type Finding struct {
 	Setting bool
 	Mirror  string // the mirror that it is about, if any
 	Group   string // the group that it is about, if any
-	// Cause names the absent brokers that have caused this finding, if any. See Below.
+	// Cause names the absent or impaired brokers, or the bad links, that have caused this finding,
+	// if any. See Below.
 	Cause string
 	// Weakness says that the cluster works, but is not protected as a security review would ask.
 	Weakness bool
 
 	unhealthy bool     // see Reasons
-	brokers   []int32  // the finding follows from their absence, if they are all down
-	ownFix    bool     // Fix says more than to start those brokers
+	brokers   []int32  // the finding follows from these, if each has a root finding; may hold badLinks
+	root      bool     // it reports what is wrong with brokers[0]
+	ownFix    bool     // Fix says more than to start or repair those brokers
 	toldBy    []string // see withoutRepeats
 }
 
@@ -63,6 +65,10 @@ func Checks() []Check {
 		{"no-controller", "the metadata log has no leader", 0, noController, nil},
 		{"voters-missing", "brokers are still promoted to voters of the metadata log", 0, votersMissing, nil},
 		{brokerDown, "brokers that are dead, fenced or silent", Topics, brokersDown, nil},
+		{"broker-impaired", "brokers that run, but are partly cut off or far too slow", 0, brokersImpaired, nil},
+		{"link-impaired", "links between brokers that are cut or lose packets", 0, linksImpaired, nil},
+		{"leader-cut-off", "leaders that cannot reach their followers, so that clients wait", 0, leadersCutOff, nil},
+		{"gossip-unreachable", "brokers whose gossip port is closed to others", Logs, gossipUnreachable, gossipPause},
 		{"broker-silent", "live brokers that do not describe their logs", Logs, brokersSilent, nil},
 		{"broker-draining", "brokers that are kept from leading and out of the ISR", 0, draining, nil},
 		{"election-waits", "absent brokers for which leaderless partitions wait", 0, electionWaits, nil},
@@ -124,7 +130,7 @@ func Examine(s *Snapshot, checks []Check) (found []Finding) {
 	}
 	found = append(withoutRepeats(found), s.gapFindings()...)
 	Sort(found)
-	return groupUnderCauses(found)
+	return s.groupUnderCauses(found)
 }
 
 // inHiddenTopic rewrites a finding about a topic that the user may not describe, of which the
@@ -141,7 +147,7 @@ func (c Check) inHiddenTopic(f Finding) Finding {
 	return f
 }
 
-// Sort puts a missing controller first, then the brokers that are down with their consequences, and
+// Sort puts a missing controller first, then faulty brokers and links with their consequences, and
 // then the most urgent findings. Otherwise it keeps the order.
 func Sort(found []Finding) {
 	order := []Severity{Critical, Warning, Info}
@@ -149,7 +155,7 @@ func Sort(found []Finding) {
 		if f.ID == noControllerID {
 			return -2
 		}
-		if f.ID == brokerDown || f.Cause != "" {
+		if f.root || f.Cause != "" {
 			return -1
 		}
 		return slices.Index(order, f.Severity)
@@ -159,9 +165,18 @@ func Sort(found []Finding) {
 
 // Reasons returns the findings that make a cluster unhealthy: a broker, a disk or a replica does
 // not do its work. Rolling restarts wait until these are gone, so risks that need an operator's
-// decision are not among them.
+// decision are not among them. A slow broker or a bad link is listed only as the cause of a reason.
 func Reasons(c Cluster) []Finding {
-	return slices.DeleteFunc(Examine(&Snapshot{Cluster: c}, Checks()), func(f Finding) bool { return !f.unhealthy })
+	found := Examine(&Snapshot{Cluster: c}, Checks())
+	var causes []int32
+	for _, f := range found {
+		if f.unhealthy {
+			causes = append(causes, f.brokers...)
+		}
+	}
+	return slices.DeleteFunc(found, func(f Finding) bool {
+		return !f.unhealthy && (!f.root || !slices.Contains(causes, f.brokers[0]))
+	})
 }
 
 const theCluster = "the cluster"

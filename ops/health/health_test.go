@@ -24,7 +24,8 @@ func sound() *Snapshot {
 		s.Brokers = append(s.Brokers, private.Broker{ID: id, State: "alive"})
 		s.Servers = append(s.Servers, private.Server{Broker: id, Voter: true})
 		s.Nodes[id] = private.Node{
-			ID: id, Applied: 9, SupportedLevel: 2, ClusterLevel: 2, Background: &private.Background{},
+			ID: id, Applied: 9, SupportedLevel: 5, ClusterLevel: 5, Background: &private.Background{},
+			Impairments:  &private.Impairments{},
 			Dirs:         []private.Directory{{Path: "/d", Total: 100 * gib, Usable: 50 * gib}},
 			Certificates: []private.Certificate{{Listener: "SSL", Expires: s.Taken.Add(time.Hour)}},
 		}
@@ -218,7 +219,7 @@ func TestEveryFaultHasItsFinding(t *testing.T) {
 		t.Errorf("a sound cluster: %q", found)
 	}
 	tried := map[string]bool{}
-	for _, c := range slices.Concat(faults, backgroundFaults, mirrorFaults, archiveFaults, weaknesses) {
+	for _, c := range slices.Concat(faults, impairments, backgroundFaults, mirrorFaults, archiveFaults, weaknesses) {
 		s, later := sound(), sound()
 		c.cause(s)
 		c.cause(later)

@@ -52,14 +52,7 @@ func (s *Snapshot) unlistedPartitionsFinding(n int, severity Severity, one, many
 	if s.Controller < 0 {
 		f.Evidence = "as last known, " + f.Evidence + "; without a controller the present number is unknown"
 	}
-	for _, m := range s.Members() {
-		if m.State == "dead" && m.Replicas > 0 {
-			f.brokers, n = append(f.brokers, m.ID), n-m.Replicas
-		}
-	}
-	if n > 0 {
-		f.brokers = nil // the dead brokers have too few replicas to be the cause
-	}
+	f.brokers = s.blamedForCount(n)
 	return []Finding{f}
 }
 
@@ -78,10 +71,11 @@ func firstTenIDs(ids []int32) string {
 func leaderless(s *Snapshot) []Finding {
 	out, n := s.topicsWhere(func(_ Topic, p Partition) bool { return p.Leader < 0 }, func(t Topic, ids []int32) Finding {
 		f := Finding{
-			Severity: Critical, Evidence: "nobody leads " + firstTenIDs(ids), brokers: outOfSyncReplicas(t, ids), ownFix: true,
+			Severity: Critical, Evidence: "nobody leads " + firstTenIDs(ids), brokers: s.blamedForOutOfSync(t, ids),
 			Fix: "start the brokers that hold them (" + commandOn("`kctl partition list %s`", t.Name) + ")" +
 				s.adviceIfBrokersLost(t),
 		}
+		f.ownFix = !slices.ContainsFunc(f.brokers, s.isImpaired)
 		if s.Controller >= 0 && !slices.ContainsFunc(f.brokers, func(id int32) bool { return !s.alive(id) }) {
 			f.Fix = "all their brokers run, but none is known to have every committed record; " +
 				commandOn("`kctl partition elect --unclean %s`", t.Name) + " goes on with the longest log"
@@ -186,7 +180,7 @@ func underMinISR(s *Snapshot) []Finding {
 		return p.Leader >= 0 && len(p.ISR) < min(t.MinISR, len(p.Replicas))
 	}
 	out, n := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
-		missing := outOfSyncReplicas(t, ids)
+		missing := s.blamedForOutOfSync(t, ids)
 		fix := "bring brokers back; " + commandOn("`kctl partition list %s`", t.Name) + " shows who is missing"
 		for _, b := range s.Brokers {
 			if b.State == "draining" && slices.Contains(missing, b.ID) {
@@ -226,14 +220,15 @@ type topicPartition struct {
 	partition int32
 }
 
-// outOfSync lists by broker the replicas outside the ISR that no reassignment is adding.
+// outOfSync lists the replicas outside the ISR that no reassignment is adding, by who is to blame.
 func (s *Snapshot) outOfSync() map[int32][]topicPartition {
 	out := map[int32][]topicPartition{}
 	for _, t := range s.Topics {
 		for _, p := range t.Partitions {
 			for _, id := range p.Replicas {
 				if p.Leader >= 0 && !slices.Contains(p.ISR, id) && !slices.Contains(p.Adding, id) {
-					out[id] = append(out[id], topicPartition{t.Name, p.Index})
+					blamed := s.blameFor(p, id)
+					out[blamed] = append(out[blamed], topicPartition{t.Name, p.Index})
 				}
 			}
 		}
@@ -277,6 +272,10 @@ func underReplicated(s *Snapshot) (out []Finding) {
 			Evidence: fmt.Sprintf("%d of its replicas are out of sync, the first in topic %s", len(behind), behind[0].topic),
 		}
 		switch {
+		case s.isImpaired(id):
+			f.Subject, f.brokers = causeText([]int32{id}), []int32{id}
+			f.Evidence = fmt.Sprintf("it keeps %s out of sync, the first in topic %s",
+				humanize.Count(len(behind), "replica"), behind[0].topic)
 		case s.alive(id):
 			f.Fix = "resolve the other findings about this broker; if there are none, it is still catching up or its " +
 				"log names the cause"

@@ -37,6 +37,8 @@ type Logs struct {
 	Failing []FailingPart `json:"failing,omitempty"`
 	// Strays sums up the stray logs, which are on disk but not served, by topic and reason.
 	Strays []Strays `json:"strays,omitempty"`
+	// GossipUnreached lists the live brokers to whose gossip port this one cannot connect.
+	GossipUnreached []int32 `json:"gossip_unreached,omitempty"`
 }
 
 // Setting is a value that an earlier release stored or ran with, and that today would be refused or

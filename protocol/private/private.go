@@ -136,6 +136,15 @@ type Node struct {
 	// HasMemoryLimit says whether a setting, GOMEMLIMIT or a container limits the broker's memory.
 	// Earlier releases send none.
 	HasMemoryLimit *bool `json:"has_memory_limit,omitempty"`
+
+	// Releases up to level 4 send none of the following.
+
+	// Impairments is nil if the broker has not heard from a controller for some seconds.
+	Impairments *Impairments `json:"impairments,omitempty"`
+	// LapsedLeaders counts the partitions that the broker leads by its own metadata, but does not
+	// serve, because nobody confirms that it still leads them.
+	LapsedLeaders int    `json:"lapsed_leaders,omitempty"`
+	GossipAddr    string `json:"gossip_address,omitempty"`
 }
 
 // Certificate describes the TLS certificate that a listener uses.

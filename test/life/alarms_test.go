@@ -28,10 +28,11 @@ var (
 	brokerAway = causing(
 		"finding (broker-down|no-controller|leaderless|under-min-isr|background-failing|mirror-source-down):",
 		"finding metadata-lag:", // doctor still reaches a broker that is cut off from the others
+		"finding (broker-impaired|leader-cut-off):", "alert Karst(Broker|Link)Impaired",
 		"alert Karst(BrokerDown|BrokerNotReady|NoController|Partitions|ISRFlapping|TransactionStuck)",
 		"alert KarstMirror(SourceDown|MissedRecords)", failedMirror)
-	diskFull = causing("no space left", "finding (dir-full|disk-filling)",
-		"alert Karst(DiskFull|DiskFillingUp|WritesFailing|AuditLogFailing)")
+	diskFull = causing("no space left", "finding (dir-full|disk-filling|broker-impaired)",
+		"alert Karst(DiskFull|DiskFillingUp|WritesFailing|AuditLogFailing|BrokerImpaired)")
 	diskFills  = causing("alert KarstDiskFillingUp")
 	storeFails = causing("archived segments are halted", "cannot read archived records", "finding store-halted",
 		"alert Karst(Uploads|Backup|Archive|Sweep|StoreHalted)")

@@ -32,7 +32,8 @@ func BrokerCommand(s *ui.Session) *cli.Command {
 				Description: cmdline.Describe("", "kctl broker list", "kctl broker list -o json"),
 				Flags:       cmdline.FlagSet(output.Flags(), admin.Flags()),
 				Action: output.Listing(s,
-					nodeColumns("id", "address", "rack", "state", "leaders", "replicas", "out_of_sync", "disk", "bytes"),
+					nodeColumns("id", "address", "rack", "state", "leaders", "replicas", "out_of_sync", "disk", "bytes",
+						"impaired"),
 					func(s *ui.Session, c *cli.Context) ([]health.Member, error) {
 						return listMembers(s, c)
 					}),

@@ -2,6 +2,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -135,6 +136,15 @@ func nodeColumns(keys ...string) []output.Column[health.Member] {
 					return "-"
 				}
 				return units.FormatSize(*r.Node.LogBytes)
+			},
+		},
+		{
+			Key: "impaired", Doc: "no, or the cause for which it cannot do its work although it runs; null if unknown",
+			Value: func(r health.Member) any {
+				if r.Impaired == nil {
+					return nil
+				}
+				return cmp.Or(r.Impaired.Cause, "no")
 			},
 		},
 	}

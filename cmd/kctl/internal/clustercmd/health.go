@@ -98,6 +98,8 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 			v.healthy = len(v.findings) == 0
 			if !c.Bool("wait") {
 				v.findings = withOtherFindings(ctx, l, sn, v.findings)
+			} else if v.healthy {
+				v.findings = health.Outages(sn) // a slow broker or a bad link that stops no client
 			}
 		}
 		if v.healthy {

@@ -2,6 +2,7 @@ package clustercmd
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -16,6 +17,7 @@ import (
 func clusterStatusCommand(s *ui.Session) *cli.Command {
 	cols := nodeColumns("id", "address", "rack", "state", "voter", "leaders", "replicas", "disk", "uptime_ms", "version",
 		"supported_level", "cluster_level", "bytes")
+	last := nodeColumns("impaired") // released columns keep their places
 	return cmdline.Reports.Command(&cli.Command{
 		Name: "status", Aliases: []string{"describe"},
 		Usage: "show the cluster: its controller, its brokers, its partitions",
@@ -30,7 +32,7 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 				return err
 			}
 			if p.Format == "schema" {
-				return output.PrintSchema(p, append(cols, clusterColumns(health.Cluster{})...))
+				return output.PrintSchema(p, slices.Concat(cols, clusterColumns(health.Cluster{}), last))
 			}
 			if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
 				return err
@@ -49,9 +51,9 @@ func clusterStatusCommand(s *ui.Session) *cli.Command {
 				return err
 			}
 			if !p.IsTable() {
-				return output.PrintRows(p, append(cols, clusterColumns(sn)...), sn.Members())
+				return output.PrintRows(p, slices.Concat(cols, clusterColumns(sn), last), sn.Members())
 			}
-			if err := printStatus(s, sn, p, cols); err != nil {
+			if err := printStatus(s, sn, p, slices.Concat(cols, last)); err != nil {
 				return err
 			}
 			balance, _ := ops.BalanceOf(ctx, l.Ops(), sn) // only advice; doctor says why it is missing

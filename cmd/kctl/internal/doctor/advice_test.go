@@ -22,6 +22,10 @@ import (
 var noCommand = map[string]string{
 	"no-controller":                "start the voters; TestOperations runs the page on a lost quorum",
 	"voters-missing":               "wait",
+	"broker-impaired":              "repair the network, the disk or the machine",
+	"link-impaired":                "repair the network",
+	"leader-cut-off":               "repair the network",
+	"gossip-unreachable":           "change the firewall",
 	"broker-silent":                "read the broker's log",
 	"replicas-offline":             "follow the finding about the directory or the log",
 	"metadata-stalled":             "repair the disk",

@@ -47,7 +47,7 @@ func findingColumns() []output.Column[health.Finding] {
 		{Key: "evidence", Doc: "what was seen", Value: func(f health.Finding) any { return f.Evidence }},
 		{Key: "fix", Doc: "what to do", Value: func(f health.Finding) any { return f.Fix }},
 		{
-			Key: "cause", Head: "-", Doc: "the brokers whose absence it follows from, or null",
+			Key: "cause", Head: "-", Doc: "the brokers whose absence or impairment it follows from, the network, or null",
 			Value: func(f health.Finding) any { return output.TextOrNull(f.Cause) },
 		},
 	}

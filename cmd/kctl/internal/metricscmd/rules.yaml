@@ -23,7 +23,18 @@ groups:
         expr: karst_ready == 0
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} is recovering or impaired; /readyz says why"}
+        annotations: {summary: "{{ $labels.instance }} is recovering or cannot serve; /readyz says why"}
+      # The controller reports both. Disks that refuse writes have alerts of their own.
+      - alert: KarstBrokerImpaired
+        expr: max by (job, broker, cause) (karst_cluster_broker_impaired{cause!~"unwritable|metadata-log"}) > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations: {summary: "Broker {{ $labels.broker }} is impaired ({{ $labels.cause }}); kctl doctor has the evidence"}
+      - alert: KarstLinkImpaired
+        expr: max by (job, cause) (karst_cluster_links_impaired) > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations: {summary: "Links between brokers are impaired ({{ $labels.cause }}); kctl doctor names them"}
       - alert: KarstNoController
         expr: sum by (job) (karst_quorum_leader) == 0
         for: 30s

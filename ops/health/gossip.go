@@ -1,0 +1,43 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// gossipUnreached lists, by broker, the others that cannot connect to its gossip port.
+func (s *Snapshot) gossipUnreached() map[int32][]int32 {
+	by := map[int32][]int32{}
+	for _, l := range s.Logs {
+		for _, id := range l.GossipUnreached {
+			if s.brokerAnswers(id) {
+				by[id] = append(by[id], l.Broker)
+			}
+		}
+	}
+	return by
+}
+
+func gossipPause(s *Snapshot) time.Duration { return pauseIf(len(s.gossipUnreached()) > 0) }
+
+// gossipUnreachable reports the gossip ports that are closed in both snapshots. A firewall may also
+// stop a broker's own connections, so its word does not count against a broker that more can reach.
+func gossipUnreachable(s *Snapshot) (out []Finding) {
+	first, second := s.gossipUnreached(), s.latest().gossipUnreached()
+	for _, m := range s.Members() {
+		from := slices.DeleteFunc(slices.Clone(first[m.ID]), func(id int32) bool {
+			return !slices.Contains(second[m.ID], id) || len(first[id]) > len(first[m.ID])
+		})
+		if len(from) > 0 {
+			out = append(out, Finding{
+				Severity: Warning, Subject: BrokerSubject(m.ID), brokers: s.cutOffBy(m.ID),
+				Evidence: BrokerList(from) + " cannot connect to its gossip port, so no broker can join through it",
+				Fix: fmt.Sprintf("open %s for TCP and UDP from all brokers, and let it reach their gossip ports",
+					cmp.Or(m.Node.GossipAddr, "the port of its --gossip-addr")),
+			})
+		}
+	}
+	return out
+}

@@ -1,0 +1,244 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Impairments returns the controller's verdict: from the controller itself, or else from a broker
+// that still hears it. known is false if no such broker has answered.
+func (c Cluster) Impairments() (verdict private.Impairments, known bool) {
+	best := c.Nodes[c.Controller].Impairments
+	for i := 0; best == nil && i < len(c.Brokers); i++ {
+		best = c.Nodes[c.Brokers[i].ID].Impairments
+	}
+	if best == nil {
+		return verdict, false
+	}
+	return *best, true
+}
+
+// impairment finds a broker that has the finding broker-impaired. Disks that refuse writes have
+// findings of their own.
+func (c Cluster) impairment(id int32) (private.ImpairedBroker, bool) {
+	verdict, _ := c.Impairments()
+	b, ok := verdict.Broker(id)
+	return b, ok && b.Cause != string(impair.Unwritable) && b.Cause != string(impair.Stuck)
+}
+
+// isOutOfTouch tells a broker that cannot work from one that is only slow.
+func isOutOfTouch(b private.ImpairedBroker) bool {
+	return b.Cause == string(impair.Unreachable) || b.Cause == string(impair.Behind)
+}
+
+const (
+	notAvoided = "the cluster does not work round this, because " + metadata.AvoidImpaired + " is false"
+	recovering = "wait: the cluster takes it back after 10 s, or later if the fault keeps returning. If it does, "
+	checkMTU   = "Small packets may pass where large ones do not, so also check that the MTU is the same all the way"
+)
+
+func brokersImpaired(s *Snapshot) (out []Finding) {
+	verdict, known := s.Impairments()
+	for _, m := range s.Members() {
+		b, ok := s.impairment(m.ID)
+		if !ok {
+			continue
+		}
+		f := Finding{
+			Severity: Warning, Subject: BrokerSubject(m.ID), brokers: []int32{m.ID}, root: true,
+			Evidence: fmt.Sprintf("broker %d has been impaired for %s (%s): %s; %s", m.ID, millisText(b.ForMs), b.Cause,
+				b.Evidence, stepsTaken(m, verdict.NamedOnly)),
+			Fix: s.adviceForImpaired(m, impair.Cause(b.Cause)),
+		}
+		if b.Recovering {
+			f.Evidence, f.Fix = f.Evidence+"; the fault has ceased", recovering+f.Fix
+		} else {
+			f.Fix += ". The cluster then takes it back by itself. If it cannot be repaired, replace it: " +
+				"docs/operations.md#replace-a-broker"
+		}
+		if isOutOfTouch(b) && !b.Recovering {
+			f.Severity, f.unhealthy = Critical, true
+		}
+		out = append(out, f)
+	}
+	gap := Gap{What: "impaired brokers and links", Why: "no broker that answers has heard the controller's verdict"}
+	isOld := func(m Member) bool { return m.Responded && m.Node.SupportedLevel < int32(metadata.ZonesLevel) }
+	if slices.ContainsFunc(s.Members(), isOld) {
+		gap.Why, gap.Excused = "an earlier release does not detect them", true
+	} else if _, later := s.latest().Impairments(); known || later || len(s.Nodes) == 0 || s.Controller < 0 {
+		return out
+	}
+	return append(out, gap.Finding())
+}
+
+// stepsTaken says what the metadata shows of the cluster's steps round an impaired broker.
+func stepsTaken(m Member, namedOnly bool) string {
+	leads := "it leads no partition"
+	if m.Leaders > 0 {
+		leads = "it still leads " + humanize.Count(m.Leaders, "partition")
+	}
+	switch {
+	case m.Broker.State == "fenced":
+		return "it runs, but is fenced because the controller cannot hear it"
+	case namedOnly:
+		return leads + ", and " + notAvoided
+	case m.OutOfSync > 0:
+		return fmt.Sprintf("%s, and has left %d of its %d ISRs", leads, m.OutOfSync, m.Replicas)
+	}
+	return leads
+}
+
+func (s *Snapshot) adviceForImpaired(m Member, cause impair.Cause) string {
+	switch cause {
+	case impair.Unreachable:
+		var peers []int32
+		verdict, _ := s.Impairments()
+		for _, l := range verdict.Links {
+			if l.Touches(m.ID) {
+				peers = append(peers, l.A+l.B-m.ID)
+			}
+		}
+		return fmt.Sprintf("let TCP pass in both directions between %s and %s: check firewalls and routes. %s",
+			m.ClusterAddr, cmp.Or(s.clusterAddrs(peers), "the other brokers"), checkMTU)
+	case impair.Behind:
+		return fmt.Sprintf("check that the controller can connect to %s, and that the disk of its --data answers; "+
+			"if both are sound, restart it", m.ClusterAddr)
+	case impair.Lossy, impair.SlowNetwork:
+		return fmt.Sprintf("check the network interface, cable and switch port of %s for errors, drops and other "+
+			"traffic", m.ClusterAddr)
+	case impair.SlowDisk:
+		paths := []string{"its --data"}
+		for _, d := range m.Node.Dirs {
+			paths = append(paths, d.Path)
+		}
+		return "check the disks of " + strings.Join(paths, " and ") + " for errors, other users and a used-up I/O quota"
+	case impair.Starved:
+		return "give its process more CPU time: raise its container's limit, or stop other work and swapping there"
+	}
+	return "remove the cause; its log says more" // a cause that only a later release knows
+}
+
+func (c Cluster) clusterAddrs(ids []int32) string {
+	var addrs []string
+	for _, b := range c.Brokers {
+		if slices.Contains(ids, b.ID) {
+			addrs = append(addrs, b.ClusterAddr)
+		}
+	}
+	return strings.Join(addrs, ", ")
+}
+
+// unexplainedLinks lists the bad links that no impaired broker explains.
+func (c Cluster) unexplainedLinks() []private.ImpairedLink {
+	verdict, _ := c.Impairments()
+	return slices.DeleteFunc(slices.Clone(verdict.Links), func(l private.ImpairedLink) bool {
+		return l.Blamed != private.NeitherEnd
+	})
+}
+
+func linksImpaired(s *Snapshot) []Finding {
+	var evidence, fixes []string
+	ceased := true
+	for _, kind := range []struct {
+		cut           bool
+		evidence, fix string
+	}{
+		{true, "probes go unanswered ", "let TCP pass in both directions among %s: check firewalls and routes. " + checkMTU},
+		{false, "packets are lost ", "check the network among %s for errors, drops and congestion"},
+	} {
+		var links []private.ImpairedLink
+		var ends []int32
+		for _, l := range s.unexplainedLinks() {
+			if kind.cut == (l.Cause == string(impair.Unreachable)) {
+				links, ends, ceased = append(links, l), append(ends, l.A, l.B), ceased && l.Recovering
+			}
+		}
+		if len(links) > 0 {
+			evidence = append(evidence, kind.evidence+s.linksText(links))
+			fixes = append(fixes, fmt.Sprintf(kind.fix, s.clusterAddrs(ends)))
+		}
+	}
+	if len(evidence) == 0 {
+		return nil
+	}
+	steps := "followers behind a bad link leave the ISRs that can do without them"
+	if verdict, _ := s.Impairments(); verdict.NamedOnly {
+		steps = notAvoided
+	}
+	f := Finding{
+		Severity: Warning, Subject: "the network", brokers: []int32{badLinks}, root: true,
+		Evidence: strings.Join(append(evidence, steps), "; "), Fix: strings.Join(fixes, "; "),
+	}
+	if ceased {
+		f.Evidence, f.Fix = f.Evidence+"; the fault has ceased", recovering+f.Fix
+	}
+	return []Finding{f}
+}
+
+// linksText names links by their brokers, or by two racks if these have several links and all are bad.
+func (c Cluster) linksText(links []private.ImpairedLink) string {
+	rack, size := map[int32]string{}, map[string]int{}
+	for _, b := range c.Brokers {
+		if rack[b.ID] = b.Rack; b.Rack != "" && b.State != "fenced" {
+			size[b.Rack]++
+		}
+	}
+	racksOf := func(l private.ImpairedLink) [2]string {
+		return [2]string{min(rack[l.A], rack[l.B]), max(rack[l.A], rack[l.B])}
+	}
+	bad := map[[2]string]int{}
+	for _, l := range links {
+		bad[racksOf(l)]++
+	}
+	var texts []string
+	for _, l := range links {
+		text := "between " + BrokerList([]int32{l.A, l.B})
+		if r := racksOf(l); bad[r] > 1 && bad[r] == size[r[0]]*size[r[1]] {
+			text = "between racks " + r[0] + " and " + r[1]
+		}
+		if !slices.Contains(texts, text) {
+			texts = append(texts, text)
+		}
+	}
+	return strings.Join(texts, ", ")
+}
+
+// leadersCutOff reports the partitions that look well in the metadata, but do not serve clients.
+func leadersCutOff(s *Snapshot) (out []Finding) {
+	for _, m := range s.Members() {
+		if m.Node.LapsedLeaders == 0 || m.State == "fenced" {
+			continue
+		}
+		f := Finding{
+			Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true, brokers: s.cutOffBy(m.ID),
+			Evidence: fmt.Sprintf("broker %d refuses requests for %s, because no follower or controller confirms "+
+				"that it leads", m.ID, humanize.Count(m.Node.LapsedLeaders, "partition")),
+			Fix: s.adviceForImpaired(m, impair.Unreachable),
+		}
+		if lost := s.lostMajority(); len(lost) > 0 {
+			f.brokers = lost
+		}
+		out = append(out, f)
+	}
+	verdict, _ := s.Impairments()
+	f := Finding{Severity: Critical, Subject: theCluster, unhealthy: true}
+	most := 0 // the sum could count a partition twice
+	for _, l := range verdict.Links {
+		if l.Blocked > 0 {
+			most, f.brokers = max(most, l.Blocked), append(f.brokers, l.Blamed)
+		}
+	}
+	if most == 0 {
+		return out
+	}
+	f.Evidence = "writes with acks=all wait in at least " + humanize.Count(most, "partition") +
+		", where the leader cannot reach an in-sync replica"
+	return append(out, f)
+}

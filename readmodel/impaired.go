@@ -1,0 +1,114 @@
+package readmodel
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// DescribeImpairments joins the controller's verdict with the metadata. It leaves out the brokers
+// that are simply down, and their links.
+func DescribeImpairments(s impair.State, im *metadata.Image, now time.Time) *private.Impairments {
+	out := &private.Impairments{NamedOnly: s.NamedOnly}
+	serves := func(id metadata.BrokerID) bool {
+		b, ok := im.Broker(id)
+		return ok && !b.Fenced
+	}
+	causes := map[metadata.BrokerID]impair.Cause{}
+	for _, b := range s.Brokers {
+		if serves(b.ID) || b.Cause == impair.Unreachable && !b.Recovering {
+			causes[b.ID] = b.Cause
+			out.Brokers = append(out.Brokers, private.ImpairedBroker{
+				ID: int32(b.ID), Cause: string(b.Cause), Evidence: b.Evidence, Recovering: b.Recovering,
+				ForMs: max(0, now.Sub(b.Since).Milliseconds()),
+			})
+		}
+	}
+	runs := func(id metadata.BrokerID) bool { return serves(id) || causes[id] != "" }
+	for _, l := range s.Links {
+		if runs(l.A) && runs(l.B) {
+			out.Links = append(out.Links, private.ImpairedLink{
+				A: int32(l.A), B: int32(l.B), Cause: string(l.Cause), Recovering: l.Recovering,
+				Blamed: blamedEnd(l, causes), Blocked: countBlocked(l, im),
+			})
+		}
+	}
+	return out
+}
+
+// blamedEnd returns the end whose cause explains a bad link best. A disk explains none.
+func blamedEnd(l impair.Link, causes map[metadata.BrokerID]impair.Cause) int32 {
+	for _, cause := range []impair.Cause{impair.Unreachable, impair.Lossy, impair.Behind, impair.Starved} {
+		switch cause {
+		case causes[l.A]:
+			return int32(l.A)
+		case causes[l.B]:
+			return int32(l.B)
+		}
+	}
+	return private.NeitherEnd
+}
+
+func isCut(l impair.Link) bool { return l.Cause == impair.Unreachable && !l.Recovering }
+
+func countBlocked(l impair.Link, im *metadata.Image) (n int) {
+	if !isCut(l) {
+		return 0
+	}
+	for t := range im.Topics() {
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			n += oneIf(p.Leader == l.A && slices.Contains(p.ISR, l.B) || p.Leader == l.B && slices.Contains(p.ISR, l.A))
+		}
+	}
+	return n
+}
+
+// isCutOffFrom reports whether the link to a broker is known to be down. A call to that broker would
+// only delay the view by its timeout.
+func (m *Model) isCutOffFrom(id metadata.BrokerID) bool {
+	s, fresh := m.o.Impairments()
+	return fresh && slices.ContainsFunc(s.Links, func(l impair.Link) bool {
+		return isCut(l) && l.A == min(id, m.o.ID) && l.B == max(id, m.o.ID)
+	})
+}
+
+var (
+	impairedDesc = desc("karst_cluster_broker_impaired",
+		"1 while a broker is impaired, by cause: unreachable, behind, packet-loss, slow-disk, slow-network, starved, "+
+			"unwritable, metadata-log. Only the controller reports it.", "broker", "cause")
+	linksDesc = desc("karst_cluster_links_impaired",
+		"A broker's bad links to other brokers that no impaired broker explains, by cause: unreachable, packet-loss. "+
+			"Each link counts at both ends. Only the controller reports it.", "broker", "cause")
+)
+
+// impairmentGauges reports a verdict. A cause that the cluster's level does not detect has no series.
+func impairmentGauges(s impair.State, im *metadata.Image, gauge func(*prometheus.Desc, float64, ...string)) {
+	var ofLinks []impair.Cause
+	ofBrokers := []impair.Cause{impair.Unwritable, impair.Stuck}
+	if im.Level() >= metadata.ZonesLevel {
+		ofLinks = []impair.Cause{impair.Unreachable, impair.Lossy}
+		ofBrokers = append(ofBrokers,
+			impair.Unreachable, impair.Lossy, impair.Behind, impair.SlowDisk, impair.SlowNetwork, impair.Starved)
+	}
+	verdict := DescribeImpairments(s, im, time.Time{})
+	for _, b := range im.Brokers() {
+		found, _ := verdict.Broker(int32(b.ID))
+		for _, cause := range ofBrokers {
+			gauge(impairedDesc, float64(oneIf(found.Cause == string(cause))), fmt.Sprint(b.ID), string(cause))
+		}
+		for _, cause := range ofLinks {
+			n := 0
+			for _, l := range verdict.Links {
+				n += oneIf(l.Blamed == private.NeitherEnd && l.Touches(int32(b.ID)) && l.Cause == string(cause))
+			}
+			gauge(linksDesc, float64(n), fmt.Sprint(b.ID), string(cause))
+		}
+	}
+}

@@ -1,0 +1,96 @@
+package readmodel
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// threeBrokers has a partition that broker 1 leads, and one that broker 2 leads.
+func threeBrokers(t *testing.T, level metadata.Level) *metadata.Image {
+	im := viewOf(t, 0).Image
+	for _, c := range []metadata.Command{
+		metadata.RegisterBroker{Broker: metadata.Broker{ID: 3, Incarnation: uuid.UUID{3}}},
+		metadata.CreateTopic{ID: uuid.UUID{4}, Name: "t", Partitions: [][]metadata.BrokerID{{1, 2, 3}, {2, 3, 1}}},
+		metadata.SetLevel(level),
+	} {
+		var err error
+		if im, _, err = im.Apply(im.Index()+1, c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return im
+}
+
+func TestLinksAreBlamedAndTheirBlockedPartitionsCounted(t *testing.T) {
+	got := DescribeImpairments(impair.State{
+		Brokers: []impair.Broker{{ID: 1, Cause: impair.SlowDisk}, {ID: 3, Cause: impair.Unreachable}},
+		Links: []impair.Link{
+			{A: 1, B: 2, Cause: impair.Unreachable},
+			{A: 1, B: 3, Cause: impair.Unreachable},
+			{A: 2, B: 3, Cause: impair.Unreachable, Recovering: true},
+			{A: 2, B: 4, Cause: impair.Unreachable},
+		},
+	}, threeBrokers(t, metadata.ZonesLevel), time.Time{})
+	const want = "[{1 2 unreachable false -1 2} {1 3 unreachable false 3 1} {2 3 unreachable true 3 0}]"
+	if fmt.Sprint(got.Links) != want {
+		t.Error(got.Links)
+	}
+}
+
+func TestAGoodVerdictIsNotReportedAsUnknown(t *testing.T) {
+	r, err := decode[*report](encode(&report{Node: private.Node{Impairments: &private.Impairments{}}}, nil))
+	if err != nil || r.Node.Impairments == nil {
+		t.Fatal(r, err)
+	}
+}
+
+func gaugesOf(s impair.State, im *metadata.Image, of *prometheus.Desc) map[string]float64 {
+	series := map[string]float64{}
+	impairmentGauges(s, im, func(d *prometheus.Desc, value float64, labels ...string) {
+		if d == of {
+			series[strings.Join(labels, " ")] = value
+		}
+	})
+	return series
+}
+
+func TestEachCauseHasASeriesAndOneAlert(t *testing.T) {
+	rules, err := os.ReadFile("../cmd/kctl/internal/metricscmd/rules.yaml")
+	selector := regexp.MustCompile(`karst_cluster_broker_impaired\{cause!~"(.*)"\}`).FindSubmatch(rules)
+	if selector == nil {
+		t.Fatal("no alert reads the metric", err)
+	}
+	excluded := regexp.MustCompile("^(" + string(selector[1]) + ")$")
+	for cause, isDisk := range map[impair.Cause]bool{
+		impair.Unreachable: false, impair.Behind: false, impair.Lossy: false, impair.SlowDisk: false,
+		impair.SlowNetwork: false, impair.Starved: false, impair.Stuck: true, impair.Unwritable: true,
+	} {
+		s := impair.State{Brokers: []impair.Broker{{ID: 2, Cause: cause}}}
+		got := gaugesOf(s, threeBrokers(t, metadata.ZonesLevel), impairedDesc)
+		_, early := gaugesOf(s, threeBrokers(t, metadata.ZonesLevel-1), impairedDesc)["1 "+string(cause)]
+		if got["2 "+string(cause)] != 1 || got["1 "+string(cause)] != 0 || early != isDisk {
+			t.Errorf("%s: %v; it has a series at level 4: %t", cause, got, early)
+		}
+		if excluded.MatchString(string(cause)) != isDisk {
+			t.Errorf("%s has no alert, or two", cause)
+		}
+	}
+	got := gaugesOf(impair.State{
+		Brokers: []impair.Broker{{ID: 3, Cause: impair.Lossy}},
+		Links:   []impair.Link{{A: 1, B: 2, Cause: impair.Lossy}, {A: 1, B: 3, Cause: impair.Lossy}},
+	}, threeBrokers(t, metadata.ZonesLevel), linksDesc)
+	if got["1 packet-loss"] != 1 || got["2 packet-loss"] != 1 || got["3 packet-loss"] != 0 {
+		t.Errorf("links: %v", got)
+	}
+}
