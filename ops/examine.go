@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/humanize"
@@ -24,6 +25,14 @@ import (
 // Gather builds the snapshot that the given health checks need, starting from the result of Survey.
 // The parameter cluster is empty for Apache Kafka.
 func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []health.Check) (*health.Snapshot, error) {
+	if cluster.Source != "" && cluster.Count("no answer") > 0 { // the client might wait for that broker
+		near, err := c.Derive(kgo.SeedBrokers(cluster.Source))
+		if err != nil {
+			return nil, err
+		}
+		defer near.Close()
+		c.Kafka = near
+	}
 	var needs health.Parts
 	for _, k := range checks {
 		needs |= k.Needs
@@ -116,11 +125,13 @@ func (c Client) LookAgain(ctx context.Context, s *health.Snapshot, checks []heal
 }
 
 // preferController returns the receiver for requests that any broker can answer. It prefers the
-// controller if that has answered the survey: its metadata then matches the survey's, and it is
-// known not to hang.
+// controller if that has answered the survey, and else the broker with the newest description. Its
+// metadata matches the survey's, and it is known not to hang.
 func (c Client) preferController(s *health.Snapshot) kmsg.Requestor {
-	if _, ok := s.Nodes[s.Controller]; ok {
-		return fallback{c.Kafka.Broker(int(s.Controller)), c.Kafka}
+	for _, id := range []int32{s.Controller, s.AnsweredBy} {
+		if _, ok := s.Nodes[id]; ok {
+			return fallback{c.Kafka.Broker(int(id)), c.Kafka}
+		}
 	}
 	return c.Kafka
 }
@@ -219,7 +230,7 @@ func (c Client) gatherMoves(ctx context.Context, s *health.Snapshot) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
-	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, c.Kafka)
+	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, c.preferController(s))
 	if err == nil {
 		err = fault.Kafka(resp.ErrorCode, resp.ErrorMessage)
 	}

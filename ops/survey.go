@@ -182,7 +182,7 @@ func (sv *survey) mergeAnswers() {
 		}
 		sv.sn.Nodes[a.node.ID] = a.node
 		if sv.sn.ClusterID == "" || isNewerView(a.cluster, sv.sn.Cluster) {
-			sv.sn.Cluster, sv.source = a.cluster, a.from
+			sv.sn.Cluster, sv.sn.Source, sv.source = a.cluster, a.from.addr, a.from
 		}
 	}
 	sv.sn.Split = health.SplitOf(contacts)

@@ -70,8 +70,8 @@ func countBlocked(l impair.Link, im *metadata.Image) (n int) {
 	return n
 }
 
-// isCutOffFrom reports whether the link to a broker is known to be down. A call to that broker would
-// only delay the view by its timeout.
+// isCutOffFrom reports whether the link to a broker is known to be down. A call to that broker
+// would only delay the view by its timeout.
 func (m *Model) isCutOffFrom(id metadata.BrokerID) bool {
 	s, fresh := m.o.Impairments()
 	return fresh && slices.ContainsFunc(s.Links, func(l impair.Link) bool {
@@ -88,7 +88,7 @@ var (
 			"Each link counts at both ends. Only the controller reports it.", "broker", "cause")
 )
 
-// impairmentGauges reports a verdict. A cause that the cluster's level does not detect has no series.
+// impairmentGauges reports a verdict. A cause that needs a higher cluster level has no series.
 func impairmentGauges(s impair.State, im *metadata.Image, gauge func(*prometheus.Desc, float64, ...string)) {
 	var ofLinks []impair.Cause
 	ofBrokers := []impair.Cause{impair.Unwritable, impair.Stuck}

@@ -41,7 +41,7 @@ func (c Cluster) isImpaired(id int32) bool {
 	return ok || id == badLinks
 }
 
-// cutOffBy lists what keeps a broker from talking to others: its own impairment, theirs, or badLinks.
+// cutOffBy lists what parts a broker from others: its own impairment, theirs, or badLinks.
 func (c Cluster) cutOffBy(id int32) (causes []int32) {
 	if b, ok := c.impairment(id); ok && isOutOfTouch(b) {
 		return []int32{id}

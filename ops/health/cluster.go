@@ -14,6 +14,8 @@ type Cluster struct {
 	private.Cluster
 	Nodes map[int32]private.Node // of brokers that answered
 	Split Split                  // nil unless brokers of other clusters answered too
+	// Source is the address at which the broker AnsweredBy was asked, if that is known.
+	Source string `json:"-"`
 }
 
 // Member is a registered broker.

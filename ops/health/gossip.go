@@ -23,7 +23,7 @@ func (s *Snapshot) gossipUnreached() map[int32][]int32 {
 func gossipPause(s *Snapshot) time.Duration { return pauseIf(len(s.gossipUnreached()) > 0) }
 
 // gossipUnreachable reports the gossip ports that are closed in both snapshots. A firewall may also
-// stop a broker's own connections, so its word does not count against a broker that more can reach.
+// stop a broker's own connections, so its word does not count against one that more can reach.
 func gossipUnreachable(s *Snapshot) (out []Finding) {
 	first, second := s.gossipUnreached(), s.latest().gossipUnreached()
 	for _, m := range s.Members() {

@@ -165,7 +165,7 @@ func Sort(found []Finding) {
 
 // Reasons returns the findings that make a cluster unhealthy: a broker, a disk or a replica does
 // not do its work. Rolling restarts wait until these are gone, so risks that need an operator's
-// decision are not among them. A slow broker or a bad link is listed only as the cause of a reason.
+// decision are not among them. A slow broker or a bad link is listed only if it causes a reason.
 func Reasons(c Cluster) []Finding {
 	found := Examine(&Snapshot{Cluster: c}, Checks())
 	var causes []int32

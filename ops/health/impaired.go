@@ -182,11 +182,12 @@ func linksImpaired(s *Snapshot) []Finding {
 	return []Finding{f}
 }
 
-// linksText names links by their brokers, or by two racks if these have several links and all are bad.
+// linksText names links by their brokers, or by two racks if all links between those are bad.
 func (c Cluster) linksText(links []private.ImpairedLink) string {
 	rack, size := map[int32]string{}, map[string]int{}
 	for _, b := range c.Brokers {
-		if rack[b.ID] = b.Rack; b.Rack != "" && b.State != "fenced" {
+		rack[b.ID] = b.Rack
+		if b.Rack != "" && b.State != "fenced" {
 			size[b.Rack]++
 		}
 	}

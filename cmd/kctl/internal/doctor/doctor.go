@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
@@ -86,13 +87,14 @@ func productionChecks() checks {
 
 // machine is the input of the checks that depend on the machine where kctl runs.
 type machine struct {
-	ctx     context.Context
-	l       *admin.Client
-	dir     string // a data directory on this machine; "": none was named
-	brokers []health.Listener
-	nodes   map[int32]private.Node // of the brokers that have answered
-	outage  bool                   // there is no controller, and a finding says so
-	lookup  func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	ctx        context.Context
+	l          *admin.Client
+	dir        string // a data directory on this machine; "": none was named
+	brokers    []health.Listener
+	nodes      map[int32]private.Node // of the brokers that have answered
+	controller kmsg.Requestor
+	outage     bool // no controller answers, and a finding says so
+	lookup     func(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
 // notChecked is the result of a local check that could not run. Other systems than Linux lack the
@@ -220,9 +222,14 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 	found := health.Examine(snapshot, k.cluster)
 	here := &machine{
 		ctx: ctx, l: l, dir: dir, brokers: snapshot.Live, nodes: snapshot.Nodes, lookup: net.DefaultResolver.LookupNetIP,
+		controller: l.Kafka,
+	}
+	if _, answers := snapshot.Nodes[snapshot.Controller]; len(snapshot.Nodes) > 0 && !answers {
+		here.outage = len(found) > 0 && found[0].Severity != health.Info
+	} else if answers && len(health.Outages(snapshot.Cluster)) > 0 { // the seed may not know the controller
+		here.controller = l.Kafka.Broker(int(snapshot.Controller))
 	}
 	if len(snapshot.Nodes) > 0 && snapshot.Controller < 0 { // the metadata then lists dead brokers too
-		here.outage = len(found) > 0 && found[0].Severity != health.Info
 		here.brokers = slices.DeleteFunc(slices.Clone(here.brokers), func(l health.Listener) bool {
 			_, responded := snapshot.Nodes[l.Broker]
 			return !responded && slices.ContainsFunc(found, func(f health.Finding) bool {

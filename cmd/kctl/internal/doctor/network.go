@@ -101,7 +101,7 @@ func checkClockSkew(x *machine) (out []health.Finding) {
 	before := x.l.Session.Now()
 	ctx, cancel := context.WithTimeout(x.ctx, ops.ResponseTimeout)
 	defer cancel()
-	resp, err := req.RequestWith(ctx, x.l.Kafka)
+	resp, err := req.RequestWith(ctx, x.controller)
 	after := x.l.Session.Now()
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
