@@ -65,7 +65,7 @@ func Checks() []Check {
 		{"no-controller", "the metadata log has no leader", 0, noController, nil},
 		{"voters-missing", "brokers are still promoted to voters of the metadata log", 0, votersMissing, nil},
 		{brokerDown, "brokers that are dead, fenced or silent", Topics, brokersDown, nil},
-		{"broker-impaired", "brokers that run, but are partly cut off or far too slow", 0, brokersImpaired, nil},
+		{"broker-impaired", "brokers that are partly cut off, or far too slow", 0, brokersImpaired, verdictPause},
 		{"link-impaired", "links between brokers that are cut or lose packets", 0, linksImpaired, nil},
 		{"leader-cut-off", "leaders that cannot reach their followers, so that clients wait", 0, leadersCutOff, nil},
 		{"gossip-unreachable", "brokers whose gossip port is closed to others", Logs, gossipUnreachable, gossipPause},

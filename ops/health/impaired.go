@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -44,8 +45,19 @@ const (
 	checkMTU   = "Small packets may pass where large ones do not, so also check that the MTU is the same all the way"
 )
 
+// lacksVerdict reports whether a controller should have given a verdict, and none is known.
+func (s *Snapshot) lacksVerdict() bool {
+	_, known := s.Impairments()
+	return !known && s.Controller >= 0 && s.Level() >= int32(metadata.ZonesLevel)
+}
+
+func verdictPause(s *Snapshot) time.Duration { return pauseIf(s.lacksVerdict()) }
+
 func brokersImpaired(s *Snapshot) (out []Finding) {
-	verdict, known := s.Impairments()
+	if s.lacksVerdict() { // the controller may be new
+		s = s.latest()
+	}
+	verdict, _ := s.Impairments()
 	for _, m := range s.Members() {
 		b, ok := s.impairment(m.ID)
 		if !ok {
@@ -72,7 +84,7 @@ func brokersImpaired(s *Snapshot) (out []Finding) {
 	isOld := func(m Member) bool { return m.Responded && m.Node.SupportedLevel < int32(metadata.ZonesLevel) }
 	if slices.ContainsFunc(s.Members(), isOld) {
 		gap.Why, gap.Excused = "an earlier release does not detect them", true
-	} else if _, later := s.latest().Impairments(); known || later || len(s.Nodes) == 0 || s.Controller < 0 {
+	} else if !s.lacksVerdict() {
 		return out
 	}
 	return append(out, gap.Finding())
