@@ -93,13 +93,17 @@ func (m *Member) runDiskProbes(ctx context.Context) {
 			continue
 		}
 		m.observe((*impair.Observer).Syncing)
-		// A disk that hangs must not keep the broker from stopping, so nobody waits for this goroutine.
-		result := make(chan time.Duration, 1)
-		go func() { result <- m.o.TimeSync() }()
+		var took time.Duration
+		done := make(chan struct{})
+		go func() { // it ends when the disk answers
+			defer close(done)
+			took = m.o.TimeSync()
+		}()
 		select {
-		case took := <-result:
+		case <-done:
 			m.observe(func(o *impair.Observer, _ time.Time) { pause = o.Synced(took) })
 		case <-ctx.Done():
+			tick.Sleep(done, callTimeout) // a disk that hangs must not keep the broker from stopping
 		}
 	}
 }

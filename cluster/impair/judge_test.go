@@ -201,6 +201,18 @@ func TestOnlyAnOutlierIsSlow(t *testing.T) {
 	}
 }
 
+func TestSlowBrokerIsFoundAlthoughItKeepsFallingSilent(t *testing.T) {
+	for want, slow := range map[string]faults{
+		"2 packet-loss": {lossy: func(a, _ id) bool { return a == 2 }},
+		"2 starved":     on(func(r *Report) { r.Late = time.Second }, 2),
+	} {
+		r := newRig(t, "abc")
+		r.faults = slow
+		r.blocked = func(from, to id, _ bool) bool { return (from == 2 || to == 2) && r.now.Unix()%8 < 3 }
+		r.expect(45*time.Second, want)
+	}
+}
+
 func TestEachRelapseDoublesTheWait(t *testing.T) {
 	r := newRig(t, "abc")
 	for _, hold := range []time.Duration{firstHold, 2 * firstHold, 4 * firstHold} {

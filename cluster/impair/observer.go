@@ -104,7 +104,7 @@ type Outcome struct {
 // long after its time this call comes.
 func (o *Observer) Tick(now time.Time, late time.Duration, others []*metadata.Broker) (probes []Probe) {
 	o.track(now, others)
-	o.late += (late - o.late) / 10
+	o.late += (min(late, overdue) - o.late) / 10 // one long pause must fade as fast as a short one
 	o.ticks++
 	var failing, losing bool
 	for _, p := range o.peers {
@@ -167,7 +167,9 @@ func (o *Observer) Done(x Probe, r Outcome, now time.Time) {
 	took := since(p.sent, now)
 	p.sent, p.deaf = time.Time{}, r.Deaf
 	if !r.Answered {
-		p.lost = 0
+		if p.waited(now) > slowPatience { // the peer is gone, and not just very lossy
+			p.lost = 0
+		}
 		return
 	}
 	p.unanswered, p.answered = time.Time{}, now

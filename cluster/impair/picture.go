@@ -22,8 +22,8 @@ type picture struct {
 // seen is a broker in a picture.
 type seen struct {
 	*metadata.Broker
-	Report       // only Disks is kept when it gets stale
-	reports bool // the report is fresh
+	Report
+	reports bool // the report is fresh; otherwise it lacks Peers
 	present bool // it reports, or answers a broker that reports
 }
 
@@ -31,9 +31,11 @@ func (j *Judge) picture(c Cluster, now time.Time) *picture {
 	p := &picture{Cluster: c, before: new(j.state), brokers: make(map[metadata.BrokerID]*seen, len(c.Brokers))}
 	for _, b := range c.Brokers {
 		k := j.brokers[b.ID]
-		s := &seen{Broker: b, Report: Report{Disks: k.report.Disks}}
-		if now.Sub(k.reported) <= reportTTL {
-			s.Report, s.reports = k.report, true
+		s := &seen{Broker: b, Report: k.report, reports: now.Sub(k.reported) <= reportTTL}
+		if now.Sub(k.reported) > returnGrace {
+			s.Report = Report{Disks: s.Disks}
+		} else if !s.reports {
+			s.Peers = nil
 		}
 		p.brokers[b.ID] = s
 		p.racks = p.racks || b.Rack != c.Brokers[0].Rack

@@ -27,9 +27,8 @@ const (
 // slowness lists the brokers and links that are far slower than the others.
 func (p *picture) slowness() (found []suspicion) {
 	reporting := those(p.judged, func(id metadata.BrokerID) bool { return p.brokers[id].reports })
-	for _, id := range reporting {
-		c := p.compare(id, reporting)
-		if s, ok := c.suspicion(); ok {
+	for _, b := range p.Brokers { // a very slow one is fenced now and then, which must not clear it
+		if s, ok := p.compare(b.ID, reporting).suspicion(); ok {
 			found = append(found, s)
 		}
 	}

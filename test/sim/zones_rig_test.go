@@ -52,6 +52,7 @@ func newZones(t *testing.T, seed uint64, racks string, topics ...TopicOptions) *
 			z.runClients(z.now)
 			z.wait(0)
 		}
+		*z = zones{} // package testing keeps this function until the parent test ends
 	})
 	return z
 }

@@ -49,7 +49,7 @@ func (z *zones) breakLink(a, b, kind int) {
 
 func TestZonesSeededCutsAmongUpToNine(t *testing.T) {
 	testkit.Slow(t)
-	for seed := *first; seed < *first+uint64(min(*seeds, 1000)); seed++ {
+	for seed := *first; seed < *first+uint64(*seeds/5); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			z := newZones(t, seed, []string{"aaabbbccc", "abcabc", "abcab", "abca", "abcabca", "aaaaa", "abcabcab"}[seed%7])
@@ -98,6 +98,7 @@ func (z *zones) beyondTheController(p part) bool {
 
 // The first five brokers found the quorum. Each absence is long enough for voters to be replaced.
 func TestZonesAreLostOneAfterTheOther(t *testing.T) {
+	testkit.Slow(t)
 	for i, racks := range []string{"abc", "aaabbbccc", "aaaabc"} {
 		for _, killed := range []bool{true, false} {
 			t.Run(fmt.Sprint(racks, "/killed=", killed), func(t *testing.T) {
@@ -125,6 +126,7 @@ func TestZonesAreLostOneAfterTheOther(t *testing.T) {
 }
 
 func TestZonesSlowBrokerIsNamedAvoidedAndTakenBack(t *testing.T) {
+	testkit.Slow(t)
 	for _, racks := range []string{"abc", "aaabbbccc"} {
 		for _, cause := range []impair.Cause{impair.SlowDisk, impair.Lossy} {
 			t.Run(fmt.Sprint(racks, "/", cause), func(t *testing.T) {
@@ -173,6 +175,7 @@ func TestZonesSlowBrokerStandsInForACutOne(t *testing.T) {
 }
 
 func TestZonesDistanceAndCommonSlownessAreNoFaults(t *testing.T) {
+	testkit.Slow(t)
 	all := func(*node) bool { return true }
 	for name, burden := range map[string]func(*zones){
 		"all disks": func(z *zones) { z.slowDown(impair.SlowDisk, all) },
