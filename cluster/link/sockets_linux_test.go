@@ -69,9 +69,15 @@ func TestStreamsEndWithAVanishedPeerButNotWithAPausedOne(t *testing.T) {
 
 func TestADialFollowsItsBrokerToANewAddress(t *testing.T) {
 	w := &world{}
-	old, moved := w.start(t, setup{id: 2}), w.start(t, setup{id: 2, incarnation: 2})
-	deafen(t, old.o.Listener.(*net.TCPListener))
-	a := w.start(t, setup{id: 1})
+	var plain net.ListenConfig
+	plain.SetMultipathTCP(false) // such a listener takes no filter
+	old, err := plain.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer old.Close()
+	deafen(t, old.(*net.TCPListener))
+	a, moved := w.start(t, setup{id: 1}), w.start(t, setup{id: 2})
 	var asked atomic.Bool
 	a.o.Addr = func(metadata.BrokerID) (string, bool) {
 		if asked.Swap(true) {

@@ -16,11 +16,11 @@ func TestOnlyAPeerThatAcknowledgesNothingIsLost(t *testing.T) {
 		at   func(d) sendState
 		lost bool
 	}{
-		"vanished":                   {func(t d) sendState { return sendState{waiting: true, sinceAck: t} }, true},
-		"vanished after a long rest": {func(t d) sendState { return sendState{waiting: true, sinceAck: time.Hour + t} }, true},
-		"takes only small packets":   {func(d) sendState { return sendState{waiting: true, windowOpen: true} }, true},
-		"idle":                       {func(t d) sendState { return sendState{sinceAck: t} }, false},
-		"full, but answers":          {func(d) sendState { return sendState{waiting: true} }, false},
+		"vanished":                 {func(t d) sendState { return sendState{waiting: true, sinceAck: t} }, true},
+		"rested, then vanished":    {func(t d) sendState { return sendState{waiting: true, sinceAck: time.Hour + t} }, true},
+		"takes only small packets": {func(d) sendState { return sendState{waiting: true, windowOpen: true} }, true},
+		"idle":                     {func(t d) sendState { return sendState{sinceAck: t} }, false},
+		"full, but answers":        {func(d) sendState { return sendState{waiting: true} }, false},
 		"slow": {func(t d) sendState {
 			return sendState{waiting: true, windowOpen: true, acked: uint64(t / (3 * time.Second))}
 		}, false},
