@@ -4,7 +4,7 @@ package zones
 
 import (
 	"context"
-	"runtime"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -31,9 +31,8 @@ type (
 	}
 )
 
-// under calls launch on a thread with the filter, which the process inherits. The thread stays
-// locked, so it ends with its goroutine.
-func (d *disk) under(t *testing.T, launch func()) {
+// attach puts the filter on the calling thread, and so on the processes that it starts.
+func (d *disk) attach(t *testing.T) error {
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS},
 		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: unix.SYS_FSYNC, Jt: 2},
@@ -41,21 +40,16 @@ func (d *disk) under(t *testing.T, launch func()) {
 		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW},
 		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_USER_NOTIF},
 	}
-	var launching, serving sync.WaitGroup
-	launching.Go(func() {
-		runtime.LockOSThread()
-		fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER,
-			unix.SECCOMP_FILTER_FLAG_NEW_LISTENER|unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV,
-			uintptr(unsafe.Pointer(&unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})))
-		if errno != 0 {
-			t.Error("seccomp: ", errno)
-			return
-		}
-		serving.Go(func() { d.serve(t.Context(), fd) })
-		launch()
-	})
-	launching.Wait()
+	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER,
+		unix.SECCOMP_FILTER_FLAG_NEW_LISTENER|unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV,
+		uintptr(unsafe.Pointer(&unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]})))
+	if errno != 0 {
+		return fmt.Errorf("seccomp: %w", errno)
+	}
+	var serving sync.WaitGroup
+	serving.Go(func() { d.serve(t.Context(), fd) })
 	t.Cleanup(serving.Wait)
+	return nil
 }
 
 func (d *disk) serve(ctx context.Context, fd uintptr) {

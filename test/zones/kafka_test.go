@@ -44,7 +44,7 @@ func needsJars(t *testing.T) {
 }
 
 func startKafka(t *testing.T) *site {
-	s := newSite(t, layout{size: 3})
+	s := newSite(t, layout{size: 3, slowDisks: true})
 	k := kafka{s, map[int]*exec.Cmd{}}
 	s.program = k
 	for _, id := range s.allBut() {
@@ -73,7 +73,7 @@ func (k kafka) launch(id int) {
 	cmd := network.Command(k.s.hosts[id-1], jvm.Kafka(t, k.config(id)).Args...)
 	cmd.Env = append(cmd.Environ(), "JAVA_TOOL_OPTIONS="+quickJIT)
 	cmd.Stdout, cmd.Stderr = log, log
-	k.s.disks[id-1].under(t, func() { err = cmd.Start() })
+	k.s.spawn(id, func() { err = cmd.Start() })
 	must(t, err)
 	k.running[id] = cmd
 }

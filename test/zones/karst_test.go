@@ -56,11 +56,7 @@ func (k karst) launch(id int) {
 	if k.s.tls {
 		k.secure(b, k.s.names[id-1], o.Host)
 	}
-	if k.s.slowDisks {
-		k.s.disks[id-1].under(k.s.t, b.Launch)
-	} else {
-		b.Launch()
-	}
+	k.s.spawn(id, b.Launch)
 }
 
 // secure encrypts the cluster port, the gossip and the load's listener.
@@ -116,7 +112,7 @@ const (
 	brokerDown     = "broker-down"
 )
 
-// blame says how doctor must name a fault: by one of some findings, each of which is about one of
+// blame says how doctor must name a fault: by one of some findings, which may accuse only
 // some brokers.
 type blame struct {
 	brokers  []int
@@ -138,7 +134,8 @@ func (s *site) expectHealthy(deadline time.Time) {
 	s.karst.AwaitHealth()
 }
 
-var number = regexp.MustCompile(`\d+`)
+// accused matches the id of a broker, or a rack.
+var accused = regexp.MustCompile(`\b(\d+|[abc])\b`)
 
 // expectNamed asks doctor until it names the fault, and fails the test after the deadline.
 func (s *site) expectNamed(b blame, deadline time.Time) (named bool) {
@@ -156,9 +153,15 @@ func (s *site) expectNamed(b blame, deadline time.Time) (named bool) {
 	s.expect(named, "doctor finds none of %v", b.findings)
 	for _, f := range found {
 		s.say("doctor: %s, %s: %s", f.ID, f.Subject, f.Evidence)
-		about := number.FindAllString(f.Subject, -1)
-		s.expect(slices.ContainsFunc(b.brokers, func(id int) bool { return slices.Contains(about, strconv.Itoa(id)) }),
-			"doctor blames %s, and none of %v", f.Subject, b.brokers)
+		about := accused.FindAllString(f.Subject, -1)
+		if f.ID == linkImpaired {
+			links, _, _ := strings.Cut(f.Evidence, ";")
+			about = accused.FindAllString(links, -1)
+		}
+		innocent := func(text string) bool {
+			return !slices.ContainsFunc(b.brokers, func(id int) bool { return strconv.Itoa(id) == text || s.rack(id) == text })
+		}
+		s.expect(len(about) > 0 && !slices.ContainsFunc(about, innocent), "doctor blames %v, not %v", about, b.brokers)
 	}
 	return named
 }

@@ -59,7 +59,7 @@ type site struct {
 	load  *load
 }
 
-var atOnce = flag.Int("brokers", 12*runtime.NumCPU(), "how many brokers may run at once")
+var atOnce = flag.Int("brokers", 9*runtime.NumCPU(), "how many brokers may run at once")
 
 // room counts the brokers of the running tests. With too many, the stalls would be the machine's.
 var room struct {
@@ -154,6 +154,24 @@ func (s *site) at(ids ...int) (hosts []int) {
 func (s *site) around(ids ...int) []int { return s.at(s.allBut(ids...)...) }
 
 func (s *site) data(id int) string { return filepath.Join(s.dir, strconv.Itoa(id)) }
+
+// spawn calls launch on a thread whose priority and disk the broker inherits. Brokers yield to the
+// test, because it is their network and their clients. The locked thread ends with its goroutine.
+func (s *site) spawn(id int, launch func()) {
+	var err error
+	var spawning sync.WaitGroup
+	spawning.Go(func() {
+		runtime.LockOSThread()
+		own, _ := unix.Getpriority(unix.PRIO_PROCESS, 0) // 20 less the nice value; it cannot fail
+		err = unix.Setpriority(unix.PRIO_PROCESS, 0, 20-own+5)
+		if err == nil && s.slowDisks {
+			err = s.disks[id-1].attach(s.t)
+		}
+		launch()
+	})
+	spawning.Wait()
+	must(s.t, err)
+}
 
 // heal ends all faults, and starts the brokers that do not run.
 func (s *site) heal() {
