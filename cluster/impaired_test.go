@@ -3,8 +3,10 @@ package cluster
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func TestLeadershipsLeaveBrokersThatCannotWrite(t *testing.T) {
@@ -40,4 +42,41 @@ func TestControllerTakesAStuckBrokerOutOfTheISRs(t *testing.T) {
 	s.until(other, "that it is stuck", func(*metadata.Image) bool { return !other.Impaired().Works(stuck.id) })
 	stuck.stuck.Store(false)
 	s.until(other, "that it is free", func(*metadata.Image) bool { return other.Impaired().AllWell() })
+}
+
+func TestSlowControllerIsOnlyNamedUntilTheStepsAreTurnedOn(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSeveral(t, 3)
+	s.topic(s.members[0], all...)
+	slow := s.leader()
+	other := s.other(slow)
+	s.until(other, "level 5", func(im *metadata.Image) bool { return im.Level() >= metadata.ZonesLevel })
+	steps := func(on string) {
+		set := metadata.SetConfigs{
+			Resource: metadata.Resource{Type: metadata.ResourceBroker},
+			Set:      map[string]string{"karst.impaired.avoid.enable": on},
+		}
+		if err := other.log.propose(s.within(), []metadata.Command{set})[0]; err != nil {
+			t.Fatal(err)
+		}
+	}
+	avoided := func(im *metadata.Image) bool {
+		topic, _ := im.Topic("t")
+		return !slices.ContainsFunc(topic.Partitions, func(p metadata.Partition) bool {
+			return slices.Contains(p.ISR, slow.id)
+		})
+	}
+	steps("false")
+	slow.syncTime.Store(int64(time.Second))
+	s.until(other, "a verdict that has stood for a while", func(*metadata.Image) bool {
+		b, named := other.Impaired().Broker(slow.id)
+		return named && time.Since(b.Since) > 2*maintenanceInterval
+	})
+	if avoided(other.Image()) {
+		t.Fatal("the broker has left the ISRs")
+	}
+	steps("true")
+	s.until(other, "another controller, and ISRs without it", func(im *metadata.Image) bool {
+		return avoided(im) && !slow.quorum.IsLeader()
+	})
 }

@@ -34,6 +34,7 @@ type member struct {
 	hangs  atomic.Pointer[chan struct{}] // who asks for log ends waits until it is closed
 
 	full, stuck, damaged atomic.Bool
+	syncTime             atomic.Int64
 	applies              atomic.Pointer[func()] // runs while the partitions take their roles
 }
 
@@ -102,6 +103,7 @@ func (s *several) start(id metadata.BrokerID, l net.Listener, n byte) *member {
 		Quorum: m.quorum, BrokerID: id, ClusterID: uuid.UUID{5}, Peers: m.link, Config: &config.Broker{Topics: config.Topics{NumPartitions: 3}}, Static: s.static,
 		Start:       Start{Incarnation: life(id, n), Known: []uuid.UUID{life(id, n-1), life(id, n)}, Proof: metadata.ProofFull},
 		CannotWrite: m.full.Load, Unservable: func(uuid.UUID, int32) bool { return m.damaged.Load() },
+		TimeSync: func() time.Duration { return time.Millisecond + time.Duration(m.syncTime.Load()) },
 		MetadataProblem: func() error {
 			if m.stuck.Load() {
 				return syscall.ENOSPC
