@@ -12,7 +12,8 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// cellLease is a lease whose broker hears a controller unless it is deaf. That confirms only if told to.
+// cellLease is a lease whose broker hears a controller unless it is deaf. The controller
+// confirms it only if told to.
 type cellLease struct {
 	mu                 sync.Mutex
 	resumed, confirmed time.Time

@@ -27,7 +27,8 @@ func (n *Node) timeSync() (slowest time.Duration) {
 			continue
 		}
 		timed[vfs.Device(info)] = true
-		if began := time.Now(); syncBlock(n.o.FS, filepath.Join(dir, probeFile)) == nil {
+		began := time.Now()
+		if syncBlock(n.o.FS, filepath.Join(dir, probeFile)) == nil {
 			slowest = max(slowest, time.Since(began))
 		}
 	}

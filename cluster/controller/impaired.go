@@ -12,7 +12,7 @@ func (v View) writable(id metadata.BrokerID) bool { return !v.Impaired.Avoids(id
 // fitness says how well a replica would lead. Earlier elements weigh more:
 //
 //  1. It can take the role and append.
-//  2. How many of the ISR and ELR can copy from it, up to min.insync.replicas. These commit at once.
+//  2. How many of the ISR and ELR can copy from it, up to min.insync.replicas.
 //  3. How many of all replicas can, up to that minimum, but at least two.
 //  4. It is not impaired.
 //

@@ -247,7 +247,8 @@ func (j *Judge) verdict(p *picture, now time.Time) State {
 	s := State{Controller: p.Self, NamedOnly: p.NamedOnly}
 	for _, x := range slices.SortedFunc(maps.Keys(j.cases), subject.compare) {
 		h := j.cases[x]
-		switch recovering := now.Sub(h.seen) > lull; {
+		recovering := now.Sub(h.seen) > lull
+		switch {
 		case h.since.IsZero() || p.down(x.a) || p.down(x.b):
 		case x.isLink():
 			s.Links = append(s.Links, Link{A: x.a, B: x.b, Cause: h.cause, Recovering: recovering})

@@ -133,7 +133,11 @@ func TestCutsAreFoundAndBlamed(t *testing.T) {
 	}{
 		{"a closed port", "abc", closedPort(2), "2 unreachable", "does not answer brokers 1 and 3"},
 		{"the controller's port", "abc", closedPort(1), "1 unreachable, heir 2", ""},
-		{"no way out", "...", faults{blocked: func(from, _ id, _ bool) bool { return from == 3 }}, "3 unreachable", "gets no"},
+		{
+			"no way out", "...",
+			faults{blocked: func(from, _ id, _ bool) bool { return from == 3 }},
+			"3 unreachable", "gets no answer",
+		},
 		{"one link", "abc", cutLink(2, 3), "2-3 unreachable", ""},
 		{"a link of the controller", "abc", cutLink(1, 2), "1-2 unreachable, heir 3", ""},
 		{"two brokers", "ab", closedPort(2), "1-2 unreachable", ""},
@@ -184,7 +188,7 @@ func TestOnlyAnOutlierIsSlow(t *testing.T) {
 		{"lost packets", "abc", faults{lossy: second}, "2 packet-loss"},
 		{"on one link", "abc", faults{lossy: func(a, b id) bool { return a == 2 && b == 3 }}, "2-3 packet-loss"},
 		{"everywhere", "aabbcc", faults{lossy: func(id, id) bool { return true }}, ""},
-		{"under a backlog", "abc", faults{lossy: second, edit: on(func(r *Report) { r.Load.Backlog = 1 << 20 }, 2).edit}, ""},
+		{"a backlog", "abc", faults{lossy: second, edit: on(func(r *Report) { r.Load.Backlog = 1 << 20 }, 2).edit}, ""},
 		{"a far zone", "aabbcc", far(3, 4), ""},
 		{"a far zone of one", "abc", far(2), ""},
 		{"later than its rack", "aabbcc", far(3), "3 slow-network"},

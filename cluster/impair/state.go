@@ -25,7 +25,7 @@ const (
 	Starved     Cause = "starved"      // its process gets too little CPU time
 )
 
-// Broker is an impaired broker. It may be fenced too: then it runs, but the controller cannot hear it.
+// Broker is an impaired broker. It may be fenced too, if the controller cannot hear it.
 type Broker struct {
 	ID    metadata.BrokerID
 	Cause Cause

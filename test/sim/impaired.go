@@ -59,7 +59,7 @@ func (x *watcher) timeSync() {
 	x.n.later(took, func() { x.n.later(x.observer.Synced(took), x.timeSync) })
 }
 
-// exchange runs serve on another node, and then what it returns on this one, unless a message is lost.
+// exchange runs serve on another node, and then what it returns on this one.
 func (x *watcher) exchange(to *node, serve func() (answer func(resent bool))) {
 	n, net := x.n, x.n.w.net
 	there, back := net.dial(n.host, to.host), net.dial(to.host, n.host)

@@ -59,7 +59,8 @@ func newZones(t *testing.T, seed uint64, racks string, topics ...TopicOptions) *
 
 func (z *zones) wait(d time.Duration) {
 	z.t.Helper()
-	if z.run(z.now + d); z.failure != nil {
+	z.run(z.now + d)
+	if z.failure != nil {
 		z.t.Fatal(z.failure)
 	}
 }

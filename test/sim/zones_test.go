@@ -111,7 +111,8 @@ func TestZonesAreLostOneAfterTheOther(t *testing.T) {
 							n.crash()
 						}
 					}
-					if z.wait(zoneBound + time.Second); len(z.stalled(2*time.Second)) > 0 { // clients wait 1 s
+					z.wait(zoneBound + time.Second)
+					if len(z.stalled(2*time.Second)) > 0 { // clients wait 1 s
 						t.Fatalf("without rack %s, these take no writes: %v", rack, z.stalled(2*time.Second))
 					}
 					z.staysPut(65 * time.Second)
@@ -164,7 +165,8 @@ func (z *zones) slowDown(cause impair.Cause, which func(*node) bool) {
 func TestZonesSlowBrokerStandsInForACutOne(t *testing.T) {
 	z := newZones(t, *first, "abc")
 	z.nodes[0].slowSync = 200 * time.Millisecond
-	if z.wait(30 * time.Second); z.inSync() {
+	z.wait(30 * time.Second)
+	if z.inSync() {
 		t.Fatal("the slow broker is still in the ISRs")
 	}
 	z.breakLink(1, 2, 4)
@@ -189,7 +191,8 @@ func TestZonesDistanceAndCommonSlownessAreNoFaults(t *testing.T) {
 				t.Parallel()
 				z := newZones(t, *first, racks)
 				burden(z)
-				if z.staysPut(2 * time.Minute); z.verdicts > 0 {
+				z.staysPut(2 * time.Minute)
+				if z.verdicts > 0 {
 					t.Errorf("%d verdicts, the last: %+v", z.verdicts, z.verdict())
 				}
 			})
