@@ -63,14 +63,14 @@ func TestNewPartitionsAvoidBrokersThatCannotWrite(t *testing.T) {
 	v := threeBrokers(t).view()
 	v.Impaired = impaired(impair.Unwritable, 2)
 	for factor := 1; factor <= 3; factor++ {
-		for _, replicas := range v.placeReplicas(0, 12, factor, 0) {
+		for _, replicas := range v.placeReplicas(0, 12, factor, 1, 0) {
 			if at := slices.Index(replicas, 2); len(replicas) != factor || at == 0 || at == 1 {
 				t.Errorf("%d replicas: %v", factor, replicas)
 			}
 		}
 	}
 	v.Impaired = impaired(impair.Unwritable, 1, 2, 3)
-	if got := slices.Concat(v.placeReplicas(0, 3, 1, 0)...); !slices.Equal(got, []metadata.BrokerID{1, 2, 3}) {
+	if got := slices.Concat(v.placeReplicas(0, 3, 1, 1, 0)...); !slices.Equal(got, []metadata.BrokerID{1, 2, 3}) {
 		t.Errorf("no broker can write: %v, want one partition on each", got)
 	}
 }

@@ -8,18 +8,25 @@ import (
 
 // placeReplicas chooses the replicas of the partitions first to first+count-1. Leaders are assigned
 // round-robin over the usable brokers. The followers' distance from the leader grows with each
-// round, so that the partitions of one broker have their other replicas on many brokers. A rack
-// holds two replicas of a partition only if there are fewer racks than replicas.
+// round, so that the partitions of one broker have their other replicas on many brokers. Each
+// replica goes to a rack that has the fewest of its partition so far.
 //
-// Brokers that are fenced or draining are used only if the others are too few, and never lead. The
-// same holds for brokers that cannot write, unless no broker can. The caller ensures that there are
-// at least factor brokers, and that one of them can lead.
-func (v View) placeReplicas(first, count, factor int, start uint64) [][]metadata.BrokerID {
+// Brokers that are fenced or draining never lead. The same holds for brokers that cannot write,
+// unless no broker can. Such a broker gets a replica if the others are too few. It gets one for the
+// sake of its rack only once minISR replicas are on usable brokers, so that the partition can be
+// written. With safeFactor replicas that is at least two, since Safeguard and operators set
+// min.insync.replicas afterwards.
+//
+// The caller ensures that there are at least factor brokers, and that one of them can lead.
+func (v View) placeReplicas(first, count, factor, minISR int, start uint64) [][]metadata.BrokerID {
+	if factor >= safeFactor {
+		minISR = max(minISR, safeFactor-1)
+	}
 	usable, fenced := v.placementCandidates()
 	out := make([][]metadata.BrokerID, count)
 	for i := range out {
 		n := uint64(first+i) + start%uint64(len(usable))
-		out[i] = pickReplicas(usable, fenced, n, factor)
+		out[i] = pickReplicas(usable, fenced, n, factor, minISR)
 	}
 	return out
 }
@@ -63,7 +70,7 @@ func alternateRacks(brokers []*metadata.Broker) []*metadata.Broker {
 }
 
 // pickReplicas chooses factor brokers for the n-th partition.
-func pickReplicas(usable, fenced []*metadata.Broker, n uint64, factor int) []metadata.BrokerID {
+func pickReplicas(usable, fenced []*metadata.Broker, n uint64, factor, minISR int) []metadata.BrokerID {
 	size := uint64(len(usable))
 	chosen := []*metadata.Broker{usable[n%size]}
 	// The followers: the other usable brokers in a rotation that shifts by one after each round of leaders.
@@ -75,15 +82,16 @@ func pickReplicas(usable, fenced []*metadata.Broker, n uint64, factor int) []met
 	for j := range fenced {
 		order = append(order, fenced[(n+uint64(j))%uint64(len(fenced))])
 	}
-	for _, sameRack := range []bool{false, true} { // first brokers of racks not used yet, then any
-		for _, b := range order {
-			if len(chosen) == factor {
-				break
-			}
-			if !slices.Contains(chosen, b) && (sameRack || !rackUsed(chosen, b.Rack)) {
-				chosen = append(chosen, b)
-			}
+	for len(chosen) < factor {
+		from := order
+		if len(chosen) < min(minISR, len(usable)) {
+			from = order[:len(usable)-len(chosen)]
 		}
+		next := slices.MinFunc(from, func(a, b *metadata.Broker) int {
+			return countInRack(chosen, a.Rack) - countInRack(chosen, b.Rack)
+		})
+		chosen = append(chosen, next)
+		order = slices.DeleteFunc(order, func(b *metadata.Broker) bool { return b == next })
 	}
 	ids := make([]metadata.BrokerID, len(chosen))
 	for i, b := range chosen {
@@ -92,7 +100,7 @@ func pickReplicas(usable, fenced []*metadata.Broker, n uint64, factor int) []met
 	return ids
 }
 
-// rackUsed reports whether a chosen broker is in rack. Brokers without a rack never match.
-func rackUsed(chosen []*metadata.Broker, rack string) bool {
-	return rack != "" && slices.ContainsFunc(chosen, func(b *metadata.Broker) bool { return b.Rack == rack })
+// countInRack counts the chosen brokers in a rack. Brokers without a rack never match.
+func countInRack(chosen []*metadata.Broker, rack string) int {
+	return countFunc(chosen, func(b *metadata.Broker) bool { return rack != "" && b.Rack == rack })
 }

@@ -3,6 +3,7 @@ package controller
 import (
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
@@ -129,7 +130,16 @@ func (v View) replicasFor(t NewTopic, start uint64) ([][]metadata.BrokerID, erro
 	if err := v.checkFactor(factor); err != nil {
 		return nil, err
 	}
-	return v.placeReplicas(0, int(partitions), int(factor), start), nil
+	return v.placeReplicas(0, int(partitions), int(factor), v.requestedMinISR(t), start), nil
+}
+
+// requestedMinISR returns the min.insync.replicas that a new topic asks for or inherits.
+func (v View) requestedMinISR(t NewTopic) int {
+	l := v.Layers()
+	l.Topic, _ = v.topicConfigs(t.Configs) // CreateTopic refuses bad settings, after a bad placement
+	value, _ := l.TopicValue(minInsync)
+	n, _ := strconv.Atoi(value.Value)
+	return n
 }
 
 func (v View) checkFactor(factor int16) error {
@@ -283,7 +293,7 @@ func (v View) CreatePartitions(m MorePartitions, d Draw) (metadata.CreatePartiti
 	if err := v.checkFactor(int16(factor)); err != nil {
 		return c, err
 	}
-	c.New = v.placeReplicas(int(have), int(added), factor, d.Start)
+	c.New = v.placeReplicas(int(have), int(added), factor, MinISR(v, t.Name, factor), d.Start)
 	return c, nil
 }
 

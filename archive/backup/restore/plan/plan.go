@@ -399,10 +399,16 @@ func (p *planner) createTopicCommand(t Topic, name string) (metadata.CreateTopic
 	if factor < had && !metadata.IsOwn(name) { // internal topics gain replicas as brokers join
 		p.fewerReplicas++
 	}
-	c, err := p.View.CreateTopic(controller.NewTopic{
+	topic := controller.NewTopic{
 		Name: name, ReplicationFactor: int16(factor),
 		Partitions: int32(min(len(t.Partitions), controller.MaxPartitionsPerRequest)),
-	}, p.Draw())
+	}
+	const minISR = "min.insync.replicas" // the placement depends on it
+	settings := t.restoredSettings(p.View.Layers(), p.HasStore, p.ageMillis)
+	if value, ok := settings[minISR]; ok {
+		topic.Configs = []controller.ConfigValue{{Name: minISR, Value: &value}}
+	}
+	c, err := p.View.CreateTopic(topic, p.Draw())
 	if err != nil {
 		return c, err
 	}
@@ -415,7 +421,7 @@ func (p *planner) createTopicCommand(t Topic, name string) (metadata.CreateTopic
 	defaults := c.Configs
 	c.Configs = map[string]string{}
 	maps.Copy(c.Configs, defaults)
-	maps.Copy(c.Configs, t.restoredSettings(p.View.Layers(), p.HasStore, p.ageMillis))
+	maps.Copy(c.Configs, settings)
 	p.setRegistryOwnership(t, name, c.Configs)
 	c.Copy, c.LeaderEpoch = new(Copy(metadata.CopyRunning)), p.highestEpoch(t)+metadata.EpochGap
 	return c, nil
