@@ -266,7 +266,7 @@ func (a *Admin) CheckRemove(id metadata.BrokerID) error {
 	if left, _ := v.Leaving(id); left > 0 && !b.Fenced {
 		return &NotEmptyError{id, left}
 	}
-	return a.checkOtherVoter(id)
+	return cmp.Or(a.checkOtherVoter(id), a.checkMajorityWithout(id))
 }
 
 func (a *Admin) checkOtherVoter(id metadata.BrokerID) error {

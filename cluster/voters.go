@@ -2,9 +2,11 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 )
 
@@ -14,6 +16,30 @@ const (
 	// maxVoterSteps bounds the voter changes in one round of maintenance.
 	maxVoterSteps = 8
 )
+
+// checkMajorityWithout refuses to remove a live voter that the majority needs. Raft would adopt the
+// smaller configuration, and could then commit nothing until a dead voter returned.
+func (a *Admin) checkMajorityWithout(id metadata.BrokerID) error {
+	servers, _ := a.log.quorum.Servers()
+	voters, live, needed := 0, 0, false
+	for _, s := range servers {
+		b, known := a.log.quorum.Image().Broker(s.Broker)
+		switch runs := known && !b.Fenced; {
+		case s.Suffrage != quorum.Voter:
+		case s.Broker == id:
+			needed = runs
+		case runs:
+			voters, live = voters+1, live+1
+		default:
+			voters++
+		}
+	}
+	if !needed || live > voters/2 {
+		return nil
+	}
+	return &ExpelError{fmt.Sprintf("without broker %d only %d of %d voters of the metadata log would run; "+
+		"first start or remove the brokers that are down", id, live, voters)}
+}
 
 // removeQueuedServers removes the Raft servers of the brokers that are queued for removal from the
 // quorum.

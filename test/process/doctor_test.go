@@ -100,6 +100,21 @@ func TestDecommissionIsCompletedOrChangesNothing(t *testing.T) {
 	refuse(controller(t, c), "the only voter")
 }
 
+func TestVoterThatTheMajorityNeedsIsNotRemoved(t *testing.T) {
+	testkit.SlowParallel(t)
+	c := proc.NewCluster(t, 3)
+	c.Start()
+	c.AwaitHealth()
+	dead := controller(t, c)%3 + 1
+	needed := strconv.Itoa(dead%3 + 1)
+	c.Broker(dead).Stop()
+	_, said, _ := c.Kctl("cluster", "decommission", needed, "--yes")
+	demandText(t, said, "only 1 of 2 voters")
+	c.Broker(dead).Start()
+	c.AwaitHealth()
+	demandText(t, c.MustKctl("cluster", "decommission", needed, "--yes"), "is out of the cluster")
+}
+
 func TestDoctorSeesAFullDirectory(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)
