@@ -33,8 +33,6 @@ func (b *Balancer) decommission(ctx context.Context, q private.DecommissionReque
 	}}
 	var err error
 	switch {
-	case q.Cancel:
-		err = b.o.Cluster.CancelDecommission(ctx, id)
 	case q.DryRun:
 		var plan planner.Plan
 		plan, err = b.o.Cluster.CheckDecommission(e)
@@ -45,6 +43,8 @@ func (b *Balancer) decommission(ctx context.Context, q private.DecommissionReque
 				a.Stranded[0].Topic, a.Stranded[0].Partition)}
 		}
 	case q.Status: // a status request needs only Describe, so it must come before any change
+	case q.Cancel:
+		err = b.o.Cluster.CancelDecommission(ctx, id)
 	case len(q.GiveUp) > 0:
 		err = b.o.Cluster.GiveUp(ctx, id, acceptedStranded(q))
 	default:

@@ -81,7 +81,7 @@ func clusterDecommissionCommand(s *ui.Session) *cli.Command {
 			"kctl cluster decommission 3 --cancel"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			admin.ThrottleFlag(),
-			&cli.BoolFlag{Name: "status", Usage: "how far it is"},
+			&cli.BoolFlag{Name: "status", Usage: "show how far it is, and change nothing"},
 			&cli.BoolFlag{Name: "cancel", Usage: "keep the broker and the replicas that have not moved yet"},
 			&cli.BoolFlag{Name: "give-up", Usage: "give up the replicas of a dead broker that cannot move: " +
 				"records that are on no live broker and not in the object store are lost"},
@@ -124,6 +124,15 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 		return p, refusalError(err, p.Failure)
 	}
 	switch {
+	case c.Bool("status"):
+		if c.Bool("cancel") {
+			s.Warn("--status changes nothing; leave it out to cancel")
+		}
+		p, err := ask(private.DecommissionRequest{Status: true})
+		if err != nil {
+			return nil, err
+		}
+		return &brokerChange{id, p.Left, "unchanged"}, printRemainingReplicas(s, id, p)
 	case c.Bool("cancel") && c.Bool("dry-run"):
 		p, err := ask(private.DecommissionRequest{Status: true})
 		if err != nil {
@@ -142,12 +151,6 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 		}
 		_, err = fmt.Fprintf(s.Out, "cancelled: broker %d keeps %d replicas\n", id, p.Left)
 		return &brokerChange{id, p.Left, "cancelled"}, err
-	case c.Bool("status"):
-		p, err := ask(private.DecommissionRequest{Status: true})
-		if err != nil {
-			return nil, err
-		}
-		return &brokerChange{id, p.Left, "unchanged"}, printRemainingReplicas(s, id, p)
 	}
 	p, err := ask(private.DecommissionRequest{DryRun: true})
 	switch {

@@ -68,6 +68,9 @@ func (t groupTool) run(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
+	if a.has("dry-run") && (action == "delete" || action == "delete-offsets") {
+		return exit.Usagef("Option --%s has no dry run, so nothing was deleted", action)
+	}
 	if action != "list" && !a.has("group") && !a.has("all-groups") {
 		return exit.Usagef("Option --%s takes one of these options: --group, --all-groups", action)
 	}
