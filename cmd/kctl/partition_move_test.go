@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 func TestCommandsSeeARunningMove(t *testing.T) {
@@ -37,6 +38,18 @@ func TestCommandsSeeARunningMove(t *testing.T) {
 	w.says("partition reassign --status", 0, `big +0 +1 +2 +2 +running`)
 	w.says("partition reassign --status --dry-run", 0, `big +0 +1 +2 +2 +running`)
 	w.says("cluster decommission 1 --status --dry-run -o json", 0, `"status": "unchanged"`, "!dry run")
+	for _, more := range []string{"--cancel", "--cancel --yes", "--give-up --yes --no-wait"} {
+		w.says("cluster decommission 1 --status -o json "+more, 0, `"status": "unchanged"`)
+	}
+	for _, q := range []private.DecommissionRequest{{Status: true}, {DryRun: true}} {
+		q.Broker, q.Cancel = 1, true
+		if _, err := private.Decommission.Call(t.Context(), w.cl.Broker(1), q); err != nil {
+			t.Fatal(err)
+		}
+	}
+	has("big", "2,1", 1)
+	w.says("partition reassign small -r 3", 0, "kctl config set topic small min.insync.replicas=2")
+	w.says("partition reassign small -r 2", 0, "!min.insync")
 	w.says("partition reassign --status bgi", exit.NotFound)
 	w.says("partition list --moving -o jsonl", 0, `"adding":\[2\],"removing":\[1\]`, "!small")
 	w.says("kafka-reassign-partitions --list", 0, `big-0: replicas: 2,1. adding: 2. removing: 1.`)

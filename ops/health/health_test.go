@@ -182,6 +182,11 @@ var faults = []example{
 		s.Balance = private.Balance{Auto: true, Cause: "why", Paused: "that"}
 	}},
 	{"single-replica", "one replica on 3 brokers", false, placed(1, all[:1], all[:1])},
+	{"two-replicas", "reassign t -r 3", false, placed(1, all[:2], all[:2])},
+	{"low-min-isr", "topic t min.insync.replicas=2", false, minISR(1)},
+	{"rack-shared", "rebalance --yes", false, zones("AaBC")},
+	{"rack-holds-quorum", "warning rack a: it has 2 of the 3", false, zones("AAB")},
+	{"voters-missing", "spread over the racks", true, zones("AABc")},
 	{"too-few-brokers", "cluster's 3 brokers", false, placed(1, []int32{1, 2, 3, 4}, all)},
 	{"no-slack", "reassign t -r 3", false, placed(1, all[:2], all[:2])},
 	{"no-slack", "add a broker, then add a replica: `kctl partition reassign t -r 3", false, func(s *Snapshot) {

@@ -1,9 +1,6 @@
 package health
 
 import (
-	"maps"
-	"slices"
-
 	"github.com/karstlog/karst/internal/humanize"
 )
 
@@ -16,11 +13,7 @@ const safeCopies = 3
 func ProductionChecks() []Check {
 	return []Check{
 		{"small-cluster", "fewer than three brokers", 0, smallCluster, nil},
-		{"two-replicas", "topics with two replicas", Topics, twoReplicas, nil},
-		{"low-min-isr", "topics where one replica is enough for acks=all", Topics, lowMinISR, nil},
 		{"rack-missing", "brokers without a rack", 0, rackMissing, nil},
-		{"rack-shared", "partitions whose replicas could be in more racks", Topics, rackShared, nil},
-		{"rack-holds-quorum", "a rack without which the metadata log has no leader", 0, rackHoldsQuorum, nil},
 		{"no-memory-limit", "brokers without a memory limit", 0, noMemoryLimit, nil},
 		{"no-backups", "a cluster that does not back itself up", Store, noBackups, nil},
 		{"topic-without-backup", "topics that are left out of backups", Topics | Store, topicsWithoutBackup, nil},
@@ -45,20 +38,6 @@ func smallCluster(s *Snapshot) []Finding {
 	}}
 }
 
-// twoReplicas leaves a partition with one replica to the check singleReplica.
-func twoReplicas(s *Snapshot) []Finding {
-	usable := len(s.Live) - s.Count("draining")
-	bad := func(_ Topic, p Partition) bool { return len(p.Replicas) == 2 && usable >= safeCopies }
-	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
-		return Finding{
-			Severity: Warning,
-			Evidence: "with two replicas, the loss of a broker either stops writes or leaves new records on one disk",
-			Fix:      commandOn("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), safeCopies),
-		}
-	})
-	return append(out, s.hiddenPartitions()...)
-}
-
 // hiddenPartitions reports the partitions that the brokers count and the user may not describe. The
 // checks of topics pass over them.
 func (s *Snapshot) hiddenPartitions() []Finding {
@@ -72,22 +51,6 @@ func (s *Snapshot) hiddenPartitions() []Finding {
 	return []Finding{Gap{
 		What: humanize.Count(hidden, "partition"), Why: "you may not describe their topics", Excused: true,
 	}.Finding()}
-}
-
-// lowMinISR waits until every partition of a topic has three replicas. Before that, its fix would
-// stop the writes to some partition when one broker is lost.
-func lowMinISR(s *Snapshot) (out []Finding) {
-	few := func(p Partition) bool { return len(p.Replicas)-len(p.Adding) < safeCopies }
-	for _, t := range s.Topics {
-		if t.MinISR == 1 && !slices.ContainsFunc(t.Partitions, few) {
-			out = append(out, Finding{
-				Severity: Warning, Subject: t.Name, Topic: t.Name,
-				Evidence: "min.insync.replicas=1: a write with acks=all can succeed with the record on one disk",
-				Fix:      commandOn("kctl config set topic %s min.insync.replicas=2", t.Name),
-			})
-		}
-	}
-	return out
 }
 
 func rackMissing(s *Snapshot) []Finding {
@@ -105,45 +68,6 @@ func rackMissing(s *Snapshot) []Finding {
 		Evidence: "broker.rack is not set, so all replicas of a partition may be in one rack or zone",
 		Fix:      "set broker.rack to the broker's rack or zone, and restart one broker at a time",
 	}}
-}
-
-// racks maps the brokers to their racks. It is nil unless every broker has one: the check
-// rackMissing reports the others.
-func (c Cluster) racks() map[int32]string {
-	racks := map[int32]string{}
-	for _, b := range c.Brokers {
-		if b.Rack == "" {
-			return nil
-		}
-		racks[b.ID] = b.Rack
-	}
-	return racks
-}
-
-// distinctRacks returns the sorted racks of some brokers.
-func distinctRacks(racks map[int32]string, ids []int32) (names []string) {
-	for _, id := range ids {
-		if rack, ok := racks[id]; ok {
-			names = append(names, rack)
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
-}
-
-func rackShared(s *Snapshot) []Finding {
-	racks := s.racks()
-	all := len(distinctRacks(racks, slices.Collect(maps.Keys(racks))))
-	bad := func(_ Topic, p Partition) bool {
-		return len(distinctRacks(racks, p.Replicas)) < min(all, len(p.Replicas)-len(p.Adding))
-	}
-	out, _ := s.topicsWhere(bad, func(_ Topic, ids []int32) Finding {
-		return Finding{
-			Severity: Warning, Evidence: "replicas share a rack although another rack has none: " + firstTenIDs(ids),
-			Fix: rebalanceFix + ", and `kctl partition rebalance --yes` carries it out",
-		}
-	})
-	return out
 }
 
 func noMemoryLimit(s *Snapshot) (out []Finding) {
@@ -192,9 +116,10 @@ func noBackups(s *Snapshot) []Finding {
 }
 
 // topicsWithoutBackup is only Info: somebody has set karst.backup=false on each of these topics.
-func topicsWithoutBackup(s *Snapshot) (out []Finding) {
+func topicsWithoutBackup(s *Snapshot) []Finding {
+	out := s.hiddenPartitions()
 	if !s.Archive.backsUpByDefault() {
-		return nil
+		return out
 	}
 	backedUp := map[string]bool{}
 	for _, r := range s.Archive {

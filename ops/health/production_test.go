@@ -33,31 +33,14 @@ func inRacks(racks ...string) fault {
 }
 
 func TestChecklistForProduction(t *testing.T) {
-	both := func(a, b fault) fault { return func(s *Snapshot) { a(s); b(s) } }
-	minISR1 := func(s *Snapshot) { s.Topics[0].MinISR = 1 }
-	apart := placed(1, []int32{1, 3, 4}, []int32{1, 3, 4})
 	tried := map[string]bool{}
 	for name, c := range map[string]struct {
 		cause fault
 		want  []string // the id of each finding, and a part of its texts
 	}{
-		"ready":        {func(*Snapshot) {}, nil},
-		"two brokers":  {inRacks("a", "b"), []string{"small-cluster add 1 broker "}},
-		"two replicas": {both(placed(1, all[:2], all[:2]), minISR1), []string{"two-replicas reassign t -r 3"}},
-		"one replica":  {placed(1, all[:1], all[:1]), nil}, // the check singleReplica has it
-		"min ISR":      {minISR1, []string{"low-min-isr topic t min.insync.replicas=2"}},
-		"third replica not copied yet": {
-			both(minISR1, func(s *Snapshot) { s.Topics[0].Partitions[0].Adding = all[2:] }), nil,
-		},
-		"no racks":  {inRacks("a", "", ""), []string{"rack-missing brokers 2 and 3"}},
-		"one rack":  {inRacks("a", "a", "a"), []string{"rack-holds-quorum at least three racks"}},
-		"two racks": {inRacks("a", "a", "b", "b"), []string{"rack-holds-quorum at least three racks"}},
-		"a rack to spare": {
-			inRacks("a", "a", "b", "c"), []string{"rack-shared rebalance", "rack-holds-quorum upgrade"},
-		},
-		"a spare in the same rack": {
-			both(inRacks("a", "a", "b", "c", "a"), apart), []string{"rack-holds-quorum upgrade"},
-		},
+		"ready":       {func(*Snapshot) {}, nil},
+		"two brokers": {inRacks("a", "b"), []string{"small-cluster add 1 broker "}},
+		"no racks":    {inRacks("a", "", ""), []string{"rack-missing brokers 2 and 3"}},
 		"no memory limit": {
 			onBroker2(func(n *private.Node) { n.HasMemoryLimit = new(false) }), []string{"no-memory-limit broker 2"},
 		},

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,7 +11,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// seats lists the voters, and then the other brokers that the function accepts.
+// seats lists the voters, and then the other brokers that are accepted.
 func (c Cluster) seats(accept func(Member) bool) []controller.Seat {
 	var voting, others []controller.Seat
 	voters := c.Voters()
@@ -28,7 +29,7 @@ func (c Cluster) seats(accept func(Member) bool) []controller.Seat {
 	return append(voting, others...)
 }
 
-// wantedVoters is the controller's choice among the voters and the brokers that the function accepts.
+// wantedVoters is the controller's choice among the voters and the brokers that are accepted.
 func (c Cluster) wantedVoters(accept func(Member) bool) []controller.Seat {
 	return controller.WantedVoters(c.seats(accept), len(c.Brokers))
 }
@@ -110,4 +111,73 @@ func (c Cluster) adviceForIdleBrokers() string {
 		}
 	}
 	return "resolve the findings about " + BrokerList(ids)
+}
+
+// rackSpread is how the replicas of a partition lie in the racks. A replica that is still being
+// added does not count, and a broker without a rack shares none.
+type rackSpread struct {
+	replicas []int32
+	inRack   map[string]int
+	most     int // in one rack
+}
+
+func spreadOf(p Partition, racks map[int32]string) rackSpread {
+	r := rackSpread{inRack: map[string]int{}}
+	for _, id := range p.Replicas {
+		if slices.Contains(p.Adding, id) {
+			continue
+		}
+		r.replicas = append(r.replicas, id)
+		if rack := racks[id]; rack != "" {
+			r.inRack[rack]++
+			r.most = max(r.most, r.inRack[rack])
+		}
+	}
+	return r
+}
+
+// improvedBy reports whether a replica should move from the fullest rack to a broker. The planner
+// has the same rule, so a rebalance ends the finding.
+func (r rackSpread) improvedBy(m Member) bool {
+	return m.Rack != "" && r.inRack[m.Rack]+1 < r.most && !slices.Contains(r.replicas, m.ID)
+}
+
+// rackShared reports replicas that could be spread better. Where they cannot, it reports a
+// min.insync.replicas that needs the fullest of three or more racks. The check rackHoldsQuorum
+// reports a cluster with fewer racks.
+func rackShared(s *Snapshot) []Finding {
+	racks, members := map[int32]string{}, s.Members()
+	for _, m := range members {
+		racks[m.ID] = m.Rack
+	}
+	fix := rebalanceFix + ", and `kctl partition rebalance --yes` carries it out"
+	if slices.ContainsFunc(members, func(m Member) bool { return !m.takesWork() }) {
+		fix = s.adviceForIdleBrokers() + "; then " + fix
+	}
+	left := map[string]int{} // by topic: the fewest replicas that outlive a rack, if they are too few
+	uneven := func(t Topic, p Partition) bool {
+		r := spreadOf(p, racks)
+		if slices.ContainsFunc(members, r.improvedBy) {
+			return true
+		}
+		if n := len(r.replicas) - r.most; len(r.inRack) >= safeCopies && r.most > 1 && n < t.MinISR {
+			left[t.Name] = min(n, cmp.Or(left[t.Name], n))
+		}
+		return false
+	}
+	out, _ := s.topicsWhere(uneven, func(_ Topic, ids []int32) Finding {
+		return Finding{
+			Severity: Warning, Fix: fix,
+			Evidence: "replicas share a rack although another rack has room for them: " + firstTenIDs(ids),
+		}
+	})
+	for _, name := range slices.Sorted(maps.Keys(left)) {
+		out = append(out, Finding{
+			Severity: Warning, Subject: name, Topic: name,
+			Evidence: fmt.Sprintf("the loss of a rack can leave %d replicas, and min.insync.replicas=%d then stops "+
+				"acks=all", left[name], s.topic(name).MinISR),
+			Fix: commandOn("kctl config set topic %s min.insync.replicas=%d", name, left[name]),
+		})
+	}
+	return out
 }

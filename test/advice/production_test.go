@@ -108,3 +108,41 @@ func TestClusterIsMadeToSurviveARack(t *testing.T) {
 	s.write("-a.b", "b")
 	s.awaitRecords("-a.b", "a b")
 }
+
+func TestClusterGrowsFromOneBrokerIntoThreeZones(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := newSite(t, 1, "group.initial.rebalance.delay.ms=0")
+	s.Broker(1).AddSettings("broker.rack=a")
+	s.Start()
+	s.kctl("topic create -p 3 -- -a.b")
+	s.write("-a.b", "a")
+	const read = "consume -g g -s start -n 1 -- -a.b"
+	s.await(read, "a")
+	s.awaitSound()
+	s.Add(2, "broker.rack=a").Start()
+	s.Add(3, "broker.rack=a").Start()
+	s.AwaitHealth()
+	s.FollowAdvice("single-replica")
+	s.await("partition list --internal -o go={{.isr|len}} __consumer_offsets", "3")
+	s.Add(4, "broker.rack=b").Start()
+	s.Add(5, "broker.rack=c").Start()
+	s.AwaitHealth()
+
+	plain, _, _ := s.Kctl("doctor", "-o", "go={{.id}} {{.subject}}")
+	for _, want := range []string{"rack-shared __consumer_offsets", "rack-shared -a.b", "low-min-isr -a.b"} {
+		s.demandText(plain, want)
+	}
+	s.FollowAdvice("rack-shared")
+	s.FollowAdvice("low-min-isr")
+	s.kctl("topic create wide -r 4 -c min.insync.replicas=3")
+	s.FollowAdvice("rack-shared", "min.insync.replicas=2")
+	s.awaitSound("unbalanced")
+
+	for id := 1; id <= 3; id++ {
+		s.Broker(id).Kill()
+	}
+	s.write("-a.b", "b")
+	s.write("wide", "w")
+	s.await(read, "b")
+	s.awaitRecords("-a.b", "a b")
+}

@@ -176,6 +176,13 @@ func partitionReassign(ctx context.Context, m *mover) ([]partitionops.ReplicaMov
 	if err != nil {
 		return nil, err
 	}
+	var grown []string
+	for _, move := range plan.Moves {
+		if len(move.To) > max(2, len(move.From)) {
+			grown = append(grown, move.Topic)
+		}
+	}
+	m.Ops().WarnOfLowMinISR(ctx, grown)
 	return plan.Moves, m.execute(ctx, plan, m.c.Bool("wait"))
 }
 
