@@ -266,13 +266,13 @@ func (a *Admin) CheckRemove(id metadata.BrokerID) error {
 	if left, _ := v.Leaving(id); left > 0 && !b.Fenced {
 		return &NotEmptyError{id, left}
 	}
-	return cmp.Or(a.checkOtherVoter(id), a.checkMajorityWithout(id))
+	return a.checkOtherVoter(id)
 }
 
 func (a *Admin) checkOtherVoter(id metadata.BrokerID) error {
 	servers, _ := a.log.quorum.Servers()
 	if slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.Broker != id && s.Suffrage == quorum.Voter }) {
-		return nil
+		return a.checkMajorityWithout(id)
 	}
 	return &ExpelError{fmt.Sprintf("broker %d is the only voter of the metadata log; grow the cluster to three brokers first", id)}
 }

@@ -43,7 +43,7 @@ func TestCommandsSeeARunningMove(t *testing.T) {
 	}
 	for _, q := range []private.DecommissionRequest{{Status: true}, {DryRun: true}} {
 		q.Broker, q.Cancel = 1, true
-		if _, err := private.Decommission.Call(t.Context(), w.cl.Broker(1), q); err != nil {
+		if _, err := private.Decommission.Call(t.Context(), w.asKctl().SeedBrokers()[0], q); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -206,6 +206,7 @@ var faults = []example{
 		s.Groups = append(s.Groups, reading(late(1, 9)))
 	}},
 	{NotChecked, "warning this: that", false, func(s *Snapshot) { s.Gaps = []Gap{{What: "this", Why: "that"}} }},
+	{NotChecked, "info 1 partition", false, func(s *Snapshot) { s.Topics = nil }},
 	{NotChecked, "info this", false, func(s *Snapshot) { s.Gaps = []Gap{{What: "this", Excused: true}} }},
 }
 

@@ -346,7 +346,22 @@ func twoReplicas(s *Snapshot) []Finding {
 			Fix:      commandOn("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), safeCopies),
 		}
 	})
-	return out
+	return append(out, s.hiddenPartitions()...)
+}
+
+// hiddenPartitions reports the partitions that the brokers count and the user may not describe. The
+// checks of topics pass over them.
+func (s *Snapshot) hiddenPartitions() []Finding {
+	hidden := s.Partitions.Total
+	for _, t := range s.Topics {
+		hidden -= len(t.Partitions)
+	}
+	if hidden <= 0 || len(s.Live) == 0 { // without Live, the topics were not gathered
+		return nil
+	}
+	return []Finding{Gap{
+		What: humanize.Count(hidden, "partition"), Why: "you may not describe their topics", Excused: true,
+	}.Finding()}
 }
 
 // lowMinISR waits until every partition of a topic has three replicas. Before that, its fix would

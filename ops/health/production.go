@@ -38,21 +38,6 @@ func smallCluster(s *Snapshot) []Finding {
 	}}
 }
 
-// hiddenPartitions reports the partitions that the brokers count and the user may not describe. The
-// checks of topics pass over them.
-func (s *Snapshot) hiddenPartitions() []Finding {
-	hidden := s.Partitions.Total
-	for _, t := range s.Topics {
-		hidden -= len(t.Partitions)
-	}
-	if hidden <= 0 {
-		return nil
-	}
-	return []Finding{Gap{
-		What: humanize.Count(hidden, "partition"), Why: "you may not describe their topics", Excused: true,
-	}.Finding()}
-}
-
 func rackMissing(s *Snapshot) []Finding {
 	var ids []int32
 	for _, b := range s.Brokers {
@@ -116,10 +101,9 @@ func noBackups(s *Snapshot) []Finding {
 }
 
 // topicsWithoutBackup is only Info: somebody has set karst.backup=false on each of these topics.
-func topicsWithoutBackup(s *Snapshot) []Finding {
-	out := s.hiddenPartitions()
+func topicsWithoutBackup(s *Snapshot) (out []Finding) {
 	if !s.Archive.backsUpByDefault() {
-		return out
+		return nil
 	}
 	backedUp := map[string]bool{}
 	for _, r := range s.Archive {

@@ -58,8 +58,7 @@ func TestChecklistForProduction(t *testing.T) {
 		"only tiered": {
 			func(s *Snapshot) { s.Archive[0].Topics[0].Backup = false }, []string{"topic-without-backup topic t"},
 		},
-		"hidden topics": {func(s *Snapshot) { s.Topics = nil }, []string{"not-checked 1 partition"}},
-		"Apache Kafka":  {func(s *Snapshot) { s.Cluster, s.Archive = Cluster{}, nil }, []string{"not-checked racks"}},
+		"Apache Kafka": {func(s *Snapshot) { s.Cluster, s.Archive = Cluster{}, nil }, []string{"not-checked racks"}},
 	} {
 		s := ready()
 		c.cause(s)

@@ -38,9 +38,16 @@ func anyBroker(Member) bool { return true }
 func noBroker(Member) bool  { return false }
 
 // takesWork reports whether a broker can be given a vote or a replica now.
-func (m Member) takesWork() bool { return m.State == "alive" }
+func (m Member) takesWork() bool {
+	return m.State == "alive" && (m.Impaired == nil || m.Impaired.Cause == "")
+}
 
-func (c Cluster) votersFollowRacks() bool { return c.Level() >= int32(metadata.ZonesLevel) }
+// votersFollowRacks reports whether the controller has the level for that, or is about to reach it,
+// as in the first seconds of a cluster. A broker that has just started may report an old level.
+func (c Cluster) votersFollowRacks() bool {
+	const level = int32(metadata.ZonesLevel)
+	return c.Nodes[c.Controller].ClusterLevel >= level || c.Newest().SupportedLevel >= level && c.LevelHeldBack() == ""
+}
 
 // votersAreSpreading reports whether the controller is about to choose voters that outlive a rack.
 func (c Cluster) votersAreSpreading() bool {

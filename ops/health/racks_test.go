@@ -31,7 +31,14 @@ func TestRisksOfAGrownCluster(t *testing.T) {
 	on := func(ids ...int32) fault { return placed(1, ids, ids) }
 	adding := func(id int32) fault { return func(s *Snapshot) { s.Topics[0].Partitions[0].Adding = []int32{id} } }
 	fenced3 := func(s *Snapshot) { s.Brokers[2].State = "fenced" }
-	level4 := onBroker2(func(n *private.Node) { n.ClusterLevel = 4 })
+	impaired3 := func(s *Snapshot) {
+		n := s.Nodes[s.Controller]
+		n.Impairments = &private.Impairments{Brokers: []private.ImpairedBroker{{ID: 3, Cause: "slow-disk"}}}
+		s.Nodes[s.Controller] = n
+	}
+	supports := func(level int32) fault {
+		return func(s *Snapshot) { s.Nodes[1] = private.Node{ClusterLevel: 1, SupportedLevel: level} }
+	}
 	checks := slices.DeleteFunc(Checks(), func(c Check) bool {
 		return !strings.Contains("voters-missing two-replicas low-min-isr rack-shared rack-holds-quorum", c.ID)
 	})
@@ -47,8 +54,10 @@ func TestRisksOfAGrownCluster(t *testing.T) {
 		"one of them restarts":    {[]fault{zones("ABCaaaa"), fenced3}, ""},
 		"five are possible":       {[]fault{zones("ABCab")}, "voters-missing wait"},
 		"a swap is due":           {[]fault{zones("ABcA")}, "rack-holds-quorum wait,voters-missing wait"},
-		"an upgrade is due":       {[]fault{zones("ABcA"), level4}, "rack-holds-quorum upgrade"},
+		"the level is due":        {[]fault{zones("ABcA"), supports(5)}, "rack-holds-quorum wait,voters-missing wait"},
+		"an upgrade is due":       {[]fault{zones("ABcA"), supports(4)}, "rack-holds-quorum upgrade"},
 		"the third rack is away":  {[]fault{zones("ABcA"), fenced3}, "rack-holds-quorum about broker 3"},
+		"it is impaired":          {[]fault{zones("ABcA"), impaired3}, "rack-holds-quorum about broker 3"},
 		"replicas in one rack":    {[]fault{zones("AaaBC")}, "rack-shared rebalance"},
 		"a broker has no rack":    {[]fault{zones("AAaBCX")}, "rack-shared rebalance"},
 		"their move runs":         {[]fault{zones("AaBC"), on(1, 2, 3, 4), adding(4)}, "rack-shared rebalance"},

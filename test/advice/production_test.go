@@ -99,8 +99,9 @@ func TestClusterIsMadeToSurviveARack(t *testing.T) {
 	s.FollowAdviceBy("rack-holds-quorum", func(f proc.Finding) {
 		s.demandText(f.Fix, "at least three racks")
 		s.Add(4, "broker.rack=c").Start()
+		s.AwaitHealth() // not before the voters are spread
+		s.demandText(s.kctl("cluster raft list -o go={{.broker}}={{.role}}"), "4=voter")
 	})
-	s.AwaitHealth()
 	s.FollowAdvice("rack-shared")
 	s.AwaitHealth()
 	s.Broker(1).Kill()

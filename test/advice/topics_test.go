@@ -34,7 +34,7 @@ func TestSettingsAndReplicasOfTopics(t *testing.T) {
 	s.kctl("broker drain 3")
 	s.FollowAdvice("single-replica")
 	s.FollowAdvice("broker-draining", "--undo")
-	s.awaitSound()
+	s.awaitSound("two-replicas")
 	s.await("partition list -o go={{.replicas|len}} -- -single", "2\n3\n")
 
 	// Kafka's way to forget a broker leaves its replicas in the partitions.
@@ -59,7 +59,7 @@ func TestDecommissionIsTakenBack(t *testing.T) {
 	if moves := s.kctl("partition reassign --status -o json"); strings.Contains(moves, "running") {
 		t.Errorf("the broker still loses its replicas:\n%s", moves)
 	}
-	s.awaitSound("unbalanced") // the topic may have been placed unevenly
+	s.awaitSound("two-replicas", "unbalanced") // the topic may have been placed unevenly
 }
 
 func TestNewBrokerGetsItsShare(t *testing.T) {

@@ -69,7 +69,7 @@ func (s mirrorSite) followToTheEnd() {
 			}
 			clean = false
 			s.t.Logf("%+v", f)
-			if f.ID == "single-replica" || f.ID == "no-slack" {
+			if f.ID == "single-replica" || f.ID == "no-slack" || f.ID == "two-replicas" || f.ID == "low-min-isr" {
 				s.MustShell(f.Commands()[len(f.Commands())-1]) // the last one needs no new broker
 			}
 		}
