@@ -7,6 +7,8 @@
 // doctor does not name the fault, if the cluster does not become whole by itself afterwards, or if
 // a record is lost or doubled.
 //
+// The figures need a quiet machine. Two cores carry about 18 brokers, which -brokers can change.
+//
 // TestKafka and TestClients need what `make zonespage` fetches. With -page, each case writes its
 // own figure into the performance page and leaves the others, so the page can be measured in parts.
 package zones

@@ -51,6 +51,10 @@ func outage(aim time.Duration, f fault) trial {
 		s.expect(moved < aim+hiccup, "leaders still move %s s after the fault", seconds(moved))
 		s.expectNamed(blamed, began.Add(namingAim))
 		s.expectRecovery(cutProbation, aim)
+		for _, healthy := range s.allBut(blamed.brokers...) {
+			lines := s.logged(began, fmt.Sprintf(`broker%s","broker":%d,`, logImpaired, healthy))
+			s.expect(lines == "", "a healthy broker was blamed:\n%s", lines)
+		}
 	}
 }
 

@@ -71,8 +71,13 @@ func TestClients(t *testing.T) {
 	}
 }
 
+// starting lets one test at a time start Java, which takes a small machine for some seconds.
+var starting sync.Mutex
+
 // startLibraries returns a lane for each library and partition.
 func (s *site) startLibraries() (all lanes) {
+	starting.Lock()
+	defer starting.Unlock()
 	const topic = "libraries"
 	s.create(topic, s.size, 3)
 	for _, l := range libraries {
