@@ -130,7 +130,7 @@ func (v View) replicasPerBroker() map[metadata.BrokerID]int {
 }
 
 // pickSpareBroker picks a broker to add to replicas in place of the broker gone. It prefers one
-// that can write, then an unused rack, then the fewest replicas.
+// that is not impaired, then an unused rack, then the fewest replicas.
 func (v View) pickSpareBroker(replicas []metadata.BrokerID, gone metadata.BrokerID, load map[metadata.BrokerID]int) (metadata.BrokerID, bool) {
 	racks := map[string]bool{}
 	for _, id := range replicas {
@@ -145,8 +145,8 @@ func (v View) pickSpareBroker(replicas []metadata.BrokerID, gone metadata.Broker
 		}
 		better := best == nil || !racks[b.Rack] && racks[best.Rack] ||
 			racks[b.Rack] == racks[best.Rack] && load[b.ID] < load[best.ID]
-		if best != nil && v.writable(b.ID) != v.writable(best.ID) {
-			better = v.writable(b.ID)
+		if best != nil && v.well(b.ID) != v.well(best.ID) {
+			better = v.well(b.ID)
 		}
 		if better {
 			best = b

@@ -7,7 +7,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-func (v View) writable(id metadata.BrokerID) bool { return !v.Impaired.Avoids(id) }
+// well reports whether the cluster has no reason to avoid a broker.
+func (v View) well(id metadata.BrokerID) bool { return !v.Impaired.Avoids(id) }
 
 // fitness says how well a replica would lead. Earlier elements weigh more:
 //
@@ -34,7 +35,7 @@ func (v View) fitnessOf(p *metadata.Partition, id metadata.BrokerID, minISR int3
 			}
 		}
 	}
-	if !v.Impaired.Avoids(id) {
+	if v.well(id) {
 		well = 1
 	}
 	return fitness{1, min(inSync, int(minISR)), min(all, max(2, int(minISR))), well}
@@ -130,6 +131,6 @@ func (v View) withoutExcluded(c *metadata.PartitionChange, isr []metadata.Broker
 // keepsLead reports whether AvoidImpaired would leave a partition as it is under another leader.
 func (v View) keepsLead(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
 	badLink := func(o metadata.BrokerID) bool { return v.Impaired.AvoidsLink(id, o) }
-	return !v.Impaired.Avoids(id) && !slices.ContainsFunc(p.ISR, badLink) &&
+	return v.well(id) && !slices.ContainsFunc(p.ISR, badLink) &&
 		v.fittest(p, id, p.ISR, v.minISR(t.Name, len(p.Replicas))) == id
 }

@@ -11,9 +11,9 @@ import (
 // round, so that the partitions of one broker have their other replicas on many brokers. Each
 // replica goes to a rack that has the fewest of its partition so far.
 //
-// Brokers that are fenced or draining never lead. The same holds for brokers that cannot write,
-// unless no broker can. Such a broker gets a replica if the others are too few. It gets one for the
-// sake of its rack only once minISR replicas are on usable brokers, so that the partition can be
+// Brokers that are fenced or draining never lead. The same holds for impaired brokers,
+// unless all are impaired. Such a broker gets a replica if the others are too few. It gets one for
+// the sake of its rack only once minISR replicas are on usable brokers, so that the partition can be
 // written. With safeFactor replicas that is at least two, since Safeguard and operators set
 // min.insync.replicas afterwards.
 //
@@ -34,11 +34,11 @@ func (v View) placeReplicas(first, count, factor, minISR int, start uint64) [][]
 // placementCandidates returns the registered brokers, alternating between racks: the first broker
 // of each rack, then the second of each, and so on.
 func (v View) placementCandidates() (usable, fenced []*metadata.Broker) {
-	someWrite := slices.ContainsFunc(v.Image.Brokers(), func(b *metadata.Broker) bool {
-		return v.eligible(b.ID) && v.writable(b.ID)
+	someWell := slices.ContainsFunc(v.Image.Brokers(), func(b *metadata.Broker) bool {
+		return v.eligible(b.ID) && v.well(b.ID)
 	})
 	for _, b := range v.Image.Brokers() {
-		if !v.eligible(b.ID) || someWrite && !v.writable(b.ID) {
+		if !v.eligible(b.ID) || someWell && !v.well(b.ID) {
 			fenced = append(fenced, b)
 		} else {
 			usable = append(usable, b)

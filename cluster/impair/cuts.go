@@ -14,9 +14,26 @@ func (p *picture) fails(from, to metadata.BrokerID) bool {
 	return p.link(from, to).Silent || p.link(to, from).Deaf
 }
 
-// cut reports whether a link fails in either direction. Replication needs only the direction from
-// follower to leader, but which is which changes with every election.
-func (p *picture) cut(x subject) bool { return p.fails(x.a, x.b) || p.fails(x.b, x.a) }
+// broken reports whether a link fails in either direction. Replication needs only the direction
+// from follower to leader, but which is which changes with every election.
+func (p *picture) broken(x subject) bool { return p.fails(x.a, x.b) || p.fails(x.b, x.a) }
+
+// cut reports whether a broken link counts. The links of one fault break a second or two apart,
+// and the first alone would put the blame on its healthy end. So it waits for the others.
+func (p *picture) cut(x subject) bool {
+	return p.broken(x) && (p.before.Cut(x.a, x.b) || !p.undecided(x.a) && !p.undecided(x.b))
+}
+
+// undecided reports whether a broker has a link that is overdue, and will soon work or be broken.
+func (p *picture) undecided(id metadata.BrokerID) bool {
+	overdue := func(from, to metadata.BrokerID) bool {
+		l := p.link(from, to)
+		return l != PeerReport{} && !l.Answers
+	}
+	return slices.ContainsFunc(p.judged, func(o metadata.BrokerID) bool {
+		return (overdue(id, o) || overdue(o, id)) && !p.broken(between(id, o))
+	})
+}
 
 func (p *picture) cutFrom(id metadata.BrokerID, among []metadata.BrokerID) []metadata.BrokerID {
 	return those(among, func(o metadata.BrokerID) bool { return p.cut(between(id, o)) })

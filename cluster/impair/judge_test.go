@@ -168,6 +168,16 @@ func TestCutsAreFoundAndBlamed(t *testing.T) {
 	}
 }
 
+func TestNobodyIsBlamedByTheFirstReportOfAFault(t *testing.T) {
+	r := newRig(t, "abc")
+	later := r.now.Add(time.Second)
+	r.blocked = func(from, to id, _ bool) bool { return to == 1 && (from == 2 || r.now.After(later)) }
+	for i := 0; i < 30 && r.state.AllWell(); i++ {
+		r.step()
+	}
+	r.expect(0, "1 unreachable")
+}
+
 func TestOnlyAnOutlierIsSlow(t *testing.T) {
 	second := func(a, _ id) bool { return a == 2 }
 	for _, c := range []struct {
