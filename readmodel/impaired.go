@@ -74,9 +74,8 @@ func countBlocked(l impair.Link, im *metadata.Image) (n int) {
 // would only delay the view by its timeout.
 func (m *Model) isCutOffFrom(id metadata.BrokerID) bool {
 	s, fresh := m.o.Impairments()
-	return fresh && slices.ContainsFunc(s.Links, func(l impair.Link) bool {
-		return isCut(l) && l.A == min(id, m.o.ID) && l.B == max(id, m.o.ID)
-	})
+	l, _ := s.Link(id, m.o.ID)
+	return fresh && isCut(l)
 }
 
 var (

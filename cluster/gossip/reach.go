@@ -3,6 +3,11 @@ package gossip
 import (
 	"context"
 	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
 )
 
 // rememberAddr keeps a broker's address beyond its death, which a closed port causes too.
@@ -19,6 +24,19 @@ func (g *Gossip) Reaches(ctx context.Context, broker int32) bool {
 	if !ok {
 		return false
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr.(string))
-	return err == nil && conn.Close() == nil
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	var reached atomic.Bool
+	var dials sync.WaitGroup
+	for more := true; more; more = tick.Sleep(ctx.Done(), probeTimeout) { // a lost packet is no closed port
+		dials.Go(func() {
+			if conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr.(string)); err == nil {
+				_ = conn.Close()
+				reached.Store(true)
+				cancel()
+			}
+		})
+	}
+	dials.Wait()
+	return reached.Load()
 }

@@ -31,7 +31,7 @@ func (c Cluster) Impairments() (verdict private.Impairments, known bool) {
 func (c Cluster) impairment(id int32) (private.ImpairedBroker, bool) {
 	verdict, _ := c.Impairments()
 	b, ok := verdict.Broker(id)
-	return b, ok && b.Cause != string(impair.Unwritable) && b.Cause != string(impair.Stuck)
+	return b, ok && !impair.Cause(b.Cause).TakesNoWrites()
 }
 
 // isOutOfTouch tells a broker that cannot work from one that is only slow.
@@ -157,6 +157,7 @@ func (c Cluster) unexplainedLinks() []private.ImpairedLink {
 
 func linksImpaired(s *Snapshot) []Finding {
 	var evidence, fixes []string
+	var all []int32
 	ceased := true
 	for _, kind := range []struct {
 		cut           bool
@@ -173,6 +174,7 @@ func linksImpaired(s *Snapshot) []Finding {
 			}
 		}
 		if len(links) > 0 {
+			all = append(all, ends...)
 			evidence = append(evidence, kind.evidence+s.linksText(links))
 			fixes = append(fixes, fmt.Sprintf(kind.fix, s.clusterAddrs(ends)))
 		}
@@ -184,8 +186,9 @@ func linksImpaired(s *Snapshot) []Finding {
 	if verdict, _ := s.Impairments(); verdict.NamedOnly {
 		steps = notAvoided
 	}
+	slices.Sort(all)
 	f := Finding{
-		Severity: Warning, Subject: "the network", brokers: []int32{badLinks}, root: true,
+		Severity: Warning, Subject: "links of " + BrokerList(slices.Compact(all)), brokers: []int32{badLinks}, root: true,
 		Evidence: strings.Join(append(evidence, steps), "; "), Fix: strings.Join(fixes, "; "),
 	}
 	if ceased {
