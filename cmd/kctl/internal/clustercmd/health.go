@@ -97,7 +97,11 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 			v.findings = healthReasons(sn, c.Int("brokers"))
 			v.healthy = len(v.findings) == 0
 			if !c.Bool("wait") {
+				surveyed := time.Now()
 				v.findings = withOtherFindings(ctx, l, sn, v.findings)
+				if v.healthy && time.Since(surveyed) > time.Second {
+					v.confirm(ctx, l, c.Int("brokers"))
+				}
 			} else if v.healthy {
 				v.findings = health.Outages(sn) // a slow broker or a bad link that stops no client
 			}
@@ -116,6 +120,15 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 			err = unhealthyError(s, v.findings, err)
 			return v, &exit.Error{Status: exit.Timeout, Text: "not healthy in time", Err: err}
 		}
+	}
+}
+
+// confirm renews a good verdict that has got old. What has delayed it may be a fault that had only
+// just begun.
+func (v *verdict) confirm(ctx context.Context, l *admin.Client, least int) {
+	sn, err := admin.TakeSnapshot(ctx, l)
+	if reasons := healthReasons(sn, least); err == nil && ctx.Err() == nil && len(reasons) > 0 {
+		v.healthy, v.findings = false, reasons
 	}
 }
 
