@@ -60,7 +60,7 @@ func warnOfAbsentBrokers(v *visit) {
 	if v.view == nil { // a stream drops its view
 		return
 	}
-	if controller := v.knownController(); controller < 0 {
+	if controller := v.view.KnownController; controller < 0 {
 		v.Incomplete(noControllerNote(v.view.LastContact))
 	} else if v.view.Controller < 0 {
 		v.Incomplete(fmt.Sprintf("The controller, broker %d, does not reach this broker. Leaders and in-sync replicas "+

@@ -122,7 +122,7 @@ func subjectLink(f health.Finding) any {
 // the overview needs no request to any broker.
 func (v *visit) healthCluster() health.Cluster {
 	view, c := v.view, health.Cluster{Nodes: map[int32]private.Node{}}
-	c.Controller = v.knownController()
+	c.Controller = view.KnownController
 	c.Partitions = private.Partitions{
 		Total: view.Health.Partitions, Leaderless: view.Leaderless, UnderReplicated: view.UnderReplicated,
 		UnderMinISR: view.UnderMinISR, Moving: view.Moving,
@@ -147,16 +147,6 @@ func (v *visit) healthCluster() health.Cluster {
 	}
 	addCertificates(c, view)
 	return c
-}
-
-// knownController also finds a controller that answers this broker but cannot connect to it.
-func (v *visit) knownController() int32 {
-	for _, b := range v.view.Brokers {
-		if v.view.Controller < 0 && b.Node != nil && strings.EqualFold(b.Node.Raft, "leader") {
-			return b.ID
-		}
-	}
-	return v.view.Controller
 }
 
 // addCertificates copies certificates from the read model into c. Brokers of cluster level 2

@@ -102,7 +102,7 @@ func (c call[Q, A]) ask(ctx context.Context, m *Model, id metadata.BrokerID, q Q
 	if b, ok := m.o.Set.Image().Broker(id); !ok || b.Fenced {
 		return a, errFenced
 	}
-	if m.isCutOffFrom(id) {
+	if verdict, fresh := m.o.Impairments(); fresh && verdict.Cut(m.o.ID, id) { // the call would only time out
 		return a, errCutOff
 	}
 	peer, err := m.o.Peer(ctx, id)

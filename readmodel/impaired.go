@@ -55,10 +55,8 @@ func blamedEnd(l impair.Link, causes map[metadata.BrokerID]impair.Cause) int32 {
 	return private.NeitherEnd
 }
 
-func isCut(l impair.Link) bool { return l.Cause == impair.Unreachable && !l.Recovering }
-
 func countBlocked(l impair.Link, im *metadata.Image) (n int) {
-	if !isCut(l) {
+	if l.Cause != impair.Unreachable || l.Recovering {
 		return 0
 	}
 	for t := range im.Topics() {
@@ -68,14 +66,6 @@ func countBlocked(l impair.Link, im *metadata.Image) (n int) {
 		}
 	}
 	return n
-}
-
-// isCutOffFrom reports whether the link to a broker is known to be down. A call to that broker
-// would only delay the view by its timeout.
-func (m *Model) isCutOffFrom(id metadata.BrokerID) bool {
-	s, fresh := m.o.Impairments()
-	l, _ := s.Link(id, m.o.ID)
-	return fresh && isCut(l)
 }
 
 var (

@@ -149,6 +149,10 @@ func (m *Model) buildView(ctx context.Context, since time.Time) (*View, time.Tim
 	} else {
 		v.LastContact = m.o.Quorum.Stats().LastContact
 	}
+	v.KnownController = v.Controller
+	if verdict, fresh := m.o.Impairments(); fresh && v.Controller < 0 && verdict.Cut(m.o.ID, verdict.Controller) {
+		v.KnownController = int32(verdict.Controller)
+	}
 	return v, at.Add(-age)
 }
 

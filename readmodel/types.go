@@ -48,6 +48,8 @@ type View struct {
 	At         time.Time
 	Image      *metadata.Image
 	Controller int32 // -1: none
+	// KnownController is also set if the controller hears this broker, but cannot connect to it.
+	KnownController int32
 	// LastContact is, while there is no controller, the time since this broker last heard from one.
 	// It is -1 if the broker never has.
 	LastContact time.Duration

@@ -20,9 +20,12 @@ import (
 func run(m *testing.M) int { return network.Main(m, 5) }
 
 // networked is a cluster whose brokers have a namespace each.
-func networked(t *testing.T, n int) *proc.Cluster {
+func networked(t *testing.T, n int, settings ...string) *proc.Cluster {
 	t.Helper()
 	c := proc.NewClusterOf(t, n, network.On)
+	for _, b := range c.Brokers {
+		b.AddSettings(settings...)
+	}
 	t.Cleanup(func() { network.Heal(t) })
 	c.ExpectNoLoss()
 	c.Start()

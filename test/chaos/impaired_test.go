@@ -1,0 +1,62 @@
+//go:build ostest
+
+package chaos
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/network"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func TestOSClosedPortsAreNamedWhicheverBrokerIsAsked(t *testing.T) {
+	c := networked(t, 3, "karst.console=true")
+	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
+	closed, others := c.Broker(3), []int{1, 2}
+
+	network.DropPort(7946).OneWay(t, others, []int{3})
+	if f := c.AwaitFinding("gossip-unreachable"); !strings.Contains(f.Fix, closed.Gossip) {
+		t.Errorf("%+v", f)
+	}
+	network.Heal(t)
+	c.AwaitNoFinding("gossip-unreachable")
+
+	network.DropPort(9093).OneWay(t, others, []int{3})
+	if f := c.AwaitFinding("broker-impaired"); f.Subject != "broker 3" || !strings.Contains(f.Fix, closed.Cluster) {
+		t.Errorf("%+v", f)
+	}
+	testkit.Eventually(t, "another broker is the controller, and has the metric", func() bool {
+		return strings.Contains(pageOf(t, c.Broker(1), "/metrics")+pageOf(t, c.Broker(2), "/metrics"),
+			`karst_cluster_broker_impaired{broker="3",cause="unreachable"} 1`)
+	})
+	for _, b := range c.Brokers {
+		if out := c.MustShell("! kctl cluster health -b " + b.Addr); !strings.Contains(out, "broker-impaired") {
+			t.Errorf("%s says: %s", b.Addr, out)
+		}
+		c.MustShell("kctl broker list 3 -o csv -b " + b.Addr + " | grep ',unreachable$'")
+		testkit.Eventually(t, "the console of "+b.Addr+" names the cause", func() bool {
+			page := pageOf(t, b, "/")
+			return strings.Contains(page, "Broker 3 is impaired") && !strings.Contains(page, "has no controller")
+		})
+	}
+	network.Heal(t)
+	c.AwaitNoFinding("broker-impaired")
+	c.AwaitHealth()
+}
+
+func pageOf(t *testing.T, b *proc.Broker, path string) string {
+	resp, err := http.Get("http://" + b.HTTP + path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
