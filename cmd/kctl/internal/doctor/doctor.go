@@ -226,7 +226,7 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 	}
 	if _, answers := snapshot.Nodes[snapshot.Controller]; len(snapshot.Nodes) > 0 && !answers {
 		here.outage = len(found) > 0 && found[0].Severity != health.Info
-	} else if answers && len(health.Outages(snapshot.Cluster)) > 0 { // the seed may not know the controller
+	} else if answers && slices.ContainsFunc(found, health.Finding.Below) { // the seed may be cut off
 		here.controller = l.Kafka.Broker(int(snapshot.Controller))
 	}
 	if len(snapshot.Nodes) > 0 && snapshot.Controller < 0 { // the metadata then lists dead brokers too
