@@ -12,6 +12,7 @@ import (
 	"hash/crc32"
 	"net"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -180,12 +181,20 @@ type connection struct {
 	raw  *rawconn.Conn
 }
 
+// dial returns a connection that drops its unsent bytes when it is closed. Otherwise the kernel
+// would deliver an abandoned offset commit when the cut heals, and so rewind the group.
 func (c *connection) dial(ctx context.Context) (net.Conn, error) {
+	d := &net.Dialer{Control: func(_, _ string, socket syscall.RawConn) (err error) {
+		reached := socket.Control(func(fd uintptr) {
+			err = syscall.SetsockoptLinger(int(fd), syscall.SOL_SOCKET, syscall.SO_LINGER, &syscall.Linger{Onoff: 1})
+		})
+		return errors.Join(reached, err)
+	}}
 	if c.tls {
-		d := tls.Dialer{Config: &tls.Config{RootCAs: authority.Pool(), CurvePreferences: []tls.CurveID{tls.X25519}}}
-		return d.DialContext(ctx, "tcp", c.host+":9094")
+		config := &tls.Config{RootCAs: authority.Pool(), CurvePreferences: []tls.CurveID{tls.X25519}}
+		return (&tls.Dialer{NetDialer: d, Config: config}).DialContext(ctx, "tcp", c.host+":9094")
 	}
-	return new(net.Dialer).DialContext(ctx, "tcp", c.host+":9092")
+	return d.DialContext(ctx, "tcp", c.host+":9092")
 }
 
 func (c *connection) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
