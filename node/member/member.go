@@ -129,6 +129,7 @@ func (m *Member) JoinQuorum(ctx context.Context, q *quorum.Quorum) error {
 	m.quorum.Store(q)
 	m.link.OnGone(func(id metadata.BrokerID, _ uuid.UUID) { q.ReportDead(id) })
 	m.o.Start("search for brokers", m.searchMissing)
+	m.o.Start("watch for a removal", m.watchRemoval)
 	if !m.found.Admit {
 		return nil
 	}

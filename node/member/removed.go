@@ -49,6 +49,22 @@ func (m *Member) Barrier(ctx context.Context) error {
 	return err
 }
 
+// watchRemoval ends with *quorum.RemovedError if this broker was removed while it was cut off. It
+// would otherwise go on giving clients its old metadata. Barrier does the same during the start.
+func (m *Member) watchRemoval(ctx context.Context) error {
+	q := m.quorum.Load()
+	for tick.Sleep(ctx.Done(), tick.Until(time.Now(), removalCheck)) {
+		me, registered := q.Image().Broker(m.self.Load().Broker)
+		if _, led := q.Leader(); led || !registered || me.Incarnation != m.o.Incarnation {
+			continue
+		}
+		if _, lacks := m.checkMembership(ctx, q); lacks {
+			return &quorum.RemovedError{Server: q.ServerID()}
+		}
+	}
+	return nil
+}
+
 // causeOfWait explains why no leader contacts this broker. It returns nil if the only known cause
 // is a lost majority.
 func (m *Member) causeOfWait(q *quorum.Quorum, leader metadata.BrokerID) *string {
@@ -63,7 +79,7 @@ func (m *Member) causeOfWait(q *quorum.Quorum, leader metadata.BrokerID) *string
 }
 
 // checkMembership finds the leader among the brokers that gossip knows, and reports whether the
-// leader's quorum lacks this broker. A broker that was down when it was removed has no other way to
+// leader's quorum lacks this broker. A broker that was away when it was removed has no other way to
 // learn of the removal.
 func (m *Member) checkMembership(ctx context.Context, q *quorum.Quorum) (leader metadata.BrokerID, lacks bool) {
 	for _, g := range m.gossip.Members() {

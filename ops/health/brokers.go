@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/protocol/private"
@@ -57,6 +58,9 @@ func brokersDown(s *Snapshot) (out []Finding) {
 		case m.State == "no answer" && s.Controller >= 0:
 			f.Fix = fmt.Sprintf("the cluster has not fenced it, so it may still run: check that clients and this machine "+
 				"can connect to %s, and the other brokers to %s; its log says more", m.Addr, m.ClusterAddr)
+		case m.State == "fenced" && m.Responded:
+			f.Fix = "it runs, but is starting, stopping, or cut off from the controller; if this lasts, " +
+				s.adviceForImpaired(m, impair.Unreachable)
 		case m.State == "dead":
 			f.Fix = s.adviceForDeadBroker(m.ID)
 			if heir, ok := s.successorAtAddress(m); ok {

@@ -12,7 +12,7 @@ func (s *Snapshot) gossipUnreached() map[int32][]int32 {
 	by := map[int32][]int32{}
 	for _, l := range s.Logs {
 		for _, id := range l.GossipUnreached {
-			if s.brokerAnswers(id) {
+			if s.brokerAnswers(id) && !s.isImpaired(l.Broker) { // its own network may be the cause
 				by[id] = append(by[id], l.Broker)
 			}
 		}

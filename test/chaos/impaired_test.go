@@ -48,6 +48,18 @@ func TestOSClosedPortsAreNamedWhicheverBrokerIsAsked(t *testing.T) {
 	c.AwaitHealth()
 }
 
+func TestOSBrokerThatWasRemovedWhileCutOffStops(t *testing.T) {
+	c := networked(t, 4)
+	network.Apart(t, []int{4}, []int{1, 2, 3})
+	c.AwaitFinding("broker-down")
+	c.MustShell("kctl cluster decommission 4 --yes -b " + c.Broker(1).Addr)
+	network.Heal(t)
+	testkit.Eventually(t, "the broker stops", func() bool { return !c.Broker(4).Running() })
+	if log := c.Broker(4).Log(); !strings.Contains(log, "removed") {
+		t.Errorf("it does not say why: %s", log)
+	}
+}
+
 func pageOf(t *testing.T, b *proc.Broker, path string) string {
 	resp, err := http.Get("http://" + b.HTTP + path)
 	if err != nil {
