@@ -56,7 +56,7 @@ func TestSlowControllerIsOnlyNamedUntilTheStepsAreTurnedOn(t *testing.T) {
 			Resource: metadata.Resource{Type: metadata.ResourceBroker},
 			Set:      map[string]string{"karst.impaired.avoid.enable": on},
 		}
-		if err := other.log.propose(s.within(), []metadata.Command{set})[0]; err != nil {
+		if err := other.Member.log.propose(s.within(), []metadata.Command{set})[0]; err != nil {
 			t.Fatal(err)
 		}
 	}

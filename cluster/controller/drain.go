@@ -38,7 +38,7 @@ func (v View) Drain(id metadata.BrokerID, on bool) (c metadata.DrainBroker, stuc
 }
 
 // drainPartition moves a partition's leadership off a broker, and removes it from the ISR if enough
-// members remain. stays is true if it must keep leading.
+// working members remain. stays is true if it must keep leading.
 func (v View) drainPartition(t *metadata.Topic, partition int32, id metadata.BrokerID) (c metadata.PartitionChange, changed, stays bool) {
 	p := &t.Partitions[partition]
 	if !slices.Contains(p.ISR, id) || p.Leader != metadata.NoBroker && !v.usable(p.Leader) {
@@ -59,7 +59,7 @@ func (v View) drainPartition(t *metadata.Topic, partition int32, id metadata.Bro
 			v.updateELR(&c, p)
 		}
 	}
-	if len(rest.ISR) > 0 && len(rest.ISR) >= int(c.MinInsync) && p.Leader != metadata.NoBroker {
+	if v.copiers(c.Leader, rest.ISR) >= max(1, int(c.MinInsync)) && p.Leader != metadata.NoBroker {
 		c.ISR = members(rest.ISR)
 		v.updateELR(&c, p)
 	}

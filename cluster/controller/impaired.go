@@ -16,9 +16,10 @@ func (v View) well(id metadata.BrokerID) bool { return !v.Impaired.Avoids(id) }
 //  2. How many of the ISR and ELR can copy from it, up to min.insync.replicas.
 //  3. How many of all replicas can, up to that minimum, but at least two.
 //  4. It is not impaired.
+//  5. How many of the replicas that a reassignment adds can copy from it.
 //
 // The counts are capped, because a leader that reaches enough followers should stay.
-type fitness [4]int
+type fitness [5]int
 
 func (f fitness) exceeds(o fitness) bool { return slices.Compare(f[:], o[:]) > 0 }
 
@@ -26,19 +27,16 @@ func (v View) fitnessOf(p *metadata.Partition, id metadata.BrokerID, minISR int3
 	if v.Impaired.AllWell() || !v.Impaired.Works(id) {
 		return fitness{}
 	}
-	var inSync, all, well int
-	for _, r := range p.Replicas {
-		if v.usable(r) && v.Impaired.Replicates(id, r) {
-			all++
-			if slices.Contains(p.ISR, r) || slices.Contains(p.ELR, r) {
-				inSync++
-			}
-		}
-	}
+	inSync, all, well := v.copiers(id, p.ISR)+v.copiers(id, p.ELR), v.copiers(id, p.Replicas), 0
 	if v.well(id) {
 		well = 1
 	}
-	return fitness{1, min(inSync, int(minISR)), min(all, max(2, int(minISR))), well}
+	return fitness{1, min(inSync, int(minISR)), min(all, max(2, int(minISR))), well, v.copiers(id, p.Adding)}
+}
+
+// copiers counts those of some replicas that would get a leader's records, itself included.
+func (v View) copiers(leader metadata.BrokerID, replicas []metadata.BrokerID) int {
+	return countFunc(replicas, func(r metadata.BrokerID) bool { return v.usable(r) && v.Impaired.Replicates(leader, r) })
 }
 
 // fittest returns the first of the candidates that would lead best, or id if none is fitter. Since
@@ -116,7 +114,7 @@ func (v View) withoutExcluded(c *metadata.PartitionChange, isr []metadata.Broker
 	left := make([]impair.Replica, len(isr))
 	for i, id := range isr {
 		b, _ := v.Image.Broker(id)
-		left[i] = impair.Replica{ID: id, Rack: b.Rack, Leaving: b.Draining}
+		left[i] = impair.Replica{ID: id, Rack: b.Rack, Leaving: b.Draining, Adding: slices.Contains(c.Adding, id)}
 	}
 	for i := 0; i < len(left); {
 		if v.Impaired.Excludes(c.Leader, left[i], left, int(c.MinInsync)) {

@@ -48,3 +48,23 @@ func TestELRReplacesALiveLeaderOnlyIfItCannotRejoin(t *testing.T) {
 		}
 	}
 }
+
+func TestDrainedBrokerStaysInAnISRWhoseOtherMembersAreCutApart(t *testing.T) {
+	v := threeBrokers(t).view()
+	v.Impaired.Links = []impair.Link{{A: 2, B: 3, Cause: impair.Unreachable}}
+	drain, _, _ := v.Drain(1, true)
+	if c := drain.Changes[0]; c.Leader != 2 || c.ISR[0].Broker != 1 {
+		t.Errorf("%+v, want leader 2 with broker 1 in sync", c)
+	}
+}
+
+func TestMoveAcrossACutGetsALeaderThatReachesTheNewReplica(t *testing.T) {
+	s := threeBrokers(t)
+	s.line("brokers", []string{"id=4"})
+	s.line("decide", []string{"reassign", "topic=t", "to=1,2,4"})
+	v := s.view()
+	v.Impaired.Links = []impair.Link{{A: 1, B: 4, Cause: impair.Unreachable}}
+	if c := v.AvoidImpaired(); len(c) != 1 || c[0].Leader != 2 {
+		t.Errorf("%+v, want leader 2", c)
+	}
+}

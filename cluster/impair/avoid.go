@@ -58,6 +58,7 @@ type Replica struct {
 	ID      metadata.BrokerID
 	Rack    string
 	Leaving bool // it is fenced or draining
+	Adding  bool // a reassignment waits for it to join the ISR
 }
 
 // Excludes reports whether an ISR is better off without the follower f, which may be a member or
@@ -65,7 +66,7 @@ type Replica struct {
 // undoes what the other has done. No ISR falls below minISR by it.
 //
 // A follower that is only slow, or is recovering, is worth more than its delay if without it fewer
-// than two working replicas would remain, or a single rack.
+// than two working replicas would remain, or a single rack, or if a move waits for it.
 func (s *State) Excludes(leader metadata.BrokerID, f Replica, isr []Replica, minISR int) bool {
 	if f.ID == leader {
 		return false
@@ -80,7 +81,7 @@ func (s *State) Excludes(leader metadata.BrokerID, f Replica, isr []Replica, min
 		return len(rest) >= minISR && (len(rest) > 1 || suspect.Cause != Unreachable || suspect.Recovering)
 	}
 	rest = slices.DeleteFunc(rest, func(r Replica) bool { return r.Leaving || !s.Replicates(leader, r.ID) })
-	if len(rest) < max(2, minISR) {
+	if f.Adding || len(rest) < max(2, minISR) {
 		return false
 	}
 	otherRack := func(r Replica) bool { return r.Rack != rest[0].Rack }

@@ -2,6 +2,7 @@ package impair
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -203,6 +204,10 @@ func (j *Judge) decide(p *picture, suspicions []suspicion, now time.Time) {
 			h.begin(now)
 		default:
 			h.end(now)
+			if noted[x] && noted[between(first, first)] {
+				j.cases[between(first, first)].evidence += fmt.Sprintf("; broker %d has a fault too (%s), "+
+					"but keeps its work meanwhile", x.a, h.cause)
+			}
 		}
 	}
 }

@@ -227,6 +227,30 @@ func TestSlowBrokerIsFoundAlthoughItKeepsFallingSilent(t *testing.T) {
 	}
 }
 
+func TestFlappingBrokerIsLossy(t *testing.T) {
+	r := newRig(t, "abc")
+	r.blocked = func(from, to id, _ bool) bool { return (from == 2 || to == 2) && r.now.Unix()%4 < 2 }
+	r.expect(40*time.Second, "2 packet-loss")
+}
+
+func TestSecondFaultDoesNotHideALossyBroker(t *testing.T) {
+	for _, racks := range []string{"abc", "....."} {
+		r := newRig(t, racks)
+		r.lossy = func(a, _ id) bool { return a == 2 }
+		r.expect(30*time.Second, "2 packet-loss")
+		if racks == "abc" { // no link is left to compare with
+			r.blocked = func(from, to id, _ bool) bool { return from == 3 || to == 3 }
+			r.expect(time.Minute, "2 packet-loss")
+			continue
+		}
+		r.blocked = closedPort(3).blocked
+		r.expect(time.Minute, "3 unreachable")
+		if !strings.Contains(r.state.Summary(), "broker 2 has a fault too (packet-loss)") {
+			t.Errorf("the evidence is %q", r.state.Summary())
+		}
+	}
+}
+
 func TestEachRelapseDoublesTheWait(t *testing.T) {
 	r := newRig(t, "abc")
 	for _, hold := range []time.Duration{firstHold, 2 * firstHold, 4 * firstHold} {
@@ -305,6 +329,10 @@ func TestISRKeepsASlowFollowerThatItNeeds(t *testing.T) {
 		}
 		if got := c.Excludes(1, isr[1], isr, c.minISR); got != c.excluded {
 			t.Errorf("%s: excluded is %v", c.name, got)
+		}
+		isr[1].Adding = true
+		if c.Links == nil && c.Excludes(1, isr[1], isr, c.minISR) {
+			t.Errorf("%s: a move to the slow broker cannot end", c.name)
 		}
 	}
 }

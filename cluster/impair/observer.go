@@ -164,7 +164,7 @@ func (o *Observer) Done(x Probe, r Outcome, now time.Time) {
 	if p == nil || p.member != x.To {
 		return
 	}
-	took := since(p.sent, now)
+	took, repeated := since(p.sent, now), p.unanswered.Before(p.sent)
 	p.sent, p.deaf = time.Time{}, r.Deaf
 	if !r.Answered {
 		if p.waited(now) > slowPatience { // the peer is gone, and not just very lossy
@@ -174,7 +174,7 @@ func (o *Observer) Done(x Probe, r Outcome, now time.Time) {
 	}
 	p.unanswered, p.answered = time.Time{}, now
 	p.lost <<= 1
-	if r.Resent && took >= lossDelay {
+	if repeated || r.Resent && took >= lossDelay { // an outage counts once, so only many add up
 		p.lost |= 1
 	}
 	copy(p.trips[1:], p.trips[:])

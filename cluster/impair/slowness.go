@@ -65,7 +65,7 @@ func (p *picture) loss(links ...subject) float64 {
 	for _, x := range links {
 		lost += p.link(x.a, x.b).Lost + p.link(x.b, x.a).Lost
 	}
-	return float64(lost) / float64(2*lossWindow*len(links))
+	return float64(lost) / float64(2*lossWindow*max(1, len(links)))
 }
 
 // comparison holds one broker against the others.
@@ -109,8 +109,8 @@ func (c comparison) suspicion() (suspicion, bool) {
 	}{
 		{SlowDisk, c.slowDisk, slowPatience},
 		{Behind, c.behind, 0},
-		{Lossy, c.lossy, slowPatience},
 		{Starved, c.starved, slowPatience},
+		{Lossy, c.lossy, slowPatience},
 		{SlowNetwork, c.slowNetwork, slowPatience},
 	} {
 		if evidence := check.evidence(); evidence != "" {
@@ -168,9 +168,10 @@ func (c comparison) behind() string {
 }
 
 // lossy needs most of the broker's links to lose packets, and a link without it that does not.
+// The lack of such a link does not clear a broker that is impaired.
 func (c comparison) lossy() string {
 	own, _ := medians(c, func(o *seen) float64 { return c.loss(between(c.it.ID, o.ID)) })
-	if own == 0 || len(c.others) < 2 || c.fillsNetwork() {
+	if own == 0 || len(c.others) < 2 && !c.impaired || c.fillsNetwork() {
 		return ""
 	}
 	usual := c.loss(linksAmong(c.others)...)

@@ -49,6 +49,7 @@ type View struct {
 	PartitionEpoch metadata.PartitionEpoch
 	Replicas       []metadata.BrokerID
 	ISR            []metadata.BrokerID // as committed in the metadata log
+	Adding         []metadata.BrokerID // the replicas that a reassignment adds
 	// Peers are the registered brokers among Replicas, in any order.
 	Peers []Peer
 	// MinInsync is min.insync.replicas of the topic, from the same image.

@@ -83,7 +83,7 @@ func (l *Leader) keepsOut(id metadata.BrokerID) bool {
 	}
 	replica := func(id metadata.BrokerID) impair.Replica {
 		p, _ := l.view.peer(id)
-		return impair.Replica{ID: id, Rack: p.Rack, Leaving: !p.MayJoin}
+		return impair.Replica{ID: id, Rack: p.Rack, Leaving: !p.MayJoin, Adding: slices.Contains(l.view.Adding, id)}
 	}
 	isr := make([]impair.Replica, len(l.view.ISR))
 	for i, member := range l.view.ISR {

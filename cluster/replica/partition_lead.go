@@ -16,7 +16,7 @@ func (p *Partition) viewLocked() partition.View {
 	return partition.View{
 		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
 		Peers: peers, MinInsync: int(p.Settings().Topic.Replication.MinInsyncReplicas), ELR: m.ELR,
-		Copying: m.Copying.Foreign(),
+		Copying: m.Copying.Foreign(), Adding: m.Adding,
 	}
 }
 

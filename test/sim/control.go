@@ -333,7 +333,7 @@ func (n *node) serve(p part, m *metadata.Partition) {
 func (n *node) viewOf(p part, m *metadata.Partition) partition.View {
 	v := partition.View{
 		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
-		MinInsync: minInsync(n.image, p.name), ELR: m.ELR, Copying: m.Copying.Foreign(),
+		MinInsync: minInsync(n.image, p.name), ELR: m.ELR, Copying: m.Copying.Foreign(), Adding: m.Adding,
 	}
 	for _, id := range m.Replicas {
 		if b, ok := n.image.Broker(id); ok {
