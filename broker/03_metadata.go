@@ -53,7 +53,8 @@ func (a *adminAPI) metadata(c *protocol.Call, req *kmsg.MetadataRequest) {
 	default:
 		resp.Topics = a.requestedTopics(c, im, req)
 	}
-	a.dismissals.replyOrDisconnect(c, resp, hideLapsedLeaderships(a.set, a.id, resp.Topics) || a.set.Deserted())
+	outdated := a.set.Deserted() && namesLeaders(resp.Topics)
+	a.dismissals.replyOrDisconnect(c, resp, hideLapsedLeaderships(a.set, a.id, resp.Topics) || outdated)
 }
 
 // usesTopicIDBeforeV12 reports a lookup by topic id in version 10 or 11, which have the field but

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,7 +18,7 @@ import (
 // connected to. They would be sent back to that broker for as long as the network partition lasts.
 // So the broker names no leader or coordinator where its own leadership has lapsed, and closes the
 // connection of a client that keeps asking. That client then tries another broker. A deserted
-// broker closes such connections whatever they ask about, since all its metadata may be outdated.
+// broker closes such connections whichever leader they ask for, since any may be outdated.
 
 // dismissAfter is how long a connection may get responses that withhold a leader before it is
 // closed. A tool that asks once is not affected.
@@ -56,4 +57,9 @@ func hideLapsedLeaderships(set *replica.Set, self metadata.BrokerID, topics []km
 		}
 	}
 	return found
+}
+
+// namesLeaders tells a client that looks for leaders from a tool that asks about the cluster.
+func namesLeaders(topics []kmsg.MetadataResponseTopic) bool {
+	return slices.ContainsFunc(topics, func(t kmsg.MetadataResponseTopic) bool { return len(t.Partitions) > 0 })
 }
