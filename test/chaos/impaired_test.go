@@ -53,6 +53,10 @@ func TestOSBrokerThatWasRemovedWhileCutOffStops(t *testing.T) {
 	network.Apart(t, []int{4}, []int{1, 2, 3})
 	c.AwaitFinding("broker-down")
 	c.MustShell("kctl cluster decommission 4 --yes -b " + c.Broker(1).Addr)
+	for _, b := range c.Brokers[:3] { // so that no message about the removal is still on its way
+		b.Kill()
+		b.Start()
+	}
 	network.Heal(t)
 	testkit.Eventually(t, "the broker stops", func() bool { return !c.Broker(4).Running() })
 	if log := c.Broker(4).Log(); !strings.Contains(log, "removed") {
