@@ -35,12 +35,19 @@ func (l *Link) Dial(ctx context.Context, to metadata.BrokerID, kind byte) (net.C
 	}
 }
 
+// errAnonymous refuses a process that may turn out to be another broker, and would keep the stream.
+var errAnonymous = errors.New("the process there is starting, and has no broker id yet")
+
 // connectBroker is connect, and checks who answers. An outdated name may lead to another broker,
 // which has been given the old IP address. Then it tries the address from Options.Locate.
 func (l *Link) connectBroker(ctx context.Context, to metadata.BrokerID, r route, kind byte) (dialled, error) {
 	try := func(dial dialFunc) (dialled, error) {
 		s, err := l.connect(ctx, r.addr, kind, dial)
-		if err == nil && !s.peer.Incarnation.IsZero() && s.peer.Broker != to {
+		switch anonymous := s.peer.Incarnation.IsZero(); {
+		case err != nil, anonymous && kind == Raft: // a Raft stream names the server that it is for
+		case anonymous:
+			err = errors.Join(errAnonymous, s.conn.Close())
+		case s.peer.Broker != to:
 			err = errors.Join(&IdentityError{Want: Hello{Broker: to}, Have: s.peer, Reason: fmt.Sprintf(
 				"broker %d answers at %s, where broker %d was", s.peer.Broker, r.addr, to)}, s.conn.Close())
 		}

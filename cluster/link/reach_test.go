@@ -149,3 +149,13 @@ func TestTheAddressFromGossipNeitherGivesNorHidesARefusal(t *testing.T) {
 		}
 	})
 }
+
+// Two brokers have swapped their addresses, and the one that answers is still starting.
+func TestProcessThatHasNoIDYetIsNotTakenForABroker(t *testing.T) {
+	var w world
+	a := w.start(t, setup{id: 1})
+	w.start(t, setup{id: 2, options: Options{Hello: func() Hello { return Hello{Broker: -1} }}})
+	if _, err := a.Dial(t.Context(), 2, Kafka); !NotSent(err) {
+		t.Errorf("got %v, want an error after which callers dial again", err)
+	}
+}
