@@ -59,6 +59,11 @@ func TestFollowerWithoutItsLeaderSendsConsumersAway(t *testing.T) {
 	c.until("a follower that only lacks a controller serves", answers(1, codeNone))
 	c.isolate(2, true)
 	c.until("it no longer says that there is nothing new", answers(1, codeNotLeader))
+	near := fetchReq(11, 0, 0, from{topic: "t", offset: 1})
+	near.Rack = "a"
+	c.until("a client with a rack is sent to the leader", func() bool {
+		return flatten(consumer.ask(near).(*kmsg.FetchResponse))[0].PreferredReadReplica == 2
+	})
 	c.isolate(2, false)
 	c.until("it serves again", answers(1, codeNone))
 }

@@ -50,8 +50,8 @@ type ReadResult struct {
 	LogStart      int64
 	Aborted       []files.AbortedTxn
 	Diverging     *commitlog.EpochEnd // if set, the client's log diverges here, and no records are returned
-	// If HasPreferred is set, no records are returned and the client should read from this follower in
-	// its rack.
+	// If HasPreferred is set, no records are returned and the client should read from this replica: a
+	// follower in its rack, or the leader of a stranded follower.
 	Preferred    metadata.BrokerID
 	HasPreferred bool
 	// Pending is set if the records are being loaded from the object store. Repeat the read when it
@@ -102,7 +102,11 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 				return ReadResult{}, err
 			}
 		} else if p.isStranded() {
-			return ReadResult{}, r.unconfirmedError()
+			if q.Rack == "" || r.meta.Leader == metadata.NoBroker {
+				return ReadResult{}, r.unconfirmedError()
+			}
+			// After an error, older versions of librdkafka would stay with this follower.
+			res.Preferred, res.HasPreferred = r.meta.Leader, true
 		}
 		return res, nil
 	}
