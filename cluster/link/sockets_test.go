@@ -58,7 +58,7 @@ func TestStreamsEndWhenTheirPeerIsReplaced(t *testing.T) {
 	_, in := streamBetween(t, old, a)
 	unrelated, _ := streamBetween(t, a, other)
 	idle := a.Client(2)
-	defer idle.Close()
+	defer func() { _ = idle.Close() }()
 	if _, err := idle.Call(within(t), beat(1)); err != nil {
 		t.Fatal(err)
 	}

@@ -69,7 +69,7 @@ func (k kafka) launch(id int) {
 	t := k.s.t
 	log, err := os.CreateTemp(t.ArtifactDir(), fmt.Sprintf("kafka-%d-*.log", id))
 	must(t, err)
-	defer log.Close()
+	defer func() { _ = log.Close() }()
 	cmd := network.Command(k.s.hosts[id-1], jvm.Kafka(t, k.config(id)).Args...)
 	cmd.Env = append(cmd.Environ(), "JAVA_TOOL_OPTIONS="+quickJIT)
 	cmd.Stdout, cmd.Stderr = log, log

@@ -99,7 +99,7 @@ func (s *site) startLibraries() (all lanes) {
 func (s *site) follow(cmd *exec.Cmd, into lanes) {
 	log, err := os.Create(filepath.Join(s.t.ArtifactDir(), into[0].kind+".log"))
 	must(s.t, err)
-	defer log.Close()
+	defer func() { _ = log.Close() }()
 	cmd.Stderr = log
 	out, err := cmd.StdoutPipe()
 	must(s.t, err)

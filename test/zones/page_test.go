@@ -48,7 +48,7 @@ func publish(t *testing.T, at cell, figure string) {
 	}
 	file, err := os.Open(*pagePath)
 	must(t, err)
-	defer file.Close()
+	defer func() { _ = file.Close() }()
 	must(t, unix.Flock(int(file.Fd()), unix.LOCK_EX))
 	page, err := io.ReadAll(file)
 	must(t, err)
