@@ -367,7 +367,11 @@ func TestDeathIsSeen(t *testing.T) {
 	if got := <-told; got.Broker != 2 || got.Incarnation != b.hello.Incarnation {
 		t.Errorf("told of %+v", got)
 	}
-	if _, err := a.Call(within(t), 2, beat(1)); !errors.As(err, new(*RefusedError)) {
+	_, err := a.Call(within(t), 2, beat(1))
+	if errors.As(err, new(*BrokenError)) { // the reader reports the break before it closes the connection
+		_, err = a.Call(within(t), 2, beat(1))
+	}
+	if !errors.As(err, new(*RefusedError)) {
 		t.Errorf("afterwards: %v", err)
 	}
 	again := w.start(t, setup{id: 2, incarnation: 2}) // on another port
