@@ -40,7 +40,8 @@ func TestTopicIsThereWhenItsCreationIsAnswered(t *testing.T) {
 			if told.ErrorCode != 0 || len(told.Partitions) != 3 {
 				t.Fatalf("%s: %v, %d partitions", topic, kerr.ErrorForCode(told.ErrorCode), len(told.Partitions))
 			}
-			cl := client(t, b.Addr) // who leads a partition may hear of it a moment later; clients ask again
+			// Who leads a partition may hear of it a moment later; clients ask again.
+			cl := client(t, b.Addr, kgo.UnknownTopicRetries(-1))
 			for p := range int32(3) {
 				if err := cl.ProduceSync(within(t), &kgo.Record{Topic: topic, Partition: p, Value: value(uint64(n), 10)}).FirstErr(); err != nil {
 					t.Fatalf("%s-%d: %v", topic, p, err)
