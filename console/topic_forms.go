@@ -134,10 +134,14 @@ func createTopic(v *visit) error {
 // page.
 func createTopicFromForm(v *visit, t kmsg.CreateTopicsRequestTopic) error {
 	t.Topic = strings.TrimSpace(v.input("topic"))
-	if err := ops.AllTopics(v.ops().CreateTopics(v.ctx, false, t)); err != nil {
+	outcomes, err := v.ops().CreateTopics(v.ctx, false, t)
+	if err := ops.AllTopics(outcomes, err); err != nil {
 		return httpErrorOf(err)
 	}
 	v.setSuccessMessage("Topic %s was created.", t.Topic)
+	if text := outcomes[0].Caution(); text != "" {
+		v.setNeutralMessage("Topic %s was created. Note: %s.", t.Topic, text)
+	}
 	v.redirect = "/topics"
 	known := func(im *metadata.Image) bool {
 		_, ok := im.Topic(t.Topic)

@@ -59,7 +59,7 @@ three brokers run: $all
 
 try, in another terminal:
   $kctl cluster status -b $all
-  $kctl topic create t -p 6 -r 3 -b $all
+  $kctl topic create t -p 6 -b $all
   seq -f %g:paid 1000 | $kctl produce t --parse '%k:%v\\n' -b $all
   $kctl consume t -s start --exit -o value -b $all | wc -l
   kill -9 $pid2   # broker 2: the others take over, and nothing is lost

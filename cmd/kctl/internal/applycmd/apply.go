@@ -85,7 +85,7 @@ func Command(s *ui.Session) *cli.Command {
 			"What is so already is left alone; topics that are not in the file are too. Partitions are added, never taken away; replicas are "+
 			"moved by kctl partition reassign. "+
 			"The brokers check a dry run too. A resource that they refuse does not stop the others.\n\n"+
-			"  topics:\n  - name: orders\n    partitions: 6\n    replication_factor: 3\n    configs: {retention.ms: 7d, cleanup.policy: "+
+			"  topics:\n  - name: orders\n    partitions: 6\n    configs: {retention.ms: 7d, cleanup.policy: "+
 			"compact}\n  configs:\n  - resource: broker default\n    set: {log.retention.ms: 3d}",
 			"kctl apply -f cluster.yaml --dry-run",
 			"kctl apply -f cluster.yaml --prune"),
@@ -414,6 +414,9 @@ func (p *applyPlan) createTopics() error {
 		}
 		p.markAccepted("topic "+t.Topic, "create", "set")
 		made = append(made, t.Topic)
+		if text := t.Caution(); text != "" {
+			p.l.Warn("%s", text)
+		}
 		return nil
 	})
 	if p.how.NoWait || len(made) == 0 {

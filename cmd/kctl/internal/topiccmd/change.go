@@ -32,7 +32,7 @@ func topicCreateCommand(s *ui.Session) *cli.Command {
 		ArgsUsage: "TOPIC...",
 		Description: cmdline.Describe("Waits until every live broker knows the topic and each partition has a leader.",
 			"kctl topic create orders",
-			"kctl topic create orders -p 6 -r 3 -c retention.ms=7d -c cleanup.policy=compact,delete",
+			"kctl topic create orders -p 6 -c retention.ms=7d -c cleanup.policy=compact,delete",
 			"kctl topic create orders --if-not-exists --dry-run -o json",
 			"kctl topic create placed --assignments '0:1,2;1:2,3'"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -88,6 +88,9 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 			return exit.About("topic "+t.Topic, configHint(t.Err, template.Configs))
 		default:
 			made = append(made, t.Topic)
+		}
+		if text := t.Caution(); text != "" {
+			s.Warn("%s", text)
 		}
 		if row.status != "unchanged" { // an existing topic need not be what was asked for
 			row.details = createDetails(t.Created, template)
