@@ -14,10 +14,24 @@ import (
 
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
 )
 
-// Unconfirmed is the status of a change that was made, but that some broker did not show in time.
-const Unconfirmed = "unconfirmed"
+// WaitForMetadata confirms any change of the metadata: it waits until each live broker that answers
+// has applied what the most advanced one has now. Apache Kafka does not tell that, and no broker
+// tells it to a user who may not describe the cluster. The controller's answer then stands.
+func (c Client) WaitForMetadata(ctx context.Context) error {
+	sn, _ := c.Survey(ctx) // empty if the brokers do not tell
+	want := sn.Applied
+	lags := func(b private.Broker) bool {
+		n, answers := sn.Nodes[b.ID]
+		return answers && n.Applied < want && (b.State == "alive" || b.State == "draining")
+	}
+	for slices.ContainsFunc(sn.Brokers, lags) && tick.Sleep(ctx.Done(), 25*time.Millisecond) {
+		sn, _ = c.Survey(ctx) // likewise
+	}
+	return fault.About("the change was made, but not every broker shows it yet", ctx.Err())
+}
 
 // WaitEverywhere polls every live broker until seen returns true or the command times out. The next command then sees the change on any
 // broker.

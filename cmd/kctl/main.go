@@ -81,6 +81,7 @@ func commands(s *ui.Session) []*cli.Command {
 
 // run executes one command line (without the program's name).
 func run(ctx context.Context, s *ui.Session, argv []string) error {
+	s.Interrupt = ctx.Done()
 	tree := commands(s)
 	if len(argv) > 0 && argv[0] == helpcmd.CompleteWord {
 		return helpcmd.Complete(ctx, s, tree, argv[1:])

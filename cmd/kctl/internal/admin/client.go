@@ -22,7 +22,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/security/dial"
 )
 
 const DefaultBootstrap = "localhost:9092"
@@ -211,9 +210,11 @@ func clientFromFlags(s *ui.Session, c *cli.Context) (*Client, error) {
 		}
 		l.Timeout = min(l.Timeout, math.MaxInt32*time.Millisecond) // requests carry it in 32 bits
 	}
-	if l.Seeds, err = bootstrapServers(s, c, l.Props); err != nil {
+	target, err := ChooseTarget(s, c, l.Props)
+	if err != nil {
 		return nil, err
 	}
+	l.Seeds, l.Where = target.Seeds, target.String()
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(l.Seeds...),
 		kgo.MaxVersions(nil), // the newest that both sides know, also of keys that are not Kafka's
@@ -241,32 +242,6 @@ func SoftwareVersion(s *ui.Session) string {
 		return '-'
 	}, s.Build.Version)
 	return strings.Trim(v, ".-")
-}
-
-func bootstrapServers(s *ui.Session, c *cli.Context, p *Properties) ([]string, error) {
-	given := c.StringSlice("bootstrap-server")
-	named := strings.Join(p.profile.Bootstrap, ",")
-	texts := []string{
-		s.Getenv("KCTL_BOOTSTRAP_SERVER"), s.Getenv("KCTL_BOOTSTRAP_SERVERS"), p.Values["bootstrap.servers"], named, DefaultBootstrap,
-	}
-	if c.String("profile") != "" { // a flag wins over the environment
-		texts = []string{named}
-	}
-	if len(given) == 0 && c.String("profile") == "" && cmp.Or(texts[:3]...) == "" {
-		if err := checkFileAddress(clientFileName(s, c), p.file); err != nil {
-			return nil, err
-		}
-	}
-	for _, text := range texts {
-		if len(given) == 0 && text != "" {
-			given = []string{text}
-		}
-	}
-	seeds := dial.Seeds(strings.Join(given, ","))
-	if len(seeds) == 0 {
-		return nil, exit.Usagef("--bootstrap-server names no broker")
-	}
-	return seeds, nil
 }
 
 // Close warns if the cluster has no controller, and ends the connections.
@@ -299,11 +274,15 @@ func (l *Client) unreachableError(parent context.Context, err error) error {
 
 // LoadProperties merges client properties. Later sources win: the profile, --command-config, KCTL_* variables, -X.
 func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
-	p := &Properties{Values: map[string]string{}, getenv: s.Getenv}
-	var err error
-	if p.profile, err = chosenProfile(s, c); err != nil {
+	profile, err := FindProfile(s, cmp.Or(c.String("profile"), s.Getenv("KCTL_PROFILE")))
+	if err != nil {
 		return nil, err
 	}
+	return mergeProperties(s, c, profile)
+}
+
+func mergeProperties(s *ui.Session, c *cli.Context, profile Profile) (_ *Properties, err error) {
+	p := &Properties{Values: map[string]string{}, getenv: s.Getenv, interrupt: s.Interrupt, profile: profile}
 	for _, name := range slices.Sorted(maps.Keys(p.profile.Properties)) {
 		p.Values[PropertyName(name)] = p.profile.Properties[name]
 	}

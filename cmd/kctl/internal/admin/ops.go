@@ -9,7 +9,9 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/health"
@@ -18,6 +20,11 @@ import (
 
 // Ops returns the client for package ops, whose operations kctl shares with the console.
 func (l *Client) Ops() ops.Client { return l.Client }
+
+// Run is cmdline.RunChange for this cluster.
+func (l *Client) Run(c *cli.Context, ch ops.Change) (status string, err error) {
+	return cmdline.RunChange(l.Session, c, l.Client, ch)
+}
 
 // MatchingTopics is Topics, reduced to the names that match the value of --regex.
 func (l *Client) MatchingTopics(ctx context.Context, names []string, regex string,

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/urfave/cli/v2"
 	"go.yaml.in/yaml/v3"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
@@ -27,6 +26,8 @@ type Profiles struct {
 type Profile struct {
 	Bootstrap  []string          `yaml:"bootstrap"`
 	Properties map[string]string `yaml:"properties,omitempty"`
+	File       string            `yaml:"-"` // where it stands
+	Name       string            `yaml:"-"`
 }
 
 // UserProfiles returns the path of the user's file of profiles, to which changes are written.
@@ -97,14 +98,11 @@ func (p *Profiles) Write() error {
 	return vfs.WriteUserFile(p.Path, b, 0o600, 0o700)
 }
 
-// chosenProfile tries --profile, KCTL_PROFILE, the project's current profile and the user's. If none is set, the result is empty.
-func chosenProfile(s *ui.Session, c *cli.Context) (Profile, error) {
-	return FindProfile(s, cmp.Or(c.String("profile"), s.Getenv("KCTL_PROFILE")))
-}
-
 // FindProfile finds a profile by name, first in the project's file and then in the user's. The
 // empty name stands for the current profile.
-func FindProfile(s *ui.Session, name string) (Profile, error) {
+func FindProfile(s *ui.Session, name string) (Profile, error) { return findProfile(s, name, nil) }
+
+func findProfile(s *ui.Session, name string, edited *Profiles) (Profile, error) {
 	var files []string
 	if f := ProjectProfiles(); f != "" {
 		files = append(files, f)
@@ -117,7 +115,11 @@ func FindProfile(s *ui.Session, name string) (Profile, error) {
 		if err != nil {
 			return Profile{}, err
 		}
+		if edited != nil && f == edited.Path {
+			p = edited
+		}
 		if found, ok := p.Profiles[cmp.Or(name, p.Current)]; ok {
+			found.Name, found.File = cmp.Or(name, p.Current), f
 			return found, nil
 		}
 	}

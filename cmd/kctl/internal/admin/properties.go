@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"maps"
 	"math"
-	"os"
 	"strings"
 	"time"
 
@@ -22,10 +21,11 @@ import (
 
 // Properties are client properties as Kafka's and librdkafka's clients name them.
 type Properties struct {
-	Values  map[string]string
-	getenv  func(string) string
-	profile Profile           // where some of them come from
-	file    map[string]string // those of --command-config
+	Values    map[string]string
+	getenv    func(string) string
+	interrupt <-chan struct{}
+	profile   Profile           // where some of them come from
+	file      map[string]string // those of --command-config
 }
 
 // option converts a property's value to client options. It is nil for properties that are read elsewhere.
@@ -138,7 +138,7 @@ func (p *Properties) protocol() string { return dial.Settings(p.Values).Security
 
 // NewProperties wraps properties that do not come from the connection flags, such as a mirror's.
 func NewProperties(s *ui.Session, values map[string]string) *Properties {
-	return &Properties{Values: values, getenv: s.Getenv, file: values}
+	return &Properties{Values: values, getenv: s.Getenv, interrupt: s.Interrupt, file: values}
 }
 
 // Plain returns the security protocol and the TLS and SASL settings as literal values that a broker
@@ -262,7 +262,7 @@ func (p *Properties) secret(name string) (string, error) {
 
 func (p *Properties) resolveSecret(name, v string) (string, error) {
 	if file, ok := strings.CutPrefix(v, "@"); ok {
-		b, err := os.ReadFile(file)
+		b, err := ui.ReadFile(p.interrupt, file)
 		if errors.Is(err, fs.ErrNotExist) && p.file[name] == v && !strings.Contains(file, "/") {
 			return v, nil // in another client's file, a password may begin with @
 		}

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"syscall"
@@ -16,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/security/dial"
@@ -101,7 +101,7 @@ func (p *Properties) readStore(inline string, files ...string) (data []byte, fro
 		if p.Values[name] == "" {
 			continue
 		}
-		if data, err = os.ReadFile(p.Values[name]); err != nil {
+		if data, err = ui.ReadFile(p.interrupt, p.Values[name]); err != nil {
 			return nil, "", exit.Usagef("%s: %s", name, err)
 		}
 		if text, err := textfile.Decode(data); err == nil && bytes.Contains(text, []byte("-----BEGIN ")) {

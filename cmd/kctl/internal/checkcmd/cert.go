@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -89,7 +88,7 @@ func storedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 		}
 	}
 	for _, file := range c.Args().Slice() {
-		data, err := os.ReadFile(file)
+		data, err := ui.ReadFile(c.Done(), file)
 		if err != nil {
 			return nil, AsUnknown(err)
 		}

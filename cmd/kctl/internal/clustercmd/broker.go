@@ -3,21 +3,17 @@ package clustercmd
 import (
 	"context"
 	"fmt"
-	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
-	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/brokerops"
 	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/protocol/private"
 )
 
 func BrokerCommand(s *ui.Session) *cli.Command {
@@ -74,61 +70,18 @@ func describeBroker(s *ui.Session, c *cli.Context) (health.Member, error) {
 	return members[0], nil
 }
 
-func drain(ctx context.Context, l *admin.Client, c *cli.Context, b *kgo.Broker, id int32) (*brokerChange, error) {
-	s := l.Session
-	q := private.DrainRequest{Broker: id, Undo: c.Bool("undo"), DryRun: c.Bool("dry-run")}
-	a, err := private.Drain.Call(ctx, b, q)
-	if err = refusalError(err, a.Failure); err != nil {
+func drain(_ context.Context, l *admin.Client, c *cli.Context, b *kgo.Broker, id int32) (*brokerChange, error) {
+	d := &brokerops.Drain{Broker: id, Undo: c.Bool("undo")}
+	status, err := l.Run(c, d.Change(l.Ops(), b))
+	switch out := l.Session.Out; {
+	case err != nil:
 		return nil, err
+	case d.Undo:
+		fmt.Fprintf(out, byStatus(status, "would let broker %d lead again\n", "broker %d may lead again\n"), id)
+	case status == ops.Planned:
+		fmt.Fprintf(out, "would move %d leaderships off broker %d\n", d.Leaders, id)
+	default:
+		fmt.Fprintf(out, "broker %d leads %d partitions\n", id, d.Leaders)
 	}
-	switch {
-	case q.DryRun && q.Undo:
-		_, err = fmt.Fprintf(s.Out, "would let broker %d lead again\n", id)
-		return &brokerChange{id, a.Leaders, "planned"}, err
-	case q.DryRun:
-		_, err = fmt.Fprintf(s.Out, "would move %d leaderships off broker %d\n", a.Leaders, id)
-		return &brokerChange{id, a.Leaders, "planned"}, err
-	case q.Undo:
-		_, err = fmt.Fprintf(s.Out, "broker %d may lead again\n", id)
-		return &brokerChange{id, a.Leaders, "done"}, err
-	}
-	for a.Leaders > 0 && !c.Bool("no-wait") {
-		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
-			return nil, &exit.Error{
-				Status: exit.Timeout,
-				Text: fmt.Sprintf("broker %d still leads %s that no other broker can lead", id,
-					humanize.Count(a.Leaders, "partition")),
-				Advice: fmt.Sprintf("kctl partition list shows which; the broker stays draining until kctl broker drain %d --undo", id),
-			}
-		}
-		if a, err = drainAgain(ctx, b, id); err != nil {
-			return nil, err
-		}
-	}
-	_, err = fmt.Fprintf(s.Out, "broker %d leads %d partitions\n", id, a.Leaders)
-	if a.Leaders > 0 {
-		return &brokerChange{id, a.Leaders, "started"}, err
-	}
-	return &brokerChange{id, 0, "done"}, err
-}
-
-// drainAgain continues a drain unless it has been undone. It looks at the broker's state first,
-// because older brokers ignore Again.
-func drainAgain(ctx context.Context, b *kgo.Broker, id int32) (a private.Done, err error) {
-	cluster, err := private.DescribeCluster.Call(ctx, b, private.Empty{})
-	if err != nil {
-		return a, err
-	}
-	undrained := func(m private.Broker) bool { return m.ID == id && m.State == "alive" }
-	a.Undone = slices.ContainsFunc(cluster.Brokers, undrained)
-	if !a.Undone {
-		a, err = private.Drain.Call(ctx, b, private.DrainRequest{Broker: id, Again: true})
-	}
-	if a.Undone {
-		return a, &exit.Error{
-			Status: exit.Conflict,
-			Text:   fmt.Sprintf("broker %d is no longer draining: the drain was undone, or it has restarted", id),
-		}
-	}
-	return a, refusalError(err, a.Failure)
+	return &brokerChange{id, d.Leaders, status}, nil
 }

@@ -2,6 +2,7 @@ package clustercmd
 
 import (
 	"cmp"
+	"context"
 	"crypto/x509"
 	"io/fs"
 	"net"
@@ -20,6 +21,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/ops"
 )
 
 // brokerSettings is the server.properties of a broker; DIR stands for its directory.
@@ -114,7 +116,7 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 	if err = cmp.Or(err, checkAuthorities(c.String("dir"), now, lifetime)); err != nil {
 		return nil, err
 	}
-	brokers, clients, status := c.Args().Slice(), c.StringSlice("client"), cmdline.Status(c.Bool("dry-run"))
+	brokers, clients, status := c.Args().Slice(), c.StringSlice("client"), ops.Planned
 	for _, broker := range brokers {
 		host, _, _ := strings.Cut(broker, ",")
 		rows = append(rows, issuedRow{host, "broker", filepath.Join(root, host), now.Add(lifetime), status})
@@ -123,27 +125,35 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 		store := filepath.Join(root, "clients", name+".pem")
 		rows = append(rows, issuedRow{"User:CN=" + name, "client", store, now.Add(lifetime), status})
 	}
-	if c.Bool("dry-run") {
-		return rows, nil
-	}
-	s.Owners.Add(c.String("dir"))
-	is, err := openIssuer(c.String("dir"), now)
-	if err != nil {
-		return nil, err
-	}
-	for i, r := range rows {
-		if i < len(brokers) {
-			err = is.writeBroker(r.path, cmp.Or(install, r.path), strings.Split(brokers[i], ","), lifetime)
-		} else {
-			err = is.clients.issue(r.path, clients[i-len(brokers)], nil, lifetime, x509.ExtKeyUsageClientAuth)
-		}
+	issued := 0
+	status, err = cmdline.RunChange(s, c, ops.Client{Where: root}, ops.Change{Apply: func(context.Context) error {
+		s.Owners.Add(c.String("dir"))
+		is, err := openIssuer(c.String("dir"), now)
 		if err != nil {
-			return rows[:i], err
+			return err
 		}
+		for i, r := range rows {
+			if i < len(brokers) {
+				err = is.writeBroker(r.path, cmp.Or(install, r.path), strings.Split(brokers[i], ","), lifetime)
+			} else {
+				err = is.clients.issue(r.path, clients[i-len(brokers)], nil, lifetime, x509.ExtKeyUsageClientAuth)
+			}
+			if err != nil {
+				return ops.Partly(issued, err)
+			}
+			issued++
+		}
+		s.Say("clients trust %s; keep ca.key and cluster-ca.key secret, and back them up for renewals",
+			filepath.Join(root, "ca.pem"))
+		return nil
+	}})
+	for i := range rows {
+		rows[i].status = status
 	}
-	s.Say("clients trust %s; keep ca.key and cluster-ca.key secret, and back them up for renewals",
-		filepath.Join(root, "ca.pem"))
-	return rows, nil
+	if err != nil {
+		rows = rows[:issued]
+	}
+	return rows, err
 }
 
 // checkAuthorities fails unless the authorities in dir, or new ones, can issue certificates of

@@ -5,8 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
-	"time"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
@@ -17,9 +16,9 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/brokerops"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/ops/partitionops"
 	"github.com/karstlog/karst/protocol/private"
@@ -121,36 +120,10 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 		ctx, cancel := context.WithTimeout(c.Context, l.Timeout)
 		defer cancel()
 		p, err := private.Decommission.Call(ctx, b, q)
-		return p, refusalError(err, p.Failure)
+		return p, brokerops.Refusal(err, p.Failure)
 	}
-	switch {
-	case c.Bool("status"):
-		if c.Bool("cancel") {
-			s.Warn("--status changes nothing; leave it out to cancel")
-		}
-		p, err := ask(private.DecommissionRequest{Status: true})
-		if err != nil {
-			return nil, err
-		}
-		return &brokerChange{id, p.Left, "unchanged"}, printRemainingReplicas(s, id, p)
-	case c.Bool("cancel") && c.Bool("dry-run"):
-		p, err := ask(private.DecommissionRequest{Status: true})
-		if err != nil {
-			return nil, err
-		}
-		_, err = fmt.Fprintf(s.Out, "would cancel: broker %d would keep %d replicas\n", id, p.Left)
-		return &brokerChange{id, p.Left, "planned"}, err
-	case c.Bool("cancel"):
-		p, err := ask(private.DecommissionRequest{Cancel: true})
-		if err != nil {
-			return nil, err
-		}
-		if p.Left == 0 {
-			s.Say("the broker is empty, and a removal that has already begun goes on; " +
-				"`kctl cluster members` shows whether it stays")
-		}
-		_, err = fmt.Fprintf(s.Out, "cancelled: broker %d keeps %d replicas\n", id, p.Left)
-		return &brokerChange{id, p.Left, "cancelled"}, err
+	if c.Bool("status") || c.Bool("cancel") {
+		return showOrCancel(l, c, id, ask)
 	}
 	p, err := ask(private.DecommissionRequest{DryRun: true})
 	switch {
@@ -165,45 +138,101 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 		admin.SayPlan(s, *p.Plan, partitionops.RateOf(ctx, l.Ops(), throttle, involved))
 	}
 	printStranded(s, id, p.Stranded)
-	var givenUp []private.Stranded
+	e := &brokerops.Evacuation{Broker: id, Progress: p, Ask: ask, Unanswered: unanswered, Gone: !sn.Registered(id)}
+	e.Remove = func(ctx context.Context, since private.Progress) error {
+		return removeBroker(ctx, l, private.RemoveRequest{Broker: id, Since: &since})
+	}
 	if c.Bool("give-up") {
-		givenUp = p.Stranded
+		e.GiveUp = p.Stranded
 	}
-	if c.Bool("dry-run") {
-		if len(givenUp) < len(p.Stranded) {
-			return &brokerChange{id, p.Left, "planned"}, strandedError(id, "dry run: nothing changed; ", p)
+	return evacuate(l, c, sn, e)
+}
+
+func unanswered(err error) bool {
+	status, _ := exit.Classify(err)
+	return status == exit.Timeout
+}
+
+// showOrCancel is a decommission with --status, which wins, or with --cancel.
+func showOrCancel(l *admin.Client, c *cli.Context, id int32, ask brokerops.Ask) (*brokerChange, error) {
+	s := l.Session
+	if c.Bool("status") {
+		if c.Bool("cancel") {
+			s.Warn("--status changes nothing; leave it out to cancel")
 		}
-		s.Say("dry run: nothing changed; broker %d can be decommissioned", id)
-		return &brokerChange{id, p.Left, "planned"}, printRemainingReplicas(s, id, p)
+		p, err := ask(private.DecommissionRequest{Status: true})
+		if err != nil {
+			return nil, err
+		}
+		return &brokerChange{id, p.Left, ops.Unchanged}, printRemainingReplicas(s, id, p)
 	}
-	if err := s.Confirm(c, decommissionEffects(id, p, givenUp), strconv.Itoa(int(id))); err != nil {
+	var p private.Progress
+	status, err := l.Run(c, ops.Validated(func(_ context.Context, dry bool) (err error) {
+		p, err = ask(private.DecommissionRequest{Status: dry, Cancel: !dry})
+		return err
+	}, l.WaitForMetadata))
+	if err != nil {
 		return nil, err
 	}
-	planned := *cmp.Or(p.Plan, &private.Plan{})
-	node, answers := sn.Nodes[id]
-	hasStrays := func(d private.Directory) bool { return d.StrayBytes > 0 }
-	result, err := evacuate(s, c, id, evacuation{
-		ask: ask, bytes: planned.Bytes, giveUp: givenUp, replicas: p.Left,
-		onlyReplicas: answers && !slices.ContainsFunc(node.Dirs, hasStrays), unregistered: !sn.Registered(id),
-		remove: func(ctx context.Context, since private.Progress) error {
-			return removeBroker(ctx, l, private.RemoveRequest{Broker: id, Since: &since})
-		},
-		bytesLeft: func(now private.Progress) (int64, bool) {
-			ctx, cancel := l.WithTimeout(c)
-			defer cancel()
-			moves, _ := partitionops.RunningMoves(ctx, l.Ops(), nil) // without them the bar counts partitions
-			moves = slices.DeleteFunc(moves, func(m partitionops.ReplicaMove) bool {
-				return !slices.Contains(partitionops.Without(m.From, m.To), id)
-			})
-			waiting := planned.Bytes / int64(max(planned.Partitions, 1)) * int64(max(0, now.Left-now.Moving-now.Stuck))
-			left, known := partitionops.BytesLeft(ctx, l.Ops(), moves)
-			return waiting + left, known
-		},
-	})
-	if err != nil || c.Bool("no-wait") {
-		return result, err
+	if status == ops.Done && p.Left == 0 {
+		s.Say("the broker is empty, and a removal that has already begun goes on; " +
+			"`kctl cluster members` shows whether it stays")
 	}
-	return result, awaitServing(s, c, l, givenUp)
+	text := byStatus(status,
+		"would cancel: broker %d would keep %d replicas\n", "cancelled: broker %d keeps %d replicas\n")
+	_, err = fmt.Fprintf(s.Out, text, id, p.Left)
+	return &brokerChange{id, p.Left, byStatus(status, status, "cancelled")}, err
+}
+
+// evacuate runs a decommission with a progress bar, and says how it has ended.
+func evacuate(l *admin.Client, c *cli.Context, sn health.Cluster, e *brokerops.Evacuation) (*brokerChange, error) {
+	s, id, planned := l.Session, e.Broker, *cmp.Or(e.Plan, &private.Plan{})
+	bar := admin.NewMoveBar(s, planned.Bytes)
+	e.Report = func() {
+		bar.Show(e.Total-e.Left, e.Total, func() (int64, bool) { return e.BytesLeft(c.Context, l.Ops(), planned) })
+	}
+	sayOut := sync.OnceFunc(func() {
+		bar.End()
+		fmt.Fprintf(s.Out, "broker %d is out of the cluster; %d replicas were moved%s\n", id, e.Total, leftBehind(sn, e))
+	})
+	status, err := l.Run(c, e.Change(func(context.Context) error {
+		sayOut()
+		ctx, cancel := l.WithTimeout(c)
+		defer cancel()
+		return cmp.Or(l.WaitForMetadata(ctx), awaitServing(s, c, l, e.GiveUp))
+	}))
+	bar.End()
+	switch {
+	case status == ops.Planned && err == nil:
+		s.Say("broker %d can be decommissioned", id)
+		err = printRemainingReplicas(s, id, e.Progress)
+	case status == ops.Planned:
+	case status == ops.Done || status == ops.Unconfirmed:
+		sayOut()
+	case err == nil:
+		_, err = fmt.Fprintf(s.Out, "moving %d replicas off broker %d\n", e.Left-e.Stuck, id)
+	case e.Unfinished:
+		status = "unfinished"
+	case status == ops.Started && c.Err() != nil:
+		s.Say("the running moves go on; the same command finishes the decommission, and --cancel takes it back")
+		return nil, err
+	default:
+		return nil, err
+	}
+	return &brokerChange{id, e.Left, status}, err
+}
+
+// leftBehind ends the sentence about a broker that is out. A dead broker may hold the last copy of
+// a partition that this or an earlier command gave up.
+func leftBehind(sn health.Cluster, e *brokerops.Evacuation) (text string) {
+	if len(e.GiveUp) > 0 {
+		text = fmt.Sprintf(", and %d given up", len(e.GiveUp))
+	}
+	node, answers := sn.Nodes[e.Broker]
+	if answers && !slices.ContainsFunc(node.Dirs, func(d private.Directory) bool { return d.StrayBytes > 0 }) {
+		return text + ". Its data can be deleted"
+	}
+	return text + ". Its disks may hold logs that no replica has; look before you delete them"
 }
 
 func printRemainingReplicas(s *ui.Session, id int32, p private.Progress) error {
@@ -211,62 +240,6 @@ func printRemainingReplicas(s *ui.Session, id int32, p private.Progress) error {
 		s.Say("%s cannot move; --dry-run lists them", humanize.Count(p.Stuck, "replica"))
 	}
 	_, err := fmt.Fprintf(s.Out, "broker %d has %d replicas, %d of them are moving off\n", id, p.Left, p.Moving)
-	return err
-}
-
-// evacuation holds what is needed to move all replicas off a broker that is being decommissioned.
-type evacuation struct {
-	ask       func(private.DecommissionRequest) (private.Progress, error)
-	remove    func(ctx context.Context, since private.Progress) error
-	bytes     int64 // that the plan copies
-	bytesLeft func(private.Progress) (left int64, known bool)
-	replicas  int // that the broker had at first
-	giveUp    []private.Stranded
-	// onlyReplicas says that the broker has answered and keeps no log apart from its assigned
-	// replicas. A dead broker may hold the last copy of a partition that this or an earlier command
-	// gave up.
-	onlyReplicas bool
-	unregistered bool // it was removed by force
-}
-
-// step sends one request of the decommission, and repeats it until it is answered. That is
-// safe because the requests are idempotent.
-func (e evacuation) step(ctx context.Context, q private.DecommissionRequest) (p private.Progress, err error) {
-	err = retryUntilAnswered(ctx, func() (err error) {
-		p, err = e.ask(q)
-		return err
-	})
-	if exit.IsNotFound(err) { // it was removed, and no partition names it any more
-		return private.Progress{}, nil
-	}
-	return p, err
-}
-
-// advance continues a decommission that had come as far as before, unless it has been cancelled.
-// It asks for a change only if one is needed, because older brokers ignore Since.
-func (e evacuation) advance(ctx context.Context, id int32, before private.Progress) (private.Progress, error) {
-	p, err := e.step(ctx, private.DecommissionRequest{Status: true})
-	needed := p.Left > p.Moving || p.Incarnation != before.Incarnation
-	if err == nil && needed && !p.Reverses(before) {
-		before = p
-		p, err = e.step(ctx, private.DecommissionRequest{Since: &before})
-	}
-	if err == nil && p.Reverses(before) {
-		err = cancelledError(id, p.Draining || p.Incarnation == "")
-	}
-	return p, err
-}
-
-// cancelledError says that a decommission has stopped. With onlyMoves, the broker may still be
-// draining.
-func cancelledError(id int32, onlyMoves bool) error {
-	err := &exit.Error{
-		Status: exit.Conflict, Text: fmt.Sprintf("the decommission was cancelled; broker %d stays in the cluster", id),
-	}
-	if onlyMoves {
-		err.Text = fmt.Sprintf("a move off broker %d was cancelled or replaced; the broker stays in the cluster", id)
-		err.Advice = "the same command goes on, and --cancel lets the broker lead again"
-	}
 	return err
 }
 
@@ -287,74 +260,9 @@ func removeBroker(ctx context.Context, l *admin.Client, q private.RemoveRequest)
 	defer closeIt()
 	a, err := private.Remove.Call(ctx, b, q)
 	if a.Undone {
-		return cancelledError(q.Broker, false)
+		return brokerops.Cancelled(q.Broker, false)
 	}
-	return refusalError(err, a.Failure)
-}
-
-// evacuate moves all replicas off a broker and removes it. Both steps are idempotent, so they are retried after a timeout or restart.
-func evacuate(s *ui.Session, c *cli.Context, id int32, e evacuation) (*brokerChange, error) {
-	if len(e.giveUp) > 0 {
-		if _, err := e.step(c.Context, private.DecommissionRequest{GiveUp: e.giveUp}); err != nil {
-			return nil, err
-		}
-	}
-	total, bar := e.replicas-len(e.giveUp), admin.NewMoveBar(s, e.bytes)
-	defer bar.End()
-	p, err := e.step(c.Context, private.DecommissionRequest{})
-	for ; err == nil && p.Left > 0; p, err = e.advance(c.Context, id, p) {
-		total = max(total, p.Left)
-		if p.Left == p.Stuck {
-			bar.End()
-			moved := humanize.Count(total-p.Left, "replica") + " moved; "
-			return &brokerChange{id, p.Left, "unfinished"}, strandedError(id, moved, p)
-		}
-		if c.Bool("no-wait") {
-			_, err := fmt.Fprintf(s.Out, "moving %d replicas off broker %d\n", p.Left-p.Stuck, id)
-			return &brokerChange{id, p.Left, "started"}, err
-		}
-		bar.Show(total-p.Left, total, func() (int64, bool) { return e.bytesLeft(p) })
-		if !tick.Sleep(c.Context.Done(), 200*time.Millisecond) {
-			bar.End()
-			s.Say("the running moves go on; the same command finishes the decommission, and --cancel takes it back")
-			return nil, c.Context.Err()
-		}
-	}
-	if err != nil {
-		return nil, err
-	}
-	gone := e.unregistered
-	err = retryUntilAnswered(c.Context, func() error {
-		ctx, cancel := context.WithTimeout(c.Context, 30*time.Second)
-		defer cancel()
-		err := e.remove(ctx, p)
-		if gone && exit.IsNotFound(err) {
-			return nil
-		}
-		gone = true // only the answer may be lost
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	data := ". Its disks may hold logs that no replica has; look before you delete them"
-	if e.onlyReplicas {
-		data = ". Its data can be deleted"
-	}
-	if len(e.giveUp) > 0 {
-		data = fmt.Sprintf(", and %d given up", len(e.giveUp)) + data
-	}
-	_, err = fmt.Fprintf(s.Out, "broker %d is out of the cluster; %d replicas were moved%s\n", id, total, data)
-	return &brokerChange{id, 0, "done"}, err
-}
-
-// retryUntilAnswered retries an unanswered request for up to a minute.
-func retryUntilAnswered(ctx context.Context, ask func() error) error {
-	unanswered := func(err error) bool {
-		status, _ := exit.Classify(err)
-		return status == exit.Timeout
-	}
-	return ops.Retry{Retriable: unanswered, Pause: time.Second, Timeout: time.Minute}.Do(ctx, ask)
+	return brokerops.Refusal(err, a.Failure)
 }
 
 func clusterRemoveCommand(s *ui.Session) *cli.Command {
@@ -379,29 +287,29 @@ func forgetBroker(ctx context.Context, l *admin.Client, c *cli.Context, b *kgo.B
 	s := l.Session
 	q := private.RemoveRequest{Broker: id, Force: c.Bool("force"), DryRun: true}
 	a, err := private.Remove.Call(ctx, b, q)
-	if err = refusalError(err, a.Failure); err != nil {
-		return nil, err
-	}
-	if c.Bool("dry-run") {
-		_, err := fmt.Fprintf(s.Out, "would remove broker %d with %d replicas\n", id, a.Replicas)
-		return &brokerChange{id, a.Replicas, "planned"}, err
-	}
-	loss := fmt.Sprintf("broker %d with %s", id, humanize.Count(a.Replicas, "replica"))
-	if err := s.Confirm(c, []string{loss}, strconv.Itoa(int(id))); err != nil {
+	if err = brokerops.Refusal(err, a.Failure); err != nil {
 		return nil, err
 	}
 	q.DryRun = false
-	ctx, cancel := l.WithTimeout(c) // the time to confirm does not count
-	defer cancel()
-	if err := removeBroker(ctx, l, q); err != nil {
+	status, err := l.Run(c, ops.Change{
+		Losses:  ops.Loses(fmt.Sprintf("broker %d with %s", id, humanize.Count(a.Replicas, "replica"))),
+		Word:    fmt.Sprint(id),
+		Apply:   func(ctx context.Context) error { return removeBroker(ctx, l, q) },
+		Confirm: l.WaitForMetadata,
+	})
+	if err != nil {
 		return nil, err
+	}
+	if status == ops.Planned {
+		_, err := fmt.Fprintf(s.Out, "would remove broker %d with %d replicas\n", id, a.Replicas)
+		return &brokerChange{id, a.Replicas, status}, err
 	}
 	if a.Replicas > 0 {
 		s.Say("it is still a replica of %s; `kctl cluster decommission %d` replaces it, and lists what is lost",
 			humanize.Count(a.Replicas, "partition"), id)
 	}
 	_, err = fmt.Fprintf(s.Out, "broker %d is removed\n", id)
-	return &brokerChange{id, a.Replicas, "done"}, err
+	return &brokerChange{id, a.Replicas, status}, err
 }
 
 func clusterRecoverCommand(s *ui.Session) *cli.Command {
@@ -426,27 +334,30 @@ func clusterRecoverCommand(s *ui.Session) *cli.Command {
 				return err
 			}
 			if c.Bool("forget-cluster") || c.IsSet("config") {
-				return forgetCluster(s, c)
+				return forgetCluster(s, c, result)
 			}
 			s.Owners.Add(c.String("data"))
 			if c.Bool("forget-promise") {
-				cluster, err := node.ForgetPromise(c.String("data"), c.Bool("dry-run"))
-				if err != nil {
-					return err
-				}
-				_, err = fmt.Fprintf(s.Out, "%s cluster %s\n", byDryRun(c, "would forget the promise to form", "forgot the promise to form"), cluster)
-				return err
+				return forgetPromise(s, c, result)
 			}
 			return recoverQuorum(s, c, result)
 		}),
 	})
 }
 
-func byDryRun(c *cli.Context, would, did string) string {
-	if c.Bool("dry-run") {
-		return would
+func forgetPromise(s *ui.Session, c *cli.Context, result *recovered) error {
+	cluster, err := node.ForgetPromise(c.String("data"), true)
+	if err != nil {
+		return err
 	}
-	return did
+	err = result.run(s, c, c.String("data"), ops.Change{Apply: func(context.Context) error {
+		_, err := node.ForgetPromise(c.String("data"), false)
+		return err
+	}})
+	if err == nil {
+		fmt.Fprintf(s.Out, "%s the promise to form cluster %s\n", byStatus(result.status, "would forget", "forgot"), cluster)
+	}
+	return err
 }
 
 func recoverQuorum(s *ui.Session, c *cli.Context, result *recovered) error {
@@ -469,16 +380,15 @@ func recoverQuorum(s *ui.Session, c *cli.Context, result *recovered) error {
 		ui.Prose(s, "  run `kctl store claim` before clients return: until then, uploads and backups stop, "+
 			"and tiered partitions may not serve")
 	}
-	if c.Bool("dry-run") {
-		return nil
-	}
-	if err := s.Flush(); err != nil {
-		return err
-	}
-	if err := s.Confirm(c, losses, strconv.Itoa(int(r.Server.Broker))); err != nil {
-		return err
-	}
-	if r, err = node.Recover(c.String("data"), false); err != nil {
+	err = result.run(s, c, c.String("data"), ops.Change{
+		Losses: ops.Loses("the old quorum, with " + humanize.Count(len(losses), "other member")),
+		Word:   fmt.Sprint(r.Server.Broker),
+		Apply: func(context.Context) (err error) {
+			r, err = node.Recover(c.String("data"), false)
+			return err
+		},
+	})
+	if result.status != ops.Done {
 		return err
 	}
 	_, err = fmt.Fprintf(s.Out,

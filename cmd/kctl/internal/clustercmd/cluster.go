@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
 
@@ -241,21 +239,4 @@ func noController() error {
 		Status: exit.Precondition, Text: "the metadata log has no leader, so nothing can be changed",
 		Advice: "a majority of its voters must run: kctl cluster raft list",
 	}
-}
-
-// refusalError turns a broker's answer to a change into an error with the exit status for its code.
-func refusalError(err error, f private.Failure) error {
-	if err != nil || f.Err() == nil {
-		return err
-	}
-	status := exit.Failed
-	switch {
-	case f.Code == kerr.BrokerIDNotRegistered.Code:
-		status = exit.NotFound
-	case f.Code == kerr.NotController.Code, f.Code == kerr.InvalidRequest.Code:
-		status = exit.Precondition
-	case strings.Contains(f.Reason, "still has"): // older brokers may send only the text
-		status = exit.Precondition
-	}
-	return &exit.Error{Status: status, Text: f.Reason}
 }

@@ -5,13 +5,14 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/ops/brokerops"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
 
 func TestRefusalIsKnownByCodeOrByText(t *testing.T) {
 	for _, f := range []private.Failure{{Code: 42, Reason: "other words"}, {Code: -1, Reason: "broker 3 still has 2 replicas"}} {
-		if status, _ := exit.Classify(refusalError(nil, f)); status != exit.Precondition {
+		if status, _ := exit.Classify(brokerops.Refusal(nil, f)); status != exit.Precondition {
 			t.Errorf("%+v: status %d", f, status)
 		}
 	}

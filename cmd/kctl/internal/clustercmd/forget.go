@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"strings"
@@ -13,10 +14,11 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/ops"
 )
 
 // forgetCluster is `kctl cluster recover --forget-cluster`.
-func forgetCluster(s *ui.Session, c *cli.Context) error {
+func forgetCluster(s *ui.Session, c *cli.Context, result *recovered) error {
 	if !c.Bool("forget-cluster") || c.Bool("forget-promise") {
 		return exit.Usagef("--config needs --forget-cluster, and neither goes with --forget-promise")
 	}
@@ -36,16 +38,18 @@ func forgetCluster(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	what := fmt.Sprintf("cluster %s with %s", f.ClusterID, humanize.Count(f.Topics, "topic"))
-	if !c.Bool("dry-run") {
-		if err := s.Confirm(c, []string{"this broker no longer serves " + what}, "forget"); err != nil {
+	err = result.run(s, c, b.Data, ops.Change{
+		Losses: ops.Loses("this broker no longer serves " + what), Word: "forget",
+		Apply: func(context.Context) (err error) {
+			f, err = node.ForgetCluster(b.Data, b.LogDirs, false)
 			return err
-		}
-		if f, err = node.ForgetCluster(b.Data, b.LogDirs, false); err != nil {
-			return err
-		}
+		},
+	})
+	if err != nil {
+		return err
 	}
 	_, err = fmt.Fprintf(s.Out, "%s %s; to read its records, start a broker on other ports with: --data %s --set %s\n",
-		byDryRun(c, "would set aside", "set aside"), what,
+		byStatus(result.status, "would set aside", "set aside"), what,
 		humanize.ShellWord(f.Data), humanize.ShellWord("log.dirs="+strings.Join(f.LogDirs, ",")))
 	return err
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
@@ -15,6 +14,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/brokerops"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -94,18 +95,16 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 	if len(q.Paths) == 0 {
 		return rows, nil
 	}
-	if c.Bool("dry-run") {
-		s.SayDryRun()
-		return rows, nil
-	}
-	if err := s.Confirm(c, losses, strconv.Itoa(int(id))); err != nil {
-		return nil, err
-	}
-	ctx, cancel := l.WithTimeout(c) // the time to confirm does not count
-	defer cancel()
-	deleted, err := requestPrune(ctx, b, id, q)
+	var deleted []private.Stray
+	status, err := l.Run(c, ops.Change{
+		Losses: ops.Loses(losses...), Word: fmt.Sprint(id),
+		Apply: func(ctx context.Context) (err error) {
+			deleted, err = requestPrune(ctx, b, id, q)
+			return err
+		},
+	})
 	for i, r := range rows {
-		if r.status == "planned" {
+		if r.status == ops.Planned && status != ops.Planned {
 			rows[i].status = "deleted"
 			if err != nil && !slices.ContainsFunc(deleted, func(d private.Stray) bool { return d.Path == r.Path }) {
 				rows[i].status = "failed"
@@ -117,7 +116,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 
 func requestPrune(ctx context.Context, b *kgo.Broker, id int32, q private.PruneRequest) ([]private.Stray, error) {
 	a, err := private.Prune.Call(ctx, b, q)
-	return a.Strays, exit.About(fmt.Sprint("broker ", id), refusalError(err, a.Failure))
+	return a.Strays, exit.About(fmt.Sprint("broker ", id), brokerops.Refusal(err, a.Failure))
 }
 
 // choosePruned selects the stray logs of the given topics, or of all topics if none is given.

@@ -14,6 +14,8 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/brokerops"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -105,15 +107,19 @@ func raftTransfer(s *ui.Session, c *cli.Context) (*transfer, error) {
 	if len(sn.Voters()) < 2 {
 		return nil, &exit.Error{Status: exit.Precondition, Text: "no other voter can become the controller"}
 	}
-	if c.Bool("dry-run") {
-		_, err = fmt.Fprintf(s.Out, "controller %d would hand over to another voter\n", sn.Controller)
-		return &transfer{sn, "planned"}, err
-	}
-	if sn, err = transferController(ctx, l, sn); err != nil {
+	status, err := l.Run(c, ops.Change{Confirm: l.WaitForMetadata, Apply: func(ctx context.Context) (err error) {
+		sn, err = transferController(ctx, l, sn)
+		return err
+	}})
+	switch {
+	case err != nil:
 		return nil, err
+	case status == ops.Planned:
+		fmt.Fprintf(s.Out, "controller %d would hand over to another voter\n", sn.Controller)
+	default:
+		fmt.Fprintf(s.Out, "controller %d (term %d)\n", sn.Controller, sn.Term)
 	}
-	_, err = fmt.Fprintf(s.Out, "controller %d (term %d)\n", sn.Controller, sn.Term)
-	return &transfer{sn, "done"}, err
+	return &transfer{sn, status}, nil
 }
 
 // transferController makes the controller hand its leadership to another broker, and returns the
@@ -125,7 +131,7 @@ func transferController(ctx context.Context, l *admin.Client, before health.Clus
 	}
 	defer closeIt()
 	a, err := private.TransferRaft.Call(ctx, b, private.Empty{})
-	if err = refusalError(err, a.Failure); err != nil {
+	if err = brokerops.Refusal(err, a.Failure); err != nil {
 		return before, err
 	}
 	for {

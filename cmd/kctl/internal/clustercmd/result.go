@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops"
 )
 
 // brokerChange is what a command has done to a broker, or would do.
@@ -48,7 +49,7 @@ func recoverAction(s *ui.Session, do func(*cli.Context, *recovered) error) cli.A
 		},
 		{Key: "status", Doc: "done; planned with --dry-run", Value: func(r recovered) any { return r.status }},
 	}, func(_ *ui.Session, c *cli.Context) (*recovered, error) {
-		result := &recovered{status: cmdline.Status(c.Bool("dry-run"))}
+		result := &recovered{}
 		switch err := do(c, result); {
 		case errors.Is(err, fs.ErrNotExist):
 			return nil, &exit.Error{Status: exit.NotFound, Err: err}
@@ -57,4 +58,18 @@ func recoverAction(s *ui.Session, do func(*cli.Context, *recovered) error) cli.A
 		}
 		return result, nil
 	})
+}
+
+// run carries out a change of a data directory, and notes its status.
+func (r *recovered) run(s *ui.Session, c *cli.Context, dir string, ch ops.Change) (err error) {
+	r.status, err = cmdline.RunChange(s, c, ops.Client{Where: dir}, ch)
+	return err
+}
+
+// byStatus chooses the words for a plan or those for a deed.
+func byStatus(status, would, did string) string {
+	if status == ops.Planned {
+		return would
+	}
+	return did
 }

@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,6 +17,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -107,27 +109,26 @@ func rotate(s *ui.Session, c *cli.Context) (*rotationStep, error) {
 	case step == "check":
 		fmt.Fprintf(s.Out, "the rotation is not finished; every broker is ready for %s\n", command(due))
 		return &rotationStep{next: due, status: "unchanged"}, nil
-	case c.Bool("dry-run"):
-		dirs := state.brokerDirs()
-		fmt.Fprintln(s.Out, strings.Join(dirs, "\n"))
-		s.Say("dry run: nothing changed; the step %s would change these directories", step)
-		return &rotationStep{dirs, steps[slices.Index(steps, step)+1], "planned"}, nil
-	case step == due:
-		if err := state.performNextStep(s.Now()); err != nil {
-			return nil, err
+	}
+	r := &rotationStep{dirs: state.brokerDirs(), next: steps[slices.Index(steps, step)+1]}
+	r.status, err = cmdline.RunChange(s, c, ops.Client{Where: dir}, ops.Change{Apply: func(context.Context) (err error) {
+		if step == due {
+			if err := state.performNextStep(s.Now()); err != nil {
+				return err
+			}
 		}
-	}
-	if state, err = readSecret(dir, name); err != nil {
-		return nil, err
-	}
-	dirs, err := state.writeToBrokerDirs(s.Now())
+		if state, err = readSecret(dir, name); err == nil {
+			r.dirs, err = state.writeToBrokerDirs(s.Now())
+		}
+		return err
+	}})
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintln(s.Out, strings.Join(dirs, "\n"))
-	next := steps[slices.Index(steps, step)+1]
-	s.Say("copy these directories to their brokers, then run %s", command(next))
-	return &rotationStep{dirs, next, "done"}, nil
+	fmt.Fprintln(s.Out, strings.Join(r.dirs, "\n"))
+	s.Say("%s", byStatus(r.status, "the step "+step+" would change these directories",
+		"copy these directories to their brokers, then run "+command(r.next)))
+	return r, nil
 }
 
 // awaitBrokers waits until every registered broker reports that it uses the secret's current files.

@@ -69,29 +69,6 @@ var internalState = map[string]string{
 	"_schemas":            "registered schemas, whose ids are then given out again",
 }
 
-// decommissionEffects describes what the decommission of a broker does, for the confirmation
-// prompt.
-func decommissionEffects(id int32, p private.Progress, givenUp []private.Stranded) []string {
-	moves := fmt.Sprintf("broker %d: it hands over %s", id, humanize.Count(p.Left-len(p.Stranded), "replica"))
-	switch {
-	case len(givenUp) > 0:
-		return []string{moves + ", gives up those listed above, and is taken out"}
-	case len(p.Stranded) > 0:
-		return []string{moves + ", and stays in the cluster with those listed above"}
-	}
-	return []string{moves + ", then it is taken out"}
-}
-
-func strandedError(id int32, prefix string, p private.Progress) error {
-	return &exit.Error{
-		Status: exit.Precondition,
-		Text: fmt.Sprintf("%sbroker %d stays in the cluster with %s that cannot move",
-			prefix, id, humanize.Count(p.Stuck, "replica")),
-		Advice: fmt.Sprintf("start it if it can return, or add a broker if no other can take its replicas; "+
-			"otherwise `kctl cluster decommission %d --give-up`", id),
-	}
-}
-
 // awaitServing waits until the partitions that lost their replicas serve clients again. Copying
 // from the object store takes as long as a reassignment, so only an explicit --timeout limits the
 // wait.

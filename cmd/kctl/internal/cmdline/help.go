@@ -70,7 +70,7 @@ func writeCommandTree(w io.Writer, tree []*cli.Command, width int) {
 	fmt.Fprintf(w, "\nKafka's tools:\n%s\n",
 		ui.Wrap("  ", "kafka-topics, kafka-configs and the others; `kctl kafka-tools` lists them", width))
 	fmt.Fprint(w, ui.Wrap("", "\nkctl help COMMAND shows flags and examples. `kctl explain error 3` explains what a broker answered.\n"+
-		"Where: -b HOST:PORT, else KCTL_BOOTSTRAP_SERVER, else localhost:9092.\n", width))
+		"Where: -b HOST:PORT, else KCTL_BOOTSTRAP_SERVER, the profile, localhost:9092.\n", width))
 }
 
 func writeCommand(w io.Writer, path []string, c *cli.Command, width int) {

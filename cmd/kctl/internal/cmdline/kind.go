@@ -13,7 +13,7 @@ import (
 //
 // Every command declares its kind, and gets from it the flags that must be the same everywhere:
 // --dry-run and --yes if it changes something, and the other one of --wait and --no-wait if it
-// lists one of them. Its action only reads those flags. There are three kinds of change, not one,
+// lists one of them. RunChange obeys those flags. There are three kinds of change, not one,
 // because scripts rely on what each command does without --yes.
 type Kind string
 

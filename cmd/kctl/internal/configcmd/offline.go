@@ -3,7 +3,6 @@ package configcmd
 import (
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 
@@ -169,9 +168,9 @@ func configValidate(s *ui.Session, c *cli.Context) ([]settings.Entry, error) {
 		File: c.Args().First(), Strict: c.Bool("strict"), ForLater: true,
 		ReadFile: func(name string) ([]byte, error) {
 			if name == "-" {
-				return io.ReadAll(s.In)
+				return io.ReadAll(s.Stdin())
 			}
-			return os.ReadFile(name)
+			return ui.ReadFile(s.Interrupt, name)
 		},
 	})
 	if err != nil {

@@ -306,7 +306,9 @@ func completionCache(s *ui.Session, argv []string) string {
 		return ""
 	}
 	h := fnv.New64a()
-	for _, part := range append(argv, s.Getenv("KCTL_BOOTSTRAP_SERVER"), s.Getenv("KCTL_BOOTSTRAP_SERVERS"), s.Getenv("KCTL_COMMAND_CONFIG")) {
+	profile, _ := admin.FindProfile(s, s.Getenv("KCTL_PROFILE")) // without it nothing is completed
+	variables := []string{s.Getenv("KCTL_BOOTSTRAP_SERVER"), s.Getenv("KCTL_BOOTSTRAP_SERVERS")}
+	for _, part := range append(slices.Concat(argv, variables, profile.Bootstrap), s.Getenv("KCTL_COMMAND_CONFIG")) {
 		h.Write([]byte(part + "\x00"))
 	}
 	return filepath.Join(dir, "kctl", fmt.Sprintf("topics-%x.json", h.Sum64()))

@@ -1,7 +1,6 @@
 package kafkatools
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"fmt"
@@ -214,7 +213,7 @@ func (q aclCall) remove(ctx context.Context, a *aliasCall, l *admin.Client) erro
 		})
 	})
 	if len(selected) > 0 && !a.has("force") {
-		if yes, err := confirmRemoval(a, selected); !yes {
+		if yes, err := confirmRemoval(a, l.Where, selected); !yes {
 			return err
 		}
 	}
@@ -226,13 +225,17 @@ func (q aclCall) remove(ctx context.Context, a *aliasCall, l *admin.Client) erro
 	return l.WaitForACLs(ctx, selected, false)
 }
 
-func confirmRemoval(a *aliasCall, bindings []acl.Binding) (bool, error) {
+func confirmRemoval(a *aliasCall, where string, bindings []acl.Binding) (bool, error) {
+	a.s.Say("in %s:", where)
 	printACLs(a, "Removing ACLs for resource `%s`:\n", bindings)
 	a.print("Are you sure you want to remove these ACLs? (y/n)")
 	if err := a.s.Flush(); err != nil {
 		return false, err
 	}
-	answer, _ := bufio.NewReader(a.s.In).ReadString('\n')
+	answer, err := a.s.ReadLine()
+	if err != nil {
+		return false, err
+	}
 	if answer == "" {
 		return false, toolError("no answer on stdin; --force removes without asking")
 	}

@@ -152,13 +152,14 @@ func runConsoleProducer(a *aliasCall) error {
 		return err
 	}
 	defer l.Close()
-	read := newConsoleReader(textfile.NewReader(a.s.In), props)
+	read := newConsoleReader(textfile.NewReader(a.s.Stdin()), props)
 	var failed error
 	for n := 1; ; n++ {
 		if a.s.InTTY {
 			fmt.Fprint(a.s.Stderr, ">")
 		}
 		r, err := read.next(n)
+		err = cmp.Or(a.ctx.Err(), err) // an interrupt may have cut the line short
 		if errors.Is(err, io.EOF) {
 			break
 		}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	mathrand "math/rand/v2"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +19,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/histogram"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 )
 
@@ -113,7 +113,7 @@ func perfValues(a *aliasCall) (func(i int64) []byte, error) {
 		}
 		return randomLetters(size), nil
 	case "payload-file":
-		text, err := os.ReadFile(a.value(source))
+		text, err := ui.ReadFile(a.s.Interrupt, a.value(source))
 		sep := []byte(cmp.Or(strings.ReplaceAll(a.value("payload-delimiter"), `\n`, "\n"), "\n"))
 		if err != nil || len(text) == 0 {
 			return nil, cmp.Or(err, exit.Usagef("%s is empty", a.value(source)))

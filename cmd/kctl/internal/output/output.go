@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"encoding/csv"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops"
 )
 
 // Column is one property of the rows that a command prints: a key in json, yaml, csv and templates,
@@ -109,7 +111,7 @@ func Listing[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli
 			return err
 		}
 		rows, err := find(s, c)
-		if len(rows) > 0 || err == nil {
+		if len(rows) > 0 && !errors.Is(err, ops.ErrNotAgreed) || err == nil {
 			if err := PrintRows(p, cols, rows); err != nil {
 				return err
 			}

@@ -2,6 +2,7 @@
 package partitioncmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -195,55 +196,41 @@ func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {
 	}
 	if len(chosen) == 0 {
 		s.Say("no partition needs an election")
+		return nil, nil
 	}
-	if c.Bool("dry-run") || len(chosen) == 0 {
-		var out []electionRow
-		for _, p := range chosen {
-			row := electionRow{TopicPartition: p.TopicPartition, kind: kind, status: "planned"}
-			if needless(p) {
-				row.status = "unchanged"
-			}
-			out = append(out, row)
-		}
-		return out, nil
-	}
-	if how == kadm.ElectLiveReplica {
-		var losses []string
-		for _, p := range chosen {
-			losses = append(losses, fmt.Sprintf("%s-%d: records that only brokers out of reach have", p.Topic, p.Partition))
-		}
-		if err := s.Confirm(c, losses, chosen[0].Topic); err != nil {
-			return nil, err
-		}
-	}
-	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
-	defer cancel()
-	return elect(ctx, l, how, kind, chosen)
-}
-
-func elect(ctx context.Context, l *admin.Client, how kadm.ElectLeadersHow, kind string,
-	chosen []partitionops.PartitionRow,
-) ([]electionRow, error) {
-	set := kadm.TopicsSet{}
+	set, results := kadm.TopicsSet{}, map[ops.TopicPartition]error{}
+	var losses []string
 	for _, p := range chosen {
 		set.Add(p.Topic, p.Partition)
+		if needless(p) {
+			results[p.TopicPartition] = kerr.ElectionNotNeeded
+		}
+		if how == kadm.ElectLiveReplica {
+			losses = append(losses, p.String()+": records that only brokers out of reach have")
+		}
 	}
-	results, err := partitionops.ElectLeaders(ctx, l.Ops(), how, set)
-	if err != nil {
+	status, err := l.Run(c, ops.Change{
+		Losses: ops.Loses(losses...), Word: chosen[0].Topic, Confirm: l.WaitForMetadata,
+		Apply: func(ctx context.Context) (err error) {
+			results, err = partitionops.ElectLeaders(ctx, l.Ops(), how, set)
+			return err
+		},
+	})
+	if status == ops.Failed {
 		return nil, err
 	}
 	var out []electionRow
-	err = exit.Each(chosen, func(p partitionops.PartitionRow) error {
-		row := electionRow{TopicPartition: p.TopicPartition, kind: kind, status: "done"}
+	refused := exit.Each(chosen, func(p partitionops.PartitionRow) error {
+		row := electionRow{TopicPartition: p.TopicPartition, kind: kind, status: status}
 		err := results[p.TopicPartition]
 		switch {
 		case errors.Is(err, kerr.ElectionNotNeeded):
-			row.status, err = "unchanged", nil
+			row.status, err = ops.Unchanged, nil
 		case err != nil:
-			row.status, row.message = "failed", exit.Text(err)
+			row.status, row.message = ops.Failed, exit.Text(err)
 		}
 		out = append(out, row)
 		return exit.About(p.String(), err)
 	})
-	return out, err
+	return out, cmp.Or(refused, err)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"strconv"
 
 	"github.com/urfave/cli/v2"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/partitionops"
 )
 
@@ -142,7 +144,6 @@ func moveAction(s *ui.Session, run func(context.Context, *mover) ([]partitionops
 		if m.dryRun != nil {
 			err = cmp.Or(s.Flush(), err)
 			m.printPlan(*m.dryRun)
-			s.Say("dry run: nothing changed; add --yes to move")
 		}
 		return err
 	}
@@ -183,7 +184,9 @@ func partitionReassign(ctx context.Context, m *mover) ([]partitionops.ReplicaMov
 		}
 	}
 	m.Ops().WarnOfLowMinISR(ctx, grown)
-	return plan.Moves, m.execute(ctx, plan, m.c.Bool("wait"))
+	return plan.Moves, m.execute(ctx, plan, func(ctx context.Context) error {
+		return waitForMoves(ctx, m.Client, plan.Moves, plan.Bytes)
+	})
 }
 
 func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context,
@@ -199,10 +202,9 @@ func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context,
 	case err != nil:
 	case len(moves) == 0:
 		l.Session.Say("no reassignment is running")
-	case c.Bool("cancel") && c.Bool("yes"):
-		err = partitionops.CancelMoves(ctx, l.Ops(), moves)
 	case c.Bool("cancel"):
-		l.Session.Say("dry run: nothing changed; add --yes to cancel these")
+		cancel := func(ctx context.Context) error { return partitionops.CancelMoves(ctx, l.Ops(), moves) }
+		_, err = l.Run(c, ops.Change{Apply: cancel}) // it waits, with or without --wait
 	default:
 		partitionops.MarkLeaderless(ctx, l.Ops(), moves)
 		if c.Bool("wait") {
@@ -249,29 +251,30 @@ func movesOfFile(ctx context.Context, l *admin.Client, file string) ([]partition
 	return moves, nil
 }
 
-// execute starts the plan's moves if --yes was given. Otherwise it keeps the plan for the
-// summary of the dry run.
-func (m *mover) execute(ctx context.Context, plan partitionops.Plan, wait bool) error {
-	m.rate = plan.Rate(ctx, m.Ops(), m.throttle)
-	switch {
-	case len(plan.Moves) == 0:
+// execute runs the plan. Each move has a status of its own, which only await can make "done".
+func (m *mover) execute(ctx context.Context, plan partitionops.Plan, await ops.Step) error {
+	if len(plan.Moves) == 0 {
 		m.Session.Say("nothing to move")
 		return nil
-	case !m.c.Bool("yes"):
-		partitionops.MarkLeaderless(ctx, m.Ops(), plan.Moves)
-		m.dryRun = &plan
-		if m.c.Bool("detailed-exitcode") {
-			return &exit.Error{Status: exit.Changes, Text: humanize.Count(len(plan.Moves), "partition") + " would move"}
-		}
-		return nil
 	}
-	m.printPlan(plan)
-	err := partitionops.StartThrottled(ctx, m.Ops(), plan.Moves, m.throttle)
-	partitionops.MarkLeaderless(ctx, m.Ops(), plan.Moves)
-	if err != nil || !wait {
+	m.rate = plan.Rate(ctx, m.Ops(), m.throttle)
+	status, err := m.Run(m.c, ops.Change{
+		Apply: func(ctx context.Context) error {
+			m.printPlan(plan)
+			defer partitionops.MarkLeaderless(ctx, m.Ops(), plan.Moves)
+			return partitionops.StartThrottled(ctx, m.Ops(), plan.Moves, m.throttle)
+		},
+		Confirm: await, Running: ops.UntilConfirmed,
+	})
+	if status != ops.Planned {
 		return err
 	}
-	return waitForMoves(ctx, m.Client, plan.Moves, plan.Bytes)
+	partitionops.MarkLeaderless(ctx, m.Ops(), plan.Moves)
+	m.dryRun = &plan
+	if m.c.Bool("detailed-exitcode") {
+		return &exit.Error{Status: exit.Changes, Text: humanize.Count(len(plan.Moves), "partition") + " would move"}
+	}
+	return nil
 }
 
 func partitionRebalanceCommand(s *ui.Session) *cli.Command {
@@ -296,18 +299,20 @@ func partitionRebalance(ctx context.Context, m *mover) ([]partitionops.ReplicaMo
 		return nil, err
 	}
 	follow := m.Session.ErrTTY && m.Session.OutTTY && !m.c.IsSet("wait") && !m.c.IsSet("timeout")
-	if err = m.execute(ctx, plan, m.c.Bool("wait")); err != nil || !m.c.Bool("yes") || len(plan.Moves) == 0 {
-		return plan.Moves, err
+	if err := m.c.Set("wait", strconv.FormatBool(follow || m.c.Bool("wait"))); err != nil {
+		return nil, err
 	}
-	if follow {
-		err = waitForMoves(m.c.Context, m.Client, plan.Moves, plan.Bytes)
-	}
-	if err == nil && (follow || m.c.Bool("wait")) {
+	return plan.Moves, m.execute(ctx, plan, func(ctx context.Context) error {
+		if follow {
+			ctx = m.c.Context
+		}
+		if err := waitForMoves(ctx, m.Client, plan.Moves, plan.Bytes); err != nil {
+			return err
+		}
 		ctx, cancel := m.WithTimeout(m.c)
 		defer cancel()
-		err = partitionops.LeadAfter(ctx, m.Ops(), plan.Moves)
-	}
-	return plan.Moves, err
+		return cmp.Or(partitionops.LeadAfter(ctx, m.Ops(), plan.Moves), m.WaitForMetadata(ctx))
+	})
 }
 
 func waitForMoves(ctx context.Context, l *admin.Client, moves []partitionops.ReplicaMove, bytes int64) error {

@@ -3,7 +3,7 @@ package profilecmd
 
 import (
 	"cmp"
-	"fmt"
+	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops"
 )
 
 // profileRow is a profile in a list.
@@ -59,8 +60,9 @@ func Command(s *ui.Session) *cli.Command {
 			}),
 			cmdline.Reports.Command(&cli.Command{
 				Name: "current", Usage: "print the name of the profile in use, for a prompt",
-				Description: cmdline.Describe("", "kctl profile current -o name", "kctl profile current -o 'go={{.name}}'"),
-				Flags:       cmdline.FlagSet(nil, output.Flags()), Action: output.Listing(s, profileColumns(), profileCurrent),
+				Description: cmdline.Describe("It prints none, and warns, if a variable leads commands to another cluster.",
+					"kctl profile current -o name", "kctl profile current -o 'go={{.name}}'"),
+				Flags: cmdline.FlagSet(nil, output.Flags()), Action: output.Listing(s, profileColumns(), profileCurrent),
 			}),
 			cmdline.Changes.Command(&cli.Command{
 				Name: "add", Usage: "add or replace a profile", ArgsUsage: "NAME",
@@ -95,7 +97,7 @@ func profileRows(s *ui.Session, edited *admin.Profiles) ([]profileRow, error) {
 		return nil, err
 	}
 	var rows []profileRow
-	current := s.Getenv("KCTL_PROFILE")
+	current := admin.CurrentProfile(s, edited)
 	for _, f := range append(files, user) {
 		p, err := admin.ReadProfiles(f)
 		if err != nil {
@@ -104,7 +106,6 @@ func profileRows(s *ui.Session, edited *admin.Profiles) ([]profileRow, error) {
 		if edited != nil && f == edited.Path {
 			p = edited
 		}
-		current = cmp.Or(current, p.Current)
 		for _, name := range slices.Sorted(maps.Keys(p.Profiles)) {
 			if !slices.ContainsFunc(rows, func(r profileRow) bool { return r.name == name }) {
 				rows = append(rows, profileRow{name: name, Profile: p.Profiles[name], file: f})
@@ -112,7 +113,9 @@ func profileRows(s *ui.Session, edited *admin.Profiles) ([]profileRow, error) {
 		}
 	}
 	for i := range rows {
-		rows[i].current = rows[i].name == current
+		if rows[i].name == current.Name { // both files may have the name
+			rows[i] = profileRow{current.Name, current, true, current.File}
+		}
 	}
 	return rows, nil
 }
@@ -138,10 +141,9 @@ func editProfiles(s *ui.Session, c *cli.Context, edit func(p *admin.Profiles, na
 	if err := edit(p, c.Args().First()); err != nil {
 		return nil, err
 	}
-	if c.Bool("dry-run") {
-		s.Say("dry run: nothing changed; the profiles would be these")
-	} else if err := p.Write(); err != nil {
-		return nil, fmt.Errorf("write %s: %w", file, err)
+	write := func(context.Context) error { return exit.About("write "+file, p.Write()) }
+	if _, err := cmdline.RunChange(s, c, ops.Client{Where: file}, ops.Change{Apply: write}); err != nil {
+		return nil, err
 	}
 	return profileRows(s, p)
 }
@@ -169,17 +171,16 @@ func profileAdd(s *ui.Session, c *cli.Context) ([]profileRow, error) {
 }
 
 func profileUse(s *ui.Session, c *cli.Context) ([]profileRow, error) {
-	rows, err := profileRows(s, nil)
-	if err != nil {
-		return nil, err
-	}
-	return editProfiles(s, c, func(p *admin.Profiles, name string) error {
-		if !slices.ContainsFunc(rows, func(r profileRow) bool { return r.name == name }) {
-			return &exit.Error{Status: exit.NotFound, Text: "there is no profile " + name}
-		}
+	rows, err := editProfiles(s, c, func(p *admin.Profiles, name string) error {
 		p.Current = name
-		return nil
+		_, err := admin.FindProfile(s, name)
+		return err
 	})
+	name := c.Args().First()
+	if err == nil && !slices.ContainsFunc(rows, func(r profileRow) bool { return r.current && r.name == name }) {
+		s.Warn("%s is not in use here, because a variable or the project's .kctl.yaml decides; --profile %[1]s wins", name)
+	}
+	return rows, err
 }
 
 func profileDelete(s *ui.Session, c *cli.Context) ([]profileRow, error) {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -109,6 +108,9 @@ type produceOptions struct {
 	keep       bool
 	closeInput func() error
 	retries    *recordio.RetryLog
+	// reading ends at an interrupt or a refused record, also while the input is quiet.
+	reading     context.Context
+	stopReading context.CancelFunc
 }
 
 func produce(s *ui.Session, c *cli.Context) error {
@@ -203,6 +205,7 @@ func parseProduction(s *ui.Session, c *cli.Context) (q produceOptions, err error
 	if c.IsSet("partition") || q.keep {
 		q.opts = append(q.opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
+	q.reading, q.stopReading = context.WithCancel(c.Context)
 	if q.src, err = openSource(s, c, &q); err != nil {
 		_ = q.closeInput()
 	}
@@ -233,14 +236,11 @@ func openSource(s *ui.Session, c *cli.Context, q *produceOptions) (source, error
 		}
 		return repeatingSource(&singleRecordSource{}, 1), nil
 	}
-	in := s.In
-	if file := c.String("file"); file != "" && file != "-" {
-		f, err := os.Open(file)
-		if err != nil {
-			return nil, exit.Usagef("--file: %s", err)
-		}
-		in, q.closeInput = f, f.Close
+	in, err := s.Open(q.reading.Done(), cmp.Or(c.String("file"), "-"))
+	if err != nil {
+		return nil, exit.Usagef("--file: %s", err)
 	}
+	q.closeInput = func() error { q.stopReading(); return in.Close() }
 	warn := s.WarnAbout(inputName(c))
 	if c.IsSet("parse") {
 		src, err := parseSource(c.String("parse"), in, warn)
@@ -402,14 +402,13 @@ type produceRun struct {
 // produceAll sends everything the source has. It stops at the first error, of the input or of a record.
 func produceAll(ctx context.Context, l *admin.Client, q produceOptions) (produceResult, error) {
 	begin := l.Session.Now()
-	reading, stop := context.WithCancel(ctx)
-	defer stop()
+	defer q.stopReading()
 	sending, giveUp := context.WithCancelCause(context.WithoutCancel(ctx)) // outlives an interrupt for a moment
 	defer giveUp(nil)
-	w := &produceRun{stop: stop, retries: q.retries}
+	w := &produceRun{stop: q.stopReading, retries: q.retries}
 	w.mu.topic = q.topic
 	go cancelWhenStalled(ctx, sending, l, giveUp, w)
-	if err := sendRecords(reading, sending, l, q, w); err != nil && ctx.Err() == nil {
+	if err := sendRecords(q.reading, sending, l, q, w); err != nil && ctx.Err() == nil {
 		w.fail(err)
 	}
 	err := l.Kafka.Flush(context.WithoutCancel(ctx)) // bounded: watch cancels unacknowledged records
@@ -459,7 +458,7 @@ func sendRecords(ctx, sending context.Context, l *admin.Client, q produceOptions
 	pace := recordio.NewPacer(q.limit)
 	for n := int64(1); ; n++ {
 		r, err := q.src.Next()
-		if errors.Is(err, io.EOF) {
+		if errors.Is(err, io.EOF) || ctx.Err() != nil { // the latter may have cut the record short
 			return nil
 		}
 		if err == nil {

@@ -1,13 +1,14 @@
 package ui
 
 import (
-	"bufio"
+	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/ops"
 )
 
 // Confirm lists what will be destroyed and asks the user to type the name. Without a terminal it requires --yes.
@@ -17,20 +18,26 @@ func (s *Session) Confirm(c *cli.Context, losses []string, name string) error {
 	}
 	if !s.InTTY {
 		return &exit.Error{
-			Status: exit.Usage, Text: "this needs a confirmation, and stdin is not a terminal",
+			Status: exit.Usage, Text: "this needs a confirmation, and stdin is not a terminal", Err: ops.ErrNotAgreed,
 			Advice: "preview it with --dry-run, then add --yes",
 		}
+	}
+	if err := s.Flush(); err != nil { // it may hold the plan
+		return err
 	}
 	for _, l := range losses {
 		s.Say("  %s", OneLine(l))
 	}
 	fmt.Fprintf(s.Stderr, "This cannot be undone. Type %s to go on: ", s.Paint("1", name))
-	line, _ := bufio.NewReader(s.In).ReadString('\n')
+	line, err := s.ReadLine()
+	if err != nil {
+		return errors.Join(err, ops.ErrNotAgreed)
+	}
 	if line = strings.TrimSpace(line); line != name && line != OneLine(name) {
-		return &exit.Error{Status: exit.Failed, Text: "not confirmed, nothing was changed"}
+		return &exit.Error{Status: exit.Failed, Text: "not confirmed", Err: ops.ErrNotAgreed}
 	}
 	return nil
 }
 
-// SayDryRun says that nothing has changed, where a command's result does not show it.
-func (s *Session) SayDryRun() { s.Say("dry run: nothing changed") }
+// SayDryRun says that nothing has changed, below the command's result.
+func (s *Session) SayDryRun() { s.LastWord = "dry run: nothing changed" }

@@ -3,7 +3,6 @@ package ui
 import (
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
@@ -17,15 +16,11 @@ const MaxInputFile = 256 << 20
 
 // ReadText reads a file, or stdin for "-", as UTF-8 without a byte order mark.
 func (s *Session) ReadText(file string) ([]byte, error) {
-	in := s.In
-	if file != "-" {
-		f, err := os.Open(file)
-		if err != nil {
-			return nil, exit.Usagef("%s", err)
-		}
-		defer func() { _ = f.Close() }()
-		in = f
+	in, err := s.Open(s.Interrupt, file)
+	if err != nil {
+		return nil, exit.Usagef("%s", err)
 	}
+	defer func() { _ = in.Close() }()
 	b, err := io.ReadAll(io.LimitReader(in, MaxInputFile+1))
 	if len(b) > MaxInputFile {
 		return nil, exit.Usagef("%s is larger than %s", InputName(file), units.FormatSize(MaxInputFile))

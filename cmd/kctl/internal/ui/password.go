@@ -36,7 +36,7 @@ func (s *Session) AskNewPassword(ctx context.Context) (string, error) {
 	terminal := term.NewTerminal(struct {
 		io.Reader
 		io.Writer
-	}{in, s.Stderr}, "")
+	}{s.Stdin(), s.Stderr}, "")
 	var typed [2]string
 	for i, prompt := range []string{"New password: ", "Repeat it: "} {
 		if typed[i], err = terminal.ReadPassword(prompt); err != nil || ctx.Err() != nil {

@@ -23,7 +23,7 @@ import (
 
 // Session holds a command's streams, environment and clock. Tests supply their own.
 type Session struct {
-	In       io.Reader
+	In       io.Reader     // read it through Open
 	Out      *bufio.Writer // results; flushed at the end and whenever a stream of records pauses
 	Stderr   io.Writer     // progress, warnings, errors
 	stderrMu sync.Mutex    // the client's callbacks write to Stderr too
@@ -35,6 +35,11 @@ type Session struct {
 	Getenv   func(string) string
 	Now      func() time.Time
 	Build    Build
+
+	// Interrupt is closed at Ctrl-C or SIGTERM, and ends every wait for input.
+	Interrupt <-chan struct{}
+	// LastWord is said after the result, where it does not scroll out of sight.
+	LastWord string
 
 	ClientFile map[string]string // of --command-config; nil until it is read
 	// NoController says that the cluster was found to have no controller. That is then the likely
@@ -123,13 +128,16 @@ func (s *Session) Exit(err error) int {
 	if err := s.Owners.HandOver(); err != nil {
 		s.Warn("%v; change their owner with chown before the broker starts", err)
 	}
-	_ = s.Out.Flush()                                                                      // a command that succeeds has called Flush; this is for one that failed
+	_ = s.Out.Flush() // a command that succeeds has called Flush; this is for one that failed
+	if s.LastWord != "" {
+		s.Say("%s", s.LastWord)
+	}
 	if err == nil || errors.Is(err, syscall.EPIPE) && !errors.As(err, new(*net.OpError)) { // the reader of stdout left, not a broker
 		return exit.OK
 	}
 	status, advice := exit.Classify(err)
-	if status == exit.Interrupted {
-		return status
+	if status == exit.Interrupted || status == exit.Usage && isClosed(s.Interrupt) { // an input was cut short
+		return exit.Interrupted
 	}
 	if status == exit.Timeout && s.NoController.Load() {
 		advice = exit.StartVoters

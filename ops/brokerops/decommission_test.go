@@ -1,29 +1,20 @@
-package clustercmd
+package brokerops
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
-	"io"
-	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
 
-	"github.com/urfave/cli/v2"
-
-	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// TestDecommissionOutlastsLostAnswers gives no answer to each question once, the last one after it was carried out.
+// TestDecommissionOutlastsLostAnswers gives no answer to each question once, the last
+// one after it was carried out.
 func TestDecommissionOutlastsLostAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var out bytes.Buffer
-		s := &ui.Session{Out: bufio.NewWriter(&out), Stderr: io.Discard, Getenv: func(string) string { return "" }, Now: time.Now}
-		c := cli.NewContext(cli.NewApp(), nil, &cli.Context{Context: t.Context()})
 		asked, removed := 0, 0
 		ask := func(private.DecommissionRequest) (private.Progress, error) {
 			asked++
@@ -37,21 +28,21 @@ func TestDecommissionOutlastsLostAnswers(t *testing.T) {
 			if removed == 1 {
 				return context.DeadlineExceeded
 			}
-			return refusalError(nil, private.Failure{Code: 102, Reason: "broker 4 is not registered"})
+			return Refusal(nil, private.Failure{Code: 102, Reason: "broker 4 is not registered"})
 		}
-		e := evacuation{ask: ask, remove: remove, bytesLeft: func(private.Progress) (int64, bool) { return 0, true }}
-		if _, err := evacuate(s, c, 4, e); err != nil {
+		e := &Evacuation{Ask: ask, Remove: remove}
+		if err := evacuate(t, e); err != nil {
 			t.Fatal(err)
 		}
-		_ = s.Out.Flush()
-		if asked != 4 || removed != 2 || !strings.Contains(out.String(), "broker 4 is out of the cluster; 2 replicas were moved") {
-			t.Errorf("asked %d times, removed %d times: %s", asked, removed, out.String())
+		if asked != 4 || removed != 2 || !e.out || e.Total != 2 {
+			t.Errorf("asked %d times, removed %d times: %+v", asked, removed, e)
 		}
-		e.remove = func(context.Context, private.Progress) error {
-			return refusalError(nil, private.Failure{Code: 102, Reason: "broker 4 is not registered"})
+		e.Gone = false
+		e.Remove = func(context.Context, private.Progress) error {
+			return Refusal(nil, private.Failure{Code: 102, Reason: "broker 4 is not registered"})
 		}
-		var f *exit.Error
-		if _, err := evacuate(s, c, 4, e); !errors.As(err, &f) || f.Status != exit.NotFound {
+		var f *fault.Error
+		if err := evacuate(t, e); !errors.As(err, &f) || f.Kind != fault.NotFound {
 			t.Errorf("a broker that is not there: %v", err)
 		}
 	})
@@ -77,10 +68,9 @@ func TestWaitingDecommissionStopsWhenCancelled(t *testing.T) {
 		"nor is a new replica": {states{at(1, 1, true, "a"), at(2, 1, true, "a"), at(2, 2, true, "a")}, 2, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &ui.Session{Out: bufio.NewWriter(io.Discard), Stderr: io.Discard, Now: time.Now}
 			changes, removed := 0, false
-			e := evacuation{
-				ask: func(q private.DecommissionRequest) (p private.Progress, _ error) {
+			e := &Evacuation{
+				Ask: func(q private.DecommissionRequest) (p private.Progress, _ error) {
 					if len(c.answers) == 0 {
 						return p, nil
 					}
@@ -92,15 +82,20 @@ func TestWaitingDecommissionStopsWhenCancelled(t *testing.T) {
 					p, c.answers = c.answers[0], c.answers[1:]
 					return p, nil
 				},
-				remove:    func(context.Context, private.Progress) error { removed = true; return nil },
-				bytesLeft: func(private.Progress) (int64, bool) { return 0, true },
+				Remove: func(context.Context, private.Progress) error { removed = true; return nil },
 			}
-			_, err := evacuate(s, cli.NewContext(cli.NewApp(), nil, &cli.Context{Context: t.Context()}), 4, e)
-			f, failed := errors.AsType[*exit.Error](err)
-			stopped := failed && f.Status == exit.Conflict
+			err := evacuate(t, e)
+			f, failed := errors.AsType[*fault.Error](err)
+			stopped := failed && f.Kind == fault.Conflict
 			if stopped != c.stops || removed == c.stops || changes != c.changes {
 				t.Errorf("%s: %d changes, removed %t: %v", name, changes, removed, err)
 			}
 		})
 	}
+}
+
+func evacuate(t *testing.T, e *Evacuation) error {
+	e.Report, e.Unanswered = func() {}, func(err error) bool { return errors.Is(err, context.DeadlineExceeded) }
+	_, err := ops.Runner{Agreed: true}.Run(t.Context(), e.Change(func(context.Context) error { return nil }))
+	return err
 }

@@ -1,0 +1,89 @@
+package admin
+
+import (
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// Target is the cluster that a command acts on.
+type Target struct {
+	Seeds []string
+	From  string // what has named them, in words
+	// Profile is the chosen profile, unless the seeds are not its own.
+	Profile Profile
+}
+
+func (t Target) String() string {
+	return fmt.Sprintf("the cluster at %s (%s)", strings.Join(t.Seeds, ","), t.From)
+}
+
+// ChooseTarget settles flags, variables, client properties and the profile. It warns if the
+// environment leads away from the chosen profile, because the command line does not show that.
+func ChooseTarget(s *ui.Session, c *cli.Context, p *Properties) (Target, error) {
+	type source struct {
+		name, seeds string
+		unseen      bool
+	}
+	variable := func(name string) source { return source{name, s.Getenv(name), true} }
+	profile := source{name: "profile " + p.profile.Name, seeds: strings.Join(p.profile.Bootstrap, ",")}
+	typed := c.IsSet("property") || c.IsSet("command-config")
+	property := source{"bootstrap.servers", p.Values["bootstrap.servers"], !typed}
+	if property.seeds != "" && property.seeds == p.profile.Properties[property.name] {
+		profile.seeds, property = property.seeds, source{}
+	}
+	chosen := source{name: "the default", seeds: DefaultBootstrap}
+	others := []source{variable("KCTL_BOOTSTRAP_SERVER"), variable("KCTL_BOOTSTRAP_SERVERS"), property}
+	other := slices.IndexFunc(others, func(s source) bool { return s.seeds != "" })
+	switch given := c.StringSlice("bootstrap-server"); {
+	case len(given) > 0:
+		chosen = source{name: "--bootstrap-server", seeds: strings.Join(given, ",")}
+	case c.String("profile") != "":
+		chosen = source{name: profile.name, seeds: strings.Join(p.profile.Bootstrap, ",")}
+	case other >= 0:
+		chosen = others[other]
+	default:
+		if err := checkFileAddress(clientFileName(s, c), p.file); err != nil && p.Values["bootstrap.servers"] == "" {
+			return Target{}, err
+		}
+		if profile.seeds != "" {
+			chosen = profile
+		}
+	}
+	t, own := Target{Seeds: dial.Seeds(chosen.seeds), From: chosen.name}, dial.Seeds(profile.seeds)
+	switch {
+	case len(t.Seeds) == 0:
+		return t, exit.Usagef("--bootstrap-server names no broker")
+	case len(own) == 0 || slices.Contains(own, t.Seeds[0]):
+		t.Profile = p.profile
+	case chosen.unseen:
+		s.Warn("%s overrides %s: commands go to %s; unset it, or give --profile", t.From, profile.name, chosen.seeds)
+	}
+	return t, nil
+}
+
+// CurrentProfile returns the profile whose cluster a command without flags would reach,
+// if any. If edited is not nil, it stands for the file of its path.
+func CurrentProfile(s *ui.Session, edited *Profiles) Profile {
+	noFlags := cli.NewContext(nil, flag.NewFlagSet("", flag.ContinueOnError), nil)
+	profile, err := findProfile(s, s.Getenv("KCTL_PROFILE"), edited)
+	var p *Properties
+	if err == nil {
+		p, err = mergeProperties(s, noFlags, profile)
+	}
+	t := Target{Profile: profile}
+	if err == nil {
+		t, err = ChooseTarget(s, noFlags, p)
+	}
+	if err != nil {
+		s.Warn("commands will fail: %s", exit.Text(err))
+	}
+	return t.Profile
+}

@@ -1,0 +1,44 @@
+package cmdline
+
+import (
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops"
+)
+
+// RunChange carries a change out as the command's flags say, and returns its status. No action
+// reads --dry-run or asks by itself. For a change of files, only Where of the client on is set.
+func RunChange(s *ui.Session, c *cli.Context, on ops.Client, ch ops.Change) (string, error) {
+	byDefault := KindOf(c.Command) == Plans && !c.Bool("yes")
+	r := ops.Runner{
+		DryRun:  c.Bool("dry-run") || byDefault,
+		Agreed:  c.Bool("yes") || ch.Ordered && !s.InTTY,
+		NoWait:  FindFlag(c.Command.Flags, "wait") != nil && !c.Bool("wait"),
+		Timeout: on.Timeout,
+		Ask: func(losses []string) error {
+			return s.Confirm(c, append([]string{"in " + on.Where + ":"}, losses...), ch.Word)
+		},
+		Show: func(losses []string) {
+			for _, loss := range losses {
+				if ch.Ordered {
+					s.Warn("%s", ui.OneLine(loss))
+				} else {
+					s.Say("at stake: %s", ui.OneLine(loss))
+				}
+			}
+		},
+	}
+	status, err := r.Run(c.Context, ch)
+	switch {
+	case status == ops.Planned && byDefault:
+		s.LastWord = "dry run: nothing changed; add --yes to apply"
+	case status == ops.Planned:
+		s.SayDryRun()
+	case status == ops.Started && err == nil:
+		s.LastWord = "not waiting for the end: the brokers go on with it"
+	case status == ops.Done && c.Bool("no-wait") && ch.Confirm != nil:
+		s.LastWord = "not waiting: the change is stored, but some brokers may not show it yet"
+	}
+	return status, err
+}

@@ -1,0 +1,88 @@
+package ui
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"os"
+)
+
+// Any input may be a terminal or a pipe, also one that is given as a file. To open or read one can
+// block for ever, and no portable call ends that. So a goroutine makes the call, and is left behind
+// at an interrupt: the process is about to end.
+
+// unless returns the result of call, or context.Canceled as soon as stop is closed.
+func unless[T any](stop <-chan struct{}, call func() (T, error)) (none T, _ error) {
+	if isClosed(stop) {
+		return none, context.Canceled
+	}
+	var result T
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		result, err = call()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return result, err
+	case <-stop:
+		return none, context.Canceled
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// input is a reader whose waits end when stop is closed.
+type input struct {
+	io.ReadCloser
+	stop <-chan struct{}
+	buf  []byte // a read that is left behind must not write to the caller's memory
+}
+
+func (in *input) Read(p []byte) (int, error) {
+	if len(in.buf) < len(p) {
+		in.buf = make([]byte, len(p))
+	}
+	buf := in.buf[:len(p)]
+	n, err := unless(in.stop, func() (int, error) { return in.ReadCloser.Read(buf) })
+	return copy(p, buf[:n]), err
+}
+
+// Open opens a file, or stdin for "-". Its reads fail with context.Canceled once stop is closed.
+func (s *Session) Open(stop <-chan struct{}, file string) (io.ReadCloser, error) {
+	if file == "-" {
+		return &input{ReadCloser: io.NopCloser(s.In), stop: stop}, nil
+	}
+	f, err := unless(stop, func() (*os.File, error) { return os.Open(file) })
+	if err != nil {
+		return nil, err
+	}
+	return &input{ReadCloser: f, stop: stop}, nil
+}
+
+// Stdin returns the standard input, which ends at an interrupt.
+func (s *Session) Stdin() io.Reader { return &input{ReadCloser: io.NopCloser(s.In), stop: s.Interrupt} }
+
+// ReadFile is os.ReadFile for a name that a user has given. It ends when stop is closed.
+func ReadFile(stop <-chan struct{}, file string) ([]byte, error) {
+	return unless(stop, func() ([]byte, error) { return os.ReadFile(file) })
+}
+
+// ReadLine reads the answer to a question. It is empty at the end of the input.
+func (s *Session) ReadLine() (string, error) {
+	line, err := bufio.NewReader(s.Stdin()).ReadString('\n')
+	if errors.Is(err, context.Canceled) {
+		s.Say("") // the shell's prompt gets a line of its own
+		return "", err
+	}
+	return line, nil
+}

@@ -1,0 +1,34 @@
+// Package brokerops drains and decommissions brokers.
+package brokerops
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Refusal turns a broker's answer to a change into an error of the kind that its code says.
+func Refusal(err error, f private.Failure) error {
+	if err != nil || f.Err() == nil {
+		return err
+	}
+	var kind fault.Kind
+	switch {
+	case f.Code == kerr.BrokerIDNotRegistered.Code:
+		kind = fault.NotFound
+	case f.Code == kerr.NotController.Code, f.Code == kerr.InvalidRequest.Code:
+		kind = fault.Precondition
+	case strings.Contains(f.Reason, "still has"): // older brokers may send only the text
+		kind = fault.Precondition
+	}
+	return &fault.Error{Kind: kind, Text: f.Reason}
+}
+
+func isMissing(err error) bool {
+	f, ok := errors.AsType[*fault.Error](err)
+	return ok && f.Kind == fault.NotFound
+}

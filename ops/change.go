@@ -1,0 +1,153 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+)
+
+// The statuses of a change. Scripts read them.
+const (
+	Planned     = "planned"   // a dry run
+	Unchanged   = "unchanged" // there was nothing to do
+	Failed      = "failed"
+	Started     = "started"     // the brokers are still at work
+	Unconfirmed = "unconfirmed" // it was made, but some broker did not show it in time
+	Done        = "done"
+)
+
+// Step is one part of a Change. A nil step is left out.
+type Step func(context.Context) error
+
+// Change is a plan, an action and a confirmation. The function that makes one changes nothing. It
+// does not know whether this is a dry run, or whether the user has agreed: a Runner does.
+type Change struct {
+	// Losses says what the change would destroy, a line for each thing. The user is asked if there is
+	// any, and agrees by typing Word. It is a function because it may be slow, and is not always
+	// needed.
+	Losses func(context.Context) ([]string, error)
+	Word   string
+	// Ordered says that the command itself spells the loss out, as a shorter retention does. A script
+	// is then warned, and needs no agreement.
+	Ordered bool
+	// Rehearse takes the place of Apply in a dry run, and fails where Apply would.
+	Rehearse Step
+	// Apply makes the change. It is nil if there is nothing to do.
+	Apply Step
+	// Confirm waits until a new client would see the effect. It is nil if Apply's answer came from the
+	// only broker that such a client would ask, such as a coordinator.
+	Confirm Step
+	// Running reports whether the brokers are still at work after Apply, as when they move replicas.
+	Running func() bool
+	// Unbounded says that the steps may take hours, and limit their requests themselves.
+	Unbounded bool
+}
+
+// Loses returns Change.Losses for losses that are known already.
+func Loses(lines ...string) func(context.Context) ([]string, error) {
+	return func(context.Context) ([]string, error) { return lines, nil }
+}
+
+// UntilConfirmed is Change.Running for work that only Confirm sees the end of.
+func UntilConfirmed() bool { return true }
+
+// Validated makes a change of a request that the brokers can also just validate.
+func Validated(send func(ctx context.Context, dry bool) error, confirm Step) Change {
+	return Change{
+		Rehearse: func(ctx context.Context) error { return send(ctx, true) },
+		Apply:    func(ctx context.Context) error { return send(ctx, false) },
+		Confirm:  confirm,
+	}
+}
+
+// Partly marks the error of a step that has succeeded for some of its items, so that those are
+// still confirmed. The status is then theirs. It returns err itself if none has succeeded.
+func Partly(succeeded int, err error) error {
+	if err == nil || succeeded == 0 {
+		return err
+	}
+	return partial{err}
+}
+
+type partial struct{ error }
+
+// ErrNotAgreed is in the error of a change that the user has not agreed to.
+var ErrNotAgreed = errors.New("nothing was changed")
+
+// Runner carries changes out. kctl makes one from a command's flags, and the console from a form.
+type Runner struct {
+	DryRun, Agreed, NoWait bool
+	// Timeout limits the plan, and again the rest, so that the time at a question does not count.
+	// 0 is no limit.
+	Timeout time.Duration
+	// Ask returns nil if the change may go on. Show gets the losses that it is not asked about.
+	Ask  func(losses []string) error
+	Show func(losses []string)
+}
+
+// Run shows the plan, stops at a dry run, asks, applies and waits. It returns the status.
+func (r Runner) Run(ctx context.Context, ch Change) (string, error) {
+	if ch.Apply == nil {
+		return Unchanged, nil
+	}
+	if err := r.review(ctx, ch); err != nil {
+		return Failed, err
+	}
+	ctx, cancel := r.limit(ctx, ch)
+	defer cancel()
+	step := ch.Apply
+	if r.DryRun {
+		step = ch.Rehearse
+	}
+	err := step.run(ctx)
+	some, partly := errors.AsType[partial](err)
+	switch {
+	case err != nil && !partly:
+		return Failed, err
+	case r.DryRun:
+		return Planned, some.error
+	case r.NoWait:
+		ch.Confirm = nil
+	}
+	status := Done
+	if err = ch.Confirm.run(ctx); err != nil {
+		status = Unconfirmed
+	}
+	if ch.Running != nil && (r.NoWait || err != nil) && ch.Running() {
+		status = Started
+	}
+	return status, cmp.Or(some.error, err)
+}
+
+// review puts the losses of a change before the user.
+func (r Runner) review(ctx context.Context, ch Change) error {
+	if ch.Losses == nil || r.Agreed && !r.DryRun && !ch.Ordered {
+		return nil
+	}
+	ctx, cancel := r.limit(ctx, ch)
+	defer cancel()
+	losses, err := ch.Losses(ctx)
+	switch {
+	case err != nil || len(losses) == 0:
+		return err
+	case r.DryRun || r.Agreed:
+		r.Show(losses)
+		return nil
+	}
+	return r.Ask(losses)
+}
+
+func (r Runner) limit(ctx context.Context, ch Change) (context.Context, context.CancelFunc) {
+	if r.Timeout == 0 || ch.Unbounded {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, r.Timeout)
+}
+
+func (s Step) run(ctx context.Context) error {
+	if s == nil {
+		return nil
+	}
+	return s(ctx)
+}
