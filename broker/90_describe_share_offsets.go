@@ -66,7 +66,7 @@ func (h *shareAPI) shareOffsets(c *protocol.Call, id string, asked []kmsg.Descri
 			if l, ok := byPartition[group.TopicPartition{Topic: t.Topic, Partition: partition}]; ok {
 				p.StartOffset, p.LeaderEpoch = l.Offset, l.LeaderEpoch
 				if l.Known {
-					p.Lag = l.Pending()
+					p.Lag = l.Position().Offsets()
 				}
 			}
 			topic.Partitions = append(topic.Partitions, p)

@@ -143,6 +143,9 @@ func unlessGroupsMissing(v *visit, sentence string) string {
 // that says that all is well, and is added below any other lead sentence.
 func leadWithGroup(v *visit, g readmodel.Group) {
 	behind := fmt.Sprintf("%s is %s behind.", page.Clip(g.ID, 200), page.Words(page.Millis(g.TimeLagMs)))
+	if g.TimeLagMs <= 0 {
+		behind = page.Clip(g.ID, 200) + " needs attention."
+	}
 	if v.Leading.Tone == page.Good {
 		v.Lead(page.Warn, "The brokers are healthy, but group "+behind, groupSentence(v, g).Text)
 	} else {
@@ -161,7 +164,7 @@ func slowestGroups(v *visit) {
 			if part, whole := v.withVisibleTopics(*g); !whole {
 				g = new(part)
 			}
-			if g.Lag != 0 {
+			if g.Lag != 0 && (g.TimeLagMs != 0 || !health.CaughtUp(v.visibleProgress(*g))) {
 				groups = append(groups, g)
 			}
 		}
@@ -173,7 +176,7 @@ func slowestGroups(v *visit) {
 		return strings.Compare(a.ID, b.ID)
 	})
 	for i, g := range groups {
-		warned := i < excerptRows && g.TimeLagMs.Known() && groupSentence(v, *g).Severity == health.Warning
+		warned := i < excerptRows && groupSentence(v, *g).Severity == health.Warning
 		if warned || g.Members > 0 && g.TimeLagMs >= farBehind {
 			leadWithGroup(v, *g)
 			break

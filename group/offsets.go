@@ -39,9 +39,9 @@ func (g *Group) Offset(topic string, partition int32) (Offset, bool) {
 
 // Progress visits the committed offsets in no order. It returns how many offset commits were
 // applied so far, including those replayed from the log.
-func (g *Group) Progress(visit func(topic string, partition int32, offset int64)) (commits int64) {
+func (g *Group) Progress(visit func(CommittedOffset)) (commits int64) {
 	for tp, o := range g.commit.all() {
-		visit(tp.Topic, tp.Partition, o.offset)
+		visit(CommittedOffset{tp, o.unpack()})
 	}
 	return g.commit.commits
 }

@@ -103,7 +103,7 @@ func TestModelMeasuresLag(t *testing.T) {
 	r.must(r.admin.DeleteRecords(t.Context(), at(1, 2)))
 	behind(2+1, 20_000)
 	r.must(nil, r.admin.CommitAllOffsets(t.Context(), id, at(0, 99)))
-	behind(0+1, 10_000)
+	behind(readmodel.Unknown, readmodel.Unknown) // the metrics keep the other partition, as a lower bound
 
 	w := httptest.NewRecorder()
 	r.Node.metricsHandler().ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))

@@ -1,6 +1,7 @@
 package readmodel
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -57,8 +58,9 @@ type groupState struct {
 	Group
 	metadata   []*metadata.Topic // the metadata of each entry of Topics
 	subscribed []string
+	earlier    []group.CommittedOffset        // committed under an earlier leader, whose log may have been longer
 	shared     []share.Position               // of a share group, whose offsets are stored elsewhere
-	complete   map[group.TopicPartition]Count // records beyond a share group's start offset that need no delivery
+	complete   map[group.TopicPartition]int64 // records beyond a share group's start offset that need no delivery
 	unreadable bool                           // the share state could not be read
 }
 
@@ -90,8 +92,16 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 	for _, p := range s.shared {
 		topic(p.Name)
 	}
-	s.Commits = g.Progress(func(name string, partition int32, offset int64) {
-		topic(name).setCommitted(partition, offset)
+	s.Commits = g.Progress(func(o group.CommittedOffset) {
+		topic(o.Topic).setCommitted(o.Partition, o.Offset.Offset)
+		if o.UnseenEpoch == 0 {
+			return
+		}
+		t, ok := im.Topic(o.Topic)
+		if ok && uint(o.Partition) < uint(len(t.Partitions)) &&
+			int32(t.Partitions[o.Partition].LeaderEpoch) >= o.UnseenEpoch {
+			s.earlier = append(s.earlier, o)
+		}
 	})
 	for _, member := range members {
 		s.IdleMembers += oneIf(len(member.Assignment) == 0)
@@ -107,6 +117,14 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 		}
 	}
 	return s
+}
+
+// setCommitted replaces the group's offset in a partition of one of its Topics.
+func (g *Group) setCommitted(topic string, partition int32, offset int64) {
+	byName := func(t TopicLag, name string) int { return cmp.Compare(t.Topic, name) }
+	if i, ok := slices.BinarySearchFunc(g.Topics, topic, byName); ok {
+		g.Topics[i].setCommitted(partition, offset)
+	}
 }
 
 func (t *TopicLag) setCommitted(partition int32, offset int64) {

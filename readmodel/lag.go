@@ -1,7 +1,6 @@
 package readmodel
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -15,6 +14,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
@@ -95,31 +95,37 @@ func (s *lagMeasurement) leaderLogs(t *metadata.Topic) []*replica.LogStats {
 	return logs
 }
 
-// recordID identifies a record. Below the high watermark, a record does not change within a leader
-// epoch.
-type recordID struct {
+// place is the offset from which a group reads a partition, under one leader.
+type place struct {
 	topic     uuid.UUID
 	partition int32
 	epoch     metadata.LeaderEpoch
-	offset    Count
+	offset    int64
 }
 
-// recordHeader is what a record's batch header says about the record.
-type recordHeader struct {
-	written  int64 // in milliseconds since 1970
-	producer int64 // -1: none, or not known
-	marker   bool
+// probe is a request to a partition's leader for the next record from a place on, and its answer.
+// All groups at that place share it.
+type probe struct {
+	place
+	found    lag.Position
+	answered bool
+	// stable is the log's last stable offset before the request, and size its size when last seen.
+	stable, size int64
 }
 
-// timestamps caches the recordHeader of records.
-type timestamps map[recordID]recordHeader
+type probes map[place]*probe
 
-// recordProbe is a request to a partition's leader about one record, with the positions that wait
-// for the answer.
-type recordProbe struct {
-	recordID
-	coordinator.Distance
-	positions []*Position
+// holds reports whether the answer is still right for a log. It may not be if records have arrived
+// where there were none, if the record's transaction has ended, or after a compaction.
+func (p *probe) holds(log *replica.LogStats) bool {
+	next := p.found.Next
+	switch {
+	case !p.answered || !log.Leads || log.Size < p.size:
+		return false
+	case next.Found:
+		return next.Offset < p.stable || log.Stable == p.stable
+	}
+	return next.Offset >= log.HighWatermark
 }
 
 // lagMeasurement computes the lag of many groups from one reading of the leaders' logs.
@@ -129,17 +135,15 @@ type lagMeasurement struct {
 	ends        map[metadata.BrokerID]leaderLogStats
 	logs        map[*metadata.Topic][]*replica.LogStats // filled on demand
 	failed      failures
-	known, used timestamps
-	probes      map[recordID]*recordProbe
-	anyOpen     bool                        // a partition has an open transaction
+	known, used probes                      // of the last measurement, and of this one
 	limits      map[string]config.Retention // by a topic's own settings; filled on demand
 	busy        map[int64]*metadata.Txn     // open transactions by producer id; filled on demand
 }
 
 // measureLag fills in the lag of groups. It reads the log ends after the committed offsets, so that
-// a lag is never too small. It returns the record timestamps that it used; the caller passes them
-// in next time, so that an idle group costs no further disk read.
-func (m *Model) measureLag(ctx context.Context, im *metadata.Image, groups []*groupState, known timestamps) timestamps {
+// a lag is never too small. It returns the probes that it used; the caller passes them in next
+// time, so that an idle group costs no further disk read.
+func (m *Model) measureLag(ctx context.Context, im *metadata.Image, groups []*groupState, known probes) probes {
 	m.readShareOffsets(ctx, groups)
 	topics := map[uuid.UUID]bool{}
 	for _, g := range groups {
@@ -148,25 +152,21 @@ func (m *Model) measureLag(ctx context.Context, im *metadata.Image, groups []*gr
 		}
 	}
 	s := lagMeasurement{
-		im: im, now: m.o.Wall().UnixMilli(), known: known, used: make(timestamps, len(known)),
-		probes: map[recordID]*recordProbe{}, limits: map[string]config.Retention{},
-		logs: make(map[*metadata.Topic][]*replica.LogStats, len(topics)),
+		im: im, now: m.o.Wall().UnixMilli(), known: known, used: make(probes, len(known)),
+		limits: map[string]config.Retention{},
+		logs:   make(map[*metadata.Topic][]*replica.LogStats, len(topics)),
 	}
 	if len(topics) > 0 {
 		s.ends, s.failed = endsCall.askAll(ctx, m, im, slices.Collect(maps.Keys(topics)))
 	}
 	for _, g := range groups {
-		for i, t := range g.metadata {
-			s.measureTopicLag(g, t, g.Topics[i])
-		}
+		m.resumeOffsets(&s, g)
+		s.queueProbes(g)
 	}
-	m.sendProbes(ctx, im, s.probes)
-	for _, p := range s.probes {
-		s.applyProbeResult(p)
-	}
+	m.sendProbes(ctx, im, s.used)
 	for _, g := range groups {
-		g.totalLag()
 		m.fillProgress(&s, g)
+		g.totalLag()
 	}
 	return s.used
 }
@@ -179,102 +179,75 @@ func (m *Model) readShareOffsets(ctx context.Context, groups []*groupState) {
 			continue
 		}
 		lags, err := m.o.Groups.ShareLags(ctx, g.ID, g.shared)
-		g.unreadable, g.complete = err != nil, map[group.TopicPartition]Count{}
+		g.unreadable, g.complete = err != nil, map[group.TopicPartition]int64{}
 		for _, l := range lags {
-			i, ok := slices.BinarySearchFunc(g.Topics, l.Topic, func(t TopicLag, name string) int { return cmp.Compare(t.Topic, name) })
-			if ok {
-				g.Topics[i].setCommitted(l.Partition, l.Offset)
-				g.complete[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = Count(l.Complete)
+			g.setCommitted(l.Topic, l.Partition, l.Offset)
+			g.complete[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = l.Complete
+		}
+	}
+}
+
+// resumeOffsets moves offsets back to where OffsetFetch would let the group go on. It leaves out
+// those at the end of their log, so that it opens no idle log.
+func (m *Model) resumeOffsets(s *lagMeasurement, g *groupState) {
+	for _, o := range g.earlier {
+		if t, _ := s.im.Topic(o.Topic); s.leaderLogs(t)[o.Partition].HighWatermark != o.Offset.Offset {
+			g.setCommitted(o.Topic, o.Partition, m.o.Groups.Resume(o.Partition, &o.Offset))
+		}
+	}
+}
+
+// placeOf returns where a group reads a partition, and whether the leader must be asked about it.
+func (s *lagMeasurement) placeOf(t *metadata.Topic, i int, log *replica.LogStats, committed Count) (place, bool) {
+	at := place{t.ID, int32(i), t.Partitions[i].LeaderEpoch, int64(committed)}
+	if !log.Leads { // an older broker gives its log end only in the answer to a probe
+		return at, errors.Is(s.failed[t.Partitions[i].Leader], ErrOldRelease)
+	}
+	at.offset = max(at.offset, log.Start)
+	return at, at.offset < log.HighWatermark
+}
+
+func (s *lagMeasurement) queueProbes(g *groupState) {
+	for j, t := range g.metadata {
+		for i, log := range s.leaderLogs(t) {
+			at, needed := s.placeOf(t, i, log, g.Topics[j].Positions[i].Committed)
+			if !needed || s.used[at] != nil {
+				continue
 			}
-		}
-	}
-}
-
-func (s *lagMeasurement) measureTopicLag(g *groupState, t *metadata.Topic, lag TopicLag) {
-	if g.unreadable {
-		return
-	}
-	for i, log := range s.leaderLogs(t) {
-		p, meta := &lag.Positions[i], &t.Partitions[i]
-		next := recordID{t.ID, int32(i), meta.LeaderEpoch, p.Committed}
-		if !log.Leads {
-			if errors.Is(s.failed[meta.Leader], ErrOldRelease) { // an older broker gives its log end only in a probe's response
-				s.queueProbe(next, p)
+			p := s.known[at]
+			if p == nil || !p.holds(log) {
+				p = &probe{place: at, stable: log.Stable}
 			}
-			continue
-		}
-		p.setLag(Count(log.Start), Count(log.HighWatermark))
-		p.Lag = max(0, p.Lag-g.complete[group.TopicPartition{Topic: t.Name, Partition: int32(i)}])
-		next.offset = max(next.offset, Count(log.Start))
-		if p.Lag == 0 {
-			p.TimeLagMs = 0
-		} else {
-			s.lookUpTime(next, p)
-		}
-		if log.Stable < log.HighWatermark {
-			s.anyOpen = true
-			if int64(next.offset) == log.Stable-1 { // perhaps only a marker lies between
-				next.offset++
-				s.lookUpTime(next, &Position{End: p.End, Lag: 1})
-			}
+			s.used[at], p.size = p, log.Size
 		}
 	}
 }
 
-// lookUpTime finds a record's timestamp, and from it a position's time lag.
-func (s *lagMeasurement) lookUpTime(at recordID, p *Position) {
-	if h, ok := s.known[at]; ok {
-		s.setTimeLag(p, at, h)
-	} else {
-		s.queueProbe(at, p)
-	}
-}
-
-// setLag sets a position's end and its lag. An offset beyond the end is left over from a truncated
-// or recreated log.
-func (p *Position) setLag(start, end Count) {
-	if p.Committed.Known() {
-		start = p.Committed
-	}
-	p.End = end
-	if start.Known() {
-		p.Lag = max(0, end-start)
-	}
-}
-
-func (s *lagMeasurement) setTimeLag(p *Position, of recordID, h recordHeader) {
-	s.used[of], p.TimeLagMs = h, Count(max(0, s.now-h.written)) // a producer's clock may be ahead
-}
-
-func (s *lagMeasurement) queueProbe(at recordID, p *Position) {
-	if s.probes[at] == nil {
-		s.probes[at] = &recordProbe{recordID: at}
-	}
-	s.probes[at].positions = append(s.probes[at].positions, p)
-}
-
-func (s *lagMeasurement) applyProbeResult(a *recordProbe) {
-	if !a.Known {
-		return
-	}
-	for _, p := range a.positions {
-		if !p.End.Known() {
-			p.setLag(Count(*cmp.Or(a.Start, new(int64(Unknown)))), Count(a.End))
-		}
-		if p.Lag == 0 {
-			p.TimeLagMs = 0
-		} else if p.Lag.Known() && a.Timestamp >= 0 {
-			s.setTimeLag(p, a.recordID, recordHeader{a.Timestamp, *cmp.Or(a.Producer, new(int64(-1))), a.Marker})
+// position joins a group's offset with the leader's log and the answer to its probe. It returns
+// false if the leader has not answered.
+func (s *lagMeasurement) position(t *metadata.Topic, i int, log *replica.LogStats, committed Count,
+) (lag.Position, bool) {
+	p := lag.At(int64(committed), log.Start, log.HighWatermark)
+	if at, probed := s.placeOf(t, i, log, committed); probed {
+		switch answer := s.used[at]; {
+		case !log.Leads:
+			return answer.found, answer.answered
+		case answer.answered:
+			p.Next = answer.found.Next
 		}
 	}
+	return p, log.Leads
 }
 
 // sendProbes asks each leader on a goroutine of its own, so that a slow one does not hold up the others.
-func (m *Model) sendProbes(ctx context.Context, im *metadata.Image, probes map[recordID]*recordProbe) {
+func (m *Model) sendProbes(ctx context.Context, im *metadata.Image, all probes) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	byLeader := map[metadata.BrokerID][]*recordProbe{}
-	for _, p := range probes {
+	byLeader := map[metadata.BrokerID][]*probe{}
+	for _, p := range all {
+		if p.answered {
+			continue
+		}
 		t, _ := im.TopicByID(p.topic)
 		leader := t.Partitions[p.partition].Leader
 		byLeader[leader] = append(byLeader[leader], p)
@@ -292,31 +265,31 @@ func (m *Model) sendProbes(ctx context.Context, im *metadata.Image, probes map[r
 	wg.Wait()
 }
 
-func (m *Model) sendBatch(ctx context.Context, im *metadata.Image, batch []*recordProbe) {
+func (m *Model) sendBatch(ctx context.Context, im *metadata.Image, batch []*probe) {
 	lags := make([]coordinator.Lag, len(batch))
 	for i, p := range batch {
 		t, _ := im.TopicByID(p.topic)
-		lags[i].Place = coordinator.Place{Topic: t.Name, Partition: p.partition, Offset: int64(p.offset)}
+		lags[i].Place = coordinator.Place{Topic: t.Name, Partition: p.partition, Offset: p.offset}
 	}
 	m.o.Groups.MeasureAll(ctx, lags)
 	for i, p := range batch {
-		p.Distance = lags[i].Distance
+		p.found, p.answered = lags[i].Position(), lags[i].Known
 	}
 }
 
 func (g *Group) totalLag() {
 	for i := range g.Topics {
 		t := &g.Topics[i]
-		t.MeasuredLag, t.MeasuredTimeLagMs = Unknown, Unknown
+		var offsets, ages lag.Total
 		for _, p := range t.Positions {
 			t.Lag, t.TimeLagMs = t.Lag.Plus(p.Lag), t.TimeLagMs.Max(p.TimeLagMs)
-			if p.Lag.Known() {
-				t.MeasuredLag, t.MeasuredTimeLagMs = max(0, t.MeasuredLag)+p.Lag, max(t.MeasuredTimeLagMs, p.TimeLagMs)
-			}
+			offsets.Add(int64(p.Lag))
+			ages.Add(int64(p.TimeLagMs))
 			if p.Committed.Known() {
 				t.Offsets, t.OffsetSum, t.CommittedLag = t.Offsets+1, t.OffsetSum+p.Committed, t.CommittedLag.Plus(p.Lag)
 			}
 		}
+		t.MeasuredLag, t.MeasuredTimeLagMs = Count(offsets.Sum()), Count(ages.Max())
 		g.Lag, g.TimeLagMs = g.Lag.Plus(t.Lag), g.TimeLagMs.Max(t.TimeLagMs)
 	}
 }

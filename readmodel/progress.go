@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -94,7 +96,7 @@ func (ts *progressTracker) observe(key trackKey, o *observation, nowMs int64) {
 		}
 	}
 	t.stalled = o.waiting
-	if o.Unmeasured == 0 {
+	if o.Unmeasured+o.Ahead == 0 {
 		t.deriveProgress(o, time.UnixMilli(nowMs))
 	}
 }
@@ -134,16 +136,16 @@ type observation struct {
 	waiting map[int32]stalledOffset
 }
 
-// fillProgress fills in the progress of a group whose positions have been measured.
+// fillProgress fills in the positions and the progress of a group whose probes have been sent.
 func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 	g.Progress.Group, g.Progress.AtMs, g.Progress.Members = g.ID, s.now, g.Members
-	for i, lag := range g.Topics {
+	for i, read := range g.Topics {
 		t := g.metadata[i]
 		o := observation{TopicProgress: private.TopicProgress{
-			Topic: t.Name, Subscribed: lag.Members > 0 || g.Members > 0 && slices.Contains(g.subscribed, t.Name),
+			Topic: t.Name, Subscribed: read.Members > 0 || g.Members > 0 && slices.Contains(g.subscribed, t.Name),
 		}}
-		s.observe(&o, t, lag.Positions)
-		o.findSlowest(lag.Positions)
+		s.observe(&o, g, t, read.Positions)
+		o.findSlowest(read.Positions)
 		if o.Lag > o.Uncommitted {
 			o.setRetentionRisk(m.retentionOf(s, t.Name))
 		}
@@ -153,64 +155,57 @@ func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 	}
 }
 
-// observe fills in an observation from a topic's positions. It leaves the largest number of unread
-// bytes of any partition in BySize.Used.
-func (s *lagMeasurement) observe(o *observation, t *metadata.Topic, positions []Position) {
+// observe fills in a group's positions in a topic, and an observation of them.
+func (s *lagMeasurement) observe(o *observation, g *groupState, t *metadata.Topic, positions []Position) {
 	o.sample.partitions = len(positions)
-	readsUncommitted, logs := false, s.leaderLogs(t)
-	for i, p := range positions {
-		if !p.Lag.Known() {
+	readsUncommitted := false
+	for i, log := range s.leaderLogs(t) { // a log is zero if an earlier release leads it
+		p := &positions[i]
+		at, measured := s.position(t, i, log, p.Committed)
+		if !measured || g.unreadable {
 			o.Unmeasured++
 			continue
 		}
-		o.sample.end, o.sample.lag = o.sample.end+int64(p.End), o.sample.lag+int64(p.Lag)
-		// The ends were read after the offsets. A mirrored or restored partition may get its
-		// offsets before its records.
-		if logs[i].Leads && int64(p.Committed) > logs[i].End && t.Partitions[i].Copying == nil {
-			o.Beyond = append(o.Beyond, int32(i))
+		if g.complete != nil {
+			at.Done = g.complete[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]
 		}
-		if p.Lag == 0 && !s.anyOpen {
-			continue
-		}
-		log := logs[i] // zero if an earlier release reported it
-		next := recordID{t.ID, int32(i), t.Partitions[i].LeaderEpoch, max(p.Committed, Count(log.Start))}
-		open := log.Stable < log.HighWatermark
-		readsUncommitted = readsUncommitted || open && int64(p.Committed) > log.Stable
-		// Most clients commit the offset after the last record, which is that of its transaction's
-		// marker. So a gap of one offset is not a lost record, even after it is deleted.
-		if lost := int64(next.offset - p.Committed); p.Committed.Known() && lost > 1 {
-			o.Lost += lost
-		}
-		lag := min(p.Lag, p.End-next.offset)
-		if s.used[next].marker {
-			next.offset, lag = next.offset+1, lag-1
-		}
-		if lag <= 0 {
-			continue
-		}
-		o.Lag += int64(lag)
-		if int64(next.offset) < log.ThrottledBelow {
-			o.Throttled++
-		}
-		held := open && int64(next.offset) == log.Stable
-		if first, ok := s.used[next]; held && ok {
-			addStalled(&o.Held, s.describeOpenTxn(next, first))
-		}
-		if !p.Committed.Known() {
-			o.Uncommitted += int64(lag)
-			continue
-		}
-		o.TimeLagMs = max(o.TimeLagMs, int64(p.TimeLagMs))
-		o.BySize.Used = max(o.BySize.Used, float64(log.Size)*float64(lag)/float64(max(1, log.End-log.Start)))
-		if o.Subscribed && !held {
-			if o.waiting == nil {
-				o.waiting = map[int32]stalledOffset{}
-			}
-			o.waiting[int32(i)] = stalledOffset{p.Committed, s.now}
+		p.End, p.Lag, p.TimeLagMs = Count(at.End), Count(at.Offsets()), Count(at.AgeMs(s.now))
+		// A mirrored or restored partition may get its offsets before its records.
+		at.AddTo(&o.TopicProgress, int32(i), s.now, at.Committed <= log.End || t.Partitions[i].Copying != nil)
+		o.sample.end, o.sample.lag = o.sample.end+at.End, o.sample.lag+int64(p.Lag)
+		readsUncommitted = readsUncommitted || log.Stable < log.HighWatermark && at.Committed > log.Stable
+		if at.Unread() > 0 {
+			s.observeUnread(o, metadata.TxnPartition{Topic: t.ID, Partition: int32(i)}, log, at)
 		}
 	}
 	if readsUncommitted {
 		o.Held = private.Standing{}
+	}
+}
+
+// observeUnread notes what may keep a group from its next record in a partition. It leaves the
+// largest number of unread bytes of any partition in BySize.Used.
+func (s *lagMeasurement) observeUnread(o *observation, in metadata.TxnPartition, log *replica.LogStats,
+	at lag.Position,
+) {
+	if at.Next.Offset < log.ThrottledBelow {
+		o.Throttled++
+	}
+	held := log.Stable < log.HighWatermark && at.Next.Offset == log.Stable
+	if held && at.Next.Found {
+		if txn := s.describeOpenTxn(in, at.Next); txn.SinceMs >= 0 {
+			addStalled(&o.Held, txn)
+		}
+	}
+	if at.Committed < 0 {
+		return
+	}
+	o.BySize.Used = max(o.BySize.Used, float64(log.Size)*float64(at.Unread())/float64(max(1, log.End-log.Start)))
+	if o.Subscribed && !held {
+		if o.waiting == nil {
+			o.waiting = map[int32]stalledOffset{}
+		}
+		o.waiting[in.Partition] = stalledOffset{Count(at.Committed), s.now}
 	}
 }
 
@@ -239,16 +234,16 @@ func (o *observation) findSlowest(positions []Position) {
 // describeOpenTxn describes the open transaction that begins at a record. Its start is the later of
 // the record's timestamp and the transaction's start time: a producer may set any timestamp, and
 // the transaction may have begun in another partition.
-func (s *lagMeasurement) describeOpenTxn(at recordID, first recordHeader) private.Standing {
-	held := private.Standing{Partition: at.partition, Offset: int64(at.offset), SinceMs: first.written}
+func (s *lagMeasurement) describeOpenTxn(in metadata.TxnPartition, first lag.Next) private.Standing {
+	held := private.Standing{Partition: in.Partition, Offset: first.Offset, SinceMs: first.Timestamp}
 	if s.busy == nil {
 		s.busy = map[int64]*metadata.Txn{}
 		for t := range s.im.BusyTxns() {
 			s.busy[t.ProducerID] = t
 		}
 	}
-	if t := s.busy[first.producer]; t != nil && t.Has(metadata.TxnPartition{Topic: at.topic, Partition: at.partition}) {
-		held.Txn, held.SinceMs = t.ID, max(t.StartedMillis, first.written)
+	if t := s.busy[first.Producer]; t != nil && t.Has(in) {
+		held.Txn, held.SinceMs = t.ID, max(t.StartedMillis, first.Timestamp)
 	}
 	return held
 }

@@ -75,9 +75,9 @@ func (w *window[T]) advance(now time.Time, width time.Duration, sample T) (befor
 // reporter holds the state that is kept from one report to the next.
 type reporter struct {
 	*Model
-	traffic    window[map[uuid.UUID]replica.Traffic]
-	latencies  window[map[string]*dto.Histogram]
-	timestamps timestamps
+	traffic   window[map[uuid.UUID]replica.Traffic]
+	latencies window[map[string]*dto.Histogram]
+	probes    probes
 }
 
 func newReporter(m *Model) *reporter {
@@ -99,7 +99,7 @@ func (r *reporter) report(ctx context.Context, _ time.Time) (*report, time.Time)
 // groups measures this broker's groups, in as few batches as memory allows.
 func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
 	im := r.o.Set.Image()
-	var used timestamps
+	var used probes
 	var batch []*groupState
 	var later []string
 	var positions int // in the batch
@@ -117,7 +117,7 @@ func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
 	loading = r.o.Groups.Each(read) != nil
 	detailed := im.PartitionCount() <= MaxDetailed && positions <= maxPositions
 	for len(batch) > 0 {
-		more := r.measureLag(ctx, im, batch, r.timestamps)
+		more := r.measureLag(ctx, im, batch, r.probes)
 		if len(used) == 0 {
 			used = more
 		} else {
@@ -136,7 +136,7 @@ func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
 			loading = r.o.Groups.View(later[0], read) != nil || loading
 		}
 	}
-	r.timestamps = used
+	r.probes = used
 	r.tracks.dropUnmeasured()
 	return all, loading
 }

@@ -185,7 +185,7 @@ type TopicLag struct {
 	Assigned  int    `json:"assigned_partitions"`
 
 	// MeasuredLag and MeasuredTimeLagMs leave out the partitions that could not be measured. They
-	// are Unknown if no partition could be measured.
+	// are Unknown if that leaves 0; see lag.Total.
 	MeasuredLag, MeasuredTimeLagMs Count `json:"-"`
 	// Offsets counts the partitions with a committed offset. OffsetSum and CommittedLag cover only those.
 	Offsets                 int   `json:"-"`

@@ -78,12 +78,14 @@ func (s scene) write(cl *kgo.Client, topic string, partition int32, n int) {
 	s.check(cl.ProduceSync(s.Context(), records...).FirstErr())
 }
 
-func (s scene) page(path string) string {
-	resp, err := http.Get("http://" + s.cluster.Broker(1).Broker().HTTPAddr() + path)
-	s.check(err)
+func (s scene) page(path string) string { return s.get(s.cluster.Broker(1), path) }
+
+func (w witness) get(b *karsttest.Broker, path string) string {
+	resp, err := http.Get("http://" + b.Broker().HTTPAddr() + path)
+	w.check(err)
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
-	s.check(err)
+	w.check(err)
 	return html.UnescapeString(string(body))
 }
 

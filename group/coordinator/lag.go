@@ -1,49 +1,53 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/group/share"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // Place is an offset in a partition: where a group reads next.
 type Place struct {
 	Topic     string
 	Partition int32
-	Offset    int64 // noOffset: the log start
+	Offset    int64 // -1: the log start
 }
 
-const noOffset = -1
-
-// Distance is how far an offset (a Place) is from the end of its partition.
+// Distance is what a partition's leader says about a Place. It travels as private.Distance, which
+// explains the fields.
 type Distance struct {
-	Known     bool   // false: the leader was unreachable, or the partition does not exist
-	End       int64  // the high watermark
-	Timestamp int64  // of the record at the offset, in Unix milliseconds; -1: none
-	Start     *int64 // the log start; nil from a broker too old to report it
-	Producer  *int64 // of the batch at the offset; nil: not known
-	Marker    bool   // that batch ends a transaction
+	Known     bool // false: the leader was unreachable, or the partition does not exist
+	End       int64
+	Timestamp int64
+	Start     *int64
+	Producer  *int64
+	Marker    bool
+	Next      *int64
 }
 
-// Records is the number of records between the offset p and the end. It is never negative: an
-// offset beyond the end is left over from a truncated log or a recreated topic.
-func (d Distance) Records(p Place) int64 { return max(0, d.End-p.Offset) }
-
-// Behind is the age of the record at the offset p, or 0 if p is at the end. ok is false if the age
-// is unknown.
-func (d Distance) Behind(p Place, now time.Time) (age time.Duration, ok bool) {
-	switch {
-	case !d.Known || d.Records(p) > 0 && d.Timestamp < 0:
-		return 0, false
-	case d.Records(p) == 0:
-		return 0, true
+// From returns the position of a group at the offset that was measured. d must be Known.
+func (d Distance) From(offset int64) lag.Position {
+	unknown := new(int64(lag.Unknown))
+	p := lag.At(offset, *cmp.Or(d.Start, unknown), d.End)
+	if d.Next != nil {
+		p.Next.Offset = *d.Next
+	} else if d.Marker {
+		p.Next.Offset++
 	}
-	return max(0, now.Sub(time.UnixMilli(d.Timestamp))), true // client timestamps may be in the future
+	if p.Searching() && (d.Producer != nil || d.Timestamp >= 0) {
+		p.Next.Found, p.Next.Timestamp, p.Next.Producer = true, d.Timestamp, *cmp.Or(d.Producer, unknown)
+	}
+	return p
 }
 
 // Lag is what a group has yet to read of one partition.
@@ -55,6 +59,13 @@ type Lag struct {
 	// This is set only for share groups, whose offset is the start offset.
 	Complete    int64 // records after the start offset that are already done
 	LeaderEpoch int32
+}
+
+// Position is where the group stands. l must be Known.
+func (l Lag) Position() lag.Position {
+	p := l.From(l.Offset)
+	p.Done = l.Complete
+	return p
 }
 
 // Lag measures a group's lag in each partition with a committed offset, in order. It returns the same errors as View. It may
@@ -130,31 +141,55 @@ func (c *Coordinator) Measure(p Place) Distance {
 	if err != nil {
 		return Distance{}
 	}
-	d := Distance{Known: true, End: ends.HighWatermark, Timestamp: -1, Start: &ends.Start}
-	if p.Offset == noOffset {
-		p.Offset = ends.Start
+	at := lag.At(p.Offset, ends.Start, ends.HighWatermark)
+	from := at.Next.Offset
+	searchLog(part, &at, ends.Stable)
+	d := Distance{
+		Known: true, End: at.End, Start: &at.Start, Timestamp: at.Next.Timestamp, Next: &at.Next.Offset,
+		Marker: at.Next.Offset > from,
 	}
-	if d.Records(p) == 0 {
-		return d
-	}
-	next := max(p.Offset, ends.Start)
-	if b, ok := part.Header(next); ok {
-		d.Timestamp, d.Producer, d.Marker = timestampAt(b, next), new(b.ProducerID()), b.Control()
+	if at.Next.Found {
+		d.Producer = &at.Next.Producer
+	} else if d.Marker && !at.Searching() { // up to level 4, a coordinator ignores a marker without a time
+		d.Timestamp = c.wall().UnixMilli()
 	}
 	return d
 }
 
-// timestampAt is when the record at an offset was written. The batch's header gives it for the
-// first and the last record of the batch; in between, it is interpolated. In a batch that
-// compaction has emptied or given a delete horizon, only the last record's timestamp is known.
-func timestampAt(b batch.Batch, offset int64) int64 {
-	first, last := b.BaseTimestamp(), b.MaxTimestamp()
-	if _, horizon := b.DeleteHorizon(); horizon || b.RecordCount() == 0 || b.LogAppendTime() {
-		return last
+// searchLog gives a position the batches of a leader's log until it has its next record. The first
+// read is small, since one header is mostly enough. After an error, the search stays unfinished.
+func searchLog(part *replica.Partition, at *lag.Position, stable int64) {
+	const firstRead, laterReads = 512, 64 << 10
+	txns := abortedTxns{part: part, stable: stable}
+	for size, read := firstRead, 0; at.Searching() && read < lag.SearchBytes; size = laterReads {
+		later := size == laterReads
+		batches, err := replica.Peek(part, at.Next.Offset, size, later)
+		if err != nil || !at.Scan(batches, txns.contain) && later {
+			return
+		}
+		read += len(batches)
 	}
-	n := int64(b.LastOffsetDelta())
-	if n == 0 || last <= first {
-		return first
+}
+
+// abortedTxns tells which batches a read_committed consumer would drop. It reads the transaction
+// index only when it meets a transaction, and then for many batches at once.
+type abortedTxns struct {
+	part           *replica.Partition
+	stable, listed int64 // the last stable offset, and the offset up to which list is complete
+	list           []files.AbortedTxn
+}
+
+func (a *abortedTxns) contain(b batch.Batch) bool {
+	const span = 4096
+	offset := b.BaseOffset()
+	if !b.Transactional() || b.Control() || offset >= a.stable {
+		return false
 	}
-	return first + int64(float64(last-first)*(float64(min(offset-b.BaseOffset(), n))/float64(n)))
+	if offset >= a.listed {
+		a.listed = offset + span
+		a.list, _ = replica.PeekAborted(a.part, offset, a.listed) // without it, the records count as unread
+	}
+	return slices.ContainsFunc(a.list, func(t files.AbortedTxn) bool {
+		return t.ProducerID == b.ProducerID() && t.First <= offset && offset <= t.Last
+	})
 }

@@ -47,10 +47,10 @@ func (r *rig) lag(id string) (out []measured) {
 	for _, l := range lags {
 		m := measured{Partition: l.Partition, Known: l.Known, Age: -1}
 		if l.Known {
-			m.Records = l.Records(l.Place)
-		}
-		if age, ok := l.Behind(l.Place, r.wallNow()); ok {
-			m.Age = age
+			m.Records = l.Position().Offsets()
+			if age := l.Position().AgeMs(r.wall.Load()); age >= 0 {
+				m.Age = time.Duration(age) * time.Millisecond
+			}
 		}
 		out = append(out, m)
 	}
@@ -85,7 +85,7 @@ func TestLagIsMeasuredInRecordsAndTime(t *testing.T) {
 	want := []measured{
 		{0, true, 3, 50 * time.Second}, // in the middle of a batch
 		{1, true, 0, 0},
-		{2, true, 0, 0}, // beyond the end: the log was cut
+		{2, true, -1, -1}, // beyond the end: the log was cut
 	}
 	if d := cmp.Diff(want, r.lag("g")); d != "" {
 		t.Error(d)

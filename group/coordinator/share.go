@@ -60,6 +60,3 @@ func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []sha
 	}
 	return lags, nil
 }
-
-// Pending is the number of records that the group has yet to process.
-func (l Lag) Pending() int64 { return max(0, l.Records(l.Place)-l.Complete) }

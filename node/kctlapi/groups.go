@@ -49,10 +49,8 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 			p.Copied = new(copied[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}])
 			p.Unread = isShare && l.LeaderEpoch <= 0 // setting a start offset stores no leader epoch
 			if l.Known {
-				p.End, p.Lag = l.End, l.Pending()
-			}
-			if age, ok := l.Behind(l.Place, now); ok {
-				p.TimeLagMs = age.Milliseconds()
+				at := l.Position()
+				p.End, p.Lag, p.TimeLagMs, p.Next = at.End, at.Offsets(), at.AgeMs(now.UnixMilli()), l.Next
 			}
 			g.Partitions = append(g.Partitions, p)
 		}

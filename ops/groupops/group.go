@@ -56,57 +56,20 @@ type ConsumerGroup struct {
 	Why          []health.Sentence // the most urgent first; see Explain
 }
 
-// Lag sums the known partition lags. It is nil if none is known.
-func (g *ConsumerGroup) Lag() *int64 {
-	var sum *int64
-	for _, p := range g.Partitions {
-		if p.Lag != nil {
-			if sum == nil {
-				sum = new(int64)
-			}
-			*sum += *p.Lag
-		}
+// mergeCoordinatorReport merges the coordinator's report into g.
+func (g *ConsumerGroup) mergeCoordinatorReport(d private.Group, now time.Time) {
+	if g.Kind != Share {
+		g.Rebalances = d.Rebalances
 	}
-	return sum
-}
-
-// Unmeasured counts the partitions whose leader did not answer. Their lag is missing from the total.
-func (g *ConsumerGroup) Unmeasured() (n int) {
-	for _, p := range g.Partitions {
-		if p.exists && p.Lag == nil {
-			n++
+	for _, r := range d.Partitions {
+		i, ok := slices.BinarySearchFunc(g.Partitions, ops.TopicPartition{Topic: r.Topic, Partition: r.Partition},
+			func(p GroupPartition, tp ops.TopicPartition) int { return p.topicPartition().Compare(tp) })
+		if !ok {
+			continue
 		}
-	}
-	return n
-}
-
-// TimeLag returns the largest time lag of its partitions, in seconds.
-func (g *ConsumerGroup) TimeLag() *float64 {
-	var most *float64
-	for _, p := range g.Partitions {
-		if p.TimeLag != nil && (most == nil || *p.TimeLag > *most) {
-			most = p.TimeLag
-		}
-	}
-	return most
-}
-
-// mergeCoordinatorReport merges the coordinator's report into g. The coordinator measures the lag
-// at a single moment, so its figure replaces the one that this client has computed.
-func (g *ConsumerGroup) mergeCoordinatorReport(d private.Group) {
-	g.Rebalances = d.Rebalances
-	for _, p := range d.Partitions {
-		for i := range g.Partitions {
-			q := &g.Partitions[i]
-			if q.Topic != p.Topic || q.Partition != p.Partition || p.Lag < 0 {
-				continue
-			}
-			q.Committed, q.End, q.Lag = &p.Committed, &p.End, &p.Lag
-			if p.TimeLagMs >= 0 {
-				s := float64(p.TimeLagMs) / 1000
-				q.TimeLag = &s
-			}
-			q.CommittedAt = new(humanize.Timestamp(p.CommittedMs))
+		g.Partitions[i].takeReport(r, now)
+		if g.Kind != Share && r.End >= 0 {
+			g.Partitions[i].CommittedAt = new(humanize.Timestamp(r.CommittedMs))
 		}
 	}
 }
@@ -206,18 +169,16 @@ func FullGroups(ctx context.Context, c ops.Client, names []string) ([]ConsumerGr
 	if err := fillPartitions(ctx, c, groups); err != nil {
 		return nil, err
 	}
-	fillRebalanceHistory(ctx, c, groups)
+	askCoordinators(ctx, c, groups)
 	return groups, nil
 }
 
-// fillRebalanceHistory adds recent rebalances and their reasons. Only Karst supports the request;
-// with other brokers the history stays empty.
-func fillRebalanceHistory(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
+// askCoordinators adds recent rebalances, and the coordinators' own measurements. Only Karst
+// supports the request; with other brokers the history stays empty.
+func askCoordinators(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	byCoordinator := map[int32][]string{}
 	for _, g := range groups {
-		if g.Kind != Share {
-			byCoordinator[g.Coordinator] = append(byCoordinator[g.Coordinator], g.ID)
-		}
+		byCoordinator[g.Coordinator] = append(byCoordinator[g.Coordinator], g.ID)
 	}
 	for id, names := range byCoordinator {
 		a, err := private.DescribeGroups.Call(ctx, c.Kafka.Broker(int(id)), private.GroupsRequest{Groups: names})
@@ -227,7 +188,7 @@ func fillRebalanceHistory(ctx context.Context, c ops.Client, groups []ConsumerGr
 		for _, d := range a.Groups {
 			for i := range groups {
 				if groups[i].ID == d.Group {
-					groups[i].mergeCoordinatorReport(d)
+					groups[i].mergeCoordinatorReport(d, c.Now())
 				}
 			}
 		}

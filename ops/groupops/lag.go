@@ -9,36 +9,39 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/logread"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // GroupPartition is a partition of a topic in which a group has an offset or an assignment.
 type GroupPartition struct {
-	Topic       string   `json:"topic"`
-	Partition   int32    `json:"partition"`
-	Committed   *int64   `json:"committed"`
-	LeaderEpoch int32    `json:"leader_epoch"`
-	Metadata    string   `json:"metadata"`
-	CommittedAt *string  `json:"committed_at"` // null: the coordinator does not tell
-	Start       *int64   `json:"start"`
-	End         *int64   `json:"end"`
-	Lag         *int64   `json:"lag"`
-	TimeLag     *float64 `json:"time_lag_seconds"`
-	Member      *string  `json:"member_id"`
-	Client      *string  `json:"client_id"`
-	Host        *string  `json:"host"`
-	exists      bool     // false for an offset left over from a deleted topic
-	Rate        *float64 `json:"-"` // records consumed per second between two samples
+	Topic       string        `json:"topic"`
+	Partition   int32         `json:"partition"`
+	Committed   *int64        `json:"committed"`
+	LeaderEpoch int32         `json:"leader_epoch"`
+	Metadata    string        `json:"metadata"`
+	CommittedAt *string       `json:"committed_at"` // null: the coordinator does not tell
+	Start       *int64        `json:"start"`
+	End         *int64        `json:"end"`
+	Lag         *int64        `json:"lag"`
+	TimeLag     *float64      `json:"time_lag_seconds"`
+	Member      *string       `json:"member_id"`
+	Client      *string       `json:"client_id"`
+	Host        *string       `json:"host"`
+	exists      bool          // false for an offset left over from a deleted topic
+	Rate        *float64      `json:"-"` // records consumed per second between two samples
+	at          *lag.Position // nil if the leader has not answered
 }
 
 func (p GroupPartition) topicPartition() ops.TopicPartition {
 	return ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}
 }
 
-// fillPartitions fetches committed offsets, end offsets and the age of the next record. End offsets are fetched second, so lag is never
-// negative. An offset beyond the end (truncated log, recreated topic) counts as no lag.
+// fillPartitions fetches committed offsets, end offsets and each next record. End offsets are
+// fetched second, so that a group which is reading is never beyond the end.
 func fillPartitions(ctx context.Context, c ops.Client, groups []ConsumerGroup) error {
 	if err := fillOffsets(ctx, c, groups); err != nil {
 		return err
@@ -58,21 +61,22 @@ func fillPartitions(ctx context.Context, c ops.Client, groups []ConsumerGroup) e
 	if err != nil {
 		return err
 	}
-	oldest := map[nextRecord]time.Time{}
+	searches := map[place]*lag.Position{} // groups at one offset share a search
 	for i := range groups {
 		groups[i].Partitions = addMissingPartitions(groups[i].Partitions, counts)
-		for j := range groups[i].Partitions {
-			p := &groups[i].Partitions[j]
-			p.measureLag(logs)
-			if p.Lag != nil && *p.Lag > 0 {
-				oldest[p.next()] = time.Time{}
+		for _, p := range groups[i].Partitions {
+			if log, ok := logs[p.topicPartition()]; ok {
+				searches[p.place()] = new(lag.At(p.place().committed, log.Start, log.End))
 			}
 		}
 	}
-	fillTimestamps(ctx, c, logs, oldest)
+	findNextRecords(ctx, c, logs, searches)
 	for i := range groups {
 		for j := range groups[i].Partitions {
-			groups[i].Partitions[j].setTimeLag(oldest, c.Now())
+			p := &groups[i].Partitions[j]
+			if at := searches[p.place()]; at != nil {
+				p.setPosition(*at, c.Now())
+			}
 		}
 	}
 	return nil
@@ -148,33 +152,60 @@ func addMissingPartitions(out []GroupPartition, counts map[string]int32) []Group
 	return out
 }
 
-func (p *GroupPartition) measureLag(logs map[ops.TopicPartition]ops.PartitionLog) {
-	g, ok := logs[p.topicPartition()]
-	if !ok {
-		return
-	}
-	p.Start, p.End = &g.Start, &g.End
-	p.Lag = cmp.Or(p.Lag, new(max(0, g.End-p.next().offset)))
+// CaughtUp reports whether the group is known to have had all records of the partition.
+func (p GroupPartition) CaughtUp() bool { return p.at != nil && p.at.Behind() == 0 }
+
+// place is a group's offset in a partition.
+type place struct {
+	ops.TopicPartition
+	committed int64
 }
 
-// next is the committed offset of a measured partition, or its log start if there is none.
-func (p *GroupPartition) next() nextRecord {
-	return nextRecord{p.topicPartition(), *cmp.Or(p.Committed, p.Start)}
+func (p GroupPartition) place() place { return place{p.topicPartition(), orUnknown(p.Committed)} }
+
+// setPosition fills in the row's figures. If it has a Lag already, that is the broker's, which
+// leaves out what a share group has finished out of order.
+func (p *GroupPartition) setPosition(at lag.Position, now time.Time) {
+	if p.Lag != nil {
+		at.Done = max(0, at.Offsets()-*p.Lag)
+	}
+	p.at, p.Start, p.End = &at, &at.Start, &at.End
+	p.Lag, p.TimeLag = ifKnown(at.Offsets()), secondsIfKnown(at.AgeMs(now.UnixMilli()))
 }
 
-func (p *GroupPartition) setTimeLag(oldest map[nextRecord]time.Time, now time.Time) {
-	if p.Lag == nil {
+// takeReport prefers the coordinator's measurement to this client's, because it needs no permission
+// to read the topic, and uses the clock that the console and the metrics use. A broker up to level 4
+// does not search for the next record, so its report only stands in for a search that has failed.
+func (p *GroupPartition) takeReport(r private.GroupLag, now time.Time) {
+	searched := p.at != nil && !p.at.Searching()
+	if r.End < 0 || searched && (r.Next == nil || r.TimeLagMs < 0) {
 		return
 	}
-	var seconds float64
-	if *p.Lag > 0 {
-		at := oldest[p.next()]
-		if at.IsZero() {
-			return
-		}
-		seconds = max(0, now.Sub(at).Round(time.Millisecond).Seconds())
+	start := p.Start
+	at := lag.At(r.Committed, orUnknown(start), r.End)
+	at.Next.Offset = *cmp.Or(r.Next, &at.Next.Offset)
+	if r.TimeLagMs >= 0 {
+		at.Next.Timestamp = now.UnixMilli() - r.TimeLagMs
 	}
-	p.TimeLag = &seconds
+	p.Committed, p.Lag = ifKnown(r.Committed), ifKnown(r.Lag)
+	p.setPosition(at, now)
+	p.Start = start
+}
+
+func orUnknown(n *int64) int64 { return *cmp.Or(n, new(int64(lag.Unknown))) }
+
+func ifKnown(n int64) *int64 {
+	if n < 0 {
+		return nil
+	}
+	return &n
+}
+
+func secondsIfKnown(ms int64) *float64 {
+	if ms < 0 {
+		return nil
+	}
+	return new(float64(ms) / 1000)
 }
 
 // reachableLogs returns log offsets, skipping leaderless partitions and deleted topics. It also returns each topic's partition count.
@@ -219,64 +250,77 @@ func reachableLogs(ctx context.Context, c ops.Client,
 	return out, counts, nil
 }
 
-// nextRecord is the record that a group reads next.
-type nextRecord struct {
-	ops.TopicPartition
-	offset int64
+// fetchBytes is what one fetch of a search reads of a partition.
+const fetchBytes = 512 << 10
+
+// findNextRecords gives each position the batches that it needs to find its next record. A search
+// stays unfinished if the partition cannot be read.
+func findNextRecords(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
+	all map[place]*lag.Position,
+) {
+	byLeader := map[int32][]*search{}
+	for p, at := range all {
+		if at.Searching() {
+			log := logs[p.TopicPartition]
+			byLeader[log.Leader] = append(byLeader[log.Leader], &search{log: log, at: at})
+		}
+	}
+	for _, searches := range byLeader {
+		// Only a read_committed fetch lists the aborted transactions, but it stops at an open one.
+		r := logread.Reader{Send: logread.Retrying(c.Kafka), MaxBytes: fetchBytes, Wait: 100 * time.Millisecond}
+		r.Committed = true
+		if runSearches(ctx, r, searches) {
+			r.Committed = false
+			runSearches(ctx, r, slices.DeleteFunc(searches, func(s *search) bool { return !s.unstable }))
+		}
+	}
 }
 
-// fillTimestamps fetches the records that are keys of wanted, and stores their timestamps there.
-// The timestamp of a record that cannot be read stays zero.
-func fillTimestamps(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
-	wanted map[nextRecord]time.Time,
-) {
+// search is the state of a client's search for one next record.
+type search struct {
+	log      ops.PartitionLog
+	at       *lag.Position
+	read     int  // bytes
+	unstable bool // it has reached the last stable offset without a result
+}
+
+// runSearches fetches from one leader until no search gets further. It reports whether the leader
+// has answered.
+func runSearches(ctx context.Context, r logread.Reader, all []*search) bool {
 	// A fetch can name a partition only once, so groups at different offsets of one partition need
 	// several rounds of fetches.
-	byLeader, seen := map[int32][][]nextRecord{}, map[ops.TopicPartition]int{}
-	for w := range wanted {
-		if g, ok := logs[w.TopicPartition]; ok {
-			round := seen[w.TopicPartition]
-			seen[w.TopicPartition]++
-			if round == len(byLeader[g.Leader]) {
-				byLeader[g.Leader] = append(byLeader[g.Leader], nil)
+	rounds, seen := map[int][]*search{}, map[ops.TopicPartition]int{}
+	slices.SortFunc(all, func(a, b *search) int { return a.log.Compare(b.log.TopicPartition) })
+	for _, s := range all {
+		round := seen[s.log.TopicPartition]
+		rounds[round], seen[s.log.TopicPartition] = append(rounds[round], s), round+1
+	}
+	var again []*search
+	for _, round := range rounds {
+		for chunk := range slices.Chunk(round, 64) {
+			var positions []logread.Position
+			for _, s := range chunk {
+				positions = append(positions, logread.At(s.log, s.at.Next.Offset))
 			}
-			byLeader[g.Leader][round] = append(byLeader[g.Leader][round], w)
+			answers, err := r.FetchAll(ctx, positions)
+			if err != nil {
+				return false
+			}
+			for i, f := range answers {
+				if f != nil && f.ErrorCode == 0 && chunk[i].scan(f) {
+					again = append(again, chunk[i])
+				}
+			}
 		}
 	}
-	for _, rounds := range byLeader {
-		for _, records := range rounds {
-			if !fetchTimestamps(ctx, c, logs, records, wanted) {
-				break
-			}
-		}
-	}
+	return len(again) == 0 || runSearches(ctx, r, again)
 }
 
-// fetchTimestamps reads records of different partitions from their common leader, and puts their
-// timestamps into found. It reports whether the leader has answered.
-func fetchTimestamps(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
-	records []nextRecord, found map[nextRecord]time.Time,
-) bool {
-	reader := logread.Reader{Send: logread.Retrying(c.Kafka), MaxBytes: 512 << 10, Wait: 100 * time.Millisecond}
-	slices.SortFunc(records, func(a, b nextRecord) int { return a.Compare(b.TopicPartition) })
-	for chunk := range slices.Chunk(records, 64) {
-		var positions []logread.Position
-		for _, r := range chunk {
-			g := logs[r.TopicPartition]
-			positions = append(positions, logread.At(g, max(r.offset, g.Start)))
-		}
-		answers, err := reader.FetchAll(ctx, positions)
-		if err != nil {
-			return false
-		}
-		for i, f := range answers {
-			if f == nil || f.ErrorCode != 0 {
-				continue
-			}
-			if first, _ := reader.FirstRecord(f, positions[i].Offset); first != nil {
-				found[chunk[i]] = first.Timestamp
-			}
-		}
-	}
-	return true
+// scan reports whether the search needs another fetch.
+func (s *search) scan(f *logread.Fetched) bool {
+	filter := logread.AbortFilter(f)
+	further := s.at.Scan(f.RecordBatches, filter.Aborted)
+	s.read += len(f.RecordBatches)
+	s.unstable = s.at.Searching() && s.at.Next.Offset >= f.LastStableOffset
+	return further && s.at.Searching() && s.read < lag.SearchBytes
 }

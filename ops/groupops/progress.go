@@ -63,17 +63,10 @@ func (g *ConsumerGroup) progress(now time.Time) private.GroupProgress {
 			out.Topics = append(out.Topics, private.TopicProgress{Topic: p.Topic, Subscribed: reads})
 		}
 		t := &out.Topics[len(out.Topics)-1]
-		switch {
-		case p.Lag == nil && p.exists:
+		if p.at != nil {
+			p.at.AddTo(t, p.Partition, out.AtMs, false)
+		} else if p.exists {
 			t.Unmeasured++
-		case p.Lag == nil:
-		case p.Committed == nil && p.exists:
-			t.Lag, t.Uncommitted = t.Lag+*p.Lag, t.Uncommitted+*p.Lag
-		default:
-			t.Lag += *p.Lag
-			if p.TimeLag != nil {
-				t.TimeLagMs = max(t.TimeLagMs, int64(*p.TimeLag*1000))
-			}
 		}
 	}
 	return out

@@ -2,7 +2,12 @@ package groupops
 
 import (
 	"context"
+	"math"
+	"slices"
+	"strings"
 
+	"github.com/karstlog/karst/group/lag"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -25,16 +30,102 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 	for i := range groups {
 		g := &groups[i]
 		if total, ok := lags.Groups[g.ID]; ok { // one row stands for all partitions
-			g.Topics, g.Partitions = total.Topics, []GroupPartition{
-				{Lag: &total.Lag, TimeLag: new(float64(total.TimeLagMs) / 1000)},
-			}
+			sum, now := lag.At(0, 0, total.Lag), c.Now()
+			sum.Next.Timestamp = now.UnixMilli() - total.TimeLagMs
+			g.Topics, g.Partitions = total.Topics, make([]GroupPartition, 1)
+			g.Partitions[0].setPosition(sum, now)
 		} else {
 			rest, at = append(rest, *g), append(at, i)
 		}
 	}
 	err := fillPartitions(ctx, c, rest)
+	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
+	defer cancel()
+	unfinished := func(p GroupPartition) bool { return p.at != nil && p.at.Searching() }
 	for j, i := range at {
+		if slices.ContainsFunc(rest[j].Partitions, unfinished) { // the user may not read the topic
+			askCoordinators(ctx, c, rest[j:j+1])
+		}
 		groups[i] = rest[j]
 	}
 	return err
+}
+
+// total combines a figure of the group's partitions. It leaves out the offsets of deleted topics.
+func (g *ConsumerGroup) total(figure func(GroupPartition) int64) (t lag.Total) {
+	for _, p := range g.Partitions {
+		if p.at != nil {
+			t.Add(figure(p))
+		} else if p.exists {
+			t.Add(lag.Unknown)
+		}
+	}
+	return t
+}
+
+// Lag sums the partitions' differences of offsets. It is nil if it is unknown; see lag.Total.
+func (g *ConsumerGroup) Lag() *int64 {
+	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Offsets() }).Sum())
+}
+
+// Behind is Lag without the offsets before each next record that hold nothing for the group.
+// Verdicts go by this figure.
+func (g *ConsumerGroup) Behind() *int64 {
+	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Behind() }).Sum())
+}
+
+// TimeLag returns the largest time lag of its partitions, in seconds, or nil like Lag.
+func (g *ConsumerGroup) TimeLag() *float64 { return secondsIfKnown(g.ages().Max()) }
+
+func (g *ConsumerGroup) ages() lag.Total {
+	return g.total(func(p GroupPartition) int64 {
+		if p.TimeLag == nil {
+			return lag.Unknown
+		}
+		return int64(math.Round(*p.TimeLag * 1000))
+	})
+}
+
+// Unmeasured counts the partitions whose lag is unknown, and so is missing from the total.
+func (g *ConsumerGroup) Unmeasured() int {
+	silent, beyond := g.unmeasured()
+	return silent + beyond
+}
+
+func (g *ConsumerGroup) unmeasured() (silent, beyond int) {
+	for _, p := range g.Partitions {
+		if p.at == nil && p.exists {
+			silent++
+		} else if p.at != nil && p.at.Beyond() {
+			beyond++
+		}
+	}
+	return silent, beyond
+}
+
+// LeftOut describes the Unmeasured partitions in words.
+func (g *ConsumerGroup) LeftOut() string {
+	var where []string
+	silent, beyond := g.unmeasured()
+	if silent > 0 {
+		where = append(where, humanize.Count(silent, "partition")+" whose leader did not answer")
+	}
+	if beyond > 0 {
+		where = append(where, humanize.Count(beyond, "partition")+" whose log ends below its offset")
+	}
+	return strings.Join(where, " and ")
+}
+
+// Doubt says why the group may be further behind than its figures show, in words that follow its
+// name. It is empty if Behind is known in full, and with inTime, if TimeLag is too.
+func (g *ConsumerGroup) Doubt(inTime bool) string {
+	switch {
+	case g.Unmeasured() > 0:
+		return "has an unknown lag in " + g.LeftOut()
+	case g.Behind() == nil:
+		return "has committed nothing"
+	case inTime && g.ages().Partial():
+		return "has an unknown time lag (its next record has no timestamp, or cannot be read)"
+	}
+	return ""
 }

@@ -69,6 +69,7 @@ type Sentence struct {
 	Partition    int32  // the partition that is Held or Stuck, or far behind the others
 
 	weight float64 // of the sentences with one reason, the heaviest is shown
+	skips  bool    // the group's offset is beyond the end of a log
 }
 
 // Explain says how a group progresses and why, the most urgent sentence first. There is at least
@@ -99,6 +100,13 @@ func Explain(p private.GroupProgress) []Sentence {
 		all = append(all, healthySentence(p))
 	}
 	return all
+}
+
+// CaughtUp reports whether a group is known to have had all records of its topics.
+func CaughtUp(p private.GroupProgress) bool {
+	return p.AtMs != 0 && !slices.ContainsFunc(p.Topics, func(t private.TopicProgress) bool {
+		return t.Lag+t.Lost > 0 || t.Unmeasured+t.Ahead+len(t.Beyond) > 0
+	})
 }
 
 func oneIf(yes bool) int {
@@ -171,9 +179,17 @@ func (t topicProgress) sentences() (all []Sentence) {
 	}
 	// A group keeps its offsets in a topic for a while after its members have unsubscribed from it.
 	// The lag of such a topic is not a problem.
-	if abandoned := t.members > 0 && !t.Subscribed; !abandoned {
+	abandoned := t.members > 0 && !t.Subscribed
+	if !abandoned {
 		all = slices.Concat(all, t.lostToRetention(), t.committedBeyondEnd(), t.retentionRisk(), t.held(), t.stuck(),
 			t.throttled())
+	}
+	if t.Ahead > 0 && (abandoned || len(t.Beyond) == 0) {
+		all = append(all, Sentence{
+			Reason: NotKnown, Severity: Info,
+			Text: fmt.Sprintf("The lag is unknown in %s%s: the log has not reached its offset.",
+				humanize.Count(t.Ahead, "partition"), t.topicPhrase("of")),
+		})
 	}
 	if t.Lag == 0 {
 		return all
@@ -205,7 +221,7 @@ func (t topicProgress) lostToRetention() []Sentence {
 }
 
 // committedBeyondEnd reports a committed offset beyond the end of a log that has lost records, as
-// after a replaced disk. The lag then reads 0, and the group never gets the records that are
+// after a replaced disk. The lag is then unknown, and the group never gets the records that are
 // written until the log has reached that offset again.
 func (t topicProgress) committedBeyondEnd() []Sentence {
 	if len(t.Beyond) == 0 {
@@ -217,7 +233,7 @@ func (t topicProgress) committedBeyondEnd() []Sentence {
 		reset = "stop its members, then " + reset
 	}
 	return []Sentence{{
-		Reason: WillLose, Severity: Warning,
+		Reason: WillLose, Severity: Warning, weight: math.Inf(1), skips: true,
 		Text: fmt.Sprintf("Will skip records: its offset is beyond the end of the log in %s%s.",
 			humanize.Count(len(t.Beyond), "partition"), t.topicPhrase("of")),
 		Advice: "to read what the log has now, which may repeat records: " + reset,
@@ -529,6 +545,9 @@ const maxGroupFindings = 20
 // is throttled.
 func Trouble(p private.GroupProgress) (s Sentence, ok bool) {
 	all := Explain(p)
+	if i := slices.IndexFunc(all, func(s Sentence) bool { return s.skips }); i >= 0 {
+		return all[i], true // unlike a past loss, this one can still be prevented
+	}
 	s = all[0]
 	throttled := slices.IndexFunc(all, func(s Sentence) bool { return s.Reason == Throttled })
 	if throttled > 0 { // the limit is the likely cause
@@ -539,7 +558,8 @@ func Trouble(p private.GroupProgress) (s Sentence, ok bool) {
 
 // groupsInTrouble makes a finding of each group with a problem. For a group without members its
 // severity is only Info, because every experiment with a consumer leaves such a group. The same
-// holds for a group that is throttled and has no other problem.
+// holds for a group that is throttled and has no other problem. No experiment leaves an offset
+// beyond the end, so that is always a warning.
 func groupsInTrouble(s *Snapshot) (out []Finding) {
 	for _, p := range s.Groups {
 		first, ok := Trouble(p)
@@ -551,7 +571,7 @@ func groupsInTrouble(s *Snapshot) (out []Finding) {
 			Evidence: first.Text,
 			Fix:      cmp.Or(first.Advice, commandOn("`kctl group describe %s`", groupArgument(p.Group))+" says more"),
 		}
-		if p.Members == 0 || first.Severity != Warning {
+		if p.Members == 0 && !first.skips || first.Severity != Warning {
 			f.Severity = Info
 		}
 		out = append(out, f)

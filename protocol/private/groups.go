@@ -43,6 +43,8 @@ type GroupLag struct {
 	Copied *bool `json:"copied,omitempty"`
 	// Unread says that no consumer of a share group has read here since its start offset was set.
 	Unread bool `json:"unread,omitempty"`
+	// Next is as in Distance.
+	Next *int64 `json:"next,omitempty"`
 }
 
 // Rebalance is a finished rebalance.
@@ -76,15 +78,18 @@ type Measured struct {
 	Distances []Distance `json:"distances"`
 }
 
-// Distance holds a partition's end offset and the time at which the record at a Place was written.
-// -1 means unknown.
+// Distance holds a partition's end offset, and describes the next record that a group at a Place
+// would be given. -1 means unknown.
 type Distance struct {
 	Known     bool   `json:"known"`
 	End       int64  `json:"end"`
 	Timestamp int64  `json:"timestamp"`
 	Start     *int64 `json:"start"` // null from a broker too old to report it
-	// Producer and Marker describe the batch at the measured offset. A broker of level 2 reports
-	// neither.
+	// Producer is null if no record was found. Marker says that the Place itself holds none. A
+	// broker of level 2 reports neither.
 	Producer *int64 `json:"producer_id,omitempty"`
 	Marker   bool   `json:"marker,omitempty"`
+	// Next is the offset below which the group gets nothing. Brokers up to level 4 leave it out, and
+	// describe the batch at the Place, even if that is a marker.
+	Next *int64 `json:"next,omitempty"`
 }

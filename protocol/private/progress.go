@@ -49,6 +49,9 @@ type TopicProgress struct {
 	Throttled int `json:"throttled,omitempty"`
 	// Beyond lists the partitions whose log ends below the committed offset.
 	Beyond []int32 `json:"beyond,omitempty"`
+	// Ahead counts the partitions whose lag is unknown because the committed offset is above the high
+	// watermark: those in Beyond, and those whose records are still being copied.
+	Ahead int `json:"ahead,omitempty"`
 }
 
 // Retention says how close a group's unread records are to a retention limit. When Used reaches 1,

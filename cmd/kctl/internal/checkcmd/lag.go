@@ -13,7 +13,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops/groupops"
 )
 
@@ -64,12 +63,14 @@ func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 		return AsUnknown(err)
 	}
 	g := &groups[0]
-	if g.Lag() == nil {
-		return AsUnknown(fmt.Errorf("group %s has committed nothing, or its lag is unknown", g.ID))
+	doubt := g.Doubt(limit > 0)
+	unknown := AsUnknown(fmt.Errorf("group %s %s", g.ID, doubt))
+	if g.Behind() == nil {
+		return unknown
 	}
-	lag, behind := *g.Lag(), 0.0
+	lag, behind, age, measured := *g.Behind(), 0.0, "an unknown time", "U" // as Nagios writes it
 	if t := g.TimeLag(); t != nil {
-		behind = *t
+		behind, age, measured = *t, fmt.Sprintf("%.1fs", *t), fmt.Sprintf("%.3fs", *t)
 	}
 	status := exit.OK
 	if c.IsSet("warn") && lag >= c.Int64("warn") || limit > 0 && behind >= limit.Seconds()/2 {
@@ -78,9 +79,8 @@ func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 	if c.IsSet("crit") && lag >= c.Int64("crit") || limit > 0 && behind >= limit.Seconds() {
 		status = Critical
 	}
-	if n := g.Unmeasured(); n > 0 && status == exit.OK {
-		return AsUnknown(fmt.Errorf("group %s has an unknown lag in %s whose leader did not answer", g.ID,
-			humanize.Count(n, "partition")))
+	if doubt != "" && status == exit.OK {
+		return unknown
 	}
 	bound := func(name string) string {
 		if c.IsSet(name) {
@@ -89,6 +89,6 @@ func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 		return ""
 	}
 	r.figures = output.Object{{Key: "lag", Value: lag}, {Key: "time_lag_seconds", Value: g.TimeLag()}}
-	return r.report(s, status, fmt.Sprintf("%s is %d records and %.1fs behind, %s | lag=%d;%s;%s time_lag=%.3fs",
-		g.ID, lag, behind, strings.ToLower(g.State), lag, bound("warn"), bound("crit"), behind))
+	return r.report(s, status, fmt.Sprintf("%s is %d records and %s behind, %s | lag=%d;%s;%s time_lag=%s",
+		g.ID, lag, age, strings.ToLower(g.State), lag, bound("warn"), bound("crit"), measured))
 }

@@ -118,7 +118,7 @@ func rateText(p groupops.GroupPartition) string {
 // eta estimates the time to reach the log end at the group's current rate, ignoring new records.
 func eta(p groupops.GroupPartition) string {
 	switch {
-	case p.Rate == nil || p.Lag == nil || *p.Lag == 0:
+	case p.Rate == nil || p.Lag == nil || p.CaughtUp():
 		return ""
 	case *p.Rate <= 0:
 		return "never"
@@ -164,7 +164,7 @@ func groupDescribeCommand(s *ui.Session) *cli.Command {
 		Usage:     "show groups with their offsets, lag and time lag",
 		ArgsUsage: "GROUP...",
 		Description: cmdline.Describe("The first line says how the group gets on, and why. "+
-			"Lag is the number of records between the committed offset and the end. Time lag is the age of the "+
+			"Lag is the number of offsets between the committed offset and the end. Time lag is the age of the "+
 			"record that is read next: a group that keeps up has 0. "+
 			"In the topics that the group reads, a partition without an offset counts from its log start. "+
 			"Offsets are those the group committed; what a member has read and not committed is not in them.",
@@ -341,7 +341,8 @@ func groupWaitCommand(s *ui.Session) *cli.Command {
 		Usage:     "wait until a group has caught up, or is in a state",
 		ArgsUsage: "GROUP",
 		Description: cmdline.Describe("All conditions that are given must hold at once. Exits with 6 when they do not within --timeout. A "+
-			"group that does not exist yet is waited for.",
+			"group that does not exist yet is waited for. Transaction markers, aborted records and gaps before its "+
+			"next record do not count as lag. A lag that is unknown meets no condition.",
 			"kctl group wait billing --lag 0 --timeout 5m",
 			"kctl group wait billing --state Stable --members 3",
 			"kctl group wait billing --state Empty"),
@@ -403,20 +404,18 @@ func waitCondition(c *cli.Context) (func(*groupops.ConsumerGroup) string, error)
 	}
 	wantLag := c.IsSet("lag") || !c.IsSet("time-lag") && !c.IsSet("state") && !c.IsSet("members")
 	return func(g *groupops.ConsumerGroup) string {
-		lag, behind := g.Lag(), g.TimeLag()
+		lag, behind, doubt := g.Behind(), g.TimeLag(), g.Doubt(c.IsSet("time-lag"))
 		switch {
 		case c.IsSet("state") && !strings.EqualFold(g.State, c.String("state")):
 			return "is " + g.State
 		case len(g.Members) < c.Int("members"):
 			return "has " + humanize.Count(len(g.Members), "member")
-		case (wantLag || c.IsSet("time-lag")) && g.Unmeasured() > 0:
-			return "has an unknown lag in " + humanize.Count(g.Unmeasured(), "partition")
-		case (wantLag || limit > 0) && lag == nil:
-			return "has committed nothing"
+		case (wantLag || c.IsSet("time-lag")) && doubt != "":
+			return doubt
 		case wantLag && *lag > c.Int64("lag"):
 			return fmt.Sprintf("is %s records behind", units.FormatCount(*lag))
-		case c.IsSet("time-lag") && (behind == nil || *behind > limit.Seconds()):
-			return fmt.Sprintf("is %s behind", cmp.Or(output.SecondsOrNothing(behind), "an unknown time"))
+		case c.IsSet("time-lag") && *behind > limit.Seconds():
+			return fmt.Sprintf("is %s behind", output.SecondsOrNothing(behind))
 		}
 		return ""
 	}, nil

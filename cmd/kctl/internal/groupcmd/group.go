@@ -36,8 +36,8 @@ func Command(s *ui.Session) *cli.Command {
 
 func warnOfUnmeasured(s *ui.Session, groups []groupops.ConsumerGroup) {
 	for _, g := range groups {
-		if n := g.Unmeasured(); n > 0 {
-			s.Warn("the lag of group %s leaves out %s whose leader did not answer", g.ID, humanize.Count(n, "partition"))
+		if g.Unmeasured() > 0 {
+			s.Warn("the lag of group %s leaves out %s", g.ID, g.LeftOut())
 		}
 	}
 }
@@ -83,7 +83,7 @@ func stateColumns() []output.Column[groupops.ConsumerGroup] {
 		},
 		{
 			Key: "lag", Right: true,
-			Doc:   "records to read in all partitions; one without an offset counts from its log start; null when no partition can be measured",
+			Doc:   "records to read in all partitions; one without an offset counts from its log start; null when it is not known",
 			Value: func(g groupops.ConsumerGroup) any { return g.Lag() },
 			Text:  func(g groupops.ConsumerGroup) string { return countOrNothing(g.Lag()) },
 		},

@@ -1,0 +1,27 @@
+package replica
+
+import (
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// Peek reads committed batches from a leader's own disk. Unlike a fetch, it counts as no traffic
+// and loads nothing from the object store.
+func Peek(p *Partition, from int64, maxBytes int, wholeFirst bool) ([]byte, error) {
+	if err := p.role.Load().checkLeader(); err != nil {
+		return nil, err
+	}
+	s, err := p.log.Read(commitlog.ReadOptions{
+		From: from, Before: p.log.HighWatermark(), MaxBytes: maxBytes, WholeFirst: wholeFirst,
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer s.Release()
+	return s.Append(nil)
+}
+
+// PeekAborted lists the aborted transactions on this broker's disk that overlap [from, before).
+func PeekAborted(p *Partition, from, before int64) ([]files.AbortedTxn, error) {
+	return p.log.AbortedTxns(from, before)
+}

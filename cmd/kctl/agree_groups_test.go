@@ -1,0 +1,191 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/checkcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// seeded returns the same numbers in every run, unless SEED chooses others.
+func seeded(t *testing.T) *rand.Rand {
+	seed, _ := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
+	t.Logf("SEED=%d", seed)
+	return rand.New(rand.NewPCG(seed, 0))
+}
+
+// sample returns the value of a series in a scrape, or -1 if it has none.
+func sample(scrape, series string) float64 {
+	value := -1.0
+	if _, rest, ok := strings.Cut(scrape, "\n"+series+" "); ok {
+		_, _ = fmt.Sscan(rest, &value)
+	}
+	return value
+}
+
+// What an offset of a drawnLog holds, if not a record of a known age.
+const (
+	noRecord    = 0
+	noTimestamp = -1
+)
+
+// drawnLog is the test's own account of a topic with one partition.
+type drawnLog struct {
+	topic string
+	start int
+	hours []int // by offset: the age of the record
+}
+
+// draw appends one of five kinds of batch.
+func (l *drawnLog) draw(s scene, rnd *rand.Rand, txns *kgo.Client, kind int) {
+	const committed, aborted, timeless = 0, 1, 2
+	cl := s.cl
+	if kind <= aborted {
+		cl = txns
+		s.check(cl.BeginTransaction())
+	}
+	for range 1 + rnd.IntN(2) {
+		hours := 1 + rnd.IntN(9)
+		r := &kgo.Record{Topic: l.topic, Timestamp: s.now().Add(-time.Duration(hours) * time.Hour)}
+		r.Value = make([]byte, []int{1, 2000, 600_000}[rnd.IntN(3)]) // some take several reads
+		switch kind {
+		case timeless:
+			r.Timestamp, hours = time.UnixMilli(-1), noTimestamp
+		case aborted:
+			hours = noRecord
+		}
+		s.check(cl.ProduceSync(s.Context(), r).FirstErr())
+		l.hours = append(l.hours, hours)
+	}
+	if kind <= aborted {
+		s.check(cl.EndTransaction(s.Context(), kind == committed))
+		l.hours = append(l.hours, noRecord)
+	}
+	s.awaitEnd(l.topic, int64(len(l.hours)))
+}
+
+// standing is what every surface must say about a group. -1 is "unknown".
+type standing struct {
+	group, topic       string
+	lag, behind, hours int
+	sentence           string
+}
+
+func (l *drawnLog) standingAt(offset int) standing {
+	want := standing{fmt.Sprint(l.topic, "-", offset), l.topic, -1, -1, -1, "Will skip records"}
+	if offset > len(l.hours) {
+		return want
+	}
+	want.lag, want.behind, want.hours, want.sentence = len(l.hours)-offset, 0, 0, "Has no members, and nothing to read"
+	rest := l.hours[max(offset, l.start):]
+	if i := slices.IndexFunc(rest, func(hours int) bool { return hours != noRecord }); i >= 0 {
+		want.behind, want.hours = len(rest)-i, rest[i]
+		want.sentence = fmt.Sprintf("Has no members, and %d record", want.behind)
+	}
+	if lost := l.start - offset; lost > 1 {
+		want.behind, want.sentence = want.behind+lost, fmt.Sprintf("Has lost %d records", lost)
+	}
+	return want
+}
+
+func TestAllSurfacesAgreeAboutGroups(t *testing.T) {
+	testkit.SlowParallel(t)
+	logs, rnd := []*drawnLog{{topic: "a"}, {topic: "b"}, {topic: "c"}}, seeded(t)
+	s := newScene(t, karsttest.Topic("a", 1), karsttest.Topic("b", 1), karsttest.Topic("c", 1))
+	txns := s.client(kgo.TransactionalID("drawn"))
+	for round := range 2 { // in the second, the brokers must not go by what they have found in the first
+		var all []standing
+		for i, l := range logs {
+			l.draw(s, rnd, txns, rnd.IntN(5))
+			l.draw(s, rnd, txns, (i+round)%3)
+			if round > 0 {
+				l.start = rnd.IntN(len(l.hours) + 1)
+				trimmed, err := s.adm.DeleteRecords(t.Context(), kadm.Offsets{l.topic: {0: {At: int64(l.start)}}})
+				s.check(err)
+				s.check(trimmed.Error())
+			}
+			for offset := range len(l.hours) + 2 {
+				all = append(all, l.standingAt(offset))
+				s.commit(all[len(all)-1].group, l.topic, int64(offset))
+			}
+		}
+		s.measure()
+		for _, want := range all {
+			testkit.AwaitCostly(t, func() error { return s.showsFigures(want) })
+			s.givesVerdicts(want)
+		}
+		s.says("doctor --only group-trouble -o jsonl", exit.Unhealthy, `"warning".*Will skip records`)
+	}
+}
+
+// showsFigures compares kctl's own search (list), the coordinator's (describe), the console and the
+// metrics with what is right.
+func (s scene) showsFigures(want standing) error {
+	differs := func(lag, seconds float64) bool {
+		if seconds > 0 {
+			seconds = max(1, seconds/3600)
+		}
+		return int(lag) != want.lag || int(seconds) != want.hours
+	}
+	for _, command := range []string{"list", "describe"} {
+		got := struct {
+			Lag     float64
+			Seconds float64 `json:"time_lag_seconds"`
+			Why     string
+		}{Lag: -1, Seconds: -1}
+		s.check(json.Unmarshal([]byte(s.says("group "+command+" -o jsonl "+want.group, 0)), &got))
+		if differs(got.Lag, got.Seconds) || !strings.HasPrefix(got.Why, want.sentence) {
+			return fmt.Errorf("group %s says %+v, want %+v", command, got, want)
+		}
+	}
+	if !strings.Contains(s.page("/group?name="+want.group), ">"+want.sentence) {
+		return fmt.Errorf("the console does not say %+v", want)
+	}
+	coordinator := s.adm.FindGroupCoordinators(s.Context(), want.group)[want.group]
+	s.check(coordinator.Err)
+	scrape := s.get(s.cluster.Broker(int(coordinator.NodeID)), "/metrics")
+	labels := fmt.Sprintf("{group=%q,topic=%q}", want.group, want.topic)
+	lag, seconds := sample(scrape, "karst_group_lag"+labels), sample(scrape, "karst_group_time_lag_seconds"+labels)
+	return testkit.Unless(!differs(lag, seconds), "the metrics have %v and %v s, want %+v", lag, seconds, want)
+}
+
+func (s scene) givesVerdicts(want standing) {
+	status := func(figure int) int { return []int{checkcmd.Unknown, exit.OK, checkcmd.Critical}[1+min(figure, 1)] }
+	s.says("check lag --crit 1 "+want.group, status(want.behind))
+	s.says("check lag --time-lag 10s "+want.group, status(want.hours))
+	if want.behind >= 0 {
+		s.says(fmt.Sprint("group wait --lag ", want.behind, " ", want.group), exit.OK)
+	}
+	if want.behind != 0 { // on a busy machine it may fail already at connecting
+		line := fmt.Sprint("group wait --timeout 100ms --lag ", max(0, want.behind-1), " ", want.group)
+		if _, _, got := execute(s.T, "", s.argv(line)...); got == exit.OK {
+			s.Errorf("kctl %s succeeds", line)
+		}
+	}
+}
+
+func TestRecordThatIsAbortedLaterStopsCountingInTheMetrics(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := newScene(t, karsttest.Topic("a", 1))
+	txn := s.transactional("open")
+	s.check(txn.ProduceSync(t.Context(), &kgo.Record{Topic: "a", Timestamp: s.now().Add(-time.Hour)}).FirstErr())
+	s.commit("a-0", "a", 0)
+	l := drawnLog{topic: "a", hours: []int{1}}
+	testkit.AwaitCostly(t, func() error { return s.showsFigures(l.standingAt(0)) })
+	s.check(txn.EndTransaction(t.Context(), kgo.TryAbort))
+	l.hours = []int{noRecord, noRecord}
+	testkit.AwaitCostly(t, func() error { return s.showsFigures(l.standingAt(0)) })
+}

@@ -1,0 +1,133 @@
+// Package lag decides what a group has yet to read of a partition.
+//
+// The difference of two offsets does not tell: between them may lie transaction markers, aborted
+// records, gaps from compaction, and records that were deleted. So Position.Scan finds the next
+// record that the group would be given, and every figure and verdict follows from that. A leader
+// gives it the batches of its log, and kctl those that it fetches from any Kafka-compatible broker.
+//
+// No broker knows the isolation level of a group. Aborted records never count, because nobody has
+// to process them. The records of an open transaction do count.
+package lag
+
+import "github.com/karstlog/karst/protocol/private"
+
+// Unknown stands for an offset, a time or a figure that is not known.
+const Unknown = -1
+
+// Position is where a group stands in a partition.
+type Position struct {
+	Committed  int64 // Unknown: none, so the group counts from Start
+	Start, End int64 // the log start and the high watermark, read after Committed
+	Done       int64 // records after Committed that a share group has finished out of order
+	Next       Next
+}
+
+// Next is the result of the search for a group's next record.
+type Next struct {
+	// Offset is that of the record, if it was Found. In any case, the group gets nothing below it.
+	Offset              int64
+	Found               bool
+	Timestamp, Producer int64 // of the record; Unknown if it has none, or was not Found
+}
+
+// At returns a position whose search for the next record has not begun. Until then, every offset
+// counts as a record.
+func At(committed, start, end int64) Position {
+	return Position{
+		Committed: committed, Start: start, End: end,
+		Next: Next{Offset: max(committed, start), Timestamp: Unknown, Producer: Unknown},
+	}
+}
+
+// Beyond reports whether the log ends below the committed offset, as after it has lost records.
+// The group may then have read any part of the log, so its lag is Unknown.
+func (p Position) Beyond() bool { return p.Committed > p.End }
+
+// Offsets is the lag as Kafka's tools show it: the difference of two offsets.
+func (p Position) Offsets() int64 {
+	from := p.Committed
+	if from < 0 {
+		from = p.Start
+	}
+	if from < 0 || p.Beyond() {
+		return Unknown
+	}
+	return max(0, p.End-from-p.Done)
+}
+
+// Unread counts the offsets from the next record on. It is 0 if the group would be given nothing.
+func (p Position) Unread() int64 { return min(p.Offsets(), max(0, p.End-p.Next.Offset)) }
+
+// Lost counts the offsets that were deleted before the group read them. Most clients commit the
+// offset after their last record, which is that of its transaction's marker. So a single deleted
+// offset is no loss.
+func (p Position) Lost() int64 {
+	if lost := p.Start - p.Committed; p.Committed >= 0 && lost > 1 {
+		return lost
+	}
+	return 0
+}
+
+// Behind counts the records that the group has not had, unread or lost. At 0 it has caught up.
+func (p Position) Behind() int64 { return min(p.Offsets(), p.Unread()+p.Lost()) }
+
+// AgeMs is the time lag: the age of the next record, or 0 if there is none.
+func (p Position) AgeMs(nowMs int64) int64 {
+	switch unread := p.Unread(); {
+	case unread == 0:
+		return 0
+	case unread == Unknown || p.Next.Timestamp < 0:
+		return Unknown
+	}
+	return max(0, nowMs-p.Next.Timestamp) // a producer's clock may be ahead
+}
+
+// AddTo counts the position in a group's progress, from which its diagnosis is made. filling says
+// that the records below the committed offset are known to be on their way into the log.
+func (p Position) AddTo(t *private.TopicProgress, partition int32, nowMs int64, filling bool) {
+	switch unread := p.Unread(); {
+	case p.Beyond():
+		t.Ahead++
+		if !filling {
+			t.Beyond = append(t.Beyond, partition)
+		}
+	case unread == Unknown:
+		t.Unmeasured++
+	case p.Committed < 0:
+		t.Lag, t.Uncommitted = t.Lag+unread, t.Uncommitted+unread
+	default:
+		t.Lag, t.Lost, t.TimeLagMs = t.Lag+unread, t.Lost+p.Lost(), max(t.TimeLagMs, p.AgeMs(nowMs))
+	}
+}
+
+// Total combines the figures of several partitions. If some are Unknown, the result of the others
+// still counts as a lower bound, unless it is 0, which would read as "caught up".
+type Total struct {
+	sum, most      int64
+	known, unknown bool
+}
+
+// Add takes the figure of one partition.
+func (t *Total) Add(figure int64) {
+	if figure < 0 {
+		t.unknown = true
+	} else {
+		t.sum, t.most, t.known = t.sum+figure, max(t.most, figure), true
+	}
+}
+
+// Sum is the sum of the figures, or Unknown.
+func (t Total) Sum() int64 { return t.unlessUnknown(t.sum) }
+
+// Max is the largest figure, or Unknown.
+func (t Total) Max() int64 { return t.unlessUnknown(t.most) }
+
+// Partial reports whether a figure was Unknown.
+func (t Total) Partial() bool { return t.unknown }
+
+func (t Total) unlessUnknown(n int64) int64 {
+	if !t.known || t.unknown && n == 0 {
+		return Unknown
+	}
+	return n
+}
