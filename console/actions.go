@@ -11,18 +11,18 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
-	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/schema"
 )
 
-// action adds a form to the page, and runs do if this request submits that form. After a failure,
-// the form keeps the values that the user has entered.
-func (v *visit) action(f page.Form, do func() error) {
+// planner reads a submitted form, and returns the change that it orders.
+type planner func() (ops.Change, error)
+
+// action adds a form to the page, and runs its change if this request submits that form. After a
+// failure, the form keeps the values that the user has entered.
+func (v *visit) action(f page.Form, plan planner) {
 	if !v.featureAllowed(v.site.Write) {
 		if note := (page.Note{Tone: page.Info, Text: readOnly}); !slices.Contains(v.Notes, note) {
 			v.Notes = append(v.Notes, note)
@@ -30,18 +30,96 @@ func (v *visit) action(f page.Form, do func() error) {
 		return
 	}
 	if v.input("do") == f.Title {
-		err := do()
-		if err == nil && v.Status == http.StatusOK { // with another status, do has written the answer
+		ch, err := plan()
+		if err == nil {
+			err = v.run(&f, ch)
+		}
+		if err == nil && v.Status == http.StatusOK { // with another status, the change has written the answer
 			v.redirect = v.withSuccessMessage(cmp.Or(v.redirect, v.With()))
 			_, _ = v.Model.Fresh(v.ctx) // so that the next page shows the change
 			return
 		}
 		if err != nil {
-			v.fail(err)
+			v.fail(httpErrorOf(err))
 			v.redirect, f = "", v.withSubmittedValues(f)
 		}
 	}
 	v.Forms = append(v.Forms, f)
+}
+
+// run carries out the change of the form f. Its message is green only if it is done, without a
+// warning. A page waits just briefly for that, and otherwise says how far the change has come.
+func (v *visit) run(f *page.Form, ch ops.Change) error {
+	late, notes := false, len(v.Notes)
+	if confirm := ch.Confirm; confirm != nil {
+		ch.Confirm = func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, outcomeWait)
+			defer cancel()
+			err := confirm(ctx)
+			late = ctx.Err() != nil
+			return err
+		}
+	}
+	status, err := ops.Runner{
+		Agreed: ch.Word != "" && v.input("confirm") == ch.Word,
+		NoWait: ch.Confirm == nil,
+		Ask:    func(losses []string) error { return v.ask(f, losses, ch.Word) },
+		Show:   func([]string) {}, // the question has shown them
+	}.Run(v.ctx, ch)
+	switch {
+	case status == ops.Unconfirmed:
+		v.setNeutralMessage("%s The change is stored, but not every broker has confirmed it.", v.said)
+	case status == ops.Started && (err == nil || late):
+		v.setNeutralMessage("%s", cmp.Or(v.said, "It has begun, and the brokers go on with it."))
+	case errors.Is(err, context.DeadlineExceeded) || err != nil && ops.LostBroker(err):
+		return fmt.Errorf("the change is not confirmed, and may have taken effect: %w", err)
+	case err != nil:
+		return err
+	}
+	for _, n := range v.Notes[notes:] { // a redirect would drop them
+		v.setNeutralMessage("%s Note: %s.", v.said, n.Text)
+	}
+	return nil
+}
+
+// ask turns f into the question about its losses, unless it is one already. The question carries
+// the submitted values hidden, so that the answer is about exactly those.
+func (v *visit) ask(f *page.Form, losses []string, word string) error {
+	if !slices.ContainsFunc(f.Fields, func(field page.Field) bool { return field.Name == "confirm" }) {
+		question := page.Form{Title: f.Title, Losses: losses, Help: "This cannot be undone."}
+		for _, field := range f.Fields {
+			question.Fields = append(question.Fields, hiddenField(field.Name, v.input(field.Name)))
+		}
+		*f = v.withConfirmationField(question, word)
+	}
+	return invalid("Nothing was changed. Type %s to confirm.", word)
+}
+
+// direct plans a change that is done when do returns, because the one broker that serves it has
+// answered.
+func direct(do func() error) planner {
+	return func() (ops.Change, error) {
+		return ops.Change{Apply: func(context.Context) error { return do() }}, nil
+	}
+}
+
+// with returns a planner that edits the change of p.
+func (p planner) with(edit func(*ops.Change)) planner {
+	return func() (ops.Change, error) {
+		ch, err := p()
+		edit(&ch)
+		return ch, err
+	}
+}
+
+// stored plans a change of the metadata, which is done when the brokers have applied it.
+func (v *visit) stored(do func() error) planner {
+	return direct(do).with(func(ch *ops.Change) { ch.Confirm = v.ops().WaitForMetadata })
+}
+
+// begun plans a change that the brokers go on with.
+func begun(do func() error) planner {
+	return direct(do).with(func(ch *ops.Change) { ch.Running = ops.UntilConfirmed })
 }
 
 func (v *visit) withSubmittedValues(f page.Form) page.Form {
@@ -59,52 +137,34 @@ func (v *visit) withSubmittedValues(f page.Form) page.Form {
 // plannedAction is an action whose plan the page shows. The page makes its plan anew for the
 // request that submits the form, and do runs only if that is the plan which the user has seen. The
 // text plan holds what must not have changed.
-func (v *visit) plannedAction(f page.Form, plan string, do func() error) {
+func (v *visit) plannedAction(f page.Form, plan string, do planner) {
 	digest := fmt.Sprintf("%x", sha256.Sum256([]byte(plan))) // a plan may be long, or have hidden names
 	f.Last, f.Help = true, strings.TrimSpace("This form carries out the plan above. "+f.Help)
 	f.Fields = append(f.Fields, hiddenField("seen", digest))
-	v.action(f, func() error {
+	v.action(f, func() (ops.Change, error) {
 		if v.input("seen") != digest {
-			return refuse(http.StatusConflict, "Nothing was changed, because the plan is no longer the one that you saw. "+
-				"This page shows the new plan.")
+			return ops.Change{}, refuse(http.StatusConflict,
+				"Nothing was changed, because the plan is no longer the one that you saw. This page shows the new plan.")
 		}
-		err := do()
-		if errors.Is(err, context.DeadlineExceeded) || ops.LostBroker(err) {
-			return fmt.Errorf("the change is not confirmed, and may have taken effect: %w", err)
-		}
-		return err
+		return do()
 	})
-}
-
-// awaitImage waits briefly until this broker's metadata shows a change. It may learn of one a
-// moment after the controller.
-func (v *visit) awaitImage(shows func(*metadata.Image) bool) bool {
-	ctx, cancel := v.shortContext()
-	defer cancel()
-	for !shows(v.Image()) {
-		if !tick.Sleep(ctx.Done(), 10*time.Millisecond) {
-			return false
-		}
-	}
-	return true
 }
 
 func hiddenField(name, value string) page.Field {
 	return page.Field{Name: name, Value: value, Type: "hidden"}
 }
 
-// destructiveAction is an action that the user confirms by typing a word.
-func (v *visit) destructiveAction(f page.Form, word string, do func() error) {
-	v.action(withConfirmationField(f, word), func() error {
-		if v.input("confirm") != word {
-			return invalid("Nothing was changed. Type %s to confirm.", word)
-		}
-		return do()
-	})
+// destructiveAction is an action that always loses what its help says, so its form asks at once.
+func (v *visit) destructiveAction(f page.Form, word string, plan planner) {
+	always := func(ch *ops.Change) { ch.Losses, ch.Word = ops.Loses(f.Help), word }
+	v.action(v.withConfirmationField(f, word), plan.with(always))
 }
 
-func withConfirmationField(f page.Form, word string) page.Form {
-	f.Danger, f.Fields = true, append(f.Fields, page.Field{Name: "confirm", Label: "Type " + word + " to confirm"})
+func (v *visit) withConfirmationField(f page.Form, word string) page.Form {
+	f.Danger, f.Fields = true, append(f.Fields, page.Field{
+		Name: "confirm", Label: "Type " + word + " to confirm",
+		Help: "This is the cluster " + strings.TrimSpace(v.Name+" at "+v.r.Host) + ".",
+	})
 	return f
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
@@ -64,7 +65,7 @@ func createBackupPage(v *visit, cluster *archiveops.Client, status health.Archiv
 	v.Table("Topics", "Topic, Partitions, Local, Error", rows)
 	v.plannedAction(page.Form{Title: "Start backup", Fields: []page.Field{
 		{Name: "keep", Label: "Keep this backup until somebody deletes it", Type: "checkbox"},
-	}}, status.Store(), func() error { return createBackup(v, cluster) })
+	}}, status.Store(), direct(func() error { return createBackup(v, cluster) }))
 	return nil
 }
 
@@ -130,8 +131,8 @@ func restorePage(v *visit, cluster *archiveops.Client, status health.Archive) er
 	q.DryRun, q.AtMs, q.Point = false, 0, plan.Point.Name // a backup that is made from now on is not taken
 	v.Command = fmt.Sprintf("kctl backup restore --topic %s --as %s --point %s",
 		humanize.ShellWord(q.Topic), humanize.ShellWord(q.As), q.Point)
-	v.plannedAction(page.Form{Title: "Start restore"}, fmt.Sprintln(q.Point, q.Topic, q.As), func() error {
-		return restoreTopic(v, cluster, q)
+	v.plannedAction(page.Form{Title: "Start restore"}, fmt.Sprintln(q.Point, q.Topic, q.As), func() (ops.Change, error) {
+		return restoreTopic(v, cluster, q), nil
 	})
 	return nil
 }
@@ -170,27 +171,27 @@ func showRestorePlan(v *visit, q private.RestoreRequest, plan private.RestorePla
 	}
 }
 
-func restoreTopic(v *visit, cluster *archiveops.Client, q private.RestoreRequest) error {
-	begun, err := cluster.StartRestore(v.ctx, q, func(archiveops.Progress) {})
-	if err != nil {
-		return httpErrorOf(err)
-	}
-	ctx, cancel := context.WithTimeout(v.ctx, outcomeWait)
-	defer cancel()
-	ended, err := cluster.FollowRestore(ctx, begun.ID, func(archiveops.Progress) {})
-	if err == nil {
-		err = cluster.WaitForRestored(ctx, begun)
-	}
+func restoreTopic(v *visit, cluster *archiveops.Client, q private.RestoreRequest) ops.Change {
 	v.redirect = "/backups"
-	switch {
-	case err == nil:
-		v.setSuccessMessage("The topic %s was restored as %s. %s", q.Topic, q.As,
-			strings.Join(backupNoteTexts(v, ended.Notes), " "))
-	case ctx.Err() != nil:
-		v.setNeutralMessage("The restore of %s as %s has begun, and the brokers go on with it. "+
-			"Reload this page to see its state under Last restore.", q.Topic, q.As)
-	default:
-		return httpErrorOf(err)
+	v.setSuccessMessage("The restore of %s as %s has begun, and the brokers go on with it. "+
+		"Reload this page to see its state under Last restore.", q.Topic, q.As)
+	var plan private.RestorePlan
+	return ops.Change{
+		Apply: func(ctx context.Context) (err error) {
+			plan, err = cluster.StartRestore(ctx, q, func(archiveops.Progress) {})
+			return err
+		},
+		Confirm: func(ctx context.Context) error {
+			ended, err := cluster.FollowRestore(ctx, plan.ID, func(archiveops.Progress) {})
+			if err == nil {
+				err = cluster.WaitForRestored(ctx, plan)
+			}
+			if err == nil {
+				v.setSuccessMessage("The topic %s was restored as %s. %s", q.Topic, q.As,
+					strings.Join(backupNoteTexts(v, ended.Notes), " "))
+			}
+			return err
+		},
+		Running: ops.UntilConfirmed,
 	}
-	return nil
 }

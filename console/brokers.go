@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/brokerops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
@@ -169,10 +170,13 @@ func drainForm(v *visit, b readmodel.Broker) {
 		f = page.Form{Title: "Undrain", Help: "It may lead partitions again.", Main: true}
 		answer = "Broker %d may lead again."
 	}
-	v.action(f, func() error {
+	v.action(f, func() (ops.Change, error) {
 		v.setSuccessMessage(answer, b.ID)
-		done, err := private.Drain.Call(v.ctx, v.controller(), private.DrainRequest{Broker: b.ID, Undo: !f.Danger})
-		return cmp.Or(err, done.Err())
+		ch := (&brokerops.Drain{Broker: b.ID, Undo: !f.Danger}).Change(v.ops(), v.controller())
+		if f.Danger {
+			ch.Confirm = nil // the broker's page shows the leaderships go
+		}
+		return ch, nil
 	})
 }
 

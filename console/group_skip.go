@@ -96,12 +96,12 @@ func skipForm(v *visit, t *metadata.Topic, s groupops.Skip) {
 		Title: "Skip this record", Danger: true,
 		Help: "Consumers that choose their partitions themselves are no members of the group. Stop those too.",
 	}
-	v.plannedAction(f, fmt.Sprintln(t.ID, s.Partition, s.Committed, s.Record), func() error {
+	v.plannedAction(f, fmt.Sprintln(t.ID, s.Partition, s.Committed, s.Record), direct(func() error {
 		v.redirect = addressByID("/group", s.Group)
 		v.setSuccessMessage("The record at offset %d in partition %d of %s was skipped. The group continues at offset %d.",
 			s.Record, s.Partition, s.Topic, s.To())
 		return httpErrorOf(s.Apply(v.ctx, v.ops()))
-	})
+	}))
 }
 
 // skipReader reads the partition that the page's parameters name.

@@ -159,9 +159,10 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 	}
 	v.Table("Members", "Member, Instance, Client, Host, Assignment", members)
 	v.Table("Rebalances", "Time, Generation, Cause, Reason, Members, Duration", rebalances)
-	v.destructiveAction(page.Form{Title: "Delete group", Help: "Its committed offsets are lost."}, "delete", func() error {
-		v.redirect = "/groups?done=1"
-		return httpErrorOf(groupops.Delete(v.ctx, v.ops(), g.ID)[g.ID])
+	deletion := page.Form{Title: "Delete group", Help: "Its committed offsets are lost."}
+	v.destructiveAction(deletion, "delete", func() (ops.Change, error) {
+		v.redirect = "/groups"
+		return groupops.Deletion(v.ops(), []string{g.ID}, false, func(string, bool) {}), nil
 	})
 	return nil
 }
@@ -206,7 +207,7 @@ func resetPage(v *visit, detail *readmodel.GroupDetail) error {
 		v.action(page.Form{
 			Title: "Apply reset", Open: true, Danger: true, Help: "Nothing has changed yet. This commits all the new offsets of the preview.",
 			Fields: []page.Field{{Name: "plan", Type: "hidden", Value: plan.String()}},
-		}, func() error { return applyReset(v, g) })
+		}, func() (ops.Change, error) { return applyReset(v, g) })
 	}
 	return nil
 }
@@ -266,19 +267,19 @@ func resetTarget(to, at string) (string, error) {
 	return "", invalid("%q is not a position.", to)
 }
 
-func applyReset(v *visit, g readmodel.Group) error {
+func applyReset(v *visit, g readmodel.Group) (ops.Change, error) {
 	var moves []groupops.OffsetMove
 	for line := range strings.SplitSeq(strings.TrimSpace(v.input("plan")), "\n") {
 		var tp ops.TopicPartition
 		var offset int64
 		if _, err := fmt.Sscan(line, &tp.Topic, &tp.Partition, &offset); err != nil || offset < 0 {
-			return invalid("The plan cannot be read. Preview it again.")
+			return ops.Change{}, invalid("The plan cannot be read. Preview it again.")
 		}
 		moves = append(moves, groupops.MoveTo(g.ID, tp, offset))
 	}
 	if g.Type == groupops.Share {
 		groupops.AsShare(moves)
 	}
-	v.redirect = addressByID("/group", g.ID) + "&done=1"
-	return httpErrorOf(groupops.CommitMoves(v.ctx, v.ops(), moves))
+	v.redirect = addressByID("/group", g.ID)
+	return groupops.Commit(v.ops(), moves), nil
 }

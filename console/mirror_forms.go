@@ -1,6 +1,7 @@
 package console
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -11,7 +12,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -93,7 +94,9 @@ func (c mirrorChange) show(v *visit) error {
 		}
 	}
 	tableIfAny(v, "Topics", "Topic", rows)
-	v.plannedAction(page.Form{Title: c.tab + " mirror"}, fmt.Sprint(plan.Topics), func() error { return c.apply(v, name) })
+	v.plannedAction(page.Form{Title: c.tab + " mirror"}, fmt.Sprint(plan.Topics), func() (ops.Change, error) {
+		return c.change(v, q), nil
+	})
 	return nil
 }
 
@@ -110,21 +113,22 @@ func warnOfPendingDeletions(v *visit, name string) {
 	}
 }
 
-func (c mirrorChange) apply(v *visit, name string) error {
-	q := private.ChangeMirrorRequest{Name: name, Action: c.action}
-	changed, err := mirrorops.Client{Client: v.ops()}.Change(v.ctx, q)
-	if err != nil {
-		return httpErrorOf(err)
+func (c mirrorChange) change(v *visit, q private.ChangeMirrorRequest) ops.Change {
+	v.redirect = mirrorLink(q.Name, q.Name).Href
+	v.setSuccessMessage("Mirror %s %s.", q.Name, c.done)
+	var changed private.MirrorChanged
+	ch := mirrorops.Client{Client: v.ops()}.Action(q, &changed)
+	ch.Confirm = func(ctx context.Context) error {
+		if notes := noteTexts(v, changed.Notes); len(notes) > 0 { // such as a source that does not answer
+			v.ops().Warn("%s", strings.Join(notes, "; "))
+		}
+		err := v.ops().WaitForMetadata(ctx)
+		if err == nil && !c.holds(v.Image(), q.Name, changed.Topics) {
+			return errors.New("this broker does not show the change")
+		}
+		return err
 	}
-	if !v.awaitImage(func(im *metadata.Image) bool { return c.holds(im, name, changed.Topics) }) {
-		return errors.New("the controller has accepted the change, but this broker does not show it")
-	}
-	v.redirect = mirrorLink(name, name).Href
-	v.setSuccessMessage("Mirror %s %s.", name, c.done)
-	if notes := noteTexts(v, changed.Notes); len(notes) > 0 { // such as a source that does not answer
-		v.setNeutralMessage("Mirror %s %s. Note: %s.", name, c.done, fault.Plain(strings.Join(notes, "; ")))
-	}
-	return nil
+	return ch
 }
 
 // holds reports whether a mirror and some of its topics are as the change leaves them. It reads the

@@ -33,7 +33,7 @@ func movesPage(v *visit) error {
 	v.action(page.Form{
 		Title: "Move partition", Help: "The first broker becomes the preferred leader.",
 		Fields: append(which, page.Field{Name: "brokers", Label: "Brokers", Hint: "1, 2, 3"}),
-	}, func() error {
+	}, begun(func() error {
 		var brokers []int32
 		for text := range strings.SplitSeq(v.input("brokers"), ",") {
 			id, err := requiredNumber[int32]("Brokers", text)
@@ -43,8 +43,8 @@ func movesPage(v *visit) error {
 			brokers = append(brokers, id)
 		}
 		return reassign(v, brokers)
-	})
-	v.action(page.Form{Title: "Cancel move", Fields: which}, func() error { return reassign(v, nil) })
+	}))
+	v.action(page.Form{Title: "Cancel move", Fields: which}, v.stored(func() error { return reassign(v, nil) }))
 	throttleForms(v)
 	v.Command = "kctl partition rebalance"
 	return nil
@@ -132,10 +132,10 @@ func throttleForms(v *visit) {
 	v.action(page.Form{
 		Title: "Set throttle", Help: "It limits the running moves and those started here. A broker's own rate takes precedence.",
 		Fields: []page.Field{{Name: "rate", Label: "MiB/s per broker"}},
-	}, func() error { return setThrottle(v) })
+	}, v.stored(func() error { return setThrottle(v) }))
 	v.action(page.Form{
 		Title: "Remove throttle", Help: "This removes the cluster's rate, and every topic's list of throttled replicas unless it is *.",
-	}, func() error { return removeThrottle(v) })
+	}, v.stored(func() error { return removeThrottle(v) }))
 }
 
 func setThrottle(v *visit) error {

@@ -71,7 +71,7 @@ func httpErrorOf(err error) error {
 	return err
 }
 
-// alter changes settings. It does not wait for all brokers: the next page may be stale anyway.
+// alter sends settings that delete no records, as a part of a change that waits for them.
 func (v *visit) alter(changes []ops.Alteration) error {
 	if len(changes) == 0 {
 		return nil

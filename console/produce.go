@@ -32,7 +32,7 @@ func produceForm(v *visit, t *metadata.Topic) {
 		{Name: "message", Label: "Protobuf message", Hint: "the first"},
 		{Name: "key_schema", Label: "Key schema", Hint: "none"},
 		{Name: "key_message", Label: "Protobuf message of the key", Hint: "the first"},
-	}}, func() error { return produce(v, t) })
+	}}, direct(func() error { return produce(v, t) }))
 }
 
 // suggestSchemas fills the form with the schemas of a record, so that nobody sends plain text by
@@ -121,7 +121,7 @@ func resendForm(v *visit, t *metadata.Topic, old *kgo.Record) {
 			{Name: "topic", Label: "To topic", Value: to},
 			{Name: "partition", Label: "Partition", Hint: "the same; by key in another topic"},
 		},
-	}, func() (err error) {
+	}, direct(func() (err error) {
 		r := &kgo.Record{Topic: strings.TrimSpace(v.input("topic")), Key: old.Key, Value: old.Value, Headers: old.Headers}
 		if err := v.require(acl.Write, acl.Topic, r.Topic); err != nil {
 			return err
@@ -137,7 +137,7 @@ func resendForm(v *visit, t *metadata.Topic, old *kgo.Record) {
 			r.Partition = old.Partition
 		}
 		return sendRecord(v, r)
-	})
+	}))
 }
 
 // sendRecord produces a record and redirects to its topic. If the record's partition is negative,

@@ -86,7 +86,7 @@ func rebalancePage(v *visit) error {
 			{Name: "throttle", Label: "Throttle per broker", Value: rate},
 			{Name: "copies", Type: "hidden", Value: fmt.Sprint(plan.Bytes)},
 		},
-	}, func() error { return startRebalance(v, plan) })
+	}, begun(func() error { return startRebalance(v, plan) }))
 	return nil
 }
 

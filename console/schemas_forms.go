@@ -44,7 +44,8 @@ func (v schemaVisit) addSchemaForm(from state.Version) {
 	if v.input("do") == f.Title {
 		f = v.visit.withSubmittedValues(f) // after a comparison, the user goes on with the same text
 	}
-	v.action(f, func() error { return v.submitSchema(cmp.Or(from.Subject, strings.TrimSpace(v.input("subject")))) })
+	subject := cmp.Or(from.Subject, strings.TrimSpace(v.input("subject")))
+	v.action(f, direct(func() error { return v.submitSchema(subject) }))
 }
 
 func (v schemaVisit) submitSchema(subject string) error {
@@ -143,12 +144,12 @@ func (v schemaVisit) showSubjectSettings(subject string) error {
 				Help: "Only for JSON Schema. LENIENT lets objects gain and lose optional properties.",
 			},
 		},
-	}, func() error { return schemaRefusal(v.setCompatibility(subject, config)) })
+	}, direct(func() error { return schemaRefusal(v.setCompatibility(subject, config)) }))
 	v.action(page.Form{
 		Title: "Set mode", Button: "Save",
 		Help:   "READONLY refuses changes. IMPORT takes schemas with given ids, and needs an empty subject.",
 		Fields: []page.Field{field("mode", "Mode", string(mode), ownMode, schemaops.Names(schemaops.Modes()))},
-	}, func() error { return schemaRefusal(v.setMode(subject, ownMode)) })
+	}, direct(func() error { return schemaRefusal(v.setMode(subject, ownMode)) }))
 	return nil
 }
 
@@ -202,7 +203,8 @@ func (v schemaVisit) addDeletionForms(s state.Version, subjectDeleted bool) {
 		if permanent {
 			title, verb = title+" permanently", "Permanently deleted"
 		}
-		v.destructiveAction(page.Form{Title: title, Help: schemaops.Consequence(permanent)}, s.Subject, func() error {
+		f := page.Form{Title: title, Help: schemaops.Consequence(permanent)}
+		v.destructiveAction(f, s.Subject, direct(func() error {
 			_, err := v.registry.Delete(v.ctx, s.Subject, version, permanent)
 			v.redirect = subjectAddress(s.Subject, version)
 			if permanent {
@@ -213,7 +215,7 @@ func (v schemaVisit) addDeletionForms(s state.Version, subjectDeleted bool) {
 				v.setSuccessMessage("%s %s.", verb, s.Subject)
 			}
 			return schemaRefusal(err)
-		})
+		}))
 	}
 	offer(fmt.Sprint("version ", s.Version), s.Version, s.Deleted)
 	offer("subject", 0, subjectDeleted)

@@ -124,8 +124,8 @@ func aclsPage(v *visit) error {
 	})
 	fields := append(accessFields(), page.Field{Name: "pattern", Label: "Pattern", Options: []string{"LITERAL", "PREFIXED"}},
 		page.Field{Name: "permission", Label: "Permission", Options: []string{"ALLOW", "DENY"}})
-	v.action(page.Form{Title: "Add ACL", Fields: fields}, func() error { return addACL(v) })
-	v.action(page.Form{Title: "Remove ACL", Fields: fields, Danger: true}, func() error { return removeACL(v) })
+	v.action(page.Form{Title: "Add ACL", Fields: fields}, func() (ops.Change, error) { return addACL(v) })
+	v.action(page.Form{Title: "Remove ACL", Fields: fields, Danger: true}, v.stored(func() error { return removeACL(v) }))
 	v.ops().WarnOfIdleACLs(v.ctx, all.Sorted())
 	memberOf := page.Field{Name: "groups", Label: "Member of", Hint: "sales; contractors"}
 	v.addQueryForm("Check access", slices.Insert(accessFields(), 1, memberOf)...)
@@ -171,13 +171,13 @@ func aclInWords(a kmsg.CreateACLsRequestCreation) string {
 	return fmt.Sprintf("%s %s to %s %s %s", b.Permission, b.Principal, b.Operation, b.Type, b.Name)
 }
 
-func addACL(v *visit) error {
+func addACL(v *visit) (ops.Change, error) {
 	a, err := readACL(v.input)
 	if err != nil {
-		return err
+		return ops.Change{}, err
 	}
 	v.setSuccessMessage("Added: %s.", aclInWords(a))
-	return httpErrorOf(v.ops().CreateACLs(v.ctx, []acl.Binding{bindingOf(a)})[0])
+	return v.ops().ACLChange([]acl.Binding{bindingOf(a)}, true, nil), nil
 }
 
 func removeACL(v *visit) error {
@@ -216,11 +216,11 @@ func quotasPage(v *visit) error {
 		{Name: "quota", Label: "Quota", Options: strings.Fields(
 			"producer_byte_rate consumer_byte_rate request_percentage controller_mutation_rate connection_creation_rate")},
 		{Name: "value", Label: "Value"},
-	}}, func() error { return setQuota(v) })
+	}}, func() (ops.Change, error) { return setQuota(v) })
 	return nil
 }
 
-func setQuota(v *visit) error {
+func setQuota(v *visit) (ops.Change, error) {
 	entity := ops.QuotaEntity{v.input("type"): nil}
 	if name := v.input("entity"); name != "" {
 		entity[v.input("type")] = &name
@@ -228,10 +228,10 @@ func setQuota(v *visit) error {
 	text := strings.TrimSpace(v.input("value"))
 	value, err := strconv.ParseFloat(cmp.Or(text, "0"), 64)
 	if err != nil {
-		return invalid("Value: %q is not a number.", text)
+		return ops.Change{}, invalid("Value: %q is not a number.", text)
 	}
 	if text != "" && value == 0 { // AlterQuota would remove it
-		return invalid("Value: a quota must be above 0. An empty value removes it.")
+		return ops.Change{}, invalid("Value: a quota must be above 0. An empty value removes it.")
 	}
 	whose := v.input("type") + " " + cmp.Or(v.input("entity"), "(default)")
 	v.setSuccessMessage("%s of %s is now %s.", v.input("quota"), whose, text)
@@ -239,5 +239,5 @@ func setQuota(v *visit) error {
 		v.setSuccessMessage("%s of %s was removed.", v.input("quota"), whose)
 	}
 	q := ops.Quota{Entity: entity, Values: map[string]float64{v.input("quota"): value}}
-	return httpErrorOf(v.ops().AlterQuota(v.ctx, q, false))
+	return v.ops().QuotaChange(q), nil
 }

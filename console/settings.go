@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/configops"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -63,6 +64,10 @@ func settingsTable(v *visit, target ops.Resource, described kadm.ResourceConfigs
 			return ""
 		}
 		value := page.Field{Name: "value", Label: "New value", Value: e.Typed, Suggestions: e.Choices, Help: emptyValue}
+		if strings.HasSuffix(name, cleanupPolicy) {
+			value.Value = cmp.Or(value.Value, noPolicy)
+			value.Help = "An empty field restores the default, which may delete. Type " + noPolicy + " to keep everything."
+		}
 		if e.Secret {
 			value.Value, value.Type = "", "password"
 		}
@@ -75,7 +80,8 @@ func settingsTable(v *visit, target ops.Resource, described kadm.ResourceConfigs
 
 const (
 	changeSetting = "Change setting"
-	emptyValue    = "An empty value restores the default."
+	emptyValue    = "An empty field restores the default."
+	noPolicy      = `""` // what a user types for the empty cleanup.policy
 )
 
 func settingForm(v *visit, scope string, r ops.Resource) {
@@ -86,7 +92,9 @@ func settingForm(v *visit, scope string, r ops.Resource) {
 	}
 	f := page.Form{Title: changeSetting, Help: scope + emptyValue}
 	f.Fields = []page.Field{{Name: "setting", Label: "Name"}, value}
-	v.action(f, func() error { return applySetting(v, r, key, strings.TrimSpace(v.input("value"))) })
+	v.action(f, func() (ops.Change, error) {
+		return settingChange(v, r, key, strings.TrimSpace(v.input("value"))), nil
+	})
 }
 
 // ownSettings reads a resource's settings from this broker, which answers even if other brokers do
@@ -113,28 +121,31 @@ func (v *visit) ownSettings(r ops.Resource, keys ...string) map[string]string {
 	return values
 }
 
-// applySetting sets a setting, or resets it if text is empty. The success message gives the new
+// settingChange sets a setting, or resets it if text is empty. The success message gives the new
 // value with a readable unit.
-func applySetting(v *visit, r ops.Resource, key, text string) error {
+func settingChange(v *visit, r ops.Resource, key, text string) ops.Change {
 	whose := r.String()
 	if r == ops.BrokerDefaults() {
 		whose = "all brokers"
 	}
 	if text == "" {
 		v.setSuccessMessage("%s of %s is back at its default.", key, whose)
-		return v.alter(r.Unset(key))
+		return configops.Change(v.ops(), r.Unset(key), func([]ops.Alteration) {})
 	}
 	value := r.FromWords(key, text)
+	if text == noPolicy && strings.HasSuffix(key, cleanupPolicy) {
+		value = ""
+	}
 	old, known := v.ownSettings(r, key)[key]
 	switch now, before := r.Explain(key, value), r.Explain(key, old); {
 	case now.Secret || before.Secret:
 		v.setSuccessMessage("%s of %s was changed.", key, whose)
 	case known && old != "" && old != value:
-		v.setSuccessMessage("%s of %s is now %s; it was %s.", key, whose, now.Words, before.Words)
+		v.setSuccessMessage("%s of %s is now %s; it was %s.", key, whose, cmp.Or(now.Words, "empty"), before.Words)
 	default:
-		v.setSuccessMessage("%s of %s is now %s.", key, whose, now.Words)
+		v.setSuccessMessage("%s of %s is now %s.", key, whose, cmp.Or(now.Words, "empty"))
 	}
-	return v.alter(r.Set(value, key))
+	return configops.Change(v.ops(), r.Set(value, key), func([]ops.Alteration) {})
 }
 
 // logLevel shows a broker's log level and offers to change it. An embedded broker has none.
@@ -155,7 +166,7 @@ func logLevel(ctx context.Context, v *visit, id int32) error {
 	v.Tile("Log level", *root.Value)
 	v.action(page.Form{Title: "Set log level", Help: "It lasts until the broker restarts.", Fields: []page.Field{
 		{Name: "level", Label: "Level", Value: *root.Value, Options: []string{"DEBUG", "INFO", "WARN", "ERROR"}},
-	}}, func() error {
+	}}, direct(func() error {
 		v.setSuccessMessage("Broker %d logs at level %s until it restarts.", id, v.input("level"))
 		resp, err := (&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
 			ResourceType: kind, ResourceName: fmt.Sprint(id),
@@ -165,7 +176,7 @@ func logLevel(ctx context.Context, v *visit, id int32) error {
 			return err
 		}
 		return codeError(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
-	})
+	}))
 	return nil
 }
 

@@ -67,12 +67,9 @@ func retentionForm(v *visit, topic string, settings map[string]string) {
 	if len(settings) > 0 && !strings.Contains(settings[cleanupPolicy], "delete") {
 		f.Help = "This has no effect until the topic's cleanup.policy includes delete."
 	}
-	v.action(f, func() error {
+	v.action(f, func() (ops.Change, error) {
 		text, err := typedRetention(v)
-		if err != nil {
-			return err
-		}
-		return applySetting(v, r, retentionTime, text)
+		return settingChange(v, r, retentionTime, text), err
 	})
 }
 
@@ -100,16 +97,16 @@ func createTopicForm(v *visit) {
 		{Name: "replicas", Label: "Replicas", Hint: replicas},
 		{Name: "compact", Label: "Compact: keep the last record of each key", Type: "checkbox"},
 		{Name: "settings", Label: "More settings, one per line", Type: "textarea", Hint: "max.message.bytes=8 MiB"},
-	}}, func() error { return createTopic(v) })
+	}}, func() (ops.Change, error) { return createTopic(v) })
 }
 
-func createTopic(v *visit) error {
+func createTopic(v *visit) (ops.Change, error) {
 	partitions, badPartitions := parseNumber[int32]("Partitions", v.input("partitions"))
 	replicas, badReplicas := parseNumber[int16]("Replicas", v.input("replicas"))
 	settings, badSettings := parsePairs(v.input("settings"))
 	kept, badRetention := typedRetention(v)
 	if err := cmp.Or(badPartitions, badReplicas, badSettings, badRetention); err != nil {
-		return err
+		return ops.Change{}, err
 	}
 	policy := "compact"
 	if kept != "" {
@@ -122,7 +119,7 @@ func createTopic(v *visit) error {
 	given := map[string]bool{}
 	for _, s := range settings {
 		if given[s[0]] {
-			return invalid("%s is given twice.", s[0])
+			return ops.Change{}, invalid("%s is given twice.", s[0])
 		}
 		value := ops.TopicResource("").FromWords(s[0], s[1])
 		given[s[0]], t.Configs = true, append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: s[0], Value: &value})
@@ -132,31 +129,21 @@ func createTopic(v *visit) error {
 
 // createTopicFromForm creates the topic t under the name that the form gives, and redirects to its
 // page.
-func createTopicFromForm(v *visit, t kmsg.CreateTopicsRequestTopic) error {
+func createTopicFromForm(v *visit, t kmsg.CreateTopicsRequestTopic) (ops.Change, error) {
 	t.Topic = strings.TrimSpace(v.input("topic"))
-	outcomes, err := v.ops().CreateTopics(v.ctx, false, t)
-	if err := ops.AllTopics(outcomes, err); err != nil {
-		return httpErrorOf(err)
-	}
 	v.setSuccessMessage("Topic %s was created.", t.Topic)
-	if text := outcomes[0].Caution(); text != "" {
-		v.setNeutralMessage("Topic %s was created. Note: %s.", t.Topic, text)
+	v.redirect = addressByName("/topic", t.Topic)
+	ch := v.ops().TopicCreation([]kmsg.CreateTopicsRequestTopic{t}, ops.TopicOutcome.Failure)
+	if !v.seesTopic(t.Topic) {
+		v.redirect, ch.Confirm = "/topics", v.ops().WaitForMetadata
 	}
-	v.redirect = "/topics"
-	known := func(im *metadata.Image) bool {
-		_, ok := im.Topic(t.Topic)
-		return ok
-	}
-	if v.seesTopic(t.Topic) && v.awaitImage(known) {
-		v.redirect = addressByName("/topic", t.Topic)
-	}
-	return nil
+	return ch, nil
 }
 
-func cloneTopic(v *visit, t *metadata.Topic) error {
+func cloneTopic(v *visit, t *metadata.Topic) (ops.Change, error) {
 	rows, err := v.ops().ConfigRows(v.ctx, ops.TopicResource(t.Name), nil)
 	if err != nil {
-		return httpErrorOf(err)
+		return ops.Change{}, httpErrorOf(err)
 	}
 	first := t.Partitions[0]
 	clone := kmsg.CreateTopicsRequestTopic{
@@ -175,22 +162,19 @@ func topicForms(v *visit, t *metadata.Topic) {
 	v.action(page.Form{
 		Title: "Add partitions", Help: "Keys will map to other partitions. Partitions cannot be removed.",
 		Fields: []page.Field{{Name: "total", Label: "New total", Hint: fmt.Sprint("now ", len(t.Partitions))}},
-	}, func() error {
+	}, func() (ops.Change, error) {
 		total, err := requiredNumber[int32]("New total", v.input("total"))
-		if err != nil {
-			return err
-		}
 		v.setSuccessMessage("%s now has %d partitions; it had %d.", t.Name, total, len(t.Partitions))
 		grown := kmsg.CreatePartitionsRequestTopic{Topic: t.Name, Count: total}
-		return httpErrorOf(ops.AllTopics(v.ops().AddPartitions(v.ctx, false, grown)))
+		return v.ops().TopicGrowth([]kmsg.CreatePartitionsRequestTopic{grown}, ops.TopicOutcome.Failure), err
 	})
 	v.action(page.Form{
 		Title: "Clone topic", Help: "Creates an empty topic with the same settings and numbers of partitions and replicas.",
 		Fields: []page.Field{{Name: "topic", Label: "New name"}},
-	}, func() error { return cloneTopic(v, t) })
+	}, func() (ops.Change, error) { return cloneTopic(v, t) })
 	v.destructiveAction(page.Form{Title: "Delete records", Help: "This cannot be undone.", Fields: []page.Field{
 		{Name: "partition", Label: "Partition"}, {Name: "before", Label: "Before offset"},
-	}}, t.Name, func() error {
+	}}, t.Name, direct(func() error {
 		partition, badPartition := requiredNumber[int32]("Partition", v.input("partition"))
 		before, badOffset := requiredNumber[int64]("Offset", v.input("before"))
 		if err := cmp.Or(badPartition, badOffset); err != nil {
@@ -201,11 +185,12 @@ func topicForms(v *visit, t *metadata.Topic) {
 		v.setSuccessMessage("%s/%d has no records before offset %d now.", t.Name, partition, before)
 		trimmed, err := v.ops().DeleteRecords(v.ctx, offsets)
 		return httpErrorOf(cmp.Or(err, trimmed[ops.TopicPartition{Topic: t.Name, Partition: partition}].Err))
-	})
+	}))
 	deletion := page.Form{Title: "Delete topic", Help: "All its records are deleted. This cannot be undone."}
-	v.destructiveAction(deletion, t.Name, func() error {
+	v.destructiveAction(deletion, t.Name, func() (ops.Change, error) {
 		v.redirect = "/topics"
 		v.setSuccessMessage("Topic %s was deleted.", t.Name)
-		return httpErrorOf(ops.AllTopics(v.ops().DeleteTopics(v.ctx, t.Name)))
+		topics := []kmsg.MetadataResponseTopic{{Topic: &t.Name, TopicID: t.ID}}
+		return v.ops().TopicDeletion(topics, ops.TopicOutcome.Failure), nil
 	})
 }

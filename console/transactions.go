@@ -136,12 +136,12 @@ func transactionPage(v *visit) error {
 	v.destructiveAction(page.Form{
 		Title: "Abort transaction", Help: "Its records in the partitions below are aborted, and its producer is fenced.",
 		Fields: []page.Field{{Name: "started", Type: "hidden", Value: started}},
-	}, "abort", func() error {
+	}, "abort", direct(func() error {
 		if v.input("started") != started {
 			return refuse(http.StatusConflict, "That transaction has ended, and another one has begun.")
 		}
 		timeout := time.Duration(t.TimeoutMillis) * time.Millisecond
 		return httpErrorOf(txnops.Fence(v.ctx, v.ops(), txnops.Transaction{ID: id, Timeout: timeout}))
-	})
+	}))
 	return nil
 }

@@ -38,29 +38,29 @@ func usersPage(v *visit) error {
 	if !open {
 		v.warnIfIncomplete(err)
 	}
-	v.action(addUserForm(open), func() error { return addUser(v, users, acls) })
+	v.action(addUserForm(open), v.stored(func() error { return addUser(v, users, acls) }))
 	user, field := v.input("user"), page.Field{Name: "user", Label: "User"}
-	v.action(passwordForm(field), func() error {
+	v.action(passwordForm(field), v.stored(func() error {
 		if v.input("password") == "" {
 			return invalid("A password is needed.")
 		}
 		v.setSuccessMessage("%s has a new password.", user)
 		return setPassword(v, user, v.input("password"))
-	})
-	v.destructiveAction(deleteUserForm(field), "delete", func() error {
+	}))
+	v.destructiveAction(deleteUserForm(field), "delete", direct(func() error {
 		if len(users[user]) == 0 {
 			return refuse(http.StatusNotFound, "There is no SCRAM user %q.", user)
 		}
 		v.setSuccessMessage("User %s was deleted. Its ACLs stay.", user)
 		return revokeUser(v, private.RevokeRequest{Principal: "User:" + user, Delete: true})
-	})
+	}))
 	v.destructiveAction(page.Form{
 		Title: "Revoke user", Fields: []page.Field{field},
 		Help: endsLogins + "A valid password or certificate, or a new OAuth token, can log in again.",
-	}, "revoke", func() error {
+	}, "revoke", direct(func() error {
 		v.setSuccessMessage("The connections, sessions and tokens of %s have ended.", user)
 		return revokeUser(v, private.RevokeRequest{Principal: "User:" + user})
-	})
+	}))
 	usersTable(v, users, func(name string) any {
 		switch {
 		case open:
@@ -93,7 +93,7 @@ func usersTable(v *visit, users map[string]ops.Credentials, rights func(name str
 	t.Add("Own ACLs", func(row []any) any { return rights(page.Text(row[0])) })
 	t.Add("Password", func(row []any) any { return v.rowFormCell("Change", passwordForm(user(row))) })
 	t.Add("Delete", func(row []any) any {
-		return v.rowFormCell("Delete", withConfirmationField(deleteUserForm(user(row)), "delete"))
+		return v.rowFormCell("Delete", v.withConfirmationField(deleteUserForm(user(row)), "delete"))
 	})
 }
 

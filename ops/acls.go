@@ -141,3 +141,31 @@ func (c Client) WaitForACLs(ctx context.Context, bindings []acl.Binding, present
 		return !slices.ContainsFunc(bindings, func(x acl.Binding) bool { return have[x] != present }), err
 	})
 }
+
+// ACLChange creates or deletes bindings. It copies the outcome of each to outcomes, which may be
+// nil.
+func (c Client) ACLChange(bindings []acl.Binding, create bool, outcomes []error) Change {
+	send := c.CreateACLs
+	var losses []string
+	if !create {
+		send = c.DeleteACLs
+		for _, b := range bindings {
+			losses = append(losses, b.String())
+		}
+	}
+	var accepted []acl.Binding
+	return Change{
+		Losses: Loses(losses...), Word: "delete",
+		Apply: func(ctx context.Context) error {
+			errs := send(ctx, bindings)
+			copy(outcomes, errs)
+			for i, err := range errs {
+				if err == nil {
+					accepted = append(accepted, bindings[i])
+				}
+			}
+			return Partly(len(accepted), cmp.Or(errs...))
+		},
+		Confirm: func(ctx context.Context) error { return c.WaitForACLs(ctx, accepted, create) },
+	}
+}

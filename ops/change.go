@@ -72,6 +72,8 @@ func Partly(succeeded int, err error) error {
 
 type partial struct{ error }
 
+func (p partial) Unwrap() error { return p.error }
+
 // ErrNotAgreed is in the error of a change that the user has not agreed to.
 var ErrNotAgreed = errors.New("nothing was changed")
 
@@ -101,7 +103,7 @@ func (r Runner) Run(ctx context.Context, ch Change) (string, error) {
 		step = ch.Rehearse
 	}
 	err := step.run(ctx)
-	some, partly := errors.AsType[partial](err)
+	some, partly := err.(partial)
 	switch {
 	case err != nil && !partly:
 		return Failed, err

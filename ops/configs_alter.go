@@ -71,15 +71,11 @@ type AlterOptions struct{ Dry, NoWait bool }
 func AlterConfigs(ctx context.Context, c Client, changes []Alteration, o AlterOptions) ([]Alteration, error) {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.ValidateOnly = o.Dry
-	wanted := map[Resource]map[string]*string{}
-	var order []Resource
+	wanted, listed := wantedValues(changes), map[Resource]bool{}
 	for _, a := range changes {
-		if wanted[a.Resource] == nil {
-			wanted[a.Resource] = map[string]*string{}
-			order = append(order, a.Resource)
-			req.Resources = append(req.Resources, AlterResource(a.Resource, changes))
+		if !listed[a.Resource] {
+			listed[a.Resource], req.Resources = true, append(req.Resources, AlterResource(a.Resource, changes))
 		}
-		wanted[a.Resource][a.Key] = a.To
 	}
 	if err := CheckLevel(ctx, c, req); err != nil {
 		return nil, err
@@ -106,19 +102,28 @@ func AlterConfigs(ctx context.Context, c Client, changes []Alteration, o AlterOp
 	if o.Dry || o.NoWait {
 		return done, err
 	}
-	for _, r := range order {
-		if failed[r] {
-			continue
+	return done, cmp.Or(err, c.WaitForAlterations(ctx, done))
+}
+
+// WaitForAlterations waits until every broker shows the changed settings.
+func (c Client) WaitForAlterations(ctx context.Context, changes []Alteration) error {
+	for r, want := range wantedValues(changes) {
+		if err := c.WaitForConfigs(ctx, r, want); err != nil {
+			return err
 		}
-		waitErr := c.WaitForConfigs(ctx, r, wanted[r])
-		for i := range done {
-			if waitErr != nil && done[i].Resource == r {
-				done[i].Status = Unconfirmed
-			}
-		}
-		err = cmp.Or(err, waitErr)
 	}
-	return done, err
+	return nil
+}
+
+func wantedValues(changes []Alteration) map[Resource]map[string]*string {
+	wanted := map[Resource]map[string]*string{}
+	for _, a := range changes {
+		if wanted[a.Resource] == nil {
+			wanted[a.Resource] = map[string]*string{}
+		}
+		wanted[a.Resource][a.Key] = a.To
+	}
+	return wanted
 }
 
 func AlterResource(r Resource, changes []Alteration) kmsg.IncrementalAlterConfigsRequestResource {

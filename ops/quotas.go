@@ -109,3 +109,9 @@ func (c Client) WaitForQuota(ctx context.Context, q Quota) error {
 		return includes(have, q.Values), err
 	})
 }
+
+// QuotaChange is AlterQuota with its confirmation.
+func (c Client) QuotaChange(q Quota) Change {
+	return Validated(func(ctx context.Context, dry bool) error { return c.AlterQuota(ctx, q, dry) },
+		func(ctx context.Context) error { return c.WaitForQuota(ctx, q) })
+}

@@ -23,9 +23,9 @@ type TopicOutcome struct {
 // Failure is Err with the topic's name in front, or nil.
 func (o TopicOutcome) Failure() error { return fault.About("topic "+o.Topic, o.Err) }
 
-// Caution returns a warning if a new topic has three replicas or more, and yet nobody has chosen a
+// caution returns a warning if a new topic has three replicas or more, and yet nobody has chosen a
 // min.insync.replicas for it. Karst raises Kafka's default only when it chooses the replicas too.
-func (o TopicOutcome) Caution() string {
+func (o TopicOutcome) caution() string {
 	unchosen := func(c kmsg.CreateTopicsResponseTopicConfig) bool {
 		return c.Name == "min.insync.replicas" && kmsg.ConfigSource(c.Source) == kmsg.ConfigSourceDefaultConfig
 	}

@@ -74,3 +74,20 @@ func (c Client) WaitForUser(ctx context.Context, user string, want Credentials) 
 		return includes(users[user], want), err
 	})
 }
+
+// WaitForToken waits until every broker shows a delegation token with this expiry. If the expiry
+// was changed, the token may also be gone.
+func (c Client) WaitForToken(ctx context.Context, t kadm.DelegationToken, changed bool) error {
+	return c.waitWhileAllowed(ctx, "the token", func(b *kgo.Broker) (bool, error) {
+		resp, err := kmsg.NewPtrDescribeDelegationTokenRequest().RequestWith(ctx, b)
+		if err != nil {
+			return false, err
+		}
+		for _, shown := range resp.TokenDetails {
+			if shown.TokenID == t.TokenID {
+				return !changed || shown.ExpiryTimestamp == t.ExpiryTimestamp.UnixMilli(), nil
+			}
+		}
+		return changed || t.ExpiryTimestamp.Before(c.Now()), fault.Kafka(resp.ErrorCode, nil)
+	})
+}

@@ -12,6 +12,8 @@ type Form struct {
 	Title, Help string
 	Button      string // the title, if empty
 	Fields      []Field
+	// Losses make the form a question about them, which comes first on its page.
+	Losses []string
 	// Main makes this form's button the page's main button. If no form sets it, the first form
 	// without Danger gets that button.
 	Main bool
@@ -61,8 +63,8 @@ func (p *Page) sendable(f Form, id string) sendable {
 // actions sorts a page's forms by where they appear: behind the main button, in the menu, or
 // open on the page.
 type actions struct {
-	Main             *sendable
-	Menu, Open, Last []sendable
+	Main                        *sendable
+	Questions, Menu, Open, Last []sendable
 }
 
 func (p *Page) actions() (a actions) {
@@ -74,6 +76,8 @@ func (p *Page) actions() (a actions) {
 	for i, f := range p.Forms {
 		s := p.sendable(f, "do-"+keyOf(f.Title))
 		switch {
+		case len(f.Losses) > 0:
+			a.Questions = append(a.Questions, s)
 		case f.Last:
 			a.Last = append(a.Last, s)
 		case f.Open:

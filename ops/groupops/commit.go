@@ -78,3 +78,26 @@ func commitGroup(ctx context.Context, c ops.Client, group string, moves []*Offse
 	}
 	return fault.About("group "+group, err)
 }
+
+// Commit gives groups new offsets, and sets the status of each move. A dry run only warns of
+// members, since people plan a reset before they stop their consumers.
+func Commit(c ops.Client, moves []OffsetMove) ops.Change {
+	groups := slices.Sorted(maps.Keys(MovesByGroup(moves)))
+	return ops.Change{
+		Rehearse: func(ctx context.Context) error {
+			if err := RefuseMembers(ctx, c, groups); err != nil {
+				c.Warn("%s", err)
+			}
+			for i := range moves {
+				moves[i].Succeed(ops.Planned)
+			}
+			return nil
+		},
+		Apply: func(ctx context.Context) error {
+			if err := RefuseMembers(ctx, c, groups); err != nil {
+				return err
+			}
+			return CommitMoves(ctx, c, moves)
+		},
+	}
+}

@@ -2,7 +2,11 @@ package groupops
 
 import (
 	"context"
+	"errors"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -16,4 +20,57 @@ func Delete(ctx context.Context, c ops.Client, names ...string) map[string]error
 		out[name] = fault.Item(found, r.Err, err)
 	}
 	return out
+}
+
+// Deletion deletes groups. accepted gets each that is not refused; with ifExists, also the missing
+// ones.
+func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name string, exists bool)) ops.Change {
+	foresee := func(ctx context.Context, name string) error {
+		groups, err := DescribeGroups(ctx, c, []string{name})
+		if err == nil && len(groups[0].Members) > 0 {
+			return fault.About("group "+name, kerr.NonEmptyGroup)
+		}
+		return err
+	}
+	judge := func(outcome func(name string) error) error {
+		n := 0
+		err := fault.Each(names, func(name string) error {
+			err := outcome(name)
+			switch missing := errors.Is(err, kerr.GroupIDNotFound); {
+			case missing && !ifExists:
+				return Missing(name)
+			case missing || err == nil:
+				n++
+				accepted(name, !missing)
+				return nil
+			}
+			return err
+		})
+		return ops.Partly(n, err)
+	}
+	return ops.Change{
+		Word: names[0],
+		Losses: func(ctx context.Context) (lines []string, _ error) {
+			for _, name := range names {
+				offsets, err := CommittedOffsets(ctx, c, name)
+				if err != nil {
+					return nil, err
+				}
+				if ifExists || len(offsets) > 0 || !errors.Is(foresee(ctx, name), kerr.GroupIDNotFound) {
+					lines = append(lines, name+": the offsets of "+humanize.Count(len(offsets), "partition"))
+				}
+			}
+			if len(lines) == 0 {
+				return nil, fault.Each(names, Missing)
+			}
+			return lines, nil
+		},
+		Rehearse: func(ctx context.Context) error {
+			return judge(func(name string) error { return foresee(ctx, name) })
+		},
+		Apply: func(ctx context.Context) error {
+			outcomes := Delete(ctx, c, names...)
+			return judge(func(name string) error { return fault.About("group "+name, outcomes[name]) })
+		},
+	}
 }

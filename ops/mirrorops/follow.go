@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -69,16 +70,35 @@ type Ended struct {
 // each status meanwhile.
 func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress func(private.Mirror),
 ) (e Ended, err error) {
+	_, err = ops.Runner{}.Run(ctx, c.Ending(q, &e, progress))
+	return e, err
+}
+
+// Ending is End as a change, which fills in e.
+func (c Client) Ending(q private.ChangeMirrorRequest, e *Ended, progress func(private.Mirror)) ops.Change {
 	// The brokers give up at q's timeout. After the last check they still have to open the
 	// partitions.
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(q.TimeoutMs)*time.Millisecond+max(c.Timeout, 30*time.Second))
-	defer cancel()
+	limit := time.Duration(q.TimeoutMs)*time.Millisecond + max(c.Timeout, 30*time.Second)
+	ch := ops.Validated(func(ctx context.Context, dry bool) (err error) {
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		q.DryRun = dry
+		e.MirrorChanged, err = c.Change(ctx, q)
+		return err
+	}, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		return c.awaitEnd(ctx, q, e, progress)
+	})
+	ch.Word, ch.Running, ch.Unbounded = q.Name, ops.UntilConfirmed, true
+	return ch
+}
+
+func (c Client) awaitEnd(ctx context.Context, q private.ChangeMirrorRequest, e *Ended, progress func(private.Mirror),
+) (err error) {
 	watch := endWatch{failover: q.Action == private.MirrorFailover}
 	if watch.named, err = mirror.NewFilter(q.Topics...); err != nil {
-		return e, fault.Invalidf("%s", err)
-	}
-	if e.MirrorChanged, err = c.Change(ctx, q); err != nil {
-		return e, err
+		return fault.Invalidf("%s", err)
 	}
 	watch.topics = e.Topics
 	e.Mirror, err = c.Follow(ctx, q.Name, func(m private.Mirror) (bool, error) {
@@ -89,7 +109,7 @@ func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress
 	if watch.failed && !watch.failover { // it would wait in vain
 		q.Action = private.MirrorCancel
 		_, cancelErr := c.Change(ctx, q)
-		return e, fault.All(err, cancelErr)
+		return fault.All(err, cancelErr)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = &fault.Error{
@@ -98,7 +118,7 @@ func (c Client) End(ctx context.Context, q private.ChangeMirrorRequest, progress
 				"again",
 		}
 	}
-	return e, err
+	return err
 }
 
 // endWatch decides from successive statuses whether the copy of some topics has ended.

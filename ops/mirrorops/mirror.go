@@ -79,6 +79,17 @@ func (c Client) WaitForTopics(ctx context.Context, plan private.MirrorPlan) erro
 	return c.WaitForLeaders(ctx, names)
 }
 
+// Action returns q as a change, which stores the brokers' answer in changed.
+func (c Client) Action(q private.ChangeMirrorRequest, changed *private.MirrorChanged) ops.Change {
+	ch := ops.Validated(func(ctx context.Context, dry bool) (err error) {
+		q.DryRun = dry
+		*changed, err = c.Change(ctx, q)
+		return err
+	}, c.WaitForMetadata)
+	ch.Word = q.Name
+	return ch
+}
+
 // Change sends one action. Every action may be repeated, so it is sent again if a broker is lost.
 func (c Client) Change(ctx context.Context, q private.ChangeMirrorRequest) (private.MirrorChanged, error) {
 	changed, err := ops.RetryLostBroker(ctx, c.Client, func() (private.MirrorChanged, error) {

@@ -25,8 +25,8 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/configops"
 	"github.com/karstlog/karst/ops/fault"
-	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/ops/partitionops"
 )
 
@@ -109,10 +109,7 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 		return nil, err
 	}
 	defer closeClient()
-	p := &applyPlan{
-		l: l, ctx: ctx, prune: c.Bool("prune"),
-		how: ops.AlterOptions{Dry: c.Bool("dry-run"), NoWait: c.Bool("no-wait") || c.Bool("dry-run")},
-	}
+	p := &applyPlan{l: l, ctx: ctx, prune: c.Bool("prune"), accepted: map[acceptedChange]bool{}}
 	if err := p.compareWithCluster(m); err != nil {
 		return nil, err
 	}
@@ -120,8 +117,14 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 		s.Say("nothing to change")
 		return nil, nil
 	}
-	err = p.execute()
-	if err == nil && p.how.Dry && c.Bool("detailed-exitcode") {
+	status, err := l.Run(c, p.change())
+	for i, s := range p.steps {
+		p.steps[i].status = status
+		if !p.accepted[acceptedChange{s.resource, s.action}] {
+			p.steps[i].status, err = ops.Failed, cmp.Or(err, exit.About(s.resource, fault.ErrNoAnswer))
+		}
+	}
+	if err == nil && status == ops.Planned && c.Bool("detailed-exitcode") {
 		err = &exit.Error{Status: exit.Changes, Text: humanize.Count(len(p.steps), "change")}
 	}
 	return p.steps, err
@@ -198,8 +201,7 @@ type applyPlan struct {
 	l        *admin.Client
 	ctx      context.Context
 	prune    bool
-	how      ops.AlterOptions
-	accepted map[acceptedChange]string // with its status
+	accepted map[acceptedChange]bool
 	steps    []step
 	create   []kmsg.CreateTopicsRequestTopic
 	grow     []kmsg.CreatePartitionsRequestTopic
@@ -356,106 +358,47 @@ func (p *applyPlan) planConfigs(r ops.Resource, want map[string]yaml.Node) error
 // acceptedChange is a kind of change to a resource that the brokers accepted.
 type acceptedChange struct{ resource, action string }
 
-// execute sends all changes, or has them validated, and sets each step's status from the answers. A
-// failure for one resource does not stop the others.
-func (p *applyPlan) execute() error {
-	p.accepted = map[acceptedChange]string{}
-	err := exit.AllOf(p.createTopics(), p.addPartitions(), p.alterConfigs())
-	for i, s := range p.steps {
-		status, accepted := p.accepted[acceptedChange{s.resource, s.action}]
-		p.steps[i].status = cmp.Or(status, "failed")
-		if !accepted && err == nil {
-			err = exit.About(s.resource, fault.ErrNoAnswer)
+// change joins the requests. A failure for one resource does not stop the others.
+func (p *applyPlan) change() ops.Change {
+	accept := func(r ops.Resource, actions ...string) {
+		for _, action := range actions {
+			p.accepted[acceptedChange{r.String(), action}] = true
 		}
 	}
-	return err
-}
-
-func (p *applyPlan) markAccepted(resource string, actions ...string) {
-	for _, action := range actions {
-		p.accepted[acceptedChange{resource, action}] = cmdline.Status(p.how.Dry)
-	}
-}
-
-// markUnconfirmed records that some broker does not show the accepted changes of a resource.
-func (p *applyPlan) markUnconfirmed(resource string) {
-	for a := range p.accepted {
-		if a.resource == resource {
-			p.accepted[a] = ops.Unconfirmed
-		}
-	}
-}
-
-func (p *applyPlan) waitForTopics(names []string, partitions int) error {
-	err := p.l.WaitForTopics(p.ctx, names, partitions)
-	if err != nil {
-		for _, name := range names {
-			p.markUnconfirmed("topic " + name)
-		}
-	}
-	return err
-}
-
-func (p *applyPlan) createTopics() error {
-	if len(p.create) == 0 {
-		return nil
-	}
-	outcomes, err := p.l.CreateTopics(p.ctx, p.how.Dry, p.create...)
-	if err != nil {
-		return err
-	}
-	var made []string
-	err = exit.Each(outcomes, func(t ops.TopicOutcome) error {
-		if errors.Is(t.Err, kerr.TopicAlreadyExists) { // created since the comparison, perhaps with other settings
-			return &exit.Error{Text: "topic " + t.Topic, Err: t.Err, Advice: "run the command again"}
-		}
-		if t.Err != nil {
+	judge := func(actions ...string) func(ops.TopicOutcome) error {
+		return func(t ops.TopicOutcome) error {
+			if errors.Is(t.Err, kerr.TopicAlreadyExists) { // created since the comparison, perhaps with other settings
+				return &exit.Error{Text: "topic " + t.Topic, Err: t.Err, Advice: "run the command again"}
+			}
+			if t.Err == nil {
+				accept(ops.TopicResource(t.Topic), actions...)
+			}
 			return t.Failure()
 		}
-		p.markAccepted("topic "+t.Topic, "create", "set")
-		made = append(made, t.Topic)
-		if text := t.Caution(); text != "" {
-			p.l.Warn("%s", text)
-		}
-		return nil
-	})
-	if p.how.NoWait || len(made) == 0 {
-		return err
 	}
-	return errors.Join(err, p.waitForTopics(made, 1))
-}
-
-func (p *applyPlan) addPartitions() error {
-	if len(p.grow) == 0 {
-		return nil
+	var parts []ops.Change
+	if len(p.create) > 0 {
+		parts = append(parts, p.l.TopicCreation(p.create, judge("create", "set")))
 	}
-	outcomes, err := p.l.AddPartitions(p.ctx, p.how.Dry, p.grow...)
-	if err != nil {
-		return err
+	if len(p.grow) > 0 {
+		parts = append(parts, p.l.TopicGrowth(p.grow, judge("add-partitions")))
 	}
-	return exit.Each(outcomes, func(t ops.TopicOutcome) error {
-		if t.Err != nil {
-			return t.Failure()
-		}
-		p.markAccepted("topic "+t.Topic, "add-partitions")
-		if i := slices.IndexFunc(p.grow, func(g kmsg.CreatePartitionsRequestTopic) bool { return g.Topic == t.Topic }); i >= 0 && !p.how.NoWait {
-			return p.waitForTopics([]string{t.Topic}, int(p.grow[i].Count))
-		}
-		return nil
-	})
-}
-
-func (p *applyPlan) alterConfigs() error {
-	if len(p.changes) == 0 {
-		return nil
+	if len(p.changes) > 0 {
+		parts = append(parts, configops.Change(p.l.Ops(), p.changes, func(accepted []ops.Alteration) {
+			for _, a := range accepted {
+				accept(a.Resource, "set", "unset")
+			}
+		}))
 	}
-	mirrorops.WarnOfOverwrites(p.ctx, p.l.Ops(), p.changes)
-	done, err := ops.AlterConfigs(p.ctx, p.l.Ops(), p.changes, p.how)
-	for _, a := range done {
-		p.markAccepted(a.Resource.String(), "set", "unset")
-		if a.Status == ops.Unconfirmed {
-			p.markUnconfirmed(a.Resource.String())
+	all := parts[len(parts)-1] // only settings have losses
+	each := func(step func(ops.Change) ops.Step) ops.Step {
+		return func(ctx context.Context) error {
+			err := exit.Each(parts, func(ch ops.Change) error { return step(ch)(ctx) })
+			return ops.Partly(len(p.accepted), err)
 		}
 	}
-	return err
+	all.Rehearse = each(func(ch ops.Change) ops.Step { return ch.Rehearse })
+	all.Apply = each(func(ch ops.Change) ops.Step { return ch.Apply })
+	all.Confirm = each(func(ch ops.Change) ops.Step { return ch.Confirm })
+	return all
 }

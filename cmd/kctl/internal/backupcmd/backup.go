@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -77,13 +78,11 @@ func checkArguments(c *cli.Context) error {
 	return nil
 }
 
-// askAtTerminal asks for confirmation only if stdin is a terminal, so a script needs no --yes.
-// It is for a step that deletes nothing and that the command line already names.
-func askAtTerminal(s *ui.Session, c *cli.Context, effects []string, word string) error {
-	if !s.InTTY {
-		return nil
-	}
-	return s.Confirm(c, effects, word)
+// run carries a change out. Work on the object store may take long, and each of its calls has a
+// timeout.
+func run(s *ui.Session, c *cli.Context, cluster *archiveops.Client, ch ops.Change) (status string, err error) {
+	ch.Unbounded = true
+	return cmdline.RunChange(s, c, cluster.Client, ch)
 }
 
 func progressPrinter(s *ui.Session) func(archiveops.Progress) {

@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -122,10 +124,18 @@ func createCommand(s *ui.Session) *cli.Command {
 	})
 }
 
-func create(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Point, error) {
-	if c.Bool("dry-run") {
-		return nil, previewBackup(s, c, cluster)
-	}
+func create(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (made []private.Point, err error) {
+	_, err = run(s, c, cluster, ops.Change{
+		Rehearse: func(context.Context) error { return previewBackup(s, c, cluster) },
+		Apply: func(context.Context) (err error) {
+			made, err = makeBackup(s, c, cluster)
+			return err
+		},
+	})
+	return made, err
+}
+
+func makeBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Point, error) {
 	made, err := cluster.Create(c.Context, c.Bool("keep"), progressPrinter(s))
 	printNotes(s, made.Notes)
 	if err != nil {
@@ -167,17 +177,19 @@ func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]
 	if err != nil {
 		return nil, err
 	}
-	if c.Bool("dry-run") {
-		s.Say("dry run: this backup would be deleted")
-		return []private.Point{p}, nil
-	}
-	if err := s.Confirm(c, []string{describeBackup(p, s.Now()) + " can no longer be restored"}, "delete"); err != nil {
+	status, err := run(s, c, cluster, ops.Change{
+		Losses: ops.Loses(describeBackup(p, s.Now()) + " can no longer be restored"), Word: "delete",
+		Apply: func(ctx context.Context) error {
+			_, err := cluster.Delete(ctx, p.Name, false)
+			return err
+		},
+	})
+	if err != nil {
 		return nil, err
 	}
-	if _, err = cluster.Delete(c.Context, p.Name, false); err != nil {
-		return nil, err
+	if status == ops.Done {
+		s.Say("the backup is deleted")
 	}
-	s.Say("the backup is deleted")
 	return []private.Point{p}, nil
 }
 

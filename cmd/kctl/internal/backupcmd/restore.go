@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -140,16 +141,12 @@ func restore(s *ui.Session, c *cli.Context) (*restoreResult, error) {
 		return nil, err
 	}
 	return withCluster(func(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*restoreResult, error) {
-		r, err := startRestore(s, c, cluster, q)
-		if err != nil || r.status == "planned" || c.Bool("no-wait") {
-			return r, err
-		}
-		return r, finishRestore(s, c, cluster, r)
+		return runRestore(s, c, cluster, q)
 	})(s, c)
 }
 
-// startRestore shows the plan first, and then requests the restore.
-func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q private.RestoreRequest,
+// runRestore shows the plan first, and then requests the restore.
+func runRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q private.RestoreRequest,
 ) (*restoreResult, error) {
 	var err error
 	if c.Bool("resume") {
@@ -172,28 +169,34 @@ func startRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q p
 			return nil, err
 		}
 	}
-	if c.Bool("dry-run") {
-		note := archiveops.UncheckedNote(plan.Point.Name, q.From)
-		printNotes(s, []private.Note{note})
-		plan.Notes = append(plan.Notes, note)
-		return &restoreResult{RestorePlan: plan, status: "planned"}, nil
+	r := &restoreResult{RestorePlan: plan}
+	q.DryRun = false
+	ch := ops.Change{
+		Rehearse: func(context.Context) error {
+			note := archiveops.UncheckedNote(plan.Point.Name, q.From)
+			printNotes(s, []private.Note{note})
+			r.Notes = append(r.Notes, note)
+			return nil
+		},
+		Apply: func(ctx context.Context) (err error) {
+			r.RestorePlan, err = cluster.StartRestore(ctx, q, progress)
+			if err == nil && r.Point.Name != plan.Point.Name { // a backup was made meanwhile
+				printPlan(s, r.RestorePlan)
+			}
+			return err
+		},
+		Confirm: func(context.Context) error { return finishRestore(s, c, cluster, r) },
+		Running: ops.UntilConfirmed,
 	}
 	if q.TakeOver && !plan.Resumed {
 		effect := fmt.Sprintf("this cluster becomes the owner of %s; cluster %s, if it still runs, makes no more backups",
 			plan.Store, plan.Point.ClusterID)
-		if err := askAtTerminal(s, c, []string{effect}, "take-over"); err != nil {
-			return nil, err
-		}
+		ch.Losses, ch.Word, ch.Ordered = ops.Loses(effect), "take-over", true
 	}
-	q.DryRun = false
-	begun, err := cluster.StartRestore(c.Context, q, progress)
-	if err != nil {
+	if r.status, err = run(s, c, cluster, ch); r.status == ops.Failed {
 		return nil, err
 	}
-	if begun.Point.Name != plan.Point.Name { // a backup was made meanwhile
-		printPlan(s, begun)
-	}
-	return &restoreResult{RestorePlan: begun, status: "started"}, nil
+	return r, err
 }
 
 func printPlan(s *ui.Session, p private.RestorePlan) {
@@ -209,7 +212,7 @@ func printPlan(s *ui.Session, p private.RestorePlan) {
 	printNotes(s, p.Notes)
 }
 
-// finishRestore sets the status to done once clients can use the topics on every broker.
+// finishRestore waits until clients can use the topics on every broker.
 func finishRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, r *restoreResult) error {
 	ended, err := followRestore(s, c, cluster, r.ID)
 	news := slices.DeleteFunc(ended.Notes, func(n private.Note) bool { return slices.Contains(r.Notes, n) })
@@ -219,11 +222,7 @@ func finishRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, r 
 		return err
 	}
 	r.lost = output.NotNil(ended.Lost)
-	if err := cluster.WaitForRestored(c.Context, r.RestorePlan); err != nil {
-		return err
-	}
-	r.status = "done"
-	return nil
+	return cluster.WaitForRestored(c.Context, r.RestorePlan)
 }
 
 func followRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, id string) (private.Restore, error) {
@@ -263,17 +262,23 @@ func cancelRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (r
 		return nil, err
 	}
 	topics, err := cluster.CancelRestore(c.Context, id, true)
-	if err == nil && !c.Bool("dry-run") {
-		loss := "the restore ends, and deletes the " + units.Count(len(topics), "topic") + " that it has made"
-		if err = s.Confirm(c, []string{loss}, "cancel"); err == nil {
-			topics, err = cluster.CancelRestore(c.Context, id, false)
-		}
+	if err != nil {
+		return nil, err
 	}
+	status, err := cmdline.RunChange(s, c, cluster.Client, ops.Change{
+		Losses: ops.Loses("the restore ends, and deletes the " + units.Count(len(topics), "topic") + " that it has made"),
+		Word:   "cancel",
+		Apply: func(ctx context.Context) (err error) {
+			topics, err = cluster.CancelRestore(ctx, id, false)
+			return err
+		},
+		Confirm: cluster.WaitForMetadata,
+	})
 	if err != nil {
 		return nil, err
 	}
 	for _, t := range topics {
-		rows = append(rows, cancelResult{t, cmdline.Status(c.Bool("dry-run"))})
+		rows = append(rows, cancelResult{t, status})
 	}
 	return rows, nil
 }

@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -209,14 +211,15 @@ func claimStore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (clai
 		return claimResult{}, err
 	case plan.Already:
 		return claimResult{plan, "unchanged"}, nil
-	case c.Bool("dry-run"):
-		return claimResult{plan, "planned"}, nil
 	}
 	effect := "this cluster becomes the owner of " + plan.Store + ", and brokers of its old quorum stop uploading"
-	if err := askAtTerminal(s, c, []string{effect}, "claim"); err != nil {
-		return claimResult{}, err
-	}
 	q.DryRun = false
-	done, err := cluster.Claim(c.Context, q)
-	return claimResult{done, "done"}, err
+	status, err := run(s, c, cluster, ops.Change{
+		Losses: ops.Loses(effect), Word: "claim", Ordered: true,
+		Apply: func(ctx context.Context) (err error) {
+			plan, err = cluster.Claim(ctx, q)
+			return err
+		},
+	})
+	return claimResult{plan, status}, err
 }

@@ -54,10 +54,3 @@ func ConfigFlag() cli.Flag {
 		Name: "config", Aliases: []string{"c"}, Usage: "`KEY=VALUE`: a setting of the topic; values may carry units (7d, 512MiB); repeatable",
 	}
 }
-
-func Status(dryRun bool) string {
-	if dryRun {
-		return "planned"
-	}
-	return "done"
-}

@@ -6,11 +6,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
-	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/mirrorops"
+	"github.com/karstlog/karst/ops/configops"
 )
 
 func ConfigColumns() []output.Column[ops.ConfigRow] {
@@ -80,10 +79,8 @@ func Alter(s *ui.Session, c *cli.Context, changes []ops.Alteration) ([]ops.Alter
 		return nil, err
 	}
 	defer closeClient()
-	dry := c.Bool("dry-run")
 	seen := map[ops.Resource]bool{}
-	for i, a := range changes {
-		changes[i].Status = cmdline.Status(dry)
+	for _, a := range changes {
 		if !seen[a.Resource] {
 			seen[a.Resource] = true
 			if err := ops.FillPrevious(ctx, l.Ops(), a.Resource, changes); err != nil {
@@ -91,6 +88,10 @@ func Alter(s *ui.Session, c *cli.Context, changes []ops.Alteration) ([]ops.Alter
 			}
 		}
 	}
-	mirrorops.WarnOfOverwrites(ctx, l.Ops(), changes)
-	return ops.AlterConfigs(ctx, l.Ops(), changes, ops.AlterOptions{Dry: dry, NoWait: c.Bool("no-wait")})
+	var rows []ops.Alteration
+	status, err := l.Run(c, configops.Change(l.Ops(), changes, func(accepted []ops.Alteration) { rows = accepted }))
+	for i := range rows {
+		rows[i].Status = status
+	}
+	return rows, err
 }

@@ -3,12 +3,11 @@ package groupcmd
 import (
 	"cmp"
 	"context"
-	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
@@ -66,69 +65,28 @@ func groupDelete(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	if err := cmdline.NeedArgs(c, 1, -1, "group"); err != nil {
 		return nil, err
 	}
-	l, ctx, closeClient, err := open(s, c)
+	l, _, closeClient, err := open(s, c)
 	if err != nil {
 		return nil, err
 	}
 	defer closeClient()
 	names := slices.Compact(slices.Sorted(slices.Values(c.Args().Slice())))
-	var losses []string
-	for _, n := range names {
-		offsets, err := groupops.CommittedOffsets(ctx, l.Ops(), n)
-		if err != nil {
-			return nil, err
+	var rows []groupChange
+	status, err := l.Run(c, groupops.Deletion(l.Ops(), names, c.Bool("if-exists"), func(name string, exists bool) {
+		rows = append(rows, groupChange{group: name, action: "delete"})
+		if !exists {
+			rows[len(rows)-1].status = ops.Unchanged
 		}
-		losses = append(losses, n+": the offsets of "+humanize.Count(len(offsets), "partition"))
-	}
-	if c.Bool("dry-run") {
-		return planDelete(ctx, l, names, c.Bool("if-exists"))
-	}
-	if !c.Bool("yes") { // there is nothing to ask about groups that do not exist
-		if planned, err := planDelete(ctx, l, names, c.Bool("if-exists")); len(planned) == 0 && exit.IsNotFound(err) {
-			return nil, err
-		}
-	}
-	if err := s.Confirm(c, losses, names[0]); err != nil {
-		return nil, err
-	}
-	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
-	defer cancel()
-	outcomes := groupops.Delete(ctx, l.Ops(), names...)
-	var out []groupChange
-	err = exit.Each(names, func(n string) error {
-		row := groupChange{group: n, action: "delete", status: "done"}
-		switch err := outcomes[n]; {
-		case errors.Is(err, kerr.GroupIDNotFound) && c.Bool("if-exists"):
-			row.status = "unchanged"
-		case errors.Is(err, kerr.GroupIDNotFound):
-			return groupops.Missing(n)
-		case err != nil:
-			return exit.About("group "+n, err)
-		}
-		out = append(out, row)
-		return nil
-	})
-	return out, err
+	}))
+	return withStatus(rows, status), err
 }
 
-// planDelete previews the deletion of groups, with the errors that a coordinator would return.
-func planDelete(ctx context.Context, l *admin.Client, names []string, ifExists bool) ([]groupChange, error) {
-	var out []groupChange
-	err := exit.Each(names, func(n string) error {
-		groups, err := groupops.DescribeGroups(ctx, l.Ops(), []string{n})
-		row := groupChange{group: n, action: "delete", status: "planned"}
-		switch {
-		case ifExists && errors.Is(err, kerr.GroupIDNotFound):
-			row.status = "unchanged"
-		case err != nil:
-			return err
-		case len(groups[0].Members) > 0:
-			return exit.About("group "+n, kerr.NonEmptyGroup)
-		}
-		out = append(out, row)
-		return nil
-	})
-	return out, err
+// withStatus gives the status of a change to the rows that have none of their own.
+func withStatus(rows []groupChange, status string) []groupChange {
+	for i := range rows {
+		rows[i].status = cmp.Or(rows[i].status, status)
+	}
+	return rows
 }
 
 func groupDeleteOffsetsCommand(s *ui.Session) *cli.Command {
@@ -172,7 +130,7 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 	for tp := range have {
 		if wanted, ok := only[tp.Topic]; ok && (len(wanted) == 0 || slices.Contains(wanted, tp.Partition)) {
 			set.Add(tp.Topic, tp.Partition)
-			out = append(out, groupChange{group, tp.Topic, &tp.Partition, "delete-offset", cmdline.Status(c.Bool("dry-run"))})
+			out = append(out, groupChange{group, tp.Topic, &tp.Partition, "delete-offset", ""})
 		}
 	}
 	slices.SortFunc(out, func(a, b groupChange) int {
@@ -188,25 +146,21 @@ func groupDeleteOffsets(s *ui.Session, c *cli.Context) ([]groupChange, error) {
 			s.Warn("group %s has no such offsets in topic %s", group, topic)
 		}
 	}
-	if c.Bool("dry-run") {
-		return out, nil
-	}
-	loss := group + ": the offsets of " + humanize.Count(len(out), "partition")
-	if err := s.Confirm(c, []string{loss}, group); err != nil {
+	var refused []error
+	status, err := l.Run(c, ops.Change{
+		Losses: ops.Loses(group + ": the offsets of " + humanize.Count(len(out), "partition")), Word: group,
+		Apply: func(ctx context.Context) error {
+			resp, err := groupops.DeleteOffsets(ctx, l.Ops(), group, set)
+			for i, row := range out {
+				own, ok := resp.Lookup(row.topic, *row.partition)
+				own = exit.About(fmt.Sprint(row.topic, "-", *row.partition), exit.ItemError(ok, own, nil))
+				out[i].status, refused = exit.Outcome(own, ""), append(refused, own)
+			}
+			return exit.About("group "+group, err)
+		},
+	})
+	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
-	defer cancel()
-	resp, err := groupops.DeleteOffsets(ctx, l.Ops(), group, set)
-	if err != nil {
-		return nil, exit.About("group "+group, err)
-	}
-	var errs []error
-	for i, row := range out {
-		own, ok := resp.Lookup(row.topic, *row.partition)
-		err := exit.ItemError(ok, own, nil)
-		out[i].status, errs = exit.Outcome(err, "done"), append(errs,
-			exit.About(ops.TopicPartition{Topic: row.topic, Partition: *row.partition}.String(), err))
-	}
-	return out, exit.About("group "+group, exit.AllOf(errs...))
+	return withStatus(out, status), exit.About("group "+group, exit.AllOf(refused...))
 }

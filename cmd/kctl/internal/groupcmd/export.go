@@ -135,5 +135,6 @@ func groupImport(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 	if err != nil {
 		return moves, err
 	}
-	return moves, commitOffsetMoves(ctx, l, moves, c.Bool("yes"))
+	_, err = l.Run(c, groupops.Commit(l.Ops(), moves))
+	return moves, err
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -129,7 +127,8 @@ func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 	if isShareGroupCommand(c) {
 		groupops.AsShare(moves)
 	}
-	return moves, commitOffsetMoves(ctx, l, moves, c.Bool("yes"))
+	_, err = l.Run(c, groupops.Commit(l.Ops(), moves))
+	return moves, err
 }
 
 // offsetsToCopy reads the targets group:OTHER and file:FILE. It returns nil for all others.
@@ -154,23 +153,4 @@ func offsetsToCopy(ctx context.Context, l *admin.Client, r groupops.Reset) (map[
 		return to, err
 	}
 	return nil, nil
-}
-
-// commitOffsetMoves commits the new offsets if yes is set, and otherwise says that nothing was
-// changed. It sets the status of each move.
-func commitOffsetMoves(ctx context.Context, l *admin.Client, moves []groupops.OffsetMove, yes bool) error {
-	err := groupops.RefuseMembers(ctx, l.Ops(), slices.Sorted(maps.Keys(groupops.MovesByGroup(moves))))
-	switch {
-	case yes && err != nil:
-		return err
-	case yes:
-		return groupops.CommitMoves(ctx, l.Ops(), moves)
-	case err != nil:
-		l.Session.Warn("%s", err)
-	}
-	for i := range moves {
-		moves[i].Succeed("planned")
-	}
-	l.Session.Say("dry run: nothing changed; add --yes to apply")
-	return nil
 }

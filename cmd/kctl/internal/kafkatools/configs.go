@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/configops"
 )
 
 func configsAlias(*ui.Session) Alias {
@@ -238,6 +239,9 @@ func alterEntity(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 	for _, k := range unset {
 		changes = append(changes, ops.Alteration{Resource: r, Key: k, Op: kmsg.IncrementalAlterConfigOpDelete})
 		want[k] = nil
+	}
+	for _, loss := range configops.Losses(ctx, l.Ops(), changes) { // Kafka's tool does not ask
+		a.s.Warn("%s", loss)
 	}
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = append(req.Resources, ops.AlterResource(r, changes))

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/ops/mirrorops/back"
 	"github.com/karstlog/karst/ops/mirrorops/rawlog"
@@ -85,7 +86,7 @@ func backColumns() []output.Column[backRow] {
 }
 
 func runMirrorBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow, err error) {
-	job := back.Job{Mirror: b.status.Name, Groups: b.settings.Groups.Match, DryRun: c.Bool("dry-run")}
+	job := back.Job{Mirror: b.status.Name, Groups: b.settings.Groups.Match}
 	if job.Topics, err = topicsToReturn(s, b.status, c.Bool("cancel")); err != nil || len(job.Topics) == 0 {
 		return nil, err
 	}
@@ -107,11 +108,18 @@ func runMirrorBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow,
 	defer closeSource()
 	job.Sides = b.Sides
 	warnOfChanges(c.Context, s, b, job.Topics)
-	result, err := job.Run(c.Context)
+	var result []back.Row
+	ch := ops.Validated(func(ctx context.Context, dry bool) (err error) {
+		job.DryRun = dry
+		result, err = job.Run(ctx)
+		return err
+	}, nil) // the job confirms each of its steps
+	ch.Unbounded = true
+	status, err := cmdline.RunChange(s, c, b.Local, ch)
 	warnOfRemovedRecords(s, result, job.DryRun)
 	var sent, deleted int64
 	for _, r := range result {
-		row := backRow{r, cmdline.Status(job.DryRun)}
+		row := backRow{r, status}
 		if r.Err != nil {
 			row.status = "failed"
 		} else if err != nil {
@@ -123,7 +131,7 @@ func runMirrorBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow,
 		s.Warn("retention or a trim has deleted %s since the cut-over, which the source does not get; -o wide says where",
 			units.Count(deleted, "offset"))
 	}
-	if err == nil && !job.DryRun {
+	if status == ops.Done {
 		s.Say("the source has got %s of %s; start the clients with bootstrap.servers=%s", units.Count(sent, "record"),
 			units.Count(len(job.Topics), "topic"), b.status.Settings[dial.Bootstrap])
 	}
@@ -190,13 +198,12 @@ func topicsToReturn(s *ui.Session, m private.Mirror, cancel bool) (topics []priv
 }
 
 func cancelBack(s *ui.Session, c *cli.Context, job back.Job) error {
-	if job.DryRun {
-		s.Say("would open %s for writes", units.Count(len(job.Topics), "topic"))
-		return nil
+	status, err := cmdline.RunChange(s, c, job.Local, ops.Change{Apply: job.Cancel, Confirm: job.Local.WaitForMetadata})
+	switch topics := units.Count(len(job.Topics), "topic"); status {
+	case ops.Planned:
+		s.Say("would open %s for writes", topics)
+	case ops.Done:
+		s.Say("open for writes again: %s; the source is not frozen again", topics)
 	}
-	if err := job.Cancel(c.Context); err != nil {
-		return err
-	}
-	s.Say("open for writes again: %s; the source is not frozen again", units.Count(len(job.Topics), "topic"))
-	return nil
+	return err
 }

@@ -3,7 +3,6 @@ package mirrorcmd
 import (
 	"cmp"
 	"context"
-	"fmt"
 
 	"github.com/urfave/cli/v2"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -33,9 +33,7 @@ func changeAction[T any](action private.MirrorAction, do func(*ui.Session, *cli.
 		}
 		defer closeClient()
 		topics, _ := topicPatterns(c) // open has checked them
-		rows, err := do(s, c, change{m, private.ChangeMirrorRequest{
-			Name: name, Action: action, Topics: topics, DryRun: c.Bool("dry-run"),
-		}})
+		rows, err := do(s, c, change{m, private.ChangeMirrorRequest{Name: name, Action: action, Topics: topics}})
 		if status, _ := exit.Classify(err); status == exit.Usage && len(topics) > 0 {
 			// The brokers have one error code for all faults of a request.
 			ctx, cancel := context.WithTimeout(c.Context, m.Timeout)
@@ -48,16 +46,15 @@ func changeAction[T any](action private.MirrorAction, do func(*ui.Session, *cli.
 	}
 }
 
-// send sends the request. Its timeout starts here, so the time at a prompt does not count.
-func (ch change) send(c *cli.Context) (private.MirrorChanged, error) {
+func (ch change) preview(c *cli.Context) (private.MirrorChanged, error) {
 	ctx, cancel := context.WithTimeout(c.Context, ch.Timeout)
 	defer cancel()
+	ch.q.DryRun = true
 	return ch.Change(ctx, ch.q)
 }
 
-func (ch change) preview(c *cli.Context) (private.MirrorChanged, error) {
-	ch.q.DryRun = true
-	return ch.send(c)
+func (ch change) run(s *ui.Session, c *cli.Context, planned ops.Change) (status string, err error) {
+	return cmdline.RunChange(s, c, ch.Client.Client, planned)
 }
 
 // topicChange is what a command did to one topic.
@@ -79,20 +76,20 @@ func (ch change) rows(topics []string, status string) (rows []topicChange) {
 }
 
 func sendChange(s *ui.Session, c *cli.Context, ch change) ([]topicChange, error) {
-	changed, err := ch.send(c)
-	if err != nil {
+	var changed private.MirrorChanged
+	status, err := ch.run(s, c, ch.Action(ch.q, &changed))
+	if status == ops.Failed {
 		return nil, err
 	}
-	return ch.report(s, changed), nil
+	reportChange(s, changed)
+	return ch.rows(changed.Topics, status), err
 }
 
-// report prints the notes of an answer, and returns its rows.
-func (ch change) report(s *ui.Session, changed private.MirrorChanged) []topicChange {
+func reportChange(s *ui.Session, changed private.MirrorChanged) {
 	reportNotes(s, changed.Notes)
 	if len(changed.Topics) == 0 {
 		s.Say("no topic changes its state")
 	}
-	return ch.rows(changed.Topics, cmdline.Status(ch.q.DryRun))
 }
 
 func pauseCommand(s *ui.Session) *cli.Command {
@@ -132,16 +129,15 @@ func deleteMirror(s *ui.Session, c *cli.Context, ch change) ([]topicChange, erro
 		return nil, err
 	}
 	reportNotes(s, changed.Notes)
-	if !ch.q.DryRun {
-		loss := fmt.Sprintf("mirror %s is forgotten, and with it the way back; its topics stay", ch.q.Name)
-		if err := s.Confirm(c, []string{loss}, ch.q.Name); err != nil {
-			return nil, err
-		}
-		if changed, err = ch.send(c); err != nil {
-			return nil, err
-		}
+	deletion := ch.Action(ch.q, &changed)
+	deletion.Losses = ops.Loses("mirror " + ch.q.Name + " is forgotten, and with it the way back; its topics stay")
+	status, err := ch.run(s, c, deletion)
+	if err != nil {
+		return nil, err
+	}
+	if status == ops.Done {
 		s.Say("mirror %s is deleted", ch.q.Name)
 	}
 	ch.q.Action = "keep"
-	return ch.rows(changed.Topics, cmdline.Status(ch.q.DryRun)), nil
+	return ch.rows(changed.Topics, status), nil
 }

@@ -150,25 +150,17 @@ func create(s *ui.Session, c *cli.Context) (*plan, error) {
 		s.Warn("the copy goes to %s, not to the file's target %s; -b names another cluster",
 			strings.Join(m.Seeds, ","), g.Target)
 	}
-	ctx, cancel := context.WithTimeout(c.Context, m.Timeout)
-	defer cancel()
-	dry := c.Bool("dry-run")
-	p := &plan{name: name, source: settings[dial.Bootstrap], status: cmdline.Status(dry)}
-	p.MirrorPlan, err = m.Create(ctx, private.CreateMirrorRequest{Name: name, Settings: settings, DryRun: dry})
-	if err != nil {
-		p.status = "failed"
-		if len(p.Topics) == 0 {
-			p = nil
-		}
-		return p, err
-	}
-	if len(p.Topics) == 0 {
+	p := &plan{name: name, source: settings[dial.Bootstrap]}
+	p.status, err = cmdline.RunChange(s, c, m.Client, ops.Validated(func(ctx context.Context, dry bool) (err error) {
+		p.MirrorPlan, err = m.Create(ctx, private.CreateMirrorRequest{Name: name, Settings: settings, DryRun: dry})
+		return err
+	}, func(ctx context.Context) error { return m.WaitForTopics(ctx, p.MirrorPlan) }))
+	switch {
+	case len(p.Topics) > 0:
+	case p.status == ops.Failed:
+		return nil, err
+	default:
 		s.Warn("no topic of the source matches yet; a pattern must match the whole name, and the login needs Describe")
-	}
-	if !dry && !c.Bool("no-wait") {
-		if err = m.WaitForTopics(ctx, p.MirrorPlan); err != nil {
-			p.status = ops.Unconfirmed
-		}
 	}
 	return p, err
 }
@@ -278,11 +270,12 @@ func alter(s *ui.Session, c *cli.Context) ([]settingChange, error) {
 	if err != nil {
 		return nil, err
 	}
-	q := private.ChangeMirrorRequest{Name: name, Action: private.MirrorAlter, DryRun: c.Bool("dry-run")}
+	q := private.ChangeMirrorRequest{Name: name, Action: private.MirrorAlter}
 	if q.Settings, err = g.Changes(s, before.Settings); err != nil {
 		return nil, err
 	}
-	changed, err := m.Change(ctx, q)
+	var changed private.MirrorChanged
+	status, err := cmdline.RunChange(s, c, m.Client, m.Action(q, &changed))
 	if err != nil {
 		return nil, err
 	}
@@ -294,7 +287,7 @@ func alter(s *ui.Session, c *cli.Context) ([]settingChange, error) {
 			shown[setting] = ""
 		}
 		if from := before.Settings[setting]; q.Settings[setting] != from {
-			rows = append(rows, settingChange{setting, from, shown[setting], cmdline.Status(q.DryRun)})
+			rows = append(rows, settingChange{setting, from, shown[setting], status})
 		}
 	}
 	return rows, nil

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -83,31 +84,58 @@ func confirmAndCutOver(s *ui.Session, c *cli.Context, ch change) ([]topicChange,
 		}
 	case c.Bool("yes"):
 		ch.q.Deletions = private.DeleteAll
-	case s.InTTY && !ch.q.DryRun:
+	case s.InTTY:
 		ch.q.Deletions = private.DeleteAfterAsking
 	}
 	warnOfMissedRecords(s, c, ch)
-	rows, changed, err := startCutover(s, c, ch)
-	refused := err != nil && changed.Err() != nil && len(changed.Deletions) > 0
-	if refused && ch.q.Deletions == private.DeleteAfterAsking {
-		lines := append(deletionLines(changed.Deletions, false), "with --keep-records, the cut-over deletes nothing")
-		if err := s.Confirm(c, lines, ch.q.Name); err != nil {
-			return nil, err
-		}
+	var ended mirrorops.Ended
+	status, err := ch.run(s, c, ch.cutOver(s, c, &ended))
+	if err != nil && ended.Err() != nil && len(ended.Deletions) > 0 && ch.q.Deletions == private.DeleteAfterAsking {
+		lines := append(deletionLines(ended.Deletions, false), "with --keep-records, the cut-over deletes nothing")
 		ch.q.Deletions = private.DeleteAll
-		rows, changed, err = startCutover(s, c, ch)
+		again := ch.cutOver(s, c, &ended)
+		again.Losses = ops.Loses(lines...)
+		status, err = ch.run(s, c, again)
 	}
-	verb := "applied"
+	if errors.Is(err, ops.ErrNotAgreed) {
+		return nil, err
+	}
+	ch.reportEnd(s, ended, status, err)
+	verb := "pending"
 	switch {
-	case changed.Keeps:
+	case ended.Keeps:
 		verb = "dropped"
-	case err != nil || ch.q.DryRun || c.Bool("no-wait"):
-		verb = "pending"
+	case status == ops.Done:
+		verb = "applied"
 	}
-	for _, line := range deletionLines(changed.Deletions, changed.Keeps) {
+	for _, line := range deletionLines(ended.Deletions, ended.Keeps) {
 		s.Warn("deletion %s: %s", verb, line)
 	}
-	return rows, err
+	switch {
+	case err != nil:
+		return nil, err
+	case status == ops.Done:
+		return ch.rows(ended.Open, status), ch.checkFrozen(s, ended)
+	case status == ops.Planned:
+		err = ch.reportReadiness(s, c)
+	}
+	if len(ended.Topics) == 0 {
+		s.Say("no topic changes its state")
+	}
+	return ch.rows(ended.Topics, status), err
+}
+
+// cutOver returns the cut-over as a change. Its dry run is the same with and without a terminal.
+func (ch change) cutOver(s *ui.Session, c *cli.Context, ended *mirrorops.Ended) ops.Change {
+	ending := ch.ending(s, ended)
+	if ch.q.Deletions == private.DeleteAfterAsking {
+		ch.q.Deletions = ""
+	}
+	ending.Rehearse = func(context.Context) (err error) {
+		ended.MirrorChanged, err = ch.preview(c)
+		return err
+	}
+	return ending
 }
 
 func deletionLines(deletions []private.MirrorDeletion, dropped bool) (lines []string) {
@@ -128,22 +156,8 @@ func deletionLines(deletions []private.MirrorDeletion, dropped bool) (lines []st
 	return lines
 }
 
-func startCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, private.MirrorChanged, error) {
-	if ch.q.DryRun {
-		return planCutover(s, c, ch)
-	}
-	if c.Bool("no-wait") {
-		changed, err := ch.send(c)
-		reportNotes(s, changed.Notes)
-		if err != nil {
-			return nil, changed, err
-		}
-		return ch.rows(changed.Topics, "started"), changed, nil
-	}
-	ended, err := ch.endMirroring(s, c)
-	if err != nil {
-		return nil, ended.MirrorChanged, err
-	}
+// checkFrozen says whether the source still accepts writes.
+func (ch change) checkFrozen(s *ui.Session, ended mirrorops.Ended) (err error) {
 	unfrozen := slices.IndexFunc(ended.Mirror.Topics, func(t private.MirrorTopic) bool {
 		return !t.Frozen && slices.Contains(ended.Open, t.Name)
 	})
@@ -156,16 +170,11 @@ func startCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, priv
 	} else if unfrozen >= 0 {
 		s.Say("the source still accepts writes; for a day, `kctl mirror status %s` reports them", ch.q.Name)
 	}
-	return ch.rows(ended.Open, "done"), ended.MirrorChanged, err
+	return err
 }
 
-// planCutover shows the topics, how far their copy is, and what clients would miss afterwards.
-func planCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, private.MirrorChanged, error) {
-	changed, err := ch.send(c)
-	if err != nil {
-		return nil, changed, err
-	}
-	rows := ch.report(s, changed)
+// reportReadiness shows how far the copy is, and what clients would miss afterwards.
+func (ch change) reportReadiness(s *ui.Session, c *cli.Context) error {
 	ctx, cancel := context.WithTimeout(c.Context, ch.Timeout)
 	defer cancel()
 	m, err := ch.Status(ctx, ch.q.Name, false)
@@ -174,7 +183,7 @@ func planCutover(s *ui.Session, c *cli.Context, ch change) ([]topicChange, priva
 		s.Say("mirror %s: %s; whether clients still use the source is checked only by the cut-over itself",
 			m.Name, progressOf(m.State, m.MirrorLag).line())
 	}
-	return rows, changed, err
+	return err
 }
 
 // warnOfMissedRecords comes before the cut-over, because the status forgets them when a copy ends.
@@ -196,11 +205,10 @@ func warnOfOmissions(s *ui.Session, m private.Mirror) {
 	}
 }
 
-// endMirroring ends the mirroring by a cut-over or a failover, and waits until the topics accept
-// writes. It then prints the address that clients must use.
-func (ch change) endMirroring(s *ui.Session, c *cli.Context) (mirrorops.Ended, error) {
+// ending returns the cut-over or the failover as a change that says what it waits for.
+func (ch change) ending(s *ui.Session, ended *mirrorops.Ended) ops.Change {
 	tell := s.Progress()
-	ended, err := ch.End(c.Context, ch.q, func(m private.Mirror) {
+	return ch.Ending(ch.q, ended, func(m private.Mirror) {
 		switch len(m.Waiting) {
 		case 0:
 		case 1:
@@ -209,15 +217,17 @@ func (ch change) endMirroring(s *ui.Session, c *cli.Context) (mirrorops.Ended, e
 			tell(fmt.Sprintf("waiting: %s (and %d more)", m.Waiting[0].Text, len(m.Waiting)-1))
 		}
 	})
+}
+
+// reportEnd prints the notes of an ending, and the address that clients must use afterwards.
+func (ch change) reportEnd(s *ui.Session, ended mirrorops.Ended, status string, err error) {
 	reportNotes(s, ended.Notes)
-	if errors.Is(err, context.Canceled) {
+	switch {
+	case errors.Is(err, context.Canceled) && !errors.Is(err, ops.ErrNotAgreed):
 		s.Say("the brokers go on with it; `kctl mirror status %s` shows the outcome", ch.q.Name)
+	case status == ops.Done:
+		warnOfOmissions(s, ended.Mirror)
+		s.Say("open for writes: %s; start the clients with bootstrap.servers=%s", units.Count(len(ended.Open), "topic"),
+			ended.Mirror.Address)
 	}
-	if err != nil {
-		return ended, err
-	}
-	warnOfOmissions(s, ended.Mirror)
-	s.Say("open for writes: %s; start the clients with bootstrap.servers=%s", units.Count(len(ended.Open), "topic"),
-		ended.Mirror.Address)
-	return ended, nil
 }

@@ -1,6 +1,8 @@
 package mirrorcmd
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -86,21 +89,18 @@ func (l loss) abortedText() string {
 }
 
 func failover(s *ui.Session, c *cli.Context, ch change) ([]loss, error) {
-	if ch.q.DryRun || !c.Bool("yes") {
-		planned, err := ch.preview(c)
-		reportNotes(s, planned.Notes)
-		if err != nil || ch.q.DryRun {
-			return losses(planned, "planned"), err
-		}
-		if err := s.Confirm(c, failoverSummary(planned), ch.q.Name); err != nil {
-			return nil, err
-		}
+	var ended mirrorops.Ended
+	ending := ch.ending(s, &ended)
+	ending.Rehearse = nil // the losses come from a dry run
+	ending.Losses = func(context.Context) (_ []string, err error) {
+		ended.MirrorChanged, err = ch.preview(c)
+		reportNotes(s, ended.Notes)
+		ended.Notes = nil
+		return failoverSummary(ended.MirrorChanged), err
 	}
-	ended, err := ch.endMirroring(s, c)
-	if err != nil {
-		return losses(ended.MirrorChanged, "started"), err
-	}
-	return losses(ended.MirrorChanged, "done"), nil
+	status, err := ch.run(s, c, ending)
+	ch.reportEnd(s, ended, status, err)
+	return losses(ended.MirrorChanged, status), err
 }
 
 func failoverSummary(planned private.MirrorChanged) []string {
@@ -164,37 +164,42 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 	reportNotes(s, planned.Notes)
 	if len(planned.Losses) == 0 {
 		s.Say("no partition has failed")
-	}
-	if ch.q.DryRun || len(planned.Losses) == 0 {
-		return losses(planned, "planned"), nil
+		return nil, nil
 	}
 	var lines []string
 	for _, l := range planned.Losses {
 		lines = append(lines, ui.Printable(fmt.Sprintf("%s-%d loses %s from %d on: %s",
 			l.Topic, l.Partition, units.Count(l.To-l.From, "offset"), l.From, l.Reason)))
 	}
-	if err := s.Confirm(c, lines, ch.q.Name); err != nil {
-		return nil, err
-	}
 	ch.q.Topics = mirrorops.Exactly(planned.Topics)
-	// More partitions may have failed while the prompt was open, and the user has not agreed
-	// to lose their records.
-	if now, err := ch.preview(c); err != nil {
-		return nil, err
-	} else if !slices.EqualFunc(now.Losses, planned.Losses, sameLoss) {
-		return losses(now, "planned"), &exit.Error{
-			Status: exit.Conflict, Text: "the losses have changed meanwhile, so nothing was removed",
-			Advice: "run it again",
-		}
+	changed := planned
+	stale := &exit.Error{
+		Status: exit.Conflict, Text: "the losses have changed meanwhile, so nothing was removed", Advice: "run it again",
 	}
-	changed, err := ch.send(c)
-	if err != nil {
+	status, err := ch.run(s, c, ops.Change{
+		Losses: ops.Loses(lines...), Word: ch.q.Name, Confirm: ch.WaitForMetadata,
+		Apply: func(ctx context.Context) (err error) {
+			// More partitions may have failed while the prompt was open, and the user has not agreed
+			// to lose their records.
+			if changed, err = ch.preview(c); err != nil {
+				return err
+			} else if !slices.EqualFunc(changed.Losses, planned.Losses, sameLoss) {
+				return stale
+			}
+			changed, err = ch.Change(ctx, ch.q)
+			return err
+		},
+	})
+	switch {
+	case errors.Is(err, stale):
+		return losses(changed, ops.Planned), err
+	case status == ops.Failed:
 		return nil, err
 	}
 	reportNotes(s, slices.DeleteFunc(changed.Notes, func(n private.MirrorNote) bool {
 		return slices.Contains(planned.Notes, n)
 	}))
-	return losses(changed, "done"), nil
+	return losses(changed, status), err
 }
 
 func sameLoss(a, b private.MirrorLoss) bool {

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/schemaops"
 	"github.com/karstlog/karst/schema/registry/state"
 )
@@ -77,19 +78,26 @@ func register(s *ui.Session, c *cli.Context) (row, error) {
 		if v.Schema, err = r.Complete(ctx, d); err != nil {
 			return row{}, err
 		}
-		if c.Bool("dry-run") {
-			planned, err := r.planRegistration(ctx, v, c.Bool("normalize"))
-			return planned, r.blameReference(ctx, v.Schema, err)
-		}
-		made, isNew, err := r.Add(ctx, v, c.Bool("normalize"))
-		err = r.blameReference(ctx, v.Schema, err)
-		for _, warning := range made.Warnings {
-			s.Warn("%s", ui.Printable(warning))
-		}
-		if !isNew {
-			return row{made, "unchanged"}, err
-		}
-		return row{made, cmdline.Status(false)}, err
+		var result row
+		status, err := r.link.Run(c, ops.Change{
+			Rehearse: func(ctx context.Context) (err error) {
+				result, err = r.planRegistration(ctx, v, c.Bool("normalize"))
+				return err
+			},
+			Apply: func(ctx context.Context) error {
+				made, isNew, err := r.Add(ctx, v, c.Bool("normalize"))
+				for _, warning := range made.Warnings {
+					s.Warn("%s", ui.Printable(warning))
+				}
+				result = row{made, ""}
+				if !isNew {
+					result.status = ops.Unchanged
+				}
+				return err
+			},
+		})
+		result.status = cmp.Or(result.status, status)
+		return result, r.blameReference(ctx, v.Schema, err)
 	})
 }
 
@@ -115,7 +123,7 @@ func (r registry) planRegistration(ctx context.Context, v state.Version, normali
 	if err := r.CheckOwned(ctx); err != nil {
 		return row{}, err
 	}
-	needed, planned := state.ReadWrite, row{v, cmdline.Status(true)}
+	needed, planned := state.ReadWrite, row{v, ops.Planned}
 	if v.ID != 0 {
 		needed = state.Import
 	}
@@ -214,36 +222,35 @@ func deleteCommand(s *ui.Session) *cli.Command {
 	})
 }
 
-func deleteSchema(s *ui.Session, c *cli.Context) (rows []row, _ error) {
+func deleteSchema(s *ui.Session, c *cli.Context) ([]row, error) {
 	subject, badSubject := subjectOf(c, 1, 1)
 	version, badVersion := versionOf(c)
 	if err := cmp.Or(badSubject, badVersion); err != nil {
 		return nil, err
 	}
-	d, err := withRegistry(s, c, func(ctx context.Context, r registry) (schemaops.Deletion, error) {
-		return r.PlanDeletion(ctx, subject, version, c.Bool("permanent"))
-	})
-	if err != nil {
-		return nil, err
-	}
-	var numbers []int32
-	planned := map[int32]state.Version{}
-	for _, v := range d.Versions {
-		numbers, planned[v.Version] = append(numbers, v.Version), v
-	}
-	if !c.Bool("dry-run") {
-		loss := fmt.Sprintf("%s loses version %s", ui.Printable(d.Subject), output.JoinInts(numbers))
-		if err := s.Confirm(c, []string{loss, schemaops.Consequence(d.Permanent)}, d.Subject); err != nil {
+	return withRegistry(s, c, func(ctx context.Context, r registry) (rows []row, _ error) {
+		d, err := r.PlanDeletion(ctx, subject, version, c.Bool("permanent"))
+		if err != nil {
 			return nil, err
 		}
-		numbers, err = withRegistry(s, c, func(ctx context.Context, r registry) ([]int32, error) {
-			return r.Delete(ctx, d.Subject, d.Version, d.Permanent)
+		var numbers []int32
+		planned := map[int32]state.Version{}
+		for _, v := range d.Versions {
+			numbers, planned[v.Version] = append(numbers, v.Version), v
+		}
+		loss := fmt.Sprintf("%s loses version %s", ui.Printable(d.Subject), output.JoinInts(numbers))
+		status, err := r.link.Run(c, ops.Change{
+			Losses: ops.Loses(loss, schemaops.Consequence(d.Permanent)), Word: d.Subject,
+			Apply: func(ctx context.Context) (err error) {
+				numbers, err = r.Delete(ctx, d.Subject, d.Version, d.Permanent)
+				return err
+			},
 		})
-	}
-	for _, n := range numbers {
-		v := planned[n]
-		v.Subject, v.Version = d.Subject, n // it may have been registered after the plan
-		rows = append(rows, row{v, cmdline.Status(c.Bool("dry-run"))})
-	}
-	return rows, err
+		for _, n := range numbers {
+			v := planned[n]
+			v.Subject, v.Version = d.Subject, n // it may have been registered after the plan
+			rows = append(rows, row{v, status})
+		}
+		return rows, err
+	})
 }

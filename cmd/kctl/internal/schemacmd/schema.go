@@ -2,7 +2,9 @@
 package schemacmd
 
 import (
+	"cmp"
 	"context"
+	"net/url"
 
 	"github.com/urfave/cli/v2"
 
@@ -41,14 +43,15 @@ func versionFlag(usage string) cli.Flag { return &cli.StringFlag{Name: "version"
 // registry is a connection to a schema registry.
 type registry struct {
 	*schemaops.Client
-	link *admin.Client
+	link    *admin.Client
+	foreign bool // the command names it by a URL, and uses no broker
 }
 
 // open connects to the schema registry. It contacts no broker if the command gives the
 // registry's address.
 func open(s *ui.Session, c *cli.Context) (r registry, err error) {
 	var options []admin.Option
-	if c.IsSet("registry") || s.Getenv("KCTL_REGISTRY") != "" {
+	if r.foreign = c.IsSet("registry") || s.Getenv("KCTL_REGISTRY") != ""; r.foreign {
 		options = append(options, admin.WithoutBrokers)
 	}
 	if r.link, err = admin.Connect(s, c, options...); err != nil {
@@ -56,6 +59,8 @@ func open(s *ui.Session, c *cli.Context) (r registry, err error) {
 	}
 	if r.Client, err = r.link.Registry(c); err != nil {
 		r.link.Close()
+	} else if u, _ := url.Parse(cmp.Or(c.String("registry"), s.Getenv("KCTL_REGISTRY"))); u.Host != "" { // it is valid
+		r.link.Where = "the registry at " + u.Host
 	}
 	return r, err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/schemaops"
 	"github.com/karstlog/karst/schema/registry/state"
 )
@@ -117,26 +118,29 @@ func configure(s *ui.Session, c *cli.Context) (settings, error) {
 		if now.Settings, err = r.Settings(ctx, subject); err != nil || !sets && (!reset || !now.Own) {
 			return now, err
 		}
-		now.status = cmdline.Status(c.Bool("dry-run"))
-		switch {
-		case c.Bool("dry-run") && reset:
-			s.Say("these settings would be removed")
-			return now, r.CheckWritable(ctx, subject)
-		case c.Bool("dry-run"):
-			now.Settings = schemaops.Settings{Own: true, Config: state.Config{
-				Level: cmp.Or(set.Level, now.Level), Policy: cmp.Or(set.Policy, now.Policy),
-				Normalize: cmp.Or(set.Normalize, now.Normalize), Alias: cmp.Or(set.Alias, now.Alias),
-				Group: cmp.Or(set.Group, now.Group), Validate: cmp.Or(set.Validate, now.Validate),
-			}}
-			return now, r.CheckWritable(ctx, subject)
-		case reset:
-			err = r.DeleteConfig(ctx, subject)
-		default:
-			err = r.SetConfig(ctx, subject, set)
-		}
-		if err == nil {
-			now.Settings, err = r.Settings(ctx, subject)
-		}
+		now.status, err = r.link.Run(c, ops.Change{
+			Rehearse: func(ctx context.Context) error {
+				if reset {
+					s.Say("these settings would be removed")
+				}
+				now.Settings = schemaops.Settings{Own: true, Config: state.Config{
+					Level: cmp.Or(set.Level, now.Level), Policy: cmp.Or(set.Policy, now.Policy),
+					Normalize: cmp.Or(set.Normalize, now.Normalize), Alias: cmp.Or(set.Alias, now.Alias),
+					Group: cmp.Or(set.Group, now.Group), Validate: cmp.Or(set.Validate, now.Validate),
+				}}
+				return r.CheckWritable(ctx, subject)
+			},
+			Apply: func(ctx context.Context) error {
+				if reset {
+					return r.DeleteConfig(ctx, subject)
+				}
+				return r.SetConfig(ctx, subject, set)
+			},
+			Confirm: func(ctx context.Context) (err error) {
+				now.Settings, err = r.Settings(ctx, subject)
+				return err
+			},
+		})
 		return now, err
 	})
 }
@@ -174,21 +178,23 @@ func changeMode(s *ui.Session, c *cli.Context) (settings, error) {
 		if err != nil || mode == "" && (!c.Bool("reset") || !now.Own) {
 			return now, err
 		}
-		now.status = cmdline.Status(c.Bool("dry-run"))
-		switch {
-		case c.Bool("dry-run") && mode == "":
-			s.Say("this mode would be removed")
-			err = r.CheckOwned(ctx)
-		case c.Bool("dry-run"):
-			if err = r.CheckOwned(ctx); err == nil && mode == state.Import && now.mode != mode && !c.Bool("force") {
-				err = r.checkEmpty(ctx, subject)
-			}
-			now.mode, now.Own = mode, true
-		default:
-			if err = r.SetMode(ctx, subject, mode, c.Bool("force")); err == nil {
+		now.status, err = r.link.Run(c, ops.Change{
+			Rehearse: func(ctx context.Context) error {
+				err := r.CheckOwned(ctx)
+				if mode == "" {
+					s.Say("this mode would be removed")
+				} else if err == nil && mode == state.Import && now.mode != mode && !c.Bool("force") {
+					err = r.checkEmpty(ctx, subject)
+				}
+				now.mode, now.Own = cmp.Or(mode, now.mode), true
+				return err
+			},
+			Apply: func(ctx context.Context) error { return r.SetMode(ctx, subject, mode, c.Bool("force")) },
+			Confirm: func(ctx context.Context) (err error) {
 				now.mode, now.Own, err = r.ModeInForce(ctx, subject)
-			}
-		}
+				return err
+			},
+		})
 		return now, err
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -50,8 +51,16 @@ func ownershipAction(s *ui.Session, owned bool) cli.ActionFunc {
 		{Key: "skipped_records", Doc: "those that cannot be read", Value: func(o ownership) any { return o.Skipped }},
 		{Key: "status", Doc: "planned, done or unchanged", Value: func(o ownership) any { return o.status }},
 	}, func(s *ui.Session, c *cli.Context) (ownership, error) {
-		t, err := withRegistry(s, c, func(ctx context.Context, r registry) (private.RegistryTopic, error) {
-			return r.Own(ctx, owned, c.Bool("dry-run"))
+		var t private.RegistryTopic
+		status, err := withRegistry(s, c, func(_ context.Context, r registry) (string, error) {
+			var confirm ops.Step
+			if !r.foreign {
+				confirm = r.link.WaitForMetadata
+			}
+			return r.link.Run(c, ops.Validated(func(ctx context.Context, dry bool) (err error) {
+				t, err = r.Own(ctx, owned, dry)
+				return err
+			}, confirm))
 		})
 		if t.Skipped > 0 {
 			s.Warn("%s of %s cannot be read; schemas may be missing", humanize.Count(t.Skipped, "record"), t.Name)
@@ -59,6 +68,6 @@ func ownershipAction(s *ui.Session, owned bool) cli.ActionFunc {
 		if !t.Changed {
 			return ownership{t, "unchanged"}, err
 		}
-		return ownership{t, cmdline.Status(c.Bool("dry-run"))}, err
+		return ownership{t, status}, err
 	})
 }

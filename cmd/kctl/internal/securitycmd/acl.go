@@ -82,7 +82,7 @@ func notFound(c *cli.Context, noun, text string) error {
 
 func statusColumn[T any](status func(T) string) output.Column[T] {
 	return output.Column[T]{
-		Key: "status", Doc: "done, planned (with --dry-run), unchanged, partial or failed",
+		Key: "status", Doc: "done, planned (with --dry-run), unchanged, partial, unconfirmed or failed",
 		Value: func(r T) any { return status(r) },
 	}
 }
@@ -181,39 +181,18 @@ func aclDelete(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	if len(selected) == 0 {
 		return nil, notFound(c, "acl", "no ACL matches")
 	}
-	if !c.Bool("dry-run") {
-		var losses []string
-		for _, b := range selected {
-			losses = append(losses, ui.Printable(b.String()))
-		}
-		if err := s.Confirm(c, losses, "delete"); err != nil {
-			return nil, err
-		}
-	}
 	return changeACLs(l, c, selected, false)
 }
 
-// changeACLs creates or deletes bindings. Its timeout starts here, so the time at a prompt does not
-// count.
+// changeACLs creates or deletes bindings.
 func changeACLs(l *admin.Client, c *cli.Context, bindings []acl.Binding, create bool) ([]aclRow, error) {
-	rows := aclRows(bindings, "planned")
-	if c.Bool("dry-run") {
-		return rows, nil
+	outcomes := make([]error, len(bindings))
+	status, err := l.Run(c, l.ACLChange(bindings, create, outcomes))
+	rows := aclRows(bindings, status)
+	for i := range rows {
+		rows[i].status = exit.Outcome(outcomes[i], status)
 	}
-	ctx, cancel := l.WithTimeout(c)
-	defer cancel()
-	change := l.DeleteACLs
-	if create {
-		change = l.CreateACLs
-	}
-	outcomes := change(ctx, bindings)
-	for i, err := range outcomes {
-		rows[i].status = exit.Outcome(err, "done")
-	}
-	if err := cmp.Or(outcomes...); err != nil || c.Bool("no-wait") {
-		return rows, err
-	}
-	return rows, l.WaitForACLs(ctx, bindings, create)
+	return rows, err
 }
 
 func decisionColumns() []output.Column[private.ACLDecision] {

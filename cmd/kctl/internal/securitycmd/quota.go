@@ -2,7 +2,6 @@ package securitycmd
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
 	"math"
@@ -183,12 +182,12 @@ func quotaSet(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 			return nil, err
 		}
 	}
-	l, ctx, closeClient, err := admin.Open(s, c)
+	l, _, closeClient, err := admin.Open(s, c)
 	if err != nil {
 		return nil, err
 	}
 	defer closeClient()
-	status, err := alterQuota(ctx, l, c, ops.Quota{Entity: e, Values: limits})
+	status, err := l.Run(c, l.QuotaChange(ops.Quota{Entity: e, Values: limits}))
 	return quotaRows(e, limits, status), err
 }
 
@@ -220,15 +219,6 @@ func quotaDelete(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 	for key := range limits {
 		removal.Values[key] = 0
 	}
-	status, err := alterQuota(ctx, l, c, removal)
+	status, err := l.Run(c, l.QuotaChange(removal))
 	return quotaRows(e, limits, status), err
-}
-
-func alterQuota(ctx context.Context, l *admin.Client, c *cli.Context, q ops.Quota) (status string, err error) {
-	err = l.AlterQuota(ctx, q, c.Bool("dry-run"))
-	status = exit.Outcome(err, cmdline.Status(c.Bool("dry-run")))
-	if err != nil || c.Bool("dry-run") || c.Bool("no-wait") {
-		return status, err
-	}
-	return status, l.WaitForQuota(ctx, q)
 }

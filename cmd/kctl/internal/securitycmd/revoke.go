@@ -1,6 +1,7 @@
 package securitycmd
 
 import (
+	"context"
 	"errors"
 	"strings"
 
@@ -49,44 +50,55 @@ func userRevoke(s *ui.Session, c *cli.Context) ([]userRow, error) {
 	if meant != name && given == name && !c.Bool("undo") {
 		return nil, exit.Usagef("names are compared exactly: write %q, or %q if that is the name", meant, "User:"+name)
 	}
-	u := userRow{name: name, status: "planned"}
 	l, _, closeClient, err := admin.Open(s, c)
 	if err != nil {
 		return nil, err
 	}
 	defer closeClient()
-	if c.Bool("dry-run") {
-		return []userRow{u}, nil
-	}
-	u.status, err = revoke(l, c, private.RevokeRequest{Principal: "User:" + name, Undo: c.Bool("undo")})
+	r := &revocation{Client: l, q: private.RevokeRequest{Principal: "User:" + name, Undo: c.Bool("undo")}}
+	rows, err := r.run(c, userRow{name: name}, ops.Change{Apply: r.apply, Confirm: r.confirm})
 	if errors.Is(err, ops.ErrCannotRevoke) {
 		err = &exit.Error{Status: exit.Precondition, Err: err, Advice: "this needs Karst brokers of cluster level 3"}
-	} else if u.status != "failed" && !c.Bool("undo") {
+	} else if r.answer != nil && !c.Bool("undo") {
 		s.Say("%s can log in again with a valid password or certificate, or with an OAuth token issued from now on", name)
 	}
-	return []userRow{u}, err
+	return rows, err
 }
 
-// revoke asks the brokers to end a principal's access. The status is "done" only if no broker can
-// still serve the principal's existing logins. The timeout starts here, so the time at a prompt
-// does not count.
-func revoke(l *admin.Client, c *cli.Context, q private.RevokeRequest) (status string, err error) {
-	ctx, cancel := l.WithTimeout(c)
-	defer cancel()
-	r, err := l.Ops().Revoke(ctx, q)
-	switch {
-	case err != nil:
-		return "failed", err
-	case len(r.Unreached) > 0 && !c.Bool("no-wait"):
-		return "partial", &exit.Error{
-			Status: exit.Timeout, Text: "the change is stored, but " + r.Remarks(),
-			Advice: "`kctl cluster status` shows the brokers",
-		}
-	case r.Remarks() != "":
-		l.Session.Warn("%s", r.Remarks())
+// revocation asks the brokers to end a principal's access.
+type revocation struct {
+	*admin.Client
+	q      private.RevokeRequest
+	answer *ops.Revocation
+}
+
+func (r *revocation) apply(ctx context.Context) error {
+	answer, err := r.Revoke(ctx, r.q)
+	if err == nil {
+		r.answer = &answer
 	}
-	if !r.Complete() {
-		return "partial", nil
+	return err
+}
+
+func (r *revocation) confirm(context.Context) error {
+	if len(r.answer.Unreached) == 0 {
+		return nil
 	}
-	return "done", nil
+	return &exit.Error{
+		Status: exit.Timeout, Text: "the change is stored, but " + r.answer.Remarks(),
+		Advice: "`kctl cluster status` shows the brokers",
+	}
+}
+
+// run carries out a change that is made of apply and confirm. Its status is "partial" if a broker
+// can still serve the principal's logins.
+func (r *revocation) run(c *cli.Context, u userRow, ch ops.Change) (_ []userRow, err error) {
+	u.status, err = r.Run(c, ch)
+	if r.answer != nil && !r.answer.Complete() {
+		u.status = "partial"
+	}
+	if r.answer != nil && err == nil && r.answer.Remarks() != "" {
+		r.Warn("%s", r.answer.Remarks())
+	}
+	return []userRow{u}, err
 }

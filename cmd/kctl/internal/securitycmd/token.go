@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/ops"
 )
 
 // token is a delegation token, and what the command has done to it.
@@ -140,21 +141,27 @@ func tokenCreate(s *ui.Session, c *cli.Context) (t token, err error) {
 	if req.MaxLifetime, err = period(c, "max-lifetime"); err != nil {
 		return t, err
 	}
-	l, ctx, closeClient, err := admin.Open(s, c)
+	l, _, closeClient, err := admin.Open(s, c)
 	if err != nil {
 		return t, err
 	}
 	defer closeClient()
-	t.status = cmdline.Status(c.Bool("dry-run"))
-	if !c.Bool("dry-run") {
-		t.DelegationToken, err = l.Admin.CreateDelegationToken(ctx, req)
-		return t, err
+	t.Renewers, t.Owner = req.Renewers, *cmp.Or(req.Owner, &kadm.Principal{})
+	t.status, err = l.Run(c, ops.Change{
+		Rehearse: func(ctx context.Context) error {
+			_, err := l.Admin.DescribeDelegationTokens(ctx) // refused too if tokens are off, or not for this login
+			return err
+		},
+		Apply: func(ctx context.Context) (err error) {
+			t.DelegationToken, err = l.Admin.CreateDelegationToken(ctx, req)
+			return err
+		},
+		Confirm: func(ctx context.Context) error { return l.WaitForToken(ctx, t.DelegationToken, false) },
+	})
+	if t.status == ops.Unconfirmed { // an error would hide the password
+		s.Warn("%s", exit.Text(err))
+		return t, nil
 	}
-	t.Renewers = req.Renewers
-	if req.Owner != nil {
-		t.Owner = *req.Owner
-	}
-	_, err = l.Admin.DescribeDelegationTokens(ctx) // refused too if tokens are off, or not for this login
 	return t, err
 }
 
@@ -193,12 +200,17 @@ func changeExpiry(flag string, change expiryChange) func(*ui.Session, *cli.Conte
 			if t.TokenID != c.Args().First() {
 				continue
 			}
-			if c.Bool("dry-run") {
-				s.Say("dry run: nothing changed; kctl would %s this token, shown as it is now", c.Command.Name)
-			} else {
-				t.ExpiryTimestamp, err = change(l.Admin, ctx, t.HMAC, d)
+			status, err := l.Run(c, ops.Change{
+				Apply: func(ctx context.Context) (err error) {
+					t.ExpiryTimestamp, err = change(l.Admin, ctx, t.HMAC, d)
+					return err
+				},
+				Confirm: func(ctx context.Context) error { return l.WaitForToken(ctx, t, true) },
+			})
+			if status == ops.Planned {
+				s.Say("kctl would %s this token, shown as it is now", c.Command.Name)
 			}
-			return token{t, cmdline.Status(c.Bool("dry-run"))}, err
+			return token{t, status}, err
 		}
 		return token{}, cmp.Or(err, notFound(c, "token", "no token with this id is visible to this user"))
 	}

@@ -165,7 +165,8 @@ func createOffline(s *ui.Session, c *cli.Context) ([]userRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	return storePassword(s, c, userRow{name: name}, func(u userRow, password string) error {
+	files := ops.Client{Where: c.String("data")}
+	return storePassword(s, c, files, userRow{name: name}, func(u userRow, password string) error {
 		first := firstusers.User{Name: name, Admin: c.Bool("admin"), RequestedMillis: time.Now().UnixMilli()}
 		for _, m := range u.mechanisms() {
 			credential, err := scram.New(m, password, u.credentials[m], rand.Reader)
@@ -193,39 +194,51 @@ func userSetPassword(s *ui.Session, c *cli.Context) ([]userRow, error) {
 }
 
 func storeInCluster(l *admin.Client, c *cli.Context, u userRow) ([]userRow, error) {
-	return storePassword(l.Session, c, u, func(u userRow, password string) error {
-		return changeCredentials(l, c, u, u.credentials, func(ctx context.Context, m scram.Mechanism) error {
+	return storePassword(l.Session, c, l.Ops(), u, func(u userRow, password string) error {
+		return changeCredentials(l, c, u, func(ctx context.Context, m scram.Mechanism) error {
 			return l.SetPassword(ctx, u.name, m, u.credentials[m], password)
 		})
 	})
 }
 
-// storePassword gets the new password and passes it to store, along with the credentials that the flags ask for.
-func storePassword(s *ui.Session, c *cli.Context, u userRow, store func(userRow, string) error) (rows []userRow, err error) {
+// storePassword gets the new password and passes it to store, along with the credentials that the
+// flags ask for. The time at the prompt does not count against the timeout.
+func storePassword(s *ui.Session, c *cli.Context, on ops.Client, u userRow, store func(userRow, string) error,
+) (_ []userRow, err error) {
 	if u.credentials, err = wantedCredentials(c, u.credentials); err != nil {
 		return nil, err
 	}
-	u.status = "planned"
-	if c.Bool("dry-run") {
-		if err := checkPasswordFile(s, c); err != nil {
-			return nil, err
-		}
-		return []userRow{u}, nil
+	sent := false
+	ch := ops.Change{
+		Unbounded: true,
+		Rehearse:  func(context.Context) error { return checkPasswordFile(s, c) },
+		Apply: func(context.Context) error {
+			password, err := newPassword(s, c)
+			if err != nil {
+				return err
+			}
+			if c.Bool("generate") && c.String("password-file") == "" {
+				u.generated = password // also after an error: one mechanism may have it already
+			}
+			sent = true
+			return store(u, password)
+		},
 	}
-	password, err := newPassword(s, c)
-	if err != nil {
+	if on.Kafka != nil {
+		ch.Confirm = func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, on.Timeout)
+			defer cancel()
+			return on.WaitForUser(ctx, u.name, u.credentials)
+		}
+	}
+	if u.status, err = cmdline.RunChange(s, c, on, ch); err != nil && !sent {
 		return nil, err
 	}
-	if c.Bool("generate") && c.String("password-file") == "" {
-		u.generated = password // also after an error: one mechanism may have it already
-	}
-	err = store(u, password)
-	u.status = exit.Outcome(err, "done")
 	return []userRow{u}, err
 }
 
-// changeCredentials calls change for each mechanism of u and waits for the result. Its timeout starts after any prompt.
-func changeCredentials(l *admin.Client, c *cli.Context, u userRow, result ops.Credentials,
+// changeCredentials calls change for each mechanism of u. Its timeout starts after any prompt.
+func changeCredentials(l *admin.Client, c *cli.Context, u userRow,
 	change func(context.Context, scram.Mechanism) error,
 ) error {
 	ctx, cancel := l.WithTimeout(c)
@@ -237,10 +250,7 @@ func changeCredentials(l *admin.Client, c *cli.Context, u userRow, result ops.Cr
 			return err
 		}
 	}
-	if c.Bool("no-wait") {
-		return nil
-	}
-	return l.WaitForUser(ctx, u.name, result)
+	return nil
 }
 
 func userDelete(s *ui.Session, c *cli.Context) ([]userRow, error) {
@@ -248,24 +258,26 @@ func userDelete(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		if u.credentials == nil {
 			return nil, notFound(c, "user", "there is no user "+u.name)
 		}
-		u.status = "planned"
-		if c.Bool("dry-run") {
-			return []userRow{u}, nil
-		}
-		if err := s.Confirm(c, []string{"user " + u.name + " will no longer be able to log in"}, u.name); err != nil {
-			return nil, err
-		}
-		var err error
-		u.status, err = revoke(l, c, private.RevokeRequest{Principal: "User:" + u.name, Delete: true})
-		if !errors.Is(err, ops.ErrCannotRevoke) {
-			return []userRow{u}, err
-		}
-		s.Warn("these brokers keep the user's open connections and delegation tokens; delete its ACLs to end its access")
-		err = changeCredentials(l, c, u, ops.Credentials{scram.SHA256: 0, scram.SHA512: 0},
-			func(ctx context.Context, m scram.Mechanism) error {
-				return l.DeleteCredential(ctx, u.name, m)
-			})
-		u.status = exit.Outcome(err, "done")
-		return []userRow{u}, err
+		r := &revocation{Client: l, q: private.RevokeRequest{Principal: "User:" + u.name, Delete: true}}
+		onlyCredentials := false
+		return r.run(c, u, ops.Change{
+			Losses: ops.Loses("user " + u.name + " will no longer be able to log in"), Word: u.name,
+			Apply: func(ctx context.Context) error {
+				err := r.apply(ctx)
+				if onlyCredentials = errors.Is(err, ops.ErrCannotRevoke); !onlyCredentials {
+					return err
+				}
+				s.Warn("these brokers keep the user's open connections and delegation tokens; delete its ACLs to end its access")
+				return changeCredentials(l, c, u, func(ctx context.Context, m scram.Mechanism) error {
+					return l.DeleteCredential(ctx, u.name, m)
+				})
+			},
+			Confirm: func(ctx context.Context) error {
+				if onlyCredentials {
+					return l.WaitForUser(ctx, u.name, ops.Credentials{scram.SHA256: 0, scram.SHA512: 0})
+				}
+				return r.confirm(ctx)
+			},
+		})
 	})
 }

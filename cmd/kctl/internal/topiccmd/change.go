@@ -71,48 +71,29 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 		t.Topic = name
 		topics = append(topics, t)
 	}
-	outcomes, err := l.CreateTopics(ctx, c.Bool("dry-run"), topics...)
-	if err != nil {
-		return nil, err
-	}
-	var done []change
-	var made []string
-	err = exit.Each(outcomes, func(t ops.TopicOutcome) error {
-		row := change{topic: t.Topic, action: "create", status: cmdline.Status(c.Bool("dry-run"))}
+	var rows []change
+	status, err := l.Run(c, l.TopicCreation(topics, func(t ops.TopicOutcome) error {
 		switch {
-		case errors.Is(t.Err, kerr.TopicAlreadyExists) && c.Bool("if-not-exists"):
-			row.status = "unchanged"
+		case errors.Is(t.Err, kerr.TopicAlreadyExists) && c.Bool("if-not-exists"): // it need not be what was asked for
+			rows = append(rows, change{topic: t.Topic, action: "create", status: ops.Unchanged})
 		case errors.Is(t.Err, kerr.InvalidReplicaAssignment):
 			return exit.About("topic "+t.Topic, assignmentError(ctx, l, t.Err, template))
 		case t.Err != nil:
 			return exit.About("topic "+t.Topic, configHint(t.Err, template.Configs))
 		default:
-			made = append(made, t.Topic)
+			rows = append(rows, change{topic: t.Topic, action: "create", details: createDetails(t.Created, template)})
 		}
-		if text := t.Caution(); text != "" {
-			s.Warn("%s", text)
-		}
-		if row.status != "unchanged" { // an existing topic need not be what was asked for
-			row.details = createDetails(t.Created, template)
-		}
-		done = append(done, row)
 		return nil
-	})
-	if len(made) > 0 && !c.Bool("dry-run") && !c.Bool("no-wait") {
-		err = cmp.Or(err, markUnconfirmed(done, l.WaitForTopics(ctx, made, 1)))
-	}
-	return done, err
+	}))
+	return withStatus(rows, status), err
 }
 
-// markUnconfirmed changes the status of rows from "done" to unconfirmed if waiting for the brokers
-// has failed. It returns waitErr.
-func markUnconfirmed(rows []change, waitErr error) error {
+// withStatus gives the status of a change to the rows that have none of their own.
+func withStatus(rows []change, status string) []change {
 	for i := range rows {
-		if waitErr != nil && rows[i].status == "done" {
-			rows[i].status = ops.Unconfirmed
-		}
+		rows[i].status = cmp.Or(rows[i].status, status)
 	}
-	return waitErr
+	return rows
 }
 
 // assignmentError gives a refused assignment the status NotFound if it names an unknown broker.
@@ -204,25 +185,13 @@ func topicAddPartitions(s *ui.Session, c *cli.Context) ([]change, error) {
 		wanted = append(wanted, r)
 	}
 	s.Say("%s records with a key will go to other partitions than before", s.Paint("33", "warning:"))
-	outcomes, err := l.AddPartitions(ctx, c.Bool("dry-run"), wanted...)
-	if err != nil {
-		return nil, err
-	}
-	var done []change
-	var grown []string
-	err = exit.Each(outcomes, func(t ops.TopicOutcome) error {
-		if t.Err != nil {
-			return t.Failure()
+	var rows []change
+	status, err := l.Run(c, l.TopicGrowth(wanted, func(t ops.TopicOutcome) error {
+		if t.Err == nil {
+			details := output.Object{{Key: "from", Value: from[t.Topic]}, {Key: "to", Value: to}}
+			rows = append(rows, change{topic: t.Topic, action: "add-partitions", details: details})
 		}
-		grown = append(grown, t.Topic)
-		done = append(done, change{
-			t.Topic, "add-partitions", cmdline.Status(c.Bool("dry-run")),
-			output.Object{{Key: "from", Value: from[t.Topic]}, {Key: "to", Value: to}},
-		})
-		return nil
-	})
-	if len(grown) > 0 && !c.Bool("dry-run") && !c.Bool("no-wait") {
-		err = cmp.Or(err, markUnconfirmed(done, l.WaitForTopics(ctx, grown, to)))
-	}
-	return done, err
+		return t.Failure()
+	}))
+	return withStatus(rows, status), err
 }

@@ -4,7 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
+	"regexp"
+	"regexp/syntax"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -27,7 +28,8 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 		Name:      "delete",
 		Usage:     "delete topics with their records",
 		ArgsUsage: "TOPIC... | --regex REGEX",
-		Description: cmdline.Describe("",
+		Description: cmdline.Describe("--regex searches within a name. A pattern that ends in .* or matches the empty "+
+			"string is refused if it selects a name that it does not match whole.",
 			"kctl topic delete orders",
 			"kctl topic delete --regex '^test-' --dry-run",
 			"kctl topic delete orders --yes --if-exists"),
@@ -67,31 +69,23 @@ func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 	if len(missing) > 0 && !c.Bool("if-exists") {
 		return nil, exit.Each(missing, ops.MissingTopic)
 	}
-	plan, losses, err := deletionPlan(ctx, l, topics, c.Bool("dry-run"))
+	plan, losses, err := deletionPlan(ctx, l, topics)
 	if err != nil || len(plan) == 0 {
 		return unchangedRows(missing, "delete"), err
 	}
-	if c.Bool("dry-run") {
-		refused, err := ops.Undeletable(ctx, l.Ops(), topics)
-		if err != nil {
-			return nil, err
+	var rows []change
+	ch := l.TopicDeletion(topics, func(t ops.TopicOutcome) error {
+		if i := slices.IndexFunc(plan, func(p change) bool { return p.topic == t.Topic }); i >= 0 && t.Err == nil {
+			rows = append(rows, plan[i])
 		}
-		for _, t := range refused {
-			plan = slices.DeleteFunc(plan, func(p change) bool { return p.topic == t.Topic })
-		}
-		return slices.Concat(plan, unchangedRows(missing, "delete")), exit.Each(refused, ops.TopicOutcome.Failure)
-	}
-	name := plan[0].topic
+		return t.Failure()
+	})
+	ch.Losses, ch.Word = ops.Loses(losses...), plan[0].topic
 	if len(plan) > 1 {
-		name = fmt.Sprintf("%d topics", len(plan))
+		ch.Word = fmt.Sprintf("%d topics", len(plan))
 	}
-	if err := s.Confirm(c, losses, name); err != nil {
-		return nil, err
-	}
-	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
-	defer cancel()
-	done, err := deleteTopics(ctx, l, topics, plan, !c.Bool("no-wait"))
-	return append(done, unchangedRows(missing, "delete")...), err
+	status, err := l.Run(c, ch)
+	return append(withStatus(rows, status), unchangedRows(missing, "delete")...), err
 }
 
 func unchangedRows(topics []string, action string) []change {
@@ -102,9 +96,8 @@ func unchangedRows(topics []string, action string) []change {
 	return out
 }
 
-func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic, dryRun bool) (plan []change, losses []string,
-	err error,
-) {
+func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic,
+) (plan []change, losses []string, err error) {
 	rows, err := topicRows(ctx, l, topics, "")
 	archived := archiveops.TieredBytes(ctx, l.Ops())
 	var names []string
@@ -120,38 +113,47 @@ func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 			details = append(details, output.Member{Key: "archived_bytes", Value: n})
 			loss += ", and " + units.FormatSize(n) + " in the object store"
 		}
-		plan = append(plan, change{r.name, "delete", cmdline.Status(dryRun), details})
+		plan = append(plan, change{r.name, "delete", "", details})
 		losses = append(losses, loss)
 	}
 	mirrorops.WarnOfNewCopies(ctx, l.Ops(), names)
 	return plan, losses, err
 }
 
-func deleteTopics(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic, plan []change, wait bool) ([]change, error) {
-	ids := map[string][16]byte{}
+// refuseWiderThanItLooks refuses a pattern that is written for whole names, as Kafka's tool and rpk
+// read it, if it has selected a topic by a part of its name.
+func refuseWiderThanItLooks(pattern string, topics []kmsg.MetadataResponseTopic) error {
+	re, badPattern := regexp.Compile(pattern)
+	parsed, badSyntax := syntax.Parse(pattern, syntax.Perl)
+	if err := cmp.Or(badPattern, badSyntax); err != nil || !re.MatchString("") && !endsInAnything(parsed) {
+		return err
+	}
+	re.Longest()
 	for _, t := range topics {
-		ids[*t.Topic] = t.TopicID
-	}
-	outcomes, err := l.DeleteTopics(ctx, slices.Sorted(maps.Keys(ids))...)
-	if err != nil {
-		return nil, err
-	}
-	var done []change
-	err = exit.Each(outcomes, func(t ops.TopicOutcome) error {
-		name := t.Topic
-		if t.Err != nil {
-			delete(ids, name)
-			return t.Failure()
-		}
-		for _, p := range plan {
-			if p.topic == name {
-				done = append(done, p)
+		if re.FindString(*t.Topic) != *t.Topic {
+			return &exit.Error{
+				Status: exit.Usage,
+				Text:   fmt.Sprintf("--regex %s also selects %s, by a part of its name; nothing was deleted", pattern, *t.Topic),
+				Advice: fmt.Sprintf("--regex %s for whole names, or --regex %s for all that it selects now",
+					humanize.ShellWord("^("+pattern+")$"), humanize.ShellWord(".*("+pattern+").*")),
 			}
 		}
-		return nil
-	})
-	if wait && len(ids) > 0 {
-		err = cmp.Or(err, markUnconfirmed(done, l.WaitForAbsence(ctx, ids)))
 	}
-	return done, err
+	return nil
+}
+
+// endsInAnything reports whether a pattern, or one of its alternatives, ends in .* or .*$.
+func endsInAnything(re *syntax.Regexp) bool {
+	switch last := len(re.Sub) - 1; re.Op {
+	case syntax.OpStar:
+		return re.Sub[0].Op == syntax.OpAnyCharNotNL || re.Sub[0].Op == syntax.OpAnyChar
+	case syntax.OpConcat:
+		if re.Sub[last].Op == syntax.OpEndText {
+			last--
+		}
+		return endsInAnything(re.Sub[last])
+	case syntax.OpAlternate, syntax.OpCapture:
+		return slices.ContainsFunc(re.Sub, endsInAnything)
+	}
+	return false
 }

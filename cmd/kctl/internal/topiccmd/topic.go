@@ -213,7 +213,7 @@ func chosenTopics(ctx context.Context, l *admin.Client, c *cli.Context) ([]kmsg.
 		if err == nil && len(topics) == 0 {
 			err = &exit.Error{Status: exit.NotFound, Text: "no topic matches " + regex}
 		}
-		return topics, nil, err
+		return topics, nil, cmp.Or(err, refuseWiderThanItLooks(regex, topics))
 	}
 	resp, err := l.Metadata(ctx, names)
 	if err != nil {

@@ -2,6 +2,7 @@ package topiccmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -88,10 +89,9 @@ func topicTrim(s *ui.Session, c *cli.Context) ([]trimRow, error) {
 		return nil, err
 	}
 	sizes, _ := ops.LeaderSizes(ctx, l.Ops(), topics) // they are only for a note
-	if !c.Bool("dry-run") {
-		rows, err = confirmAndTrim(l, c, rows)
+	if _, err = l.Run(c, trimChange(l, rows)); !errors.Is(err, ops.ErrNotAgreed) {
+		noteFreedSpace(s, rows, sizes)
 	}
-	noteFreedSpace(s, rows, sizes)
 	return rows, err
 }
 
@@ -139,7 +139,8 @@ func noteFreedSpace(s *ui.Session, rows []trimRow, sizes map[ops.TopicPartition]
 
 const whenFreed = "after file.delete.delay.ms (default 1m), at once if the disk is full"
 
-func confirmAndTrim(l *admin.Client, c *cli.Context, rows []trimRow) ([]trimRow, error) {
+// trimChange needs no confirmation, because a leader answers when its replicas have followed.
+func trimChange(l *admin.Client, rows []trimRow) ops.Change {
 	var losses []string
 	for _, r := range rows {
 		if r.newStart > r.start {
@@ -148,14 +149,12 @@ func confirmAndTrim(l *admin.Client, c *cli.Context, rows []trimRow) ([]trimRow,
 		}
 	}
 	if len(losses) == 0 {
-		return rows, nil
+		return ops.Change{}
 	}
-	if err := l.Session.Confirm(c, losses, rows[0].topic); err != nil {
-		return nil, err
+	return ops.Change{
+		Losses: ops.Loses(losses...), Word: rows[0].topic,
+		Apply: func(ctx context.Context) error { return trim(ctx, l, rows) },
 	}
-	ctx, cancel := l.WithTimeout(c)
-	defer cancel()
-	return trim(ctx, l, rows)
 }
 
 // trimPosition reads --before and --before-offset as the position where the log shall begin.
@@ -208,7 +207,7 @@ func trimPlan(ctx context.Context, l *admin.Client, topic string, where ops.Posi
 	return rows, nil
 }
 
-func trim(ctx context.Context, l *admin.Client, rows []trimRow) ([]trimRow, error) {
+func trim(ctx context.Context, l *admin.Client, rows []trimRow) error {
 	offsets := kadm.Offsets{}
 	for _, r := range rows {
 		if r.status == "planned" {
@@ -222,11 +221,11 @@ func trim(ctx context.Context, l *admin.Client, rows []trimRow) ([]trimRow, erro
 			continue
 		}
 		at := ops.TopicPartition{Topic: r.topic, Partition: r.partition}
-		rows[i].status, rows[i].newStart = "done", trimmed[at].Start
+		rows[i].status, rows[i].newStart = ops.Done, trimmed[at].Start
 		if err := trimmed[at].Err; err != nil {
 			rows[i].status, rows[i].newStart = "failed", r.start
 			errs = append(errs, exit.About(at.String(), err))
 		}
 	}
-	return rows, exit.AllOf(errs...)
+	return exit.AllOf(errs...)
 }

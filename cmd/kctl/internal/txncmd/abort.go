@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/txnops"
 )
 
@@ -70,32 +71,26 @@ func txnAbort(s *ui.Session, c *cli.Context) ([]txnEnded, error) {
 	}
 	defer closeClient()
 	if id != "" {
-		return fenceTxn(ctx, s, c, l, id)
+		return fenceTxn(ctx, c, l, id)
 	}
-	return endInPartition(ctx, s, c, l, abortMarker)
+	return endInPartition(ctx, c, l, abortMarker)
 }
 
-// fenceTxn asks the user for confirmation, and then fences the producer of a transactional id.
-func fenceTxn(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client, id string) ([]txnEnded, error) {
+// fenceTxn fences the producer of a transactional id.
+func fenceTxn(ctx context.Context, c *cli.Context, l *admin.Client, id string) ([]txnEnded, error) {
 	found, err := txnops.Describe(ctx, l.Ops(), []string{id})
 	if err != nil {
 		return nil, err
 	}
 	t := found[0]
-	if c.Bool("dry-run") {
-		return []txnEnded{{id, "planned"}}, nil
-	}
-	losses := []string{
-		fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %s) is aborted",
-			id, t.Producer, t.State, humanize.Count(t.Count, "partition")),
-	}
-	if err := s.Confirm(c, losses, id); err != nil {
+	status, err := l.Run(c, ops.Change{
+		Losses: ops.Loses(fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %s) is aborted",
+			id, t.Producer, t.State, humanize.Count(t.Count, "partition"))),
+		Word:  id,
+		Apply: func(ctx context.Context) error { return txnops.Fence(ctx, l.Ops(), t) },
+	})
+	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
-	defer cancel()
-	if err := txnops.Fence(ctx, l.Ops(), t); err != nil {
-		return nil, err
-	}
-	return []txnEnded{{id, "aborted"}}, nil
+	return abortMarker.ended(id, status), nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/ops/txnops"
@@ -51,7 +52,7 @@ func txnCommit(s *ui.Session, c *cli.Context) ([]txnEnded, error) {
 		return nil, err
 	}
 	defer closeClient()
-	return endInPartition(ctx, s, c, l, commitMarker)
+	return endInPartition(ctx, c, l, commitMarker)
 }
 
 // marker is one of the two ways to end a transaction; its value is the word for the result.
@@ -63,7 +64,7 @@ const (
 )
 
 // endInPartition writes a marker for the open transaction that the flags name.
-func endInPartition(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client, m marker) ([]txnEnded, error) {
+func endInPartition(ctx context.Context, c *cli.Context, l *admin.Client, m marker) ([]txnEnded, error) {
 	topic, partition, start := c.String("topic"), int32(c.Int("partition")), c.Int64("start-offset")
 	what := fmt.Sprintf("%s-%d at offset %d", topic, partition, start)
 	all, err := txnops.DescribeProducers(ctx, l.Ops(), []string{topic}, []int{int(partition)})
@@ -82,27 +83,35 @@ func endInPartition(ctx context.Context, s *ui.Session, c *cli.Context, l *admin
 	if err != nil {
 		return nil, err
 	}
-	if c.Bool("dry-run") {
-		return []txnEnded{{what, "planned"}}, nil
+	status, err := l.Run(c, ops.Change{
+		Losses: ops.Loses(fmt.Sprintf("%s: the later records of producer %d will be %s; %s", what, p.ProducerID, m, knows)),
+		Word:   topic,
+		Apply:  func(ctx context.Context) error { return exit.About(what, m.write(ctx, l, p)) },
+	})
+	return m.ended(what, status), err
+}
+
+// ended returns the result of a command, with the marker's word for "done".
+func (m marker) ended(what, status string) []txnEnded {
+	if status == ops.Done {
+		status = string(m)
 	}
-	losses := []string{fmt.Sprintf("%s: the later records of producer %d will be %s; %s", what, p.ProducerID, m, knows)}
-	if err := s.Confirm(c, losses, topic); err != nil {
-		return nil, err
-	}
-	ctx, cancel := l.WithTimeout(c) // the prompt does not count against the timeout
-	defer cancel()
+	return []txnEnded{{what, status}}
+}
+
+func (m marker) write(ctx context.Context, l *admin.Client, p txnops.Producer) error {
 	set := kadm.TopicsSet{}
-	set.Add(topic, partition)
+	set.Add(p.Topic, p.Partition)
 	written, err := l.Admin.WriteTxnMarkers(ctx, kadm.TxnMarkers{
 		ProducerID: p.ProducerID, ProducerEpoch: p.ProducerEpoch, CoordinatorEpoch: max(0, p.CoordinatorEpoch),
 		Commit: m == commitMarker, Topics: set,
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	err = fault.ErrNoAnswer
 	written.EachPartition(func(r kadm.TxnMarkersPartitionResponse) { err = r.Err })
-	return []txnEnded{{what, exit.Outcome(err, string(m))}}, exit.About(what, err)
+	return err
 }
 
 // checkMarkerAllowed refuses a marker that contradicts the coordinator's decision, and a commit of

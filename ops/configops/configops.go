@@ -1,0 +1,185 @@
+// Package configops changes settings, and says first which records a new setting would delete.
+//
+// The plan uses only Kafka's protocol, with the user's own permissions. That protocol does not show
+// where segments end, so the figures are those of the records that lose their protection: a segment
+// stays while it has a record that is kept. What cannot be measured is called unknown, and counts
+// as a loss.
+package configops
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/mirrorops"
+)
+
+// Change changes settings. accepted gets the changes that the brokers have not refused.
+func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alteration)) ops.Change {
+	var sent []ops.Alteration
+	ch := ops.Validated(func(ctx context.Context, dry bool) (err error) {
+		mirrorops.WarnOfOverwrites(ctx, c, changes)
+		sent, err = ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: dry, NoWait: true})
+		accepted(sent)
+		return ops.Partly(len(sent), err)
+	}, func(ctx context.Context) error { return c.WaitForAlterations(ctx, sent) })
+	ch.Losses = func(ctx context.Context) ([]string, error) { return Losses(ctx, c, changes), nil }
+	ch.Word, ch.Ordered = "delete", true
+	first := changes[0].Resource
+	if isTopic(first) && !slices.ContainsFunc(changes, func(a ops.Alteration) bool { return a.Resource != first }) {
+		ch.Word = first.Name
+	}
+	return ch
+}
+
+func isTopic(r ops.Resource) bool { return r.Kind == kmsg.ConfigResourceTypeTopic }
+
+const (
+	// planTimeout keeps a cluster in trouble from holding up the change that is meant to free its
+	// disks.
+	planTimeout = 10 * time.Second
+	mostLines   = 20
+)
+
+// Losses says what the changes would delete now, with a line for each topic.
+func Losses(ctx context.Context, c ops.Client, changes []ops.Alteration) (lines []string) {
+	changes = slices.DeleteFunc(slices.Clone(changes), func(a ops.Alteration) bool { return !mayShorten(a) })
+	if len(changes) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/2))
+	defer cancel()
+	p := planner{Client: c, changes: changes}
+	cuts, unseen, err := p.cuts(ctx)
+	if err != nil {
+		return []string{"which records this deletes is unknown: " + fault.Text(err)}
+	}
+	losses := p.measure(ctx, cuts)
+	for _, l := range losses[:min(len(losses), mostLines)] {
+		lines = append(lines, l.String())
+	}
+	if more := len(losses) - mostLines; more > 0 {
+		lines = append(lines, "and records of "+humanize.Count(more, "more topic"))
+	}
+	if unseen {
+		lines = append(lines, "what this deletes in topics that you may not describe is unknown")
+	}
+	return lines
+}
+
+// planner works out the losses of some changes.
+type planner struct {
+	ops.Client
+	changes []ops.Alteration
+	topics  []kmsg.MetadataResponseTopic // those that the changes may concern, and that the user sees
+}
+
+// cuts returns how the changes shorten each topic. Brokers may have different defaults and any
+// replica may come to lead, so the strictest counts. unseen says that a default gets shorter for
+// topics that are hidden from the user.
+func (p *planner) cuts(ctx context.Context) (cuts map[string]cut, unseen bool, _ error) {
+	var names []string
+	for _, a := range p.changes {
+		if isTopic(a.Resource) {
+			names = append(names, a.Resource.Name)
+		}
+	}
+	defaults, asked := len(names) < len(p.changes), slices.Compact(slices.Sorted(slices.Values(names)))
+	if defaults {
+		asked = nil
+	}
+	meta, err := p.Metadata(ctx, asked)
+	if err != nil {
+		return nil, false, err
+	}
+	partitions, holders := 0, map[string][]int32{}
+	for _, t := range meta.Topics {
+		if t.ErrorCode == 0 {
+			p.topics, names, partitions = append(p.topics, t), append(names, *t.Topic), partitions+len(t.Partitions)
+		}
+		for _, partition := range t.Partitions {
+			holders[*t.Topic] = append(holders[*t.Topic], partition.Replicas...)
+		}
+	}
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	views, err := p.describe(ctx, meta.Brokers, names)
+	if err != nil {
+		return nil, false, err
+	}
+	cuts = map[string]cut{}
+	for id, v := range views {
+		shorter := defaults && cutOf(v.broker, p.changes, "", id) != cut{}
+		unseen = unseen || shorter
+		for _, name := range names {
+			settings, described := v.topics[name]
+			answers := slices.ContainsFunc(holders[name], func(id int32) bool { return views[id] != nil })
+			switch {
+			case answers && !slices.Contains(holders[name], id):
+			case described:
+				cuts[name] = cuts[name].and(cutOf(slices.Concat(v.broker, settings), p.changes, name, id))
+			case shorter: // a change of the topic itself is refused if its settings cannot be read
+				cuts[name] = cuts[name].and(cut{unknown: true})
+			}
+		}
+	}
+	if unseen {
+		sn, err := p.Survey(ctx)
+		unseen = err != nil || sn.Partitions.Total > partitions
+	}
+	return cuts, unseen, nil
+}
+
+// view holds the settings as one broker describes them.
+type view struct {
+	broker settings
+	topics map[string]settings
+}
+
+// describe asks all brokers at once, and fails only if none answers.
+func (p *planner) describe(ctx context.Context, brokers []kmsg.MetadataResponseBroker, topics []string,
+) (map[int32]*view, error) {
+	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
+	defer cancel()
+	needsDefaults := slices.ContainsFunc(p.changes, func(a ops.Alteration) bool {
+		return a.To == nil || !isTopic(a.Resource)
+	})
+	answers, errs := make([]*kmsg.DescribeConfigsResponse, len(brokers)), make([]error, len(brokers))
+	var asking sync.WaitGroup
+	for i, b := range brokers {
+		req := &kmsg.DescribeConfigsRequest{IncludeSynonyms: true}
+		if needsDefaults { // Apache Kafka leaves log.retention.hours out of a topic's synonyms
+			req.Resources = ops.BrokerResource(b.NodeID).Describe(brokerKeys()).Resources
+		}
+		for _, name := range topics {
+			req.Resources = append(req.Resources, ops.TopicResource(name).Describe(topicKeys).Resources...)
+		}
+		asking.Go(func() { answers[i], errs[i] = req.RequestWith(ctx, p.Kafka.Broker(int(b.NodeID))) })
+	}
+	asking.Wait()
+	views := map[int32]*view{}
+	for i, b := range brokers {
+		if errs[i] != nil {
+			continue
+		}
+		v := &view{topics: map[string]settings{}}
+		for _, r := range answers[i].Resources {
+			if r.ResourceType != kmsg.ConfigResourceTypeTopic {
+				v.broker = r.Configs
+			} else if r.ErrorCode == 0 {
+				v.topics[r.ResourceName] = r.Configs
+			}
+		}
+		views[b.NodeID] = v
+	}
+	if len(views) == 0 {
+		return nil, cmp.Or(append(errs, fault.ErrNoAnswer)...)
+	}
+	return views, nil
+}

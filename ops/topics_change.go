@@ -1,0 +1,91 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// The changes of this file act on several topics, of which the brokers may refuse some. Their
+// function judge gets the outcome of each, also in a dry run, and returns its error, as
+// TopicOutcome.Failure does.
+
+// TopicCreation creates topics, and waits until every broker shows them with their leaders.
+func (c Client) TopicCreation(topics []kmsg.CreateTopicsRequestTopic, judge func(TopicOutcome) error) Change {
+	return topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
+		outcomes, err := c.CreateTopics(ctx, dry, topics...)
+		for _, o := range outcomes {
+			if text := o.caution(); text != "" {
+				c.Warn("%s", text)
+			}
+		}
+		return outcomes, err
+	}, func(ctx context.Context, names []string) error { return c.WaitForTopics(ctx, names, 1) })
+}
+
+// TopicGrowth adds partitions.
+func (c Client) TopicGrowth(topics []kmsg.CreatePartitionsRequestTopic, judge func(TopicOutcome) error) Change {
+	return topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
+		return c.AddPartitions(ctx, dry, topics...)
+	}, func(ctx context.Context, names []string) (err error) {
+		for _, t := range topics {
+			if err == nil && slices.Contains(names, t.Topic) {
+				err = c.WaitForTopics(ctx, []string{t.Topic}, int(t.Count))
+			}
+		}
+		return err
+	})
+}
+
+// TopicDeletion deletes topics. The caller adds the losses.
+func (c Client) TopicDeletion(topics []kmsg.MetadataResponseTopic, judge func(TopicOutcome) error) Change {
+	ids := map[string][16]byte{}
+	for _, t := range topics {
+		ids[*t.Topic] = t.TopicID
+	}
+	return topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
+		names := slices.Sorted(maps.Keys(ids))
+		if !dry {
+			return c.DeleteTopics(ctx, names...)
+		}
+		refused, err := Undeletable(ctx, c, topics)
+		var outcomes []TopicOutcome
+		for _, name := range names {
+			if !slices.ContainsFunc(refused, func(o TopicOutcome) bool { return o.Topic == name }) {
+				outcomes = append(outcomes, TopicOutcome{Topic: name})
+			}
+		}
+		return append(outcomes, refused...), err
+	}, func(ctx context.Context, names []string) error {
+		maps.DeleteFunc(ids, func(name string, _ [16]byte) bool { return !slices.Contains(names, name) })
+		return c.WaitForAbsence(ctx, ids)
+	})
+}
+
+func topicChange(judge func(TopicOutcome) error, send func(context.Context, bool) ([]TopicOutcome, error),
+	wait func(context.Context, []string) error,
+) Change {
+	var accepted []string
+	return Validated(func(ctx context.Context, dry bool) error {
+		outcomes, err := send(ctx, dry)
+		if err != nil || len(outcomes) == 0 {
+			return cmp.Or(err, fault.ErrNoAnswer)
+		}
+		for _, o := range outcomes {
+			if o.Err == nil {
+				accepted = append(accepted, o.Topic)
+			}
+		}
+		return Partly(len(accepted), fault.Each(outcomes, judge))
+	}, func(ctx context.Context) error {
+		if len(accepted) == 0 {
+			return nil
+		}
+		return wait(ctx, accepted)
+	})
+}
