@@ -178,3 +178,27 @@ func TestAnAddedUserHasItsRightsAndSeesNoMore(t *testing.T) {
 		}
 	}
 }
+
+func TestASettingThatDeletesRecordsAsksFirst(t *testing.T) {
+	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
+	u, old := newUser(t, b), &kgo.Record{Topic: "t", Key: []byte("k"), Timestamp: time.Now().Add(-time.Hour)}
+	if err := connect(t, b.Bootstrap()).ProduceSync(t.Context(), old).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	const page, set, lost = "/topic/settings?name=t", "do=Change setting&setting=", "up to 1 record"
+	u.await(200, page, "retention.ms")
+	u.answers(400, page, set+"retention.ms&value=30", "older than 30 milliseconds", lost, "Type t to confirm")
+	u.answers(400, page, set+"retention.ms&value=30&confirm=yes", lost, "This is the cluster")
+	u.answers(400, "/topic?name=t", "do=Change retention&retention=1 minute", lost)
+	u.answers(400, "/config", set+"log.retention.bytes&value=1", lost, "Type delete to confirm")
+	u.answers(200, page, set+`cleanup.policy&value=""`, "is now empty")
+	u.answers(200, page, set+"retention.ms&value=30", "it was 7 days")
+	u.answers(400, page, set+"cleanup.policy&value=", lost)
+	u.answers(200, page, set+"cleanup.policy&value=&confirm=t", "is back at its default")
+}
+
+func TestExplicitReplicasWarnOfKafkasMinimum(t *testing.T) {
+	u := newUser(t, karsttest.StartCluster(t, 3, settings(on, loopback)...).Broker(1))
+	u.await(200, "/topics", "Create topic")
+	u.answers(200, "/topics", "do=Create topic&topic=t&replicas=3", "was created. Note: t gets min.insync.replicas=1")
+}

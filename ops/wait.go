@@ -27,10 +27,15 @@ func (c Client) WaitForMetadata(ctx context.Context) error {
 		n, answers := sn.Nodes[b.ID]
 		return answers && n.Applied < want && (b.State == "alive" || b.State == "draining")
 	}
-	for slices.ContainsFunc(sn.Brokers, lags) && tick.Sleep(ctx.Done(), 25*time.Millisecond) {
-		sn, _ = c.Survey(ctx) // likewise
+	for slices.ContainsFunc(sn.Brokers, lags) || len(sn.Nodes) == 0 && ctx.Err() != nil {
+		if tick.Sleep(ctx.Done(), 25*time.Millisecond) {
+			sn, _ = c.Survey(ctx) // likewise
+		}
+		if ctx.Err() != nil { // the broker that lags may only seem silent now
+			return fault.About("the change was made, but not every broker shows it yet", ctx.Err())
+		}
 	}
-	return fault.About("the change was made, but not every broker shows it yet", ctx.Err())
+	return nil
 }
 
 // WaitEverywhere polls every live broker until seen returns true or the command times out. The next command then sees the change on any

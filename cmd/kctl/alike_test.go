@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -28,7 +29,8 @@ import (
 
 // These tests hold all commands to the rules of docs/kctl.md. Each command has at least one row in
 // a scene, whose rows run in their order. A change runs twice: its dry run must leave the scene's
-// state as it is, and the real run must alter it, which proves that the state would have shown it.
+// state as it is, and the real run must have altered it for a new client by the time that it
+// returns.
 
 // use is one command line that works at its place in a scene. $NAME is a variable of the scene.
 type use struct {
@@ -37,6 +39,7 @@ type use struct {
 	anyName string   // or else why its names need not exist
 	status  int      // of a report that has a finding
 	idle    string   // why the real run changes nothing in this scene
+	sees    string   // a pattern that the state matches only afterwards; with a leading !, only before
 	before  func(*stage)
 }
 
@@ -78,18 +81,18 @@ const (
 )
 
 var recordUses = []use{
-	{line: "topic create fresh", missing: missing("other --assignments 0:9")},
+	{line: "topic create fresh", missing: missing("other --assignments 0:9"), sees: "fresh,1"},
 	{line: "topic list", missing: missing("nope")},
 	{line: "topic describe orders", missing: missing("nope")},
-	{line: "topic alter fresh -c retention.ms=1d", missing: missing("nope -c retention.ms=1d")},
-	{line: "topic add-partitions fresh --to 2", missing: missing("nope --to 2")},
-	{line: "topic trim orders --before-offset 1", missing: missing("nope --before-offset 1")},
-	{line: "config set topic fresh retention.ms=2d", missing: missing("topic nope retention.ms=1d")},
+	{line: "topic alter fresh -c retention.ms=1d", missing: missing("nope -c retention.ms=1d"), sees: "86400000"},
+	{line: "topic add-partitions fresh --to 2", missing: missing("nope --to 2"), sees: "fresh,2"},
+	{line: "topic trim orders --before-offset 1", missing: missing("nope --before-offset 1"), sees: "1,3,3;1,3,3;"},
+	{line: "config set topic fresh retention.ms=2d", missing: missing("topic nope retention.ms=1d"), sees: "172800000"},
 	{line: "config get topic fresh", missing: missing("topic nope", "broker 9", "topic fresh nope")},
-	{line: "config unset topic fresh retention.ms", missing: missing("broker 9 log.cleaner.threads")},
+	{line: "config unset topic fresh retention.ms", missing: missing("broker 9 log.cleaner.threads"), sees: "!172800000"},
 	{line: "config list"},
-	{line: "topic delete fresh", missing: missing("nope", "--regex nope")},
-	{line: "apply -f $DIR/cluster.yaml"},
+	{line: "topic delete fresh", missing: missing("nope", "--regex nope"), sees: "!fresh,"},
+	{line: "apply -f $DIR/cluster.yaml", sees: "topic orders +retention"},
 	{line: "group list", missing: missing("nope")},
 	{line: "group describe billing", missing: missing("nope")},
 	{line: "group members billing", missing: missing("nope")},
@@ -97,58 +100,72 @@ var recordUses = []use{
 	{line: "group wait billing --state Empty", anyName: "it waits for the group"},
 	{line: "group export billing", missing: missing("nope")},
 	{line: "check lag billing", missing: missing("nope")},
-	{line: "group reset billing --to end", missing: missing("nope --to end", "billing --to end --topic nope")},
-	{line: "group import copy --file $DIR/offsets.csv", missing: missing("copy --file $DIR/nowhere.csv")},
-	{line: "group delete-offsets copy --topic orders", missing: missing("nope --topic orders", "copy --topic nope")},
-	{line: "group delete billing", missing: missing("nope")},
-	{line: "share-group reset jobs --to end --topic orders --allow-new-topics", missing: missing("nope --to end")},
+	{
+		line: "group reset billing --to end", missing: missing("nope --to end", "billing --to end --topic nope"),
+		sees: "billing,0",
+	},
+	{line: "group import copy --file $DIR/offsets.csv", missing: missing("copy --file $DIR/nowhere.csv"), sees: "copy,3"},
+	{
+		line: "group delete-offsets copy --topic orders", missing: missing("nope --topic orders", "copy --topic nope"),
+		sees: "!copy,3",
+	},
+	{line: "group delete billing", missing: missing("nope"), sees: "!billing,"},
+	{
+		line: "share-group reset jobs --to end --topic orders --allow-new-topics", missing: missing("nope --to end"),
+		sees: "jobs,0",
+	},
 	{line: "share-group list", missing: missing("nope")},
 	{line: "share-group describe jobs", missing: missing("nope")},
 	{line: "share-group watch jobs -n 1", missing: missing("nope")},
-	{line: "share-group delete-offsets jobs --topic orders", missing: missing("nope --topic orders")},
-	{line: "share-group delete jobs", missing: missing("nope")},
+	{line: "share-group delete-offsets jobs --topic orders", missing: missing("nope --topic orders"), sees: "!jobs,0"},
+	{line: "share-group delete jobs", missing: missing("nope"), sees: "!jobs,"},
 	{line: "txn list", before: openTransactions},
 	{line: "txn describe pay", missing: missing("nope")},
 	{line: "txn producers orders", missing: missing("nope", "orders -p 9")},
 	{line: "txn find-hanging", status: exit.Unhealthy, missing: missing("--topic nope", "--broker 9")},
 	{
 		line:    "txn commit --topic orders --partition 1 --start-offset 3",
+		sees:    ";1,5,5;",
 		missing: missing("--topic nope --partition 0 --start-offset 0"),
 	},
-	{line: "txn abort --txn-id pay --fence", missing: missing("--txn-id nope --fence")},
-	{line: "schema register a $DIR/order.avsc", missing: missing("b $DIR/refund.avsc --reference shop.Order=nope:1")},
+	{line: "txn abort --txn-id pay --fence", missing: missing("--txn-id nope --fence"), sees: "!Ongoing"},
+	{
+		line: "schema register a $DIR/order.avsc", missing: missing("b $DIR/refund.avsc --reference shop.Order=nope:1"),
+		sees: "^a ",
+	},
 	{line: "schema list", missing: missing("nope")},
 	{line: "schema get a", missing: missing("nope", "a --version 9", "--id 9")},
 	{line: "schema check a $DIR/order.avsc", missing: missing("a $DIR/order.avsc --version 9")},
-	{line: "schema config a --compatibility FULL", anyName: rules},
-	{line: "schema mode b --set READONLY", anyName: rules},
-	{line: "schema release"},
-	{line: "schema adopt"},
-	{line: "schema delete a", missing: missing("nope", "a --version 9")},
+	{line: "schema config a --compatibility FULL", anyName: rules, sees: "FULL"},
+	{line: "schema mode b --set READONLY", anyName: rules, sees: "mode +READONLY"},
+	{line: "schema release", sees: "!owner +true"},
+	{line: "schema adopt", sees: "owner +true"},
+	{line: "schema delete a", missing: missing("nope", "a --version 9"), sees: "!^a$"},
 	{line: "check health --http-addr $HTTP"},
 	{line: "doctor --only leaderless", anyName: creates},
 }
 
 var accessUses = []use{
-	{line: "user create app --generate", anyName: creates},
+	{line: "user create app --generate", anyName: creates, sees: "app.,"},
 	{line: "user list"},
-	{line: "user set-password app --generate --iterations 4097", missing: missing("nope --generate")},
-	{line: "acl create --allow app --op read --topic orders", anyName: rules},
+	{line: "user set-password app --generate --iterations 4097", missing: missing("nope --generate"), sees: "4097"},
+	{line: "acl create --allow app --op read --topic orders", anyName: rules, sees: "Allow"},
 	{line: "acl list", anyName: filters},
 	{line: "acl check app read topic:orders", anyName: rules},
-	{line: "acl delete --principal app", missing: missing("--principal nope")},
-	{line: "quota set --user app produce=1MiB/s", anyName: rules},
+	{line: "acl delete --principal app", missing: missing("--principal nope"), sees: "!Allow"},
+	{line: "quota set --user app produce=1MiB/s", anyName: rules, sees: "producer_byte_rate"},
 	{line: "quota list", anyName: filters},
-	{line: "quota delete --user app", missing: missing("--user nope")},
-	{line: "token create --renewer app", anyName: rules},
+	{line: "quota delete --user app", missing: missing("--user nope"), sees: "!producer_byte_rate"},
+	{line: "token create --renewer app", anyName: rules, sees: "User:CN=app"},
 	{line: "token list", anyName: filters},
 	{line: "token renew $TOKEN --for 2h", missing: missing("nope")},
-	{line: "token expire $TOKEN", missing: missing("nope")},
+	{line: "token expire $TOKEN", missing: missing("nope"), sees: "!User:CN=app"},
 	{
 		line: "user revoke app", anyName: "users of certificates and OAuth are not stored",
+		sees:   "!User:app",
 		before: func(s *stage) { s.says("token create --owner app", 0) },
 	},
-	{line: "user delete app", missing: missing("nope")},
+	{line: "user delete app", missing: missing("nope"), sees: "!app.,"},
 	{line: "check cert", missing: missing("$DIR/nope")},
 }
 
@@ -162,26 +179,27 @@ var backupUses = []use{
 	{line: "store claim", idle: "the cluster owns its object store"},
 	{
 		line:    "backup restore --topic orders --as copy",
+		sees:    "^copy$",
 		missing: missing("--topic nope", "--topic orders --as b --point nope"),
 	},
-	{line: "backup cancel", before: failRestore},
+	{line: "backup cancel", before: failRestore, sees: "!^broken$"},
 	{line: "backup delete $BACKUP", missing: missing("nope")},
 }
 
 var mirrorUses = []use{
-	{line: "mirror create old --from $SOURCE", missing: missing("new --from-profile nope")},
+	{line: "mirror create old --from $SOURCE", missing: missing("new --from-profile nope"), sees: "^clicks$"},
 	{line: "mirror status old --wait", missing: missing("nope")},
 	{line: "mirror list"},
 	{line: "mirror verify old", missing: missing("nope", "old --topics nope")},
-	{line: "mirror alter old --exclude-groups test", missing: missing("nope --topics a")},
-	{line: "mirror pause old", missing: missing("nope", "old --topics nope")},
-	{line: "mirror resume old", missing: missing("nope", "old --topics nope")},
+	{line: "mirror alter old --exclude-groups test", missing: missing("nope --topics a"), sees: "exclude:test"},
+	{line: "mirror pause old", missing: missing("nope", "old --topics nope"), sees: "PAUSED,PAUSED"},
+	{line: "mirror resume old", missing: missing("nope", "old --topics nope"), sees: "!PAUSED"},
 	{line: "mirror recover old", missing: missing("nope", "old --topics nope"), idle: "no partition has failed"},
-	{line: "mirror cutover old --topics clicks", missing: missing("nope", "old --topics nope")},
-	{line: "mirror failover old --topics orders", missing: missing("nope", "old --topics nope")},
-	{line: "mirror back old --topics clicks", missing: missing("nope", "old --topics nope")},
-	{line: "mirror back old --topics clicks --cancel"},
-	{line: "mirror delete old", missing: missing("nope")},
+	{line: "mirror cutover old --topics clicks", missing: missing("nope", "old --topics nope"), sees: "STOPPED"},
+	{line: "mirror failover old --topics orders", missing: missing("nope", "old --topics nope"), sees: "STOPPED,STOPPED"},
+	{line: "mirror back old --topics clicks", missing: missing("nope", "old --topics nope"), sees: "RETURNED"},
+	{line: "mirror back old --topics clicks --cancel", sees: "!RETURNED"},
+	{line: "mirror delete old", missing: missing("nope"), sees: "!STOPPED"},
 }
 
 var brokerUses = []use{
@@ -194,18 +212,25 @@ var brokerUses = []use{
 	{line: "broker describe 2", missing: missing("9")},
 	{line: "broker prune 2", missing: missing("9"), idle: "the broker has set no log aside"},
 	{line: "partition list", missing: missing("nope")},
-	{line: "broker drain 2", missing: missing("9")},
-	{line: "broker drain 2 --undo", missing: missing("9 --undo")},
-	{line: "partition elect orders", missing: missing("nope", "orders:9"), before: awaitHealthy},
-	{line: "partition rebalance --wait"},
+	{line: "broker drain 2", missing: missing("9"), sees: "^2,draining"},
+	{line: "broker drain 2 --undo", missing: missing("9 --undo"), sees: "^2,alive"},
+	{line: "partition elect orders", missing: missing("nope", "orders:9"), before: awaitHealthy, sees: "!^1.2 1"},
+	{line: "partition rebalance --wait", sees: "[[ ]4[] ]"},
 	{
 		line: "partition reassign orders --to 1,3 --wait",
+		sees: "![[ ]4[] ]",
 		missing: missing("nope -r 1", "orders --to 9", "--all --away-from 9",
 			"--file $DIR/nowhere.json", "--status nope"),
 	},
-	{line: "cluster decommission 3 --cancel", missing: missing("9 --cancel"), before: beginDecommission},
-	{line: "cluster decommission 3", missing: missing("9", "9 --status"), before: awaitHealthy},
-	{line: "cluster remove 4 --force", missing: missing("9"), before: func(s *stage) { s.cluster.Broker(4).Stop() }},
+	{
+		line: "cluster decommission 3 --cancel", missing: missing("9 --cancel"), before: beginDecommission,
+		sees: "^3,alive",
+	},
+	{line: "cluster decommission 3", missing: missing("9", "9 --status"), before: awaitHealthy, sees: "!^3,"},
+	{
+		line: "cluster remove 4 --force", missing: missing("9"), before: func(s *stage) { s.cluster.Broker(4).Stop() },
+		sees: "!^4,",
+	},
 }
 
 var fileUses = []use{
@@ -215,18 +240,18 @@ var fileUses = []use{
 	{line: "explain config retention.ms", missing: missing("nope")},
 	{line: "config explain retention.ms", missing: missing("nope")},
 	{line: "config validate $DIR/server.properties", anyName: "a file that cannot be read would not start a broker"},
-	{line: "profile add a -b $NOBODY", anyName: creates},
+	{line: "profile add a -b $NOBODY", anyName: creates, sees: "profiles.yaml"},
 	{line: "profile add b -b $NOBODY"},
 	{line: "profile use b", missing: missing("nope")},
 	{line: "profile list"},
 	{line: "profile current"},
 	{line: "profile delete b", missing: missing("nope")},
-	{line: "cluster certs k1 --client app --dir $DIR/certs", anyName: creates},
+	{line: "cluster certs k1 --client app --dir $DIR/certs", anyName: creates, sees: "clients/app.pem"},
 	{line: "cluster rotate ca add --force --dir $DIR/certs", anyName: "its arguments are keywords"},
-	{line: "user create admin --data $DIR/new --generate --password-file $DIR/admin.pw"},
+	{line: "user create admin --data $DIR/new --generate --password-file $DIR/admin.pw", sees: "admin.pw"},
 	{line: "storage verify $DIR/data", missing: missing("$DIR/nope")},
 	{line: "storage repair $DIR/data", missing: missing("$DIR/nope"), before: damageLog},
-	{line: "storage import $KAFKA --data $DIR/imported", missing: missing("$DIR/nope")},
+	{line: "storage import $KAFKA --data $DIR/imported", missing: missing("$DIR/nope"), sees: "/imported/"},
 	{line: "cluster recover --data $DIR/data", missing: missing("--data $DIR/nope")},
 }
 
@@ -312,9 +337,18 @@ func (s *stage) play(u use) {
 	if d := cmp.Diff(before, s.state()); d != "" {
 		s.Fatalf("kctl %s --dry-run has changed something:\n%s", u.line, d)
 	}
+	if !strings.Contains(stderr, "dry run: nothing changed") && u.idle == "" && !strings.HasPrefix(name, "storage ") {
+		s.Errorf("kctl %s --dry-run has not come through cmdline.RunChange:\n%s", u.line, stderr)
+	}
 	s.wantJSON(u.line+" --yes", exit.OK)
-	if u.idle == "" {
-		s.until("kctl "+u.line+" changes the state", func() bool { return !slices.Equal(before, s.state()) })
+	after := s.state()
+	pattern, gone := strings.CutPrefix(u.sees, "!")
+	shows := func(state []string) bool {
+		return slices.ContainsFunc(state, regexp.MustCompile("(?m)"+pattern).MatchString) != gone
+	}
+	if u.idle == "" && slices.Equal(before, after) || u.sees != "" && (shows(before) || !shows(after)) {
+		s.Errorf("kctl %s is done, but a new client does not see %q as its effect:\n%s", u.line, u.sees,
+			cmp.Diff(before, after))
 	}
 }
 
@@ -367,6 +401,21 @@ func TestEveryCommandHasAKindAndARow(t *testing.T) {
 			t.Errorf("kctl %s takes names, but no row tries one that does not exist", name)
 		case has("dry-run") != changes || has("yes") != changes || has("wait") != has("no-wait"):
 			t.Errorf("kctl %s has other flags than its kind", name)
+		}
+	}
+}
+
+// Kafka's tools keep Kafka's flags, and serve and storage work on the files of a stopped broker.
+func TestOnlyTheRunnerStopsAtADryRunAndAsks(t *testing.T) {
+	files, err := filepath.Glob("internal/*/*.go")
+	if err != nil || len(files) == 0 {
+		t.Fatal(files, err)
+	}
+	own, exempt := regexp.MustCompile(`\("dry-run"\)|\.Confirm\(c,`), strings.Fields("cmdline kafkatools servecmd filecmd")
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil || own.Match(text) && !slices.Contains(exempt, filepath.Base(filepath.Dir(file))) {
+			t.Errorf("%s does the work of cmdline.RunChange (%v)", file, err)
 		}
 	}
 }
@@ -473,7 +522,7 @@ func startRecords(s *stage) {
 		"topic list --regex orders|fresh -o go={{.name}},{{.partitions}}", "config list",
 		"topic describe orders -o go={{range(.partition_details)}}{{.start}},{{.stable_end}},{{.end}};{{end}}",
 		"group list -o go={{.group}},{{.lag}}", "txn list -o go={{.state}},{{.producer_epoch}}",
-		"schema list --deleted", "schema config a", "schema mode b",
+		"schema list --deleted", "schema list -o name", "schema config a", "schema mode b",
 	}
 	for name, c := range special {
 		if c.missing != "" {
@@ -533,7 +582,8 @@ func startBrokers(s *stage) {
 	s.says("topic create orders --assignments 0:2,1;1:2,1;2:2,1;3:2,1", 0)
 	s.write("nowhere.json", `{"partitions":[{"topic":"orders","partition":0,"replicas":[9]}]}`)
 	s.shows = []string{
-		"cluster status -o go={{.id}},{{.controller}}", "cluster members 2 -o go={{.state}}",
+		"cluster status -o go={{.id}},{{.controller}}", "cluster members 2 -o go={{.id}},{{.state}}",
+		"cluster members 3 -o go={{.id}},{{.state}}",
 		"partition list -o go={{.leader}}{{.replicas}}{{.adding}}",
 	}
 }

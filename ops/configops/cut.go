@@ -84,7 +84,8 @@ func cutOf(described settings, changes []ops.Alteration, topic string, broker in
 	before := policyOf(l)
 	own := []ops.Resource{ops.TopicResource(topic), ops.BrokerResource(broker), ops.BrokerDefaults()}
 	for _, a := range changes {
-		switch layer := bySource[a.Resource.Source()]; {
+		layer := bySource[a.Resource.Source()]
+		switch {
 		case !slices.Contains(own, a.Resource):
 		case a.To == nil:
 			delete(layer, a.Key)

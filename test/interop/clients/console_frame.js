@@ -83,6 +83,14 @@ async function settingsAndCharts(page, { submit, inspect, plain }) {
   assert.match(await page.innerText(".tip"), /^\d\d:\d\d · (.*B\/s|unknown)\n[^]*the settings of topic live changed/);
   await page.getByRole("button", { name: "Change retention" }).click();
   await inspect(page, "dialog");
+  await submit(page, "Change retention", { retention: "30 ms" });
+  assert.match(await page.innerText(".opened"), /older than 30 milliseconds: up to \d+ record/);
+  await inspect(page, "question");
+  await page.goto("/topic?name=live");
+  await plain.goto("/topic/settings?name=live");
+  await submit(plain, "Change setting", { setting: "retention.ms", value: "30" });
+  await submit(plain, "Change setting", { confirm: "live" });
+  assert.match(await plain.innerText(".note.good"), /is now 30 milliseconds; it was 2 days/);
   await plain.goto("/topic?name=live");
   await submit(plain, "Delete topic", { confirm: "live" });
   assert.equal(await plain.innerText(".note.good"), "Topic live was deleted.");

@@ -73,7 +73,8 @@ func describeBroker(s *ui.Session, c *cli.Context) (health.Member, error) {
 func drain(_ context.Context, l *admin.Client, c *cli.Context, b *kgo.Broker, id int32) (*brokerChange, error) {
 	d := &brokerops.Drain{Broker: id, Undo: c.Bool("undo")}
 	status, err := l.Run(c, d.Change(l.Ops(), b))
-	switch out := l.Session.Out; {
+	out := l.Session.Out
+	switch {
 	case err != nil:
 		return nil, err
 	case d.Undo:

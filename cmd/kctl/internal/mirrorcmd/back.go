@@ -199,7 +199,8 @@ func topicsToReturn(s *ui.Session, m private.Mirror, cancel bool) (topics []priv
 
 func cancelBack(s *ui.Session, c *cli.Context, job back.Job) error {
 	status, err := cmdline.RunChange(s, c, job.Local, ops.Change{Apply: job.Cancel, Confirm: job.Local.WaitForMetadata})
-	switch topics := units.Count(len(job.Topics), "topic"); status {
+	topics := units.Count(len(job.Topics), "topic")
+	switch status {
 	case ops.Planned:
 		s.Say("would open %s for writes", topics)
 	case ops.Done:

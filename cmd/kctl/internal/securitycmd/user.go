@@ -213,6 +213,9 @@ func storePassword(s *ui.Session, c *cli.Context, on ops.Client, u userRow, stor
 		Unbounded: true,
 		Rehearse:  func(context.Context) error { return checkPasswordFile(s, c) },
 		Apply: func(context.Context) error {
+			if s.InTTY && !c.Bool("generate") && !c.IsSet("password-file") {
+				s.Say("user %s in %s", u.name, on.Where)
+			}
 			password, err := newPassword(s, c)
 			if err != nil {
 				return err

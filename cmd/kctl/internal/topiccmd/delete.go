@@ -144,10 +144,11 @@ func refuseWiderThanItLooks(pattern string, topics []kmsg.MetadataResponseTopic)
 
 // endsInAnything reports whether a pattern, or one of its alternatives, ends in .* or .*$.
 func endsInAnything(re *syntax.Regexp) bool {
-	switch last := len(re.Sub) - 1; re.Op {
+	switch re.Op {
 	case syntax.OpStar:
 		return re.Sub[0].Op == syntax.OpAnyCharNotNL || re.Sub[0].Op == syntax.OpAnyChar
 	case syntax.OpConcat:
+		last := len(re.Sub) - 1
 		if re.Sub[last].Op == syntax.OpEndText {
 			last--
 		}

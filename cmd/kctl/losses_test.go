@@ -1,0 +1,135 @@
+package main
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// atTerminal runs a command for a user who types answer.
+func (w witness) atTerminal(line, answer string, status int, pattern string) {
+	w.Helper()
+	s, _, errOut := testkit.Session(answer+"\n", nil)
+	s.InTTY = true
+	got := s.Exit(run(w.Context(), s, w.argv(line)))
+	if got != status || !regexp.MustCompile(pattern).MatchString(errOut.String()) {
+		w.Errorf("kctl %s: status %d, want %d and %s in\n%s", line, got, status, pattern, errOut)
+	}
+}
+
+// fillAged writes one record of each age in days.
+func (w witness) fillAged(topic string, days ...int) {
+	for _, d := range days {
+		r := &kgo.Record{Topic: topic, Key: []byte("k"), Value: make([]byte, 1000), Timestamp: time.Now().AddDate(0, 0, -d)}
+		w.check(w.cl.ProduceSync(w.Context(), r).FirstErr())
+	}
+}
+
+func TestASettingThatDeletesRecordsIsALoss(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Setting("log.retention.hours", "240"), karsttest.Topic("empty", 1))
+	for _, topic := range []string{"plain", "kept -c retention.ms=-1", "table -c cleanup.policy=compact"} {
+		w.says("topic create "+topic, 0)
+	}
+	w.fillAged("plain", 5, 5, 3, 0)
+	w.fillAged("kept", 20, 8, 0)
+	w.fillAged("table", 20, 0)
+	w.commit("slow", "plain", 1)
+	w.commit("quick", "plain", 4)
+	const three = `plain loses .* older than 2 days: up to 3 records, about 3.\d+ ?KiB; not yet read by slow \(2\)\n`
+	pruned := w.file("topics: [{name: fresh}, {name: kept}]")
+	for line, want := range map[string]string{
+		"topic alter plain -c retention.ms=2d":                 three,
+		"config set broker default log.retention.ms=2d":        "^[^\n]*:\n +" + three + "This",
+		"config set broker 1 log.retention.ms=2d":              three,
+		"topic alter plain -c retention.bytes=2500":            "a partition: up to 2 records",
+		"config set broker default log.retention.bytes=0":      "(?s)plain .* 4 records.*kept .* 3 records",
+		"topic alter plain -c cleanup.policy=compact":          "not the last of a key: up to 4 records",
+		"config set broker default log.cleanup.policy=compact": "kept .* not the last of a key",
+		"config unset topic kept retention.ms":                 "10 days: up to 1 record,",
+		"topic alter table --unset cleanup.policy":             "10 days: up to 1 record,",
+		"topic alter table -c cleanup.policy=compact,delete":   "10 days: up to 1 record,",
+		"apply --prune -f " + pruned:                           "kept loses",
+	} {
+		before := w.says("config list", 0) + w.says("topic list -o name", 0)
+		w.says(line+" --dry-run", 0, "warning: .* loses", "planned", "!unknown")
+		w.atTerminal(line, "no", exit.Failed, want)
+		if after := w.says("config list", 0) + w.says("topic list -o name", 0); after != before {
+			t.Fatalf("kctl %s has changed something:\n%s", line, after)
+		}
+	}
+	for _, harmless := range []string{
+		"plain -c retention.ms=6d", "plain -c retention.ms=30d", "plain -c retention.bytes=1MiB", "empty -c retention.ms=1",
+		"table -c retention.ms=1", "kept -c cleanup.policy= -c retention.ms=1",
+	} {
+		w.atTerminal("topic alter "+harmless, "", 0, "^$")
+	}
+	w.atTerminal("topic alter plain -c retention.ms=4d", "plain", 0, "in the cluster at "+w.addr)
+	w.says("topic alter plain -c retention.ms=2d", 0, "warning: "+three, "done")
+	w.says("kafka-configs --alter --topic plain --add-config retention.ms=30", 0, "warning: plain loses")
+}
+
+func TestALossThatTheUserMayNotSeeIsUnknown(t *testing.T) {
+	root := startSecured(t, t.TempDir())
+	root.says("topic create t", 0)
+	root.fillAged("t", 3, 0)
+	root.commit("secret", "t", 0)
+	root.says("user create u --password-file "+root.file("pw"), 0)
+	root.says("acl create --allow u --op alterconfigs --topic t --cluster", 0)
+	u := root.on("SASL_PLAINTEXT", "sasl.mechanism=SCRAM-SHA-256", "sasl.username=u", "sasl.password=pw")
+	u.atTerminal("topic alter t -c retention.ms=1d", "", exit.Failed, "how many is unknown")
+	u.says("config set broker default log.retention.ms=1d --dry-run", 0, "may not describe is unknown", "!t loses")
+	u.says("config set broker default log.retention.ms=8d", 0, "!unknown")
+	u.says("topic alter t -c retention.ms=5d", 0, "unknown", "done")
+	root.says("acl create --allow u --op describe --topic t", 0)
+	u.says("topic alter t -c retention.ms=1d", 0, "1 record, size unknown; whether all groups .* unknown", "!secret")
+	u.says("topic alter t -c retention.bytes=1", 0, "how many is unknown")
+}
+
+func TestADeletionRefusesAPatternThatIsWiderThanItLooks(t *testing.T) {
+	w := witnessOfOne(t)
+	w.says("topic create test-a latest-prices tmp-old", 0)
+	for _, pattern := range []string{"test-.*", "q*", "test-.*$", "test-.*|x", "(test-.*)", "tmp|", "^", "test-.*?"} {
+		w.says("topic delete --yes --regex "+pattern, exit.Usage, "also selects latest-prices")
+	}
+	for pattern, want := range map[string]int{
+		"tmp": 1, "-old$": 1, ".*": 3, "^test-": 1, "tmp-.*": 1, "test-": 2, "^(test-.*)$": 1, ".*(test-.*).*": 2,
+	} {
+		if got := strings.Fields(w.says("topic delete --dry-run -o name --regex="+pattern, 0)); len(got) != want {
+			t.Errorf("%s selects %v", pattern, got)
+		}
+	}
+}
+
+func TestProfileCurrentNamesTheClusterThatCommandsReach(t *testing.T) {
+	local, prod := witnessOfOne(t, karsttest.Topic("l", 1)), witnessOfOne(t, karsttest.Topic("p", 1))
+	profiles := local.file("")
+	for variable, value := range map[string]string{
+		"KCTL_BOOTSTRAP_SERVER": prod.addr, "KCTL_BOOTSTRAP_SERVERS": prod.addr,
+		"KCTL_COMMAND_CONFIG": prod.file("bootstrap.servers=" + prod.addr),
+	} {
+		env := map[string]string{"KCTL_CONFIG": profiles}
+		want := func(line, stdout string, warns bool) {
+			s, out, errOut := testkit.Session("", env)
+			status := s.Exit(run(t.Context(), s, strings.Fields(line+" -o name")))
+			warned := strings.Contains(errOut.String(), "overrides profile local: commands go to "+prod.addr)
+			if status != 0 || strings.TrimSpace(out.String()) != stdout || warned != warns {
+				t.Errorf("%v kctl %s: status %d, %s%s", env, line, status, out, errOut)
+			}
+		}
+		want("profile add local -b "+local.addr, "local", false)
+		want("profile current", "local", false)
+		env[variable] = value
+		want("profile use local", "local", true)
+		want("profile current", "", true)
+		want("topic list", "p", true)
+		want("topic list --profile local", "l", false)
+		want("topic list -b "+prod.addr, "p", false)
+	}
+}
