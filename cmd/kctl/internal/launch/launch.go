@@ -20,6 +20,9 @@ import (
 // LoadBroker reads a broker's settings. If they have errors, it prints the warnings too, so that
 // the user can correct everything at once.
 func LoadBroker(s *ui.Session, o settings.Options) (*settings.Loaded, error) {
+	if o.ReadFile == nil {
+		o.ReadFile = func(name string) ([]byte, error) { return ui.ReadFile(s.Interrupt, name) }
+	}
 	loaded, err := settings.Load(o)
 	if err == nil {
 		return loaded, nil

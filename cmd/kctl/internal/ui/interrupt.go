@@ -72,8 +72,12 @@ func (s *Session) Open(stop <-chan struct{}, file string) (io.ReadCloser, error)
 // Stdin returns the standard input, which ends at an interrupt.
 func (s *Session) Stdin() io.Reader { return &input{ReadCloser: io.NopCloser(s.In), stop: s.Interrupt} }
 
-// ReadFile is os.ReadFile for a name that a user has given. It ends when stop is closed.
+// ReadFile is os.ReadFile for a name that a user has given. A wait ends when stop is closed. A
+// regular file is read even then, since a clean stop may need it.
 func ReadFile(stop <-chan struct{}, file string) ([]byte, error) {
+	if info, err := os.Stat(file); err != nil || info.Mode().IsRegular() {
+		return os.ReadFile(file)
+	}
 	return unless(stop, func() ([]byte, error) { return os.ReadFile(file) })
 }
 
