@@ -91,6 +91,7 @@ func (v *visit) ask(f *page.Form, losses []string, word string) error {
 			question.Fields = append(question.Fields, hiddenField(field.Name, v.input(field.Name)))
 		}
 		*f = v.withConfirmationField(question, word)
+		return refuse(http.StatusPreconditionRequired, "Nothing was changed yet, because this would delete data.")
 	}
 	return invalid("Nothing was changed. Type %s to confirm.", word)
 }
@@ -161,10 +162,8 @@ func (v *visit) destructiveAction(f page.Form, word string, plan planner) {
 }
 
 func (v *visit) withConfirmationField(f page.Form, word string) page.Form {
-	f.Danger, f.Fields = true, append(f.Fields, page.Field{
-		Name: "confirm", Label: "Type " + word + " to confirm",
-		Help: "This is the cluster " + strings.TrimSpace(v.Name+" at "+v.r.Host) + ".",
-	})
+	f.Help += " This is the cluster " + strings.TrimSpace(v.Name+" at "+v.r.Host) + "."
+	f.Danger, f.Fields = true, append(f.Fields, page.Field{Name: "confirm", Label: "Type " + word + " to confirm"})
 	return f
 }
 

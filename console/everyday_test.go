@@ -187,13 +187,13 @@ func TestASettingThatDeletesRecordsAsksFirst(t *testing.T) {
 	}
 	const page, set, lost = "/topic/settings?name=t", "do=Change setting&setting=", "up to 1 record"
 	u.await(200, page, "retention.ms")
-	u.answers(400, page, set+"retention.ms&value=30", "older than 30 milliseconds", lost, "Type t to confirm")
-	u.answers(400, page, set+"retention.ms&value=30&confirm=yes", lost, "This is the cluster")
-	u.answers(400, "/topic?name=t", "do=Change retention&retention=1 minute", lost)
-	u.answers(400, "/config", set+"log.retention.bytes&value=1", lost, "Type delete to confirm")
+	u.answers(428, page, set+"retention.ms&value=30", "older than 30 milliseconds", lost, "Type t to confirm")
+	u.answers(428, page, set+"retention.ms&value=30&confirm=yes", lost, "This is the cluster")
+	u.answers(428, "/topic?name=t", "do=Change retention&retention=1 minute", lost)
+	u.answers(428, "/config", set+"log.retention.bytes&value=1", lost, "Type delete to confirm")
 	u.answers(200, page, set+`cleanup.policy&value=""`, "is now empty")
 	u.answers(200, page, set+"retention.ms&value=30", "it was 7 days")
-	u.answers(400, page, set+"cleanup.policy&value=", lost)
+	u.answers(428, page, set+"cleanup.policy&value=", lost)
 	u.answers(200, page, set+"cleanup.policy&value=&confirm=t", "is back at its default")
 }
 

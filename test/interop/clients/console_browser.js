@@ -60,7 +60,8 @@ async function submit(page, title, fields = {}) {
 async function logIn(browser, options, user = "ops") {
   const page = await browser.newPage({ baseURL, viewport: { width: 1440, height: 900 }, timezoneId: "Asia/Kolkata", ...options });
   page.setDefaultTimeout(60000);
-  page.on("console", (m) => m.type() === "error" && problems.push(`${page.url()}: ${m.text()}`));
+  const isQuestion = (m) => m.text().includes("status of 428");
+  page.on("console", (m) => m.type() === "error" && !isQuestion(m) && problems.push(`${page.url()}: ${m.text()}`));
   page.on("pageerror", (e) => problems.push(`${page.url()}: ${e}`));
   page.on("request", (r) => r.url().startsWith(baseURL + "/") || problems.push(`external request: ${r.url()}`));
   await page.goto("/");
