@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -100,7 +101,8 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 				surveyed := time.Now()
 				v.findings = withOtherFindings(ctx, l, sn, v.findings)
 				if v.healthy && time.Since(surveyed) > time.Second {
-					v.confirm(ctx, l, c.Int("brokers"))
+					sn, err = admin.TakeSnapshot(ctx, l)
+					v.confirm(sn, cmp.Or(err, ctx.Err()), c.Int("brokers"))
 				}
 			} else if v.healthy {
 				v.findings = health.Outages(sn) // a slow broker or a bad link that stops no client
@@ -111,23 +113,24 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 			return v, printFindings(s.Stderr, ui.ReportWidth(s), v.findings) // scripts compare the standard output
 		}
 		if !c.Bool("wait") {
-			return v, unhealthyError(s, v.findings, err)
+			return v, unhealthyError(s, v.findings, v.err)
 		}
 		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
 			if c.Context.Err() != nil {
 				return nil, c.Context.Err()
 			}
-			err = unhealthyError(s, v.findings, err)
+			err = unhealthyError(s, v.findings, v.err)
 			return v, &exit.Error{Status: exit.Timeout, Text: "not healthy in time", Err: err}
 		}
 	}
 }
 
-// confirm renews a good verdict that has got old. What has delayed it may be a fault that had only
-// just begun.
-func (v *verdict) confirm(ctx context.Context, l *admin.Client, least int) {
-	sn, err := admin.TakeSnapshot(ctx, l)
-	if reasons := healthReasons(sn, least); err == nil && ctx.Err() == nil && len(reasons) > 0 {
+// confirm renews a good verdict that has got old, from a second survey. What has delayed it may be
+// a fault that had only just begun, so the verdict is unknown if that survey has failed.
+func (v *verdict) confirm(sn health.Cluster, err error, least int) {
+	if err != nil {
+		v.healthy, v.err = false, fmt.Errorf("the cluster's health is unknown: %w", err)
+	} else if reasons := healthReasons(sn, least); len(reasons) > 0 {
 		v.healthy, v.findings = false, reasons
 	}
 }
