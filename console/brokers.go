@@ -51,8 +51,11 @@ func brokerState(v *visit, id int32, state string) page.Shown {
 }
 
 func (v *visit) impairment(id int32) (private.ImpairedBroker, bool) {
-	verdict, _ := v.healthCluster().Impairments()
-	return verdict.Broker(id)
+	if v.impairments == nil {
+		verdict, _ := v.healthCluster().Impairments()
+		v.impairments = verdict.Broker
+	}
+	return v.impairments(id)
 }
 
 // warnOfAbsentBrokers warns on every page if there is no controller or if brokers do not answer. It

@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
@@ -47,6 +48,7 @@ type visit struct {
 	redirect          string
 	said              string // what an action has changed
 	saidNeutrally     bool
+	impairments       func(int32) (private.ImpairedBroker, bool) // set by the first call of impairment
 }
 
 type refusal struct {
