@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
@@ -21,13 +22,29 @@ var mirrorTones = map[string]page.Tone{
 	private.Mirroring: page.Good, private.Paused: page.Warn, private.Stopping: page.Warn, private.Failed: page.Bad,
 }
 
-// mirrorState returns the badge for a mirror's state. A running mirror gets the colour of a
-// warning while its lag is unknown, as when its source cluster does not answer.
-func mirrorState(state string, l private.MirrorLag) page.Badge {
-	if (l.Last != nil || l.LagRecords < 0) && state == private.Mirroring {
-		return badge(page.Warn, state)
+// copyProgress is how far a mirror, a topic or a partition has got.
+type copyProgress struct {
+	private.MirrorLag
+	state     string
+	ended     bool
+	obstacles []mirror.Obstacle
+}
+
+func mirrorProgress(m private.Mirror) copyProgress {
+	return copyProgress{m.MirrorLag, m.State, mirror.HasEnded(m.State), mirror.Obstacles(m, 0)}
+}
+
+func partProgress(state string, l private.MirrorLag, ended bool) copyProgress {
+	return copyProgress{l, state, ended, mirror.LagObstacles(l, 0)}
+}
+
+// badge shows the state. A running copy gets the colour of a warning while it is unknown how much
+// is missing, as when its source cluster does not answer.
+func (p copyProgress) badge() page.Badge {
+	if p.state == private.Mirroring && mirror.PercentCopied(p.MirrorLag, p.obstacles) < 0 {
+		return badge(page.Warn, p.state)
 	}
-	return badge(cmp.Or(mirrorTones[state], page.Info), state)
+	return badge(cmp.Or(mirrorTones[p.state], page.Info), p.state)
 }
 
 func lagCell(l private.MirrorLag) any {
@@ -82,34 +99,38 @@ func mirrorsPage(v *visit) error {
 	}
 	var rows [][]any
 	for _, m := range mirrors {
+		p := mirrorProgress(m)
 		rows = append(rows, slices.Concat(
-			[]any{mirrorLink(m.Name, m.Name), mirrorState(m.State, m.MirrorLag), m.Settings["bootstrap.servers"]},
-			[]any{len(m.Topics)}, progressCells(m.MirrorLag, hasEnded(m))))
+			[]any{mirrorLink(m.Name, m.Name), p.badge(), m.Settings["bootstrap.servers"], len(m.Topics)},
+			p.cells(), []any{p.verdict()}))
 	}
-	v.Table("Mirrors", "Mirror, State, Source, Topics, "+progressColumns, rows)
+	v.Table("Mirrors", "Mirror, State, Source, Topics, "+progressColumns+", Caught up", rows)
 	showMirrorFindings(v, mirrors)
 	return nil
 }
 
 const progressColumns = "Copied, Lag, Time lag, Rate, Time left"
 
-func hasEnded(m private.Mirror) bool { return !m.Copies() && m.State != private.Paused }
-
-// progressCells returns the five cells about a mirror's progress and lag. They are empty once
-// the mirroring has ended: after a failover, "100%" would be untrue.
-func progressCells(l private.MirrorLag, ended bool) []any {
-	if ended {
+// cells returns the five cells of progressColumns. They are empty once the mirroring has ended:
+// after a failover, "100%" would be untrue.
+func (p copyProgress) cells() []any {
+	if p.ended {
 		return make([]any, 5)
 	}
-	copied := page.Percent(100)
-	if l.LagRecords < 0 || l.Last != nil {
-		copied = -1
-	} else if l.LagRecords > 0 {
-		copied = page.Percent(min(99, 100*float64(l.Records)/float64(l.Records+l.LagRecords)))
-	}
 	return []any{
-		page.Progress(copied), lagCell(l), page.Millis(l.LagMs), page.Rate(l.BytesPerSecond), page.Millis(l.LeftMs),
+		page.Progress(mirror.PercentCopied(p.MirrorLag, p.obstacles)), lagCell(p.MirrorLag), page.Millis(p.LagMs),
+		page.Rate(p.BytesPerSecond), page.Millis(p.LeftMs),
 	}
+}
+
+func (p copyProgress) verdict() any {
+	switch {
+	case p.ended:
+		return nil
+	case len(p.obstacles) > 0:
+		return page.Shown{As: page.Prose("no: " + p.obstacles[0].Reason), Export: false}
+	}
+	return page.Shown{As: "yes", Export: true}
 }
 
 func showMirrorFindings(v *visit, mirrors []private.Mirror) {
@@ -130,14 +151,18 @@ func tableIfAny(v *visit, title, columns string, rows [][]any) *page.Table {
 func showMirror(v *visit, m private.Mirror) {
 	mirrorTabs(v, m.Name, "Status")
 	v.Command = "kctl mirror status " + m.Name
-	progress := progressCells(m.MirrorLag, hasEnded(m))
-	v.Tile("State", mirrorState(m.State, m.MirrorLag))
+	p := mirrorProgress(m)
+	progress := p.cells()
+	v.Tile("State", p.badge())
 	for i, label := range []string{"Copied", "Lag", "Time lag", "Rate", "Time left"} {
 		v.Tile(label, progress[i])
 	}
 	v.Tile("Groups", m.Groups)
 	v.Tile("ACLs", m.ACLs)
 	v.Tile("Quotas", m.Quotas)
+	for _, o := range p.obstacles {
+		v.Note(page.Info, "It has not caught up: "+o.Reason+".")
+	}
 	showMirrorFindings(v, []private.Mirror{m})
 	tableIfAny(v, "Cut-over waits for", "Reason", noteRows(v, m.Waiting))
 	showMirrorTopics(v, m)
@@ -161,15 +186,15 @@ func showMirrorTopics(v *visit, m private.Mirror) {
 		if t.Name == private.Hidden || !v.seesTopic(t.Name) {
 			continue
 		}
-		topics = append(topics, slices.Concat(
-			[]any{topicLink(t.Name), mirrorState(t.State, t.MirrorLag), t.PartitionCount},
-			progressCells(t.MirrorLag, t.Ended())))
+		progress := partProgress(t.State, t.MirrorLag, t.Ended())
+		row := []any{topicLink(t.Name), progress.badge(), t.PartitionCount}
+		topics = append(topics, append(row, progress.cells()...))
 		for _, p := range t.Partitions {
 			if t.Ended() {
 				break
 			}
 			partitions = append(partitions, []any{
-				t.Name, page.ID(p.Partition), mirrorState(p.State, p.MirrorLag), brokerLink(p.Leader),
+				t.Name, page.ID(p.Partition), partProgress(p.State, p.MirrorLag, false).badge(), brokerLink(p.Leader),
 				page.ID(p.HighWatermark), page.ID(p.SourceEnd), lagCell(p.MirrorLag), page.Millis(p.LagMs), p.Error,
 			})
 		}

@@ -86,6 +86,9 @@ func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions)
 		addLag(&s.MirrorLag, unknownLag)
 	}
 	markStale(&s)
+	if s.LeftMs == 0 && len(Obstacles(s, 0)) > 0 {
+		s.LeftMs = -1
+	}
 	return s
 }
 

@@ -164,7 +164,7 @@ func (e *endWatch) update(m private.Mirror, now time.Time) (done bool, err error
 		return false, nil
 	}
 	if e.failed = states[e.topics[i]] == private.Failed; e.failed {
-		return false, hasFailed(m.Name, e.topics[i])
+		return false, refusal(mirror.FailedCopy(m.Name, e.topics[i]))
 	}
 	return false, &fault.Error{
 		Kind: fault.Precondition, Text: "the cut-over did not happen, and the mirror goes on" + noteLines(m.Waiting),
@@ -172,11 +172,8 @@ func (e *endWatch) update(m private.Mirror, now time.Time) (done bool, err error
 	}
 }
 
-func hasFailed(name, topic string) error {
-	return &fault.Error{
-		Kind: fault.Precondition, Text: "the copy of " + topic + " has failed",
-		Advice: "`kctl mirror recover " + name + " --dry-run` says why, and what it costs to go on",
-	}
+func refusal(o mirror.Obstacle) error {
+	return &fault.Error{Kind: fault.Precondition, Text: o.Reason + noteLines(o.Notes), Advice: o.Advice}
 }
 
 // noteLines continues a sentence with the first notes, each on a line of its own.
@@ -201,57 +198,17 @@ func Exactly(topics []string) (patterns []string) {
 }
 
 // CaughtUp reports whether a mirror is at most maxLag records behind. An error means that waiting
-// longer would not help.
-func CaughtUp(m private.Mirror, maxLag int64) (bool, error) {
-	for _, t := range m.Topics {
-		switch {
-		case t.Deleted:
-		case t.State == private.Failed:
-			return false, hasFailed(m.Name, t.Name)
-		case t.State == private.Paused:
-			return false, &fault.Error{
-				Kind: fault.Precondition, Text: "the copy of " + t.Name + " is paused",
-				Advice: "`kctl mirror resume " + m.Name + "` goes on",
-			}
+// longer would not help. A poll of the source from before the caller began to wait causes no error,
+// because the user may have removed the cause since.
+func CaughtUp(m private.Mirror, maxLag int64, waited time.Duration) (bool, error) {
+	obstacles := mirror.Obstacles(m, maxLag)
+	for _, o := range obstacles {
+		if o.Advice != "" && (!o.Polled || m.PolledMs >= 0 && m.PolledMs <= waited.Milliseconds()) {
+			return false, refusal(o)
 		}
 	}
-	if m.OutdatedTopics > 0 && !HasEnded(m.State) {
-		return false, &fault.Error{
-			Kind: fault.Precondition, Text: "the source has gained records in topics whose copy has ended",
-			Advice: "after a rehearsal, delete them here and run `kctl mirror resume " + m.Name +
-				"`; to keep them as they are, add them to the mirror's " + mirror.TopicsExclude,
-		}
-	}
-	if len(m.Topics) == 0 && !HasEnded(m.State) || m.UncheckedPartitions > 0 || m.OffsetsDue {
-		return false, nil
-	}
-	polled := m.SourceError == "" && m.PolledMs >= 0 // only a poll shows whether the source has more topics
-	return HasEnded(m.State) || polled && m.LagRecords >= 0 && m.LagRecords <= maxLag, nil
+	return len(obstacles) == 0, nil
 }
 
-// CheckAllCopied returns an error if a poll of the source within the given time has found selected
-// topics that are not copied, or no topic at all. An older poll does not count, because the user
-// may have removed the cause since.
-func CheckAllCopied(m private.Mirror, within time.Duration) error {
-	uncopied := m.Uncopied()
-	fresh := m.State == private.Paused || m.PolledMs >= 0 && m.PolledMs <= within.Milliseconds()
-	if fresh && len(uncopied)+len(m.Topics) == 0 && !HasEnded(m.State) {
-		return &fault.Error{
-			Kind: fault.Precondition, Text: "the mirror has no topics",
-			Advice: "check its " + mirror.TopicsInclude + ", and that its login may describe the source's topics",
-		}
-	}
-	if len(uncopied) == 0 || m.PolledMs > within.Milliseconds() {
-		return nil
-	}
-	return &fault.Error{
-		Kind: fault.Precondition, Text: "the mirror does not copy all topics that it selects" + noteLines(uncopied),
-		Advice: "remove the cause, or add those topics to the mirror's " + mirror.TopicsExclude,
-	}
-}
-
-// HasEnded reports whether a mirror or topic in the given state no longer copies from its source,
-// as after a cut-over or a failover.
-func HasEnded(state string) bool {
-	return state == private.Stopped || state == private.Returning || state == private.Returned
-}
+// HasEnded is mirror.HasEnded.
+func HasEnded(state string) bool { return mirror.HasEnded(state) }

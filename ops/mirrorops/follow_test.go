@@ -70,7 +70,7 @@ func TestUnknownLagIsNotCaughtUp(t *testing.T) {
 	}{{0, "", true}, {10, "", true}, {11, "", false}, {-1, "", false}, {0, "connection refused", false}} {
 		m := mirrorIn(private.Mirroring)
 		m.LagRecords, m.SourceError = tt.lag, tt.sourceError
-		if got, err := CaughtUp(m, 10); got != tt.want || err != nil {
+		if got, err := CaughtUp(m, 10, 0); got != tt.want || err != nil {
 			t.Errorf("%+v: %v, %v", tt, got, err)
 		}
 	}

@@ -10,7 +10,7 @@ func TestMirrorWithUncheckedKeysHasNotCaughtUp(t *testing.T) {
 	for unchecked, want := range []bool{true, false} {
 		m := mirrorIn(private.Mirroring)
 		m.UncheckedPartitions = unchecked
-		if got, err := CaughtUp(m, 1000); got != want || err != nil {
+		if got, err := CaughtUp(m, 1000, 0); got != want || err != nil {
 			t.Errorf("with %d unchecked partitions: %v, %v", unchecked, got, err)
 		}
 	}

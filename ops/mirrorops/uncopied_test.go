@@ -11,28 +11,29 @@ import (
 func TestWaitingEndsAtAFreshPollWithAnUncopiedTopic(t *testing.T) {
 	m := private.Mirror{State: private.Failed, PolledMs: 5000}
 	m.Skipped = []private.MirrorNote{{Text: "harmless"}, {Kind: private.NoteUncopied, Text: "topic u has no copy"}}
-	if err := CheckAllCopied(m, time.Second); err != nil {
+	if _, err := CaughtUp(m, 0, time.Second); err != nil {
 		t.Errorf("a poll from before the wait: %v", err)
 	}
-	if err := CheckAllCopied(m, time.Minute); err == nil || !strings.Contains(err.Error(), "topic u has no copy") {
+	if _, err := CaughtUp(m, 0, time.Minute); err == nil || !strings.Contains(err.Error(), "topic u has no copy") {
 		t.Errorf("a poll during the wait: %v", err)
 	}
 	if notes := Omissions(m.MirrorExtras); len(notes) != 2 || notes[0].Kind != "uncopied" {
 		t.Errorf("got the notes %v", notes)
 	}
-	if done, _ := CaughtUp(private.Mirror{Topics: []private.MirrorTopic{{}}, PolledMs: -1}, 0); done {
+	if done, _ := CaughtUp(private.Mirror{Topics: []private.MirrorTopic{{}}, PolledMs: -1}, 0, 0); done {
 		t.Error("a mirror has caught up before the source's topics are known")
 	}
 }
 
 func TestMirrorWithoutTopicsOrWithOutdatedOnesHasNotCaughtUp(t *testing.T) {
 	m := private.Mirror{State: private.Mirroring, PolledMs: 500}
-	if done, _ := CaughtUp(m, 0); done || CheckAllCopied(m, 0) != nil || CheckAllCopied(m, time.Second) == nil {
+	_, later := CaughtUp(m, 0, time.Second)
+	if done, err := CaughtUp(m, 0, 0); done || err != nil || later == nil {
 		t.Error("a mirror without topics must fail the wait at its next poll")
 	}
 	m = mirrorIn(private.Mirroring)
 	m.OutdatedTopics = 1
-	if _, err := CaughtUp(m, 1000); err == nil {
+	if _, err := CaughtUp(m, 1000, 0); err == nil {
 		t.Error("an outdated topic does not fail the wait")
 	}
 }

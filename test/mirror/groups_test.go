@@ -177,7 +177,7 @@ func TestMirrorHasCaughtUpOnlyWithTheOffsetsOfItsGroups(t *testing.T) {
 	wantOffsets := func() {
 		t.Helper()
 		here.await("old", "the mirror to catch up", func(m private.Mirror) bool {
-			done, _ := mirrorops.CaughtUp(m, 0)
+			done, _ := mirrorops.CaughtUp(m, 0, 0)
 			return done
 		})
 		here.wantPosition("app", "t", 4)

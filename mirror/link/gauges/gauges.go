@@ -25,6 +25,8 @@ var (
 	state    = desc("state", "Always 1; the label `state` names the mirror's state.", "state")
 	sourceUp = desc("source_up",
 		"1 if the mirror's last poll of its source succeeded. A paused or ended mirror has no series.")
+	caughtUp = desc("caught_up",
+		"1 if a mirror has caught up, as `kctl mirror status --wait` demands it. An ended mirror has no series.")
 	rate     = desc("bytes_per_second", "Bytes per second that a mirror copies.")
 	left     = desc("left_seconds", "Time that a mirror needs to catch up at its present rate.")
 	unknown  = desc("lag_unknown_topics", "Mirrored topics whose lag is unknown, by mirror.")
@@ -55,7 +57,8 @@ type Collector func(context.Context) []private.Mirror
 // Describe implements prometheus.Collector.
 func (Collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		state, sourceUp, rate, left, unknown, rights, uncopied, lag, timeLag, failed, missed, pending, trimmed, late,
+		state, sourceUp, caughtUp, rate, left, unknown, rights, uncopied,
+		lag, timeLag, failed, missed, pending, trimmed, late,
 	} {
 		out <- d
 	}
@@ -84,6 +87,11 @@ type gauge func(d *prometheus.Desc, value float64, labels ...string)
 func (g gauge) mirror(m private.Mirror) {
 	g(state, 1, m.State)
 	g(unknown, count(m.Topics, func(t private.MirrorTopic) bool { return !t.Ended() && t.LagRecords < 0 }))
+	if len(mirror.Obstacles(m, 0)) > 0 {
+		g(caughtUp, 0)
+	} else if !mirror.HasEnded(m.State) {
+		g(caughtUp, 1)
+	}
 	if !m.Copies() {
 		return
 	}

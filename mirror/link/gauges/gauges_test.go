@@ -27,7 +27,8 @@ var mirrors = []private.Mirror{
 		}},
 	},
 	{
-		Name: "live", State: private.Mirroring, MirrorLag: private.MirrorLag{BytesPerSecond: 100, LeftMs: 500},
+		Name: "live", State: private.Mirroring,
+		MirrorLag:    private.MirrorLag{LagRecords: 9, BytesPerSecond: 100, LeftMs: 500},
 		MirrorExtras: private.MirrorExtras{MissingRights: make([]private.MirrorNote, 2)},
 		Topics: []private.MirrorTopic{
 			{Name: "b", State: private.Mirroring, MirrorLag: private.MirrorLag{LagRecords: 9, LagMs: 1500}},
@@ -63,6 +64,7 @@ func scrape(t *testing.T) (series map[string]string) {
 func TestUnknownValuesHaveNoSeries(t *testing.T) {
 	if diff := cmp.Diff(map[string]string{
 		"karst_mirror_state":                "down/FAILED=1 live/MIRRORING=1 moved/STOPPED=1",
+		"karst_mirror_caught_up":            "down=0 live=0",
 		"karst_mirror_source_up":            "down=0 live=1",
 		"karst_mirror_bytes_per_second":     "down=0 live=100",
 		"karst_mirror_left_seconds":         "live=0.5",

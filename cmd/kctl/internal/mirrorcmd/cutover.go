@@ -181,7 +181,7 @@ func (ch change) reportReadiness(s *ui.Session, c *cli.Context) error {
 	if err == nil {
 		warnOfOmissions(s, m)
 		s.Say("mirror %s: %s; whether clients still use the source is checked only by the cut-over itself",
-			m.Name, progressOf(m.State, m.MirrorLag).line())
+			m.Name, mirrorProgress(m).line())
 	}
 	return err
 }

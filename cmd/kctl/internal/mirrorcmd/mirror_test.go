@@ -25,9 +25,9 @@ func TestMistakesAreRefusedBeforeConnecting(t *testing.T) {
 
 func TestProgressClaimsNoMoreThanIsKnown(t *testing.T) {
 	for want, lag := range map[string]private.MirrorLag{
-		"lag unknown, 0 B/s":                                    {LagRecords: -1, LagMs: -1, LeftMs: -1},
-		"the source has more records in 1 stopped topic":        {OutdatedTopics: 1},
-		"all records copied, but not yet the offsets of groups": {OffsetsDue: true},
+		"lag unknown, 0 B/s":                             {LagRecords: -1, LagMs: -1, LeftMs: -1},
+		"the source has more records in 1 stopped topic": {OutdatedTopics: 1},
+		"the offsets of groups are not copied yet":       {OffsetsDue: true},
 
 		"caught up, 1.0 KiB/s": {Records: 5, BytesPerSecond: 1024},
 		"99% copied, lag 1 record and 5ms, 0 B/s, time left unknown": {
@@ -37,7 +37,8 @@ func TestProgressClaimsNoMoreThanIsKnown(t *testing.T) {
 			Records: 1000, LagRecords: 3000, LagMs: -1, LeftMs: 180_000,
 		},
 	} {
-		if got := progressOf(private.Mirroring, lag).line(); got != want {
+		m := private.Mirror{State: private.Mirroring, MirrorLag: lag, Topics: make([]private.MirrorTopic, 1)}
+		if got := mirrorProgress(m).line(); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

@@ -32,7 +32,7 @@ type status struct {
 	partitions bool // the user has asked for them
 }
 
-func (m status) progress() progress { return progressOf(m.State, m.MirrorLag) }
+func (m status) progress() progress { return mirrorProgress(m.Mirror) }
 
 func (m status) notes() []mirrorops.Note { return mirrorops.Notes(m.Mirror, m.at) }
 
@@ -67,7 +67,7 @@ func (m status) topics() []topicRow {
 	rows := []topicRow{}
 	for _, t := range m.Topics {
 		row := topicRow{
-			t.Name, t.State, t.Deleted, t.PartitionCount, progressOf(t.State, t.MirrorLag), t.Frozen, t.LateRecords,
+			t.Name, t.State, t.Deleted, t.PartitionCount, partProgress(t.State, t.MirrorLag), t.Frozen, t.LateRecords,
 			output.NotNil(t.Pending), nil,
 		}
 		for _, p := range t.Partitions {
@@ -75,7 +75,7 @@ func (m status) topics() []topicRow {
 				row.Details = append(row.Details, partitionRow{
 					t.Name, p.Partition, p.State, p.Leader,
 					output.Known(p.Start), output.Known(p.HighWatermark), output.Known(p.SourceEnd),
-					progressOf(p.State, p.MirrorLag), p.Missed, p.OpenTxns, output.TextOrNull(p.Error),
+					partProgress(p.State, p.MirrorLag), p.Missed, p.OpenTxns, output.TextOrNull(p.Error),
 				})
 			}
 		}
@@ -133,7 +133,7 @@ func statusColumns() []output.Column[status] {
 			Doc: "each with topic, group, text and a kind: source, failed, retrying, missed, late-writes, waiting, " +
 				"pending, frozen, uncopied, warning, missing-right, skipped or users",
 		},
-		timeLagColumn(),
+		timeLagColumn(), obstaclesColumn(),
 	}...)
 }
 
@@ -148,12 +148,25 @@ func timeLagColumn() output.Column[status] {
 	}
 }
 
+func obstaclesColumn() output.Column[status] {
+	return output.Column[status]{
+		Key: "obstacles", Head: "-", Doc: "why it has not caught up, as sentences; empty if it has, or has ended",
+		Value: func(m status) any {
+			reasons := []string{}
+			for _, o := range m.progress().obstacles {
+				reasons = append(reasons, o.Reason)
+			}
+			return reasons
+		},
+	}
+}
+
 func listCommand(s *ui.Session) *cli.Command {
 	return cmdline.Reports.Command(&cli.Command{
 		Name: "list", Usage: "list the mirrors with their lag",
 		Description: cmdline.Describe("", "kctl mirror list", "kctl mirror list -o json"),
 		Flags:       cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
-		Action:      output.Listing(s, append(listColumns(), timeLagColumn()), list),
+		Action:      output.Listing(s, append(listColumns(), timeLagColumn(), obstaclesColumn()), list),
 	})
 }
 
@@ -170,6 +183,8 @@ func list(s *ui.Session, c *cli.Context) (rows []status, _ error) {
 			s.Warn("the lag of mirror %s is unknown: %s", m.Name, mirrorops.LastLagText(*m.Last))
 		} else if m.SourceError != "" && m.Copies() {
 			s.Warn("the lag of mirror %s is unknown: %s", m.Name, ui.Printable(m.SourceError))
+		} else if p := mirrorProgress(m); m.LagRecords == 0 && len(p.obstacles) > 0 {
+			s.Warn("mirror %s: %s", m.Name, p.line())
 		}
 		if n := len(m.Uncopied()); n > 0 {
 			s.Warn("mirror %s does not copy %s that it selects", m.Name, units.Count(n, "topic"))
@@ -250,12 +265,9 @@ func awaitCatchUp(s *ui.Session, c *cli.Context, m mirrorops.Client, name string
 		if found.SourceError != "" {
 			tell("the source does not answer: " + found.SourceError)
 		} else {
-			tell(progressOf(found.State, found.MirrorLag).line())
+			tell(mirrorProgress(found).line())
 		}
-		if err := mirrorops.CheckAllCopied(found, s.Now().Sub(began)); err != nil {
-			return false, err
-		}
-		return mirrorops.CaughtUp(found, c.Int64("max-lag"))
+		return mirrorops.CaughtUp(found, c.Int64("max-lag"), s.Now().Sub(began))
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
 		return &exit.Error{

@@ -7,6 +7,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -63,29 +64,29 @@ type progress struct {
 	Unchecked        int              `json:"unchecked_partitions,omitempty"`
 	ended            bool             // nothing is copied any more, so there is no lag
 	last             *private.LastLag // set while the source does not answer
-	outdated         int
-	offsetsDue       bool
+	copied           float64          // see mirror.PercentCopied
+	obstacles        []mirror.Obstacle
 }
 
-func progressOf(state string, l private.MirrorLag) progress {
+func mirrorProgress(m private.Mirror) progress {
+	return newProgress(m.State, m.MirrorLag, mirror.Obstacles(m, 0))
+}
+
+// partProgress is the progress of a topic or a partition.
+func partProgress(state string, l private.MirrorLag) progress {
+	return newProgress(state, l, mirror.LagObstacles(l, 0))
+}
+
+func newProgress(state string, l private.MirrorLag, obstacles []mirror.Obstacle) progress {
 	return progress{
 		max(0, l.Records), output.Known(l.LagRecords), output.Known(l.LagMs), max(0, l.RecordsPerSecond),
-		max(0, l.BytesPerSecond), output.Known(l.LeftMs), l.UncheckedPartitions, mirrorops.HasEnded(state), l.Last,
-		l.OutdatedTopics, l.OffsetsDue,
+		max(0, l.BytesPerSecond), output.Known(l.LeftMs), l.UncheckedPartitions, mirror.HasEnded(state), l.Last,
+		mirror.PercentCopied(l, obstacles), obstacles,
 	}
 }
 
-// percent rounds down, so that 100% means that nothing is missing.
 func (p progress) percent() string {
-	if p.last != nil {
-		return "unknown"
-	}
-	return output.OrUnknown(p.LagRecords, func(lag int64) string {
-		if lag == 0 {
-			return "100%"
-		}
-		return fmt.Sprintf("%d%%", min(99, int(100*float64(p.Records)/(float64(p.Records)+float64(lag)))))
-	})
+	return output.OrUnknown(output.Known(int64(p.copied)), func(n int64) string { return fmt.Sprint(n, "%") })
 }
 
 func (p progress) lag() string {
@@ -102,18 +103,14 @@ func (p progress) line() string {
 	switch {
 	case p.ended:
 		return "the copy has ended"
+	case len(p.obstacles) == 0:
+		return "caught up, " + p.rate()
 	case p.last != nil:
 		return "lag unknown (" + mirrorops.LastLagText(*p.last) + ")"
 	case p.LagRecords == nil:
 		return "lag unknown, " + p.rate()
-	case *p.LagRecords == 0 && p.outdated > 0:
-		return "the source has more records in " + units.Count(p.outdated, "stopped topic")
-	case *p.LagRecords == 0 && p.Unchecked > 0:
-		return "all records copied, but the keys of " + units.Count(p.Unchecked, "partition") + " are not compared yet"
-	case *p.LagRecords == 0 && p.offsetsDue:
-		return "all records copied, but not yet the offsets of groups"
 	case *p.LagRecords == 0:
-		return "caught up, " + p.rate()
+		return p.obstacles[0].Reason
 	}
 	return fmt.Sprintf("%s copied, lag %s and %s, %s, time left %s", p.percent(), units.Count(*p.LagRecords, "record"),
 		output.OrUnknown(p.LagMs, units.FormatSpan), p.rate(), output.OrUnknown(p.LeftMs, units.FormatSpan))

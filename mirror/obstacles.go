@@ -1,0 +1,106 @@
+package mirror
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Obstacle is a reason why a mirror has not caught up. kctl's text and exit status, the console and
+// the metrics all go by Obstacles, so a new reason needs only a line there.
+type Obstacle struct {
+	Reason string
+	Notes  []private.MirrorNote // the details, if any
+	// Advice is what the operator must do. It is empty if waiting may help.
+	Advice string
+	// Polled says that the last poll of the source has shown the obstacle, which may be gone since.
+	Polled bool
+}
+
+// Obstacles lists what keeps a mirror from being at most maxLag records behind its source, first
+// those that need the operator. A mirror without any has caught up, or has ended.
+func Obstacles(m private.Mirror, maxLag int64) (all []Obstacle) {
+	add := func(applies bool, o Obstacle) {
+		if applies {
+			all = append(all, o)
+		}
+	}
+	runs, uncopied := !HasEnded(m.State), m.Uncopied()
+	add(len(uncopied) > 0, Obstacle{
+		Reason: "the mirror does not copy all topics that it selects", Notes: uncopied, Polled: true,
+		Advice: "remove the cause, or add those topics to the mirror's " + TopicsExclude,
+	})
+	add(runs && len(uncopied)+len(m.Topics) == 0, Obstacle{
+		Reason: "the mirror has no topics", Polled: m.State != private.Paused,
+		Advice: "check its " + TopicsInclude + ", and that its login may describe the source's topics",
+	})
+	if topic, ok := firstTopicIn(m, private.Failed); ok {
+		all = append(all, FailedCopy(m.Name, topic))
+	}
+	topic, paused := firstTopicIn(m, private.Paused)
+	add(paused, Obstacle{
+		Reason: "the copy of " + topic + " is paused", Advice: "`kctl mirror resume " + m.Name + "` goes on",
+	})
+	if !runs {
+		return all
+	}
+	add(m.OutdatedTopics > 0, Obstacle{
+		Reason: "the source has more records in " + humanize.Count(m.OutdatedTopics, "stopped topic"),
+		Advice: "after a rehearsal, delete them here and run `kctl mirror resume " + m.Name +
+			"`; to keep them as they are, add them to the mirror's " + TopicsExclude,
+	})
+	add(m.State == private.Stopping && !m.Copies(), Obstacle{Reason: "the topics are not open for writes yet"})
+	add(m.SourceError != "", Obstacle{Reason: "the source does not answer"})
+	all = append(all, LagObstacles(m.MirrorLag, maxLag)...)
+	add(m.SourceError == "" && m.PolledMs < 0, Obstacle{Reason: "the source's topics are not known yet"})
+	add(m.OffsetsDue, Obstacle{Reason: "the offsets of groups are not copied yet"})
+	return all
+}
+
+// LagObstacles is the part of Obstacles that a single topic or partition has too.
+func LagObstacles(l private.MirrorLag, maxLag int64) (all []Obstacle) {
+	if l.LagRecords < 0 || l.Last != nil {
+		all = append(all, Obstacle{Reason: "the lag is unknown"})
+	} else if l.LagRecords > maxLag {
+		all = append(all, Obstacle{Reason: "the copy lacks " + humanize.Count(l.LagRecords, "record")})
+	}
+	if n := l.UncheckedPartitions; n > 0 {
+		all = append(all, Obstacle{Reason: "the keys of " + humanize.Count(n, "partition") + " are not compared yet"})
+	}
+	return all
+}
+
+// FailedCopy is the obstacle of a topic that is FAILED.
+func FailedCopy(name, topic string) Obstacle {
+	return Obstacle{
+		Reason: "the copy of " + topic + " has failed",
+		Advice: "`kctl mirror recover " + name + " --dry-run` says why, and what it costs to go on",
+	}
+}
+
+func firstTopicIn(m private.Mirror, state string) (string, bool) {
+	i := slices.IndexFunc(m.Topics, func(t private.MirrorTopic) bool { return t.State == state && !t.Deleted })
+	if i < 0 {
+		return "", false
+	}
+	return m.Topics[i].Name, true
+}
+
+// PercentCopied is 100 only without obstacles. It is -1 if the lag does not tell what is missing.
+func PercentCopied(l private.MirrorLag, obstacles []Obstacle) float64 {
+	switch {
+	case len(obstacles) == 0:
+		return 100
+	case l.LagRecords <= 0 || l.Last != nil:
+		return -1
+	}
+	records := float64(max(0, l.Records))
+	return min(99, 100*records/(records+float64(l.LagRecords)))
+}
+
+// HasEnded reports whether a mirror or topic in the given state no longer copies from its source,
+// as after a cut-over or a failover.
+func HasEnded(state string) bool {
+	return state == private.Stopped || state == private.Returning || state == private.Returned
+}
