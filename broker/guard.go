@@ -45,10 +45,19 @@ var (
 // hasAuthorizer reports whether there is an authorizer.
 func (g *Guard) hasAuthorizer() bool { return g != nil && g.Policy != nil }
 
+// Examiner is the principal as which the controller looks for findings. It may describe everything,
+// and can neither read records nor change anything. No login can give it, because it lacks the
+// prefix "User:". It comes only through the relay, which takes any principal from a broker anyway.
+const Examiner = "karst-findings"
+
 // Decide answers a request from the current ACLs. It writes nothing to the audit log.
 func (g *Guard) Decide(q acl.Request) acl.Decision {
 	if !g.hasAuthorizer() {
 		return acl.Decision{Allowed: true, Reason: acl.NoAuthorizer}
+	}
+	if q.Principal == Examiner {
+		describes := q.Operation == acl.Describe || q.Operation == acl.DescribeConfigs
+		return acl.Decision{Allowed: describes, Reason: Examiner}
 	}
 	d := g.Policy.Decide(g.ACLs(), q)
 	if d.Allowed && d.Group() != "" && g.GroupsWait() {

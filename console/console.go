@@ -13,6 +13,7 @@ import (
 	"net/http/pprof"
 
 	"github.com/karstlog/karst/internal/lobby"
+	"github.com/karstlog/karst/readmodel/compat"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -107,8 +108,16 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		lobby.Admit(r.Context())
+	} else if o.Authorize != nil && hasCredentials(r) { // a login adds the findings about security
+		if as, its, status := o.Authorize(r, acl.Describe); status == http.StatusOK {
+			r, login = compat.Unhidden(as), its
+		}
 	}
 	login.serve(w, r, o.Metrics.ServeHTTP, ending{refuse: o.refuseInText})
+}
+
+func hasCredentials(r *http.Request) bool {
+	return r.Header.Get("Authorization") != "" || r.TLS != nil && len(r.TLS.VerifiedChains) > 0
 }
 
 // needsLogin reports whether a request for the metrics must be authenticated. On a loopback

@@ -206,12 +206,11 @@ func doctorPage(v *visit) error {
 		return err
 	}
 	addCertificates(cluster, v.view)
-	snapshot, err := client.Gather(v.ctx, cluster, health.Checks())
+	found, err := client.Findings(v.ctx, cluster)
 	if err != nil {
 		return err
 	}
-	client.LookAgain(v.ctx, snapshot, health.Checks())
-	showFindings(v, cluster, health.Examine(snapshot, health.Checks()))
+	showFindings(v, cluster, found)
 	v.Note(page.Info, "The command below has the same findings. "+
 		"It also checks addresses and clocks from where it runs, and the host.")
 	return nil

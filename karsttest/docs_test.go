@@ -39,8 +39,8 @@ This page lists the metrics of a broker. [Monitoring](monitoring.md) explains ho
 and has alerts and dashboards.
 
 A value that is unknown has no series. ` + "`karst_archive_*`, `karst_backup_*` and `karst_store_*`" + ` exist
-only if the cluster has an object store. Only the controller reports the gauges of backups, restores
-and mirrors. Brokers also serve the usual ` + "`go_*` and `process_*`" + ` metrics.
+only if the cluster has an object store. Only the controller reports the gauges of backups, restores,
+mirrors and findings. Brokers also serve the usual ` + "`go_*` and `process_*`" + ` metrics.
 
 | name | type | labels | meaning |
 |---|---|---|---|
@@ -96,10 +96,12 @@ func runningCluster(t *testing.T) (registries []*prometheus.Registry) {
 		karsttest.Setting("offsets.topic.num.partitions", "1"))
 	cl := client(t, c.Broker(1))
 	defer cl.Close()
-	var offsets kadm.Offsets
+	var offsets, beyond kadm.Offsets
+	beyond.AddOffset("t", 0, 5, -1) // causes a finding
 	offsets.AddOffset("t", 0, 0, -1)
 	testkit.Eventually(t, "a group commits an offset", func() bool {
-		return kadm.NewClient(cl).CommitAllOffsets(t.Context(), "g", offsets) == nil
+		return kadm.NewClient(cl).CommitAllOffsets(t.Context(), "g", offsets) == nil &&
+			kadm.NewClient(cl).CommitAllOffsets(t.Context(), "h", beyond) == nil
 	})
 	for id := 1; id <= 2; id++ {
 		registries = append(registries, c.Broker(id).Broker().Metrics().(*prometheus.Registry))

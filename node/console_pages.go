@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/console"
 	"github.com/karstlog/karst/console/relay"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/readmodel/compat"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
@@ -109,5 +110,10 @@ func (h *httpLogins) authorize(r *http.Request, op acl.Operation) (*http.Request
 			return !d.Allowed && d.Reason == acl.MatchingACL
 		}
 	}
+	clearance := health.DescribesCluster
+	if decide(acl.DescribeConfigs, acl.Cluster, acl.ClusterName).Allowed {
+		clearance = health.DescribesSettings
+	}
+	r = compat.With(r, n.findings.For(clearance))
 	return compat.Without(r, compat.Hidden{Topic: denied(acl.Topic), Group: denied(acl.Group)}), login, http.StatusOK
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/findings"
 	"github.com/karstlog/karst/node/kctlapi"
 	"github.com/karstlog/karst/node/login"
 	"github.com/karstlog/karst/node/member"
@@ -104,6 +105,7 @@ type Node struct {
 	http        net.Listener
 	https       *login.Port // nil: no HTTP port has TLS
 	relay       *relay.Relay
+	findings    *findings.Exporter
 	api         httpAPI
 	phase       atomic.Pointer[string] // why the node is not ready; nil once it is ready
 }
@@ -332,5 +334,6 @@ func (n *Node) serve(_ context.Context, parts *stages) error {
 	parts.start("memory limit", n.watchMemory, nil)
 	parts.start("clients", n.server.Run, nil)
 	n.startRelay(parts)
+	n.startFindings(parts)
 	return nil
 }

@@ -73,6 +73,17 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 	return s, nil
 }
 
+// Findings runs all of health.Checks, starting from the result of Survey.
+func (c Client) Findings(ctx context.Context, cluster health.Cluster) ([]health.Finding, error) {
+	checks := health.Checks()
+	s, err := c.Gather(ctx, cluster, checks)
+	if err != nil {
+		return nil, err
+	}
+	c.LookAgain(ctx, s, checks)
+	return health.Examine(s, checks), nil
+}
+
 // GapOf describes what could not be gathered because a request failed.
 func GapOf(what string, err error) health.Gap {
 	return health.Gap{

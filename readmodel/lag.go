@@ -124,6 +124,8 @@ func (p *probe) holds(log *replica.LogStats) bool {
 		return false
 	case next.Found:
 		return next.Offset < p.stable || log.Stable == p.stable
+	case p.found.Searching(): // a search that has run into its limit is costly to repeat
+		return next.Offset > p.offset && log.Size == p.size
 	}
 	return next.Offset >= log.HighWatermark
 }

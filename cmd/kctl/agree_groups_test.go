@@ -129,6 +129,7 @@ func TestAllSurfacesAgreeAboutGroups(t *testing.T) {
 		}
 		s.says("doctor --only group-trouble -o jsonl", exit.Unhealthy, `"warning".*Will skip records`)
 	}
+	s.agreeOnFindings("group-trouble", s.cluster.Broker(1), s.cluster.Broker(2), s.cluster.Broker(3))
 }
 
 // showsFigures compares kctl's own search (list), the coordinator's (describe), the console and the

@@ -1,8 +1,8 @@
 // Package health turns a snapshot of a cluster into findings.
 //
 // Every rule about a cluster's health stands here once. Package ops gathers the snapshot, and
-// `kctl doctor`, `kctl cluster health` and the console only show the findings, so they cannot
-// disagree. A finding's id is released: scripts select by it.
+// `kctl doctor`, `kctl cluster health`, the console and the metrics only show the findings, so they
+// cannot disagree. A finding's id is released: scripts select by it.
 package health
 
 import (

@@ -38,9 +38,29 @@ func securityChecks() []Check {
 // AboutSecurity reports whether the findings with an id belong in a security review. That includes
 // the findings about brokers that do not answer, because their settings are unknown.
 func AboutSecurity(id string) bool {
-	return slices.ContainsFunc(securityChecks(), func(c Check) bool { return c.ID == id }) ||
-		strings.HasPrefix(id, "certificate-") ||
-		slices.Contains([]string{"crl-outdated", "broker-down", "broker-silent", "mirror-wide-acls"}, id)
+	return ClearanceFor(id) > Anybody || id == brokerDown || id == "broker-silent"
+}
+
+// Clearance says which findings about security a reader of the metrics may know of.
+type Clearance int
+
+// The clearances, the lowest first. All but Anybody follow the permissions on the cluster
+// that `kctl doctor` needs for the same findings.
+const (
+	Anybody           Clearance = iota // no login
+	DescribesCluster                   // Describe
+	DescribesSettings                  // also DescribeConfigs
+)
+
+// ClearanceFor returns the clearance that the findings with an id need.
+func ClearanceFor(id string) Clearance {
+	switch {
+	case slices.ContainsFunc(securityChecks(), func(c Check) bool { return c.ID == id }):
+		return DescribesSettings
+	case strings.HasPrefix(id, "certificate-") || id == "crl-outdated" || id == "mirror-wide-acls":
+		return DescribesCluster
+	}
+	return Anybody
 }
 
 // weakness is the evidence and the fix of a security finding, before the affected brokers are

@@ -97,7 +97,7 @@ func checkCompatAndScope(names []string, scope string) error {
 
 func (h *Handler) gather(ctx context.Context, names []string, whole bool) (all []*dto.MetricFamily, err error) {
 	if !whole {
-		all, err = h.Native.Gather()
+		all, err = gatherNative(ctx, h.Native)
 	}
 	source := h.Source()
 	if err != nil || source == nil || len(names) == 0 {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 )
 
@@ -17,6 +18,34 @@ type hiddenKey struct{}
 // groups.
 func Without(r *http.Request, h Hidden) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), hiddenKey{}, h))
+}
+
+// Unhidden undoes Without, for a scraper that would get all series without its login.
+func Unhidden(r *http.Request) *http.Request {
+	return r.WithContext(context.WithValue(r.Context(), hiddenKey{}, nil))
+}
+
+type ownKey struct{}
+
+// With returns a request for which a collector's metrics replace the native ones of the same names.
+// It is for series that only some scrapers may see.
+func With(r *http.Request, own prometheus.Collector) *http.Request {
+	return r.WithContext(context.WithValue(r.Context(), ownKey{}, own))
+}
+
+func gatherNative(ctx context.Context, native prometheus.Gatherer) ([]*dto.MetricFamily, error) {
+	all, err := native.Gather()
+	collector, _ := ctx.Value(ownKey{}).(prometheus.Collector)
+	if err != nil || collector == nil {
+		return all, err
+	}
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collector)
+	own, err := registry.Gather()
+	for _, f := range own {
+		all = slices.DeleteFunc(all, func(old *dto.MetricFamily) bool { return old.GetName() == f.GetName() })
+	}
+	return append(all, own...), err
 }
 
 func withoutHidden(ctx context.Context, all []*dto.MetricFamily) []*dto.MetricFamily {

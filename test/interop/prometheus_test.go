@@ -36,6 +36,7 @@ scrape_configs:
 
 var prometheusChecks = []string{
 	`sum(up) == 4`,
+	`sum(karst_findings_known) == 1`,
 	`sum by (topic) (job_topic:karst_topic_records_in:rate5m) > 0`,
 	`sum by (consumergroup, topic, partition) (delta(kafka_consumergroup_current_offset[5m])) > 0`,
 	`sum(kafka_consumergroup_lag{consumergroup="idle"}) == sum(kminion_kafka_consumer_group_topic_lag{group_id="idle"}) > 0`,
@@ -86,7 +87,8 @@ func TestPrometheus(t *testing.T) {
 	for _, p := range board.Panels {
 		queries = append(queries, strings.NewReplacer("$job", "karst", "$__rate_interval", "5m").Replace(p.Targets[0].Expr))
 	}
-	unused := regexp.MustCompile(`_tls_|_logins_|_mirror_|_restore_`) // security is off, and these do not run
+	// Security is off, no mirror or restore runs, and a sound cluster has no findings.
+	unused := regexp.MustCompile(`_tls_|_logins_|_mirror_|_restore_|_findings$`)
 	for _, name := range regexp.MustCompile(`[ (](karst_\w+)`).FindAllSubmatch(run("metrics", "rules"), -1) {
 		if name := string(name[1]); !unused.MatchString(name) {
 			queries = append(queries, name)

@@ -175,6 +175,18 @@ func (w *world) listTargets() {
 	}
 }
 
+// excusesFinding reports whether an alert only repeats a warning of doctor, which is no alarm, or a
+// critical finding from the time of some fault. examine judges which fault explains which finding.
+// The alert cannot be held to that: shorten does not shorten the pause between two examinations.
+func (w *world) excusesFinding(alert map[string]string, at time.Time) bool {
+	const pause = time.Minute
+	recent := slices.ContainsFunc(w.explanations, func(e explanation) bool {
+		return !at.Before(e.from) && (e.to.IsZero() || at.Before(e.to.Add(pause)))
+	})
+	name := alert["alertname"]
+	return name == "KarstFinding" && alert["severity"] == "warning" || strings.HasPrefix(name, "KarstFinding") && recent
+}
+
 // judgeAlerts judges each alert by the time at which it began to fire.
 func (w *world) judgeAlerts() {
 	if w.prometheus == "" {
@@ -201,7 +213,7 @@ func (w *world) judgeAlerts() {
 		for sample := range slices.Values(series.Values) {
 			unix, _ := sample[0].Float64()
 			at := time.UnixMilli(int64(unix * 1000))
-			if at.After(since) && at.Sub(last) > 3*interval {
+			if at.After(since) && at.Sub(last) > 3*interval && !w.excusesFinding(series.Metric, at) {
 				w.judgeAlarm(fmt.Sprint(series.Metric), at, "the alert "+series.Metric["alertname"])
 			}
 			last = at

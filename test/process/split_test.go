@@ -24,6 +24,12 @@ func TestThreeClustersThatWereMeantToBeOne(t *testing.T) {
 				if status, _ := b.Ready(); status != 200 {
 					t.Errorf("/readyz: %d", status)
 				}
+				b.Await("the findings are known", func() bool { return b.Metric("karst_findings_known") == 1 })
+				for _, id := range []string{"broker-alone", "foreign-cluster"} {
+					if n := b.Metric(`karst_findings{id="` + id + `",severity="critical"}`); n < 1 {
+						t.Errorf("the metric of %s is %v", id, n)
+					}
+				}
 				demandText(t, b.Log(), "this broker is a cluster of its own", "move their data directories away")
 			}
 			awaitSays(t, c, 10, []string{"doctor"}, "several-clusters", "3 clusters")

@@ -14,6 +14,16 @@ groups:
         expr: histogram_quantile(0.99, sum by (job, api, le) (rate(karst_request_seconds_bucket[5m])))
   - name: karst-alerts
     rules:
+      # Whatever kctl doctor finds, with the finding's own severity. The controller reports it.
+      - alert: KarstFinding
+        expr: max by (job, id, severity) (karst_findings{severity!="info"}) > 0
+        for: 5m
+        annotations: {summary: "The cluster has the finding {{ $labels.id }}; run kctl doctor"}
+      - alert: KarstFindingsUnknown
+        expr: max by (job) (karst_findings_known) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "The controller has no current findings; run kctl doctor, and read the controller's log"}
       - alert: KarstBrokerDown
         expr: up == 0 and on (job, instance) max_over_time(karst_ready[1d])
         for: 2m

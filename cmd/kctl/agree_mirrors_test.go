@@ -1,0 +1,95 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+func TestAllSurfacesAgreeAboutMirrors(t *testing.T) {
+	testkit.SlowParallel(t)
+	rnd, from := seeded(t), karsttest.Start(t, quickGroups()...)
+	b := karsttest.Start(t, withConsole(karsttest.Setting("mirror.metadata.refresh.interval.ms", "200"))...)
+	source, here := newWitness(t, from.Bootstrap()[0]), newWitness(t, b.Bootstrap()[0])
+	// In each step, @ is the mirror's name, and a leading > sends the command to the source.
+	mishaps := []struct{ cause, obstacle, cure string }{
+		{"mirror pause @", "is paused", "mirror resume @"},
+		{
+			"mirror failover @ --topics @-b --yes; >produce @-b --gen keys=1", "more records in 1 stopped topic",
+			"topic delete @-b --yes; mirror resume @",
+		},
+		{"topic create @-c; >topic create @-c", "does not copy all topics", "mirror alter @ -c topics.exclude=@-c"},
+		{">topic delete @-d --yes", "has failed", "mirror failover @ --topics @-d --yes"},
+	}
+	do := func(name, steps string) {
+		for step := range strings.SplitSeq(strings.ReplaceAll(steps, "@", name), "; ") {
+			if line, there := strings.CutPrefix(step, ">"); there {
+				source.says(line, 0)
+			} else {
+				here.says(line, 0)
+			}
+		}
+	}
+	for _, name := range []string{"x", "y"} {
+		do(name, ">topic create @-a @-b @-d; mirror create @ --topics @-.* --from "+source.addr)
+		here.agreeOnMirror(b, name, "", exit.OK)
+		for _, i := range rnd.Perm(len(mishaps)) {
+			source.fill(name+"-a", "v", rnd.IntN(50))
+			do(name, mishaps[i].cause)
+			here.agreeOnMirror(b, name, mishaps[i].obstacle, exit.Precondition)
+			do(name, mishaps[i].cure)
+			here.agreeOnMirror(b, name, "", exit.OK)
+		}
+	}
+	do("y", mishaps[1].cause)
+	here.agreeOnMirror(b, "y", mishaps[1].obstacle, exit.Precondition)
+	here.agreeOnFindings("mirror-late-writes", b)
+	from.Stop()
+	here.agreeOnMirror(b, "x", "the source does not answer", exit.Timeout)
+}
+
+// agreeOnMirror waits until every surface names an obstacle or, if that is empty, says "caught up".
+func (w witness) agreeOnMirror(b *karsttest.Broker, name, obstacle string, status int) {
+	w.Helper()
+	want := obstacle == ""
+	testkit.AwaitCostly(w.T, func() error {
+		var kctl struct{ Obstacles []string }
+		w.check(json.Unmarshal([]byte(w.says("mirror status -o json "+name, 0)), &kctl))
+		if !strings.Contains(fmt.Sprint(kctl.Obstacles), obstacle) ||
+			!strings.Contains(w.get(b, "/mirrors?mirror="+name), obstacle) {
+			return fmt.Errorf("kctl or the console does not name %q: %q", obstacle, kctl.Obstacles)
+		}
+		type row struct {
+			Mirror   string
+			Copied   float64
+			CaughtUp bool `json:"caught_up"`
+		}
+		var rows []row
+		_ = json.Unmarshal(w.table(b, "/mirrors", "mirrors"), &rows) // else it has no row
+		i := slices.IndexFunc(rows, func(r row) bool { return r.Mirror == name })
+		if i < 0 {
+			return fmt.Errorf("the console lists %v", rows)
+		}
+		scrape, labels := w.get(b, "/metrics"), fmt.Sprintf("{mirror=%q}", name)
+		for surface, caughtUp := range map[string]bool{
+			"JSON":                  len(kctl.Obstacles) == 0,
+			"text":                  strings.Contains(w.says("mirror status "+name, 0), "caught up"),
+			"the console's verdict": rows[i].CaughtUp,
+			"the console's bar":     rows[i].Copied == 100,
+			"the gauge":             sample(scrape, "karst_mirror_caught_up"+labels) == 1,
+			"the time left":         sample(scrape, "karst_mirror_left_seconds"+labels) == 0,
+		} {
+			if caughtUp != want {
+				return fmt.Errorf("%s says %v with %q, want %q", surface, caughtUp, kctl.Obstacles, obstacle)
+			}
+		}
+		_, said, got := execute(w.T, "", w.argv("mirror status --wait --timeout 2s "+name)...)
+		return testkit.Unless(got == status, "--wait exits with %d, want %d: %s", got, status, said)
+	})
+}
