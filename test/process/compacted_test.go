@@ -20,6 +20,8 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/logread"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/test/internal/proc"
@@ -330,7 +332,33 @@ func readAsShareConsumer(t *testing.T, b *proc.Broker) {
 	demandSurvivors(t, "a share consumer", values)
 }
 
+// nextTimestamp returns the time of the first committed record from an offset on, or a time in the
+// future if there is none.
+func nextTimestamp(t *testing.T, addr, topic string, from int64) time.Time {
+	cl := client(t, addr)
+	defer cl.Close()
+	logs, err := logread.Leaders(within(t), ops.Client{Kafka: cl, Timeout: time.Minute}, topic)
+	if err != nil {
+		t.Fatal(err)
+	}
+	reader := logread.Reader{Send: logread.Retrying(cl), Committed: true, MaxBytes: 1 << 20}
+	for {
+		f, err := reader.Fetch(within(t), logs[0], from)
+		if err != nil {
+			t.Fatal(err)
+		}
+		first, next := reader.FirstRecord(f, from)
+		if first != nil {
+			return first.Timestamp
+		} else if next == from {
+			return time.Now().Add(time.Hour)
+		}
+		from = next
+	}
+}
+
 // measureTimeLags puts a group at each batch whose base timestamp is not that of its first record.
+// Its time lag is the age of the record that franz-go gets from there, or 0 if that gets none.
 func measureTimeLags(t *testing.T, b *proc.Broker) {
 	admin, written := kadm.NewClient(client(t, b.Addr)), map[string]time.Time{}
 	for _, topic := range []string{"t", "tail"} {
@@ -344,7 +372,7 @@ func measureTimeLags(t *testing.T, b *proc.Broker) {
 			if err := admin.CommitAllOffsets(within(t), group, offset); err != nil {
 				t.Fatal(err)
 			}
-			written[group] = time.UnixMilli(at.MaxTimestamp())
+			written[group] = nextTimestamp(t, b.Addr, topic, at.BaseOffset())
 		}
 	}
 	describe := append([]string{"group", "describe", "-o", "jsonl"}, slices.Collect(maps.Keys(written))...)

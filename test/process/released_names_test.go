@@ -101,6 +101,15 @@ func metricsAfterUse(t *testing.T, c *proc.Cluster) string {
 	c.MustKctl("topic", "create", "txn")
 	abortOneCommitOne(t, b.Addr, 0)
 	c.MustKctl("consume", "txn", "-g", "g", "-s", "start", "-n", "1")
+	var text string
+	b.Await("measure the group", func() bool { // a scrape may get a measurement from before it
+		text = metricsText(t, b)
+		return strings.Contains(text, "karst_group_time_lag_seconds")
+	})
+	return text
+}
+
+func metricsText(t *testing.T, b *proc.Broker) string {
 	r, err := http.Get("http://" + b.HTTP + "/metrics")
 	if err != nil {
 		t.Fatal(err)
