@@ -57,6 +57,7 @@ func (m *Model) serveGroup(ctx context.Context, id string) (*GroupDetail, error)
 type groupState struct {
 	Group
 	metadata   []*metadata.Topic // the metadata of each entry of Topics
+	probes     [][]*probe        // for each entry of Topics, by partition
 	subscribed []string
 	earlier    []group.CommittedOffset        // committed under an earlier leader, whose log may have been longer
 	shared     []share.Position               // of a share group, whose offsets are stored elsewhere

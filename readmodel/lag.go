@@ -199,46 +199,49 @@ func (m *Model) resumeOffsets(s *lagMeasurement, g *groupState) {
 	}
 }
 
-// placeOf returns where a group reads a partition, and whether the leader must be asked about it.
-func (s *lagMeasurement) placeOf(t *metadata.Topic, i int, log *replica.LogStats, committed Count) (place, bool) {
-	at := place{t.ID, int32(i), t.Partitions[i].LeaderEpoch, int64(committed)}
-	if !log.Leads { // an older broker gives its log end only in the answer to a probe
-		return at, errors.Is(s.failed[t.Partitions[i].Leader], ErrOldRelease)
-	}
-	at.offset = max(at.offset, log.Start)
-	return at, at.offset < log.HighWatermark
-}
-
 func (s *lagMeasurement) queueProbes(g *groupState) {
+	g.probes = make([][]*probe, len(g.metadata))
 	for j, t := range g.metadata {
+		g.probes[j] = make([]*probe, len(t.Partitions))
 		for i, log := range s.leaderLogs(t) {
-			at, needed := s.placeOf(t, i, log, g.Topics[j].Positions[i].Committed)
-			if !needed || s.used[at] != nil {
-				continue
-			}
-			p := s.known[at]
-			if p == nil || !p.holds(log) {
-				p = &probe{place: at, stable: log.Stable}
-			}
-			s.used[at], p.size = p, log.Size
+			g.probes[j][i] = s.probeFor(t, i, log, int64(g.Topics[j].Positions[i].Committed))
 		}
 	}
 }
 
-// position joins a group's offset with the leader's log and the answer to its probe. It returns
-// false if the leader has not answered.
-func (s *lagMeasurement) position(t *metadata.Topic, i int, log *replica.LogStats, committed Count,
-) (lag.Position, bool) {
-	p := lag.At(int64(committed), log.Start, log.HighWatermark)
-	if at, probed := s.placeOf(t, i, log, committed); probed {
-		switch answer := s.used[at]; {
-		case !log.Leads:
-			return answer.found, answer.answered
-		case answer.answered:
-			p.Next = answer.found.Next
+// probeFor returns the probe for a group's offset, or nil if the leader need not be asked. A broker
+// of an older release is always asked, because it gives its log end in no other way.
+func (s *lagMeasurement) probeFor(t *metadata.Topic, i int, log *replica.LogStats, offset int64) *probe {
+	if log.Leads {
+		if offset = max(offset, log.Start); offset >= log.HighWatermark {
+			return nil
 		}
+	} else if !errors.Is(s.failed[t.Partitions[i].Leader], ErrOldRelease) {
+		return nil
 	}
-	return p, log.Leads
+	at := place{t.ID, int32(i), t.Partitions[i].LeaderEpoch, offset}
+	p := s.used[at]
+	if p == nil {
+		if p = s.known[at]; p == nil || !p.holds(log) {
+			p = &probe{place: at, stable: log.Stable}
+		}
+		s.used[at], p.size = p, log.Size
+	}
+	return p
+}
+
+// positionOf joins a group's offset with the leader's log and its probe, which may be nil. It
+// returns false if the leader has not answered.
+func positionOf(committed Count, log *replica.LogStats, p *probe) (lag.Position, bool) {
+	at := lag.At(int64(committed), log.Start, log.HighWatermark)
+	switch {
+	case p == nil || !p.answered:
+		return at, log.Leads
+	case !log.Leads:
+		return p.found, true
+	}
+	at.Next = p.found.Next
+	return at, true
 }
 
 // sendProbes asks each leader on a goroutine of its own, so that a slow one does not hold up the others.

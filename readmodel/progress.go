@@ -144,7 +144,7 @@ func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 		o := observation{TopicProgress: private.TopicProgress{
 			Topic: t.Name, Subscribed: read.Members > 0 || g.Members > 0 && slices.Contains(g.subscribed, t.Name),
 		}}
-		s.observe(&o, g, t, read.Positions)
+		s.observe(&o, g, i)
 		o.findSlowest(read.Positions)
 		if o.Lag > o.Uncommitted {
 			o.setRetentionRisk(m.retentionOf(s, t.Name))
@@ -155,13 +155,14 @@ func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 	}
 }
 
-// observe fills in a group's positions in a topic, and an observation of them.
-func (s *lagMeasurement) observe(o *observation, g *groupState, t *metadata.Topic, positions []Position) {
+// observe fills in a group's positions in one of its Topics, and an observation of them.
+func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
+	t, positions := g.metadata[topic], g.Topics[topic].Positions
 	o.sample.partitions = len(positions)
 	readsUncommitted := false
 	for i, log := range s.leaderLogs(t) { // a log is zero if an earlier release leads it
 		p := &positions[i]
-		at, measured := s.position(t, i, log, p.Committed)
+		at, measured := positionOf(p.Committed, log, g.probes[topic][i])
 		if !measured || g.unreadable {
 			o.Unmeasured++
 			continue
