@@ -118,7 +118,7 @@ func rateText(p groupops.GroupPartition) string {
 // eta estimates the time to reach the log end at the group's current rate, ignoring new records.
 func eta(p groupops.GroupPartition) string {
 	switch {
-	case p.Rate == nil || p.Lag == nil || p.CaughtUp():
+	case p.Rate == nil || p.Lag == nil || *p.Lag == 0 || p.CaughtUp():
 		return ""
 	case *p.Rate <= 0:
 		return "never"
