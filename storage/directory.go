@@ -3,6 +3,7 @@ package storage
 import (
 	"hash/maphash"
 	"io"
+	"io/fs"
 	"path/filepath"
 	"runtime"
 	"sync"
@@ -27,6 +28,7 @@ type directory struct {
 	lock           io.Closer
 	disk           vfs.Disk // nil if the file system cannot be synced as a whole; opened before any log
 	id             uuid.UUID
+	root           fs.FileInfo // what path led to at the start
 	device         string      // see vfs.Device
 	offlineHandled atomic.Bool // takeOffline has done its work
 

@@ -59,10 +59,8 @@ func (st *startup) run() error {
 // scan reads a directory's recorded state and creates the slots of its partitions.
 func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 	last, err := dir.loadState()
-	if err == nil && journal.Exists(last.Entries) {
-		if err = dir.replayJournal(last); err == nil {
-			last, err = dir.loadState()
-		}
+	if err == nil {
+		last, err = dir.recoverWrites(last)
 	}
 	if err != nil {
 		return nil, err
@@ -217,7 +215,7 @@ func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err erro
 	dir.scanned = true
 	dir.journal.open()
 	if info, err := dir.fs.Stat(dir.path); err == nil {
-		dir.device = vfs.Device(info)
+		dir.root, dir.device = info, vfs.Device(info)
 	}
 	if _, err := dir.fs.Stat(filepath.Join(dir.path, ballastFile)); err == nil {
 		dir.ballasted.Store(true)

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -239,37 +238,26 @@ func (js *journalScheduler) syncSegments(l *commitlog.Log) error {
 	return l.Sync()
 }
 
-// replayJournal brings the records of the journal that a crash has left into the segments, and
-// removes it. A damaged journal takes the directory offline, because any of its logs may lack
-// records. But after a mere kill the segments have them all, and only need a sync.
-func (dir *directory) replayJournal(last *dirstate.State) error {
-	pending, err := journal.Read(dir.fs, dir.path)
+// recoverWrites deals with the writes that the last run has left unfinished: its journal, and its
+// failed write-backs. It returns the state of the directory after that. It goes around the
+// diskWatch, because it expects I/O errors that do not mean that the disk is failing now.
+func (dir *directory) recoverWrites(last *dirstate.State) (*dirstate.State, error) {
+	if !journal.Exists(last.Entries) {
+		if last.WritesFailed(dir.o.FS) {
+			return last, last.DiscardWriteErrors(dir.o.FS)
+		}
+		return last, nil
+	}
+	dir.o.Logger.Info("replaying the journal", "dir", dir.path)
+	damage, err := journal.Recover(dir.o.FS, dir.path, last)
 	if err != nil {
-		return err
+		if diskFault(err) { // the kernel reports a lost write only once
+			dir.writeFailureMarks()
+		}
+		return nil, fmt.Errorf("replay the journal: %w", err)
 	}
-	disk, err := dir.fs.OpenDisk(dir.path)
-	if err == nil {
-		defer func() { _ = disk.Close() }()
-	} else {
-		disk = nil
+	for _, bad := range damage {
+		dir.o.Logger.Error("the journal is damaged: the rest of it is salvaged, and the file is kept", "err", bad)
 	}
-	switch {
-	case len(pending.Damage) == 0:
-		dir.o.Logger.Info("replaying the journal", "dir", dir.path)
-		err = pending.Replay(disk)
-	case disk != nil && last.CacheSurvived():
-		dir.o.Logger.Error("the journal is damaged and is set aside; without a reboot the segments have its records",
-			"dir", dir.path, "err", pending.Damage[0])
-		err = disk.Sync()
-	default:
-		return fmt.Errorf("%w; the logs may lack records: run `kctl storage repair %s` once, and start again",
-			pending.Damage[0], humanize.ShellWord(dir.path))
-	}
-	if dir.offline() != nil { // the kernel reports a lost write only once
-		dir.writeFailureMarks()
-	}
-	if err != nil {
-		return fmt.Errorf("replay the journal: %w", err)
-	}
-	return pending.Remove()
+	return dir.loadState()
 }

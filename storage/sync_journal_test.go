@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -182,58 +183,147 @@ func TestJournalKeepsOtherProgramsOutUntilItIsReplayed(t *testing.T) {
 	r.ends(r.many(r.start(), 3)[0], 0, 3)
 }
 
-// After a power cut, a changed byte or a missing file of the journal takes the directory offline.
-// The repair keeps what the other commits hold, and gives no lost offset out again.
+// After a power cut, a start salvages a damaged journal, and a repair does the same. That keeps what
+// the other commits hold, and gives no lost offset out again.
 func TestDamagedJournalIsReportedAndRepaired(t *testing.T) {
-	r := newRig(t, 1)
-	r.journaled(2, 5)
-	r.loseUnsynced()
-	path := r.journalFiles()[0]
 	const second = 512 // each commit has one sector
-	r.xor(path, second+100, 1)
-	_, err := r.tryStart()
-	if damage, ok := errors.AsType[*files.CorruptError](err); !ok || damage.Path != path || damage.Pos != second {
-		t.Fatalf("start: %v", err)
-	}
-	r.kill()
-	r.must(inspect.ReplayJournal(r.disk, "/d"))
-	for i := range 2 {
-		lost, err := inspect.Repair(r.disk, fmt.Sprint("/d/many-", i), false)
-		if err != nil || len(lost) != 1 || lost[0].From != 1 || lost[0].To != 2 {
-			t.Fatalf("the repair gives up %+v: %v", lost, err)
+	for _, c := range []struct{ unreadable, repair bool }{{}, {true, false}, {false, true}, {true, true}} {
+		r := newRig(t, 1)
+		r.journaled(2, 5)
+		r.loseUnsynced()
+		path, disk := r.journalFiles()[0], vfs.NewFaulty(r.disk)
+		if c.unreadable {
+			disk.SetHook(unreadableAt(path, second))
+		} else {
+			r.xor(path, second+100, 1)
+		}
+		if c.repair {
+			r.must(inspect.ReplayJournal(disk, "/d"))
+		}
+		d := r.startOn(disk)
+		if !r.exists(path+files.SuffixDamaged) || !slices.Contains(d.Start().Doubts, journalDoubt) {
+			t.Errorf("%+v: kept %v, doubts %v", c, r.journalFiles(), d.Start().Doubts)
+		}
+		if _, err := r.manyOf(d, 2); !files.IsCorrupt(err) {
+			t.Errorf("%+v: a log with a gap opens with %v", c, err)
+		}
+		r.kill()
+		for i := range 2 {
+			lost, err := inspect.Repair(r.disk, fmt.Sprint("/d/many-", i), false)
+			if err != nil || len(lost) != 1 || lost[0].From != 1 || lost[0].To != 2 {
+				t.Fatalf("%+v: the repair gives up %+v: %v", c, lost, err)
+			}
+		}
+		for _, l := range r.many(r.start(), 2) {
+			r.ends(l, 0, 5)
 		}
 	}
-	d := r.start()
-	for _, l := range r.many(d, 2) {
-		r.ends(l, 0, 5)
-	}
-	if !r.exists(path+files.SuffixDamaged) || len(d.Start().Doubts) == 0 {
-		t.Errorf("kept %v, doubts %v", r.journalFiles(), d.Start().Doubts)
-	}
+}
 
-	r = newRig(t, 1)
-	r.journaled(2, 5)
-	r.loseUnsynced()
-	r.must(r.disk.Remove(r.journalFiles()[0]))
-	if _, err := r.tryStart(); !files.IsCorrupt(err) {
-		t.Errorf("start without the journal's file: %v", err)
+const journalDoubt = "the journal of /d was damaged"
+
+func unreadableAt(path string, pos int64) func(vfs.Op) *vfs.Fault {
+	return func(op vfs.Op) *vfs.Fault {
+		if op.Kind == vfs.Read && op.Path == path && op.Off <= pos && pos < op.Off+int64(op.Len) {
+			return &vfs.Fault{Err: syscall.EIO}
+		}
+		return nil
+	}
+}
+
+// A lost last commit leaves no gap, so only the doubt tells of it. No power cut may lose that.
+func TestSalvageRecordsItsDoubtFirst(t *testing.T) {
+	for _, missing := range []bool{false, true} {
+		for n, crashed := 1, true; crashed; n++ {
+			r := newRig(t, uint64(n))
+			r.journaled(2, 5)
+			r.loseUnsynced()
+			path, disk := r.journalFiles()[0], vfs.NewFaulty(r.disk)
+			if missing {
+				r.must(r.disk.Remove(path), r.disk.SyncDir("/d"))
+			}
+			disk.SetHook(unreadableAt(path, 4*512))
+			disk.CrashAt(n, vfs.Changes()...)
+			crashed = inspect.ReplayJournal(disk, "/d") != nil
+			r.loseUnsynced()
+			disk = vfs.NewFaulty(r.disk)
+			disk.SetHook(unreadableAt(path, 4*512))
+			if doubts := r.startOn(disk).Start().Doubts; !slices.Contains(doubts, journalDoubt) {
+				t.Fatalf("after a power cut at operation %d the doubts are %v", n, doubts)
+			}
+		}
 	}
 }
 
 // After a kill the segments have all records, so a damaged journal costs nothing.
 func TestDamagedJournalAfterAKillLosesNothing(t *testing.T) {
-	r := newRig(t, 1)
-	logged := r.logged()
-	r.journaled(2, 5)
-	r.kill()
-	r.xor(r.journalFiles()[0], 600, 1)
-	r.start()
-	r.loseUnsynced()
-	for _, l := range r.many(r.start(), 2) {
-		r.ends(l, 0, 5)
+	for _, wholeDisk := range []bool{true, false} {
+		r := newRig(t, 1)
+		logged := r.logged()
+		r.journaled(2, 5)
+		r.kill()
+		r.xor(r.journalFiles()[0], 600, 1)
+		var disk vfs.FS = r.disk
+		if !wholeDisk {
+			disk = fileByFile{r.disk}
+		}
+		r.o.BootID = func() string { return dirstate.BootID(r.disk) }
+		if doubts := r.startOn(disk).Start().Doubts; len(doubts) > 0 {
+			t.Errorf("doubts %v", doubts)
+		}
+		r.loseUnsynced()
+		for _, l := range r.many(r.start(), 2) {
+			r.ends(l, 0, 5)
+		}
+		if !strings.Contains(logged.String(), "the journal is damaged") {
+			t.Errorf("logged %s", logged)
+		}
 	}
-	if !strings.Contains(logged.String(), "the journal is damaged") {
-		t.Errorf("logged %s", logged)
+}
+
+// fileByFile is a file system that cannot be synced as a whole.
+type fileByFile struct{ vfs.FS }
+
+func (fileByFile) OpenDisk(string) (vfs.Disk, error) { return nil, errors.ErrUnsupported }
+
+// Linux reports a failed write-back to the first sync of each file, and of the file system.
+func TestOneStartAfterFailedWrites(t *testing.T) {
+	for _, c := range []struct{ journal, noticed bool }{{true, true}, {true, false}, {false, true}} {
+		r := newRig(t, 1)
+		d, logs := r.journaled(5, 3)
+		if !c.journal {
+			r.must(d.dirs[0].journal.Close())
+		}
+		for _, l := range logs {
+			r.fill(l, 1)
+		}
+		if c.noticed {
+			d.takeOffline(d.dirs[0], syscall.EIO)
+		}
+		r.kill()
+		var reported sync.Map
+		disk := vfs.NewFaulty(r.disk)
+		disk.SetHook(func(op vfs.Op) *vfs.Fault {
+			if op.Kind == vfs.SyncDisk || op.Kind == vfs.Sync && strings.HasSuffix(op.Path, files.SuffixLog) {
+				if _, again := reported.LoadOrStore(op.Path, true); !again {
+					return &vfs.Fault{Err: syscall.EIO}
+				}
+			}
+			return nil
+		})
+		d = r.startOn(disk)
+		if len(d.Start().Doubts) == 0 {
+			t.Errorf("%+v: the failed writes are forgotten", c)
+		}
+		logs = r.many(d, 5)
+		for _, l := range logs {
+			r.fill(l, 1)
+			r.must(l.Sync())
+		}
+		r.loseUnsynced()
+		for i, l := range r.many(r.start(), 5) {
+			r.ends(l, 0, max(4, logs[i].End()))
+		}
 	}
 }
 
@@ -434,12 +524,11 @@ func TestJournalWithoutItsListIsNotThrownAway(t *testing.T) {
 		r.journaled(2, 3)
 		r.loseUnsynced()
 		harm(r, r.journalFiles()[0])
-		if _, err := r.tryStart(); !files.IsCorrupt(err) {
-			t.Fatalf("%s: start: %v", name, err)
+		d := r.start()
+		if doubts := d.Start().Doubts; !slices.Contains(doubts, journalDoubt) {
+			t.Fatalf("%s: doubts %v", name, doubts)
 		}
-		r.kill()
-		r.must(inspect.ReplayJournal(r.disk, "/d"))
-		for _, l := range r.many(r.start(), 2) {
+		for _, l := range r.many(d, 2) {
 			r.ends(l, 0, 3)
 		}
 	}

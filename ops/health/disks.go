@@ -53,7 +53,8 @@ func dirProblems(n private.Node) (out []private.Dir) {
 // dirProblemCheck makes the check for one kind of problem with log directories.
 func dirProblemCheck(kind string) func(*Snapshot) []Finding {
 	fix := map[string]string{
-		private.DirOffline: "repair or replace the disk, then restart the broker",
+		private.DirOffline: "repair or replace the disk, then restart the broker; " +
+			"if a file stays unreadable although the disk works, mount its file system again first",
 		private.DirStalled: "check the disk; writes resume when it answers again",
 		private.DirFull:    freeSpaceFix,
 	}[kind]

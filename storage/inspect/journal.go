@@ -9,27 +9,14 @@ import (
 	"github.com/karstlog/karst/storage/journal"
 )
 
-// ReplayJournal brings the records of the journal that a crash has left in the log directory root
-// into the segments, and removes the journal. It salvages what it can of a damaged one, and records
-// that the logs may be incomplete. The directory must not be in use.
+// ReplayJournal does with the journal of the log directory root what a start would do; see
+// journal.Recover. The directory must not be in use.
 func ReplayJournal(fsys vfs.FS, root string) error {
-	pending, err := journal.Read(fsys, root)
-	if pending == nil || err != nil {
-		return err
+	last, err := dirstate.Read(fsys, root)
+	if err == nil {
+		_, err = journal.Recover(fsys, root, last)
 	}
-	if len(pending.Damage) > 0 {
-		var d dirstate.Doubts
-		if err := d.Load(fsys, root); err != nil {
-			return err
-		}
-		if err := d.Add(fsys, root, "the journal of "+root+" was damaged"); err != nil {
-			return err
-		}
-	}
-	if err := pending.Replay(nil); err != nil {
-		return err
-	}
-	return pending.Remove()
+	return err
 }
 
 // RefuseJournal returns an error if the segments in one of the log directories may lack records,

@@ -4,7 +4,7 @@
 // are new. With a thousand slow partitions that uses up a disk, and one sync of the whole file
 // system writes just as much. So the new bytes of such logs are copied into one file of their log
 // directory, and only that file is synced. The segments are synced seldom, and the journal's file
-// is then reused. After a crash, Pending.Replay writes the bytes back to their positions before
+// is then reused. After a crash, Recover writes the bytes back to their positions before
 // any log is recovered. Readers never use the journal, and a clean shutdown leaves none.
 //
 // These rules always hold:

@@ -3,6 +3,7 @@ package journal
 import (
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -28,6 +29,8 @@ type Pending struct {
 	hasList    bool
 	partitions map[string]bool  // the exact names of the directories in dir
 	voidBelow  map[string]int64 // for each released log, the number of entries before its last release
+
+	unreadable map[fileID]map[int64]bool // see patchyFile
 }
 
 // Exists reports whether the entries of a log directory include a journal or a part of one.
@@ -43,6 +46,7 @@ func Read(fsys vfs.FS, dir string) (*Pending, error) {
 		return nil, err
 	}
 	p := &Pending{fs: fsys, dir: dir, partitions: map[string]bool{}, voidBelow: map[string]int64{}}
+	p.unreadable = map[fileID]map[int64]bool{}
 	for _, e := range entries {
 		p.partitions[e.Name()] = vfs.IsDir(fsys, dir, e)
 	}
@@ -103,7 +107,7 @@ func (p *Pending) eachEntry(visit func(n int64, e entry) error) (damage []*files
 		} else if err != nil {
 			return nil, err
 		}
-		bad, err := readCommits(f, id, visitCommit)
+		bad, err := p.readFile(f, id, visitCommit)
 		if err = errors.Join(err, f.Close()); err != nil {
 			return nil, err
 		}
@@ -116,6 +120,19 @@ func (p *Pending) eachEntry(visit func(n int64, e entry) error) (damage []*files
 		}
 	}
 	return damage, nil
+}
+
+// readFile is readCommits, for which a sector that stays unreadable is damage.
+func (p *Pending) readFile(f vfs.File, id fileID, visit func(commit []byte) error) (*files.CorruptError, error) {
+	firstPass := p.unreadable[id] == nil
+	if firstPass {
+		p.unreadable[id] = map[int64]bool{}
+	}
+	bad, err := readCommits(patchyFile{f, p.unreadable[id], firstPass}, id, visit)
+	if at := slices.Sorted(maps.Keys(p.unreadable[id])); len(at) > 0 {
+		bad = &files.CorruptError{Path: f.Name(), Pos: at[0], Reason: "a sector cannot be read"}
+	}
+	return bad, err
 }
 
 // Remove deletes the journal, whose records the caller has made durable in the segments. A damaged

@@ -48,7 +48,7 @@ func (p *Pending) Replay(disk vfs.Disk) error {
 		return err
 	}
 	if err := r.sync(disk); err != nil {
-		return err
+		return syncError(err)
 	}
 	return r.recordLosses()
 }

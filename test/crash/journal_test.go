@@ -35,8 +35,7 @@ func loseCacheAndDamageJournal(dir string) error {
 		os.WriteFile(filepath.Join(dir, dirstate.FailureMark(meta.DirectoryID)), nil, 0o644))
 }
 
-// The start names the repair. After it the broker copies what the journal has lost, and leads with
-// all records.
+// The start salvages the journal, and the broker copies what that has lost.
 func TestDamagedJournalOfAReplicaLosesNothing(t *testing.T) {
 	testkit.Slow(t)
 	const partitions, each = 6, 8
@@ -61,14 +60,11 @@ func TestDamagedJournalOfAReplicaLosesNothing(t *testing.T) {
 	if err := loseCacheAndDamageJournal(dir); err != nil {
 		t.Fatal(err)
 	}
-	if said := b.Refuse(); !strings.Contains(said, "kctl storage repair "+dir) {
-		t.Fatalf("the broker says: %s", said)
-	}
-	if _, said := kctl(t, 10, "", "storage", "repair", "--yes", dir); !strings.Contains(said, "start the broker") {
-		t.Errorf("the repair says: %s", said)
-	}
 	b.Start()
 	c.AwaitHealth()
+	if kept, err := filepath.Glob(filepath.Join(dir, "karst.journal-*.damaged")); len(kept) != 1 {
+		t.Errorf("damaged journals %v: %v", kept, err)
+	}
 	c.Broker(2).Stop()
 	c.Broker(3).Stop()
 	b.Stop()

@@ -9,7 +9,6 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/inspect"
@@ -79,27 +78,11 @@ func repairJournals(s *ui.Session, c *cli.Context, partitions []string) ([]repai
 			return damage, exit.About(root, err)
 		}
 		if slices.ContainsFunc(damage, func(d repairedRange) bool { return d.dir == root }) {
-			s.Warn("the journal of %s is damaged: "+
+			s.Warn("the journal of %s is damaged: after a power cut or an I/O error, "+
 				"any partition without another replica may have lost its newest records", root)
 		} else {
 			s.Say("replayed the journal of %s", root)
 		}
 	}
 	return damage, nil
-}
-
-// leftAfterSalvage is the outcome of a repair that has met a damaged journal. It leaves the damaged
-// logs as they are: a broker copies those from another replica, but would take a repaired one, with
-// its gaps, for complete.
-func leftAfterSalvage(damaged []repairedRange) error {
-	logs := slices.CompactFunc(slices.Clone(damaged), func(a, b repairedRange) bool { return a.dir == b.dir })
-	if len(logs) == 0 {
-		return nil
-	}
-	return &exit.Error{
-		Status: exit.Unhealthy,
-		Text:   "the journal's lost records are missing in " + humanize.Count(len(logs), "partition"),
-		Advice: "start the broker, which copies them from other replicas; " +
-			"repair only the directories of the partitions that then stay offline",
-	}
 }

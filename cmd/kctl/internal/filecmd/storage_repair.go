@@ -47,10 +47,10 @@ func storageRepairCommand(s *ui.Session) *cli.Command {
 		Usage:     "discard the damaged records of logs that have no other copy",
 		ArgsUsage: "[DIRECTORY...]",
 		Description: cmdline.Describe("Replaces damaged and missing batches by empty ones that take their offsets, and cuts off a torn end. "+
-			"A journal that a crash has left is replayed first; if it is damaged, no log is repaired in that run. "+
+			"A journal that a crash has left is replayed first, as at a start. "+
 			"All else stays. The damaged files are kept beside the new ones, "+
-			"ending in .damaged. If another replica is in sync, do not repair: the running broker copies "+
-			"the partition again by itself. For a repair, the broker must not be running.",
+			"ending in .damaged. If another replica is in sync, the broker copies "+
+			"the partition again by itself, with or without a repair. For a repair, the broker must not be running.",
 			"kctl storage repair --dry-run --data karst-data",
 			"kctl storage repair --yes karst-data/log/orders-0"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -72,9 +72,6 @@ func storageRepair(s *ui.Session, c *cli.Context) ([]repairedRange, error) {
 		return ofJournals, err
 	}
 	found, err := repairAll(c, dirs, true)
-	if err == nil && len(ofJournals) > 0 && !c.Bool("dry-run") {
-		return ofJournals, leftAfterSalvage(found)
-	}
 	if slices.ContainsFunc(found, func(r repairedRange) bool { return r.transactional }) {
 		s.Warn("a damaged log has transactions: if a marker is among the lost records, " +
 			"the producer's next marker decides whether that transaction is committed")

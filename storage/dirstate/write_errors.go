@@ -1,0 +1,89 @@
+package dirstate
+
+import (
+	"cmp"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+
+	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// probeWorkers is how many partitions WritesFailed looks at at once.
+const probeWorkers = 8
+
+// WritesFailed reports whether writes of the last run have failed. A run that was killed may not
+// have learnt of it, so the kernel is asked too. It tells only once: after true, the caller must
+// call DiscardWriteErrors.
+func (s *State) WritesFailed(fsys vfs.FS) bool {
+	simulated := vfs.BootID(fsys) != ""
+	if !s.CacheSurvived() || s.Shutdown.Clean || simulated {
+		return s.Failed
+	}
+	var failed atomic.Bool
+	dirs := s.partitionDirs(fsys)
+	tasks.Each(probeWorkers, len(dirs), func(i int) {
+		entries, _ := fsys.ReadDir(dirs[i]) // recovery reports an error
+		logs := slices.DeleteFunc(entries, func(e fs.DirEntry) bool {
+			return filepath.Ext(e.Name()) != files.SuffixLog
+		})
+		for _, e := range logs[max(0, len(logs)-2):] { // the log may just have rolled
+			if writeBackFailed(filepath.Join(dirs[i], e.Name())) {
+				failed.Store(true)
+			}
+		}
+	})
+	return failed.Load()
+}
+
+// DiscardWriteErrors makes the kernel forget the failed writes of the last run. Linux keeps such an
+// error for the file system and for each file, until somebody syncs just that. So each file would
+// fail one more start, although the disk works again.
+//
+// The errors are the evidence that pages were dropped, so the last run is first marked as failed.
+// Recovery then trusts no cached page, and its own syncs show whether the disk works.
+func (s *State) DiscardWriteErrors(fsys vfs.FS) error {
+	if !s.Failed && s.Start != nil {
+		mark := filepath.Join(s.path, FailureMark(s.Start.Meta.DirectoryID))
+		if err := files.WriteUnsynced(fsys, mark, nil); err != nil {
+			return err
+		}
+	}
+	s.Failed = true
+	_ = s.SyncFiles(fsys)
+	if disk, err := fsys.OpenDisk(s.path); err == nil {
+		_, _ = disk.Sync(), disk.Close()
+	}
+	return nil
+}
+
+// SyncFiles syncs each file of the log directory and of its partitions. It goes on after an error.
+func (s *State) SyncFiles(fsys vfs.FS) error {
+	err := syncFilesIn(fsys, s.path)
+	for _, dir := range s.partitionDirs(fsys) {
+		err = cmp.Or(err, syncFilesIn(fsys, dir))
+	}
+	return err
+}
+
+func (s *State) partitionDirs(fsys vfs.FS) (dirs []string) {
+	for _, e := range s.Entries {
+		if _, kind := files.ParseDirName(e.Name()); kind == "" && vfs.IsDir(fsys, s.path, e) {
+			dirs = append(dirs, filepath.Join(s.path, e.Name()))
+		}
+	}
+	return dirs
+}
+
+func syncFilesIn(fsys vfs.FS, dir string) error {
+	entries, err := fsys.ReadDir(dir)
+	for _, e := range entries {
+		if e.Type().IsRegular() {
+			err = cmp.Or(err, files.Sync(fsys, filepath.Join(dir, e.Name())))
+		}
+	}
+	return cmp.Or(err, vfs.SyncDirIfPossible(fsys, dir))
+}

@@ -1,0 +1,5 @@
+//go:build !linux
+
+package dirstate
+
+func writeBackFailed(string) bool { return false }

@@ -1,0 +1,82 @@
+package journal
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// errSync marks the failure of a sync of the segments.
+var errSync = errors.New("sync the segments")
+
+// Recover brings the records of the journal that a crash has left in a log directory into the
+// segments, and removes the journal. last is the state of that directory, which must not be in use.
+// Recover salvages what it can of a damaged journal, keeps the damaged files, and returns their
+// damage. It can be repeated after an error or a crash.
+func Recover(fsys vfs.FS, dir string, last *dirstate.State) ([]*files.CorruptError, error) {
+	p, err := Read(lenientFS{fsys}, dir)
+	if p == nil || err != nil {
+		return nil, err
+	}
+	failed := last.WritesFailed(fsys)
+	if !failed {
+		err = p.restore(last)
+	}
+	if failed || errors.Is(err, errSync) { // the sync may report an old error of any other file
+		if err = last.DiscardWriteErrors(fsys); err == nil {
+			err = p.restore(last)
+		}
+	}
+	if err != nil {
+		return p.Damage, err
+	}
+	return p.Damage, p.Remove()
+}
+
+// losesRecords reports whether the journal's damage may have cost records. After a mere kill the
+// segments have them all, unless another program has run since.
+func (p *Pending) losesRecords(last *dirstate.State) bool {
+	return len(p.Damage) > 0 && (!last.CacheSurvived() || !p.hasList)
+}
+
+// restore makes durable in the segments what is left of the journal's records.
+func (p *Pending) restore(last *dirstate.State) error {
+	disk, err := p.fs.OpenDisk(p.dir)
+	if err == nil {
+		defer func() { _ = disk.Close() }()
+	} else {
+		disk = nil
+	}
+	switch {
+	case len(p.Damage) == 0:
+	case p.losesRecords(last):
+		// Nothing says which logs the lost commits belonged to, so all are in doubt.
+		var d dirstate.Doubts
+		if err := d.Load(p.fs, p.dir); err != nil {
+			return err
+		}
+		if err := d.Add(p.fs, p.dir, "the journal of "+p.dir+" was damaged"); err != nil {
+			return err
+		}
+	case disk != nil:
+		return syncError(disk.Sync())
+	default:
+		return syncError(last.SyncFiles(p.fs))
+	}
+	return p.Replay(disk)
+}
+
+func syncError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", errSync, err)
+}
+
+// lenientFS puts up with a file system that cannot sync directories.
+type lenientFS struct{ vfs.FS }
+
+func (f lenientFS) SyncDir(name string) error { return vfs.SyncDirIfPossible(f.FS, name) }

@@ -1,0 +1,55 @@
+package journal
+
+import (
+	"errors"
+	"io"
+	"syscall"
+
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+// patchyFile reads zeros in place of the sectors of a journal's file that stay unreadable. Reads
+// must begin at a sector.
+//
+// The journal is read twice, and both passes must see the same entries. So only the first pass
+// adds to the unreadable sectors, and the second one does not try them again.
+type patchyFile struct {
+	vfs.File
+	unreadable map[int64]bool // by position
+	firstPass  bool
+}
+
+// isUnreadable reports whether a read has failed because of the medium.
+func isUnreadable(err error) bool {
+	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG)
+}
+
+func (f patchyFile) ReadAt(p []byte, off int64) (n int, err error) {
+	if len(f.unreadable) == 0 {
+		if n, err := f.File.ReadAt(p, off); !isUnreadable(err) {
+			return n, err
+		}
+	}
+	size, err := f.Size()
+	for ; err == nil && n < len(p); n += sectorSize {
+		pos, s := off+int64(n), p[n:min(n+sectorSize, len(p))]
+		if pos+int64(len(s)) > size {
+			return n, io.EOF
+		}
+		if err := f.readSector(s, pos); err != nil {
+			return n, err
+		}
+	}
+	return min(n, len(p)), err
+}
+
+func (f patchyFile) readSector(s []byte, pos int64) error {
+	if !f.unreadable[pos] {
+		if _, err := f.File.ReadAt(s, pos); !isUnreadable(err) || !f.firstPass {
+			return err
+		}
+		f.unreadable[pos] = true
+	}
+	clear(s)
+	return nil
+}

@@ -1,0 +1,98 @@
+//go:build ostest
+
+package process
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/sys/unix"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// The disk is thinly provisioned, and its pool runs full while the kernel writes the segments back.
+func TestOSOneRestartAfterFailedWriteBacks(t *testing.T) {
+	testkit.NeedsRoot(t)
+	for _, end := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} { // only a stop learns of the errors
+		t.Run("journal "+end.String(), func(t *testing.T) {
+			failWriteBacks(t, end, true, "karst.journal.min.partitions=1", "karst.durability=fsync")
+		})
+		t.Run("cache "+end.String(), func(t *testing.T) {
+			failWriteBacks(t, end, false, "karst.flush.interval.ms=600000")
+		})
+	}
+}
+
+func failWriteBacks(t *testing.T, end syscall.Signal, synced bool, settings ...string) {
+	const partitions, each = 60, 3
+	pool, disk := smallDisk(t, "140"), t.TempDir()
+	shell := func(line string) {
+		if out, err := exec.Command("sh", "-ec", line, "sh", pool+"/image", disk).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", line, err, out)
+		}
+	}
+	shell(`mkfs.ext4 -q -b 4096 -E lazy_itable_init=0 $1 128M; fallocate -l 128M $1; mount -o loop $1 $2`)
+	t.Cleanup(func() { shell(`umount -l $2`) })
+	b := proc.New(t, proc.Options{Settings: append(settings, "log.dirs="+disk+"/log")})
+	b.Start()
+	cl := client(t, b.Addr)
+	create(t, cl, "wide", partitions)
+	write := func(n uint64) {
+		records := make([]*kgo.Record, partitions)
+		for p := range records {
+			records[p] = &kgo.Record{Topic: "wide", Partition: int32(p), Value: value(n, 100)}
+		}
+		noErrors(t, cl.ProduceSync(within(t), records...).FirstErr())
+	}
+	for n := range uint64(each) {
+		write(n)
+	}
+	b.Signal(syscall.SIGSTOP)
+	segments, err := filepath.Glob(disk + "/log/wide-*/*.log")
+	noErrors(t, err)
+	for _, path := range segments {
+		shell(fmt.Sprintf(`fallocate --punch-hole -l 4096 -o %d $1`, 4096*firstBlock(t, path)))
+	}
+	_ = fill(pool + "/filler")
+	for _, path := range segments { // makes the page dirty again
+		shell(fmt.Sprintf(`dd if=%s of=%[1]s conv=notrunc`, path))
+	}
+	shell(`! sync -f $2`)
+	noErrors(t, os.Remove(pool+"/filler"))
+	if b.Signal(end); end != syscall.SIGKILL {
+		b.Signal(syscall.SIGCONT)
+	}
+	b.Await("stop", func() bool { return !b.Running() })
+	b.Start()
+	if !strings.Contains(b.Log(), "had an I/O error") {
+		t.Error("no write-back has failed")
+	}
+	cl = client(t, b.Addr)
+	write(each)
+	b.Stop()
+	shell(`umount $2; mount -o loop $1 $2`)
+	b.Start()
+	if records := read(t, b.Addr, "wide"); synced {
+		demandNumbers(t, records, each+1)
+	} else if len(records) == 0 || number(t, records[len(records)-1].Value) != each {
+		t.Error("the record from after the restart is lost")
+	}
+}
+
+// firstBlock returns the number of the disk's block in which a file begins.
+func firstBlock(t *testing.T, path string) uint32 {
+	const fibmap = 1
+	f, err := os.Open(path)
+	noErrors(t, err)
+	block, err := unix.IoctlGetUint32(int(f.Fd()), fibmap)
+	noErrors(t, err, f.Close())
+	return block
+}
