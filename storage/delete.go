@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -113,10 +114,13 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 		return err
 	}
 	aside := filepath.Join(dir.path, files.AsideName(s.tp, unique, suffix))
-	if dir.fs.Rename(s.path(), aside) != nil {
+	if err := dir.fs.Rename(s.path(), aside); err != nil {
 		// Remove the log from the manifest first, so that a half-moved log is not mistaken for a damaged
 		// one. The checkpointer retries a failed write and reports its error.
 		_ = dir.checkpoints.writeManifest()
+		if errors.Is(err, fs.ErrNotExist) { // the log has vanished, and maybe all others with it
+			return dir.checkRoot()
+		}
 		if err := moveFiles(dir.fs, s.path(), aside); err != nil {
 			return d.removeInPlace(s, suffix, err)
 		}

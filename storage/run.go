@@ -21,7 +21,7 @@ func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	}
 	for _, work := range []func(context.Context){
 		dir.syncs.runFlusher, dir.journal.runCommits, dir.journal.runRetirements, dir.preallocator.run,
-		dir.checkpoints.run, dir.runRetention, dir.runScrubber,
+		dir.checkpoints.run, dir.runRetention, dir.runScrubber, dir.runFileChecks,
 	} {
 		wg.Go(func() { work(ctx) })
 	}
@@ -81,7 +81,9 @@ func (dir *directory) close() error {
 	errs := make([]error, len(slots))
 	tasks.Each(dir.o.SyncWorkers, len(slots), func(i int) {
 		if logs[i] != nil {
-			errs[i] = logs[i].Close()
+			if err := logs[i].Close(); !logs[i].Vanished() {
+				errs[i] = err
+			}
 		}
 	})
 	errs = append(errs, dir.journal.Close())
@@ -94,6 +96,7 @@ func (dir *directory) close() error {
 	clean := make(map[files.TopicPartition]dirstate.ClosedLog, len(slots))
 	for i, s := range slots {
 		switch {
+		case logs[i] != nil && logs[i].Vanished(): // the next start compares it with the checkpoints
 		case logs[i] != nil:
 			clean[s.tp] = dirstate.ClosedLog{ID: s.id, Ends: logs[i].Ends()}
 		case s.hint.Clean && s.hint.Ends != nil:

@@ -185,7 +185,7 @@ func (sc *syncScheduler) syncSegments(s *slot, l *commitlog.Log) error {
 
 // afterSync schedules another sync for writes and requests that arrived during this one.
 func (s *slot) afterSync(l *commitlog.Log) {
-	if l != nil && s.dir.offline() == nil && !l.OldestUnsynced().IsZero() {
+	if l != nil && s.dir.offline() == nil && !l.Vanished() && !l.OldestUnsynced().IsZero() {
 		s.markDirty() // the log was written during the sync, or the sync must be retried
 	}
 	if !s.syncing.at.CompareAndSwap(syncRunning, syncIdle) {

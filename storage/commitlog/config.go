@@ -162,7 +162,7 @@ type Options struct {
 	// OnTrimmed is called when ApplyRetention should run soon: AdvanceStart has left a whole
 	// segment to delete, or the archive of a log on a full disk has grown. It must not block.
 	OnTrimmed func(l *Log)
-	// OnDamaged is called, without locks, when a read finds damaged batches.
+	// OnDamaged is called, without locks, when a read finds damaged batches, or files have vanished.
 	OnDamaged func(l *Log, d Damage)
 	// Offline is called once, without locks, with the first I/O error after which the directory
 	// cannot be trusted.

@@ -3,6 +3,7 @@ package commitlog
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"sync/atomic"
 
 	"github.com/karstlog/karst/storage/files"
@@ -24,7 +25,8 @@ func (h *health) dir() *partitionDir { return h.state.dir() }
 type failure struct {
 	err      error
 	offline  bool        // the directory is at fault: call Options.Offline
-	reported atomic.Bool // Options.Offline was called
+	vanished bool        // files were taken away: call Options.OnDamaged
+	reported atomic.Bool // that call was made
 }
 
 // check returns an error if the log has failed or is closed.
@@ -43,20 +45,32 @@ func (h *health) refuseAllCalls(err error) { h.failed.CompareAndSwap(nil, &failu
 func (h *health) fail(err error) error {
 	var already *files.OfflineError // err may be that of a log directory that is offline already
 	if !errors.As(err, &already) {
+		if errors.Is(err, fs.ErrNotExist) { // no fault of the disk, so its other logs go on
+			h.failVanished(errVanished(h.dir().path, "wholly or partly removed"))
+		}
 		already = &files.OfflineError{Dir: h.dir().path, Err: err}
 	}
 	h.failed.CompareAndSwap(nil, &failure{err: already, offline: true})
 	return h.check()
 }
 
-// reportOffline calls Options.Offline, at most once, if fail has recorded an I/O error.
+// failVanished makes the log refuse all calls as damaged. The caller must call reportOffline too.
+func (h *health) failVanished(bad *files.CorruptError) {
+	h.failed.CompareAndSwap(nil, &failure{err: bad, vanished: true})
+}
+
+// reportOffline calls Options.Offline if fail has recorded an I/O error, or Options.OnDamaged if
+// files have vanished. It does so at most once.
 func (h *health) reportOffline() {
 	f := h.failed.Load()
-	if f == nil || !f.offline || f.reported.Swap(true) {
+	if f == nil || !f.offline && !f.vanished || f.reported.Swap(true) {
 		return
 	}
-	if offline := h.dir().offline; offline != nil {
-		offline(f.err)
+	switch d := h.dir(); {
+	case f.offline && d.offline != nil:
+		d.offline(f.err)
+	case f.vanished && h.state.o.OnDamaged != nil:
+		h.state.o.OnDamaged(d.log, Damage{From: d.log.Start(), To: d.log.End(), Err: f.err})
 	}
 }
 
