@@ -39,21 +39,6 @@ func (n *Node) openCluster(ctx context.Context, parts *stages) error {
 	return n.resolveNodeID()
 }
 
-// refuseLostMetadata stops a member whose metadata log is gone. Under its old identity it could vote twice in one term.
-func (n *Node) refuseLostMetadata() error {
-	data := n.o.Config.Data
-	r, _, err := forming.Load(n.o.FS, data)
-	if err != nil || !r.Settled || n.o.Memory {
-		return err
-	}
-	dir := filepath.Join(data, "raft")
-	if _, existing, err := quorum.Existing(dir); existing || err != nil {
-		return err
-	}
-	return fmt.Errorf("the metadata log in %s is gone, but cluster.json says that this is broker %d of cluster %s: restore the directory, "+
-		"or move cluster.json away and start with --id %[2]d and --join to get the log from the other brokers", dir, r.Node, r.ClusterID)
-}
-
 // wasStandalone reports whether the data belongs to a standalone broker: it has a metadata log but
 // no record of forming a cluster.
 func (n *Node) wasStandalone(r forming.Record) (bool, error) {
@@ -61,7 +46,7 @@ func (n *Node) wasStandalone(r forming.Record) (bool, error) {
 		return false, nil
 	}
 	c := n.o.Config
-	was, existing, err := quorum.Existing(filepath.Join(c.Data, "raft"))
+	was, existing, err := quorum.Existing(n.raftDir())
 	if existing && c.NodeID >= 0 && c.NodeID != int32(was.Broker) {
 		return false, fmt.Errorf("%s belongs to broker %d, which has started alone, and not to node.id %d: keep the "+
 			"id that it has, or set its data aside with `kctl cluster recover --forget-cluster` to join another "+
@@ -72,9 +57,6 @@ func (n *Node) wasStandalone(r forming.Record) (bool, error) {
 
 // openMember opens the ports for other brokers and finds this broker's cluster and id.
 func (n *Node) openMember(ctx context.Context, parts *stages) error {
-	if err := n.refuseLostMetadata(); err != nil {
-		return err
-	}
 	n.enterPhase("looking for the cluster")
 	if err := n.openConsole(ctx, parts); err != nil { // /readyz reports what the start waits for
 		return err
@@ -106,18 +88,42 @@ func (n *Node) openMember(ctx context.Context, parts *stages) error {
 // IsRemoval reports whether a node has stopped because it was removed from its cluster.
 func IsRemoval(err error) bool { return errors.As(err, new(*quorum.RemovedError)) }
 
-// awaitMetadataLog waits until this broker is a member of the Raft quorum and has applied all
-// metadata that was committed before the call.
-func (n *Node) awaitMetadataLog(ctx context.Context) error {
-	if err := n.member.JoinQuorum(ctx, n.quorum); err != nil {
+// awaitMetadataLog starts the metadata log, and waits until this broker is a member of the Raft
+// quorum and has applied all metadata that was committed before the call. The error may be a
+// member.Stale.
+func (n *Node) awaitMetadataLog(ctx context.Context, parts *stages) error {
+	if n.member.Record().Settled && !n.o.Memory && quorum.Gone(n.raftDir()) {
+		return member.Lost
+	}
+	if err := n.openQuorum(); err != nil {
+		return err
+	}
+	q := n.quorum
+	parts.start("metadata log", func(ctx context.Context) error { return n.member.RunQuorum(ctx, q) }, q.Close)
+	if err := n.member.JoinQuorum(ctx, q); err != nil {
 		return err
 	}
 	const reason = "waiting for a leader of the metadata log: a majority of its voters must run and reach each other"
 	if err := n.member.Await(ctx, reason, n.member.Barrier); err != nil {
 		return fmt.Errorf("metadata log: %w", err)
 	}
+	return nil
+}
+
+// openSharedMetadata is openMetadata for a member of a cluster.
+func (n *Node) openSharedMetadata(ctx context.Context, parts *stages) error {
+	before := len(parts.list)
+	err := n.awaitMetadataLog(ctx, parts)
+	if why, stale := errors.AsType[member.Stale](err); stale {
+		err = n.rejoin(ctx, why, parts, before)
+	}
+	if err != nil {
+		return err
+	}
 	if err := n.formCluster(ctx); err != nil {
 		return err
 	}
 	return n.member.Settle(n.clusterID, n.id)
 }
+
+func (n *Node) raftDir() string { return filepath.Join(n.o.Config.Data, "raft") }

@@ -40,7 +40,7 @@ func ForgetCluster(data string, logDirs []string, dry bool) (Forgotten, error) {
 		return Forgotten{}, err
 	case r.Brokers > 1 || len(r.GivenUp) > 0:
 		return Forgotten{}, fmt.Errorf("broker %d in %s is not alone in its cluster, and the other brokers may need its "+
-			"replicas: take it out with `kctl cluster decommission %[1]d`, and then delete its data", r.Server.Broker, data)
+			"replicas: take it out with `kctl cluster decommission %[1]d`, and then give it another --data", r.Server.Broker, data)
 	}
 	aside := asidePrefix + r.ClusterID.String() + asideSuffix
 	f := Forgotten{ClusterID: r.ClusterID.String(), Topics: r.Topics, Data: filepath.Join(data, aside)}
@@ -63,7 +63,7 @@ func ForgetCluster(data string, logDirs []string, dry bool) (Forgotten, error) {
 	return f, nil
 }
 
-// The name of a directory that ForgetCluster fills. No partition's directory can have it.
+// The name of a directory for what is set aside. No partition's directory can have it.
 const asidePrefix, asideSuffix = "cluster.", ".old"
 
 // move takes some entries of a directory into another one.
@@ -81,23 +81,29 @@ func planMoves(dirs []string, aside string) (moves []move, err error) {
 	}
 	data := dirs[len(dirs)-1]
 	for _, dir := range slices.Compact(slices.Sorted(slices.Values(dirs))) {
-		entries, err := vfs.OS().ReadDir(dir)
+		m, err := planMove(dir, aside, append(slices.Clip(dirs), filepath.Join(data, "raft")))
 		if err != nil {
 			return nil, err
-		}
-		m := move{from: dir, to: filepath.Join(dir, aside)}
-		for _, e := range entries {
-			name := e.Name()
-			if exists(filepath.Join(m.to, name)) {
-				return nil, fmt.Errorf("%s already holds %s: move that directory to another place", m.to, name)
-			}
-			if path := filepath.Join(dir, name); path != filepath.Join(data, "raft") && !stays(path, dirs) {
-				m.names = append(m.names, name)
-			}
 		}
 		moves = append(moves, m)
 	}
 	return append(moves, move{from: data, to: filepath.Join(data, aside), names: []string{"raft"}}), nil
+}
+
+// planMove lists what has to leave dir for its subdirectory aside. The paths in keep stay.
+func planMove(dir, aside string, keep []string) (move, error) {
+	m := move{from: dir, to: filepath.Join(dir, aside)}
+	entries, err := vfs.OS().ReadDir(dir)
+	for _, e := range entries {
+		name := e.Name()
+		if exists(filepath.Join(m.to, name)) {
+			return m, fmt.Errorf("%s already holds %s: move that directory to another place", m.to, name)
+		}
+		if !stays(filepath.Join(dir, name), keep) {
+			m.names = append(m.names, name)
+		}
+	}
+	return m, err
 }
 
 // stays reports whether an entry keeps its place: it is no part of the cluster, or leads to one of
@@ -119,7 +125,7 @@ func (m move) run() error {
 			return err
 		}
 	}
-	return errors.Join(disk.SyncDir(m.to), disk.SyncDir(m.from))
+	return errors.Join(vfs.SyncDirIfPossible(disk, m.to), vfs.SyncDirIfPossible(disk, m.from))
 }
 
 func exists(path string) bool {

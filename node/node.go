@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"path/filepath"
 	"runtime"
 	"sync/atomic"
 	"time"
@@ -236,12 +235,26 @@ func ignoreCanceled(err error) error {
 
 // openMetadata starts the metadata log and waits until the image includes the last committed entry.
 func (n *Node) openMetadata(ctx context.Context, parts *stages) error {
+	if n.member != nil {
+		return n.openSharedMetadata(ctx, parts)
+	}
+	if err := n.openQuorum(); err != nil {
+		return err
+	}
+	parts.start("metadata log", n.quorum.Run, n.quorum.Close)
+	if err := n.quorum.Barrier(ctx); err != nil {
+		return fmt.Errorf("metadata log: %w", err)
+	}
+	return n.formCluster(ctx)
+}
+
+func (n *Node) openQuorum() error {
 	n.enterPhase("reading the metadata log")
 	o := quorum.Options{LocalID: n.id, Logger: n.log, Registry: n.registry, Fatal: n.o.Fatal, StallLimit: n.o.Config.Storage.MetadataStall}
 	n.departures = replica.NewDepartures(n.id)
 	o.OnTopics = n.departures.Observe
 	if !n.o.Memory {
-		o.Dir = filepath.Join(n.o.Config.Data, "raft")
+		o.Dir = n.raftDir()
 	}
 	if n.member != nil {
 		n.member.ConfigureQuorum(&o)
@@ -251,14 +264,7 @@ func (n *Node) openMetadata(ctx context.Context, parts *stages) error {
 		return fmt.Errorf("open the metadata log: %w", err)
 	}
 	n.quorum = q
-	parts.start("metadata log", q.Run, q.Close)
-	if n.member != nil {
-		return n.awaitMetadataLog(ctx)
-	}
-	if err := q.Barrier(ctx); err != nil {
-		return fmt.Errorf("metadata log: %w", err)
-	}
-	return n.formCluster(ctx)
+	return nil
 }
 
 // listen binds the listeners, so that the addresses are known; nobody is served yet.

@@ -45,9 +45,12 @@ func (s *stages) onStop(name string, last func() error) {
 
 // stop ends the components, the newest first, and waits for each. It returns cause joined with any
 // other errors.
-func (s *stages) stop(cause error) error {
+func (s *stages) stop(cause error) error { return s.stopAfter(0, cause) }
+
+// stopAfter is stop, but the first n components go on.
+func (s *stages) stopAfter(n int, cause error) error {
 	errs := []error{cause}
-	for i := len(s.list) - 1; i >= 0; i-- {
+	for i := len(s.list) - 1; i >= n; i-- {
 		st := s.list[i]
 		st.cancel()
 		<-st.done
@@ -58,7 +61,7 @@ func (s *stages) stop(cause error) error {
 			errs = append(errs, wrapWithName(st.name, st.last()))
 		}
 	}
-	s.list = nil
+	s.list = s.list[:n]
 	return errors.Join(errs...)
 }
 

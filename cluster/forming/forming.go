@@ -196,6 +196,15 @@ func (f *Forming) Known(cluster uuid.UUID, node metadata.BrokerID) error {
 	})
 }
 
+// Renew stores that this broker keeps its cluster and its id, but has a new directory id and has
+// yet to get the metadata log.
+func (f *Forming) Renew(directory uuid.UUID) error {
+	return f.updateRecord(func(r *Record) error {
+		r.Directory, r.Settled = directory, false
+		return nil
+	})
+}
+
 // updateRecord changes the stored cluster membership and saves it. The mutex covers the write, so
 // this broker cannot agree to form two clusters concurrently.
 func (f *Forming) updateRecord(decide func(*Record) error) error {

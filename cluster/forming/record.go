@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 )
@@ -165,7 +166,7 @@ func Load(files vfs.FS, dir string) (Record, bool, error) {
 	}
 	r, err := decodeRecord(b)
 	if err != nil {
-		return Record{}, false, fmt.Errorf("%s is damaged (%w): restore it, or start with an empty data directory as a new broker", path, err)
+		return Record{}, false, fmt.Errorf("%s is damaged (%w): restore it, or %s", path, err, quorum.Rejoin)
 	}
 	return r, true, nil
 }

@@ -164,13 +164,13 @@ func (l *Link) checkCompatible(own, peer Hello, kind byte) error {
 	}
 	if !own.ClusterID.IsZero() && !peer.ClusterID.IsZero() && own.ClusterID != peer.ClusterID {
 		return &IdentityError{Want: own, Have: peer, Reason: fmt.Sprintf(
-			"cluster %s meets cluster %s: give each cluster its own addresses to --join, or empty the --data of the node that is to change",
+			"cluster %s meets cluster %s: give each cluster its own addresses to --join, or give the node that is to change another --data",
 			own.ClusterID, peer.ClusterID)}
 	}
 	known := !own.Incarnation.IsZero() && !peer.Incarnation.IsZero()
 	if known && own.Broker == peer.Broker && own.Incarnation != peer.Incarnation {
 		return &IdentityError{Want: own, Have: peer, Reason: fmt.Sprintf(
-			"two processes are broker %d: stop one, or give one another --id and empty its --data", own.Broker)}
+			"two processes are broker %d: stop one, or give one another --id and another --data", own.Broker)}
 	}
 	if err := l.checkLevel(own, peer); err != nil {
 		return err

@@ -69,7 +69,7 @@ type Options struct {
 // Link is the cluster port. Its methods may be called from any goroutine.
 type Link struct {
 	o       Options
-	kinds   map[byte]*kindListener
+	kinds   map[byte]*atomic.Pointer[kindListener]
 	metrics *metrics
 	stop    chan struct{}
 	work    sync.WaitGroup
@@ -102,9 +102,10 @@ func New(o Options) *Link {
 		o.Lobby = lobby.New(lobby.Options{Logger: o.Logger})
 	}
 	l := &Link{o: o, stop: make(chan struct{}), metrics: newMetrics()}
-	l.kinds = map[byte]*kindListener{}
+	l.kinds = map[byte]*atomic.Pointer[kindListener]{}
 	for _, kind := range []byte{Raft, Kafka, Join, Console} {
-		l.kinds[kind] = &kindListener{addr: o.Listener.Addr(), conns: make(chan net.Conn), closed: make(chan struct{})}
+		l.kinds[kind] = new(atomic.Pointer[kindListener])
+		l.Reopen(kind)
 	}
 	l.mu.conns = map[net.Conn]struct{}{}
 	l.mu.sockets = map[*socket]struct{}{}
@@ -148,7 +149,7 @@ func (l *Link) shutDown() {
 	l.mu.Unlock()
 	close(l.stop)
 	for _, k := range l.kinds {
-		_ = k.Close() // it cannot fail
+		_ = k.Load().Close() // it cannot fail
 	}
 	for _, c := range conns {
 		_ = c.Close() // the goroutine that reads the connection gets an error
@@ -256,7 +257,7 @@ func (l *Link) handshakeAndDispatch(nc net.Conn, seat *lobby.Seat) {
 		c = nc // sendfile needs the socket itself
 	}
 	l.metrics.accepted.WithLabelValues(string(kind)).Inc()
-	k := l.kinds[kind]
+	k := l.kinds[kind].Load()
 	t := time.NewTimer(handOverTimeout)
 	defer t.Stop()
 	select {
@@ -270,8 +271,13 @@ func (l *Link) handshakeAndDispatch(nc net.Conn, seat *lobby.Seat) {
 }
 
 // Listener returns the listener for the accepted streams of one kind. Each call returns the same
-// listener.
-func (l *Link) Listener(kind byte) net.Listener { return l.kinds[kind] }
+// listener, until Reopen.
+func (l *Link) Listener(kind byte) net.Listener { return l.kinds[kind].Load() }
+
+// Reopen replaces the listener of one kind, which its user has closed.
+func (l *Link) Reopen(kind byte) {
+	l.kinds[kind].Store(&kindListener{addr: l.Addr(), conns: make(chan net.Conn), closed: make(chan struct{})})
+}
 
 // Addr is where the port listens.
 func (l *Link) Addr() net.Addr { return l.o.Listener.Addr() }

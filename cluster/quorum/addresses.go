@@ -6,6 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
 )
 
 // Raft applies nothing beyond the snapshot until there is a leader, and there is no leader until
@@ -19,7 +20,8 @@ const maxAddresses = 3
 type addressChange struct {
 	index  uint64
 	broker metadata.BrokerID
-	addr   string // empty for a removal
+	addr   string    // empty for a removal
+	run    uuid.UUID // the incarnation that registers
 }
 
 func addressChangesIn(logs []raft.Log) (changes []addressChange) {
@@ -31,7 +33,8 @@ func addressChangesIn(logs []raft.Log) (changes []addressChange) {
 		for _, c := range commands {
 			switch c := c.(type) {
 			case metadata.RegisterBroker:
-				changes = append(changes, addressChange{l.Index, c.Broker.ID, c.Broker.ClusterAddr})
+				b := c.Broker
+				changes = append(changes, addressChange{l.Index, b.ID, b.ClusterAddr, b.Incarnation})
 			case metadata.UnregisterBroker:
 				changes = append(changes, addressChange{index: l.Index, broker: c.ID})
 			}

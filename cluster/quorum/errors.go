@@ -146,8 +146,8 @@ func (e *MembershipError) Unwrap() error { return e.Err }
 type RemovedError struct{ Server string }
 
 func (e *RemovedError) Error() string {
-	return fmt.Sprintf("this broker was removed from its cluster (server %s); to join again, start with an empty --data",
-		e.Server)
+	return fmt.Sprintf("this broker was removed from its cluster (server %s); if it is to be a member again, %s",
+		e.Server, Rejoin)
 }
 
 // Rejoin is the advice for a broker whose copy of the metadata cannot be used. The advice keeps the

@@ -112,10 +112,9 @@ func (q *Quorum) notifyRemoved(node *raft.Raft, to raft.ServerID) {
 	if trans == nil || q.o.Network == nil {
 		return
 	}
-	head := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(q.serverID), Addr: []byte(q.serverID)}
 	last := node.CommitIndex()
 	for from := last; last-from < maxRemovalEntries && node.State() == raft.Leader; {
-		req := &raft.AppendEntriesRequest{RPCHeader: head, Term: node.CurrentTerm(), PrevLogEntry: from - 1, LeaderCommitIndex: last}
+		req := &raft.AppendEntriesRequest{RPCHeader: q.header(), Term: node.CurrentTerm(), PrevLogEntry: from - 1, LeaderCommitIndex: last}
 		var prev raft.Log
 		if q.log.GetLog(from-1, &prev) != nil {
 			return
@@ -135,6 +134,11 @@ func (q *Quorum) notifyRemoved(node *raft.Raft, to raft.ServerID) {
 		}
 		from = max(2, resp.LastLog+1)
 	}
+}
+
+// header begins a request that this server sends beside Raft.
+func (q *Quorum) header() raft.RPCHeader {
+	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(q.serverID), Addr: []byte(q.serverID)}
 }
 
 // maxRemovalEntries bounds the entries that a removed server is sent.
@@ -308,9 +312,7 @@ func (q *Quorum) campaignNow(node *raft.Raft) {
 	if trans == nil {
 		return
 	}
-	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
-		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(q.serverID), Addr: []byte(q.serverID),
-	}}
+	request := &raft.TimeoutNowRequest{RPCHeader: q.header()}
 	if err := (*trans).TimeoutNow(q.serverID, raft.ServerAddress(q.serverID), request, &raft.TimeoutNowResponse{}); err != nil {
 		q.o.Logger.Debug("raft: early election failed", "err", err)
 	}
@@ -341,6 +343,14 @@ func Excluded(q *Quorum) bool {
 	}
 	voters, self := q.voters(node)
 	return !self && len(voters) > 0
+}
+
+// Answers reports whether a server runs. Its broker may run without it, as after the loss of its
+// log. The probe is a request of term 0, which every server refuses without any change.
+func (q *Quorum) Answers(server string) bool {
+	trans := q.trans.Load()
+	return trans != nil && (*trans).(raft.WithPreVote).RequestPreVote(raft.ServerID(server), raft.ServerAddress(server),
+		&raft.RequestPreVoteRequest{RPCHeader: q.header()}, &raft.RequestPreVoteResponse{}) == nil
 }
 
 // wasMember reports whether the last committed configuration has this server.

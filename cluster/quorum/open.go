@@ -76,6 +76,7 @@ func (q *Quorum) open() error {
 	if err != nil {
 		return err
 	}
+	q.stored = Stored{LastIndex: max(last, index), Runs: q.ownRuns()}
 	if last > 0 && q.machine.generation.Load() == 0 {
 		q.machine.generation.Store(1)
 	}
@@ -193,6 +194,9 @@ func (q *Quorum) openDisk() error {
 		return err
 	}
 	q.log.LogStore, q.stable, q.log.closer = store, store, store.Close
+	if q.file, err = os.Stat(q.log.path); err != nil {
+		return err
+	}
 	q.metrics.bolt = store.Stats
 	q.removeUnfinished()
 	if q.snaps, err = raft.NewFileSnapshotStoreWithLogger(q.o.Dir, retainSnapshots, raftLogger(q.o.Logger)); err != nil {

@@ -17,6 +17,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"io"
+	"io/fs"
 	"log/slog"
 	"strconv"
 	"strings"
@@ -91,6 +92,7 @@ type Quorum struct {
 	o           Options
 	serverID    raft.ServerID
 	log         *logStore
+	file        fs.FileInfo // of the log as Open found it; nil in memory
 	stable      raft.StableStore
 	snaps       raft.SnapshotStore
 	machine     *machine
@@ -107,6 +109,7 @@ type Quorum struct {
 	restart     chan struct{}                 // capacity 1: Raft must restart
 	fresh       bool                          // this start has written the first configuration
 	readAhead   []addressChange               // set by Open; see Addresses
+	stored      Stored                        // set by Open
 	tune        func(*raft.Config)            // set only by tests, before Run
 
 	support atomic.Pointer[func() metadata.Support] // see SetSupport
@@ -163,6 +166,7 @@ func (q *Quorum) Run(ctx context.Context) error {
 	rest.Go(func() { q.lead.consumeRaftEvents(notify, observed, stop) })
 	rest.Go(func() { q.watchDeadBrokers(stop) })
 	rest.Go(func() { q.watchMembership(stop) })
+	rest.Go(func() { q.watchFiles(stop) })
 	rest.Go(func() { q.log.trimmer.run(q, stop) })
 	if q.o.Network != nil {
 		rest.Go(q.acceptStreams)

@@ -73,7 +73,7 @@ type Recovery struct {
 // others are lost for good. No process may have the directory open (*LockedError). All entries in
 // its log count as committed, even those that were not. Entries that only the lost servers had are
 // gone. The raised generation keeps the other members, should they come back, from taking part:
-// their directories must be emptied and join again. If dry is set, nothing is changed.
+// they must join again without their metadata. If dry is set, nothing is changed.
 func Recover(dir string, dry bool) (Recovery, error) {
 	server, ok, err := Existing(dir)
 	if err != nil {

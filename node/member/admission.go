@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/cluster/gossip"
 	"github.com/karstlog/karst/cluster/link"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
@@ -151,14 +153,25 @@ func (m *Member) admitBroker(ctx context.Context, q *wire.PbJoin) (metadata.Brok
 		}
 	}
 	if b, taken := m.quorum.Load().Image().Broker(want); taken && b.RaftServer != quorum.ServerID(want, directory) && !b.Fenced {
-		return metadata.NoBroker, m.mayReplace(ctx, b)
+		return metadata.NoBroker, m.mayReplace(ctx, b, q.Addr)
 	}
 	id, err := m.cluster.Load().AllotID(ctx, directory, want)
+	if errors.As(err, new(*metadata.BrokerInUseError)) && m.isAbandoned(want, q.Addr) {
+		id, err = want, nil
+	}
 	if err != nil || !q.Admit {
 		return id, err
 	}
 	m.admitted.put(id, q.Addr)
 	return id, m.addServer(ctx, id, quorum.ServerID(id, directory))
+}
+
+// isAbandoned reports whether a broker is fenced, and only the process at addr claims its id. The
+// id may still be allotted to a directory that never registered, which must not lock others out.
+func (m *Member) isAbandoned(id metadata.BrokerID, addr string) bool {
+	b, known := m.quorum.Load().Image().Broker(id)
+	rival := func(g gossip.Member) bool { return g.Broker == int32(id) && g.ClusterAddr != addr }
+	return known && b.Fenced && !slices.ContainsFunc(m.gossip.Members(), rival)
 }
 
 // refuseTakenAddress stops an empty broker without an id at the address of a registered one. That
@@ -178,13 +191,14 @@ func refuseTakenAddress(im *metadata.Image, addr string) error {
 
 // mayReplace handles a new data directory that asks for the id of an unfenced broker. It refuses if
 // that broker responds, and otherwise returns a retriable error.
-func (m *Member) mayReplace(ctx context.Context, b *metadata.Broker) error {
+func (m *Member) mayReplace(ctx context.Context, b *metadata.Broker, from string) error {
 	conn, peer, err := m.link.DialAddr(ctx, b.ClusterAddr, link.Kafka)
 	if err != nil {
 		return fmt.Errorf("broker %d at %s is not known to be dead yet, so its id cannot be reused", b.ID, b.ClusterAddr)
 	}
 	_ = conn.Close()
-	if b.ID == m.self.Load().Broker || peer.Broker == b.ID {
+	asker := from == b.ClusterAddr && peer.Incarnation != b.Incarnation // a broker that rejoins has its id already
+	if b.ID == m.self.Load().Broker || peer.Broker == b.ID && !asker {
 		return &forming.RefusedError{Reason: fmt.Sprintf("broker %d at %s is alive: start this one with another --id, or without one", b.ID, b.ClusterAddr)}
 	}
 	return fmt.Errorf("broker %d at %s is not known to be dead yet, so its id cannot be reused", b.ID, b.ClusterAddr)

@@ -64,7 +64,7 @@ func (m *Member) checkDuplicate(ctx context.Context) error {
 		cancel()
 		if err == nil && toID(a.Directory) == own && a.Gossip != m.gossip.Addr() {
 			return fmt.Errorf("broker %d at %s is alive, and this data is a copy of its data directory: "+
-				"start the copy where that broker cannot be reached, or start an empty --data instead",
+				"start the copy where that broker cannot be reached, or give another --data",
 				m.forming.Record().Node, g.ClusterAddr)
 		}
 	}

@@ -64,6 +64,7 @@ type Member struct {
 	admitted   admittedAddresses
 	admissions chan queuedJoin
 
+	replacing    atomic.Bool // this broker is asking for the removal of its own Raft server
 	startedAlone atomic.Bool // started alone although karst.bootstrap.expect is above 1
 }
 
@@ -129,7 +130,6 @@ func (m *Member) JoinQuorum(ctx context.Context, q *quorum.Quorum) error {
 	m.quorum.Store(q)
 	m.link.OnGone(func(id metadata.BrokerID, _ uuid.UUID) { q.ReportDead(id) })
 	m.o.Start("search for brokers", m.searchMissing)
-	m.o.Start("watch for a removal", m.watchRemoval)
 	if !m.found.Admit {
 		return nil
 	}
@@ -142,6 +142,7 @@ func (m *Member) Settle(clusterID uuid.UUID, id metadata.BrokerID) error {
 	if err := m.forming.Known(clusterID, id); err != nil {
 		return err
 	}
+	m.o.Start("watch for a removal", func(ctx context.Context) error { return m.watchRemoval(ctx, false) })
 	return m.publishIdentity(clusterID, id)
 }
 

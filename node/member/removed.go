@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -18,47 +19,45 @@ const removalCheck = time.Second
 
 // Barrier waits for the metadata log, as quorum.Quorum.Barrier does. It returns
 // *quorum.RemovedError if this broker has been removed from its cluster, because then no leader
-// would ever contact it.
+// would ever contact it. It returns a Stale if the broker must rejoin.
 func (m *Member) Barrier(ctx context.Context) error {
 	q := m.quorum.Load()
 	if !m.Record().Settled { // the broker is still joining, and is not a Raft server yet
 		return q.Barrier(ctx)
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	removed := make(chan bool, 1)
+	waiting, cancel := context.WithCancel(ctx)
+	removed := make(chan error, 1)
 	go func() {
-		defer close(removed)
-		for n := 1; tick.Sleep(ctx.Done(), removalCheck); n++ {
-			leader, lacks := m.checkMembership(ctx, q)
-			m.cause.Store(m.causeOfWait(q, leader))
-			// This broker's own log may end with a removal that was never committed, so give a
-			// leader time to overwrite that entry.
-			if lacks || n >= 3 && quorum.Excluded(q) {
-				removed <- true
-				cancel()
-				return
-			}
-		}
+		removed <- m.watchRemoval(waiting, true)
+		cancel()
 	}()
-	err := q.Barrier(ctx)
+	err := q.Barrier(waiting)
 	cancel()
-	if <-removed {
-		return &quorum.RemovedError{Server: q.ServerID()}
+	if err = cmp.Or(<-removed, err); err == nil && m.hadOlderLog(ctx, q) {
+		return Older
 	}
 	return err
 }
 
-// watchRemoval ends with *quorum.RemovedError if this broker was removed while it was cut off. It
-// would otherwise go on giving clients its old metadata. Barrier does the same during the start.
-func (m *Member) watchRemoval(ctx context.Context) error {
+// watchRemoval ends with an error if this broker's Raft server was removed while it was down or cut
+// off. It would otherwise wait for ever, or go on giving clients its old metadata.
+func (m *Member) watchRemoval(ctx context.Context, starting bool) error {
 	q := m.quorum.Load()
-	for tick.Sleep(ctx.Done(), tick.Until(time.Now(), removalCheck)) {
-		me, registered := q.Image().Broker(m.self.Load().Broker)
-		if _, led := q.Leader(); led || !registered || me.Incarnation != m.o.Incarnation {
+	for unled := 1; tick.Sleep(ctx.Done(), tick.Until(time.Now(), removalCheck)); unled++ {
+		if _, led := q.Leader(); led {
+			unled = 0
+			m.cause.Store(nil)
 			continue
 		}
-		if _, lacks := m.checkMembership(ctx, q); lacks {
+		leader, servers := m.findLeader(ctx, q.Stats().LastIndex)
+		m.cause.Store(m.causeOfWait(q, leader))
+		// This broker's own log may end with a removal that was never committed, so give a leader
+		// time to overwrite that entry.
+		switch own := servers.of(m.Record().Node); {
+		case servers.has(q.ServerID()):
+		case own != nil && starting:
+			return Replaced
+		case leader != metadata.NoBroker || unled > 3 && quorum.Excluded(q):
 			return &quorum.RemovedError{Server: q.ServerID()}
 		}
 	}
@@ -71,29 +70,51 @@ func (m *Member) causeOfWait(q *quorum.Quorum, leader metadata.BrokerID) *string
 	if quorum.Excluded(q) {
 		return new("its metadata log ends with its removal from the cluster")
 	}
-	if _, heard := q.Leader(); heard || leader == metadata.NoBroker {
+	if leader == metadata.NoBroker {
 		return nil
 	}
 	return new(fmt.Sprintf("broker %d leads the metadata log, but does not reach this broker: "+
 		"check that %s leads here from there", leader, m.addr))
 }
 
-// checkMembership finds the leader among the brokers that gossip knows, and reports whether the
-// leader's quorum lacks this broker. A broker that was away when it was removed has no other way to
-// learn of the removal.
-func (m *Member) checkMembership(ctx context.Context, q *quorum.Quorum) (leader metadata.BrokerID, lacks bool) {
+// raftServers are the members of the quorum, as its leader lists them.
+type raftServers []*wire.PbServer
+
+func (all raftServers) has(id string) bool {
+	return slices.ContainsFunc(all, func(s *wire.PbServer) bool { return s.GetId() == id })
+}
+
+// of returns the server of a broker, or nil.
+func (all raftServers) of(id metadata.BrokerID) *wire.PbServer {
+	if i := slices.IndexFunc(all, func(s *wire.PbServer) bool { return s.GetBroker() == int32(id) }); i >= 0 {
+		return all[i]
+	}
+	return nil
+}
+
+// findLeader finds the leader among the brokers that gossip knows, and returns its quorum. A broker
+// that was away when its server was removed has no other way to learn of that. A leader that has
+// not committed the given index may be an old one that is cut off, and does not count.
+func (m *Member) findLeader(ctx context.Context, index uint64) (metadata.BrokerID, raftServers) {
 	for _, g := range m.gossip.Members() {
 		if g.Broker == int32(m.Record().Node) || g.ClusterID != m.Record().ClusterID {
 			continue
 		}
-		limited, cancel := context.WithTimeout(ctx, 3*removalCheck)
-		a, err := wire.DescribeQuorum.Call(limited, m.link, metadata.BrokerID(g.Broker), &wire.PbDescribeQuorum{})
-		cancel()
-		// A leader that is behind this broker's log may be an old one that is cut off.
-		if err == nil && a.GetLeads() && uint64(a.GetCommitIndex()) >= q.Stats().LastIndex {
-			isSelf := func(s *wire.PbServer) bool { return s.GetId() == q.ServerID() }
-			return metadata.BrokerID(g.Broker), !slices.ContainsFunc(a.GetServers(), isSelf)
+		id := metadata.BrokerID(g.Broker)
+		if a := m.describeQuorum(ctx, id); a.GetLeads() && uint64(a.GetCommitIndex()) >= index {
+			return id, a.GetServers()
 		}
 	}
-	return metadata.NoBroker, false
+	return metadata.NoBroker, nil
+}
+
+// describeQuorum returns nil unless the broker answers, which it does once it has the metadata log.
+func (m *Member) describeQuorum(ctx context.Context, id metadata.BrokerID) *wire.PbQuorum {
+	ctx, cancel := context.WithTimeout(ctx, 3*removalCheck)
+	defer cancel()
+	a, err := wire.DescribeQuorum.Call(ctx, m.link, id, &wire.PbDescribeQuorum{})
+	if err != nil {
+		return nil
+	}
+	return a
 }

@@ -66,7 +66,7 @@ func (l *loader) translateQuorum() {
 		return
 	case l.existing:
 		l.refuseAtFirstStart("the data belongs to a cluster that was formed without this setting, and clusters cannot be merged; to get one cluster, "+
-			"keep one broker's data and set karst.bootstrap=true there, and start the others with empty directories and karst.join=THAT-HOST:7946", q.option)
+			"keep one broker's data and set karst.bootstrap=true there, and start the others on new directories and karst.join=THAT-HOST:7946", q.option)
 		return
 	case !soleVoter && l.holdsKafkaData():
 		l.refuse("several brokers cannot import Kafka's log directories together; "+ImportAdvice, q.option)
@@ -278,4 +278,4 @@ func (l *loader) checkZooKeeper() {
 
 // ImportAdvice ends the errors that refuse an import on several brokers.
 const ImportAdvice = "import on one that has a replica of every partition, with karst.import=true and karst.bootstrap=true, " +
-	"and start the others with empty directories and karst.join=THAT-HOST:7946"
+	"and start the others on new directories and karst.join=THAT-HOST:7946"

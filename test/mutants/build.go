@@ -63,20 +63,20 @@ var failure = regexp.MustCompile(`(?m)^ *--- FAIL: (\S+)|^(panic): `)
 func (b *build) catch(c check, passes map[tests]bool) (string, error) {
 	t := c.tests
 	binary := b.path(t.pkg + ".test")
-	if _, err := os.Stat(binary); err != nil {
-		cmd := exec.Command("go", "test", "-c", "-vet=off", "-overlay", b.path("overlay.json"), "-o", binary, t.pkg)
-		cmd.Env = append(os.Environ(), "GOGC=800") // compiles faster
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return "", fmt.Errorf("does not compile: %w\n%s", err, tail(out))
-		}
+	err := b.link(binary, t.pkg, "test", "-c", "-vet=off")
+	if err == nil && t.pkg == processTests {
+		err = b.link(b.path("kctl"), "./cmd/kctl", "build")
+	}
+	if err != nil {
+		return "", err
 	}
 	if !passes[t] {
-		if out, err := run(binary, t, ""); err != nil {
+		if out, err := b.run(binary, t, ""); err != nil {
 			return "", fmt.Errorf("the tests fail without the mutant\n%s", tail(out))
 		}
 		passes[t] = true
 	}
-	out, err := run(binary, t, c.mutant)
+	out, err := b.run(binary, t, c.mutant)
 	if err == nil {
 		return "", errors.New("SURVIVED")
 	}
@@ -87,12 +87,31 @@ func (b *build) catch(c check, passes map[tests]bool) (string, error) {
 	return string(found[1]) + string(found[2]), nil
 }
 
-func run(binary string, t tests, mutant string) ([]byte, error) {
+// processTests start brokers as processes, so the mutants must be in that binary too.
+const processTests = "./test/process"
+
+// link builds a package with the given go command, unless its binary exists.
+func (b *build) link(binary, pkg string, command ...string) error {
+	if _, err := os.Stat(binary); err == nil {
+		return nil
+	}
+	cmd := exec.Command("go", append(command, "-overlay", b.path("overlay.json"), "-o", binary, pkg)...)
+	cmd.Env = append(os.Environ(), "GOGC=800") // compiles faster
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("does not compile: %w\n%s", err, tail(out))
+	}
+	return nil
+}
+
+func (b *build) run(binary string, t tests, mutant string) ([]byte, error) {
 	cmd := exec.Command(binary, "-test.failfast", "-test.run", t.pattern)
 	cmd.Dir = t.pkg
 	// A property test must not save a failure that was wanted: the next run would replay it. Nor
 	// need it shrink one.
 	cmd.Env = append(os.Environ(), switchVariable+"="+mutant, "RAPID_NOFAILFILE=true", "RAPID_SHRINKTIME=0s")
+	if t.pkg == processTests {
+		cmd.Env = append(cmd.Env, "KCTL="+b.path("kctl"))
+	}
 	return cmd.CombinedOutput()
 }
 

@@ -112,13 +112,9 @@ func TestKafkasVotersFormOneCluster(t *testing.T) {
 	}
 	awaitRecords(brokers[2])
 
-	// One loses its metadata log, and follows the advice.
+	// One loses its metadata log, and gets it from the others.
 	first.Stop()
 	if err := os.RemoveAll(filepath.Join(first.Data, "raft")); err != nil {
-		t.Fatal(err)
-	}
-	demandText(t, first.Refuse(), "raft is gone", "move cluster.json away")
-	if err := os.Remove(filepath.Join(first.Data, "cluster.json")); err != nil {
 		t.Fatal(err)
 	}
 	startAll()

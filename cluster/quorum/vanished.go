@@ -1,0 +1,35 @@
+package quorum
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+)
+
+// fileCheck is how often a server checks that its files are still there.
+const fileCheck = 4 * time.Second
+
+// watchFiles stops this node if somebody removes or replaces its files. Writes to the open log
+// would still succeed, so it would go on to vote and to acknowledge entries that no start finds.
+func (q *Quorum) watchFiles(stop <-chan struct{}) {
+	for q.o.Dir != "" && tick.Sleep(stop, tick.Until(time.Now(), fileCheck)) {
+		for _, name := range []string{boltName, serverIDName, snapshotsDir} {
+			path := filepath.Join(q.o.Dir, name)
+			now, err := os.Stat(path)
+			if errors.Is(err, os.ErrNotExist) || err == nil && name == boltName && !os.SameFile(q.file, now) {
+				q.fail(&DamageError{Path: path, Err: errors.New("it was removed or replaced while the broker ran")})
+				return
+			}
+		}
+	}
+}
+
+// Gone reports whether a directory lacks the log of a server, or that server's id.
+func Gone(dir string) bool {
+	_, noID := os.Stat(filepath.Join(dir, serverIDName))
+	_, noLog := os.Stat(filepath.Join(dir, boltName))
+	return errors.Is(errors.Join(noID, noLog), os.ErrNotExist)
+}

@@ -1,0 +1,163 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/cluster/link"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/dirstate"
+)
+
+// A broker whose copy of the metadata log no longer counts keeps its id and its partitions, and
+// rejoins as a new Raft server, which is a nonvoter at first. It does so in three steps, and the
+// next start takes up what a crash has left:
+//
+//  1. Replace has the leader exchange the servers. The old one runs until then, so that several
+//     brokers that rejoin at once cannot destroy the majority. From then on the log is Replaced.
+//  2. The node sets the log aside. From then on it is Lost.
+//  3. Renew stores the new identity. From then on the broker joins like any other.
+
+// Stale says why a broker's copy of the metadata log no longer counts.
+type Stale string
+
+// A server with a Lost or Older log has forgotten votes and entries that others rely on.
+const (
+	Lost     Stale = "its metadata log is gone"
+	Replaced Stale = "it has run on another data directory since"
+	Older    Stale = "its metadata log is an older copy"
+)
+
+func (s Stale) Error() string { return string(s) }
+
+// ErrNeeded means that the quorum would have no majority without this broker's Older server.
+var ErrNeeded = errors.New("too few of the other voters run")
+
+// A broker that rejoins asks every rejoinPause. It gives the others rejoinPatience to start.
+const (
+	rejoinPause    = 200 * time.Millisecond
+	rejoinPatience = 15 * time.Second
+)
+
+// hadOlderLog reports whether the cluster knows more of this server's past than its disk did. The
+// server has caught up.
+func (m *Member) hadOlderLog(ctx context.Context, q *quorum.Quorum) bool {
+	me, registered := q.Image().Broker(m.Record().Node)
+	if !registered || me.RaftServer != q.ServerID() {
+		return false
+	}
+	// The other voters may commit a registration just as its broker is killed. But the log
+	// directories record each run before it registers.
+	if !slices.Contains(q.Stored().Runs, me.Incarnation) && !m.logDirsRecord(me.Incarnation) {
+		return true
+	}
+	// Of a copy from the last run only a leader knows, to which that run has reported its progress.
+	id, _ := q.Leader()
+	leader, known := q.Image().Broker(id)
+	if g, heard := m.gossip.Find(int32(id)); !known || id == me.ID || heard && g.Incarnation != leader.Incarnation {
+		return false // the leader is starting too
+	}
+	applied := raftServers(m.describeQuorum(ctx, id).GetServers()).of(me.ID).GetLogEnd()
+	return uint64(applied) > q.Stored().LastIndex
+}
+
+func (m *Member) logDirsRecord(run uuid.UUID) bool {
+	return slices.ContainsFunc(m.o.Config.LogDirs, func(dir string) bool {
+		r, _ := dirstate.ReadStart(m.o.FS, dir) // opening the directory reports an error
+		return r != nil && (r.Incarnation == run || slices.Contains(r.Known, run))
+	})
+}
+
+// RunQuorum runs q. The removal that Replace asks for is no error.
+func (m *Member) RunQuorum(ctx context.Context, q *quorum.Quorum) error {
+	err := q.Run(ctx)
+	if m.replacing.Load() && errors.As(err, new(*quorum.RemovedError)) {
+		return nil
+	}
+	return err
+}
+
+// Replace has the leader exchange this broker's Raft server for that of a new directory id. It
+// changes nothing on the disk. Errors: ErrNeeded, *quorum.RemovedError if the broker is no member
+// any more, and others that end the start.
+func (m *Member) Replace(ctx context.Context, why Stale, directory uuid.UUID) error {
+	r, began := m.Record(), time.Now()
+	request := forming.JoinRequest{Directory: directory, Node: r.Node, Addr: m.addr, Admit: true}
+	for pause := time.Duration(0); tick.Sleep(ctx.Done(), pause); pause = rejoinPause {
+		leader, servers := m.findLeader(ctx, 0)
+		late := time.Since(began) > rejoinPatience
+		wait := "no leader of the metadata log answers: a majority of its voters must run"
+		switch {
+		case why == Older && !quorum.Excluded(m.quorum.Load()) && !m.canSpare(servers):
+			if wait = ErrNeeded.Error(); late {
+				m.replacing.Store(false)
+				return ErrNeeded
+			}
+		case leader == metadata.NoBroker:
+			if late && len(m.seeds)+len(m.gossip.Members()) == 0 {
+				return errors.New("no other broker is known: restore raft/, or name the others with --join")
+			}
+		case servers.of(r.Node) == nil && !m.replacing.Load(): // a request may have been half done
+			return &quorum.RemovedError{Server: quorum.ServerID(r.Node, r.Directory)}
+		default:
+			m.replacing.Store(true)
+			var err error
+			if wait, err = m.askLeader(ctx, leader, request); wait == "" {
+				return err
+			}
+		}
+		m.o.Waiting(m.withUnreachablePeers(fmt.Sprintf("rejoining the cluster, because %s: %s", why, wait)))
+	}
+	return ctx.Err()
+}
+
+// askLeader sends a join request. It returns a reason to ask again, a refusal, or neither.
+func (m *Member) askLeader(ctx context.Context, leader metadata.BrokerID, q forming.JoinRequest) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*admissionTimeout)
+	defer cancel()
+	addr, _ := m.addrOf(leader)
+	a, err := peers{m}.Join(ctx, addr, q)
+	switch {
+	case err != nil:
+		return fmt.Sprintf("broker %d does not answer: %v", leader, err), nil
+	case a.Refused != "":
+		return "", fmt.Errorf("another process is alive as broker %d: stop it, and start this one again", q.Node)
+	}
+	return a.Wait, nil
+}
+
+// canSpare reports whether a majority of the other voters run, which the removal of this broker's
+// server needs.
+func (m *Member) canSpare(servers raftServers) bool {
+	voters, running := 0, 0
+	for _, s := range servers {
+		if s.GetVoter() && s.GetBroker() != int32(m.Record().Node) {
+			if voters++; m.quorum.Load().Answers(s.GetId()) {
+				running++
+			}
+		}
+	}
+	return running > voters/2
+}
+
+// Renew gives this broker the identity that Replace has asked for. The old Raft server has stopped,
+// and its files are set aside. The start goes on with ConfigureQuorum.
+func (m *Member) Renew(directory uuid.UUID) error {
+	if err := m.forming.Renew(directory); err != nil {
+		return err
+	}
+	m.found.Directory, m.found.Admit = directory, true
+	m.replacing.Store(false)
+	m.cause.Store(nil)
+	m.link.Reopen(link.Raft)
+	meta := m.gossip.Meta()
+	meta.Directory = directory
+	return m.gossip.SetMeta(meta)
+}

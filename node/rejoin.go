@@ -1,0 +1,56 @@
+package node
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/node/member"
+)
+
+// rejoin gives a member whose metadata is stale a new Raft server, and leaves its partitions as
+// they are. Package member explains the steps. The parts from firstPart on belong to the old server.
+func (n *Node) rejoin(ctx context.Context, why member.Stale, parts *stages, firstPart int) error {
+	directory, err := uuid.New(rand.Reader)
+	if err != nil {
+		return err
+	}
+	switch err := n.member.Replace(ctx, why, directory); {
+	case errors.Is(err, member.ErrNeeded):
+		n.log.Warn("this broker's metadata log was an older copy; it has caught up, and keeps its vote", "reason", err)
+		return nil
+	case err != nil:
+		return fmt.Errorf("broker %d in %s must rejoin its cluster, because %w: %w", n.id, n.o.Config.Data, why, err)
+	}
+	if err := parts.stopAfter(firstPart, nil); err != nil {
+		return err
+	}
+	aside := asidePrefix + directory.String() + asideSuffix
+	n.log.Warn("this broker sets its metadata aside, and rejoins its cluster with its partitions",
+		"reason", why, "dir", filepath.Join(n.raftDir(), aside))
+	if err := setMetadataAside(n.raftDir(), aside); err != nil {
+		return err
+	}
+	if err := n.member.Renew(directory); err != nil {
+		return err
+	}
+	return n.awaitMetadataLog(ctx, parts)
+}
+
+// setMetadataAside moves the files of a metadata log into a subdirectory, because dir may be a mount
+// point. They move one by one in the order of their names, raft.db before snapshots, so a crash
+// leaves a log that is whole or gone.
+func setMetadataAside(dir, aside string) error {
+	m, err := planMove(dir, aside, nil)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for i := 0; err == nil && i < len(m.names); i++ {
+		err = move{from: m.from, to: m.to, names: m.names[i : i+1]}.run()
+	}
+	return err
+}

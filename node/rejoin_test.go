@@ -1,0 +1,27 @@
+package node
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/fstest"
+
+	"github.com/karstlog/karst/cluster/quorum"
+)
+
+// A move that stops halfway leaves a log that counts as gone, and the next one finishes the work.
+func TestMetadataIsSetAsideInPartsAndTwice(t *testing.T) {
+	dir := t.TempDir()
+	left := fstest.MapFS{"cluster.a.old/raft.db": {}, "server-id": {}, "snapshots/1/meta.json": {}}
+	if err := os.CopyFS(dir, left); err != nil || !quorum.Gone(dir) {
+		t.Fatalf("the log is not gone: %v", err)
+	}
+	if err := setMetadataAside(dir, "cluster.b.old"); err != nil {
+		t.Fatal(err)
+	}
+	entries, err := os.ReadDir(dir)
+	kept, _ := filepath.Glob(filepath.Join(dir, "cluster.?.old", "*")) // the pattern is valid
+	if err != nil || len(entries) != 2 || len(kept) != 3 {
+		t.Errorf("left %v, kept %v: %v", entries, kept, err)
+	}
+}

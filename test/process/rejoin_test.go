@@ -1,0 +1,195 @@
+package process
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func noErrors(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func raftServerOf(t *testing.T, b *proc.Broker) string {
+	t.Helper()
+	s, _, err := quorum.Existing(filepath.Join(b.Data, "raft"))
+	noErrors(t, err)
+	return s.ID
+}
+
+// copyDisk copies a directory, and returns the function that puts the copy in its place.
+func copyDisk(t *testing.T, dir string) (restore func()) {
+	t.Helper()
+	saved := t.TempDir()
+	noErrors(t, os.CopyFS(saved, os.DirFS(dir)))
+	return func() { noErrors(t, os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(saved))) }
+}
+
+func (s mirrorSite) awaitVoters() {
+	s.t.Helper()
+	s.AwaitHealth()
+	testkit.Eventually(s.t, "all three brokers vote", func() bool { return voters(s.t, s.Cluster) == 3 })
+}
+
+func TestBrokerTakesItsRealDiskBack(t *testing.T) {
+	s := losing(t, 3)
+	s.place("only", "3")
+	s.place("all", "3,1,2")
+	b := s.Broker(3)
+	for _, end := range []func(){func() { b.Stop() }, b.Kill} {
+		b.Stop()
+		restore := copyDisk(t, b.Data)
+		noErrors(t, os.RemoveAll(b.Data))
+		b.SetFlags("--id", "3", "--join", s.Seeds())
+		b.Start()
+		end()
+		restore()
+		b.SetFlags()
+		b.Start()
+		s.awaitVoters()
+		s.demandValues("only", "a b")
+	}
+	s.demandWorking(map[string]string{"only": "a b c", "all": "a b c"})
+}
+
+// The start without the disk gets the broker's id, and fails before it registers.
+func TestRealDiskComesBackAfterAFailedStart(t *testing.T) {
+	s := losing(t, 3)
+	b := s.Broker(3)
+	b.Stop()
+	restore := copyDisk(t, b.Data)
+	noErrors(t, os.RemoveAll(b.Data))
+	demandText(t, b.Refuse("--set", "log.dirs="+os.DevNull), "no usable log directory")
+	restore()
+	b.Start()
+	s.awaitVoters()
+}
+
+func TestRealDiskDisplacesNoBrokerAndUndoesNoRemoval(t *testing.T) {
+	s := losing(t, 3)
+	old := s.Add(4)
+	old.Start()
+	old.Stop()
+	server := raftServerOf(t, old)
+	next := s.Add(4)
+	next.Start()
+	demandText(t, old.Refuse(), "another process is alive as broker 4")
+	next.Stop()
+	s.MustKctl("cluster", "remove", "4", "--yes")
+	demandText(t, old.Refuse(), "this broker was removed", "keep its logs")
+	if raftServerOf(t, old) != server {
+		t.Error("a refused broker has given up its metadata")
+	}
+	noErrors(t, os.RemoveAll(filepath.Join(old.Data, "raft")))
+	demandText(t, old.Refuse(), "this broker was removed")
+	noErrors(t, os.Remove(filepath.Join(old.Data, "cluster.json"))) // as the message says
+	old.Start()
+}
+
+func TestBrokerWithOlderMetadataRejoins(t *testing.T) {
+	s := losing(t, 3)
+	s.place("all", "3,1,2", "min.insync.replicas=2")
+	b := s.Broker(3)
+	b.Stop()
+	first, restore := raftServerOf(t, b), copyDisk(t, b.Data)
+	b.Start()
+	b.Kill()
+	b.Start()
+	if raftServerOf(t, b) != first {
+		t.Fatal("an ordinary restart has changed the Raft server")
+	}
+	s.AwaitHealth()
+	s.write("all", "c")
+	for _, each := range s.Brokers {
+		each.Stop()
+	}
+	restore()
+	s.Start()
+	if raftServerOf(t, b) == first {
+		t.Fatal("the older copy has kept its Raft server")
+	}
+	s.awaitVoters()
+	s.demandValues("all", "a b c")
+}
+
+// Only the leader knows that raft/ is older, if the log directories record the last run.
+func TestLeaderRevealsOlderMetadata(t *testing.T) {
+	s := losing(t, 3)
+	round := 0
+	// A round tells the leader nothing if an election comes between, or no heartbeat does.
+	testkit.Eventually(t, "an older copy loses its Raft server", func() bool {
+		b := s.Broker(controller(t, s.Cluster)%3 + 1)
+		b.Stop()
+		first, restore := raftServerOf(t, b), copyDisk(t, filepath.Join(b.Data, "raft"))
+		b.Start()
+		round++
+		s.place(fmt.Sprint("topic", round), "3,1,2")
+		s.AwaitHealth()
+		b.Stop()
+		restore()
+		b.Start()
+		return raftServerOf(t, b) != first
+	})
+	s.awaitVoters()
+}
+
+// A broker that is killed while it registers may lack that entry, which the others have committed.
+func TestMissedRegistrationIsNoOlderMetadata(t *testing.T) {
+	s := losing(t, 3)
+	b := s.Broker(3)
+	b.Stop()
+	first, restore := raftServerOf(t, b), copyDisk(t, filepath.Join(b.Data, "raft"))
+	b.Start()
+	s.place("later", "1,2")
+	for _, each := range s.Brokers { // the leader forgets the heartbeats, which would not have begun
+		each.Kill()
+	}
+	restore()
+	s.Start()
+	if raftServerOf(t, b) != first {
+		t.Error("the broker has given up its Raft server")
+	}
+}
+
+func TestOlderMetadataKeepsAVoteThatIsNeeded(t *testing.T) {
+	s := losing(t, 3)
+	b := s.Broker(3)
+	b.Stop()
+	restore := copyDisk(t, b.Data)
+	b.Start()
+	s.Broker(2).Stop()
+	s.place("before", "1")
+	b.Stop()
+	restore()
+	b.Start()
+	demandText(t, b.Log(), "keeps its vote")
+	s.place("after", "3,1")
+}
+
+func TestFilesVanishUnderARunningBroker(t *testing.T) {
+	s := losing(t, 3)
+	s.place("all", "3,1,2", "min.insync.replicas=2")
+	b := s.Broker(3)
+	dir := filepath.Join(b.Data, "log", "all-0")
+	noErrors(t, os.Rename(dir, filepath.Join(t.TempDir(), "taken")))
+	b.Await("copy the partition again", func() bool {
+		out, _, _ := s.Kctl("log", "dump", "--committed", dir)
+		return strings.Count(out, "\n") == 2
+	})
+	noErrors(t, os.RemoveAll(filepath.Join(b.Data, "raft")))
+	b.Await("stop", func() bool { return !b.Running() })
+	demandText(t, b.Log(), "is damaged: it was removed")
+	b.Start()
+	s.awaitVoters()
+	s.demandWorking(map[string]string{"all": "a b c"})
+}
